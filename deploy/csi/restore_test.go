@@ -333,6 +333,14 @@ func TestRecordOfVersion1StaysReadable(t *testing.T) {
 	}
 }
 
+func TestCutRecordOfAPodsClaimStaysReadable(t *testing.T) {
+	note := strings.TrimSpace(string(must(os.ReadFile("testdata/record-1-cut.txt"))(t)))
+	want := record{PV: "by-hand", Volume: "vol0", Namespace: "shop", Claim: "web-0-scratch", Ephemeral: true, Cut: true}
+	if got := must(parseRecord(note, "vol0"))(t); *got != want || got.String() != note {
+		t.Errorf("got %+v, which is stored as %s", got, got)
+	}
+}
+
 func TestClaimsThatCannotBePrintedAreErrors(t *testing.T) {
 	s, notes := new(clusterState), map[string]string{}
 	for i, pv := range []string{"fine", "rival1", "rival2", "unrecorded", "away", "filling.partial"} {

@@ -250,8 +250,7 @@ func (r *restore) feedAll(ctx context.Context, f *feed) ([]record.ServerID, erro
 }
 
 // restoredFromDrafts fills in what the settings of such a volume say about its restore.
-func restoredFromDrafts(v *volume.Volume, r *client.Restored) {
-	settings := v.State().Roster.Settings
+func restoredFromDrafts(settings roster.Settings, r *client.Restored) {
 	if o := archive.ParseOrigin(settings.Get(roster.KeyContinues)); o != nil {
 		r.To, _ = url.QueryUnescape(settings.Get(roster.KeyRestoredAt)) // "" if it is malformed
 		r.SourceUUID, r.Number, r.Done = o.Volume.String(), uint64(o.Number), true

@@ -95,7 +95,7 @@ func Restored(ctx context.Context, v *volume.Volume) (r client.Restored, err err
 		r.SourceUUID, r.To, r.Number = j.Source.String(), j.At, j.Seq
 		r.Done = j.done && (r.Client != "" || v.State().Roster.Settings.Get(roster.KeyContinues) != "")
 	} else if isRestoredFromDrafts(v, table) {
-		restoredFromDrafts(v, &r)
+		restoredFromDrafts(v.State().Roster.Settings, &r)
 	}
 	r.Unused, r.Pinned = len(table) == 0 && !wire.Prefilled(v.UUID()), v.Pinned() != ""
 	if !r.Blank() {
