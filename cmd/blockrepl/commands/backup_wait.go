@@ -39,6 +39,12 @@ func archiveWait(c *cli.Context, a *client.Client) error {
 	defer cancel()
 	volume := c.Args().First()
 	leader, err := masterStatus(ctx, a, volume)
+	for err == nil && leader.Master == "" { // a blank copy has answered, which knows of no write
+		if !clock.Sleep(ctx, archivePoll) {
+			return stillLacks(volume, &client.ArchiveStatus{Failure: "the server does not know its master"})
+		}
+		leader, err = masterStatus(ctx, a, volume)
+	}
 	if err != nil {
 		return err
 	}
