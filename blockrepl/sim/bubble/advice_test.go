@@ -188,7 +188,7 @@ func (t *trial) follow(text string, list []deed) (string, answer) {
 		if flag := assertion.FindString(a.stderr + a.stdout); result == refused && flag != "" && strings.Contains(text, goneForGood) && strings.HasPrefix(d.line, "volume") {
 			a, result = t.typeLine(m, d.line+" "+flag, fleetSettleMax)
 		}
-		t.met.typed("advice", nil, result)
+		t.met.count("advice", string(result))
 		if result == refused && !a.hasMoves() {
 			return d.line, a
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"testing"
 	"text/tabwriter"
 )
 
@@ -20,12 +21,28 @@ func newMeetings() *meetings {
 	return &meetings{counts: map[[2]string]int{}, worked: map[string]bool{}, tally: tally{hits: map[string]int{}, cover: map[string]map[string]int{}}}
 }
 
-func (m *meetings) struck(fault string) { m.typed("", []string{fault}, "") }
+// watch is one attempt of a command. The trial's mutex guards it.
+type watch struct {
+	command string
+	arrives bool // at a server; otherwise it meets nothing
+	ended   bool
+	faults  []string // that it has met
+}
 
-func (m *meetings) typed(command string, faults []string, o outcome) {
+// meet counts each kind of fault once for an attempt.
+func (m *meetings) meet(w *watch, fault string) {
+	if w.arrives && !slices.Contains(w.faults, fault) {
+		w.faults = append(w.faults, fault)
+		m.count(w.command, fault)
+	}
+}
+
+func (m *meetings) struck(fault string) { m.count("", fault) }
+
+func (m *meetings) count(command string, columns ...string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, column := range append(faults, string(o)) {
+	for _, column := range columns {
 		m.counts[[2]string{command, column}]++
 	}
 }
@@ -72,4 +89,26 @@ func (m *meetings) String() string {
 	w.Flush()
 	fmt.Fprintf(&b, "%d of %d pairs of a command and a fault have not met, apart from those that cannot (-)\n", gaps, len(commands)*len(faults))
 	return b.String()
+}
+
+// Bug: a command did not count if the fault ended it at once. Rot waits for the commands, so it meets none that has begun.
+func TestCommandMeetsTheFaultsThatStrikeWhileItRuns(t *testing.T) {
+	p, err := parsePlan(`cluster seed=1 servers=3 delay=20ms
+create with=3
+calm
+set how=beside
+rot after=1us at=slave with=flip
+calm
+resize how=beside
+blackout after=1us`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	met := newMeetings()
+	playWatched(t, p, met)
+	for pair, want := range map[[2]string]int{{"", "rot"}: 1, {"set", "rot"}: 0, {"set", "blackout"}: 0, {"resize", "blackout"}: 1} {
+		if got := met.counts[pair]; got != want {
+			t.Errorf("%q is counted %d times, want %d", pair, got, want)
+		}
+	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"math"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -97,22 +96,20 @@ func (t *trial) awaitOrders() {
 // attempt runs a command once, and tells the ledger and the table of meetings.
 func (t *trial) attempt(s *scene, o *order, patience time.Duration) {
 	var end func(outcome, answer)
-	var faults []string
+	p := s.m.process()
+	w := &watch{command: s.do, arrives: (p != nil && !p.dead() || len(t.awake()) == 0) && s.how != dry} // in a blackout, no server would be better
 	t.with(func() {
 		if o.begin != nil {
 			end = o.begin()
 		}
 		for _, f := range t.active {
-			faults = append(faults, f.kind)
+			t.met.meet(w, f.kind)
 		}
-		faults = append(faults, s.how)
-		t.watching[&faults] = true
+		t.watching = append(t.watching, w)
 		if o.hurried {
 			t.hurryUp(true)
 		}
 	})
-	p := s.m.process()
-	arrives := (p != nil && !p.dead() || len(t.awake()) == 0) && s.how != dry // in a blackout, no server would be better
 	a, result := t.typePiped(s.m, o.stdin, o.line, patience)
 	t.with(func() {
 		if end != nil {
@@ -121,14 +118,11 @@ func (t *trial) attempt(s *scene, o *order, patience time.Duration) {
 		if o.hurried {
 			t.hurryUp(false)
 		}
-		delete(t.watching, &faults)
+		w.ended = true
 		t.unsure = t.unsure || result == unknown
 	})
-	if !arrives {
-		faults = []string{s.how}
-	}
 	t.checkOverrides(o, result, a)
-	t.met.typed(s.do, slices.Compact(slices.Sorted(slices.Values(faults))), result)
+	t.met.count(s.do, s.how, string(result))
 	if a.status == term.ExitUsage && !o.mayBeWrong || o.mustWork && result != done {
 		t.errorf("`%s` has failed for no reason: %s", o.line, a.stderr)
 	}

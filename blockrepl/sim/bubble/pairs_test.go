@@ -92,6 +92,9 @@ func everyPair(d *dealer) {
 		strike.after, strike.lasts = time.Microsecond+d.upTo(d.delay), 2*time.Second
 		d.add(strike)
 	}
+	if midway { // or the end of the plan would end the last fault at once
+		d.add(action{do: "calm", after: strike.lasts})
+	}
 }
 
 // preparePairs sets up a cluster with no more than the commands need. Those that may leave a name or a snapshot in doubt
@@ -102,7 +105,7 @@ func (d *dealer) preparePairs(fault string, commands []string) {
 		return slices.ContainsFunc(commands, func(name string) bool { return strings.HasPrefix(name, prefix) || name == "look" })
 	}
 	d.size(s.servers, 0, s.drives).create("3", "3")
-	d.files, d.archive, d.certs, d.commands = s.files, s.archive && has("backup"), has("cert") || has("invite"), commands
+	d.files, d.archive, d.certs, d.commands = s.files, s.archive && (has("backup") || fault == "archive"), has("cert") || has("invite"), commands
 	last := strings.Fields("rollback snapshot-remove backup-restore clone create import init undelete rename remove")
 	d.Shuffle(len(commands), func(i, j int) { commands[i], commands[j] = commands[j], commands[i] })
 	slices.SortStableFunc(commands, func(a, b string) int { return slices.Index(last, a) - slices.Index(last, b) })
@@ -143,6 +146,20 @@ func (m *meetings) wantNoGaps(t *testing.T) {
 	for _, path := range slices.Sorted(maps.Keys(played)) {
 		if !m.worked[path] {
 			t.Errorf("`blockrepl %s` has never succeeded", path)
+		}
+	}
+}
+
+// Bug: a seed without a backup command had no archive, so the fault of the archive was left out.
+func TestPlansOfPairsHaveTheirFaultAndCommands(t *testing.T) {
+	pairs := profile{name: "pairs", cluster: everyPair}
+	for seed := range pairSeeds() {
+		fault, commands := pairsOf(seed)
+		p := pairs.draw(seed)
+		for _, name := range append(commands, fault) {
+			if !slices.ContainsFunc(p.actions, func(a action) bool { return a.do == name }) {
+				t.Errorf("seed %d lacks %s", seed, name)
+			}
 		}
 	}
 }

@@ -60,10 +60,10 @@ type trial struct {
 	busy     map[*machine]bool // a fault owns it
 	squeezed map[*machine]bool // it has lacked space since the last calm
 	active   []*strike
-	watching map[*[]string]bool // the faults that each running command has met
-	unsure   bool               // the outcome of a command since the last calm is unknown
-	troubled bool               // a fault has struck since the last calm
-	hurry    chan struct{}      // closed while clients write fast
+	watching []*watch      // the commands that run, or have ended since the last fault began
+	unsure   bool          // the outcome of a command since the last calm is unknown
+	troubled bool          // a fault has struck since the last calm
+	hurry    chan struct{} // closed while clients write fast
 	hurries  int
 }
 
@@ -122,7 +122,7 @@ func play(test *testing.T, p *plan, met *meetings) {
 		return
 	}
 	t := &trial{servers: p.servers, doors: p.doors, drives: p.drives, large: p.large, balances: p.balance, certs: p.certs, mib: p.mib, met: met, draining: map[string]*fact{}, busy: map[*machine]bool{},
-		cordons: map[string]*fact{}, revoked: map[string]*fact{}, oldest: map[string]string{}, squeezed: map[*machine]bool{}, watching: map[*[]string]bool{}}
+		cordons: map[string]*fact{}, revoked: map[string]*fact{}, oldest: map[string]string{}, squeezed: map[*machine]bool{}}
 	dir := test.TempDir()
 	if p.files {
 		t.root = dir
@@ -283,7 +283,10 @@ func (t *trial) strike(k kind, s *scene) {
 		t.judged.Store(false)
 		t.strange.Store(true)
 	}
-	t.with(func() { t.troubled = t.troubled || !slices.Contains(silentFaults, s.do) })
+	t.with(func() {
+		t.troubled = t.troubled || !slices.Contains(silentFaults, s.do)
+		t.watching = slices.DeleteFunc(t.watching, func(w *watch) bool { return w.ended })
+	})
 	undo := k.fault(t, s)
 	if undo == nil {
 		t.tracef("skipped")
@@ -293,8 +296,11 @@ func (t *trial) strike(k kind, s *scene) {
 	this, calming := &strike{s.do, s.m}, t.calming
 	t.with(func() {
 		t.active = append(t.active, this)
-		for faults := range t.watching {
-			*faults = append(*faults, s.do)
+		if len(t.typing) == 0 { // the fault has waited for all commands before it struck
+			t.watching = nil
+		}
+		for _, w := range t.watching { // also one that the fault has already ended
+			t.met.meet(w, s.do)
 		}
 	})
 	t.met.struck(s.do)
