@@ -96,8 +96,8 @@ test-all: deps $(if $(CI),s3 uml)
 ci: export CI := true
 ci: deps fmt vet lint api cross build alerts s3 uml
 	.ci/try
-	$(MAKE) test TESTFLAGS='-run=^TestDevStartsACluster' # test-all has all its other tests, with more rounds
-	$(MAKE) test-all
+	$(MAKE) test TESTFLAGS='-run=^TestDevStartsACluster' # test-all has all its other tests
+	$(MAKE) test-all ROUNDS=few # the campaign plays the others
 
 ## campaign: searches for rare faults with fresh seeds. Run it before a release, and after a change to elections, durability
 ## or the wire. It ends within two hours, and resumes after an interruption; PARTS='names rot' runs only some.

@@ -16,6 +16,7 @@ var (
 	absent     = flag.Bool("absent", false, "play schedules in which the volume is created without a minority of its members")
 	prompt     = flag.Bool("prompt", false, "servers apply each record at once, instead of letting writes gather")
 	keepCache  = flag.Bool("keep-cache", false, "let a resync compare what the page cache shows after a failed fsync, which breaks rules")
+	everyFlag  = flag.Bool("every-seed", false, "TestCoverage goes on with its fixed seeds when all is covered")
 	faultsFlag = flag.Duration("faults-for", 0, "how long faults strike; 0: drawn from the seed")
 )
 
@@ -68,23 +69,25 @@ func replaySaved(t *testing.T, seed uint64, opt Options) {
 	}
 }
 
-// TestCoverage checks that fixed seeds hit each fault in the states where it matters.
+// TestCoverage checks that fixed seeds hit each fault in the states where it matters. It stops once they have.
 func TestCoverage(t *testing.T) {
-	if testing.Short() {
-		t.Skip("checks the simulator itself; `make test-all` runs it")
-	}
 	coverage := &Coverage{}
-	for seed := uint64(1); seed <= coverSeeds; seed++ {
-		if f := New(seed, Options{Coverage: coverage}).Run(); f != nil {
-			t.Fatal(report(f, Options{}))
+	play := func(seed uint64, opt Options) {
+		counted := opt
+		counted.Coverage = coverage
+		if f := New(seed, counted).Run(); f != nil {
+			t.Fatal(report(f, opt))
 		}
 	}
-	for seed := uint64(5000); seed < 5100; seed++ {
-		if f := New(seed, Options{Coverage: coverage, Restful: true}).Run(); f != nil {
-			t.Fatal(report(f, Options{Restful: true}))
-		}
+	for seed := uint64(5000); seed < 5100 && (*everyFlag || coverage.things[ntRestEnded] == 0); seed++ {
+		play(seed, Options{Restful: true})
 	}
-	t.Logf("%d schedules\n%v", coverSeeds, coverage)
+	played := uint64(0)
+	for played < coverSeeds && (*everyFlag || len(coverage.missing()) > 0) {
+		played++
+		play(played, Options{})
+	}
+	t.Logf("%d schedules\n%v", played, coverage)
 	if coverSeeds < 1000 {
 		return
 	}

@@ -20,7 +20,7 @@ type profile struct {
 var profiles = []profile{
 	{name: "all", quick: 2, cluster: anyCluster, motifs: []func(*dealer){underFault, underFault, hitMidway, hitMidway, twoAtOnce, twoFaults, oneCommand, lastingFault, lostMember, rotting, movingDisk, missedMove, soleFault, lastGoodCopy, slowedPair, cutOffMidway, overridden, struckAgain}},
 	{name: "pairs", cluster: everyPair},
-	{name: "writers", quick: 60, cluster: contestedVolume},
+	{name: "writers", quick: undecidedLeast, cluster: contestedVolume},
 	{name: "commands", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 0).slow().create("3", "3") },
 		faults: "isolate freeze crash", motifs: []func(*dealer){cutOffMidway, cutOffMidway, cutOffMidway, hitMidway, twoAtOnce, overridden}},
 	{name: "space", quick: 1, cluster: func(d *dealer) { d.size(3, 0, 0).create("3") }, commands: "snapshot hold", faults: "shrink fill", motifs: []func(*dealer){soleFault, soleFault, underFault}},

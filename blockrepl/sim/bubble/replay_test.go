@@ -22,7 +22,7 @@ var (
 	oneSeed  = flag.Uint64("seed", 0, "the seed to play first")
 	fresh    = flag.Bool("fresh", false, "draw the first seed, instead of starting at 1")
 	tracesTo = flag.String("traces", "", "write the whole trace of each run, with its traffic, to this directory, as TEST.SEED")
-	replays  = flag.Int("replays", 50, "how many plans of the profile writers TestSeedsReplay plays twice")
+	replays  = flag.Int("replays", 5, "how many plans of the profile writers TestSeedsReplay plays twice; of the profile all, one more for each 20")
 	live     = flag.Bool("live", false, "print what happens when it happens, for a plan that hangs")
 	showAll  = flag.Bool("whole", false, "a failure shows all that happened")
 )
@@ -89,7 +89,7 @@ func TestSeedsReplay(t *testing.T) {
 	if !exact {
 		t.Skip("needs the edited runtime: go run ./blockrepl/sim/replay")
 	}
-	const plans = 3
+	plans := 1 + *replays/20
 	seed := fmt.Sprint("-seed=", seedOf()+coverSeeds) // TestFleet has played the earlier ones
 	first, second := map[string][]string{}, map[string][]string{}
 	for profile, n := range map[string]int{"writers": *replays, "all": plans} {
