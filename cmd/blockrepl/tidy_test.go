@@ -168,7 +168,7 @@ func TestTidyPackages(t *testing.T) {
 			t.Errorf("%s has no package comment", name)
 		}
 		allowed, ok := layerOf(name)
-		if !ok {
+		if !ok && len(p.GoFiles) > 0 {
 			t.Errorf("%s has no place in the house plan: add it to layers, with its reason", name)
 		}
 		for _, imported := range p.Imports {

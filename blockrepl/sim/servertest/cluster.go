@@ -1,5 +1,8 @@
 // Package servertest runs a cluster of real servers in one process, for the tests of the packages that use a
 // server or that a server uses. It sees a server only through its exported methods and its admin API.
+//
+// If a package that the server imports also has internal tests, those that use this one belong in its subdirectory
+// onservers. Otherwise go test compiles everything between it and the server once more.
 package servertest
 
 import (
