@@ -27,7 +27,7 @@ const (
 	// silenceMin is the minimum of Opener.Silence.
 	silenceMin = 10 * time.Millisecond
 	// checkEvery is the longest interval between checks for a silent server.
-	checkEvery = 250 * time.Millisecond
+	checkEvery = 125 * time.Millisecond
 )
 
 // session is an open disk across reconnects. Its run goroutine ends on close or a final error; it starts two

@@ -22,6 +22,9 @@ const (
 	silenceFirst = 250 * time.Millisecond
 	silenceAgain = 2 * time.Second
 	silenceMost  = 30 * time.Second
+	// silenceSlow replaces silenceFirst for silenceMost after a needless probe, or a slow server would be probed for
+	// each request.
+	silenceSlow = time.Second
 	// silenceHere is how long a probe may go unanswered before the other servers are probed.
 	silenceHere = 500 * time.Millisecond
 	// silenceGrace is the extra time that the current server gets after another has answered. When a missing
@@ -36,16 +39,21 @@ const (
 // silence decides when to probe a server that answers no requests. It has no clock and no I/O. The zero value
 // is ready.
 type silence struct {
-	ask   time.Time // time of the next probe; zero if no request is pending
-	asked int       // probes since the last reply to a request
+	ask       time.Time // time of the next probe; zero if no request is pending
+	asked     int       // probes since the last reply to a request
+	slowUntil time.Time // until when the server counts as slow
 }
 
 // look reports whether to probe now, given whether requests are pending and whether any was answered since
 // the last call.
 func (s *silence) look(now time.Time, wait, answered bool) (ask bool) {
 	switch {
+	case (!wait || answered) && s.asked > 0:
+		*s = silence{slowUntil: now.Add(silenceMost)}
 	case !wait || answered:
-		*s = silence{}
+		s.ask = time.Time{}
+	case s.ask.IsZero() && now.Before(s.slowUntil):
+		s.ask = now.Add(silenceSlow)
 	case s.ask.IsZero():
 		s.ask = now.Add(silenceFirst)
 	case !now.Before(s.ask):
@@ -89,6 +97,7 @@ type Lookout struct {
 	// the client before a new master is elected, which follows soon if the current server hangs.
 	Token uint64
 
+	at      Addr // the server that silence concerns
 	silence silence
 	answers int64
 	// State of the running probe; nil if there is none.
@@ -105,6 +114,9 @@ func (l *Lookout) Answered() <-chan struct{} { return l.answered }
 // returns another server to switch to if that server serves the volume while at does not, or if it accepts
 // this client while at does not even greet new connections.
 func (l *Lookout) Look(now time.Time, at Addr, waits bool, answers int64) (next Addr) {
+	if at != l.at {
+		l.at, l.silence = at, silence{}
+	}
 	answered := answers != l.answers
 	l.answers = answers
 	ask := l.silence.look(now, waits, answered)

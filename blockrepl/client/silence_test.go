@@ -13,13 +13,14 @@ func TestSilentServerIsProbedWithBackoff(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
 		wait     bool
-		answered time.Duration // every; 0: never
-		want     []time.Duration // seconds after silenceFirst
+		answered time.Duration   // every; 0: never
+		want     []time.Duration // milliseconds after silenceFirst
 	}{
 		{"idle", false, 0, nil},
-		{"slow, but answers", true, 2 * look, nil},
-		{"silent", true, 0, []time.Duration{0, 2, 6, 14, 30, 60, 90}},
-		{"answers every ten seconds", true, 10 * time.Second, []time.Duration{0, 2, 6, 10, 12, 16, 20, 22, 26}},
+		{"answers often", true, 2 * look, nil},
+		{"slow, but answers", true, 750 * time.Millisecond, []time.Duration{0, 30750, 61500}},
+		{"silent", true, 0, []time.Duration{0, 2000, 6000, 14000, 30000, 60000, 90000}},
+		{"answers every ten seconds", true, 10 * time.Second, []time.Duration{0, 2000, 6000, 10750, 12750, 16750, 20750, 22750, 26750}},
 	} {
 		var s silence
 		var got []time.Duration
@@ -29,13 +30,13 @@ func TestSilentServerIsProbedWithBackoff(t *testing.T) {
 			}
 		}
 		for i, at := range got {
-			if i >= len(tt.want) || at < tt.want[i]*time.Second || at > tt.want[i]*time.Second+2*look {
-				t.Errorf("%s: asked after %v, want about %v seconds", tt.name, got, tt.want)
+			if i >= len(tt.want) || at < tt.want[i]*time.Millisecond || at > tt.want[i]*time.Millisecond+2*look {
+				t.Errorf("%s: asked after %v, want about %d ms", tt.name, got, tt.want)
 				break
 			}
 		}
 		if len(got) < len(tt.want) {
-			t.Errorf("%s: asked after %v only, want about %v seconds", tt.name, got, tt.want)
+			t.Errorf("%s: asked after %v only, want about %d ms", tt.name, got, tt.want)
 		}
 	}
 }
