@@ -34,7 +34,7 @@
 //	open.go, reopen.go, image.go         opening a volume and its image; sums.go and past.go open the rest
 //	conn*.go                             client connections and reads
 //	state.go                             State: the loop's position, as other goroutines see it
-//	sweep.go, missing.go, full.go        timeouts, deleted files and full disks; lull.go makes the sweep rarer
+//	sweep.go, missing.go, full.go        timeouts, deleted files and full disks; lull.go slows the sweep of resting volumes
 //	command.go, resize.go, verify.go     the operator's commands; also init.go and rollback.go
 //	status.go, reporter.go               reports to the operator
 //	pipeline.go, messages.go, pace.go    a write's way to the disks and to the peers, and its pace

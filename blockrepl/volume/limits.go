@@ -38,8 +38,8 @@ const (
 	clashApart = time.Second
 	// sweepEvery is the interval of the sweep.
 	sweepEvery = time.Second
-	// sweptAtRest is how many resting volumes a server sweeps in each interval, on average. A sweep takes about 50 µs,
-	// most of it to look for the image's file.
+	// sweptAtRest is how many resting volumes a server sweeps in each interval on average, within
+	// jobs.LullPauseMax. A sweep takes about 50 µs, most of it to look for the image's file.
 	sweptAtRest = 20
 	// commandTimeout bounds a command of the operator.
 	commandTimeout = 60 * time.Second

@@ -38,7 +38,6 @@ func (v *Volume) runLoop() {
 		if v.in.drained() {
 			return
 		}
-		v.setAwake(!v.rep.Resting())
 		if v.rep.Resting() {
 			timer.Stop()
 			armed = 0
@@ -162,6 +161,7 @@ func (v *Volume) step(now replica.Time, ev replica.Event) {
 
 // endBatch publishes the new state, then executes the effects.
 func (v *Volume) endBatch() {
+	v.setAwake(!v.rep.Resting()) // before the journal can block the loop
 	v.publish()
 	if v.published.updateCircle(v.rep) {
 		v.host.Links.Reconsider(peerAdapter{v})

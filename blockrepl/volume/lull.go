@@ -21,7 +21,21 @@ func (h *Host) stride() int {
 	return 1 + max(0, len(h.All())-1)/cmp.Or(h.SweptAtRest, sweptAtRest)
 }
 
-// setAwake notes that the volume has work, or has none. Only its loop calls it.
+// dozes reports whether the next sweep may come late: the volume rests among many, and no work waits for a retry.
+func (v *Volume) dozes() bool {
+	return v.host.stride() > 1 && !v.awake.Load() && v.file.missing.Load() == nil && v.PendingRollback() == nil && !v.Scrubber.HasChores()
+}
+
+// SweepSoon sweeps the volumes that doze, so that they apply a new setting.
+func (h *Host) SweepSoon() {
+	for _, v := range h.All() {
+		if v.dozes() {
+			clock.Signal(v.woken)
+		}
+	}
+}
+
+// setAwake records whether the volume is awake. Only its loop calls it.
 func (v *Volume) setAwake(awake bool) {
 	if v.awake.Load() == awake {
 		return
@@ -33,7 +47,9 @@ func (v *Volume) setAwake(awake bool) {
 	if awake {
 		h.awake.n++
 		h.Jobs.Lull(1)
-		clock.Signal(v.woken)
+		if h.stride() > 1 {
+			clock.Signal(v.woken)
+		}
 		return
 	}
 	h.awake.n--

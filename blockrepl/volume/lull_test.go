@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 )
 
-// Writes are admitted by the last check of the free space, so that check must not doze beside them.
+// Writes are admitted by the last check of the free space, so that check must not doze while clients write.
 func TestSpaceIsCheckedLessOftenOnlyWhileAllVolumesRest(t *testing.T) {
 	twoVolumes := func(o *server.Options) {
 		second := o.Volumes[0]

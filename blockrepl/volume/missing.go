@@ -72,7 +72,7 @@ func (h *Host) AwaitSaves() {
 	ctx, cancel := context.WithTimeout(context.Background(), saveWaitMax)
 	defer cancel()
 	for _, v := range h.All() {
-		if v.file.saving.Load() {
+		if v.file.saving.Load() || ctx.Err() == nil && v.dozes() && v.astray() != "" { // its sweep may not have noticed yet
 			v.logr.Warn("the stop waits until the deleted image is saved")
 			v.keepImageAtStop(ctx)
 		}

@@ -111,8 +111,9 @@ func (h *Host) Start(ctx context.Context) error {
 	h.Data.HighWater.Watch(marks.Wake)
 	var check *jobs.Job
 	check = h.lasting.Add(jobs.Kind{Name: "watch space", Routine: true, Every: space.Every}, func(context.Context) error {
-		h.Space.Check()
-		check.Doze()
+		if ample := h.Space.Check(); ample {
+			check.Doze()
+		}
 		return nil
 	})
 	check.Wake() // the shares that were computed during the start did not count all volumes

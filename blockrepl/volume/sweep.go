@@ -22,27 +22,27 @@ func (v *Volume) runSweep(ctx context.Context) {
 	t := time.NewTimer(sweepEvery)
 	defer t.Stop()
 	for {
-		every, woken := sweepEvery, chan struct{}(nil)
-		if stride := v.host.stride(); stride > 1 && !v.awake.Load() && v.file.missing.Load() == nil {
-			every, woken = jobs.Lengthen(sweepEvery, stride), v.woken
+		every := sweepEvery
+		if v.dozes() {
+			every = jobs.Lengthen(sweepEvery, v.host.stride())
 		}
 		t.Reset(clock.UntilBeat(v.host.Clock().Sub(v.host.Began), every))
 		select {
 		case <-ctx.Done():
 			return
-		case <-woken:
 		case <-t.C:
-			v.clients.sweep(v.host.Clock())
-			v.clients.detectClash()
-			v.reporter.flushLog()
-			v.reporter.emitStall()
-			v.timeline.Sweep()
-			v.travels.Sweep()
-			v.sweepArchiver()
-			v.Scrubber.Tick()
-			if v.Image != nil && v.host.hasRealFiles() {
-				v.file.job.Offer(0, nil)
-			}
+		case <-v.woken:
+		}
+		v.clients.sweep(v.host.Clock())
+		v.clients.detectClash()
+		v.reporter.flushLog()
+		v.reporter.emitStall()
+		v.timeline.Sweep()
+		v.travels.Sweep()
+		v.sweepArchiver()
+		v.Scrubber.Tick()
+		if v.Image != nil && v.host.hasRealFiles() {
+			v.file.job.Offer(0, nil)
 		}
 	}
 }

@@ -116,7 +116,7 @@ type Volume struct {
 	rollbackStall atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
 
 	awake    atomic.Bool   // the loop runs, and the volume does not rest
-	woken    chan struct{} // capacity 1: a rest has ended
+	woken    chan struct{} // capacity 1: the sweep must stop dozing
 	jobs     *jobs.Runner  // has all goroutines but the loop
 	created  chan struct{} // closed by the loop once the volume exists and its size is known
 	loopDone chan struct{}

@@ -25,7 +25,7 @@ func (s *shared) Lull(factor int) {
 	s.dozing = nil
 }
 
-// InLull returns the length that a pause of d has now.
+// InLull returns d, lengthened if a lull is in effect.
 func (s *shared) InLull(d time.Duration) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -102,9 +102,9 @@ type Healer struct {
 	saveAt                                     time.Duration // when running absences are next saved; owned by keepFile
 
 	// Owned by look.
-	requested bool          // the arbiter holds a SlotRequest of this server
-	roundAt   time.Duration // when the next round is due
-	leads     int           // volumes at the last round
+	requested              bool          // the arbiter holds a SlotRequest of this server
+	roundEnded, roundPause time.Duration // of the last round
+	leads                  int           // volumes at the last round
 
 	mu        sync.Mutex // guards the fields below and all they point to; never held while blocking
 	settings  Settings
@@ -204,12 +204,21 @@ func (h *Healer) addJobs() {
 func (h *Healer) look(ctx context.Context) error {
 	h.watchLinks()
 	leads := len(h.leading())
-	if h.beginRound() || leads != h.leads || h.Monotonic() >= h.roundAt {
-		pause := h.round(ctx)
-		h.roundAt, h.leads = h.Monotonic()+pause, leads
+	if h.beginRound() || leads != h.leads || h.untilRound() <= 0 {
+		h.roundPause = h.round(ctx)
+		h.roundEnded, h.leads = h.Monotonic(), leads
 	}
-	h.looker.WakeIn(h.roundAt - h.Monotonic())
+	h.looker.WakeIn(h.untilRound())
 	return nil
+}
+
+// untilRound returns the time until the next round. A lull lengthens only the pause of a healer with nothing to do.
+func (h *Healer) untilRound() time.Duration {
+	pause := h.roundPause
+	if pause >= restTimeouts*h.PeerTimeout {
+		pause = h.Jobs.InLull(pause)
+	}
+	return h.roundEnded + pause - h.Monotonic()
 }
 
 // Overcommit returns the present Settings.Overcommit.
@@ -292,7 +301,7 @@ func observe(ctx context.Context, volumes []Volume) []observed {
 }
 
 func (h *Healer) pauseLocked(volumes []observed) time.Duration {
-	pause := h.Jobs.InLull(restTimeouts * h.PeerTimeout)
+	pause := restTimeouts * h.PeerTimeout
 	if len(h.evicted)+len(h.absent) > 0 || slices.ContainsFunc(volumes, func(o observed) bool { return h.stored.Draining || o.status.State != health.Healthy }) {
 		pause = h.PeerTimeout
 	}

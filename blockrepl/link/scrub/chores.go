@@ -15,8 +15,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume's sweep, once a second. Does: starts whatever background work is due. Goes to: pass.go, mend.go,
-// the event log and the master.
+// Comes from: the volume's sweep. Does: starts whatever background work is due. Goes to: pass.go, mend.go, the
+// event log and the master.
 
 // chores is the state of the background work.
 type chores struct {
@@ -118,6 +118,14 @@ func (s *Scrubber) Tick() {
 	if schedule := s.scheduleLocked(p, now); schedule.Due() {
 		s.scrubbing.Offer(schedule.Urgency(), nil)
 	}
+}
+
+// HasChores reports whether a repair or a save waits for a Tick.
+func (s *Scrubber) HasChores() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	st := &s.state
+	return s.dirty || s.unsaved || len(st.Lost)+len(st.Waiting)+len(st.Dispute.extents()) > 0
 }
 
 // saveAgain repeats a save that has failed. That cannot wait for the end of a resync, which saves the origin of its

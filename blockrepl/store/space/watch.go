@@ -57,8 +57,9 @@ type Watch struct {
 	total     atomic.Int64 // the size of that file system
 }
 
-// Check notifies the volumes whose available space has changed. The server calls it at intervals of Every.
-func (w *Watch) Check() {
+// Check notifies the volumes whose available space has changed, and reports whether no file system is low. The
+// server calls it at intervals of Every, or less often while there is ample space and all volumes rest.
+func (w *Watch) Check() (ample bool) {
 	w.mu.Lock()
 	accounts := slices.Clone(w.accounts)
 	w.checks++
@@ -89,7 +90,9 @@ func (w *Watch) Check() {
 		w.imageNeed.Store(seen.reserve[own.ID])
 		w.total.Store(own.Total)
 	}
-	w.releases.start(w.low(seen), w.checks, w.release)
+	low := w.low(seen)
+	w.releases.start(low, w.checks, w.release)
+	return len(low) == 0
 }
 
 // JournalDisk describes the journal's file system for package reclaim.

@@ -124,7 +124,7 @@ func (s *Switch) start() {
 	}
 }
 
-// Tick must be called about once a second. It does not block.
+// Tick is for the volume's sweep. It does not block.
 func (s *Switch) Tick() {
 	if !s.started {
 		s.started = true

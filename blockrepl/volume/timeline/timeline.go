@@ -127,8 +127,8 @@ func New(v Volume, o Options) *Timeline {
 	return t
 }
 
-// Sweep takes and ages snapshots, closes idle views and drives a pending rollback. The volume calls it about
-// once a second. It never blocks on a disk.
+// Sweep takes and ages snapshots, closes idle views and drives a pending rollback. The volume's sweep calls
+// it. It never blocks on a disk.
 func (t *Timeline) Sweep() {
 	t.autoSnapshot()
 	t.sweepSchedule()

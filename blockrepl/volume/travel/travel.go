@@ -181,7 +181,7 @@ func (k *Courier) survey(ctx context.Context) error {
 	return nil
 }
 
-// Sweep notices a snapshot that was dropped, and closes idle ones. The volume calls it about once a second.
+// Sweep notices a snapshot that was dropped, and closes idle ones. The volume's sweep calls it.
 func (k *Courier) Sweep() {
 	k.open.closeIdle(openFor)
 	if k.o.Store != nil && k.resting.Load() && k.o.Store.Lacks() {

@@ -204,6 +204,7 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 	}
 	if service := r.server.Host().Archiving; next.archive != service.Options() {
 		service.Use(next.archive)
+		r.server.Host().SweepSoon()
 		changed = append(changed, "archive")
 	}
 	now.Archive = next.Archive

@@ -2,7 +2,7 @@
 // for it again. The package is pure. Times are measured since boot.
 //
 //	Behind       it is away, resyncing or far behind; writes do not wait for it
-//	OnProbation  it keeps up over its current link, and must do so for a while
+//	OnProbation  it keeps up over its current link, and after a penalty must do so for a while
 //	Awaited      writes wait for it; it is proposed once it holds every committed record
 package probation
 
@@ -65,7 +65,7 @@ type Seen struct {
 	Last, Committed  record.Seq // of the master
 }
 
-// Lasts returns the length of the next probation.
+// Lasts returns the waiting period of the next probation.
 func (a *Account) Lasts(timeout time.Duration) time.Duration { return max(a.term, timeout/Parts) }
 
 // AwaitsBeat reports whether the probation needs a heartbeat that is later than the one sent at beat.
@@ -154,8 +154,9 @@ func (a *Account) Lags(d, timeout time.Duration) { a.late += max(0, d-timeout/la
 // during the probation, since it may have promised another epoch after earlier ones. Its image must also be
 // applying committed records.
 //
-// A server without a penalty does not wait if it lacks nothing. It also passes as soon as it stores one record numbered
-// during the probation. Until clients wait for it they may write faster than its link, and it would fall behind again.
+// A server without a penalty skips the waiting period if it has every record. It also passes as soon as it stores one
+// record numbered during the probation. Until clients wait for it they may write faster than its link, and it would
+// fall behind again.
 func (a *Account) Passed(s *Seen) bool {
 	clean := a.term == 0 && !a.KeptOut
 	if a.At == Awaited || clean && s.Durable > a.first {
