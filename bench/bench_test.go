@@ -89,14 +89,14 @@ func TestAimsRepeatNoFigureOfTheNeighbours(t *testing.T) {
 	}
 }
 
-func TestPublishingKeepsOnlyOtherPartsOfTheSameMachine(t *testing.T) {
+func TestPublishingKeepsOtherPartsAndNamesTheirMachines(t *testing.T) {
 	root := t.TempDir()
 	check(os.Mkdir(root+"/bench", 0o755))
 	check(os.Mkdir(root+"/docs", 0o755))
 	(&result{Version: resultVersion}).write(root + "/" + publishedFile)
 	check(os.WriteFile(root+"/README.md", []byte("makes <!-- bench:headline -->0<!-- /bench --> writes"), 0o644))
 	check(os.WriteFile(root+"/bench/README.md", nil, 0o644))
-	check(os.WriteFile(root+"/docs/performance.md", []byte("<!-- bench:aims --><!-- /bench --> and <!-- bench:postgres --><!-- /bench -->"), 0o644))
+	check(os.WriteFile(root+"/docs/performance.md", []byte("<!-- bench:machine --><!-- /bench --><!-- bench:aims --><!-- /bench --> and <!-- bench:postgres --><!-- /bench -->"), 0o644))
 	paths := []sample{
 		{"paths", writeDeep.name, atMaster, figures{iops: 25349}},
 		{"paths", writeDeep.name, withoutTLS, figures{iops: 800}},
@@ -113,7 +113,7 @@ func TestPublishingKeepsOnlyOtherPartsOfTheSameMachine(t *testing.T) {
 		{"one", "paths", paths, []string{"makes <!-- bench:headline -->25,300<!-- /bench --> writes", "≥ 0.85 × floor | 0.8 | missed", "Not measured"}},
 		{"one", "postgres", postgres(400), []string{"25,300", "| 400 | | 0.25 |"}},
 		{"one", "", postgres(500), []string{"25,300", "| 400 |"}}, // the part has failed
-		{"two", "postgres", postgres(200), []string{"thousands of", "| 200 | | 0.50 |"}},
+		{"two", "postgres", postgres(200), []string{"25,300", "| 200 | | 0.50 |", "The machine: one.", "postgres are from a run, on another machine: two."}},
 	} {
 		(&result{Machine: step.machine, Runs: map[string]string{step.passed: "a run"}, Samples: step.samples}).publish(root)
 		got := strings.Join(strings.Fields(readFile(root+"/README.md")+readFile(root+"/docs/performance.md")), " ")
