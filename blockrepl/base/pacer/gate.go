@@ -11,7 +11,7 @@ import (
 // nil Gate admits everything at once.
 type Gate struct {
 	v    *Volume
-	load load
+	load *load // shared by the stages of one copier
 
 	mu      sync.Mutex
 	turns   turns           // decides for clients
@@ -24,6 +24,10 @@ type Pass struct {
 	g *Gate
 	ticket
 }
+
+// Stage returns a gate for another stage of the same copier. It has its own window and rests, but the two do not count
+// each other as rivals.
+func (g *Gate) Stage() *Gate { return &Gate{v: g.v, load: g.load, duty: new(duty)} }
 
 // SetRank changes the rank of a copier.
 func (g *Gate) SetRank(rank Rank) {
@@ -81,12 +85,12 @@ func (g *Gate) tryLocked(cost int64) (p Pass, wait time.Duration) {
 	if g.duty == nil && t.unhindered(cost) {
 		return Pass{g, t.start(cost)}, 0
 	}
-	now, n := g.v.neighbours(&g.load)
+	now, n := g.v.neighbours(g.load)
 	if g.duty != nil {
 		if again := g.duty.admit(now, cost, n); again != 0 {
 			return Pass{}, again - now
 		}
-		g.v.works(&g.load, 0)
+		g.v.works(g.load, 0)
 		return Pass{g, g.duty.start(now, cost, n)}, 0
 	}
 	between := t.spent == 0
@@ -95,7 +99,7 @@ func (g *Gate) tryLocked(cost int64) (p Pass, wait time.Duration) {
 	}
 	if between && t.spent != 0 { // other gates need to know now, before the journal shows it
 		g.v.s.mu.Lock()
-		g.v.s.crowd.saw(g.v.s.clock(), &g.load, windowMin)
+		g.v.s.crowd.saw(g.v.s.clock(), g.load, windowMin)
 		g.v.s.mu.Unlock()
 	}
 	return Pass{g, t.start(cost)}, 0
@@ -113,12 +117,12 @@ func (p Pass) Leave() {
 		g.turns.done(0, p.ticket, Neighbours{})
 		return
 	}
-	now, n := g.v.neighbours(&g.load)
+	now, n := g.v.neighbours(g.load)
 	if g.duty == nil {
 		g.turns.done(now, p.ticket, n)
 	} else {
 		g.duty.done(now, p.ticket, n)
-		g.v.works(&g.load, g.duty.owed)
+		g.v.works(g.load, g.duty.owed)
 	}
 	if g.turns.spent == 0 {
 		g.wakeLocked()
@@ -165,12 +169,12 @@ func (g *Gate) Serve(ctx context.Context, n int64, work func() error) error {
 	if !g.Crowded() {
 		return g.Do(ctx, n, work)
 	}
-	g.v.works(&g.load, 0)
+	g.v.works(g.load, 0)
 	return work()
 }
 
 // Served notes this server's part of a step that a peer drives and that must not wait, since later ones may wait for it.
-func (g *Gate) Served() { g.v.works(&g.load, 0) }
+func (g *Gate) Served() { g.v.works(g.load, 0) }
 
 // Rest waits until the next step could start, or ctx ends.
 func (g *Gate) Rest(ctx context.Context) {
@@ -190,7 +194,7 @@ func (g *Gate) part(n, parts int64) int64 {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	_, beside := g.v.neighbours(&g.load)
+	_, beside := g.v.neighbours(g.load)
 	if limit := g.duty.limit(beside); limit > 0 {
 		return min(n, limit/parts)
 	}
@@ -202,6 +206,6 @@ func (g *Gate) Crowded() bool {
 	if g == nil {
 		return false
 	}
-	_, n := g.v.neighbours(&g.load)
+	_, n := g.v.neighbours(g.load)
 	return n.Writes > 0
 }

@@ -42,6 +42,17 @@ func TestMembersLearnOfQuietVolumesOnOtherServers(t *testing.T) {
 	})
 }
 
+func TestStagesOfOneCopierAreNoRivals(t *testing.T) {
+	v := newServer().NewVolume(nil)
+	v.Refill.Served()
+	if _, n := v.neighbours(v.Refill.Stage().load); n.equals != 0 {
+		t.Errorf("a stage has %d rivals", n.equals)
+	}
+	if _, n := v.neighbours(v.NewGate(Restore).load); n.equals != 1 {
+		t.Errorf("another copier has %d rivals, want 1", n.equals)
+	}
+}
+
 // The bubble fails the test if any request waits for ever.
 func TestEveryRequestPassesOrIsCancelled(t *testing.T) {
 	seed := seeds.Next(t)

@@ -57,8 +57,8 @@ type heard struct {
 // It may be nil.
 func (s *Server) NewVolume(report func(Neighbours)) *Volume {
 	v := &Volume{s: s, report: report, heard: map[record.ServerID]heard{}}
-	v.Clients.v, v.Refill.v = v, v
-	v.Refill.duty, v.Refill.load.rank = new(duty), Restore
+	v.Clients.v, v.Clients.load = v, new(load)
+	v.Refill.v, v.Refill.load, v.Refill.duty = v, &load{rank: Restore}, new(duty)
 	return v
 }
 
@@ -68,7 +68,7 @@ func (v *Volume) NewGate(rank Rank) *Gate {
 	if v == nil {
 		return nil
 	}
-	return &Gate{v: v, load: load{rank: rank}, duty: new(duty)}
+	return &Gate{v: v, load: &load{rank: rank}, duty: new(duty)}
 }
 
 // Logged notes a batch for the journal, on a master or a slave. committed is the volume's commit number. refill is
@@ -86,13 +86,13 @@ func (v *Volume) Logged(recs []*record.Record, committed record.Seq, refill bool
 	switch {
 	case n == 0:
 	case refill:
-		v.works(&v.Refill.load, 0)
+		v.works(v.Refill.load, 0)
 	default:
 		// The earlier records that are in flight probably resemble these.
 		if last := recs[len(recs)-1].Seq; last > committed {
 			cost = max(cost, cost/n*int64(min(last-committed, quietMax)))
 		}
-		v.note(&v.Clients.load, func(now time.Duration) bool { return v.s.crowd.logged(now, &v.Clients.load, cost) })
+		v.note(v.Clients.load, func(now time.Duration) bool { return v.s.crowd.logged(now, v.Clients.load, cost) })
 	}
 }
 
@@ -117,7 +117,7 @@ func (v *Volume) note(l *load, update func(now time.Duration) (busy bool)) {
 	}
 	if n.Writes > 0 {
 		v.reportAt = now + reportEvery
-		n.Own = s.crowd.beside(now, &v.Clients.load).Writes == 0
+		n.Own = s.crowd.beside(now, v.Clients.load).Writes == 0
 	}
 	s.mu.Unlock()
 	if n.Writes > 0 {

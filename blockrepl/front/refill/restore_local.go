@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
-	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -234,7 +233,7 @@ func (j *Job) resumption(servers []record.ServerID, found map[record.ServerID]dr
 
 // feedAll replays the archive, and returns the servers whose drafts are whole then.
 func (r *restore) feedAll(ctx context.Context, f *feed) ([]record.ServerID, error) {
-	r.plan.Gate = r.v.Share.NewGate(pacer.Restore)
+	r.plan.Gate = r.v.Share.Refill.Stage()
 	noted := time.Now()
 	err := r.read(ctx, &restored{put: f.put, size: r.report.VolumeBytes}, func() {
 		if time.Since(noted) >= noteEveryMin {
