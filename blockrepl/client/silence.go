@@ -41,6 +41,7 @@ const (
 type silence struct {
 	ask       time.Time // time of the next probe; zero if no request is pending
 	asked     int       // probes since the last reply to a request
+	served    bool      // the first wait is over; it may have been for the kernel to resend
 	slowUntil time.Time // until when the server counts as slow
 }
 
@@ -48,10 +49,11 @@ type silence struct {
 // the last call.
 func (s *silence) look(now time.Time, wait, answered bool) (ask bool) {
 	switch {
-	case (!wait || answered) && s.asked > 0:
-		*s = silence{slowUntil: now.Add(silenceMost)}
 	case !wait || answered:
-		s.ask = time.Time{}
+		if s.asked > 0 && s.served {
+			s.slowUntil = now.Add(silenceMost)
+		}
+		s.ask, s.asked, s.served = time.Time{}, 0, true
 	case s.ask.IsZero() && now.Before(s.slowUntil):
 		s.ask = now.Add(silenceSlow)
 	case s.ask.IsZero():

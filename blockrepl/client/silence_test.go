@@ -18,9 +18,9 @@ func TestSilentServerIsProbedWithBackoff(t *testing.T) {
 	}{
 		{"idle", false, 0, nil},
 		{"answers often", true, 2 * look, nil},
-		{"slow, but answers", true, 750 * time.Millisecond, []time.Duration{0, 30750, 61500}},
+		{"slow, but answers", true, 750 * time.Millisecond, []time.Duration{0, 875, 31625, 62375}},
 		{"silent", true, 0, []time.Duration{0, 2000, 6000, 14000, 30000, 60000, 90000}},
-		{"answers every ten seconds", true, 10 * time.Second, []time.Duration{0, 2000, 6000, 10750, 12750, 16750, 20750, 22750, 26750}},
+		{"answers every ten seconds", true, 10 * time.Second, []time.Duration{0, 2000, 6000, 10000, 12000, 16000, 20750, 22750, 26750}},
 	} {
 		var s silence
 		var got []time.Duration

@@ -18,7 +18,7 @@ const MaxServers = 16
 // Defaults of Options.Timeout. With several connections the kernel closes one whose request is overdue, so the
 // time exceeds the stall that a hung server causes.
 const (
-	DefaultTimeout        = 500 * time.Millisecond
+	DefaultTimeout        = 200 * time.Millisecond
 	DefaultTimeoutSeveral = 3 * time.Second
 )
 

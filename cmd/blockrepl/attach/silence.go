@@ -16,6 +16,9 @@ import (
 //	NBD_ATTR_TIMEOUT set   ends the connection, also that of a server that is slow, and sends again
 //	NBD_ATTR_TIMEOUT 0     sends again if the connection was replaced since, else logs a line and waits
 //
+// The kernel adds a little over a second to each repetition. After a hang the first expiry comes before the new
+// connection, so the pause is twice the timeout plus that second.
+//
 // The second, resend-only mode allows a short timeout, but this process must then abandon hung servers
 // itself. It cannot abandon the connection of an earlier process, so an adopted device is in the first mode until
 // that connection ends. A device with several connections always is (connections.go), and a Local never.

@@ -83,7 +83,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "at", Usage: "attach what the volume held at `SNAPSHOT`, or at a time, read-only"},
 			&cli.BoolFlag{Name: "writable", Usage: "with --at: take writes, and forget them at the end"},
 			&cli.StringFlag{Name: "changes", Value: attach.DefaultChangesDir, Usage: "with --writable: keep what is written in a file in `DIR` until then"},
-			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "request-timeout", Value: attach.DefaultTimeout, Usage: "`TIME` after which the kernel resends unanswered requests at a fail-over; it also logs a line every TIME for each request that waits"}},
+			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "request-timeout", Value: attach.DefaultTimeout, Usage: "`TIME` after which the kernel resends unanswered requests at a fail-over; it also logs each request that waits longer"}},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "silence", Value: 4 * time.Second, Usage: "an idle connection ends when its host is silent for `TIME`, at most 2m"}},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "give-up", Value: 24 * time.Hour, Usage: "if no server is found, I/O errors begin after `TIME`, in whole seconds"}},
 			dryRunFlag(),
