@@ -71,6 +71,10 @@ func (s *site) packets() (sum float64) {
 	return sum
 }
 
+// falseAlarmMax is the default peer_timeout. A server that is back sooner counts as a false alarm, and gets more
+// patience in the next round.
+const falseAlarmMax = 2 * time.Second
+
 // hangs times a write at the door while the master of vol0 is stopped.
 func (s *site) hangs(job string) {
 	for range *rounds {
@@ -86,6 +90,7 @@ func (s *site) hangs(job string) {
 			master.proc.checkRunning()
 		}
 		s.record(job, figures{pause: timed(func() { c.write(0, slices.Repeat([]byte{2}, blockSize)) })})
+		time.Sleep(falseAlarmMax)
 		check(master.proc.Signal(syscall.SIGCONT))
 		c.Conn.Close()
 		time.Sleep(time.Second) // until it has noticed
