@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -112,4 +113,9 @@ func (b *bench) kernelPause() {
 	}
 }
 
-func (r *result) idleTable() string { return r.verdicts(idleAims) }
+func (r *result) idleTable() string {
+	many := func(unit string) string { return r.figure(manyVolumes, "", unit) }
+	return fmt.Sprintf("With default timers, a client waits %s s at a door, %s s among %s volumes, and %s s on `attach` without a door.\n"+
+		"That many idle volumes cost %s times the CPU of one, and %s times its packets.\n\n",
+		r.figure(oneVolume, "", pause), many(pause), many("volumes"), cmp.Or(r.figure(kernelClient, "", pause), "(not measured)"), many(cpuOfOne), many(packetsOfOne))
+}

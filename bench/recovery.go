@@ -142,17 +142,15 @@ func (r *recoverySite) timeBeside(a act, load string) (took, rate float64) {
 	return took, float64(r.status("small").Last-before) / took
 }
 
-func (r *result) recoveryTable() string { return r.verdicts(recoveryAims) }
-
-// verdicts returns a table of aims. One without a figure says so.
-func (r *result) verdicts(aims []aim) string {
-	var rows [][]string
-	for _, a := range aims {
-		goal, got, verdict := r.judge(a.target)
-		if verdict == "" {
-			got = "not measured"
-		}
-		rows = append(rows, []string{a.text, goal, got, verdict})
+func (r *result) recoveryTable() string {
+	row := func(text, where, unit string) []string {
+		return []string{text, r.figure(newCopy+where, "", unit), r.figure(restoreOfThree+where, "", unit)}
 	}
-	return table([]string{"", "goal", "measured", ""}, rows)
+	return table([]string{"", "new copy", "restore, 3 copies"}, [][]string{
+		row("time, in multiples of `nbdcopy`", "", ofNbdcopy),
+		row("the same, tenfold size, on disk", largeOnDisk, ofNbdcopy),
+		row("speed kept beside 100 writes a second", "", besideLight),
+		row("speed kept beside a steady writer", "", besideSteady),
+		row("that writer keeps", "", writerKeeps),
+	})
 }

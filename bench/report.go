@@ -98,7 +98,18 @@ func (r *result) aimTable() string {
 			rows = append(rows, []string{a.text, goal, got, verdict})
 		}
 	}
-	return table([]string{"aim", "goal", "measured", ""}, rows) + r.of("neighbours").neighbourVerdicts()
+	return table([]string{"aim", "goal", "measured", ""}, rows) + r.of("neighbours").neighbourVerdicts() + r.verdicts(slices.Concat(recoveryAims, idleAims))
+}
+
+// verdicts omits the figures, which the manual shows.
+func (r *result) verdicts(aims []aim) string {
+	var rows [][]string
+	for _, a := range aims {
+		if goal, _, verdict := r.judge(a.target); verdict != "" {
+			rows = append(rows, []string{a.text, goal, verdict})
+		}
+	}
+	return table([]string{"aim", "goal", ""}, rows)
 }
 
 // neighbourVerdicts has a column for each busy load. It omits the figures, which the part's own table shows.
