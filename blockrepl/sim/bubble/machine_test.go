@@ -47,6 +47,7 @@ type machine struct {
 	read    []byte       // the last full read of a client there
 	rotten  []record.Seq // of which a bit was flipped; only the schedule looks at it
 	damaged atomic.Bool  // its disk lost fsynced data; until it is healthy again
+	wasFull atomic.Bool  // its disk has been full
 	old     *vfs.MemFS   // a copy of its data directory
 	shunned atomic.Bool  // its image is rotten: no client goes there until it is repaired
 }

@@ -342,6 +342,10 @@ func (o *operator) do(m *machine, st *client.VolumeStatus, v *replica.Status) {
 		o.restart(m)
 		return
 	}
+	if loss := lossInAdvice.FindStringSubmatch(st.Next); loss != nil && o.wereAllFull() {
+		o.run(m, "bookmark", client.BookmarkRequest{Name: loss[2], Remove: true}, nil)
+		return
+	}
 	list := sim.Commands(v.Next)
 	if len(list) == 0 {
 		return
@@ -386,6 +390,11 @@ func (o *operator) do(m *machine, st *client.VolumeStatus, v *replica.Status) {
 		}
 		o.w.errorf("split brain although the operator kept the rules: %s: %s", m.name, st.Reason)
 	}
+}
+
+// wereAllFull reports whether the disk of every copy has been full. Only then may a snapshot be lost.
+func (o *operator) wereAllFull() bool {
+	return !slices.ContainsFunc(o.w.copies(), func(m *machine) bool { return !m.wasFull.Load() })
 }
 
 // runs reports whether a server that the advice requires to be off is running. Our own command may even have
