@@ -60,7 +60,7 @@ func TestRecipeImagesInAThinPool(t *testing.T) {
 			start a; await says 'is missing; if it is lost' blockrepl status added --server a; has db moved
 			rm /fs/a/data/images/added.img; touch /fs/a/data/images/added.img
 			await says 'image could be opened' cat /fs/a.log; has added db moved
-			await says 'forget added a' blockrepl status added --server b
+			await says 'member exclude added a' blockrepl status added --server b
 			blockrepl volume member exclude added a; healthy added; await uses added 2`},
 		// Each 4 KiB write takes a chunk of 64 KiB, and the page cache hides that from the pool.
 		{"FullPoolHoldsWrites", `blockrepl volume create big 256MiB --servers a --force
