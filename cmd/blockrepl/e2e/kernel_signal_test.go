@@ -23,7 +23,7 @@ func TestKernelWriteSurvivesSignals(t *testing.T) {
 		{"TCP", "attach nbd1 127.0.0.1:10809; interrupt nbd1"},
 		{"AfterARestartOfAttach", `kill -9 "$(cat /run/nbd1.pid)"; attach nbd1 127.0.0.1:10809
 			[ "$(cat /sys/block/nbd1/queue/io_timeout)" = 1000 ]
-			interrupt nbd1; await grep -x 500 /sys/block/nbd1/queue/io_timeout`},
+			interrupt nbd1; await grep -x 200 /sys/block/nbd1/queue/io_timeout`},
 	} {
 		out, err := m.try("CAPS=" + unitCapabilities(t, "blockrepl-attach@.service") + "; . " + functions + "\n" + step.script)
 		if err != nil {
