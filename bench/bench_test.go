@@ -144,10 +144,13 @@ cycles/second=1000
 
 func TestRecoveryTableJudgesAndInventsNothing(t *testing.T) {
 	r := &result{Samples: []sample{{"recovery", newCopy, "", figures{ofNbdcopy: 2.6, besideLight: 0.9}}}}
-	got := strings.Join(strings.Fields(r.block("recovery")), " ")
-	for _, want := range []string{"| ≤ 2.5 | 2.6 | missed |", "| ≥ 0.8 | 0.9 | met |", "| ≤ 7 | not measured | |"} {
+	got := strings.Join(strings.Fields(r.block("recovery")+r.block("aims")), " ")
+	for _, want := range []string{"`nbdcopy` | 2.6 | |", "a second | 0.9 | |", "| ≤ 2.5 | missed |", "| ≥ 0.8 | met |"} {
 		if !strings.Contains(got, want) {
-			t.Errorf("the table lacks %q: %s", want, got)
+			t.Errorf("the tables lack %q: %s", want, got)
 		}
+	}
+	if strings.Contains(got, "≤ 7") {
+		t.Errorf("a restore is judged without a figure: %s", got)
 	}
 }
