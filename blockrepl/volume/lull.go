@@ -10,7 +10,7 @@ import (
 // Comes from: each volume's loop, when a rest begins or ends (replica/rest.go). Does: spreads the housekeeping of
 // resting volumes over more time, the more volumes there are. Goes to: sweep.go, and the jobs that doze.
 
-// awake counts the volumes of a server whose loops run and do not rest.
+// awake counts a server's volumes that are running and not resting.
 type awake struct {
 	mu sync.Mutex // also orders the calls of Runner.Lull
 	n  int

@@ -150,8 +150,8 @@ func (w *wanted) planInLine(ctx context.Context, a *archive.Archive, e *archive.
 	return plan, err
 }
 
-// fallsBack reports whether the state from which e began stands in for the moment, whose plan has failed with err. It
-// cannot stand in for a number or a snapshot.
+// fallsBack reports whether the restore should read e's origin instead, after e's own plan has failed with err. A
+// request for a number or a snapshot never falls back.
 func (w *wanted) fallsBack(e *archive.Entry, err error) bool {
 	return errors.Is(err, archive.ErrNoBase) && e.Continues != nil && !e.Unlisted && w.Seq == 0 && w.snapshot == "" && !w.mayPrecede(e, err)
 }

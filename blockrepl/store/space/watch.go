@@ -57,8 +57,8 @@ type Watch struct {
 	total     atomic.Int64 // the size of that file system
 }
 
-// Check notifies the volumes whose available space has changed, and reports whether no file system is low. The
-// server calls it at intervals of Every, or less often while there is ample space and all volumes rest.
+// Check notifies the volumes whose available space has changed, and reports whether all file systems have ample
+// space. The server calls it at intervals of Every, or less often while that holds and all volumes rest.
 func (w *Watch) Check() (ample bool) {
 	w.mu.Lock()
 	accounts := slices.Clone(w.accounts)
