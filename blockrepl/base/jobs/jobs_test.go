@@ -171,11 +171,11 @@ func TestCanceledStepHasNotFailedAndNothingRunsAfterStop(t *testing.T) {
 
 func TestJobDozesOnlyDuringALull(t *testing.T) {
 	inLab(t, func(l *lab) {
-		var j *Job
-		j = l.Add(Kind{Name: "k", Every: 2 * time.Second}, func(ctx context.Context) error {
-			j.Doze()
+		var j atomic.Pointer[Job]
+		j.Store(l.Add(Kind{Name: "k", Every: 2 * time.Second}, func(ctx context.Context) error {
+			j.Load().Doze()
 			return l.step("", 0, nil)(ctx)
-		})
+		}))
 		l.want(5*time.Second, "2 4")
 		l.Lull(5)
 		l.want(22*time.Second, "6 16 26")
