@@ -22,11 +22,14 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), tickEvery)
 	defer cancel()
-	if !a.keeps.Load() {
+	keeps := a.keeps.Load()
+	if !keeps || a.v.State().Committed == 0 { // without a record no round has decided, as on a witness that has an image
 		status, err := a.v.StatusSoon(ctx)
 		if _, ok := senderRank(&status, a.v.Suspect()); err != nil || !ok {
 			return nil
 		}
+	}
+	if !keeps {
 		return &client.ArchiveStatus{Archive: a.o.Store.String(), Unseen: true} // the next round begins, as after an activation
 	}
 	used, _ := a.isUsed(ctx)
