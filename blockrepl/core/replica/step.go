@@ -209,8 +209,12 @@ func (r *Replica) stepFailed(ev Event) {
 		}
 	case Promote:
 		failed(ev.ID)
-	case Forget:
-		failed(ev.ID)
+	case Forget: // the status advises it for this very server, wherever the operator types it
+		if m := r.hard.State.Master(); !m.IsZero() && m != r.cfg.Self {
+			r.result(Result{ID: ev.ID, Err: &ElsewhereError{m}})
+		} else {
+			failed(ev.ID)
+		}
 	case Resolve:
 		failed(ev.ID)
 	case Confirm:
