@@ -132,6 +132,8 @@ func (s Speaker) place(a *health.Advice) (where string, flags []string) {
 		return "", []string{"--server", a.At[by].String()}
 	case s.Away && a.Highest && a.At[0] == s.Self: // the reader's own server may be blank
 		return "", []string{"--server", s.Self.String()}
+	case s.Away && a.Do == health.DoPromote && len(a.At) == 0 && (len(a.Off) > 0 || !a.Lost.IsZero()): // the condition replaces "here"
+		return "on " + s.Self.String(), nil
 	case len(a.At) == 0:
 		return "", nil
 	case a.Do == health.DoForget || a.Do == health.DoAddMember:
@@ -147,6 +149,8 @@ func condition(a *health.Advice, off string) string {
 		return "if " + off + " is off for good"
 	case len(a.Off) > 1:
 		return "if " + off + " are off for good"
+	case !a.Lost.IsZero():
+		return "if the earlier data of " + a.Lost.String() + " is gone for good"
 	case what != "" && (!a.Then || a.Do == health.DoResolve):
 		return "to " + what
 	}

@@ -31,6 +31,8 @@ var (
 	beyondRepair = regexp.MustCompile(`^repair or restart [a-j]; or, to continue without [a-j][^:]*: `)
 	// assertion matches the flags that assert that a server is off. No advice has them: the command asks for them.
 	assertion = regexp.MustCompile(`--old-master-dead|--no-majority`)
+	// emptied matches the condition that a server's data will not come back, which is true of every emptied one.
+	emptied = regexp.MustCompile(`if the earlier data of [a-j] is gone for good`)
 	// harmless matches the purposes that every operator has: the policy suspend leaves these steps to a person.
 	harmless = regexp.MustCompile(`^(or, )?to (take over|resync)`)
 	// conditional matches a clause that asks for the operator's judgement. A fleet never loses data, so the only
@@ -91,7 +93,7 @@ func (t *trial) advised(status *client.ClusterStatus) (texts []string, byText ma
 		if v.State == client.StateHealthy {
 			continue
 		}
-		add(t.knowing(v.Next), t.lost != nil)
+		add(t.knowing(v.Next), t.lost != nil || emptied.MatchString(v.Next))
 		if v.Move != nil {
 			add(v.Move.Next, false)
 		}
@@ -102,8 +104,9 @@ func (t *trial) advised(status *client.ClusterStatus) (texts []string, byText ma
 	return texts, byText
 }
 
-// knowing rewords the conditions that the loss of a server fulfils.
+// knowing rewords the conditions that the loss of a server or of its data fulfils.
 func (t *trial) knowing(advice string) string {
+	advice = emptied.ReplaceAllString(advice, goneForGood)
 	if t.lost == nil {
 		return advice
 	}

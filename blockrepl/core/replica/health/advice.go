@@ -11,7 +11,9 @@ type Advice struct {
 	Highest bool              // do it at the one with the highest number, of these or of all
 	Servers []record.ServerID // the servers it concerns
 	// Off lists servers that must be powered off, which this server cannot verify.
-	Off    []record.ServerID
+	Off []record.ServerID
+	// Lost is a server that runs, but whose earlier data must be gone for good. It may only be unmounted.
+	Lost   record.ServerID
 	Resync bool // excluding the server causes its resync
 	Alone  bool // excluding the server leaves one copy in sync
 	Loss   bool // records held only by other servers are lost

@@ -116,12 +116,15 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 		off = one(p.ID)
 	}
 	look := []Advice{{Do: DoStatus, At: one(p.ID)}} // it is running, and may be waiting for a peer
-	help := look
+	help, promote := look, Advice{Do: DoPromote, Off: off}
 	switch lost := f.replaced(st, p.ID) || p.Greeting != nil && p.Greeting.Distrusted; {
 	case !p.Linked, lost && len(f.unheard()) > 0:
 		help = []Advice{f.startMore(one(p.ID))}
 	case lost: // it has lost data and needs a server like this one to lead
 		help = nil
+		if len(st.Voters()) < 3 { // its vote is lost too, so no majority shows that it has not continued alone
+			promote.Lost = p.ID
+		}
 	}
 	switch {
 	case st.OnDegraded != roster.Majority || len(f.unheard()) > 0:
@@ -131,7 +134,7 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 		why = append(why, Reason{Why: WhyTakeover})
 	}
 	if st.HasInSync(f.Self.ID) { // promote asks whether they are off
-		return why, append(help, Advice{Do: DoPromote, Off: off})
+		return why, append(help, promote)
 	}
 	why = append(why, Reason{Why: WhyNotInSync})
 	others := slices.DeleteFunc(f.othersInSync(st), func(id record.ServerID) bool { return f.replaced(st, id) })
