@@ -47,18 +47,12 @@ func (c *coder) fail(name, format string, args ...any) {
 	}
 }
 
-// reserve returns the n bytes of the next field to write or read, or nil after an error.
-func (c *coder) reserve(name string, n int) []byte {
-	if c.err != nil {
-		return nil
-	}
-	if c.enc {
-		at := len(c.b)
-		c.b = append(c.b, make([]byte, n)...)
-		return c.b[at:]
-	}
+// take returns the next n bytes of the input, or nil after an error.
+func (c *coder) take(name string, n int) []byte {
 	if len(c.b) < n {
 		c.fail(name, "needs %d bytes, %d are left", n, len(c.b))
+	}
+	if c.err != nil {
 		return nil
 	}
 	p := c.b[:n:n]
@@ -67,23 +61,34 @@ func (c *coder) reserve(name string, n int) []byte {
 	return p
 }
 
-func (c *coder) traced(name string, p []byte) {
-	if c.trace != nil {
-		c.trace(name, p)
+// fixed codes the bytes of v, whose length both sides know.
+func (c *coder) fixed(name string, v []byte) {
+	switch {
+	case c.err != nil:
+	case c.enc:
+		c.b = append(c.b, v...)
+		if c.trace != nil {
+			c.trace(name, c.b[len(c.b)-len(v):])
+		}
+	default:
+		copy(v, c.take(name, len(v)))
 	}
 }
 
-func (c *coder) u8(name string, v *uint8) {
-	p := c.reserve(name, 1)
-	switch {
-	case p == nil:
-	case c.enc:
-		p[0] = *v
-		c.traced(name, p)
-	default:
-		*v = p[0]
+// number codes an integer of size bytes.
+func number[T uint8 | uint16 | uint32 | uint64 | int64](c *coder, name string, v *T, size int) {
+	var b [8]byte
+	binary.LittleEndian.PutUint64(b[:], uint64(*v))
+	c.fixed(name, b[:size])
+	if !c.enc {
+		*v = T(binary.LittleEndian.Uint64(b[:]))
 	}
 }
+
+func (c *coder) u8(name string, v *uint8)   { number(c, name, v, 1) }
+func (c *coder) u16(name string, v *uint16) { number(c, name, v, 2) }
+func (c *coder) u32(name string, v *uint32) { number(c, name, v, 4) }
+func (c *coder) u64(name string, v *uint64) { number(c, name, v, 8) }
 
 // enum is a u8 that may be 0 (unset) up to last.
 func (c *coder) enum(name string, v *uint8, last uint8) {
@@ -104,68 +109,14 @@ func (c *coder) flag(name string, v *bool) {
 	}
 }
 
-func (c *coder) u16(name string, v *uint16) {
-	p := c.reserve(name, 2)
-	switch {
-	case p == nil:
-	case c.enc:
-		binary.LittleEndian.PutUint16(p, *v)
-		c.traced(name, p)
-	default:
-		*v = binary.LittleEndian.Uint16(p)
-	}
-}
-
-func (c *coder) u32(name string, v *uint32) {
-	p := c.reserve(name, 4)
-	switch {
-	case p == nil:
-	case c.enc:
-		binary.LittleEndian.PutUint32(p, *v)
-		c.traced(name, p)
-	default:
-		*v = binary.LittleEndian.Uint32(p)
-	}
-}
-
-func (c *coder) u64(name string, v *uint64) {
-	p := c.reserve(name, 8)
-	switch {
-	case p == nil:
-	case c.enc:
-		binary.LittleEndian.PutUint64(p, *v)
-		c.traced(name, p)
-	default:
-		*v = binary.LittleEndian.Uint64(p)
-	}
-}
-
 // clock is an i64 of any value.
-func (c *coder) clock(name string, v *int64) {
-	u := uint64(*v)
-	c.u64(name, &u)
-	if !c.enc {
-		*v = int64(u)
-	}
-}
+func (c *coder) clock(name string, v *int64) { number(c, name, v, 8) }
 
 // size is an i64 in 0..record.MaxSize: a number of bytes or an offset.
 func (c *coder) size(name string, v *int64) {
 	c.clock(name, v)
 	if *v < 0 || *v > record.MaxSize {
 		c.fail(name, "%d is outside of 0..%d", *v, int64(record.MaxSize))
-	}
-}
-
-func (c *coder) fixed(name string, v []byte) {
-	p := c.reserve(name, len(v))
-	switch {
-	case p == nil:
-	case c.enc:
-		copy(p, v)
-		c.traced(name, p)
-	default:
-		copy(v, p)
 	}
 }
 
@@ -202,14 +153,10 @@ func (c *coder) text(name string, v *string, lenMax int) {
 		c.fail(name, "%d bytes, at most %d are allowed", n, lenMax)
 		return
 	}
-	p := c.reserve(name, int(n))
-	switch {
-	case p == nil:
-	case c.enc:
-		copy(p, *v)
-		c.traced(name, p)
-	default:
-		*v = string(p)
+	if c.enc {
+		c.fixed(name, []byte(*v))
+	} else {
+		*v = string(c.take(name, int(n)))
 	}
 	if !utf8.ValidString(*v) {
 		c.fail(name, "%q is no UTF-8", *v)
@@ -250,14 +197,10 @@ func (c *coder) part(name string, v *[]byte) {
 		c.fail(name, "%d bytes, at most %d are allowed", len(*v), MaxBody)
 		return
 	}
-	p := c.reserve(name, int(n))
-	switch {
-	case p == nil:
-	case c.enc:
-		copy(p, *v)
-		c.traced(name, p)
-	case n > 0:
-		*v = p
+	if c.enc {
+		c.fixed(name, *v)
+	} else if n > 0 {
+		*v = c.take(name, int(n))
 	}
 }
 
