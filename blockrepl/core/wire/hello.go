@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -203,23 +204,17 @@ func Accept(rw io.ReadWriter, mine *Side) (theirs Hello, version uint16, err err
 	// its operator can act on.
 	version, refusal := mine.verdict(&theirs)
 	byPeer := readVerdict(rw, &theirs, version)
-	if isRefusal(byPeer) && refusal == nil {
-		return theirs, 0, byPeer
-	}
-	if byPeer != nil && !isRefusal(byPeer) {
+	_, refused := errors.AsType[*RefusedError](byPeer)
+	switch {
+	case refused:
+		return theirs, 0, cmp.Or(refusal, byPeer)
+	case byPeer != nil:
 		return theirs, 0, errors.Join(refusal, byPeer)
 	}
-	if byPeer == nil {
-		if err := writeVerdict(rw, version, refusal); err != nil {
-			return theirs, 0, errors.Join(refusal, err)
-		}
+	if err := writeVerdict(rw, version, refusal); err != nil {
+		return theirs, 0, errors.Join(refusal, err)
 	}
 	return theirs, version, refusal
-}
-
-func isRefusal(err error) bool {
-	var r *RefusedError
-	return errors.As(err, &r)
 }
 
 var (
@@ -271,8 +266,7 @@ func readHello(r io.Reader) (Hello, error) {
 
 func writeVerdict(w io.Writer, version uint16, refusal error) error {
 	v := Verdict{Version: version}
-	var r *RefusedError
-	if errors.As(refusal, &r) {
+	if r, ok := errors.AsType[*RefusedError](refusal); ok {
 		v = Verdict{Cause: r.Cause, Reason: r.Reason}
 	}
 	c := coder{enc: true}
