@@ -70,7 +70,9 @@ type conn struct {
 	grower  Grower      // the disk, if it can
 
 	quota quota
-	batch batch // of the reader
+	// batch gathers the replies of the requests that the reader answers by itself, until it runs out of buffered
+	// requests. It is empty while its buf is nil. Owned by the reader.
+	batch piece
 
 	work    chan *request
 	pending atomic.Int32 // dispatched and not finished

@@ -15,13 +15,6 @@ var errDisconnect = errors.New("the client disconnected")
 // errDraining ends reading because the server shuts down.
 var errDraining = errors.New("the server is shutting down")
 
-// batch gathers the replies of the requests that the reader answers by itself, until it runs out of buffered requests.
-// Owned by the reader.
-type batch struct {
-	buf *buffer // nil: empty
-	p   piece
-}
-
 // transmit is the reader of a connection: comes from input, goes to the disk and the outbox. It ends with the reason why
 // no more requests are read.
 //
@@ -69,7 +62,7 @@ func (c *conn) transmit() error {
 // more looks for requests that came meanwhile, before the replies to the last ones go out: larger batches wake the client
 // less often.
 func (c *conn) more() bool {
-	if c.batch.buf == nil || len(c.batch.p.b) >= gatherBytes || c.out.raw == nil {
+	if c.batch.buf == nil || len(c.batch.b) >= gatherBytes || c.out.raw == nil {
 		return false
 	}
 	return c.in.poll(c.out.raw) && c.in.buffered() >= proto.RequestLen
@@ -192,14 +185,14 @@ func (c *conn) confirm(h *header) error {
 
 // batchFor returns the batch, with space for n more bytes.
 func (c *conn) batchFor(n int) *piece {
-	if c.batch.buf != nil && cap(c.batch.p.b)-len(c.batch.p.b) < n {
+	if c.batch.buf != nil && cap(c.batch.b)-len(c.batch.b) < n {
 		c.flush()
 	}
 	if c.batch.buf == nil {
-		c.batch.buf = getBuffer(batchBytes)
-		c.batch.p = piece{b: c.batch.buf.b[:0], buf: c.batch.buf}
+		buf := getBuffer(batchBytes)
+		c.batch = piece{b: buf.b[:0], buf: buf}
 	}
-	return &c.batch.p
+	return &c.batch
 }
 
 // readSmall reads directly after the reply's header in the batch.
@@ -416,8 +409,8 @@ func (c *conn) pushBatch() {
 	if c.batch.buf == nil {
 		return
 	}
-	p := c.batch.p
-	c.batch = batch{}
+	p := c.batch
+	c.batch = piece{}
 	if len(p.b) == 0 {
 		p.buf.put()
 		return
