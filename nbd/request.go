@@ -173,7 +173,7 @@ type request struct {
 	conn *conn
 	cost int64 // bytes of quota that it holds
 	w    Write
-	buf  *buffer // of a read that was started
+	buf  *buffer // of a read that has to wait
 }
 
 var requests = sync.Pool{}

@@ -83,8 +83,10 @@ func (c *conn) handle(h *header) error {
 		return c.read(h)
 	case proto.CmdWrite:
 		return c.write(h)
-	case proto.CmdTrim, proto.CmdWriteZeroes:
-		return c.change(h)
+	case proto.CmdTrim:
+		return c.change(h, OpTrim)
+	case proto.CmdWriteZeroes:
+		return c.change(h, OpZero)
 	}
 	if h.cmd == proto.CmdFlush && c.info.WriteThrough {
 		return c.confirm(h)
@@ -257,17 +259,12 @@ func (c *conn) write(h *header) error {
 		c.quota.release(1, int64(n))
 		return err
 	}
-	r := newRequest(c, h, int64(n))
-	r.w.Op, r.w.Off, r.w.Len, r.w.Data = OpWrite, int64(h.off), int64(n), data
-	r.w.FUA, r.w.NoHole, r.w.FastZero = h.flags&proto.CmdFlagFUA != 0, false, false
-	c.stats.writes.Add(1)
-	c.stats.writeBytes.Add(uint64(n))
-	c.submit(r)
+	c.submit(h, OpWrite, data)
 	return nil
 }
 
 // change submits a trim or a zero.
-func (c *conn) change(h *header) error {
+func (c *conn) change(h *header, op Op) error {
 	if err := c.admit(0); err != nil {
 		return err
 	}
@@ -275,24 +272,21 @@ func (c *conn) change(h *header) error {
 		c.quota.release(1, 0)
 		return err
 	}
-	r := newRequest(c, h, 0)
-	r.w.Op, r.w.Off, r.w.Len, r.w.Data = OpZero, int64(h.off), int64(h.length), nil
-	if h.cmd == proto.CmdTrim {
-		r.w.Op = OpTrim
-	}
-	r.w.FUA, r.w.NoHole, r.w.FastZero = h.flags&proto.CmdFlagFUA != 0, h.flags&proto.CmdFlagNoHole != 0, h.flags&proto.CmdFlagFastZero != 0
-	c.stats.writes.Add(1)
-	c.submit(r)
+	c.submit(h, op, nil)
 	return nil
 }
 
 // submit passes a change to the disk. That may block, so it first sends the replies that are ready.
-func (c *conn) submit(r *request) {
+func (c *conn) submit(h *header, op Op, data []byte) {
+	r := newRequest(c, h, int64(len(data)))
+	r.w.Op, r.w.Off, r.w.Len, r.w.Data, r.w.Cookie = op, int64(h.off), int64(h.length), data, h.cookie
+	r.w.FUA, r.w.NoHole, r.w.FastZero = h.flags&proto.CmdFlagFUA != 0, h.flags&proto.CmdFlagNoHole != 0, h.flags&proto.CmdFlagFastZero != 0
+	c.stats.writes.Add(1)
+	c.stats.writeBytes.Add(uint64(len(data)))
 	if c.batch.buf != nil {
 		c.pushBatch()
 		c.out.kick()
 	}
-	r.w.Cookie = r.cookie
 	c.disk.Submit(c.ctx, &r.w)
 }
 
@@ -306,7 +300,7 @@ func (c *conn) stillThere() error {
 	return nil
 }
 
-// done ends a change, or a read that was started.
+// done ends a change, or a read that had to wait.
 func (r *request) done(err error) {
 	c := r.conn
 	if c == nil {
@@ -343,11 +337,8 @@ func (c *conn) runWorker() {
 func (c *conn) serveOne(r *request) {
 	switch r.cmd {
 	case proto.CmdRead:
-		buf := getBuffer(int(r.length))
-		err := c.disk.ReadAt(c.ctx, buf.b[:r.length], int64(r.off))
-		c.answerRead(&r.header, buf, r.cost, err)
-		r.free()
-		c.out.kick()
+		r.buf = getBuffer(int(r.length))
+		r.done(c.disk.ReadAt(c.ctx, r.buf.b[:r.length], int64(r.off)))
 	case proto.CmdFlush:
 		c.answer(r, c.disk.Flush(c.ctx))
 	case proto.CmdCache:
@@ -359,14 +350,13 @@ func (c *conn) serveOne(r *request) {
 
 // answer ends a request that has no data in its reply.
 func (c *conn) answer(r *request, err error) {
+	defer r.free()
 	if err == nil {
 		c.out.small(func(b []byte) []byte { return appendSimple(b, r.cookie, 0) }, r.cost)
-		r.free()
 		return
 	}
 	if c.hang(err) {
 		c.quota.release(1, r.cost)
-		r.free()
 		return
 	}
 	errno := Errno(err, r.cmd == proto.CmdWriteZeroes && r.flags&proto.CmdFlagFastZero != 0)
@@ -374,7 +364,6 @@ func (c *conn) answer(r *request, err error) {
 		c.logRefused(&r.header, errno, err)
 	}
 	c.out.small(func(b []byte) []byte { return c.appendError(b, &r.header, refusal{errno, errnoText(errno)}) }, r.cost)
-	r.free()
 }
 
 // answerRead ends a read whose data is in buf, or that failed. The caller then kicks or flushes the outbox.
