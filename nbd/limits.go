@@ -1,6 +1,7 @@
 package nbd
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 )
@@ -94,15 +95,15 @@ type Limits struct {
 
 // withDefaults fills the zeroes and checks how the bounds relate.
 func (l Limits) withDefaults() (Limits, error) {
-	def(&l.MaxClients, 256)
-	def(&l.MaxHandshakes, 128)
-	def(&l.MaxOptions, 4*maxListed)
-	def(&l.HandshakeTimeout, 10*time.Second)
-	def(&l.StallTimeout, time.Minute)
-	def(&l.KeepAlive, time.Minute)
-	def(&l.MaxRequests, 256)
-	def(&l.MaxConnBytes, 64<<20)
-	def(&l.MaxBytes, 256<<20)
+	l.MaxClients = cmp.Or(l.MaxClients, 256)
+	l.MaxHandshakes = cmp.Or(l.MaxHandshakes, 128)
+	l.MaxOptions = cmp.Or(l.MaxOptions, 4*maxListed)
+	l.HandshakeTimeout = cmp.Or(l.HandshakeTimeout, 10*time.Second)
+	l.StallTimeout = cmp.Or(l.StallTimeout, time.Minute)
+	l.KeepAlive = cmp.Or(l.KeepAlive, time.Minute)
+	l.MaxRequests = cmp.Or(l.MaxRequests, 256)
+	l.MaxConnBytes = cmp.Or(l.MaxConnBytes, 64<<20)
+	l.MaxBytes = cmp.Or(l.MaxBytes, 256<<20)
 	switch {
 	case l.MaxClients < 0 || l.MaxHandshakes < 0 || l.MaxOptions < 0 || l.MaxRequests < 0 || l.HandshakeTimeout < 0 || l.StallTimeout < 0 || l.KeepAlive < 0:
 		return l, fmt.Errorf("limits %+v: a bound is negative", l)
@@ -112,12 +113,4 @@ func (l Limits) withDefaults() (Limits, error) {
 		return l, fmt.Errorf("limits: MaxBytes %d is less than one payload of %d", l.MaxBytes, MaxPayloadDefault)
 	}
 	return l, nil
-}
-
-// def sets *v to d if it is zero.
-func def[T comparable](v *T, d T) {
-	var zero T
-	if *v == zero {
-		*v = d
-	}
 }

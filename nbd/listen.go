@@ -1,6 +1,7 @@
 package nbd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,8 +42,7 @@ func ListenUnix(u UnixSocket) (net.Listener, error) {
 		err = os.Chown(u.Path, u.UID, u.GID)
 	}
 	if err == nil {
-		def(&u.Mode, 0o600)
-		err = os.Chmod(u.Path, u.Mode)
+		err = os.Chmod(u.Path, cmp.Or(u.Mode, 0o600))
 	}
 	if err != nil {
 		_ = ln.Close()

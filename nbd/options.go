@@ -1,6 +1,7 @@
 package nbd
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -81,10 +82,6 @@ func parseGo(data []byte) (g goRequest, ok bool) {
 	return g, validName(name)
 }
 
-func (g *goRequest) asksFor(info uint16) bool {
-	return slices.Contains(g.infos, info)
-}
-
 // optGo answers INFO and GO. GO that ends with ACK begins transmission.
 func (c *conn) optGo(opt uint32, data []byte) error {
 	g, ok := parseGo(data)
@@ -121,13 +118,13 @@ func (c *conn) appendInfos(opt uint32, g *goRequest, s *session) {
 	}
 	b := binary.BigEndian.AppendUint64(nil, uint64(s.info.Size))
 	item(proto.InfoExport, binary.BigEndian.AppendUint16(b, s.transmissionFlags())...)
-	if g.asksFor(proto.InfoName) {
+	if slices.Contains(g.infos, proto.InfoName) {
 		item(proto.InfoName, []byte(s.info.Name)...)
 	}
-	if g.asksFor(proto.InfoDescription) && s.info.Description != "" {
+	if slices.Contains(g.infos, proto.InfoDescription) && s.info.Description != "" {
 		item(proto.InfoDescription, []byte(s.info.Description)...)
 	}
-	if g.asksFor(proto.InfoBlockSize) || s.info.MinBlock > 1 || s.info.MaxPayload < MaxPayloadDefault {
+	if slices.Contains(g.infos, proto.InfoBlockSize) || s.info.MinBlock > 1 || s.info.MaxPayload < MaxPayloadDefault {
 		b := binary.BigEndian.AppendUint32(nil, s.info.MinBlock)
 		b = binary.BigEndian.AppendUint32(b, s.info.PreferredBlock)
 		item(proto.InfoBlockSize, binary.BigEndian.AppendUint32(b, s.info.MaxPayload)...)
@@ -196,7 +193,7 @@ func (c *conn) unopen() {
 }
 
 func (c *conn) settle(info *Info, name string) error {
-	def(&info.Name, name)
+	info.Name = cmp.Or(info.Name, name)
 	if !info.settle() || !validName(info.Name) || len(info.Description) > proto.StringMax {
 		return fmt.Errorf("export %q: sizes or strings against the specification: %+v", name, *info)
 	}

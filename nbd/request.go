@@ -1,6 +1,7 @@
 package nbd
 
 import (
+	"cmp"
 	"encoding/binary"
 	"math/bits"
 	"sync"
@@ -158,10 +159,9 @@ func (s *session) transmissionFlags() uint16 {
 
 // settle fills the defaults of an Info and reports whether its sizes obey the specification, "Size constraints".
 func (i *Info) settle() bool {
-	def(&i.MinBlock, 1)
-	def(&i.PreferredBlock, max(4096, i.MinBlock))
-	def(&i.MaxPayload, MaxPayloadDefault)
-	i.MaxPayload = min(i.MaxPayload, MaxPayloadDefault)
+	i.MinBlock = cmp.Or(i.MinBlock, 1)
+	i.PreferredBlock = cmp.Or(i.PreferredBlock, max(4096, i.MinBlock))
+	i.MaxPayload = min(cmp.Or(i.MaxPayload, MaxPayloadDefault), MaxPayloadDefault)
 	power2 := func(n uint32) bool { return bits.OnesCount32(n) == 1 }
 	return i.Size >= 0 && power2(i.MinBlock) && i.MinBlock <= 1<<16 && power2(i.PreferredBlock) &&
 		i.PreferredBlock >= max(512, i.MinBlock) && i.MaxPayload >= i.PreferredBlock && i.MaxPayload%i.MinBlock == 0

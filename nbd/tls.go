@@ -1,6 +1,7 @@
 package nbd
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -37,7 +38,7 @@ func serverTLS(mode TLSMode, conf *tls.Config) (*tlsSetup, error) {
 		return nil, fmt.Errorf("tls mode %d: no certificate is configured", mode)
 	}
 	conf = conf.Clone()
-	def(&conf.MinVersion, tls.VersionTLS12)
+	conf.MinVersion = cmp.Or(conf.MinVersion, tls.VersionTLS12)
 	setup := &tlsSetup{conf: conf, verifies: conf.ClientAuth >= tls.VerifyClientCertIfGiven}
 	verifyQuietly(conf)
 	return setup, nil

@@ -5,6 +5,7 @@ package nbdtest
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/nbd"
@@ -21,12 +22,7 @@ type Exports map[string]Informed
 
 // List implements nbd.Exports.
 func (e Exports) List(context.Context, *nbd.Client) ([]string, error) {
-	var names []string
-	for n := range e {
-		names = append(names, n)
-	}
-	slices.Sort(names)
-	return names, nil
+	return slices.Sorted(maps.Keys(e)), nil
 }
 
 // Describe implements nbd.Exports.
