@@ -69,15 +69,13 @@ func peerAddr(conn net.Conn, raw syscall.RawConn) string {
 		ip := a.AddrPort().Addr().Unmap()
 		return ip.String()
 	case *net.UnixAddr:
-		if raw == nil {
-			return "unix"
-		}
-		var cred *unix.Ucred
-		var err error
-		if e := raw.Control(func(fd uintptr) { cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); e != nil || err != nil {
-			return "unix"
-		}
-		return "unix:uid=" + strconv.FormatUint(uint64(cred.Uid), 10)
+		name := "unix"
+		control(raw, func(fd int) {
+			if cred, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
+				name = "unix:uid=" + strconv.FormatUint(uint64(cred.Uid), 10)
+			}
+		})
+		return name
 	case nil:
 		return ""
 	default:
@@ -96,27 +94,26 @@ func tune(conn net.Conn, keepAlive time.Duration) {
 	case *net.UnixConn:
 		// A unix socket's buffer does not grow by itself as TCP's does; with the usual 208 KiB a large reply is a dozen
 		// waits. Beyond net.core.wmem_max it takes a privilege.
-		raw, err := t.SyscallConn()
-		if err != nil {
-			return
-		}
-		_ = raw.Control(func(fd uintptr) {
-			if unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, unixSendBytes) != nil {
-				_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUF, unixSendBytes)
+		control(rawConn(t), func(fd int) {
+			if unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, unixSendBytes) != nil {
+				_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUF, unixSendBytes)
 			}
 		})
+	}
+}
+
+// control calls fn with the descriptor of raw, unless raw is nil or closed.
+func control(raw syscall.RawConn, fn func(fd int)) {
+	if raw != nil {
+		_ = raw.Control(func(fd uintptr) { fn(int(fd)) })
 	}
 }
 
 // giveUp bounds how long data or a zero-window probe may stay unacknowledged. The kernel sends no keep-alives
 // meanwhile, and would retry for about 15 minutes.
 func giveUp(t *net.TCPConn, after time.Duration) {
-	raw, err := t.SyscallConn()
-	if err != nil {
-		return
-	}
-	_ = raw.Control(func(fd uintptr) {
-		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(min(after.Milliseconds(), math.MaxInt32)))
+	control(rawConn(t), func(fd int) {
+		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(min(after.Milliseconds(), math.MaxInt32)))
 	})
 }
 
@@ -128,22 +125,15 @@ func unpace(t *net.TCPConn) {
 	if !remote.IP.IsLoopback() && !remote.IP.Equal(local.IP) {
 		return
 	}
-	raw, err := t.SyscallConn()
-	if err != nil {
-		return
-	}
-	_ = raw.Control(func(fd uintptr) {
-		_ = unix.SetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno") // always available, even unprivileged
+	control(rawConn(t), func(fd int) {
+		_ = unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION, "reno") // always available, even unprivileged
 	})
 }
 
 // ackNow sends an immediate TCP ACK. QEMU and libnbd send an option's header and data separately without
 // TCP_NODELAY, so a delayed ACK would hold the data back for 40 ms.
 func ackNow(raw syscall.RawConn) {
-	if raw == nil {
-		return
-	}
-	_ = raw.Control(func(fd uintptr) {
-		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) // no other socket has it, or needs it
+	control(raw, func(fd int) {
+		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) // no other socket has it, or needs it
 	})
 }
