@@ -107,7 +107,9 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		case err == nil:
 			pause = 0
 			tune(sock, s.limits.KeepAlive)
-			s.start(ctx, sock, name)
+			if c, err := s.register(sock, name); err == nil {
+				go s.runConn(ctx, c) // counted in wg by register
+			}
 			continue
 		case ctx.Err() != nil:
 			return fmt.Errorf("serve %s: %w", name, context.Cause(ctx))
@@ -131,25 +133,14 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 func (s *Server) ServeConn(ctx context.Context, sock net.Conn) error {
 	c, err := s.register(sock, "")
 	if err != nil {
-		_ = sock.Close()
 		return err
 	}
 	s.runConn(ctx, c)
 	return nil
 }
 
-// start serves a connection in a goroutine of its own.
-func (s *Server) start(ctx context.Context, sock net.Conn, listener string) {
-	c, err := s.register(sock, listener)
-	if err != nil {
-		_ = sock.Close()
-		return
-	}
-	go s.runConn(ctx, c) // counted in wg by register
-}
-
-// register adds a connection. If too many are negotiating, it evicts the oldest, since a real client finishes
-// within milliseconds.
+// register adds a connection, or closes sock. If too many are negotiating, it evicts the oldest, since a real client
+// finishes within milliseconds.
 func (s *Server) register(sock net.Conn, listener string) (*conn, error) {
 	c := newConn(s, sock, listener)
 	c.out.init(sock, c.raw, &c.quota, c.abort)
@@ -157,6 +148,7 @@ func (s *Server) register(sock net.Conn, listener string) (*conn, error) {
 	if s.closing {
 		s.mu.Unlock()
 		c.cancel(ErrServerClosed)
+		_ = sock.Close()
 		return nil, ErrServerClosed
 	}
 	s.accepted.Add(1)

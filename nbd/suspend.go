@@ -153,7 +153,6 @@ func (s *Server) readmit(from *Suspended) (*conn, error) {
 	}
 	c, err := s.register(sock, "")
 	if err != nil {
-		_ = sock.Close()
 		return nil, err
 	}
 	s.mu.Lock()
