@@ -120,9 +120,9 @@ func (c *conn) serve() {
 	defer c.server.leave(c)
 	c.quota.share = c.server.budget.open(c.info.Name)
 	defer c.server.budget.close(c.info.Name)
-	if c.server.comings.allow() {
+	if skipped, ok := c.server.comings.allow(); ok {
 		c.log.Info("nbd client attached", "export", c.info.Name, "size", c.info.Size, "readonly", c.info.ReadOnly,
-			"tls", c.client.TLS, "unlogged", c.server.comings.skipped())
+			"tls", c.client.TLS, "unlogged", skipped)
 	}
 
 	if c.client.TLS {
@@ -169,20 +169,21 @@ func (c *conn) logEnd(msg string, err error) {
 	default:
 		level, limit = slog.LevelWarn, &c.server.logLimit
 	}
-	if !c.log.Enabled(context.Background(), level) || !limit.allow() { // a disabled line must not use up the limit
+	if !c.log.Enabled(context.Background(), level) { // a disabled line must not use up the limit
 		return
 	}
-	c.log.Log(context.Background(), level, msg, "reason", err, "export", c.info.Name, "requests", c.stats.requests.Load(),
-		"took", time.Since(c.client.Since).Round(time.Millisecond), "unlogged", limit.skipped())
+	if skipped, ok := limit.allow(); ok {
+		c.log.Log(context.Background(), level, msg, "reason", err, "export", c.info.Name, "requests", c.stats.requests.Load(),
+			"took", time.Since(c.client.Since).Round(time.Millisecond), "unlogged", skipped)
+	}
 }
 
 // logRefused logs the rich error of a request that is answered with an errno.
 func (c *conn) logRefused(h *header, errno uint32, err error) {
-	if !c.server.logLimit.allow() {
-		return
+	if skipped, ok := c.server.logLimit.allow(); ok {
+		c.log.Warn("nbd request refused", "export", c.info.Name, "cmd", cmdName(h.cmd), "flags", h.flags, "off", h.off,
+			"len", h.length, "errno", errnoText(errno), "err", err, "unlogged", skipped)
 	}
-	c.log.Warn("nbd request refused", "export", c.info.Name, "cmd", cmdName(h.cmd), "flags", h.flags, "off", h.off,
-		"len", h.length, "errno", errnoText(errno), "err", err, "unlogged", c.server.logLimit.skipped())
 }
 
 // drain stops reading requests; those already read are still answered.

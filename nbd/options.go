@@ -218,8 +218,8 @@ func (c *conn) refuseOption(opt uint32, name string, err error) error {
 	case errors.Is(err, ErrLimit):
 		typ, text = proto.RepErrPolicy, "too many clients"
 	}
-	if c.server.logLimit.allow() {
-		c.log.Warn("nbd export refused", "export", name, "option", opt, "err", err, "unlogged", c.server.logLimit.skipped())
+	if skipped, ok := c.server.logLimit.allow(); ok {
+		c.log.Warn("nbd export refused", "export", name, "option", opt, "err", err, "unlogged", skipped)
 	}
 	return c.answerOption(opt, typ, strings.ToValidUTF8(text[:min(len(text), 1024)], ""))
 }

@@ -55,8 +55,8 @@ type logLimit struct {
 	missed uint64
 }
 
-// allow reports whether one more line may be logged now.
-func (l *logLimit) allow() bool {
+// allow reports whether one more line may be logged now, and how many were suppressed since the last one.
+func (l *logLimit) allow() (skipped uint64, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
@@ -65,17 +65,9 @@ func (l *logLimit) allow() bool {
 	}
 	if l.tokens == 0 {
 		l.missed++
-		return false
+		return 0, false
 	}
 	l.tokens--
-	return true
-}
-
-// skipped returns and resets the number of suppressed lines.
-func (l *logLimit) skipped() uint64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	n := l.missed
-	l.missed = 0
-	return n
+	skipped, l.missed = l.missed, 0
+	return skipped, true
 }
