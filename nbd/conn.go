@@ -182,7 +182,7 @@ func (c *conn) logEnd(msg string, err error) {
 func (c *conn) logRefused(h *header, errno uint32, err error) {
 	if skipped, ok := c.server.logLimit.allow(); ok {
 		c.log.Warn("nbd request refused", "export", c.info.Name, "cmd", cmdName(h.cmd), "flags", h.flags, "off", h.off,
-			"len", h.length, "errno", errnoText(errno), "err", err, "unlogged", skipped)
+			"len", h.length, "errno", errnoNames[errno], "err", err, "unlogged", skipped)
 	}
 }
 

@@ -56,23 +56,13 @@ func is(err error, targets ...error) bool {
 	return slices.ContainsFunc(targets, func(t error) bool { return errors.Is(err, t) })
 }
 
-// errnoText names a wire errno for logs and for the message of a structured error.
-func errnoText(errno uint32) string {
-	switch errno {
-	case proto.EPERM:
-		return "EPERM"
-	case proto.EIO:
-		return "EIO"
-	case proto.ENOMEM:
-		return "ENOMEM"
-	case proto.EINVAL:
-		return "EINVAL"
-	case proto.ENOSPC:
-		return "ENOSPC"
-	case proto.EOVERFLOW:
-		return "EOVERFLOW"
-	case proto.ENOTSUP:
-		return "ENOTSUP"
-	}
-	return "unknown"
+// errnoNames names each errno that the server sends, for logs and for the message of a structured error.
+var errnoNames = map[uint32]string{
+	proto.EPERM:     "EPERM",
+	proto.EIO:       "EIO",
+	proto.ENOMEM:    "ENOMEM",
+	proto.EINVAL:    "EINVAL",
+	proto.ENOSPC:    "ENOSPC",
+	proto.EOVERFLOW: "EOVERFLOW",
+	proto.ENOTSUP:   "ENOTSUP",
 }

@@ -363,7 +363,7 @@ func (c *conn) answer(r *request, err error) {
 	if errno != proto.ENOTSUP { // the expected answer to a fast zero
 		c.logRefused(&r.header, errno, err)
 	}
-	c.out.small(func(b []byte) []byte { return c.appendError(b, &r.header, refusal{errno, errnoText(errno)}) }, r.cost)
+	c.out.small(func(b []byte) []byte { return c.appendError(b, &r.header, refusal{errno, errnoNames[errno]}) }, r.cost)
 }
 
 // answerRead ends a read whose data is in buf, or that failed. The caller then kicks or flushes the outbox.

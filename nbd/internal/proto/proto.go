@@ -60,16 +60,13 @@ const (
 	RepInfo        = protocol.NEGOTIATION_TYPE_REPLY_INFO
 	RepMetaContext = uint32(4)
 
-	RepErrBit           = uint32(1 << 31)
-	RepErrUnsup         = protocol.NEGOTIATION_TYPE_REPLY_ERR_UNSUPPORTED
-	RepErrPolicy        = RepErrBit | 2
-	RepErrInvalid       = RepErrBit | 3
-	RepErrPlatform      = RepErrBit | 4
-	RepErrTLSReqd       = RepErrBit | 5
-	RepErrUnknown       = protocol.NEGOTIATION_TYPE_REPLY_ERR_UNKNOWN
-	RepErrShutdown      = RepErrBit | 7
-	RepErrBlockSizeReqd = RepErrBit | 8
-	RepErrTooBig        = RepErrBit | 9
+	RepErrBit     = uint32(1 << 31)
+	RepErrUnsup   = protocol.NEGOTIATION_TYPE_REPLY_ERR_UNSUPPORTED
+	RepErrPolicy  = RepErrBit | 2
+	RepErrInvalid = RepErrBit | 3
+	RepErrTLSReqd = RepErrBit | 5
+	RepErrUnknown = protocol.NEGOTIATION_TYPE_REPLY_ERR_UNKNOWN
+	RepErrTooBig  = RepErrBit | 9
 )
 
 // Information items of INFO and GO.
@@ -91,7 +88,6 @@ const (
 	FlagSendWriteZeroes = uint16(1 << 6)
 	FlagSendDF          = uint16(1 << 7)
 	FlagCanMultiConn    = protocol.NEGOTIATION_REPLY_FLAGS_CAN_MULTI_CONN
-	FlagSendResize      = uint16(1 << 9)
 	FlagSendCache       = uint16(1 << 10)
 	FlagSendFastZero    = uint16(1 << 11)
 )
