@@ -86,11 +86,6 @@ func (d *MemDisk) ReadAt(ctx context.Context, p []byte, off int64) error {
 	if err := d.fault(ctx, Call{Op: "read", Off: off, N: int64(len(p))}); err != nil {
 		return err
 	}
-	d.read(p, off)
-	return nil
-}
-
-func (d *MemDisk) read(p []byte, off int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for len(p) > 0 {
@@ -103,6 +98,7 @@ func (d *MemDisk) read(p []byte, off int64) {
 		}
 		p, off = p[n:], off+n
 	}
+	return nil
 }
 
 // Alloc implements nbd.Disk.
@@ -137,8 +133,7 @@ func (d *MemDisk) change(ctx context.Context, w *nbd.Write) error {
 		at := off % pageBytes
 		n := min(end-off, pageBytes-at)
 		page := d.pages[off/pageBytes]
-		switch {
-		case w.Op == nbd.OpWrite || page != nil || w.NoHole:
+		if w.Op == nbd.OpWrite || page != nil || w.NoHole {
 			if page == nil {
 				page = make([]byte, pageBytes)
 				d.pages[off/pageBytes] = page
@@ -210,11 +205,7 @@ func (d Instant) ReadNow(p []byte, off int64) (bool, error) {
 	if d.Busy != nil && d.Busy(off) {
 		return false, nil
 	}
-	if err := d.fault(context.Background(), Call{Op: "read", Off: off, N: int64(len(p))}); err != nil {
-		return true, err
-	}
-	d.read(p, off)
-	return true, nil
+	return true, d.ReadAt(context.Background(), p, off)
 }
 
 // FailNth returns a Fault that fails the nth call (from 1) of an operation with err.
