@@ -2,6 +2,7 @@ package nbdclient
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -66,10 +67,7 @@ var errnos = map[uint32]syscall.Errno{
 }
 
 func newReplyError(errno uint32, text string) *ReplyError {
-	if known, ok := errnos[errno]; ok {
-		return &ReplyError{known, text}
-	}
-	return &ReplyError{syscall.EIO, text}
+	return &ReplyError{cmp.Or(errnos[errno], syscall.EIO), text}
 }
 
 // Conn is a connection with an open export. One goroutine may send while another one receives.

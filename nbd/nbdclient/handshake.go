@@ -148,24 +148,20 @@ func (h *Handshake) export(option uint32, name string) (e Export, err error) {
 			return fmt.Errorf("%w: answer %d of %d bytes about an export", ErrProtocol, kind, len(data))
 		}
 		switch binary.BigEndian.Uint16(data) {
-		case proto.InfoExport:
 		case proto.InfoDescription:
 			e.Description = string(data[2:])
-			return nil
 		case proto.InfoName:
 			e.Name = string(data[2:])
-			return nil
-		default:
-			return nil
+		case proto.InfoExport:
+			if len(data) != 12 {
+				return fmt.Errorf("%w: %d bytes about an export", ErrProtocol, len(data))
+			}
+			size := binary.BigEndian.Uint64(data[2:])
+			if size == 0 || size > math.MaxInt64 {
+				return fmt.Errorf("%w: the export has %d bytes", ErrProtocol, size)
+			}
+			sized, e.Size, e.Flags = true, int64(size), binary.BigEndian.Uint16(data[10:])
 		}
-		if len(data) != 12 {
-			return fmt.Errorf("%w: %d bytes about an export", ErrProtocol, len(data))
-		}
-		size := binary.BigEndian.Uint64(data[2:])
-		if size == 0 || size > math.MaxInt64 {
-			return fmt.Errorf("%w: the export has %d bytes", ErrProtocol, size)
-		}
-		sized, e.Size, e.Flags = true, int64(size), binary.BigEndian.Uint16(data[10:])
 		return nil
 	})
 	if err == nil && !sized {
