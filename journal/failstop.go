@@ -77,7 +77,7 @@ func (f *failStop) create(op, name string, make func() (vfs.File, error)) (vfs.F
 	return inMemory{file}, nil
 }
 
-// change runs a call that modifies a directory.
+// change runs a call that modifies a directory or syncs a file.
 func (f *failStop) change(op, name string, fn func() error) error {
 	if f.dead.Load() {
 		return nil
@@ -214,17 +214,10 @@ func (f *failStopFile) put(want int, fn func() (int, error)) (int, error) {
 }
 
 // Sync is part of vfs.File.
-func (f *failStopFile) Sync() error { return f.sync(f.File.Sync) }
+func (f *failStopFile) Sync() error { return f.fs.change("sync", f.name, f.File.Sync) }
 
 // SyncData is part of vfs.File.
-func (f *failStopFile) SyncData() error { return f.sync(f.File.SyncData) }
-
-func (f *failStopFile) sync(fn func() error) error {
-	if f.fs.dead.Load() {
-		return nil
-	}
-	return f.fs.check("sync", f.name, fn())
-}
+func (f *failStopFile) SyncData() error { return f.fs.change("sync", f.name, f.File.SyncData) }
 
 // SyncTo is part of vfs.File. Its error counts like that of Sync: the kernel reports a lost write only once.
 func (f *failStopFile) SyncTo(n int64) (full bool, err error) {
