@@ -10,11 +10,11 @@ func (l *Log) Header(seq record.Seq) (record.Header, error) {
 	if err := l.within(seq); err != nil {
 		return record.Header{}, err
 	}
-	h, _, _, err := l.header(seq)
+	at, err := l.place(seq)
 	if err != nil {
 		return record.Header{}, l.orTrimmed(seq, err)
 	}
-	return h, nil
+	return at.Header, nil
 }
 
 // Headers calls fn for the headers of the records from..to, in order. It reads and verifies no payload, so it
@@ -31,8 +31,8 @@ func (l *Log) Headers(from, to record.Seq, fn func(*record.Header) error) error 
 		for r.First <= r.Last {
 			ahead = ahead[:0]
 			err := l.eachValue(r, func(seq record.Seq, value []byte) (bool, error) {
-				h, _, _, err := headerOf(l.v, seq, value)
-				ahead = append(ahead, h)
+				at, err := locationOf(l.v, seq, value)
+				ahead = append(ahead, at.Header)
 				return len(ahead) < headersAhead, err
 			})
 			if err != nil {

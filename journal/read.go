@@ -231,50 +231,45 @@ func decodeRecord(value []byte, from *payloadReader) (*record.Record, error) {
 	return r, nil
 }
 
-// location is a record's position in the log, as its header gives it.
+// location is a record's header and its place among the log's bytes.
 type location struct {
-	pos    record.Pos
-	prev   uint64 // header sum of the record before
+	record.Header
 	offset uint64 // after the record
 	size   uint64
 }
 
 // place reads a record's header. It works even if the payload is damaged.
-func (l *Log) place(seq record.Seq) (location, error) {
-	h, offset, size, err := l.header(seq)
-	return location{h.Pos(), h.Prev, offset, size}, err
-}
-
-// header returns a record's header, the offset after it, and its size.
-func (l *Log) header(seq record.Seq) (h record.Header, offset, size uint64, err error) {
+func (l *Log) place(seq record.Seq) (at location, err error) {
 	err = l.j.withValue(l.v, l.segmentOf(seq), seq, func(value []byte) error {
-		h, offset, size, err = headerOf(l.v, seq, value)
+		at, err = locationOf(l.v, seq, value)
 		return err
 	})
-	return h, offset, size, err
+	return at, err
 }
 
-// headerOf reads the value of a record's key.
-func headerOf(v record.VolumeID, seq record.Seq, value []byte) (h record.Header, offset, size uint64, err error) {
+// locationOf reads the value of a record's key.
+func locationOf(v record.VolumeID, seq record.Seq, value []byte) (location, error) {
 	if len(value) < offsetLen+record.HeaderSize {
-		return h, 0, 0, &CorruptError{v, seq, fmt.Errorf("%w: value of %d bytes", record.ErrCorrupt, len(value))}
+		return location{}, &CorruptError{v, seq, fmt.Errorf("%w: value of %d bytes", record.ErrCorrupt, len(value))}
 	}
-	if h, err = record.DecodeHeader(value[offsetLen:]); err != nil {
-		return h, 0, 0, &CorruptError{v, seq, err}
+	h, err := record.DecodeHeader(value[offsetLen:])
+	if err != nil {
+		return location{}, &CorruptError{v, seq, err}
 	}
-	size = uint64(len(value) - offsetLen)
+	size := uint64(len(value) - offsetLen)
 	if _, _, large := spotOf(value); large {
 		size = record.HeaderSize + uint64(h.Stored)
 	}
-	offset = binary.LittleEndian.Uint64(value)
+	offset := binary.LittleEndian.Uint64(value)
 	if h.Volume != v || h.Seq != seq || offset < size {
-		return h, 0, 0, &CorruptError{v, seq, fmt.Errorf("%w: it is record %d of volume %s at offset %d", record.ErrCorrupt, h.Seq, h.Volume, offset)}
+		return location{}, &CorruptError{v, seq, fmt.Errorf("%w: it is record %d of volume %s at offset %d", record.ErrCorrupt, h.Seq, h.Volume, offset)}
 	}
-	return h, offset, size, nil
+	return location{h, offset, size}, nil
 }
 
-// position returns the position and offset of a number from begin to last.
-func (l *Log) position(seq record.Seq) (record.Pos, uint64, error) {
+// positionOrNext returns the position and offset of a number from begin to last, with the next record as a fallback
+// if this one is unreadable.
+func (l *Log) positionOrNext(seq record.Seq) (record.Pos, uint64, error) {
 	l.mu.RLock()
 	pos, offset := l.last, l.offset
 	if seq == l.state.begin.Seq {
@@ -284,21 +279,15 @@ func (l *Log) position(seq record.Seq) (record.Pos, uint64, error) {
 	if seq == pos.Seq {
 		return pos, offset, nil
 	}
-	p, err := l.place(seq)
-	return p.pos, p.offset, err
-}
-
-// positionOrNext is position, with the next record as a fallback if this one is unreadable.
-func (l *Log) positionOrNext(seq record.Seq) (record.Pos, uint64, error) {
-	pos, offset, err := l.position(seq)
+	at, err := l.place(seq)
 	if err == nil {
-		return pos, offset, nil
+		return at.Pos(), at.offset, nil
 	}
 	next, err2 := l.place(seq + 1)
 	if err2 != nil {
 		return record.Pos{}, 0, errors.Join(err, err2)
 	}
-	return record.Pos{Seq: seq, Sum: next.prev}, next.offset - next.size, nil
+	return record.Pos{Seq: seq, Sum: next.Prev}, next.offset - next.size, nil
 }
 
 // cursor passes records to fn in order.

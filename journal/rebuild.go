@@ -48,15 +48,15 @@ func (b *rebuilt) take(l *Log, r keyRange) error {
 		if err != nil {
 			return err
 		}
-		end = last.pos
-		b.last, b.offset = last.pos, last.offset
+		end = last.Pos()
+		b.last, b.offset = last.Pos(), last.offset
 	} else if there, err := l.hasRecord(r, end); err != nil || !there {
 		b.leave(r)
 		return err
 	}
-	b.state.segments = append([]segment{{r.Segment, first.pos.Seq}}, b.state.segments...)
-	b.state.begin, b.state.beginOffset = record.Pos{Seq: first.pos.Seq - 1, Sum: first.prev}, first.offset-first.size
-	b.leave(keyRange{r.Segment, r.First, first.pos.Seq - 1})
+	b.state.segments = append([]segment{{r.Segment, first.Seq}}, b.state.segments...)
+	b.state.begin, b.state.beginOffset = record.Pos{Seq: first.Seq - 1, Sum: first.Prev}, first.offset-first.size
+	b.leave(keyRange{r.Segment, r.First, first.Seq - 1})
 	b.leave(keyRange{r.Segment, end.Seq + 1, r.Last})
 	return nil
 }
@@ -88,7 +88,7 @@ func (l *Log) wholeOf(r keyRange, last bool) (*location, error) {
 		}
 		rec, offset, err := l.j.getRecord(l.v, r.Segment, seq)
 		if err == nil {
-			return &location{rec.Pos(), rec.Prev, offset, uint64(len(rec.Raw))}, nil
+			return &location{rec.Header, offset, uint64(len(rec.Raw))}, nil
 		}
 		if _, ok := errors.AsType[*CorruptError](err); !ok {
 			return nil, err

@@ -97,7 +97,7 @@ func (l *Log) findEnd() error {
 	r, offset, err := l.get(seq)
 	if errors.Is(err, errPayload) { // checkEnds notes it
 		p, err := l.place(seq)
-		l.last, l.offset = p.pos, p.offset
+		l.last, l.offset = p.Pos(), p.offset
 		return err
 	}
 	if err != nil {

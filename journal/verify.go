@@ -133,7 +133,7 @@ func (l *Log) replaceLocked(rec *record.Record) error {
 		if err != nil {
 			return fmt.Errorf("the record after it is needed as the proof: %w", err)
 		}
-		want, before = next.prev, next.offset-next.size-uint64(len(rec.Raw))
+		want, before = next.Prev, next.offset-next.size-uint64(len(rec.Raw))
 	}
 	if whole.Volume != l.v || whole.Sum != want {
 		return fmt.Errorf("%w: sum is %016x, the chain expects %016x", ErrProof, whole.Sum, want)
