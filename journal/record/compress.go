@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	"github.com/klauspost/compress/s2"
 	"github.com/klauspost/compress/zstd"
@@ -106,7 +107,7 @@ func Unpack(dst []byte, c Codec, stored []byte, length int) ([]byte, error) {
 	case CodecNone:
 		return append(dst, stored...), nil
 	case CodecS2:
-		dst = grow(dst, length)
+		dst = slices.Grow(dst, length)
 		if _, err := s2.Decode(dst[n:n+length:n+length], stored); err != nil {
 			return dst[:n], fmt.Errorf("%w: s2 payload of %d bytes: %w", ErrCorrupt, len(stored), err)
 		}
@@ -120,7 +121,7 @@ func Unpack(dst []byte, c Codec, stored []byte, length int) ([]byte, error) {
 			return dst, fmt.Errorf("open zstd decoder: %w", err)
 		}
 		defer d.Close()
-		dst = grow(dst, length)
+		dst = slices.Grow(dst, length)
 		out, err := d.DecodeAll(stored, dst[:n:n+length])
 		if err != nil {
 			return dst[:n], fmt.Errorf("%w: zstd payload of %d bytes: %w", ErrCorrupt, len(stored), err)
@@ -160,14 +161,4 @@ func checkPacked(c Codec, stored []byte, length int64) error {
 		return fmt.Errorf("%w: %s payload of %d bytes holds %d, the header says %d", ErrCorrupt, c, len(stored), got, length)
 	}
 	return nil
-}
-
-// grow extends dst's capacity by at least n bytes.
-func grow(dst []byte, n int) []byte {
-	if cap(dst)-len(dst) >= n {
-		return dst
-	}
-	g := make([]byte, len(dst), len(dst)+n)
-	copy(g, dst)
-	return g
 }
