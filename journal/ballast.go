@@ -45,20 +45,19 @@ func (b *ballast) bytes() int64 { return b.size.Load() }
 // lacks reports whether the ballast should be created or resized once there is enough free space.
 func (b *ballast) lacks() bool { return b.want > 0 && b.bytes() != b.want && !b.useless.Load() }
 
-// give removes the ballast and reports whether there was one.
-func (b *ballast) give() bool {
+// give removes the ballast, if there is one.
+func (b *ballast) give() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := b.size.Load()
 	if n == 0 {
-		return false
+		return
 	}
 	if err := b.removeLocked(); err != nil {
 		b.log.Error("the disk is full, and the ballast cannot be removed", "file", b.path(), "err", err)
-		return false
+		return
 	}
 	b.log.Warn("the disk is full; the journal continues in the space of its ballast, which it makes again when there is space", "dir", b.dir, "bytes", n)
-	return true
 }
 
 // removeLocked also syncs the directory, because some file systems free the blocks only then.

@@ -157,8 +157,7 @@ func (j *Journal) openPebble() (err error) {
 			err = errors.Join(fmt.Errorf("open pebble: %v", r), j.Err())
 		}
 	}()
-	o := j.pebbleOptions(j.readOnly)
-	o.Lock = j.lock
+	o := j.pebbleOptions()
 	j.db, err = pebble.Open(j.o.Dir, o)
 	if errors.Is(err, chunk.ErrInvalidChunk) || errors.Is(err, chunk.ErrZeroedChunk) {
 		// The data after the damage was acknowledged as durable and is now unreachable.
@@ -244,8 +243,8 @@ func (j *Journal) Log(v record.VolumeID) (*Log, error) {
 	}
 	l := &Log{j: j, v: v}
 	if err := l.open(); err != nil {
-		var c *CorruptError
-		if !errors.As(err, &c) {
+		c, ok := errors.AsType[*CorruptError](err)
+		if !ok {
 			return nil, err
 		}
 		l.bad = c
@@ -340,7 +339,7 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 
 // Free returns how many bytes ordinary writes may still add: the file system's free space minus the reserve.
 // It is a snapshot, not a reservation.
-func (j *Journal) Free() int64 { return j.space.free() }
+func (j *Journal) Free() int64 { return max(0, j.space.look()-j.space.reserve) }
 
 // Space returns the file system's free bytes, and the reserve that ordinary writes may not use.
 func (j *Journal) Space() (free, reserve int64) { return j.space.look(), j.space.reserve }

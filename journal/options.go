@@ -43,10 +43,11 @@ type Options struct {
 
 // pebbleOptions overrides the defaults that do not suit a log of large values that are written once, rarely read
 // and trimmed soon. Pebble's defaults cost 5 to 11 times the CPU of a plain file.
-func (j *Journal) pebbleOptions(readOnly bool) *pebble.Options {
+func (j *Journal) pebbleOptions() *pebble.Options {
 	o := &pebble.Options{
 		FS:       j.fs,
-		ReadOnly: readOnly,
+		Lock:     j.lock,
+		ReadOnly: j.readOnly,
 		Logger:   j.logger,
 		// This is FormatNewest of pebble v2.1.7. It is pinned, so that upgrading pebble does not migrate a
 		// server's files.

@@ -130,8 +130,6 @@ func (s *space) look() int64 {
 	return max(0, free)
 }
 
-func (s *space) free() int64 { return max(0, s.look()-s.reserve) }
-
 // canFree reports whether there is enough space to write a deletion.
 func (s *space) canFree() bool { return s.reserve == 0 || s.look()+s.ballast.bytes() >= freeingBytes }
 
