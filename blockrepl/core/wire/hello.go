@@ -48,9 +48,6 @@ type Verdict struct {
 	Reason  string // when refused, for the operator
 }
 
-// OK reports whether the Verdict accepts.
-func (v *Verdict) OK() bool { return v.Cause == CauseNone }
-
 // Cause is why a server was refused, on the wire.
 type Cause uint8
 
@@ -66,40 +63,10 @@ const (
 	CauseSelf        Cause = 7
 )
 
-// The reasons for a refusal. A RefusedError wraps one of them on both sides.
-var (
-	ErrOtherCluster    = errors.New("server is of another cluster")
-	ErrSameID          = errors.New("two servers have the same id")
-	ErrUnknownServer   = errors.New("server is not in the configuration")
-	ErrNoCommonVersion = errors.New("no common protocol version")
-	ErrWrongServer     = errors.New("another server answers at this address")
-	ErrSelf            = errors.New("server reached itself")
-	ErrRefused         = errors.New("server was refused")
-	// ErrNoPeer means that the other end is not a blockrepl server.
-	ErrNoPeer = errors.New("not a blockrepl server")
-)
+// ErrNoPeer means that the other end is not a blockrepl server.
+var ErrNoPeer = errors.New("not a blockrepl server")
 
-// err returns the sentinel for c.
-func (c Cause) err() error {
-	switch c {
-	case CauseCluster:
-		return ErrOtherCluster
-	case CauseSameID:
-		return ErrSameID
-	case CauseUnknown:
-		return ErrUnknownServer
-	case CauseVersion:
-		return ErrNoCommonVersion
-	case CauseWrongServer:
-		return ErrWrongServer
-	case CauseSelf:
-		return ErrSelf
-	}
-	return ErrRefused
-}
-
-// RefusedError reports that one side refused the other. On both sides, errors.Is matches it to one of the
-// sentinels above.
+// RefusedError reports that one side refused the other. Both sides get one.
 type RefusedError struct {
 	Peer   record.ServerID // the other side, as it calls itself
 	ByPeer bool            // false: this side refused
@@ -114,9 +81,6 @@ func (e *RefusedError) Error() string {
 	}
 	return fmt.Sprintf("server %q refused: %s", e.Peer, e.Reason)
 }
-
-// Unwrap returns the sentinel.
-func (e *RefusedError) Unwrap() error { return e.Cause.err() }
 
 // Side is one side of a handshake: its Hello and the peers that it accepts.
 type Side struct {
@@ -289,7 +253,7 @@ func readVerdict(r io.Reader, peer *Hello, version uint16) error {
 	switch {
 	case c.err != nil:
 		return fmt.Errorf("receive verdict of server %s: %w", peer.Server, c.err)
-	case !v.OK():
+	case v.Cause != CauseNone:
 		return &RefusedError{Peer: peer.Server, ByPeer: true, Cause: v.Cause, Reason: v.Reason}
 	case v.Version != version && version != 0: // zero: this side refuses anyway
 		return fmt.Errorf("receive verdict of server %s: %w: it chose version %d, the common one is %d",

@@ -70,17 +70,17 @@ func TestBothSidesLearnTheReasonForARefusal(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		edit func(a, b *Side)
-		want error
+		want Cause
 		text []string
 	}{
-		{"other cluster", func(a, b *Side) { b.Cluster = "prod" }, ErrOtherCluster, []string{`"lab"`, `"prod"`}},
-		{"same id", func(a, b *Side) { b.Server = a.Server }, ErrSameID, []string{"called a", "6101", "6201"}},
-		{"itself", func(a, b *Side) { b.Hello = a.Hello }, ErrSelf, []string{"reached itself"}},
-		{"dialler does not know the other", func(a, b *Side) { a.Known = abc[:1] }, ErrUnknownServer, []string{"server b is not in the configuration of server a"}},
-		{"acceptor does not know the other", func(a, b *Side) { b.Known = abc[1:] }, ErrUnknownServer, []string{"server a is not in the configuration of server b"}},
-		{"another server answers", func(a, b *Side) { a.Expect = abc[2] }, ErrWrongServer, []string{"server b answers", "dialled c"}},
-		{"no common version", func(a, b *Side) { a.VersionMax, b.VersionMin, b.VersionMax = 6, 7, 9 }, ErrNoCommonVersion, []string{"3 to 6", "7 to 9", "0.a", "0.b"}},
-		{"no version at all", func(a, b *Side) { b.VersionMin, b.VersionMax = 0, 0; a.VersionMin = 0 }, ErrNoCommonVersion, []string{"0 to 0"}},
+		{"other cluster", func(a, b *Side) { b.Cluster = "prod" }, CauseCluster, []string{`"lab"`, `"prod"`}},
+		{"same id", func(a, b *Side) { b.Server = a.Server }, CauseSameID, []string{"called a", "6101", "6201"}},
+		{"itself", func(a, b *Side) { b.Hello = a.Hello }, CauseSelf, []string{"reached itself"}},
+		{"dialler does not know the other", func(a, b *Side) { a.Known = abc[:1] }, CauseUnknown, []string{"server b is not in the configuration of server a"}},
+		{"acceptor does not know the other", func(a, b *Side) { b.Known = abc[1:] }, CauseUnknown, []string{"server a is not in the configuration of server b"}},
+		{"another server answers", func(a, b *Side) { a.Expect = abc[2] }, CauseWrongServer, []string{"server b answers", "dialled c"}},
+		{"no common version", func(a, b *Side) { a.VersionMax, b.VersionMin, b.VersionMax = 6, 7, 9 }, CauseVersion, []string{"3 to 6", "7 to 9", "0.a", "0.b"}},
+		{"no version at all", func(a, b *Side) { b.VersionMin, b.VersionMax = 0, 0; a.VersionMin = 0 }, CauseVersion, []string{"0 to 0"}},
 	} {
 		for _, swap := range []bool{false, true} {
 			a, b := side("a"), side("b")
@@ -94,7 +94,7 @@ func TestBothSidesLearnTheReasonForARefusal(t *testing.T) {
 			}
 			_, err, _, err2 := shake(t, d, e)
 			var r, r2 *RefusedError
-			if !errors.As(err, &r) || !errors.As(err2, &r2) || !errors.Is(err, c.want) || !errors.Is(err2, c.want) {
+			if !errors.As(err, &r) || !errors.As(err2, &r2) || r.Cause != c.want || r2.Cause != c.want {
 				t.Errorf("%s: dialler got %v, acceptor %v", c.name, err, err2)
 				continue
 			}
@@ -216,13 +216,18 @@ func TestLaterVersionsMayAddToHello(t *testing.T) {
 	}
 }
 
+func refusedFor(err error, cause Cause) bool {
+	r, ok := errors.AsType[*RefusedError](err)
+	return ok && r.Cause == cause
+}
+
 func TestUnknownCauseIsStillARefusal(t *testing.T) {
 	var out bytes.Buffer
 	refusal := &RefusedError{Cause: 99, Reason: "of the year 2040"}
 	if err := writeVerdict(&out, 0, refusal); err != nil {
 		t.Fatal(err)
 	}
-	if err := readVerdict(&out, &side("b").Hello, 4); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "2040") {
+	if err := readVerdict(&out, &side("b").Hello, 4); !refusedFor(err, 99) || !strings.Contains(err.Error(), "2040") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -257,7 +262,7 @@ func TestTooOldServerIsToldHowToUpgrade(t *testing.T) {
 	mine.VersionMin, mine.VersionMax = OldestVersion, Version
 	_, err := Check(mine, &side("b").Hello)
 	for _, want := range []string{"server b (", "is too old", "upgrade all servers to 0.3.0 first", "stop all servers once"} {
-		if !errors.Is(err, ErrNoCommonVersion) || !strings.Contains(err.Error(), want) {
+		if !refusedFor(err, CauseVersion) || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
