@@ -192,17 +192,7 @@ func refusal(resp *http.Response) error {
 		return &CommandError{Text: fmt.Sprintf("the answer is %s: %q", resp.Status, bytes.TrimSpace(text)),
 			Next: "is that a server's address for commands? at its `metrics` there are none"}
 	}
-	if option := e.lackedOption(); option != "" {
-		return &CommandError{Text: "a server runs an older version, which does not accept " + option + " in this command; nothing was changed", Code: CodeRefused,
-			Next: "upgrade it first; or leave " + option + " out, and use `blockrepl volume set` afterwards"}
-	}
-	if e.lacksOverrides() {
-		return &CommandError{Text: "a server runs an older version, which can only override all checks at once; nothing was changed", Next: "upgrade it; or, to override them all, add --force", Code: CodeRefused}
-	}
-	if e.lacksDryRun() {
-		return &CommandError{Text: "a server runs an older version, which has no dry run for this command; nothing was changed", Next: "upgrade it first", Code: CodeRefused}
-	}
-	return e
+	return explainNoField(e)
 }
 
 // get sends a GET request and decodes the response.

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"errors"
 	"io"
 	"net/http"
 	"net/url"
@@ -43,7 +42,7 @@ func (c *Client) CheckImport(ctx context.Context) error {
 	direct := *c
 	direct.Server = ""
 	_, err := get[struct{}](ctx, &direct, ImportPath)
-	if e, ok := errors.AsType[*CommandError](err); ok && e.Code == "" { // an unknown route has no code
+	if lacksRoute(err) {
 		return &CommandError{Text: "the server runs an older version, which cannot import", Next: "upgrade it, or ask another", Code: CodeRefused}
 	}
 	return err

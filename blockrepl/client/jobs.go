@@ -92,9 +92,3 @@ func (c *Client) Jobs(ctx context.Context, all bool) (JobList, error) {
 	}
 	return list, err
 }
-
-// lacksRoute reports whether the HTTP router has refused a request, which no handler has seen.
-func lacksRoute(err error) bool {
-	e, refused := errors.AsType[*CommandError](err)
-	return refused && e.Code == ""
-}
