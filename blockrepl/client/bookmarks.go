@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -213,10 +214,7 @@ func (l *BookmarkList) names() string {
 	for _, b := range l.Bookmarks {
 		names = append(names, b.Name)
 	}
-	if len(names) == 0 {
-		return "none"
-	}
-	return strings.Join(names, ", ")
+	return cmp.Or(strings.Join(names, ", "), "none")
 }
 
 // RollbackRequest is the body of POST /v1/volumes/{name}/rollback.

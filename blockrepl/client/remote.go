@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -64,7 +65,8 @@ func NewRemote(addr Addr, dir string) (*Client, error) {
 	holder := HolderOf(leaf)
 	switch {
 	case holder.Role != HolderAdmin && holder.Role != HolderView:
-		return nil, fmt.Errorf("certificate %q in %s is for a %s, and not for commands: make one with `blockrepl cert create --for-admin NAME`", leaf.Subject.CommonName, dir, orOther(holder.Role))
+		return nil, fmt.Errorf("certificate %q in %s is for a %s, and not for commands: make one with `blockrepl cert create --for-admin NAME`", leaf.Subject.CommonName, dir,
+			cmp.Or(holder.Role, "program of another kind"))
 	case time.Now().After(leaf.NotAfter):
 		return nil, fmt.Errorf("certificate %q in %s expired %s: make a new one with `blockrepl cert create --for-%s %s`", leaf.Subject.CommonName, dir,
 			leaf.NotAfter.UTC().Format("2006-01-02 15:04 MST"), holder.Role, holder.Name)
@@ -83,13 +85,6 @@ func NewRemote(addr Addr, dir string) (*Client, error) {
 	return &Client{addr: addr, remote: true, http: &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return dialRemote(ctx, addr, conf)
 	}}}}, nil
-}
-
-func orOther(role string) string {
-	if role == "" {
-		return "program of another kind"
-	}
-	return role
 }
 
 func verifyServer(chain []*x509.Certificate, roots *x509.CertPool, cluster string) error {
