@@ -133,7 +133,7 @@ func (d *Disk) connect(ctx context.Context, resume, here bool) (*upstream, error
 	for ctx.Err() == nil {
 		route := g.liveRoute()
 		if route == nil {
-			if err := g.acquire(ctx); err != nil {
+			if err := clock.Take(ctx, g.turn); err != nil {
 				return nil, err
 			}
 			route = g.liveRoute()
@@ -170,7 +170,7 @@ func (d *Disk) reroute(ctx context.Context, resume, here bool) (l *upstream, err
 	var lost record.ServerID
 	g.mu.Lock()
 	trail, layout, next := g.trail, g.layout, g.next
-	g.next = (record.ServerID{})
+	g.next = record.ServerID{}
 	if g.route != nil {
 		lost = g.route.member
 	}

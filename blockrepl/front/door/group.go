@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -82,16 +83,7 @@ func (d *Door) leave(disk *Disk) {
 	}
 }
 
-// acquire waits for the group's turn, which the caller returns with release.
-func (g *group) acquire(ctx context.Context) error {
-	select {
-	case g.turn <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
+// release returns the group's turn.
 func (g *group) release() { <-g.turn }
 
 // liveRoute returns the current route, or nil if it has ended.
@@ -129,7 +121,7 @@ func (g *group) setLayout(l Layout) {
 
 // attach obtains a generation on l (rules D1 and D3).
 func (g *group) attach(l *upstream) error {
-	if err := g.acquire(l.ctx); err != nil {
+	if err := clock.Take(l.ctx, g.turn); err != nil {
 		return err
 	}
 	defer g.release()
