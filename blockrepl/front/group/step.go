@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -72,12 +71,6 @@ func (s *Service) Serve(check func(Attempt) error) {
 	}
 }
 
-// clone returns a copy that shares no map with the coordinator, which may be this server.
-func (a Attempt) clone() Attempt {
-	a.IDs = maps.Clone(a.IDs)
-	return a
-}
-
 // action is a step for one volume.
 type action func(*Attempt, context.Context, *volume.Volume) (Outcome, error)
 
@@ -90,7 +83,7 @@ func (s *Service) carryOut(ctx context.Context, do step, each action, q *Step) (
 	}
 	switch do {
 	case stepFreeze:
-		if err := s.watch(q.Attempt.clone()); err != nil {
+		if err := s.watch(q.Attempt); err != nil {
 			return nil, err
 		}
 	case stepEnd:

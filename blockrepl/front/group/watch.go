@@ -28,7 +28,7 @@ func (s *Service) watch(a Attempt) error {
 		return fmt.Errorf("%w: server %s takes part in %d unfinished group snapshots", replica.ErrRefused, s.server.ID(), len(s.watches))
 	}
 	ended, ids := make(chan struct{}), map[string]record.VolumeID{}
-	maps.Copy(ids, a.IDs) // the watcher adds to it
+	maps.Copy(ids, a.IDs) // the watcher adds to it, and the coordinator may be this server
 	a.IDs = ids
 	if !s.server.Host().Jobs.Go(func(ctx context.Context) { s.runWatch(ctx, s.newRound(a), ended) }) {
 		return volume.ErrStopped
