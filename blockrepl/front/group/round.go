@@ -50,6 +50,15 @@ func worst(outcomes []Outcome) (f *failure) {
 	return f
 }
 
+func failedVolumes(outcomes []Outcome) (volumes []string) {
+	for _, o := range outcomes {
+		if o.Failure != nil {
+			volumes = append(volumes, o.Volume)
+		}
+	}
+	return volumes
+}
+
 // round sends the steps of one attempt. It is not safe for concurrent use.
 type round struct {
 	Attempt
@@ -147,13 +156,7 @@ func (r *round) end(ctx context.Context) { r.send(ctx, stepEnd, endWait, r.froze
 func (r *round) undo(ctx context.Context, patience time.Duration) (left []string) {
 	left = r.Volumes
 	for began, pause := time.Now(), pauseMin; ; pause = backoff.Between(pauseMin, pauseMax).Next(pause) {
-		outcomes := r.run(ctx, stepUndo, stepWait, left)
-		left = nil
-		for _, o := range outcomes {
-			if o.Failure != nil {
-				left = append(left, o.Volume)
-			}
-		}
+		left = failedVolumes(r.run(ctx, stepUndo, stepWait, left))
 		if len(left) == 0 || time.Since(began) >= patience || !clock.Sleep(ctx, pause) {
 			return left
 		}

@@ -77,10 +77,5 @@ func (s *Service) runWatch(ctx context.Context, r *round, ended <-chan struct{})
 // survey checks some volumes. It returns those that did not answer, and whether any lacks the attempt's snapshot.
 func (r *round) survey(ctx context.Context, volumes []string) (unknown []string, incomplete bool) {
 	outcomes := r.run(ctx, stepCheck, stepWait, volumes)
-	for _, o := range outcomes {
-		if o.Failure != nil {
-			unknown = append(unknown, o.Volume)
-		}
-	}
-	return unknown, slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.Failure == nil && !r.took(o.Snapshot) })
+	return failedVolumes(outcomes), slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.Failure == nil && !r.took(o.Snapshot) })
 }
