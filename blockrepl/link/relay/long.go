@@ -40,9 +40,7 @@ const (
 // longCalls tracks the long calls that this server is serving.
 type longCalls struct {
 	started atomic.Uint64 // counts outgoing calls, to name them
-
-	mu   sync.Mutex           // guards the fields below
-	list map[string]*longCall // by the name that the caller chose
+	served  sync.Map      // the name that the caller chose → *longCall
 }
 
 type longCall struct {
@@ -111,32 +109,10 @@ func splitName(path string) (plain, name string) {
 	return path[:i-1], path[i+len(longKey):]
 }
 
-func (s *longCalls) begin(name string) *longCall {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.list == nil {
-		s.list = map[string]*longCall{}
-	}
-	e := &longCall{make(chan caller, 1), make(chan struct{}, 1)}
-	s.list[name] = e
-	return e
-}
-
-func (s *longCalls) find(name string) *longCall {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.list[name]
-}
-
-func (s *longCalls) end(name string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.list, name)
-}
-
 // acceptPoll delivers a poll or a cancellation to its long call.
 func (r *Relay) acceptPoll(back caller, q *wire.Ask) {
-	e := r.long.find(strings.TrimPrefix(q.Path, longPath))
+	found, _ := r.long.served.Load(strings.TrimPrefix(q.Path, longPath))
+	e, _ := found.(*longCall)
 	switch {
 	case e == nil && q.Method == http.MethodDelete:
 	case e == nil:

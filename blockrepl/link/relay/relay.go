@@ -204,14 +204,15 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 	}
 	serve := func(ctx context.Context) *wire.Answer { return r.serve(ctx, l.Peer(), h, in) }
 	if longName != "" {
-		e := r.long.begin(longName)
+		e := &longCall{asks: make(chan caller, 1), gone: make(chan struct{}, 1)}
+		r.long.served.Store(longName, e)
 		r.cfg.Links().Go(func(ctx context.Context) {
 			defer func() { <-slots }()
 			if admitted(ctx) && (q.Method == http.MethodGet || r.stillWanted(ctx, l, e)) {
 				serveLong(ctx, e, back, serve)
 			}
 			if ctx.Err() == nil { // a stopping server must not refuse a last poll: the command may have taken effect
-				r.long.end(longName)
+				r.long.served.Delete(longName)
 			}
 		})
 		return
