@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"strings"
@@ -82,9 +83,7 @@ func (rt *Route[Request, Answer]) encodeRequest(from record.ServerID, q Request)
 	case method == http.MethodPost:
 		body, err = rt.wrap(from, json.RawMessage(body))
 	case asIs:
-		for key, list := range values {
-			parameters[key] = list
-		}
+		maps.Copy(parameters, values)
 	case rt.In != "":
 		parameters.Set(rt.In, string(body))
 	default:
