@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -184,10 +185,8 @@ func (c *copying) write(ch image.Change) error {
 // hash prepares the queries of a plan, at most inFlight ahead of the copy. It closes hashed after the last.
 func (c *copying) hash(ctx context.Context, p plan, hashed chan<- *window) error {
 	for x := range c.portions(p) {
-		select {
-		case c.slots <- struct{}{}:
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := clock.Take(ctx, c.slots); err != nil {
+			return err
 		}
 		end, err := c.order.Gate.Step(ctx, x.Len())
 		if err != nil {

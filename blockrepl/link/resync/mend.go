@@ -59,8 +59,8 @@ func (m *Mender) Count() uint64 { return m.repaired.Load() }
 // Mend repairs the damaged record that err names, and reports whether it succeeded. It waits a bounded time
 // for the peers.
 func (m *Mender) Mend(err error) bool {
-	var c *journal.CorruptError
-	if !errors.As(err, &c) {
+	c, damaged := errors.AsType[*journal.CorruptError](err)
+	if !damaged {
 		return false
 	}
 	m.v.Say(slog.LevelWarn, "journal record is damaged; asking the other servers for it", "seq", c.Seq, "err", err)
@@ -81,8 +81,8 @@ func (m *Mender) Mend(err error) bool {
 // repair needs. It then calls Mended, or Unreadable if no peer has the record or err is a disk error rather
 // than damage. seq is where the failed read began.
 func (m *Mender) Begin(seq record.Seq, err error) {
-	var c *journal.CorruptError
-	if errors.As(err, &c) {
+	c, damaged := errors.AsType[*journal.CorruptError](err)
+	if damaged {
 		seq = c.Seq
 	}
 	m.mu.Lock()
@@ -93,7 +93,7 @@ func (m *Mender) Begin(seq record.Seq, err error) {
 	m.begun[seq] = m.jobs.Go(func(context.Context) {
 		m.v.Mending(seq)
 		repaired := m.Mend(err)
-		if c == nil {
+		if !damaged {
 			clock.Sleep(m.ctx, repairPause) // do not retry a failing disk at once
 		}
 		m.mu.Lock()
@@ -113,10 +113,9 @@ func (m *Mender) Begin(seq record.Seq, err error) {
 // regardless of success. Concurrent calls for one number share the first call's again. It returns false, and
 // never calls again, if err is not damage or the Mender has stopped.
 func (m *Mender) MendThen(seq record.Seq, err error, again func()) bool {
-	var c *journal.CorruptError
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !errors.As(err, &c) || m.ctx.Err() != nil {
+	if _, damaged := errors.AsType[*journal.CorruptError](err); !damaged || m.ctx.Err() != nil {
 		return false
 	}
 	if m.looking[seq] {
@@ -165,8 +164,7 @@ func (m *Mender) damagedThrough(seq record.Seq) record.Seq {
 		if err == nil {
 			rec.Free()
 		}
-		var c *journal.CorruptError
-		if !errors.As(err, &c) {
+		if _, damaged := errors.AsType[*journal.CorruptError](err); !damaged {
 			break
 		}
 		seq++
