@@ -66,7 +66,7 @@ type destination struct {
 	now     func() replica.Time
 }
 
-// NewCopier returns the Copier for a volume. It starts and stops runner.
+// NewCopier returns the Copier for a volume. It starts runner, and stops with it.
 func NewCopier(v Target, img *image.Image, answers *Answers, runner *jobs.Runner, now func() replica.Time) *Copier {
 	s := &Copier{destination: destination{v, img, answers, now}, jobs: runner}
 	s.job = runner.Add(jobs.Kind{Name: "resync", Limit: jobs.AtMost(copiesMax), Describe: s.describe}, s.step)
@@ -116,9 +116,6 @@ func (s *Copier) current() *copying {
 	}
 	return s.cur
 }
-
-// Stop cancels the current copy, waits for it, and prevents new ones.
-func (s *Copier) Stop() { s.jobs.Stop() }
 
 // Progress returns the progress of the current copy, or false if there is none.
 func (s *Copier) Progress() (Progress, bool) {

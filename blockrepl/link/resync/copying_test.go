@@ -76,7 +76,7 @@ func newJobs() *jobs.Runner { return jobs.New(slog.New(slog.DiscardHandler)) }
 
 func newCopier(t *testing.T, v *target, answers *Answers, server *jobs.Runner) *Copier {
 	c := NewCopier(v, v.img, answers, server.Part(nil, nil), now)
-	t.Cleanup(c.Stop)
+	t.Cleanup(c.jobs.Stop)
 	return c
 }
 
@@ -200,7 +200,7 @@ func TestConcurrentCopiesAreBounded(t *testing.T) {
 		stop := Order{ResyncOrder: replica.ResyncOrder{Stop: true}}
 		copiers[copiesMax].Order(stop) // it still waits
 		copiers[3].Order(stop)
-		copiers[0].Stop()
+		copiers[0].jobs.Stop()
 		got := copied()
 		if len(got) != copiesMax || got[0] != 1 || got[len(got)-1] != copiesMax+2 {
 			t.Errorf("volumes %v are copied, want all but 0, 3 and %d", got, copiesMax)

@@ -63,7 +63,7 @@ func copyByHoles(t *testing.T, v *target, master *image.Image, from int64, see f
 	o.From = from
 	c.Order(o)
 	<-v.over
-	c.Stop()
+	c.jobs.Stop()
 	return asked
 }
 
