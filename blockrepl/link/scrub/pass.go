@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -131,16 +131,13 @@ func (p *pass) query(x record.Extent) query { return query{x, p.v.Position().App
 
 // each calls ask, in parallel, with the index of every copy that still takes part. One for which it fails drops out.
 func (p *pass) each(ctx context.Context, ask func(ctx context.Context, i int) error) {
-	var ids []record.ServerID
-	for _, c := range p.copies {
-		ids = append(ids, c.id)
-	}
-	relay.AskAll(ctx, ids, func(ctx context.Context, id record.ServerID) (none relay.None, _ error) {
-		if i := slices.Index(ids, id); p.copies[i].out == nil {
-			p.copies[i].out = ask(ctx, i)
+	var all sync.WaitGroup
+	for i, c := range p.copies {
+		if c.out == nil {
+			all.Go(func() { c.out = ask(ctx, i) })
 		}
-		return none, nil
-	})
+	}
+	all.Wait()
 }
 
 // askAll sends q to every copy that still takes part. It repeats a request that fails at once, as one does for a moment
