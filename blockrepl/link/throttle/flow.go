@@ -54,17 +54,11 @@ func (f *Flow) ReadNow(bytes int, read func() (done bool, err error)) (bool, err
 
 // Read waits until a read of that many bytes may start. It fails only if ctx ends.
 func (f *Flow) Read(ctx context.Context, bytes int) error {
-	if !f.gate.limited.Load() {
-		return nil
-	}
 	return f.wait(ctx, bytes, bytes <= probeBytes)
 }
 
 // Change is like Read, for a change with a payload of that many bytes. Trims and zeroes have none.
 func (f *Flow) Change(ctx context.Context, bytes int) error {
-	if !f.gate.limited.Load() {
-		return nil
-	}
 	return f.wait(ctx, bytes, false)
 }
 
@@ -78,6 +72,9 @@ func (f *Flow) takeLocked(bytes int) bool {
 
 func (f *Flow) wait(ctx context.Context, bytes int, maybeProbe bool) error {
 	g := f.gate
+	if !g.limited.Load() {
+		return nil
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if f.takeLocked(bytes) {
