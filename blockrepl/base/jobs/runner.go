@@ -19,6 +19,7 @@
 package jobs
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
@@ -126,17 +127,11 @@ func (r *Runner) Readmit() {
 // admitLocked starts the most urgent jobs that the limit allows.
 func (l *line) admitLocked() {
 	for len(l.waiting) > 0 {
-		next := 0
-		for i, j := range l.waiting {
-			if j.urgency > l.waiting[next].urgency {
-				next = i
-			}
-		}
-		j := l.waiting[next]
+		j := slices.MaxFunc(l.waiting, func(a, b *Job) int { return cmp.Compare(a.urgency, b.urgency) }) // the first among equals
 		if j.kind.Limit != nil && l.running >= j.kind.Limit() {
 			return
 		}
-		l.waiting = slices.Delete(l.waiting, next, next+1)
+		l.waiting = slices.DeleteFunc(l.waiting, func(o *Job) bool { return o == j })
 		l.running++
 		j.startLocked()
 	}
