@@ -48,10 +48,11 @@ type handler struct {
 }
 
 func (h handler) Handle(ctx context.Context, r slog.Record) error {
-	if r.Level >= slog.LevelWarn {
-		return h.merger.handle(ctx, h.Handler, h.volume(), r)
+	volume := h.volume()
+	if r.Level >= slog.LevelWarn && h.merger.gathers(mergeKey(volume, &r), h.Handler, volume, &r) {
+		return nil
 	}
-	return h.Handler.WithAttrs([]slog.Attr{slog.String("volume", h.volume())}).Handle(ctx, r)
+	return h.Handler.WithAttrs([]slog.Attr{slog.String("volume", volume)}).Handle(ctx, r)
 }
 
 func (h handler) WithAttrs(attrs []slog.Attr) slog.Handler {
@@ -62,14 +63,7 @@ func (h handler) WithGroup(name string) slog.Handler {
 	return handler{h.Handler.WithGroup(name), h.merger, h.volume}
 }
 
-// handle writes a volume's warning to log, now or with those of others.
-func (a *Merger) handle(ctx context.Context, log slog.Handler, volume string, r slog.Record) error {
-	if key := mergeKey(volume, &r); a.gathers(key, log, volume, &r) {
-		return nil
-	}
-	return log.WithAttrs([]slog.Attr{slog.String("volume", volume)}).Handle(ctx, r)
-}
-
+// gathers keeps a volume's warning for the line of the others, and reports whether it did.
 func (a *Merger) gathers(key string, log slog.Handler, volume string, r *slog.Record) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
