@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -334,10 +333,8 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 		return r, err
 	}
 	s.deletePartial(ctx, v)
-	return CreateCloneReport{Servers: words(slices.Concat(o.Servers, o.Async)), Absent: words(roster.IDs(o.Absent))}, nil
+	return CreateCloneReport{Servers: roster.Strings(slices.Concat(o.Servers, o.Async)), Absent: roster.Strings(roster.IDs(o.Absent))}, nil
 }
-
-func words(ids []record.ServerID) []string { return strings.Fields(roster.Names(ids)) }
 
 // deletePartial removes a partial volume for good. If that fails, sweepPartial tries again.
 func (s *Service) deletePartial(ctx context.Context, v *volume.Volume) {

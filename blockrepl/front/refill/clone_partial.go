@@ -155,7 +155,7 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 	}
 	o, err = create(ctx, o, q.Force || q.IgnoreSpace)
 	r.Warning = o.Warning
-	r.UUID, r.Servers, r.Degraded = o.UUID.String(), words(slices.Concat(o.Servers, o.Async)), client.DegradedBy(words(roster.IDs(o.Absent)))
+	r.UUID, r.Servers, r.Degraded = o.UUID.String(), roster.Strings(slices.Concat(o.Servers, o.Async)), client.DegradedBy(roster.Strings(roster.IDs(o.Absent)))
 	return err
 }
 
@@ -248,7 +248,7 @@ func (s *Service) Reserve(ctx context.Context, v *volume.Volume, q ReserveReques
 		return r, err
 	}
 	status, err := v.StatusSoon(ctx)
-	r.Servers, r.Members, r.Absent = copiesOf(&status), status.Config.Members, words(status.Config.OutOfSync())
+	r.Servers, r.Members, r.Absent = copiesOf(&status), status.Config.Members, roster.Strings(status.Config.OutOfSync())
 	return r, err
 }
 

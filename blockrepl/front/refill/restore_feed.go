@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -84,7 +85,7 @@ func (f *feed) isKnown(c image.Change) (known bool) {
 		return false
 	}
 	x := record.Extent{Lo: c.Off, Hi: c.Off + c.Len}
-	for len(f.inflight) > 0 && f.inflight[0].ended() {
+	for len(f.inflight) > 0 && clock.IsClosed(f.inflight[0].done) {
 		f.inflight = f.inflight[1:]
 	}
 	if f.hull.Overlaps(x) || slices.ContainsFunc(f.inflight, func(b sentBatch) bool { return b.hull.Overlaps(x) }) {
@@ -92,15 +93,6 @@ func (f *feed) isKnown(c image.Change) (known bool) {
 	}
 	servers, _ := f.left()
 	return slices.Contains(servers, f.self) && f.holds(c.Data, c.Off)
-}
-
-func (b sentBatch) ended() bool {
-	select {
-	case <-b.done:
-		return true
-	default:
-		return false
-	}
 }
 
 // add appends a change, in pieces if it must, and sends the batches that fill up.
