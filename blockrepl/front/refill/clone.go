@@ -224,7 +224,7 @@ func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
 
 // forgetLostName clears Partial if another volume has that name, so that nobody is advised to remove that one.
 func (c *clone) forgetLostName(ctx context.Context) {
-	if c.s.namePassed(ctx, c.Partial, c.partialID) {
+	if at, err := c.s.locate(ctx, c.Partial, ""); err == nil && at.ID != c.partialID {
 		c.Partial = ""
 	}
 }
@@ -270,10 +270,4 @@ func (s *Service) locate(ctx context.Context, name, uuid string) (lifecycle.Loca
 func (s *Service) exists(ctx context.Context, name string) bool {
 	_, err := s.locate(ctx, name, "")
 	return err == nil
-}
-
-// namePassed reports whether a volume other than id has the name.
-func (s *Service) namePassed(ctx context.Context, name string, id record.VolumeID) bool {
-	at, err := s.locate(ctx, name, "")
-	return err == nil && at.ID != id
 }
