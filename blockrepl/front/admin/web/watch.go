@@ -28,7 +28,7 @@ type watch struct {
 	source   Source
 	events   *client.EventReader
 	outdated atomic.Bool   // a command has changed the cluster since the last poll began
-	turn     chan struct{} // a cancellable lock; its token guards the fields below
+	turn     chan struct{} // a cancellable lock that guards the fields below
 	now      sample
 	recent   []client.StateChange // the newest last
 	shown    []client.StateChange // the events on the page
@@ -58,7 +58,6 @@ type point struct {
 func newWatch(s Source) *watch {
 	w := &watch{source: s, turn: make(chan struct{}, 1)}
 	w.events = client.NewEventReader(s.Events, client.EventQuery{Since: time.Now().Add(-eventsSince)})
-	w.turn <- struct{}{}
 	return w
 }
 
@@ -67,12 +66,10 @@ func (w *watch) look(ctx context.Context, last time.Time) (sample, error) {
 	if d := time.Until(last.Add(pollEvery)); d > 0 && !clock.Sleep(ctx, d) {
 		return sample{}, ctx.Err()
 	}
-	select {
-	case <-w.turn:
-		defer func() { w.turn <- struct{}{} }()
-	case <-ctx.Done():
-		return sample{}, ctx.Err()
+	if err := clock.Take(ctx, w.turn); err != nil {
+		return sample{}, err
 	}
+	defer func() { <-w.turn }()
 	if time.Since(w.now.at) < pollEvery && w.now.at.After(last) && !w.outdated.Load() {
 		return w.now, nil
 	}

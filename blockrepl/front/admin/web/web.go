@@ -32,7 +32,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"html/template"
-	"io/fs"
 	"net/http"
 	"strings"
 	"sync"
@@ -79,16 +78,12 @@ var templates = sync.OnceValue(func() *template.Template {
 // has passed through [Authorize].
 func New(s Source) http.Handler {
 	p := &pages{api: api{s}, watch: newWatch(s), watchers: make(chan struct{}, watchersMax)}
-	files, err := fs.Sub(assets, "assets")
-	if err != nil {
-		panic(err) // the name is a constant
-	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", p.page)
 	mux.HandleFunc("POST /{$}", p.post)
 	mux.HandleFunc("GET "+Path+"news", p.news)
 	for _, name := range []string{"page.css", "page.js", "uplot.css", "uplot.js"} {
-		mux.Handle("GET "+Path+name, file(files, name))
+		mux.Handle("GET "+Path+name, file(name))
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for name, value := range headers {
@@ -253,8 +248,8 @@ func (p *pages) news(w http.ResponseWriter, r *http.Request) {
 }
 
 // file serves one asset. Browsers revalidate it each time, since an upgrade may change it.
-func file(files fs.FS, name string) http.Handler {
-	text, err := fs.ReadFile(files, name)
+func file(name string) http.Handler {
+	text, err := assets.ReadFile("assets/" + name)
 	if err != nil {
 		panic(err) // it is compiled in
 	}
