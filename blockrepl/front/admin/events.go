@@ -13,11 +13,6 @@ func (d *API) Events(ctx context.Context, q client.EventQuery) (client.EventLog,
 	return d.server.EventLog(ctx, &q, false), nil
 }
 
-// Jobs returns the jobs of all servers.
-func (d *API) Jobs(ctx context.Context, all bool) client.JobList {
-	return d.server.Jobs(ctx, all, false)
-}
-
 // eventLog serves the events of all servers, or only the local ones if the request has the parameter "here"
 // or was forwarded.
 func (d *API) eventLog(w http.ResponseWriter, r *http.Request) {
