@@ -76,13 +76,13 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 		r.Server.Next = strings.TrimSuffix("on "+st.Server+": "+strings.Join(slices.Compact(next), "; ")+"; "+r.Server.Next, "; ")
 	}
 	if why, next := d.server.Storage().Leftovers.Troubles(); why != "" {
-		r.Server.Reason, r.Server.Next = strings.TrimPrefix(r.Server.Reason+"; "+why, "; "), strings.TrimPrefix(r.Server.Next+"; on "+st.Server+": "+next, "; ")
+		addTrouble(&r.Server, why, "on "+st.Server+": "+next)
 	}
 	if why, next := d.standby.Trouble(); why != "" {
-		r.Server.Reason, r.Server.Next = strings.TrimPrefix(r.Server.Reason+"; "+why, "; "), strings.TrimPrefix(r.Server.Next+"; "+next, "; ")
+		addTrouble(&r.Server, why, next)
 	}
 	if why, next := snapshotRisk(d.server.Storage().SnapshotSpace()); why != "" {
-		r.Server.Reason, r.Server.Next = strings.TrimPrefix(r.Server.Reason+"; "+why, "; "), strings.TrimPrefix(r.Server.Next+"; "+next, "; ")
+		addTrouble(&r.Server, why, next)
 	}
 	for i, v := range volumes {
 		w := &r.Volumes[i]
@@ -91,6 +91,11 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 		w.Served.ReadBytes, w.Served.WrittenBytes, _ = v.Traffic()
 	}
 	return st, r
+}
+
+// addTrouble appends a reason and its advice to those of a server.
+func addTrouble(s *client.ServerStatus, why, next string) {
+	s.Reason, s.Next = strings.TrimPrefix(s.Reason+"; "+why, "; "), strings.TrimPrefix(s.Next+"; "+next, "; ")
 }
 
 // fullDisks describes this server's full disks and what to do about them, worded for a reader on another

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -82,7 +81,7 @@ func noteClock(s *client.ServerStatus, off trust.Offset) {
 		next = fmt.Sprintf("either may be wrong: synchronize the clocks of servers %s and %s, for example with NTP", off.Of, s.Server)
 	}
 	s.ClockAheadSeconds = off.Ahead.Round(time.Second).Seconds()
-	s.Reason, s.Next = strings.TrimPrefix(s.Reason+"; its clock is "+off.String(), "; "), strings.TrimPrefix(s.Next+"; "+next, "; ")
+	addTrouble(s, "its clock is "+off.String(), next)
 }
 
 // Survey collects the status of all servers and volumes. Unresponsive servers are listed as such. The volume

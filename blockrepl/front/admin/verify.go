@@ -192,8 +192,5 @@ func warnOf(here *volume.Local, volume, warning string) string {
 	default:
 		return warning
 	}
-	if warning != "" {
-		warning += "; "
-	}
-	return warning + doubt
+	return strings.TrimPrefix(warning+"; "+doubt, "; ")
 }
