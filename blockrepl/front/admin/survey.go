@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -87,10 +88,8 @@ func noteClock(s *client.ServerStatus, off trust.Offset) {
 // Survey collects the status of all servers and volumes. Unresponsive servers are listed as such. The volume
 // named detail also gets the full status from its authoritative server.
 func (d *API) Survey(ctx context.Context, detail string) client.ClusterStatus {
-	select {
-	case d.surveys <- struct{}{}:
+	if clock.Take(ctx, d.surveys) == nil {
 		defer func() { <-d.surveys }()
-	case <-ctx.Done():
 	}
 	soon, cancel := context.WithTimeout(ctx, surveyWait)
 	defer cancel()
