@@ -22,21 +22,14 @@ func (d *API) revokeCommands() {
 }
 
 func (d *API) revoke(ctx context.Context, q client.RevokeRequest) (none client.RevokeReport, err error) {
-	if err := checkRevoke(&q); err != nil {
-		return none, err
-	}
-	if id, _ := record.ParseServerID(q.Name); q.OnlyServer && !d.server.Trust().Knows(id) { // zero is no server's
+	id, _ := record.ParseServerID(q.Name) // zero is no server's
+	switch {
+	case (q.Name == "") == (q.Certificate == nil) || len(q.Name) > holderNameMax:
+		return none, fmt.Errorf("%w: name a holder or a certificate", server.ErrBadRequest)
+	case !slices.Contains([]string{"", client.HolderServer, client.HolderClient, client.HolderAdmin, client.HolderView}, q.Role):
+		return none, fmt.Errorf("%w: role %.20q: want server, client, admin or view", server.ErrBadRequest, q.Role)
+	case q.OnlyServer && !d.server.Trust().Knows(id):
 		return none, fmt.Errorf("%w: no server %q in the cluster", server.ErrNotFound, q.Name)
 	}
 	return d.server.Trust().Revoke(ctx, &q)
-}
-
-func checkRevoke(q *client.RevokeRequest) error {
-	switch {
-	case (q.Name == "") == (q.Certificate == nil) || len(q.Name) > holderNameMax:
-		return fmt.Errorf("%w: name a holder or a certificate", server.ErrBadRequest)
-	case !slices.Contains([]string{"", client.HolderServer, client.HolderClient, client.HolderAdmin, client.HolderView}, q.Role):
-		return fmt.Errorf("%w: role %.20q: want server, client, admin or view", server.ErrBadRequest, q.Role)
-	}
-	return nil
 }
