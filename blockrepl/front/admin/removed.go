@@ -28,10 +28,10 @@ func (d *API) removedHere() []client.KeptVolume {
 
 // mergeRemoved returns one entry for each volume in the servers' lists. A former copy is outdated, so it is left
 // out if any server can restore the volume.
-func mergeRemoved(all []client.KeptVolume, living map[string]bool) []client.KeptVolume {
+func mergeRemoved(all []client.KeptVolume, living []client.VolumeLine) []client.KeptVolume {
 	merged, at := []client.KeptVolume{}, map[string]int{}
 	for _, k := range all {
-		k.Copy = k.Copy || living[k.UUID]
+		k.Copy = k.Copy || slices.ContainsFunc(living, func(v client.VolumeLine) bool { return v.UUID == k.UUID })
 		switch i, seen := at[k.UUID]; {
 		case !seen:
 			at[k.UUID], merged = len(merged), append(merged, k)

@@ -197,51 +197,44 @@ func sortVolumes(l *client.VolumeList) {
 	slices.SortFunc(l.Removed, func(a, b client.KeptVolume) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// useNewestSizes gives each volume the largest size that a server reports. A witness never learns of a resize, a
-// slave may lag, and no volume shrinks.
-func useNewestSizes(volumes []client.VolumeLine, theirs []client.VolumeList) {
+// addOthers adds what the peers know of volumes.
+func (d *API) addOthers(ctx context.Context, list *client.VolumeList) {
+	var theirs []client.VolumeLine
+	for _, r := range listRoute.Within(othersWait).All(ctx, d.server.Relay, d.server.Linked(), listQuery{Here: true}) {
+		theirs = append(theirs, r.Answer.Volumes...) // an incomplete list is better than none
+		list.Removed = append(list.Removed, r.Answer.Removed...)
+	}
+	list.Volumes = mergeVolumes(d.server.ID().String(), list.Volumes, theirs)
+	list.Removed = mergeRemoved(list.Removed, list.Volumes)
+	sortVolumes(list)
+}
+
+// mergeVolumes adds the volumes that only peers have to the lines of server self. Each volume gets the largest size
+// that a server reports: a witness never learns of a resize, a slave may lag, and no volume shrinks.
+func mergeVolumes(self string, own, theirs []client.VolumeLine) []client.VolumeLine {
 	sizes := map[string]int64{}
-	for _, l := range theirs {
-		for _, v := range l.Volumes {
-			sizes[v.UUID] = max(sizes[v.UUID], v.SizeBytes)
+	for _, v := range theirs {
+		sizes[v.UUID] = max(sizes[v.UUID], v.SizeBytes)
+	}
+	merged := slices.DeleteFunc(own, func(v client.VolumeLine) bool { // this server is no longer a member, so prefer a peer's line
+		_, elsewhere := sizes[v.UUID]
+		return elsewhere && len(v.Members) > 0 && !slices.Contains(v.Members, self)
+	})
+	at := map[string]int{}
+	for i, v := range merged {
+		at[v.UUID] = i
+	}
+	for _, v := range theirs {
+		if _, seen := at[v.UUID]; !seen {
+			at[v.UUID], merged = len(merged), append(merged, v)
 		}
 	}
-	for i := range volumes {
-		if v := &volumes[i]; v.UUID != "" {
+	for i := range merged {
+		if v := &merged[i]; v.UUID != "" {
 			v.SizeBytes = max(v.SizeBytes, sizes[v.UUID])
 		}
 	}
-}
-
-// addOthers adds the volumes that only peers have.
-func (d *API) addOthers(ctx context.Context, list *client.VolumeList) {
-	var theirs []client.VolumeList
-	for _, r := range listRoute.Within(othersWait).All(ctx, d.server.Relay, d.server.Linked(), listQuery{Here: true}) {
-		theirs = append(theirs, r.Answer) // an incomplete list is better than none
-	}
-	stale := func(v client.VolumeLine) bool { // this server is no longer a member, so prefer a peer's line
-		return len(v.Members) > 0 && !slices.Contains(v.Members, d.server.ID().String()) && slices.ContainsFunc(theirs, func(l client.VolumeList) bool {
-			return slices.ContainsFunc(l.Volumes, func(o client.VolumeLine) bool { return o.UUID == v.UUID })
-		})
-	}
-	list.Volumes = slices.DeleteFunc(list.Volumes, stale)
-	living := map[string]bool{}
-	for _, v := range list.Volumes {
-		living[v.UUID] = true
-	}
-	for _, l := range theirs {
-		for _, v := range l.Volumes {
-			if !living[v.UUID] {
-				living[v.UUID], list.Volumes = true, append(list.Volumes, v)
-			}
-		}
-	}
-	useNewestSizes(list.Volumes, theirs)
-	for _, l := range theirs {
-		list.Removed = append(list.Removed, l.Removed...)
-	}
-	list.Removed = mergeRemoved(list.Removed, living)
-	sortVolumes(list)
+	return merged
 }
 
 // presence serves GET /v1/volumes/{name}/presence?uuid=.
