@@ -21,7 +21,7 @@ type action struct {
 	More      []field // folded away, since few volumes need them
 	Overrides []field // check boxes that disable a safeguard
 	plan      planner
-	timeout   time.Duration // of the confirmed command
+	timeout   time.Duration // of the confirmed command; 0: commandWait
 }
 
 // field is an input of a form. Its name is that of the option or flag, if there is one.
@@ -71,38 +71,38 @@ var actions = map[string]*action{
 			{"size", "Size", "Such as 10GiB or 1.5T.", true},
 		}, optionFields(isCommon, true)...),
 		More:      optionFields(option.Except(commonOptions...), true),
-		Overrides: []field{ignoreSpace, noMajority}, plan: planCreate, timeout: commandWait,
+		Overrides: []field{ignoreSpace, noMajority}, plan: planCreate,
 	},
 	"grow": {
 		Verb: "Grow", About: "The volume stays in use. It can never shrink again.", Subjects: []string{"volume"},
 		Fields:    []field{{"size", "New size", "The whole size, such as 20GiB.", true}},
 		Overrides: []field{ignoreSpace, noMajority},
-		plan:      planGrow, timeout: commandWait,
+		plan:      planGrow,
 	},
 	"remove": {
 		Verb: "Remove", About: "The volume stops at once. It can be undeleted until the servers delete it.", Subjects: []string{"volume"},
-		Overrides: []field{disconnect, noMajority}, plan: planRemove, timeout: commandWait,
+		Overrides: []field{disconnect, noMajority}, plan: planRemove,
 	},
 	"undelete": {
 		Verb: "Undelete", About: "Brings a removed volume back, with its snapshots and options.", Subjects: []string{"removed"},
-		Overrides: []field{noMajority}, plan: planUndelete, timeout: commandWait,
+		Overrides: []field{noMajority}, plan: planUndelete,
 	},
 	"hold": {
 		Verb: "Hold", About: "Nothing removes a held snapshot: neither its age nor a full disk.", Subjects: []string{"snapshot", "volume"},
-		plan: planOnSnapshot("hold", client.BookmarkRequest{Existing: true, Hold: true}), timeout: commandWait,
+		plan: planOnSnapshot("hold", client.BookmarkRequest{Existing: true, Hold: true}),
 	},
 	"release": {
 		Verb: "Release", About: "The snapshot can expire or be removed again.", Subjects: []string{"snapshot", "volume"},
-		plan: planOnSnapshot("release", client.BookmarkRequest{Existing: true}), timeout: commandWait,
+		plan: planOnSnapshot("release", client.BookmarkRequest{Existing: true}),
 	},
 	"remove-snapshot": {
 		Verb: "Remove", About: "Removes the snapshot from all servers.", Subjects: []string{"snapshot", "volume"},
-		plan: planOnSnapshot("remove", client.BookmarkRequest{Remove: true, UnlessHeld: true}), timeout: commandWait,
+		plan: planOnSnapshot("remove", client.BookmarkRequest{Remove: true, UnlessHeld: true}),
 	},
 	"limit": {
 		Verb: "Limit", About: "Requests beyond a limit wait. An empty field keeps its value, and off removes the limit.", Subjects: []string{"volume"},
 		Fields: optionFields(func(o *option.Option) bool { return o.Name == option.IOPS || o.Name == option.Bandwidth }, false),
-		plan:   planSet, timeout: commandWait,
+		plan:   planSet,
 	},
 	"snapshot": {
 		Verb: "Snapshot", About: "Names the volume's current state. Clients keep writing.", Subjects: []string{"volume"},
@@ -110,17 +110,17 @@ var actions = map[string]*action{
 			{"name", "Name", "Begins with a letter, such as before-upgrade.", true},
 			{"expire", "Keep for", "Such as 12h or 7d. By default it stays until it is removed.", false},
 		},
-		plan: planSnapshot, timeout: commandWait,
+		plan: planSnapshot,
 	},
 	"schedule": {
 		Verb: "Schedule", About: "Takes snapshots by the clock, and removes those beyond the number to keep.", Subjects: []string{"volume"},
 		Fields: []field{{option.Snapshots, "Snapshots to keep", "Such as hourly:24,daily:7,weekly:4,monthly:12, or off.", true}},
-		plan:   planSet, timeout: commandWait,
+		plan:   planSet,
 	},
 	"set": {
 		Verb: "Change", About: "Changes the options on all servers at once. An empty field keeps its value.", Subjects: []string{"volume"},
 		Fields: optionFields(option.Settable, false),
-		plan:   planSet, timeout: commandWait,
+		plan:   planSet,
 	},
 	"clone": {
 		Verb: "Clone", About: "Copies a past state into a new, independent volume with the same options.", Subjects: []string{"volume"},
@@ -144,32 +144,32 @@ var actions = map[string]*action{
 			{Name: "old-master-dead", Label: "I have checked that the old master is off, and that no other server has taken over"},
 			{Name: "accept-loss", Label: "Proceed even if completed writes are lost"},
 		},
-		plan: planPromote, timeout: commandWait,
+		plan: planPromote,
 	},
 	"drain": {
 		Verb: "Drain", About: "Moves all volumes off the server while they stay in use.", Subjects: []string{"server"},
-		plan: planDrain("drain"), timeout: commandWait,
+		plan: planDrain("drain"),
 	},
 	"undrain": {
 		Verb: "Undrain", About: "The server accepts volumes again.", Subjects: []string{"server"},
-		plan: planDrain("undrain"), timeout: commandWait,
+		plan: planDrain("undrain"),
 	},
 	"drain-disk": {
 		Verb: "Drain", About: "Moves all copies off the disk while their volumes stay in use.", Subjects: []string{"disk", "server"},
-		plan: planDrain("drain"), timeout: commandWait,
+		plan: planDrain("drain"),
 	},
 	"undrain-disk": {
 		Verb: "Undrain", About: "The disk accepts copies again.", Subjects: []string{"disk", "server"},
-		plan: planDrain("undrain"), timeout: commandWait,
+		plan: planDrain("undrain"),
 	},
 	"cordon": {
 		Verb: "Cordon", About: "The server gets no new copies but those that are asked for by name.", Subjects: []string{"server"},
 		Fields: []field{{"maintenance", "Maintenance", "Such as 4h. Its masters leave, and nothing is healed away until then.", false}},
-		plan:   planCordon("cordon"), timeout: commandWait,
+		plan:   planCordon("cordon"),
 	},
 	"uncordon": {
 		Verb: "Uncordon", About: "Ends the server's cordon, maintenance and drain.", Subjects: []string{"server"},
-		plan: planCordon("uncordon"), timeout: commandWait,
+		plan: planCordon("uncordon"),
 	},
 }
 

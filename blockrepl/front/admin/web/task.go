@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -101,7 +102,7 @@ func (s *tasks) start(t *task, now *sample, typed string) (started bool, refusal
 
 // runTask ends with the command, at the latest after the action's timeout.
 func (p *pages) runTask(t *task) {
-	ctx, cancel := context.WithTimeout(context.Background(), t.Form.Action.timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(t.Form.Action.timeout, commandWait))
 	defer cancel()
 	s := &p.tasks
 	report, err := t.Plan.run(ctx, func(w client.WorkStatus) {
