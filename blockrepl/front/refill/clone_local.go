@@ -324,7 +324,7 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 		return r, err
 	}
 	o.TakeMembers(&st.Roster)
-	for _, id := range slices.Concat(o.Servers, o.Witnesses, o.Async) {
+	for _, id := range o.All() {
 		if !slices.Contains(q.Founders, id) {
 			o.Absent = append(o.Absent, roster.Server{ID: id})
 		}

@@ -204,7 +204,7 @@ func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Ro
 		}
 		o.Near = false // after an error the source's own servers may still do, as if the operator had named them
 	}
-	all := slices.Concat(o.Servers, o.Witnesses, o.Async)
+	all := o.All()
 	if i := slices.IndexFunc(all, draining); i >= 0 {
 		return o, cmp.Or(err, fmt.Errorf("%w: server %s is being drained; first type `blockrepl server undrain %[2]s`", replica.ErrRefused, all[i]))
 	}
