@@ -225,8 +225,11 @@ func mergeVolumes(self string, own, theirs []client.VolumeLine) []client.VolumeL
 		at[v.UUID] = i
 	}
 	for _, v := range theirs {
-		if _, seen := at[v.UUID]; !seen {
+		switch i, seen := at[v.UUID]; {
+		case !seen:
 			at[v.UUID], merged = len(merged), append(merged, v)
+		case merged[i].Master == "" && merged[i].State != client.StateFailed && v.Master != "": // a blank copy knows only the options
+			merged[i] = v
 		}
 	}
 	for i := range merged {
