@@ -47,18 +47,12 @@ func (im *Image) Extents(off, n int64, countMax int) ([]Segment, error) {
 }
 
 // IsHole reports whether all of the extent is a hole. It stops at the first byte of data.
-func (im *Image) IsHole(off, n int64) (bool, error) {
-	s := stripesOf(off, n)
-	im.locks.rlock(s)
-	defer im.locks.runlock(s)
-	if err := im.readable("map", off, n); err != nil {
-		return false, err
-	}
-	hole, err := im.isHole(off, n)
-	if err != nil {
-		return false, im.wrap("map", record.Extent{Lo: off, Hi: off + n}, err)
-	}
-	return hole, nil
+func (im *Image) IsHole(off, n int64) (hole bool, err error) {
+	err = im.reading("map", off, n, func() (err error) {
+		hole, err = im.isHole(off, n)
+		return err
+	})
+	return hole, err
 }
 
 // isHole maps one byte first. SEEK_HOLE walks to the end of the data, however far beyond the extent, so a pass over a
@@ -189,23 +183,14 @@ func (im *Image) scan(op string, off, n int64, buf []byte, see func(p []byte, ho
 // readPiece fills p, or leaves it untouched if the whole extent is a hole.
 func (im *Image) readPiece(op string, p []byte, off int64) (hole bool, err error) {
 	n := int64(len(p))
-	s := stripesOf(off, n)
-	im.locks.rlock(s)
-	defer im.locks.runlock(s)
-	if err := im.readable(op, off, n); err != nil {
-		return false, err
-	}
-	hole, err = im.isHole(off, n)
-	if err == nil && hole {
-		return true, nil
-	}
-	if err == nil {
-		err = im.read(p, off)
-	}
-	if err != nil {
-		return false, im.wrap(op, record.Extent{Lo: off, Hi: off + n}, err)
-	}
-	return false, nil
+	err = im.reading(op, off, n, func() (err error) {
+		hole, err = im.isHole(off, n)
+		if err != nil || hole {
+			return err
+		}
+		return im.read(p, off)
+	})
+	return hole, err
 }
 
 // ZeroAll durably zeroes the whole image, for a volume created on used storage. progress, which may be nil,
@@ -245,16 +230,10 @@ func (im *Image) ZeroAll(ctx context.Context, progress func(done, size int64)) e
 }
 
 // segmentLocked is segment under the stripes.
-func (im *Image) segmentLocked(off, end int64) (int64, bool, error) {
-	s := stripesOf(off, end-off)
-	im.locks.rlock(s)
-	defer im.locks.runlock(s)
-	if err := im.readable("map", off, end-off); err != nil {
-		return 0, false, err
-	}
-	to, hole, err := im.segment(off, end)
-	if err != nil {
-		return 0, false, im.wrap("map", record.Extent{Lo: off, Hi: end}, err)
-	}
-	return to, hole, nil
+func (im *Image) segmentLocked(off, end int64) (to int64, hole bool, err error) {
+	err = im.reading("map", off, end-off, func() (err error) {
+		to, hole, err = im.segment(off, end)
+		return err
+	})
+	return to, hole, err
 }
