@@ -37,8 +37,8 @@ func (im *Image) Apply(changes []Change) error {
 }
 
 func (im *Image) applyLocked(changes []Change) error {
-	if h := im.halt.Load(); h != nil && h.final {
-		return h.err
+	if err := im.failed(); err != nil {
+		return err
 	}
 	for i := range changes {
 		if err := im.admit(&changes[i]); err != nil {

@@ -209,8 +209,8 @@ func Writes(p []byte, off int64, trims bool) (list []Change) {
 func (c *Copier) takeSums(off, end int64) error {
 	c.from.syncing.Lock() // keeps its table open
 	defer c.from.syncing.Unlock()
-	if h := c.from.halt.Load(); h != nil && h.final {
-		return h.err
+	if err := c.from.failed(); err != nil {
+		return err
 	}
 	return c.to.altering("take sums for", off, end-off, func(lo, hi int64) error {
 		if c.to.sums != nil && c.from.sums != nil {

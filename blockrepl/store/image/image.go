@@ -174,8 +174,8 @@ func (im *Image) Sync() error {
 func (im *Image) flush() error {
 	im.flushing.Lock()
 	defer im.flushing.Unlock()
-	if h := im.halt.Load(); h != nil && h.final {
-		return h.err
+	if err := im.failed(); err != nil {
+		return err
 	}
 	if err := im.disk.sync(); err != nil {
 		return im.fail("sync", record.Extent{}, err)

@@ -261,8 +261,8 @@ func (m *Mirror) Switch(commit func() (moved bool, err error)) (done bool, err e
 	im.syncing.Lock() // no checkpoint may rest on the old store from now on
 	defer im.syncing.Unlock()
 	switch {
-	case im.halted():
-		return false, im.halt.Load().err
+	case im.failed() != nil:
+		return false, im.failed()
 	case im.mirror.Load() != m:
 		return false, im.wrap("move", record.Extent{}, ErrClosed)
 	case m.Left() > 0 || im.Size() != to.Size():

@@ -82,8 +82,8 @@ func (im *Image) before(off, n int64, look func() error) error {
 	s := stripesOf(off, n)
 	im.locks.rlock(s)
 	defer im.locks.runlock(s)
-	if h := im.halt.Load(); h != nil && h.final {
-		return h.err
+	if err := im.failed(); err != nil {
+		return err
 	}
 	if err := im.check("read", off, n); err != nil {
 		return err

@@ -263,7 +263,7 @@ func (im *Image) settle() {
 // finishChange releases changing, and then reports the damage that was found under it.
 func (im *Image) finishChange() {
 	var found *DamageError
-	if im.sums != nil && !im.halted() {
+	if im.sums != nil && im.failed() == nil {
 		im.settle()
 		im.sums.Bound()
 		found, im.summer.found = im.summer.found, nil
@@ -274,11 +274,6 @@ func (im *Image) finishChange() {
 		found.Unreadable = (&DamageError{Wrong: found.Unreadable}).Extents()
 		im.onDamage(found, false)
 	}
-}
-
-// halted reports whether the image has failed or is closed.
-func (im *Image) halted() bool {
-	return im.failed() != nil
 }
 
 // BeginRedo declares that the image may hold changes that are about to be applied again. Call it after Open.

@@ -45,7 +45,7 @@ func (im *Image) SumsLosses() int64 {
 func (im *Image) RenameSums(id record.VolumeID) {
 	im.syncing.Lock()
 	defer im.syncing.Unlock()
-	if im.sums != nil && !im.halted() {
+	if im.sums != nil && im.failed() == nil {
 		im.sums.Rename(id)
 	}
 }
@@ -342,8 +342,8 @@ func (im *Image) fillSums(op string, off, n int64, s sums.Sum) error {
 func (im *Image) syncSums() error {
 	im.changing.Lock()
 	defer im.changing.Unlock()
-	if h := im.halt.Load(); h != nil && h.final {
-		return h.err
+	if err := im.failed(); err != nil {
+		return err
 	}
 	if im.sums != nil {
 		im.sums.Sync()
