@@ -39,7 +39,7 @@ func (s *dirtySet) add(lo, hi int64) {
 		case words != nil:
 			for b := lo; b < end; {
 				n := min(end-b, 64-b%64)
-				mask, w := ^uint64(0)>>(64-n)<<(b%64), &words[b%regionBlocks/64]
+				mask, w := bitsFrom(b, n), &words[b%regionBlocks/64]
 				s.blocks += int64(bits.OnesCount64(mask &^ *w))
 				*w, b = *w|mask, b+n
 			}

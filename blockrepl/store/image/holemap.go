@@ -21,7 +21,7 @@ const zfsMagic = 0x2fc12fc1
 // chunk that it calls a hole reads as zeroes, and a chunk with data may be mostly holes.
 type holeMap struct {
 	mu   sync.RWMutex // stripes do not suffice, because a word spans all of them
-	data []uint64     // a bit for each holeChunk that may hold data; all chunks beyond it are holes
+	data chunkSet     // each holeChunk that may hold data; all others are holes
 }
 
 // loadHoleMap maps the holes of d. After an error, or after patience, it counts the rest as data.
@@ -37,7 +37,7 @@ func loadHoleMap(d *file, patience time.Duration) *holeMap {
 			to, hole = d.size, false
 		}
 		if !hole {
-			m.set(off/holeChunk, chunksIn(to), true)
+			m.data.add(off/holeChunk, chunksIn(to))
 			to = chunksIn(to) * holeChunk
 		}
 		off = to
@@ -60,31 +60,13 @@ func (m *holeMap) record(group []Change, size int64, completed bool) {
 		c := &group[i]
 		switch end := c.Off + c.Len; {
 		case c.Kind == record.KindWrite:
-			m.set(c.Off/holeChunk, chunksIn(end), true)
+			m.data.add(c.Off/holeChunk, chunksIn(end))
 		case c.Kind != record.KindTrim || !completed:
 		case end == size:
-			m.set(chunksIn(c.Off), chunksIn(end), false)
+			m.data.remove(chunksIn(c.Off), chunksIn(end))
 		default:
-			m.set(chunksIn(c.Off), end/holeChunk, false)
+			m.data.remove(chunksIn(c.Off), end/holeChunk)
 		}
-	}
-}
-
-// set marks the chunks [lo, hi) as data or as holes.
-func (m *holeMap) set(lo, hi int64, data bool) {
-	if missing := (hi+63)/64 - int64(len(m.data)); !data {
-		hi = min(hi, int64(len(m.data))*64)
-	} else if missing > 0 {
-		m.data = append(m.data, make([]uint64, missing)...)
-	}
-	for lo < hi {
-		n := min(hi-lo, 64-lo%64)
-		if mask := ^uint64(0) >> (64 - n) << (lo % 64); data {
-			m.data[lo/64] |= mask
-		} else {
-			m.data[lo/64] &^= mask
-		}
-		lo += n
 	}
 }
 

@@ -109,17 +109,24 @@ func (s *chunkSet) add(lo, hi int64) {
 	if missing := int((hi+63)/64) - len(*s); missing > 0 {
 		*s = append(*s, make([]uint64, missing)...)
 	}
-	for i := lo; i < hi; i++ {
-		(*s)[i/64] |= 1 << (i % 64)
+	for lo < hi {
+		n := min(hi-lo, 64-lo%64)
+		(*s)[lo/64] |= bitsFrom(lo, n)
+		lo += n
 	}
 }
 
-// remove deletes a range that nextRun has returned.
 func (s chunkSet) remove(lo, hi int64) {
-	for i := lo; i < hi; i++ {
-		s[i/64] &^= 1 << (i % 64)
+	hi = min(hi, int64(len(s))*64)
+	for lo < hi {
+		n := min(hi-lo, 64-lo%64)
+		s[lo/64] &^= bitsFrom(lo, n)
+		lo += n
 	}
 }
+
+// bitsFrom returns the mask of n bits of a bitmap, from bit first on. They must lie in one word.
+func bitsFrom(first, n int64) uint64 { return ^uint64(0) >> (64 - n) << (first % 64) }
 
 // nextRun returns the first run of members within [first, end), or an empty range.
 func (s chunkSet) nextRun(first, end int64) (lo, hi int64) {
