@@ -40,7 +40,7 @@ const (
 
 // regular returns the image's file, or nil unless it is a regular one that works.
 func (im *Image) regular() *os.File {
-	if d, ok := im.bare().(*file); ok && !d.device && im.failed() == nil {
+	if d := im.regularFile(); d != nil && im.failed() == nil {
 		return d.f
 	}
 	return nil

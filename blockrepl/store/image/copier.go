@@ -57,7 +57,7 @@ type Copier struct {
 func NewCopier(to, from *Image, thin bool) *Copier {
 	c := &Copier{Step: CopyStep, to: to, from: from, thin: thin, extents: extentsMost / 4}
 	_ = from.looking("open", 0, 0, func() error { // without the descriptor, the image's own methods are used
-		if d, ok := from.bare().(*file); ok && !d.device && d.holes == nil {
+		if d := from.regularFile(); d != nil && d.holes == nil {
 			c.source, _ = from.reopen(d, os.O_RDONLY)
 			c.sourceOf = d
 		}

@@ -223,12 +223,10 @@ func (d *file) prepare(size int64, progress func(done, total int64)) (wrote bool
 }
 
 func (d *file) resize(size int64) error {
-	if d.device {
-		d.size = size
-		return nil
-	}
-	if err := d.truncate(size); err != nil {
-		return err
+	if !d.device {
+		if err := d.truncate(size); err != nil {
+			return err
+		}
 	}
 	d.size = size
 	return nil

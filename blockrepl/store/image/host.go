@@ -48,8 +48,7 @@ func CheckFileSize(path string, size int64) error {
 	if st, err := os.Stat(path); err == nil && (!st.Mode().IsRegular() || st.Size() >= size) || errors.Is(MayCreate(path), fs.ErrNotExist) {
 		return nil
 	}
-	dir := nearestDir(path)
-	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
+	fd, err := unnamedFile(nearestDir(path))
 	if err != nil {
 		return nil
 	}

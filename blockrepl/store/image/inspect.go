@@ -98,15 +98,9 @@ func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
 		if im.sums == nil || im.unsettled() || x.Lo != off || x.Len() != int64(len(p)) || hi != lo+1 || im.sumOf(lo) != sums.Of(lo, p) {
 			return nil
 		}
-		err := im.put(p, off)
+		err := im.put("restore", p, off)
 		done = err == nil
-		switch {
-		case done:
-			return nil
-		case isNoSpace(err):
-			return im.wrap("restore", x, err)
-		}
-		return im.fail("restore", x, err)
+		return err
 	})
 	return done, err
 }

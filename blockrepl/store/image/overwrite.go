@@ -139,13 +139,19 @@ func (im *Image) giveUp(x record.Extent, cause error) error {
 	return im.disk.writev([][]byte{p}, x.Lo)
 }
 
-// put writes whole blocks outside of Apply. The caller is within altering.
-func (im *Image) put(p []byte, off int64) error {
+// put writes whole blocks outside of Apply. Any error but a full disk is final. The caller is within altering.
+func (im *Image) put(op string, p []byte, off int64) error {
 	x := extentAt(p, off)
 	err := im.writing(x, func() error { return im.disk.writev([][]byte{p}, off) })
 	im.changed(off, x.Len())
 	if d := im.osFile(); d != nil {
 		d.holes.record([]Change{{Kind: record.KindWrite, Off: off, Len: x.Len(), Data: p}}, d.size, err == nil)
 	}
-	return err
+	switch {
+	case err == nil:
+		return nil
+	case isNoSpace(err):
+		return im.wrap(op, x, err)
+	}
+	return im.fail(op, x, err)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -160,8 +161,8 @@ func (im *Image) Adopt(off, n int64) error {
 
 // sumsOf returns the sums of the blocks in p, which begins at block number first.
 func sumsOf(first int64, p []byte) (list []sums.Sum) {
-	for ; len(p) > 0; p = p[min(len(p), BlockBytes):] {
-		list = append(list, sums.Of(first+int64(len(list)), p[:min(len(p), BlockBytes)]))
+	for block := range slices.Chunk(p, BlockBytes) {
+		list = append(list, sums.Of(first+int64(len(list)), block))
 	}
 	return list
 }
@@ -302,12 +303,8 @@ func (im *Image) Repair(off int64, data []byte) error {
 		if x != im.extentOf(lo, hi) {
 			return im.wrap("repair", x, fmt.Errorf("%w: it must consist of whole blocks", ErrRange))
 		}
-		err := im.put(data, off)
-		if isNoSpace(err) {
-			return im.wrap("repair", x, err)
-		}
-		if err != nil {
-			return im.fail("repair", x, err)
+		if err := im.put("repair", data, off); err != nil {
+			return err
 		}
 		if err := im.flush(); err != nil { // sync the bytes first: no redo would repair them if their sum were ahead
 			return err
