@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums/sumstest"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -62,7 +62,7 @@ func TestHelpersSupplyOnlyWhatTheyCanVouchFor(t *testing.T) {
 	rnd, all := seeded(t), repair.Set{{Lo: 0, Hi: size}}
 	right, wrong := openImage(t, size), openImage(t, size)
 	for _, im := range []*image.Image{right, wrong} {
-		im.UseSums(sums.InMemory())
+		im.UseSums(sumstest.Table())
 		apply(t, im, image.Change{Kind: record.KindTrim, Len: size}) // gives the holes their sums
 	}
 	for off := int64(0); off < size; off += holeMin {

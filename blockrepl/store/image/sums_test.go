@@ -12,13 +12,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums/sumstest"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 const block = BlockBytes
 
 func summed(im *Image) *Image {
-	im.UseSums(sums.InMemory())
+	im.UseSums(sumstest.Table())
 	return im
 }
 

@@ -26,7 +26,7 @@ func (im *Image) UseSums(t *sums.Table) {
 	im.summer = summer{edges: map[int64]*edge{}, suspects: map[int64]struct{}{}}
 }
 
-// SumsStamp returns the stamp of the sums as of the last Sync or later. It is 0 if they have no files.
+// SumsStamp returns the stamp of the sums as of the last Sync or later. It is 0 without UseSums.
 func (im *Image) SumsStamp() sums.Stamp {
 	if im.sums == nil {
 		return 0

@@ -7,13 +7,13 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums/sumstest"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 func TestBlockAheadOfItsSumDamagesNoSnapshot(t *testing.T) {
 	r := fileRig(t, 1<<20)
-	r.img.UseSums(sums.InMemory())
+	r.img.UseSums(sumstest.Table())
 	r.write(0, 4096, 1)
 	r.take("a")
 	r.write(0, 4096, 2)

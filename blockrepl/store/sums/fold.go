@@ -19,9 +19,6 @@ import (
 // need: it may take seconds.
 func (t *Table) Tidy() {
 	f := t.files
-	if f == nil {
-		return
-	}
 	if t.logIsLong() || f.failed.Load() && f.retryIn.Add(-1) <= 0 {
 		t.foldIfSpace()
 	}
@@ -34,9 +31,6 @@ func (t *Table) Tidy() {
 // usually does nothing.
 func (t *Table) Bound() {
 	f := t.files
-	if f == nil {
-		return
-	}
 	t.mu.RLock()
 	pending := len(t.pending)
 	t.mu.RUnlock()

@@ -150,15 +150,9 @@ func (t *Table) replay(file File, least Stamp) (logEnd, error) {
 // Sync makes the changes before the call durable. If it cannot, it makes sure that the next Open does not trust
 // the files, and the sums stay in memory until the files work again.
 func (t *Table) Sync() {
-	if f := t.files; f != nil {
-		f.logging.Lock()
-		defer f.logging.Unlock()
-		t.syncLocked()
-	}
-}
-
-func (t *Table) syncLocked() {
 	f := t.files
+	f.logging.Lock()
+	defer f.logging.Unlock()
 	t.appendLocked()
 	if f.log != nil && Stamp(f.synced.Load()) != f.end.stamp {
 		if err := f.log.Sync(); err != nil {
@@ -210,9 +204,4 @@ func (f *files) failLocked(cause error) {
 }
 
 // Stamp returns the stamp of the last Sync. It belongs with the checkpoint, and in Options.Least of the next Open.
-func (t *Table) Stamp() Stamp {
-	if t.files == nil {
-		return 0
-	}
-	return Stamp(t.files.synced.Load())
-}
+func (t *Table) Stamp() Stamp { return Stamp(t.files.synced.Load()) }

@@ -170,7 +170,7 @@ func (t *Table) begin(o *Options) {
 // Rename durably gives the table's files another id.
 func (t *Table) Rename(id record.VolumeID) {
 	f := t.files
-	if f == nil || *f.store.baseOf(id) == f.path("") {
+	if *f.store.baseOf(id) == f.path("") {
 		return
 	}
 	s := f.store
@@ -206,9 +206,6 @@ func (t *Table) release() {
 // Close closes the files. It does not sync. No call may be under way or follow.
 func (t *Table) Close() {
 	f := t.files
-	if f == nil {
-		return
-	}
 	f.store.mu.Lock()
 	f.store.open = slices.DeleteFunc(f.store.open, func(o *Table) bool { return o == t })
 	f.store.mu.Unlock()
@@ -244,12 +241,7 @@ func (f *files) pagesFile(create bool) (File, error) {
 }
 
 // Losses grows whenever the open table finds that it has lost sums.
-func (t *Table) Losses() int64 {
-	if t.files == nil {
-		return 0
-	}
-	return t.files.losses.Load()
-}
+func (t *Table) Losses() int64 { return t.files.losses.Load() }
 
 // lost counts a page that could not be read, and reports the first. It ignores nil.
 func (f *files) lost(err error) {

@@ -21,7 +21,7 @@ type Table struct {
 
 	changedBytes, cachedBytes account
 
-	files *files // nil for a table in memory
+	files *files
 }
 
 // region is the state of regionBlocks adjacent blocks. A sum is in changed, or else in the pages below ref.
@@ -34,7 +34,7 @@ type region struct {
 // account counts a table's memory, and adds it to that of its Store.
 type account struct {
 	own   atomic.Int64
-	total *atomic.Int64 // may be nil
+	total *atomic.Int64
 }
 
 func (a *account) add(n int64) {
@@ -42,13 +42,8 @@ func (a *account) add(n int64) {
 		return
 	}
 	a.own.Add(n)
-	if a.total != nil {
-		a.total.Add(n)
-	}
+	a.total.Add(n)
 }
-
-// InMemory returns a table without files, in which every block is Zero.
-func InMemory() *Table { return &Table{} }
 
 // Update is a change of the blocks [Lo, Hi).
 type Update struct {
@@ -68,9 +63,7 @@ func (t *Table) Set(updates ...Update) {
 			continue
 		}
 		grown += t.setLocked(&u)
-		if t.files != nil {
-			t.pending = appendUpdate(t.pending, &u)
-		}
+		t.pending = appendUpdate(t.pending, &u)
 	}
 	if t.since != nil {
 		t.since = append(t.since, t.pending[before:]...)

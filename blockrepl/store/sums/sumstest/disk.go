@@ -30,6 +30,9 @@ type Disk struct {
 // New returns an empty disk.
 func New() *Disk { return &Disk{Left: 1 << 40, names: []map[string]*file{{}}} }
 
+// Table returns a table on a disk of its own, in which every block is Zero.
+func Table() *sums.Table { return sums.NewStore(New(), "sums").Open(sums.Options{Blank: true}) }
+
 type file struct {
 	sectors map[int64][]*[sectorBytes]byte // the versions since the sync; the last is current; nil is a hole
 	size    int64
