@@ -1,6 +1,9 @@
 package sums
 
-import "slices"
+import (
+	"slices"
+	"sort"
+)
 
 // leaf holds the sums of leafBlocks adjacent blocks, in memory that is proportional to the blocks in use.
 type leaf struct {
@@ -56,15 +59,7 @@ func (l *leaf) bytes() int64 {
 
 // find returns the index in few of the first block from at on.
 func (l *leaf) find(at int) int {
-	lo, hi := 0, len(l.few)
-	for lo < hi {
-		if mid := (lo + hi) / 2; int(l.few[mid].at) < at {
-			lo = mid + 1
-		} else {
-			hi = mid
-		}
-	}
-	return lo
+	return sort.Search(len(l.few), func(i int) bool { return int(l.few[i].at) >= at })
 }
 
 func (l *leaf) get(at int) Sum {
