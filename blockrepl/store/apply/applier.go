@@ -191,30 +191,24 @@ func (a *Applier) Run() {
 			return
 		}
 		resets, imageResets := a.v.JournalResets(), a.ImageVersion().Resets
-		last, bytes, err := a.step(from, to)
-		if err != nil && a.repair(resets, err.err) {
-			continue
-		}
-		if err != nil && errors.Is(err.err, image.ErrNoSpace) {
-			if errors.Is(err.err, past.ErrWaits) {
-				a.removeAhead(from, to)
+		last, bytes, failed := a.step(from, to)
+		if failed != nil {
+			damage, damaged := errors.AsType[*journal.CorruptError](failed.err)
+			switch {
+			case damaged && a.repair(resets, failed.err):
+			case errors.Is(failed.err, image.ErrNoSpace):
+				if errors.Is(failed.err, past.ErrWaits) {
+					a.removeAhead(from, to)
+				}
+				a.v.Full(failed.err)
+				a.backOff()
+			case damaged:
+				a.stick(imageResets, damage.Seq, failed.err)
+			default:
+				a.v.Fail(failed.what, failed.err)
+				a.Close() // next then clears busy
 			}
-			a.v.Full(err.err)
-			a.backOff()
 			continue
-		}
-		var c *journal.CorruptError
-		if err != nil && errors.As(err.err, &c) {
-			a.stick(imageResets, c.Seq, err.err)
-			continue
-		}
-		if err != nil {
-			a.v.Fail(err.what, err.err)
-			a.mu.Lock()
-			a.busy, a.closed = false, true
-			a.wake.Broadcast()
-			a.mu.Unlock()
-			return
 		}
 		if to := a.redoTo.Load(); to != 0 && uint64(last) >= to {
 			a.redoTo.Store(0)
@@ -246,9 +240,6 @@ type failure struct {
 // repair fetches a damaged record from the peers and reports whether to retry. It clears busy meanwhile, so
 // that a Reset does not wait for unresponsive peers. After a Reset the record no longer matters.
 func (a *Applier) repair(resets uint64, err error) bool {
-	if _, ok := errors.AsType[*journal.CorruptError](err); !ok {
-		return false
-	}
 	a.mu.Lock()
 	a.busy = false
 	a.wake.Broadcast()
