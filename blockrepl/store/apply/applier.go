@@ -466,15 +466,11 @@ func (a *Applier) backOff() {
 	defer a.mu.Unlock()
 	a.busy = false
 	a.wake.Broadcast()
-	over := false
-	t := time.AfterFunc(space.Every, func() {
-		a.mu.Lock()
-		over = true
-		a.wake.Broadcast()
-		a.mu.Unlock()
-	})
-	defer t.Stop()
-	for !over && !a.closed {
+	pause, cancel := context.WithTimeout(context.Background(), space.Every)
+	defer cancel()
+	stop := context.AfterFunc(pause, a.wakeAll)
+	defer stop()
+	for pause.Err() == nil && !a.closed {
 		a.wake.Wait()
 	}
 }

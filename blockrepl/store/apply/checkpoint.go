@@ -42,38 +42,31 @@ type Checkpointer struct {
 	calls // times Run's fsyncs
 }
 
-func (c *Checkpointer) notify() {
-	clock.Signal(c.wake)
-}
-
 // Dirtied counts bytes that went to the image.
 func (c *Checkpointer) Dirtied(n int64) {
 	now := c.dirty.Add(n)
 	if now == n || now >= checkpointBytes || c.want.Load() != 0 {
-		c.notify()
+		clock.Signal(c.wake)
 	}
 }
 
 // Ask requests an fsync once all records through seq are applied.
 func (c *Checkpointer) Ask(seq record.Seq) {
 	c.want.Store(uint64(seq))
-	c.notify()
+	clock.Signal(c.wake)
 }
 
 // Run takes checkpoints until Close or a failed fsync.
 func (c *Checkpointer) Run() {
-	timer := time.NewTimer(checkpointEvery)
-	defer timer.Stop()
-	timer.Stop()
-	armed := false
+	var due <-chan time.Time // nil while no timer runs
 	for {
 		late := false
 		select {
 		case <-c.quit:
 			return
 		case <-c.wake:
-		case <-timer.C:
-			armed, late = false, true
+		case <-due:
+			due, late = nil, true
 		}
 		want := c.want.Load()
 		asked := want != 0 && c.app.applied.Load() >= want
@@ -89,9 +82,8 @@ func (c *Checkpointer) Run() {
 				c.v.Fail("image", err)
 				return
 			}
-		case c.dirty.Load() > 0 && !armed:
-			timer.Reset(checkpointEvery)
-			armed = true
+		case c.dirty.Load() > 0 && due == nil:
+			due = time.After(checkpointEvery)
 		}
 	}
 }
