@@ -78,7 +78,7 @@ func (r *Ring) Add(recs []*record.Record, applied record.Seq) {
 		if r.count == len(r.slots) {
 			r.growLocked()
 		}
-		i := (r.head + r.count) & (len(r.slots) - 1)
+		i := r.slotLocked(r.count)
 		r.slots[i], r.reach[i] = rec, reachOf(rec)
 		r.count++
 		r.accountLocked(cost(rec))
@@ -92,6 +92,9 @@ func (r *Ring) Add(recs []*record.Record, applied record.Seq) {
 	}
 }
 
+// slotLocked returns the index of record first+i.
+func (r *Ring) slotLocked(i int) int { return (r.head + i) & (len(r.slots) - 1) }
+
 // cost returns the bytes charged for a record: its buffer plus overhead.
 func cost(rec *record.Record) int64 { return int64(cap(rec.Raw)) + 256 }
 
@@ -104,7 +107,7 @@ func (r *Ring) growLocked() {
 	grown := make([]*record.Record, max(64, 2*len(r.slots)))
 	reach := make([]record.Extent, len(grown))
 	for i := range r.count {
-		old := (r.head + i) & (len(r.slots) - 1)
+		old := r.slotLocked(i)
 		grown[i], reach[i] = r.slots[old], r.reach[old]
 	}
 	r.slots, r.reach, r.head = grown, reach, 0
@@ -113,7 +116,7 @@ func (r *Ring) growLocked() {
 func (r *Ring) dropFirstLocked() {
 	r.accountLocked(-cost(r.slots[r.head]))
 	r.slots[r.head] = nil
-	r.head = (r.head + 1) & (len(r.slots) - 1)
+	r.head = r.slotLocked(1)
 	r.count--
 	r.first++
 }
@@ -138,7 +141,7 @@ func (r *Ring) Cut(last record.Seq) {
 	defer r.mu.Unlock()
 	for r.count > 0 && r.first+record.Seq(r.count)-1 > last {
 		r.count--
-		i := (r.head + r.count) & (len(r.slots) - 1)
+		i := r.slotLocked(r.count)
 		r.accountLocked(-cost(r.slots[i]))
 		r.slots[i] = nil
 	}
@@ -156,7 +159,7 @@ func (r *Ring) Get(dst []*record.Record, from, to record.Seq, recordsMax int, by
 	last := min(to, r.first+record.Seq(r.count)-1)
 	var n int64
 	for seq, added := from, 0; seq <= last && added < recordsMax; seq, added = seq+1, added+1 {
-		rec := r.slots[(r.head+int(seq-r.first))&(len(r.slots)-1)]
+		rec := r.slots[r.slotLocked(int(seq-r.first))]
 		n += int64(len(rec.Raw))
 		if n > bytesMax && added > 0 {
 			break
@@ -200,7 +203,7 @@ func (r *Ring) Spares(x record.Extent, from, to record.Seq) bool {
 		return false
 	}
 	for seq := from; seq <= to; seq++ {
-		if y := r.reach[(r.head+int(seq-r.first))&(len(r.reach)-1)]; y.Lo < x.Hi && x.Lo < y.Hi {
+		if y := r.reach[r.slotLocked(int(seq-r.first))]; y.Lo < x.Hi && x.Lo < y.Hi {
 			return false
 		}
 	}
