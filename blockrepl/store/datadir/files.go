@@ -12,18 +12,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 )
 
 // ErrInUse means that another process has the data directory open.
 var ErrInUse = errors.New("in use by another process")
 
 // File is an open small file.
-type File interface {
-	io.ReaderAt
-	io.WriterAt
-	Sync() error
-	Close() error
-}
+type File = sums.File
 
 // Files is the file system for the small files, such as identity, high-water marks and the lock. The simulator provides
 // one that loses unsynced data.

@@ -11,16 +11,7 @@ import (
 func SumsDir(data string) string { return filepath.Join(data, "sums") }
 
 // NewSums returns the store of a data directory's checksums.
-func NewSums(data string, files Files) *sums.Store {
-	return sums.NewStore(sumsFiles{files}, SumsDir(data))
-}
-
-// sumsFiles adapts Files to package sums.
-type sumsFiles struct{ Files }
-
-func (f sumsFiles) Create(path string) (sums.File, error) { return f.Files.Create(path) }
-
-func (f sumsFiles) Open(path string) (sums.File, error) { return f.Files.Open(path) }
+func NewSums(data string, files Files) *sums.Store { return sums.NewStore(files, SumsDir(data)) }
 
 // Summed reports whether the volume's state was last stored by a version that keeps checksums. Any other has
 // changed the image without them.
