@@ -153,7 +153,7 @@ func (e *Entry) Names() []string { return append(slices.Clone(e.Former), e.Name)
 func (e *Entry) sum() string {
 	plain := *e
 	plain.Sum = ""
-	return sumOfJSON(&plain)
+	return SumOfJSON(&plain)
 }
 
 func (c *Catalog) path(id record.VolumeID) string {
@@ -167,11 +167,7 @@ func (c *Catalog) Put(e Entry) error {
 	}
 	e.Version = entryVersion
 	e.Sum = e.sum()
-	b, err := json.MarshalIndent(&e, "", "  ")
-	if err != nil {
-		return fmt.Errorf("encode volume %s: %w", e.Name, err)
-	}
-	return atomicfile.Write(c.files, c.path(e.UUID), append(b, '\n'))
+	return WriteJSON(c.files, c.path(e.UUID), &e)
 }
 
 // Drop durably deletes a volume's entry. A missing entry is not an error.

@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/zeebo/xxh3"
 	"golang.org/x/sys/unix"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
@@ -98,6 +100,27 @@ func (OSFiles) Free(path string) (int64, error) {
 		return 0, fmt.Errorf("free space of %s: %w", path, err)
 	}
 	return int64(st.Bavail) * st.Bsize, nil
+}
+
+// CompactJSON encodes a value of the program's own, which cannot fail.
+func CompactJSON(v any) []byte {
+	b, err := json.Marshal(v)
+	if err != nil {
+		panic(fmt.Sprintf("blockrepl: bug: encode %T: %v", v, err))
+	}
+	return b
+}
+
+// SumOfJSON returns the checksum that the small files of a data directory carry.
+func SumOfJSON(v any) string { return fmt.Sprintf("%016x", xxh3.Hash(CompactJSON(v))) }
+
+// WriteJSON durably replaces a small file by v, indented.
+func WriteJSON(files Files, path string, v any) error {
+	b, err := json.MarshalIndent(v, "", "  ")
+	if err != nil {
+		return fmt.Errorf("encode %s: %w", path, err)
+	}
+	return atomicfile.Write(files, path, append(b, '\n'))
 }
 
 // smallFileMax bounds identity and high-water files, in bytes; larger ones are refused.

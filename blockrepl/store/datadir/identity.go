@@ -8,9 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"github.com/zeebo/xxh3"
 )
 
 // ErrIdentity means that a data directory belongs to another server or cluster, or that its identity file is
@@ -92,11 +90,7 @@ func mismatchAdvice(dir string) string {
 func newIdentity(o *Options) (Identity, error) {
 	id := Identity{Version: identityVersion, Cluster: o.Cluster, Server: o.Server, Incarnation: o.Draw(), Created: o.Wall().UTC()}
 	id.Sum = id.sum()
-	b, err := json.MarshalIndent(id, "", "  ")
-	if err != nil {
-		return Identity{}, fmt.Errorf("encode identity: %w", err)
-	}
-	if err := atomicfile.Write(o.Files, identityPath(o.Dir), append(b, '\n')); err != nil {
+	if err := WriteJSON(o.Files, identityPath(o.Dir), id); err != nil {
 		return Identity{}, fmt.Errorf("make identity: %w", err)
 	}
 	return id, nil
@@ -105,14 +99,5 @@ func newIdentity(o *Options) (Identity, error) {
 func (id Identity) sum() string {
 	id.Sum = ""
 	id.Created = id.Created.UTC()
-	return sumOfJSON(id)
-}
-
-// sumOfJSON returns the checksum that the small files of a data directory carry.
-func sumOfJSON(v any) string {
-	b, err := json.Marshal(v)
-	if err != nil {
-		panic(fmt.Sprintf("blockrepl: bug: encode %T: %v", v, err))
-	}
-	return fmt.Sprintf("%016x", xxh3.Hash(b))
+	return SumOfJSON(id)
 }

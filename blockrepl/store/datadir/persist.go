@@ -53,10 +53,7 @@ func metaVersion(key string) byte {
 }
 
 func encodeMeta(key string, v any) []byte {
-	b, err := json.Marshal(v)
-	if err != nil {
-		panic(fmt.Sprintf("blockrepl: bug: encode %T: %v", v, err))
-	}
+	b := CompactJSON(v)
 	out := make([]byte, metaHead, metaHead+len(b))
 	out[0] = metaVersion(key)
 	binary.LittleEndian.PutUint64(out[1:], xxh3.Hash(b))

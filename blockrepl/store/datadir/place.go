@@ -245,15 +245,11 @@ func readPlace(files Files, path string) (*placeFile, error) {
 func (p *placeFile) write(files Files, path string) error {
 	p.Version = placeVersion
 	p.Sum = p.sum()
-	b, err := json.MarshalIndent(p, "", "  ")
-	if err != nil {
-		return fmt.Errorf("encode %s: %w", path, err)
-	}
-	return atomicfile.Write(files, path, append(b, '\n'))
+	return WriteJSON(files, path, p)
 }
 
 func (p *placeFile) sum() string {
 	bare := *p
 	bare.Sum = ""
-	return sumOfJSON(bare)
+	return SumOfJSON(bare)
 }

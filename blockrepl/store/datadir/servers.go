@@ -39,7 +39,7 @@ func JoinedFile(data string) string { return filepath.Join(data, "servers") }
 
 func (f joinedFile) sum() string {
 	f.Sum = ""
-	return sumOfJSON(f)
+	return SumOfJSON(f)
 }
 
 // LoadJoined reads the list. A missing file yields an empty list.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -100,7 +101,7 @@ func (sh *shelf) write(d *Description) error {
 	_, err := ask(sh.run, func() (_ bool, err error) {
 		switch lv, _ := lvm.Target(sh.path); {
 		case sh.lvm != nil && d != nil:
-			return true, sh.lvm.SetNote(lv, compact(seal(d)))
+			return true, sh.lvm.SetNote(lv, datadir.CompactJSON(seal(d)))
 		case sh.lvm != nil:
 			return true, sh.lvm.SetNote(lv, nil)
 		}

@@ -11,9 +11,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/zeebo/xxh3"
-
-	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
@@ -69,24 +66,12 @@ type sealed[T any] struct {
 	Sum     string `json:"sum"` // XXH3-64 of the content as compact JSON
 }
 
-func compact(content any) []byte {
-	b, err := json.Marshal(content)
-	if err != nil {
-		panic(fmt.Sprintf("blockrepl: bug: encode %T: %v", content, err))
-	}
-	return b
+func seal[T any](content T) sealed[T] {
+	return sealed[T]{formatVersion, content, datadir.SumOfJSON(content)}
 }
 
-func sumOf(content any) string { return fmt.Sprintf("%016x", xxh3.Hash(compact(content))) }
-
-func seal[T any](content T) sealed[T] { return sealed[T]{formatVersion, content, sumOf(content)} }
-
 func writeSealed[T any](files datadir.Files, path string, content T) error {
-	b, err := json.MarshalIndent(seal(content), "", "  ")
-	if err != nil {
-		return fmt.Errorf("encode %s: %w", path, err)
-	}
-	return atomicfile.Write(files, path, append(b, '\n'))
+	return datadir.WriteJSON(files, path, seal(content))
 }
 
 // readSealed returns nil if there is no such file.
@@ -112,7 +97,7 @@ func unseal[T any](b []byte, path string) (*T, error) {
 	switch err := json.Unmarshal(b, &s); {
 	case s.Version > formatVersion:
 		return nil, fmt.Errorf("%s has version %d, this program knows %d", path, s.Version, formatVersion)
-	case err != nil || s.Sum != sumOf(s.Content):
+	case err != nil || s.Sum != datadir.SumOfJSON(s.Content):
 		return nil, fmt.Errorf("%s %w", path, errDamaged)
 	}
 	return &s.Content, nil
