@@ -10,7 +10,6 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/zeebo/xxh3"
@@ -170,11 +169,9 @@ func LoadSaved(l *journal.Log) (s saved.Start, img Image, err error) {
 	if _, err := loadMeta(l, keyTable, &s.Table); err != nil {
 		return s, img, err
 	}
-	var memory []wire.Memory
-	if _, err := loadMeta(l, keyMemory, &memory); err != nil {
+	if _, err := loadMeta(l, keyMemory, &s.Memory); err != nil {
 		return s, img, err
 	}
-	s.Memory = memory
 	s.First, s.Last, s.Bytes = l.First(), l.Last(), l.Bytes()
 	if img, err = loadRecords(l, &s); err != nil {
 		return s, img, err

@@ -56,7 +56,5 @@ func looksLike(v *Volume, log *journal.Log) bool {
 }
 
 func sortedIDs(ids []record.ServerID) []record.ServerID {
-	sorted := slices.Clone(ids)
-	slices.SortFunc(sorted, record.ServerID.Compare)
-	return sorted
+	return slices.SortedFunc(slices.Values(ids), record.ServerID.Compare)
 }

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
 // moment is how long Try waits.
@@ -37,12 +39,10 @@ func (g *gate) giveUp(why error) {
 }
 
 func (g *gate) Err() error {
-	select {
-	case <-g.shut:
+	if clock.IsClosed(g.shut) {
 		return g.err
-	default:
-		return nil
 	}
+	return nil
 }
 
 func (g *gate) Synced() { g.syncs.Add(1) }

@@ -88,12 +88,10 @@ func (c *copying) next(ctx context.Context, end int64) (to int64, err error) {
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
-	select {
-	case c.turn <- struct{}{}:
-		defer func() { <-c.turn }()
-	case <-ctx.Done():
-		return 0, ctx.Err()
+	if err := clock.Take(ctx, c.turn); err != nil {
+		return 0, err
 	}
+	defer func() { <-c.turn }()
 	if err := c.server.CheckSpace(c.img); err != nil {
 		return 0, err
 	}

@@ -37,6 +37,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
@@ -182,10 +183,8 @@ func (ds *Drafts) lock(ctx context.Context, key record.VolumeID, create bool) (*
 		if d == nil {
 			return nil, nil
 		}
-		select {
-		case d.busy <- struct{}{}:
-		case <-ctx.Done():
-			return nil, ctx.Err()
+		if err := clock.Take(ctx, d.busy); err != nil {
+			return nil, err
 		}
 		ds.mu.Lock()
 		current := ds.list[key] == d

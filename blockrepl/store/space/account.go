@@ -86,9 +86,7 @@ func (r *Account) Moved(dir string) {
 func (r *Account) Close() {
 	r.w.mu.Lock()
 	defer r.w.mu.Unlock()
-	if i := slices.Index(r.w.accounts, r); i >= 0 {
-		r.w.accounts = slices.Delete(r.w.accounts, i, i+1)
-	}
+	r.w.accounts = slices.DeleteFunc(r.w.accounts, func(o *Account) bool { return o == r })
 }
 
 // Now checks and returns the available space.
