@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
 
 // Comes from: the commands check and report, and a reload. Does: compares the configuration, the data directory and
@@ -125,7 +124,7 @@ func Describe(host Host, data string) (string, error) {
 		lines = append(lines, fmt.Sprintf("disk %s: id %q at %q, draining %v, former ids %v\n", r.Name, r.ID, r.Place, r.Draining, r.Former))
 	}
 	for path, l := range newSet(Options{Host: host, DataDir: data}).scan() {
-		if _, thin := lvm.Target(l.target); thin || l.id != "" {
+		if l.outlives() {
 			links = append(links, fmt.Sprintf("%s -> %s\n", filepath.Base(path), l.target))
 		}
 	}

@@ -62,7 +62,7 @@ func (s *Set) shelfOf(l link) (*shelf, error) {
 	if d != nil {
 		return &shelf{s.o.Host, g.Run, d.lvm, s.pathOf(d, l)}, nil
 	}
-	if _, thin := lvm.Target(l.target); thin && at.Err == nil {
+	if l.thin && at.Err == nil {
 		return &shelf{s.o.Host, ungated, s.o.LVM, l.target}, nil
 	}
 	return nil, at.Err
@@ -127,11 +127,7 @@ func removeAll(host Host, paths ...string) error {
 }
 
 // Outlives reports whether the image with that handle would outlive the data directory, and so has a description.
-func (s *Set) Outlives(handle string) bool {
-	l := s.read(handle)
-	_, thin := lvm.Target(l.target)
-	return thin || l.id != ""
-}
+func (s *Set) Outlives(handle string) bool { return s.read(handle).outlives() }
 
 // Foreign returns the description of an image that another data directory has used since this one.
 func (s *Set) Foreign(handle string) (d Description, foreign bool, err error) {

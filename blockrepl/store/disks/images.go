@@ -31,17 +31,21 @@ const (
 type link struct {
 	target string
 	id     string // of the disk; "": it is no link to a disk
+	thin   bool   // the target is a logical volume
 }
 
 func parseLink(target string) link {
 	if lv, ok := lvm.Target(target); ok {
-		return link{target, lv.Disk()}
+		return link{target: target, id: lv.Disk(), thin: true}
 	}
 	if id, ok := strings.CutPrefix(filepath.Base(filepath.Dir(target)), dirPrefix); ok && validID.MatchString(id) {
-		return link{target, id}
+		return link{target: target, id: id}
 	}
 	return link{target: target}
 }
+
+// outlives reports whether the image lies on a disk or in the thin pool of Data, and so outlives the data directory.
+func (l link) outlives() bool { return l.id != "" || l.thin }
 
 func (l link) file() string { return filepath.Base(l.target) }
 
@@ -244,7 +248,7 @@ func (s *Set) symlink(target, path string) error {
 // track of neither. The old image is kept for the volume with the id keepFor, or deleted if that is "".
 func (s *Set) replace(handle, from, keepFor string) error {
 	old, kept := s.read(handle), ""
-	if _, thin := lvm.Target(old.target); old.id != "" || thin {
+	if old.outlives() {
 		kept = filepath.Join(s.dir, deletedPrefix+old.file())
 		if keepFor != "" { // by id, since a removal or a restore renames the handle
 			kept = filepath.Join(s.dir, replacedPrefix+old.file()+"="+keepFor)

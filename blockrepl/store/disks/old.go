@@ -69,15 +69,14 @@ func (s *Set) DiscardOld(handle string) error {
 func (s *Set) ReadUnused(handle string, off, n int64) ([]byte, error) {
 	l := s.read(handle)
 	at, d, g := s.locate(l)
-	_, thin := lvm.Target(l.target)
 	switch {
 	case at.Err != nil:
 		return nil, at.Err
-	case d == nil && thin:
+	case d == nil && l.thin:
 		return readThin(s.o.LVM, handle, off, n)
 	case d == nil:
 		return s.readFile(handle, off, n)
-	case thin:
+	case l.thin:
 		return ask(g.Run, func() ([]byte, error) { return readThin(d.lvm, handle, off, n) })
 	}
 	return ask(g.Run, func() ([]byte, error) { return s.readFile(s.pathOf(d, l), off, n) })

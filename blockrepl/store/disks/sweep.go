@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
-	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
 
 // Comes from: a volume that is deleted, moved or rebuilt. Does: turns its handle into a note of deletion, and deletes
@@ -40,11 +39,10 @@ var spareFile = regexp.MustCompile(`\.[0-9a-f]{8}\.spare$`)
 // tidy runs at the start. It discards the spares of moves that did not finish.
 func (s *Set) tidy() {
 	for path, l := range s.scan() {
-		_, thin := lvm.Target(l.target)
 		var err error
 		switch {
 		case !strings.HasSuffix(path, spareSuffix):
-		case l.id != "" || thin:
+		case l.outlives():
 			err = s.o.Host.Rename(path, filepath.Join(s.dir, deletedPrefix+l.file()))
 		case l.target == "" && spareFile.MatchString(path):
 			err = s.o.Host.Remove(path)
