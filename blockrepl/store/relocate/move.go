@@ -38,15 +38,10 @@ type Target interface {
 	Close()
 }
 
-// progress is the state of a move, for other goroutines.
-type progress struct {
-	written atomic.Int64 // bytes
-}
-
 // move is one attempt to move a copy.
 type move struct {
 	Target
-	*progress
+	written  *atomic.Int64 // bytes, for other goroutines
 	mirror   *image.Mirror
 	gate     *pacer.Gate
 	patience time.Duration
@@ -55,9 +50,9 @@ type move struct {
 }
 
 // run returns nil once the copy uses the target. Changes wait for patience at most.
-func run(ctx context.Context, t Target, gate *pacer.Gate, patience time.Duration, p *progress) (err error) {
+func run(ctx context.Context, t Target, gate *pacer.Gate, patience time.Duration, written *atomic.Int64) (err error) {
 	from, to := t.Images()
-	m := &move{Target: t, progress: p, gate: gate, patience: patience / 4, limit: image.NoLimit}
+	m := &move{Target: t, written: written, gate: gate, patience: patience / 4, limit: image.NoLimit}
 	if m.mirror, err = from.Mirror(to); err != nil {
 		return err
 	}

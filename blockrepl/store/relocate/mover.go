@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
@@ -80,10 +81,10 @@ type transfer struct {
 }
 
 type attempt struct {
-	progress
-	began  time.Duration
-	cancel context.CancelCauseFunc
-	why    error // nil unless it is canceled; it may then be stuck on a disk that hangs, and takes no turn
+	written atomic.Int64 // bytes
+	began   time.Duration
+	cancel  context.CancelCauseFunc
+	why     error // nil unless it is canceled; it may then be stuck on a disk that hangs, and takes no turn
 }
 
 // ErrCanceled is the reason of a move that is no longer wanted.
@@ -274,7 +275,7 @@ func (m *Mover) startLocked(j *transfer, claim book.Claim) bool {
 	started := j.job.Offer(0, func(running context.Context) error {
 		defer context.AfterFunc(running, func() { cancel(errors.New("the server stops")) })()
 		defer cancel(nil)
-		err := m.move(ctx, c, claim, &a.progress)
+		err := m.move(ctx, c, claim, &a.written)
 		m.Host.Ended(st, err)
 		if err == nil || errors.Is(err, ErrCanceled) {
 			return nil
@@ -289,9 +290,9 @@ func (m *Mover) startLocked(j *transfer, claim book.Claim) bool {
 
 // move books the space that the round has planned, and moves the copy. A canceled move returns its space at once, even
 // if it is stuck.
-func (m *Mover) move(ctx context.Context, c Copy, claim book.Claim, p *progress) error {
+func (m *Mover) move(ctx context.Context, c Copy, claim book.Claim, written *atomic.Int64) error {
 	key := book.Key("move", c.ID)
-	claim.Arrived = p.written.Load
+	claim.Arrived = written.Load
 	to, err := m.Book.Take(key, claim)
 	if err != nil {
 		return err
@@ -303,7 +304,7 @@ func (m *Mover) move(ctx context.Context, c Copy, claim book.Claim, p *progress)
 		return err
 	}
 	defer t.Close()
-	if err := run(ctx, t, m.Pacer.NewGate(pacer.Drain), m.Patience, p); err != nil {
+	if err := run(ctx, t, m.Pacer.NewGate(pacer.Drain), m.Patience, written); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -128,7 +129,7 @@ func TestMoveEndsAlthoughClientsWriteFasterThanTheNewDisk(t *testing.T) {
 		done, began := make(chan struct{}), time.Now()
 		go func() {
 			defer close(done)
-			if err := run(t.Context(), g, nil, patience, new(progress)); err != nil {
+			if err := run(t.Context(), g, nil, patience, new(atomic.Int64)); err != nil {
 				t.Error(err)
 			}
 		}()
@@ -153,7 +154,7 @@ func TestTargetThatHangsAtTheSwitchDelaysWritesOnlyBriefly(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
 		defer cancel()
 		var moving sync.WaitGroup
-		moving.Go(func() { _ = run(ctx, g, nil, patience, new(progress)) })
+		moving.Go(func() { _ = run(ctx, g, nil, patience, new(atomic.Int64)) })
 		if _, longest := writeUntil(t, g.from, 4*time.Millisecond, ctx.Done()); longest == 0 || longest > patience {
 			t.Errorf("a write waited for %v", longest)
 		}

@@ -2,6 +2,7 @@ package relocate
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
@@ -15,7 +16,7 @@ import (
 func Save(ctx context.Context, img *image.Image, twin *image.Twin, gate *pacer.Gate, marginBytes int64, patience time.Duration) error {
 	t := saving{img, twin, marginBytes}
 	defer t.Close()
-	return run(ctx, t, gate, patience, new(progress))
+	return run(ctx, t, gate, patience, new(atomic.Int64))
 }
 
 // saving implements Target.
