@@ -274,14 +274,15 @@ func (k *Custodian) Troubles() (why, next string) {
 	if more := len(retained) - namesMax; more > 0 {
 		parts = append(parts, fmt.Sprintf("%d more images are kept", more))
 	}
-	if retained[0].Away {
-		return strings.Join(parts, "; "), fmt.Sprintf("bring disk %s back, so that its image can supply what it has", retained[0].Disk)
+	switch h := retained[0]; {
+	case h.Away:
+		next = fmt.Sprintf("bring disk %s back, so that its image can supply what it has", h.Disk)
+	case h.Snapshots && h.Rejoin != "":
+		next = fmt.Sprintf("make it a member again, so that the others can fetch them: %s (`%s` would destroy them)", h.Rejoin, h.Delete)
+	case h.Kind == FoundImage:
+		next = "make the volume healthy"
+	default:
+		next = fmt.Sprintf("make the volume healthy, and the server deletes the image by itself (`%s` would destroy the data that only this image has)", h.Delete)
 	}
-	if h := retained[0]; h.Snapshots && h.Rejoin != "" {
-		return strings.Join(parts, "; "), fmt.Sprintf("make it a member again, so that the others can fetch them: %s (`%s` would destroy them)", h.Rejoin, h.Delete)
-	}
-	if retained[0].Kind == FoundImage {
-		return strings.Join(parts, "; "), "make the volume healthy"
-	}
-	return strings.Join(parts, "; "), fmt.Sprintf("make the volume healthy, and the server deletes the image by itself (`%s` would destroy the data that only this image has)", retained[0].Delete)
+	return strings.Join(parts, "; "), next
 }
