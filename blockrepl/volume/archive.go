@@ -1,12 +1,10 @@
 package volume
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
@@ -14,7 +12,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -61,6 +58,9 @@ func (v *Volume) newArchiver() *archiver.Switch {
 	return archiver.NewSwitch(archiverAdapter{v}, archiver.Host{
 		Cluster: h.Cluster, Self: h.ID, Service: h.Archiving, Jobs: v.jobs, Disk: h.Journal, Image: v.Image, Applier: v.Applier,
 		Past: v.Past, Timeline: v.timeline, KeepBytes: v.opt.Keep, Wall: h.Wall, Logger: v.logr, Gate: h.Pacer.NewGate(pacer.Drain),
+		Has: func(id record.VolumeID) bool {
+			return slices.ContainsFunc(h.All(), func(o *Volume) bool { return o.UUID() == id })
+		},
 	})
 }
 
@@ -110,30 +110,4 @@ func (v archiverAdapter) Borrow(ctx context.Context, peer record.ServerID, from,
 
 func (v archiverAdapter) Roster() *roster.Roster { return v.published.roster.Load() }
 
-func (v archiverAdapter) settings() roster.Settings {
-	return cmp.Or(v.Roster(), &roster.Roster{}).Settings
-}
-
-func (v archiverAdapter) Origin() *archive.Origin {
-	return cmp.Or(v.Succeeds(), archive.ParseOrigin(v.settings().Get(roster.KeyContinues)))
-}
-
-func (v archiverAdapter) LeftOut() string {
-	switch {
-	case v.awaitsActivation():
-		return "it is a standby"
-	case v.isScratch():
-		return "it is the scratch volume of a drill"
-	case strings.HasSuffix(v.Name(), client.PartialSuffix):
-		return "its name ends in " + client.PartialSuffix + ", so it counts as incomplete"
-	case v.settings().NoBackup():
-		return archiver.NoBackup
-	}
-	return ""
-}
-
-func (v archiverAdapter) isScratch() bool {
-	uuid, ok := strings.CutPrefix(v.Name(), client.DrillName(""))
-	var id record.VolumeID
-	return ok && id.UnmarshalText([]byte(uuid)) == nil && slices.ContainsFunc(v.host.All(), func(source *Volume) bool { return source.UUID() == id })
-}
+func (v archiverAdapter) AwaitsActivation() bool { return v.awaitsActivation() }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -114,6 +116,41 @@ func (a *Archiver) about() archive.Head {
 	return archive.Head{Cluster: o.Cluster, Name: a.v.Name(), Size: a.v.State().Size, Server: o.Self.String(), Written: o.Wall().UTC()}
 }
 
+// settings returns those of the roster, or none before there is one.
+func (a *Archiver) settings() roster.Settings {
+	return cmp.Or(a.v.Roster(), &roster.Roster{}).Settings
+}
+
+// origin returns the archived state from which the volume began, or nil. An activation outranks an earlier restore.
+func (a *Archiver) origin() *archive.Origin {
+	return cmp.Or(a.v.Succeeds(), archive.ParseOrigin(a.settings().Get(roster.KeyContinues)))
+}
+
+// noBackup is the result of leftOut for a volume with that option.
+const noBackup = "it has backup=no"
+
+// leftOut returns why the volume must not be archived, or "".
+func (a *Archiver) leftOut() string {
+	switch {
+	case a.v.AwaitsActivation():
+		return "it is a standby"
+	case a.isScratch():
+		return "it is the scratch volume of a drill"
+	case strings.HasSuffix(a.v.Name(), client.PartialSuffix):
+		return "its name ends in " + client.PartialSuffix + ", so it counts as incomplete"
+	case a.settings().NoBackup():
+		return noBackup
+	}
+	return ""
+}
+
+// isScratch reports whether the volume has the name that the drill of a volume of this server uses.
+func (a *Archiver) isScratch() bool {
+	uuid, ok := strings.CutPrefix(a.v.Name(), client.DrillName(""))
+	var id record.VolumeID
+	return ok && id.UnmarshalText([]byte(uuid)) == nil && a.host.Has(id)
+}
+
 // close ends the jobs, and abandons the base in progress.
 func (a *Archiver) close() {
 	a.jobs.Stop()
@@ -186,7 +223,7 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 		return err
 	}
 	rank, ok := senderRank(&status, a.v.Suspect())
-	ok = ok && a.v.LeftOut() == ""
+	ok = ok && a.leftOut() == ""
 	if end, _ := a.up.End(); ok && end.Seq == 0 { // the archive begins after a restore, with a base
 		ok = !a.v.Restoring(ctx)
 	}

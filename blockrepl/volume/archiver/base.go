@@ -36,7 +36,7 @@ func (a *Archiver) baseDue(now time.Time) bool {
 	if s := a.audited.suspect; s != nil && !s.confirmed && s.name != base {
 		return false // a newer base may just not be fully listed yet
 	}
-	if o := a.v.Origin(); o != nil && base.At.Seq < o.Since { // its followers skip the time when it was a standby
+	if o := a.origin(); o != nil && base.At.Seq < o.Since { // its followers skip the time when it was a standby
 		return true
 	}
 	end, _ := a.up.End()

@@ -57,7 +57,7 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	}
 	history := cmp.Or(a.host.Timeline.History(), &client.HistoryStatus{}).WantedSeconds
 	d = archive.Description{Cluster: a.host.Cluster, Name: a.v.Name(), Size: state.Size, Options: optionsOf(r, history, a.shared.Load()),
-		Claim: r.Settings.Get(roster.KeyClaim), Unwritten: !used, Continues: a.v.Origin(), Server: a.host.Self.String(), Written: a.host.Wall().UTC(), Number: number,
+		Claim: r.Settings.Get(roster.KeyClaim), Unwritten: !used, Continues: a.origin(), Server: a.host.Self.String(), Written: a.host.Wall().UTC(), Number: number,
 		Order: archive.Order{Naming: entry.Change, Epoch: r.Epoch, Roster: r.Number}}
 	for _, s := range a.namedSnapshots() {
 		d.Snapshots = append(d.Snapshots, s.Snapshot)
@@ -121,7 +121,7 @@ func isLater(stored, own *archive.Description) bool {
 // describeStep reads the stored description when the volume has changed, and once a minute. The latter also repairs
 // a description that was lost, or overwritten by a delayed write.
 func (a *Archiver) describeStep(ctx context.Context) (err error) {
-	if left := a.v.LeftOut(); left != "" && left != NoBackup {
+	if left := a.leftOut(); left != "" && left != noBackup {
 		return nil
 	}
 	own, ok := a.own(ctx)

@@ -17,7 +17,7 @@ import (
 
 // report implements Switch.Status.
 func (a *Archiver) report() *client.ArchiveStatus {
-	if why := a.v.LeftOut(); why != "" {
+	if why := a.leftOut(); why != "" {
 		return &client.ArchiveStatus{Archive: a.o.Store.String(), LeftOut: why}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), tickEvery)

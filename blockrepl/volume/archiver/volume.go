@@ -52,10 +52,10 @@ type Volume interface {
 	Restoring(context.Context) bool
 	// Suspect reports whether verify found that the local image may be damaged.
 	Suspect() bool
-	// LeftOut says why the volume must not be archived, or is "".
-	LeftOut() string
-	// Origin returns the archived state from which the volume began, or nil.
-	Origin() *archive.Origin
+	// AwaitsActivation reports whether the volume is a standby, or its activation has yet to commit.
+	AwaitsActivation() bool
+	// Succeeds returns the archived state at which the volume was activated as a standby, or nil.
+	Succeeds() *archive.Origin
 
 	// Journal returns the volume's log. It is not nil once State.Created is set.
 	Journal() *journal.Log
@@ -72,9 +72,6 @@ type Volume interface {
 	// BeginWork shows the progress of an operation in the volume's status.
 	BeginWork(what string, total int64) *jobs.Job
 }
-
-// NoBackup is the result of Volume.LeftOut for a volume with that option.
-const NoBackup = "it has backup=no"
 
 // Snapshot is a named snapshot.
 type Snapshot struct {
@@ -108,4 +105,7 @@ type Host struct {
 	KeepBytes int64       // limits the retained records until the first round reads the roster
 	Wall      func() time.Time
 	Logger    *slog.Logger
+
+	// Has reports whether this server has the volume with that uuid.
+	Has func(record.VolumeID) bool
 }
