@@ -204,7 +204,7 @@ func decodeChunks(b []byte, into any, size func() int64) ([]chunk, error) {
 
 // listParsed lists the objects of a directory, in ascending order of their names. It skips those that parse rejects.
 func listParsed[T any](ctx context.Context, a *Archive, dir string, parse func(name string) (T, bool)) (list []T, err error) {
-	err = a.Store.List(ctx, a.dir(dir), func(o Object) error {
+	err = a.Store.List(ctx, a.dir(dir), "", func(o Object) error {
 		if v, ok := parse(o.Name); ok {
 			list = append(list, v)
 		}

@@ -79,7 +79,7 @@ func Stored(ctx context.Context, s Store) (map[string]bool, error) {
 	}
 	for _, dir := range []string{headsDir, descriptionsDir} {
 		if err == nil {
-			err = s.List(ctx, dir, func(o Object) error {
+			err = s.List(ctx, dir, "", func(o Object) error {
 				if dir == headsDir || new(record.VolumeID).UnmarshalText([]byte(o.Name)) == nil {
 					names[o.Name] = true
 				}

@@ -49,7 +49,7 @@ const chunkMin = frameHeader + 32
 // stored lists the chunks. Those that Verify marked as damaged count as missing.
 func (a *Archive) stored(ctx context.Context) (*stored, error) {
 	s := new(stored)
-	err := a.Store.List(ctx, a.dir(damagedDir), func(o Object) error {
+	err := a.Store.List(ctx, a.dir(damagedDir), "", func(o Object) error {
 		if sum, ok := parseSum(o.Name); ok {
 			s.bad = append(s.bad, sum)
 		}
@@ -60,7 +60,7 @@ func (a *Archive) stored(ctx context.Context) (*stored, error) {
 	}
 	slices.SortFunc(s.bad, compareSums)
 	noted := s.bad
-	err = a.Store.List(ctx, a.dir(chunksDir), func(o Object) error {
+	err = a.Store.List(ctx, a.dir(chunksDir), "", func(o Object) error {
 		sum, ok := parseSum(o.Name)
 		if !ok {
 			return nil

@@ -289,7 +289,7 @@ type succession struct {
 }
 
 func successions(ctx context.Context, s Store) (list []succession, err error) {
-	err = s.List(ctx, successorsDir, func(o Object) error {
+	err = s.List(ctx, successorsDir, "", func(o Object) error {
 		x, half := succession{name: join(successorsDir, o.Name)}, len(o.Name)/2
 		if half > 0 && x.family.UnmarshalText([]byte(o.Name[:half])) == nil && x.successor.UnmarshalText([]byte(o.Name[half+1:])) == nil {
 			list = append(list, x)

@@ -221,11 +221,7 @@ func readAll(r io.Reader, bytesMax int, size int64) ([]byte, error) {
 	return b, err
 }
 
-func (f *files) List(ctx context.Context, dir string, visit func(Object) error) error {
-	return f.ListAfter(ctx, dir, "", visit)
-}
-
-func (f *files) ListAfter(ctx context.Context, dir, after string, visit func(Object) error) error {
+func (f *files) List(ctx context.Context, dir, after string, visit func(Object) error) error {
 	list, err := run(ctx, &f.stuck, func(moved keepalive) ([]Object, error) { return f.list(dir, after, moved) })
 	if err != nil {
 		return f.failed("list", dir, err)

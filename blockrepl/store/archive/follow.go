@@ -197,12 +197,12 @@ func (p *Patcher) compare(ctx context.Context, plan *Plan, first, end int64, buf
 // and three reads.
 func CatalogDigest(ctx context.Context, s Store) (uint64, error) {
 	h, described := fnv.New64a(), map[string]bool{}
-	err := s.List(ctx, headsDir, func(o Object) error {
+	err := s.List(ctx, headsDir, "", func(o Object) error {
 		fmt.Fprintln(h, o.Name)
 		return nil
 	})
 	if err == nil {
-		err = s.List(ctx, descriptionsDir, func(o Object) error {
+		err = s.List(ctx, descriptionsDir, "", func(o Object) error {
 			described[o.Name] = true
 			fmt.Fprintln(h, o.Name, o.Time.UnixNano(), o.Bytes)
 			return nil
@@ -219,7 +219,7 @@ func CatalogDigest(ctx context.Context, s Store) (uint64, error) {
 // SuccessorsDigest returns a number that changes with the result of Successors. It takes one listing.
 func SuccessorsDigest(ctx context.Context, s Store) (uint64, error) {
 	h := fnv.New64a()
-	err := s.List(ctx, successorsDir, func(o Object) error {
+	err := s.List(ctx, successorsDir, "", func(o Object) error {
 		fmt.Fprintln(h, o.Name, o.Time.UnixNano(), o.Bytes)
 		return nil
 	})

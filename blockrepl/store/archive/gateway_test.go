@@ -67,7 +67,7 @@ func TestLongListingsAreComplete(t *testing.T) {
 				}
 			}
 			n := 0
-			err := s.List(t.Context(), "many", func(o Object) error {
+			err := s.List(t.Context(), "many", "", func(o Object) error {
 				if want := fmt.Sprintf("%04d", n); o.Name != want {
 					return fmt.Errorf("object %d is %s", n, o.Name)
 				}

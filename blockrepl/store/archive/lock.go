@@ -63,7 +63,7 @@ func (l *Lock) take(ctx context.Context) error {
 		return err
 	}
 	times := map[string]time.Time{}
-	err := l.a.Store.List(ctx, l.a.dir(locksDir), func(o Object) error {
+	err := l.a.Store.List(ctx, l.a.dir(locksDir), "", func(o Object) error {
 		times[o.Name] = o.Time
 		return nil
 	})

@@ -75,20 +75,11 @@ func (m *memoryStore) Swap(_ context.Context, name string, b []byte, tag string)
 	return m.tagOf(b), nil
 }
 
-func (m *memoryStore) ListAfter(ctx context.Context, dir, after string, visit func(Object) error) error {
-	return m.List(ctx, dir, func(o Object) error {
-		if o.Name <= after {
-			return nil
-		}
-		return visit(o)
-	})
-}
-
-func (m *memoryStore) List(_ context.Context, dir string, visit func(Object) error) error {
+func (m *memoryStore) List(_ context.Context, dir, after string, visit func(Object) error) error {
 	m.mu.Lock()
 	var list []Object
 	for _, name := range slices.Sorted(maps.Keys(m.list)) {
-		if rest, ok := strings.CutPrefix(name, dir+"/"); ok && !strings.Contains(rest, "/") {
+		if rest, ok := strings.CutPrefix(name, dir+"/"); ok && rest > after && !strings.Contains(rest, "/") {
 			list = append(list, Object{rest, int64(len(m.list[name])), m.time[name]})
 		}
 	}
@@ -152,13 +143,6 @@ func (f *failing) Get(ctx context.Context, name string, bytesMax int) ([]byte, e
 	return f.Store.Get(ctx, name, bytesMax)
 }
 
-func (f *failing) List(ctx context.Context, dir string, visit func(Object) error) error {
-	if err := f.fail(); err != nil {
-		return err
-	}
-	return f.Store.List(ctx, dir, visit)
-}
-
 func (f *failing) Load(ctx context.Context, name string, bytesMax int) ([]byte, string, error) {
 	if err := f.fail(); err != nil {
 		return nil, "", err
@@ -174,11 +158,11 @@ func (f *failing) Swap(ctx context.Context, name string, b []byte, tag string) (
 	return tag, errors.Join(err, f.fail())
 }
 
-func (f *failing) ListAfter(ctx context.Context, dir, after string, visit func(Object) error) error {
+func (f *failing) List(ctx context.Context, dir, after string, visit func(Object) error) error {
 	if err := f.fail(); err != nil {
 		return err
 	}
-	return f.Store.ListAfter(ctx, dir, after, visit)
+	return f.Store.List(ctx, dir, after, visit)
 }
 
 func (f *failing) Delete(ctx context.Context, name string) error {

@@ -320,8 +320,8 @@ func (s without) Get(ctx context.Context, name string, bytesMax int) ([]byte, er
 	return s.Store.Get(ctx, name, bytesMax)
 }
 
-func (s without) List(ctx context.Context, dir string, visit func(Object) error) error {
-	return s.Store.List(ctx, dir, func(o Object) error {
+func (s without) List(ctx context.Context, dir, after string, visit func(Object) error) error {
+	return s.Store.List(ctx, dir, after, func(o Object) error {
 		if join(dir, o.Name) == s.name {
 			return nil
 		}

@@ -70,17 +70,16 @@ func (a *Archive) records(ctx context.Context, p Part) (recs []*record.Record, e
 
 // parts lists the parts that end above a number, in ascending order.
 func (a *Archive) parts(ctx context.Context, above record.Seq) (list []Part, err error) {
-	visit := func(o Object) error {
+	after := ""
+	if above > 0 {
+		after = hex16(uint64(above)) + "~" // "~" sorts after all names with this prefix
+	}
+	err = a.Store.List(ctx, a.dir(partsDir), after, func(o Object) error {
 		if p, ok := parsePart(o.Name); ok && p.To.Seq > above { // some stores ignore the start of a listing
 			list = append(list, p)
 		}
 		return nil
-	}
-	if above == 0 {
-		err = a.Store.List(ctx, a.dir(partsDir), visit)
-	} else {
-		err = a.Store.ListAfter(ctx, a.dir(partsDir), hex16(uint64(above))+"~", visit) // "~" sorts after all names with this prefix
-	}
+	})
 	slices.SortFunc(list, func(a, b Part) int { return cmp.Compare(a.To.Seq, b.To.Seq) })
 	return list, err
 }

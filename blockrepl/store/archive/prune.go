@@ -154,7 +154,7 @@ func (a *Archive) pruneChunks(ctx context.Context, kept []BaseName, remove func(
 		needed = slices.Compact(needed)
 	}
 	var old []string
-	err := a.Store.List(ctx, a.dir(chunksDir), func(o Object) error {
+	err := a.Store.List(ctx, a.dir(chunksDir), "", func(o Object) error {
 		if len(o.Name) != 2*len(Sum{}) {
 			return nil
 		}

@@ -55,7 +55,7 @@ func (a *Archive) PutPulse(ctx context.Context, p Pulse, previous time.Time) err
 // servers of 0.3.0 have the volume.
 func (a *Archive) Pulse(ctx context.Context) (p Pulse, err error) {
 	var last Object
-	err = a.Store.List(ctx, a.dir(pulsesDir), func(o Object) error {
+	err = a.Store.List(ctx, a.dir(pulsesDir), "", func(o Object) error {
 		if !o.Time.Before(last.Time) { // a wrong clock may have chosen the name
 			last = o
 		}

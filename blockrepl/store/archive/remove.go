@@ -57,7 +57,7 @@ func (a *Archive) Remove(ctx context.Context, server string) (u Usage, err error
 func (a *Archive) eachObject(ctx context.Context, visit func(name string) error) (u Usage, err error) {
 	for _, dir := range removalOrder {
 		var list []Object // a store need not list correctly while objects go
-		err := a.Store.List(ctx, a.dir(dir), func(o Object) error {
+		err := a.Store.List(ctx, a.dir(dir), "", func(o Object) error {
 			list = append(list, o)
 			return nil
 		})

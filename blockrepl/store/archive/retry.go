@@ -144,25 +144,12 @@ func (p *retrying) Delete(ctx context.Context, name string) error {
 	return p.retry(ctx, func(ctx context.Context) error { return p.Store.Delete(ctx, name) })
 }
 
-func (p *retrying) List(ctx context.Context, dir string, visit func(Object) error) error {
-	return p.list(ctx, dir, "", visit)
-}
-
-func (p *retrying) ListAfter(ctx context.Context, dir, after string, visit func(Object) error) error {
-	return p.list(ctx, dir, after, visit)
-}
-
-// list resumes a failed listing after the last object visited.
-func (p *retrying) list(ctx context.Context, dir, after string, visit func(Object) error) error {
+// List resumes a failed listing after the last object visited.
+func (p *retrying) List(ctx context.Context, dir, after string, visit func(Object) error) error {
 	var visitErr error
 	err := p.retryResumable(ctx, func(ctx context.Context) (bool, error) {
-		list, began := p.Store.List, after
-		if after != "" {
-			list = func(ctx context.Context, dir string, visit func(Object) error) error {
-				return p.Store.ListAfter(ctx, dir, began, visit)
-			}
-		}
-		err := list(ctx, dir, func(o Object) error {
+		began := after
+		err := p.Store.List(ctx, dir, began, func(o Object) error {
 			if o.Name <= after {
 				return nil
 			}

@@ -167,11 +167,7 @@ func (s *bucket) Load(ctx context.Context, name string, bytesMax int) (b []byte,
 	return b, info.ETag, s.failed(ctx, "read", name, err)
 }
 
-func (s *bucket) List(ctx context.Context, dir string, visit func(Object) error) error {
-	return s.ListAfter(ctx, dir, "", visit)
-}
-
-func (s *bucket) ListAfter(ctx context.Context, dir, after string, visit func(Object) error) error {
+func (s *bucket) List(ctx context.Context, dir, after string, visit func(Object) error) error {
 	return s.list(ctx, dir, after, func(o Object) error {
 		if strings.Contains(o.Name, "/") {
 			return nil

@@ -25,10 +25,8 @@ type Store interface {
 	Swap(ctx context.Context, name string, b []byte, tag string) (string, error)
 	// MayKeepVersions reports whether the store may retain replaced objects, as a versioned bucket does.
 	MayKeepVersions() bool
-	// List calls visit for each object directly in dir, in name order.
-	List(ctx context.Context, dir string, visit func(Object) error) error
-	// ListAfter is like List, but skips names up to and including after.
-	ListAfter(ctx context.Context, dir, after string, visit func(Object) error) error
+	// List calls visit for each object directly in dir, in name order. It skips names up to and including after.
+	List(ctx context.Context, dir, after string, visit func(Object) error) error
 	// Dirs returns the names of dir's subdirectories.
 	Dirs(ctx context.Context, dir string) ([]string, error)
 	// Delete removes an object. A missing object is not an error.

@@ -80,14 +80,14 @@ func TestStoresKeepTheirObjects(t *testing.T) {
 				t.Errorf("swap of what was replaced: %v, want ErrExists", err)
 			}
 			var names []string
-			if err := s.ListAfter(ctx, "volumes/v", "a", func(o Object) error {
+			if err := s.List(ctx, "volumes/v", "a", func(o Object) error {
 				names = append(names, o.Name)
 				return nil
 			}); err != nil || !slices.Equal(names, []string{"b"}) {
 				t.Errorf("list after a: %v %v, want b", names, err)
 			}
 			names = nil
-			if err := s.List(ctx, "volumes/v", func(o Object) error {
+			if err := s.List(ctx, "volumes/v", "", func(o Object) error {
 				names = append(names, o.Name)
 				if o.Time.IsZero() || o.Bytes == 0 {
 					t.Errorf("%+v: time or size is missing", o)
@@ -97,7 +97,7 @@ func TestStoresKeepTheirObjects(t *testing.T) {
 				t.Errorf("list: %v %v, want a and b", names, err)
 			}
 			enough := errors.New("enough")
-			if err := s.List(ctx, "volumes/v", func(Object) error { return enough }); !errors.Is(err, enough) {
+			if err := s.List(ctx, "volumes/v", "", func(Object) error { return enough }); !errors.Is(err, enough) {
 				t.Errorf("list that is ended: %v", err)
 			}
 			for name, want := range map[string]string{"volumes/v/b": "one", "volumes/v/a": "three", "volumes/w": "two"} {
@@ -150,7 +150,7 @@ func TestMissingDirectoryGetsNoArchive(t *testing.T) {
 	if _, err := s.Get(t.Context(), "heads/x", 10); err == nil || errors.Is(err, ErrMissing) {
 		t.Errorf("get: %v, want the missing directory and not the missing object", err)
 	}
-	if err := s.List(t.Context(), "heads", nil); err == nil {
+	if err := s.List(t.Context(), "heads", "", nil); err == nil {
 		t.Error("a directory that does not exist was listed")
 	}
 	if _, err := os.Stat(dir); err == nil {

@@ -166,7 +166,7 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 		c.Damage = append(c.Damage, "there is no base yet: nothing can be restored")
 	}
 	present := map[Sum]int64{}
-	err = a.Store.List(ctx, a.dir(chunksDir), func(o Object) error {
+	err = a.Store.List(ctx, a.dir(chunksDir), "", func(o Object) error {
 		if sum, ok := parseSum(o.Name); ok {
 			present[sum] = o.Bytes
 		}

@@ -74,7 +74,7 @@ func (o operator) wantImages(name, content string) {
 
 // recordBytes returns the size of a volume's records in the archive.
 func (o operator) recordBytes(name string) (n int64) {
-	o.Must(nil, o.bucket.At(0).List(o.T.Context(), fmt.Sprintf("volumes/%s/records", o.Servers[0].Volume(name).UUID()), func(object archive.Object) error {
+	o.Must(nil, o.bucket.At(0).List(o.T.Context(), fmt.Sprintf("volumes/%s/records", o.Servers[0].Volume(name).UUID()), "", func(object archive.Object) error {
 		n += object.Bytes
 		return nil
 	}))

@@ -200,11 +200,7 @@ func (s Store) below(ctx context.Context, dir string) (list []archive.Object, er
 	return list, err
 }
 
-func (s Store) List(ctx context.Context, dir string, visit func(archive.Object) error) error {
-	return s.ListAfter(ctx, dir, "", visit)
-}
-
-func (s Store) ListAfter(ctx context.Context, dir, after string, visit func(archive.Object) error) error {
+func (s Store) List(ctx context.Context, dir, after string, visit func(archive.Object) error) error {
 	list, err := s.below(ctx, dir)
 	for _, o := range list {
 		if err == nil && o.Name > after && !strings.Contains(o.Name, "/") {
