@@ -53,7 +53,7 @@ func Announce(ctx context.Context, s Store, now time.Time, volumes []record.Volu
 		if errors.Is(err, ErrCorrupt) && tag == "" { // it is too large to be swapped
 			err = s.Delete(ctx, name)
 		}
-		if err != nil && !damaged(err) {
+		if err != nil && !IsDamage(err) {
 			return err
 		}
 		added := slices.DeleteFunc(slices.Clone(volumes), func(id record.VolumeID) bool { return slices.Contains(list, id) })
@@ -77,7 +77,7 @@ func Announce(ctx context.Context, s Store, now time.Time, volumes []record.Volu
 func unlisted(ctx context.Context, s Store, now time.Time, listed map[string]bool) (hidden []string, _ error) {
 	for _, days := range []time.Duration{-1, 0, 1} { // the writer's clock may be ahead
 		list, _, err := loadArrivals(ctx, s, arrivalsName(now.Add(days*arrivalsPeriod)))
-		if err != nil && !damaged(err) { // the listings show its volumes sooner or later
+		if err != nil && !IsDamage(err) { // the listings show its volumes sooner or later
 			return nil, err
 		}
 		for _, id := range list {
@@ -86,7 +86,7 @@ func unlisted(ctx context.Context, s Store, now time.Time, listed map[string]boo
 			}
 			switch _, err := s.Get(ctx, join(descriptionsDir, id.String()), descriptionBytes+1024); {
 			case errors.Is(err, ErrMissing): // it is still to come, or was deleted
-			case err == nil, damaged(err):
+			case err == nil, IsDamage(err):
 				hidden = append(hidden, id.String())
 			default:
 				return nil, err

@@ -82,7 +82,7 @@ func (a *Archive) endAt(ctx context.Context, parts []Part, from, at record.Pos) 
 			continue
 		}
 		recs, err := a.records(ctx, p)
-		if damaged(err) {
+		if IsDamage(err) {
 			continue
 		}
 		if err != nil {

@@ -31,11 +31,11 @@ type Entry struct {
 // Entry reads the volume's head and description. It returns ErrMissing if it has neither.
 func (a *Archive) Entry(ctx context.Context) (*Entry, error) {
 	h, _, noHead := a.headOrRebuilt(ctx)
-	if noHead != nil && !damaged(noHead) {
+	if noHead != nil && !IsDamage(noHead) {
 		return nil, noHead
 	}
 	d, noDescription := a.Description(ctx)
-	if noDescription != nil && !damaged(noDescription) {
+	if noDescription != nil && !IsDamage(noDescription) {
 		return nil, noDescription
 	}
 	e := &Entry{Head: h, Described: d != nil}
@@ -122,7 +122,7 @@ func ReadCatalog(ctx context.Context, s Store, k Key) (*Catalog, error) {
 			r.entry.Unlisted = slices.Contains(hidden, name)
 			c.Entries, c.Damage = append(c.Entries, r.entry), errors.Join(c.Damage, r.entry.Damage)
 		case errors.Is(r.err, ErrMissing): // deleted, or without a base
-		case damaged(r.err):
+		case IsDamage(r.err):
 			c.Damage = errors.Join(c.Damage, r.err)
 			if c.locked == nil && errors.Is(r.err, ErrKey) {
 				c.locked = r.err

@@ -13,9 +13,6 @@ import (
 // Comes from: a standby, which holds an earlier state of the volume. Does: reads the records after that state, or the
 // chunks in which a base differs from it. Goes to: the standby's content.
 
-// IsDamage reports whether err concerns a single object, so that another way through the archive may avoid it.
-func IsDamage(err error) bool { return damaged(err) }
-
 // Abandoned reports whether the volume has gone back behind the record with this epoch and number.
 func (h *Head) Abandoned(epoch record.Epoch, seq record.Seq) bool {
 	return !epoch.IsZero() && slices.ContainsFunc(h.Epochs, func(e Epoch) bool { return epoch.Less(e.Epoch) && e.First <= seq })

@@ -88,7 +88,7 @@ func (a *Archive) addLoneBases(ctx context.Context, h *Head, bases []BaseName) e
 			continue
 		}
 		b, err := a.Base(ctx, name)
-		if damaged(err) {
+		if IsDamage(err) {
 			continue
 		}
 		if err != nil {
@@ -201,7 +201,7 @@ func (a *Archive) inHistory(ctx context.Context, h *Head, list []Part, skip aban
 	epochs := map[record.Pos]record.Epoch{}
 	for _, p := range list {
 		recs, err := a.records(ctx, p)
-		if damaged(err) {
+		if IsDamage(err) {
 			continue
 		}
 		if err != nil {
@@ -247,13 +247,14 @@ func (a *Archive) connects(ctx context.Context, chains chains, from, to record.P
 		return false, nil
 	}
 	ok, err := a.passes(ctx, chain, from)
-	if damaged(err) {
+	if IsDamage(err) {
 		return false, nil
 	}
 	return ok, err
 }
 
-// damaged reports whether err concerns a single object rather than the store.
-func damaged(err error) bool {
+// IsDamage reports whether err concerns a single object rather than the store, so that another way through the
+// archive may avoid it.
+func IsDamage(err error) bool {
 	return errors.Is(err, ErrCorrupt) || errors.Is(err, ErrMissing) || errors.Is(err, ErrKey) || errors.Is(err, record.ErrCorrupt)
 }

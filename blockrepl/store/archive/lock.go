@@ -102,7 +102,7 @@ func (a *Archive) lockIsValid(ctx context.Context, name string, age time.Duratio
 	if err == nil {
 		err = openJSON(a.Key, kindLock, name, b, &l)
 	}
-	if damaged(err) || err == nil && l.Seconds == 0 {
+	if IsDamage(err) || err == nil && l.Seconds == 0 {
 		return true, nil
 	}
 	return age < time.Duration(l.Seconds)*time.Second, err

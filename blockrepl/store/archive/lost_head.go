@@ -22,7 +22,7 @@ func (a *Archive) headOrRebuilt(ctx context.Context) (h *Head, lost, err error) 
 	}
 	for _, name := range slices.Backward(bases) {
 		b, unread := a.Base(ctx, name)
-		if unread != nil && !damaged(unread) {
+		if unread != nil && !IsDamage(unread) {
 			return nil, nil, unread
 		}
 		if unread == nil {

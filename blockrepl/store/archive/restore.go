@@ -120,7 +120,7 @@ func (a *Archive) planAlong(ctx context.Context, inv *Inventory, chain []Part, l
 		if err == nil {
 			err = inv.present.missing(base)
 		}
-		if damaged(err) {
+		if IsDamage(err) {
 			inv.lost = cmp.Or(inv.lost, err)
 			continue
 		}
@@ -186,7 +186,7 @@ func (a *Archive) inGap(ctx context.Context, inv *Inventory, chains chains, i in
 			if b.At.Seq <= before.Seq {
 				continue
 			}
-			if ok, err := a.onChain(ctx, chain, line, b); err != nil && !damaged(err) {
+			if ok, err := a.onChain(ctx, chain, line, b); err != nil && !IsDamage(err) {
 				return err
 			} else if ok {
 				after = fmt.Sprintf("or --at %d for the first moment after it, %s", b.At.Seq, moment(b.Time))
@@ -325,7 +325,7 @@ var errEnough = errors.New("enough")
 // records reads a part. If it is damaged, the error names the last moment before it.
 func (p *Plan) records(ctx context.Context, part Part) ([]*record.Record, error) {
 	recs, err := p.a.records(ctx, part)
-	if damaged(err) && slices.ContainsFunc(p.bases, func(b BaseName) bool { return b.At.Seq <= part.From.Seq }) {
+	if IsDamage(err) && slices.ContainsFunc(p.bases, func(b BaseName) bool { return b.At.Seq <= part.From.Seq }) {
 		err = fmt.Errorf("%w; add --at %d for what volume %s held before these records", err, part.From.Seq, p.Head.Name)
 	}
 	return recs, err

@@ -66,7 +66,7 @@ func (a *Archive) place(ctx context.Context, inv *Inventory, at, now time.Time) 
 			continue
 		}
 		recs, err := a.records(ctx, p)
-		if err != nil && !damaged(err) { // the restore reports damage if it needs the part
+		if err != nil && !IsDamage(err) { // the restore reports damage if it needs the part
 			return span, err
 		}
 		for _, r := range recs {

@@ -35,7 +35,7 @@ func (a *Archive) PlanSnapshot(ctx context.Context, s Snapshot) (*Plan, error) {
 	if unusable == nil {
 		return patient.planWhole(base, TimedPos{record.Pos{Seq: s.Number}, s.Time.UnixNano()}), nil
 	}
-	if !damaged(unusable) {
+	if !IsDamage(unusable) {
 		return nil, unusable
 	}
 	p, err := a.Plan(ctx, upTo(s.Number))
@@ -45,7 +45,7 @@ func (a *Archive) PlanSnapshot(ctx context.Context, s Snapshot) (*Plan, error) {
 		return patient.planWhole(p.Base, TimedPos{record.Pos{Seq: s.Number}, s.Time.UnixNano()}), nil
 	case err == nil && p.Reaches(s.Number):
 		return p, nil
-	case err != nil && !damaged(err) && !errors.Is(err, ErrGap) && !errors.Is(err, ErrNoPoint):
+	case err != nil && !IsDamage(err) && !errors.Is(err, ErrGap) && !errors.Is(err, ErrNoPoint):
 		return nil, err
 	case base != nil || !errors.Is(unusable, ErrMissing):
 		return nil, fmt.Errorf("snapshot %s: %w", s.Name, unusable)

@@ -49,7 +49,7 @@ func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error)
 	}
 	for _, s := range own {
 		base, err := a.Base(ctx, s.baseName())
-		if err != nil && !damaged(err) {
+		if err != nil && !IsDamage(err) {
 			return nil, err
 		}
 		if err == nil && inv.present.missing(base) == nil {
@@ -87,7 +87,7 @@ func (a *Archive) coverAlong(ctx context.Context, inv *Inventory, chain []Part, 
 		}
 		if p == nil || p.Base.At.Seq > s.Number {
 			var err error
-			if p, err = a.planAlong(ctx, inv, chain, line, inv.Bases, upTo(s.Number)); err != nil && !damaged(err) {
+			if p, err = a.planAlong(ctx, inv, chain, line, inv.Bases, upTo(s.Number)); err != nil && !IsDamage(err) {
 				return err
 			}
 		}
@@ -129,7 +129,7 @@ func (a *Archive) CopySnapshot(ctx context.Context, c SnapshotCopy) (err error) 
 	if c.Earlier != nil {
 		if o.Last, err = a.Base(ctx, c.Earlier.baseName()); err == nil {
 			o.Same = func(index int64) bool { return (index+1)*ChunkBytes <= o.Last.Size && c.Same(index) }
-		} else if !damaged(err) {
+		} else if !IsDamage(err) {
 			return err
 		}
 	}

@@ -100,7 +100,7 @@ func (a *Archive) unfinished(ctx context.Context, after record.Seq, size int64, 
 				continue
 			}
 			err := a.readStretch(ctx, s)
-			if damaged(err) {
+			if IsDamage(err) {
 				break
 			}
 			if err != nil {

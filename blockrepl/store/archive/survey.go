@@ -99,16 +99,9 @@ func hasBaseBelow(bases []BaseName, line Line, reached record.Seq) bool {
 	return slices.ContainsFunc(bases, func(b BaseName) bool { return b.From.Seq >= line.From.Seq && b.From.Seq < reached })
 }
 
-// Audit checks that the store lists everything needed to restore the place end from a base. damage describes the
-// first missing object, and err is a failure of the store.
-func (a *Archive) Audit(ctx context.Context, name BaseName, end TimedPos) (damage, err error) {
-	if err = a.audit(ctx, name, end); damaged(err) {
-		return err, nil
-	}
-	return nil, err
-}
-
-func (a *Archive) audit(ctx context.Context, name BaseName, end TimedPos) error {
+// Audit checks that the store lists everything needed to restore the place end from a base. An error for which
+// IsDamage is true describes the first missing object, and any other is a failure of the store.
+func (a *Archive) Audit(ctx context.Context, name BaseName, end TimedPos) error {
 	parts, err := a.parts(ctx, name.From.Seq)
 	if err != nil {
 		return err
@@ -237,7 +230,7 @@ func (a *Archive) readAll(ctx context.Context, c *Checked, parts []Part, needed 
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if err != nil && !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrMissing) && !errors.Is(err, ErrKey) && !errors.Is(err, record.ErrCorrupt) {
+		if err != nil && !IsDamage(err) {
 			return err // the store failed, not the object
 		}
 		if err != nil {

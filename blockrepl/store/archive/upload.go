@@ -400,7 +400,7 @@ func (a *Archive) cut(ctx context.Context, h *Head, last record.Seq) error {
 			break
 		}
 		recs, err := a.records(ctx, p)
-		if damaged(err) { // end the line before this part
+		if IsDamage(err) { // end the line before this part
 			break
 		}
 		if err != nil {

@@ -81,20 +81,20 @@ func (a *Archiver) auditBase(ctx context.Context, name archive.BaseName, now tim
 		return nil, err
 	}
 	defer release()
-	damage, err := a.up.Archive.Audit(ctx, name, end)
-	if err != nil {
-		return nil, err
-	}
-	if damage == nil {
+	err = a.up.Archive.Audit(ctx, name, end)
+	if err == nil {
 		a.audited.suspect = nil
 		return &name, nil
+	}
+	if !archive.IsDamage(err) {
+		return nil, err
 	}
 	a.audited.suspect = &suspectBase{name, end, now.Add(min(listingLag, a.o.Bases/4)), again}
 	if !again {
 		return a.usable, nil
 	}
 	if !suspect.confirmed {
-		a.v.Warn("the archive has lost objects and needs a new base", "archive", a.o.Store.String(), "err", damage)
+		a.v.Warn("the archive has lost objects and needs a new base", "archive", a.o.Store.String(), "err", err)
 	}
 	return nil, nil
 }
