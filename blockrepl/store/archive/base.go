@@ -112,20 +112,15 @@ func (a *Archive) chunkOnce(ctx context.Context, sum Sum) ([]byte, error) {
 
 // PutBase publishes b. Its chunks and the records up to b.At must already be stored.
 func (a *Archive) PutBase(ctx context.Context, b *Base) error {
-	content, err := encodeChunks(b, b.chunks)
-	if err != nil {
-		return err
-	}
-	name := join(a.dir(basesDir), b.name())
 	// A base of the same name is equivalent, but may be the damaged one that b replaces.
-	return a.Store.Put(ctx, name, a.Key.seal(kindBase, name, record.CodecNone, content, len(content)), false)
+	return a.putList(ctx, kindBase, join(a.dir(basesDir), b.name()), b, b.chunks)
 }
 
-// encodeChunks encodes a u32 length, a JSON header of that length, and the chunk list.
-func encodeChunks(what any, chunks []chunk) ([]byte, error) {
-	text, err := json.Marshal(what)
+// putList stores a base or a stretch: a u32 length, a JSON header of that length, and the chunk list.
+func (a *Archive) putList(ctx context.Context, is kind, name string, header any, chunks []chunk) error {
+	text, err := json.Marshal(header)
 	if err != nil {
-		return nil, fmt.Errorf("encode base: %w", err)
+		return fmt.Errorf("encode base: %w", err)
 	}
 	le := binary.LittleEndian
 	content := le.AppendUint32(make([]byte, 0, 4+len(text)+len(chunks)*entryBytes), uint32(len(text)))
@@ -135,9 +130,9 @@ func encodeChunks(what any, chunks []chunk) ([]byte, error) {
 		content = append(content, c.sum[:]...)
 	}
 	if len(content) > baseBytes {
-		return nil, fmt.Errorf("the volume has too much data for an archive: %d chunks", len(chunks))
+		return fmt.Errorf("the volume has too much data for an archive: %d chunks", len(chunks))
 	}
-	return content, nil
+	return a.Store.Put(ctx, name, a.Key.seal(is, name, record.CodecNone, content, len(content)), false)
 }
 
 // Bases lists the stored bases in ascending order, without those of snapshots.
@@ -149,55 +144,59 @@ func (a *Archive) Bases(ctx context.Context) ([]BaseName, error) {
 }
 
 // Base reads a base.
-func (a *Archive) Base(ctx context.Context, n BaseName) (*Base, error) {
-	name := join(a.dir(basesDir), n.name())
-	b, err := a.read(ctx, kindBase, name, baseBytes)
+func (a *Archive) Base(ctx context.Context, n BaseName) (b *Base, err error) {
+	b = &Base{BaseName: n}
+	b.chunks, err = a.readList(ctx, kindBase, join(a.dir(basesDir), n.name()), b)
 	if err != nil {
 		return nil, err
 	}
-	base, err := decodeBase(b)
+	return b, nil
+}
+
+// readList reverses putList.
+func (a *Archive) readList(ctx context.Context, is kind, name string, header any) ([]chunk, error) {
+	b, err := a.read(ctx, is, name, baseBytes)
+	if err != nil {
+		return nil, err
+	}
+	chunks, err := decodeList(b, header)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w: %w", name, ErrCorrupt, err)
 	}
-	base.BaseName = n
-	return base, nil
+	return chunks, nil
 }
 
-func decodeBase(b []byte) (*Base, error) {
-	base := new(Base)
-	chunks, err := decodeChunks(b, base, func() int64 { return base.Size })
-	if err != nil {
-		return nil, err
-	}
-	if base.Version != baseVersion {
-		return nil, fmt.Errorf("version %d", base.Version)
-	}
-	base.chunks = chunks
-	return base, nil
-}
-
-// decodeChunks reverses encodeChunks. It calls size for the volume's size after decoding the JSON header.
-func decodeChunks(b []byte, into any, size func() int64) ([]chunk, error) {
+// decodeList decodes and checks the content of a base or a stretch.
+func decodeList(b []byte, header any) ([]chunk, error) {
 	le := binary.LittleEndian
 	if len(b) < 4 || uint64(le.Uint32(b)) > uint64(len(b)-4) {
 		return nil, fmt.Errorf("%d bytes", len(b))
 	}
 	text, list := b[4:4+le.Uint32(b)], b[4+le.Uint32(b):]
-	if err := json.NewDecoder(bytes.NewReader(text)).Decode(into); err != nil {
-		return nil, err
+	var common struct { // to both kinds of header
+		Version int   `json:"version"`
+		Size    int64 `json:"size_bytes"`
 	}
-	if size() <= 0 || size() > record.MaxSize || len(list)%entryBytes != 0 {
-		return nil, fmt.Errorf("volume of %d bytes, list of %d", size(), len(list))
+	for _, into := range []any{header, &common} {
+		if err := json.NewDecoder(bytes.NewReader(text)).Decode(into); err != nil {
+			return nil, err
+		}
+	}
+	if common.Size <= 0 || common.Size > record.MaxSize || len(list)%entryBytes != 0 {
+		return nil, fmt.Errorf("volume of %d bytes, list of %d", common.Size, len(list))
 	}
 	chunks := make([]chunk, 0, len(list)/entryBytes)
 	next := uint64(0)
 	for ; len(list) > 0; list = list[entryBytes:] {
 		c := chunk{int64(le.Uint64(list)), Sum(list[8:entryBytes])}
-		if le.Uint64(list) < next || c.index > (size()-1)/ChunkBytes {
-			return nil, fmt.Errorf("chunk %d of a volume of %d bytes", c.index, size())
+		if le.Uint64(list) < next || c.index > (common.Size-1)/ChunkBytes {
+			return nil, fmt.Errorf("chunk %d of a volume of %d bytes", c.index, common.Size)
 		}
 		next = uint64(c.index) + 1
 		chunks = append(chunks, c)
+	}
+	if common.Version != baseVersion {
+		return nil, fmt.Errorf("version %d", common.Version)
 	}
 	return chunks, nil
 }

@@ -3,7 +3,6 @@ package archive
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -44,28 +43,7 @@ func parseStretch(name string) (s *stretch, ok bool) {
 
 func (a *Archive) putStretch(ctx context.Context, s *stretch) error {
 	s.Version = baseVersion
-	content, err := encodeChunks(s, s.chunks)
-	if err != nil {
-		return err
-	}
-	name := join(a.dir(stretchesDir), s.name())
-	return a.Store.Put(ctx, name, a.Key.seal(kindStretch, name, record.CodecNone, content, len(content)), false)
-}
-
-// readStretch loads the content of a listed stretch.
-func (a *Archive) readStretch(ctx context.Context, s *stretch) error {
-	name := join(a.dir(stretchesDir), s.name())
-	b, err := a.read(ctx, kindStretch, name, baseBytes)
-	if err != nil {
-		return err
-	}
-	if s.chunks, err = decodeChunks(b, s, func() int64 { return s.Size }); err == nil && s.Version != baseVersion {
-		err = fmt.Errorf("version %d", s.Version)
-	}
-	if err != nil {
-		return fmt.Errorf("%s: %w: %w", name, ErrCorrupt, err)
-	}
-	return nil
+	return a.putList(ctx, kindStretch, join(a.dir(stretchesDir), s.name()), s, s.chunks)
 }
 
 // stretches lists the stored stretches, ordered by the start of their base and then by chunk.
@@ -99,7 +77,7 @@ func (a *Archive) unfinished(ctx context.Context, after record.Seq, size int64, 
 			if s.first != b.next {
 				continue
 			}
-			err := a.readStretch(ctx, s)
+			s.chunks, err = a.readList(ctx, kindStretch, join(a.dir(stretchesDir), s.name()), s)
 			if IsDamage(err) {
 				break
 			}
