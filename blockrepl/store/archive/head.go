@@ -132,25 +132,23 @@ const (
 	volumesDir = "volumes"
 )
 
+func (a *Archive) headName() string { return join(headsDir, a.Volume.String()) }
+
 // Head reads the volume's head. It returns ErrMissing if there is none.
 func (a *Archive) Head(ctx context.Context) (*Head, error) {
-	return readHead(ctx, a.Store, a.Key, a.Volume.String())
-}
-
-func readHead(ctx context.Context, s Store, k Key, volume string) (*Head, error) {
-	b, err := s.Get(ctx, join(headsDir, volume), headBytes+1024)
+	b, err := a.Store.Get(ctx, a.headName(), headBytes+1024)
 	if err != nil {
 		return nil, err
 	}
-	return openHead(k, volume, b)
+	return a.openHead(b)
 }
 
-func openHead(k Key, volume string, b []byte) (*Head, error) {
-	h, name := new(Head), join(headsDir, volume)
-	if err := openJSON(k, kindHead, name, b, h); err != nil {
+func (a *Archive) openHead(b []byte) (*Head, error) {
+	h, name := new(Head), a.headName()
+	if err := openJSON(a.Key, kindHead, name, b, h); err != nil {
 		return nil, err
 	}
-	if h.Version != headVersion || len(h.Lines) == 0 || h.Volume.String() != volume {
+	if h.Version != headVersion || len(h.Lines) == 0 || h.Volume != a.Volume {
 		return nil, fmt.Errorf("%s: %w: version %d, volume %s, %d lines", name, ErrCorrupt, h.Version, h.Volume, len(h.Lines))
 	}
 	return h, nil
@@ -170,7 +168,7 @@ func openJSON(k Key, is kind, name string, b []byte, into any) error {
 // sealHead encodes h as an object.
 func (a *Archive) sealHead(h *Head) ([]byte, error) {
 	h.Version, h.Volume = headVersion, a.Volume
-	return a.sealJSON(kindHead, join(headsDir, a.Volume.String()), h)
+	return a.sealJSON(kindHead, a.headName(), h)
 }
 
 func (a *Archive) sealJSON(is kind, name string, what any) ([]byte, error) {

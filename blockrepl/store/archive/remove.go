@@ -45,7 +45,7 @@ func (a *Archive) Remove(ctx context.Context, server string) (u Usage, err error
 			last = append(last, x.name)
 		}
 	}
-	for _, name := range append(last, join(headsDir, a.Volume.String()), a.descriptionName()) {
+	for _, name := range append(last, a.headName(), a.descriptionName()) {
 		if err == nil {
 			err = a.Store.Delete(ctx, name)
 		}

@@ -87,8 +87,7 @@ var ErrNewer = errors.New("servers with another past and a newer mastership writ
 
 // Refresh reads from the store where the archive ends.
 func (u *Uploader) Refresh(ctx context.Context) error {
-	name := join(headsDir, u.Archive.Volume.String())
-	object, tag, err := u.Archive.Store.Load(ctx, name, headBytes+1024)
+	object, tag, err := u.Archive.Store.Load(ctx, u.Archive.headName(), headBytes+1024)
 	h := new(Head)
 	switch {
 	case errors.Is(err, ErrMissing):
@@ -97,7 +96,7 @@ func (u *Uploader) Refresh(ctx context.Context) error {
 	case err == nil && u.head != nil && bytes.Equal(object, u.object):
 		h = u.head.clone() // includes the records sent since the head was written
 	case err == nil:
-		h, err = openHead(u.Archive.Key, u.Archive.Volume.String(), object)
+		h, err = u.Archive.openHead(object)
 		if errors.Is(err, ErrCorrupt) { // the parts suffice to rebuild it
 			h, err = new(Head), nil
 		}
@@ -221,7 +220,7 @@ func (u *Uploader) write(ctx context.Context, h *Head) error {
 	if err != nil {
 		return err
 	}
-	tag, err := u.Archive.Store.Swap(ctx, join(headsDir, u.Archive.Volume.String()), object, u.tag)
+	tag, err := u.Archive.Store.Swap(ctx, u.Archive.headName(), object, u.tag)
 	if err != nil {
 		return err
 	}
