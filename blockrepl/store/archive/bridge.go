@@ -75,10 +75,9 @@ func (a *Archive) endAt(ctx context.Context, parts []Part, from, at record.Pos) 
 		if p.From.Seq >= at.Seq || p.To.Seq <= at.Seq {
 			continue
 		}
-		if ok, err := a.connects(ctx, chains, from, p.To); err != nil || !ok {
-			if err != nil {
-				return err
-			}
+		if ok, err := a.connects(ctx, chains, from, p.To); err != nil {
+			return err
+		} else if !ok {
 			continue
 		}
 		recs, err := a.records(ctx, p)

@@ -48,31 +48,20 @@ const chunkMin = frameHeader + 32
 
 // stored lists the chunks. Those that Verify marked as damaged count as missing.
 func (a *Archive) stored(ctx context.Context) (*stored, error) {
-	s := new(stored)
-	err := a.Store.List(ctx, a.dir(damagedDir), "", func(o Object) error {
-		if sum, ok := parseSum(o.Name); ok {
-			s.bad = append(s.bad, sum)
-		}
-		return nil
-	})
+	noted, err := listParsed(ctx, a, damagedDir, parseSum)
 	if err != nil {
 		return nil, err
 	}
-	slices.SortFunc(s.bad, compareSums)
-	noted := s.bad
+	slices.SortFunc(noted, compareSums)
+	s := &stored{bad: slices.Clone(noted)}
 	err = a.Store.List(ctx, a.dir(chunksDir), "", func(o Object) error {
-		sum, ok := parseSum(o.Name)
-		if !ok {
-			return nil
-		}
-		if contains(noted, sum) {
-			return nil
-		}
-		if o.Bytes < chunkMin {
+		switch sum, ok := parseSum(o.Name); {
+		case !ok, contains(noted, sum):
+		case o.Bytes < chunkMin:
 			s.bad = append(s.bad, sum)
-			return nil
+		default:
+			s.sums = append(s.sums, sum)
 		}
-		s.sums = append(s.sums, sum)
 		return nil
 	})
 	slices.SortFunc(s.sums, compareSums)

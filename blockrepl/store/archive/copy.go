@@ -183,11 +183,7 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 	}
 	c.base.BaseName = BaseName{At: line.To.Pos, From: c.from, Time: line.To.Time}
 	c.base.Name = u.head.Name
-	for _, e := range u.head.Epochs {
-		if e.First <= line.To.Seq {
-			c.base.Epoch = e.Epoch
-		}
-	}
+	c.base.Epoch = u.head.EpochAt(line.To.Seq)
 	if err := u.Archive.PutBase(ctx, c.base); err != nil {
 		return nil, 0, errors.Join(err, c.Cancel(ctx))
 	}

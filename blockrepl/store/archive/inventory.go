@@ -216,14 +216,7 @@ func (a *Archive) inHistory(ctx context.Context, h *Head, list []Part, skip aban
 		past = append(past, p)
 	}
 	slices.SortStableFunc(past, func(a, b Part) int {
-		x, y := epochs[a.To], epochs[b.To]
-		switch {
-		case y.Less(x):
-			return -1
-		case x.Less(y):
-			return 1
-		}
-		return cmp.Compare(b.To.Seq, a.To.Seq)
+		return cmp.Or(epochs[b.To].Compare(epochs[a.To]), cmp.Compare(b.To.Seq, a.To.Seq))
 	})
 	return past, nil
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -121,11 +122,13 @@ func (k Keep) split(bases []BaseName, now time.Time) (old, kept []BaseName) {
 	return bases[:n], bases[n:]
 }
 
+// lowestStart returns the number through which none of the bases needs a record. There must be a base.
+func lowestStart(bases []BaseName) record.Seq {
+	return slices.MinFunc(bases, func(a, b BaseName) int { return cmp.Compare(a.From.Seq, b.From.Seq) }).From.Seq
+}
+
 func (a *Archive) pruneParts(ctx context.Context, kept []BaseName, remove func(dir, name string) error) error {
-	low := kept[0].From.Seq
-	for _, b := range kept {
-		low = min(low, b.From.Seq)
-	}
+	low := lowestStart(kept)
 	parts, err := a.parts(ctx, 0)
 	if err != nil {
 		return err
@@ -153,25 +156,23 @@ func (a *Archive) pruneChunks(ctx context.Context, kept []BaseName, remove func(
 		slices.Sort(needed)
 		needed = slices.Compact(needed)
 	}
-	var old []string
-	err := a.Store.List(ctx, a.dir(chunksDir), "", func(o Object) error {
-		if len(o.Name) != 2*len(Sum{}) {
-			return nil
+	old, err := listParsed(ctx, a, chunksDir, func(name string) (string, bool) {
+		if len(name) != 2*len(Sum{}) {
+			return "", false
 		}
-		if begin, ok := parseHex(o.Name[:16], 1); ok {
-			if _, found := slices.BinarySearch(needed, begin[0]); !found {
-				old = append(old, o.Name)
-			}
-		}
-		return nil
+		prefix, err := strconv.ParseUint(name[:16], 16, 64)
+		_, found := slices.BinarySearch(needed, prefix)
+		return name, err == nil && !found
 	})
-	for _, name := range old {
-		if err != nil {
-			break
-		}
-		err = remove(chunksDir, name)
+	if err != nil {
+		return err
 	}
-	return err
+	for _, name := range old {
+		if err := remove(chunksDir, name); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Forget drops the lines that end before all bases.
@@ -179,10 +180,7 @@ func (h *Head) Forget(bases []BaseName) {
 	if len(bases) == 0 {
 		return
 	}
-	low := record.Seq(1<<64 - 1)
-	for _, b := range bases {
-		low = min(low, b.From.Seq)
-	}
+	low := lowestStart(bases)
 	last := len(h.Lines) - 1
 	h.Lines = append(slices.DeleteFunc(slices.Clone(h.Lines[:last]), func(l Line) bool { return l.To.Seq <= low }), h.Lines[last])
 }

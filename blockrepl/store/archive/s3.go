@@ -57,11 +57,8 @@ func openS3(u *url.URL) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	endpoint, region := q.Get("endpoint"), q.Get("region")
-	endpoint = cmp.Or(endpoint, amazon)
-	if region == "" {
-		region = "us-east-1" // avoids a location request
-	}
+	endpoint := cmp.Or(q.Get("endpoint"), amazon)
+	region := cmp.Or(q.Get("region"), "us-east-1") // avoids a location request
 	at, err := url.Parse(endpoint)
 	if err != nil || at.Host == "" || at.Scheme != "https" && at.Scheme != "http" || strings.Trim(at.Path, "/") != "" || at.User != nil || at.RawQuery != "" || at.Fragment != "" {
 		return nil, errors.New("archive: endpoint: want https://host:port")
