@@ -62,27 +62,21 @@ const keyID = "aws_access_key_id"
 // profileOf returns the named profile. Without a name it returns "default", or else the first usable one.
 func profileOf(text, name string) (*profile, error) {
 	list := profiles(text)
-	find := func(ok func(*profile) bool) *profile {
-		if i := slices.IndexFunc(list, ok); i >= 0 {
-			return list[i]
-		}
-		return nil
-	}
 	if name == "" {
-		usable := func(p *profile) bool { return p.settings[keyID] != "" }
-		if p := find(func(p *profile) bool { return p.name == "default" && usable(p) }); p != nil {
-			return p, nil
+		usable := slices.DeleteFunc(list, func(p *profile) bool { return p.settings[keyID] == "" })
+		if len(usable) == 0 {
+			return nil, errors.New("it has no aws_access_key_id")
 		}
-		if p := find(usable); p != nil {
-			return p, nil
+		if i := slices.IndexFunc(usable, func(p *profile) bool { return p.name == "default" }); i >= 0 {
+			return usable[i], nil
 		}
-		return nil, errors.New("it has no aws_access_key_id")
-	}
-	if p := find(func(p *profile) bool { return p.name == name }); p != nil {
-		return p, nil
+		return usable[0], nil
 	}
 	var names []string
 	for _, p := range list[1:] {
+		if p.name == name {
+			return p, nil
+		}
 		names = append(names, p.name)
 	}
 	return nil, fmt.Errorf("it has no profile %q, but %q", name, names)
