@@ -36,7 +36,7 @@ func (s *Service) findSuccessors(ctx context.Context) error {
 	found := &s.successors
 	// The archiver reports a store that fails. What was read before still holds.
 	if digest, err := archive.SuccessorsDigest(ctx, p.store); err == nil && digest != found.digest {
-		list, err := archive.Successors(ctx, p.store, p.key, func(record.VolumeID) bool { return true })
+		list, err := archive.Successors(ctx, p.store, p.key)
 		if err == nil {
 			found.digest = digest
 		}

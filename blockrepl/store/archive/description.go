@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -266,12 +265,11 @@ func (a *Archive) PutSuccessor(ctx context.Context, d Description) error {
 	return a.Store.Put(ctx, name, object, false)
 }
 
-// Successors returns the successors in the families for which wanted is true, each as it was described at its last
-// activation. It takes one listing, and one read for each result. A successor is in force if its Generation is above
-// that of the volume that it continues.
-func Successors(ctx context.Context, s Store, k Key, wanted func(family record.VolumeID) bool) (list []*Description, err error) {
+// Successors returns the successors, each as it was described at its last activation. It takes one listing, and one
+// read for each result. A successor is in force if its Generation is above that of the volume that it continues.
+func Successors(ctx context.Context, s Store, k Key) (list []*Description, err error) {
 	all, err := successions(ctx, s)
-	for _, x := range slices.DeleteFunc(all, func(x succession) bool { return !wanted(x.family) }) {
+	for _, x := range all {
 		d, _, unread := (&Archive{Store: s, Key: k, Volume: x.successor}).loadDescription(ctx, x.name)
 		switch {
 		case unread == nil && d.Continues != nil:
@@ -284,14 +282,14 @@ func Successors(ctx context.Context, s Store, k Key, wanted func(family record.V
 }
 
 type succession struct {
-	name              string
-	family, successor record.VolumeID
+	name      string
+	successor record.VolumeID
 }
 
 func successions(ctx context.Context, s Store) (list []succession, err error) {
 	err = s.List(ctx, successorsDir, "", func(o Object) error {
 		x, half := succession{name: join(successorsDir, o.Name)}, len(o.Name)/2
-		if half > 0 && x.family.UnmarshalText([]byte(o.Name[:half])) == nil && x.successor.UnmarshalText([]byte(o.Name[half+1:])) == nil {
+		if half > 0 && new(record.VolumeID).UnmarshalText([]byte(o.Name[:half])) == nil && x.successor.UnmarshalText([]byte(o.Name[half+1:])) == nil {
 			list = append(list, x)
 		}
 		return nil

@@ -67,7 +67,7 @@ func TestDescriptionOfVersion1IsRead(t *testing.T) {
 	if got, err := a.Pulse(ctx); err != nil || got != pulse {
 		t.Errorf("pulse: got %v, %v; want %v", got, err, pulse)
 	}
-	if list, err := Successors(ctx, a.Store, a.Key, func(id record.VolumeID) bool { return id == ancestor }); err != nil || len(list) != 1 || list[0].Volume != volumeID {
+	if list, err := Successors(ctx, a.Store, a.Key); err != nil || len(list) != 1 || list[0].Volume != volumeID || list[0].Family() != ancestor {
 		t.Errorf("successors: got %v, %v; want the volume", list, err)
 	}
 	for i, content := range []string{"first", strings.Repeat("old.", 128)} {
