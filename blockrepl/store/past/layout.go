@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -216,9 +217,7 @@ func (v *View) extentMap(own bool) *extentMap {
 // layOut builds the layout of a log, and keeps it until the view ends or its space is needed.
 func (v *View) layOut(own bool) {
 	l := v.layout(own)
-	select {
-	case v.p.laying <- struct{}{}:
-	case <-v.dropped:
+	if clock.Take(v.wanted, v.p.laying) != nil {
 		return
 	}
 	l.building.Store(true)
@@ -231,7 +230,7 @@ func (v *View) layOut(own bool) {
 // keepLayout closes a layout's files once it is dropped, or at once if the build failed.
 func (v *View) keepLayout(l *layout, err error) {
 	if err == nil {
-		<-v.dropped
+		<-v.wanted.Done()
 	} else if !errors.Is(err, errNoLayout) {
 		v.p.o.Logger.Debug("old contents are looked up one by one", "err", err)
 	}

@@ -55,15 +55,6 @@ func (f *layoutBuilder) build() error {
 	if f.own {
 		log = f.v.p.o.Records()
 	}
-	wanted, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	go func() { // ends the writer's rest
-		select {
-		case <-f.v.dropped:
-			cancel()
-		case <-wanted.Done():
-		}
-	}()
 	var both *errgroup.Group
 	both, f.ctx = errgroup.WithContext(context.Background())
 	f.full = make(chan stretch)
@@ -76,7 +67,7 @@ func (f *layoutBuilder) build() error {
 		defer f.index.free()
 		gate := f.v.p.o.Pacer.NewGate(pacer.Restore)
 		for {
-			end, err := gate.Step(wanted, layStep) // it includes the wait for the reader
+			end, err := gate.Step(f.v.wanted, layStep) // it includes the wait for the reader
 			if err != nil {
 				return errNoLayout
 			}
@@ -130,7 +121,7 @@ func (f *layoutBuilder) plan() (err error) {
 		if e.Seq == 0 || !f.own && e.Len() > pieceBytes || e.Seq > fetchedBase { // zeroes, or sorted already
 			continue
 		}
-		if f.l.index.count%pageBlocks == 0 && f.unwanted() {
+		if f.l.index.count%pageBlocks == 0 && f.v.wanted.Err() != nil {
 			return errNoLayout
 		}
 		f.last = max(f.last, e.Seq)
@@ -152,15 +143,6 @@ func (f *layoutBuilder) plan() (err error) {
 		return errNoLayout
 	}
 	return f.l.file.Truncate(size) // unwritten parts read as zeroes
-}
-
-func (f *layoutBuilder) unwanted() bool {
-	select {
-	case <-f.v.dropped:
-		return true
-	default:
-		return false
-	}
 }
 
 // take adds a record to the stretch if it is needed.
@@ -199,7 +181,7 @@ func (f *layoutBuilder) hand(through record.Seq) error {
 // write writes a stretch and makes it visible to readers.
 func (f *layoutBuilder) write(s stretch) error {
 	p := f.v.p
-	if f.unwanted() || p.spareSpace() < 2*layStep {
+	if f.v.wanted.Err() != nil || p.spareSpace() < 2*layStep {
 		return errNoLayout
 	}
 	if err := f.place(s.recs); err != nil {

@@ -200,9 +200,7 @@ func (p *Past) historyBytes() int64 {
 
 func (p *Past) layoutBytes() (n int64) {
 	for _, v := range p.watchers() {
-		select {
-		case <-v.dropped:
-		default:
+		if v.wanted.Err() == nil {
 			n += v.laid[0].bytes.Load() + v.laid[1].bytes.Load()
 		}
 	}

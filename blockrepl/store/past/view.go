@@ -1,6 +1,7 @@
 package past
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -48,10 +49,10 @@ type View struct {
 	queued  []content  // contents saved while the lists are being read; nil afterwards
 	built   bool
 
-	recent   recent
-	laid     [2]layout     // of the past's log, and of the volume's
-	dropped  chan struct{} // closed when the layouts are dropped
-	dropOnce sync.Once
+	recent recent
+	laid   [2]layout          // of the past's log, and of the volume's
+	wanted context.Context    // ends when the layouts are dropped
+	drop   context.CancelFunc // discards the layouts, so that reads use the logs again
 }
 
 // join returns the existing view of seq, which may still be opening, or registers a new one.
@@ -70,7 +71,8 @@ func (p *Past) join(b Snapshot, seq record.Seq) (v *View, found bool) {
 }
 
 func (p *Past) newView(b Snapshot, seq record.Seq) *View {
-	v := &View{Snapshot: b, below: b, p: p, users: 1, opened: make(chan struct{}), dropped: make(chan struct{})}
+	v := &View{Snapshot: b, below: b, p: p, users: 1, opened: make(chan struct{})}
+	v.wanted, v.drop = context.WithCancel(context.Background())
 	v.where.scratch, v.where.most = p.o.Scratch, p.spillPieces
 	v.written.scratch, v.written.most = p.o.Scratch, p.spillPieces
 	for i := range v.laid {
@@ -198,15 +200,6 @@ func (v *View) end(why string) {
 	v.drop()
 	v.where.close()
 	v.written.close()
-}
-
-// drop discards the layouts, so that reads use the logs again. It returns false if they were already dropped.
-func (v *View) drop() (done bool) {
-	v.dropOnce.Do(func() {
-		close(v.dropped)
-		done = true
-	})
-	return done
 }
 
 // Close releases one reference to the view.
