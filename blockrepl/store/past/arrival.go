@@ -131,10 +131,9 @@ func (p *Past) abandon() error {
 		return nil
 	}
 	p.change(func() { p.snapshots.Arrival = nil })
-	if err := p.store(nil); err != nil {
+	if err := p.storeAndForget(); err != nil {
 		return err
 	}
-	p.forget()
 	return p.settle()
 }
 
@@ -171,11 +170,7 @@ func (p *Past) Put(a Arrival, recs []*record.Record, next int64, compared bool) 
 			v.end("snapshot " + b.Name + " was fetched again")
 		}
 	}
-	if err := p.store(nil); err != nil {
-		return to, err
-	}
-	p.forget()
-	return to, nil
+	return to, p.storeAndForget()
 }
 
 // putRecords hands recs and their list to the journal, and returns the arrival as it is once they are durable.

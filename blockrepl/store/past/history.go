@@ -81,15 +81,7 @@ func (p *Past) Forgo(seq record.Seq) error {
 	if err := p.makeLog(); err != nil {
 		return err
 	}
-	changed := false
-	p.change(func() { changed = p.snapshots.disableHistory(seq) })
-	if changed {
-		if err := p.store(nil); err != nil {
-			return err
-		}
-		p.forget()
-	}
-	return p.settle()
+	return p.edit(func() bool { return p.snapshots.disableHistory(seq) })
 }
 
 // History describes the automatic snapshots.

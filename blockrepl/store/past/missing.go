@@ -83,10 +83,9 @@ func (p *Past) Adopt(named []Snapshot, ended []record.Seq, edits uint64) (bool, 
 		return false, nil
 	}
 	p.reportGone(over, timeOver)
-	if err := p.store(nil); err != nil {
+	if err := p.storeAndForget(); err != nil {
 		return false, err
 	}
-	p.forget()
 	return true, p.settle()
 }
 

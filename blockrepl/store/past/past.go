@@ -211,10 +211,9 @@ func (p *Past) Take(b Snapshot) error {
 			p.reportGone([]Snapshot{b}, noSpace)
 		}
 		p.reportGone(gone, tooMany)
-		if err := p.store(nil); err != nil {
+		if err := p.storeAndForget(); err != nil {
 			return err
 		}
-		p.forget()
 	}
 	return p.settle()
 }
@@ -254,15 +253,18 @@ func (p *Past) update(do func() (changed bool)) error {
 	}
 	p.turn <- struct{}{}
 	defer p.leave()
+	return p.edit(do)
+}
+
+// edit runs do under mu, and returns once its change of the snapshots is durable. The caller has the turn.
+func (p *Past) edit(do func() (changed bool)) error {
 	changed := false
 	p.change(func() { changed = do() })
-	if !changed {
-		return p.settle()
+	if changed {
+		if err := p.storeAndForget(); err != nil {
+			return err
+		}
 	}
-	if err := p.store(nil); err != nil {
-		return err
-	}
-	p.forget()
 	return p.settle()
 }
 
@@ -286,11 +288,7 @@ func (p *Past) drop(why string, now snapshots) error {
 	now.Lists = p.snapshots.Lists
 	p.change(func() { p.snapshots = now })
 	p.reportGone(gone, why)
-	if err := p.store(nil); err != nil {
-		return err
-	}
-	p.forget()
-	return nil
+	return p.storeAndForget()
 }
 
 // Idle reports whether there is nothing to tidy.
@@ -350,6 +348,15 @@ const (
 	timeOver = "its time is over"
 	tooMany  = "a volume has at most 1024 snapshots"
 )
+
+// storeAndForget stores the snapshots, and then calls forget. The contents stay until the list is stored.
+func (p *Past) storeAndForget() error {
+	if err := p.store(nil); err != nil {
+		return err
+	}
+	p.forget()
+	return nil
+}
 
 // forget trims the contents that no snapshot needs, and ends the views of dropped snapshots.
 func (p *Past) forget() {

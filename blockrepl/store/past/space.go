@@ -172,12 +172,9 @@ func (p *Past) dropForSpace(gone []Snapshot) bool {
 		p.snapshots.List = slices.DeleteFunc(slices.Clone(p.snapshots.List), func(b Snapshot) bool { return slices.ContainsFunc(gone, b.Same) })
 	})
 	p.reportGone(gone, noSpace)
-	if err := p.store(nil); err != nil {
-		p.report(err) // the contents stay until the list is stored
-		return false
-	}
-	p.forget()
-	return true
+	err := p.storeAndForget()
+	p.report(err)
+	return err == nil
 }
 
 // historyBytes returns the size of the volume's records that only history and views retain.
