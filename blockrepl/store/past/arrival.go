@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -243,10 +244,8 @@ func (p *Past) SyncWithin(ctx context.Context) error {
 	if !p.unsynced.Load() {
 		return nil
 	}
-	select {
-	case p.turn <- struct{}{}:
-	case <-ctx.Done():
-		return fmt.Errorf("store the list of snapshots: %w", ctx.Err())
+	if err := clock.Take(ctx, p.turn); err != nil {
+		return fmt.Errorf("store the list of snapshots: %w", err)
 	}
 	defer p.leave()
 	p.owed = p.owed || p.unstored

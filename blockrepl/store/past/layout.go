@@ -170,7 +170,7 @@ func (v *View) lookUp(parts []part) error {
 	if spent < time.Duration(looked)*v.p.laySlow {
 		share = layShareFast
 	}
-	if looked < int64(v.pieceCount(own)/share) || !l.begun.CompareAndSwap(false, true) {
+	if looked < int64(v.extentMap(own).len()/share) || !l.begun.CompareAndSwap(false, true) {
 		return err
 	}
 	v.p.change(func() {
@@ -199,11 +199,6 @@ func (v *View) lookUpMeanwhile(l *layout, parts []part) error {
 	err := v.readRun(parts)
 	time.Sleep(min(layYield*time.Since(began), layYieldMax))
 	return err
-}
-
-// pieceCount returns the number of pieces that the view has in a log.
-func (v *View) pieceCount(own bool) int {
-	return v.extentMap(own).len()
 }
 
 // extentMap returns the view's map for the volume's log if own is set, or else for the past's.

@@ -98,17 +98,14 @@ func (p *Past) Offers() (list []reclaim.Offer) {
 	}
 	offer(reclaim.Automatic, sum(p.snapshots.leading(Snapshot.Automatic)), func() bool { return p.evict(Snapshot.Automatic) })
 	offer(reclaim.Automatic, sum(p.snapshots.enclosed()), p.evictEnclosed)
-	if unheld := p.snapshots.leading(notHeld); !p.compacting.Load() && !allAre(unheld, Snapshot.Automatic) {
+	unheld := p.snapshots.leading(notHeld)
+	if !p.compacting.Load() && slices.ContainsFunc(unheld, func(b Snapshot) bool { return !b.Automatic() }) {
 		offer(reclaim.Named, sum(unheld), func() bool { return p.evict(notHeld) })
 	}
 	return list
 }
 
 func notHeld(b Snapshot) bool { return !b.Held() }
-
-func allAre(list []Snapshot, is func(Snapshot) bool) bool {
-	return !slices.ContainsFunc(list, func(b Snapshot) bool { return !is(b) })
-}
 
 // leading returns the oldest snapshots, up to the first that may not go or that a rollback needs. Only these free
 // their space at once, since the log is trimmed at its start.
