@@ -108,7 +108,7 @@ func (a *Archiver) beginBase(ctx context.Context, now time.Time) error {
 	b.copy, b.copied, b.cancel = c, done, cancel
 	a.copying()
 	a.describer.Wake() // a restore from the first base needs the options too
-	src := newBaseSource(a)
+	src := &baseSource{a, a.v.State().ImageGen}
 	steady := b.known && b.imageGen == src.imageGen
 	if !c.Resumes() {
 		b.began = src.imageGen

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -43,12 +44,7 @@ func (s *Service) Options() *Options { return s.options.Load() }
 
 // acquire waits for a turn to send or audit.
 func (s *Service) acquire(ctx context.Context) (release func(), err error) {
-	select {
-	case s.sends <- struct{}{}:
-		return func() { <-s.sends }, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
+	return func() { <-s.sends }, clock.Take(ctx, s.sends)
 }
 
 // announce adds a volume to the archive's arrivals. The volumes that wait meanwhile share one write, or they would keep
@@ -56,12 +52,10 @@ func (s *Service) acquire(ctx context.Context) (release func(), err error) {
 func (s *Service) announce(ctx context.Context, store archive.Store, id record.VolumeID, now time.Time) error {
 	s.arriving.Store(id, nil)
 	defer s.arriving.Delete(id)
-	select {
-	case s.announces <- struct{}{}:
-		defer func() { <-s.announces }()
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := clock.Take(ctx, s.announces); err != nil {
+		return err
 	}
+	defer func() { <-s.announces }()
 	var list []record.VolumeID
 	for waiting := range s.arriving.Range {
 		list = append(list, waiting.(record.VolumeID))

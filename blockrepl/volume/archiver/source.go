@@ -110,10 +110,6 @@ type baseSource struct {
 	imageGen uint64 // State.ImageGen at the start
 }
 
-func newBaseSource(a *Archiver) *baseSource {
-	return &baseSource{a, a.v.State().ImageGen}
-}
-
 func (c *baseSource) Size() int64 { return c.host.Image.Size() }
 
 func (c *baseSource) Read(ctx context.Context, p []byte, off int64) (zero bool, err error) {
@@ -131,12 +127,11 @@ func (c *baseSource) read(p []byte, off int64) (zero bool, err error) {
 	if hole, err := c.host.Image.IsHole(off, int64(len(p))); hole || err != nil {
 		return hole, err
 	}
-	for len(p) > 0 {
-		n := min(len(p), pieceBytes)
-		if err := c.host.Image.ReadAt(p[:n], off); err != nil {
+	for piece := range slices.Chunk(p, pieceBytes) {
+		if err := c.host.Image.ReadAt(piece, off); err != nil {
 			return false, err
 		}
-		p, off = p[n:], off+int64(n)
+		off += int64(len(piece))
 	}
 	return false, nil
 }
@@ -144,15 +139,10 @@ func (c *baseSource) read(p []byte, off int64) (zero bool, err error) {
 // upto returns the last number that may have affected the data read. It fails if a resync or repair changed
 // the image.
 func (c *baseSource) upto() (record.Seq, error) {
-	if !c.whole() {
+	if now := c.v.State(); !now.Consistent || now.ImageGen != c.imageGen {
 		return 0, fmt.Errorf("the image of volume %s was changed by a resync or a repair meanwhile", c.v.Name())
 	}
 	return c.host.Applier.Applying(), nil
-}
-
-func (c *baseSource) whole() bool {
-	now := c.v.State()
-	return now.Consistent && now.ImageGen == c.imageGen
 }
 
 // limitTrim implements Switch.LimitTrim. Writes never wait for the archive, so records stay only within the volume's
