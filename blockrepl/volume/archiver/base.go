@@ -103,9 +103,6 @@ func (a *Archiver) beginBase(ctx context.Context, now time.Time) error {
 		a.retryBase(now)
 		return err
 	}
-	run, cancel := context.WithCancel(ctx)
-	done := make(chan error, 1)
-	b.copy, b.copied, b.cancel = c, done, cancel
 	a.copying()
 	a.describer.Wake() // a restore from the first base needs the options too
 	src := &baseSource{a, a.v.State().ImageGen}
@@ -113,16 +110,26 @@ func (a *Archiver) beginBase(ctx context.Context, now time.Time) error {
 	if !c.Resumes() {
 		b.began = src.imageGen
 	}
-	copyAll := func(context.Context) { // ends with run
-		err := a.copyImage(run, c, src, steady)
+	b.copy = c
+	b.copied, b.cancel = a.startCopy(ctx, func(ctx context.Context) error { return a.copyImage(ctx, c, src, steady) })
+	return nil
+}
+
+// startCopy makes the base of the volume or of a snapshot in the background. The caller has taken Service.bases, which
+// is released when work returns.
+func (a *Archiver) startCopy(ctx context.Context, work func(context.Context) error) (done chan error, cancel context.CancelFunc) {
+	ctx, cancel = context.WithCancel(ctx)
+	done = make(chan error, 1)
+	run := func(context.Context) { // ends with ctx
+		err := work(ctx)
 		<-a.host.Service.bases
 		done <- err
 		a.job.Wake() // nothing is restorable until a round has published the first base
 	}
-	if !a.jobs.Go(copyAll) {
-		copyAll(run) // the volume stops, so it fails at once
+	if !a.jobs.Go(run) {
+		run(ctx) // the volume stops, so it fails at once
 	}
-	return nil
+	return done, cancel
 }
 
 func (a *Archiver) copyImage(ctx context.Context, c *archive.Copy, src *baseSource, steady bool) error {

@@ -165,18 +165,9 @@ func (a *Archiver) beginSnapshot(ctx context.Context, s archive.Snapshot, list [
 			c.Earlier = &earlier.Snapshot
 		}
 	}
-	run, cancel := context.WithCancel(ctx)
-	w, done := &a.snapshots, make(chan error, 1)
-	w.copying, w.copied, w.cancel = &s, done, cancel
-	store := func(context.Context) { // ends with run
-		err := a.copySnapshot(run, c)
-		<-a.host.Service.bases
-		done <- err
-		a.job.Wake()
-	}
-	if !a.jobs.Go(store) {
-		store(run) // the volume stops, so it fails at once
-	}
+	w := &a.snapshots
+	w.copying = &s
+	w.copied, w.cancel = a.startCopy(ctx, func(ctx context.Context) error { return a.copySnapshot(ctx, c) })
 }
 
 func (a *Archiver) copySnapshot(ctx context.Context, c archive.SnapshotCopy) error {
