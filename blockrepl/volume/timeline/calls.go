@@ -50,9 +50,11 @@ func (t *Timeline) ServeList(ctx context.Context, q ListQuery) (list client.Book
 	if err != nil {
 		return list, err
 	}
-	t.AwaitApplied(ctx, record.Seq(q.After))
+	ctx, cancel := context.WithTimeout(ctx, snapshotsWait/2)
+	defer cancel()
+	_ = t.o.Applier.Reach(ctx, record.Seq(q.After)) // only briefly, since this server may be far behind
 	list = t.OwnSnapshots()
-	t.AddOwnMoment(&list, at)
+	t.addOwnMoment(&list, at)
 	return list, nil
 }
 
@@ -82,5 +84,9 @@ func (t *Timeline) ServeZeroes(ctx context.Context, r Range) (int64, error) {
 	if err := r.check(math.MaxInt64); err != nil {
 		return 0, err
 	}
-	return t.ZeroesAt(ctx, record.Seq(r.Seq), r.Off, r.Off+r.Len)
+	view, err := t.cachedView(ctx, record.Seq(r.Seq))
+	if err != nil {
+		return 0, err
+	}
+	return zeroesIn(view, r.Off, r.Off+r.Len)
 }

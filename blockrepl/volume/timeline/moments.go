@@ -18,9 +18,9 @@ import (
 // Comes from: a request for the state at a time or number. Does: finds the latest readable state up to then:
 // a snapshot, or a snapshot plus retained records. Goes to: read.go.
 
-// AddOwnMoment sets list.Moment to the latest state between snapshots, at or before m, that this server can read, or
+// addOwnMoment sets list.Moment to the latest state between snapshots, at or before m, that this server can read, or
 // list.Disorder if m is a time without a certain place. It sets neither if a snapshot is as close or m is zero.
-func (t *Timeline) AddOwnMoment(list *client.BookmarkList, m client.Moment) {
+func (t *Timeline) addOwnMoment(list *client.BookmarkList, m client.Moment) {
 	log := t.v.Journal()
 	if m == (client.Moment{}) || log == nil || t.o.Store == nil {
 		return

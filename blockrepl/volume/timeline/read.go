@@ -273,15 +273,6 @@ func (t *Timeline) PastAt(ctx context.Context, seq record.Seq, p []byte, off int
 	return t.readView(ctx, view, p, off)
 }
 
-// ZeroesAt serves a peer's LookBack.Zeroes for the state after record seq.
-func (t *Timeline) ZeroesAt(ctx context.Context, seq record.Seq, off, end int64) (int64, error) {
-	view, err := t.cachedView(ctx, seq)
-	if err != nil {
-		return 0, err
-	}
-	return zeroesIn(view, off, end)
-}
-
 func zeroesIn(view *past.View, off, end int64) (int64, error) {
 	to, zero, err := view.Segment(off, end)
 	if !zero || errors.Is(err, image.ErrNoSpace) {

@@ -13,7 +13,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: snapshot commands, and clients that open a past state. Does: collects the snapshots from all
@@ -21,13 +20,6 @@ import (
 
 // snapshotsWait bounds how long the list of snapshots waits for other servers.
 const snapshotsWait = 1500 * time.Millisecond
-
-// AwaitApplied waits until seq is applied, but only briefly, since this server may be far behind.
-func (t *Timeline) AwaitApplied(ctx context.Context, seq record.Seq) {
-	ctx, cancel := context.WithTimeout(ctx, snapshotsWait/2)
-	defer cancel()
-	_ = t.o.Applier.Reach(ctx, seq)
-}
 
 // Snapshots returns the snapshots that this server can read, oldest first.
 func (t *Timeline) Snapshots() []past.Snapshot {
@@ -46,12 +38,10 @@ func (t *Timeline) OwnSnapshots() client.BookmarkList {
 	}
 	if t.o.Store != nil {
 		t.addLacked(&list)
+		list.RoomBytes = map[string]int64{t.o.Self.String(): max(0, t.o.Store.FreeSpace())}
 	}
 	if h := t.History(); h != nil {
 		list.History = map[string]client.HistoryStatus{t.o.Self.String(): *h}
-	}
-	if t.o.Store != nil {
-		list.RoomBytes = map[string]int64{t.o.Self.String(): max(0, t.o.Store.FreeSpace())}
 	}
 	t.v.Describe(&list)
 	return list
@@ -80,7 +70,7 @@ func (t *Timeline) AllSnapshots(ctx context.Context) client.BookmarkList {
 // SnapshotsAt is like AllSnapshots, and also finds the readable state closest to a moment.
 func (t *Timeline) SnapshotsAt(ctx context.Context, at client.Moment) client.BookmarkList {
 	all := t.OwnSnapshots()
-	t.AddOwnMoment(&all, at)
+	t.addOwnMoment(&all, at)
 	status, err := t.v.StatusSoon(ctx)
 	if err != nil {
 		all.Silent = map[string]string{t.o.Self.String(): err.Error()}
