@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
@@ -240,12 +241,9 @@ func names(list []past.Snapshot) string {
 	if len(list) == 1 {
 		return "snapshot " + list[0].Name
 	}
-	text := "snapshots " + list[0].Name
-	for _, b := range list[1:min(len(list), namesMax)] {
-		text += ", " + b.Name
+	var all []string
+	for _, b := range list {
+		all = append(all, b.Name)
 	}
-	if len(list) > namesMax {
-		text += fmt.Sprintf(" and %d more", len(list)-namesMax)
-	}
-	return text
+	return "snapshots " + units.Some(all, namesMax)
 }

@@ -24,11 +24,6 @@ type ReportQuery struct {
 	Reach uint64 `json:"reach,string"`
 }
 
-// ServeReport is Report for a peer.
-func (k *Courier) ServeReport(ctx context.Context, q ReportQuery) (*Report, error) {
-	return k.Report(ctx, record.Seq(q.Reach))
-}
-
 // Report is what one server knows about a volume's named snapshots.
 type Report struct {
 	past.Inventory
@@ -41,12 +36,12 @@ type Report struct {
 	Stuck string `json:"stuck,omitempty"`
 }
 
-// Report answers another server. Every snapshot in it is durable here.
-func (k *Courier) Report(ctx context.Context, reach record.Seq) (*Report, error) {
+// ServeReport answers another server. Every snapshot in it is durable here.
+func (k *Courier) ServeReport(ctx context.Context, q ReportQuery) (*Report, error) {
 	wait, cancel := context.WithTimeout(ctx, reachWait)
 	defer cancel()
 	if k.o.Store != nil && k.v.Consistent() {
-		_ = k.o.Applier.Reach(wait, reach) // the report shows how far it got
+		_ = k.o.Applier.Reach(wait, record.Seq(q.Reach)) // the report shows how far it got
 	}
 	r, _, err := k.ownReport(ctx)
 	if err != nil || r.Resyncing {
