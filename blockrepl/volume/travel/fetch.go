@@ -22,10 +22,8 @@ import (
 // Comes from: a survey that found a source for a snapshot that this server lacks. Does: fetches it page by page.
 // Goes to: past.Put, which keeps the position across restarts.
 
-// fetcher remembers earlier attempts, so that none repeats in a loop.
-type fetcher struct {
-	tries map[record.Seq]*tries // of the snapshots that this server knows
-}
+// attempts remembers earlier attempts at the snapshots that this server knows, so that none repeats in a loop.
+type attempts map[record.Seq]*tries
 
 // tries is the record of one snapshot.
 type tries struct {
@@ -90,12 +88,12 @@ func (k *Courier) endFetch(failures int, err error) error {
 // keeps happening.
 func (k *Courier) fetchAll(ctx context.Context, wants []want) (failures int, first error) {
 	own := &Report{Inventory: k.o.Store.Inventory()}
-	k.fetcher.forgetUnknown(own.Inventory)
+	k.attempts.forgetUnknown(own.Inventory)
 	for _, w := range wants {
 		if own.has(w.Snapshot, true) {
 			continue // it arrived during the survey
 		}
-		t := k.fetcher.of(w.Seq)
+		t := k.attempts.of(w.Seq)
 		err := k.fetch(ctx, &w, t)
 		if space, ok := errors.AsType[*spaceError](err); ok {
 			t.needs = space.needs
@@ -123,23 +121,20 @@ func (k *Courier) fetchAll(ctx context.Context, wants []want) (failures int, fir
 	return failures, errors.Join(first, k.o.Store.Sync())
 }
 
-func (f *fetcher) of(seq record.Seq) *tries {
-	if f.tries == nil {
-		f.tries = map[record.Seq]*tries{}
+func (a attempts) of(seq record.Seq) *tries {
+	if a[seq] == nil {
+		a[seq] = new(tries)
 	}
-	if f.tries[seq] == nil {
-		f.tries[seq] = new(tries)
-	}
-	return f.tries[seq]
+	return a[seq]
 }
 
 // forgetUnknown drops the records of removed snapshots.
-func (f *fetcher) forgetUnknown(own past.Inventory) {
+func (a attempts) forgetUnknown(own past.Inventory) {
 	known := map[record.Seq]bool{}
 	for _, b := range slices.Concat(own.Have, own.Missing) {
 		known[b.Seq] = true
 	}
-	maps.DeleteFunc(f.tries, func(seq record.Seq, _ *tries) bool { return !known[seq] })
+	maps.DeleteFunc(a, func(seq record.Seq, _ *tries) bool { return !known[seq] })
 }
 
 // rests reports whether the snapshot has come and gone too recently. Once may be chance.

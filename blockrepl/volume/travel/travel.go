@@ -139,7 +139,7 @@ type Courier struct {
 	unheld     map[record.Seq]time.Time // since when no copy has had a snapshot
 	spareSince time.Time                // since when a server with a wanted snapshot has awaited its resync
 
-	fetcher fetcher // owned by fetching
+	attempts attempts // owned by fetching
 
 	mu          sync.Mutex          // guards the fields below; no I/O under it
 	fates       map[record.Seq]fate // of the last survey
@@ -150,7 +150,7 @@ type Courier struct {
 
 // New returns the Courier of v, and adds its jobs.
 func New(v Volume, o Options) *Courier {
-	k := &Courier{v: v, o: o, heard: map[record.ServerID]bool{},
+	k := &Courier{v: v, o: o, heard: map[record.ServerID]bool{}, attempts: attempts{},
 		fetchGate: o.Pacer.NewGate(pacer.Restore), serveGate: o.Pacer.NewGate(pacer.Restore)}
 	k.surveying = o.Jobs.Add(jobs.Kind{Name: "survey snapshots", Routine: true}, k.survey)
 	k.fetching = o.Jobs.Add(jobs.Kind{Name: "fetch snapshots", Offered: true, Limit: o.Limit, Then: k.surveying, Describe: k.describe}, nil)
