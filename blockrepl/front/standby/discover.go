@@ -196,7 +196,7 @@ const creationsMax = 2
 // carryOut acts on a pairing, and completes its line of the report.
 func (s *Service) carryOut(ctx context.Context, order *directory.Follow, p *pairing, command *client.FollowRequest, r *client.FollowedVolume) error {
 	q := cmp.Or(command, &client.FollowRequest{})
-	first := writers.Standby{Phase: writers.Following, Family: familyOf(&p.source.Description), Generation: p.source.Generation(),
+	first := writers.Standby{Phase: writers.Following, Family: p.source.Family(), Generation: p.source.Generation(),
 		Source: writers.Source{Archive: order.ID, Volume: p.source.Volume}}
 	conversion := convertRequest{To: first, Disconnect: q.Disconnect, DryRun: q.DryRun}
 	if p.action != client.FollowCreates {

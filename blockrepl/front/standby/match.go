@@ -1,7 +1,6 @@
 package standby
 
 import (
-	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -31,14 +30,6 @@ func lineage(id record.VolumeID, s *writers.Standby) (family record.VolumeID, ge
 		return id, 0
 	}
 	return s.Family, s.Generation
-}
-
-// familyOf returns the family of an archived volume. A plain restore founds a new one.
-func familyOf(d *archive.Description) record.VolumeID {
-	if o := d.Continues; o != nil && o.Successor {
-		return cmp.Or(o.Family, o.Volume)
-	}
-	return d.Volume
 }
 
 // matches reports whether one of the patterns selects a name. None selects all.
@@ -72,7 +63,7 @@ type pairing struct {
 func tips(c *archive.Catalog, table *directory.Table) (list []*archive.Entry) {
 	newest := map[record.VolumeID]*archive.Entry{}
 	for _, e := range c.Entries {
-		family := familyOf(&e.Description)
+		family := e.Family()
 		if _, own := table.Volume(e.Volume); own || strings.HasSuffix(e.Name, client.PartialSuffix) {
 			continue
 		}
@@ -82,7 +73,7 @@ func tips(c *archive.Catalog, table *directory.Table) (list []*archive.Entry) {
 	}
 	for _, empty := range []bool{false, true} {
 		for _, e := range c.Entries {
-			if newest[familyOf(&e.Description)] == e && (e.Head == nil) == empty {
+			if newest[e.Family()] == e && (e.Head == nil) == empty {
 				list = append(list, e)
 			}
 		}
@@ -103,7 +94,7 @@ func pair(order *directory.Follow, c *archive.Catalog, table *directory.Table, l
 	isOver := func(e *archive.Entry) bool { return !e.Removed.IsZero() || c.ReplacedBy(e) != nil }
 	taken := map[string]bool{}
 	for _, e := range tips(c, table) {
-		family, wanted := familyOf(&e.Description), matches(order.Patterns, e.Name)
+		family, wanted := e.Family(), matches(order.Patterns, e.Name)
 		if kin := find(func(l *local) bool { f, _ := lineage(l.ID, l.Standby); return f == family }); kin != nil {
 			if p, ok := pairKin(order, e, table, kin, wanted); ok {
 				list = append(list, p)

@@ -67,7 +67,7 @@ func successorOf(id record.VolumeID, state *writers.Standby, list []*archive.Des
 		by, generation = new(*state.Successor), state.Successor.Generation
 	}
 	for _, d := range list {
-		if d.Volume != id && familyOf(d) == family && (d.Generation() > generation || by == nil && d.Generation() == generation) {
+		if d.Volume != id && d.Family() == family && (d.Generation() > generation || by == nil && d.Generation() == generation) {
 			generation = d.Generation()
 			by = &writers.Successor{Volume: d.Volume, Cluster: d.Cluster, Generation: generation, Activated: d.Continues.Time.UnixNano()}
 		}
