@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -138,12 +139,11 @@ func (s *Service) discoverAll(ctx context.Context) (unlisted []string, _ error) 
 			failures = append(failures, err)
 			continue
 		}
-		release, err := acquire(ctx, s.discovery.turn)
-		if err != nil {
+		if err := clock.Take(ctx, s.discovery.turn); err != nil {
 			return unlisted, err
 		}
 		provided := s.provide(ctx, &order, c, nil)
-		release()
+		<-s.discovery.turn
 		for _, v := range provided {
 			if v.Failure != "" {
 				failures = append(failures, fmt.Errorf("volume %s: %s", v.Source, v.Failure))

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -82,12 +83,11 @@ func (f *follower) seize(ctx context.Context) (release func(), err error) {
 		}
 	}
 	count(1)
-	leave, err := acquire(ctx, f.turn)
-	if err != nil {
+	if err := clock.Take(ctx, f.turn); err != nil {
 		count(-1)
 		return nil, err
 	}
-	return func() { count(-1); leave() }, nil
+	return func() { count(-1); <-f.turn }, nil
 }
 
 // dueFollowers lists the standbys that this server leads, and forgets the others.
@@ -123,11 +123,10 @@ func (s *Service) step(ctx context.Context, v *volume.Volume) error {
 	if wanted {
 		return nil
 	}
-	release, err := acquire(ctx, f.turn)
-	if err != nil {
+	if clock.Take(ctx, f.turn) != nil {
 		return nil
 	}
-	defer release()
+	defer func() { <-f.turn }()
 	notes, err := s.round(ctx, v, f)
 	if ctx.Err() != nil {
 		return nil

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -108,11 +109,10 @@ func (s *Service) order(ctx context.Context, q client.FollowRequest) (r client.F
 	if err := cmp.Or(s.checkUpgraded(), s.probeAll(ctx, &order, c)); err != nil {
 		return r, err
 	}
-	release, err := acquire(ctx, s.discovery.turn)
-	if err != nil {
+	if err := clock.Take(ctx, s.discovery.turn); err != nil {
 		return r, err
 	}
-	defer release()
+	defer func() { <-s.discovery.turn }()
 	if err := s.store(ctx, &order, &q); err != nil {
 		return r, err
 	}

@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
@@ -236,11 +237,10 @@ func (x *session) patch(ctx context.Context, plan *archive.Plan) error {
 func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached writers.Stretch, err error) {
 	work := x.v.BeginWork("standby copy", plan.Base.Size)
 	defer work.End()
-	release, err := acquire(ctx, x.patches)
-	if err != nil {
+	if err := clock.Take(ctx, x.patches); err != nil {
 		return reached, err
 	}
-	defer release()
+	defer func() { <-x.patches }()
 	if err := x.stretch(ctx, writers.Stretch{}); err != nil {
 		return reached, err
 	}
@@ -286,11 +286,10 @@ func (x *session) replay(ctx context.Context, t *archive.Tail, upto record.Seq) 
 
 // replayNext applies the next few parts.
 func (x *session) replayNext(ctx context.Context, t *archive.Tail, upto record.Seq) error {
-	release, err := acquire(ctx, x.replays)
-	if err != nil {
+	if err := clock.Take(ctx, x.replays); err != nil {
 		return err
 	}
-	defer release()
+	defer func() { <-x.replays }()
 	recs, unread := t.Next(ctx)
 	recs = slices.DeleteFunc(recs, func(r *record.Record) bool { return r.Seq > upto })
 	for len(recs) > 0 {

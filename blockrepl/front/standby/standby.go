@@ -146,16 +146,6 @@ func (s *Service) orderOf(state *writers.Standby) (*directory.Follow, error) {
 	return &o, nil
 }
 
-// acquire takes a place in a semaphore.
-func acquire(ctx context.Context, places chan struct{}) (release func(), err error) {
-	select {
-	case places <- struct{}{}:
-		return func() { <-places }, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-}
-
 // each calls do for the indexes below n, at most limit at a time.
 func each(n, limit int, do func(i int)) {
 	var all sync.WaitGroup
