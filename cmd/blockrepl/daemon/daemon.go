@@ -158,7 +158,7 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 		return err
 	}
 	d.exports = newExports(d.server, d.reloads.admission, d.reloads.cfg.Load, d.log)
-	d.exports.opened = d.reloads.keys.opened
+	d.exports.keys = d.reloads.keys
 	if outside != nil {
 		d.exports.outside, d.exports.reach = outside, outside
 	}

@@ -41,7 +41,7 @@ type exports struct {
 	door    *door.Door
 	queues  queueSets
 	started time.Time
-	opened  func(context.Context, *nbd.Client) // may be nil
+	keys    *keyring // may be nil
 }
 
 // reach leads to the volumes of other servers.
@@ -128,13 +128,14 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if err != nil {
 		return nil, info, err
 	}
-	if err := e.admission.enter(ctx, &session{&t.Request, c, !info.ReadOnly}); err != nil {
+	s := &session{Request: &t.Request, client: c, writes: !info.ReadOnly}
+	if c.TLS && e.keys != nil {
+		s.met = e.keys.now().clients
+	}
+	if err := e.admission.enter(ctx, s); err != nil {
 		return nil, info, errors.Join(err, d.Close())
 	}
 	context.AfterFunc(ctx, e.server.Trust().Track(c.TLSCert, c.Abort))
-	if e.opened != nil {
-		e.opened(ctx, c)
-	}
 	if want := &t.Export; want.Queues > 1 {
 		d = e.queues.join(queueKey{want.Volume, t.Identity, want.Token}, want.Queues, d)
 	}

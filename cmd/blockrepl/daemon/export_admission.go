@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -33,6 +35,7 @@ type session struct {
 	*door.Request // the rules refer to the name in Export, even after a rename
 	client        door.Client
 	writes        bool
+	met           *cert.Keys // the keys that this server had when the client connected to it over TLS; otherwise nil
 }
 
 func newAdmission(rules permissions) *admission {
@@ -66,6 +69,17 @@ func (a *admission) list() []*session {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.Collect(maps.Keys(a.sessions))
+}
+
+// leftBehind names the clients that may fail to reconnect to a server with the keys now, as after a change of the CA.
+func (a *admission) leftBehind(now *cert.Keys) (names []string) {
+	for _, s := range a.list() {
+		if c, own := s.client.(*nbd.Client); own && s.met != nil && now.LeftBehind(s.met, c.TLSCert) {
+			names = append(names, cmp.Or(c.TLSName, c.Addr))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // change replaces the rules and returns the sessions that they forbid. The caller must close those.

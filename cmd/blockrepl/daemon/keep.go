@@ -178,7 +178,7 @@ var _ nbd.Resumer = (*exports)(nil)
 func (e *exports) Resume(ctx context.Context, c *nbd.Client, state []byte) (nbd.Disk, error) {
 	s, err := door.ParseState(state)
 	if err == nil {
-		err = e.admission.enter(ctx, &session{&s.Request, c, !s.Request.Export.ReadOnly})
+		err = e.admission.enter(ctx, &session{Request: &s.Request, client: c, writes: !s.Request.Export.ReadOnly})
 	}
 	if err != nil {
 		return nil, err

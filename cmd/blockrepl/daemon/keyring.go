@@ -54,7 +54,7 @@ type keyring struct {
 	links             *cert.Rotating // nil: peers speak plain TCP
 	active            atomic.Pointer[keys]
 	watcher           atomic.Pointer[jobs.Job] // nil before watch
-	connected         tlsClients
+	clients           *admission
 
 	mu         sync.Mutex // one change at a time, until it is on disk and in use; no reader takes it
 	configured keys
@@ -64,8 +64,8 @@ type keyring struct {
 	guard      *trust.Guard      // likewise
 }
 
-func newKeyring(cfg *config.Config, k keys, log *slog.Logger) *keyring {
-	r := &keyring{cluster: cfg.Cluster, id: cfg.ID, data: cfg.Data, log: log, configured: k}
+func newKeyring(cfg *config.Config, k keys, clients *admission, log *slog.Logger) *keyring {
+	r := &keyring{cluster: cfg.Cluster, id: cfg.ID, data: cfg.Data, log: log, clients: clients, configured: k}
 	if k.peers != nil {
 		r.links = cert.NewRotating(k.peers, cfg.Cluster)
 	}
@@ -172,14 +172,9 @@ func (r *keyring) certificates() []client.CertificateStatus {
 	k := r.now()
 	list := cert.Ends(k.peers, k.clients, time.Now())
 	if i := slices.IndexFunc(list, func(c client.CertificateStatus) bool { return !c.CA && slices.Contains(c.Uses, "nbd") }); i >= 0 {
-		list[i].OldClients = r.connected.leftBehind(k.clients)
+		list[i].OldClients = r.clients.leftBehind(k.clients)
 	}
 	return list
-}
-
-// opened notes a client that has opened an export, until ctx ends.
-func (r *keyring) opened(ctx context.Context, c *nbd.Client) {
-	r.connected.track(ctx, c, r.now().clients)
 }
 
 // watch adds the job that emits an event when a certificate nears its end or passes it, and daily from then on.

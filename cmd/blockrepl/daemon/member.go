@@ -98,7 +98,7 @@ func (m *backend) Connect(ctx context.Context, r *door.Request, c door.Client) (
 	}
 	opened.Layout, _ = link.Layout(ctx) // if the volume's loop hangs, the door keeps the layout that it has
 	if !r.Via.IsZero() {                // exports registers this server's own clients
-		if err := m.admission.enter(ctx, &session{r, c, !opened.Info.ReadOnly}); err != nil {
+		if err := m.admission.enter(ctx, &session{Request: r, client: c, writes: !opened.Info.ReadOnly}); err != nil {
 			return nil, opened, errors.Join(err, link.Close())
 		}
 	}

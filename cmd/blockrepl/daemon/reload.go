@@ -57,9 +57,10 @@ func newReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, loa
 	if err != nil {
 		return nil, err
 	}
+	a := newAdmission(newPermissions(cfg.NBDTLS.Clients))
 	r := &reloader{
-		load: load, notify: notify, log: log, level: level, keys: newKeyring(cfg, k, log), done: make(chan struct{}),
-		admission: newAdmission(newPermissions(cfg.NBDTLS.Clients)),
+		load: load, notify: notify, log: log, level: level, keys: newKeyring(cfg, k, a, log), done: make(chan struct{}),
+		admission: a,
 	}
 	r.cfg.Store(cfg)
 	return r, nil
