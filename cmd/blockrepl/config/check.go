@@ -260,8 +260,8 @@ func (c *Config) checkRest(p *problems) {
 	if c.Log != "text" && c.Log != "json" {
 		p.addf("log %q: want text or json", c.Log)
 	}
-	if _, err := ParseLogLevel(c.LogLevel); err != nil {
-		p.add(err)
+	if !slices.Contains([]string{"debug", "info", "warn", "error"}, c.LogLevel) {
+		p.addf("log_level %q: want debug, info, warn or error", c.LogLevel)
 	}
 	if c.MovesPerServer < 1 || c.MovesPerCluster < 1 {
 		p.addf("moves_per_server %d, moves_per_cluster %d: want at least 1 each", c.MovesPerServer, c.MovesPerCluster)
@@ -306,12 +306,8 @@ func (s Socket) FileMode() (os.FileMode, error) {
 	return os.FileMode(n), nil
 }
 
-// ParseLogLevel parses a value of log_level.
-func ParseLogLevel(name string) (slog.Level, error) {
-	var level slog.Level
-	switch name {
-	case "debug", "info", "warn", "error":
-		return level, level.UnmarshalText([]byte(name))
-	}
-	return level, fmt.Errorf("log_level %q: want debug, info, warn or error", name)
+// Level converts a validated LogLevel.
+func (c *Config) Level() (level slog.Level) {
+	_ = level.UnmarshalText([]byte(c.LogLevel)) // checked by checkRest
+	return level
 }

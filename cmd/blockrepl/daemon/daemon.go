@@ -59,9 +59,7 @@ func Run(ctx context.Context, o Options) error {
 		return &term.Failure{Code: term.ExitError, Err: cfg.JoinErrors(stops)}
 	}
 	level := new(slog.LevelVar)
-	if l, err := config.ParseLogLevel(cfg.LogLevel); err == nil { // validated by Load
-		level.Set(l)
-	}
+	level.Set(cfg.Level())
 	d := &process{cfg: cfg, log: newLogger(o.Log, cfg, level), version: o.Version, handover: o.Handover, hups: hups}
 	for _, err := range warnings {
 		d.log.Error("the server starts despite this", "err", err)
@@ -178,7 +176,6 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	}
 	d.notify(systemd.SdNotifyReady)
 	reloading, endReloads := context.WithCancel(ctx)
-	d.reloads.setBalance = d.api.SetBalance
 	d.api.SetBalance(d.cfg.Balance == config.BalanceAuto)
 	d.reloads.keys.watch(d.server.Host().Jobs, d.server.Emit)
 	if outside != nil {

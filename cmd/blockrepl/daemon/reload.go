@@ -39,12 +39,11 @@ type reloader struct {
 	limited   bool // this is a limited door, which must not add the configured servers as peers
 	keys      *keyring
 	// Set before start.
-	server     *server.Server
-	api        *admin.API
-	hook       *hook.Runner
-	setBalance func(on bool)
-	open       *listeners
-	serve      func(listener) // starts accepting on a new listener
+	server *server.Server
+	api    *admin.API
+	hook   *hook.Runner
+	open   *listeners
+	serve  func(listener) // starts accepting on a new listener
 
 	invited invitations
 	cfg     atomic.Pointer[config.Config] // settings that need a restart keep their initial values; only the goroutine writes it
@@ -118,7 +117,6 @@ func (r *reloader) reload(ctx context.Context) {
 type candidate struct {
 	*config.Config
 	keys    keys
-	level   slog.Level
 	left    unapplied
 	archive *archiver.Options // nil without an archive
 }
@@ -134,9 +132,6 @@ func (r *reloader) read(ctx context.Context) (*candidate, error) {
 	}
 	next := &candidate{Config: cfg}
 	if next.keys, err = loadKeys(cfg); err != nil {
-		return nil, fmt.Errorf("%s: %w", cfg.Source(), err)
-	}
-	if next.level, err = config.ParseLogLevel(cfg.LogLevel); err != nil {
 		return nil, fmt.Errorf("%s: %w", cfg.Source(), err)
 	}
 	if next.archive, err = r.readArchive(ctx, cfg); err != nil {
@@ -210,7 +205,7 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 	}
 	now.Archive = next.Archive
 	if next.Balance != now.Balance {
-		r.setBalance(next.Balance == config.BalanceAuto)
+		r.api.SetBalance(next.Balance == config.BalanceAuto)
 		changed = append(changed, "balance")
 		now.Balance = next.Balance
 	}
@@ -219,10 +214,10 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 		now.LogLevel = next.LogLevel
 	}
 	r.cfg.Store(&now)
-	r.level.Set(min(next.level, r.level.Level())) // log the result at the more verbose of the two levels
+	r.level.Set(min(next.Level(), r.level.Level())) // log the result at the more verbose of the two levels
 	next.left.warn(r.log)
 	r.log.Info("configuration reloaded", "file", next.Source(), "changed", changed)
-	r.level.Set(next.level)
+	r.level.Set(next.Level())
 	return nil
 }
 
