@@ -1,13 +1,16 @@
 package daemon
 
 import (
+	"context"
 	"math"
 	"os"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync"
 	"time"
 	"unsafe"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"golang.org/x/sys/unix"
 )
@@ -71,11 +74,10 @@ func boundHeap() (stop func()) {
 	if os.Getenv("GOMEMLIMIT") != "" || debug.SetMemoryLimit(-1) != math.MaxInt64 {
 		return func() {}
 	}
-	quit, done := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(done)
-		t := time.NewTicker(heapEvery)
-		defer t.Stop()
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() {
+		defer debug.SetMemoryLimit(math.MaxInt64)
 		used := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
 		var pages hugePages
 		for set := int64(0); ; {
@@ -86,16 +88,13 @@ func boundHeap() (stop func()) {
 				debug.SetMemoryLimit(limit)
 				set = limit
 			}
-			select {
-			case <-quit:
-				debug.SetMemoryLimit(math.MaxInt64)
+			if !clock.Sleep(ctx, heapEvery) {
 				return
-			case <-t.C:
 			}
 		}
-	}()
+	})
 	return func() {
-		close(quit)
-		<-done
+		cancel()
+		running.Wait()
 	}
 }
