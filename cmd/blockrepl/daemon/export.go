@@ -92,7 +92,7 @@ func (e *exports) admit(ctx context.Context, c *nbd.Client) error {
 
 // Describe returns the same information as Open without opening the export.
 func (e *exports) Describe(ctx context.Context, c *nbd.Client, name string) (nbd.Info, error) {
-	t, err := e.resolveFor(ctx, c, name, true)
+	t, err := e.resolve(ctx, c, name, true)
 	if err != nil {
 		return nbd.Info{}, err
 	}
@@ -115,7 +115,7 @@ func (e *exports) query(ctx context.Context, t *target, q door.Question) (door.A
 
 // Open connects the client. At a copy it waits until the volume has been created.
 func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.Disk, info nbd.Info, err error) {
-	t, err := e.resolve(ctx, c, name)
+	t, err := e.resolve(ctx, c, name, false)
 	if err != nil {
 		return nil, info, err
 	}
@@ -170,14 +170,9 @@ type target struct {
 }
 
 // resolve parses the export name, checks the client's permission, and finds the volume. A forbidden volume is
-// reported as unknown.
-func (e *exports) resolve(ctx context.Context, c *nbd.Client, name string) (*target, error) {
-	return e.resolveFor(ctx, c, name, false)
-}
-
-// resolveFor is resolve. With describe it does not wait until the name is confirmed, unless the client would learn
+// reported as unknown. With describe it does not wait until the name is confirmed, unless the client would learn
 // the volume's id.
-func (e *exports) resolveFor(ctx context.Context, c *nbd.Client, name string, describe bool) (*target, error) {
+func (e *exports) resolve(ctx context.Context, c *nbd.Client, name string, describe bool) (*target, error) {
 	if err := e.admit(ctx, c); err != nil {
 		return nil, err
 	}
@@ -202,10 +197,7 @@ func (e *exports) resolveFor(ctx context.Context, c *nbd.Client, name string, de
 	want.ReadOnly = want.ReadOnly || !writes
 	t := &target{Request: door.Request{Export: client.ExportName(want), Addr: c.Addr, TLS: c.TLS, TLSName: c.TLSName,
 		Identity: want.identity(c.TLSName, c.Addr), Unnamed: c.TLSName == "" && want.Client == ""}}
-	if t.ID, err = e.identify(ctx, &t.Export, want.Stale || describe && !want.Servers); err == nil {
-		err = e.place(ctx, t)
-	}
-	if err != nil {
+	if err := e.place(ctx, t, want.Stale || describe && !want.Servers); err != nil {
 		return nil, err
 	}
 	t.ID = t.layout.ID
@@ -242,9 +234,12 @@ func (e *exports) identify(ctx context.Context, want *client.ExportName, stale b
 	}
 }
 
-// place decides between this server's copy and the others. A copy that cannot serve now is used only if no
-// other member can be reached.
-func (e *exports) place(ctx context.Context, t *target) error {
+// place identifies the volume, and decides between this server's copy and the others. A copy that cannot serve now is
+// used only if no other member can be reached. With stale the volume's name need not be confirmed.
+func (e *exports) place(ctx context.Context, t *target, stale bool) (err error) {
+	if t.ID, err = e.identify(ctx, &t.Export, stale); err != nil {
+		return err
+	}
 	v := e.server.Volume(t.Export.Volume)
 	t.layout.ID = t.ID
 	if !t.ID.IsZero() {

@@ -26,7 +26,7 @@ var (
 
 // ListMeta implements nbd.MetaLister.
 func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]string, error) {
-	t, err := e.resolve(ctx, c, name)
+	t, err := e.resolve(ctx, c, name, false)
 	if err != nil {
 		return nil, err
 	}

@@ -65,10 +65,7 @@ func (e *exports) openPartial(c importer, want client.ExportName) (disk *door.Di
 		return nil, fmt.Errorf("an import needs a uuid, and a name that ends in %s", client.PartialSuffix)
 	}
 	t := &target{Request: door.Request{Export: want, Addr: "import", Identity: volume.ImportIdentity, Import: true}}
-	if t.ID, err = e.identify(c.ctx, &t.Export, false); err == nil {
-		err = e.place(c.ctx, t)
-	}
-	if err != nil {
+	if err := e.place(c.ctx, t, false); err != nil {
 		return nil, err
 	}
 	if t.layout.ID.String() != want.ID {
