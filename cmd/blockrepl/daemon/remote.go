@@ -85,7 +85,7 @@ func (d *remoteListener) Addr() net.Addr { return new(net.TCPAddr) }
 
 // server returns the HTTP server for d's connections.
 func (d *remoteListener) server(cluster string, guard *trust.Guard, next http.Handler, log *slog.Logger) *http.Server {
-	s := admin.NewServer(unrevoked(guard, byRole(cluster, next, log), log))
+	s := admin.NewServer(permitted(cluster, guard, next, log))
 	s.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
 		return context.WithValue(ctx, remoteKey{}, conn)
 	}
@@ -97,8 +97,9 @@ func (d *remoteListener) server(cluster string, guard *trust.Guard, next http.Ha
 	return s
 }
 
-// unrevoked rejects requests with a revoked certificate, and closes the connection of one that is under way.
-func unrevoked(guard *trust.Guard, next http.Handler, log *slog.Logger) http.Handler {
+// permitted rejects requests with a revoked certificate, and those that the certificate's role does not permit. It
+// closes the connection of a request whose certificate is revoked meanwhile.
+func permitted(cluster string, guard *trust.Guard, next http.Handler, log *slog.Logger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		conn := r.Context().Value(remoteKey{}).(remoteConn)
 		if e, refused := errors.AsType[*trust.RefusedError](guard.Admit(r.Context(), conn.cert)); refused {
@@ -110,21 +111,10 @@ func unrevoked(guard *trust.Guard, next http.Handler, log *slog.Logger) http.Han
 		if r.URL.Path != client.RevocationsPath { // admins may revoke their own, and need the answer
 			defer guard.Track(conn.cert, func(error) { conn.abort() })()
 		}
-		next.ServeHTTP(w, r)
-	})
-}
-
-// abort closes the connection without a TLS goodbye, which could block.
-func (c remoteConn) abort() { _ = c.Conn.(*tls.Conn).NetConn().Close() }
-
-// byRole rejects requests that the certificate's role does not permit.
-func byRole(cluster string, next http.Handler, log *slog.Logger) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == client.JoinPath || r.URL.Path == client.PlanJoinPath { // authenticated by token instead
 			next.ServeHTTP(w, r)
 			return
 		}
-		conn, _ := r.Context().Value(remoteKey{}).(remoteConn)
 		holder := conn.holder // the zero Holder has no rights
 		if why, way := authorize(cluster, holder, r); why != "" {
 			log.Warn("command from another host refused", "addr", r.RemoteAddr, "role", holder.Role, "name", holder.Name, "command", r.URL.Path, "err", why)
@@ -137,6 +127,9 @@ func byRole(cluster string, next http.Handler, log *slog.Logger) http.Handler {
 		next.ServeHTTP(w, r)
 	})
 }
+
+// abort closes the connection without a TLS goodbye, which could block.
+func (c remoteConn) abort() { _ = c.Conn.(*tls.Conn).NetConn().Close() }
 
 // authorize returns the reason for rejecting the request and advice, or empty strings if holder may make it.
 func authorize(cluster string, holder client.Holder, r *http.Request) (why, way string) {
