@@ -170,10 +170,8 @@ func (c *Config) Complete() {
 		}
 		v.OnDegraded = cmp.Or(v.OnDegraded, defaultOnDegraded)
 	}
-	for i := range c.NBDTLS.Clients {
-		if c.NBDTLS.Clients[i].Access == "" {
-			c.NBDTLS.Clients[i].Access = AccessReadWrite
-		}
+	for i, p := range c.NBDTLS.Clients {
+		c.NBDTLS.Clients[i].Access = cmp.Or(p.Access, AccessReadWrite)
 	}
 }
 

@@ -51,7 +51,5 @@ func (c *Config) InvalidCertificates(now time.Time) (problems []error) {
 // findExpired reports certificates that are not currently valid. serve still starts, because the clock may be
 // wrong and a running server can be renewed.
 func findExpired(s *checker, p *problems) {
-	for _, err := range s.InvalidCertificates(time.Now()) {
-		p.add(err)
-	}
+	*p = append(*p, s.InvalidCertificates(time.Now())...)
 }

@@ -37,18 +37,18 @@ const (
 
 // textRules need nothing but the configuration.
 var textRules = []rule{
-	{"identity", fatal, true, inText((*Config).checkIdentity)},
-	{"addresses", fatal, true, inText((*Config).checkAddresses)},
-	{"local users", fatal, true, inText((*Config).checkLoopback)},
-	{"servers", fatal, true, inText((*Config).checkServers)},
-	{"TLS settings", fatal, true, inText((*Config).checkTLS)},
-	{"volumes", fatal, true, inText((*Config).checkVolumes)},
-	{"other settings", fatal, true, inText((*Config).checkRest)},
-	{"images", fatal, true, inText((*Config).checkImages)},
-	{"disks", fatal, true, inText((*Config).checkDisks)},
-	{"hook", fatal, true, inText((*Config).checkHook)},
-	{"archive", fatal, true, inText((*Config).checkArchive)},
-	{"what the replication takes", fatal, true, inText((*Config).checkOptions)},
+	{"identity", fatal, true, (*checker).checkIdentity},
+	{"addresses", fatal, true, (*checker).checkAddresses},
+	{"local users", fatal, true, (*checker).checkLoopback},
+	{"servers", fatal, true, (*checker).checkServers},
+	{"TLS settings", fatal, true, (*checker).checkTLS},
+	{"volumes", fatal, true, (*checker).checkVolumes},
+	{"other settings", fatal, true, (*checker).checkRest},
+	{"images", fatal, true, (*checker).checkImages},
+	{"disks", fatal, true, (*checker).checkDisks},
+	{"hook", fatal, true, (*checker).checkHook},
+	{"archive", fatal, true, (*checker).checkArchive},
+	{"what the replication takes", fatal, true, (*checker).checkOptions},
 }
 
 // hostRules inspect this host without changing it.
@@ -75,10 +75,6 @@ var hostRules = []rule{
 	{"size of an image's file", volumeOnly, true, findLongImages},
 	{"saved state", volumeOnly, false, findSaved},
 	{"renamed volume", volumeOnly, false, findRenamed},
-}
-
-func inText(check func(*Config, *problems)) func(*checker, *problems) {
-	return func(s *checker, p *problems) { check(s.Config, p) }
 }
 
 // checker holds the configuration and the host state that rules share.

@@ -57,11 +57,11 @@ func findPeerIdentity(s *checker, p *problems) {
 		cert.IdentityURI(s.Cluster, client.HolderServer, s.ID), s.ID, c.CAFile)
 	leaf := chain[0]
 	id, err := cert.VerifyDaemon(chain, c.Roots(), s.Cluster, time.Now())
-	if expiredCert(err) != nil { // expiry masks all other errors
+	if expired(err) { // expiry masks all other errors
 		id, err = cert.VerifyDaemon(chain, c.Roots(), s.Cluster, cert.MidValidity(leaf))
 	}
 	switch {
-	case expiredCert(err) != nil:
+	case expired(err):
 	case otherCA(err) && s.usesImage != nil: // expected during a CA rotation, so it must not block a reload; startup logs it
 	case err != nil:
 		p.addf("peer_tls: cert %s: %w; %s", c.CertFile, err, advice)
@@ -77,10 +77,8 @@ func otherCA(err error) bool {
 	return is
 }
 
-// expiredCert returns the expired or not yet valid certificate that caused err, or nil.
-func expiredCert(err error) *x509.Certificate {
-	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
-		return invalid.Cert
-	}
-	return nil
+// expired reports whether a certificate that has ended, or has not yet begun, caused err.
+func expired(err error) bool {
+	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
+	return ok && invalid.Reason == x509.Expired
 }

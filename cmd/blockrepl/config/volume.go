@@ -12,6 +12,7 @@ import (
 	"github.com/BurntSushi/toml"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
@@ -169,7 +170,7 @@ func (v *Volume) copies() []string { return slices.Concat(v.Servers, v.Async) }
 // ImagePath returns the path of the volume's image, given the data directory.
 func (v *Volume) ImagePath(data string) string {
 	if v.Image == "" {
-		return filepath.Join(data, "images", v.Name+".img")
+		return datadir.ImageFile(data, v.Name)
 	}
 	return filepath.Clean(v.Image)
 }
