@@ -115,18 +115,11 @@ func (a *attachment) check() (err error) {
 	if t := a.Timeout; t != 0 && t < timeoutMin || t > timeoutMax || t%time.Millisecond != 0 {
 		return term.Usagef("attach: --request-timeout %s: want whole milliseconds, from %s to %s", term.Duration(t), term.Duration(timeoutMin), term.Duration(timeoutMax))
 	}
-	for _, o := range []struct {
-		name  string
-		value time.Duration
-		most  time.Duration // 0: unbounded
-	}{{"silence", a.Silence, silenceMax}, {"give-up", a.GiveUp, 0}} {
-		switch t := o.value; {
-		case t >= time.Second && t%time.Second == 0 && (o.most == 0 || t <= o.most):
-		case o.most == 0:
-			return term.Usagef("attach: --%s %s: want whole seconds, at least 1s", o.name, term.Duration(t))
-		default:
-			return term.Usagef("attach: --%s %s: want whole seconds, from 1s to %s", o.name, term.Duration(t), term.Duration(o.most))
-		}
+	if t := a.Silence; t < time.Second || t > silenceMax || t%time.Second != 0 {
+		return term.Usagef("attach: --silence %s: want whole seconds, from 1s to %s", term.Duration(t), term.Duration(silenceMax))
+	}
+	if t := a.GiveUp; t < time.Second || t%time.Second != 0 {
+		return term.Usagef("attach: --give-up %s: want whole seconds, at least 1s", term.Duration(t))
 	}
 	return nil
 }
