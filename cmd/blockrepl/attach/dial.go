@@ -87,8 +87,8 @@ func greetNBD(ctx context.Context, server client.Addr, use func(net.Conn, *nbdcl
 
 // refusedNBD translates a server's refusal into an error that the operator can act on.
 func refusedNBD(err error) error {
-	var no *nbdclient.Refusal
-	if !errors.As(err, &no) {
+	no, ok := errors.AsType[*nbdclient.Refusal](err)
+	if !ok {
 		return err
 	}
 	switch no.Kind {

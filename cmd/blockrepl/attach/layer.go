@@ -204,8 +204,7 @@ func (a *attachment) runLayered(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("attach: %w", err)
 	}
-	dir := a.ChangesDir
-	l, err := newLayer(func(ctx context.Context) io.ReaderAt { return disk.WithContext(ctx) }, size, dir)
+	l, err := newLayer(func(ctx context.Context) io.ReaderAt { return disk.WithContext(ctx) }, size, a.ChangesDir)
 	if err != nil {
 		return fmt.Errorf("attach: make the file for changes: %w; name another place with --changes", err)
 	}
@@ -224,15 +223,10 @@ func (a *attachment) runLayered(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("attach: %w", err)
 	}
-	served := make(chan struct{})
-	go func() { // exits when the server is closed
-		defer close(served)
-		_ = server.Serve(context.Background(), ln) // the device may stay in use after ctx is cancelled
-	}()
-	defer func() {
-		_ = server.Close()
-		<-served
-	}()
+	var serving sync.WaitGroup
+	defer serving.Wait()
+	defer server.Close()
+	serving.Go(func() { _ = server.Serve(context.Background(), ln) }) // the device may stay in use after ctx is cancelled
 	a.Servers = []client.Addr{client.Addr("unix:" + path)}
 	return a.run(ctx)
 }

@@ -160,12 +160,7 @@ func (k *nbdKernel) reconfigure(c deviceConfig, socket *os.File) (taken bool, er
 // kernelHas reports whether the driver adopted the socket. The netlink reply is the same either way, but the
 // driver sets the device's timeout on sockets that it adopts.
 func kernelHas(socket *os.File) bool {
-	raw, err := socket.SyscallConn()
-	if err != nil {
-		return false
-	}
-	var limit *unix.Timeval
-	err = errors.Join(raw.Control(func(fd uintptr) { limit, err = unix.GetsockoptTimeval(int(fd), unix.SOL_SOCKET, unix.SO_SNDTIMEO) }), err)
+	limit, err := unix.GetsockoptTimeval(int(socket.Fd()), unix.SOL_SOCKET, unix.SO_SNDTIMEO)
 	return err == nil && limit.Nano() != 0
 }
 

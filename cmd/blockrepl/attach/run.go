@@ -121,7 +121,8 @@ func (a *attachment) start(ctx context.Context) error {
 			case len(a.sockets) > 1:
 				where += fmt.Sprintf(" over %d connections", len(a.sockets))
 			}
-			a.logf("%s is %s%s, %s, client %s", a.device.path, a.source(), where, units.Bytes(a.deviceSize(conn)), a.Client)
+			size := cmp.Or(a.device.size(), conn.info.Size) // sysfs may not be updated yet
+			a.logf("%s is %s%s, %s, client %s", a.device.path, a.source(), where, units.Bytes(size), a.Client)
 			return nil
 		}
 		if !errors.Is(err, unix.EBUSY) || !a.Wait && (a.device.attached() || time.Since(began) > busyWait) {
@@ -163,11 +164,6 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 		return nil, a.kernelFailure(err)
 	}
 	return conn, nil
-}
-
-// deviceSize returns the size from sysfs, or the negotiated size until sysfs is updated.
-func (a *attachment) deviceSize(conn *nbdConn) int64 {
-	return cmp.Or(a.device.size(), conn.info.Size)
 }
 
 // exitDetached returns the result of run after another program detached the device. The detach is assumed to

@@ -54,15 +54,14 @@ func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 				a.admitted, a.waitReason = true, ""
 				return conn, nil
 			}
-			if old := (*client.OldTokenError)(nil); a.admitted && errors.As(err, &old) {
+			if _, outdated := errors.AsType[*client.OldTokenError](err); outdated && a.admitted {
 				return nil, fmt.Errorf("%w (%s: %w)", errReplaced, server, err)
 			}
 			errs = append(errs, fmt.Errorf("attach: %s: %w", server, err))
 			why = append(why, fmt.Sprintf("%s: %v", server, err))
 		}
 		err := errors.Join(errs...)
-		var old *client.OldTokenError
-		refused := errors.As(err, &old)
+		_, refused := errors.AsType[*client.OldTokenError](err)
 		switch {
 		case once:
 			return nil, refusedOnce(err, refused)

@@ -13,8 +13,8 @@ import (
 // as the newest client of its name. A reconnecting process has been replaced, and its resent requests must
 // not overtake its successor's writes.
 func (a *attachment) raiseToken(err error) bool {
-	var old *client.OldTokenError
-	if a.admitted || !errors.As(err, &old) {
+	old, outdated := errors.AsType[*client.OldTokenError](err)
+	if a.admitted || !outdated {
 		return false
 	}
 	token, ok := old.Raised(time.Now())
