@@ -44,15 +44,6 @@ func (p *plugin) keep(device, name string, rec *record) *attacher {
 	return k
 }
 
-func (k *attacher) ended() bool {
-	select {
-	case <-k.done:
-		return true
-	default:
-		return false
-	}
-}
-
 // lost reports whether the servers have barred the ended attacher's client.
 func (k *attacher) lost() bool { return k.err != nil && term.AsFailure(k.err).Code == term.ExitRefused }
 

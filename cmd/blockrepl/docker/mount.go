@@ -223,7 +223,7 @@ func (p *plugin) sweep(s *slot, name string) error {
 	device := attach.DeviceOf(Prefix+name, rec.Client)
 	ctx, cancel := context.WithTimeout(p.ctx, changeWait)
 	defer cancel()
-	if device != "" && !rec.Lost && (s.attacher == nil || s.attacher.ended()) {
+	if device != "" && !rec.Lost && (s.attacher == nil || clock.IsClosed(s.attacher.done)) {
 		if err := p.adopt(ctx, s, name, device, rec); err != nil {
 			return err
 		}

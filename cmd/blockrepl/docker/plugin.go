@@ -176,13 +176,11 @@ func (p *plugin) inTurn(ctx context.Context, name string, change func(*slot) err
 			delete(p.slots, name)
 		}
 	}()
-	select {
-	case s.turn <- struct{}{}:
-		defer func() { <-s.turn }()
-		return change(s)
-	case <-ctx.Done():
+	if clock.Take(ctx, s.turn) != nil {
 		return fmt.Errorf("an earlier request still waits for the volume; see: blockrepl status %s", Prefix+name)
 	}
+	defer func() { <-s.turn }()
+	return change(s)
 }
 
 // retryBriefly repeats try while it asks for that, for at most briefWait.

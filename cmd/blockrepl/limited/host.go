@@ -15,6 +15,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
@@ -105,12 +106,10 @@ func (h *Host) Serve(ctx context.Context, t *tls.Conn) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, askWait)
 	defer cancel()
-	select {
-	case v.turns <- struct{}{}:
-		defer func() { <-v.turns }()
-	case <-ctx.Done():
+	if clock.Take(ctx, v.turns) != nil {
 		return
 	}
+	defer func() { <-v.turns }()
 	a := h.answer(ctx, g, &q)
 	if q.Ask == askServers && a.Refused == "" {
 		h.greeted(v, leaf, &q)
