@@ -2,10 +2,9 @@ package cmdtest
 
 import (
 	"bytes"
-	"encoding/hex"
 	"os"
 	"path/filepath"
-	"strings"
+	"slices"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
@@ -57,47 +56,43 @@ func TwoVolumesWith(t *testing.T, end func(*server.Server) error) (data, uuid st
 // CorruptKey flips a bit in a volume's log state (prefix 'l') or in its named metadata (prefix 'm').
 func CorruptKey(t *testing.T, data, uuid string, prefix byte, name string) {
 	t.Helper()
-	db, err := pebble.Open(datadir.JournalDir(data), &pebble.Options{FormatMajorVersion: pebble.FormatNewest, Logger: quiet{}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	db, key := openAt(t, data, uuid, prefix, name)
 	defer db.Close()
-	it, err := db.NewIter(&pebble.IterOptions{LowerBound: []byte{prefix}, UpperBound: []byte{prefix + 1}})
+	stored, closer, err := db.Get(key)
 	if err != nil {
+		t.Fatalf("key %c %s %q: %v", prefix, uuid, name, err)
+	}
+	v := bytes.Clone(stored)
+	closer.Close()
+	v[len(v)/2] ^= 1
+	if err := db.Set(key, v, pebble.Sync); err != nil {
 		t.Fatal(err)
 	}
-	defer it.Close()
-	for ok := it.First(); ok; ok = it.Next() {
-		k := bytes.Clone(it.Key())
-		if record.VolumeID(k[1:17]).String() != uuid || string(k[17:]) != name {
-			continue
-		}
-		v := bytes.Clone(it.Value())
-		v[len(v)/2] ^= 1
-		if err := db.Set(k, v, pebble.Sync); err != nil {
-			t.Fatal(err)
-		}
-		return
-	}
-	t.Fatalf("no key %c %s %q", prefix, uuid, name)
 }
 
 // TruncateTable leaves one byte of a volume's table, which a server writes with its first
 // checkpoint.
 func TruncateTable(t *testing.T, data, uuid string) {
 	t.Helper()
-	id, err := hex.DecodeString(strings.ReplaceAll(uuid, "-", ""))
-	if err != nil {
+	db, key := openAt(t, data, uuid, 'm', "table")
+	defer db.Close()
+	if err := db.Set(key, []byte{1}, pebble.Sync); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// openAt opens the journal's database, and returns it with one of a volume's keys.
+func openAt(t *testing.T, data, uuid string, prefix byte, name string) (db *pebble.DB, key []byte) {
+	t.Helper()
+	var id record.VolumeID
+	if err := id.UnmarshalText([]byte(uuid)); err != nil {
 		t.Fatal(err)
 	}
 	db, err := pebble.Open(datadir.JournalDir(data), &pebble.Options{FormatMajorVersion: pebble.FormatNewest, Logger: quiet{}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer db.Close()
-	if err := db.Set(append(append([]byte{'m'}, id...), "table"...), []byte{1}, pebble.Sync); err != nil {
-		t.Fatal(err)
-	}
+	return db, slices.Concat([]byte{prefix}, id[:], []byte(name))
 }
 
 // quiet is a pebble.Logger that discards messages.
