@@ -113,17 +113,7 @@ func (d *device) attached() bool {
 }
 
 // usable reports whether the device is attached and has not lost its volume.
-func (d *device) usable() bool {
-	if !d.attached() {
-		return false
-	}
-	select {
-	case <-d.done:
-		return false
-	default:
-		return true
-	}
-}
+func (d *device) usable() bool { return d.attached() && !clock.IsClosed(d.done) }
 
 // attach connects a new device. staging is as in backendID.
 func (ds *devices) attach(ctx context.Context, e client.ExportName, staging string) (*device, error) {

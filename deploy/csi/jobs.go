@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -121,14 +122,7 @@ func (js *jobs) countLocked(match func(*job) bool) (n int) {
 	return n
 }
 
-func (j *job) running() bool {
-	select {
-	case <-j.done:
-		return false
-	default:
-		return true
-	}
-}
+func (j *job) running() bool { return !clock.IsClosed(j.done) }
 
 // sameVolume reports whether two requests ask for the same. It ignores the topology, whose order may vary.
 func sameVolume(a, b *csi.CreateVolumeRequest) bool {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
@@ -25,10 +26,7 @@ type recorder struct {
 // wake asks for a round soon. r may be nil.
 func (r *recorder) wake() {
 	if r != nil {
-		select {
-		case r.news <- struct{}{}:
-		default:
-		}
+		clock.Signal(r.news)
 	}
 }
 

@@ -61,11 +61,6 @@ func preferredPlace(cluster string, r *csi.TopologyRequirement) map[string]strin
 	return nil
 }
 
-// takesCopies reports whether a server can receive a copy of a volume with these parameters.
-func takesCopies(s *client.ServerStatus, p *parameters) bool {
-	return figures.Suits(s, p.wish())
-}
-
 func (p *parameters) wish() figures.Wish {
 	return figures.Wish{Copies: p.copies, Tags: p.tags(), Apart: p.apart()}
 }
@@ -122,7 +117,7 @@ func stayWith(source *client.ClusterVolume, s *clusterState, p *parameters, plac
 			return nil, nil
 		case m.Role == client.RoleWitness:
 			witnesses = append(witnesses, m.Server)
-		case !takesCopies(&server, p):
+		case !figures.Suits(&server, p.wish()):
 			return nil, nil
 		default:
 			servers = append(servers, m.Server)
