@@ -266,7 +266,7 @@ func (g *guards) hosts(ctx context.Context, pods []guardPod) (hosts []host, err 
 
 func (g *guards) create(ctx context.Context, name string, h *host) error {
 	var budget struct{ Metadata reference }
-	if err := g.api.Call(ctx, "/apis/policy/v1/namespaces/"+g.namespace+"/poddisruptionbudgets/"+guardName, nil, &budget); err != nil {
+	if err := g.api.Get(ctx, "/apis/policy/v1/namespaces/"+g.namespace+"/poddisruptionbudgets/"+guardName, &budget); err != nil {
 		return err
 	}
 	pod := object{

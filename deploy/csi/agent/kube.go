@@ -38,7 +38,7 @@ func (k *kube) path(kind, name string) string {
 // node returns a Node, or nil if the API server itself says that there is none.
 func (k *kube) node(ctx context.Context, name string) (*node, error) {
 	n := new(node)
-	err := k.Call(ctx, "/api/v1/nodes/"+url.PathEscape(name), nil, n)
+	err := k.Get(ctx, "/api/v1/nodes/"+url.PathEscape(name), n)
 	if e, ok := errors.AsType[*kubeapi.Error](err); ok && e.Code == http.StatusNotFound && e.Details.Name == name {
 		return nil, nil
 	}
@@ -74,7 +74,7 @@ func (d *daemonSet) rollingOut() bool {
 }
 
 func (k *kube) daemonSet(ctx context.Context) (set daemonSet, err error) {
-	err = k.Call(ctx, "/apis/apps/v1/namespaces/"+k.Namespace+"/daemonsets/"+daemonSetName, nil, &set)
+	err = k.Get(ctx, "/apis/apps/v1/namespaces/"+k.Namespace+"/daemonsets/"+daemonSetName, &set)
 	refused := kubeapi.HasCode(err, http.StatusUnauthorized)
 	switch {
 	case refused && k.tokenEnded():
@@ -87,7 +87,7 @@ func (k *kube) daemonSet(ctx context.Context) (set daemonSet, err error) {
 
 // tokenEnded reports whether the token's own end has come, by a clock that may be a minute late.
 func (k *kube) tokenEnded() bool {
-	token, _ := os.ReadFile(k.TokenFile) // Call has just read it
+	token, _ := os.ReadFile(k.TokenFile) // Get has just read it
 	parts := strings.Split(string(token), ".")
 	if len(parts) != 3 {
 		return false

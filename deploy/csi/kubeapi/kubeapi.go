@@ -79,11 +79,8 @@ func HasCode(err error, code int) bool {
 	return ok && e.Code == code
 }
 
-// Call gets an object, or patches it unless patch is nil, and decodes the answer into out.
-func (k *Client) Call(ctx context.Context, path string, patch, out any) error {
-	if patch != nil {
-		return k.Do(ctx, http.MethodPatch, path, patch, out)
-	}
+// Get decodes the object at a path into out.
+func (k *Client) Get(ctx context.Context, path string, out any) error {
 	return k.Do(ctx, http.MethodGet, path, nil, out)
 }
 
@@ -134,7 +131,7 @@ func Update[V string | []byte](ctx context.Context, k *Client, path string, edit
 			}
 			Data map[string]V
 		}
-		if err := k.Call(ctx, path, nil, &was); HasCode(err, http.StatusNotFound) {
+		if err := k.Get(ctx, path, &was); HasCode(err, http.StatusNotFound) {
 			return nil, fmt.Errorf("%w; `helm upgrade` creates it again", err)
 		} else if err != nil {
 			return nil, err
@@ -143,7 +140,7 @@ func Update[V string | []byte](ctx context.Context, k *Client, path string, edit
 		if err != nil || len(changes) == 0 {
 			return was.Data, err
 		}
-		err = k.Call(ctx, path, map[string]any{"metadata": was.Metadata, "data": changes}, &now)
+		err = k.Do(ctx, http.MethodPatch, path, map[string]any{"metadata": was.Metadata, "data": changes}, &now)
 		if !HasCode(err, http.StatusConflict) || try == updateTries {
 			return now.Data, err
 		}
@@ -158,7 +155,7 @@ func List[T any](ctx context.Context, k *Client, path string) (all []T, err erro
 			Metadata struct{ Continue string }
 			Items    []T
 		}
-		if err := k.Call(ctx, path+"?"+query.Encode(), nil, &page); err != nil {
+		if err := k.Get(ctx, path+"?"+query.Encode(), &page); err != nil {
 			return nil, err
 		}
 		all = append(all, page.Items...)
