@@ -109,12 +109,6 @@ var services = []string{"nbd", "admin", "metrics"}
 
 // open opens the addresses of cfg that are not open yet: all, or none.
 func (l *listeners) open(ctx context.Context, cfg *config.Config) (more []listener, err error) {
-	defer func() {
-		if err != nil {
-			closeAll(more)
-			more = nil
-		}
-	}()
 	for _, service := range services {
 		if l.passed(service) {
 			continue
@@ -130,7 +124,8 @@ func (l *listeners) open(ctx context.Context, cfg *config.Config) (more []listen
 			}
 			ln, err := listen(ctx, service, addr, socket, was...)
 			if err != nil {
-				return more, err
+				closeAll(more)
+				return nil, err
 			}
 			more = append(more, listener{ln, service, addr})
 		}
