@@ -159,16 +159,11 @@ func (c *Config) checkTLS(p *problems) {
 			p.addf("nbd_tls: client %q: access %q: want %s or %s", client.Name, client.Access, AccessReadWrite, AccessReadOnly)
 		}
 	}
-	set := 0
-	for _, s := range []string{c.PeerTLS.Cert, c.PeerTLS.Key, c.PeerTLS.CA} {
-		if s != "" {
-			set++
-		}
-	}
-	if set != 0 && set != 3 {
+	complete := c.PeerTLS.Cert != "" && c.PeerTLS.Key != "" && c.PeerTLS.CA != ""
+	if !complete && c.PeerTLS != (PeerTLS{}) {
 		p.addf("peer_tls: set cert, key and ca together")
 	}
-	if set == 3 || c.Insecure {
+	if complete || c.Insecure {
 		return
 	}
 	if c.Peers != "" && c.Peers.Check() == nil && !c.Peers.Local() {
