@@ -20,7 +20,7 @@ import (
 //
 // With several, the kernel has no resend-only mode (silence.go). Its timer closes the connection of an overdue
 // request and resends the request on a sibling, where no newer token protects it. The export option queues= makes
-// the server refuse such a write (daemon/export_queues.go). A server without that option gets one connection.
+// the server refuse such a write (daemon/export_queues.go).
 
 // sockets are the connections with one token.
 type sockets []*os.File

@@ -16,8 +16,8 @@ import (
 // rejected, so that a typo never falls back to a default. There is one option beyond those of
 // client.ExportName:
 //
-//	grows       has no effect. attach uses it to detect servers that serve a
-//	            resized volume on existing connections (attach/size.go)
+//	grows       has no effect. attach of 0.3.0 uses it to detect servers that
+//	            serve a resized volume on existing connections
 type exportName client.ExportName
 
 func parseExportName(s string) (exportName, error) {
