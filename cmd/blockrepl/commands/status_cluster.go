@@ -79,10 +79,7 @@ func (s *statusResponse) head(p *page) []string {
 	t := term.NewTable(nil)
 	t.Row("SERVER", "STATE", "VERSION", "FREE", "LEADS")
 	for i := range list {
-		t.Row(serverRow(&list[i])...)
-		if p.colour {
-			t.Paint(1, serverColour(&list[i]))
-		}
+		t.Row(p.serverRow(&list[i])...)
 	}
 	rows := t.Lines()
 	lines := []string{p.paint(s.summary(), term.Bold)}
@@ -119,11 +116,12 @@ func badness(s client.VolumeState) int { return slices.Index(worstFirst, volumeC
 
 var worstFirst = []string{term.Red, term.Yellow, term.Green}
 
-func serverRow(v *client.ServerStatus) []string {
+func (p *page) serverRow(v *client.ServerStatus) []string {
+	state := p.paint(serverState(v), serverColour(v))
 	if !v.Answers {
-		return []string{v.Server, serverState(v), "", "", ""}
+		return []string{v.Server, state, "", "", ""}
 	}
-	return []string{v.Server, serverState(v), v.Version, freeText(v), fmt.Sprintf("%d of %d", v.Leads, v.Volumes)}
+	return []string{v.Server, state, v.Version, freeText(v), fmt.Sprintf("%d of %d", v.Leads, v.Volumes)}
 }
 
 func serverState(v *client.ServerStatus) string {
@@ -232,9 +230,6 @@ func (s *statusResponse) volumes(p *page) (lines []string) {
 				row = slices.Insert(row, labelColumn, cmp.Or(v.Label, "-"))
 			}
 			t.Row(row...)
-			if p.colour {
-				t.Paint(1, volumeColour(v.State))
-			}
 		}
 	}
 	rows := t.Lines()
@@ -313,16 +308,17 @@ func (p *page) titles() []string {
 }
 
 func (p *page) row(v *client.ClusterVolume) []string {
+	state := p.paint(string(v.State), volumeColour(v.State))
 	master, inSync := cmp.Or(v.Master, "none"), term.OrNone(strings.Join(v.InSync, " "))
 	slowest := "-"
 	if w := v.Slowest; w != nil {
 		slowest = w.Server + " " + milliText(w.MedianMilli)
 	}
 	if p.rates == nil {
-		return []string{v.Name, string(v.State), units.Bytes(v.SizeBytes), master, inSync, clientsText(v), slowest}
+		return []string{v.Name, state, units.Bytes(v.SizeBytes), master, inSync, clientsText(v), slowest}
 	}
 	writes, reads, bytes := p.rateTexts(v.Name)
-	return []string{v.Name, string(v.State), master, inSync, writes, reads, bytes, slowest}
+	return []string{v.Name, state, master, inSync, writes, reads, bytes, slowest}
 }
 
 // rateTexts formats a volume's rates per second, or "-" until they are known.

@@ -20,26 +20,19 @@ func renderStatus(w io.Writer, s *client.Status, colour bool) {
 	if len(s.Volumes) == 0 {
 		fmt.Fprintln(w, "no volumes")
 	}
-	paint := func(t *term.Table, column int, c string) {
-		if colour {
-			t.Paint(column, c)
-		}
-	}
+	paint := (&page{colour: colour}).paint
 	t := term.NewTable(w)
 	for i := range s.Volumes {
 		v := &s.Volumes[i]
-		t.Row(v.Name, string(v.State), roleText(v, s.Server), sizeText(v, s.Server), positionText(v), inSyncText(v))
-		paint(t, 0, term.Bold)
-		paint(t, 1, volumeColour(v.State))
+		t.Row(paint(v.Name, term.Bold), paint(string(v.State), volumeColour(v.State)), roleText(v, s.Server), sizeText(v, s.Server), positionText(v), inSyncText(v))
 		for j := range v.Peers {
 			p := &v.Peers[j]
-			t.Row("  "+p.Server, p.State, peerSync(p), since(p.SinceMilli), lagText(v, p), waitText(p.Waits), p.Reason)
-			paint(t, 1, peerColour(p.State))
+			t.Row("  "+p.Server, paint(p.State, peerColour(p.State)), peerSync(p), since(p.SinceMilli), lagText(v, p), waitText(p.Waits), p.Reason)
 			if p.Link != "" {
 				t.Line("    " + p.Link)
 			}
 		}
-		addNotes(t, withoutRepeats(v, s.Volumes[:i]), colour)
+		addNotes(t, withoutRepeats(v, s.Volumes[:i]), paint)
 	}
 	t.Flush()
 }
@@ -64,15 +57,11 @@ func withoutRepeats(v *client.VolumeStatus, earlier []client.VolumeStatus) *clie
 }
 
 // addNotes adds the lines below a volume that are not part of the columns.
-func addNotes(t *term.Table, v *client.VolumeStatus, colour bool) {
-	line := func(mark, text, c string) {
-		if text == "" {
-			return
+func addNotes(t *term.Table, v *client.VolumeStatus, paint func(text, colour string) string) {
+	line := func(mark, text, colour string) {
+		if text != "" {
+			t.Line("  " + paint(mark+text, colour))
 		}
-		if !colour {
-			c = ""
-		}
-		t.Line("  " + term.Paint(mark+text, c))
 	}
 	line("! ", v.Reason, volumeColour(v.State))
 	line("  ", votesText(&v.Votes), "")

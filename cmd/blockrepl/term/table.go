@@ -5,7 +5,6 @@ import (
 	"io"
 	"os"
 	"strings"
-	"unicode/utf8"
 
 	xterm "golang.org/x/term"
 )
@@ -13,33 +12,20 @@ import (
 // Table aligns columns. Unlike text/tabwriter, it excludes colour codes from the widths.
 type Table struct {
 	w    io.Writer
-	rows [][]cell
+	rows [][]string
 }
-
-type cell struct{ text, colour string }
 
 // NewTable returns a table that Flush prints to w.
 func NewTable(w io.Writer) *Table { return &Table{w: w} }
 
-// Row adds a row.
-func (t *Table) Row(texts ...string) {
-	cells := make([]cell, len(texts))
-	for i, text := range texts {
-		cells[i].text = text
-	}
-	t.rows = append(t.rows, cells)
-}
+// Row adds a row. Its cells may have colours.
+func (t *Table) Row(cells ...string) { t.rows = append(t.rows, cells) }
 
 // Line adds a line that does not affect the columns.
-func (t *Table) Line(text string) { t.rows = append(t.rows, []cell{{text: text}}) }
+func (t *Table) Line(text string) { t.Row(text) }
 
 // A row of one cell is a line.
-func isLine(r []cell) bool { return len(r) == 1 }
-
-// Paint colours column i of the last row.
-func (t *Table) Paint(i int, colour string) {
-	t.rows[len(t.rows)-1][i].colour = colour
-}
+func isLine(r []string) bool { return len(r) == 1 }
 
 // Flush prints the rows.
 func (t *Table) Flush() {
@@ -59,24 +45,24 @@ func (t *Table) Lines() []string {
 			if i == len(widths) {
 				widths = append(widths, 0)
 			}
-			widths[i] = max(widths[i], utf8.RuneCountInString(c.text))
+			widths[i] = max(widths[i], visible(c))
 		}
 	}
 	lines := make([]string, 0, len(t.rows))
 	for _, r := range t.rows {
 		if isLine(r) {
-			lines = append(lines, r[0].text)
+			lines = append(lines, r[0])
 			continue
 		}
 		var b strings.Builder
 		pending := ""
 		for i, c := range r {
-			if c.text != "" {
+			if c != "" {
 				b.WriteString(pending)
 				pending = ""
-				b.WriteString(Paint(c.text, c.colour))
+				b.WriteString(c)
 			}
-			pending += strings.Repeat(" ", widths[i]-utf8.RuneCountInString(c.text)+2)
+			pending += strings.Repeat(" ", widths[i]-visible(c)+2)
 		}
 		lines = append(lines, b.String())
 	}
