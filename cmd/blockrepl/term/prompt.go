@@ -2,6 +2,7 @@ package term
 
 import (
 	"bufio"
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -25,10 +26,7 @@ func (q *Prompt) Ask(question string, check func(string) error) string {
 		fmt.Fprint(q.out, question+" ")
 		if !q.in.Scan() {
 			fmt.Fprintln(q.out)
-			q.Err = q.in.Err()
-			if q.Err == nil {
-				q.Err = fmt.Errorf("no answer: %w", io.ErrUnexpectedEOF)
-			}
+			q.Err = cmp.Or(q.in.Err(), fmt.Errorf("no answer: %w", io.ErrUnexpectedEOF))
 			break
 		}
 		answer := strings.TrimSpace(q.in.Text())

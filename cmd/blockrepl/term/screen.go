@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"strings"
 	"unicode/utf8"
 
@@ -110,20 +111,11 @@ func clip(line string, width int) string {
 	return b.String()
 }
 
+// colourCode matches the code that Paint writes, even if its end is cut off.
+var colourCode = regexp.MustCompile(`\x1b\[[^m]*m?`)
+
 // visible counts the characters of a line without its colours.
-func visible(line string) (n int) {
-	for {
-		before, rest, more := strings.Cut(line, "\x1b[")
-		n += utf8.RuneCountInString(before)
-		if !more {
-			return n
-		}
-		_, line, more = strings.Cut(rest, "m")
-		if !more {
-			return n
-		}
-	}
-}
+func visible(line string) int { return utf8.RuneCountInString(colourCode.ReplaceAllString(line, "")) }
 
 // Screen is a live view in the terminal's alternate buffer.
 type Screen struct {
