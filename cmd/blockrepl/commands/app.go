@@ -81,7 +81,7 @@ func Run(ctx context.Context, args []string, env Env) int {
 	ctx = context.WithValue(ctx, invocationKey{}, in)
 	switch {
 	case completing:
-		complete(ctx, app, &in.line)
+		term.PrintLines(app.Writer, candidates(ctx, app, &in.line))
 		return term.ExitOK
 	case term.ShowHelp(env.Stdout, app, in.words):
 		return term.ExitOK

@@ -206,9 +206,7 @@ func printRestore(c *cli.Context, w io.Writer, r *restoreReport) {
 	if changed := option.Values(r.Options).Changed(); len(changed) > 0 {
 		fmt.Fprintln(w, "the backup has these options:", changed)
 	}
-	for _, note := range r.Notes {
-		fmt.Fprintln(w, note)
-	}
+	term.PrintLines(w, r.Notes)
 	if len(r.Snapshots) > 0 {
 		fmt.Fprintln(w, snapshotsStay(cmp.Or(strings.Split(c.String("source"), "@")[0], r.Source), r.Snapshots, archiveFlags(c)))
 	}

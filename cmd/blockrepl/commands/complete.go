@@ -3,7 +3,6 @@ package commands
 import (
 	"context"
 	"flag"
-	"fmt"
 	"io"
 	"strings"
 	"time"
@@ -21,12 +20,6 @@ const (
 	// completionWait bounds how long tab completion waits for a server.
 	completionWait = 500 * time.Millisecond
 )
-
-func complete(ctx context.Context, app *cli.App, l *line) {
-	for _, word := range candidates(ctx, app, l) {
-		fmt.Fprintln(app.Writer, word)
-	}
-}
 
 func candidates(ctx context.Context, app *cli.App, l *line) (words []string) {
 	switch {

@@ -128,9 +128,7 @@ func printDisks(w io.Writer, servers []client.ServerStatus, c *client.Capacity) 
 	}
 	row(c.DiskSpace, 0, c.LargestBytes, "cluster", "", "", "")
 	t.Flush()
-	for _, text := range slices.Concat(notes, sharedStores(servers), capacityNotes(c), warningTexts(c.Warnings, len(c.Warnings))) {
-		fmt.Fprintln(w, text)
-	}
+	term.PrintLines(w, slices.Concat(notes, sharedStores(servers), capacityNotes(c), warningTexts(c.Warnings, len(c.Warnings))))
 }
 
 // sharedStores names the disks that share their space, which explains why the rows do not add up.

@@ -112,9 +112,7 @@ func warnUnhealable(c *cli.Context, a *client.Client, r *client.SetReport) {
 	}
 	v.Placement = r.Placement
 	st.ClusterVolumes = []client.ClusterVolume{*v}
-	for _, text := range unhealableTexts(capacity.Unhealable(&st)) {
-		fmt.Fprintln(w, text)
-	}
+	term.PrintLines(w, unhealableTexts(capacity.Unhealable(&st)))
 }
 
 // parseSet reads KEY=VALUE words.

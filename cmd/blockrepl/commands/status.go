@@ -3,7 +3,6 @@ package commands
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"io"
 	"slices"
 	"time"
@@ -151,12 +150,7 @@ func (s *statusResponse) print(w io.Writer, asJSON bool) error {
 	if asJSON {
 		return term.PrintJSON(w, s.json())
 	}
-	for _, line := range s.lines(&page{width: term.Width(w), colour: term.UseColour(w)}) {
-		if _, err := fmt.Fprintln(w, line); err != nil {
-			return err
-		}
-	}
-	return nil
+	return term.PrintLines(w, s.lines(&page{width: term.Width(w), colour: term.UseColour(w)}))
 }
 
 // exit returns the exit status for the worst volume state.

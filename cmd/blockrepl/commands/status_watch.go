@@ -105,13 +105,9 @@ func (w *watch) print(at time.Time) error {
 		return term.PrintJSONLine(out, w.now.json())
 	}
 	fmt.Fprintln(out, client.FormatTime(at))
-	for _, line := range slices.Concat(w.now.lines(&page{rates: w.rates}), w.changes) {
-		if _, err := fmt.Fprintln(out, line); err != nil {
-			return err
-		}
-	}
+	lines := slices.Concat(w.now.lines(&page{rates: w.rates}), w.changes)
 	w.changes = nil // print each change once
-	return nil
+	return term.PrintLines(out, lines)
 }
 
 // draw redraws the screen.

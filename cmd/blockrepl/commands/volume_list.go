@@ -83,9 +83,7 @@ func printTroubles(w io.Writer, servers []client.ServerStatus) {
 		if s.Reason == "" || s.Linked {
 			continue
 		}
-		for _, line := range p.note("! ", "server "+s.Server+": "+s.Reason, serverColour(s)) {
-			fmt.Fprintln(w, line)
-		}
+		term.PrintLines(w, p.note("! ", "server "+s.Server+": "+s.Reason, serverColour(s)))
 	}
 }
 

@@ -3,6 +3,7 @@ package term
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"io"
 	"strconv"
 	"time"
@@ -58,3 +59,13 @@ func PrintJSON(w io.Writer, v any) error {
 
 // PrintJSONLine prints v as one line of JSON.
 func PrintJSONLine(w io.Writer, v any) error { return json.NewEncoder(w).Encode(v) }
+
+// PrintLines prints each line, up to the first error.
+func PrintLines(w io.Writer, lines []string) error {
+	for _, line := range lines {
+		if _, err := fmt.Fprintln(w, line); err != nil {
+			return err
+		}
+	}
+	return nil
+}

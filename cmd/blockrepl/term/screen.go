@@ -156,7 +156,5 @@ func (s *Screen) Draw(lines []string, width int) {
 // Close restores the terminal and prints the last frame.
 func (s *Screen) Close() {
 	fmt.Fprint(s.w, screenClose)
-	for _, line := range s.last {
-		fmt.Fprintln(s.w, line)
-	}
+	PrintLines(s.w, s.last)
 }

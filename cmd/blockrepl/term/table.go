@@ -1,7 +1,6 @@
 package term
 
 import (
-	"fmt"
 	"io"
 	"os"
 	"strings"
@@ -28,11 +27,7 @@ func (t *Table) Line(text string) { t.Row(text) }
 func isLine(r []string) bool { return len(r) == 1 }
 
 // Flush prints the rows.
-func (t *Table) Flush() {
-	for _, line := range t.Lines() {
-		fmt.Fprintln(t.w, line)
-	}
-}
+func (t *Table) Flush() { PrintLines(t.w, t.Lines()) }
 
 // Lines renders the rows, with two spaces between columns and none trailing, and resets the table.
 func (t *Table) Lines() []string {
