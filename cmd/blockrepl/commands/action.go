@@ -81,9 +81,11 @@ func output(c *cli.Context, report any, show func(io.Writer)) error {
 	return nil
 }
 
-// warn prints a warning, unless text is empty.
-func warn(w io.Writer, text string) {
-	if text != "" {
-		fmt.Fprintln(w, "warning: "+text)
+// warn prints each text that is not empty as a warning.
+func warn(w io.Writer, texts ...string) {
+	for _, text := range texts {
+		if text != "" {
+			fmt.Fprintln(w, "warning: "+text)
+		}
 	}
 }

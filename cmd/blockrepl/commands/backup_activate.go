@@ -107,7 +107,5 @@ func printActivation(c *cli.Context, w io.Writer, r *client.ActivateReport) {
 			fmt.Fprintf(w, "  later writes may be missing: %s\n", v.Incomplete)
 		}
 	}
-	for _, text := range r.Warnings {
-		warn(w, text)
-	}
+	warn(w, r.Warnings...)
 }

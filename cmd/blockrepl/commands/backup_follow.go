@@ -95,9 +95,7 @@ func printFollow(c *cli.Context, w io.Writer, r *client.FollowReport) {
 		}
 	}
 	t.Flush()
-	for _, text := range r.Warnings {
-		warn(w, text)
-	}
+	warn(w, r.Warnings...)
 	if !c.Bool("dry-run") {
 		fmt.Fprintln(w, "the servers copy in the background; to see how far they are: blockrepl status")
 	}

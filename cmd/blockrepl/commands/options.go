@@ -46,7 +46,8 @@ func optionFlagOf(c *cli.Command, name string) string {
 	return ""
 }
 
-// readOptions reads the flags of optionFlags, and warns of likely slips.
+// readOptions reads the flags of optionFlags, and warns of likely slips. It does so also if standard error is not a
+// terminal, since the mistake is in the script.
 func readOptions(c *cli.Context, selected option.Filter) (option.Values, error) {
 	var in option.Input
 	var err error
@@ -62,15 +63,8 @@ func readOptions(c *cli.Context, selected option.Filter) (option.Values, error) 
 	if err := cmp.Or(err, in.Values.CheckMembers()); err != nil {
 		return nil, term.Usagef("%s: %w", commandName(c), err)
 	}
-	warnOfSlips(c, &in)
+	warn(c.App.ErrWriter, in.Warnings...)
 	return in.Values, nil
-}
-
-// warnOfSlips warns also if standard error is not a terminal, since the mistake is in the script.
-func warnOfSlips(c *cli.Context, in *option.Input) {
-	for _, warning := range in.Warnings {
-		fmt.Fprintln(c.App.ErrWriter, "warning:", warning)
-	}
 }
 
 // lateWait bounds setLate, and latePause separates its attempts.

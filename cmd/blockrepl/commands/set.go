@@ -62,7 +62,7 @@ func set(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return term.Usagef("volume set: %w", err)
 	}
-	warnOfSlips(c, &in)
+	warn(c.App.ErrWriter, in.Warnings...)
 	request := in.Values.Set()
 	request.DryRun = c.Bool("dry-run")
 	var r client.SetReport

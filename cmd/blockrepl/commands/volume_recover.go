@@ -75,9 +75,7 @@ next: check the file system before you mount it, as with e2fsck -f or xfs_repair
 
 func printRecovered(c *cli.Context, w io.Writer, r *client.RecoverReport) {
 	fmt.Fprintf(w, "%s %s on %s, from the image %s on %s\n", r.Volume, would(c, "is back", "would be back"), strings.Join(r.Members, ", "), r.Image.Path, r.Image.Server)
-	for _, text := range r.Warnings {
-		fmt.Fprintln(w, "warning: "+text)
-	}
+	warn(w, r.Warnings...)
 }
 
 // recoverAll returns the first error, after it has tried all volumes.
