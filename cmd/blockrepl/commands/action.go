@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
+	"golang.org/x/sync/errgroup"
 )
 
 // Comes from: the tree of commands. Does: the steps with which most commands begin and end. Goes to: the command.
@@ -88,4 +89,17 @@ func warn(w io.Writer, texts ...string) {
 			fmt.Fprintln(w, "warning: "+text)
 		}
 	}
+}
+
+// inParallel calls do for 0 to n-1, limit at a time, and waits for all.
+func inParallel(n, limit int, do func(i int)) {
+	var all errgroup.Group
+	all.SetLimit(limit)
+	for i := range n {
+		all.Go(func() error {
+			do(i)
+			return nil
+		})
+	}
+	_ = all.Wait() // none fails
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
-	"golang.org/x/sync/errgroup"
 )
 
 // Comes from: backup restore --all. Does: checks the archive and the cluster, plans every volume, and only then
@@ -122,15 +121,9 @@ func (r *restoreAll) survey(ctx context.Context) (err error) {
 // examine asks every volume of the cluster what it holds.
 func (r *restoreAll) examine(ctx context.Context) {
 	list := make([]content, len(r.status.ClusterVolumes))
-	var all errgroup.Group
-	all.SetLimit(lookupsMax)
-	for i := range list {
-		all.Go(func() error {
-			list[i].Restored, list[i].err = r.restored(ctx, &r.status.ClusterVolumes[i])
-			return nil
-		})
-	}
-	_ = all.Wait() // list has the errors
+	inParallel(len(list), lookupsMax, func(i int) {
+		list[i].Restored, list[i].err = r.restored(ctx, &r.status.ClusterVolumes[i])
+	})
 	r.contents = map[string]content{}
 	for i, has := range list {
 		r.contents[r.status.ClusterVolumes[i].UUID] = has
@@ -179,20 +172,15 @@ func (r *restoreAll) pending() []*restoreItem {
 
 // each calls do for the pending items, limit at a time. An error fails only its item.
 func (r *restoreAll) each(ctx context.Context, limit int, do func(context.Context, *restoreItem) error) {
-	var all errgroup.Group
-	all.SetLimit(limit)
-	for _, it := range r.pending() {
-		all.Go(func() error {
-			if ctx.Err() != nil {
-				return nil
-			}
-			if err := do(ctx, it); err != nil && ctx.Err() == nil {
-				it.fail(err)
-			}
-			return nil
-		})
-	}
-	_ = all.Wait() // the items have the errors
+	items := r.pending()
+	inParallel(len(items), limit, func(i int) {
+		if ctx.Err() != nil {
+			return
+		}
+		if err := do(ctx, items[i]); err != nil && ctx.Err() == nil {
+			items[i].fail(err)
+		}
+	})
 }
 
 // checkReaders finds the servers that cannot read the archive, and refuses if a volume might lie only on those.
@@ -202,25 +190,19 @@ func (r *restoreAll) checkReaders(ctx context.Context) error {
 		return nil
 	}
 	r.blind = map[string]error{}
-	probe := pending[0]
-	var all errgroup.Group
-	all.SetLimit(lookupsMax)
-	for _, id := range runningHolders(&r.status) {
-		all.Go(func() error {
-			if _, err := atServer(r.a, id, "").PlanRestore(ctx, probe.Volume, probe.q); err != nil {
-				r.mu.Lock()
-				defer r.mu.Unlock()
-				r.blind[id] = err
-			}
-			return nil
-		})
-	}
-	_ = all.Wait() // blind has the errors
+	probe, holders := pending[0], runningHolders(&r.status)
+	inParallel(len(holders), lookupsMax, func(i int) {
+		if _, err := atServer(r.a, holders[i], "").PlanRestore(ctx, probe.Volume, probe.q); err != nil {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.blind[holders[i]] = err
+		}
+	})
 	blind := slices.Sorted(maps.Keys(r.blind))
 	for _, it := range pending {
 		var q client.CreateRequest
 		option.Fill(&q, it.options)
-		if copies := cmp.Or(len(q.Servers), q.Copies, min(3, len(runningHolders(&r.status)))); len(blind) > 0 && len(blind) >= copies && ctx.Err() == nil {
+		if copies := cmp.Or(len(q.Servers), q.Copies, min(3, len(holders))); len(blind) > 0 && len(blind) >= copies && ctx.Err() == nil {
 			return r.cannotRead(blind)
 		}
 	}

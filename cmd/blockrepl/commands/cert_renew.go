@@ -18,7 +18,6 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
-	"golang.org/x/sync/errgroup"
 )
 
 // Comes from: an operator on the host with the CA. Does: collects the servers' signing requests, verifies and signs
@@ -200,24 +199,18 @@ func (n *renewal) choose(ctx context.Context, names []string) error {
 
 // each runs a step for every server that has not failed, and notes the failures.
 func (n *renewal) each(ctx context.Context, step func(context.Context, *renewOutcome) error) {
-	var all errgroup.Group
-	all.SetLimit(renewAtOnce)
-	for i := range n.report.Servers {
+	inParallel(len(n.report.Servers), renewAtOnce, func(i int) {
 		o := &n.report.Servers[i]
 		if o.Reason != "" {
-			continue
+			return
 		}
-		all.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, n.timeout)
-			defer cancel()
-			if err := step(ctx, o); err != nil {
-				f := asFailure(err)
-				o.Reason, o.Next = f.Err.Error(), cmp.Or(f.Next, "see its log, then type: blockrepl cert renew "+o.Server)
-			}
-			return nil
-		})
-	}
-	_ = all.Wait() // the failures are in the report
+		ctx, cancel := context.WithTimeout(ctx, n.timeout)
+		defer cancel()
+		if err := step(ctx, o); err != nil {
+			f := asFailure(err)
+			o.Reason, o.Next = f.Err.Error(), cmp.Or(f.Next, "see its log, then type: blockrepl cert renew "+o.Server)
+		}
+	})
 }
 
 func (n *renewal) collect(ctx context.Context, o *renewOutcome) error {
