@@ -84,12 +84,17 @@ func refusal(e *client.CommandError) *term.Failure {
 	return f
 }
 
-// command calls ask, a method of client.Client, for a volume and prints the report as JSON or with show.
+// command is clusterCommand for a method that takes a volume.
+func command[Request, Report any](c *cli.Context, ask func(context.Context, string, Request) (Report, error), volume string, q Request, r *Report, show func(io.Writer)) error {
+	return clusterCommand(c, func(ctx context.Context, q Request) (Report, error) { return ask(ctx, volume, q) }, q, r, show)
+}
+
+// clusterCommand calls ask, a method of client.Client, and prints the report as JSON or with show.
 // Ctrl-C cancels the request.
-func command[Request, Report any](c *cli.Context, ask func(context.Context, string, Request) (Report, error), volume string, q Request, r *Report, show func(io.Writer)) (err error) {
+func clusterCommand[Request, Report any](c *cli.Context, ask func(context.Context, Request) (Report, error), q Request, r *Report, show func(io.Writer)) (err error) {
 	ctx, cancel := untilTimeout(c)
 	defer cancel()
-	if *r, err = ask(ctx, volume, q); err != nil {
+	if *r, err = ask(ctx, q); err != nil {
 		printOutcome(c, err)
 		return err
 	}

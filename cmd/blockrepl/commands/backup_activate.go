@@ -53,7 +53,7 @@ func backupActivate(c *cli.Context, a *client.Client) error {
 		return term.Usagef("backup activate: want VOLUME, or --all")
 	}
 	q := client.ActivateRequest{Volumes: c.Args().Slice(), All: c.Bool("all"), IgnoreArchive: c.Bool("ignore-archive"), AcceptLoss: c.Bool("accept-loss"), DryRun: c.Bool("dry-run")}
-	activate := func(ctx context.Context, _ string, q client.ActivateRequest) (client.ActivateReport, error) {
+	activate := func(ctx context.Context, q client.ActivateRequest) (client.ActivateReport, error) {
 		watching, stop := context.WithCancel(ctx)
 		var watcher sync.WaitGroup
 		watcher.Go(func() { showCatchUp(watching, c, a) })
@@ -62,7 +62,7 @@ func backupActivate(c *cli.Context, a *client.Client) error {
 		return a.Activate(ctx, q)
 	}
 	var r client.ActivateReport
-	if err := command(c, activate, "", q, &r, func(w io.Writer) { printActivation(c, w, &r) }); err != nil {
+	if err := clusterCommand(c, activate, q, &r, func(w io.Writer) { printActivation(c, w, &r) }); err != nil {
 		return err
 	}
 	failed := slices.DeleteFunc(r.Volumes, func(v client.Activation) bool { return v.Failure == "" })

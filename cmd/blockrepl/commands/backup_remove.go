@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"time"
@@ -48,11 +47,8 @@ func backupRemove(c *cli.Context, a *client.Client) error {
 		}
 		q.Volume, q.DryRun = plan.UUID, false // the name may pass on while the operator reads
 	}
-	remove := func(ctx context.Context, _ string, q client.RemoveBackupRequest) (client.RemoveBackupReport, error) {
-		return a.RemoveBackup(ctx, q)
-	}
 	var r client.RemoveBackupReport
-	return command(c, remove, "", q, &r, func(w io.Writer) { fmt.Fprintln(w, would(c, "deleted", "would delete"), backupsText(&r)) })
+	return clusterCommand(c, a.RemoveBackup, q, &r, func(w io.Writer) { fmt.Fprintln(w, would(c, "deleted", "would delete"), backupsText(&r)) })
 }
 
 func backupsText(r *client.RemoveBackupReport) string {

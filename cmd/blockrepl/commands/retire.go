@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"context"
 	"fmt"
 	"io"
 
@@ -33,10 +32,8 @@ EXIT STATUS:
 		Action: adminAction(exactly("SERVER"), func(c *cli.Context, a *client.Client) error {
 			var r client.RetireReport
 			force := forced(c, "no-majority", "accept-loss")
-			ask := func(ctx context.Context, id string, _ struct{}) (client.RetireReport, error) {
-				return a.Retire(ctx, client.RetireRequest{Server: id, DryRun: c.Bool("dry-run"), Force: force, NoMajority: only(c, "no-majority", force), AcceptLoss: only(c, "accept-loss", force)})
-			}
-			return command(c, ask, c.Args().First(), struct{}{}, &r, func(w io.Writer) {
+			q := client.RetireRequest{Server: c.Args().First(), DryRun: c.Bool("dry-run"), Force: force, NoMajority: only(c, "no-majority", force), AcceptLoss: only(c, "accept-loss", force)}
+			return clusterCommand(c, a.Retire, q, &r, func(w io.Writer) {
 				fmt.Fprintf(w, "server %s %s\n", r.Server, would(c, "is out of the cluster; stop blockrepl on its host", "would be retired"))
 				warn(w, r.Warning)
 			})

@@ -199,7 +199,7 @@ func printChange(c *cli.Context, w io.Writer, volume string, q *client.BookmarkR
 }
 
 func changeGroup(c *cli.Context, a *client.Client, volumes []string, q client.BookmarkRequest) error {
-	ask := func(ctx context.Context, _ string, q client.BookmarkRequest) (client.GroupBookmarkReport, error) {
+	ask := func(ctx context.Context, q client.BookmarkRequest) (client.GroupBookmarkReport, error) {
 		if q.UnlessHeld {
 			if err := refuseHeld(ctx, a, volumes, q.Name); err != nil {
 				return client.GroupBookmarkReport{}, err
@@ -208,7 +208,7 @@ func changeGroup(c *cli.Context, a *client.Client, volumes []string, q client.Bo
 		return a.GroupBookmark(ctx, client.GroupBookmarkRequest{Volumes: volumes, Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, Hold: q.Hold, DryRun: q.DryRun})
 	}
 	var r client.GroupBookmarkReport
-	return command(c, ask, "", q, &r, func(w io.Writer) {
+	return clusterCommand(c, ask, q, &r, func(w io.Writer) {
 		var changed []string
 		for _, b := range r.Bookmarks {
 			changed = append(changed, b.Volume)

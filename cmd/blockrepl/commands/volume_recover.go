@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -61,10 +60,7 @@ func volumeRecover(c *cli.Context) error {
 		return recoverAll(c, a, q)
 	}
 	var r client.RecoverReport
-	ask := func(ctx context.Context, _ string, q client.RecoverRequest) (client.RecoverReport, error) {
-		return a.Recover(ctx, q)
-	}
-	return command(c, ask, q.Volume, q, &r, func(w io.Writer) {
+	return clusterCommand(c, a.Recover, q, &r, func(w io.Writer) {
 		printRecovered(c, w, &r)
 		fmt.Fprintln(w, afterRecovery)
 	})
