@@ -53,10 +53,8 @@ func archiveDrill(c *cli.Context, a *client.Client) error {
 	if c.Bool("dry-run") {
 		return planDrill(c, &master, v)
 	}
-	stop := showProgress(c, &master, client.DrillName(v.UUID))
-	defer stop()
 	drill := func(ctx context.Context, volume string, q client.DrillRequest) (client.DrillReport, error) {
-		defer stop()
+		defer showProgress(c, &master, client.DrillName(v.UUID))()
 		return a.Drill(ctx, volume, q)
 	}
 	var r client.DrillReport

@@ -147,9 +147,8 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 			into += client.PartialSuffix
 		}
 	}
-	stop := showProgress(c, a, into)
-	defer stop()
 	fill := func(ctx context.Context, volume string, q client.FromArchiveRequest) (_ restoreReport, err error) {
+		defer showProgress(c, a, into)()
 		done := r.FromArchiveReport
 		if there || !q.DryRun {
 			if done, err = a.FromArchive(ctx, into, q); err != nil {
@@ -171,10 +170,7 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 		}
 		return restoreReport{done, append(notes, missingWrites(&done)...)}, err
 	}
-	err = command(c, fill, volume, q, &r, func(w io.Writer) {
-		stop()
-		printRestore(c, w, &r)
-	})
+	err = command(c, fill, volume, q, &r, func(w io.Writer) { printRestore(c, w, &r) })
 	if lost := (*client.NoAnswerError)(nil); !q.DryRun && errors.As(err, &lost) && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
 		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup restore: interrupted, and %s is not whole", volume),
 			Next: fmt.Sprintf("type the same command again, or give it up: blockrepl volume remove %s", into)}

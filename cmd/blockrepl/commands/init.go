@@ -53,10 +53,7 @@ func initVolume(c *cli.Context, a *client.Client) error {
 		return err
 	}
 	var r client.InitReport
-	stop := showProgress(c, a, c.Args().First())
-	defer stop()
-	return command(c, a.Init, c.Args().First(), q, &r, func(w io.Writer) {
-		stop()
+	return command(c, withProgress(c, a, a.Init), c.Args().First(), q, &r, func(w io.Writer) {
 		if r.Existed {
 			fmt.Fprintf(w, would(c, "%s was empty, and now holds %s\n", "%s is empty, and would hold %s\n"), r.Volume, q.From)
 			return

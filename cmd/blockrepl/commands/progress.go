@@ -20,6 +20,14 @@ const (
 	eraseLine     = "\r\x1b[K"
 )
 
+// withProgress returns ask, a method of a, with a line of progress.
+func withProgress[Request, Report any](c *cli.Context, a *client.Client, ask func(context.Context, string, Request) (Report, error)) func(context.Context, string, Request) (Report, error) {
+	return func(ctx context.Context, volume string, q Request) (Report, error) {
+		defer showProgress(c, a, volume)()
+		return ask(ctx, volume, q)
+	}
+}
+
 // showProgress shows the progress of the volume's long-running operation on one line of stderr, if that is a
 // terminal, until stop is called. stop is idempotent.
 func showProgress(c *cli.Context, a *client.Client, volume string) (stop func()) {

@@ -75,18 +75,10 @@ func verify(c *cli.Context) error {
 	}
 	volume := c.Args().First()
 	var r client.VerifyReport
-	if err := command(c, verifier(c, a), volume, q, &r, func(w io.Writer) { showScrub(w, &r, q) }); err != nil {
+	if err := command(c, withProgress(c, a, a.Verify), volume, q, &r, func(w io.Writer) { showScrub(w, &r, q) }); err != nil {
 		return err
 	}
 	return verifyFailure(&r, q)
-}
-
-// verifier returns Client.Verify with a line of progress.
-func verifier(c *cli.Context, a *client.Client) func(context.Context, string, client.VerifyRequest) (client.VerifyReport, error) {
-	return func(ctx context.Context, volume string, q client.VerifyRequest) (client.VerifyReport, error) {
-		defer showProgress(c, a, volume)()
-		return a.Verify(ctx, volume, q)
-	}
 }
 
 // verifyAll continues past a volume that fails. Damage outranks other failures in its exit status. --timeout applies to
@@ -105,7 +97,7 @@ func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) error {
 	for _, v := range cluster.ClusterVolumes {
 		one, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 		// On the slave of two copies, Repair would decide a tie for the master. That choice needs a volume's name.
-		r, err := verifier(c, a)(one, v.Name, client.VerifyRequest{DryRun: q.DryRun})
+		r, err := withProgress(c, a, a.Verify)(one, v.Name, client.VerifyRequest{DryRun: q.DryRun})
 		cancel()
 		if ctx.Err() != nil {
 			return cmp.Or(err, ctx.Err())

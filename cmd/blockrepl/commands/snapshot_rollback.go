@@ -78,10 +78,7 @@ func rollback(c *cli.Context, a *client.Client, volume, to string) error {
 		}
 	}
 	q.DryRun = false
-	stop := showProgress(c, a, volume)
-	defer stop()
-	err = command(c, a.Rollback, volume, q, &r, func(w io.Writer) {
-		stop()
+	err = command(c, withProgress(c, a, a.Rollback), volume, q, &r, func(w io.Writer) {
 		if !r.Done {
 			return
 		}
