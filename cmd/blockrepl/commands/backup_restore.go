@@ -63,7 +63,7 @@ EXIT STATUS:
 			noMajorityFlag(),
 			dryRunFlag(),
 		}, optionFlags(option.Any, restoreDefault)...)...)...), 7*24*time.Hour),
-		Action: restore,
+		Action: adminAction(anyArguments, restore),
 	}
 }
 
@@ -74,7 +74,7 @@ func restoreDefault(o *option.Option) string {
 	return o.Default
 }
 
-func restore(c *cli.Context) error {
+func restore(c *cli.Context, a *client.Client) error {
 	at, err := placeOf(c)
 	if err != nil {
 		return err
@@ -92,10 +92,6 @@ func restore(c *cli.Context) error {
 	if err == nil && !c.Bool("all") {
 		err = checkRestoredName(c)
 	}
-	if err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
 	if err != nil {
 		return err
 	}

@@ -24,26 +24,17 @@ EXAMPLES:
    blockrepl backup verify vol0 --read-data
 ` + backupExits,
 		Flags: withTimeout(adminFlags(placeFlags(&cli.BoolFlag{Name: "read-data", Usage: "read and check everything"})...), 24*time.Hour),
-		Action: func(c *cli.Context) error {
-			if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
-				return err
-			}
+		Action: queryAction(oneVolume, func(ctx context.Context, c *cli.Context, a *client.Client) error {
 			at, err := placeOf(c)
 			if err != nil {
 				return err
 			}
-			a, err := newAdmin(c)
-			if err != nil {
-				return err
-			}
-			ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
-			defer cancel()
 			r, err := a.VerifyArchive(ctx, at, c.Args().First(), c.Bool("read-data"))
 			if err != nil {
 				return err
 			}
 			return showArchiveCheck(c, &r)
-		},
+		}),
 	}
 }
 

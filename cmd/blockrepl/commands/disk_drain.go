@@ -27,7 +27,7 @@ EXAMPLES:
    blockrepl disk drain c/nvme2
 ` + moveExits,
 		Flags:  adminFlags(dryRunFlag(), noWaitFlag()),
-		Action: func(c *cli.Context) error { return drainDisk(c, false) },
+		Action: adminAction(exactly("SERVER/DISK"), drainDisk),
 	}
 }
 
@@ -45,23 +45,17 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error   3 refused, the message says why   6 the server does not answer`,
 		Flags:  adminFlags(dryRunFlag()),
-		Action: func(c *cli.Context) error { return drainDisk(c, true) },
+		Action: adminAction(exactly("SERVER/DISK"), drainDisk),
 	}
 }
 
-func drainDisk(c *cli.Context, undo bool) error {
-	if err := term.CheckArgs(c, 1, 1, "SERVER/DISK"); err != nil {
-		return err
-	}
+func drainDisk(c *cli.Context, a *client.Client) error {
+	undo := c.Command.Name == "undrain"
 	name := c.Args().First()
 	q := client.DiskDrainRequest{DryRun: c.Bool("dry-run"), Undo: undo}
 	q.Server, q.Disk, _ = strings.Cut(name, "/")
 	if q.Server == "" || q.Disk == "" {
 		return term.Usagef("%q: name the server and its disk, as in c/nvme2; see `blockrepl disk list`", name)
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
 	}
 	r, err := askOnce(c, a.DrainDisk, q)
 	switch {

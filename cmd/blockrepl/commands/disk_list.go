@@ -37,7 +37,7 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error   6 the server does not answer`,
 		Flags:  adminFlags(optionFlags(choosesServers, nil)...),
-		Action: diskList,
+		Action: queryAction(noArguments, diskList),
 	}
 }
 
@@ -58,22 +58,13 @@ type diskListing struct {
 	Offer    client.Offer     `json:"offer"`
 }
 
-func diskList(c *cli.Context) error {
-	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
-		return err
-	}
+func diskList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	values, err := readOptions(c, choosesServers)
 	if err != nil {
 		return err
 	}
 	var q client.CreateRequest
 	option.Fill(&q, values)
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
-	defer cancel()
 	st, err := a.ClusterStatus(ctx, "")
 	if err != nil {
 		return err

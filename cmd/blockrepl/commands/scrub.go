@@ -50,11 +50,11 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "accept", Usage: "the image on `SERVER` was changed on purpose, and replaces the others"},
 			dryRunFlag(),
 		), 24*time.Hour),
-		Action: verify,
+		Action: adminAction(anyArguments, verify),
 	}
 }
 
-func verify(c *cli.Context) error {
+func verify(c *cli.Context, a *client.Client) error {
 	least := 1
 	if c.Bool("all") {
 		least = 0
@@ -65,10 +65,6 @@ func verify(c *cli.Context) error {
 	q := client.VerifyRequest{Repair: c.Bool("repair"), From: c.String("winner"), Accept: c.String("accept"), DryRun: c.Bool("dry-run")}
 	if c.Bool("all") && q.From+q.Accept != "" {
 		return &term.Failure{Code: term.ExitUsage, Err: errors.New("volume scrub: --winner and --accept need the name of one volume, not --all")}
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
 	}
 	if c.Bool("all") {
 		return verifyAll(c, a, q)

@@ -50,12 +50,13 @@ EXAMPLES:
 			&cli.BoolFlag{Name: "external-files", Usage: "also read the files of this host that the image names, such as its backing file"},
 			&cli.StringFlag{Name: "size", Usage: "the volume's `SIZE`; a pipe must deliver exactly that much (default: that of SOURCE)"},
 		}, optionFlags(option.Any, nil), []cli.Flag{dryRunFlag(), ignoreSpaceFlag(), noMajorityFlag()})...),
-		Action: volumeImport,
+		Action: adminAction(exactly("SOURCE", "NAME"), volumeImport),
 	}
 }
 
-func volumeImport(c *cli.Context) error {
-	im, err := importOrder(c)
+func volumeImport(c *cli.Context, a *client.Client) error {
+	a.Passed = nil
+	im, err := importOrder(c, a)
 	if err != nil {
 		return err
 	}
@@ -80,11 +81,8 @@ func volumeImport(c *cli.Context) error {
 }
 
 // importOrder reads the command line, apart from the source.
-func importOrder(c *cli.Context) (*importer.Import, error) {
-	if err := term.CheckArgs(c, 2, 2, "SOURCE and NAME"); err != nil {
-		return nil, err
-	}
-	im := &importer.Import{Volume: c.Args().Get(1), Timeout: c.Duration("timeout")}
+func importOrder(c *cli.Context, a *client.Client) (*importer.Import, error) {
+	im := &importer.Import{Admin: a, Volume: c.Args().Get(1), Timeout: c.Duration("timeout")}
 	if !client.ValidName(im.Volume+client.PartialSuffix) || !client.ValidName(im.Volume) || strings.HasSuffix(im.Volume, client.PartialSuffix) {
 		return nil, term.Usagef("volume import: name %q: want 1 to %d letters, digits, dots, dashes and underscores that do not end in %s; SOURCE comes first, then NAME",
 			im.Volume, 64-len(client.PartialSuffix), client.PartialSuffix)
@@ -103,10 +101,7 @@ func importOrder(c *cli.Context) (*importer.Import, error) {
 	option.Fill(&im.Create, early)
 	im.Late, im.Create.DryRun = late.Set(), c.Bool("dry-run")
 	im.Create.IgnoreSpace, im.Create.NoMajority = c.Bool("ignore-space"), c.Bool("no-majority")
-	if im.Admin, err = newAdmin(c); err == nil {
-		im.Admin.Passed = nil
-	}
-	return im, err
+	return im, nil
 }
 
 // importProgress returns the function that shows the progress on stderr: on one line of a terminal, and otherwise as a

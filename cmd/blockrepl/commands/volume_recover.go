@@ -40,19 +40,15 @@ EXAMPLES:
 			&cli.BoolFlag{Name: "all", Usage: "recover all unreachable volumes that have an image"},
 			&cli.BoolFlag{Name: "accept-loss", Usage: "use a partial image, or give up a copy that has its journal"},
 			noMajorityFlag(), dryRunFlag()), recoverTimeout),
-		Action: volumeRecover,
+		Action: adminAction(anyArguments, volumeRecover),
 	}
 }
 
-func volumeRecover(c *cli.Context) error {
+func volumeRecover(c *cli.Context, a *client.Client) error {
 	if c.Bool("all") && (c.NArg() > 0 || c.IsSet("from")) {
 		return term.Usagef("volume recover: --all takes neither a VOLUME nor --from")
 	}
 	if err := term.CheckArgs(c, 1, 1, "VOLUME, or --all"); err != nil && !c.Bool("all") {
-		return err
-	}
-	a, err := newAdmin(c)
-	if err != nil {
 		return err
 	}
 	q := client.RecoverRequest{Volume: c.Args().First(), From: c.String("from"), NoMajority: c.Bool("no-majority"), AcceptLoss: c.Bool("accept-loss"), DryRun: c.Bool("dry-run")}
