@@ -48,13 +48,12 @@ func archiveDrill(c *cli.Context, a *client.Client) error {
 	}
 	a.UUID = v.UUID
 	a.Passed = nil // its notice would land in the progress line
-	master := *a
-	master.Server = v.Master
+	master := atServer(a, v.Master, v.UUID)
 	if c.Bool("dry-run") {
-		return planDrill(c, &master, v)
+		return planDrill(c, master, v)
 	}
 	drill := func(ctx context.Context, volume string, q client.DrillRequest) (client.DrillReport, error) {
-		defer showProgress(c, &master, client.DrillName(v.UUID))()
+		defer showProgress(c, master, client.DrillName(v.UUID))()
 		return a.Drill(ctx, volume, q)
 	}
 	var r client.DrillReport

@@ -92,10 +92,7 @@ func masterStatus(ctx context.Context, a *client.Client, volume string) (*client
 		cluster, _ := a.ClusterStatus(ctx, "") // it only improves the error
 		return nil, cmp.Or(cannotKnow(&cluster, volume), noVolume("the cluster", volume, names))
 	}
-	asked := a.Server
-	defer func() { a.Server = asked }()
-	a.Server = list.Volumes[i].Master
-	s, err := a.Status(ctx)
+	s, err := atServer(a, list.Volumes[i].Master, a.UUID).Status(ctx)
 	if err != nil {
 		return nil, err
 	}

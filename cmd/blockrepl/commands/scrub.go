@@ -82,9 +82,7 @@ func verify(c *cli.Context, a *client.Client) error {
 func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) error {
 	ctx, stop := interruptible(c)
 	defer stop()
-	listing, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
-	defer cancel()
-	cluster, err := a.ClusterStatus(listing, "")
+	cluster, err := askUntil(ctx, c, a.ClusterStatus, "")
 	if err != nil {
 		return err
 	}

@@ -93,9 +93,7 @@ func drainServer(c *cli.Context, a *client.Client) error {
 func removedOn(c *cli.Context, a *client.Client, server string) ([]client.KeptVolume, error) {
 	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 	defer cancel()
-	there := *a
-	there.Server = server
-	list, err := there.Volumes(ctx)
+	list, err := atServer(a, server, a.UUID).Volumes(ctx)
 	return list.RemovedOn(server), err
 }
 

@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -99,9 +98,7 @@ func warnUnhealable(c *cli.Context, a *client.Client, r *client.SetReport) {
 	if r.Placement == nil || len(r.Placement.Tags) == 0 && r.Placement.Apart == "" {
 		return
 	}
-	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
-	defer cancel()
-	st, _ := a.ClusterStatus(ctx, "") // the options are set, and `status` repeats the warning
+	st, _ := askOnce(c, a.ClusterStatus, "") // the options are set, and `status` repeats the warning
 	v := st.ClusterVolume(r.Volume)
 	if v == nil {
 		return
