@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"strconv"
-	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -61,12 +60,8 @@ func UncountedText(list []client.Uncounted) string {
 		return ""
 	}
 	var parts []string
-	for _, u := range list[:min(len(list), namesMax)] {
+	for _, u := range list {
 		parts = append(parts, fmt.Sprintf("%s (%s)", u.Name, u.Reason))
 	}
-	text := "not counted: " + strings.Join(parts, ", ")
-	if more := len(list) - namesMax; more > 0 {
-		text += fmt.Sprintf(" and %d more", more)
-	}
-	return text
+	return "not counted: " + units.Some(parts, namesMax)
 }

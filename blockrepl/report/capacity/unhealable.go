@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 )
@@ -100,9 +101,5 @@ func inUse(tags []string) string {
 // UnhealableText words an entry of Unhealable.
 func UnhealableText(u *client.Unhealable) string {
 	const shown = 3
-	names := strings.Join(u.Volumes[:min(shown, len(u.Volumes))], ", ")
-	if more := len(u.Volumes) - shown; more > 0 {
-		names += fmt.Sprintf(" and %d more", more)
-	}
-	return "a lost copy of " + names + " may not be replaceable: " + u.Reason
+	return "a lost copy of " + units.Some(u.Volumes, shown) + " may not be replaceable: " + u.Reason
 }
