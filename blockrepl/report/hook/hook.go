@@ -54,7 +54,6 @@ type Runner struct {
 	clock *clock.Clock
 	lines loglimit.Lines // limits failure logs
 	wake  chan struct{}  // capacity 1
-	ends  chan struct{}  // closed by Close; queued events still run
 	done  chan struct{}
 	kill  context.CancelFunc
 
@@ -63,13 +62,13 @@ type Runner struct {
 	delayed delayed
 	queue   []client.StateChange     // due
 	out     map[client.EventKind]int // events dropped since the last warning
-	ended   bool
+	ended   bool                     // set by Close; queued events still run
 }
 
 // New makes a Runner that runs nothing yet.
 func New(log *slog.Logger) *Runner {
 	ctx, kill := context.WithCancel(context.Background())
-	r := &Runner{log: log, clock: clock.New(), wake: make(chan struct{}, 1), ends: make(chan struct{}), done: make(chan struct{}), kill: kill,
+	r := &Runner{log: log, clock: clock.New(), wake: make(chan struct{}, 1), done: make(chan struct{}), kill: kill,
 		out: map[client.EventKind]int{}, delayed: delayed{events: client.Gathering{Gap: delayMost}}}
 	go func() {
 		defer close(r.done)
@@ -105,11 +104,9 @@ func (r *Runner) Enqueue(e client.StateChange) {
 // Close runs the queued events until ctx ends, then kills the program.
 func (r *Runner) Close(ctx context.Context) {
 	r.mu.Lock()
-	if !r.ended {
-		r.ended = true
-		close(r.ends)
-	}
+	r.ended = true
 	r.mu.Unlock()
+	clock.Signal(r.wake)
 	select {
 	case <-r.done:
 	case <-ctx.Done():
@@ -131,7 +128,6 @@ func (r *Runner) run(ctx context.Context) {
 		select {
 		case <-r.wake:
 		case <-due:
-		case <-r.ends:
 		}
 	}
 }
