@@ -58,6 +58,7 @@ type Log struct {
 	wake  chan struct{} // capacity 1
 	quit  chan struct{}
 	done  chan struct{}
+	end   sync.Once
 
 	mu      sync.Mutex // never held during I/O
 	kept    []*entry   // oldest first. Invariant: the IDs of the events ascend
@@ -66,7 +67,6 @@ type Log struct {
 	last    int64      // the newest ID
 	opened  int64      // the newest ID at the start
 	written int64      // the newest ID in the file
-	ended   bool
 }
 
 // entry is an event or a note.
@@ -297,18 +297,12 @@ func (l *Log) write() error {
 
 // Close writes the remaining events. It waits at most closeWait for a hung disk.
 func (l *Log) Close() {
-	l.mu.Lock()
-	ended := l.ended
-	l.ended = true
-	l.mu.Unlock()
-	if !ended {
+	l.end.Do(func() {
 		l.addSuppressed(true)
 		close(l.quit)
-	}
-	t := time.NewTimer(closeWait)
-	defer t.Stop()
+	})
 	select {
 	case <-l.done:
-	case <-t.C:
+	case <-time.After(closeWait):
 	}
 }
