@@ -58,6 +58,7 @@ func serverList(ctx context.Context, c *cli.Context, a *client.Client) error {
 		return term.PrintJSON(c.App.Writer, map[string]any{"servers": list, "capacity": st.Capacity})
 	}
 	printServers(c.App.Writer, list)
+	printTroubles(c.App.Writer, st.Servers)
 	if space := st.Capacity; space != nil {
 		fmt.Fprintln(c.App.Writer, strings.Join(append(capacitySummary(space), warningTexts(space.Warnings, warningsShown)...), "\n"))
 	}
@@ -96,13 +97,9 @@ func printServers(w io.Writer, list []serverLine) {
 			spaceCells(&s.ServerStatus)...)...)
 	}
 	t.Flush()
-	servers := make([]client.ServerStatus, len(list))
-	for i := range list {
-		s := &list[i]
-		servers[i] = s.ServerStatus
+	for _, s := range list {
 		if len(s.Keeps) > 0 && (s.Draining || s.Copies == 0) { // it would seem empty
 			fmt.Fprintf(w, "%s keeps %s\n", s.Server, removedText(s.Keeps))
 		}
 	}
-	printTroubles(w, servers)
 }

@@ -164,23 +164,15 @@ func (s *statusResponse) exit() error {
 			states = append(states, s.Volumes[i].State)
 		}
 	}
-	code := term.ExitOK
-	if late, superseded := s.standbyTrouble(); (s.archiveLate() || late != "") && !s.ignoreArchive || superseded || s.certificatesFail() {
-		code = term.ExitUnhealthy
+	ill := slices.ContainsFunc(states, func(state client.VolumeState) bool { return state != client.StateHealthy })
+	late, superseded := s.standbyTrouble()
+	switch {
+	case slices.Contains(states, client.StateSplitBrain):
+		return term.QuietExit(term.ExitSplitBrain)
+	case ill, superseded, s.certificatesFail(), (s.archiveLate() || late != "") && !s.ignoreArchive:
+		return term.QuietExit(term.ExitUnhealthy)
 	}
-	for _, state := range states {
-		switch state {
-		case client.StateHealthy:
-		case client.StateSplitBrain:
-			return term.QuietExit(term.ExitSplitBrain)
-		default:
-			code = term.ExitUnhealthy
-		}
-	}
-	if code == term.ExitOK {
-		return nil
-	}
-	return term.QuietExit(code)
+	return nil
 }
 
 // archiveLate reports whether the archive of a displayed volume needs attention.

@@ -110,11 +110,8 @@ func (w *watch) print(at time.Time) error {
 	return term.PrintLines(out, lines)
 }
 
-// draw redraws the screen.
+// draw redraws the screen, which must be open.
 func (w *watch) draw() {
-	if w.screen == nil {
-		return
-	}
 	width, height := term.Size(w.c.App.Writer)
 	p := &page{width: width, colour: term.UseColour(w.c.App.Writer), rates: w.rates}
 	lines := []string{p.paint(w.at.Format(time.TimeOnly)+"  Ctrl-C ends this", term.Dim)}
