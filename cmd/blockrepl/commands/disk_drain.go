@@ -2,6 +2,7 @@ package commands
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
@@ -93,13 +94,8 @@ func drainedText(q client.DiskDrainRequest, r *client.MoveReport) string {
 	return fmt.Sprintf("%s holds nothing, and can be pulled\nnext: replace it, or %s", name, pod.Reload("remove its [[disk]] table"))
 }
 
-func restorableOf(kept []client.KeptVolume) (list []client.KeptVolume) {
-	for _, k := range kept {
-		if !k.Copy {
-			list = append(list, k)
-		}
-	}
-	return list
+func restorableOf(kept []client.KeptVolume) []client.KeptVolume {
+	return slices.DeleteFunc(slices.Clone(kept), func(k client.KeptVolume) bool { return k.Copy })
 }
 
 // keptText describes the removed volumes and former copies on a disk.

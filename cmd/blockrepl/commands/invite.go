@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -75,10 +76,7 @@ type inviteReport struct {
 func invite(ctx context.Context, c *cli.Context, a *client.Client) error {
 	id := c.Args().First()
 	_, err := record.ParseServerID(id)
-	if err == nil {
-		err = checkNewServer(id)
-	}
-	if err != nil {
+	if err := cmp.Or(err, checkNewServer(id)); err != nil {
 		return term.Usagef("server invite: %w", err)
 	}
 	addr, err := config.RemoteAddr(c.Args().Get(1))

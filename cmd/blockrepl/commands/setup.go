@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -158,16 +159,15 @@ func checkSetupHosts(text string) error {
 
 // checkHosts validates and normalizes addresses. The first must belong to this host.
 func checkHosts(hosts []string) error {
-	seen := map[string]bool{}
 	for i, text := range hosts {
 		h, err := plainHost(text)
 		if err != nil {
 			return err
 		}
-		if seen[h] {
+		if slices.Contains(hosts[:i], h) {
 			return fmt.Errorf("%s is named twice", h)
 		}
-		hosts[i], seen[h] = h, true
+		hosts[i] = h
 	}
 	ln, err := net.Listen("tcp", net.JoinHostPort(hosts[0], "0"))
 	if errors.Is(err, unix.EADDRNOTAVAIL) {
@@ -185,10 +185,7 @@ func checkHosts(hosts []string) error {
 
 func checkSetupSize(text string) error {
 	size, err := config.ParseSize(text)
-	if err == nil {
-		err = size.CheckVolume()
-	}
-	return err
+	return cmp.Or(err, size.CheckVolume())
 }
 
 // underSystemd makes the same check as sd_booted(3).

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -138,6 +139,7 @@ func (p *plan) config(self planHost) (string, error) {
 	s := serverPlan{plan: p, Self: self, OnDegraded: "suspend", Meaning: "writes wait", Shared: config.Shared{Mode: "allow", CA: config.SharedCA}}
 	var copies []string
 	for _, h := range p.Hosts {
+		s.Servers = append(s.Servers, config.Server{ID: h.ID, Addr: client.Addr(h.At(client.PeersPort)), Door: h.Door})
 		if !h.Door {
 			copies = append(copies, strconv.Quote(h.ID))
 		}
@@ -147,9 +149,6 @@ func (p *plan) config(self planHost) (string, error) {
 	}
 	if len(copies) > 2 {
 		s.OnDegraded, s.Meaning = "majority", "the others continue"
-	}
-	for _, h := range p.Hosts {
-		s.Servers = append(s.Servers, config.Server{ID: h.ID, Addr: client.Addr(h.At(client.PeersPort)), Door: h.Door})
 	}
 	return s.text()
 }
@@ -186,10 +185,8 @@ func (p *plan) write(w io.Writer, dryRun bool) error {
 		}
 	}
 	config := filepath.Join(p.Dir, "blockrepl.toml")
-	for _, path := range []string{config, filepath.Join(p.Dir, "pki"), p.certs()} {
-		if err := absent(path); err != nil {
-			return err
-		}
+	if err := cmp.Or(absent(config), absent(filepath.Join(p.Dir, "pki")), absent(p.certs())); err != nil {
+		return err
 	}
 	if dryRun {
 		_, err := fmt.Fprintf(w, "would write the keys of %s below %s, and this %s:\n\n%s", term.Count(uint64(len(p.Hosts)), "server"), p.certs(), config, texts[0])
@@ -337,12 +334,9 @@ func setupFrom(w io.Writer, path, dir string, dryRun bool) error {
 	} else if text, err = withKeysIn(dir, text, cfg); err != nil {
 		return err
 	}
-	pki := filepath.Join(dir, "pki")
 	configFile := filepath.Join(dir, "blockrepl.toml")
-	for _, path := range []string{configFile, pki} {
-		if err := absent(path); err != nil {
-			return err
-		}
+	if err := cmp.Or(absent(configFile), absent(filepath.Join(dir, "pki"))); err != nil {
+		return err
 	}
 	if dryRun {
 		_, err := fmt.Fprintf(w, "would write %s and the keys beside it: server %s of cluster %s\n", configFile, cfg.ID, cfg.Cluster)
