@@ -3,6 +3,7 @@ package commands
 import (
 	"context"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
@@ -39,11 +40,7 @@ EXAMPLES:
 }
 
 func showArchiveCheck(c *cli.Context, r *client.ArchiveCheck) error {
-	if c.Bool("json") {
-		if err := term.PrintJSON(c.App.Writer, r); err != nil {
-			return err
-		}
-	} else {
+	err := output(c, r, func(w io.Writer) {
 		read := ""
 		if r.Snapshots > 0 {
 			read = ", " + term.Count(uint64(r.Snapshots), "snapshot")
@@ -51,13 +48,13 @@ func showArchiveCheck(c *cli.Context, r *client.ArchiveCheck) error {
 		if r.ReadBytes > 0 {
 			read += fmt.Sprintf("; %s were read", units.Bytes(r.ReadBytes))
 		}
-		fmt.Fprintf(c.App.Writer, "%s: %s, %s, %s%s\n", r.Volume, term.Count(uint64(r.Bases), "base"), term.Count(uint64(r.Chunks), "chunk"), term.Count(uint64(r.Records), "object")+" of records", read)
+		fmt.Fprintf(w, "%s: %s, %s, %s%s\n", r.Volume, term.Count(uint64(r.Bases), "base"), term.Count(uint64(r.Chunks), "chunk"), term.Count(uint64(r.Records), "object")+" of records", read)
 		for _, d := range r.Damage {
-			fmt.Fprintln(c.App.Writer, "  ! "+d)
+			fmt.Fprintln(w, "  ! "+d)
 		}
-	}
-	if len(r.Damage) == 0 {
-		return nil
+	})
+	if err != nil || len(r.Damage) == 0 {
+		return err
 	}
 	if r.Bases == 0 {
 		return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("the archive has no base of %s", r.Volume), Next: "if the volume exists, its servers make one; wait for it: blockrepl backup wait " + r.Volume}
