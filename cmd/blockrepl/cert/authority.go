@@ -219,7 +219,7 @@ func (r *Request) filePrefix() string {
 	return client.HolderClient
 }
 
-// ServerRequest returns the request for a server that is reached at host.
-func ServerRequest(id, host string) Request {
-	return Request{Role: client.HolderServer, Name: id, Hosts: []string{id, "localhost", "127.0.0.1", "::1", host}}
+// ServerRequest returns the request for a server that is reached at hosts. Peers verify the id.
+func ServerRequest(id string, hosts ...string) Request {
+	return Request{Role: client.HolderServer, Name: id, Hosts: append([]string{id, "localhost", "127.0.0.1", "::1"}, hosts...)}
 }

@@ -173,7 +173,8 @@ func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err 
 		if _, err := record.ParseServerID(id); err != nil {
 			return "", nil, term.Usagef("cert create: --for-server %q: %w", s, err)
 		}
-		r := cert.Request{Dir: "server-" + id, Role: client.HolderServer, Name: id, Hosts: []string{id, "localhost", "127.0.0.1", "::1"}, Listed: i >= typed} // peers verify the id
+		r := cert.ServerRequest(id)
+		r.Dir, r.Listed = "server-"+id, i >= typed
 		for _, h := range strings.Split(hosts, ",") {
 			if h == "" {
 				continue
@@ -222,15 +223,14 @@ func showCerts(w io.Writer, dir string, ca *cert.Authority, requests []cert.Requ
 	}
 	for _, r := range requests {
 		path := filepath.Join(dir, r.Dir)
-		if r.Role == client.HolderServer {
+		switch r.Role {
+		case client.HolderServer:
 			fmt.Fprintf(w, "made %s; on server %s:\n   blockrepl serve --config FILE --nbd-tls require --nbd-tls-certificates DIR --peer-tls-certificates DIR\n", path, r.Name)
-			continue
-		}
-		if r.Role != client.HolderClient {
+		case client.HolderClient:
+			fmt.Fprintf(w, "made %s; on the client:\n   nbdinfo 'nbds://HOST/VOLUME?tls-certificates=%s'\n", path, path)
+		default:
 			fmt.Fprintf(w, "made %s; on the workstation:\n   blockrepl status --host HOST --certificates %s\n", path, path)
-			continue
 		}
-		fmt.Fprintf(w, "made %s; on the client:\n   nbdinfo 'nbds://HOST/VOLUME?tls-certificates=%s'\n", path, path)
 	}
 }
 
