@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -82,7 +82,7 @@ func (l *Volumes) usable(e *datadir.Entry) []record.ServerID {
 
 // awaitUse waits until clients can write to a new volume.
 func (l *Volumes) awaitUse(ctx context.Context, name string) error {
-	for wait := usePoll; ; wait = min(wait*5/4, time.Second) {
+	for wait := usePoll; ; wait = backoff.Between(usePoll, usePollMax).Next(wait) {
 		v := l.Server.Volume(name)
 		if v == nil {
 			return fmt.Errorf("volume %s could not be created within %v, and is removed again; the servers' logs say why", name, BirthTimeout)

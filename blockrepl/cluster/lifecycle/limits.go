@@ -12,9 +12,10 @@ const (
 	// is the initial polling interval, which then grows.
 	BirthTimeout = 30 * time.Second
 	creationPoll = 10 * time.Millisecond
-	// usePoll is the initial polling interval while a client waits for a new volume. It grows slowly, to add
-	// little to the roughly 20 ms that a creation takes.
-	usePoll = 2 * time.Millisecond
+	// usePoll is the initial polling interval while a client waits for a new volume. It grows only to usePollMax, to
+	// add little to the roughly 20 ms that a creation takes.
+	usePoll    = 2 * time.Millisecond
+	usePollMax = 8 * time.Millisecond
 	// formerKept is how long a server that the operator has removed from a volume keeps running its copy.
 	formerKept = 10 * time.Minute
 	// masterHeadStart is how long Identify waits for a master before it also asks the cluster.
