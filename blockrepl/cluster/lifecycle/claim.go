@@ -114,6 +114,22 @@ func (l *Volumes) agree(ctx context.Context, d directory.Volume, force bool) err
 	return errors.Join(explainTaken(err), l.Directory.Put(d.Entry()))
 }
 
+// takeName claims the name in d, has a majority store d, and makes the members apply it. change is the word for the
+// command in an error.
+func (l *Volumes) takeName(ctx context.Context, change string, c directory.Claim, d directory.Volume, force bool) error {
+	release, err := l.claim(ctx, c, force)
+	if err != nil {
+		return err
+	}
+	ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
+	if err := l.agree(ctx, d, force); err != nil {
+		release()
+		return err
+	}
+	_, err = l.spread(ctx, d.ID)
+	return unfinished(change, err)
+}
+
 // reverted returns the naming that undoes a rename, a restore or a creation. Only a rename leaves an old name.
 func reverted(n directory.Naming) directory.Naming {
 	n.Change++

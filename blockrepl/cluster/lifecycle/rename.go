@@ -79,21 +79,12 @@ func (l *Volumes) rename(ctx context.Context, q order) error {
 	if err := l.mayRename(ctx, &d, &at, &q); err != nil {
 		return err
 	}
-	release, err := l.claim(ctx, directory.Claim{Name: q.To, Volume: id}, q.Force)
-	if err != nil {
-		return err
-	}
 	d.Also = append(slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return name == q.To }), d.Name)
 	d.Change, d.Name, d.Table = d.Change+1, q.To, cmp.Or(d.Table, d.Name)
-	ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
-	if err := l.agree(ctx, d, q.Force); err != nil {
-		release()
+	if err := l.takeName(ctx, "rename", directory.Claim{Name: q.To, Volume: id}, d, q.Force); err != nil {
 		return err
 	}
-	if _, err := l.spread(ctx, id); err != nil {
-		return unfinished("rename", err)
-	}
-	if err := l.freeNames(ctx, id, new(oldNameUsers)); err != nil {
+	if err := l.freeNames(context.WithoutCancel(ctx), id, new(oldNameUsers)); err != nil {
 		l.Logger.Info("the old name of a volume is not free yet", "volume", q.To, "reason", err)
 	}
 	return nil

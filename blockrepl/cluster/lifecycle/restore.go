@@ -91,18 +91,8 @@ func (l *Volumes) restore(ctx context.Context, e *datadir.Entry, force bool) err
 		}
 	}
 	members := slices.DeleteFunc(d.MemberIDs(), l.isRetired) // healing replaces those
-	release, err := l.claim(ctx, directory.Claim{Name: e.Name, Volume: e.UUID, Restore: true, Members: members}, force)
-	if err != nil {
-		return err
-	}
 	d.Naming = directory.Naming{Change: d.Change + 1, Name: e.Name, State: directory.Living}
-	ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
-	if err := l.agree(ctx, d, force); err != nil {
-		release()
-		return err
-	}
-	_, err = l.spread(ctx, e.UUID)
-	return unfinished("restore", err)
+	return l.takeName(ctx, "restore", directory.Claim{Name: e.Name, Volume: e.UUID, Restore: true, Members: members}, d, force)
 }
 
 // errFormerCopy refuses to restore a copy that is no member of its volume: it could never lead.
