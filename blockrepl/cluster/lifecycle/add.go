@@ -216,18 +216,17 @@ func (l *Volumes) settle(ctx context.Context, e *datadir.Entry, late bool) (sett
 	case !life.Unborn || !l.orphaned(ctx, e, life.Blank):
 		return false, nil
 	}
-	gone, err := l.undoCreate(e, func(life volume.Life) bool { return life.Unborn })
+	gone, err := l.undoCreate(e)
 	if gone && err == nil {
 		l.Logger.Warn("the new volume could not be created, and is removed again", "volume", e.Name, "uuid", e.UUID.String())
 	}
 	return gone, err
 }
 
-// undoCreate stops a new volume and removes it if may accepts its final state. Otherwise it restarts the
-// volume.
-func (l *Volumes) undoCreate(e *datadir.Entry, may func(volume.Life) bool) (gone bool, err error) {
+// undoCreate stops a new volume and removes it if it is still unborn. Otherwise it restarts the volume.
+func (l *Volumes) undoCreate(e *datadir.Entry) (gone bool, err error) {
 	ran := l.Server.End(e.UUID, func(life volume.Life) {
-		gone = may(life)
+		gone = life.Unborn
 		if gone {
 			err = l.purge(e)
 		}

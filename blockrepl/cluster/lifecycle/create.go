@@ -10,7 +10,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -125,6 +124,6 @@ func (l *Volumes) withdraw(ctx context.Context, e *datadir.Entry) (born bool, er
 	if life, err := v.Life(ctx); err == nil && !life.Unborn {
 		return true, nil // undoCreate would find the same, but only after stopping the volume's master
 	}
-	gone, err := l.undoCreate(&own, func(life volume.Life) bool { return life.Unborn })
+	gone, err := l.undoCreate(&own)
 	return !gone, err
 }

@@ -177,10 +177,7 @@ func (l *Volumes) awaitBirth(ctx context.Context, q founding) error {
 
 func (l *Volumes) answerHas(ctx context.Context, q subject) (having, error) {
 	err := l.keepBlank(ctx, q.Entry.UUID)
-	own, ok := l.Entry(q.Entry.UUID)
-	if v := l.Server.ByID(q.Entry.UUID); !ok && v != nil { // a table made it
-		own, ok = v.Entry(), true
-	}
+	own, ok := l.own(q.Entry.UUID)
 	return having{ok && !own.IsRemoved(), &own}, err
 }
 

@@ -94,7 +94,7 @@ func (l *Volumes) rename(ctx context.Context, q order) error {
 // living, and it would stay so after its members have withdrawn it.
 func (l *Volumes) mayBeUndone(ctx context.Context, id record.VolumeID) bool {
 	own, _ := l.Entry(id)
-	if d, listed := l.listing(id); listed && d.State != directory.New || !listed && own.State != datadir.EntryNew {
+	if l.isListed(id) || own.State != datadir.EntryNew {
 		return false
 	}
 	v := l.Server.ByID(id)

@@ -134,7 +134,7 @@ func (l *Volumes) findLive(ctx context.Context, e *datadir.Entry) (name string, 
 func (l *Volumes) restoreHere(e *datadir.Entry) error {
 	l.Server.GiveWay(e.Name) // drop a volume that a table has only begun to create
 	if err := l.Free(e.Name, record.VolumeID{}); err != nil {
-		return fmt.Errorf("%w; to have both, first type `blockrepl volume rename %s NAME`", err, e.Name)
+		return adviseRename(err, e.Name)
 	}
 	aside := e.Aside(e.Path(l.Data))
 	image, path, err := l.placeOfRestored(*e)
