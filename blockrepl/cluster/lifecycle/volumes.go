@@ -139,7 +139,6 @@ type Volumes struct {
 
 	mu      sync.Mutex // guards the fields below; never held while blocking
 	entries map[record.VolumeID]datadir.Entry
-	damaged map[string]error           // by the name found in the journal
 	lost    map[record.VolumeID]Lost   // volumes with a damaged entry
 	busy    map[string]chan struct{}   // names locked by a command; closed on release
 	young   map[record.VolumeID]bool   // new volumes that may not have reached the peers yet
@@ -159,7 +158,7 @@ func (l *Volumes) setYoung(id record.VolumeID, young bool) {
 
 // New returns the Volumes for a server's catalog entries.
 func New(o Options, entries []datadir.Entry) *Volumes {
-	l := &Volumes{Options: o, entries: map[record.VolumeID]datadir.Entry{}, damaged: map[string]error{}, lost: map[record.VolumeID]Lost{},
+	l := &Volumes{Options: o, entries: map[record.VolumeID]datadir.Entry{}, lost: map[record.VolumeID]Lost{},
 		busy: map[string]chan struct{}{}, young: map[record.VolumeID]bool{},
 		refused: map[record.VolumeID]string{}, invited: map[record.VolumeID]time.Time{}}
 	for _, e := range entries {
@@ -190,12 +189,12 @@ func (l *Volumes) Start() {
 func (l *Volumes) Lose(id record.VolumeID, name string, why error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.damaged[name], l.lost[id] = why, Lost{name, why}
+	l.lost[id] = Lost{name, why}
 }
 
 // Lost is a volume whose entry is damaged.
 type Lost struct {
-	Name string
+	Name string // as found in the journal
 	Err  error
 }
 
@@ -226,9 +225,9 @@ func (l *Volumes) lockNames(ctx context.Context, names ...string) (done func(), 
 		}
 	}
 	defer l.mu.Unlock()
-	for _, name := range names {
-		if err := l.damaged[name]; err != nil {
-			return nil, err
+	for _, lost := range l.lost {
+		if slices.Contains(names, lost.Name) {
+			return nil, lost.Err
 		}
 	}
 	end := make(chan struct{})
