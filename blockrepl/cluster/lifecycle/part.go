@@ -159,11 +159,11 @@ func (l *Volumes) check(ctx context.Context, q founding) error {
 	if l.Server.Volume(e.Name) != nil {
 		l.catchUp(ctx, e.Name)
 	}
-	_, err := l.Server.FreeSpace(e)
+	err := l.Server.CheckSpace(e)
 	if q.Force {
 		err = nil
 	}
-	err = cmp.Or(l.Server.AdmitNew(ctx, e), err)
+	err = cmp.Or(l.Server.AdmitNew(e), err)
 	return cmp.Or(l.mayAdd(e, false), err)
 }
 

@@ -51,10 +51,10 @@ type Server interface {
 	// data directory was lost. MayAdd sets e's image to the one that a local table names, or to another name
 	// if an empty image occupies the default.
 	MayAdd(e *datadir.Entry, again bool) error
-	// FreeSpace returns the free bytes on the image's file system, and an error if they are too few.
-	FreeSpace(e *datadir.Entry) (int64, error)
+	// CheckSpace returns an error if the image's disk has too little free space.
+	CheckSpace(e *datadir.Entry) error
 	// AdmitNew returns an error if a new volume would pass a limit that no flag overrides.
-	AdmitNew(context.Context, *datadir.Entry) error
+	AdmitNew(*datadir.Entry) error
 	// MayDiscard returns an error while a volume may need this server's former copy. early means that the copy's time
 	// is not up.
 	MayDiscard(ctx context.Context, id record.VolumeID, early bool) error

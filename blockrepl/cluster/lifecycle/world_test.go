@@ -343,9 +343,9 @@ func (r *run) MayAdd(e *datadir.Entry, _ bool) error {
 	return nil
 }
 
-func (r *run) FreeSpace(*datadir.Entry) (int64, error) { return 0, nil }
-func (r *run) ImageOf(string) string                   { return "" } // all have entries
-func (r *run) TryImage(*datadir.Entry, bool) error     { return nil }
+func (r *run) CheckSpace(*datadir.Entry) error     { return nil }
+func (r *run) ImageOf(string) string               { return "" } // all have entries
+func (r *run) TryImage(*datadir.Entry, bool) error { return nil }
 
 func (r *run) StartVolume(e *datadir.Entry) error {
 	return r.op(func() error {
@@ -526,7 +526,7 @@ func (v *fakeVolume) StatusSoon(context.Context) (replica.Status, error) {
 }
 
 func (*run) HasHeadStart(record.VolumeID) bool                       { return false }
-func (*run) AdmitNew(context.Context, *datadir.Entry) error          { return nil }
+func (*run) AdmitNew(*datadir.Entry) error                           { return nil }
 func (*run) MayDiscard(context.Context, record.VolumeID, bool) error { return nil }
 
 func rename(ctx context.Context, l *Volumes, name, to string) error {

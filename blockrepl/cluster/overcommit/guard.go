@@ -110,7 +110,7 @@ func (g *Guard) take(key string, p *Promise) verdict {
 }
 
 // Check returns an *Error if this server would refuse the promise.
-func (g *Guard) Check(_ context.Context, p Promise) error {
+func (g *Guard) Check(p Promise) error {
 	if a := g.try(&p); a.Refusal != "" {
 		return &Error{a.Refusal}
 	}

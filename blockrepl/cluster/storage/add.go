@@ -108,76 +108,76 @@ func (s *Storage) GiveWay(name string) {
 }
 
 // checkDisk returns an error if no disk or thin pool can take the image of a new member at path.
-func (s *Storage) checkDisk(e *datadir.Entry, path string) (err error) {
+func (s *Storage) checkDisk(e *datadir.Entry, path string) error {
 	switch {
 	case slices.Contains(e.Witnesses, s.host.ID):
 	case s.host.NeedsDisk(path):
-		_, err = s.diskSpace(e, 0)
+		return s.checkDiskSpace(e, 0)
 	case !s.host.Pool.IsZero() && s.host.LVM.Manages(path):
-		err = s.host.LVM.CheckPool()
+		return s.host.LVM.CheckPool()
 	}
-	return err
+	return nil
 }
 
-// FreeSpace returns the free space for an image. Devices are checked later, when they are opened.
-func (s *Storage) FreeSpace(e *datadir.Entry) (free int64, err error) {
+// CheckSpace returns an error if the free space is too small for an image. Devices are checked later, when they are
+// opened.
+func (s *Storage) CheckSpace(e *datadir.Entry) error {
 	path := e.Path(s.host.DataDir)
-	if free, err = s.host.Files.Free(filepath.Dir(path)); err != nil {
-		free = 0 // assume the worst
-	}
 	if disks.IsDevice(path) || slices.Contains(e.Witnesses, s.host.ID) {
-		return free, nil
+		return nil
 	}
 	need, err := s.needsSpace(e, path)
 	if err != nil {
-		return free, err
+		return err
 	}
 	if s.host.NeedsDisk(path) || s.host.Disks.Linked(path) {
-		return s.diskSpace(e, need)
+		return s.checkDiskSpace(e, need)
 	}
 	var booked int64
 	if filepath.Dir(path) == s.host.ImageDir() {
 		booked = s.host.Book.Sheet(e.UUID).Coming(disks.Data)
 	}
 	if s.host.LVM.Manages(path) && !s.host.Pool.IsZero() {
-		return s.poolSpace(need, booked)
+		return s.checkPoolSpace(need, booked)
 	}
-	free = max(0, free-booked)
 	if err := image.CheckFileSize(path, e.Size); err != nil {
-		return free, lifecycle.Errorf("server %s: %w", s.host.ID, err)
+		return lifecycle.Errorf("server %s: %w", s.host.ID, err)
 	}
-	if missing := min(need, image.SpaceNeedOf(path, e.Size).Left) - free; missing > 0 {
-		return free, lifecycle.Errorf("server %s: the file system of image %s lacks %d MiB to take all of it; add --ignore-space if it will have space", s.host.ID, path, missing>>20+1)
+	free, err := s.host.Files.Free(filepath.Dir(path))
+	if err != nil {
+		free = 0 // assume the worst
 	}
-	return free, nil
+	return s.checkFits("the file system of image "+path, min(need, image.SpaceNeedOf(path, e.Size).Left), free-booked)
 }
 
-// diskSpace is poolSpace for a server with several disks.
-func (s *Storage) diskSpace(e *datadir.Entry, need int64) (free int64, err error) {
+// checkDiskSpace is checkPoolSpace for a server with several disks.
+func (s *Storage) checkDiskSpace(e *datadir.Entry, need int64) error {
 	d, err := s.host.Book.Sheet(e.UUID).Take(s.host.ClaimOf(e.UUID, e.Size, e.Placement.Tags, e.Template.Source))
 	if err != nil {
-		return 0, lifecycle.Errorf("server %s: %w", s.host.ID, err)
+		return lifecycle.Errorf("server %s: %w", s.host.ID, err)
 	}
 	now, _ := s.host.Disks.Get(d.Name)
-	free = max(0, now.FreeBytes-d.ComingBytes)
-	if free < need {
-		err = lifecycle.Errorf("server %s: disk %s lacks %d MiB to take all of it; add --ignore-space if it will have space", s.host.ID, d.Name, (need-free)>>20+1)
-	}
-	return free, err
+	return s.checkFits("disk "+d.Name, need, now.FreeBytes-d.ComingBytes)
 }
 
-// poolSpace returns the free bytes of the pool for new images, less those that are booked, and an error if they are
-// fewer than size.
-func (s *Storage) poolSpace(size, booked int64) (free int64, err error) {
+// checkPoolSpace returns an error if the pool for new images lacks the needed bytes beside those that are booked.
+func (s *Storage) checkPoolSpace(need, booked int64) error {
 	if err := s.host.LVM.Activate(); err != nil {
-		return 0, lifecycle.Errorf("server %s: %w", s.host.ID, err)
+		return lifecycle.Errorf("server %s: %w", s.host.ID, err)
 	}
-	free, _, err = s.host.LVM.Space(s.host.Pool)
-	free = max(0, free-booked)
-	if err == nil && free < size {
-		err = lifecycle.Errorf("server %s: thin pool %s lacks %d MiB to take all of it; add --ignore-space if it will have space", s.host.ID, s.host.Pool, (size-free)>>20+1)
+	free, _, err := s.host.LVM.Space(s.host.Pool)
+	if err != nil {
+		return err
 	}
-	return free, err
+	return s.checkFits("thin pool "+s.host.Pool.String(), need, free-booked)
+}
+
+// checkFits returns the refusal for a place that has fewer bytes free than needed. Bookings may have made free negative.
+func (s *Storage) checkFits(place string, need, free int64) error {
+	if missing := need - max(0, free); missing > 0 {
+		return lifecycle.Errorf("server %s: %s lacks %d MiB to take all of it; add --ignore-space if it will have space", s.host.ID, place, missing>>20+1)
+	}
+	return nil
 }
 
 // isBlankFile reports whether a file has a size but no data. A table that is removed before its volume is

@@ -42,9 +42,9 @@ func promiseOf(e *datadir.Entry) (p overcommit.Promise, needed bool) {
 }
 
 // AdmitNew implements lifecycle.Server.
-func (s *Storage) AdmitNew(ctx context.Context, e *datadir.Entry) error {
+func (s *Storage) AdmitNew(e *datadir.Entry) error {
 	if p, needed := promiseOf(e); needed && !slices.Contains(e.Witnesses, s.host.ID) {
-		if err := s.guard.Check(ctx, p); err != nil {
+		if err := s.guard.Check(p); err != nil {
 			return lifecycle.Errorf("%w", err)
 		}
 	}
