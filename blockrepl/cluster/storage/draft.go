@@ -66,13 +66,8 @@ func (s *Storage) AdvanceDraft(ctx context.Context, o draft.Order, seq record.Se
 	return done, err
 }
 
-// Drafts returns the server's drafts, for a restore to fill.
+// Drafts returns the server's drafts.
 func (s *Storage) Drafts() *draft.Drafts { return s.drafts }
-
-// DropDraft deletes this server's draft for a partial volume.
-func (s *Storage) DropDraft(ctx context.Context, partial record.VolumeID) error {
-	return s.drafts.Drop(ctx, partial)
-}
 
 func (s *Storage) warnOfDraft(err error) {
 	if err != nil && !errors.Is(err, context.Canceled) {

@@ -111,11 +111,6 @@ func (s *Storage) DiskStays(ctx context.Context, server record.ServerID, disk st
 	return stays, err
 }
 
-func (s *Storage) serveStays(ctx context.Context, disk string) (DiskStays, error) {
-	why, next := s.diskStays(ctx, disk)
-	return DiskStays{why, next}, nil
-}
-
 // Beside names the other disks on the drive of a disk.
 func (s *Storage) Beside(disk string) (names []string) {
 	for _, d := range s.host.Disks.Beside(disk) {
@@ -124,34 +119,33 @@ func (s *Storage) Beside(disk string) (names []string) {
 	return names
 }
 
-func (s *Storage) diskStays(ctx context.Context, disk string) (why, next string) {
+func (s *Storage) serveStays(ctx context.Context, disk string) (DiskStays, error) {
 	if disk == disks.Data {
-		return "", "" // it is never pulled
+		return DiskStays{}, nil // it is never pulled
 	}
 	for _, own := range [][2]string{{"data directory", s.host.DataDir}, {"journal", s.host.JournalHome()}} {
 		if s.host.Disks.Carries(disk, own[1]) {
-			return fmt.Sprintf("its drive also holds the %s, %s", own[0], own[1]), fmt.Sprintf("to pull the drive, empty the whole server: blockrepl server drain %s", s.host.ID)
+			return DiskStays{fmt.Sprintf("its drive also holds the %s, %s", own[0], own[1]), fmt.Sprintf("to pull the drive, empty the whole server: blockrepl server drain %s", s.host.ID)}, nil
 		}
 	}
 	for _, d := range s.host.Disks.Beside(disk) {
 		used := slices.ContainsFunc(s.Images(), func(im heal.Image) bool { return im.Disk == d.Name && (im.Kept == nil || !im.Kept.Copy) })
 		if used || len(s.Strays(d.Name)) > 0 || !d.Draining { // an empty one may get a copy at any moment
-			return fmt.Sprintf("its drive also holds disk %s/%s", s.host.ID, d.Name), fmt.Sprintf("to pull the drive: blockrepl disk drain %s/%s", s.host.ID, d.Name)
+			return DiskStays{fmt.Sprintf("its drive also holds disk %s/%s", s.host.ID, d.Name), fmt.Sprintf("to pull the drive: blockrepl disk drain %s/%s", s.host.ID, d.Name)}, nil
 		}
 	}
-	all := s.host.All()
-	if i := slices.IndexFunc(all, func(v *volume.Volume) bool {
-		return v.Image != nil && !v.InDataDir() && s.host.Disks.Carries(disk, v.Path())
-	}); i >= 0 {
-		return fmt.Sprintf("its drive also holds %s, the image of %s", all[i].Path(), all[i].Name()),
-			fmt.Sprintf("to pull the drive, first give the volume a copy elsewhere: blockrepl volume member add %s SERVER", all[i].Name())
+	for _, v := range s.host.All() {
+		if v.Image != nil && !v.InDataDir() && s.host.Disks.Carries(disk, v.Path()) {
+			return DiskStays{fmt.Sprintf("its drive also holds %s, the image of %s", v.Path(), v.Name()),
+				fmt.Sprintf("to pull the drive, first give the volume a copy elsewhere: blockrepl volume member add %s SERVER", v.Name())}, nil
+		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*s.host.PeerTimeout)
 	defer cancel()
 	for _, name := range append([]string{disk}, s.Beside(disk)...) {
 		if held, ok := s.Leftovers.RetainedOn(ctx, name); ok {
-			return fmt.Sprintf("%s is kept, since %s", held.Title, held.Why), "repeat the drain once `blockrepl status` shows the volume as healthy"
+			return DiskStays{fmt.Sprintf("%s is kept, since %s", held.Title, held.Why), "repeat the drain once `blockrepl status` shows the volume as healthy"}, nil
 		}
 	}
-	return "", ""
+	return DiskStays{}, nil
 }

@@ -29,7 +29,7 @@ func (f formerCopies) Offers() []reclaim.Offer {
 	if journal, _ := space.Below(f.s.host.JournalHome()); err != nil || images.ID != journal.ID {
 		return nil
 	}
-	return f.offers(slices.DeleteFunc(slices.Clone(f.s.Lifecycle.Removed()), func(e datadir.Entry) bool {
+	return f.offers(slices.DeleteFunc(f.s.Lifecycle.Removed(), func(e datadir.Entry) bool {
 		_, thin := lvm.Linked(e.Aside(e.Path(f.s.host.DataDir)))
 		return !e.IsFormerCopy() || thin || f.s.host.Disks.Linked(f.s.handleOf(&e))
 	}), f.s.host.Reclaim.Freed)
@@ -64,20 +64,16 @@ func (f formerCopies) freeDisks(context.Context) error {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(byDisk)) {
-		for _, o := range f.offersOn(name, byDisk[name]) {
+		if !f.nearlyFull(name) {
+			continue
+		}
+		for _, o := range f.offers(byDisk[name], func(int64) {}) { // the journal's disk gains nothing
 			if f.nearlyFull(name) {
 				o.Give()
 			}
 		}
 	}
 	return nil
-}
-
-func (f formerCopies) offersOn(disk string, copies []datadir.Entry) []reclaim.Offer {
-	if !f.nearlyFull(disk) {
-		return nil
-	}
-	return f.offers(copies, func(int64) {}) // the journal's disk gains nothing
 }
 
 func (f formerCopies) nearlyFull(disk string) bool {

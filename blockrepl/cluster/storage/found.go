@@ -172,7 +172,7 @@ func (s *Storage) DiscardFound(ctx context.Context, q client.DiscardRequest) (cl
 	}
 	im := s.leftoverOf(&f)
 	im.Due = true
-	if i := slices.IndexFunc(s.host.All(), func(v *volume.Volume) bool { return s.host.Disks.LeadsTo(v.Path(), f.Path) }); i >= 0 {
+	if slices.ContainsFunc(s.host.All(), func(v *volume.Volume) bool { return s.host.Disks.LeadsTo(v.Path(), f.Path) }) {
 		return f.FoundImage, fmt.Errorf("%w: the copy of %s on server %s begins with that image", lifecycle.ErrInUse, f.Volume, s.host.ID)
 	}
 	if objection := leftover.MayGo(s.caseOfFound(ctx, &im)); objection != nil && !q.AcceptLoss {

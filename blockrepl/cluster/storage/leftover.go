@@ -33,7 +33,7 @@ func (s *Storage) takeOffer(_ context.Context, o leftover.Offer) (leftover.Wante
 	return leftover.Wanted{Offset: next.Lo, Length: next.Len()}, err
 }
 
-// MayDiscard implements lifecycle.Options.MayDiscard.
+// MayDiscard implements lifecycle.Server.
 func (s *Storage) MayDiscard(ctx context.Context, id record.VolumeID, early bool) error {
 	c := s.caseOf(ctx, leftover.FormerCopy, id)
 	c.Early = early

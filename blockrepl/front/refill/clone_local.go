@@ -291,7 +291,7 @@ func (s *Service) Draft(ctx context.Context, v *volume.Volume, q DraftRequest) (
 		return r, err
 	}
 	if q.Drop {
-		return r, s.server.Storage().DropDraft(ctx, v.UUID())
+		return r, s.server.Storage().Drafts().Drop(ctx, v.UUID())
 	}
 	r.Next, err = s.server.Storage().AdvanceDraft(ctx, orderOf(v, job, q.Name), record.Seq(job.Seq), partTime)
 	if errors.Is(err, image.ErrNoSpace) {
