@@ -133,12 +133,19 @@ func (h *Healer) Drain(ctx context.Context, q client.DrainRequest) (out client.M
 		return out, err
 	}
 	all, _, silent := h.collect(ctx, Query{Member: id, Plan: true})
+	plan := h.planLeaving(ctx, q.Server, roster.Drain, all.Led, func(Led) bool { return true })
+	return client.MoveReport{Moves: append(plan, all.unled(q.Server)...), Silent: silent}, nil
+}
+
+// planLeaving returns the moves that would take the chosen volumes off a server.
+func (h *Healer) planLeaving(ctx context.Context, server string, cause roster.Cause, led []Led, chosen func(Led) bool) []client.CopyMove {
 	var volumes []placement.Volume
-	for _, v := range all.Led {
-		volumes = append(volumes, v.Volume)
+	for _, v := range led {
+		if chosen(v) {
+			volumes = append(volumes, v.Volume)
+		}
 	}
-	plan := placement.Drain(h.Survey(ctx), volumes, q.Server, h.rng())
-	return client.MoveReport{Moves: append(planned(plan, roster.Drain), all.unled(q.Server)...), Silent: silent}, nil
+	return planned(placement.Drain(h.Survey(ctx), volumes, server, h.rng()), cause)
 }
 
 func planned(plan []placement.Move, cause roster.Cause) []client.CopyMove {
@@ -186,13 +193,8 @@ func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.Hea
 func (h *Healer) planHeal(ctx context.Context, orders map[record.ServerID]Order) (moves []client.CopyMove, silent []string) {
 	for _, id := range slices.SortedFunc(maps.Keys(orders), record.ServerID.Compare) {
 		all, _, unheard := h.collect(ctx, Query{Member: id, Plan: true})
-		var volumes []placement.Volume
-		for _, v := range all.Led {
-			if !v.Spared || orders[id] == OrderAll {
-				volumes = append(volumes, v.Volume)
-			}
-		}
-		moves, silent = append(moves, planned(placement.Drain(h.Survey(ctx), volumes, id.String(), h.rng()), roster.Heal)...), unheard
+		plan := h.planLeaving(ctx, id.String(), roster.Heal, all.Led, func(v Led) bool { return !v.Spared || orders[id] == OrderAll })
+		moves, silent = append(moves, plan...), unheard
 	}
 	return moves, silent
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
-	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
@@ -45,18 +44,14 @@ func (h *Healer) DrainDisk(ctx context.Context, q client.DiskDrainRequest) (out 
 		return out, err
 	}
 	var all Report
-	var plan []placement.Move
+	var plan []client.CopyMove
 	if disk.leaves() {
 		all, _, out.Silent = h.collect(ctx, Query{Member: id, Plan: true})
-		var volumes []placement.Volume
-		for _, v := range all.Led {
-			if slices.ContainsFunc(disk.Copies, func(c relocate.Status) bool { return c.ID == v.ID && c.Obstacle != "" }) {
-				volumes = append(volumes, v.Volume)
-			}
-		}
-		plan = placement.Drain(h.Survey(ctx), volumes, q.Server, h.rng())
+		plan = h.planLeaving(ctx, q.Server, roster.Drain, all.Led, func(v Led) bool {
+			return slices.ContainsFunc(disk.Copies, func(c relocate.Status) bool { return c.ID == v.ID && c.Obstacle != "" })
+		})
 	}
-	out.Moves, out.Removed = disk.moves(id, &all, planned(plan, roster.Drain)), disk.Kept
+	out.Moves, out.Removed = disk.moves(id, &all, plan), disk.Kept
 	for i := range out.Moves {
 		if m := &out.Moves[i]; m.State != client.MoveBlocked {
 			m.State = client.MovePlanned
