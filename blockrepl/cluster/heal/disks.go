@@ -146,7 +146,15 @@ func (h *Healer) serveDrainDisk(_ context.Context, q DiskRequest) (DiskReport, e
 		return r, err
 	}
 	defer h.leveler.Wake()
-	return r, h.drainDisk(q.Name, q.On, r.Draining)
+	if err := h.Storage.Drain(q.Name, q.On); err != nil || q.On == r.Draining {
+		return r, err
+	}
+	e := client.StateChange{Kind: client.EventDiskDraining, Text: "disk " + q.Name + " is being drained", Args: map[string]string{"disk": q.Name}}
+	if !q.On {
+		e.Kind, e.Text = client.EventDiskUndrained, "disk "+q.Name+" accepts copies again"
+	}
+	h.Emit(e)
+	return r, nil
 }
 
 // relocateTo orders the move of a volume's copy to a disk.
@@ -177,18 +185,6 @@ func (h *Healer) listDisk(ctx context.Context, q DiskRequest) (DiskReport, error
 		}
 	}
 	return r, nil
-}
-
-func (h *Healer) drainDisk(name string, on, was bool) error {
-	if err := h.Storage.Drain(name, on); err != nil || on == was {
-		return err
-	}
-	e := client.StateChange{Kind: client.EventDiskDraining, Text: "disk " + name + " is being drained", Args: map[string]string{"disk": name}}
-	if !on {
-		e.Kind, e.Text = client.EventDiskUndrained, "disk "+name+" accepts copies again"
-	}
-	h.Emit(e)
-	return nil
 }
 
 // moverHost implements relocate.Host.
