@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -276,19 +275,14 @@ func (h *Host) lookAtFiles(context.Context) error {
 }
 
 func describeMissing(state, sums []string) *Missing {
-	list := func(paths []string) string {
-		if more := len(paths) - missingNamed; more > 0 {
-			return fmt.Sprintf("%s and %d more", strings.Join(paths[:missingNamed], ", "), more)
-		}
-		return strings.Join(paths, ", ")
-	}
 	switch {
 	case len(state) > 0:
-		return &Missing{"files that the next start needs were deleted or moved: " + list(state),
+		return &Missing{"files that the next start needs were deleted or moved: " + units.Some(state, missingNamed),
 			"keep the server running, and move them back if they still exist. Otherwise back up each volume that no unharmed server has in sync, " +
 				"or copy its image away if it has failed; only then start this server with an empty data directory"}
 	case len(sums) > 0:
-		return &Missing{"checksums were deleted or moved: " + list(sums), "run `blockrepl volume scrub VOLUME` while the server still has them open; then restart it, and a scrub makes them anew"}
+		return &Missing{"checksums were deleted or moved: " + units.Some(sums, missingNamed),
+			"run `blockrepl volume scrub VOLUME` while the server still has them open; then restart it, and a scrub makes them anew"}
 	}
 	return nil
 }

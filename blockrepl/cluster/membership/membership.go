@@ -2,15 +2,14 @@ package membership
 
 import (
 	"context"
-	"fmt"
 	"reflect"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -277,10 +276,7 @@ func (s *Servers) judgeTables() {
 // reportLoss reports the volumes that the former data directory of this server had.
 func (s *Servers) reportLoss(volumes []string) {
 	const listed = 8
-	held := strings.Join(volumes[:min(len(volumes), listed)], ", ")
-	if len(volumes) > listed {
-		held += fmt.Sprintf(" and %d more", len(volumes)-listed)
-	}
+	held := units.Some(volumes, listed)
 	s.opt.Logger.Warn("this server came back with an empty data directory; check that its disk is mounted", "data", s.opt.DataDir, "held", held)
 	s.opt.Emit(client.StateChange{Kind: client.EventCameBackEmpty, Warn: true, Text: "the server came back empty, without the data directory that held " + held,
 		Args: map[string]string{"held": held}})
