@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -39,7 +38,7 @@ func (g *Guard) Promise(ctx context.Context, p Promise, servers []record.ServerI
 	if dryRun {
 		step = tryRoute
 	}
-	for _, id := range slices.SortedFunc(slices.Values(servers), func(a, b record.ServerID) int { return strings.Compare(a.String(), b.String()) }) {
+	for _, id := range slices.SortedFunc(slices.Values(servers), record.ServerID.Compare) {
 		a, err := step.Within(g.Timeout).Call(ctx, g.Relay, id, request{b.ticket, p})
 		if a.Booked || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) { // it may have booked it without having answered
 			b.at = append(b.at, id)
