@@ -11,7 +11,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 )
@@ -58,7 +57,7 @@ func (h *Host) openAgain(ctx context.Context, v *Volume, o opener, logs *datadir
 		return broken.err
 	}
 	again.assemble(saved)
-	if !h.exchange(ctx, v, again) {
+	if h.replace(ctx, v, func() *Volume { return again }) == nil {
 		again.stop(false) // the server stops, or the volume was removed
 		return ErrStopped
 	}
@@ -104,18 +103,13 @@ func (h *Host) openCopy(v *Volume) {
 // replaceWitness stops v before opening its successor, which must see everything v promised and accepted. It
 // returns nil if the server is stopping or the volume was removed.
 func (h *Host) replaceWitness(v *Volume) *Volume {
-	var again *Volume
-	h.Links.Exchange(func() peer.Volume {
-		if h.Running.Err() != nil || !slices.Contains(h.All(), v) {
-			return nil
-		}
+	return h.replace(h.Running, v, func() *Volume {
 		v.stop(true)
 		v.SendLeaving("the witness is becoming a copy")
-		again = v.successor()
-		_ = again.openAll(h.currentLogs(v), true) // the volume reports its own failure and is retried
-		return h.replace(v, again)
+		again := v.successor()
+		_ = again.openWith(opener{wantsImage: true}, h.currentLogs(v)) // the volume reports its own failure and is retried
+		return again
 	})
-	return again
 }
 
 // SendLeaving informs the peers of a stopped volume that a successor replaces. They are waiting for replies to messages
@@ -141,15 +135,12 @@ func (v *Volume) ImageHealth() disks.Health {
 func (v *Volume) CloseFailed() {
 	h := v.host
 	_ = v.Image.Close() // first, since the links must not wait for its disk; it has failed anyway
-	h.Links.Exchange(func() peer.Volume {
-		if h.Running.Err() != nil || !slices.Contains(h.All(), v) {
-			return nil
-		}
+	h.replace(h.Running, v, func() *Volume {
 		v.stop(true)
 		again := v.successor()
 		why := errors.New(*v.fault.imageErr.Load())
 		_ = again.openWith(opener{retried: true, wantsImage: true, closed: cmp.Or(v.Image.GivenUp(), why)}, h.currentLogs(v)) // it fails, as intended
-		return h.replace(v, again)
+		return again
 	})
 }
 

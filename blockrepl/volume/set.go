@@ -197,25 +197,21 @@ func (h *Host) End(which func() *Volume, then func(Life)) bool {
 	return true
 }
 
-// exchange replaces v with again. It does nothing and returns false if ctx has ended or v was removed.
-func (h *Host) exchange(ctx context.Context, v, again *Volume) (done bool) {
+// replace swaps in the volume that successor returns for v, starts it and returns it. successor runs inside
+// Links.Exchange. replace does nothing and returns nil if ctx has ended or v was removed.
+func (h *Host) replace(ctx context.Context, v *Volume, successor func() *Volume) (again *Volume) {
 	h.Links.Exchange(func() peer.Volume {
 		if ctx.Err() != nil || !slices.Contains(h.All(), v) {
 			return nil
 		}
-		done = true
-		return h.replace(v, again)
+		again = successor()
+		list := slices.Clone(h.All())
+		list[slices.Index(list, v)] = again
+		h.set.Store(newVolumeSet(list))
+		again.start()
+		return peerAdapter{again}
 	})
-	return done
-}
-
-// replace swaps again in for v and starts it. It must run inside links.Exchange.
-func (h *Host) replace(v, again *Volume) peer.Volume {
-	list := slices.Clone(h.All())
-	list[slices.Index(list, v)] = again
-	h.set.Store(newVolumeSet(list))
-	again.start()
-	return peerAdapter{again}
+	return again
 }
 
 // StopOpening ends Running, so that no further volume is opened. It does not wait for a hung device.

@@ -128,14 +128,10 @@ type Volume struct {
 // that cannot be opened is retried (reopen.go).
 func newVolume(h *Host, opt Options) (*Volume, error) {
 	v := bareVolume(h, opt)
-	return v, v.openAll(h.Logs.Load(), false)
+	return v, v.openWith(opener{}, h.Logs.Load())
 }
 
-// openAll opens the log and the image, and builds the state machine.
-func (v *Volume) openAll(logs *datadir.FoundLogs, wantsImage bool) error {
-	return v.openWith(opener{wantsImage: wantsImage}, logs)
-}
-
+// openWith opens the log and the image, and builds the state machine.
 func (v *Volume) openWith(o opener, logs *datadir.FoundLogs) error {
 	o.Volume = v
 	saved, broken := o.open(logs)
