@@ -169,12 +169,11 @@ func (v *Volume) Fence(ctx context.Context, identity string, token uint64) error
 
 // Token waits like a read, then returns the highest token of identity.
 func (v *Volume) Token(ctx context.Context, identity string) (uint64, error) {
-	c, err := v.Connect(ctx, ClientInfo{Addr: ownAddr, Identity: identity, ReadOnly: true})
+	c, err := v.connectSelf(ctx, ClientInfo{Identity: identity, ReadOnly: true})
 	if err != nil {
 		return 0, err
 	}
 	defer c.Close()
-	c.Leave()
 	if _, err := c.SizeNow(ctx); err != nil {
 		return 0, err
 	}

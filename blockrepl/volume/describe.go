@@ -5,10 +5,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -64,12 +64,10 @@ func (v *Volume) describe(ctx context.Context) error {
 	if v.Image == nil || !v.host.Disks.Outlives(v.opt.Image) {
 		return nil
 	}
-	select {
-	case v.reporter.describer.turn <- struct{}{}:
-		defer func() { <-v.reporter.describer.turn }()
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := clock.Take(ctx, v.reporter.describer.turn); err != nil {
+		return err
 	}
+	defer func() { <-v.reporter.describer.turn }()
 	history := cmp.Or(v.timeline.History(), &client.HistoryStatus{}).WantedSeconds
 	d, err := askLoop(ctx, v, func() disks.Description {
 		st := v.rep.Status(v.host.Clock())
@@ -104,8 +102,7 @@ func Described(r *roster.Roster, shared bool, historySeconds int64) disks.Descri
 
 // MemberValues returns the servers of each role as options.
 func (v *Options) MemberValues() option.Values {
-	names := func(ids []record.ServerID) []string { return strings.Fields(roster.Names(ids)) }
-	return option.Of(&client.CreateRequest{Servers: names(v.Servers), Witnesses: names(v.Witnesses), Async: names(v.Async)})
+	return option.Of(&client.CreateRequest{Servers: roster.Strings(v.Servers), Witnesses: roster.Strings(v.Witnesses), Async: roster.Strings(v.Async)})
 }
 
 // headStart gives a copy without an image a found one of its volume, if there is one. The journal knows nothing of its

@@ -364,12 +364,9 @@ func (v *Volume) Trim(upto record.Seq) {
 		upto = v.Past.Trim(upto)
 	}
 	upto, err := v.writer.Trim(upto)
-	var c *journal.CorruptError
-	switch {
-	case err == nil:
-	case errors.As(err, &c):
+	if _, corrupt := errors.AsType[*journal.CorruptError](err); corrupt {
 		v.transfers.mender.Begin(upto, err)
-	default:
+	} else if err != nil {
 		v.fail("journal", err)
 	}
 }

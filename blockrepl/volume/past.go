@@ -78,7 +78,7 @@ func (v *Volume) emitSnapshotRemoved(b *past.Snapshot) {
 func (v *Volume) pastLog(idOf func(record.VolumeID) record.VolumeID) (*journal.Log, error) {
 	id := idOf(*v.published.uuid.Load())
 	log, err := v.host.Journal.Log(id)
-	if c := (*journal.CorruptError)(nil); !errors.As(err, &c) {
+	if _, corrupt := errors.AsType[*journal.CorruptError](err); !corrupt {
 		return log, err
 	}
 	v.logr.Warn("old contents are damaged in the journal: the volume's snapshots are gone from this server", "err", err)

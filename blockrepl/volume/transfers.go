@@ -145,7 +145,7 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 		Helpers:     v.helpers(o.To),
 		Report:      func(p replica.ResyncProgress) { v.in.postIf(resets, p) },
 		Failed: func(err error) {
-			if e := (*image.Error)(nil); errors.As(err, &e) {
+			if _, ofImage := errors.AsType[*image.Error](err); ofImage {
 				v.fail("image", fmt.Errorf("resync: %w", err))
 				return
 			}

@@ -21,9 +21,6 @@ import (
 // Comes from: POST …/verify on a copy. Does: checks the request, and has the Scrubber scrub all copies. It also
 // collects what scrubs have found on the other copies. Goes to: the VerifyReport; moves and member changes.
 
-// acceptIdentity is the client that writes the blocks of an image which was changed on purpose.
-const acceptIdentity = InitIdentity
-
 // Verify scrubs all copies now.
 func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (report client.VerifyReport, err error) {
 	status, err := v.StatusSoon(ctx)
@@ -119,7 +116,7 @@ func choiceOf(q client.VerifyRequest, status *replica.Status) (repair.Choice, er
 
 // accept writes to the volume the blocks that changed in the image without a record, and returns their bytes.
 func (v *Volume) accept(ctx context.Context) (bytes int64, err error) {
-	c, err := v.ConnectSelf(ctx, acceptIdentity)
+	c, err := v.ConnectSelf(ctx, InitIdentity)
 	if err != nil {
 		return 0, err
 	}

@@ -345,8 +345,7 @@ func (v *Volume) drain(ctx context.Context) {
 	if !v.Applier.Wait(ctx) || v.fault.reason.Load() != nil || v.Image == nil {
 		return
 	}
-	if err := v.Checkpointer.Sync(); err != nil {
-		v.fail("image", err)
+	if v.Checkpoint() != nil {
 		return
 	}
 	// Two rounds ensure that ImageSynced was processed and its Store queued. The committer waits for the
