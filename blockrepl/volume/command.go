@@ -29,16 +29,12 @@ const confirmTimeouts = 3
 func (v *Volume) Command(ctx context.Context, make func(id uint64) replica.Event) (replica.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
-	again := time.NewTicker(transientRetry / 100)
-	defer again.Stop()
 	for began := v.host.Clock(); ; {
 		res, err := v.CommandOnce(ctx, make)
 		if err == nil && res.Report == nil || errors.Is(err, replica.ErrUnknown) || !isTransient(&res) || v.host.Clock().Sub(began) >= transientRetry {
 			return res, err
 		}
-		select {
-		case <-again.C:
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, transientRetry/100) {
 			return res, err
 		}
 	}
