@@ -100,16 +100,13 @@ func (s *Server) finishInterrupted(e *datadir.Entry) error {
 // markDamaged registers a damaged catalog entry. It reserves the volume's name if the journal has it and no other
 // volume uses it.
 func (s *Server) markDamaged(id record.VolumeID, why error, living []volume.Options) {
-	name := id.String()
-	if log, err := s.host.Journal.Log(id); err == nil {
-		hard, ok, err := datadir.LoadHard(log)
-		taken := slices.ContainsFunc(living, func(o volume.Options) bool { return o.Name == hard.State.Name })
-		for _, other := range s.lifecycle.Lost() {
-			taken = taken || other.Name == hard.State.Name
-		}
-		if ok && err == nil && hard.State.Name != "" && !taken {
-			name = hard.State.Name
-		}
+	name := s.host.SavedState(id).Name
+	taken := slices.ContainsFunc(living, func(o volume.Options) bool { return o.Name == name })
+	for _, other := range s.lifecycle.Lost() {
+		taken = taken || other.Name == name
+	}
+	if name == "" || taken {
+		name = id.String()
 	}
 	s.lifecycle.Lose(id, name, why)
 	s.opt.Volumes = slices.DeleteFunc(slices.Clone(s.opt.Volumes), func(o volume.Options) bool { return o.Name == name })

@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
@@ -163,20 +164,28 @@ func (h *Host) Had(id record.VolumeID) bool {
 	return err == nil && slices.Contains(ids, id)
 }
 
+// SavedState returns a volume's state from the journal. It is zero if that has none, or is damaged.
+func (h *Host) SavedState(id record.VolumeID) wire.State {
+	log, err := h.Journal.Log(id)
+	if err != nil {
+		return wire.State{}
+	}
+	hard, ok, err := datadir.LoadHard(log)
+	if !ok || err != nil {
+		return wire.State{}
+	}
+	return hard.State
+}
+
 // LastRoster returns a volume's roster from the journal, or nil.
 func (h *Host) LastRoster(id record.VolumeID) *roster.Roster {
 	if !h.Had(id) {
 		return nil
 	}
-	log, err := h.Journal.Log(id)
-	if err != nil {
-		return nil
+	if st := h.SavedState(id); !st.IsZero() {
+		return &st.Roster
 	}
-	hard, ok, err := datadir.LoadHard(log)
-	if !ok || err != nil || hard.State.IsZero() {
-		return nil
-	}
-	return &hard.State.Roster
+	return nil
 }
 
 // DropRecords deletes a stopped volume from the journal.

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
 // Comes from: the status and a drain. Does: finds the volumes that are on this
@@ -21,13 +20,7 @@ type Unserved struct {
 // Unserved returns these volumes, sorted by name.
 func (s *Storage) Unserved() (list []Unserved) {
 	for id, why := range s.Lifecycle.Lost() {
-		u := Unserved{Name: why.Name, Why: why.Err}
-		if log, err := s.host.Journal.Log(id); err == nil {
-			if hard, ok, err := datadir.LoadHard(log); ok && err == nil {
-				u.State = hard.State
-			}
-		}
-		list = append(list, u)
+		list = append(list, Unserved{Name: why.Name, State: s.host.SavedState(id), Why: why.Err})
 	}
 	slices.SortFunc(list, func(a, b Unserved) int { return cmp.Compare(a.Name, b.Name) })
 	return list
