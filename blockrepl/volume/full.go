@@ -74,7 +74,7 @@ type fullDisk struct {
 const roomMargin = 3 * replica.SpaceReserve
 
 // fileSystemOf returns the same key for all directories on one file system, such as the journal's and an
-// image'h.
+// image's.
 func (h *Host) fileSystemOf(dir string) string {
 	if _, ok := h.Disks.At(dir); ok {
 		return dir // it may hang

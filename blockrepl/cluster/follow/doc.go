@@ -22,5 +22,5 @@
 //	decide.go    the next step for one volume; pure
 //	notes.go     the notes in the roster; pure
 //	follower.go  collects the facts, and takes the steps
-//	host.go      the interface to the server, and the requests between servers
+//	presence.go  the writers at one server, and the requests between servers
 package follow
