@@ -44,7 +44,10 @@ func (s *Service) Options() *Options { return s.options.Load() }
 
 // acquire waits for a turn to send or audit.
 func (s *Service) acquire(ctx context.Context) (release func(), err error) {
-	return func() { <-s.sends }, clock.Take(ctx, s.sends)
+	if err := clock.Take(ctx, s.sends); err != nil {
+		return nil, err
+	}
+	return func() { <-s.sends }, nil
 }
 
 // announce adds a volume to the archive's arrivals. The volumes that wait meanwhile share one write, or they would keep
