@@ -95,7 +95,7 @@ func certRevoke(ctx context.Context, c *cli.Context, a *client.Client) error {
 	if slices.Contains(issued[q.Name], r.Revocation.Role) {
 		r.Unseen = false
 	}
-	return output(c, r, func(w io.Writer) {
+	err = output(c, r, func(w io.Writer) {
 		if !q.DryRun {
 			showRevoked(w, &r)
 			return
@@ -105,6 +105,10 @@ func certRevoke(ctx context.Context, c *cli.Context, a *client.Client) error {
 			fmt.Fprintf(w, "warning: no certificate of %s is known here, so check the name\n", r.Revocation.Name)
 		}
 	})
+	if err == nil && len(r.Ignoring) > 0 {
+		return term.QuietExit(term.ExitUnhealthy)
+	}
+	return err
 }
 
 func revokeRequest(c *cli.Context) (q client.RevokeRequest, err error) {
@@ -201,6 +205,9 @@ func showRevoked(w io.Writer, r *client.RevokeReport) {
 		if r.Revocation.Role == client.HolderServer {
 			fmt.Fprintln(w, "until then they accept the revoked key; if it was stolen, open their peer port only to the remaining servers before they return")
 		}
+	}
+	if len(r.Ignoring) > 0 {
+		fmt.Fprintf(w, "these servers still accept them until you upgrade them: %s\n", strings.Join(r.Ignoring, ", "))
 	}
 }
 

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"crypto/tls"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -84,6 +85,23 @@ func TestRevocationOfAnUnknownNameWarns(t *testing.T) {
 	}
 	c.do("a", "cert revoke eve.old --dir "+c.pki, term.ExitUsage, "has no certificate")
 	c.do("a", "cert revoke eve --role admin --dir "+c.pki, term.ExitOK, "revoked all certificates of admin eve")
+}
+
+// Bug: the command reported plain success, although a server of 0.3.0 had named peers that still accept the holder.
+func TestRevocationThatAServerIgnoresExitsWith4(t *testing.T) {
+	addr := adminServer(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet {
+			answering([]client.Revocation{})(w, r)
+			return
+		}
+		answering(client.RevokeReport{Revocation: client.Revocation{Name: "db1", Role: client.HolderClient}, Ignoring: []string{"old"}})(w, r)
+	})
+	for flag, want := range map[string]string{"--json=false": "until you upgrade them: old", "--json": `"ignoring"`} {
+		code, out, errs := runHere(t, "cert", "revoke", "db1", "--role", "client", "--dir", t.TempDir(), "--admin", addr, flag)
+		if code != term.ExitUnhealthy || !strings.Contains(out, want) {
+			t.Errorf("%s: exit %d, want %d and %q: %s%s", flag, code, term.ExitUnhealthy, want, out, errs)
+		}
+	}
 }
 
 func TestRevokedServerStaysOutUntilItHasANewCertificate(t *testing.T) {
