@@ -134,6 +134,9 @@ func (d *API) Handle(pattern string, h http.HandlerFunc) { d.mux.Handle(pattern,
 // that receives them.
 var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback", "drill", "fence", "bookmarks", "diff"}
 
+// repeatable lists the commands that a peer runs instead if this server's copy is removed under them, as in a drain.
+var repeatable = []string{"resize", "set", "bookmark"}
+
 // command registers do as the handler of POST /v1/volumes/{name}/{what}.
 func command[Request, Report any](d *API, what string, do func(context.Context, *volume.Volume, Request) (Report, error)) {
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
@@ -163,6 +166,9 @@ func command[Request, Report any](d *API, what string, do func(context.Context, 
 		if to := elsewhere(r, err); !to.IsZero() {
 			log.Info("command passed on", "command", what, "server", to.String())
 			d.pass(w, r, to, d.forwardedPath(targetOf(r), what), body, err.Error()+"; ")
+			return
+		}
+		if slices.Contains(repeatable, what) && stoppedBeforeEffect(err) && d.seek(w, r, relay.Sought, body) {
 			return
 		}
 		if err != nil {

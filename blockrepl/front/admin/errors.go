@@ -68,6 +68,15 @@ func isStored(err error) bool {
 	return ok && few.Stored
 }
 
+// stoppedBeforeEffect reports whether the volume has stopped here before a command could change anything.
+func stoppedBeforeEffect(err error) bool {
+	if !errors.Is(err, volume.ErrStopped) {
+		return false
+	}
+	_, e := classify(err)
+	return e.Code == client.CodeRefused
+}
+
 // classify returns the answer for an error. Another server's refusal keeps its code.
 func classify(err error) (status int, e client.CommandError) {
 	e.Text = err.Error()
