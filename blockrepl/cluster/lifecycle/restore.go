@@ -62,10 +62,13 @@ func (l *Volumes) toRestore(ctx context.Context, name string) (datadir.Entry, er
 	return e, nil
 }
 
-// adviseRename adds the way out to an error that says that a removed volume's name is taken.
+// errRenameFirst begins the advice of adviseRename, and marks an error that has it.
+var errRenameFirst = errors.New("to have both, first type")
+
+// adviseRename adds the way out, once, to an error that says that a removed volume's name is taken.
 func adviseRename(err error, name string) error {
-	if errors.Is(err, ErrExists) {
-		return fmt.Errorf("%w; to have both, first type `blockrepl volume rename %s NAME`", err, name)
+	if errors.Is(err, ErrExists) && !errors.Is(err, errRenameFirst) {
+		return fmt.Errorf("%w; %w `blockrepl volume rename %s NAME`", err, errRenameFirst, name)
 	}
 	return err
 }
