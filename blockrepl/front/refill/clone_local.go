@@ -41,14 +41,14 @@ const (
 	createTries = 3
 )
 
-// DraftRequest is the request of DraftStep.
+// DraftRequest is the request of draftStep.
 type DraftRequest struct {
 	Job  string `json:"job"`
 	Name string `json:"name"`           // of the clone
 	Drop bool   `json:"drop,omitempty"` // delete the draft instead
 }
 
-// CreateCloneRequest is the request of CreateCloneStep.
+// CreateCloneRequest is the request of createCloneStep.
 type CreateCloneRequest struct {
 	Job      string            `json:"job"`
 	Name     string            `json:"name"`     // of the clone
@@ -117,7 +117,7 @@ func (c *clone) create(ctx context.Context, q CreateCloneRequest) error {
 	return nil
 }
 
-// lacksSpace reports whether DraftStep has failed for lack of space, which is its only refusal that a flag overrides.
+// lacksSpace reports whether draftStep has failed for lack of space, which is its only refusal that a flag overrides.
 func lacksSpace(err error) bool {
 	refusal, ok := errors.AsType[*client.CommandError](err)
 	return ok && refusal.Needs != ""

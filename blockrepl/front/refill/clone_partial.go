@@ -217,7 +217,7 @@ func canDraft(o *volume.Options, have []string) bool {
 	return !slices.Contains(lacking, o.Servers[0]) && roster.CanFound(slices.Concat(roster.Members(roster.Copy, o.Servers...), roster.Members(roster.Witness, o.Witnesses...)), lacking)
 }
 
-// ReserveRequest is the request of ReserveStep.
+// ReserveRequest is the request of reserveStep.
 type ReserveRequest struct {
 	Job       Job    `json:"job"`
 	Name      string `json:"name"`       // of the partial volume
