@@ -241,14 +241,11 @@ func (o *Opener) serves(ctx context.Context, volume string, server Addr, token u
 		return conn.Disconnect()
 	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	r := &nbdclient.Request{Cmd: nbdclient.Read, Len: probeBytes, Data: make([]byte, probeBytes)}
-	if err = errors.Join(conn.Send(r), conn.Flush()); err == nil {
-		_, err = conn.Recv()
-	}
+	err = conn.Do(&nbdclient.Request{Cmd: nbdclient.Read, Len: probeBytes, Data: make([]byte, probeBytes)})
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if err = errors.Join(err, r.Err); err == nil {
+	if err == nil {
 		_ = conn.Disconnect() // best effort; the server notices the close
 	}
 	return err

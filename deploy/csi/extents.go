@@ -70,16 +70,7 @@ func askExtents(raw net.Conn, conn *nbdclient.Conn, s span) ([]nbdclient.Extent,
 	q := &nbdclient.Request{Cmd: nbdclient.BlockStatus, Off: s.lo, Len: s.hi - s.lo}
 	err := raw.SetDeadline(time.Now().Add(extentsWait))
 	if err == nil {
-		err = conn.Send(q)
+		err = conn.Do(q)
 	}
-	if err == nil {
-		err = conn.Flush()
-	}
-	if err == nil {
-		_, err = conn.Recv()
-	}
-	if err != nil {
-		return nil, err
-	}
-	return q.Extents, q.Err
+	return q.Extents, err
 }

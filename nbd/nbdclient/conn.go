@@ -125,6 +125,24 @@ func (c *Conn) Flush() error {
 	return nil
 }
 
+// Do sends requests and waits for their answers. It returns the first error, which is a *ReplyError if the server
+// has answered with it. Later requests may then still be outstanding; no others may be when it is called.
+func (c *Conn) Do(requests ...*Request) error {
+	for _, r := range requests {
+		if err := c.Send(r); err != nil {
+			return err
+		}
+	}
+	err := c.Flush()
+	for i := 0; i < len(requests) && err == nil; i++ {
+		var r *Request
+		if r, err = c.Recv(); err == nil {
+			err = r.Err
+		}
+	}
+	return err
+}
+
 // Disconnect sends NBD_CMD_DISC. No request should be outstanding.
 func (c *Conn) Disconnect() error {
 	return errors.Join(c.Send(&Request{Cmd: Cmd(proto.CmdDisc)}), c.Flush())

@@ -242,17 +242,14 @@ func transfer(c *nbdclient.Conn, cmd nbdclient.Cmd, off int64, data []byte) erro
 	if cmd == nbdclient.Write && c.Export.ReadOnly() {
 		return errHeld
 	}
-	if err := errors.Join(c.Send(&nbdclient.Request{Cmd: cmd, Off: off, Len: int64(len(data)), Data: data}), c.Flush()); err != nil {
+	err := c.Do(&nbdclient.Request{Cmd: cmd, Off: off, Len: int64(len(data)), Data: data})
+	switch _, answered := errors.AsType[*nbdclient.ReplyError](err); {
+	case err != nil && !answered:
 		return serverAway(err)
-	}
-	r, err := c.Recv()
-	switch {
-	case err != nil:
-		return serverAway(err)
-	case errors.Is(r.Err, syscall.EPERM):
+	case errors.Is(err, syscall.EPERM):
 		return errHeld
 	}
-	return r.Err
+	return err
 }
 
 // Release takes a volume from a dead host, and returns that host's client name, or "" if the volume was free.

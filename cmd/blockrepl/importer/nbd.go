@@ -149,17 +149,5 @@ func (e *export) ReadAt(p []byte, off int64) (int, error) {
 // do sends requests and waits for their answers. After an error the export is of no use.
 func (e *export) do(requests ...*nbdclient.Request) error {
 	_ = e.socket.SetDeadline(time.Now().Add(answerWait)) // as above
-	for _, r := range requests {
-		if err := e.conn.Send(r); err != nil {
-			return err
-		}
-	}
-	err := e.conn.Flush()
-	for i := 0; i < len(requests) && err == nil; i++ {
-		var r *nbdclient.Request
-		if r, err = e.conn.Recv(); err == nil {
-			err = r.Err
-		}
-	}
-	return err
+	return e.conn.Do(requests...)
 }
