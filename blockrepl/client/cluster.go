@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"net/url"
+	"slices"
 )
 
 // ClusterStatus is the output of `blockrepl status --json`: the queried server's own Status, and the combined
@@ -197,6 +198,14 @@ func (s *ClusterStatus) ClusterVolume(name string) *ClusterVolume {
 		if s.ClusterVolumes[i].Name == name {
 			return &s.ClusterVolumes[i]
 		}
+	}
+	return nil
+}
+
+// VolumeByID returns the entry of the volume with that UUID, or nil.
+func (s *ClusterStatus) VolumeByID(uuid string) *ClusterVolume {
+	if i := slices.IndexFunc(s.ClusterVolumes, func(v ClusterVolume) bool { return v.UUID == uuid }); i >= 0 {
+		return &s.ClusterVolumes[i]
 	}
 	return nil
 }

@@ -42,14 +42,6 @@ func (s *clusterState) server(id string) client.ServerStatus {
 	return client.ServerStatus{}
 }
 
-// byID returns the volume with an id, or nil.
-func (s *clusterState) byID(id string) *client.ClusterVolume {
-	if i := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.UUID == id }); i >= 0 {
-		return &s.ClusterVolumes[i]
-	}
-	return nil
-}
-
 // absent returns the servers that may hold copies and do not answer.
 func (s *clusterState) absent() (ids []string) {
 	for _, server := range s.Servers {
@@ -76,7 +68,7 @@ func (c cluster) lookUp(ctx context.Context, s *clusterState, id string) (*clien
 	if !volumeID.MatchString(id) {
 		return nil, status.Errorf(codes.NotFound, "no volume has the id %q: want the UUID of a volume, and not its name", id)
 	}
-	if v := s.byID(id); v != nil {
+	if v := s.VolumeByID(id); v != nil {
 		if v.State == client.StateUnreachable {
 			return nil, status.Error(codes.Unavailable, stateText(v))
 		}

@@ -259,7 +259,7 @@ func (c *creation) sourceSnapshot(ctx context.Context, s *clusterState) (*client
 // dropCloneSnapshot removes the snapshot that sourceSnapshot took. If that fails, it expires.
 func (c *creation) dropCloneSnapshot(ctx context.Context, s *clusterState) {
 	id := c.request.GetVolumeContentSource().GetVolume().GetVolumeId()
-	if v := s.byID(id); v != nil && id != "" {
+	if v := s.VolumeByID(id); v != nil && id != "" {
 		_, _ = c.admin.ByID(v.UUID).Bookmark(ctx, v.Name, client.BookmarkRequest{Name: cloneSnapshot(c.name), Remove: true})
 	}
 }

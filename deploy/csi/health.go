@@ -47,7 +47,7 @@ func (c cluster) inspect(ctx context.Context, id string) (*client.ClusterVolume,
 	if err != nil {
 		return nil, nil, err
 	}
-	if v := s.byID(id); v != nil {
+	if v := s.VolumeByID(id); v != nil {
 		return v, s, nil
 	}
 	v, err := c.lookUp(ctx, s, id)

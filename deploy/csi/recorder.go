@@ -42,7 +42,7 @@ func (r *recorder) round(ctx context.Context) error {
 	}
 	var failed []string
 	for _, line := range changed {
-		v := s.byID(line.UUID)
+		v := s.VolumeByID(line.UUID)
 		if v == nil || v.Standby != nil || v.State == client.StateUnreachable { // a standby has its source's record
 			continue
 		}

@@ -63,7 +63,7 @@ func addForgotten(s *client.ClusterStatus, f *client.FoundImage) bool {
 		return false
 	}
 	list := foundIn(s.Servers, f.UUID)
-	if slices.ContainsFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.UUID == f.UUID }) ||
+	if s.VolumeByID(f.UUID) != nil ||
 		slices.ContainsFunc(list, func(o client.FoundImage) bool { return o.Fate == client.FateRemoved }) {
 		return true
 	}

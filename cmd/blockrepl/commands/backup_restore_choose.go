@@ -85,14 +85,7 @@ func matchesArchived(pattern string, v *client.ArchiveVolume) bool {
 	return name || label && v.Label != "" || startsID(pattern, v.UUID)
 }
 
-func (ch *choice) isOwn(v *client.ArchiveVolume) bool { return ownVolume(ch.own, v.UUID) != nil }
-
-func ownVolume(s *client.ClusterStatus, uuid string) *client.ClusterVolume {
-	if i := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.UUID == uuid }); i >= 0 {
-		return &s.ClusterVolumes[i]
-	}
-	return nil
-}
+func (ch *choice) isOwn(v *client.ArchiveVolume) bool { return ch.own.VolumeByID(v.UUID) != nil }
 
 func (ch *choice) leaveOut(it *restoreItem, why string) {
 	it.Outcome, it.Reason = outcomeLeftOut, why

@@ -79,7 +79,7 @@ func (it *restoreItem) partialName() string {
 func (r *restoreAll) prepare(ctx context.Context, it *restoreItem) (err error) {
 	it.q, it.into = r.q, it.partialName()
 	it.q.Volume = it.SourceUUID
-	own := ownVolume(&r.status, it.SourceUUID)
+	own := r.status.VolumeByID(it.SourceUUID)
 	there := cmp.Or(own, r.status.ClusterVolume(it.Volume))
 	var has content
 	givenUp := there != nil && r.givesUp(there)
@@ -271,7 +271,7 @@ func (r *restoreAll) remove(ctx context.Context, v *client.ClusterVolume) (err e
 	if lost {
 		var s client.ClusterStatus
 		s, err = r.a.ClusterStatus(ctx, "")
-		now := ownVolume(&s, v.UUID)
+		now := s.VolumeByID(v.UUID)
 		unchanged = now != nil && now.State == client.StateUnreachable
 	} else {
 		var has client.Restored
