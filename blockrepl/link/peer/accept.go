@@ -80,8 +80,7 @@ func (h *handshakes) leave(conn net.Conn) {
 // refused logs why a link was not accepted. Port scans are frequent, so unknown callers are logged at debug
 // level. Failures of a known peer go to troubled.
 func (ls *Links) refused(addr string, err error) {
-	var r *wire.RefusedError
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*wire.RefusedError](err); ok {
 		if p := ls.others()[r.Peer]; p != nil {
 			p.troubled(ls, err)
 			return

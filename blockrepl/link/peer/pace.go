@@ -7,6 +7,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
 // When a large cluster starts, every server dials all others. If all those handshakes ran at once they would
@@ -24,16 +26,6 @@ func (t handshakeSlots) try() bool {
 	case t <- struct{}{}:
 		return true
 	default:
-		return false
-	}
-}
-
-// wait takes a turn, unless ctx ends first.
-func (t handshakeSlots) wait(ctx context.Context) bool {
-	select {
-	case t <- struct{}{}:
-		return true
-	case <-ctx.Done():
 		return false
 	}
 }
@@ -66,7 +58,7 @@ func (ls *Links) connectInTurn(p *server, addr string) (_ net.Conn, end func(), 
 		return conn, t.occupy(), nil
 	}
 	conn.Close() // the peer would give up on it
-	if !t.wait(ls.ctx) {
+	if clock.Take(ls.ctx, t) != nil {
 		return nil, nil, errNeedless
 	}
 	end, err = t.occupy(), errNeedless

@@ -1,6 +1,8 @@
 package peer
 
 import (
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -97,13 +99,10 @@ func (u *users) noteGreeting(tag uint64) {
 	}
 }
 
-func (u *users) list() (list []Volume) {
+func (u *users) list() []Volume {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	for _, v := range u.have {
-		list = append(list, v)
-	}
-	return list
+	return slices.Collect(maps.Values(u.have))
 }
 
 func (u *users) any() bool {
