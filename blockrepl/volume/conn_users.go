@@ -77,7 +77,7 @@ func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err erro
 func usersOf(list *client.BookmarkList, attached []writers.Entry, ended func(record.ServerID) bool) Users {
 	u := Users{unreachable: map[string]string{}}
 	own := func(name string) bool {
-		return name == RollbackIdentity || name == writers.FollowerIdentity || isRefill(name)
+		return name == RollbackIdentity || name == writers.FollowerIdentity || writers.IsRefill(name)
 	}
 	for _, id := range slices.Sorted(maps.Keys(list.Clients)) {
 		u.open = append(u.open, list.Clients[id]...)

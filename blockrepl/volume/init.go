@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -20,7 +19,7 @@ import (
 
 // The identities under which a server writes to its own volumes.
 const (
-	InitIdentity     = "blockrepl init" // also of clone and restore, whose records begin with it
+	InitIdentity     = writers.InitIdentity
 	RollbackIdentity = writers.RollbackIdentity
 )
 
@@ -53,23 +52,16 @@ func (v *Volume) AttachSelf(ctx context.Context, identity string, token uint64, 
 	return c, nil
 }
 
-// isRefill reports whether an identity is that of an init, a clone or a restore.
-func isRefill(identity string) bool { return strings.HasPrefix(identity, InitIdentity) }
-
-// Restoring reports whether the newest job that fills the volume is an unfinished restore, and no client has
-// written. Package refill has the format of a job's identity.
-func (v *Volume) Restoring(ctx context.Context) (restoring bool) {
+// Restoring reports whether the job that owns the volume is an unfinished restore, and no client has written.
+func (v *Volume) Restoring(ctx context.Context) bool {
 	table, _ := v.Writers(ctx) // without it, nothing is known of a restore
-	var newest record.Seq
-	for identity, gen := range table {
-		if !isRefill(identity) {
+	for identity := range table {
+		if !writers.IsRefill(identity) {
 			return false
 		}
-		if identity != InitIdentity && gen > newest {
-			newest, restoring = gen, strings.HasPrefix(identity, InitIdentity+" 1 restore ") && strings.HasSuffix(identity, " done false")
-		}
 	}
-	return restoring
+	job := writers.Owner(table)
+	return job != nil && job.Kind == writers.JobRestore && !job.Done
 }
 
 // releasePoll is the interval at which AwaitRelease checks the holder.
@@ -81,7 +73,7 @@ func (v *Volume) AwaitRelease(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, v.host.PeerTimeout)
 	defer cancel()
 	for {
-		if status, err := v.Status(ctx); err != nil || !isRefill(status.Holder) || !clock.Sleep(ctx, releasePoll) {
+		if status, err := v.Status(ctx); err != nil || !writers.IsRefill(status.Holder) || !clock.Sleep(ctx, releasePoll) {
 			return
 		}
 	}

@@ -59,7 +59,7 @@ func (s *Service) Fill(ctx context.Context, v *volume.Volume, q client.FillReque
 		return r, fmt.Errorf("%w: offset %d of %d bytes", server.ErrBadRequest, q.Offset, size)
 	}
 	job, err := s.jobOf(ctx, v, table, &q)
-	if err != nil || job.done { // the answer to the last part was lost
+	if err != nil || job.Done { // the answer to the last part was lost
 		return client.FillReport{Next: size}, err
 	}
 	old, err := s.openSource(ctx, job, &q)
@@ -67,7 +67,7 @@ func (s *Service) Fill(ctx context.Context, v *volume.Volume, q client.FillReque
 		return r, err
 	}
 	defer old.Close()
-	conn, err := v.AttachSelf(ctx, volume.InitIdentity, uint64(job.gen), writerTable(table).fence())
+	conn, err := v.AttachSelf(ctx, volume.InitIdentity, uint64(job.Gen), writerTable(table).fence())
 	if err != nil {
 		return r, err
 	}

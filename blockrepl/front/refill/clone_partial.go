@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -235,7 +236,7 @@ type ReserveReport struct {
 
 // Reserve makes a job the owner of the partial volume v.
 func (s *Service) Reserve(ctx context.Context, v *volume.Volume, q ReserveRequest) (r ReserveReport, err error) {
-	if stored, ok := parseJob(q.Job.identity()); !ok || stored != q.Job || q.Job.Kind != kindClone || len(q.Job.identity()) > jobBytesMax {
+	if stored, ok := writers.ParseJob(q.Job.identity()); !ok || Job(stored) != q.Job || q.Job.Kind != kindClone || len(q.Job.identity()) > jobBytesMax {
 		return r, fmt.Errorf("%w: job %q", server.ErrBadRequest, q.Job.identity())
 	}
 	if _, err := v.ImageSize(); err != nil {

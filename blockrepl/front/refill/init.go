@@ -69,7 +69,7 @@ func planInit(ctx context.Context, v *volume.Volume, q client.InitRequest) (clie
 
 // checkNoJob refuses an init of a volume that a clone or a restore fills.
 func checkNoJob(v *volume.Volume, table writerTable) error {
-	if owner := table.owner(); isClone(v, table) || owner != nil && (owner.Kind != kindRestore || !owner.done) {
+	if owner := table.owner(); isClone(v, table) || owner != nil && (owner.Kind != kindRestore || !owner.Done) {
 		return refuseOverwrite("it holds a clone or an unfinished restore")
 	}
 	return nil
@@ -184,7 +184,7 @@ func (l loader) attach(ctx context.Context) (conn *volume.Conn, job string, err 
 	if err != nil {
 		return nil, "", err
 	}
-	conn, err = l.v.AttachSelf(ctx, volume.InitIdentity, uint64(owner.gen), table.fence())
+	conn, err = l.v.AttachSelf(ctx, volume.InitIdentity, uint64(owner.Gen), table.fence())
 	return conn, job, err
 }
 

@@ -14,8 +14,8 @@ import (
 // Volumes store this text, so it must stay readable.
 func TestStoredJobOfVersion1IsRead(t *testing.T) {
 	const stored = `blockrepl init 1 clone 01020000-0000-0000-0000-000000000000 12 "2026-01-31 15:04" by a 00000000000000ff after 7 done true`
-	want := Job{Kind: kindClone, Source: record.VolumeID{1, 2}, Seq: 12, At: "2026-01-31 15:04", Server: record.MustServerID("a"), ID: "00000000000000ff", after: 7, done: true}
-	if got, ok := parseJob(stored); !ok || got != want || want.identity() != stored {
+	want := Job{Kind: kindClone, Source: record.VolumeID{1, 2}, Seq: 12, At: "2026-01-31 15:04", Server: record.MustServerID("a"), ID: "00000000000000ff", After: 7, Done: true}
+	if got, ok := writers.ParseJob(stored); !ok || Job(got) != want || want.identity() != stored {
 		t.Errorf("read %+v, %v; wrote %s", got, ok, want.identity())
 	}
 	if table := (writerTable{strings.Replace(stored, " 1 ", " 2 ", 1): 1}); table.owner() != nil || table.client() == "" {
@@ -37,17 +37,17 @@ func TestStoredSettingsOfARestoreFromDraftsAreRead(t *testing.T) {
 func TestLongestJobFitsInAnIdentity(t *testing.T) {
 	j := Job{Kind: kindRestore, Seq: math.MaxUint64, At: strings.Repeat("x", atMax), Server: record.MustServerID("12345678"), ID: "00000000000000ff"}
 	fresh := len(j.identity())
-	if j.after = math.MaxUint64; fresh > jobBytesMax || writers.Identity(j.identity()) != j.identity() {
+	if j.After = math.MaxUint64; fresh > jobBytesMax || writers.Identity(j.identity()) != j.identity() {
 		t.Errorf("a job has %d to %d bytes", fresh, len(j.identity()))
 	}
 }
 
 func TestFirstOfTwoRacingJobsOwnsTheVolume(t *testing.T) {
 	entry := func(id string, after record.Seq) string {
-		return (&Job{Kind: kindClone, Server: record.MustServerID("a"), ID: id, after: after}).identity()
+		return (&Job{Kind: kindClone, Server: record.MustServerID("a"), ID: id, After: after}).identity()
 	}
 	table := writerTable{entry("winner", 0): 3, entry("loser", 0): 4, volume.InitIdentity: 5}
-	if got := table.owner(); got.ID != "winner" || got.gen != 3 || table.client() != "" {
+	if got := table.owner(); got.ID != "winner" || got.Gen != 3 || table.client() != "" {
 		t.Errorf("owner %+v, client %q", got, table.client())
 	}
 	if table[entry("next", 3)] = 9; table.owner().ID != "next" {
@@ -76,7 +76,7 @@ func TestJobSuccessionRules(t *testing.T) {
 		"restore of another disk": {restore, job(kindRestore, 2, 5, ""), true, true},
 	} {
 		for done, want := range map[bool]bool{false: c.unfinished, true: c.done} {
-			if c.earlier.done = done; c.next.mayFollow(&c.earlier) != want {
+			if c.earlier.Done = done; c.next.mayFollow(&c.earlier) != want {
 				t.Errorf("%s, earlier job done %v: want %v", name, done, want)
 			}
 		}

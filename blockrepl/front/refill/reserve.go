@@ -71,7 +71,7 @@ func (s *Service) admit(ctx context.Context, v *volume.Volume, table writerTable
 			replica.ErrRefused, owner.Server, v.Name(), s.describe(owner))
 	case j.mayFollow(owner):
 		return nil
-	case owner.done:
+	case owner.Done:
 		return fmt.Errorf("%w: volume %s holds a complete %s; choose another name; or, if nobody needs it: blockrepl volume remove %[2]s",
 			replica.ErrRefused, v.Name(), s.describe(owner))
 	default:
@@ -96,10 +96,10 @@ func (s *Service) describe(j *Job) string {
 func (s *Service) reserve(ctx context.Context, v *volume.Volume, j Job) (complete bool, err error) {
 	err = recordJob(ctx, v, func(table writerTable) (*Job, error) {
 		owner := table.owner()
-		j.done = owner != nil && owner.done
+		j.Done = owner != nil && owner.Done
 		return &j, s.admit(ctx, v, table, &j)
 	})
-	return j.done, err
+	return j.Done, err
 }
 
 // complete records that the job with that id has written all of v.
@@ -107,7 +107,7 @@ func complete(ctx context.Context, v *volume.Volume, id string) error {
 	return recordJob(ctx, v, func(table writerTable) (*Job, error) {
 		j, err := ownedBy(v, table, id)
 		if err == nil {
-			j.done = true
+			j.Done = true
 		}
 		return j, err
 	})
@@ -144,9 +144,9 @@ func recordJob(ctx context.Context, v *volume.Volume, decide func(writerTable) (
 
 // storeJob replaces the owner in table with j. It returns volume.ErrAborted if another entry came first.
 func storeJob(ctx context.Context, v *volume.Volume, table writerTable, j Job) error {
-	j.after = 0
+	j.After = 0
 	if owner := table.owner(); owner != nil {
-		j.after = owner.gen
+		j.After = owner.Gen
 	}
 	conn, err := v.AttachSelf(ctx, j.identity(), 0, table.fence())
 	if err != nil {

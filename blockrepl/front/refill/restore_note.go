@@ -93,7 +93,7 @@ func Restored(ctx context.Context, v *volume.Volume) (r client.Restored, err err
 	r.Client = writerTable(table).client()
 	if j := writerTable(table).owner(); j != nil && j.Kind == kindRestore {
 		r.SourceUUID, r.To, r.Number = j.Source.String(), j.At, j.Seq
-		r.Done = j.done && (r.Client != "" || v.State().Roster.Settings.Get(roster.KeyContinues) != "")
+		r.Done = j.Done && (r.Client != "" || v.State().Roster.Settings.Get(roster.KeyContinues) != "")
 	} else if isRestoredFromDrafts(v, table) {
 		restoredFromDrafts(v.State().Roster.Settings, &r)
 	}
