@@ -185,7 +185,7 @@ func (h draftServer) Remove(path string) error {
 	return h.s.Lifecycle.RemoveImage(path)
 }
 
-func (h draftServer) Open(path string, size int64, from *image.Image) (img *image.Image, thin bool, err error) {
+func (h draftServer) Open(path string, partial record.VolumeID, size int64, from *image.Image) (img *image.Image, thin bool, err error) {
 	s := h.s
 	defer func() {
 		if err != nil {
@@ -198,7 +198,7 @@ func (h draftServer) Open(path string, size int64, from *image.Image) (img *imag
 		return nil, false, fmt.Errorf("%w: server %s has closed its copy of the source", lifecycle.ErrNotFound, s.host.ID)
 	}
 	source := all[i]
-	if err := s.placeDraft(path, size, source); err != nil {
+	if err := s.placeDraft(path, size, source, s.host.ByID(partial)); err != nil {
 		return nil, false, err
 	}
 	thin = !source.Pool().IsZero() && s.host.Disks.CanThinCopy(source.Path(), path)
@@ -231,11 +231,10 @@ func (h draftServer) OpenEmpty(path string, partial record.VolumeID, size, dataB
 
 // placeDraft chooses the disk of a draft. It stays with a source whose blocks it can share, unless that disk lacks one
 // of the clone's tags or would pass its overcommit limit. Otherwise it goes where its partial volume is, and books the
-// data that it will copy, if that fits.
-func (s *Storage) placeDraft(path string, size int64, source *volume.Volume) error {
+// data that it will copy, if that fits. partial may be nil.
+func (s *Storage) placeDraft(path string, size int64, source, partial *volume.Volume) error {
 	like, near, id := source, "", record.VolumeID{}
-	name, _, _ := strings.Cut(filepath.Base(path), ".img~")
-	if partial := s.host.ByName(name + client.PartialSuffix); partial != nil {
+	if partial != nil {
 		like, near, id = partial, s.host.Disks.Of(partial.Path()), partial.ID()
 	}
 	c := s.host.ClaimOf(id, size, cmp.Or(like.State().Roster.Tags, like.Options().Placement.Tags), record.VolumeID{})

@@ -52,8 +52,8 @@ var errTooLate = errors.New("the clone was created without this copy, or the ser
 
 // Server is the server that keeps the drafts.
 type Server interface {
-	// Open creates and opens an empty image, or an LVM snapshot of from.
-	Open(path string, size int64, from *image.Image) (img *image.Image, thin bool, err error)
+	// Open creates and opens an empty image, or an LVM snapshot of from. key is that of the Order.
+	Open(path string, key record.VolumeID, size int64, from *image.Image) (img *image.Image, thin bool, err error)
 	// OpenEmpty creates and opens the image of a restore, and books dataBytes for it. key is that of the Order.
 	OpenEmpty(path string, key record.VolumeID, size, dataBytes int64) (*image.Image, error)
 	// List returns the names in a directory. Move and Remove durably change a closed image.
@@ -152,7 +152,7 @@ func (ds *Drafts) Advance(ctx context.Context, o Order, from Source, limit time.
 	}
 	defer ds.unlock(d)
 	err = ds.prepare(d, o, from.View.Seq, from.View.Size, func() (err error) {
-		d.img, d.thin, err = ds.server.Open(d.path, from.View.Size, from.Image)
+		d.img, d.thin, err = ds.server.Open(d.path, o.Key, from.View.Size, from.Image)
 		return err
 	})
 	if err == nil {
