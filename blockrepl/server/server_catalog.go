@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -97,10 +98,11 @@ func (s *Server) finishInterrupted(e *datadir.Entry) error {
 	return nil
 }
 
-// markDamaged registers a damaged catalog entry. It reserves the volume's name if the journal has it and no other
-// volume uses it.
+// markDamaged registers a damaged catalog entry. It reserves the volume's name if that is known and no other volume
+// uses it.
 func (s *Server) markDamaged(id record.VolumeID, why error, living []volume.Options) {
-	name := s.host.SavedState(id).Name
+	listed, _ := s.directory.Table().Volume(id)
+	name := cmp.Or(listed.Name, s.host.SavedState(id).Name) // the journal has only the first name
 	taken := slices.ContainsFunc(living, func(o volume.Options) bool { return o.Name == name })
 	for _, other := range s.lifecycle.Lost() {
 		taken = taken || other.Name == name
