@@ -45,10 +45,17 @@ type Servers struct {
 	changing chan struct{}
 	seen     []directory.Server // the entries that the links follow
 	used     []peer.ServerAddr
+	followed sources           // of seen and used
 	moved    bool              // this server's address has changed, and is not announced yet
 	said     directory.Profile // the last announcement, without its version
 	saidAt   time.Time
 	fresh    bool // the data directory is new, and CameBackEmpty may be due
+}
+
+// sources identifies a state of the servers' entries and of the configuration's tables.
+type sources struct {
+	changes uint64
+	tables  *[]peer.ServerAddr
 }
 
 // New seeds the directory from the configuration and from the files of 0.2.0.
@@ -137,7 +144,12 @@ func (s *Servers) follow(ctx context.Context) error {
 func (s *Servers) followLocked() (settled bool, err error) {
 	settled = s.announceLocked()
 	s.noticeLossLocked()
-	entries, tables := s.opt.Directory.Table().Servers(), *s.tables.Load()
+	table := s.opt.Directory.Table()
+	now := sources{table.TrustChanges(), s.tables.Load()}
+	if now == s.followed { // most changes concern volumes
+		return settled, nil
+	}
+	entries, tables := table.Servers(), *now.tables
 	list, seek := addresses(entries, tables), s.Entry(s.opt.ID).Term > 0
 	same := reflect.DeepEqual(entries, s.seen)
 	if !slices.Equal(list, s.used) || !same && seek {
@@ -151,6 +163,7 @@ func (s *Servers) followLocked() (settled bool, err error) {
 		s.seen = entries
 		s.opt.ServersChanged()
 	}
+	s.followed = now
 	return settled, nil
 }
 

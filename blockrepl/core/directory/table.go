@@ -204,7 +204,8 @@ func (t *Table) Servers() (list []Server) {
 	return list
 }
 
-// TrustChanges counts the changes that may have made Revokes or Retires cover another certificate.
+// TrustChanges counts the changes of servers and revocations. Only they can make Revokes or Retires cover another
+// certificate.
 func (t *Table) TrustChanges() uint64 { return t.trust }
 
 // Revocations returns the revocations by their keys.
