@@ -85,7 +85,7 @@ var layers = map[string][]string{
 	"blockrepl/core/schedule":             {},
 	"blockrepl/core/directory":            {"journal/record", "blockrepl/core/roster"},
 	"blockrepl/cluster/dirsync":           {"blockrepl/link/relay", "journal/record", "blockrepl/base/atomicfile", "blockrepl/core/directory", "blockrepl/store/datadir"},
-	"blockrepl/cluster/membership":        {"blockrepl/volume", "blockrepl/core/replica", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/cluster/dirsync", "blockrepl/core/directory", "blockrepl/core/roster", "blockrepl/link/peer", "blockrepl/store/datadir"},
+	"blockrepl/cluster/membership":        {"blockrepl/volume", "blockrepl/core/replica", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/units", "blockrepl/cluster/dirsync", "blockrepl/core/directory", "blockrepl/core/roster", "blockrepl/link/peer", "blockrepl/store/datadir"},
 	"blockrepl/core/repair":               {"journal/record"},
 	"blockrepl/link/scrub":                {"blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/pending", "blockrepl/core/", "blockrepl/store/image"},
 	"blockrepl/core/placement":            {"blockrepl/core/sizes"},
