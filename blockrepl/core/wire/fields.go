@@ -327,7 +327,7 @@ func (m *Ask) fields(c *coder) {
 	c.u64("id", &m.ID)
 	c.text("method", &m.Method, MaxName)
 	c.text("path", &m.Path, MaxReason)
-	c.blob("body", &m.Body)
+	c.part("body", &m.Body)
 }
 
 func (m *Answer) fields(c *coder) {

@@ -86,8 +86,8 @@ func Encode(dst []byte, m Message) ([]byte, error) {
 }
 
 // Decode decodes the body of a frame of type t. Any input yields a message or ErrCorrupt, and allocates at
-// most a small multiple of len(b). Records and chunk data alias b, so the caller must not modify it
-// afterwards.
+// most a small multiple of len(b). Records, chunk data and the body of an Ask alias b, so the caller
+// must not modify it afterwards.
 func Decode(t Type, b []byte) (Message, error) {
 	m, _, err := decode(t, b)
 	return m, err

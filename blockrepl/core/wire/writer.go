@@ -31,8 +31,11 @@ type Writer struct {
 func (w *Writer) Add(tag uint64, m Message) error {
 	start := len(w.heads)
 	c := &w.c
-	if data, ok := m.(*ExtentData); ok {
-		w.grow(HeaderSize + data.maxBytes()) // avoids repeated doubling
+	switch m := m.(type) { // avoids repeated doubling
+	case *ExtentData:
+		w.grow(HeaderSize + m.maxBytes())
+	case *Ask:
+		w.grow(HeaderSize + MaxName + MaxReason + len(m.Body))
 	}
 	*c = coder{enc: true, b: append(w.heads, make([]byte, HeaderSize)...), raws: c.raws[:0]}
 	defer func() { clear(c.raws) }()

@@ -19,10 +19,11 @@ import (
 // members that still have a draft, a few at a time. Goes to: restore_batch.go, and package draft on each member.
 
 const (
-	// batchBytes bounds the data of a batch. Each change counts as image.BlockBytes at least.
-	batchBytes = 4 << 20
+	// batchBytes bounds the data of a batch. Each change counts as image.BlockBytes at least. A link pools
+	// the buffers of frames up to 4 MiB.
+	batchBytes = 2 << 20
 	// batchesMax bounds the batches in flight; at it the replay waits.
-	batchesMax = 6
+	batchesMax = 12
 	// compareMin is the length of the shortest write that is compared with the draft first.
 	compareMin = 64 << 10
 )

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // files is a Store in a directory, on a local disk or a shared mount.
@@ -212,7 +213,7 @@ func (s keepaliveReader) Read(p []byte) (int, error) {
 
 // readAll reads an object of at most bytesMax bytes. size is a hint.
 func readAll(r io.Reader, bytesMax int, size int64) ([]byte, error) {
-	into := bytes.NewBuffer(make([]byte, 0, max(0, min(size, int64(bytesMax)))+bytes.MinRead)) // MinRead avoids a final reallocation
+	into := bytes.NewBuffer(record.Uncleared(int(max(0, min(size, int64(bytesMax)))) + bytes.MinRead)[:0]) // MinRead avoids a final reallocation
 	_, err := into.ReadFrom(io.LimitReader(r, int64(bytesMax)+1))
 	b := into.Bytes()
 	if err == nil && len(b) > bytesMax {
