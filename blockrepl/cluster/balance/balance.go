@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -109,10 +110,8 @@ type schedule struct {
 }
 
 const (
-	// If a server fails again within soon times the last wait, the wait is multiplied by longer, up to
-	// waitMax.
+	// If a server fails again within soon times the last wait, the wait doubles, up to waitMax.
 	soon    = 20
-	longer  = 4
 	waitMax = time.Hour
 )
 
@@ -124,7 +123,7 @@ func (p *schedule) upset(now time.Time) {
 	}
 	p.due = true
 	if wait := cmp.Or(p.wait, p.calm); !p.last.IsZero() && now.Sub(p.last) < soon*wait {
-		p.wait = min(longer*wait, max(waitMax, p.calm))
+		p.wait = backoff.Between(p.calm, max(waitMax, p.calm)).Next(wait)
 		return
 	}
 	p.wait = p.calm

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -79,7 +80,7 @@ func (d *Directory) spread(context.Context) error {
 	d.watchLinksLocked()
 	ids := slices.SortedFunc(maps.Keys(d.peers), record.ServerID.Compare)
 	if now >= d.compareAt {
-		d.rest = min(max(d.rest*3/2, d.opt.PeerTimeout), restTimeoutsMax*d.opt.PeerTimeout)
+		d.rest = backoff.Between(d.opt.PeerTimeout, restTimeoutsMax*d.opt.PeerTimeout).Next(d.rest)
 		d.compareAt, d.turn = now+d.rest, d.turn+1
 		if len(ids) > 0 {
 			p := d.peers[ids[d.turn%uint64(len(ids))]]
