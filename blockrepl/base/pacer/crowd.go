@@ -21,6 +21,8 @@ type Neighbours struct {
 	outranked      bool   // a copier of a higher rank is at work
 	equals         int    // the other copiers of the same rank
 	ranksBelow     int    // the lower ranks that are at work
+
+	restUntil time.Duration // that of the copier itself
 }
 
 // load is the recent past of one volume's clients, or of one copier.
@@ -29,7 +31,8 @@ type load struct {
 	quiet     tally
 	seenAt    time.Duration
 	busyUntil time.Duration
-	listed    bool // Invariant: set exactly if it is in crowd.busy
+	restUntil time.Duration // all stages of a copier rest together, or its clients would always meet one of them
+	listed    bool          // Invariant: set exactly if it is in crowd.busy
 }
 
 // crowd is the recent past of all loads of a server. It is the server's one measure of how busy it is.
@@ -109,6 +112,9 @@ func (c *crowd) saw(now time.Duration, l *load, inFlight int64) (busy bool) {
 // works notes that l is busy, and will be again after that rest.
 func (c *crowd) works(now time.Duration, l *load, rest time.Duration) {
 	l.seenAt, l.busyUntil = now, max(l.busyUntil, now+rest+busyFor)
+	if rest >= restMin {
+		l.restUntil = max(l.restUntil, now+rest)
+	}
 	if l.listed {
 		return
 	}
@@ -144,6 +150,6 @@ func (c *crowd) beside(now time.Duration, l *load) (n Neighbours) {
 		n.Busy++
 		n.busyAt = max(n.busyAt, o.seenAt)
 	}
-	n.ranksBelow = bits.OnesCount8(below)
+	n.ranksBelow, n.restUntil = bits.OnesCount8(below), l.restUntil
 	return n
 }

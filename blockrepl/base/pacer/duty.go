@@ -46,6 +46,8 @@ func (d *duty) admit(now time.Duration, cost int64, n Neighbours) (again time.Du
 	switch {
 	case limit == 0:
 		d.owed, d.window, d.settled = 0, window{}, false
+	case now < n.restUntil:
+		return n.restUntil
 	case d.inFlight == 0 && d.owed >= restMin:
 		return now + d.owed
 	case d.inFlight == 0, now >= d.at+stalledAfter:

@@ -25,8 +25,8 @@ type Pass struct {
 	ticket
 }
 
-// Stage returns a gate for another stage of the same copier. It has its own window and rests, but the two do not count
-// each other as rivals.
+// Stage returns a gate for another stage of the same copier. It has its own window, but the two rest together, and do
+// not count each other as rivals.
 func (g *Gate) Stage() *Gate { return &Gate{v: g.v, load: g.load, duty: new(duty)} }
 
 // SetRank changes the rank of a copier.

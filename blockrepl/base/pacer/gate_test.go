@@ -53,6 +53,21 @@ func TestStagesOfOneCopierAreNoRivals(t *testing.T) {
 	}
 }
 
+func TestStagesOfOneCopierRestTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := newServer().NewVolume(nil)
+		v.Hear(record.ServerID{'b'}, Neighbours{Writes: 3000})
+		end, _ := v.Refill.Step(t.Context(), windowMin)
+		time.Sleep(restMin)
+		end()
+		began := time.Now()
+		v.Refill.Stage().Rest(t.Context())
+		if waited := time.Since(began); waited != restMin {
+			t.Errorf("a stage began after %v of the other's rest of %v", waited, restMin)
+		}
+	})
+}
+
 // The bubble fails the test if any request waits for ever.
 func TestEveryRequestPassesOrIsCancelled(t *testing.T) {
 	seed := seeds.Next(t)

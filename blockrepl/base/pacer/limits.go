@@ -39,7 +39,7 @@ const (
 	outrankedParts = 8
 	// restMin is a copier's shortest rest; it works on until it owes that much. Each rest empties its pipeline,
 	// so several steps must fit between two. owedMax is its longest.
-	restMin = 4 * turnGoal
+	restMin = 12 * turnGoal
 	owedMax = time.Second
 	// wideWindows is how many windows a copier has in flight if no neighbour is quiet. Busy ones have several too.
 	wideWindows = 4
