@@ -76,6 +76,7 @@ func (r *recoverySite) nbdcopy() float64 {
 	once := func() float64 {
 		path := subdir(r.dir) + "/plain"
 		defer os.Remove(path)
+		touchMemory()
 		return timed(func() { r.exec("nbdcopy", "--flush", r.servers[0].export("vol0"), path) })
 	}
 	return min(once(), once())
@@ -137,9 +138,21 @@ func (r *recoverySite) timeBeside(a act, load string) (took, rate float64) {
 		defer fio.checkRunning()
 		time.Sleep(time.Second)
 	}
+	touchMemory()
 	before := r.status("small").Last
 	took = timed(a.do)
 	return took, float64(r.status("small").Last-before) / took
+}
+
+// touchMemory uses and frees as many pages as a restore on tmpfs needs. A virtual machine returns free pages to its host
+// within seconds, and their next use is slow. Without this, the figures depend on what was deleted just before.
+func touchMemory() {
+	f := must(os.CreateTemp(inMemory, "bench-"))
+	defer f.Close()
+	check(os.Remove(f.Name()))
+	for block, n := make([]byte, 1<<20), int64(0); n < 4*sizeBytes(); n += int64(len(block)) {
+		must(f.Write(block))
+	}
 }
 
 func (r *result) recoveryTable() string {
