@@ -75,9 +75,10 @@ func (d *duty) done(now time.Duration, k ticket, n Neighbours) {
 	if limit == 0 || worked >= stalledAfter { // a rest would only prolong the pause of a failover
 		return
 	}
-	d.learn(k.filled, took, stepGoal(n))
 	if k.cost > limit { // it had many reads and writes, and a client waited for only some of them
 		took = time.Duration(float64(took) * float64(limit) / float64(k.cost))
+	} else { // the time of a larger step says nothing about the window
+		d.learn(k.filled, took, stepGoal(n))
 	}
 	d.owed = min(d.owed+time.Duration(float64(worked)*restRatio(took, n)), owedMax)
 }

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	sourceBytes = 24 << 20
+	sourceBytes = 72 << 20 // for about ten rests, since the last one is not waited for
 	perMiB      = 4 * time.Millisecond
 	perWrite    = 250 * time.Microsecond
 )
