@@ -22,7 +22,7 @@ type Neighbours struct {
 	equals         int    // the other copiers of the same rank
 	ranksBelow     int    // the lower ranks that are at work
 
-	restUntil time.Duration // that of the copier itself
+	restUntil time.Duration // the end of this copier's own rest
 }
 
 // load is the recent past of one volume's clients, or of one copier.

@@ -75,10 +75,12 @@ func (d *duty) done(now time.Duration, k ticket, n Neighbours) {
 	if limit == 0 || worked >= stalledAfter { // a rest would only prolong the pause of a failover
 		return
 	}
+	// A step far above the limit is slow because of its size, which the window would mistake for a long round trip.
+	if goal := stepGoal(n); k.cost < 2*limit || took <= goal/2 {
+		d.learn(k.filled, took, goal)
+	}
 	if k.cost > limit { // it had many reads and writes, and a client waited for only some of them
 		took = time.Duration(float64(took) * float64(limit) / float64(k.cost))
-	} else { // the time of a larger step says nothing about the window
-		d.learn(k.filled, took, stepGoal(n))
 	}
 	d.owed = min(d.owed+time.Duration(float64(worked)*restRatio(took, n)), owedMax)
 }

@@ -242,3 +242,21 @@ func TestLightClientCostsNoRestAndNoWindow(t *testing.T) {
 		t.Errorf("the window has %d MiB, want 4: the most that ends within half of the client's pause", got>>20)
 	}
 }
+
+func TestWindowGrowsWithDistanceButNotWithLargeSlowSteps(t *testing.T) {
+	for name, c := range map[string]struct {
+		cost  int64
+		took  time.Duration
+		grows bool
+	}{
+		"the pieces of a distant import": {windowMin + requestCost, 40 * ms, true},
+		"the chunks of a slow base":      {4 * windowMin, 16 * ms, false},
+		"the chunks of a fast base":      {4 * windowMin, ms, true},
+	} {
+		d, n := new(duty), Neighbours{Writes: 100}
+		d.done(c.took, d.start(0, c.cost, n), n)
+		if grew := d.window.size() > windowMin; grew != c.grows {
+			t.Errorf("%s: the window has %d bytes", name, d.window.size())
+		}
+	}
+}
