@@ -100,7 +100,9 @@ func (r *Reader) readBody(body []byte) (n int, err error) {
 }
 
 // ownsBody reports whether the decoded message aliases the body.
-func (h *header) ownsBody() bool { return h.head < h.length || h.typ == TypeExtentData || h.typ == TypeAsk }
+func (h *header) ownsBody() bool {
+	return h.head < h.length || h.typ == TypeExtentData || h.typ == TypeAsk
+}
 
 // decode verifies the sum of the head and decodes the body. The records after the head carry their own sums.
 func (h *header) decode(body []byte) (Message, error) {

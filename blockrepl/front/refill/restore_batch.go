@@ -21,6 +21,7 @@ import (
 const (
 	changeHeader = 21
 	batchTrailer = 43
+	batchDataMax = 4 << 20 // when unpacked
 )
 
 var errBadBatch = errors.New("malformed batch of a restore")
@@ -71,7 +72,7 @@ func decodeBatch(b []byte) (*draft.Batch, error) {
 		stored := b[changeHeader:][:le.Uint32(b[16:])]
 		b = b[changeHeader+len(stored):]
 		if len(stored) > 0 {
-			if c.Len <= 0 || c.Len > batchBytes-plain {
+			if c.Len <= 0 || c.Len > batchDataMax-plain {
 				return nil, errBadBatch
 			}
 			c.Kind, c.Data, plain = record.KindWrite, stored, plain+c.Len

@@ -20,7 +20,7 @@ import (
 
 const (
 	// batchBytes bounds the data of a batch. Each change counts as image.BlockBytes at least. A link pools
-	// the buffers of frames up to 4 MiB.
+	// its buffer for writes of up to 4 MiB, which one batch fits.
 	batchBytes = 2 << 20
 	// batchesMax bounds the batches in flight; at it the replay waits.
 	batchesMax = 12
