@@ -19,6 +19,22 @@ import (
 // or it is a standby, the connection is read-only. Connect returns ErrAborted if the volume has failed here, this server is
 // stranded or the wait exceeds the I/O timeout, and an OldTokenError if the client has used a newer token.
 func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
+	c, holder, err := v.connect(ctx, info)
+	if holder != "" {
+		// This server has caught up only now. The holder may have left just before its master failed.
+		if _, holder, _ = v.Offers(ctx, info); holder == "" { // connect meets the same error
+			_ = c.Close() // never fails
+			c, holder, err = v.connect(ctx, info)
+		}
+	}
+	if holder != "" {
+		v.logLimited(slog.LevelWarn, "volume is held by another client; offered read-only", "holder", holder, "client", info.Identity, "addr", info.Addr)
+	}
+	return c, err
+}
+
+// connect is one attempt of Connect. It returns the holder for whom the connection is read-only.
+func (v *Volume) connect(ctx context.Context, info ClientInfo) (_ *Conn, holder string, err error) {
 	if info.Gone == nil {
 		info.Gone = func() bool { return false }
 	}
@@ -28,36 +44,33 @@ func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	select {
 	case <-v.created:
 	case <-v.fault.happened:
-		return nil, v.closed()
+		return nil, "", v.closed()
 	case <-v.loopDone:
-		return nil, ErrStopped
+		return nil, "", ErrStopped
 	case <-ctx.Done():
-		return nil, fmt.Errorf("volume %q: wait until it is created: %w", v.Name(), ctx.Err())
+		return nil, "", fmt.Errorf("volume %q: wait until it is created: %w", v.Name(), ctx.Err())
 	}
 	if err := v.rollbackAbort(); err != nil && !info.rollback {
-		return nil, err
+		return nil, "", err
 	}
 	readOnly, holder, err := v.Offers(ctx, info)
 	if err == nil {
 		err = v.keepOff(ctx, &info)
 	}
 	if err != nil {
-		return nil, err
-	}
-	if holder != "" {
-		v.logLimited(slog.LevelWarn, "volume is held by another client; offered read-only", "holder", holder, "client", info.Identity, "addr", info.Addr)
+		return nil, "", err
 	}
 	info.Export = cmp.Or(info.Export, v.Name())
 	c := &Conn{v: v, info: info, since: v.host.Wall(), opened: v.host.Clock(), gone: make(chan struct{}), readOnly: readOnly}
 	if !v.clients.add(c) {
-		return nil, v.closed()
+		return nil, "", v.closed()
 	}
 	c.stop = context.AfterFunc(ctx, func() { c.abandon(ErrAborted) })
 	if c.stranded() { // after add, so that dismissStranded cannot miss it
 		c.Leave()
-		return nil, errors.Join(fmt.Errorf("%w: volume %q: %s", ErrAborted, v.Name(), strandedText), c.Close())
+		return nil, "", errors.Join(fmt.Errorf("%w: volume %q: %s", ErrAborted, v.Name(), strandedText), c.Close())
 	}
-	err = c.settle(ctx)
+	err = c.settle(ctx, holder != "")
 	if err == nil && !info.rollback {
 		err = v.rollbackAbort() // a lagging server has learned of it only now
 	}
@@ -66,9 +79,9 @@ func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 		err = v.checkToken(ctx, info)
 	}
 	if err != nil {
-		return nil, errors.Join(err, c.Close())
+		return nil, "", errors.Join(err, c.Close())
 	}
-	return c, nil
+	return c, holder, nil
 }
 
 // keepOff rejects a writable connection during a split brain if the client has written on the other side. The
@@ -90,15 +103,16 @@ func (v *Volume) keepOff(ctx context.Context, info *ClientInfo) error {
 // take hours, and starts with the master's size.
 //
 // A client with a token reconnects by itself. Without a master it is admitted immediately if no resize can be
-// missing, so that its unanswered requests are already queued here when the next master takes over.
-func (c *Conn) settle(ctx context.Context) error {
+// missing, so that its unanswered requests are already queued here when the next master takes over. If the
+// volume seems held by another client, it waits like the others, since that may be outdated.
+func (c *Conn) settle(ctx context.Context, held bool) error {
 	if c.info.StaleOK {
 		return nil
 	}
 	v := c.v
 	began, patience := v.host.Clock(), v.host.PeerTimeout
 	for {
-		if c.info.Token != 0 {
+		if c.info.Token != 0 && !held {
 			masterless, err := askLoop(ctx, v, func() bool {
 				status := v.rep.Status(v.host.Clock())
 				return status.State == health.Suspended && !status.Serving && v.rep.SizeStands()
