@@ -262,10 +262,14 @@ func call[T any](h host, path string, changes bool, f func(datadir.Files, string
 	if d == nil {
 		return f(h.data, path)
 	}
-	if err := d.enter(changes, false); err != nil {
+	if err := d.enter(false, false); err != nil {
 		return none, &fs.PathError{Op: "use", Path: path, Err: err}
 	}
-	return f(d.Files(), rest)
+	result, err := f(d.Files(), rest)
+	if changes && err == nil {
+		d.set(func() { d.changes++ })
+	}
+	return result, err
 }
 
 func (h host) do(path string, changes bool, f func(datadir.Files, string) error) error {
