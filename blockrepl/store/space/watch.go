@@ -216,7 +216,7 @@ func (w *Watch) reserve(r *Account, seen *checkCache) (still image.SpaceNeed, ne
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if r.still == nil {
-		return image.SpaceNeed{Left: r.image.Size()}, imageReserveMost, int64(w.Volumes)
+		return image.SpaceNeed{Left: r.image.Size()}, imageReserveMost, int64(max(1, w.Volumes, len(w.accounts)))
 	}
 	still = *r.still
 	all, ok := seen.demand[still.FileSystem]

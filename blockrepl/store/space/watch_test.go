@@ -184,3 +184,16 @@ func TestSmallChangeOfAmpleSpaceWakesOnlyWriters(t *testing.T) {
 		}
 	}
 }
+
+// busy is an image that cannot say now how much it can grow.
+type busy struct{ disk }
+
+func (*busy) SpaceNeed() (image.SpaceNeed, bool) { return image.SpaceNeed{}, false }
+
+func TestBusyImageGetsAShareOnAServerThatBeganWithoutVolumes(t *testing.T) {
+	free, d := int64(900*mib), new(busy)
+	w, _ := watched(&free)
+	if got := w.Add(d, d, "/images").Now().Image.Bytes; got != free-imageReserveMost {
+		t.Errorf("it may take %d MiB of %d", got/mib, free/mib)
+	}
+}
