@@ -14,8 +14,9 @@ CLIENTS     := nbdkit qemu-utils libnbd-bin python3-libnbd nbd-client fio fuse3 
 PACKAGES    := $(CLIENTS) qemu-system-x86 perl kmod iproute2 iptables xz-utils chromium
 FUZZTIME    ?= 20s
 SIMTIME     ?= 2m
-# servers of the campaign's fleet, with TLS and ten volumes each; a server takes 200 MiB of disk
-FLEET       ?= 100
+# servers of the campaign's fleet, with TLS and ten volumes each; a server takes 200 MiB of disk.
+# By default 25 for each core, and at most 100
+FLEET       ?=
 BUBBLETIME  ?= 1m
 CHAOSTIME   ?= 2m
 KERNEL      ?= new
