@@ -21,8 +21,9 @@ import (
 func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	c, holder, err := v.connect(ctx, info)
 	if holder != "" {
-		// This server has caught up only now. The holder may have left just before its master failed.
-		if _, holder, _ = v.Offers(ctx, info); holder == "" { // connect meets the same error
+		// This server may have caught up only now. The holder may have left just before its master failed.
+		_, holder, _ = v.Offers(ctx, info) // after an error, the second connect reports it
+		if holder == "" {
 			_ = c.Close() // never fails
 			c, holder, err = v.connect(ctx, info)
 		}
@@ -33,7 +34,7 @@ func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	return c, err
 }
 
-// connect is one attempt of Connect. It returns the holder for whom the connection is read-only.
+// connect is one attempt of Connect. It returns the holder because of whom the connection is read-only.
 func (v *Volume) connect(ctx context.Context, info ClientInfo) (_ *Conn, holder string, err error) {
 	if info.Gone == nil {
 		info.Gone = func() bool { return false }

@@ -20,7 +20,7 @@ import (
 
 const (
 	// batchBytes bounds the data of a batch. Each change counts as image.BlockBytes at least. A link pools
-	// its buffer for writes of up to 4 MiB, which one batch fits.
+	// its buffer for writes of up to 4 MiB, and one batch fits in that.
 	batchBytes = 2 << 20
 	// batchesMax bounds the batches in flight; at it the replay waits.
 	batchesMax = 12
