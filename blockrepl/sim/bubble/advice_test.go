@@ -15,7 +15,11 @@ import (
 // adviceAfter is how long an advice must stand until the operator acts.
 const adviceAfter = 8 * time.Second
 
-const goneForGood = "if it is gone for good"
+const (
+	goneForGood = "if it is gone for good"
+	// unneeded is true of every former copy that a status names: its time is up, and so is that of its volume.
+	unneeded = "if you no longer need the removed volume"
+)
 
 var (
 	commandInAdvice = regexp.MustCompile("blockrepl ([a-z][^`;,()]*)")
@@ -87,7 +91,7 @@ func (t *trial) advised(status *client.ClusterStatus) (texts []string, byText ma
 		}
 	}
 	for _, s := range status.Servers {
-		add(s.Next, t.lost != nil && s.Server == t.lost.name)
+		add(strings.ReplaceAll(s.Next, unneeded, goneForGood), t.lost != nil && s.Server == t.lost.name || strings.Contains(s.Next, unneeded))
 	}
 	for _, v := range status.ClusterVolumes {
 		if v.State == client.StateHealthy {

@@ -279,6 +279,8 @@ func (k *Custodian) Troubles() (why, next string) {
 		next = fmt.Sprintf("bring disk %s back, so that its image can supply what it has", h.Disk)
 	case h.Snapshots && h.Rejoin != "":
 		next = fmt.Sprintf("make it a member again, so that the others can fetch them: %s (`%s` would destroy them)", h.Rejoin, h.Delete)
+	case h.Objection == *errRemoved:
+		next = "if you no longer need the removed volume: " + h.Delete
 	case h.Kind == FoundImage:
 		next = "make the volume healthy"
 	default:

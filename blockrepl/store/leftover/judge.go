@@ -78,6 +78,9 @@ func (h *Objection) Error() string { return h.Why }
 // ErrUnserved is the Objection of an image whose volume has no master.
 var ErrUnserved = &Objection{Why: "no other server serves the volume, so it may be the last good one"}
 
+// errRemoved lasts until a member deletes the removed volume. That never happens if all members have lost their data.
+var errRemoved = &Objection{Why: "the volume is removed, but can still be restored"}
+
 // MayGo returns nil if every block and named snapshot that the image may have is intact elsewhere, or if its volume
 // is gone. Silence proves nothing, so it keeps the image.
 func MayGo(c Case) *Objection {
@@ -88,7 +91,7 @@ func MayGo(c Case) *Objection {
 	case c.Fate == Unknown:
 		return &Objection{Why: "it may be the last image of its volume"}
 	case c.Fate == Restorable:
-		return &Objection{Why: "the volume is removed, but can still be restored"}
+		return errRemoved
 	case master == nil:
 		return ErrUnserved
 	}
