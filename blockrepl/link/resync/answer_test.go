@@ -79,8 +79,8 @@ func TestClientIOTakesPriorityOverResync(t *testing.T) {
 	apply(t, im, image.Change{Kind: record.KindWrite, Len: windowBytes, Data: bytes.Repeat([]byte("x"), windowBytes)})
 	q := queryOf(t, im, windowBytes)
 	q.Epoch = masters
-	const took = 10 * time.Millisecond
-	for busy, want := range map[bool]time.Duration{true: (2*answers - 1) * took, false: answers * took} {
+	const took, perRest = 10 * time.Millisecond, 3 // three answers earn the shortest rest; nobody waits for the last
+	for busy, want := range map[bool]time.Duration{true: (2*answers - perRest) * took, false: answers * took} {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
 			server := pacer.NewServer(func() time.Duration { return time.Since(start) })

@@ -233,7 +233,7 @@ func TestHungCopyDoesNotBlockTheLink(t *testing.T) {
 
 func TestCopyTakesTurnsWithQuietVolumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const size, took = 2 * windowBytes, 4 * time.Millisecond
+		const size, took = 5 * windowBytes, 4 * time.Millisecond
 		var answers Answers
 		began := time.Now()
 		share := pacer.NewServer(func() time.Duration { return time.Since(began) }).NewVolume(nil)
@@ -241,8 +241,8 @@ func TestCopyTakesTurnsWithQuietVolumes(t *testing.T) {
 		v := newTarget(openImage(t, size))
 		var next int64
 		o := v.order(size, func(q *wire.HashQuery) {
-			mib := time.Duration(next >> 20) // three windows earn the shortest rest
-			if at := time.Since(began); q.Offset != next || q.Length != 256<<10 || at != took*(mib+mib/3*3) {
+			mib := time.Duration(next >> 20) // eight windows earn the shortest rest
+			if at := time.Since(began); q.Offset != next || q.Length != 256<<10 || at != took*(mib+mib/8*8) {
 				t.Errorf("asked for %d bytes at %d after %v", q.Length, q.Offset, at)
 			}
 			next += q.Length
