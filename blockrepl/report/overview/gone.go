@@ -41,7 +41,11 @@ func IfGone(s *client.ClusterStatus, server string) string {
 		steps, _ := Abandon(s, member)
 		return fmt.Sprintf("if %s are gone for good, take them out of each volume, beginning with: %s", join(away), strings.Join(steps, "; "))
 	case !spare:
-		return fmt.Sprintf("if it is gone for good, replace its machine: blockrepl server invite %s ADDRESS; or add a server, and: %s", server, heal)
+		replace := fmt.Sprintf("if it is gone for good, replace its machine: blockrepl server invite %s ADDRESS", server)
+		if i := slices.IndexFunc(s.Servers, func(o client.ServerStatus) bool { return o.Draining && couldJoin(&o, member) }); i >= 0 {
+			return fmt.Sprintf("%s; or end a drain: blockrepl server undrain %s; then: %s", replace, s.Servers[i].Server, heal)
+		}
+		return replace + "; or add a server, and: " + heal
 	}
 	return "if it is gone for good: " + heal
 }
@@ -128,7 +132,10 @@ func BeforeRetiring(s *client.ClusterStatus, server string, v *client.ClusterVol
 
 // hasSpare reports whether a server that is no member of v could become one.
 func hasSpare(s *client.ClusterStatus, v *client.ClusterVolume) bool {
-	return slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool {
-		return o.Answers && !o.Door && !o.Draining && !o.Closed() && !slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == o.Server })
-	})
+	return slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool { return !o.Draining && couldJoin(&o, v) })
+}
+
+// couldJoin reports whether nothing but a drain can keep o from becoming a member of v.
+func couldJoin(o *client.ServerStatus, v *client.ClusterVolume) bool {
+	return o.Answers && !o.Door && !o.Closed() && !slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == o.Server })
 }

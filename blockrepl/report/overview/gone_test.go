@@ -30,3 +30,14 @@ func TestAdviceForADeadServerFitsItsVolumes(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceEndsADrainThatLeavesNoSpare(t *testing.T) {
+	s := client.ClusterStatus{
+		ClusterVolumes: []client.ClusterVolume{{Name: "v", InSync: []string{"a"}, Roster: []client.MemberStatus{{Server: "a"}, {Server: "c"}}}},
+		Servers:        []client.ServerStatus{{Server: "a", Answers: true, Draining: true}, {Server: "b", Answers: true, Draining: true}, {Server: "c"}},
+	}
+	const want = "; or end a drain: blockrepl server undrain b; then: blockrepl server heal c --all-volumes; then: blockrepl server retire c"
+	if got := IfGone(&s, "c"); !strings.HasSuffix(got, want) {
+		t.Errorf("%q does not end in %q", got, want)
+	}
+}

@@ -211,6 +211,9 @@ func (t *trial) expectAdvised(line string) {
 	if i := slices.Index(words, "drain"); i >= 0 {
 		t.drainOf(words[i+1]).change(present)(unknown)
 	}
+	if i := slices.Index(words, "undrain"); i >= 0 {
+		t.drainOf(words[i+1]).change(absent)(unknown)
+	}
 	for _, v := range t.ledgers {
 		if slices.ContainsFunc(words, v.name.may) {
 			v.promoted = true
