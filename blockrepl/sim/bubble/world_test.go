@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -69,6 +71,8 @@ type world struct {
 	trace  []string
 	failed []string
 	logs   map[string]int // log lines of level Info and above, by server and text
+	// followed is when the master of each volume last moved to its writer.
+	followed map[string]time.Time
 }
 
 // inBubble runs body with a cluster of n machines, all off. The bubble itself
@@ -78,7 +82,8 @@ func inBubble(t *testing.T, seed uint64, n int, body func(w *world)) {
 	var w *world
 	seedRuntime(seed)
 	synctest.Test(t, func(*testing.T) {
-		w = &world{seed: seed, begin: time.Now(), net: newNetwork(seed), logs: map[string]int{}, ring: 1 << 20, memTable: 1 << 20}
+		w = &world{seed: seed, begin: time.Now(), net: newNetwork(seed), logs: map[string]int{}, followed: map[string]time.Time{},
+			ring: 1 << 20, memTable: 1 << 20}
 		w.volume = volume.Options{Name: volumeName, Size: sectors * sector, OnDegraded: roster.Suspend}
 		for i := range n {
 			name := string(rune('a' + i))
@@ -159,6 +164,8 @@ func (w *world) tracef(format string, args ...any) {
 	}
 }
 
+var movedToWriter = regexp.MustCompile(replica.NoteTakenOver + ` volume=(\S+) .*writer is there`)
+
 // logHandler brings a server's log into the trace.
 type logHandler struct {
 	w    *world
@@ -179,6 +186,9 @@ func (h logHandler) Handle(_ context.Context, r slog.Record) error {
 	h.w.mu.Lock()
 	defer h.w.mu.Unlock()
 	h.w.logs[h.name+": "+r.Message]++
+	if found := movedToWriter.FindStringSubmatch(b.String()); found != nil {
+		h.w.followed[found[1]] = time.Now()
+	}
 	return nil
 }
 
