@@ -25,6 +25,7 @@ start() {
 }
 
 attach() {
+	rm -f /fs/attach.log # or the wait may read that of the last attach
 	blockrepl attach /dev/nbd0 vol0 127.0.0.1:10809 >/fs/attach.log 2>&1 &
 	echo $! >/fs/attach.pid
 	await grep -q 'nbd0 is ' /fs/attach.log
