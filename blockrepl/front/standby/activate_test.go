@@ -52,3 +52,33 @@ func TestActivationAndSupersessionAreEvents(t *testing.T) {
 		}
 	})
 }
+
+// A snapshot that was copied is not copied again for a day, since only a lack of space removes it. That holds for one
+// term as a standby: between two, the operator may remove it.
+func TestSecondTermAsAStandbyCopiesASnapshotAgain(t *testing.T) {
+	inWorld(t, 1, 1, func(w *world) {
+		a, b := w.a, w.b
+		swap := func(from, to *site) {
+			from.awaitArchived("db")
+			to.activate(client.ActivateRequest{All: true})
+			from.awaitState("db", client.StandbySuperseded)
+			from.follow(client.FollowRequest{})
+			from.awaitFollowed(to, "db")
+		}
+		copied := func() bool { return b.snapshots("db")["early"].Name != "" }
+		a.create("db", 1<<20)
+		a.put("db", 1, 0)
+		a.snapshot("db", client.BookmarkRequest{Name: "early"})
+		a.put("db", 2, 0)
+		a.awaitArchived("db")
+		b.follow(client.FollowRequest{})
+		b.awaitFollowed(a, "db")
+		w.await("the first copy", copied)
+
+		swap(a, b)
+		b.snapshot("db", client.BookmarkRequest{Name: "early", Remove: true})
+		swap(b, a)
+		w.await("the second copy", copied)
+		b.want("db", "early", row(1))
+	})
+}

@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the source's description. Does: gives the standby the same named snapshots, options and name (rule Y1).
@@ -105,7 +106,7 @@ func (x *session) visitSnapshots(ctx context.Context) (notes []string, err error
 	now, visits := x.server.Wall(), x.f.visits
 	maps.DeleteFunc(visits, func(_ visit, v outcome) bool { return time.Since(v.until) > visitRetry })
 	for _, s := range x.source.Snapshots {
-		key := visit{s.Name, s.Time.UnixNano()}
+		key := visit{s.Name, s.Time.UnixNano(), x.state.Began}
 		have, there := x.find(s.Name)
 		if there && have.Time != key.taken && !IsCopy(x.state, have) || s.Name == writers.WholeSnapshot {
 			notes = append(notes, fmt.Sprintf("the source's snapshot %s is not copied, because the standby has that name for one of its own", s.Name))
@@ -150,6 +151,7 @@ type (
 	visit struct {
 		name  string
 		taken int64
+		began record.Seq // of the standby; what happened before its last activation does not count
 	}
 	outcome struct {
 		until    time.Time
