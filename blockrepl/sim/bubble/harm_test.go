@@ -44,6 +44,12 @@ type harm struct {
 	rewrites bool              // the client is to write those again
 }
 
+// spot is a block of one server's image.
+type spot struct {
+	server string
+	block  int
+}
+
 func (h *harm) isHarmed() bool { return h.spared != nil || h.isDoomed() }
 func (h *harm) isDoomed() bool { return len(h.doomed) > 0 }
 
@@ -209,7 +215,12 @@ func (t *trial) rot(s *scene) func() {
 		if s.with == "cold" {
 			block = t.hotBlocks()
 		}
-		t.with(func() { s.v.rotten[block] = true })
+		t.with(func() {
+			if s.v.unscrubbed == nil {
+				s.v.unscrubbed = map[spot]bool{}
+			}
+			s.v.rotten[block], s.v.unscrubbed[spot{s.m.name, block}] = true, true
+		})
 		switch off := int64(block * image.BlockBytes); s.with {
 		case "lost-write":
 			t.overwrite(f, off, make([]byte, image.BlockBytes))
