@@ -14,10 +14,7 @@ func IfGone(s *client.ClusterStatus, server string) string {
 	spare := false
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
-		has := func(id string) bool {
-			return slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == id })
-		}
-		if v.State == client.StateUnreachable && has(server) {
+		if v.State == client.StateUnreachable && isMember(v, server) {
 			return fmt.Sprintf("volume %s is unreachable without it", v.Name)
 		}
 		if slices.Equal(v.InSync, []string{server}) { // healing has nothing to copy from
@@ -26,7 +23,7 @@ func IfGone(s *client.ClusterStatus, server string) string {
 		if v.State == client.StateSuspended && slices.Contains(v.InSync, server) { // healing needs a master that serves
 			return fmt.Sprintf("if it is gone for good, first follow the advice for volume %s, which waits for it", v.Name)
 		}
-		if has(server) {
+		if isMember(v, server) {
 			member = v
 			spare = spare || hasSpare(s, v)
 		}
@@ -42,7 +39,7 @@ func IfGone(s *client.ClusterStatus, server string) string {
 		return fmt.Sprintf("if %s are gone for good, take them out of each volume, beginning with: %s", join(away), strings.Join(steps, "; "))
 	case !spare:
 		replace := fmt.Sprintf("if it is gone for good, replace its machine: blockrepl server invite %s ADDRESS", server)
-		if i := slices.IndexFunc(s.Servers, func(o client.ServerStatus) bool { return o.Draining && couldJoin(&o, member) }); i >= 0 {
+		if i := slices.IndexFunc(s.Servers, func(o client.ServerStatus) bool { return o.Draining && couldReplace(s, &o, server) }); i >= 0 {
 			return fmt.Sprintf("%s; or end a drain: blockrepl server undrain %s; then: %s", replace, s.Servers[i].Server, heal)
 		}
 		return replace + "; or add a server, and: " + heal
@@ -135,7 +132,16 @@ func hasSpare(s *client.ClusterStatus, v *client.ClusterVolume) bool {
 	return slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool { return !o.Draining && couldJoin(&o, v) })
 }
 
-// couldJoin reports whether nothing but a drain can keep o from becoming a member of v.
+// couldReplace reports whether o could join every volume of a server.
+func couldReplace(s *client.ClusterStatus, o *client.ServerStatus, server string) bool {
+	return !slices.ContainsFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return isMember(&v, server) && !couldJoin(o, &v) })
+}
+
+func isMember(v *client.ClusterVolume, server string) bool {
+	return slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == server })
+}
+
+// couldJoin reports whether o is open, and no member of v yet. It ignores drains, space and rules of placement.
 func couldJoin(o *client.ServerStatus, v *client.ClusterVolume) bool {
-	return o.Answers && !o.Door && !o.Closed() && !slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == o.Server })
+	return o.Answers && !o.Door && !o.Closed() && !isMember(v, o.Server)
 }

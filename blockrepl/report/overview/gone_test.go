@@ -40,4 +40,9 @@ func TestAdviceEndsADrainThatLeavesNoSpare(t *testing.T) {
 	if got := IfGone(&s, "c"); !strings.HasSuffix(got, want) {
 		t.Errorf("%q does not end in %q", got, want)
 	}
+	wide := client.ClusterVolume{Name: "wide", InSync: []string{"a"}, Roster: []client.MemberStatus{{Server: "a"}, {Server: "b"}, {Server: "c"}}}
+	s.ClusterVolumes = append([]client.ClusterVolume{wide}, s.ClusterVolumes...)
+	if got := IfGone(&s, "c"); !strings.Contains(got, "add a server") {
+		t.Errorf("no server can take all volumes, but the advice is %q", got)
+	}
 }
