@@ -17,8 +17,8 @@ const adviceAfter = 8 * time.Second
 
 const (
 	goneForGood = "if it is gone for good"
-	// unneeded is true of every former copy that a status names: its time is up, and so is that of its volume.
-	unneeded = "if you no longer need the removed volume"
+	// orphaned is the condition on which the former copy of a removed volume does not expire.
+	orphaned = "if its servers have lost their data"
 )
 
 var (
@@ -91,7 +91,7 @@ func (t *trial) advised(status *client.ClusterStatus) (texts []string, byText ma
 		}
 	}
 	for _, s := range status.Servers {
-		add(strings.ReplaceAll(s.Next, unneeded, goneForGood), t.lost != nil && s.Server == t.lost.name || strings.Contains(s.Next, unneeded))
+		add(strings.ReplaceAll(s.Next, orphaned, goneForGood), t.lost != nil && s.Server == t.lost.name || t.everWiped && strings.Contains(s.Next, orphaned))
 	}
 	for _, v := range status.ClusterVolumes {
 		if v.State == client.StateHealthy {

@@ -185,7 +185,7 @@ func (t *trial) unsettled(status *client.ClusterStatus) string {
 		}
 	}
 	for _, v := range status.ClusterVolumes {
-		t.with(func() { t.acceptRot(&v) })
+		t.with(func() { t.acceptPatchedRot(&v) })
 		switch m := v.Move; {
 		case isScratch(v.Name):
 			t.typeLine(t.desk(), "volume remove "+v.Name+" --yes", patienceMax)
@@ -198,25 +198,18 @@ func (t *trial) unsettled(status *client.ClusterStatus) string {
 	return ""
 }
 
-// acceptRot gives a block up that no image has whole, after healing has replaced the spared copy. Either a write changed
-// a part of it while it was rotten and that copy was away, or the replacement is a former copy in which it has rotted
-// too. The caller holds the mutex.
-func (t *trial) acceptRot(listed *client.ClusterVolume) {
+// acceptPatchedRot gives a block up that no image has whole: a write changed a part of it while it was rotten and the
+// spared copy was away, and healing has replaced that copy since. The caller holds the mutex.
+func (t *trial) acceptPatchedRot(listed *client.ClusterVolume) {
 	v := t.ledgerOf(listed.UUID)
 	if v == nil || v.spared == nil || slices.ContainsFunc(listed.Roster, func(m client.MemberStatus) bool {
 		return m.Server == v.spared.name && m.Role == client.RoleCopy
 	}) {
 		return
 	}
-	hopeless := slices.Clone(v.user.patched)
-	for _, block := range slices.Sorted(maps.Keys(v.rotten)) {
-		if len(listed.InSync) > 0 && !slices.ContainsFunc(listed.InSync, func(name string) bool { return !v.unscrubbed[spot{name, block}] }) {
-			hopeless = append(hopeless, block)
-		}
-	}
 	for _, s := range listed.Scrubs {
 		for _, x := range s.Lost {
-			for _, block := range hopeless {
+			for _, block := range v.user.patched {
 				if off := int64(block * image.BlockBytes); x.Offset <= off && off < x.Offset+x.Length {
 					v.doomed = map[int]bool{block: true} // one at a time
 				}
@@ -284,14 +277,9 @@ func (t *trial) scrub(v *ledger) {
 		if i < 0 || locked(t, v.isDoomed) {
 			return locked(t, v.id) + " is not listed, or its client cannot write a lost block"
 		}
-		listed := &status.ClusterVolumes[i]
-		if a, result := t.typeLine(t.desk(), "volume scrub "+listed.Name+" --repair", patienceMax); result != done {
-			t.with(func() { t.acceptRot(listed) })
+		if a, result := t.typeLine(t.desk(), "volume scrub "+status.ClusterVolumes[i].Name+" --repair", patienceMax); result != done {
 			return "the scrub fails: " + a.stderr + a.stdout
 		}
-		t.with(func() {
-			maps.DeleteFunc(v.unscrubbed, func(s spot, _ bool) bool { return slices.Contains(listed.InSync, s.server) })
-		})
 		return ""
 	})
 	t.with(func() { v.harm = harm{} })
@@ -438,6 +426,13 @@ func (t *trial) expire(*scene) {
 	t.awaitOrders()
 	if locked(t, t.doubts) {
 		return
+	}
+	// Healing reads nothing if it reuses a former copy. If that has rotted too, only a scrub shows that the spared copy,
+	// which it has replaced, is still needed.
+	for _, v := range t.living() {
+		if locked(t, func() bool { return v.spared != nil && len(v.rotted) >= v.copies }) {
+			t.typeLine(t.desk(), "volume scrub "+locked(t, func() string { return v.name.now[0] })+" --repair", patienceMax)
+		}
 	}
 	t.with(func() {
 		for _, v := range t.ledgers {

@@ -44,12 +44,6 @@ type harm struct {
 	rewrites bool              // the client is to write those again
 }
 
-// spot is a block of one server's image.
-type spot struct {
-	server string
-	block  int
-}
-
 func (h *harm) isHarmed() bool { return h.spared != nil || h.isDoomed() }
 func (h *harm) isDoomed() bool { return len(h.doomed) > 0 }
 
@@ -123,7 +117,7 @@ func (t *trial) mayWipe(m *machine) bool {
 	if t.wiped || !t.mayHarm(m, t.living()) {
 		return false
 	}
-	t.wiped = true
+	t.wiped, t.everWiped = true, true
 	t.with(func() {
 		for _, v := range t.ledgers {
 			v.expired = v.expired || v.state.is(absent)
@@ -210,17 +204,17 @@ func (t *trial) rot(s *scene) func() {
 	if f.fs == nil || !locked(t, func() bool { return s.v.marks(s.m, false) }) {
 		return nil
 	}
+	t.with(func() {
+		if !slices.Contains(s.v.rotted, s.m) {
+			s.v.rotted = append(s.v.rotted, s.m)
+		}
+	})
 	for range 1 + s.rng.IntN(3) {
 		block := s.rng.IntN(t.sectors() / blockSectors)
 		if s.with == "cold" {
 			block = t.hotBlocks()
 		}
-		t.with(func() {
-			if s.v.unscrubbed == nil {
-				s.v.unscrubbed = map[spot]bool{}
-			}
-			s.v.rotten[block], s.v.unscrubbed[spot{s.m.name, block}] = true, true
-		})
+		t.with(func() { s.v.rotten[block] = true })
 		switch off := int64(block * image.BlockBytes); s.with {
 		case "lost-write":
 			t.overwrite(f, off, make([]byte, image.BlockBytes))

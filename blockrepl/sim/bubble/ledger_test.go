@@ -176,8 +176,8 @@ type ledger struct {
 	archived *capture            // a restore must bring back one of these; nil: none is promised
 
 	harm
-	unscrubbed map[spot]bool // rot that no scrub has met; in a former copy it outlasts a calm
-	user       *user
+	rotted []*machine // ever; rot in a former copy outlasts a calm
+	user   *user
 }
 
 // id names the volume in a command, and in a failure.

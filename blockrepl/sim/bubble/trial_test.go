@@ -36,13 +36,14 @@ type trial struct {
 	vigil             func()   // ends the watch over the volumes that a lone fault must not disturb
 	retiring          *machine // a command may have retired it
 	retired           *fact
-	split             *split               // nil: no volume has two masters
-	skews             atomic.Int64         // starts of a server with a wrong clock
-	oldest            map[string]string    // the first scheduled snapshot of each volume, by uuid
-	stormy            bool                 // a fault has ever struck that may start healing
-	typedIn, forcedIn int                  // the last round with a command, and with --no-majority
-	quiet             bool                 // nothing has happened since the last calm
-	wiped             bool                 // a server has lost data since then
+	split             *split            // nil: no volume has two masters
+	skews             atomic.Int64      // starts of a server with a wrong clock
+	oldest            map[string]string // the first scheduled snapshot of each volume, by uuid
+	stormy            bool              // a fault has ever struck that may start healing
+	typedIn, forcedIn int               // the last round with a command, and with --no-majority
+	quiet             bool              // nothing has happened since the last calm
+	wiped             bool              // a server has lost data since then
+	everWiped         bool
 	rots              bool                 // the last calm has left a rotting disk that no server can replace
 	advice            map[string]time.Time // since when each has stood
 	renamed           bool                 // an old name may be kept for clients

@@ -280,7 +280,7 @@ func (k *Custodian) Troubles() (why, next string) {
 	case h.Snapshots && h.Rejoin != "":
 		next = fmt.Sprintf("make it a member again, so that the others can fetch them: %s (`%s` would destroy them)", h.Rejoin, h.Delete)
 	case h.Objection == *errRemoved:
-		next = "if you no longer need the removed volume: " + h.Delete
+		next = "wait until the removed volume expires; if its servers have lost their data, import this last image, or destroy it: " + h.Delete
 	case h.Kind == FoundImage:
 		next = "make the volume healthy"
 	default:

@@ -79,7 +79,7 @@ func (h *Objection) Error() string { return h.Why }
 var ErrUnserved = &Objection{Why: "no other server serves the volume, so it may be the last good one"}
 
 // errRemoved lasts until a member deletes the removed volume. That never happens if all members have lost their data.
-var errRemoved = &Objection{Why: "the volume is removed, but can still be restored"}
+var errRemoved = &Objection{Why: "the volume is removed, but has not expired"}
 
 // MayGo returns nil if every block and named snapshot that the image may have is intact elsewhere, or if its volume
 // is gone. Silence proves nothing, so it keeps the image.

@@ -77,3 +77,11 @@ func TestFormerCopyWithASnapshotIsAdvisedToRejoin(t *testing.T) {
 		t.Errorf("the advice is %q", next)
 	}
 }
+
+func TestFormerCopyOfARemovedVolumeIsAdvisedToWait(t *testing.T) {
+	im := Image{Kind: FormerCopy, Title: "the former copy", Delete: "blockrepl volume remove db --copy b --accept-loss", Due: true}
+	k := Custodian{looks: map[string]look{"": {Image: im, objection: MayGo(Case{Kind: FormerCopy, Fate: Restorable})}}}
+	if _, next := k.Troubles(); !strings.HasPrefix(next, "wait") || !strings.HasSuffix(next, im.Delete) {
+		t.Errorf("the advice is %q", next)
+	}
+}
