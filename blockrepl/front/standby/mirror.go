@@ -151,7 +151,7 @@ type (
 	visit struct {
 		name  string
 		taken int64
-		began record.Seq // of the standby; what happened before its last activation does not count
+		began record.Seq // the record that began this term as a standby
 	}
 	outcome struct {
 		until    time.Time

@@ -241,7 +241,7 @@ func TestCopyTakesTurnsWithQuietVolumes(t *testing.T) {
 		v := newTarget(openImage(t, size))
 		var next int64
 		o := v.order(size, func(q *wire.HashQuery) {
-			mib := time.Duration(next >> 20) // eight windows earn the shortest rest
+			mib := time.Duration(next >> 20) // 8 MiB earn the shortest rest
 			if at := time.Since(began); q.Offset != next || q.Length != 256<<10 || at != took*(mib+mib/8*8) {
 				t.Errorf("asked for %d bytes at %d after %v", q.Length, q.Offset, at)
 			}

@@ -392,7 +392,7 @@ func (t *trial) keepVigil(spares func(*ledger) bool) {
 	t.running.Go(func() {
 		for ; ctx.Err() == nil; sleep(ctx, peerTimeout/5) {
 			for _, v := range spared {
-				if status := t.leader(v); status.State != health.Healthy && ctx.Err() == nil && !t.followsWriter(v) {
+				if status := t.leader(v); status.State != health.Healthy && (status.Serving || !t.followsWriter(ctx, v)) && ctx.Err() == nil {
 					t.errorf("%s is disturbed by the fault of a disk that it does not use: %s %v", locked(t, v.id), status.State, status.Reasons)
 					return
 				}
@@ -402,10 +402,10 @@ func (t *trial) keepVigil(spares func(*ledger) bool) {
 }
 
 // followsWriter reports whether the master of v is just moving to its writer, which needs no fault.
-func (t *trial) followsWriter(v *ledger) bool {
-	const handoverMax = peerTimeout / 2
-	time.Sleep(handoverMax)
-	name := t.leader(v).Name
+func (t *trial) followsWriter(ctx context.Context, v *ledger) bool {
+	const handoverMax = peerTimeout / 4
+	name := locked(t, func() string { return v.name.now[0] })
+	sleep(ctx, handoverMax)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return time.Since(t.followed[name]) < 2*handoverMax
