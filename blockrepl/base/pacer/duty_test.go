@@ -228,7 +228,7 @@ func TestCatchUpYieldsButOutpacesItsOwnClients(t *testing.T) {
 func TestLightClientCostsNoRestAndNoWindow(t *testing.T) {
 	var d duty
 	var now time.Duration
-	for range 20 { // each step is a whole window, at 1 ms for a MiB
+	for range 100 { // each step is a whole window, at 1 ms for a MiB
 		n := Neighbours{Writes: 100}
 		cost := d.limit(n)
 		if again := d.admit(now, cost, n); again != 0 {
