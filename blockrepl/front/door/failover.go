@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -35,7 +34,8 @@ type upstream struct {
 	cancel   context.CancelCauseFunc
 	writable atomic.Bool   // attached, and all parked writes are sent
 	replaced chan struct{} // closed once Disk.upstream is its successor
-	calls    sync.RWMutex  // held shared by blocking calls, and exclusively by close
+	calls    atomic.Int64  // the blocking calls in progress. No mutex, since waiting for one stops a simulator's clock
+	idle     chan struct{} // wakes close after the last of them
 }
 
 func (l *upstream) Gone() bool { return l.ctx.Err() != nil || l.disk.client.Gone() }
@@ -45,17 +45,29 @@ func (l *upstream) Abort(err error) { l.cancel(err) }
 
 // use calls f unless the upstream has ended.
 func (l *upstream) use(f func(*upstream) error) error {
-	if l.ctx.Err() != nil || !l.calls.TryRLock() {
+	l.calls.Add(1) // first, so that close either waits for this call or has ended ctx
+	defer l.endCall()
+	if l.ctx.Err() != nil {
 		return context.Canceled
 	}
-	defer l.calls.RUnlock()
 	return f(l)
+}
+
+func (l *upstream) endCall() {
+	if l.calls.Add(-1) == 0 && l.ctx.Err() != nil {
+		select {
+		case l.idle <- struct{}{}:
+		default:
+		}
+	}
 }
 
 // close waits for the upstream's calls, which a hung disk may block indefinitely.
 func (l *upstream) close() {
 	l.cancel(net.ErrClosed)
-	l.calls.Lock()
+	for l.calls.Load() > 0 {
+		<-l.idle
+	}
 	l.Close()
 }
 
@@ -79,7 +91,7 @@ func (d *Disk) discard(l *upstream) {
 
 // open opens an upstream on a route. ctx bounds only the opening.
 func (d *Disk) open(ctx context.Context, r Request, route *route) (*upstream, error) {
-	l := &upstream{disk: d, route: route, replaced: make(chan struct{})}
+	l := &upstream{disk: d, route: route, replaced: make(chan struct{}), idle: make(chan struct{}, 1)}
 	l.ctx, l.cancel = context.WithCancelCause(d.ctx)
 	unhook := context.AfterFunc(route.ctx, func() { l.cancel(context.Cause(route.ctx)) })
 	context.AfterFunc(l.ctx, func() { unhook() })
