@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
@@ -166,13 +167,18 @@ func (resyncDisks) Copies() []book.Copy {
 	return []book.Copy{{Volume: record.VolumeID{'v'}, Disk: "data"}}
 }
 
-func TestResyncBooksItsDataAgainAfterARestart(t *testing.T) { synctest.Test(t, resyncBooksItsData) }
+// The resync of a copy that has become a witness never continues.
+func TestResyncBooksItsDataAgainAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { resyncBooksItsData(t, roster.Copy, "too little space") })
+	synctest.Test(t, func(t *testing.T) { resyncBooksItsData(t, roster.Witness, "") })
+}
 
-func resyncBooksItsData(t *testing.T) {
+func resyncBooksItsData(t *testing.T, role roster.Role, unfit string) {
 	h := healerWith(resyncDisks{emptyDisks{{Name: "data", FreeBytes: 100}}}, resyncHost{}, t.TempDir(), new(time.Duration))
 	h.Storage = resyncHost{}
 	v := observed{Volume: namedVolume{name: "v"}}
 	v.status.Config.Epoch.Server, v.status.Resync = id("b"), new(saved.Resync)
+	v.status.Config.Members = roster.Members(role, h.ID)
 	h.mu.Lock()
 	h.bookResyncsLocked([]observed{v})
 	h.mu.Unlock()
@@ -180,8 +186,8 @@ func resyncBooksItsData(t *testing.T) {
 	h.Jobs.Start()
 	defer h.Jobs.Stop()
 	synctest.Wait()
-	if r := h.reserve(t.Context(), &Reservation{Volume: record.VolumeID{1}, Bytes: 31}); r.Unfit != "too little space" {
-		t.Errorf("got %+v, want too little space", r)
+	if r := h.reserve(t.Context(), &Reservation{Volume: record.VolumeID{1}, Bytes: 31}); r.Unfit != unfit {
+		t.Errorf("role %v: got %+v, want unfit %q", role, r, unfit)
 	}
 }
 

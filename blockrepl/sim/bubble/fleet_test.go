@@ -290,6 +290,7 @@ func (f *fleet) wantSilence() {
 			p.srv.Intercept(func(_ context.Context, c relay.Call, serve func() error) error {
 				if c.Path == heal.Path && c.From != m.id {
 					requests.Add(1)
+					f.tracef("%v calls the Healer of %s: %s %+v", c.From, m.name, c.Verb, c.Request)
 				}
 				return serve()
 			})
