@@ -91,8 +91,11 @@ func (r *Replica) mayRestart() {
 }
 
 // intact reports whether this server's data allows it to lead without the operator's consent.
-func (r *Replica) intact() bool {
-	return !r.blank() && r.distrustReason == "" && r.hard.Resync == nil && r.splitBy.IsZero() && !r.epochsFull()
+func (r *Replica) intact() bool { return r.hard.Resync == nil && r.intactButForImage() }
+
+// intactButForImage is intact for a witness, which may be a copy whose resync never ended.
+func (r *Replica) intactButForImage() bool {
+	return !r.blank() && r.distrustReason == "" && r.splitBy.IsZero() && !r.epochsFull()
 }
 
 // promoting reports whether a command is waiting for this server to lead.

@@ -10,11 +10,10 @@ import (
 
 // facts collects the input for package health.
 func (r *Replica) facts() *health.Facts {
-	_, witness := r.witness(&r.hard.State) // the resync of a copy that has become one never continues
 	f := &health.Facts{
 		Self: r.me(), Role: r.role(), Config: &r.cfg.Create, First: r.cfg.First, State: &r.hard.State, InForce: r.state(), Newest: r.newest(),
 		Blank: r.blank(), Peers: make([]health.Peer, len(r.peers)), Failure: r.failure, Hole: r.hole, Split: r.splitBy, RejectedClients: r.rejectedClients,
-		DistrustReason: r.distrustReason, ImageMismatch: r.imageMismatch, Resyncing: r.hard.Resync != nil && !witness, Last: r.last.Seq, Durable: r.durable, Applied: r.applied,
+		DistrustReason: r.distrustReason, ImageMismatch: r.imageMismatch, Resyncing: r.hard.Resync != nil, Last: r.last.Seq, Durable: r.durable, Applied: r.applied,
 		DiskHangs: r.diskHangs(), Space: r.spaceOf(nil), Reserve: SpaceReserve,
 		Promised: r.hard.Promised, Unused: r.now >= r.promisedAt.Add(2*r.cfg.PeerTimeout), Takeover: r.takeover.why,
 	}

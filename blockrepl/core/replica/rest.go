@@ -97,7 +97,9 @@ func (r *Replica) idle() bool {
 	_, reads := r.reads.Next()
 	queued := reads + len(r.storing) + len(r.pending) + len(r.underWay) + len(r.confirms) + len(r.lookups)
 	stopping := r.linger.stopping || r.initializing
-	if queued > 0 || stopping || !r.intact() || r.survey.open || r.memory.Dirty() || r.disk.Short() || r.short(nil, spaceLow) {
+	_, witness := r.witness(&r.hard.State)
+	intact := r.intact() || witness && r.intactButForImage()
+	if queued > 0 || stopping || !intact || r.survey.open || r.memory.Dirty() || r.disk.Short() || r.short(nil, spaceLow) {
 		return false
 	}
 	if r.master != nil {
@@ -107,7 +109,6 @@ func (r *Replica) idle() bool {
 	if r.role() != wire.RoleSlave || p == nil || !p.watched || p.mutedAt != 0 || r.hard.Promised != r.hard.State.Epoch {
 		return false
 	}
-	_, witness := r.witness(&r.hard.State)
 	return witness || r.slave.joined && p.state == health.Live && r.applied == r.last.Seq && !r.slave.full && r.slave.window.Empty()
 }
 

@@ -73,7 +73,7 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 		return Diverged, []Reason{notBelieved}, []Advice{forget}
 	case f.Role == wire.RoleSlave && f.EpochCount > 0 && f.State.Master() == f.Self.ID:
 		return Suspended, []Reason{{Why: WhyEpochsFull, Seq: f.EpochCount}}, []Advice{{Do: DoStartAll}, {Do: DoPromote, Then: true}}
-	case f.Resyncing:
+	case f.Resyncing && !f.isWitness(): // the resync of a copy that has become one never continues
 		return f.resyncCondition()
 	}
 	switch f.Role {
@@ -93,6 +93,11 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 		return Suspended, why, next
 	}
 	return f.slaveCondition()
+}
+
+func (f *Facts) isWitness() bool {
+	self, _ := f.State.Member(f.Self.ID)
+	return self.Role == roster.Witness
 }
 
 // afterFailure returns the advice for a failed disk or journal on this server.
