@@ -293,7 +293,7 @@ func (t *trial) empty(s *scene) func() {
 	if idle := len(p.srv.Volumes())+len(p.images()) == 0; t.wiped || !idle && !t.mayWipe(s.m) {
 		return nil
 	}
-	t.wiped = true
+	t.wiped, t.everWiped = true, true
 	s.m.crash(100)
 	t.wipe(s.m)
 	t.forgetDrains(s.m)

@@ -406,6 +406,9 @@ func (t *trial) followsWriter(ctx context.Context, v *ledger) bool {
 	const handoverMax = peerTimeout / 4
 	name := locked(t, func() string { return v.name.now[0] })
 	sleep(ctx, handoverMax)
+	if !t.leader(v).Serving {
+		return false
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return time.Since(t.followed[name]) < 2*handoverMax
