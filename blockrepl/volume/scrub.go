@@ -32,6 +32,9 @@ func (v *Volume) startScrubber() {
 	}
 }
 
+// ScrubSoon makes a scrub due, unless they are turned off.
+func (v *Volume) ScrubSoon() { v.Scrubber.Doubt() }
+
 // loadScrub returns the saved state of scrubbing. A damaged one only costs a scrub.
 func (v *Volume) loadScrub() (st scrub.State) {
 	log := v.log.Load()

@@ -91,11 +91,17 @@ func (l *Volumes) vetFormerCopy(ctx context.Context, id record.VolumeID) error {
 }
 
 // reuseCopy reactivates a copy that was removed from this server but is still kept. The copy then needs only
-// the writes it missed.
+// the writes it missed. Nothing is read, unlike for a new copy, so a scrub follows while the copy that it replaces is kept.
 func (l *Volumes) reuseCopy(kept, e *datadir.Entry) error {
 	kept.Rename(e.Name) // the image keeps its path
 	kept.Also, kept.Former, kept.Change = e.Also, e.Former, e.Change
-	return l.restoreHere(kept)
+	if err := l.restoreHere(kept); err != nil {
+		return err
+	}
+	if v := l.Server.ByID(kept.UUID); v != nil {
+		v.ScrubSoon()
+	}
+	return nil
 }
 
 // clearLeftover removes the remains of an earlier creation under this name, which the peers withdrew while

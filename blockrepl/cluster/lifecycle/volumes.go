@@ -97,6 +97,8 @@ type Volume interface {
 	HasWriterAt(ctx context.Context, server record.ServerID) bool
 	// MayLeave returns an error while the members need a snapshot that only this former copy has.
 	MayLeave(ctx context.Context) error
+	// ScrubSoon makes a scrub due.
+	ScrubSoon()
 	// State does not block. The server calls Wake when its Roster, Size or Serving changes.
 	State() volume.State
 	// RenewLease ends a rest that has cost the master its lease.

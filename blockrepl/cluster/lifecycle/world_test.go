@@ -408,6 +408,8 @@ func (v *fakeVolume) Name() string {
 
 func (v *fakeVolume) MayLeave(context.Context) error { return nil }
 
+func (v *fakeVolume) ScrubSoon() {}
+
 func (v *fakeVolume) Entry() datadir.Entry {
 	v.run.n.w.mu.Lock()
 	defer v.run.n.w.mu.Unlock()

@@ -26,8 +26,8 @@ type State struct {
 	Unchecked bool `json:"unchecked,omitempty"`
 	Tried     bool `json:"tried,omitempty"`
 	Probed    bool `json:"probed,omitempty"`
-	// Doubted means that the image was found changed at a start and no scrub has read it since, or that the last scrub
-	// must be repeated (repair.Wear.Scrubbed).
+	// Doubted means that the image was found changed at a start or was a former copy, and no scrub has read it since, or that
+	// the last scrub must be repeated (repair.Wear.Scrubbed).
 	Doubted bool `json:"doubted,omitempty"`
 	// Next is the offset below which the current scrub has read everything, and Before is Wear.Blocks at its start.
 	Next   int64       `json:"next,omitempty"`
@@ -279,7 +279,7 @@ func (s *Scrubber) Forgot() {
 	s.update(func(st *State) { st.Unchecked, st.Tried, st.Next, st.Lost, st.Waiting = true, false, 0, nil, nil })
 }
 
-// Doubt records that the image was changed while the server was down, which makes a scrub due.
+// Doubt makes a scrub due: the image was changed while the server was down, or is that of a former copy.
 func (s *Scrubber) Doubt() { s.update(func(st *State) { st.Doubted, st.Next = true, 0 }) }
 
 // Inherit takes over the finding of a verify of 0.2.0, which took no vote. The next scrub decides it.

@@ -427,8 +427,8 @@ func (t *trial) expire(*scene) {
 	if locked(t, t.doubts) {
 		return
 	}
-	// Healing reads nothing if it reuses a former copy. If that has rotted too, only a scrub shows that the spared copy,
-	// which it has replaced, is still needed.
+	// A scrub follows ten minutes after the return of a former copy, and these days are skipped. It matters only if that
+	// copy has rotted too: it then shows that the spared copy, which it has replaced, is still needed.
 	for _, v := range t.living() {
 		if locked(t, func() bool { return v.spared != nil && len(v.rotted) >= v.copies }) {
 			t.typeLine(t.desk(), "volume scrub "+locked(t, func() string { return v.name.now[0] })+" --repair", patienceMax)

@@ -157,6 +157,21 @@ func TestFormerCopySuppliesALostBlock(t *testing.T) {
 	})
 }
 
+// A former copy returns without a read of any image. Damage must show before the copy that it replaces expires.
+func TestScrubFollowsTheReturnOfAFormerCopy(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		l.pair()
+		l.leave()
+		l.Must(servertest.Command[client.MemberReport](t.Context(), l.Servers[1].Volume("v"), "member", `{"server":"a","role":"copy"}`))
+		l.await("a is in sync", func() bool { return len(l.status(1, "v").InSync) == 2 })
+		began := time.Now()
+		time.Sleep(11 * time.Minute)
+		if checked := l.status(0, "v").Scrub.Checked; !checked.After(began) {
+			t.Errorf("the last scrub ended at %v, before the return at %v", checked, began)
+		}
+	})
+}
+
 // The image of a copy that had become a witness was intact, and nobody asked it.
 func TestCopyThatBecameAWitnessSuppliesALostBlock(t *testing.T) {
 	inLab(t, func(t *testing.T, l *lab) {
