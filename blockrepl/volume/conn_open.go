@@ -34,7 +34,7 @@ func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	return c, err
 }
 
-// connect is one attempt of Connect. It returns the holder because of whom the connection is read-only.
+// connect is one attempt of Connect. If another client holds the volume, it returns that client too.
 func (v *Volume) connect(ctx context.Context, info ClientInfo) (_ *Conn, holder string, err error) {
 	if info.Gone == nil {
 		info.Gone = func() bool { return false }

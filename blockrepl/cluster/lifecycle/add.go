@@ -91,7 +91,7 @@ func (l *Volumes) vetFormerCopy(ctx context.Context, id record.VolumeID) error {
 }
 
 // reuseCopy reactivates a copy that was removed from this server but is still kept. The copy then needs only
-// the writes it missed. Nothing is read, unlike for a new copy, so a scrub follows while the copy that it replaces is kept.
+// the writes it missed. That reads no image, so a scrub follows. It finds damage before the replaced copy expires.
 func (l *Volumes) reuseCopy(kept, e *datadir.Entry) error {
 	kept.Rename(e.Name) // the image keeps its path
 	kept.Also, kept.Former, kept.Change = e.Also, e.Former, e.Change

@@ -93,7 +93,7 @@ func (r *Replica) mayRestart() {
 // intact reports whether this server's data allows it to lead without the operator's consent.
 func (r *Replica) intact() bool { return r.hard.Resync == nil && r.intactButForImage() }
 
-// intactButForImage is intact for a witness, which may be a copy whose resync never ended.
+// intactButForImage is like intact, but ignores an unfinished resync. A witness keeps one if it was a copy before.
 func (r *Replica) intactButForImage() bool {
 	return !r.blank() && r.distrustReason == "" && r.splitBy.IsZero() && !r.epochsFull()
 }

@@ -73,7 +73,7 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 		return Diverged, []Reason{notBelieved}, []Advice{forget}
 	case f.Role == wire.RoleSlave && f.EpochCount > 0 && f.State.Master() == f.Self.ID:
 		return Suspended, []Reason{{Why: WhyEpochsFull, Seq: f.EpochCount}}, []Advice{{Do: DoStartAll}, {Do: DoPromote, Then: true}}
-	case f.Resyncing && !f.isWitness(): // the resync of a copy that has become one never continues
+	case f.Resyncing && !f.isWitness(): // a witness never continues the resync that it began as a copy
 		return f.resyncCondition()
 	}
 	switch f.Role {
