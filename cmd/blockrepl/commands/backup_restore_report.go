@@ -64,7 +64,11 @@ func (it *restoreItem) print(w io.Writer) {
 		fmt.Fprintf(w, "%s (%s) is left out: %s\n", it.Volume, shortID(it.SourceUUID), it.Reason)
 		return
 	case outcomeFailed:
-		fmt.Fprintf(w, "%s is NOT restored: %s\n", it.Volume, strings.TrimSuffix(it.Reason+"; "+it.Next, "; "))
+		verdict := "is NOT restored"
+		if it.changed && it.unsure {
+			verdict = "may NOT be restored"
+		}
+		fmt.Fprintf(w, "%s %s: %s\n", it.Volume, verdict, strings.TrimSuffix(it.Reason+"; "+it.Next, "; "))
 		return
 	default:
 		return
@@ -178,7 +182,11 @@ func (r *restoreAll) failure(failed []*restoreItem, stopped, someRestored bool) 
 	case stopped:
 		f.Err = errors.New("backup restore: interrupted")
 	case len(failed) > 0:
-		f.Err = fmt.Errorf("backup restore: not restored: %s", units.Some(names, 10))
+		verdict := "not restored"
+		if slices.ContainsFunc(failed, func(it *restoreItem) bool { return it.changed && it.unsure }) {
+			verdict = "not known to be restored"
+		}
+		f.Err = fmt.Errorf("backup restore: %s: %s", verdict, units.Some(names, 10))
 		if !someRestored && !slices.ContainsFunc(failed, func(it *restoreItem) bool { return it.exit != failed[0].exit }) {
 			f.Code = failed[0].exit
 		}
@@ -188,6 +196,9 @@ func (r *restoreAll) failure(failed []*restoreItem, stopped, someRestored bool) 
 	}
 	if r.Damaged != "" {
 		f.Err = errors.Join(fmt.Errorf("backup restore: the archive has volumes that cannot be read: %s", r.Damaged), f.Err)
+	}
+	if slices.ContainsFunc(r.Volumes, func(it *restoreItem) bool { return it.changed }) {
+		f.Err = &client.CommandError{Text: f.Err.Error(), Code: client.CodeIncomplete}
 	}
 	return f
 }

@@ -50,7 +50,9 @@ type restoreItem struct {
 	State client.VolumeState `json:"state,omitempty"`
 
 	archived *client.ArchiveVolume
-	exit     int // of a failure
+	exit     int  // of a failure
+	changed  bool // this run has changed the cluster for it, or may have
+	unsure   bool // its failure is a lost answer
 	q        client.FromArchiveRequest
 	plan     client.FromArchiveReport
 	options  option.Values
@@ -64,6 +66,7 @@ type restoreItem struct {
 func (it *restoreItem) fail(err error) {
 	f := asFailure(err)
 	it.Outcome, it.Reason, it.Next, it.exit = outcomeFailed, strings.TrimPrefix(f.Err.Error(), "backup restore: "), f.Next, f.Code
+	it.unsure = errorReportOf(err, f).Code == client.CodeTimeout
 }
 
 // partialName returns the name of the volume while it is filled.
@@ -207,7 +210,9 @@ func atServer(a *client.Client, server, uuid string) *client.Client {
 
 // restore carries out a prepared item.
 func (r *restoreAll) restore(ctx context.Context, it *restoreItem) error {
-	if err := r.create(ctx, it); err != nil {
+	err := r.create(ctx, it)
+	it.changed = err == nil || len(it.replaces) > 0 || mayHaveChanged(err)
+	if err != nil {
 		return err
 	}
 	if it.plan.Direct && it.options != nil {

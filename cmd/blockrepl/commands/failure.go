@@ -57,3 +57,9 @@ func errorReportOf(err error, f *term.Failure) errorReport {
 	r.Text, r.Next, r.Code = f.Err.Error(), f.Next, cmp.Or(r.Code, errorCodes[f.Code], "error")
 	return r
 }
+
+// mayHaveChanged reports whether a request that ended with err has had an effect, or may still have one.
+func mayHaveChanged(err error) bool {
+	code := errorReportOf(err, asFailure(err)).Code
+	return code == client.CodeTimeout || code == client.CodeIncomplete
+}
