@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -401,12 +402,25 @@ func (p *play) wayBack(last stamps) {
 		p.t.Fatal("the superseded volume takes a new writer")
 	}
 	var r client.FollowReport
+	tries := 0
 	p.await("the way back", func() bool {
 		var err error
+		tries++
 		r, err = p.to.operator().Follow(p.t.Context(), client.FollowRequest{URL: "memory"})
 		return err == nil && len(r.Volumes) == 1 && r.Volumes[0].Failure == ""
 	})
-	p.to.want(disk, r.Volumes[0].Snapshot, last)
-	p.taken[r.Volumes[0].Snapshot] = last
-	p.to.must(p.to.operator().Bookmark(p.t.Context(), disk, client.BookmarkRequest{Name: r.Volumes[0].Snapshot, Existing: true}))
+	kept := r.Volumes[0].Snapshot
+	if tries > 1 && r.Volumes[0].Action == client.FollowKeeps { // an earlier try has converted it, and its answer was lost
+		for name := range p.to.snapshots(disk) {
+			if _, known := p.taken[name]; !known && strings.HasPrefix(name, "before-standby-") {
+				kept = name
+			}
+		}
+	}
+	if kept == "" {
+		p.t.Fatalf("no snapshot keeps the former content after %d tries: %+v", tries, r)
+	}
+	p.to.want(disk, kept, last)
+	p.taken[kept] = last
+	p.to.must(p.to.operator().Bookmark(p.t.Context(), disk, client.BookmarkRequest{Name: kept, Existing: true}))
 }
