@@ -97,3 +97,23 @@ func TestLaggingServerAdmitsNoClientDuringARollback(t *testing.T) {
 		c.wantNobodyLetIn(1)
 	})
 }
+
+// Bug: a client could read until the sweep disconnected it, so also the content that the rollback was replacing.
+func TestNoReadIsAnsweredOnceARollbackHasBegun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 2, nil)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		conns := []*servertest.Conn{c.Connect(0, "vm"), c.Connect(1, "vm")}
+		c.Vol(0).Post(replica.Snapshot{Snapshot: writers.Snapshot{Name: "undo", RollbackTo: 1}})
+		synctest.Wait()
+		for i, conn := range conns {
+			if served, _ := conn.ReadNow(make([]byte, 512), 0); served {
+				t.Errorf("server %d has served a read at once", i)
+			}
+			if err := conn.ReadAt(t.Context(), make([]byte, 512), 0); !errors.Is(err, volume.ErrAborted) || !conn.Aborted.Load() {
+				t.Errorf("server %d: the read has ended with %v; disconnected: %v", i, err, conn.Aborted.Load())
+			}
+		}
+	})
+}

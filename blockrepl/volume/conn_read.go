@@ -43,7 +43,7 @@ func (c *Conn) ReadNow(p []byte, off int64) (bool, error) {
 		return false, nil
 	}
 	now := c.v.host.Clock()
-	if err = c.v.readError(err); err != nil || !done || !c.wasCurrent(imageGen, now) {
+	if err = c.v.readError(err); err != nil || !done || !c.wasCurrent(imageGen, now) || c.meetsRollback() {
 		return false, err
 	}
 	c.countRead()
@@ -62,6 +62,10 @@ func (c *Conn) ReadAt(ctx context.Context, p []byte, off int64) error {
 	err := c.whenCurrentIn(ctx, record.Extent{Lo: off, Hi: off + int64(len(p))}, func() error {
 		return c.v.Image.ReadAt(p, off)
 	})
+	if c.meetsRollback() {
+		c.cutOff(rollbackText)
+		return ErrAborted
+	}
 	if err == nil {
 		c.v.times.Answered(timing.Read, int64(len(p)), c.v.host.Clock().Sub(began))
 	}

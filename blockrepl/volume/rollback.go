@@ -50,6 +50,12 @@ func (v *Volume) rollbackAbort() error {
 	return fmt.Errorf("%w: volume %q is going back to an earlier state; what it held before is snapshot %s", ErrAborted, v.Name(), b.Name)
 }
 
+const rollbackText = "the volume is going back to an earlier state"
+
+// meetsRollback reports whether a read of c must go unanswered. driveRollback disconnects a moment later, and a client
+// that came after the command's check would otherwise mount the content that is about to go.
+func (c *Conn) meetsRollback() bool { return c.v.published.rollback.Load() != nil && !c.info.rollback }
+
 // driveRollback disconnects clients during a rollback and, on the master, runs it. It returns when the
 // attempt ends or the volume stops.
 func (v *Volume) driveRollback() {
@@ -60,7 +66,7 @@ func (v *Volume) driveRollback() {
 	}
 	for _, c := range v.clients.list() {
 		if !c.info.rollback {
-			c.cutOff("the volume is going back to an earlier state")
+			c.cutOff(rollbackText)
 		}
 	}
 	run := v.host.rollback.Load()

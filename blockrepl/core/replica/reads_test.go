@@ -236,3 +236,26 @@ func TestRedoEndsAtTheNewEpochsCommitNumber(t *testing.T) {
 		t.Fatalf("c holds the state after %d of %d and may not be read: %+v", s.r.applied, s.r.commit, s.r.redo)
 	}
 }
+
+// Bug: a slave served the content that a numbered rollback was about to replace.
+func TestSlaveReadsOnlyOnceItKnowsOfARollback(t *testing.T) {
+	c := three(t, roster.Suspend)
+	a, b := c.node("a"), c.node("b")
+	c.mangle = func(_ record.ServerID, m wire.Message) []wire.Message {
+		if _, records := m.(*wire.Append); records {
+			return nil
+		}
+		return []wire.Message{m}
+	}
+	a.begin(snapshotWith(rollBack, nil))
+	b.step(Read{ID: 1})
+	c.run()
+	if b.r.Rollback() != nil || b.reads[1] {
+		t.Fatalf("b has the rollback %+v, and has served the read: %v", b.r.Rollback(), b.reads[1])
+	}
+	c.mangle = nil
+	c.pass(5 * time.Second)
+	if b.r.Rollback() == nil || !b.reads[1] {
+		t.Errorf("b has the rollback %+v, and has released the read: %v", b.r.Rollback(), b.reads[1])
+	}
+}
