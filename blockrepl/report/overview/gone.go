@@ -38,11 +38,11 @@ func IfGone(s *client.ClusterStatus, server string) string {
 		steps, _ := Abandon(s, member)
 		return fmt.Sprintf("if %s are gone for good, take them out of each volume, beginning with: %s", join(away), strings.Join(steps, "; "))
 	case !spare:
-		replace := fmt.Sprintf("if it is gone for good, replace its machine: blockrepl server invite %s ADDRESS", server)
+		replace := fmt.Sprintf("replace its machine: blockrepl server invite %s ADDRESS", server)
 		if i := slices.IndexFunc(s.Servers, func(o client.ServerStatus) bool { return o.Draining && couldReplace(s, &o, server) }); i >= 0 {
-			return fmt.Sprintf("%s; or end a drain: blockrepl server undrain %s; then: %s", replace, s.Servers[i].Server, heal)
+			return fmt.Sprintf("if it is gone for good, end a drain: blockrepl server undrain %s; then: %s; or instead %s", s.Servers[i].Server, heal, replace)
 		}
-		return replace + "; or add a server, and: " + heal
+		return "if it is gone for good, " + replace + "; or add a server, and: " + heal
 	}
 	return "if it is gone for good: " + heal
 }

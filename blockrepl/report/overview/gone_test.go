@@ -36,9 +36,9 @@ func TestAdviceEndsADrainThatLeavesNoSpare(t *testing.T) {
 		ClusterVolumes: []client.ClusterVolume{{Name: "v", InSync: []string{"a"}, Roster: []client.MemberStatus{{Server: "a"}, {Server: "c"}}}},
 		Servers:        []client.ServerStatus{{Server: "a", Answers: true, Draining: true}, {Server: "b", Answers: true, Draining: true}, {Server: "c"}},
 	}
-	const want = "; or end a drain: blockrepl server undrain b; then: blockrepl server heal c --all-volumes; then: blockrepl server retire c"
-	if got := IfGone(&s, "c"); !strings.HasSuffix(got, want) {
-		t.Errorf("%q does not end in %q", got, want)
+	const want = "if it is gone for good, end a drain: blockrepl server undrain b; then: blockrepl server heal c --all-volumes; then: blockrepl server retire c"
+	if got := IfGone(&s, "c"); !strings.HasPrefix(got, want) {
+		t.Errorf("%q does not begin with %q", got, want)
 	}
 	wide := client.ClusterVolume{Name: "wide", InSync: []string{"a"}, Roster: []client.MemberStatus{{Server: "a"}, {Server: "b"}, {Server: "c"}}}
 	s.ClusterVolumes = append([]client.ClusterVolume{wide}, s.ClusterVolumes...)
