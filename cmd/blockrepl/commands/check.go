@@ -15,10 +15,11 @@ func checkCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "check",
 		Usage:     "check a configuration without starting",
-		UsageText: "blockrepl check --config FILE\n   blockrepl check FILE FILE FILE",
+		UsageText: "blockrepl check [--config FILE]\n   blockrepl check FILE FILE FILE",
 		Description: `Checks the configuration by the rules of "serve": first the text, then what it names on
 this host, such as the data directory, disks, keys, certificates and images. A mistake in
-one volume or disk fails the check, although "serve" would start the others.
+one volume or disk fails the check, although "serve" would start the others. Without --config
+and --cluster it reads /etc/blockrepl/blockrepl.toml.
 
 It reads the journal as a start does. That may take a while after a crash, and no server
 can start on it meanwhile. Nothing is created or changed.
@@ -43,9 +44,9 @@ implies --reload.
 With --json it prints an entry for each good configuration. Mistakes are an error, one a line.
 
 EXAMPLES:
-   blockrepl check --config /etc/blockrepl/blockrepl.toml
-   blockrepl check --online --config /etc/blockrepl/blockrepl.toml
-   blockrepl check --reload --config /etc/blockrepl/blockrepl.toml
+   blockrepl check
+   blockrepl check --online
+   blockrepl check --reload --config /srv/a.toml
    blockrepl check a.toml b.toml c.toml
 
 EXIT STATUS:
@@ -65,6 +66,9 @@ EXIT STATUS:
 func check(c *cli.Context) error {
 	var configs []*config.Config
 	if c.NArg() == 0 {
+		if err := config.UseDefaultFile(c, config.DefaultFile); err != nil {
+			return err
+		}
 		cfg, err := config.Load(c)
 		if err != nil {
 			return err

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
 )
 
 const goodConfig = `
@@ -351,5 +352,27 @@ func TestInvalidTLSFilesAreReported(t *testing.T) {
 	}
 	if got := term.AsFailure(errors.New("x")).Code; got != term.ExitError {
 		t.Errorf("plain error: exit %d, want %d", got, term.ExitError)
+	}
+}
+
+func TestDefaultFileIsUsedOnlyIfNothingElseConfiguresAServer(t *testing.T) {
+	dir := t.TempDir()
+	for _, c := range []struct{ args, path, want string }{
+		{"", dir, dir},
+		{"--id a", dir, dir},
+		{"--config other", dir, "other"},
+		{"--cluster lab", dir, ""},
+		{"", filepath.Join(dir, "missing"), ""},
+	} {
+		app := &cli.App{Flags: Flags(), Action: func(ctx *cli.Context) error {
+			err := UseDefaultFile(ctx, c.path)
+			if got := ctx.String("config"); got != c.want {
+				t.Errorf("%+v: the file is %q", c, got)
+			}
+			return err
+		}}
+		if err := app.Run(strings.Fields("check " + c.args)); err != nil {
+			t.Error(err)
+		}
 	}
 }

@@ -55,6 +55,14 @@ func Load(c *cli.Context) (*Config, error) {
 	return cfg, nil
 }
 
+// UseDefaultFile sets --config to path if that exists, unless the flags or the environment configure a server.
+func UseDefaultFile(c *cli.Context, path string) error {
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) || c.String("config") != "" || c.String("cluster") != "" {
+		return nil
+	}
+	return c.Set("config", path)
+}
+
 // checkEnvTypos rejects variables that nearly match a flag's: ignoring BLOCKREPL_NBDTLS=require would serve
 // without TLS. Other unknown names are allowed, because Kubernetes sets BLOCKREPL_PORT and the like for a
 // service of that name.
