@@ -58,22 +58,22 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 			restore.Do = DoRestoreImage
 		}
 		return Diverged, []Reason{notBelieved}, []Advice{restore, {Do: DoPromote, Loss: true}}
-	case f.DistrustReason != "" && !f.Resyncing && f.nobodyElse():
+	case f.DistrustReason != "" && !f.resyncs() && f.nobodyElse():
 		in, lost, promote := roster.IDs(f.Newest.InSync), Reason{Why: WhyAllLost}, promoteHighest
 		if len(in) == 1 {
 			lost.Why = WhyOnlyInSync
 			promote.Highest = slices.ContainsFunc(f.Peers, func(p Peer) bool { return p.Greeting != nil && p.Greeting.Last.Seq > f.Last })
 		}
 		return Diverged, []Reason{notBelieved, lost}, []Advice{{Do: DoRestore, Servers: in}, promote}
-	case f.DistrustReason != "" && !f.Resyncing && f.State.Master() == f.Self.ID:
+	case f.DistrustReason != "" && !f.resyncs() && f.State.Master() == f.Self.ID:
 		return Diverged, []Reason{notBelieved}, []Advice{PromoteAt(f.othersInSync(f.State)...)}
-	case f.DistrustReason != "" && !f.Resyncing:
+	case f.DistrustReason != "" && !f.resyncs():
 		forget := f.forgetHere()
 		forget.Resync = true
 		return Diverged, []Reason{notBelieved}, []Advice{forget}
 	case f.Role == wire.RoleSlave && f.EpochCount > 0 && f.State.Master() == f.Self.ID:
 		return Suspended, []Reason{{Why: WhyEpochsFull, Seq: f.EpochCount}}, []Advice{{Do: DoStartAll}, {Do: DoPromote, Then: true}}
-	case f.Resyncing && !f.isWitness(): // a witness never continues the resync that it began as a copy
+	case f.resyncs():
 		return f.resyncCondition()
 	}
 	switch f.Role {
@@ -146,3 +146,6 @@ func (f *Facts) nobodyElse() bool {
 	}
 	return st.HasInSync(f.Self.ID)
 }
+
+// resyncs reports whether a resync is under way. A witness never continues the one that it began as a copy.
+func (f *Facts) resyncs() bool { return f.Resyncing && !f.isWitness() }

@@ -46,6 +46,8 @@ func factsAt(t *testing.T, self, text string) *Facts {
 			st.Roster = st.Appoint(id, roster.Witness)
 		case "resyncing":
 			st.Roster, f.Resyncing = st.Drop(id, false), true
+		case "distrusted":
+			f.DistrustReason = "its journal is older"
 		case "blank":
 			p.Greeting, p.Emptied = &wire.Greeting{Incarnation: p.Incarnation}, true
 		case "unjoined":
@@ -81,6 +83,8 @@ func TestConditionNamesTheCauseAndTheNextStep(t *testing.T) {
 		{"b", "b resyncing, c out, b unjoined", Suspended, WhyNotLeading, "status [a]"},
 
 		{"c", "c witness", Healthy, "", ""},
+		{"c", "c resyncing, c witness", Healthy, "", ""},
+		{"c", "c resyncing, c witness, c distrusted", Diverged, WhyNotBelieved, "forget [c a]"},
 		{"c", "c witness, a dead", Suspended, WhyNoWord, "status [b]"},
 		{"c", "c witness, b out, a dead", Suspended, WhyNoWord, "start [a]"},
 		{"c", "c witness, b out, a silent", Suspended, WhyNoWord, "status [a]"},
