@@ -111,6 +111,9 @@ func TestNoReadIsAnsweredOnceARollbackHasBegun(t *testing.T) {
 			if served, _ := conn.ReadNow(make([]byte, 512), 0); served {
 				t.Errorf("server %d has served a read at once", i)
 			}
+			if _, err := conn.Extents(t.Context(), 0, 512, 1); !errors.Is(err, volume.ErrAborted) {
+				t.Errorf("server %d: the block status has ended with %v", i, err)
+			}
 			if err := conn.ReadAt(t.Context(), make([]byte, 512), 0); !errors.Is(err, volume.ErrAborted) || !conn.Aborted.Load() {
 				t.Errorf("server %d: the read has ended with %v; disconnected: %v", i, err, conn.Aborted.Load())
 			}

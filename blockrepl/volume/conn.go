@@ -261,7 +261,7 @@ func (c *Conn) Extents(ctx context.Context, off, n int64, limit int) ([]image.Se
 		segs, err = c.v.Image.Extents(off, n, limit)
 		return err
 	})
-	return segs, err
+	return segs, c.unlessRollback(err)
 }
 
 // Leave records that the client is detaching cleanly.

@@ -62,11 +62,7 @@ func (c *Conn) ReadAt(ctx context.Context, p []byte, off int64) error {
 	err := c.whenCurrentIn(ctx, record.Extent{Lo: off, Hi: off + int64(len(p))}, func() error {
 		return c.v.Image.ReadAt(p, off)
 	})
-	if c.meetsRollback() {
-		c.cutOff(rollbackText)
-		return ErrAborted
-	}
-	if err == nil {
+	if err = c.unlessRollback(err); err == nil {
 		c.v.times.Answered(timing.Read, int64(len(p)), c.v.host.Clock().Sub(began))
 	}
 	return err

@@ -56,6 +56,15 @@ const rollbackText = "the volume is going back to an earlier state"
 // that came after the command's check would otherwise mount the content that is about to go.
 func (c *Conn) meetsRollback() bool { return c.v.published.rollback.Load() != nil && !c.info.rollback }
 
+// unlessRollback returns the error of a read, or disconnects c if the read has met a rollback.
+func (c *Conn) unlessRollback(err error) error {
+	if c.meetsRollback() {
+		c.cutOff(rollbackText)
+		return ErrAborted
+	}
+	return err
+}
+
 // driveRollback disconnects clients during a rollback and, on the master, runs it. It returns when the
 // attempt ends or the volume stops.
 func (v *Volume) driveRollback() {
