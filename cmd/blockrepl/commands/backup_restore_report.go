@@ -65,7 +65,7 @@ func (it *restoreItem) print(w io.Writer) {
 		return
 	case outcomeFailed:
 		verdict := "is NOT restored"
-		if it.changed && it.unsure {
+		if it.unsure {
 			verdict = "may NOT be restored"
 		}
 		fmt.Fprintf(w, "%s %s: %s\n", it.Volume, verdict, strings.TrimSuffix(it.Reason+"; "+it.Next, "; "))
@@ -183,7 +183,7 @@ func (r *restoreAll) failure(failed []*restoreItem, stopped, someRestored bool) 
 		f.Err = errors.New("backup restore: interrupted")
 	case len(failed) > 0:
 		verdict := "not restored"
-		if slices.ContainsFunc(failed, func(it *restoreItem) bool { return it.changed && it.unsure }) {
+		if slices.ContainsFunc(failed, func(it *restoreItem) bool { return it.unsure }) {
 			verdict = "not known to be restored"
 		}
 		f.Err = fmt.Errorf("backup restore: %s: %s", verdict, units.Some(names, 10))
@@ -199,6 +199,9 @@ func (r *restoreAll) failure(failed []*restoreItem, stopped, someRestored bool) 
 	}
 	if slices.ContainsFunc(r.Volumes, func(it *restoreItem) bool { return it.changed }) {
 		f.Err = &client.CommandError{Text: f.Err.Error(), Code: client.CodeIncomplete}
+		if f.Code == term.ExitRefused || f.Code == term.ExitUsage { // these promise that nothing was changed
+			f.Code = term.ExitError
+		}
 	}
 	return f
 }

@@ -52,7 +52,7 @@ type restoreItem struct {
 	archived *client.ArchiveVolume
 	exit     int  // of a failure
 	changed  bool // this run has changed the cluster for it, or may have
-	unsure   bool // its failure is a lost answer
+	unsure   bool // a request whose answer was lost may have completed it
 	q        client.FromArchiveRequest
 	plan     client.FromArchiveReport
 	options  option.Values
@@ -66,7 +66,18 @@ type restoreItem struct {
 func (it *restoreItem) fail(err error) {
 	f := asFailure(err)
 	it.Outcome, it.Reason, it.Next, it.exit = outcomeFailed, strings.TrimPrefix(f.Err.Error(), "backup restore: "), f.Next, f.Code
-	it.unsure = errorReportOf(err, f).Code == client.CodeTimeout
+}
+
+// noteChange notes the result of a request that changes the cluster, and returns err.
+func (it *restoreItem) noteChange(err error) error {
+	it.changed = it.changed || err == nil || codeOf(err) == client.CodeTimeout || codeOf(err) == client.CodeIncomplete
+	return err
+}
+
+// noteLastChange is noteChange for a request that may complete the restore.
+func (it *restoreItem) noteLastChange(err error) error {
+	it.unsure = it.unsure || err != nil && codeOf(err) == client.CodeTimeout
+	return it.noteChange(err)
 }
 
 // partialName returns the name of the volume while it is filled.
@@ -210,9 +221,7 @@ func atServer(a *client.Client, server, uuid string) *client.Client {
 
 // restore carries out a prepared item.
 func (r *restoreAll) restore(ctx context.Context, it *restoreItem) error {
-	err := r.create(ctx, it)
-	it.changed = err == nil || len(it.replaces) > 0 || mayHaveChanged(err)
-	if err != nil {
+	if err := r.create(ctx, it); err != nil {
 		return err
 	}
 	if it.plan.Direct && it.options != nil {
@@ -228,9 +237,9 @@ func (r *restoreAll) restore(ctx context.Context, it *restoreItem) error {
 		var unmet []string
 		it.options, unmet = optionsOfExisting(r.c, a, it.into, it.plan.Options, r.given)
 		it.Notes = append(it.Notes, unmet...)
-		return setLate(r.c, a, it.into, it.options)
+		return it.noteLastChange(setLate(r.c, a, it.into, it.options))
 	}
-	return finishRestored(r.c, a, cmp.Or(it.became, it.into), it.Volume, it.options.Only(option.IsLate).Changed())
+	return it.noteLastChange(finishRestored(r.c, a, cmp.Or(it.became, it.into), it.Volume, it.options.Only(option.IsLate).Changed()))
 }
 
 // finishRestored sets the late options of the whole volume that is called now, and gives it its name.
@@ -249,7 +258,7 @@ func (r *restoreAll) create(ctx context.Context, it *restoreItem) error {
 	r.creating <- struct{}{}
 	defer func() { <-r.creating }()
 	for _, v := range it.replaces {
-		if err := r.remove(ctx, v); err != nil {
+		if err := r.remove(ctx, it, v); err != nil {
 			return err
 		}
 	}
@@ -266,11 +275,11 @@ func (r *restoreAll) create(ctx context.Context, it *restoreItem) error {
 	if len(made.Absent) > 0 {
 		it.Notes = append(it.Notes, "it is degraded until it has reached "+strings.Join(made.Absent, " and "))
 	}
-	return err
+	return it.noteChange(err)
 }
 
 // remove removes a volume that is still blank, or still unreachable. The plan may be hours old.
-func (r *restoreAll) remove(ctx context.Context, v *client.ClusterVolume) (err error) {
+func (r *restoreAll) remove(ctx context.Context, it *restoreItem, v *client.ClusterVolume) (err error) {
 	var unchanged bool
 	lost := v.State == client.StateUnreachable
 	if lost {
@@ -290,7 +299,7 @@ func (r *restoreAll) remove(ctx context.Context, v *client.ClusterVolume) (err e
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("the volume %s of this cluster has changed since the command began", v.Name)}
 	}
 	_, err = atServer(r.a, "", v.UUID).Remove(ctx, v.Name, client.RemoveRequest{NoMajority: lost})
-	return err
+	return it.noteChange(err)
 }
 
 // fill has a member read the archive into the volume. After an error it returns the first.
@@ -303,7 +312,7 @@ func (r *restoreAll) fill(ctx context.Context, it *restoreItem) (first error) {
 	for try := 1; ; try++ {
 		server := r.assign(it, members)
 		done, err := atServer(r.a, server, it.UUID).FromArchive(ctx, it.into, it.q)
-		if err == nil {
+		if it.noteLastChange(err) == nil {
 			it.Number, it.Time, it.Resumed, it.State = done.Number, done.Time, done.Resumed, done.State
 			it.became, it.UUID = done.Volume, cmp.Or(done.UUID, it.UUID)
 			return nil

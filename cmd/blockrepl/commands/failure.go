@@ -58,8 +58,5 @@ func errorReportOf(err error, f *term.Failure) errorReport {
 	return r
 }
 
-// mayHaveChanged reports whether a request that ended with err has had an effect, or may still have one.
-func mayHaveChanged(err error) bool {
-	code := errorReportOf(err, asFailure(err)).Code
-	return code == client.CodeTimeout || code == client.CodeIncomplete
-}
+// codeOf returns the code that a script gets for err.
+func codeOf(err error) string { return errorReportOf(err, asFailure(err)).Code }
