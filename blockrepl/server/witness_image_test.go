@@ -8,8 +8,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	. "github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -101,4 +103,34 @@ func TestWitnessBecomesACopyOnlyIfItCanHaveAnImage(t *testing.T) {
 	}
 	defer user.Close()
 	want("the file is in use", "in use", "in use")
+}
+
+// Bug: a witness that was removed and came back got an image, and so failed with the disk of that.
+func TestReturningWitnessGetsAnImageOnlyAsACopy(t *testing.T) {
+	for _, role := range []string{client.RoleWitness, client.RoleCopy} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newMemCluster(t, 3, nil)
+			c.Start(0, 1, 2)
+			c.AwaitHealthy(0, 1, 2)
+			if err := c.create(0, "db", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b"}, Witnesses: []string{"c"}, OnDegraded: "suspend"}); err != nil {
+				t.Fatal(err)
+			}
+			c.ConnectTo(0, "db").Write(0, []byte("x"))
+			appoint := func(role string) {
+				if _, err := servertest.Command[client.MemberReport](t.Context(), c.has(0, "db"), "member", `{"server":"c","role":"`+role+`"}`); err != nil {
+					t.Fatal(err)
+				}
+			}
+			appoint("")
+			c.awaitOf(c.has(2, "db"), "out", func(s VolumeStatus) bool { return strings.Contains(s.Next, "--copy c") })
+			if _, err := c.Servers[2].Lifecycle().RemoveWith(t.Context(), lifecycle.Removal{Name: "db", Skip: lifecycle.Forced, Copy: true}); err != nil {
+				t.Fatal(err)
+			}
+			appoint(role)
+			c.awaitOf(c.has(0, "db"), "healthy with c", func(s VolumeStatus) bool { return s.State == client.StateHealthy && len(s.Roster) == 3 })
+			if has := c.has(2, "db").Image != nil; has != (role == client.RoleCopy) {
+				t.Errorf("as a %s, c has an image: %v", role, has)
+			}
+		})
+	}
 }

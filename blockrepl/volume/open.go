@@ -252,11 +252,10 @@ func (v opener) isBareWitness(saved *saved.Start) bool {
 	if v.wantsImage || saved.Last.Seq != 0 {
 		return false
 	}
-	if saved.Hard.State.IsZero() {
-		return slices.Contains(v.opt.Witnesses, v.host.ID)
+	if m, ok := saved.Hard.State.Member(v.host.ID); ok {
+		return m.Role == roster.Witness
 	}
-	m, ok := saved.Hard.State.Member(v.host.ID)
-	return ok && m.Role == roster.Witness
+	return slices.Contains(v.opt.Witnesses, v.host.ID) // it has no roster yet, or was removed from it
 }
 
 // unseen returns the status text for an image with unknown content.
