@@ -109,7 +109,16 @@ func TestWitnessBecomesACopyOnlyIfItCanHaveAnImage(t *testing.T) {
 func TestReturningWitnessGetsAnImageOnlyAsACopy(t *testing.T) {
 	for _, role := range []string{client.RoleWitness, client.RoleCopy} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newMemCluster(t, 3, nil)
+			var broken atomic.Bool
+			c := newMemCluster(t, 3, func(o *Options) {
+				open := o.OpenImage
+				o.OpenImage = func(o image.Options) (*image.Image, error) {
+					if broken.Load() {
+						return nil, errors.New("file too large")
+					}
+					return open(o)
+				}
+			})
 			c.Start(0, 1, 2)
 			c.AwaitHealthy(0, 1, 2)
 			if err := c.create(0, "db", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b"}, Witnesses: []string{"c"}, OnDegraded: "suspend"}); err != nil {
@@ -125,6 +134,14 @@ func TestReturningWitnessGetsAnImageOnlyAsACopy(t *testing.T) {
 			c.awaitOf(c.has(2, "db"), "out", func(s VolumeStatus) bool { return strings.Contains(s.Next, "--copy c") })
 			if _, err := c.Servers[2].Lifecycle().RemoveWith(t.Context(), lifecycle.Removal{Name: "db", Skip: lifecycle.Forced, Copy: true}); err != nil {
 				t.Fatal(err)
+			}
+			if role == client.RoleCopy {
+				broken.Store(true)
+				err := c.Servers[0].Lifecycle().Invite(t.Context(), c.has(0, "db"), record.MustServerID("c"), roster.Copy, true)
+				if err == nil || !strings.Contains(err.Error(), "file too large") {
+					t.Errorf("c can make no image, and its invitation has ended with %v", err)
+				}
+				broken.Store(false)
 			}
 			appoint(role)
 			c.awaitOf(c.has(0, "db"), "healthy with c", func(s VolumeStatus) bool { return s.State == client.StateHealthy && len(s.Roster) == 3 })

@@ -95,6 +95,7 @@ func (l *Volumes) vetFormerCopy(ctx context.Context, id record.VolumeID) error {
 func (l *Volumes) reuseCopy(kept, e *datadir.Entry) error {
 	kept.Rename(e.Name) // the image keeps its path
 	kept.Also, kept.Former, kept.Change = e.Also, e.Former, e.Change
+	kept.Servers, kept.Witnesses, kept.Async = e.Servers, e.Witnesses, e.Async // a former witness may return as a copy
 	if err := l.restoreHere(kept); err != nil {
 		return err
 	}

@@ -85,6 +85,9 @@ func (s *Storage) StartVolume(e *datadir.Entry) error {
 	if v == nil {
 		return err
 	}
+	if e.State == datadir.EntryLiving { // a new one is undone if it fails
+		s.host.Retry(v)
+	}
 	if err == nil && e.Template.Recovered {
 		err = s.beginRecovered(v)
 	}
