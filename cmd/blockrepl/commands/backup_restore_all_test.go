@@ -285,3 +285,30 @@ func TestRestoreAllReplacesUnreachableVolumesOnlyOnRequest(t *testing.T) {
 		o.wantVolumes("db vol0")
 	})
 }
+
+func TestRestoreAllReportsWhatItsRequestsMayHaveDone(t *testing.T) {
+	for _, c := range []struct {
+		answers    []string // the codes of the requests that fill one volume; "": it succeeds
+		code, text string
+		exit       int
+	}{
+		{[]string{client.CodeRefused}, client.CodeRefused, "not restored", term.ExitRefused},
+		{[]string{client.CodeBadRequest}, client.CodeIncomplete, "not restored", term.ExitError},
+		{[]string{client.CodeRefused, client.CodeTimeout, client.CodeRefused}, client.CodeIncomplete, "not known to be restored", term.ExitError},
+		{[]string{client.CodeTimeout, "", client.CodeRefused}, client.CodeIncomplete, "not restored", term.ExitError},
+	} {
+		it := &restoreItem{Volume: "db"}
+		for _, code := range c.answers {
+			if code == "" {
+				_ = it.noteLastChange(nil)
+			} else {
+				it.fail(it.noteLastChange(&client.CommandError{Code: code}))
+			}
+		}
+		r := &restoreAll{Volumes: []*restoreItem{it}}
+		err := r.failure(r.Volumes, false, false)
+		if got := errorReportOf(err, asFailure(err)); got.Code != c.code || got.ExitStatus != c.exit || !strings.Contains(got.Text, c.text) {
+			t.Errorf("after %q: %+v", c.answers, got)
+		}
+	}
+}

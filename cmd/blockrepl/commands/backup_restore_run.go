@@ -74,10 +74,12 @@ func (it *restoreItem) noteChange(err error) error {
 	return err
 }
 
-// noteLastChange is noteChange for a request that may complete the restore.
+// noteLastChange notes the result of a request that may complete the restore. That may fail halfway with any
+// error but a refusal.
 func (it *restoreItem) noteLastChange(err error) error {
-	it.unsure = it.unsure || err != nil && codeOf(err) == client.CodeTimeout
-	return it.noteChange(err)
+	it.changed = it.changed || err == nil || codeOf(err) != client.CodeRefused
+	it.unsure = err != nil && (it.unsure || codeOf(err) == client.CodeTimeout)
+	return err
 }
 
 // partialName returns the name of the volume while it is filled.
