@@ -105,7 +105,7 @@ var (
 
 // environment breaks a rule, unless that is "". Each try after the first gives the random tests other seeds.
 func environment(rule string, try int) []string {
-	env := append(os.Environ(), variable+"="+rule, "GOGC=400")
+	env := append(os.Environ(), variable+"="+rule, "GOGC=400", "RAPID_NOFAILFILE=true")
 	if try > 0 {
 		env = append(env, fmt.Sprintf("%s=%s+%d", seeds.Variable, os.Getenv(seeds.Variable), try))
 	}
