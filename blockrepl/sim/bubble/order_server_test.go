@@ -115,9 +115,19 @@ func (t *trial) endCordons() {
 			f.change(absent)(unknown)
 		}
 	}
-	t.insist(func(*client.ClusterStatus) string {
-		a, result := t.typeLine(t.desk(), "server uncordon --all", patienceMax)
-		return map[bool]string{true: "the cordons do not end: " + a.stderr}[result != done]
+	t.insist(func(status *client.ClusterStatus) string {
+		subjects := []string{"--all"} // this ends only maintenance
+		for _, s := range status.Servers {
+			if s.Cordoned {
+				subjects = append(subjects, s.Server)
+			}
+		}
+		for _, subject := range subjects {
+			if a, result := t.typeLine(t.desk(), "server uncordon "+subject, patienceMax); result != done {
+				return "the cordons do not end: " + a.stderr
+			}
+		}
+		return ""
 	})
 	clear(t.cordons)
 }
