@@ -264,6 +264,9 @@ func (g *guards) hosts(ctx context.Context, pods []guardPod) (hosts []host, err 
 	return hosts, err
 }
 
+// guardCommand idles until SIGTERM. A bare sleep ignores that as process 1, and a node's shutdown would wait 90 s for it.
+var guardCommand = []string{"sh", "-c", "trap exit TERM; sleep infinity & wait"}
+
 func (g *guards) create(ctx context.Context, name string, h *host) error {
 	var budget struct{ Metadata reference }
 	if err := g.api.Get(ctx, "/apis/policy/v1/namespaces/"+g.namespace+"/poddisruptionbudgets/"+guardName, &budget); err != nil {
@@ -276,7 +279,7 @@ func (g *guards) create(ctx context.Context, name string, h *host) error {
 		"spec": object{"nodeName": h.node, "tolerations": []object{{"operator": "Exists"}}, "terminationGracePeriodSeconds": 0,
 			"priorityClassName": "system-node-critical", "automountServiceAccountToken": false, "enableServiceLinks": false,
 			"securityContext": object{"runAsNonRoot": true, "runAsUser": 65534, "seccompProfile": object{"type": "RuntimeDefault"}},
-			"containers": []object{{"name": "guard", "image": g.image, "imagePullPolicy": "IfNotPresent", "command": []string{"sleep", "infinity"},
+			"containers": []object{{"name": "guard", "image": g.image, "imagePullPolicy": "IfNotPresent", "command": guardCommand,
 				"securityContext": object{"allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": object{"drop": []string{"ALL"}}}}}},
 	}
 	if err := g.api.Do(ctx, http.MethodPost, g.path("pods"), pod, new(struct{})); !kubeapi.HasCode(err, http.StatusConflict) { // the other controller was faster
