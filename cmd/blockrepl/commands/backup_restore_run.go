@@ -52,7 +52,7 @@ type restoreItem struct {
 	archived *client.ArchiveVolume
 	exit     int  // of a failure
 	changed  bool // this run has changed the cluster for it, or may have
-	unsure   bool // a request whose answer was lost may have completed it
+	unsure   bool // an unanswered request may have completed it
 	q        client.FromArchiveRequest
 	plan     client.FromArchiveReport
 	options  option.Values
