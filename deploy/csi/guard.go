@@ -264,7 +264,7 @@ func (g *guards) hosts(ctx context.Context, pods []guardPod) (hosts []host, err 
 	return hosts, err
 }
 
-// guardCommand idles until SIGTERM. A bare sleep ignores that as process 1, and a node's shutdown would wait 90 s for it.
+// guardCommand idles until SIGTERM. A bare sleep ignores that as process 1, and would hold up a node's shutdown.
 var guardCommand = []string{"sh", "-c", "trap exit TERM; sleep infinity & wait"}
 
 func (g *guards) create(ctx context.Context, name string, h *host) error {

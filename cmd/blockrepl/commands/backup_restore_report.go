@@ -66,7 +66,7 @@ func (it *restoreItem) print(w io.Writer) {
 	case outcomeFailed:
 		verdict := "is NOT restored"
 		if it.unsure {
-			verdict = "may NOT be restored"
+			verdict = "is NOT known to be restored"
 		}
 		fmt.Fprintf(w, "%s %s: %s\n", it.Volume, verdict, strings.TrimSuffix(it.Reason+"; "+it.Next, "; "))
 		return
