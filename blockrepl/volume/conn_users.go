@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -28,6 +30,7 @@ const (
 type Users struct {
 	open        []string          // connected
 	awaited     []string          // recently disconnected
+	gone        []string          // awaited in vain
 	unreachable map[string]string // writers whose server does not answer, with that server
 }
 
@@ -63,13 +66,36 @@ func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err erro
 			return u, nil
 		}
 		if v.host.Clock().Sub(began) >= reconnectGrace {
-			u.awaited = nil
+			u.awaited, u.gone = nil, u.awaited
 			return u, nil
 		}
 		if !clock.Sleep(ctx, reconnectPoll) {
 			return u, ctx.Err()
 		}
 	}
+}
+
+// CommitUnused is CommitChecked for a record that no client may meet. It admits no new client meanwhile, and refuses
+// if one has come since AwaitUsers returned seen. Only the master can do that.
+func (v *Volume) CommitUnused(ctx context.Context, b writers.Snapshot, basis *writers.Basis, seen *Users) error {
+	id, answer := v.results.Ask()
+	defer v.results.Drop(id)
+	defer v.in.post(replica.Withdraw{ID: id})
+	if _, err := v.await(ctx, id, replica.KeepOut{ID: id}, answer); errors.Is(err, replica.ErrTimeout) {
+		return v.givenUp()
+	} else if err != nil {
+		return err
+	}
+	u, err := v.AwaitUsers(ctx, true)
+	if err != nil {
+		return err
+	}
+	u.awaited = slices.DeleteFunc(u.awaited, func(name string) bool { return slices.Contains(seen.gone, name) })
+	if why := u.Refusal(); why != "" {
+		return fmt.Errorf("%w: %s", replica.ErrRefused, why)
+	}
+	basis.Unused = true
+	return v.CommitChecked(ctx, b, basis)
 }
 
 // usersOf combines the servers' client lists with the table of writers. ended reports whether a silent server

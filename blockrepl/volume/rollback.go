@@ -43,6 +43,9 @@ func (v *Volume) CheckNoRollback() error {
 
 // rollbackAbort returns the error for a connecting client during a rollback, or nil.
 func (v *Volume) rollbackAbort() error {
+	if v.published.keepsOut.Load() {
+		return fmt.Errorf("%w: volume %q is about to go back to an earlier state", ErrAborted, v.Name())
+	}
 	b := v.PendingRollback()
 	if b == nil {
 		return nil

@@ -76,6 +76,7 @@ type published struct {
 	epoch      atomic.Pointer[record.Epoch]
 	vow        atomic.Pointer[record.Epoch]     // sent to peers at a graceful stop
 	rollback   atomic.Pointer[writers.Rollback] // the pending rollback, or nil
+	keepsOut   atomic.Bool                      // a rollback is about to begin
 	standby    atomic.Pointer[writers.Standby]
 	roster     atomic.Pointer[roster.Roster]
 	circle     atomic.Pointer[circle]
@@ -119,6 +120,7 @@ func (p *published) update(rep *replica.Replica) {
 	p.hasCopy.Store(rep.HasCopy())
 	p.size.Store(rep.Size())
 	p.rollback.Store(rep.Rollback())
+	p.keepsOut.Store(rep.KeepsOut())     // after the rollback, which keeps clients out from then on
 	p.standby.Store(rep.StoredStandby()) // after the rollback, which an activation begins in the same record
 	p.mixedSeq.Store(uint64(rep.Mixed()))
 }

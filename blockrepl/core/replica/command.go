@@ -189,5 +189,6 @@ func (r *Replica) withdraw(id uint64) {
 	}
 	if m := r.master; m != nil { // otherwise forceIfStuck could still lead alone for it
 		m.commands = slices.DeleteFunc(m.commands, func(c rosterCommand) bool { return c.command == id })
+		m.keptOut = slices.DeleteFunc(m.keptOut, func(k uint64) bool { return k == id })
 	}
 }

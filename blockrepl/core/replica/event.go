@@ -206,6 +206,12 @@ type Snapshot struct {
 	Standby *writers.Standby // see writers.MarkPayload
 }
 
+// KeepOut: a rollback is about to check for clients. Until Withdraw, the master confirms no read of a slave, and its
+// shell admits no client.
+type KeepOut struct {
+	ID uint64 // answered by a Result
+}
+
 // Freeze: the master numbers no change until Thaw, or for FreezeMax. With DryRun it only checks that it could.
 type Freeze struct {
 	ID     uint64 // answered by a Result
@@ -310,6 +316,7 @@ func (ev Confirm) take(r *Replica)        { r.confirm(ev) }
 func (ev Withdraw) take(r *Replica)       { r.withdraw(ev.ID) }
 func (ev Resize) take(r *Replica)         { r.resize(ev) }
 func (ev Snapshot) take(r *Replica)       { r.snapshot(ev) }
+func (ev KeepOut) take(r *Replica)        { r.keepOut(ev) }
 func (ev Freeze) take(r *Replica)         { r.freeze(ev) }
 func (ev Thaw) take(r *Replica)           { r.thaw(ev) }
 func (ev SetOptions) take(r *Replica)     { r.setOptions(ev) }

@@ -41,6 +41,7 @@ type master struct {
 	// commands wait for a roster.
 	// Invariant: each of those rosters is proposed, and not yet in force.
 	commands []rosterCommand
+	keptOut  []uint64 // the ID of each KeepOut that is not withdrawn
 
 	freeze   freeze
 	handover *handover // Invariant: it is nil unless serving.

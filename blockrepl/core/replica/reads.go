@@ -72,7 +72,7 @@ func (r *Replica) onReadIndex(p *peer, m *wire.ReadIndex) {
 // serveReads answers the read rounds and local reads that wait for the master's lease.
 func (r *Replica) serveReads() {
 	// A slave must learn of a rollback before it serves the content that is about to go.
-	rollbackBegins := r.tables.Numbered.Rollback != nil && r.tables.Applied.Rollback == nil
+	rollbackBegins := r.KeepsOut() || r.tables.Numbered.Rollback != nil && r.tables.Applied.Rollback == nil
 	for _, p := range r.peers {
 		if p.readRound == 0 || rollbackBegins || !r.leased() {
 			continue
@@ -84,6 +84,20 @@ func (r *Replica) serveReads() {
 	}
 	r.askRound()
 }
+
+// keepOut closes the gap between a rollback's check for clients and its record. A client that only reads leaves no
+// trace in the table of writers, so the record's basis cannot show it.
+func (r *Replica) keepOut(ev KeepOut) {
+	if r.role() != wire.RoleMaster {
+		r.refuseElsewhere(ev.ID)
+		return
+	}
+	r.master.keptOut = append(r.master.keptOut, ev.ID)
+	r.result(Result{ID: ev.ID})
+}
+
+// KeepsOut reports whether this master must admit no client, because a rollback is about to begin.
+func (r *Replica) KeepsOut() bool { return r.role() == wire.RoleMaster && len(r.master.keptOut) > 0 }
 
 // onReadIndexOK releases a round's reads once its commit number is applied.
 func (r *Replica) onReadIndexOK(p *peer, m *wire.ReadIndexOK) {

@@ -223,6 +223,8 @@ func (r *Replica) stepFailed(ev Event) {
 		failed(ev.ID)
 	case Snapshot:
 		failed(ev.ID)
+	case KeepOut:
+		failed(ev.ID)
 	case Freeze:
 		failed(ev.ID)
 	case Thaw:

@@ -108,8 +108,12 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 			id, n>>20, v.Name(), r.Bytes>>20)
 	}
 	order := writers.Snapshot{Name: undoName(s.server.Wall(), &all), RollbackTo: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}
-	basis.Unused = !disconnect
-	if err := v.CommitChecked(ctx, order, basis.For(r.To.Name)); err != nil {
+	if disconnect {
+		err = v.CommitChecked(ctx, order, basis.For(r.To.Name))
+	} else {
+		err = v.CommitUnused(ctx, order, basis.For(r.To.Name), &users)
+	}
+	if err != nil {
 		return r, err
 	}
 	r.Undo = order.Name
