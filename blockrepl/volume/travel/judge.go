@@ -26,6 +26,11 @@ type survey struct {
 
 func (s *survey) own() *Report { return s.reports[s.self] }
 
+// formerCopies returns the servers that may still have what they held as a copy. A replaced copy can stay on as the witness.
+func (s *survey) formerCopies() []record.ServerID {
+	return slices.Concat(s.roster.Evicted, roster.Without(s.roster.MemberIDs(), s.roster.Copies()...))
+}
+
 // current reports whether r reflects every removal that this server has seen.
 func (s *survey) current(r *Report) bool {
 	return r.Epoch == s.own().Epoch && r.Applied >= s.floor && !r.Resyncing

@@ -90,7 +90,7 @@ func (k *Courier) round(ctx context.Context) (open bool) {
 	}
 	own.Inventory = k.o.Store.Inventory()
 	if slices.ContainsFunc(s.wants(), func(w want) bool { return len(w.sources) == 0 }) {
-		k.ask(ctx, s, s.roster.Evicted)
+		k.ask(ctx, s, s.formerCopies())
 	}
 	wants, wait := s.wants(), moveWait{}
 	if moves {
