@@ -259,3 +259,21 @@ func TestSlaveReadsOnlyOnceItKnowsOfARollback(t *testing.T) {
 		t.Errorf("b has the rollback %+v, and has released the read: %v", b.r.Rollback(), b.reads[1])
 	}
 }
+
+func TestSlaveReadsWaitWhileClientsAreKeptOut(t *testing.T) {
+	c := three(t, roster.Suspend)
+	a, b := c.node("a"), c.node("b")
+	a.step(KeepOut{ID: 7})
+	a.step(KeepOut{ID: 8})
+	b.step(Read{ID: 1})
+	a.step(Withdraw{ID: 7})
+	c.pass(time.Second)
+	if !a.r.KeepsOut() || b.reads[1] {
+		t.Fatalf("a keeps clients out: %v; b has served the read: %v", a.r.KeepsOut(), b.reads[1])
+	}
+	a.step(Withdraw{ID: 8})
+	c.run()
+	if a.r.KeepsOut() || !b.reads[1] {
+		t.Errorf("a keeps clients out: %v; b has served the read: %v", a.r.KeepsOut(), b.reads[1])
+	}
+}
