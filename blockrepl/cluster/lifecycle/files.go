@@ -28,16 +28,21 @@ func (l *Volumes) IsThere(path string) bool {
 
 // purge deletes everything of a stopped volume. The entry is deleted last, so that a restart can finish the
 // job after a crash.
-func (l *Volumes) purge(e *datadir.Entry) error {
+func (l *Volumes) purge(e *datadir.Entry) (err error) {
 	if e.OwnImage {
-		if err := l.RemoveImage(e.Path(l.Data)); err != nil {
-			return err
-		}
+		err = l.RemoveImage(e.Path(l.Data))
 	}
-	if err := l.Server.DropRecords(e.UUID); err != nil {
-		return err
+	if err == nil {
+		err = l.Server.DropRecords(e.UUID)
 	}
-	return l.forget(e)
+	if err == nil {
+		return l.forget(e)
+	}
+	if e.State == datadir.EntryNew && e.OwnImage { // or the next start would create it after all; Expire tries again
+		e.State, e.Removed, e.Left = datadir.EntryRemoved, l.Wall().UTC(), nothingKept
+		err = errors.Join(err, l.Keep(*e))
+	}
+	return err
 }
 
 // RemoveImage durably removes an image. A missing file is not an error.

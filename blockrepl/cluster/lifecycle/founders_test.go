@@ -37,3 +37,28 @@ func TestUndoneCreationIsNotRevivedByTheAbsentMember(t *testing.T) {
 		w.wantNoTrace()
 	})
 }
+
+// Bug: the entry outlasted an image that could not be removed, and the next start created the volume after all.
+func TestUndoneCreationStaysUndoneIfItsImageCannotBeRemoved(t *testing.T) {
+	inWorld(t, 1, 2, func(t *testing.T, w *world) {
+		a := w.at(0)
+		e := datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}
+		if err := a.manager().add(t.Context(), e, false); err != nil {
+			t.Fatal(err)
+		}
+		w.locked(func() { a.broken = true })
+		if born, err := a.manager().withdraw(t.Context(), &e); born || err == nil {
+			t.Fatalf("born: %v, error: %v", born, err)
+		}
+		a.kill()
+		w.locked(func() { a.broken = false })
+		a.start()
+		if a.run.ByID(e.UUID) != nil {
+			t.Error("the volume runs again")
+		}
+		if err := w.create(t.Context(), 0, "vol0"); err != nil {
+			t.Error(err)
+		}
+		w.wantNoTrace()
+	})
+}

@@ -62,6 +62,7 @@ type node struct {
 	hung    bool // it answers no request
 	old     bool // it runs 0.3.0, and its links lack TLS
 	busy    bool // it refuses every request
+	broken  bool // it can remove no file
 	asked   int  // searches that it has answered
 }
 
@@ -477,6 +478,9 @@ func (r *run) Remove(path string) error {
 	return r.op(func() error {
 		if _, ok := r.n.files[path]; !ok {
 			return fs.ErrNotExist
+		}
+		if r.n.broken {
+			return errors.New("input/output error")
 		}
 		delete(r.n.files, path)
 		return nil
