@@ -92,7 +92,7 @@ func (s *Server) finishInterrupted(e *datadir.Entry) error {
 	if e.State == datadir.EntryGone && !e.Shadows && len(e.Unacked) == 0 {
 		return s.lifecycle.Bury(e)
 	}
-	if e.State == datadir.EntryRemoved && usesImage(s.opt.Volumes, path) == nil && !s.lifecycle.IsThere(aside) {
+	if e.State == datadir.EntryRemoved && !lifecycle.KeepsNothing(e) && usesImage(s.opt.Volumes, path) == nil && !s.lifecycle.IsThere(aside) {
 		return s.lifecycle.MoveImage(path, aside)
 	}
 	return nil

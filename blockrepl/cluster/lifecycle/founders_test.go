@@ -50,12 +50,11 @@ func TestUndoneCreationStaysUndoneIfItsImageCannotBeRemoved(t *testing.T) {
 		if born, err := a.manager().withdraw(t.Context(), &e); born || err == nil {
 			t.Fatalf("born: %v, error: %v", born, err)
 		}
-		a.kill()
-		w.locked(func() { a.broken = false })
-		a.start()
-		if a.run.ByID(e.UUID) != nil {
-			t.Error("the volume runs again")
+		if kept, _ := a.manager().Entry(e.UUID); !kept.IsRemoved() {
+			t.Errorf("a start would run the volume: it is %s", kept.State)
 		}
+		w.locked(func() { a.broken = false })
+		a.manager().Expire(t.Context(), expiryEvery)
 		if err := w.create(t.Context(), 0, "vol0"); err != nil {
 			t.Error(err)
 		}

@@ -133,6 +133,9 @@ func (l *Volumes) mayDiscard(ctx context.Context, e *datadir.Entry, early bool) 
 	return l.Server.MayDiscard(ctx, e.UUID, early)
 }
 
+// KeepsNothing reports whether a removed volume was blank. Its image may not have been moved aside.
+func KeepsNothing(e *datadir.Entry) bool { return e.Left == nothingKept }
+
 // IsDue reports whether the next expiry would delete a removed volume or a former copy.
 func IsDue(e *datadir.Entry) bool { return e.Left <= expiryEvery }
 

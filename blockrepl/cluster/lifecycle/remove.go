@@ -393,11 +393,13 @@ func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 			return
 		}
 		if now, ok := l.Entry(e.UUID); ok && now.State == datadir.EntryRemoved {
-			now.Left -= max(passed, nothingKept)
+			if !KeepsNothing(&now) {
+				now.Left -= max(passed, nothingKept)
+			}
 			if held {
 				now.Left = expiryEvery // the next call asks again
 			}
-			if now.Left > 0 {
+			if now.Left > nothingKept {
 				err = l.Keep(now)
 			} else {
 				err = l.discard(&now)
@@ -447,7 +449,11 @@ func (l *Volumes) discardHere(ctx context.Context, e *datadir.Entry) error {
 // discard permanently deletes the data of a removed volume.
 func (l *Volumes) discard(e *datadir.Entry) error {
 	if path := e.Path(l.Data); !disks.IsDevice(path) {
-		if err := l.RemoveImage(e.Aside(path)); err != nil {
+		err := l.RemoveImage(e.Aside(path))
+		if err == nil && KeepsNothing(e) && e.OwnImage && l.imageOwner(path) == "" {
+			err = l.RemoveImage(path)
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -62,7 +62,7 @@ type node struct {
 	hung    bool // it answers no request
 	old     bool // it runs 0.3.0, and its links lack TLS
 	busy    bool // it refuses every request
-	broken  bool // it can remove no file
+	broken  bool // it can remove no image
 	asked   int  // searches that it has answered
 }
 
@@ -479,7 +479,7 @@ func (r *run) Remove(path string) error {
 		if _, ok := r.n.files[path]; !ok {
 			return fs.ErrNotExist
 		}
-		if r.n.broken {
+		if r.n.broken && strings.HasSuffix(path, ".img") {
 			return errors.New("input/output error")
 		}
 		delete(r.n.files, path)
