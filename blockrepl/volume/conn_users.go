@@ -75,8 +75,8 @@ func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err erro
 	}
 }
 
-// CommitUnused is CommitChecked for a record that no client may meet. It admits no new client meanwhile, and refuses
-// if one has come since AwaitUsers returned seen. Only the master can do that.
+// CommitUnused is CommitChecked for a record that no client may meet. seen is the result of an earlier AwaitUsers. The
+// master checks again while it keeps new clients out, except those that accept stale reads at a slave.
 func (v *Volume) CommitUnused(ctx context.Context, b writers.Snapshot, basis *writers.Basis, seen *Users) error {
 	id, answer := v.results.Ask()
 	defer v.results.Drop(id)

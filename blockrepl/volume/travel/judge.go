@@ -26,7 +26,7 @@ type survey struct {
 
 func (s *survey) own() *Report { return s.reports[s.self] }
 
-// formerCopies returns the servers that may still have what they held as a copy. A replaced copy can stay on as the witness.
+// formerCopies returns the servers that may have been copies: the evicted ones, and the witnesses.
 func (s *survey) formerCopies() []record.ServerID {
 	return slices.Concat(s.roster.Evicted, roster.Without(s.roster.MemberIDs(), s.roster.Copies()...))
 }

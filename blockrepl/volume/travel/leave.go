@@ -35,7 +35,7 @@ func (k *Courier) LostWithout(ctx context.Context, id record.ServerID) (snapshot
 }
 
 // MayLeave returns an error while the members of the volume need a snapshot of this former copy. They ask the
-// evicted servers for whatever they all lack.
+// former copies for whatever they all lack.
 func (k *Courier) MayLeave(ctx context.Context) error {
 	if k.o.Store == nil || len(k.o.Store.Inventory().Have) == 0 {
 		return nil

@@ -63,7 +63,8 @@ func (k *Courier) knowsChanges(ctx context.Context, q *Query, own []past.Snapsho
 	if slices.ContainsFunc(own, func(b past.Snapshot) bool { return b.Seq == q.Through && b.Time == q.BaseTime }) {
 		return true
 	}
-	if status, err := k.v.StatusSoon(ctx); err != nil || status.Epoch != q.Epoch {
+	// A witness takes on each epoch, but its records end where it was last a copy, perhaps in an abandoned history.
+	if status, err := k.v.StatusSoon(ctx); err != nil || status.Epoch != q.Epoch || !slices.Contains(status.Config.Copies(), k.o.Self) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, reachWait)
