@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -220,7 +221,11 @@ func post[Report any](ctx context.Context, c *Client, path string, request any) 
 		return report, err
 	}
 	defer body.Close()
-	return report, c.decode(path, body, &report)
+	text, err = io.ReadAll(io.LimitReader(body, answerMax))
+	if err != nil { // the command has run
+		return report, &NoAnswerError{Addr: c.addr, Command: true, Err: cmp.Or(ctx.Err(), err)}
+	}
+	return report, c.decode(path, bytes.NewReader(text), &report)
 }
 
 func (c *Client) decode(path string, body io.Reader, out any) error {

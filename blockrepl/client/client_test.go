@@ -66,6 +66,18 @@ func TestMissingServerCountsAsNoAnswer(t *testing.T) {
 	}
 }
 
+func TestCutOffReportOfACommandCountsAsNoAnswer(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", "100")
+		w.Write([]byte("{"))
+	}))
+	defer server.Close()
+	_, err := client.New(client.Addr(strings.TrimPrefix(server.URL, "http://"))).Cordon(t.Context(), client.CordonRequest{All: true})
+	if none, ok := errors.AsType[*client.NoAnswerError](err); !ok || !none.Command {
+		t.Errorf("got %#v", err)
+	}
+}
+
 // A page of another program's server must not be taken for a status.
 func TestForeignAnswersAreErrors(t *testing.T) {
 	for _, tt := range []struct {

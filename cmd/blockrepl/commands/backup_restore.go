@@ -162,14 +162,14 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 				a.UUID = cmp.Or(done.UUID, a.UUID)
 				into, done.Volume = done.Volume, volume
 			}
-			err = finishRestored(c, atServer(a, "", a.UUID), into, volume, late)
+			err = afterChange(finishRestored(c, atServer(a, "", a.UUID), into, volume, late))
 		}
 		return restoreReport{done, append(notes, missingWrites(&done)...)}, err
 	}
 	err = command(c, fill, volume, q, &r, func(w io.Writer) { printRestore(c, w, &r) })
 	if lost := (*client.NoAnswerError)(nil); !q.DryRun && errors.As(err, &lost) && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
-		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup restore: interrupted, and %s is not whole", volume),
-			Next: fmt.Sprintf("type the same command again, or give it up: blockrepl volume remove %s", into)}
+		return afterChange(&term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup restore: interrupted, and %s is not whole", volume),
+			Next: fmt.Sprintf("type the same command again, or give it up: blockrepl volume remove %s", into)})
 	}
 	return err
 }
@@ -290,7 +290,7 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 	fmt.Fprintf(term.Remarks(c.App.ErrWriter), "%s was created with %s on %s\n", name, units.Bytes(made.SizeBytes), strings.Join(made.Servers, " "))
 	warnDegraded(term.Remarks(c.App.ErrWriter), volume, made.Degraded, false)
 	_, err = findVolume(c, a, name)
-	return r, options, err
+	return r, options, afterChange(err)
 }
 
 // checkSameSource refuses to continue in the partial volume of another backup, whose size and options it has. A volume

@@ -198,10 +198,7 @@ func (r *restoreAll) failure(failed []*restoreItem, stopped, someRestored bool) 
 		f.Err = errors.Join(fmt.Errorf("backup restore: the archive has volumes that cannot be read: %s", r.Damaged), f.Err)
 	}
 	if slices.ContainsFunc(r.Volumes, func(it *restoreItem) bool { return it.changed }) {
-		f.Err = &client.CommandError{Text: f.Err.Error(), Code: client.CodeIncomplete}
-		if f.Code == term.ExitRefused || f.Code == term.ExitUsage { // these promise that nothing was changed
-			f.Code = term.ExitError
-		}
+		return afterChange(f)
 	}
 	return f
 }

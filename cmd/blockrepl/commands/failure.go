@@ -60,3 +60,17 @@ func errorReportOf(err error, f *term.Failure) errorReport {
 
 // codeOf returns the code that a script gets for err.
 func codeOf(err error) string { return errorReportOf(err, asFailure(err)).Code }
+
+// afterChange marks the failure of a step that follows a change, so that no script takes the command for one without
+// effect. The text stays. It returns nil if err is nil.
+func afterChange(err error) error {
+	if _, quiet := errors.AsType[term.QuietExit](err); quiet || err == nil {
+		return err
+	}
+	f := *asFailure(err)
+	if f.Code == term.ExitRefused || f.Code == term.ExitUsage { // these promise that nothing was changed
+		f.Code = term.ExitError
+	}
+	f.Err = &client.CommandError{Text: f.Err.Error(), Code: client.CodeIncomplete}
+	return &f
+}

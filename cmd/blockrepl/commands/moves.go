@@ -93,10 +93,10 @@ func followMoves(c *cli.Context, a *client.Client, from string, selected func(*c
 	defer p.erase()
 	for stuck := 0; stuck < stuckPolls; {
 		if !clock.Sleep(c.Context, progressEvery) { // the masters need a moment to act on an order
-			return r, c.Context.Err()
+			return r, afterChange(c.Context.Err())
 		}
 		if r, err = askOnce(c, a.CopyMoves, from); err != nil {
-			return r, err
+			return r, afterChange(err)
 		}
 		r.Moves = slices.DeleteFunc(r.Moves, func(m client.CopyMove) bool { return !selected(&m) })
 		if len(r.Moves) == 0 && len(r.Silent) == 0 {
@@ -112,7 +112,7 @@ func followMoves(c *cli.Context, a *client.Client, from string, selected func(*c
 	for i := range r.Moves {
 		fmt.Fprintln(c.App.ErrWriter, moveText(&r.Moves[i]))
 	}
-	return r, cmp.Or(blockedError(r.Moves), fmt.Errorf("no answer from %s, so moves may be left", strings.Join(r.Silent, " ")))
+	return r, cmp.Or(blockedError(r.Moves), afterChange(fmt.Errorf("no answer from %s, so moves may be left", strings.Join(r.Silent, " "))))
 }
 
 // moveProgress rewrites one line on a terminal.

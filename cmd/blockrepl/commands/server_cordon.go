@@ -119,10 +119,14 @@ func cordonServers(c *cli.Context, a *client.Client) error {
 	st, err := a.ClusterStatus(ctx, "")
 	switch {
 	case err != nil:
+		err = &term.Failure{Code: asFailure(err).Code, Err: fmt.Errorf("the server has accepted the command, but then gave no status: %w", err), Next: "repeat the command"}
 	case undo:
 		err = out.undrain(ctx, a, &st, &q)
 	case q.MaintenanceSeconds > 0:
 		err = out.awaitMasters(ctx, a, &st, !q.DryRun && !c.Bool("no-wait"))
+	}
+	if !q.DryRun {
+		err = afterChange(err)
 	}
 	err = cmp.Or(err, output(c, out, func(w io.Writer) { out.print(c, w, &st, undo) }))
 	if err == nil && !undo && len(out.Ignoring) > 0 {

@@ -90,8 +90,8 @@ func rollback(c *cli.Context, a *client.Client, volume, to string) error {
 		fmt.Fprintln(w, text)
 	})
 	if err == nil && !r.Done {
-		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("the rollback of %s to %s has begun but not finished, and no client is let in meanwhile", volume, r.To.Name),
-			Next: fmt.Sprintf("`blockrepl status %s` says why, and names the way out", volume)}
+		return afterChange(&term.Failure{Code: term.ExitError, Err: fmt.Errorf("the rollback of %s to %s has begun but not finished, and no client is let in meanwhile", volume, r.To.Name),
+			Next: fmt.Sprintf("`blockrepl status %s` says why, and names the way out", volume)})
 	}
 	return err
 }

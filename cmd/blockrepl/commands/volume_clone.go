@@ -100,9 +100,6 @@ func volumeClone(c *cli.Context, a *client.Client) error {
 		return err
 	}
 	f := asFailure(half.Err)
-	if f.Code == term.ExitRefused { // that would promise that nothing was changed
-		f.Code = term.ExitError
-	}
 	next := fmt.Sprintf("type the same command again to continue, or give it up: blockrepl volume remove %s", half.Partial)
 	if e, ok := errors.AsType[*client.CommandError](half.Err); ok && e.Code == client.CodeDamaged {
 		next = fmt.Sprintf("give it up: blockrepl volume remove %s; then clone another snapshot, or attach this one with --at to read the rest", half.Partial)
@@ -110,5 +107,5 @@ func volumeClone(c *cli.Context, a *client.Client) error {
 	if half.Copied {
 		next = fmt.Sprintf("once that is fixed: blockrepl volume rename %s %s", half.Partial, q.To)
 	}
-	return &term.Failure{Code: f.Code, Err: fmt.Errorf("volume clone: %w", &client.CloneError{Partial: half.Partial, Copied: half.Copied, Err: f.Err}), Next: next}
+	return afterChange(&term.Failure{Code: f.Code, Err: fmt.Errorf("volume clone: %w", &client.CloneError{Partial: half.Partial, Copied: half.Copied, Err: f.Err}), Next: next})
 }

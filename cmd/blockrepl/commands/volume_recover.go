@@ -104,6 +104,9 @@ func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err 
 			done = append(done, r)
 		}
 	}
+	if len(done) > 0 && !c.Bool("dry-run") {
+		err = afterChange(err)
+	}
 	switch {
 	case c.Bool("json"):
 		return errors.Join(err, term.PrintJSON(c.App.Writer, done))
