@@ -79,10 +79,19 @@ func (t *trial) attachOnlooker(s *scene, o *order) {
 	}
 }
 
-// checkOverrides fails if a refusal asks for a flag that was given.
+// hinted matches a command in a message.
+var hinted = regexp.MustCompile("blockrepl [^;`\"\n]*")
+
+// checkOverrides fails if a refusal asks for a flag that was given. The flags of other commands that it names do not count.
 func (t *trial) checkOverrides(o *order, result outcome, a answer) {
+	text := hinted.ReplaceAllStringFunc(a.stderr, func(line string) string {
+		if strings.HasPrefix(line, "blockrepl "+pathOf(o.line)) {
+			return line
+		}
+		return ""
+	})
 	for _, flag := range o.overrides {
-		if result == refused && strings.Contains(a.stderr, flag) {
+		if result == refused && strings.Contains(text, flag) {
 			t.errorf("`%s` asks for %s: %s", o.line, flag, a.stderr)
 		}
 	}
