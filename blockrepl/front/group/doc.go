@@ -26,7 +26,8 @@
 // The snapshots of an attempt share one time, to the nanosecond, which identifies them. They are ordinary
 // records, so slaves of any version with snapshots take them.
 //
-// The coordinator undoes a failed attempt before it starts the next. In case it dies, each master watches the
-// attempt from freeze until end, and undoes it if a volume lacks its snapshot (watch.go). Nothing is stored: if
-// all those servers stop within the same seconds, part of a group may stay until an operator removes it.
+// The coordinator undoes a failed attempt before it starts the next, or keeps trying in the background. In case it
+// dies, each master watches the attempt from freeze until end, and undoes it if a volume lacks its snapshot
+// (watch.go). Nothing is stored: if the coordinator dies while it undoes, or all those servers stop within the same
+// seconds, part of a group may stay until an operator removes it.
 package group

@@ -29,13 +29,13 @@ type Service struct {
 	server *server.Server
 	log    *slog.Logger
 
-	mu      sync.Mutex              // guards watches
-	watches map[int64]chan struct{} // by attempt; closed by the step end
+	mu      sync.Mutex                 // guards watches
+	watches map[watchKey]chan struct{} // closed by the step end
 }
 
 // New returns the Service of a server.
 func New(server *server.Server, log *slog.Logger) *Service {
-	return &Service{server: server, log: log, watches: map[int64]chan struct{}{}}
+	return &Service{server: server, log: log, watches: map[watchKey]chan struct{}{}}
 }
 
 // Attempt is one try to take a group's snapshots.
@@ -117,9 +117,10 @@ func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.G
 		return r.report(taken), nil
 	}
 	if left := r.undo(detached, undoFor); len(left) > 0 { // the step end is not sent, so the masters keep trying
+		_ = s.watch(r.Attempt, true) // if it cannot, the hint remains
 		return none, &client.CommandError{Code: client.CodeTimeout,
 			Text: fmt.Sprintf("the group is incomplete: %s; snapshot %s may remain on %s", f.Text, r.Name, strings.Join(left, " ")),
-			Next: fmt.Sprintf("the servers remove it when they can; if it stays: blockrepl snapshot remove %s@%s", strings.Join(r.Volumes, " "), r.Name)}
+			Next: fmt.Sprintf("the servers remove it when they can; if it stays: blockrepl snapshot remove %s@%s", strings.Join(r.Volumes, "@"+r.Name+" "), r.Name)}
 	}
 	r.end(detached)
 	return none, f

@@ -83,11 +83,11 @@ func (s *Service) carryOut(ctx context.Context, do step, each action, q *Step) (
 	}
 	switch do {
 	case stepFreeze:
-		if err := s.watch(q.Attempt); err != nil {
+		if err := s.watch(q.Attempt, false); err != nil {
 			return nil, err
 		}
 	case stepEnd:
-		s.unwatch(q.Time)
+		s.unwatch(watchKey{attempt: q.Time})
 	}
 	ctx, cancel := context.WithTimeout(ctx, takeWait) // the sender's deadline does not cross the link
 	defer cancel()

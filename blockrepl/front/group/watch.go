@@ -13,43 +13,51 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the step freeze. Does: waits for the step end and, if the coordinator stays silent, undoes an
+// Comes from: the step freeze, or a failed undo. Does: waits for the step end and, if the coordinator stays silent, undoes an
 // incomplete attempt in its place. Goes to: round.go.
 //
 // A watcher cannot spoil an attempt that succeeds. It starts after its own freeze is over: either that led to
 // a snapshot, so all masters had frozen, or the attempt has failed. And a master answers check only when its
 // freeze is over and its snapshot applied, so a snapshot that is missing then will never appear.
 
+// watchKey identifies a watch. That of a coordinator knows that the attempt has failed. A master's may not find out,
+// since it checks no volume again on which it has seen the snapshot.
+type watchKey struct {
+	attempt int64
+	failed  bool
+}
+
 // watch starts a goroutine for an attempt. It ends with unwatch, when the attempt is settled, or with the server.
-func (s *Service) watch(a Attempt) error {
+func (s *Service) watch(a Attempt, failed bool) error {
+	key := watchKey{a.Time, failed}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.watches[a.Time] != nil || len(s.watches) >= watchesMax {
+	if s.watches[key] != nil || len(s.watches) >= watchesMax {
 		return fmt.Errorf("%w: server %s takes part in %d unfinished group snapshots", replica.ErrRefused, s.server.ID(), len(s.watches))
 	}
 	ended, ids := make(chan struct{}), map[string]record.VolumeID{}
 	maps.Copy(ids, a.IDs) // the watcher adds to it, and the coordinator may be this server
 	a.IDs = ids
-	if !s.server.Host().Jobs.Go(func(ctx context.Context) { s.runWatch(ctx, s.newRound(a), ended) }) {
+	if !s.server.Host().Jobs.Go(func(ctx context.Context) { s.runWatch(ctx, s.newRound(a), key, ended) }) {
 		return volume.ErrStopped
 	}
-	s.watches[a.Time] = ended
+	s.watches[key] = ended
 	return nil
 }
 
-func (s *Service) unwatch(attempt int64) {
+func (s *Service) unwatch(key watchKey) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if ended := s.watches[attempt]; ended != nil {
+	if ended := s.watches[key]; ended != nil {
 		close(ended)
-		delete(s.watches, attempt)
+		delete(s.watches, key)
 	}
 }
 
-func (s *Service) runWatch(ctx context.Context, r *round, ended <-chan struct{}) {
-	defer s.unwatch(r.Time)
+func (s *Service) runWatch(ctx context.Context, r *round, key watchKey, ended <-chan struct{}) {
+	defer s.unwatch(key)
 	log := s.log.With("bookmark", r.Name, "volumes", strings.Join(r.Volumes, " "))
-	unknown, incomplete := r.Volumes, false
+	unknown, incomplete := r.Volumes, key.failed
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	for began := time.Now(); time.Since(began) < watchFor; {
