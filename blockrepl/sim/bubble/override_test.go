@@ -29,6 +29,9 @@ func (t *trial) addFlags(s *scene, o *order) {
 		if strings.Contains(o.line, flag) || !t.mayOverride(s, flag) || s.rng.IntN(4) == 0 {
 			continue
 		}
+		if flag == "--no-majority" && s.do == "backup-restore" && !strings.Contains(o.line, "--all") { // wrong usage
+			continue
+		}
 		o.line, o.overrides = o.line+" "+flag, append(o.overrides, flag)
 		switch {
 		case flag == "--disconnect":
