@@ -194,5 +194,6 @@ func (h *Host) DropRecords(id record.VolumeID) error {
 		return err
 	}
 	h.Data.HighWater.Drop(id)
+	h.Data.HighWater.Drop(datadir.PastID(id))
 	return h.Data.Sums.Remove(id)
 }

@@ -29,6 +29,7 @@ func (v *Volume) openPast(start *saved.Start) error {
 		Image: v.Image, Self: v.host.ID, Records: v.log.Load, Wall: v.host.Wall, Logger: v.logr,
 		Log:     func() (*journal.Log, error) { return v.pastLog(datadir.PastID) },
 		Fetched: func() (*journal.Log, error) { return v.pastLog(datadir.FetchedID) },
+		Reached: func(end record.Pos) { v.host.Data.HighWater.SetPast(*v.published.uuid.Load(), end) },
 		Space:   v.host.Reclaim, FileSystem: on.ID,
 		Trim:    func() { v.in.call(func() { v.Trim(v.Past.Spared()) }) },
 		Mixed:   func() record.Seq { return record.Seq(v.published.mixedSeq.Load()) },
@@ -54,7 +55,8 @@ func (v *Volume) openPast(start *saved.Start) error {
 	if start.Hard.Resync != nil {
 		broken = cmp.Or(broken, "the image is being copied from another server")
 	}
-	if err := v.Past.Load(log, start.Last.Seq, broken); err != nil && !errors.Is(err, journal.ErrNoSpace) { // retried later
+	reached := v.host.Data.HighWater.Past(*v.published.uuid.Load())
+	if err := v.Past.Load(log, start.Last.Seq, reached, broken); err != nil && !errors.Is(err, journal.ErrNoSpace) { // retried later
 		return fmt.Errorf("take up snapshots: %w", err)
 	}
 	return nil

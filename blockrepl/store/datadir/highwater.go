@@ -25,6 +25,7 @@ import (
 //
 // The high-water marks detect a journal that was restored from an old copy or silently lost its end (a flipped bit near
 // the end of a live log looks like a torn tail). That works even for a volume with no peer to remember it.
+// The log of a volume's old contents has a mark too, without epochs, if the file has space for it.
 //
 // The file DATA/marks has two slots of 64 KiB; the one with the older generation
 // is written, so that a torn write leaves the other. Little-endian:
@@ -69,7 +70,7 @@ type HighWaterFile struct {
 	mu    sync.Mutex
 	byVol map[record.VolumeID]HighWaterMark
 	// used orders volumes by their last Get or Set. 0 means none since startup, so the server no longer has
-	// the volume.
+	// the volume. The marks of old contents stay at usedByPast.
 	used  map[record.VolumeID]uint64
 	uses  uint64
 	dirty bool
@@ -139,7 +140,30 @@ func (m *HighWaterFile) Get(v record.VolumeID) HighWaterMark {
 
 func (m *HighWaterFile) useLocked(v record.VolumeID) {
 	m.uses++
-	m.used[v] = m.uses
+	m.used[v] = usedByPast + m.uses
+}
+
+// usedByPast ranks the marks of old contents below those of the server's volumes.
+const usedByPast = 1
+
+// Past returns the number that the log of a volume's old contents has reached, or 0.
+func (m *HighWaterFile) Past(v record.VolumeID) record.Seq {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.used[PastID(v)] = usedByPast
+	return m.byVol[PastID(v)].Durable.Seq
+}
+
+// SetPast records the durable end of that log, without I/O.
+func (m *HighWaterFile) SetPast(v record.VolumeID, end record.Pos) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	id, k := PastID(v), HighWaterMark{Durable: end}
+	m.used[id] = usedByPast
+	if m.byVol[id] != k {
+		m.byVol[id] = k
+		m.touchLocked()
+	}
 }
 
 // Set records the journal's durable position, without I/O. Within an epoch the mark moves back only with
@@ -219,8 +243,8 @@ func (m *HighWaterFile) Write() error {
 	return nil
 }
 
-// evictLocked evicts the least recently used high-water marks that do not fit the file. They belong to volumes that
-// the server no longer has.
+// evictLocked evicts the least recently used high-water marks that do not fit the file. It returns those of volumes,
+// which the server no longer has.
 func (m *HighWaterFile) evictLocked() (gone []record.VolumeID) {
 	if len(m.byVol) <= VolumesMax {
 		return nil
@@ -228,8 +252,10 @@ func (m *HighWaterFile) evictLocked() (gone []record.VolumeID) {
 	vols := slices.SortedFunc(maps.Keys(m.byVol), func(a, b record.VolumeID) int {
 		return cmp.Or(cmp.Compare(m.used[a], m.used[b]), bytes.Compare(a[:], b[:]))
 	})
-	gone = vols[:len(vols)-VolumesMax]
-	for _, v := range gone {
+	for _, v := range vols[:len(vols)-VolumesMax] {
+		if m.used[v] != usedByPast {
+			gone = append(gone, v)
+		}
 		delete(m.byVol, v)
 		delete(m.used, v)
 	}

@@ -199,3 +199,31 @@ func TestHighWaterMarksOfRemovedVolumesAreEvicted(t *testing.T) {
 		}
 	}
 }
+
+func TestMarksOfOldContentsYieldToThoseOfVolumes(t *testing.T) {
+	m, err := openHighWater(&Options{Dir: t.TempDir(), Files: OSFiles{}, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.close()
+	k := HighWaterMark{Durable: record.Pos{Seq: 7, Sum: 8}}
+	var ids []record.VolumeID
+	for i := range VolumesMax - 1 {
+		ids = append(ids, record.VolumeID{1, byte(i), byte(i >> 8)})
+		m.Set(ids[i], k, false)
+		m.SetPast(ids[i], record.Pos{Seq: 1})
+	}
+	if err := m.Write(); err != nil {
+		t.Fatal(err)
+	}
+	var pasts record.Seq
+	for _, id := range ids {
+		if got := m.Get(id); got != k {
+			t.Fatalf("the mark of %v is %+v", id, got)
+		}
+		pasts += m.Past(id)
+	}
+	if pasts != 1 {
+		t.Errorf("%d marks of old contents are left, and one fits", pasts)
+	}
+}

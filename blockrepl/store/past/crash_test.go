@@ -235,7 +235,7 @@ func (m *machine) boot(cut int) {
 	m.past.layLeast, m.past.laySlow, m.past.layStep = 1+m.rng.Int64N(60), 0, 1+m.rng.IntN(64<<10)
 	l, err := log()
 	m.must(err)
-	m.must(m.past.Load(l, 0, ""))
+	m.must(m.past.Load(l, 0, 0, ""))
 	m.cutAfter(cut)
 }
 

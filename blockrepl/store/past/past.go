@@ -1,6 +1,7 @@
 package past
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -30,6 +31,8 @@ type Options struct {
 	Log   func() (*journal.Log, error) // opens the past's own log, or makes it
 	// Fetched does the same for the contents that come from other servers.
 	Fetched func() (*journal.Log, error)
+	// Reached, if not nil, is called with the durable end of the past's own log. It must not block.
+	Reached func(record.Pos)
 	// Records returns the volume's own log, or nil until it exists.
 	Records func() *journal.Log
 	// Trim asks the volume to trim that log again, as far as Past.Trim allows. It must not block.
@@ -128,15 +131,23 @@ func New(o Options) *Past {
 
 // Load restores the last run's state, and must precede any apply. A non-empty broken explains that the image
 // changed without saving old contents, possibly for all records through last; Load then drops the snapshots.
-func (p *Past) Load(log *journal.Log, last record.Seq, broken string) error {
+// It does so too if log ends below reached, a number that Options.Reached once got: the image may be ahead of that
+// log, and the redo would save new contents as old ones.
+func (p *Past) Load(log *journal.Log, last, reached record.Seq, broken string) error {
 	value, ok, err := log.Meta(MetaKey)
-	if err != nil || !ok {
+	cut := log.Last().Seq < reached
+	if err != nil || !ok && !cut {
 		return err
+	}
+	if cut {
+		broken = cmp.Or(broken, "the journal has lost old contents that it had stored")
 	}
 	p.turn <- struct{}{}
 	defer p.leave()
 	p.log.Store(log)
-	err = p.snapshots.decode(value)
+	if ok {
+		err = p.snapshots.decode(value)
+	}
 	if err == nil && len(p.snapshots.List) > 0 && broken == "" {
 		err = p.loadTail()
 	}
@@ -432,6 +443,7 @@ func (p *Past) settle() error {
 			return err
 		}
 	}
+	wrote := len(p.pending) > 0
 	for len(p.pending) > 0 {
 		w := p.pending[0]
 		p.pending = p.pending[1:]
@@ -440,5 +452,8 @@ func (p *Past) settle() error {
 		}
 	}
 	p.pending = nil
+	if log := p.log.Load(); wrote && log != nil && p.o.Reached != nil {
+		p.o.Reached(log.Last())
+	}
 	return nil
 }
