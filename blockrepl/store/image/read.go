@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -58,6 +59,12 @@ func (im *Image) ReadNow(p []byte, off int64) (bool, error) {
 func (im *Image) ReadBefore(p []byte, off int64) error {
 	read := func() error { return im.read(p, off) }
 	err := im.before(off, int64(len(p)), read)
+	// The caller gives unreadable content up. That is right for a bad sector, but a disk that has failed may come back.
+	if damage, ok := errors.AsType[*DamageError](err); ok && len(damage.Unreadable) > 0 {
+		im.syncing.Lock()
+		err = cmp.Or(im.flush(), err)
+		im.syncing.Unlock()
+	}
 	if err == nil || im.onDamage == nil || im.Redoing() || im.halt.Load() != nil {
 		return err
 	}

@@ -207,6 +207,17 @@ func TestPartialWriteOfADamagedBlockMarksItBad(t *testing.T) {
 	wantWhole(t, im, model)
 }
 
+// Bug: a disk that was away for a moment cost the snapshots a block.
+func TestOldContentsOnAFailedDiskAreNotCalledDamaged(t *testing.T) {
+	f := &memFile{}
+	im := summed(at(t, Options{Size: block, OpenFile: func() (File, error) { return f, nil }}))
+	applyAll(t, im, write(0, fill(block, 1)))
+	f.fault = func(int) error { return syscall.EIO }
+	if err := im.ReadBefore(make([]byte, block), 0); !errors.Is(err, ErrFailed) {
+		t.Errorf("got %v, want ErrFailed", err)
+	}
+}
+
 func TestOldContentsAreRepairedBeforeTheyAreSaved(t *testing.T) {
 	var im *Image
 	im = summed(at(t, Options{Size: block, OpenFile: func() (File, error) { return &memFile{}, nil },
