@@ -403,7 +403,7 @@ func (t *trial) keepVigil(spares func(*ledger) bool) {
 	t.running.Go(func() {
 		for ; ctx.Err() == nil; sleep(ctx, peerTimeout/5) {
 			for _, v := range spared {
-				if status := t.leader(v); status.State != health.Healthy && (status.Serving || !t.followsWriter(ctx, v)) && ctx.Err() == nil {
+				if status := t.leader(v); status.State != health.Healthy && (status.Serving || !t.movesUnforced(ctx, v)) && ctx.Err() == nil {
 					t.errorf("%s is disturbed by the fault of a disk that it does not use: %s %v", locked(t, v.id), status.State, status.Reasons)
 					return
 				}
@@ -412,8 +412,8 @@ func (t *trial) keepVigil(spares func(*ledger) bool) {
 	})
 }
 
-// followsWriter reports whether the master of v is just moving to its writer, which needs no fault.
-func (t *trial) followsWriter(ctx context.Context, v *ledger) bool {
+// movesUnforced reports whether the master of v is just moving to its writer or for the balance, which needs no fault.
+func (t *trial) movesUnforced(ctx context.Context, v *ledger) bool {
 	const handoverMax = peerTimeout / 4
 	name := locked(t, func() string { return v.name.now[0] })
 	sleep(ctx, handoverMax)
@@ -422,5 +422,5 @@ func (t *trial) followsWriter(ctx context.Context, v *ledger) bool {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return time.Since(t.followed[name]) < 2*handoverMax
+	return time.Since(t.moved[name]) < 2*handoverMax
 }

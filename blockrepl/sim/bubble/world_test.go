@@ -71,8 +71,8 @@ type world struct {
 	trace  []string
 	failed []string
 	logs   map[string]int // log lines of level Info and above, by server and text
-	// followed is when the master of each volume last moved to its writer.
-	followed map[string]time.Time
+	// moved is when the master of each volume last moved without a fault.
+	moved map[string]time.Time
 }
 
 // inBubble runs body with a cluster of n machines, all off. The bubble itself
@@ -82,7 +82,7 @@ func inBubble(t *testing.T, seed uint64, n int, body func(w *world)) {
 	var w *world
 	seedRuntime(seed)
 	synctest.Test(t, func(*testing.T) {
-		w = &world{seed: seed, begin: time.Now(), net: newNetwork(seed), logs: map[string]int{}, followed: map[string]time.Time{},
+		w = &world{seed: seed, begin: time.Now(), net: newNetwork(seed), logs: map[string]int{}, moved: map[string]time.Time{},
 			ring: 1 << 20, memTable: 1 << 20}
 		w.volume = volume.Options{Name: volumeName, Size: sectors * sector, OnDegraded: roster.Suspend}
 		for i := range n {
@@ -164,7 +164,8 @@ func (w *world) tracef(format string, args ...any) {
 	}
 }
 
-var movedToWriter = regexp.MustCompile(replica.NoteTakenOver + ` volume=(\S+) .*writer is there`)
+// movedUnforced matches the log lines of a master that has moved to its writer, or for the balance.
+var movedUnforced = regexp.MustCompile(replica.NoteTakenOver + ` volume=(\S+) .*writer is there|to spread them over the servers volume=(\S+)`)
 
 // logHandler brings a server's log into the trace.
 type logHandler struct {
@@ -186,8 +187,8 @@ func (h logHandler) Handle(_ context.Context, r slog.Record) error {
 	h.w.mu.Lock()
 	defer h.w.mu.Unlock()
 	h.w.logs[h.name+": "+r.Message]++
-	if found := movedToWriter.FindStringSubmatch(b.String()); found != nil {
-		h.w.followed[found[1]] = time.Now()
+	if found := movedUnforced.FindStringSubmatch(b.String()); found != nil {
+		h.w.moved[found[1]+found[2]] = time.Now()
 	}
 	return nil
 }
