@@ -124,6 +124,10 @@ func (c *Client) Clone(ctx context.Context, volume string, q CloneRequest, progr
 		if err := c.decode("clone", bytes.NewReader(lines.Bytes()), &u); err != nil {
 			return r, err
 		}
+		if u.Volume == "" && u.Failure == nil { // a server of 0.3.0 can end with a plain error
+			e := new(CommandError)
+			return r, &CloneError{q.To + PartialSuffix, false, cmp.Or[error](c.decode("clone", bytes.NewReader(lines.Bytes()), e), e)}
+		}
 		r = u.CloneReport
 		switch {
 		case u.Failure != nil && r.Partial == "": // another volume has that name now

@@ -16,6 +16,7 @@ func TestCloneReportsProgressAndFailures(t *testing.T) {
 		"done":         {working + `{"volume":"x"}`, "clone", "<nil>"},
 		"older server": {working + partial + "}", "clone", "too old"},
 		"rename fails": {working + partial + `,"copied":true,"failure":{"error":"no"}}`, "clone", "cannot be renamed: no"},
+		"plain error":  {working + `{"error":"no link"}`, "clone", "x.partial is not whole: no link"},
 		"cut off":      {working, "clone", "x.partial is not whole"},
 	} {
 		var requests []string

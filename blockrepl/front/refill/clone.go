@@ -123,6 +123,9 @@ func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneReq
 	}
 	for try := 1; ; try++ {
 		r, err := c.run(ctx, &q, progress)
+		if _, typed := errors.AsType[*client.CloneError](err); err != nil && !typed && try > 1 { // progress has been called
+			return r, &client.CloneError{Partial: c.Partial, Err: err}
+		}
 		if _, again := errors.AsType[notCreated](err); !again || try == createTries || ctx.Err() != nil || c.Partial == "" || s.exists(ctx, c.Volume) {
 			return r, err
 		}
