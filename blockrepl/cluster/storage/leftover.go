@@ -127,7 +127,7 @@ func (h leftoverHost) Images() (list []leftover.Image) {
 		list = append(list, s.leftoverOf(&f))
 	}
 	for _, v := range s.host.All() {
-		if m, _ := v.State().Accepted.Member(s.host.ID); m.Role == roster.Witness && v.Image != nil {
+		if r := v.State().Accepted; v.Image != nil && !r.IsZero() && !slices.Contains(r.Copies(), s.host.ID) {
 			list = append(list, leftover.Image{Kind: leftover.FormerCopy, Handle: v.Path(), Volume: v.UUID(), Open: true})
 		}
 	}

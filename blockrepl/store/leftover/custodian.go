@@ -47,8 +47,8 @@ type Image struct {
 	Away, Absent, Due bool
 	// Spare is set if a FoundImage need not wait for its time: no copy will use it, or its disk needs the space.
 	Spare bool
-	// Open is set if the server has become the volume's witness, or a new copy has adopted the image. Such an image is
-	// never deleted; its blocks are only offered.
+	// Open is set if the volume still runs here although this server is no copy any more, or a new copy has adopted the
+	// image. Such an image is never deleted; its blocks are only offered.
 	Open bool
 	// Redone asks Host.Read for the bytes with the journal's records since the last checkpoint applied.
 	Redone bool
