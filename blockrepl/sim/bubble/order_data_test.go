@@ -108,6 +108,8 @@ func (t *trial) initNew(s *scene, from string, c *content) *order {
 				v.contents = []*content{c}
 			case refused:
 				v.contents = before
+			default: // an init whose server has died holds the volume, as any writer would
+				v.user.takesOver = true
 			}
 		}
 	}}

@@ -42,13 +42,14 @@ type user struct {
 	last  *machine
 
 	// The trial's mutex guards these.
-	lo, n   int      // the sectors of the write that has no reply yet; n is 0 if there is none
-	at      *machine // where it is connected
-	pinned  *machine // where it must stay; nil: anywhere
-	parks   int      // commands that want it detached
-	resting bool     // it is detached, and has no write in doubt
-	rounds  int      // of a write and a read
-	patched []int    // the rotten blocks of which it has written only a part, since the last calm
+	lo, n     int      // the sectors of the write that has no reply yet; n is 0 if there is none
+	at        *machine // where it is connected
+	pinned    *machine // where it must stay; nil: anywhere
+	parks     int      // commands that want it detached
+	resting   bool     // it is detached, and has no write in doubt
+	rounds    int      // of a write and a read
+	takesOver bool     // another writer may hold the volume, until this one has written
+	patched   []int    // the rotten blocks of which it has written only a part, since the last calm
 }
 
 func (t *trial) startUser(v *ledger, h habit) {
@@ -114,6 +115,7 @@ func (u *user) connect() *export {
 		if len(names) > 1 || !u.v.state.is(present) {
 			want.ID = u.v.uuid
 		}
+		want.Takeover = u.takesOver
 		if u.pinned != nil {
 			m, u.last = u.pinned, nil
 		}
@@ -260,7 +262,7 @@ func (u *user) write(e *export) error {
 	u.t.with(func() {
 		u.v.becomes(c, u.t.tick())
 		u.v.rewritten(u.lo, u.n)
-		u.n = 0
+		u.n, u.takesOver = 0, false
 	})
 	return nil
 }
