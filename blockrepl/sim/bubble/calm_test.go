@@ -165,6 +165,16 @@ func (t *trial) calm() {
 	t.begin()
 }
 
+// unlinked returns a server of the cluster to which m has no link, or "".
+func (t *trial) unlinked(m *machine, status *client.ClusterStatus) string {
+	for _, s := range status.Servers {
+		if p := m.process(); p != nil && s.Server != m.name && !slices.Contains(p.srv.Linked(), t.host(s.Server).id) {
+			return s.Server
+		}
+	}
+	return ""
+}
+
 // unsettled returns what keeps the cluster from being at rest, or "".
 func (t *trial) unsettled(status *client.ClusterStatus) string {
 	if t.retiring != nil && !lists(status, t.retiring) && t.lost == nil {
@@ -179,6 +189,9 @@ func (t *trial) unsettled(status *client.ClusterStatus) string {
 	for _, s := range status.Servers {
 		if !s.Answers {
 			return fmt.Sprintf("server %s does not answer: %s; next: %s", s.Server, s.Reason, s.Next)
+		}
+		if to := t.unlinked(t.host(s.Server), status); to != "" { // a dial from the time of a fault may still hang
+			return fmt.Sprintf("server %s has no link to %s", s.Server, to)
 		}
 		if i := slices.IndexFunc(s.Disks, func(d client.DiskStatus) bool { return d.State == client.DiskFailed }); i >= 0 {
 			return fmt.Sprintf("a disk of %s has failed: %+v", s.Server, s.Disks[i])
