@@ -212,7 +212,9 @@ func (d *API) find(w http.ResponseWriter, r *http.Request) *volume.Volume {
 		names = append(names, v.Name())
 	}
 	status, e := classify(err)
-	e.Next = "its volumes are: " + strings.Join(names, ", ")
+	if len(names) > 0 {
+		e.Next = "its volumes are: " + strings.Join(names, ", ")
+	}
 	if q := r.URL.Query(); !q.Has(relay.Passed) && !q.Has(relay.Sought) {
 		if has, ok := d.holder(r.Context(), t, false); ok {
 			e.Next = fmt.Sprintf("server %s has it: add --server %[1]s", has)
