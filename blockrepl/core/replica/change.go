@@ -165,7 +165,7 @@ func (r *Replica) onStateUpdate(p *peer, u *wire.StateUpdate) {
 			r.hard.Resync = &saved.Resync{}
 		}
 		if witness && self.Server == r.me() {
-			r.trust() // the roster names the incarnation that began after our data loss
+			r.trustVote() // the roster names the incarnation that began after our data loss
 		}
 		r.setPeers(st.Members)
 		r.noteState(&old, &st)

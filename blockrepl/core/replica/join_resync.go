@@ -83,7 +83,7 @@ func (r *Replica) needsResync(j *wire.Join) health.Reason {
 		return health.Fact(health.WhyImageAhead, held, j.Match.Seq)
 	case j.Match.Seq > r.last.Seq:
 		return health.Fact(health.WhyEndsAt, r.last.Seq, j.Match.Seq)
-	case r.lacksContent(j.State.UUID):
+	case r.lacksContent(j.State.UUID), r.hard.Resync != nil && r.hard.Resync.Base == 0:
 		return health.Fact(health.WhyIsBlank)
 	}
 	return health.Quote(r.distrustReason)

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -15,6 +16,16 @@ import (
 func (r *Replica) witness(st *wire.State) (roster.Member, bool) {
 	m, ok := st.Member(r.cfg.Self)
 	return m, ok && m.Role == roster.Witness
+}
+
+// trustVote clears the distrust of a witness. An image from its time as a copy is still wrong, so it must not become a
+// copy again by catching up.
+func (r *Replica) trustVote() {
+	if r.distrustReason != "" && !r.cfg.Imageless {
+		r.stopResync()
+		r.hard.Resync, r.resync = &saved.Resync{}, resync{order: r.resync.order}
+	}
+	r.trust()
 }
 
 // witnessCommits remembers that every in-sync server holds the master's commit number. That is persisted with

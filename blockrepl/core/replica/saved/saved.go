@@ -106,7 +106,7 @@ type Sample struct {
 
 // Resync marks the image as inconsistent until everything through Target is applied.
 type Resync struct {
-	Base   record.Seq // S0: the journal starts after it
+	Base   record.Seq // S0: the journal starts after it; 0 if the resync is only due
 	Target record.Seq // S1; zero until the last extent was read
 	Offset int64      // extents below are copied and fsynced
 	// High is the highest number applied at the master when any extent so far was read.
