@@ -243,8 +243,8 @@ func (m *HighWaterFile) Write() error {
 	return nil
 }
 
-// evictLocked evicts the least recently used high-water marks that do not fit the file. It returns those of volumes,
-// which the server no longer has.
+// evictLocked evicts the least recently used high-water marks that do not fit the file. It returns them, except those
+// of old contents.
 func (m *HighWaterFile) evictLocked() (gone []record.VolumeID) {
 	if len(m.byVol) <= VolumesMax {
 		return nil

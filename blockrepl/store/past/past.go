@@ -24,6 +24,10 @@ import (
 // MetaKey is the meta key that marks a journal log as a past.
 const MetaKey = "past"
 
+// keyMarked is a meta key of that log. It shows that Options.Reached has been called for this very log. 0.3.0 can
+// delete a log and begin another without updating the caller's mark.
+const keyMarked = "marked"
+
 // Options configures a Past.
 type Options struct {
 	Image *image.Image
@@ -131,23 +135,24 @@ func New(o Options) *Past {
 
 // Load restores the last run's state, and must precede any apply. A non-empty broken explains that the image
 // changed without saving old contents, possibly for all records through last; Load then drops the snapshots.
-// It does so too if log ends below reached, a number that Options.Reached once got: the image may be ahead of that
-// log, and the redo would save new contents as old ones.
+// It also drops them if log ends below reached, the last end that was passed to Options.Reached. The image may be
+// ahead of such a log, and the redo would save new contents as old ones.
 func (p *Past) Load(log *journal.Log, last, reached record.Seq, broken string) error {
 	value, ok, err := log.Meta(MetaKey)
-	cut := log.Last().Seq < reached
-	if err != nil || !ok && !cut {
+	if err != nil || !ok {
 		return err
 	}
-	if cut {
+	_, marked, err := log.Meta(keyMarked)
+	if err != nil {
+		return err
+	}
+	if marked && log.Last().Seq < reached {
 		broken = cmp.Or(broken, "the journal has lost old contents that it had stored")
 	}
 	p.turn <- struct{}{}
 	defer p.leave()
 	p.log.Store(log)
-	if ok {
-		err = p.snapshots.decode(value)
-	}
+	err = p.snapshots.decode(value)
 	if err == nil && len(p.snapshots.List) > 0 && broken == "" {
 		err = p.loadTail()
 	}
@@ -420,7 +425,7 @@ func (p *Past) store(recs []*record.Record) error {
 	b := journal.Batch{Records: recs, Urgent: true} // the changes are committed, and reads wait for them
 	if recs == nil {
 		p.change(p.snapshots.prune)
-		b.Meta = []journal.MetaOp{{Key: MetaKey, Value: p.snapshots.encode()}}
+		b.Meta = []journal.MetaOp{{Key: MetaKey, Value: p.snapshots.encode()}, {Key: keyMarked, Value: []byte{1}}}
 		p.owed = true
 	}
 	w, err := p.log.Load().Write(b)
