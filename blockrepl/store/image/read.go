@@ -57,22 +57,27 @@ func (im *Image) ReadNow(p []byte, off int64) (bool, error) {
 // while torn changes block other reads. It passes damage to Options.OnDamage first, unless the blocks may merely be
 // ahead of their sums.
 func (im *Image) ReadBefore(p []byte, off int64) error {
-	read := func() error { return im.read(p, off) }
-	err := im.before(off, int64(len(p)), read)
-	// The caller gives unreadable content up. That is right for a bad sector, but a disk that has failed may come back.
-	if damage, ok := errors.AsType[*DamageError](err); ok && len(damage.Unreadable) > 0 {
-		im.syncing.Lock()
-		err = cmp.Or(im.flush(), err)
-		im.syncing.Unlock()
-	}
+	err := im.readBefore(p, off)
 	if err == nil || im.onDamage == nil || im.Redoing() || im.halt.Load() != nil {
 		return err
 	}
 	if damage, ok := errors.AsType[*DamageError](err); ok {
 		im.onDamage(damage, true)
-		return im.before(off, int64(len(p)), read)
+		return im.readBefore(p, off)
 	}
 	return err
+}
+
+// readBefore fails the image if a block is unreadable and a sync fails too. The caller gives unreadable content up,
+// which is right for a bad sector, but a disk that has failed may come back.
+func (im *Image) readBefore(p []byte, off int64) error {
+	err := im.before(off, int64(len(p)), func() error { return im.read(p, off) })
+	if damage, ok := errors.AsType[*DamageError](err); !ok || len(damage.Unreadable) == 0 {
+		return err
+	}
+	im.syncing.Lock()
+	defer im.syncing.Unlock()
+	return cmp.Or(im.flush(), err)
 }
 
 // SegmentBefore returns the run of data or the hole that starts at off, up to end. Like ReadBefore, it
