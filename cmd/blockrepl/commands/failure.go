@@ -64,7 +64,7 @@ func codeOf(err error) string { return errorReportOf(err, asFailure(err)).Code }
 // afterChange marks the failure of a step that follows a change, so that no script takes the command for one without
 // effect. The text stays. It returns nil if err is nil.
 func afterChange(err error) error {
-	if _, quiet := errors.AsType[term.QuietExit](err); quiet || err == nil {
+	if _, quiet := errors.AsType[term.QuietExit](err); quiet || err == nil || codeOf(err) == client.CodeTimeout {
 		return err
 	}
 	f := *asFailure(err)
