@@ -20,8 +20,8 @@ import (
 // a snapshot, so all masters had frozen, or the attempt has failed. And a master answers check only when its
 // freeze is over and its snapshot applied, so a snapshot that is missing then will never appear.
 
-// watchKey identifies a watch. That of a coordinator knows that the attempt has failed. A master's may not find out,
-// since it checks no volume again on which it has seen the snapshot.
+// watchKey identifies a watch. A coordinator watches only an attempt that has failed. The masters cannot replace it
+// there: they check no volume again on which they have seen the snapshot.
 type watchKey struct {
 	attempt int64
 	failed  bool

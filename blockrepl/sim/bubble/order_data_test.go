@@ -98,7 +98,7 @@ func (t *trial) initNew(s *scene, from string, c *content) *order {
 		return nil
 	}
 	t.moveToACopy(s, v)
-	empty := v.contents[0]
+	empty, p := v.contents[0], s.m.process()
 	return &order{line: "volume init " + v.name.now[0] + from, mustWork: true, finally: func() { v.user.parks-- }, begin: func() func(outcome, answer) {
 		before := slices.Clone(v.contents)
 		v.mayBecome(partsOf(empty, c)...)
@@ -109,7 +109,7 @@ func (t *trial) initNew(s *scene, from string, c *content) *order {
 			case refused:
 				v.contents = before
 			default: // an init whose server has died holds the volume, as any writer would
-				v.user.takesOver = true
+				v.user.takesOver = p == nil || p.dying.Load() || p.dead() || !t.quiet
 			}
 		}
 	}}
