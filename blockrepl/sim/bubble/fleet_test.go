@@ -209,6 +209,9 @@ func (f *fleet) watch() {
 		moves := 0
 		for _, v := range f.all() {
 			status := f.lead(v.name)
+			if !slices.Contains(f.all(), v) { // a frozen server has delayed the answer, and the name may be another volume's
+				continue
+			}
 			r := &status.Config.Roster
 			if status.Serving && (r.Count(roster.Copy) < v.copies || r.Count(roster.Witness) < v.witnesses) {
 				f.errorf("%s has lost a member: %+v", v.name, r)
