@@ -35,6 +35,8 @@ type disk struct {
 	slow atomic.Int64 // nanoseconds up to which an fsync of log and high-water marks takes
 	hung atomic.Int64 // until when none of them ends, in nanoseconds since 1970
 
+	renamed sync.Map // the new path of each image that was renamed, by its old one
+
 	mu     sync.Mutex
 	full   chan struct{} // closed while free is less than ampleSpace
 	rng    *rand.Rand
@@ -218,7 +220,18 @@ func contains(kinds []errorfs.OpKind, k errorfs.OpKind) bool {
 
 // cut returns the disk after a crash, with keep percent of the unsynced data.
 func (d *disk) cut(keep int, rng *rand.Rand) *vfs.MemFS {
-	return d.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: keep, RNG: rng})
+	left := d.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: keep, RNG: rng})
+	has := func(fs vfs.FS, name any) bool {
+		_, err := fs.Stat(name.(string))
+		return err == nil
+	}
+	// A clone can have both names of a rename that was not synced. A file system has one.
+	for from, to := range d.renamed.Range {
+		if has(left, from) && has(left, to) && !has(d.mem, from) && left.Remove(from.(string)) == nil {
+			_ = smallFiles{&disk{fs: left}}.SyncDir(left.PathDir(from.(string))) // it cannot fail in memory
+		}
+	}
+	return left
 }
 
 // smallFiles is datadir.Files on a disk.
@@ -259,7 +272,12 @@ func (s smallFiles) Open(name string) (datadir.File, error) {
 	return s.d.fs.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
 }
 
-func (s smallFiles) Rename(from, to string) error { return s.d.fs.Rename(from, to) }
+func (s smallFiles) Rename(from, to string) error {
+	if strings.HasSuffix(from, ".img") {
+		s.d.renamed.Store(from, to)
+	}
+	return s.d.fs.Rename(from, to)
+}
 
 func (s smallFiles) Remove(name string) error { return s.d.fs.Remove(name) }
 
