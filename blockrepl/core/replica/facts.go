@@ -61,8 +61,8 @@ func (r *Replica) factsOf(p *peer) health.Peer {
 	f := health.Peer{
 		Server: p.server(), Role: p.role, State: p.state, Reason: p.reason, Linked: p.session != 0, Asked: p.querying, Heard: r.silence(p), Silent: r.unheard(p),
 		Greeting: p.greeting, GreetingOld: r.now.Sub(p.greetedAt) > r.cfg.PeerTimeout, Foreign: p.foreign, Emptied: p.emptied && p.greeting != nil,
-		Promised: p.promise != nil,
-		Joined:   p.joined, Waited: r.waited(p.id), NeedsCopy: p.needsCopy, Durable: p.durable, Applied: p.applied, Space: r.spaceOf(p),
+		Promised: p.promise != nil, Failed: p.failed && p.state == health.Down,
+		Joined: p.joined, Waited: r.waited(p.id), NeedsCopy: p.needsCopy, Durable: p.durable, Applied: p.applied, Space: r.spaceOf(p),
 	}
 	if g := p.greeting; g != nil && g.UUID.IsZero() && !g.Distrusted {
 		f.Newcomer = r.memory.Of(p.id).Server.IsZero()

@@ -113,6 +113,7 @@ type Peer struct {
 	Asked       bool           // a newer greeting is requested and outstanding
 	GreetingOld bool           // Greeting is older than peer_timeout
 	Differs     Reason         // how its configuration differs, before the volume exists
+	Failed      bool           // it has said that its journal or image has failed
 	Foreign     bool           // it holds a different volume
 	Emptied     bool           // it was in sync, and has since said that it is blank
 	// Newcomer: it is blank, and nothing suggests that it ever had the volume.

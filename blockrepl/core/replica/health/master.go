@@ -191,8 +191,11 @@ func (f *Facts) candidateCondition() ([]Reason, []Advice) {
 		return f.cutOff(becoming(VotesOf(c.Newest, c.Have, c.Need))...),
 			[]Advice{f.startMore(nil), {Do: DoPromote, Off: f.down()}}
 	}
-	return f.cutOff(becoming(Reason{Why: WhyAwaits, Servers: c.Away})...),
-		[]Advice{f.startMore(c.Away), {Do: DoForget, Servers: c.Away[:1], Off: c.Away[:1]}}
+	forget := Advice{Do: DoForget, Servers: c.Away[:1], Off: c.Away[:1]}
+	if p := f.Peer(c.Away[0]); p != nil && p.Linked && p.Failed { // it runs, and its copy may need this master to be rebuilt
+		forget.Off = nil
+	}
+	return f.cutOff(becoming(Reason{Why: WhyAwaits, Servers: c.Away})...), []Advice{f.startMore(c.Away), forget}
 }
 
 // Awaits explains why a new master does not serve yet.
