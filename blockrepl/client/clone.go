@@ -124,9 +124,8 @@ func (c *Client) Clone(ctx context.Context, volume string, q CloneRequest, progr
 		if err := c.decode("clone", bytes.NewReader(lines.Bytes()), &u); err != nil {
 			return r, err
 		}
-		if u.Volume == "" && u.Failure == nil { // a server of 0.3.0 can end with a plain error
-			e := new(CommandError)
-			return r, &CloneError{q.To + PartialSuffix, false, cmp.Or[error](c.decode("clone", bytes.NewReader(lines.Bytes()), e), e)}
+		if e := new(CommandError); json.Unmarshal(lines.Bytes(), e) == nil && e.Text != "" { // from a server of 0.3.0
+			return r, &CloneError{q.To + PartialSuffix, false, e}
 		}
 		r = u.CloneReport
 		switch {
