@@ -10,7 +10,10 @@ var replica = area{"blockrepl/core/replica", []mutation{
 		{" || r.lacksContent(r.cfg.Create.UUID) {", " {"},
 	}},
 	{"follow a clone from its first record without its content", test("TestFounderWithoutItsDraftDoesNotCatchUpFromTheFirstRecord"), edits{
-		{"case r.lacksContent(j.State.UUID):", "case false:"},
+		{"case r.lacksContent(j.State.UUID),", "case false,"},
+	}},
+	{"trust the image of a witness with its vote", test("TestWitnessWithADistrustedImageIsResyncedAsACopy"), edits{
+		{"r.trustVote() //", "r.trust() //"},
 	}},
 	{"give an absent member a vote in any incarnation", test("TestAbsentMemberVotesOnlyInAKnownIncarnation"), edits{
 		{"m.Role != roster.Async && !s.Incarnation.IsZero()", "m.Role != roster.Async"},
@@ -302,6 +305,6 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	// Advice.
 	{"advise a flag", model(62), edits{
 		{"switch {\n\tcase !p.Forced && p.NeedsCopy:", "if p.Forced { forget.Flags = []string{\"--force\"}; return []Advice{help, forget} }\nswitch {\n\tcase !p.Forced && p.NeedsCopy:"},
-		{"Off: c.Away[:1]}}", "Off: c.Away[:1], Flags: []string{\"--force\"}}}"},
+		{"Off: c.Away[:1]}", "Off: c.Away[:1], Flags: []string{\"--force\"}}"},
 	}},
 }}

@@ -29,7 +29,7 @@ var summing = area{"blockrepl/store/image", []mutation{
 		{"return ok && wrong == nil, nil", "return ok || wrong == nil, nil"},
 	}},
 	{"S2: save old contents without checking", test("TestOldContentsAreRepairedBeforeTheyAreSaved"), edits{
-		{"read := func() error { return im.read(p, off) }", "read := func() error { return im.disk.readAt(p, off) }"},
+		{"return im.read(p, off) })\n\tif damage,", "return im.disk.readAt(p, off) })\n\tif damage,"},
 	}},
 	{"S2: believe a hole that should hold data", test("TestMisplacedAndLostWritesShow"), edits{
 		{"if err != nil || !hole || im.sums == nil {", "if true {"},
