@@ -52,3 +52,19 @@ func TestSnapshotsAreDroppedIfTheirLogLostItsEnd(t *testing.T) {
 		})
 	}
 }
+
+// The redo would take the snapshot again, from an image that is ahead of it.
+func TestSnapshotIsNotTakenAgainIfItsWholeLogIsLost(t *testing.T) {
+	r := fileRig(t, 1<<20)
+	r.write(0, 8192, 1)
+	log, err := r.o.Log()
+	if err == nil {
+		err = r.Load(log, r.seq+1, 1, "")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := r.Take(Snapshot{Name: "a", Seq: r.seq + 1}); err != nil || r.names() != "" {
+		t.Errorf("snapshots %q, error %v", r.names(), err)
+	}
+}

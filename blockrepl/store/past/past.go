@@ -139,20 +139,22 @@ func New(o Options) *Past {
 // ahead of such a log, and the redo would save new contents as old ones.
 func (p *Past) Load(log *journal.Log, last, reached record.Seq, broken string) error {
 	value, ok, err := log.Meta(MetaKey)
-	if err != nil || !ok {
+	if err != nil || !ok && reached == 0 {
 		return err
 	}
 	_, marked, err := log.Meta(keyMarked)
 	if err != nil {
 		return err
 	}
-	if marked && log.Last().Seq < reached {
+	if !ok || marked && log.Last().Seq < reached {
 		broken = cmp.Or(broken, "the journal has lost old contents that it had stored")
 	}
 	p.turn <- struct{}{}
 	defer p.leave()
 	p.log.Store(log)
-	err = p.snapshots.decode(value)
+	if ok {
+		err = p.snapshots.decode(value)
+	}
 	if err == nil && len(p.snapshots.List) > 0 && broken == "" {
 		err = p.loadTail()
 	}
