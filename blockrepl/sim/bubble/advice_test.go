@@ -110,6 +110,9 @@ func (t *trial) advised(status *client.ClusterStatus) (texts []string, byText ma
 
 // knowing rewords the conditions that the loss of a server or of its data fulfils.
 func (t *trial) knowing(advice string) string {
+	if first, rest, _ := strings.Cut(advice, "; or, "); t.everWiped && strings.HasPrefix(first, "repair or restart") && emptied.MatchString(rest) {
+		advice = rest // no restart brings a replaced disk back
+	}
 	advice = emptied.ReplaceAllString(advice, goneForGood)
 	if t.lost == nil {
 		return advice
@@ -192,7 +195,7 @@ func (t *trial) follow(text string, list []deed) (string, answer) {
 		}
 		t.expectAdvised(d.line)
 		a, result := t.typeLine(m, d.line, fleetSettleMax)
-		if flag := assertion.FindString(a.stderr + a.stdout); result == refused && flag != "" && t.mayAssert(text, d.line) {
+		if flag := assertion.FindString(a.stderr + a.stdout); result == refused && flag != "" && strings.Contains(text, goneForGood) && strings.HasPrefix(d.line, "volume") {
 			a, result = t.typeLine(m, d.line+" "+flag, fleetSettleMax)
 		}
 		t.met.count("advice", string(result))
@@ -201,14 +204,6 @@ func (t *trial) follow(text string, list []deed) (string, answer) {
 		}
 	}
 	return "", answer{}
-}
-
-// mayAssert reports whether the operator may assert that no other server leads, when an advised command asks for that.
-func (t *trial) mayAssert(advice, line string) bool {
-	if rest, ok := strings.CutPrefix(line, "volume member exclude "); ok && t.everWiped && beyondRepair.MatchString(advice) {
-		return len(t.awake()) == len(t.machines) && !t.lead(strings.Fields(rest)[0]).Serving
-	}
-	return strings.Contains(advice, goneForGood) && strings.HasPrefix(line, "volume")
 }
 
 // expectAdvised tells the ledger what an advised command may change.

@@ -193,7 +193,7 @@ func (f *Facts) candidateCondition() ([]Reason, []Advice) {
 	}
 	forget := Advice{Do: DoForget, Servers: c.Away[:1], Off: c.Away[:1]}
 	if p := f.Peer(c.Away[0]); p != nil && p.Linked && p.Failed { // it runs, and its copy may need this master to be rebuilt
-		forget.Off = nil
+		forget.Off, forget.Lost = nil, p.ID // it may have led since, and cannot say so
 	}
 	return f.cutOff(becoming(Reason{Why: WhyAwaits, Servers: c.Away})...), []Advice{f.startMore(c.Away), forget}
 }
