@@ -20,8 +20,8 @@ import (
 // a snapshot, so all masters had frozen, or the attempt has failed. And a master answers check only when its
 // freeze is over and its snapshot applied, so a snapshot that is missing then will never appear.
 
-// watchKey identifies a watch. A coordinator watches only an attempt that has failed. The masters cannot replace it
-// there: they check no volume again on which they have seen the snapshot.
+// watchKey identifies a watch. The coordinator watches an attempt that it could not undo. A master would miss that,
+// because it never checks a volume again once it has seen the snapshot there.
 type watchKey struct {
 	attempt int64
 	failed  bool
