@@ -108,7 +108,7 @@ func (t *trial) initNew(s *scene, from string, c *content) *order {
 				v.contents = []*content{c}
 			case refused:
 				v.contents = before
-			default: // an init whose server has died holds the volume, as any writer would
+			default: // the init keeps holding the volume if its server has died
 				v.user.takesOver = p == nil || p.dying.Load() || p.dead() || !t.quiet
 			}
 		}
