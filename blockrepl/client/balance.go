@@ -125,7 +125,8 @@ func (b *balance) chain(from string) (best []Move) {
 type Promoter func(ctx context.Context, server, volume string, q PromoteRequest) (PromoteReport, error)
 
 // Carry performs the move. If a graceful handover is impossible, for example because the master has gone, it
-// changes nothing and returns an error. The volume's clients pause for a few milliseconds.
+// changes nothing and returns an error. If that shows only during the move, the error has CodeIncomplete. The
+// volume's clients pause for a few milliseconds.
 func (m Move) Carry(ctx context.Context, promote Promoter) error {
 	for _, dryRun := range []bool{true, false} {
 		r, err := promote(ctx, m.To, m.Volume, PromoteRequest{DryRun: dryRun, Automatic: true})
@@ -136,12 +137,13 @@ func (m Move) Carry(ctx context.Context, promote Promoter) error {
 			return nil
 		case !r.Allowed:
 			return refusedMove("%s stays on %s: %s", m.Volume, m.From, r.Reason)
-		case !r.Graceful:
+		case !r.Graceful && dryRun:
 			return refusedMove("%s stays on %s: that server no longer leads it, or does not answer", m.Volume, m.From)
 		case r.Warning != "" && dryRun:
 			return refusedMove("%s stays on %s: %s", m.Volume, m.From, r.Warning)
-		case r.Warning != "":
-			return refusedMove("%s is on %s now, but %s", m.Volume, m.To, r.Warning)
+		case !r.Graceful || r.Warning != "":
+			why := cmp.Or(r.Warning, m.From+" did not hand it over")
+			return &CommandError{Code: CodeIncomplete, Text: fmt.Sprintf("%s is on %s now, but %s", m.Volume, m.To, why)}
 		}
 	}
 	return nil

@@ -114,6 +114,21 @@ func TestMovesSpreadMastersOptimally(t *testing.T) {
 	}
 }
 
+// The master had moved, but the error said "refused", or that it stays.
+func TestMoveThatTookPlaceIsNoRefusal(t *testing.T) {
+	for _, outcome := range []PromoteReport{{Allowed: true}, {Allowed: true, Graceful: true, Warning: "c is left out"}} {
+		err := Move{Volume: "v0", From: "a", To: "b"}.Carry(t.Context(), func(_ context.Context, _, _ string, q PromoteRequest) (PromoteReport, error) {
+			if q.DryRun {
+				return PromoteReport{Allowed: true, Graceful: true}, nil
+			}
+			return outcome, nil
+		})
+		if e, ok := errors.AsType[*CommandError](err); !ok || e.Code != CodeIncomplete || !strings.Contains(e.Text, "is on b now") {
+			t.Errorf("after %+v: got %#v, want an incomplete move", outcome, err)
+		}
+	}
+}
+
 func TestMoveStopsOnUnexpectedState(t *testing.T) {
 	m := Move{Volume: "v0", From: "a", To: "b"}
 	for name, c := range map[string]struct {
