@@ -1,0 +1,77 @@
+package commands
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"path"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// These tests cover failures after a change, which were reported as having no effect.
+
+// replies is a server that has a list of answers for the last element of each path. The last answer repeats.
+type replies map[string][]any
+
+var (
+	refusedReply = &client.CommandError{Code: client.CodeRefused, Text: "not now"}
+	timeoutReply = &client.CommandError{Code: client.CodeTimeout, Text: "the outcome is unknown"}
+)
+
+func (s replies) RoundTrip(r *http.Request) (*http.Response, error) {
+	name, rec := path.Base(r.URL.Path), httptest.NewRecorder()
+	var answer any = &client.CommandError{Code: client.CodeNotFound, Text: "the test has no answer for " + name}
+	if list := s[name]; len(list) > 0 {
+		answer, s[name] = list[0], list[min(1, len(list)-1):]
+	}
+	if _, failed := answer.(*client.CommandError); failed {
+		rec.WriteHeader(http.StatusConflict)
+	} else if err, lost := answer.(error); lost {
+		return nil, err
+	}
+	err := json.NewEncoder(rec).Encode(answer)
+	return rec.Result(), err
+}
+
+// wantFailure runs a line with --json, and wants that exit status and code, and an error with text.
+func (s replies) wantFailure(t *testing.T, line string, status int, code, text string) {
+	t.Helper()
+	var got errorReport
+	var out, errs strings.Builder
+	synctest.Test(t, func(t *testing.T) {
+		env := Env{Stdin: strings.NewReader("disk"), Stdout: &out, Stderr: &errs, Transport: func(client.Addr) http.RoundTripper { return s }}
+		got.ExitStatus = Run(t.Context(), strings.Fields(line+" --json"), env)
+	})
+	lines := strings.Split(strings.TrimSpace(errs.String()), "\n")
+	_ = json.Unmarshal([]byte(lines[len(lines)-1]), &got.CommandError) // a quiet exit has no code
+	if got.ExitStatus != status || got.Code != code || !strings.Contains(got.Text, text) {
+		t.Errorf("%s: got status %d and code %q, want %d and %q with %q:\n%s", line, got.ExitStatus, got.Code, status, code, text, &errs)
+	}
+}
+
+// ledByA returns the status of servers a and b, with healthy volumes that a leads.
+func ledByA(volumes ...string) client.ClusterStatus {
+	st := client.ClusterStatus{Servers: []client.ServerStatus{{Server: "a", Answers: true}, {Server: "b", Answers: true}}}
+	for _, name := range volumes {
+		st.ClusterVolumes = append(st.ClusterVolumes, client.ClusterVolume{Name: name, UUID: name, State: client.StateHealthy, Master: "a",
+			Roster: []client.MemberStatus{{Server: "a", Role: client.RoleCopy, InSync: true}, {Server: "b", Role: client.RoleCopy, InSync: true}}})
+	}
+	return st
+}
+
+func TestCloneRollbackAndRecoverAreIncompleteAfterAChange(t *testing.T) {
+	half := client.CloneUpdate{CloneReport: client.CloneReport{Partial: "db.partial"}, Failure: refusedReply}
+	replies{"clone": {half}}.wantFailure(t, "volume clone v0@monday db", term.ExitError, client.CodeIncomplete, "not now")
+	replies{"rollback": {client.RollbackReport{}}}.wantFailure(t, "snapshot rollback v0@monday --yes", term.ExitError, client.CodeIncomplete, "has begun")
+
+	st := ledByA("v0", "v1")
+	st.ClusterVolumes[0].State, st.ClusterVolumes[1].State = client.StateUnreachable, client.StateUnreachable
+	st.Servers[0].Disks = []client.DiskStatus{{Found: []client.FoundImage{{UUID: "v0"}, {UUID: "v1"}}}}
+	replies{"status": {st}, "recover": {refusedReply}}.wantFailure(t, "volume recover --all", term.ExitRefused, client.CodeRefused, "not now")
+	replies{"status": {st}, "recover": {client.RecoverReport{}, refusedReply}}.wantFailure(t, "volume recover --all", term.ExitError, client.CodeIncomplete, "not now")
+}
