@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -236,6 +237,9 @@ func (h *Healer) Level(ctx context.Context, q client.LevelRequest, attached func
 			_, err = ask(ctx, h, relocateRoute, move.From, DiskRequest{Name: m.ToDisk, Volume: id})
 		} else {
 			_, err = ask(ctx, h, levelRoute, masters[id], map[record.VolumeID]roster.Move{id: move})
+		}
+		if err != nil && i > 0 {
+			err = fmt.Errorf("%w: %w", replica.ErrIncomplete, err)
 		}
 		if err != nil {
 			return out, fmt.Errorf("order the move of %s (%d earlier ones go ahead): %w", m.Volume, i, err)

@@ -3,6 +3,7 @@ package commands
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -95,6 +96,9 @@ func spreadMasters(c *cli.Context, a *client.Client) error {
 			fmt.Fprintf(c.App.Writer, "%s: %s -> %s\n", m.Volume, m.From, m.To)
 		}
 	}
+	if len(r.Moves) > 0 { // a dry run has no error here
+		err = afterMoves(err)
+	}
 	return cmp.Or(output(c, r, func(w io.Writer) { showLeads(w, &st, &r, c.Bool("dry-run")) }), err)
 }
 
@@ -137,12 +141,20 @@ func showLeads(w io.Writer, st *client.ClusterStatus, r *balanceReport, dryRun b
 
 func levelCopies(c *cli.Context, a *client.Client) error {
 	plan, err := askOnce(c, a.Level, client.LevelRequest{DryRun: c.Bool("dry-run")})
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeIncomplete { // a later move was refused
+		return &term.Failure{Code: term.ExitRefused, Err: &client.CommandError{Text: e.Text, Code: e.Code}, Next: e.Next}
+	}
 	if err != nil {
 		return err
 	}
 	if err := printPlan(c, &plan); err != nil || c.Bool("dry-run") || c.Bool("no-wait") || len(plan.Moves) == 0 {
 		return err
 	}
+	return afterMoves(awaitLevel(c, a, &plan))
+}
+
+// awaitLevel follows the moves of a plan that the servers have accepted, and fails if a copy has stayed.
+func awaitLevel(c *cli.Context, a *client.Client, plan *client.MoveReport) error {
 	if _, err := followMoves(c, a, "", func(m *client.CopyMove) bool { return m.Cause == "balance" }); err != nil {
 		return err
 	}

@@ -63,12 +63,22 @@ func codeOf(err error) string { return errorReportOf(err, asFailure(err)).Code }
 
 // afterChange marks the failure of a step that follows a change, so that no script takes the command for one without
 // effect. The text stays. It returns nil if err is nil.
-func afterChange(err error) error {
+func afterChange(err error) error { return markIncomplete(err, term.ExitError) }
+
+// afterMoves is afterChange for a command whose help promises ExitRefused if a volume cannot move. Scripts rely on
+// that status, so only the code says that other moves took place, or that the order holds.
+func afterMoves(err error) error { return markIncomplete(err, term.ExitRefused) }
+
+// markIncomplete is afterChange with the exit status for a refusal.
+func markIncomplete(err error, refusedStatus int) error {
 	if _, quiet := errors.AsType[term.QuietExit](err); quiet || err == nil || codeOf(err) == client.CodeTimeout {
 		return err
 	}
 	f := *asFailure(err)
-	if f.Code == term.ExitRefused || f.Code == term.ExitUsage { // these promise that nothing was changed
+	switch f.Code { // these promise that nothing was changed
+	case term.ExitRefused:
+		f.Code = refusedStatus
+	case term.ExitUsage:
 		f.Code = term.ExitError
 	}
 	f.Err = &client.CommandError{Text: f.Err.Error(), Code: client.CodeIncomplete}

@@ -64,6 +64,32 @@ func ledByA(volumes ...string) client.ClusterStatus {
 	return st
 }
 
+func TestBalanceIsIncompleteAfterAMove(t *testing.T) {
+	st, moved := ledByA("v0", "v1", "v2", "v3"), client.PromoteReport{Allowed: true, Graceful: true}
+	replies{"status": {st}, "promote": {refusedReply}}.wantFailure(t, "server balance", term.ExitRefused, client.CodeRefused, "not now")
+	replies{"status": {st}, "promote": {moved, moved, refusedReply}}.wantFailure(t, "server balance", term.ExitRefused, client.CodeIncomplete, "not now")
+
+	const line = "server balance --move-copies"
+	plan, none := client.MoveReport{Moves: []client.CopyMove{{Volume: "v0", From: "a", To: "c"}}}, client.MoveReport{}
+	replies{"level": {plan}, "moves": {none}, "status": {st}}.wantFailure(t, line, term.ExitRefused, client.CodeIncomplete, "did not move")
+	replies{"level": {plan}, "moves": {none}, "status": {refusedReply}}.wantFailure(t, line, term.ExitRefused, client.CodeIncomplete, "not now")
+	half := &client.CommandError{Code: client.CodeIncomplete, Text: "earlier ones go ahead"}
+	replies{"level": {half}}.wantFailure(t, line, term.ExitRefused, client.CodeIncomplete, "go ahead")
+}
+
+func TestDrainIsIncompleteAfterItsOrder(t *testing.T) {
+	blocked := client.MoveReport{Moves: []client.CopyMove{{Volume: "v0", From: "a", State: client.MoveBlocked}}}
+	replies{"drain": {blocked}, "moves": {blocked}}.wantFailure(t, "server drain a", term.ExitRefused, client.CodeIncomplete, "cannot move")
+	replies{"drain": {blocked}, "moves": {client.MoveReport{}}, "volumes": {refusedReply}, "status": {refusedReply}}.
+		wantFailure(t, "server drain a", term.ExitError, client.CodeIncomplete, "not now")
+}
+
+func TestHealIsIncompleteAfterItsOrder(t *testing.T) {
+	replies{"heal": {client.HealReport{Servers: []string{"b"}, Silent: []string{"c"}}}}.wantFailure(t, "server heal", term.ExitError, client.CodeIncomplete, "did not reach")
+	replies{"heal": {client.HealReport{Servers: []string{"b"}}}, "moves": {client.MoveReport{}}, "status": {ledByA("v0")}}.
+		wantFailure(t, "server heal", term.ExitRefused, client.CodeIncomplete, "did not heal")
+}
+
 func TestCloneRollbackAndRecoverAreIncompleteAfterAChange(t *testing.T) {
 	half := client.CloneUpdate{CloneReport: client.CloneReport{Partial: "db.partial"}, Failure: refusedReply}
 	replies{"clone": {half}}.wantFailure(t, "volume clone v0@monday db", term.ExitError, client.CodeIncomplete, "not now")

@@ -112,7 +112,7 @@ func followMoves(c *cli.Context, a *client.Client, from string, selected func(*c
 	for i := range r.Moves {
 		fmt.Fprintln(c.App.ErrWriter, moveText(&r.Moves[i]))
 	}
-	return r, cmp.Or(blockedError(r.Moves), afterChange(fmt.Errorf("no answer from %s, so moves may be left", strings.Join(r.Silent, " "))))
+	return r, afterMoves(cmp.Or(blockedError(r.Moves), fmt.Errorf("no answer from %s, so moves may be left", strings.Join(r.Silent, " "))))
 }
 
 // moveProgress rewrites one line on a terminal.

@@ -79,6 +79,7 @@ func drainServer(c *cli.Context, a *client.Client) error {
 	r, err = followMoves(c, a, q.Server, func(*client.CopyMove) bool { return true })
 	if err == nil {
 		r.Removed, err = removedOn(c, a, q.Server)
+		err = afterChange(err)
 	}
 	text := q.Server + " holds nothing: retire it, or stop it"
 	if len(r.Removed) > 0 {
