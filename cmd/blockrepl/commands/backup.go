@@ -30,12 +30,16 @@ func placeOf(c *cli.Context) (p client.ArchivePlace, err error) {
 }
 
 // refusedVolumes returns the failure of a command whose report has named n volumes that it could not handle, or nil.
-func refusedVolumes(c *cli.Context, n int, done string) error {
+// changed says whether the rest of the command has an effect, unless it is a dry run.
+func refusedVolumes(c *cli.Context, n int, done string, changed bool) error {
+	f := &term.Failure{Code: term.ExitRefused, Err: errors.New(term.Count(uint64(n), "volume") + " cannot be " + done), Next: "remove the cause, and repeat the command"}
 	switch {
 	case n == 0:
 		return nil
+	case changed && !c.Bool("dry-run"):
+		return afterChange(f)
 	case c.Bool("json"):
 		return term.QuietExit(term.ExitRefused)
 	}
-	return &term.Failure{Code: term.ExitRefused, Err: errors.New(term.Count(uint64(n), "volume") + " cannot be " + done), Next: "remove the cause, and repeat the command"}
+	return f
 }

@@ -65,8 +65,9 @@ func backupActivate(c *cli.Context, a *client.Client) error {
 	if err := clusterCommand(c, activate, q, &r, func(w io.Writer) { printActivation(c, w, &r) }); err != nil {
 		return err
 	}
+	changed := slices.ContainsFunc(r.Volumes, func(v client.Activation) bool { return v.Failure+v.Skipped == "" && !v.Already })
 	failed := slices.DeleteFunc(r.Volumes, func(v client.Activation) bool { return v.Failure == "" })
-	return refusedVolumes(c, len(failed), "activated")
+	return refusedVolumes(c, len(failed), "activated", changed)
 }
 
 // catchUpEvery separates two lines of progress of an activation.

@@ -61,7 +61,7 @@ func backupFollow(c *cli.Context, a *client.Client) error {
 		return err
 	}
 	failed := slices.DeleteFunc(r.Volumes, func(v client.FollowedVolume) bool { return v.Failure == "" })
-	return refusedVolumes(c, len(failed), "followed")
+	return refusedVolumes(c, len(failed), "followed", true) // the servers keep the order in any case
 }
 
 func printFollow(c *cli.Context, w io.Writer, r *client.FollowReport) {

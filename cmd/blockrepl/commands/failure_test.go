@@ -90,6 +90,17 @@ func TestHealIsIncompleteAfterItsOrder(t *testing.T) {
 		wantFailure(t, "server heal", term.ExitRefused, client.CodeIncomplete, "did not heal")
 }
 
+func TestActivateAndFollowAreIncompleteAfterAChange(t *testing.T) {
+	activated := func(v client.Activation) replies {
+		return replies{"activate": {client.ActivateReport{Volumes: []client.Activation{v, {Failure: "no master"}}}}}
+	}
+	activated(client.Activation{}).wantFailure(t, "backup activate --all", term.ExitError, client.CodeIncomplete, "cannot be activated")
+	activated(client.Activation{}).wantFailure(t, "backup activate --all --dry-run", term.ExitRefused, "", "")
+	activated(client.Activation{Already: true}).wantFailure(t, "backup activate --all", term.ExitRefused, "", "")
+	replies{"follow": {client.FollowReport{Volumes: []client.FollowedVolume{{Failure: "no space"}}}}}.
+		wantFailure(t, "backup follow file:///lab", term.ExitError, client.CodeIncomplete, "cannot be followed")
+}
+
 func TestCloneRollbackAndRecoverAreIncompleteAfterAChange(t *testing.T) {
 	half := client.CloneUpdate{CloneReport: client.CloneReport{Partial: "db.partial"}, Failure: refusedReply}
 	replies{"clone": {half}}.wantFailure(t, "volume clone v0@monday db", term.ExitError, client.CodeIncomplete, "not now")
