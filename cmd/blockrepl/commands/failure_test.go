@@ -101,6 +101,17 @@ func TestActivateAndFollowAreIncompleteAfterAChange(t *testing.T) {
 		wantFailure(t, "backup follow file:///lab", term.ExitError, client.CodeIncomplete, "cannot be followed")
 }
 
+func TestScrubOfAllVolumesIsIncompleteAfterARepair(t *testing.T) {
+	const line = "volume scrub --all --repair"
+	answers := func(list ...any) replies { return replies{"status": {ledByA("v0", "v1")}, "verify": list} }
+	repaired := client.VerifyReport{DifferentBytes: 4096, RepairedBytes: 4096, Repaired: true}
+	partly := client.VerifyReport{DifferentBytes: 4096}
+	answers(client.VerifyReport{}, refusedReply).wantFailure(t, line, term.ExitRefused, client.CodeRefused, "not now")
+	answers(repaired, refusedReply).wantFailure(t, line, term.ExitError, client.CodeIncomplete, "not now")
+	answers(refusedReply, timeoutReply).wantFailure(t, line, term.ExitError, client.CodeIncomplete, "v0, v1")
+	answers(repaired, partly).wantFailure(t, line, term.ExitUnhealthy, "unhealthy", "differ")
+}
+
 func TestCloneRollbackAndRecoverAreIncompleteAfterAChange(t *testing.T) {
 	half := client.CloneUpdate{CloneReport: client.CloneReport{Partial: "db.partial"}, Failure: refusedReply}
 	replies{"clone": {half}}.wantFailure(t, "volume clone v0@monday db", term.ExitError, client.CodeIncomplete, "not now")

@@ -79,7 +79,7 @@ func verify(c *cli.Context, a *client.Client) error {
 
 // verifyAll continues past a volume that fails. Damage outranks other failures in its exit status. --timeout applies to
 // each volume.
-func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) error {
+func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) (err error) {
 	ctx, stop := interruptible(c)
 	defer stop()
 	cluster, err := askUntil(ctx, c, a.ClusterStatus, "")
@@ -88,11 +88,18 @@ func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) error {
 	}
 	reports, worst := []client.VerifyReport{}, error(nil)
 	var bad []string
+	changed := false // a copy was repaired, or may have been
+	defer func() {
+		if changed && !q.DryRun && err != nil && asFailure(err).Code != term.ExitUnhealthy {
+			err = afterChange(err)
+		}
+	}()
 	for _, v := range cluster.ClusterVolumes {
 		one, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 		// On the slave of two copies, Repair would decide a tie for the master. That choice needs a volume's name.
 		r, err := withProgress(c, a, a.Verify)(one, v.Name, client.VerifyRequest{DryRun: q.DryRun})
 		cancel()
+		changed = changed || r.RepairedBytes > 0 || err != nil && codeOf(err) == client.CodeTimeout
 		if ctx.Err() != nil {
 			return cmp.Or(err, ctx.Err())
 		}
