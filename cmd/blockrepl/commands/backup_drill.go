@@ -59,7 +59,7 @@ func archiveDrill(c *cli.Context, a *client.Client) error {
 	var r client.DrillReport
 	err = command(c, drill, v.Name, drillRequest(c), &r, func(w io.Writer) { printDrill(w, &r) })
 	if lost, ok := errors.AsType[*client.NoAnswerError](err); ok && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
-		return errors.New("backup drill: interrupted; the master deletes the scratch volume and the snapshot")
+		return afterChange(errors.New("backup drill: interrupted; the master deletes the scratch volume and the snapshot"))
 	}
 	if err != nil {
 		return err
@@ -113,7 +113,7 @@ func drillExit(r *client.DrillReport) error {
 		return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("backup drill: %s failed: %s", r.Volume, r.Failure),
 			Next: fmt.Sprintf("check the archive with `blockrepl backup verify %s --read-data`, and the copies with `blockrepl volume scrub %[1]s`", r.Volume)}
 	case r.CleanupError != "":
-		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup drill: %s", r.CleanupError), Next: "run the drill again, which cleans up first"}
+		return afterChange(&term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup drill: %s", r.CleanupError), Next: "run the drill again, which cleans up first"})
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
@@ -110,6 +111,18 @@ func TestScrubOfAllVolumesIsIncompleteAfterARepair(t *testing.T) {
 	answers(repaired, refusedReply).wantFailure(t, line, term.ExitError, client.CodeIncomplete, "not now")
 	answers(refusedReply, timeoutReply).wantFailure(t, line, term.ExitError, client.CodeIncomplete, "v0, v1")
 	answers(repaired, partly).wantFailure(t, line, term.ExitUnhealthy, "unhealthy", "differ")
+}
+
+func TestDrillThatCannotCleanUpIsIncomplete(t *testing.T) {
+	if got := codeOf(drillExit(&client.DrillReport{Passed: true, CleanupError: "no majority"})); got != client.CodeIncomplete {
+		t.Errorf("got the code %q, want %q", got, client.CodeIncomplete)
+	}
+}
+
+func TestInterruptedDrillIsIncomplete(t *testing.T) {
+	st := client.Status{Volumes: []client.VolumeStatus{{Name: "v0"}}}
+	replies{"volumes": {client.VolumeList{Volumes: []client.VolumeLine{{Name: "v0"}}}}, "status": {st}, "drill": {context.Canceled}}.
+		wantFailure(t, "backup drill v0", term.ExitError, client.CodeIncomplete, "interrupted")
 }
 
 func TestCloneRollbackAndRecoverAreIncompleteAfterAChange(t *testing.T) {
