@@ -119,6 +119,8 @@ func checkRestoredName(c *cli.Context) error {
 type restoreReport struct {
 	client.FromArchiveReport
 	Notes []string `json:"notes,omitempty"` // options that cannot hold, and writes that are missing
+
+	created bool // this command has created the volume
 }
 
 // restoreOne restores a volume under its final name.
@@ -147,7 +149,9 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 		defer showProgress(c, a, into)()
 		done := r.FromArchiveReport
 		if there || !q.DryRun {
-			if done, err = a.FromArchive(ctx, into, q); err != nil {
+			if done, err = a.FromArchive(ctx, into, q); err != nil && r.created {
+				return restoreReport{}, afterChange(err)
+			} else if err != nil {
 				return restoreReport{}, err
 			}
 		}
@@ -164,7 +168,7 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 			}
 			err = afterChange(finishRestored(c, atServer(a, "", a.UUID), into, volume, late))
 		}
-		return restoreReport{done, append(notes, missingWrites(&done)...)}, err
+		return restoreReport{FromArchiveReport: done, Notes: append(notes, missingWrites(&done)...)}, err
 	}
 	err = command(c, fill, volume, q, &r, func(w io.Writer) { printRestore(c, w, &r) })
 	if lost := (*client.NoAnswerError)(nil); !q.DryRun && errors.As(err, &lost) && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
@@ -286,7 +290,7 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 	if err != nil {
 		return r, nil, err
 	}
-	a.UUID = made.UUID
+	a.UUID, r.created = made.UUID, true
 	fmt.Fprintf(term.Remarks(c.App.ErrWriter), "%s was created with %s on %s\n", name, units.Bytes(made.SizeBytes), strings.Join(made.Servers, " "))
 	warnDegraded(term.Remarks(c.App.ErrWriter), volume, made.Degraded, false)
 	_, err = findVolume(c, a, name)

@@ -125,6 +125,27 @@ func TestInterruptedDrillIsIncomplete(t *testing.T) {
 		wantFailure(t, "backup drill v0", term.ExitError, client.CodeIncomplete, "interrupted")
 }
 
+func TestImportIsIncompleteAfterItHasDeletedAnEarlierOne(t *testing.T) {
+	const line = "volume import - db --format raw"
+	answers := func(there ...client.VolumeLine) replies {
+		return replies{"import": {struct{}{}}, "volumes": {client.VolumeList{Volumes: there}}, "remove": {client.RemoveReport{}}, "create": {refusedReply}}
+	}
+	earlier := client.VolumeLine{Name: "db.partial", Label: "unfinished import"}
+	answers().wantFailure(t, line, term.ExitRefused, client.CodeRefused, "not now")
+	answers(earlier).wantFailure(t, line+" --dry-run", term.ExitRefused, client.CodeRefused, "not now")
+	answers(earlier).wantFailure(t, line, term.ExitError, client.CodeIncomplete, "not now")
+}
+
+func TestRestoreIsIncompleteAfterTheCreate(t *testing.T) {
+	answers := func(st client.ClusterStatus, fill any) replies {
+		return replies{"status": {st}, "volumes": {client.VolumeList{}}, "plan-restore": {client.FromArchiveReport{Direct: true}},
+			"create": {client.CreateReport{}}, "from-archive": {fill}, "rename": {refusedReply}}
+	}
+	answers(ledByA(), refusedReply).wantFailure(t, "backup restore db", term.ExitError, client.CodeIncomplete, "not now")
+	answers(ledByA("db.partial"), refusedReply).wantFailure(t, "backup restore db", term.ExitRefused, client.CodeRefused, "not now")
+	answers(ledByA("db.partial"), client.FromArchiveReport{Volume: "db.partial"}).wantFailure(t, "backup restore db", term.ExitError, client.CodeIncomplete, "not now")
+}
+
 func TestCloneRollbackAndRecoverAreIncompleteAfterAChange(t *testing.T) {
 	half := client.CloneUpdate{CloneReport: client.CloneReport{Partial: "db.partial"}, Failure: refusedReply}
 	replies{"clone": {half}}.wantFailure(t, "volume clone v0@monday db", term.ExitError, client.CodeIncomplete, "not now")

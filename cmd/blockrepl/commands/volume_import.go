@@ -74,6 +74,9 @@ func volumeImport(c *cli.Context, a *client.Client) error {
 	im.Progress, erase = importProgress(c)
 	r, err := im.Run(ctx, source)
 	erase()
+	if r.Restarted && !im.Create.DryRun {
+		err = afterChange(err)
+	}
 	if err != nil {
 		return err
 	}

@@ -134,7 +134,7 @@ func (im *Import) prepare(ctx context.Context, partial string) (remains bool, er
 			"%s cannot be removed now, so another import may be filling it", partial)
 	}
 	if err != nil {
-		return true, err
+		return false, err
 	}
 	uuid := list.Volumes[at].UUID
 	list, _ = im.Admin.Volumes(ctx) // after an error here or below, it expires like any removed volume
