@@ -111,7 +111,9 @@ func runCert(c *cli.Context) error {
 		return err
 	}
 	for i, r := range missing {
-		if err := ca.Issue(made[i], cluster, r, valid); err != nil {
+		if err := ca.Issue(made[i], cluster, r, valid); err != nil && (ca.Created || i > 0) {
+			return afterChange(err)
+		} else if err != nil {
 			return err
 		}
 	}
