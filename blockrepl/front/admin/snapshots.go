@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -21,14 +22,30 @@ import (
 // Comes from: api.go. Does: takes, removes and lists snapshots. Goes to:
 // the command's report.
 
+// snapshotTries bounds the masters to which one command offers its record.
+const snapshotTries = 3
+
+// snapshot starts over if the master changes between its checks and its record. Masters move by themselves, and a
+// scheduled snapshot has nobody to repeat it.
 func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkRequest) (out client.BookmarkReport, err error) {
 	if err := checkSnapshot(q); err != nil {
 		return out, err
 	}
-	basis, err := v.Confirm(ctx)
-	if err != nil {
-		return out, err
+	for try := 1; ; try++ {
+		basis, err := v.Confirm(ctx)
+		if err != nil {
+			return client.BookmarkReport{}, err
+		}
+		out, err = d.snapshotOn(ctx, v, q, basis)
+		unchanged := errors.Is(err, replica.ErrRefused) && !errors.Is(err, replica.ErrIncomplete)
+		if !unchanged || v.State().Epoch == basis.Epoch || try == snapshotTries {
+			return out, err
+		}
 	}
+}
+
+// snapshotOn checks q against the state at basis, and commits its record.
+func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.BookmarkRequest, basis writers.Basis) (out client.BookmarkReport, err error) {
 	if err := v.CheckNoRollback(); err != nil {
 		return out, err // the content is inconsistent, and any snapshot may be needed to recover
 	}

@@ -105,6 +105,27 @@ func TestPassedCommandNeedsItsCaller(t *testing.T) {
 	})
 }
 
+// Bug: a snapshot was refused if the master followed its writer just then.
+func TestSnapshotOutlastsAHandover(t *testing.T) {
+	inBubble(t, seedOf(), 3, func(w *world) {
+		w.volume.OnDegraded = roster.Majority
+		w.bootAll()
+		w.net.setDelay(10 * time.Millisecond)
+		for i := range 12 {
+			w.awaitHealthy()
+			moved := make(chan struct{})
+			time.AfterFunc(time.Duration(i)*10*time.Millisecond, func() {
+				defer close(moved)
+				w.order(w.machines[(i+1)%2], "promote", client.PromoteRequest{}, nil)
+			})
+			if err := w.machines[2].command("bookmark", client.BookmarkRequest{Name: fmt.Sprint("s", i)}, nil); err != nil {
+				w.errorf("snapshot %d: %v", i, err)
+			}
+			<-moved
+		}
+	})
+}
+
 // Bug: a server that was cut off said "has no snapshot" of one that the others had taken.
 func TestCutOffServerCannotKnowASnapshot(t *testing.T) {
 	inBubble(t, seedOf(), 3, func(w *world) {
