@@ -86,7 +86,7 @@ func TestDrainIsIncompleteAfterItsOrder(t *testing.T) {
 }
 
 func TestHealIsIncompleteAfterItsOrder(t *testing.T) {
-	replies{"heal": {client.HealReport{Servers: []string{"b"}, Silent: []string{"c"}}}}.wantFailure(t, "server heal", term.ExitError, client.CodeIncomplete, "did not reach")
+	replies{"heal": {client.HealReport{Servers: []string{"b"}, Silent: []string{"c"}}}}.wantFailure(t, "server heal", term.ExitRefused, client.CodeIncomplete, "did not reach")
 	replies{"heal": {client.HealReport{Servers: []string{"b"}}}, "moves": {client.MoveReport{}}, "status": {ledByA("v0")}}.
 		wantFailure(t, "server heal", term.ExitRefused, client.CodeIncomplete, "did not heal")
 }

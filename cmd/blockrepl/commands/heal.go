@@ -44,7 +44,7 @@ func healServers(c *cli.Context, a *client.Client) error {
 	case q.DryRun:
 		return printPlan(c, &client.MoveReport{Moves: r.Moves, Silent: r.Silent})
 	case len(r.Silent) > 0:
-		return afterChange(&term.Failure{Code: term.ExitError, Err: fmt.Errorf("the order did not reach %s", strings.Join(r.Silent, " ")), Next: "repeat the command"})
+		return afterMoves(&term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("the order did not reach %s", strings.Join(r.Silent, " ")), Next: "repeat the command"})
 	case c.Bool("no-wait"):
 		return conclude(c, r, "replacing "+names+"; to watch: blockrepl status", nil)
 	}
