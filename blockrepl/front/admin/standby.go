@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -20,10 +21,14 @@ func (d *API) standbyCommands() {
 // unlessStandby refuses an operator's command for a standby.
 func unlessStandby[Request, Report any](do func(context.Context, *volume.Volume, Request) (Report, error)) func(context.Context, *volume.Volume, Request) (Report, error) {
 	return func(ctx context.Context, v *volume.Volume, q Request) (none Report, err error) {
-		if err := v.CheckNoStandby(); err != nil {
-			return none, err
+		if err = v.CheckNoStandby(); err == nil {
+			return do(ctx, v, q)
 		}
-		return do(ctx, v, q)
+		// A witness gets no records, so it never learns of an activation.
+		if st := v.State(); !st.HasCopy && !st.Leads && !st.Roster.Master().IsZero() {
+			err = &replica.ElsewhereError{Server: st.Roster.Master()}
+		}
+		return none, err
 	}
 }
 

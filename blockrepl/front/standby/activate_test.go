@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 )
 
@@ -27,6 +28,30 @@ func TestActivationNamesAVolumeThatTheListsHide(t *testing.T) {
 		b.faults(archivetest.Faults{})
 		b.activate(client.ActivateRequest{All: true})
 		b.want("web", "", row(2))
+	})
+}
+
+// Bug: a witness gets no records, and took the volume for a standby for good.
+func TestWitnessAcceptsCommandsAfterAnActivation(t *testing.T) {
+	followed(t, 3, func(w *world, a, b *site) {
+		at := (slices.IndexFunc(b.Servers, func(s *server.Server) bool { return s.ID() == b.leader("db").State().Epoch.Server }) + 1) % 3
+		witness, ctx := b.Operator(at), w.t.Context()
+		b.Must(witness.Member(ctx, "db", client.MemberRequest{Server: b.Servers[at].ID().String(), Role: client.RoleWitness, Yes: true}))
+		w.await("the witness", func() bool { return !b.Servers[at].Volume("db").State().HasCopy })
+		b.Stop(at, false) // a former copy gets records until its link breaks
+		b.Start(at)
+		witness = b.Operator(at)
+		time.Sleep(time.Minute)
+		grow := client.ResizeRequest{SizeBytes: 64 << 20}
+		if _, err := witness.Resize(ctx, "db", grow); err == nil || !strings.Contains(err.Error(), "is a standby") {
+			w.t.Errorf("resize of the standby: %v", err)
+		}
+		a.killAll()
+		b.activate(client.ActivateRequest{All: true})
+		b.Must(witness.Resize(ctx, "db", grow))
+		if st, err := witness.Status(ctx); err != nil || st.Volumes[0].Standby != nil {
+			w.t.Errorf("the witness reports %+v, %v", st, err)
+		}
 	})
 }
 

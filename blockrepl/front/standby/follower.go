@@ -245,7 +245,7 @@ func (h *heard) measure(st *client.StandbyStatus, state *writers.Standby, now ti
 // Reason and Next.
 func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []string, next string) {
 	state := v.Standby()
-	if state == nil || state.Phase == writers.Active || v.State().Witness {
+	if state == nil || state.Phase == writers.Active || !v.State().HasCopy {
 		return nil, nil, ""
 	}
 	if by := state.Successor; by != nil {
