@@ -170,6 +170,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	saved.Image.At = saved.Hard.Checkpoint
 	v.newPipeline(&saved)
 	v.timeline, v.travels = v.newTimeline(), v.newTravels()
+	v.timeline.NoteInSync(saved.Hard.State.InSync)
 	v.travels.NoteRoster(&saved.Hard.State.Roster)
 	v.timeline.NoteSettings(saved.Hard.State.Settings)
 	v.throttle.Adopt(&saved.Hard.State.Roster)
