@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
@@ -37,7 +38,9 @@ func (v timelineAdapter) Closed() error  { return v.closed() }
 func (v timelineAdapter) DriveRollback() { v.driveRollback() }
 
 func (v timelineAdapter) State() timeline.State {
-	return timeline.State{Committed: v.published.committed(), Mixed: record.Seq(v.published.mixedSeq.Load()), Size: v.published.size.Load(), Leads: v.published.hasLease()}
+	p := &v.published
+	self, _ := p.roster.Load().Member(v.host.ID)
+	return timeline.State{Committed: p.committed(), Mixed: record.Seq(p.mixedSeq.Load()), Size: p.size.Load(), Leads: p.hasLease(), Witness: self.Role == roster.Witness}
 }
 
 func (v timelineAdapter) Pause(ctx context.Context) error {

@@ -22,7 +22,7 @@ import (
 // list.Disorder if m is a time without a certain place. It sets neither if a snapshot is as close or m is zero.
 func (t *Timeline) addOwnMoment(list *client.BookmarkList, m client.Moment) {
 	log := t.v.Journal()
-	if m == (client.Moment{}) || log == nil || t.o.Store == nil {
+	if m == (client.Moment{}) || log == nil || t.o.Store == nil || t.v.State().Witness {
 		return
 	}
 	marks := t.Snapshots()

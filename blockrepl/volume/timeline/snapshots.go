@@ -32,6 +32,10 @@ func (t *Timeline) Snapshots() []past.Snapshot {
 // OwnSnapshots returns this server's part of the snapshot list.
 func (t *Timeline) OwnSnapshots() client.BookmarkList {
 	list := client.BookmarkList{Volume: t.v.Name(), Bookmarks: []client.Bookmark{}}
+	if t.v.State().Witness { // a former copy misses every later removal
+		t.v.Describe(&list)
+		return list
+	}
 	for _, b := range t.Snapshots() {
 		list.Bookmarks = append(list.Bookmarks, client.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time).UTC(),
 			SizeBytes: b.Size, LeftSeconds: leftSeconds(b), BackTo: uint64(b.Back), Automatic: b.Automatic(), Held: b.Held(), UsedBytes: t.o.Store.BytesOf(b), Servers: []string{t.o.Self.String()}})

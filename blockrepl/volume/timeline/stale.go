@@ -25,7 +25,7 @@ func (t *Timeline) IsStale(ctx context.Context, list *client.BookmarkList) bool 
 		return false
 	}
 	_, err := t.v.Command(ctx, func(id uint64) replica.Event { return replica.Confirm{ID: id, Wait: snapshotsWait / 2, Master: true} })
-	if e, ok := errors.AsType[*replica.ElsewhereError](err); ok && t.o.Store == nil { // a witness relies on the master's list
+	if e, ok := errors.AsType[*replica.ElsewhereError](err); ok && (t.o.Store == nil || t.v.State().Witness) { // a witness relies on the master's list
 		_, silent := list.Silent[e.Server.String()]
 		return silent
 	}

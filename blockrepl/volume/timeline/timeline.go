@@ -65,6 +65,7 @@ type State struct {
 	Mixed     record.Seq // Replica.Mixed
 	Size      int64      // in bytes
 	Leads     bool       // this server is the master and holds the lease
+	Witness   bool       // it gets no records; as a former copy, it may still have a Store
 }
 
 // Options configures a Timeline.

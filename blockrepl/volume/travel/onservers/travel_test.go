@@ -265,6 +265,32 @@ func TestLastHolderOfAHeldSnapshotStaysUntilThatIsRemoved(t *testing.T) {
 	})
 }
 
+// Bug: a copy that had become the witness listed the snapshots of that moment for good.
+func TestWitnessListsOnlyTheSnapshotsOfTheCopies(t *testing.T) {
+	inLab(t, nil, func(l *lab) {
+		l.write(0, 4096)
+		l.take(0, "old")
+		l.wantAll(2)
+		l.Must(l.Operator(0).Member(l.T.Context(), l.Volume.Name, client.MemberRequest{Server: "c", Role: client.RoleWitness, Yes: true}))
+		l.Await(2, "a witness", func(client.VolumeStatus) bool { return !l.Vol(2).State().HasCopy })
+		l.Stop(2, false)
+		l.Start(2)
+		l.remove(0, "old")
+		l.Await(2, "following a", func(s client.VolumeStatus) bool { return s.State == client.StateHealthy })
+		l.Await(1, "without the snapshot", func(client.VolumeStatus) bool { return len(l.Vol(1).Timeline().Snapshots()) == 0 })
+		line := l.Vol(2).Timeline()
+		if len(line.Snapshots()) != 1 {
+			l.T.Fatal("the witness has no stale snapshot, so the test shows nothing")
+		}
+		if list := line.AllSnapshots(l.T.Context()); len(list.Bookmarks)+len(list.Missing) > 0 {
+			l.T.Errorf("the witness lists %+v", list)
+		}
+		if line.IsStale(l.T.Context(), &client.BookmarkList{Silent: map[string]string{"b": "no link"}}) {
+			l.T.Error("the witness doubts the master's list")
+		}
+	})
+}
+
 // outrun writes more than the servers keep for one that is away.
 func (l *lab) outrun() {
 	first := l.Status(0).Last
