@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -18,17 +17,14 @@ func (d *API) standbyCommands() {
 	d.mux.HandleFunc("POST "+client.ActivatePath, commandHere(d, "backup activate", d.standby.Activate))
 }
 
-// unlessStandby refuses an operator's command for a standby.
+// unlessStandby refuses an operator's command for a standby. A witness never learns of an activation, so it passes the
+// command on, or refuses it, as for any volume.
 func unlessStandby[Request, Report any](do func(context.Context, *volume.Volume, Request) (Report, error)) func(context.Context, *volume.Volume, Request) (Report, error) {
 	return func(ctx context.Context, v *volume.Volume, q Request) (none Report, err error) {
-		if err = v.CheckNoStandby(); err == nil {
-			return do(ctx, v, q)
+		if err := v.CheckNoStandby(); err != nil && v.State().HasCopy {
+			return none, err
 		}
-		// A witness gets no records, so it never learns of an activation.
-		if st := v.State(); !st.HasCopy && !st.Leads && !st.Roster.Master().IsZero() {
-			err = &replica.ElsewhereError{Server: st.Roster.Master()}
-		}
-		return none, err
+		return do(ctx, v, q)
 	}
 }
 
