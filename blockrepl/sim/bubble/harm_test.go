@@ -114,7 +114,11 @@ func (t *trial) hasAllSnapshots(v *client.ClusterVolume) bool {
 
 // mayWipe is mayHarm for all that m stores. A removed volume may have had its only copy there.
 func (t *trial) mayWipe(m *machine) bool {
-	if t.wiped || !t.mayHarm(m, t.living()) {
+	if t.wiped {
+		return false
+	}
+	t.awaitOrders() // one may add a volume
+	if !t.mayHarm(m, t.living()) {
 		return false
 	}
 	t.wiped, t.everWiped = true, true
@@ -339,7 +343,11 @@ func touch(d *diskstest.Drive, marker string) error {
 // lose switches a server off for good, if each volume has a spare.
 func (t *trial) lose(s *scene) func() {
 	needed := func(v *ledger) bool { return v.ssd || v.size == nil || v.most >= t.servers || v.copies < 2 }
-	if t.lost != nil || t.retiring != nil || t.servers < 4 || s.m.i >= t.servers || slices.ContainsFunc(t.living(), needed) || !t.mayWipe(s.m) {
+	if t.lost != nil || t.retiring != nil || t.servers < 4 || s.m.i >= t.servers {
+		return nil
+	}
+	t.awaitOrders() // one may add a volume without a spare
+	if slices.ContainsFunc(t.living(), needed) || !t.mayWipe(s.m) {
 		return nil
 	}
 	s.m.crash(0)
