@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -25,6 +26,17 @@ type Spare struct {
 
 func (ev Carried) take(r *Replica) { r.carried = ev }
 func (ev Spare) take(r *Replica)   { r.spared = ev }
+
+// Reapply says that this server has taken a snapshot at number Through, which is therefore committed. After a restart
+// the image needs the records through it again. A server that follows no master would never apply them.
+type Reapply struct{ Through record.Seq }
+
+func (ev Reapply) take(r *Replica) {
+	alone := r.role() == wire.RoleSlave && !r.slave.joined
+	if alone && r.redo.pending && r.hard.Resync == nil && r.distrustReason == "" && ev.Through <= min(r.redo.journalEnd, r.durable) {
+		r.commit = max(r.commit, ev.Through)
+	}
+}
 
 // awaitsSnapshots reports whether the old member of a planned move must stay, although the new one is in sync.
 func (r *Replica) awaitsSnapshots() bool {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -33,7 +34,7 @@ func (k *Courier) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
 		return nil, fmt.Errorf("%w: bytes %d to %d of snapshot %s, with %d bytes of hashes", relay.ErrBadRequest, q.Off, q.End, q.Name, len(q.Hashes))
 	case q.End == 0 && !k.knowsChanges(ctx, &q, own):
 		return (&page{unlisted: true}).encode(k.v.UUID()), nil
-	case q.End != 0 && k.o.Applier.Applied() < b.Seq:
+	case q.End != 0 && !k.reapplied(ctx, b.Seq):
 		return nil, fmt.Errorf("server %s has not applied number %d again since its restart", k.o.Self, b.Seq)
 	}
 	if err := k.o.Transfers.answers.take(ctx, k.o.Limit); err != nil {
@@ -56,6 +57,17 @@ func (k *Courier) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
 		return nil, err
 	}
 	return p.encode(k.v.UUID()), nil
+}
+
+// reapplied reports whether the image holds the records through one of its snapshots, which a restart leaves open.
+func (k *Courier) reapplied(ctx context.Context, seq record.Seq) bool {
+	if k.o.Applier.Applied() >= seq {
+		return true
+	}
+	k.v.Post(replica.Reapply{Through: seq})
+	ctx, cancel := context.WithTimeout(ctx, reachWait)
+	defer cancel()
+	return k.o.Applier.Reach(ctx, seq) == nil
 }
 
 // knowsChanges reports whether this server has seen every write through the asker's state.
