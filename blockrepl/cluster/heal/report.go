@@ -88,7 +88,11 @@ func (l *ledVolume) report() *client.CopyMove {
 		m.State, m.Reason, m.Next = client.MoveBlocked, d.Why, d.Next
 	case l.failing():
 		m.State, m.Reason = client.MoveBlocked, l.failure.Error()
-		if none := new(placement.NoServerError); errors.As(l.failure, &none) && none.Kept != "" {
+		switch none, _ := errors.AsType[*placement.NoServerError](l.failure); {
+		case none == nil:
+		case none.Removed != "":
+			m.Next = fmt.Sprintf("set the old copy aside: blockrepl volume remove %s --copy %s", l.Name(), none.Removed)
+		case none.Kept != "":
 			m.Next = fmt.Sprintf("add space; or, if you will never restore %s: blockrepl volume remove %[1]s", none.Kept)
 		}
 	case errors.Is(l.failure, errVetting):

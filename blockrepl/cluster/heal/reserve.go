@@ -156,8 +156,17 @@ func (h *Healer) beginTurn(r *offer, want *Reservation, refusal error) *turn {
 // checkNotRunning returns an error if a copy of the volume still runs here. One that was replaced is about to be set
 // aside. If the operator removed it from the volume, the operator decides about its data.
 func (h *Healer) checkNotRunning(ctx context.Context, want *Reservation) error {
-	if !want.Witness && slices.ContainsFunc(observe(ctx, h.find(want.Volume)), func(o observed) bool { return !o.status.Blank }) {
-		return errors.New("has a former copy")
+	if want.Witness {
+		return nil
+	}
+	for _, o := range observe(ctx, h.find(want.Volume)) {
+		switch _, member := o.status.Config.Member(h.ID); {
+		case o.status.Blank:
+		case member || slices.Contains(o.status.Config.Evicted, h.ID):
+			return errors.New("has a former copy")
+		default:
+			return errors.New(placement.RemovedMember)
+		}
 	}
 	return nil
 }

@@ -49,6 +49,9 @@ const (
 	InMaintenance = "in maintenance"
 )
 
+// RemovedMember is the Server.Unfit of a server that the operator has removed from the volume, while its copy runs.
+const RemovedMember = "removed, but still has its copy"
+
 // ErrBusy is returned if the best servers are all receiving as many copies as they may. A later try can succeed.
 var ErrBusy = errors.New("the suitable servers are busy with other copies")
 
@@ -315,7 +318,9 @@ func closeness(s *Server, members []*Server) (n int) {
 // NoServerError is returned if no server can become the member.
 type NoServerError struct {
 	// Kept is Load.Kept of a server that lacks only free space, or "".
-	Kept    string
+	Kept string
+	// Removed is a server that may fit once it has set its copy aside, or "".
+	Removed string
 	reasons rejections
 }
 
@@ -336,6 +341,9 @@ func (e *NoServerError) reject(q *Request, s *Server, why string, staying []*Ser
 	}
 	if s.Kept != "" && q.violation(s, staying) == "" && (s.Full || s.Unfit == "" && lack.Kind != LacksFitness) {
 		why, e.Kept = why+" beside former copies or removed volumes", cmp.Or(e.Kept, s.Kept)
+	}
+	if why == RemovedMember && q.violation(s, staying) == "" {
+		e.Removed = cmp.Or(e.Removed, s.ID)
 	}
 	e.reasons.add(why, s.ID)
 }

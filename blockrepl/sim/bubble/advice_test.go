@@ -202,6 +202,9 @@ func (t *trial) follow(text string, list []deed) (string, answer) {
 		if result == refused && !a.hasMoves() {
 			return d.line, a
 		}
+		if next := a.failure().Next; result == unknown && strings.HasPrefix(next, "set the old copy aside") { // the rest needs another round
+			return t.follow(next, deeds(next, false))
+		}
 	}
 	return "", answer{}
 }

@@ -38,11 +38,15 @@ func sets(f *fact, value string) func() func(outcome, answer) {
 // patienceMax is when the operator interrupts a command that goes on and on.
 const patienceMax = 40 * time.Second
 
+// failure returns the error that a command has printed as JSON, or the zero value.
+func (a answer) failure() (e client.CommandError) {
+	_ = json.Unmarshal([]byte(a.stderr[strings.LastIndex(a.stderr, "\n")+1:]), &e) // without a code, a failure has had no effect
+	return e
+}
+
 // outcomeOf reads an exit status as a script would.
 func outcomeOf(a answer) outcome {
-	var e client.CommandError
-	_ = json.Unmarshal([]byte(a.stderr[strings.LastIndex(a.stderr, "\n")+1:]), &e) // without a code, a failure has had no effect
-	switch {
+	switch e := a.failure(); {
 	case a.status == term.ExitOK:
 		return done
 	case e.Code == client.CodeTimeout || e.Code == client.CodeIncomplete:
