@@ -170,6 +170,8 @@ type ledger struct {
 	removal                       int  // its place in the order of removals
 	expired                       bool // it is removed, and need not come back
 
+	mayGoBack bool // a rollback has an unknown outcome, and its client has not read the volume since
+
 	contents []*content          // it has one of these now
 	captures []*capture          // that have not ended
 	moments  map[string]*capture // by a time since the last calm
@@ -206,7 +208,7 @@ func (v *ledger) becomes(c *content, now uint64) {
 			other.ended = now
 		}
 	}
-	v.contents = []*content{c}
+	v.contents, v.mayGoBack = []*content{c}, false
 }
 
 func (v *ledger) sortedSnapshots() (list []*snapshot) {

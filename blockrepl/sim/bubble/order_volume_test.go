@@ -471,6 +471,8 @@ func (t *trial) goBack(v *ledger, at string, to *capture) *order {
 				v.contents = after
 			case refused:
 				v.contents = before
+			case unknown:
+				v.mayGoBack = true
 			}
 		}
 	}}

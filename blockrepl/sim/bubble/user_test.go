@@ -313,6 +313,7 @@ func (u *user) giveUp(e *export, err error) {
 	case locked(u.t, func() bool { return !u.v.state.is(present) }):
 	case replied:
 		u.failf("an error has reached it at %s: %v", e.p.m.name, err)
+	case locked(u.t, func() bool { return u.v.mayGoBack }): // a rollback closes the connections that have waited for it
 	case u.habit == local && !e.p.dying.Load() && !e.p.dead() && e.p.ctx.Err() == nil:
 		u.failf("its own server %s has closed the connection: %v", e.p.m.name, err)
 	}
