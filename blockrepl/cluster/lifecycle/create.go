@@ -2,6 +2,7 @@ package lifecycle
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -30,8 +31,11 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, ignoreSpace, noMa
 	if err = l.createOnFounders(ctx, e, ignoreSpace); err == nil {
 		d.State = directory.Living
 		ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
-		if err = l.agree(ctx, d, noMajority); err == nil {
+		switch err = l.agree(ctx, d, noMajority); {
+		case err == nil:
 			l.Directory.Tell(ctx, founders(&e), d.Entry()) // so that it opens even if this server and the cluster's majority die now
+		case !errors.Is(err, ErrExists) && !errors.Is(err, ErrInUse): // agree reverts it only if the name is taken
+			err = unfinished("creation", err)
 		}
 	}
 	if err != nil {
@@ -48,11 +52,18 @@ func (l *Volumes) createOnFounders(ctx context.Context, e datadir.Entry, force b
 	}
 	q := founding{subject{e}, force, e.Absent, e.Template}
 	err := addPart.All(ctx, l.Relay, founders(&e), q).Err() // each runs Volumes.add
-	if err == nil {
+	added := err == nil
+	if added {
 		err = awaitPart.All(ctx, l.Relay, l.usable(&e), q).Err()
 	}
-	if err == nil || l.withdrawAll(e) {
-		return nil // the creation may have committed at the last moment
+	if err == nil {
+		return nil
+	}
+	switch born, unasked := l.withdrawAll(e); {
+	case born: // at the last moment
+		return nil
+	case added && unasked != nil:
+		return fmt.Errorf("%w: server %s may have created the volume; check with `blockrepl volume list`: %w", ErrIncomplete, e.Servers[0], err)
 	}
 	return err
 }
@@ -96,17 +107,18 @@ func (l *Volumes) awaitUse(ctx context.Context, name string) error {
 }
 
 // withdrawAll aborts a creation. Only the first server can commit it, so that server decides whether it is
-// too late. An unreachable server aborts on its own.
-func (l *Volumes) withdrawAll(e datadir.Entry) (born bool) {
+// too late; err means that it has not said so. An unreachable server aborts on its own.
+func (l *Volumes) withdrawAll(e datadir.Entry) (born bool, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*l.PeerTimeout) // even if the caller has gone
 	defer cancel()
-	if born, err := withdrawPart.Call(ctx, l.Relay, e.Servers[0], subject{e}); err == nil && born {
-		return true
+	born, err = withdrawPart.Call(ctx, l.Relay, e.Servers[0], subject{e})
+	if err == nil && born {
+		return true, nil
 	}
 	if err := withdrawPart.All(ctx, l.Relay, founders(&e)[1:], subject{e}).Err(); err != nil {
 		l.Logger.Warn("a server still has the volume that could not be created; it will remove it by itself", "volume", e.Name, "err", err)
 	}
-	return false
+	return false, err
 }
 
 // withdraw aborts a creation on this server, unless it has committed.

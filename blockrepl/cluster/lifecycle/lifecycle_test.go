@@ -120,7 +120,7 @@ func TestLateWithdrawalDoesNotRestartTheVolume(t *testing.T) {
 		}
 		master := w.at(0)
 		v := master.run.Volume("vol0").(*fakeVolume)
-		if !master.manager().withdrawAll(v.e) {
+		if born, _ := master.manager().withdrawAll(v.e); !born {
 			t.Error("a committed creation was withdrawn")
 		}
 		if master.run.Volume("vol0") != v {
