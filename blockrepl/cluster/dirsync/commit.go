@@ -23,6 +23,11 @@ import (
 // ErrOvertaken means that another command changed the same entry at the same time, and won.
 var ErrOvertaken = errors.New("another command has just changed it; look at the result, then try again")
 
+// ErrStored marks the failure of a change that this server has applied and passed on.
+var ErrStored = errors.New("the change may still take effect")
+
+var errCannotSave = errors.New("cannot save the directory")
+
 // CheckMajority returns a *directory.NoMajorityError unless a majority is linked.
 func (d *Directory) CheckMajority() error {
 	if e := directory.Majority(d.Voters(), func(id record.ServerID) bool { return d.Sees(id).Linked() }); e != nil {
@@ -63,8 +68,13 @@ func (d *Directory) CommitNames(ctx context.Context, force bool, claims []direct
 	if few, ok := errors.AsType[*directory.NoMajorityError](err); ok {
 		few.Stored = true
 		if force {
-			err = d.Flush(ctx)
+			if err = d.Flush(ctx); err != nil {
+				return fmt.Errorf("%w: %w", ErrStored, err)
+			}
 		}
+	}
+	if errors.Is(err, errCannotSave) {
+		return fmt.Errorf("%w: %w", ErrStored, err)
 	}
 	if err == nil && slices.ContainsFunc(entries, func(e directory.Entry) bool { now, ok := d.Table().Get(e.Key()); return ok && now.Overtakes(e) }) {
 		return ErrOvertaken
@@ -245,7 +255,7 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 		case parent.Err() != nil:
 			return parent.Err()
 		case own != nil && few.Lacking() == 1:
-			return fmt.Errorf("server %s cannot save the directory: %w", d.opt.ID, own)
+			return fmt.Errorf("server %s %w: %w", d.opt.ID, errCannotSave, own)
 		default:
 			few.Unmerged = slices.DeleteFunc(slices.Clone(few.Missing), func(id record.ServerID) bool { return !unmerged[id] })
 			return few

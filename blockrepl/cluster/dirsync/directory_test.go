@@ -12,6 +12,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,6 +23,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
 // world is a cluster of directories, whose links the test switches.
@@ -152,6 +154,27 @@ func TestCommitNeedsAMajorityOrForce(t *testing.T) {
 			if n.Table().Len() != 2 {
 				t.Errorf("%s has %d entries after the links came up", n.id, n.Table().Len())
 			}
+		}
+	})
+}
+
+// Bug: the command was refused, although the peer had stored the change.
+func TestCommitThatOnlyAPeerStoresIsNoRefusal(t *testing.T) {
+	inWorld(t, 2, func(w *world) {
+		a, b := w.nodes[0], w.nodes[1]
+		var full atomic.Bool
+		a.stop()
+		a.files.FS = errorfs.Wrap(a.files.FS, errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if full.Load() && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
+				return syscall.ENOSPC
+			}
+			return nil
+		}))
+		a.start()
+		a.connect(true, b)
+		full.Store(true)
+		if err := a.Commit(w.t.Context(), false, volume(1, "v")); !errors.Is(err, ErrStored) || b.Table().Len() != 1 {
+			t.Errorf("got %v, and the peer has %d entries", err, b.Table().Len())
 		}
 	})
 }

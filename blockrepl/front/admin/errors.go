@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -30,6 +31,7 @@ var errorCodes = []struct {
 	status  int
 }{
 	{is(replica.ErrUnknown), client.CodeTimeout, http.StatusGatewayTimeout},
+	{is(dirsync.ErrStored), client.CodeTimeout, http.StatusGatewayTimeout},
 	{isStored, client.CodeTimeout, http.StatusGatewayTimeout},
 	{is(lifecycle.ErrIncomplete), client.CodeIncomplete, http.StatusInternalServerError},
 	{is(timeline.ErrStale), client.CodeRefused, http.StatusServiceUnavailable},
