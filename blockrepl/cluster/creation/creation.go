@@ -40,8 +40,8 @@ type lostRace struct{ error }
 func (e lostRace) Unwrap() error { return e.error }
 
 // CreateVolume creates a volume on a majority of its servers or more, and returns when clients can use it. It chooses the
-// servers and the policy if o omits them. force skips the free-space check. After an error the volume is
-// removed again; unreachable servers clean up later.
+// servers and the policy if o omits them. force skips the free-space check. After a refusal the volume is
+// removed again; unreachable servers clean up later. After any other error it may exist.
 func (c *Creator) CreateVolume(ctx context.Context, o volume.Options, force bool) (volume.Options, error) {
 	for try := 1; ; try++ {
 		made, err := c.createVolume(ctx, o, force, false)

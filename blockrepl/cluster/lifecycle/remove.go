@@ -261,6 +261,8 @@ func (l *Volumes) removeOwn(ctx context.Context, v Volume, members []record.Serv
 	d := l.latest(e.UUID)
 	if err = l.removeHere(v, &e); err == nil {
 		l.emitChange(&was, &e, false)
+	} else if now, _ := l.Entry(e.UUID); now.Change == e.Change { // the next start finishes it
+		err = unfinished("removal", err)
 	}
 	done()
 	if err == nil && len(members) > 0 && !d.ID.IsZero() {
@@ -425,13 +427,17 @@ func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry, r *Removal) 
 	if r.DryRun {
 		return nil
 	}
+	var deleted []record.ServerID
 	for _, id := range append(roster.Without(e.Members, l.ID), l.ID) { // this server last, so that the command can be retried here
 		if !l.answers(id) {
 			continue
 		}
-		if _, err := discardPart.Call(ctx, l.Relay, id, subject{*e}); err != nil {
+		if _, err := discardPart.Call(ctx, l.Relay, id, subject{*e}); err != nil && len(deleted) > 0 {
+			return fmt.Errorf("%w: it is deleted only on %s: %w; type the same command again", ErrIncomplete, roster.Names(deleted), err)
+		} else if err != nil {
 			return err
 		}
+		deleted = append(deleted, id)
 	}
 	return nil
 }

@@ -86,7 +86,7 @@ func (l *Volumes) restore(ctx context.Context, e *datadir.Entry, force bool) err
 	case !d.Has(l.ID):
 		return l.errFormerCopy(e)
 	case d.State == directory.Living && !d.Pending: // another server has just restored it
-		return l.follow(ctx, e.UUID, true)
+		return unfinished("restore", l.follow(ctx, e.UUID, true))
 	}
 	if v := l.Server.Volume(e.Name); v == nil || !v.ID().IsZero() { // a table's unfinished volume yields its image too
 		if _, _, err := l.placeOfRestored(*e); err != nil {
