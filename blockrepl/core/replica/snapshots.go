@@ -33,7 +33,8 @@ type Reapply struct{ Through record.Seq }
 
 func (ev Reapply) take(r *Replica) {
 	alone := r.role() == wire.RoleSlave && !r.slave.joined
-	if alone && r.redo.pending && r.hard.Resync == nil && r.distrustReason == "" && ev.Through <= min(r.redo.journalEnd, r.durable) {
+	intact := r.hard.Resync == nil && r.distrustReason == "" && r.first <= r.hard.Checkpoint+1
+	if alone && intact && r.redo.pending && ev.Through <= min(r.redo.journalEnd, r.durable) {
 		r.commit = max(r.commit, ev.Through)
 	}
 }
