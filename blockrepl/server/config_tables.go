@@ -257,7 +257,7 @@ func (s *Server) createPlaced() {
 }
 
 func (s *Server) addTable(o volume.Options) error {
-	if err := o.Check(s.host.Known()); err != nil {
+	if err := o.CheckNew(s.host.Known()); err != nil {
 		return err
 	}
 	if err := s.storage.HasPlace(&o); err != nil {

@@ -198,7 +198,7 @@ func (o *Options) Check() error {
 	names, images, tags := map[string]bool{}, map[string]string{}, map[uint64]string{}
 	for i := range o.Volumes {
 		v := &o.Volumes[i]
-		if err := v.Check(known); err != nil {
+		if err := v.CheckNew(known); err != nil {
 			return fmt.Errorf("volume %q: %w", v.Name, err)
 		}
 		if names[v.Name] {

@@ -116,6 +116,18 @@ func CheckSize(size int64) error {
 // ErrName describes a valid volume name.
 var ErrName = errors.New("a name has 1 to 64 of the characters a-z, A-Z, 0-9, ., _ and -, and begins with a letter or digit")
 
+// ErrLoneWitness refuses a witness that could never break a tie.
+var ErrLoneWitness = errors.New("a witness needs two servers or more beside it")
+
+// CheckNew is Check for a volume that is to be created. An existing one may have lost or gained copies since.
+func (v *Options) CheckNew(known map[record.ServerID]bool) error {
+	err := v.Check(known)
+	if err == nil && len(v.Witnesses) > 0 && len(v.Servers) < 2 {
+		return fmt.Errorf("witnesses: %w", ErrLoneWitness)
+	}
+	return err
+}
+
 // Check validates the options. known are the servers that they may name.
 func (v *Options) Check(known map[record.ServerID]bool) error {
 	if !client.ValidName(v.Name) {
@@ -133,9 +145,6 @@ func (v *Options) Check(known map[record.ServerID]bool) error {
 	all := v.All()
 	if len(all) > replica.MembersMax {
 		return fmt.Errorf("%d servers, at most %d can take part in a volume", len(all), replica.MembersMax)
-	}
-	if len(v.Witnesses) > 0 && len(v.Servers) < 2 {
-		return errors.New("witnesses: a witness needs two servers or more beside it")
 	}
 	for i, id := range all {
 		if !known[id] {

@@ -69,7 +69,7 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 	if len(o.Servers) == 0 {
 		some.Servers = []record.ServerID{c.Host.ID}
 	}
-	if err := some.Check(c.Host.Known()); err != nil {
+	if err := some.CheckNew(c.Host.Known()); err != nil {
 		return o, fmt.Errorf("%w: volume %q: %w", lifecycle.ErrBadRequest, o.Name, err)
 	}
 	placed := len(o.Servers) == 0
