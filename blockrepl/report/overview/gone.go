@@ -42,7 +42,7 @@ func IfGone(s *client.ClusterStatus, server string) string {
 		if i := slices.IndexFunc(s.Servers, func(o client.ServerStatus) bool { return o.Draining && couldReplace(s, &o, server) }); i >= 0 {
 			return fmt.Sprintf("if it is gone for good, end a drain: blockrepl server undrain %s; then: %s; or instead %s", s.Servers[i].Server, heal, replace)
 		}
-		return "if it is gone for good, " + replace + "; or add a server, and: " + heal
+		return "if it is gone for good, " + replace + "; if it is gone for good and gets no new machine, add a server, and: " + heal
 	}
 	return "if it is gone for good: " + heal
 }

@@ -12,7 +12,7 @@ func TestAdviceForADeadServerFitsItsVolumes(t *testing.T) {
 	for _, c := range []struct{ members, inSync, want string }{
 		{"a b", "a b", "if it is gone for good: blockrepl server retire c"},
 		{"a c", "a", "if it is gone for good: " + heal},
-		{"a b c", "a b", "if it is gone for good, replace its machine: blockrepl server invite c ADDRESS; or add a server, and: " + heal},
+		{"a b c", "a b", "if it is gone for good, replace its machine: blockrepl server invite c ADDRESS; if it is gone for good and gets no new machine, add a server, and: " + heal},
 		{"a c", "c", "it has the only current copy of v"},
 		{"a c", "a c", "if it is gone for good, first follow the advice for volume v, which waits for it"},
 	} {
