@@ -101,7 +101,7 @@ func (d *API) member(ctx context.Context, v *volume.Volume, q client.MemberReque
 	if err != nil {
 		return out, err
 	}
-	if r := v.State().Accepted; role == roster.Witness && r.Count(roster.Copy) == 1 && !slices.Contains(r.MemberIDs(), id) {
+	if st := v.State(); st.Leads && role == roster.Witness && st.Accepted.Count(roster.Copy) == 1 && !slices.Contains(st.Accepted.MemberIDs(), id) {
 		return out, fmt.Errorf("%w: volume %s has one copy, and %w; add a copy first", server.ErrBadRequest, v.Name(), volume.ErrLoneWitness)
 	}
 	warning, err := checkFindings(ctx, v, id, role, q.AcceptDamage)
