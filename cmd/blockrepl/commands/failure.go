@@ -65,8 +65,8 @@ func codeOf(err error) string { return errorReportOf(err, asFailure(err)).Code }
 // effect. The text stays. It returns nil if err is nil.
 func afterChange(err error) error { return markIncomplete(err, term.ExitError) }
 
-// afterMoves is afterChange for a command whose help promises ExitRefused if a volume cannot move. Scripts rely on
-// that status, so only the code says that other moves took place, or that the order holds.
+// afterMoves marks a failure like afterChange, but keeps ExitRefused. Scripts expect that status if a volume cannot
+// move, so only the code says that something has changed.
 func afterMoves(err error) error { return markIncomplete(err, term.ExitRefused) }
 
 // markIncomplete is afterChange with the exit status for a refusal.

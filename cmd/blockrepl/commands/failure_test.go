@@ -39,7 +39,7 @@ func (s replies) RoundTrip(r *http.Request) (*http.Response, error) {
 	return rec.Result(), err
 }
 
-// wantFailure runs a line with --json, and wants that exit status and code, and an error with text.
+// wantFailure runs a line with --json, and checks the exit status, the code and the text of its error.
 func (s replies) wantFailure(t *testing.T, line string, status int, code, text string) {
 	t.Helper()
 	var got errorReport
