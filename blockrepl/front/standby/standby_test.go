@@ -164,6 +164,16 @@ func TestActivationInAStretchReturnsToTheLastWholeState(t *testing.T) {
 	})
 }
 
+func TestStretchOffersNoMoment(t *testing.T) {
+	followed(t, 1, func(w *world, a, b *site) {
+		// Without a history, the journal soon drops the records that such a moment needs.
+		a.must(a.operator().Set(w.t.Context(), "db", client.SetRequest{HistorySeconds: new(int64(3600))}))
+		w.await("the standby's history", func() bool { return b.status("db").History != nil })
+		stall(w, a, b)
+		b.want("db", "-0s", row(1))
+	})
+}
+
 func TestStandbyWaitsOutARollbackOfItsSource(t *testing.T) {
 	followed(t, 1, func(w *world, a, b *site) {
 		a.snapshot("db", client.BookmarkRequest{Name: "good"})

@@ -26,7 +26,7 @@ var standby = area{"blockrepl", []mutation{
 	{"remove the last whole state in a stretch", test("TestActivationInAStretchReturnsToTheLastWholeState"), edits{
 		{"if needed && b.Name+b.Existing", "if needed && false && b.Name+b.Existing"},
 	}},
-	{"offer a moment of a stretch", test("TestActivationInAStretchReturnsToTheLastWholeState"), edits{
+	{"offer a moment of a stretch", test("TestStretchOffersNoMoment"), edits{
 		{"s.IsStandby() || s != nil && seq < s.Ended {", "s.IsStandby() && false {"},
 	}},
 	{"activate before the first copy is complete", test("TestNewStandbyTakesNoWriterAndCannotBeActivated"), edits{
