@@ -170,7 +170,11 @@ func (f *Facts) candidateCondition() ([]Reason, []Advice) {
 	}
 	for _, id := range c.Away {
 		if p := f.Peer(id); p != nil && p.Promised {
-			return becoming(Because(WhyLostData, id)), []Advice{{Do: DoForget, Servers: one(id), Resync: true}}
+			forget := Advice{Do: DoForget, Servers: one(id), Resync: true}
+			if c.Have < c.Need { // it may have led on its earlier data, and no majority rules that out
+				forget.Lost = id
+			}
+			return becoming(Because(WhyLostData, id)), []Advice{forget}
 		}
 	}
 	tail := Reason{Why: WhyTail, Servers: one(c.Tail), Seq: f.Last}
