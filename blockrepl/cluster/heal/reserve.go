@@ -218,7 +218,7 @@ func (h *Healer) bookResyncsLocked(volumes []observed) {
 		if p := h.peers[master]; o.status.Resync == nil || o.pinned != "" || p == nil || !p.reachable() {
 			continue
 		}
-		if self, _ := o.status.Config.Member(h.ID); self.Role != roster.Witness && !booked()[o.ID()].Data {
+		if self, member := o.status.Config.Member(h.ID); member && self.Role != roster.Witness && !booked()[o.ID()].Data {
 			unbooked[o.ID()], masters = true, append(masters, master)
 		}
 	}
