@@ -114,7 +114,7 @@ type clone struct {
 
 // Clone runs a whole clone, and stops when ctx ends. This server need not have either volume. It calls progress
 // once the partial volume is reserved, and then every few seconds; from the first call on, errors are of type
-// *client.CloneError. So is the loss of the source before that.
+// *client.CloneError. So is the loss of either volume before that.
 func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
 	c := &clone{s: s}
 	q.Local = from.Replace || !s.exists(ctx, q.To+client.PartialSuffix)
@@ -191,8 +191,11 @@ func (c *clone) createPartial(ctx context.Context, from CloneSource, q client.Cl
 		return &client.CloneError{Partial: c.Partial, Err: err}
 	}
 	partial, err := c.s.locate(ctx, c.Partial, c.UUID)
+	if err != nil {
+		return &client.CloneError{Partial: c.Partial, Err: err}
+	}
 	c.sourceID, c.partialID, c.members = source.ID, partial.ID, partial.Members
-	return err
+	return nil
 }
 
 // reserve makes job the owner of the partial volume, at the first server that can.
