@@ -15,6 +15,7 @@ export CGO_ENABLED=0
 mkdir -p "$cache/images"
 
 buildah() { command buildah --root "$cache/containers" --runroot "$cache/containers-run" --storage-driver vfs "$@"; }
+buildah rm --all >/dev/null # an interrupted build leaves its container, which pins an image
 
 # debian TARGET PACKAGES: Debian 12, from this host's mirror.
 debian() {
