@@ -46,12 +46,13 @@ const (
 
 // MemberCondition is the condition of one member.
 type MemberCondition struct {
-	Trouble  Trouble
-	For      time.Duration // how long it has been absent; see absence.go
-	Stalled  time.Duration // the part of For since it last made progress
-	Slow     bool          // it makes progress, but has been catching up for slowAfter
-	Avoided  bool          // it is a move's new member, although an earlier move to its server has failed
-	Draining bool
+	Trouble   Trouble
+	For       time.Duration // how long it has been absent; see absence.go
+	Stalled   time.Duration // the part of For since it last made progress
+	Probation time.Duration // how long it must keep up to return, after an exclusion or if it is unsteady
+	Slow      bool          // it makes progress, but has been catching up for slowAfter
+	Avoided   bool          // it is a move's new member, although an earlier move to its server has failed
+	Draining  bool
 	// Maintenance is the time for which it must not be replaced, and should not lead.
 	Maintenance time.Duration
 	// Leaving is set if its disk is being drained, and no other disk of its server can take the copy. MayBeLeaving is
@@ -315,11 +316,15 @@ func (f *Facts) stall(id record.ServerID) string {
 
 // patience returns how long an absent member may make no progress. A new member on an avoided server gets the
 // maximum: there is no better one, and a short heal_after must not cancel a slow copy again and again. One that
-// is full, failed or away is not slow, and a better server may have become available.
+// is full, failed or away is not slow, and a better server may have become available. A connected member
+// gets the time to pass its probation; otherwise it and an excluded witness would swap roles for good.
 func (f *Facts) patience(m MemberCondition) time.Duration {
-	maybeSlow := m.Trouble == "" || m.Trouble == Behind
-	if m.Avoided && maybeSlow || f.Roster.HealAfter == 0 {
-		return max(patienceMax, f.MinGrace)
+	maybeSlow, least := m.Trouble == "" || m.Trouble == Behind, f.MinGrace
+	if maybeSlow {
+		least += m.Probation
 	}
-	return max(min(f.Roster.HealAfter, patienceMax), f.MinGrace)
+	if m.Avoided && maybeSlow || f.Roster.HealAfter == 0 {
+		return max(patienceMax, least)
+	}
+	return max(min(f.Roster.HealAfter, patienceMax), least)
 }

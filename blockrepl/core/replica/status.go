@@ -60,7 +60,8 @@ type PeerStatus struct {
 	For        time.Duration // in this state
 	Heard      time.Duration // since its last message; 0: none since this server started
 	InSync     bool
-	Admissions int // grows whenever it enters the in-sync set, however briefly
+	Admissions int           // grows whenever it enters the in-sync set, however briefly
+	Probation  time.Duration // how long it must keep up to return; 0 without a penalty
 	Durable    record.Seq
 	Applied    record.Seq
 	LagRecords uint64
@@ -175,6 +176,8 @@ func (r *Replica) Status(now Time) Status {
 			w.Durable, w.Applied = r.reachedBy(p), p.applied
 			if w.InSync {
 				w.Waits = r.master.pace.Of(p.id, time.Duration(r.now))
+			} else if p.probation.Unsteady(r.cfg.PeerTimeout) {
+				w.Probation = p.probation.Lasts(r.cfg.PeerTimeout)
 			}
 			if p.role != roster.Witness { // which gets no records
 				w.LagRecords = uint64(r.last.Seq - w.Durable)
