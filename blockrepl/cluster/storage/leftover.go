@@ -168,7 +168,8 @@ func (h leftoverHost) Read(im *leftover.Image, off, n int64) ([]byte, error) {
 	return p, nil
 }
 
-// redo applies to p the records of a stopped volume that lie above its checkpoint.
+// redo applies to p the records of a former copy that lie above its checkpoint. One that restarts as the witness
+// never applies them itself.
 func (h leftoverHost) redo(id record.VolumeID, p []byte, off int64) error {
 	log, err := h.s.host.Journal.Log(id)
 	if err != nil {

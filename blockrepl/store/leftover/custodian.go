@@ -184,7 +184,7 @@ func damageOf(reports []Report) (servers []string, damage string) {
 func (k *Custodian) offerAll(ctx context.Context, im *Image, servers []string) {
 	for _, server := range servers {
 		err := k.offer(ctx, im, server)
-		if err == nil && im.Kind == FormerCopy && !im.Open { // a crash may have left the block in its journal only
+		if err == nil && im.Kind == FormerCopy { // a crash may have left the block in its journal only
 			redone := *im
 			redone.Redone = true
 			err = k.offer(ctx, &redone, server)
