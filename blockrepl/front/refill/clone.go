@@ -114,7 +114,7 @@ type clone struct {
 
 // Clone runs a whole clone, and stops when ctx ends. This server need not have either volume. It calls progress
 // once the partial volume is reserved, and then every few seconds; from the first call on, errors are of type
-// *client.CloneError. So is the loss of either volume before that.
+// *client.CloneError. So is the loss of the source before that, or of the way to the partial volume.
 func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
 	c := &clone{s: s}
 	q.Local = from.Replace || !s.exists(ctx, q.To+client.PartialSuffix)
@@ -192,7 +192,7 @@ func (c *clone) createPartial(ctx context.Context, from CloneSource, q client.Cl
 	}
 	partial, err := c.s.locate(ctx, c.Partial, c.UUID)
 	if err != nil {
-		return &client.CloneError{Partial: c.Partial, Err: err}
+		return c.unreserved(ctx, err)
 	}
 	c.sourceID, c.partialID, c.members = source.ID, partial.ID, partial.Members
 	return nil
@@ -225,7 +225,19 @@ func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
 			absence = cmp.Or(absence, err)
 		}
 	}
-	return false, cmp.Or(failure, absence, fmt.Errorf("no server has a copy of %s yet", c.Partial))
+	if failure != nil {
+		return false, failure
+	}
+	return false, c.unreserved(ctx, cmp.Or(absence, fmt.Errorf("no server has a copy of %s yet", c.Partial)))
+}
+
+// unreserved returns the error of a clone that cannot reach its partial volume. If a rival has replaced that, nothing of
+// this clone is left.
+func (c *clone) unreserved(ctx context.Context, err error) error {
+	if _, lost := c.s.locate(ctx, c.Partial, c.UUID); errors.Is(lost, lifecycle.ErrNotFound) {
+		return err
+	}
+	return &client.CloneError{Partial: c.Partial, Err: err}
 }
 
 // forgetLostName clears Partial if another volume has that name, so that nobody is advised to remove that one.
