@@ -16,7 +16,8 @@ const (
 	// failedGrace caps heal_after for a failed disk. It is not zero because a device may appear late at boot.
 	failedGrace = 5 * time.Minute
 	// patienceMax caps how long an absent member may make no progress, whether it is an old or a new one. Three
-	// new members can fail in turn, and the volume still heals within ten minutes of heal_after.
+	// new members can fail in turn, and the volume still heals within ten minutes of heal_after. Only a longer
+	// probation extends it.
 	patienceMax = 3 * time.Minute
 	// avoidTime is how long a master takes a server last after a move to it has failed.
 	avoidTime = 10 * time.Minute
