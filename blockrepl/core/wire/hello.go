@@ -126,7 +126,7 @@ func Check(mine *Side, theirs *Hello) (version uint16, err error) {
 		return refuse(CauseSameID, "two servers are called %s (data directories %s and %s); give one another id",
 			mine.Server, mine.Incarnation, theirs.Incarnation)
 	case !slices.Contains(mine.Known, theirs.Server):
-		return refuse(CauseUnknown, "server %s is not in the configuration of server %s; if it was retired, stop it or invite it again; otherwise add a [[server]] entry or correct its id",
+		return refuse(CauseUnknown, "server %s is not in the configuration of server %s; if it was retired, stop it; otherwise add a [[server]] entry or correct its id",
 			theirs.Server, mine.Server)
 	case !mine.Expect.IsZero() && theirs.Server != mine.Expect:
 		return refuse(CauseWrongServer, "server %s answers where server %s dialled %s; check the addresses in its configuration",
