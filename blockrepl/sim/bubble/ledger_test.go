@@ -170,7 +170,7 @@ type ledger struct {
 	removal                       int  // its place in the order of removals
 	expired                       bool // it is removed, and need not come back
 
-	mayGoBack bool // a rollback has an unknown outcome, and its client has not read the volume since
+	mayGoBack bool // a rollback has an unknown outcome, and its client has not written since
 
 	contents []*content          // it has one of these now
 	captures []*capture          // that have not ended
@@ -208,7 +208,7 @@ func (v *ledger) becomes(c *content, now uint64) {
 			other.ended = now
 		}
 	}
-	v.contents, v.mayGoBack = []*content{c}, false
+	v.contents = []*content{c}
 }
 
 func (v *ledger) sortedSnapshots() (list []*snapshot) {

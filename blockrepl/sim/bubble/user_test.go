@@ -262,7 +262,7 @@ func (u *user) write(e *export) error {
 	u.t.with(func() {
 		u.v.becomes(c, u.t.tick())
 		u.v.rewritten(u.lo, u.n)
-		u.n, u.takesOver = 0, false
+		u.n, u.takesOver, u.v.mayGoBack = 0, false, false
 	})
 	return nil
 }
