@@ -205,8 +205,10 @@ func (t *trial) look(s *scene, name string) *order {
 	if strings.HasPrefix(line, "backup") && t.bucket == nil || strings.HasPrefix(line, "cert") && !t.certs {
 		return nil
 	}
+	o := &order{line: line, once: strings.Contains(looks[s.with], "$N"), mustWork: s.with != "status" && !strings.HasPrefix(s.with, "backup-")}
 	if s.with == "records" || s.with == "journal-dump" {
 		t.moveToACopy(s, s.v)
+		o.unless = "are kept at present" // a checkpoint may have emptied the journal
 	}
-	return &order{line: line, once: strings.Contains(looks[s.with], "$N"), mustWork: s.with != "status" && !strings.HasPrefix(s.with, "backup-")}
+	return o
 }

@@ -21,6 +21,7 @@ type order struct {
 	begin      func() func(outcome, answer)
 	finally    func()   // after the last attempt; may be nil
 	mustWork   bool     // in a cluster at rest
+	unless     string   // the text of an error that is right even then
 	once       bool     // a second attempt may mean another volume
 	mayBeWrong bool     // status 2 is possible, as for a retired server or a second attempt
 	hurried    bool     // clients write fast meanwhile
@@ -127,7 +128,8 @@ func (t *trial) attempt(s *scene, o *order, patience time.Duration) {
 	})
 	t.checkOverrides(o, result, a)
 	t.met.count(s.do, s.how, string(result))
-	if a.status == term.ExitUsage && !o.mayBeWrong || o.mustWork && result != done {
+	excused := o.unless != "" && strings.Contains(a.stderr, o.unless)
+	if a.status == term.ExitUsage && !o.mayBeWrong || o.mustWork && result != done && !excused {
 		t.errorf("`%s` has failed for no reason: %s", o.line, a.stderr)
 	}
 }
