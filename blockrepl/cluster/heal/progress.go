@@ -40,7 +40,11 @@ func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.Peer
 		g = &progress{at: a.since, leastLag: -1, copied: -1}
 		l.progress[p.Server] = g
 		if incoming || server.Session != 0 { // a new master takes a moment to see progress, and restarts a probation
-			g.at = max(g.at, now-patience+firstLookTimeouts*h.PeerTimeout+p.Probation)
+			first := firstLookTimeouts * h.PeerTimeout
+			if troubleOf(p) == "" {
+				first += p.Probation
+			}
+			g.at = max(g.at, now-patience+first)
 		}
 	}
 	closer, further, least := false, false, int64(-1)
