@@ -112,7 +112,7 @@ func (l *Volumes) doubt(ctx context.Context, what string) error {
 }
 
 func errUnreachable(d *directory.Volume) error {
-	return fmt.Errorf("%w: none of the servers of volume %s answers (%s); see `blockrepl status`", ErrNotFound, d.Name, roster.Listed(d.MemberIDs()))
+	return fmt.Errorf("%w: none of the servers of volume %s answers (%s); see `blockrepl status`", ErrUnreachable, d.Name, roster.Listed(d.MemberIDs()))
 }
 
 func errNoVolume(name string) error {

@@ -31,6 +31,8 @@ var (
 	ErrBadRequest = relay.ErrBadRequest
 	// ErrInUse is returned if clients are, or may be, attached.
 	ErrInUse = errors.New("refused")
+	// ErrUnreachable is the ErrNotFound of a volume that exists, but whose servers do not answer.
+	ErrUnreachable = fmt.Errorf("%w", ErrNotFound)
 	// ErrIncomplete is returned if a change was decided, but has not been applied everywhere. The servers keep trying.
 	ErrIncomplete = errors.New("incomplete")
 	// ErrStopped is returned while the server shuts down. Either nothing was done, or the next start finishes

@@ -234,7 +234,7 @@ func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
 // unreserved returns the error of a clone that cannot reach its partial volume. If a rival has replaced that, nothing of
 // this clone is left.
 func (c *clone) unreserved(ctx context.Context, err error) error {
-	if _, lost := c.s.locate(ctx, c.Partial, c.UUID); errors.Is(lost, lifecycle.ErrNotFound) {
+	if _, lost := c.s.locate(ctx, c.Partial, c.UUID); errors.Is(lost, lifecycle.ErrNotFound) && !errors.Is(lost, lifecycle.ErrUnreachable) {
 		return err
 	}
 	return &client.CloneError{Partial: c.Partial, Err: err}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -68,6 +69,16 @@ func TestOneOfTwoClonesToOneNameIsRefused(t *testing.T) {
 			c.WantDay(2, "test", map[bool]string{true: "monday", false: race.second}[first == nil])
 		})
 	}
+}
+
+func TestCloneNamesAPartialVolumeWhoseServerHasDied(t *testing.T) {
+	withTwoDays(t, false, nil, func(t *testing.T, c *servertest.Cluster) {
+		before(c, "reserve", func() { go c.Kill(2); synctest.Wait() })
+		_, err := c.Operator(0).Clone(t.Context(), "vol0", client.CloneRequest{At: "monday", To: "test", Servers: []string{"c"}}, nil)
+		if e, ok := errors.AsType[*client.CloneError](err); !ok || e.Partial != "test.partial" {
+			t.Errorf("got %v, want an error that names test.partial", err)
+		}
+	})
 }
 
 func TestInterruptedCloneIsResumedOnlyWithItsOwnContent(t *testing.T) {
