@@ -31,7 +31,7 @@ var (
 	ErrBadRequest = relay.ErrBadRequest
 	// ErrInUse is returned if clients are, or may be, attached.
 	ErrInUse = errors.New("refused")
-	// ErrUnreachable is the ErrNotFound of a volume that exists, but whose servers do not answer.
+	// ErrUnreachable is returned if a volume exists, but none of its servers answers. It wraps ErrNotFound.
 	ErrUnreachable = fmt.Errorf("%w", ErrNotFound)
 	// ErrIncomplete is returned if a change was decided, but has not been applied everywhere. The servers keep trying.
 	ErrIncomplete = errors.New("incomplete")

@@ -114,7 +114,7 @@ type clone struct {
 
 // Clone runs a whole clone, and stops when ctx ends. This server need not have either volume. It calls progress
 // once the partial volume is reserved, and then every few seconds; from the first call on, errors are of type
-// *client.CloneError. So is the loss of the source before that, or of the way to the partial volume.
+// *client.CloneError. Earlier errors have that type if the source is lost or the partial volume is unreachable.
 func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
 	c := &clone{s: s}
 	q.Local = from.Replace || !s.exists(ctx, q.To+client.PartialSuffix)
