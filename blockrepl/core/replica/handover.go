@@ -63,6 +63,9 @@ func (r *Replica) handOver() {
 func (r *Replica) onHandoverReady(p *peer, m *wire.HandoverReady) {
 	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() && !m.OK {
 		p.declinedAt, p.reluctant = r.now, m.Last.Seq != 0
+		if r.yields() {
+			r.yield()
+		}
 		r.passOver(p)
 		return
 	}
@@ -120,12 +123,17 @@ func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	r.promote(Promote{})
 }
 
-// onStop begins a graceful stop. A slave that declined earlier may have been repaired since.
+// onStop begins a graceful stop.
 func (r *Replica) onStop(ev Stop) {
+	r.forgetRefusals()
+	r.stop(ev)
+}
+
+// forgetRefusals begins a search for a successor. A slave that declined earlier may have been repaired since.
+func (r *Replica) forgetRefusals() {
 	for _, p := range r.peers {
 		p.declinedAt, p.urged = 0, false
 	}
-	r.stop(ev)
 }
 
 // passOver chooses another successor if a stop was waiting for p.
@@ -136,13 +144,13 @@ func (r *Replica) passOver(p *peer) {
 	}
 }
 
-// nextSuccessor returns the slave that a stopping master asks next, or nil. If all have declined, and the policy
+// nextSuccessor returns the fit slave that the master asks next, or nil. If all have declined, and the policy
 // has no automatic takeover, the volume would have no master. A master whose own image is in doubt too then asks
 // again, since nothing shows that its image is the better one.
-func (r *Replica) nextSuccessor() (last *peer) {
+func (r *Replica) nextSuccessor(fit func(*peer) bool) (last *peer) {
 	for _, p := range r.peers {
 		switch {
-		case !p.joined || p.state != health.Live || !inSync(r.state(), p.id):
+		case !p.joined || p.state != health.Live || !inSync(r.state(), p.id) || !fit(p):
 		case p.declinedAt == 0:
 			return p
 		case !p.urged && (p.reluctant || last == nil && r.imageDiffers && r.state().OnDegraded != roster.Majority):
@@ -160,7 +168,7 @@ func (r *Replica) stop(ev Stop) {
 		if h := r.master.handover; h != nil && !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.id == h.to && p.session != 0 }) {
 			r.cancelHandover() // otherwise onHandover would refuse the next successor
 		}
-		if p := r.nextSuccessor(); p != nil {
+		if p := r.nextSuccessor(func(*peer) bool { return true }); p != nil {
 			p.urged = p.declinedAt != 0
 			r.stopID, r.successor, r.master.heir = ev.ID, p.id, p.id
 			r.send(p, &wire.TakeOver{Epoch: r.epoch()})

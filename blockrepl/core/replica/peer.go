@@ -97,7 +97,7 @@ type linkState struct {
 	yieldedAt Time
 	// declinedAt is when it last refused to take over from this master; 0: it did not.
 	declinedAt Time
-	// urged: this stopping master has asked it again after that refusal.
+	// urged: this master has asked it again after that refusal.
 	urged     bool
 	reluctant bool // it has declined only because its image was repaired lately
 	// turnedDownAt is when this server last refused to take over from it; 0: it did not.

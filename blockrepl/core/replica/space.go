@@ -250,13 +250,9 @@ func (r *Replica) shed() {
 // has space, a full slave is excluded and a full master hands over. Otherwise changes keep waiting. A server that
 // has just handed over has waited already.
 func (r *Replica) excludeFull() {
-	var to *peer // may take over
 	any, waiting := false, r.largestPending()
 	for p := range r.linkedInSync() {
 		any = any || !r.full(p, waiting)
-		if p != nil && !r.short(p, spaceAgain) && p.state == health.Live && !p.resyncing && (to == nil || p.declinedAt < to.declinedAt) {
-			to = p
-		}
 	}
 	staysFull := func(p *peer, since *Time) bool {
 		switch {
@@ -275,16 +271,35 @@ func (r *Replica) excludeFull() {
 			r.autoExclude(p, health.NoSpace(p.id, p.disk, spaceFor(waiting)-SpaceReserve))
 		}
 	}
-	if staysFull(nil, &r.master.fullSince) && to != nil && r.master.serving && r.master.handover == nil && r.master.lead.Settled() && r.now.Sub(r.master.offeredAt) > hungParts*r.cfg.PeerTimeout {
-		r.master.offeredAt = r.now
-		m, session := r.master, to.session
+	if staysFull(nil, &r.master.fullSince) && r.stopID == 0 && r.master.serving && r.master.handover == nil && r.master.lead.Settled() && r.now.Sub(r.master.offeredAt) > hungParts*r.cfg.PeerTimeout {
+		r.forgetRefusals()
+		if r.nextSuccessor(r.roomy) == nil {
+			return
+		}
+		m := r.master
+		m.offeredAt = r.now
 		r.saveHard(func() { // proves that we can still store a promise; if not, excludeHung steps down
-			if r.master != m || to.session != session {
-				return
+			if r.master == m && r.yields() {
+				r.yield()
 			}
-			r.warn(NoteNoSpace, "server", to.id.String(), "reason", []health.Reason{health.NoSpace(r.cfg.Self, r.disk, spaceFor(waiting)-SpaceReserve)})
-			r.send(to, &wire.TakeOver{Epoch: r.epoch()})
 		})
+	}
+}
+
+// roomy reports whether p has the space to take over from a full master.
+func (r *Replica) roomy(p *peer) bool { return !r.short(p, spaceAgain) && !p.resyncing }
+
+// yields reports whether this master looks for a successor because its disk is full. A stop has its own search.
+func (r *Replica) yields() bool {
+	return r.stopID == 0 && r.master.fullSince != 0 && r.master.offeredAt > r.master.fullSince
+}
+
+// yield asks the next slave with space to take over from this full master.
+func (r *Replica) yield() {
+	if p := r.nextSuccessor(r.roomy); p != nil {
+		p.urged = p.declinedAt != 0
+		r.warn(NoteNoSpace, "server", p.id.String(), "reason", []health.Reason{health.NoSpace(r.cfg.Self, r.disk, spaceFor(r.largestPending())-SpaceReserve)})
+		r.send(p, &wire.TakeOver{Epoch: r.epoch()})
 	}
 }
 
