@@ -169,12 +169,12 @@ func (v *Volume) Offers(ctx context.Context, info ClientInfo) (readOnly bool, ho
 	case info.Takeover, info.Resumed:
 		return false, "", v.checkToken(ctx, info)
 	}
-	status, err := v.Status(ctx)
+	holder, err = askLoop(ctx, v, func() string { return v.rep.StayingHolder() })
 	if err != nil {
 		return false, "", err
 	}
-	if status.Holder != "" && status.Holder != info.Identity {
-		return true, status.Holder, nil
+	if holder != "" && holder != info.Identity {
+		return true, holder, nil
 	}
 	return false, "", v.checkToken(ctx, info)
 }

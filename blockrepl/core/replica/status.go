@@ -102,6 +102,15 @@ func (r *Replica) Holder() string {
 	return ""
 }
 
+// StayingHolder is like Holder, but returns "" if the journal shows that the holder leaves. This server may hear of
+// the commit only from the next master.
+func (r *Replica) StayingHolder() string {
+	if r.tables.Numbered.Holder() == nil {
+		return ""
+	}
+	return r.Holder()
+}
+
 // Token returns an identity's highest applied token, or 0.
 func (r *Replica) Token(identity string) uint64 {
 	return r.tables.Applied.Token(writers.Identity(identity))
