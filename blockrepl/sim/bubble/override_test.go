@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 )
 
 // The manners that add flags to a command. They go by its help, so a new command gets them by itself.
@@ -52,9 +53,15 @@ func (t *trial) mayOverride(s *scene, flag string) bool {
 	case strings.HasPrefix(flag, "--ignore-") || flag == "--disconnect":
 		return true
 	case flag == "--no-majority" && s.do != "exclude" && s.do != "retire":
-		return t.typedIn != t.round() && !t.wiped
+		return t.typedIn != t.round() && !t.wiped && !slices.ContainsFunc(t.holders(), keepsOldName)
 	}
 	return t.quiet
+}
+
+// keepsOldName reports whether m reserves the old name of a renamed volume. The others may have freed it by themselves.
+func keepsOldName(m *machine) bool {
+	p := m.process()
+	return p != nil && slices.ContainsFunc(p.srv.Directory().Table().Volumes(directory.Living), func(v directory.Volume) bool { return len(v.Also) > 0 })
 }
 
 // giveUpRemoved notes that no removed volume need come back. The caller holds the mutex.
