@@ -97,7 +97,7 @@ func (r *Replica) notHandedOver() {
 	r.endSurvey(ErrTimeout, health.Reason{Why: health.WhyNoHandover, Servers: master}, health.Reason{Why: health.WhyIfItLeads, Servers: master})
 }
 
-// onTakeOver handles a stopping peer. From the master the message acts as a Promote command, which a
+// onTakeOver handles a stopping or full peer. From the master the message acts as a Promote command, which a
 // server with a suspect or repaired image declines unless it is repeated at once. From a slave it is a request to be excluded.
 func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() && p.joined {

@@ -68,7 +68,7 @@ type master struct {
 	throttle  pace.Throttle
 
 	fullSince      Time // when this server ran out of space; 0: it has space
-	offeredAt      Time // when a peer was last asked to take over for lack of space
+	offeredAt      Time // when the last search for a successor with space began
 	trimNow        bool // trim at once instead of in batches
 	pendingChecked int  // number of queued changes already checked while space was short
 }

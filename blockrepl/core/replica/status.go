@@ -102,8 +102,8 @@ func (r *Replica) Holder() string {
 	return ""
 }
 
-// StayingHolder is like Holder, but returns "" if the journal shows that the holder leaves. This server may hear of
-// the commit only from the next master.
+// StayingHolder is like Holder, but returns "" if no client is attached at the end of the journal. This server may
+// hear of the commit of a detach only from the next master.
 func (r *Replica) StayingHolder() string {
 	if r.tables.Numbered.Holder() == nil {
 		return ""
