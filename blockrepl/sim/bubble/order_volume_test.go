@@ -512,7 +512,10 @@ func (t *trial) restoreBackup(s *scene, _ string) *order {
 		return o
 	}
 	name, from := locked(t, func() string { return t.newName(s) }), locked(t, func() *capture { return s.v.archived })
-	if from == nil || locked(t, func() bool { return len(t.claimants(name)) > 0 }) { // an empty volume of that name would be filled
+	exists := func() bool {
+		return len(t.claimants(name)) > 0 || slices.ContainsFunc(t.births, func(b *birth) bool { return b.name == name && b.certain })
+	}
+	if from == nil || locked(t, exists) { // a volume of that name that no client has written would be filled
 		return nil
 	}
 	begin := t.bears(name, func() *capture { return from }, habit(s.n)%habits)
