@@ -20,18 +20,30 @@ import (
 // stranded or the wait exceeds the I/O timeout, and an OldTokenError if the client has used a newer token.
 func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	c, holder, err := v.connect(ctx, info)
-	if holder != "" {
-		// This server may have caught up only now. The holder may have left just before its master failed.
-		_, holder, _ = v.Offers(ctx, info) // after an error, the second connect reports it
-		if holder == "" {
-			_ = c.Close() // never fails
-			c, holder, err = v.connect(ctx, info)
-		}
+	for try := 1; try < connectTries && err == nil && c.outdated(ctx, holder); try++ {
+		_ = c.Close() // never fails
+		c, holder, err = v.connect(ctx, info)
 	}
 	if holder != "" {
 		v.logLimited(slog.LevelWarn, "volume is held by another client; offered read-only", "holder", holder, "client", info.Identity, "addr", info.Addr)
 	}
 	return c, err
+}
+
+// connectTries bounds the attempts of Connect while other clients come and go.
+const connectTries = 3
+
+// outdated reports whether a new connection's offer was wrong. A lagging server learns only in settle that
+// the holder has left, or that the client may no longer write.
+func (c *Conn) outdated(ctx context.Context, holder string) bool {
+	readOnly, holderNow, err := c.v.Offers(ctx, c.info)
+	switch {
+	case err != nil:
+		return true // the next attempt reports it
+	case c.readOnly:
+		return holder != "" && holderNow == ""
+	}
+	return readOnly
 }
 
 // connect is one attempt of Connect. If another client holds the volume, it returns that client too.

@@ -379,6 +379,31 @@ func TestClientOfALaggingSlaveWaitsForTheSize(t *testing.T) {
 	})
 }
 
+// Bug: a lagging slave offered a writable disk although another client had attached, so that every write failed.
+func TestLaggingSlaveOffersAHeldVolumeReadOnly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewDiskCluster(t, 2, nil)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		c.Vol(1).Applier.Pause()
+		release := sync.OnceFunc(c.Vol(1).Applier.Resume)
+		defer release()
+		c.Connect(0, "first").Write(0, []byte("1"))
+		var second sync.WaitGroup
+		second.Go(func() {
+			conn, err := c.Vol(1).Connect(t.Context(), volume.ClientInfo{Identity: "second"})
+			if err != nil {
+				t.Errorf("connect to b: %v", err)
+			} else if !conn.ReadOnly() {
+				t.Error("b offered a writable disk while another client holds the volume")
+			}
+		})
+		synctest.Wait()
+		release()
+		second.Wait()
+	})
+}
+
 func wantRead(t *testing.T, cl *servertest.Conn, off int64, want []byte) {
 	t.Helper()
 	if got := cl.Read(off, len(want)); !bytes.Equal(got, want) {
