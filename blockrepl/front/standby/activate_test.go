@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 func TestActivationNamesAVolumeThatTheListsHide(t *testing.T) {
@@ -105,5 +106,21 @@ func TestSecondTermAsAStandbyCopiesASnapshotAgain(t *testing.T) {
 		swap(b, a)
 		w.await("the second copy", copied)
 		b.want("db", "early", row(1))
+	})
+}
+
+// Bug: the job marked the volume as superseded while the command waited for a client that had lost its connection.
+// The master then refused the command.
+func TestFollowOutlastsTheSearchForSuccessors(t *testing.T) {
+	followed(t, 1, func(_ *world, a, b *site) {
+		attached, err := a.connect("db", volume.ClientInfo{Identity: "vm"})
+		a.must(attached, err)
+		a.faults(storeGone) // the job finds the successor only after the command has begun
+		b.activate(client.ActivateRequest{All: true})
+		b.awaitArchived("db")
+		a.faults(archivetest.Faults{})
+		attached.Close()
+		a.follow(client.FollowRequest{})
+		a.awaitFollowed(b, "db")
 	})
 }

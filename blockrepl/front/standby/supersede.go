@@ -84,6 +84,18 @@ func (s *Service) supersede(ctx context.Context, v *volume.Volume, by *writers.S
 	if same && len(known.Spared) == 0 || successorOf(v.UUID(), was, s.successors.list) == nil { // the operator has just chosen
 		return nil
 	}
+	// The master would refuse a command that has read the earlier state.
+	wait, cancel := context.WithTimeout(ctx, answerWait/5)
+	defer cancel()
+	release, err := s.followerOf(v).seize(wait)
+	if err != nil {
+		s.successors.job.WakeIn(answerWait / 5)
+		return ctx.Err()
+	}
+	defer release()
+	if now := v.Standby(); now != nil && now.Seq != next.Seq { // a command came first
+		return nil
+	}
 	users, err := v.AwaitUsers(ctx, true)
 	if err != nil {
 		return err
