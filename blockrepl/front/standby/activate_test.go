@@ -88,6 +88,7 @@ func TestSecondTermAsAStandbyCopiesASnapshotAgain(t *testing.T) {
 			from.awaitArchived("db")
 			to.activate(client.ActivateRequest{All: true})
 			from.awaitState("db", client.StandbySuperseded)
+			to.awaitArchived("db") // until then, follow only warns that the archive lacks the successor
 			from.follow(client.FollowRequest{})
 			from.awaitFollowed(to, "db")
 		}
