@@ -84,7 +84,7 @@ func (s *Service) supersede(ctx context.Context, v *volume.Volume, by *writers.S
 	if same && len(known.Spared) == 0 || successorOf(v.UUID(), was, s.successors.list) == nil { // the operator has just chosen
 		return nil
 	}
-	// The master would refuse a command that has read the earlier state.
+	// A running command goes first: the master would refuse its record if the state changed after it was read.
 	wait, cancel := context.WithTimeout(ctx, answerWait/5)
 	defer cancel()
 	release, err := s.followerOf(v).seize(wait)
