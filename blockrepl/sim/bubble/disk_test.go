@@ -273,7 +273,7 @@ func (s smallFiles) Open(name string) (datadir.File, error) {
 }
 
 func (s smallFiles) Rename(from, to string) error {
-	if strings.HasSuffix(from, ".img") {
+	if strings.HasSuffix(from, ".img") || strings.HasSuffix(to, ".img") {
 		s.d.renamed.Store(from, to)
 	}
 	return s.d.fs.Rename(from, to)
