@@ -63,6 +63,9 @@ func (l *Volumes) RemoveImage(path string) error {
 	return nil
 }
 
+// errNotDurable marks an error of MoveImage after which the file has its new name.
+var errNotDurable = errors.New("cannot sync its directory")
+
 // MoveImage durably renames an image file. A missing file is not an error: a witness has none, and a disk may
 // be absent. Devices are not renamed.
 func (l *Volumes) MoveImage(from, to string) error {
@@ -73,11 +76,11 @@ func (l *Volumes) MoveImage(from, to string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err == nil {
-		err = l.Files.SyncDir(filepath.Dir(from))
-	}
 	if err != nil {
 		return fmt.Errorf("rename image: %w", err)
+	}
+	if err := l.Files.SyncDir(filepath.Dir(from)); err != nil {
+		return fmt.Errorf("rename image: %w: %w", errNotDurable, err)
 	}
 	return nil
 }

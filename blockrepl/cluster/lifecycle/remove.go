@@ -383,7 +383,7 @@ func inUse(volume string, clients []string) error {
 }
 
 // Expire deducts passed from the retention of each removed volume and deletes the expired ones, except former
-// copies that their volumes may need. If an entry cannot be written, its retention stays unchanged.
+// copies that their volumes may need, and undeleted ones. If an entry cannot be written, its retention stays unchanged.
 func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 	for _, e := range l.in(datadir.EntryRemoved) {
 		if passed == 0 && e.Left > nothingKept {
@@ -395,10 +395,11 @@ func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 			return
 		}
 		if now, ok := l.Entry(e.UUID); ok && now.State == datadir.EntryRemoved {
+			undeleted := l.awaitsRestore(&now)
 			if !KeepsNothing(&now) {
 				now.Left -= max(passed, nothingKept)
 			}
-			if held {
+			if held || now.Left <= nothingKept && undeleted {
 				now.Left = expiryEvery // the next call asks again
 			}
 			if now.Left > nothingKept {

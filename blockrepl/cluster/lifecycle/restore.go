@@ -144,20 +144,28 @@ func (l *Volumes) restoreHere(e *datadir.Entry) error {
 	if err != nil {
 		return err
 	}
+	removed, _ := l.Entry(e.UUID)
 	e.Image = image
 	e.State, e.Removed, e.Left, e.Shadows = datadir.EntryLiving, time.Time{}, 0, false
 	if err := l.Keep(*e); err != nil {
 		return err
 	}
 	if path != aside {
-		if err := l.MoveImage(aside, path); err != nil {
-			return err
+		// A rename that is not durable will do: if a crash undoes it, the next start repeats it.
+		if err := l.MoveImage(aside, path); err != nil && !errors.Is(err, errNotDurable) {
+			return errors.Join(err, l.Keep(removed)) // so that the keeper tries again
 		}
 	}
 	if err = l.Server.StartVolume(e); err == nil {
 		l.Logger.Info("volume restored", "volume", e.Name, "uuid", e.UUID.String())
 	}
 	return err
+}
+
+// awaitsRestore reports whether a removed volume was undeleted, and this server has yet to restore its copy.
+func (l *Volumes) awaitsRestore(e *datadir.Entry) bool {
+	d, _ := l.listing(e.UUID)
+	return d.State == directory.Living && d.Has(l.ID) && lags(e, &d, nil) && !e.IsFormerCopy() && !KeepsNothing(e)
 }
 
 // placeOfRestored returns the Image and the path that a removed volume gets back.

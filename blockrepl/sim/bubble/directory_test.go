@@ -2,16 +2,20 @@ package bubble
 
 import (
 	"context"
+	"math"
 	"path"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -133,6 +137,53 @@ func TestRestoreBringsBackTheNamesakeThatWasRemovedLast(t *testing.T) {
 			}
 			f.mustType(at, "db", "remove", client.RemoveRequest{})
 		}
+	})
+}
+
+func TestUndeleteOutlastsAnImageErrorWithoutARestart(t *testing.T) {
+	for name, kinds := range map[string][]errorfs.OpKind{"rename": {errorfs.OpRename}, "sync": syncs} {
+		t.Run(name, func(t *testing.T) {
+			inFleet(t, seedOf(), 3, 1, func(f *fleet) {
+				id := f.mustCreateOn("db", "abc")
+				f.mustType("a", "db", "remove", client.RemoveRequest{})
+				time.Sleep(4 * peerTimeout)
+				disk, failure := f.host("c").process().disk, &fault{place: "images", kinds: kinds, err: syscall.EIO}
+				disk.arm(failure)
+				f.mustType("a", "db", "restore", client.RestoreRequest{})
+				time.Sleep(4 * peerTimeout)
+				if disk.hits(failure) == 0 {
+					f.errorf("c has met no error")
+				}
+				f.at("c", func(_ context.Context, s *server.Server) {
+					if v := s.Volume("db"); v == nil || v.ID() != id {
+						f.errorf("c does not run the volume")
+					}
+				})
+				if images := f.host("c").process().images(); !slices.Equal(images, []string{"db.img"}) {
+					f.errorf("c has the images %q", images)
+				}
+			})
+		})
+	}
+}
+
+func TestUndeletedVolumeDoesNotExpireWhileItsImageCannotBeRenamed(t *testing.T) {
+	inFleet(t, seedOf(), 3, 1, func(f *fleet) {
+		id := f.mustCreateOn("db", "c")
+		f.mustType("c", "db", "remove", client.RemoveRequest{})
+		disk := f.host("c").process().disk
+		disk.arm(&fault{place: "images", kinds: []errorfs.OpKind{errorfs.OpRename}, times: math.MaxInt, err: syscall.ENOSPC})
+		if err := f.typed("c", "db", record.VolumeID{}, "restore", client.RestoreRequest{}, new(any)); err == nil {
+			f.errorf("the undelete has met no error")
+		}
+		f.at("c", func(ctx context.Context, s *server.Server) { s.Lifecycle().Expire(ctx, lifecycle.RemovedKept) })
+		disk.disarm()
+		time.Sleep(time.Minute)
+		f.at("c", func(_ context.Context, s *server.Server) {
+			if v := s.Volume("db"); v == nil || v.ID() != id {
+				f.errorf("c does not run the volume")
+			}
+		})
 	})
 }
 
