@@ -4,7 +4,7 @@ import "github.com/blockrepl/blockrepl/cmd/blockrepl/commands"
 
 // The linker stamps these: see the Makefile.
 var (
-	version = "0.4.0-dev"
+	version = "0.4.0"
 	commit  = ""
 	date    = ""
 )
