@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -123,5 +124,22 @@ func TestFollowOutlastsTheSearchForSuccessors(t *testing.T) {
 		attached.Close()
 		a.follow(client.FollowRequest{})
 		a.awaitFollowed(b, "db")
+	})
+}
+
+// Bug: the successor's head could precede its description, and a follow in between created a second standby.
+func TestArchiveNamesThePredecessorBeforeItHasRecords(t *testing.T) {
+	followed(t, 3, func(w *world, a, b *site) {
+		b.activate(client.ActivateRequest{All: true})
+		b.faults(archivetest.Faults{Slow: time.Second})
+		b.put("db", 9, 0)
+		successor := &archive.Archive{Store: w.bucket.At(a.index), Volume: b.volume("db").UUID()}
+		w.await("the successor's records", func() bool {
+			e, err := successor.Entry(w.t.Context())
+			if err == nil && e.Head != nil && e.Continues == nil {
+				w.t.Fatalf("the archive has %+v", e)
+			}
+			return err == nil && e.Head != nil
+		})
 	})
 }

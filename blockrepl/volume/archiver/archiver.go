@@ -257,6 +257,12 @@ func (a *Archiver) sendAll(ctx context.Context, now time.Time, rank int) error {
 	if err := a.up.Refresh(ctx); err != nil {
 		return err
 	}
+	if a.awaitsDescription() {
+		if a.describer.State().Failures == 0 {
+			a.describer.Wake()
+		}
+		return nil
+	}
 	sends := a.lag(now) >= time.Duration(rank)*(standbyWait+2*a.o.Every) || a.base.copy != nil
 	a.setSending(sends)
 	// A standby also steps in if the servers before it send records but fail to make a base.

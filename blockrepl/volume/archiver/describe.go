@@ -111,6 +111,14 @@ func replacement(stored *archive.Description, own archive.Description) *archive.
 	return &own
 }
 
+// awaitsDescription reports whether the first records of an activated standby must wait. Only the description names
+// its predecessor; a follower that found a head without it would take the volume for a new one.
+func (a *Archiver) awaitsDescription() bool {
+	end, _ := a.up.End()
+	stored, origin := a.stored.Load(), a.v.Succeeds()
+	return end.Seq == 0 && origin != nil && (stored == nil || !stored.Continues.Equal(origin))
+}
+
 // isLater reports whether stored was made from a later state of the volume than own.
 func isLater(stored, own *archive.Description) bool {
 	s, o := stored.Order, own.Order
@@ -178,7 +186,11 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 		return next
 	})
 	if err == nil {
+		waited := a.awaitsDescription()
 		a.stored.Store(stored)
+		if waited && !a.awaitsDescription() {
+			a.job.Wake()
+		}
 	}
 	return cmp.Or(err, unannounced)
 }
