@@ -151,8 +151,10 @@ func (l *Volumes) restoreHere(e *datadir.Entry) error {
 		return err
 	}
 	if path != aside {
-		// A rename that is not durable will do: if a crash undoes it, the next start repeats it.
-		if err := l.MoveImage(aside, path); err != nil && !errors.Is(err, errNotDurable) {
+		switch err := l.MoveImage(aside, path); {
+		case errors.Is(err, errNotDurable): // if a crash undoes the rename, the next start repeats it
+			l.Logger.Warn("the directory of a restored image cannot be synced; check its disk", "volume", e.Name, "err", err)
+		case err != nil:
 			return errors.Join(err, l.Keep(removed)) // so that the keeper tries again
 		}
 	}
