@@ -247,7 +247,7 @@ spec:
       imagePullSecrets: []
       initContainers:
         - name: modprobe
-          image: blockrepl-csi:0.4.0
+          image: blockrepl-csi:0.5.0-dev
           # The host's own modprobe reads modules that are compressed in another way, such as Alpine's.
           command:
             - sh
@@ -261,7 +261,7 @@ spec:
             - {name: host, mountPath: /host, readOnly: true, mountPropagation: HostToContainer}
       containers:
         - name: driver
-          image: blockrepl-csi:0.4.0
+          image: blockrepl-csi:0.5.0-dev
           args:
             - --endpoint=unix:///csi/csi.sock
             - --node=$(NODE)
@@ -336,7 +336,7 @@ spec:
       imagePullSecrets: []
       containers:
         - name: server
-          image: blockrepl-csi:0.4.0
+          image: blockrepl-csi:0.5.0-dev
           command: [blockrepl-agent]
           args:
             - --node=$(NODE)
@@ -397,12 +397,12 @@ spec:
                 matchLabels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: controller}
       containers:
         - name: driver
-          image: blockrepl-csi:0.4.0
+          image: blockrepl-csi:0.5.0-dev
           args:
             - --endpoint=unix:///csi/csi.sock
             - --record-claims
             - --guards=blockrepl-guards
-            - --guard-image=blockrepl-csi:0.4.0
+            - --guard-image=blockrepl-csi:0.5.0-dev
             - --probes=127.0.0.1:10813
             - --purge=false
             # The servers join one by one, and an early claim must not get fewer copies.

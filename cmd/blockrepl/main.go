@@ -4,7 +4,7 @@ import "github.com/blockrepl/blockrepl/cmd/blockrepl/commands"
 
 // The linker stamps these: see the Makefile.
 var (
-	version = "0.4.0"
+	version = "0.5.0-dev"
 	commit  = ""
 	date    = ""
 )
