@@ -90,7 +90,8 @@ const (
 	CodeDamaged    = "damaged"     // old content is damaged; repeating the request does not help
 )
 
-// CommandError is an error returned by a server: the JSON body of every non-2xx response.
+// CommandError is an error returned by a server: the JSON body of every non-2xx response. It need not be a refusal;
+// see [OutcomeOf].
 type CommandError struct {
 	Text string `json:"error"` // one line
 	Next string `json:"next"`  // advice for the operator, or ""
@@ -183,15 +184,19 @@ func (c *Client) open(ctx context.Context, method, path string, in io.Reader) (i
 		return resp.Body, nil
 	}
 	defer resp.Body.Close()
-	return nil, refusal(resp)
+	return nil, refusal(resp, method)
 }
 
-func refusal(resp *http.Response) error {
+func refusal(resp *http.Response, method string) error {
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, refusalMax)) // a partial body is more useful than the read error
 	e := new(CommandError)
 	if err := json.Unmarshal(text, e); err != nil || e.Text == "" {
-		return &CommandError{Text: fmt.Sprintf("the answer is %s: %q", resp.Status, bytes.TrimSpace(text)),
+		e = &CommandError{Text: fmt.Sprintf("the answer is %s: %q", resp.Status, bytes.TrimSpace(text)),
 			Next: "is that a server's address for commands? at its `metrics` there are none"}
+	}
+	if e.Code == "" && method == http.MethodPost && resp.StatusCode >= http.StatusInternalServerError {
+		// A proxy answers so after it has passed the command on, and a server's answer may have been cut short.
+		return &CommandError{Text: "the outcome is unknown: " + e.Text, Next: "to find out: blockrepl status", Code: CodeTimeout}
 	}
 	return explainNoField(e)
 }
@@ -225,7 +230,10 @@ func post[Report any](ctx context.Context, c *Client, path string, request any) 
 	if err != nil { // the command has run
 		return report, &NoAnswerError{Addr: c.addr, Command: true, Err: cmp.Or(ctx.Err(), err)}
 	}
-	return report, c.decode(path, bytes.NewReader(text), &report)
+	if err := c.decode(path, bytes.NewReader(text), &report); err != nil {
+		return report, unreadableReport{err}
+	}
+	return report, nil
 }
 
 func (c *Client) decode(path string, body io.Reader, out any) error {

@@ -2,8 +2,8 @@ package client
 
 import "context"
 
-// Each volume command has a request, a report and a method of Client. A refusal is returned as a
-// CommandError.
+// Each volume command has a request, a report and a method of Client. After an error, OutcomeOf says
+// whether the command may have taken effect.
 
 // PromoteRequest is the body of POST /v1/volumes/{name}/promote, sent to the server that is to become master.
 type PromoteRequest struct {

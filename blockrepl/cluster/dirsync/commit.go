@@ -24,7 +24,12 @@ import (
 var ErrOvertaken = errors.New("another command has just changed it; look at the result, then try again")
 
 // ErrStored marks the failure of a change that this server has applied and passed on.
-var ErrStored = errors.New("the change may still take effect")
+var ErrStored error = storedError{}
+
+type storedError struct{}
+
+func (storedError) Error() string        { return "the change may still take effect" }
+func (storedError) OutcomeUnknown() bool { return true }
 
 var errCannotSave = errors.New("cannot save the directory")
 

@@ -34,7 +34,7 @@ var (
 	// ErrUnreachable is returned if a volume exists, but none of its servers answers. It wraps ErrNotFound.
 	ErrUnreachable = fmt.Errorf("%w", ErrNotFound)
 	// ErrIncomplete is returned if a change was decided, but has not been applied everywhere. The servers keep trying.
-	ErrIncomplete = errors.New("incomplete")
+	ErrIncomplete = fmt.Errorf("%w", replica.ErrIncomplete)
 	// ErrStopped is returned while the server shuts down. Either nothing was done, or the next start finishes
 	// the change.
 	ErrStopped = errors.New("the server stops")

@@ -18,6 +18,9 @@ type NoMajorityError struct {
 	Stored bool
 }
 
+// OutcomeUnknown reports whether the change may still take effect.
+func (e *NoMajorityError) OutcomeUnknown() bool { return e.Stored }
+
 // Lacking returns how many more servers are needed.
 func (e *NoMajorityError) Lacking() int { return e.Voters/2 + 1 - (e.Voters - len(e.Missing)) }
 

@@ -14,9 +14,9 @@ var (
 	// verify. The text names the flag, its meaning and its risk.
 	ErrNeedsFlag = fmt.Errorf("%w", ErrRefused)
 	// ErrUnknown: the command may have taken effect, or may still do so.
-	ErrUnknown = errors.New("the outcome is unknown")
+	ErrUnknown error = unknownError("the outcome is unknown")
 	// ErrIncomplete: the command failed after it had changed something; the text says what.
-	ErrIncomplete = errors.New("incomplete")
+	ErrIncomplete error = incompleteError("incomplete")
 	// ErrFenced wraps ErrUnknown: the mastership ended before the command was done. The next one may finish it.
 	ErrFenced = fmt.Errorf("%w: this server stopped being the master first", ErrUnknown)
 	// ErrFailed: this server's journal or image failed; it needs a restart.
@@ -32,8 +32,20 @@ var (
 	// ErrThawed: the Freeze ran out, or its mastership ended.
 	ErrThawed = errors.New("its writes resumed before the snapshot could be taken")
 	// ErrTimeout: the others did not answer in time.
-	ErrTimeout = errors.New("timed out")
+	ErrTimeout error = unknownError("timed out")
 )
+
+// unknownError and incompleteError are errors after which a command may have changed something. client.OutcomeOf
+// recognizes them by their methods.
+type (
+	unknownError    string
+	incompleteError string
+)
+
+func (e unknownError) Error() string      { return string(e) }
+func (unknownError) OutcomeUnknown() bool { return true }
+func (e incompleteError) Error() string   { return string(e) }
+func (incompleteError) Incomplete() bool  { return true }
 
 // ElsewhereError means that another server must carry out the command.
 type ElsewhereError struct{ Server record.ServerID }

@@ -13,7 +13,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
@@ -37,15 +36,12 @@ var errorCodes = []struct {
 	{is(timeline.ErrStale), client.CodeRefused, http.StatusServiceUnavailable},
 	{is(server.ErrBadRequest), client.CodeBadRequest, http.StatusBadRequest},
 	{is(server.ErrNotFound), client.CodeNotFound, http.StatusNotFound},
-	{isType[*relay.NoReplyError], client.CodeTimeout, http.StatusGatewayTimeout},
-	{is(replica.ErrTimeout), client.CodeTimeout, http.StatusGatewayTimeout},
-	{is(context.DeadlineExceeded), client.CodeTimeout, http.StatusGatewayTimeout},
-	{is(context.Canceled), client.CodeTimeout, http.StatusGatewayTimeout}, // for example because the server stops
+	{ends(client.OutcomeUnknown), client.CodeTimeout, http.StatusGatewayTimeout},
 	{is(archive.ErrKey), client.CodeBadRequest, http.StatusBadRequest},
 	{is(archive.ErrSeveral), client.CodeBadRequest, http.StatusBadRequest},
 	{is(archive.ErrMissing), client.CodeNotFound, http.StatusNotFound},
 	{is(timeline.ErrDamaged), client.CodeDamaged, http.StatusInternalServerError},
-	{is(replica.ErrIncomplete), client.CodeIncomplete, http.StatusInternalServerError},
+	{ends(client.OutcomeIncomplete), client.CodeIncomplete, http.StatusInternalServerError},
 	{is(volume.ErrStopped), client.CodeRefused, http.StatusServiceUnavailable},
 	{is(replica.ErrFailed), client.CodeRefused, http.StatusServiceUnavailable},
 	{isType[*archiveError], client.CodeRefused, http.StatusBadGateway},
@@ -57,6 +53,10 @@ type permanentError struct{ error }
 func (e permanentError) Unwrap() error { return e.error }
 
 func is(target error) func(error) bool { return func(err error) bool { return errors.Is(err, target) } }
+
+func ends(outcome client.Outcome) func(error) bool {
+	return func(err error) bool { return client.OutcomeOf(err) == outcome }
+}
 
 func isType[E error](err error) bool {
 	_, ok := errors.AsType[E](err)

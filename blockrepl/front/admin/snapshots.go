@@ -37,7 +37,7 @@ func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkR
 			return client.BookmarkReport{}, err
 		}
 		out, err = d.snapshotOn(ctx, v, q, basis)
-		unchanged := errors.Is(err, replica.ErrRefused) && !errors.Is(err, replica.ErrIncomplete)
+		unchanged := errors.Is(err, replica.ErrRefused) && client.IsRefusal(err)
 		if !unchanged || v.State().Epoch == basis.Epoch || try == snapshotTries {
 			return out, err
 		}

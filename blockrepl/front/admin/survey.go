@@ -169,6 +169,8 @@ func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
 		st.Reason, st.Next = fmt.Sprintf("server %s has a link, but did not answer within %v", id, surveyWait), "see whether its host is overloaded, or a disk there hangs"
 	} else if e, ok := errors.AsType[*client.CommandError](err); ok {
 		st.Reason, st.Next = e.Text, e.Next // it runs, but is busy or still starting
+	} else if e, ok := errors.AsType[*relay.UnknownError](err); ok {
+		st.Reason, st.Next = e.Text, e.Next
 	}
 	d.server.Trust().Explain(&st, id)
 	return st

@@ -15,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -154,7 +153,7 @@ func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (c
 			report.Bookmarks = append(report.Bookmarks, one)
 		} else if !ok || e.Code != client.CodeNotFound {
 			failures = append(failures, fmt.Sprintf("volume %s: %v", name, err))
-			if _, lost := errors.AsType[*relay.NoReplyError](err); lost || ok && e.Code == client.CodeTimeout {
+			if !client.IsRefusal(err) {
 				outcome = replica.ErrUnknown
 			}
 		}

@@ -121,6 +121,7 @@ func (rs Replies[Answer]) Failed() (servers []string) {
 
 // Err returns the servers' errors in one line, or nil. errors.Is and errors.As find each of them, so their codes
 // survive. A server that did not answer counts only if none has refused, since a refusal settles the outcome.
+// The error says nothing about the servers that have succeeded: the caller of a command must undo or report their part.
 func (rs Replies[Answer]) Err() error {
 	var texts []string
 	var refusals, silences []error

@@ -172,7 +172,7 @@ func (rt *Route[Request, Answer]) decodeReply(from record.ServerID, reply *wire.
 	if raw, ok := any(&a).(*Bytes); ok {
 		*raw = reply.Body
 	} else if err := unwrap(reply.Body, rt.Out, &a); err != nil {
-		return a, fmt.Errorf("decode the answer of server %s: %w", from, err)
+		return a, &UnknownError{Text: fmt.Sprintf("decode the answer of server %s: %v", from, err)}
 	}
 	return a, nil
 }

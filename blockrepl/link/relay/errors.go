@@ -27,6 +27,29 @@ type NoReplyError struct{ why error }
 func (e *NoReplyError) Error() string { return e.why.Error() }
 func (e *NoReplyError) Unwrap() error { return e.why }
 
+// OutcomeUnknown returns true; see client.OutcomeOf.
+func (*NoReplyError) OutcomeUnknown() bool { return true }
+
+// UnknownError means that a server has answered, but the answer does not say whether the request has taken effect.
+// It is no *client.CommandError, so that no caller takes it for a refusal.
+type UnknownError struct{ Text, Next string }
+
+// Error returns the text and the advice in one line.
+func (e *UnknownError) Error() string {
+	return (&client.CommandError{Text: e.Text, Next: e.Next}).Error()
+}
+
+// OutcomeUnknown returns true; see client.OutcomeOf.
+func (*UnknownError) OutcomeUnknown() bool { return true }
+
+// typed returns a server's error as the type that a caller gets.
+func typed(e *client.CommandError) error {
+	if client.OutcomeOf(e) == client.OutcomeUnknown {
+		return &UnknownError{e.Text, e.Next}
+	}
+	return e
+}
+
 // UnsupportedError means that a server predates the request's route.
 type UnsupportedError struct{ Server record.ServerID }
 
@@ -53,7 +76,7 @@ func (r *Relay) errNotReady() *client.CommandError {
 // Classifier returns the HTTP status and the code with which an error goes to a peer.
 type Classifier func(error) (status int, e client.CommandError)
 
-// SetClassifier replaces the Classifier of a new Relay, which calls every error a refusal.
+// SetClassifier replaces the Classifier of a new Relay, which only tells the outcomes apart.
 func (r *Relay) SetClassifier(f Classifier) { r.classify.Store(&f) }
 
 // refuse encodes a refusal.
@@ -67,9 +90,13 @@ func refusal(from record.ServerID, a *wire.Answer) error {
 	e := new(client.CommandError)
 	switch {
 	case json.Unmarshal(a.Body, e) == nil && e.Text != "":
-		return e
 	case a.Status == http.StatusNotFound || a.Status == http.StatusMethodNotAllowed:
 		return &UnsupportedError{from}
+	default:
+		e = &client.CommandError{Text: fmt.Sprintf("server %s answered with status %d", from, a.Status)}
 	}
-	return &client.CommandError{Text: fmt.Sprintf("server %s answered with status %d", from, a.Status)}
+	if e.Code == "" && a.Status >= http.StatusInternalServerError { // such as an answer that was too large
+		e.Code = client.CodeTimeout
+	}
+	return typed(e)
 }

@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -82,7 +81,10 @@ func (r *Relay) askLong(ctx context.Context, to record.ServerID, q *wire.Ask) (*
 		a, err = r.ask(ctx, to, &wire.Ask{Method: http.MethodGet, Path: longPath + name}, false)
 	}
 	r.cancelLong(to, name)
-	return nil, cmp.Or(err, ctx.Err())
+	if begun || err == nil { // the error of a poll that was not sent says nothing about the call
+		err = &NoReplyError{fmt.Errorf("server %s has not answered: %w", to, ctx.Err())}
+	}
+	return nil, err
 }
 
 // cancelLong releases a long call. If the message is lost, the peer times out.

@@ -5,7 +5,8 @@
 //   - [Relay.Forward] passes on an operator's request, so that any server accepts any command. It reaches the same
 //     HTTP handler as a request to the peer's admin address. Calls pass neither that handler nor its slots.
 //
-// A request is sent at most once. After a [NoReplyError] its outcome is unknown. A link without TLS carries only the
+// A request is sent at most once. After a [NoReplyError] or an [UnknownError] it may have taken effect, so a caller
+// asks client.IsRefusal before it acts as if nothing had happened. A link without TLS carries only the
 // routes that are declared Plain.
 //
 //	route.go    Route: declaring, calling and serving
@@ -73,7 +74,7 @@ type Relay struct {
 func New(cfg Config) *Relay {
 	r := &Relay{cfg: cfg, forwarded: make(chan struct{}, forwardedMax)}
 	r.SetClassifier(func(err error) (int, client.CommandError) {
-		return http.StatusConflict, client.CommandError{Text: err.Error(), Code: client.CodeRefused}
+		return http.StatusConflict, client.CommandError{Text: err.Error(), Code: client.OutcomeOf(err).Code()}
 	})
 	return r
 }
@@ -235,7 +236,7 @@ func (r *Relay) serve(ctx context.Context, from record.ServerID, h *handler, in 
 	return r.serveCall(ctx, from, h, in)
 }
 
-// bounded replaces an answer that is too large by a refusal.
+// bounded replaces an answer that is too large by an error. The error has no code, because the request has run.
 func (r *Relay) bounded(a *wire.Answer) *wire.Answer {
 	if len(a.Body) <= answerMax {
 		return a

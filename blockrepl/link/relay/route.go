@@ -60,10 +60,11 @@ func (rt Route[Request, Answer]) Within(limit time.Duration) Route[Request, Answ
 // Call runs the route on a server. On this one it is a Go call, which returns the function's own error and shares
 // the memory that q refers to. A peer's errors have these types:
 //
-//	*client.CommandError   the server refused; it has the code of the function's error
+//	*client.CommandError   the server refused, or failed halfway; it has the code of the function's error
 //	*UnsupportedError      the server lacks the route
 //	*UnreachableError      the request was not sent
 //	*NoReplyError          the request was sent, and its outcome is unknown
+//	*UnknownError          the server has answered, and the outcome is unknown even so
 func (rt Route[Request, Answer]) Call(ctx context.Context, r *Relay, to record.ServerID, q Request) (a Answer, err error) {
 	if rt.timeout > 0 {
 		var cancel context.CancelFunc
@@ -88,13 +89,13 @@ func (rt Route[Request, Answer]) Call(ctx context.Context, r *Relay, to record.S
 	return rt.decodeReply(to, reply)
 }
 
-// Command is like Call, but this server's errors are of type *client.CommandError too. It is for a caller that
+// Command is like Call, but this server's errors have the types of a peer's. It is for a caller that
 // branches on their codes.
 func (rt Route[Request, Answer]) Command(ctx context.Context, r *Relay, to record.ServerID, q Request) (Answer, error) {
 	a, err := rt.Call(ctx, r, to, q)
 	if err != nil && to == r.cfg.Self {
 		_, e := (*r.classify.Load())(err)
-		return a, &e
+		return a, typed(&e)
 	}
 	return a, err
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -185,4 +186,31 @@ func TestAllKeepsTheErrorOfEachServer(t *testing.T) {
 			t.Error("Each has waited for a server that hangs")
 		}
 	})
+}
+
+func TestUnknownOutcomeNeverHasTheTypeOfARefusal(t *testing.T) {
+	relays, rt := cluster(), Route[None, Bytes]{Path: "/peer/x"}
+	for _, row := range []struct {
+		answer Bytes
+		err    error
+		want   client.Outcome
+	}{
+		{nil, replica.ErrRefused, client.OutcomeRefused},
+		{nil, fmt.Errorf("convert: %w", replica.ErrFenced), client.OutcomeUnknown},
+		{nil, context.Canceled, client.OutcomeUnknown},
+		{nil, replica.ErrIncomplete, client.OutcomeIncomplete},
+		{make(Bytes, answerMax+1), nil, client.OutcomeUnknown},
+	} {
+		for _, to := range []record.ServerID{a, b} {
+			if to == a && row.err == nil {
+				continue // a Go call has no limit
+			}
+			rt.Serve(relays[to], func(context.Context, None) (Bytes, error) { return row.answer, row.err })
+			_, err := rt.Command(t.Context(), relays[a], to, None{})
+			_, typedAsRefusal := errors.AsType[*client.CommandError](err)
+			if got := client.OutcomeOf(err); got != row.want || typedAsRefusal == (got == client.OutcomeUnknown) {
+				t.Errorf("%v at %s: got %s as a %T, want %s", row.err, to, got, err, row.want)
+			}
+		}
+	}
 }

@@ -42,12 +42,6 @@ func adminFlags(more ...cli.Flag) []cli.Flag {
 // mayStill is the hint for a command that was sent but not answered.
 const mayStill = "the outcome is unknown: it may still be carried out; to find out: blockrepl status, and the server's log"
 
-// mayHaveArrived reports whether a command may have reached the server before it went unanswered.
-func mayHaveArrived(e *client.NoAnswerError) bool {
-	op, failed := errors.AsType[*net.OpError](e.Err)
-	return e.Command && !(failed && op.Op == "dial")
-}
-
 // noAnswer converts a connection error or timeout into a failure with a hint.
 func noAnswer(e *client.NoAnswerError) *term.Failure {
 	switch {
@@ -59,7 +53,7 @@ func noAnswer(e *client.NoAnswerError) *term.Failure {
 		return &term.Failure{Code: term.ExitError, Err: errors.New("interrupted"), Next: mayStill}
 	case errors.Is(e.Err, context.Canceled):
 		return &term.Failure{Code: term.ExitError, Err: e.Err}
-	case mayHaveArrived(e):
+	case e.OutcomeUnknown():
 		return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: cmp.Or(e.Next, mayStill)}
 	case errors.Is(e.Err, os.ErrPermission):
 		return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: "run as root or as the server's user"}
@@ -107,7 +101,7 @@ func printOutcome(c *cli.Context, err error) {
 	var out client.CommandError
 	if e, ok := errors.AsType[*client.CommandError](err); ok {
 		out = *e
-	} else if e, ok := errors.AsType[*client.NoAnswerError](err); ok && mayHaveArrived(e) {
+	} else if e, ok := errors.AsType[*client.NoAnswerError](err); ok && e.OutcomeUnknown() {
 		f := noAnswer(e)
 		out = client.CommandError{Text: f.Err.Error(), Next: f.Next, Code: client.CodeTimeout}
 	}

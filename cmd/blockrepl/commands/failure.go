@@ -48,7 +48,7 @@ func errorReportOf(err error, f *term.Failure) errorReport {
 	r := errorReport{ExitStatus: f.Code}
 	if e, ok := errors.AsType[*client.CommandError](err); ok {
 		r.CommandError = *e
-	} else if e, ok := errors.AsType[*client.NoAnswerError](err); ok && mayHaveArrived(e) {
+	} else if e, ok := errors.AsType[*client.NoAnswerError](err); ok && e.OutcomeUnknown() {
 		r.Code = client.CodeTimeout
 	}
 	if r.Code == client.CodeRefused && f.Code != term.ExitRefused { // a later step was refused, after a change
