@@ -129,15 +129,15 @@ func TestCallDistinguishesAnswersRefusalsAndMissingRoutes(t *testing.T) {
 	for path, a := range map[string]struct {
 		status int
 		body   string
-	}{"/seven": {200, "7"}, "/garbled": {200, "x"}, "/busy": {503, `{"error":"busy"}`}, "/absent": {404, `{"error":"no volume"}`}, "/broken": {500, "x"}} {
+	}{"/seven": {200, "7"}, "/garbled": {200, "x"}, "/busy": {503, `{"error":"busy","code":"refused"}`}, "/absent": {404, `{"error":"no volume"}`}, "/broken": {500, "x"}} {
 		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(a.status)
 			fmt.Fprint(w, a.body)
 		})
 	}
 	for path, want := range map[string]string{
-		"/seven": "7 <nil>", "/garbled": "0 *fmt.wrapError", "/unknown": "0 *relay.UnsupportedError",
-		"/busy": "0 *client.CommandError", "/absent": "0 *client.CommandError", "/broken": "0 *client.CommandError",
+		"/seven": "7 <nil>", "/garbled": "0 *relay.UnknownError", "/unknown": "0 *relay.UnsupportedError",
+		"/busy": "0 *client.CommandError", "/absent": "0 *client.CommandError", "/broken": "0 *relay.UnknownError",
 	} {
 		if n, err := (Route[None, int]{Path: "GET " + path}).Call(t.Context(), relays[a], b, None{}); fmt.Sprintf("%d %T", n, err) != want {
 			t.Errorf("%s: got %d and %T (%[3]v), want %s", path, n, err, want)
