@@ -73,6 +73,7 @@ type Service struct {
 	resize           ResizeFunc
 	replays, patches chan struct{} // semaphores
 	followers        sync.Map      // record.VolumeID → *follower
+	stores           sync.Map      // directory.Follow.ID → openStore
 	discovery        discovery
 	successors       successors
 }
@@ -124,17 +125,33 @@ func (p place) id() string {
 	return fmt.Sprintf("%016x", h.Sum64())
 }
 
-// open opens the archive of an order, or the server's own for the zero order. Its calls fail soon, since the jobs
-// repeat them, and an activation must not wait for a store that is gone.
+// openStore is the store of an order. All its followers share it, and with it the connections.
+type openStore struct {
+	url   string
+	store archive.Store
+}
+
+// open returns the archive of an order, or the server's own for the zero order. Its calls fail soon, since the jobs
+// repeat them, and an activation must not wait for a store that is gone. The key is read each time, so that the
+// operator can mend its file.
 func (s *Service) open(o *directory.Follow) (p place, err error) {
 	at := client.ArchivePlace{URL: o.URL, Key: o.KeyFile}
 	if own, _, err := s.server.OpenArchive(client.ArchivePlace{}); err == nil && own.String() == o.URL {
 		at.URL = "" // as `backup status` spells it, without the credentials
 	}
-	if p.store, p.key, err = s.server.OpenArchive(at); err == nil {
-		p.store = archive.WithRetries(p.store, answerWait, nil)
+	if p.store, p.key, err = s.server.OpenArchive(at); err != nil { // it does not contact the store
+		return p, err
 	}
-	return p, err
+	p.store = archive.WithRetries(p.store, answerWait, nil)
+	if o.Version == 0 || at.URL == "" { // the order is not stored, or the server keeps that store open
+		return p, nil
+	}
+	if kept, ok := s.stores.Load(o.ID); ok && kept.(openStore).url == o.URL {
+		p.store = kept.(openStore).store
+	} else {
+		s.stores.Store(o.ID, openStore{o.URL, p.store})
+	}
+	return p, nil
 }
 
 // orderOf returns the order that a standby follows.

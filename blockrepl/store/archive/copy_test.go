@@ -216,7 +216,7 @@ func TestRetriesHonorRetryAfter(t *testing.T) {
 // A hung call times out.
 func TestHungCallsTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s stuck
+		path := t.TempDir()
 		free := make(chan struct{})
 		hang := func(keepalive) (int, error) {
 			<-free
@@ -224,17 +224,17 @@ func TestHungCallsTimeOut(t *testing.T) {
 		}
 		for range stuckMax {
 			began := time.Now()
-			if _, err := run(t.Context(), &s, hang); !errors.Is(err, ErrSilent) || time.Since(began) != silentMax {
+			if _, err := run(t.Context(), path, hang); !errors.Is(err, ErrSilent) || time.Since(began) != silentMax {
 				t.Fatalf("%v after %v", err, time.Since(began))
 			}
 		}
 		began := time.Now()
-		if _, err := run(t.Context(), &s, hang); !errors.Is(err, ErrSilent) || time.Since(began) != 0 {
+		if _, err := run(t.Context(), path, hang); !errors.Is(err, ErrSilent) || time.Since(began) != 0 {
 			t.Errorf("with %d that hang: %v after %v", stuckMax, err, time.Since(began))
 		}
 		close(free)
 		synctest.Wait()
-		if n, err := run(t.Context(), &s, hang); n != 1 || err != nil {
+		if n, err := run(t.Context(), path, hang); n != 1 || err != nil {
 			t.Errorf("once they have ended: %d %v", n, err)
 		}
 	})

@@ -19,8 +19,7 @@ import (
 
 // files is a Store in a directory, on a local disk or a shared mount.
 type files struct {
-	root  string
-	stuck stuck
+	root string
 }
 
 const (
@@ -41,7 +40,7 @@ func (f *files) MayKeepVersions() bool { return false }
 func (f *files) path(name string) string { return filepath.Join(f.root, filepath.FromSlash(name)) }
 
 func (f *files) Put(ctx context.Context, name string, b []byte, once bool) error {
-	_, err := run(ctx, &f.stuck, func(moved keepalive) (struct{}, error) { return struct{}{}, f.store(name, b, once, moved) })
+	_, err := run(ctx, f.root, func(moved keepalive) (struct{}, error) { return struct{}{}, f.store(name, b, once, moved) })
 	return f.failed("store", name, err)
 }
 
@@ -174,7 +173,7 @@ var errUnmounted = errors.New("the archive's directory does not exist")
 func syncDir(dir string) error { return atomicfile.Host{}.SyncDir(dir) }
 
 func (f *files) Get(ctx context.Context, name string, bytesMax int) ([]byte, error) {
-	b, err := run(ctx, &f.stuck, func(moved keepalive) ([]byte, error) { return f.read(name, bytesMax, moved) })
+	b, err := run(ctx, f.root, func(moved keepalive) ([]byte, error) { return f.read(name, bytesMax, moved) })
 	return b, f.failed("read", name, err)
 }
 
@@ -223,7 +222,7 @@ func readAll(r io.Reader, bytesMax int, size int64) ([]byte, error) {
 }
 
 func (f *files) List(ctx context.Context, dir, after string, visit func(Object) error) error {
-	list, err := run(ctx, &f.stuck, func(moved keepalive) ([]Object, error) { return f.list(dir, after, moved) })
+	list, err := run(ctx, f.root, func(moved keepalive) ([]Object, error) { return f.list(dir, after, moved) })
 	if err != nil {
 		return f.failed("list", dir, err)
 	}
@@ -272,7 +271,7 @@ func (f *files) list(dir, after string, moved keepalive) (list []Object, err err
 
 // Dirs implements Store.
 func (f *files) Dirs(ctx context.Context, dir string) ([]string, error) {
-	list, err := run(ctx, &f.stuck, func(keepalive) (list []string, err error) {
+	list, err := run(ctx, f.root, func(keepalive) (list []string, err error) {
 		if err := f.checkRoot(); err != nil {
 			return nil, err
 		}
@@ -309,7 +308,7 @@ func (f *files) object(dir string, e fs.DirEntry) (o Object, ok bool, err error)
 }
 
 func (f *files) Delete(ctx context.Context, name string) error {
-	_, err := run(ctx, &f.stuck, func(keepalive) (struct{}, error) { return struct{}{}, os.Remove(f.path(name)) })
+	_, err := run(ctx, f.root, func(keepalive) (struct{}, error) { return struct{}{}, os.Remove(f.path(name)) })
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -41,7 +41,7 @@ func (f *files) Load(ctx context.Context, name string, bytesMax int) (b []byte, 
 
 func (f *files) Swap(ctx context.Context, name string, b []byte, tag string) (string, error) {
 	for end := time.Now().Add(swapWait); ; {
-		_, err := run(ctx, &f.stuck, func(moved keepalive) (struct{}, error) { return struct{}{}, f.swap(name, b, tag, moved) })
+		_, err := run(ctx, f.root, func(moved keepalive) (struct{}, error) { return struct{}{}, f.swap(name, b, tag, moved) })
 		if !errors.Is(err, errHeld) || time.Now().After(end) {
 			return tagOf(b), f.failed("store", name, err)
 		}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"strings"
 )
 
@@ -15,7 +14,7 @@ func ReadKey(path string) (Key, error) {
 	if path == "" {
 		return nil, nil
 	}
-	text, err := os.ReadFile(path)
+	text, err := readSmallFile(path)
 	if errors.Is(err, fs.ErrNotExist) && !strings.ContainsAny(path, "/.") { // path may be the key itself
 		return nil, fmt.Errorf("key of the archive: %w; want the path of a file that holds the key", fs.ErrNotExist)
 	}

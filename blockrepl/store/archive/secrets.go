@@ -20,7 +20,7 @@ func (c *secrets) Retrieve() (credentials.Value, error) { return c.RetrieveWithC
 func (c *secrets) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
 	get := os.Getenv
 	if c.path != "" {
-		text, err := os.ReadFile(c.path)
+		text, err := readSmallFile(c.path)
 		if err != nil {
 			return credentials.Value{}, fmt.Errorf("credentials of the archive: %w", err)
 		}
