@@ -332,7 +332,7 @@ func (s *Service) finishActivation(ctx context.Context, v *volume.Volume) error 
 	if next.Phase != writers.Activating || v.PendingRollback() != nil {
 		return nil
 	}
-	next.Phase = writers.Active
+	next.Phase, next.Activated = writers.Active, s.server.Wall().UnixNano()
 	_, err := v.CommitStandby(ctx, next, writers.Snapshot{Name: writers.WholeSnapshot, Remove: true}, nil)
 	return err
 }

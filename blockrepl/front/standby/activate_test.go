@@ -143,3 +143,20 @@ func TestArchiveNamesThePredecessorBeforeItHasRecords(t *testing.T) {
 		})
 	})
 }
+
+// Bug: the history promised any moment, also of the time as a standby, of which it offers only snapshots.
+func TestHistoryPromisesNoMomentBeforeTheActivation(t *testing.T) {
+	followed(t, 1, func(w *world, a, b *site) {
+		a.must(a.operator().Set(w.t.Context(), "db", client.SetRequest{HistorySeconds: new(int64(3600))}))
+		w.await("the standby's history", func() bool { h := b.status("db").History; return h != nil && !h.Since.IsZero() })
+		a.put("db", 2, 0)
+		b.awaitFollowed(a, "db")
+		if h := b.status("db").History; !h.ExactSince.IsZero() {
+			w.t.Errorf("the standby promises any moment since %v", h.ExactSince)
+		}
+		b.activate(client.ActivateRequest{All: true})
+		time.Sleep(2 * time.Second)
+		b.put("db", 3, 0)
+		b.want("db", b.status("db").History.ExactSince.Format(time.RFC3339), row(2))
+	})
+}

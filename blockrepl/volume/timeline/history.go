@@ -140,9 +140,21 @@ func (t *Timeline) History() *client.HistoryStatus {
 		st.Since = time.Unix(0, h.Oldest.Time).UTC()
 	}
 	if h.Exact.Name != "" {
-		st.ExactSince = time.Unix(0, h.Exact.Time).UTC()
+		st.ExactSince = exactSince(h.Exact, t.v.Standby())
 	}
 	return st
+}
+
+// exactSince returns the time from which every moment can be read, or zero. first is the snapshot after which all records
+// are kept. The time as a standby does not count, because stateAfter offers only its snapshots.
+func exactSince(first past.Snapshot, s *writers.Standby) time.Time {
+	switch {
+	case s.IsStandby():
+		return time.Time{}
+	case s != nil && first.Seq < s.Ended:
+		return time.Unix(0, s.Activated).UTC().Truncate(time.Second).Add(time.Second) // times are printed in whole seconds
+	}
+	return time.Unix(0, first.Time).UTC()
 }
 
 // HideHistory hides all but the newest records from the state machine at startup. It would count a long history
