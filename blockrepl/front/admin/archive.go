@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -66,7 +67,7 @@ func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *h
 		if name != "" && !e.Matches(name) {
 			continue
 		}
-		v := archivedVolume(e, all.ReplacedBy(e))
+		v := archivedVolume(e, all.History)
 		switch err := survey(ctx, &archive.Archive{Store: store, Key: key, Volume: e.Volume}, e, &v); {
 		case archive.IsDamage(err):
 			v.Missing = append(v.Missing, err.Error())
@@ -76,13 +77,13 @@ func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *h
 		list.Volumes = append(list.Volumes, v)
 	}
 	if name != "" && len(list.Volumes) == 0 {
-		_, err := all.FindOnly(name) // its error lists the archived volumes
+		_, err := all.Only(name) // its error lists the archived volumes
 		return list, err
 	}
 	return list, nil
 }
 
-func archivedVolume(e, replacement *archive.Entry) client.ArchiveVolume {
+func archivedVolume(e *archive.Entry, h *terms.History) client.ArchiveVolume {
 	v := client.ArchiveVolume{Volume: e.Name, UUID: e.Volume.String(), Cluster: e.Cluster, SizeBytes: e.Size, Written: e.Written, Spans: []client.ArchiveSpan{},
 		Described: e.Described, Options: e.Options, Claim: e.Claim, Unwritten: e.Unwritten, Created: e.Created, Removed: e.Removed, Unlisted: e.Unlisted}
 	if label := e.Options[option.Label]; label != option.Off && roster.CheckText(roster.KeyLabel, label) == nil { // terminals display it
@@ -97,8 +98,8 @@ func archivedVolume(e, replacement *archive.Entry) client.ArchiveVolume {
 	if h := e.Head; h != nil && len(h.Lines) > 0 {
 		v.Began = time.Unix(0, h.Lines[0].From.Time).UTC()
 	}
-	if replacement != nil {
-		v.ReplacedBy = replacement.Volume.String()
+	if by, replaced := h.ReplacedBy(e.Volume); replaced {
+		v.ReplacedBy = by.String()
 	}
 	return v
 }

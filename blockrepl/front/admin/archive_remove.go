@@ -42,7 +42,7 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 	if err != nil {
 		return r, &archiveError{err}
 	}
-	e, err := all.FindOnly(q.Volume)
+	e, err := all.Only(q.Volume)
 	var id record.VolumeID
 	if errors.Is(err, archive.ErrCorrupt) && id.UnmarshalText([]byte(q.Volume)) == nil {
 		if _, err = (&archive.Archive{Store: store, Key: key, Volume: id}).Entry(ctx); errors.Is(err, archive.ErrCorrupt) {

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
@@ -38,7 +39,7 @@ var errorCodes = []struct {
 	{is(server.ErrNotFound), client.CodeNotFound, http.StatusNotFound},
 	{ends(client.OutcomeUnknown), client.CodeTimeout, http.StatusGatewayTimeout},
 	{is(archive.ErrKey), client.CodeBadRequest, http.StatusBadRequest},
-	{is(archive.ErrSeveral), client.CodeBadRequest, http.StatusBadRequest},
+	{is(terms.ErrSeveral), client.CodeBadRequest, http.StatusBadRequest},
 	{is(archive.ErrMissing), client.CodeNotFound, http.StatusNotFound},
 	{is(timeline.ErrDamaged), client.CodeDamaged, http.StatusInternalServerError},
 	{ends(client.OutcomeIncomplete), client.CodeIncomplete, http.StatusInternalServerError},

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/stamps"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
@@ -235,7 +236,7 @@ func notFound(err error) error {
 	switch {
 	case errors.Is(err, archive.ErrMissing), errors.Is(err, archive.ErrNoPoint), errors.Is(err, archive.ErrGap):
 		return fmt.Errorf("%w: %w", server.ErrNotFound, err)
-	case errors.Is(err, archive.ErrSeveral), errors.Is(err, archive.ErrKey), errors.Is(err, stamps.ErrOutOfOrder):
+	case errors.Is(err, terms.ErrSeveral), errors.Is(err, archive.ErrKey), errors.Is(err, stamps.ErrOutOfOrder):
 		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
 	return err

@@ -91,7 +91,7 @@ func pair(order *directory.Follow, c *archive.Catalog, table *directory.Table, l
 		}
 		return nil
 	}
-	isOver := func(e *archive.Entry) bool { return !e.Removed.IsZero() || c.ReplacedBy(e) != nil }
+	isOver := func(e *archive.Entry) bool { return !c.History.InForce(e.Volume) }
 	taken := map[string]bool{}
 	for _, e := range tips(c, table) {
 		family, wanted := e.Family(), matches(order.Patterns, e.Name)

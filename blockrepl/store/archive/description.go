@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -35,6 +36,9 @@ type Description struct {
 	Created   time.Time `json:"created,omitzero"` // zero if the first record was trimmed before the volume was described
 	Removed   time.Time `json:"removed,omitzero"` // zero while the volume exists
 	Continues *Origin   `json:"continues,omitempty"`
+	// Terms is the history of the volume's names and origins. Release 0.4.0 ignores it, and drops it when it replaces
+	// the description, so read it with Log.
+	Terms []terms.Event `json:"terms,omitempty"`
 
 	Server  string     `json:"server"`  // the writer
 	Written time.Time  `json:"written"` // by its clock; see Pulse for the last sign of life
@@ -107,9 +111,13 @@ func ParseOrigin(text string) *Origin {
 const (
 	descriptionsDir    = "descriptions"
 	descriptionVersion = 1
-	// descriptionBytes bounds a description. One with the most snapshots that a volume can have takes 300 KiB.
+	// descriptionBytes bounds a description. One with the most snapshots and terms takes 600 KiB.
 	descriptionBytes = 1 << 20
 )
+
+// ErrVersion means that a later release has written an object in a format that this one cannot read. It is no damage, so
+// the object is never replaced or deleted.
+var ErrVersion = errors.New("use a newer one")
 
 // LeftOut reports whether the volume has the option backup=no, so that its later writes are not archived.
 func (d *Description) LeftOut() bool { return d.Options["backup"] == "no" }
@@ -139,7 +147,7 @@ func (d *Description) Snapshot(name string) (Snapshot, error) {
 		}
 		names = append(names, s.Name)
 	}
-	return Snapshot{}, absent(fmt.Sprintf("the archive has no snapshot %q of volume %s; it has %s", name, d.Name, some(names)))
+	return Snapshot{}, absent(fmt.Sprintf("the archive has no snapshot %q of volume %s; it has %s", name, d.Name, terms.Some(names, ", ")))
 }
 
 // check returns an error if d is not a possible description of the volume.
@@ -153,6 +161,11 @@ func (d *Description) check(volume record.VolumeID) error {
 		return fmt.Errorf("%.80q is not a volume's name", d.Name)
 	case d.Size <= 0 || d.Size > record.MaxSize:
 		return fmt.Errorf("a volume cannot have %d bytes", d.Size)
+	}
+	for _, e := range d.Terms {
+		if e.Name != "" && !client.ValidName(e.Name) {
+			return fmt.Errorf("%.80q in its terms is not a volume's name", e.Name)
+		}
 	}
 	seen := map[string]bool{}
 	for _, s := range d.Snapshots {
@@ -185,7 +198,7 @@ func (a *Archive) loadDescription(ctx context.Context, name string) (d *Descript
 	d = new(Description)
 	err = json.Unmarshal(content, d) // fills Version even if another field does not fit
 	if d.Version > descriptionVersion {
-		return nil, tag, fmt.Errorf("%s has version %d, this program knows %d: use a newer one", name, d.Version, descriptionVersion)
+		return nil, tag, fmt.Errorf("%s has version %d, this program knows %d: %w", name, d.Version, descriptionVersion, ErrVersion)
 	}
 	if err == nil {
 		err = d.check(a.Volume)
@@ -257,7 +270,7 @@ const successorsDir = "successors"
 // ancestor's archive even if the successor is archived elsewhere.
 func (a *Archive) PutSuccessor(ctx context.Context, d Description) error {
 	name := join(successorsDir, d.Family().String()+"."+a.Volume.String())
-	d.Snapshots, d.Options = nil, nil
+	d.Snapshots, d.Options, d.Terms = nil, nil, nil
 	object, err := a.sealDescription(name, d)
 	if err != nil {
 		return err
@@ -267,14 +280,19 @@ func (a *Archive) PutSuccessor(ctx context.Context, d Description) error {
 
 // Successors returns the successors, each as it was described at its last activation. It takes one listing, and one
 // read for each result. A successor is in force if its Generation is above that of the volume that it continues.
-func Successors(ctx context.Context, s Store, k Key) (list []*Description, err error) {
+func Successors(ctx context.Context, s Store, k Key) ([]*Description, error) {
+	return readSuccessors(ctx, s, k, func(err error) bool { return errors.Is(err, ErrMissing) })
+}
+
+// readSuccessors skips the notes whose errors are to be ignored.
+func readSuccessors(ctx context.Context, s Store, k Key, ignore func(error) bool) (list []*Description, err error) {
 	all, err := successions(ctx, s)
 	for _, x := range all {
 		d, _, unread := (&Archive{Store: s, Key: k, Volume: x.successor}).loadDescription(ctx, x.name)
 		switch {
 		case unread == nil && d.Continues != nil:
 			list = append(list, d)
-		case !errors.Is(unread, ErrMissing):
+		case !ignore(unread):
 			err = errors.Join(err, unread)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -108,15 +109,15 @@ func TestFindChoosesAmongNamesakes(t *testing.T) {
 		want          byte // 0 for ErrSeveral
 	}{
 		"unrelated":                  {plain, plain, 0},
-		"one is empty":               {func(e *Entry) { e.Head = nil }, plain, 2},
+		"one is empty":               {func(e *Entry) { e.Head, e.Unwritten = nil, true }, plain, 2},
 		"one was removed":            {func(e *Entry) { e.Removed = noon }, plain, 2},
 		"restored after the loss":    {plain, continues(1, Origin{Time: noon.Add(time.Hour)}), 2},
 		"restored beside the living": {plain, continues(1, Origin{Time: noon.Add(-time.Hour)}), 0},
 		"activated":                  {plain, continues(1, Origin{Successor: true, Generation: 1}), 2},
 		"the way back":               {continues(2, Origin{Successor: true, Generation: 2}), continues(1, Origin{Successor: true, Generation: 1}), 1},
 	} {
-		e, err := (&Catalog{Entries: []*Entry{entry(1, c.first), entry(2, c.second)}}).Find("vol0", func(*Entry) bool { return false })
-		if c.want == 0 && !errors.Is(err, ErrSeveral) || c.want != 0 && (err != nil || e.Volume[0] != c.want) {
+		e, err := NewCatalog(entry(1, c.first), entry(2, c.second)).Resolve(terms.Query{Name: "vol0"})
+		if c.want == 0 && !errors.Is(err, terms.ErrSeveral) || c.want != 0 && (err != nil || e.Volume[0] != c.want) {
 			t.Errorf("%s: got %+v, %v; want volume %d", name, e, err, c.want)
 		}
 	}

@@ -140,7 +140,7 @@ func (k Key) unseal(is kind, name string, b []byte, lengthMax int, check bool) (
 	header, end := b[:frameHeader], len(b)-sha256.Size
 	magic := binary.LittleEndian.Uint32(header)
 	if magic&0xffffff == frameMagic&0xffffff && magic != frameMagic {
-		return nil, fmt.Errorf("%s has format version %d, this program knows %d: use a newer one", name, magic>>24, frameVersion)
+		return nil, fmt.Errorf("%s has format version %d, this program knows %d: %w", name, magic>>24, frameVersion, ErrVersion)
 	}
 	if magic != frameMagic || check && sha256.Sum256(b[:end]) != [sha256.Size]byte(b[end:]) {
 		return nil, fmt.Errorf("%s: %w: its checksum is wrong", name, ErrCorrupt)

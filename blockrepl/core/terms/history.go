@@ -1,0 +1,362 @@
+package terms
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the logs of an archive's volumes. Does: turns them into terms, and ends the terms that other volumes have
+// taken over. Goes to: resolve.go and names.go.
+
+// Volume is what an archive knows of one volume.
+type Volume struct {
+	ID      record.VolumeID
+	Family  record.VolumeID // the first volume of a line of activations; zero or ID for an original
+	Cluster string
+	Events  []Event // as Complete returns them
+	// Snapshots are the named ones, oldest first.
+	Snapshots []Snapshot
+	Began     time.Time // of its oldest archived record, or zero
+	Seen      time.Time // its last sign of life
+	Unwritten bool      // it holds only zeroes
+	// Absent is set if the archive has only a note of the volume's activation, and none of its content.
+	Absent bool
+}
+
+// Snapshot is a named snapshot.
+type Snapshot struct {
+	Name   string
+	Number record.Seq
+}
+
+// Term is a period in which one volume had one name and was in force.
+type Term struct {
+	Volume record.VolumeID
+	Name   string
+	How    Cause
+	// The period is [From, Until). From is zero if it is unknown, and Until is zero while the term lasts. The two are
+	// equal if another volume had taken this one's place before it got the name.
+	From, Until time.Time
+	// Content is the last event that gave the volume its content, or zero. A rename does not change it.
+	Content Event
+
+	namedBy time.Time // see Event.NamedBy
+	scratch bool      // see Words.IsScratch
+	removed bool      // a removal has ended it
+	// doubtful is set if a volume that the history lacks may have been in force from doubtFrom on.
+	doubtful  bool
+	doubtFrom time.Time
+	endedBy   record.VolumeID // the other volume that has ended it, or zero
+}
+
+// Lasts reports whether the term has not ended.
+func (t *Term) Lasts() bool { return t.Until.IsZero() }
+
+func (t *Term) covers(at time.Time) bool {
+	return !at.Before(t.From) && (t.Lasts() || at.Before(t.Until))
+}
+
+func (t *Term) isVoid() bool { return !t.Lasts() && !t.Until.After(t.From) }
+
+func (t *Term) inDoubt(at time.Time) bool { return t.doubtful && !at.Before(t.doubtFrom) }
+
+// end ends the term at a time, unless it has ended earlier.
+func (t *Term) end(at time.Time, by record.VolumeID) {
+	if t.Lasts() || at.Before(t.Until) {
+		earliest := time.Time{}.Add(1) // the zero time would mean that the term lasts
+		t.Until, t.endedBy = later(later(at, t.From), earliest), by
+	}
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+// Words connects the history with the program's conventions.
+type Words struct {
+	FormatTime func(time.Time) string
+	// IsScratch reports whether a name marks a volume that is unfinished, or that only a drill uses.
+	IsScratch func(name string) bool
+}
+
+// History holds the terms of an archive's volumes. It is immutable.
+type History struct {
+	words   Words
+	given   []Volume
+	list    []*volume // those that are not Absent, in the order given
+	volumes map[record.VolumeID]*volume
+	named   map[string][]*Term
+}
+
+type volume struct {
+	Volume
+	terms      []*Term         // oldest first. Invariant: there is at least one.
+	family     record.VolumeID // the same for all volumes that activations connect
+	replacedBy record.VolumeID
+	elsewhere  *activation // the Absent successor, if no other has taken its place
+}
+
+func (v *volume) last() *Term { return v.terms[len(v.terms)-1] }
+
+// New returns the history of volumes. It ignores a volume whose log has no name.
+func New(volumes []Volume, words Words) *History {
+	h := &History{words: words, given: volumes, volumes: map[record.VolumeID]*volume{}, named: map[string][]*Term{}}
+	families := connect(volumes, func(c Cause) bool { return c == Activated })
+	for _, given := range volumes {
+		v := &volume{Volume: given, family: families(given.ID)}
+		if v.terms = v.ownTerms(words.IsScratch); v.Absent || len(v.terms) == 0 {
+			continue
+		}
+		h.list, h.volumes[v.ID] = append(h.list, v), v
+		for _, t := range v.terms {
+			h.named[t.Name] = append(h.named[t.Name], t)
+		}
+	}
+	activations := activationsByFamily(volumes, families)
+	descent, lines := connect(volumes, Cause.continues), map[record.VolumeID][]*volume{}
+	for _, v := range h.list {
+		v.yieldToActivations(activations[v.family])
+		lines[descent(v.ID)] = append(lines[descent(v.ID)], v)
+	}
+	for _, kin := range lines {
+		for _, v := range kin {
+			v.yieldToHeirs(kin)
+		}
+	}
+	return h
+}
+
+// Without returns the history as if the archive lacked some volumes.
+func (h *History) Without(ids ...record.VolumeID) *History {
+	return New(slices.DeleteFunc(slices.Clone(h.given), func(v Volume) bool { return slices.Contains(ids, v.ID) }), h.words)
+}
+
+// inOrder returns the volume's events as they happened, with times that never go back. The first one gives a name.
+func (v *volume) inOrder() (list []Event) {
+	var names, contents []Event
+	for _, e := range v.Events {
+		if e.Cause.changesName() {
+			names = append(names, e)
+		} else if e.Cause.continues() || e.Cause == Imported || e.Cause == Cloned {
+			contents = append(contents, e)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	if first := &names[0]; first.Cause == Removed { // the earlier events were never archived
+		names = slices.Insert(names, 0, Event{Cause: Created, Name: first.Name, NamedBy: first.Time})
+	} else if first.Cause == Created && !v.Began.IsZero() && v.Began.Before(first.Time) { // a wrong clock may have dated the creation
+		first.Time = v.Began
+	}
+	list, names = []Event{names[0]}, names[1:]
+	for len(names)+len(contents) > 0 {
+		next := &names
+		if len(names) == 0 || len(contents) > 0 && contents[0].Time.Before(names[0].Time) {
+			next = &contents
+		}
+		e := (*next)[0]
+		e.Time = later(e.Time, list[len(list)-1].Time)
+		list, *next = append(list, e), (*next)[1:]
+	}
+	return list
+}
+
+// ownTerms returns the terms that the volume's own log shows.
+func (v *volume) ownTerms(isScratch func(string) bool) (list []*Term) {
+	now, exists := Term{Volume: v.ID}, false
+	for i, e := range v.inOrder() {
+		switch {
+		case e.Cause == Removed:
+			if exists {
+				last := list[len(list)-1]
+				last.end(e.Time, record.VolumeID{})
+				last.removed, exists = true, false
+			}
+			continue
+		case !e.Cause.changesName():
+			if now.Content.Cause == "" && (e.Cause != Activated || cmp.Or(v.Family, v.ID) != v.ID) {
+				list = nil // until now it was empty, or a standby
+			}
+			now.How, now.Content = e.Cause, e
+		case exists && e.Name == now.Name:
+			continue
+		default:
+			now.How, now.Name, now.namedBy, now.scratch = e.Cause, e.Name, e.NamedBy, isScratch(e.Name)
+			if !exists && i > 0 {
+				now.How = Undeleted
+			}
+			if len(list) > 0 && !now.scratch && !slices.ContainsFunc(list, func(t *Term) bool { return !t.scratch }) {
+				now.How, list = cmp.Or(now.Content.Cause, Imported), nil // it is whole from now on
+			}
+		}
+		if len(list) > 0 {
+			list[len(list)-1].end(e.Time, record.VolumeID{})
+		}
+		now.From, exists = e.Time, true
+		list = append(list, new(now))
+	}
+	return list
+}
+
+// activation is an event with the cause Activated.
+type activation struct {
+	Event
+	of *Volume
+}
+
+// compare orders the activations of a family. Two standbys of one source have the same generation.
+func (a *activation) compare(b *activation) int {
+	return cmp.Or(cmp.Compare(a.Generation, b.Generation), a.Time.Compare(b.Time), slices.Compare(a.of.ID[:], b.of.ID[:]))
+}
+
+func activationsByFamily(volumes []Volume, families func(record.VolumeID) record.VolumeID) map[record.VolumeID][]*activation {
+	all := map[record.VolumeID][]*activation{}
+	for i := range volumes {
+		v := &volumes[i]
+		for _, e := range v.Events {
+			if family := families(v.ID); e.Cause == Activated {
+				all[family] = append(all[family], &activation{e, v})
+			}
+		}
+	}
+	for _, list := range all {
+		slices.SortFunc(list, (*activation).compare)
+	}
+	return all
+}
+
+// yieldToActivations ends each term of v at the next activation in its family, whose activations are in all.
+func (v *volume) yieldToActivations(all []*activation) {
+	for _, t := range v.terms {
+		after := all
+		if own := slices.IndexFunc(all, func(a *activation) bool { return a.of.ID == v.ID && a.Generation == t.Content.Generation }); own >= 0 {
+			after = all[own+1:]
+		}
+		if len(after) == 0 {
+			continue
+		}
+		t.noteMissingVolume(after[0])
+		present := slices.DeleteFunc(slices.Clone(after), func(a *activation) bool { return a.of.Absent })
+		switch {
+		case len(present) > 0:
+			t.end(present[0].Time, present[0].of.ID)
+			if t == v.last() {
+				v.replacedBy = present[len(present)-1].of.ID
+			}
+		case t == v.last():
+			v.elsewhere = after[len(after)-1]
+		}
+	}
+}
+
+// noteMissingVolume marks the term as doubtful if the next known activation shows that the volume which followed it is
+// not in the history: it is archived elsewhere, or a description of 0.4.0 has only its last activation.
+func (t *Term) noteMissingVolume(next *activation) {
+	own := next.of.ID == t.Volume
+	switch {
+	case next.of.Absent:
+		t.doubtful, t.doubtFrom = true, next.Time
+	case next.Generation <= t.Content.Generation+1, own && next.Origin.Number == 0: // in the latter case it kept its content
+	case own:
+		t.doubtful, t.doubtFrom = true, next.Yielded
+	default:
+		t.doubtful = true
+	}
+}
+
+// connect groups the volumes that their families, or origins with certain causes, connect. It returns a function that
+// gives the same id for all volumes of a group.
+func connect(volumes []Volume, counts func(Cause) bool) func(record.VolumeID) record.VolumeID {
+	parent := map[record.VolumeID]record.VolumeID{}
+	root := func(id record.VolumeID) record.VolumeID {
+		for !parent[id].IsZero() {
+			id = parent[id]
+		}
+		return id
+	}
+	join := func(a, b record.VolumeID) {
+		if a, b = root(a), root(b); a != b && !b.IsZero() {
+			parent[a] = b
+		}
+	}
+	for _, v := range volumes {
+		join(v.ID, v.Family)
+		for _, e := range v.Events {
+			if counts(e.Cause) {
+				join(v.ID, e.Origin.Volume)
+			}
+		}
+	}
+	return root
+}
+
+// yieldToHeirs finds the first restored or recovered volume among kin that took v's name after v was removed or fell silent.
+func (v *volume) yieldToHeirs(kin []*volume) {
+	last := v.last()
+	if !v.replacedBy.IsZero() {
+		return
+	}
+	var first *Term
+	for _, heir := range kin {
+		for _, t := range heir.terms {
+			takesName := t.Name == last.Name || t.Content.SameName && t.Content.Origin.Volume == v.ID
+			wasGone := last.Lasts() && v.Seen.Before(t.From) || !last.Lasts() && !last.Until.After(t.From)
+			if heir.family != v.family && t.Content.Cause.continues() && !t.scratch && takesName && wasGone && t.From.After(last.From) &&
+				(first == nil || t.From.Before(first.From)) {
+				first = t
+			}
+		}
+	}
+	if first != nil {
+		last.end(first.From, first.Volume)
+		v.replacedBy = first.Volume
+	}
+}
+
+// Terms returns a volume's terms, oldest first, or nil if the history lacks the volume.
+func (h *History) Terms(id record.VolumeID) []Term {
+	if v := h.volumes[id]; v != nil {
+		return values(v.terms)
+	}
+	return nil
+}
+
+func values(terms []*Term) (list []Term) {
+	for _, t := range terms {
+		list = append(list, *t)
+	}
+	return list
+}
+
+// InForce reports whether a volume exists, and no other has taken its place.
+func (h *History) InForce(id record.VolumeID) bool {
+	v := h.volumes[id]
+	return v != nil && v.last().Lasts()
+}
+
+// ReplacedBy returns the volume that has taken another's place: by an activation, or by a restore or a recovery under
+// its name.
+func (h *History) ReplacedBy(id record.VolumeID) (by record.VolumeID, replaced bool) {
+	if v := h.volumes[id]; v != nil {
+		by = v.replacedBy
+	}
+	return by, !by.IsZero()
+}
+
+// latest follows ReplacedBy to its end. Wrong clocks could make it a circle.
+func (h *History) latest(v *volume) *volume {
+	for range h.list {
+		if v.replacedBy.IsZero() {
+			break
+		}
+		v = h.volumes[v.replacedBy]
+	}
+	return v
+}

@@ -1,0 +1,205 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the entries of a catalog. Does: gives package terms their logs, and adds to its answers what only the
+// catalog knows: volumes that cannot be read. Goes to: restores, lists and standbys.
+
+// TermsMax bounds the changes of the name that a description remembers, and likewise its other events.
+const TermsMax = 512
+
+// Event returns the event of the restore or activation that o describes.
+func (o *Origin) Event() terms.Event {
+	e := terms.Event{Cause: terms.Restored, Time: o.Time, Origin: terms.Origin{Volume: o.Volume, Number: o.Number}, SameName: o.SameName}
+	if o.Successor {
+		e.Cause, e.Generation, e.Since = terms.Activated, o.Generation, o.Since
+	}
+	return e
+}
+
+// Facts returns what the description says about the volume's terms, apart from Terms.
+func (d *Description) Facts() terms.Facts {
+	f := terms.Facts{Naming: terms.Naming{Change: d.Order.Naming, Name: d.Name, Removed: !d.Removed.IsZero()},
+		Created: d.Created, RemovedAt: d.Removed, Written: d.Written}
+	if d.Continues != nil {
+		f.Origin = []terms.Event{d.Continues.Event()}
+	}
+	return f
+}
+
+// Log returns the volume's events. If a server of 0.4.0 or older wrote the description, Log derives them.
+func (d *Description) Log() []terms.Event {
+	if len(d.Terms) > 0 {
+		return terms.Merge(d.Terms, d.Facts().Origin)
+	}
+	return terms.Complete(nil, d.Facts())
+}
+
+// asVolume returns the entry as package terms needs it.
+func (e *Entry) asVolume() terms.Volume {
+	v := terms.Volume{ID: e.Volume, Family: e.Family(), Cluster: e.Cluster, Events: e.Log(), Unwritten: e.Unwritten,
+		Seen: slices.MaxFunc([]time.Time{e.Seen, e.Written}, time.Time.Compare)}
+	if !e.Described {
+		f := e.Facts()
+		f.Uncounted = true
+		v.Events = terms.Complete(nil, f)
+	}
+	if e.Head != nil && len(e.Head.Lines) > 0 && e.Head.Lines[0].From.Time > 0 {
+		v.Began = time.Unix(0, e.Head.Lines[0].From.Time)
+	}
+	for _, s := range e.Snapshots {
+		v.Snapshots = append(v.Snapshots, terms.Snapshot{Name: s.Name, Number: s.Number})
+	}
+	return v
+}
+
+// NewCatalog returns the catalog of entries that are at hand.
+func NewCatalog(entries ...*Entry) *Catalog {
+	c := &Catalog{Entries: entries, store: "the archive"}
+	c.index(nil)
+	return c
+}
+
+// index sorts the entries and makes their history. successors are the notes of activations.
+func (c *Catalog) index(successors []*Description) {
+	c.byID = map[record.VolumeID]*Entry{}
+	slices.SortFunc(c.Entries, func(a, b *Entry) int { return cmp.Or(cmp.Compare(a.Name, b.Name), b.Written.Compare(a.Written)) })
+	var volumes []terms.Volume
+	for _, e := range c.Entries {
+		c.byID[e.Volume], volumes = e, append(volumes, e.asVolume())
+	}
+	for _, d := range successors { // a note precedes the description, and outlasts one that is damaged
+		if i := slices.IndexFunc(volumes, func(v terms.Volume) bool { return v.ID == d.Volume }); i >= 0 {
+			volumes[i].Family, volumes[i].Events = d.Family(), terms.Merge(volumes[i].Events, d.Facts().Origin)
+		} else {
+			volumes = append(volumes, terms.Volume{ID: d.Volume, Family: d.Family(), Cluster: d.Cluster, Events: d.Log(), Absent: true})
+		}
+	}
+	c.History = terms.New(volumes, terms.Words{FormatTime: client.FormatTime, IsScratch: isScratch})
+}
+
+// isScratch reports whether a name marks an unfinished volume, or the scratch volume of a drill.
+func isScratch(name string) bool {
+	id, drill := strings.CutPrefix(name, client.DrillName(""))
+	return strings.HasSuffix(name, client.PartialSuffix) || drill && new(record.VolumeID).UnmarshalText([]byte(id)) == nil
+}
+
+// ancestorsMax bounds the volumes that ReadLine reads.
+const ancestorsMax = 64
+
+// ReadLine returns a catalog of one volume and of those that it continues, which is enough to answer a query for its
+// id. Unlike ReadCatalog it takes no listing. It returns ErrMissing if the archive lacks the volume.
+func ReadLine(ctx context.Context, s Store, k Key, id record.VolumeID) (*Catalog, error) {
+	var entries []*Entry
+	for line, i := []record.VolumeID{id}, 0; i < min(len(line), ancestorsMax); i++ {
+		e, err := (&Archive{Store: s, Key: k, Volume: line[i]}).readableEntry(ctx)
+		if i > 0 && isUnreadable(err) { // it lies in another archive, or was deleted
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		entries = append(entries, e)
+		for _, event := range e.Log() {
+			if origin := event.Origin.Volume; !origin.IsZero() && event.Cause != terms.Cloned && !slices.Contains(line, origin) {
+				line = append(line, origin)
+			}
+		}
+	}
+	c := NewCatalog(entries...)
+	c.store = s.String()
+	return c, nil
+}
+
+// Entry returns the entry of a volume, or nil.
+func (c *Catalog) Entry(id record.VolumeID) *Entry { return c.byID[id] }
+
+// Without returns the catalog as if the archive lacked a volume, such as the target of a restore.
+func (c *Catalog) Without(id record.VolumeID) *Catalog {
+	rest := *c
+	rest.Entries = slices.DeleteFunc(slices.Clone(c.Entries), func(e *Entry) bool { return e.Volume == id })
+	rest.History = c.History.Without(id)
+	return &rest
+}
+
+// Resolve is History.Resolve. It also refuses a name that more probably means a volume which cannot be read. An error
+// that matches terms.ErrNone matches ErrMissing too.
+func (c *Catalog) Resolve(q terms.Query) (terms.Answer, error) {
+	a, err := c.History.Resolve(q)
+	if err != nil {
+		return a, c.explain(q.Name, err)
+	}
+	e := c.byID[a.Volume]
+	switch {
+	case q.Name != a.Name: // an id means that volume
+	case e.Head == nil && c.Damage != nil:
+		return a, c.errMayBeOther(e)
+	case c.nameless != nil && !a.Lasts() && (q.Time.IsZero() || !q.Time.Before(a.Until)):
+		return a, fmt.Errorf("volume %s has ended, and a volume that cannot be read may have its name now; if you mean the earlier one, use its ID, %.8s: %w", q.Name, a.Volume, c.nameless)
+	}
+	return a, nil
+}
+
+// Only is History.Only, with the errors of Resolve.
+func (c *Catalog) Only(name string) (*Entry, error) {
+	id, err := c.History.Only(name)
+	if err != nil {
+		return nil, c.explain(name, err)
+	}
+	if e := c.byID[id]; e.Name == name && e.Head == nil && c.Damage != nil {
+		return nil, c.errMayBeOther(e)
+	}
+	return c.byID[id], nil
+}
+
+func (c *Catalog) errMayBeOther(empty *Entry) error {
+	return fmt.Errorf("volume %s has no data in the archive, and a volume that cannot be read may have the same name; if you mean the empty one, use its ID, %.8s: %w", empty.Name, empty.Volume, c.Damage)
+}
+
+// explain completes a refusal of the history.
+func (c *Catalog) explain(name string, err error) error {
+	refusal, _ := errors.AsType[*terms.Refusal](err)
+	switch {
+	case !errors.Is(err, terms.ErrNone):
+		return err
+	case len(refusal.Candidates) > 0:
+		return missing{err}
+	case c.Damage != nil:
+		return cmp.Or(c.CheckKey(), c.Damage)
+	}
+	var names []string
+	for _, e := range c.Entries {
+		names = append(names, e.Name)
+	}
+	return absent(fmt.Sprintf("%s has no volume %q; it has %s", c.store, name, terms.Some(slices.Compact(names), ", ")))
+}
+
+// missing makes an error match ErrMissing.
+type missing struct{ error }
+
+func (e missing) Unwrap() []error { return []error{e.error, ErrMissing} }
+
+// Find returns the volume that a name or an id means now. It skips the volume except, the target of a restore.
+func Find(ctx context.Context, s Store, k Key, name string, except record.VolumeID) (*Entry, error) {
+	c, err := ReadCatalog(ctx, s, k)
+	if err != nil {
+		return nil, err
+	}
+	a, err := c.Without(except).Resolve(terms.Query{Name: name})
+	if err != nil {
+		return nil, err
+	}
+	return c.Entry(a.Volume), nil
+}
