@@ -64,6 +64,10 @@ type Export struct {
 	Flags uint16 // transmission flags, as the kernel's driver takes them
 
 	Description string // free text; "" if the server has none
+
+	// A request must cover whole blocks of BlockBytesMin, and a Read or Write at most BlockBytesMax. Both are 0 unless
+	// the client has called ObeyBlockSizes and the server has named them.
+	BlockBytesMin, BlockBytesMax int64
 }
 
 // ReadOnly reports whether the server refuses writes.
@@ -74,6 +78,7 @@ type Handshake struct {
 	raw, conn  net.Conn // as dialed; that, or TLS over it
 	in         *bufio.Reader
 	structured bool
+	blockSizes bool // see ObeyBlockSizes
 }
 
 // Greet reads the server's greeting and answers it.
@@ -124,6 +129,9 @@ func (h *Handshake) StructuredReplies() error {
 	return err
 }
 
+// ObeyBlockSizes makes Info and Go ask for the server's block sizes. The caller thereby promises to obey them.
+func (h *Handshake) ObeyBlockSizes() { h.blockSizes = true }
+
 // Info asks about an export and opens nothing.
 func (h *Handshake) Info(name string) (Export, error) { return h.export(proto.OptInfo, name) }
 
@@ -139,9 +147,14 @@ func (h *Handshake) Go(name string) (*Conn, error) {
 func (h *Handshake) export(option uint32, name string) (e Export, err error) {
 	data := binary.BigEndian.AppendUint32(nil, uint32(len(name)))
 	data = append(data, name...)
-	data = binary.BigEndian.AppendUint16(data, 2) // items requested beside the mandatory one
-	data = binary.BigEndian.AppendUint16(data, proto.InfoDescription)
-	data = binary.BigEndian.AppendUint16(data, proto.InfoName)
+	items := []uint16{proto.InfoDescription, proto.InfoName} // requested beside the mandatory one
+	if h.blockSizes {
+		items = append(items, proto.InfoBlockSize)
+	}
+	data = binary.BigEndian.AppendUint16(data, uint16(len(items)))
+	for _, item := range items {
+		data = binary.BigEndian.AppendUint16(data, item)
+	}
 	sized := false
 	err = h.option(option, data, func(kind uint32, data []byte) error {
 		if kind != proto.RepInfo || len(data) < 2 {
@@ -152,6 +165,10 @@ func (h *Handshake) export(option uint32, name string) (e Export, err error) {
 			e.Description = string(data[2:])
 		case proto.InfoName:
 			e.Name = string(data[2:])
+		case proto.InfoBlockSize:
+			if h.blockSizes {
+				return e.setBlockSizes(data[2:])
+			}
 		case proto.InfoExport:
 			if len(data) != 12 {
 				return fmt.Errorf("%w: %d bytes about an export", ErrProtocol, len(data))
@@ -168,6 +185,21 @@ func (h *Handshake) export(option uint32, name string) (e Export, err error) {
 		err = fmt.Errorf("%w: it does not report the export's size", ErrProtocol)
 	}
 	return e, err
+}
+
+// setBlockSizes takes the minimum, the preferred and the maximum size of NBD_INFO_BLOCK_SIZE.
+func (e *Export) setBlockSizes(data []byte) error {
+	const largestMinimum = 64 << 10 // by the specification
+	if len(data) != 12 {
+		return fmt.Errorf("%w: %d bytes about block sizes", ErrProtocol, len(data))
+	}
+	least := int64(binary.BigEndian.Uint32(data))
+	most := int64(binary.BigEndian.Uint32(data[8:]))
+	if least == 0 || least&(least-1) != 0 || least > min(most, largestMinimum) {
+		return fmt.Errorf("%w: blocks of %d to %d bytes", ErrProtocol, least, most)
+	}
+	e.BlockBytesMin, e.BlockBytesMax = least, most
+	return nil
 }
 
 // nothing is the reply handler for options that allow only an ACK or an error.

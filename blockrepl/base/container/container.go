@@ -12,6 +12,8 @@ type Container struct {
 	Is    string // such as "a qcow2 image"
 	Next  string // how to get the raw disk out of it
 	Image bool   // qemu-img reads it
+	// Compression names the program that has compressed the file, such as "xz", or is "".
+	Compression string
 }
 
 // The ways to get the disk out of a container. FILE stands for its path.
@@ -32,6 +34,7 @@ var signatures = []struct {
 	{0, "KDMV", "a vmdk image", convertImage},
 	{0, "COWD", "a vmdk image", convertImage},
 	{0, "# Disk DescriptorFile", "the descriptor of a vmdk image", convertImage},
+	{0, byteOrderMark + "# Disk DescriptorFile", "the descriptor of a vmdk image with a byte order mark", "save it again as UTF-8 without that mark"},
 	{0, "conectix", "a vhd (vpc) image", convertImage},
 	{0, "vhdxfile", "a vhdx image", convertImage},
 	{64, "\x7f\x10\xda\xbe", "a vdi image", convertImage},
@@ -52,11 +55,27 @@ var signatures = []struct {
 	{0, "VMA\x00", "a vma backup of Proxmox", "extract the disk with `vma extract FILE DIRECTORY`"},
 }
 
+// byteOrderMark is what some editors on Windows put at the start of a text.
+const byteOrderMark = "\ufeff"
+
+// webPages are the beginnings, in lower case, of what a web server sends in place of a disk.
+var webPages = []string{"<!doctype html", "<html", "<?xml ", "version https://git-lfs."}
+
 // Recognize reports whether head, the start of the file at path, is that of a container.
 func Recognize(path string, head []byte) (Container, bool) {
 	for _, s := range signatures {
 		if strings.HasPrefix(string(head[min(s.off, len(head)):]), s.magic) {
-			return Container{s.is, strings.ReplaceAll(s.next, "FILE", path), s.next == convertImage}, true
+			c := Container{Is: s.is, Next: strings.ReplaceAll(s.next, "FILE", path), Image: s.next == convertImage}
+			if program, compressed := strings.CutPrefix(s.is, "compressed with "); compressed {
+				c.Compression = program
+			}
+			return c, true
+		}
+	}
+	text := strings.ToLower(strings.TrimLeft(string(head[:min(HeadBytes, len(head))]), byteOrderMark+" \t\r\n"))
+	for _, start := range webPages {
+		if strings.HasPrefix(text, start) {
+			return Container{Is: "a web page, such as a failed download leaves", Next: "download the disk again"}, true
 		}
 	}
 	return Container{}, false

@@ -3,6 +3,7 @@ package commands
 import (
 	"cmp"
 	"context"
+	"flag"
 	"fmt"
 	"strings"
 	"time"
@@ -28,7 +29,7 @@ func optionFlags(selected option.Filter, defaultOf func(*option.Option) string) 
 		}
 		switch usage := "`" + o.Arg + "`\t" + o.Help; {
 		case o.Arg == "":
-			flags = append(flags, &cli.BoolFlag{Name: o.Flag(), Usage: o.Help})
+			flags = append(flags, &yesNoFlag{cli.BoolFlag{Name: o.Flag(), Usage: o.Help}})
 		case o.Name == option.Tags: // it may be repeated
 			flags = append(flags, &cli.StringSliceFlag{Name: o.Flag(), Usage: usage, DefaultText: byDefault})
 		default:
@@ -36,6 +37,32 @@ func optionFlags(selected option.Filter, defaultOf func(*option.Option) string) 
 		}
 	}
 	return flags
+}
+
+// yesNoFlag is a switch that also takes a value, as in --shared=yes. Package option parses that value, so the flag
+// accepts the same words as a [[volume]] table.
+type yesNoFlag struct{ cli.BoolFlag }
+
+// Apply adds the flag to set.
+func (f *yesNoFlag) Apply(set *flag.FlagSet) error {
+	if err := f.BoolFlag.Apply(set); err != nil {
+		return err
+	}
+	set.Lookup(f.Name).Value = new(yesNoText)
+	return nil
+}
+
+// yesNoText is the value of a yesNoFlag, as it was typed.
+type yesNoText string
+
+func (t *yesNoText) String() string { return string(*t) }
+
+// IsBoolFlag makes package flag pass "true" if no value is typed.
+func (t *yesNoText) IsBoolFlag() bool { return true }
+
+func (t *yesNoText) Set(text string) error {
+	*t = yesNoText(text)
+	return nil
 }
 
 // optionFlagOf returns the flag of a command for which name is another spelling, such as an option's alias, or "".

@@ -29,12 +29,15 @@ Nothing may write to SOURCE meanwhile. It is one of:
 
    a raw file or a block device
    an image: qcow2, vmdk, vhd, vhdx, vdi or whatever else QEMU reads (needs qemu-img, qemu-nbd)
+   a raw file or an image that is compressed with xz, gzip, zstd or bzip2
    - for a raw disk on standard input; add --size if you know it, so that a short one is noticed
    nbd://HOST[:PORT]/EXPORT or nbd+unix:///EXPORT?socket=PATH
    nbds://HOST[:PORT]/EXPORT?tls-certificates=DIR
 
 A guest can make its raw disk look like an image. So only a file's format is recognized, and an
-image with a backing file or separate extents needs --external-files.
+image with a backing file or separate extents needs --external-files. A source that is in use,
+is cut short or is no disk at all is refused. A compressed image is unpacked into a temporary
+file in $TMPDIR, or in /var/tmp.
 
 The volume is called NAME.partial until it is complete. If the import is interrupted, the same
 command starts it afresh; to give it up, type "blockrepl volume remove NAME.partial".
@@ -42,11 +45,13 @@ command starts it afresh; to give it up, type "blockrepl volume remove NAME.part
 EXAMPLES:
    blockrepl volume import debian.qcow2 vm1
    blockrepl volume import /dev/vg0/db db --copies 2 --host host-a
-   xz -dc disk.raw.xz | blockrepl volume import - vm2 --size 20GiB
+   blockrepl volume import cloud.raw.xz vm4
+   ssh old-host cat /dev/sdb | blockrepl volume import - vm2 --size 20GiB
    blockrepl volume import nbd://old-host/disk vm3
 ` + volumeExits,
 		Flags: adminFlags(slices.Concat([]cli.Flag{
-			&cli.StringFlag{Name: "format", Usage: "SOURCE has this `FORMAT`: raw, or one that qemu-img knows (default: by its content)"},
+			&cli.StringFlag{Name: "format", Usage: "SOURCE has this `FORMAT`: raw, qcow2, vmdk, vhd, or another that qemu-img knows (default: by its content)"},
+			&cli.BoolFlag{Name: "accept-incomplete", Usage: "import SOURCE although it is cut short, or cannot be checked; what is missing becomes zeroes"},
 			&cli.BoolFlag{Name: "external-files", Usage: "also read the files of this host that the image names, such as its backing file"},
 			&cli.StringFlag{Name: "size", Usage: "the volume's `SIZE`; a pipe must deliver exactly that much (default: that of SOURCE)"},
 		}, optionFlags(option.Any, nil), []cli.Flag{dryRunFlag(), ignoreSpaceFlag(), noMajorityFlag()})...),
@@ -62,7 +67,18 @@ func volumeImport(c *cli.Context, a *client.Client) error {
 	}
 	ctx, stop := interruptible(c)
 	defer stop()
-	source, err := importer.Open(ctx, importer.From{Name: c.Args().First(), Format: c.String("format"), ExternalFiles: c.Bool("external-files"), Stdin: c.App.Reader})
+	var erase func()
+	im.Progress, erase = importProgress(c)
+	began := time.Now()
+	source, err := importer.Open(ctx, importer.From{
+		Name:             c.Args().First(),
+		Format:           c.String("format"),
+		ExternalFiles:    c.Bool("external-files"),
+		AcceptIncomplete: c.Bool("accept-incomplete"),
+		Stdin:            c.App.Reader,
+		Unpacking:        func(done, total int64) { im.Progress(importer.Work("unpack", began, done, total)) },
+	})
+	erase()
 	if _, absent := os.Stat(im.Volume); errors.Is(err, fs.ErrNotExist) && absent == nil {
 		return term.Usagef("volume import: there is no file %s, but %s is one; SOURCE comes first, then NAME", c.Args().First(), im.Volume)
 	}
@@ -70,8 +86,6 @@ func volumeImport(c *cli.Context, a *client.Client) error {
 		return err
 	}
 	defer source.Close()
-	var erase func()
-	im.Progress, erase = importProgress(c)
 	r, err := im.Run(ctx, source)
 	erase()
 	if r.Restarted && !im.Create.DryRun {
@@ -139,7 +153,7 @@ func showImport(c *cli.Context, w io.Writer, r *importer.Report) {
 	}
 	if !c.Bool("dry-run") {
 		fmt.Fprintf(w, "%s holds %s (%s, %s, with %s of data) on %s; %s\n", r.Volume, r.Source, r.Format, size, units.Bytes(r.WrittenBytes), on, toUse(c, r.Volume, r.Servers...))
-	} else if r.Piped && !c.IsSet("size") {
+	} else if r.SourceBytes == 0 && !c.IsSet("size") {
 		fmt.Fprintf(w, "%s would hold %s (%s) on %s\n", r.Volume, r.Source, r.Format, on)
 	} else {
 		fmt.Fprintf(w, "%s would hold %s (%s, %s) on %s\n", r.Volume, r.Source, r.Format, size, on)
@@ -147,6 +161,7 @@ func showImport(c *cli.Context, w io.Writer, r *importer.Report) {
 	if r.Piped && !c.IsSet("size") && !c.Bool("dry-run") {
 		fmt.Fprintf(w, "the pipe delivered %d bytes; check that number, or add --size next time, since a pipe that breaks just ends\n", r.SourceBytes)
 	}
+	warn(w, r.SourceWarnings...)
 	warn(w, r.Shortfall)
 	warnDegraded(w, r.Volume, r.Degraded, c.Bool("dry-run"))
 	warnOverpromised(w, r.Warning)

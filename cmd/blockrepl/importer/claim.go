@@ -6,10 +6,21 @@ import (
 	"math"
 )
 
+// largeSectorBytes is the sector of a 4Kn disk.
+const largeSectorBytes = 4096
+
+// countsLargeSectors reports whether a disk has a GPT that counts in sectors of largeSectorBytes.
+func countsLargeSectors(head []byte) bool {
+	gptAt := func(off int) bool { return bytes.HasPrefix(head[min(off, len(head)):], []byte("EFI PART")) }
+	return gptAt(largeSectorBytes) && !gptAt(sectorBytes)
+}
+
 // claimedBytes returns how large a disk must be according to the partition table or the file system in its front, and
-// names that. It returns 0 if it recognizes none. front has frontBytes.
-func claimedBytes(front []byte) (n int64, by string) {
+// names that. It returns 0 if it recognizes none.
+func claimedBytes(head []byte) (n int64, by string) {
 	const ext4 = 1024 // the offset of its superblock
+	front := make([]byte, 2*largeSectorBytes)
+	copy(front, head)
 	le, be := binary.LittleEndian, binary.BigEndian
 	product := func(count, unit uint64) int64 { return int64(min(count, math.MaxInt64/max(1, unit)) * unit) }
 	switch {
@@ -28,12 +39,13 @@ func claimedBytes(front []byte) (n int64, by string) {
 	case le.Uint16(front[510:]) != 0xaa55:
 		return 0, ""
 	}
+	const protective = 0xee             // the entry that stands for a GPT; its length may be any large number
 	for at := 446; at < 510; at += 16 { // the four entries of an MBR
 		entry := front[at:]
 		if entry[0]&0x7f != 0 { // boot code, not a table
 			return 0, ""
 		}
-		if used := entry[4] != 0; used {
+		if used := entry[4] != 0 && entry[4] != protective; used {
 			n = max(n, product(uint64(le.Uint32(entry[8:]))+uint64(le.Uint32(entry[12:])), 512))
 		}
 	}

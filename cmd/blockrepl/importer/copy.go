@@ -27,8 +27,8 @@ type destination struct {
 	read func(bytes int64)
 }
 
-// copyTo passes on the blocks that are not zero, and returns the disk's size. A pipe must deliver pipeBytes, unless
-// that is 0. The front of the disk follows only when all else has succeeded.
+// copyTo passes on the blocks that are not zero, and returns the disk's size. Unless pipeBytes is 0, a pipe must
+// deliver exactly that much, and a compressed stream at most. The front of the disk follows only when all else has succeeded.
 func (s *Source) copyTo(to destination, pipeBytes int64) (size int64, err error) {
 	extents, buf := s.extents, make([]byte, chunkBytes)
 	if s.SizeBytes == 0 {
@@ -68,15 +68,18 @@ func (s *Source) copyTo(to destination, pipeBytes int64) (size int64, err error)
 
 // checkEnd returns the size of a source that has been read to its end, unless its copy cannot be whole.
 func (s *Source) checkEnd(front []byte, read, pipeBytes int64) (size int64, err error) {
+	if err := s.checkUnchanged(); err != nil {
+		return 0, err
+	}
+	// The death of a pipe's writer looks like the end, and so does a cut between two frames of a compressed file.
 	switch claimed, by := claimedBytes(front); {
-	case s.changed != nil:
-		return s.SizeBytes, s.changed()
 	case s.SizeBytes > 0:
 		return s.SizeBytes, nil
-	case read < pipeBytes:
+	case s.Piped() && read < pipeBytes:
 		return 0, fmt.Errorf("%s ended after %d bytes, but --size promised %d", s.Name, read, pipeBytes)
-	case pipeBytes == 0 && read < claimed: // the death of a pipe's writer looks like the end
-		return 0, fmt.Errorf("%s ended after %d bytes, but its %s needs %d (--size %[2]d accepts that)", s.Name, read, by, claimed)
+	case s.Piped() && pipeBytes > 0:
+	case read < claimed:
+		return read, s.incomplete(copyAgain, "%s ended after %d bytes, but its %s needs %d", s.Name, read, by, claimed)
 	}
 	return read, nil
 }

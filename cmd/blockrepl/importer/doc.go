@@ -6,10 +6,15 @@
 // A guest controls every byte of a raw disk, and can make it look like an image that names a file of this host. So a
 // format is guessed only for a regular file, and an image that names other files is read only if the operator says so.
 //
-//	source.go  opens a file, a device or a pipe, and decides on its format
-//	qemu.go    checks an image with qemu-img, and reads it through qemu-nbd
+//	source.go  opens a source of any kind, and compares its size with its own partition table
+//	file.go    opens a file or a device, and decides on its format
+//	inuse.go   refuses a file that somebody may write to
+//	stream.go  opens a pipe
+//	unpack.go  unpacks gzip, xz, zstd and bzip2
+//	qemu.go    describes an image with qemu-img, and reads it through qemu-nbd
+//	whole.go   proves that no file of an image is cut short or missing
 //	nbd.go     reads an NBD export
 //	copy.go    passes on the blocks that are not zero
-//	claim.go   finds the size that a disk's own headers claim, which exposes a pipe that broke
+//	claim.go   finds the size that a disk's own headers claim, which exposes a source that is cut short
 //	run.go     creates the partial volume, fills it and renames it
 package importer

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/container"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
@@ -23,6 +22,8 @@ const (
 	// readBytes is the length of one read, and statusBytes that of one question about holes.
 	readBytes   = 1 << 20
 	statusBytes = 1 << 30
+	// readsInFlight is so small that the requests fit into the socket while nobody reads the replies.
+	readsInFlight = 64
 )
 
 func isNBD(name string) bool {
@@ -31,10 +32,10 @@ func isNBD(name string) bool {
 }
 
 // openNBD opens an address in the form of doc/uri.md of NetworkBlockDevice/nbd.
-func openNBD(ctx context.Context, from From) (*Source, error) {
+func (s *Source) openNBD(ctx context.Context, from From) error {
 	u, err := url.Parse(from.Name)
 	if err != nil {
-		return nil, term.Usagef("%w; want nbd://HOST[:PORT]/EXPORT or nbd+unix:///EXPORT?socket=PATH", err)
+		return term.Usagef("%w; want nbd://HOST[:PORT]/EXPORT or nbd+unix:///EXPORT?socket=PATH", err)
 	}
 	query, host := u.Query(), cmp.Or(u.Hostname(), "localhost")
 	network, addr := "tcp", net.JoinHostPort(host, cmp.Or(u.Port(), "10809"))
@@ -46,28 +47,23 @@ func openNBD(ctx context.Context, from From) (*Source, error) {
 		secure = new(tls.Config)
 		if dir := query.Get("tls-certificates"); dir != "" {
 			if secure, err = client.LoadTLS(dir); err != nil {
-				return nil, err
+				return err
 			}
 		}
 		secure.ServerName = cmp.Or(query.Get("tls-hostname"), host)
 	}
 	conn, err := (&net.Dialer{Timeout: answerWait}).DialContext(ctx, network, addr)
 	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", from.Name, err)
+		return fmt.Errorf("open %s: %w", from.Name, err)
 	}
-	s, err := readExport(ctx, from.Name, conn, strings.TrimPrefix(u.Path, "/"), secure)
+	if err := s.readExport(ctx, conn, strings.TrimPrefix(u.Path, "/"), secure); err != nil {
+		return fmt.Errorf("open %s: %w", from.Name, err)
+	}
+	head, err := readHead(s.disk, s.SizeBytes)
 	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", from.Name, err)
+		return fmt.Errorf("read %s: %w", from.Name, err)
 	}
-	head := make([]byte, min(container.HeadBytes, s.SizeBytes))
-	if _, err = s.disk.ReadAt(head, 0); err == nil {
-		err = checkRawStream(from, head)
-	}
-	if err != nil {
-		s.Close()
-		return nil, err
-	}
-	return s, nil
+	return s.checkRawStream(from, head)
 }
 
 // export is an open NBD export.
@@ -76,21 +72,17 @@ type export struct {
 	conn   *nbdclient.Conn
 }
 
-// readExport negotiates on socket, and finds the export's data. It closes socket when ctx ends, and on error.
-func readExport(ctx context.Context, name string, socket net.Conn, exportName string, secure *tls.Config) (*Source, error) {
+// readExport negotiates on socket, and finds the export's data. It closes socket when ctx ends, or with the source.
+func (s *Source) readExport(ctx context.Context, socket net.Conn, exportName string, secure *tls.Config) error {
 	e := &export{socket: socket}
 	stop := context.AfterFunc(ctx, func() { socket.Close() })
-	s := &Source{Name: name, Format: Raw, disk: e, close: func() { stop(); socket.Close() }}
+	s.onClose(func() { stop(); socket.Close() })
 	knowsHoles, err := e.negotiate(ctx, exportName, secure)
-	if err == nil {
-		s.SizeBytes = e.conn.Export.Size
-		err = e.findData(s, knowsHoles)
-	}
 	if err != nil {
-		s.Close()
-		return nil, err
+		return err
 	}
-	return s, nil
+	s.disk, s.SizeBytes = e, e.conn.Export.Size
+	return e.findData(s, knowsHoles)
 }
 
 func (e *export) negotiate(ctx context.Context, name string, secure *tls.Config) (knowsHoles bool, err error) {
@@ -106,6 +98,7 @@ func (e *export) negotiate(ctx context.Context, name string, secure *tls.Config)
 		return false, err
 	}
 	knowsHoles = h.SelectAllocation(name) == nil
+	h.ObeyBlockSizes()
 	e.conn, err = h.Go(name)
 	return knowsHoles, err
 }
@@ -133,15 +126,36 @@ func (e *export) findData(s *Source, knowsHoles bool) error {
 	return nil
 }
 
-// ReadAt has all its requests in flight at once.
+// ReadAt widens the range to whole blocks of the server, which may refuse any other read.
 func (e *export) ReadAt(p []byte, off int64) (int, error) {
+	block := max(1, e.conn.Export.BlockBytesMin)
+	lo := off / block * block
+	hi := min((off+int64(len(p))+block-1)/block*block, e.conn.Export.Size)
+	if hi-lo == int64(len(p)) {
+		return e.readBlocks(p, off)
+	}
+	blocks := make([]byte, hi-lo)
+	if _, err := e.readBlocks(blocks, lo); err != nil {
+		return 0, err
+	}
+	return copy(p, blocks[off-lo:]), nil
+}
+
+// readBlocks has up to readsInFlight requests in flight, none of them longer than the server allows.
+func (e *export) readBlocks(p []byte, off int64) (int, error) {
+	length := int64(readBytes)
+	if limits := e.conn.Export; limits.BlockBytesMax > 0 {
+		length = min(length, limits.BlockBytesMax/limits.BlockBytesMin*limits.BlockBytesMin)
+	}
 	var reads []*nbdclient.Request
-	for part := range slices.Chunk(p, readBytes) {
+	for part := range slices.Chunk(p, int(length)) {
 		reads = append(reads, &nbdclient.Request{Cmd: nbdclient.Read, Off: off, Len: int64(len(part)), Data: part})
 		off += int64(len(part))
 	}
-	if err := e.do(reads...); err != nil {
-		return 0, err
+	for batch := range slices.Chunk(reads, readsInFlight) {
+		if err := e.do(batch...); err != nil {
+			return 0, err
+		}
 	}
 	return len(p), nil
 }

@@ -19,25 +19,29 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// imageInfo is the part of `qemu-img info` that matters here.
+// imageInfo is the part of `qemu-img info` that matters here. It describes one image of a chain of backing files.
 type imageInfo struct {
-	Format   string `json:"format"`
-	Backing  string `json:"backing-filename"`
-	Specific struct {
+	File         string `json:"filename"`
+	Format       string `json:"format"`
+	VirtualBytes int64  `json:"virtual-size"`
+	Backing      string `json:"backing-filename"`
+	Specific     struct {
 		Data struct {
-			DataFile string `json:"data-file"`
-			Extents  []struct {
-				File string `json:"filename"`
-			} `json:"extents"`
+			DataFile  string  `json:"data-file"`  // of qcow2
+			ParentCID *uint32 `json:"parent-cid"` // of vmdk
+			Extents   []struct {
+				File         string `json:"filename"`
+				VirtualBytes int64  `json:"virtual-size"`
+			} `json:"extents"` // of vmdk, in the order of the disk
 		} `json:"data"`
 	} `json:"format-specific"`
 }
 
-// external returns another file that the image at path names, or "".
-func (i *imageInfo) external(path string) string {
+// external returns another file that the image names, or "".
+func (i *imageInfo) external() string {
 	other := cmp.Or(i.Backing, i.Specific.Data.DataFile)
 	for _, e := range i.Specific.Data.Extents {
-		if e.File != path {
+		if e.File != i.File {
 			other = cmp.Or(other, e.File)
 		}
 	}
@@ -56,74 +60,88 @@ func errExternal(name, other string) error {
 }
 
 // openImage checks an image, and serves it as a raw disk.
-func openImage(ctx context.Context, from From) (*Source, error) {
-	path, err := filepath.Abs(from.Name) // QEMU takes a relative name with a colon for a protocol
-	if err != nil {
-		return nil, err
-	}
-	args := []string{"info", "--output=json", path}
+func (s *Source) openImage(ctx context.Context, from From, f *hostFile) error {
+	args := []string{"info", f.path}
 	if from.Format != "" {
 		args = append(args, "-f", from.Format)
 	}
-	var info imageInfo
-	out, err := exec.CommandContext(ctx, "qemu-img", args...).Output()
-	if err == nil {
-		err = json.Unmarshal(out, &info)
+	var top imageInfo
+	if err := qemuJSON(ctx, &top, args...); err != nil {
+		return qemuError(s.Name, err, nil)
 	}
+	chain := []imageInfo{top}
+	if other := top.external(); other != "" && !from.ExternalFiles {
+		return errExternal(s.Name, fmt.Sprintf("%.200q", other))
+	}
+	if top.Backing != "" {
+		chain = nil
+		if err := qemuJSON(ctx, &chain, append(args, "--backing-chain")...); err != nil {
+			return qemuError(s.Name, err, nil)
+		}
+	}
+	s.Format = top.Format
+	if err := s.checkChain(ctx, chain); err != nil {
+		return err
+	}
+	return s.serveImage(ctx, top.spec())
+}
+
+// spec returns the name under which QEMU opens the image with its format and its true size.
+func (i *imageInfo) spec() string {
+	options := map[string]any{"driver": i.Format, "file": map[string]string{"driver": "file", "filename": i.File}}
+	if info, err := os.Stat(i.File); err == nil && !info.Mode().IsRegular() {
+		options["file"] = map[string]string{"driver": "host_device", "filename": i.File}
+	}
+	if i.Format == vhdFormat {
+		// QEMU before 10.0 takes the size of most VHDs from their geometry, which is rounded down.
+		options["force_size_calc"] = "current_size"
+	}
+	text, _ := json.Marshal(options) // maps of strings always marshal
+	return "json:" + string(text)
+}
+
+// qemuJSON runs qemu-img, and decodes what it prints.
+func qemuJSON(ctx context.Context, into any, args ...string) error {
+	out, err := exec.CommandContext(ctx, "qemu-img", append(args, "--output=json")...).Output()
 	if err != nil {
-		return nil, qemuError(from.Name, err, nil)
+		return err
 	}
-	if other := info.external(path); other != "" && !from.ExternalFiles {
-		return nil, errExternal(from.Name, fmt.Sprintf("%.200q", other))
-	}
-	// QEMU reads zeroes where an image is cut short. Only a check finds that.
-	const corrupt = 2
-	err = exec.CommandContext(ctx, "qemu-img", "check", "-q", "-f", info.Format, path).Run()
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == corrupt {
-		return nil, refused("copy it again, or see what is wrong: qemu-img check "+from.Name, "%s is damaged or incomplete", from.Name)
-	}
-	s, err := serveImage(ctx, from.Name, path, info.Format)
-	if err == nil {
-		s.Format = info.Format
-	}
-	return s, err
+	return json.Unmarshal(out, into)
 }
 
 // serveImage starts qemu-nbd on a private socket, and connects to it.
-func serveImage(ctx context.Context, name, path, format string) (*Source, error) {
+func (s *Source) serveImage(ctx context.Context, spec string) error {
 	dir, err := os.MkdirTemp("", "blockrepl-import")
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer os.RemoveAll(dir)
 	socket := filepath.Join(dir, "nbd")
 	running, kill := context.WithCancel(ctx)
 	var stderr bytes.Buffer
-	cmd := exec.CommandContext(running, "qemu-nbd", "--read-only", "--format", format, "--socket", socket, path)
+	cmd := exec.CommandContext(running, "qemu-nbd", "--read-only", "--socket", socket, spec)
 	cmd.Stderr, cmd.SysProcAttr = &stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	ended := make(chan error, 1)
 	go func() {
 		ended <- cmd.Run()
 		kill()
 	}()
-	var s *Source
 	conn, err := awaitSocket(running, socket)
 	if err == nil {
-		s, err = readExport(ctx, name, conn, "", nil)
+		err = s.readExport(ctx, conn, "", nil)
 	}
 	if err != nil {
 		kill()
 		if exit := <-ended; stderr.Len() > 0 || errors.Is(exit, exec.ErrNotFound) {
 			err = cmp.Or(exit, err)
 		}
-		return nil, qemuError(name, err, stderr.Bytes())
+		return qemuError(s.Name, err, stderr.Bytes())
 	}
-	s.close = func() {
+	s.onClose(func() {
 		kill()
 		<-ended
-		conn.Close()
-	}
-	return s, nil
+	})
+	return nil
 }
 
 // awaitSocket connects to a socket once it exists.

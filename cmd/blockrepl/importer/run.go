@@ -37,17 +37,21 @@ type Report struct {
 	client.CreateReport
 	Source       string  `json:"source"`
 	Format       string  `json:"format"`
+	Compression  string  `json:"compression,omitempty"`
 	Piped        bool    `json:"piped,omitempty"` // the source has no size of its own
-	SourceBytes  int64   `json:"source_bytes"`    // the disk's size; 0 in the dry run for a pipe
+	SourceBytes  int64   `json:"source_bytes"`    // the disk's size; 0 in the dry run for a pipe or a compressed raw disk
 	WrittenBytes int64   `json:"written_bytes"`   // without zeroes
 	Seconds      float64 `json:"seconds"`
 	Restarted    bool    `json:"restarted,omitempty"` // the remains of an earlier import are deleted
+	// SourceWarnings describe the source, such as sectors that clients of the volume do not expect.
+	SourceWarnings []string `json:"source_warnings,omitempty"`
 }
 
 // Run imports s, or with Create.DryRun only checks that it could.
 func (im *Import) Run(ctx context.Context, s *Source) (r Report, err error) {
 	began, partial := time.Now(), im.Volume+client.PartialSuffix
-	r = Report{Source: s.Name, Format: s.Format, Piped: s.SizeBytes == 0, SourceBytes: s.SizeBytes}
+	r = Report{Source: s.Name, Format: s.Format, Compression: s.Compression, Piped: s.Piped(), SourceBytes: s.SizeBytes}
+	defer func() { r.SourceWarnings = s.Warnings }()
 	create := im.Create
 	create.Label = unfinished
 	if create.SizeBytes != 0 && create.SizeBytes < s.SizeBytes {
@@ -162,8 +166,10 @@ func (im *Import) fill(ctx context.Context, s *Source, r *Report) error {
 		total = im.Create.SizeBytes
 	}
 	to.read = func(done int64) {
-		left := time.Since(began).Seconds() / float64(max(1, done)) * float64(max(0, total-done))
-		im.Progress(client.WorkStatus{What: "import", DoneBytes: done, TotalBytes: total, LeftSeconds: left})
+		if s.packed != nil {
+			done, total = s.packed.doneBytes.Load(), s.packed.totalBytes
+		}
+		im.Progress(Work("import", began, done, total))
 	}
 	written, err := partial.Import(ctx, r.Volume, r.UUID, func(put func(int64, []byte) error) (err error) {
 		to.put = put
@@ -172,6 +178,12 @@ func (im *Import) fill(ctx context.Context, s *Source, r *Report) error {
 	})
 	r.WrittenBytes = written.WrittenBytes
 	return cmp.Or(err, ctx.Err()) // Ctrl-C also ends the writer of a pipe, which looks like the end of the disk
+}
+
+// Work describes the progress of a step that began at the given time, with the time left.
+func Work(what string, began time.Time, doneBytes, totalBytes int64) client.WorkStatus {
+	left := time.Since(began).Seconds() / float64(max(1, doneBytes)) * float64(max(0, totalBytes-doneBytes))
+	return client.WorkStatus{What: what, DoneBytes: doneBytes, TotalBytes: totalBytes, LeftSeconds: left}
 }
 
 // finish sets the remaining options of the filled volume of r, and renames it.

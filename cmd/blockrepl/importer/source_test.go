@@ -168,8 +168,8 @@ func TestOtherFilesAreReadOnlyWithConsent(t *testing.T) {
 	}
 }
 
-func TestCompressedFileAndDiskInUseAreRefused(t *testing.T) {
-	checkRefused(t, From{Name: write(t, "disk.xz", []byte("\xfd7zXZ\x00rest"))}, "xz -dc")
+func TestUnknownCompressionAndDiskInUseAreRefused(t *testing.T) {
+	checkRefused(t, From{Name: write(t, "disk.lz4", []byte("\x04\x22\x4d\x18rest"))}, "lz4 -dc")
 	path := write(t, "disk", sample(2<<20))
 	f, err := os.Open(path)
 	if err != nil {

@@ -1,0 +1,98 @@
+package importer
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/container"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// openPipe opens a raw disk that arrives in order, compressed or not.
+func (s *Source) openPipe(ctx context.Context, from From, in io.Reader) error {
+	if f, ok := in.(*os.File); ok && term.IsTerminal(f) {
+		return term.Usagef("standard input is a terminal; pipe the disk into the command, or name a file")
+	}
+	head, err := s.openStream(ctx, in)
+	if err != nil {
+		return err
+	}
+	if c, _ := container.Recognize(from.Name, head); unpackers[c.Compression] != nil && from.Format == "" {
+		if head, err = s.unpack(ctx, s.disk.(pipe), c.Compression); err != nil {
+			return err
+		}
+	}
+	s.warnOfLargeSectors(head)
+	return s.checkRawStream(from, head)
+}
+
+// openStream makes in the source's disk, and returns its head. A goroutine reads in, so that ctx can end a wait for
+// data. Nothing interrupts a read of standard input, so that goroutine may outlast ctx. It ends when that read returns.
+func (s *Source) openStream(ctx context.Context, in io.Reader) (head []byte, err error) {
+	r, w := io.Pipe()
+	go func() {
+		_, err := io.Copy(w, in)
+		w.CloseWithError(err)
+	}()
+	stop := context.AfterFunc(ctx, func() { w.CloseWithError(ctx.Err()) })
+	s.onClose(func() { stop(); r.Close() })
+	p := pipe{bufio.NewReaderSize(r, headBytes)}
+	s.disk = p
+	head, err = p.Peek(headBytes)
+	switch {
+	case err != nil && err != io.EOF:
+		return nil, fmt.Errorf("read %s: %w", s.Name, err)
+	case len(head) == 0:
+		return nil, errEmpty(s.Name)
+	}
+	return head, nil
+}
+
+// checkRawStream refuses a container in a source that qemu-img cannot read.
+func (s *Source) checkRawStream(from From, head []byte) error {
+	const viaFile = "save it in a file, and import that"
+	switch c, contained := container.Recognize(from.Name, head); {
+	case from.Format == Raw:
+		return nil
+	case from.Format != "":
+		return term.Usagef("--format %s: %s must be a raw disk; %s", from.Format, from.Name, viaFile)
+	case contained && s.Compression != "":
+		return refused(viaFile, "%s, once unpacked, is %s, but must be a raw disk", from.Name, c.Is)
+	case contained:
+		return refused(viaFile+"; "+asTheyAre, "%s is %s, but must be a raw disk", from.Name, c.Is)
+	}
+	return checkNotText(from.Name, head)
+}
+
+// pipe is a disk that must be read in order.
+type pipe struct{ *bufio.Reader }
+
+func (p pipe) ReadAt(b []byte, _ int64) (n int, err error) {
+	for n < len(b) && err == nil {
+		var more int
+		more, err = p.Read(b[n:])
+		n += more
+	}
+	return n, err
+}
+
+// fifo opens a named pipe at its first read, since that waits for a writer. It closes the pipe at its end.
+type fifo struct {
+	path string
+	file *os.File
+}
+
+func (f *fifo) Read(b []byte) (n int, err error) {
+	if f.file == nil {
+		if f.file, err = os.Open(f.path); err != nil {
+			return 0, err
+		}
+	}
+	if n, err = f.file.Read(b); err != nil {
+		f.file.Close()
+	}
+	return n, err
+}
