@@ -31,6 +31,8 @@ type Bookmark struct {
 	Automatic bool `json:"automatic,omitempty"`
 	// Held is set if the snapshot neither expires nor is dropped for space. A server counts as full instead.
 	Held bool `json:"held,omitempty"`
+	// Followed is set on a standby's copy of a snapshot of its source. It can be held, released or removed only there.
+	Followed bool `json:"followed,omitempty"`
 	// HoldIgnoredBy is empty, except from a server of 0.3.0 that has older peers.
 	HoldIgnoredBy []string `json:"hold_ignored_by,omitempty"`
 	// UsedBytes is the size of the old contents that were saved between it and the next snapshot, on the server

@@ -178,6 +178,8 @@ type VolumeLine struct {
 	// Claim is a note from which an orchestrator's driver rebuilds its objects: at most 512 bytes of printable ASCII
 	// without spaces. Restored volumes and standbys inherit it, and clones do not.
 	Claim string `json:"claim,omitempty"`
+	// Standby is "" unless the volume is a standby, or is superseded. Servers before 0.5.0 leave it out.
+	Standby StandbyState `json:"standby,omitempty"`
 }
 
 // Volumes lists the volumes.

@@ -19,6 +19,22 @@ const (
 	StandbySuperseded StandbyState = "superseded" // not a standby: another cluster has activated one of this volume
 )
 
+// Role returns the word that stands beside the volume's state: "standby", "superseded", or "" for an ordinary volume.
+func (s StandbyState) Role() string {
+	if s == "" || s == StandbySuperseded {
+		return string(s)
+	}
+	return "standby"
+}
+
+// StateOrNone returns s.State, or "" if s is nil, as that of an ordinary volume is.
+func (s *StandbyStatus) StateOrNone() StandbyState {
+	if s == nil {
+		return ""
+	}
+	return s.State
+}
+
 // StandbyStatus describes a standby, or a superseded volume.
 type StandbyStatus struct {
 	State   StandbyState `json:"state"`

@@ -40,7 +40,7 @@ var layers = map[string][]string{
 	"blockrepl/base/pending":     {},
 	"blockrepl/link/resync":      {"journal", "journal/record", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire", "blockrepl/core/repair"},
 	"blockrepl/front/admin":      {"journal", "journal/record", "blockrepl/"},
-	"blockrepl/front/admin/web":  {"journal/record", "blockrepl/link/relay", "blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/report/capacity"},
+	"blockrepl/front/admin/web":  {"journal/record", "blockrepl/link/relay", "blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/report/capacity", "blockrepl/report/concern"},
 	"blockrepl/base/serial":      {},
 	"blockrepl/base/option":      {"blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/core/roster", "blockrepl/core/schedule"}, // the CSI driver imports it
 	"blockrepl/base/pod":         {},
@@ -102,6 +102,7 @@ var layers = map[string][]string{
 	"blockrepl/volume/archiver":           {"journal", "journal/record", "blockrepl/base/option", "blockrepl/client", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/volume/timeline"},
 	"blockrepl/cluster/trust":             {"blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/serial", "blockrepl/core/directory"},
 	"blockrepl/report/capacity":           {"blockrepl/core/sizes", "blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it
+	"blockrepl/report/concern":            {"blockrepl/client"},
 	"blockrepl/report/usage":              {"journal/record", "blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/report/capacity", "blockrepl/store/datadir"},
 	"blockrepl/cluster/overcommit":        {"blockrepl/link/relay", "journal/record", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/report/capacity", "blockrepl/store/book"},
 	"blockrepl/store/book":                {"journal/record", "blockrepl/core/placement"},

@@ -168,7 +168,11 @@ func (d *API) volumeList(ctx context.Context) client.VolumeList {
 	list := client.VolumeList{Volumes: make([]client.VolumeLine, len(volumes)), Removed: d.removedHere()}
 	var all sync.WaitGroup
 	for i, v := range volumes {
-		all.Go(func() { list.Volumes[i] = volumeLine(ctx, v) })
+		all.Go(func() {
+			list.Volumes[i] = volumeLine(ctx, v)
+			standby, _, _ := d.standby.Status(v)
+			list.Volumes[i].Standby = standby.StateOrNone()
+		})
 	}
 	all.Wait()
 	for _, u := range d.server.Storage().Unserved() {
@@ -230,6 +234,8 @@ func mergeVolumes(self string, own, theirs []client.VolumeLine) []client.VolumeL
 			at[v.UUID], merged = len(merged), append(merged, v)
 		case merged[i].Master == "" && merged[i].State != client.StateFailed && v.Master != "": // a blank copy knows only the options
 			merged[i] = v
+		case merged[i].Standby == "" && !slices.Contains(merged[i].InSync, self) && len(v.InSync) > 0: // a witness knows nothing of standbys
+			merged[i].Standby = v.Standby
 		}
 	}
 	for i := range merged {

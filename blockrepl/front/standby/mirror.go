@@ -59,7 +59,7 @@ func (x *session) find(name string) (past.Snapshot, bool) {
 
 // IsCopy reports whether a standby has b from its present source. Any other snapshot is its own, and stays.
 func IsCopy(s *writers.Standby, b past.Snapshot) bool {
-	return s.IsStandby() && b.Source != 0 && b.Seq > s.Began
+	return s.Copied(b.Seq, b.Source)
 }
 
 func (x *session) changeSnapshots(ctx context.Context, b writers.Snapshot) error {

@@ -38,7 +38,8 @@ func (t *Timeline) OwnSnapshots() client.BookmarkList {
 	}
 	for _, b := range t.Snapshots() {
 		list.Bookmarks = append(list.Bookmarks, client.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time).UTC(),
-			SizeBytes: b.Size, LeftSeconds: leftSeconds(b), BackTo: uint64(b.Back), Automatic: b.Automatic(), Held: b.Held(), UsedBytes: t.o.Store.BytesOf(b), Servers: []string{t.o.Self.String()}})
+			SizeBytes: b.Size, LeftSeconds: leftSeconds(b), BackTo: uint64(b.Back), Automatic: b.Automatic(), Held: b.Held(), Followed: t.v.Standby().Copied(b.Seq, b.Source),
+			UsedBytes: t.o.Store.BytesOf(b), Servers: []string{t.o.Self.String()}})
 	}
 	if t.o.Store != nil {
 		t.addLacked(&list)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
@@ -47,6 +48,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 all volumes are healthy   4 one is not, or its archive is late   5 one is in split brain
+   4 also if a standby is late, or another cluster has taken a volume over
    4 also if a certificate has ended, or is due: in its last 30 days and last third of its life
    1 an error, or no such volume   6 the server does not answer`,
 		Flags: adminFlags(append(filterFlags(),
@@ -153,30 +155,18 @@ func (s *statusResponse) print(w io.Writer, asJSON bool) error {
 	return term.PrintLines(w, s.lines(&page{width: term.Width(w), colour: term.UseColour(w)}))
 }
 
-// exit returns the exit status for the worst volume state.
+// exit returns the exit status for the worst concern.
 func (s *statusResponse) exit() error {
-	var states []client.VolumeState
-	for i := range s.ClusterVolumes {
-		states = append(states, s.ClusterVolumes[i].State)
-	}
-	if !s.isCluster() {
-		for i := range s.Volumes {
-			states = append(states, s.Volumes[i].State)
-		}
-	}
-	ill := slices.ContainsFunc(states, func(state client.VolumeState) bool { return state != client.StateHealthy })
-	late, superseded := s.standbyTrouble()
+	aboutSomeVolumes := s.volume != "" || s.filters()
+	concerns := slices.DeleteFunc(concern.Of(&s.ClusterStatus), func(k concern.Kind) bool {
+		// A certificate that is only due stops no script that waits for its volumes.
+		return s.ignoreArchive && k.CanWait() || aboutSomeVolumes && k == concern.DueCertificate
+	})
 	switch {
-	case slices.Contains(states, client.StateSplitBrain):
+	case concerns.Has(concern.SplitBrain):
 		return term.QuietExit(term.ExitSplitBrain)
-	case ill, superseded, s.certificatesFail(), (s.archiveLate() || late != "") && !s.ignoreArchive:
+	case len(concerns) > 0:
 		return term.QuietExit(term.ExitUnhealthy)
 	}
 	return nil
-}
-
-// archiveLate reports whether the archive of a displayed volume needs attention.
-func (s *statusResponse) archiveLate() bool {
-	return slices.ContainsFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.ArchiveLate }) ||
-		!s.isCluster() && slices.ContainsFunc(s.Volumes, func(v client.VolumeStatus) bool { return v.Archive != nil && v.Archive.Late })
 }

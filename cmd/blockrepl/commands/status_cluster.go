@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
+	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
@@ -194,11 +195,7 @@ func (s *statusResponse) summary() string {
 	default:
 		volumes = fmt.Sprintf("%d of %s are not healthy", ill, volumes)
 	}
-	if s.archiveLate() {
-		volumes += "; the archive is late"
-	}
-	standbys, _ := s.standbyTrouble()
-	volumes += standbys + s.certificateSummary()
+	volumes += concern.Of(&s.ClusterStatus).Summary()
 	if s.filters() {
 		return fmt.Sprintf("cluster %s: %s; selected: %s", s.Cluster, servers, volumes)
 	}
@@ -308,7 +305,7 @@ func (p *page) titles() []string {
 }
 
 func (p *page) row(v *client.ClusterVolume) []string {
-	state := p.paint(string(v.State), volumeColour(v.State))
+	state := p.paint(stateText(v.State, v.Standby.StateOrNone()), volumeColour(v.State))
 	master, inSync := cmp.Or(v.Master, "none"), term.OrNone(strings.Join(v.InSync, " "))
 	slowest := "-"
 	if w := v.Slowest; w != nil {

@@ -24,7 +24,7 @@ func renderStatus(w io.Writer, s *client.Status, colour bool) {
 	t := term.NewTable(w)
 	for i := range s.Volumes {
 		v := &s.Volumes[i]
-		t.Row(paint(v.Name, term.Bold), paint(string(v.State), volumeColour(v.State)), roleText(v, s.Server), sizeText(v, s.Server), positionText(v), inSyncText(v))
+		t.Row(paint(v.Name, term.Bold), paint(stateText(v.State, v.Standby.StateOrNone()), volumeColour(v.State)), roleText(v, s.Server), sizeText(v, s.Server), positionText(v), inSyncText(v))
 		for j := range v.Peers {
 			p := &v.Peers[j]
 			t.Row("  "+p.Server, paint(p.State, peerColour(p.State)), peerSync(p), since(p.SinceMilli), lagText(v, p), waitText(p.Waits), p.Reason)

@@ -33,17 +33,24 @@ func (s *statusResponse) standbys() (list []namedStandby) {
 	return slices.DeleteFunc(list, func(v namedStandby) bool { return v.StandbyStatus == nil })
 }
 
-// standbyTrouble returns the summary's words on standbys that are late and volumes that are superseded, or "".
-func (s *statusResponse) standbyTrouble() (text string, superseded bool) {
-	for _, v := range s.standbys() {
-		if v.State == client.StandbySuperseded {
-			return "; another cluster has taken over", true
-		}
-		if v.Late {
-			text = "; a standby is late"
-		}
+// stateText returns a volume's state, and says if the volume is a standby or is superseded. standby may be "".
+func stateText(state client.VolumeState, standby client.StandbyState) string {
+	if standby == "" {
+		return string(state)
 	}
-	return text, false
+	return string(state) + ", " + standby.Role()
+}
+
+// standbyFact returns the line of `volume show` on a standby, or "". A superseded volume has its reason instead.
+func standbyFact(s *client.StandbyStatus) string {
+	if s == nil || s.State == client.StandbySuperseded {
+		return ""
+	}
+	has := "its first copy is not complete"
+	if !s.Time.IsZero() {
+		has = "it has the state of " + client.FormatTime(s.Time)
+	}
+	return fmt.Sprintf("%s; %s; clients can only read it until it is activated", s.State, has)
 }
 
 func (s *statusResponse) standbyLines() []string {

@@ -13,8 +13,10 @@ import (
 	"testing"
 	"testing/iotest"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
 )
 
 // strictPair runs the servers a and b, which admit only the NBD client db1, by TLS. It returns the peer address of a, and
@@ -119,5 +121,18 @@ func TestImportByAnAdminsCertificateAtAServerWithoutACopy(t *testing.T) {
 	expect(nil, "cert revoke db1 --dir "+pki, term.ExitOK, "")
 	if list := strings.Join(strings.Fields(expect(nil, "cert list --dir "+pki, term.ExitOK, "")), " "); !strings.Contains(list, "db1 client revoked") || !strings.Contains(list, "b server valid") {
 		t.Errorf("cert list: %s", list)
+	}
+}
+
+func TestSwitchTakesYesAndNo(t *testing.T) {
+	for word, want := range map[string]string{"--shared": "yes", "--shared=yes": "yes", "--shared=true": "yes", "--shared=No": "no", "--shared=perhaps": ""} {
+		var got option.Values
+		app := &cli.App{Flags: optionFlags(option.Any, nil), Action: func(c *cli.Context) (err error) {
+			got, err = readOptions(c, option.Any)
+			return err
+		}}
+		if err := app.Run([]string{"blockrepl", word}); got[option.Shared] != want || (err == nil) != (want != "") {
+			t.Errorf("%s: got %v and %v, want shared=%s", word, got, err, want)
+		}
 	}
 }

@@ -22,7 +22,8 @@ func volumeListCommand() *cli.Command {
 		Description: `Prints a line for each volume of the cluster: its size, how it is
 doing, which server leads it, and where its copies are, those in sync first. Servers that
 are in trouble stand above, marked with "!", then volumes that are not healthy. "blockrepl
-status" shows more. Below are removed volumes that can be restored.
+status" shows more. A standby, and a volume that another cluster has taken over
+("superseded"), are marked. Below are removed volumes that can be restored.
 
 ` + filterHelp + `
 
@@ -91,17 +92,24 @@ func printVolumes(w io.Writer, list []client.VolumeLine, fold bool) {
 	slices.SortStableFunc(list, func(a, b client.VolumeLine) int {
 		return cmp.Or(cmp.Compare(badness(a.State), badness(b.State)), client.ByNumber(a.Name, b.Name))
 	})
-	t, folded := term.NewTable(w), 0
+	t := term.NewTable(w)
+	var folded, foldedStandbys int
 	for i := range list {
-		if v := &list[i]; fold && v.State == client.StateHealthy {
+		if v := &list[i]; fold && v.State == client.StateHealthy && v.Standby != client.StandbySuperseded {
 			folded++
+			if v.Standby != "" {
+				foldedStandbys++
+			}
 		} else {
-			t.Row(v.Name, units.Bytes(v.SizeBytes), string(v.State), volumeMaster(v), volumePlaces(v), v.Label)
+			t.Row(v.Name, units.Bytes(v.SizeBytes), stateText(v.State, v.Standby), volumeMaster(v), volumePlaces(v), v.Label)
 		}
 	}
 	t.Flush()
 	if folded > 0 {
 		fmt.Fprintln(w, foldedLine(0, folded, client.StateHealthy))
+	}
+	if foldedStandbys > 0 {
+		fmt.Fprintf(w, "standbys among them: %d\n", foldedStandbys)
 	}
 }
 

@@ -35,3 +35,12 @@ func TestVolumeListFoldsHealthyVolumesForATerminal(t *testing.T) {
 		t.Errorf("got %q, want v2 and a count", got)
 	}
 }
+
+func TestVolumeListMarksStandbysAndFoldsNoSupersededVolume(t *testing.T) {
+	list := []client.VolumeLine{{Name: "db", State: client.StateHealthy, Standby: client.StandbyFollowing}, {Name: "old", State: client.StateHealthy, Standby: client.StandbySuperseded}}
+	var whole, folded strings.Builder
+	printVolumes(&whole, list, false)
+	wantAll(t, whole.String(), "healthy, standby", "healthy, superseded")
+	printVolumes(&folded, list, true)
+	wantAll(t, folded.String(), "healthy, superseded", "standbys among them: 1")
+}

@@ -137,7 +137,8 @@ func (v *shownVolume) print(c *cli.Context, st *client.ClusterStatus) {
 // facts returns the first lines, each as a title and a text, which may be empty.
 func (v *shownVolume) facts(st *client.ClusterStatus) [][2]string {
 	list := [][2]string{{"volume", v.Name}, {"uuid", v.UUID}, {"size", fmt.Sprintf("%s (%d bytes)", units.Bytes(v.SizeBytes), v.SizeBytes)},
-		{"state", string(v.State)}, {"reason", v.Reason}, {"next", v.Next}, {"master", cmp.Or(v.Master, "none")}, {"writer", v.Holder}}
+		{"state", stateText(v.State, v.Standby.StateOrNone())}, {"standby", standbyFact(v.Standby)},
+		{"reason", v.Reason}, {"next", v.Next}, {"master", cmp.Or(v.Master, "none")}, {"writer", v.Holder}}
 	add := func(title string, texts ...string) {
 		for _, text := range texts {
 			list = append(list, [2]string{title, text})

@@ -149,13 +149,15 @@ func (s *Source) spool(from From) (*hostFile, error) {
 	size := int64(0)
 	for ended := false; !ended; {
 		n, err := s.disk.ReadAt(buf, size)
-		if ended = err == io.EOF; err != nil && !ended {
+		ended = err == io.EOF
+		if err != nil && !ended {
 			return nil, err
 		}
 		if err := to.putData(size, buf[:n]); err != nil {
 			return nil, err
 		}
-		if size += int64(n); size > units.VolumeMax {
+		size += int64(n)
+		if size > units.VolumeMax {
 			return nil, fmt.Errorf("it is larger than the largest volume, %s", units.Exact(units.VolumeMax))
 		}
 		if from.Unpacking != nil {

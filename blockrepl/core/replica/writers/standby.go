@@ -91,6 +91,12 @@ type Successor struct {
 	Spared []string `json:"spared,omitempty"`
 }
 
+// Copied reports whether the snapshot with the number seq is a standby's copy of its source's snapshot with the number
+// source, which is 0 for a snapshot of the volume's own. s may be nil.
+func (s *Standby) Copied(seq, source record.Seq) bool {
+	return s.IsStandby() && source != 0 && seq > s.Began
+}
+
 // IsStandby reports whether clients are kept from writing. s may be nil, as that of an ordinary volume is.
 func (s *Standby) IsStandby() bool {
 	return s != nil && (s.Phase == Following || s.Phase == Activating)

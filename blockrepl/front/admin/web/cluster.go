@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 )
 
 // listing is the part that the front page and the page of a server share.
@@ -42,9 +43,10 @@ func (l *listing) Alarming() bool {
 // clusterPage is the front page. Its totals ignore the filter.
 type clusterPage struct {
 	listing
-	Well                 bool
+	// NeedsYou is set exactly if `blockrepl status` does not end with 0. Well also requires that no server is in trouble.
+	NeedsYou, Well       bool
 	Summary              string
-	Volumes, Clients     int
+	Volumes, Connections int
 	SizeBytes, FreeBytes int64
 	All, Servers         []client.ServerStatus // Servers omits the folded ones
 	Folded               int
@@ -61,7 +63,8 @@ func showCluster(r *http.Request, now *sample) *frame {
 	unhealthy, up := 0, 0
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
-		p.Clients, p.SizeBytes = p.Clients+v.Clients(), p.SizeBytes+v.SizeBytes
+		p.Connections += v.Clients()
+		p.SizeBytes += v.SizeBytes
 		if v.State != client.StateHealthy {
 			unhealthy++
 		}
@@ -89,11 +92,16 @@ func showCluster(r *http.Request, now *sample) *frame {
 	case unhealthy > 0:
 		state = fmt.Sprintf("%d not healthy", unhealthy)
 	}
-	p.Summary = fmt.Sprintf("%d of %s answer; %s, %s", up, count(len(p.All), "server"), count(p.Volumes, "volume"), state)
+	concerns := concern.Of(s)
+	p.Summary = fmt.Sprintf("%d of %s answer; %s, %s%s", up, count(len(p.All), "server"), count(p.Volumes, "volume"), state, concerns.Summary())
+	p.NeedsYou = len(concerns) > 0
+	p.Well = !p.NeedsYou && !l.Alarming()
 	title := s.Cluster + ": healthy" // the browser's tab shows the health at a glance
-	p.Well = unhealthy == 0 && !l.Alarming()
-	if !p.Well {
+	switch {
+	case p.NeedsYou:
 		title = fmt.Sprintf("(%d) %s: needs you", max(1, len(l.Troubles)), s.Cluster)
+	case !p.Well:
+		title = fmt.Sprintf("(%d) %s: a server needs a look", len(l.Troubles), s.Cluster)
 	}
 	return newFrame(r, now, "cluster", title, p)
 }
@@ -102,7 +110,7 @@ func showCluster(r *http.Request, now *sample) *frame {
 type serverPage struct {
 	listing
 	Status      *client.ServerStatus
-	Clients     int
+	Connections int
 	SizeBytes   int64 // of its copies
 	Links       int
 	LinksUp     int
@@ -145,7 +153,8 @@ func (p *pages) showServer(r *http.Request, now *sample, id string) *frame {
 		v := &now.status.ClusterVolumes[i]
 		for _, served := range v.Served {
 			if served.Server == id {
-				page.Clients, page.SizeBytes = page.Clients+served.Clients, page.SizeBytes+v.SizeBytes
+				page.Connections += served.Clients
+				page.SizeBytes += v.SizeBytes
 			}
 		}
 		for _, q := range v.Quarantines {

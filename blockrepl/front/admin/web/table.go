@@ -36,6 +36,20 @@ func newRow(now *sample, v *client.ClusterVolume) *row {
 	return r
 }
 
+// Role is "standby", "superseded" or "".
+func (r *row) Role() string { return r.Standby.StateOrNone().Role() }
+
+// IsStandby reports whether the volume refuses the commands that would change its content or size.
+func (r *row) IsStandby() bool {
+	return r.Standby != nil && r.Standby.State != client.StandbySuperseded
+}
+
+// Tone returns the CSS class of the volume's notes.
+func (r *row) Tone() client.VolumeState {
+	tone, _ := toneOf(r.ClusterVolume)
+	return tone
+}
+
 // badge describes a member with a CSS class and a label.
 type badge struct{ Server, Class, Words string }
 
@@ -83,7 +97,7 @@ type column struct {
 var columns = []column{
 	{"name", "Volume", nil}, {"state", "State", nil}, {"", "Servers", nil},
 	{"size", "Size", func(r *row) float64 { return float64(r.SizeBytes) }},
-	{"clients", "Clients", func(r *row) float64 { return float64(r.Clients()) }},
+	{"clients", "Connections", func(r *row) float64 { return float64(r.Clients()) }},
 	{"writes", "Writes/s", func(r *row) float64 { return cmp.Or(r.Rate, &client.Rate{}).Writes }},
 	{"reads", "Reads/s", func(r *row) float64 { return cmp.Or(r.Rate, &client.Rate{}).Reads }},
 	{"latency", "Latency", func(r *row) float64 { return cmp.Or(r.Slowest, &client.ServerWait{}).MedianMilli }},

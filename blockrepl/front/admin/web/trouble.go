@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 )
 
 const (
@@ -54,7 +55,8 @@ func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list 
 	var volumes []*trouble
 	for _, g := range groups {
 		first := g.Volumes[0]
-		t := &trouble{Of: "volume", Kind: first.State, What: string(first.State), Why: g.Reason, Next: g.Next}
+		t := &trouble{Of: "volume", Why: g.Reason, Next: g.Next}
+		t.Kind, t.What = toneOf(first)
 		for _, v := range g.Volumes {
 			t.Names = append(t.Names, v.Name)
 		}
@@ -78,6 +80,20 @@ func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list 
 		}
 	}
 	return slices.Concat(certificateTroubles(servers), away, ailing, volumes), more
+}
+
+// toneOf returns the colour and the label of a volume's entry. A volume whose copies are healthy may still need the
+// operator.
+func toneOf(v *client.ClusterVolume) (tone client.VolumeState, what string) {
+	switch concerns := concern.OfVolume(v.State, v.ArchiveLate, v.Standby); {
+	case v.State != client.StateHealthy || len(concerns) == 0:
+		return v.State, string(v.State)
+	case concerns.Has(concern.Superseded):
+		return client.StateFailed, "superseded"
+	case concerns.Has(concern.LateArchive):
+		return client.StateDegraded, "backup is late"
+	}
+	return client.StateDegraded, "standby needs a look"
 }
 
 // certificateTroubles returns the entries for certificates that end. They come first: an ended one keeps servers
@@ -113,7 +129,8 @@ func unhealableTroubles(c *client.Capacity) (list []*trouble) {
 // eachVolume returns separate entries, whose commands can be pasted.
 func eachVolume(volumes []*client.ClusterVolume) (list []*trouble) {
 	for _, v := range volumes[:min(len(volumes), troublesMax)] {
-		list = append(list, &trouble{Of: "volume", Names: []string{v.Name}, Kind: v.State, What: string(v.State), Next: v.Next})
+		tone, what := toneOf(v)
+		list = append(list, &trouble{Of: "volume", Names: []string{v.Name}, Kind: tone, What: what, Next: v.Next})
 	}
 	return list
 }

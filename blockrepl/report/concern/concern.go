@@ -1,0 +1,99 @@
+// Package concern decides whether a cluster needs its operator. The exit status of `blockrepl status` and the heading of
+// the web page both come from here, so the two cannot differ. It is pure.
+package concern
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Kind is a reason why the operator is needed.
+type Kind int
+
+// The kinds, in the order in which a summary names them.
+const (
+	SplitBrain Kind = iota
+	UnhealthyVolume
+	LateArchive
+	Superseded
+	LateStandby
+	ExpiredCertificate
+	DueCertificate
+)
+
+// words has the part of a summary for each kind. Volumes that are not healthy have none, because a summary counts them.
+var words = map[Kind]string{
+	LateArchive:        "the archive is late",
+	Superseded:         "another cluster has taken over",
+	LateStandby:        "a standby is late",
+	ExpiredCertificate: "a certificate has ended",
+	DueCertificate:     "a certificate ends soon",
+}
+
+// CanWait reports whether a rolling restart may go on despite a concern of this kind, because it harms no client yet.
+func (k Kind) CanWait() bool { return k == LateArchive || k == LateStandby || k == DueCertificate }
+
+// List has each kind at most once, in order. It is empty if all is well.
+type List []Kind
+
+// Of returns the concerns of a cluster or, if s has no servers, of the one server that has answered.
+func Of(s *client.ClusterStatus) (list List) {
+	for i := range s.ClusterVolumes {
+		v := &s.ClusterVolumes[i]
+		list = append(list, OfVolume(v.State, v.ArchiveLate, v.Standby)...)
+	}
+	servers := s.Servers
+	if servers == nil {
+		servers = []client.ServerStatus{{Server: s.Server, Certificates: s.Certificates}}
+		for i := range s.Volumes {
+			v := &s.Volumes[i]
+			list = append(list, OfVolume(v.State, v.Archive != nil && v.Archive.Late, v.Standby)...)
+		}
+	}
+	for _, note := range client.CertificateNotes(servers) {
+		switch note.State {
+		case client.CertificateEnded:
+			list = append(list, ExpiredCertificate)
+		case client.CertificateDue:
+			list = append(list, DueCertificate)
+		}
+	}
+	slices.Sort(list)
+	return slices.Compact(list)
+}
+
+// OfVolume returns the concerns of one volume. standby is nil for an ordinary volume.
+func OfVolume(state client.VolumeState, archiveLate bool, standby *client.StandbyStatus) (list List) {
+	switch state {
+	case client.StateHealthy:
+	case client.StateSplitBrain:
+		list = append(list, SplitBrain)
+	default:
+		list = append(list, UnhealthyVolume)
+	}
+	if archiveLate {
+		list = append(list, LateArchive)
+	}
+	switch {
+	case standby == nil:
+	case standby.State == client.StandbySuperseded:
+		list = append(list, Superseded)
+	case standby.Late:
+		list = append(list, LateStandby)
+	}
+	return list
+}
+
+// Has reports whether the list has a concern of that kind.
+func (l List) Has(k Kind) bool { return slices.Contains(l, k) }
+
+// Summary returns the end of a one-line summary, such as "; the archive is late", or "".
+func (l List) Summary() (text string) {
+	for _, k := range l {
+		if words[k] != "" {
+			text += "; " + words[k]
+		}
+	}
+	return text
+}
