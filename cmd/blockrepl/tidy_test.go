@@ -43,6 +43,7 @@ var layers = map[string][]string{
 	"blockrepl/front/admin/web":  {"journal/record", "blockrepl/link/relay", "blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/report/capacity", "blockrepl/report/concern"},
 	"blockrepl/base/serial":      {},
 	"blockrepl/base/option":      {"blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/core/roster", "blockrepl/core/schedule"}, // the CSI driver imports it
+	"blockrepl/base/plain":       {},
 	"blockrepl/base/pod":         {},
 	"blockrepl/base/units":       {"blockrepl/core/sizes"},
 	"blockrepl/client":           {"nbd/nbdclient"},                           // other programs import it, so it has no server code
@@ -135,7 +136,7 @@ var layers = map[string][]string{
 
 // common lists the packages that any other may import, as far as the floors allow. Package backoff
 // imports nothing, so the client may use it too.
-var common = []string{"blockrepl/base/clock", "blockrepl/base/jobs", "blockrepl/base/pacer", "blockrepl/base/backoff"}
+var common = []string{"blockrepl/base/clock", "blockrepl/base/jobs", "blockrepl/base/pacer", "blockrepl/base/backoff", "blockrepl/base/plain"}
 
 // floors are the folders of blockrepl, from the top. A package imports from its own floor and from those
 // further down this list.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/plain"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
@@ -92,7 +93,7 @@ func parseRecord(note, volume string) (*record, error) {
 	r := new(record)
 	texts, flags := r.fields()
 	for key, text := range texts {
-		*text = q.Get(key)
+		*text = plain.Text(q.Get(key)) // the note may come from a foreign archive
 	}
 	for key, flag := range flags {
 		*flag = q.Has(key)

@@ -323,6 +323,9 @@ func TestRecordOfVersion1StaysReadable(t *testing.T) {
 	want := record{PV: "by-hand", Volume: "vol0", Namespace: "shop", Claim: "db", Released: true, Class: "c", AttributesClass: "a", Request: "1G",
 		Modes: "ReadWriteOnce,ReadOnlyMany", ClaimModes: "ReadWriteOnce", Block: true, ReadOnly: true, FS: "xfs", MountOptions: "commit=1",
 		Encryption: luks, SecretNamespace: "keys", SecretName: "luks", Deletes: true}
+	if got := must(parseRecord("claim=%1B%0A&"+note, "vol0"))(t); got.Claim != `\x1b\n` {
+		t.Errorf("a claim with control characters is read as %q", got.Claim)
+	}
 	if got := must(parseRecord(note+"&later=1", "vol0"))(t); *got != want || got.String() != note {
 		t.Errorf("got %+v, which is stored as %s", got, got)
 	}

@@ -1,7 +1,6 @@
 package archive
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -178,7 +177,7 @@ func decodeList(b []byte, header any) ([]chunk, error) {
 		Size    int64 `json:"size_bytes"`
 	}
 	for _, into := range []any{header, &common} {
-		if err := json.NewDecoder(bytes.NewReader(text)).Decode(into); err != nil {
+		if err := decodeJSON(text, into); err != nil {
 			return nil, err
 		}
 	}

@@ -196,7 +196,7 @@ func (a *Archive) loadDescription(ctx context.Context, name string) (d *Descript
 		return nil, tag, err
 	}
 	d = new(Description)
-	err = json.Unmarshal(content, d) // fills Version even if another field does not fit
+	err = decodeJSON(content, d) // fills Version even if another field does not fit
 	if d.Version > descriptionVersion {
 		return nil, tag, fmt.Errorf("%s has version %d, this program knows %d: %w", name, d.Version, descriptionVersion, ErrVersion)
 	}

@@ -159,7 +159,7 @@ func openJSON(k Key, is kind, name string, b []byte, into any) error {
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(content, into); err != nil {
+	if err := decodeJSON(content, into); err != nil {
 		return fmt.Errorf("%s: %w: %w", name, ErrCorrupt, err)
 	}
 	return nil

@@ -5,16 +5,21 @@ import (
 	"errors"
 	"io/fs"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/plain"
 )
 
 // Comes from: failed store calls. Does: retries transient errors with backoff, honoring Retry-After. Goes to:
 // the store.
+//
+// Every store that Open returns passes through here, so this is also where its text is made safe to print: the
+// messages of its errors are escaped, and its listings omit unprintable names, which no server gives to an object.
 
 const (
 	// callPatience is how long to retry for a caller that runs periodically anyway.
@@ -79,6 +84,7 @@ func (p *retrying) retryResumable(ctx context.Context, do func(context.Context) 
 	for pause := pauseMin; ; pause = backoff.Between(pauseMin, pauseMax).Next(pause) {
 		asked.Store(0)
 		progressed, err := do(call)
+		err = plain.Error(err)
 		if err == nil || final(err) || ctx.Err() != nil || errors.Is(err, errUnmounted) && p.wait < workPatience {
 			if failed && err == nil {
 				p.notify(nil)
@@ -137,7 +143,7 @@ func (p *retrying) Dirs(ctx context.Context, dir string) (list []string, err err
 		list, err = p.Store.Dirs(ctx, dir)
 		return err
 	})
-	return list, err
+	return slices.DeleteFunc(list, func(name string) bool { return !plain.Is(name) }), err
 }
 
 func (p *retrying) Delete(ctx context.Context, name string) error {
@@ -150,7 +156,7 @@ func (p *retrying) List(ctx context.Context, dir, after string, visit func(Objec
 	err := p.retryResumable(ctx, func(ctx context.Context) (bool, error) {
 		began := after
 		err := p.Store.List(ctx, dir, began, func(o Object) error {
-			if o.Name <= after {
+			if o.Name <= after || !plain.Is(o.Name) {
 				return nil
 			}
 			after = o.Name
