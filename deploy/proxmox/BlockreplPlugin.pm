@@ -322,13 +322,17 @@ sub check_none_hidden {
     return;
 }
 
+# Saved RAM and the fleecing disks of Proxmox' backups come and go. They are left out of the archive, because the
+# backups of a removed volume never expire.
+sub is_scratch { return scalar($_[0] =~ /\Avm-\d+-(?:state|fleece)-/) }
+
 sub alloc_image {
     my ($class, $storeid, $scfg, $vmid, $format, $name, $kib) = @_;
     die "blockrepl: format '$format' is not supported; use raw\n" if $format ne 'raw';
     check_none_hidden($scfg) if !defined($name);
     $name //= $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
     die "blockrepl: the name '$name' must start with vm-$vmid-\n" if $name !~ /\Avm-\Q$vmid\E-/;
-    my @flags = flags(disk_options($scfg));
+    my @flags = flags(disk_options($scfg), is_scratch($name) ? (backup => 'no') : ());
     run($scfg, qw(volume create), volume($scfg, $storeid, $name), volume_size(int($kib * 1024)), @flags);
     return $name;
 }
@@ -344,7 +348,7 @@ sub free_image {
     }
     check_no_clones($scfg, $storeid, $volname);
     run($scfg, qw(volume remove --yes), $volume);
-    purge($scfg, $volume) if $volname =~ /\Avm-\d+-(?:state|fleece)-/;
+    purge($scfg, $volume) if is_scratch($volname);
     return undef;
 }
 

@@ -73,6 +73,10 @@ func pveDisks(d, e *pveNode) {
 	}
 
 	wantExit(t, d.server.command("volume", "set", "br."+disk, "keep=1GiB"), 0, "snapshots weekly:2", "follow copy", "iops 40000", "scrub_every 7d")
+	for name, scratch := range map[string]bool{disk: false, state: true} {
+		out := d.server.command("volume", "set", "br."+name, "keep=1GiB")
+		wantSame(t, name+" is left out of the archive", strings.Contains(out.stdout, "backup no"), scratch)
+	}
 
 	d.io(disk, nil, "write -P 1 0 4k")
 	e.call("volume_resize", e.scfg, storageID, disk, 4<<20, 0)
