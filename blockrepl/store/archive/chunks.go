@@ -41,12 +41,14 @@ type CopyOptions struct {
 type stored struct {
 	sums []Sum // ascending
 	bad  []Sum // present but damaged; ascending
+	cold []Sum // present, but only readable if somebody has thawed them; ascending
 }
 
 // chunkMin is the size of the smallest valid object. Anything shorter was truncated.
 const chunkMin = frameHeader + 32
 
-// stored lists the chunks. Those that Verify marked as damaged count as missing.
+// stored lists the chunks on which a base may rely. Cold chunks count as missing, like those that Verify marked as
+// damaged, so that the next base uploads them again.
 func (a *Archive) stored(ctx context.Context) (*stored, error) {
 	noted, err := listParsed(ctx, a, damagedDir, parseSum)
 	if err != nil {
@@ -59,6 +61,8 @@ func (a *Archive) stored(ctx context.Context) (*stored, error) {
 		case !ok, contains(noted, sum):
 		case o.Bytes < chunkMin:
 			s.bad = append(s.bad, sum)
+		case o.Cold:
+			s.cold = append(s.cold, sum)
 		default:
 			s.sums = append(s.sums, sum)
 		}
@@ -66,11 +70,27 @@ func (a *Archive) stored(ctx context.Context) (*stored, error) {
 	})
 	slices.SortFunc(s.sums, compareSums)
 	slices.SortFunc(s.bad, compareSums)
+	slices.SortFunc(s.cold, compareSums)
 	return s, err
 }
 
-func (s *stored) has(sum Sum) bool   { return s != nil && contains(s.sums, sum) }
-func (s *stored) isBad(sum Sum) bool { return s != nil && contains(s.bad, sum) }
+// restorable is like stored, but includes the cold chunks, because the operator may have thawed them for a restore.
+func (a *Archive) restorable(ctx context.Context) (*stored, error) {
+	s, err := a.stored(ctx)
+	if err != nil || len(s.cold) == 0 {
+		return s, err
+	}
+	sums := slices.Concat(s.sums, s.cold)
+	slices.SortFunc(sums, compareSums)
+	return &stored{sums: sums, bad: s.bad}, nil
+}
+
+func (s *stored) has(sum Sum) bool { return s != nil && contains(s.sums, sum) }
+
+// isBad reports whether an upload of the chunk must replace an object.
+func (s *stored) isBad(sum Sum) bool {
+	return s != nil && (contains(s.bad, sum) || contains(s.cold, sum))
+}
 
 func contains(ascending []Sum, sum Sum) bool {
 	_, ok := slices.BinarySearchFunc(ascending, sum, compareSums)
@@ -82,11 +102,23 @@ func compareSums(a, b Sum) int { return bytes.Compare(a[:], b[:]) }
 // missing returns an error for the first chunk of b that is not in s.
 func (s *stored) missing(b *Base) error {
 	for _, c := range b.chunks {
+		if contains(s.cold, c.sum) {
+			return coldAsLost(fmt.Errorf("base of number %d: chunk %d, %s: %w", b.At.Seq, c.index, c.sum, ErrCold))
+		}
 		if !s.has(c.sum) {
 			return fmt.Errorf("base of number %d: %w: chunk %d, %s", b.At.Seq, ErrMissing, c.index, c.sum)
 		}
 	}
 	return nil
+}
+
+// coldAsLost turns ErrCold into damage, for the servers that make backups: they cannot wait for somebody to thaw an
+// object, and store its content again.
+func coldAsLost(err error) error {
+	if errors.Is(err, ErrCold) {
+		return absent(err.Error())
+	}
+	return err
 }
 
 // chunker stores the chunks of one base.

@@ -61,7 +61,7 @@ func (c *Copy) prepare(ctx context.Context) error {
 	newest, _ := u.Newest(bases)
 	if len(bases) > 0 {
 		c.last, err = u.Archive.Base(ctx, bases[len(bases)-1])
-		if IsDamage(err) { // read all chunks instead
+		if IsDamage(coldAsLost(err)) { // read all chunks instead
 			c.last, err = nil, nil
 		}
 		if err != nil {

@@ -304,7 +304,7 @@ func (f *files) object(dir string, e fs.DirEntry) (o Object, ok bool, err error)
 		}
 		return o, false, nil
 	}
-	return Object{e.Name(), info.Size(), info.ModTime()}, true, nil
+	return Object{Name: e.Name(), Bytes: info.Size(), Time: info.ModTime()}, true, nil
 }
 
 func (f *files) Delete(ctx context.Context, name string) error {

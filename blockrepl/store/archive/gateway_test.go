@@ -1,6 +1,8 @@
 package archive
 
 import (
+	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -10,7 +12,45 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/minio/minio-go/v7"
 )
+
+// buckets returns the S3 servers on which a test runs. Each function returns the URL of an empty archive. If
+// BLOCKREPL_TEST_S3 names an endpoint, as .ci/stores does, the test runs only there.
+func buckets() map[string]func(*testing.T) string {
+	if os.Getenv("BLOCKREPL_TEST_S3") != "" {
+		return map[string]func(*testing.T) string{"real": realServer}
+	}
+	return map[string]func(*testing.T) string{"s3": s3Server, "versitygw": gateway}
+}
+
+// realServer waits until the server at BLOCKREPL_TEST_S3 has the bucket and can store objects.
+func realServer(t *testing.T) string {
+	t.Helper()
+	address := "s3://backups/" + rand.Text() + "?endpoint=" + os.Getenv("BLOCKREPL_TEST_S3")
+	u, err := parse(address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := openS3(u)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	err = WithRetries(s, workPatience, nil).(*retrying).retry(ctx, func(ctx context.Context) error {
+		made := s.(*bucket).client.MakeBucket(ctx, "backups", minio.MakeBucketOptions{}) // it may exist
+		if err := s.Put(ctx, "ready", []byte{1}, false); err != nil {
+			return fmt.Errorf("%v; creating the bucket: %v", err, made) // not wrapped, so that a refusal is retried too
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return address
+}
 
 // gateway starts a third-party S3 server on a directory and returns a bucket's URL.
 func gateway(t *testing.T) string {
@@ -57,7 +97,7 @@ func gateway(t *testing.T) string {
 }
 
 func TestLongListingsAreComplete(t *testing.T) {
-	for name, address := range map[string]func(*testing.T) string{"s3": s3Server, "versitygw": gateway} {
+	for name, address := range buckets() {
 		t.Run(name, func(t *testing.T) {
 			s := open(t, address(t))
 			const objects = 1003 // a listing has 1000 per page

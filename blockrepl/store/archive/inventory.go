@@ -26,6 +26,7 @@ type Inventory struct {
 	// Lost is the reason why the head had to be rebuilt, or nil.
 	Lost error
 
+	cold    map[Part]bool
 	present *stored // set by Plan
 	lost    error   // why Plan skipped a base
 }
@@ -37,7 +38,7 @@ func (a *Archive) Inventory(ctx context.Context) (*Inventory, error) {
 		return nil, err
 	}
 	h := &Inventory{Head: head, Lost: unread}
-	if h.Parts, err = a.parts(ctx, 0); err != nil {
+	if h.Parts, h.cold, err = a.listParts(ctx, 0); err != nil {
 		return nil, err
 	}
 	if h.Bases, err = a.Bases(ctx); err != nil {

@@ -20,6 +20,9 @@ type memoryStore struct {
 	mu   sync.Mutex
 	list map[string][]byte
 	time map[string]time.Time
+	cold map[string]bool // the objects in a class such as Glacier
+	// thawed lets cold objects be read.
+	thawed bool
 }
 
 func newMemoryStore() *memoryStore {
@@ -35,6 +38,7 @@ func (m *memoryStore) Put(_ context.Context, name string, b []byte, once bool) e
 		return ErrExists
 	}
 	m.list[name], m.time[name] = bytes.Clone(b), time.Now()
+	delete(m.cold, name)
 	return nil
 }
 
@@ -44,6 +48,9 @@ func (m *memoryStore) Get(_ context.Context, name string, bytesMax int) ([]byte,
 	b, there := m.list[name]
 	if !there {
 		return nil, ErrMissing
+	}
+	if m.cold[name] && !m.thawed {
+		return nil, refusal{ErrCold}
 	}
 	return readAll(bytes.NewReader(b), bytesMax, 0)
 }
@@ -80,7 +87,7 @@ func (m *memoryStore) List(_ context.Context, dir, after string, visit func(Obje
 	var list []Object
 	for _, name := range slices.Sorted(maps.Keys(m.list)) {
 		if rest, ok := strings.CutPrefix(name, dir+"/"); ok && rest > after && !strings.Contains(rest, "/") {
-			list = append(list, Object{rest, int64(len(m.list[name])), m.time[name]})
+			list = append(list, Object{Name: rest, Bytes: int64(len(m.list[name])), Time: m.time[name], Cold: m.cold[name]})
 		}
 	}
 	m.mu.Unlock()

@@ -69,7 +69,14 @@ func (a *Archive) records(ctx context.Context, p Part) (recs []*record.Record, e
 }
 
 // parts lists the parts that end above a number, in ascending order.
-func (a *Archive) parts(ctx context.Context, above record.Seq) (list []Part, err error) {
+func (a *Archive) parts(ctx context.Context, above record.Seq) ([]Part, error) {
+	list, _, err := a.listParts(ctx, above)
+	return list, err
+}
+
+// listParts is like parts, and also returns which of them are cold.
+func (a *Archive) listParts(ctx context.Context, above record.Seq) (list []Part, cold map[Part]bool, err error) {
+	cold = map[Part]bool{}
 	after := ""
 	if above > 0 {
 		after = hex16(uint64(above)) + "~" // "~" sorts after all names with this prefix
@@ -77,11 +84,14 @@ func (a *Archive) parts(ctx context.Context, above record.Seq) (list []Part, err
 	err = a.Store.List(ctx, a.dir(partsDir), after, func(o Object) error {
 		if p, ok := parsePart(o.Name); ok && p.To.Seq > above { // some stores ignore the start of a listing
 			list = append(list, p)
+			if o.Cold {
+				cold[p] = true
+			}
 		}
 		return nil
 	})
 	slices.SortFunc(list, func(a, b Part) int { return cmp.Compare(a.To.Seq, b.To.Seq) })
-	return list, err
+	return list, cold, err
 }
 
 // chains maps a position to the part that ends there.

@@ -68,7 +68,7 @@ func (a *Archive) patient() *Archive {
 
 func (a *Archive) plan(ctx context.Context, inv *Inventory, until Until) (_ *Plan, err error) {
 	head, chains := inv.Head, index(inv.Parts)
-	if inv.present, err = a.stored(ctx); err != nil {
+	if inv.present, err = a.restorable(ctx); err != nil {
 		return nil, err
 	}
 	for i, line := range slices.Backward(head.Lines) {

@@ -27,6 +27,7 @@ type bucket struct {
 	region       string
 
 	ifNoneMatch, ifMatch condition
+	bareTags             atomic.Bool // the store wants the tag of If-Match without quotes
 }
 
 // amazon is the default endpoint.
@@ -71,7 +72,7 @@ func openS3(u *url.URL) (Store, error) {
 		return nil, fmt.Errorf("archive: %w", err)
 	}
 	client, err := minio.New(at.Host, &minio.Options{Creds: credentials.New(&secrets{path: q.Get("credentials"), profile: q.Get("profile")}), Secure: at.Scheme == "https", Region: region,
-		MaxRetries: 1, Transport: pauses{transport}}) // WithRetries does the retrying
+		MaxRetries: 1, Transport: headers{transport}}) // WithRetries does the retrying
 	if err != nil {
 		return nil, fmt.Errorf("archive: %w", err)
 	}
@@ -101,34 +102,6 @@ func (s *bucket) Put(ctx context.Context, name string, b []byte, once bool) (err
 		_, err = s.put(ctx, name, b, minio.PutObjectOptions{})
 	}
 	return err
-}
-
-func (s *bucket) Swap(ctx context.Context, name string, b []byte, tag string) (string, error) {
-	o, c := minio.PutObjectOptions{}, &s.ifMatch
-	if tag == "" {
-		o.SetMatchETagExcept("*")
-		c = &s.ifNoneMatch
-	} else {
-		o.SetMatchETag(tag)
-	}
-	if !c.try(time.Now()) {
-		return s.put(ctx, name, b, minio.PutObjectOptions{})
-	}
-	stored, err := s.put(ctx, name, b, o)
-	resp, _ := errors.AsType[minio.ErrorResponse](err)
-	implemented := true
-	switch {
-	case resp.StatusCode == http.StatusPreconditionFailed, resp.StatusCode == http.StatusConflict, errors.Is(err, ErrMissing):
-		c.learn(true, time.Now())
-		return "", ErrExists
-	case resp.StatusCode == http.StatusNotImplemented:
-		implemented = false
-		stored, err = s.put(ctx, name, b, minio.PutObjectOptions{})
-	}
-	if err == nil { // otherwise the header may not be what the store rejected
-		c.learn(implemented, time.Now())
-	}
-	return stored, err
 }
 
 func (s *bucket) put(ctx context.Context, name string, b []byte, o minio.PutObjectOptions) (tag string, err error) {
@@ -199,7 +172,7 @@ func (s *bucket) list(ctx context.Context, dir, after string, visit func(Object)
 		}
 		moved()
 		if name := strings.TrimPrefix(o.Key, prefix); name > after {
-			if err := visit(Object{name, o.Size, o.LastModified}); err != nil {
+			if err := visit(Object{Name: name, Bytes: o.Size, Time: o.LastModified, Cold: isCold(o.StorageClass)}); err != nil {
 				return err
 			}
 		}
@@ -207,10 +180,20 @@ func (s *bucket) list(ctx context.Context, dir, after string, visit func(Object)
 	return s.failed(ctx, "list", dir, ctx.Err())
 }
 
+// isCold reports whether the objects of a storage class must be thawed before they can be read. The last two names are
+// Alibaba's. GLACIER_IR and Google's ARCHIVE can be read at once.
+func isCold(class string) bool {
+	return slices.Contains([]string{"GLACIER", "DEEP_ARCHIVE", "ColdArchive", "DeepColdArchive"}, class)
+}
+
 func (s *bucket) Delete(ctx context.Context, name string) error {
 	ctx, _, done := guard(ctx)
 	defer done()
-	return s.failed(ctx, "delete", name, s.client.RemoveObject(ctx, s.name, s.prefix+name, minio.RemoveObjectOptions{}))
+	err := s.failed(ctx, "delete", name, s.client.RemoveObject(ctx, s.name, s.prefix+name, minio.RemoveObjectOptions{}))
+	if errors.Is(err, ErrMissing) { // Google's store says so, and Amazon's does not
+		return nil
+	}
+	return err
 }
 
 // failed classifies err and adds context, keeping the store's message.
@@ -231,6 +214,9 @@ func (s *bucket) failed(ctx context.Context, what, name string, err error) error
 	resp := minio.ErrorResponse{}
 	if errors.As(err, &resp) && resp.Code == minio.NoSuchKey {
 		return fmt.Errorf("%s %s: %w", what, name, ErrMissing)
+	}
+	if resp.Code == "InvalidObjectState" {
+		return refusal{fmt.Errorf("%s %s in %s: %w", what, name, s, ErrCold)}
 	}
 	err = fmt.Errorf("%s %s in %s: %w", what, name, s, err)
 	if resp.Region != "" && resp.Region != s.region && (resp.Code == "AuthorizationHeaderMalformed" || resp.Code == "InvalidRegion") {
@@ -261,11 +247,16 @@ func refused(status int) bool {
 	return status >= 400 && status < 500
 }
 
-// pauses passes a response's Retry-After to the retry loop.
-type pauses struct{ http.RoundTripper }
+// headers handles the headers to which minio gives no access. It adds a bare If-Match to a request, and passes a
+// response's Retry-After to the retry loop.
+type headers struct{ http.RoundTripper }
 
-func (p pauses) RoundTrip(r *http.Request) (*http.Response, error) {
-	answer, err := p.RoundTripper.RoundTrip(r)
+func (h headers) RoundTrip(r *http.Request) (*http.Response, error) {
+	if tag, ok := r.Context().Value(bareTagKey{}).(string); ok {
+		r = r.Clone(r.Context())
+		r.Header.Set("If-Match", tag)
+	}
+	answer, err := h.RoundTripper.RoundTrip(r)
 	if err == nil && answer.StatusCode >= 400 {
 		if ask, ok := r.Context().Value(pauseKey{}).(*atomic.Int64); ok {
 			ask.Store(int64(retryAfter(answer.Header.Get("Retry-After"), time.Now())))

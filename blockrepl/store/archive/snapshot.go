@@ -26,7 +26,7 @@ func (a *Archive) PlanSnapshot(ctx context.Context, s Snapshot) (*Plan, error) {
 	patient := a.patient()
 	base, unusable := patient.Base(ctx, s.baseName())
 	if unusable == nil {
-		present, err := patient.stored(ctx)
+		present, err := patient.restorable(ctx)
 		if err != nil {
 			return nil, err
 		}

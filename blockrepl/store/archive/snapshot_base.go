@@ -49,7 +49,7 @@ func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error)
 	}
 	for _, s := range own {
 		base, err := a.Base(ctx, s.baseName())
-		if err != nil && !IsDamage(err) {
+		if err != nil && !IsDamage(coldAsLost(err)) {
 			return nil, err
 		}
 		if err == nil && inv.present.missing(base) == nil {
@@ -66,9 +66,11 @@ func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error)
 	for len(inv.Bases) > 1 && inv.Bases[1].At.Seq <= list[oldest].Number { // the older parts need not be listed
 		inv.Bases = inv.Bases[1:]
 	}
-	if inv.Parts, err = a.parts(ctx, inv.Bases[0].From.Seq); err != nil {
+	parts, cold, err := a.listParts(ctx, inv.Bases[0].From.Seq)
+	if err != nil {
 		return nil, err
 	}
+	inv.Parts = slices.DeleteFunc(parts, func(p Part) bool { return cold[p] })
 	chains := index(inv.Parts)
 	for _, line := range u.head.Lines {
 		if err := a.coverAlong(ctx, inv, chains.to(line.To.Pos, line.From.Seq), line, list, covers); err != nil {
@@ -87,7 +89,7 @@ func (a *Archive) coverAlong(ctx context.Context, inv *Inventory, chain []Part, 
 		}
 		if p == nil || p.Base.At.Seq > s.Number {
 			var err error
-			if p, err = a.planAlong(ctx, inv, chain, line, inv.Bases, upTo(s.Number)); err != nil && !IsDamage(err) {
+			if p, err = a.planAlong(ctx, inv, chain, line, inv.Bases, upTo(s.Number)); err != nil && !IsDamage(coldAsLost(err)) {
 				return err
 			}
 		}
@@ -129,7 +131,7 @@ func (a *Archive) CopySnapshot(ctx context.Context, c SnapshotCopy) (err error) 
 	if c.Earlier != nil {
 		if o.Last, err = a.Base(ctx, c.Earlier.baseName()); err == nil {
 			o.Same = func(index int64) bool { return (index+1)*ChunkBytes <= o.Last.Size && c.Same(index) }
-		} else if !IsDamage(err) {
+		} else if !IsDamage(coldAsLost(err)) {
 			return err
 		}
 	}

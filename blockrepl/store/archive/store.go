@@ -40,6 +40,8 @@ type Object struct {
 	Name  string // without the directory
 	Bytes int64
 	Time  time.Time // when it was written, by the store's clock
+	// Cold is set if its storage class, such as Glacier, lets it be read only after somebody has thawed it.
+	Cold bool
 }
 
 var (
@@ -47,6 +49,9 @@ var (
 	ErrMissing = errors.New("there is no such object")
 	// ErrExists means that a conditional write found another object in place.
 	ErrExists = errors.New("there is such an object already")
+	// ErrCold means that an object cannot be read until it is thawed. It is no damage, because nothing is lost.
+	ErrCold = errors.New("the store has moved it to a storage class that cannot be read, such as Glacier; " +
+		"thaw the archive's objects with the store's own tools, and exempt them from its lifecycle rules")
 )
 
 // Open returns the store for a URL without contacting it. The URL is file:///path, or s3://bucket/prefix with

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -18,12 +19,25 @@ import (
 
 // s3Server serves a bucket in this process and returns its URL.
 func s3Server(t *testing.T) string {
+	return quirkyServer(t, func(http.ResponseWriter, *http.Request) bool { return false })
+}
+
+// quirk sees each request before the store does. It may change the request, or answer it and return true.
+type quirk func(w http.ResponseWriter, r *http.Request) (answered bool)
+
+// quirkyServer is like s3Server, for a store that differs from Amazon's.
+func quirkyServer(t *testing.T, q quirk) string {
 	t.Helper()
 	backend := s3mem.New()
 	if err := backend.CreateBucket("backups"); err != nil {
 		t.Fatal(err)
 	}
-	s := httptest.NewServer(gofakes3.New(backend).Server())
+	fake := gofakes3.New(backend).Server()
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !q(w, r) {
+			fake.ServeHTTP(w, r)
+		}
+	}))
 	t.Cleanup(s.Close)
 	t.Setenv("AWS_ACCESS_KEY_ID", "id")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
@@ -40,8 +54,9 @@ func open(t *testing.T, address string) Store {
 }
 
 func TestStoresKeepTheirObjects(t *testing.T) {
-	directory := func(t *testing.T) string { return "file://" + t.TempDir() }
-	for name, address := range map[string]func(*testing.T) string{"file": directory, "s3": s3Server, "versitygw": gateway} {
+	stores := buckets()
+	stores["file"] = func(t *testing.T) string { return "file://" + t.TempDir() }
+	for name, address := range stores {
 		t.Run(name, func(t *testing.T) {
 			s, ctx := open(t, address(t)), t.Context()
 			if _, err := s.Get(ctx, "volumes/v/b", 100); !errors.Is(err, ErrMissing) {
@@ -76,7 +91,7 @@ func TestStoresKeepTheirObjects(t *testing.T) {
 			if _, err := s.Swap(ctx, "heads/v", []byte("2"), tag); err != nil {
 				t.Errorf("swap: %v", err)
 			}
-			if _, err := s.Swap(ctx, "heads/v", []byte("3"), tag); !errors.Is(err, ErrExists) && name != "s3" { // the fake ignores If-Match
+			if _, err := s.Swap(ctx, "heads/v", []byte("3"), tag); !errors.Is(err, ErrExists) {
 				t.Errorf("swap of what was replaced: %v, want ErrExists", err)
 			}
 			var names []string
@@ -120,7 +135,7 @@ func TestStoresKeepTheirObjects(t *testing.T) {
 
 func TestVolumeIsRestoredFromABucket(t *testing.T) {
 	key := Key(bytes.Repeat([]byte{3}, KeyBytes))
-	for name, address := range map[string]func(*testing.T) string{"s3": s3Server, "versitygw": gateway} {
+	for name, address := range buckets() {
 		for kind, key := range map[string]Key{"plain": nil, "encrypted": key} {
 			t.Run(name+" "+kind, func(t *testing.T) {
 				w := newWorld(t, 12, key, open(t, address(t)))

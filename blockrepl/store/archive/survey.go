@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -25,7 +26,8 @@ type Survey struct {
 	// Missing describes objects that should exist but do not.
 	Missing []string
 
-	parts []Part     // the chains of all spans
+	parts []Part // the chains of all spans
+	cold  map[Part]bool
 	own   []BaseName // of snapshots
 }
 
@@ -36,7 +38,7 @@ func (a *Archive) Survey(ctx context.Context) (*Survey, error) {
 		return nil, err
 	}
 	bases, chains := inv.Bases, index(inv.Parts)
-	s := &Survey{Head: inv.Head}
+	s := &Survey{Head: inv.Head, cold: inv.cold}
 	if s.own, err = a.ownBases(ctx); err != nil {
 		return nil, err
 	}
@@ -100,20 +102,24 @@ func hasBaseBelow(bases []BaseName, line Line, reached record.Seq) bool {
 }
 
 // Audit checks that the store lists everything needed to restore the place end from a base. An error for which
-// IsDamage is true describes the first missing object, and any other is a failure of the store.
+// IsDamage is true describes the first missing or cold object, and any other is a failure of the store.
 func (a *Archive) Audit(ctx context.Context, name BaseName, end TimedPos) error {
-	parts, err := a.parts(ctx, name.From.Seq)
+	parts, cold, err := a.listParts(ctx, name.From.Seq)
 	if err != nil {
 		return err
 	}
-	if ok, err := a.onChain(ctx, index(parts).to(end.Pos, name.From.Seq), Line{To: end}, name); err != nil {
+	chain := index(parts).to(end.Pos, name.From.Seq)
+	if i := slices.IndexFunc(chain, func(p Part) bool { return cold[p] }); i >= 0 {
+		return coldAsLost(fmt.Errorf("records %d to %d: %w", chain[i].From.Seq+1, chain[i].To.Seq, ErrCold))
+	}
+	if ok, err := a.onChain(ctx, chain, Line{To: end}, name); err != nil {
 		return err
 	} else if !ok {
 		return fmt.Errorf("records between numbers %d and %d: %w", name.From.Seq+1, end.Seq, ErrMissing)
 	}
 	base, err := a.Base(ctx, name)
 	if err != nil {
-		return err
+		return coldAsLost(err)
 	}
 	present, err := a.stored(ctx)
 	if err != nil {
@@ -133,7 +139,7 @@ type Checked struct {
 // damageMax bounds the findings of Verify.
 const damageMax = 100
 
-// Verify checks that every object needed by a span or a named snapshot exists. If data is set, it also reads them all
+// Verify checks that every object needed by a span or a named snapshot exists, and is not cold. If data is set, it also reads them all
 // and reports its progress in objects.
 func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, total int)) (*Checked, error) {
 	e, err := a.Entry(ctx)
@@ -158,10 +164,10 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 	if len(s.Spans) == 0 && len(s.Missing) == 0 {
 		c.Damage = append(c.Damage, "there is no base yet: nothing can be restored")
 	}
-	present := map[Sum]int64{}
+	present := map[Sum]Object{}
 	err = a.Store.List(ctx, a.dir(chunksDir), "", func(o Object) error {
 		if sum, ok := parseSum(o.Name); ok {
-			present[sum] = o.Bytes
+			present[sum] = o
 		}
 		return nil
 	})
@@ -206,9 +212,39 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 	}
 	c.Chunks = len(needed)
 	if !data {
-		return c, nil
+		return c, a.judgeListed(ctx, c, s, needed, present)
 	}
 	return c, a.readAll(ctx, c, s.parts, needed, present, progress)
+}
+
+// judgeListed reports the needed objects that exist, but are known to be of no use without reading them.
+func (a *Archive) judgeListed(ctx context.Context, c *Checked, s *Survey, needed map[Sum]bool, present map[Sum]Object) error {
+	noted, err := listParsed(ctx, a, damagedDir, parseSum)
+	slices.SortFunc(noted, compareSums)
+	cold := 0
+	for _, p := range s.parts {
+		if s.cold[p] {
+			cold++
+		}
+	}
+	for _, sum := range slices.SortedFunc(maps.Keys(needed), compareSums) {
+		switch o, listed := present[sum]; {
+		case !listed:
+		case o.Bytes < chunkMin || contains(noted, sum):
+			c.damaged(fmt.Errorf("chunk %s: %w", sum, ErrCorrupt))
+		case o.Cold:
+			cold++
+		}
+	}
+	c.cold(cold)
+	return err
+}
+
+// cold makes one finding of all cold objects, because a lifecycle rule moves thousands.
+func (c *Checked) cold(objects int) {
+	if objects > 0 {
+		c.damaged(fmt.Errorf("%d of the chunks and objects of records cannot be read; for each, %w", objects, ErrCold))
+	}
 }
 
 func (c *Checked) damaged(err error) {
@@ -218,23 +254,26 @@ func (c *Checked) damaged(err error) {
 }
 
 // readAll reads and checks the needed parts and chunks.
-func (a *Archive) readAll(ctx context.Context, c *Checked, parts []Part, needed map[Sum]bool, present map[Sum]int64, progress func(done, total int)) error {
+func (a *Archive) readAll(ctx context.Context, c *Checked, parts []Part, needed map[Sum]bool, present map[Sum]Object, progress func(done, total int)) error {
 	var sums []Sum
 	for sum := range needed {
 		if _, ok := present[sum]; ok {
 			sums = append(sums, sum)
 		}
 	}
-	done := 0
+	done, cold := 0, 0
+	defer func() { c.cold(cold) }()
 	visit := func(n int64, err error) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if err != nil && !IsDamage(err) {
-			return err // the store failed, not the object
-		}
-		if err != nil {
+		switch {
+		case errors.Is(err, ErrCold):
+			cold++
+		case IsDamage(err):
 			c.damaged(err)
+		case err != nil:
+			return err // the store failed, not the object
 		}
 		c.Bytes += n
 		done++

@@ -1,11 +1,10 @@
 package archive
 
 import (
-	"bytes"
 	"context"
-	"crypto/rand"
 	"errors"
-	"fmt"
+
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the operator, before relying on an archive. Does: exercises the store as a server would. Goes
@@ -25,29 +24,41 @@ func FindSecrets(address string) error {
 	return err
 }
 
-// Try writes, reads and deletes an object, and checks that the key opens the existing heads.
-func Try(ctx context.Context, s Store, k Key) error {
-	name, content := "check-"+rand.Text(), []byte("blockrepl check stores this, and deletes it")
+// largestObject is the size of a part that holds the largest record. Only the base of a volume with terabytes of data
+// is larger.
+const largestObject = record.HeaderSize + record.MaxPayload + 1024
+
+// topDirs are the directories beside volumesDir. A bucket's policy or a directory's owner may treat each differently.
+var topDirs = []string{headsDir, descriptionsDir, arrivalsDir, successorsDir}
+
+// trialVolume is the directory in which Try works if the archive has no volume yet. Readers take it for a volume that
+// was deleted.
+const trialVolume = "ffffffffffffffffffffffffffffffff"
+
+// Try sends the store every kind of request that the servers will send, and checks that the key opens the existing
+// volumes. It leaves nothing behind. The warnings name the shortcomings with which backups still work.
+func Try(ctx context.Context, s Store, k Key) (warnings []string, err error) {
+	return try(ctx, s, k, largestObject)
+}
+
+func try(ctx context.Context, s Store, k Key, largeBytes int) (warnings []string, err error) {
 	volumes, err := s.Dirs(ctx, volumesDir)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if len(volumes) > 0 { // test where the servers write, since that directory may belong to another user
-		name = join(volumesDir, volumes[0], name)
+	volume := append(volumes, trialVolume)[0] // an existing directory may belong to another user
+	t := &trial{store: s}
+	if err := t.in(ctx, join(volumesDir, volume), t.storeOnce, t.replace, t.storeLarge(largeBytes), t.list); err != nil {
+		return nil, err
 	}
-	if err := s.Put(ctx, name, content, false); err != nil {
-		return err
-	}
-	got, err := s.Get(ctx, name, len(content))
-	if err == nil && !bytes.Equal(got, content) {
-		err = fmt.Errorf("%s returned different data than was stored", s)
-	}
-	if err := errors.Join(err, s.Delete(ctx, name)); err != nil {
-		return err
+	for _, dir := range topDirs {
+		if err := t.in(ctx, dir, t.replace, t.list); err != nil {
+			return nil, err
+		}
 	}
 	c, err := ReadCatalog(ctx, s, k)
 	if err == nil && errors.Is(c.Damage, ErrKey) {
 		err = c.Damage
 	}
-	return err
+	return t.warnings, err
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"net/http"
 	"os"
 	"strings"
 	"testing"
@@ -26,7 +27,7 @@ func TestTryLeavesNothingAndFindsAWrongKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := Try(t.Context(), s, nil); err != nil {
+	if _, err := try(t.Context(), s, nil, 100); err != nil {
 		t.Fatal(err)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 0 {
@@ -39,16 +40,64 @@ func TestTryLeavesNothingAndFindsAWrongKey(t *testing.T) {
 	w.base()
 	w.base()
 	a := w.up[0].Archive
-	if err := Try(t.Context(), a.Store, a.Key); err != nil {
+	if _, err := try(t.Context(), a.Store, a.Key, 100); err != nil {
 		t.Errorf("with its key: %v", err)
 	}
-	if err := Try(t.Context(), a.Store, bytes.Repeat([]byte{2}, KeyBytes)); !errors.Is(err, ErrKey) {
+	if _, err := try(t.Context(), a.Store, bytes.Repeat([]byte{2}, KeyBytes), 100); !errors.Is(err, ErrKey) {
 		t.Errorf("with another key: %v", err)
 	}
-	if err := Try(t.Context(), othersFiles{a.Store}, a.Key); !errors.Is(err, fs.ErrPermission) {
+	if _, err := try(t.Context(), othersFiles{a.Store}, a.Key, 100); !errors.Is(err, fs.ErrPermission) {
 		t.Errorf("what is there is another user's: %v", err)
 	}
-	if s, err = Open("file://" + dir + "/none"); err != nil || Try(t.Context(), s, nil) == nil {
+	if _, err := Try(t.Context(), open(t, "file://"+dir+"/none"), nil); !errors.Is(err, errUnmounted) {
 		t.Errorf("a directory that is not there: %v", err)
+	}
+}
+
+func TestTryFindsNoFaultWithGoodStores(t *testing.T) {
+	for name, address := range buckets() {
+		t.Run(name, func(t *testing.T) {
+			s := open(t, address(t))
+			if warnings, err := Try(t.Context(), s, nil); err != nil || len(warnings) > 0 {
+				t.Errorf("got %q, %v", warnings, err)
+			}
+			if c, err := ReadCatalog(t.Context(), s, nil); err != nil || c.Damage != nil || len(c.Entries) > 0 {
+				t.Errorf("afterwards the catalog is %+v, %v", c, err)
+			}
+		})
+	}
+}
+
+func TestTryFindsWhatWouldHinderBackups(t *testing.T) {
+	is := func(method, part string) func(*http.Request) bool {
+		return func(r *http.Request) bool { return r.Method == method && strings.Contains(r.URL.String(), part) }
+	}
+	const large = 4096
+	for name, c := range map[string]struct {
+		quirk        quirk
+		fails, warns string
+	}{
+		"Ceph":                  {quirk: ceph},
+		"ignores If-Match":      {quirk: ignores("If-Match"), warns: "If-Match"},
+		"ignores If-None-Match": {quirk: ignores("If-None-Match"), warns: "If-None-Match"},
+		"refuses any If-Match":  {quirk: answers(412, "PreconditionFailed", has("If-Match")), warns: "If-Match"},
+		"denies If-Match":       {quirk: answers(403, "AccessDenied", has("If-Match")), fails: "Access Denied"},
+		"refuses to create":     {quirk: answers(412, "PreconditionFailed", has("If-None-Match")), fails: "create"},
+		"denies descriptions":   {quirk: answers(403, "AccessDenied", is("PUT", descriptionsDir)), fails: descriptionsDir},
+		"denies reads":          {quirk: answers(403, "AccessDenied", is("GET", "/replaced")), fails: "missing object"},
+		"denies a listing":      {quirk: answers(403, "AccessDenied", is("GET", "%2F"+successorsDir)), fails: successorsDir},
+		"denies to skip":        {quirk: answers(400, "InvalidArgument", is("GET", "start-after")), fails: "list"},
+		"denies deletions":      {quirk: answers(403, "AccessDenied", is("DELETE", "")), fails: "delete"},
+		"keeps heads":           {quirk: answers(403, "AccessDenied", is("DELETE", headsDir)), warns: "backup remove"},
+		"deletes nothing":       {quirk: answers(204, "", is("DELETE", "")), fails: "after it was deleted"},
+		"limits the size":       {quirk: answers(413, "EntityTooLarge", func(r *http.Request) bool { return r.ContentLength >= large }), fails: "MiB"},
+	} {
+		warnings, err := try(t.Context(), open(t, quirkyServer(t, c.quirk)), nil, large)
+		if (err == nil) != (c.fails == "") || err != nil && !strings.Contains(err.Error(), c.fails) {
+			t.Errorf("%s: got the error %v, want %q", name, err, c.fails)
+		}
+		if (len(warnings) == 0) != (c.warns == "") || len(warnings) > 1 || !strings.Contains(strings.Join(warnings, ""), c.warns) {
+			t.Errorf("%s: got the warnings %q, want %q", name, warnings, c.warns)
+		}
 	}
 }

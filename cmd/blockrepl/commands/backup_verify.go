@@ -17,8 +17,9 @@ func backupVerifyCommand() *cli.Command {
 		Name:      "verify",
 		Usage:     "check that an archive has everything a restore needs",
 		UsageText: "blockrepl backup verify VOLUME [--read-data] [--archive URL] [options]",
-		Description: `Checks that every object needed to restore any moment or named snapshot exists. --read-data
-also downloads each one and verifies its checksum.
+		Description: `Checks that every object needed to restore any moment or named snapshot exists, and is not
+in a storage class that cannot be read, such as Glacier. --read-data downloads each one and
+verifies its checksum.
 
 EXAMPLES:
    blockrepl backup verify vol0

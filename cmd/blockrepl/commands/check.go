@@ -56,7 +56,7 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "reload", Usage: "check what a reload of the running server would do"},
 			&cli.BoolFlag{Name: "ignore-ended", Usage: "with --reload: pass even if a certificate has ended, as the reload itself does"},
 			&cli.BoolFlag{Name: "restart", Usage: "check whether a restart of the running server would cut off clients"},
-			&cli.BoolFlag{Name: "online", Usage: "try the archive, too: store an object there, read and delete it"},
+			&cli.BoolFlag{Name: "online", Usage: "try the archive, too: send it every kind of request that backups need"},
 			&cli.BoolFlag{Name: "offline", Usage: "check only the text, not the files, devices and locks of this host"},
 			jsonFlag()),
 		Action: check,
@@ -121,11 +121,11 @@ func check(c *cli.Context) error {
 			problems, notes = configs[0].CheckHost()
 		}
 		if c.Bool("online") && len(problems) == 0 {
-			note, err := configs[0].Archive.Probe(c.Context)
+			tried, err := configs[0].Archive.Probe(c.Context)
 			if err != nil {
 				problems = append(problems, err)
 			}
-			notes = append(notes, note)
+			notes = append(notes, tried...)
 		}
 		if len(problems) > 0 {
 			return &term.Failure{Code: term.ExitUsage, Err: configs[0].JoinErrors(problems)}

@@ -65,24 +65,29 @@ func findArchiveSecrets(s *checker, p *problems) {
 	}
 }
 
-// archiveTryMax bounds Probe.
-const archiveTryMax = time.Minute
+// archiveTryMax bounds Probe, which sends and fetches 32 MiB. A store that does not answer fails it much sooner.
+const archiveTryMax = 10 * time.Minute
 
-// Probe stores, reads and deletes an object with the server's settings, and returns a note on the result.
-func (a *Archive) Probe(ctx context.Context) (note string, err error) {
+// Probe tries the archive with the server's settings, and returns notes on the result.
+func (a *Archive) Probe(ctx context.Context) (notes []string, err error) {
 	o, err := a.Options()
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	if o == nil {
-		return "there is no archive to try: [archive] has no url", nil
+		return []string{"there is no archive to try: [archive] has no url"}, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, archiveTryMax)
 	defer cancel()
-	if err := archive.Try(ctx, o.Store, o.Key); err != nil {
-		return "", fmt.Errorf("archive: %w", err)
+	warnings, err := archive.Try(ctx, o.Store, o.Key)
+	if err != nil {
+		return nil, fmt.Errorf("archive: %w", err)
 	}
-	return fmt.Sprintf("the archive %s takes objects, gives them back and deletes them", o.Store), nil
+	notes = []string{fmt.Sprintf("the archive %s takes objects, gives them back, replaces, lists and deletes them", o.Store)}
+	for _, warning := range warnings {
+		notes = append(notes, "archive: "+warning)
+	}
+	return notes, nil
 }
 
 // Options opens the store and reads the key. It returns nil if no archive is configured.

@@ -1,0 +1,93 @@
+package archive
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// backedUp returns a volume with one base and later records, and its store.
+func backedUp(t *testing.T) (*world, *memoryStore, BaseName) {
+	m := newMemoryStore()
+	w := newWorld(t, 5, nil, m)
+	w.busy = 0
+	w.add(record.NewWrite(0, []byte(strings.Repeat("data", 128))))
+	w.writes(0)
+	w.base()
+	w.base()
+	w.add(record.NewWrite(ChunkBytes, []byte(strings.Repeat("more", 128))))
+	w.writes(0)
+	w.send(0, false)
+	bases, err := w.up[0].Archive.Bases(t.Context())
+	if err != nil || len(bases) != 1 {
+		t.Fatalf("got the bases %v, %v", bases, err)
+	}
+	return w, m, bases[0]
+}
+
+func TestColdObjectsAreFoundAndReplaced(t *testing.T) {
+	for _, dir := range []string{chunksDir, partsDir, basesDir} {
+		t.Run(dir, func(t *testing.T) {
+			w, m, base := backedUp(t)
+			u, ctx := w.up[0], t.Context()
+			a := u.Archive
+			m.cold = map[string]bool{}
+			for name := range m.list {
+				m.cold[name] = strings.HasPrefix(name, a.dir(dir))
+			}
+			restore := func() error {
+				p, err := a.PlanNewest(ctx)
+				if err == nil {
+					_, err = p.Restore(ctx, new(memory), func(int) {})
+				}
+				return err
+			}
+			for _, data := range []bool{false, true} {
+				if c, err := a.Verify(ctx, data, func(int, int) {}); err != nil || len(c.Damage) != 1 || !strings.Contains(c.Damage[0], "Glacier") {
+					t.Errorf("verify, with data %v: got %+v, %v", data, c, err)
+				}
+			}
+			if err := a.Audit(ctx, base, u.head.End()); !IsDamage(err) || !strings.Contains(err.Error(), "Glacier") {
+				t.Errorf("audit: got %v", err)
+			}
+			if covers, err := u.Covers(ctx, []Snapshot{{Number: w.commit}}); err != nil || covers[0] != Uncovered {
+				t.Errorf("the cover of a snapshot: got %v, %v", covers, err)
+			}
+			if err := restore(); !errors.Is(err, ErrCold) {
+				t.Errorf("restore: got %v, want ErrCold", err)
+			}
+			m.thawed = true
+			if err := restore(); err != nil {
+				t.Errorf("restore of thawed objects: %v", err)
+			}
+			m.thawed = false
+			w.base()
+			w.base()
+			if err := restore(); err != nil {
+				t.Errorf("restore after the next base: %v", err)
+			}
+		})
+	}
+}
+
+func TestVerifyReportsChunksThatARestoreWouldRefuse(t *testing.T) {
+	for name, spoil := range map[string]func(*Archive, Sum) error{
+		"truncated": func(a *Archive, sum Sum) error { return a.Store.Put(t.Context(), a.chunkName(sum), nil, false) },
+		"marked":    func(a *Archive, sum Sum) error { return a.noteDamage(t.Context(), sum) },
+	} {
+		w, _, base := backedUp(t)
+		a := w.up[0].Archive
+		b, err := a.Base(t.Context(), base)
+		if err == nil {
+			err = spoil(a, b.chunks[0].sum)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c, err := a.Verify(t.Context(), false, nil); err != nil || len(c.Damage) != 1 {
+			t.Errorf("%s: got %+v, %v", name, c, err)
+		}
+	}
+}

@@ -1,0 +1,194 @@
+package archive
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// answers is a store that answers the matching requests with an error.
+func answers(status int, code string, matches func(*http.Request) bool) quirk {
+	return func(w http.ResponseWriter, r *http.Request) bool {
+		if !matches(r) {
+			return false
+		}
+		_, _ = io.Copy(io.Discard, r.Body)
+		w.WriteHeader(status)
+		fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", code)
+		return true
+	}
+}
+
+func has(header string) func(*http.Request) bool {
+	return func(r *http.Request) bool { return r.Header.Get(header) != "" }
+}
+
+func ignores(header string) quirk {
+	return func(_ http.ResponseWriter, r *http.Request) bool {
+		r.Header.Del(header)
+		return false
+	}
+}
+
+func hasQuotedTag(r *http.Request) bool { return strings.HasPrefix(r.Header.Get("If-Match"), `"`) }
+func hasBareTag(r *http.Request) bool   { return has("If-Match")(r) && !hasQuotedTag(r) }
+
+var ceph = answers(412, "PreconditionFailed", hasQuotedTag)
+
+// One store is asked throughout, as by a server that runs while the store is upgraded.
+func TestSwapFindsTheFormOfTagThatTheStoreWants(t *testing.T) {
+	var current atomic.Value
+	var uploads atomic.Int32
+	s := open(t, quirkyServer(t, func(w http.ResponseWriter, r *http.Request) bool {
+		if r.Method == http.MethodPut {
+			uploads.Add(1)
+		}
+		return current.Load().(quirk)(w, r)
+	}))
+	ignoresBare := func(w http.ResponseWriter, r *http.Request) bool { return hasBareTag(r) && ignores("If-Match")(w, r) }
+	for i, c := range []struct {
+		quirk quirk
+		extra int32 // uploads in vain
+	}{{ignoresBare, 0}, {ceph, 1}, {ceph, 0}, {answers(400, "InvalidArgument", hasBareTag), 1}} {
+		current.Store(c.quirk)
+		uploads.Store(0)
+		name, tags := fmt.Sprint("head", i), []string{""}
+		for version := range 3 {
+			tag, err := s.Swap(t.Context(), name, []byte{byte(version)}, tags[version])
+			if err != nil {
+				t.Fatalf("store %d, version %d: %v", i, version, err)
+			}
+			tags = append(tags, tag)
+		}
+		if _, err := s.Swap(t.Context(), name, []byte{9}, tags[1]); !errors.Is(err, ErrExists) {
+			t.Errorf("store %d, swap of a version that is gone: got %v, want ErrExists", i, err)
+		}
+		if got := uploads.Load(); got != 4+c.extra {
+			t.Errorf("store %d: got %d uploads, want %d", i, got, 4+c.extra)
+		}
+	}
+}
+
+// Amazon answers 409 if another request for the name is under way, which need not store anything.
+func TestConflictDoesNotCountAsStored(t *testing.T) {
+	var happened atomic.Bool
+	s := open(t, quirkyServer(t, answers(409, "ConditionalRequestConflict", func(*http.Request) bool { return !happened.Swap(true) })))
+	if err := s.Put(t.Context(), "part", []byte{1}, true); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Get(t.Context(), "part", 1); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestDeletingAMissingObjectSucceedsAtGoogle(t *testing.T) {
+	for code, fails := range map[string]bool{"NoSuchKey": false, "NoSuchBucket": true} {
+		s := open(t, quirkyServer(t, answers(404, code, func(*http.Request) bool { return true })))
+		if err := s.Delete(t.Context(), "x"); (err != nil) != fails {
+			t.Errorf("%s: got %v", code, err)
+		}
+	}
+}
+
+func TestBucketReportsColdObjects(t *testing.T) {
+	s := open(t, quirkyServer(t, func(w http.ResponseWriter, r *http.Request) bool {
+		if !r.URL.Query().Has("prefix") {
+			return answers(403, "InvalidObjectState", func(*http.Request) bool { return true })(w, r)
+		}
+		fmt.Fprint(w, "<ListBucketResult>")
+		for _, class := range []string{"ARCHIVE", "DEEP_ARCHIVE", "GLACIER", "GLACIER_IR", "STANDARD"} {
+			fmt.Fprintf(w, "<Contents><Key>block/repl/x/%s</Key><StorageClass>%[1]s</StorageClass></Contents>", class)
+		}
+		fmt.Fprint(w, "</ListBucketResult>")
+		return true
+	}))
+	var cold []string
+	err := s.List(t.Context(), "x", "", func(o Object) error {
+		if o.Cold {
+			cold = append(cold, o.Name)
+		}
+		return nil
+	})
+	if got := fmt.Sprint(cold); err != nil || got != "[DEEP_ARCHIVE GLACIER]" {
+		t.Errorf("got %s, %v", got, err)
+	}
+	if _, err := s.Get(t.Context(), "x/GLACIER", 1); !errors.Is(err, ErrCold) || IsDamage(err) {
+		t.Errorf("got %v, want ErrCold", err)
+	}
+}
+
+// Of the servers that replace one version at once, exactly one succeeds.
+func TestConcurrentSwapsHaveOneWinner(t *testing.T) {
+	for name, address := range buckets() {
+		t.Run(name, func(t *testing.T) {
+			s, tag := open(t, address(t)), ""
+			for round := range 10 {
+				var winners atomic.Int32
+				var servers sync.WaitGroup
+				for server := range 3 {
+					servers.Go(func() {
+						_, err := s.Swap(t.Context(), "head", []byte(strconv.Itoa(3*round+server)), tag)
+						if err == nil {
+							winners.Add(1)
+						} else if !errors.Is(err, ErrExists) {
+							t.Error(err)
+						}
+					})
+				}
+				servers.Wait()
+				var err error
+				if _, tag, err = s.Load(t.Context(), "head", 10); err != nil || winners.Load() != 1 {
+					t.Errorf("round %d has %d winners: %v", round, winners.Load(), err)
+				}
+			}
+		})
+	}
+}
+
+// The life of a volume after its first backup, which replaces and deletes every kind of object.
+func TestBackupsAreReplacedVerifiedAndRemoved(t *testing.T) {
+	for name, address := range buckets() {
+		t.Run(name, func(t *testing.T) {
+			w, ctx := newWorld(t, 3, nil, open(t, address(t))), t.Context()
+			w.busy = 0
+			a := w.up[0].Archive
+			for round := range 3 {
+				w.lead() // a new epoch replaces the head
+				w.writes(5)
+				w.send(0, false)
+				w.base()
+				w.base()
+				_, err := a.Describe(ctx, func(*Description) *Description {
+					return &Description{Cluster: fmt.Sprint("lab", round), Name: "vol0", Size: w.size}
+				})
+				err = errors.Join(err, Announce(ctx, a.Store, time.Now(), []record.VolumeID{{byte(round + 1)}}), a.PutPulse(ctx, Pulse{Time: time.Now()}, time.Time{}))
+				if err != nil {
+					t.Fatalf("round %d: %v", round, err)
+				}
+			}
+			if e, err := a.Entry(ctx); err != nil || e.Cluster != "lab2" || len(e.Head.Epochs) != 4 {
+				t.Errorf("got %+v, %v; want the last description and head", e, err)
+			}
+			if c, err := a.Verify(ctx, true, func(int, int) {}); err != nil || c.Bases == 0 || len(c.Damage) > 0 {
+				t.Errorf("verify: got %+v, %v", c, err)
+			}
+			for range 2 {
+				if _, err := a.Remove(ctx, "a"); err != nil {
+					t.Error(err)
+				}
+			}
+			if c, err := ReadCatalog(ctx, a.Store, nil); err != nil || c.Damage != nil || len(c.Entries) > 0 {
+				t.Errorf("after the removal: got %+v, %v", c, err)
+			}
+		})
+	}
+}

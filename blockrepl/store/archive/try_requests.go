@@ -1,0 +1,218 @@
+package archive
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Comes from: Try. Does: sends the store every kind of request that the servers will send, and deletes what it has
+// stored. Goes to: the check command.
+//
+// The objects lie in subdirectories of their own, which no reader of the archive lists.
+
+// trial is one run of Try.
+type trial struct {
+	store    Store
+	dir      string   // where the current steps store their objects
+	stored   []string // the objects that may exist there
+	warnings []string
+}
+
+// cleanUpWait bounds the deletion of a trial's objects, which is done even if the trial was interrupted.
+const cleanUpWait = time.Minute
+
+var trialContent = []byte("blockrepl check stores this, and deletes it")
+
+// in runs steps in a new subdirectory of parent, up to the first that fails, and then deletes their objects.
+func (t *trial) in(ctx context.Context, parent string, steps ...func(context.Context) error) error {
+	t.dir, t.stored = join(parent, "check-"+rand.Text()), nil
+	made, err := t.missingDirs(ctx)
+	if err != nil {
+		return err
+	}
+	for _, step := range steps {
+		if err == nil {
+			err = step(ctx)
+		}
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanUpWait)
+	defer cancel()
+	undeleted := t.deleteAll(ctx)
+	for _, dir := range made {
+		_ = t.store.Delete(ctx, dir) // it stays if a server has begun to use it
+	}
+	switch {
+	case err != nil || undeleted == nil:
+		return err
+	case strings.HasPrefix(parent, volumesDir+"/"): // locks, pulses and expired backups are deleted there
+		return undeleted
+	}
+	t.warn(fmt.Sprintf("`blockrepl backup remove` may fail, because objects below %s/ cannot be deleted: %v", parent, undeleted))
+	return nil
+}
+
+// missingDirs returns the directories that the steps would create in a file system, deepest first. They must not
+// stay, because the servers may run as another user.
+func (t *trial) missingDirs(ctx context.Context) (missing []string, _ error) {
+	if t.store.MayKeepVersions() { // a bucket
+		return nil, nil
+	}
+	for _, dir := range []string{t.dir, join(swapsDir, t.dir)} {
+		for ; dir != "."; dir = path.Dir(dir) {
+			siblings, err := t.store.Dirs(ctx, path.Dir(dir))
+			if err != nil {
+				return nil, err
+			}
+			if !slices.Contains(siblings, path.Base(dir)) {
+				missing = append(missing, dir)
+			}
+		}
+	}
+	return missing, nil
+}
+
+// name returns the name of an object that a step is about to store.
+func (t *trial) name(base string) string {
+	t.stored = append(t.stored, join(t.dir, base))
+	return join(t.dir, base)
+}
+
+func (t *trial) warn(text string) {
+	if !slices.Contains(t.warnings, text) {
+		t.warnings = append(t.warnings, text)
+	}
+}
+
+// expect reads an object, compares it, and returns its tag.
+func (t *trial) expect(ctx context.Context, name string, want []byte) (tag string, err error) {
+	got, tag, err := t.store.Load(ctx, name, len(want)+1024)
+	if err == nil && !bytes.Equal(got, want) {
+		err = fmt.Errorf("%s returned different data than was stored as %s", t.store, name)
+	}
+	return tag, err
+}
+
+// replace treats an object as the servers treat a head: it looks for it, creates it, and replaces it twice. Last it
+// checks that the store refuses to replace a version that is gone.
+func (t *trial) replace(ctx context.Context) error {
+	name := t.name("replaced")
+	if _, err := t.store.Get(ctx, name, len(trialContent)); err == nil {
+		return fmt.Errorf("%s returned %s, which was never stored", t.store, name)
+	} else if !errors.Is(err, ErrMissing) {
+		return fmt.Errorf("the store does not report a missing object as missing: %w", err)
+	}
+	var tag, previous string
+	for version := range 3 {
+		content := fmt.Appendf(nil, "%s: %d", trialContent, version)
+		_, err := t.store.Swap(ctx, name, content, tag)
+		if errors.Is(err, ErrExists) {
+			return fmt.Errorf("%s refuses a conditional write of %s, although nobody else has written it", t.store, name)
+		}
+		if err != nil {
+			return err
+		}
+		previous = tag
+		if tag, err = t.expect(ctx, name, content); err != nil {
+			return err
+		}
+	}
+	_, err := t.store.Swap(ctx, name, trialContent, previous)
+	return t.wantRefusal("If-Match", err)
+}
+
+// wantRefusal judges the result of a write whose condition did not hold.
+func (t *trial) wantRefusal(condition string, err error) error {
+	if err == nil {
+		t.warn("the store does not enforce the condition " + condition + "; backups work, but one server may overwrite what another has just stored, " +
+			"until the next round corrects it")
+	}
+	if errors.Is(err, ErrExists) {
+		return nil
+	}
+	return err
+}
+
+// storeOnce treats an object as the servers treat a chunk, which several may store, and which is replaced if damaged.
+func (t *trial) storeOnce(ctx context.Context) error {
+	name := t.name("once")
+	if err := t.store.Put(ctx, name, trialContent, true); err != nil {
+		return fmt.Errorf("create %s: %w", name, err)
+	}
+	if err := t.wantRefusal("If-None-Match", t.store.Put(ctx, name, trialContent, true)); err != nil {
+		return err
+	}
+	if err := t.store.Put(ctx, name, trialContent[1:], false); err != nil {
+		return err
+	}
+	_, err := t.expect(ctx, name, trialContent[1:])
+	return err
+}
+
+// storeLarge returns a step that stores an object of that size, which a proxy may not let through.
+func (t *trial) storeLarge(size int) func(context.Context) error {
+	return func(ctx context.Context) error {
+		name, content := t.name("large"), make([]byte, size)
+		_, _ = rand.Read(content) // it never fails
+		err := t.store.Put(ctx, name, content, true)
+		if err == nil {
+			_, err = t.expect(ctx, name, content)
+		}
+		if err != nil {
+			return fmt.Errorf("the servers store objects of up to %d MiB: %w", (size+1<<20-1)>>20, err)
+		}
+		return nil
+	}
+}
+
+// list checks that a listing shows the objects of the earlier steps, also if it starts after the first.
+func (t *trial) list(ctx context.Context) error {
+	var want []string
+	for _, name := range slices.Sorted(slices.Values(t.stored)) {
+		want = append(want, path.Base(name))
+	}
+	for skipped, after := range []string{"", want[0]} {
+		var got []string
+		err := t.store.List(ctx, t.dir, after, func(o Object) error {
+			got = append(got, o.Name)
+			if o.Time.IsZero() || o.Bytes == 0 {
+				return fmt.Errorf("%s lists %s without its time or its size", t.store, join(t.dir, o.Name))
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		if !slices.Equal(got, want[skipped:]) {
+			t.warn("a listing lacks objects that were just stored; listings may lag up to a day, but a store that does not list in the order of names is unfit")
+		}
+	}
+	return nil
+}
+
+// deleteAll deletes the objects of the steps, and the last of them twice, because the servers repeat deletions.
+func (t *trial) deleteAll(ctx context.Context) error {
+	last := t.stored[len(t.stored)-1]
+	for _, name := range append(t.stored, last) {
+		if err := t.store.Delete(ctx, name); err != nil {
+			return err
+		}
+		if !t.store.MayKeepVersions() {
+			_ = t.store.Delete(ctx, join(swapsDir, name)) // the empty file that Swap locks in a directory
+		}
+	}
+	_, err := t.store.Get(ctx, last, largestObject)
+	switch {
+	case err == nil:
+		return fmt.Errorf("%s still has %s after it was deleted", t.store, last)
+	case errors.Is(err, ErrMissing):
+		return nil
+	}
+	return err
+}
