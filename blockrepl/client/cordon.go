@@ -47,6 +47,9 @@ type CordonRequest struct {
 	Undo               bool  `json:"undo,omitempty"`        // ends the cordon and the maintenance
 	NoMajority         bool  `json:"no_majority,omitempty"` // proceed without a majority of the servers
 	DryRun             bool  `json:"dry_run,omitempty"`
+	// AcceptOutage begins a maintenance even if volumes would stop with the servers. Otherwise that is refused, except
+	// with All. Servers of 0.4.0 do not check that, and reject the field.
+	AcceptOutage bool `json:"accept_outage,omitempty"`
 }
 
 // CordonReport is the response to a CordonRequest.
@@ -54,6 +57,8 @@ type CordonReport struct {
 	Servers []ServerCordon `json:"servers"` // the selected ones, as they are afterwards
 	// Ignoring lists the running servers of 0.3.0, which know no cordons.
 	Ignoring []string `json:"ignoring,omitempty"`
+	// Stopping lists the volumes that will stop with the servers, which AcceptOutage has allowed.
+	Stopping []string `json:"stopping,omitempty"`
 }
 
 // ServerCordon is the Cordon of a server.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -40,7 +41,11 @@ func cordoned(c directory.Cordon, q *client.CordonRequest, now time.Time) direct
 
 // Cordon carries out a valid request at a time of the cluster's clock. All its servers change in one step, so that
 // no master moves to a server that is about to follow.
-func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.Time) (r client.CordonReport, err error) {
+//
+// check, unless it is nil, may refuse the request, judging by the cordons in the directory. It is called before the
+// change, and again once a majority has the change. Of two commands that run at once on different servers, at least
+// one therefore sees the other, and takes its change back.
+func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.Time, check func() error) (r client.CordonReport, err error) {
 	if err := s.lock(ctx); err != nil {
 		return r, err
 	}
@@ -58,9 +63,17 @@ func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.T
 	if err != nil {
 		return r, err
 	}
-	var entries []directory.Entry
+	if check != nil {
+		if err := check(); err != nil {
+			return r, err
+		}
+	}
+	var entries, undo []directory.Entry
 	for _, e := range selected {
+		previous := e.Cordon
 		e.Cordon = cordoned(e.Cordon, &q, now)
+		previous.Version = e.Cordon.Version + 1
+		undo = append(undo, directory.Server{ID: e.ID, Cordon: previous}.Entry())
 		entries = append(entries, directory.Server{ID: e.ID, Cordon: e.Cordon}.Entry())
 		r.Servers = append(r.Servers, client.ServerCordon{Server: e.ID.String(), Cordon: CordonAt(e, now)})
 	}
@@ -71,8 +84,21 @@ func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.T
 	if err := d.Commit(ctx, q.NoMajority, entries...); err != nil {
 		return r, err
 	}
+	var refusal error
+	if check != nil {
+		if err := s.refresh(ctx, keys, q.NoMajority); err != nil {
+			return r, fmt.Errorf("%w: the other cordons cannot be checked: %v", dirsync.ErrStored, err)
+		}
+		refusal = check()
+	}
+	if refusal != nil {
+		entries = undo
+		if err := d.Commit(ctx, q.NoMajority, undo...); err != nil {
+			return r, fmt.Errorf("%w: it could not be taken back (%v), although %v", dirsync.ErrStored, err, refusal)
+		}
+	}
 	d.StoreAt(ctx, all, entries...) // the next command may be typed at any of them
-	return r, nil
+	return r, refusal
 }
 
 // selectServers returns the entries that a request names.

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
@@ -24,7 +26,21 @@ func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.Cord
 	case seconds < 0 || seconds > int64(client.MaintenanceMax.Seconds()) || q.Undo && seconds != 0 || q.All && !q.Undo && seconds == 0:
 		return r, fmt.Errorf("%w: a maintenance of %d seconds: want at most %v, some with all, and none with undo", server.ErrBadRequest, seconds, client.MaintenanceMax)
 	}
-	r, err = d.server.Membership().Cordon(ctx, q, d.server.Wall())
+	var check func() error
+	var outages []overview.Outage
+	if q.MaintenanceSeconds > 0 && !q.All {
+		survey := d.Survey(ctx, "")
+		check = func() error {
+			d.addCordons(survey.Servers, nil)
+			outages = overview.Outages(&survey, q.Servers)
+			if len(outages) == 0 || q.AcceptOutage {
+				return nil
+			}
+			return refuseOutages(&survey, q.Servers, outages)
+		}
+	}
+	r, err = d.server.Membership().Cordon(ctx, q, d.server.Wall(), check)
+	r.Stopping = namesOfOutages(outages)
 	if errors.Is(err, membership.ErrNoServer) {
 		return r, fmt.Errorf("%w: %w; `blockrepl server list` names the servers", server.ErrNotFound, err)
 	}
@@ -45,6 +61,44 @@ func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.Cord
 		d.server.Emit(e)
 	}
 	return r, nil
+}
+
+func namesOfOutages(outages []overview.Outage) (names []string) {
+	for _, o := range outages {
+		names = append(names, o.Volume)
+	}
+	return names
+}
+
+// refuseOutages explains the first outage, and how to avoid it.
+func refuseOutages(survey *client.ClusterStatus, leaving []string, outages []overview.Outage) error {
+	first := outages[0]
+	text := fmt.Sprintf("volume %s would stop without %s, because %s", first.Volume, strings.Join(leaving, " and "), first.Why)
+	if len(outages) > 1 {
+		text += "; these volumes would stop too: " + units.Some(namesOfOutages(outages[1:]), 10)
+	}
+	var steps []string
+	for _, s := range survey.Servers {
+		if slices.Contains(first.Missing, s.Server) && !s.Runs() {
+			steps = append(steps, "start "+s.Server)
+		}
+		if slices.Contains(first.Missing, s.Server) && s.InMaintenance() {
+			steps = append(steps, fmt.Sprintf("end the maintenance of %s with `blockrepl server uncordon %[1]s`", s.Server))
+		}
+	}
+	if survey.ClusterVolume(first.Volume).State != client.StateHealthy {
+		steps = append(steps, "wait until `blockrepl status` is healthy")
+	}
+	if len(steps) > 0 {
+		return fmt.Errorf("%s; first %s; or add --accept-outage", text, strings.Join(steps, ", then "))
+	}
+	return fmt.Errorf("%s; if its clients can wait, add --accept-outage", text)
+}
+
+// explainMaintenance replaces the advice for a server that has stopped during its maintenance, as was announced.
+func explainMaintenance(s *client.ServerStatus) {
+	s.Reason = "it is away for its maintenance: " + s.Reason
+	s.Next = fmt.Sprintf("start it when the work is done, then: blockrepl server uncordon %s", s.Server)
 }
 
 // addCordons completes a survey from this server's directory, which also knows the servers that are down.

@@ -5,6 +5,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -139,6 +140,35 @@ func TestMaintenanceThatRanOutWhileAllWereOffLeavesTimeToReturn(t *testing.T) {
 			if got := membersOf(c, 0, "v"); got != want {
 				t.Errorf("v is on %s, want %s", got, want)
 			}
+		}
+	})
+}
+
+// A tool that works on all hosts in parallel asks for the maintenance of two servers at the same instant.
+func TestConcurrentMaintenancesDoNotStopAVolume(t *testing.T) {
+	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		ctx := t.Context()
+		c.Must(c.Operator(0).Set(ctx, "vol0", client.SetRequest{OnDegraded: "majority"}))
+		for round := range 20 {
+			var granted [3]bool
+			var commands sync.WaitGroup
+			for i := 1; i < 3; i++ {
+				commands.Go(func() {
+					_, err := c.Operator(i).Cordon(ctx, client.CordonRequest{Servers: []string{string(rune('a' + i))}, MaintenanceSeconds: 600})
+					if granted[i] = err == nil; err != nil && !client.IsRefusal(err) {
+						t.Error(err)
+					}
+				})
+			}
+			commands.Wait()
+			for i, s := range surveyAt(c, 0).Servers {
+				if s.InMaintenance() != granted[i] || granted[1] && granted[2] {
+					t.Fatalf("round %d: granted %v, and %s is %q", round, granted, s.Server, s.Cordon.Text())
+				}
+			}
+			c.Must(c.Operator(0).Cordon(ctx, client.CordonRequest{All: true, Undo: true}))
 		}
 	})
 }

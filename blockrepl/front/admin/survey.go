@@ -101,7 +101,9 @@ func (d *API) Survey(ctx context.Context, detail string) client.ClusterStatus {
 	d.addCordons(out.Servers, reports)
 	for i := range out.Servers {
 		s := &out.Servers[i]
-		if id, err := record.ParseServerID(s.Server); err == nil && !s.Runs() && s.Next != "" && !d.server.Passes(id) {
+		if s.InMaintenance() && s.Next == relay.NoLinkAdvice {
+			explainMaintenance(s)
+		} else if id, err := record.ParseServerID(s.Server); err == nil && !s.Runs() && s.Next != "" && !d.server.Passes(id) {
 			s.Next += "; " + overview.IfGone(&out, s.Server)
 		}
 	}

@@ -136,6 +136,9 @@ func (r *Relay) admit(ctx context.Context, l *peer.Link, q *wire.Ask) error {
 	return r.cfg.Admit(ctx, l, q.Path)
 }
 
+// NoLinkAdvice is the advice of an UnreachableError if nothing is known of why the server has no link.
+const NoLinkAdvice = "start it, or repair the network"
+
 // linkTo returns the link to a peer if it can carry a request.
 func (r *Relay) linkTo(to record.ServerID, plain bool) (*peer.Link, error) {
 	l := r.cfg.Links().To(to)
@@ -143,7 +146,7 @@ func (r *Relay) linkTo(to record.ServerID, plain bool) (*peer.Link, error) {
 	case !r.cfg.Links().Knows(to):
 		return nil, fmt.Errorf("server %[2]s knows no server %[1]s in the cluster", to, r.cfg.Self)
 	case l == nil:
-		return nil, &UnreachableError{fmt.Sprintf("no link from server %s to server %s", r.cfg.Self, to), "start it, or repair the network", false}
+		return nil, &UnreachableError{fmt.Sprintf("no link from server %s to server %s", r.cfg.Self, to), NoLinkAdvice, false}
 	case IsMute(l) || !l.Private() && !plain:
 		return nil, errNeedsTLS(to)
 	}

@@ -93,7 +93,7 @@ func (t *trial) cordon(s *scene) *order {
 		}
 		return t.cordons[m.name]
 	})
-	return &order{line: "server cordon " + m.name + map[string]string{"maintenance": " --maintenance 1h"}[s.with], begin: sets(f, present), mustWork: true}
+	return &order{line: "server cordon " + m.name + map[string]string{"maintenance": " --maintenance 1h --accept-outage"}[s.with], begin: sets(f, present), mustWork: true}
 }
 
 // endCordons checks which servers are cordoned, and opens them.

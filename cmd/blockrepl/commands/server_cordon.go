@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
@@ -30,6 +31,9 @@ With --maintenance the cordon ends by itself after TIME. Until then SERVER hands
 that it leads, and is not replaced however long it is away. The command waits for the handovers.
 A master stays if no other copy may take over. Repeat the command to change the end.
 
+A maintenance is refused if a volume would stop with SERVER: because it has no other copy in sync,
+has on_degraded=suspend, or would lose its majority. Servers that are in maintenance count as stopped.
+
 With --all no master moves, and a new volume needs --servers. Type that before you shut the
 whole cluster down.
 
@@ -42,11 +46,12 @@ EXAMPLES:
 
 EXIT STATUS:
    0 done   1 an error, or a master has not left in time   2 wrong usage
-   3 refused, as without a majority   4 stored, but a server's version ignores it
-   6 the server does not answer`,
+   3 refused, as without a majority, or because a volume would stop
+   4 stored, but a server's version ignores it   6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "maintenance", Usage: "for `TIME`, such as 4h or 2d: masters leave, and nothing is healed away"},
 			&cli.BoolFlag{Name: "all", Usage: "every server of the cluster"},
+			&cli.BoolFlag{Name: "accept-outage", Usage: "begin the maintenance although volumes will stop with SERVER"},
 			noWaitFlag(), noMajorityFlag(), dryRunFlag(),
 		),
 		Action: adminAction(anyArguments, cordonServers),
@@ -77,6 +82,7 @@ EXIT STATUS:
 
 func cordonRequest(c *cli.Context, undo bool) (client.CordonRequest, error) {
 	q := client.CordonRequest{Servers: c.Args().Slice(), All: c.Bool("all"), Undo: undo, NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
+	q.AcceptOutage = c.Bool("accept-outage")
 	text := c.String("maintenance")
 	length, valid := units.ParseDuration(text)
 	switch {
@@ -209,12 +215,41 @@ func (o *cordonOutcome) print(c *cli.Context, w io.Writer, st *client.ClusterSta
 	if len(o.Staying) > 0 && !c.Bool("all") {
 		fmt.Fprintf(w, "warning: the masters of %s stay, since no other copy can take over now\n", someOf(o.Staying))
 	}
-	if space := st.Capacity; space != nil && !c.Bool("dry-run") && !c.Bool("all") && space.LargestBytes == 0 {
-		fmt.Fprintln(w, "warning: too few servers are left for a new volume, unless it has --servers or fewer --copies")
+	if len(o.Stopping) > 0 {
+		fmt.Fprintf(w, "warning: %s cannot serve during the server's absence\n", someOf(o.Stopping))
+	}
+	if text := o.shortage(st.Servers); text != "" && !c.Bool("all") {
+		fmt.Fprintln(w, "warning: "+text)
 	}
 	if len(o.Ignoring) > 0 {
 		fmt.Fprintf(w, "warning: "+ignoredCordons+"\nnext: upgrade them; until then, `blockrepl volume set VOLUME heal_after=off` stops the healing\n", strings.Join(o.Ignoring, ", "))
 	}
+}
+
+// shortage returns the warning if the cordons leave too few servers for a new volume with default options, or "". It
+// advises only what would be accepted: two copies, for example, need a third server for their witness.
+func (o *cordonOutcome) shortage(servers []client.ServerStatus) string {
+	servers = slices.Clone(servers)
+	var open []string
+	for i := range servers {
+		s := &servers[i]
+		if j := slices.IndexFunc(o.Servers, func(c client.ServerCordon) bool { return c.Server == s.Server }); j >= 0 {
+			s.Cordon = o.Servers[j].Cordon // a dry run has not stored it
+		}
+		if capacity.LargestOn(s, capacity.Wish{}) > 0 {
+			open = append(open, s.Server)
+		}
+	}
+	const text = "too few servers are left for a new volume"
+	switch {
+	case capacity.OfferOf(servers, capacity.Wish{}).LargestBytes > 0:
+		return ""
+	case len(open) == 0:
+		return text
+	case len(open) == 1:
+		return text + ", unless it has --copies 1"
+	}
+	return text + ", unless it has --servers " + strings.Join(open[:2], ",") + " or --copies 1"
 }
 
 // ignoredCordons is the format of the warning about servers of 0.3.0.
