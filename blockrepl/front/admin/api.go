@@ -132,7 +132,7 @@ func (d *API) Handle(pattern string, h http.HandlerFunc) { d.mux.Handle(pattern,
 
 // anywhere lists the commands and queries that any server accepts, even without the volume. The others act on the server
 // that receives them.
-var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback", "drill", "fence", "bookmarks", "diff"}
+var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback", "drill", "fence", "bookmarks", "diff", "current-backup"}
 
 // repeatable lists the commands that a peer runs instead if this server's copy is removed under them, as in a drain.
 var repeatable = []string{"resize", "set", "bookmark"}

@@ -22,6 +22,8 @@ import (
 func (d *API) archiveCommands() {
 	command(d, "from-archive", unlessStandby(d.refill.FromArchive))
 	command(d, "drill", d.refill.Drill)
+	d.query("current-backup", d.serveCurrentBackup)
+	currentBackupRoute.Serve(d.server.Relay, d.confirmBackup)
 	cluster(d, "plan-restore", func(ctx context.Context, t target, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
 		return d.refill.PlanRestore(ctx, t.name, &q)
 	}, nil)

@@ -49,7 +49,7 @@ var (
 	masterless = []string{"promote", "resolve", "forget", "drop"}
 	// waiting lists the commands that use the local copy without the master's consent, or wait for a master. Other
 	// commands fail by themselves while nobody can confirm the name, and say better why.
-	waiting = []string{"clone", "rollback", "init", "from-archive", "drill", "rename"}
+	waiting = []string{"clone", "rollback", "init", "from-archive", "drill", "rename", "current-backup"}
 )
 
 // identify binds a request that only names a volume to the volume that has the name (rule N3).

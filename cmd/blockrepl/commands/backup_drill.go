@@ -1,10 +1,12 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -116,4 +118,30 @@ func drillExit(r *client.DrillReport) error {
 		return afterChange(&term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup drill: %s", r.CleanupError), Next: "run the drill again, which cleans up first"})
 	}
 	return nil
+}
+
+// masterStatus returns the status of a volume as its master sees it.
+func masterStatus(ctx context.Context, a *client.Client, volume string) (*client.VolumeStatus, error) {
+	list, err := a.Volumes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == volume })
+	if i < 0 {
+		var names []string
+		for _, v := range list.Volumes {
+			names = append(names, v.Name)
+		}
+		cluster, _ := a.ClusterStatus(ctx, "") // it only improves the error
+		return nil, cmp.Or(cannotKnow(&cluster, volume), noVolume("the cluster", volume, names))
+	}
+	s, err := atServer(a, list.Volumes[i].Master, a.UUID).Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	v := s.Volume(volume)
+	if v == nil {
+		return nil, noVolume("server "+s.Server, volume, nil)
+	}
+	return v, nil
 }

@@ -20,7 +20,8 @@ func backupStatusCommand() *cli.Command {
 		Usage:     "show how current the backup of each volume is",
 		UsageText: "blockrepl backup status [options]",
 		Description: `Shows for each volume of the cluster how current the archive is, and which moments it can
-restore. Any server or door answers.
+restore. Any server or door answers. If no master can confirm that a report covers the newest
+writes, as on a server that is cut off, the command says so and exits with 4.
 
 EXAMPLES:
    blockrepl backup status
@@ -35,7 +36,9 @@ EXAMPLES:
 			if err != nil {
 				return err
 			}
-			return showArchives(c, &cluster, backupsOf(ctx, *a, &own, &cluster))
+			list := backupsOf(ctx, *a, &own, &cluster)
+			confirmBackups(ctx, a, &cluster, list)
+			return showArchives(c, &cluster, list)
 		}),
 	}
 }
@@ -45,6 +48,8 @@ type volumeBackup struct {
 	client.ArchiveStatus
 	// Server is the one whose report this is, or "" if none reports.
 	Server string `json:"server"`
+	// Unconfirmed says why the volume may have newer writes than that server knows of, or is "".
+	Unconfirmed string `json:"unconfirmed,omitempty"`
 
 	name, sender string
 }
@@ -90,6 +95,51 @@ func backupsOf(ctx context.Context, a client.Client, own *client.Status, cluster
 	return list
 }
 
+const (
+	// confirmWait bounds the confirmations of one `backup status` together.
+	confirmWait = 10 * time.Second
+	// confirmsMax bounds the confirmations that run at once.
+	confirmsMax = 16
+)
+
+// confirmBackups replaces each report that may be outdated by one that the volume's master has confirmed, or notes why
+// there is none.
+func confirmBackups(ctx context.Context, a *client.Client, cluster *client.ClusterStatus, list []volumeBackup) {
+	ctx, cancel := context.WithTimeout(ctx, confirmWait)
+	defer cancel()
+	inParallel(len(list), confirmsMax, func(i int) {
+		b := &list[i]
+		v := cluster.ClusterVolume(b.name)
+		if v == nil || b.Server == "" || b.LeftOut != "" || reportIsCurrent(cluster, v, b.Server) {
+			return
+		}
+		current, err := a.ByID(v.UUID).CurrentBackup(ctx, v.Name)
+		switch {
+		case err != nil && ctx.Err() != nil:
+			b.Unconfirmed = "no master has answered in time"
+		case err != nil:
+			b.Unconfirmed = asFailure(err).Err.Error()
+		case current.Archive == nil:
+			b.Unconfirmed = "its master " + current.Server + " does not archive it"
+		default:
+			failure := cmp.Or(current.Archive.Failure, b.Failure) // the sender's
+			b.ArchiveStatus, b.Server = *current.Archive, current.Server
+			b.Failure, b.Sends = failure, b.Sends && b.Server == cluster.Server
+		}
+	})
+}
+
+// reportIsCurrent reports whether a server must know every write to v. It must if it is in sync, and every server
+// that could have taken the volume over has just answered. This spares resting volumes a confirmation, which wakes them.
+func reportIsCurrent(cluster *client.ClusterStatus, v *client.ClusterVolume, server string) bool {
+	answers := func(id string) bool {
+		return slices.ContainsFunc(cluster.Servers, func(s client.ServerStatus) bool { return s.Server == id && s.Answers })
+	}
+	silent := slices.ContainsFunc(v.InSync, func(id string) bool { return !answers(id) })
+	serves := v.State == client.StateHealthy || v.State == client.StateDegraded
+	return serves && !silent && slices.Contains(v.InSync, server)
+}
+
 // archiveTooLate is how long records or a base may be missing before `backup status` fails.
 const archiveTooLate = time.Minute
 
@@ -106,10 +156,14 @@ func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBa
 	t := term.NewTable(c.App.Writer)
 	for _, b := range list {
 		a := &b.ArchiveStatus
-		found[b.name], late = b, late || b.Server == "" || !isArchived(a)
-		if b.Server == "" {
+		found[b.name], late = b, late || b.Server == "" || b.Unconfirmed != "" || !isArchived(a)
+		switch {
+		case b.Server == "":
 			t.Row(b.name, "no server reports on its backups")
-		} else {
+		case b.Unconfirmed != "":
+			t.Row(b.name, "may lack newer writes", archiveReach(a))
+			t.Line("  ! its newest state cannot be confirmed: " + b.Unconfirmed)
+		default:
 			t.Row(b.name, archiveLag(a), archiveReach(a), archiveSender(&b))
 		}
 		if d := a.Description; d != nil && len(d.Snapshots) > 0 {

@@ -3,11 +3,15 @@ package commands
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -17,108 +21,219 @@ func backupWaitCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "wait",
 		Usage:     "wait until an archive has everything written until now",
-		UsageText: "blockrepl backup wait VOLUME [options]",
+		UsageText: "blockrepl backup wait VOLUME | --all [options]",
 		Description: `Returns when everything written to VOLUME so far can be restored from the archive, with its
 options and named snapshots. Use it before you switch a cluster off: stop the clients first,
 so that they flush their caches.
 
+The volume's master must confirm which write is the newest. While it cannot, because it or the
+server that you ask is cut off, the command keeps waiting and says why.
+
+--all waits for every volume. It names and skips those that are not meant to be archived: volumes
+with backup=no, standbys, and unfinished clones, imports and restores.
+
 EXAMPLES:
    blockrepl backup wait vol0
-   blockrepl backup wait vol0 --timeout 10m
+   blockrepl backup wait --all --timeout 10m
 ` + backupExits,
-		Flags:  withTimeout(adminFlags(), 24*time.Hour),
-		Action: adminAction(oneVolume, archiveWait),
+		Flags:  withTimeout(adminFlags(&cli.BoolFlag{Name: "all", Usage: "wait for every volume of the cluster"}), 24*time.Hour),
+		Action: adminAction(optionalVolume, backupWait),
 	}
 }
 
-// archiveAsk is the polling interval.
+// archivePoll is the pause between two questions about a volume.
 const archivePoll = time.Second
 
-func archiveWait(c *cli.Context, a *client.Client) error {
+// awaitedBackup is a volume that the command waits for.
+type awaitedBackup struct {
+	name, uuid string
+	// number is the volume's newest record when its master first confirmed that. It counts only if confirmed is set.
+	number    uint64
+	confirmed bool
+	archive   *client.ArchiveStatus // as last reported
+	doubt     string                // why the last question got no confirmed answer, or ""
+	over      bool                  // the archive has the volume, leaves it out, or err is set
+	err       error
+}
+
+func backupWait(c *cli.Context, a *client.Client) error {
+	if c.Bool("all") == c.Args().Present() {
+		return term.Usagef("backup wait: want VOLUME, or --all")
+	}
 	ctx, cancel := untilTimeout(c)
 	defer cancel()
-	volume := c.Args().First()
-	leader, err := masterStatus(ctx, a, volume)
-	for err == nil && leader.Master == "" { // a blank copy has answered, which knows of no write
-		if !clock.Sleep(ctx, archivePoll) {
-			return stillLacks(volume, &client.ArchiveStatus{Failure: "the server does not know its master"})
-		}
-		leader, err = masterStatus(ctx, a, volume)
+	if c.Bool("all") {
+		return waitForAllBackups(ctx, c, a)
 	}
+	b := &awaitedBackup{name: c.Args().First()}
+	awaitBackups(ctx, c, a, []*awaitedBackup{b})
+	switch {
+	case b.err != nil:
+		return b.err
+	case !b.over:
+		return stillLacks(b.name, b.obstacle())
+	case b.archive.LeftOut != "":
+		return &term.Failure{Code: term.ExitRefused, Err: errors.New(b.outcome()), Next: "see blockrepl volume show " + b.name}
+	}
+	return output(c, b.archive, func(w io.Writer) { fmt.Fprintln(w, b.outcome()) })
+}
+
+// waitForAllBackups reports the volumes that the archive has, also if it fails for others.
+func waitForAllBackups(ctx context.Context, c *cli.Context, a *client.Client) error {
+	list, err := allBackupsToAwait(ctx, c, a)
 	if err != nil {
 		return err
 	}
-	upto, master := leader.Last, leader.Master // covers every acknowledged write
-	var seen *client.ArchiveStatus
-	for {
-		s, err := a.Status(ctx)
-		if err != nil && ctx.Err() == nil {
-			return err
-		}
-		if err == nil {
-			v := s.Volume(volume)
-			if lacks := v == nil || v.Archive == nil; lacks && a.Server == "" && s.Server != master {
-				a.Server = master // the first server has no copy
-				continue
-			} else if lacks {
-				return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, nor stands by for it", s.Server, volume), Next: "see blockrepl status " + volume + ", and docs/archive.md"}
-			}
-			seen = v.Archive
-			if seen.LeftOut != "" {
-				return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("%s is not archived: %s", volume, seen.LeftOut), Next: "see blockrepl volume show " + volume}
-			}
-			if seen.HasAll(upto) {
-				return showWaited(c, volume, seen)
-			}
-		}
-		if !clock.Sleep(ctx, archivePoll) {
-			return stillLacks(volume, seen)
+	awaitBackups(ctx, c, a, list)
+	report := map[string]*client.ArchiveStatus{}
+	var lines, lacking []string
+	var refused error
+	obstacle := ""
+	for _, b := range list {
+		switch {
+		case b.err != nil:
+			refused = errors.Join(refused, errors.New(asFailure(b.err).Error()))
+			err = cmp.Or(err, b.err)
+		case !b.over:
+			lacking, obstacle = append(lacking, b.name), cmp.Or(obstacle, b.obstacle())
+		default:
+			report[b.name], lines = b.archive, append(lines, b.outcome())
 		}
 	}
-}
-
-// masterStatus returns the status of a volume as its master sees it.
-func masterStatus(ctx context.Context, a *client.Client, volume string) (*client.VolumeStatus, error) {
-	list, err := a.Volumes(ctx)
-	if err != nil {
-		return nil, err
+	if len(list) == 0 {
+		lines = []string{"the cluster has no volumes"}
 	}
-	i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == volume })
-	if i < 0 {
-		var names []string
-		for _, v := range list.Volumes {
-			names = append(names, v.Name)
-		}
-		cluster, _ := a.ClusterStatus(ctx, "") // it only improves the error
-		return nil, cmp.Or(cannotKnow(&cluster, volume), noVolume("the cluster", volume, names))
-	}
-	s, err := atServer(a, list.Volumes[i].Master, a.UUID).Status(ctx)
-	if err != nil {
-		return nil, err
-	}
-	v := s.Volume(volume)
-	if v == nil {
-		return nil, noVolume("server "+s.Server, volume, nil)
-	}
-	return v, nil
-}
-
-func showWaited(c *cli.Context, volume string, a *client.ArchiveStatus) error {
-	if c.Bool("json") {
-		return term.PrintJSON(c.App.Writer, a)
-	}
-	if a.Unused {
-		_, err := fmt.Fprintf(c.App.Writer, "nobody has written to %s, and the archive need not have it\n", volume)
+	if err := output(c, report, func(w io.Writer) { term.PrintLines(w, lines) }); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(c.App.Writer, "%s can be restored from the archive as it is at number %d, %s\n", volume, a.Number, client.FormatTime(a.Newest))
-	return err
+	switch {
+	case len(lacking) > 0:
+		f := stillLacks(units.Some(lacking, 10), obstacle)
+		f.Err = errors.Join(refused, f.Err)
+		return f
+	case refused != nil:
+		return &term.Failure{Code: asFailure(err).Code, Err: refused}
+	}
+	return nil
 }
 
-func stillLacks(volume string, a *client.ArchiveStatus) error {
-	why := ""
-	if a != nil && a.Failure != "" {
-		why = ": " + a.Failure
+// allBackupsToAwait returns the cluster's volumes. It waits while the server may not know all of them.
+func allBackupsToAwait(ctx context.Context, c *cli.Context, a *client.Client) (list []*awaitedBackup, err error) {
+	for doubt := ""; ; {
+		cluster, err := a.ClusterStatus(ctx, "")
+		if err != nil && (ctx.Err() == nil || doubt == "") {
+			return nil, err
+		}
+		if err == nil && cluster.Incomplete == "" {
+			for _, v := range cluster.ClusterVolumes {
+				list = append(list, &awaitedBackup{name: v.Name, uuid: v.UUID})
+			}
+			return list, nil
+		}
+		if doubt == "" {
+			doubt = fmt.Sprintf("server %s cannot know all volumes: %s", cluster.Server, cluster.Incomplete)
+			fmt.Fprintln(term.Remarks(c.App.ErrWriter), "waiting, because "+doubt)
+		}
+		if !clock.Sleep(ctx, archivePoll) {
+			return nil, stillLacks("the volumes", doubt)
+		}
 	}
-	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("backup wait: the archive does not yet have all of %s%s", volume, why), Next: "look at blockrepl backup status, and type the same command again"}
+}
+
+// awaitBackups asks about the volumes until each is over, or ctx ends.
+func awaitBackups(ctx context.Context, c *cli.Context, a *client.Client, list []*awaitedBackup) {
+	quiet := *a
+	quiet.Passed = nil // it would print a line for each question
+	told := map[string]bool{}
+	for list = slices.Clone(list); ; {
+		inParallel(len(list), confirmsMax, func(i int) { list[i].ask(ctx, &quiet) })
+		list = slices.DeleteFunc(list, func(b *awaitedBackup) bool { return b.over })
+		doubts := map[string]string{}
+		for _, b := range list {
+			if b.doubt != "" && !told[b.name] {
+				doubts[b.name], told[b.name] = b.doubt, true
+			}
+		}
+		for _, name := range slices.Sorted(maps.Keys(doubts)) {
+			fmt.Fprintf(term.Remarks(c.App.ErrWriter), "waiting, because the newest state of %s cannot be confirmed: %s\n", name, doubts[name])
+		}
+		if len(list) == 0 || !clock.Sleep(ctx, archivePoll) {
+			return
+		}
+	}
+}
+
+// ask asks once how much of the volume the archive has.
+func (b *awaitedBackup) ask(ctx context.Context, a *client.Client) {
+	current, err := a.ByID(b.uuid).CurrentBackup(ctx, b.name)
+	_, silent := errors.AsType[*client.NoAnswerError](err)
+	switch {
+	case err == nil:
+		b.note(&current)
+	case ctx.Err() != nil:
+	case silent || codeOf(err) == client.CodeBadRequest:
+		b.over, b.err = true, err
+	case codeOf(err) == client.CodeNotFound:
+		b.doubt = asFailure(err).Err.Error()
+		b.err = b.checkExists(ctx, a)
+		b.over = b.err != nil
+	default:
+		b.doubt = asFailure(err).Err.Error()
+	}
+}
+
+func (b *awaitedBackup) note(current *client.CurrentBackup) {
+	if !b.confirmed {
+		b.uuid, b.number, b.confirmed = current.UUID, current.Number, true
+	}
+	b.archive, b.doubt = current.Archive, ""
+	if b.archive == nil {
+		b.err = &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, nor stands by for it", current.Server, b.name),
+			Next: "see blockrepl status " + b.name + ", and docs/archive.md"}
+	}
+	b.over = b.archive == nil || b.archive.LeftOut != "" || b.archive.HasAll(b.number)
+}
+
+// checkExists returns an error unless the cluster has the volume, which one of its servers has not found.
+func (b *awaitedBackup) checkExists(ctx context.Context, a *client.Client) error {
+	cluster, err := a.ClusterStatus(ctx, "")
+	if err != nil {
+		return nil // the next question meets the same error
+	}
+	var names []string
+	for _, v := range cluster.ClusterVolumes {
+		if v.UUID == b.uuid || b.uuid == "" && v.Name == b.name {
+			return nil
+		}
+		names = append(names, v.Name)
+	}
+	return cmp.Or(cannotKnow(&cluster, b.name), noVolume("the cluster", b.name, names))
+}
+
+// outcome describes a volume that is over, and has no error.
+func (b *awaitedBackup) outcome() string {
+	switch a := b.archive; {
+	case a.LeftOut != "":
+		return fmt.Sprintf("%s is not archived: %s", b.name, a.LeftOut)
+	case a.Unused:
+		return fmt.Sprintf("nobody has written to %s, and the archive need not have it", b.name)
+	default:
+		return fmt.Sprintf("%s can be restored from the archive as it is at number %d, %s", b.name, a.Number, client.FormatTime(a.Newest))
+	}
+}
+
+// obstacle returns why the wait for the volume is not over, or "" if that is not known.
+func (b *awaitedBackup) obstacle() string {
+	if b.doubt != "" || !b.confirmed {
+		return fmt.Sprintf("the newest state of %s cannot be confirmed: %s", b.name, cmp.Or(b.doubt, "no master has answered in time"))
+	}
+	return b.archive.Failure
+}
+
+func stillLacks(volumes, obstacle string) *term.Failure {
+	if obstacle != "" {
+		obstacle = ": " + obstacle
+	}
+	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("backup wait: the archive does not yet have all of %s%s", volumes, obstacle),
+		Next: "look at blockrepl backup status, and type the same command again"}
 }

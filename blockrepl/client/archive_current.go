@@ -1,0 +1,57 @@
+package client
+
+import (
+	"context"
+	"fmt"
+)
+
+// CurrentBackup is the answer to GET /v1/volumes/{name}/current-backup. The master gives it only after its
+// peers have confirmed that it still leads. The status of a server that is cut off may lack newer writes; this cannot.
+type CurrentBackup struct {
+	Server string `json:"server"` // the master
+	UUID   string `json:"uuid"`
+	// Number covers every write that was acknowledged before the request.
+	Number uint64 `json:"number"`
+	// Archive is nil if neither the master nor the server that was asked archives the volume.
+	Archive *ArchiveStatus `json:"archive,omitempty"`
+}
+
+// CurrentBackup returns a volume's newest number, and how much of the volume its archive has. Any server accepts the
+// request. It fails if no master can confirm the number.
+func (c *Client) CurrentBackup(ctx context.Context, volume string) (CurrentBackup, error) {
+	current, err := get[CurrentBackup](ctx, c, volumePath(volume, "current-backup"))
+	if lacksRoute(err) {
+		return c.currentBackupOfOlderServer(ctx, volume)
+	}
+	return current, err
+}
+
+// currentBackupOfOlderServer is CurrentBackup for a master of 0.4.0. That server has its peers confirm that it leads
+// before it checks a snapshot. So the status that it reports after the dry run of a snapshot is current.
+func (c *Client) currentBackupOfOlderServer(ctx context.Context, volume string) (CurrentBackup, error) {
+	list, err := c.Volumes(ctx)
+	if err != nil {
+		return CurrentBackup{}, err
+	}
+	for _, line := range list.Volumes {
+		if line.UUID != c.UUID && (c.UUID != "" || line.Name != volume) || line.Master == "" {
+			continue
+		}
+		master := c.ByID(line.UUID)
+		master.Server = line.Master
+		_, unconfirmed := master.Bookmark(ctx, line.Name, BookmarkRequest{Name: "confirm-" + line.UUID, DryRun: true})
+		status, err := master.Status(ctx)
+		if err != nil {
+			return CurrentBackup{}, err
+		}
+		v := status.Volume(line.Name)
+		if v == nil || v.Master != status.Server {
+			continue
+		}
+		if leftOut := v.Archive != nil && v.Archive.LeftOut != ""; unconfirmed != nil && !leftOut { // a standby may refuse snapshots
+			return CurrentBackup{}, unconfirmed
+		}
+		return CurrentBackup{Server: status.Server, UUID: line.UUID, Number: v.Last, Archive: v.Archive}, nil
+	}
+	return CurrentBackup{}, &CommandError{Code: CodeRefused, Text: fmt.Sprintf("the server does not know the master of %s", volume)}
+}

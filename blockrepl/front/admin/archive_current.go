@@ -1,0 +1,56 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+// Comes from: backup wait and backup status. Does: has the volume's master confirm that it still leads, and only then
+// reads the newest number and the state of the archive. Goes to: JSON.
+
+// currentBackupRoute is served by a volume's master.
+var currentBackupRoute = relay.Route[relay.None, client.CurrentBackup]{Path: "GET /peer/volumes/{name}/current-backup"}
+
+func (d *API) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
+	roster := v.State().Roster
+	master := cmp.Or(roster.Master(), d.server.ID())
+	current, err := currentBackupRoute.On(v.Name(), v.UUID()).Call(r.Context(), d.server.Relay, master, relay.None{})
+	if isType[*relay.UnsupportedError](err) {
+		http.NotFound(w, r) // as the master of 0.4.0 would answer, so that the client asks it in another way
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if current.Archive == nil && v.Archived() != nil { // for example because the master's image is suspect
+		if _, err := v.Confirm(r.Context()); err != nil {
+			return err
+		}
+		current.Archive = v.Archived()
+	}
+	answer(w, current)
+	return nil
+}
+
+func (d *API) confirmBackup(ctx context.Context, _ relay.None) (client.CurrentBackup, error) {
+	v, err := d.server.Host().Called(ctx)
+	if err != nil {
+		return client.CurrentBackup{}, err
+	}
+	basis, err := v.Confirm(ctx)
+	if err != nil {
+		return client.CurrentBackup{}, err
+	}
+	if basis.Epoch.Server != d.server.ID() { // a slave may lack the newest records
+		return client.CurrentBackup{}, fmt.Errorf("%w: server %s is no longer the master of %s", replica.ErrRefused, d.server.ID(), v.Name())
+	}
+	number := max(basis.AsOf, v.State().Committed)
+	return client.CurrentBackup{Server: d.server.ID().String(), UUID: v.UUID().String(), Number: uint64(number), Archive: v.Archived()}, nil
+}
