@@ -39,6 +39,7 @@
 //	view.go       the servers, as this one sees them
 //	file.go       the file, and the job that writes it
 //	serve.go      requests between servers
+//	encode.go     their form on a link
 //	spread.go     pushing changes and comparing digests
 //	commit.go     asking a majority
 package dirsync

@@ -16,6 +16,7 @@ type Entry struct {
 	Revoked    *Revocation `json:"revoked,omitempty"`
 	Credential *Credential `json:"credential,omitempty"`
 	Follow     *Follow     `json:"follow,omitempty"`
+	Restore    *Restore    `json:"restore,omitempty"`
 }
 
 // Key identifies an entry. VolumeKey, ServerKey and RevocationKey make one.
@@ -35,6 +36,8 @@ func (e Entry) Key() Key {
 		return CredentialKey(e.Credential.Server)
 	case e.Follow != nil:
 		return FollowKey(e.Follow.ID)
+	case e.Restore != nil:
+		return RestoreKey(e.Restore.Slot, e.Restore.Row)
 	}
 	return e.Revoked.key()
 }
@@ -44,6 +47,10 @@ func (e Entry) Check() (err error) {
 	switch {
 	case e.Credential != nil && e != Entry{Credential: e.Credential}, e.Follow != nil && e != Entry{Follow: e.Follow}:
 		return errors.New("a credential or an order to follow must be an entry of its own")
+	case e.Restore != nil && e != Entry{Restore: e.Restore}:
+		return errors.New("a row of a restore job must be an entry of its own")
+	case e.Restore != nil:
+		err = e.Restore.check()
 	case e.Follow != nil:
 		err = e.Follow.check()
 	case e.Credential != nil:
@@ -80,6 +87,8 @@ func (e Entry) Merge(o Entry) Entry {
 		return e.Credential.merge(o.Credential).Entry()
 	case e.Follow != nil:
 		return later(e.Follow.compare(o.Follow), e, o)
+	case e.Restore != nil:
+		return later(e.Restore.compare(o.Restore), e, o)
 	}
 	return later(e.Revoked.Until.Compare(o.Revoked.Until), *e.Revoked, *o.Revoked).Entry()
 }
@@ -93,6 +102,8 @@ func (e Entry) Overtakes(o Entry) bool {
 		return a.Compare(b) > 0
 	case e.Follow != nil:
 		return e.Follow.compare(o.Follow) > 0
+	case e.Restore != nil:
+		return e.Restore.compare(o.Restore) > 0
 	case e.Server != nil:
 		if o.Server.Change == 0 && o.Server.Cordon.Version > 0 { // a cordon alone
 			return e.Server.Cordon.compare(o.Server.Cordon) > 0

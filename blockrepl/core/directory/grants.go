@@ -34,6 +34,12 @@ func Retirement(id record.ServerID, token record.VolumeID) Claim {
 	return Claim{Name: "retire " + id.String(), Volume: token, Retire: id} // no volume has that name
 }
 
+// RestoreStart returns the claim of a command that chooses the slot of a new restore job. token tells it from another
+// such command.
+func RestoreStart(token record.VolumeID) Claim {
+	return Claim{Name: "start a restore job", Volume: token} // no volume has that name
+}
+
 // Admission returns the claim of a master that makes a server a member.
 func Admission(volume record.VolumeID, id record.ServerID) Claim {
 	return Claim{Name: fmt.Sprintf("admit %s to %s", id, volume), Volume: volume, Members: []record.ServerID{id}, local: true}

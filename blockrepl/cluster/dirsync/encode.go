@@ -1,0 +1,67 @@
+package dirsync
+
+import (
+	"encoding/json"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+)
+
+// Comes from: a Request or a Reply that crosses a link. Does: moves the rows of restore jobs into a field of their own.
+// A server of 0.4.0 ignores that field, but would reject the whole message for an entry that it does not know.
+
+// sentRequest and sentReply are the forms on the link. The embedded types lack the methods below.
+type (
+	sentRequest struct {
+		plainRequest
+		Restores []directory.Entry `json:"restores,omitempty"`
+	}
+	sentReply struct {
+		plainReply
+		Restores []directory.Entry `json:"restores,omitempty"`
+	}
+	plainRequest Request
+	plainReply   Reply
+)
+
+// MarshalJSON implements json.Marshaler.
+func (q Request) MarshalJSON() ([]byte, error) {
+	sent := sentRequest{plainRequest: plainRequest(q)}
+	sent.Entries, sent.Restores = splitRestores(q.Entries)
+	return json.Marshal(sent)
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (q *Request) UnmarshalJSON(text []byte) error {
+	var sent sentRequest
+	err := json.Unmarshal(text, &sent)
+	*q = Request(sent.plainRequest)
+	q.Entries = append(q.Entries, sent.Restores...)
+	return err
+}
+
+// MarshalJSON implements json.Marshaler.
+func (r Reply) MarshalJSON() ([]byte, error) {
+	sent := sentReply{plainReply: plainReply(r)}
+	sent.Entries, sent.Restores = splitRestores(r.Entries)
+	return json.Marshal(sent)
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (r *Reply) UnmarshalJSON(text []byte) error {
+	var sent sentReply
+	err := json.Unmarshal(text, &sent)
+	*r = Reply(sent.plainReply)
+	r.Entries = append(r.Entries, sent.Restores...)
+	return err
+}
+
+func splitRestores(entries []directory.Entry) (others, restores []directory.Entry) {
+	for _, e := range entries {
+		if e.Restore != nil {
+			restores = append(restores, e)
+		} else {
+			others = append(others, e)
+		}
+	}
+	return others, restores
+}
