@@ -83,6 +83,9 @@ const (
 	EventActivated  EventKind = "activated"  // a standby or a superseded volume was activated (source, number, time, incomplete)
 	EventSuperseded EventKind = "superseded" // another cluster has activated a standby of the volume (cluster, successor)
 
+	// EventRestoreJobOver: a restore job has ended on the server (job, restored, failed, reason).
+	EventRestoreJobOver EventKind = "restore-job-over"
+
 	// EventCameBackEmpty: the server started with a new data directory, and its former one had volumes (held).
 	EventCameBackEmpty EventKind = "came-back-empty"
 
@@ -129,7 +132,7 @@ var EventKinds = []EventKind{
 	EventCreated, EventRemoved, EventRestored, EventRenamed, EventResized, EventOptions, EventMember, EventMemberGone,
 	EventMaster, EventExcluded, EventInSync, EventWaiting, EventWaitOver, EventSilent, EventSlow, EventSlowOver, EventResync, EventResyncOver,
 	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventRepaired, EventBlocksLost, EventRotting, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventBookmarkRemoved, EventBookmarkLost, EventArchiveGap,
-	EventActivated, EventSuperseded,
+	EventActivated, EventSuperseded, EventRestoreJobOver,
 	EventSettings, EventCameBackEmpty, EventClockWrong, EventClockRight,
 	EventDiskFailed, EventDiskBack, EventRebuild, EventFileMissing, EventFileSaved,
 	EventPlacement, EventMove, EventMoveCanceled, EventMoveBlocked, EventEvicted, EventDraining, EventUndrained,

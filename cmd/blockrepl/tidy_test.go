@@ -64,6 +64,8 @@ var layers = map[string][]string{
 	"blockrepl/front/door":       {"blockrepl/link/relay", "nbd", "journal/record", "blockrepl/server", "blockrepl/volume", "blockrepl/client", "blockrepl/core/replica/epochs"},
 	"blockrepl/front/refill":     {"journal/record", "blockrepl/"},
 	"blockrepl/front/standby":    {"journal/record", "blockrepl/"},
+	"blockrepl/front/restorejob": {"journal/record", "blockrepl/"},
+	"blockrepl/report/restores":  {"blockrepl/client", "blockrepl/base/units"}, // the CSI driver imports it
 	"blockrepl/front/recovery":   {"journal/record", "blockrepl/"},
 	"blockrepl/front/group":      {"journal/record", "blockrepl/"},
 	"blockrepl/link/relay":       {"journal/record", "blockrepl/client", "blockrepl/link/peer", "blockrepl/base/pending", "blockrepl/core/replica", "blockrepl/core/wire"},

@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/front/restorejob"
 	"github.com/blockrepl/blockrepl/blockrepl/front/standby"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -42,6 +43,7 @@ type Options struct {
 type API struct {
 	server   *server.Server
 	refill   *refill.Service
+	restores *restorejob.Service
 	standby  *standby.Service
 	balancer *balance.Balancer
 	opt      Options
@@ -59,7 +61,7 @@ func New(s *server.Server, o Options) *API {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	d := &API{server: s, refill: refill.New(s), opt: o, mux: http.NewServeMux(), surveys: make(chan struct{}, surveysMax)}
+	d := &API{server: s, refill: refill.New(s), restores: restorejob.New(s), opt: o, mux: http.NewServeMux(), surveys: make(chan struct{}, surveysMax)}
 	d.balancer, d.standby = d.newBalancer(), standby.New(s, d.resize)
 	d.mux.HandleFunc("GET /v1/status", d.status)
 	d.mux.HandleFunc("GET /v1/report", func(w http.ResponseWriter, r *http.Request) {
@@ -104,6 +106,7 @@ func New(s *server.Server, o Options) *API {
 	d.revokeCommands()
 	d.fleetCommands()
 	d.archiveCommands()
+	d.restoreJobCommands()
 	d.standbyCommands()
 	d.mux.HandleFunc("/v1/servers/{server}/{path...}", d.named)
 	if o.Pprof {

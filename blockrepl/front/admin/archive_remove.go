@@ -59,6 +59,9 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 	if err := d.checkGone(ctx, e, cmp.Or(q.Cluster, d.server.Cluster())); err != nil {
 		return r, err
 	}
+	if err := d.restores.CheckUnread(ctx, e.Name, e.Volume); err != nil {
+		return r, err
+	}
 	var u archive.Usage
 	if q.DryRun {
 		u, err = a.Usage(ctx)

@@ -149,6 +149,7 @@ func (t *trial) calm() {
 		time.Sleep(lateMax)
 	}
 	t.endCordons()
+	t.insist(t.restoring)
 	t.insist(t.unsettled)
 	t.endDrains()
 	for _, v := range t.living() {
@@ -163,6 +164,15 @@ func (t *trial) calm() {
 	t.awaitUsers()
 	t.insist(t.auditContents)
 	t.begin()
+}
+
+// restoring names a restore job that is still running, or returns "". It outlives its command, and may yet make a volume.
+func (t *trial) restoring(*client.ClusterStatus) string {
+	list, _ := t.desk().admin().Jobs(t.ctx, false) // unsettled waits for a server that does not answer
+	if i := slices.IndexFunc(list.Jobs, func(j client.Job) bool { return j.Kind == client.RestoreJobKind }); i >= 0 {
+		return fmt.Sprintf("a restore job does not end: %+v", list.Jobs[i])
+	}
+	return ""
 }
 
 // unlinked returns a server of the cluster to which m has no link, or "".

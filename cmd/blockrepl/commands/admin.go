@@ -256,3 +256,10 @@ func configuredTarget(path string) (w target, err error) {
 	w.Admin = cmp.Or(w.Admin, client.DefaultAddr)
 	return w, nil
 }
+
+// atServer returns a client for one volume at one server. Only with the server "" is a command passed on to the master.
+func atServer(a *client.Client, server, uuid string) *client.Client {
+	a = a.ByID(uuid)
+	a.Server = server
+	return a
+}

@@ -96,7 +96,7 @@ func archivedFacts(v *client.ArchiveVolume, detailed bool) (lines []string) {
 		add(o.Successor, "continues: %.8s from number %d, as its successor since %s", o.UUID, o.Number, client.FormatTime(o.Time))
 		add(!o.Successor, "continues: %.8s from number %d, restored %s", o.UUID, o.Number, client.FormatTime(o.Time))
 	}
-	add(v.Unlisted && !v.Unwritten, "! %s", listsLag)
+	add(v.Unlisted && !v.Unwritten, "! the store's lists lag, and do not show its backups yet")
 	add(v.ReplacedBy != "", "replaced by: %.8s", v.ReplacedBy)
 	add(detailed && v.Described && options.Check() == nil, "options: %s", options.Changed())
 	add(detailed && !v.Seen.IsZero(), "last seen: %s", client.FormatTime(v.Seen))

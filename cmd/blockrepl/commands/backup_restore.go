@@ -13,6 +13,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/restorejob"
+	"github.com/blockrepl/blockrepl/blockrepl/report/restores"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/urfave/cli/v2"
@@ -22,7 +24,7 @@ func backupRestoreCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "restore",
 		Usage:     "make one volume or all from the backups in an archive",
-		UsageText: "blockrepl backup restore VOLUME [--source NAME[@SNAPSHOT]] [--at TIME|SNAPSHOT|NUMBER] [options]\n   blockrepl backup restore --all [PATTERN …] [--at TIME|SNAPSHOT] [options]",
+		UsageText: "blockrepl backup restore VOLUME [--source NAME[@SNAPSHOT]] [--at TIME|SNAPSHOT|NUMBER] [options]\n   blockrepl backup restore --all [PATTERN …] [--at TIME|SNAPSHOT] [options]\n   blockrepl backup restore --cancel [JOB …]",
 		Description: `Fills VOLUME with what a volume held, as an archive has it: the newest state, or that of --at.
 TIME is such as -15m or 2026-01-31T15:04. If the cluster has no VOLUME, it is created: that is
 much faster than filling an existing one. It is called VOLUME.partial until it is whole.
@@ -39,9 +41,13 @@ after an interruption it does not look whole. Run the command again then.
 It leaves out those whose place a later one has taken, and removed ones unless a PATTERN is their
 name or id. With a TIME it restores the volumes that existed then. Several are filled at once,
 each by one of its own servers, so every server needs the key. A volume is called NAME.partial
-until it is whole. One that fails stops no other. After an interruption the same command
-resumes. A volume of the same name is replaced if it was never written, such as the vol0 of
-"blockrepl setup"; with --no-majority also if it is unreachable.
+until it is whole. One that fails stops no other. A volume of the same name is replaced if it
+was never written, such as the vol0 of "blockrepl setup"; with --no-majority also if it is
+unreachable.
+
+--all is a job of the servers, which "blockrepl jobs" lists. It continues after Ctrl-C or
+--timeout, and if its server restarts or is lost. The same command watches the job again.
+--cancel stops the named jobs, or all. A later restore resumes their partial volumes.
 
 EXAMPLES:
    blockrepl backup restore vol0 --dry-run
@@ -55,6 +61,7 @@ EXIT STATUS:
    3 refused, the message says why   6 the server does not answer`,
 		Flags: withTimeout(adminFlags(placeFlags(append([]cli.Flag{
 			&cli.BoolFlag{Name: "all", Usage: "restore every volume of the archive, or those that match a PATTERN"},
+			&cli.BoolFlag{Name: "cancel", Usage: "stop the running jobs of --all, or those with the given ids"},
 			&cli.StringFlag{Name: "at", Usage: "as it was at `TIME`, at a snapshot or at a number (default: the newest state)"},
 			&cli.StringFlag{Name: "source", Usage: "the volume is called `NAME` in the archive, or has this uuid; NAME@SNAPSHOT is one of its snapshots (default: VOLUME)"},
 			&cli.StringFlag{Name: "cluster", Usage: "with --all, the backups were made by the cluster `NAME` (default: this one, or the archive's only one)"},
@@ -75,6 +82,9 @@ func restoreDefault(o *option.Option) string {
 }
 
 func restore(c *cli.Context, a *client.Client) error {
+	if c.Bool("cancel") {
+		return cancelRestores(c, a)
+	}
 	at, err := placeOf(c)
 	if err != nil {
 		return err
@@ -157,8 +167,8 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 		}
 		late := options.Only(option.IsLate).Changed()
 		if there {
-			archived, unmet := archivedOptions(&done, given)
-			late, notes = optionsOfExisting(c, a, volume, archived, given)
+			archived, unmet := restorejob.ArchivedOptions(&done, given)
+			late, notes = restorejob.OptionsOfExisting(context.WithoutCancel(c.Context), a, volume, archived, given)
 			notes = append(notes, unmet...)
 		}
 		if !q.DryRun {
@@ -168,7 +178,7 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 			}
 			err = afterChange(finishRestored(c, atServer(a, "", a.UUID), into, volume, late))
 		}
-		return restoreReport{FromArchiveReport: done, Notes: append(notes, missingWrites(&done)...)}, err
+		return restoreReport{FromArchiveReport: done, Notes: append(notes, restorejob.MissingWrites(&done)...)}, err
 	}
 	err = command(c, fill, volume, q, &r, func(w io.Writer) { printRestore(c, w, &r) })
 	if lost := (*client.NoAnswerError)(nil); !q.DryRun && errors.As(err, &lost) && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
@@ -178,15 +188,15 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 	return err
 }
 
-// archivedOptions returns the options of the backup. Under another name the label stays behind, and unmet says so:
-// it tells people and programs which volume this is.
-func archivedOptions(r *client.FromArchiveReport, given option.Values) (archived option.Values, unmet []string) {
-	archived = option.Values(r.Options).With(nil)
-	if label := archived.Only(func(o *option.Option) bool { return o.Name == option.Label }).Changed(); len(label) > 0 && r.Source != r.Volume && given[option.Label] == "" {
-		delete(archived, option.Label)
-		unmet = []string{"the label is left out under another name; to set it: " + label.Command(r.Volume)}
+// finishRestored sets the late options of the whole volume that is called now, and gives it its name.
+func finishRestored(c *cli.Context, a *client.Client, now, name string, late option.Values) error {
+	if err := setLate(c, a, now, late); err != nil || now == name {
+		return err
 	}
-	return archived, unmet
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), findWait)
+	defer cancel()
+	_, err := a.Rename(ctx, now, client.RenameRequest{To: name})
+	return err
 }
 
 func printRestore(c *cli.Context, w io.Writer, r *restoreReport) {
@@ -197,19 +207,16 @@ func printRestore(c *cli.Context, w io.Writer, r *restoreReport) {
 		fmt.Fprintf(w, "%s would hold what it held at %s; at most %s are to be read from %s\n", r.Volume, moment, units.Bytes(r.ReadBytes), r.From)
 	}
 	if r.State == client.StateDegraded {
-		fmt.Fprintln(w, notAllInSync(r.Volume))
+		fmt.Fprintln(w, restores.NotAllInSync(r.Volume))
 	}
 	if changed := option.Values(r.Options).Changed(); len(changed) > 0 {
 		fmt.Fprintln(w, "the backup has these options:", changed)
 	}
 	term.PrintLines(w, r.Notes)
 	if len(r.Snapshots) > 0 {
-		fmt.Fprintln(w, snapshotsStay(cmp.Or(strings.Split(c.String("source"), "@")[0], r.Source), r.Snapshots, archiveFlags(c)))
+		place, _ := placeOf(c) // restore has checked it
+		fmt.Fprintln(w, restores.SnapshotsStay(cmp.Or(strings.Split(c.String("source"), "@")[0], r.Source), r.Snapshots, place))
 	}
-}
-
-func notAllInSync(volume string) string {
-	return "not all of its copies are in sync yet; see: blockrepl status " + volume
 }
 
 // findWait bounds the search for a volume.
@@ -258,14 +265,14 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 	if err != nil {
 		return r, nil, err
 	}
-	create, options, name := createRequest(c, r.VolumeBytes), given, volume
+	create, options, name := client.CreateRequest{SizeBytes: r.VolumeBytes, IgnoreSpace: c.Bool("ignore-space")}, given, volume
 	if r.Direct && given[option.Image] == "" && client.ValidName(volume+client.PartialSuffix) {
 		name += client.PartialSuffix
 	}
 	earlier := name != volume && s.ClusterVolume(name) != nil
 	create.IgnoreSpace = create.IgnoreSpace || earlier // it holds the space
-	if archived, notes := archivedOptions(&r.FromArchiveReport, given); len(archived) > 0 && checkLosses(&s, volume) == nil {
-		options, r.Notes, err = fitOptions(ctx, a, &s, volume, create, archived, given)
+	if archived, notes := restorejob.ArchivedOptions(&r.FromArchiveReport, given); len(archived) > 0 && restorejob.CheckLosses(&s, volume) == nil {
+		options, r.Notes, err = restorejob.FitOptions(ctx, a, &s, volume, create, archived, given)
 		r.Notes = append(r.Notes, notes...)
 	}
 	if err != nil || q.DryRun {
@@ -304,6 +311,6 @@ func checkSameSource(ctx context.Context, a *client.Client, partial *client.Clus
 	if other := err == nil && has.SourceUUID != "" && has.SourceUUID != source; !other {
 		return nil
 	}
-	return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("%s belongs to a restore of another backup, %s", partial.Name, shortID(has.SourceUUID)),
+	return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("%s belongs to a restore of another backup, %.8s", partial.Name, has.SourceUUID),
 		Next: "if nobody needs it: blockrepl volume remove " + partial.Name}
 }

@@ -204,7 +204,7 @@ func TestRestoreAllTakesOneMomentAndAFailureStopsNoOther(t *testing.T) {
 		o.bucket.Lose(web+"/bases/", func(all []string) []string { return all })
 		o.do("volume remove used --yes", 0, "")
 		out := o.do("backup restore --all --json --at "+time.Until(ended["tuesday"]).String(), term.ExitError, "not restored: web")
-		var r restoreAll
+		var r client.RestoreJob
 		if err := json.NewDecoder(strings.NewReader(out)).Decode(&r); err != nil || r.At == "" || !strings.Contains(out, "--at "+r.At) || !strings.Contains(out, "it was created later") {
 			t.Errorf("the moment is %q, %v:\n%s", r.At, err, out)
 		}
@@ -239,6 +239,7 @@ func TestRestoreAllResumesInTheMiddleOfAVolume(t *testing.T) {
 		if code := Run(ctx, strings.Fields("backup restore --all"), env); code != term.ExitError || !strings.Contains(out.String(), "1 unfinished") {
 			o.T.Fatalf("exit %d:\n%s", code, &out)
 		}
+		o.do("backup restore --cancel", 0, "0 restored; unfinished: vol0")
 		o.wantVolumes("vol0.partial")
 		o.Kill(1)
 		o.Start(1)
@@ -284,31 +285,4 @@ func TestRestoreAllReplacesUnreachableVolumesOnlyOnRequest(t *testing.T) {
 		o.do("backup restore --all --no-majority", 0, "1 restored, 1 here already")
 		o.wantVolumes("db vol0")
 	})
-}
-
-func TestRestoreAllReportsWhatItsRequestsMayHaveDone(t *testing.T) {
-	for _, c := range []struct {
-		answers    []string // the codes of the requests that fill one volume; "": it succeeds
-		code, text string
-		exit       int
-	}{
-		{[]string{client.CodeRefused}, client.CodeRefused, "not restored", term.ExitRefused},
-		{[]string{client.CodeBadRequest}, client.CodeIncomplete, "not restored", term.ExitError},
-		{[]string{client.CodeRefused, client.CodeTimeout, client.CodeRefused}, client.CodeIncomplete, "not known to be restored", term.ExitError},
-		{[]string{client.CodeTimeout, "", client.CodeRefused}, client.CodeIncomplete, "not restored", term.ExitError},
-	} {
-		it := &restoreItem{Volume: "db"}
-		for _, code := range c.answers {
-			if code == "" {
-				_ = it.noteLastChange(nil)
-			} else {
-				it.fail(it.noteLastChange(&client.CommandError{Code: code}))
-			}
-		}
-		r := &restoreAll{Volumes: []*restoreItem{it}}
-		err := r.failure(r.Volumes, false, false)
-		if got := errorReportOf(err, asFailure(err)); got.Code != c.code || got.ExitStatus != c.exit || !strings.Contains(got.Text, c.text) {
-			t.Errorf("after %q: %+v", c.answers, got)
-		}
-	}
 }

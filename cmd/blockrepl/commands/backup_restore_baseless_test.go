@@ -15,7 +15,7 @@ func restoredWithoutBase(old operator) (o operator, source string) {
 	old.settle()
 	old.do("snapshot create db@monday", 0, "")
 	old.put("db", 0, "tuesday's")
-	source = shortID(old.Servers[0].Volume("db").UUID().String())
+	source = old.Servers[0].Volume("db").UUID().String()[:8]
 	old.settle()
 	o, _ = old.burnDown(1, "second")
 	o.bucket.SetFaults(archivetest.Faults{NoChunks: true}, 0)
@@ -39,7 +39,7 @@ func TestVolumeWithoutABaseIsRestoredFromItsOrigin(t *testing.T) {
 					o.bucket.Lose("heads/"+id, func(all []string) []string { return all })
 					o.bucket.Lose(id+"/records/", func(all []string) []string { return all })
 				}
-				note := shortID(id) + " has no base in the archive, so this is the state from which it began: that of " + source
+				note := id[:8] + " has no base in the archive, so this is the state from which it began: that of " + source
 				o.do("backup restore db --dry-run", 0, note)
 				o.do("backup restore --all db copy --cluster second", 0, note)
 				o.want("db", 0, "monday's")

@@ -52,32 +52,6 @@ func TestRestoreAllFailsForAVolumeWhoseOldMomentsAreGone(t *testing.T) {
 	})
 }
 
-func TestOnlyAKnownCreationMakesAVolumeYounger(t *testing.T) {
-	at := time.Unix(1000, 0)
-	before, after := at.Add(-time.Hour), at.Add(time.Hour)
-	of := func(uuid string, successor bool) *client.ArchiveOrigin {
-		return &client.ArchiveOrigin{UUID: uuid, Successor: successor}
-	}
-	others := []client.ArchiveVolume{{UUID: "old", Volume: "db", Created: before}, {UUID: "circle", Created: after, Continues: of("v", true)}}
-	for name, c := range map[string]struct {
-		v    client.ArchiveVolume
-		want bool
-	}{
-		"never written":              {client.ArchiveVolume{Created: after}, true},
-		"archived by 0.3.0":          {client.ArchiveVolume{Began: after}, false},
-		"created by a wrong clock":   {client.ArchiveVolume{Created: after, Began: before}, false},
-		"restored beside its source": {client.ArchiveVolume{Created: after, Continues: of("old", false)}, true},
-		"restored in its place":      {client.ArchiveVolume{Volume: "db", Created: after, Continues: of("old", false)}, false},
-		"from another archive":       {client.ArchiveVolume{Created: after, Continues: of("unknown", true)}, false},
-		"there and back":             {client.ArchiveVolume{Created: after, Continues: of("circle", true)}, true},
-	} {
-		c.v.UUID = "v"
-		if got := isYounger(&c.v, append(others, c.v), at); got != c.want {
-			t.Errorf("%s: got %v, want %v", name, got, c.want)
-		}
-	}
-}
-
 func TestRestoreAllNamesAVolumeThatTheListsHide(t *testing.T) {
 	atCluster(t, func(old operator) {
 		old.put("vol0", 0, "data")

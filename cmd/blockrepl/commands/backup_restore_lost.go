@@ -2,13 +2,9 @@ package commands
 
 import (
 	"context"
-	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/blockrepl/front/restorejob"
 	"github.com/urfave/cli/v2"
 )
 
@@ -21,70 +17,10 @@ func findRestored(c *cli.Context, a *client.Client, volume string, dryRun bool) 
 	if err != nil {
 		return false, err
 	}
-	if err := checkLosses(&s, volume); err != nil && !dryRun {
+	if err := restorejob.CheckLosses(&s, volume); err != nil && !dryRun {
 		return false, err
 	} else if err != nil {
 		return false, nil
 	}
 	return findVolume(c, a, volume)
-}
-
-// checkLosses returns an error if lost servers still hold the volume's name, or the majority that would create it.
-// The error lists the commands that clear the way, in an order in which none is refused.
-func checkLosses(s *client.ClusterStatus, volume string) error {
-	v := s.ClusterVolume(volume)
-	if v != nil && v.State != client.StateUnreachable {
-		return nil
-	}
-	var why, steps []string
-	away, lacksMajority := overview.Away(s)
-	if v != nil {
-		why = append(why, fmt.Sprintf("volume %s exists, but %s", volume, v.Reason))
-		steps = append(steps, fmt.Sprintf("blockrepl volume remove %s --no-majority", volume))
-	}
-	if lacksMajority {
-		why = append(why, "a new volume needs a majority of the cluster's servers")
-		steps = append(steps, retirements(s, away, volume)...)
-	}
-	if len(steps) == 0 {
-		return nil
-	}
-	next := "if its data is lost for good: "
-	if len(away) > 0 {
-		next = fmt.Sprintf("start %s; or, if they are gone for good: ", strings.Join(away, ", "))
-	}
-	return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup restore: %s", strings.Join(why, "; ")),
-		Next: next + strings.Join(steps, "; ") + "; then repeat this command"}
-}
-
-// stepsMax is the number of commands from which on a hint takes no further volume.
-const stepsMax = 12
-
-// retirements returns the commands that retire the servers that are away, or the first of them if there are many. The
-// volume removed is gone by then.
-func retirements(s *client.ClusterStatus, away []string, removed string) (steps []string) {
-	var removals, restores []string // of the volumes without a copy, which --all leaves out once they are removed
-	for i := range s.ClusterVolumes {
-		v := &s.ClusterVolumes[i]
-		switch more, survives := overview.Abandon(s, v); {
-		case v.State == client.StateUnreachable:
-		case !survives:
-			removals, restores = append(removals, more...), append(restores, "blockrepl backup restore "+v.Name)
-		case len(more) > 0 && len(steps) >= stepsMax:
-			return steps
-		default:
-			steps = append(steps, more...)
-		}
-	}
-	steps = append(steps, removals...)
-	for _, id := range away {
-		step := fmt.Sprintf("blockrepl server retire %s --no-majority", id)
-		if slices.ContainsFunc(s.ClusterVolumes, func(o client.ClusterVolume) bool {
-			return o.Name != removed && o.State == client.StateUnreachable && slices.ContainsFunc(o.Roster, func(m client.MemberStatus) bool { return m.Server == id })
-		}) {
-			step += " --accept-loss"
-		}
-		steps = append(steps, step)
-	}
-	return append(steps, restores...)
 }

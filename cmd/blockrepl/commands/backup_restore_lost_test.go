@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"errors"
 	"fmt"
 	"regexp"
 	"strings"
@@ -9,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/restorejob"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
@@ -34,7 +34,7 @@ func TestRestoreAfterALossSaysWhatToTypeFirst(t *testing.T) {
 			s.ClusterVolumes = []client.ClusterVolume{{Name: "db", State: c.state}}
 		}
 		got := ""
-		if err := checkLosses(&s, "db"); err != nil {
+		if err := restorejob.CheckLosses(&s, "db"); err != nil {
 			got = strings.TrimSuffix(strings.TrimPrefix(asFailure(err).Next, "start a, b; or, if they are gone for good: "), "then repeat this command")
 		}
 		if got != c.want {
@@ -47,7 +47,7 @@ func TestRestoreAfterALossGivesUpOtherVolumesOnlyByAFlag(t *testing.T) {
 	s := client.ClusterStatus{Servers: []client.ServerStatus{{Server: "a"}, {Server: "b"}, {Server: "c", Answers: true}},
 		ClusterVolumes: []client.ClusterVolume{{Name: "web", State: client.StateUnreachable, Roster: []client.MemberStatus{{Server: "a"}}}}}
 	const want = "retire a --no-majority --accept-loss; blockrepl server retire b --no-majority; then"
-	if next := asFailure(checkLosses(&s, "db")).Next; !strings.Contains(next, want) {
+	if next := asFailure(restorejob.CheckLosses(&s, "db")).Next; !strings.Contains(next, want) {
 		t.Errorf("got %q, want %q in it", next, want)
 	}
 }
@@ -133,15 +133,4 @@ func TestStatusLeadsToTheRetirementOfALostMajority(t *testing.T) {
 		}
 		o.do("status", 0, "")
 	})
-}
-
-func TestRestoreAllTakesNoWitnessForTheVolume(t *testing.T) {
-	suspended := errors.New("it is suspended")
-	for copies, want := range []error{suspended, nil} {
-		v := client.ClusterVolume{Name: "db", UUID: "1", State: client.StateSuspended, Served: make([]client.ServedStatus, copies)}
-		r := restoreAll{status: client.ClusterStatus{ClusterVolumes: []client.ClusterVolume{v}}, contents: map[string]content{"1": {err: suspended}}}
-		if err := r.prepare(t.Context(), &restoreItem{Volume: "db", SourceUUID: "1"}); err != want {
-			t.Errorf("with %d copies that answer: got %v, want %v", copies, err, want)
-		}
-	}
 }

@@ -1,4 +1,4 @@
-package commands
+package restorejob
 
 import (
 	"context"
@@ -6,20 +6,25 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
-	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/urfave/cli/v2"
 )
 
-// Comes from: the restore of one volume or of all. Does: decides which options of the description a volume gets, and
-// words what stays behind. Goes to: the requests that create and change it, and the report.
+// Comes from: a job, and the command that restores one volume. Does: decides which options of the description a volume
+// gets, and words what stays behind. Goes to: the requests that create and change the volume, and the report.
 
-func createRequest(c *cli.Context, sizeBytes int64) client.CreateRequest {
-	return client.CreateRequest{SizeBytes: sizeBytes, IgnoreSpace: c.Bool("ignore-space")}
+// ArchivedOptions returns the options of the backup. Under another name the label stays behind, and unmet says so:
+// it tells people and programs which volume this is.
+func ArchivedOptions(r *client.FromArchiveReport, given option.Values) (archived option.Values, unmet []string) {
+	archived = option.Values(r.Options).With(nil)
+	if label := archived.Only(func(o *option.Option) bool { return o.Name == option.Label }).Changed(); len(label) > 0 && r.Source != r.Volume && given[option.Label] == "" {
+		delete(archived, option.Label)
+		unmet = []string{"the label is left out under another name; to set it: " + label.Command(r.Volume)}
+	}
+	return archived, unmet
 }
 
-// fitOptions is option.Fit for a volume that create is to make. name must be free.
-func fitOptions(ctx context.Context, a *client.Client, s *client.ClusterStatus, name string, create client.CreateRequest, archived, given option.Values) (option.Values, []string, error) {
+// FitOptions is option.Fit for a volume that create is to make. name must be free.
+func FitOptions(ctx context.Context, a *client.Client, s *client.ClusterStatus, name string, create client.CreateRequest, archived, given option.Values) (option.Values, []string, error) {
 	var servers []string
 	for i := range s.Servers {
 		if !s.Servers[i].Door {
@@ -35,14 +40,14 @@ func fitOptions(ctx context.Context, a *client.Client, s *client.ClusterStatus, 
 	})
 }
 
-// optionsOfExisting returns the options to set on a volume that the restore has not created: the given ones, and the
+// OptionsOfExisting returns the options to set on a volume that the restore has not created: the given ones, and the
 // archived ones for which it has no value of its own. unmet names the others, apart from its servers.
-func optionsOfExisting(c *cli.Context, a *client.Client, volume string, archived, given option.Values) (set option.Values, unmet []string) {
+func OptionsOfExisting(ctx context.Context, a *client.Client, volume string, archived, given option.Values) (set option.Values, unmet []string) {
 	given = given.Only(option.Settable)
 	if len(archived) == 0 {
 		return given, nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), findWait)
+	ctx, cancel := context.WithTimeout(ctx, requestWait)
 	defer cancel()
 	var now option.Values
 	s, _ := a.ClusterStatus(ctx, volume) // without an answer, the backup's options win
@@ -62,8 +67,8 @@ func optionsOfExisting(c *cli.Context, a *client.Client, volume string, archived
 	return set.With(given), unmet
 }
 
-// missingWrites returns a sentence for each sign that the volume had newer writes than the plan restores.
-func missingWrites(r *client.FromArchiveReport) (notes []string) {
+// MissingWrites returns a sentence for each sign that the volume had newer writes than the plan restores.
+func MissingWrites(r *client.FromArchiveReport) (notes []string) {
 	if r.Baseless != "" {
 		return []string{fmt.Sprintf("%.8s has no base in the archive, so this is the state from which it began: that of %.8s; all that was written to it since is missing", r.Baseless, r.SourceUUID)}
 	}
@@ -75,20 +80,4 @@ func missingWrites(r *client.FromArchiveReport) (notes []string) {
 			"in that case repeat the command later, before a client writes", r.Reached, r.Number)}
 	}
 	return nil
-}
-
-// snapshotsStay says how to get at a volume's snapshots.
-func snapshotsStay(volume string, snapshots []string, flags string) string {
-	return fmt.Sprintf("snapshots stay in the archive, where `blockrepl backup list` shows them; to restore one: blockrepl backup restore NEW --source %s@%s%s",
-		volume, snapshots[len(snapshots)-1], flags)
-}
-
-// archiveFlags returns the flags that name the archive, each with a leading space, as a shell reads them.
-func archiveFlags(c *cli.Context) (flags string) {
-	for _, name := range []string{"archive", "key"} {
-		if text := c.String(name); text != "" {
-			flags += " --" + name + " " + units.ShellWord(text)
-		}
-	}
-	return flags
 }

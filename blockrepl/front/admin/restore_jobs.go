@@ -1,0 +1,78 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: backup restore --all, and the CSI driver. Does: serves the requests about restore jobs, and says which
+// backup a name means. Goes to: packages restorejob and terms.
+
+func (d *API) restoreJobCommands() {
+	d.mux.HandleFunc("POST "+client.RestoreJobsPath, d.startRestoreJob)
+	d.mux.HandleFunc("POST "+client.CancelRestoreJobsPath, commandHere(d, "backup restore --cancel", d.restores.Cancel))
+	d.mux.HandleFunc("GET "+client.RestoreJobsPath+"/{id}", func(w http.ResponseWriter, r *http.Request) {
+		job, err := d.restores.Job(r.Context(), r.PathValue("id"))
+		answerOrRefuse(w, job, err)
+	})
+	d.mux.HandleFunc("POST "+client.ResolveBackupPath, commandHere(d, "resolve a backup", d.resolveBackup))
+}
+
+func (d *API) startRestoreJob(w http.ResponseWriter, r *http.Request) {
+	var q client.RestoreJobRequest
+	var job client.RestoreJob
+	err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
+	if err == nil {
+		job, err = d.restores.Start(r.Context(), q)
+	}
+	if err == nil {
+		if job.ID != "" && !job.Joined {
+			d.opt.Logger.Info("restore job started", "job", job.ID, "archive", job.Archive)
+		}
+		answer(w, job)
+		return
+	}
+	d.opt.Logger.Warn("command refused", "command", "backup restore --all", "err", err)
+	status, refusal := classify(err)
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Error() == err.Error() {
+		refusal.Text, refusal.Next = e.Text, e.Next // keeps the advice apart
+	}
+	answerError(w, status, refusal)
+}
+
+func (d *API) resolveBackup(ctx context.Context, q client.ResolveBackupRequest) (r client.ResolvedBackup, err error) {
+	query := terms.Query{Name: q.Name}
+	for _, uuid := range q.Among {
+		var id record.VolumeID
+		if err := id.UnmarshalText([]byte(uuid)); err != nil {
+			return r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+		}
+		query.Among = append(query.Among, id)
+	}
+	if (q.Name == "") == (len(q.Among) == 0) {
+		return r, fmt.Errorf("%w: want a name, or a list of volumes", server.ErrBadRequest)
+	}
+	moment, _ := client.ParseMoment(q.At, d.server.Wall().Local()) // the restore finds a snapshot or a number, or refuses it
+	query.Time = moment.Time
+	store, key, err := d.server.OpenArchive(q.ArchivePlace)
+	if err != nil {
+		return r, err
+	}
+	catalog, err := archive.ReadCatalog(ctx, store, key)
+	if err != nil {
+		return r, &archiveError{err}
+	}
+	a, err := catalog.Resolve(query)
+	if err != nil {
+		return r, &archiveError{err}
+	}
+	return client.ResolvedBackup{UUID: a.Volume.String(), LatestUUID: a.Latest.String(), Notes: a.Notes}, nil
+}

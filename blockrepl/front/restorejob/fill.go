@@ -1,0 +1,195 @@
+package restorejob
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: run.go, for each attempt at a volume. Does: creates NAME.partial, has one of its members fill it, sets its
+// options and renames it, unless that member has replaced it by NAME. Goes to: the admin API, and from there to refill.
+
+// attempts is what the earlier attempts at one volume have left for the next.
+type attempts struct {
+	failures int
+	failedAt string // the member whose restore failed last, or ""
+	changed  bool   // one of them has changed the cluster, or may have
+	unsure   bool   // a request without an answer may have completed the volume
+}
+
+// noteChange notes the result of a request that changes the cluster, and returns err.
+func (h *attempts) noteChange(err error) error {
+	h.changed = h.changed || !client.IsRefusal(err)
+	return err
+}
+
+// noteLastChange is noteChange for a request that may complete the volume.
+func (h *attempts) noteLastChange(err error) error {
+	h.unsure = client.OutcomeOf(err) == client.OutcomeUnknown
+	return h.noteChange(err)
+}
+
+// code returns the client.RestoreJobVolume.Code of a failure after these attempts, or "" if they have changed nothing.
+func (h *attempts) code() string {
+	switch {
+	case h.unsure:
+		return client.CodeTimeout
+	case h.changed:
+		return client.CodeIncomplete
+	}
+	return ""
+}
+
+// try makes one attempt. It gives the volume its outcome, or returns an error.
+func (r *run) try(ctx context.Context, at *attempt) error {
+	if at.status == nil {
+		status, err := r.admin.ClusterStatus(ctx, "")
+		if err != nil {
+			return err
+		}
+		at.status = &status
+	}
+	if err := at.prepare(ctx); err != nil || !at.isPending() {
+		return err
+	}
+	if err := r.create(ctx, at); err != nil {
+		return err
+	}
+	name := at.into
+	if at.way != wayKeep {
+		done, err := r.fill(ctx, at)
+		if err != nil {
+			return err
+		}
+		at.Number, at.Time, at.Resumed, at.State = done.Number, done.Time, done.Resumed, done.State
+		name, at.UUID = cmp.Or(done.Volume, name), cmp.Or(done.UUID, at.UUID)
+	}
+	if err := at.history.noteLastChange(at.finish(ctx, name)); err != nil {
+		return err
+	}
+	at.Outcome = client.RestoreRestored
+	return nil
+}
+
+// finish gives the whole volume, which is called name now, its late options and then its own name.
+func (at *attempt) finish(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	defer cancel()
+	a := atServer(at.admin, "", at.UUID)
+	var late option.Values
+	switch {
+	case at.isNew && name != at.Volume: // otherwise the member has made the volume with its name and its options
+		late = at.options.Only(option.IsLate).Changed()
+	case !at.isNew && at.Existed:
+		var unmet []string
+		late, unmet = OptionsOfExisting(ctx, a, name, at.plan.Options, at.request.Options)
+		at.note(unmet...)
+	}
+	if len(late) > 0 {
+		if _, err := a.Set(ctx, name, late.Set()); err != nil {
+			return fmt.Errorf("%s has its content, but lacks some options: %w", name, err)
+		}
+	}
+	if !at.isNew || name == at.Volume {
+		return nil
+	}
+	_, err := a.Rename(ctx, name, client.RenameRequest{To: at.Volume})
+	return err
+}
+
+// create removes the volumes that are in the way, and creates the partial volume unless that exists.
+func (r *run) create(ctx context.Context, at *attempt) error {
+	if err := clock.Take(ctx, r.creating); err != nil {
+		return err
+	}
+	defer func() { <-r.creating }()
+	for _, v := range at.replaces {
+		if err := at.remove(ctx, v); err != nil {
+			return err
+		}
+	}
+	if at.way != wayCreate {
+		return nil
+	}
+	q := at.createRequest()
+	option.Fill(&q, at.options.Only(option.IsEarly))
+	if !at.plan.Direct {
+		q.Image = at.Volume + ".img" // the rename does not move the file
+	}
+	made, err := r.admin.Create(ctx, at.into, q)
+	at.UUID, at.Servers = made.UUID, slices.DeleteFunc(made.Servers, func(id string) bool { return slices.Contains(made.Absent, id) })
+	if len(made.Absent) > 0 {
+		at.note("it is degraded until it has reached " + strings.Join(made.Absent, " and "))
+	}
+	return at.history.noteChange(err)
+}
+
+// remove removes a volume that is still blank, or still unreachable. The attempt's status may be hours old.
+func (at *attempt) remove(ctx context.Context, v *client.ClusterVolume) error {
+	var unchanged bool
+	lost := v.State == client.StateUnreachable
+	if lost {
+		status, err := at.admin.ClusterStatus(ctx, "")
+		if err != nil {
+			return err
+		}
+		now := status.VolumeByID(v.UUID)
+		unchanged = now != nil && now.State == client.StateUnreachable
+	} else {
+		has := at.ask(ctx, v)
+		if has.err != nil {
+			return has.err
+		}
+		unchanged = has.Blank()
+	}
+	if !unchanged {
+		return refusal(fmt.Sprintf("the volume %s of this cluster has changed since the job began", v.Name), "")
+	}
+	_, err := atServer(at.admin, "", v.UUID).Remove(ctx, v.Name, client.RemoveRequest{NoMajority: lost})
+	return at.history.noteChange(err)
+}
+
+// fill has a member read the archive into the volume.
+func (r *run) fill(ctx context.Context, at *attempt) (client.FromArchiveReport, error) {
+	members := slices.DeleteFunc(slices.Clone(at.Servers), func(id string) bool { return r.order.Blind[id] != "" })
+	if len(members) == 0 {
+		return client.FromArchiveReport{}, cannotRead(at.Servers, r.order.Blind)
+	}
+	if len(members) > 1 {
+		members = slices.DeleteFunc(members, func(id string) bool { return id == at.history.failedAt })
+	}
+	if at.plan.Direct && at.isNew {
+		at.q.As = &client.FinalVolume{Name: at.Volume, Options: at.options.Only(option.IsLate).Changed()}
+	}
+	server, release := r.assign(at, members)
+	defer release()
+	done, err := atServer(r.admin, server, at.UUID).FromArchive(ctx, at.into, at.q)
+	if err != nil {
+		at.history.failedAt = server
+		at.history.changed = at.history.changed || codeOf(err) != client.CodeRefused // any other error may come halfway
+	}
+	return done, at.history.noteLastChange(err)
+}
+
+// assign makes the least busy of members the filler of a volume, until release.
+func (r *run) assign(at *attempt, members []string) (server string, release func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	fills := map[string]int{}
+	for _, other := range r.fillers {
+		fills[other]++
+	}
+	server = slices.MinFunc(members, func(a, b string) int { return fills[a] - fills[b] })
+	r.fillers[at] = server
+	return server, func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.fillers, at)
+	}
+}

@@ -1,0 +1,258 @@
+package restorejob
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: start.go. Does: checks the request, the archive and the cluster, and plans every volume before anything
+// is changed (J1). Goes to: choose.go and prepare.go; start.go stores the result.
+
+// checkRequest validates a request, and turns an age into a time, so that all volumes get the same moment.
+func checkRequest(q *client.RestoreJobRequest, now time.Time) error {
+	options, one := option.Values(q.Options), q.Volume != "" || q.SourceUUID != ""
+	switch {
+	case one && (!client.ValidName(q.Volume) || new(record.VolumeID).UnmarshalText([]byte(q.SourceUUID)) != nil):
+		return fmt.Errorf("a restore of one volume needs a valid name and the uuid of its source, not %.80q and %.80q", q.Volume, q.SourceUUID)
+	case one && (len(q.Patterns) > 0 || q.Cluster != "" || q.NoMajority):
+		return errors.New("backup restore: patterns, --cluster and --no-majority need --all")
+	case options[option.Image] != "" || !one && options[option.Label] != "":
+		return errors.New("backup restore: --label and --image are about one volume, and do not go with --all")
+	case q.Key != "" && !path.IsAbs(q.Key):
+		return fmt.Errorf("--key %q: want an absolute path on the server's host", q.Key)
+	}
+	for _, pattern := range q.Patterns {
+		if _, err := path.Match(pattern, ""); err != nil {
+			return fmt.Errorf("backup restore: pattern %q: %w", pattern, err)
+		}
+	}
+	switch m, err := client.ParseMoment(q.At, now); {
+	case err != nil: // the newest state, or a snapshot
+	case m.Seq != 0 && !one:
+		return errors.New("backup restore: each volume has numbers of its own; with --all, --at takes a time or a snapshot's name")
+	case strings.HasPrefix(q.At, "-"):
+		q.At = client.Moment{Time: m.Time.Truncate(time.Second)}.String()
+	}
+	return cmp.Or(options.Check(), options.CheckMembers())
+}
+
+// plan is a job that is not stored yet.
+type plan struct {
+	cluster
+	catalog *archive.Catalog
+	volumes []*attempt
+}
+
+func (p *plan) rows() (rows []volumeRow) {
+	for _, at := range p.volumes {
+		rows = append(rows, at.volumeRow)
+	}
+	return rows
+}
+
+func (p *plan) pending() []*attempt {
+	return slices.DeleteFunc(slices.Clone(p.volumes), func(at *attempt) bool { return !at.isPending() })
+}
+
+// plan plans the request of an order, and completes the order.
+func (s *Service) plan(ctx context.Context, o *order) (*plan, error) {
+	status, err := s.admin.ClusterStatus(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	p := &plan{cluster: cluster{admin: s.admin, request: &o.Request, status: &status}}
+	if p.catalog, o.Archive, err = s.readCatalog(ctx, o.Request.ArchivePlace); err != nil {
+		return nil, err
+	}
+	p.examine(ctx)
+	moment, _ := client.ParseMoment(o.Request.At, s.server.Wall().Local()) // zero for the newest state and for a snapshot
+	ch := choice{request: &o.Request, at: moment.Time, catalog: p.catalog, own: &status, contents: p.contents}
+	rows, cluster, err := ch.choose()
+	if err != nil {
+		return nil, err
+	}
+	o.Cluster = cluster
+	if o.Request.Volume == "" {
+		o.Damaged = clip(namelessDamage(p.catalog))
+	}
+	if err := p.checkCluster(cluster); err != nil {
+		return nil, err
+	}
+	for _, row := range rows {
+		p.volumes = append(p.volumes, &attempt{volumeRow: row, cluster: p.cluster})
+	}
+	each(p.pending(), lookupsMax, func(at *attempt) { p.prepare(ctx, at, ch.unrecorded[at.Volume]) })
+	o.Blind, err = p.checkReaders(ctx)
+	return p, cmp.Or(ctx.Err(), err)
+}
+
+// readCatalog returns the volumes of an archive, which has at least one, and the archive's name.
+func (s *Service) readCatalog(ctx context.Context, place client.ArchivePlace) (*archive.Catalog, string, error) {
+	store, key, err := s.server.OpenArchive(place)
+	if err != nil {
+		return nil, "", err
+	}
+	catalog, err := archive.ReadCatalog(ctx, store, key)
+	if err == nil {
+		err = catalog.CheckKey()
+	}
+	switch {
+	case errors.Is(err, archive.ErrKey):
+		return nil, "", err
+	case err != nil:
+		return nil, "", refusal(err.Error(), "") // also after a timeout, which has changed nothing
+	case len(catalog.Entries) == 0 && catalog.Damage != nil:
+		first, _, _ := strings.Cut(catalog.Damage.Error(), "\n")
+		return nil, "", &client.CommandError{Code: client.CodeDamaged, Text: fmt.Sprintf("backup restore: no volume of %s can be read: %s", store, first)}
+	case len(catalog.Entries) == 0:
+		return nil, "", &client.CommandError{Code: client.CodeNotFound, Text: fmt.Sprintf("backup restore: %s lists no volume", store),
+			Next: "check the address and its prefix, or wait if the store's lists lag"}
+	}
+	return catalog, store.String(), nil
+}
+
+// namelessDamage returns the errors that concern none of the catalog's volumes.
+func namelessDamage(c *archive.Catalog) string {
+	if c.Damage == nil {
+		return ""
+	}
+	listed := func(line string) bool {
+		return slices.ContainsFunc(c.Entries, func(e *archive.Entry) bool { return strings.Contains(line, e.Volume.String()) })
+	}
+	return strings.Join(slices.DeleteFunc(strings.Split(c.Damage.Error(), "\n"), listed), "\n")
+}
+
+// examine asks every volume of the cluster what it holds. A request for one volume needs only two, and asks later.
+func (p *plan) examine(ctx context.Context) {
+	if p.request.Volume != "" {
+		return
+	}
+	var mu sync.Mutex
+	contents := map[string]content{}
+	each(p.status.ClusterVolumes, lookupsMax, func(v client.ClusterVolume) {
+		has := p.ask(ctx, &v)
+		mu.Lock()
+		defer mu.Unlock()
+		contents[v.UUID] = has
+	})
+	p.contents = contents
+}
+
+// checkCluster returns an error if this cluster cannot take the volumes of the archive's cluster. A dry run continues
+// despite lost servers, so that the operator can look at the archive before giving anything up.
+func (p *plan) checkCluster(archived string) error {
+	p.lost = CheckLosses(p.status, "")
+	if p.lost != nil {
+		if !p.request.DryRun {
+			return p.lost
+		}
+		p.status.ClusterVolumes = slices.DeleteFunc(p.status.ClusterVolumes, func(v client.ClusterVolume) bool { return v.State == client.StateUnreachable })
+	}
+	if p.request.Volume != "" || p.request.Cluster != "" || archived == p.status.Cluster {
+		return nil
+	}
+	used := ""
+	for _, v := range p.status.ClusterVolumes {
+		has := p.contents[v.UUID]
+		if p.entry(has.SourceUUID) != nil {
+			return nil // it has begun to restore this archive
+		}
+		if !has.Unused {
+			used = cmp.Or(used, v.Name)
+		}
+	}
+	if used == "" {
+		return nil
+	}
+	return refusal(fmt.Sprintf("backup restore: the archive belongs to the cluster %s; this is the cluster %s, which has volumes of its own, such as %s", archived, p.status.Cluster, used),
+		"to restore it here, add --cluster "+archived)
+}
+
+// entry returns the archived volume with a uuid, or nil.
+func (p *plan) entry(uuid string) *archive.Entry {
+	var id record.VolumeID
+	if id.UnmarshalText([]byte(uuid)) != nil {
+		return nil
+	}
+	return p.catalog.Entry(id)
+}
+
+// prepare plans one volume. An error fails only that volume. With confirm, a restore by the volume's name must be
+// possible too, because only that checks the name against the backups.
+func (p *plan) prepare(ctx context.Context, at *attempt, confirm bool) {
+	err := at.prepare(ctx)
+	if err == nil && at.isPending() && confirm {
+		byName := at.q
+		byName.Volume = at.Volume
+		_, err = p.admin.PlanRestore(ctx, at.Volume, byName)
+	}
+	unplanned := at.plan.SourceUUID == "" && codeOf(err) != client.CodeRefused || at.plan.Baseless != ""
+	if at.isPending() && unplanned && p.entry(at.Source).Unlisted {
+		err = &client.CommandError{Code: client.CodeNotFound, Text: "the store's lists lag, and do not show its backups yet", Next: "wait until they do"}
+	}
+	if err != nil {
+		at.fail(err)
+	}
+}
+
+// checkReaders returns the reason for each server that cannot read the archive. It refuses if a volume might lie only
+// on such servers.
+func (p *plan) checkReaders(ctx context.Context) (map[string]string, error) {
+	pending := p.pending()
+	if len(pending) == 0 {
+		return nil, nil
+	}
+	var mu sync.Mutex
+	blind, probe, holders := map[string]string{}, pending[0], runningHolders(p.status)
+	each(holders, lookupsMax, func(id string) {
+		if _, err := atServer(p.admin, id, "").PlanRestore(ctx, probe.Volume, probe.q); err != nil {
+			mu.Lock()
+			defer mu.Unlock()
+			blind[id] = err.Error()
+		}
+	})
+	for _, at := range pending {
+		var q client.CreateRequest
+		option.Fill(&q, at.options)
+		if copies := cmp.Or(len(q.Servers), q.Copies, min(3, len(holders))); len(blind) > 0 && len(blind) >= copies {
+			return nil, cannotRead(slices.Sorted(maps.Keys(blind)), blind)
+		}
+	}
+	for id, why := range blind {
+		blind[id] = clip(why)
+	}
+	return blind, nil
+}
+
+// cannotRead returns the error for servers of which one must read the archive.
+func cannotRead(servers []string, blind map[string]string) error {
+	var lines []string
+	for _, id := range servers {
+		lines = append(lines, fmt.Sprintf("server %s cannot read the archive: %s", id, blind[id]))
+	}
+	return refusal(strings.Join(lines, "\n"),
+		"each volume is read by one of its own servers, so put the key and the credentials on every server, or mount the directory there")
+}
+
+// runningHolders returns the servers that answer and may hold copies.
+func runningHolders(s *client.ClusterStatus) (ids []string) {
+	for i := range s.Servers {
+		if o := &s.Servers[i]; !o.Door && o.Answers {
+			ids = append(ids, o.Server)
+		}
+	}
+	return ids
+}

@@ -1,0 +1,276 @@
+package restorejob
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/restores"
+)
+
+// Comes from: plan.go, once for each volume, and run.go, before each attempt. Does: finds the way of one volume from what
+// the cluster has now, and changes nothing. Goes to: the report, or fill.go.
+
+// nameBytesMax is the longest name of a volume.
+const nameBytesMax = 64
+
+// way says how a volume gets its content.
+type way int
+
+const (
+	wayCreate  way = iota // a new partial volume is filled and renamed
+	wayReplace            // the same, after the removal of a blank volume
+	wayFill               // an existing volume is filled
+	wayKeep               // an existing volume has the content already
+)
+
+// wayInto decides for an existing volume, which holds has. The request for the moment at reads the archived volume
+// source, up to number at least.
+func wayInto(name string, has *client.Restored, source, at string, number uint64) (way, error) {
+	same := has.SourceUUID == source
+	whole := same && has.Done && has.To == at
+	switch {
+	case has.Blank():
+		return wayReplace, nil
+	case whole && (has.Number >= number || has.Client != ""):
+		return wayKeep, nil
+	case has.Client != "":
+		return 0, fmt.Errorf("client %q has written to the volume %s of this cluster", has.Client, name)
+	case same || has.Unused:
+		return wayFill, nil
+	}
+	return 0, fmt.Errorf("the volume %s of this cluster holds other data", name)
+}
+
+// content is what a volume of the cluster holds, or why that is unknown.
+type content struct {
+	client.Restored
+	err error
+}
+
+// cluster is the cluster as a job has seen it.
+type cluster struct {
+	admin    *client.Client
+	request  *client.RestoreJobRequest
+	status   *client.ClusterStatus
+	contents map[string]content // by uuid; only a plan has them, and an attempt asks anew
+	lost     error              // why no volume can be created; only a dry run continues
+}
+
+func (c *cluster) contentOf(ctx context.Context, v *client.ClusterVolume) content {
+	if has, known := c.contents[v.UUID]; known {
+		return has
+	}
+	return c.ask(ctx, v)
+}
+
+// ask asks a copy of v what it holds.
+func (c *cluster) ask(ctx context.Context, v *client.ClusterVolume) (has content) {
+	serving := []client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp, client.StateResyncing}
+	switch {
+	case v.State == client.StateUnreachable:
+		has.err = refusal(fmt.Sprintf("the volume %s of this cluster is unreachable: %s", v.Name, v.Reason),
+			"start its servers; or, if its data is lost for good, add --no-majority, which removes it")
+	case len(v.InSync) == 0 || !slices.Contains(serving, v.State):
+		has.err = refusal(fmt.Sprintf("the volume %s of this cluster is %s: %s", v.Name, v.State, v.Reason), v.Next)
+	default:
+		ctx, cancel := context.WithTimeout(ctx, requestWait)
+		defer cancel()
+		has.Restored, has.err = atServer(c.admin, cmp.Or(v.Master, v.InSync[0]), v.UUID).Restored(ctx, v.Name)
+	}
+	return has
+}
+
+// attempt is one attempt at a volume. The plan of a job is an attempt that is only prepared.
+type attempt struct {
+	volumeRow
+	cluster
+	history *attempts // nil in a plan
+
+	q        client.FromArchiveRequest
+	plan     client.FromArchiveReport
+	isNew    bool // the volume is made from a partial one, with options
+	options  option.Values
+	way      way
+	into     string                  // the volume that is filled: Volume, or its partial volume
+	replaces []*client.ClusterVolume // blank or unreachable, and in the way
+}
+
+func (at *attempt) isPlan() bool { return at.history == nil }
+
+// partialName returns the name of a volume while it is filled from the archived volume with that uuid.
+func partialName(volume, uuid string) string {
+	if over := len(volume+client.PartialSuffix) - nameBytesMax; over > 0 {
+		id := "-" + shortID(uuid)
+		return volume[:len(volume)-over-len(id)] + id + client.PartialSuffix
+	}
+	return volume + client.PartialSuffix
+}
+
+// givesUp reports whether v is unreachable, and is to be removed. Only the plan may decide that (J5).
+func (at *attempt) givesUp(v *client.ClusterVolume) bool {
+	if v.State != client.StateUnreachable {
+		return false
+	}
+	if at.isPlan() && at.request.NoMajority {
+		at.GivesUp = append(at.GivesUp, v.UUID)
+	}
+	return slices.Contains(at.GivesUp, v.UUID)
+}
+
+// prepare decides how the volume is restored, or gives it the outcome "present".
+func (at *attempt) prepare(ctx context.Context) (err error) {
+	at.q = client.FromArchiveRequest{ArchivePlace: at.request.ArchivePlace, Volume: at.Source, To: at.request.At, AcceptLoss: at.request.AcceptLoss}
+	at.into = partialName(at.Volume, at.SourceUUID)
+	var own *client.ClusterVolume // the archived volume itself
+	if at.request.Volume == "" {
+		own = at.status.VolumeByID(at.SourceUUID)
+	}
+	there := cmp.Or(own, at.status.ClusterVolume(at.Volume))
+	var has content
+	givenUp := there != nil && at.givesUp(there)
+	if givenUp {
+		own = nil
+	} else if there != nil {
+		has = at.contentOf(ctx, there)
+	}
+	if has.err != nil && (own == nil || len(own.Served) == 0 || at.q.To != "") {
+		return has.err
+	}
+	if own != nil && at.Source == at.SourceUUID && at.q.To == "" {
+		at.markPresent(own)
+		return nil
+	}
+	at.plan, err = at.admin.PlanRestore(ctx, at.Volume, at.q)
+	if own != nil && at.Source != at.SourceUUID && (err != nil || at.plan.SourceUUID != has.SourceUUID) {
+		at.markPresent(own) // it was restored from something else, and is the newest volume of its name
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if at.isPlan() {
+		at.Number, at.Time, at.Reads, at.ReadBytes = at.plan.Number, at.plan.Time, at.plan.SourceUUID, at.plan.ReadBytes
+	}
+	at.Snapshots = at.plan.Snapshots
+	at.note(MissingWrites(&at.plan)...)
+	if at.NoBackup {
+		at.note("it has backup=no, so the archive lacks what was written since that was set")
+	}
+	if there == nil || givenUp || has.Blank() && own == nil {
+		return at.prepareNew(ctx, there)
+	}
+	return at.prepareExisting(ctx, there, &has.Restored)
+}
+
+// note adds notes, unless the plan or an earlier step has them.
+func (at *attempt) note(notes ...string) {
+	for _, note := range notes {
+		if !slices.Contains(at.Notes, clip(note)) {
+			at.Notes = append(slices.Clip(at.Notes), clip(note))
+		}
+	}
+}
+
+func (at *attempt) markPresent(v *client.ClusterVolume) {
+	at.RestoreJobVolume = client.RestoreJobVolume{Volume: at.Volume, SourceUUID: at.SourceUUID, Outcome: client.RestorePresent, UUID: v.UUID}
+}
+
+// prepareExisting prepares the way into a volume that has the name already.
+func (at *attempt) prepareExisting(ctx context.Context, there *client.ClusterVolume, has *client.Restored) (err error) {
+	if at.way, err = wayInto(there.Name, has, at.plan.SourceUUID, at.q.To, at.Number); err != nil {
+		return refusal(err.Error(), fmt.Sprintf("restore it under another name: blockrepl backup restore NEW --source %s%s%s",
+			shortID(at.Source), restores.ArchiveFlags(at.request.ArchivePlace), restores.AtFlag(at.q.To)))
+	}
+	at.into, at.UUID, at.Servers = there.Name, there.UUID, there.InSync
+	switch {
+	case !at.isPlan():
+		at.keep(has)
+		return nil
+	case at.way == wayKeep:
+		at.markPresent(there)
+		at.Servers, at.Snapshots = there.InSync, at.plan.Snapshots
+		if has.Number < at.plan.Number {
+			at.Notes = []string{fmt.Sprintf("it is in use, and began with number %d; the archive has reached number %d since", has.Number, at.plan.Number)}
+		}
+		return nil
+	}
+	at.Existed = true
+	dry := at.q
+	dry.DryRun = true
+	_, err = atServer(at.admin, at.Servers[0], at.UUID).FromArchive(ctx, at.into, dry)
+	return err
+}
+
+// keep notes the moment of a volume that an earlier attempt has filled, if the way is to keep that content.
+func (at *attempt) keep(has *client.Restored) {
+	if at.way == wayKeep && has.Number == at.plan.Number {
+		at.Time = at.plan.Time
+	}
+	if at.way == wayKeep {
+		at.Number = has.Number
+	}
+}
+
+// prepareNew prepares the way through a partial volume. old, if not nil, is a blank or unreachable volume that it replaces.
+func (at *attempt) prepareNew(ctx context.Context, old *client.ClusterVolume) (err error) {
+	at.isNew = true
+	if old != nil {
+		why := "was never written"
+		if old.State == client.StateUnreachable {
+			why = "is unreachable"
+		}
+		at.replaces = []*client.ClusterVolume{old}
+		at.note(fmt.Sprintf("it replaces the volume %s of this cluster, which %s", old.Name, why))
+	}
+	free := at.into
+	if partial := at.status.ClusterVolume(at.into); partial != nil {
+		if err := at.preparePartial(ctx, partial); err != nil {
+			return err
+		}
+		free = shortID(partial.UUID) + client.PartialSuffix
+	}
+	if at.lost != nil { // a dry run, and no volume can be created yet
+		return nil
+	}
+	archived, unmet := option.Values(at.plan.Options), []string(nil)
+	if at.request.Volume != "" {
+		archived, unmet = ArchivedOptions(&at.plan, at.request.Options)
+	}
+	create := at.createRequest()
+	create.IgnoreSpace = create.IgnoreSpace || at.way != wayCreate || len(at.replaces) > 0 // these volumes hold the space now
+	options, unfit, err := FitOptions(ctx, at.admin, at.status, free, create, archived, at.request.Options)
+	at.options = options
+	if at.way == wayCreate || at.isPlan() { // otherwise the partial volume has its options, whatever would fit now
+		at.note(append(unfit, unmet...)...)
+	}
+	return err
+}
+
+// preparePartial prepares the way through a partial volume that an earlier attempt has left.
+func (at *attempt) preparePartial(ctx context.Context, partial *client.ClusterVolume) (err error) {
+	has := content{Restored: client.Restored{Unused: true}}
+	if !at.givesUp(partial) {
+		has = at.contentOf(ctx, partial)
+	}
+	if has.err != nil {
+		return has.err
+	}
+	if at.way, err = wayInto(at.into, &has.Restored, at.plan.SourceUUID, at.q.To, at.Number); err != nil {
+		return refusal(err.Error(), "if nobody needs it: blockrepl volume remove "+at.into)
+	}
+	if at.way == wayReplace { // the last attempt stopped before it began to fill
+		at.replaces, at.way = append(at.replaces, partial), wayCreate
+		return nil
+	}
+	at.UUID, at.Servers = partial.UUID, partial.InSync
+	at.keep(&has.Restored)
+	return nil
+}
+
+func (at *attempt) createRequest() client.CreateRequest {
+	return client.CreateRequest{SizeBytes: at.plan.VolumeBytes, IgnoreSpace: at.request.IgnoreSpace}
+}

@@ -1,0 +1,245 @@
+package restorejob
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+)
+
+// Comes from: tend.go, on the server that the order names. Does: restores the job's pending volumes side by side,
+// repeats the attempts that fail (J6), stores each outcome (J4), and measures the progress. Goes to: prepare.go and
+// fill.go for each attempt.
+
+const (
+	// triesMin is the number of attempts after which a volume fails in a calm cluster. triesMax bounds them in any
+	// cluster. Attempts without a majority do not count.
+	triesMin, triesMax = 3, 100
+	// calmAfter is how long after a server came or went the cluster counts as calm. By then the volumes have new
+	// masters, and a member has given up the request of a job's lost server, which takes it 80 s.
+	calmAfter = 2 * time.Minute
+	// retryPauseMin and retryPauseMax bound the pause between two attempts.
+	retryPauseMin, retryPauseMax = 2 * time.Second, 10 * time.Second
+	// measureEvery separates two measurements of the progress.
+	measureEvery = time.Second
+)
+
+// run is one server's work on a job, until the job ends or the server stops.
+type run struct {
+	*Service
+	order    *order
+	listed   *jobs.Job
+	status   *client.ClusterStatus // at the beginning
+	creating chan struct{}         // a lock: volumes that are placed at once would all choose the same servers
+
+	mu        sync.Mutex          // guards the fields below
+	fillers   map[*attempt]string // the server that is filling each volume
+	finished  int64               // bytes that the volumes with an outcome were to read
+	obstacle  error               // of the last attempt that failed
+	links     directory.View      // as last seen
+	disturbed time.Time           // when that view last changed, or the job was resumed
+}
+
+// run is the step of a job. After an error the runner repeats it, with the volumes that are still pending.
+func (s *Service) run(parent context.Context, listed *jobs.Job, due *order) error {
+	ctx, end := s.begin(parent, due.Job, false)
+	defer end()
+	err := s.runUntilStopped(ctx, listed, due)
+	if ctx.Err() != nil {
+		return nil // the job was canceled or taken over, or the server stops
+	}
+	return err
+}
+
+func (s *Service) runUntilStopped(ctx context.Context, listed *jobs.Job, due *order) error {
+	d := s.server.Directory()
+	s.mu.Lock()
+	fresh := s.fresh[due.Job]
+	delete(s.fresh, due.Job)
+	s.mu.Unlock()
+	// After a restart this server may not know yet that the job was canceled, or taken over.
+	if err := s.refresh(ctx, append(due.volumeKeys(), directory.RestoreKey(due.Slot, 0))); err != nil {
+		return err
+	}
+	o := orderAt(d.Table(), due.Slot)
+	if o == nil || o.Job != due.Job || o.Ended || o.Server != s.server.ID() {
+		return nil
+	}
+	volumes, err := s.volumesOf(ctx, o)
+	if err != nil {
+		return err
+	}
+	status, err := s.admin.ClusterStatus(ctx, "")
+	if err != nil {
+		return err
+	}
+	r := &run{Service: s, order: o, listed: listed, status: &status, creating: make(chan struct{}, 1), fillers: map[*attempt]string{}, links: d.View()}
+	if !fresh {
+		r.disturbed = time.Now()
+	}
+	if err := r.restoreAll(ctx, volumes); err != nil {
+		return err
+	}
+	err = d.Commit(context.WithoutCancel(ctx), false, o.end(false, s.server.Wall()).entry()) // the end of the order cancels ctx
+	if now := orderAt(d.Table(), o.Slot); now != nil && now.Job == o.Job && now.Ended {
+		s.announceEnd(o, volumes)
+	}
+	return err
+}
+
+// restoreAll gives each pending volume an outcome. The smallest go first, so that many are usable early.
+func (r *run) restoreAll(ctx context.Context, volumes []volumeRow) error {
+	var pending []int
+	var total int64
+	for i := range volumes {
+		v := &volumes[i]
+		if v.isPending() {
+			pending = append(pending, i)
+			total += v.ReadBytes
+		} else if v.Outcome == client.RestoreRestored {
+			r.finished += v.ReadBytes
+			total += v.ReadBytes
+		}
+	}
+	slices.SortStableFunc(pending, func(a, b int) int { return cmp.Compare(volumes[a].ReadBytes, volumes[b].ReadBytes) })
+
+	measuring, stop := context.WithCancel(ctx)
+	var meter sync.WaitGroup
+	meter.Go(func() { r.runMeter(measuring, total) })
+	defer meter.Wait()
+	defer stop()
+
+	unstored := make([]error, len(volumes))
+	readers := max(1, len(runningHolders(r.status))-len(r.order.Blind))
+	each(pending, min(fillsMax, fillsPerServer*readers), func(i int) {
+		planned := volumes[i].ReadBytes
+		r.restore(ctx, &volumes[i])
+		if !volumes[i].isPending() {
+			unstored[i] = r.storeOutcome(ctx, i, &volumes[i])
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.finished += planned
+	})
+	return cmp.Or(ctx.Err(), cmp.Or(unstored...))
+}
+
+// storeOutcome has a majority store a volume's outcome. It does so also if the job has just been canceled, because the
+// report of the cancellation should count the volume.
+func (r *run) storeOutcome(ctx context.Context, index int, v *volumeRow) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestWait)
+	defer cancel()
+	err := r.server.Directory().Commit(ctx, false, r.order.volumeEntry(index, *v))
+	if errors.Is(err, dirsync.ErrOvertaken) { // by the server that has taken the job over
+		return nil
+	}
+	return err
+}
+
+// restore makes attempts at a volume until it has an outcome, or ctx ends.
+func (r *run) restore(ctx context.Context, v *volumeRow) {
+	var history attempts
+	status, pause := r.status, time.Duration(0)
+	for ctx.Err() == nil {
+		at := &attempt{volumeRow: *v, cluster: cluster{admin: r.admin, request: &r.order.Request, status: status}, history: &history}
+		err := r.try(ctx, at)
+		if err == nil {
+			*v = at.volumeRow
+			return
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		hasMajority := r.server.Directory().CheckMajority() == nil
+		if hasMajority {
+			history.failures++
+		}
+		if sinceDisturbed := r.noteFailure(v.Volume, err); hasMajority && isFinal(err, history.failures, sinceDisturbed) {
+			v.fail(err)
+			v.Code = cmp.Or(history.code(), v.Code)
+			return
+		}
+		pause = backoff.Between(retryPauseMin, retryPauseMax).Next(pause)
+		clock.Sleep(ctx, pause)
+		status = nil
+	}
+}
+
+// isFinal reports whether a volume fails for good with err, after that many failures in a row.
+func isFinal(err error, failures int, sinceDisturbed time.Duration) bool {
+	hopeless := codeOf(err) == client.CodeBadRequest || codeOf(err) == client.CodeDamaged
+	return failures >= triesMax || sinceDisturbed >= calmAfter && (hopeless || failures >= triesMin)
+}
+
+// noteFailure shows the error of an attempt as the job's obstacle. It returns how long the cluster has been calm.
+func (r *run) noteFailure(volume string, err error) (sinceDisturbed time.Duration) {
+	links := r.server.Directory().View()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.obstacle = fmt.Errorf("%s: %w", volume, err)
+	sameLink := func(a, b directory.Seen) bool { return a.ID == b.ID && a.Session == b.Session }
+	if !slices.EqualFunc(links, r.links, sameLink) {
+		r.links, r.disturbed = links, time.Now()
+	}
+	return time.Since(r.disturbed)
+}
+
+// runMeter keeps the job's line in the list of jobs current, until ctx ends.
+func (r *run) runMeter(ctx context.Context, total int64) {
+	r.mu.Lock()
+	r.listed.Measure(r.finished, total)
+	r.mu.Unlock()
+	for clock.Sleep(ctx, measureEvery) {
+		others := r.server.Jobs(ctx, false, false)
+		r.mu.Lock()
+		done, obstacle := r.finished, r.obstacle
+		for at, server := range r.fillers {
+			for _, j := range others.Jobs {
+				if j.Server != server || j.Volume != at.into || j.Kind != "restore" {
+					continue
+				}
+				done += j.DoneBytes
+				if j.Obstacle != "" {
+					obstacle = fmt.Errorf("%s: %s", at.Volume, j.Obstacle)
+				}
+			}
+		}
+		r.mu.Unlock()
+		r.listed.Measure(done, total)
+		r.listed.Wait(obstacle)
+	}
+}
+
+// announceEnd writes the result of a job to the event log, since nobody may be watching it.
+func (s *Service) announceEnd(o *order, volumes []volumeRow) {
+	restored := 0
+	var failed []string
+	reason := ""
+	for _, v := range volumes {
+		switch v.Outcome {
+		case client.RestoreRestored:
+			restored++
+		case client.RestoreFailed:
+			failed = append(failed, v.Volume)
+			reason = cmp.Or(reason, v.Volume+": "+v.Reason)
+		}
+	}
+	e := client.StateChange{Kind: client.EventRestoreJobOver, Text: fmt.Sprintf("the restore job %s has ended: %d restored", o.Job, restored),
+		Args: map[string]string{"job": o.Job, "restored": fmt.Sprint(restored), "failed": fmt.Sprint(len(failed))}}
+	if len(failed) > 0 {
+		e.Warn, e.Args["reason"] = true, clip(reason)
+		e.Text += ", and NOT restored: " + units.Some(failed, 10)
+	}
+	s.server.Emit(e)
+}

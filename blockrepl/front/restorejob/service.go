@@ -1,0 +1,164 @@
+// Package restorejob restores many volumes from an archive, as a job of the servers.
+//
+// # Promise
+//
+// Once a job has started, it needs neither the command that started it nor the server that runs it. It restores the
+// backups that were chosen at its start, whatever the archive and the cluster look like when it continues.
+//
+// # Rules
+//
+//   - J1. The choice is made once. The server that is asked plans every volume, and only then has a majority store the
+//     order and one row for each volume in the directory. A refusal stores nothing.
+//   - J2. The directory holds no secret. The order has the archive's URL, which cannot contain one, and the paths of the
+//     files with the key and the credentials.
+//   - J3. The order names the server that runs the job. If a majority has lost that server, another one that can read
+//     the archive takes over. No safety rests on this: package refill keeps two restores of one volume apart.
+//   - J4. A volume's outcome is stored on a majority. Progress within a volume lies in that volume, so an attempt
+//     begins by looking at what is there. It fills NAME.partial, because a client could format a half-filled NAME.
+//   - J5. Only a volume that was unreachable at the start is given up, and only on request.
+//   - J6. A failure is final only if the cluster was calm: while servers come and go, the job tries again.
+//
+// The job acts through the admin API of its own server, because a member of 0.4.0 accepts those requests too.
+//
+// # Files
+//
+//	start.go    the start of a job, its report, and its cancellation
+//	plan.go     reads the archive and the cluster; choose.go selects the volumes, and is pure
+//	rows.go     the order and the volumes in the directory; pure
+//	tend.go     starts, stops and takes over the jobs that the directory lists
+//	run.go      runs one job: its volumes side by side, their retries, and the progress
+//	prepare.go  finds the way of one volume from what the cluster has now
+//	fill.go     carries that out
+//	options.go  the options that a restored volume gets
+//	losses.go   what to type first if servers are lost; pure
+package restorejob
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"golang.org/x/sync/errgroup"
+)
+
+const (
+	// fillsPerServer and fillsMax bound the volumes that one job fills at once. Each takes about 50 MiB of its server's
+	// memory.
+	fillsPerServer, fillsMax = 2, 32
+	// lookupsMax bounds the requests that only read, and run at once.
+	lookupsMax = 8
+	// requestWait bounds a request that moves no data.
+	requestWait = 30 * time.Second
+)
+
+// Service is one server's part in restore jobs. It is safe for concurrent use.
+type Service struct {
+	server *server.Server
+	admin  *client.Client // of this server
+	// runs and takeovers call dueRuns and dueTakeovers.
+	runs, takeovers *jobs.Job
+	watch           sync.Once
+
+	mu     sync.Mutex         // guards the maps; never held while blocking
+	active map[string]*active // the jobs that this server plans or runs, by id
+	fresh  map[string]bool    // the jobs that this server has stored, and not yet begun to run
+}
+
+// active is work on one job.
+type active struct {
+	planning bool
+	cancel   context.CancelFunc
+	done     chan struct{} // closed when the work has stopped
+}
+
+// New starts the Service of a server, which need not be started yet.
+func New(srv *server.Server) *Service {
+	s := &Service{server: srv, active: map[string]*active{}, fresh: map[string]bool{}}
+	s.admin = client.NewWithTransport(client.Addr("server "+srv.ID().String()), ownAPI{srv})
+	stopRoute.Serve(srv.Relay, s.stop)
+	seesRoute.Serve(srv.Relay, s.sees)
+	s.startTending()
+	return s
+}
+
+// begin notes work on a job. The context ends when the job is stopped, and the work calls end when it is over.
+func (s *Service) begin(parent context.Context, id string, planning bool) (_ context.Context, end func()) {
+	ctx, cancel := context.WithCancel(parent)
+	work := &active{planning: planning, cancel: cancel, done: make(chan struct{})}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.active[id] = work
+	return ctx, func() {
+		cancel()
+		close(work.done)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.active[id] == work {
+			delete(s.active, id)
+		}
+	}
+}
+
+// ownAPI passes requests to the admin API of a server in the same process.
+type ownAPI struct{ server *server.Server }
+
+// RoundTrip implements http.RoundTripper.
+func (api ownAPI) RoundTrip(r *http.Request) (_ *http.Response, err error) {
+	var body []byte
+	if r.Body != nil {
+		defer r.Body.Close()
+		if body, err = io.ReadAll(r.Body); err != nil {
+			return nil, err
+		}
+	}
+	if err := r.Context().Err(); err != nil {
+		return nil, err
+	}
+	status, answer, err := api.server.Forward(r.Context(), api.server.ID(), r.Method, r.URL.RequestURI(), body)
+	if err != nil {
+		return nil, err
+	}
+	return &http.Response{StatusCode: status, Status: http.StatusText(status), Body: io.NopCloser(bytes.NewReader(answer))}, nil
+}
+
+// atServer returns a client for one volume at one server. Only with the server "" is a command passed on to the master.
+func atServer(a *client.Client, server, uuid string) *client.Client {
+	a = a.ByID(uuid)
+	a.Server = server
+	return a
+}
+
+// each calls do for the elements of a list, limit at a time, and waits for all.
+func each[T any](list []T, limit int, do func(T)) {
+	var all errgroup.Group
+	all.SetLimit(limit)
+	for _, x := range list {
+		all.Go(func() error {
+			do(x)
+			return nil
+		})
+	}
+	_ = all.Wait() // none fails
+}
+
+func shortID(uuid string) string { return uuid[:min(8, len(uuid))] }
+
+// refusal returns an error that promises that nothing was changed.
+func refusal(text, next string) error {
+	return &client.CommandError{Code: client.CodeRefused, Text: text, Next: next}
+}
+
+// codeOf returns the code of a server's error, or "".
+func codeOf(err error) string {
+	if e, ok := errors.AsType[*client.CommandError](err); ok {
+		return e.Code
+	}
+	return ""
+}

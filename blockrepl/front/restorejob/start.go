@@ -1,0 +1,408 @@
+package restorejob
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the admin API. Does: stores a planned job in the directory, reports on a job, and cancels jobs. Goes to:
+// plan.go first; tend.go finds the job in the directory.
+
+const (
+	// planWait bounds the planning, which reads the description and the lists of every archived volume.
+	planWait = time.Hour
+	// plansMax bounds the jobs that one server plans at a time.
+	plansMax = directory.RestoreSlots
+	// rowsAtOnce bounds the rows in one message. A row has at most 16 KiB.
+	rowsAtOnce = 256
+	// claimPause is the mean pause between two attempts to become the one command that starts a job.
+	claimPause = 200 * time.Millisecond
+)
+
+// stopRoute has a server stop its work on jobs. It answers with the ids of those that it was still planning.
+var stopRoute = relay.Route[stopRequest, []string]{Path: "/peer/restore-job/stop"}
+
+type stopRequest struct {
+	Ended []directory.Entry `json:"ended,omitempty"` // the orders of the canceled jobs
+	// Plans has the ids of the jobs that are not to start. AllPlans means every one.
+	Plans    []string `json:"plans,omitempty"`
+	AllPlans bool     `json:"all_plans,omitempty"`
+	DryRun   bool     `json:"dry_run,omitempty"`
+}
+
+// Start plans a job and stores it, or returns the running job of the same request. Unless the request is a dry run,
+// the work continues if ctx ends, so that a job starts whenever its terminal is closed.
+func (s *Service) Start(ctx context.Context, q client.RestoreJobRequest) (client.RestoreJob, error) {
+	typedAt := q.At
+	if err := checkRequest(&q, s.server.Wall()); err != nil {
+		return client.RestoreJob{}, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	o := &order{orderBody: orderBody{Format: rowFormat, Request: q, TypedAt: typedAt}}
+	if q.DryRun {
+		return s.dryRun(ctx, o)
+	}
+	var job client.RestoreJob
+	result := make(chan error, 1)
+	if !s.server.Host().Jobs.Go(func(ctx context.Context) {
+		var err error
+		job, err = s.start(ctx, o)
+		result <- err
+	}) {
+		return client.RestoreJob{}, fmt.Errorf("%w: server %s is stopping", replica.ErrRefused, s.server.ID())
+	}
+	select {
+	case err := <-result:
+		return job, err
+	case <-ctx.Done():
+		return client.RestoreJob{}, ctx.Err()
+	}
+}
+
+func (s *Service) dryRun(ctx context.Context, o *order) (client.RestoreJob, error) {
+	p, err := s.plan(ctx, o)
+	if err != nil {
+		return client.RestoreJob{}, err
+	}
+	o.Request.DryRun = false
+	volumes, same := p.rows(), s.sameJob(o)
+	failTaken(s.server.Directory().Table(), volumes, same)
+	for i := range volumes {
+		if volumes[i].isPending() {
+			volumes[i].Outcome = client.RestorePlanned
+		}
+	}
+	job := o.report(volumes)
+	job.Refusal, _ = errors.AsType[*client.CommandError](p.lost)
+	if same != nil {
+		job.Warnings = append(job.Warnings, fmt.Sprintf("the job %s is running for the same request, so the command would only watch it", same.Job))
+	}
+	return job, nil
+}
+
+func (s *Service) start(ctx context.Context, o *order) (client.RestoreJob, error) {
+	if s.countPlans() >= plansMax {
+		return client.RestoreJob{}, refusal(fmt.Sprintf("server %s is planning %d restores already", s.server.ID(), plansMax), "see blockrepl jobs, and try again later")
+	}
+	id := fmt.Sprintf("%08x", rand.Uint32())
+	ctx, end := s.begin(ctx, id, true)
+	defer end()
+	ctx, cancel := context.WithTimeout(ctx, planWait)
+	defer cancel()
+	listed := s.server.Host().Jobs.Begin(client.RestoreJobKind, 0)
+	defer listed.End()
+	listed.About("", "job "+id+": planning")
+
+	if s.server.Directory().CheckMajority() == nil { // without one, the plan fails and says what to type
+		_ = s.server.Directory().Refresh(ctx, orderKeys()) // store insists on it
+		if same := s.sameJob(o); same != nil {
+			return s.join(ctx, same)
+		}
+	}
+	p, err := s.plan(ctx, o)
+	if ctx.Err() != nil {
+		return client.RestoreJob{}, refusal("the restore was canceled or timed out while it was planned, and nothing was changed", "")
+	}
+	if err != nil {
+		return client.RestoreJob{}, err
+	}
+	return s.store(ctx, id, o, p.rows())
+}
+
+func (s *Service) countPlans() (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, work := range s.active {
+		if work.planning {
+			n++
+		}
+	}
+	return n
+}
+
+// sameJob returns the running job that has the request of a new order, or nil.
+func (s *Service) sameJob(o *order) *order {
+	typed := o.Request
+	typed.At = o.TypedAt
+	for _, running := range runningIn(s.server.Directory().Table()) {
+		if running.serves(typed) {
+			return running
+		}
+	}
+	return nil
+}
+
+func (s *Service) join(ctx context.Context, o *order) (client.RestoreJob, error) {
+	volumes, err := s.volumesOf(ctx, o)
+	job := o.report(volumes)
+	job.Joined = true
+	return job, err
+}
+
+// failTaken fails the pending volumes that a running job is restoring, unless that job is except.
+func failTaken(t *directory.Table, volumes []volumeRow, except *order) {
+	taken := map[string]string{}
+	pendingIn(t, func(o *order, v *volumeRow) {
+		if except == nil || o.Job != except.Job {
+			taken[v.Volume] = o.Job
+		}
+	})
+	for i := range volumes {
+		if v := &volumes[i]; v.isPending() && taken[v.Volume] != "" {
+			v.fail(refusal(fmt.Sprintf("the job %s is restoring it", taken[v.Volume]), "wait for that job, or stop it: blockrepl backup restore --cancel "+taken[v.Volume]))
+		}
+	}
+}
+
+// store has a majority store a planned job under an id, unless there is nothing to do. The order goes last, so that
+// whoever finds it can get its rows.
+func (s *Service) store(ctx context.Context, id string, o *order, volumes []volumeRow) (client.RestoreJob, error) {
+	hasWork := func() bool { return slices.ContainsFunc(volumes, func(v volumeRow) bool { return v.isPending() }) }
+	if !hasWork() {
+		return o.report(volumes), nil
+	}
+	d := s.server.Directory()
+	release, err := s.claimStart(ctx)
+	if err != nil {
+		return client.RestoreJob{}, notStarted(err)
+	}
+	defer release()
+	if err := s.refreshRunning(ctx); err != nil {
+		return client.RestoreJob{}, notStarted(err)
+	}
+	if same := s.sameJob(o); same != nil {
+		return s.join(ctx, same)
+	}
+	failTaken(d.Table(), volumes, nil)
+	if !hasWork() {
+		return o.report(volumes), nil
+	}
+	slot, free := chooseSlot(d.Table(), s.server.Wall())
+	if !free {
+		return client.RestoreJob{}, refusal(fmt.Sprintf("%d restore jobs are running already", directory.RestoreSlots), "see blockrepl jobs, and try again when one has ended")
+	}
+	o.Slot, o.Job, o.Server, o.Volumes = slot, id, s.server.ID(), len(volumes)
+	if err := o.entry().Check(); err != nil {
+		return client.RestoreJob{}, fmt.Errorf("%w: the request is too long; use fewer patterns: %w", server.ErrBadRequest, err)
+	}
+	if err := s.storeVolumes(ctx, o, volumes); err != nil {
+		return client.RestoreJob{}, notStarted(err)
+	}
+	s.mu.Lock()
+	s.fresh[id] = true
+	s.mu.Unlock()
+	return o.report(volumes), d.Commit(ctx, false, o.entry())
+}
+
+// notStarted returns the refusal for an error that precedes the storing of the order. Rows without an order do nothing.
+func notStarted(err error) error {
+	return refusal("the restore job cannot be stored: "+err.Error(), "")
+}
+
+// claimStart makes this the only command of the cluster that is starting a job.
+func (s *Service) claimStart(ctx context.Context) (release func(), err error) {
+	var token record.VolumeID
+	binary.LittleEndian.PutUint64(token[:], rand.Uint64())
+	for began := time.Now(); ; {
+		release, err = s.server.Directory().Claim(ctx, false, directory.RestoreStart(token))
+		_, taken := errors.AsType[*directory.TakenError](err)
+		if !taken || time.Since(began) > directory.ClaimKept || !clock.Sleep(ctx, rand.N(2*claimPause)) {
+			return release, err
+		}
+	}
+}
+
+// storeVolumes gives the order its Run, and stores the rows of its volumes.
+func (s *Service) storeVolumes(ctx context.Context, o *order, volumes []volumeRow) error {
+	if err := s.refresh(ctx, o.volumeKeys()); err != nil {
+		return err
+	}
+	o.Run = nextRun(s.server.Directory().Table(), o.Slot, o.Volumes)
+	var entries []directory.Entry
+	for i, v := range volumes {
+		entries = append(entries, o.volumeEntry(i, v))
+	}
+	for batch := range slices.Chunk(entries, rowsAtOnce) {
+		if err := s.server.Directory().Commit(ctx, false, batch...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (o *order) volumeKeys() (keys []directory.Key) {
+	for i := range o.Volumes {
+		keys = append(keys, directory.RestoreKey(o.Slot, i+1))
+	}
+	return keys
+}
+
+// refresh brings the rows with these keys up to what a majority has stored.
+func (s *Service) refresh(ctx context.Context, keys []directory.Key) error {
+	for batch := range slices.Chunk(keys, rowsAtOnce) {
+		if err := s.server.Directory().Refresh(ctx, batch); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// refreshRunning refreshes the orders, and fetches the rows of the running jobs that this server lacks.
+func (s *Service) refreshRunning(ctx context.Context) error {
+	if err := s.refresh(ctx, orderKeys()); err != nil {
+		return err
+	}
+	for _, o := range runningIn(s.server.Directory().Table()) {
+		if _, err := s.volumesOf(ctx, o); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// volumesOf returns the volumes of a job. It fetches the rows that have not reached this server yet.
+func (s *Service) volumesOf(ctx context.Context, o *order) ([]volumeRow, error) {
+	volumes, missing := o.volumesIn(s.server.Directory().Table())
+	if len(missing) == 0 {
+		return volumes, nil
+	}
+	if err := s.refresh(ctx, missing); err != nil {
+		return nil, err
+	}
+	volumes, missing = o.volumesIn(s.server.Directory().Table())
+	if len(missing) > 0 {
+		return nil, refusal(fmt.Sprintf("the servers that answer lack %d volumes of the job %s", len(missing), o.Job),
+			"start the other servers; or cancel the job, and repeat the restore: blockrepl backup restore --cancel "+o.Job)
+	}
+	return volumes, nil
+}
+
+// Job reports on a job. A server without a majority refuses, because the job may have moved on without it.
+func (s *Service) Job(ctx context.Context, id string) (client.RestoreJob, error) {
+	find := func() *order {
+		orders := ordersIn(s.server.Directory().Table())
+		if i := slices.IndexFunc(orders, func(o *order) bool { return o.Job == id }); i >= 0 {
+			return orders[i]
+		}
+		return nil
+	}
+	o := find()
+	if o == nil || !o.Ended && s.server.Directory().CheckMajority() != nil {
+		if err := s.refresh(ctx, orderKeys()); err != nil {
+			return client.RestoreJob{}, fmt.Errorf("server %s cannot know the state of the job: %w", s.server.ID(), err)
+		}
+		o = find()
+	}
+	if o == nil {
+		return client.RestoreJob{}, fmt.Errorf("%w: there is no restore job %.20q", server.ErrNotFound, id)
+	}
+	volumes, err := s.volumesOf(ctx, o)
+	return o.report(volumes), err
+}
+
+// CheckUnread returns an error if a running job is still to read an archived volume, or if that cannot be known.
+func (s *Service) CheckUnread(ctx context.Context, name string, id record.VolumeID) error {
+	if err := s.refreshRunning(ctx); err != nil {
+		return fmt.Errorf("%w: server %s cannot know whether a restore is reading the backups of %s: %s", replica.ErrRefused, s.server.ID(), name, err.Error())
+	}
+	if job := readerOf(s.server.Directory().Table(), id.String()); job != "" {
+		return fmt.Errorf("%w: the job %s is restoring from the backups of %s; wait for it, or stop it: blockrepl backup restore --cancel %[2]s", replica.ErrRefused, job, name)
+	}
+	return nil
+}
+
+// Cancel ends running jobs, and waits until their servers have stopped working on them.
+func (s *Service) Cancel(ctx context.Context, q client.CancelRestoreJobsRequest) (r client.CancelRestoreJobsReport, err error) {
+	r.Jobs = []client.RestoreJob{}
+	d := s.server.Directory()
+	if err := s.refresh(ctx, orderKeys()); err != nil && !q.NoMajority {
+		return r, refusal(err.Error(), "to cancel the jobs that this server knows of, add --no-majority")
+	}
+	// The plans stop first, so that none of them becomes a job after the jobs are listed.
+	r.Planning, _ = s.stopAll(ctx, stopRequest{Plans: q.IDs, AllPlans: len(q.IDs) == 0, DryRun: q.DryRun})
+	var ended []*order
+	var entries []directory.Entry
+	_ = s.refresh(ctx, orderKeys()) // it has just succeeded, or is not needed
+	for _, o := range runningIn(d.Table()) {
+		if len(q.IDs) == 0 || slices.Contains(q.IDs, o.Job) {
+			o = o.end(true, s.server.Wall())
+			ended, entries = append(ended, o), append(entries, o.entry())
+			r.Planning = slices.DeleteFunc(r.Planning, func(id string) bool { return id == o.Job })
+		}
+	}
+	for _, id := range q.IDs {
+		if !slices.Contains(r.Planning, id) && !slices.ContainsFunc(ended, func(o *order) bool { return o.Job == id }) {
+			r.Warnings = append(r.Warnings, fmt.Sprintf("no restore job %.20q is running", id))
+		}
+	}
+	if len(r.Warnings) > 0 && len(ended)+len(r.Planning) == 0 {
+		return r, fmt.Errorf("%w: %s; see blockrepl jobs", server.ErrNotFound, r.Warnings[0])
+	}
+	var answered []record.ServerID
+	if len(ended) > 0 && !q.DryRun {
+		if err := d.Commit(ctx, q.NoMajority, entries...); err != nil {
+			return r, err
+		}
+		_, answered = s.stopAll(ctx, stopRequest{Ended: entries})
+	}
+	for _, o := range ended {
+		volumes, _ := o.volumesIn(d.Table())
+		r.Jobs = append(r.Jobs, o.report(volumes))
+		if !q.DryRun && !slices.Contains(answered, o.Server) {
+			r.Warnings = append(r.Warnings, fmt.Sprintf("server %s ran the job %s, and does not answer; it stops when it learns of the cancellation", o.Server, o.Job))
+		}
+	}
+	return r, nil
+}
+
+// stopAll calls stopRoute on the servers that answer. It returns the plans that they name, and those servers.
+func (s *Service) stopAll(ctx context.Context, q stopRequest) (plans []string, answered []record.ServerID) {
+	servers := s.server.Directory().View().Where(directory.Seen.Answers)
+	for _, a := range stopRoute.Within(requestWait).All(ctx, s.server.Relay, servers, q) {
+		if a.Err == nil {
+			plans, answered = append(plans, a.Answer...), append(answered, a.From)
+		}
+	}
+	return plans, answered
+}
+
+func (s *Service) stop(ctx context.Context, q stopRequest) (plans []string, err error) {
+	if err := s.server.Directory().Put(q.Ended...); err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	all := maps.Clone(s.active)
+	s.mu.Unlock()
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		work := all[id]
+		ended := slices.ContainsFunc(q.Ended, func(e directory.Entry) bool { return e.Restore != nil && e.Restore.Job == id })
+		if work.planning && (q.AllPlans || slices.Contains(q.Plans, id)) {
+			plans = append(plans, id)
+		} else if !ended {
+			continue
+		}
+		if q.DryRun {
+			continue
+		}
+		work.cancel()
+		select {
+		case <-work.done:
+		case <-ctx.Done():
+			return plans, ctx.Err()
+		}
+	}
+	return plans, nil
+}

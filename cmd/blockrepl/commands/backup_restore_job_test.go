@@ -1,0 +1,173 @@
+package commands
+
+import (
+	"bytes"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// restoreJobs returns the restore jobs that the servers list.
+func (o operator) restoreJobs() []client.Job {
+	list, err := o.Operator(0).Jobs(o.T.Context(), false)
+	o.Must(nil, err)
+	return slices.DeleteFunc(list.Jobs, func(j client.Job) bool { return j.Kind != client.RestoreJobKind })
+}
+
+// awaitRestoreJob waits, in virtual time, until a job is over. It asks server a.
+func (o operator) awaitRestoreJob(id string) (job client.RestoreJob) {
+	o.T.Helper()
+	for range 600 {
+		if job, _ = o.Operator(0).RestoreJob(o.T.Context(), id); job.State != client.RestoreJobRunning && job.State != "" {
+			return job
+		}
+		time.Sleep(time.Second)
+	}
+	o.T.Fatalf("the job has not ended: %+v\n%+v", job, o.restoreJobs())
+	return job
+}
+
+func TestRestoreJobOutlivesItsCommand(t *testing.T) {
+	afterLoss(t, func(o operator, reads *dataReads, content string) {
+		reads.reset(10 * time.Second)
+		wantAll(t, o.do("backup restore --all --timeout 25s", term.ExitError, "1 unfinished"), "continues on the servers", "blockrepl backup restore --cancel ")
+		jobs := o.restoreJobs()
+		if len(jobs) != 1 || jobs[0].DoneBytes == 0 || jobs[0].DoneBytes >= jobs[0].TotalBytes {
+			o.T.Fatalf("the servers list %+v, want one job that is under way", jobs)
+		}
+		o.do("backup restore --all db --copies 2", term.ExitRefused, "is restoring it; wait for that job")
+		o.do("backup restore --cancel 12345678", term.ExitError, "no restore job")
+		o.do("backup restore --cancel --dry-run", 0, "would cancel the job")
+
+		o.bucket.SetFaults(archivetest.Faults{Refuse: 100}, 0, 1, 2)
+		time.Sleep(time.Minute) // virtual time
+		if jobs := o.restoreJobs(); len(jobs) != 1 || !strings.HasPrefix(jobs[0].Obstacle, "db: ") {
+			o.T.Errorf("while the store refuses, the servers list %+v", jobs)
+		}
+		o.bucket.SetFaults(archivetest.Faults{}, 0, 1, 2)
+		wantAll(t, o.do("backup restore --all", 0, "1 restored"), "is doing that already", "db is ready on a b c")
+		o.wantImages("db", content)
+		o.do("events", 0, "has ended: 1 restored")
+		o.do("backup restore --cancel", 0, "no restore job is running")
+		if jobs := o.restoreJobs(); len(jobs) > 0 {
+			o.T.Errorf("after its end, the servers list %+v", jobs)
+		}
+	})
+}
+
+func TestRestoreJobKeepsItsBackupsUntilItIsCanceled(t *testing.T) {
+	afterLoss(t, func(o operator, reads *dataReads, _ string) {
+		time.Sleep(11 * time.Minute) // virtual time, after which the lost cluster counts as gone
+		o.do("backup remove db --dry-run", 0, "would delete")
+		reads.reset(10 * time.Second)
+		job, err := o.Operator(1).StartRestoreJob(o.T.Context(), client.RestoreJobRequest{})
+		o.Must(nil, err)
+		o.do("backup remove db --yes", term.ExitRefused, "the job "+job.ID+" is restoring from the backups of db")
+		o.settle()
+		o.do("backup restore --cancel "+job.ID, 0, "canceled the job "+job.ID)
+		o.settle()
+		reads.reset(0)
+		o.Kill(1)
+		o.Start(1)
+		time.Sleep(5 * time.Minute)
+		if n, jobs := reads.soFar(), o.restoreJobs(); n > 0 || len(jobs) > 0 {
+			o.T.Errorf("after the cancellation %d objects were read, and the servers list %+v", n, jobs)
+		}
+		o.wantVolumes("db.partial vol0")
+	})
+}
+
+// The job runs on b. Each seed strikes at another moment of it, which lasts about 20 s if nothing happens.
+func TestRestoreJobSurvivesCrashes(t *testing.T) {
+	for name, strike := range map[string]func(o operator){
+		"its server restarts": func(o operator) { o.Kill(1); o.Start(1) },
+		"its server stops":    func(o operator) { o.Stop(1, true); o.Start(1) },
+		"its server is lost":  func(o operator) { o.Kill(1) },
+		"its server returns after the takeover": func(o operator) {
+			o.Kill(1)
+			time.Sleep(15 * time.Second)
+			o.Start(1)
+		},
+		"a majority is away for long": func(o operator) {
+			o.Kill(0)
+			o.Kill(2)
+			time.Sleep(5 * time.Minute)
+			o.Start(0, 2)
+		},
+		"all servers restart": func(o operator) {
+			for i := range 3 {
+				o.Kill(i)
+			}
+			o.Start(0, 1, 2)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			atCluster(t, func(old operator) {
+				names := []string{"vol0", "db", "gone"}
+				old.do("volume set vol0 on_degraded=majority", 0, "")
+				old.do("volume create db 1MiB --iops 500", 0, "")
+				old.do("volume create gone 1MiB", 0, "")
+				for i := range 6 { // each write becomes an object of records
+					for _, name := range names {
+						old.put(name, int64(i)*4096, name)
+					}
+					time.Sleep(12 * time.Second)
+				}
+				old.do("volume remove gone --yes", 0, "")
+				o, reads := old.burnDown(3, "lab")
+				o.do("volume set vol0 on_degraded=majority", 0, "") // so that it can say that it is empty without b
+				reads.reset(10 * time.Second)
+				job, err := o.Operator(1).StartRestoreJob(o.T.Context(), client.RestoreJobRequest{})
+				o.Must(nil, err)
+				random := servertest.Seeded(o.T)
+				after := time.Duration(random.Int64N(int64(20*time.Second))) >> (5 * random.IntN(3)) // the first steps are short
+				o.T.Log("strikes after", after)
+				time.Sleep(after)
+				strike(o)
+
+				var outcomes []string
+				job = o.awaitRestoreJob(job.ID)
+				for _, v := range job.Volumes {
+					outcomes = append(outcomes, v.Volume+" "+string(v.Outcome))
+				}
+				if got, want := strings.Join(outcomes, ", "), "db restored, gone left-out, vol0 restored, vol0 left-out"; got != want {
+					o.T.Fatalf("got %s, want %s: %+v", got, want, job.Volumes)
+				}
+				o.settle()
+				o.wantVolumes("db vol0")
+				o.want("db", 5*4096, "db")
+				o.want("vol0", 5*4096, "vol0")
+				_, shown := o.try("volume show db")
+				wantAll(o.T, shown, "500")
+				if jobs := o.restoreJobs(); len(jobs) > 0 {
+					o.T.Errorf("after its end, the servers list %+v", jobs)
+				}
+			})
+		})
+	}
+}
+
+// routeless answers as a server of 0.4.0 does to a path that it lacks.
+type routeless struct{}
+
+func (routeless) RoundTrip(r *http.Request) (*http.Response, error) {
+	rec := httptest.NewRecorder()
+	http.NotFound(rec, r)
+	return rec.Result(), nil
+}
+
+func TestRestoreAllSaysWhatToDoAtAServerOf040(t *testing.T) {
+	var out bytes.Buffer
+	env := Env{Stdout: &out, Stderr: &out, Transport: func(client.Addr) http.RoundTripper { return routeless{} }}
+	if code := Run(t.Context(), strings.Fields("backup restore --all"), env); code != term.ExitRefused || !strings.Contains(out.String(), "nothing was changed; upgrade and restart it") {
+		t.Errorf("exit %d: %s", code, &out)
+	}
+}
