@@ -30,19 +30,22 @@ type Entry struct {
 }
 
 // Entry reads the volume's head and description. It returns ErrMissing if it has neither, and ErrVersion if a later
-// release has written one of them.
+// release has written one of them, or ErrCold.
 func (a *Archive) Entry(ctx context.Context) (*Entry, error) {
 	e, err := a.readableEntry(ctx)
-	if err == nil && errors.Is(e.Damage, ErrVersion) {
+	if err == nil && isWithheld(e.Damage) {
 		return nil, e.Damage
 	}
 	return e, err
 }
 
 // isUnreadable reports whether err concerns one object, so that the other volumes can still be read.
-func isUnreadable(err error) bool { return IsDamage(err) || errors.Is(err, ErrVersion) }
+func isUnreadable(err error) bool { return IsDamage(err) || isWithheld(err) }
 
-// readableEntry is like Entry, but puts ErrVersion into Damage if one of the two objects can be read.
+// isWithheld reports whether err concerns an object that is intact, but that this program cannot read now.
+func isWithheld(err error) bool { return errors.Is(err, ErrVersion) || errors.Is(err, ErrCold) }
+
+// readableEntry is like Entry, but puts ErrVersion or ErrCold into Damage if one of the two objects can be read.
 func (a *Archive) readableEntry(ctx context.Context) (*Entry, error) {
 	h, _, noHead := a.headOrRebuilt(ctx)
 	if noHead != nil && !isUnreadable(noHead) {
@@ -54,7 +57,7 @@ func (a *Archive) readableEntry(ctx context.Context) (*Entry, error) {
 	}
 	e := &Entry{Head: h, Described: d != nil}
 	for _, err := range []error{noHead, noDescription} {
-		if errors.Is(err, ErrVersion) {
+		if isWithheld(err) {
 			e.Damage = err
 		} else if !errors.Is(err, ErrMissing) {
 			e.Damage = cmp.Or(e.Damage, err)

@@ -91,3 +91,16 @@ func TestVerifyReportsChunksThatARestoreWouldRefuse(t *testing.T) {
 		}
 	}
 }
+
+// The description of a removed volume never changes, so a lifecycle rule moves it first.
+func TestColdDescriptionHidesNoOtherVolume(t *testing.T) {
+	w, m, _ := backedUp(t)
+	old := &Archive{Store: m, Volume: record.VolumeID{9}}
+	if _, err := old.Describe(t.Context(), func(*Description) *Description { return &Description{Name: "old", Size: w.size} }); err != nil {
+		t.Fatal(err)
+	}
+	m.cold = map[string]bool{old.descriptionName(): true}
+	if c, err := ReadCatalog(t.Context(), m, nil); err != nil || len(c.Entries) != 1 || !errors.Is(c.Damage, ErrCold) {
+		t.Errorf("got %+v, %v; want the other volume, and ErrCold as the damage", c, err)
+	}
+}

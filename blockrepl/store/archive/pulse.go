@@ -90,7 +90,7 @@ func (a *Archive) readPulse(ctx context.Context, name string) (p Pulse, err erro
 // Seen returns the time of the last pulse, or zero if none can be read.
 func (a *Archive) Seen(ctx context.Context) (time.Time, error) {
 	p, err := a.Pulse(ctx)
-	if IsDamage(err) {
+	if IsDamage(coldAsLost(err)) { // only an old pulse is cold
 		return time.Time{}, nil
 	}
 	return p.Time, err
