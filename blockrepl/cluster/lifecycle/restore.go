@@ -59,7 +59,7 @@ func (l *Volumes) toRestore(ctx context.Context, name string) (datadir.Entry, er
 	if e.IsFormerCopy() {
 		return e, l.errFormerCopy(&e)
 	}
-	return e, nil
+	return e, l.checkMembersHaveSpace(e.UUID)
 }
 
 // errRenameFirst begins the advice of adviseRename, and marks an error that has it.

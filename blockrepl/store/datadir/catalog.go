@@ -96,7 +96,8 @@ const (
 	entrySuffix  = ".json"
 	// formerMax bounds Entry.Former. Beyond it the second oldest name is dropped.
 	formerMax = 16
-	// EntriesMax bounds the volumes of a catalog, removed ones included.
+	// EntriesMax bounds the volumes of a catalog, removed ones included. Package lifecycle refuses a further creation.
+	// Load accepts any number, because healing may add more, and releases up to 0.4.0 refused none.
 	EntriesMax = 4 * VolumesMax
 )
 
@@ -210,9 +211,6 @@ func (c *Catalog) Load() (list []Entry, damaged map[record.VolumeID]error, err e
 		text, ours := strings.CutSuffix(name, entrySuffix)
 		if !ours || id.UnmarshalText([]byte(text)) != nil || id.String() != text {
 			continue // a temporary file left by a crash, or an operator's copy
-		}
-		if len(list)+len(damaged) == EntriesMax {
-			return nil, nil, fmt.Errorf("%s has the files of more than %d volumes", c.dir, EntriesMax)
 		}
 		e, err := c.read(id)
 		if err != nil {

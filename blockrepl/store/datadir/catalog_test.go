@@ -125,3 +125,35 @@ func TestDamagedVolumeFileAffectsNoOtherVolume(t *testing.T) {
 		t.Errorf("another name: %v", damaged)
 	}
 }
+
+// Bug: the start failed once the catalog had more files than the limit, which no creation had checked.
+func TestCatalogBeyondItsLimitIsLoadedWhole(t *testing.T) {
+	c := OpenCatalog("/data", memFiles{vfs.NewMem()})
+	for i := range EntriesMax + 1 {
+		e := entry("vol", 1)
+		e.UUID[1], e.UUID[2] = byte(i>>8), byte(i)
+		if err := c.Put(e); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got, damaged := names(t, c); len(got) != EntriesMax+1 || len(damaged) > 0 {
+		t.Errorf("got %d entries and %d damaged ones, want %d intact ones", len(got), len(damaged), EntriesMax+1)
+	}
+}
+
+func TestFileThatNoStartCouldReadIsNotWritten(t *testing.T) {
+	files := memFiles{vfs.NewMem()}
+	c, e := OpenCatalog("/data", files), entry("vol", 1)
+	if err := errors.Join(c.Put(e), KeepFleet("/data", files, "small")); err != nil {
+		t.Fatal(err)
+	}
+	e.Image = strings.Repeat("x", smallFileMax)
+	if c.Put(e) == nil || KeepFleet("/data", files, e.Image) == nil {
+		t.Error("a file that is too large was written")
+	}
+	var fleet string
+	err := LoadFleet("/data", files, &fleet)
+	if got, damaged := names(t, c); len(got) != 1 || len(damaged) > 0 || fleet != "small" || err != nil {
+		t.Errorf("got %v, %v, %.10q, %v; want the earlier contents", got, damaged, fleet, err)
+	}
+}

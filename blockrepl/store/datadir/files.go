@@ -120,11 +120,19 @@ func WriteJSON(files Files, path string, v any) error {
 	if err != nil {
 		return fmt.Errorf("encode %s: %w", path, err)
 	}
-	return atomicfile.Write(files, path, append(b, '\n'))
+	return writeFile(files, path, append(b, '\n'))
 }
 
-// smallFileMax bounds identity and high-water files, in bytes; larger ones are refused.
+// smallFileMax bounds the small files, in bytes. A larger one is not written, and counts as damaged when it is read.
 const smallFileMax = 1 << 20
+
+// writeFile durably replaces a small file, unless the next start could not read the new content.
+func writeFile(files Files, path string, b []byte) error {
+	if len(b) > smallFileMax {
+		return fmt.Errorf("write %s: it would have %d bytes, at most %d are allowed", path, len(b), smallFileMax)
+	}
+	return atomicfile.Write(files, path, b)
+}
 
 // readFile reads a small file whole.
 func readFile(files Files, path string) ([]byte, error) {

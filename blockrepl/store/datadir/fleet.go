@@ -4,8 +4,6 @@ import (
 	"errors"
 	"io/fs"
 	"path/filepath"
-
-	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 )
 
 // fleetFile is DATA/fleet: whether this server is draining, and how long its peers have been away. It is
@@ -27,5 +25,5 @@ func LoadFleet(data string, files Files, v any) error {
 
 // KeepFleet replaces the file, durably.
 func KeepFleet(data string, files Files, v any) error {
-	return atomicfile.Write(files, filepath.Join(data, fleetFile), encodeMeta(fleetFile, v))
+	return writeFile(files, filepath.Join(data, fleetFile), encodeMeta(fleetFile, v))
 }

@@ -51,8 +51,8 @@ const (
 	HighWaterEvery = 200 * time.Millisecond
 )
 
-// VolumesMax bounds the volumes of one server: the high-water file has space for them. More are
-// refused at the start.
+// VolumesMax bounds the volumes of one server: the high-water file has space for them. A further
+// one is refused when it is created, added or undeleted.
 const VolumesMax = 1000
 
 // HighWaterMark is one volume's high-water mark. All of it was durable in the journal when it was set.

@@ -1,0 +1,61 @@
+package lifecycle
+
+import (
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a creation or an undeletion, before it changes anything. Does: refuses it if a server would have too
+// many volumes. Goes to: the command's answer.
+//
+// A start checks none of these counts: a server must open whatever it has stored.
+
+// checkCatalogSpace returns an error if this server keeps too many volumes, removed ones included, to create another.
+// Healing does not ask, because the safety of a living volume must not wait for removed ones to expire.
+func (l *Volumes) checkCatalogSpace(e *datadir.Entry) error {
+	if wire.Prefilled(e.UUID) { // it takes the place of its partial volume
+		return nil
+	}
+	l.mu.Lock()
+	count := len(l.entries) + len(l.lost)
+	l.mu.Unlock()
+	if count < datadir.EntriesMax {
+		return nil
+	}
+	removed := l.Removed()
+	if len(removed) == 0 { // the files are those of deleted volumes of [[volume]] tables, which no command can remove
+		return nil
+	}
+	oldest := removed[0]
+	for _, r := range removed {
+		if r.Left < oldest.Left {
+			oldest = r
+		}
+	}
+	return Errorf("%w: server %s keeps %d volumes, of which %d are removed, and the limit is %d; wait until some expire, or delete them for good, as in `blockrepl volume remove %s`; `blockrepl volume list --all` lists them",
+		ErrInUse, l.ID, count, len(removed), datadir.EntriesMax, oldest.Aside(oldest.Name))
+}
+
+// checkMembersHaveSpace returns an error if a member of a removed volume has too many volumes to take it back.
+func (l *Volumes) checkMembersHaveSpace(id record.VolumeID) error {
+	removed, _ := l.listing(id)
+	if removed.State == directory.Living { // another server has just undeleted it
+		return nil
+	}
+	counts := map[record.ServerID]int{}
+	for _, v := range l.Directory.Table().Volumes(directory.Living) {
+		for _, m := range v.Members {
+			counts[m.ID]++
+		}
+	}
+	for _, m := range removed.Members {
+		if counts[m.ID] >= datadir.VolumesMax {
+			return fmt.Errorf("%w: server %s has %d volumes, and can have no more; first remove another volume there", ErrInUse, m.ID, counts[m.ID])
+		}
+	}
+	return nil
+}
