@@ -27,7 +27,8 @@ import (
 // it out once. Goes to: the new server, and the cluster's server list.
 
 const (
-	// invitationsMax bounds the stored invitations, including used ones. The oldest is evicted.
+	// invitationsMax bounds the stored invitations, including used ones. A further one replaces the oldest that is
+	// used or has expired, or else the oldest.
 	invitationsMax = 32
 	// inviteMin and inviteMax bound how long one is valid.
 	inviteMin, inviteMax = time.Minute, 7 * 24 * time.Hour
@@ -54,7 +55,8 @@ func (i *invitations) add(q client.InviteRequest, now time.Time) error {
 	defer i.mu.Unlock()
 	i.list = slices.DeleteFunc(i.list, func(o *invitation) bool { return o.Server == q.Server })
 	if len(i.list) == invitationsMax {
-		i.list = slices.Delete(i.list, 0, 1)
+		spent := max(0, slices.IndexFunc(i.list, func(o *invitation) bool { return o.Keys == "" }))
+		i.list = slices.Delete(i.list, spent, spent+1)
 	}
 	v := &invitation{InviteRequest: q, Ends: now.Add(time.Duration(q.ValidSeconds) * time.Second)}
 	i.list = append(i.list, v)

@@ -16,25 +16,15 @@ import (
 // Comes from: invitations that are issued, redeemed or expire. Does: persists them in a file that only the
 // server's user can read, because it contains private keys. Goes to: the next start.
 
-// invitationsBytesMax bounds the file: each invitation has two certificates and a key.
-const invitationsBytesMax = invitationsMax << 15
-
 // open loads the stored invitations. A missing or damaged file yields none.
 func (i *invitations) open(data string, now time.Time, log *slog.Logger) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.path, i.log = filepath.Join(data, "invitations"), log
 	var kept []invitation
-	st, err := os.Stat(i.path)
+	text, err := os.ReadFile(i.path) // invitationsMax and the size of a request bound it
 	if errors.Is(err, fs.ErrNotExist) {
 		return
-	}
-	if err == nil && st.Size() > invitationsBytesMax {
-		err = fmt.Errorf("%s is larger than %d bytes", i.path, invitationsBytesMax)
-	}
-	var text []byte
-	if err == nil {
-		text, err = os.ReadFile(i.path)
 	}
 	if err == nil {
 		err = json.Unmarshal(text, &kept)

@@ -92,3 +92,27 @@ func TestInvitationOutlivesARestart(t *testing.T) {
 		t.Errorf("after its end: %v", err)
 	}
 }
+
+// Bug: used invitations displaced an open one, and a start dropped a file with large keys.
+func TestOpenInvitationOutlivesManyLargeAndUsedOnes(t *testing.T) {
+	dir, now, log := t.TempDir(), time.Now(), slog.New(slog.DiscardHandler)
+	list := new(invitations)
+	list.open(dir, now, log)
+	accept := func(*client.InviteRequest) error { return nil }
+	for n := range invitationsMax + 1 {
+		server := fmt.Sprint("s", n)
+		proof := sha256.Sum256([]byte(server))
+		err := list.add(client.InviteRequest{Server: server, Keys: strings.Repeat("k", 40<<10), Proof: proof[:], ValidSeconds: 3600}, now)
+		if err == nil && n == 1 {
+			err = list.redeem([]byte(server), now, accept)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	restarted := new(invitations)
+	restarted.open(dir, now, log)
+	if err := restarted.redeem([]byte("s0"), now, accept); err != nil {
+		t.Error(err)
+	}
+}
