@@ -12,7 +12,10 @@
 // response. The package sets no limits: callers must Drop requests that time out.
 package pending
 
-import "sync"
+import (
+	"math/rand/v2"
+	"sync"
+)
 
 // Answers tracks the pending requests of one kind. The zero value is ready to use, and safe for concurrent
 // use.
@@ -35,6 +38,10 @@ func (a *Answers[T]) Ask() (id uint64, answer <-chan T) {
 func (a *Answers[T]) AskInto(answers chan T) (id uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if a.last == 0 {
+		// A volume that is opened again keeps its links, on which responses to its predecessor may still arrive.
+		a.last = rand.Uint64() >> 1
+	}
 	a.last++
 	a.askLocked(a.last, answers)
 	return a.last

@@ -96,3 +96,11 @@ func TestAnswersComeFromOtherGoroutines(t *testing.T) {
 	}
 	all.Wait()
 }
+
+func TestLateReplyToAPredecessorReachesNobody(t *testing.T) {
+	var before, after Answers[string]
+	old, _ := before.Ask()
+	_, answer := after.Ask()
+	after.Deliver(old, "late")
+	want(t, "the successor's question", answer, "")
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math/rand/v2"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -33,7 +34,7 @@ type Booking struct {
 // All commands ask the servers one by one and in the same order. Otherwise two commands could each take the last space
 // of a different server, and both fail.
 func (g *Guard) Promise(ctx context.Context, p Promise, servers []record.ServerID, dryRun bool) (Booking, error) {
-	b := Booking{guard: g, ticket: g.tickets.Add(1)}
+	b := Booking{guard: g, ticket: rand.Uint64()}
 	step := bookRoute
 	if dryRun {
 		step = tryRoute

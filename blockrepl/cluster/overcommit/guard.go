@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
@@ -43,7 +42,9 @@ type Promise struct {
 
 // request is a step of a command at one server.
 type request struct {
-	Ticket uint64 `json:"ticket,omitempty"` // identifies one command of the sender
+	// Ticket identifies one command of the sender. It is random, because a booking outlives the sender's restart, after
+	// which a counter would name it again.
+	Ticket uint64 `json:"ticket,omitempty"`
 	Promise
 }
 
@@ -73,8 +74,6 @@ type Guard struct {
 	Relay   *relay.Relay
 	Book    *book.Book
 	Timeout time.Duration // for a peer's answer
-
-	tickets atomic.Uint64
 }
 
 // Serve makes the Guard answer the steps of commands, those of its own server included.

@@ -122,3 +122,16 @@ func TestNewMemberNeedsSpaceForItsData(t *testing.T) {
 		t.Errorf("got %v, want a refusal, since the first member's data is still to come", err)
 	}
 }
+
+// Bug: the first command after a restart had the ticket of the first before it, and replaced that booking.
+func TestCommandOfARestartedServerLeavesEarlierBookings(t *testing.T) {
+	g := (&host{limit: 1}).guard()
+	hold := func(volume byte, sizeMiB int64) error {
+		restarted := &Guard{ID: g.ID, Relay: g.Relay, Timeout: time.Hour}
+		_, err := restarted.Promise(t.Context(), Promise{Volume: record.VolumeID{volume}, SizeBytes: sizeMiB * mib}, []record.ServerID{g.ID}, false)
+		return err
+	}
+	if first, second := hold(1, 60), hold(2, 41); first != nil || second == nil {
+		t.Errorf("got %v and %v, want the second to be refused", first, second)
+	}
+}
