@@ -115,7 +115,10 @@ func (r resyncAdapter) Applying() record.Seq { return r.v.Applier.Applying() }
 
 // The receiving side of a resync.
 
-func (r resyncAdapter) Overwriting(ctx context.Context) error { return r.v.describe(ctx) }
+func (r resyncAdapter) Overwriting(ctx context.Context) error {
+	r.v.travels.LearnList(ctx)
+	return r.v.describe(ctx)
+}
 
 func (r resyncAdapter) Resize(size int64) error { return r.v.resizeImage(size) }
 func (r resyncAdapter) Wrote(off int64)         { r.v.sampler.Note(off) }

@@ -78,10 +78,10 @@ func (r *Replica) join(p *peer) {
 		r.joinBelowFirst(p, at)
 		return
 	case at < r.master.unreadable:
-		r.joinResync(p, health.Fact(health.WhyUnreadable, r.master.unreadable, r.cfg.Self))
+		r.resyncUnlessSpared(p, health.Fact(health.WhyUnreadable, r.master.unreadable, r.cfg.Self))
 		return
 	case g.First > at+1 && g.Last.Seq > at:
-		r.joinResync(p, health.Fact(health.WhyBeginsAbove, g.First, at))
+		r.resyncUnlessSpared(p, health.Fact(health.WhyBeginsAbove, g.First, at))
 		return
 	}
 	if p.failedMatch.failedAt != 0 && p.failedMatch.at == at && p.failedMatch.end == g.Last && r.now.Sub(p.failedMatch.failedAt) < pastAgain*r.cfg.PeerTimeout {
@@ -95,7 +95,7 @@ func (r *Replica) join(p *peer) {
 		}
 		p.failedMatch = failedMatch{}
 		if at == g.Last.Seq && pos.Sum != g.Last.Sum && at > 0 {
-			r.joinResync(p, health.Fact(health.WhyOtherSum, at, health.Sum(g.Last.Sum), health.Sum(pos.Sum)))
+			r.resyncUnlessSpared(p, health.Fact(health.WhyOtherSum, at, health.Sum(g.Last.Sum), health.Sum(pos.Sum)))
 			return
 		}
 		r.sendJoin(p, pos, false)
@@ -314,7 +314,7 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 		r.setState(p, health.Probe, health.Fact(health.WhyDoesNotJoin, j.Reason))
 		return
 	case j.Resync:
-		r.joinResync(p, health.Quote(j.Reason))
+		r.resyncUnlessSpared(p, health.Quote(j.Reason))
 		return
 	case j.Last.Seq > r.last.Seq:
 		r.closeLink(p, health.Fact(health.WhyJoinedAbove, j.Last.Seq, r.last.Seq))

@@ -58,7 +58,7 @@ func (r *Replica) joinResync(p *peer, why health.Reason) {
 // only this server, which can no longer apply records.
 func (r *Replica) matchUnreadable(p *peer, at record.Seq) {
 	if at+1 < r.first {
-		r.joinResync(p, health.Fact(health.WhyNotKept, at))
+		r.resyncUnlessSpared(p, health.Fact(health.WhyNotKept, at))
 		return
 	}
 	p.failedMatch = failedMatch{failedAt: r.now, at: at, end: p.greeting.Last}
@@ -73,7 +73,7 @@ func (r *Replica) joinWithoutMatch(p *peer) {
 		return
 	}
 	p.failedMatch.hole = 0
-	r.joinResync(p, health.Fact(health.WhyUnreadable, p.failedMatch.at, r.cfg.Self))
+	r.resyncUnlessSpared(p, health.Fact(health.WhyUnreadable, p.failedMatch.at, r.cfg.Self))
 }
 
 // needsResync returns why records alone cannot bring this server to the master's state, or the zero Reason.

@@ -9,7 +9,7 @@ import (
 )
 
 // Comes from: package travel, which knows where the snapshots are, and join.go. Does: holds back the two steps
-// that cost a server its snapshots: its removal by a planned move, and a resync for lack of records. Goes to:
+// that cost a server its snapshots: its removal by a planned move, and a resync. Goes to:
 // move.go and join_resync.go.
 
 // Carried reports that, under this roster, the new member of the move has the volume's snapshots.
@@ -50,7 +50,7 @@ func (r *Replica) awaitsSnapshots() bool {
 func (r *Replica) joinBelowFirst(p *peer, at record.Seq) {
 	g := p.greeting
 	if !r.mayBorrow(p, at) {
-		r.resyncUnlessSpared(p, at)
+		r.resyncUnlessSpared(p, health.Fact(health.WhyNotKept, at+1))
 		return
 	}
 	p.joining = true
@@ -67,7 +67,7 @@ func (r *Replica) joinBelowFirst(p *peer, at record.Seq) {
 			return
 		}
 		p.borrowFailed = true
-		r.resyncUnlessSpared(p, at)
+		r.resyncUnlessSpared(p, health.Fact(health.WhyNotKept, at+1))
 	}})
 }
 
@@ -82,11 +82,11 @@ func (r *Replica) mayBorrow(p *peer, at record.Seq) bool {
 		r.keptBytes.Below(r.hard.State.Keep) == 0 && slices.ContainsFunc(r.peers, lends)
 }
 
-// resyncUnlessSpared resyncs a peer that lacks the records after at, once no snapshot depends on it.
-func (r *Replica) resyncUnlessSpared(p *peer, at record.Seq) {
+// resyncUnlessSpared resyncs a peer that may have intact snapshots, once no snapshot depends on it.
+func (r *Replica) resyncUnlessSpared(p *peer, why health.Reason) {
 	if r.spared.All && !slices.Contains(r.spared.Except, p.id) && !r.waited(p.id) && r.master.serving && !p.greeting.Resyncing {
 		r.setState(p, health.Probe, health.Fact(health.WhySpared))
 		return
 	}
-	r.joinResync(p, health.Fact(health.WhyNotKept, at+1))
+	r.joinResync(p, why)
 }

@@ -15,6 +15,12 @@ var travel = area{"blockrepl", []mutation{
 	{"resync the last holder of a snapshot", test("TestResyncWaitsForASnapshotThatOnlyItsServerHas"), edits{
 		{"if r.spared.All &&", "if false &&"},
 	}},
+	{"resync without the list of snapshots", test("TestResyncedCopyKnowsWhatItLacksBeforeItIsInSync"), edits{
+		{"r.v.travels.LearnList(ctx)", ""},
+	}},
+	{"give up a held snapshot for a resync", test("TestResyncGivesUpOnlyASnapshotWithoutAHold"), edits{
+		{"ev, _ = s.spare(true)", "ev = replica.Spare{}"},
+	}},
 	{"revive a snapshot that has expired", test("TestListOfAnotherServerRevivesNothing"), edits{
 		{"(!ours[b.Seq] || b.Held()) &&", "len(ours) >= 0 &&"},
 	}},

@@ -101,7 +101,7 @@ func MayGo(c Case) *Objection {
 			return &Objection{Why: fmt.Sprintf("it may have blocks that are damaged on %s", r.Server), Needed: true}
 		}
 	}
-	// A copy that was just resynced may not know yet which snapshots it lacks, so the holder does not vouch for them.
+	// A copy that 0.4.0 has just resynced may not know yet which snapshots it lacks, so the holder does not vouch for them.
 	// The snapshots of a found image went with its data directory.
 	if c.Kind != FoundImage && !slices.ContainsFunc(copies, func(r Report) bool { return (r.Server != c.Holder || len(copies) == 1) && c.lacks(&r) == 0 }) {
 		return &Objection{Why: fmt.Sprintf("it may have snapshots that are missing on %s", master.Server), Needed: true, Snapshots: true}

@@ -132,26 +132,33 @@ func (s *survey) unsure(b past.Snapshot) []record.ServerID {
 	})
 }
 
-// spare returns the servers whose resync must wait, because they may have a snapshot that no copy in sync has, or has
-// intact. holds is set if one of them is known to.
-func (s *survey) spare() (ev replica.Spare, holds bool) {
-	rare := slices.DeleteFunc(slices.Concat(s.own().Have, s.own().Missing), func(b past.Snapshot) bool {
-		return s.own().has(b, true) || slices.ContainsFunc(s.holders(b), func(id record.ServerID) bool { return s.roster.HasInSync(id) && s.reports[id].has(b, b.Damaged) })
+// spare returns the servers whose resync must wait, because they may have a snapshot that no other copy in sync has, or
+// has intact. That includes a server that is still in sync, since its resync may follow its exclusion at once. holds is
+// set if one that is out of sync is known to have such a snapshot. With onlyHeld, snapshots without a hold do not count.
+func (s *survey) spare(onlyHeld bool) (ev replica.Spare, holds bool) {
+	lacked := slices.DeleteFunc(slices.Concat(s.own().Have, s.own().Missing), func(b past.Snapshot) bool {
+		return s.own().has(b, true) || onlyHeld && !b.Held()
 	})
-	if len(rare) == 0 {
+	if len(lacked) == 0 {
 		return ev, false
 	}
 	ev = replica.Spare{All: true, Except: slices.Clone(s.plain)}
 	for _, id := range s.own().Copies {
-		switch r := s.reports[id]; {
-		case r == nil:
-		case slices.ContainsFunc(rare, func(b past.Snapshot) bool { return r.serves(b) && r.has(b, b.Damaged) }):
-			holds = true
-		default:
+		r := s.reports[id]
+		needed := slices.ContainsFunc(lacked, func(b past.Snapshot) bool {
+			return (r == nil || r.has(b, b.Damaged)) && !s.inSyncBeside(id, b)
+		})
+		if !needed {
 			ev.Except = append(ev.Except, id)
 		}
+		holds = holds || needed && r != nil && !s.roster.HasInSync(id)
 	}
 	return ev, holds
+}
+
+// inSyncBeside reports whether a copy in sync other than id has b, and has it intact if it is damaged here.
+func (s *survey) inSyncBeside(id record.ServerID, b past.Snapshot) bool {
+	return slices.ContainsFunc(s.roster.InSync, func(o roster.Server) bool { return o.ID != id && s.reports[o.ID].has(b, b.Damaged) })
 }
 
 // serves reports whether the server can read b without a master. After a crash it may first have to redo records.

@@ -72,10 +72,26 @@ func TestResyncWaitsForTheOnlyIntactContent(t *testing.T) {
 	} {
 		s := draining(words)
 		s.roster.InSync = s.roster.InSync[:2]
-		ev, holds := s.spare()
+		ev, holds := s.spare(false)
 		if waits := ev.All && !slices.Contains(ev.Except, c); waits != want || holds != want {
 			t.Errorf("%s: the resync of c waits: %v, a holder is known: %v; want %v", words, waits, holds, want)
 		}
+	}
+}
+
+// Bug: after a crash the image lags behind a recent snapshot until its first reader comes, and the resync came first.
+func TestResyncWaitsForAServerThatMustRedoItsSnapshot(t *testing.T) {
+	s := draining("lacks lacks has")
+	s.roster.InSync, s.reports[c].Applied = s.roster.InSync[:2], monday.Seq-1
+	if ev, _ := s.spare(false); !ev.All || slices.Contains(ev.Except, c) {
+		t.Errorf("got %+v, want the resync of c to wait", ev)
+	}
+}
+
+// Bug: a server that was excluded because it needed a resync got that before the next survey.
+func TestLastHolderIsSparedWhileItIsStillInSync(t *testing.T) {
+	if ev, _ := draining("lacks lacks has").spare(false); !ev.All || slices.Contains(ev.Except, c) || !slices.Contains(ev.Except, b) {
+		t.Errorf("got %+v, want only the resync of c to wait", ev)
 	}
 }
 

@@ -139,31 +139,36 @@ func (k *Courier) reportOf(ctx context.Context, id record.ServerID, reach record
 // adopt merges the lists of the servers that have applied all that this one has. Any other may still list a
 // removed snapshot.
 func (k *Courier) adopt(s *survey) {
-	own := s.own()
 	for id, r := range s.reports {
 		if id == s.self || !s.current(r) {
 			continue
 		}
-		named := slices.Concat(r.Have, r.Missing)
-		applied := slices.DeleteFunc(slices.Clone(named), func(b past.Snapshot) bool { return b.Seq > own.Applied })
-		ok, err := k.o.Store.Adopt(applied, r.Ended, own.Edits)
-		if err != nil {
-			k.o.Logger.Debug("the list of snapshots is not stored yet", "err", err)
-		}
-		k.heard[id] = k.heard[id] || ok && len(applied) == len(named)
+		stored, whole := k.adoptList(s.own(), r)
+		k.heard[id] = k.heard[id] || stored && whole
 	}
+}
+
+// adoptList merges the snapshots of r that this server would have taken by now. whole is false if r has later ones.
+func (k *Courier) adoptList(own, r *Report) (stored, whole bool) {
+	named := slices.Concat(r.Have, r.Missing)
+	applied := slices.DeleteFunc(slices.Clone(named), func(b past.Snapshot) bool { return b.Seq > own.Applied })
+	stored, err := k.o.Store.Adopt(applied, r.Ended, own.Edits)
+	if err != nil {
+		k.o.Logger.Debug("the list of snapshots is not stored yet", "err", err)
+	}
+	return stored && err == nil, len(applied) == len(named)
 }
 
 // spare keeps the master from resyncing a server that has the last content of a snapshot.
 func (k *Courier) spare(s *survey) {
-	ev, holds := s.spare()
+	ev, holds := s.spare(false)
 	switch {
 	case !holds:
 		k.spareSince = time.Time{}
 	case k.spareSince.IsZero():
 		k.spareSince = time.Now()
 	case time.Since(k.spareSince) > spareMax && time.Since(k.progressed()) > spareMax:
-		ev = replica.Spare{}
+		ev, _ = s.spare(true)
 	}
 	k.v.Post(ev)
 }

@@ -5,6 +5,7 @@
 // that were written before the next newer snapshot. Package past stores them.
 //
 //	survey.go     asks the other servers what they have, and adopts their lists
+//	learn.go      gives a resync the master's list before it begins
 //	judge.go      decides what to fetch from where, what is lost, and when a move may end; pure
 //	fetch.go      fetches snapshots
 //	serve.go      answers a server that fetches
@@ -50,8 +51,11 @@ const (
 	// lostAfter is how long no copy must have a snapshot before it counts as lost. A command that no server could
 	// carry out removes its snapshot meanwhile.
 	lostAfter = time.Second
-	// spareMax is how long a resync waits for a fetch that makes no progress. The volume then comes first.
+	// spareMax is how long a resync waits for a fetch that makes no progress, as for lack of space. The volume then comes
+	// first, unless the snapshot is held.
 	spareMax = 5 * time.Minute
+	// learnWait is how long a resync waits for the master's list of snapshots. A later survey then fetches it.
+	learnWait = 30 * time.Second
 	// silenceMax is how long a former copy waits for any member of its volume to answer.
 	silenceMax = time.Hour
 
