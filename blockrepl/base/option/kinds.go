@@ -30,7 +30,21 @@ type kind interface {
 // meansOff recognizes the ways to turn off a number, a time or a schedule. A name or a label could be any of these
 // words, so only "off" turns those off.
 func meansOff(text string) bool {
-	return slices.Contains([]string{Off, "0", "no", "none", "false", "never", "disabled", "unlimited"}, strings.ToLower(text))
+	return slices.Contains([]string{Off, "0", "no", "none", "false", "never", "disabled"}, strings.ToLower(text))
+}
+
+// meansEndless recognizes the ways to ask for no bound. That turns a limit or an interval off, but is the opposite of off
+// for a retention.
+func meansEndless(text string) bool {
+	return slices.Contains([]string{"unlimited", "infinite", "forever"}, strings.ToLower(text))
+}
+
+// nameWarning returns the warning for a name that looks like a way to lift a restriction, and would impose one.
+func nameWarning(what, text string) string {
+	if meansOff(text) || meansEndless(text) {
+		return "the name of a " + what + " that the servers must have; for no restriction type off"
+	}
+	return ""
 }
 
 // splitList splits a list at commas and spaces.
@@ -56,13 +70,16 @@ type period struct {
 	example      string
 	monthsLikely bool // a few minutes make no sense, so "1m" probably means a month
 	zeroMisleads bool // 0 could be taken for "at once"
+	retention    bool // it says how long something is kept, so an endless one is the longest
 }
 
 var inMinutes = regexp.MustCompile(`^(\d+) *([mM])$`)
 
 func (p period) parse(text string) (any, string, error) {
 	d, ok := units.ParseDuration(text)
-	switch off := meansOff(text) || ok && d == 0; {
+	switch off := meansOff(text) || meansEndless(text) || ok && d == 0; {
+	case p.retention && meansEndless(text):
+		return int64(p.most / time.Second), units.Period(p.most) + ", the longest time", nil
 	case off && p.zeroMisleads && (ok || text == "0"):
 		return int64(0), "off, not as at once; the shortest time is " + units.Period(p.least), nil
 	case off:
@@ -113,7 +130,7 @@ var (
 
 func (requests) parse(text string) (any, string, error) {
 	number := strings.TrimSpace(strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(text), "/s"), "iops"))
-	if meansOff(number) {
+	if meansOff(number) || meansEndless(number) {
 		return int64(0), "", nil
 	}
 	if grouped.MatchString(number) {
@@ -150,7 +167,7 @@ var (
 
 func (rate) parse(text string) (any, string, error) {
 	amount := perSecond.ReplaceAllString(text, "")
-	if meansOff(amount) {
+	if meansOff(amount) || meansEndless(amount) {
 		return int64(0), "", nil
 	}
 	divisor := int64(1)
@@ -184,6 +201,9 @@ var beforeCount = regexp.MustCompile(`\s*[:=]\s*`)
 func (plan) parse(text string) (any, string, error) {
 	if meansOff(text) {
 		return "", "", nil
+	}
+	if meansEndless(text) {
+		return nil, "", fmt.Errorf("a schedule keeps at most %d snapshots; want one such as hourly:24,daily:365, or off", schedule.KeptMax)
 	}
 	words := splitList(beforeCount.ReplaceAllString(strings.ToLower(strings.ReplaceAll(text, ";", ",")), ":"))
 	if len(words) == 0 {
@@ -249,7 +269,7 @@ func (tags) parse(text string) (any, string, error) {
 	case len(list) == 0:
 		return nil, "", errors.New("want tags such as ssd,fast, or off")
 	}
-	return slices.Compact(slices.Sorted(slices.Values(list))), "", placement.CheckTags(list)
+	return slices.Compact(slices.Sorted(slices.Values(list))), nameWarning("tag", text), placement.CheckTags(list)
 }
 
 func (tags) format(value any) string { return cmp.Or(strings.Join(value.([]string), ","), Off) }
@@ -264,7 +284,7 @@ func (placeLabel) parse(text string) (any, string, error) {
 	if placement.CheckWord(Apart, text) != nil {
 		return nil, "", errors.New("want one label of the servers' place, such as zone, or off")
 	}
-	return text, "", nil
+	return text, nameWarning("label", text), nil
 }
 
 func (placeLabel) format(value any) string { return cmp.Or(value.(string), Off) }

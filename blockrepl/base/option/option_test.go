@@ -39,9 +39,8 @@ func TestValuesAreReadAsPeopleTypeThem(t *testing.T) {
 		"scrub_every=30d":             {"scrub-every=1mo", "scrubEvery=1 month"},
 		"scrub_every=30m":             {"scrub_every=30min", "scrub_every=1800s"},
 		"heal_after=1h30m":            {"heal_after=90m"},
-		"heal_after=off":              {"heal_after=never"},
+		"heal_after=off":              {"heal_after=never", "heal_after=unlimited"},
 		"tags=fast,ssd":               {"tag=ssd, fast", "tags=ssd fast ssd,"},
-		"tags=none":                   nil,
 		"apart=off":                   {"apart=OFF"},
 		"witnesses=w,v":               {"witness=w, v"},
 		"on_degraded=majority":        {"on-degraded=Majority"},
@@ -66,6 +65,9 @@ func TestSlipsAreReadLiterallyWithAWarning(t *testing.T) {
 		"history=12M":       "history 12m: history=12M is read as 12 minutes; for 12 months type 360d",
 		"bandwidth=100Mb":   "bandwidth 100000256B/s: bandwidth=100Mb is read as 100MB/s (95.4 MiB/s), in bytes; for bits type 100Mbit",
 		"bandwidth=1 Gib/s": "bandwidth 1GiB/s: bandwidth=1 Gib/s is read as 1 GiB/s (1 GiB/s), in bytes; for bits type 1Gibit",
+		"history=unlimited": "history 366d: history=unlimited is read as 366d, the longest time",
+		"tags=none":         "tags none: tags=none is read as the name of a tag that the servers must have; for no restriction type off",
+		"apart=no":          "apart no: apart=no is read as the name of a label that the servers must have; for no restriction type off",
 		"heal_after=0":      "heal_after off: heal_after=0 is read as off, not as at once; the shortest time is 1s",
 	} {
 		in, err := read(word)
@@ -79,7 +81,7 @@ func TestInvalidValuesAreRefusedByName(t *testing.T) {
 	for _, word := range strings.Fields(`iops= iops=9 iops=-5 iops=100000001 iops=20.000 iops=2,5k iops=20,00 bandwidth= bandwidth=512KiB bandwidth=100
 		bandwidth=2TiB bandwidth=1Mbit history= history=1 history=5m history=400d history=-1h history=day history=1d12 history=9999999999999y
 		heal_after=366d scrub_every=500ms snapshots= snapshots=daily snapshots=yearly:1 snapshots=daily:1,daily:2 snapshots=daily:501 copies=0 copies=8
-		tags= tags=a/b apart=zone,rack apart= servers= on_degraded=off follow=on keep=0 keep=1MiB shared=perhaps image=disk.img label=` + "\x1b") {
+		tags= tags=a/b apart=zone,rack apart= servers= on_degraded=off follow=on follow=unlimited snapshots=unlimited keep=unlimited keep=0 keep=1MiB shared=perhaps image=disk.img label=` + "\x1b") {
 		name, _, _ := strings.Cut(word, "=")
 		if in, err := read(word); err == nil || !strings.HasPrefix(err.Error(), name+" ") {
 			t.Errorf("%q: got %v, %v; want an error that begins with the name", word, in.Values, err)

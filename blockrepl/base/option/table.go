@@ -4,6 +4,7 @@
 //	table.go    the options
 //	values.go   Input reads what a person typed; Values holds the result
 //	kinds.go    the spellings of numbers, times, rates, lists and schedules
+//	loss.go     what a change of options deletes
 //	request.go  Values to and from requests, reports and rosters
 //
 // A new option needs a row in All, a field in the requests of package client, and a place in the roster.
@@ -105,7 +106,7 @@ var All = []*Option{{
 	Help: "This much of the newest writes is kept for servers that are away. Beyond it they are resynced.",
 }, {
 	Name: History, Arg: "TIME", Default: Off, Change: BySet, Late: true, field: "history_seconds",
-	kind: period{least: historyMin, most: leapYear, example: "30m or 7d"},
+	kind: period{least: historyMin, most: leapYear, example: "30m or 7d", retention: true},
 	Help: "The volume can go back to any moment of this period, such as 24h or 7d.",
 }, {
 	Name: Snapshots, Aliases: []string{"bookmarks"}, Arg: "SCHEDULE", Default: Off, Change: BySet, Late: true, field: "bookmarks", kind: plan{},

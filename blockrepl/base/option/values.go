@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
@@ -42,6 +43,11 @@ func (in *Input) Add(name, text string) error {
 		in.Warnings = append(in.Warnings, fmt.Sprintf("%s=%s is read as %s", o.Name, text, warning))
 	}
 	return nil
+}
+
+// IsSlip reports whether Warnings has an entry about the option.
+func (in *Input) IsSlip(name string) bool {
+	return slices.ContainsFunc(in.Warnings, func(warning string) bool { return strings.HasPrefix(warning, name+"=") })
 }
 
 // JoinLists rejoins the KEY=VALUE words that a shell has split after a comma, as in snapshots=hourly:24, daily:7.

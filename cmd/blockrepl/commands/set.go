@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -19,7 +20,7 @@ func setCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "set",
 		Usage:     "change options of a volume",
-		UsageText: "blockrepl volume set VOLUME KEY=VALUE... [--admin ADDR]",
+		UsageText: "blockrepl volume set VOLUME KEY=VALUE... [--dry-run] [--yes] [--admin ADDR]",
 		Description: `Asks the master of VOLUME to change its options, on all servers at once. The options in the
 configuration count only when a volume is created. Most can be turned off with KEY=off.
 
@@ -27,6 +28,10 @@ configuration count only when a volume is created. Most can be turned off with K
 Existing members follow tags and apart at the next "blockrepl server balance --move-copies".
 Every server in sync must answer, and more than half of all. With on_degraded=majority a
 silent one is left out first.
+
+A shorter history, or a schedule that keeps fewer snapshots, deletes the older ones. The command
+then says what goes, and on a terminal it asks for the volume's name. Elsewhere it goes ahead,
+unless a value looks like a slip, such as history=12M for twelve months; that needs --yes.
 
 EXAMPLES:
    blockrepl volume set vol0 on_degraded=majority
@@ -37,8 +42,8 @@ EXAMPLES:
    blockrepl volume set vol0 heal_after=30m apart=zone
 
 EXIT STATUS:
-   0 done   1 an error   2 not an option   3 refused   6 the server does not answer`,
-		Flags:  adminFlags(dryRunFlag()),
+   0 done   1 an error   2 wrong usage   3 refused   6 the server does not answer`,
+		Flags:  adminFlags(dryRunFlag(), yesFlag()),
 		Action: adminAction(arguments{2, math.MaxInt, "VOLUME and KEY=VALUE"}, set),
 	}
 }
@@ -62,6 +67,10 @@ func set(c *cli.Context, a *client.Client) error {
 		return term.Usagef("volume set: %w", err)
 	}
 	warn(c.App.ErrWriter, in.Warnings...)
+	note, err := confirmDeletion(c, a, &in)
+	if err != nil {
+		return err
+	}
 	request := in.Values.Set()
 	request.DryRun = c.Bool("dry-run")
 	var r client.SetReport
@@ -72,10 +81,50 @@ func set(c *cli.Context, a *client.Client) error {
 		}
 		fmt.Fprintf(w, "%s%s %s\n", r.Volume, would(c, ":", " would have:"), text)
 	})
+	if err == nil {
+		fmt.Fprint(noteWriter(c), note)
+	}
 	if err == nil && (request.Tags != nil || request.Apart != nil || request.HealAfterSeconds != nil) {
 		warnUnhealable(c, a, &r)
 	}
 	return err
+}
+
+// confirmDeletion says what the new values delete, and asks before they do. Without a terminal it asks only after a likely
+// slip, because scripts for 0.4.0 cannot pass --yes. If it does not ask, it returns the sentence for the report.
+func confirmDeletion(c *cli.Context, a *client.Client, in *option.Input) (note string, err error) {
+	if !in.Values.MayDelete() {
+		return "", nil
+	}
+	volume := c.Args().First()
+	ctx, cancel := untilTimeout(c)
+	defer cancel()
+	list, err := a.Bookmarks(ctx, volume)
+	if err != nil {
+		return "", err
+	}
+	loss := in.Values.Loss(&list, time.Now())
+	if loss == "" {
+		return "", nil
+	}
+	note = fmt.Sprintf("%s: this %s %s\n", volume, would(c, "deletes", "would delete"), loss)
+	if c.Bool("yes") || c.Bool("dry-run") || !term.IsTerminal(c.App.Reader) && !in.IsSlip(option.History) {
+		return note, nil
+	}
+	cancel() // so that Ctrl-C ends the question
+	fmt.Fprint(c.App.ErrWriter, note)
+	return "", confirm(c, "Type the name of the volume to continue:", volume)
+}
+
+// noteWriter returns where the note of confirmDeletion goes. Scripts take anything on standard error for a failure.
+func noteWriter(c *cli.Context) io.Writer {
+	switch {
+	case invocationOf(c).released:
+		return term.Remarks(c.App.ErrWriter)
+	case c.Bool("json"):
+		return c.App.ErrWriter
+	}
+	return c.App.Writer
 }
 
 // releasedSetText formats a report as 0.3.0 did: related options together, and the label only if it was given.

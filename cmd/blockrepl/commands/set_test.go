@@ -1,9 +1,13 @@
 package commands
 
 import (
+	"bytes"
+	"net/http"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
@@ -33,4 +37,41 @@ func TestCommandsTakeOptionsAsTypedAndWarnOfSlips(t *testing.T) {
 	c.do("a", "volume set test keep=1g", term.ExitOK, "keep 1GiB, history 36h, scrub_every off, follow master, bandwidth 100000256B/s")
 	c.do("a", "volume set db copies=2", term.ExitUsage, "blockrepl volume member")
 	c.do("a", "volume create more 1M --servers a --copies 1", term.ExitUsage, "either name the servers")
+}
+
+// Bug: history=unlimited turned the history off, and no setting said what it deleted.
+func TestSetSaysWhatItDeletesAndAsksOnATerminal(t *testing.T) {
+	screen, tty := terminal(t, 80, 24)
+	defer tty.Close()
+	atCluster(t, func(o operator) {
+		typing := func(answer, line string) (int, string) {
+			o.Must(screen.WriteString(answer + "\n"))
+			var out bytes.Buffer
+			code := Run(o.T.Context(), strings.Fields(line), Env{Stdin: tty, Stdout: &out, Stderr: &out, Transport: func(client.Addr) http.RoundTripper { return o }})
+			return code, out.String()
+		}
+		wantHistory := func(want time.Duration) {
+			o.T.Helper()
+			o.settle()
+			if h := o.Status(0).History; h == nil || h.WantedSeconds != int64(want.Seconds()) {
+				o.T.Fatalf("the history is %+v, want %v", h, want)
+			}
+		}
+		o.do("volume set vol0 history=24h", term.ExitOK, "history 24h")
+		time.Sleep(13 * time.Minute)
+		if out := o.do("volume set vol0 history=unlimited", term.ExitOK, "history 366d"); strings.Contains(out, "delete") {
+			o.T.Errorf("a longer history: %s", out)
+		}
+		o.do("volume set vol0 history=off --dry-run", term.ExitOK, "vol0: this would delete the whole history")
+		o.do("volume set vol0 history=12M", term.ExitUsage, "add --yes")
+		if code, out := typing("no", "volume set vol0 history=11m"); code != term.ExitRefused || !strings.Contains(out, "this deletes the history from") {
+			o.T.Errorf("exit %d, want a refusal: %s", code, out)
+		}
+		wantHistory(366 * 24 * time.Hour)
+		if code, out := typing("vol0", "volume set vol0 history=11m"); code != term.ExitOK {
+			o.T.Errorf("exit %d: %s", code, out)
+		}
+		wantHistory(11 * time.Minute)
+		o.do("volume set vol0 history=off", term.ExitOK, "vol0: this deletes the whole history")
+	})
 }

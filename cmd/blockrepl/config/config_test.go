@@ -336,6 +336,14 @@ tags = ["ssd", "fast"]
 	}
 }
 
+func TestTableWithAWordThatCommandsNowRefuseIsStillRead(t *testing.T) {
+	cfg := Default()
+	err := cfg.Parse("[[volume]]\nname = \"vol0\"\nsize = \"1MiB\"\nsnapshots = \"unlimited\"\n")
+	if slips := cfg.Slips(); err != nil || len(slips) != 1 || !strings.HasSuffix(slips[0], "snapshots=unlimited is read as off") {
+		t.Errorf("got %v and the warnings %q", err, slips)
+	}
+}
+
 func TestInvalidTLSFilesAreReported(t *testing.T) {
 	dir := cmdtest.PKI(t, "lab", "server-a")
 	certFile, key, ca := cert.ServerFiles(filepath.Join(dir, "server-a"))

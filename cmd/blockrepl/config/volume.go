@@ -58,6 +58,10 @@ func (in *volumeInput) add(key, text string) (err error) {
 	case o == nil:
 		err = errUnknownKey
 	case text == "", text == "0" && o.Name == option.Keep: // both select the default
+	case strings.EqualFold(text, "unlimited") && (o.Name == option.Snapshots || o.Name == option.Follow):
+		// Commands refuse the word, but 0.4.0 read it as off, and its files must still start a server.
+		err = in.Add(key, option.Off)
+		in.Warnings = append(in.Warnings, fmt.Sprintf("%s=%s is read as off", o.Name, text))
 	default:
 		err = in.Add(key, text)
 	}

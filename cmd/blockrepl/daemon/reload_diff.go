@@ -22,6 +22,7 @@ type unapplied struct {
 	created []string // volume settings that cannot be changed to the file's value
 	members []string // messages about volumes whose members differ from the file
 	ignored []string // messages about the tables of removed or renamed volumes, which changeVolumes logs at a reload
+	deletes string   // what a reload would delete, or ""
 
 	file *config.Config // the newly read configuration
 }
@@ -44,6 +45,9 @@ func (l *unapplied) warn(log *slog.Logger) {
 	for _, text := range l.members {
 		log.Warn(text)
 	}
+	if l.deletes != "" {
+		log.Warn(l.deletes)
+	}
 }
 
 // volumeStatusWait bounds the wait for the volumes' status.
@@ -60,7 +64,19 @@ func (l *unapplied) lines() (lines []string) {
 	if len(l.created) > 0 {
 		lines = append(lines, "a volume keeps its own value, whatever this file says: "+strings.Join(l.created, ", "))
 	}
+	if l.deletes != "" {
+		lines = append(lines, l.deletes)
+	}
 	return slices.Concat(lines, l.members, l.ignored)
+}
+
+// backupsDeletedBy describes the backups that go if the settings of an archive change from was to next, or returns "".
+func backupsDeletedBy(was, next *config.Archive) string {
+	keepsLess := was.Keep == 0 || next.Keep < was.Keep || next.KeepBases < was.KeepBases
+	if next.URL == "" || next.URL != was.URL || next.Keep == 0 || !keepsLess {
+		return ""
+	}
+	return fmt.Sprintf("the archive keeps less than before: the server deletes the backups that are older than %s, except the newest %d bases of each volume", next.Keep, next.KeepBases)
 }
 
 // volumeState returns a volume's status, or nil if the server has no such volume.
@@ -70,7 +86,7 @@ type volumeState func(ctx context.Context, name string) *client.VolumeStatus
 func findUnapplied(ctx context.Context, running, next *config.Config, has volumeState) unapplied {
 	ctx, cancel := context.WithTimeout(ctx, volumeStatusWait)
 	defer cancel()
-	l := unapplied{file: next}
+	l := unapplied{file: next, deletes: backupsDeletedBy(&running.Archive, &next.Archive)}
 	l.restart = differing("", reflect.ValueOf(*running), reflect.ValueOf(*next))
 	l.restart = append(l.restart, fixedAddresses(running, next)...)
 	if running.NBDTLS.Mode != next.NBDTLS.Mode {

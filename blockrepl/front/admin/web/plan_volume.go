@@ -1,16 +1,12 @@
 package web
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
 )
 
 // This file has the planners of the commands for a volume or a snapshot.
@@ -88,30 +84,14 @@ func planSet(ctx context.Context, in *input, p *plan) error {
 		_, err := in.bound().Set(ctx, in.Volume.Name, q)
 		return values, err
 	}
-	if q.Bookmarks == nil && q.HistorySeconds == nil {
+	if !values.MayDelete() {
 		return nil
 	}
 	list, err := in.bound().Bookmarks(ctx, in.Volume.Name)
-	p.Danger = lossBy(&q, &list)
+	if loss := values.Loss(&list, time.Now()); loss != "" {
+		p.Danger = "This deletes " + loss + "."
+	}
 	return err
-}
-
-// lossBy describes the snapshots and the history that a change of options removes, or returns "".
-func lossBy(q *client.SetRequest, list *client.BookmarkList) (loss string) {
-	var have []schedule.Snapshot
-	for _, b := range list.Bookmarks {
-		have = append(have, schedule.Snapshot{Name: b.Name, Seq: b.Seq, Time: b.Time, Held: b.Held})
-	}
-	wanted, _ := schedule.Parse(*cmp.Or(q.Bookmarks, new(string))) // the option has been checked
-	if _, remove := new(schedule.Schedule).Due(wanted, have, schedule.Now{Wall: time.Now()}); len(remove) > 0 {
-		loss = fmt.Sprintf("This removes %d scheduled snapshots, beginning with %s. ", len(remove), remove[0])
-	}
-	for _, h := range list.History {
-		if q.HistorySeconds != nil && *q.HistorySeconds < h.WantedSeconds {
-			return loss + "This shortens the history, and discards its older part."
-		}
-	}
-	return strings.TrimSpace(loss)
 }
 
 func planClone(ctx context.Context, in *input, p *plan) error {

@@ -1,0 +1,72 @@
+package option
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
+)
+
+// lossNamesMax bounds the snapshots that Loss names.
+const lossNamesMax = 3
+
+// MayDelete reports whether giving a volume these values could delete something. Loss then says what.
+func (v Values) MayDelete() bool { return v[History] != "" || v.isOn(Snapshots) }
+
+// Loss describes what giving a volume these values deletes at once, as the object of a sentence, or returns "". list
+// holds the volume's snapshots.
+func (v Values) Loss(list *client.BookmarkList, now time.Time) string {
+	q := v.Set()
+	var parts []string
+	if q.HistorySeconds != nil {
+		parts = append(parts, historyLoss(*duration(q.HistorySeconds), list.History, now))
+	}
+	if q.Bookmarks != nil {
+		parts = append(parts, scheduleLoss(*q.Bookmarks, list.Bookmarks, now))
+	}
+	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), ", and ")
+}
+
+// historyLoss describes the part of the servers' histories that is older than length.
+func historyLoss(length time.Duration, histories map[string]client.HistoryStatus, now time.Time) string {
+	var oldest time.Time
+	for _, h := range histories {
+		shorter := int64(length/time.Second) < h.WantedSeconds
+		if shorter && !h.Since.IsZero() && (oldest.IsZero() || h.Since.Before(oldest)) {
+			oldest = h.Since
+		}
+	}
+	switch cut := now.Add(-length); {
+	case oldest.IsZero():
+	case length == 0:
+		return "the whole history, which begins at " + client.FormatTime(oldest)
+	case oldest.Before(cut):
+		return fmt.Sprintf("the history from %s to %s", client.FormatTime(oldest), client.FormatTime(cut))
+	}
+	return ""
+}
+
+// scheduleLoss names the snapshots that a schedule removes, with those that the snapshots due now displace.
+func scheduleLoss(text string, snapshots []client.Bookmark, now time.Time) string {
+	wanted, _ := schedule.Parse(text) // Set has left out an invalid one
+	var list []schedule.Snapshot
+	for _, b := range snapshots {
+		list = append(list, schedule.Snapshot{Name: b.Name, Seq: b.Seq, Time: b.Time, Held: b.Held, Lost: b.Lost})
+	}
+	take, _ := new(schedule.Schedule).Due(wanted, list, schedule.Now{Wall: now})
+	for _, name := range take {
+		list = append(list, schedule.Snapshot{Name: name, Time: now})
+	}
+	switch _, remove := new(schedule.Schedule).Due(wanted, list, schedule.Now{Wall: now}); len(remove) {
+	case 0:
+		return ""
+	case 1:
+		return "the scheduled snapshot " + remove[0]
+	default:
+		return fmt.Sprintf("%d scheduled snapshots (%s)", len(remove), units.Some(remove, lossNamesMax))
+	}
+}
