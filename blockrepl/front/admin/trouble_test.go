@@ -70,3 +70,15 @@ func TestProblemsNameTheirServerWhenShownRemotely(t *testing.T) {
 		}
 	}
 }
+
+// Bug: after a mount of the only image, the advice was to restore files.
+func TestLostBlocksAdviseToAcceptTheImageUnlessACopyIsAway(t *testing.T) {
+	here := volume.Local{Scrub: &client.ScrubStatus{LostBytes: 4096, Lost: []client.DifferentExtent{{Length: 4096}}}}
+	for other, accept := range map[string]bool{client.RoleWitness: true, client.RoleCopy: false} {
+		st := client.VolumeStatus{Name: "vol0", Master: "a", InSync: []string{"a"}, Roster: []client.MemberStatus{{Server: "a", Role: client.RoleCopy}, {Server: "b", Role: other}}}
+		words := diagnose(&st, &here, &replica.Status{State: health.Healthy}, explain.Speaker{Volume: "vol0", Self: record.MustServerID("a")})
+		if strings.Contains(words.Next, "blockrepl volume scrub vol0 --accept a;") != accept {
+			t.Errorf("b is an absent %s: %s", other, words.Next)
+		}
+	}
+}

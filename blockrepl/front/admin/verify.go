@@ -27,7 +27,9 @@ func (d *API) verify(ctx context.Context, v *volume.Volume, q client.VerifyReque
 		return r, err
 	}
 	if i := slices.IndexFunc(r.Copies, func(c client.VerifiedCopy) bool { return c.LostBytes > 0 }); i >= 0 {
-		r.Reason, r.Next = fmt.Sprintf("%s of server %s are damaged, and no other copy could supply them", units.Bytes(r.Copies[i].LostBytes), r.Copies[i].Server), lostAdvice
+		damaged := &r.Copies[i]
+		r.Reason = fmt.Sprintf("%s of server %s are damaged, and no other copy could supply them", units.Bytes(damaged.LostBytes), damaged.Server)
+		r.Next = d.diagnosisForAll(ctx, v).lostAdvice(damaged.Server)
 	}
 	if x := r.Left; x != nil {
 		t := d.diagnosisForAll(ctx, v)
@@ -102,7 +104,15 @@ func copies(roster []client.MemberStatus) (ids []string) {
 	return ids
 }
 
-const lostAdvice = "start any copy that is down; otherwise write these bytes again, for example by restoring their files"
+// lostAdvice returns the next step for blocks that fail their checksums on a server, and that no copy in sync has. A
+// mount of the image causes that too. Accepting the image is advised only if no absent copy could have the blocks.
+func (t *diagnosis) lostAdvice(server string) string {
+	const rewrite = "otherwise write these bytes again, for example by restoring their files"
+	if slices.ContainsFunc(copies(t.Roster), func(id string) bool { return id != server && !slices.Contains(t.InSync, id) }) {
+		return "start any copy that is down; " + rewrite
+	}
+	return fmt.Sprintf("if the image was mounted or changed while %s was stopped, accept it: blockrepl volume scrub %s --accept %[1]s; %[3]s", server, t.Name, rewrite)
+}
 
 // scrubbed adds the results of scrubs and repairs to the status.
 func (t *diagnosis) scrubbed(here *volume.Local) {
@@ -115,7 +125,7 @@ func (t *diagnosis) scrubbed(here *volume.Local) {
 		t.add(t.say.Text("{at}%s", why), next)
 	}
 	if s := t.Scrub; s != nil && s.LostBytes > 0 {
-		degraded(fmt.Sprintf("reads of %s fail, because no copy in sync has them intact", rangesText(s.Lost, s.LostBytes)), lostAdvice)
+		degraded(fmt.Sprintf("reads of %s fail, because no copy in sync has them intact", rangesText(s.Lost, s.LostBytes)), t.lostAdvice(t.say.Self.String()))
 	}
 	if x := t.Verify; x != nil {
 		degraded(found(x)+": "+verdict(x), t.remedy(x))
