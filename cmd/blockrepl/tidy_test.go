@@ -96,7 +96,7 @@ var layers = map[string][]string{
 	"blockrepl/core/sizes":                {},
 	"blockrepl/base/atomicfile":           {},
 	"blockrepl/store/leftover":            {"journal/record", "blockrepl/client"},
-	"blockrepl/store/disks":               {"journal/record", "blockrepl/client", "blockrepl/store/leftover", "blockrepl/base/atomicfile", "blockrepl/base/pod", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/store/book"},
+	"blockrepl/store/disks":               {"journal/record", "blockrepl/client", "blockrepl/store/leftover", "blockrepl/base/atomicfile", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/store/book"},
 	"blockrepl/store/disks/diskstest":     {"blockrepl/store/"},
 	"blockrepl/store/lvm":                 {"blockrepl/store/image"},
 	"blockrepl/cluster/follow":            {"blockrepl/volume", "blockrepl/cluster/heal", "blockrepl/link/relay", "journal/record", "blockrepl/core/"},

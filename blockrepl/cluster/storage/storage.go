@@ -58,7 +58,7 @@ type Storage struct {
 func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Settings) (s *Storage, err error) {
 	s = &Storage{host: h, givingWay: make(chan struct{}, 1), fleet: fleet}
 	h.Disks, err = disks.Open(disks.Options{
-		Cluster: h.Cluster, Server: h.ID.String(), DataDir: h.DataDir, Pool: h.Pool, LVM: h.LVM, Host: files, PeerTimeout: h.PeerTimeout,
+		Cluster: h.Cluster, Server: h.ID.String(), DataDir: h.DataDir, Pool: h.Pool, LVM: h.LVM, Host: files, Mounts: disks.HostMounts, PeerTimeout: h.PeerTimeout,
 		Incarnation: h.Data.Identity.Incarnation, Wall: h.Wall, HeadStart: s.headStart,
 		Rand: h.Rand, Logger: h.Logger, Changed: s.emitDiskChange, NameOf: s.nameOfImage, HoldsDeleted: h.HoldsDeleted,
 	}, list)

@@ -48,7 +48,8 @@ func Check(o Options, list []Config) (problems []error, notes []string) {
 	}
 	end, data := time.Now().Add(checkWait), inspection{}
 	data.Space, _ = o.Host.Space(o.DataDir) // it may not exist yet
-	on := map[uint64]string{data.FileSystem: "the data directory"}
+	on := map[uint64]string{s.fileSystemOf("/"): "the operating system"}
+	on[data.FileSystem] = "the data directory"
 	for i, d := range s.disks {
 		found := inspection{Condition: Condition{Hung, d.Place() + " does not answer", "look for the cause in the kernel's log"}}
 		select {
@@ -92,7 +93,7 @@ func (s *Set) inspect(d *disk) (found inspection) {
 	}
 	want, others := s.expected(d)
 	seen, err := look(s.o.Host, d.Path)
-	v := judge(want, d.Path, &seen, others)
+	v := s.judgeWithMounts(want, d.Path, &seen, others)
 	if err == nil && v.State == "" {
 		err = s.o.Host.Writable(d.Path)
 	}

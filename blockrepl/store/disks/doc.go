@@ -10,6 +10,7 @@
 //
 //	DATA/disks                             the name, id and place of each disk, and whether it is draining
 //	DATA/pools                             the UUID of each disk that is a thin pool
+//	DATA/bare-disks                        the ids of the disks that are directories without a file system of their own
 //	DATA/images/NAME.img                   a copy's handle: the image itself on the disk "data", otherwise a link
 //	DATA/images/.deleted-FILE              a link to an image that is to be deleted once its disk answers
 //	DATA/images/.replaced-FILE=UUID        a link to the old image of a rebuilt copy, until package leftover lets it go;
@@ -35,6 +36,8 @@
 //	identity.go  the label, DATA/disks, and the verdict on a directory
 //	probe.go     notices that a disk fails, hangs or is exchanged
 //	pool.go      the same for a thin pool
+//	mounts.go    notices a disk that is not mounted, or is hidden by a mount
+//	discover.go  finds the disks of a host that has no configuration yet
 //	gate.go      calls that can be abandoned
 //	images.go    handles: placing, opening and switching images
 //	old.go       the images that rebuilds have replaced

@@ -140,6 +140,7 @@ func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f finding) {
 	s.findDrives(d, c, f.FileSystem)
 	if was, _ := s.current(d); was.State != OK { // before any copy gets a new image there
 		d.searched.Store(false)
+		s.noteMount(d, c, f.FileSystem)
 	}
 	if !d.searched.Load() {
 		_ = s.survey(d) // the next probe tries again; a full data directory must not fail the disk
@@ -170,7 +171,7 @@ func (s *Set) probeDir(ctx context.Context, d *disk, c *Config) (Condition, erro
 	if err != nil || ctx.Err() != nil {
 		return Condition{}, cmp.Or(err, ctx.Err())
 	}
-	v := judge(want, c.Path, &seen, others)
+	v := s.judgeWithMounts(want, c.Path, &seen, others)
 	if v.relabel {
 		v, err = s.writeLabel(want, c.Path, others)
 	}

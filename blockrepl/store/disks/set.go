@@ -32,6 +32,7 @@ type Options struct {
 	Pool            lvm.Name   // of the disk Data; zero: its images are files
 	LVM             *lvm.Store // of the disk Data
 	Host            Host
+	Mounts          MountTables
 	PeerTimeout     time.Duration // the unit of all intervals
 	Rand            func() uint64
 	Wall            func() time.Time

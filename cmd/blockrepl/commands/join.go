@@ -37,7 +37,8 @@ the command to type next.
 The configuration has what the others have: permissions of clients, [archive], [hook] and
 balance. Files that these name, such as the archive's key, stay where they are: the command
 says which ones this host lacks, and how to copy them. A volume brings its own settings,
-history among them.
+history among them. The configuration has no [[disk]] table; the command prints one for each
+disk that it finds at /srv/blockrepl.
 
 With --door the server holds no volumes. It exports those of the cluster to the clients on
 this host, and hides the failures of other servers from them. Without --door it accepts NBD
@@ -89,6 +90,9 @@ func join(c *cli.Context) error {
 		if err == nil {
 			_, err = fmt.Fprintf(c.App.Writer, "would write %s and the keys beside it: server %s of cluster %s; the token is still unused\n", configFile, r.Server, r.Cluster)
 		}
+		if err == nil && !c.Bool("door") {
+			printDiskTables(c.App.Writer, findDisks(), &r, configFile)
+		}
 		return err
 	}
 	if _, _, err := serverIDs(); err != nil {
@@ -117,6 +121,9 @@ func join(c *cli.Context) error {
 	p.printClientNote(c.App.Writer, p.Hosts[0])
 	host, _, _ := net.SplitHostPort(string(addr)) // validated by RemoteAddr
 	printPrerequisites(c.App.Writer, &shared, host, p.Systemd)
+	if !door {
+		printDiskTables(c.App.Writer, findDisks(), &r, configFile)
+	}
 	fmt.Fprintf(c.App.Writer, "\nnext, here:\n   %s\n", startCommand(configFile))
 	if door {
 		fmt.Fprintln(c.App.Writer, "then, to use a volume:\n   blockrepl attach /dev/nbd0 VOLUME 127.0.0.1:10809")

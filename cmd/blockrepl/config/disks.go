@@ -75,7 +75,7 @@ func (c *Config) onDisk(path string) bool {
 
 // diskOptions describes the server to the checks of package disks.
 func (c *Config) diskOptions() disks.Options {
-	return disks.Options{Cluster: c.Cluster, Server: c.ID, DataDir: c.Data, Host: disks.OS{Files: datadir.OSFiles{}}, NameOf: func(handle string) string {
+	return disks.Options{Cluster: c.Cluster, Server: c.ID, DataDir: c.Data, Host: disks.OS{Files: datadir.OSFiles{}}, Mounts: disks.HostMounts, NameOf: func(handle string) string {
 		list, _ := c.Catalog() // then the file's name must do
 		return disks.NameIn(list, c.Data, handle)
 	}}
@@ -102,8 +102,8 @@ func (c *Config) DiskNotes() []string {
 	return notes
 }
 
-// unitsDisks is the directory below which the systemd unit lets the server write.
-const unitsDisks = "/srv/blockrepl"
+// DisksDir is the directory below which the systemd unit lets the server write.
+const DisksDir = "/srv/blockrepl"
 
 func (c *Config) inspectDisks() (wrong []error, notes []string) {
 	list := c.DiskConfigs()
@@ -114,8 +114,8 @@ func (c *Config) inspectDisks() (wrong []error, notes []string) {
 	_, err := os.Stat("/run/systemd/system")
 	underSystemd := err == nil && c.Path == DefaultFile && os.Getenv("INVOCATION_ID") == "" // within the unit, the check itself shows it
 	for _, d := range list {
-		if below := func(dir string) bool { return strings.HasPrefix(d.Path+"/", dir+"/") }; underSystemd && d.Path != "" && !below(unitsDisks) && !below(Default().Data) {
-			notes = append(notes, fmt.Sprintf("disk %s is not below %s, so the unit needs ReadWritePaths=-%s; see `systemctl cat blockrepl`", d.Name, unitsDisks, d.Path))
+		if below := func(dir string) bool { return strings.HasPrefix(d.Path+"/", dir+"/") }; underSystemd && d.Path != "" && !below(DisksDir) && !below(Default().Data) {
+			notes = append(notes, fmt.Sprintf("disk %s is not below %s, so the unit needs ReadWritePaths=-%s; see `systemctl cat blockrepl`", d.Name, DisksDir, d.Path))
 		}
 	}
 	return wrong, notes

@@ -1,0 +1,143 @@
+package disks
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+)
+
+// Comes from: the probe, and check. Does: notices a directory that is taken for a disk while that disk is not mounted,
+// and a later mount that hides its images. Goes to: the disk's state, and the log.
+
+// MountTables names the files that say what should be mounted, and what is. The zero value names none.
+type MountTables struct{ Wanted, Present string }
+
+// HostMounts are the tables of this host.
+var HostMounts = MountTables{"/etc/fstab", "/proc/self/mountinfo"}
+
+// unmounted returns a mount point at or above dir that should have a file system and has none, or "".
+func (m MountTables) unmounted(dir string) string {
+	wanted, _ := os.ReadFile(m.Wanted) // a container has none
+	present, err := os.ReadFile(m.Present)
+	if err != nil {
+		return ""
+	}
+	mounted := mountPoints(string(present), 4)
+	for _, point := range mountPoints(string(wanted), 1) {
+		if point == "/" || !strings.HasPrefix(dir+"/", point+"/") {
+			continue // before the next call, which would wait for any disk that hangs
+		}
+		if real, err := filepath.EvalSymlinks(point); err == nil && !slices.Contains(mounted, real) {
+			return point
+		}
+	}
+	return ""
+}
+
+// mountPoints returns the paths in one column of fstab(5) or proc_pid_mountinfo(5).
+func mountPoints(table string, column int) (paths []string) {
+	for line := range strings.Lines(table) {
+		if fields := strings.Fields(line); len(fields) > column && !strings.HasPrefix(fields[0], "#") {
+			paths = append(paths, filepath.Clean(strings.ReplaceAll(fields[column], `\040`, " ")))
+		}
+	}
+	return paths
+}
+
+// judgeWithMounts is judge, but also considers what is mounted.
+func (s *Set) judgeWithMounts(want label, dir string, seen *sight, others map[string]string) verdict {
+	v := judge(want, dir, seen, others)
+	switch {
+	case v.relabel && v.id == "": // it would become a new, empty disk
+		if point := s.o.Mounts.unmounted(dir); point != "" {
+			return verdict{Condition: Condition{Missing, fmt.Sprintf("%s has a line for %s, but nothing is mounted there", s.o.Mounts.Wanted, point),
+				fmt.Sprintf("mount %s, or remove that line", point)}}
+		}
+	case v.State == Missing && slices.Contains(s.readBare(), want.ID):
+		if point := s.coveringMount(dir); point != "" {
+			return verdict{Condition: Condition{Missing,
+				fmt.Sprintf("its images were made while nothing was mounted at %s, and are now hidden beneath the file system that is mounted there", point),
+				fmt.Sprintf("stop the server, and copy the images onto that file system: umount %[1]s && mv %[1]s %[2]s && mkdir %[1]s && mount %[1]s && cp -a --sparse=always %[2]s/. %[1]s",
+					units.ShellWord(point), units.ShellWord(point+".old"))}}
+		}
+	}
+	return v
+}
+
+// fileSystemOf returns 0 if the directory does not exist, or its file system is unknown.
+func (s *Set) fileSystemOf(dir string) uint64 {
+	space, _ := s.o.Host.Space(dir)
+	return space.FileSystem
+}
+
+// sharedWith names what else lies on a file system, or returns "" unless that is the data directory or the system.
+func (s *Set) sharedWith(fileSystem uint64) string {
+	switch fileSystem {
+	case 0:
+		return ""
+	case s.fileSystemOf(s.o.DataDir):
+		return "the data directory"
+	case s.fileSystemOf("/"):
+		return "the operating system"
+	}
+	return ""
+}
+
+// coveringMount returns the mount point of the file system that holds dir, or would hold it. It returns "" if that file
+// system is also that of the data directory or the system.
+func (s *Set) coveringMount(dir string) string {
+	for dir != "/" && s.fileSystemOf(dir) == 0 {
+		dir = filepath.Dir(dir)
+	}
+	fileSystem := s.fileSystemOf(dir)
+	if fileSystem == 0 || s.sharedWith(fileSystem) != "" {
+		return ""
+	}
+	for dir != "/" && s.fileSystemOf(filepath.Dir(dir)) == fileSystem {
+		dir = filepath.Dir(dir)
+	}
+	return dir
+}
+
+// bareMemory is the file DATA/bare-disks. It lists the disks that had no file system of their own when they last worked.
+type bareMemory struct {
+	IDs []string `json:"ids"`
+}
+
+func (s *Set) barePath() string { return filepath.Join(s.o.DataDir, "bare-disks") }
+
+// readBare returns nothing if the file is unreadable, because only advice depends on it.
+func (s *Set) readBare() []string {
+	if m, _ := readSealed[bareMemory](s.o.Host, s.barePath()); m != nil {
+		return m.IDs
+	}
+	return nil
+}
+
+// noteMount is called when a disk begins to work. It warns if the disk has no file system of its own, and remembers that.
+func (s *Set) noteMount(d *disk, c *Config, fileSystem uint64) {
+	shared := s.sharedWith(fileSystem)
+	bare := shared != "" && s.fileSystemOf(filepath.Dir(c.Path)) == fileSystem
+	if bare {
+		s.o.Logger.Warn("a disk is a directory on the file system of "+shared+", and fills and fails with it; is its drive mounted?", "disk", c.Name, "path", c.Path)
+	}
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	was, own := s.readBare(), s.idOf(d)
+	var now []string
+	for _, r := range s.memoryOf(s.disks) {
+		if r.ID == own && bare || r.ID != own && slices.Contains(was, r.ID) {
+			now = append(now, r.ID)
+		}
+	}
+	if slices.Equal(was, now) {
+		return
+	}
+	if err := writeSealed(s.o.Host, s.barePath(), bareMemory{now}); err != nil {
+		s.o.Logger.Warn("the list of disks without a file system of their own is not saved", "err", err)
+	}
+}
