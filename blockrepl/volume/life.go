@@ -104,4 +104,9 @@ func (v *Volume) SetSettings(ctx context.Context, changes roster.Settings) error
 }
 
 // MayLeave returns an error while the members need a snapshot that only this former copy has.
-func (v *Volume) MayLeave(ctx context.Context) error { return v.travels.MayLeave(ctx) }
+func (v *Volume) MayLeave(ctx context.Context) error {
+	if v.Past == nil && v.fault.onlyImage() && !v.host.Disks.Locate(v.opt.Image).Lost {
+		return v.travels.MayLeaveUnread(ctx)
+	}
+	return v.travels.MayLeave(ctx)
+}

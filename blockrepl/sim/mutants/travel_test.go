@@ -10,7 +10,7 @@ var travel = area{"blockrepl", []mutation{
 		{" || r.awaitsSnapshots() {", " {"},
 	}},
 	{"set the last content of a snapshot aside", test("TestReplacedServerHandsOverItsSnapshotsBeforeItSetsItsCopyAside"), edits{
-		{"needed := s.neededHere(); len(needed) > 0 {", "needed := s.neededHere(); false {"},
+		{"needed := neededIn(s); len(needed) > 0 {", "needed := neededIn(s); false {"},
 	}},
 	{"resync the last holder of a snapshot", test("TestResyncWaitsForASnapshotThatOnlyItsServerHas"), edits{
 		{"if r.spared.All &&", "if false &&"},

@@ -103,7 +103,7 @@ func MayGo(c Case) *Objection {
 	}
 	// A copy that 0.4.0 has just resynced may not know yet which snapshots it lacks, so the holder does not vouch for them.
 	// The snapshots of a found image went with its data directory.
-	if c.Kind != FoundImage && !slices.ContainsFunc(copies, func(r Report) bool { return (r.Server != c.Holder || len(copies) == 1) && c.lacks(&r) == 0 }) {
+	if c.Kind != FoundImage && !slices.ContainsFunc(copies, func(r Report) bool { return (r.Server != c.Holder || len(copies) == 1) && c.lacks(&r, master) == 0 }) {
 		return &Objection{Why: fmt.Sprintf("it may have snapshots that are missing on %s", master.Server), Needed: true, Snapshots: true}
 	}
 	switch {
@@ -119,12 +119,13 @@ func MayGo(c Case) *Objection {
 }
 
 // lacks counts the named snapshots that r's server lacks, and the holder may have. A snapshot counts as lost only
-// once every member has denied having it.
-func (c *Case) lacks(r *Report) int {
+// once every copy has denied having it. That says nothing about a holder that has left, or has become the witness.
+func (c *Case) lacks(r, master *Report) int {
+	witness := slices.ContainsFunc(master.Roster, func(m client.MemberStatus) bool { return m.Server == c.Holder && m.Role == client.RoleWitness })
 	switch {
 	case r.Bookmarks == nil:
 		return 0
-	case c.Kind == FormerCopy:
+	case c.Kind == FormerCopy, c.Kind == FailedCopy && witness:
 		return r.Bookmarks.Missing
 	}
 	return r.Bookmarks.Missing - len(r.Bookmarks.Lost)

@@ -237,6 +237,18 @@ func (s *survey) neededHere() []past.Snapshot {
 	})
 }
 
+// lackedByMembers returns the snapshots that a member lists, and none has.
+func (s *survey) lackedByMembers() (lacked []past.Snapshot) {
+	for _, id := range s.members() {
+		for _, b := range s.reports[id].Missing {
+			if len(s.holders(b)) == 0 && !slices.ContainsFunc(lacked, b.Same) {
+				lacked = append(lacked, b)
+			}
+		}
+	}
+	return lacked
+}
+
 // members returns the other servers that answered and are copies in a roster without this one.
 func (s *survey) members() []record.ServerID {
 	return slices.DeleteFunc(slices.Collect(maps.Keys(s.reports)), func(id record.ServerID) bool {

@@ -44,7 +44,24 @@ func (k *Courier) MayLeave(ctx context.Context) error {
 	if err != nil {
 		return nil // a copy whose disk hangs can send nothing
 	}
-	s, asked := k.newSurvey(own, &status), own.Copies
+	return k.mayLeave(ctx, k.newSurvey(own, &status), (*survey).neededHere)
+}
+
+// MayLeaveUnread is MayLeave for a former copy whose disk is away. It may have any snapshot that the members lack, and
+// can send that only if it still runs when the disk returns.
+func (k *Courier) MayLeaveUnread(ctx context.Context) error {
+	status, err := k.v.StatusSoon(ctx)
+	if err != nil {
+		return err
+	}
+	own := &Report{Copies: status.Config.Copies()}
+	s := &survey{self: k.o.Self, roster: &status.Config.Roster, reports: map[record.ServerID]*Report{k.o.Self: own}}
+	return k.mayLeave(ctx, s, (*survey).lackedByMembers)
+}
+
+// mayLeave adds the members' reports to s, and returns an error if neededIn finds a snapshot.
+func (k *Courier) mayLeave(ctx context.Context, s *survey, neededIn func(*survey) []past.Snapshot) error {
+	asked := s.own().Copies
 	s.floor = 0 // this copy may be ahead of a forced master
 	k.ask(ctx, s, asked)
 	if len(s.members()) == 0 {
@@ -54,7 +71,7 @@ func (k *Courier) MayLeave(ctx context.Context) error {
 	for _, id := range s.members() {
 		k.ask(ctx, s, s.reports[id].Copies)
 	}
-	if needed := s.neededHere(); len(needed) > 0 {
+	if needed := neededIn(s); len(needed) > 0 {
 		return fmt.Errorf("it stays until the volume's servers have fetched %s", names(needed))
 	}
 	silent := slices.ContainsFunc(asked, func(id record.ServerID) bool {

@@ -50,14 +50,17 @@ func table(name string, tags ...string) disks.Config {
 	return disks.Config{Name: name, Path: pathOf(name), Tags: tags}
 }
 
-func inLab(t *testing.T, body func(t *testing.T, l *lab)) {
+func inLab(t *testing.T, body func(t *testing.T, l *lab)) { inLabOf(t, 3, body) }
+
+// inLabOf is inLab with n servers.
+func inLabOf(t *testing.T, n int, body func(t *testing.T, l *lab)) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &lab{rack: diskstest.NewRack(), drives: map[string]*diskstest.Drive{}, tables: []disks.Config{table("d0"), table("d1")}}
 		for _, name := range []string{"d0", "d1", "d2"} {
 			l.drives[name] = l.rack.Add(pathOf(name), driveBytes)
 			defer l.drives[name].Repair()
 		}
-		l.Cluster = servertest.NewMemCluster(t, 3, func(o *server.Options) {
+		l.Cluster = servertest.NewMemCluster(t, n, func(o *server.Options) {
 			if o.Volumes = nil; o.ID.String() == "a" {
 				o.Disks, o.DiskHost = l.tables, labHost{l.rack.Host(o.Files), l}
 			}

@@ -1,0 +1,47 @@
+package disks_test
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
+)
+
+// Bug: healing made the failed copy the witness, after which its snapshot counted as lost, and the copy was rebuilt. If
+// a spare server replaced it, it was set aside, and could not send the snapshot when its disk returned.
+func TestLastCopyOfASnapshotOutlastsTheAbsenceOfItsDisk(t *testing.T) {
+	for name, servers := range map[string][]int{"becomes the witness": {0, 1, 2}, "is replaced": {0, 1, 2, 3}} {
+		t.Run(name, func(t *testing.T) {
+			inLabOf(t, len(servers), func(t *testing.T, l *lab) {
+				ctx, op := t.Context(), l.Operator
+				l.Start(servers...)
+				time.Sleep(5 * time.Second) // until the links are up
+				l.Must(op(0).Create(ctx, "v", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}}))
+				l.write(0, "v", "old")
+				l.Must(op(0).Bookmark(ctx, "v", client.BookmarkRequest{Name: "m", Hold: true}))
+				l.write(0, "v", "new")
+				l.Hide(0, travel.PageRoute.Path)
+				l.Must(op(0).Member(ctx, "v", client.MemberRequest{Server: "b", Role: client.RoleCopy}))
+				l.await("b is in sync", func() bool { return len(l.status(0, "v").InSync) == 2 })
+				l.Must(op(0).Member(ctx, "v", client.MemberRequest{Server: "c", Role: client.RoleWitness}))
+				time.Sleep(5 * time.Second) // until c votes
+				l.Must(op(0).Set(ctx, "v", client.SetRequest{OnDegraded: "majority", HealAfterSeconds: new(int64(10))}))
+
+				disk := l.diskOf("v")
+				l.rack.Mount(pathOf(disk), nil)
+				l.await("another copy is in sync", func() bool {
+					inSync := l.status(1, "v").InSync
+					return len(inSync) == 2 && !slices.Contains(inSync, "a")
+				})
+				time.Sleep(time.Minute)
+				l.Servers[0].Intercept(func(_ context.Context, _ relay.Call, serve func() error) error { return serve() })
+				l.repair(disk)
+				l.await("b has the snapshot", func() bool { return len(l.Servers[1].Volume("v").Timeline().Snapshots()) == 1 })
+			})
+		})
+	}
+}
