@@ -37,7 +37,8 @@ type Client struct {
 	// UUID, if set, selects the volume of each request that names one. Such a request follows a rename, and never
 	// reaches another volume that has taken the name.
 	UUID string
-	// Passed, if set, is called when a command was forwarded to another server and run there.
+	// Passed, if set, is called when a command was forwarded to another server and run there. A dry run and a request
+	// that only reads do not count.
 	Passed func(server string)
 }
 
@@ -178,7 +179,7 @@ func (c *Client) open(ctx context.Context, method, path string, in io.Reader) (i
 		return nil, &NoAnswerError{Addr: c.addr, Command: method == http.MethodPost, Err: err}
 	}
 	if resp.StatusCode/100 == 2 {
-		if by := resp.Header.Get(ServerHeader); by != "" && by != c.Server && c.Passed != nil {
+		if by := resp.Header.Get(ServerHeader); by != "" && by != c.Server && c.Passed != nil && method != http.MethodGet {
 			c.Passed(by)
 		}
 		return resp.Body, nil
@@ -216,10 +217,23 @@ func command[Report any](ctx context.Context, c *Client, volume, name string, re
 	return post[Report](ctx, c, volumePath(volume, name), request)
 }
 
+// isDryRun reports whether an encoded request asks only for a plan.
+func isDryRun(request []byte) bool {
+	var q struct {
+		DryRun bool `json:"dry_run"`
+	}
+	return json.Unmarshal(request, &q) == nil && q.DryRun
+}
+
 func post[Report any](ctx context.Context, c *Client, path string, request any) (report Report, err error) {
 	text, err := json.Marshal(request)
 	if err != nil {
 		return report, fmt.Errorf("encode request: %w", err)
+	}
+	if c.Passed != nil && isDryRun(text) {
+		quiet := *c
+		quiet.Passed = nil
+		c = &quiet
 	}
 	body, err := c.open(ctx, http.MethodPost, path, bytes.NewReader(text))
 	if err != nil {

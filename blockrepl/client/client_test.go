@@ -100,3 +100,21 @@ func TestForeignAnswersAreErrors(t *testing.T) {
 		server.Close()
 	}
 }
+
+// Bug: the plan of a rollback was reported as "server b carried it out".
+func TestOnlyACommandThatRunsIsReportedAsPassed(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set(client.ServerHeader, "b")
+		io.WriteString(w, "{}")
+	}))
+	defer server.Close()
+	c := client.New(client.Addr(strings.TrimPrefix(server.URL, "http://")))
+	defer c.Close()
+	for _, dryRun := range []bool{true, false} {
+		passed := false
+		c.Passed = func(string) { passed = true }
+		if _, err := c.Rollback(t.Context(), "db", client.RollbackRequest{DryRun: dryRun}); err != nil || passed == dryRun {
+			t.Errorf("dry run %v: passed %v, %v", dryRun, passed, err)
+		}
+	}
+}
