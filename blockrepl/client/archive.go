@@ -227,6 +227,9 @@ type FromArchiveReport struct {
 	Lost bool `json:"lost,omitempty"`
 	// Reached is set if the newest state was requested, and the volume's description knows of this higher number.
 	Reached uint64 `json:"reached,omitempty"`
+	// Unfinished is set if the volume was being rolled back or filled at the requested moment. It says so in a sentence.
+	// The restore then yields the state before that began.
+	Unfinished string `json:"unfinished,omitempty"`
 	// Baseless is the uuid of the requested volume if that has no base. The restore then yields the state from which it
 	// began, that of SourceUUID, and lacks all that was written to it.
 	Baseless string `json:"baseless,omitempty"`

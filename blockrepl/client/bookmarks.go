@@ -95,6 +95,8 @@ type BookmarkList struct {
 	Moment *Bookmark `json:"moment,omitempty"`
 	// Disorder says why the requested time names no moment, or is "": a wrong clock has dated the records around it.
 	Disorder string `json:"disorder,omitempty"`
+	// Unfinished is set if the volume was being filled at the requested moment. Moment is then the state before that.
+	Unfinished *Unfinished `json:"unfinished,omitempty"`
 	// History is how far back each server's history reaches, if history is enabled.
 	History map[string]HistoryStatus `json:"history,omitempty"`
 	// RoomBytes is how much more old content each server could keep.
@@ -109,6 +111,13 @@ type BookmarkList struct {
 	Left map[string][]string `json:"left,omitempty"`
 	// UpSeconds is how long each server has had the volume open.
 	UpSeconds map[string]float64 `json:"up_seconds,omitempty"`
+}
+
+// Unfinished describes numbers that are no moments of a volume, because a rollback or a command that fills it was running.
+type Unfinished struct {
+	After    uint64 `json:"after"`    // the last number before them
+	Through  uint64 `json:"through"`  // the requested one; more may follow
+	Activity string `json:"activity"` // completes "the volume was"
 }
 
 // BookmarkStatus describes the named snapshots that a server lacks.

@@ -136,6 +136,7 @@ func TestUsersIncludeLiveAndPossiblyLiveClients(t *testing.T) {
 		list     client.BookmarkList
 		attached []writers.Entry
 		ended    bool
+		goesBack bool
 		want     string // "" where nobody is in the way
 		awaited  bool
 	}{
@@ -147,9 +148,10 @@ func TestUsersIncludeLiveAndPossiblyLiveClients(t *testing.T) {
 		"its connection broke":         {list: client.BookmarkList{UpSeconds: up(900), Left: map[string][]string{"b": {"db1"}}}, want: "db1", awaited: true},
 		"its server may live":          {list: client.BookmarkList{Silent: map[string]string{"b": "no link"}}, attached: wrote, want: "start that server"},
 		"its server has ended":         {list: client.BookmarkList{Silent: map[string]string{"b": "no link"}}, attached: wrote, ended: true, want: "db1", awaited: true},
-		"this server's own work":       {list: client.BookmarkList{UpSeconds: up(1)}, attached: []writers.Entry{{Identity: RollbackIdentity, Server: record.MustServerID("b")}}},
+		"this server's own work":       {list: client.BookmarkList{UpSeconds: up(1)}, attached: []writers.Entry{{Identity: RollbackIdentity, Server: record.MustServerID("b")}}, goesBack: true},
+		"a client called rollback":     {list: client.BookmarkList{UpSeconds: up(1)}, attached: []writers.Entry{{Identity: RollbackIdentity, Server: record.MustServerID("b")}}, want: "rollback", awaited: true},
 	} {
-		u := usersOf(&c.list, c.attached, func(record.ServerID) bool { return c.ended })
+		u := usersOf(&c.list, c.attached, c.goesBack, func(record.ServerID) bool { return c.ended })
 		if why := u.Refusal(); !strings.Contains(why, c.want) || (why == "") != (c.want == "") || (len(u.awaited) > 0) != c.awaited {
 			t.Errorf("%s: %q, awaited %v, want %q, %v", name, why, u.awaited, c.want, c.awaited)
 		}

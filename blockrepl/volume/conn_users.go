@@ -61,7 +61,7 @@ func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err erro
 		if err != nil {
 			return u, err
 		}
-		u = usersOf(&list, attached, func(id record.ServerID) bool { return v.host.Links.Ended(ctx, id) })
+		u = usersOf(&list, attached, v.PendingRollback() != nil, func(id record.ServerID) bool { return v.host.Links.Ended(ctx, id) })
 		if atOnce || len(u.open) > 0 || len(u.awaited) == 0 {
 			return u, nil
 		}
@@ -100,11 +100,9 @@ func (v *Volume) CommitUnused(ctx context.Context, b writers.Snapshot, basis *wr
 
 // usersOf combines the servers' client lists with the table of writers. ended reports whether a silent server
 // is known to have exited.
-func usersOf(list *client.BookmarkList, attached []writers.Entry, ended func(record.ServerID) bool) Users {
+func usersOf(list *client.BookmarkList, attached []writers.Entry, rollsBack bool, ended func(record.ServerID) bool) Users {
 	u := Users{unreachable: map[string]string{}}
-	own := func(name string) bool {
-		return name == RollbackIdentity || name == writers.FollowerIdentity || writers.IsRefill(name)
-	}
+	own := func(name string) bool { return writers.IsOwn(name, rollsBack) }
 	for _, id := range slices.Sorted(maps.Keys(list.Clients)) {
 		u.open = append(u.open, list.Clients[id]...)
 	}

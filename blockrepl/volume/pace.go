@@ -79,4 +79,4 @@ func (v *Volume) reportQuiet(n pacer.Neighbours) {
 }
 
 // ImportIdentity is the client that `volume import` is. It comes through a door, but is paced like a restore.
-const ImportIdentity = "blockrepl import"
+const ImportIdentity = writers.ImportIdentity

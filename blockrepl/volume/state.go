@@ -78,6 +78,7 @@ type published struct {
 	rollback   atomic.Pointer[writers.Rollback] // the pending rollback, or nil
 	keepsOut   atomic.Bool                      // a rollback is about to begin
 	standby    atomic.Pointer[writers.Standby]
+	fills      atomic.Pointer[writers.Fills]
 	roster     atomic.Pointer[roster.Roster]
 	circle     atomic.Pointer[circle]
 	standing   atomic.Pointer[standing]
@@ -101,6 +102,7 @@ func (p *published) update(rep *replica.Replica) {
 	if e := rep.Epoch(); p.epoch.Load() == nil || *p.epoch.Load() != e {
 		p.epoch.Store(new(e))
 	}
+	p.fills.Store(rep.Fills()) // before the commit number, so that they cover every committed record
 	// Then the commit number: a reader that still sees the old lease and the new number merely waits.
 	p.commit.Store(uint64(rep.Commit()))
 	p.lease.Store(int64(rep.Lease()))

@@ -13,6 +13,9 @@ import (
 // StoredStandby returns the state in the table at the journal's end, or nil.
 func (r *Replica) StoredStandby() *writers.Standby { return r.tables.Numbered.Standby }
 
+// Fills returns those in the table at the journal's end, or nil.
+func (r *Replica) Fills() *writers.Fills { return r.tables.Numbered.Fills }
+
 // standby is like StoredStandby, but falls back on the state that the volume was created with.
 func (r *Replica) standby() *writers.Standby {
 	if s := r.tables.Numbered.Standby; s != nil {

@@ -118,7 +118,7 @@ func survey(ctx context.Context, a *archive.Archive, e *archive.Entry, v *client
 		}
 	}
 	v.Missing = s.Missing
-	for _, x := range s.Spans {
+	for _, x := range s.Moments() {
 		v.Spans = append(v.Spans, client.ArchiveSpan{FirstNumber: uint64(x.First.Seq), LastNumber: uint64(x.Last.Seq),
 			First: time.Unix(0, x.First.Time).UTC(), Last: time.Unix(0, x.Last.Time).UTC(), Bases: len(x.Bases)})
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -15,6 +16,7 @@ func (d *API) fence(ctx context.Context, v *volume.Volume, q client.FenceRequest
 	if !client.ValidClient(q.Client) {
 		return out, fmt.Errorf("%w: client %q: want 1 to %d printable characters", server.ErrBadRequest, q.Client, client.ClientMax)
 	}
+	q.Client = writers.ClientIdentity(q.Client)
 	status, err := d.servingStatus(ctx, v)
 	if err != nil {
 		return out, err

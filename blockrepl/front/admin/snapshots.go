@@ -49,6 +49,9 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 	if err := v.CheckNoRollback(); err != nil {
 		return out, err // the content is inconsistent, and any snapshot may be needed to recover
 	}
+	if err := v.CheckWhole(); err != nil && !q.Remove && !q.Existing {
+		return out, err
+	}
 	list := v.Timeline().AllSnapshots(ctx)
 	list = timeline.WithMissing(list)
 	there := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == q.Name })

@@ -123,7 +123,7 @@ func (s *Service) volume(name string, id record.VolumeID) *volume.Volume {
 }
 
 func (a *Attempt) check(ctx context.Context, v *volume.Volume) (Outcome, error) {
-	if err := checkNoRollback(v); err != nil {
+	if err := checkWhole(v); err != nil {
 		return Outcome{}, err
 	}
 	if err := settled(ctx, v); err != nil {
@@ -174,7 +174,7 @@ func (a *Attempt) take(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	order := &writers.Snapshot{Name: a.Name, Keep: time.Duration(a.KeepSeconds) * time.Second, Hold: a.Hold}
 	res, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Thaw{ID: id, Group: a.Time, Snapshot: order} })
 	if err == nil {
-		err = checkNoRollback(v) // one may have begun since the check
+		err = checkWhole(v) // one may have begun since the check
 	}
 	if err != nil {
 		return Outcome{}, err
@@ -208,7 +208,10 @@ func (a *Attempt) end(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	return Outcome{}, err
 }
 
-func checkNoRollback(v *volume.Volume) error {
+func checkWhole(v *volume.Volume) error {
+	if v.Filling() == writers.FillLoad {
+		return &failure{Text: fmt.Sprintf("volume %s holds only a part of its content", v.Name()), Next: "wait for the command that fills it; or, if that was interrupted, repeat it"}
+	}
 	if v.PendingRollback() == nil {
 		return nil
 	}

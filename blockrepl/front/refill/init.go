@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"syscall"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -154,6 +156,11 @@ func (l loader) LoadVolume(ctx context.Context) error {
 	if err != nil {
 		return l.incomplete(err)
 	}
+	if job == "" {
+		if err := endLoad(ctx, l.v, conn); err != nil {
+			return fmt.Errorf("%w: volume %s has the content of %s, but may count as unfinished; run the command again: %w", replica.ErrIncomplete, l.v.Name(), c.from, err)
+		}
+	}
 	if err = conn.Close(); err == nil && job != "" {
 		return complete(ctx, l.v, job)
 	}
@@ -171,8 +178,11 @@ func (l loader) attach(ctx context.Context) (conn *volume.Conn, job string, err 
 		if err := checkNoJob(l.v, table); err != nil {
 			return nil, "", err
 		}
+		if err := beginLoad(ctx, l.v, table); err != nil {
+			return nil, "", err
+		}
 		conn, err = l.v.AttachSelf(ctx, volume.InitIdentity, 0, table.fence())
-		return conn, "", err
+		return conn, "", l.incomplete(err)
 	}
 	if job, err = l.reserve(ctx); err != nil {
 		return nil, "", err
@@ -186,6 +196,36 @@ func (l loader) attach(ctx context.Context) (conn *volume.Conn, job string, err 
 	}
 	conn, err = l.v.AttachSelf(ctx, volume.InitIdentity, uint64(owner.Gen), table.fence())
 	return conn, job, err
+}
+
+// beginLoad commits the first mark of an init. The master refuses it if anybody has attached since table was read,
+// because the mark would then declare that client's writes unfinished.
+func beginLoad(ctx context.Context, v *volume.Volume, table writerTable) error {
+	basis, err := v.Confirm(ctx)
+	if err != nil {
+		return err
+	}
+	now, err := v.Writers(ctx)
+	if err != nil {
+		return err
+	}
+	if !maps.Equal(now, table) {
+		return refuseOverwrite("another command or a client has just attached to it")
+	}
+	basis.Unused = true
+	return v.CommitChecked(ctx, writers.BeginLoad(), &basis)
+}
+
+// endLoad commits the last mark of the init that has written through conn.
+func endLoad(ctx context.Context, v *volume.Volume, conn *volume.Conn) error {
+	gen, err := conn.Generation(ctx)
+	if err == nil && gen == 0 {
+		err = volume.ErrAborted
+	}
+	if err != nil {
+		return err
+	}
+	return v.Timeline().CommitSnapshot(ctx, writers.EndLoad(gen))
 }
 
 // checkOverwrite rejects a volume with a client's data, and returns its writers otherwise. An earlier init does not

@@ -75,6 +75,7 @@ func (s *Service) planRestore(ctx context.Context, name string, own record.Volum
 	}
 	r.SourceUUID, r.Number, r.Time = plan.Head.Volume.String(), uint64(plan.End.Seq), time.Unix(0, plan.End.Time).UTC()
 	r.SizeBytes, r.VolumeBytes, r.ReadBytes = plan.Base.Size, max(plan.size, plan.Base.Size), int64(plan.Steps())*archive.ChunkBytes
+	r.Unfinished = plan.Shortfall()
 	for _, snapshot := range e.Snapshots {
 		r.Snapshots = append(r.Snapshots, snapshot.Name)
 	}
@@ -224,6 +225,9 @@ func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *archive.Entry)
 		plan, err = a.Plan(ctx, func(seq record.Seq, _ int64) bool { return number == 0 || seq <= number })
 	}
 	if err != nil {
+		return nil, err
+	}
+	if err := plan.CheckNumber(number); err != nil {
 		return nil, err
 	}
 	if !plan.Reaches(number) {

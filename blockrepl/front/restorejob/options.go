@@ -72,6 +72,9 @@ func MissingWrites(r *client.FromArchiveReport) (notes []string) {
 	if r.Baseless != "" {
 		return []string{fmt.Sprintf("%.8s has no base in the archive, so this is the state from which it began: that of %.8s; all that was written to it since is missing", r.Baseless, r.SourceUUID)}
 	}
+	if r.Unfinished != "" {
+		return []string{r.Unfinished}
+	}
 	if r.Lost {
 		return []string{"newer records are in the archive, but after a gap, and no base makes them useful"}
 	}

@@ -253,7 +253,7 @@ func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q
 	case errors.Is(err, errGap):
 		return answered, "the archive has later records, but lacks those before them"
 	case errors.Is(err, errRollsBack):
-		return answered, "the source began a rollback then, whose end is not in the archive"
+		return answered, "the source began a rollback, an init or a restore then, whose end is not in the archive"
 	case err != nil:
 		return answered, err.Error()
 	case !f.has(v.Standby()):

@@ -119,6 +119,8 @@ func (x *session) visitSnapshots(ctx context.Context) (notes []string, err error
 			switch err := x.visit(ctx, s); {
 			case errors.Is(err, errNotYet):
 				continue
+			case errors.Is(err, archive.ErrFilling):
+				visits[key] = outcome{time.Now().Add(visitAgain), 0, "it was taken in the middle of a rollback or an init"}
 			case x.copies > copies && archive.IsDamage(err): // each attempt takes the standby back and forth
 				visits[key] = outcome{time.Now().Add(visitAgain), 0, "it is damaged in the archive"}
 			case archive.IsDamage(err), errors.Is(err, errGap):

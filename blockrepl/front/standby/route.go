@@ -16,7 +16,7 @@ import (
 
 var (
 	errGap           = errors.New("the archive lacks the next records; the standby continues when the source has stored a new base")
-	errRollsBack     = errors.New("the source is going back to an earlier state; the standby continues when it is there")
+	errRollsBack     = errors.New("the source is in the middle of a rollback, an init or a restore; the standby continues when that has ended")
 	errSourceFollows = errors.New("the source has become a standby itself; follow the archive of its successor")
 )
 
@@ -42,7 +42,7 @@ func isBehind(s *writers.Standby, at writers.Moment) bool {
 
 // isWhole reports whether the standby may rest, and be activated, at the end of x.
 func isWhole(s *writers.Standby, x writers.Stretch) bool {
-	return x.From.Pos() == x.Upto.Pos() && x.Rollback == "" && x.From.Seq >= s.Source.Since && !isBehind(s, x.From)
+	return x.From.Pos() == x.Upto.Pos() && !x.Filling().IsOpen() && x.From.Seq >= s.Source.Since && !isBehind(s, x.From)
 }
 
 // momentOf returns the source's state after a record.
@@ -89,7 +89,8 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 		case r.Seq == b.during.Upto.Seq && r.Sum != b.during.Upto.Sum:
 			err = errOtherPast
 		}
-		if i > 0 && (err != nil || taken != nil && taken.RollbackTo != 0) { // the state before it is still whole
+		fill := b.after.Filling().After(r)
+		if i > 0 && (err != nil || fill.Began == r.Seq) { // the state before it is still whole
 			return b, nil
 		} else if err != nil {
 			return b, err
@@ -99,15 +100,8 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 		if r.Seq >= b.during.Upto.Seq {
 			b.during.Upto, b.after.Upto = b.after.From, b.after.From
 		}
-		if taken == nil {
-			continue
-		}
-		if taken.RollbackTo != 0 {
-			b.after.Rollback = taken.Name
-		} else if taken.Name == b.after.Rollback && (taken.Done || taken.Remove) {
-			b.after.Rollback = ""
-		}
-		if !taken.Remove && !taken.Done && isFollowed(taken.Name) && b.after.From == b.after.Upto {
+		b.after.SetFilling(fill)
+		if taken != nil && !taken.Remove && !taken.Done && isFollowed(taken.Name) && b.after.From == b.after.Upto && !fill.Spoils(r.Seq) {
 			b.snapshot = &writers.Snapshot{Name: taken.Name, Keep: outlast(taken.Keep), Hold: taken.Hold, Source: r.Seq, Taken: cmp.Or(taken.Taken, r.Time)}
 			return b, nil
 		}

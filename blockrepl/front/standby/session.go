@@ -241,11 +241,17 @@ func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached wri
 		return reached, err
 	}
 	defer func() { <-x.patches }()
+	fill, err := plan.FillAtBase(ctx)
+	if err != nil {
+		return reached, err
+	}
 	if err := x.stretch(ctx, writers.Stretch{}); err != nil {
 		return reached, err
 	}
 	x.copies++
-	return stretchOfBase(x.state, plan.Base), x.patcher.Patch(ctx, plan, work.Reach)
+	reached = stretchOfBase(x.state, plan.Base)
+	reached.SetFilling(fill)
+	return reached, x.patcher.Patch(ctx, plan, work.Reach)
 }
 
 // replayAll replays a tail. It returns nil only if the standby then rests at the end of the archive.
@@ -254,7 +260,7 @@ func (x *session) replayAll(ctx context.Context, t *archive.Tail) error {
 	switch known := stretchOf(x.state); {
 	case err != nil:
 		return err
-	case known.Rollback != "" && !t.Blocked:
+	case known.Filling().IsOpen() && !t.Blocked:
 		return errRollsBack
 	case t.Blocked, x.state.Stretch != nil:
 		return errGap

@@ -27,7 +27,8 @@ var standby = area{"blockrepl", []mutation{
 		{"if needed && b.Name+b.Existing", "if needed && false && b.Name+b.Existing"},
 	}},
 	{"offer a moment of a stretch", test("TestStretchOffersNoMoment"), edits{
-		{"s.IsStandby() || s != nil && seq < s.Ended {", "s.IsStandby() && false {"},
+		{"case fill.Hides(seq):", "case false:"},
+		{"case fill.Unseen, !sure && s != nil && (", "case false && !sure && s != nil && ("},
 	}},
 	{"activate before the first copy is complete", test("TestNewStandbyTakesNoWriterAndCannotBeActivated"), edits{
 		{"case next.Has == writers.Moment{}:", "case false:"},
@@ -42,7 +43,7 @@ var standby = area{"blockrepl", []mutation{
 		{" && x.From.Seq >= s.Source.Since && ", " && "},
 	}},
 	{"rest in the middle of the source's rollback", test("TestStandbyWaitsOutARollbackOfItsSource"), edits{
-		{` && x.Rollback == "" && `, " && "},
+		{" && !x.Filling().IsOpen() && ", " && "},
 	}},
 	{"go back with a store that has lost records", test("TestStandbyKeepsWritesThatTheStoreHasLost"), edits{
 		{"return s.Has.Volume == at.Volume && at.Seq < s.Has.Seq", "return false && at.Seq < s.Has.Seq"},
@@ -55,6 +56,17 @@ var standby = area{"blockrepl", []mutation{
 	}},
 	{"write to a standby outside a stretch", test("TestMasterRefusesAStaleFollower"), edits{
 		{" || r.restsWhole() {", " {"},
+	}},
+
+	// H2: a volume that is being filled has no moments.
+	{"restore half a rollback", test("TestHalfARollbackIsNoMoment"), edits{
+		{"if err != nil || !fill.IsOpen() {", "if err != nil || true {"},
+	}},
+	{"store a base in the middle of a fill", test("TestBaseWaitsForTheEndOfAFillAndTheListOmitsIt"), edits{
+		{" || hides(u.About().Fills, line.To.Seq) {", " {"},
+	}},
+	{"end an interrupted init with its detach", test("TestInterruptedInitIsNoMomentUntilItIsRepeated"), edits{
+		{"	case b.Load == nil:\n", "	case true:\n"},
 	}},
 
 	// Y4 to Y6.

@@ -34,7 +34,9 @@ type Base struct {
 	Name     string `json:"name"`       // the volume's name at the time
 	Size     int64  `json:"size_bytes"` // the volume's size at the start of the copy
 	// Epoch is that of record At. Servers before 0.2.0 did not write it.
-	Epoch  record.Epoch `json:"epoch,omitzero"`
+	Epoch record.Epoch `json:"epoch,omitzero"`
+	// Whole is set if the state at At is known to lie in no fill. Servers before 0.5.0 did not check that.
+	Whole  bool `json:"whole,omitempty"`
 	chunks []chunk
 }
 

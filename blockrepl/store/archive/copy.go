@@ -160,8 +160,8 @@ func (a *Archive) copyLocked(ctx context.Context, lock *Lock, src Source, o Copy
 	return base, err
 }
 
-// ErrEarly means that the archive still lacks records that the base needs. Call Finish again after the next
-// Send.
+// ErrEarly means that the archive still lacks records that the base needs, or ends in the middle of a fill. Call
+// Finish again after the next Send.
 var ErrEarly = errors.New("the archive lacks records that the base needs")
 
 // errBroken means that the base is useless, because records after its start are missing.
@@ -178,9 +178,11 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 	if err := c.lock.Renew(ctx); err != nil {
 		return nil, 0, errors.Join(err, c.Cancel(ctx))
 	}
-	if line.To.Seq < c.upto {
+	// The server knows the fills up to the number that it has committed, and another sender may be ahead of that.
+	if line.To.Seq < c.upto || line.To.Seq > u.Journal.Committed() || hides(u.About().Fills, line.To.Seq) {
 		return nil, 0, ErrEarly
 	}
+	c.base.Whole = true
 	c.base.BaseName = BaseName{At: line.To.Pos, From: c.from, Time: line.To.Time}
 	c.base.Name = u.head.Name
 	c.base.Epoch = u.head.EpochAt(line.To.Seq)

@@ -3,7 +3,7 @@
 //
 // # Promise
 //
-// The volume can be restored, byte for byte, to any number that the archive holds. Data objects are immutable and
+// The volume can be restored, byte for byte, to any moment that the archive holds. Data objects are immutable and
 // named by their content, so concurrent senders do no harm. A damaged or missing object causes an error, never
 // wrong data.
 //
@@ -28,6 +28,9 @@
 // A base is copied while the volume changes. The image had applied FROM before the copy began, and no record after
 // AT can have affected the copy. Replaying the records after FROM on the base therefore yields the volume at any
 // number from AT on.
+//
+// The numbers between the two marks of a rollback or another fill are no moments, and a plan stops before them
+// (fills.go). A base is published only when AT lies in no fill.
 //
 // The head lists lines, which are gapless runs of records. A new line starts where records never reached the
 // archive, or where the cluster abandoned records. The part names show where the newest line ends, so the head is

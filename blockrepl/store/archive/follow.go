@@ -95,7 +95,7 @@ func (a *Archive) PlanNewest(ctx context.Context) (*Plan, error) {
 	if err != nil {
 		return a.planUnwritten(ctx, err)
 	}
-	return a.plan(ctx, inv, func(record.Seq, int64) bool { return true })
+	return a.planMoment(ctx, inv, func(record.Seq, int64) bool { return true })
 }
 
 // Content is a volume that already has content.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -27,6 +28,8 @@ type Head struct {
 	// Epochs lists the masterships that the cluster remembers. It determines which stored records still
 	// belong to the volume's history.
 	Epochs []Epoch `json:"epochs"`
+	// Fills lists the numbers that are no moments, ascending. It serves only the list, because a server of 0.4.0 drops it.
+	Fills []writers.Span `json:"fills,omitempty"`
 }
 
 // Epoch marks the start of a mastership.
@@ -114,6 +117,7 @@ func (h *Head) Begin(at TimedPos) {
 func (h *Head) clone() *Head {
 	c := *h
 	c.Lines, c.Epochs = slices.Clone(h.Lines), slices.Clone(h.Epochs)
+	c.Fills = slices.Clone(h.Fills)
 	return &c
 }
 

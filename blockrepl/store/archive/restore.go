@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -32,8 +33,12 @@ type Plan struct {
 	// Waits, if set, receives each store error that Restore retries, and nil when the store recovers.
 	Waits func(error)
 	// Gate, if set, paces the checking and decoding of objects.
-	Gate  *pacer.Gate
-	parts []Part
+	Gate *pacer.Gate
+	// Unfinished is set if the requested moment lies in this fill. The plan then ends at the state before it.
+	Unfinished *writers.Span
+
+	chain []Part     // all of the line
+	parts []Part     // those to replay
 	bases []BaseName // all bases in the store
 	until Until
 	check func(*record.Record) error // nil, or may refuse a record that until includes
@@ -51,7 +56,7 @@ var ErrNoBase = fmt.Errorf("%w", ErrNoPoint)
 // ErrGap means that records were trimmed before they were archived.
 var ErrGap = errors.New("the archive has a gap")
 
-// Plan plans the restore of the newest state that until includes. Plan and Restore both ride out store
+// Plan plans the restore of the newest whole state that until includes. Plan and Restore both ride out store
 // outages of up to workPatience.
 func (a *Archive) Plan(ctx context.Context, until Until) (*Plan, error) {
 	a = a.patient()
@@ -59,7 +64,7 @@ func (a *Archive) Plan(ctx context.Context, until Until) (*Plan, error) {
 	if err != nil {
 		return a.planUnwritten(ctx, err)
 	}
-	return a.plan(ctx, inv, until)
+	return a.planMoment(ctx, inv, until)
 }
 
 func (a *Archive) patient() *Archive {
@@ -127,7 +132,7 @@ func (a *Archive) planAlong(ctx context.Context, inv *Inventory, chain []Part, l
 		if err != nil {
 			return nil, err
 		}
-		p := &Plan{Base: base, until: until, a: a}
+		p := &Plan{Base: base, until: until, a: a, chain: chain}
 		p.take(chain, name)
 		return p, nil
 	}
@@ -243,6 +248,9 @@ func (p *Plan) take(chain []Part, base BaseName) {
 
 // Reaches reports whether the plan's records extend to seq.
 func (p *Plan) Reaches(seq record.Seq) bool {
+	if p.Unfinished != nil && seq > p.Unfinished.Began {
+		return false
+	}
 	return p.End.Seq >= seq || len(p.parts) > 0 && p.parts[len(p.parts)-1].To.Seq >= seq
 }
 

@@ -26,7 +26,7 @@ func (a *Archive) PlanAt(ctx context.Context, at, now time.Time) (*Plan, error) 
 	if err != nil {
 		return nil, err
 	}
-	p, err := a.plan(ctx, inv, func(seq record.Seq, ns int64) bool {
+	p, err := a.planMoment(ctx, inv, func(seq record.Seq, ns int64) bool {
 		return uint64(seq) <= span.Before || uint64(seq) < span.After && ns <= at.UnixNano()
 	})
 	if err != nil {

@@ -38,13 +38,20 @@ func (a *Archive) PlanSnapshot(ctx context.Context, s Snapshot) (*Plan, error) {
 	if !IsDamage(unusable) {
 		return nil, unusable
 	}
-	p, err := a.Plan(ctx, upTo(s.Number))
+	// A standby takes whole snapshots while it has no moments, so checkSnapshot judges the plan instead.
+	var p *Plan
+	inv, err := patient.Inventory(ctx)
+	if err == nil {
+		p, err = patient.plan(ctx, inv, upTo(s.Number))
+	} else {
+		p, err = patient.planUnwritten(ctx, err)
+	}
 	switch {
 	case err == nil && len(p.Head.Lines) == 0: // never written
 		p.Base.Size = s.Size
 		return patient.planWhole(p.Base, TimedPos{record.Pos{Seq: s.Number}, s.Time.UnixNano()}), nil
 	case err == nil && p.Reaches(s.Number):
-		return p, nil
+		return p, p.checkSnapshot(ctx, s)
 	case err != nil && !IsDamage(err) && !errors.Is(err, ErrGap) && !errors.Is(err, ErrNoPoint):
 		return nil, err
 	case base != nil || !errors.Is(unusable, ErrMissing):

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -43,7 +44,7 @@ var ErrTrimmed = errors.New("no server has these records any more")
 type Uploader struct {
 	Archive *Archive
 	Journal Journal
-	// About returns the cluster, name, size, server and time for a new head.
+	// About returns the cluster, name, size, server and time for a new head, and the newest fills.
 	About func() Head
 
 	head        *Head  // reconciled with the stored parts; nil before the first Refresh
@@ -213,6 +214,7 @@ func (u *Uploader) write(ctx context.Context, h *Head) error {
 	if n := len(h.Epochs); n == 0 || len(epochs) > 0 && !epochs[len(epochs)-1].Epoch.Less(h.Epochs[n-1].Epoch) { // otherwise this journal lags behind the head
 		h.Epochs = epochs
 	}
+	h.noteFills(about.Fills)
 	if u.stored != nil && !u.outdated(h) {
 		return nil
 	}
@@ -233,7 +235,7 @@ func (u *Uploader) write(ctx context.Context, h *Head) error {
 // of the parts record it too.
 func (u *Uploader) outdated(h *Head) bool {
 	s, last := u.stored, len(h.Lines)-1
-	if s.Cluster != h.Cluster || s.Name != h.Name || s.Size != h.Size ||
+	if s.Cluster != h.Cluster || s.Name != h.Name || s.Size != h.Size || !slices.Equal(s.Fills, h.Fills) ||
 		!slices.Equal(s.Epochs, h.Epochs) || len(s.Lines) != len(h.Lines) ||
 		!slices.Equal(s.Lines[:last], h.Lines[:last]) || s.Lines[last].From != h.Lines[last].From {
 		return true
@@ -375,6 +377,7 @@ func (u *Uploader) begin(h *Head, now record.Seq) error {
 
 // cut removes the records after last from h, because they no longer belong to the volume's history.
 func (a *Archive) cut(ctx context.Context, h *Head, last record.Seq) error {
+	h.Fills = slices.DeleteFunc(h.Fills, func(s writers.Span) bool { return s.Ended > last })
 	for len(h.Lines) > 0 && h.Lines[len(h.Lines)-1].From.Seq > last {
 		h.Lines = h.Lines[:len(h.Lines)-1]
 	}

@@ -113,7 +113,8 @@ func (a *Archiver) archive() *archive.Archive {
 
 func (a *Archiver) about() archive.Head {
 	o := &a.host
-	return archive.Head{Cluster: o.Cluster, Name: a.v.Name(), Size: a.v.State().Size, Server: o.Self.String(), Written: o.Wall().UTC()}
+	return archive.Head{Cluster: o.Cluster, Name: a.v.Name(), Size: a.v.State().Size, Server: o.Self.String(), Written: o.Wall().UTC(),
+		Fills: a.v.Fills().Spans()}
 }
 
 // settings returns those of the roster, or none before there is one.

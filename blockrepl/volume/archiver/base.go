@@ -27,9 +27,11 @@ type baseWork struct {
 	tries     int                // consecutive failed attempts
 }
 
+var errRollsBack = errors.New("the volume is in the middle of a rollback")
+
 // baseDue reports whether the newest records have no usable base, or only an old one.
 func (a *Archiver) baseDue(now time.Time) bool {
-	if now.Before(a.base.notBefore) {
+	if now.Before(a.base.notBefore) || a.v.Filling() != "" { // the base would hold a mixture
 		return false
 	}
 	base, ok := a.usableBase()
@@ -68,6 +70,9 @@ func (a *Archiver) makeBase(ctx context.Context, now time.Time) error {
 		default:
 			return nil
 		}
+	}
+	if a.v.Fills() == nil && a.v.Filling() != "" { // a rollback that began before the upgrade, which Finish does not see
+		return a.endBase(now, errors.Join(errRollsBack, b.copy.Cancel(ctx)))
 	}
 	base, deleted, err := b.copy.Finish(ctx, a.retention(ctx))
 	if errors.Is(err, archive.ErrEarly) {

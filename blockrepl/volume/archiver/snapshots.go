@@ -275,7 +275,7 @@ func (s *snapshotSource) Read(ctx context.Context, p []byte, off int64) (zero bo
 	return false, nil
 }
 
-// namedSnapshots returns those that this server knows of, oldest first.
+// namedSnapshots returns those that this server knows of, oldest first, unless they hold a mixture.
 func (a *Archiver) namedSnapshots() (list []Snapshot) {
 	if a.host.Past == nil {
 		return nil
@@ -286,7 +286,7 @@ func (a *Archiver) namedSnapshots() (list []Snapshot) {
 		if b.Left > 0 {
 			s.Expires = a.host.Wall().Add(b.Left).UTC().Truncate(time.Second)
 		}
-		if !slices.ContainsFunc(list, func(o Snapshot) bool { return o.Name == s.Name }) {
+		if a.v.Spoiled(b.Name, b.Seq) == "" && !slices.ContainsFunc(list, func(o Snapshot) bool { return o.Name == s.Name }) {
 			list = append(list, Snapshot{Snapshot: s, Lost: b.Lost})
 		}
 	}

@@ -48,6 +48,9 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	if st.Failure == "" && a.waits != "" {
 		st.Failure = "there is no new base: " + a.waits
 	}
+	if kind := a.v.Filling(); st.Failure == "" && kind != "" && !a.baseless.IsZero() && time.Since(a.baseless) >= baseRetry {
+		st.Failure = "there is no new base while the volume is " + kind.Activity() + "; if that was interrupted, repeat the command"
+	}
 	st.Description, st.Failure = described, cmp.Or(st.Failure, a.undescribed)
 	st.Archive, st.Number, st.Unused, st.Unseen = a.o.Store.String(), uint64(end.Seq), !used, used && !seen
 	if end.Seq != 0 {

@@ -26,6 +26,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
@@ -50,6 +51,12 @@ type Volume interface {
 	Writers(context.Context) (map[string]record.Seq, error)
 	// Restoring reports whether the volume holds only an unfinished restore.
 	Restoring(context.Context) bool
+	// Fills returns the newest fills, or nil. They cover every committed record.
+	Fills() *writers.Fills
+	// Filling returns the kind of the rollback or load that is unfinished, or "".
+	Filling() writers.FillKind
+	// Spoiled returns the kind of the fill in the middle of which a snapshot was taken, or "".
+	Spoiled(name string, seq record.Seq) writers.FillKind
 	// Suspect reports whether verify found that the local image may be damaged.
 	Suspect() bool
 	// AwaitsActivation reports whether the volume is a standby, or its activation has yet to commit.

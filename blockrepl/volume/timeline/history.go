@@ -61,11 +61,14 @@ func (t *Timeline) historyDue(h past.History, now replica.Time) (wanted time.Dur
 	if t.taking.at != 0 && now.Sub(t.taking.at) < historyRetry {
 		return 0, false
 	}
+	if t.v.Filling() != "" {
+		return 0, false
+	}
 	if h.Wanted == 0 {
 		first := cmp.Or(time.Duration(t.firstHistory.Load()), t.o.InitialHistory)
 		return first, leads && first > 0 // the first automatic snapshot turns the history on
 	}
-	if t.v.PendingRollback() != nil || h.Wanted < 0 {
+	if h.Wanted < 0 {
 		return 0, false
 	}
 	if t.canRestartHistory(h, now) || leads && t.hasNewInSync.Swap(false) {
@@ -146,7 +149,7 @@ func (t *Timeline) History() *client.HistoryStatus {
 }
 
 // exactSince returns the time from which every moment can be read, or zero. first is the snapshot after which all records
-// are kept. The time as a standby does not count, because stateAfter offers only its snapshots.
+// are kept. The time as a standby does not count, because addState offers only its snapshots.
 func exactSince(first past.Snapshot, s *writers.Standby) time.Time {
 	switch {
 	case s.IsStandby():

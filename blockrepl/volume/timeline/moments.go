@@ -28,22 +28,19 @@ func (t *Timeline) addOwnMoment(list *client.BookmarkList, m client.Moment) {
 	marks := t.Snapshots()
 	seq := max(t.o.Applier.Applied(), min(t.v.State().Committed, log.Last().Seq)) // LookAt waits until it is applied
 	if m.Seq != 0 {
-		list.Moment = t.stateAfter(log, marks, min(seq, record.Seq(m.Seq)))
+		t.addState(list, log, marks, min(seq, record.Seq(m.Seq)))
 		return
 	}
 	switch seq, err := numberAt(log, marks, seq, m.Time, t.o.Wall()); {
 	case errors.Is(err, stamps.ErrOutOfOrder):
 		list.Disorder = err.Error()
 	case err == nil: // otherwise the records were just trimmed, or are damaged
-		list.Moment = t.stateAfter(log, marks, seq)
+		t.addState(list, log, marks, seq)
 	}
 }
 
 // stateAfter returns the state after record seq, or nil if that is a snapshot or this server cannot read it.
 func (t *Timeline) stateAfter(log *journal.Log, list []past.Snapshot, seq record.Seq) *client.Bookmark {
-	if s := t.v.Standby(); s.IsStandby() || s != nil && seq < s.Ended { // only its snapshots are states of the source
-		return nil
-	}
 	i := len(list) - 1
 	for i >= 0 && list[i].Seq > seq {
 		i--
@@ -87,6 +84,9 @@ func (t *Timeline) FindMoment(ctx context.Context, at string) (found, below clie
 		}
 	}
 	list := t.SnapshotsAt(ctx, m)
+	if err := t.keepWhole(&list, at, m); err != nil {
+		return found, below, err
+	}
 	if m == (client.Moment{}) {
 		below, err = list.Find(at, t.o.Wall())
 	} else {

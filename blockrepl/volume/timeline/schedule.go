@@ -47,7 +47,7 @@ func (t *Timeline) NoteSettings(s roster.Settings) {
 func (t *Timeline) sweepSchedule() {
 	s, now := &t.scheduler, t.o.Clock()
 	plan := s.plan.Load()
-	if plan == nil || *plan == (schedule.Plan{}) || t.o.Store == nil || t.v.PendingRollback() != nil || t.v.Standby().IsStandby() ||
+	if plan == nil || *plan == (schedule.Plan{}) || t.o.Store == nil || t.v.Filling() != "" || t.v.Standby().IsStandby() ||
 		now.Sub(s.at) < scheduleEvery && !s.changed.Load() {
 		return
 	}

@@ -118,8 +118,9 @@ func preferIntact(servers, differing []string) []string {
 
 // join merges a peer's list into all.
 func join(all, list *client.BookmarkList) {
+	joinUnfinished(all, list)
 	switch m := list.Moment; {
-	case m == nil || all.Moment != nil && m.Seq < all.Moment.Seq:
+	case m == nil || isUnfinished(all, m.Seq) || all.Moment != nil && m.Seq < all.Moment.Seq:
 	case all.Moment == nil || m.Seq > all.Moment.Seq:
 		all.Moment = m
 	default:

@@ -4,6 +4,7 @@
 //	snapshots.go  collects the snapshots of all servers
 //	lacked.go     adds those that are missing or damaged
 //	moments.go    resolves a time or a number to a state that a server can read
+//	fills.go      keeps both away from the middle of a rollback or a load
 //	times.go      finds the number that a time means
 //	read.go       LookBack: reads such a state, here or from a peer
 //	diff.go       Changes: lists the extents that differ between two states
@@ -55,6 +56,10 @@ type Volume interface {
 	Standby() *writers.Standby
 	PendingRollback() *writers.Rollback
 	CheckNoRollback() error
+	// Filling returns the kind of the rollback or load that is unfinished, or "".
+	Filling() writers.FillKind
+	// Spoiled returns the kind of the fill in the middle of which a snapshot was taken, or "".
+	Spoiled(name string, seq record.Seq) writers.FillKind
 	// DriveRollback makes one attempt at the pending rollback, if there is one.
 	DriveRollback()
 }

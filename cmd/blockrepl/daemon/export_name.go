@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -116,9 +117,9 @@ func switchOption(key, value string, hasValue bool) (bool, error) {
 func (n *exportName) identity(tlsName, addr string) string {
 	switch {
 	case tlsName != "":
-		return tlsName
+		return writers.ClientIdentity(tlsName)
 	case n.Client != "":
-		return n.Client
+		return writers.ClientIdentity(n.Client)
 	}
 	return addr
 }

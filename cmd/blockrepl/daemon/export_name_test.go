@@ -63,6 +63,10 @@ func TestCertificateNameOverridesOtherIdentities(t *testing.T) {
 		{named, "web1", "10.0.0.5", "web1"},
 		{named, "", "10.0.0.5", "db1"},
 		{plain, "", "10.0.0.5", "10.0.0.5"},
+		// The servers' own work has these identities.
+		{plain, "rollback", "10.0.0.5", "client/rollback"},
+		{exportName{Client: "blockrepl init 2"}, "", "10.0.0.5", "client/blockrepl init 2"},
+		{exportName{Client: "blockrepl standby"}, "", "10.0.0.5", "client/blockrepl standby"},
 	} {
 		if got := tt.n.identity(tt.tls, tt.addr); got != tt.want {
 			t.Errorf("identity of %+v, certificate %q, address %q = %q, want %q", tt.n, tt.tls, tt.addr, got, tt.want)

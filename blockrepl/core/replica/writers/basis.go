@@ -60,7 +60,7 @@ func (r *Recent) Outdates(b *Basis) bool {
 // AttachedAfter returns a client that has attached after number seq, even if it has left again, or "".
 func (t *Table) AttachedAfter(seq record.Seq) string {
 	for _, e := range t.Entries {
-		if e.Gen > seq && e.Identity != RollbackIdentity {
+		if e.Gen > seq && (e.Identity != RollbackIdentity || t.Rollback == nil) {
 			return e.Identity
 		}
 	}

@@ -77,9 +77,22 @@ type Stretch struct {
 	// is known of the content.
 	From Moment `json:"from,omitzero"`
 	Upto Moment `json:"upto,omitzero"`
-	// Rollback names a rollback that the source was running at From. Its states are not whole until that ends.
+	// Fill is the one that was open in the source at From. Its states are not whole until that ends. A server of 0.4.0
+	// reads and stores only Rollback, which repeats Fill.Rollback. Use Filling and SetFilling.
 	Rollback string `json:"rollback,omitempty"`
+	Fill     Fill   `json:"fill,omitzero"`
 }
+
+// Filling returns the fill that was open in the source at From.
+func (x Stretch) Filling() Fill {
+	if x.Rollback != "" && !x.Fill.IsOpen() {
+		return Fill{Span: Span{Kind: FillRollback, Began: x.From.Seq}, Unseen: true, Rollback: x.Rollback}
+	}
+	return x.Fill
+}
+
+// SetFilling is the inverse of Filling.
+func (x *Stretch) SetFilling(f Fill) { x.Fill, x.Rollback = f, f.Rollback }
 
 // Successor is the activated standby of a volume, in another cluster.
 type Successor struct {

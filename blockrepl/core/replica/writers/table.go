@@ -37,6 +37,7 @@ type Table struct {
 	Entries  []Entry   // ascending by Identity
 	Rollback *Rollback `json:"Back,omitempty"` // nil: no rollback is in progress
 	Standby  *Standby  `json:",omitempty"`     // nil unless a mark has set it
+	Fills    *Fills    `json:",omitempty"`
 	bytes    int       // size of Entries; 0: not counted yet
 }
 
@@ -45,7 +46,7 @@ type Table struct {
 type Rollback struct {
 	Name string     // the snapshot taken at the start of the rollback
 	To   record.Seq // the number whose state is being restored
-	// Mixed: an earlier rollback or a Stretch was unfinished, so the snapshot is inconsistent too.
+	// Mixed: an earlier rollback, a load or a Stretch was unfinished, so the snapshot is inconsistent too.
 	Mixed      bool `json:",omitempty"`
 	AcceptLoss bool `json:",omitempty"` // as in Snapshot
 }
@@ -127,6 +128,8 @@ type Snapshot struct {
 	// Source and Taken are the number and the time, in ns since 1970, of the snapshot that a standby's copy stands for.
 	Source record.Seq `json:"source,omitempty"`
 	Taken  int64      `json:"taken,omitempty"`
+	// Load makes the record the first or the last mark of an init; see BeginLoad.
+	Load *Load `json:"load,omitempty"`
 }
 
 // NoSnapshot changes no snapshot, on a server of any version.
@@ -254,6 +257,7 @@ func (t *Table) Apply(c *Change, shared bool) {
 		return
 	}
 	t.AsOf = c.Seq
+	defer t.noteFill(c) // last, because the start of a rollback depends on the fill before it
 	m := c.mark
 	switch {
 	case m == nil:
@@ -296,7 +300,7 @@ func (t *Table) snapshot(b *Snapshot, at int64) {
 	switch {
 	case b.RollbackTo != 0:
 		t.endAll(uint64(max(0, at)))
-		t.Rollback = &Rollback{Name: b.Name, To: b.RollbackTo, Mixed: t.Rollback != nil || t.Standby.Moves(), AcceptLoss: b.AcceptLoss}
+		t.Rollback = &Rollback{Name: b.Name, To: b.RollbackTo, Mixed: t.Rollback != nil || t.Standby.Moves() || t.Fills.Now().Marked, AcceptLoss: b.AcceptLoss}
 	case t.Rollback != nil && t.Rollback.Name == b.Name && (b.Done || b.Remove):
 		t.Rollback = nil
 	}

@@ -1,0 +1,283 @@
+package writers
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// A volume that is being filled has no moments (rule H2). Its content is a mixture that no client has seen, so the
+// numbers between the two marks of a fill are never restored, cloned or activated.
+//
+//	fill               begins with                     ends with
+//	rollback           Snapshot.RollbackTo             Rollback.End
+//	init               BeginLoad                       EndLoad
+//	restore, clone     a Job                           the Job with Done
+//	import             the attach of ImportIdentity    its detach
+//	init of 0.4.0      the attach of InitIdentity      its detach
+//	time as a standby  a Standby that follows          a Standby that is active
+//
+// A fill that begins during another one continues it. A client's attach ends every fill, because that client then sees
+// the content as it is.
+
+// FillKind says what has begun a fill.
+type FillKind string
+
+// The kinds of fills.
+const (
+	FillRollback FillKind = "rollback"
+	FillLoad     FillKind = "load" // an init, a restore, a clone or an import
+	FillStandby  FillKind = "standby"
+)
+
+// Activity says what the volume was doing, for a message.
+func (k FillKind) Activity() string {
+	switch k {
+	case FillRollback:
+		return "in the middle of a rollback"
+	case FillStandby:
+		return "a standby"
+	}
+	return "being filled by an init, a restore, a clone or an import"
+}
+
+// Span is the run of records of one fill. The states after Began and after Ended are whole, and those between are not.
+type Span struct {
+	Kind    FillKind   `json:"kind"`
+	Began   record.Seq `json:"began"`
+	BeganAt int64      `json:"began_at"`        // ns since 1970
+	Ended   record.Seq `json:"ended,omitempty"` // 0 while the fill is open
+	EndedAt int64      `json:"ended_at,omitempty"`
+}
+
+// Hides reports whether the state after record seq lies between the marks.
+func (s Span) Hides(seq record.Seq) bool {
+	return s.Began != 0 && s.Began < seq && (s.Ended == 0 || seq < s.Ended)
+}
+
+// Load is the mark of an init. A server of 0.4.0 ignores it.
+type Load struct {
+	// Writer is 0 in the first mark. In the last one it is the generation that has written the content, so that a late
+	// mark cannot end the next init.
+	Writer record.Seq `json:"writer,omitempty"`
+}
+
+// BeginLoad returns the mark that precedes the attach of an init.
+func BeginLoad() Snapshot { return Snapshot{Done: true, Load: &Load{}} }
+
+// EndLoad returns the mark that follows the last write of an init.
+func EndLoad(writer record.Seq) Snapshot { return Snapshot{Done: true, Load: &Load{Writer: writer}} }
+
+// Fill is the fill that is open at one number. It is zero if none is.
+type Fill struct {
+	Span
+	// Unseen is set if the fill began at an unknown number before Began.
+	Unseen bool `json:"unseen,omitempty"`
+
+	Rollback string `json:"rollback,omitempty"` // the name of the running rollback, or unknownRollback
+	Standby  bool   `json:"standby,omitempty"`
+	// Marked is set during a load that will end with a mark of its own. Any other load ends when Writer detaches.
+	Marked bool       `json:"marked,omitempty"`
+	Writer record.Seq `json:"writer,omitempty"` // the generation that loads
+}
+
+// unknownRollback stands for the name of a rollback whose first mark was not seen. No snapshot has this name.
+const unknownRollback = "?"
+
+// IsOpen reports whether a fill is in progress, or was interrupted.
+func (f Fill) IsOpen() bool { return f.Rollback != "" || f.Standby || f.loads() }
+
+func (f Fill) loads() bool { return f.Marked || f.Writer != 0 }
+
+// AwaitsMark reports whether the fill is open until a command ends it. The detach that ends any other fill is lost if
+// its server dies, although the content may be complete.
+func (f Fill) AwaitsMark() bool { return f.Rollback != "" || f.Standby || f.Marked }
+
+// Spoils reports whether a snapshot at seq, where f is open, holds a mixture. A standby takes snapshots only of whole states.
+func (f Fill) Spoils(seq record.Seq) bool {
+	return (f.Rollback != "" || f.loads()) && (f.Began < seq || f.Unseen)
+}
+
+// After returns the fill that is open after the next record.
+func (f Fill) After(r *record.Record) Fill {
+	c, _ := ChangeOf(r)
+	return f.after(&c)
+}
+
+func (f Fill) after(c *Change) Fill {
+	next, m := f, c.mark
+	switch {
+	case m == nil:
+		return f
+	case !m.Detach:
+		next.attach(m, c.Seq)
+	case c.attachment != 0:
+		if !f.Marked && c.attachment == uint64(f.Writer) {
+			next.Writer = 0
+		}
+	case m.Snapshot != nil:
+		next.command(m)
+	}
+	if !next.IsOpen() {
+		return Fill{}
+	}
+	if !f.IsOpen() {
+		next.Span = Span{Kind: FillLoad, Began: c.Seq, BeganAt: c.at}
+		next.Unseen = !m.Detach && !next.loads() || standbySince(m) != 0
+		if next.Rollback != "" {
+			next.Kind = FillRollback
+		}
+	}
+	if next.Standby {
+		next.Kind = FillStandby
+	}
+	return next
+}
+
+func (f *Fill) attach(m *MarkPayload, gen record.Seq) {
+	job, isJob := ParseJob(m.Identity)
+	switch {
+	case isJob:
+		f.Marked, f.Writer = !job.Done, 0
+	case m.Identity == InitIdentity, m.Identity == ImportIdentity:
+		f.Writer = gen
+	case m.Identity == FollowerIdentity:
+		f.Standby = true
+	case m.Identity == RollbackIdentity && m.Takeover: // a client of 0.4.0 may have that name, but cannot take over with it
+		if f.Rollback == "" {
+			f.Rollback = unknownRollback
+		}
+	default:
+		*f = Fill{}
+	}
+}
+
+func (f *Fill) command(m *MarkPayload) {
+	b := m.Snapshot
+	switch {
+	case b.RollbackTo != 0: // it replaces what an interrupted load has left
+		f.Rollback, f.Marked, f.Writer = b.Name, false, 0
+	case b.Name != "" && (b.Done || b.Remove) && (b.Name == f.Rollback || f.Rollback == unknownRollback):
+		f.Rollback = ""
+	case b.Load == nil:
+	case b.Load.Writer == 0:
+		f.Marked, f.Writer = true, 0
+	case b.Load.Writer == f.Writer:
+		f.Marked, f.Writer = false, 0
+	}
+	if m.Standby != nil {
+		f.Standby = m.Standby.IsStandby()
+	}
+	if f.Standby { // so does its first copy
+		f.Marked, f.Writer = false, 0
+	}
+}
+
+// standbySince returns an earlier mark of the same time as a standby, or 0. The first mark has the Began of the time before.
+func standbySince(m *MarkPayload) record.Seq {
+	if s := m.Standby; s.IsStandby() && s.Began > s.Ended {
+		return s.Began
+	}
+	return 0
+}
+
+// endsEveryFill reports whether the state after a mark is whole, whatever came before.
+func endsEveryFill(c *Change) bool {
+	if m := c.mark; m.Detach {
+		return m.Standby != nil && m.Standby.Phase == Active
+	}
+	return !Fill{}.after(c).IsOpen()
+}
+
+// FillAt returns the fill that is open after record seq. The state after record whole is known to be whole; 0 claims
+// nothing. get returns a record, or nil if that is gone. sure is false if the search ended at such a record.
+//
+// FillAt searches backwards, and reads few records: no fill begins or ends while one attachment keeps writing, so the
+// search goes from a write straight to the attach mark of its writer.
+func FillAt(seq, whole record.Seq, get func(record.Seq) (*record.Record, error)) (f Fill, sure bool, err error) {
+	var marks []Change
+	for sure = true; seq > whole; {
+		r, err := get(seq)
+		if err != nil {
+			return f, false, err
+		}
+		if r == nil {
+			sure = false
+			break
+		}
+		earlier := seq - 1
+		if r.Kind.ChangesImage() {
+			earlier = min(earlier, record.Seq(r.Attachment))
+		} else if c, _ := ChangeOf(r); c.mark != nil {
+			if endsEveryFill(&c) {
+				break
+			}
+			marks = append(marks, c)
+			if since := standbySince(c.mark); since != 0 {
+				earlier = min(earlier, since)
+			}
+		}
+		seq = earlier
+	}
+	for _, c := range slices.Backward(marks) {
+		f = f.after(&c)
+	}
+	return f, sure, nil
+}
+
+// endedMax bounds Fills.Ended. The records themselves show the older fills.
+const endedMax = 16
+
+// Fills holds a volume's newest fills. It is immutable, and nil if there was none. A table that a server of 0.4.0 has
+// stored or sent lacks it.
+type Fills struct {
+	Open  Fill   `json:"open,omitzero"`
+	Ended []Span `json:"ended,omitempty"` // ascending
+}
+
+// Now returns the open fill.
+func (fs *Fills) Now() Fill {
+	if fs == nil {
+		return Fill{}
+	}
+	return fs.Open
+}
+
+// Spans returns the fills that have ended, and then the open one if it awaits a mark.
+func (fs *Fills) Spans() []Span {
+	if fs == nil {
+		return nil
+	}
+	if fs.Open.AwaitsMark() {
+		return append(slices.Clip(fs.Ended), fs.Open.Span)
+	}
+	return fs.Ended
+}
+
+// Spoil reports whether a snapshot at seq holds a mixture, and why.
+func (fs *Fills) Spoil(seq record.Seq) (by Span, spoiled bool) {
+	for _, s := range fs.Spans() {
+		if s.Hides(seq) && s.Kind != FillStandby {
+			return s, true
+		}
+	}
+	return Span{}, false
+}
+
+// noteFill applies a change to t.Fills.
+func (t *Table) noteFill(c *Change) {
+	was := t.Fills.Now()
+	now := was.after(c)
+	if now == was {
+		return
+	}
+	next := Fills{Open: now}
+	if t.Fills != nil {
+		next.Ended = t.Fills.Ended
+	}
+	if !now.IsOpen() {
+		was.Ended, was.EndedAt = c.Seq, c.at
+		next.Ended = append(slices.Clip(next.Ended[max(0, len(next.Ended)+1-endedMax):]), was.Span)
+	}
+	t.Fills = &next
+}

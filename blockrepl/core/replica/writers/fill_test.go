@@ -1,0 +1,163 @@
+package writers
+
+import (
+	"encoding/json"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// script returns the records that the words describe. A write or a detach belongs to the last attach.
+func script(t *testing.T, words []string) (recs []*record.Record) {
+	var last record.Pos
+	var gen record.Seq
+	var table Table
+	command := func(b Snapshot, s *Standby) *record.Record {
+		return MarkPayload{Detach: true, Snapshot: &b, Standby: s}.Record()
+	}
+	phase := func(p Phase) *Standby {
+		s := Standby{}
+		if table.Standby != nil {
+			s = *table.Standby
+		}
+		s.Phase = p
+		return &s
+	}
+	for _, word := range words {
+		var r *record.Record
+		attach := func(identity string, takeover bool) {
+			r, gen = MarkPayload{Identity: identity, Takeover: takeover}.Record(), last.Seq+1
+		}
+		switch verb, name, _ := strings.Cut(strings.TrimSuffix(word, "*"), ":"); verb {
+		case "client":
+			attach(name, false)
+		case "own":
+			attach(map[string]string{"rollback": RollbackIdentity, "init": InitIdentity, "import": ImportIdentity, "follower": FollowerIdentity}[name], true)
+		case "job":
+			attach((&Job{Kind: JobRestore, Server: record.MustServerID("a"), ID: "1", Done: name == "done"}).Identity(), true)
+		case "write":
+			r = record.NewZero(0, 512)
+			r.Attachment = uint64(gen)
+		case "detach":
+			r = MarkPayload{Detach: true}.Record()
+			r.Attachment = uint64(gen)
+		case "back":
+			r = command(Snapshot{Name: name, RollbackTo: 1}, nil)
+		case "done":
+			r = command(Snapshot{Name: name, Done: true}, nil)
+		case "remove":
+			r = command(Snapshot{Name: name, Remove: true}, nil)
+		case "load":
+			r = command(BeginLoad(), nil)
+		case "loaded":
+			writer, _ := strconv.Atoi(name)
+			r = command(EndLoad(record.Seq(writer)), nil)
+		case "follow":
+			r = command(NoSnapshot, phase(Following))
+		case "activating":
+			r = command(Snapshot{Name: name, RollbackTo: 1}, phase(Activating))
+		case "active":
+			r = command(NoSnapshot, phase(Active))
+		default:
+			t.Fatalf("unknown word %q", word)
+		}
+		r.Volume = record.VolumeID{1}
+		r.Seal(record.Epoch{Counter: 1, Server: record.MustServerID("a")}, last, 1)
+		last, recs = r.Pos(), append(recs, r)
+		if c, ok := ChangeOf(r); ok {
+			table.Apply(&c, false)
+		}
+	}
+	return recs
+}
+
+// A star marks the records after which the volume has no moment. The table, which goes forwards, and the search, which goes
+// backwards, must agree on them.
+func TestNumbersBetweenTheMarksAreNoMoments(t *testing.T) {
+	for name, text := range map[string]string{
+		"a rollback":                        "client:vm write back:u own:rollback* write* detach* done:u client:vm write",
+		"a rollback that a master finishes": "back:u own:rollback* write* detach* own:rollback* write* done:u",
+		"a superseded rollback":             "back:u own:rollback* write* back:v* done:u* own:rollback* write* remove:v",
+		"a client called rollback":          "client:rollback write detach",
+		"an init":                           "load own:init* write* loaded:2 detach client:vm write",
+		"an interrupted init":               "load own:init* write* detach* load* own:init* write* loaded:6",
+		"the late end of an earlier init":   "load own:init* write* load* own:init* loaded:2* write* loaded:5",
+		"a client after half an init":       "load own:init* write* detach* client:vm write",
+		"a rollback of half an init":        "load own:init* write* back:u* own:rollback* write* remove:u",
+		"an init of 0.4.0":                  "own:init write* write* detach client:vm",
+		"an import":                         "own:import write* own:import* write* detach",
+		"a restore":                         "job detach* own:init* write* detach* own:init* write* detach* job:done detach",
+		"a time as a standby":               "client:vm write follow own:follower* follow* write* follow* active client:vm write",
+		"two of them":                       "follow own:follower* write* active client:vm write follow own:follower* follow* write*",
+		"an activation in a stretch":        "follow own:follower* write* activating:m* own:rollback* write* remove:m* active",
+	} {
+		words := strings.Fields(text)
+		recs := script(t, words)
+		var table Table
+		for i, r := range recs {
+			if c, ok := ChangeOf(r); ok {
+				table.Apply(&c, false)
+			}
+			found, sure, err := FillAt(r.Seq, 0, func(seq record.Seq) (*record.Record, error) { return recs[seq-1], nil })
+			want := strings.HasSuffix(words[i], "*")
+			if now := table.Fills.Now(); found.Hides(r.Seq) != want || found.Span != now.Span || found.Unseen || !sure || err != nil {
+				t.Errorf("%s, after %d (%s): the search finds %+v (%v, %v), and the table has %+v", name, r.Seq, words[i], found, sure, err, now)
+			}
+		}
+	}
+}
+
+func TestSearchReadsFewRecordsAndAdmitsALostStart(t *testing.T) {
+	recs := script(t, strings.Fields("client:vm write back:u own:rollback"+strings.Repeat(" write", 1000)))
+	for first, unseen := range map[record.Seq]bool{1: false, 4: true} {
+		reads := 0
+		f, _, _ := FillAt(record.Seq(len(recs)), 0, func(seq record.Seq) (*record.Record, error) {
+			if reads++; seq < first {
+				return nil, nil
+			}
+			return recs[seq-1], nil
+		})
+		if f.Kind != FillRollback || f.Unseen != unseen || reads > 5 {
+			t.Errorf("with the records from %d on: %+v after %d reads", first, f, reads)
+		}
+	}
+}
+
+func TestTableKeepsOnlyTheNewestFills(t *testing.T) {
+	var table Table
+	for _, r := range script(t, strings.Fields(strings.Repeat("back:u done:u ", 2*endedMax))) {
+		c, _ := ChangeOf(r)
+		table.Apply(&c, false)
+	}
+	if list := table.Fills.Spans(); len(list) != endedMax || list[endedMax-1].Ended != 4*endedMax {
+		t.Errorf("got %+v", list)
+	}
+}
+
+// Never change these texts.
+func TestStoredFillsStayReadable(t *testing.T) {
+	for text, into := range map[string]any{
+		`{"detach":true,"bookmark":{"name":"","done":true,"load":{}}}`:           new(MarkPayload),
+		`{"detach":true,"bookmark":{"name":"","done":true,"load":{"writer":7}}}`: new(MarkPayload),
+		`{"open":{"kind":"standby","began":9,"began_at":5,"unseen":true,"rollback":"u","standby":true,"marked":true,"writer":11},` +
+			`"ended":[{"kind":"load","began":2,"began_at":1,"ended":8,"ended_at":4}]}`: new(Fills),
+	} {
+		err := json.Unmarshal([]byte(text), into)
+		if again, _ := json.Marshal(into); err != nil || string(again) != text {
+			t.Errorf("%s\nis read as %s, %v", text, again, err)
+		}
+	}
+}
+
+// Bug: a client called rollback was overlooked by a command that no client may meet.
+func TestClientCalledRollbackCountsAsAttached(t *testing.T) {
+	table := Table{Entries: []Entry{{Identity: RollbackIdentity, Gen: 5}}}
+	if table.AttachedAfter(4) == "" {
+		t.Error("the client is overlooked")
+	}
+	if table.Rollback = new(Rollback); table.AttachedAfter(4) != "" {
+		t.Error("the running rollback counts as a client")
+	}
+}

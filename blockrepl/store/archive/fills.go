@@ -1,0 +1,181 @@
+package archive
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sort"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a plan, or a survey. Does: keeps both away from the numbers at which the volume was being filled (rule
+// H2). Goes to: restore.go, standbys and the list.
+//
+// A plan is judged by the marks in the records, which archives of 0.4.0 have too. The list cannot afford to read
+// records, and relies on Head.Fills.
+
+// ErrFilling is the ErrNoPoint of a state that no client could have seen.
+var ErrFilling = fmt.Errorf("%w", ErrNoPoint)
+
+// filling is ErrFilling with a text of its own.
+type filling string
+
+func (e filling) Error() string { return string(e) }
+func (e filling) Unwrap() error { return ErrFilling }
+
+const (
+	// headFillsMax bounds Head.Fills. Beyond it the list shows the oldest fill as restorable, and a restore refuses it.
+	headFillsMax = 1024
+	// lookBackParts bounds the parts before a base of 0.4.0 that are searched for a mark. Only a volume that nobody has
+	// written to for so long needs more, and its base then counts as whole.
+	lookBackParts = 256
+)
+
+// planMoment is plan for the newest whole state that until includes.
+func (a *Archive) planMoment(ctx context.Context, inv *Inventory, until Until) (*Plan, error) {
+	p, err := a.plan(ctx, inv, until)
+	if err != nil {
+		return nil, err
+	}
+	fill, err := p.fillAtEnd(ctx)
+	if err != nil || !fill.IsOpen() {
+		return p, err
+	}
+	if fill.Unseen {
+		return nil, filling(fmt.Sprintf("volume %s was %s then, and the archive lacks the start of that; choose an earlier or a later moment from `blockrepl backup list`",
+			p.Head.Name, fill.Kind.Activity()))
+	}
+	before, err := a.plan(ctx, inv, func(seq record.Seq, time int64) bool { return seq <= fill.Began && until(seq, time) })
+	if err != nil {
+		return nil, fmt.Errorf("volume %s was %s after number %d, and the state before cannot be restored: %w", p.Head.Name, fill.Kind.Activity(), fill.Began, err)
+	}
+	before.Unfinished = &fill.Span
+	if r, err := before.recordsOnChain(ctx)(fill.Began); err != nil {
+		return nil, err
+	} else if r != nil {
+		before.End = TimedPos{r.Pos(), r.Time}
+	}
+	return before, nil
+}
+
+// CheckNumber returns ErrFilling if the plan stops before seq because that number is no moment.
+func (p *Plan) CheckNumber(seq record.Seq) error {
+	if s := p.Unfinished; s != nil && s.Hides(seq) {
+		return filling(fmt.Sprintf("number %d is no moment of volume %s, which was %s after number %d; add --at %[4]d for what it held before, at %s",
+			seq, p.Head.Name, s.Kind.Activity(), s.Began, moment(s.BeganAt)))
+	}
+	return nil
+}
+
+// Shortfall says why the plan stops before the requested moment, or returns "".
+func (p *Plan) Shortfall() string {
+	s := p.Unfinished
+	if s == nil {
+		return ""
+	}
+	return fmt.Sprintf("the volume was %s from %s on, so this is the state before that", s.Kind.Activity(), moment(s.BeganAt))
+}
+
+// fillAtEnd returns the fill that is open after the last record that Restore would apply.
+func (p *Plan) fillAtEnd(ctx context.Context) (writers.Fill, error) {
+	get, end := p.recordsOnChain(ctx), p.End.Seq
+	for p.Reaches(end + 1) {
+		r, err := get(end + 1)
+		if err != nil {
+			return writers.Fill{}, err
+		}
+		if r == nil || !p.until(r.Seq, r.Time) {
+			break
+		}
+		end++
+	}
+	return p.fillAt(end, get)
+}
+
+// FillAtBase returns the fill in which the plan's base lies. Servers of 0.4.0 have stored such bases.
+func (p *Plan) FillAtBase(ctx context.Context) (writers.Fill, error) {
+	return p.fillAt(p.Base.At.Seq, p.recordsOnChain(ctx))
+}
+
+func (p *Plan) fillAt(seq record.Seq, get func(record.Seq) (*record.Record, error)) (writers.Fill, error) {
+	whole := record.Seq(0)
+	if p.Base.Whole {
+		whole = p.Base.At.Seq
+	}
+	fill, _, err := writers.FillAt(seq, whole, get)
+	return fill, err
+}
+
+// recordsOnChain returns a function that reads one record of the plan's line, or returns nil if the archive lacks it.
+// Restore reports the damage of a part that it needs.
+func (p *Plan) recordsOnChain(ctx context.Context) func(record.Seq) (*record.Record, error) {
+	var recs []*record.Record // of the part that was read last
+	beforeBase := 0
+	return func(seq record.Seq) (_ *record.Record, err error) {
+		if len(recs) > 0 && recs[0].Seq <= seq && seq <= recs[len(recs)-1].Seq {
+			return recs[seq-recs[0].Seq], nil
+		}
+		i := sort.Search(len(p.chain), func(i int) bool { return seq <= p.chain[i].To.Seq })
+		if seq <= p.Base.From.Seq {
+			beforeBase++
+		}
+		if i == len(p.chain) || seq <= p.chain[i].From.Seq || beforeBase > lookBackParts {
+			return nil, nil
+		}
+		if recs, err = p.a.records(ctx, p.chain[i]); IsDamage(err) {
+			return nil, nil
+		} else if err != nil {
+			return nil, err
+		}
+		return recs[seq-recs[0].Seq], nil
+	}
+}
+
+// checkSnapshot refuses the plan of a snapshot that was taken in the middle of a fill.
+func (p *Plan) checkSnapshot(ctx context.Context, s Snapshot) error {
+	fill, err := p.fillAt(s.Number, p.recordsOnChain(ctx))
+	if err == nil && fill.Spoils(s.Number) {
+		return filling(fmt.Sprintf("snapshot %s holds a mixture of two states, because volume %s was %s then; choose another from `blockrepl backup list`",
+			s.Name, p.Head.Name, fill.Kind.Activity()))
+	}
+	return err
+}
+
+// noteFills replaces the newest fills in h by those that a server knows of.
+func (h *Head) noteFills(known []writers.Span) {
+	older := slices.DeleteFunc(slices.Clone(h.Fills), func(s writers.Span) bool {
+		return s.Ended == 0 || len(known) > 0 && s.Ended > known[0].Began
+	})
+	all := slices.DeleteFunc(append(older, known...), func(s writers.Span) bool { return s.Ended != 0 && s.Ended <= h.Lines[0].From.Seq })
+	h.Fills = all[max(0, len(all)-headFillsMax):]
+}
+
+func hides(fills []writers.Span, seq record.Seq) bool {
+	return slices.ContainsFunc(fills, func(s writers.Span) bool { return s.Hides(seq) })
+}
+
+// Moments returns the spans without the numbers at which the volume was being filled. The ends at a fill have no header sum.
+func (s *Survey) Moments() (list []Span) {
+	for _, x := range s.Spans {
+		add := func(first, last TimedPos) {
+			if first.Seq <= last.Seq {
+				bases := slices.DeleteFunc(slices.Clone(x.Bases), func(b BaseName) bool { return b.At.Seq < first.Seq || b.At.Seq > last.Seq })
+				list = append(list, Span{First: first, Last: last, Bases: bases})
+			}
+		}
+		first, open := x.First, false
+		for _, f := range s.Head.Fills {
+			if open || f.Began >= x.Last.Seq || f.Ended != 0 && f.Ended <= first.Seq {
+				continue
+			}
+			add(first, TimedPos{record.Pos{Seq: f.Began}, f.BeganAt})
+			first, open = TimedPos{record.Pos{Seq: f.Ended}, f.EndedAt}, f.Ended == 0
+		}
+		if !open {
+			add(first, x.Last)
+		}
+	}
+	return list
+}
