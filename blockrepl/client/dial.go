@@ -66,12 +66,13 @@ func tlsFor(conf *tls.Config, server Addr) *tls.Config {
 func markPermanent(err error) error {
 	var no *nbdclient.Refusal
 	var cert *tls.CertificateVerificationError
+	var old *OldTokenError
 	switch {
 	case errors.As(err, &no) && no.Kind == nbdclient.UnknownExport:
 		return refusedError{ErrNoVolume, false}
 	case errors.As(err, &no) && no.Kind == nbdclient.TLSRequired:
 		return refusedError{errors.New("demands TLS: set Opener.TLS"), true}
-	case errors.As(err, &no), errors.Is(err, nbdclient.ErrProtocol), errors.As(err, &cert), isAlert(err):
+	case errors.As(err, &no), errors.As(err, &old), errors.Is(err, nbdclient.ErrProtocol), errors.As(err, &cert), isAlert(err):
 		return refusedError{err, true}
 	}
 	return err
@@ -85,22 +86,7 @@ func (s *session) attach(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 	if first {
 		s.known.Ask(h, s.volume)
 	}
-	if !first && !s.as.ReadOnly {
-		// A token newer than our last belongs to a program that has replaced us. Attaching with a fresh token
-		// would steal the volume back.
-		if _, err := h.Info(s.exportName(s.token, false)); oldToken(err) != nil {
-			return nil, fmt.Errorf("%w (%w)", ErrReplaced, oldToken(err))
-		}
-	}
-	s.token = NextToken(s.token, time.Now())
-	conn, err := h.Go(s.exportName(s.token, first && s.as.Takeover))
-	if old := oldToken(err); old != nil && first {
-		if token, ok := old.Raised(time.Now()); ok {
-			s.as.Log.Warn("a client of this name has written with a token from the future, so a clock was ahead; a higher token is used", "client", s.as.Client, "token", old.Newest)
-			s.token = token
-			conn, err = h.Go(s.exportName(s.token, s.as.Takeover))
-		}
-	}
+	conn, err := s.open(h)
 	switch {
 	case err != nil:
 		return nil, err
@@ -118,12 +104,23 @@ func (s *session) attach(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 	return nil, err
 }
 
-// oldToken returns the OldTokenError in a server's refusal, or nil for any other error.
-func oldToken(err error) *OldTokenError {
-	if no, ok := errors.AsType[*nbdclient.Refusal](err); ok && no.Kind == nbdclient.NotPermitted {
-		return ReadOldToken(no.Text)
+// open opens the export. A writer does so under its tenure.
+func (s *session) open(h *nbdclient.Handshake) (conn *nbdclient.Conn, err error) {
+	if s.as.ReadOnly {
+		return h.Go(s.exportName().String())
 	}
-	return nil
+	err = s.tenure.Connect(s.exportName(), time.Now(), func(probe string, name ExportName) (export nbdclient.Export, err error) {
+		if probe != "" {
+			if _, err := h.Info(probe); err != nil {
+				return export, err
+			}
+		}
+		if conn, err = h.Go(name.String()); err != nil {
+			return export, err
+		}
+		return conn.Export, nil
+	})
+	return conn, err
 }
 
 // askSize fetches the volume's size from a server. The result reflects every completed resize.

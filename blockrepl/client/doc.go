@@ -29,6 +29,7 @@
 //	disk.go             reading and writing it; session.go keeps its connection, dial.go makes one,
 //	                    failover.go picks the server, flight.go the requests to send
 //	token.go            the numbers of a client's connections; exportname.go has its other options
+//	tenure.go           which token and options each connection gets, so that a lost volume stays lost
 //	fence.go            raising a token from outside, so that a lost host can no longer write
 //
 // The shapes are stable: fields are added, never renamed, and an older server leaves new

@@ -27,6 +27,12 @@ type ExportName struct {
 
 	// Reconnects (reconnects) declares that the client survives a closed connection, though it has no token.
 	Reconnects bool `json:",omitempty"`
+
+	// Begin (begin) marks the first connection of a Tenure. If the volume's last writer has the same name, the client
+	// replaces it at once.
+	Begin bool `json:",omitempty"`
+	// Since (since=N) marks the later ones: refuse if another client has attached with generation N or a later one.
+	Since uint64 `json:",omitempty"`
 }
 
 // QueuesMax bounds ExportName.Queues.
@@ -50,6 +56,8 @@ func (n ExportName) String() string {
 	}
 	add(n.Client != "", "client="+strings.ReplaceAll(url.QueryEscape(n.Client), "+", "%20"))
 	add(n.Token > 0, "token="+strconv.FormatUint(n.Token, 10))
+	add(n.Begin, "begin")
+	add(n.Since > 0, "since="+strconv.FormatUint(n.Since, 10))
 	add(n.Takeover, "takeover")
 	add(n.ReadOnly, "readonly")
 	add(n.Stale, "stale=ok")

@@ -98,7 +98,7 @@ func (c *failover) lost(now time.Time, why error, jitter float64) (pause time.Du
 		c.silent++
 	}
 	c.serving, c.why[c.at] = false, fmt.Errorf("%s: %w", c.server(), why)
-	if errors.Is(why, ErrReplaced) {
+	if errors.Is(why, ErrLost) || errors.Is(why, ErrReplaced) {
 		return 0, c.why[c.at]
 	}
 	if i := slices.Index(c.servers, c.prefer); i >= 0 {

@@ -13,12 +13,14 @@ type FenceRequest struct {
 type FenceReport struct {
 	Volume string `json:"volume"`
 	Token  uint64 `json:"token"` // the client's highest; 0 if it has never written
+	// TakenBy names the client that has attached since that token was used. The token then admits nobody.
+	TakenBy string `json:"taken_by,omitempty"`
 }
 
 // Fence raises a client's token without writing to the volume. Once it returns, no connection of that client with
 // a lower token can write, not even one that is frozen in the middle of a request. An orchestrator thus moves a
-// volume away from a host that it cannot reach. On a volume that is not shared, raising a token also closes the
-// connections of the holder.
+// volume away from a host that it cannot reach. On a volume that is not shared, raising a token is a takeover: the
+// holder loses the volume, whatever its name. So fence the old client before the new one opens the volume.
 func (c *Client) Fence(ctx context.Context, volume string, q FenceRequest) (FenceReport, error) {
 	return command[FenceReport](ctx, c, volume, "fence", q)
 }

@@ -22,7 +22,8 @@ type Opener struct {
 	// whose writes are then rejected; so a program restarted after a host crash can resume at once. If Client
 	// is "", each disk gets a unique name, and a second program finds the volume held.
 	Client string
-	// Takeover takes the volume from its current holder, whose existing connections can never write again.
+	// Takeover takes the volume from its current holder. Once Open has returned, that holder's disk or device can
+	// never write again.
 	Takeover bool
 	// ReadOnly opens the volume for reading only, which works while another client holds it.
 	ReadOnly bool
@@ -50,6 +51,9 @@ var (
 	// ErrReplaced means that another program opened the volume later under the same client name. The disk is
 	// then unusable.
 	ErrReplaced = errors.New("another program of this client's name opened the volume later")
+	// ErrLost means that another client has attached the volume since this one opened it, even if that client has left
+	// again, or that the volume was rolled back. The disk is then unusable. The error wraps ErrHeld or ErrReplaced too.
+	ErrLost = errors.New("this client has lost the volume")
 	// ErrNoVolume means that no server has a volume of that name that is visible to this client.
 	ErrNoVolume = errors.New("no such volume")
 	// ErrReadOnly is returned for a change to a disk opened with ReadOnly or Stale.
@@ -122,12 +126,8 @@ func identity() string {
 
 func start(name string) string { return strings.ToValidUTF8(name[:min(len(name), 50)], "") }
 
-// exportName returns the export name for a new connection.
-func (s *session) exportName(token uint64, takeover bool) string {
-	n := ExportName{Volume: s.volume, Client: s.as.Client, ReadOnly: s.as.ReadOnly, Stale: s.as.Stale, At: s.as.At}
-	n.ID = s.known.ID(s.failover.server(), s.given) // only run, the caller, changes the server
-	if !n.ReadOnly {
-		n.Token, n.Takeover = token, takeover
-	}
-	return n.String()
+// exportName returns the export name for a new connection, without the options of the tenure.
+func (s *session) exportName() ExportName {
+	id := s.known.ID(s.failover.server(), s.given) // only run, the caller, changes the server
+	return ExportName{Volume: s.volume, Client: s.as.Client, ReadOnly: s.as.ReadOnly, Stale: s.as.Stale, At: s.as.At, ID: id}
 }

@@ -45,7 +45,7 @@ type session struct {
 	slots  chan struct{} // semaphore: one slot per outstanding request
 	wake   chan struct{} // wakes the sender
 
-	token   uint64  // owned by run: the newest connection's token
+	tenure  *Tenure // owned by run; unused if the disk is read-only
 	shows   string  // owned by run: the export name that the server resolved Opener.At to
 	lookout Lookout // owned by run
 
@@ -74,6 +74,8 @@ func newSession(o Opener, volume string, addrs []Addr) *session {
 	}
 	s := &session{as: o, volume: volume, given: addrs, opened: make(chan struct{}), ended: make(chan struct{}), slots: make(chan struct{}, requestsMax),
 		wake: make(chan struct{}, 1), failover: newFailover(addrs, 0, o.Silence)}
+	s.tenure = NewTenure(o.Takeover)
+	s.tenure.Warn = func(text string) { o.Log.Warn("volume is opened with a caveat", "client", o.Client, "reason", text) }
 	s.lookout = Lookout{As: o, Volume: volume}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	go s.run()
@@ -240,10 +242,7 @@ func (s *session) watch(server Addr, ends <-chan error) error {
 	tick := time.NewTicker(min(s.as.Silence/8, checkEvery))
 	defer tick.Stop()
 	defer s.lookout.Close()
-	s.lookout.Token = s.token
-	if s.as.ReadOnly {
-		s.lookout.Token = 0
-	}
+	s.lookout.Token = s.tenure.Token()
 	for {
 		var now time.Time
 		select {

@@ -209,11 +209,18 @@ func (o *Opener) serving(ctx context.Context, volume string, at Addr, servers []
 		}
 		for _, server := range servers {
 			if others && !asked && server != at {
-				ask(server, token, func(err error) bool { return err == nil })
+				ask(server, token, func(err error) bool { return err == nil || token != 0 && turnsAway(err) })
 			}
 		}
 		asked = asked || others
 	}
+}
+
+// turnsAway reports whether a server has answered a probe with a token as it would a client that has lost the volume.
+// The client must go there to be told, or it would wait at its silent server forever.
+func turnsAway(err error) bool {
+	no, refused := errors.AsType[*nbdclient.Refusal](err)
+	return errors.Is(err, ErrHeld) || refused && ReadOldToken(no.Text) != nil
 }
 
 // unanswered reports whether a probe failed without any response from the server.

@@ -33,6 +33,41 @@ func ReadOldToken(text string) *OldTokenError {
 	return nil
 }
 
+// TakenText follows OldTokenText if the client has lost the volume. It names the client that has attached since, or
+// "" for a namesake.
+const TakenText = ", because the volume was taken by %q"
+
+// TakenError is the parsed form of TakenText. It wraps the OldTokenError, as which clients of 0.4.0 read the refusal.
+type TakenError struct {
+	By  string // "" for a namesake
+	old *OldTokenError
+}
+
+// Error names the other client.
+func (e *TakenError) Error() string {
+	if e.By == "" {
+		return "the volume has changed hands"
+	}
+	return fmt.Sprintf("client %q has attached the volume since", e.By)
+}
+
+// Unwrap returns the OldTokenError.
+func (e *TakenError) Unwrap() error { return e.old }
+
+// ReadTokenRefusal returns the TakenError or the OldTokenError within a server's message, or nil.
+func ReadTokenRefusal(text string) error {
+	old := ReadOldToken(text)
+	if old == nil {
+		return nil
+	}
+	taken := &TakenError{old: old}
+	_, rest, _ := strings.Cut(text, fmt.Sprintf(OldTokenText, old.Token, old.Newest))
+	if _, err := fmt.Sscanf(rest, TakenText, &taken.By); err != nil {
+		return old
+	}
+	return taken
+}
+
 // tokenRaiseMax is the highest token that Raised will exceed. No clock yields more (the year 2262), and
 // raising beyond it could exhaust the tokens.
 const tokenRaiseMax = math.MaxInt64

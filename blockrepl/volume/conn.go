@@ -37,6 +37,9 @@ type ClientInfo struct {
 	Unnamed  bool   // Identity is the address, which several clients may share
 	Token    uint64 // a newer one begins a newer generation; 0: none
 	Takeover bool   // take the volume from another identity
+	// Begin and Since are those of client.ExportName.
+	Begin    bool
+	Since    record.Seq
 	ReadOnly bool
 	StaleOK  bool // answer reads at once, from this server's own prefix; read-only
 	rollback bool // the server's own connection for a rollback
@@ -94,6 +97,10 @@ type Conn struct {
 	left     atomic.Bool // the client detached cleanly and will not reconnect
 	since    time.Time
 	opened   replica.Time
+
+	settled     bool       // this server had caught up with the master when the connection opened
+	tenureSince record.Seq // see Since
+	claims      bool       // see Claims
 
 	reads, writes         atomic.Uint64
 	firstWrite, lastWrite atomic.Int64  // replica.Time; 0: none

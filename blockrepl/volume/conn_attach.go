@@ -179,28 +179,3 @@ func (v *Volume) Token(ctx context.Context, identity string) (uint64, error) {
 	}
 	return askLoop(ctx, v, func() uint64 { return v.rep.Token(identity) })
 }
-
-// OldTokenError rejects a client that has already written with a newer token. The master would discard all
-// its writes.
-type OldTokenError struct {
-	Identity      string
-	Token, Newest uint64
-}
-
-func (e *OldTokenError) Error() string {
-	return fmt.Sprintf("client %q has written with token %d, newer than %d", e.Identity, e.Newest, e.Token)
-}
-
-// checkToken rejects a token that the master would permanently reject at the first write, when the client
-// could only be disconnected without an explanation. That still happens if this server has not seen the newer
-// token yet.
-func (v *Volume) checkToken(ctx context.Context, info ClientInfo) error {
-	if info.Token == 0 {
-		return nil
-	}
-	newest, err := askLoop(ctx, v, func() uint64 { return v.rep.Token(info.Identity) })
-	if err != nil || info.Token >= newest {
-		return err
-	}
-	return &OldTokenError{info.Identity, info.Token, newest}
-}

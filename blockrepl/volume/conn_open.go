@@ -17,7 +17,7 @@ import (
 // Connect opens a client connection that lasts as long as ctx. It waits until the volume has been created and
 // Size reflects every completed resize (see settle for the exceptions). If another identity holds the volume,
 // or it is a standby, the connection is read-only. Connect returns ErrAborted if the volume has failed here, this server is
-// stranded or the wait exceeds the I/O timeout, and an OldTokenError if the client has used a newer token.
+// stranded or the wait exceeds the I/O timeout, and an OldTokenError if the client has used a newer token or lost the volume.
 func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	c, holder, err := v.connect(ctx, info)
 	for try := 1; try < connectTries && err == nil && c.outdated(ctx, holder); try++ {
@@ -91,6 +91,9 @@ func (v *Volume) connect(ctx context.Context, info ClientInfo) (_ *Conn, holder 
 		// Now this server has seen the client's writes through other servers.
 		err = v.checkToken(ctx, info)
 	}
+	if err == nil && !readOnly {
+		err = c.begin(ctx)
+	}
 	if err != nil {
 		return nil, "", errors.Join(err, c.Close())
 	}
@@ -117,7 +120,7 @@ func (v *Volume) keepOff(ctx context.Context, info *ClientInfo) error {
 //
 // A client with a token reconnects by itself. Without a master it is admitted immediately if no resize can be
 // missing, so that its unanswered requests are already queued here when the next master takes over. If the
-// volume seems held by another client, it waits like the others, since that may be outdated.
+// volume seems held by another client, it waits like the others, since that may be outdated. So does its first connection.
 func (c *Conn) settle(ctx context.Context, held bool) error {
 	if c.info.StaleOK {
 		return nil
@@ -125,7 +128,7 @@ func (c *Conn) settle(ctx context.Context, held bool) error {
 	v := c.v
 	began, patience := v.host.Clock(), v.host.PeerTimeout
 	for {
-		if c.info.Token != 0 && !held {
+		if c.info.Token != 0 && !held && !c.info.Begin {
 			masterless, err := askLoop(ctx, v, func() bool {
 				status := v.rep.Status(v.host.Clock())
 				return status.State == health.Suspended && !status.Serving && v.rep.SizeStands()
@@ -139,6 +142,7 @@ func (c *Conn) settle(ctx context.Context, held bool) error {
 		err := c.whenCurrent(wait, func() error { return nil })
 		late := wait.Err() != nil
 		cancel()
+		c.settled = err == nil
 		if err == nil || ctx.Err() != nil || !late || c.ended() {
 			return err
 		}
@@ -171,9 +175,13 @@ func (v *Volume) closed() error {
 // Offers reports whether Connect would return a read-only connection, and the volume's holder if that is the
 // reason. It returns an OldTokenError if Connect would.
 func (v *Volume) Offers(ctx context.Context, info ClientInfo) (readOnly bool, holder string, err error) {
-	switch {
-	case info.ReadOnly, info.StaleOK:
+	if info.ReadOnly || info.StaleOK {
 		return true, "", nil
+	}
+	if err := v.checkTenure(ctx, info); err != nil {
+		return false, "", err
+	}
+	switch {
 	case info.Resumed && v.Standby().IsStandby():
 		return false, "", fmt.Errorf("%w: the volume has become a standby", ErrSuperseded)
 	case v.barsWriter(&info):

@@ -57,7 +57,8 @@ func (cs *clients) add(c *Conn) bool {
 	c.id = cs.next
 	cs.conns[c.id] = c
 	if !c.readOnly { // under mu, so that Open precedes Gone
-		cs.v.in.post(replica.Open{Conn: c.id, Identity: c.info.Identity, Token: c.info.Token, Route: c.info.Route, Takeover: c.info.Takeover, Own: c.info.Addr == ownAddr})
+		cs.v.in.post(replica.Open{Conn: c.id, Identity: c.info.Identity, Token: c.info.Token, Since: c.info.Since, Route: c.info.Route,
+			Takeover: c.info.Takeover, Own: c.info.Addr == ownAddr})
 	}
 	return true
 }

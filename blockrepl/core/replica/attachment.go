@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
@@ -18,6 +19,7 @@ type attachment struct {
 	token    uint64
 	route    uint64
 	takeover bool
+	since    record.Seq // see writers.Tenure
 	// gen is the number of its attach record, or 0 until that is applied here.
 	// Invariant: once it is set, attaching is false and pending is empty.
 	// Invariant: once it is set, it is live in tables.Numbered, or ended is true.
@@ -31,7 +33,7 @@ type attachment struct {
 }
 
 // open adds a connection to its attachment. A new token starts a new attachment. The client acquires the
-// volume only with its first write.
+// volume only with its first write, or with an Op that has a Fence.
 func (r *Replica) open(ev Open) {
 	id := writers.Identity(ev.Identity)
 	i := slices.IndexFunc(r.attachments, func(a *attachment) bool {
@@ -43,6 +45,7 @@ func (r *Replica) open(ev Open) {
 	}
 	a := r.attachments[i]
 	a.takeover = a.takeover || ev.Takeover
+	a.since = cmp.Or(a.since, ev.Since)
 	a.conns = append(a.conns, ev.Conn)
 	a.internal = a.internal || ev.Own
 	if r.markOtherSide(a) {
@@ -102,9 +105,10 @@ func (r *Replica) mark(m writers.MarkPayload, a *attachment, gen uint64) *Op {
 
 // attach asks for the attachment's generation.
 func (r *Replica) attach(a *attachment, fence record.Seq) {
-	if !a.attaching {
+	m := writers.MarkPayload{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence, Route: a.route}
+	if !a.attaching && (a.internal || r.guard(a, &m)) {
 		a.attaching = true
-		r.route(r.mark(writers.MarkPayload{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence, Route: a.route}, a, 0))
+		r.route(r.mark(m, a, 0))
 	}
 }
 

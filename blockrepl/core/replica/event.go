@@ -62,7 +62,8 @@ type Submit struct{ Ops []*Op }
 type Open struct {
 	Conn     uint64 // this server's name for the connection, never used again
 	Identity string
-	Token    uint64 // 0: none; else a newer one is greater
+	Token    uint64     // 0: none; else a newer one is greater
+	Since    record.Seq // see writers.Tenure
 	Takeover bool
 	Own      bool // the client is this server itself, with no file system that could move between servers
 	// Route separates the attachments that a door makes for one client; 0 without a door.

@@ -30,6 +30,9 @@ func (d *API) fence(ctx context.Context, v *volume.Volume, q client.FenceRequest
 		}
 	}
 	out.Volume = v.Name()
-	out.Token, err = v.Token(ctx, q.Client)
+	if out.Token, err = v.Token(ctx, q.Client); err != nil {
+		return out, err
+	}
+	out.TakenBy, err = v.TakenBy(ctx, q.Client, out.Token)
 	return out, err
 }

@@ -68,6 +68,10 @@ func (d *Door) Open(ctx context.Context, r Request, c Client, o Options) (*Disk,
 	disk := d.newDisk(ctx, r, c, o.Patient)
 	d.join(disk, o.Layout, volume.Trail{})
 	l, err := disk.connectFirst(o.Here)
+	if err == nil {
+		disk.calm.Store(&moment{time.Now(), l.Position().Seq})
+		err = disk.begin(l)
+	}
 	if err != nil {
 		disk.Close()
 		return nil, nbd.Info{}, forNewClient(err)

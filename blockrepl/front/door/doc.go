@@ -15,7 +15,7 @@
 // # A stale write never wins
 //
 // A write may linger in a frozen door, in the network or in a frozen member, while a second copy completes
-// elsewhere and is overwritten. Rules D1 to D4 keep the first copy from taking effect:
+// elsewhere and is overwritten. Rules D1 to D5 keep the first copy from taking effect:
 //
 //   - D1. A door sends no write over an upstream before it has attached there. Every write is thus bound to a
 //     generation that any later attachment ends.
@@ -26,6 +26,8 @@
 //   - D4. A first request has no previous generation. If it is late or fails, it names the position from before the
 //     write arrived, because a client on another host may have left unseen. A prompt one names none: the standby
 //     path of a multipath device connects early, and writes after the other path has attached.
+//   - D5. A door attaches a client that asks for a takeover before it answers that client, and never asks for the
+//     takeover again.
 //
 // The client's token passes through unchanged. Tokens invented by the door were rejected: they would lock out the
 // client's own next token, and the target of a live migration, which connects long before it writes.

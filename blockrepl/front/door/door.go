@@ -72,6 +72,9 @@ type Opened struct {
 	Info   nbd.Info
 	At     string // the snapshot or number that Export.At resolved to
 	Layout Layout
+	// Since and Claims are those of volume.Conn. A member of 0.4.0 sets neither.
+	Since  record.Seq `json:",omitempty"`
+	Claims bool       `json:",omitempty"`
 }
 
 // Layout describes where a volume is.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"sync/atomic"
@@ -25,7 +26,9 @@ type upstream struct {
 	Upstream
 	Info   nbd.Info
 	At     string
-	layout Layout        // when the upstream was opened
+	layout Layout     // when the upstream was opened
+	since  record.Seq // see Opened
+	claims bool
 	now    nbd.NowReader // nil if every read may block
 	disk   *Disk
 	route  *route
@@ -107,6 +110,7 @@ func (d *Disk) open(ctx context.Context, r Request, route *route) (*upstream, er
 		return nil, err
 	}
 	l.Info, l.At, l.layout = opened.Info, opened.At, opened.Layout
+	l.since, l.claims = opened.Since, opened.Claims
 	l.now, _ = l.Upstream.(nbd.NowReader)
 	return l, nil
 }
@@ -137,6 +141,30 @@ func (d *Disk) connectFirst(here bool) (*upstream, error) {
 	ctx, cancel := context.WithTimeout(d.ctx, openTimeout)
 	defer cancel()
 	return d.connect(ctx, false, false)
+}
+
+// begin commits a new client's takeover on its first upstream (rule D5). Later upstreams only continue what the
+// client has then.
+func (d *Disk) begin(l *upstream) error {
+	export := &d.request.Export
+	claims := !l.Info.ReadOnly && (l.claims || export.Takeover)
+	if export.Begin {
+		export.Since = uint64(l.since)
+	}
+	export.Begin, export.Takeover = false, false
+	if !claims {
+		return nil
+	}
+	err := nbd.ErrPeerClosed // a request that its client has given up must not displace a later one
+	if !d.client.Gone() {
+		err = d.group.attach(l)
+	}
+	if err != nil {
+		l.route.end(err)
+		d.discard(l)
+		return fmt.Errorf("take the volume over: %w", err)
+	}
+	return nil
 }
 
 // connect joins the group's route, or searches once for a new one.

@@ -124,11 +124,11 @@ func (a *attachment) check() (err error) {
 	return nil
 }
 
-// exportName returns the export name to request on a new connection.
+// exportName returns the export name to request on a new connection, without the options of the tenure.
 func (a *attachment) exportName(server client.Addr) client.ExportName {
 	id := cmp.Or(a.ID, a.known.ID(server, a.Servers))
 	if a.At != "" {
 		return client.ExportName{Volume: a.Volume, Client: a.Client, At: a.At, ID: id}
 	}
-	return client.ExportName{Volume: a.Volume, Client: a.Client, Token: a.token, Takeover: a.Takeover, ReadOnly: a.ReadOnly, ID: id}
+	return client.ExportName{Volume: a.Volume, Client: a.Client, ReadOnly: a.ReadOnly, ID: id}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 )
@@ -70,8 +71,7 @@ var errOneOnly = errors.New("gets only one connection")
 
 // dialAll opens the device's connections to a server, or one if the server cannot take several. For first, see
 // dialNBD.
-func (a *attachment) dialAll(ctx context.Context, server client.Addr, first string) (*nbdConn, error) {
-	name := a.exportName(server)
+func (a *attachment) dialAll(ctx context.Context, server client.Addr, first string, name client.ExportName) (*nbdConn, error) {
 	if a.several() {
 		conn, err := a.dialSeveral(ctx, server, first, name)
 		if !errors.Is(err, errOneOnly) {
@@ -90,12 +90,13 @@ func (a *attachment) dialSeveral(ctx context.Context, server client.Addr, first 
 	if err != nil {
 		return nil, err
 	}
+	name = client.Sibling(name, conn.info)
 	more := make([]*nbdConn, a.Connections-1)
 	var all errgroup.Group
 	for i := range more {
 		all.Go(func() (err error) {
 			more[i], err = dialNBD(ctx, conn.resolved, "", name.String(), a.Silence)
-			if err == nil && more[i].info != conn.info {
+			if err == nil && !sameExport(more[i].info, conn.info) {
 				err = fmt.Errorf("%w, because its answers differ, as those of a load balancer do", errOneOnly)
 			}
 			return err
@@ -112,6 +113,13 @@ func (a *attachment) dialSeveral(ctx context.Context, server client.Addr, first 
 		return nil, err
 	}
 	return conn, nil
+}
+
+// sameExport reports whether two answers come from one server and describe one export.
+func sameExport(a, b nbdclient.Export) bool {
+	a.Description, _, _ = strings.Cut(a.Description, client.SinceText)
+	b.Description, _, _ = strings.Cut(b.Description, client.SinceText)
+	return a == b
 }
 
 // onDeadLink handles the kernel's report of a dead connection. With several, the report may concern one that was

@@ -97,7 +97,7 @@ func refusedNBD(err error) error {
 	case nbdclient.UnknownExport:
 		return errors.New("the server has no such volume")
 	case nbdclient.NotPermitted:
-		if old := client.ReadOldToken(no.Text); old != nil {
+		if old := client.ReadTokenRefusal(no.Text); old != nil {
 			return old
 		}
 	}

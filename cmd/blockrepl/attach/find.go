@@ -1,9 +1,12 @@
 package attach
 
+import "strings"
+
 // DeviceOf returns the device, such as /dev/nbd0, on which a client has attached a live volume, or "".
 func DeviceOf(volume, client string) string {
 	want := (&attachment{Options: Options{Volume: volume, Client: client}}).backend()
 	for path, backendID := range BackendIDs() {
+		backendID, _, _ = strings.Cut(backendID, tenureSeparator)
 		if d, _ := parseDevice(path); backendID == want && d.attached() {
 			return path
 		}

@@ -195,6 +195,14 @@ func (k *nbdKernel) has(index int, backend string) bool {
 	return !errors.Is(k.change(index, backend, func(*netlink.AttributeEncoder) {}), unix.EINVAL)
 }
 
+// checkPermission returns unix.EPERM if this process may not configure devices. It changes nothing.
+func (k *nbdKernel) checkPermission(index int) error {
+	if err := k.change(index, "blockrepl probe", func(*netlink.AttributeEncoder) {}); errors.Is(err, unix.EPERM) {
+		return err
+	}
+	return nil
+}
+
 func (k *nbdKernel) change(index int, backend string, what func(*netlink.AttributeEncoder)) error {
 	return k.call(nbdReconfigure, netlink.Acknowledge, index, func(e *netlink.AttributeEncoder) {
 		e.String(nbdAttrBackend, backend)

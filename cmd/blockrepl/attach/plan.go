@@ -45,9 +45,7 @@ func (a *attachment) checkDevice() error {
 	}
 	defer kernel.close()
 	a.kernel = kernel
-	backendID, _ := a.device.backend()
-	a.adoptConnections(backendID)
-	if a.device.attached() && backendID != a.backend() {
+	if backendID := a.adoptBackend(); a.device.attached() && backendID != a.backend() {
 		return a.kernelFailure(unix.EBUSY)
 	}
 	return nil

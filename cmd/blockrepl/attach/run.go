@@ -30,23 +30,20 @@ const (
 )
 
 // attachment is one device kept attached, by Run or by a Local.
-//
-// Invariant: token increases with every connection, even across restarts. It follows the clock, or the
-// servers' newest token if the clock went backwards.
 type attachment struct {
 	Options
 
-	device    nbdDevice
-	export    string  // the export name that the server resolved At to
-	foreignID *string // the device's backend identifier if Run did not choose it, else nil
-	local     *Local  // if set, it makes the connections, all with one token
-	kernel    *nbdKernel
-	token     uint64
-	goodToken uint64 // of the last connection that a server accepted
-	admitted  bool   // a server has accepted this process at least once
-	ours      bool   // the device was attached by this process or its predecessor
-	next      int    // index in servers to try first, modulo their number
-	known     client.ServerList
+	device      nbdDevice
+	export      string  // the export name that the server resolved At to
+	foreignID   *string // the device's backend identifier if Run did not choose it, else nil
+	local       *Local  // if set, it makes the connections, all with one token
+	kernel      *nbdKernel
+	tenure      *client.Tenure // nil until begin, and for a Local
+	savedTenure string         // the end of the backend identifier; see tenure.go
+	admitted    bool           // a server has accepted this process at least once
+	ours        bool           // the device was attached by this process or its predecessor
+	next        int            // index in servers to try first, modulo their number
+	known       client.ServerList
 	// The kernel's current connections. These fields are zero if an earlier process made them.
 	sockets   sockets
 	spare     sockets // those that the kernel has not taken yet
@@ -81,6 +78,9 @@ func (a *attachment) run(ctx context.Context) error {
 	defer a.known.Close()
 	defer a.closeSockets()
 	if err := a.start(ctx); err != nil {
+		if errors.Is(err, client.ErrLost) {
+			return a.exitLost(err)
+		}
 		if ctx.Err() == nil {
 			return err
 		}
@@ -96,8 +96,8 @@ func (a *attachment) run(ctx context.Context) error {
 	switch err := a.watch(ctx, dead, a.followSize(ctx)); {
 	case errors.Is(err, errDetached):
 		return a.exitDetached()
-	case errors.Is(err, errReplaced):
-		return a.exitReplaced(err)
+	case errors.Is(err, client.ErrLost):
+		return a.exitLost(err)
 	case ctx.Err() != nil:
 		return a.leave()
 	default:
@@ -142,13 +142,15 @@ func (a *attachment) start(ctx context.Context) error {
 
 // begin connects to a server and passes the connection to the kernel.
 func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
-	backendID, _ := a.device.backend()
-	a.adoptConnections(backendID)
+	backendID := a.adoptBackend()
 	again := backendID == a.backend() && a.kernel.has(a.device.index, backendID)
 	if again {
 		a.size = a.device.size()
-	} else if a.device.attached() {
-		return nil, a.kernelFailure(unix.EBUSY) // fail before contacting a server
+		a.setTenure(client.InheritTenure(a.savedTenure))
+	} else if err := a.checkFree(); err != nil {
+		return nil, a.kernelFailure(err)
+	} else {
+		a.setTenure(client.NewTenure(a.Takeover))
 	}
 	conn, err := a.dialAny(ctx, !again && !a.Wait)
 	if err != nil {
@@ -157,6 +159,7 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 	if again {
 		err = a.adopt(conn)
 	} else {
+		a.saveTenure()
 		err = a.connect(conn)
 	}
 	if err != nil {
@@ -164,6 +167,21 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 		return nil, a.kernelFailure(err)
 	}
 	return conn, nil
+}
+
+// checkFree returns the error with which the kernel would refuse the device. It runs before any server is contacted,
+// because a takeover cannot be undone.
+func (a *attachment) checkFree() error {
+	if a.device.attached() {
+		return unix.EBUSY
+	}
+	if !a.Takeover {
+		return nil
+	}
+	if _, lasting := a.device.users(); lasting {
+		return unix.EBUSY
+	}
+	return a.kernel.checkPermission(a.device.index)
 }
 
 // exitDetached returns the result of run after another program detached the device. The detach is assumed to
@@ -216,6 +234,9 @@ func (a *attachment) backend() string {
 	backendID += ":" + a.source() + ":" + a.Client
 	if a.Writable { // a later process must not adopt a layer
 		backendID += ":" + strconv.Itoa(os.Getpid())
+	}
+	if a.savedTenure != "" {
+		backendID += tenureSeparator + a.savedTenure
 	}
 	return backendID
 }

@@ -54,8 +54,8 @@ func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 				a.admitted, a.waitReason = true, ""
 				return conn, nil
 			}
-			if _, outdated := errors.AsType[*client.OldTokenError](err); outdated && a.admitted {
-				return nil, fmt.Errorf("%w (%s: %w)", errReplaced, server, err)
+			if errors.Is(err, client.ErrLost) {
+				return nil, err
 			}
 			errs = append(errs, fmt.Errorf("attach: %s: %w", server, err))
 			why = append(why, fmt.Sprintf("%s: %v", server, err))
@@ -96,23 +96,25 @@ func refusedOnce(err error, refused bool) error {
 
 var errHeld = errors.New("offers the volume read-only, because another client holds it: take it over with --takeover, or attach with --readonly; if `blockrepl status` calls it a standby or superseded, it takes no writer until it is activated")
 
+// open opens the export at one server. The live volume is opened under the tenure.
+func (a *attachment) open(ctx context.Context, server client.Addr) (conn *nbdConn, err error) {
+	if a.At != "" {
+		return a.dialAll(ctx, server, "", a.exportName(server))
+	}
+	err = a.tenure.Connect(a.exportName(server), time.Now(), func(probe string, name client.ExportName) (info nbdclient.Export, err error) {
+		if conn, err = a.dialAll(ctx, server, probe, name); err != nil {
+			return info, err
+		}
+		return conn.info, nil
+	})
+	return conn, err
+}
+
 // dial connects to one server and checks that it offers the features that the device needs.
 func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialWait)
 	defer cancel()
-	last := ""
-	if a.admitted {
-		// Probe with our previous token first. If it is outdated, another process has taken over, and a fresh
-		// token would steal the volume back.
-		probe := a.exportName(server)
-		probe.Token = min(probe.Token, a.goodToken) // failed attempts have raised a.token since
-		last = probe.String()
-	}
-	a.token = client.NextToken(a.token, time.Now()) // above our own and, if the clock is right, those of earlier processes
-	conn, err := a.dialAll(ctx, server, last)
-	if a.raiseToken(err) {
-		conn, err = a.dialAll(ctx, server, "")
-	}
+	conn, err := a.open(ctx, server)
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +130,7 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 		conn.sockets.close()
 		return nil, err
 	}
-	a.export, a.goodToken = conn.info.Name, a.token
+	a.export = conn.info.Name
 	if !a.admitted { // best effort; Follow asks again
 		_ = greetNBD(ctx, server, func(_ net.Conn, h *nbdclient.Handshake) error { a.known.Ask(h, a.Volume); return nil })
 	}

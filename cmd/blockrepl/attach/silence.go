@@ -108,7 +108,7 @@ func (a *attachment) leaveSilent(now time.Time) {
 	}
 	done, open := a.device.requests()
 	a.followBacklog(now, done, open)
-	a.lookout.Token = a.token
+	a.lookout.Token = a.tenure.Token()
 	if a.At != "" || a.ReadOnly {
 		a.lookout.Token = 0
 	}

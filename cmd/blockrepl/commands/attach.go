@@ -43,6 +43,10 @@ server can never overwrite a newer one. If a client of this name has written wit
 from a clock that was ahead, a new start continues above that token. Of two running commands
 with one client name the one that was started first ends, with status 3.
 
+--takeover takes the volume from its holder before the device appears. A device that has lost
+its volume to another client never writes again, not even after that client has left or this
+command is started again. The command then ends with status 3.
+
 With --at the device shows what the volume held at a snapshot, or at a time such as -15m,
 while the volume stays in use. To mount it, add --writable: a file system's journal may still
 hold files that were synced before, and to replay it takes writes. The volume never sees them,
@@ -74,7 +78,7 @@ EXAMPLES:
 EXIT STATUS:
    0 detached, by a signal or a command   2 wrong usage
    1 an error, or no NBD driver in this kernel, or still in use at the end
-   3 refused: another client holds the volume, or one of this name attached it later`,
+   3 refused: another client holds the volume, or has attached it since`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "client", Usage: "this client's `NAME`, the same on every attachment (default: the host's name)"},
 			&cli.BoolFlag{Name: "takeover", Usage: "take the volume from the client that holds it"},

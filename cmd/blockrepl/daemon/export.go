@@ -121,7 +121,7 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	}
 	var d volumeDisk
 	if t.here && t.Export.Token != 0 && t.Export.At == "" { // such a client fails over by itself
-		d, info, err = e.open(ctx, &t.Request, c)
+		d, info, err = e.openDirect(ctx, &t.Request, c)
 	} else {
 		d, info, err = e.openDoor(ctx, t, c)
 	}

@@ -48,6 +48,12 @@ func parseExportName(s string) (exportName, error) {
 	if n.Queues > 0 && n.Token == 0 {
 		return n, fmt.Errorf("export name %q: queues= needs token=", s)
 	}
+	if (n.Begin || n.Since > 0) && n.Token == 0 {
+		return n, fmt.Errorf("export name %q: begin and since= need token=", s)
+	}
+	if n.Since > 0 && (n.Begin || n.Takeover) {
+		return n, fmt.Errorf("export name %q: since= is for a reconnect, and begin and takeover for the first connection", s)
+	}
 	if n.Stale && n.Takeover {
 		return n, fmt.Errorf("export name %q: stale=ok is for reading, and takeover for writing", s)
 	}
@@ -64,6 +70,12 @@ func (n *exportName) set(key, value string, hasValue bool) (err error) {
 	case "token":
 		if n.Token, err = strconv.ParseUint(value, 10, 64); err != nil || n.Token == 0 {
 			return fmt.Errorf("token %q: want a number from 1", value)
+		}
+	case "begin":
+		n.Begin, err = switchOption(key, value, hasValue)
+	case "since":
+		if n.Since, err = strconv.ParseUint(value, 10, 64); err != nil || n.Since == 0 {
+			return fmt.Errorf("since %q: want a number from 1", value)
 		}
 	case "takeover":
 		n.Takeover, err = switchOption(key, value, hasValue)

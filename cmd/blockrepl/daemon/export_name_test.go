@@ -17,6 +17,8 @@ func TestExportNames(t *testing.T) {
 		{"vol0?client=db1", exportName{Volume: "vol0", Client: "db1"}},
 		{"vol0?client=db%201", exportName{Volume: "vol0", Client: "db 1"}},
 		{"vol0?client=db1&token=7&takeover", exportName{Volume: "vol0", Client: "db1", Token: 7, Takeover: true}},
+		{"vol0?token=7&begin", exportName{Volume: "vol0", Token: 7, Begin: true}},
+		{"vol0?token=7&since=12", exportName{Volume: "vol0", Token: 7, Since: 12}},
 		{"vol0?takeover=0", exportName{Volume: "vol0"}},
 		{"vol0?readonly", exportName{Volume: "vol0", ReadOnly: true}},
 		{"vol0?readonly&grows", exportName{Volume: "vol0", ReadOnly: true}},
@@ -45,6 +47,7 @@ func TestInvalidExportNamesAreRefused(t *testing.T) {
 		"vol0?clinet=db1", "vol0?client=", "vol0?client=%zz", "vol0?client=a%00b", "vol0?token=0", "vol0?token=-1",
 		"vol0?token=x", "vol0?stale", "vol0?stale=yes", "vol0?takeover=maybe", "vol0?client=a&client=b", "vol0?a?b",
 		"vol0?stale=ok&takeover", "vol0?&", "vol0?queues=4", "vol0?token=1&queues=0", "vol0?token=1&queues=17",
+		"vol0?begin", "vol0?since=3", "vol0?token=1&since=0", "vol0?token=1&since=3&takeover", "vol0?token=1&since=3&begin",
 		"vol0?client=" + string(make([]byte, 200)),
 	} {
 		if got, err := parseExportName(s); err == nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strconv"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -16,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
@@ -42,7 +44,7 @@ func (m *backend) find(r *door.Request) (*volume.Volume, volume.ClientInfo, erro
 	}
 	info := volume.ClientInfo{Addr: r.Addr, Export: want.Volume, Identity: r.Identity, Unnamed: r.Unnamed, Token: want.Token,
 		ReadOnly: want.ReadOnly || !writes, StaleOK: want.Stale, Door: r.Via, Route: r.Route, Resumed: r.Resume != nil, Reconnects: want.Reconnects,
-		Takeover: want.Takeover && (r.Resume == nil || r.Resume.Gen == 0)}
+		Begin: want.Begin, Since: record.Seq(want.Since), Takeover: want.Takeover && (r.Resume == nil || r.Resume.Gen == 0)}
 	if !r.Via.IsZero() {
 		info.Addr += " via " + r.Via.String()
 	}
@@ -91,7 +93,10 @@ func (m *backend) Connect(ctx context.Context, r *door.Request, c door.Client) (
 	if r.Export.At != "" {
 		link, opened, err = m.openPast(ctx, r)
 	} else {
-		link, opened.Info, err = m.open(ctx, r, c)
+		var d *disk
+		if d, opened.Info, err = m.open(ctx, r, c); err == nil {
+			link, opened.Since, opened.Claims = d, d.conn.Since(), d.conn.Claims()
+		}
 	}
 	if err != nil {
 		return nil, opened, err
@@ -126,7 +131,23 @@ func (m *backend) open(ctx context.Context, r *door.Request, c door.Client) (*di
 		return nil, nbd.Info{}, clientError(err)
 	}
 	d := &disk{conn: conn, volume: v, flow: flowOf(v, r), resends: r.Route != 0 && r.Via.IsZero(), dirty: dirty{volume: v}}
-	return d, m.info(v, conn.Size(), conn.ReadOnly(), info.StaleOK), nil
+	about := m.info(v, conn.Size(), conn.ReadOnly(), info.StaleOK)
+	if since := conn.Since(); since != 0 {
+		about.Description += client.SinceText + strconv.FormatUint(uint64(since), 10)
+	}
+	return d, about, nil
+}
+
+// openDirect is open for a client that passes no door. It commits a takeover, which a door does itself.
+func (m *backend) openDirect(ctx context.Context, r *door.Request, c door.Client) (*disk, nbd.Info, error) {
+	d, info, err := m.open(ctx, r, c)
+	if err != nil || !d.conn.Claims() {
+		return d, info, err
+	}
+	if _, err := d.Attach(ctx, volume.Trail{}); err != nil {
+		return nil, nbd.Info{}, errors.Join(fmt.Errorf("take the volume over: %w", err), d.Close())
+	}
+	return d, info, nil
 }
 
 // flowOf returns a new connection's way through the volume's limits. A backup may have the identity of the machine
@@ -210,5 +231,11 @@ func clientError(err error) error {
 
 // oldTokenRefusal formats the refusal that the server logs and sends to the client.
 func oldTokenRefusal(old *volume.OldTokenError) error {
+	if by := old.TakenBy; by != "" {
+		if by == old.Identity {
+			by = ""
+		}
+		return fmt.Errorf(client.OldTokenText+client.TakenText, old.Token, old.Newest, by)
+	}
 	return fmt.Errorf(client.OldTokenText+", with which client %q has written already", old.Token, old.Newest, old.Identity)
 }

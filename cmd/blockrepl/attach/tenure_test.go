@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"strings"
 	"testing"
 	"time"
@@ -16,15 +15,15 @@ import (
 
 // program returns a fresh attachment for the client db1 that logs to out.
 func (r *testServer) program(out io.Writer) *attachment {
-	return &attachment{device: nbdDevice{path: "/dev/nbd0"}, Options: Options{Volume: "vol0", Servers: []client.Addr{r.addr}, Client: "db1", Out: out}}
+	a := &attachment{device: nbdDevice{path: "/dev/nbd0"}, Options: Options{Volume: "vol0", Servers: []client.Addr{r.addr}, Client: "db1", Out: out}}
+	a.setTenure(client.NewTenure(false))
+	return a
 }
 
-// ahead writes with a token from a clock that is d ahead.
-func (r *testServer) ahead(d time.Duration) {
+// writeAs opens an export, writes a sector and leaves.
+func (r *testServer) writeAs(export string) {
 	r.t.Helper()
-	a := r.program(io.Discard)
-	a.token = uint64(time.Now().Add(d).UnixNano())
-	conn, err := a.dialAny(r.t.Context(), true)
+	conn, err := dialNBD(r.t.Context(), r.addr, "", export, time.Second)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -32,6 +31,12 @@ func (r *testServer) ahead(d time.Duration) {
 	if err := writeSector(conn.sockets[0], 0); err != nil {
 		r.t.Fatal(err)
 	}
+}
+
+// ahead writes with a token from a clock that is d ahead.
+func (r *testServer) ahead(d time.Duration) {
+	r.t.Helper()
+	r.writeAs(fmt.Sprintf("vol0?client=db1&token=%d", time.Now().Add(d).UnixNano()))
 }
 
 // Connections used to be accepted and then closed at their first write, for a year.
@@ -100,32 +105,55 @@ func (w *lineWaiter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func TestImplausibleTokensAreNotRaised(t *testing.T) {
-	refusal := func(name string, newest uint64) string {
-		return fmt.Sprintf(client.OldTokenText+", with which client %q has written already", 5, newest, name)
-	}
-	for _, tt := range []struct {
-		text string
-		want uint64 // at least; 0: not raised
-	}{
-		{refusal("token 7 is older than 8", 900), 900},
-		{refusal("db1", math.MaxInt64), math.MaxInt64},
-		{refusal("db1", math.MaxInt64+1), 0},
-		{"not permitted: token 5 is older than 900, with", 900},
-		{"token 5 is older than 4", 0},
-		{"token 5 is older than 99999999999999999999", 0},
-		{"token 5 is older than", 0},
-		{"not permitted: unknown option \"token 5\"", 0},
-		{"", 0},
+// Bug: the old host sent its takeover again, or waited until the new one had left, or was simply started again.
+func TestDeviceThatWasTakenOverNeverGetsAConnectionAgain(t *testing.T) {
+	withTakeover := func(a *attachment) { a.Takeover = true }
+	for _, tt := range []struct{ successor, want string }{
+		{"vol0?client=db2&takeover", `client "db2" has attached the volume since`},
+		{"vol0?client=db1&takeover", "another client of this name attached the volume later"},
 	} {
-		a := &attachment{token: 5, Options: Options{Out: io.Discard}}
-		var err error
-		if old := client.ReadOldToken(tt.text); old != nil {
-			err = old
+		r, k := startServer(t), newFakeKernel(t)
+		p := k.attachAs(withTakeover, false, r.addr)
+		p.awaitLine("is vol0")
+		k.put("proc/1/mountinfo", "36 35 0:0 / /srv rw - ext4 /dev/x rw\n")
+		k.others(func() { k.openers = 1 })
+		next, err := dialNBD(t.Context(), r.addr, "", tt.successor, time.Second)
+		if err != nil {
+			t.Fatal(err)
 		}
-		if raised := a.raiseToken(err); raised != (tt.want > 0) || a.token <= tt.want {
-			t.Errorf("%q: raised %v to %d, want above %d", tt.text, raised, a.token, tt.want)
+		next.sockets.close() // it has not written
+		if err := k.write(0); err == nil {
+			t.Errorf("%s: the first device has written after the takeover", tt.successor)
 		}
+		k.die()
+		for _, when := range []string{"at its reconnect", "after a restart"} {
+			if when == "after a restart" {
+				p = k.attachAs(withTakeover, false, r.addr)
+			}
+			if code, text := p.wait(); code != term.ExitRefused || !strings.Contains(text, "lost vol0, and requests to it wait: "+tt.want) {
+				t.Errorf("%s, %s: exit %d, %q", tt.successor, when, code, text)
+			}
+		}
+		k.others(func() {
+			if k.sockets != 1 {
+				t.Errorf("%s: the kernel took %d connections, want the first one only", tt.successor, k.sockets)
+			}
+		})
+	}
+}
+
+// A takeover cannot be undone, so it must not precede a failure that was foreseeable.
+func TestTakeoverIsNotSentForADeviceInUse(t *testing.T) {
+	r, holder, k := startServer(t), newFakeKernel(t), newFakeKernel(t)
+	holder.attach(false, r.addr).awaitLine("is vol0")
+	if err := holder.write(0); err != nil {
+		t.Fatal(err)
+	}
+	k.put("proc/1/mountinfo", "36 35 0:0 / /srv rw - ext4 /dev/x rw\n")
+	k.others(func() { k.openers = 1 })
+	k.attachAs(func(a *attachment) { a.Client, a.Takeover = "db2", true }, true, r.addr).awaitLine("still in use")
+	if err := holder.write(0); err != nil {
+		t.Errorf("the holder has lost the volume: %v", err)
 	}
 }
 
@@ -138,12 +166,12 @@ func TestIsolatedAttachYieldsToANewerOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	conn.sockets.close()
-	r.ahead(0)
+	r.ahead(time.Second)
 	if _, err := older.dial(t.Context(), client.Addr("unix:"+t.TempDir()+"/none")); err == nil {
 		t.Fatal("connected to a server that does not exist")
 	}
-	if _, err := older.dialAny(t.Context(), true); !errors.Is(err, errReplaced) {
-		t.Errorf("got %v, want errReplaced", err)
+	if _, err := older.dialAny(t.Context(), true); !errors.Is(err, client.ErrReplaced) {
+		t.Errorf("got %v, want ErrReplaced", err)
 	}
 }
 

@@ -1,0 +1,227 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/nbd/nbdclient"
+)
+
+// Comes from: a Disk, or `blockrepl attach`, that needs a connection. Does: chooses the token and the options of the
+// export, and judges the server's answer. It does no I/O. Goes to: the caller's function, which negotiates.
+//
+// A client resends its unanswered writes on each new connection, so it must never get one after it has lost the volume:
+//
+//   - Only the first connection asks for a takeover. The server commits that before it answers.
+//   - That answer names the generation at which the client begins, and each later connection repeats it. A server
+//     refuses such a connection, or its first write, if another client has attached since.
+//   - All tokens of one tenure end in the same random bits, by which a server tells the client from a namesake.
+//
+// A server of 0.4.0 knows only tokens. There the client first asks whether its last token is still the newest. Its
+// tokens also grow more slowly than the clock, so that they stay below those of a later namesake.
+
+// tokenStep is the distance between the tokens of a tenure. The bits below it are the tenure's tag; package writers
+// compares the same bits.
+const tokenStep = 1 << 24
+
+// clockSlack is how far a token may be ahead of the clock without a clock being wrong, since tokens are rounded up.
+const clockSlack = time.Second
+
+// Tenure is one writer's use of a volume, over all its connections. It is not safe for concurrent use.
+type Tenure struct {
+	// Warn, if set, is told of a wrong clock, and of a takeover that a server cannot commit at once.
+	Warn func(text string)
+
+	takeover  bool
+	tag       uint64
+	token     uint64 // of the last attempt
+	good      uint64 // the highest that a server is known to have accepted, or 0
+	since     uint64 // ExportName.Since; 0 until a server has named it
+	connected bool   // a server has accepted this process as a writer
+	// inherited: an earlier process began the tenure. untagged: it left no state, so its tokens are unknown.
+	inherited, untagged bool
+	lost                error // final
+}
+
+// NewTenure returns the tenure of a client that has not opened the volume yet.
+func NewTenure(takeover bool) *Tenure {
+	return &Tenure{takeover: takeover, tag: rand.Uint64N(tokenStep)}
+}
+
+// tenureFormat is the saved form of a Tenure. The 1 is its version.
+const tenureFormat = "tenure 1 token %d since %d"
+
+// Save returns the text from which InheritTenure continues t. Later connections do not outdate it.
+func (t *Tenure) Save() string { return fmt.Sprintf(tenureFormat, t.token, t.since) }
+
+// InheritTenure continues the tenure of an earlier process, whose unanswered writes are still to be resent. It never
+// takes the volume over. If saved does not come from Save, the tenure begins at the first reconnect.
+func InheritTenure(saved string) *Tenure {
+	t := NewTenure(false)
+	t.inherited = true
+	if _, err := fmt.Sscanf(saved, tenureFormat, &t.token, &t.since); err != nil {
+		t.token, t.since, t.untagged = 0, 0, true
+		return t
+	}
+	t.tag, t.good = t.token%tokenStep, t.token
+	return t
+}
+
+// Token returns the token of the last attempt to connect.
+func (t *Tenure) Token() uint64 { return t.token }
+
+// begun reports whether the client may have writes to resend.
+func (t *Tenure) begun() bool { return t.connected || t.inherited }
+
+// above returns the tenure's lowest token that is higher than n.
+func (t *Tenure) above(n uint64) uint64 {
+	token := n - n%tokenStep + t.tag
+	if token <= n {
+		token += tokenStep
+	}
+	return token
+}
+
+// Connect makes one attempt to connect to a server, for which it may call open up to three times. open must first
+// query the export probe, unless that is "", and then open name. It returns the server's refusal of either.
+// An error of Connect that wraps ErrLost is final.
+func (t *Tenure) Connect(name ExportName, now time.Time, open func(probe string, name ExportName) (nbdclient.Export, error)) error {
+	if t.lost != nil {
+		return t.lost
+	}
+	t.token = t.above(t.token)
+	if !t.connected {
+		t.token = max(t.token, t.above(uint64(now.UnixNano())))
+	}
+	for oldServer, raised := false, false; ; {
+		export, err := open(t.names(name, oldServer))
+		no, refused := errors.AsType[*nbdclient.Refusal](err)
+		if refused && no.Kind == nbdclient.NotPermitted {
+			if why := ReadTokenRefusal(no.Text); why != nil {
+				err = why
+			}
+		}
+		_, outdated := errors.AsType[*OldTokenError](err)
+		switch {
+		case err == nil:
+			t.admitted(name, export)
+			return nil
+		case !outdated && refused && IsUnknownOption(no.Text) && !oldServer:
+			oldServer = true
+		case outdated && t.raise(err, now):
+			if raised {
+				return err
+			}
+			raised = true
+		case outdated && t.begun():
+			t.lost = lostError{err}
+			return t.lost
+		default:
+			return err
+		}
+	}
+}
+
+// names returns the exports to query and to open.
+func (t *Tenure) names(name ExportName, oldServer bool) (probe string, _ ExportName) {
+	if name.ReadOnly {
+		name.Token = t.token
+		return "", name
+	}
+	if t.good != 0 && (oldServer || t.since == 0) {
+		name.Token = t.good
+		probe = name.String()
+	}
+	name.Token, name.Takeover = t.token, t.takeover && !t.begun()
+	if !oldServer {
+		name.Begin, name.Since = !t.begun(), t.since
+	}
+	return probe, name
+}
+
+// Sibling returns the export for a further connection with the same token, given the name and the answer of the first.
+func Sibling(name ExportName, first nbdclient.Export) ExportName {
+	if since := sinceOf(first); since != 0 {
+		name.Begin, name.Takeover, name.Since = false, false, since
+	}
+	return name
+}
+
+// admitted notes a server's answer. A writer that is offered the volume read-only has not got it.
+func (t *Tenure) admitted(name ExportName, export nbdclient.Export) {
+	if name.ReadOnly || export.ReadOnly() {
+		return
+	}
+	// The earlier process's connection may still attach. Without its tag, that would look like a namesake.
+	if t.since == 0 && (t.connected || !t.untagged) {
+		t.since = sinceOf(export)
+	}
+	if t.takeover && !t.begun() && t.since == 0 {
+		t.warn("the server runs an older version, so the volume is taken over only by the first write, and the other client may take it back; upgrade the servers")
+	}
+	t.good, t.connected = t.token, true
+}
+
+// raise jumps above the token that a server has called newer, and reports whether it has. A new client may, as the
+// newest of its name. A process that continues a tenure may only pass that tenure's own tokens.
+func (t *Tenure) raise(refusal error, now time.Time) bool {
+	old, _ := errors.AsType[*OldTokenError](refusal)
+	_, taken := errors.AsType[*TakenError](refusal)
+	own := !taken && (t.untagged || old.Newest%tokenStep == t.tag)
+	token, ok := old.Raised(now)
+	switch {
+	case !ok, t.connected, t.inherited && !own:
+		return false
+	case t.inherited && !t.untagged:
+		token, t.good = old.Newest, old.Newest
+	case old.Newest < uint64(now.Add(clockSlack).UnixNano()):
+		token = old.Newest
+	default:
+		t.warn(fmt.Sprintf("a client of this name has written with a token from the future (%s), so a clock was ahead; a higher token is used",
+			FormatTime(time.Unix(0, int64(old.Newest)))))
+	}
+	t.token = max(t.token, t.above(token))
+	return true
+}
+
+func (t *Tenure) warn(text string) {
+	if t.Warn != nil {
+		t.Warn(text)
+	}
+}
+
+// sinceOf returns the number after SinceText in an export's description, or 0.
+func sinceOf(export nbdclient.Export) uint64 {
+	i := strings.LastIndex(export.Description, SinceText)
+	if i < 0 {
+		return 0
+	}
+	since, err := strconv.ParseUint(export.Description[i+len(SinceText):], 10, 64)
+	if err != nil {
+		return 0
+	}
+	return since
+}
+
+// lostError is the refusal that has ended a tenure.
+type lostError struct{ refusal error }
+
+// Error names the client that has the volume now, or had it meanwhile.
+func (e lostError) Error() string {
+	if taken, ok := errors.AsType[*TakenError](e.refusal); ok && taken.By != "" {
+		return taken.Error()
+	}
+	return fmt.Sprintf("another client of this name attached the volume later, or it was rolled back (%v)", e.refusal)
+}
+
+// Unwrap returns ErrLost, and ErrHeld or ErrReplaced.
+func (e lostError) Unwrap() []error {
+	if taken, ok := errors.AsType[*TakenError](e.refusal); ok && taken.By != "" {
+		return []error{ErrLost, ErrHeld, e.refusal}
+	}
+	return []error{ErrLost, ErrReplaced, e.refusal}
+}

@@ -1,0 +1,73 @@
+package replica
+
+import (
+	"cmp"
+	"math"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a client that connects, and the first write on a connection. Does: keeps a client that has lost the
+// volume from attaching again. Goes to: attachment.go.
+//
+// This server judges by its own table, which may lag. So the attach record carries a fence, and the master rejects it
+// if it knows a newer attachment. A master of 0.4.0 does that too.
+
+func (a *attachment) tenure() writers.Tenure {
+	return writers.Tenure{Identity: a.identity, Token: a.token, Since: a.since}
+}
+
+// TakenFrom returns the client to which c has lost the volume, or "". certain is false while the record of that
+// client is not applied here, since it may still be discarded.
+func (r *Replica) TakenFrom(c writers.Tenure) (by string, certain bool) {
+	c.Identity = writers.Identity(c.Identity)
+	if e, lost := r.tables.Applied.TakenFrom(c, r.hard.State.Shared); lost {
+		return e.Identity, true
+	}
+	if e, lost := r.tables.Numbered.TakenFrom(c, r.hard.State.Shared); lost {
+		return e.Identity, false
+	}
+	return "", false
+}
+
+// Since returns writers.Tenure.Since for the client of a connection, or 0 if that is closed. With begin, the
+// connection is bound to the result from now on.
+func (r *Replica) Since(conn uint64, begin bool) record.Seq {
+	a := r.attachmentOf(conn)
+	if a == nil {
+		return 0
+	}
+	since := cmp.Or(a.since, r.tables.Numbered.Start(a.tenure(), r.hard.State.Shared))
+	if begin {
+		a.since = since
+	}
+	return since
+}
+
+// guard completes the attach record of a client. It returns false if the client has lost the volume, and has then
+// ended the changes that waited.
+func (r *Replica) guard(a *attachment, m *writers.MarkPayload) bool {
+	table := &r.tables.Numbered
+	by, lost := table.TakenFrom(a.tenure(), r.hard.State.Shared)
+	newest := table.Token(a.identity)
+	switch {
+	case lost && by.Identity != a.identity && !table.HasAttached(a.tenure()) && !a.takeover:
+		// The client never had the volume. It gets an error, like any other second writer.
+		r.refuseOp(&Op{Rec: m.Record(), att: a}, wire.CodeHeld, health.Fact(health.WhyHolder, health.Name(by.Identity), by.Server))
+		return false
+	case lost:
+		r.endAttachment(a, health.Fact(health.WhyNewerClient))
+		return false
+	case a.token == 0 && a.takeover && newest != 0 && newest != math.MaxUint64:
+		m.Token = newest + 1 // with its token unchanged, the entry would pass for that of the displaced namesake
+	case !table.Guarded(a.tenure()):
+		return true
+	}
+	// An uncommitted record may be replaced by another client's attach with a lower number, so the fence ignores it.
+	fence := min(by.Gen, max(r.commit, r.tables.Applied.AsOf)) + 1
+	m.Fence = min(fence, cmp.Or(m.Fence, fence))
+	return true
+}

@@ -1,0 +1,116 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: conn_open.go. Does: refuses a client whose token is outdated or that has lost the volume, and notes
+// where a new client begins. Goes to: the daemon, which tells the client. replica/tenure.go checks again when the
+// client attaches.
+
+// TakenBy returns the client to which the holder of a token has lost the volume, or "".
+func (v *Volume) TakenBy(ctx context.Context, identity string, token uint64) (string, error) {
+	return askLoop(ctx, v, func() string {
+		if by, certain := v.rep.TakenFrom(writers.Tenure{Identity: identity, Token: token}); certain {
+			return by
+		}
+		return ""
+	})
+}
+
+// OldTokenError rejects a client that has already written with a newer token, or has lost the volume. The master
+// would discard all its writes.
+type OldTokenError struct {
+	Identity      string
+	Token, Newest uint64
+	// TakenBy is the client that has attached since, or "". If it is set, Newest is merely the token after Token.
+	TakenBy string
+}
+
+func (e *OldTokenError) Error() string {
+	if e.TakenBy != "" {
+		return fmt.Sprintf("client %q has lost the volume to client %q", e.Identity, e.TakenBy)
+	}
+	return fmt.Sprintf("client %q has written with token %d, newer than %d", e.Identity, e.Newest, e.Token)
+}
+
+// checkToken rejects a token that the master would permanently reject at the first write, when the client
+// could only be disconnected without an explanation. That still happens if this server has not seen the newer
+// token yet.
+func (v *Volume) checkToken(ctx context.Context, info ClientInfo) error {
+	if info.Token == 0 {
+		return nil
+	}
+	newest, err := askLoop(ctx, v, func() uint64 { return v.rep.Token(info.Identity) })
+	if err != nil || info.Token >= newest {
+		return err
+	}
+	return &OldTokenError{Identity: info.Identity, Token: info.Token, Newest: newest}
+}
+
+// checkTenure rejects a client that has lost the volume. It returns ErrAborted while that is not certain yet.
+func (v *Volume) checkTenure(ctx context.Context, info ClientInfo) error {
+	if info.Token == 0 || info.Addr == ownAddr {
+		return nil
+	}
+	var certain bool
+	by, err := askLoop(ctx, v, func() (by string) {
+		by, certain = v.rep.TakenFrom(writers.Tenure{Identity: info.Identity, Token: info.Token, Since: info.Since})
+		return by
+	})
+	switch {
+	case err != nil || by == "":
+		return err
+	case !certain:
+		return fmt.Errorf("%w: client %q is taking volume %q", ErrAborted, by, v.Name())
+	}
+	if err := v.checkToken(ctx, info); err != nil {
+		return err
+	}
+	return &OldTokenError{Identity: info.Identity, Token: info.Token, Newest: max(info.Token, info.Token+1), TakenBy: by}
+}
+
+// begin sets the results of Since and Claims.
+func (c *Conn) begin(ctx context.Context) error {
+	v, info := c.v, &c.info
+	c.tenureSince, c.claims = info.Since, info.Takeover && !info.Resumed
+	if info.Token == 0 || info.Since != 0 || info.Addr == ownAddr {
+		return nil
+	}
+	followsNamesake := func() bool {
+		return info.Begin && v.rep.Rival(info.Identity).Identity == writers.Identity(info.Identity)
+	}
+	if !c.settled {
+		// By an outdated table the client would seem to have lost the volume to one that came before it. So a later
+		// connection tells the client, unless it displaces another one, for which it needs a master anyway.
+		namesake, err := askLoop(ctx, v, followsNamesake)
+		if err != nil || !c.claims && !namesake {
+			return err
+		}
+		if _, err := c.SizeNow(ctx); err != nil {
+			return err
+		}
+	}
+	type answer struct {
+		since    record.Seq
+		namesake bool
+	}
+	got, err := askLoop(ctx, v, func() answer { return answer{v.rep.Since(c.id, info.Begin), followsNamesake()} })
+	if err == nil && got.since == 0 {
+		err = ErrAborted
+	}
+	c.tenureSince, c.claims = got.since, c.claims || got.namesake
+	return err
+}
+
+// Since returns the ClientInfo.Since for the client's later connections. It is 0 if the client has no token or may
+// not write, and if this server could not ask a master.
+func (c *Conn) Since() record.Seq { return c.tenureSince }
+
+// Claims reports whether the client displaces another one. The caller must then call Attach before it lets the client
+// read, or the other's writes could still follow those reads.
+func (c *Conn) Claims() bool { return c.claims }
