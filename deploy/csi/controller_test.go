@@ -120,6 +120,13 @@ func TestOnlyTheNewestGrantWrites(t *testing.T) {
 	defer byHand.Close()
 	must(byHand.WriteAt([]byte("repair"), 0))(t)
 	wantCode(t, "publish a volume that an operator has attached", errOf(d.grant(c, "a/one")), codes.FailedPrecondition)
+
+	// The node that lost the volume to the operator used to write again once the operator had left.
+	byHand.Close()
+	refused("a grant from before the operator", r.open(c, "d", after))
+	var renewed map[string]string
+	await(t, "the operator has left", func() (err error) { renewed, err = d.grant(c, "d/two"); return err })
+	check(t, r.open(c, "d", renewed)("renewed"))
 }
 
 func TestCloneOutlastsItsCallerAndTheDriver(t *testing.T) {

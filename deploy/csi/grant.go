@@ -43,7 +43,10 @@ func ownWriter(node string) string { return "csi/" + node }
 func owner(node string) string     { return "csi-lease/" + node }
 
 // tokens is the state of one node's grant.
-type tokens struct{ writer, owner uint64 }
+type tokens struct {
+	writer, owner uint64
+	taken         bool // a client was attached by hand since, so the servers refuse the writer's token
+}
 
 func (t tokens) granted() bool { return t.owner != 0 && t.writer == t.owner+1 }
 
@@ -104,7 +107,7 @@ func (c cluster) retired(ctx context.Context, server string) bool {
 func (c cluster) grant(ctx context.Context, v *client.ClusterVolume, writer, node string) (uint64, error) {
 	t, err := c.tokens(ctx, v, writer, node)
 	switch holder := activeHolder(v); {
-	case err != nil || t.granted():
+	case err != nil || t.granted() && !t.taken:
 		return t.writer, err
 	case holder == commonWriter:
 		return 0, status.Errorf(codes.FailedPrecondition, "another node is writing to volume %s; `blockrepl status %[1]s` shows its server", v.Name)
@@ -159,7 +162,7 @@ func (c cluster) tokens(ctx context.Context, v *client.ClusterVolume, writer, no
 		return tokens{}, rpcError(err, codes.Unavailable)
 	}
 	w, err := c.admin.ByID(v.UUID).Fence(ctx, v.Name, client.FenceRequest{Client: writer})
-	return tokens{writer: w.Token, owner: o.Token}, rpcError(err, codes.Unavailable)
+	return tokens{writer: w.Token, owner: o.Token, taken: w.TakenBy != ""}, rpcError(err, codes.Unavailable)
 }
 
 func (c cluster) fence(ctx context.Context, v *client.ClusterVolume, name string, token uint64) error {
