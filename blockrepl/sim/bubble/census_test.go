@@ -37,7 +37,7 @@ var unplayed = map[string]string{
 	"join":            "it dials a real socket, and installs files and units on the host",
 	"check":           "it examines the host's configuration, ports and disks",
 	"report":          "it collects the host's logs and devices",
-	"attach":          "it needs the kernel; the clients with tokens do as it does",
+	"attach":          "it needs the kernel; the clients with tokens run its client.Tenure",
 	"detach":          "it needs the kernel",
 	"docker serve":    "it needs the kernel",
 	"docker release":  "it needs a volume that the plugin has attached",

@@ -22,7 +22,7 @@ const (
 type habit int
 
 const (
-	tokens  habit = iota // like `blockrepl attach`: it raises its token, and goes to any server
+	tokens  habit = iota // it runs the client.Tenure of `blockrepl attach`, and goes to any server
 	local                // on its server's host, and never reconnects: even a closed connection is an error
 	roaming              // elsewhere, without a token: it times out, and repeats its write at another server
 	leased               // a fence hands the volume to a successor, while the old connection keeps writing
@@ -32,14 +32,15 @@ const (
 // user is the only writer of a volume. Each write has a new number, and each read must return the last acknowledged
 // ones. A write without a reply is repeated with another number, so a stale one that wins shows in a read.
 type user struct {
-	t     *trial
-	v     *ledger
-	habit habit
-	rng   *rand.Rand
-	host  *port
-	token uint64
-	left  map[*machine]*export // connections that it has given up, and that are still open
-	last  *machine
+	t      *trial
+	v      *ledger
+	habit  habit
+	rng    *rand.Rand
+	host   *port
+	token  uint64               // of a leased user
+	tenure *client.Tenure       // of a user with tokens; nil while it is detached
+	left   map[*machine]*export // connections that it has given up, and that are still open
+	last   *machine
 
 	// The trial's mutex guards these.
 	lo, n     int      // the sectors of the write that has no reply yet; n is 0 if there is none
@@ -94,6 +95,7 @@ func (u *user) run() {
 			return u.resting
 		})
 		if resting {
+			u.tenure = nil
 			continue
 		}
 		if e := u.connect(); e != nil {
@@ -120,21 +122,14 @@ func (u *user) connect() *export {
 			m, u.last = u.pinned, nil
 		}
 	})
-	p, from := m.process(), u.host
+	p := m.process()
 	if p == nil || u.habit == roaming && m == u.last && len(t.machines) > 1 {
 		return nil
 	}
 	if old := u.left[m]; old != nil { // a server sees the end of an old connection late, but before the next one
 		old.drop()
 	}
-	switch u.habit {
-	case local:
-		from = p.port
-	case tokens, leased:
-		u.token++
-		want.Token = u.token
-	}
-	e, err := open(t.ctx, from, p, want.String(), 4*peerTimeout)
+	e, err := u.open(p, want)
 	t.tracef("%s opens %s at %s: %v", u.host.name, want, m.name, err)
 	if err != nil {
 		return nil
@@ -145,6 +140,28 @@ func (u *user) connect() *export {
 	}
 	u.last = m
 	return e
+}
+
+// open opens an export as the user's habit demands.
+func (u *user) open(p *process, want client.ExportName) (*export, error) {
+	from := u.host
+	switch u.habit {
+	case local:
+		from = p.port
+	case leased:
+		u.token++
+		want.Token = u.token
+	case tokens:
+		if u.tenure == nil || want.Takeover {
+			u.tenure = client.NewTenure(want.Takeover)
+		}
+		e, err := openUnder(u.t.ctx, u.tenure, from, p, want, 4*peerTimeout)
+		if errors.Is(err, client.ErrLost) { // as after a rollback; TestTakeovers judges the causes
+			u.tenure = nil
+		}
+		return e, err
+	}
+	return open(u.t.ctx, from, p, want.String(), 4*peerTimeout)
 }
 
 // attend uses a connection, and those of its successors, until it ends.

@@ -1,6 +1,9 @@
 package mutants
 
-const doorSchedules = "TestFleet/doors"
+const (
+	doorSchedules = "TestFleet/doors"
+	takeovers     = "TestTakeovers"
+)
 
 // door holds the rules of doors and fences, on both sides of a tunnel.
 var door = area{"blockrepl", []mutation{
@@ -10,6 +13,33 @@ var door = area{"blockrepl", []mutation{
 	}},
 	{"report a fence without raising the token", test(doorSchedules), edits{
 		{"err != nil || newest >= token {", "err != nil || newest >= 0 {"},
+	}},
+
+	// A client that has lost the volume has lost it for good.
+	{"ask for the takeover at each reconnect", test(takeovers), edits{
+		{"t.token, t.takeover && !t.begun()", "t.token, t.takeover"},
+		{"name.Begin, name.Since = !t.begun(), t.since", "name.Begin, name.Since = !t.begun(), map[bool]uint64{false: t.since}[t.takeover]"},
+	}},
+	{"let a client return once its successor has left", test(takeovers), edits{
+		{"t.Guarded(c) && by.Gen >= max(c.Since, 1)", "by.Attached && t.Guarded(c) && by.Gen >= max(c.Since, 1)"},
+	}},
+	{"take the volume over only at the first write", test(takeovers), edits{
+		{"return c.claims }", "return false }"},
+	}},
+	{"let a door take the volume over only at the first write", test(takeovers), edits{
+		{"claims := !l.Info.ReadOnly && (l.claims || export.Takeover)", "claims := false"},
+	}},
+	{"take a namesake's attachment for one's own", test(takeovers), edits{
+		{"e.Identity == c.Identity && e.Token&tagMask == c.Token&tagMask", "e.Identity == c.Identity"},
+	}},
+	{"begin a new tenure when attach is started again", test(takeovers), edits{
+		{"_, err := fmt.Sscanf(saved, tenureFormat, &t.token, &t.since); err != nil {", "true {"},
+	}},
+	{"check a tenure only when the connection opens", test(takeovers), edits{
+		{"(a.internal || r.guard(a, &m))", "true"},
+	}},
+	{"trust a lagging server's check of a tenure", test("TestAttachOfALaggingSlaveCannotPassATakeover"), edits{
+		{"m.Fence = min(fence, cmp.Or(m.Fence, fence))", "_ = fence"},
 	}},
 
 	// No error reaches the client.
