@@ -47,6 +47,10 @@ type StandbyStatus struct {
 	Number  uint64    `json:"number"`
 	Time    time.Time `json:"time,omitzero"`
 	Removed bool      `json:"removed,omitempty"` // the source was removed; the standby stays
+	// Spare is set if the source was replaced by another volume, or has another standby. The standby stays.
+	Spare bool `json:"spare,omitempty"`
+	// WantedName is the source's name while the standby cannot have it, or another source has it too. Late is set then.
+	WantedName string `json:"wanted_name,omitempty"`
 	// Late is set if the volume's Reason says that it needs attention. A superseded volume always does.
 	Late bool `json:"late,omitempty"`
 
@@ -61,6 +65,14 @@ type StandbyStatus struct {
 	Failure       string    `json:"failure,omitempty"` // why the last attempt to follow failed
 	// Notes name what could not be followed, such as a snapshot or the source's name.
 	Notes []string `json:"notes,omitempty"`
+}
+
+// MissingStandby is a volume of a followed archive that should have a standby, and has none.
+type MissingStandby struct {
+	// Name is the beginning of SourceUUID if the name cannot be read. Both are "" in a last entry that stands for many.
+	Name       string `json:"name"`
+	SourceUUID string `json:"source_uuid"`
+	Reason     string `json:"reason"`
 }
 
 // The paths of the commands. Any server accepts them, but one of 0.3.0.
@@ -110,7 +122,9 @@ type FollowedVolume struct {
 	Action        FollowAction `json:"action"`
 	Snapshot      string       `json:"snapshot,omitempty"` // holds what a superseded volume had
 	Unmet         []string     `json:"unmet,omitempty"`    // the source's options that cannot hold here
+	Misnamed      string       `json:"misnamed,omitempty"` // why the standby cannot be activated under the name Source
 	Failure       string       `json:"failure,omitempty"`
+	Outcome       Outcome      `json:"outcome,omitempty"` // set with Failure
 }
 
 // Follow starts, changes or stops the following of an archive. It does not wait for the content.
@@ -121,7 +135,8 @@ func (c *Client) Follow(ctx context.Context, q FollowRequest) (FollowReport, err
 
 // ActivateRequest makes standbys ordinary volumes.
 type ActivateRequest struct {
-	// Volumes holds names or patterns. All selects every standby whose source was not removed, and stops following.
+	// Volumes holds names, patterns, or at least 8 digits of UUIDs. All selects every standby whose source was not
+	// removed or replaced, and stops following.
 	Volumes []string `json:"volumes,omitempty"`
 	All     bool     `json:"all,omitempty"`
 	// IgnoreArchive activates what the standby has, without reading the rest of the archive.
@@ -149,7 +164,10 @@ type Activation struct {
 	// Incomplete says why the source may have had a later state, or is "" if this is the last one in the archive.
 	Incomplete string `json:"incomplete,omitempty"`
 	Skipped    string `json:"skipped,omitempty"` // why All has left it out
-	Failure    string `json:"failure,omitempty"` // why it is not active
+	Failure    string `json:"failure,omitempty"` // why it is not active, or may not be
+	// Outcome is set with Failure. After OutcomeUnknown the volume may be active. OutcomeIncomplete also stands for a
+	// volume that has no standby, or none under its name; UUID is "" in the first case.
+	Outcome Outcome `json:"outcome,omitempty"`
 }
 
 // Activate returns when the volumes take writers. After an interruption the same request finishes the rest.

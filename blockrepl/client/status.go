@@ -14,6 +14,8 @@ type Status struct {
 	Volumes []VolumeStatus `json:"volumes"`
 	// Certificates lists those that the server depends on: its own, and those of its CAs.
 	Certificates []CertificateStatus `json:"certificates,omitempty"`
+	// MissingStandbys concerns the whole cluster. Every server knows it.
+	MissingStandbys []MissingStandby `json:"missing_standbys,omitempty"`
 }
 
 // Status returns the status of the server's volumes.

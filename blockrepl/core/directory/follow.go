@@ -3,7 +3,10 @@ package directory
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Follow is the operator's order to keep standbys of the volumes in an archive. Servers of 0.3.0 cannot read it.
@@ -17,6 +20,61 @@ type Follow struct {
 	Copies   int      `json:"copies,omitempty"` // 0: as many as the source has
 	// Stopped ends the order. Its standbys stay as they are, and an activation still reads the archive.
 	Stopped bool `json:"stopped,omitempty"`
+	// Findings is the acting server's part of the entry. Servers of 0.4.0 drop it.
+	Findings Findings `json:"findings,omitzero"`
+}
+
+// Findings says where the standbys differed from the archive when that was last read. The directory has it so that
+// every server knows it after the archive is lost.
+type Findings struct {
+	Number uint64 `json:"number,omitempty"` // its version, within one Follow.Version
+	Unmet  []Wish `json:"unmet,omitempty"`
+	// Omitted counts the unmet wishes for which the entry has no room.
+	Omitted int `json:"omitted,omitempty"`
+	// Spare lists the standbys whose source was replaced, or has another standby.
+	Spare []record.VolumeID `json:"spare,omitempty"`
+}
+
+// Wish says that an archived volume should have a standby with its name.
+type Wish struct {
+	Name    string          `json:"name,omitempty"` // "" if the volume's description cannot be read
+	Source  record.VolumeID `json:"source"`
+	Standby record.VolumeID `json:"standby,omitzero"` // zero if it has none
+	Why     string          `json:"why,omitempty"`    // it is not met
+}
+
+// whyRunesMax bounds a stored Wish.Why.
+const whyRunesMax = 300
+
+// WithFindings returns the order with as much of found as its entry can hold, and whether that is a change. Wishes come
+// before spare standbys, because an activation that overlooks one of those does no harm.
+func (f Follow) WithFindings(found Findings) (next Follow, changed bool) {
+	next = f
+	next.Findings = Findings{Number: f.Findings.Number, Omitted: found.Omitted}
+	const reserve = 100 // for the names of the lists, and for longer numbers
+	room := EntryBytesMax - len(encode(next.Entry())) - reserve
+	fits := func(item any) bool {
+		room -= len(encode(item)) + 1
+		return room >= 0
+	}
+	for _, w := range found.Unmet {
+		w.Why = fmt.Sprintf("%.*s", whyRunesMax, w.Why)
+		if fits(w) {
+			next.Findings.Unmet = append(next.Findings.Unmet, w)
+		} else {
+			next.Findings.Omitted++
+		}
+	}
+	for _, id := range found.Spare {
+		if fits(id) {
+			next.Findings.Spare = append(next.Findings.Spare, id)
+		}
+	}
+	changed = compareEncoded(next.Findings, f.Findings) != 0
+	if changed {
+		next.Findings.Number++
+	}
+	return next, changed
 }
 
 // FollowKey returns the key of the order with that id.
@@ -26,7 +84,14 @@ func FollowKey(id string) Key { return Key("follow " + id) }
 func (f Follow) Entry() Entry { return Entry{Follow: &f} }
 
 func (f *Follow) compare(o *Follow) int {
-	return cmp.Or(cmp.Compare(f.Version, o.Version), compareEncoded(f, o))
+	return cmp.Or(f.compareOrders(o), cmp.Compare(f.Findings.Number, o.Findings.Number))
+}
+
+// compareOrders compares only what the operator has given.
+func (f *Follow) compareOrders(o *Follow) int {
+	a, b := *f, *o
+	a.Findings, b.Findings = Findings{}, Findings{}
+	return cmp.Or(cmp.Compare(a.Version, b.Version), compareEncoded(a, b))
 }
 
 func (f *Follow) check() error {

@@ -96,6 +96,7 @@ func timestamp(t time.Time) float64 { return float64(max(0, t.Unix())) }
 func (d *API) exportServer(e exporter, st *client.Status) {
 	use, snapshots := d.server.Usage(), d.server.Storage().SnapshotSpace()
 	e.gauge("lost_volumes", float64(len(membership.Lost(d.server.Directory().Table())[d.server.ID()])), "Volumes that this server held before it came back empty, and still lacks.")
+	e.gauge("standbys_missing", float64(len(st.MissingStandbys)), "Volumes of the followed archives that have no standby in this cluster.")
 	e.gauge("bookmarks_bytes", float64(snapshots.Named), "Old contents that the named snapshots of all volumes take.")
 	e.gauge("bookmarks_at_risk", truth(snapshots.AtRisk()), "1 if the journal's disk has little space left for named snapshots.")
 	e.gauge("ring_bytes", float64(use.RingBytes), "Memory that holds recent records.")
@@ -250,7 +251,7 @@ func (e exporter) standby(s *client.StandbyStatus) {
 	if s.Measured {
 		e.gauge("standby_lag_seconds", s.LagSeconds, "How far the standby is behind what its source last said; its master knows.")
 		e.gauge("standby_silent_seconds", s.SilentSeconds, "How long ago that was. An idle source speaks once a minute.")
-		e.gauge("standby_late", truth(s.Late), "1 if the standby has been behind, failing or without word from its source for five minutes.")
+		e.gauge("standby_late", truth(s.Late), "1 if the standby has been behind, failing or without word from its source for five minutes, or lacks its source's name.")
 	}
 }
 

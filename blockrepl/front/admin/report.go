@@ -128,6 +128,7 @@ func snapshotRisk(o reclaim.Outlook) (why, next string) {
 // about returns a status without volumes.
 func (d *API) about() client.Status {
 	st := client.Status{Cluster: d.server.Cluster(), Server: d.server.ID().String(), Version: d.server.Version(), Volumes: []client.VolumeStatus{}}
+	st.MissingStandbys = d.standby.Missing()
 	if d.opt.Certificates != nil {
 		st.Certificates = d.opt.Certificates()
 	}

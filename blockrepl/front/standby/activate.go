@@ -5,34 +5,41 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
-	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the command backup activate. Does: has the master of each standby take the rest of the archive, go back
-// to its last whole state if need be, and admit writers (rules Y2 and Y4). Goes to: the archiver, which describes the
-// volume as the successor.
+// Comes from: activate_all.go. Does: on a standby's master, takes the rest of the archive, goes back to the last whole
+// state if need be, and admits writers (rules Y2 and Y4). Goes to: the archiver, which describes the volume as the
+// successor.
 //
 // One record decides. If it also begins a rollback, any master finishes the activation without the command.
 
-var activateRoute = relay.Route[client.ActivateRequest, activated]{Path: "/peer/standby/{name}/activate", Long: true}
+var activateRoute = relay.Route[activateRequest, activated]{Path: "/peer/standby/{name}/activate", Long: true}
+
+// activateRequest is the command for one volume. Servers of 0.4.0 ignore the fields that it adds.
+type activateRequest struct {
+	client.ActivateRequest
+	// CheckName leaves the volume a standby if its source turns out to have another name.
+	CheckName bool `json:"check_name,omitempty"`
+	// Again is set if the outcome of an earlier request is unknown.
+	Again bool `json:"again,omitempty"`
+}
 
 // activated is the outcome for one volume.
 type activated struct {
 	client.Activation
 	Lacks []string `json:"lacks,omitempty"` // snapshots of the source
+	// Renamed is the source's name, if CheckName has prevented the activation.
+	Renamed string `json:"renamed,omitempty"`
 }
 
 const (
@@ -42,112 +49,11 @@ const (
 	// for those that the head shows to be stored.
 	announcedWait = 5 * time.Second
 	storedWait    = time.Minute
-	// masterWait is how long the command waits for a volume that is electing its master.
-	masterWait = 15 * time.Second
 	// lookAgain separates the looks during these waits.
 	lookAgain = 500 * time.Millisecond
 	// activationPoll separates those for the end of a rollback.
 	activationPoll = 100 * time.Millisecond
 )
-
-// Activate activates the standbys that a request selects. The failure of one stops no other, and is in the report.
-func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r client.ActivateReport, err error) {
-	if err := checkPatterns(q.Volumes); err != nil || q.All == (len(q.Volumes) > 0) {
-		return r, fmt.Errorf("%w: %w", server.ErrBadRequest, cmp.Or(err, errors.New("name the volumes, or add --all")))
-	}
-	discovered := make(chan []string, 1)
-	if q.All && !q.IgnoreArchive && !q.DryRun { // the first site may have created volumes in its last seconds
-		go func() { discovered <- s.discoverLast(ctx) }()
-	} else {
-		discovered <- nil
-	}
-	done := map[record.VolumeID]bool{}
-	for began, first := time.Now(), true; ; first = false {
-		list, err := s.selection(&q, s.survey(ctx))
-		if err != nil {
-			return r, err
-		}
-		list = slices.DeleteFunc(list, func(l local) bool { return done[l.ID] })
-		pending, patient := len(list), time.Since(began) < masterWait && ctx.Err() == nil
-		list = slices.DeleteFunc(list, func(l local) bool { return patient && l.Master.IsZero() })
-		for i, a := range s.activateAll(ctx, &q, list) {
-			done[list[i].ID], r.Volumes = true, append(r.Volumes, a.Activation)
-			if len(a.Lacks) > 0 {
-				r.Warnings = append(r.Warnings, fmt.Sprintf("%s lacks its source's snapshots %s; to get one from the archive: blockrepl backup restore NEW --source %.8s --at NAME",
-					a.Volume, units.Some(a.Lacks, 5), a.SourceUUID))
-			}
-		}
-		if first {
-			r.Warnings = append(r.Warnings, <-discovered...)
-		}
-		if len(list) < pending {
-			clock.Sleep(ctx, lookAgain)
-		} else if !first || !q.All {
-			break
-		}
-	}
-	slices.SortStableFunc(r.Volumes, func(a, b client.Activation) int { return cmp.Compare(a.Volume, b.Volume) })
-	if len(r.Volumes) == 0 {
-		return r, fmt.Errorf("%w: this cluster has no standby; `blockrepl backup restore --all` brings volumes back from an archive", server.ErrNotFound)
-	}
-	if !q.All || slices.ContainsFunc(r.Volumes, func(a client.Activation) bool { return a.Failure != "" }) {
-		return r, nil
-	}
-	if _, err := s.stop(ctx, &client.FollowRequest{NoMajority: true, DryRun: q.DryRun}); err != nil {
-		r.Warnings = append(r.Warnings, fmt.Sprintf("the archive is still followed: %v; end that: blockrepl backup follow --stop", err))
-	}
-	return r, nil
-}
-
-// discoverLast gives the newest volumes of the followed archives their standbys, and returns warnings.
-func (s *Service) discoverLast(ctx context.Context) (warnings []string) {
-	unlisted, err := s.discoverAll(ctx)
-	if len(unlisted) > 0 {
-		warnings = append(warnings, fmt.Sprintf("the store's lists lag, and do not show %s yet; repeat the command when they do", units.Some(unlisted, 5)))
-	}
-	if err != nil {
-		warnings = append(warnings, "the archive may have volumes without a standby: "+err.Error())
-	}
-	return warnings
-}
-
-// selection returns the volumes that a request means. It includes those whose servers are silent, which may be standbys.
-func (s *Service) selection(q *client.ActivateRequest, locals []local) (list []local, err error) {
-	table := s.server.Directory().Table()
-	for _, v := range table.Volumes(directory.Living) {
-		if len(table.Follows()) > 0 && matches(q.Volumes, v.Name) && !slices.ContainsFunc(locals, func(l local) bool { return l.ID == v.ID }) {
-			list = append(list, local{ID: v.ID, Name: v.Name})
-		}
-	}
-	for _, l := range locals {
-		if l.Standby != nil && matches(q.Volumes, l.Name) {
-			list = append(list, l)
-		}
-	}
-	for _, pattern := range q.Volumes {
-		if !slices.ContainsFunc(list, func(l local) bool { return matches([]string{pattern}, l.Name) }) {
-			return nil, fmt.Errorf("%w: no standby is called %s; see `blockrepl status`", server.ErrNotFound, pattern)
-		}
-	}
-	return list, nil
-}
-
-func (s *Service) activateAll(ctx context.Context, q *client.ActivateRequest, list []local) []activated {
-	report := make([]activated, len(list))
-	each(len(list), commandsMax, func(i int) {
-		l := &list[i]
-		a, err := atMaster(ctx, s, activateRoute, l, *q)
-		if state := l.Standby; err != nil && state != nil && state.Phase == writers.Active {
-			a, err = activation(l.Name, l.ID, state), nil
-			a.Already = true
-		}
-		if err != nil {
-			a = activated{Activation: client.Activation{Volume: l.Name, UUID: l.ID.String(), Failure: err.Error()}}
-		}
-		report[i] = a
-	})
-	return report
-}
 
 // activation describes the moment that a volume has.
 func activation(name string, id record.VolumeID, s *writers.Standby) activated {
@@ -155,8 +61,8 @@ func activation(name string, id record.VolumeID, s *writers.Standby) activated {
 }
 
 // activateOne runs on the volume's master.
-func (s *Service) activateOne(ctx context.Context, v *volume.Volume, q client.ActivateRequest) (r activated, err error) {
-	f := s.followerOf(v)
+func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request activateRequest) (r activated, err error) {
+	q, f := request.ActivateRequest, s.followerOf(v)
 	if !q.DryRun {
 		release, err := f.seize(ctx)
 		if err != nil {
@@ -177,7 +83,13 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, q client.Ac
 		if q.DryRun {
 			return r, nil
 		}
-		return r, s.awaitActivation(ctx, v)
+		if err := s.awaitActivation(ctx, v); err != nil {
+			return r, err
+		}
+		if request.Again || !r.Already { // the master that began may have died before it told the source
+			s.announce(ctx, v)
+		}
+		return r, nil
 	}
 	var answered *session
 	incomplete := ""
@@ -187,6 +99,9 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, q client.Ac
 	}
 	if q.All && state.Phase == writers.Following && state.Source.Removed {
 		return activated{Activation: client.Activation{Volume: v.Name(), UUID: v.UUID().String(), Skipped: "its source was removed"}}, nil
+	}
+	if request.CheckName && answered != nil && answered.isRenamed() {
+		return activated{Renamed: answered.source.Name}, nil
 	}
 	next, b, err := s.decide(ctx, v, state, &q, incomplete)
 	r = activation(v.Name(), v.UUID(), &next)
@@ -205,7 +120,7 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, q client.Ac
 		return r, err
 	}
 	if answered != nil {
-		s.announce(ctx, v, answered.a)
+		s.announce(ctx, v)
 	}
 	return r, nil
 }
@@ -339,13 +254,21 @@ func (s *Service) finishActivation(ctx context.Context, v *volume.Volume) error 
 
 // announce tells the source's cluster of its successor, if this one may write to that archive. The archiver does the same
 // in this cluster's own archive, which may be another.
-func (s *Service) announce(ctx context.Context, v *volume.Volume, source *archive.Archive) {
+func (s *Service) announce(ctx context.Context, v *volume.Volume) {
+	order, err := s.orderOf(v.Standby())
+	if err != nil {
+		return // it has kept its own content, and never followed an archive
+	}
 	ctx, cancel := context.WithTimeout(ctx, answerWait/2)
 	defer cancel()
 	st := v.State()
 	d := archive.Description{Cluster: s.server.Cluster(), Name: v.Name(), Size: st.Size, Continues: v.Succeeds(),
 		Server: s.server.ID().String(), Written: s.server.Wall().UTC(), Number: st.Committed}
-	if err := (place{source.Store, source.Key}).of(v.UUID()).PutSuccessor(ctx, d); err != nil {
+	p, err := s.open(order)
+	if err == nil {
+		err = p.of(v.UUID()).PutSuccessor(ctx, d)
+	}
+	if err != nil {
 		s.server.Logger().Info("the followed archive does not learn of the activation", "volume", v.Name(), "err", err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 )
 
-// Comes from: discover.go. Does: on the master, makes a superseded or unused volume a standby (rule Y6), or gives a
+// Comes from: provide.go. Does: on the master, makes a superseded or unused volume a standby (rule Y6), or gives a
 // standby another source. Goes to: its follower.
 
 // convertRoute returns the snapshot that holds what a superseded volume had, or "".

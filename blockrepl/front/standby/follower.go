@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -251,7 +253,7 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 	if by := state.Successor; by != nil {
 		st = &client.StandbyStatus{State: client.StandbySuperseded, SourceUUID: by.Volume.String(), SourceCluster: by.Cluster, Time: timeOf(by.Activated), Late: true}
 		return st, []string{fmt.Sprintf("cluster %s activated a standby of this volume at %s, so it takes no new writers", by.Cluster, client.FormatTime(st.Time))},
-			fmt.Sprintf("stop its clients, and follow the archive of cluster %s: blockrepl backup follow URL; or, to give up what was written there: blockrepl backup activate %s --accept-loss", by.Cluster, v.Name())
+			fmt.Sprintf("stop its clients, and follow the archive of cluster %s: %s; or, to give up what was written there: blockrepl backup activate %s --accept-loss", by.Cluster, s.wayBackCommand(), v.Name())
 	}
 	st = &client.StandbyStatus{State: client.StandbyFollowing, SourceUUID: state.Source.Volume.String(), Removed: state.Source.Removed}
 	if state.Has.Volume != v.UUID() {
@@ -260,18 +262,22 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 	if st.Removed {
 		why, next = []string{"the standby's source was removed"}, "if nobody needs it: blockrepl volume remove "+v.Name()
 	}
-	switch order, err := s.orderOf(state); {
+	order, err := s.orderOf(state)
+	if err == nil && state.Phase == writers.Following && !st.Removed {
+		why, next = describeName(st, v, order)
+	}
+	switch {
 	case state.Phase == writers.Activating:
 		st.State = client.StandbyActivating
 	case err == nil && order.Stopped:
 		st.State = client.StandbyStopped
-		why, next = append(why, "the standby no longer follows its source"), "blockrepl backup follow URL; or: blockrepl backup activate "+v.Name()
+		why, next = append(why, "the standby no longer follows its source"), followCommand(order)+"; or: blockrepl backup activate "+v.Name()
 	case v.State().Leads:
 		f := s.followerOf(v)
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		why = append(why, f.notes...)
-		if late := f.measure(st, state, s.server.Wall()); late != "" {
+		if late := f.measure(st, state, s.server.Wall()); late != "" && !st.Spare { // a replaced source is silent for good
 			st.Late, why = true, append(why, late)
 			next = "check the archive and the source's cluster; or, if that is lost: blockrepl backup activate --all"
 			if f.leftOut {
@@ -280,4 +286,25 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 		}
 	}
 	return st, why, next
+}
+
+// describeName completes the status of a standby from its order's findings.
+func describeName(st *client.StandbyStatus, v *volume.Volume, order *directory.Follow) (why []string, next string) {
+	if slices.Contains(order.Findings.Spare, v.UUID()) {
+		st.Spare = true
+		return []string{"the standby is spare, because " + whySpare}, "if nobody needs it: blockrepl volume remove " + v.Name()
+	}
+	i := slices.IndexFunc(order.Findings.Unmet, func(w directory.Wish) bool { return w.Standby == v.UUID() })
+	if i < 0 || order.Stopped {
+		return nil, ""
+	}
+	w := order.Findings.Unmet[i]
+	st.WantedName, st.Late = w.Name, true
+	return []string{whyMisnamed(w)}, ""
+}
+
+const whySpare = "its source was replaced, or has another standby"
+
+func whyMisnamed(w directory.Wish) string {
+	return fmt.Sprintf("the standby's source is called %s, but %s", w.Name, w.Why)
 }

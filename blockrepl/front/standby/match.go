@@ -1,6 +1,7 @@
 package standby
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -9,12 +10,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the archive's catalog and the cluster's volumes. Does: decides, without I/O, which volume is to follow
-// which. Goes to: discover.go.
+// which. Package terms says which archived volumes have a name. Goes to: names.go and provide.go.
 
 // local is a volume of this cluster, as one of its servers reports it.
 type local struct {
@@ -22,6 +24,64 @@ type local struct {
 	Name    string           `json:"name"`
 	Master  record.ServerID  `json:"master,omitzero"` // zero if none has answered
 	Standby *writers.Standby `json:"standby,omitempty"`
+	// Uncommitted is set if the server does not know the record that stored Standby to be committed.
+	Uncommitted bool `json:"uncommitted,omitempty"`
+}
+
+// follows reports whether the volume is a standby of an order's archive.
+func (l *local) follows(order *directory.Follow) bool {
+	return l.Standby.IsStandby() && l.Standby.Source.Archive == order.ID
+}
+
+// site is this cluster, as the decisions see it.
+type site struct {
+	table  *directory.Table
+	locals []local // it lacks the volumes whose servers are silent
+	byID   map[record.VolumeID]*local
+	// byFamily and bySource hold the volume that stands for a family, and the standby of a source. There may be others,
+	// if a standby was created twice.
+	byFamily, bySource map[record.VolumeID]*local
+}
+
+func newSite(table *directory.Table, locals []local) *site {
+	here := &site{table: table, locals: locals, byID: map[record.VolumeID]*local{}, byFamily: map[record.VolumeID]*local{}, bySource: map[record.VolumeID]*local{}}
+	choose := func(among map[record.VolumeID]*local, key record.VolumeID, l *local) {
+		if other := among[key]; other == nil || slices.Compare(rank(l), rank(other)) > 0 {
+			among[key] = l
+		}
+	}
+	for i := range locals {
+		l := &locals[i]
+		family, _ := lineage(l.ID, l.Standby)
+		here.byID[l.ID] = l
+		choose(here.byFamily, family, l)
+		if l.Standby.IsStandby() {
+			choose(here.bySource, l.Standby.Source.Volume, l)
+		}
+	}
+	return here
+}
+
+// rank orders the volumes of one family. It uses nothing that changes with each round, so that the choice lasts.
+func rank(l *local) []int {
+	s := cmp.Or(l.Standby, &writers.Standby{})
+	ranks := []int{s.Generation}
+	for _, better := range []bool{!s.IsStandby(), s.Has != writers.Moment{}, l.Name == s.Source.Name} {
+		ranks = append(ranks, map[bool]int{true: 1}[better])
+	}
+	for _, b := range l.ID {
+		ranks = append(ranks, int(b))
+	}
+	return ranks
+}
+
+// isSecond reports whether a standby is one too many, because another volume here stands for its source.
+func (here *site) isSecond(l *local) bool { return here.byFamily[l.Standby.Family] != l }
+
+// isSilent reports whether a volume exists, and none of its servers answers.
+func (here *site) isSilent(id record.VolumeID) bool {
+	v, listed := here.table.Volume(id)
+	return listed && v.State == directory.Living && here.byID[id] == nil
 }
 
 // lineage returns a volume's family and generation.
@@ -40,96 +100,100 @@ func matches(patterns []string, name string) bool {
 	})
 }
 
-// asideName returns the name for a standby whose source's name is taken.
-func asideName(name string, source record.VolumeID) string {
-	return fmt.Sprintf("%.55s-%.8s", name, source)
+// source is an archived volume of another cluster.
+type source struct {
+	*archive.Entry
+	// named is set if clients reach it by its name, or may do so because namesakes tie. It is not set for a volume that was
+	// removed or replaced.
+	named bool
+}
+
+// sourcesOf returns the volumes of an archive that a standby may follow, those with a name first.
+func sourcesOf(c *catalog, table *directory.Table) []source {
+	skipped := slices.Clone(c.undescribed) // and this cluster's own volumes
+	for _, e := range c.Entries {
+		if _, listed := table.Volume(e.Volume); listed {
+			skipped = append(skipped, e.Volume)
+		}
+	}
+	history := c.History.Without(skipped...)
+	holds, tied := map[record.VolumeID]bool{}, map[string]bool{}
+	for _, h := range history.Names(terms.Query{}) {
+		if h.Err == nil {
+			holds[h.Volume] = true
+		} else {
+			tied[h.Name] = true
+		}
+	}
+	var named, others []source
+	for _, e := range c.Entries {
+		by, replaced := history.ReplacedBy(e.Volume)
+		switch {
+		case slices.Contains(skipped, e.Volume), strings.HasSuffix(e.Name, client.PartialSuffix):
+		case replaced && c.Entry(by) != nil && c.Entry(by).Family() == e.Family(): // its standby goes on with the successor
+		case holds[e.Volume], history.InForce(e.Volume) && (tied[e.Name] || !e.Unwritten):
+			named = append(named, source{e, true})
+		default:
+			others = append(others, source{e, false})
+		}
+	}
+	return append(named, others...)
 }
 
 // pairing says what is to be done about one archived volume.
 type pairing struct {
-	source *archive.Entry
+	source source
 	action client.FollowAction
-	name   string // of a new standby
 	volume *local // the existing volume; for FollowCreates, an unused namesake that may serve
 	// retarget is set if volume is a standby that must change its source or archive.
 	retarget bool
-	// evict is the standby of an earlier source, which must give up the name first.
-	evict *local
-	wait  error // why nothing can be done now
+	wait     error // why nothing can be done now
 }
 
-// tips returns the newest generation of each family in an archive, but for this cluster's own volumes. Those with data
-// come first, so that an empty namesake does not take their name.
-func tips(c *archive.Catalog, table *directory.Table) (list []*archive.Entry) {
-	newest := map[record.VolumeID]*archive.Entry{}
-	for _, e := range c.Entries {
-		family := e.Family()
-		if _, own := table.Volume(e.Volume); own || strings.HasSuffix(e.Name, client.PartialSuffix) {
-			continue
-		}
-		if other := newest[family]; other == nil || e.Generation() > other.Generation() {
-			newest[family] = e
-		}
-	}
-	for _, empty := range []bool{false, true} {
-		for _, e := range c.Entries {
-			if newest[e.Family()] == e && (e.Head == nil) == empty {
-				list = append(list, e)
+// pair returns the pairings for an order. Only the operator's command takes standbys from an order that is not stopped.
+func pair(order *directory.Follow, sources []source, here *site, command bool) (list []pairing) {
+	paired := map[record.VolumeID]bool{}
+	for _, e := range sources {
+		kin := cmp.Or(here.byFamily[e.Family()], here.bySource[e.Volume])
+		switch {
+		case kin != nil && paired[kin.ID]:
+		case kin != nil:
+			if p, ok := pairKin(order, e, here, kin, command); ok {
+				paired[kin.ID], list = true, append(list, p)
 			}
+		case e.named && !e.LeftOut() && !order.Stopped && matches(order.Patterns, e.Name):
+			list = append(list, pairNew(order, e, here))
 		}
 	}
+	slices.SortStableFunc(list, func(a, b pairing) int { return cmp.Compare(a.source.Name, b.source.Name) })
 	return list
 }
 
-// pair returns the pairings for an order. locals may lack the volumes whose servers are silent.
-func pair(order *directory.Follow, c *archive.Catalog, table *directory.Table, locals []local) (list []pairing) {
-	find := func(is func(*local) bool) *local {
-		for i := range locals {
-			if is(&locals[i]) {
-				return &locals[i]
-			}
-		}
-		return nil
+// pairNew pairs an archived volume that seems to have no standby. It waits while one may exist unseen.
+func pairNew(order *directory.Follow, e source, here *site) pairing {
+	p := pairing{source: e, action: client.FollowCreates}
+	suspects := []record.VolumeID{e.Family()}
+	for _, v := range slices.Concat(here.table.Holders(e.Name), here.table.Holders(asideName(e.Name, e.Volume))) {
+		suspects = append(suspects, v.ID)
 	}
-	isOver := func(e *archive.Entry) bool { return !c.History.InForce(e.Volume) }
-	taken := map[string]bool{}
-	for _, e := range tips(c, table) {
-		family, wanted := e.Family(), matches(order.Patterns, e.Name)
-		if kin := find(func(l *local) bool { f, _ := lineage(l.ID, l.Standby); return f == family }); kin != nil {
-			if p, ok := pairKin(order, e, table, kin, wanted); ok {
-				list = append(list, p)
-			}
-			continue
+	for _, w := range order.Findings.Unmet {
+		if w.Source == e.Volume {
+			suspects = append(suspects, w.Standby)
 		}
-		if !wanted || isOver(e) || e.LeftOut() {
-			continue
-		}
-		p := pairing{source: e, action: client.FollowCreates, name: e.Name}
-		for _, v := range slices.Concat(table.Holders(e.Name), table.Holders(asideName(e.Name, e.Volume)), living(table, family)) {
-			holder := find(func(l *local) bool { return l.ID == v.ID })
-			switch {
-			case holder == nil: // it may be the standby
-				p.wait = fmt.Errorf("no server of volume %s answers", v.Name)
-			case v.Name != e.Name:
-			case holder.Standby.IsStandby() && slices.ContainsFunc(c.Entries, func(old *archive.Entry) bool { return old.Volume == holder.Standby.Source.Volume && isOver(old) }):
-				p.evict = holder
-			case holder.Standby == nil && !taken[e.Name]:
-				p.volume = holder
-			}
-		}
-		if taken[e.Name] || p.evict == nil && len(table.Holders(e.Name)) > 0 {
-			p.name, p.evict = asideName(e.Name, e.Volume), nil
-		}
-		taken[e.Name], list = true, append(list, p)
 	}
-	return list
-}
-
-func living(table *directory.Table, id record.VolumeID) []directory.Volume {
-	if v, ok := table.Volume(id); ok && v.State == directory.Living {
-		return []directory.Volume{v}
+	for _, id := range suspects {
+		switch l := here.byID[id]; {
+		case here.isSilent(id):
+			v, _ := here.table.Volume(id)
+			p.wait = fmt.Errorf("no server of volume %s answers", v.Name)
+		case l == nil || l.Name != e.Name || l.Standby != nil:
+		case l.Master.IsZero(): // the record that makes it the standby may yet be committed
+			p.wait = errNoMaster(l)
+		default:
+			p.volume = l
+		}
 	}
-	return nil
+	return p
 }
 
 // yields reports whether a volume with that state and generation may become the standby of another of its family.
@@ -141,18 +205,23 @@ func yields(s *writers.Standby, generation int, to record.VolumeID, theirs int) 
 }
 
 // pairKin pairs an archived volume with one of its family, or returns false if that is not to follow it.
-func pairKin(order *directory.Follow, e *archive.Entry, table *directory.Table, kin *local, wanted bool) (pairing, bool) {
+func pairKin(order *directory.Follow, e source, here *site, kin *local, command bool) (pairing, bool) {
 	p, s := pairing{source: e, action: client.FollowKeeps, volume: kin}, kin.Standby
 	_, generation := lineage(kin.ID, s)
+	wanted := matches(order.Patterns, e.Name) || matches(order.Patterns, kin.Name)
 	switch {
 	case !s.IsStandby():
 		p.action = client.FollowConverts
-		return p, yields(s, generation, e.Volume, e.Generation()) && (wanted || matches(order.Patterns, kin.Name))
+		return p, wanted && yields(s, generation, e.Volume, e.Generation())
+	case s.Source.Volume != e.Volume && e.Generation() == generation && e.named && kin.follows(order):
+		p.action, p.volume = client.FollowCreates, nil
+		p.wait = fmt.Errorf("two clusters have activated it, and the standby %s follows the other one; to get a new standby: blockrepl volume remove %[1]s", kin.Name)
+		return p, wanted && !order.Stopped
 	case s.Source.Volume != e.Volume:
 		p.retarget = true
 		return p, e.Generation() > generation
 	}
-	old, known := table.Follow(s.Source.Archive)
-	p.retarget = s.Source.Archive != order.ID
-	return p, !p.retarget || known && old.Stopped // the archive has moved
+	old, known := here.table.Follow(s.Source.Archive)
+	p.retarget = !kin.follows(order) // the archive has another address now
+	return p, !p.retarget || !order.Stopped && (known && old.Stopped || command && wanted)
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the source's description. Does: gives the standby the same named snapshots, options and name (rule Y1).
+// Comes from: the source's description. Does: gives the standby the same named snapshots and options (rule Y1).
 // Goes to: session.go, and the commands that an operator would use.
 //
 // A replay takes the snapshots that it passes. Only the description removes one, since expiry leaves no record. Name
@@ -240,22 +240,22 @@ func (x *session) followOptions(ctx context.Context) (notes []string, err error)
 	return notes, x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.Source.Options = adopted })
 }
 
-// followName renames the standby if its source has a new name. A name that the operator gives it stays until then.
-func (x *session) followName(ctx context.Context) (notes []string, err error) {
+// noteName stores the source's name once the standby has it too. The acting server renames the standby.
+func (x *session) noteName(ctx context.Context) error {
 	name := x.source.Name
-	if name == x.state.Source.Name {
-		return nil, nil
+	if name == x.state.Source.Name || name != x.v.Name() {
+		return nil
 	}
-	if name != x.v.Name() {
-		holders := x.server.Directory().Table().Holders(name)
-		if len(holders) > 0 && holders[0].ID != x.v.UUID() {
-			return []string{fmt.Sprintf("the source is called %s, but another volume has that name here; rename or remove that one", name)}, nil
-		}
-		if err := x.rename(ctx, x.server.ID(), x.v.Name(), x.v.UUID(), name); err != nil {
-			return []string{fmt.Sprintf("the standby is not renamed to %s: %v", name, err)}, nil
-		}
-	}
-	return nil, x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.Source.Name = name })
+	return x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.Source.Name = name })
+}
+
+// isRenamed reports whether the standby should have another name. Under a stopped order it keeps one that the operator
+// has given it.
+func (x *session) isRenamed() bool {
+	order, err := x.orderOf(x.state)
+	name := x.source.Name
+	kept := err == nil && order.Stopped && name == x.state.Source.Name
+	return name != x.v.Name() && !kept && !x.state.Source.Removed
 }
 
 // followClaim stores the source's claim, if it has one.
@@ -279,6 +279,5 @@ func (x *session) mirror(ctx context.Context) (notes []string, err error) {
 	if err != nil {
 		return notes, err
 	}
-	more, err = x.followName(ctx)
-	return append(notes, more...), err
+	return notes, x.noteName(ctx)
 }

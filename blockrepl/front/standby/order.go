@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -23,7 +25,7 @@ import (
 )
 
 // Comes from: the command backup follow. Does: checks that every server can read the archive, and stores the order in
-// the directory. Goes to: discover.go, for the first standbys.
+// the directory. Goes to: arrange.go, for the first standbys.
 
 var (
 	// orderRoute runs the command on the acting server, since a door may lack the files.
@@ -99,14 +101,11 @@ func (s *Service) order(ctx context.Context, q client.FollowRequest) (r client.F
 		return r, err
 	}
 	order.ID, r.Archives = p.id(), []string{p.store.String()}
-	c, err := archive.ReadCatalog(ctx, p.store, p.key)
-	if err == nil && len(c.Entries) == 0 {
-		err = c.Damage // such as a wrong key
-	}
+	c, err := p.readCatalog(ctx)
 	if err != nil {
 		return r, fmt.Errorf("%w: %s cannot be followed: %s", replica.ErrRefused, p.store, firstOf(err))
 	}
-	if err := cmp.Or(s.checkUpgraded(), s.probeAll(ctx, &order, c)); err != nil {
+	if err := cmp.Or(s.checkUpgraded(), s.probeAll(ctx, &order, c.Catalog)); err != nil {
 		return r, err
 	}
 	if err := clock.Take(ctx, s.discovery.turn); err != nil {
@@ -116,9 +115,87 @@ func (s *Service) order(ctx context.Context, q client.FollowRequest) (r client.F
 	if err := s.store(ctx, &order, &q); err != nil {
 		return r, err
 	}
-	r.Volumes = s.provide(ctx, &order, c, &q)
-	r.Warnings = s.warnings(ctx, &order, c, &r)
+	if !q.DryRun {
+		s.discovery.catalogs.keep(order.ID, c)
+	}
+	first := &pass{Service: s, order: &order, catalog: c, command: &q, dryRun: q.DryRun, creates: true}
+	first.look(ctx)
+	if r.Warnings, err = s.leaveOldAddresses(ctx, first); err != nil {
+		return r, fmt.Errorf("%w: %s is followed, but so is its old address: %w; repeat the command", replica.ErrIncomplete, p.store, err)
+	}
+	var found directory.Findings
+	r.Volumes, found = first.run(ctx)
+	for _, w := range found.Unmet {
+		if i := slices.IndexFunc(r.Volumes, func(v client.FollowedVolume) bool { return v.SourceUUID == w.Source.String() }); i >= 0 && !w.Standby.IsZero() {
+			r.Volumes[i].Misnamed = w.Why
+		}
+	}
+	r.Warnings = append(r.Warnings, s.warnings(ctx, &order, c.Catalog, &r)...)
 	return r, nil
+}
+
+// leaveOldAddresses stops each order that loses all its standbys to a new one, because its archive has moved. The job then
+// finishes what the command cannot. It returns a line on each order that loses a standby.
+func (s *Service) leaveOldAddresses(ctx context.Context, p *pass) (lines []string, _ error) {
+	moves := map[record.VolumeID]bool{}
+	for _, x := range p.pairings {
+		if x.retarget {
+			moves[x.volume.ID] = true
+		}
+	}
+	for _, old := range p.here.table.Follows() {
+		var moved, staying []string
+		shares := false // the new archive has the source of one of its standbys
+		for _, l := range p.here.locals {
+			switch {
+			case !l.follows(&old):
+				continue
+			case moves[l.ID]:
+				moved = append(moved, l.Name)
+			case !l.Standby.Source.Removed && !slices.Contains(old.Findings.Spare, l.ID):
+				staying = append(staying, l.Name)
+			}
+			shares = shares || p.catalog.Entry(l.Standby.Source.Volume) != nil
+		}
+		address, _, _ := strings.Cut(old.URL, "?")
+		switch {
+		case old.ID == p.order.ID || old.Stopped || !shares:
+		case len(staying) > 0:
+			lines = append(lines, fmt.Sprintf("%s still follow the earlier address of %s; to move all standbys: blockrepl backup follow --stop, and then repeat this command",
+				units.Some(staying, 5), address))
+		case len(moved) > 0:
+			old.Stopped = true
+			if err := s.store(ctx, &old, p.command); err != nil {
+				return lines, err
+			}
+			lines = append(lines, fmt.Sprintf("this address replaces the earlier one of %s, for %s", address, units.Some(moved, 5)))
+		}
+	}
+	return lines, nil
+}
+
+// followCommand returns the command that gives an order again.
+func followCommand(order *directory.Follow) string {
+	words := append([]string{"blockrepl", "backup", "follow", order.URL}, order.Patterns...)
+	if order.KeyFile != "" {
+		words = append(words, "--key", order.KeyFile)
+	}
+	if order.Copies > 0 {
+		words = append(words, "--copies", strconv.Itoa(order.Copies))
+	}
+	for i := range words {
+		words[i] = units.ShellWord(words[i])
+	}
+	return strings.Join(words, " ")
+}
+
+// wayBackCommand returns the command that follows this server's own archive, in which it finds successors.
+func (s *Service) wayBackCommand() string {
+	own, _, err := s.server.OpenArchive(client.ArchivePlace{})
+	if err != nil { // the configuration has lost its archive since
+		return "blockrepl backup follow URL"
+	}
+	return followCommand(&directory.Follow{URL: own.String()})
 }
 
 // firstOf returns the text of the first of several joined errors.
@@ -158,10 +235,11 @@ func (s *Service) store(ctx context.Context, order *directory.Follow, q *client.
 		return fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
 	was, _ := d.Table().Follow(order.ID)
-	order.Version = was.Version + 1
+	order.Version, order.Findings = was.Version+1, directory.Findings{}
 	if err := order.Entry().Check(); err != nil {
 		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
+	*order, _ = order.WithFindings(was.Findings)
 	if q.DryRun {
 		return nil
 	}

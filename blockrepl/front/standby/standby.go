@@ -15,17 +15,22 @@
 //   - Y4. An activation takes the rest of the archive if that answers. The volume is then archived as the successor.
 //   - Y5. A volume whose successor is in the archive admits no new writer. That is a warning, not a fence.
 //   - Y6. A superseded volume can become a standby of its successor. Its own content stays as a held snapshot.
+//   - H5. The standbys' names are a function of their sources' names. While a volume that should have a standby has none,
+//     or none under its name, the status and an activation say so.
 //
 // # Files
 //
-//	order.go      the follow command, which stores an order in the directory
-//	discover.go   the acting server gives each archived volume a standby; match.go decides
-//	convert.go    an existing volume becomes a standby, or gets another source
-//	follower.go   the job on a standby's master, and its status
-//	session.go    one round of that job: the way through the archive; route.go decides
-//	mirror.go     the source's snapshots, options and name
-//	activate.go   the activate command
-//	supersede.go  the search for successors
+//	order.go         the follow command, which stores an order in the directory
+//	survey.go        the cluster's volumes, and the archive's
+//	arrange.go       the acting server gives each archived volume a standby under its name; match.go and names.go decide
+//	provide.go       it creates a standby
+//	convert.go       an existing volume becomes a standby, or gets another source
+//	follower.go      the job on a standby's master, and its status
+//	session.go       one round of that job: the way through the archive; route.go decides
+//	mirror.go        the source's snapshots and options
+//	activate_all.go  the activate command
+//	activate.go      its part on a standby's master
+//	supersede.go     the search for successors
 package standby
 
 import (
@@ -86,6 +91,7 @@ func New(srv *server.Server, resize ResizeFunc) *Service {
 	localsRoute.Serve(r, s.locals)
 	probeRoute.Serve(r, s.probe)
 	orderRoute.Serve(r, s.order)
+	arrangeRoute.Serve(r, s.arrange)
 	serve(s, convertRoute, s.convert)
 	serve(s, activateRoute, s.activateOne)
 	runner.Queue(jobs.Kind{Name: "find standbys", Routine: true, Every: pollEvery / 2},

@@ -18,6 +18,7 @@ const (
 	LateArchive
 	Superseded
 	LateStandby
+	MissingStandby // or one that does not have its source's name
 	ExpiredCertificate
 	DueCertificate
 )
@@ -27,12 +28,15 @@ var words = map[Kind]string{
 	LateArchive:        "the archive is late",
 	Superseded:         "another cluster has taken over",
 	LateStandby:        "a standby is late",
+	MissingStandby:     "followed volumes lack a standby under their name",
 	ExpiredCertificate: "a certificate has ended",
 	DueCertificate:     "a certificate ends soon",
 }
 
 // CanWait reports whether a rolling restart may go on despite a concern of this kind, because it harms no client yet.
-func (k Kind) CanWait() bool { return k == LateArchive || k == LateStandby || k == DueCertificate }
+func (k Kind) CanWait() bool {
+	return k == LateArchive || k == LateStandby || k == MissingStandby || k == DueCertificate
+}
 
 // List has each kind at most once, in order. It is empty if all is well.
 type List []Kind
@@ -42,6 +46,9 @@ func Of(s *client.ClusterStatus) (list List) {
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
 		list = append(list, OfVolume(v.State, v.ArchiveLate, v.Standby)...)
+	}
+	if len(s.MissingStandbys) > 0 {
+		list = append(list, MissingStandby)
 	}
 	servers := s.Servers
 	if servers == nil {
@@ -79,6 +86,8 @@ func OfVolume(state client.VolumeState, archiveLate bool, standby *client.Standb
 	case standby == nil:
 	case standby.State == client.StandbySuperseded:
 		list = append(list, Superseded)
+	case standby.WantedName != "":
+		list = append(list, MissingStandby)
 	case standby.Late:
 		list = append(list, LateStandby)
 	}

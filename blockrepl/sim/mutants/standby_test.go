@@ -77,7 +77,7 @@ var standby = area{"blockrepl", []mutation{
 		{"return !returns || !slices.Contains(", "return returns && !slices.Contains("},
 	}},
 	{"make a superseded volume a standby unasked", test("TestSupersededVolumeSparesItsClientsAndAdmitsNoOther"), edits{
-		{"return p.action == client.FollowConverts })", "return false })"},
+		{"return p.command == nil && x.action == client.FollowConverts })", "return false })"},
 	}},
 	{"obey a successor of an earlier generation", test("TestWayBackMovesAtMostTwiceWhatHasChanged"), edits{
 		{"(d.Generation() > generation || by == nil", "(true || by == nil"},

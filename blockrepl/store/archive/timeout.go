@@ -78,7 +78,8 @@ func (c *callCounts) enter(path string) (*pathCalls, error) {
 func (c *callCounts) leave(path string, p *pathCalls) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if p.calls--; p.calls == 0 {
+	p.calls--
+	if p.calls == 0 {
 		delete(c.paths, path)
 	}
 }
@@ -119,7 +120,8 @@ func run[T any](ctx context.Context, path string, do func(keepalive) (T, error))
 	abandoned := false
 	go func() { // ends only when do returns
 		v, err := do(moved)
-		if settled.Do(func() {}); abandoned {
+		settled.Do(func() {})
+		if abandoned {
 			unfinishedCalls.addAbandoned(p, -1)
 		}
 		<-p.slots

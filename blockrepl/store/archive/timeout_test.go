@@ -27,7 +27,8 @@ func TestStoresOfOneDirectoryShareTheBoundOnHungCalls(t *testing.T) {
 	for range 100 * stuckMax { // on a loaded machine, some calls time out before they begin
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
 		_, err := open(t, "file://"+dir).Get(ctx, "x", 10)
-		if cancel(); errors.Is(err, ErrSilent) {
+		cancel()
+		if errors.Is(err, ErrSilent) {
 			if _, err := open(t, "file://"+t.TempDir()).Get(t.Context(), "x", 10); !errors.Is(err, ErrMissing) {
 				t.Errorf("another directory: got %v, want ErrMissing", err)
 			}
@@ -49,7 +50,8 @@ func TestCallsBeyondTheBoundWaitForTheirTurn(t *testing.T) {
 				}
 			})
 		}
-		if all.Wait(); time.Since(began) != 3*time.Second {
+		all.Wait()
+		if time.Since(began) != 3*time.Second {
 			t.Errorf("the calls took %v, want 3s", time.Since(began))
 		}
 	})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -24,7 +23,11 @@ func backupActivateCommand() *cli.Command {
 		Description: `Each standby takes the rest of its archive, if that answers, and becomes an ordinary volume. It
 holds a state that its source had, and the command prints which. It needs neither the first
 site nor the archive. VOLUME may be a pattern. --all leaves out the standbys whose source was
-removed, and stops following. After an interruption, repeat the command.
+removed or replaced, and stops following. After an interruption, repeat the command.
+
+The standbys first get the names that their sources have. If a volume has no standby, or none
+under its name, the others are activated and the command exits with 1. To activate a standby
+under another name than its source's, give the first 8 digits of its UUID as VOLUME.
 
 Nothing stops the clients of the first site: make sure that they are gone. For a planned switch,
 stop them, type "blockrepl backup wait VOLUME" there, and activate here. Nothing is lost then.
@@ -65,9 +68,32 @@ func backupActivate(c *cli.Context, a *client.Client) error {
 	if err := clusterCommand(c, activate, q, &r, func(w io.Writer) { printActivation(c, w, &r) }); err != nil {
 		return err
 	}
-	changed := slices.ContainsFunc(r.Volumes, func(v client.Activation) bool { return v.Failure+v.Skipped == "" && !v.Already })
-	failed := slices.DeleteFunc(r.Volumes, func(v client.Activation) bool { return v.Failure == "" })
-	return refusedVolumes(c, len(failed), "activated", changed)
+	return activationFailure(c, &r)
+}
+
+// activationFailure returns the failure of an activation that has left a volume out, or nil. It is a refusal only if no
+// volume has become active, none may have, and the cluster lacks none.
+func activationFailure(c *cli.Context, r *client.ActivateReport) error {
+	failed, unknown, changed, lacks := 0, 0, false, false
+	for _, v := range r.Volumes {
+		changed = changed || v.Failure+v.Skipped == "" && !v.Already
+		lacks = lacks || v.Outcome == client.OutcomeIncomplete
+		if v.Failure != "" {
+			failed++
+		}
+		if v.Outcome == client.OutcomeUnknown {
+			unknown++
+		}
+	}
+	switch {
+	case unknown > 0:
+		text := "the outcome is unknown for " + term.Count(uint64(unknown), "volume")
+		return &term.Failure{Code: term.ExitError, Err: &client.CommandError{Text: text, Code: client.CodeTimeout}, Next: "keep the first site's clients stopped, and repeat the command"}
+	case lacks:
+		text := term.Count(uint64(failed), "volume") + " cannot be activated"
+		return &term.Failure{Code: term.ExitError, Err: &client.CommandError{Text: text, Code: client.CodeIncomplete}, Next: "remove the cause, and repeat the command"}
+	}
+	return refusedVolumes(c, failed, "activated", changed)
 }
 
 // catchUpEvery separates two lines of progress of an activation.
@@ -93,6 +119,8 @@ func printActivation(c *cli.Context, w io.Writer, r *client.ActivateReport) {
 			moment = "its own content"
 		}
 		switch {
+		case v.Outcome == client.OutcomeUnknown:
+			fmt.Fprintf(w, "%s may be active: %s\n", v.Volume, v.Failure)
 		case v.Failure != "":
 			fmt.Fprintf(w, "%s is not active: %s\n", v.Volume, v.Failure)
 		case v.Skipped != "":

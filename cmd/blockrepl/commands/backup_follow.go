@@ -26,7 +26,8 @@ snapshots and clone them, but cannot write to it. "blockrepl status" shows the l
 This is also the way back. A volume whose standby was activated elsewhere becomes a standby
 of that one, and a held snapshot keeps what it had. Stop its clients first.
 
-Repeat the command to change the patterns or the key. Existing standbys continue.
+Repeat the command to change the patterns, the key or the archive's address. Existing standbys
+continue.
 
 EXAMPLES:
    blockrepl backup follow s3://backups/lab --key /etc/blockrepl/archive.key
@@ -78,7 +79,9 @@ func printFollow(c *cli.Context, w io.Writer, r *client.FollowReport) {
 	for _, v := range r.Volumes {
 		what := map[client.FollowAction]string{client.FollowCreates: would(c, "created", "would be created"),
 			client.FollowConverts: would(c, "made from this cluster's volume", "would be made from this cluster's volume"), client.FollowKeeps: "exists"}[v.Action]
-		if v.Failure != "" {
+		if v.Outcome == client.OutcomeUnknown {
+			what = "unknown"
+		} else if v.Failure != "" {
 			what = "none"
 		}
 		t.Row(v.Volume, units.Bytes(v.SizeBytes), fmt.Sprintf("%s (%.8s) of cluster %s", v.Source, v.SourceUUID, v.SourceCluster), what)
@@ -87,8 +90,11 @@ func printFollow(c *cli.Context, w io.Writer, r *client.FollowReport) {
 			t.Line("  ! " + v.Failure)
 		case v.Snapshot != "":
 			t.Line(fmt.Sprintf("  what it had %s the held snapshot %s@%s", would(c, "is", "would be"), v.Volume, v.Snapshot))
-		case v.Action == client.FollowCreates && v.Volume != v.Source:
+		case v.Misnamed == "" && v.Action == client.FollowCreates && v.Volume != v.Source:
 			t.Line(fmt.Sprintf("  another volume is called %s; the standby takes that name when it is free", v.Source))
+		}
+		if v.Misnamed != "" {
+			t.Line(fmt.Sprintf("  ! it cannot be activated as %s, because %s", v.Source, v.Misnamed))
 		}
 		for _, text := range v.Unmet {
 			t.Line("  " + text)

@@ -48,7 +48,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 all volumes are healthy   4 one is not, or its archive is late   5 one is in split brain
-   4 also if a standby is late, or another cluster has taken a volume over
+   4 also if a standby is late, missing or misnamed, or another cluster has taken a volume over
    4 also if a certificate has ended, or is due: in its last 30 days and last third of its life
    1 an error, or no such volume   6 the server does not answer`,
 		Flags: adminFlags(append(filterFlags(),
@@ -130,6 +130,7 @@ func (s *statusResponse) narrow() error {
 		}
 		return cmp.Or(cannotKnow(&s.ClusterStatus, s.volume), noVolume(subject, s.volume, names))
 	}
+	s.MissingStandbys = slices.DeleteFunc(s.MissingStandbys, func(v client.MissingStandby) bool { return v.Name != s.volume })
 	s.Volumes = []client.VolumeStatus{}
 	if own != nil {
 		s.Volumes = append(s.Volumes, *own)

@@ -54,6 +54,25 @@ func standbyFact(s *client.StandbyStatus) string {
 }
 
 func (s *statusResponse) standbyLines() []string {
+	return append(s.standbyTable(), s.missingStandbyLines()...)
+}
+
+// missingStandbyLines names the volumes of the followed archives that have no standby.
+func (s *statusResponse) missingStandbyLines() (lines []string) {
+	for i, v := range s.MissingStandbys {
+		switch {
+		case i == standbysShown && !s.all:
+			return append(lines, fmt.Sprintf("! and %d more; to list them: blockrepl status --all", len(s.MissingStandbys)-i))
+		case v.Name == "":
+			lines = append(lines, "! "+v.Reason)
+		default:
+			lines = append(lines, fmt.Sprintf("! the followed volume %s has no standby: %s", v.Name, v.Reason))
+		}
+	}
+	return lines
+}
+
+func (s *statusResponse) standbyTable() []string {
 	list := slices.DeleteFunc(s.standbys(), func(v namedStandby) bool { return v.State == client.StandbySuperseded })
 	if len(list) == 0 {
 		return nil

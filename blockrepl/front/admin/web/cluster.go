@@ -58,7 +58,7 @@ func showCluster(r *http.Request, now *sample) *frame {
 	if err != nil {
 		return failure(r, now, http.StatusBadRequest, err.Error())
 	}
-	l.Events, l.Troubles = now.shown, append(l.Troubles, unhealableTroubles(s.Capacity)...)
+	l.Events, l.Troubles = now.shown, slices.Concat(l.Troubles, missingStandbyTroubles(s.MissingStandbys), unhealableTroubles(s.Capacity))
 	p := &clusterPage{listing: l, Volumes: len(s.ClusterVolumes), All: s.Servers}
 	unhealthy, up := 0, 0
 	for i := range s.ClusterVolumes {

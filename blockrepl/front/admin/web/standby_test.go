@@ -28,6 +28,9 @@ func TestHeadingHasTheVerdictOfStatus(t *testing.T) {
 	} {
 		wantPage(t, get(New(withVolume(edit)), "/"), 200, `<span class="state failed">needs you</span></h1>`, want)
 	}
+	lacking := withVolume(func(*client.ClusterVolume) {})
+	lacking.status.MissingStandbys = []client.MissingStandby{{Name: "logs", Reason: "no space"}}
+	wantPage(t, get(New(lacking), "/"), 200, "needs you</span></h1>", "followed volume logs", "no space")
 	f := withVolume(func(*client.ClusterVolume) {})
 	f.status.Servers = unhealthy().status.Servers
 	wantPage(t, get(New(f), "/"), 200, "a server needs a look</span></h1>")

@@ -115,6 +115,14 @@ func certificateTroubles(servers []client.ServerStatus) (list []*trouble) {
 	return list
 }
 
+// missingStandbyTroubles returns the entries for volumes of a followed archive that have no standby. They have no page.
+func missingStandbyTroubles(missing []client.MissingStandby) (list []*trouble) {
+	for _, v := range missing[:min(len(missing), troublesMax)] {
+		list = append(list, &trouble{Of: "followed volume " + v.Name, Kind: client.StateDegraded, What: "no standby", Why: v.Reason})
+	}
+	return list
+}
+
 // unhealableTroubles returns the entries for volumes whose options leave no spare server. c may be nil.
 func unhealableTroubles(c *client.Capacity) (list []*trouble) {
 	if c == nil {

@@ -1,0 +1,288 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the command backup activate. Does: has the standbys renamed as their sources are, activates those that
+// have the right name, and reports every volume that the cluster then lacks (rule H5). Goes to: activate.go, on each master.
+//
+// A standby under a wrong name stays a standby. Once it was active, nothing would rename it or remember the fault.
+
+const (
+	// masterWait is how long the command waits for a volume that is electing its master.
+	masterWait = 15 * time.Second
+	// idDigitsMin is the length from which on the beginning of a UUID selects a volume.
+	idDigitsMin = 8
+)
+
+// activating is one run of the command.
+type activating struct {
+	*Service
+	q       *client.ActivateRequest
+	found   arrangement
+	results map[record.VolumeID]activated
+}
+
+// Activate activates the standbys that a request selects. The failure of one stops no other, and is in the report.
+func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r client.ActivateReport, err error) {
+	if err := checkPatterns(q.Volumes); err != nil || q.All == (len(q.Volumes) > 0) {
+		return r, fmt.Errorf("%w: %w", server.ErrBadRequest, cmp.Or(err, errors.New("name the volumes, or add --all")))
+	}
+	a := &activating{Service: s, q: &q, results: map[record.VolumeID]activated{}}
+	if err := a.arrange(ctx, arrangeRequest{IgnoreArchive: q.IgnoreArchive}); err != nil {
+		return r, err
+	}
+	if err := a.checkSelection(a.selection(ctx)); err != nil {
+		return r, err
+	}
+	a.activateSelected(ctx) // first those that are ready, because a creation may take long
+	if again, needed := a.secondArrangement(); needed {
+		if err := a.arrange(ctx, again); err == nil { // otherwise the first findings stand
+			maps.DeleteFunc(a.results, func(_ record.VolumeID, x activated) bool { return x.Renamed != "" })
+			a.activateSelected(ctx)
+		}
+	}
+	r = a.report()
+	if len(r.Volumes)+len(a.found.Planned) == 0 {
+		return r, fmt.Errorf("%w: this cluster has no standby; `blockrepl backup restore --all` brings volumes back from an archive", server.ErrNotFound)
+	}
+	if !q.All || slices.ContainsFunc(r.Volumes, func(a client.Activation) bool { return a.Failure != "" }) {
+		return r, nil
+	}
+	if _, err := s.stop(ctx, &client.FollowRequest{NoMajority: true, DryRun: q.DryRun}); err != nil {
+		r.Warnings = append(r.Warnings, fmt.Sprintf("the archive is still followed: %v; end that: blockrepl backup follow --stop", err))
+	}
+	return r, nil
+}
+
+// arrange has the acting server arrange the standbys. If that fails or runs 0.4.0, this server does it.
+func (a *activating) arrange(ctx context.Context, q arrangeRequest) error {
+	q.DryRun = a.q.DryRun
+	found, err := arrangeRoute.Call(ctx, a.server.Relay, cmp.Or(a.server.Directory().View().Acting().ID, a.server.ID()), q)
+	if err != nil && ctx.Err() == nil {
+		found, err = a.Service.arrange(ctx, q)
+	}
+	if err == nil {
+		a.found = found
+	}
+	return err
+}
+
+// secondArrangement returns the request that may mend what the first activations have left, if there is any.
+func (a *activating) secondArrangement() (q arrangeRequest, needed bool) {
+	q = arrangeRequest{Create: true, Renamed: map[record.VolumeID]string{}}
+	for id, x := range a.results {
+		if x.Renamed != "" {
+			q.Renamed[id] = x.Renamed
+		}
+	}
+	q.IgnoreArchive = a.q.IgnoreArchive || a.found.Unread != "" && len(q.Renamed) == 0
+	return q, len(q.Renamed) > 0 || slices.ContainsFunc(a.found.Unmet, a.concerns)
+}
+
+// concerns reports whether the request asks for the source of a wish.
+func (a *activating) concerns(w directory.Wish) bool { return matches(a.q.Volumes, nameOf(w)) }
+
+// wishOf returns the unmet wish for a standby, if there is one.
+func (a *activating) wishOf(l *local) (directory.Wish, bool) {
+	if i := slices.IndexFunc(a.found.Unmet, func(w directory.Wish) bool { return w.Standby == l.ID }); i >= 0 {
+		return a.found.Unmet[i], true
+	}
+	return directory.Wish{}, false
+}
+
+// isClaimed reports whether a name belongs to a source that has no standby under it.
+func (a *activating) isClaimed(name string) bool {
+	return slices.ContainsFunc(a.found.Unmet, func(w directory.Wish) bool { return w.Name == name })
+}
+
+func isIDOf(word string, l *local) bool {
+	return len(word) >= idDigitsMin && strings.HasPrefix(l.ID.String(), word)
+}
+
+// selects reports whether a word of the request means a volume, by its name, its source's name or its UUID.
+func (a *activating) selects(word string, l *local) bool {
+	w, misnamed := a.wishOf(l)
+	return matches([]string{word}, l.Name) || misnamed && matches([]string{word}, w.Name) || isIDOf(word, l)
+}
+
+// insists reports whether the request means this very standby, whatever its source is called.
+func (a *activating) insists(l *local) bool {
+	return slices.ContainsFunc(a.q.Volumes, func(word string) bool { return isIDOf(word, l) || word == l.Name && !a.isClaimed(word) })
+}
+
+// selection returns the volumes that the request means. It includes those whose servers are silent, which may be standbys.
+func (a *activating) selection(ctx context.Context) (list []local) {
+	locals := a.survey(ctx)
+	here := newSite(a.server.Directory().Table(), locals)
+	for _, v := range here.table.Volumes(directory.Living) {
+		if len(here.table.Follows()) > 0 && here.isSilent(v.ID) {
+			list = append(list, local{ID: v.ID, Name: v.Name})
+		}
+	}
+	for _, l := range locals {
+		if l.Standby != nil {
+			l.Name = cmp.Or(a.found.Names[l.ID], l.Name) // this server may not know of a rename yet
+			list = append(list, l)
+		}
+	}
+	return slices.DeleteFunc(list, func(l local) bool {
+		return !a.q.All && !slices.ContainsFunc(a.q.Volumes, func(word string) bool { return a.selects(word, &l) })
+	})
+}
+
+// checkSelection refuses a request with a word that means nothing.
+func (a *activating) checkSelection(list []local) error {
+	for _, word := range a.q.Volumes {
+		wanted := slices.ContainsFunc(a.found.Unmet, func(w directory.Wish) bool { return matches([]string{word}, nameOf(w)) })
+		if !wanted && !slices.ContainsFunc(list, func(l local) bool { return a.selects(word, &l) }) {
+			return fmt.Errorf("%w: no standby is called %s; see `blockrepl status`", server.ErrNotFound, word)
+		}
+	}
+	return nil
+}
+
+// activateSelected activates the selected volumes that have no result yet. For masterWait it waits for masters, and asks
+// again where an answer was lost.
+func (a *activating) activateSelected(ctx context.Context) {
+	ends := map[record.VolumeID]time.Time{} // of the patience with each volume
+	for {
+		var due []local
+		waits := false
+		for _, l := range a.selection(ctx) {
+			x, tried := a.results[l.ID]
+			if _, seen := ends[l.ID]; !seen {
+				ends[l.ID] = time.Now().Add(masterWait)
+			}
+			patient := time.Now().Before(ends[l.ID]) && ctx.Err() == nil
+			switch {
+			case tried && (!isOpen(x) || !patient), a.isHeldBack(&l):
+			case patient && l.Master.IsZero():
+				waits = true
+			default:
+				due = append(due, l)
+			}
+		}
+		results := make([]activated, len(due))
+		each(len(due), commandsMax, func(i int) { results[i] = a.activate(ctx, &due[i]) })
+		for i, l := range due {
+			if _, tried := a.results[l.ID]; !tried && isOpen(results[i]) { // the attempt may have taken hours
+				ends[l.ID] = time.Now().Add(masterWait)
+			}
+			a.results[l.ID], waits = results[i], waits || isOpen(results[i])
+		}
+		if !waits || !clock.Sleep(ctx, lookAgain) && len(due) > 0 {
+			return
+		}
+	}
+}
+
+// isOpen reports whether a volume may be active, or may become so by itself, although its activation has failed.
+func isOpen(x activated) bool { return x.Outcome == client.OutcomeUnknown }
+
+// isHeldBack reports whether a standby must not be activated, because clients would take it for another volume.
+func (a *activating) isHeldBack(l *local) bool {
+	_, misnamed := a.wishOf(l)
+	return l.Standby != nil && l.Standby.Phase == writers.Following && (misnamed || a.isClaimed(l.Name)) && !a.insists(l)
+}
+
+// activate makes one attempt at a volume.
+func (a *activating) activate(ctx context.Context, l *local) activated {
+	about := client.Activation{Volume: l.Name, UUID: l.ID.String()}
+	following := l.Standby != nil && l.Standby.Phase == writers.Following
+	if following && slices.Contains(a.found.Spare, l.ID) && !a.insists(l) {
+		about.Skipped = whySpare
+		return activated{Activation: about}
+	}
+	_, misnamed := a.wishOf(l)
+	earlier, again := a.results[l.ID]
+	x, err := atMaster(ctx, a.Service, activateRoute, l, activateRequest{ActivateRequest: *a.q, Again: again,
+		CheckName: !misnamed && !slices.Contains(a.found.Spare, l.ID) && !slices.ContainsFunc(a.q.Volumes, func(word string) bool { return isIDOf(word, l) })})
+	if err != nil && l.Standby != nil && l.Standby.Phase == writers.Active && !l.Uncommitted {
+		x, err = activation(l.Name, l.ID, l.Standby), nil
+		x.Already = true
+	}
+	switch {
+	case err == nil && x.Renamed != "":
+		about.Failure, about.Outcome = fmt.Sprintf("its source has just been renamed to %s; repeat the command", x.Renamed), client.OutcomeIncomplete
+		return activated{Activation: about, Renamed: x.Renamed}
+	case err == nil:
+		if again && x.Already {
+			x.Already, x.Incomplete = false, "the master's first answer was lost; `blockrepl events` shows whether it got all of the archive"
+		}
+		x.Volume = l.Name
+		return x
+	case again && client.IsRefusal(err): // that says nothing of the earlier request
+		return earlier
+	}
+	about.Failure, about.Outcome = err.Error(), client.OutcomeOf(err)
+	if begun := l.Standby != nil && (l.Standby.Phase == writers.Activating || l.Standby.Phase == writers.Active); begun && client.IsRefusal(err) {
+		about.Outcome = client.OutcomeUnknown // the next master may finish it
+	}
+	if a.q.DryRun {
+		about.Outcome = client.OutcomeRefused
+	}
+	return activated{Activation: about}
+}
+
+// report lists the results, and the volumes that the request wants and that have no standby under their name.
+func (a *activating) report() (r client.ActivateReport) {
+	results := slices.SortedFunc(maps.Values(a.results), func(x, y activated) int { return cmp.Compare(x.Volume, y.Volume) })
+	for _, x := range results {
+		r.Volumes = append(r.Volumes, x.Activation)
+		if len(x.Lacks) > 0 {
+			r.Warnings = append(r.Warnings, fmt.Sprintf("%s lacks its source's snapshots %s; to get one from the archive: blockrepl backup restore NEW --source %.8s --at NAME",
+				x.Volume, units.Some(x.Lacks, 5), x.SourceUUID))
+		}
+	}
+	for _, w := range a.found.Unmet {
+		name := a.found.Names[w.Standby]
+		x := client.Activation{Volume: nameOf(w), SourceUUID: w.Source.String(), Outcome: client.OutcomeIncomplete}
+		switch result, tried := a.results[w.Standby]; {
+		case tried && result.Failure == "":
+			r.Warnings = append(r.Warnings, fmt.Sprintf("%s keeps its name, although its source is called %s", result.Volume, w.Name))
+			continue
+		case tried, !a.concerns(w) && (name == "" || !matches(a.q.Volumes, name)):
+			continue
+		case w.Standby.IsZero():
+			x.Failure = "it has no standby: " + w.Why
+		default:
+			x.Volume, x.UUID = cmp.Or(name, x.Volume), w.Standby.String()
+			x.Failure = fmt.Sprintf("%s; or, to activate it as %s: blockrepl backup activate %.8s", whyMisnamed(w), x.Volume, w.Standby)
+		}
+		r.Volumes = append(r.Volumes, x)
+	}
+	slices.SortStableFunc(r.Volumes, func(x, y client.Activation) int { return cmp.Compare(x.Volume, y.Volume) })
+	if len(a.found.Planned) > 0 {
+		r.Warnings = append(r.Warnings, fmt.Sprintf("the standbys of %s would be created and filled first", units.Some(a.found.Planned, 5)))
+	}
+	if !a.q.All {
+		return r
+	}
+	if n := a.found.Omitted; n > 0 {
+		r.Volumes = append(r.Volumes, client.Activation{Volume: "*", Failure: whyOmitted(n), Outcome: client.OutcomeIncomplete})
+	}
+	if len(a.found.Unlisted) > 0 {
+		r.Warnings = append(r.Warnings, fmt.Sprintf("the store's lists lag, and do not show %s yet; repeat the command when they do", units.Some(a.found.Unlisted, 5)))
+	}
+	if a.found.Unread != "" {
+		r.Warnings = append(r.Warnings, "the archive may have newer volumes and names: "+a.found.Unread)
+	}
+	return r
+}

@@ -1,0 +1,300 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a job on the acting server, the follow command, and an activation. Does: gives each volume of a followed
+// archive a standby under its name, and stores in the order what is still wrong (rule H5). Goes to: provide.go for new
+// standbys; the status and an activation read the findings, also when the archive is gone.
+//
+// Two servers may act at once. They choose the same names, which the directory grants to one of them.
+
+// troubleAfter is the number of failed searches in a row after which the status names the failure.
+const troubleAfter = 3
+
+// discovery is the state of the search for new volumes and names.
+type discovery struct {
+	job *jobs.Job
+	// turn is held during a pass. The job would otherwise race with a command.
+	turn chan struct{}
+	// activations counts those that wait for turn. Meanwhile the job begins no further creation.
+	activations atomic.Int32
+	catalogs    catalogs
+}
+
+// pass is one attempt to make the cluster agree with an order.
+type pass struct {
+	*Service
+	order   *directory.Follow
+	catalog *catalog              // nil if the archive cannot be read
+	command *client.FollowRequest // nil unless the operator has just given the order
+	dryRun  bool
+	creates bool // it creates standbys and gives them other sources; otherwise it only renames them
+	hurried func() bool
+	renamed map[record.VolumeID]string // see wishesAsFound
+
+	// The fields below are as of the last look.
+	here     *site
+	pairings []pairing
+	naming   naming
+	layout   *layout
+
+	why map[record.VolumeID]string // see naming.findings
+}
+
+// run carries out the pass, and returns a line for each pairing if it creates standbys. The caller has the turn.
+func (p *pass) run(ctx context.Context) (report []client.FollowedVolume, found directory.Findings) {
+	p.why = map[record.VolumeID]string{}
+	p.look(ctx)
+	p.settleNames(ctx)
+	if p.catalog != nil && p.creates {
+		var changed bool
+		report, changed = p.provide(ctx)
+		if changed && !p.dryRun {
+			p.look(ctx)
+			p.settleNames(ctx)
+			p.updateNames(report)
+		}
+	}
+	return report, p.storeFindings(ctx)
+}
+
+// look surveys the cluster, and decides anew.
+func (p *pass) look(ctx context.Context) {
+	locals := p.survey(ctx) // before the table, which then has all that the survey lacks
+	p.here = newSite(p.server.Directory().Table(), locals)
+	p.layout = newLayout(p.here)
+	if stored, ok := p.here.table.Follow(p.order.ID); ok {
+		p.order.Findings = stored.Findings
+	}
+	if p.catalog == nil {
+		p.naming = wishesAsFound(p.order, p.here, p.renamed)
+		return
+	}
+	sources := sourcesOf(p.catalog, p.here.table)
+	p.pairings = pair(p.order, sources, p.here, p.command != nil)
+	p.naming = wishesOfArchive(p.order, sources, p.pairings, p.here)
+	for _, x := range p.pairings {
+		if x.wait != nil {
+			p.why[x.source.Volume] = x.wait.Error()
+		}
+	}
+	for _, w := range p.catalog.unreadable {
+		if _, own := p.here.table.Volume(w.Source); !own && !p.order.Stopped && p.here.bySource[w.Source] == nil && p.here.byFamily[w.Source] == nil {
+			p.naming.wishes = append(p.naming.wishes, w)
+		}
+	}
+}
+
+// settleNames renames standbys. It stores the wanted names first, so that any server can finish without the archive.
+func (p *pass) settleNames(ctx context.Context) {
+	planned := p.naming.planRenames(p.order, p.here)
+	if p.dryRun || len(planned.renames) == 0 {
+		p.layout = planned
+		return
+	}
+	p.storeFindings(ctx)
+	for _, r := range planned.renames {
+		_, err := server.RenameRoute.On(r.from, r.volume).Command(ctx, p.server.Relay, p.server.ID(), client.RenameRequest{To: r.to})
+		if err != nil {
+			p.why[r.volume] = cmp.Or(p.why[r.volume], fmt.Sprintf("the rename of %s to %s has failed: %v", r.from, r.to, err))
+		}
+	}
+	p.look(ctx)
+}
+
+// updateNames gives the lines of a report the names that the standbys have now.
+func (p *pass) updateNames(report []client.FollowedVolume) {
+	for i := range report {
+		var id record.VolumeID
+		if r := &report[i]; id.UnmarshalText([]byte(r.SourceUUID)) == nil && p.here.bySource[id] != nil {
+			r.Volume = p.here.bySource[id].Name
+		}
+	}
+}
+
+// storeFindings stores what is wrong in the order, if that has changed, and returns all of it.
+func (p *pass) storeFindings(ctx context.Context) directory.Findings {
+	found, d := p.naming.findings(p.order, p.layout, p.why), p.server.Directory()
+	stored, ok := d.Table().Follow(p.order.ID)
+	if !ok || p.dryRun || ctx.Err() != nil { // a survey that was cut short has missed volumes
+		return found
+	}
+	if next, changed := stored.WithFindings(found); changed {
+		if err := d.Commit(ctx, true, next.Entry()); err != nil { // the next pass repeats it
+			p.server.Logger().Info("what the standbys lack is not stored yet", "err", err)
+		}
+	}
+	return found
+}
+
+// orderError is a failure of the job that the findings do not show.
+type orderError struct {
+	error
+	order directory.Follow
+}
+
+// discover is the step of the acting server's job. It turns no existing volume into a standby: only the command does.
+func (s *Service) discover(ctx context.Context) error {
+	if !s.server.Directory().View().Acting().Self {
+		return nil
+	}
+	var unread, unmet error
+	for _, order := range s.server.Directory().Table().Follows() {
+		if order.Stopped {
+			continue
+		}
+		c, err := s.readCatalog(ctx, &order, reading{})
+		if err == nil {
+			err = c.Damage
+		}
+		if err != nil && unread == nil {
+			unread = orderError{err, order}
+		}
+		p := &pass{Service: s, order: &order, catalog: c, creates: true, hurried: func() bool { return s.discovery.activations.Load() > 0 }}
+		report, found, err := p.runInTurn(ctx)
+		if err != nil {
+			return err
+		}
+		if i := slices.IndexFunc(report, func(v client.FollowedVolume) bool { return v.Failure != "" }); i >= 0 && len(found.Unmet) == 0 {
+			unread = cmp.Or(unread, error(orderError{fmt.Errorf("volume %s: %s", report[i].Source, report[i].Failure), order}))
+		}
+		if len(found.Unmet) > 0 {
+			unmet = cmp.Or(unmet, fmt.Errorf("volume %s has no standby under its name: %s", nameOf(found.Unmet[0]), found.Unmet[0].Why))
+		}
+	}
+	return cmp.Or(unread, unmet)
+}
+
+// runInTurn waits for the turn, and runs the pass with the order and the catalog as they are then.
+func (p *pass) runInTurn(ctx context.Context) (report []client.FollowedVolume, found directory.Findings, _ error) {
+	if err := clock.Take(ctx, p.discovery.turn); err != nil {
+		return nil, found, err
+	}
+	defer func() { <-p.discovery.turn }()
+	if now, ok := p.server.Directory().Table().Follow(p.order.ID); ok {
+		p.order = &now
+	}
+	if p.catalog != nil {
+		p.catalog = p.discovery.catalogs.newest(p.order.ID) // an older one would undo the renames of another pass
+	}
+	report, found = p.run(ctx)
+	return report, found, ctx.Err()
+}
+
+// nameOf returns the name of a wish, or the beginning of its source's id if that cannot be read.
+func nameOf(w directory.Wish) string { return cmp.Or(w.Name, fmt.Sprintf("%.8s", w.Source)) }
+
+// Trouble returns why this server cannot tell whether each volume of a followed archive has a standby, or "".
+func (s *Service) Trouble() (why, next string) {
+	st := s.discovery.job.State()
+	if e, ok := errors.AsType[orderError](st.Err); ok && st.Failures >= troubleAfter {
+		return "volumes of a followed archive may lack a standby: " + e.Error(), "remove the cause; to see whether it is gone: " + followCommand(&e.order) + " --dry-run"
+	}
+	return "", ""
+}
+
+// Missing returns the volumes of the followed archives that have no standby, as last found.
+func (s *Service) Missing() (list []client.MissingStandby) {
+	for _, order := range s.server.Directory().Table().Follows() {
+		if order.Stopped {
+			continue
+		}
+		for _, w := range order.Findings.Unmet {
+			if w.Standby.IsZero() {
+				list = append(list, client.MissingStandby{Name: nameOf(w), SourceUUID: w.Source.String(), Reason: w.Why})
+			}
+		}
+		if n := order.Findings.Omitted; n > 0 {
+			list = append(list, client.MissingStandby{Reason: whyOmitted(n)})
+		}
+	}
+	return list
+}
+
+func whyOmitted(n int) string {
+	return fmt.Sprintf("%d further volumes have no standby, or none under their name", n)
+}
+
+// arrangeRoute prepares an activation. It runs on the acting server, which has read the archives before.
+var arrangeRoute = relay.Route[arrangeRequest, arrangement]{Path: "/peer/standby/arrange", Long: true}
+
+type arrangeRequest struct {
+	IgnoreArchive bool                       `json:"ignore_archive,omitempty"`
+	Create        bool                       `json:"create,omitempty"`
+	DryRun        bool                       `json:"dry_run,omitempty"`
+	Renamed       map[record.VolumeID]string `json:"renamed,omitempty"` // see wishesAsFound
+}
+
+// arrangement is the state of the standbys after all that could be done for them.
+type arrangement struct {
+	directory.Findings
+	// Names holds the names that the standbys have got, or would get.
+	Names map[record.VolumeID]string `json:"names,omitempty"`
+	// Planned lists the sources that would get a standby, in a dry run.
+	Planned []string `json:"planned,omitempty"`
+	// Unread is why the archive of an order that is not stopped could not be read, or "".
+	Unread string `json:"unread,omitempty"`
+	// Unlisted names the sources that the store's listings do not show yet.
+	Unlisted []string `json:"unlisted,omitempty"`
+}
+
+// arrange serves arrangeRoute. It includes stopped orders, because an activation still reads their archives.
+func (s *Service) arrange(ctx context.Context, q arrangeRequest) (r arrangement, _ error) {
+	s.discovery.activations.Add(1)
+	defer s.discovery.activations.Add(-1)
+	orders, locals := s.server.Directory().Table().Follows(), s.survey(ctx)
+	orders = slices.DeleteFunc(orders, func(o directory.Follow) bool {
+		return o.Stopped && !slices.ContainsFunc(locals, func(l local) bool { return l.follows(&o) })
+	})
+	catalogs, failures := make([]*catalog, len(orders)), make([]error, len(orders))
+	if !q.IgnoreArchive {
+		how := reading{impatient: true, afresh: len(q.Renamed) > 0}
+		each(len(orders), commandsMax, func(i int) { catalogs[i], failures[i] = s.readCatalog(ctx, &orders[i], how) })
+	}
+	r.Names = map[record.VolumeID]string{}
+	for i := range orders {
+		p := &pass{Service: s, order: &orders[i], catalog: catalogs[i], dryRun: q.DryRun, creates: q.Create && !orders[i].Stopped, renamed: q.Renamed}
+		report, found, err := p.runInTurn(ctx)
+		if err != nil {
+			return r, err
+		}
+		for _, v := range report {
+			if q.DryRun && v.Action == client.FollowCreates && v.Failure == "" && v.Volume == v.Source {
+				r.Planned = append(r.Planned, v.Source)
+				found.Unmet = slices.DeleteFunc(found.Unmet, func(w directory.Wish) bool { return w.Source.String() == v.SourceUUID })
+			}
+		}
+		r.Unmet, r.Spare, r.Omitted = append(r.Unmet, found.Unmet...), append(r.Spare, found.Spare...), r.Omitted+found.Omitted
+		for _, l := range p.here.locals {
+			if l.follows(p.order) {
+				r.Names[l.ID] = l.Name
+			}
+		}
+		maps.Copy(r.Names, p.layout.names)
+		if failures[i] != nil && !orders[i].Stopped {
+			r.Unread = cmp.Or(r.Unread, failures[i].Error())
+		}
+		for _, x := range p.pairings {
+			if x.source.Unlisted && !x.source.Unwritten && x.action != client.FollowConverts {
+				r.Unlisted = append(r.Unlisted, x.source.Name)
+			}
+		}
+	}
+	return r, nil
+}

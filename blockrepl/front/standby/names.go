@@ -1,0 +1,269 @@
+package standby
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the pairings, or the last findings if the archive cannot be read. Does: decides, without I/O, what each
+// standby is to be called, by which renames, and what is still wrong (rule H5). Goes to: arrange.go.
+
+// asideName returns the name for a standby that cannot have its source's.
+func asideName(name string, id record.VolumeID) string { return fmt.Sprintf("%.55s-%.8s", name, id) }
+
+// naming is what one order wants of the cluster.
+type naming struct {
+	wishes []directory.Wish // one for each source that should have a standby, by name
+	// spare holds the standbys that are to have no name of a source, although their source was not removed.
+	spare []record.VolumeID
+	// omitted is the number of unmet wishes that are no longer known, because the findings had no room for them.
+	omitted int
+}
+
+// wishesOfArchive returns the naming that follows from an archive.
+func wishesOfArchive(order *directory.Follow, sources []source, pairings []pairing, here *site) naming {
+	var n naming
+	known, paired := map[record.VolumeID]bool{}, map[record.VolumeID]bool{}
+	for _, e := range sources {
+		known[e.Volume] = true
+	}
+	for _, p := range pairings {
+		e, l := p.source, p.volume
+		switch {
+		case p.action == client.FollowCreates:
+			w := directory.Wish{Name: e.Name, Source: e.Volume}
+			if i := slices.IndexFunc(order.Findings.Unmet, func(w directory.Wish) bool { return w.Source == e.Volume && here.isSilent(w.Standby) }); i >= 0 {
+				w.Standby = order.Findings.Unmet[i].Standby
+			}
+			n.wishes = append(n.wishes, w)
+		case !l.follows(order):
+		case e.named && order.Stopped && l.Standby.Source.Name == e.Name: // the operator may have renamed it since
+			paired[l.ID], n.wishes = true, append(n.wishes, directory.Wish{Name: l.Name, Source: e.Volume, Standby: l.ID})
+		case e.named:
+			paired[l.ID], n.wishes = true, append(n.wishes, directory.Wish{Name: e.Name, Source: e.Volume, Standby: l.ID})
+		case !e.Removed.IsZero():
+			paired[l.ID] = true
+		}
+	}
+	for i := range here.locals {
+		switch l := &here.locals[i]; {
+		case !l.follows(order) || paired[l.ID]:
+		case known[l.Standby.Source.Volume] || here.isSecond(l):
+			n.spare = append(n.spare, l.ID)
+		default: // its source is deleted or damaged, or the store does not list it
+			n.addAsFound(order, l, here)
+		}
+	}
+	return n.sorted()
+}
+
+// wishesAsFound returns the naming without the archive: the standbys have their sources' names, except as the order's
+// findings say. renamed holds newer names of sources, by standby.
+func wishesAsFound(order *directory.Follow, here *site, renamed map[record.VolumeID]string) naming {
+	var n naming
+	for i := range here.locals {
+		l := &here.locals[i]
+		if name := renamed[l.ID]; l.follows(order) && name != "" {
+			n.wishes = append(n.wishes, directory.Wish{Name: name, Source: l.Standby.Source.Volume, Standby: l.ID})
+		} else if l.follows(order) {
+			n.addAsFound(order, l, here)
+		}
+	}
+	if order.Stopped {
+		return n.sorted()
+	}
+	for _, w := range order.Findings.Unmet {
+		switch {
+		case here.isSilent(w.Standby):
+		case here.byID[w.Standby] != nil, slices.ContainsFunc(here.locals, func(l local) bool { return l.Standby != nil && l.Standby.Source.Volume == w.Source }):
+			continue // the source has a standby, or that is active by now
+		default:
+			w.Standby = record.VolumeID{}
+		}
+		n.wishes = append(n.wishes, w)
+	}
+	n.omitted = order.Findings.Omitted
+	return n.sorted()
+}
+
+// addAsFound adds what the order's findings say of a standby.
+func (n *naming) addAsFound(order *directory.Follow, l *local, here *site) {
+	from := l.Standby.Source
+	switch {
+	case from.Removed:
+	case here.isSecond(l) || slices.Contains(order.Findings.Spare, l.ID):
+		n.spare = append(n.spare, l.ID)
+	default:
+		w := directory.Wish{Name: l.Name, Source: from.Volume, Standby: l.ID}
+		if i := slices.IndexFunc(order.Findings.Unmet, func(u directory.Wish) bool { return u.Standby == l.ID || u.Source == from.Volume }); i >= 0 {
+			w.Name = cmp.Or(order.Findings.Unmet[i].Name, l.Name)
+		}
+		n.wishes = append(n.wishes, w)
+	}
+}
+
+func (n naming) sorted() naming {
+	slices.SortFunc(n.wishes, func(a, b directory.Wish) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), slices.Compare(a.Source[:], b.Source[:]))
+	})
+	slices.SortFunc(n.spare, func(a, b record.VolumeID) int { return slices.Compare(a[:], b[:]) })
+	return n
+}
+
+// claims returns the wishes by name. Sources that have one name tie, and no standby is renamed to it.
+func (n *naming) claims() map[string][]directory.Wish {
+	all := map[string][]directory.Wish{}
+	for _, w := range n.wishes {
+		if w.Name != "" {
+			all[w.Name] = append(all[w.Name], w)
+		}
+	}
+	return all
+}
+
+// rename is one step towards the wanted names.
+type rename struct {
+	volume   record.VolumeID
+	from, to string
+}
+
+// layout holds the cluster's names as they will be after some renames and creations.
+type layout struct {
+	here    *site
+	holders map[string]record.VolumeID // where they differ from the table; zero for a name that has become free
+	names   map[record.VolumeID]string // likewise
+	renames []rename
+}
+
+func newLayout(here *site) *layout {
+	return &layout{here: here, holders: map[string]record.VolumeID{}, names: map[record.VolumeID]string{}}
+}
+
+func (y *layout) nameOf(l *local) string { return cmp.Or(y.names[l.ID], l.Name) }
+
+// holder returns a volume other than except that has a name, as its present or a former one. It is zero if there is none.
+func (y *layout) holder(name string, except record.VolumeID) record.VolumeID {
+	if id, changed := y.holders[name]; changed && id != except {
+		return id
+	} else if !changed {
+		for _, v := range y.here.table.Holders(name) {
+			if v.ID != except {
+				return v.ID
+			}
+		}
+	}
+	return record.VolumeID{}
+}
+
+func (y *layout) rename(l *local, to string) {
+	from := y.nameOf(l)
+	y.renames = append(y.renames, rename{l.ID, from, to})
+	y.holders[from], y.holders[to], y.names[l.ID] = record.VolumeID{}, l.ID, to
+}
+
+// moveAside gives a standby a name that no source wants, unless the two candidates are taken.
+func (y *layout) moveAside(l *local, name string) {
+	for _, id := range []record.VolumeID{l.Standby.Source.Volume, l.ID} {
+		if to := asideName(name, id); to != y.nameOf(l) && y.holder(to, l.ID).IsZero() {
+			y.rename(l, to)
+			return
+		}
+	}
+}
+
+// reserve returns the name for a new standby of a source.
+func (y *layout) reserve(e source) string {
+	name := e.Name
+	if !y.holder(name, record.VolumeID{}).IsZero() {
+		name = asideName(name, e.Volume)
+	}
+	y.holders[name] = e.Volume
+	return name
+}
+
+// planRenames returns the layout in which each standby has its source's name if that is possible, and no standby has the
+// name of another source. It breaks a cycle by moving one standby aside first.
+func (n *naming) planRenames(order *directory.Follow, here *site) *layout {
+	y, claims := newLayout(here), n.claims()
+	wanted, pending := map[record.VolumeID]string{}, map[record.VolumeID]bool{}
+	for _, w := range n.wishes {
+		if l := here.byID[w.Standby]; l != nil {
+			wanted[l.ID] = w.Name
+			if l.Name != w.Name && len(claims[w.Name]) == 1 {
+				pending[l.ID] = true
+			}
+		}
+	}
+	renameToFreeNames := func() {
+		for more := true; more; {
+			more = false
+			for _, id := range slices.SortedFunc(maps.Keys(pending), func(a, b record.VolumeID) int { return cmp.Compare(wanted[a], wanted[b]) }) {
+				if y.holder(wanted[id], id).IsZero() {
+					y.rename(here.byID[id], wanted[id])
+					delete(pending, id)
+					more = true
+				}
+			}
+		}
+	}
+	renameToFreeNames()
+	for i := range here.locals {
+		l := &here.locals[i]
+		if name := y.nameOf(l); l.follows(order) && name != wanted[l.ID] && len(claims[name]) > 0 {
+			y.moveAside(l, cmp.Or(wanted[l.ID], name))
+			renameToFreeNames()
+		}
+	}
+	return y
+}
+
+// findings returns what is wrong in a layout. why holds the failures of renames and creations, by standby or else by source.
+func (n *naming) findings(order *directory.Follow, y *layout, why map[record.VolumeID]string) directory.Findings {
+	found, claims := directory.Findings{Spare: n.spare, Omitted: n.omitted}, n.claims()
+	earlier := map[record.VolumeID]string{}
+	for _, w := range order.Findings.Unmet {
+		earlier[w.Source] = w.Why
+	}
+	for _, w := range n.wishes {
+		l, rivals := y.here.byID[w.Standby], claims[w.Name]
+		holder := y.holder(w.Name, w.Standby)
+		failure := cmp.Or(why[w.Standby], why[w.Source], w.Why)
+		switch {
+		case l == nil:
+			w.Why = cmp.Or(failure, earlier[w.Source], "it is being created")
+		case len(rivals) > 1:
+			w.Why = fmt.Sprintf("the archived volumes %.8s and %.8s both have that name; rename or remove one where it lives, or remove its backups", rivals[0].Source, rivals[1].Source)
+		case y.nameOf(l) == w.Name:
+			continue
+		case !holder.IsZero() && failure == "":
+			w.Why = y.whyHeld(w.Name, holder, order)
+		default:
+			w.Why = cmp.Or(failure, earlier[w.Source], whyRenaming)
+		}
+		found.Unmet = append(found.Unmet, w)
+	}
+	return found
+}
+
+const (
+	whyRenaming = "the rename is under way"
+	whyTaken    = "another volume has that name here; rename or remove that one"
+)
+
+// whyHeld explains that another volume has a name.
+func (y *layout) whyHeld(name string, holder record.VolumeID, order *directory.Follow) string {
+	v, _ := y.here.table.Volume(holder)
+	if slices.Contains(v.Also, name) {
+		return fmt.Sprintf("clients still use that name for volume %s; detach them", v.Name)
+	}
+	if l := y.here.byID[holder]; l != nil && l.follows(order) {
+		return "another standby has that name, and is being renamed"
+	}
+	return whyTaken
+}

@@ -1,0 +1,126 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+// Comes from: the pairings of a pass. Does: creates the standbys, or has existing volumes converted. Goes to: package
+// creation, and convert.go.
+
+// creationsMax bounds the standbys that are created at a time. More would choose the same servers.
+const creationsMax = 2
+
+var errHurried = errors.New("it is created after the activation that is running")
+
+// provide acts on the pairings, and reports whether it may have changed the cluster.
+func (p *pass) provide(ctx context.Context) (report []client.FollowedVolume, changed bool) {
+	list := slices.DeleteFunc(slices.Clone(p.pairings), func(x pairing) bool { return p.command == nil && x.action == client.FollowConverts })
+	report = make([]client.FollowedVolume, len(list))
+	for i, x := range list {
+		e := x.source
+		report[i] = client.FollowedVolume{Source: e.Name, SourceUUID: e.Volume.String(), SourceCluster: e.Cluster, SizeBytes: e.Size, Action: x.action}
+		if x.action == client.FollowCreates {
+			report[i].Volume = p.layout.reserve(e)
+		} else {
+			report[i].Volume = p.layout.nameOf(x.volume)
+		}
+		changed = changed || x.wait == nil && (x.action != client.FollowKeeps || x.retarget)
+	}
+	each(len(list), creationsMax, func(i int) {
+		if err := p.carryOut(ctx, &list[i], &report[i]); err != nil {
+			report[i].Failure, report[i].Outcome = err.Error(), client.OutcomeOf(err)
+		}
+	})
+	for i, x := range list {
+		if x.action == client.FollowCreates && report[i].Failure != "" {
+			p.why[x.source.Volume] = report[i].Failure
+		} else if r := &report[i]; r.Action == client.FollowCreates && r.Volume != r.Source && p.dryRun {
+			r.Misnamed, p.why[x.source.Volume] = whyTaken, whyTaken
+		}
+	}
+	return report, changed
+}
+
+// carryOut acts on a pairing, and completes its line of the report.
+func (p *pass) carryOut(ctx context.Context, x *pairing, r *client.FollowedVolume) (err error) {
+	if x.action == client.FollowKeeps && !x.retarget {
+		return nil
+	}
+	if err := cmp.Or(x.wait, ctx.Err()); err != nil {
+		return err
+	}
+	q := cmp.Or(p.command, &client.FollowRequest{DryRun: p.dryRun})
+	first := writers.Standby{Phase: writers.Following, Family: x.source.Family(), Generation: x.source.Generation(),
+		Source: writers.Source{Archive: p.order.ID, Volume: x.source.Volume}}
+	conversion := convertRequest{To: first, Disconnect: q.Disconnect, DryRun: q.DryRun}
+	if x.action != client.FollowCreates {
+		r.Snapshot, err = atMaster(ctx, p.Service, convertRoute, x.volume, conversion)
+		return err
+	}
+	if x.volume != nil && p.command != nil { // such as the vol0 of a new cluster
+		conversion.Unused = &unused{SizeBytes: x.source.Size, Shared: x.source.Options[option.Shared] == "yes"}
+		if _, err := atMaster(ctx, p.Service, convertRoute, x.volume, conversion); !client.IsRefusal(err) { // a new one could be the second
+			r.Volume, r.Action = x.volume.Name, client.FollowConverts
+			return err
+		}
+	}
+	if p.hurried != nil && p.hurried() {
+		return errHurried
+	}
+	if p.dryRun && len(p.here.table.Holders(r.Volume)) > 0 { // a standby would give up the name first
+		planned := *r
+		planned.Volume = asideName(x.source.Name, x.source.Volume)
+		err = p.create(ctx, p.order, x.source, &first, q, &planned)
+		r.Unmet = planned.Unmet
+		return err
+	}
+	return p.create(ctx, p.order, x.source, &first, q, r)
+}
+
+// create creates a standby. Its first roster already keeps clients out.
+func (s *Service) create(ctx context.Context, order *directory.Follow, from source, first *writers.Standby, q *client.FollowRequest, r *client.FollowedVolume) error {
+	options := func(values option.Values) (o volume.Options, err error) {
+		o = volume.Options{Name: r.Volume, Size: from.Size, NoMajority: q.NoMajority}
+		if copies := values[option.Copies]; copies != "" && copies != from.Options[option.Copies] {
+			values = values.Only(option.Except(option.OnDegraded)) // it was chosen for another number of copies
+		}
+		err = o.Use(values.Only(option.Except(option.History))) // it begins with the first whole state
+		o.Template.Settings = o.Template.Settings.With(roster.KeyStandby, first.Birth())
+		return o, err
+	}
+	given := option.Values{}
+	if order.Copies > 0 {
+		given[option.Copies] = strconv.Itoa(order.Copies)
+	}
+	servers := roster.Strings(s.server.Directory().View().Where(func(x directory.Seen) bool { return !x.Door }))
+	fit, unmet, err := option.Fit(from.Options, given, servers, func(values option.Values) error {
+		o, err := options(values)
+		if err == nil {
+			_, err = s.server.PlanVolume(ctx, o, false)
+		}
+		return err
+	})
+	r.Unmet = unmet
+	if err != nil || q.DryRun {
+		return err
+	}
+	o, err := options(fit)
+	if err == nil {
+		_, err = s.server.CreateVolume(ctx, o, false)
+	}
+	if err == nil {
+		s.server.Logger().Info("standby created", "volume", r.Volume, "source", r.SourceUUID, "cluster", r.SourceCluster, "unmet", unmet)
+	}
+	return err
+}

@@ -1,0 +1,207 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: arrange.go and the commands. Does: asks the servers for the cluster's volumes, and reads the catalog of a
+// followed archive. Goes to: match.go.
+
+// localsRoute returns the volumes of which a server has a copy.
+var localsRoute = relay.Route[relay.None, []local]{Path: "/peer/standby/volumes"}
+
+func (s *Service) locals(context.Context, relay.None) (list []local, _ error) {
+	for _, v := range s.server.Volumes() {
+		if st := v.State(); st.HasCopy && !st.Roster.IsZero() && !s.server.Lifecycle().IsStale(v) {
+			l := local{ID: v.UUID(), Name: v.Name(), Standby: v.Standby()}
+			l.Uncommitted = l.Standby != nil && l.Standby.Seq > st.Committed
+			if st.Leads && st.Serving {
+				l.Master = s.server.ID()
+			}
+			list = append(list, l)
+		}
+	}
+	return list, nil
+}
+
+// workers returns the servers that answer, and may hold volumes.
+func (s *Service) workers() []record.ServerID {
+	return s.server.Directory().View().Where(directory.Seen.Works)
+}
+
+// survey returns the cluster's volumes by name, each as its master reports it, or else in its newest known state.
+func (s *Service) survey(ctx context.Context) []local {
+	seq := func(l local) record.Seq { return cmp.Or(l.Standby, &writers.Standby{}).Seq }
+	replies := localsRoute.Within(answerWait).All(ctx, s.server.Relay, s.workers(), relay.None{})
+	all, table := map[record.VolumeID]local{}, s.server.Directory().Table()
+	for _, r := range replies {
+		for _, l := range r.Answer {
+			v, listed := table.Volume(l.ID)
+			if listed && (v.State == directory.Removed || v.State == directory.Gone) {
+				continue
+			}
+			if listed && !v.Pending { // a member learns of a rename later than the directory
+				l.Name = v.Name
+			}
+			if other, seen := all[l.ID]; !seen || !l.Master.IsZero() || other.Master.IsZero() && seq(l) > seq(other) {
+				all[l.ID] = l
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Values(all), func(a, b local) int { return cmp.Or(cmp.Compare(a.Name, b.Name), slices.Compare(a.ID[:], b.ID[:])) })
+}
+
+func errNoMaster(l *local) error {
+	return fmt.Errorf("volume %s has no master that serves it; see `blockrepl status %[1]s`", l.Name)
+}
+
+// atMaster calls a route on a volume's master.
+func atMaster[Request, Report any](ctx context.Context, s *Service, rt relay.Route[Request, Report], l *local, q Request) (none Report, err error) {
+	if l.Master.IsZero() {
+		return none, errNoMaster(l)
+	}
+	return rt.On(l.Name, l.ID).Command(ctx, s.server.Relay, l.Master, q)
+}
+
+// catalog is an archive's catalog as of a digest. It is immutable.
+type catalog struct {
+	*archive.Catalog
+	// unreadable holds a wish without a name for each volume that is left out because it is damaged.
+	unreadable []directory.Wish
+	// undescribed holds the activated standbys whose description is missing, so that they look like new volumes.
+	undescribed     []record.VolumeID
+	digest, version uint64    // of the listings, and of the order
+	began           time.Time // the reading
+}
+
+// catalogs holds the newest catalog of each order.
+type catalogs struct {
+	mu      sync.Mutex // guards byOrder
+	byOrder map[string]*catalog
+}
+
+func (all *catalogs) newest(order string) *catalog {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	return all.byOrder[order]
+}
+
+func (all *catalogs) keep(order string, c *catalog) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.byOrder == nil {
+		all.byOrder = map[string]*catalog{}
+	}
+	if other := all.byOrder[order]; other == nil || !c.began.Before(other.began) {
+		all.byOrder[order] = c
+	}
+}
+
+// catalogKept is how long a catalog is used again while the listings do not change. They may lag, and do not show a name
+// that only a head has.
+const catalogKept = 5 * time.Minute
+
+// reading says how a catalog is read.
+type reading struct {
+	impatient bool // give up as soon as one object takes longer than answerWait
+	afresh    bool // read it even if the listings have not changed
+}
+
+// readCatalog returns the catalog of an order's archive.
+func (s *Service) readCatalog(ctx context.Context, order *directory.Follow, how reading) (*catalog, error) {
+	p, err := s.open(order)
+	if err != nil {
+		return nil, err
+	}
+	if how.impatient {
+		p.store = briefReads{p.store}
+	}
+	listing, cancel := context.WithTimeout(ctx, answerWait)
+	defer cancel()
+	digest, err := archive.CatalogDigest(listing, p.store)
+	if err != nil {
+		return nil, err
+	}
+	if c := s.discovery.catalogs.newest(order.ID); c != nil && c.digest == digest && c.version == order.Version && c.Damage == nil &&
+		time.Since(c.began) < catalogKept && !how.afresh {
+		return c, nil
+	}
+	c, err := p.readCatalog(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c.digest, c.version = digest, order.Version
+	s.discovery.catalogs.keep(order.ID, c)
+	return c, nil
+}
+
+// readCatalog fails if the archive has volumes and none of them can be read, as with a wrong key.
+func (p place) readCatalog(ctx context.Context) (c *catalog, err error) {
+	c = &catalog{began: time.Now()}
+	if c.Catalog, err = archive.ReadCatalog(ctx, p.store, p.key); err != nil {
+		return nil, err
+	}
+	if c.undescribed, err = p.undescribedSuccessors(ctx, c.Catalog); err != nil || c.Damage == nil {
+		return c, err
+	}
+	if len(c.Entries) == 0 {
+		return nil, c.Damage
+	}
+	names, err := archive.Stored(ctx, p.store)
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		var id record.VolumeID
+		if id.UnmarshalText([]byte(name)) != nil || c.Entry(id) != nil {
+			continue
+		}
+		// Clusters with different keys may share a store.
+		if _, err := p.of(id).Entry(ctx); err != nil && !errors.Is(err, archive.ErrMissing) && !errors.Is(err, archive.ErrKey) {
+			c.unreadable = append(c.unreadable, directory.Wish{Source: id, Why: "it cannot be read: " + firstOf(err)})
+		}
+	}
+	return c, err
+}
+
+// undescribedSuccessors returns catalog.undescribed. The note of an activation precedes all other objects of the successor.
+func (p place) undescribedSuccessors(ctx context.Context, c *archive.Catalog) (list []record.VolumeID, _ error) {
+	if !slices.ContainsFunc(c.Entries, func(e *archive.Entry) bool { return !e.Described }) {
+		return nil, nil
+	}
+	successors, err := archive.Successors(ctx, p.store, p.key)
+	if err != nil && !archive.IsDamage(err) {
+		return nil, err
+	}
+	for _, d := range successors {
+		if e := c.Entry(d.Volume); e != nil && !e.Described {
+			list = append(list, d.Volume)
+		}
+	}
+	return list, nil
+}
+
+// briefReads is a store in which the read of an object may take answerWait. It suits only small objects.
+type briefReads struct{ archive.Store }
+
+func (b briefReads) Get(ctx context.Context, name string, bytesMax int) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	defer cancel()
+	return b.Store.Get(ctx, name, bytesMax)
+}
+
+func (b briefReads) Load(ctx context.Context, name string, bytesMax int) ([]byte, string, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	defer cancel()
+	return b.Store.Load(ctx, name, bytesMax)
+}
