@@ -128,7 +128,9 @@ func TestBucketReportsColdObjects(t *testing.T) {
 
 // Of the servers that replace one version at once, exactly one succeeds.
 func TestConcurrentSwapsHaveOneWinner(t *testing.T) {
-	for name, address := range buckets() {
+	stores := buckets()
+	delete(stores, "versitygw") // it keeps plain files, and is not relied on to compare and replace in one step
+	for name, address := range stores {
 		t.Run(name, func(t *testing.T) {
 			s, tag := open(t, address(t)), ""
 			for round := range 10 {
