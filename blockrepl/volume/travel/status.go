@@ -127,7 +127,7 @@ func status(volume string, lacked []past.Snapshot, fates map[record.Seq]fate, p 
 		found[i].GivesUp = list[0].Name
 	}
 	add(unsure, "{at}", "", func(what string, f fate) (string, string) {
-		next := fmt.Sprintf("start %s, or repair the network", roster.Names(f.unsure))
+		next := fmt.Sprintf("start %s, or repair its disk or the network", roster.Names(f.unsure))
 		if f.plain {
 			next = "configure [peer_tls]: snapshots travel only over TLS"
 		}
