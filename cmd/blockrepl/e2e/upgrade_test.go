@@ -182,8 +182,8 @@ func TestServersAreUpgradedTogether(t *testing.T) {
 // releasedCommit is release 0.1.
 const releasedCommit = "99cc3ac"
 
-// previousCommit is release 0.3.0, the oldest that this program can link with.
-const previousCommit = "af01a069"
+// previousCommit is release 0.4.0, beside which this program runs during an upgrade.
+const previousCommit = "6c9708c7"
 
 // releasedProgram builds a commit from the project's history.
 func releasedProgram(t *testing.T, commit string) string {
