@@ -59,6 +59,9 @@ func (s *Service) run(parent context.Context, listed *jobs.Job, due *order) erro
 	if ctx.Err() != nil {
 		return nil // the job was canceled or taken over, or the server stops
 	}
+	if few, ok := errors.AsType[*directory.NoMajorityError](err); ok {
+		return errors.New("it waits for a majority: " + few.Reason()) // without the advice, which is for a command
+	}
 	return err
 }
 
