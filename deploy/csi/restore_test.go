@@ -92,9 +92,8 @@ func (r *rig) run(status int, args ...string) (out, remarks string) {
 	r.t.Helper()
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(r.t.Context(), must(os.Executable())(r.t), args...)
-	cmd.Env = append(os.Environ(), driverVariable+"=1", "BLOCKREPL_CSI_ADMIN=unix:/nowhere,unix:"+r.path("b.admin"), "PATH="+r.dir)
+	cmd.Env = append(os.Environ(), driverVariable+"=1", "BLOCKREPL_CSI_ADMIN=unix:/nowhere,unix:"+r.path("b.admin"), "PATH=") // it runs no other program
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	_ = os.Symlink(must(program())(r.t), r.path("blockrepl")) // it may exist
 	if err := cmd.Run(); cmd.ProcessState.ExitCode() != status {
 		r.t.Fatalf("%q: got %v, want exit status %d:\n%s", args, err, status, &stderr)
 	}
@@ -297,7 +296,7 @@ func TestOneClaimIsRestoredBesideTheLivingOne(t *testing.T) {
 	}
 
 	// A copy that blockrepl itself makes is no rival for the claim.
-	if out, err := exec.Command(r.path("blockrepl"), "backup", "restore", "old", "--source", db.VolumeId, "--admin", "unix:"+r.path("a.admin")).CombinedOutput(); err != nil {
+	if out, err := exec.Command(must(program())(r.t), "backup", "restore", "old", "--source", db.VolumeId, "--admin", "unix:"+r.path("a.admin")).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	if out, remarks := r.run(0, "claims"); strings.Count(out, "volumeHandle") != 4 || !strings.Contains(remarks, "volume old is left out") {
@@ -390,8 +389,8 @@ func TestVolumeThatCannotBePrintedIsStillARival(t *testing.T) {
 		s.ClusterVolumes = []client.ClusterVolume{{Name: c.name, UUID: "00000000" + uuidTail, State: c.state}, {Name: "csi-new", UUID: "00000001" + uuidTail, State: client.StateHealthy}}
 		notes := map[string]string{"00000001" + uuidTail: note("new")}
 		addArchivedNotes(s, notes, func() []client.ArchiveVolume {
-			return []client.ArchiveVolume{{Volume: volumeName(c.archived), Claim: note(c.archived)}}
-		})
+			return []client.ArchiveVolume{{Volume: volumeName(c.archived), UUID: "archived", Claim: note(c.archived)}}
+		}, func(string) string { return "archived" })
 		list, _, err := chooseClaims(s, notes, []string{"shop/db"})
 		chosen := ""
 		for _, x := range list {
@@ -431,24 +430,40 @@ func TestEphemeralAndOverlongClaimsAreLeftOut(t *testing.T) {
 	}
 }
 
-func TestSourceIsTheLatestVolumeOfAClaim(t *testing.T) {
-	var list []client.ArchiveVolume
-	for _, c := range []struct {
-		client.ArchiveVolume
-		want string
-	}{
-		{client.ArchiveVolume{UUID: "replaced", ReplacedBy: "x"}, "replaced"},
-		{client.ArchiveVolume{UUID: "removed1", Removed: time.Now()}, "removed1"},
-		{client.ArchiveVolume{UUID: "living-1"}, "living-1"},
-		{client.ArchiveVolume{UUID: "living-2"}, ""},
+func TestServersAreAskedAboutTheVolumesOfAClaim(t *testing.T) {
+	volume := func(pv, claim string, released bool) client.ArchiveVolume {
+		return client.ArchiveVolume{UUID: pv, Volume: volumeName(pv), Claim: (&record{PV: pv, Namespace: "shop", Claim: claim, Modes: "ReadWriteOnce", Released: released}).String()}
+	}
+	list := []client.ArchiveVolume{volume("old", "db", true), volume("new", "db", false), volume("deleted", "web", true),
+		{UUID: "unrecorded", Volume: "csi-young", Label: "shop/young"}, {UUID: "unfinished", Volume: "target", Label: "shop/web"}}
+	for _, c := range []struct{ source, at, want string }{
+		{"shop/db", "", "[new]"},
+		{"shop/db", "monday", "[new]"},
+		{"shop/db", "-1h", "[old new][new]"},
+		{"shop/web", "", "[deleted]"},
+		{"shop/young", "", "[unrecorded]"},
+		{"csi-old", "", "csi-old[]"},
 	} {
-		c.Volume, c.Claim = "csi-pv", (&record{PV: "pv", Namespace: "shop", Claim: "db", Modes: "ReadWriteOnce"}).String()
-		list = append(list, c.ArchiveVolume)
-		if got, _, err := chooseSource(list, "shop/db"); got != c.want || (err == nil) != (c.want != "") {
-			t.Errorf("with %s: got %q and %v, want %q", c.UUID, got, err, c.want)
+		got := ""
+		for _, q := range questionsFor(list, c.source, c.at, "target") {
+			got += q.Name + fmt.Sprint(q.Among)
 		}
-		if got, _, err := chooseSource(list, "replaced"); got != "replaced" {
-			t.Errorf("by its id: got %q and %v", got, err)
+		if got != c.want {
+			t.Errorf("%s at %q: got %s, want %s", c.source, c.at, got, c.want)
+		}
+	}
+}
+
+func TestCommandsTakeTheFlagsOfRelease040InAnyOrder(t *testing.T) {
+	f := must(parseCommand("restore", strings.Fields("shop/* --all --to -1h lab/* --from=file:///a --key /k --copies 2 --tags a --tags b --shared --on-degraded suspend --timeout 2d --dry-run=true")))(t)
+	got := fmt.Sprint(f.args, f.all, f.at, f.archive, f.options.Values.Words(), f.timeout, f.dryRun)
+	if want := "[shop/* lab/*] true-1h{file:///a /k} [copies=2 on_degraded=suspend tags=a,b shared=yes] 48h0m0s true"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	for _, line := range []string{"restore --all --copies many", "restore --ignore-archive", "activate --at -1h", "claims --all"} {
+		words := strings.Fields(line)
+		if _, err := parseCommand(words[0], words[1:]); exitStatus(err) != 2 {
+			t.Errorf("%s: got %v, want wrong usage", line, err)
 		}
 	}
 }

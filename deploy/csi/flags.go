@@ -1,0 +1,143 @@
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: the words of restore, activate or claims. Does: reads their flags. Goes to: commands.go.
+
+// commandTimeout is the default of --timeout.
+const commandTimeout = 7 * 24 * time.Hour
+
+// commandFlags holds the flags and the arguments of a command.
+type commandFlags struct {
+	args              []string
+	addresses, server string
+	timeout           time.Duration
+	json, dryRun      bool
+
+	all, acceptLoss bool
+	ignoreArchive   bool // of activate
+
+	// The others are those of restore.
+	archive                 client.ArchivePlace
+	at, source, ofCluster   string
+	cancel                  bool
+	ignoreSpace, noMajority bool
+	options                 option.Input
+}
+
+// parseCommand reads the words that follow a command's name. Flags and arguments may come in any order.
+func parseCommand(name string, words []string) (*commandFlags, error) {
+	f := &commandFlags{timeout: commandTimeout}
+	set := flag.NewFlagSet(name, flag.ContinueOnError)
+	set.SetOutput(io.Discard)
+	set.StringVar(&f.addresses, "admin", "", "")
+	if name != "claims" {
+		f.defineCommon(set)
+	}
+	if name == "activate" {
+		set.BoolVar(&f.ignoreArchive, "ignore-archive", false, "")
+	}
+	typed := map[string][]string{}
+	if name == "restore" {
+		f.defineRestore(set, typed)
+	}
+	for len(words) > 0 {
+		if err := set.Parse(words); err != nil {
+			return nil, fmt.Errorf("%w: %w; see blockrepl-csi %s --help", errUsage, err, name)
+		}
+		words = set.Args()
+		if len(words) > 0 {
+			f.args, words = append(f.args, words[0]), words[1:]
+		}
+	}
+	if err := f.readOptions(typed); err != nil {
+		return nil, fmt.Errorf("%w: %w", errUsage, err)
+	}
+	return f, nil
+}
+
+func (f *commandFlags) defineCommon(set *flag.FlagSet) {
+	set.StringVar(&f.server, "server", "", "")
+	set.BoolVar(&f.all, "all", false, "")
+	set.BoolVar(&f.acceptLoss, "accept-loss", false, "")
+	set.BoolVar(&f.dryRun, "dry-run", false, "")
+	set.BoolVar(&f.json, "json", false, "")
+	set.Func("timeout", "", func(text string) error {
+		timeout, ok := units.ParseDuration(text)
+		if !ok || timeout <= 0 {
+			return errors.New("want a time such as 90s or 2h")
+		}
+		f.timeout = timeout
+		return nil
+	})
+}
+
+// defineRestore defines the flags of restore. The texts of a volume's options go to typed.
+func (f *commandFlags) defineRestore(set *flag.FlagSet, typed map[string][]string) {
+	for text, spellings := range map[*string][]string{&f.archive.URL: {"archive", "from"}, &f.archive.Key: {"key"}, &f.at: {"at", "to"},
+		&f.source: {"source"}, &f.ofCluster: {"cluster"}} {
+		for _, name := range spellings {
+			set.StringVar(text, name, "", "")
+		}
+	}
+	set.BoolVar(&f.cancel, "cancel", false, "")
+	set.BoolVar(&f.ignoreSpace, "ignore-space", false, "")
+	set.BoolVar(&f.noMajority, "no-majority", false, "")
+	for _, o := range option.All {
+		note := func(text string) error {
+			if o.Name != option.Tags { // only that may be repeated
+				typed[o.Name] = nil
+			}
+			typed[o.Name] = append(typed[o.Name], text)
+			return nil
+		}
+		for _, name := range append([]string{o.Flag(), o.Name}, o.Aliases...) {
+			switch {
+			case set.Lookup(name) != nil:
+			case o.Arg == "":
+				set.BoolFunc(name, "", note)
+			default:
+				set.Func(name, "", note)
+			}
+		}
+	}
+}
+
+func (f *commandFlags) readOptions(typed map[string][]string) error {
+	for _, o := range option.All {
+		if text := strings.Join(typed[o.Name], ","); text != "" {
+			if err := f.options.Add(o.Name, text); err != nil {
+				return err
+			}
+		}
+	}
+	return f.options.Values.CheckMembers()
+}
+
+// moment returns a moment as the servers need it. A time without a zone is in this host's.
+func moment(at string) (string, error) {
+	switch t, err := client.ParseTime(at, time.Local); {
+	case err == nil:
+		return t.UTC().Format(time.RFC3339Nano), nil
+	case errors.Is(err, client.ErrUnclearTime):
+		return "", fmt.Errorf("%w: %w", errUsage, err)
+	}
+	return at, nil
+}
+
+// isTime reports whether a moment is a time or an age, and not the newest state, a snapshot or a number.
+func isTime(at string) bool {
+	m, _ := client.ParseMoment(at, time.Now()) // zero after an error
+	return !m.Time.IsZero()
+}

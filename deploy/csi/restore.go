@@ -1,0 +1,194 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/restores"
+)
+
+// Comes from: the command restore. Does: has the servers run a restore job for all volumes or for one claim, and watches
+// it. Goes to: commands.go, which prints the objects.
+
+func (c *command) restore(ctx context.Context) error {
+	switch {
+	case c.cancel:
+		r, err := c.admin.CancelRestoreJobs(ctx, client.CancelRestoreJobsRequest{IDs: c.args, NoMajority: c.noMajority, DryRun: c.dryRun})
+		if err == nil {
+			restores.PrintCanceled(c.text(), &r, c.dryRun)
+			err = c.printJSON(r)
+		}
+		return fromServers(err)
+	case c.all && c.source != "":
+		return fmt.Errorf("%w: --source is about one claim, and does not go with --all", errUsage)
+	case !c.all:
+		return c.restoreOne(ctx)
+	}
+	q, err := c.request(c.at)
+	if err != nil {
+		return err
+	}
+	q.Patterns = c.args
+	return c.printAfter(ctx, c.runJob(ctx, q))
+}
+
+// request returns the request of a job for a moment, with the flags that apply to any restore.
+func (c *command) request(at string) (client.RestoreJobRequest, error) {
+	at, err := moment(at)
+	return client.RestoreJobRequest{ArchivePlace: c.archive, At: at, Cluster: c.ofCluster, Options: c.options.Values.With(nil),
+		AcceptLoss: c.acceptLoss, IgnoreSpace: c.ignoreSpace, NoMajority: c.noMajority, DryRun: c.dryRun}, err
+}
+
+// runJob starts a job, or joins the one that the same request has started, and waits for its end.
+func (c *command) runJob(ctx context.Context, q client.RestoreJobRequest) error {
+	for _, warning := range c.options.Warnings {
+		fmt.Fprintln(c.remarks, "warning: "+warning)
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	w := restores.Watcher{Admin: c.admin, Request: q, Out: c.text(), Warnings: c.remarks, Cancel: "blockrepl-csi restore --cancel"}
+	job, err := w.Run(ctx)
+	if job != nil {
+		err = cmp.Or(err, c.printJSON(job))
+	}
+	return fromServers(err)
+}
+
+// claimPattern matches NAMESPACE/NAME as Kubernetes allows them.
+var claimPattern = regexp.MustCompile(`^([a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?)/([a-z0-9](?:[-.a-z0-9]{0,251}[a-z0-9])?)$`)
+
+// restoreOne makes a new volume and claim from a backup. The volume's name follows from the request, so that a repeated
+// command finds its volume, and one for another moment changes none that is in use.
+func (c *command) restoreOne(ctx context.Context) error {
+	if len(c.args) != 1 || !claimPattern.MatchString(c.args[0]) {
+		return fmt.Errorf("%w: restore needs --all, or the new claim as NAMESPACE/NAME; see blockrepl-csi restore --help", errUsage)
+	}
+	claim := c.args[0]
+	source := cmp.Or(c.source, claim)
+	pv := "restored-" + digest(claim+" "+source+" "+c.at, digestLength)
+	name := volumeName(pv)
+	source, snapshot, named := strings.Cut(source, "@")
+	if named && (snapshot == "" || c.at != "") {
+		return fmt.Errorf("%w: give the moment once: as --source NAME@SNAPSHOT, or with --at", errUsage)
+	}
+	q, err := c.request(cmp.Or(snapshot, c.at))
+	if err != nil {
+		return err
+	}
+	switch holders, err := c.holdersOf(ctx, claim, name+client.PartialSuffix); {
+	case err != nil:
+		return err
+	case slices.Contains(holders, name): // a pod may use it by now
+		return c.print(ctx, name)
+	case len(holders) > 0 && strings.HasSuffix(holders[0], client.PartialSuffix):
+		return fmt.Errorf("claim %s is being restored into the volume %s; finish that restore, or remove the volume", claim, holders[0])
+	case len(holders) == 0 && c.archiveErr != nil: // an unreachable volume may hold the claim
+		return c.archiveErr
+	case len(holders) > 0:
+		return fmt.Errorf("claim %s has the volume %s; restore to a claim with another name, or print this one: blockrepl-csi claims %[2]s", claim, holders[0])
+	}
+	from, r, err := c.findSource(ctx, source, q.At, name)
+	if err != nil {
+		return err
+	}
+	if r.Cut {
+		return fmt.Errorf("%s: %w; use `blockrepl backup restore`, and write its objects as in existing.yaml", source, errCut)
+	}
+	r.PV, r.Volume, r.Released, r.Ephemeral, r.Request = pv, "", false, false, ""
+	r.Namespace, r.Claim, _ = strings.Cut(claim, "/")
+	label := claimLabel(map[string]string{claimNamespaceKey: r.Namespace, claimNameKey: r.Claim})
+	q.Volume, q.SourceUUID, q.Options = name, from, option.Values{option.Label: label}.With(q.Options)
+	if err := c.runJob(ctx, q); err != nil || c.dryRun {
+		return err
+	}
+	if err := c.setSoon(ctx, "", name, client.SetRequest{Claim: new(r.fitted().String())}); err != nil {
+		return fmt.Errorf("volume %s is restored, but has no record of its claim; repeat the command: %w", name, err)
+	}
+	return c.print(ctx, name)
+}
+
+// holdersOf returns the volumes, except one, that are recorded as bound to a claim.
+func (c *command) holdersOf(ctx context.Context, claim, except string) (names []string, _ error) {
+	s, notes, err := c.readNotes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for i := range s.ClusterVolumes {
+		v := &s.ClusterVolumes[i]
+		if r, _ := parseRecord(notes[v.UUID], wholeName(v)); r != nil && r.bound() && r.claimName() == claim && v.Name != except {
+			names = append(names, v.Name)
+		}
+	}
+	return names, nil
+}
+
+// findSource returns the uuid and the record of the archived volume that had a claim, a name or an id at a moment. The
+// servers decide which that is. target is the volume that the command makes.
+func (c *command) findSource(ctx context.Context, source, at, target string) (string, *record, error) {
+	list, err := c.admin.Archives(ctx, c.archive, "")
+	if err != nil {
+		return "", nil, err
+	}
+	var found client.ResolvedBackup
+	for _, q := range questionsFor(list.Volumes, source, at, target) {
+		q.ArchivePlace = c.archive
+		if found, err = c.admin.ResolveBackup(ctx, q); err == nil {
+			break
+		}
+	}
+	if err != nil {
+		return "", nil, fmt.Errorf("find the backup of %s: %w", source, err)
+	}
+	for _, note := range found.Notes {
+		fmt.Fprintln(c.remarks, note)
+	}
+	r, err := archivedRecord(list.Volumes, found.UUID)
+	if errors.Is(err, errNoRecord) { // it was recorded only after that volume was replaced
+		r, err = archivedRecord(list.Volumes, found.LatestUUID)
+	}
+	if err != nil {
+		return "", nil, fmt.Errorf("volume %.8s in the archive: %w; use `blockrepl backup restore`, and write its objects as in existing.yaml", found.UUID, err)
+	}
+	return found.UUID, r, nil
+}
+
+// archivedRecord returns the record of the archived volume with a uuid.
+func archivedRecord(list []client.ArchiveVolume, uuid string) (*record, error) {
+	i := slices.IndexFunc(list, func(v client.ArchiveVolume) bool { return v.UUID == uuid })
+	if i < 0 {
+		return nil, errNoRecord
+	}
+	return parseRecord(list[i].Claim, list[i].Volume)
+}
+
+// questionsFor returns what to ask the servers about a source; the first answer counts. Only the driver can read which
+// volumes have had a claim, so it names them. A record says that a claim was released, but not when. So a released
+// volume yields to a bound one, except at a time when the bound one did not exist.
+func questionsFor(list []client.ArchiveVolume, source, at, target string) []client.ResolveBackupRequest {
+	all, bound := client.ResolveBackupRequest{At: at}, client.ResolveBackupRequest{At: at}
+	for _, v := range list {
+		r, _ := parseRecord(v.Claim, v.Volume)
+		if r != nil && r.claimName() == source || r == nil && v.Label == source && v.Volume != target {
+			all.Among = append(all.Among, v.UUID)
+			if r == nil || !r.Released {
+				bound.Among = append(bound.Among, v.UUID)
+			}
+		}
+	}
+	switch {
+	case len(all.Among) == 0:
+		return []client.ResolveBackupRequest{{Name: source, At: at}}
+	case len(bound.Among) == 0 || len(bound.Among) == len(all.Among):
+		return []client.ResolveBackupRequest{all}
+	case isTime(at):
+		return []client.ResolveBackupRequest{all, bound}
+	}
+	return []client.ResolveBackupRequest{bound}
+}
