@@ -91,6 +91,8 @@ type ArchiveVolume struct {
 	// volume that has taken the place of this one.
 	Continues  *ArchiveOrigin `json:"continues,omitempty"`
 	ReplacedBy string         `json:"replaced_by,omitempty"`
+	// Terms are the periods in which the volume had a name and was in force, oldest first.
+	Terms []ArchiveTerm `json:"terms,omitempty"`
 	// Began is the start of the oldest run of records that the archive remembers. The volume may be older.
 	Began time.Time `json:"began,omitzero"`
 	// Spans are the restorable ranges, oldest first.
@@ -119,6 +121,17 @@ type ArchiveOrigin struct {
 	Number    uint64    `json:"number"`
 	Time      time.Time `json:"time,omitzero"`       // of the restore or the activation
 	Successor bool      `json:"successor,omitempty"` // it was an activated standby, not a plain restore
+}
+
+// ArchiveTerm is a period in which an archived volume had one name, and no other volume had taken its place.
+type ArchiveTerm struct {
+	Name string `json:"name"`
+	// How is the way it began: created, imported, cloned, renamed, undeleted, restored, activated or recovered.
+	How   string    `json:"how"`
+	From  time.Time `json:"from,omitzero"`  // zero if unknown
+	Until time.Time `json:"until,omitzero"` // zero while it lasts
+	// OriginUUID is the volume from which it was cloned, restored, activated or recovered.
+	OriginUUID string `json:"origin_uuid,omitempty"`
 }
 
 // ArchiveSpan is a range in which the volume can be restored to any record.
@@ -233,7 +246,9 @@ type FromArchiveReport struct {
 	// Baseless is the uuid of the requested volume if that has no base. The restore then yields the state from which it
 	// began, that of SourceUUID, and lacks all that was written to it.
 	Baseless string `json:"baseless,omitempty"`
-	Done     bool   `json:"done"`
+	// Remarks name other volumes that the request may have meant, such as the other side of an activation.
+	Remarks []string `json:"remarks,omitempty"`
+	Done    bool     `json:"done"`
 	// Direct is set in a plan if all servers that answer accept FromArchiveRequest.As.
 	Direct bool `json:"direct,omitempty"`
 	// VolumeBytes is the size of the target volume, existing or planned.

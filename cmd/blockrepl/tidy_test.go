@@ -52,7 +52,7 @@ var layers = map[string][]string{
 	"blockrepl/volume":           {"journal", "journal/record", "blockrepl/"}, // from the floors below
 	"blockrepl/cluster/storage":  {"journal/record", "blockrepl/"},
 	"blockrepl/cluster/creation": {"journal/record", "blockrepl/"},
-	"blockrepl/store/datadir":    {"journal", "journal/record", "blockrepl/store/sums", "blockrepl/store/past", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire", "blockrepl/base/atomicfile"},
+	"blockrepl/store/datadir":    {"blockrepl/core/terms", "journal", "journal/record", "blockrepl/store/sums", "blockrepl/store/past", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire", "blockrepl/base/atomicfile"},
 	"blockrepl/store/space":      {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/core/replica", "blockrepl/core/wire"},
 	"blockrepl/store/apply":      {"journal", "journal/record", "blockrepl/store/sums", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/store/space"},
 	"blockrepl/store/past":       {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image"},
@@ -87,7 +87,7 @@ var layers = map[string][]string{
 	"blockrepl/core/stamps":               {},
 	"blockrepl/core/terms":                {"journal/record"},
 	"blockrepl/core/schedule":             {},
-	"blockrepl/core/directory":            {"journal/record", "blockrepl/core/roster"},
+	"blockrepl/core/directory":            {"blockrepl/core/terms", "journal/record", "blockrepl/core/roster"},
 	"blockrepl/cluster/dirsync":           {"blockrepl/link/relay", "journal/record", "blockrepl/base/atomicfile", "blockrepl/core/directory", "blockrepl/store/datadir"},
 	"blockrepl/cluster/membership":        {"blockrepl/volume", "blockrepl/core/replica", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/units", "blockrepl/cluster/dirsync", "blockrepl/core/directory", "blockrepl/core/roster", "blockrepl/link/peer", "blockrepl/store/datadir"},
 	"blockrepl/core/repair":               {"journal/record"},
@@ -101,7 +101,7 @@ var layers = map[string][]string{
 	"blockrepl/store/lvm":                 {"blockrepl/store/image"},
 	"blockrepl/cluster/follow":            {"blockrepl/volume", "blockrepl/cluster/heal", "blockrepl/link/relay", "journal/record", "blockrepl/core/"},
 	"blockrepl/cluster/heal":              {"blockrepl/volume", "blockrepl/core/directory", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/store/relocate", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/store/book"},
-	"blockrepl/cluster/lifecycle":         {"blockrepl/client", "blockrepl/core/wire", "blockrepl/volume", "blockrepl/link/relay", "blockrepl/core/replica", "blockrepl/store/leftover", "journal/record", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/dirsync"},
+	"blockrepl/cluster/lifecycle":         {"blockrepl/core/terms", "blockrepl/client", "blockrepl/core/wire", "blockrepl/volume", "blockrepl/link/relay", "blockrepl/core/replica", "blockrepl/store/leftover", "journal/record", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/dirsync"},
 	"blockrepl/volume/archiver":           {"journal", "journal/record", "blockrepl/base/option", "blockrepl/client", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/volume/timeline"},
 	"blockrepl/cluster/trust":             {"blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/serial", "blockrepl/core/directory"},
 	"blockrepl/report/capacity":           {"blockrepl/core/sizes", "blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it

@@ -110,6 +110,8 @@ func (l *Volumes) agree(ctx context.Context, d directory.Volume, force bool) err
 		d.Naming = reverted(d.Naming)
 	} else if err != nil {
 		return err
+	} else {
+		d.Record(l.Wall())
 	}
 	return errors.Join(explainTaken(err), l.Directory.Put(d.Entry()))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -23,6 +24,9 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, ignoreSpace, noMa
 	d := directory.Volume{ID: e.UUID, Naming: directory.Naming{Name: e.Name, State: directory.New}, Size: e.Size}
 	d.Seats = directory.SeatsOf(&roster.Roster{Members: slices.Concat(roster.Members(roster.Copy, e.Servers...),
 		roster.Members(roster.Witness, e.Witnesses...), roster.Members(roster.Async, e.Async...))})
+	if began := e.Template.Began; began.Cause != "" {
+		d.Terms = []terms.Event{began}
+	}
 	release, err := l.claim(ctx, directory.Claim{Name: e.Name, Volume: e.UUID, Members: serversOf(&e)}, noMajority)
 	if err != nil {
 		return err

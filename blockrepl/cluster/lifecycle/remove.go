@@ -153,6 +153,7 @@ func (l *Volumes) remove(ctx context.Context, q order) (kept bool, err error) {
 	if skip.Majority && !at.Leased {
 		d.Change += directory.GiveUpStep
 	}
+	d.Record(l.Wall())
 	l.put(d)
 	err = unfinished("removal", l.finishRemoval(context.WithoutCancel(ctx), id, skip.Majority))
 	e, member := l.Entry(id)
@@ -267,6 +268,7 @@ func (l *Volumes) removeOwn(ctx context.Context, v Volume, members []record.Serv
 	done()
 	if err == nil && len(members) > 0 && !d.ID.IsZero() {
 		d.Naming = namingOf(&e)
+		d.Record(l.Wall())
 		l.put(d)
 		_, _ = l.spread(ctx, e.UUID) // the others follow the directory when they return
 	}

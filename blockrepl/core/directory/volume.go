@@ -7,8 +7,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -27,6 +29,22 @@ type Volume struct {
 	Removal uint64 `json:"removal,omitempty"`
 	// Overruled is roster.Roster.Overruled. The larger wins. A master of 0.3.0 leaves it zero.
 	Overruled record.Epoch `json:"overruled,omitzero"`
+	// Terms holds the latest changes of Naming with their times, and the origin of a clone or a recovered volume. The
+	// archive keeps the older ones. Merging takes the union, because a server of 0.4.0 drops the field.
+	Terms []terms.Event `json:"terms,omitempty"`
+}
+
+// termsMax bounds the changes of the name in Volume.Terms.
+const termsMax = 16
+
+// Record adds the volume's present name, or its removal, to Terms (rule H1). Every command that changes either calls it.
+func (v *Volume) Record(now time.Time) {
+	v.Terms = terms.Newest(terms.Record(v.Terms, v.Naming.ForTerms(), now), termsMax)
+}
+
+// ForTerms returns the part of n that terms record.
+func (n Naming) ForTerms() terms.Naming {
+	return terms.Naming{Change: n.Change, Name: n.Name, Removed: n.State == Removed || n.State == Gone}
 }
 
 // Naming is the part of a volume's entry that create, rename, remove and restore change.
@@ -191,7 +209,7 @@ func (v Volume) Entry() Entry { return Entry{Volume: &v} }
 func (v *Volume) merge(o *Volume) Volume {
 	return Volume{ID: v.ID, Naming: later(v.Naming.Compare(o.Naming), v.Naming, o.Naming), Size: max(v.Size, o.Size), Table: max(v.Table, o.Table),
 		Removal: max(v.Removal, o.Removal), Overruled: slices.MaxFunc([]record.Epoch{v.Overruled, o.Overruled}, record.Epoch.Compare),
-		Seats: later(v.CompareRoster(o.Epoch, o.Number), v.Seats, o.Seats)}
+		Seats: later(v.CompareRoster(o.Epoch, o.Number), v.Seats, o.Seats), Terms: terms.Newest(terms.Merge(v.Terms, o.Terms), termsMax)}
 }
 
 func (v *Volume) check() error {

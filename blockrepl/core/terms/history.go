@@ -110,7 +110,8 @@ func New(volumes []Volume, words Words) *History {
 	families := connect(volumes, func(c Cause) bool { return c == Activated })
 	for _, given := range volumes {
 		v := &volume{Volume: given, family: families(given.ID)}
-		if v.terms = v.ownTerms(words.IsScratch); v.Absent || len(v.terms) == 0 {
+		v.terms = v.ownTerms(words.IsScratch)
+		if v.Absent || len(v.terms) == 0 {
 			continue
 		}
 		h.list, h.volumes[v.ID] = append(h.list, v), v
@@ -282,7 +283,8 @@ func connect(volumes []Volume, counts func(Cause) bool) func(record.VolumeID) re
 		return id
 	}
 	join := func(a, b record.VolumeID) {
-		if a, b = root(a), root(b); a != b && !b.IsZero() {
+		a, b = root(a), root(b)
+		if a != b && !b.IsZero() {
 			parent[a] = b
 		}
 	}

@@ -86,7 +86,8 @@ func (h *History) Only(name string) (record.VolumeID, error) {
 	if found == nil {
 		found = where(h.named[name], func(t *Term) bool { return t == h.volumes[t.Volume].last() })
 	}
-	switch found = prefer(found, func(t *Term) bool { return h.hasData(t) || t.removed }); len(found) {
+	found = prefer(found, func(t *Term) bool { return h.hasData(t) || t.removed })
+	switch len(found) {
 	case 0:
 		return record.VolumeID{}, h.none(q, h.named[name])
 	case 1:

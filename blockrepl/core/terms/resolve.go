@@ -42,6 +42,7 @@ type Answer struct {
 	Notes  []string
 
 	rivals []*Term // see Confirm
+	early  bool    // the query's time precedes the term
 }
 
 // Resolve answers a query. Its error is a *Refusal.
@@ -135,6 +136,9 @@ func (h *History) newest(all []*Term, q Query) (Answer, error) {
 	for _, empty := range lasting {
 		a.mention(empty, h.noteEmpty(empty))
 	}
+	for _, earlier := range where(all, func(o *Term) bool { return o.endedBy == t.Volume && t.Content.Cause == Restored }) {
+		a.mention(earlier, h.noteRestoredAndRemoved(t, earlier))
+	}
 	return a, nil
 }
 
@@ -155,6 +159,9 @@ func (h *History) at(all []*Term, q Query) (Answer, error) {
 	}
 	if q.Name != "" && a.Name != q.Name {
 		a.Notes = append(a.Notes, h.noteOtherName(q, &a.Term))
+	}
+	if a.removed && !q.Time.Before(a.Until) {
+		a.Notes = append(a.Notes, h.noteRemoved(&a.Term))
 	}
 	return a, nil
 }
@@ -244,7 +251,8 @@ func (h *History) answer(t *Term, q Query) Answer {
 	v := h.volumes[t.Volume]
 	a := Answer{Term: *t, Latest: h.latest(v).ID, Cluster: h.latest(v).Cluster}
 	newest := q.Time.IsZero()
-	if newest || !q.Time.Before(t.From) {
+	a.early = !newest && q.Time.Before(t.From)
+	if !a.early {
 		a.Least = t.Content.Since
 	}
 	if by := h.volumes[t.endedBy]; by != nil && by != v && (newest || !q.Time.Before(t.Until)) {
@@ -301,7 +309,7 @@ func (h *History) Fallback(a *Answer) (Answer, bool) {
 	content := a.Content
 	origin := h.volumes[content.Origin.Volume]
 	switch {
-	case origin == nil || !content.Cause.continues() || content.Origin.Number == 0:
+	case origin == nil || !content.Cause.continues() || content.Origin.Number == 0 || a.early:
 		return Answer{}, false
 	case a.Snapshot != "":
 		mirrored := content.Cause == Activated && a.Number <= content.Since

@@ -167,6 +167,14 @@ func TestAnswersAndRefusalsNameTheOtherVolumes(t *testing.T) {
 	if err != nil || a.Latest != id(2) || len(a.Notes) != 1 || !strings.Contains(a.Notes[0], "--source 02000000") {
 		t.Errorf("the other side: %+v, %v", a, err)
 	}
+	a, err = history(created(1, "db", 1), created(2, "db", 3).from(Restored, 1, 3).removed(5)).Resolve(Query{Name: "db"})
+	if err != nil || a.Volume != id(2) || len(a.Notes) != 1 || !strings.Contains(a.Notes[0], "--source 01000000") {
+		t.Errorf("restored and removed: %+v, %v", a, err)
+	}
+	a, err = history(created(1, "db", 1).removed(3)).Resolve(Query{Name: "db", Time: hour(4)})
+	if err != nil || len(a.Notes) != 1 || !strings.Contains(a.Notes[0], "removed, at 03h") {
+		t.Errorf("a time after the removal: %+v, %v", a, err)
+	}
 	_, err = history(created(1, "db", 1).removed(3), created(2, "db", 5)).Resolve(Query{Name: "db", Time: hour(4)})
 	if want := "01000000, called db from 01h until 03h; 02000000, called db from 05h"; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %q", err, want)

@@ -119,6 +119,15 @@ func (h *History) noteOtherName(q Query, t *Term) string {
 	return fmt.Sprintf("no volume was called %s at %s, so this is %.8s, which was called %s then", q.Name, h.words.FormatTime(q.Time), t.Volume, t.Name)
 }
 
+func (h *History) noteRemoved(t *Term) string {
+	return fmt.Sprintf("%s did not exist at that time, so this is its state when it was removed, at %s", t.Name, h.words.FormatTime(t.Until))
+}
+
+func (h *History) noteRestoredAndRemoved(t, earlier *Term) string {
+	return fmt.Sprintf("this is the %s that was restored at %s, and removed later; for the one that it replaced, use --source %.8s",
+		t.Name, h.words.FormatTime(t.Content.Time), earlier.Volume)
+}
+
 func (h *History) noteReplaced(t *Term, by *volume) string {
 	return fmt.Sprintf("%.8s of cluster %s took the place of %.8s at %s; for its data, use --source %.8[1]s", by.ID, by.Cluster, t.Volume, h.words.FormatTime(t.Until))
 }

@@ -85,7 +85,7 @@ func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *h
 	return list, nil
 }
 
-func archivedVolume(e *archive.Entry, h *terms.History) client.ArchiveVolume {
+func archivedVolume(e *archive.Entry, history *terms.History) client.ArchiveVolume {
 	v := client.ArchiveVolume{Volume: e.Name, UUID: e.Volume.String(), Cluster: e.Cluster, SizeBytes: e.Size, Written: e.Written, Spans: []client.ArchiveSpan{},
 		Described: e.Described, Options: e.Options, Claim: e.Claim, Unwritten: e.Unwritten, Created: e.Created, Removed: e.Removed, Unlisted: e.Unlisted}
 	if label := e.Options[option.Label]; label != option.Off && roster.CheckText(roster.KeyLabel, label) == nil { // terminals display it
@@ -100,7 +100,16 @@ func archivedVolume(e *archive.Entry, h *terms.History) client.ArchiveVolume {
 	if h := e.Head; h != nil && len(h.Lines) > 0 {
 		v.Began = time.Unix(0, h.Lines[0].From.Time).UTC()
 	}
-	if by, replaced := h.ReplacedBy(e.Volume); replaced {
+	for _, t := range history.Terms(e.Volume) {
+		term := client.ArchiveTerm{Name: t.Name, How: string(t.How), From: t.From.UTC(), Until: t.Until.UTC()}
+		if origin := t.Content.Origin.Volume; t.How == t.Content.Cause && !origin.IsZero() {
+			term.OriginUUID = origin.String()
+		}
+		if t.Lasts() || t.Until.After(t.From) { // otherwise it got the name after another had taken its place
+			v.Terms = append(v.Terms, term)
+		}
+	}
+	if by, replaced := history.ReplacedBy(e.Volume); replaced {
 		v.ReplacedBy = by.String()
 	}
 	return v

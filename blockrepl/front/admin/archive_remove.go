@@ -62,6 +62,9 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 	if err := d.restores.CheckUnread(ctx, e.Name, e.Volume); err != nil {
 		return r, err
 	}
+	if err := d.checkUnneeded(ctx, all, a, e); err != nil {
+		return r, err
+	}
 	var u archive.Usage
 	if q.DryRun {
 		u, err = a.Usage(ctx)
@@ -76,6 +79,31 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 	}
 	return client.RemoveBackupReport{Volume: e.Name, UUID: e.Volume.String(), Archive: store.String(), Objects: u.Objects, Bytes: u.Bytes,
 		Snapshots: len(e.Snapshots), Done: !q.DryRun}, nil
+}
+
+// checkUnneeded returns an error while a running restore or a living volume needs the backups of e (rule H4).
+func (d *API) checkUnneeded(ctx context.Context, all *archive.Catalog, a *archive.Archive, e *archive.Entry) error {
+	if err := all.CheckVersions(ctx, a); errors.Is(err, archive.ErrVersion) {
+		return fmt.Errorf("%w: %w", replica.ErrRefused, err)
+	} else if err != nil {
+		return &archiveError{err}
+	}
+	needs, err := d.refill.Needs(ctx, all, a)
+	if err != nil {
+		return &archiveError{err}
+	}
+	if len(needs) == 0 {
+		return nil
+	}
+	switch n := needs[0]; {
+	case n.Restoring:
+		return fmt.Errorf("%w: the restore into %s is reading the backups of %s; wait until it has ended", replica.ErrRefused, n.Name, e.Name)
+	case n.Snapshot != "":
+		return fmt.Errorf("%w: the snapshot %s@%s has no backup of its own yet, only that of %.8s; try again after `blockrepl backup wait %[2]s`", replica.ErrRefused, n.Name, n.Snapshot, e.Volume)
+	default:
+		return fmt.Errorf("%w: volume %s (%.8s) has no base of its own yet, so it can only be restored from the backups of %.8s; try again after `blockrepl backup wait %[2]s`; or, if it no longer exists, first remove its own backups",
+			replica.ErrRefused, n.Name, n.Volume, e.Volume)
+	}
 }
 
 // lastSign returns when the volume's servers last reached the archive. Those of 0.3.0 store no pulse.

@@ -26,6 +26,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -141,6 +142,7 @@ func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverRepo
 	if err := cmp.Or(o.Use(p.Options), o.Check(h.Known())); err != nil {
 		return r, fmt.Errorf("%w: image %s: %w", lifecycle.ErrBadRequest, p.Image.Path, err)
 	}
+	o.Template.Began = terms.Event{Cause: terms.Recovered, Origin: terms.Origin{Volume: p.Image.Owner}}
 	r = client.RecoverReport{Volume: q.Volume, Image: p.Image.FoundImage, Warnings: p.Warnings}
 	r.Members = roster.Strings(o.All())
 	if holders := s.server.Directory().Table().Holders(q.Volume); len(holders) > 0 && holders[0].ID != p.GiveUp {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -364,6 +365,10 @@ func TestOnlyImageStaysUntilItIsRecovered(t *testing.T) {
 		l.holds("w", c)
 		if now := l.status().ClusterVolume("w"); len(r.Warnings) > 0 || now.UUID == v.UUID || !now.Shared || now.Label != "books" {
 			t.Errorf("%+v after %+v", now, r)
+		}
+		log := l.Servers[c].Directory().Table().Holders("w")[0].Terms
+		if !slices.ContainsFunc(log, func(e terms.Event) bool { return e.Cause == terms.Recovered && e.Origin.Volume.String() == v.UUID }) {
+			t.Errorf("the terms do not name the predecessor %s: %+v", v.UUID, log)
 		}
 		l.write(c, "w", 4096, bytes.Repeat([]byte("new!"), 1024))
 		l.Kill(c)

@@ -317,6 +317,9 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 	st := &status.Config
 	o := volume.Options{Name: q.Name, UUID: cloneID(v.UUID(), job.ID), Size: status.Size, OnDegraded: st.OnDegraded, Keep: st.Keep,
 		Shared: st.Shared, Placement: st.Placement, Template: datadir.Template{Source: job.Source, Settings: st.Settings.Chosen()}}
+	if job.Kind == kindClone { // the settings of a restored volume have its origin
+		o.Template.Began = clonedFrom(job.Source, job.Seq)
+	}
 	o.History = time.Duration(q.HistorySeconds) * time.Second
 	o.Template.Settings = o.Template.Settings.Apply(roster.Settings("").With(roster.KeyLabel, st.Settings.Get(roster.KeyLabel)))
 	o.Template.Settings, o.NoMajority = o.Template.Settings.Apply(q.Settings), q.NoMajority

@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -135,6 +136,7 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 		return err
 	}
 	o.Name, o.Size, o.NoMajority = r.Partial, r.Bookmark.SizeBytes, q.Force || q.NoMajority
+	o.Template.Began = clonedFrom(v.UUID(), r.Bookmark.Seq)
 	if q.Local {
 		o.Template.Source = v.UUID()
 	}
@@ -158,6 +160,10 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 	r.Warning = o.Warning
 	r.UUID, r.Servers, r.Degraded = o.UUID.String(), roster.Strings(slices.Concat(o.Servers, o.Async)), client.DegradedBy(roster.Strings(roster.IDs(o.Absent)))
 	return err
+}
+
+func clonedFrom(source record.VolumeID, number uint64) terms.Event {
+	return terms.Event{Cause: terms.Cloned, Origin: terms.Origin{Volume: source, Number: record.Seq(number)}}
 }
 
 // inherited returns the options that a clone takes from its source: all but its names and its schedule of snapshots.

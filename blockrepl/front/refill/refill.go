@@ -24,6 +24,8 @@ type Service struct {
 	server  *server.Server
 	placing chan struct{} // held while a clone is placed
 	running sync.Map      // id of a job, or name of a drill → its context.Context
+	reading sync.Map      // the *planned of each running restore → the name of the volume that it fills
+	catalog cachedCatalog
 }
 
 // New returns the Service of a server, and registers it to carry out the server's rollbacks.

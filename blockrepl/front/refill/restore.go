@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
@@ -65,6 +66,8 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if err := s.admit(ctx, v, table, &job); err != nil || q.DryRun {
 		return r, err
 	}
+	s.reading.Store(plan, v.Name())
+	defer s.reading.Delete(plan)
 	run := &restore{Service: s, v: v, plan: plan, job: job, report: &r}
 	var made bool
 	if q.As != nil && run.mayDraft(table, q.As.Name) {
@@ -102,6 +105,10 @@ func (r *restore) throughJournal(ctx context.Context) error {
 // finalNote returns the settings that a whole volume of that name gets.
 func (r *restore) finalNote(name string) roster.Settings {
 	origin := archive.Origin{Volume: r.job.Source, Number: record.Seq(r.report.Number), Time: r.server.Wall(), SameName: isNamedAfter(name, r.plan.from.Name)}
+	// A lost volume is also replaced under the name that it had at the restored time. One that lives here has given that name up.
+	if source, _ := r.server.Directory().Table().Volume(r.job.Source); source.State != directory.Living && isNamedAfter(name, r.plan.called) {
+		origin.SameName = true
+	}
 	return roster.Settings("").With(roster.KeyContinues, origin.String()).With(roster.KeyRestoring, "").WithClaim(r.report.Claim)
 }
 

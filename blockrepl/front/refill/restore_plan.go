@@ -18,12 +18,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the restore command. Does: finds the archived volume and the moment that a request means. A snapshot
-// or a time from before the volume was itself restored lies with the volume that it continues, and so does all that
-// is left of a volume without a base. Goes to: restore.go.
-
-// ancestorsMax bounds the search along a line of descent, which may be a circle.
-const ancestorsMax = 64
+// Comes from: the restore command. Does: asks package terms which archived volume a request means, and plans the
+// restore of that moment. While the volume has no base, it plans the state from which the volume began. Goes to:
+// restore.go.
 
 // baselessMax is the longest life of a volume for which its origin stands in. An older one may have lost its bases.
 const baselessMax = 24 * time.Hour
@@ -31,8 +28,9 @@ const baselessMax = 24 * time.Hour
 // planned is a plan, and the archived volume that it reads.
 type planned struct {
 	*archive.Plan
-	from *archive.Entry
-	size int64 // that a restored volume gets
+	from   *archive.Entry
+	called string // the name that from had at the wanted time, if the request has one
+	size   int64  // that a restored volume gets
 }
 
 // PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
@@ -53,22 +51,35 @@ func (s *Service) planRestore(ctx context.Context, name string, own record.Volum
 	if err != nil {
 		return nil, r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
-	e, err := findArchived(ctx, store, key, cmp.Or(q.Volume, name), own)
+	query := terms.Query{Name: cmp.Or(q.Volume, name), Time: w.Time, Snapshot: w.snapshot}
+	c, err := readCatalog(ctx, store, key, query.Name, own)
 	if err != nil {
 		return nil, r, notFound(err)
 	}
-	r = client.FromArchiveReport{Volume: name, From: store.String(), Source: e.Name, Options: e.Options, Claim: e.Claim}
+	answer, err := c.Resolve(query)
+	if err != nil {
+		return nil, r, notFound(err)
+	}
+	e := describing(c, query, &answer)
+	r = client.FromArchiveReport{Volume: name, From: store.String(), Source: e.Name, Options: e.Options, Claim: e.Claim, Remarks: answer.Notes}
+	if isNamedAfter(name, answer.Name) {
+		r.Source = answer.Name
+	}
 	if err := checkDescription(e); err != nil && !q.AcceptLoss {
 		return nil, r, fmt.Errorf("%w: the description of volume %s cannot be used: %w; add --accept-loss to restore its content without its options", replica.ErrRefused, e.Name, err)
 	} else if err != nil {
 		r.Options = nil
 	}
-	a := &archive.Archive{Store: store, Key: key, Volume: e.Volume}
-	plan, err := w.planInLine(ctx, a, e)
-	if w.fallsBack(e, err) {
-		if plan, err = planOrigin(ctx, a, e, err); err == nil {
-			r.Baseless, e = e.Volume.String(), plan.from
+	a := &archive.Archive{Store: store, Key: key, Volume: answer.Volume}
+	plan, err := w.planInTerm(ctx, a, c.Entry(answer.Volume), &answer)
+	if err == nil {
+		err = c.History.Confirm(query, &answer, plan.Base.Name)
+	} else if origin, ok := c.History.Fallback(&answer); ok && w.fallsBack(c.Entry(answer.Volume), err) {
+		if plan, err = planOrigin(ctx, a, c, &answer, &origin, err); err == nil {
+			r.Baseless, e = answer.Volume.String(), plan.from
 		}
+	} else if ok && w.snapshot != "" && errors.Is(err, archive.ErrMissing) {
+		err = fmt.Errorf("%w; the volume that it was activated from has a snapshot of that name: --source %.8s@%s", err, origin.Volume, origin.Snapshot)
 	}
 	if err != nil {
 		return nil, r, notFound(err)
@@ -88,15 +99,29 @@ func (s *Service) planRestore(ctx context.Context, name string, own record.Volum
 	return plan, r, nil
 }
 
-// findArchived is archive.Find. It spares a restore of many volumes the reading of the whole catalog for each.
-func findArchived(ctx context.Context, store archive.Store, key archive.Key, name string, own record.VolumeID) (*archive.Entry, error) {
-	a := &archive.Archive{Store: store, Key: key}
-	if a.Volume.UnmarshalText([]byte(name)) == nil && a.Volume != own {
-		if e, err := a.Entry(ctx); !errors.Is(err, archive.ErrMissing) {
-			return e, err
+// readCatalog reads as much of the catalog as is needed to resolve a name, without the volume own. A full id needs
+// little, which spares a restore of many volumes the reading of the whole catalog for each.
+func readCatalog(ctx context.Context, store archive.Store, key archive.Key, name string, own record.VolumeID) (*archive.Catalog, error) {
+	var id record.VolumeID
+	if id.UnmarshalText([]byte(name)) == nil && id != own {
+		if c, err := archive.ReadLine(ctx, store, key, id); !errors.Is(err, archive.ErrMissing) {
+			return c, err
 		}
 	}
-	return archive.Find(ctx, store, key, name, own)
+	c, err := archive.ReadCatalog(ctx, store, key)
+	if err != nil {
+		return nil, err
+	}
+	return c.Without(own), nil
+}
+
+// describing returns the entry whose options a restored volume gets. If the answer is a past state of the disk that has
+// the name now, that is the present volume, because its description is the newer one.
+func describing(c *archive.Catalog, q terms.Query, answer *terms.Answer) *archive.Entry {
+	if now, err := c.Resolve(terms.Query{Name: q.Name}); err == nil && (q.Snapshot != "" || now.Latest == answer.Latest) {
+		return c.Entry(now.Volume)
+	}
+	return c.Entry(answer.Volume)
 }
 
 func checkDescription(e *archive.Entry) error {
@@ -129,80 +154,54 @@ func parseWanted(to string, now time.Time) (w wanted, err error) {
 	return w, fmt.Errorf("an archive has no %q: want a snapshot's name, a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m", to)
 }
 
-// planInLine plans from e or from the nearest of its ancestors that has the moment. It returns e's error if none has.
-func (w *wanted) planInLine(ctx context.Context, a *archive.Archive, e *archive.Entry) (plan *planned, err error) {
-	var first error
-	for range ancestorsMax {
-		plan, err = w.plan(ctx, a, e)
-		if err == nil || !w.mayPrecede(e, err) {
-			break
-		}
-		first = cmp.Or(first, err)
-		a = &archive.Archive{Store: a.Store, Key: a.Key, Volume: e.Continues.Volume}
-		if e, err = a.Entry(ctx); errors.Is(err, archive.ErrMissing) { // it lies in another archive, or was deleted
-			return nil, first
-		} else if err != nil {
+// planInTerm plans the wanted moment of a's volume, which e describes. A state from before the volume's activation is
+// no answer, because another volume was in force then.
+func (w *wanted) planInTerm(ctx context.Context, a *archive.Archive, e *archive.Entry, answer *terms.Answer) (*planned, error) {
+	plan, err := w.plan(ctx, a, e)
+	if err != nil || w.Seq != 0 || w.snapshot != "" {
+		return plan, err
+	}
+	if !plan.Reaches(answer.Least) && !w.Time.IsZero() { // the activation may have ended just after that time
+		activated := wanted{Moment: client.Moment{Seq: uint64(answer.Least)}}
+		plan, err = activated.plan(ctx, a, e)
+		if err != nil && !errors.Is(notFound(err), server.ErrNotFound) {
 			return nil, err
 		}
-		err = first
 	}
-	if first != nil && err != nil && w.snapshot != "" && !hasSnapshot(e, w.snapshot) {
-		err = first
+	if err != nil || !plan.Reaches(answer.Least) {
+		return nil, fmt.Errorf("%w: volume %s has no base since its activation", archive.ErrNoBase, e.Name)
 	}
-	return plan, err
+	if !w.Time.IsZero() {
+		plan.called = answer.Name
+	}
+	return plan, nil
 }
 
 // fallsBack reports whether the restore should read e's origin instead, after e's own plan has failed with err. A
 // request for a number or a snapshot never falls back.
 func (w *wanted) fallsBack(e *archive.Entry, err error) bool {
-	return errors.Is(err, archive.ErrNoBase) && e.Continues != nil && !e.Unlisted && w.Seq == 0 && w.snapshot == "" && !w.mayPrecede(e, err)
+	return errors.Is(err, archive.ErrNoBase) && !e.Unlisted && w.Seq == 0 && w.snapshot == ""
 }
 
-// planOrigin plans the state from which e, the volume of a, began. noBase is the error of e's own plan.
-func planOrigin(ctx context.Context, a *archive.Archive, e *archive.Entry, noBase error) (*planned, error) {
-	o := e.Continues
+// planOrigin plans origin, the state from which the volume of a and of answer began. noBase is the error of that
+// volume's own plan.
+func planOrigin(ctx context.Context, a *archive.Archive, c *archive.Catalog, answer, origin *terms.Answer, noBase error) (*planned, error) {
+	e, began := c.Entry(answer.Volume), answer.Content.Time
 	seen, err := a.Seen(ctx)
 	if err != nil {
 		return nil, err
 	}
-	a = &archive.Archive{Store: a.Store, Key: a.Key, Volume: o.Volume}
-	origin, err := a.Entry(ctx)
-	if errors.Is(err, archive.ErrMissing) { // it lies in another archive, or was deleted
-		return nil, noBase
-	} else if err != nil {
-		return nil, err
+	if max(seen.Sub(began), e.Written.Sub(began)) > baselessMax {
+		return nil, fmt.Errorf("%w; for the state from which it began at %s: blockrepl backup restore NEW --source %.8s --at %s",
+			noBase, client.FormatTime(began), origin.Volume, cmp.Or(origin.Snapshot, fmt.Sprint(origin.Number)))
 	}
-	w, at := wanted{Moment: client.Moment{Seq: uint64(o.Number)}}, fmt.Sprint(o.Number)
-	for _, s := range origin.Snapshots {
-		if s.Number == o.Number { // its records may be gone
-			w, at = wanted{snapshot: s.Name}, s.Name
-		}
-	}
-	if max(seen.Sub(o.Time), e.Written.Sub(o.Time)) > baselessMax {
-		return nil, fmt.Errorf("%w; for the state from which it began at %s: blockrepl backup restore NEW --source %.8s --at %s", noBase, client.FormatTime(o.Time), o.Volume, at)
-	}
-	plan, err := w.plan(ctx, a, origin)
+	w := wanted{Moment: client.Moment{Seq: uint64(origin.Number)}, snapshot: origin.Snapshot}
+	plan, err := w.plan(ctx, &archive.Archive{Store: a.Store, Key: a.Key, Volume: origin.Volume}, c.Entry(origin.Volume))
 	if err != nil {
-		return nil, fmt.Errorf("%w, and the state of %.8s from which it began cannot be restored: %w", noBase, o.Volume, err)
+		return nil, fmt.Errorf("%w, and the state of %.8s from which it began cannot be restored: %w", noBase, origin.Volume, err)
 	}
 	plan.size = max(plan.size, e.Size)
 	return plan, nil
-}
-
-func hasSnapshot(e *archive.Entry, name string) bool {
-	_, err := e.Snapshot(name)
-	return err == nil
-}
-
-// mayPrecede reports whether the moment may lie before the beginning of e, whose plan has failed with err.
-func (w *wanted) mayPrecede(e *archive.Entry, err error) bool {
-	switch {
-	case e.Continues == nil:
-		return false
-	case w.snapshot != "":
-		return !hasSnapshot(e, w.snapshot)
-	}
-	return errors.Is(err, archive.ErrNoPoint) && !w.Time.IsZero() && w.Time.Before(e.Continues.Time)
 }
 
 // plan returns the plan for the volume of a, which e describes.
@@ -218,7 +217,7 @@ func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *archive.Entry)
 		if err == nil { // the names of the objects may show only an earlier number
 			plan.End.Seq, plan.End.Time = snapshot.Number, snapshot.Time.UnixNano()
 		}
-		return &planned{plan, e, snapshot.Size}, err
+		return &planned{Plan: plan, from: e, size: snapshot.Size}, err
 	case number == 0 && !w.Time.IsZero():
 		plan, err = a.PlanAt(ctx, w.Time, w.now)
 	default:
@@ -233,7 +232,7 @@ func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *archive.Entry)
 	if !plan.Reaches(number) {
 		return nil, fmt.Errorf("%w: the archive does not have number %d of volume %s; the last one before it is %d", server.ErrNotFound, number, e.Name, plan.End.Seq)
 	}
-	return &planned{plan, e, max(e.Size, plan.Head.Size)}, nil
+	return &planned{Plan: plan, from: e, size: max(e.Size, plan.Head.Size)}, nil
 }
 
 func notFound(err error) error {

@@ -55,6 +55,7 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 	case !was.IsStandby():
 		now := s.server.Wall()
 		b = writers.Snapshot{Name: "before-standby-" + now.UTC().Format("20060102-150405"), Hold: true}
+		next.Yielded = now.UnixNano()
 		next.Has = writers.Moment{Volume: v.UUID(), Seq: v.State().Committed, Time: now.UnixNano()}
 		err = checkSuperseded(ctx, v, q.Disconnect)
 		basis.Unused = !q.Disconnect

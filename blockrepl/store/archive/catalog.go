@@ -150,7 +150,7 @@ func ReadCatalog(ctx context.Context, s Store, k Key) (*Catalog, error) {
 	if err != nil {
 		return nil, err
 	}
-	successors, err := readSuccessors(ctx, s, k, isUnreadable) // the descriptions say the same, and Damage has their errors
+	successors, err := readSuccessors(ctx, s, k, nil, isUnreadable) // the descriptions say the same, and Damage has their errors
 	if err != nil {
 		return nil, err
 	}

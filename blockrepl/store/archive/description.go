@@ -281,13 +281,16 @@ func (a *Archive) PutSuccessor(ctx context.Context, d Description) error {
 // Successors returns the successors, each as it was described at its last activation. It takes one listing, and one
 // read for each result. A successor is in force if its Generation is above that of the volume that it continues.
 func Successors(ctx context.Context, s Store, k Key) ([]*Description, error) {
-	return readSuccessors(ctx, s, k, func(err error) bool { return errors.Is(err, ErrMissing) })
+	return readSuccessors(ctx, s, k, nil, func(err error) bool { return errors.Is(err, ErrMissing) })
 }
 
-// readSuccessors skips the notes whose errors are to be ignored.
-func readSuccessors(ctx context.Context, s Store, k Key, ignore func(error) bool) (list []*Description, err error) {
+// readSuccessors reads the wanted notes, or all if wanted is nil. It skips those whose errors are to be ignored.
+func readSuccessors(ctx context.Context, s Store, k Key, wanted func(succession) bool, ignore func(error) bool) (list []*Description, err error) {
 	all, err := successions(ctx, s)
 	for _, x := range all {
+		if wanted != nil && !wanted(x) {
+			continue
+		}
 		d, _, unread := (&Archive{Store: s, Key: k, Volume: x.successor}).loadDescription(ctx, x.name)
 		switch {
 		case unread == nil && d.Continues != nil:

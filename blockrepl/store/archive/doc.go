@@ -10,7 +10,7 @@
 // # Objects
 //
 //	arrivals/DAY                        the volumes first described on that day arrivals.go
-//	descriptions/UUID                   name, options, snapshots and origin     description.go
+//	descriptions/UUID                   name, options, snapshots and terms      description.go, history.go
 //	successors/UUID.UUID                a family, and an activated standby of it description.go
 //	heads/UUID                          the lines and epochs                    head.go, inventory.go
 //	volumes/UUID/records/TO-FROM-TIME   a part: consecutive journal records     names.go, part.go

@@ -100,7 +100,7 @@ func isScratch(name string) bool {
 const ancestorsMax = 64
 
 // ReadLine returns a catalog of one volume and of those that it continues, which is enough to answer a query for its
-// id. Unlike ReadCatalog it takes no listing. It returns ErrMissing if the archive lacks the volume.
+// id. It takes one listing, and reads nothing of other volumes. It returns ErrMissing if the archive lacks the volume.
 func ReadLine(ctx context.Context, s Store, k Key, id record.VolumeID) (*Catalog, error) {
 	var entries []*Entry
 	for line, i := []record.VolumeID{id}, 0; i < min(len(line), ancestorsMax); i++ {
@@ -118,8 +118,12 @@ func ReadLine(ctx context.Context, s Store, k Key, id record.VolumeID) (*Catalog
 			}
 		}
 	}
-	c := NewCatalog(entries...)
-	c.store = s.String()
+	successors, err := readSuccessors(ctx, s, k, func(x succession) bool { return x.successor == id }, isUnreadable)
+	if err != nil {
+		return nil, err
+	}
+	c := &Catalog{Entries: entries, store: s.String()}
+	c.index(successors)
 	return c, nil
 }
 

@@ -26,6 +26,8 @@ type Keep struct {
 	// the others go.
 	Snapshots []Snapshot
 	AsOf      record.Seq
+	// Needed, if set, returns further numbers that must stay restorable. It is called only if something has expired.
+	Needed func(context.Context, *Archive) ([]record.Seq, error)
 }
 
 // Prune deletes expired objects and returns their number. It deletes a base before its chunks and records, so
@@ -49,6 +51,13 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 	}
 	old, kept := keep.split(bases, now)
 	old, kept, own = keep.spare(old, kept, own)
+	if len(old) > 0 && len(kept) > 0 && keep.Needed != nil {
+		numbers, err := keep.Needed(ctx, a)
+		if err != nil {
+			return 0, fmt.Errorf("find the backups that other volumes need: %w", err)
+		}
+		old, kept, own = spareNumbers(numbers, old, kept, own)
+	}
 	if len(old) == 0 || len(kept) == 0 {
 		return 0, nil
 	}
@@ -79,9 +88,7 @@ func (k Keep) spare(old, kept, own []BaseName) (_, _, _ []BaseName) {
 		if slices.Contains(own, s.baseName()) {
 			continue
 		}
-		for len(old) > 0 && old[0].At.Seq <= s.Number && s.Number < kept[0].At.Seq {
-			old, kept = old[:len(old)-1], slices.Concat(old[len(old)-1:], kept)
-		}
+		old, kept = keepBack(s.Number, old, kept)
 	}
 	var stay []BaseName
 	for _, b := range own {
@@ -92,6 +99,33 @@ func (k Keep) spare(old, kept, own []BaseName) (_, _, _ []BaseName) {
 		}
 	}
 	return old, kept, stay
+}
+
+// keepBack moves the newest bases from old to kept, until a number can be restored from kept.
+func keepBack(number record.Seq, old, kept []BaseName) (_, _ []BaseName) {
+	for len(old) > 0 && old[0].At.Seq <= number && number < kept[0].At.Seq {
+		old, kept = old[:len(old)-1], slices.Concat(old[len(old)-1:], kept)
+	}
+	return old, kept
+}
+
+// spareNumbers moves the bases from which some numbers are restored out of old.
+func spareNumbers(numbers []record.Seq, old, kept, own []BaseName) (_, _, _ []BaseName) {
+	var expired, removed []BaseName // the latter are bases of removed snapshots
+	for _, b := range old {
+		switch {
+		case !b.ofSnapshot():
+			expired = append(expired, b)
+		case slices.Contains(numbers, record.Seq(b.At.Sum)):
+			own = append(slices.Clip(own), b)
+		default:
+			removed = append(removed, b)
+		}
+	}
+	for _, number := range numbers {
+		expired, kept = keepBack(number, expired, kept)
+	}
+	return slices.Concat(expired, removed), kept, own
 }
 
 // pruneShare limits one pruning to 1/pruneShare of the bases, but allows at least one. This saves most bases

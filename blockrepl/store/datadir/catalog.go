@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -78,6 +79,8 @@ type Template struct {
 	Settings roster.Settings `json:"settings,omitempty"`
 	// Recovered is set if the volume begins with a found image of its first server.
 	Recovered bool `json:"recovered,omitempty"`
+	// Began says where the content of a clone or a recovered volume comes from. The directory records it.
+	Began terms.Event `json:"-"`
 }
 
 // EntryState is a volume's lifecycle state.

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -62,6 +63,7 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	for _, s := range a.namedSnapshots() {
 		d.Snapshots = append(d.Snapshots, s.Snapshot)
 	}
+	d.Terms = a.terms(&d, a.stored.Load())
 	return d, true
 }
 
@@ -105,7 +107,8 @@ func replacement(stored *archive.Description, own archive.Description) *archive.
 		return idOf(a) == idOf(b) && a.Name == b.Name && a.Held == b.Held && a.Expires.IsZero() == b.Expires.IsZero()
 	}
 	if own.Cluster == stored.Cluster && own.Name == stored.Name && own.Size == stored.Size && own.Unwritten == stored.Unwritten && stored.Removed.IsZero() &&
-		own.Claim == stored.Claim && maps.Equal(own.Options, stored.Options) && slices.EqualFunc(own.Snapshots, stored.Snapshots, same) && own.Continues.Equal(stored.Continues) {
+		own.Claim == stored.Claim && maps.Equal(own.Options, stored.Options) && slices.EqualFunc(own.Snapshots, stored.Snapshots, same) && own.Continues.Equal(stored.Continues) &&
+		slices.Equal(own.Terms, terms.Merge(stored.Terms)) {
 		return nil
 	}
 	return &own
@@ -172,6 +175,7 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 			}
 			own.Created = a.created()
 		}
+		own.Terms = a.terms(&own, stored)
 		next := replacement(stored, a.withOthers(ctx, own, stored))
 		if next == nil || stored == nil || !isLater(stored, next) {
 			d.later = time.Time{}

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -77,7 +78,7 @@ func (r *removals) step(ctx context.Context) error {
 	for _, v := range due {
 		var failed error
 		if stored[v.ID.String()] {
-			failed = r.note(ctx, &archive.Archive{Store: o.Store, Key: o.Key, Volume: v.ID}, v.Naming)
+			failed = r.note(ctx, &archive.Archive{Store: o.Store, Key: o.Key, Volume: v.ID}, &v)
 		}
 		switch n := r.notes[v.ID]; {
 		case failed != nil:
@@ -109,7 +110,7 @@ func (r *removals) findDue(table *directory.Table, now time.Time) (due []directo
 }
 
 // note brings one description in line with the volume's entry. A volume that only 0.3.0 has archived gets its first.
-func (r *removals) note(ctx context.Context, a *archive.Archive, n directory.Naming) error {
+func (r *removals) note(ctx context.Context, a *archive.Archive, v *directory.Volume) error {
 	e, err := a.Entry(ctx)
 	if errors.Is(err, archive.ErrMissing) { // its backups were removed
 		return nil
@@ -119,21 +120,30 @@ func (r *removals) note(ctx context.Context, a *archive.Archive, n directory.Nam
 	}
 	_, err = a.Describe(ctx, func(stored *archive.Description) *archive.Description {
 		d := *cmp.Or(stored, &e.Description)
-		known, living := r.RemovedAt(a.Volume), n.State == directory.Living
-		switch {
-		case d.Order.Naming > n.Change || living && d.Removed.IsZero():
-			return nil
-		case living:
-			d.Removed = time.Time{}
-		case !known.IsZero() && (d.Removed.IsZero() || d.Removed.Sub(known) > time.Minute): // a server that did not know has guessed
-			d.Removed = known.UTC()
-		case d.Removed.IsZero():
-			d.Removed = r.Wall().UTC()
-		default:
+		removed := r.removedAt(&d, v)
+		if d.Order.Naming > v.Change || removed.IsZero() && d.Removed.IsZero() {
 			return nil
 		}
-		d.Name, d.Order.Naming, d.Server, d.Written = n.Name, n.Change, r.Self.String(), r.Wall().UTC()
+		was, now := d.Log(), r.Wall().UTC()
+		log := terms.Complete(terms.Merge(was, v.Terms), terms.Facts{Naming: v.ForTerms(), RemovedAt: removed, Written: now, Earlier: d.Written})
+		log = terms.Newest(log, archive.TermsMax)
+		if removed.Equal(d.Removed) && slices.Equal(log, was) {
+			return nil
+		}
+		d.Removed, d.Terms = removed, log
+		d.Name, d.Order.Naming, d.Server, d.Written = v.Name, v.Change, r.Self.String(), now
 		return &d
 	})
 	return err
+}
+
+// removedAt returns the time of the removal that the description d should have, or zero if the volume exists.
+func (r *removals) removedAt(d *archive.Description, v *directory.Volume) time.Time {
+	switch known := r.RemovedAt(v.ID); {
+	case v.State == directory.Living:
+		return time.Time{}
+	case !known.IsZero() && (d.Removed.IsZero() || d.Removed.Sub(known) > time.Minute): // a server that did not know has guessed
+		return known.UTC()
+	}
+	return cmp.Or(d.Removed, r.Wall().UTC())
 }

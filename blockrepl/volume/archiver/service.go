@@ -21,9 +21,10 @@ import (
 // Service is the part that a server's volumes share.
 type Service struct {
 	options atomic.Pointer[Options]
-	table   func() *directory.Table // set by Follow
-	sends   chan struct{}           // held while sending or auditing
-	bases   chan struct{}           // held while copying a base
+	table   func() *directory.Table    // set by Follow
+	needed  atomic.Pointer[NeededFunc] // see OnPrune
+	sends   chan struct{}              // held while sending or auditing
+	bases   chan struct{}              // held while copying a base
 
 	announces chan struct{} // held while announcing volumes
 	arriving  sync.Map      // the record.VolumeID of each volume that waits for that
@@ -41,6 +42,12 @@ func (s *Service) Use(o *Options) { s.options.Store(o) }
 
 // Options returns the settings, or nil if the server has no archive.
 func (s *Service) Options() *Options { return s.options.Load() }
+
+// NeededFunc returns the numbers of a volume's archived states that running restores or other volumes still need.
+type NeededFunc func(context.Context, *archive.Archive) ([]record.Seq, error)
+
+// OnPrune sets the function that is asked before a volume's expired backups are deleted (rule H4).
+func (s *Service) OnPrune(needed NeededFunc) { s.needed.Store(&needed) }
 
 // acquire waits for a turn to send or audit.
 func (s *Service) acquire(ctx context.Context) (release func(), err error) {

@@ -251,6 +251,9 @@ func (a *Archiver) retention(ctx context.Context) archive.Keep {
 		return slices.ContainsFunc(hopeless, func(h archive.Snapshot) bool { return idOf(h) == idOf(s) })
 	})
 	keep.AsOf = own.Number
+	if needed := a.host.Service.needed.Load(); needed != nil {
+		keep.Needed = *needed
+	}
 	return keep
 }
 

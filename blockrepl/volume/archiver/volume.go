@@ -10,6 +10,7 @@
 //	base.go      copies the image when a base is due
 //	audit.go     checks that the newest state is restorable
 //	describe.go  keeps the description current
+//	terms.go     adds the history of the volume's names to it
 //	snapshots.go keeps the named snapshots restorable
 //	removals.go  notes removed volumes
 //	source.go    reads the journal and the image, and holds back trimming
@@ -63,6 +64,8 @@ type Volume interface {
 	AwaitsActivation() bool
 	// Succeeds returns the archived state at which the volume was activated as a standby, or nil.
 	Succeeds() *archive.Origin
+	// Standby returns the volume's place in its family, or nil.
+	Standby() *writers.Standby
 
 	// Journal returns the volume's log. It is not nil once State.Created is set.
 	Journal() *journal.Log

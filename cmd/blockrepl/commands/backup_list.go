@@ -20,9 +20,9 @@ func backupListCommand() *cli.Command {
 		Usage:     "list the volumes and moments that can be restored",
 		UsageText: "blockrepl backup list [VOLUME] [--archive URL] [options]",
 		Description: `Lists the volumes of an archive: from when to when each can be restored, its label and named
-snapshots, whether it was removed, and which volume it continues. With a VOLUME it also shows
-the options and every snapshot. The server that you ask reads the archive, with its own
-credentials.
+snapshots, whether it was removed, which volume it continues, and its former names. With a
+VOLUME it also shows the options, every snapshot, and from when to when it had each name. The
+server that you ask reads the archive, with its own credentials.
 
 EXAMPLES:
    blockrepl backup list
@@ -68,7 +68,7 @@ func printArchives(w io.Writer, list *client.ArchiveList, detailed bool) {
 		if mixed {
 			t.Line("  cluster: " + v.Cluster)
 		}
-		for _, line := range slices.Concat(archivedFacts(v, detailed), archivedSnapshots(v, detailed)) {
+		for _, line := range slices.Concat(archivedFacts(v, detailed), archivedTerms(v, detailed), archivedSnapshots(v, detailed)) {
 			t.Line("  " + line)
 		}
 		for _, m := range v.Missing {
@@ -102,6 +102,37 @@ func archivedFacts(v *client.ArchiveVolume, detailed bool) (lines []string) {
 	add(detailed && !v.Seen.IsZero(), "last seen: %s", client.FormatTime(v.Seen))
 	add(detailed && !v.Described, "no description: its options and snapshots are unknown")
 	return lines
+}
+
+// namesListed bounds the former names that the list of all volumes shows for each.
+const namesListed = 6
+
+// archivedTerms returns the lines about the history of a volume's name.
+func archivedTerms(v *client.ArchiveVolume, detailed bool) (lines []string) {
+	var former []string
+	for _, t := range v.Terms {
+		line := fmt.Sprintf("called %s: %s", t.Name, t.How)
+		if t.OriginUUID != "" {
+			line += fmt.Sprintf(" from %.8s", t.OriginUUID)
+		}
+		if !t.From.IsZero() {
+			line += " at " + client.FormatTime(t.From)
+		}
+		if !t.Until.IsZero() {
+			line += ", until " + client.FormatTime(t.Until)
+		}
+		lines = append(lines, line)
+		if t.Name != v.Volume && !slices.Contains(former, t.Name) {
+			former = append(former, t.Name)
+		}
+	}
+	switch {
+	case detailed:
+		return lines
+	case former != nil:
+		return []string{"former names: " + units.Some(former, namesListed)}
+	}
+	return nil
 }
 
 // snapshotsListed bounds the snapshots that the list of all volumes names for each.

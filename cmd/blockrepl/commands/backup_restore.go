@@ -63,7 +63,7 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "all", Usage: "restore every volume of the archive, or those that match a PATTERN"},
 			&cli.BoolFlag{Name: "cancel", Usage: "stop the running jobs of --all, or those with the given ids"},
 			&cli.StringFlag{Name: "at", Usage: "as it was at `TIME`, at a snapshot or at a number (default: the newest state)"},
-			&cli.StringFlag{Name: "source", Usage: "the volume is called `NAME` in the archive, or has this uuid; NAME@SNAPSHOT is one of its snapshots (default: VOLUME)"},
+			&cli.StringFlag{Name: "source", Usage: "the volume is called `NAME` in the archive (with a TIME: was called so then), or has this uuid; NAME@SNAPSHOT is one of its snapshots (default: VOLUME)"},
 			&cli.StringFlag{Name: "cluster", Usage: "with --all, the backups were made by the cluster `NAME` (default: this one, or the archive's only one)"},
 			&cli.BoolFlag{Name: "accept-loss", Usage: "continue without the options of a volume whose description is damaged"},
 			ignoreSpaceFlag(),
@@ -178,6 +178,9 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 			}
 			err = afterChange(finishRestored(c, atServer(a, "", a.UUID), into, volume, late))
 		}
+		if !there { // the plan has resolved the name, and the restore got only the id
+			done.Remarks = r.Remarks
+		}
 		return restoreReport{FromArchiveReport: done, Notes: append(notes, restorejob.MissingWrites(&done)...)}, err
 	}
 	err = command(c, fill, volume, q, &r, func(w io.Writer) { printRestore(c, w, &r) })
@@ -212,7 +215,7 @@ func printRestore(c *cli.Context, w io.Writer, r *restoreReport) {
 	if changed := option.Values(r.Options).Changed(); len(changed) > 0 {
 		fmt.Fprintln(w, "the backup has these options:", changed)
 	}
-	term.PrintLines(w, r.Notes)
+	term.PrintLines(w, slices.Concat(r.Remarks, r.Notes))
 	if len(r.Snapshots) > 0 {
 		place, _ := placeOf(c) // restore has checked it
 		fmt.Fprintln(w, restores.SnapshotsStay(cmp.Or(strings.Split(c.String("source"), "@")[0], r.Source), r.Snapshots, place))

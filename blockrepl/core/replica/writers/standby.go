@@ -41,6 +41,8 @@ type Standby struct {
 	Family     record.VolumeID `json:"family"`
 	Generation int             `json:"generation,omitempty"`
 	Activated  int64           `json:"activated,omitempty"` // ns since 1970
+	// Yielded is when the volume last became a standby after it had been in force, in ns since 1970, or 0.
+	Yielded int64 `json:"yielded,omitempty"`
 
 	Source    Source     `json:"source,omitzero"`
 	Has       Moment     `json:"has,omitzero"` // the last whole state; zero before the first

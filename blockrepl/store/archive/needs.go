@@ -1,0 +1,86 @@
+package archive
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the removal of a volume's backups, and pruning. Does: finds the states of other volumes that can be
+// restored only from those backups (rule H4). Goes to: the caller, which then deletes less or nothing.
+
+// Need is a reason to keep one state of an archived volume.
+type Need struct {
+	// Volume and Name identify the other volume, which needs that state.
+	Volume record.VolumeID `json:"volume,omitzero"`
+	Name   string          `json:"name"`
+	// Snapshot is set if one of its snapshots needs the state, and Restoring if a restore is filling it.
+	Snapshot  string `json:"snapshot,omitempty"`
+	Restoring bool   `json:"restoring,omitempty"`
+	// Since is the volume's own number from which on a base ends the need.
+	Since  record.Seq `json:"since,omitempty"`
+	Number record.Seq `json:"number"` // of the needed state
+}
+
+// Needs returns the states of a's volume that living volumes of the catalog fall back on, because they lack backups of
+// their own. It ignores volumes with backup=no, which would never get them.
+func (c *Catalog) Needs(ctx context.Context, a *Archive) ([]Need, error) {
+	var list []Need
+	for _, d := range c.History.Dependents(a.Volume) {
+		if e := c.Entry(d.State.Volume); !e.LeftOut() && !e.Unwritten {
+			list = append(list, Need{Volume: e.Volume, Name: e.Name, Snapshot: d.State.Snapshot, Since: d.State.Least, Number: d.Fallback.Number})
+		}
+	}
+	return c.Unmet(ctx, a, list)
+}
+
+// Unmet returns the needs of list for which the needing volume has no backup of its own in a's store.
+func (c *Catalog) Unmet(ctx context.Context, a *Archive, list []Need) (unmet []Need, err error) {
+	surveys := map[record.VolumeID]*Survey{}
+	for _, n := range list {
+		if surveys[n.Volume] == nil && !n.Restoring {
+			if surveys[n.Volume], err = a.surveyOf(ctx, n.Volume); err != nil {
+				return nil, err
+			}
+		}
+		if n.Restoring || !surveys[n.Volume].meets(&n, c.Entry(n.Volume)) {
+			unmet = append(unmet, n)
+		}
+	}
+	return unmet, nil
+}
+
+// surveyOf surveys another volume in a's store. The survey is empty if nothing of that volume can be read.
+func (a *Archive) surveyOf(ctx context.Context, id record.VolumeID) (*Survey, error) {
+	s, err := (&Archive{Store: a.Store, Key: a.Key, Volume: id}).Survey(ctx)
+	if isUnreadable(err) {
+		return new(Survey), nil
+	}
+	return s, err
+}
+
+// meets reports whether the surveyed volume has its own backup for a need. Its entry e may be nil, unless the need is
+// that of a snapshot.
+func (s *Survey) meets(n *Need, e *Entry) bool {
+	if n.Snapshot != "" {
+		return !slices.ContainsFunc(s.Lacking(e.Snapshots), func(x Snapshot) bool { return x.Name == n.Snapshot })
+	}
+	return e != nil && e.Unwritten && e.Number >= n.Since || slices.ContainsFunc(s.Spans, func(x Span) bool { return x.Last.Seq >= n.Since })
+}
+
+// CheckVersions returns ErrVersion if a later release has described a's volume, or a volume without a base, which may
+// need the backups of any other.
+func (c *Catalog) CheckVersions(ctx context.Context, a *Archive) error {
+	for _, id := range c.Newer {
+		s, err := a.surveyOf(ctx, id)
+		if err != nil {
+			return err
+		}
+		if id == a.Volume || len(s.Spans) == 0 {
+			return fmt.Errorf("a later release has described volume %.8s, so this program cannot tell whether the backups of %.8s are still needed: %w", id, a.Volume, ErrVersion)
+		}
+	}
+	return nil
+}

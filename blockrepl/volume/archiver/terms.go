@@ -1,0 +1,37 @@
+package archiver
+
+import (
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+)
+
+// Comes from: the directory, which has the volume's latest names; the volume, which has its latest restore or
+// activation; and the stored description, which has the earlier ones. Does: joins them (rule H1). Goes to: describe.go.
+
+// terms returns the events for the description own, which is to replace stored. That may be nil.
+func (a *Archiver) terms(own, stored *archive.Description) []terms.Event {
+	var log []terms.Event
+	if known := a.stored.Load(); known != nil { // a server of 0.4.0 may have dropped them from stored
+		log = known.Terms
+	}
+	facts := own.Facts()
+	if stored != nil {
+		facts.Earlier = stored.Written
+		if len(log) == 0 || len(stored.Terms) > 0 {
+			log = terms.Merge(log, stored.Log())
+		}
+	}
+	if s := a.v.Standby(); s != nil && s.Yielded != 0 && own.Continues != nil && own.Continues.Successor {
+		facts.Origin[0].Yielded = time.Unix(0, s.Yielded)
+	}
+	// The volume's own name follows the directory with a delay, so own.Name may not belong to the entry's version.
+	entry, listed := a.host.Service.table().Volume(a.v.UUID())
+	facts.Change = 0
+	if listed && entry.State == directory.Living && !entry.Pending {
+		facts.Naming = entry.ForTerms()
+	}
+	return terms.Newest(terms.Complete(terms.Merge(log, entry.Terms), facts), archive.TermsMax)
+}
