@@ -25,6 +25,10 @@ func CordonAt(e directory.Server, now time.Time) client.Cordon {
 	return c
 }
 
+// CordonAtStart returns the version that this server's own cordon had when it started. If that is still the version of
+// its maintenance, the server has been away and is back.
+func (s *Servers) CordonAtStart() uint64 { return s.cordonAtStart }
+
 // cordoned returns the cordon that a request makes of c.
 func cordoned(c directory.Cordon, q *client.CordonRequest, now time.Time) directory.Cordon {
 	c.Version++

@@ -40,6 +40,8 @@ type Servers struct {
 	tables atomic.Pointer[[]peer.ServerAddr]
 	job    *jobs.Job
 
+	cordonAtStart uint64 // see CordonAtStart
+
 	// changing is held while the links are changed, and by a command until a majority has answered: the server
 	// that it retires may be part of that. It guards the fields below.
 	changing chan struct{}
@@ -66,6 +68,7 @@ func New(o Options) *Servers {
 	s.seed(o.Tables)
 	own := s.Entry(o.ID)
 	s.moved = own.Incarnation == o.Incarnation && own.Addr != addrIn(o.Tables, o.ID)
+	s.cordonAtStart = own.Cordon.Version
 	s.used = s.Addresses()
 	return s
 }

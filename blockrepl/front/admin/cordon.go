@@ -29,9 +29,10 @@ func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.Cord
 	var check func() error
 	var outages []overview.Outage
 	if q.MaintenanceSeconds > 0 && !q.All {
-		survey := d.Survey(ctx, "")
+		survey, reports := d.surveyWithReports(ctx, "")
 		check = func() error {
 			d.addCordons(survey.Servers, nil)
+			d.dropFinishedMaintenances(survey.Servers, reports)
 			outages = overview.Outages(&survey, q.Servers)
 			if len(outages) == 0 || q.AcceptOutage {
 				return nil
@@ -61,6 +62,21 @@ func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.Cord
 		d.server.Emit(e)
 	}
 	return r, nil
+}
+
+// dropFinishedMaintenances ends, in servers only, the maintenance of each server that has restarted since it was announced.
+// A script that takes the servers down in turn need not uncordon one before it goes on to the next.
+func (d *API) dropFinishedMaintenances(servers []client.ServerStatus, reports []overview.Report) {
+	for i := range servers {
+		id, _ := record.ParseServerID(servers[i].Server) // zero has no entry
+		version := d.server.Membership().Entry(id).Cordon.Version
+		isBack := func(r overview.Report) bool {
+			return r.Server.Server == servers[i].Server && r.CordonAtStart == version
+		}
+		if slices.ContainsFunc(reports, isBack) {
+			servers[i].MaintenanceUntil = time.Time{}
+		}
+	}
 }
 
 func namesOfOutages(outages []overview.Outage) (names []string) {

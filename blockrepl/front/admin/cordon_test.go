@@ -172,3 +172,30 @@ func TestConcurrentMaintenancesDoNotStopAVolume(t *testing.T) {
 		}
 	})
 }
+
+// A script takes the servers down in turn, and lets each maintenance run out by itself.
+func TestServerThatIsBackFromItsMaintenanceCountsAgain(t *testing.T) {
+	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		c.Must(c.Operator(0).Set(t.Context(), "vol0", client.SetRequest{OnDegraded: "majority"}))
+		announce := func(server string, dryRun bool) error {
+			_, err := c.Operator(0).Cordon(t.Context(), client.CordonRequest{Servers: []string{server}, MaintenanceSeconds: 3600, DryRun: dryRun})
+			return err
+		}
+		for round := range 2 { // the second announcement makes c count as stopped again
+			if err := announce("c", false); err != nil {
+				t.Fatal(err)
+			}
+			if err := announce("b", true); !client.IsRefusal(err) {
+				t.Errorf("round %d, before c has stopped: got %v, want a refusal", round, err)
+			}
+			c.Stop(2, true)
+			c.Start(2)
+			c.AwaitHealthy(0, 1, 2)
+			if err := announce("b", true); err != nil {
+				t.Errorf("round %d, after c is back: %v", round, err)
+			}
+		}
+	})
+}

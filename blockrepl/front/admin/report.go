@@ -60,6 +60,7 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 		r.Volumes[i].Away = &words[i]
 	}
 	r.Server.Disks, r.Server.Unfit, r.KnowsCordons = disks, unfit, true
+	r.CordonAtStart = d.server.Membership().CordonAtStart()
 	profile := d.server.Healer().Profile(d.server.ID())
 	r.Server.Door, r.Server.MaxConnections = profile.Door, d.opt.MaxConnections
 	r.Server.Place, r.Server.Tags, r.Server.Draining = profile.Place, profile.Tags, profile.Draining

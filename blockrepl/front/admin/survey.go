@@ -88,6 +88,12 @@ func noteClock(s *client.ServerStatus, off trust.Offset) {
 // Survey collects the status of all servers and volumes. Unresponsive servers are listed as such. The volume
 // named detail also gets the full status from its authoritative server.
 func (d *API) Survey(ctx context.Context, detail string) client.ClusterStatus {
+	out, _ := d.surveyWithReports(ctx, detail)
+	return out
+}
+
+// surveyWithReports is like Survey, and also returns the reports from which the survey was made.
+func (d *API) surveyWithReports(ctx context.Context, detail string) (client.ClusterStatus, []overview.Report) {
 	if clock.Take(ctx, d.surveys) == nil {
 		defer func() { <-d.surveys }()
 	}
@@ -112,7 +118,7 @@ func (d *API) Survey(ctx context.Context, detail string) client.ClusterStatus {
 	if v := out.ClusterVolume(detail); v != nil {
 		v.Detail = d.detail(ctx, &own, v)
 	}
-	return out
+	return out, reports
 }
 
 // ask collects the reports of this server and the others. away lists the servers that sent none.

@@ -22,6 +22,8 @@ type Report struct {
 	Volumes []Word              `json:"volumes"`
 	// KnowsCordons is false for a server of 0.3.0.
 	KnowsCordons bool `json:"knows_cordons,omitempty"`
+	// CordonAtStart is the version of the server's cordon when it started. A server of 0.4.0 leaves it 0.
+	CordonAtStart uint64 `json:"cordon_at_start,omitempty"`
 }
 
 // Word is one server's view of a volume: a client.VolumeStatus without the details.

@@ -31,8 +31,9 @@ With --maintenance the cordon ends by itself after TIME. Until then SERVER hands
 that it leads, and is not replaced however long it is away. The command waits for the handovers.
 A master stays if no other copy may take over. Repeat the command to change the end.
 
-A maintenance is refused if a volume would stop with SERVER: because it has no other copy in sync,
-has on_degraded=suspend, or would lose its majority. Servers that are in maintenance count as stopped.
+A maintenance is refused if a volume would stop with SERVER: because it has no other copy in
+sync, has on_degraded=suspend, or would lose its majority. Another server in maintenance counts
+as stopped until it has restarted.
 
 With --all no master moves, and a new volume needs --servers. Type that before you shut the
 whole cluster down.
