@@ -40,7 +40,7 @@ func (o operator) swapNames() (before, after string) {
 func TestRestoreToATimeGivesTheVolumeThatHadTheName(t *testing.T) {
 	atCluster(t, func(o operator) {
 		before, after := o.swapNames()
-		live := shortID(o.idOf("next"))
+		live := o.idOf("next")[:8]
 		o.do("volume remove db --yes --disconnect", 0, "")
 		nobody := instant()
 		o.do("volume restore db", 0, "")
@@ -64,7 +64,7 @@ func TestRestoreToATimeGivesTheVolumeThatHadTheName(t *testing.T) {
 func TestSwapThatTheArchiveHasNotRecordedIsRefused(t *testing.T) {
 	atCluster(t, func(o operator) {
 		before, after := o.swapNames()
-		live, volumes := shortID(o.idOf("next")), []*archive.Archive{}
+		live, volumes := o.idOf("next")[:8], []*archive.Archive{}
 		for _, name := range []string{"db", "next"} {
 			volumes = append(volumes, &archive.Archive{Store: o.bucket.At(0), Volume: o.Servers[0].Volume(name).UUID()})
 		}
@@ -88,7 +88,7 @@ func TestBackupRemoveSparesWhatARestoredVolumeNeeds(t *testing.T) {
 		o.do("volume create db 1MiB", 0, "")
 		o.put("db", 0, "data")
 		o.settle()
-		source := shortID(o.idOf("db"))
+		source := o.idOf("db")[:8]
 		o.do("volume remove db --yes --disconnect", 0, "")
 		o, reads := o.burnDown(1, "lab")
 		remove := "backup remove " + source + " --yes"
