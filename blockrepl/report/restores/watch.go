@@ -47,6 +47,10 @@ type Watcher struct {
 // continues. The state is nil if the start has failed.
 func (w *Watcher) Run(ctx context.Context) (*client.RestoreJob, error) {
 	job, err := w.Admin.StartRestoreJob(ctx, w.Request)
+	if err != nil && ctx.Err() != nil && !w.Request.DryRun && !client.IsRefusal(err) {
+		return nil, &client.CommandError{Code: client.CodeTimeout, Text: "backup restore: interrupted",
+			Next: "if the request has arrived, the server continues to plan it and starts the job; see blockrepl jobs; to stop it: " + w.Cancel}
+	}
 	if err != nil {
 		return nil, err
 	}

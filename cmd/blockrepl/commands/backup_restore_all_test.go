@@ -157,9 +157,11 @@ func TestRestoreAllBringsBackTheClusterAndNamesWhatStaysBehind(t *testing.T) {
 
 		time.Sleep(40 * time.Second) // the restored volumes are archived themselves
 		reads.reset(0)
+		o.do("backup restore --all --dry-run", 0, "4 here already")
+		planning := reads.reset(0) // a plan reads the last records, which show whether a rollback was under way
 		o.do("backup restore --all", 0, "0 restored, 4 here already")
-		if n := reads.reset(0); n > 0 {
-			t.Errorf("the second run reads %d objects of data", n)
+		if n := reads.reset(0); n > planning {
+			t.Errorf("the second run reads %d objects of data, and its plan needs %d", n, planning)
 		}
 		o.put("db", 0, "wednesday's")
 		o.do("backup restore monday --source db@monday", 0, "the label is left out")

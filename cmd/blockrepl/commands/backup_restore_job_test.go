@@ -35,15 +35,24 @@ func (o operator) awaitRestoreJob(id string) (job client.RestoreJob) {
 	return job
 }
 
+// awaitFilling waits, in virtual time, until the servers list one restore job, which has restored a part of its data.
+func (o operator) awaitFilling() {
+	o.T.Helper()
+	for range 600 {
+		if jobs := o.restoreJobs(); len(jobs) == 1 && jobs[0].DoneBytes > 0 && jobs[0].DoneBytes < jobs[0].TotalBytes {
+			return
+		}
+		time.Sleep(time.Second)
+	}
+	o.T.Fatalf("the servers list %+v, want one job that is under way", o.restoreJobs())
+}
+
 func TestRestoreJobOutlivesItsCommand(t *testing.T) {
 	afterLoss(t, func(o operator, reads *dataReads, content string) {
 		reads.reset(10 * time.Second)
-		wantAll(t, o.do("backup restore --all --timeout 25s", term.ExitError, "1 unfinished"), "continues on the servers", "blockrepl backup restore --cancel ")
-		jobs := o.restoreJobs()
-		if len(jobs) != 1 || jobs[0].DoneBytes == 0 || jobs[0].DoneBytes >= jobs[0].TotalBytes {
-			o.T.Fatalf("the servers list %+v, want one job that is under way", jobs)
-		}
-		o.do("backup restore --all db --copies 2", term.ExitRefused, "is restoring it; wait for that job")
+		o.do("backup restore --all --timeout 1s", term.ExitError, "the server continues to plan")
+		o.awaitFilling()
+		wantAll(t, o.do("backup restore --all --timeout 1s", term.ExitError, "1 unfinished"), "continues on the servers", "blockrepl backup restore --cancel ")
 		o.do("backup restore --cancel 12345678", term.ExitError, "no restore job")
 		o.do("backup restore --cancel --dry-run", 0, "would cancel the job")
 
@@ -71,7 +80,8 @@ func TestRestoreJobKeepsItsBackupsUntilItIsCanceled(t *testing.T) {
 		job, err := o.Operator(1).StartRestoreJob(o.T.Context(), client.RestoreJobRequest{})
 		o.Must(nil, err)
 		o.do("backup remove db --yes", term.ExitRefused, "the job "+job.ID+" is restoring from the backups of db")
-		o.settle()
+		o.do("backup restore --all db --copies 2", term.ExitRefused, "is restoring it; wait for that job")
+		o.awaitFilling()
 		o.do("backup restore --cancel "+job.ID, 0, "canceled the job "+job.ID)
 		o.settle()
 		reads.reset(0)
@@ -85,7 +95,7 @@ func TestRestoreJobKeepsItsBackupsUntilItIsCanceled(t *testing.T) {
 	})
 }
 
-// The job runs on b. Each seed strikes at another moment of it, which lasts about 20 s if nothing happens.
+// The job runs on b. Each seed strikes at another moment of it, which lasts about 12 s if nothing happens.
 func TestRestoreJobSurvivesCrashes(t *testing.T) {
 	for name, strike := range map[string]func(o operator){
 		"its server restarts": func(o operator) { o.Kill(1); o.Start(1) },
@@ -124,11 +134,11 @@ func TestRestoreJobSurvivesCrashes(t *testing.T) {
 				old.do("volume remove gone --yes", 0, "")
 				o, reads := old.burnDown(3, "lab")
 				o.do("volume set vol0 on_degraded=majority", 0, "") // so that it can say that it is empty without b
-				reads.reset(10 * time.Second)
+				reads.reset(3 * time.Second)
 				job, err := o.Operator(1).StartRestoreJob(o.T.Context(), client.RestoreJobRequest{})
 				o.Must(nil, err)
 				random := servertest.Seeded(o.T)
-				after := time.Duration(random.Int64N(int64(20*time.Second))) >> (5 * random.IntN(3)) // the first steps are short
+				after := time.Duration(random.Int64N(int64(12*time.Second))) >> (5 * random.IntN(3)) // the first steps are short
 				o.T.Log("strikes after", after)
 				time.Sleep(after)
 				strike(o)
