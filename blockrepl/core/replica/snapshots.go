@@ -86,6 +86,7 @@ func (r *Replica) mayBorrow(p *peer, at record.Seq) bool {
 func (r *Replica) resyncUnlessSpared(p *peer, why health.Reason) {
 	if r.spared.All && !slices.Contains(r.spared.Except, p.id) && !r.waited(p.id) && r.master.serving && !p.greeting.Resyncing {
 		r.setState(p, health.Probe, health.Fact(health.WhySpared))
+		r.sendRoster(p) // the roster may need its vote, and a Join that it refuses does not deliver the roster
 		return
 	}
 	r.joinResync(p, why)
