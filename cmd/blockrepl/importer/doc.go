@@ -13,6 +13,7 @@
 //	unpack.go  unpacks gzip, xz, zstd and bzip2
 //	qemu.go    describes an image with qemu-img, and reads it through qemu-nbd
 //	whole.go   proves that no file of an image is cut short or missing
+//	tables.go  finds an image that is cut in the middle of a table
 //	nbd.go     reads an NBD export
 //	copy.go    passes on the blocks that are not zero
 //	claim.go   finds the size that a disk's own headers claim, which exposes a source that is cut short

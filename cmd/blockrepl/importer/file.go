@@ -132,11 +132,13 @@ func namedKind(name string) string {
 	return ""
 }
 
-// checkNotText refuses a short text, such as the "404: Not Found" of a failed download.
+// checkNotText refuses a short text, such as the "404: Not Found" of a failed download, and markup of any length.
 func checkNotText(name string, head []byte) error {
 	isControl := func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) }
 	wholeSectors := len(head)%sectorBytes == 0 // true of every head that is only the start of its file
-	if wholeSectors || !utf8.Valid(head) || bytes.ContainsFunc(head, isControl) {
+	short := !wholeSectors && utf8.Valid(head)
+	markup := bytes.HasPrefix(bytes.TrimSpace(head), []byte("<")) && bytes.Contains(head, []byte("</"))
+	if !short && !markup || bytes.ContainsFunc(head, isControl) {
 		return nil
 	}
 	return refused("if a download has failed, repeat it; "+asTheyAre, "%s is no disk, but a text that begins with %.60q", name, head)

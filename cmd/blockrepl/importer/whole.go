@@ -55,6 +55,8 @@ func (s *Source) checkChain(ctx context.Context, chain []imageInfo) error {
 			err = s.checkVHD(f)
 		case "vmdk":
 			err = s.checkVMDK(image, f, parts[depth])
+		case "qcow2", "parallels":
+			err = s.checkTablesEnd(image, f)
 		}
 		if err != nil {
 			return err

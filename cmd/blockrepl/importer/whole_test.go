@@ -93,6 +93,23 @@ func TestNoCutFileOfAnImageIsImported(t *testing.T) {
 	}
 }
 
+// Bug: the rest of the table read as "not allocated", and `qemu-img check` passed.
+func TestImageThatIsCutWithinATableIsRefused(t *testing.T) {
+	disk := append(make([]byte, 2<<20), noise(1<<20)...) // the first entries of each table are empty
+	raw := write(t, "disk", disk)
+	const cluster = 64 << 10
+	for format, lengths := range map[string][]int{"qcow2": {3 * cluster, 4*cluster + 8}, "parallels": {64 + 4}} {
+		image := raw + "." + format
+		qemuImg(t, "convert", "-O", format, raw, image)
+		checkWhole(t, From{Name: image}, disk)
+		whole := read(t, image)
+		for _, length := range lengths {
+			overwrite(t, image, whole[:length])
+			checkRefused(t, From{Name: image}, "ends before its tables do")
+		}
+	}
+}
+
 func TestGrownImageOnARawDiskWithATableIsImported(t *testing.T) {
 	disk := withMBR(noise(2<<20), 2<<20)
 	raw := write(t, "base", disk)
@@ -180,6 +197,8 @@ func TestFailedDownloadsAreRefused(t *testing.T) {
 	checkRefused(t, From{Name: write(t, "debian.img", page)}, "web page")
 	checkRefused(t, From{Name: "-", Stdin: bytes.NewReader(page)}, "web page")
 	checkRefused(t, From{Name: write(t, "debian.img", []byte("404: Not Found"))}, `"404: Not Found"`)
+	long := "<!-- a portal -->\n<html>" + strings.Repeat("<p>Sign in</p>\n", headBytes)
+	checkRefused(t, From{Name: write(t, "debian.img", []byte(long))}, "a text that begins with")
 	checkRefused(t, From{Name: write(t, "half.VHD", sample(2<<20))}, "named like a .vhd image")
 	checkCopy(t, From{Name: write(t, "esxi-flat.vmdk", sample(2<<20))}, sample(2<<20))
 	checkCopy(t, From{Name: write(t, "debian.qcow2", page), Format: "RAW"}, page)
