@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -140,10 +141,27 @@ func (c *controller) ControllerModifyVolume(ctx context.Context, q *csi.Controll
 			c.note(ctx, c.log, v, claimLabel(q.GetMutableParameters()), "")
 		}
 		if p.settings != (client.SetRequest{}) {
-			_, err = c.admin.ByID(v.UUID).Set(ctx, v.Name, p.settings)
+			err = c.change(ctx, v, &p)
 		}
 		return rpcError(err, codes.Unavailable)
 	})
+}
+
+// change sets the options of a volume, and logs what that deletes. CSI has no way to ask first.
+func (c *controller) change(ctx context.Context, v *client.ClusterVolume, p *parameters) error {
+	admin, loss := c.admin.ByID(v.UUID), ""
+	if p.options.MayDelete() {
+		list, err := admin.Bookmarks(ctx, v.Name)
+		if err != nil {
+			return err
+		}
+		loss = p.options.Loss(&list, time.Now())
+	}
+	if loss != "" { // before the change, because a retry after a lost answer would find nothing to report
+		c.log.Warn("the new options of a volume delete a part of its past", "volume", v.Name, "deletes", loss)
+	}
+	_, err := admin.Set(ctx, v.Name, p.settings)
+	return err
 }
 
 func (c *controller) ValidateVolumeCapabilities(ctx context.Context, q *csi.ValidateVolumeCapabilitiesRequest) (*csi.ValidateVolumeCapabilitiesResponse, error) {
