@@ -29,7 +29,7 @@ import (
 // may create. If lost is set, a catalog entry is damaged, and any table without a volume might refer to it.
 func (s *Server) joinTables(list []datadir.Entry, living []volume.Options, lost bool) error {
 	made := s.madeByTables()
-	var all []volume.Options
+	var all, fresh []volume.Options
 	for _, t := range s.opt.Volumes {
 		i := slices.IndexFunc(living, func(o volume.Options) bool { return o.Name == t.Name })
 		_, exists := made[t.Name]
@@ -52,7 +52,7 @@ func (s *Server) joinTables(list []datadir.Entry, living []volume.Options, lost 
 		case other != nil:
 			s.opt.Logger.Error("a [[volume]] table creates nothing: it names the image of another volume", "table", t.Name, "image", t.Image, "volume", other.Name)
 		default:
-			all = append(all, t)
+			all, fresh = append(all, t), append(fresh, t)
 		}
 	}
 	for _, o := range slices.Concat(living, s.withoutTables(made)) {
@@ -60,8 +60,19 @@ func (s *Server) joinTables(list []datadir.Entry, living []volume.Options, lost 
 			all = append(all, o)
 		}
 	}
-	s.opt.Volumes = all
+	s.opt.Volumes = s.withinLimit(all, fresh)
 	return nil
+}
+
+// withinLimit leaves out the last of the volumes that tables have yet to create, as far as the server would have too
+// many. It never leaves out one that exists.
+func (s *Server) withinLimit(all, fresh []volume.Options) []volume.Options {
+	excess := min(len(fresh), max(0, len(all)-datadir.VolumesMax))
+	for _, t := range fresh[len(fresh)-excess:] {
+		s.opt.Logger.Error("a [[volume]] table creates nothing: the server can have no more volumes", "table", t.Name, "limit", datadir.VolumesMax)
+		all = slices.DeleteFunc(all, func(o volume.Options) bool { return o.Name == t.Name })
+	}
+	return all
 }
 
 // madeByTables returns the states of the volumes that are in the journal but not in the catalog, by name. That of a
