@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
@@ -21,16 +20,15 @@ const (
 // TestTakeovers passes one volume from host to host. The hosts run the logic of `blockrepl attach`, and the old one is
 // cut off with a write that waits. That write must never land, whatever the new host and the servers do meanwhile,
 // and the old host must be told. A host that nobody has displaced must never be told so.
-func TestTakeovers(test *testing.T) {
-	seed := seeds.Next(test)
-	test.Logf("seed %d", seed)
-	t, dir := &trial{servers: 3, doors: 1}, test.TempDir()
-	inFleetOf(test, seed, t.servers+t.doors, 1, func(m *machine) { t.equip(m, dir) }, func(f *fleet) {
-		t.fleet = f
+func TestTakeovers(t *testing.T) {
+	seed, dir := seedOf(), t.TempDir()
+	t.Logf("seed %d", seed)
+	r := &relayRace{trial: &trial{servers: 3, doors: 1}, rng: generator(seed, "takeovers")}
+	inFleetOf(t, seed, r.servers+r.doors, 1, func(m *machine) { r.equip(m, dir) }, func(f *fleet) {
+		r.fleet = f
 		f.must("/v1/volumes/vol/create", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b", "c"}})
-		r := &relayRace{trial: t, rng: generator(seed, "takeovers")}
-		for round := 0; round < takeoverRounds && !t.hasFailed(); round++ {
-			t.tracef("--- round %d", round)
+		for round := 0; round < takeoverRounds && !r.hasFailed(); round++ {
+			r.tracef("--- round %d", round)
 			r.round()
 		}
 	})
