@@ -12,7 +12,7 @@ import (
 // DescriptionPrefix begins the NBD description of every export, and tells a volume from another server's disk.
 const DescriptionPrefix = "blockrepl volume "
 
-// SinceText ends the description of a writable export with a token. The number for ExportName.Since follows.
+// SinceText ends the description of a writable export with the option begin or since. The number for ExportName.Since follows.
 const SinceText = ", since="
 
 // UnknownOptionText is how a server's refusal of an export name announces an option that it does not know.

@@ -1,8 +1,10 @@
 package client
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"strconv"
 	"strings"
@@ -28,6 +30,9 @@ import (
 // compares the same bits.
 const tokenStep = 1 << 24
 
+// sinceUnknown stands in for a generation that no server has named. It fences the client from its first write on.
+const sinceUnknown = math.MaxInt64
+
 // clockSlack is how far a token may be ahead of the clock without a clock being wrong, since tokens are rounded up.
 const clockSlack = time.Second
 
@@ -40,7 +45,7 @@ type Tenure struct {
 	tag       uint64
 	token     uint64 // of the last attempt
 	good      uint64 // the highest that a server is known to have accepted, or 0
-	since     uint64 // ExportName.Since; 0 until a server has named it
+	since     uint64 // ExportName.Since; 0 unless the first connection has named it
 	connected bool   // a server has accepted this process as a writer
 	// inherited: an earlier process began the tenure. untagged: it left no state, so its tokens are unknown.
 	inherited, untagged bool
@@ -59,7 +64,7 @@ const tenureFormat = "tenure 1 token %d since %d"
 func (t *Tenure) Save() string { return fmt.Sprintf(tenureFormat, t.token, t.since) }
 
 // InheritTenure continues the tenure of an earlier process, whose unanswered writes are still to be resent. It never
-// takes the volume over. If saved does not come from Save, the tenure begins at the first reconnect.
+// takes the volume over. If saved does not come from Save, the tenure begins with this process's first write.
 func InheritTenure(saved string) *Tenure {
 	t := NewTenure(false)
 	t.inherited = true
@@ -92,6 +97,9 @@ func (t *Tenure) above(n uint64) uint64 {
 func (t *Tenure) Connect(name ExportName, now time.Time, open func(probe string, name ExportName) (nbdclient.Export, error)) error {
 	if t.lost != nil {
 		return t.lost
+	}
+	if !t.begun() { // an earlier attempt may have attached unnoticed, and lost the volume since
+		t.tag = rand.Uint64N(tokenStep)
 	}
 	t.token = t.above(t.token)
 	if !t.connected {
@@ -137,8 +145,12 @@ func (t *Tenure) names(name ExportName, oldServer bool) (probe string, _ ExportN
 		probe = name.String()
 	}
 	name.Token, name.Takeover = t.token, t.takeover && !t.begun()
-	if !oldServer {
-		name.Begin, name.Since = !t.begun(), t.since
+	switch {
+	case oldServer:
+	case t.begun():
+		name.Since = cmp.Or(t.since, sinceUnknown)
+	default:
+		name.Begin = true
 	}
 	return probe, name
 }
@@ -156,8 +168,7 @@ func (t *Tenure) admitted(name ExportName, export nbdclient.Export) {
 	if name.ReadOnly || export.ReadOnly() {
 		return
 	}
-	// The earlier process's connection may still attach. Without its tag, that would look like a namesake.
-	if t.since == 0 && (t.connected || !t.untagged) {
+	if !t.begun() {
 		t.since = sinceOf(export)
 	}
 	if t.takeover && !t.begun() && t.since == 0 {
@@ -171,13 +182,14 @@ func (t *Tenure) admitted(name ExportName, export nbdclient.Export) {
 func (t *Tenure) raise(refusal error, now time.Time) bool {
 	old, _ := errors.AsType[*OldTokenError](refusal)
 	_, taken := errors.AsType[*TakenError](refusal)
-	own := !taken && (t.untagged || old.Newest%tokenStep == t.tag)
 	token, ok := old.Raised(now)
 	switch {
-	case !ok, t.connected, t.inherited && !own:
+	case !ok:
 		return false
-	case t.inherited && !t.untagged:
+	case t.inherited && !taken && old.Newest%tokenStep == t.tag: // the earlier process's connection may still write
 		token, t.good = old.Newest, old.Newest
+	case t.connected, t.inherited && (taken || !t.untagged):
+		return false
 	case old.Newest < uint64(now.Add(clockSlack).UnixNano()):
 		token = old.Newest
 	default:

@@ -63,13 +63,23 @@ func TestTenureAtAnOldServerAsksForOneTakeoverAndYieldsToANamesake(t *testing.T)
 		t.Errorf("got the warnings %q, want one about the server's version", warnings)
 	}
 	namesake := NewTenure(false)
-	namesake.tag = (first.tag + 1) % tokenStep
 	if err := connect(namesake, 2*time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	for _, tenure := range []*Tenure{restarted, InheritTenure(saved)} {
 		if err := connect(tenure, 2*time.Hour); !errors.Is(err, ErrLost) || !errors.Is(err, ErrReplaced) {
 			t.Errorf("after a namesake: got %v, want ErrLost and ErrReplaced", err)
+		}
+	}
+}
+
+// The kernel keeps the connection of the earlier process, whose token is higher if the clock has gone back.
+func TestRestartedProcessPassesTheTokensOfItsOwnTenure(t *testing.T) {
+	const saved = 1900000000000000123
+	tenure, s := InheritTenure(fmt.Sprintf(tenureFormat, saved, 40)), oldServer{}
+	for _, s.newest = range []uint64{saved + 5*tokenStep, saved + 9*tokenStep} {
+		if err := tenure.Connect(ExportName{Volume: "vol0"}, tenureBegins, s.open); err != nil {
+			t.Fatal(err)
 		}
 	}
 }

@@ -78,15 +78,15 @@ func (v *Volume) checkTenure(ctx context.Context, info ClientInfo) error {
 func (c *Conn) begin(ctx context.Context) error {
 	v, info := c.v, &c.info
 	c.tenureSince, c.claims = info.Since, info.Takeover && !info.Resumed
-	if info.Token == 0 || info.Since != 0 || info.Addr == ownAddr {
+	if !info.Begin {
 		return nil
 	}
 	followsNamesake := func() bool {
-		return info.Begin && v.rep.Rival(info.Identity).Identity == writers.Identity(info.Identity)
+		return v.rep.Rival(info.Identity).Identity == writers.Identity(info.Identity)
 	}
 	if !c.settled {
-		// By an outdated table the client would seem to have lost the volume to one that came before it. So a later
-		// connection tells the client, unless it displaces another one, for which it needs a master anyway.
+		// By an outdated table the client would seem to have lost the volume to one that came before it. So the
+		// client gets no Since, unless it displaces another one, for which it needs a master anyway.
 		namesake, err := askLoop(ctx, v, followsNamesake)
 		if err != nil || !c.claims && !namesake {
 			return err
@@ -99,7 +99,7 @@ func (c *Conn) begin(ctx context.Context) error {
 		since    record.Seq
 		namesake bool
 	}
-	got, err := askLoop(ctx, v, func() answer { return answer{v.rep.Since(c.id, info.Begin), followsNamesake()} })
+	got, err := askLoop(ctx, v, func() answer { return answer{v.rep.Begin(c.id), followsNamesake()} })
 	if err == nil && got.since == 0 {
 		err = ErrAborted
 	}
@@ -107,8 +107,8 @@ func (c *Conn) begin(ctx context.Context) error {
 	return err
 }
 
-// Since returns the ClientInfo.Since for the client's later connections. It is 0 if the client has no token or may
-// not write, and if this server could not ask a master.
+// Since returns the ClientInfo.Since for the client's later connections. It is 0 if the client has set neither that
+// nor Begin, if it may not write, and if this server could not ask a master.
 func (c *Conn) Since() record.Seq { return c.tenureSince }
 
 // Claims reports whether the client displaces another one. The caller must then call Attach before it lets the client

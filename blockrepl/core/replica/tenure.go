@@ -33,18 +33,15 @@ func (r *Replica) TakenFrom(c writers.Tenure) (by string, certain bool) {
 	return "", false
 }
 
-// Since returns writers.Tenure.Since for the client of a connection, or 0 if that is closed. With begin, the
-// connection is bound to the result from now on.
-func (r *Replica) Since(conn uint64, begin bool) record.Seq {
+// Begin binds a connection to a tenure that begins now, and returns its writers.Tenure.Since. It returns 0 if the
+// connection is closed.
+func (r *Replica) Begin(conn uint64) record.Seq {
 	a := r.attachmentOf(conn)
 	if a == nil {
 		return 0
 	}
-	since := cmp.Or(a.since, r.tables.Numbered.Start(a.tenure(), r.hard.State.Shared))
-	if begin {
-		a.since = since
-	}
-	return since
+	a.since = cmp.Or(a.since, r.tables.Numbered.Start(a.tenure(), r.hard.State.Shared))
+	return a.since
 }
 
 // guard completes the attach record of a client. It returns false if the client has lost the volume, and has then

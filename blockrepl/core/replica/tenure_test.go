@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"math"
 	"testing"
 	"time"
 
@@ -29,7 +30,7 @@ func TestAttachOfALaggingSlaveCannotPassATakeover(t *testing.T) {
 		c := three(t, roster.Suspend)
 		a, b := c.node("a"), c.node("b")
 		first := a.open("db1", 5)
-		since := a.r.Since(first, true)
+		since := a.r.Begin(first)
 		op := a.write(first, 0, "first")
 		c.pass(50 * time.Millisecond)
 		a.mustComplete(op)
@@ -51,12 +52,29 @@ func TestAttachOfALaggingSlaveCannotPassATakeover(t *testing.T) {
 	}
 }
 
+// A client that began at a server of 0.4.0, or without a master, does not know its first generation.
+func TestClientThatHasWrittenIsFencedWithoutItsFirstGeneration(t *testing.T) {
+	c := three(t, roster.Suspend)
+	a := c.node("a")
+	op := a.write(a.open("db1", 5), 0, "first")
+	c.pass(50 * time.Millisecond)
+	a.mustComplete(op)
+	again := writers.Tenure{Identity: "db1", Token: 5 + 2*tokenStep, Since: math.MaxInt64}
+	if by, _ := a.r.TakenFrom(again); by != "" {
+		t.Errorf("the holder has lost the volume to %s", by)
+	}
+	a.visit(c, "db2")
+	if by, _ := a.r.TakenFrom(again); by != "db2" {
+		t.Errorf("the volume is taken by %q, want db2", by)
+	}
+}
+
 // A client that has not written yet has no writes to resend, so it gets an error instead of waiting.
 func TestClientThatNeverWroteIsRefusedAfterAnotherHasLeft(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a := c.node("a")
 	idle := a.open("db1", 5)
-	a.r.Since(idle, true)
+	a.r.Begin(idle)
 	a.visit(c, "db2")
 	if ok, err := a.completed(a.write(idle, 0, "late")); !ok || !errors.Is(err, ErrHeld) {
 		t.Errorf("completed %v with %v, want ErrHeld", ok, err)

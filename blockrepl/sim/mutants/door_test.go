@@ -18,10 +18,10 @@ var door = area{"blockrepl", []mutation{
 	// A client that has lost the volume has lost it for good.
 	{"ask for the takeover at each reconnect", test(takeovers), edits{
 		{"t.token, t.takeover && !t.begun()", "t.token, t.takeover"},
-		{"name.Begin, name.Since = !t.begun(), t.since", "name.Begin, name.Since = !t.begun(), map[bool]uint64{false: t.since}[t.takeover]"},
+		{"name.Since = cmp.Or(t.since, sinceUnknown)", "if !t.takeover { name.Since = cmp.Or(t.since, sinceUnknown) }"},
 	}},
 	{"let a client return once its successor has left", test(takeovers), edits{
-		{"t.Guarded(c) && by.Gen >= max(c.Since, 1)", "by.Attached && t.Guarded(c) && by.Gen >= max(c.Since, 1)"},
+		{"t.Guarded(c) && later &&", "by.Attached && t.Guarded(c) && later &&"},
 	}},
 	{"take the volume over only at the first write", test(takeovers), edits{
 		{"return c.claims }", "return false }"},

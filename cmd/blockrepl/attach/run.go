@@ -170,12 +170,12 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 }
 
 // checkFree returns the error with which the kernel would refuse the device. It runs before any server is contacted,
-// because a takeover cannot be undone.
+// because a writer may displace another one, even without Takeover, and that cannot be undone.
 func (a *attachment) checkFree() error {
 	if a.device.attached() {
 		return unix.EBUSY
 	}
-	if !a.Takeover {
+	if a.ReadOnly || a.At != "" {
 		return nil
 	}
 	if _, lasting := a.device.users(); lasting {

@@ -152,6 +152,7 @@ func TestTakeoverIsNotSentForADeviceInUse(t *testing.T) {
 	k.put("proc/1/mountinfo", "36 35 0:0 / /srv rw - ext4 /dev/x rw\n")
 	k.others(func() { k.openers = 1 })
 	k.attachAs(func(a *attachment) { a.Client, a.Takeover = "db2", true }, true, r.addr).awaitLine("still in use")
+	k.attach(true, r.addr).awaitLine("still in use") // under the holder's name
 	if err := holder.write(0); err != nil {
 		t.Errorf("the holder has lost the volume: %v", err)
 	}

@@ -32,7 +32,10 @@ func (t *Table) Guarded(c Tenure) bool {
 // can never become the newest attachment again.
 func (t *Table) TakenFrom(c Tenure, shared bool) (by Entry, lost bool) {
 	by = t.Rival(c.Identity, shared)
-	return by, t.Guarded(c) && by.Gen >= max(c.Since, 1) && !c.owns(by)
+	// Once the client has attached, any other newest attachment came later. That holds even if Since is too high,
+	// because the client never learned it or records were discarded.
+	later := by.Gen >= max(c.Since, 1) || t.HasAttached(c)
+	return by, t.Guarded(c) && later && !c.owns(by)
 }
 
 // Start returns the Since of a client that begins now.
