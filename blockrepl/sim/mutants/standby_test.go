@@ -69,6 +69,23 @@ var standby = area{"blockrepl", []mutation{
 		{"	case b.Load == nil:\n", "	case true:\n"},
 	}},
 
+	// H5: a name opens what it opens at the source, or the activation fails.
+	{"leave a cycle of names", test("TestStandbysFollowAnExchangeOfNames"), edits{
+		{"name != wanted[l.ID] && len(claims[name]) > 0 {", "name != wanted[l.ID] && false {"},
+	}},
+	{"forget a missing standby with the archive", test("TestVolumeWithoutAStandbyIsRememberedAfterTheArchiveIsLost"), edits{
+		{"stored.WithFindings(found); changed {", "stored.WithFindings(found); changed && false {"},
+	}},
+	{"activate a standby under a wrong name", test("TestStandbyUnderAnotherNameIsActivatedOnlyOnDemand"), edits{
+		{"(misnamed || a.isClaimed(l.Name)) && !a.insists(l)", "misnamed && false"},
+	}},
+	{"take a lost answer to a conversion for a refusal", test("TestLostAnswerToAConversionMakesNoSecondStandby"), edits{
+		{"x.volume, conversion); !client.IsRefusal(err) {", "x.volume, conversion); err == nil {"},
+	}},
+	{"take an undescribed successor for a new volume", test("TestUndescribedSuccessorGetsNoStandbyOfItsOwn"), edits{
+		{"slices.Clone(c.undescribed)", "slices.Clone(c.undescribed[:0])"},
+	}},
+
 	// Y4 to Y6.
 	{"activate without the rest of the archive", test("TestOrderSelectsVolumesAndOutlivesEveryServer"), edits{
 		{"			err = x.catchUp(ctx)\n", ""},
