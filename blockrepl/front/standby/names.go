@@ -64,7 +64,7 @@ func wishesOfArchive(order *directory.Follow, sources []source, pairings []pairi
 }
 
 // wishesAsFound returns the naming without the archive: the standbys have their sources' names, except as the order's
-// findings say. renamed holds newer names of sources, by standby.
+// findings or their followers say. renamed holds newer names of sources, by standby.
 func wishesAsFound(order *directory.Follow, here *site, renamed map[record.VolumeID]string) naming {
 	var n naming
 	for i := range here.locals {
@@ -92,7 +92,7 @@ func wishesAsFound(order *directory.Follow, here *site, renamed map[record.Volum
 	return n.sorted()
 }
 
-// addAsFound adds what the order's findings say of a standby.
+// addAsFound adds what the order's findings say of a standby, or else its own state.
 func (n *naming) addAsFound(order *directory.Follow, l *local, here *site) {
 	from := l.Standby.Source
 	switch {
@@ -100,9 +100,9 @@ func (n *naming) addAsFound(order *directory.Follow, l *local, here *site) {
 	case here.isSecond(l) || slices.Contains(order.Findings.Spare, l.ID):
 		n.spare = append(n.spare, l.ID)
 	default:
-		w := directory.Wish{Name: l.Name, Source: from.Volume, Standby: l.ID}
+		w := directory.Wish{Name: cmp.Or(from.Renamed, l.Name), Source: from.Volume, Standby: l.ID}
 		if i := slices.IndexFunc(order.Findings.Unmet, func(u directory.Wish) bool { return u.Standby == l.ID || u.Source == from.Volume }); i >= 0 {
-			w.Name = cmp.Or(order.Findings.Unmet[i].Name, l.Name)
+			w.Name = cmp.Or(order.Findings.Unmet[i].Name, w.Name)
 		}
 		n.wishes = append(n.wishes, w)
 	}

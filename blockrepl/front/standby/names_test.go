@@ -138,6 +138,26 @@ func TestExchangeOfNamesIsFinishedWithoutTheArchive(t *testing.T) {
 	})
 }
 
+// The followers have taken writes from after the exchange, and the archive is lost before the acting server reads it.
+func TestNamesThatOnlyTheFollowersHaveSeenAreActivated(t *testing.T) {
+	followedPair(t, 1, func(w *world, a, b *site) {
+		time.Sleep(11 * time.Minute)
+		b.faults(storeGone)
+		a.exchange("db", "web")
+		a.put("db", 3, 0)
+		a.awaitArchived("db")
+		now := time.Now().Truncate(24 * time.Hour).Unix()
+		b.broken.Store(fmt.Sprintf("arrivals/%016x", now)) // only the catalog needs it
+		b.faults(archivetest.Faults{})
+		w.await("the write under the old name", func() bool { return b.content("web", "") == row(3) || b.content("db", "") == row(3) })
+		time.Sleep(30 * time.Second)
+		b.faults(storeGone)
+		b.activateAll(client.ActivateRequest{})
+		b.want("db", "", row(3))
+		b.want("web", "", row(1))
+	})
+}
+
 func TestVolumeWithoutAStandbyIsRememberedAfterTheArchiveIsLost(t *testing.T) {
 	followed(t, 3, func(w *world, a, b *site) {
 		for _, srv := range b.Servers {

@@ -149,7 +149,8 @@ func (x *session) settle(ctx context.Context, reached writers.Stretch) error {
 	return x.commit(ctx, b, func(s *writers.Standby) { s.Has, s.Stretch = reached.From, nil })
 }
 
-// noteSource stores the source's generation, before any state of that generation, and its removal.
+// noteSource stores the source's generation, before any state of that generation, and its removal. It stores a new
+// name too, because the archive may be lost before the acting server has seen that.
 func (x *session) noteSource(ctx context.Context) error {
 	next, d := *x.state, x.source
 	if o := d.Continues; o != nil && o.Successor && o.Generation >= next.Generation {
@@ -158,7 +159,12 @@ func (x *session) noteSource(ctx context.Context) error {
 	if d.Described {
 		next.Source.Removed = !d.Removed.IsZero()
 	}
-	if was := x.state; next.Generation == was.Generation && next.Source.Since == was.Source.Since && next.Source.Removed == was.Source.Removed {
+	next.Source.Renamed = ""
+	if d.Name != next.Source.Name && d.Name != x.v.Name() {
+		next.Source.Renamed = d.Name
+	}
+	was := x.state
+	if next.Generation == was.Generation && next.Source.Since == was.Source.Since && next.Source.Removed == was.Source.Removed && next.Source.Renamed == was.Source.Renamed {
 		return nil
 	}
 	return x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { *s = next })

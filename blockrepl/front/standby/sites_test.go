@@ -66,6 +66,13 @@ func (c counted) Get(ctx context.Context, name string, bytesMax int) ([]byte, er
 	return b, err
 }
 
+func (c counted) Load(ctx context.Context, name string, bytesMax int) ([]byte, string, error) {
+	if c.s.broken.Load() == name {
+		return nil, "", errors.New("the store is going away")
+	}
+	return c.Store.Load(ctx, name, bytesMax)
+}
+
 // inWorld runs f on two sites of n servers each, which have no volumes.
 func inWorld(t *testing.T, seed uint64, n int, f func(w *world)) {
 	synctest.Test(t, func(t *testing.T) {

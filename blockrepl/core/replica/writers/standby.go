@@ -55,6 +55,8 @@ type Source struct {
 	Archive string          `json:"archive"` // the id of a directory.Follow
 	Volume  record.VolumeID `json:"volume"`
 	Name    string          `json:"name,omitempty"` // set once the standby has that name too
+	// Renamed is the source's new name until the standby has that too. Servers of 0.4.0 drop it.
+	Renamed string `json:"renamed,omitempty"`
 	// Since is the source's own Ended. Its states before that belong to an earlier generation.
 	Since   record.Seq        `json:"since,omitempty"`
 	Removed bool              `json:"removed,omitempty"`
