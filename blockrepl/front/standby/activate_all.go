@@ -92,8 +92,8 @@ func (a *activating) secondArrangement() (q arrangeRequest, needed bool) {
 			q.Renamed[id] = x.Renamed
 		}
 	}
-	q.IgnoreArchive = a.q.IgnoreArchive || a.found.Unread != "" && len(q.Renamed) == 0
-	return q, len(q.Renamed) > 0 || slices.ContainsFunc(a.found.Unmet, a.concerns)
+	q.IgnoreArchive = a.q.IgnoreArchive || a.found.Unread != "" && !a.found.Slow && len(q.Renamed) == 0
+	return q, len(q.Renamed) > 0 || a.found.Slow && a.q.All || slices.ContainsFunc(a.found.Unmet, a.concerns)
 }
 
 // concerns reports whether the request asks for the source of a wish.

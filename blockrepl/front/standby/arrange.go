@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
@@ -32,7 +33,7 @@ type discovery struct {
 	job *jobs.Job
 	// turn is held during a pass. The job would otherwise race with a command.
 	turn chan struct{}
-	// activations counts those that wait for turn. Meanwhile the job begins no further creation.
+	// activations counts those that wait for turn. The pass that has it leaves its further creations to the next.
 	activations atomic.Int32
 	catalogs    catalogs
 }
@@ -44,8 +45,8 @@ type pass struct {
 	catalog *catalog              // nil if the archive cannot be read
 	command *client.FollowRequest // nil unless the operator has just given the order
 	dryRun  bool
-	creates bool // it creates standbys and gives them other sources; otherwise it only renames them
-	hurried func() bool
+	creates bool                       // it creates standbys and gives them other sources; otherwise it only renames them
+	yields  bool                       // it begins no creation while an activation waits
 	renamed map[record.VolumeID]string // see wishesAsFound
 
 	// The fields below are as of the last look.
@@ -82,11 +83,14 @@ func (p *pass) look(ctx context.Context) {
 	if stored, ok := p.here.table.Follow(p.order.ID); ok {
 		p.order.Findings = stored.Findings
 	}
-	if p.catalog == nil {
-		p.naming = wishesAsFound(p.order, p.here, p.renamed)
+	var sources []source
+	if p.catalog != nil {
+		sources = sourcesOf(p.catalog, p.here.table)
+	}
+	if len(sources) == 0 { // an empty mount point or a wiped bucket must not erase the findings
+		p.pairings, p.naming = nil, wishesAsFound(p.order, p.here, p.renamed)
 		return
 	}
-	sources := sourcesOf(p.catalog, p.here.table)
 	p.pairings = pair(p.order, sources, p.here, p.command != nil)
 	p.naming = wishesOfArchive(p.order, sources, p.pairings, p.here)
 	for _, x := range p.pairings {
@@ -166,7 +170,7 @@ func (s *Service) discover(ctx context.Context) error {
 		if err != nil && unread == nil {
 			unread = orderError{err, order}
 		}
-		p := &pass{Service: s, order: &order, catalog: c, creates: true, hurried: func() bool { return s.discovery.activations.Load() > 0 }}
+		p := &pass{Service: s, order: &order, catalog: c, creates: true, yields: true}
 		report, found, err := p.runInTurn(ctx)
 		if err != nil {
 			return err
@@ -231,6 +235,9 @@ func whyOmitted(n int) string {
 	return fmt.Sprintf("%d further volumes have no standby, or none under their name", n)
 }
 
+// catalogWait bounds the reading of the catalogs before the first standbys are activated.
+const catalogWait = 15 * time.Second
+
 // arrangeRoute prepares an activation. It runs on the acting server, which has read the archives before.
 var arrangeRoute = relay.Route[arrangeRequest, arrangement]{Path: "/peer/standby/arrange", Long: true}
 
@@ -250,6 +257,8 @@ type arrangement struct {
 	Planned []string `json:"planned,omitempty"`
 	// Unread is why the archive of an order that is not stopped could not be read, or "".
 	Unread string `json:"unread,omitempty"`
+	// Slow is set if the reason is only that the catalog is large.
+	Slow bool `json:"slow,omitempty"`
 	// Unlisted names the sources that the store's listings do not show yet.
 	Unlisted []string `json:"unlisted,omitempty"`
 }
@@ -264,8 +273,15 @@ func (s *Service) arrange(ctx context.Context, q arrangeRequest) (r arrangement,
 	})
 	catalogs, failures := make([]*catalog, len(orders)), make([]error, len(orders))
 	if !q.IgnoreArchive {
+		ctx := ctx
+		if !q.Create { // the standbys that are ready must not wait for a large catalog
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, catalogWait)
+			defer cancel()
+		}
 		how := reading{impatient: true, afresh: len(q.Renamed) > 0}
 		each(len(orders), commandsMax, func(i int) { catalogs[i], failures[i] = s.readCatalog(ctx, &orders[i], how) })
+		r.Slow = ctx.Err() != nil
 	}
 	r.Names = map[record.VolumeID]string{}
 	for i := range orders {

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // followedPair is like followed, and adds the volume web, whose slot 0 holds stamp 2.
@@ -61,6 +62,18 @@ func (s *site) activateAll(q client.ActivateRequest, lacking ...string) {
 	}
 	if !slices.Equal(failed, lacking) {
 		s.w.t.Fatalf("activation: %+v, want failures of %v", all, lacking)
+	}
+}
+
+// refuseCreations lets the servers that run refuse every new volume.
+func (s *site) refuseCreations() {
+	for _, srv := range s.running() {
+		srv.Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
+			if call.Verb == "check" {
+				return fmt.Errorf("%w: no space", replica.ErrRefused)
+			}
+			return serve()
+		})
 	}
 }
 
@@ -160,14 +173,7 @@ func TestNamesThatOnlyTheFollowersHaveSeenAreActivated(t *testing.T) {
 
 func TestVolumeWithoutAStandbyIsRememberedAfterTheArchiveIsLost(t *testing.T) {
 	followed(t, 3, func(w *world, a, b *site) {
-		for _, srv := range b.Servers {
-			srv.Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
-				if call.Verb == "check" {
-					return fmt.Errorf("%w: no space", replica.ErrRefused)
-				}
-				return serve()
-			})
-		}
+		b.refuseCreations()
 		a.create("logs", 1<<20)
 		a.put("logs", 2, 0)
 		w.await("the missing standby in the status", func() bool { return len(b.missingStandbys()) > 0 })
@@ -190,6 +196,41 @@ func TestVolumeWithoutAStandbyIsRememberedAfterTheArchiveIsLost(t *testing.T) {
 		if got := b.missingStandbys(); len(got) > 0 {
 			w.t.Errorf("missing standbys: %+v", got)
 		}
+	})
+}
+
+func TestEmptyStoreErasesNoFinding(t *testing.T) {
+	followed(t, 1, func(w *world, a, b *site) {
+		b.refuseCreations()
+		a.create("logs", 1<<20)
+		w.await("the missing standby in the status", func() bool { return len(b.missingStandbys()) > 0 })
+		a.killAll()
+		w.bucket.Lose("", func(all []string) []string { return all })
+		time.Sleep(time.Minute)
+		b.activateAll(client.ActivateRequest{}, "logs")
+	})
+}
+
+func TestLargeCatalogDelaysNoStandbyThatIsReady(t *testing.T) {
+	followed(t, 1, func(w *world, a, b *site) {
+		b.follow(client.FollowRequest{Patterns: []string{"db", "web"}})
+		b.faults(storeGone)
+		a.create("web", 1<<20)
+		a.put("web", 2, 0)
+		a.awaitArchived("web")
+		for i := range 600 {
+			other := &archive.Archive{Store: w.bucket.At(a.index), Volume: record.VolumeID{1, byte(i), byte(i >> 8)}}
+			a.must(other.Describe(w.t.Context(), func(*archive.Description) *archive.Description {
+				return &archive.Description{Name: fmt.Sprint("other", i), Size: 1 << 20, Unwritten: true}
+			}))
+		}
+		b.faults(archivetest.Faults{Slow: time.Second})
+		began := time.Now()
+		b.activateAll(client.ActivateRequest{})
+		if took, waited := time.Since(began), time.Unix(0, b.volume("db").Standby().Activated).Sub(began); took < time.Minute || waited > 40*time.Second {
+			w.t.Errorf("db was active after %v, and the command took %v", waited, took)
+		}
+		b.want("web", "", row(2))
 	})
 }
 

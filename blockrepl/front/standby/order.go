@@ -118,7 +118,7 @@ func (s *Service) order(ctx context.Context, q client.FollowRequest) (r client.F
 	if !q.DryRun {
 		s.discovery.catalogs.keep(order.ID, c)
 	}
-	first := &pass{Service: s, order: &order, catalog: c, command: &q, dryRun: q.DryRun, creates: true}
+	first := &pass{Service: s, order: &order, catalog: c, command: &q, dryRun: q.DryRun, creates: true, yields: true}
 	first.look(ctx)
 	if r.Warnings, err = s.leaveOldAddresses(ctx, first); err != nil {
 		return r, fmt.Errorf("%w: %s is followed, but so is its old address: %w; repeat the command", replica.ErrIncomplete, p.store, err)

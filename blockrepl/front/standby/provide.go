@@ -75,7 +75,7 @@ func (p *pass) carryOut(ctx context.Context, x *pairing, r *client.FollowedVolum
 			return err
 		}
 	}
-	if p.hurried != nil && p.hurried() {
+	if p.yields && p.discovery.activations.Load() > 0 {
 		return errHurried
 	}
 	if p.dryRun && len(p.here.table.Holders(r.Volume)) > 0 { // a standby would give up the name first
