@@ -181,3 +181,23 @@ func TestRestoreAllSaysWhatToDoAtAServerOf040(t *testing.T) {
 		t.Errorf("exit %d: %s", code, &out)
 	}
 }
+
+func TestRestoreAllGivesEachNameWhatItHadAtATime(t *testing.T) {
+	atCluster(t, func(old operator) {
+		for _, name := range []string{"blue", "green"} {
+			old.do("volume create "+name+" 1MiB", 0, "")
+			old.put(name, 0, "born "+name)
+		}
+		old.settle()
+		before := time.Now().UTC().Format(time.RFC3339)
+		old.settle()
+		for _, names := range []string{"blue spare", "green blue", "spare green"} {
+			old.do("volume rename "+names, 0, "")
+		}
+		o, _ := old.burnDown(1, "lab")
+		o.do("backup restore --all blue green --at "+before, 0, "2 restored")
+		o.want("blue", 0, "born blue")
+		o.want("green", 0, "born green")
+		o.do("backup restore --all blue green --at "+before, 0, "2 here already")
+	})
+}
