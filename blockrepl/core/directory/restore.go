@@ -8,8 +8,8 @@ import (
 )
 
 // RestoreSlots bounds the restore jobs that the table holds. Entries are never deleted, so a new job takes the slot of
-// one that has ended, and overwrites its rows.
-const RestoreSlots = 16
+// one that has ended, and overwrites its rows. Each claim that Kubernetes restores by itself is a job.
+const RestoreSlots = 256
 
 // Restore is one row of a restore job. Row 0 is the order, and each further row is a volume. Servers of 0.4.0 cannot
 // read these entries, and package dirsync keeps them from those servers.

@@ -29,10 +29,12 @@ func checkRequest(q *client.RestoreJobRequest, now time.Time) error {
 		return fmt.Errorf("a restore of one volume needs a valid name and the uuid of its source, not %.80q and %.80q", q.Volume, q.SourceUUID)
 	case one && (len(q.Patterns) > 0 || q.Cluster != "" || q.NoMajority):
 		return errors.New("backup restore: patterns, --cluster and --no-majority need --all")
-	case options[option.Image] != "" || !one && options[option.Label] != "":
+	case one && options[option.Image] != "":
+		return errors.New("a restore job cannot give a volume an image; use blockrepl backup restore VOLUME --image")
+	case !one && options[option.Image]+options[option.Label] != "":
 		return errors.New("backup restore: --label and --image are about one volume, and do not go with --all")
 	case q.Key != "" && !path.IsAbs(q.Key):
-		return fmt.Errorf("--key %q: want an absolute path on the server's host", q.Key)
+		return errors.New("--key: want the absolute path of a file on the server's host") // the text may be the key itself, and is logged
 	}
 	for _, pattern := range q.Patterns {
 		if _, err := path.Match(pattern, ""); err != nil {

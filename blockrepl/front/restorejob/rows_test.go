@@ -154,3 +154,10 @@ func TestServersTakeOverOneAfterTheOtherAndDoorsNever(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusalDoesNotRepeatAKeyThatWasTypedForItsFile(t *testing.T) {
+	q := client.RestoreJobRequest{ArchivePlace: client.ArchivePlace{Key: strings.Repeat("5a", 32)}}
+	if err := checkRequest(&q, time.Now()); err == nil || strings.Contains(err.Error(), "5a5a") {
+		t.Errorf("got %v", err)
+	}
+}
