@@ -100,12 +100,18 @@ func (h *History) Only(name string) (record.VolumeID, error) {
 type Dependent struct{ State, Fallback Answer }
 
 // Dependents returns the newest states and the snapshots of the volumes in force whose Fallback lies with a volume.
+// It includes the newest state of a volume that was recovered from that volume's image. The image is no archived state,
+// so the Fallback has no number, but those backups are all that is left if the image is lost too.
 func (h *History) Dependents(id record.VolumeID) (list []Dependent) {
 	for _, v := range h.list {
 		if t := v.last(); v.ID == id || !t.Lasts() || t.Content.Origin.Volume != id {
 			continue
 		}
 		states := []Answer{h.answer(v.last(), Query{})}
+		if origin := h.volumes[id]; origin != nil && v.last().Content.Cause == Recovered {
+			list = append(list, Dependent{states[0], h.answer(origin.last(), Query{})})
+			continue
+		}
 		for _, s := range v.Snapshots {
 			state, _ := h.ownSnapshot(v, func(o Snapshot) bool { return o == s })
 			states = append(states, state)

@@ -242,6 +242,20 @@ func TestSnapshotsAndFallbacksFollowTheLineOfDescent(t *testing.T) {
 	}
 }
 
+func TestRecoveredVolumeDependsOnItsPredecessor(t *testing.T) {
+	recovered := created(2, "db", 3).with(func(v *Volume) {
+		v.Events = Merge(v.Events, []Event{{Cause: Recovered, Origin: Origin{Volume: id(1)}}})
+	})
+	h := history(created(1, "db", 1).removed(2), recovered)
+	list := h.Dependents(id(1))
+	if len(list) != 1 || list[0].State.Volume != id(2) || list[0].Fallback.Volume != id(1) {
+		t.Fatalf("got the dependents %+v", list)
+	}
+	if from, ok := h.Fallback(&list[0].State); ok {
+		t.Errorf("a restore would take %+v for the image", from)
+	}
+}
+
 // Servers would otherwise replace each other's descriptions for ever.
 func TestLogsConverge(t *testing.T) {
 	recorded := created(1, "db", 1).renamed("orders", 4).Events

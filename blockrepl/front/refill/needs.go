@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -38,9 +39,17 @@ func (s *Service) localNeeds(_ context.Context, q needsRequest) (list []archive.
 		archived := st.HasCopy && !st.Roster.Settings.NoBackup() && standby.Phase == writers.Active && !s.server.Lifecycle().IsStale(v)
 		if archived && o != nil && o.Volume == q.Source && o.Number > 0 {
 			list = append(list, archive.Need{Volume: v.UUID(), Name: v.Name(), Since: o.Since, Number: o.Number})
+		} else if archived && s.isRecoveredFrom(v.UUID(), q.Source) {
+			list = append(list, archive.Need{Volume: v.UUID(), Name: v.Name()})
 		}
 	}
 	return list, nil
+}
+
+// isRecoveredFrom reports whether the directory says that a volume began with an image of source.
+func (s *Service) isRecoveredFrom(id, source record.VolumeID) bool {
+	entry, _ := s.server.Directory().Table().Volume(id)
+	return slices.ContainsFunc(entry.Terms, func(e terms.Event) bool { return e.Cause == terms.Recovered && e.Origin.Volume == source })
 }
 
 // Needs returns the reasons to keep states of a's volume. c is the catalog of a's store. A server that does not

@@ -80,6 +80,8 @@ func (s *Service) planRestore(ctx context.Context, name string, own record.Volum
 		}
 	} else if ok && w.snapshot != "" && errors.Is(err, archive.ErrMissing) {
 		err = fmt.Errorf("%w; the volume that it was activated from has a snapshot of that name: --source %.8s@%s", err, origin.Volume, origin.Snapshot)
+	} else if from := answer.Content.Origin.Volume; answer.Content.Cause == terms.Recovered && c.Entry(from) != nil && errors.Is(err, archive.ErrNoBase) {
+		err = fmt.Errorf("%w; it was recovered from an image of %.8s, whose backups may be older than that image: --source %.8[2]s", err, from)
 	}
 	if err != nil {
 		return nil, r, notFound(err)

@@ -21,7 +21,7 @@ type Need struct {
 	Restoring bool   `json:"restoring,omitempty"`
 	// Since is the volume's own number from which on a base ends the need.
 	Since  record.Seq `json:"since,omitempty"`
-	Number record.Seq `json:"number"` // of the needed state
+	Number record.Seq `json:"number"` // of the needed state; 0 for a recovered volume, which began from no archived state
 }
 
 // Needs returns the states of a's volume that living volumes of the catalog fall back on, because they lack backups of

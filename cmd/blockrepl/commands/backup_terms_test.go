@@ -6,10 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // instant returns the present as --at takes it, well apart from the changes before and after it.
@@ -116,6 +118,27 @@ func TestBackupRemoveSparesWhatARestoredVolumeNeeds(t *testing.T) {
 		o.do(remove, 0, "deleted")
 		o.do("backup restore again --source db", 0, "")
 		o.want("again", 0, "data")
+	})
+}
+
+func TestBackupRemoveSparesThePredecessorOfARecoveredVolume(t *testing.T) {
+	atCluster(t, func(o operator) {
+		o.do("volume create db 1MiB", 0, "")
+		o.put("db", 0, "data")
+		o.settle()
+		old := o.Servers[0].Volume("db").UUID()
+		o.do("volume remove db --yes --disconnect", 0, "")
+		nobody := instant()
+		o.settle()
+		// A recovery needs disks, so the test stores the description that it would leave before its first base.
+		began, _ := time.Parse(time.RFC3339, nobody)
+		recovered := &archive.Archive{Store: o.bucket.At(0), Volume: record.VolumeID{7}}
+		o.Must(recovered.Describe(t.Context(), func(*archive.Description) *archive.Description {
+			return &archive.Description{Name: "db", Size: 1 << 20, Written: began, Terms: []terms.Event{
+				{Cause: terms.Created, Name: "db", Time: began}, {Cause: terms.Recovered, Origin: terms.Origin{Volume: old}}}}
+		}))
+		o.do("backup remove "+old.String()+" --yes", term.ExitRefused, "has no base of its own")
+		o.do("backup restore db", term.ExitError, "--source "+old.String()[:8])
 	})
 }
 
