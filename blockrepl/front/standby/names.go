@@ -100,7 +100,10 @@ func (n *naming) addAsFound(order *directory.Follow, l *local, here *site) {
 	case here.isSecond(l) || slices.Contains(order.Findings.Spare, l.ID):
 		n.spare = append(n.spare, l.ID)
 	default:
-		w := directory.Wish{Name: cmp.Or(from.Renamed, l.Name), Source: from.Volume, Standby: l.ID}
+		w := directory.Wish{Name: l.Name, Source: from.Volume, Standby: l.ID}
+		if l.Name == from.Name { // otherwise the acting server has renamed it since, and may know a newer name
+			w.Name = cmp.Or(from.Renamed, l.Name)
+		}
 		if i := slices.IndexFunc(order.Findings.Unmet, func(u directory.Wish) bool { return u.Standby == l.ID || u.Source == from.Volume }); i >= 0 {
 			w.Name = cmp.Or(order.Findings.Unmet[i].Name, w.Name)
 		}

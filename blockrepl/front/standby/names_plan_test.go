@@ -76,6 +76,16 @@ func TestSecondStandbyOfASourceIsSpare(t *testing.T) {
 	}
 }
 
+func TestNameThatAFollowerHasSeenUndoesNoLaterRename(t *testing.T) {
+	for has, want := range map[string]string{"live": "tmp", "test": "test"} {
+		l := standbyOf(1, 9, has)
+		l.Standby.Source.Name, l.Standby.Source.Renamed = "live", "tmp"
+		if n := wishesAsFound(&directory.Follow{ID: "order"}, siteOf([]local{l}), nil); n.wishes[0].Name != want {
+			t.Errorf("the standby %s: got %+v, want the name %s", has, n.wishes, want)
+		}
+	}
+}
+
 func TestFindingsFitTheOrderAndNeverUndoIt(t *testing.T) {
 	order := directory.Follow{ID: "order", Version: 1, URL: "file:///a"}
 	var found directory.Findings
