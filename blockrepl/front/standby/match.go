@@ -117,8 +117,9 @@ func sourcesOf(c *catalog, table *directory.Table) []source {
 		}
 	}
 	history := c.History.Without(skipped...)
+	claimants := history.Without(replacedIn(c)...)
 	holds, tied := map[record.VolumeID]bool{}, map[string]bool{}
-	for _, h := range history.Names(terms.Query{}) {
+	for _, h := range claimants.Names(terms.Query{}) {
 		if h.Err == nil {
 			holds[h.Volume] = true
 		} else {
@@ -131,13 +132,25 @@ func sourcesOf(c *catalog, table *directory.Table) []source {
 		switch {
 		case slices.Contains(skipped, e.Volume), strings.HasSuffix(e.Name, client.PartialSuffix):
 		case replaced && c.Entry(by) != nil && c.Entry(by).Family() == e.Family(): // its standby goes on with the successor
-		case holds[e.Volume], history.InForce(e.Volume) && (tied[e.Name] || !e.Unwritten):
+		case holds[e.Volume], claimants.InForce(e.Volume) && (tied[e.Name] || !e.Unwritten):
 			named = append(named, source{e, true})
 		default:
 			others = append(others, source{e, false})
 		}
 	}
 	return append(named, others...)
+}
+
+// replacedIn returns the volumes whose place another has taken, also if that is one of this cluster's own. Of two standbys
+// that were both activated it returns neither, because the operator chooses between them.
+func replacedIn(c *catalog) (ids []record.VolumeID) {
+	for _, e := range c.Entries {
+		id, replaced := c.History.ReplacedBy(e.Volume)
+		if by := c.Entry(id); replaced && by != nil && (by.Family() != e.Family() || by.Generation() > e.Generation()) {
+			ids = append(ids, e.Volume)
+		}
+	}
+	return ids
 }
 
 // pairing says what is to be done about one archived volume.
