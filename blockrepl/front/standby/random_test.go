@@ -15,24 +15,30 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("sites-seed", 1, "the first seed of TestSites")
-	seedCount = flag.Int("sites-seeds", 2, "the number of its seeds")
+	firstSeed = flag.Uint64("sites-seed", 1, "the first seed of TestSites and TestSitesByName")
+	seedCount = flag.Int("sites-seeds", 2, "the number of seeds; TestSitesByName plays twice as many")
 	length    = flag.Duration("sites-length", 0, "it plays further seeds for this long")
 	logs      = flag.Bool("sites-logs", false, "the servers log")
 )
 
 // TestSites moves a volume back and forth between two clusters, while servers crash and the store misbehaves. Each
-// activation must give a state that the source had, at the number that it reports.
+// activation must give a state that the source had, at the number that it reports. At the end, restores to earlier times
+// are judged by the ledger.
 func TestSites(t *testing.T) {
-	seen := map[string]int{}
-	for i, began := 0, time.Now(); (i < *seedCount || time.Since(began) < *length) && !t.Failed(); i++ {
-		seed := *firstSeed + uint64(i)
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			inWorld(t, seed, 3, func(w *world) {
-				p := &play{world: w, from: w.a, to: w.b, size: 9 << 20, seen: seen, taken: map[string]stamps{}}
-				p.run()
-			})
+	playSeeds(t, *seedCount, func(t *testing.T, seed uint64, seen map[string]int) {
+		inWorld(t, seed, 3, func(w *world) {
+			p := &play{world: w, from: w.a, to: w.b, size: 9 << 20, seen: seen, taken: map[string]stamps{}, ledger: newLedger()}
+			p.run()
 		})
+	})
+}
+
+// playSeeds plays count seeds, and more for as long as the flags say. seen counts what has happened.
+func playSeeds(t *testing.T, count int, play func(t *testing.T, seed uint64, seen map[string]int)) {
+	seen := map[string]int{}
+	for i, began := 0, time.Now(); (i < count || time.Since(began) < *length) && !t.Failed(); i++ {
+		seed := *firstSeed + uint64(i)
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { play(t, seed, seen) })
 	}
 	t.Logf("played: %v", seen)
 }
@@ -50,6 +56,7 @@ type play struct {
 	kept     []string          // the source's snapshots
 	had      uint64            // the highest number that the standby has shown
 	lossy    bool              // the store has lost objects during this leg
+	ledger   *ledger
 	seen     map[string]int
 }
 
@@ -68,6 +75,7 @@ func (p *play) change(content stamps, do func()) {
 	after := p.number()
 	do()
 	p.states = append(p.states, state{content, after, p.number()})
+	p.ledger.see(disk, content)
 }
 
 func (p *play) note(what string) {
@@ -91,17 +99,27 @@ func (p *play) run() {
 			p.act()
 			time.Sleep(time.Duration(p.rand.Int64N(int64(12 * time.Second))))
 			p.watch()
+			p.ledger.sight()
 		}
 		last := p.switchOver()
 		p.to.drag.Store(false)
 		p.from, p.to, p.had, p.lossy = p.to, p.from, 0, false
 		p.states = []state{{content: p.from.content(disk, "")}}
+		p.ledger.replace(disk, p.now())
 		p.kept = slices.DeleteFunc(slices.Sorted(maps.Keys(p.from.snapshots(disk))), func(name string) bool { _, ours := p.taken[name]; return !ours })
 		p.write()
 		p.wayBack(last)
 	}
 	p.calm()
 	p.checkSnapshots(true)
+	// The store has lost objects, so any earlier state of the name may be the last one left. A later one is never right.
+	p.ledger.lose(0)
+	for range 3 {
+		then := &p.ledger.sightings[p.rand.IntN(len(p.ledger.sightings))]
+		if ![]*site{p.from, p.to}[p.rand.IntN(2)].audit(p.ledger, then, disk) {
+			p.seen["a restore to a time"]++
+		}
+	}
 }
 
 func (p *play) act() {

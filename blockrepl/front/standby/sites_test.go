@@ -22,6 +22,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks/diskstest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 )
@@ -32,6 +34,7 @@ type world struct {
 	rand   *rand.Rand
 	bucket *archivetest.Bucket
 	a, b   *site
+	disks  bool // the images lie on disks that outlive a reinstallation
 }
 
 // site is one cluster.
@@ -45,6 +48,8 @@ type site struct {
 	chunks atomic.Int64 // read from the store
 	broken atomic.Value // the name of an object that cannot be read
 	parts  atomic.Int64 // bytes of records read from the store
+
+	installs int // each has data directories of its own
 }
 
 // counted counts what a site reads.
@@ -74,9 +79,11 @@ func (c counted) Load(ctx context.Context, name string, bytesMax int) ([]byte, s
 }
 
 // inWorld runs f on two sites of n servers each, which have no volumes.
-func inWorld(t *testing.T, seed uint64, n int, f func(w *world)) {
+func inWorld(t *testing.T, seed uint64, n int, f func(w *world)) { inWorldWith(t, seed, n, false, f) }
+
+func inWorldWith(t *testing.T, seed uint64, n int, disks bool, f func(w *world)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, rand: rand.New(rand.NewPCG(seed, 0))}
+		w := &world{t: t, disks: disks, rand: rand.New(rand.NewPCG(seed, 0))}
 		w.bucket = &archivetest.Bucket{Versioned: seed%2 == 1, Rand: rand.New(rand.NewPCG(seed, 1)), Objects: map[string]archivetest.Object{}, Logf: func(string, ...any) {}}
 		w.a, w.b = w.newSite("one", 0, n, seed), w.newSite("two", 1, n, seed)
 		f(w)
@@ -87,7 +94,17 @@ func (w *world) newSite(name string, index, n int, seed uint64) *site {
 	s := &site{w: w, name: name, index: index}
 	var mu sync.Mutex
 	ids := rand.New(rand.NewPCG(seed, uint64(2+index)))
+	const mount = "/mnt/d0"
+	racks := make([]*diskstest.Rack, n)
 	s.Cluster = servertest.NewMemCluster(w.t, n, func(o *server.Options) {
+		if i := o.ID[0] - 'a'; w.disks {
+			if racks[i] == nil {
+				racks[i] = diskstest.NewRack()
+				racks[i].Add(mount, 8<<30)
+			}
+			o.DataDir = fmt.Sprint(o.DataDir, "/", s.installs)
+			o.Disks, o.DiskHost = []disks.Config{{Name: "d0", Path: mount}}, racks[i].Host(o.Files)
+		}
 		o.Cluster, o.Volumes, o.PeerTimeout, o.Logger = name, nil, 4*time.Second, o.Logger.With("site", name)
 		if !*logs {
 			o.Logger = slog.New(slog.DiscardHandler)
@@ -151,6 +168,13 @@ func (s *site) killAll() {
 	for i := range s.Servers {
 		s.Kill(i)
 	}
+}
+
+// reinstall starts all servers with new data directories.
+func (s *site) reinstall() {
+	s.killAll()
+	s.installs++
+	s.startAll()
 }
 
 // operator returns a client of the last server that runs, which is seldom the acting one.
@@ -339,7 +363,11 @@ func (s *site) awaitArchived(name string) {
 	number := uint64(s.volume(name).State().Committed)
 	s.w.await(name+" in the archive", func() bool {
 		return slices.ContainsFunc(s.running(), func(srv *server.Server) bool {
-			st := srv.Volume(name).Archived()
+			v := srv.Volume(name)
+			if v == nil { // the server has yet to add it
+				return false
+			}
+			st := v.Archived()
 			return st != nil && !st.Unused && st.Has(number)
 		})
 	})

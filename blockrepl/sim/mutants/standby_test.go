@@ -86,6 +86,25 @@ var standby = area{"blockrepl", []mutation{
 		{"slices.Clone(c.undescribed)", "slices.Clone(c.undescribed[:0])"},
 	}},
 
+	// Promise 15: faults that the simulator of sites must find by name and time alone.
+	{"restore a time from the volume that has the name now", test("TestSitesByName"), edits{
+		{"Time: w.Time, Snapshot: w.snapshot}", "Snapshot: w.snapshot}"},
+	}},
+	{"activate exchanged volumes under their old names", test("TestSitesByName"), edits{
+		{"y.moveAside(l, cmp.Or(wanted[l.ID], name))", ""},
+		{"case y.nameOf(l) == w.Name:", "case true:"},
+		{"if request.CheckName && answered != nil", "if false && answered != nil"},
+	}},
+	{"forget which volume a recovery replaces", test("TestSitesByName"), edits{
+		{"Origin: terms.Origin{Volume: p.Image.Owner}}", "Origin: terms.Origin{}}"},
+	}},
+	{"follow a volume that one of this cluster's has replaced", test("TestSitesByName"), edits{
+		{"history.Without(replacedIn(c)...)", "history"},
+	}},
+	{"restore a number in the middle of a fill", test("TestSitesByName"), edits{
+		{"	fill, err := p.fillAtEnd(ctx)\n", "	fill, err := writers.Fill{}, error(nil)\n"},
+	}},
+
 	// Y4 to Y6.
 	{"activate without the rest of the archive", test("TestOrderSelectsVolumesAndOutlivesEveryServer"), edits{
 		{"			err = x.catchUp(ctx)\n", ""},
