@@ -31,7 +31,15 @@ const (
 	// lookBackParts bounds the parts before a base of 0.4.0 that are searched for a mark. Only a volume that nobody has
 	// written to for so long needs more, and its base then counts as whole.
 	lookBackParts = 256
+	// readPartsMax bounds the parts that a plan keeps, so that Restore need not read them again.
+	readPartsMax = 4
 )
+
+// readPart is a part that a plan has read.
+type readPart struct {
+	Part
+	recs []*record.Record
+}
 
 // planMoment is plan for the newest whole state that until includes.
 func (a *Archive) planMoment(ctx context.Context, inv *Inventory, until Until) (*Plan, error) {
@@ -128,6 +136,9 @@ func (p *Plan) recordsOnChain(ctx context.Context) func(record.Seq) (*record.Rec
 			return nil, nil
 		} else if err != nil {
 			return nil, err
+		}
+		if len(p.read) < readPartsMax && seq > p.Base.From.Seq {
+			p.read = append(p.read, readPart{p.chain[i], recs})
 		}
 		return recs[seq-recs[0].Seq], nil
 	}

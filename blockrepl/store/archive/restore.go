@@ -39,6 +39,7 @@ type Plan struct {
 
 	chain []Part     // all of the line
 	parts []Part     // those to replay
+	read  []readPart // while searching for marks
 	bases []BaseName // all bases in the store
 	until Until
 	check func(*record.Record) error // nil, or may refuse a record that until includes
@@ -332,6 +333,9 @@ var errEnough = errors.New("enough")
 
 // records reads a part. If it is damaged, the error names the last moment before it.
 func (p *Plan) records(ctx context.Context, part Part) ([]*record.Record, error) {
+	if i := slices.IndexFunc(p.read, func(r readPart) bool { return r.Part == part }); i >= 0 {
+		return p.read[i].recs, nil
+	}
 	recs, err := p.a.records(ctx, part)
 	if IsDamage(err) && slices.ContainsFunc(p.bases, func(b BaseName) bool { return b.At.Seq <= part.From.Seq }) {
 		err = fmt.Errorf("%w; add --at %d for what volume %s held before these records", err, part.From.Seq, p.Head.Name)

@@ -26,6 +26,7 @@ type dataReads struct {
 	mu    sync.Mutex
 	count int
 	delay time.Duration
+	while func() bool // if set, it says whether a read is delayed
 }
 
 func (d *dataReads) reset(delay time.Duration) (count int) {
@@ -50,6 +51,9 @@ func (s countingStore) Get(ctx context.Context, name string, bytesMax int) ([]by
 	if strings.Contains(name, "/records/") || strings.Contains(name, "/chunks/") {
 		s.mu.Lock()
 		delay := s.delay
+		if s.while != nil && !s.while() {
+			delay = 0
+		}
 		s.count++
 		s.mu.Unlock()
 		if !clock.Sleep(ctx, delay) {

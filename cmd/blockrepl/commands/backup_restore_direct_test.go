@@ -188,6 +188,9 @@ func TestRestoreFailsWithoutAMajorityOfImages(t *testing.T) {
 func TestRestoreIntoAnExistingVolumeUploadsNoRecords(t *testing.T) {
 	afterLoss(t, func(o operator, reads *dataReads, content string) {
 		o.do("volume create there 64MiB", 0, "")
+		// The plan must take no time: an image in memory has no holes, so the archive would begin with the empty volume.
+		there := o.Servers[0].Volume("there")
+		reads.while = func() bool { return there.Filling() != "" }
 		reads.reset(10 * time.Second)
 		o.do("backup restore there --source db", 0, "there holds")
 		o.do("backup wait there --timeout 5m", 0, "can be restored")
