@@ -268,6 +268,10 @@ func (fs *Fills) Spoil(seq record.Seq) (by Span, spoiled bool) {
 func (t *Table) noteFill(c *Change) {
 	was := t.Fills.Now()
 	now := was.after(c)
+	// A server takes no snapshot during an import. So that has ended, and its detach was lost.
+	if m := c.mark; m != nil && m.Snapshot != nil && !m.Snapshot.Done && !m.Snapshot.Remove && !now.AwaitsMark() {
+		now = Fill{}
+	}
 	if now == was {
 		return
 	}

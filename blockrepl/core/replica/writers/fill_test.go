@@ -49,6 +49,8 @@ func script(t *testing.T, words []string) (recs []*record.Record) {
 			r = command(Snapshot{Name: name, Done: true}, nil)
 		case "remove":
 			r = command(Snapshot{Name: name, Remove: true}, nil)
+		case "snapshot":
+			r = command(Snapshot{Name: name}, nil)
 		case "load":
 			r = command(BeginLoad(), nil)
 		case "loaded":
@@ -133,6 +135,19 @@ func TestTableKeepsOnlyTheNewestFills(t *testing.T) {
 	}
 	if list := table.Fills.Spans(); len(list) != endedMax || list[endedMax-1].Ended != 4*endedMax {
 		t.Errorf("got %+v", list)
+	}
+}
+
+func TestSnapshotAfterAnImportWhoseDetachWasLostStaysWhole(t *testing.T) {
+	var table Table
+	for _, r := range script(t, strings.Fields("own:import snapshot:s snapshot:t client:vm")) {
+		c, _ := ChangeOf(r)
+		table.Apply(&c, false)
+	}
+	for _, seq := range []record.Seq{2, 3} {
+		if by, spoiled := table.Fills.Spoil(seq); spoiled {
+			t.Errorf("the snapshot at %d is spoiled by %+v", seq, by)
+		}
 	}
 }
 
