@@ -78,7 +78,16 @@ func (p *story) run() {
 		p.wayBack()
 		p.probe(4)
 	}
+	restored := p.seen["a restore to a time"]
 	p.probe(12)
+	if p.seen["a restore to a time"] == restored {
+		p.t.Error("every restore is refused")
+	}
+	for _, run := range p.fills[:min(2, len(p.fills))] {
+		for number := run.first; number <= run.last; number++ {
+			p.probeNumber(p.from, run.volume, number)
+		}
+	}
 }
 
 func (p *story) act() {
@@ -383,14 +392,18 @@ func (p *story) probe(count int) {
 			continue
 		}
 		run := pick(p, p.fills)
-		number := run.first + record.Seq(p.rand.IntN(int(run.last-run.first)+1))
-		got, _, err := s.restore(run.volume.String(), fmt.Sprint(number))
-		if err == nil && !p.ever[got] {
-			p.t.Fatalf("number %d of %v is restored as %v, which no client has seen", number, run.volume, got)
-		}
-		if err != nil && strings.Contains(err.Error(), "is no moment") {
-			p.seen["a number that is no moment"]++
-		}
+		p.probeNumber(s, run.volume, run.first+record.Seq(p.rand.IntN(int(run.last-run.first)+1)))
+	}
+}
+
+// probeNumber wants a refusal, or a content that some client could have read.
+func (p *story) probeNumber(s *site, volume record.VolumeID, number record.Seq) {
+	got, _, err := s.restore(volume.String(), fmt.Sprint(number))
+	if err == nil && !p.ever[got] {
+		p.t.Fatalf("number %d of %v is restored as %v, which no client has seen", number, volume, got)
+	}
+	if err != nil && strings.Contains(err.Error(), "is no moment") {
+		p.seen["a number that is no moment"]++
 	}
 }
 
