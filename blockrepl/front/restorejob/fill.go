@@ -119,7 +119,8 @@ func (r *run) create(ctx context.Context, at *attempt) error {
 	}
 	q := at.createRequest()
 	option.Fill(&q, at.options.Only(option.IsEarly))
-	if !at.plan.Direct {
+	q.Image = at.request.Options[option.Image]
+	if q.Image == "" && !at.plan.Direct {
 		q.Image = at.Volume + ".img" // the rename does not move the file
 	}
 	made, err := r.admin.Create(ctx, at.into, q)
@@ -164,7 +165,7 @@ func (r *run) fill(ctx context.Context, at *attempt) (client.FromArchiveReport, 
 	if len(members) > 1 {
 		members = slices.DeleteFunc(members, func(id string) bool { return id == at.history.failedAt })
 	}
-	if at.plan.Direct && at.isNew {
+	if at.plan.Direct && at.isNew && at.request.Options[option.Image] == "" { // a given image stays where it is
 		at.q.As = &client.FinalVolume{Name: at.Volume, Options: at.options.Only(option.IsLate).Changed()}
 	}
 	server, release := r.assign(at, members)

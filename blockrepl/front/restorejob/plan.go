@@ -29,8 +29,6 @@ func checkRequest(q *client.RestoreJobRequest, now time.Time) error {
 		return fmt.Errorf("a restore of one volume needs a valid name and the uuid of its source, not %.80q and %.80q", q.Volume, q.SourceUUID)
 	case one && (len(q.Patterns) > 0 || q.Cluster != "" || q.NoMajority):
 		return errors.New("backup restore: patterns, --cluster and --no-majority need --all")
-	case one && options[option.Image] != "":
-		return errors.New("a restore job cannot give a volume an image; use blockrepl backup restore VOLUME --image")
 	case !one && options[option.Image]+options[option.Label] != "":
 		return errors.New("backup restore: --label and --image are about one volume, and do not go with --all")
 	case q.Key != "" && !path.IsAbs(q.Key):

@@ -226,12 +226,13 @@ func (at *attempt) prepareNew(ctx context.Context, old *client.ClusterVolume) (e
 		at.replaces = []*client.ClusterVolume{old}
 		at.note(fmt.Sprintf("it replaces the volume %s of this cluster, which %s", old.Name, why))
 	}
-	free := at.into
+	free, given := at.into, option.Values(at.request.Options)
 	if partial := at.status.ClusterVolume(at.into); partial != nil {
 		if err := at.preparePartial(ctx, partial); err != nil {
 			return err
 		}
 		free = shortID(partial.UUID) + client.PartialSuffix
+		given = given.Only(option.Except(option.Image)) // the partial volume is using it
 	}
 	if at.lost != nil { // a dry run, and no volume can be created yet
 		return nil
@@ -242,7 +243,7 @@ func (at *attempt) prepareNew(ctx context.Context, old *client.ClusterVolume) (e
 	}
 	create := at.createRequest()
 	create.IgnoreSpace = create.IgnoreSpace || at.way != wayCreate || len(at.replaces) > 0 // these volumes hold the space now
-	options, unfit, err := FitOptions(ctx, at.admin, at.status, free, create, archived, at.request.Options)
+	options, unfit, err := FitOptions(ctx, at.admin, at.status, free, create, archived, given)
 	at.options = options
 	if at.way == wayCreate || at.isPlan() { // otherwise the partial volume has its options, whatever would fit now
 		at.note(append(unfit, unmet...)...)

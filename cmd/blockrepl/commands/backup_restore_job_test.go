@@ -2,6 +2,7 @@ package commands
 
 import (
 	"bytes"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/restores"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -199,5 +201,23 @@ func TestRestoreAllGivesEachNameWhatItHadAtATime(t *testing.T) {
 		o.want("blue", 0, "born blue")
 		o.want("green", 0, "born green")
 		o.do("backup restore --all blue green --at "+before, 0, "2 here already")
+	})
+}
+
+// Bug: the job refused an image, which the CSI driver of 0.4.0 accepted for one claim.
+func TestRestoreJobForOneVolumeTakesAnImage(t *testing.T) {
+	const chosen = "/chosen.img" // on the simulated disk
+	atCluster(t, func(o operator) {
+		o.put("vol0", 0, "data")
+		o.do("backup wait vol0", 0, "can be restored")
+		q := client.RestoreJobRequest{Volume: "db", SourceUUID: o.Vol(0).UUID().String(), Options: map[string]string{"image": chosen, "servers": "a"}}
+		w := restores.Watcher{Admin: o.Operator(0), Request: q, Out: io.Discard, Warnings: io.Discard}
+		if job, err := w.Run(o.T.Context()); err != nil {
+			o.T.Fatalf("got %+v, %v", job, err)
+		}
+		o.want("db", 0, "data")
+		if image := o.Servers[0].Volume("db").Local().Image; image != chosen {
+			o.T.Errorf("the image is %q", image)
+		}
 	})
 }
