@@ -36,9 +36,10 @@ func (r *Replica) onStranger(id record.ServerID, session uint64, g *wire.Greetin
 	}
 }
 
-// forkedOff reports whether a non-member is on a forced side of a split brain.
+// forkedOff reports whether a non-member is on the other side of a split brain in which either side was forced.
 func (r *Replica) forkedOff(id record.ServerID, g *wire.Greeting) bool {
-	return len(g.State.Forks) > 0 && g.UUID == r.hard.State.UUID && r.volumeMismatch(g).Why == "" && !r.blank() && !r.removed() &&
+	forced := len(g.State.Forks) > 0 || len(r.hard.State.Forks) > 0
+	return forced && g.UUID == r.hard.State.UUID && r.volumeMismatch(g).Why == "" && !r.blank() && !r.removed() &&
 		epochs.Parted(r.side(), epochs.SideOf(id, g))
 }
 
