@@ -88,6 +88,9 @@ func findUnapplied(ctx context.Context, running, next *config.Config, has volume
 	defer cancel()
 	l := unapplied{file: next, deletes: backupsDeletedBy(&running.Archive, &next.Archive)}
 	l.restart = differing("", reflect.ValueOf(*running), reflect.ValueOf(*next))
+	if running.FixedTimeout != next.FixedTimeout && running.PeerTimeout == next.PeerTimeout && next.PeerTimeout == config.Default().PeerTimeout {
+		l.restart = append(l.restart, "peer_timeout") // writing the default into the file changes the wait for a silent host
+	}
 	l.restart = append(l.restart, fixedAddresses(running, next)...)
 	if running.NBDTLS.Mode != next.NBDTLS.Mode {
 		l.restart = append(l.restart, "nbd_tls")
@@ -124,7 +127,7 @@ func differing(prefix string, a, b reflect.Value) (keys []string) {
 	for i := range a.NumField() {
 		key, _, _ := strings.Cut(a.Type().Field(i).Tag.Get("toml"), ",")
 		switch {
-		case key == "" || prefix == "" && slices.Contains(comparedElsewhere, key):
+		case key == "" || key == "-" || prefix == "" && slices.Contains(comparedElsewhere, key):
 		case a.Field(i).Kind() == reflect.Struct:
 			keys = append(keys, differing(prefix+key+".", a.Field(i), b.Field(i))...)
 		case !reflect.DeepEqual(a.Field(i).Interface(), b.Field(i).Interface()):

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 
 	"github.com/BurntSushi/toml"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -17,6 +18,10 @@ import (
 
 const configPath = "/v1/config"
 
+// fixedTimeoutNote begins the configuration of a server whose operator has set peer_timeout. The keys cannot show
+// that, because they include the defaults.
+const fixedTimeoutNote = "# peer_timeout is set\n"
+
 // handler adds the configuration, invite and join endpoints to next. The configuration contains no secrets,
 // only the paths of key files.
 func (r *reloader) handler(next http.Handler) http.Handler {
@@ -24,7 +29,7 @@ func (r *reloader) handler(next http.Handler) http.Handler {
 	mux.Handle("/", next)
 	mux.HandleFunc("GET "+configPath, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/toml")
-		if err := toml.NewEncoder(w).Encode(r.cfg.Load()); err != nil {
+		if err := encodeRunning(w, r.cfg.Load()); err != nil {
 			r.log.Warn("configuration not shown", "err", err)
 		}
 	})
@@ -35,6 +40,16 @@ func (r *reloader) handler(next http.Handler) http.Handler {
 	mux.HandleFunc("POST "+client.PlanInvitePath, r.invite)
 	mux.HandleFunc("POST "+client.PlanJoinPath, r.join)
 	return mux
+}
+
+// encodeRunning writes what decodeRunning reads.
+func encodeRunning(w io.Writer, c *config.Config) error {
+	if c.FixedTimeout {
+		if _, err := io.WriteString(w, fixedTimeoutNote); err != nil {
+			return err
+		}
+	}
+	return toml.NewEncoder(w).Encode(c)
 }
 
 // PreviewReload returns a line for each setting in c that a reload of the running server would not apply.
@@ -74,8 +89,13 @@ func RunningConfig(ctx context.Context, a *client.Client) (*config.Config, error
 	if err != nil {
 		return nil, fmt.Errorf("read answer of %s for %s: %w", a.Addr(), configPath, err)
 	}
+	return decodeRunning(string(text))
+}
+
+func decodeRunning(text string) (*config.Config, error) {
 	cfg := config.Default()
-	if _, err := toml.Decode(string(text), cfg); err != nil {
+	cfg.FixedTimeout = strings.HasPrefix(text, fixedTimeoutNote)
+	if _, err := toml.Decode(text, cfg); err != nil {
 		return nil, errors.New("the server's answer is not what this version expects")
 	}
 	return cfg, nil

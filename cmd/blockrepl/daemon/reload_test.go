@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -116,5 +118,48 @@ func TestSignalsDuringAReloadCoalesce(t *testing.T) {
 	<-r.done
 	if n != 2 || len(hups) != 0 {
 		t.Errorf("%d reloads and %d signals left, want 2 and none", n, len(hups))
+	}
+}
+
+// With peer_timeout in its file, every check asked to restart the server for a key called "-".
+func TestPreviewAsksForARestartOnlyAfterAChange(t *testing.T) {
+	parse := func(text string) *config.Config {
+		c := config.Default()
+		if err := c.Parse(text); err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}
+	restarts := func(was, now string) []string {
+		var shown strings.Builder
+		if err := encodeRunning(&shown, parse(was)); err != nil {
+			t.Fatal(err)
+		}
+		running, err := decodeRunning(shown.String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return findUnapplied(t.Context(), running, parse(now), func(context.Context, string) *client.VolumeStatus { return nil }).restart
+	}
+	files := []string{`peer_timeout = "2s"`}
+	examples, _ := filepath.Glob("../../../deploy/examples/*.toml")
+	for _, path := range examples {
+		text, err := config.ReadText(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files = append(files, text, regexp.MustCompile(`(?m)^# ?(\w+ += .*|\[+\w+\]+)$`).ReplaceAllString(text, "$1"))
+	}
+	for _, text := range files {
+		if config.Default().Parse(text) != nil { // with all its commented keys, an example may repeat one
+			continue
+		}
+		if got := restarts(text, text); len(got) > 0 {
+			t.Errorf("a restart for %v, although this file is unchanged:\n%s", got, text)
+		}
+	}
+	fixed := fmt.Sprintf("peer_timeout = %q", config.Default().PeerTimeout)
+	if got := restarts("", fixed); !slices.Equal(got, []string{"peer_timeout"}) || len(examples) == 0 {
+		t.Errorf("after adding %s: got %v, want a restart for that key", fixed, got)
 	}
 }
