@@ -107,7 +107,7 @@ var layers = map[string][]string{
 	"blockrepl/report/capacity":           {"blockrepl/core/sizes", "blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it
 	"blockrepl/report/concern":            {"blockrepl/client"},
 	"blockrepl/report/usage":              {"journal/record", "blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/report/capacity", "blockrepl/store/datadir"},
-	"blockrepl/cluster/overcommit":        {"blockrepl/link/relay", "journal/record", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/report/capacity", "blockrepl/store/book"},
+	"blockrepl/cluster/overcommit":        {"blockrepl/client", "blockrepl/link/relay", "journal/record", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/report/capacity", "blockrepl/store/book"},
 	"blockrepl/store/book":                {"journal/record", "blockrepl/core/placement"},
 	"blockrepl/base/container":            {},
 	"blockrepl/base/logmerge":             {},

@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -48,7 +50,7 @@ func (g *Guard) Promise(ctx context.Context, p Promise, servers []record.ServerI
 			err = &Error{a.Refusal}
 		}
 		if err != nil {
-			b.End(ctx, err)
+			b.send(ctx, dropRoute)
 			return Booking{}, err
 		}
 		b.Warning = cmp.Or(b.Warning, a.Warning)
@@ -56,12 +58,17 @@ func (g *Guard) Promise(ctx context.Context, p Promise, servers []record.ServerI
 	return b, nil
 }
 
-// End ends the booking. err is the command's result.
+// End ends the booking. err is the command's result. Only a refusal frees the space at once, because after any other
+// error the volume may still grow.
 func (b Booking) End(ctx context.Context, err error) {
-	step := keepRoute
-	if err != nil {
-		step = dropRoute
+	if client.IsRefusal(err) {
+		b.send(ctx, dropRoute)
+	} else {
+		b.send(ctx, keepRoute)
 	}
+}
+
+func (b Booking) send(ctx context.Context, step relay.Route[request, relay.None]) {
 	if len(b.at) > 0 { // a booking expires where this fails
 		step.Within(b.guard.Timeout).All(context.WithoutCancel(ctx), b.guard.Relay, b.at, request{Ticket: b.ticket})
 	}

@@ -59,8 +59,8 @@ type verdict struct {
 var (
 	tryRoute  = route[verdict]("try")     // answer as for bookRoute, but book nothing
 	bookRoute = route[verdict]("hold")    // check the promise, and count it
-	keepRoute = route[relay.None]("keep") // the command has succeeded
-	dropRoute = route[relay.None]("drop") // it has failed
+	keepRoute = route[relay.None]("keep") // the command has succeeded, or may have
+	dropRoute = route[relay.None]("drop") // it was refused
 )
 
 func route[Answer any](verb string) relay.Route[request, Answer] {

@@ -79,6 +79,17 @@ func TestResizeCountsBeforeTheCopyHasLearnedOfIt(t *testing.T) {
 	}
 }
 
+func TestResizeWithAnUnknownOutcomeKeepsItsSpace(t *testing.T) {
+	h := &host{limit: 1}
+	h.has(1, 50)
+	hold := h.holder(t)
+	resize, err := hold(1, 90)
+	resize.End(t.Context(), &relay.UnknownError{Text: "the master has stopped"})
+	if _, other := hold(2, 11); err != nil || other == nil {
+		t.Errorf("got %v and %v, want the second to be refused", err, other)
+	}
+}
+
 func TestRefusalSaysWhatIsMissingAndWhatWouldFit(t *testing.T) {
 	h := &host{limit: 1.5}
 	h.has(1, 120)
