@@ -3,6 +3,7 @@ package lifecycle
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -88,19 +89,20 @@ func (l *Volumes) Locate(ctx context.Context, name string, id record.VolumeID) (
 }
 
 // WhyMissing explains why no server was found for a volume, if it exists or may exist. It goes by name if id is
-// zero, and returns nil if the cluster has no such volume or one of its servers is linked.
+// zero, and returns nil only if the cluster has no such volume.
 func (l *Volumes) WhyMissing(ctx context.Context, name string, id record.VolumeID) error {
 	d, listed := l.listing(id)
 	if holders := l.Directory.Table().Holders(name); id.IsZero() && len(holders) > 0 {
 		d, listed = holders[0], true
 	}
 	switch {
-	case !listed:
+	case !listed || d.State != directory.Living: // a removed volume may have been undeleted
 		return l.doubt(ctx, "there is a volume "+name)
-	case d.State == directory.Living && !slices.ContainsFunc(d.MemberIDs(), l.answers):
+	case !slices.ContainsFunc(d.MemberIDs(), l.answers):
 		return errUnreachable(&d)
 	}
-	return nil
+	return cmp.Or(l.doubt(ctx, "volume "+name+" is still on "+roster.Listed(d.MemberIDs())),
+		fmt.Errorf("%w: volume %s exists, but none of its servers (%s) has answered for it; see `blockrepl status %[2]s`", ErrUnreachable, d.Name, roster.Listed(d.MemberIDs())))
 }
 
 // doubt returns an error if too few servers answer for this one to deny something.
@@ -213,10 +215,16 @@ func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeI
 	return a
 }
 
-// Holder finds a peer that has a living volume of that name or, if removed is set, a restorable one.
+// Holder finds a peer that has a living volume of that name or, if removed is set, a restorable one. If the name
+// cannot be confirmed, it goes by this server's directory, so the peer must look the name up again.
 func (l *Volumes) Holder(ctx context.Context, name string, removed bool) (id record.ServerID, ok bool) {
 	if !removed {
 		at, err := l.Locate(ctx, name, record.VolumeID{})
+		if errors.Is(err, ErrUnconfirmed) {
+			if guess, unknown := l.Guess(name); unknown == nil && !guess.IsZero() {
+				at, err = l.Locate(ctx, name, guess)
+			}
+		}
 		return at.Source, err == nil && at.Source != l.ID
 	}
 	for from, a := range poll(ctx, l, findPart, l.others(), named(name, record.VolumeID{})) {
