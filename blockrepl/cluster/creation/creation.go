@@ -5,14 +5,17 @@ package creation
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
@@ -139,7 +142,7 @@ func (c *Creator) place(ctx context.Context, o *volume.Options, e datadir.Entry,
 	servers := c.Healer.Survey(ctx)
 	e.Placement, e.Template = o.Placement, o.Template
 	var err error
-	if rng := rand.New(rand.NewPCG(c.Host.Rand(), 0)); o.Near {
+	if rng := drawFor(o.Name); o.Near {
 		err = c.Lifecycle.PlaceNear(ctx, &e, force, servers, rng)
 	} else {
 		err = c.Lifecycle.Place(ctx, &e, o.Copies, force, servers, rng)
@@ -152,6 +155,12 @@ func (c *Creator) place(ctx context.Context, o *volume.Options, e datadir.Entry,
 		o.Placement.HealAfter = heal.DefaultAfter
 	}
 	return nil
+}
+
+// drawFor returns the random numbers that place a new volume. They depend on its name alone, so a dry run names the
+// servers that the command then takes, and volumes that are created at the same time still spread out.
+func drawFor(name string) *rand.Rand {
+	return rand.New(rand.NewChaCha8(sha256.Sum256([]byte(strings.TrimSuffix(name, client.PartialSuffix)))))
 }
 
 // chooseFollow enters o.Follow or its default in the settings of a new volume.
