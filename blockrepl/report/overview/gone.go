@@ -95,8 +95,20 @@ func Abandon(s *client.ClusterStatus, v *client.ClusterVolume) (steps []string, 
 	if len(lost) > 0 && v.OnDegraded == "majority" && votersLeft < 3 {
 		add("set %s on_degraded=suspend", v.Name)
 	}
-	for _, id := range lost {
-		add("member remove %s %s", v.Name, id)
+	fullCopies := 0
+	for _, m := range v.Roster {
+		fullCopies += count(m.Role == client.RoleCopy)
+	}
+	for _, m := range v.Roster {
+		if !slices.Contains(lost, m.Server) {
+			continue
+		}
+		fullCopies -= count(m.Role == client.RoleCopy)
+		if m.Role == client.RoleCopy && fullCopies <= 1 {
+			add("member remove %s %s --yes", v.Name, m.Server) // it leaves a single full copy
+		} else {
+			add("member remove %s %s", v.Name, m.Server)
+		}
 	}
 	return steps, true
 }
