@@ -23,6 +23,8 @@ type Bookmark struct {
 	// LeftSeconds is the minimum remaining retention; 0 means until removed. The snapshot is dropped earlier
 	// if the disk has no space for old contents. That of a held one stops at 1, and it goes once it is released.
 	LeftSeconds int64 `json:"left_seconds,omitempty"`
+	// Schedule is the part of the volume's schedule that removes the snapshot in its turn, such as "hourly:24", or "".
+	Schedule string `json:"schedule,omitempty"`
 	// Servers lists the servers that answered and have its content. It may be empty.
 	Servers []string `json:"servers"`
 	// Lost is set if every copy answered, and none has its content. It stays listed until it is removed.

@@ -41,7 +41,7 @@ type PromoteReport struct {
 	Servers   []PromoteServer `json:"servers"`
 	// MissingFirst..MissingLast are the records that could be lost, as far as the responding servers know; 0
 	// if none can be missing. MissingBytes estimates their size, and is 0 if unknown. All writes at risk,
-	// including those unknown to these servers, happened in the last MissingSeconds.
+	// including those unknown to these servers, happened in the last MissingSeconds, which may be UnknownSeconds.
 	MissingFirst   uint64  `json:"missing_first"`
 	MissingLast    uint64  `json:"missing_last"`
 	MissingBytes   int64   `json:"missing_bytes"`
@@ -53,6 +53,9 @@ type PromoteReport struct {
 	InSync  []string `json:"in_sync"`
 	Warning string   `json:"warning"`
 }
+
+// UnknownSeconds is the value of PromoteReport.MissingSeconds if writes of any age may be missing.
+const UnknownSeconds = -1
 
 // PromoteServer is one line of the report.
 type PromoteServer struct {
@@ -209,7 +212,9 @@ type MemberReport struct {
 	Volume string         `json:"volume"`
 	Done   bool           `json:"done"` // false: it was a dry run
 	Note   string         `json:"note"`
-	Roster []MemberStatus `json:"roster"` // empty if reading it timed out
+	Roster []MemberStatus `json:"roster"` // as it would be, after a dry run; empty if reading it timed out
+	// Needs is "--yes" after a dry run if the command itself would be refused without MemberRequest.Yes.
+	Needs string `json:"needs,omitempty"`
 }
 
 // Member adds a server to a volume in use, changes its role, or removes it.

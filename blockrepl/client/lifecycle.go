@@ -163,6 +163,8 @@ func (c *Client) Restore(ctx context.Context, volume string, q RestoreRequest) (
 type VolumeList struct {
 	Volumes []VolumeLine `json:"volumes"` // by name
 	Removed []KeptVolume `json:"removed"` // restorable volumes
+	// Incomplete says why the server cannot know all volumes, as in ClusterStatus, or is "".
+	Incomplete string `json:"incomplete,omitempty"`
 }
 
 // VolumeLine is a volume in a list.

@@ -139,10 +139,12 @@ func isTransient(res *replica.Result) bool {
 	if res.Report != nil {
 		why = res.Report.Why
 	}
-	return len(why) > 0 && !slices.ContainsFunc(why, func(r health.Reason) bool {
-		return r.Why != health.WhyChanging && r.Why != health.WhyHandsOver && r.Why != health.WhyEnding && r.Why != health.WhyNotNow
-	})
+	return len(why) > 0 && !slices.ContainsFunc(why, func(r health.Reason) bool { return !slices.Contains(transient, r.Why) })
 }
+
+// transient lists the reasons that end by themselves. The last two follow a promotion, which is answered before the
+// new master serves.
+var transient = []health.Why{health.WhyChanging, health.WhyHandsOver, health.WhyEnding, health.WhyNotNow, health.WhyBecoming, health.WhyAwaitsDisk}
 
 // Resolve keeps this server's side of a split brain. Unless forced, it fails while clients are attached on
 // the other side, because the disk would change under their file systems.

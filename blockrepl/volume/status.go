@@ -184,19 +184,28 @@ func (v *Volume) Lag(p *replica.PeerStatus, status *replica.Status) time.Duratio
 }
 
 // Loss returns an upper bound on the age of the oldest write that may be missing here, and an estimate of the
-// missing bytes. Writes since the last contact with the master cannot be counted.
+// missing bytes. Writes since the last contact with the master cannot be counted. since is negative if the age is
+// unknown.
+//
+// The bound is the age of the newest record that all sides share. The master's silence is no bound, because a
+// server that answers may have been reinstalled, or may have excluded this one long ago.
 func (v *Volume) Loss(r *promotion.Report) (since time.Duration, bytes int64) {
-	since = time.Duration(r.SilentFor)
 	log := v.log.Load()
-	if r.MissingFirst != 0 && log != nil {
-		if rec, err := log.Get(min(r.MissingFirst-1, log.Last().Seq)); err == nil { // it may have been trimmed
-			since = max(since, v.host.Wall().Sub(time.Unix(0, rec.Time)))
-		}
-		if kept := log.Last().Seq + 1 - log.First(); kept > 0 {
-			bytes = log.Bytes() / int64(kept) * int64(r.MissingLast+1-r.MissingFirst)
-		}
+	if log == nil {
+		return -1, 0
 	}
-	return since, bytes
+	if kept := log.Last().Seq + 1 - log.First(); kept > 0 && r.MissingFirst != 0 {
+		bytes = log.Bytes() / int64(kept) * int64(r.MissingLast+1-r.MissingFirst)
+	}
+	rec, err := log.Get(min(r.Shared, log.Last().Seq))
+	if err != nil { // there is none, or it has been trimmed
+		return -1, bytes
+	}
+	age := v.host.Wall().Sub(time.Unix(0, rec.Time))
+	if age < 0 { // one of the clocks is wrong
+		return -1, bytes
+	}
+	return max(age, time.Duration(r.SilentFor), time.Millisecond), bytes
 }
 
 // unreadable counts the client reads that failed on the last in-sync server, and keeps the last error.

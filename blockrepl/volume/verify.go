@@ -38,7 +38,7 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (report cli
 		return report, err
 	}
 	if q.DryRun {
-		return planVerify(&status), nil
+		return v.planVerify(&status), nil
 	}
 	var accepted int64
 	if choice.Always {
@@ -79,12 +79,14 @@ func (v *Volume) doubtAstray(ctx context.Context, copies []client.VerifiedCopy) 
 }
 
 // planVerify names the copies that a verify would check.
-func planVerify(status *replica.Status) client.VerifyReport {
+func (v *Volume) planVerify(status *replica.Status) client.VerifyReport {
 	r := client.VerifyReport{Volume: status.Name, Source: status.Config.Master().String(), ComparedBytes: status.Size, Different: []client.DifferentExtent{}}
 	for _, id := range status.Config.Copies() {
 		c := client.VerifiedCopy{Server: id.String()}
 		if m, _ := status.Config.Member(id); m.Role == roster.Copy && !status.Config.HasInSync(id) {
 			c.Skipped = "it is not in sync"
+		} else if id != status.Self && v.host.Links.To(id) == nil {
+			c.Skipped = "there is no link to it"
 		}
 		r.Copies = append(r.Copies, c)
 	}

@@ -57,7 +57,7 @@ func (r *Replica) setMember(ev SetMember) {
 			r.refuse(ev.ID, alone...)
 			return
 		}
-		if !ev.DryRun {
+		if ev.OneCopy {
 			alone = alone[:1]
 		}
 		done = append(done, alone...)

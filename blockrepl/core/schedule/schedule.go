@@ -54,6 +54,15 @@ func periodOf(name string) (Period, bool) {
 	return 0, false
 }
 
+// Removing returns the part of the plan that removes a snapshot of this name unless it is held, or "".
+func (plan Plan) Removing(name string) string {
+	var part Plan
+	if p, ok := periodOf(name); ok {
+		part[p] = plan[p]
+	}
+	return part.String()
+}
+
 // Due returns the names to take and to remove. list holds the volume's snapshots in the order of their numbers.
 // Every copy calls it regularly, so that a new master knows the ages. Held snapshots stay and are not counted,
 // and so do those of a period that the plan lacks.

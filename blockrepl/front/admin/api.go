@@ -175,7 +175,7 @@ func command[Request, Report any](d *API, what string, do func(context.Context, 
 			return
 		}
 		if err != nil {
-			log.Warn("command refused", "command", what, "err", err)
+			log.Warn(failureMessage(err), "command", what, "err", err)
 			d.refuseWithAdvice(r.Context(), w, v, err)
 			return
 		}

@@ -26,7 +26,7 @@ func (d *API) serveRemoveBackup(w http.ResponseWriter, r *http.Request) {
 		report, err = d.removeBackup(r.Context(), &q)
 	}
 	if err != nil {
-		d.opt.Logger.Warn("command refused", "command", "backup remove", "volume", q.Volume, "err", err)
+		d.opt.Logger.Warn(failureMessage(err), "command", "backup remove", "volume", q.Volume, "err", err)
 	} else if report.Done {
 		d.opt.Logger.Info("command done", "command", "backup remove", "volume", report.Volume, "uuid", report.UUID)
 	}

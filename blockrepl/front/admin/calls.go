@@ -61,7 +61,7 @@ func serveCommand[Request, Report any](d *API, rt relay.Route[Request, Report], 
 		about := relay.CallOf(ctx).Volume
 		report, err := do(ctx, target{name: about.Name, id: about.ID}, q)
 		if err != nil {
-			d.opt.Logger.Warn("command refused", "command", what, "volume", about.Name, "err", err)
+			d.opt.Logger.Warn(failureMessage(err), "command", what, "volume", about.Name, "err", err)
 		}
 		return report, err
 	})

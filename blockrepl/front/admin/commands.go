@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
@@ -108,9 +109,18 @@ func (d *API) member(ctx context.Context, v *volume.Volume, q client.MemberReque
 	if err != nil {
 		return out, err
 	}
-	loss, err := checkSnapshots(ctx, v, id, role, q.Yes || q.DryRun)
+	loss, err := checkSnapshots(ctx, v, id, role, q.Yes)
+	needsYes := q.DryRun && err != nil // a dry run goes on, to show what --yes would accept
+	if needsYes {
+		loss, err = checkSnapshots(ctx, v, id, role, true)
+	}
 	if err != nil {
 		return out, err
+	}
+	change := func(dryRun bool) (replica.Result, error) {
+		return v.Command(ctx, func(n uint64) replica.Event {
+			return replica.SetMember{ID: n, Server: id, Role: role, DryRun: dryRun, OneCopy: q.Yes}
+		})
 	}
 	var booking overcommit.Booking
 	defer func() { booking.End(ctx, err) }()
@@ -125,6 +135,9 @@ func (d *API) member(ctx context.Context, v *volume.Volume, q client.MemberReque
 			return out, err
 		}
 		if !q.DryRun {
+			if _, err := change(true); err != nil { // a refused command must not leave an empty copy on the new server
+				return out, err
+			}
 			release, err := d.server.Directory().Admit(v.UUID(), id)
 			if err != nil {
 				return out, err
@@ -135,13 +148,18 @@ func (d *API) member(ctx context.Context, v *volume.Volume, q client.MemberReque
 			}
 		}
 	}
-	res, err := v.Command(ctx, func(n uint64) replica.Event {
-		return replica.SetMember{ID: n, Server: id, Role: role, DryRun: q.DryRun, OneCopy: q.Yes}
-	})
+	res, err := change(q.DryRun)
 	if err != nil {
 		return out, err
 	}
 	out = client.MemberReport{Volume: v.Name(), Done: !q.DryRun, Note: explain.Speaker{Volume: v.Name()}.Reasons(res.Why), Roster: d.volume(ctx, v).Roster}
+	if q.DryRun {
+		planned := v.State().Accepted.Appoint(id, role)
+		out.Roster = volume.Members(&planned)
+	}
+	if needsYes || slices.ContainsFunc(res.Why, func(r health.Reason) bool { return r.Why == health.WhyNeedsYes }) {
+		out.Needs = "--yes"
+	}
 	for _, warning := range []string{warning, loss, booking.Warning} {
 		if warning != "" {
 			out.Note += "; warning: " + warning

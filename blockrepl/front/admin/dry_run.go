@@ -33,7 +33,9 @@ func (d *API) servingStatus(ctx context.Context, v *volume.Volume) (replica.Stat
 	case err != nil:
 	case noImage != nil && !master.IsZero() && master != d.server.ID(): // a witness does not know the size
 		err = &replica.ElsewhereError{Server: master}
-	case status.State == health.Suspended, status.State == health.SplitBrain, status.State == health.FailedHere:
+	case status.State == health.SplitBrain: // each side that has a master still commits records
+		_, err = v.Confirm(ctx)
+	case status.State == health.Suspended, status.State == health.FailedHere:
 		err = fmt.Errorf("%w: volume %s accepts no changes now: its state is %s", replica.ErrRefused, v.Name(), status.State)
 	}
 	return status, err

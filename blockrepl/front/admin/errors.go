@@ -117,6 +117,14 @@ func classify(err error) (status int, e client.CommandError) {
 	return http.StatusConflict, e
 }
 
+// failureMessage returns the log's message for a command that has ended with err.
+func failureMessage(err error) string {
+	if client.IsRefusal(err) {
+		return "command refused"
+	}
+	return "command failed, and may have taken effect"
+}
+
 // refuse sends the answer for an error.
 func refuse(w http.ResponseWriter, err error) {
 	status, e := classify(err)

@@ -60,7 +60,7 @@ func commandHere[Request, Report any](d *API, what string, do func(context.Conte
 			report, err = do(r.Context(), q)
 		}
 		if err != nil {
-			d.opt.Logger.Warn("command refused", "command", what, "err", err)
+			d.opt.Logger.Warn(failureMessage(err), "command", what, "err", err)
 		}
 		answerOrRefuse(w, report, err)
 	}

@@ -70,6 +70,9 @@ func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (o
 		}
 	}
 	if history != nil && q.DryRun {
+		if _, err := v.Confirm(ctx); err != nil { // the history is set by a record, which needs a master that serves
+			return out, err
+		}
 		if err := v.CheckNoRollback(); err != nil {
 			return out, err
 		}

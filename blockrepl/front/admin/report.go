@@ -296,6 +296,9 @@ func (d *API) promoteReport(v *volume.Volume, res *replica.Result) client.Promot
 	if r.MissingFirst != 0 || out.Needs == "--accept-loss" {
 		since, bytes := v.Loss(r)
 		out.MissingSeconds, out.MissingBytes = since.Seconds(), bytes
+		if since < 0 {
+			out.MissingSeconds = client.UnknownSeconds
+		}
 	}
 	if !r.Epoch.IsZero() {
 		out.Epoch = r.Epoch.String()

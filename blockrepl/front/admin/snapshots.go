@@ -55,15 +55,18 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 	list := v.Timeline().AllSnapshots(ctx)
 	list = timeline.WithMissing(list)
 	there := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == q.Name })
+	mirrored := slices.ContainsFunc(v.Timeline().Snapshots(), func(b past.Snapshot) bool { return b.Name == q.Name && standby.IsCopy(v.Standby(), b) })
 	switch {
 	case (q.Remove || q.Existing) && there < 0:
 		return out, fmt.Errorf("%w: volume %s has no snapshot %q", server.ErrNotFound, v.Name(), q.Name)
-	case (q.Remove || q.Existing) && slices.ContainsFunc(v.Timeline().Snapshots(), func(b past.Snapshot) bool { return b.Name == q.Name && standby.IsCopy(v.Standby(), b) }):
+	case (q.Remove || q.Existing) && mirrored:
 		return out, fmt.Errorf("%w: volume %s is a standby, and snapshot %s follows its source's; change it there, or clone it to keep it", replica.ErrRefused, v.Name(), q.Name)
 	case q.Existing:
 		return changeHold(ctx, v, q, list.Bookmarks[there], basis)
 	case q.UnlessHeld && list.Bookmarks[there].Held:
 		return out, heldError(v, q.Name)
+	case !q.Remove && there >= 0 && (mirrored || list.Bookmarks[there].Held): // its removal would be refused
+		return out, fmt.Errorf("%w: there is a snapshot %q of %s; take another name", replica.ErrRefused, q.Name, client.FormatTime(list.Bookmarks[there].Time))
 	case !q.Remove && there >= 0:
 		return out, fmt.Errorf("%w: there is a snapshot %q of %s; take another name; or, if nobody needs that snapshot, remove it first: blockrepl snapshot remove %s@%s",
 			replica.ErrRefused, q.Name, client.FormatTime(list.Bookmarks[there].Time), v.Name(), q.Name)

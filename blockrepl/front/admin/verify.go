@@ -89,7 +89,9 @@ func (d *API) verifyAtCopy(ctx context.Context, v *client.ClusterVolume, q clien
 			r.Server = name
 			return r, nil
 		}
-		failure = cmp.Or(failure, err)
+		if failure == nil || client.IsRefusal(failure) && !client.IsRefusal(err) { // that server may have repaired blocks
+			failure = err
+		}
 	}
 	return out, cmp.Or(failure, errors.New("no server has a copy of volume "+v.Name))
 }

@@ -60,7 +60,7 @@ func clusterHandler[Request, Report any](d *API, what string, do func(context.Co
 			report, err = do(r.Context(), t, q)
 		}
 		if err != nil {
-			d.opt.Logger.Warn("command refused", "command", "volume "+what, "volume", t.name, "err", err)
+			d.opt.Logger.Warn(failureMessage(err), "command", "volume "+what, "volume", t.name, "err", err)
 		}
 		answerOrRefuse(w, report, err)
 	}
@@ -158,6 +158,11 @@ func (d *API) list(ctx context.Context, here bool) client.VolumeList {
 	if !here {
 		d.addOthers(ctx, &list)
 		d.addUnreachable(&list, before)
+		if dir := d.server.Directory(); dir.CheckMajority() != nil { // with a majority linked, the peers' lists complete this one
+			if few := dir.Doubt(ctx); few != nil {
+				list.Incomplete = few.Reason() + "; " + few.Next()
+			}
+		}
 	}
 	return list
 }

@@ -316,7 +316,11 @@ func (s *Service) Job(ctx context.Context, id string) (client.RestoreJob, error)
 // CheckUnread returns an error if a running job is still to read an archived volume, or if that cannot be known.
 func (s *Service) CheckUnread(ctx context.Context, name string, id record.VolumeID) error {
 	if err := s.refreshRunning(ctx); err != nil {
-		return fmt.Errorf("%w: server %s cannot know whether a restore is reading the backups of %s: %s", replica.ErrRefused, s.server.ID(), name, err.Error())
+		why := err.Error()
+		if few, ok := errors.AsType[*directory.NoMajorityError](err); ok { // its own text advises a flag that a removal lacks
+			why = few.Reason() + "; " + few.Next()
+		}
+		return fmt.Errorf("%w: server %s cannot know whether a restore is reading the backups of %s: %s", replica.ErrRefused, s.server.ID(), name, why)
 	}
 	if job := readerOf(s.server.Directory().Table(), id.String()); job != "" {
 		return fmt.Errorf("%w: the job %s is restoring from the backups of %s; wait for it, or stop it: blockrepl backup restore --cancel %[2]s", replica.ErrRefused, job, name)

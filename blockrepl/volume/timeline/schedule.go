@@ -43,6 +43,19 @@ func (t *Timeline) NoteSettings(s roster.Settings) {
 	}
 }
 
+// noteSchedule marks the snapshots that the schedule removes.
+func (t *Timeline) noteSchedule(list *client.BookmarkList) {
+	plan := t.scheduler.plan.Load()
+	if plan == nil {
+		return
+	}
+	for _, part := range [][]client.Bookmark{list.Bookmarks, list.Missing} {
+		for i := range part {
+			part[i].Schedule = plan.Removing(part[i].Name)
+		}
+	}
+}
+
 // sweepSchedule starts a round if one is due. It does not block the sweep.
 func (t *Timeline) sweepSchedule() {
 	s, now := &t.scheduler, t.o.Clock()

@@ -73,8 +73,9 @@ func (t *Timeline) AllSnapshots(ctx context.Context) client.BookmarkList {
 }
 
 // SnapshotsAt is like AllSnapshots, and also finds the readable state closest to a moment.
-func (t *Timeline) SnapshotsAt(ctx context.Context, at client.Moment) client.BookmarkList {
-	all := t.OwnSnapshots()
+func (t *Timeline) SnapshotsAt(ctx context.Context, at client.Moment) (all client.BookmarkList) {
+	defer t.noteSchedule(&all)
+	all = t.OwnSnapshots()
 	t.addOwnMoment(&all, at)
 	status, err := t.v.StatusSoon(ctx)
 	if err != nil {

@@ -79,8 +79,14 @@ func planDrill(c *cli.Context, master *client.Client, v *client.VolumeStatus) er
 	master = master.ByID("")
 	plan := func(ctx context.Context, scratch string, q client.CreateRequest) (client.DrillReport, error) {
 		none := &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup drill: %s has no backup", v.Name), Next: "blockrepl backup status"}
+		if v.State == client.StateSplitBrain {
+			none.Code, none.Next = term.ExitSplitBrain, v.Next
+		}
 		if v.Archive == nil || v.Archive.Unused {
 			return client.DrillReport{}, none
+		}
+		if why := v.Archive.LeftOut; why != "" {
+			return client.DrillReport{}, &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup drill: %s is not archived: %s", v.Name, why)}
 		}
 		r, err := master.PlanRestore(ctx, scratch, client.FromArchiveRequest{Volume: v.UUID})
 		if r.Baseless != "" {

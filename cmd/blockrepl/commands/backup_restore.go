@@ -134,10 +134,13 @@ type restoreReport struct {
 }
 
 // restoreOne restores a volume under its final name.
-func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromArchiveRequest, given option.Values) error {
+func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromArchiveRequest, given option.Values) (err error) {
 	there, err := findRestored(c, a, volume, q.DryRun)
 	if err != nil {
 		return err
+	}
+	if q.DryRun && !there {
+		defer func() { err = endAsRestore(c, a, volume, err) }()
 	}
 	if _, fixed := given.Split(option.Settable); there && len(fixed) > 0 {
 		fmt.Fprintf(c.App.ErrWriter, "warning: %s exists, so these options have no effect now: %v\n", volume, fixed)
@@ -189,6 +192,16 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 			Next: fmt.Sprintf("type the same command again, or give it up: blockrepl volume remove %s", into)})
 	}
 	return err
+}
+
+// endAsRestore returns the error of a dry run that has shown its plan, or has failed with err. If lost servers would
+// stop the restore before it reads the archive, the dry run ends with that refusal.
+func endAsRestore(c *cli.Context, a *client.Client, volume string, err error) error {
+	_, lost := findRestored(c, a, volume, false)
+	if lost != nil && err != nil {
+		warn(c.App.ErrWriter, err.Error())
+	}
+	return cmp.Or(lost, err)
 }
 
 // finishRestored sets the late options of the whole volume that is called now, and gives it its name.

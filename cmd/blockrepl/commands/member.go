@@ -87,10 +87,14 @@ func changeMember(c *cli.Context, a *client.Client, role string) error {
 	request := client.MemberRequest{Server: c.Args().Get(1), Role: role, DryRun: c.Bool("dry-run"), Yes: c.Bool("yes"),
 		AcceptDamage: c.Bool("accept-damage")}
 	var r client.MemberReport
-	return command(c, a.Member, c.Args().First(), request, &r, func(w io.Writer) {
+	err := command(c, a.Member, c.Args().First(), request, &r, func(w io.Writer) {
 		fmt.Fprintln(w, r.Note)
 		printMembers(w, r.Roster)
 	})
+	if err == nil && r.Needs != "" {
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("%s: the command would be refused", commandName(c)), Next: "to accept the risk, add " + r.Needs}
+	}
+	return err
 }
 
 func memberListCommand() *cli.Command {
@@ -113,6 +117,9 @@ EXIT STATUS:
 				return err
 			}
 			list := s.roster()
+			if note := incompleteNote(&s.ClusterStatus); note != "" {
+				fmt.Fprintln(c.App.ErrWriter, "blockrepl: "+note)
+			}
 			return output(c, list, func(w io.Writer) { printMembers(w, list) })
 		}),
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
@@ -61,7 +62,17 @@ func printPlan(c *cli.Context, r *client.MoveReport) error {
 	} else if count > 0 {
 		fmt.Fprintf(w, "%s, %s to copy\n", term.Count(count, "move"), units.Bytes(bytes))
 	}
+	if slices.ContainsFunc(r.Moves, hasOpenDestination) {
+		fmt.Fprintln(w, "a master chooses the destination when its move begins, and may take another server that fits")
+	}
 	return blockedError(r.Moves)
+}
+
+// hasOpenDestination reports whether the destination of a planned move is only an example.
+func hasOpenDestination(m client.CopyMove) bool {
+	from, _, _ := strings.Cut(m.From, "/")
+	to, _, _ := strings.Cut(m.To, "/")
+	return m.State == client.MovePlanned && from != to && (m.Cause == roster.Drain.String() || m.Cause == roster.Heal.String())
 }
 
 func moveText(m *client.CopyMove) string {

@@ -157,6 +157,8 @@ func missingText(r *client.PromoteReport) string {
 	var parts []string
 	if r.MissingSeconds > 0 {
 		parts = append(parts, "what was written in the last "+term.HumanDuration(time.Duration(r.MissingSeconds*float64(time.Second))))
+	} else if r.MissingSeconds == client.UnknownSeconds {
+		parts = append(parts, "writes of any age, because this server cannot tell when it was last up to date")
 	}
 	if r.MissingFirst != 0 {
 		known := fmt.Sprintf("%s, %d to %d", term.Count(r.MissingLast-r.MissingFirst+1, "record"), r.MissingFirst, r.MissingLast)

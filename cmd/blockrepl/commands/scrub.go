@@ -160,7 +160,7 @@ func uncheckedFailure(r *client.VerifyReport) error {
 		return nil
 	}
 	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("volume scrub %s: the data on %s was not checked", r.Volume, strings.Join(unchecked, " and ")),
-		Next: fmt.Sprintf("blockrepl status %s shows why; scrub again once all copies are in sync", r.Volume)}
+		Next: fmt.Sprintf("`blockrepl status %s` shows why; scrub again once all copies are in sync", r.Volume)}
 }
 
 // showScrub prints the report of a scrub, or of its dry run.

@@ -70,6 +70,9 @@ func listAllSnapshots(c *cli.Context, a *client.Client) error {
 	}
 	lists := []client.BookmarkList{}
 	var failed []error
+	if all.Incomplete != "" {
+		fmt.Fprintln(c.App.ErrWriter, "blockrepl: the server cannot know all volumes: "+all.Incomplete)
+	}
 	for _, v := range all.Volumes {
 		list, err := askOnce(c, a.Bookmarks, v.Name)
 		if _, gone := errors.AsType[*client.NoAnswerError](err); gone {
@@ -83,7 +86,7 @@ func listAllSnapshots(c *cli.Context, a *client.Client) error {
 	if c.Bool("json") {
 		return cmp.Or(term.PrintJSON(c.App.Writer, lists), errors.Join(failed...))
 	}
-	if printSnapshots(c, lists...) == 0 && len(failed) == 0 {
+	if printSnapshots(c, lists...) == 0 && len(failed) == 0 && all.Incomplete == "" {
 		fmt.Fprintln(c.App.Writer, "no snapshots; to take one: blockrepl snapshot create VOLUME@NAME")
 	}
 	for i := range lists {
@@ -125,6 +128,9 @@ func lifetimeText(b *client.Bookmark) string {
 	text := "until it is removed"
 	if b.LeftSeconds > 0 {
 		text = "for " + term.Retention(b.LeftSeconds)
+	}
+	if b.Schedule != "" && !b.Held {
+		text = "until the schedule " + b.Schedule + " removes it"
 	}
 	if b.Held && b.LeftSeconds == 1 {
 		text = "until it is released"

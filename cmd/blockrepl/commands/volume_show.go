@@ -49,6 +49,8 @@ type shownVolume struct {
 	Backup    *client.ArchiveStatus `json:"backup,omitempty"`
 	// SnapshotsUnknown says why Snapshots and Attached are empty, or is "".
 	SnapshotsUnknown string `json:"snapshots_unknown,omitempty"`
+	// SnapshotsStale is set if no master has confirmed Snapshots, so that some may be missing or removed.
+	SnapshotsStale bool `json:"snapshots_stale,omitempty"`
 }
 
 func volumeShow(ctx context.Context, c *cli.Context, a *client.Client) error {
@@ -74,6 +76,7 @@ func volumeShow(ctx context.Context, c *cli.Context, a *client.Client) error {
 		v.SnapshotsUnknown = err.Error()
 	}
 	v.Snapshots = append(v.Snapshots, slices.DeleteFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Automatic && !c.Bool("all") })...)
+	v.SnapshotsStale = list.Stale
 	maps.Copy(v.Attached, list.Clients)
 	if c.Bool("json") {
 		return term.PrintJSON(c.App.Writer, v)
@@ -126,11 +129,12 @@ func (v *shownVolume) print(c *cli.Context, st *client.ClusterStatus) {
 	switch {
 	case v.SnapshotsUnknown != "":
 		fmt.Fprintln(w, "the snapshots are unknown: "+v.SnapshotsUnknown)
-	case len(v.Snapshots) == 0:
+	case len(v.Snapshots) == 0 && !v.SnapshotsStale:
 		fmt.Fprintf(w, "no snapshots; to take one: blockrepl snapshot create %s@NAME\n", v.Name)
 	default:
 		fmt.Fprintln(w, "SNAPSHOTS")
 		printSnapshots(c, client.BookmarkList{Volume: v.Name, Bookmarks: v.Snapshots})
+		warnIncomplete(w, &client.BookmarkList{Volume: v.Name, Stale: v.SnapshotsStale})
 	}
 }
 

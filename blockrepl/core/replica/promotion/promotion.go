@@ -25,6 +25,9 @@ type Report struct {
 	Servers  []Line
 	// MissingFirst..MissingLast are the records known to be at risk, or zero.
 	MissingFirst, MissingLast record.Seq
+	// Shared is the newest record that every side has. All writes at risk are newer. It is zero if this server cannot
+	// vouch for any record.
+	Shared record.Seq
 	// SilentFor is how long the old master has been silent.
 	SilentFor int64 // ns
 	// Epoch and InSync describe the new mastership, or the existing one if Already is set. Otherwise they are
@@ -153,6 +156,10 @@ func (c *Case) Judge() (*Report, *Tally) {
 	}
 	if known > c.Last {
 		end = max(end, known)
+	}
+	if c.DistrustReason == "" {
+		// A master that was cut off has gone on numbering records, so the uncommitted ones may be newer than the loss.
+		rep.Shared = min(same, c.Side.Committed)
 	}
 	if end > same {
 		rep.MissingFirst, rep.MissingLast = same+1, end
