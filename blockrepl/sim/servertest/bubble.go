@@ -91,7 +91,7 @@ func clusterOn(t *testing.T, n int, change func(*server.Options), newDisk func()
 	mem := new(peertest.Net)
 	c := &Cluster{T: t, Servers: make([]*server.Server, n), Volume: volume.Options{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
 	var disks []*vfs.MemFS
-	for _, id := range []string{"a", "b", "c", "d"}[:n] {
+	for _, id := range []string{"a", "b", "c", "d", "e"}[:n] {
 		c.Addrs = append(c.Addrs, server.ServerAddr{ID: mustID(id), Addr: id})
 		c.Volume.Servers = append(c.Volume.Servers, mustID(id))
 		disks = append(disks, newDisk())
