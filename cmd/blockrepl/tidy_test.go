@@ -118,7 +118,7 @@ var layers = map[string][]string{
 	"blockrepl/volume/travel":             {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/past", "blockrepl/store/book"},
 	"blockrepl/volume/timeline":           {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/client", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/store/past"},
 	"blockrepl/store/archive":             {"journal/record", "blockrepl/client", "blockrepl/core/replica/writers", "blockrepl/core/stamps", "blockrepl/core/terms", "blockrepl/base/atomicfile"}, // knows no server: a program can read archives with it
-	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"},                                                   // merges the servers' reports
+	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"},                                                                                     // merges the servers' reports
 
 	"cmd/blockrepl":          {"cmd/blockrepl/commands"},
 	"cmd/blockrepl/commands": {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/importer", "cmd/blockrepl/redact", "cmd/blockrepl/term"},

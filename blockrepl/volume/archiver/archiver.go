@@ -225,7 +225,7 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	}
 	rank, ok := senderRank(&status, a.v.Suspect())
 	ok = ok && a.leftOut() == ""
-	used, _ := a.isUsed(ctx) // first, or the mark of a restore that begins now would count as a use
+	used, _ := a.isUsed(ctx)                      // first, or the mark of a restore that begins now would count as a use
 	if end, _ := a.up.End(); ok && end.Seq == 0 { // the archive begins after a restore, with a base
 		ok = !a.v.Restoring(ctx)
 	}
