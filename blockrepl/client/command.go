@@ -54,8 +54,12 @@ type PromoteReport struct {
 	Warning string   `json:"warning"`
 }
 
-// UnknownSeconds is the value of PromoteReport.MissingSeconds if writes of any age may be missing.
-const UnknownSeconds = -1
+// UnknownSeconds is the value of PromoteReport.MissingSeconds if writes of any age may be missing. It is a
+// century, so that a script which accepts a loss below some limit does not accept this one.
+const UnknownSeconds = 100 * 365 * 24 * 60 * 60
+
+// MissesAnyAge reports whether the server cannot tell how old the writes at risk are.
+func (r PromoteReport) MissesAnyAge() bool { return r.MissingSeconds >= UnknownSeconds }
 
 // PromoteServer is one line of the report.
 type PromoteServer struct {

@@ -155,10 +155,10 @@ func showInSync(w io.Writer, inSync []string, warning string) {
 // missingText describes the writes that the promotion could lose, or returns "".
 func missingText(r *client.PromoteReport) string {
 	var parts []string
-	if r.MissingSeconds > 0 {
-		parts = append(parts, "what was written in the last "+term.HumanDuration(time.Duration(r.MissingSeconds*float64(time.Second))))
-	} else if r.MissingSeconds == client.UnknownSeconds {
+	if r.MissesAnyAge() {
 		parts = append(parts, "writes of any age, because this server cannot tell when it was last up to date")
+	} else if r.MissingSeconds > 0 {
+		parts = append(parts, "what was written in the last "+term.HumanDuration(time.Duration(r.MissingSeconds*float64(time.Second))))
 	}
 	if r.MissingFirst != 0 {
 		known := fmt.Sprintf("%s, %d to %d", term.Count(r.MissingLast-r.MissingFirst+1, "record"), r.MissingFirst, r.MissingLast)
