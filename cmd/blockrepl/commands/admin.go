@@ -101,8 +101,8 @@ func printOutcome(c *cli.Context, err error) {
 	var out client.CommandError
 	if e, ok := errors.AsType[*client.CommandError](err); ok {
 		out = *e
-	} else if e, ok := errors.AsType[*client.NoAnswerError](err); ok && e.OutcomeUnknown() {
-		f := noAnswer(e)
+	} else if lacksAnswer(err) {
+		f := asFailure(err)
 		out = client.CommandError{Text: f.Err.Error(), Next: f.Next, Code: client.CodeTimeout}
 	}
 	if (out.Code == client.CodeTimeout || out.Code == client.CodeIncomplete) && c.Bool("json") {

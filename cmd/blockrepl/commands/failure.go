@@ -48,7 +48,7 @@ func errorReportOf(err error, f *term.Failure) errorReport {
 	r := errorReport{ExitStatus: f.Code}
 	if e, ok := errors.AsType[*client.CommandError](err); ok {
 		r.CommandError = *e
-	} else if e, ok := errors.AsType[*client.NoAnswerError](err); ok && e.OutcomeUnknown() {
+	} else if lacksAnswer(err) {
 		r.Code = client.CodeTimeout
 	}
 	if r.Code == client.CodeRefused && f.Code != term.ExitRefused { // a later step was refused, after a change
@@ -56,6 +56,12 @@ func errorReportOf(err error, f *term.Failure) errorReport {
 	}
 	r.Text, r.Next, r.Code = f.Err.Error(), f.Next, cmp.Or(r.Code, errorCodes[f.Code], "error")
 	return r
+}
+
+// lacksAnswer reports whether a command may have run, but its answer was lost or is unreadable.
+func lacksAnswer(err error) bool {
+	var e interface{ OutcomeUnknown() bool }
+	return errors.As(err, &e) && e.OutcomeUnknown()
 }
 
 // codeOf returns the code that a script gets for err.

@@ -157,3 +157,7 @@ func TestCloneRollbackAndRecoverAreIncompleteAfterAChange(t *testing.T) {
 	replies{"status": {st}, "recover": {refusedReply}}.wantFailure(t, "volume recover --all", term.ExitRefused, client.CodeRefused, "not now")
 	replies{"status": {st}, "recover": {client.RecoverReport{}, refusedReply}}.wantFailure(t, "volume recover --all", term.ExitError, client.CodeIncomplete, "not now")
 }
+
+func TestUnreadableReportIsAnUnknownOutcome(t *testing.T) {
+	replies{"member": {"no report"}}.wantFailure(t, "volume member add db c", term.ExitError, client.CodeTimeout, "")
+}
