@@ -34,6 +34,7 @@ import (
 //   - --json does not change the exit status, and leaves nothing but JSON on standard output.
 //   - A command that says it was refused has changed nothing.
 //   - A command or a flag that is printed as advice is accepted as printed.
+//   - The web page says "needs you" exactly when `status` does not end with 0.
 //
 // The test fails if some command of the tree is never accepted, or never refused.
 func TestEveryCommandAnswersTruly(t *testing.T) {
@@ -57,6 +58,7 @@ func TestEveryCommandAnswersTruly(t *testing.T) {
 			played.Add(1)
 			sc.play(t, func(o operator) {
 				x := newExaminer(o, &seen)
+				x.checkPage("the scene was arranged")
 				for line := range strings.Lines(clusterLines) {
 					x.examine(strings.TrimSpace(line))
 				}
@@ -224,6 +226,7 @@ func (x *examiner) examine(line string) {
 	if after != before {
 		x.accepted++
 		clear(x.tried)
+		defer x.checkPage("`" + line + "`")
 	}
 	switch {
 	case name == "backup drill" && plan.status != 0 && strings.Contains(real.stderr, "interrupted"): // it waits for the store
