@@ -91,8 +91,8 @@ func TestInitOnEveryServerLeavesOneVolume(t *testing.T) {
 		t.Errorf("b is being resynced while its image is filled: %+v", st.Resync)
 	}
 	open()
-	if err := <-late; !errors.Is(err, replica.ErrRefused) || !strings.Contains(err.Error(), "exists on a") {
-		t.Errorf("init b: %v; want it refused, with the server that has the volume", err)
+	if err := <-late; client.OutcomeOf(err) != client.OutcomeIncomplete || !strings.Contains(err.Error(), "exists on a") {
+		t.Errorf("init b: %v; want it incomplete, because it has written, and the server that has the volume", err)
 	}
 	c.AwaitHealthy(0, 1)
 	c.EqualImages(0, 1)

@@ -162,6 +162,9 @@ func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client
 		return out, err
 	}
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Init{ID: id} }); err != nil {
+		if mode != client.InitKeep {
+			err = v.overwritten(err)
+		}
 		return out, err
 	}
 	v.Checkpointer.Ask(1) // a swapped image goes undetected until the first checkpoint
@@ -193,7 +196,7 @@ func (v *Volume) prepareImage(ctx context.Context, mode string, from Loader) err
 	defer v.Applier.Resume()
 	switch mode {
 	case client.InitZero:
-		return v.Image.ZeroAll(ctx, nil)
+		return v.overwritten(v.Image.ZeroAll(ctx, nil))
 	case client.InitKeep:
 		if err := v.forgetSums(); err != nil { // it may have been filled since it was opened
 			return err
@@ -202,6 +205,16 @@ func (v *Volume) prepareImage(ctx context.Context, mode string, from Loader) err
 		if err := from.LoadImage(ctx, v.Image); err != nil {
 			return err
 		}
+		return v.overwritten(v.Image.Sync())
 	}
 	return v.Image.Sync() // the image's writer may not have synced it
+}
+
+// overwritten wraps an error that struck after init had begun to write the image, unless it is nil. Such an error is no
+// refusal, because the image's earlier content is gone.
+func (v *Volume) overwritten(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: init has written to this server's image of %s, but has not finished: %w", replica.ErrIncomplete, v.Name(), err)
 }

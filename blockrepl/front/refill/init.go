@@ -108,7 +108,7 @@ func (l loader) LoadImage(ctx context.Context, img *image.Image) error {
 	}
 	defer c.end()
 	if err := img.ZeroAll(ctx, nil); err != nil {
-		return err
+		return l.incomplete(err)
 	}
 	return l.incomplete(c.copy(ctx, func(change image.Change) error {
 		return l.v.Share.Refill.Do(ctx, int64(len(change.Data)), func() error { return img.Apply([]image.Change{change}) })
