@@ -30,7 +30,7 @@ func (d *API) volumeCommands() {
 	})
 	cluster(d, "create", d.create, nil)
 	cluster(d, "remove", d.remove, d.removesHere)
-	cluster(d, "rename", d.rename, d.isLocal)
+	cluster(d, "rename", d.renameForOperator, d.isLocal)
 	d.mux.HandleFunc("POST /v1/volumes/{name}/restore",
 		d.lastRemoved(clusterHandler(d, "restore", d.restore, func(t target) bool { return d.server.Lifecycle().Restores(t.name) })))
 }
@@ -109,6 +109,16 @@ func (d *API) remove(ctx context.Context, t target, q client.RemoveRequest) (out
 		out.KeptSeconds = int64(lifecycle.RemovedKept.Seconds())
 	}
 	return out, nil
+}
+
+// renameForOperator is rename, but spares standbys. The servers rename those through server.RenameRoute.
+func (d *API) renameForOperator(ctx context.Context, t target, q client.RenameRequest) (out client.RenameReport, err error) {
+	if v := d.local(t); v != nil {
+		if err := d.standby.CheckRename(v, q.To); err != nil {
+			return out, err
+		}
+	}
+	return d.rename(ctx, t, q)
 }
 
 func (d *API) rename(ctx context.Context, t target, q client.RenameRequest) (out client.RenameReport, err error) {

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -286,6 +287,24 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 		}
 	}
 	return st, why, next
+}
+
+// CheckRename refuses an operator's rename that the servers would undo, because v follows the name of its source.
+func (s *Service) CheckRename(v *volume.Volume, to string) error {
+	state := v.Standby()
+	if !state.IsStandby() || state.Source.Removed {
+		return nil
+	}
+	order, known := s.server.Directory().Table().Follow(state.Source.Archive)
+	if !known || order.Stopped || slices.Contains(order.Findings.Spare, v.UUID()) {
+		return nil
+	}
+	wanted := slices.ContainsFunc(order.Findings.Unmet, func(w directory.Wish) bool { return w.Standby == v.UUID() && w.Name == to })
+	if wanted || to == v.Name() {
+		return nil
+	}
+	return fmt.Errorf("%w: volume %s is a standby, so the servers would give it its source's name again; rename the source, or activate the standby first",
+		replica.ErrRefused, v.Name())
 }
 
 // describeName completes the status of a standby from its order's findings.

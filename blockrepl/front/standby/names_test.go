@@ -263,10 +263,14 @@ func TestStandbyUnderAnotherNameIsActivatedOnlyOnDemand(t *testing.T) {
 	})
 }
 
-func TestOperatorsNameForAStandbyLastsOnlyWhileTheOrderIsStopped(t *testing.T) {
+func TestOperatorRenamesAStandbyOnlyWhileTheOrderIsStopped(t *testing.T) {
 	followed(t, 1, func(w *world, a, b *site) {
 		ctx := w.t.Context()
-		b.must(b.operator().Rename(ctx, "db", client.RenameRequest{To: "test"}))
+		for _, dryRun := range []bool{true, false} {
+			if _, err := b.operator().Rename(ctx, "db", client.RenameRequest{To: "test", DryRun: dryRun}); !client.IsRefusal(err) {
+				w.t.Errorf("rename of a standby that follows, dry run %t: got %v, want a refusal", dryRun, err)
+			}
+		}
 		b.volume("db")
 		time.Sleep(time.Minute)
 		b.must(b.operator().Follow(ctx, client.FollowRequest{Stop: true}))
