@@ -109,6 +109,14 @@ func (c *Conn) Attach(ctx context.Context, t Trail) (record.Seq, error) {
 	return gen, err
 }
 
+// Claim is Attach for a client that has not read anything yet, and so has seen no state from before a rollback.
+func (c *Conn) Claim(ctx context.Context) (record.Seq, error) {
+	if _, err := c.SizeNow(ctx); err != nil { // brings the position up to date
+		return 0, err
+	}
+	return c.Attach(ctx, Trail{Seen: c.v.Position()})
+}
+
 // attach attaches the client as its first write would, unless a rival has generation fence or a later one.
 func (c *Conn) attach(fence record.Seq) error {
 	done := make(chan error, 1)
@@ -146,7 +154,7 @@ func (v *Volume) Fence(ctx context.Context, identity string, token uint64) error
 	if err != nil {
 		return err
 	}
-	gen, err := c.Attach(ctx, Trail{})
+	gen, err := c.Claim(ctx)
 	c.Leave()
 	err = errors.Join(err, c.Close())
 	if errors.Is(err, ErrAborted) { // the attach may have been numbered

@@ -111,6 +111,6 @@ func (c *Conn) begin(ctx context.Context) error {
 // nor Begin, if it may not write, and if this server could not ask a master.
 func (c *Conn) Since() record.Seq { return c.tenureSince }
 
-// Claims reports whether the client displaces another one. The caller must then call Attach before it lets the client
+// Claims reports whether the client displaces another one. The caller must then attach the client before it lets the client
 // read, or the other's writes could still follow those reads.
 func (c *Conn) Claims() bool { return c.claims }

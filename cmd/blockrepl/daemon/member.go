@@ -144,8 +144,8 @@ func (m *backend) openDirect(ctx context.Context, r *door.Request, c door.Client
 	if err != nil || !d.conn.Claims() {
 		return d, info, err
 	}
-	if _, err := d.Attach(ctx, volume.Trail{}); err != nil {
-		return nil, nbd.Info{}, errors.Join(fmt.Errorf("take the volume over: %w", err), d.Close())
+	if _, err := d.conn.Claim(ctx); err != nil {
+		return nil, nbd.Info{}, errors.Join(fmt.Errorf("take the volume over: %w", clientError(err)), d.Close())
 	}
 	return d, info, nil
 }

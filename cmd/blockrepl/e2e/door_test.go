@@ -317,6 +317,23 @@ func TestDoorDisconnectsAClientAfterARollback(t *testing.T) {
 	conn.expectClosed(t)
 }
 
+// A new client was taken for one that had seen the volume before the rollback, and was refused.
+func TestTakeoverAndFenceWorkAfterARollback(t *testing.T) {
+	t.Parallel()
+	c := startDoors(t, setup{servers: []string{"a"}, doors: []string{"d"}})
+	a := c.servers[0]
+	wantExit(t, a.command("bookmark", volumeName, "empty"), 0)
+	mustDial(t, a, "client=old").put(t, 0, "data")
+	wantExit(t, a.command("rollback", volumeName, "--to", "empty", "--force", "--yes"), 0)
+	mustDial(t, a, "client=vm1&token=1&takeover").put(t, 0, "vm1")
+	mustDial(t, c.doors[0], "client=vm2&takeover").put(t, 0, "vm2")
+	admin := client.New(client.Addr(a.admin))
+	defer admin.Close()
+	if _, err := admin.Fence(t.Context(), volumeName, client.FenceRequest{Client: "vm1", Token: 2}); err != nil {
+		t.Error(err)
+	}
+}
+
 // Server b does not know that a continued without it, so only the door can tell the sides apart.
 func TestDoorStaysOnItsSideOfASplitBrain(t *testing.T) {
 	t.Parallel()
