@@ -27,7 +27,8 @@ type bucket struct {
 	region       string
 
 	ifNoneMatch, ifMatch condition
-	bareTags             atomic.Bool // the store wants the tag of If-Match without quotes
+	bareTags             atomic.Bool  // the store wants the tag of If-Match without quotes
+	matchedAt            atomic.Int64 // when the store last accepted a write with If-Match, in seconds since 1970
 }
 
 // amazon is the default endpoint.

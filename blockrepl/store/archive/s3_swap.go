@@ -16,6 +16,7 @@ import (
 // HTTP wants the tag of If-Match in quotes. Ceph's gateway compares the header with the tag without quotes, and so
 // refuses a write although nobody has replaced the object. A refusal is therefore believed only after a read has shown
 // another version. The bare tag is never sent on a mere guess, because a store may ignore a header that it cannot parse.
+// That read may be stale, so a refusal also stands if the store has accepted If-Match within conditionRetry.
 
 // errCondition means that the store does not implement a condition, or refuses it although it holds.
 var errCondition = errors.New("the store does not understand the condition")
@@ -29,6 +30,9 @@ func (s *bucket) Swap(ctx context.Context, name string, b []byte, tag string) (s
 		return s.put(ctx, name, b, minio.PutObjectOptions{})
 	}
 	stored, err = s.putIf(ctx, name, b, tag)
+	if err == nil && tag != "" {
+		s.matchedAt.Store(time.Now().Unix())
+	}
 	implemented := !errors.Is(err, errCondition)
 	if !implemented {
 		stored, err = s.put(ctx, name, b, minio.PutObjectOptions{})
@@ -46,9 +50,13 @@ func (s *bucket) putIf(ctx context.Context, name string, b []byte, tag string) (
 	if tag == "" || !errors.Is(err, errCondition) || statusOf(err) == http.StatusNotImplemented {
 		return stored, err
 	}
+	mismatch := statusOf(err) == http.StatusPreconditionFailed
 	stored, err = s.putIfAs(ctx, name, b, tag, !bare)
 	if err == nil {
 		s.bareTags.Store(!bare)
+	}
+	if mismatch && errors.Is(err, errCondition) && time.Since(time.Unix(s.matchedAt.Load(), 0)) < conditionRetry {
+		return "", ErrExists
 	}
 	return stored, err
 }

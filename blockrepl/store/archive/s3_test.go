@@ -194,3 +194,37 @@ func TestBackupsAreReplacedVerifiedAndRemoved(t *testing.T) {
 		})
 	}
 }
+
+// Bug: a store whose reads lag was taken for one without If-Match, and the newer version was overwritten.
+func TestStaleReadDoesNotTurnARefusalIntoAnOverwrite(t *testing.T) {
+	for name, store := range map[string]quirk{"Ceph": ceph, "wants quotes": answers(400, "InvalidArgument", hasBareTag)} {
+		t.Run(name, func(t *testing.T) {
+			var staleTag atomic.Value
+			staleTag.Store("")
+			s := open(t, quirkyServer(t, func(w http.ResponseWriter, r *http.Request) bool {
+				if tag := staleTag.Load().(string); tag != "" && r.Method == http.MethodGet {
+					w.Header().Set("ETag", `"`+tag+`"`)
+					w.Header().Set("Last-Modified", time.Now().UTC().Format(http.TimeFormat))
+					return true
+				}
+				return store(w, r)
+			}))
+			first, err := s.Swap(t.Context(), "head", []byte("first"), "")
+			if err == nil {
+				_, err = s.Swap(t.Context(), "head", []byte("second"), first)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, tag := range []string{first, ""} {
+				staleTag.Store(tag)
+				if _, err := s.Swap(t.Context(), "head", []byte("late"), first); !errors.Is(err, ErrExists) {
+					t.Errorf("with the stale tag %q: got %v, want ErrExists", tag, err)
+				}
+			}
+			if got, err := s.Get(t.Context(), "head", 10); err != nil || string(got) != "second" {
+				t.Errorf("the store has %q, %v", got, err)
+			}
+		})
+	}
+}
