@@ -104,3 +104,19 @@ func TestColdDescriptionHidesNoOtherVolume(t *testing.T) {
 		t.Errorf("got %+v, %v; want the other volume, and ErrCold as the damage", c, err)
 	}
 }
+
+func TestColdProgressDoesNotBlockTheNextBase(t *testing.T) {
+	w, m, old := backedUp(t)
+	a, ctx := w.up[0].Archive, t.Context()
+	progress := &stretch{Size: w.size, Upto: w.up[0].head.End(), from: w.last(), end: 1}
+	if err := a.putStretch(ctx, progress); err != nil {
+		t.Fatal(err)
+	}
+	m.cold = map[string]bool{join(a.dir(stretchesDir), progress.name()): true}
+	w.base()
+	w.base()
+	if bases, err := a.Bases(ctx); err != nil || len(bases) == 0 || bases[len(bases)-1] == old {
+		t.Errorf("got the bases %v, %v; want a new one", bases, err)
+	}
+	w.newest()
+}

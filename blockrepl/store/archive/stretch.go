@@ -78,7 +78,7 @@ func (a *Archive) unfinished(ctx context.Context, after record.Seq, size int64, 
 				continue
 			}
 			s.chunks, err = a.readList(ctx, kindStretch, join(a.dir(stretchesDir), s.name()), s)
-			if IsDamage(err) {
+			if IsDamage(coldAsLost(err)) {
 				break
 			}
 			if err != nil {
