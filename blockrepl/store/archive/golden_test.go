@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/hex"
+	"encoding/json"
 	"flag"
 	"maps"
 	"os"
@@ -38,6 +39,21 @@ func TestArchiveOfVersion1IsRead(t *testing.T) {
 	}
 	if c, err := a.Verify(t.Context(), true, func(int, int) {}); err != nil || len(c.Damage) > 0 || c.Chunks != 1 || c.Parts != 1 {
 		t.Errorf("verify: %+v %v", c, err)
+	}
+}
+
+// Never change these texts.
+func TestStoredFillsStayReadable(t *testing.T) {
+	for text, into := range map[string]any{
+		`{"version":1,"name":"db","size_bytes":1024,"whole":true}`: new(Base),
+		`{"version":1,"volume":"7734ef8f-a3e4-f6a3-2dce-e518f6c61135","cluster":"lab","name":"db","size_bytes":1024,"server":"a",` +
+			`"written":"2001-09-09T01:46:40Z","lines":[],"epochs":[],` +
+			`"fills":[{"kind":"load","began":2,"began_at":1,"ended":8,"ended_at":4},{"kind":"rollback","began":9,"began_at":5}]}`: new(Head),
+	} {
+		err := json.Unmarshal([]byte(text), into)
+		if again, _ := json.Marshal(into); err != nil || string(again) != text {
+			t.Errorf("%s\nis read as %s, %v", text, again, err)
+		}
 	}
 }
 
