@@ -13,7 +13,7 @@ import (
 //	rollback           Snapshot.RollbackTo             Rollback.End
 //	init               BeginLoad                       EndLoad
 //	restore, clone     a Job                           the Job with Done
-//	import             the attach of ImportIdentity    its detach
+//	import             the attach of ImportIdentity    its detach, or a snapshot
 //	init of 0.4.0      the attach of InitIdentity      its detach
 //	time as a standby  a Standby that follows          a Standby that is active
 //
@@ -79,6 +79,7 @@ type Fill struct {
 	// Marked is set during a load that will end with a mark of its own. Any other load ends when Writer detaches.
 	Marked bool       `json:"marked,omitempty"`
 	Writer record.Seq `json:"writer,omitempty"` // the generation that loads
+	Import bool       `json:"import,omitempty"` // Writer is an import
 }
 
 // unknownRollback stands for the name of a rollback whose first mark was not seen. No snapshot has this name.
@@ -140,7 +141,7 @@ func (f *Fill) attach(m *MarkPayload, gen record.Seq) {
 	case isJob:
 		f.Marked, f.Writer = !job.Done, 0
 	case m.Identity == InitIdentity, m.Identity == ImportIdentity:
-		f.Writer = gen
+		f.Writer, f.Import = gen, m.Identity == ImportIdentity
 	case m.Identity == FollowerIdentity:
 		f.Standby = true
 	case m.Identity == RollbackIdentity && m.Takeover: // a client of 0.4.0 may have that name, but cannot take over with it
@@ -159,6 +160,8 @@ func (f *Fill) command(m *MarkPayload) {
 		f.Rollback, f.Marked, f.Writer = b.Name, false, 0
 	case b.Name != "" && (b.Done || b.Remove) && (b.Name == f.Rollback || f.Rollback == unknownRollback):
 		f.Rollback = ""
+	case b.Name != "" && !b.Done && !b.Remove && f.Import && !f.Marked:
+		f.Writer = 0 // a server takes no snapshot during an import, so that has ended, and its detach was lost
 	case b.Load == nil:
 	case b.Load.Writer == 0:
 		f.Marked, f.Writer = true, 0
@@ -268,7 +271,7 @@ func (fs *Fills) Spoil(seq record.Seq) (by Span, spoiled bool) {
 func (t *Table) noteFill(c *Change) {
 	was := t.Fills.Now()
 	now := was.after(c)
-	// A server takes no snapshot during an import. So that has ended, and its detach was lost.
+	// An init of 0.4.0 may have lost its detach too. The table must not spoil every later snapshot for that.
 	if m := c.mark; m != nil && m.Snapshot != nil && !m.Snapshot.Done && !m.Snapshot.Remove && !now.AwaitsMark() {
 		now = Fill{}
 	}

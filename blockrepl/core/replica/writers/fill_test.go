@@ -90,6 +90,8 @@ func TestNumbersBetweenTheMarksAreNoMoments(t *testing.T) {
 		"a rollback of half an init":        "load own:init* write* back:u* own:rollback* write* remove:u",
 		"an init of 0.4.0":                  "own:init write* write* detach client:vm",
 		"an import":                         "own:import write* own:import* write* detach",
+		"an import whose detach was lost":   "own:import write* write* snapshot:s snapshot:t client:vm write",
+		"a removal during an import":        "own:import write* remove:s* write* detach",
 		"a restore":                         "job detach* own:init* write* detach* own:init* write* detach* job:done detach",
 		"a time as a standby":               "client:vm write follow own:follower* follow* write* follow* active client:vm write",
 		"two of them":                       "follow own:follower* write* active client:vm write follow own:follower* follow* write*",
@@ -158,6 +160,8 @@ func TestStoredFillsStayReadable(t *testing.T) {
 		`{"detach":true,"bookmark":{"name":"","done":true,"load":{"writer":7}}}`: new(MarkPayload),
 		`{"open":{"kind":"standby","began":9,"began_at":5,"unseen":true,"rollback":"u","standby":true,"marked":true,"writer":11},` +
 			`"ended":[{"kind":"load","began":2,"began_at":1,"ended":8,"ended_at":4}]}`: new(Fills),
+		`{"rollback":"u","fill":{"kind":"rollback","began":9,"began_at":5,"rollback":"u"}}`: new(Stretch),
+		`{"fill":{"kind":"load","began":9,"began_at":5,"writer":9,"import":true}}`:          new(Stretch),
 	} {
 		err := json.Unmarshal([]byte(text), into)
 		if again, _ := json.Marshal(into); err != nil || string(again) != text {
