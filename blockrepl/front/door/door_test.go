@@ -36,6 +36,7 @@ type world struct {
 	removed  bool
 	slow     bool // writes never complete, although reads would
 	onAttach func()
+	reject   error         // returned by Attach
 	lose     int           // attach requests whose answers are lost
 	trail    volume.Trail  // of the last attach request
 	disk     chan struct{} // reads block until it is closed
@@ -131,7 +132,7 @@ func (m *fakeMember) Attach(_ context.Context, t volume.Trail) (_ record.Seq, er
 	if m.onAttach != nil {
 		m.onAttach()
 	}
-	return 1, err
+	return 1, cmp.Or(err, m.reject)
 }
 
 func (m *fakeMember) ReadAt(context.Context, []byte, int64) error {
@@ -219,6 +220,23 @@ func TestWriteIsDroppedIfClientLeavesDuringAttach(t *testing.T) {
 			w.write(c, "stale")
 			w.expect(time.Minute, "a attach")
 		})
+	}
+}
+
+// The client was told that the server has no such volume.
+func TestFailedTakeoverIsRefusedWithItsReason(t *testing.T) {
+	for _, self := range []record.ServerID{idDoor, idA} {
+		for reason, refused := range map[error]bool{volume.ErrSuperseded: true, nbd.ErrHang: false} {
+			inWorld(t, self, func(t *testing.T, w *world) {
+				w.reject = reason
+				r := Request{Identity: "vm"}
+				r.Export.Takeover = true
+				_, _, err := w.door.Open(t.Context(), r, new(fakeClient), Options{Layout: w.layout})
+				if !errors.Is(err, reason) || errors.Is(err, nbd.ErrNotPermitted) != refused {
+					t.Errorf("at %v: got %v, want %v; as a refusal: %v", self, err, reason, refused)
+				}
+			})
+		}
 	}
 }
 

@@ -162,9 +162,18 @@ func (d *Disk) begin(l *upstream) error {
 	if err != nil {
 		l.route.end(err)
 		d.discard(l)
-		return fmt.Errorf("take the volume over: %w", err)
+		return TakeoverError(err)
 	}
 	return nil
+}
+
+// TakeoverError converts the failure of a takeover into an error of nbd.Exports. Package nbd would report an error
+// that it does not know as an unknown export.
+func TakeoverError(err error) error {
+	if endsUpstream(err) { // the takeover may have been committed, so this is no refusal
+		return fmt.Errorf("take the volume over: %w", err)
+	}
+	return fmt.Errorf("%w: take the volume over: %w", nbd.ErrNotPermitted, err)
 }
 
 // connect joins the group's route, or searches once for a new one.

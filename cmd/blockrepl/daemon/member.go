@@ -145,7 +145,7 @@ func (m *backend) openDirect(ctx context.Context, r *door.Request, c door.Client
 		return d, info, err
 	}
 	if _, err := d.conn.Claim(ctx); err != nil {
-		return nil, nbd.Info{}, errors.Join(fmt.Errorf("take the volume over: %w", clientError(err)), d.Close())
+		return nil, nbd.Info{}, errors.Join(door.TakeoverError(clientError(err)), d.Close())
 	}
 	return d, info, nil
 }
