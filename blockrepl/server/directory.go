@@ -56,7 +56,7 @@ func (h directoryHost) Link(id record.ServerID) directory.Link {
 	if l == nil {
 		return directory.Link{}
 	}
-	return directory.Link{Session: l.Session(), Plain: !l.Private(), Mute: relay.IsMute(l), Shaky: l.IsShaky()}
+	return directory.Link{Session: l.Session(), Plain: !l.Private(), Shaky: l.IsShaky()}
 }
 
 func (h directoryHost) Ask(ctx context.Context, to record.ServerID, q *dirsync.Request) (dirsync.Reply, error) {

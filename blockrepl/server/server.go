@@ -328,8 +328,7 @@ func (s *Server) newLinks() *peer.Links {
 		Net: s.opt.Net, Clock: s.opt.Clock, Rand: s.opt.Rand, Logger: s.opt.Logger,
 		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.greeted,
 		Trust: s.trust, Up: func() { s.directory.LinkUp(); s.trust.LinkUp(); s.clocks.Recheck() },
-		CurrentOnly: func() bool { return len(s.directory.Table().Follows()) > 0 }, // as a master it would admit writers to a standby
-		Volumes:     s.host.Peers, Volume: s.host.Peer, Named: func(name string) bool { return s.Volume(name) != nil },
+		Volumes: s.host.Peers, Volume: s.host.Peer, Named: func(name string) bool { return s.Volume(name) != nil },
 	})
 }
 

@@ -90,8 +90,7 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 		return o, err
 	}
 	o.Servers, o.Absent = e.Servers, e.Absent
-	// The master starts the history even if this server dies first. One of 0.3.0 would only hand the key on to clones.
-	if link := c.Host.Links.To(e.Servers[0]); o.History > 0 && (link == nil || link.Version() > wire.OldestVersion) {
+	if o.History > 0 { // the master starts the history, even if this server dies first
 		e.Template.Settings = e.Template.Settings.With(roster.KeyHistory, o.History.String())
 	}
 	hold, err := c.Storage.BookForNew(ctx, &e, dryRun)

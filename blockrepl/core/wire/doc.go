@@ -116,8 +116,8 @@
 //	34 Scrub          u64 id, flag reply, blob body
 //	35 Allowance      flag granted, u64 request-parts, u64 bytes, u16 clients, flag lacks-requests, flag lacks-bytes
 //	36 Quiet          u32 writes, u32 busy
-//	37 Beat           i64 every; since version 6
-//	38 Rest           epoch, i64 offer, u64 last; since version 6
+//	37 Beat           i64 every
+//	38 Rest           epoch, i64 offer, u64 last
 //
 // Annotated examples of every frame are in testdata.
 package wire

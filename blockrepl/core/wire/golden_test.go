@@ -71,7 +71,7 @@ func plain(t *testing.T, text string) (b []byte) {
 
 // golden returns a message's file, in the folder of the last version that changed it.
 func golden(typ Type) string {
-	for v := Version; v >= OldestVersion; v-- {
+	for v := Version; v > 0; v-- {
 		file := filepath.Join("testdata", fmt.Sprint(v), typ.String()+".hex")
 		if _, err := os.Stat(file); err == nil {
 			return file

@@ -12,21 +12,6 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// The range of protocol versions that this program speaks: its own, and that of the previous release.
-const (
-	Version       = 6
-	OldestVersion = 5
-)
-
-// PlainCallsSince is the first protocol version whose servers exchange the directory over a link without TLS.
-const PlainCallsSince = 6
-
-// BeatsSince is the first protocol version with the messages Beat and Rest.
-const BeatsSince = 6
-
-// bridge is the release that speaks OldestVersion and the versions before it.
-const bridge = "0.3.0"
-
 // Nonce is random for each start of a server, even with a copied data directory. Equal nonces mean that a
 // server has dialed itself.
 type Nonce [16]byte

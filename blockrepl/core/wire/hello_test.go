@@ -261,7 +261,7 @@ func TestTooOldServerIsToldHowToUpgrade(t *testing.T) {
 	mine := side("a")
 	mine.VersionMin, mine.VersionMax = OldestVersion, Version
 	_, err := Check(mine, &side("b").Hello)
-	for _, want := range []string{"server b (", "is too old", "upgrade all servers to 0.3.0 first", "stop all servers once"} {
+	for _, want := range []string{"server b (", "is too old", "upgrade all servers to 0.4.0 first", "stop all servers once"} {
 		if !refusedFor(err, CauseVersion) || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}

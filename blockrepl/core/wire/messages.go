@@ -412,13 +412,13 @@ type Quiet struct {
 	Busy   uint32 // the number of other busy volumes
 }
 
-// Beat is the heartbeat of a link, which belongs to no volume. It needs BeatsSince.
+// Beat is the heartbeat of a link, which belongs to no volume.
 type Beat struct {
 	Every int64 // ns until the next one
 }
 
 // Rest suspends an idle volume's own heartbeats. The master offers it, and a member agrees by returning the message.
-// The zero Rest, from any member, ends it. It needs BeatsSince.
+// The zero Rest, from any member, ends it.
 type Rest struct {
 	Epoch record.Epoch
 	Offer int64      // identifies the offer

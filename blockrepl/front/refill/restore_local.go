@@ -79,9 +79,9 @@ func orderOf(partial *volume.Volume, j *Job, name string) draft.Order {
 	return draft.Order{Key: partial.UUID(), Volume: cloneID(partial.UUID(), j.ID), Name: name, Source: j.Source}
 }
 
-// allDraft reports whether every linked server can take part in a restore from drafts.
+// allDraft reports whether every linked server can take part in a restore from drafts, which needs TLS.
 func (s *Service) allDraft() bool {
-	return !slices.ContainsFunc(s.server.Host().Links.Up(), func(l *peer.Link) bool { return l.Version() == wire.OldestVersion || !l.Private() })
+	return !slices.ContainsFunc(s.server.Host().Links.Up(), func(l *peer.Link) bool { return !l.Private() })
 }
 
 // checkFinal validates the part of a request that concerns the volume which replaces v.

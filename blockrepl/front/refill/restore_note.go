@@ -36,13 +36,10 @@ func serveNote(ctx context.Context, v *volume.Volume, changes roster.Settings) (
 	return relay.None{}, v.SetSettings(ctx, changes)
 }
 
-// note changes settings of v. A master of 0.3.0 takes no notes.
+// note asks the master of v to change settings in its roster.
 func (s *Service) note(ctx context.Context, v *volume.Volume, changes roster.Settings) error {
 	st := v.State()
 	master := cmp.Or(st.Roster.Master(), s.server.ID())
-	if link := s.server.Host().Links.To(master); link != nil && link.Version() == wire.OldestVersion {
-		return nil
-	}
 	_, err := noteStep.On(v.Name(), v.UUID()).Command(ctx, s.server.Relay, master, changes)
 	return err
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
@@ -44,9 +43,6 @@ func (s *Service) Follow(ctx context.Context, q client.FollowRequest) (r client.
 	if err := cmp.Or(checkPatterns(q.Patterns), checkFollow(&q)); err != nil {
 		return r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
-	if err := s.checkUpgraded(); err != nil {
-		return r, err
-	}
 	return orderRoute.Call(ctx, s.server.Relay, cmp.Or(s.server.Directory().View().Acting().ID, s.server.ID()), q)
 }
 
@@ -71,21 +67,6 @@ func checkPatterns(patterns []string) error {
 	return nil
 }
 
-// checkUpgraded refuses an order while a server would disregard it. One that is away gets no link afterwards.
-func (s *Service) checkUpgraded() error {
-	var old []string
-	for _, l := range s.server.Host().Links.Up() {
-		if l.Version() < wire.Version {
-			old = append(old, l.Peer().String())
-		}
-	}
-	if len(old) == 0 {
-		return nil
-	}
-	slices.Sort(old)
-	return fmt.Errorf("%w: a server of 0.3.0 would let clients write to a standby; first upgrade %s", replica.ErrRefused, strings.Join(old, ", "))
-}
-
 func (s *Service) order(ctx context.Context, q client.FollowRequest) (r client.FollowReport, err error) {
 	r.Archives, r.Volumes = []string{}, []client.FollowedVolume{}
 	if q.Stop {
@@ -105,7 +86,7 @@ func (s *Service) order(ctx context.Context, q client.FollowRequest) (r client.F
 	if err != nil {
 		return r, fmt.Errorf("%w: %s cannot be followed: %s", replica.ErrRefused, p.store, firstOf(err))
 	}
-	if err := cmp.Or(s.checkUpgraded(), s.probeAll(ctx, &order, c.Catalog)); err != nil {
+	if err := s.probeAll(ctx, &order, c.Catalog); err != nil {
 		return r, err
 	}
 	if err := clock.Take(ctx, s.discovery.turn); err != nil {

@@ -32,9 +32,6 @@ func (ls *Links) handshake(raw net.Conn, p *server) (*Link, error) {
 		VersionMin: wire.OldestVersion, VersionMax: wire.Version, Server: ls.cfg.Self,
 		Incarnation: ls.cfg.Incarnation, Nonce: ls.nonce, Cluster: ls.cfg.Cluster, Software: ls.cfg.Software,
 	}}
-	if ls.cfg.CurrentOnly != nil && ls.cfg.CurrentOnly() {
-		side.VersionMin = wire.Version
-	}
 	shake := wire.Accept
 	if p != nil {
 		side.Expect = p.id

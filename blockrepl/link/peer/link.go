@@ -54,8 +54,8 @@ func (l *Link) Peer() record.ServerID { return l.server.id }
 // Session identifies the link among all links of this process.
 func (l *Link) Session() uint64 { return l.session }
 
-// Version returns the negotiated protocol version.
-func (l *Link) Version() uint16 { return l.version }
+// Can reports whether the peer has a capability that servers of the previous release lack.
+func (l *Link) Can(c wire.Capability) bool { return c.In(l.version) }
 
 // Since is when the link came up.
 func (l *Link) Since() replica.Time { return l.up }

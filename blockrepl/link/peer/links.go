@@ -59,10 +59,6 @@ type Config struct {
 	// Tunnel serves the connections that peers open with DialTunnel. If it is nil, they are rejected.
 	Tunnel TunnelFunc
 
-	// CurrentOnly, if not nil, reports whether the cluster uses something that the previous release would disregard.
-	// Its servers then get no link.
-	CurrentOnly func() bool
-
 	Up      func()                    // if not nil, is called when a link has come up; it must not block
 	Relay   func(*Link, wire.Message) // handles Ask and Answer, which belong to no volume
 	Volumes func() []Volume           // the current volumes

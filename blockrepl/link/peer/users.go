@@ -86,7 +86,7 @@ func (l *Link) admitLocked(v Volume) {
 }
 
 func (l *Link) upEvent() replica.LinkUp {
-	return replica.LinkUp{Peer: l.Peer(), Session: l.session, Incarnation: l.inc, Watched: l.watched()}
+	return replica.LinkUp{Peer: l.Peer(), Session: l.session, Incarnation: l.inc, Watched: true}
 }
 
 func (u *users) noteGreeting(tag uint64) {
@@ -120,7 +120,7 @@ func (l *Link) forget(v Volume) {
 		delete(u.have, v.Tag())
 	}
 	u.mu.Unlock()
-	if used && l.watched() {
+	if used {
 		l.Send(v.Tag(), &wire.Rest{})
 	}
 }

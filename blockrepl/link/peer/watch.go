@@ -16,13 +16,10 @@ import (
 //
 // No disk can delay this heartbeat, so its absence means that the host or the network has failed.
 
-// watched reports whether the peer sends wire.Beat.
-func (l *Link) watched() bool { return l.version >= wire.BeatsSince }
-
 // period returns the interval of this server's heartbeats. They are frequent only while a volume or a door depends
 // on the peer.
 func (l *Link) period() time.Duration {
-	if l.watched() && (l.users.any() || l.server.tunnels.Load() > 0) {
+	if l.users.any() || l.server.tunnels.Load() > 0 {
 		return l.links.cfg.Silence / silentBeats
 	}
 	return l.links.cfg.Timeout
@@ -67,10 +64,7 @@ func (l *Link) watch(quit chan struct{}) {
 // sendBeat writes a heartbeat. It bypasses the writer, which may be reading a slow journal. During a write none is
 // needed, unless it announces a new period.
 func (l *Link) sendBeat(sending *sync.WaitGroup, period time.Duration, news bool) {
-	var m wire.Message = &wire.Heartbeat{}
-	if l.watched() {
-		m = &wire.Beat{Every: int64(period)}
-	}
+	m := &wire.Beat{Every: int64(period)}
 	select {
 	case l.writing <- struct{}{}:
 	default:

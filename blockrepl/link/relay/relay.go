@@ -147,14 +147,11 @@ func (r *Relay) linkTo(to record.ServerID, plain bool) (*peer.Link, error) {
 		return nil, fmt.Errorf("server %[2]s knows no server %[1]s in the cluster", to, r.cfg.Self)
 	case l == nil:
 		return nil, &UnreachableError{fmt.Sprintf("no link from server %s to server %s", r.cfg.Self, to), NoLinkAdvice, false}
-	case IsMute(l) || !l.Private() && !plain:
+	case !l.Private() && !plain:
 		return nil, errNeedsTLS(to)
 	}
 	return l, nil
 }
-
-// IsMute reports whether a link carries no request at all: it lacks TLS, and the peer runs 0.3.0.
-func IsMute(l *peer.Link) bool { return !l.Private() && l.Version() < wire.PlainCallsSince }
 
 // Passes reports whether every kind of request can currently be sent to a peer.
 func (r *Relay) Passes(to record.ServerID) bool {

@@ -1,0 +1,19 @@
+package wire
+
+// The range of protocol versions that this program speaks: its own, and that of the previous release.
+// Only the handshake compares them. Other code asks whether a peer has a [Capability], so that it stays
+// right when these numbers move.
+const (
+	Version       = 7
+	OldestVersion = 6
+)
+
+// bridge is the release that speaks OldestVersion and the version before it. An older cluster upgrades to it first.
+const bridge = "0.4.0"
+
+// Capability is something that only newer servers can do. Its value is the first protocol version that has it.
+// When OldestVersion reaches that value, every peer has the capability: delete it, and the code for its absence.
+type Capability uint16
+
+// In reports whether a peer that speaks this protocol version has the capability.
+func (c Capability) In(version uint16) bool { return version >= uint16(c) }
