@@ -27,9 +27,11 @@ const (
 	extentsLeast = 16
 	extentsMost  = 1024
 	shareTime    = 10 * time.Millisecond
-	// CopyStep is the largest range of one plain copy, in bytes. At most two are in flight, which bounds the delay for the
+	// CopyStep is the most data of one plain copy, in bytes. At most two are in flight, which bounds the delay for the
 	// fsyncs of journals on the same disk.
 	CopyStep = 4 << 20
+	// copyLeast is what a short extent counts for in a plain copy, in bytes, because it costs the disk a seek.
+	copyLeast = 32 << 10
 	// readStep is how much of the source is locked for one read, in bytes.
 	readStep = 1 << 20
 )
@@ -37,7 +39,7 @@ const (
 // Copier copies an image that is in use. A block that changes meanwhile is undefined in the copy, and so is its
 // sum, until the caller writes it. A Copier is not safe for concurrent use.
 type Copier struct {
-	// Step is the range of one plain copy, a multiple of BlockBytes. It may change between two calls of Next.
+	// Step is the data of one plain copy, a multiple of BlockBytes. It may change between two calls of Next.
 	Step int64
 
 	to, from *Image
@@ -88,10 +90,13 @@ func (c *Copier) Next(off, end int64) (to int64, err error) {
 		c.Close()
 		c.source, c.shares = nil, false
 	}
-	if c.thin {
+	switch {
+	case c.thin:
 		to = min(end, off+16*shareMax)
-	} else if to, err = c.skipHole(off, end); err == nil && to == off {
-		to, err = c.data(off, end)
+	case c.shares:
+		to, err = c.shareNext(off, end)
+	default:
+		to, err = c.copyNext(off, end)
 	}
 	if err != nil {
 		return off, err
@@ -99,35 +104,21 @@ func (c *Copier) Next(off, end int64) (to int64, err error) {
 	return to, c.takeSums(off, to)
 }
 
-// skipHole returns the start of the first block from off on that may hold data, at most end. It never asks where
-// that data ends, since the answer may take a walk over all extents.
-func (c *Copier) skipHole(off, end int64) (int64, error) {
-	if c.source == nil {
-		to, hole, err := c.from.segmentLocked(off, end)
-		if !hole {
+// shareNext reflinks the range that begins with the next data, and returns its end. If reflinks turn out not to work, it
+// copies from then on.
+func (c *Copier) shareNext(off, end int64) (int64, error) {
+	for x, err := range c.from.Data(record.Extent{Lo: off, Hi: end}, BlockBytes) {
+		if err != nil {
 			return off, err
 		}
-		return to &^ (BlockBytes - 1), err
-	}
-	switch data, err := ask(c.from, func() (int64, error) { return unix.Seek(int(c.source.Fd()), off, unix.SEEK_DATA) }); {
-	case errors.Is(err, unix.ENXIO):
-		return end, nil
-	case err != nil:
-		return off, nil // reading is always right
-	default:
-		return min(data&^(BlockBytes-1), end), nil
-	}
-}
-
-func (c *Copier) data(off, end int64) (to int64, err error) {
-	if c.shares {
-		if to, err = c.share(off, min(end, off+shareMax)); err == nil || isNoSpace(err) {
+		to, err := c.share(x.Lo, min(end, x.Lo+shareMax))
+		if err == nil || isNoSpace(err) {
 			return to, err
 		}
 		c.shares = false
+		return c.copyNext(x.Lo, end)
 	}
-	to = min(end, off+c.Step)
-	return to, c.copy(off, to)
+	return end, nil
 }
 
 // share reflinks a range that has few extents. It writes the dirty pages first, since the reflink would do that
@@ -160,18 +151,46 @@ func (c *Copier) share(off, end int64) (to int64, err error) {
 	return to, err
 }
 
-// copy writes the non-zero blocks of a range, and waits until the previous range is on disk.
-func (c *Copier) copy(off, end int64) error {
+// copyNext copies up to Step bytes of data, however far apart they lie, and returns the end of their range.
+func (c *Copier) copyNext(off, end int64) (to int64, err error) {
+	var list []record.Extent
+	left := c.Step
+	to = end
+	for x, err := range c.from.Data(record.Extent{Lo: off, Hi: end}, readStep) {
+		if err != nil {
+			return off, err
+		}
+		x.Hi = min(x.Hi, x.Lo+left)
+		list = append(list, x)
+		left -= max(x.Len(), copyLeast)
+		if left <= 0 {
+			to = x.Hi
+			break
+		}
+	}
+	if len(list) == 0 {
+		return end, nil
+	}
+	return to, c.copy(list)
+}
+
+// copy writes the non-zero blocks of the extents, and waits until those of the previous call are on disk.
+func (c *Copier) copy(list []record.Extent) error {
 	if c.buf == nil {
 		c.buf = make([]byte, readStep)
 	}
-	for at := off; at < end; at += readStep {
-		p := c.buf[:min(readStep, end-at)]
-		err := c.from.ReadAt(p, at)
+	off, end := list[0].Lo, list[len(list)-1].Hi
+	_ = c.from.looking("read", off, 0, func() error { // the reads below meet the same error
+		c.from.request(list)
+		return nil
+	})
+	for _, x := range list {
+		p := c.buf[:x.Len()]
+		err := c.from.ReadAt(p, x.Lo)
 		if damage, ok := errors.AsType[*DamageError](err); err != nil && (!ok || len(damage.Unreadable) > 0) {
 			return err
 		}
-		if err := c.to.Apply(Writes(p, at, false)); err != nil {
+		if err := c.to.Apply(Writes(p, x.Lo, false)); err != nil {
 			return err
 		}
 	}
@@ -184,25 +203,6 @@ func (c *Copier) copy(off, end int64) error {
 		})
 	}
 	return nil
-}
-
-// Writes returns the changes that put p at off, which is a multiple of BlockBytes. Blocks of zeroes become trims,
-// or are left out.
-func Writes(p []byte, off int64, trims bool) (list []Change) {
-	for lo := 0; lo < len(p); {
-		block := func(at int) []byte { return p[at:min(at+BlockBytes, len(p))] }
-		zero, hi := record.IsZero(block(lo)), lo+len(block(lo))
-		for hi < len(p) && record.IsZero(block(hi)) == zero {
-			hi += len(block(hi))
-		}
-		if !zero {
-			list = append(list, Change{Kind: record.KindWrite, Off: off + int64(lo), Len: int64(hi - lo), Data: p[lo:hi]})
-		} else if trims {
-			list = append(list, Change{Kind: record.KindTrim, Off: off + int64(lo), Len: int64(hi - lo)})
-		}
-		lo = hi
-	}
-	return list
 }
 
 // takeSums copies the sums of a range. It does not take the source's stripes, which its clients need.

@@ -48,6 +48,11 @@
 // Sync covers the sums. After a crash they agree with the image only when the redo is complete: see BeginRedo. A
 // failure of the table's files is never an error of the image: the blocks lose their sums.
 //
+// # Holes
+//
+// Whatever copies an image walks over [Image.Data], and whatever checks one over [Image.Stored] (walk.go). Both find
+// single blocks, and a hole of any length costs next to nothing.
+//
 // # Backing stores
 //
 // An image is stored in a sparse regular file, a block device, a [Thin] device or any [File]. A block device is opened
@@ -63,5 +68,5 @@
 // instead of being copied. It does so under the same stripes, is durable with the next Sync like any write, and
 // is copied if the reflink fails. The bytes are then not in the image's page cache.
 //
-// The package has no goroutines.
+// No goroutine of the package outlasts the call that has started it.
 package image

@@ -25,6 +25,11 @@ type file struct {
 
 	holes *holeMap // nil unless the file is on ZFS
 
+	// SEEK_HOLE walks to the end of the data, however far away that is. Its last answer is therefore kept until blocks
+	// are freed, or a pass over a full image would take quadratic time.
+	lastRun atomic.Pointer[dataRun]
+	freed   atomic.Int64 // counts the calls that may have made a hole, after each has ended
+
 	keeps      atomic.Bool // zero must not deallocate blocks
 	allocation allocation
 	fileSystem uint64 // see SpaceNeed.FileSystem
@@ -35,6 +40,11 @@ type file struct {
 	noPunch  bool
 	noZero   bool
 	noSeek   atomic.Bool
+}
+
+// dataRun is a range of a file without a hole, as of a value of file.freed.
+type dataRun struct {
+	lo, hi, freed int64
 }
 
 func (d *file) readAt(p []byte, off int64) error {
@@ -186,10 +196,15 @@ func (d *file) seek(off, end int64) (int64, bool, error) {
 	case end == off+1:
 		return end, false, nil
 	}
+	freed := d.freed.Load()
+	if run := d.lastRun.Load(); run != nil && run.freed == freed && run.lo <= off && off < run.hi {
+		return min(run.hi, end), false, nil
+	}
 	hole, err := unix.Seek(d.fd, off, unix.SEEK_HOLE)
 	if err != nil {
 		return 0, false, fmt.Errorf("seek hole: %w", err)
 	}
+	d.lastRun.Store(&dataRun{lo: off, hi: hole, freed: freed})
 	return min(max(hole, off+1), end), false, nil
 }
 
@@ -270,6 +285,7 @@ func (d *file) tryResize(size int64) (missing int64, err error) {
 }
 
 func (d *file) truncate(size int64) error {
+	defer d.freed.Add(1)
 	return uninterrupted(func() error { return unix.Ftruncate(d.fd, size) })
 }
 

@@ -2,6 +2,7 @@ package image
 
 import (
 	"errors"
+	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -35,35 +36,70 @@ func (im *Image) mending(read func() error) error {
 type Findings struct {
 	Damage   *DamageError    // nil if there is none
 	Unsummed []record.Extent // blocks without a sum, ascending
+	Stored   []record.Extent // the blocks that were read, ascending; the others are holes
 }
 
 // Inspect reads whole blocks into p, and checks them against their sums atomically. Wrong blocks are returned as they
-// are, and unreadable ones as zeroes. With fromDisk it reads past the page cache, and tries the blocks again whose
-// reads have failed lately.
+// are, and unreadable ones as zeroes. Holes are zeroed without being read. With fromDisk it reads past the page cache,
+// and tries the blocks again whose reads have failed lately.
 func (im *Image) Inspect(p []byte, off int64, fromDisk bool) (found Findings, err error) {
 	x := record.Extent{Lo: off, Hi: off + int64(len(p))}
-	buf, fetch := p, im.fetch
-	if fromDisk {
-		r := uncached{im: im}
-		defer r.close()
-		fetch = r.fetch
-	}
-	if fromDisk && im.osFile() != nil {
-		buf = pageAligned(x.Len())
-		defer copy(p, buf)
-	}
-	err = im.looking("inspect", off, x.Len(), func() error {
+	err = im.looking("inspect", off, x.Len(), func() (err error) {
 		if x != im.extentOf(blocksOf(off, x.Len())) {
 			return ErrRange
 		}
 		found.Unsummed = im.unsummed(x)
-		if im.sums == nil {
-			return im.disk.readAt(buf, off)
+		if found.Stored, err = im.extentsIn(x, true); err != nil {
+			return err
 		}
-		found.Damage = im.readBlocks(buf, off, fetch)
+		clearBetween(p, off, found.Stored)
+		if fromDisk && im.sums != nil {
+			found.Damage = im.readFromDisk(p, off, found.Stored)
+			return nil
+		}
+		im.request(found.Stored)
+		for _, s := range found.Stored {
+			part := p[s.Lo-off : s.Hi-off]
+			if im.sums != nil {
+				found.Damage = found.Damage.with(im.readBlocks(part, s.Lo, im.fetch))
+			} else if err := im.disk.readAt(part, s.Lo); err != nil {
+				return err
+			}
+		}
 		return nil
 	})
 	return found, err
+}
+
+// readFromDisk reads the extents into p, which lies at off, past the page cache, and checks them. Nothing reads ahead
+// there, so it has several reads in flight. The caller holds the stripes.
+func (im *Image) readFromDisk(p []byte, off int64, list []record.Extent) (all *DamageError) {
+	damages := make([]*DamageError, len(list))
+	readers := min(len(list), inspectorsMax)
+	read := func(first int) {
+		disk := uncached{im: im}
+		defer disk.close()
+		for i := first; i < len(list); i += readers {
+			x := list[i]
+			part := p[x.Lo-off : x.Hi-off]
+			buf := part
+			if im.osFile() != nil {
+				buf = pageAligned(x.Len())
+			}
+			damages[i] = im.readBlocks(buf, x.Lo, disk.fetch)
+			copy(part, buf)
+		}
+	}
+	var others sync.WaitGroup
+	for first := 1; first < readers; first++ {
+		others.Go(func() { read(first) })
+	}
+	read(0)
+	others.Wait()
+	for _, damage := range damages {
+		all = all.with(damage)
+	}
+	return all
 }
 
 // Unsummed returns the blocks without a sum among the n bytes at off. After about countMax extents, a final extent

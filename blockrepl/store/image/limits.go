@@ -55,6 +55,12 @@ const (
 	// scanBuffer is how much HashBlocks and IsZero read at once, in bytes, and thus how long they hold a stripe.
 	scanBuffer = 1 << 20
 
+	// extentMax bounds an extent of a walk, in bytes, and thus the sums that are looked up under a stripe.
+	extentMax = 256 << 20
+
+	// inspectorsMax bounds the reads that one Inspect has in flight at the disk.
+	inspectorsMax = 16
+
 	// blockMax bounds a block of HashBlocks, in bytes.
 	blockMax = 32 << 20
 

@@ -24,8 +24,9 @@ func (im *Image) ReadAt(p []byte, off int64) error {
 
 // ReadUnlessHole is like ReadAt, but returns true and leaves p untouched if the whole extent is a hole.
 func (im *Image) ReadUnlessHole(p []byte, off int64) (hole bool, err error) {
-	err = im.mending(func() (err error) {
-		hole, err = im.readPiece("read", p, off)
+	err = im.mending(func() error {
+		stored, err := im.readPiece("read", p, off)
+		hole = err == nil && len(stored) == 0
 		return err
 	})
 	return hole, err

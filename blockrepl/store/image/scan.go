@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 
 	"github.com/zeebo/xxh3"
 
@@ -55,8 +57,7 @@ func (im *Image) IsHole(off, n int64) (hole bool, err error) {
 	return hole, err
 }
 
-// isHole maps one byte first. SEEK_HOLE walks to the end of the data, however far beyond the extent, so a pass over a
-// full image would take quadratic time.
+// isHole maps one byte first, because the search for the end of data may walk all extents of the file.
 func (im *Image) isHole(off, n int64) (bool, error) {
 	if _, hole, err := im.segment(off, off+min(n, 1)); !hole || err != nil {
 		return false, err
@@ -108,29 +109,27 @@ func (im *Image) hashBlocks(dst []uint64, off, n, block int64, sum bool) ([]uint
 	}
 	buf := record.Alloc(int(max(scanBuffer/block*block, block)))
 	defer record.Free(buf)
-	zero, known := uint64(0), false // the hash of a whole block of zeroes
+	zeroHash := sync.OnceValue(func() uint64 { return Hash(make([]byte, block)) })
 	first := len(dst)
-	err := im.scan("hash", off, n, buf, func(p []byte, hole bool) bool {
+	err := im.scan("hash", off, n, buf, func(p []byte, at int64, stored []record.Extent) {
 		if sum {
-			im.sumPiece(off+int64(len(dst)-first)*block, p, hole)
+			im.sumPiece(at, p, len(stored) == 0)
 		}
-		for len(p) > 0 {
-			b := p[:min(block, int64(len(p)))]
+		for b := range slices.Chunk(p, int(block)) {
+			for len(stored) > 0 && stored[0].Hi <= at {
+				stored = stored[1:]
+			}
 			switch {
-			case !hole:
+			case len(stored) > 0 && stored[0].Overlaps(extentAt(b, at)):
 				dst = append(dst, Hash(b))
-			case int64(len(b)) < block || !known:
+			case int64(len(b)) < block:
 				clear(b)
 				dst = append(dst, Hash(b))
-				if int64(len(b)) == block {
-					zero, known = dst[len(dst)-1], true
-				}
 			default:
-				dst = append(dst, zero)
+				dst = append(dst, zeroHash())
 			}
-			p = p[len(b):]
+			at += block
 		}
-		return true
 	})
 	if damage, ok := errors.AsType[*DamageError](err); ok {
 		next := int64(0)
@@ -145,17 +144,26 @@ func (im *Image) hashBlocks(dst []uint64, off, n, block int64, sum bool) ([]uint
 
 // IsZero reports whether the n bytes at off read as zeroes. Holes are not read.
 func (im *Image) IsZero(off, n int64) (bool, error) {
-	zero := true
-	err := im.scan("check", off, n, make([]byte, min(max(n, 0), scanBuffer)), func(p []byte, hole bool) bool {
-		zero = hole || record.IsZero(p)
-		return zero
-	})
-	return zero && err == nil, err
+	if err := im.reading("check", off, n, func() error { return nil }); err != nil {
+		return false, err
+	}
+	buf := record.Alloc(scanBuffer)
+	defer record.Free(buf)
+	for x, err := range im.Stored(record.Extent{Lo: off, Hi: off + n}, scanBuffer) {
+		p := buf[:x.Len()]
+		if err == nil {
+			err = im.reading("check", x.Lo, x.Len(), func() error { return im.read(p, x.Lo) })
+		}
+		if err != nil || !record.IsZero(p) {
+			return false, err
+		}
+	}
+	return true, nil
 }
 
-// scan calls see for the extent, in pieces of len(buf), each read under its stripes. For a hole, p's content
-// is undefined. It stops when see returns false. It passes damaged pieces too, and returns their damage at the end.
-func (im *Image) scan(op string, off, n int64, buf []byte, see func(p []byte, hole bool) bool) error {
+// scan calls see for the extent, in pieces of len(buf), each read by readPiece. It passes damaged pieces too, and returns
+// their damage at the end.
+func (im *Image) scan(op string, off, n int64, buf []byte, see func(p []byte, off int64, stored []record.Extent)) error {
 	if err := im.check(op, off, n); err != nil {
 		return err
 	}
@@ -163,15 +171,13 @@ func (im *Image) scan(op string, off, n int64, buf []byte, see func(p []byte, ho
 	x := record.Extent{Lo: off, Hi: off + n}
 	for end := off + n; off < end; {
 		p := buf[:min(int64(len(buf)), end-off)]
-		hole, err := im.readPiece(op, p, off)
+		stored, err := im.readPiece(op, p, off)
 		damage, damaged := errors.AsType[*DamageError](err)
 		if err != nil && !damaged {
 			return err
 		}
 		all = all.with(damage)
-		if !see(p, hole) {
-			break
-		}
+		see(p, off, stored)
 		off += int64(len(p))
 	}
 	if all != nil {
@@ -180,17 +186,17 @@ func (im *Image) scan(op string, off, n int64, buf []byte, see func(p []byte, ho
 	return nil
 }
 
-// readPiece fills p, or leaves it untouched if the whole extent is a hole.
-func (im *Image) readPiece(op string, p []byte, off int64) (hole bool, err error) {
-	n := int64(len(p))
-	err = im.reading(op, off, n, func() (err error) {
-		hole, err = im.isHole(off, n)
-		if err != nil || hole {
-			return err
-		}
-		return im.read(p, off)
+// readPiece fills p, and returns the extents of Stored within it. It reads only those. If there are none, it leaves p
+// untouched.
+func (im *Image) readPiece(op string, p []byte, off int64) (stored []record.Extent, err error) {
+	err = im.reading(op, off, int64(len(p)), func() (err error) {
+		stored, err = im.readExtents(p, off, true)
+		return err
 	})
-	return hole, err
+	if len(stored) > 0 {
+		clearBetween(p, off, stored)
+	}
+	return stored, err
 }
 
 // ZeroAll durably zeroes the whole image, for a volume created on used storage. progress, which may be nil,

@@ -93,6 +93,7 @@ func (d *file) blkZeroOut(off, n int64) error {
 }
 
 func (d *file) fallocate(mode uint32, off, n int64) error {
+	defer d.freed.Add(1)
 	return uninterrupted(func() error { return unix.Fallocate(d.fd, mode|unix.FALLOC_FL_KEEP_SIZE, off, n) })
 }
 

@@ -280,6 +280,10 @@ func (t *Table) uniformRun(lo, hi int64) Run {
 	}
 	r, end := &t.regions[i], min(hi, (i+1)*regionBlocks)
 	if l := r.ref.leaf(); l != nil && r.changed == nil {
+		for end < hi && i+1 < int64(len(t.regions)) && t.regions[i+1].ref == r.ref && t.regions[i+1].changed == nil {
+			i++
+			end = min(hi, (i+1)*regionBlocks)
+		}
 		return Run{lo, end, l.rest}
 	}
 	run := Run{Lo: lo, Hi: lo}

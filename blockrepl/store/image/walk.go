@@ -1,0 +1,214 @@
+package image
+
+import (
+	"errors"
+	"iter"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: everything that copies or checks an image. Does: finds the blocks that are worth reading, in a time
+// that follows the data and not the volume's size. Goes to: the table of sums, and the store's map of its holes.
+//
+//	the block's sum    Data                  Stored
+//	of data, or Bad    yes                   yes
+//	None               unless it is a hole   unless it is a hole
+//	Zero               no                    unless it is a hole
+//
+// A copier needs what was written, and the sums know that on every store, even on a device. A checker must also see
+// the blocks that should be zeroes, because the disk may return something else for them.
+
+// Data yields the extents of x that may hold bytes other than zeroes, in ascending order. They consist of whole
+// blocks, except at the ends of x, and may touch each other. None is longer than longest, unless that is 0 or less
+// than a block. Damaged blocks count as data.
+//
+// Changes continue meanwhile: each block that the walk passes over has held zeroes at some instant during the walk.
+// No lock is held while the caller has an extent. The walk works while torn changes block reads, and ends after an error.
+func (im *Image) Data(x record.Extent, longest int64) iter.Seq2[record.Extent, error] {
+	return im.extents(x, longest, false)
+}
+
+// Stored is Data for a caller that looks for damage. It also yields the blocks that should be zeroes, unless the store
+// has a hole there. So it yields all of a device.
+func (im *Image) Stored(x record.Extent, longest int64) iter.Seq2[record.Extent, error] {
+	return im.extents(x, longest, true)
+}
+
+func (im *Image) extents(x record.Extent, longest int64, withZeroes bool) iter.Seq2[record.Extent, error] {
+	if longest <= 0 || longest > extentMax {
+		longest = extentMax
+	}
+	return func(yield func(record.Extent, error) bool) {
+		for rest := x; rest.Len() > 0; {
+			var found record.Extent
+			// One stripe keeps the image open, and its size as it is. More would stall writes behind a search.
+			err := im.before(rest.Lo, 1, func() (err error) {
+				if rest.Hi > im.Size() {
+					return ErrRange
+				}
+				found, err = im.firstExtent(rest, max(longest, BlockBytes), withZeroes)
+				return err
+			})
+			if err != nil {
+				yield(record.Extent{}, err)
+				return
+			}
+			if found.Len() == 0 || !yield(found, nil) {
+				return
+			}
+			rest.Lo = found.Hi
+		}
+	}
+}
+
+// firstExtent returns the first extent of the walk over x, or an empty one. The caller holds a stripe.
+func (im *Image) firstExtent(x record.Extent, longest int64, withZeroes bool) (found record.Extent, err error) {
+	// During a redo, and after a torn change, a sum may be older or newer than its block.
+	withZeroes = withZeroes || im.Redoing() || im.halt.Load() != nil
+	var mapped Segment // the store's last answer
+	for run := range im.sumRuns(x) {
+		end := min(run.Hi*BlockBytes, x.Hi)
+		for off := max(run.Lo*BlockBytes, x.Lo); off < end; {
+			to, wanted := end, run.Sum != sums.Zero
+			if run.Sum == sums.None || run.Sum == sums.Zero && withZeroes {
+				if off >= mapped.Hi {
+					if mapped, err = im.mapBlocks(off, x.Hi); err != nil {
+						return record.Extent{}, err
+					}
+				}
+				to, wanted = min(mapped.Hi, end), !mapped.Hole
+			}
+			switch {
+			case wanted && found.Len() == 0:
+				found = record.Extent{Lo: off, Hi: to}
+			case wanted:
+				found.Hi = to
+			case found.Len() > 0:
+				return found, nil
+			}
+			if found.Len() >= longest {
+				return record.Extent{Lo: found.Lo, Hi: (found.Lo + longest) &^ (BlockBytes - 1)}, nil
+			}
+			off = to
+		}
+	}
+	return found, nil
+}
+
+// sumRuns yields the sums of the blocks that x touches, also for an image without a table.
+func (im *Image) sumRuns(x record.Extent) iter.Seq[sums.Run] {
+	lo, hi := blocksOf(x.Lo, x.Len())
+	if im.sums == nil {
+		return slices.Values([]sums.Run{{Lo: lo, Hi: hi, Sum: sums.None}})
+	}
+	return im.sums.Runs(lo, hi)
+}
+
+// mapBlocks is disk.segment in whole blocks. A block that is only partly a hole counts as data.
+func (im *Image) mapBlocks(off, end int64) (Segment, error) {
+	to, hole, err := im.disk.segment(off, end)
+	if hole && to < end {
+		to &^= BlockBytes - 1
+	}
+	if !hole || to <= off {
+		hole = false
+		to = min(end, widened(record.Extent{Hi: max(to, off+1)}, BlockBytes).Hi)
+	}
+	return Segment{Extent: record.Extent{Lo: off, Hi: to}, Hole: hole, Zero: hole}, err
+}
+
+// extentsIn returns the whole walk over a short range. The caller holds its stripes.
+func (im *Image) extentsIn(x record.Extent, withZeroes bool) (list []record.Extent, err error) {
+	for x.Len() > 0 {
+		found, err := im.firstExtent(x, extentMax, withZeroes)
+		if err != nil || found.Len() == 0 {
+			return list, err
+		}
+		list = joined(list, found)
+		x.Lo = found.Hi
+	}
+	return list, nil
+}
+
+// ReadData is ReadAt for the extents of Data within p, and returns them. It does not touch the rest of p. After a
+// DamageError the list is complete too, and p is valid outside the damaged blocks.
+func (im *Image) ReadData(p []byte, off int64) (list []record.Extent, err error) {
+	err = im.mending(func() error {
+		list = nil
+		return im.reading("read", off, int64(len(p)), func() (err error) {
+			list, err = im.readExtents(p, off, false)
+			return err
+		})
+	})
+	return list, err
+}
+
+// readExtents fills the parts of p that the walk yields, and returns them. The caller holds the stripes.
+func (im *Image) readExtents(p []byte, off int64, withZeroes bool) ([]record.Extent, error) {
+	list, err := im.extentsIn(extentAt(p, off), withZeroes)
+	if err != nil {
+		return nil, err
+	}
+	im.request(list)
+	var all *DamageError
+	for _, x := range list {
+		err := im.read(p[x.Lo-off:x.Hi-off], x.Lo)
+		damage, damaged := errors.AsType[*DamageError](err)
+		if err != nil && !damaged {
+			return nil, err
+		}
+		all = all.with(damage)
+	}
+	if all != nil {
+		return list, all
+	}
+	return list, nil
+}
+
+// request asks the disk for several extents at once, so that reading them one by one does not wait for each. The
+// caller holds a stripe.
+func (im *Image) request(list []record.Extent) {
+	d := im.osFile()
+	if d == nil || d.memory || len(list) < 2 {
+		return
+	}
+	list = slices.DeleteFunc(slices.Clone(list), im.bad.near)
+	_ = im.await(func() error { // the reads report a disk that fails
+		for _, x := range list {
+			_ = unix.Fadvise(d.fd, x.Lo, x.Len(), unix.FADV_WILLNEED) // only advice
+		}
+		return nil
+	})
+}
+
+// clearBetween zeroes the bytes of p, which lies at off, that are in none of the ascending extents.
+func clearBetween(p []byte, off int64, list []record.Extent) {
+	from := int64(0)
+	for _, x := range list {
+		clear(p[from : x.Lo-off])
+		from = x.Hi - off
+	}
+	clear(p[from:])
+}
+
+// Writes returns the changes that put p at off. Blocks of zeroes become trims, or are left out.
+func Writes(p []byte, off int64, trims bool) (list []Change) {
+	blockAt := func(at int) []byte { return p[at:min(at+BlockBytes-int((off+int64(at))%BlockBytes), len(p))] }
+	for lo := 0; lo < len(p); {
+		zero, hi := record.IsZero(blockAt(lo)), lo+len(blockAt(lo))
+		for hi < len(p) && record.IsZero(blockAt(hi)) == zero {
+			hi += len(blockAt(hi))
+		}
+		if !zero {
+			list = append(list, Change{Kind: record.KindWrite, Off: off + int64(lo), Len: int64(hi - lo), Data: p[lo:hi]})
+		} else if trims {
+			list = append(list, Change{Kind: record.KindTrim, Off: off + int64(lo), Len: int64(hi - lo)})
+		}
+		lo = hi
+	}
+	return list
+}
