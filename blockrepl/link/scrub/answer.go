@@ -149,19 +149,31 @@ func (s *Scrubber) ballot(x record.Extent, fromDisk bool) (*ballot, error) {
 	before, r := s.v.Position(), &ballot{Origin: s.now().Origin}
 	for _, piece := range pieces(x) {
 		p := buf[:piece.Len()]
-		conditions, err := s.inspect(p, piece.Lo, fromDisk)
+		found, err := s.img.Inspect(p, piece.Lo, fromDisk)
 		if err != nil {
 			return nil, err
 		}
-		r.Conditions, r.Hashes = append(r.Conditions, conditions...), appendHashes(r.Hashes, p)
+		r.Conditions = append(r.Conditions, conditionsIn(piece, &found)...)
+		r.Hashes = appendHashes(r.Hashes, p, piece.Lo, found.Stored)
 	}
 	r.stamp = s.stampSince(before)
 	return r, nil
 }
 
-func appendHashes(dst, p []byte) []byte {
+var zeroHash = xxh3.Hash(make([]byte, repair.Block))
+
+// appendHashes appends the hash of each block of p, which lies at off. The blocks outside stored are zeroes.
+func appendHashes(dst, p []byte, off int64, stored []record.Extent) []byte {
 	for block := range slices.Chunk(p, repair.Block) {
-		dst = binary.LittleEndian.AppendUint64(dst, xxh3.Hash(block))
+		if len(stored) > 0 && stored[0].Hi <= off {
+			stored = stored[1:]
+		}
+		hash := zeroHash
+		if len(stored) > 0 && stored[0].Lo <= off || len(block) < repair.Block {
+			hash = xxh3.Hash(block)
+		}
+		dst = binary.LittleEndian.AppendUint64(dst, hash)
+		off += repair.Block
 	}
 	return dst
 }

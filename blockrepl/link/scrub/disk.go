@@ -18,11 +18,16 @@ func (s *Scrubber) inspect(p []byte, off int64, fromDisk bool) ([]repair.Conditi
 	if err != nil {
 		return nil, err
 	}
-	conditions := slices.Repeat([]repair.Condition{repair.Good}, blocksIn(record.Extent{Hi: int64(len(p))}))
+	return conditionsIn(record.Extent{Lo: off, Hi: off + int64(len(p))}, &found), nil
+}
+
+// conditionsIn returns the condition of each block of an inspected range.
+func conditionsIn(inspected record.Extent, found *image.Findings) []repair.Condition {
+	conditions := slices.Repeat([]repair.Condition{repair.Good}, blocksIn(inspected))
 	mark := func(list []record.Extent, c repair.Condition) {
 		for _, x := range list {
 			for at := x.Lo; at < x.Hi; at += repair.Block {
-				conditions[(at-off)/repair.Block] = c
+				conditions[(at-inspected.Lo)/repair.Block] = c
 			}
 		}
 	}
@@ -31,7 +36,7 @@ func (s *Scrubber) inspect(p []byte, off int64, fromDisk bool) ([]repair.Conditi
 		mark(d.Wrong, repair.Wrong)
 		mark(d.Unreadable, repair.Missing)
 	}
-	return conditions, nil
+	return conditions
 }
 
 // examine reads x from the page cache and from the disk, since either may be the damaged one. A block's condition is
@@ -73,25 +78,11 @@ func (s *Scrubber) adoptHoles(x record.Extent) error {
 	return err
 }
 
-// nextData returns the first run at or after off that holds data, or whose sums say that it should. It is empty at the image's end.
+// nextData returns the first run at or after off that takes space, or whose sums say that it should. It is empty at the
+// image's end.
 func (s *Scrubber) nextData(off int64) (record.Extent, error) {
-	size := s.img.Size()
-	for off < size {
-		// Writes wait for the lookup, so the first look is short, and only a hole is followed further.
-		list, err := s.img.Extents(off, min(size-off, windowBytes), 2)
-		if err != nil {
-			return record.Extent{}, err
-		}
-		if i := slices.IndexFunc(list, func(g image.Segment) bool { return !g.Hole }); i >= 0 {
-			return list[i].Extent, nil
-		}
-		to, hole, err := s.img.SegmentBefore(off, size)
-		if err != nil {
-			return record.Extent{}, err
-		}
-		if hole {
-			off = to
-		}
+	for x, err := range s.img.Stored(record.Extent{Lo: off, Hi: s.img.Size()}, windowBytes) {
+		return x, err
 	}
 	return record.Extent{}, nil
 }

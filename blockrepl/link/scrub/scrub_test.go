@@ -146,3 +146,18 @@ func TestStoredStateOfVersion1IsRead(t *testing.T) {
 		t.Errorf("the state is read as %s: %v", again, err)
 	}
 }
+
+// A server of 0.4.0 hashes the holes of a window too, and compares its hashes with ours.
+func TestBallotOfAThinWindowHasTheHashesOfAllItsBlocks(t *testing.T) {
+	img := open(t, filepath.Join(t.TempDir(), "img"), sumstest.New(), true)
+	x, model := record.Extent{Lo: dataAt, Hi: dataAt + 2*pieceBytes}, make([]byte, 2*pieceBytes)
+	for _, at := range []int64{0, 2 * repair.Block, pieceBytes - repair.Block, pieceBytes + 5*repair.Block} {
+		copy(model[at:], data[:repair.Block])
+		must(t, img.Apply(image.Writes(data[:repair.Block], dataAt+at, false)))
+	}
+	b, err := started(t, img, State{Probed: true}).ballot(x, true)
+	must(t, err)
+	if !bytes.Equal(b.Hashes, appendHashes(nil, model, x.Lo, []record.Extent{x})) || len(damagedIn(x, b.Conditions)) > 0 {
+		t.Errorf("the ballot differs from the content: %v", damagedIn(x, b.Conditions))
+	}
+}
