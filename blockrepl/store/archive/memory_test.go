@@ -55,6 +55,21 @@ func (m *memoryStore) Get(_ context.Context, name string, bytesMax int) ([]byte,
 	return readAll(bytes.NewReader(b), bytesMax, 0)
 }
 
+func (m *memoryStore) GetRange(_ context.Context, name string, off int64, n int) ([]byte, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch b, there := m.list[name]; {
+	case !there:
+		return nil, ErrMissing
+	case m.cold[name] && !m.thawed:
+		return nil, refusal{ErrCold}
+	case int64(len(b)) < off+int64(n):
+		return nil, errShort(off + int64(n))
+	default:
+		return bytes.Clone(b[off:][:n]), nil
+	}
+}
+
 func (m *memoryStore) MayKeepVersions() bool { return m.versioned }
 
 func (m *memoryStore) Load(ctx context.Context, name string, bytesMax int) ([]byte, string, error) {

@@ -18,6 +18,9 @@ type Store interface {
 	Put(ctx context.Context, name string, b []byte, once bool) error
 	// Get returns an object, or ErrMissing. An object larger than bytesMax is an error.
 	Get(ctx context.Context, name string, bytesMax int) ([]byte, error)
+	// GetRange returns n > 0 bytes of an object from the offset off on, or ErrMissing. It returns ErrCorrupt if the
+	// object ends before them.
+	GetRange(ctx context.Context, name string, off int64, n int) ([]byte, error)
 	// Load is like Get, but also returns a tag that identifies this version of the object.
 	Load(ctx context.Context, name string, bytesMax int) (b []byte, tag string, err error)
 	// Swap replaces the version identified by tag ("" for no object) and returns the new tag, or ErrExists if

@@ -173,6 +173,17 @@ func (s Store) Get(ctx context.Context, name string, bytesMax int) ([]byte, erro
 	return b, err
 }
 
+func (s Store) GetRange(ctx context.Context, name string, off int64, n int) ([]byte, error) {
+	b, err := s.Get(ctx, name, 0)
+	if err != nil {
+		return nil, err
+	}
+	if int64(len(b)) < off+int64(n) {
+		return nil, archive.ErrCorrupt
+	}
+	return b[off:][:n:n], nil
+}
+
 func (s Store) Load(ctx context.Context, name string, _ int) ([]byte, string, error) {
 	var o Object
 	err := s.call(ctx, "", func() error {

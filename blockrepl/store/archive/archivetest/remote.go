@@ -44,6 +44,13 @@ func (s *remoteStore) Get(ctx context.Context, name string, bytesMax int) ([]byt
 	return s.Store.Get(ctx, name, bytesMax)
 }
 
+func (s *remoteStore) GetRange(ctx context.Context, name string, off int64, n int) ([]byte, error) {
+	if s.Away.Load() {
+		return nil, errAway
+	}
+	return s.Store.GetRange(ctx, name, off, n)
+}
+
 func (s *remoteStore) Load(ctx context.Context, name string, bytesMax int) ([]byte, string, error) {
 	if s.Away.Load() {
 		return nil, "", errAway

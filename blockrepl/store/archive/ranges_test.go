@@ -1,0 +1,34 @@
+package archive
+
+import (
+	"errors"
+	"testing"
+)
+
+func TestStoresReadRanges(t *testing.T) {
+	stores := buckets()
+	stores["file"] = func(t *testing.T) string { return "file://" + t.TempDir() }
+	stores["without ranges"] = func(t *testing.T) string { return quirkyServer(t, ignores("Range")) }
+	for name, address := range stores {
+		t.Run(name, func(t *testing.T) {
+			s := open(t, address(t))
+			if err := s.Put(t.Context(), "digits", []byte("0123456789"), true); err != nil {
+				t.Fatal(err)
+			}
+			for _, c := range []struct {
+				name string
+				off  int64
+				n    int
+				want string
+				err  error
+			}{
+				{"digits", 0, 1, "0", nil}, {"digits", 3, 4, "3456", nil}, {"digits", 0, 10, "0123456789", nil},
+				{"digits", 8, 3, "", ErrCorrupt}, {"digits", 20, 1, "", ErrCorrupt}, {"letters", 0, 1, "", ErrMissing},
+			} {
+				if got, err := s.GetRange(t.Context(), c.name, c.off, c.n); !errors.Is(err, c.err) || string(got) != c.want {
+					t.Errorf("%d bytes of %s at %d: got %q, %v; want %q, %v", c.n, c.name, c.off, got, err, c.want, c.err)
+				}
+			}
+		})
+	}
+}
