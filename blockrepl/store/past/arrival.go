@@ -72,7 +72,7 @@ func (p *Past) begin(b Snapshot, mayRestOn func(Snapshot) bool, present func() (
 		a.Through, a.BaseTime, a.Base, a.After, a.Damaged = base.Seq, base.Time, base.Layer, base.After, base.Damaged
 	} else {
 		p.idle.Store(false) // a batch that has passed Keep is then covered by present
-		p.since.clear()
+		p.setSince(blocks{})
 		ok := false
 		a.Through, ok = present()
 		if !ok || a.Through < b.Seq {

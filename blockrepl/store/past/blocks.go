@@ -18,8 +18,6 @@ var whole page
 // blocks is a set of the image's blocks, by their number.
 type blocks struct{ pages map[int64]*page }
 
-func (b *blocks) clear() { b.pages = nil }
-
 // add adds the blocks [lo, hi).
 func (b *blocks) add(lo, hi int64) {
 	if b.pages == nil {

@@ -150,7 +150,7 @@ func (p *Past) beginLocal(b Snapshot) (a Arrival, there bool, err error) {
 	}
 	saved := p.since // these blocks go into the layer, so they need not be saved again
 	a, err = p.begin(b, mayRestOn, func() (record.Seq, bool) { return through, i == len(p.snapshots.List)-1 })
-	p.since = saved
+	p.setSince(saved)
 	a.Local = true
 	if err == nil {
 		p.change(func() { p.snapshots.Arrival.Local = true })

@@ -49,7 +49,7 @@ func (p *Past) Keep(from record.Seq, changes []image.Change) error {
 	err := p.keep(from, changes)
 	p.batch, p.bytes = nil, 0
 	if err != nil {
-		p.since.clear() // saving a block twice is harmless
+		p.setSince(blocks{}) // saving a block twice is harmless
 	}
 	return err
 }
@@ -100,9 +100,33 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 	return p.publish(kept)
 }
 
+// WillSave reports whether a change of x would now make Keep read old contents. It never waits for a disk. The answer
+// is only a hint, because a snapshot or another change may be applied first.
+func (p *Past) WillSave(x record.Extent) bool {
+	if p.idle.Load() {
+		return false
+	}
+	p.mu.Lock()
+	hasSnapshot := len(p.snapshots.List) > 0
+	p.mu.Unlock()
+	p.sinceMu.Lock()
+	defer p.sinceMu.Unlock()
+	end := (x.Hi + blockBytes - 1) / blockBytes
+	return hasSnapshot && p.since.next(x.Lo/blockBytes, end, false) < end
+}
+
+// setSince replaces the set of saved blocks. The caller has the turn.
+func (p *Past) setSince(saved blocks) {
+	p.sinceMu.Lock()
+	defer p.sinceMu.Unlock()
+	p.since = saved
+}
+
 // fresh returns the changed blocks that are not saved yet, as ascending extents, and marks them as saved.
 func (p *Past) fresh(changes []image.Change) (list []record.Extent) {
 	size := p.o.Image.Size()
+	p.sinceMu.Lock()
+	defer p.sinceMu.Unlock()
 	for i := range changes {
 		c := &changes[i]
 		lo, hi := c.Off/blockBytes, (c.Off+c.Len+blockBytes-1)/blockBytes

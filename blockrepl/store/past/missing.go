@@ -148,7 +148,7 @@ func insert(list []Snapshot, b Snapshot) []Snapshot {
 
 // takeMixed notes a snapshot that is taken while the image is being copied from another server.
 func (p *Past) takeMixed(b Snapshot) error {
-	p.since.clear() // as in Take
+	p.setSince(blocks{}) // as in Take
 	if b.Automatic() {
 		p.reportGone([]Snapshot{b}, "its image was being copied from another server when it was taken")
 	} else if b.Seq > p.snapshots.Passed {

@@ -85,7 +85,6 @@ type Past struct {
 	owed    bool // the stored snapshots are stale, because the update found the disk full
 	// unstored is set by changes of the snapshots that may wait for the next Tidy.
 	unstored bool
-	since    blocks
 	warned   bool          // the early loss of an automatic snapshot was reported
 	spent    time.Duration // not stored yet
 	batch    []*record.Record
@@ -97,6 +96,10 @@ type Past struct {
 	layLeast    int64
 	laySlow     time.Duration
 	layStep     int
+
+	// since holds the blocks that were saved since the newest snapshot. Its writers hold both turn and sinceMu.
+	since   blocks
+	sinceMu sync.Mutex // never held during I/O
 
 	mu        sync.Mutex // guards the fields below, whose writers also hold turn; never held during I/O
 	snapshots snapshots
@@ -222,7 +225,7 @@ func (p *Past) Take(b Snapshot) error {
 			p.exact = b.Seq
 		}
 	})
-	p.since.clear() // also on a replay, when the bitmap may wrongly show blocks as saved
+	p.setSince(blocks{}) // also on a replay, when the bitmap may wrongly show blocks as saved
 	if taken {
 		if p.FreeSpace() < 0 && b.Back == 0 && !p.snapshots.holds(b.Name) {
 			p.change(func() { p.snapshots.remove(b.Name, b.Seq+1) })

@@ -164,6 +164,23 @@ func TestNothingIsKeptWithoutASnapshot(t *testing.T) {
 	}
 }
 
+func TestWillSaveNamesOnlyBlocksThatAreNotSavedYet(t *testing.T) {
+	r := fileRig(t, 1<<20)
+	first, both := record.Extent{Lo: 512, Hi: 1024}, record.Extent{Lo: 512, Hi: 4097}
+	if r.WillSave(first) {
+		t.Error("a block would be saved without a snapshot")
+	}
+	r.take("a")
+	r.write(0, 4096, 1)
+	if r.WillSave(first) || !r.WillSave(both) {
+		t.Errorf("the saved block: %v; with its unsaved neighbour: %v", r.WillSave(first), r.WillSave(both))
+	}
+	r.take("b")
+	if !r.WillSave(first) {
+		t.Error("the block would not be saved for a new snapshot")
+	}
+}
+
 // A reader that runs concurrently with the writer sees exactly the snapshot's content.
 func TestViewIsStableWhileTheVolumeIsWritten(t *testing.T) {
 	const size = 1 << 20

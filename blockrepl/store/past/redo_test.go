@@ -26,7 +26,7 @@ func TestBlockAheadOfItsSumDamagesNoSnapshot(t *testing.T) {
 	if _, err := f.WriteAt([]byte{3}, 0); errors.Join(err, f.Close()) != nil {
 		t.Fatal("the image was not changed:", err)
 	}
-	r.since.clear()
+	r.setSince(blocks{})
 	r.img.BeginRedo()
 	if err := r.Keep(r.seq, []image.Change{{Kind: record.KindZero, Len: 4096}}); err != nil {
 		t.Fatal(err)
