@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 )
@@ -29,7 +30,7 @@ func (c *Client) CurrentBackup(ctx context.Context, volume string) (CurrentBacku
 // currentBackupOfOlderServer is CurrentBackup for a master of 0.4.0. That server has its peers confirm that it leads
 // before it checks a snapshot. So the status that it reports after the dry run of a snapshot is current.
 func (c *Client) currentBackupOfOlderServer(ctx context.Context, volume string) (CurrentBackup, error) {
-	list, err := c.Volumes(ctx)
+	list, err := c.VolumesOf(ctx, cmp.Or(c.UUID, volume))
 	if err != nil {
 		return CurrentBackup{}, err
 	}
@@ -40,7 +41,7 @@ func (c *Client) currentBackupOfOlderServer(ctx context.Context, volume string) 
 		master := c.ByID(line.UUID)
 		master.Server = line.Master
 		_, unconfirmed := master.Bookmark(ctx, line.Name, BookmarkRequest{Name: "confirm-" + line.UUID, DryRun: true})
-		status, err := master.Status(ctx)
+		status, err := master.LocalStatusOf(ctx, line.Name)
 		if err != nil {
 			return CurrentBackup{}, err
 		}

@@ -19,9 +19,9 @@ import (
 const DefaultAddr = Addr("127.0.0.1:10811")
 
 const (
-	// answerMax bounds the size of a response, in bytes. The status of 1024 volumes with seven peers each
-	// takes about 4 MiB. Journal records are streamed and exempt.
-	answerMax = 64 << 20
+	// answerMax bounds the size of a response, in bytes. The status of the largest cluster must fit: 256,000 volumes
+	// with one copy, at about 1 KiB each. Journal records are streamed and exempt.
+	answerMax = 512 << 20
 	// refusalMax bounds the size of an error response.
 	refusalMax = 64 << 10
 )

@@ -19,6 +19,7 @@
 //	cluster.go          ClusterStatus: all servers and volumes, from any server
 //	events.go           events and their kinds; event_log.go reads the logs of all servers
 //	lifecycle.go        creating, listing and removing volumes
+//	narrow.go           the status and the list of some volumes, and pages of the list
 //	command.go          for each command its request, its report and its method
 //	bookmarks.go        past states of a volume; diff.go compares them, clone.go makes a volume of one
 //	journal_records.go  records of a server's journal

@@ -165,6 +165,8 @@ type VolumeList struct {
 	Removed []KeptVolume `json:"removed"` // restorable volumes
 	// Incomplete says why the server cannot know all volumes, as in ClusterStatus, or is "".
 	Incomplete string `json:"incomplete,omitempty"`
+	// Next is set on every page but the last. It is the ListQuery.After of the next page.
+	Next string `json:"next,omitempty"`
 }
 
 // VolumeLine is a volume in a list.
@@ -182,11 +184,6 @@ type VolumeLine struct {
 	Claim string `json:"claim,omitempty"`
 	// Standby is "" unless the volume is a standby, or is superseded. Servers before 0.5.0 leave it out.
 	Standby StandbyState `json:"standby,omitempty"`
-}
-
-// Volumes lists the volumes.
-func (c *Client) Volumes(ctx context.Context) (VolumeList, error) {
-	return get[VolumeList](ctx, c, "/v1/volumes")
 }
 
 // Presence is the answer to GET /v1/volumes/{name}/presence?uuid=.
