@@ -271,6 +271,18 @@ func (j *Journal) Volumes() ([]record.VolumeID, error) {
 	return out, nil
 }
 
+// Has reports whether Volumes lists v. It reads only that volume's state.
+func (j *Journal) Has(v record.VolumeID) (has bool, err error) {
+	err = j.scan(volumeKey(keyState, v), func(k, _ []byte) error {
+		has = has || len(k) == volumeKeyLen
+		return nil
+	})
+	if err != nil {
+		return false, fmt.Errorf("look for volume %s in journal %s: %w", v, j.o.Dir, err)
+	}
+	return has, nil
+}
+
 // volumesByRecords lists volumes by their record keys. It is the fallback when damage stops the iteration over states,
 // which even a damaged obsolete value can do.
 func (j *Journal) volumesByRecords() (out []record.VolumeID) {
