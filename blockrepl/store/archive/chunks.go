@@ -75,7 +75,11 @@ func (a *Archive) stored(ctx context.Context) (*stored, error) {
 }
 
 // restorable is like stored, but includes the cold chunks, because the operator may have thawed them for a restore.
+// It returns nil if the plan is not to check the chunks.
 func (a *Archive) restorable(ctx context.Context) (*stored, error) {
+	if a.near != nil {
+		return nil, nil
+	}
 	s, err := a.stored(ctx)
 	if err != nil || len(s.cold) == 0 {
 		return s, err
@@ -101,6 +105,9 @@ func compareSums(a, b Sum) int { return bytes.Compare(a[:], b[:]) }
 
 // missing returns an error for the first chunk of b that is not in s.
 func (s *stored) missing(b *Base) error {
+	if s == nil {
+		return nil
+	}
 	for _, c := range b.chunks {
 		if contains(s.cold, c.sum) {
 			return coldAsLost(fmt.Errorf("base of number %d: chunk %d, %s: %w", b.At.Seq, c.index, c.sum, ErrCold))

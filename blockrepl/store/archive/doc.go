@@ -14,6 +14,7 @@
 //	successors/UUID.UUID                a family, and an activated standby of it description.go
 //	heads/UUID                          the lines and epochs                    head.go, inventory.go
 //	volumes/UUID/records/TO-FROM-TIME   a part: consecutive journal records     names.go, part.go
+//	volumes/UUID/index/TO-FROM-SUM      which ranges many parts change          index.go, summary.go
 //	volumes/UUID/bases/AT-FROM-TIME     a base: the list of the volume's chunks base.go
 //	volumes/UUID/bases/ffff…            the base of a named snapshot            snapshot.go
 //	volumes/UUID/pulses/TIME            the volume's last sign of life          pulse.go
@@ -37,13 +38,18 @@
 // rarely rewritten in a bucket, which may keep every version. Servers replace the head by compare-and-swap; in a
 // directory they lock a file below locks/ for that.
 //
+// # Views
+//
+// A plan is either restored or opened as a [View], which reads any range and downloads little else. The indexes tell
+// it which page of which part has a block. They are only a shortcut: a view reads the parts that no index describes.
+//
 // # Format of an object
 //
 // Little-endian.
 //
 //	 0  u32   magic "BRA" and the format version, 1
 //	 4  u8    1 head, 2 records, 3 base, 4 chunk, 5 lock or a note of damage, 6 stretch, 7 description, 8 pulse,
-//	          9 arrivals
+//	          9 arrivals, 12 index
 //	 5  u8    codec of the content, as of a record: 0 none, 1 s2
 //	 6  u8    cipher: 0 none, 1 AES-256-GCM
 //	 7  u8    zero

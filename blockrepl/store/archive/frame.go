@@ -39,6 +39,8 @@ const (
 	kindDescription kind = 7
 	kindPulse       kind = 8
 	kindArrivals    kind = 9
+
+	kindIndex kind = 12
 )
 
 const (
@@ -74,13 +76,18 @@ func (k Key) derive(salt []byte, use string) []byte {
 	return key
 }
 
-// aead returns the cipher for the object with this salt.
-func (k Key) aead(salt []byte) cipher.AEAD {
+// block returns the block cipher for the object with this salt.
+func (k Key) block(salt []byte) cipher.Block {
 	block, err := aes.NewCipher(k.derive(salt, "blockrepl archive object"))
 	if err != nil {
 		panic(fmt.Sprintf("archive: bug: %v", err)) // as above
 	}
-	gcm, err := cipher.NewGCM(block)
+	return block
+}
+
+// aead returns the cipher for the object with this salt.
+func (k Key) aead(salt []byte) cipher.AEAD {
+	gcm, err := cipher.NewGCM(k.block(salt))
 	if err != nil {
 		panic(fmt.Sprintf("archive: bug: %v", err))
 	}

@@ -129,6 +129,7 @@ type Archive struct {
 	Gate   *pacer.Gate // paces the copying of bases; may be nil
 
 	decoding *pacer.Gate // paces the opening of objects; may be nil
+	near     *nearMoment // set by Near
 }
 
 const (

@@ -38,10 +38,7 @@ func (a *Archive) Inventory(ctx context.Context) (*Inventory, error) {
 		return nil, err
 	}
 	h := &Inventory{Head: head, Lost: unread}
-	if h.Parts, h.cold, err = a.listParts(ctx, 0); err != nil {
-		return nil, err
-	}
-	if h.Bases, err = a.Bases(ctx); err != nil {
+	if err := a.listInventory(ctx, h); err != nil {
 		return nil, err
 	}
 	if err := a.reconcile(ctx, head, h.Parts, abandoned{}); err != nil {
@@ -51,6 +48,20 @@ func (a *Archive) Inventory(ctx context.Context) (*Inventory, error) {
 		return nil, err
 	}
 	return h, a.addLoneBases(ctx, head, h.Bases)
+}
+
+// listInventory fills the parts and bases of inv.
+func (a *Archive) listInventory(ctx context.Context, inv *Inventory) (err error) {
+	if a.near != nil {
+		if listed, err := a.listNear(ctx, inv); listed || err != nil {
+			return err
+		}
+	}
+	if inv.Parts, inv.cold, err = a.listParts(ctx, 0); err != nil {
+		return err
+	}
+	inv.Bases, err = a.Bases(ctx)
+	return err
 }
 
 // extendIntoGaps extends the older lines of h by parts that a slow sender stored after another server had

@@ -215,6 +215,12 @@ func (w *world) upload() {
 	if _, err := u.Send(ctx); errors.Is(err, ErrNewer) {
 		w.t.Fatal(err)
 	}
+	switch w.clock % 8 { // these parts are too few to get an index by themselves
+	case 0:
+		u.indexer = indexer{} // a crash
+	case 1, 2, 3, 4, 5:
+		u.indexer.storeAfter(ctx, u.Archive, 0)
+	}
 }
 
 // base advances a base by one step.
@@ -297,6 +303,7 @@ func (w *world) check() (points int) {
 				}
 				w.t.Fatalf("number %d, from base %v: %d bytes, want %d; they differ at %d", n, p.Base.BaseName, len(m.b), len(want), i)
 			}
+			w.checkViews(n, at, m.b)
 			points++
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -35,7 +36,7 @@ func (a *Archive) PutRecords(ctx context.Context, from record.Pos, recs []*recor
 		from = r.Pos()
 		b = append(b, r.Raw...)
 	}
-	name := join(a.dir(partsDir), p.name())
+	name := a.partName(p)
 	err := a.Store.Put(ctx, name, a.Key.seal(kindRecords, name, record.CodecNone, b, len(b)), true)
 	if errors.Is(err, ErrExists) { // another server stored the same part
 		err = nil
@@ -43,9 +44,19 @@ func (a *Archive) PutRecords(ctx context.Context, from record.Pos, recs []*recor
 	return p, err
 }
 
-// records reads a part, and verifies each record and its link to the previous one.
-func (a *Archive) records(ctx context.Context, p Part) (recs []*record.Record, err error) {
-	name := join(a.dir(partsDir), p.name())
+func (a *Archive) partName(p Part) string { return join(a.dir(partsDir), p.name()) }
+
+// records returns the records of a part, which the caller must not change.
+func (a *Archive) records(ctx context.Context, p Part) ([]*record.Record, error) {
+	if a.near != nil {
+		return a.near.records(ctx, p, a.readPart)
+	}
+	return a.readPart(ctx, p)
+}
+
+// readPart reads a part, and verifies each record and its link to the previous one.
+func (a *Archive) readPart(ctx context.Context, p Part) (recs []*record.Record, err error) {
+	name := a.partName(p)
 	b, err := a.read(ctx, kindRecords, name, partBytes)
 	if err != nil {
 		return nil, err
@@ -76,13 +87,22 @@ func (a *Archive) parts(ctx context.Context, above record.Seq) ([]Part, error) {
 
 // listParts is like parts, and also returns which of them are cold.
 func (a *Archive) listParts(ctx context.Context, above record.Seq) (list []Part, cold map[Part]bool, err error) {
+	return a.listPartsIn(ctx, above, math.MaxUint64)
+}
+
+// listPartsIn is like listParts for the parts that end in (above, upto].
+func (a *Archive) listPartsIn(ctx context.Context, above, upto record.Seq) (list []Part, cold map[Part]bool, err error) {
 	cold = map[Part]bool{}
 	after := ""
 	if above > 0 {
 		after = hex16(uint64(above)) + "~" // "~" sorts after all names with this prefix
 	}
 	err = a.Store.List(ctx, a.dir(partsDir), after, func(o Object) error {
-		if p, ok := parsePart(o.Name); ok && p.To.Seq > above { // some stores ignore the start of a listing
+		p, ok := parsePart(o.Name)
+		if ok && p.To.Seq > upto {
+			return errEnough
+		}
+		if ok && p.To.Seq > above { // some stores ignore the start of a listing
 			list = append(list, p)
 			if o.Cold {
 				cold[p] = true
@@ -90,6 +110,9 @@ func (a *Archive) listParts(ctx context.Context, above record.Seq) (list []Part,
 		}
 		return nil
 	})
+	if errors.Is(err, errEnough) {
+		err = nil
+	}
 	slices.SortFunc(list, func(a, b Part) int { return cmp.Compare(a.To.Seq, b.To.Seq) })
 	return list, cold, err
 }

@@ -174,7 +174,7 @@ func (a *Archive) pruneParts(ctx context.Context, kept []BaseName, remove func(d
 			}
 		}
 	}
-	return nil
+	return a.pruneIndexes(ctx, low, remove)
 }
 
 func (a *Archive) pruneChunks(ctx context.Context, kept []BaseName, remove func(dir, name string) error) error {

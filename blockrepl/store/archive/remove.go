@@ -8,7 +8,7 @@ import (
 // Comes from: the command backup remove. Does: deletes all objects of one volume. Goes to: the store.
 
 // removalOrder has the bases first, so that an interrupted removal leaves no base that lacks its chunks.
-var removalOrder = []string{basesDir, stretchesDir, partsDir, chunksDir, damagedDir, pulsesDir}
+var removalOrder = []string{basesDir, stretchesDir, indexDir, partsDir, chunksDir, damagedDir, pulsesDir}
 
 // Usage counts the objects of a volume, without its head, description and locks.
 type Usage struct {

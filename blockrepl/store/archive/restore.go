@@ -69,6 +69,9 @@ func (a *Archive) Plan(ctx context.Context, until Until) (*Plan, error) {
 }
 
 func (a *Archive) patient() *Archive {
+	if a.near != nil { // a client is waiting
+		return a
+	}
 	return &Archive{Store: WithRetries(a.Store, workPatience, nil), Key: a.Key, Volume: a.Volume, Gate: a.Gate}
 }
 

@@ -214,6 +214,9 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 	if !data {
 		return c, a.judgeListed(ctx, c, s, needed, present)
 	}
+	if err := a.verifyIndexes(ctx, c, s.parts); err != nil {
+		return c, err
+	}
 	return c, a.readAll(ctx, c, s.parts, needed, present, progress)
 }
 

@@ -57,6 +57,7 @@ type Uploader struct {
 	touched     touched             // since this server's last base
 	touchedNext touched             // since the start of the base in progress
 	newer       newer
+	indexer     indexer
 	emptied     bool      // the volume has vanished from the store
 	lacking     time.Time // start of the wait for an unreachable peer that may have missing records
 
@@ -197,9 +198,14 @@ func (u *Uploader) send(ctx context.Context) (gap string, err error) {
 		return "", err
 	}
 	for to := u.Journal.Committed(); ; {
-		if err := u.write(ctx, h); err != nil || h.End().Seq >= to {
+		if err := u.write(ctx, h); err != nil {
 			return gap, err
 		}
+		if h.End().Seq >= to {
+			u.indexer.storeAfter(ctx, u.Archive, indexAfterBytes)
+			return gap, nil
+		}
+		u.indexer.storeAfter(ctx, u.Archive, indexWithinBytes)
 		if err := u.sendPart(ctx, h, to); err != nil {
 			return gap, err
 		}
@@ -256,6 +262,7 @@ func (u *Uploader) sendPart(ctx context.Context, h *Head, to record.Seq) error {
 	if err != nil {
 		return err
 	}
+	u.indexer.add(part, recs)
 	u.touched.add(part, recs)
 	u.touchedNext.add(part, recs)
 	line.To = TimedPos{part.To, part.Time}

@@ -1,0 +1,200 @@
+package archive
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the uploader, after each part. Does: gathers the summaries of many parts into one object, an index; and
+// reads, verifies and prunes indexes. Goes to: view_open.go.
+//
+// Nothing depends on an index, because a summary can be computed from its part again. A sender that crashes loses the
+// summaries that it had gathered, and a server of 0.4.0 stores none. A reader then downloads those parts.
+//
+// The content of an index, little-endian:
+//
+//	u8       version, 1
+//	for each part:
+//	  5 u64    the numbers in the part's name, in that order
+//	  uvarint  length of the summary
+//	  …        the summary (summary.go)
+
+const (
+	indexDir     = "index"
+	indexVersion = 1
+	// indexAfterBytes and indexAfterParts bound what a sender leaves without an index at the end of a round, and so
+	// what a reader of the newest moment must download.
+	indexAfterBytes = 16 << 20
+	indexAfterParts = 128
+	// indexWithinBytes replaces indexAfterBytes in the middle of a round, to save requests while a backlog is sent.
+	indexWithinBytes = 128 << 20
+	// indexBytes bounds the content of an index. A sender whose store refuses indexes drops the summaries at that size.
+	indexBytes = 16 << 20
+)
+
+// indexName identifies an index of parts that hold records in (from, to].
+type indexName struct {
+	to, from record.Seq
+	sum      uint64 // of the content, because two senders may divide the same records into different parts
+}
+
+func (n indexName) name() string {
+	return hex16(uint64(n.to)) + "-" + hex16(uint64(n.from)) + "-" + hex16(n.sum)
+}
+
+func parseIndex(name string) (indexName, bool) {
+	n, ok := parseHex(name, 3)
+	if !ok {
+		return indexName{}, false
+	}
+	return indexName{record.Seq(n[0]), record.Seq(n[1]), n[2]}, true
+}
+
+// indexer gathers the summaries of the parts that a sender has stored since its last index.
+type indexer struct {
+	content  []byte
+	from, to record.Seq
+	parts    int
+	bytes    int64 // of the parts
+}
+
+func (x *indexer) add(p Part, recs []*record.Record) {
+	bytes := int64(0)
+	for _, r := range recs {
+		bytes += int64(len(r.Raw))
+	}
+	x.addSummary(p, summarize(recs), bytes)
+}
+
+func (x *indexer) addSummary(p Part, s summary, partBytes int64) {
+	if x.parts == 0 || len(x.content)+len(s)+64 > indexBytes {
+		*x = indexer{content: []byte{indexVersion}, from: p.From.Seq}
+	}
+	for _, n := range []uint64{uint64(p.To.Seq), p.To.Sum, uint64(p.From.Seq), p.From.Sum, uint64(p.Time)} {
+		x.content = binary.LittleEndian.AppendUint64(x.content, n)
+	}
+	x.content = binary.AppendUvarint(x.content, uint64(len(s)))
+	x.content = append(x.content, s...)
+	x.from = min(x.from, p.From.Seq) // the volume may have gone back
+	x.to = max(x.to, p.To.Seq)
+	x.parts++
+	x.bytes += partBytes
+}
+
+// storeAfter stores an index if the gathered parts are many, or have at least that many bytes. It reports no error,
+// because the backup is complete without the index. After an error the next call tries again.
+func (x *indexer) storeAfter(ctx context.Context, a *Archive, bytes int64) {
+	if x.parts == 0 || x.bytes < bytes && x.parts < indexAfterParts {
+		return
+	}
+	sum := a.Key.sum(x.content)
+	name := join(a.dir(indexDir), indexName{x.to, x.from, binary.BigEndian.Uint64(sum[:])}.name())
+	err := a.Store.Put(ctx, name, a.Key.seal(kindIndex, name, record.CodecNone, x.content, len(x.content)), true)
+	if err == nil || errors.Is(err, ErrExists) {
+		*x = indexer{}
+	}
+}
+
+// indexes lists the indexes that may describe records in (from, to], in ascending order. It stops at the first index
+// that begins after these records. That may hide the index of a sender that was interrupted for long, which only costs
+// time.
+func (a *Archive) indexes(ctx context.Context, from, to record.Seq) (list []indexName, err error) {
+	err = a.Store.List(ctx, a.dir(indexDir), hex16(uint64(from))+"~", func(o Object) error {
+		n, ok := parseIndex(o.Name)
+		if ok && n.from >= to {
+			return errEnough
+		}
+		if ok && n.to > from {
+			list = append(list, n)
+		}
+		return nil
+	})
+	if errors.Is(err, errEnough) {
+		err = nil
+	}
+	return list, err
+}
+
+// readIndex returns the checked summaries in an index.
+func (a *Archive) readIndex(ctx context.Context, n indexName) (map[Part]summary, error) {
+	name := join(a.dir(indexDir), n.name())
+	b, err := a.read(ctx, kindIndex, name, indexBytes)
+	if err != nil {
+		return nil, err
+	}
+	if len(b) > 0 && b[0] > indexVersion {
+		return nil, fmt.Errorf("%s has version %d, this program knows %d: %w", name, b[0], indexVersion, ErrVersion)
+	}
+	summaries, err := decodeIndex(b)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w: %w", name, ErrCorrupt, err)
+	}
+	return summaries, nil
+}
+
+func decodeIndex(b []byte) (map[Part]summary, error) {
+	d := &summaryDecoder{rest: b}
+	if version := d.take(1)[0]; version != indexVersion {
+		return nil, fmt.Errorf("version %d", version)
+	}
+	u64 := func() uint64 { return binary.LittleEndian.Uint64(d.take(8)) }
+	summaries := map[Part]summary{}
+	for len(d.rest) > 0 {
+		p := Part{To: record.Pos{Seq: record.Seq(u64()), Sum: u64()}, From: record.Pos{Seq: record.Seq(u64()), Sum: u64()}, Time: int64(u64())}
+		length := d.uvarint()
+		if length > uint64(len(d.rest)) {
+			return nil, errBadField
+		}
+		s := summary(d.take(int(length)))
+		if err := s.walk(p, func(update) {}, func(page) {}); err != nil {
+			return nil, fmt.Errorf("summary of the records up to %d: %w", p.To.Seq, err)
+		}
+		summaries[p] = s
+	}
+	return summaries, d.err
+}
+
+// pruneIndexes removes the indexes that describe no record after low.
+func (a *Archive) pruneIndexes(ctx context.Context, low record.Seq, remove func(dir, name string) error) error {
+	list, err := listParsed(ctx, a, indexDir, parseIndex)
+	if err != nil {
+		return err
+	}
+	for _, n := range list {
+		if n.to > low {
+			continue
+		}
+		if err := remove(indexDir, n.name()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// verifyIndexes reads the indexes of ascending parts, and adds the damaged ones to c.
+func (a *Archive) verifyIndexes(ctx context.Context, c *Checked, parts []Part) error {
+	if len(parts) == 0 {
+		return nil
+	}
+	list, err := a.indexes(ctx, parts[0].From.Seq, parts[len(parts)-1].To.Seq)
+	if err != nil {
+		return err
+	}
+	return prefetch(ctx, list, func(ctx context.Context, n indexName) (unread, _ error) {
+		_, unread = a.readIndex(ctx, n)
+		return unread, nil
+	}, func(_ indexName, unread error) error {
+		switch {
+		case unread == nil, errors.Is(unread, ErrMissing), isWithheld(unread): // an index need not exist
+		case IsDamage(unread):
+			c.damaged(fmt.Errorf("%w; no restore needs this index, so delete it: without it a backup only takes longer to open", unread))
+		default:
+			return unread
+		}
+		return nil
+	})
+}

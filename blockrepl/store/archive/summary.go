@@ -1,0 +1,238 @@
+package archive
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"math/bits"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the records of a part. Does: says, in about six bytes for each record, which range the record changes and
+// where in the part it lies. Goes to: index.go, which stores summaries, and view_open.go, which reads them.
+//
+// A summary divides the part into pages of consecutive records. A reader downloads a single page, and verifies it by
+// its sum.
+//
+//	i64      the latest time of any record, little-endian
+//	u8       shift: offsets and lengths are stored divided by 2^shift
+//	for each page:
+//	  uvarint  number of records
+//	  uvarint  bytes of these records in the part
+//	  [16]     the beginning of the SHA-256 of these bytes
+//	  for each record:
+//	    uvarint  length * 4 + effect
+//	    varint   only for writes and zeroes: the offset, counted from the end of the range before
+
+const (
+	// pageBytes is the stored size from which on a page is complete. Smaller pages make the index larger, and larger
+	// pages make a reader download more than it needs.
+	pageBytes = 32 << 10
+	// pagePlainBytes is the same for the uncompressed size, which bounds a reader's memory.
+	pagePlainBytes = 1 << 20
+	// pageBytesMax bounds both sizes of a page, because its last record may be as large as any.
+	pageBytesMax = pagePlainBytes + record.HeaderSize + record.MaxPayload
+	shiftMax     = 12
+)
+
+// effect is what a record does to a volume's content.
+type effect uint8
+
+const (
+	effectNone   effect = 0
+	effectWrite  effect = 1
+	effectZero   effect = 2
+	effectResize effect = 3 // the length is the new size
+)
+
+func effectOf(r *record.Record) effect {
+	switch {
+	case r.Kind == record.KindWrite:
+		return effectWrite
+	case r.Kind.ChangesImage():
+		return effectZero
+	case r.Kind == record.KindResize:
+		return effectResize
+	}
+	return effectNone
+}
+
+// update is a record without its payload.
+type update struct {
+	record.Extent
+	seq    record.Seq
+	effect effect
+}
+
+// pageSum verifies a page. It needs no key, because the index that holds it is encrypted if the archive is.
+type pageSum [16]byte
+
+// page is a run of records within a part. It has no pointers, because a View has very many.
+type page struct {
+	first      record.Seq
+	sum        pageSum
+	off, bytes int32 // within the content of the part
+	plainBytes int32 // of its writes
+}
+
+// summary describes the records of one part.
+type summary []byte
+
+// summarize returns the summary of the records of a part.
+func summarize(recs []*record.Record) summary {
+	latest, shift := int64(math.MinInt64), shiftMax
+	for _, r := range recs {
+		latest = max(latest, r.Time)
+		if effectOf(r) != effectNone {
+			shift = min(shift, bits.TrailingZeros64(uint64(r.Offset|r.Length)))
+		}
+	}
+	b := binary.LittleEndian.AppendUint64(nil, uint64(latest))
+	b = append(b, byte(shift))
+	end := int64(0)
+	for len(recs) > 0 {
+		count, stored, sum := firstPage(recs)
+		b = binary.AppendUvarint(b, uint64(count))
+		b = binary.AppendUvarint(b, uint64(stored))
+		b = append(b, sum[:]...)
+		for _, r := range recs[:count] {
+			does := effectOf(r)
+			if does == effectNone {
+				b = append(b, 0)
+				continue
+			}
+			b = binary.AppendUvarint(b, uint64(r.Length>>shift)<<2|uint64(does))
+			if does != effectResize {
+				b = binary.AppendVarint(b, (r.Offset-end)>>shift)
+				end = r.Offset + r.Length
+			}
+		}
+		recs = recs[count:]
+	}
+	return b
+}
+
+// firstPage returns the number of records in the page with which recs begin, their bytes, and their sum.
+func firstPage(recs []*record.Record) (count, stored int, sum pageSum) {
+	h := sha256.New()
+	for plain := int64(0); count < len(recs) && stored < pageBytes && plain < pagePlainBytes; count++ {
+		r := recs[count]
+		h.Write(r.Raw)
+		stored += len(r.Raw)
+		if r.Kind == record.KindWrite {
+			plain += r.Length
+		}
+	}
+	return count, stored, pageSum(h.Sum(nil))
+}
+
+// latest returns the latest time of any record. The summary must have passed walk.
+func (s summary) latest() int64 { return int64(binary.LittleEndian.Uint64(s)) }
+
+// walk checks the summary of part p. It passes each update to onUpdate, and after the updates of a page it passes the
+// page to onPage.
+func (s summary) walk(p Part, onUpdate func(update), onPage func(page)) error {
+	d := &summaryDecoder{rest: s}
+	d.take(8)
+	d.shift = d.take(1)[0]
+	if d.shift > shiftMax {
+		return fmt.Errorf("shift %d", d.shift)
+	}
+	seq, off := p.From.Seq, uint64(0)
+	for len(d.rest) > 0 && d.err == nil {
+		count, stored := d.uvarint(), d.uvarint()
+		if count == 0 || stored > pageBytesMax || count > stored/record.HeaderSize || off+stored > partBytes {
+			return fmt.Errorf("a page of %d records in %d bytes at %d", count, stored, off)
+		}
+		next := page{first: seq + 1, sum: pageSum(d.take(len(pageSum{}))), off: int32(off), bytes: int32(stored)}
+		for range count {
+			seq++
+			u := d.update(seq)
+			if u.effect == effectWrite && int64(next.plainBytes)+u.Len() > pageBytesMax {
+				return fmt.Errorf("record %d writes %d bytes", seq, u.Len())
+			}
+			if u.effect == effectWrite {
+				next.plainBytes += int32(u.Len())
+			}
+			onUpdate(u)
+		}
+		onPage(next)
+		off += stored
+	}
+	if d.err == nil && seq != p.To.Seq {
+		return fmt.Errorf("it ends at record %d instead of %d", seq, p.To.Seq)
+	}
+	return d.err
+}
+
+// summaryDecoder reads the fields of a summary. After the first error it returns zeroes.
+type summaryDecoder struct {
+	rest  []byte
+	err   error
+	shift byte
+	end   int64 // of the last range
+}
+
+var errBadField = errors.New("a field is incomplete or out of range")
+
+func (d *summaryDecoder) fail() {
+	d.rest = nil
+	d.err = errBadField
+}
+
+// take returns the next n bytes. n must be small.
+func (d *summaryDecoder) take(n int) []byte {
+	if len(d.rest) < n {
+		d.fail()
+		return make([]byte, n)
+	}
+	b := d.rest[:n]
+	d.rest = d.rest[n:]
+	return b
+}
+
+func (d *summaryDecoder) uvarint() uint64 {
+	v, n := binary.Uvarint(d.rest)
+	if n <= 0 {
+		d.fail()
+		return 0
+	}
+	d.rest = d.rest[n:]
+	return v
+}
+
+func (d *summaryDecoder) varint() int64 {
+	v, n := binary.Varint(d.rest)
+	if n <= 0 {
+		d.fail()
+		return 0
+	}
+	d.rest = d.rest[n:]
+	return v
+}
+
+func (d *summaryDecoder) update(seq record.Seq) update {
+	tag, most := d.uvarint(), int64(record.MaxSize)>>d.shift
+	does, length, distance := effect(tag&3), int64(tag>>2), int64(0)
+	ranged := does == effectWrite || does == effectZero
+	if ranged {
+		distance = d.varint()
+	}
+	if length > most || distance > most || distance < -most {
+		d.fail()
+		return update{seq: seq}
+	}
+	lo := int64(0)
+	if ranged {
+		lo = d.end + distance<<d.shift
+		d.end = lo + length<<d.shift
+	}
+	if lo < 0 || d.end > record.MaxSize {
+		d.fail()
+		return update{seq: seq}
+	}
+	return update{record.Extent{Lo: lo, Hi: lo + length<<d.shift}, seq, does}
+}

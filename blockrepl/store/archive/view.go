@@ -1,0 +1,204 @@
+package archive
+
+import (
+	"context"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"sort"
+	"sync/atomic"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+	"golang.org/x/sync/errgroup"
+)
+
+// Comes from: a client that looks into a backup. Does: reads each byte from the last record that wrote it, or else from
+// the base, and downloads nothing else. Goes to: the client.
+
+// piecesInFlight bounds the pieces of one read that are fetched side by side.
+const piecesInFlight = 16
+
+// View is one moment of an archived volume. Its methods but Close are safe for concurrent use. A read that needs a
+// damaged or deleted object returns an error for which IsDamage is true.
+type View struct {
+	id    uint64 // in the cache
+	a     *Archive
+	base  *Base
+	cache *ViewCache
+	held  int64 // of cache.maps
+
+	size    int64
+	at      TimedPos
+	updates updateMap
+	parts   []*viewPart // ascending
+	pages   []page      // of all parts, ascending
+}
+
+// viewPart is a part whose pages a View may read.
+type viewPart struct {
+	Part
+	salt atomic.Pointer[[saltBytes]byte] // from the header of an encrypted part, once that has been read
+}
+
+// Size returns the size that the volume had, in bytes.
+func (v *View) Size() int64 { return v.size }
+
+// At returns the moment, as Restore does.
+func (v *View) At() TimedPos { return v.at }
+
+// Close returns the view's memory to the cache. Reads that are under way still succeed.
+func (v *View) Close() {
+	v.cache.forget(v)
+	v.cache.maps.Release(v.held)
+	v.held = 0
+}
+
+func (v *View) checkRange(off, n int64) error {
+	if off < 0 || n < 0 || n > v.size-off {
+		return fmt.Errorf("%d bytes at %d lie outside a volume of %d bytes", n, off, v.size)
+	}
+	return nil
+}
+
+// ReadAt fills p with the bytes at off.
+func (v *View) ReadAt(ctx context.Context, p []byte, off int64) error {
+	if err := v.checkRange(off, int64(len(p))); err != nil {
+		return err
+	}
+	all, ctx := errgroup.WithContext(ctx)
+	all.SetLimit(piecesInFlight)
+	for lo, end := off, off+int64(len(p)); lo < end; lo = regionEnd(lo) {
+		for _, piece := range v.updates.latest(record.Extent{Lo: lo, Hi: min(end, regionEnd(lo))}) {
+			into := p[piece.Lo-off : piece.Hi-off]
+			switch piece.effect {
+			case effectZero:
+				clear(into)
+			case effectWrite:
+				all.Go(func() error { return v.readWritten(ctx, into, piece) })
+			default:
+				all.Go(func() error { return v.readBase(ctx, into, piece.Lo) })
+			}
+		}
+	}
+	return all.Wait()
+}
+
+// Data returns the ascending extents of x that may hold data. All other bytes in [x.Lo, end) are zeroes. end lies before
+// x.Hi if Data stops early, which it does soon after limit extents.
+func (v *View) Data(ctx context.Context, x record.Extent, limit int) (data []record.Extent, end int64, err error) {
+	if err := v.checkRange(x.Lo, x.Len()); err != nil {
+		return nil, 0, err
+	}
+	add := func(y record.Extent) {
+		if n := len(data); n > 0 && data[n-1].Hi == y.Lo {
+			data[n-1].Hi = y.Hi
+		} else {
+			data = append(data, y)
+		}
+	}
+	for end = x.Lo; end < x.Hi && len(data) < limit; end = min(x.Hi, regionEnd(end)) {
+		for _, piece := range v.updates.latest(record.Extent{Lo: end, Hi: min(x.Hi, regionEnd(end))}) {
+			switch piece.effect {
+			case effectWrite:
+				add(piece.Extent)
+			case effectNone:
+				if err := v.baseData(ctx, piece.Extent, add); err != nil {
+					return nil, 0, err
+				}
+			}
+		}
+	}
+	return data, end, nil
+}
+
+// written is the uncompressed payload of a record, which is empty unless the record is a write.
+type written struct {
+	off  int64
+	data []byte
+}
+
+// readWritten fills p with the bytes that a record wrote to a piece.
+func (v *View) readWritten(ctx context.Context, p []byte, piece update) error {
+	x := v.pages[sort.Search(len(v.pages), func(i int) bool { return v.pages[i].first > piece.seq })-1]
+	part := v.parts[sort.Search(len(v.parts), func(i int) bool { return v.parts[i].To.Seq >= piece.seq })]
+	list, err := fetch(ctx, v, x.first, int64(x.bytes)+int64(x.plainBytes), func(ctx context.Context) ([]written, error) { return v.loadPage(ctx, part, x) })
+	if err != nil {
+		return err
+	}
+	i := int(piece.seq - x.first)
+	if i >= len(list) || piece.Lo < list[i].off || piece.Hi > list[i].off+int64(len(list[i].data)) {
+		return fmt.Errorf("%s: %w: its index says that record %d wrote %v", v.a.partName(part.Part), ErrCorrupt, piece.seq, piece.Extent)
+	}
+	copy(p, list[i].data[piece.Lo-list[i].off:])
+	return nil
+}
+
+// loadPage downloads and decodes a page. It fetches a damaged page a second time, in case the damage occurred in transit.
+func (v *View) loadPage(ctx context.Context, part *viewPart, x page) ([]written, error) {
+	name := v.a.partName(part.Part)
+	for range 2 {
+		b, err := v.a.Store.GetRange(ctx, name, frameHeader+int64(x.off), int(x.bytes))
+		if err == nil && v.a.Key != nil {
+			err = v.decrypt(ctx, part, b, int(x.off))
+		}
+		if err != nil {
+			return nil, err
+		}
+		if sum := sha256.Sum256(b); pageSum(sum[:]) != x.sum {
+			part.salt.Store(nil)
+			continue
+		}
+		list, err := decodePage(b, x)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		return list, nil
+	}
+	return nil, fmt.Errorf("%s: %w: the checksum of the records from number %d on is wrong", name, ErrCorrupt, x.first)
+}
+
+// decrypt decrypts in place the bytes at off in a part's content. It does not authenticate them: the sum of their page
+// does that.
+func (v *View) decrypt(ctx context.Context, part *viewPart, b []byte, off int) error {
+	salt := part.salt.Load()
+	if salt == nil {
+		read, err := v.a.Store.GetRange(ctx, v.a.partName(part.Part), frameHeader-saltBytes, saltBytes)
+		if err != nil {
+			return err
+		}
+		salt = (*[saltBytes]byte)(read)
+		part.salt.Store(salt)
+	}
+	// GCM encrypts in counter mode, and counts the blocks of the content from 2 (NIST SP 800-38D, section 7.1).
+	counter := binary.BigEndian.AppendUint32(append([]byte(nil), zeroNonce[:]...), uint32(2+off/aes.BlockSize))
+	stream := cipher.NewCTR(v.a.Key.block(salt[:]), counter)
+	skipped := make([]byte, off%aes.BlockSize)
+	stream.XORKeyStream(skipped, skipped)
+	stream.XORKeyStream(b, b)
+	return nil
+}
+
+func decodePage(b []byte, x page) (list []written, err error) {
+	for plain := int64(0); len(b) > 0; {
+		var r *record.Record
+		if r, b, err = record.DecodeNext(b); err != nil {
+			return nil, err
+		}
+		w := written{off: r.Offset}
+		if r.Kind == record.KindWrite {
+			plain += r.Length
+		}
+		if r.Seq != x.first+record.Seq(len(list)) || plain > int64(x.plainBytes) {
+			return nil, fmt.Errorf("%w: record %d does not match its index", ErrCorrupt, r.Seq)
+		}
+		if r.Kind == record.KindWrite {
+			if w.data, err = r.Payload(nil); err != nil {
+				return nil, err
+			}
+		}
+		list = append(list, w)
+	}
+	return list, nil
+}

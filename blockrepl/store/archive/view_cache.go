@@ -1,0 +1,139 @@
+package archive
+
+import (
+	"container/list"
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/semaphore"
+)
+
+// Comes from: the reads of all views on one server. Does: bounds their downloads and their memory, keeps what was
+// downloaded last, and lets concurrent readers share one download. Goes to: the store.
+
+const (
+	// downloadBytes bounds the downloads in flight, by their decoded size. Further reads wait.
+	downloadBytes = 64 << 20
+	// downloadsMax bounds their number.
+	downloadsMax = 32
+)
+
+// ErrTooLarge means that the open views have no memory left for the map of another.
+var ErrTooLarge = errors.New("the open backups would take too much memory")
+
+// ViewCache is the memory that views share. It is safe for concurrent use.
+type ViewCache struct {
+	downloads *semaphore.Weighted
+	maps      *semaphore.Weighted // the memory of the views' maps; nobody waits for it
+	dataMax   int64
+	views     atomic.Uint64 // the number of views so far
+
+	mu    sync.Mutex // guards the fields below; no I/O under it
+	items map[cacheKey]*cached
+	order list.List // of the *cached that are loaded; the most recently used first
+	bytes int64     // of those in order. Invariant: at most dataMax
+}
+
+// NewViewCache returns a cache for up to dataBytes of downloaded data. The maps of its views may take mapBytes in all.
+func NewViewCache(dataBytes, mapBytes int64) *ViewCache {
+	return &ViewCache{downloads: semaphore.NewWeighted(downloadBytes), maps: semaphore.NewWeighted(mapBytes), dataMax: dataBytes,
+		items: map[cacheKey]*cached{}}
+}
+
+type cacheKey struct {
+	view uint64
+	what any // comparable
+}
+
+// cached is one download. Its loader sets value, err and abandoned, and then closes done.
+type cached struct {
+	key       cacheKey
+	bytes     int64
+	done      chan struct{}
+	value     any
+	err       error
+	abandoned bool          // the loader's context ended, so err does not concern the others
+	place     *list.Element // nil until it is loaded
+}
+
+// fetch returns what load has returned for this key, and calls load unless that is cached or under way. bytes is the
+// size of the result, which the caller must not change. Errors are not cached.
+func fetch[V any](ctx context.Context, v *View, what any, bytes int64, load func(context.Context) (V, error)) (V, error) {
+	var none V
+	c := v.cache
+	for {
+		item, ours := c.claim(cacheKey{v.id, what}, bytes)
+		if ours {
+			c.load(ctx, item, func() (any, error) { return load(ctx) })
+		}
+		select {
+		case <-item.done:
+		case <-ctx.Done():
+		}
+		switch {
+		case ctx.Err() != nil:
+			return none, ctx.Err()
+		case item.err == nil:
+			return item.value.(V), nil
+		case !item.abandoned:
+			return none, item.err
+		}
+	}
+}
+
+// claim returns the item of a key. If the item is new, the caller must load it.
+func (c *ViewCache) claim(key cacheKey, bytes int64) (_ *cached, isNew bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	item := c.items[key]
+	if item == nil {
+		item = &cached{key: key, bytes: bytes, done: make(chan struct{})}
+		c.items[key] = item
+		return item, true
+	}
+	if item.place != nil {
+		c.order.MoveToFront(item.place)
+	}
+	return item, false
+}
+
+func (c *ViewCache) load(ctx context.Context, item *cached, load func() (any, error)) {
+	defer close(item.done)
+	weight := min(max(item.bytes, downloadBytes/downloadsMax), downloadBytes)
+	item.err = c.downloads.Acquire(ctx, weight)
+	if item.err == nil {
+		item.value, item.err = load()
+		c.downloads.Release(weight)
+	}
+	item.abandoned = ctx.Err() != nil
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if item.err != nil {
+		delete(c.items, item.key)
+		return
+	}
+	item.place = c.order.PushFront(item)
+	c.bytes += item.bytes
+	for c.bytes > c.dataMax {
+		c.evictLocked(c.order.Back().Value.(*cached))
+	}
+}
+
+func (c *ViewCache) evictLocked(item *cached) {
+	c.order.Remove(item.place)
+	c.bytes -= item.bytes
+	delete(c.items, item.key)
+}
+
+// forget drops the data of a view.
+func (c *ViewCache) forget(v *View) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for key, item := range c.items {
+		if key.view == v.id && item.place != nil {
+			c.evictLocked(item)
+		}
+	}
+}

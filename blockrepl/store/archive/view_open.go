@@ -1,0 +1,185 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a plan. Does: learns which of the plan's records changed which bytes, from the indexes, or from the parts
+// that have none. Goes to: view.go, which reads the volume.
+
+// pageOverhead and partOverhead estimate the memory of a page and of a part in a View.
+const (
+	pageOverhead = 48
+	partOverhead = 192
+)
+
+// opening is a View that is being made.
+type opening struct {
+	*View
+	plan      *Plan
+	summaries map[Part]summary // from the indexes
+	indexed   int64            // bytes of summaries
+}
+
+// Open returns the state that Restore would write, for reading at any offset. Open downloads the indexes of the plan's
+// parts, and those parts that have no index. The caller must close the view.
+func (p *Plan) Open(ctx context.Context, cache *ViewCache) (*View, error) {
+	a := &Archive{Store: WithRetries(p.a.Store, CommandPatience, nil), Key: p.a.Key, Volume: p.a.Volume}
+	o := &opening{plan: p, summaries: map[Part]summary{},
+		View: &View{id: cache.views.Add(1), a: a, base: p.Base, cache: cache, size: p.Base.Size, at: TimedPos{p.Base.From, p.Base.Time}}}
+	err := o.readIndexes(ctx)
+	if err == nil {
+		err = prefetch(ctx, p.parts, o.examine, o.enter)
+	}
+	if errors.Is(err, errEnough) {
+		err = nil
+	}
+	if err == nil && o.at.Seq < p.Base.At.Seq {
+		err = fmt.Errorf("%w: the records of a base end at %d, and it needs them up to %d", ErrCorrupt, o.at.Seq, p.Base.At.Seq)
+	}
+	if err == nil {
+		o.indexed = 0
+		err = o.account()
+	}
+	if err != nil {
+		o.Close()
+		return nil, err
+	}
+	return o.View, nil
+}
+
+// Last returns the moment that Restore would return, and Open would show. It reads at most the plan's last part.
+func (p *Plan) Last(ctx context.Context) (TimedPos, error) {
+	if len(p.parts) == 0 {
+		return TimedPos{p.Base.From, p.Base.Time}, nil
+	}
+	last := p.parts[len(p.parts)-1]
+	if last.To.Seq <= p.End.Seq {
+		return TimedPos{last.To, last.Time}, nil
+	}
+	recs, err := p.records(ctx, last)
+	if err != nil {
+		return TimedPos{}, err
+	}
+	at, err := p.lastIncluded(recs)
+	if at.Seq == 0 {
+		at = p.End
+	}
+	return at, err
+}
+
+// lastIncluded returns the last of a part's records that Restore would apply, or zero if there is none.
+func (p *Plan) lastIncluded(recs []*record.Record) (last TimedPos, _ error) {
+	for _, r := range recs {
+		if r.Seq <= p.Base.From.Seq {
+			continue
+		}
+		if !p.until(r.Seq, r.Time) && r.Seq > p.Base.At.Seq {
+			break
+		}
+		if p.check != nil {
+			if err := p.check(r); err != nil {
+				return last, err
+			}
+		}
+		last = TimedPos{r.Pos(), r.Time}
+	}
+	return last, nil
+}
+
+// readIndexes reads the summaries of the plan's parts. It skips an index that cannot be read, because the parts serve
+// as well.
+func (o *opening) readIndexes(ctx context.Context) error {
+	parts := o.plan.parts
+	if len(parts) == 0 {
+		return nil
+	}
+	list, err := o.a.indexes(ctx, parts[0].From.Seq, parts[len(parts)-1].To.Seq)
+	if err != nil {
+		return err
+	}
+	return prefetch(ctx, list, func(ctx context.Context, n indexName) (map[Part]summary, error) {
+		found, err := o.a.readIndex(ctx, n)
+		if isUnreadable(err) {
+			return nil, nil
+		}
+		return found, err
+	}, func(_ indexName, found map[Part]summary) error {
+		maps.Copy(o.summaries, found)
+		for _, s := range found {
+			o.indexed += int64(len(s))
+		}
+		return o.account()
+	})
+}
+
+// examined is a part's summary, and the last record of the part that the plan includes.
+type examined struct {
+	summary summary
+	last    TimedPos
+}
+
+// examine decides how much of a part the plan includes, by the same rules as Restore. It downloads the part unless
+// the index settles that.
+func (o *opening) examine(ctx context.Context, part Part) (examined, error) {
+	p := o.plan
+	s, indexed := o.summaries[part]
+	if indexed && part.To.Seq <= p.End.Seq && (p.check == nil || s.latest() <= p.End.Time) {
+		return examined{s, TimedPos{part.To, part.Time}}, nil
+	}
+	recs, err := p.records(ctx, part)
+	if err != nil {
+		return examined{}, err
+	}
+	last, err := p.lastIncluded(recs)
+	return examined{summarize(recs), last}, err
+}
+
+// enter adds the included records of the next part to the view.
+func (o *opening) enter(part Part, e examined) error {
+	if e.last.Seq <= o.at.Seq {
+		return errEnough
+	}
+	var beyond error
+	err := e.summary.walk(part, func(u update) {
+		switch {
+		case u.seq <= o.at.Seq || u.seq > e.last.Seq || u.effect == effectNone:
+		case u.effect == effectResize:
+			o.size = max(o.size, u.Len())
+		case u.Hi > o.size:
+			beyond = fmt.Errorf("record %d changes %v of a volume of %d bytes", u.seq, u.Extent, o.size)
+		default:
+			o.updates.add(u)
+		}
+	}, func(x page) { o.pages = append(o.pages, x) })
+	if err := errors.Join(err, beyond); err != nil {
+		return fmt.Errorf("%s: %w: %w", o.a.partName(part), ErrCorrupt, err)
+	}
+	o.parts = append(o.parts, &viewPart{Part: part})
+	o.at = e.last
+	if err := o.account(); err != nil {
+		return err
+	}
+	if e.last.Seq < part.To.Seq {
+		return errEnough
+	}
+	return nil
+}
+
+// account makes the view hold as much of the shared memory as it uses now.
+func (o *opening) account() error {
+	used := o.indexed + o.updates.bytes + int64(len(o.pages))*pageOverhead + int64(len(o.parts))*partOverhead + baseMemory(o.base)
+	if used < o.held {
+		o.cache.maps.Release(o.held - used)
+	} else if enough := o.cache.maps.TryAcquire(used - o.held); !enough {
+		return fmt.Errorf("%w, because this one lies %d records after its base; close another, choose a moment soon after a base, or restore it",
+			ErrTooLarge, max(o.plan.End.Seq, o.base.From.Seq)-o.base.From.Seq)
+	}
+	o.held = used
+	return nil
+}
