@@ -332,13 +332,14 @@ func (s *Server) newLinks() *peer.Links {
 	})
 }
 
-// sweepSums removes the sums of volumes that the journal no longer has, after a crash or `journal remove`.
+// sweepSums removes the sums and the records of changes of volumes that the journal no longer has, after a crash or `journal remove`.
 func (s *Server) sweepSums() {
 	ids, err := s.host.Journal.Volumes()
 	if err == nil {
-		err = s.host.Data.Sums.Sweep(func(id record.VolumeID) bool { return slices.Contains(ids, id) })
+		keep := func(id record.VolumeID) bool { return slices.Contains(ids, id) }
+		err = errors.Join(s.host.Data.Sums.Sweep(keep), s.host.Data.Changes.Sweep(keep))
 	}
 	if err != nil {
-		s.opt.Logger.Warn("unused checksums not removed", "err", err)
+		s.opt.Logger.Warn("unused checksums or records of changes not removed", "err", err)
 	}
 }

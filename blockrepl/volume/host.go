@@ -3,6 +3,7 @@ package volume
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"path/filepath"
 	"slices"
@@ -195,5 +196,5 @@ func (h *Host) DropRecords(id record.VolumeID) error {
 	}
 	h.Data.HighWater.Drop(id)
 	h.Data.HighWater.Drop(datadir.PastID(id))
-	return h.Data.Sums.Remove(id)
+	return errors.Join(h.Data.Sums.Remove(id), h.Data.Changes.Remove(id))
 }

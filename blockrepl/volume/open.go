@@ -92,6 +92,9 @@ func (v opener) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 	if err == nil {
 		err = v.dropOutdatedSums(log)
 	}
+	if err == nil {
+		err = v.dropOutdatedChanges(log)
+	}
 	if err != nil {
 		return start, expect, err
 	}

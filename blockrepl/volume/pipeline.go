@@ -53,8 +53,9 @@ func (v *Volume) newPipeline(start *saved.Start) {
 	if m := start.Hard.Resync; m != nil {
 		at = max(at, m.Base)
 	}
+	v.openChanges(start, at)
 	v.Applier, v.Checkpointer = apply.New(applyAdapter{v}, apply.Options{
-		Image: v.Image, Samples: v.sampler, Ring: &v.ring, Log: v.log.Load, Past: v.Past, Applied: at, Last: start.Last.Seq, Missed: start.Missed,
+		Image: v.Image, Samples: v.sampler, Ring: &v.ring, Log: v.log.Load, Past: v.Past, Changes: v.changes, Applied: at, Last: start.Last.Seq, Missed: start.Missed,
 		Clock: o.Clock, TookApply: t.Applied, TookSync: t.ImageSynced,
 	})
 	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.JournalSynced, Reflinks: v.reflinks})

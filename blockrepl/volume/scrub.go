@@ -21,7 +21,7 @@ import (
 
 func (v *Volume) newScrubber() *scrub.Scrubber {
 	return scrub.New(scrub.Options{Jobs: v.newJobs(), Self: v.host.ID, Tag: v.tag, Volume: &scrubAdapter{v: v}, Image: v.Image, Slots: v.host.scrubSlots,
-		Gate: v.Share.NewGate(pacer.Scrub), Saved: v.loadScrub(), Logger: v.logr})
+		Gate: v.Share.NewGate(pacer.Scrub), Saved: v.loadScrub(), Altering: func(x record.Extent) error { return v.changes.Alter(x) }, Logger: v.logr})
 }
 
 // startScrubber passes on what the opening of the image has shown. A new clone has its source's sums, or lacks them too.

@@ -117,7 +117,7 @@ func (r resyncAdapter) Applying() record.Seq { return r.v.Applier.Applying() }
 
 func (r resyncAdapter) Overwriting(ctx context.Context) error {
 	r.v.travels.LearnList(ctx)
-	return r.v.describe(ctx)
+	return errors.Join(r.v.changes.Restart(r.v.Applier.Applied()), r.v.describe(ctx))
 }
 
 func (r resyncAdapter) Resize(size int64) error { return r.v.resizeImage(size) }

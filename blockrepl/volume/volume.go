@@ -25,6 +25,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
@@ -91,6 +92,7 @@ type Volume struct {
 	scanning     atomic.Bool               // scanBlank is running
 	initializing atomic.Bool               // an init or a restore is running, so the content is incomplete
 	sampler      *apply.Sampler
+	changes      *changes.Record // nil without an image
 	file         *imageWatch
 	FreeSpace    *space.Account
 	Past         *past.Past // nil without an image

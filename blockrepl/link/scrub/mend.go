@@ -449,6 +449,11 @@ func (s *Scrubber) takeOnce(ctx context.Context, from record.ServerID, x record.
 		if err != nil {
 			return err
 		}
+		if s.altering != nil {
+			if err := s.altering(x); err != nil {
+				return err
+			}
+		}
 		s.v.Changed(0, true)
 		return s.overwrite(p, x.Lo, true)
 	})

@@ -95,7 +95,9 @@ type Options struct {
 	Jobs   *jobs.Runner // started and stopped by the Scrubber
 	Gate   *pacer.Gate  // may be nil
 	Saved  State
-	Logger *slog.Logger
+	// Altering, if not nil, is called before blocks get a content that no record has given them. An error prevents that.
+	Altering func(record.Extent) error
+	Logger   *slog.Logger
 }
 
 // Scrubber repairs and scrubs one copy of a volume. It is safe for concurrent use. It runs goroutines only while
@@ -108,6 +110,8 @@ type Scrubber struct {
 	slots *Slots
 	gate  *pacer.Gate
 	log   *slog.Logger
+
+	altering func(record.Extent) error // may be nil
 
 	jobs                                                       *jobs.Runner
 	ctx                                                        context.Context // of jobs
@@ -138,6 +142,7 @@ func New(o Options) *Scrubber {
 	s := &Scrubber{self: o.Self, tag: o.Tag, v: o.Volume, img: o.Image, slots: o.Slots, gate: o.Gate, log: o.Logger, state: o.Saved, resumed: o.Saved.Next, heard: time.Now(),
 		mends: make(chan struct{}, mendsMax), fetches: make(chan struct{}, fetchesMax), steps: make(chan struct{}, stepsMax), saving: make(chan struct{}, 1),
 		rotting: map[record.ServerID]time.Time{}}
+	s.altering = o.Altering
 	s.jobs, s.ctx = o.Jobs, o.Jobs.Context()
 	s.addJobs()
 	s.serveRoutes()

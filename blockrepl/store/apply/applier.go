@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
@@ -36,7 +37,8 @@ type Applier struct {
 	seen  *Sampler
 	ring  *Ring
 	log   func() *journal.Log
-	past  *past.Past // may be nil
+	past  *past.Past      // may be nil
+	noted *changes.Record // may be nil
 	check *Checkpointer
 
 	mu     sync.Mutex
@@ -82,6 +84,7 @@ type Options struct {
 	Ring    *Ring               // the newest records; older ones are read from Log
 	Log     func() *journal.Log // returns nil until the log exists
 	Past    *past.Past          // saves old contents for snapshots; may be nil
+	Changes *changes.Record     // notes which blocks change; may be nil
 	Applied record.Seq          // the last number in the image
 	Last    record.Seq          // the journal's end: the image may hold parts of the records up to it
 	Missed  []record.Seq        // records unreadable at startup; later passed to Volume.Applied
@@ -92,7 +95,7 @@ type Options struct {
 
 // New returns a volume's applier and checkpointer. The caller must start both Run methods.
 func New(v Volume, o Options) (*Applier, *Checkpointer) {
-	a := &Applier{v: v, img: o.Image, seen: o.Samples, ring: o.Ring, log: o.Log, past: o.Past, target: o.Applied, missed: o.Missed}
+	a := &Applier{v: v, img: o.Image, seen: o.Samples, ring: o.Ring, log: o.Log, past: o.Past, noted: o.Changes, target: o.Applied, missed: o.Missed}
 	a.calls.now, a.calls.took = o.Clock, o.TookApply
 	a.wake.L = &a.mu
 	a.applied.Store(uint64(o.Applied))
@@ -263,6 +266,7 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	}
 	recs = a.limitErasing(recs)
 	last = recs[len(recs)-1].Seq
+	a.note(recs)
 	a.applying.Store(uint64(last))
 	a.changes, a.plain, a.found = a.changes[:0], a.plain[:0], nil
 	for _, rec := range recs {

@@ -96,6 +96,7 @@ func (c *Checkpointer) Sync() error {
 	if err := c.img.Sync(); err != nil {
 		return err
 	}
+	c.app.syncNotes()
 	c.v.Synced(resets, seq, c.seen.Take())
 	return nil
 }

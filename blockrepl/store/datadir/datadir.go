@@ -14,6 +14,7 @@
 //	DATA/fleet         whether the server is draining, and how long its peers have been away (fleet.go)
 //	DATA/invitations   of servers to come, with their keys (the program's own)
 //	DATA/sums/         the checksums of the images, by volume id (package sums)
+//	DATA/changes/      which blocks have changed when, by volume id (package changes)
 //	DATA/disks         the server's other disks (package disks)
 //	DATA/images/N.img  the volume N, unless it was given another file
 //
@@ -29,6 +30,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -52,6 +54,7 @@ type Dir struct {
 	HighWater *HighWaterFile
 	Catalog   *Catalog
 	Sums      *sums.Store
+	Changes   *changes.Store
 	locks     []io.Closer
 }
 
@@ -67,7 +70,7 @@ func Open(o *Options) (*Dir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("data directory %s: %w", o.Dir, err)
 	}
-	d := &Dir{locks: []io.Closer{lock}, Catalog: OpenCatalog(o.Dir, o.Files), Sums: NewSums(o.Dir, o.Files)}
+	d := &Dir{locks: []io.Closer{lock}, Catalog: OpenCatalog(o.Dir, o.Files), Sums: NewSums(o.Dir, o.Files), Changes: changes.NewStore(o.Files, ChangesDir(o.Dir))}
 	if err = d.lockJournal(o); err == nil {
 		d.Identity, err = loadIdentity(o)
 	}

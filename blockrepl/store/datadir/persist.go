@@ -27,13 +27,14 @@ var ErrState = errors.New("volume's saved state is damaged")
 
 // The keys of a volume's metadata in the journal.
 const (
-	keyHard   = "hard"
-	keyTable  = "table"
-	keyMemory = "memory"
-	keyVerify = "verify" // the finding of a verify of 0.2.0
-	keyScrub  = "scrub"  // the state of scrubbing; unknown to the state machine
-	keySeal   = "seal"   // the sum of "hard" as this program wrote it (Sealed)
-	keySummed = "summed" // the same, but unknown to 0.2.0 (Summed)
+	keyHard    = "hard"
+	keyTable   = "table"
+	keyMemory  = "memory"
+	keyVerify  = "verify"  // the finding of a verify of 0.2.0
+	keyScrub   = "scrub"   // the state of scrubbing; unknown to the state machine
+	keySeal    = "seal"    // the sum of "hard" as this program wrote it (Sealed)
+	keySummed  = "summed"  // the same, but unknown to 0.2.0 (Summed)
+	keyTracked = "tracked" // the same, but unknown to 0.4.0 (Tracked)
 )
 
 const (
@@ -98,7 +99,7 @@ func MetaOps(s *saved.Store) []journal.MetaOp {
 func hardOps(h *saved.Hard) []journal.MetaOp {
 	value := encodeMeta(keyHard, h)
 	seal := sealOf(value)
-	return []journal.MetaOp{{Key: keyHard, Value: value}, {Key: keySeal, Value: seal}, {Key: keySummed, Value: seal}}
+	return []journal.MetaOp{{Key: keyHard, Value: value}, {Key: keySeal, Value: seal}, {Key: keySummed, Value: seal}, {Key: keyTracked, Value: seal}}
 }
 
 func sealOf(hard []byte) []byte { return binary.LittleEndian.AppendUint64(nil, xxh3.Hash(hard)) }

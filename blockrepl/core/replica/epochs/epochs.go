@@ -125,3 +125,10 @@ func end(h []wire.EpochStart, i int, last record.Seq) record.Seq {
 	}
 	return last
 }
+
+// Continues reports whether the image that the epoch list h describes has come from the state at p by records alone.
+// Unlike Includes it is false if that is not certain: for a point in a pruned epoch, and for one before an accepted
+// loss, since the operator may then have accepted an image with any content.
+func Continues(h []wire.EpochStart, p Point) bool {
+	return !p.Epoch.IsZero() && At(h, p.Seq) == p && !slices.ContainsFunc(h, func(s wire.EpochStart) bool { return s.Loss && s.First.Seq > p.Seq })
+}

@@ -1,0 +1,93 @@
+package changes
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a background job. Does: merges neighbouring runs, beside notes, syncs and queries. Goes to: run.go.
+
+// toMerge returns two neighbours that are due, or nil. Any two that have smallPages together are due.
+func toMerge(runs []run, smallPages int64) []run {
+	newer := int64(0)
+	for i := len(runs) - 2; i >= 0; i-- {
+		if runs[i].pages+runs[i+1].pages <= max(smallPages, 2*newer) {
+			return slices.Clone(runs[i : i+2])
+		}
+		newer += runs[i+1].pages
+	}
+	return nil
+}
+
+func (r *Record) toMergeLocked() []run { return toMerge(r.runs, 2*r.store.Limits.LogBytes/pageBytes) }
+
+// Merge merges runs until none are due. Calls must not overlap. gate may be nil.
+func (r *Record) Merge(ctx context.Context, gate *pacer.Gate) error {
+	for ctx.Err() == nil {
+		pair, w, err := r.openPair()
+		if pair == nil {
+			return err
+		}
+		err = r.merge(ctx, gate, pair, w)
+		w.Close()
+		if err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// openPair returns the next two runs to merge and a view of them, or nil.
+func (r *Record) openPair() ([]run, *View, error) {
+	r.filing.Lock()
+	defer r.filing.Unlock()
+	pair := r.toMergeLocked()
+	if pair == nil {
+		return nil, nil, nil
+	}
+	w := &View{record: r}
+	if err := w.openLocked(pair); err != nil {
+		return nil, nil, r.unreadableLocked(err)
+	}
+	return pair, w, nil
+}
+
+func (r *Record) merge(ctx context.Context, gate *pacer.Gate, pair []run, w *View) error {
+	need := (pair[0].pages+pair[1].pages)*pageBytes + spareBytes
+	if free, err := r.store.files.Free(r.store.dir); err == nil && free < need {
+		return fmt.Errorf("merge the record of changes in %s: %d bytes are free, and %d are needed", r.dir(), free, need)
+	}
+	return r.build(ctx, w.Entries(0, record.MaxSize), gate, func(merged []run) {
+		if i := slices.Index(r.runs, pair[0]); i >= 0 && i+1 < len(r.runs) && r.runs[i+1] == pair[1] { // or the record has begun anew
+			r.runs = slices.Concat(r.runs[:i], merged, r.runs[i+2:])
+		}
+	})
+}
+
+// build writes entries to a new run, without holding a lock. Then it calls install under filing, with that run or with
+// none if there were no entries, and stores the list of runs.
+func (r *Record) build(ctx context.Context, entries iter.Seq2[Entry, error], gate *pacer.Gate, install func([]run)) error {
+	r.filing.Lock()
+	x := r.nextRunLocked()
+	r.building[x.name()] = true
+	r.filing.Unlock()
+	err := r.store.files.MkdirAll(r.dir())
+	if err == nil {
+		x, err = r.writeRun(ctx, x, entries, gate)
+	}
+	r.filing.Lock()
+	defer r.filing.Unlock()
+	if err == nil {
+		install(slices.DeleteFunc([]run{x}, func(x run) bool { return x.pages == 0 }))
+	}
+	delete(r.building, x.name())
+	if err != nil {
+		return err
+	}
+	return r.syncLocked(true)
+}

@@ -1,0 +1,78 @@
+package changes
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Store is the directory with the records of a server's volumes.
+type Store struct {
+	// Limits may be lowered before the first Open, so that small tests meet them.
+	Limits Limits
+
+	files sums.Files
+	dir   string
+}
+
+// NewStore returns the store in dir, which is created when it is needed.
+func NewStore(files sums.Files, dir string) *Store {
+	return &Store{Limits: defaultLimits, files: files, dir: dir}
+}
+
+func (s *Store) dirOf(id record.VolumeID) string {
+	return filepath.Join(s.dir, hex.EncodeToString(id[:]))
+}
+
+// Remove durably deletes a volume's record.
+func (s *Store) Remove(id record.VolumeID) error {
+	dir := s.dirOf(id)
+	if err := s.removeLog(dir); err != nil {
+		return err
+	}
+	s.removeOthers(dir, nil)
+	_ = s.files.Remove(dir) // without its log the directory is no record
+	return nil
+}
+
+// removeLog makes the files in dir invalid.
+func (s *Store) removeLog(dir string) error {
+	err := s.files.Remove(filepath.Join(dir, logName))
+	if err == nil || errors.Is(err, fs.ErrNotExist) { // an earlier removal may not be durable
+		err = s.files.SyncDir(dir)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("remove the record of changes in %s: %w", dir, err)
+	}
+	return nil
+}
+
+// removeOthers deletes the files in dir that are not wanted. A failure only wastes space until the next call.
+func (s *Store) removeOthers(dir string, wanted map[string]bool) {
+	names, _ := s.files.List(dir)
+	for _, name := range names {
+		if !wanted[name] {
+			_ = s.files.Remove(filepath.Join(dir, name))
+		}
+	}
+}
+
+// Sweep deletes the records of all volumes for which keep is false.
+func (s *Store) Sweep(keep func(record.VolumeID) bool) error {
+	names, err := s.files.List(s.dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for _, name := range names {
+		id, bad := hex.DecodeString(name)
+		if bad == nil && len(id) == len(record.VolumeID{}) && !keep(record.VolumeID(id)) {
+			err = errors.Join(err, s.Remove(record.VolumeID(id)))
+		}
+	}
+	return err
+}

@@ -1,0 +1,70 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the opening of a volume, and whoever asks what has changed. Does: gives the copy its record of changes,
+// and checks that a question is about this copy's history. Goes to: package changes.
+
+// mergesMax bounds the records of changes that a server merges at a time. Two keep a long merge from delaying all others.
+const mergesMax = 2
+
+// dropOutdatedChanges removes the record of a volume that a version without one, such as 0.4.0, has run. That must
+// precede this run's first store, which erases the evidence.
+func (v *Volume) dropOutdatedChanges(log *journal.Log) error {
+	tracked, err := datadir.Tracked(log)
+	if err != nil || tracked {
+		return err
+	}
+	return v.host.Data.Changes.Remove(log.Volume())
+}
+
+// openChanges opens the record of changes, for an applier that begins after number applied.
+func (v *Volume) openChanges(start *saved.Start, applied record.Seq) {
+	if v.Image == nil {
+		return
+	}
+	kind := jobs.Kind{Name: "merge changes", Routine: true, Limit: jobs.AtMost(mergesMax), Retry: backoff.Between(time.Minute, time.Hour)}
+	merging := v.jobs.Add(kind, func(ctx context.Context) error {
+		if err := v.changes.Merge(ctx, v.host.Pacer.NewGate(pacer.Drain)); !errors.Is(err, changes.ErrUnknown) {
+			return err
+		}
+		return nil // the record has logged its damage, and begins anew
+	})
+	v.changes = v.host.Data.Changes.Open(changes.Options{
+		ID: func() record.VolumeID { return v.log.Load().Volume() }, Applied: applied, Last: start.Last.Seq, Due: merging.Wake, Logger: v.logr,
+	})
+}
+
+// ChangesSince opens the list of the blocks that have changed after the record at p. The list covers at least the
+// records that were applied before the call. Every error is a changes.ErrUnknown. The caller closes the view.
+func (v *Volume) ChangesSince(p epochs.Point) (*changes.View, error) {
+	resets := v.in.journalResets()
+	if v.changes == nil || !v.published.consistent.Load() {
+		return nil, fmt.Errorf("%w: server %s has no consistent image", changes.ErrUnknown, v.host.ID)
+	}
+	view, err := v.changes.Since(p.Seq)
+	if err != nil {
+		return nil, err
+	}
+	// These checks come last, because a resync or a forced promotion may have begun meanwhile.
+	if !epochs.Continues(*v.published.epochs.Load(), p) || !v.published.consistent.Load() || v.in.journalResets() != resets {
+		view.Close()
+		return nil, fmt.Errorf("%w: the image has not come from record %d of epoch %v by records alone", changes.ErrUnknown, p.Seq, p.Epoch)
+	}
+	return view, nil
+}
