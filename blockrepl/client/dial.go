@@ -83,7 +83,7 @@ func (s *session) attach(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 	s.mu.Lock()
 	first, size := !s.failover.open, s.size
 	s.mu.Unlock()
-	if first {
+	if first && !s.as.Backup {
 		s.known.Ask(h, s.volume)
 	}
 	conn, err := s.open(h)
@@ -94,7 +94,7 @@ func (s *session) attach(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 		err = ErrHeld
 	case conn.Export.Size < size:
 		err = fmt.Errorf("has %d bytes of the volume, which had %d: is it another volume?", conn.Export.Size, size)
-	case s.as.At != "" && !first && conn.Export.Name != s.shows:
+	case (s.as.At != "" || s.as.Backup) && !first && conn.Export.Name != s.shows:
 		err = refusedError{fmt.Errorf("shows %s, and not %s any more", conn.Export.Name, s.shows), false}
 	default:
 		s.shows = conn.Export.Name
@@ -125,6 +125,11 @@ func (s *session) open(h *nbdclient.Handshake) (conn *nbdclient.Conn, err error)
 
 // askSize fetches the volume's size from a server. The result reflects every completed resize.
 func (s *session) askSize(ctx context.Context) (int64, error) {
+	if s.as.Backup { // it never grows
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.size, s.err
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()

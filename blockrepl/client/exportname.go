@@ -25,6 +25,10 @@ type ExportName struct {
 	// resends on a sibling is refused.
 	Queues int `json:"-"`
 
+	// Backup (backup) selects a state from the server's archive, read-only: that of At, or else the newest. Volume is then
+	// the name that the archived volume had at that time, or its id. Servers before 0.5.0 refuse it.
+	Backup bool `json:"-"`
+
 	// Reconnects (reconnects) declares that the client survives a closed connection, though it has no token.
 	Reconnects bool `json:",omitempty"`
 
@@ -46,6 +50,13 @@ func ValidClient(s string) bool {
 	return s != "" && len(s) <= ClientMax && strings.IndexFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f || r == '\uFFFD' }) < 0
 }
 
+// PinOf returns the moment in the name that a server reports for an open backup, or "" for any other name. As At of a
+// backup, the result means the same state for ever, on every server.
+func PinOf(name string) string {
+	_, pin, _ := strings.Cut(name, "?backup&at=")
+	return pin
+}
+
 // String formats the name for a server.
 func (n ExportName) String() string {
 	var options []string
@@ -61,6 +72,7 @@ func (n ExportName) String() string {
 	add(n.Takeover, "takeover")
 	add(n.ReadOnly, "readonly")
 	add(n.Stale, "stale=ok")
+	add(n.Backup, "backup")
 	add(n.At != "", "at="+strings.ReplaceAll(url.QueryEscape(n.At), "+", "%20"))
 	add(n.ID != "", "id="+n.ID)
 	add(n.Servers, "servers")

@@ -31,6 +31,9 @@ type Opener struct {
 	Stale bool
 	// At implies ReadOnly, and selects the volume's content at a snapshot or another Moment.
 	At string
+	// Backup implies ReadOnly, and opens the volume in the server's archive: at At, or else its newest state. A reconnect
+	// gets the same state. The disk uses only the servers that it was given. Raise Silence if the archive is slow.
+	Backup bool
 	// TLS is used if it is set; see LoadTLS.
 	TLS *tls.Config
 	// Silence is how long a request may go unanswered before the disk tries the next server. The timeout
@@ -129,5 +132,13 @@ func start(name string) string { return strings.ToValidUTF8(name[:min(len(name),
 // exportName returns the export name for a new connection, without the options of the tenure.
 func (s *session) exportName() ExportName {
 	id := s.known.ID(s.failover.server(), s.given) // only run, the caller, changes the server
-	return ExportName{Volume: s.volume, Client: s.as.Client, ReadOnly: s.as.ReadOnly, Stale: s.as.Stale, At: s.as.At, ID: id}
+	return ExportName{Volume: s.volume, Client: s.as.Client, ReadOnly: s.as.ReadOnly, Stale: s.as.Stale, Backup: s.as.Backup, At: s.moment(), ID: id}
+}
+
+// moment returns the moment to ask a server for. Only run may call it.
+func (s *session) moment() string {
+	if pin := PinOf(s.shows); pin != "" {
+		return pin
+	}
+	return s.as.At
 }

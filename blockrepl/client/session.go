@@ -68,7 +68,7 @@ func newSession(o Opener, volume string, addrs []Addr) *session {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
 	o.Log = o.Log.With("volume", volume)
-	o.ReadOnly = o.ReadOnly || o.Stale || o.At != ""
+	o.ReadOnly = o.ReadOnly || o.Stale || o.At != "" || o.Backup
 	if m, err := ParseMoment(o.At, time.Now()); err == nil {
 		o.At = m.String() // pin a relative time, so that reconnects see the same moment
 	}
@@ -214,7 +214,11 @@ func (s *session) serveAt(server Addr, patience time.Duration) error {
 		close(s.opened)
 	}
 	s.as.Log.Info("volume is attached", "addr", server, "client", s.as.Client)
-	s.known.Follow(&s.as, s.volume, server)
+	if s.as.Backup {
+		s.lookout.As.At = s.moment()
+	} else {
+		s.known.Follow(&s.as, s.volume, server)
+	}
 	defer s.known.Close()
 
 	quit, ends := make(chan struct{}), make(chan error, 2)

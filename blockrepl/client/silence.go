@@ -235,12 +235,15 @@ func (o *Opener) serves(ctx context.Context, volume string, server Addr, token u
 	defer cancel()
 	conn, err := o.dial(ctx, server, probeTimeout, func(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 		greeted()
-		return h.Go(ExportName{Volume: volume, Client: o.Client, ReadOnly: token == 0, Token: token, At: o.At}.String())
+		return h.Go(ExportName{Volume: volume, Client: o.Client, ReadOnly: token == 0, Token: token, Backup: o.Backup, At: o.At}.String())
 	})
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
+	if o.Backup { // a read would test the store, which all servers share
+		return conn.Disconnect()
+	}
 	if token != 0 {
 		if conn.Export.ReadOnly() {
 			return ErrHeld
