@@ -28,9 +28,10 @@ const baselessMax = 24 * time.Hour
 // planned is a plan, and the archived volume that it reads.
 type planned struct {
 	*archive.Plan
-	from   *archive.Entry
-	called string // the name that from had at the wanted time, if the request has one
-	size   int64  // that a restored volume gets
+	from     *archive.Entry
+	called   string // the name that from had at the wanted time, if the request has one
+	size     int64  // that a restored volume gets
+	snapshot string // the snapshot that the plan reads, if any
 }
 
 // PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
@@ -42,15 +43,21 @@ func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.From
 
 // planRestore plans the restore of the requested moment into the volume with that name and uuid. The report's
 // VolumeBytes is the size that it needs.
-func (s *Service) planRestore(ctx context.Context, name string, own record.VolumeID, q *client.FromArchiveRequest) (_ *planned, r client.FromArchiveReport, err error) {
-	store, key, err := s.server.OpenArchive(q.ArchivePlace)
+func (s *Service) planRestore(ctx context.Context, name string, own record.VolumeID, q *client.FromArchiveRequest) (*planned, client.FromArchiveReport, error) {
+	return planRequest(ctx, s.server, name, own, q, false)
+}
+
+// planRequest is planRestore. near is as in wanted.
+func planRequest(ctx context.Context, s *server.Server, name string, own record.VolumeID, q *client.FromArchiveRequest, near bool) (_ *planned, r client.FromArchiveReport, err error) {
+	store, key, err := s.OpenArchive(q.ArchivePlace)
 	if err != nil {
 		return nil, r, err
 	}
-	w, err := parseWanted(q.To, s.server.Wall().Local())
+	w, err := parseWanted(q.To, s.Wall().Local())
 	if err != nil {
 		return nil, r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
+	w.near = near
 	query := terms.Query{Name: cmp.Or(q.Volume, name), Time: w.Time, Snapshot: w.snapshot}
 	c, err := readCatalog(ctx, store, key, query.Name, own)
 	if err != nil {
@@ -133,11 +140,12 @@ func checkDescription(e *archive.Entry) error {
 	return option.Values(e.Options).Only(option.Any).Check()
 }
 
-// wanted is the moment that a request names. It is the newest state if all fields but now are zero.
+// wanted is the moment that a request names. It is the newest state if Moment and snapshot are zero.
 type wanted struct {
 	client.Moment
 	snapshot string
 	now      time.Time
+	near     bool // try with archive.Near first
 }
 
 func parseWanted(to string, now time.Time) (w wanted, err error) {
@@ -207,7 +215,26 @@ func planOrigin(ctx context.Context, a *archive.Archive, c *archive.Catalog, ans
 }
 
 // plan returns the plan for the volume of a, which e describes.
-func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *archive.Entry) (_ *planned, err error) {
+func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *archive.Entry) (*planned, error) {
+	if w.near {
+		number := record.Seq(w.Seq)
+		if snapshot, err := e.Snapshot(w.snapshot); err == nil {
+			number = snapshot.Number
+		}
+		plan, err := w.planIn(ctx, a.Near(number, w.Time), e)
+		if err == nil && plan.IsSure() || err != nil && !archive.IsDamage(err) && !isRefusal(notFound(err)) {
+			return plan, err
+		}
+	}
+	return w.planIn(ctx, a, e)
+}
+
+// isRefusal reports whether an error concerns the request, and not the store.
+func isRefusal(err error) bool {
+	return errors.Is(err, server.ErrNotFound) || errors.Is(err, server.ErrBadRequest)
+}
+
+func (w *wanted) planIn(ctx context.Context, a *archive.Archive, e *archive.Entry) (_ *planned, err error) {
 	var plan *archive.Plan
 	number := record.Seq(w.Seq)
 	switch {
@@ -219,7 +246,7 @@ func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *archive.Entry)
 		if err == nil { // the names of the objects may show only an earlier number
 			plan.End.Seq, plan.End.Time = snapshot.Number, snapshot.Time.UnixNano()
 		}
-		return &planned{Plan: plan, from: e, size: snapshot.Size}, err
+		return &planned{Plan: plan, from: e, size: snapshot.Size, snapshot: w.snapshot}, err
 	case number == 0 && !w.Time.IsZero():
 		plan, err = a.PlanAt(ctx, w.Time, w.now)
 	default:

@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/front/browse"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -37,11 +38,13 @@ const (
 type exports struct {
 	*backend
 	reach
-	outside *limited.Cluster // nil unless this is a limited door; then it is also reach
-	door    *door.Door
-	queues  queueSets
-	started time.Time
-	keys    *keyring // may be nil
+	outside   *limited.Cluster // nil unless this is a limited door; then it is also reach
+	door      *door.Door
+	queues    queueSets
+	backups   *browse.Library
+	described described
+	started   time.Time
+	keys      *keyring // may be nil
 }
 
 // reach leads to the volumes of other servers.
@@ -55,6 +58,7 @@ var _ nbd.Exports = (*exports)(nil)
 func newExports(server *server.Server, a *admission, active func() *config.Config, log *slog.Logger) *exports {
 	cfg := active()
 	e := &exports{backend: &backend{server: server, admission: a, config: active, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}, reach: server, started: time.Now()}
+	e.backups = browse.New(server, log)
 	e.queues.now, e.queues.sets = clock.New().Now, map[queueKey]*queueSet{}
 	e.door = door.New(door.Config{Self: server.ID(), Backend: e.backend, Peers: e, Logger: log,
 		PeerTimeout: time.Duration(cfg.PeerTimeout), IOTimeout: time.Duration(cfg.IOTimeout), TunnelsMax: cfg.Limits.Capacity().Tunnels,
@@ -92,6 +96,9 @@ func (e *exports) admit(ctx context.Context, c *nbd.Client) error {
 
 // Describe returns the same information as Open without opening the export.
 func (e *exports) Describe(ctx context.Context, c *nbd.Client, name string) (nbd.Info, error) {
+	if asksForBackup(name) {
+		return e.describeBackup(ctx, c, name)
+	}
 	t, err := e.resolve(ctx, c, name, true)
 	if err != nil {
 		return nbd.Info{}, err
@@ -115,6 +122,9 @@ func (e *exports) query(ctx context.Context, t *target, q door.Question) (door.A
 
 // Open connects the client. At a copy it waits until the volume has been created.
 func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.Disk, info nbd.Info, err error) {
+	if asksForBackup(name) {
+		return e.openBackup(ctx, c, name)
+	}
 	t, err := e.resolve(ctx, c, name, false)
 	if err != nil {
 		return nil, info, err
@@ -128,18 +138,27 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	if err != nil {
 		return nil, info, err
 	}
-	s := &session{Request: &t.Request, client: c, writes: !info.ReadOnly}
-	if c.TLS && e.keys != nil {
-		s.met = e.keys.now().clients
-	}
-	if err := e.admission.enter(ctx, s); err != nil {
+	if err := e.register(ctx, c, &t.Request, !info.ReadOnly); err != nil {
 		return nil, info, errors.Join(err, d.Close())
 	}
-	context.AfterFunc(ctx, e.server.Trust().Track(c.TLSCert, c.Abort))
 	if want := &t.Export; want.Queues > 1 {
 		d = e.queues.join(queueKey{want.Volume, t.Identity, want.Token}, want.Queues, d)
 	}
 	return d, info, nil
+}
+
+// register notes an open export until ctx ends, so that its connection is closed if the client loses its permission or
+// its certificate.
+func (e *exports) register(ctx context.Context, c *nbd.Client, r *door.Request, writes bool) error {
+	s := &session{Request: r, client: c, writes: writes}
+	if c.TLS && e.keys != nil {
+		s.met = e.keys.now().clients
+	}
+	if err := e.admission.enter(ctx, s); err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, e.server.Trust().Track(c.TLSCert, c.Abort))
+	return nil
 }
 
 func (e *exports) openDoor(ctx context.Context, t *target, c *nbd.Client) (*door.Disk, nbd.Info, error) {

@@ -49,6 +49,13 @@ func (a *admission) access(tlsName, volume string) (writes, ok bool) {
 	return a.rules.access(tlsName, volume)
 }
 
+// readsAll checks the current rules.
+func (a *admission) readsAll(tlsName string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.rules.readsAll(tlsName)
+}
+
 // enter registers a session until ctx ends. It fails if a reload revoked the permission after the call to access.
 func (a *admission) enter(ctx context.Context, v *session) error {
 	a.mu.Lock()
@@ -99,6 +106,9 @@ func (a *admission) change(rules permissions) []*session {
 
 // allow reports whether the session is permitted.
 func (p permissions) allow(v *session) bool {
+	if v.Export.Backup {
+		return p.readsAll(v.TLSName)
+	}
 	writes, ok := p.access(v.TLSName, v.Export.Volume)
 	return v.Import || ok && (writes || !v.writes)
 }
@@ -127,4 +137,10 @@ func (p permissions) access(tlsName, volume string) (writes, ok bool) {
 		return false, false
 	}
 	return c.Access == config.AccessReadWrite, len(c.Volumes) == 0 || slices.Contains(c.Volumes, volume)
+}
+
+// readsAll reports whether the named client may read every volume, whatever its name.
+func (p permissions) readsAll(tlsName string) bool {
+	c, listed := p[tlsName]
+	return p == nil || listed && tlsName != "" && len(c.Volumes) == 0
 }

@@ -26,6 +26,9 @@ var (
 
 // ListMeta implements nbd.MetaLister.
 func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]string, error) {
+	if asksForBackup(name) { // it has no snapshots to compare with
+		return nil, nil
+	}
 	t, err := e.resolve(ctx, c, name, false)
 	if err != nil {
 		return nil, err

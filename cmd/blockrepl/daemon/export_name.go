@@ -42,6 +42,12 @@ func parseExportName(s string) (exportName, error) {
 			return n, fmt.Errorf("export name %q: %w", s, err)
 		}
 	}
+	if n.Backup && !client.ValidName(n.Volume) {
+		return n, fmt.Errorf("export name %q: backup needs the name or the id of an archived volume before the ?", s)
+	}
+	if n.Backup && n != (exportName{Volume: n.Volume, Backup: true, At: n.At, Client: n.Client, ReadOnly: n.ReadOnly, Reconnects: n.Reconnects}) {
+		return n, fmt.Errorf("export name %q: backup goes only with at=, client=, readonly and reconnects", s)
+	}
 	if n.At != "" && (n.Stale || n.Takeover) {
 		return n, fmt.Errorf("export name %q: at= is a look back, which needs neither stale=ok nor takeover", s)
 	}
@@ -91,6 +97,8 @@ func (n *exportName) set(key, value string, hasValue bool) (err error) {
 		if value == "" {
 			return errors.New("at: want the name of a snapshot, a time or a number, such as at=-15m")
 		}
+	case "backup":
+		n.Backup, err = switchOption(key, value, hasValue)
 	case "id":
 		var id record.VolumeID
 		if id.UnmarshalText([]byte(value)) != nil {
@@ -108,7 +116,7 @@ func (n *exportName) set(key, value string, hasValue bool) (err error) {
 	case "grows": // `blockrepl attach` of 0.3.0 asks whether the server knows it
 		_, err = switchOption(key, value, hasValue)
 	default:
-		return fmt.Errorf("%s %q%s", client.UnknownOptionText, key, term.DidYouMean(key, []string{"client", "token", "takeover", "readonly", "stale", "at"}))
+		return fmt.Errorf("%s %q%s", client.UnknownOptionText, key, term.DidYouMean(key, []string{"client", "token", "takeover", "readonly", "stale", "at", "backup"}))
 	}
 	return err
 }

@@ -23,6 +23,7 @@ func TestExportNames(t *testing.T) {
 		{"vol0?readonly", exportName{Volume: "vol0", ReadOnly: true}},
 		{"vol0?readonly&grows", exportName{Volume: "vol0", ReadOnly: true}},
 		{"vol0?token=7&queues=4", exportName{Volume: "vol0", Token: 7, Queues: 4}},
+		{"vol0?backup&at=-7d", exportName{Volume: "vol0", Backup: true, At: "-7d"}},
 		{"?stale=ok", exportName{Stale: true}},
 	}
 	for _, tt := range tests {
@@ -48,6 +49,7 @@ func TestInvalidExportNamesAreRefused(t *testing.T) {
 		"vol0?token=x", "vol0?stale", "vol0?stale=yes", "vol0?takeover=maybe", "vol0?client=a&client=b", "vol0?a?b",
 		"vol0?stale=ok&takeover", "vol0?&", "vol0?queues=4", "vol0?token=1&queues=0", "vol0?token=1&queues=17",
 		"vol0?begin", "vol0?since=3", "vol0?token=1&since=0", "vol0?token=1&since=3&takeover", "vol0?token=1&since=3&begin",
+		"?backup", "vol0?backup=monday", "vol0?backup&takeover", "vol0?backup&stale=ok", "vol0?backup&token=1", "vol0?backup&servers",
 		"vol0?client=" + string(make([]byte, 200)),
 	} {
 		if got, err := parseExportName(s); err == nil {

@@ -25,7 +25,7 @@ func (a *admission) serveReconnect(w http.ResponseWriter, req *http.Request) {
 	}
 	var r client.ReconnectReport
 	for _, s := range a.list() {
-		if s.Via.IsZero() && s.Export.Reconnects && s.Export.Volume == q.Volume && s.Export.At == "" {
+		if s.Via.IsZero() && s.Export.Reconnects && s.Export.Volume == q.Volume && s.Export.At == "" && !s.Export.Backup {
 			s.client.Abort(errResized)
 			r.Connections++
 		}

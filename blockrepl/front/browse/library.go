@@ -1,0 +1,284 @@
+package browse
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+)
+
+// Comes from: an NBD client that asks for a backup. Does: resolves the request to a pin, and opens each pin once. Goes
+// to: disk.go.
+
+const (
+	// OpenMax bounds the moments that are open on one server. A further one is refused.
+	OpenMax = 8
+	// cacheBytes bounds the downloaded records that the open moments keep.
+	cacheBytes = 64 << 20
+	// mapBytes bounds the maps of the open moments. One record after the base takes about 16 bytes, and twice as much
+	// while its moment is being opened.
+	mapBytes = 1 << 30
+	// plansMax bounds the requests that read the catalog and the listings at the same time. Further ones wait.
+	plansMax = 2
+	// lingerFor is how long a moment stays open without a connection.
+	lingerFor = time.Minute
+	// replanEvery is how often a moment looks for another way around a lost object. That takes all listings of the volume.
+	replanEvery = 10 * time.Minute
+)
+
+// ErrBusy means that OpenMax other moments are in use.
+var ErrBusy = fmt.Errorf("this server has %d backups open, which is its limit; close one, or use another server", OpenMax)
+
+var errNoArchive = errors.New("this server's configuration has no archive")
+
+// Library holds the open backups of one server. It is safe for concurrent use.
+type Library struct {
+	server *server.Server
+	log    *slog.Logger
+	cache  *archive.ViewCache
+	plans  chan struct{} // semaphore
+
+	mu      sync.Mutex // guards moments, and the users and idle of each; no I/O under it
+	moments map[pin]*moment
+}
+
+// moment is one pin that is open or being opened.
+type moment struct {
+	pin    pin
+	cancel context.CancelFunc // ends the opening
+	ready  chan struct{}      // closed once view or err is set
+	view   atomic.Pointer[archive.View]
+	err    error
+
+	users int         // the disks that are open, and the calls of Open that wait
+	idle  *time.Timer // closes the moment; nil while it has users
+
+	replanning chan struct{} // held while view is replaced; guards replanned
+	replanned  time.Time
+}
+
+// New returns the Library of a server.
+func New(s *server.Server, log *slog.Logger) *Library {
+	return &Library{server: s, log: log, cache: archive.NewViewCache(cacheBytes, mapBytes), plans: make(chan struct{}, plansMax),
+		moments: map[pin]*moment{}}
+}
+
+// Open opens the state that a restore of the archived volume name would give. at is a snapshot's name, a number, a time,
+// the Pin of an earlier Disk, or "" for the newest state. The errors are meant for the client.
+//
+// If ctx ends first, the opening continues for lingerFor, so a client that gives up early succeeds by trying again.
+func (l *Library) Open(ctx context.Context, name, at string) (*Disk, error) {
+	if l.server.Host().Archiving.Options() == nil {
+		return nil, errNoArchive
+	}
+	m, remarks, err := l.find(ctx, name, at)
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case <-m.ready:
+		err = m.err
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil {
+		l.release(m)
+		return nil, err
+	}
+	view := m.view.Load()
+	return &Disk{library: l, moment: m, Pin: m.pin.String(), Size: view.Size(), Number: m.pin.at.Seq, Time: time.Unix(0, view.At().Time), Remarks: remarks}, nil
+}
+
+// find returns the moment of a request with one more user, and begins to open it if necessary.
+func (l *Library) find(ctx context.Context, name, at string) (_ *moment, remarks []string, _ error) {
+	if !isPin(at) {
+		plan, p, err := l.plan(ctx, name, at, refill.PlanReading)
+		if err != nil {
+			return nil, nil, err
+		}
+		m, err := l.use(p, plan)
+		return m, plan.Remarks, err
+	}
+	p, err := parsePin(at)
+	if err != nil {
+		return nil, nil, err
+	}
+	if m, _ := l.use(p, nil); m != nil {
+		return m, nil, nil
+	}
+	plan, err := l.planPin(ctx, p, refill.PlanReading)
+	if err != nil {
+		return nil, nil, err
+	}
+	m, err := l.use(p, plan)
+	return m, nil, err
+}
+
+// planner is refill.PlanReading or refill.PlanReadingChecked.
+type planner func(ctx context.Context, s *server.Server, name, at string) (*refill.Reading, error)
+
+func (l *Library) plan(ctx context.Context, name, at string, how planner) (*refill.Reading, pin, error) {
+	if err := clock.Take(ctx, l.plans); err != nil {
+		return nil, pin{}, err
+	}
+	defer func() { <-l.plans }()
+	plan, err := how(ctx, l.server, name, at)
+	if err != nil {
+		return nil, pin{}, err
+	}
+	last, err := plan.Last(ctx)
+	p := pin{volume: plan.Head.Volume, at: last.Pos, snapshot: plan.Snapshot}
+	if p.snapshot != "" {
+		p.at.Sum = 0
+	}
+	return plan, p, err
+}
+
+func (l *Library) planPin(ctx context.Context, want pin, how planner) (*refill.Reading, error) {
+	plan, found, err := l.plan(ctx, want.volume.String(), want.moment(), how)
+	if err == nil && found != want {
+		return nil, fmt.Errorf("the archive no longer has the state %s; in its place it has %s", want, found)
+	}
+	return plan, err
+}
+
+// use adds a user to the moment of a pin. If that is not open, use opens it by plan, or returns nil if plan is nil.
+func (l *Library) use(p pin, plan *refill.Reading) (*moment, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	m := l.moments[p]
+	if m == nil && plan == nil {
+		return nil, nil
+	}
+	if m == nil {
+		var err error
+		if m, err = l.beginLocked(p, plan); err != nil {
+			return nil, err
+		}
+	}
+	m.users++
+	if m.idle != nil {
+		m.idle.Stop()
+		m.idle = nil
+	}
+	return m, nil
+}
+
+// beginLocked adds a moment, and opens it in the background.
+func (l *Library) beginLocked(p pin, plan *refill.Reading) (*moment, error) {
+	for _, other := range l.moments {
+		if len(l.moments) >= OpenMax && other.users == 0 {
+			l.dropLocked(other)
+		}
+	}
+	if len(l.moments) >= OpenMax {
+		return nil, ErrBusy
+	}
+	runner := l.server.Host().Jobs
+	ctx, cancel := context.WithCancel(runner.Context())
+	m := &moment{pin: p, cancel: cancel, ready: make(chan struct{}), replanning: make(chan struct{}, 1)}
+	started := runner.Go(func(context.Context) {
+		defer cancel()
+		l.open(ctx, m, plan)
+	})
+	if !started {
+		cancel()
+		return nil, context.Canceled // the server is stopping
+	}
+	l.moments[p] = m
+	return m, nil
+}
+
+func (l *Library) open(ctx context.Context, m *moment, plan *refill.Reading) {
+	defer close(m.ready)
+	began := time.Now()
+	view, err := plan.Open(ctx, l.cache)
+	if err == nil {
+		l.log.Info("backup opened", "volume", plan.Head.Name, "at", m.pin.String(), "took", time.Since(began))
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err != nil {
+		m.err = err
+		l.dropLocked(m) // so that the next request tries again
+		return
+	}
+	l.installLocked(m, view)
+}
+
+// installLocked makes view that of m, unless m has been dropped.
+func (l *Library) installLocked(m *moment, view *archive.View) {
+	if l.moments[m.pin] != m {
+		view.Close()
+	} else if old := m.view.Swap(view); old != nil {
+		old.Close()
+	}
+}
+
+// release undoes use.
+func (l *Library) release(m *moment) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	m.users--
+	if m.users > 0 || l.moments[m.pin] != m {
+		return
+	}
+	m.idle = time.AfterFunc(lingerFor, func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if m.users == 0 {
+			l.dropLocked(m)
+		}
+	})
+}
+
+// dropLocked closes a moment. It does nothing the second time.
+func (l *Library) dropLocked(m *moment) {
+	if l.moments[m.pin] != m {
+		return
+	}
+	delete(l.moments, m.pin)
+	m.cancel()
+	if m.idle != nil {
+		m.idle.Stop()
+	}
+	if view := m.view.Load(); view != nil {
+		view.Close()
+	}
+}
+
+// replan replaces the view of m after it has met a lost object, because another base may lead to the same state. It
+// returns the view to try next, which is failed if there is no other.
+func (l *Library) replan(ctx context.Context, m *moment, failed *archive.View) *archive.View {
+	if err := clock.Take(ctx, m.replanning); err != nil {
+		return failed
+	}
+	defer func() { <-m.replanning }()
+	if now := m.view.Load(); now != failed || !m.replanned.IsZero() && time.Since(m.replanned) < replanEvery {
+		return now
+	}
+	plan, err := l.planPin(ctx, m.pin, refill.PlanReadingChecked)
+	var view *archive.View
+	if err == nil {
+		view, err = plan.Open(ctx, l.cache)
+	}
+	if ctx.Err() == nil {
+		m.replanned = time.Now()
+	}
+	if err != nil {
+		l.log.Warn("an open backup has lost an object, and cannot be opened again", "at", m.pin.String(), "err", err)
+		return failed
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.installLocked(m, view)
+	return view
+}

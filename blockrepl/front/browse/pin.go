@@ -1,0 +1,58 @@
+package browse
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// pin identifies one state of one archived volume. Its text is UUID~NUMBER~SUM or UUID~NUMBER~SNAPSHOT.
+//
+// A number alone would not do, because a volume that has abandoned records uses their numbers again. A snapshot is
+// pinned by its name instead of the sum, because the archive may lack its records.
+type pin struct {
+	volume   record.VolumeID
+	at       record.Pos // the sum is zero for a snapshot
+	snapshot string
+}
+
+// pinSeparator occurs in no time and in no snapshot's name, and a URL needs no escape for it.
+const pinSeparator = "~"
+
+func (p pin) String() string {
+	last := cmp.Or(p.snapshot, strconv.FormatUint(p.at.Sum, 10)) // no snapshot's name begins with a digit
+	return strings.Join([]string{p.volume.String(), strconv.FormatUint(uint64(p.at.Seq), 10), last}, pinSeparator)
+}
+
+// moment returns what a restore of p.volume takes as its moment.
+func (p pin) moment() string {
+	if p.snapshot != "" || p.at.Seq == 0 { // only a volume that was never written has number 0
+		return p.snapshot
+	}
+	return strconv.FormatUint(uint64(p.at.Seq), 10)
+}
+
+func isPin(at string) bool { return strings.Contains(at, pinSeparator) }
+
+func parsePin(at string) (p pin, _ error) {
+	bad := fmt.Errorf("%q: want the name that a server has given to an open backup, UUID~NUMBER~SUM", at)
+	fields := strings.Split(at, pinSeparator)
+	if len(fields) != 3 {
+		return p, bad
+	}
+	noID := p.volume.UnmarshalText([]byte(fields[0]))
+	number, noNumber := strconv.ParseUint(fields[1], 10, 64)
+	sum, noSum := strconv.ParseUint(fields[2], 10, 64)
+	if client.ValidBookmark(fields[2]) {
+		p.snapshot, noSum = fields[2], nil
+	}
+	if cmp.Or(noID, noNumber, noSum) != nil {
+		return pin{}, bad
+	}
+	p.at = record.Pos{Seq: record.Seq(number), Sum: sum}
+	return p, nil
+}

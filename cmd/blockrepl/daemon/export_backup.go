@@ -1,0 +1,148 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/browse"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// Comes from: export.go, for a client that asked for VOLUME?backup. Does: checks that the client may read backups, and
+// gives all options of one negotiation the same moment. Goes to: package browse. No other server takes part.
+
+// remarksMax bounds the remarks in an export's description, in bytes, because NBD bounds the description.
+const remarksMax = 2048
+
+// asksForBackup reports whether an export name is a valid one that has the option backup.
+func asksForBackup(name string) bool {
+	want, err := parseExportName(name)
+	return err == nil && want.Backup
+}
+
+// described holds the backup that each negotiating client has last asked about. Without it, the newest moment could move
+// between NBD_OPT_INFO and NBD_OPT_GO, and each option would read the listings again.
+type described struct {
+	mu       sync.Mutex                       // no I/O under it
+	byClient map[*nbd.Client]*describedBackup // nil after take; an entry goes when its connection ends
+}
+
+type describedBackup struct {
+	name string // of the export
+	disk *browse.Disk
+}
+
+// keep holds a disk until the client's next take, or the end of ctx, which is the connection's.
+func (d *described) keep(ctx context.Context, c *nbd.Client, name string, disk *browse.Disk) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.byClient == nil {
+		d.byClient = map[*nbd.Client]*describedBackup{}
+	}
+	if _, known := d.byClient[c]; !known {
+		context.AfterFunc(ctx, func() { d.forget(c) })
+	}
+	d.byClient[c] = &describedBackup{name, disk}
+}
+
+// take returns the client's kept disk if that is for the same export, and otherwise closes it and returns nil.
+func (d *described) take(c *nbd.Client, name string) *browse.Disk {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	kept := d.byClient[c]
+	if kept == nil {
+		return nil
+	}
+	d.byClient[c] = nil
+	if kept.name == name {
+		return kept.disk
+	}
+	_ = kept.disk.Close() // it never fails
+	return nil
+}
+
+func (d *described) forget(c *nbd.Client) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if kept := d.byClient[c]; kept != nil {
+		_ = kept.disk.Close()
+	}
+	delete(d.byClient, c)
+}
+
+// describeBackup implements Describe. It opens the backup, because only the records say what size the volume had.
+func (e *exports) describeBackup(ctx context.Context, c *nbd.Client, name string) (nbd.Info, error) {
+	disk, want, err := e.findBackup(ctx, c, name)
+	if err != nil {
+		return nbd.Info{}, err
+	}
+	e.described.keep(ctx, c, name, disk)
+	return e.backupInfo(&want, disk), nil
+}
+
+// openBackup implements Open.
+func (e *exports) openBackup(ctx context.Context, c *nbd.Client, name string) (nbd.Disk, nbd.Info, error) {
+	disk, want, err := e.findBackup(ctx, c, name)
+	if err != nil {
+		return nil, nbd.Info{}, err
+	}
+	request := &door.Request{Export: client.ExportName(want), Addr: c.Addr, TLS: c.TLS, TLSName: c.TLSName}
+	if err := e.register(ctx, c, request, false); err != nil {
+		return nil, nbd.Info{}, errors.Join(err, disk.Close())
+	}
+	return disk, e.backupInfo(&want, disk), nil
+}
+
+func (e *exports) findBackup(ctx context.Context, c *nbd.Client, name string) (_ *browse.Disk, want exportName, err error) {
+	if want, err = parseExportName(name); err != nil {
+		return nil, want, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, err)
+	}
+	if err := e.admitToBackups(ctx, c); err != nil {
+		return nil, want, err
+	}
+	if disk := e.described.take(c, name); disk != nil {
+		return disk, want, nil
+	}
+	disk, err := e.backups.Open(ctx, want.Volume, want.At)
+	if err != nil && (ctx.Err() != nil || e.server.Host().Jobs.Context().Err() != nil) {
+		return nil, want, fmt.Errorf("%w: %w", nbd.ErrHang, err)
+	}
+	if err != nil { // not wrapped, or a store's timeout would close the connection without a reason
+		return nil, want, fmt.Errorf("%w: open the backup of %s: %s", nbd.ErrNotPermitted, want.Volume, err.Error())
+	}
+	return disk, want, nil
+}
+
+// admitToBackups refuses a client that may not read every volume. A right to one name is not enough, because the name
+// may have meant somebody else's volume at the requested time.
+func (e *exports) admitToBackups(ctx context.Context, c *nbd.Client) error {
+	if err := e.admit(ctx, c); err != nil {
+		return err
+	}
+	if e.outside != nil {
+		return fmt.Errorf("%w: a limited door opens no backups; use a server or a full door", nbd.ErrNotPermitted)
+	}
+	if !e.admission.readsAll(c.TLSName) {
+		return fmt.Errorf("%w: only a client that may read all volumes may open backups", nbd.ErrNotPermitted)
+	}
+	return nil
+}
+
+func (e *exports) backupInfo(want *exportName, disk *browse.Disk) nbd.Info {
+	about := fmt.Sprintf("backup of %s as it was at %s (number %d), %s", want.Volume, client.FormatTime(disk.Time), disk.Number, e.about)
+	if remarks := strings.Join(disk.Remarks, "; "); remarks != "" {
+		about += "; " + strings.ToValidUTF8(remarks[:min(len(remarks), remarksMax)], "")
+	}
+	return nbd.Info{
+		Name:        client.ExportName{Volume: want.Volume, Backup: true, At: disk.Pin}.String(),
+		Description: client.DescriptionPrefix + about,
+		Size:        disk.Size,
+		ReadOnly:    true,
+		MultiConn:   want.At == disk.Pin, // any other name may mean another state on the next connection
+	}
+}
