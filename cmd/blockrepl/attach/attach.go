@@ -36,7 +36,8 @@ type Options struct {
 	Connections int // to the server, one for each of the kernel's queues; 0 means 1
 
 	At         string // snapshot or time to attach read-only; "" attaches the live volume
-	Writable   bool   // with At: accept writes, and discard them on detach
+	Backup     bool   // attach a state from the archive: that of At, or else the newest
+	Writable   bool   // with At or Backup: accept writes, and discard them on detach
 	ChangesDir string // with Writable: directory for the temporary file that holds the writes
 
 	Timeout time.Duration // delay before the kernel resends unanswered requests after a failover; 0: the default
@@ -103,8 +104,12 @@ func (a *attachment) check() (err error) {
 		return term.Usagef("attach: --at: %w", err)
 	}
 	switch {
-	case a.Writable && a.At == "":
-		return term.Usagef("attach: --writable is for --at; without it a volume is writable")
+	case a.Writable && !a.looksBack():
+		return term.Usagef("attach: --writable is for --at and --backup; without them a volume is writable")
+	case a.Backup && a.Takeover:
+		return term.Usagef("attach: --takeover is for writing to the volume, and --backup for reading its backup")
+	case a.Backup && a.several(): // the kernel would close a connection whose read waits for the store
+		return term.Usagef("attach: --backup works with one connection; leave out --connections")
 	case a.At != "" && a.Takeover:
 		return term.Usagef("attach: --takeover is for writing to the volume, and --at for looking back at it")
 	case a.Connections < 0 || a.Connections > client.QueuesMax:
@@ -126,6 +131,9 @@ func (a *attachment) check() (err error) {
 
 // exportName returns the export name to request on a new connection, without the options of the tenure.
 func (a *attachment) exportName(server client.Addr) client.ExportName {
+	if a.Backup {
+		return client.ExportName{Volume: a.Volume, Client: a.Client, Backup: true, At: a.moment()}
+	}
 	id := cmp.Or(a.ID, a.known.ID(server, a.Servers))
 	if a.At != "" {
 		return client.ExportName{Volume: a.Volume, Client: a.Client, At: a.At, ID: id}

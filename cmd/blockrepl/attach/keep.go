@@ -41,6 +41,9 @@ func (a *attachment) adopt(conn *nbdConn) error {
 // larger may be nil.
 func (a *attachment) watch(ctx context.Context, dead <-chan struct{}, larger <-chan int64) (err error) {
 	a.lookout = client.Lookout{As: client.Opener{Client: a.Client}, Volume: a.Volume}
+	if a.Backup { // the volume may be gone
+		a.lookout.As = client.Opener{Client: a.Client, Backup: true, At: a.pin}
+	}
 	defer a.lookout.Close()
 	silent := time.NewTicker(silencePoll)
 	defer silent.Stop()
@@ -145,7 +148,7 @@ func (a *attachment) checkOwned() error {
 
 // keep records conn as current if the kernel adopted it. Otherwise conn is closed, or becomes the standby.
 func (a *attachment) keep(conn *nbdConn, spare sockets, taken bool) {
-	if a.local == nil {
+	if a.local == nil && !a.Backup {
 		a.known.Follow(new(client.Opener), a.Volume, conn.server)
 	}
 	a.standby.close()

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: attach --at --writable. Does: serves a past state of the volume on a private socket, and stores
+// Comes from: attach --writable. Does: serves a past state of the volume on a private socket, and stores
 // writes in an unlinked file that disappears with the process. Goes to: the kernel, like a connection to any
 // server.
 
@@ -190,6 +190,12 @@ func (l *layer) Open(ctx context.Context, c *nbd.Client, name string) (nbd.Disk,
 // runLayered serves a layer and attaches the device with that layer as its only server.
 func (a *attachment) runLayered(ctx context.Context) error {
 	open := client.Opener{Client: a.Client, At: a.At}
+	if a.Backup {
+		if err := a.openBackupAnywhere(ctx); err != nil {
+			return err
+		}
+		open = client.Opener{Client: a.Client, Backup: true, At: a.pin, Silence: backupSilence}
+	}
 	wait, cancel := ctx, context.CancelFunc(func() {})
 	if !a.Wait {
 		wait, cancel = context.WithTimeout(ctx, dialWait)

@@ -35,12 +35,12 @@ type testServer struct {
 	server *cmdtest.Child
 }
 
-func startServer(t *testing.T) *testServer {
+func startServer(t *testing.T, flags ...string) *testServer {
 	dir := t.TempDir()
 	notify, next := cmdtest.NotifySocket(t)
 	r := &testServer{t: t, addr: client.Addr("unix:" + filepath.Join(dir, "nbd.sock"))}
-	r.server = cmdtest.Start(t, []string{"NOTIFY_SOCKET=" + notify}, "serve", "--cluster", "lab", "--id", "a", "--data", filepath.Join(dir, "data"),
-		"--nbd", string(r.addr), "--peers", "127.0.0.1:0", "--admin", "unix:"+filepath.Join(dir, "admin.sock"), "--volume", "vol0 size=1MiB")
+	r.server = cmdtest.Start(t, []string{"NOTIFY_SOCKET=" + notify}, append([]string{"serve", "--cluster", "lab", "--id", "a", "--data", filepath.Join(dir, "data"),
+		"--nbd", string(r.addr), "--peers", "127.0.0.1:0", "--admin", "unix:" + filepath.Join(dir, "admin.sock"), "--volume", "vol0 size=1MiB"}, flags...)...)
 	if got := next(); got != "READY=1" {
 		t.Fatalf("message %q", got)
 	}

@@ -35,6 +35,7 @@ type attachment struct {
 
 	device      nbdDevice
 	export      string  // the export name that the server resolved At to
+	pin         string  // with Backup: the moment as a server has resolved it; see backup.go
 	foreignID   *string // the device's backend identifier if Run did not choose it, else nil
 	local       *Local  // if set, it makes the connections, all with one token
 	kernel      *nbdKernel
@@ -146,7 +147,7 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 	again := backendID == a.backend() && a.kernel.has(a.device.index, backendID)
 	if again {
 		a.size = a.device.size()
-		a.setTenure(client.InheritTenure(a.savedTenure))
+		a.inherit()
 	} else if err := a.checkFree(); err != nil {
 		return nil, a.kernelFailure(err)
 	} else {
@@ -175,7 +176,7 @@ func (a *attachment) checkFree() error {
 	if a.device.attached() {
 		return unix.EBUSY
 	}
-	if a.ReadOnly || a.At != "" {
+	if a.ReadOnly || a.looksBack() {
 		return nil
 	}
 	if _, lasting := a.device.users(); lasting {
@@ -243,10 +244,15 @@ func (a *attachment) backend() string {
 
 // source names the attached volume and, if any, its snapshot or time.
 func (a *attachment) source() string {
-	if a.At == "" {
-		return a.Volume
+	switch {
+	case a.Backup && a.At != "":
+		return a.Volume + "?backup&at=" + a.At
+	case a.Backup:
+		return a.Volume + "?backup"
+	case a.At != "":
+		return a.Volume + "?at=" + a.At
 	}
-	return a.Volume + "?at=" + a.At
+	return a.Volume
 }
 
 func (a *attachment) kernelFailure(err error) error {

@@ -40,8 +40,11 @@ func (a *attachment) preferResponsive(ctx context.Context) {
 // dialAny tries the servers in turn, starting after the last one that worked, until one serves the volume.
 // With once it fails after the first round, so that an interactive user sees the reasons.
 func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
-	warned := false
-	for wait := retryMin; ; wait = backoff.Between(retryMin, retryMax).Next(wait) {
+	warned, pauses := false, backoff.Between(retryMin, retryMax)
+	if a.Backup {
+		pauses = backoff.Between(retryMin, backupRetry)
+	}
+	for wait := retryMin; ; wait = pauses.Next(wait) {
 		var errs []error
 		var why []string
 		servers := a.servers()
@@ -98,7 +101,7 @@ var errHeld = errors.New("offers the volume read-only, because another client ho
 
 // open opens the export at one server. The live volume is opened under the tenure.
 func (a *attachment) open(ctx context.Context, server client.Addr) (conn *nbdConn, err error) {
-	if a.At != "" {
+	if a.looksBack() {
 		return a.dialAll(ctx, server, "", a.exportName(server))
 	}
 	err = a.tenure.Connect(a.exportName(server), time.Now(), func(probe string, name client.ExportName) (info nbdclient.Export, err error) {
@@ -112,6 +115,11 @@ func (a *attachment) open(ctx context.Context, server client.Addr) (conn *nbdCon
 
 // dial connects to one server and checks that it offers the features that the device needs.
 func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, error) {
+	if a.Backup && !a.Writable { // a layer has opened the backup itself
+		if _, err := a.openBackup(ctx, server); err != nil {
+			return nil, err
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, dialWait)
 	defer cancel()
 	conn, err := a.open(ctx, server)
@@ -119,11 +127,11 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 		return nil, err
 	}
 	switch {
-	case conn.info.ReadOnly() && !a.ReadOnly && a.At == "":
+	case conn.info.ReadOnly() && !a.ReadOnly && !a.looksBack():
 		err = errHeld
 	case conn.info.Size < a.size:
 		err = fmt.Errorf("the volume has %d bytes there, but the device %d: is it another volume?", conn.info.Size, a.size)
-	case a.At != "" && a.export != "" && conn.info.Name != a.export:
+	case a.looksBack() && a.export != "" && conn.info.Name != a.export:
 		err = fmt.Errorf("it shows %s, and not %s any more", conn.info.Name, a.export)
 	}
 	if err != nil {
@@ -131,7 +139,7 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 		return nil, err
 	}
 	a.export = conn.info.Name
-	if !a.admitted { // best effort; Follow asks again
+	if !a.admitted && !a.Backup { // best effort; Follow asks again
 		_ = greetNBD(ctx, server, func(_ net.Conn, h *nbdclient.Handshake) error { a.known.Ask(h, a.Volume); return nil })
 	}
 	a.size = cmp.Or(a.size, conn.info.Size)

@@ -109,7 +109,7 @@ func (a *attachment) leaveSilent(now time.Time) {
 	done, open := a.device.requests()
 	a.followBacklog(now, done, open)
 	a.lookout.Token = a.tenure.Token()
-	if a.At != "" || a.ReadOnly {
+	if a.looksBack() || a.ReadOnly {
 		a.lookout.Token = 0
 	}
 	a.lookout.Servers = a.servers()

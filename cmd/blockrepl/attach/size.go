@@ -56,6 +56,9 @@ func (a *attachment) followSize(ctx context.Context) <-chan int64 {
 
 // askSize queries one server, chosen round-robin, for the volume's size.
 func (a *attachment) askSize(ctx context.Context, turn int) (size int64, larger bool) {
+	if a.Backup { // it never grows, and the question would open it on every server
+		return 0, false
+	}
 	servers := a.servers()
 	info, err := a.ask(ctx, servers[turn%len(servers)])
 	have := a.device.size()
@@ -64,6 +67,9 @@ func (a *attachment) askSize(ctx context.Context, turn int) (size int64, larger 
 
 // ask queries the volume's export without opening it.
 func (a *attachment) ask(ctx context.Context, server client.Addr) (info nbdclient.Export, err error) {
+	if a.Backup {
+		return a.openBackup(ctx, server)
+	}
 	ctx, cancel := context.WithTimeout(ctx, sizeAskWait)
 	defer cancel()
 	export := client.ExportName{Volume: a.Volume, Client: a.Client, ReadOnly: true, At: a.At, ID: a.known.ID(server, a.Servers)}

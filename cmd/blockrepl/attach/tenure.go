@@ -28,10 +28,21 @@ func (a *attachment) setTenure(t *client.Tenure) {
 	a.tenure = t
 }
 
-// saveTenure puts the tenure into the backend identifier of a device that is about to be attached.
+// inherit continues with what saveTenure has left in the backend identifier of an adopted device.
+func (a *attachment) inherit() {
+	if a.Backup {
+		a.pin = a.savedTenure
+		a.setTenure(client.NewTenure(false))
+		return
+	}
+	a.setTenure(client.InheritTenure(a.savedTenure))
+}
+
+// saveTenure puts the tenure into the backend identifier of a device that is about to be attached. A backup has no
+// tenure, and its pin takes that place, so that a restarted command does not show the device a newer state.
 func (a *attachment) saveTenure() {
-	a.savedTenure = ""
-	if a.At == "" && !a.ReadOnly {
+	a.savedTenure = a.pin
+	if !a.looksBack() && !a.ReadOnly {
 		a.savedTenure = a.tenure.Save()
 	}
 }

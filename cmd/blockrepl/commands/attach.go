@@ -20,7 +20,7 @@ func attachCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "attach",
 		Usage:     "attach a volume as a block device, and keep it attached",
-		UsageText: "blockrepl attach DEVICE VOLUME SERVER [SERVER …] [--at SNAPSHOT [--writable]]",
+		UsageText: "blockrepl attach DEVICE VOLUME SERVER [SERVER …] [--backup] [--at MOMENT] [--writable]",
 		Description: `Connects DEVICE, such as /dev/nbd0, to VOLUME on the first SERVER (host:port) that serves
 it, and keeps running. When the connection dies, or the server stops answering while
 another one takes this client, it connects to the next server and hands the new socket to
@@ -52,6 +52,11 @@ while the volume stays in use. To mount it, add --writable: a file system's jour
 hold files that were synced before, and to replay it takes writes. The volume never sees them,
 and they are gone when the device is detached. XFS also needs mount -o nouuid.
 
+With --backup the device shows the volume as the archive has it: at --at, or else its newest
+state. VOLUME and --at mean what --source and --at mean to "blockrepl backup restore", so the
+volume may be removed, or belong to another cluster. The server downloads only what you read.
+Name every SERVER that may take over, because a backup has no copies to learn of.
+
 With --connections the kernel gives each group of CPUs its own connection to the server, so a
 large read does not delay the small ones of other CPUs. All connections move together. The
 kernel then closes any connection on which a request waits for --request-timeout, by default
@@ -74,6 +79,7 @@ EXAMPLES:
    blockrepl attach /dev/nbd0 vol0 host-a:10809 host-b:10809 host-c:10809 --connections 4
    blockrepl attach /dev/nbd0 vol0 host-a:10809 host-b:10809 --client db1 --takeover
    blockrepl attach /dev/nbd1 vol0 host-a:10809 host-b:10809 --at before-upgrade --writable
+   blockrepl attach /dev/nbd1 vol0 127.0.0.1:10809 --backup --at -7d --writable
 
 EXIT STATUS:
    0 detached, by a signal or a command   2 wrong usage
@@ -85,7 +91,8 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "readonly", Usage: "attach read-only"},
 			&cli.IntFlag{Name: "connections", Value: 1, Usage: "open `N` connections to the server, at most 16 and best no more than this host has CPUs"},
 			&cli.StringFlag{Name: "at", Usage: "attach what the volume held at `SNAPSHOT`, or at a time, read-only"},
-			&cli.BoolFlag{Name: "writable", Usage: "with --at: take writes, and forget them at the end"},
+			&cli.BoolFlag{Name: "backup", Usage: "attach the volume's backup in the archive, read-only, without restoring it"},
+			&cli.BoolFlag{Name: "writable", Usage: "with --at or --backup: take writes, and forget them at the end"},
 			&cli.StringFlag{Name: "changes", Value: attach.DefaultChangesDir, Usage: "with --writable: keep what is written in a file in `DIR` until then"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "request-timeout", Value: attach.DefaultTimeout, Usage: "`TIME` after which the kernel resends unanswered requests at a fail-over; it also logs each request that waits longer"}},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "silence", Value: 4 * time.Second, Usage: "an idle connection ends when its host is silent for `TIME`, at most 2m"}},
@@ -100,7 +107,7 @@ func runAttach(c *cli.Context) error {
 	o := attach.Options{
 		Device: c.Args().First(), Volume: c.Args().Get(1), Client: c.String("client"),
 		Takeover: c.Bool("takeover"), ReadOnly: c.Bool("readonly"),
-		At: c.String("at"), Writable: c.Bool("writable"), ChangesDir: c.String("changes"),
+		At: c.String("at"), Backup: c.Bool("backup"), Writable: c.Bool("writable"), ChangesDir: c.String("changes"),
 		Connections: c.Int("connections"), Silence: c.Duration("silence"), GiveUp: c.Duration("give-up"),
 		Wait: os.Getenv("NOTIFY_SOCKET") != "", Out: c.App.Writer,
 	}
