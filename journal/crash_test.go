@@ -67,9 +67,14 @@ type crasher struct {
 	at    []int // their steps
 	epoch uint64
 	least int64 // the size of the smallest large record
+	packs bool  // some batches are packed, so none may be quarantined
 }
 
-func TestNothingAcknowledgedIsLostAtACrash(t *testing.T) {
+func TestNothingAcknowledgedIsLostAtACrash(t *testing.T) { playCrashes(t, false) }
+
+func TestNoPackedRecordIsLostAtACrash(t *testing.T) { playCrashes(t, true) }
+
+func playCrashes(t *testing.T, packs bool) {
 	list := []uint64{*crashSeed}
 	if *crashSeed == 0 {
 		list = nil
@@ -80,7 +85,7 @@ func TestNothingAcknowledgedIsLostAtACrash(t *testing.T) {
 	for _, seed := range list {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Logf("repeat with -crash.seed %d", seed)
-			c := &crasher{t: t, rng: rand.New(rand.NewPCG(seed, 1)), fs: vfs.NewCrashableMem()}
+			c := &crasher{t: t, rng: rand.New(rand.NewPCG(seed, 1)), fs: vfs.NewCrashableMem(), packs: packs}
 			c.steps = []image{{meta: map[string]string{}, quarantines: map[string][]*record.Record{}}}
 			c.open()
 			for range 6 {
@@ -133,7 +138,15 @@ func (c *crasher) step() {
 	if b.Lend = c.rng.IntN(2) == 0; c.rng.IntN(3) == 0 {
 		size = payloadBlock << c.rng.IntN(2) // bare, if it is lent
 	}
-	add := chainOf(vol1, now.last(), c.rng.IntN(8), size, c.epoch)
+	count := c.rng.IntN(8)
+	if c.packs {
+		b.Pack = c.rng.IntN(3) == 0
+		if c.rng.IntN(20) == 0 { // enough to fill index pages
+			count = c.rng.IntN(3 * groupRecords)
+			size = 1 + c.rng.IntN(40)
+		}
+	}
+	add := chainOf(vol1, now.last(), count, size, c.epoch)
 	b.Records = add
 	now.recs = append(now.recs, add...)
 	now.only, now.large = only && b.Cut == nil && b.Reset == nil, c.least > 0 && int64(size) >= c.least
@@ -162,7 +175,7 @@ func (c *crasher) cut(b *Batch, now *image) {
 	seq := begin + record.Seq(c.rng.Uint64N(uint64(now.last().Seq-begin)+1))
 	b.Cut = &Cut{After: now.at(seq)}
 	kept := int(seq - now.origin.Seq)
-	if c.rng.IntN(2) == 0 && kept < len(now.recs) {
+	if c.rng.IntN(2) == 0 && kept < len(now.recs) && !c.packs {
 		b.Cut.Quarantine = "q" + strconv.Itoa(len(c.steps))
 		now.quarantines[b.Cut.Quarantine] = now.recs[kept:]
 	}

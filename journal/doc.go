@@ -1,5 +1,5 @@
 // Package journal keeps the records of all volumes of one server, durable and in order, in one pebble database,
-// and the payloads of large records in files beside it.
+// and the payloads of large records and all packed records in files beside it.
 //
 // # Promise
 //
@@ -28,7 +28,8 @@
 //
 // All integers in keys are big-endian, so that keys sort numerically.
 //
-//	'f'                                  "blockrepl journal 1", 2 or 3: see Payload files
+//	'f'                                  "blockrepl journal 1", 2, 3 or 4: see Payload files, Packed files
+//	'k' volume[16] file u32              the entry of a packed file, below
 //	'l' volume[16]                       the log's state, below
 //	'm' volume[16] key                   a meta value
 //	'p' file u32                         the owner of a payload file, below
@@ -47,7 +48,7 @@
 //
 // The log's state, little-endian:
 //
-//	 0  u8    version, 1
+//	 0  u8    version, 1; 2 while the log has packed files
 //	 1  [3]   zero
 //	 4  u32   highest segment ever used
 //	 8  u64   begin number: records up to here are trimmed, or were never stored
@@ -85,14 +86,39 @@
 // The first large record raises the format to "blockrepl journal 2", and the first bare one to "blockrepl journal 3".
 // A program refuses a journal whose format it does not know. Close returns to format 1 if no payload files are left.
 //
+// # Packed files
+//
+// Records that are kept long (Batch.Pack) have no keys. They lie verbatim and without gaps in files of one log, which
+// are only appended to and grow to the size of a memtable. An index page follows each 128 records, and the last record
+// of a full file:
+//
+//	payload.packed.000003 │ 128 records │ index │ 128 records │ index │ 5 records │
+//
+// The index has an entry for each record: u8 kind, u64 header sum, and as uvarints the stored length, the offset, the
+// length and the attachment. A page ends with the XXH3-64 of its entries, seeded with the XXH3-64 of the volume XOR its
+// first number. Pebble keeps one 'k' entry for a file, so its tables and compactions do not grow with the records:
+//
+//	 0  u64   number, u64 header sum and u64 offset of the record before the first
+//	24  u64   number, u64 header sum and u64 offset of the last record
+//	48  u32   number of index pages
+//	52  …     each: u32 position in the file, u32 size
+//	 …  …     the index entries of the records after the last page
+//	 …  u64   XXH3-64 of all before
+//
+// A file is synced before its entry is written, and bytes after its last record are ignored. A log may have records
+// with keys before its packed ones, but none after them. A trim removes whole files and punches a hole over the start
+// of the next. The first packed record raises the format to "blockrepl journal 4", and Close lowers the format again
+// if no packed files are left.
+//
 // # Trim
 //
 // Trim moves the begin position at once; keys are deleted by DeleteRange about every MiB while they are still in the
 // memtable, so that the flush drops them and they reach the disk once, in the WAL. Records flushed earlier are
 // freed by Excise, after that position is durable. Records below it are ignored; those that a power cut brings
 // back are removed when the log is opened. A flushed table holds either one volume's records or only small keys,
-// so that freeing a range deletes whole files. Records are never compacted: a kept record is written twice (WAL
-// and table), and one that is trimmed while still in the memtable only once.
+// so that freeing a range deletes whole files. A kept record is written twice (WAL and table), and one that is trimmed
+// while still in the memtable only once. Only if many volumes share each flush, their small tables are merged, which
+// writes a record a third time (tables.go).
 //
 // # Free space
 //
@@ -101,6 +127,7 @@
 //	BALLAST       reserved space (ballast.go)
 //	old.N.log     logs that are kept for reuse (logfiles.go); removed by each start
 //	payload.N     payload files (payloadfiles.go), of which up to three are kept for reuse
+//	payload.packed.N  packed files (packs.go)
 //
 // When space gets short, the journal first frees the old logs and the unused parts of payload files, and sends
 // large records through pebble. Next it frees trimmed data in tables and logs. It rejects writes at the reserve

@@ -29,12 +29,8 @@ func (l *Log) Headers(from, to record.Seq, fn func(*record.Header) error) error 
 	var ahead []record.Header
 	for _, r := range ranges {
 		for r.First <= r.Last {
-			ahead = ahead[:0]
-			err := l.eachValue(r, func(seq record.Seq, value []byte) (bool, error) {
-				at, err := locationOf(l.v, seq, value)
-				ahead = append(ahead, at.Header)
-				return len(ahead) < headersAhead, err
-			})
+			var err error
+			ahead, err = l.firstHeaders(ahead[:0], r)
 			if err != nil {
 				return l.orCut(r.Segment, r.First, l.orTrimmed(r.First, err))
 			}
@@ -47,4 +43,18 @@ func (l *Log) Headers(from, to record.Seq, fn func(*record.Header) error) error 
 		}
 	}
 	return nil
+}
+
+// firstHeaders appends the headers of one or more records at the start of r to list.
+func (l *Log) firstHeaders(list []record.Header, r keyRange) ([]record.Header, error) {
+	if f := l.packOf(r.Segment, r.First); f != nil {
+		at, err := l.placePacked(f, r.First)
+		return append(list, at.Header), err
+	}
+	err := l.eachValue(l.beforePacked(r), func(seq record.Seq, value []byte) (bool, error) {
+		at, err := locationOf(l.v, seq, value)
+		list = append(list, at.Header)
+		return len(list) < headersAhead, err
+	})
+	return list, err
 }

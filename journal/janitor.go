@@ -125,15 +125,18 @@ func (j *Journal) onDisk(list []span) (sum uint64) {
 type janitor struct {
 	flushes atomic.Uint64 // pebble's flushes since Open
 	asked   atomic.Bool   // by FreeUnused
-	signal  chan struct{} // capacity 1: a pending wake-up is enough
-	cancel  context.CancelFunc
-	done    chan struct{}
+	// tablesChanged is set by flushes and trims, after which thinTables may have work.
+	tablesChanged atomic.Bool
+	signal        chan struct{} // capacity 1: a pending wake-up is enough
+	cancel        context.CancelFunc
+	done          chan struct{}
 
 	mu    sync.Mutex
 	spans []span // to be excised, in addition to the logs' garbage
 
 	compacted uint64    // flushes at the last compaction; owned by run
 	pressed   time.Time // when space was last freed because it was short; owned by run
+	thinAfter time.Time // thinTables rests until then; owned by run
 }
 
 func (w *janitor) init() { w.signal = make(chan struct{}, 1) }
@@ -159,6 +162,7 @@ func (w *janitor) wake() {
 // flushed is called by pebble at the end of each flush.
 func (w *janitor) flushed() {
 	w.flushes.Add(1)
+	w.tablesChanged.Store(true)
 	w.wake()
 }
 
@@ -180,12 +184,14 @@ func (w *janitor) run(ctx context.Context, j *Journal) {
 			return
 		case <-shrink.C:
 			j.shrinkPayloads(false)
+			w.thinTables(ctx, j)
 			shrink.Reset(shrinkEvery)
 			continue
 		case <-w.signal:
 		}
 		needed := w.press(j)
 		j.recycle()
+		j.freePacks()
 		w.excise(ctx, j, needed)
 		w.compact(ctx, j)
 		if j.space.hasSpaceForBallast() {
@@ -246,6 +252,7 @@ func (w *janitor) excise(ctx context.Context, j *Journal, needed bool) {
 		if err := j.free(ctx, s); err != nil && ctx.Err() == nil {
 			j.o.Logger.Warn("trimmed records could not be freed; tried again when the journal is opened", "err", err)
 		}
+		j.freePacks() // because thousands of spans take long, and the space of packed files may be needed now
 	}
 }
 

@@ -33,6 +33,8 @@ type Journal struct {
 	files     *logFiles
 	inventory *inventory
 	payloads  payloads
+	packs     packs
+	stop      *failStop // the same as fs
 
 	// apply orders the batches in pebble, and keeps callers out after a panic in its commit path, which
 	// leaves pebble's own lock held.
@@ -83,7 +85,9 @@ func open(o Options, readOnly bool) (*Journal, error) {
 	j.files.ahead = o.logAhead
 	disk := newFailStop(vfs.OnDiskFull(j.files, j.diskFull), j.fail)
 	j.fs = disk
+	j.stop = disk
 	j.payloads.init(j)
+	j.packs.init(j)
 	j.janitor.init() // pebble flushes while it opens
 	j.space.init(&j.o)
 	j.space.ballast, j.space.logged, j.space.work = j.ballast, j.files.logged.Load, j.janitor.wake
@@ -93,6 +97,9 @@ func open(o Options, readOnly bool) (*Journal, error) {
 	err := j.checkFormat()
 	if err == nil {
 		err = j.findPayloads()
+	}
+	if err == nil {
+		err = j.findPacks()
 	}
 	if err == nil {
 		err = j.endCreation()
@@ -182,7 +189,7 @@ func (j *Journal) checkFormat() error {
 		defer closer.Close()
 		version := slices.Index(formatNames[:], string(got))
 		if version < 1 {
-			return fmt.Errorf("%w: it says %q, this program knows up to %q", ErrFormat, got, formatName3)
+			return fmt.Errorf("%w: it says %q, this program knows up to %q", ErrFormat, got, formatName4)
 		}
 		j.payloads.format.Store(int32(version))
 		return nil
@@ -321,10 +328,11 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 	if l != nil { // the janitor may still hold it, and must neither free its files nor write its state again
 		l.write.Lock()
 		l.large = largeRecords{}
+		l.removed = true
 		l.write.Unlock()
 	}
 	b := j.db.NewBatch()
-	for _, prefix := range []byte{keyState, keyMeta, keyQuarantine, keyRecord} {
+	for _, prefix := range []byte{keyPack, keyState, keyMeta, keyQuarantine, keyRecord} {
 		lo := volumeKey(prefix, v)
 		if err := b.DeleteRange(lo, after(lo), nil); err != nil {
 			return fmt.Errorf("drop volume %s: %w", v, err)
@@ -339,6 +347,7 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 	if err := await(j.commit(b, true)); err != nil {
 		return fmt.Errorf("drop volume %s: %w", v, err)
 	}
+	j.packs.releaseVolume(v)
 	j.payloads.leave(files)
 	j.recycle()
 	// Do not leave this to the janitor: the volume may be recreated under the same keys.
@@ -362,7 +371,7 @@ func (j *Journal) DiskBytes() int64 {
 		return 0
 	}
 	defer j.readers.leave()
-	return int64(j.db.Metrics().DiskSpaceUsage()) + j.payloads.bytes()
+	return int64(j.db.Metrics().DiskSpaceUsage()) + j.payloads.bytes() + j.packs.bytes()
 }
 
 // Err returns nil while the journal works. After the first failed write or sync, it wraps ErrFailed.
@@ -394,6 +403,7 @@ func (j *Journal) Close() error {
 				errs = append(errs, l.persistState(), l.persistFiles())
 			}
 			j.recycle()
+			j.freePacks()
 			errs = append(errs, j.endPayloads(), j.syncAll())
 		}
 		j.payloads.close()

@@ -13,6 +13,7 @@ import (
 // small keys end up in tables of their own.
 const (
 	keyFormat     = 'f'
+	keyPack       = 'k'
 	keyState      = 'l'
 	keyMeta       = 'm'
 	keyPayload    = 'p'
@@ -24,16 +25,19 @@ const (
 	formatName    = "blockrepl journal 1"
 	formatName2   = "blockrepl journal 2" // there may be payload files
 	formatName3   = "blockrepl journal 3" // there may be bare payloads in them
+	formatName4   = "blockrepl journal 4" // there may be packed files
+	packFormat    = 4
 	volumeKeyLen  = 1 + len(record.VolumeID{})
 	recordKeyLen  = volumeKeyLen + 4 + 8
 	offsetLen     = 8 // in front of the record, in a value
 	stateVersion  = 1
+	packedVersion = 2 // the version of the state while the log has packed files
 	stateFixedLen = 36
 	segmentLen    = 12
 )
 
 // formatNames are the formats by version. Each is a superset of the previous one.
-var formatNames = [...]string{1: formatName, 2: formatName2, 3: formatName3}
+var formatNames = [...]string{1: formatName, 2: formatName2, 3: formatName3, packFormat: formatName4}
 
 func volumeKey(prefix byte, v record.VolumeID) []byte {
 	return append(append(make([]byte, 0, recordKeyLen), prefix), v[:]...)
@@ -118,6 +122,7 @@ type state struct {
 	begin       record.Pos
 	beginOffset uint64
 	segments    []segment
+	packed      bool // the log has packed files, and the last of them has its end
 }
 
 func newState() state {
@@ -128,6 +133,9 @@ func (s *state) encode() []byte {
 	le := binary.LittleEndian
 	b := make([]byte, 4, stateFixedLen+segmentLen*len(s.segments)+8)
 	b[0] = stateVersion
+	if s.packed {
+		b[0] = packedVersion
+	}
 	b = le.AppendUint32(b, s.highest)
 	b = le.AppendUint64(b, uint64(s.begin.Seq))
 	b = le.AppendUint64(b, s.begin.Sum)
@@ -149,8 +157,8 @@ func (s *state) decode(b []byte) error {
 	if got, want := xxh3.Hash(body), le.Uint64(b[len(body):]); got != want {
 		return fmt.Errorf("%w: sum of state is %016x, stored is %016x", record.ErrCorrupt, got, want)
 	}
-	if b[0] != stateVersion {
-		return fmt.Errorf("%w: state of version %d, this program knows %d", record.ErrVersion, b[0], stateVersion)
+	if b[0] != stateVersion && b[0] != packedVersion {
+		return fmt.Errorf("%w: state of version %d, this program knows %d", record.ErrVersion, b[0], packedVersion)
 	}
 	n := le.Uint32(body[32:])
 	if n < 1 || n > segmentsMax || len(body) != stateFixedLen+segmentLen*int(n) {
@@ -161,6 +169,7 @@ func (s *state) decode(b []byte) error {
 		begin:       record.Pos{Seq: record.Seq(le.Uint64(body[8:])), Sum: le.Uint64(body[16:])},
 		beginOffset: le.Uint64(body[24:]),
 		segments:    make([]segment, n),
+		packed:      b[0] == packedVersion,
 	}
 	for i := range s.segments {
 		p := body[stateFixedLen+segmentLen*i:]

@@ -59,6 +59,25 @@ const (
 	// Each costs one early flush.
 	compactEvery = 32
 
+	// The janitor frees the tables of trimmed records, whatever their size, once the logs that have more than
+	// unneededPerLog of them have unneededLeast together. That may force a flush, which adds one table to a log, so
+	// a lower number per log would make it free and flush for ever.
+	unneededPerLog = 2
+	unneededLeast  = 64
+
+	// mergeLeast is the number of a log's small tables that are merged into one. A record is merged at most once.
+	mergeLeast = 16
+
+	// thinRest is how many times longer the janitor's pause is than its work on the number of tables.
+	thinRest = 10
+
+	// packWriteBytes is how much goes to a packed file at once, in bytes.
+	packWriteBytes = 256 << 10
+
+	// openTries bounds the attempts to open a packed file while the process has too many open files. They are
+	// fullRetry apart, and the last one fails the journal.
+	openTries = 100
+
 	// tailRecords and tailBytes bound the check of a log's end when it is opened; Verify checks all records.
 	tailRecords = 1024
 	tailBytes   = 16 << 20

@@ -23,19 +23,22 @@ type Log struct {
 	// state.segments still names every record above it, trimmed or not.
 	deleted       record.Seq
 	deletedOffset uint64
-	deletedAt     uint64 // pebble's flush count at the last deletion by a trim
-	exists        bool   // state is in the database
-	dirty         bool   // state has changes that are not in any batch yet
-	known         bool   // the state in the database was intact
-	hidden        bool   // the end is in a damaged block: more records may follow
-	unowned       []span // of a broken log: all keys that no quarantine holds
+	deletedAt     uint64     // pebble's flush count at the last deletion by a trim
+	exists        bool       // state is in the database
+	dirty         bool       // state has changes that are not in any batch yet
+	known         bool       // the state in the database was intact
+	hidden        bool       // the end is in a damaged block: more records may follow
+	unowned       []span     // of a broken log: all keys that no quarantine holds
+	removed       bool       // by DropVolume: the janitor must not write the state again
+	released      record.Seq // the packed records through it were handed to the janitor
 	garbage       garbage
 	large         largeRecords
 
 	mu     sync.RWMutex // guards the fields below; no I/O under it
 	state  state
 	last   record.Pos
-	offset uint64 // of last
+	offset uint64      // of last
+	packs  []*packFile // ascending and without gaps; the last one ends at last
 	bad    *CorruptError
 	damage []*CorruptError
 }

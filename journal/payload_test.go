@@ -111,11 +111,11 @@ func TestFormatStaysAtVersion1WithoutPayloadFiles(t *testing.T) {
 	if got := formatOf(t, j); got != formatName || len(payloadFiles(t, mem)) != 0 {
 		t.Errorf("with nothing kept: %q, files %v", got, payloadFiles(t, mem))
 	}
-	if err := j.db.Set([]byte{keyFormat}, []byte("blockrepl journal 4"), pebble.Sync); err != nil {
+	if err := j.db.Set([]byte{keyFormat}, []byte("blockrepl journal 5"), pebble.Sync); err != nil {
 		t.Fatal(err)
 	}
 	mustClose(t, j)
-	if _, err := Open(o); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), `it says "blockrepl journal 4", this program knows up to "blockrepl journal 3"`) {
+	if _, err := Open(o); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), `it says "blockrepl journal 5", this program knows up to "blockrepl journal 4"`) {
 		t.Errorf("a later version: %v", err)
 	}
 }

@@ -98,7 +98,7 @@ func (j *Journal) findPayloads() error {
 	p := &j.payloads
 	var damage error
 	err := j.scan([]byte{keyPayload}, func(k, b []byte) error {
-		f := &payloadFile{all: p, shared: p.format.Load() == 3}
+		f := &payloadFile{all: p, shared: p.format.Load() >= 3}
 		if err := f.decode(b); err != nil || len(k) != len(fileKey(0)) {
 			damage = errors.Join(record.ErrCorrupt, err)
 			return nil // other entries may be intact
@@ -327,19 +327,23 @@ func (f *payloadFile) entry() fileEntry {
 	return e
 }
 
-// endPayloads resets the format to version 1 if no payload files are left, so that release 0.1 can open the
-// journal.
+// endPayloads lowers the format, so that older releases can open the journal: to version 3 if no packed files are
+// left, and to version 1 if no payload files are left either.
 func (j *Journal) endPayloads() error {
 	p := &j.payloads
 	p.drop()
 	p.mu.Lock()
 	none := len(p.files) == 0 && len(p.idle) == 0 && !p.hidden
 	p.mu.Unlock()
-	if !none || p.format.Load() < 2 {
+	version := int32(packFormat - 1)
+	if none {
+		version = 1
+	}
+	if j.packs.exist() || p.format.Load() <= version {
 		return nil
 	}
 	b := j.db.NewBatch()
-	if err := b.Set([]byte{keyFormat}, []byte(formatName), nil); err != nil {
+	if err := b.Set([]byte{keyFormat}, []byte(formatNames[version]), nil); err != nil {
 		return fmt.Errorf("write format: %w", err)
 	}
 	_, err := j.commit(b, false)

@@ -110,7 +110,20 @@ func (l *Log) orCut(segment uint32, seq record.Seq, err error) error {
 
 // get reads and verifies one record of the log's segments, with its offset.
 func (l *Log) get(seq record.Seq) (*record.Record, uint64, error) {
-	return l.j.getRecord(l.v, l.segmentOf(seq), seq)
+	return l.getIn(l.segmentOf(seq), seq)
+}
+
+// getIn is get for a given segment.
+func (l *Log) getIn(segment uint32, seq record.Seq) (*record.Record, uint64, error) {
+	f := l.packOf(segment, seq)
+	if f == nil {
+		return l.j.getRecord(l.v, segment, seq)
+	}
+	recs, offset, err := l.readPacked(nil, f, seq, seq, 0)
+	if err != nil {
+		return nil, 0, err
+	}
+	return recs[0], offset, nil
 }
 
 func (l *Log) segmentOf(seq record.Seq) uint32 {
@@ -240,7 +253,11 @@ type location struct {
 
 // place reads a record's header. It works even if the payload is damaged.
 func (l *Log) place(seq record.Seq) (at location, err error) {
-	err = l.j.withValue(l.v, l.segmentOf(seq), seq, func(value []byte) error {
+	segment := l.segmentOf(seq)
+	if f := l.packOf(segment, seq); f != nil {
+		return l.placePacked(f, seq)
+	}
+	err = l.j.withValue(l.v, segment, seq, func(value []byte) error {
 		at, err = locationOf(l.v, seq, value)
 		return err
 	})
@@ -279,6 +296,9 @@ func (l *Log) positionOrNext(seq record.Seq) (record.Pos, uint64, error) {
 	if seq == pos.Seq {
 		return pos, offset, nil
 	}
+	if f := l.packOf(l.segmentOf(seq), seq); f != nil {
+		return l.positionPacked(f, seq)
+	}
 	at, err := l.place(seq)
 	if err == nil {
 		return at.Pos(), at.offset, nil
@@ -311,7 +331,7 @@ func (c *cursor) run(r keyRange) error {
 	}
 	// Damage after r.Last belongs to another range.
 	for c.next <= r.Last && c.left > 0 {
-		rec, _, err := c.l.j.getRecord(c.l.v, r.Segment, c.next)
+		rec, _, err := c.l.getIn(r.Segment, c.next)
 		if err == nil {
 			err = c.give(rec)
 		}
@@ -342,13 +362,17 @@ func (c *cursor) iterate(r keyRange) error {
 }
 
 // collect reads some records into c.ahead, so that no iterator is open while c.fn runs.
-func (c *cursor) collect(r keyRange) error {
+func (c *cursor) collect(r keyRange) (err error) {
 	from := payloadReader{p: &c.l.j.payloads}
 	defer from.close()
 	c.ahead = c.ahead[:0]
 	c.aheadBytes = min(max(2*c.aheadBytes, aheadMin), aheadMax)
 	left := min(c.left, c.aheadBytes)
-	return c.l.eachValue(r, func(seq record.Seq, value []byte) (bool, error) {
+	if f := c.l.packOf(r.Segment, r.First); f != nil {
+		c.ahead, _, err = c.l.readPacked(c.ahead, f, r.First, r.Last, left)
+		return err
+	}
+	return c.l.eachValue(c.l.beforePacked(r), func(seq record.Seq, value []byte) (bool, error) {
 		rec, _, err := decodeValue(c.l.v, seq, value, &from)
 		if err != nil {
 			return false, err

@@ -22,6 +22,8 @@ import (
 //  7. records outside of begin..end and of the quarantines are garbage: trimmed and
 //     not freed, or brought back by a power cut. The janitor gets those below the
 //     end; those above are deleted at once, because new records will reuse their keys
+//
+// For a log with packed files, their entries replace steps 2 to 6.
 func (l *Log) open() error {
 	l.state = newState()
 	l.large.files = l.j.payloads.of(l.v)
@@ -29,11 +31,15 @@ func (l *Log) open() error {
 	if errors.Is(err, record.ErrVersion) {
 		return fmt.Errorf("open journal of volume %s: %w", l.v, err) // this is not damage, so nothing is swept or salvaged
 	}
-	if err == nil {
+	switch {
+	case err != nil:
+	case l.state.packed:
+		err = l.openPacks()
+	default:
 		err = l.findEnd()
-	}
-	if err == nil {
-		err = l.checkEnds()
+		if err == nil {
+			err = l.checkEnds()
+		}
 	}
 	if err2 := l.sweep(err); err2 != nil {
 		if err != nil { // not a *CorruptError: Reset and Salvage would not know which keys they may overwrite

@@ -181,7 +181,7 @@ func TestStateOfANewerVersionIsNotDamage(t *testing.T) {
 		t.Fatal(err)
 	}
 	newer := bytes.Clone(b[:len(b)-8])
-	newer[0] = stateVersion + 1
+	newer[0] = packedVersion + 1
 	newer = binary.LittleEndian.AppendUint64(newer, xxh3.Hash(newer))
 	if err := errors.Join(closer.Close(), j.db.Set(key, newer, pebble.Sync)); err != nil {
 		t.Fatal(err)

@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -31,7 +32,7 @@ func (l *Log) trimLocked(upto record.Seq) error {
 	if upto > l.last.Seq {
 		return fmt.Errorf("the log ends at %d: %w", l.last.Seq, ErrNotYet)
 	}
-	begin, offset, err := l.positionOrNext(upto)
+	begin, offset, err := l.trimTarget(upto)
 	if err != nil {
 		return err
 	}
@@ -39,17 +40,32 @@ func (l *Log) trimLocked(upto record.Seq) error {
 	l.state.begin, l.state.beginOffset = begin, offset
 	l.mu.Unlock()
 	l.dirty = true
-	if (offset-l.deletedOffset >= trimBytes || l.j.janitor.flushes.Load() >= l.deletedAt+leftoversMax) && l.j.space.canFree() {
+	l.j.janitor.tablesChanged.Store(true)
+	due := offset-l.deletedOffset >= trimBytes || l.j.janitor.flushes.Load() >= l.deletedAt+leftoversMax || l.hasTrimmedPacks()
+	if due && l.j.space.canFree() {
 		return l.deleteTrimmed()
 	}
 	return nil
+}
+
+// trimTarget returns the position and offset of upto. If the index of its packed file is damaged, it returns those of
+// the record before that file, so that the earlier files are freed.
+func (l *Log) trimTarget(upto record.Seq) (record.Pos, uint64, error) {
+	pos, offset, err := l.positionOrNext(upto)
+	if !errors.Is(err, errPayload) {
+		return pos, offset, err
+	}
+	if f := l.packOf(l.state.segmentOf(upto), upto); f != nil && f.before.Seq > l.state.begin.Seq {
+		return f.before, f.beforeOffset, nil
+	}
+	return pos, offset, err
 }
 
 // deleteTrimmed writes the begin position and the deletion below it in one unsynced batch. The sooner the
 // deletion joins the records in the memtable, the fewer reach a table. Records that are already in tables are left to
 // the janitor: a tombstone would only delay its Excise.
 func (l *Log) deleteTrimmed() error {
-	drop := spans(l.v, l.state.ranges(l.deleted+1, l.state.begin.Seq))
+	drop := spans(l.v, l.state.ranges(l.deleted+1, min(l.state.begin.Seq, l.lastUnpacked())))
 	size := l.state.beginOffset - l.deletedOffset
 	s := step{l: l, state: l.state, drop: drop, dropBytes: size, dirty: true}
 	flushed := l.j.onDisk(drop) >= size/10*9
@@ -57,8 +73,10 @@ func (l *Log) deleteTrimmed() error {
 		s.drop = nil
 	}
 	s.state.dropBelow(s.state.begin.Seq)
+	gone := l.packs[:l.packsThrough(l.state.begin.Seq)]
+	s.state.packed = len(gone) < len(l.packs)
 	pb := l.j.db.NewBatch()
-	if err := s.putHead(pb); err != nil {
+	if err := errors.Join(s.putHead(pb), deletePackEntries(pb, l.v, gone)); err != nil {
 		return err
 	}
 	if _, err := l.j.commit(pb, false); err != nil {
@@ -66,6 +84,7 @@ func (l *Log) deleteTrimmed() error {
 	}
 	l.mu.Lock()
 	l.state = s.state
+	l.releaseTrimmedLocked()
 	l.mu.Unlock()
 	l.dropped(drop, size, !flushed)
 	l.deletedAt = l.j.janitor.flushes.Load()
@@ -78,7 +97,7 @@ func (l *Log) deleteTrimmed() error {
 func (l *Log) persistState() error {
 	l.write.Lock()
 	defer l.write.Unlock()
-	if !l.dirty || l.bad != nil {
+	if !l.dirty && !l.hasTrimmedPacks() || l.bad != nil {
 		return nil
 	}
 	return l.deleteTrimmed()

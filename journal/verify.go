@@ -122,6 +122,9 @@ func (l *Log) replaceLocked(rec *record.Record) error {
 	if err := l.within(rec.Seq); err != nil {
 		return err
 	}
+	if rec.Seq > l.lastUnpacked() {
+		return errors.New("a packed record cannot be replaced")
+	}
 	whole, err := record.Decode(rec.Raw)
 	if err != nil {
 		return err

@@ -52,6 +52,10 @@ type Batch struct {
 	Urgent bool
 	// Lend stores large, aligned payloads in a form that Log.Lend can lend for a reflink.
 	Lend bool
+	// Pack stores the records in packed files, which suit records that are kept long and seldom read. Write then
+	// waits until those files are synced. Once a log has packed files, it packs all later records too. Packed records
+	// cannot be quarantined or replaced.
+	Pack bool
 }
 
 // Pending is a Batch on its way to the disk.
@@ -88,7 +92,7 @@ func (p *Pending) Wait() error {
 	return p.err
 }
 
-// Write applies a batch and returns without waiting for the disk. After an error, no part of the batch is
+// Write applies a batch and returns without waiting for the disk (but see Batch.Pack). After an error, no part of the batch is
 // applied. It returns a *GapError if the records do not follow the log's end, ErrNoSpace if free space is short,
 // and ErrFailed if the journal has already failed.
 func (l *Log) Write(b Batch) (*Pending, error) {
@@ -124,11 +128,15 @@ func (l *Log) writeLocked(b *Batch) (*Pending, error) {
 	if err := l.j.space.take(need{size + metaSize(b.Meta), b.Urgent, state}); err != nil {
 		return nil, err
 	}
-	if err := s.putLarge(b); err != nil {
+	if err := s.putInFiles(b); err != nil {
 		return nil, err
 	}
 	if !recordsOnly(b) {
 		l.large.sync()
+	}
+	if s.packs != nil {
+		l.large.sync() // because no start looks for torn payloads before packed records
+		size = 0
 	}
 	p, err := s.commit(b, size)
 	if err != nil {
@@ -138,6 +146,13 @@ func (l *Log) writeLocked(b *Batch) (*Pending, error) {
 	l.state, l.last, l.offset = s.state, s.last, s.offset
 	if b.Reset != nil {
 		l.bad, l.damage = nil, nil
+		l.released = 0
+	}
+	if b.Cut != nil {
+		l.damage = slices.DeleteFunc(l.damage, func(d *CorruptError) bool { return d.Seq > b.Cut.After.Seq })
+	}
+	if s.packs != nil {
+		s.packs.publishLocked(l)
 	}
 	l.mu.Unlock()
 	l.deleted, l.deletedOffset, l.dirty, l.exists = s.deleted, s.deletedOffset, false, true
@@ -147,6 +162,21 @@ func (l *Log) writeLocked(b *Batch) (*Pending, error) {
 		l.leaveFiles()
 	}
 	return p, nil
+}
+
+// putInFiles writes those records of b to files that do not go through pebble. Packed records leave the batch.
+func (s *step) putInFiles(b *Batch) (err error) {
+	if len(b.Records) > 0 && (b.Pack || s.hasPacks()) {
+		err = s.pack(b.Records)
+		b.Records = nil
+	} else {
+		err = s.putLarge(b)
+	}
+	if s.state.packed != s.hasPacks() {
+		s.state.packed = s.hasPacks()
+		s.dirty = true
+	}
+	return err
 }
 
 // recordsOnly reports whether a crash may leave only a prefix of the batch's records.
@@ -187,8 +217,9 @@ type step struct {
 	dropBytes     uint64
 	quarantine    *quarantineInfo
 	dirty         bool
-	spots         []spot // one per record if any is large; file 0 marks a small one
-	format        int32  // the version that the spots need
+	spots         []spot      // one per record if any is large; file 0 marks a small one
+	format        int32       // the version that the spots or the packed files need
+	packs         *packChange // nil: no packed file changes
 }
 
 // begin applies Cut and Reset to the step.
@@ -210,6 +241,9 @@ func (s *step) reset(begin record.Pos) {
 		s.drop = s.l.unowned // the segments may be unknown, so delete everything except the quarantines
 	} else {
 		s.drop = append(s.drop, spans(s.l.v, s.state.ranges(s.deleted+1, s.last.Seq))...)
+	}
+	if len(s.l.packs) > 0 {
+		s.packs = &packChange{}
 	}
 	s.dropBytes += s.offset - s.deletedOffset
 	s.state.highest++
@@ -237,6 +271,12 @@ func (s *step) cut(c *Cut) error {
 	}
 	if len(s.state.segments) >= segmentsMax {
 		return fmt.Errorf("cut after %s: more than %d cuts since the last trim", c.After, segmentsMax)
+	}
+	if c.Quarantine != "" && len(s.l.packs) > 0 {
+		return fmt.Errorf("cut after %s: packed records cannot be quarantined", c.After)
+	}
+	if err := s.cutPacks(c.After.Seq); err != nil {
+		return fmt.Errorf("cut after %s: %w", c.After, err)
 	}
 	tail := s.state.ranges(c.After.Seq+1, s.last.Seq)
 	if c.Quarantine == "" {
@@ -277,6 +317,9 @@ func (s *step) commit(b *Batch, size int64) (*Pending, error) {
 	err := s.putHead(pb)
 	if err == nil {
 		err = l.large.putEntries(pb)
+	}
+	if err == nil && s.packs != nil {
+		err = s.packs.put(pb, l)
 	}
 	all := &l.j.payloads
 	if s.format > all.format.Load() {

@@ -1,0 +1,295 @@
+package journal
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: Open, and trims, cuts and drops of logs with packed files. Does: knows all packed files and their
+// sizes, and frees what no log needs. Goes to: the file system.
+//
+// Space is freed only after the change of the log is durable, because records that a power cut brings back must be
+// intact.
+
+// packs are the packed files of a journal.
+type packs struct {
+	fs    vfs.FS // an error here does not fail the journal by itself
+	dir   string
+	limit int64  // a file is full once its records have that many bytes
+	wake  func() // wakes the janitor
+
+	mu      sync.Mutex // no I/O under it
+	files   map[uint32]packSpace
+	pending []release
+	last    uint32 // the highest number in use
+	hidden  bool   // damage hides entries, so a file that seems to be an orphan may be in use
+}
+
+// packSpace is the owner of a packed file, and the part of the file that takes space.
+type packSpace struct {
+	volume record.VolumeID
+	record.Extent
+}
+
+// release frees a file outside of keep. If keep is empty, it removes the file.
+type release struct {
+	number uint32
+	keep   record.Extent
+}
+
+func (p *packs) init(j *Journal) {
+	p.fs = j.o.FS
+	p.dir = j.o.Dir
+	p.limit = int64(min(j.o.MemTableBytes, packBytesMax))
+	p.wake = j.janitor.wake
+	p.files = map[uint32]packSpace{}
+}
+
+func (p *packs) path(number uint32) string {
+	return p.fs.PathJoin(p.dir, fmt.Sprintf("%s%06d", packPrefix, number))
+}
+
+// findPacks learns the owners and sizes of the packed files, and removes the files that have no entry.
+func (j *Journal) findPacks() error {
+	p := &j.packs
+	err := j.scan([]byte{keyPack}, func(k, _ []byte) error {
+		if len(k) == volumeKeyLen+4 {
+			number := binary.BigEndian.Uint32(k[volumeKeyLen:])
+			p.files[number] = packSpace{volume: record.VolumeID(k[1:])}
+			p.last = max(p.last, number)
+		}
+		return nil
+	})
+	if err != nil && !pebble.IsCorruptionError(err) {
+		return fmt.Errorf("list the packed files: %w", err)
+	}
+	p.hidden = err != nil
+	if p.hidden {
+		j.o.Logger.Error("the list of packed files is damaged, so unused ones are not removed; to free them, give this server an empty data directory", "dir", j.o.Dir, "err", err)
+	}
+	names, err := j.fs.List(j.o.Dir)
+	if err != nil {
+		return fmt.Errorf("list directory: %w", err)
+	}
+	for _, name := range names {
+		digits, isPack := strings.CutPrefix(name, packPrefix)
+		n, err := strconv.ParseUint(digits, 10, 32)
+		if !isPack || err != nil {
+			continue
+		}
+		if err := j.foundPack(uint32(n)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (j *Journal) foundPack(number uint32) error {
+	p := &j.packs
+	p.last = max(p.last, number)
+	space, known := p.files[number]
+	if !known && !p.hidden {
+		if !j.readOnly {
+			_ = p.fs.Remove(p.path(number)) // the next start retries
+		}
+		return nil
+	}
+	info, err := p.fs.Stat(p.path(number))
+	if err != nil {
+		return fmt.Errorf("look at a packed file: %w", err)
+	}
+	space.Hi = info.Size()
+	p.files[number] = space
+	return nil
+}
+
+// openPacks is findEnd and checkEnds for a log with packed files. It opens none of them, unless a crash has left
+// bytes after a file's last record.
+func (l *Log) openPacks() error {
+	var files []*packFile
+	err := l.j.scanInside(volumeKey(keyPack, l.v), func(k, b []byte) error {
+		f, err := decodePackFile(k, b)
+		if err == nil && len(files) > 0 && files[len(files)-1].last != f.before {
+			err = fmt.Errorf("%w: the packed file before record %d is not listed", record.ErrCorrupt, f.before.Seq+1)
+		}
+		files = append(files, f)
+		return err
+	})
+	if err == nil && (len(files) == 0 || files[len(files)-1].last.Seq < l.state.begin.Seq) {
+		err = fmt.Errorf("%w: its last packed file is not listed", record.ErrCorrupt)
+	}
+	if errors.Is(err, record.ErrCorrupt) {
+		return &CorruptError{l.v, 0, err}
+	}
+	if err != nil {
+		return readError(l.v, 0, err)
+	}
+	l.packs = files
+	l.last = files[len(files)-1].last
+	l.offset = files[len(files)-1].lastOffset
+	l.deleted = l.state.begin.Seq
+	l.deletedOffset = l.state.beginOffset
+	for _, f := range files[l.packsThrough(l.state.begin.Seq):] {
+		l.checkPackSize(f)
+	}
+	return nil
+}
+
+func (l *Log) checkPackSize(f *packFile) {
+	p := &l.j.packs
+	p.mu.Lock()
+	size := p.files[f.number].Hi
+	p.mu.Unlock()
+	if size > f.size() && !l.j.readOnly {
+		p.apply(release{f.number, record.Extent{Hi: f.size()}})
+	}
+	if size < f.size() {
+		err := fmt.Errorf("%w: %s has %d of its %d bytes", errPayload, p.path(f.number), size, f.size())
+		l.j.o.Logger.Error("a packed file of the journal is missing or too short", "volume", l.v, "err", err)
+		l.note(&CorruptError{l.v, f.last.Seq, err})
+	}
+}
+
+// hasTrimmedPacks reports whether packed records are trimmed, but not yet released. The caller holds write.
+func (l *Log) hasTrimmedPacks() bool {
+	return len(l.packs) > 0 && l.packs[0].before.Seq < l.state.begin.Seq && l.released != l.state.begin.Seq
+}
+
+// releaseTrimmedLocked has the janitor free the trimmed packed records. Their deletion must be committed. The caller
+// holds write and mu.
+func (l *Log) releaseTrimmedLocked() {
+	if !l.hasTrimmedPacks() {
+		return
+	}
+	begin, p := l.state.begin.Seq, &l.j.packs
+	gone := l.packsThrough(begin)
+	for _, f := range l.packs[:gone] {
+		p.release(release{number: f.number})
+	}
+	l.packs = slices.Delete(l.packs, 0, gone)
+	l.released = begin
+	if len(l.packs) > 0 && l.packs[0].before.Seq < begin {
+		f := l.packs[0]
+		first := int64(l.state.beginOffset-f.beforeOffset) + f.pageBytes(f.groupOf(begin+1))
+		p.release(release{f.number, record.Extent{Lo: first / payloadBlock * payloadBlock, Hi: math.MaxInt64}})
+	}
+}
+
+func (p *packs) nextNumber() uint32 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.last++
+	return p.last
+}
+
+// grown notes the size of a file after an append.
+func (p *packs) grown(v record.VolumeID, f *packFile) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.files[f.number] = packSpace{v, record.Extent{Lo: p.files[f.number].Lo, Hi: f.size()}}
+}
+
+// release queues r for the janitor. The change of the log that allows r must be committed.
+func (p *packs) release(r release) {
+	p.mu.Lock()
+	p.pending = append(p.pending, r)
+	p.mu.Unlock()
+	p.wake()
+}
+
+// releaseVolume queues the removal of all files of a volume.
+func (p *packs) releaseVolume(v record.VolumeID) {
+	p.mu.Lock()
+	for number, space := range p.files {
+		if space.volume == v {
+			p.pending = append(p.pending, release{number: number})
+		}
+	}
+	p.mu.Unlock()
+	p.wake()
+}
+
+// freePacks carries out the queued releases. Only the janitor calls it, or Close after the janitor has stopped.
+func (j *Journal) freePacks() {
+	p := &j.packs
+	p.mu.Lock()
+	pending := p.pending
+	p.pending = nil
+	p.mu.Unlock()
+	if len(pending) == 0 || j.syncAll() != nil {
+		return
+	}
+	for _, r := range pending {
+		p.apply(r)
+	}
+	_ = syncDir(p.fs, p.dir) // some file systems free the blocks only then
+}
+
+// apply frees the space at once. A failure costs only that space, until the next start retries.
+func (p *packs) apply(r release) {
+	if r.keep.Len() == 0 {
+		_ = p.fs.Remove(p.path(r.number))
+		p.mu.Lock()
+		delete(p.files, r.number)
+		p.mu.Unlock()
+		return
+	}
+	info, err := p.fs.Stat(p.path(r.number)) // because the next call would create a missing file
+	if err != nil {
+		return
+	}
+	file, err := p.fs.OpenReadWrite(p.path(r.number), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return
+	}
+	shortened := info.Size() > r.keep.Hi && truncate(file, r.keep.Hi) == nil
+	punched := r.keep.Lo > 0 && punch(file, r.keep.Lo)
+	_ = file.Close() // nothing was written
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	space, known := p.files[r.number]
+	if shortened {
+		space.Hi = r.keep.Hi
+	}
+	if punched {
+		space.Lo = r.keep.Lo
+	}
+	if known {
+		p.files[r.number] = space
+	}
+}
+
+// punch frees the first n bytes of a file, and reports whether it could.
+func punch(f vfs.File, n int64) bool {
+	fd := f.Fd()
+	return fd != vfs.InvalidFd && unix.Fallocate(int(fd), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 0, n) == nil
+}
+
+// bytes returns the space that the files take.
+func (p *packs) bytes() (sum int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, space := range p.files {
+		sum += max(0, space.Len())
+	}
+	return sum
+}
+
+// exist reports whether the journal may have packed files.
+func (p *packs) exist() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.files) > 0 || p.hidden
+}
