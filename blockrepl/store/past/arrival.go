@@ -204,7 +204,7 @@ func (p *Past) putRecords(a Arrival, recs []*record.Record, next int64) (Arrival
 	}
 	recs = append(recs, record.NewState(record.KindMembers, encodeList(a.Last, list)))
 	p.sealIn(log, recs)
-	w, err := log.Write(journal.Batch{Records: recs})
+	w, err := log.Write(journal.Batch{Records: recs, Pack: true})
 	if errors.Is(err, journal.ErrNoSpace) {
 		err = ErrNoSpace
 	}

@@ -18,6 +18,8 @@ var whole page
 // blocks is a set of the image's blocks, by their number.
 type blocks struct{ pages map[int64]*page }
 
+func (b *blocks) empty() bool { return len(b.pages) == 0 }
+
 // add adds the blocks [lo, hi).
 func (b *blocks) add(lo, hi int64) {
 	if b.pages == nil {

@@ -66,7 +66,7 @@ func (p *Past) Compact(ctx context.Context) (freed int64, err error) {
 	})
 	var putOff *waste
 	defer func() { p.putOff.Store(putOff) }()
-	if list == nil || p.pinned.Load() {
+	if list == nil || p.pinned.Load() || !p.mayWaste() {
 		return 0, nil
 	}
 	d := p.o.Space.Disk()

@@ -165,17 +165,17 @@ func (p *Past) lookAlone(b Snapshot, until *Snapshot) (*View, error) {
 // errPassed ends addSaved early. Once v.until has been stored again, its After lies beyond later snapshots.
 var errPassed = errors.New("the contents are those of a later snapshot")
 
-// addSaved adds the contents that were saved before v.until. It reads their headers, because the lists can only be
-// walked from the newest.
+// addSaved adds the contents that were saved before v.until. It reads the journal's index, because the lists can only
+// be walked from the newest.
 func (v *View) addSaved() error {
 	if v.until.After <= v.below.After {
 		return nil
 	}
-	err := v.p.log.Load().Headers(v.below.After+1, v.until.After, func(h *record.Header) error {
-		if h.Kind.ChangesImage() && record.Seq(h.Attachment) > v.until.Seq {
+	err := v.p.log.Load().Outlines(v.below.After+1, v.until.After, func(o journal.Outline) error {
+		if o.Kind.ChangesImage() && record.Seq(o.Attachment) > v.until.Seq {
 			return errPassed
 		}
-		if h.Kind.ChangesImage() && v.add([]content{{piece{h.Extent(), h.Seq}, record.Seq(h.Attachment)}}) {
+		if o.Kind.ChangesImage() && v.add([]content{contentOf(o)}) {
 			v.move(&v.where)
 		}
 		return nil

@@ -26,7 +26,7 @@
 //	Arrival    stores the blocks that come from another server       arrival.go, layers.go
 //	Check      reads all old contents after a scrub                  check.go
 //	Offers     what may go when the server needs space               space.go, hold.go
-//	Compact    frees the contents of removed snapshots               compact.go, waste.go
+//	Compact    frees the contents of removed snapshots               compact.go, waste.go, overlap.go
 //	Part       cuts a large trim, so that it needs no net space      erase.go
 //
 // blocks, pieces and snapshots are pure.
@@ -43,7 +43,8 @@
 //
 // # Format
 //
-// The log's records are ordinary ones, written by this server for itself. Their attachment is
+// The log's records are ordinary ones, written by this server for itself. They lie in the journal's packed files;
+// those that 0.4.0 or an older release wrote stay in pebble until they are trimmed. Their attachment is
 // the number of the first record of the volume that replaced the content:
 //
 //	write    the content
@@ -54,7 +55,8 @@
 //
 // The log's meta value "past" is JSON with the version, the snapshots, the number of the newest list, the
 // highest number of any snapshot taken, the retention of automatic snapshots, and the snapshots that are missing
-// or have ended. The version is 1, or 2 if it also describes layers or an arrival.
+// or have ended. The version is 1, or 2 if it also describes layers or an arrival. The optional "overlaps" only
+// guides compactions.
 //
 // The log of layers has the same kinds of records, numbered from 2^62+1. Each layer has its own chain of lists.
 package past

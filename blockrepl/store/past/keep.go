@@ -19,11 +19,12 @@ import (
 const (
 	// pieceBytes bounds the content of one record, because even a 4 KiB read decompresses all of it.
 	pieceBytes = 256 << 10
-	// batchBytes and batchesMax bound the memory used for a large change.
+	// batchBytes bounds the memory used for a large change.
 	batchBytes = 4 << 20
-	batchesMax = 4
-	// listMax and listBytes bound the contents between two lists. Those after the newest list must be read at
-	// startup.
+	// yieldEvery is the number of extents that are read before other goroutines get the CPU.
+	yieldEvery = 32
+	// listMax and listBytes bound the contents between two lists. A start reads the index of those after the
+	// newest list.
 	listMax   = 4096
 	listBytes = 16 << 20
 )
@@ -58,6 +59,7 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 	if !p.snapshots.below(from) {
 		return p.settle()
 	}
+	p.noteSavingAgain()
 	fresh := p.fresh(changes)
 	if len(fresh) == 0 {
 		return p.settle()
@@ -70,9 +72,11 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 		return errors.Join(err, p.settle())
 	}
 	at := p.log.Load().Last().Seq
-	var kept []content
-	for _, x := range fresh {
-		runtime.Gosched() // on a single CPU this loop would delay client writes
+	kept := make([]content, 0, len(fresh))
+	for i, x := range fresh {
+		if i%yieldEvery == yieldEvery-1 {
+			runtime.Gosched() // on a single CPU this loop would delay client writes
+		}
 		if err := p.read(x, func(rec *record.Record) error {
 			// A redo finds blocks ahead of their sums. They were saved before; if not, a reader finds the damage.
 			kept = append(kept, content{piece{rec.Extent(), 0}, from})
@@ -245,10 +249,7 @@ func (p *Past) add(rec *record.Record, from record.Seq) error {
 	if p.bytes < batchBytes {
 		return nil
 	}
-	if err := p.flush(); err != nil || len(p.pending) < batchesMax {
-		return err
-	}
-	return p.settle()
+	return p.flush()
 }
 
 // flush writes the batch to the journal. If that is full, the change waits for named snapshots. Automatic ones
@@ -359,19 +360,25 @@ func decodeList(b []byte) (before record.Seq, list []content, err error) {
 
 // loadTail finds the contents after the newest list.
 func (p *Past) loadTail() error {
-	from := max(p.log.Load().First(), p.snapshots.Lists+1)
-	for last := p.log.Load().Last().Seq; from <= last; {
-		next, err := p.log.Load().Read(from, last, listBytes, func(rec *record.Record) error {
-			if rec.Kind.ChangesImage() {
-				p.tail = append(p.tail, content{piece{rec.Extent(), rec.Seq}, record.Seq(rec.Attachment)})
-				p.tailBytes += p.tail[len(p.tail)-1].weight()
-			}
-			return nil
-		})
-		if err != nil {
-			return fmt.Errorf("read the newest old contents: %w", err)
+	log := p.log.Load()
+	from := max(log.First(), p.snapshots.Lists+1)
+	if from > log.Last().Seq {
+		return nil
+	}
+	err := log.Outlines(from, log.Last().Seq, func(o journal.Outline) error {
+		if o.Kind.ChangesImage() {
+			c := contentOf(o)
+			p.tail = append(p.tail, c)
+			p.tailBytes += c.weight()
 		}
-		from = next
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("list the newest old contents: %w", err)
 	}
 	return nil
+}
+
+func contentOf(o journal.Outline) content {
+	return content{piece{o.Extent, o.Seq}, record.Seq(o.Attachment)}
 }

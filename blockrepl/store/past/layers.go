@@ -47,10 +47,13 @@ func layerOf(ascending []layer, seq record.Seq) (int, bool) {
 }
 
 // chain returns a layer and all that it rests on, the oldest snapshot's first.
-func (s *snapshots) chain(first record.Seq) (list []layer) {
+func (s *snapshots) chain(first record.Seq) []layer { return s.chainBefore(first, present.Seq) }
+
+// chainBefore is chain for the layers of the snapshots below that number.
+func (s *snapshots) chainBefore(first, until record.Seq) (list []layer) {
 	for first != 0 {
 		i, ok := layerOf(s.Layers, first)
-		if !ok || s.Layers[i].Base >= first {
+		if !ok || s.Layers[i].Base >= first || s.Layers[i].Seq >= until {
 			break
 		}
 		list, first = append(list, s.Layers[i]), s.Layers[i].Base
@@ -215,6 +218,19 @@ func (p *Past) suspect(seq record.Seq, err error) {
 			p.damage = append(p.damage, seq)
 		}
 	})
+}
+
+// markDamageOfStart marks the snapshots that need a record which the journal found damaged when it opened a log.
+func (p *Past) markDamageOfStart() {
+	for _, log := range []*journal.Log{p.log.Load(), p.fetched.Load()} {
+		if log == nil {
+			continue
+		}
+		for _, damage := range log.Damage() {
+			p.suspect(damage.Seq, damage)
+		}
+		p.markDamaged()
+	}
 }
 
 // markDamaged marks the snapshots that may need a suspect record, so that they are fetched again.

@@ -85,6 +85,7 @@ type Past struct {
 	owed    bool // the stored snapshots are stale, because the update found the disk full
 	// unstored is set by changes of the snapshots that may wait for the next Tidy.
 	unstored bool
+	stored   []Snapshot    // the list at the last call of store
 	warned   bool          // the early loss of an automatic snapshot was reported
 	spent    time.Duration // not stored yet
 	batch    []*record.Record
@@ -157,6 +158,7 @@ func (p *Past) Load(log *journal.Log, last, reached record.Seq, broken string) e
 	p.log.Store(log)
 	if ok {
 		err = p.snapshots.decode(value)
+		p.stored = slices.Clone(p.snapshots.List)
 	}
 	if err == nil && len(p.snapshots.List) > 0 && broken == "" {
 		err = p.loadTail()
@@ -175,6 +177,7 @@ func (p *Past) Load(log *journal.Log, last, reached record.Seq, broken string) e
 		p.report(p.store(nil))
 	}
 	p.change(p.loadHistory)
+	p.markDamageOfStart()
 	p.freeFetched()
 	p.thinned.Store(true)
 	return nil
@@ -427,9 +430,13 @@ func (p *Past) watchers() []*View {
 
 // store writes recs to the journal or, if recs is nil, the snapshots. Call settle to make them durable.
 func (p *Past) store(recs []*record.Record) error {
-	b := journal.Batch{Records: recs, Urgent: true} // the changes are committed, and reads wait for them
+	b := journal.Batch{Records: recs, Pack: true, Urgent: true} // the changes are committed, and reads wait for them
 	if recs == nil {
-		p.change(p.snapshots.prune)
+		p.change(func() {
+			p.snapshots.prune()
+			p.snapshots.noteRemovals(p.stored)
+		})
+		p.stored = append(p.stored[:0], p.snapshots.List...)
 		b.Meta = []journal.MetaOp{{Key: MetaKey, Value: p.snapshots.encode()}, {Key: keyMarked, Value: []byte{1}}}
 		p.owed = true
 	}

@@ -69,6 +69,8 @@ type snapshots struct {
 	Ended   []record.Seq `json:"ended,omitempty"`
 	Layers  []layer      `json:"layers,omitempty"` // ascending by First; each rests on an earlier one
 	Arrival *Arrival     `json:"arrival,omitempty"`
+	// Overlaps has the snapshots whose contents may hold a block more than once, by their numbers.
+	Overlaps map[record.Seq]overlap `json:"overlaps,omitempty"`
 }
 
 // take adds a snapshot, replacing any of the same name, and returns those evicted to free space. taken is

@@ -39,14 +39,9 @@ func (p *Past) measure() {
 	list := p.snapshots.List
 	now := usage{make(map[record.Seq]int64, len(list)), map[span]int64{}}
 	size := func(log *journal.Log, s span) int64 {
-		n, known := p.usage.spans[s]
-		if !known && s[0] < s[1] {
-			lo, err1 := log.BytesThrough(s[0])
-			hi, err2 := log.BytesThrough(s[1])
-			n = max(0, hi-lo)
-			if errors.Join(err1, err2) != nil {
-				return 0 // until the snapshot is fetched again
-			}
+		n, err := p.spanBytes(log, s)
+		if err != nil {
+			return 0 // until the snapshot is fetched again
 		}
 		now.spans[s] = n
 		return n

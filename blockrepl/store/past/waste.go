@@ -109,16 +109,6 @@ func (p *Past) fetchedBytes() int64 {
 	return 0
 }
 
-// wasteOf measures the contents between a snapshot and the next.
-func (p *Past) wasteOf(b, next Snapshot) (waste, error) {
-	delta, err := p.localDelta(b, next.Seq)
-	if err != nil {
-		return waste{}, err
-	}
-	defer delta.Close()
-	return waste{delta.stored, delta.likely + layerBytes, delta.Bytes + layerBytes}, nil
-}
-
 // rested reports whether the last compaction was long enough ago.
 func (p *Past) rested() bool {
 	until := p.restsUntil.Load()
