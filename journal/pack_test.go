@@ -114,6 +114,25 @@ func TestStartAfterAPowerCutReadsNoPackedFile(t *testing.T) {
 	}
 }
 
+func TestPackedRecordsOutliveACrashThatUndoesTheirTrim(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mem := vfs.NewCrashableMem()
+		j := mustOpen(t, options(t, mem))
+		l := mustLog(t, j, vol1)
+		recs := chain(vol1, record.Pos{}, 100, 4096)
+		mustWrite(t, l, Batch{Records: recs, Pack: true})
+		if err := l.Trim(90); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		if files := packedFiles(t, mem); len(files) != 1 {
+			t.Errorf("the trim has left %v", files)
+		}
+		l = mustLog(t, mustOpen(t, options(t, mem.CrashClone(vfs.CrashCloneCfg{}))), vol1)
+		checkHolds(t, l, l.Begin(), recs[l.Begin().Seq:])
+	})
+}
+
 func TestPackedSpaceReturnsToTheDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := onDisk(t)

@@ -43,6 +43,12 @@ var journal = area{"journal", []mutation{
 	{"lend the payload of another record with that number", test("TestOnlyTheSameDurableRecordIsLent"), edits{
 		{"large && h.Pos() == pos {", "large && h.Seq == pos.Seq {"},
 	}},
+	{"sync no packed file", test("TestStartAfterAPowerCutReadsNoPackedFile"), edits{
+		{"err = errors.Join(file.SyncData(), file.Close())\n\tif err == nil && off == 0 {", "err = file.Close()\n\tif err == nil && off == 0 {"},
+	}},
+	{"free packed records before their trim is durable", test("TestPackedRecordsOutliveACrashThatUndoesTheirTrim"), edits{
+		{"len(pending) == 0 || j.syncAll() != nil {", "len(pending) == 0 {"},
+	}},
 
 	// Bad records are refused.
 	{"ignore the sum of a record's header", test("TestEveryFlippedBitIsFound"), edits{
