@@ -232,14 +232,18 @@ func writeOut(fd int, x record.Extent) error {
 
 // fiemap is struct fiemap of linux/fiemap.h, with its array of extents.
 type fiemap struct {
-	start, length           uint64
-	flags, mapped, count, _ uint32
-	extents                 [extentsMost]struct {
+	fiemapHeader
+	extents [extentsMost]struct {
 		logical, physical, length uint64
 		_                         [16]byte
 		flags                     uint32
 		_                         [12]byte
 	}
+}
+
+type fiemapHeader struct {
+	start, length           uint64
+	flags, mapped, count, _ uint32
 }
 
 const fsIocFiemap = 0xc020660b

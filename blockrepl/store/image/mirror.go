@@ -16,11 +16,12 @@ import (
 // new file or device.
 //
 // The Image keeps its table of sums, and no sum is computed from copied bytes. A block that was wrong before the
-// move, or that the move has damaged, is therefore wrong afterwards.
+// move, or that the move has damaged, is therefore wrong afterwards. The move deletes its source, so it walks over
+// Stored, and keeps even the bytes that should be zeroes.
 //
 // The target is never touched under a lock of the source, so a target that hangs cannot stop the volume.
 
-// mirrorWindow is how much of the image the first pass takes at a time, in bytes.
+// mirrorWindow is how much of the image the first pass takes at a time, in bytes, after the hole at its start.
 const mirrorWindow = 256 << 20
 
 // NoLimit turns Mirror.Throttle off.
@@ -31,10 +32,9 @@ const NoLimit = math.MaxInt64
 type Mirror struct {
 	from, to *Image
 
-	buf     []byte
-	unread  unread
-	fresh   bool  // the target has never been written within run
-	dataEnd int64 // the source is known to have no hole between run.Lo and here
+	buf    []byte
+	unread unread
+	fresh  bool // the target has never been written within run
 
 	mu       sync.Mutex    // never held over I/O
 	run      record.Extent // taken, and not yet copied
@@ -134,7 +134,7 @@ type Step struct {
 // changed since. After an error the Mirror can only be closed.
 func (m *Mirror) Next() (step Step, err error) {
 	for step.Bytes == 0 {
-		run := m.next()
+		run := m.next(m.nextData())
 		if size := m.from.Size(); size != m.to.Size() {
 			clear(m.unread) // the resize may cut or pad them
 			if err := m.to.Resize(size, nil); err != nil {
@@ -156,15 +156,30 @@ func (m *Mirror) Next() (step Step, err error) {
 	return step, nil
 }
 
+// nextData returns where the first pass expects its next data, so that one window spans a hole of any length. It is
+// only a hint, because the window is mapped again once its changes are tracked.
+func (m *Mirror) nextData() int64 {
+	m.mu.Lock()
+	rest, busy := record.Extent{Lo: m.cursor, Hi: m.from.Size()}, m.run.Len() > 0
+	m.mu.Unlock()
+	if busy || rest.Lo >= rest.Hi {
+		return 0
+	}
+	for x := range m.from.Stored(rest, BlockBytes) { // after an error x is empty
+		return x.Lo
+	}
+	return rest.Hi &^ (BlockBytes - 1)
+}
+
 // next returns the range to copy next. A change to it from now on makes it dirty.
-func (m *Mirror) next() record.Extent {
+func (m *Mirror) next(dataAt int64) record.Extent {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
 	case m.run.Len() > 0:
 		return m.run
 	case m.cursor < m.from.Size():
-		m.run, m.fresh = record.Extent{Lo: m.cursor, Hi: m.cursor + mirrorWindow}, true
+		m.run, m.fresh = record.Extent{Lo: m.cursor, Hi: max(m.cursor, dataAt) + mirrorWindow}, true
 		m.cursor = m.run.Hi
 	case m.fresh:
 		m.fresh, m.cursor = false, math.MaxInt64
@@ -172,36 +187,29 @@ func (m *Mirror) next() record.Extent {
 		m.run = m.dirty.take()
 		m.easeLocked()
 	}
-	m.dataEnd = 0
 	return m.run
 }
 
-// copy copies the beginning of x. It looks for a hole only after it has read zeroes, because the search for the end
-// of data may walk all extents of the file.
+// copy copies the beginning of x: the hole there, if any, and the data within the MiB after it.
 func (m *Mirror) copy(x record.Extent) (Step, error) {
-	p := m.buf[:min(x.Len(), readStep)]
-	damaged, err := m.read(p, x.Lo)
-	if err != nil {
-		return Step{}, err
-	}
-	step, changes := Step{Bytes: int64(len(p))}, Writes(p, x.Lo, !m.fresh)
-	for _, c := range changes {
-		step.Written += int64(len(c.Data))
-	}
-	if next := x.Lo + step.Bytes; step.Written == 0 && !damaged && next < x.Hi && next >= m.dataEnd {
-		to, hole, err := m.from.SegmentBefore(next, x.Hi)
+	window := record.Extent{Lo: x.Hi, Hi: x.Hi}
+	for first, err := range m.from.Stored(x, BlockBytes) {
 		if err != nil {
 			return Step{}, err
 		}
-		if !hole {
-			m.dataEnd = to
-		} else {
-			n := (to - next) &^ (BlockBytes - 1)
-			step.Bytes += n
-			if n > 0 && !m.fresh {
-				changes = append(changes, Change{Kind: record.KindTrim, Off: next, Len: n})
-			}
-		}
+		window = record.Extent{Lo: first.Lo, Hi: min(first.Lo+readStep, x.Hi)}
+		break
+	}
+	p := m.buf[:window.Len()]
+	if err := m.read(p, window.Lo); err != nil {
+		return Step{}, err
+	}
+	step, changes := Step{Bytes: window.Hi - x.Lo}, Writes(p, window.Lo, !m.fresh)
+	for _, c := range changes {
+		step.Written += int64(len(c.Data))
+	}
+	if window.Lo > x.Lo && !m.fresh {
+		changes = append(changes, Change{Kind: record.KindTrim, Off: x.Lo, Len: window.Lo - x.Lo})
 	}
 	if err := m.to.Apply(changes); err != nil {
 		return Step{}, err
@@ -213,9 +221,18 @@ func (m *Mirror) copy(x record.Extent) (Step, error) {
 // read reads the source, even while it is torn: a full disk is a good reason to move. It first tries to get any damage
 // repaired. Blocks that remain wrong are copied as they are. Unreadable ones are an error unless they are known bad,
 // since a later read may succeed.
-func (m *Mirror) read(p []byte, off int64) (damaged bool, err error) {
+func (m *Mirror) read(p []byte, off int64) (err error) {
+	if len(p) == 0 {
+		return nil
+	}
 	im := m.from
-	read := func() error { return im.before(off, int64(len(p)), func() error { return im.read(p, off) }) }
+	read := func() error {
+		return im.before(off, int64(len(p)), func() error {
+			data, err := im.readExtents(p, off, true)
+			clearBetween(p, off, data)
+			return err
+		})
+	}
 	if im.Redoing() || im.halt.Load() != nil { // the sums may be ahead of the bytes
 		err = read()
 	} else {
@@ -223,17 +240,17 @@ func (m *Mirror) read(p []byte, off int64) (damaged bool, err error) {
 	}
 	damage, ok := errors.AsType[*DamageError](err)
 	if !ok {
-		return false, err
+		return err
 	}
 	for _, x := range damage.Unreadable {
 		list, _ := im.Sums(nil, x.Lo, x.Len())
 		for i := range (x.Len() + BlockBytes - 1) / BlockBytes {
 			if i >= int64(len(list)) || list[i] != sums.Bad {
-				return true, err
+				return err
 			}
 		}
 	}
-	return true, nil
+	return nil
 }
 
 // Sync makes the copied bytes durable, and reads them back. Call it every few MiB, since it needs memory until then.

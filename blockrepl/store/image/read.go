@@ -32,6 +32,15 @@ func (im *Image) ReadUnlessHole(p []byte, off int64) (hole bool, err error) {
 	return hole, err
 }
 
+// ReadSparse is ReadAt for a copier: it zeroes the parts of p that are holes, and does not read them.
+func (im *Image) ReadSparse(p []byte, off int64) error {
+	hole, err := im.ReadUnlessHole(p, off)
+	if hole {
+		clear(p)
+	}
+	return err
+}
+
 // ReadNow is ReadAt for callers that must not block. It returns false if it would have to wait for a lock or the
 // disk, if it finds damage, and always for a custom File. The content of p is then undefined, and the caller must use
 // ReadAt where it may block.

@@ -115,6 +115,19 @@ func TestReadersOfScatteredBlocksCostTheirData(t *testing.T) {
 			copyAll(t, summed(sparse(t, size)), im)
 			return nil
 		},
+		"move": func(im *Image) error {
+			m, err := im.Mirror(sparse(t, size))
+			succeed(t, err)
+			defer m.Close()
+			for steps := 0; m.Left() > 0 && err == nil; steps++ {
+				if steps > count {
+					return errors.New("the move takes more steps than there are blocks")
+				}
+				_, err = m.Next()
+			}
+			return err
+		},
+		"ReadSparse": func(im *Image) error { return im.ReadSparse(make([]byte, near), 0) },
 		"ReadData":   func(im *Image) error { _, err := im.ReadData(make([]byte, near), 0); return err },
 		"Inspect":    func(im *Image) error { _, err := im.Inspect(make([]byte, near), 0, false); return err },
 		"HashBlocks": func(im *Image) error { _, err := im.HashBlocks(nil, 0, near, 64<<10); return err },
@@ -145,5 +158,25 @@ func TestWritesSplitAtTheBlocksOfTheVolume(t *testing.T) {
 	}
 	if want := []record.Extent{{Lo: sector, Hi: block}, {Lo: 3 * block, Hi: 3*block + sector}}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestZeroesThatTakeSpaceAreNotVacant(t *testing.T) {
+	const size, kept = 64 << 20, 32 << 20
+	im := summed(sparse(t, size))
+	applyAll(t, im, write(block, fill(block, 1)), zero(kept, 1<<20))
+	u, err := im.Usage()
+	succeed(t, err)
+	want := []record.Extent{blocks(1, 2)}
+	if u.Allocated >= 1<<20 { // not every file system can keep the blocks of zeroes
+		want = append(want, record.Extent{Lo: kept, Hi: kept + 1<<20})
+	}
+	if got, err := im.Allocated(record.Extent{Hi: size}); err != nil || !slices.Equal(got, want) {
+		t.Errorf("allocated: %v, %v; want %v", got, err, want)
+	}
+	for off, want := range map[int64]bool{0: false, 8 << 20: true, kept: len(want) == 1} {
+		if got, err := im.IsVacant(off, 8<<20); err != nil || got != want {
+			t.Errorf("vacant at %d: %t, %v", off, got, err)
+		}
 	}
 }
