@@ -116,6 +116,14 @@ func (v *View) readBelow(b []byte, off int64, parts *[]part) error {
 	return nil
 }
 
+// fromImage reads one range. Long reads come from copiers, which would otherwise read the holes around each block.
+func (v *View) fromImage(b []byte, off int64) error {
+	if len(b) >= pieceBytes {
+		return v.p.o.Image.ReadSparse(b, off)
+	}
+	return v.p.o.Image.ReadAt(b, off)
+}
+
 // readImage reads the ranges that list does not cover from the image, and merges those at most gap bytes
 // apart.
 func (v *View) readImage(b []byte, off int64, list []piece, gap int64) error {
@@ -133,7 +141,7 @@ func (v *View) readImage(b []byte, off int64, list []piece, gap int64) error {
 			run.Hi = next.Hi
 			continue
 		case run.Len() > 0:
-			if err := v.p.o.Image.ReadAt(b[run.Lo-off:run.Hi-off], run.Lo); err != nil {
+			if err := v.fromImage(b[run.Lo-off:run.Hi-off], run.Lo); err != nil {
 				return err
 			}
 		}
@@ -142,7 +150,7 @@ func (v *View) readImage(b []byte, off int64, list []piece, gap int64) error {
 	if run.Len() == 0 {
 		return nil
 	}
-	return v.p.o.Image.ReadAt(b[run.Lo-off:run.Hi-off], run.Lo)
+	return v.fromImage(b[run.Lo-off:run.Hi-off], run.Lo)
 }
 
 // readParts reads from records of the past's log, and of the volume's.

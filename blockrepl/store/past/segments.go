@@ -11,6 +11,9 @@ import (
 // segmentsMax bounds the runs that one call of Segments examines.
 const segmentsMax = 1 << 14
 
+// dataRunMax bounds a run of the image's data, in bytes, because finding its end looks up the sum of each block.
+const dataRunMax = 8 << 20
+
 // Segments returns up to limit alternating runs of data and zeroes, from off to at most end. It merges
 // overwritten blocks with the data around them, or a client would read each separately.
 func (v *View) Segments(off, end int64, limit int) (list []image.Segment, err error) {
@@ -68,15 +71,17 @@ func (v *View) segment(off, end int64, data *int64) (to int64, zero bool, err er
 	if off < known {
 		return min(known, end), false, nil
 	}
-	segments, err := v.p.o.Image.Extents(off, v.Size-off, 1)
-	if err != nil {
-		return 0, false, err
-	}
-	first := segments[0]
-	to = min(first.Hi, end)
-	if !first.Zero {
-		*data = first.Hi
-		return to, false, nil
+	to = end
+	for first, err := range v.p.o.Image.Data(record.Extent{Lo: off, Hi: v.Size}, dataRunMax) {
+		if err != nil {
+			return 0, false, err
+		}
+		if first.Lo == off {
+			*data = first.Hi
+			return min(first.Hi, end), false, nil
+		}
+		to = min(first.Lo, end)
+		break
 	}
 	_, changed, err := v.find(record.Extent{Lo: off, Hi: to})
 	return to, !changed, err
