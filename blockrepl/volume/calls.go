@@ -53,6 +53,7 @@ func Serve[Part, Request, Answer any](h *Host, rt relay.Route[Request, Answer], 
 
 func (h *Host) serveRoutes() {
 	astrayRoute.Serve(h.Relay, h.serveAstray)
+	allocatedRoute.Serve(h.Relay, h.serveAllocated)
 	conditionRoute.Serve(h.Relay, h.serveCondition)
 	Serve(h, timeline.ListRoute, (*Volume).Timeline, (*timeline.Timeline).ServeList)
 	Serve(h, timeline.PastRoute, (*Volume).Timeline, (*timeline.Timeline).ServePast)

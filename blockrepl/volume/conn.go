@@ -63,7 +63,7 @@ type OpKind uint8
 // The kinds; zero is invalid.
 const (
 	OpWrite OpKind = iota + 1
-	OpTrim
+	OpTrim         // needs no record if it is large and would free nothing on any copy
 	OpZero
 	OpHole // like OpTrim, but needs no record if the range is already a hole
 )
@@ -90,13 +90,14 @@ type Write struct {
 // Conn is one connection of a client to a volume. Its methods are safe for
 // concurrent use.
 type Conn struct {
-	v        *Volume
-	id       uint64
-	info     ClientInfo
-	readOnly bool
-	left     atomic.Bool // the client detached cleanly and will not reconnect
-	since    time.Time
-	opened   replica.Time
+	v         *Volume
+	id        uint64
+	info      ClientInfo
+	readOnly  bool
+	left      atomic.Bool // the client detached cleanly and will not reconnect
+	committed atomic.Bool // one of its changes has committed as a record
+	since     time.Time
+	opened    replica.Time
 
 	settled     bool       // this server had caught up with the master when the connection opened
 	tenureSince record.Seq // see Since
@@ -181,7 +182,19 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 		return
 	}
 	c.writes.Add(1)
+	var zeroAt record.Seq
+	var imageGen uint64
+	if mayNeedNoRecord(w) {
+		began := c.v.host.Clock()
+		zeroAt, imageGen = c.zeroAt(w)
+		if c.completesAtOnce(record.Extent{Lo: w.Off, Hi: w.Off + w.Len}, zeroAt, imageGen) {
+			c.v.times.Answered(timedAs[w.Kind], 0, c.v.host.Clock().Sub(began))
+			w.Done(nil)
+			return
+		}
+	}
 	o := &op{conn: c, done: w.Done, kind: w.Kind, cost: opCost + int64(len(w.Data)), at: c.arrival()}
+	o.ZeroAt, o.imageGen = zeroAt, imageGen
 	if c.firstWrite.Load() == 0 {
 		c.firstWrite.CompareAndSwap(0, int64(o.at))
 	}
@@ -191,9 +204,6 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 	}
 	o.Conn, o.Rec = c.id, c.recordOf(w)
 	w.encoded, w.codec, w.stored = true, o.Rec.Codec, o.Rec.StoredPayload()
-	if w.Kind == OpHole { // it needs no record if the range holds no data
-		o.ZeroAt, o.imageGen = c.zeroAt(w.Off, w.Len)
-	}
 	c.enqueue(o)
 }
 

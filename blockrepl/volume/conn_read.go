@@ -68,10 +68,10 @@ func (c *Conn) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return err
 }
 
-// zeroAt checks whether the extent is a hole in the local image. If so, it returns the applied number from
+// zeroAt checks whether w changes nothing in the local image. If so, it returns the applied number from
 // before the check, with Volume.imageGen; the master then decides whether a record is needed (replica/idle.go).
 // The check is skipped while the image's disk is slow.
-func (c *Conn) zeroAt(off, n int64) (at record.Seq, imageGen uint64) {
+func (c *Conn) zeroAt(w *Write) (at record.Seq, imageGen uint64) {
 	v := c.v
 	imageGen = v.imageGen.Load()
 	at = v.Applier.Applied()
@@ -80,7 +80,7 @@ func (c *Conn) zeroAt(off, n int64) (at record.Seq, imageGen uint64) {
 	}
 	hole := false
 	err := c.inTime(func() (err error) {
-		hole, err = v.Image.IsHole(off, n)
+		hole, err = v.changesNothing(w)
 		return err
 	})()
 	if err != nil || !hole {

@@ -123,6 +123,9 @@ func (cs *clients) finish(o *op, err error) {
 	if !o.conn.pull(o) {
 		return
 	}
+	if err == nil && o.ZeroAt == 0 && o.Fence == 0 && !o.conn.committed.Load() {
+		o.conn.committed.Store(true)
+	}
 	cs.release(o)
 	o.done(err)
 }

@@ -100,6 +100,7 @@ type Volume struct {
 	// Commands and background work.
 	results        pending.Answers[replica.Result]
 	sizing         sizing
+	vacancy        vacancy
 	identityChecks identityChecks
 	transfers      transfers
 	Scrubber       *scrub.Scrubber

@@ -59,6 +59,9 @@ func (s Set) Within(x record.Extent) (out Set) {
 // Overlaps reports whether s has a byte of x.
 func (s Set) Overlaps(x record.Extent) bool { return len(s.Within(x)) > 0 }
 
+// Covers reports whether all of x is in the set.
+func (s Set) Covers(x record.Extent) bool { return s.Within(x).Bytes() == x.Len() }
+
 // Bytes returns the size of the set.
 func (s Set) Bytes() (n int64) {
 	for _, x := range s {
