@@ -253,6 +253,8 @@ type FromArchiveReport struct {
 	Direct bool `json:"direct,omitempty"`
 	// VolumeBytes is the size of the target volume, existing or planned.
 	VolumeBytes int64 `json:"volume_bytes,omitempty"`
+	// DataBytes is set in a plan. It estimates the space that each copy takes, for CreateRequest.DataBytes.
+	DataBytes int64 `json:"data_bytes,omitempty"`
 	// The remaining fields are set only if Done is. State is the target's state, and Servers lists its
 	// copies, master first.
 	UUID         string      `json:"uuid,omitempty"`

@@ -48,6 +48,9 @@ type CreateRequest struct {
 	// CloneOf is the source's uuid if this is the partial volume of a clone. Its name must then end in PartialSuffix,
 	// and blocks that it can share with the source need no free space.
 	CloneOf string `json:"clone_of,omitempty"`
+	// DataBytes, unless it is 0, is the free space that each copy must find, instead of SizeBytes. It is for a thin
+	// volume whose data is known; see FromArchiveReport. Servers of 0.4.0 reject it.
+	DataBytes int64 `json:"data_bytes,omitempty"`
 	// DryRun runs the checks and changes nothing.
 	DryRun bool `json:"dry_run,omitempty"`
 	// IgnoreSpace and NoMajority each override one of the checks that Force does. Servers of 0.3.0 reject them.

@@ -93,7 +93,8 @@ func (l *Volumes) checkEach(ctx context.Context, e datadir.Entry, force bool, aw
 	asked := slices.DeleteFunc(slices.Clone(ids), func(id record.ServerID) bool { return away(slices.Index(ids, id)) })
 	e.Placement = roster.Placement{} // the survey has matched the tags
 	errs := make([]error, len(ids))
-	for _, r := range checkPart.All(ctx, l.Relay, asked, founding{subject: subject{e}, Force: force, Template: datadir.Template{Source: e.Template.Source}}) {
+	template := datadir.Template{Source: e.Template.Source, Settings: e.Template.Settings, DataBytes: e.Template.DataBytes}
+	for _, r := range checkPart.All(ctx, l.Relay, asked, founding{subject: subject{e}, Force: force, Template: template}) {
 		errs[slices.Index(ids, r.From)] = r.Err
 	}
 	return errs

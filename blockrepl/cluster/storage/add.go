@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -141,7 +142,7 @@ func (s *Storage) CheckSpace(e *datadir.Entry) error {
 		booked = s.host.Book.Sheet(e.UUID).Coming(disks.Data)
 	}
 	if s.host.LVM.Manages(path) && !s.host.Pool.IsZero() {
-		return s.checkPoolSpace(need, booked)
+		return s.checkPoolSpace(e, need, booked)
 	}
 	if err := image.CheckFileSize(path, e.Size); err != nil {
 		return lifecycle.Errorf("server %s: %w", s.host.ID, err)
@@ -150,7 +151,7 @@ func (s *Storage) CheckSpace(e *datadir.Entry) error {
 	if err != nil {
 		free = 0 // assume the worst
 	}
-	return s.checkFits("the file system of image "+path, min(need, image.SpaceNeedOf(path, e.Size).Left), free-booked)
+	return s.checkFits(e, "the file system of image "+path, min(need, image.SpaceNeedOf(path, e.Size).Left), free-booked)
 }
 
 // checkDiskSpace is checkPoolSpace for a server with several disks.
@@ -160,11 +161,11 @@ func (s *Storage) checkDiskSpace(e *datadir.Entry, need int64) error {
 		return lifecycle.Errorf("server %s: %w", s.host.ID, err)
 	}
 	now, _ := s.host.Disks.Get(d.Name)
-	return s.checkFits("disk "+d.Name, need, now.FreeBytes-d.ComingBytes)
+	return s.checkFits(e, "disk "+d.Name, need, now.FreeBytes-d.ComingBytes)
 }
 
 // checkPoolSpace returns an error if the pool for new images lacks the needed bytes beside those that are booked.
-func (s *Storage) checkPoolSpace(need, booked int64) error {
+func (s *Storage) checkPoolSpace(e *datadir.Entry, need, booked int64) error {
 	if err := s.host.LVM.Activate(); err != nil {
 		return lifecycle.Errorf("server %s: %w", s.host.ID, err)
 	}
@@ -172,15 +173,23 @@ func (s *Storage) checkPoolSpace(need, booked int64) error {
 	if err != nil {
 		return err
 	}
-	return s.checkFits("thin pool "+s.host.Pool.String(), need, free-booked)
+	return s.checkFits(e, "thin pool "+s.host.Pool.String(), need, free-booked)
 }
 
 // checkFits returns the refusal for a place that has fewer bytes free than needed. Bookings may have made free negative.
-func (s *Storage) checkFits(place string, need, free int64) error {
-	if missing := need - max(0, free); missing > 0 {
-		return lifecycle.Errorf("server %s: %s lacks %d MiB to take all of it; add --ignore-space if it will have space", s.host.ID, place, missing>>20+1)
+func (s *Storage) checkFits(e *datadir.Entry, place string, need, free int64) error {
+	missing := need - max(0, free)
+	if missing <= 0 {
+		return nil
 	}
-	return nil
+	what, advice := "to take all of it", "add --ignore-space if it will have space"
+	if e.Template.DataBytes > 0 {
+		what = "for the volume's data"
+	}
+	if e.Template.Settings.Get(roster.KeyStandby) != "" { // no command creates it
+		advice = "see what takes the space: blockrepl disk list"
+	}
+	return lifecycle.Errorf("server %s: %s lacks %d MiB %s; %s", s.host.ID, place, missing>>20+1, what, advice)
 }
 
 // isBlankFile reports whether a file has a size but no data. A table that is removed before its volume is

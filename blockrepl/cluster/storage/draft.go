@@ -115,9 +115,11 @@ func (s *Storage) takeDraft(o *volume.Options) (err error) {
 }
 
 // needsSpace returns the free space that a new image must find, in bytes. A clone needs none for the blocks that it
-// shares with its source, and a draft has taken its space already.
+// shares with its source, and a draft has taken its space already. A restore or a standby needs that of its data.
 func (s *Storage) needsSpace(e *datadir.Entry, path string) (bytes int64, err error) {
 	switch source := s.host.ByID(e.Template.Source); {
+	case e.Template.DataBytes > 0:
+		return min(e.Template.DataBytes, e.Size), nil
 	case e.Template.Source.IsZero():
 	case wire.Prefilled(e.UUID) && !s.drafts.Whole(e.UUID):
 		return 0, lifecycle.Errorf("server %s has lost its copy of %s", s.host.ID, e.Name)

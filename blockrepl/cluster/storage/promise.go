@@ -95,3 +95,22 @@ func (s *Storage) BookForMember(ctx context.Context, v *volume.Volume, id record
 	}
 	return s.guard.Promise(ctx, p, []record.ServerID{id}, dryRun)
 }
+
+// CheckRoom returns an *overcommit.Error if most of the volume's copies in sync lack the space for so much more data.
+// Fewer do not count, because a copy whose disk fills up is left behind as usual.
+func (s *Storage) CheckRoom(ctx context.Context, v *volume.Volume, dataBytes int64) (refusal error) {
+	state := v.State()
+	copies := slices.DeleteFunc(slices.Clone(state.Roster.Copies()), func(id record.ServerID) bool { return !state.Roster.HasInSync(id) })
+	p := overcommit.Promise{Volume: v.UUID(), DataBytes: dataBytes}
+	refusals := 0
+	for _, id := range copies {
+		if _, err := s.guard.Promise(ctx, p, []record.ServerID{id}, true); err != nil {
+			refusal = err
+			refusals++
+		}
+	}
+	if 2*refusals <= len(copies) {
+		return nil
+	}
+	return refusal
+}

@@ -29,6 +29,10 @@ func newOptions(name string, q *client.CreateRequest) (o volume.Options, err err
 	if q.CloneOf != "" && (o.Template.Source.UnmarshalText([]byte(q.CloneOf)) != nil || !strings.HasSuffix(name, client.PartialSuffix)) {
 		return o, fmt.Errorf("%w: clone_of %q: want a uuid, and a volume whose name ends in %s", server.ErrBadRequest, q.CloneOf, client.PartialSuffix)
 	}
+	if q.DataBytes < 0 {
+		return o, fmt.Errorf("%w: data_bytes %d: want 0 or more", server.ErrBadRequest, q.DataBytes)
+	}
+	o.Template.DataBytes = q.DataBytes
 	return o, o.Use(given)
 }
 

@@ -36,8 +36,12 @@ type planned struct {
 
 // PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
 func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.FromArchiveRequest) (client.FromArchiveReport, error) {
-	_, r, err := s.planRestore(ctx, volume, record.VolumeID{}, q)
+	plan, r, err := s.planRestore(ctx, volume, record.VolumeID{}, q)
 	r.Direct = s.allDraft()
+	if err == nil {
+		r.DataBytes, err = plan.DataBytes(ctx)
+		r.DataBytes = min(r.DataBytes, r.VolumeBytes)
+	}
 	return r, err
 }
 

@@ -273,5 +273,5 @@ func (at *attempt) preparePartial(ctx context.Context, partial *client.ClusterVo
 }
 
 func (at *attempt) createRequest() client.CreateRequest {
-	return client.CreateRequest{SizeBytes: at.plan.VolumeBytes, IgnoreSpace: at.request.IgnoreSpace}
+	return client.CreateRequest{SizeBytes: at.plan.VolumeBytes, DataBytes: at.plan.DataBytes, IgnoreSpace: at.request.IgnoreSpace}
 }

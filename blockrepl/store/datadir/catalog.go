@@ -77,6 +77,9 @@ type Entry struct {
 type Template struct {
 	Source   record.VolumeID `json:"source,omitzero"` // of a clone, if the servers copy it locally
 	Settings roster.Settings `json:"settings,omitempty"`
+	// DataBytes, unless it is 0, is the data that a restore or a standby will write. It replaces the volume's size as
+	// the free space that each copy must find. Servers of 0.4.0 ignore it.
+	DataBytes int64 `json:"data_bytes,omitempty"`
 	// Recovered is set if the volume begins with a found image of its first server.
 	Recovered bool `json:"recovered,omitempty"`
 	// Began says where the content of a clone or a recovered volume comes from. The directory records it.

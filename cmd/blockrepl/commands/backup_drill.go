@@ -93,6 +93,7 @@ func planDrill(c *cli.Context, master *client.Client, v *client.VolumeStatus) er
 			return client.DrillReport{}, none
 		}
 		if err == nil {
+			q.DataBytes = r.DataBytes
 			_, err = master.Create(ctx, scratch, q)
 		}
 		return client.DrillReport{Volume: v.Name, Number: r.Number, Time: r.Time, SizeBytes: v.SizeBytes, Servers: q.Servers}, err

@@ -281,7 +281,7 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 	if err != nil {
 		return r, nil, err
 	}
-	create, options, name := client.CreateRequest{SizeBytes: r.VolumeBytes, IgnoreSpace: c.Bool("ignore-space")}, given, volume
+	create, options, name := client.CreateRequest{SizeBytes: r.VolumeBytes, DataBytes: r.DataBytes, IgnoreSpace: c.Bool("ignore-space")}, given, volume
 	if r.Direct && given[option.Image] == "" && client.ValidName(volume+client.PartialSuffix) {
 		name += client.PartialSuffix
 	}

@@ -1,0 +1,27 @@
+package archive
+
+import "context"
+
+// Comes from: the plan of a restore. Does: estimates the space that the restored volume takes. Goes to: the check of
+// the servers' free space.
+
+// DataBytes estimates the data of the restored volume: that of the base, and the stored size of the records after it.
+// It is too high if records overwrite each other, too low if they are compressed, and never 0. It takes one listing.
+func (p *Plan) DataBytes(ctx context.Context) (int64, error) {
+	bytes := max(1, p.Base.Bytes())
+	if len(p.parts) == 0 {
+		return bytes, nil
+	}
+	replayed := make(map[Part]bool, len(p.parts))
+	for _, part := range p.parts {
+		replayed[part] = true
+	}
+	err := p.a.Store.List(ctx, p.a.dir(partsDir), hex16(uint64(p.Base.From.Seq)), func(o Object) error {
+		if part, ok := parsePart(o.Name); ok && replayed[part] {
+			delete(replayed, part) // a listing that is retried repeats its objects
+			bytes += o.Bytes
+		}
+		return nil
+	})
+	return bytes, err
+}
