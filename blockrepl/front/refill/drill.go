@@ -135,6 +135,7 @@ func (d *drill) restore(ctx context.Context, number uint64) (*volume.Volume, err
 		return nil, drillFailure{err}
 	}
 	o := volume.Options{Name: d.name, Size: max(plan.VolumeBytes, d.report.SizeBytes), Servers: d.servers}
+	o.Template.DataBytes = plan.DataBytes
 	o.NoMajority = d.request.Force || d.request.NoMajority
 	if o, err = d.server.CreateVolume(ctx, o, d.request.Force || d.request.IgnoreSpace); err != nil {
 		return nil, fmt.Errorf("create the scratch volume: %w", err)
@@ -177,7 +178,7 @@ func (d *drill) compare(ctx context.Context, scratch *volume.Volume, snapshot cl
 		}
 		n = min(chunkBytes, size-off)
 		err := conn.Gate().Do(ctx, n, func() error {
-			return errors.Join(ctx.Err(), old.ReadAt(ctx, want[:n], off), conn.ReadAt(ctx, got[:n], off))
+			return errors.Join(ctx.Err(), old.ReadAt(ctx, want[:n], off), conn.ReadSparse(ctx, got[:n], off))
 		})
 		if err != nil {
 			return fmt.Errorf("compare at byte %d: %w", off, err)

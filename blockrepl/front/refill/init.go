@@ -11,6 +11,8 @@ import (
 	"os"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -141,11 +143,7 @@ func (l loader) LoadVolume(ctx context.Context) error {
 		}
 	}
 	err = c.copy(ctx, func(change image.Change) error {
-		kind := volume.OpTrim
-		if change.Kind == record.KindWrite {
-			kind = volume.OpWrite
-		}
-		if err := w.submit(ctx, kind, change.Off, change.Len, change.Data); err != nil {
+		if err := w.change(ctx, change); err != nil {
 			return fmt.Errorf("init from %s: write before byte %d: %w; run it again", c.from, change.Off, err)
 		}
 		return nil
@@ -293,28 +291,47 @@ func openSource(v *volume.Volume, path string, raw bool) (src *os.File, size int
 	return nil, 0, errors.Join(err, src.Close())
 }
 
-// copySource calls put with the non-zero pieces of src.
+// copySource calls put with the non-zero blocks of src. It does not read the holes of a file.
 func copySource(ctx context.Context, v *volume.Volume, src *os.File, size int64, put func(image.Change) error) error {
 	w := v.BeginWork("init", size)
 	defer w.End()
 	buf := make([]byte, initStep)
-	for off := int64(0); off < size; {
+	for data := nextData(src, 0, size); data.Len() > 0; {
+		off := data.Lo
 		if err := ctx.Err(); err != nil {
 			return fmt.Errorf("init from %s: stopped at byte %d: %w", src.Name(), off, err)
 		}
-		n, err := src.ReadAt(buf[:min(initStep, size-off)], off)
+		n, err := src.ReadAt(buf[:min(initStep, data.Len())], off)
 		if err != nil && !errors.Is(err, io.EOF) || n == 0 {
 			return fmt.Errorf("init from %s: read at byte %d: %w", src.Name(), off, errors.Join(err, io.ErrUnexpectedEOF))
 		}
-		if !record.IsZero(buf[:n]) {
-			if err := put(image.Change{Kind: record.KindWrite, Off: off, Len: int64(n), Data: buf[:n]}); err != nil {
+		for _, c := range image.Writes(buf[:n], off, false) {
+			if err := put(c); err != nil {
 				return err
 			}
 		}
-		off += int64(n)
-		w.Reach(off)
+		data.Lo += int64(n)
+		w.Reach(data.Lo)
+		if data.Len() == 0 {
+			data = nextData(src, data.Hi, size)
+		}
 	}
 	return nil
+}
+
+// nextData returns the first range of src from off on that is no hole, or an empty one. Where the system cannot tell,
+// the rest counts as data. So does the last sector, whose read fails if the file has shrunk meanwhile.
+func nextData(src *os.File, off, size int64) record.Extent {
+	const sector = 512
+	lo, err := src.Seek(off, unix.SEEK_DATA)
+	if errors.Is(err, unix.ENXIO) {
+		return record.Extent{Lo: max(off, (size-1)&^(sector-1)), Hi: size}
+	}
+	hi, holeErr := src.Seek(lo, unix.SEEK_HOLE)
+	if err != nil || holeErr != nil || lo < off || hi <= lo {
+		return record.Extent{Lo: off, Hi: size}
+	}
+	return record.Extent{Lo: min(lo, size), Hi: min(hi, size)}
 }
 
 // isImage reports whether an open file is the volume's image, under whatever name.

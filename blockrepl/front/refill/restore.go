@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -144,7 +145,7 @@ func (r *restore) begin(ctx context.Context) (string, error) {
 
 // replay implements content.copy.
 func (r *restore) replay(ctx context.Context, put func(image.Change) error, flush func() error) error {
-	to, notes := &restored{put: put, size: r.report.VolumeBytes}, flush != nil && (r.resumes || resumable(r.v))
+	to, notes := r.destination(put), flush != nil && (r.resumes || resumable(r.v))
 	if !notes {
 		to.front = make([]byte, min(frontBytes, r.report.SizeBytes))
 	}
@@ -191,10 +192,37 @@ type restored struct {
 	had   int64 // size of the archived volume
 	wrote int64 // bytes, excluding zeroes
 	front []byte
+	// blankFrom is the offset from which on the destination holds only zeroes, so that none need to be put there.
+	blankFrom int64
 }
 
-func (r *restored) Write(p []byte, off int64) error {
+// destination returns the destination of this run, which is blank unless the run continues another.
+func (r *restore) destination(put func(image.Change) error) *restored {
+	to := &restored{put: put, size: r.report.VolumeBytes}
+	if r.report.Resumed {
+		to.blankFrom = to.size
+	}
+	return to
+}
+
+// Write turns blocks of zeroes into holes, so that a thin volume stays thin.
+func (r *restored) Write(p []byte, off int64) (err error) {
+	for _, c := range image.Writes(p, off, true) {
+		if c.Kind == record.KindWrite {
+			err = r.writeData(c.Data, c.Off)
+		} else {
+			err = r.Zero(c.Off, c.Len)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *restored) writeData(p []byte, off int64) error {
 	r.wrote += int64(len(p))
+	r.blankFrom = max(r.blankFrom, off+int64(len(p)))
 	if off < int64(len(r.front)) {
 		n := copy(r.front[off:], p)
 		p, off = p[n:], off+int64(n)
@@ -211,7 +239,7 @@ func (r *restored) Zero(off, n int64) error {
 		clear(r.front[off : off+m])
 		off, n = off+m, n-m
 	}
-	if n == 0 {
+	if n == 0 || off >= r.blankFrom {
 		return nil
 	}
 	return r.put(image.Change{Kind: record.KindTrim, Off: off, Len: n})
@@ -226,8 +254,10 @@ func (r *restored) Resize(size int64) error {
 }
 
 func (r *restored) end() error {
-	if record.IsZero(r.front) {
-		return nil
+	for _, c := range slices.Backward(image.Writes(r.front, 0, false)) { // the first sector comes last
+		if err := r.put(c); err != nil {
+			return err
+		}
 	}
-	return r.put(image.Change{Kind: record.KindWrite, Len: int64(len(r.front)), Data: r.front})
+	return nil
 }

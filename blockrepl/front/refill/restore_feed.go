@@ -61,22 +61,10 @@ type sentBatch struct {
 
 // put implements content.copy's put.
 func (f *feed) put(c image.Change) error {
-	if c.Kind != record.KindWrite {
-		return f.add(c)
-	}
-	if f.isKnown(c) {
+	if c.Kind == record.KindWrite && f.isKnown(c) {
 		return nil
 	}
-	changes := []image.Change{c}
-	if c.Off%image.BlockBytes == 0 {
-		changes = image.Writes(c.Data, c.Off, true)
-	}
-	for _, c := range changes {
-		if err := f.add(c); err != nil {
-			return err
-		}
-	}
-	return nil
+	return f.add(c)
 }
 
 // isKnown reports whether the drafts have a write already. A base holds most of the records that were written while it

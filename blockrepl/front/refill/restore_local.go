@@ -235,7 +235,7 @@ func (j *Job) resumption(servers []record.ServerID, found map[record.ServerID]dr
 func (r *restore) feedAll(ctx context.Context, f *feed) ([]record.ServerID, error) {
 	r.plan.Gate = r.v.Share.Refill.Stage()
 	noted := time.Now()
-	err := r.read(ctx, &restored{put: f.put, size: r.report.VolumeBytes}, func() {
+	err := r.read(ctx, r.destination(f.put), func() {
 		if time.Since(noted) >= noteEveryMin {
 			_ = f.flush(r.draftNote(), false) // the next batch meets the same error
 			noted = time.Now()

@@ -58,6 +58,24 @@ func (w *writer) submit(ctx context.Context, kind volume.OpKind, off, n int64, d
 	return w.start(ctx, kind, off, n, data)
 }
 
+// write starts the changes that put p at off. Blocks of zeroes become holes, so that a thin volume stays thin.
+func (w *writer) write(ctx context.Context, p []byte, off int64) error {
+	for _, c := range image.Writes(p, off, true) {
+		if err := w.change(ctx, c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// change starts a write, or punches a hole.
+func (w *writer) change(ctx context.Context, c image.Change) error {
+	if c.Kind == record.KindWrite {
+		return w.submit(ctx, volume.OpWrite, c.Off, c.Len, c.Data)
+	}
+	return w.submit(ctx, volume.OpHole, c.Off, c.Len, nil)
+}
+
 func (w *writer) start(ctx context.Context, kind volume.OpKind, off, n int64, data []byte) error {
 	next := inflight{extent: record.Extent{Lo: off, Hi: off + n}, done: make(chan error, 1)}
 	if kind == volume.OpWrite {
@@ -121,7 +139,7 @@ func (w *writer) copyOld(ctx context.Context, old *timeline.LookBack, off, end i
 	if err := readOld(ctx, old, want, off, w.acceptLoss); err != nil {
 		return c, err
 	}
-	err = w.conn.ReadAt(ctx, have, off)
+	err = w.conn.ReadSparse(ctx, have, off)
 	endStep()
 	if _, lost := errors.AsType[*image.DamageError](err); lost && !errors.Is(err, volume.ErrAborted) { // the write heals it
 		return copied{bytes: n, differed: true}, w.submit(ctx, volume.OpWrite, off, n, want)
@@ -129,29 +147,25 @@ func (w *writer) copyOld(ctx context.Context, old *timeline.LookBack, off, end i
 		return c, err
 	}
 	for c.bytes < n && err == nil {
-		kind, run := nextRun(want[c.bytes:], have[c.bytes:])
-		if kind != 0 {
-			c.differed, err = true, w.submit(ctx, kind, off+c.bytes, run, want[c.bytes:])
+		differs, run := nextRun(want[c.bytes:], have[c.bytes:])
+		if differs {
+			c.differed = true
+			err = w.write(ctx, want[c.bytes:][:run], off+c.bytes)
 		}
 		c.bytes += run
 	}
 	return c, err
 }
 
-// nextRun returns the operation that turns the first n bytes of have into want, or 0 if they are equal.
-func nextRun(want, have []byte) (kind volume.OpKind, n int64) {
+// nextRun returns the length of the first run of blocks that all differ between want and have, or are all equal.
+func nextRun(want, have []byte) (differs bool, n int64) {
 	for lo := 0; lo < len(want); lo += blockBytes {
 		hi := min(lo+blockBytes, len(want))
-		op := volume.OpWrite
-		if bytes.Equal(want[lo:hi], have[lo:hi]) {
-			op = 0
-		} else if record.IsZero(want[lo:hi]) {
-			op = volume.OpHole
-		}
-		if lo > 0 && op != kind {
+		blockDiffers := !bytes.Equal(want[lo:hi], have[lo:hi])
+		if lo > 0 && blockDiffers != differs {
 			break
 		}
-		kind, n = op, int64(hi)
+		differs, n = blockDiffers, int64(hi)
 	}
-	return kind, n
+	return differs, n
 }
