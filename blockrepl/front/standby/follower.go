@@ -38,8 +38,9 @@ type follower struct {
 	turn chan struct{} // held by a round or a command
 
 	// Owned by the holder of turn.
-	visits   map[visit]outcome
-	listened time.Time
+	visits    map[visit]outcome
+	unchecked int64 // bytes of records since the last check of the free space
+	listened  time.Time
 
 	mu        sync.Mutex         // guards the fields below
 	interrupt context.CancelFunc // ends the running round; nil if there is none
@@ -234,6 +235,8 @@ func (h *heard) measure(st *client.StandbyStatus, state *writers.Standby, now ti
 	case state.Source.Removed && h.has(state):
 	case h.leftOut:
 		return "the standby does not get its source's writes, because that has backup=no"
+	case lacksRoom(h.failure):
+		return "the standby cannot follow its source" + cause
 	case h.failure != nil && now.Sub(h.failing) > lateAfter:
 		return fmt.Sprintf("the standby has not followed its source for %v%s", units.Short(now.Sub(h.failing).Truncate(time.Minute)), cause)
 	case copied && lag > lateAfter:
@@ -281,6 +284,9 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 		if late := f.measure(st, state, s.server.Wall()); late != "" && !st.Spare { // a replaced source is silent for good
 			st.Late, why = true, append(why, late)
 			next = "check the archive and the source's cluster; or, if that is lost: blockrepl backup activate --all"
+			if lacksRoom(f.failure) {
+				next = "free space on its disks, or add a disk; the standby then continues by itself"
+			}
 			if f.leftOut {
 				next = "in the source's cluster: blockrepl volume set " + cmp.Or(state.Source.Name, v.Name()) + " backup=yes"
 			}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -90,6 +91,16 @@ func (p *pass) carryOut(ctx context.Context, x *pairing, r *client.FollowedVolum
 
 // create creates a standby. Its first roster already keeps clients out.
 func (s *Service) create(ctx context.Context, order *directory.Follow, from source, first *writers.Standby, q *client.FollowRequest, r *client.FollowedVolume) error {
+	dataBytes := sync.OnceValue(func() int64 { return s.dataBytesOf(ctx, order, from) })
+	// plan prefers servers with space for the whole size. Otherwise the source's data must fit.
+	plan := func(o *volume.Options) error {
+		if _, err := s.server.PlanVolume(ctx, *o, false); err == nil {
+			return nil
+		}
+		o.Template.DataBytes = dataBytes()
+		_, err := s.server.PlanVolume(ctx, *o, false)
+		return err
+	}
 	options := func(values option.Values) (o volume.Options, err error) {
 		o = volume.Options{Name: r.Volume, Size: from.Size, NoMajority: q.NoMajority}
 		if copies := values[option.Copies]; copies != "" && copies != from.Options[option.Copies] {
@@ -97,6 +108,9 @@ func (s *Service) create(ctx context.Context, order *directory.Follow, from sour
 		}
 		err = o.Use(values.Only(option.Except(option.History))) // it begins with the first whole state
 		o.Template.Settings = o.Template.Settings.With(roster.KeyStandby, first.Birth())
+		if err == nil {
+			err = plan(&o)
+		}
 		return o, err
 	}
 	given := option.Values{}
@@ -105,10 +119,7 @@ func (s *Service) create(ctx context.Context, order *directory.Follow, from sour
 	}
 	servers := roster.Strings(s.server.Directory().View().Where(func(x directory.Seen) bool { return !x.Door }))
 	fit, unmet, err := option.Fit(from.Options, given, servers, func(values option.Values) error {
-		o, err := options(values)
-		if err == nil {
-			_, err = s.server.PlanVolume(ctx, o, false)
-		}
+		_, err := options(values)
 		return err
 	})
 	r.Unmet = unmet

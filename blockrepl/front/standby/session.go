@@ -95,7 +95,7 @@ func (x *session) attach(ctx context.Context) (err error) {
 	}
 	x.content = refill.NewContent(ctx, x.conn)
 	x.patcher.To = grown{x.content, x.v, func(size int64) error {
-		if _, err := x.resize(ctx, x.v, client.ResizeRequest{SizeBytes: size, NoMajority: true}); err != nil {
+		if _, err := x.resize(ctx, x.v, client.ResizeRequest{SizeBytes: size, NoMajority: true, IgnoreSpace: true}); err != nil {
 			return fmt.Errorf("grow to %d bytes: %w", size, err)
 		}
 		_, err := x.conn.SizeNow(ctx) // waits until that is applied
@@ -247,6 +247,9 @@ func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached wri
 		return reached, err
 	}
 	defer func() { <-x.patches }()
+	if err := x.checkRoomForBase(ctx, plan.Base.Bytes(), plan.Base.Size); err != nil {
+		return reached, err
+	}
 	fill, err := plan.FillAtBase(ctx)
 	if err != nil {
 		return reached, err
@@ -323,6 +326,9 @@ func (x *session) replayNext(ctx context.Context, t *archive.Tail, upto record.S
 // apply writes a batch, and takes its snapshot.
 func (x *session) apply(ctx context.Context, b *batch) error {
 	if b.changes {
+		if err := x.checkRoomForRecords(ctx, b.recs); err != nil {
+			return err
+		}
 		if err := x.stretch(ctx, b.during); err != nil {
 			return err
 		}

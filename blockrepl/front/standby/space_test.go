@@ -1,0 +1,63 @@
+package standby_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+// leaveFree books the disk of the site's first server for other work, but for so many bytes.
+func (s *site) leaveFree(bytes int64) {
+	server := s.Servers[0]
+	disk, _ := server.Host().Disks.Get("d0")
+	s.must(server.Healer().Book.Take("other", book.Claim{On: "d0", Request: placement.Request{Bytes: disk.FreeBytes - bytes}}))
+}
+
+func TestStandbyNeedsSpaceOnlyForTheDataOfItsSource(t *testing.T) {
+	inWorldWith(t, 1, 1, true, func(w *world) {
+		a, b, ctx := w.a, w.b, w.t.Context()
+		reserve := space.ImageReserve(8 << 30)
+		a.create("db", reserve+64<<20)
+		a.put("db", 1, 0)
+		a.awaitArchived("db")
+
+		b.leaveFree(0)
+		r, err := b.operator().Follow(ctx, client.FollowRequest{URL: "memory"})
+		refused := func(v client.FollowedVolume) bool {
+			return strings.Contains(v.Failure, "for the volume's data") && !strings.Contains(v.Failure, "--ignore-space")
+		}
+		if err != nil || !slices.ContainsFunc(r.Volumes, refused) {
+			w.t.Fatalf("follow without space: %+v, %v", r, err)
+		}
+		b.leaveFree(reserve + 32<<20)
+		b.awaitFollowed(a, "db")
+
+		a.must(a.operator().Resize(ctx, "db", client.ResizeRequest{SizeBytes: reserve + 128<<20}))
+		b.awaitFollowed(a, "db")
+		if got, want := b.volume("db").State().Size, reserve+128<<20; got != want {
+			w.t.Errorf("the standby has %d bytes, want %d", got, want)
+		}
+
+		b.leaveFree(reserve + 1<<20)
+		conn, err := a.connect("db", volume.ClientInfo{Identity: "db"})
+		a.must(conn, err)
+		conn.Write(1<<20, servertest.Noise(w.rand, 5<<20))
+		leave(conn)
+		w.await("a status that names the lack of space", func() bool {
+			st := b.status("db")
+			return st.Standby.Late && strings.Contains(st.Reason, "disk a/d0 lacks") && strings.Contains(st.Next, "free space")
+		})
+		if b.volume("db").Standby().Moves() {
+			w.t.Error("the standby has stopped between two states")
+		}
+		b.leaveFree(reserve + 32<<20)
+		b.awaitFollowed(a, "db")
+	})
+}
