@@ -32,3 +32,10 @@ func TestStoresReadRanges(t *testing.T) {
 		})
 	}
 }
+
+func TestTryWarnsOfAStoreThatRefusesRanges(t *testing.T) {
+	trial := &trial{store: open(t, quirkyServer(t, answers(400, "NotImplemented", has("Range")))), dir: "check"}
+	if err := trial.storeOnce(t.Context()); err != nil || len(trial.warnings) != 1 {
+		t.Errorf("got %v and the warnings %q, want one warning", err, trial.warnings)
+	}
+}

@@ -151,8 +151,13 @@ func (t *trial) storeOnce(ctx context.Context) error {
 	if err := t.store.Put(ctx, name, trialContent[1:], false); err != nil {
 		return err
 	}
-	_, err := t.expect(ctx, name, trialContent[1:])
-	return err
+	if _, err := t.expect(ctx, name, trialContent[1:]); err != nil {
+		return err
+	}
+	if got, err := t.store.GetRange(ctx, name, 2, 5); err != nil || !bytes.Equal(got, trialContent[3:8]) {
+		t.warn("the store does not return a range of an object correctly; backups and restores work, but `attach --backup` may not")
+	}
+	return nil
 }
 
 // storeLarge returns a step that stores an object of that size, which a proxy may not let through.

@@ -356,7 +356,9 @@ func TestViewNeverReturnsDamagedBytes(t *testing.T) {
 		intact := s.memory.list[part]
 		flipped := bytes.Clone(intact)
 		flipped[frameHeader+record.HeaderSize+1000] ^= 1
-		for what, object := range map[string][]byte{"flipped": flipped, "truncated": intact[:1000], "swapped": s.memory.list[s.names(partsDir)[1]], "pruned": nil} {
+		other, content := newSynthetic(t, key, s.size), noise(rand.NewChaCha8([32]byte{2}), len(want[0])) // valid records of the same shape
+		foreign := other.a.partName(other.part(record.NewWrite(0, content)))
+		for what, object := range map[string][]byte{"flipped": flipped, "truncated": intact[:1000], "swapped": other.memory.list[foreign], "pruned": nil} {
 			v := openView(t, plan)
 			s.memory.list[part] = object
 			if object == nil {
