@@ -121,25 +121,36 @@ func (j *Journal) onDisk(list []span) (sum uint64) {
 	return sum
 }
 
+// logSpan is a span of the keys of one log.
+type logSpan struct {
+	span
+	log *Log
+}
+
 // janitor frees the space of deleted records. Its goroutine, run, lasts from start to stop.
 type janitor struct {
 	flushes atomic.Uint64 // pebble's flushes since Open
 	asked   atomic.Bool   // by FreeUnused
-	// tablesChanged is set by flushes and trims, after which thinTables may have work.
-	tablesChanged atomic.Bool
-	signal        chan struct{} // capacity 1: a pending wake-up is enough
-	cancel        context.CancelFunc
-	done          chan struct{}
+	signal  chan struct{} // capacity 1: a pending wake-up is enough
+	cancel  context.CancelFunc
+	done    chan struct{}
+
+	tablesChanged chan struct{} // capacity 1: after a flush or a trim, thinTables may have work
+	excising      chan struct{} // a lock, held over each excise
 
 	mu    sync.Mutex
-	spans []span // to be excised, in addition to the logs' garbage
+	spans []logSpan // to be excised, in addition to the logs' garbage
 
 	compacted uint64    // flushes at the last compaction; owned by run
 	pressed   time.Time // when space was last freed because it was short; owned by run
-	thinAfter time.Time // thinTables rests until then; owned by run
+	stuck     bool      // a span could not be freed or merged since the last call of thinTables; owned by run
 }
 
-func (w *janitor) init() { w.signal = make(chan struct{}, 1) }
+func (w *janitor) init() {
+	w.signal = make(chan struct{}, 1)
+	w.tablesChanged = make(chan struct{}, 1)
+	w.excising = make(chan struct{}, 1)
+}
 
 func (w *janitor) start(j *Journal) {
 	ctx, cancel := context.WithCancel(context.Background())
@@ -159,17 +170,25 @@ func (w *janitor) wake() {
 	}
 }
 
+// noteTables schedules a call of thinTables.
+func (w *janitor) noteTables() {
+	select {
+	case w.tablesChanged <- struct{}{}:
+	default:
+	}
+}
+
 // flushed is called by pebble at the end of each flush.
 func (w *janitor) flushed() {
 	w.flushes.Add(1)
-	w.tablesChanged.Store(true)
+	w.noteTables()
 	w.wake()
 }
 
-// add hands over a deleted range that belongs to no open log.
-func (w *janitor) add(s ...span) {
+// add hands over a deleted range that the log's garbage may not list.
+func (w *janitor) add(l *Log, s span) {
 	w.mu.Lock()
-	w.spans = append(w.spans, s...)
+	w.spans = append(w.spans, logSpan{s, l})
 	w.mu.Unlock()
 	w.wake()
 }
@@ -178,14 +197,31 @@ func (w *janitor) run(ctx context.Context, j *Journal) {
 	defer close(w.done)
 	shrink := time.NewTimer(shrinkEvery) // not a ticker: after a delay, two ticks in quick succession would make a busy log look quiet
 	defer shrink.Stop()
+	thin := time.NewTimer(thinEvery)
+	defer thin.Stop()
+	rest := thinEvery
+	var changed <-chan struct{} // nil while thin runs
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-shrink.C:
 			j.shrinkPayloads(false)
-			w.thinTables(ctx, j)
 			shrink.Reset(shrinkEvery)
+			continue
+		case <-changed:
+			changed = nil
+			thin.Reset(rest)
+			continue
+		case <-thin.C:
+			began := time.Now()
+			w.thinTables(ctx, j)
+			rest = max(thinEvery, thinRest*time.Since(began))
+			if w.stuck {
+				rest = max(rest, thinRetry)
+				w.stuck = false
+			}
+			changed = w.tablesChanged
 			continue
 		case <-w.signal:
 		}
@@ -235,7 +271,9 @@ func (w *janitor) excise(ctx context.Context, j *Journal, needed bool) {
 	w.spans = nil
 	w.mu.Unlock()
 	for _, l := range j.openLogs() {
-		all = append(all, l.garbage.take(j, needed)...)
+		for _, s := range l.garbage.take(j, needed) {
+			all = append(all, logSpan{s, l})
+		}
 	}
 	if len(all) == 0 || j.Err() != nil {
 		return
@@ -249,11 +287,28 @@ func (w *janitor) excise(ctx context.Context, j *Journal, needed bool) {
 		if ctx.Err() != nil {
 			return
 		}
-		if err := j.free(ctx, s); err != nil && ctx.Err() == nil {
+		if err := w.freeUnlessRemoved(ctx, s); err != nil && ctx.Err() == nil {
 			j.o.Logger.Warn("trimmed records could not be freed; tried again when the journal is opened", "err", err)
+			w.stuck = true
 		}
 		j.freePacks() // because thousands of spans take long, and the space of packed files may be needed now
 	}
+}
+
+// freeUnlessRemoved frees a span, unless its log was dropped while the janitor worked through its list.
+func (w *janitor) freeUnlessRemoved(ctx context.Context, s logSpan) error {
+	w.excising <- struct{}{}
+	defer func() { <-w.excising }()
+	if s.log.removed.Load() {
+		return nil
+	}
+	return s.log.j.free(ctx, s.span)
+}
+
+// awaitExcise waits for the excise that is under way, if any.
+func (w *janitor) awaitExcise() {
+	w.excising <- struct{}{}
+	<-w.excising
 }
 
 // free excises a span from the tables. When the span splits a table, pebble (v2.1.7) seeks the neighbouring

@@ -328,8 +328,9 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 	if l != nil { // the janitor may still hold it, and must neither free its files nor write its state again
 		l.write.Lock()
 		l.large = largeRecords{}
-		l.removed = true
+		l.removed.Store(true)
 		l.write.Unlock()
+		j.janitor.awaitExcise()
 	}
 	b := j.db.NewBatch()
 	for _, prefix := range []byte{keyPack, keyState, keyMeta, keyQuarantine, keyRecord} {

@@ -59,17 +59,20 @@ const (
 	// Each costs one early flush.
 	compactEvery = 32
 
-	// The janitor frees the tables of trimmed records, whatever their size, once the logs that have more than
-	// unneededPerLog of them have unneededLeast together. That may force a flush, which adds one table to a log, so
-	// a lower number per log would make it free and flush for ever.
+	// The janitor frees all tables of trimmed records, whatever their size, once there are unneededLeast of them
+	// beyond the first unneededPerLog of each log. Freeing may force a flush, which adds a table to each log, so
+	// without that allowance the janitor would free and flush for ever.
 	unneededPerLog = 2
 	unneededLeast  = 64
 
 	// mergeLeast is the number of a log's small tables that are merged into one. A record is merged at most once.
 	mergeLeast = 16
 
-	// thinRest is how many times longer the janitor's pause is than its work on the number of tables.
-	thinRest = 10
+	// The janitor looks at the number of tables at most every thinEvery, and pauses thinRest times as long as that took.
+	thinEvery = time.Second
+	thinRest  = 2
+	// thinRetry is the pause after a table could not be freed or merged, as when it is damaged.
+	thinRetry = time.Minute
 
 	// packWriteBytes is how much goes to a packed file at once, in bytes.
 	packWriteBytes = 256 << 10

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -15,6 +16,8 @@ import (
 type Log struct {
 	j *Journal
 	v record.VolumeID
+	// removed is set by DropVolume. The janitor must then leave the keys alone, because a new log may use them.
+	removed atomic.Bool
 
 	// write is held during every change of the log, including the commit to pebble. It guards the fields
 	// below. Changing those under mu requires both locks.
@@ -29,7 +32,6 @@ type Log struct {
 	known         bool       // the state in the database was intact
 	hidden        bool       // the end is in a damaged block: more records may follow
 	unowned       []span     // of a broken log: all keys that no quarantine holds
-	removed       bool       // by DropVolume: the janitor must not write the state again
 	released      record.Seq // the packed records through it were handed to the janitor
 	garbage       garbage
 	large         largeRecords

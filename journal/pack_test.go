@@ -276,7 +276,7 @@ func TestFailedSyncOfAPackedFileFailsTheJournal(t *testing.T) {
 // Each flush adds a table for each volume, which would make 1,000 files here, whether the records stay or not.
 func TestFilesDoNotGrowWithVolumesTimesFlushes(t *testing.T) {
 	const volumes, flushes = 30, 2*mergeLeast + 1
-	for _, kind := range []string{"packed", "trimmed", "kept"} {
+	for _, kind := range []string{"packed", "trimmed", "trimmed before a restart", "kept"} {
 		t.Run(kind, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				o := options(t, vfs.NewMem())
@@ -295,7 +295,7 @@ func TestFilesDoNotGrowWithVolumesTimesFlushes(t *testing.T) {
 					}
 				}
 				first := 0
-				if kind == "trimmed" {
+				if strings.HasPrefix(kind, "trimmed") {
 					first = flushes - 1
 				}
 				for l := range written {
@@ -303,7 +303,10 @@ func TestFilesDoNotGrowWithVolumesTimesFlushes(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				time.Sleep(2 * shrinkEvery)
+				if kind == "trimmed before a restart" {
+					written = hideAndReopen(t, &j, written)
+				}
+				time.Sleep(2 * thinEvery)
 				synctest.Wait()
 				if names, err := o.FS.List(o.Dir); len(names) > 2*volumes || err != nil {
 					t.Errorf("%d volumes have %d files: %v", volumes, len(names), err)
@@ -315,4 +318,39 @@ func TestFilesDoNotGrowWithVolumesTimesFlushes(t *testing.T) {
 			})
 		})
 	}
+}
+
+// hideAndReopen covers the trimmed records with deletions, so that no iterator finds them, and reopens the journal.
+func hideAndReopen(t *testing.T, j **Journal, written map[*Log][]*record.Record) map[*Log][]*record.Record {
+	for l := range written {
+		if err := (*j).db.DeleteRange(recordKey(l.v, 1, 0), recordKey(l.v, 1, l.First()), nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	o := (*j).o
+	mustClose(t, *j)
+	*j = mustOpen(t, o)
+	reopened := map[*Log][]*record.Record{}
+	for l, recs := range written {
+		reopened[mustLog(t, *j, l.v)] = recs
+	}
+	return reopened
+}
+
+// The janitor may work through its list for a minute, and a volume can be dropped and added again in that time.
+func TestJanitorSparesTheNewLogOfADroppedVolume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := mustOpen(t, options(t, vfs.NewMem()))
+		old := mustLog(t, j, vol1)
+		if err := j.DropVolume(vol1); err != nil {
+			t.Fatal(err)
+		}
+		l := mustLog(t, j, vol1)
+		recs := chain(vol1, record.Pos{}, 5, 100)
+		mustWrite(t, l, Batch{Records: recs})
+		j.janitor.add(old, span{recordKey(vol1, 1, 1), recordKey(vol1, 1, 4)})
+		synctest.Wait()
+		checkHolds(t, l, record.Pos{}, recs)
+		mustClose(t, j)
+	})
 }

@@ -132,7 +132,7 @@ func (l *Log) shrinkFiles(short bool) (busy bool) {
 		return true // the writer may be waiting for disk space, so the janitor must not wait for the writer
 	}
 	defer l.write.Unlock()
-	if l.hasTrimmedPacks() && !l.removed && l.j.space.canFree() { // a full disk or a crash has kept Trim from it
+	if l.hasTrimmedPacks() && !l.removed.Load() && l.j.space.canFree() { // a full disk or a crash has kept Trim from it
 		_ = l.deleteTrimmed() // an error fails the journal
 	}
 	g, least := &l.large, l.j.payloads.busyBytes()

@@ -247,7 +247,7 @@ func (l *Log) sweep(openErr error) error {
 	end := l.end()
 	for _, s := range l.complement(owned, end) {
 		if !l.j.vacant(s) {
-			l.j.janitor.add(s)
+			l.j.janitor.add(l, s)
 		}
 	}
 	l.leaveFiles()

@@ -4,14 +4,13 @@ import (
 	"bytes"
 	"context"
 	"slices"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the janitor's timer. Does: keeps the number of tables in proportion to the number of volumes. Goes to:
+// Comes from: flushes and trims. Does: keeps the number of tables in proportion to the number of volumes. Goes to:
 // pebble.
 //
 // Each flush adds a table for every volume that was written. If many volumes share the load, these tables are too small
@@ -54,11 +53,16 @@ func endOf(largest pebble.InternalKey) []byte {
 	return append(slices.Clip(largest.UserKey), 0)
 }
 
-// neededTables returns the tables that lie in none of the deleted spans.
-func neededTables(tables []table, deleted []span) []table {
-	return slices.DeleteFunc(slices.Clone(tables), func(t table) bool {
-		return slices.ContainsFunc(deleted, func(s span) bool { return bytes.Compare(s.lo, t.lo) <= 0 && bytes.Compare(t.hi, s.hi) <= 0 })
-	})
+// sortOut separates the tables that lie within one of the unused spans from the others.
+func sortOut(tables []table, unused []span) (needed, unneeded []table) {
+	for _, t := range tables {
+		if slices.ContainsFunc(unused, func(s span) bool { return bytes.Compare(s.lo, t.lo) <= 0 && bytes.Compare(t.hi, s.hi) <= 0 }) {
+			unneeded = append(unneeded, t)
+		} else {
+			needed = append(needed, t)
+		}
+	}
+	return needed, unneeded
 }
 
 // mergeable returns the spans of the runs of at least mergeLeast tables that are smaller than small and not yet merged.
@@ -78,71 +82,69 @@ func mergeable(tables []table, small uint64) (runs []span) {
 
 // thinTables frees the tables that hold only trimmed records if there are many, and merges small ones that stay.
 func (w *janitor) thinTables(ctx context.Context, j *Journal) {
-	began := time.Now()
-	if began.Before(w.thinAfter) || j.Err() != nil || !j.space.canFree() || !w.tablesChanged.Swap(false) {
+	if j.Err() != nil || !j.space.canFree() {
 		return
 	}
-	defer func() { w.thinAfter = time.Now().Add(thinRest * time.Since(began)) }()
 	all, err := j.recordTables()
 	if err != nil {
 		j.o.Logger.Warn("tables could not be listed; tried again later", "err", err)
 		return
 	}
-	var littered []*Log
+	logs := j.openLogs()
 	var runs []span
-	unneeded := 0
-	for _, l := range j.openLogs() {
-		tables := all[l.v]
-		if len(tables) <= unneededPerLog {
+	var count, size uint64
+	for _, l := range logs {
+		if len(all[l.v]) <= unneededPerLog {
 			continue
 		}
-		if !l.write.TryLock() { // the writer may be waiting for disk space
-			w.tablesChanged.Store(true)
-			continue
-		}
-		needed := neededTables(tables, l.trimmedSpans())
-		l.write.Unlock()
-		if n := len(tables) - len(needed); n > unneededPerLog {
-			littered = append(littered, l)
-			unneeded += n
-		}
+		needed, unneeded := sortOut(all[l.v], l.unusedSpans(false))
 		runs = append(runs, mergeable(needed, j.o.MemTableBytes/mergeLeast/2)...)
-	}
-	if unneeded >= unneededLeast {
-		for _, l := range littered {
-			w.add(l.takeTrimmed()...)
+		for _, t := range unneeded[min(unneededPerLog, len(unneeded)):] {
+			count++
+			size += t.bytes
 		}
-		w.excise(ctx, j, false)
+	}
+	if count >= unneededLeast || size >= memTables*j.o.MemTableBytes {
+		w.freeTables(ctx, j, logs, all)
 	}
 	w.merge(ctx, j, runs)
 }
 
-// trimmedSpans returns the keys of the trimmed or deleted records that may still be in tables. The caller holds write.
-func (l *Log) trimmedSpans() []span {
-	l.garbage.mu.Lock()
-	list := slices.Clone(l.garbage.list)
-	l.garbage.mu.Unlock()
-	if l.bad == nil {
-		for _, s := range spans(l.v, l.state.ranges(l.deleted+1, l.state.begin.Seq)) {
-			list = append(list, waste{span: s})
+// freeTables frees the unneeded tables of all logs.
+func (w *janitor) freeTables(ctx context.Context, j *Journal, logs []*Log, all map[record.VolumeID][]table) {
+	for _, l := range logs {
+		if len(all[l.v]) == 0 {
+			continue
+		}
+		for _, s := range l.unusedSpans(true) {
+			if _, unneeded := sortOut(all[l.v], []span{s}); len(unneeded) > 0 {
+				w.add(l, s)
+			}
 		}
 	}
-	return join(list)
+	w.excise(ctx, j, false)
 }
 
-// takeTrimmed deletes the log's trimmed records however few they are, and hands all its garbage to the caller.
-func (l *Log) takeTrimmed() []span {
-	if l.write.TryLock() {
-		if l.bad == nil && !l.removed && l.deleted < l.state.begin.Seq {
-			_ = l.deleteTrimmed() // an error fails the journal
-		}
-		l.write.Unlock()
+// unusedSpans returns the keys below the log's end that hold neither its records nor a quarantine. They include
+// tables that a deletion of an earlier run has hidden, which no garbage lists. With commit it first writes a deferred
+// trim, so that the spans may be freed. It returns nil if it cannot tell now.
+func (l *Log) unusedSpans(commit bool) []span {
+	if !l.write.TryLock() { // the writer may be waiting for disk space
+		l.j.janitor.noteTables()
+		return nil
 	}
-	l.garbage.mu.Lock()
-	defer l.garbage.mu.Unlock()
-	all := join(l.garbage.list)
-	l.garbage.list = nil
-	return all
+	defer l.write.Unlock()
+	if l.bad != nil || l.removed.Load() {
+		return nil
+	}
+	if commit && l.deleted < l.state.begin.Seq && l.deleteTrimmed() != nil { // an error fails the journal
+		return nil
+	}
+	owned, _, err := l.quarantinedRanges()
+	if err != nil {
+		return nil // a quarantine might own any key
+	}
+	return l.complement(append(owned, l.state.ranges(l.state.begin.Seq+1, l.last.Seq)...), l.end())
 }
 
 // merge rewrites each run of tables as one table.
@@ -153,6 +155,7 @@ func (w *janitor) merge(ctx context.Context, j *Journal, runs []span) {
 		}
 		if err := j.db.Compact(ctx, s.lo, s.hi, false); err != nil && ctx.Err() == nil {
 			j.o.Logger.Warn("small tables could not be merged; tried again later", "err", err)
+			w.stuck = true
 		}
 		j.freePacks()
 	}

@@ -40,7 +40,7 @@ func (l *Log) trimLocked(upto record.Seq) error {
 	l.state.begin, l.state.beginOffset = begin, offset
 	l.mu.Unlock()
 	l.dirty = true
-	l.j.janitor.tablesChanged.Store(true)
+	l.j.janitor.noteTables()
 	due := offset-l.deletedOffset >= trimBytes || l.j.janitor.flushes.Load() >= l.deletedAt+leftoversMax || l.hasTrimmedPacks()
 	if due && l.j.space.canFree() {
 		return l.deleteTrimmed()
