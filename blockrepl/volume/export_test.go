@@ -38,7 +38,9 @@ func (v *Volume) QueuedBytes() (n int64) {
 // OpenLater makes the connection seem to have come long after the others began to write.
 func (c *Conn) OpenLater() { c.opened = c.opened.Add(2 * clashApart) }
 
-func (c *Conn) ZeroAt(off, n int64) (record.Seq, uint64) { return c.zeroAt(off, n) }
+func (c *Conn) ZeroAt(off, n int64) (record.Seq, uint64) {
+	return c.zeroAt(&Write{Kind: OpHole, Off: off, Len: n})
+}
 
 // Waits reports whether an operation is unanswered.
 func (c *Conn) Waits() bool {
