@@ -108,6 +108,14 @@ func (v archiverAdapter) Borrow(ctx context.Context, peer record.ServerID, from,
 	return travelAdapter(v).Borrow(ctx, peer, from, to, bytesMax)
 }
 
+func (v archiverAdapter) MembersCan(c wire.Capability) bool {
+	r := v.Roster()
+	return r == nil || !slices.ContainsFunc(r.Members, func(m roster.Member) bool {
+		link := v.host.Links.To(m.ID)
+		return m.Role != roster.Witness && link != nil && !link.Can(c)
+	})
+}
+
 func (v archiverAdapter) Roster() *roster.Roster { return v.published.roster.Load() }
 
 func (v archiverAdapter) AwaitsActivation() bool { return v.awaitsActivation() }

@@ -15,5 +15,8 @@ const bridge = "0.4.0"
 // When OldestVersion reaches that value, every peer has the capability: delete it, and the code for its absence.
 type Capability uint16
 
+// CanReadLayers means that the server reads those bases of an archive that store only the changed blocks.
+const CanReadLayers Capability = 7
+
 // In reports whether a peer that speaks this protocol version has the capability.
 func (c Capability) In(version uint16) bool { return version >= uint16(c) }

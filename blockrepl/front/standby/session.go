@@ -254,13 +254,17 @@ func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached wri
 	if err != nil {
 		return reached, err
 	}
+	known := record.Seq(0) // the source's number whose state the standby has, if the base continues that
+	if has := x.state.Has; x.state.Stretch == nil && has.Volume == x.state.Source.Volume && x.source.Head.Precedes(has.Epoch, has.Seq, plan.Base) {
+		known = has.Seq
+	}
 	if err := x.stretch(ctx, writers.Stretch{}); err != nil {
 		return reached, err
 	}
 	x.copies++
 	reached = stretchOfBase(x.state, plan.Base)
 	reached.SetFilling(fill)
-	return reached, x.patcher.Patch(ctx, plan, work.Reach)
+	return reached, x.patcher.Patch(ctx, plan, known, work.Reach)
 }
 
 // replayAll replays a tail. It returns nil only if the standby then rests at the end of the archive.

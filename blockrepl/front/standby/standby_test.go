@@ -1,6 +1,7 @@
 package standby_test
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -121,17 +122,21 @@ func TestOnlyTheFollowerChangesAStandby(t *testing.T) {
 	})
 }
 
-// stall ends the first site, and leaves the standby in a stretch: it has grown, and copied all chunks of a base but the last.
+// stall ends the first site, and leaves the standby in a stretch: it has grown, and copied all objects of a base but the last.
 func stall(w *world, a, b *site) {
 	b.faults(storeGone)
 	a.must(a.operator().Resize(w.t.Context(), "db", client.ResizeRequest{SizeBytes: 16 << 20}))
-	a.put("db", 2, 24, 0)
+	last := bytes.Repeat(stamped(2), archive.ChunkBytes/slotBytes) // a whole chunk is an object of its own
+	conn, err := a.connect("db", volume.ClientInfo{Identity: "db"})
+	a.must(conn, err)
+	a.must(nil, conn.Change(volume.OpWrite, 3*archive.ChunkBytes, last, archive.ChunkBytes))
+	leave(conn)
+	a.put("db", 2, 0)
 	a.put("db", 4, 16)
 	a.put("db", 3, 1)
 	time.Sleep(5 * time.Minute) // for the next base
 	a.killAll()
 	w.bucket.Lose("/records/", func(all []string) []string { return all })
-	last := append(stamped(2), make([]byte, archive.ChunkBytes-slotBytes)...)
 	b.broken.Store(fmt.Sprintf("volumes/%s/chunks/%x", b.status("db").Standby.SourceUUID, sha256.Sum256(last)))
 	b.faults(archivetest.Faults{})
 	w.await("a stretch", func() bool {

@@ -12,22 +12,22 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: copy.go, after it has stored a volume's chunks. Does: writes and reads the list of those
-// chunks. Goes to: the restore, which replays records on top of them.
+// Comes from: copy.go, after it has stored a volume's content. Does: writes and reads the base that lists that
+// content. Goes to: the restore, which replays records on top of it.
 
 const (
 	// ChunkBytes is the size of every chunk except the volume's last.
 	ChunkBytes = 4 << 20
-	// chunksInFlight is the number of concurrent uploads or downloads.
-	chunksInFlight = 8
-	// baseBytes bounds a base's chunk list, which limits a volume to 25 TiB of data. The list stays in memory
-	// while the base is written or read.
-	baseBytes   = 256 << 20
-	baseVersion = 1
-	entryBytes  = 8 + len(Sum{})
+	// baseBytes bounds a list of chunks or objects, which limits a volume to 25 TiB of data. The list stays in memory
+	// while it is written or read.
+	baseBytes = 256 << 20
+	// A base of baseVersion lists chunks, and one of layeredVersion lists layers.
+	baseVersion    = 1
+	layeredVersion = 2
+	entryBytes     = 8 + len(Sum{})
 )
 
-// Base is a full copy of a volume, as a list of chunks.
+// Base is the full content of a volume. It needs no other base, but shares objects with them.
 type Base struct {
 	BaseName `json:"-"`
 	Version  int    `json:"version"`
@@ -36,7 +36,12 @@ type Base struct {
 	// Epoch is that of record At. Servers before 0.2.0 did not write it.
 	Epoch record.Epoch `json:"epoch,omitzero"`
 	// Whole is set if the state at At is known to lie in no fill. Servers before 0.5.0 did not check that.
-	Whole  bool `json:"whole,omitempty"`
+	Whole bool `json:"whole,omitempty"`
+	// Layers lists the content of a base of version 2, oldest first.
+	Layers []layer `json:"layers,omitempty"`
+	// DataLeast is a lower bound of the volume's data, in bytes. It only saves the next base a walk over the volume.
+	DataLeast int64 `json:"least_data_bytes,omitempty"`
+	// chunks lists the content of a base of version 1.
 	chunks []chunk
 }
 
@@ -46,15 +51,15 @@ type chunk struct {
 	sum   Sum
 }
 
-// Bytes returns an upper bound of the data in b.
-func (b *Base) Bytes() int64 { return int64(len(b.chunks)) * ChunkBytes }
+func compareChunks(a, b chunk) int { return cmp.Compare(a.index, b.index) }
 
-func (b *Base) find(index int64) (chunk, bool) {
-	i, ok := slices.BinarySearchFunc(b.chunks, index, func(c chunk, index int64) int { return cmp.Compare(c.index, index) })
-	if !ok {
-		return chunk{}, false
+// Bytes returns an upper bound of the data in b.
+func (b *Base) Bytes() int64 {
+	bytes := int64(0)
+	for _, l := range b.Layers {
+		bytes = min(bytes+l.Data, b.Size)
 	}
-	return b.chunks[i], true
+	return bytes + int64(len(b.chunks))*ChunkBytes
 }
 
 func (a *Archive) chunkName(s Sum) string { return join(a.dir(chunksDir), s.String()) }
@@ -63,7 +68,10 @@ func (a *Archive) chunkName(s Sum) string { return join(a.dir(chunksDir), s.Stri
 // the upload, which is not paced: it has a connection of its own, and mostly waits.
 func (a *Archive) putChunk(ctx context.Context, sum Sum, p []byte, again bool, sealed func()) error {
 	name := a.chunkName(sum)
-	codec, stored := record.Pack(p)
+	codec, stored := record.CodecNone, p
+	if len(p) <= ChunkBytes { // only a list of sums is longer
+		codec, stored = record.Pack(p)
+	}
 	object := a.Key.seal(kindChunk, name, codec, stored, len(p))
 	if codec != record.CodecNone {
 		record.Free(stored)
@@ -79,9 +87,10 @@ func (a *Archive) putChunk(ctx context.Context, sum Sum, p []byte, again bool, s
 	return err
 }
 
-func (a *Archive) chunk(ctx context.Context, sum Sum) ([]byte, error) {
+// chunk reads an object among the chunks, of at most lengthMax bytes.
+func (a *Archive) chunk(ctx context.Context, sum Sum, lengthMax int) ([]byte, error) {
 	name := a.chunkName(sum)
-	b, err := a.read(ctx, kindChunk, name, ChunkBytes)
+	b, err := a.read(ctx, kindChunk, name, lengthMax)
 	if err != nil {
 		return nil, err
 	}
@@ -106,34 +115,37 @@ func (a *Archive) chunkOnce(ctx context.Context, sum Sum) ([]byte, error) {
 		return err
 	})
 	if err != nil {
-		return a.chunk(ctx, sum) // it finds the cause
+		return a.chunk(ctx, sum, ChunkBytes) // it finds the cause
 	}
 	return b, nil
 }
 
 // PutBase publishes b. Its chunks and the records up to b.At must already be stored.
 func (a *Archive) PutBase(ctx context.Context, b *Base) error {
+	list := make([]byte, 0, len(b.chunks)*entryBytes)
+	for _, c := range b.chunks {
+		list = binary.LittleEndian.AppendUint64(list, uint64(c.index))
+		list = append(list, c.sum[:]...)
+	}
+	version := byte(frameVersion)
+	if b.Version == layeredVersion {
+		version = layeredFrame
+	}
 	// A base of the same name is equivalent, but may be the damaged one that b replaces.
-	return a.putList(ctx, kindBase, join(a.dir(basesDir), b.name()), b, b.chunks)
+	return a.putList(ctx, version, kindBase, join(a.dir(basesDir), b.name()), b, list)
 }
 
-// putList stores a base or a stretch: a u32 length, a JSON header of that length, and the chunk list.
-func (a *Archive) putList(ctx context.Context, is kind, name string, header any, chunks []chunk) error {
+// putList stores a base or a stretch: a u32 length, a JSON header of that length, and a list.
+func (a *Archive) putList(ctx context.Context, version byte, is kind, name string, header any, list []byte) error {
 	text, err := json.Marshal(header)
 	if err != nil {
 		return fmt.Errorf("encode base: %w", err)
 	}
-	le := binary.LittleEndian
-	content := le.AppendUint32(make([]byte, 0, 4+len(text)+len(chunks)*entryBytes), uint32(len(text)))
-	content = append(content, text...)
-	for _, c := range chunks {
-		content = le.AppendUint64(content, uint64(c.index))
-		content = append(content, c.sum[:]...)
-	}
+	content := slices.Concat(binary.LittleEndian.AppendUint32(nil, uint32(len(text))), text, list)
 	if len(content) > baseBytes {
-		return fmt.Errorf("the volume has too much data for an archive: %d chunks", len(chunks))
+		return fmt.Errorf("the volume has too much data for an archive: its list takes %d bytes", len(list))
 	}
-	return a.Store.Put(ctx, name, a.Key.seal(is, name, record.CodecNone, content, len(content)), false)
+	return a.Store.Put(ctx, name, a.Key.sealAs(version, is, name, record.CodecNone, content, len(content)), false)
 }
 
 // Bases lists the stored bases in ascending order, without those of snapshots.
@@ -145,61 +157,59 @@ func (a *Archive) Bases(ctx context.Context) ([]BaseName, error) {
 }
 
 // Base reads a base.
-func (a *Archive) Base(ctx context.Context, n BaseName) (b *Base, err error) {
-	b = &Base{BaseName: n}
-	b.chunks, err = a.readList(ctx, kindBase, join(a.dir(basesDir), n.name()), b)
+func (a *Archive) Base(ctx context.Context, n BaseName) (*Base, error) {
+	b, name := &Base{BaseName: n}, join(a.dir(basesDir), n.name())
+	list, err := a.readList(ctx, kindBase, name, b)
 	if err != nil {
 		return nil, err
+	}
+	if err := b.decodeList(list); err != nil {
+		return nil, fmt.Errorf("%s: %w: %w", name, ErrCorrupt, err)
 	}
 	return b, nil
 }
 
 // readList reverses putList.
-func (a *Archive) readList(ctx context.Context, is kind, name string, header any) ([]chunk, error) {
+func (a *Archive) readList(ctx context.Context, is kind, name string, header any) (list []byte, err error) {
 	b, err := a.read(ctx, is, name, baseBytes)
 	if err != nil {
 		return nil, err
 	}
-	chunks, err := decodeList(b, header)
-	if err != nil {
+	if len(b) < 4 || uint64(binary.LittleEndian.Uint32(b)) > uint64(len(b)-4) {
+		return nil, fmt.Errorf("%s: %w: %d bytes", name, ErrCorrupt, len(b))
+	}
+	end := 4 + binary.LittleEndian.Uint32(b)
+	if err := decodeJSON(b[4:end], header); err != nil {
 		return nil, fmt.Errorf("%s: %w: %w", name, ErrCorrupt, err)
 	}
-	return chunks, nil
+	return b[end:], nil
 }
 
-// decodeList decodes and checks the content of a base or a stretch.
-func decodeList(b []byte, header any) ([]chunk, error) {
-	le := binary.LittleEndian
-	if len(b) < 4 || uint64(le.Uint32(b)) > uint64(len(b)-4) {
-		return nil, fmt.Errorf("%d bytes", len(b))
+// decodeList checks the header of b, and decodes its chunks.
+func (b *Base) decodeList(list []byte) error {
+	if b.Size <= 0 || b.Size > record.MaxSize || len(list)%entryBytes != 0 {
+		return fmt.Errorf("volume of %d bytes, list of %d", b.Size, len(list))
 	}
-	text, list := b[4:4+le.Uint32(b)], b[4+le.Uint32(b):]
-	var common struct { // to both kinds of header
-		Version int   `json:"version"`
-		Size    int64 `json:"size_bytes"`
+	listsChunks := b.Version == baseVersion && len(b.Layers) == 0
+	listsLayers := b.Version == layeredVersion && len(list) == 0 && len(b.Layers) <= layersMax
+	if !listsChunks && !listsLayers {
+		return fmt.Errorf("version %d, with %d layers and a list of %d bytes", b.Version, len(b.Layers), len(list))
 	}
-	for _, into := range []any{header, &common} {
-		if err := decodeJSON(text, into); err != nil {
-			return nil, err
+	for _, l := range b.Layers {
+		if min(l.Data, l.Cost) < 0 || max(l.Data, l.Cost) > record.MaxSize {
+			return fmt.Errorf("a layer of %d bytes, which costs %d", l.Data, l.Cost)
 		}
 	}
-	if common.Size <= 0 || common.Size > record.MaxSize || len(list)%entryBytes != 0 {
-		return nil, fmt.Errorf("volume of %d bytes, list of %d", common.Size, len(list))
-	}
-	chunks := make([]chunk, 0, len(list)/entryBytes)
 	next := uint64(0)
-	for ; len(list) > 0; list = list[entryBytes:] {
-		c := chunk{int64(le.Uint64(list)), Sum(list[8:entryBytes])}
-		if le.Uint64(list) < next || c.index > (common.Size-1)/ChunkBytes {
-			return nil, fmt.Errorf("chunk %d of a volume of %d bytes", c.index, common.Size)
+	for b.chunks = slices.Grow(b.chunks, len(list)/entryBytes); len(list) > 0; list = list[entryBytes:] {
+		index := binary.LittleEndian.Uint64(list)
+		if index < next || index > uint64(b.Size-1)/ChunkBytes {
+			return fmt.Errorf("chunk %d of a volume of %d bytes", index, b.Size)
 		}
-		next = uint64(c.index) + 1
-		chunks = append(chunks, c)
+		next = index + 1
+		b.chunks = append(b.chunks, chunk{int64(index), Sum(list[8:entryBytes])})
 	}
-	if common.Version != baseVersion {
-		return nil, fmt.Errorf("version %d", common.Version)
-	}
-	return chunks, nil
+	return nil
 }
 
 // listParsed lists the objects of a directory, in ascending order of their names. It skips those that parse rejects.

@@ -6,42 +6,20 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/blockrepl/blockrepl/journal/record"
-	"golang.org/x/sync/errgroup"
 )
 
-// Comes from: a volume in use. Does: uploads the chunks that the store lacks. Goes to: base.go, which lists
-// them.
-
-// Source is the volume from which a base is copied.
-type Source interface {
-	Size() int64
-	// Read reads len(p) bytes at off. If zero is set, the range is all zeroes and p is undefined.
-	Read(ctx context.Context, p []byte, off int64) (zero bool, err error)
-}
-
-// CopyOptions configures CopyChunks. All fields are optional.
-type CopyOptions struct {
-	// Last is an earlier base.
-	Last *Base
-	// Same reports whether a chunk is certainly unchanged since Last.
-	Same func(index int64) bool
-	// Progress receives the number of bytes done so far.
-	Progress func(off int64)
-
-	present *stored  // chunks that need no upload
-	partial *partial // an interrupted base to resume
-	// save records that chunks [first, end) are stored.
-	save func(ctx context.Context, first, end int64, chunks []chunk) error
-}
+// Comes from: the listing of the chunks, among which packs and indexes lie too. Does: says whether the store has all
+// objects of a base, and marks damaged ones. Goes to: plans, audits and new bases.
 
 // stored is the set of chunks in a store.
 type stored struct {
 	sums []Sum // ascending
 	bad  []Sum // present but damaged; ascending
 	cold []Sum // present, but only readable if somebody has thawed them; ascending
+
+	layers map[layer]error // the results of missingOf, because bases share most of their layers
 }
 
 // chunkMin is the size of the smallest valid object. Anything shorter was truncated.
@@ -103,20 +81,66 @@ func contains(ascending []Sum, sum Sum) bool {
 
 func compareSums(a, b Sum) int { return bytes.Compare(a[:], b[:]) }
 
-// missing returns an error for the first chunk of b that is not in s.
-func (s *stored) missing(b *Base) error {
+// spoil notes that a listed chunk is damaged.
+func (s *stored) spoil(sum Sum) {
+	if s == nil {
+		return
+	}
+	if i, found := slices.BinarySearchFunc(s.sums, sum, compareSums); found {
+		s.sums = slices.Delete(s.sums, i, i+1)
+	}
+	if i, found := slices.BinarySearchFunc(s.bad, sum, compareSums); !found {
+		s.bad = slices.Insert(s.bad, i, sum)
+	}
+}
+
+// missing returns an error for the first object of b that is not in s. Unless IsDamage is true of it, it is an error
+// of reading a layer's list of objects. A nil s checks nothing.
+func (s *stored) missing(ctx context.Context, a *Archive, b *Base) error {
 	if s == nil {
 		return nil
 	}
 	for _, c := range b.chunks {
-		if contains(s.cold, c.sum) {
-			return coldAsLost(fmt.Errorf("base of number %d: chunk %d, %s: %w", b.At.Seq, c.index, c.sum, ErrCold))
+		if err := s.lacks(c.sum); err != nil {
+			return fmt.Errorf("base of number %d: %w", b.At.Seq, err)
 		}
-		if !s.has(c.sum) {
-			return fmt.Errorf("base of number %d: %w: chunk %d, %s", b.At.Seq, ErrMissing, c.index, c.sum)
+	}
+	for _, l := range b.Layers {
+		if err := s.missingOf(ctx, a, l); err != nil {
+			return fmt.Errorf("base of number %d: %w", b.At.Seq, err)
 		}
 	}
 	return nil
+}
+
+// missingOf is missing for one layer.
+func (s *stored) missingOf(ctx context.Context, a *Archive, l layer) error {
+	err, known := s.layers[l]
+	if known {
+		return err
+	}
+	var sums []Sum
+	if err = s.lacks(l.Objects); err == nil {
+		sums, err = a.objectsOf(ctx, l)
+	}
+	for i := 0; i < len(sums) && err == nil; i++ {
+		err = s.lacks(sums[i])
+	}
+	if s.layers == nil {
+		s.layers = map[layer]error{}
+	}
+	s.layers[l] = err
+	return err
+}
+
+func (s *stored) lacks(sum Sum) error {
+	switch {
+	case s.has(sum):
+		return nil
+	case contains(s.cold, sum):
+		return coldAsLost(fmt.Errorf("chunk %s: %w", sum, ErrCold))
+	}
+	return fmt.Errorf("%w: chunk %s", ErrMissing, sum)
 }
 
 // coldAsLost turns ErrCold into damage, for the servers that make backups: they cannot wait for somebody to thaw an
@@ -128,167 +152,30 @@ func coldAsLost(err error) error {
 	return err
 }
 
-// chunker stores the chunks of one base.
-type chunker struct {
-	a       *Archive
-	src     Source
-	c       CopyOptions
-	b       *Base
-	put     *errgroup.Group
-	buffers chan []byte // free buffers, which bound memory use
-	saved   int64       // index of the first chunk after the last saved stretch
-	list    int         // len(b.chunks) at the last save
-	at      time.Time   // time of the last save
-}
-
-// CopyChunks uploads the content of src. The base becomes visible only with PutBase.
-func (a *Archive) CopyChunks(ctx context.Context, src Source, c CopyOptions) (*Base, error) {
-	if c.Last == nil {
-		c.Last = new(Base)
-	}
-	k := &chunker{a: a, src: src, c: c, b: &Base{Version: baseVersion, Size: src.Size()}, buffers: make(chan []byte, chunksInFlight), at: time.Now()}
-	for range chunksInFlight {
-		k.buffers <- nil
-	}
-	whole := ctx
-	k.put, ctx = errgroup.WithContext(ctx)
-	if err := k.run(ctx); err != nil {
-		k.put.Go(func() error { return err }) // cancels the other uploads
-	}
-	if err := k.put.Wait(); err != nil {
-		return nil, err
-	}
-	return k.b, whole.Err()
-}
-
-func (k *chunker) run(ctx context.Context) error {
-	next := int64(0)
-	if was := k.c.partial; was != nil {
-		next = was.next
-		for _, c := range was.base.chunks {
-			if k.c.present.has(c.sum) && (k.b.Size == was.base.Size || (c.index+1)*ChunkBytes <= was.base.Size) { // otherwise the last chunk has grown
-				k.b.chunks = append(k.b.chunks, c)
-			} else if err := k.copy(ctx, c.index); err != nil {
-				return err
-			}
-		}
-		k.saved, k.list = next, len(k.b.chunks)
-	}
-	for ; next*ChunkBytes < k.b.Size && ctx.Err() == nil; next++ {
-		if k.c.Progress != nil {
-			k.c.Progress(next * ChunkBytes)
-		}
-		if last, had := k.c.Last.find(next); k.c.Same != nil && k.c.Same(next) && (!had || k.c.present.has(last.sum)) {
-			if had {
-				k.b.chunks = append(k.b.chunks, last)
-			}
-		} else if err := k.copy(ctx, next); err != nil {
-			return err
-		}
-		if err := k.save(ctx, next+1); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// copy reads a chunk and starts its upload.
-func (k *chunker) copy(ctx context.Context, index int64) error {
-	var p []byte
-	select {
-	case p = <-k.buffers:
-	case <-ctx.Done():
-		return nil // put.Wait returns the cause
-	}
-	if p == nil {
-		p = make([]byte, ChunkBytes)
-	}
-	off := index * ChunkBytes
-	p = p[:min(ChunkBytes, k.b.Size-off)]
-	end, err := k.a.Gate.Step(ctx, ChunkBytes)
-	if err != nil {
-		return nil // put.Wait returns the cause
-	}
-	zero, err := k.src.Read(ctx, p, off)
-	if err != nil {
-		return err
-	}
-	if zero || record.IsZero(p) {
-		end()
-		k.buffers <- p[:ChunkBytes]
-		return nil
-	}
-	sum := k.a.Key.sum(p)
-	k.b.chunks = append(k.b.chunks, chunk{index, sum})
-	if k.c.present.has(sum) {
-		end()
-		k.buffers <- p[:ChunkBytes]
-		return nil
-	}
-	k.put.Go(func() error {
-		defer func() { k.buffers <- p[:ChunkBytes] }()
-		return k.a.putChunk(ctx, sum, p, k.c.present.isBad(sum), end)
-	})
-	return nil
-}
-
-// save periodically waits for the uploads in flight and records the progress.
-func (k *chunker) save(ctx context.Context, end int64) error {
-	if k.c.save == nil || time.Since(k.at) < stretchEvery {
-		return nil
-	}
-	var idle [][]byte
-	defer func() {
-		for _, p := range idle {
-			k.buffers <- p
-		}
-	}()
-	for len(idle) < chunksInFlight {
-		select {
-		case p := <-k.buffers:
-			idle = append(idle, p)
-		case <-ctx.Done():
-			return nil
-		}
-	}
-	if ctx.Err() != nil { // an upload failed
-		return nil
-	}
-	if err := k.c.save(ctx, k.saved, end, k.b.chunks[k.list:]); err != nil {
-		return err
-	}
-	k.saved, k.list, k.at = end, len(k.b.chunks), time.Now()
-	return nil
-}
-
-// complete uploads again any chunk of a new base that the store does not list.
-func (a *Archive) complete(ctx context.Context, src Source, b *Base) error {
+// complete checks that the store has all objects of a new base, because another server may have pruned while the lock
+// was not renewed. A listing may lag, so it asks for each object that is not listed.
+func (a *Archive) complete(ctx context.Context, b *Base) error {
 	present, err := a.stored(ctx)
 	if err != nil {
 		return err
 	}
-	p := make([]byte, ChunkBytes)
-	for i, c := range b.chunks {
-		if present.has(c.sum) {
-			continue
+	var unlisted []Sum
+	for _, c := range b.chunks {
+		if !present.has(c.sum) {
+			unlisted = append(unlisted, c.sum)
 		}
-		p := p[:min(ChunkBytes, b.Size-c.index*ChunkBytes)]
-		end, err := a.Gate.Step(ctx, ChunkBytes)
-		if err != nil {
-			return err
-		}
-		zero, err := src.Read(ctx, p, c.index*ChunkBytes)
-		if err != nil {
-			end()
-			return err
-		}
-		if zero {
-			clear(p)
-		}
-		b.chunks[i].sum = a.Key.sum(p) // the chunk may have changed, which the replayed records account for
-		if err := a.putChunk(ctx, b.chunks[i].sum, p, present.isBad(b.chunks[i].sum), end); err != nil {
-			return err
-		}
+	}
+	err = prefetch(ctx, b.Layers, a.objectsOf, func(_ layer, sums []Sum) error {
+		unlisted = append(unlisted, slices.DeleteFunc(sums, present.has)...)
+		return nil
+	})
+	if err == nil {
+		err = prefetch(ctx, unlisted, func(ctx context.Context, sum Sum) ([]byte, error) {
+			return a.Store.GetRange(ctx, a.chunkName(sum), 0, chunkMin)
+		}, func(Sum, []byte) error { return nil })
+	}
+	if err != nil {
+		return fmt.Errorf("check the objects of the new base: %w", err)
 	}
 	return nil
 }
@@ -304,4 +191,9 @@ func (a *Archive) noteDamage(ctx context.Context, sum Sum) error {
 		return nil
 	}
 	return err
+}
+
+// foundCorrupt marks a chunk whose reading has ended with the ErrCorrupt err, and returns the error to pass on.
+func (a *Archive) foundCorrupt(ctx context.Context, sum Sum, err error) error {
+	return corruptChunk{err, sum, a.noteDamage(ctx, sum) == nil}
 }

@@ -81,7 +81,7 @@ func TestVerifyReportsChunksThatARestoreWouldRefuse(t *testing.T) {
 		a := w.up[0].Archive
 		b, err := a.Base(t.Context(), base)
 		if err == nil {
-			err = spoil(a, b.chunks[0].sum)
+			err = spoil(a, newestPack(t, a, b))
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -19,11 +19,9 @@ type Copy struct {
 	lock    *Lock
 	from    record.Pos
 	breaks  int
-	last    *Base
+	bases   []BaseName // as listed under the lock
 	present *stored
 	partial *partial
-	same    touched    // chunks changed between last and end
-	end     record.Pos // end of the archive when the copy began
 	base    *Base
 	upto    record.Seq // the last record that may have affected the copy
 }
@@ -38,20 +36,14 @@ func (u *Uploader) BeginCopy(ctx context.Context, notify func(error)) (*Copy, er
 	}
 	a := *u.Archive
 	a.Store = WithRetries(a.Store, workPatience, notify)
-	c := &Copy{u: u, a: &a, lock: lock, from: u.head.End().Pos, end: u.head.End().Pos, breaks: u.breaks, same: u.touched.clone()}
+	c := &Copy{u: u, a: &a, lock: lock, from: u.head.End().Pos, breaks: u.breaks}
 	if err := c.prepare(ctx); err != nil {
 		return nil, errors.Join(err, lock.Release(ctx))
-	}
-	if !u.touchedNext.known || u.touchedNext.since != c.from {
-		u.touchedNext = touched{}
-		if c.partial == nil {
-			u.touchedNext.from(c.from)
-		}
 	}
 	return c, nil
 }
 
-// prepare determines which chunks need no upload.
+// prepare lists what the store already has.
 func (c *Copy) prepare(ctx context.Context) error {
 	u := c.u
 	bases, err := u.Archive.Bases(ctx)
@@ -59,15 +51,7 @@ func (c *Copy) prepare(ctx context.Context) error {
 		return err
 	}
 	newest, _ := u.Newest(bases)
-	if len(bases) > 0 {
-		c.last, err = u.Archive.Base(ctx, bases[len(bases)-1])
-		if IsDamage(coldAsLost(err)) { // read all chunks instead
-			c.last, err = nil, nil
-		}
-		if err != nil {
-			return err
-		}
-	}
+	c.bases = bases
 	if c.present, err = u.Archive.stored(ctx); err != nil {
 		return err
 	}
@@ -107,23 +91,22 @@ func (c *Copy) From() record.Seq { return c.from.Seq }
 func (c *Copy) Resumes() bool { return c.partial != nil }
 
 // Run copies the volume, on any goroutine. upto returns the last number that may have affected the data read
-// so far. steady means that only records have changed the image since this server's last base, so Run may
-// skip the chunks that they did not touch.
-func (c *Copy) Run(ctx context.Context, src Source, steady bool, progress func(off int64), upto func() (record.Seq, error)) error {
-	o := CopyOptions{Last: c.last, Progress: progress, present: c.present, partial: c.partial}
-	if t := &c.same; steady && c.last != nil && t.known && t.since == c.last.From && t.upto == c.end {
-		o.Same = func(index int64) bool { return (index+1)*ChunkBytes <= c.last.Size && !t.has(index) }
-	}
-	o.save = func(ctx context.Context, first, end int64, chunks []chunk) error {
+// so far.
+func (c *Copy) Run(ctx context.Context, src Source, o CopyOptions, upto func() (record.Seq, error)) error {
+	o.number = c.from.Seq
+	o.findParent = c.findParent
+	o.present = c.present
+	o.partial = c.partial
+	o.save = func(ctx context.Context, s *stretch) error {
 		seq, err := upto()
 		if err != nil {
 			return err
 		}
-		at, err := c.u.Journal.TimedPos(seq)
-		if err != nil {
+		if s.Upto, err = c.u.Journal.TimedPos(seq); err != nil {
 			return err
 		}
-		return c.a.putStretch(ctx, &stretch{Size: src.Size(), Upto: at, from: c.from, first: first, end: end, chunks: chunks})
+		s.from = c.from
+		return c.a.putStretch(ctx, s)
 	}
 	base, err := c.a.copyLocked(ctx, c.lock, src, o)
 	if err != nil {
@@ -152,7 +135,7 @@ func (a *Archive) copyLocked(ctx context.Context, lock *Lock, src Source, o Copy
 	})
 	base, err := a.CopyChunks(ctx, src, o)
 	if err == nil {
-		err = a.complete(ctx, src, base)
+		err = a.complete(ctx, base)
 	}
 	if why := context.Cause(ctx); err != nil && why != nil {
 		return nil, why
@@ -189,7 +172,6 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 	if err := u.Archive.PutBase(ctx, c.base); err != nil {
 		return nil, 0, errors.Join(err, c.Cancel(ctx))
 	}
-	u.touched, u.touchedNext = u.touchedNext, touched{}
 	err = u.Archive.dropStretches(ctx)
 	if err == nil { // a stale head could end before the pruned parts, which would look like lost records
 		u.stored = nil

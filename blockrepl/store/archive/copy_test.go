@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -28,6 +29,21 @@ func (w *world) newest() {
 	}
 }
 
+// newestPack returns the first object with data in the last layer of a base.
+func newestPack(t *testing.T, a *Archive, b *Base) Sum {
+	t.Helper()
+	for x, err := range a.openBase(b).pieces(t.Context(), record.Extent{Hi: b.Size}) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if x.pack != nil && x.layer == len(b.Layers)-1 {
+			return x.pack.sum
+		}
+	}
+	t.Fatal("the layer has no data")
+	return Sum{}
+}
+
 // The next base uploads a lost, truncated or damaged chunk again. Until then, restores use an older base.
 func TestNextBaseRepairsChunks(t *testing.T) {
 	for _, how := range []string{"lost", "cut", "damaged"} {
@@ -44,18 +60,11 @@ func TestNextBaseRepairsChunks(t *testing.T) {
 			if err != nil || len(bases) != 2 {
 				t.Fatalf("%d bases, %v", len(bases), err)
 			}
-			old, err := w.up[0].Archive.Base(t.Context(), bases[0])
-			if err != nil {
-				t.Fatal(err)
-			}
 			b, err := w.up[0].Archive.Base(t.Context(), bases[1])
 			if err != nil {
 				t.Fatal(err)
 			}
-			lost := b.chunks[0].sum
-			if c, ok := old.find(b.chunks[0].index); ok && c.sum == lost {
-				t.Fatal("both bases have the chunk")
-			}
+			lost := newestPack(t, w.up[0].Archive, b)
 			name := w.up[0].Archive.chunkName(lost)
 			switch how {
 			case "lost":
@@ -86,13 +95,17 @@ type slow struct {
 	fails int // number of reads before it fails
 }
 
-func (s *slow) Read(ctx context.Context, p []byte, off int64) (bool, error) {
+func (s *slow) Data(_ context.Context, x record.Extent) iter.Seq2[record.Extent, error] {
+	return allData(x)
+}
+
+func (s *slow) ReadRanges(ctx context.Context, ranges []Range) error {
 	if s.fails--; s.fails == 0 {
-		return false, errors.New("this server is lost")
+		return errors.New("this server is lost")
 	}
 	s.reads++
 	time.Sleep(time.Minute)
-	return s.world.Read(ctx, p, off)
+	return s.world.ReadRanges(ctx, ranges)
 }
 
 // Another server resumes an interrupted base and includes the changes since.
@@ -113,7 +126,7 @@ func baseContinues(t *testing.T, grows bool) {
 			t.Fatal(err)
 		}
 		src := &slow{w, 0, fails}
-		err = c.Run(t.Context(), src, false, nil, func() (record.Seq, error) { return w.commit, nil })
+		err = c.Run(t.Context(), src, CopyOptions{}, func() (record.Seq, error) { return w.commit, nil })
 		return c, src.reads, err
 	}
 	fails := chunks * 3 / 4

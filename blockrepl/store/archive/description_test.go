@@ -51,7 +51,7 @@ func TestDescriptionOfVersion1IsRead(t *testing.T) {
 	if *writeGolden {
 		small(t, a)
 		describe(t, a, want)
-		base, err := a.CopyChunks(ctx, still("first"), CopyOptions{})
+		base, err := a.CopyChunks(ctx, still("first"), CopyOptions{Version1: true})
 		if err != nil {
 			t.Fatal(err)
 		}

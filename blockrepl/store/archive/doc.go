@@ -15,10 +15,10 @@
 //	heads/UUID                          the lines and epochs                    head.go, inventory.go
 //	volumes/UUID/records/TO-FROM-TIME   a part: consecutive journal records     names.go, part.go
 //	volumes/UUID/index/TO-FROM-SUM      which ranges many parts change          index.go, summary.go
-//	volumes/UUID/bases/AT-FROM-TIME     a base: the list of the volume's chunks base.go
+//	volumes/UUID/bases/AT-FROM-TIME     a base: the volume's layers or chunks   base.go
 //	volumes/UUID/bases/ffff…            the base of a named snapshot            snapshot.go
 //	volumes/UUID/pulses/TIME            the volume's last sign of life          pulse.go
-//	volumes/UUID/chunks/SUM             4 MiB of content, unless all zeroes     chunks.go
+//	volumes/UUID/chunks/SUM             a chunk, a pack or a layer's index      layer.go
 //	volumes/UUID/locks/SERVER.RANDOM    held while making a base or pruning     lock.go
 //	volumes/UUID/stretches/FROM-CHUNKS  saved progress of an unfinished base    stretch.go
 //	volumes/UUID/damaged/SUM            marks a chunk to be uploaded again      chunks.go
@@ -43,11 +43,30 @@
 // A plan is either restored or opened as a [View], which reads any range and downloads little else. The indexes tell
 // it which page of which part has a block. They are only a shortcut: a view reads the parts that no index describes.
 //
+// # Layers
+//
+// A base lists up to 33 layers, and each covers those before it. The first holds all data of the volume. Each further
+// one holds the 4 KiB blocks that had changed when its base was made. A new base repeats the layers of an earlier one
+// and adds its own, so it needs no other base object, and pruning may delete any. merge.go bounds the number and the
+// size of the layers.
+//
+// A layer is a series of packs. A pack lists runs of bytes, and names the object that holds those that are not zero,
+// one after the other. It is either a whole aligned chunk of 4 MiB, or up to 1 MiB of scattered blocks. Three more kinds
+// of objects lie among the chunks, and are named by their sums too:
+//
+//	page       for each pack: [32] sum, or zeroes if it has no data; uvarint number of runs; and for each run a
+//	           uvarint distance from the pack's previous run, or from 0, and a uvarint 2 * length + (1 for zeroes)
+//	directory  for each page: u64 start of its first run, u64 end of its last run, [32] sum
+//	objects    the [32] sums of the layer's packs, pages and directory, ascending; for audits and pruning
+//
+// A base of version 1 lists whole chunks instead. Release 0.4.0 knows only that version, so a server still writes it
+// while a member of the volume runs 0.4.0, unless the previous base has layers.
+//
 // # Format of an object
 //
 // Little-endian.
 //
-//	 0  u32   magic "BRA" and the format version, 1
+//	 0  u32   magic "BRA" and the format version: 2 for a base with layers, otherwise 1
 //	 4  u8    1 head, 2 records, 3 base, 4 chunk, 5 lock or a note of damage, 6 stretch, 7 description, 8 pulse,
 //	          9 arrivals, 12 index
 //	 5  u8    codec of the content, as of a record: 0 none, 1 s2
@@ -59,7 +78,8 @@
 //	 …  [32]  SHA-256 of all before
 //
 // Arrivals, descriptions, pulses, heads and locks are JSON. A base or stretch is a u32 length, a JSON header of that
-// length, and for each chunk its u64 index and [32] sum. The sum is the chunk's SHA-256, or its HMAC-SHA256 with a key.
+// length, and a list. A base of version 1 lists the u64 index and [32] sum of each chunk, one of version 2 has its layers
+// in the header, and a stretch lists packs as a page does. A sum is the content's SHA-256, or its HMAC-SHA256 with a key.
 //
 // # Encryption
 //

@@ -35,7 +35,7 @@ func (w *world) baseOf040() {
 	w.busy = 0
 	w.send(0, false)
 	a := w.up[0].Archive
-	b, err := a.CopyChunks(w.t.Context(), w, CopyOptions{})
+	b, err := a.CopyChunks(w.t.Context(), w, CopyOptions{Version1: true})
 	if err == nil {
 		b.BaseName = BaseName{At: w.last(), From: w.last(), Time: w.clock}
 		err = a.PutBase(w.t.Context(), b)

@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a standby, which holds an earlier state of the volume. Does: reads the records after that state, or the
-// chunks in which a base differs from it. Goes to: the standby's content.
+// Comes from: a standby, which holds an earlier state of the volume. Does: reads the records after that state.
+// Goes to: the standby's content.
 
 // Abandoned reports whether the volume has gone back behind the record with this epoch and number.
 func (h *Head) Abandoned(epoch record.Epoch, seq record.Seq) bool {
@@ -96,98 +96,6 @@ func (a *Archive) PlanNewest(ctx context.Context) (*Plan, error) {
 		return a.planUnwritten(ctx, err)
 	}
 	return a.planMoment(ctx, inv, func(record.Seq, int64) bool { return true })
-}
-
-// Content is a volume that already has content.
-type Content interface {
-	Source
-	Sink
-}
-
-// Patcher changes a volume into states of the archive. It remembers the sums of the chunks that it has seen, so nobody
-// else may write to the volume meanwhile. It is not safe for concurrent use, nor after an error of the volume.
-type Patcher struct {
-	To   Content
-	sums map[int64]Sum // by index; the zero Sum stands for zeroes
-}
-
-// Replay applies a record.
-func (p *Patcher) Replay(r *record.Record) error {
-	if r.Kind.ChangesImage() && len(p.sums) > 0 {
-		for i := r.Offset / ChunkBytes; i*ChunkBytes < min(r.Offset+r.Length, p.To.Size()); i++ {
-			delete(p.sums, i)
-		}
-	}
-	return apply(p.To, r, new(p.To.Size()))
-}
-
-// Patch makes the volume equal to the base of a plan, and reads only the chunks that differ. A volume that is larger
-// than the base ends in zeroes. progress receives the bytes of the base that are done.
-func (p *Patcher) Patch(ctx context.Context, plan *Plan, progress func(done int64)) error {
-	base := plan.Base
-	if base.Size > p.To.Size() {
-		if err := p.To.Resize(base.Size); err != nil {
-			return err
-		}
-	}
-	if p.sums == nil {
-		p.sums = map[int64]Sum{}
-	}
-	for i := base.Size / ChunkBytes; i*ChunkBytes < p.To.Size(); i++ {
-		delete(p.sums, i)
-	}
-	if rest := p.To.Size() - base.Size; rest > 0 {
-		if err := p.To.Zero(base.Size, rest); err != nil {
-			return err
-		}
-	}
-	const window = 16 * chunksInFlight // compared before their downloads begin
-	buf := make([]byte, ChunkBytes)
-	for first := int64(0); first*ChunkBytes < base.Size; first += window {
-		differing, err := p.compare(ctx, plan, first, first+window, buf)
-		if err == nil {
-			err = prefetch(ctx, differing, plan.chunk, func(c chunk, b []byte) error {
-				p.sums[c.index] = c.sum
-				progress(c.index * ChunkBytes)
-				return p.To.Write(b, c.index*ChunkBytes)
-			})
-		}
-		if err != nil {
-			return err
-		}
-		progress((first + window) * ChunkBytes)
-	}
-	delete(p.sums, base.Size/ChunkBytes) // another base may have more of the last chunk
-	return nil
-}
-
-// compare returns the chunks in [first, end) that the volume lacks, and zeroes those that the base does not have.
-func (p *Patcher) compare(ctx context.Context, plan *Plan, first, end int64, buf []byte) (differing []chunk, err error) {
-	for i := first; i < end && i*ChunkBytes < plan.Base.Size; i++ {
-		b := buf[:min(ChunkBytes, plan.Base.Size-i*ChunkBytes)]
-		have, known := p.sums[i]
-		if !known {
-			zero, err := p.To.Read(ctx, b, i*ChunkBytes)
-			if err != nil {
-				return nil, err
-			}
-			if !zero && !record.IsZero(b) {
-				have = plan.a.Key.sum(b)
-			}
-		}
-		switch want, stored := plan.Base.find(i); {
-		case want.sum == have:
-		case stored:
-			differing = append(differing, want)
-		default:
-			if err := p.To.Zero(i*ChunkBytes, int64(len(b))); err != nil {
-				return nil, err
-			}
-			have = Sum{}
-		}
-		p.sums[i] = have
-	}
-	return differing, nil
 }
 
 // CatalogDigest returns a number that changes when a volume appears or gets a new description. It takes two listings

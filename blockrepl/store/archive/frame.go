@@ -46,6 +46,9 @@ const (
 const (
 	frameMagic   = uint32('B') | uint32('R')<<8 | uint32('A')<<16 | frameVersion<<24
 	frameVersion = 1
+	// layeredFrame is the version of a base with layers. Release 0.4.0 would take such a base for a damaged one if only
+	// its header told. This way it asks for a newer program, and neither restores from the base nor prunes its objects.
+	layeredFrame = 2
 	frameHeader  = 48 // bytes before the content
 	saltBytes    = 32
 	cipherNone   = 0
@@ -99,8 +102,14 @@ var zeroNonce [12]byte
 
 // seal encodes an object. length is the size of content before compression with codec.
 func (k Key) seal(is kind, name string, codec record.Codec, content []byte, length int) []byte {
+	return k.sealAs(frameVersion, is, name, codec, content, length)
+}
+
+// sealAs is seal for any version of the format.
+func (k Key) sealAs(version byte, is kind, name string, codec record.Codec, content []byte, length int) []byte {
 	b := make([]byte, frameHeader, frameHeader+len(content)+sha256.Size+16)
 	binary.LittleEndian.PutUint32(b, frameMagic)
+	b[3] = version
 	b[4], b[5] = byte(is), byte(codec)
 	binary.LittleEndian.PutUint64(b[8:], uint64(length))
 	if k == nil {
@@ -146,6 +155,9 @@ func (k Key) unseal(is kind, name string, b []byte, lengthMax int, check bool) (
 	}
 	header, end := b[:frameHeader], len(b)-sha256.Size
 	magic := binary.LittleEndian.Uint32(header)
+	if is == kindBase && header[3] == layeredFrame {
+		magic = magic&0xffffff | frameVersion<<24
+	}
 	if magic&0xffffff == frameMagic&0xffffff && magic != frameMagic {
 		return nil, fmt.Errorf("%s has format version %d, this program knows %d: %w", name, magic>>24, frameVersion, ErrVersion)
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"flag"
+	"iter"
 	"maps"
 	"os"
 	"slices"
@@ -73,7 +74,7 @@ func small(t *testing.T, a *Archive) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	base, err := a.CopyChunks(ctx, still(bytes.Repeat([]byte("old."), 128)), CopyOptions{})
+	base, err := a.CopyChunks(ctx, still(bytes.Repeat([]byte("old."), 128)), CopyOptions{Version1: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,10 +98,16 @@ type still []byte
 
 func (s still) Size() int64 { return 1024 }
 
-func (s still) Read(_ context.Context, p []byte, off int64) (bool, error) {
-	clear(p)
-	copy(p, s[off:])
-	return false, nil
+func (s still) Data(_ context.Context, x record.Extent) iter.Seq2[record.Extent, error] {
+	return allData(x)
+}
+
+func (s still) ReadRanges(_ context.Context, ranges []Range) error {
+	for _, r := range ranges {
+		clear(r.Into)
+		copy(r.Into, s[r.Off:])
+	}
+	return nil
 }
 
 func saveFixture(t *testing.T, file string, m *memoryStore) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"iter"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -29,20 +30,22 @@ func short(long, short int) int {
 
 // world models a volume whose masters abandon records, whose journal is trimmed, and whose store fails.
 type world struct {
-	t       *testing.T
-	r       *rand.Rand
-	recs    []*record.Record // number i+1
-	epochs  []wire.EpochStart
-	first   record.Seq // lowest number that the journal has
-	commit  record.Seq
-	image   []byte // at commit
-	size    int64
-	busy    int // 0 disables writes during a base
-	counter uint64
-	clock   int64
-	store   *failing
-	up      [2]*Uploader
-	copying *Copy
+	t        *testing.T
+	r        *rand.Rand
+	recs     []*record.Record // number i+1
+	epochs   []wire.EpochStart
+	first    record.Seq // lowest number that the journal has
+	commit   record.Seq
+	image    []byte // at commit
+	size     int64
+	busy     int // 0 disables writes during a base
+	counter  uint64
+	clock    int64
+	store    *failing
+	up       [2]*Uploader
+	copying  *Copy
+	version1 bool  // a member runs 0.4.0
+	read     int64 // bytes that bases have read
 }
 
 var (
@@ -149,9 +152,6 @@ func (w *world) goBack() {
 		_ = w.copying.Cancel(context.Background())
 		w.copying = nil
 	}
-	for _, u := range w.up {
-		u.touched, u.touchedNext = touched{}, touched{}
-	}
 	w.lead()
 }
 
@@ -197,13 +197,51 @@ func (w *world) Common(theirs []Epoch, last record.Seq) (record.Seq, bool) {
 
 func (w *world) Size() int64 { return w.size }
 
-// Read simulates concurrent client writes.
-func (w *world) Read(_ context.Context, p []byte, off int64) (bool, error) {
+// Data sometimes takes holes for data, as a device does.
+func (w *world) Data(_ context.Context, x record.Extent) iter.Seq2[record.Extent, error] {
+	if w.busy > 0 && w.r.IntN(3) == 0 {
+		return allData(x)
+	}
+	return dataIn(w.image, x)
+}
+
+func allData(x record.Extent) iter.Seq2[record.Extent, error] {
+	return func(yield func(record.Extent, error) bool) { yield(x, nil) }
+}
+
+func dataIn(image []byte, x record.Extent) iter.Seq2[record.Extent, error] {
+	return func(yield func(record.Extent, error) bool) {
+		for found, zero := range blockRuns(image[min(x.Lo, int64(len(image))):min(x.Hi, int64(len(image)))], x.Lo) {
+			if !zero && !yield(found, nil) {
+				return
+			}
+		}
+	}
+}
+
+// ReadRanges simulates concurrent client writes.
+func (w *world) ReadRanges(_ context.Context, ranges []Range) error {
 	for range w.r.IntN(4) * w.busy {
 		w.write()
 	}
-	copy(p, w.image[off:])
-	return w.r.IntN(3) == 0 && record.IsZero(p), nil
+	for _, r := range ranges {
+		clear(r.Into)
+		copy(r.Into, w.image[min(r.Off, int64(len(w.image))):])
+		w.read += int64(len(r.Into))
+	}
+	return nil
+}
+
+// changesSince is the volume's record of changes. It trusts the caller to have checked the history.
+func (w *world) changesSince(_ record.Epoch, after record.Seq) Changes {
+	return func(_ context.Context, visit func(record.Extent)) bool {
+		for _, r := range w.recs[min(after, w.commit):w.commit] {
+			if r.Kind.ChangesImage() {
+				visit(r.Extent())
+			}
+		}
+		return true
+	}
 }
 
 func (w *world) upload() {
@@ -238,7 +276,7 @@ func (w *world) base() {
 		if err != nil {
 			return
 		}
-		if c.Run(ctx, w, true, nil, func() (record.Seq, error) { return w.commit, nil }) != nil {
+		if c.Run(ctx, w, CopyOptions{Version1: w.version1}, func() (record.Seq, error) { return w.commit, nil }) != nil {
 			_ = c.Cancel(ctx)
 			return
 		}
@@ -374,6 +412,8 @@ func (w *world) checkLosses() (restored, refused int) {
 	return restored, refused
 }
 
+func oneOf[T any](r *rand.Rand, list ...T) T { return list[r.IntN(len(list))] }
+
 func (w *world) play(steps int) {
 	for range steps {
 		w.store.part = []int{0, 0, 5, 30}[w.r.IntN(4)]
@@ -388,6 +428,8 @@ func (w *world) play(steps int) {
 			w.upload()
 		case 12:
 			w.lead()
+			w.version1 = w.r.IntN(2) == 0
+			w.up[0].ChangesSince = oneOf(w.r, nil, w.changesSince)
 		default:
 			for range w.r.IntN(10) {
 				w.write()

@@ -14,6 +14,19 @@ type Sum [32]byte
 
 func (s Sum) String() string { return hex.EncodeToString(s[:]) }
 
+// MarshalText implements encoding.TextMarshaler.
+func (s Sum) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *Sum) UnmarshalText(text []byte) error {
+	sum, ok := parseSum(string(text))
+	if !ok {
+		return fmt.Errorf("%.80q is no sum", text)
+	}
+	*s = sum
+	return nil
+}
+
 // Part identifies an object that holds the records (From, To].
 type Part struct {
 	From, To record.Pos

@@ -61,12 +61,19 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 	if len(old) == 0 || len(kept) == 0 {
 		return 0, nil
 	}
+	deletions := newRequests()
+	defer func() { err = cmp.Or(err, deletions.wait()) }()
 	remove := func(dir, name string) error {
-		if err := l.Renew(ctx); err != nil {
+		if err := cmp.Or(deletions.reserve(), l.Renew(ctx)); err != nil {
 			return err
 		}
 		deleted++
-		return a.Store.Delete(ctx, join(a.dir(dir), name))
+		path := join(a.dir(dir), name)
+		if dir != chunksDir { // the oldest base and part go first, so that an interruption leaves no hole
+			return a.Store.Delete(ctx, path)
+		}
+		deletions.start(func() error { return a.Store.Delete(ctx, path) })
+		return nil
 	}
 	for _, b := range old {
 		if err := remove(basesDir, b.name()); err != nil {
@@ -76,7 +83,8 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 	if err := a.pruneParts(ctx, kept, remove); err != nil {
 		return deleted, err
 	}
-	return deleted, a.pruneChunks(ctx, slices.Concat(kept, own), remove)
+	err = a.pruneChunks(ctx, slices.Concat(kept, own), remove)
+	return deleted, err
 }
 
 // spare keeps the expired bases from which a snapshot without a base of its own is restored. It moves the bases of
@@ -179,8 +187,19 @@ func (a *Archive) pruneParts(ctx context.Context, kept []BaseName, remove func(d
 
 func (a *Archive) pruneChunks(ctx context.Context, kept []BaseName, remove func(dir, name string) error) error {
 	var needed []uint64 // sum prefixes; a collision merely keeps an extra chunk
+	seen := map[layer]bool{}
 	for _, name := range kept {
 		b, err := a.Base(ctx, name)
+		if err == nil {
+			fresh := slices.DeleteFunc(b.Layers, func(l layer) bool { return seen[l] })
+			err = prefetch(ctx, fresh, a.objectsOf, func(l layer, sums []Sum) error {
+				seen[l] = true
+				for _, sum := range sums {
+					needed = append(needed, binary.BigEndian.Uint64(sum[:]))
+				}
+				return nil
+			})
+		}
 		if err != nil {
 			return fmt.Errorf("chunks that nobody needs are not deleted: %w", err)
 		}

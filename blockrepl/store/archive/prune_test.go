@@ -56,8 +56,8 @@ func TestPruningKeepsTheChunksOfASnapshot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if deleted, err := a.Prune(ctx, lock, Keep{Age: time.Hour, Snapshots: []Snapshot{s}, AsOf: 3}, time.Now()); err != nil || deleted != 2 {
-		t.Errorf("%d objects are deleted, %v; want the older base and its chunk", deleted, err)
+	if deleted, err := a.Prune(ctx, lock, Keep{Age: time.Hour, Snapshots: []Snapshot{s}, AsOf: 3}, time.Now()); err != nil || deleted != 5 {
+		t.Errorf("%d objects are deleted, %v; want the older base, its chunk and the three objects of its index", deleted, err)
 	}
 	if p, err := a.PlanSnapshot(ctx, s); !bytes.HasPrefix(restored(t, p, err), []byte("first")) {
 		t.Error("the snapshot has another content")

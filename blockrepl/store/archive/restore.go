@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
@@ -127,7 +126,7 @@ func (a *Archive) planAlong(ctx context.Context, inv *Inventory, chain []Part, l
 		}
 		base, err := a.Base(ctx, name)
 		if err == nil {
-			err = inv.present.missing(base)
+			err = inv.present.missing(ctx, a, base)
 		}
 		if IsDamage(err) {
 			inv.lost = cmp.Or(inv.lost, err)
@@ -268,8 +267,10 @@ type Sink interface {
 	Resize(size int64) error
 }
 
-// Steps returns the number of objects that Restore reads.
-func (p *Plan) Steps() int { return len(p.Base.chunks) + len(p.parts) }
+// Steps returns the number of steps of Restore: one for each ChunkBytes of the base's data, and one for each part.
+func (p *Plan) Steps() int { return p.baseSteps() + len(p.parts) }
+
+func (p *Plan) baseSteps() int { return int((p.Base.Bytes() + ChunkBytes - 1) / ChunkBytes) }
 
 // Restore writes the volume to a sink, which must be zeroed unless Resume has succeeded, and returns the moment
 // restored. progress receives the number of steps done.
@@ -283,18 +284,14 @@ func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (
 		p.reached = reached{p.reached.steps + 1, size}
 		progress(p.reached.steps)
 	}
-	err = prefetch(ctx, p.Base.chunks[min(p.reached.steps, len(p.Base.chunks)):], p.chunk, func(c chunk, b []byte) error {
-		err := to.Write(b, c.index*ChunkBytes)
-		if err == nil {
-			step()
+	if err := p.restoreBase(ctx, to, step); err != nil {
+		if e, ok := errors.AsType[corruptChunk](err); ok && e.marked {
+			err = fmt.Errorf("%w: start the restore again, and it takes another base", err)
 		}
-		return err
-	})
-	if err != nil {
 		return at, err
 	}
 	at = TimedPos{p.Base.From, p.Base.Time}
-	replayed := p.reached.steps - len(p.Base.chunks)
+	replayed := p.reached.steps - p.baseSteps()
 	if replayed > 0 {
 		at = TimedPos{p.parts[replayed-1].To, p.parts[replayed-1].Time}
 	}
@@ -331,7 +328,62 @@ func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (
 	return at, err
 }
 
-// errEnough stops prefetch early.
+// restoreBase writes the blocks of the base that are not zero, each once and in ascending order. It skips the steps
+// that are done.
+func (p *Plan) restoreBase(ctx context.Context, to Sink, step func()) error {
+	if p.reached.steps >= p.baseSteps() {
+		return nil
+	}
+	r := p.a.openBase(p.Base)
+	skip := int64(p.reached.steps) * ChunkBytes
+	done := int64(0) // bytes of the pieces that are written or skipped
+	wanted := func(yield func(piece, error) bool) {
+		for x, err := range r.pieces(ctx, record.Extent{Hi: p.Base.Size}) {
+			switch {
+			case err == nil && x.pack == nil:
+			case err == nil && x.Len() <= skip:
+				skip -= x.Len()
+				done += x.Len()
+			default:
+				skip = 0
+				if !yield(x, err) {
+					return
+				}
+			}
+		}
+	}
+	out := joiner{write: func(b []byte, off int64) error {
+		for x, zero := range blockRuns(b, off) {
+			if zero {
+				continue
+			}
+			if err := to.Write(b[x.Lo-off:x.Hi-off], x.Lo); err != nil {
+				return err
+			}
+		}
+		return nil
+	}}
+	err := r.stream(ctx, wanted, func(x piece, content []byte) error {
+		err := out.add(content, x.Lo)
+		done += x.Len()
+		// The last step waits for the last piece, because the number of steps is an estimate.
+		for err == nil && int(done/ChunkBytes) > p.reached.steps && p.reached.steps < p.baseSteps()-1 {
+			if err = out.flush(); err == nil {
+				step()
+			}
+		}
+		return err
+	})
+	if err == nil {
+		err = out.flush()
+	}
+	for err == nil && p.reached.steps < p.baseSteps() {
+		step()
+	}
+	return err
+}
+
+// errEnough stops prefetch or a walk early.
 var errEnough = errors.New("enough")
 
 // records reads a part. If it is damaged, the error names the last moment before it.
@@ -344,17 +396,6 @@ func (p *Plan) records(ctx context.Context, part Part) ([]*record.Record, error)
 		err = fmt.Errorf("%w; add --at %d for what volume %s held before these records", err, part.From.Seq, p.Head.Name)
 	}
 	return recs, err
-}
-
-func (p *Plan) chunk(ctx context.Context, c chunk) ([]byte, error) {
-	b, err := p.a.chunkOnce(ctx, c.sum)
-	if errors.Is(err, ErrCorrupt) && p.a.noteDamage(ctx, c.sum) == nil {
-		return nil, fmt.Errorf("%w: start the restore again, and it takes another base", err)
-	}
-	if err == nil && int64(len(b)) != min(ChunkBytes, p.Base.Size-c.index*ChunkBytes) {
-		err = fmt.Errorf("%s: %w: %d bytes for chunk %d", c.sum, ErrCorrupt, len(b), c.index)
-	}
-	return b, err
 }
 
 // apply replays a record.
@@ -378,37 +419,4 @@ func apply(to Sink, r *record.Record, size *int64) error {
 		return err
 	}
 	return to.Write(data, r.Offset)
-}
-
-// prefetch calls get concurrently for the items of list, and passes the results to take in order.
-func prefetch[K, V any](ctx context.Context, list []K, get func(context.Context, K) (V, error), take func(K, V) error) error {
-	ctx, cancel := context.WithCancel(ctx)
-	var all sync.WaitGroup
-	defer all.Wait()
-	defer cancel()
-	type result struct {
-		v   V
-		err error
-	}
-	under := make([]chan result, 0, chunksInFlight)
-	next := 0
-	for _, k := range list {
-		for ; next < len(list) && len(under) < chunksInFlight; next++ {
-			got, k := make(chan result, 1), list[next]
-			all.Go(func() {
-				v, err := get(ctx, k)
-				got <- result{v, err}
-			})
-			under = append(under, got)
-		}
-		r := <-under[0]
-		under = append(under[:0], under[1:]...)
-		if r.err != nil {
-			return r.err
-		}
-		if err := take(k, r.v); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -49,7 +49,7 @@ func (p *Plan) parseMark(mark string) (at reached) {
 	if _, err := fmt.Sscanf(mark, markFormat, &at.steps, &at.size, &parts, &sum); err != nil {
 		return reached{}
 	}
-	if parts < 0 || parts > len(p.parts) || sum != p.fingerprint(parts) || at.steps <= 0 || at.steps > len(p.Base.chunks)+parts {
+	if parts < 0 || parts > len(p.parts) || sum != p.fingerprint(parts) || at.steps <= 0 || at.steps > p.baseSteps()+parts {
 		return reached{}
 	}
 	return at
@@ -61,6 +61,9 @@ func (p *Plan) fingerprint(n int) (sum uint64) {
 	fmt.Fprintln(h, p.a.Volume, p.Base.name())
 	for _, c := range p.Base.chunks { // two senders may have stored a base under one name
 		h.Write(c.sum[:])
+	}
+	for _, l := range p.Base.Layers {
+		h.Write(l.Directory[:])
 	}
 	for _, part := range p.parts[:n] {
 		fmt.Fprintln(h, part.name())

@@ -30,7 +30,7 @@ func (a *Archive) PlanSnapshot(ctx context.Context, s Snapshot) (*Plan, error) {
 		if err != nil {
 			return nil, err
 		}
-		unusable = present.missing(base)
+		unusable = present.missing(ctx, patient, base)
 	}
 	if unusable == nil {
 		return patient.planWhole(base, TimedPos{record.Pos{Seq: s.Number}, s.Time.UnixNano()}), nil

@@ -49,10 +49,13 @@ func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error)
 	}
 	for _, s := range own {
 		base, err := a.Base(ctx, s.baseName())
+		if err == nil {
+			err = inv.present.missing(ctx, a, base)
+		}
 		if err != nil && !IsDamage(coldAsLost(err)) {
 			return nil, err
 		}
-		if err == nil && inv.present.missing(base) == nil {
+		if err == nil {
 			covers[slices.Index(list, s)] = ByOwnBase
 		}
 	}
@@ -110,9 +113,15 @@ type SnapshotCopy struct {
 	Snapshot
 	Server, VolumeName string
 	Source             Source
-	// Earlier is an optional snapshot with a base of its own, and Same reports whether both agree in a chunk.
-	Earlier  *Snapshot
-	Same     func(index int64) bool
+	// The optional fields below let the base store only the blocks in which the snapshot differs from another base.
+	History History
+	// Earlier is a snapshot with a base of its own, and SinceEarlier names the changes between the two.
+	Earlier      *Snapshot
+	SinceEarlier Changes
+	// Afterwards names the changes between the snapshot and a number that is committed after History was taken.
+	Afterwards Changes
+
+	Version1 bool // as in CopyOptions
 	Progress func(off int64)
 }
 
@@ -124,18 +133,13 @@ func (a *Archive) CopySnapshot(ctx context.Context, c SnapshotCopy) (err error) 
 		return err
 	}
 	defer func() { err = errors.Join(err, lock.Release(ctx)) }()
-	o := CopyOptions{Progress: c.Progress}
+	patient := a.patient()
+	o := CopyOptions{Progress: c.Progress, Version1: c.Version1, number: c.Number}
+	o.findParent = func(ctx context.Context, size int64) (*parent, error) { return c.findParent(ctx, patient, size) }
 	if o.present, err = a.stored(ctx); err != nil {
 		return err
 	}
-	if c.Earlier != nil {
-		if o.Last, err = a.Base(ctx, c.Earlier.baseName()); err == nil {
-			o.Same = func(index int64) bool { return (index+1)*ChunkBytes <= o.Last.Size && c.Same(index) }
-		} else if !IsDamage(coldAsLost(err)) {
-			return err
-		}
-	}
-	base, err := a.patient().copyLocked(ctx, lock, c.Source, o)
+	base, err := patient.copyLocked(ctx, lock, c.Source, o)
 	if err == nil {
 		err = lock.Renew(ctx)
 	}
@@ -143,5 +147,6 @@ func (a *Archive) CopySnapshot(ctx context.Context, c SnapshotCopy) (err error) 
 		return err
 	}
 	base.Name, base.BaseName = c.VolumeName, c.baseName()
+	base.Epoch = c.History.epochAt(c.Number)
 	return a.PutBase(ctx, base)
 }

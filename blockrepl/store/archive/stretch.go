@@ -12,16 +12,20 @@ import (
 // Comes from: a base in progress. Does: periodically saves its progress. Goes to: the next attempt on any
 // server, which resumes from there; the first base of a large volume takes a day.
 
-// stretch is the finished section of a base that covers chunks [first, end).
+// stretch is the finished section of a base that covers the blocks [first, end).
 type stretch struct {
 	Version int   `json:"version"`
 	Size    int64 `json:"size_bytes"` // of the volume
-	// Upto is the last record that may have affected these chunks.
-	Upto   TimedPos `json:"upto"`
-	from   record.Pos
-	first  int64
-	end    int64
-	chunks []chunk
+	// Upto is the last record that may have affected these blocks.
+	Upto TimedPos `json:"upto"`
+	// Below and Version1 are the plan of the base. Only an attempt with the same plan can use the stretch.
+	Below    []layer `json:"below,omitempty"`
+	Version1 bool    `json:"version1,omitempty"`
+	Data     int64   `json:"data_bytes"` // in packs
+	from     record.Pos
+	first    int64
+	end      int64
+	packs    []byte // as in a page
 }
 
 const stretchesDir = "stretches"
@@ -35,32 +39,31 @@ func (s *stretch) name() string {
 
 func parseStretch(name string) (s *stretch, ok bool) {
 	n, ok := parseHex(name, 4)
-	if !ok || n[2] >= n[3] || n[3] > 1<<40 {
+	if !ok || n[2] >= n[3] || n[3] > record.MaxSize/blockBytes {
 		return nil, false
 	}
 	return &stretch{from: record.Pos{Seq: record.Seq(n[0]), Sum: n[1]}, first: int64(n[2]), end: int64(n[3])}, true
 }
 
 func (a *Archive) putStretch(ctx context.Context, s *stretch) error {
-	s.Version = baseVersion
-	return a.putList(ctx, kindStretch, join(a.dir(stretchesDir), s.name()), s, s.chunks)
+	s.Version = layeredVersion
+	return a.putList(ctx, frameVersion, kindStretch, join(a.dir(stretchesDir), s.name()), s, s.packs)
 }
 
-// stretches lists the stored stretches, ordered by the start of their base and then by chunk.
+// stretches lists the stored stretches, ordered by the start of their base and then by block.
 func (a *Archive) stretches(ctx context.Context) ([]*stretch, error) {
 	return listParsed(ctx, a, stretchesDir, parseStretch)
 }
 
-// partial is an unfinished base, assembled from its leading contiguous stretches.
+// partial is an unfinished base.
 type partial struct {
-	from record.Pos
-	upto TimedPos // the highest Upto of its stretches
-	base Base     // the chunks so far
-	next int64    // index of the first chunk still to copy
+	from      record.Pos
+	upto      TimedPos   // the highest Upto of its stretches
+	stretches []*stretch // ascending; those of several attempts may overlap
 }
 
 // unfinished returns the newest resumable base that started after the given number, or nil. holds reports
-// whether a position lies on the newest line.
+// whether a position lies on the newest line. It ignores the stretches of 0.4.0, whose chunks need no upload anyway.
 func (a *Archive) unfinished(ctx context.Context, after record.Seq, size int64, holds func(record.Pos) (bool, error)) (*partial, error) {
 	list, err := a.stretches(ctx)
 	if err != nil {
@@ -72,35 +75,36 @@ func (a *Archive) unfinished(ctx context.Context, after record.Seq, size int64, 
 		if from.Seq <= after {
 			return nil, nil
 		}
-		b := &partial{from: from, base: Base{Version: baseVersion, Size: size}}
+		b := &partial{from: from}
+		reached := map[int64]bool{0: true}
 		for _, s := range list[first:] {
-			if s.first != b.next {
+			if !reached[s.first] {
 				continue
 			}
-			s.chunks, err = a.readList(ctx, kindStretch, join(a.dir(stretchesDir), s.name()), s)
+			s.packs, err = a.readList(ctx, kindStretch, join(a.dir(stretchesDir), s.name()), s)
 			if IsDamage(coldAsLost(err)) {
-				break
+				continue
 			}
 			if err != nil {
 				return nil, err
 			}
-			if s.Size > size {
-				break
+			if s.Version != layeredVersion || s.Size > size {
+				continue
 			}
 			ok, err := holds(s.Upto.Pos)
 			if err != nil {
 				return nil, err
 			}
 			if !ok {
-				break
+				continue
 			}
-			b.base.Size = min(b.base.Size, s.Size)
 			if s.Upto.Seq > b.upto.Seq {
 				b.upto = s.Upto
 			}
-			b.base.chunks, b.next = append(b.base.chunks, s.chunks...), s.end
+			b.stretches = append(b.stretches, s)
+			reached[s.end] = true
 		}
-		if b.next > 0 {
+		if len(b.stretches) > 0 {
 			ok, err := holds(from)
 			if ok || err != nil {
 				return b, err

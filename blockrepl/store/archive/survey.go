@@ -125,7 +125,7 @@ func (a *Archive) Audit(ctx context.Context, name BaseName, end TimedPos) error 
 	if err != nil {
 		return err
 	}
-	return present.missing(base)
+	return coldAsLost(present.missing(ctx, a, base))
 }
 
 // Checked is the result of Verify.
@@ -174,26 +174,9 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 	if err != nil {
 		return nil, err
 	}
-	needed := map[Sum]bool{}
-	check := func(name BaseName, what string) (whole bool) {
-		b, err := a.Base(ctx, name)
-		if err != nil {
-			c.damaged(fmt.Errorf("%s: %w", what, err))
-			return false
-		}
-		c.Bases++
-		whole = true
-		for _, k := range b.chunks {
-			if _, ok := present[k.sum]; !ok {
-				if whole || !needed[k.sum] {
-					c.damaged(fmt.Errorf("%s: %w: chunk %d, %s", what, ErrMissing, k.index, k.sum))
-				}
-				whole = false
-			}
-			needed[k.sum] = true
-		}
-		return whole
-	}
+	bases := &baseCheck{a: a, c: c, present: present, needed: map[Sum]int{}, layers: map[layer]bool{}}
+	needed := bases.needed
+	check := func(name BaseName, what string) bool { return bases.isWhole(ctx, name, what) }
 	for _, span := range s.Spans {
 		for _, name := range span.Bases {
 			check(name, fmt.Sprintf("base of number %d", name.At.Seq))
@@ -220,8 +203,72 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 	return c, a.readAll(ctx, c, s.parts, needed, present, progress)
 }
 
+// baseCheck collects the objects that bases need, and reports those that are missing.
+type baseCheck struct {
+	a       *Archive
+	c       *Checked
+	present map[Sum]Object
+	needed  map[Sum]int    // with the bound of each one's length
+	layers  map[layer]bool // whether each is whole
+}
+
+// isWhole checks a base, which what names for the operator.
+func (k *baseCheck) isWhole(ctx context.Context, name BaseName, what string) bool {
+	b, err := k.a.Base(ctx, name)
+	if err != nil {
+		k.c.damaged(fmt.Errorf("%s: %w", what, err))
+		return false
+	}
+	k.c.Bases++
+	whole := true
+	need := func(sum Sum, lengthMax int) bool {
+		_, listed := k.present[sum]
+		if !listed && (whole || k.needed[sum] == 0) {
+			k.c.damaged(fmt.Errorf("%s: %w: chunk %s", what, ErrMissing, sum))
+		}
+		k.needed[sum] = max(k.needed[sum], lengthMax)
+		whole = whole && listed
+		return listed
+	}
+	for _, c := range b.chunks {
+		need(c.sum, ChunkBytes)
+	}
+	for _, l := range b.Layers {
+		intact, known := k.layers[l]
+		if !known {
+			intact = k.checkLayer(ctx, l, what, need)
+			k.layers[l] = intact
+		}
+		if known && !intact && whole {
+			k.c.damaged(fmt.Errorf("%s: it needs the blocks that were stored at number %d, which are incomplete", what, l.Number))
+		}
+		whole = whole && intact
+	}
+	return whole
+}
+
+// checkLayer passes the objects of a layer to need, and reports whether all of them are there.
+func (k *baseCheck) checkLayer(ctx context.Context, l layer, what string, need func(Sum, int) bool) bool {
+	if !need(l.Objects, baseBytes) {
+		return false
+	}
+	sums, err := k.a.objectsOf(ctx, l)
+	if errors.Is(err, ErrCold) && k.present[l.Objects].Cold {
+		return true // one finding counts the list with the other cold objects
+	}
+	if err != nil {
+		k.c.damaged(fmt.Errorf("%s: %w", what, err))
+		return false
+	}
+	intact := need(l.Directory, baseBytes)
+	for _, sum := range sums {
+		intact = need(sum, ChunkBytes) && intact
+	}
+	return intact
+}
+
 // judgeListed reports the needed objects that exist, but are known to be of no use without reading them.
-func (a *Archive) judgeListed(ctx context.Context, c *Checked, s *Survey, needed map[Sum]bool, present map[Sum]Object) error {
+func (a *Archive) judgeListed(ctx context.Context, c *Checked, s *Survey, needed map[Sum]int, present map[Sum]Object) error {
 	noted, err := listParsed(ctx, a, damagedDir, parseSum)
 	slices.SortFunc(noted, compareSums)
 	cold := 0
@@ -257,7 +304,7 @@ func (c *Checked) damaged(err error) {
 }
 
 // readAll reads and checks the needed parts and chunks.
-func (a *Archive) readAll(ctx context.Context, c *Checked, parts []Part, needed map[Sum]bool, present map[Sum]Object, progress func(done, total int)) error {
+func (a *Archive) readAll(ctx context.Context, c *Checked, parts []Part, needed map[Sum]int, present map[Sum]Object, progress func(done, total int)) error {
 	var sums []Sum
 	for sum := range needed {
 		if _, ok := present[sum]; ok {
@@ -299,7 +346,7 @@ func (a *Archive) readAll(ctx context.Context, c *Checked, parts []Part, needed 
 		return err
 	}
 	return prefetch(ctx, sums, func(ctx context.Context, s Sum) (read, error) {
-		b, err := a.chunk(ctx, s)
+		b, err := a.chunk(ctx, s, needed[s])
 		return read{int64(len(b)), err}, nil
 	}, func(sum Sum, r read) error {
 		if errors.Is(r.err, ErrCorrupt) {

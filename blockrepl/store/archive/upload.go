@@ -46,20 +46,24 @@ type Uploader struct {
 	Journal Journal
 	// About returns the cluster, name, size, server and time for a new head, and the newest fills.
 	About func() Head
+	// ChangesSince, if set, returns the volume's own account of the changes after a record, up to what the image has
+	// applied. Without it, a base reads the changes from the archive's records.
+	ChangesSince func(record.Epoch, record.Seq) Changes
+	// LastLoss, if set, returns the first number of the newest epoch for which the operator has accepted a loss, or zero.
+	// The volume may have taken any content then, so no base before that number can be a parent.
+	LastLoss func() record.Seq
 
-	head        *Head  // reconciled with the stored parts; nil before the first Refresh
-	stored      *Head  // as stored; nil if the store has none
-	object      []byte // encoding of stored
-	tag         string // the store's tag for object
-	abandoned   abandoned
-	bridged     map[record.Pos]bool // line starts that bridge has examined
-	breaks      int                 // number of lines that have ended
-	touched     touched             // since this server's last base
-	touchedNext touched             // since the start of the base in progress
-	newer       newer
-	indexer     indexer
-	emptied     bool      // the volume has vanished from the store
-	lacking     time.Time // start of the wait for an unreachable peer that may have missing records
+	head      *Head  // reconciled with the stored parts; nil before the first Refresh
+	stored    *Head  // as stored; nil if the store has none
+	object    []byte // encoding of stored
+	tag       string // the store's tag for object
+	abandoned abandoned
+	bridged   map[record.Pos]bool // line starts that bridge has examined
+	breaks    int                 // number of lines that have ended
+	newer     newer
+	indexer   indexer
+	emptied   bool      // the volume has vanished from the store
+	lacking   time.Time // start of the wait for an unreachable peer that may have missing records
 
 	mu   sync.Mutex // guards the fields below
 	line Line       // the newest
@@ -263,8 +267,6 @@ func (u *Uploader) sendPart(ctx context.Context, h *Head, to record.Seq) error {
 		return err
 	}
 	u.indexer.add(part, recs)
-	u.touched.add(part, recs)
-	u.touchedNext.add(part, recs)
 	line.To = TimedPos{part.To, part.Time}
 	return nil
 }

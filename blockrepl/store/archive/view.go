@@ -23,11 +23,12 @@ const piecesInFlight = 16
 // View is one moment of an archived volume. Its methods but Close are safe for concurrent use. A read that needs a
 // damaged or deleted object returns an error for which IsDamage is true.
 type View struct {
-	id    uint64 // in the cache
-	a     *Archive
-	base  *Base
-	cache *ViewCache
-	held  int64 // of cache.maps
+	id     uint64 // in the cache
+	a      *Archive
+	base   *Base
+	reader *baseReader // of base
+	cache  *ViewCache
+	held   int64 // of cache.maps
 
 	size    int64
 	at      TimedPos

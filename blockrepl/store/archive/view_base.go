@@ -2,7 +2,6 @@ package archive
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -15,29 +14,21 @@ func baseMemory(b *Base) int64 { return int64(len(b.chunks) * entryBytes) }
 // readBase fills p with the bytes that the base has at off.
 func (v *View) readBase(ctx context.Context, p []byte, off int64) error {
 	clear(p)
-	for index := off / ChunkBytes; index*ChunkBytes < off+int64(len(p)); index++ {
-		c, stored := v.base.find(index)
-		if !stored {
-			continue
-		}
-		start := index * ChunkBytes
-		b, err := fetch(ctx, v, c.sum, ChunkBytes, func(ctx context.Context) ([]byte, error) { return v.a.chunkOnce(ctx, c.sum) })
-		if err != nil {
-			return err
-		}
-		if int64(len(b)) != min(ChunkBytes, v.base.Size-start) {
-			return fmt.Errorf("%s: %w: %d bytes for chunk %d", c.sum, ErrCorrupt, len(b), index)
-		}
-		copy(p[max(0, start-off):], b[min(max(0, off-start), int64(len(b))):])
-	}
-	return nil
+	pieces := v.reader.pieces(ctx, record.Extent{Lo: off, Hi: off + int64(len(p))})
+	return v.reader.stream(ctx, pieces, func(x piece, content []byte) error {
+		copy(p[x.Lo-off:], content)
+		return nil
+	})
 }
 
 // baseData passes the ascending extents of x in which the base may have data to add.
-func (v *View) baseData(_ context.Context, x record.Extent, add func(record.Extent)) error {
-	for index := x.Lo / ChunkBytes; index*ChunkBytes < x.Hi; index++ {
-		if _, stored := v.base.find(index); stored {
-			add(record.Extent{Lo: max(x.Lo, index*ChunkBytes), Hi: min(x.Hi, (index+1)*ChunkBytes)})
+func (v *View) baseData(ctx context.Context, x record.Extent, add func(record.Extent)) error {
+	for found, err := range v.reader.pieces(ctx, x) {
+		if err != nil {
+			return err
+		}
+		if found.pack != nil {
+			add(found.Extent)
 		}
 	}
 	return nil

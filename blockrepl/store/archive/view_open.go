@@ -32,6 +32,8 @@ func (p *Plan) Open(ctx context.Context, cache *ViewCache) (*View, error) {
 	a := &Archive{Store: WithRetries(p.a.Store, CommandPatience, nil), Key: p.a.Key, Volume: p.a.Volume}
 	o := &opening{plan: p, summaries: map[Part]summary{},
 		View: &View{id: cache.views.Add(1), a: a, base: p.Base, cache: cache, size: p.Base.Size, at: TimedPos{p.Base.From, p.Base.Time}}}
+	o.reader = a.openBase(p.Base)
+	o.reader.view = o.View
 	err := o.readIndexes(ctx)
 	if err == nil {
 		err = prefetch(ctx, p.parts, o.examine, o.enter)

@@ -96,7 +96,7 @@ type Archiver struct {
 func newArchiver(v Volume, host Host, o Options) *Archiver {
 	o.Every, o.Bases, o.Audit = cmp.Or(o.Every, DefaultEvery), cmp.Or(o.Bases, DefaultBases), cmp.Or(o.Audit, defaultAudit)
 	a := &Archiver{v: v, host: host, o: o, jobs: host.Jobs.Part(v.Name, host.Logger), covers: map[snapshotID]archive.Cover{}}
-	a.up = archive.Uploader{Journal: records{a}, About: a.about}
+	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastLoss: a.lastLoss}
 	a.keeps.Store(true) // until the first round decides
 	a.keep.Store(host.KeepBytes)
 	a.recorded.Store(-archive.PartBytes)

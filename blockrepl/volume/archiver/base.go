@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 )
 
@@ -17,9 +18,6 @@ type baseWork struct {
 	notBefore time.Time        // end of the backoff
 	made      archive.BaseName // by this server
 	madeAt    time.Time
-	imageGen  uint64 // State.ImageGen at this server's last base
-	known     bool   // imageGen is valid
-	began     uint64 // State.ImageGen at the start of the base in progress
 	copy      *archive.Copy
 	copied    chan error         // capacity 1; nil after the result is received
 	cancel    context.CancelFunc // stops the copy
@@ -81,7 +79,8 @@ func (a *Archiver) makeBase(ctx context.Context, now time.Time) error {
 	if base == nil {
 		return a.endBase(now, err)
 	}
-	b.imageGen, b.known, b.made, b.madeAt = b.began, true, base.BaseName, now
+	b.made = base.BaseName
+	b.madeAt = now
 	a.host.Logger.Info("the archive has a new base", "seq", uint64(base.At.Seq), "bytes", base.Bytes(), "deleted_objects", deleted)
 	_ = a.endBase(now, nil)
 	a.audited, a.snapshots.checked = auditState{}, time.Time{}
@@ -111,12 +110,8 @@ func (a *Archiver) beginBase(ctx context.Context, now time.Time) error {
 	a.copying()
 	a.describer.Wake() // a restore from the first base needs the options too
 	src := &baseSource{a, a.v.State().ImageGen}
-	steady := b.known && b.imageGen == src.imageGen
-	if !c.Resumes() {
-		b.began = src.imageGen
-	}
 	b.copy = c
-	b.copied, b.cancel = a.startCopy(ctx, func(ctx context.Context) error { return a.copyImage(ctx, c, src, steady) })
+	b.copied, b.cancel = a.startCopy(ctx, func(ctx context.Context) error { return a.copyImage(ctx, c, src) })
 	return nil
 }
 
@@ -137,14 +132,17 @@ func (a *Archiver) startCopy(ctx context.Context, work func(context.Context) err
 	return done, cancel
 }
 
-func (a *Archiver) copyImage(ctx context.Context, c *archive.Copy, src *baseSource, steady bool) error {
+func (a *Archiver) copyImage(ctx context.Context, c *archive.Copy, src *baseSource) error {
 	if err := a.host.Applier.Reach(ctx, c.From()); err != nil {
 		return err
 	}
 	work := a.v.BeginWork("archive", src.Size())
 	defer work.End()
-	return c.Run(ctx, src, steady, work.Reach, src.upto)
+	return c.Run(ctx, src, archive.CopyOptions{Progress: work.Reach, Version1: a.hasOldMember()}, src.upto)
 }
+
+// hasOldMember reports whether a server of 0.4.0 audits the archive too, and may take over the sending.
+func (a *Archiver) hasOldMember() bool { return !a.v.MembersCan(wire.CanReadLayers) }
 
 // endBase cleans up after an attempt, and schedules a retry if it failed.
 func (a *Archiver) endBase(now time.Time, err error) error {

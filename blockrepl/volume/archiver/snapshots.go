@@ -159,7 +159,8 @@ func (a *Archiver) beginSnapshot(ctx context.Context, s archive.Snapshot, list [
 	default:
 		return
 	}
-	c := archive.SnapshotCopy{Snapshot: s, Server: a.host.Self.String(), VolumeName: a.v.Name()}
+	c := archive.SnapshotCopy{Snapshot: s, Server: a.host.Self.String(), VolumeName: a.v.Name(), History: a.up.History(),
+		Version1: a.hasOldMember()}
 	for _, earlier := range list {
 		if earlier.Number < s.Number && !earlier.Lost && a.covers[idOf(earlier.Snapshot)] == archive.ByOwnBase {
 			c.Earlier = &earlier.Snapshot
@@ -176,14 +177,17 @@ func (a *Archiver) copySnapshot(ctx context.Context, c archive.SnapshotCopy) err
 		return err
 	}
 	defer src.Close()
-	if c.Earlier != nil {
-		changed := make([]bool, (c.Size+archive.ChunkBytes-1)/archive.ChunkBytes)
-		err := a.changes(ctx, *c.Earlier, c.Snapshot, func(x record.Extent) {
-			for i := x.Lo / archive.ChunkBytes; i*archive.ChunkBytes < min(x.Hi, c.Size); i++ {
-				changed[i] = true
+	c.SinceEarlier = func(ctx context.Context, visit func(record.Extent)) bool {
+		return a.changes(ctx, *c.Earlier, c.Snapshot, visit) == nil
+	}
+	c.Afterwards = func(ctx context.Context, visit func(record.Extent)) bool {
+		for x, err := range src.Changed(ctx) {
+			if err != nil {
+				return false
 			}
-		})
-		c.Same = func(index int64) bool { return err == nil && !changed[index] }
+			visit(x)
+		}
+		return true
 	}
 	work := a.v.BeginWork("archive", c.Size)
 	defer work.End()
@@ -265,17 +269,8 @@ type snapshotSource struct {
 
 func (s *snapshotSource) Size() int64 { return s.size }
 
-func (s *snapshotSource) Read(ctx context.Context, p []byte, off int64) (zero bool, err error) {
-	if n, err := s.Zeroes(ctx, off, off+int64(len(p))); err == nil && n == int64(len(p)) {
-		return true, nil
-	}
-	for piece := range slices.Chunk(p, pieceBytes) {
-		if err := s.ReadAt(ctx, piece, off); err != nil {
-			return false, err
-		}
-		off += int64(len(piece))
-	}
-	return false, nil
+func (s *snapshotSource) ReadRanges(ctx context.Context, ranges []archive.Range) error {
+	return readRanges(ctx, ranges, s.ReadAt)
 }
 
 // namedSnapshots returns those that this server knows of, oldest first, unless they hold a mixture.

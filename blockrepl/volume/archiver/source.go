@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
+	"golang.org/x/sync/errgroup"
 )
 
 // Comes from: the volume's journal and image. Does: presents them as the sources of an upload, and holds back
@@ -97,7 +99,38 @@ func (a records) Common(theirs []archive.Epoch, last record.Seq) (common record.
 	return common, common < min(last, ours.Last)
 }
 
+// changesSince implements archive.Uploader.ChangesSince.
+func (a *Archiver) changesSince(epoch record.Epoch, seq record.Seq) archive.Changes {
+	return func(ctx context.Context, visit func(record.Extent)) bool {
+		view, err := a.v.ChangesSince(epochs.Point{Epoch: epoch, Seq: seq})
+		if err != nil {
+			a.host.Logger.Info("the base takes the changed blocks from the archive's records", "seq", uint64(seq), "err", err)
+			return false
+		}
+		defer view.Close()
+		for x, err := range view.Extents(0, a.host.Image.Size()) {
+			if err != nil || ctx.Err() != nil {
+				return false
+			}
+			visit(x)
+		}
+		return true
+	}
+}
+
+// lastLoss implements archive.Uploader.LastLoss.
+func (a *Archiver) lastLoss() (first record.Seq) {
+	for _, e := range a.v.Epochs() {
+		if e.Loss {
+			first = e.First.Seq
+		}
+	}
+	return first
+}
+
 const (
+	// readsInFlight is the number of scattered blocks that a base requests from the disk at a time.
+	readsInFlight = 16
 	// pieceBytes bounds one read, which blocks client I/O to the same range.
 	pieceBytes = 512 << 10
 	// spacePoll is the interval at which a read is repeated while the image has no free space.
@@ -112,28 +145,42 @@ type baseSource struct {
 
 func (c *baseSource) Size() int64 { return c.host.Image.Size() }
 
-func (c *baseSource) Read(ctx context.Context, p []byte, off int64) (zero bool, err error) {
-	for {
-		if zero, err = c.read(p, off); !errors.Is(err, image.ErrNoSpace) {
-			return zero, err
-		}
-		if !clock.Sleep(ctx, spacePoll) { // until the image has free space for a change
-			return false, ctx.Err()
-		}
-	}
+func (c *baseSource) Data(_ context.Context, within record.Extent) iter.Seq2[record.Extent, error] {
+	return c.host.Image.Data(within, archive.ChunkBytes)
 }
 
-func (c *baseSource) read(p []byte, off int64) (zero bool, err error) {
-	if hole, err := c.host.Image.IsHole(off, int64(len(p))); hole || err != nil {
-		return hole, err
-	}
-	for piece := range slices.Chunk(p, pieceBytes) {
-		if err := c.host.Image.ReadAt(piece, off); err != nil {
-			return false, err
+func (c *baseSource) ReadRanges(ctx context.Context, ranges []archive.Range) error {
+	return readRanges(ctx, ranges, func(ctx context.Context, p []byte, off int64) error {
+		for {
+			if err := c.host.Image.ReadAt(p, off); !errors.Is(err, image.ErrNoSpace) {
+				return err
+			}
+			if !clock.Sleep(ctx, spacePoll) { // until the image has free space for a change
+				return ctx.Err()
+			}
 		}
-		off += int64(len(piece))
+	})
+}
+
+// readRanges fills the ranges side by side, and each in pieces of up to pieceBytes.
+func readRanges(ctx context.Context, ranges []archive.Range, read func(ctx context.Context, p []byte, off int64) error) error {
+	all, ctx := errgroup.WithContext(ctx)
+	all.SetLimit(readsInFlight)
+	for _, r := range ranges {
+		all.Go(func() error {
+			for piece := range slices.Chunk(r.Into, pieceBytes) {
+				if err := ctx.Err(); err != nil {
+					return err
+				}
+				if err := read(ctx, piece, r.Off); err != nil {
+					return err
+				}
+				r.Off += int64(len(piece))
+			}
+			return nil
+		})
 	}
-	return false, nil
+	return all.Wait()
 }
 
 // upto returns the last number that may have affected the data read. It fails if a resync or repair changed

@@ -7,7 +7,7 @@
 //
 //	service.go   the settings, which a reload may change
 //	archiver.go  the rounds, and the order of senders
-//	base.go      copies the image when a base is due
+//	base.go      copies what has changed in the image when a base is due
 //	audit.go     checks that the newest state is restorable
 //	describe.go  keeps the description current
 //	terms.go     adds the history of the volume's names to it
@@ -27,11 +27,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
@@ -74,6 +76,11 @@ type Volume interface {
 	Records(from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error)
 	// Borrow fetches a prefix of from..to from a peer. It returns resync.ErrNotKept if the peer has trimmed it.
 	Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error)
+
+	// ChangesSince opens the list of the blocks that have changed after a record.
+	ChangesSince(epochs.Point) (*changes.View, error)
+	// MembersCan reports whether all linked members that have a copy have a capability.
+	MembersCan(wire.Capability) bool
 
 	// Warn logs a rate-limited warning.
 	Warn(text string, args ...any)

@@ -1,0 +1,120 @@
+package archive
+
+import (
+	"iter"
+	"maps"
+	"math/bits"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the volume's record of changes, the archive's records, and layers that are merged. Does: unites their
+// extents. Goes to: chunker.go, which stores these blocks.
+
+const (
+	// blockBytes is the unit in which a base tells changed from unchanged, and data from zeroes.
+	blockBytes = 4096
+	// bitmapBlocks is the number of blocks in one bitmap of a blockSet: 16 MiB of the volume in 512 bytes.
+	bitmapBlocks = 1 << 12
+	bitmapBytes  = bitmapBlocks * blockBytes
+)
+
+// blockSet is a set of the blocks of a volume. It takes at most 34 MiB for each TiB.
+type blockSet struct {
+	size    int64                                // of the volume
+	regions map[int64]*[bitmapBlocks / 64]uint64 // by offset divided by bitmapBytes; nil stands for all blocks
+}
+
+func newBlockSet(size int64) *blockSet {
+	return &blockSet{size: size, regions: map[int64]*[bitmapBlocks / 64]uint64{}}
+}
+
+// add adds each block that x touches within the volume.
+func (s *blockSet) add(x record.Extent) {
+	x.Hi = min(x.Hi, s.size)
+	if x.Lo >= x.Hi {
+		return
+	}
+	for block, end := x.Lo/blockBytes, (x.Hi+blockBytes-1)/blockBytes; block < end; {
+		region := block / bitmapBlocks
+		stop := min(end, (region+1)*bitmapBlocks)
+		words, present := s.regions[region]
+		switch {
+		case stop-block == bitmapBlocks:
+			words = nil
+			s.regions[region] = nil
+		case !present:
+			words = new([bitmapBlocks / 64]uint64)
+			s.regions[region] = words
+		}
+		for ; words != nil && block < stop; block++ {
+			words[block%bitmapBlocks/64] |= 1 << (block % 64)
+		}
+		block = stop
+	}
+}
+
+// extents yields the set in ascending order, with neighbouring blocks joined.
+func (s *blockSet) extents() iter.Seq[record.Extent] {
+	return func(yield func(record.Extent) bool) {
+		var joined record.Extent
+		add := func(lo, n int64) bool {
+			if lo != joined.Hi {
+				if joined.Len() > 0 && !yield(joined) {
+					return false
+				}
+				joined.Lo = lo
+			}
+			joined.Hi = min(lo+n, s.size)
+			return true
+		}
+		for _, region := range slices.Sorted(maps.Keys(s.regions)) {
+			words := s.regions[region]
+			if words == nil {
+				if !add(region*bitmapBytes, bitmapBytes) {
+					return
+				}
+				continue
+			}
+			for i, word := range words {
+				for ; word != 0; word &= word - 1 {
+					if !add(region*bitmapBytes+int64(i*64+bits.TrailingZeros64(word))*blockBytes, blockBytes) {
+						return
+					}
+				}
+			}
+		}
+		if joined.Len() > 0 {
+			yield(joined)
+		}
+	}
+}
+
+// blockRuns splits p, which lies at off, into runs of blocks, and yields each with whether it is all zeroes.
+func blockRuns(p []byte, off int64) iter.Seq2[record.Extent, bool] {
+	return func(yield func(record.Extent, bool) bool) {
+		x := record.Extent{Lo: off, Hi: off}
+		wasZero := false
+		for end := off + int64(len(p)); x.Hi < end; {
+			next := min(end, (x.Hi/blockBytes+1)*blockBytes)
+			zero := record.IsZero(p[x.Hi-off : next-off])
+			if zero != wasZero && x.Len() > 0 {
+				if !yield(x, wasZero) {
+					return
+				}
+				x.Lo = x.Hi
+			}
+			x.Hi = next
+			wasZero = zero
+		}
+		if x.Len() > 0 {
+			yield(x, wasZero)
+		}
+	}
+}
+
+// chunkExtent returns the bytes of the chunk with this index, in a volume of size bytes.
+func chunkExtent(index, size int64) record.Extent {
+	return record.Extent{Lo: index * ChunkBytes, Hi: min((index+1)*ChunkBytes, size)}
+}

@@ -1,0 +1,389 @@
+package archive
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a volume in use, and merge.go, which says what to read. Does: reads those blocks, but no holes, and uploads
+// them as whole chunks or in packs. Goes to: layer_writer.go, which lists them.
+
+// Source is the volume from which a base is copied.
+type Source interface {
+	Size() int64
+	// Data yields, in ascending order, the extents within a range that may hold data.
+	Data(ctx context.Context, within record.Extent) iter.Seq2[record.Extent, error]
+	// ReadRanges fills each of the ranges, in any order.
+	ReadRanges(ctx context.Context, ranges []Range) error
+}
+
+// Range is the destination of a read.
+type Range struct {
+	Off  int64
+	Into []byte
+}
+
+// CopyOptions configures CopyChunks. All fields are optional.
+type CopyOptions struct {
+	// Progress receives the number of bytes done so far.
+	Progress func(off int64)
+	// Version1 asks for a base that servers of 0.4.0 can read, which stores each changed chunk whole. It has no effect
+	// on a base whose parent they cannot read either.
+	Version1 bool
+
+	number record.Seq // of the new layer
+	// findParent returns the base from which the new one may inherit, or nil.
+	findParent func(ctx context.Context, size int64) (*parent, error)
+	present    *stored  // objects that need no upload
+	partial    *partial // an interrupted base to resume
+	// save records that the objects of a stretch are stored.
+	save func(ctx context.Context, s *stretch) error
+}
+
+// chunker stores one base.
+type chunker struct {
+	a     *Archive
+	src   Source
+	o     CopyOptions
+	size  int64
+	up    *uploads
+	plan  copyPlan
+	index layerWriter
+	list  []chunk // takes the place of index in a base of version 1
+	data  int64   // bytes of the blocks in the new layer that are not zero
+
+	done       int64     // all before this offset is in a pack or in batch
+	batch      []packRun // the next pack, still unread
+	batchBytes int64
+
+	unsaved stretch   // the packs since the last save
+	savedAt time.Time // time of the last save
+}
+
+// CopyChunks uploads the content of src. The base becomes visible only with PutBase.
+func (a *Archive) CopyChunks(ctx context.Context, src Source, o CopyOptions) (*Base, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	k := &chunker{a: a, src: src, o: o, size: src.Size(), up: &uploads{newRequests(), a, o.present}, savedAt: time.Now()}
+	k.index.up = k.up
+	b, err := k.run(ctx)
+	cancel()
+	_ = k.up.wait() // only a failed run leaves uploads behind
+	return b, err
+}
+
+func (k *chunker) run(ctx context.Context) (_ *Base, err error) {
+	if k.plan, err = k.makePlan(ctx); err != nil {
+		return nil, err
+	}
+	if !k.plan.isResumable() {
+		k.o.save = nil
+		k.o.partial = nil
+	}
+	if err := k.resume(ctx); err != nil {
+		return nil, err
+	}
+	resumed := k.done
+	for x := range k.plan.extents(k.size) {
+		if x.Lo = max(x.Lo, resumed); x.Lo >= x.Hi {
+			continue
+		}
+		if err := k.copyExtent(ctx, x); err != nil {
+			return nil, err
+		}
+	}
+	if err := k.flush(ctx); err != nil {
+		return nil, err
+	}
+	if k.plan.version1 {
+		chunks := slices.Concat(k.plan.chunks, k.list)
+		slices.SortFunc(chunks, compareChunks)
+		return &Base{Version: baseVersion, Size: k.size, chunks: chunks}, k.up.wait()
+	}
+	layers, err := k.index.finish(ctx, k.plan.below, layer{Number: k.o.number, Data: k.data, Cost: k.data})
+	if err != nil {
+		return nil, err
+	}
+	return &Base{Version: layeredVersion, Size: k.size, Layers: layers, DataLeast: k.plan.inherited + k.data}, ctx.Err()
+}
+
+// dataBlocks is Source.Data for a range of whole blocks. It yields whole blocks too, in pieces that lie in one chunk.
+func dataBlocks(ctx context.Context, src Source, within record.Extent) iter.Seq2[record.Extent, error] {
+	return func(yield func(record.Extent, error) bool) {
+		lo := within.Lo
+		for x, err := range src.Data(ctx, within) {
+			if err != nil {
+				yield(x, err)
+				return
+			}
+			lo = max(lo, x.Lo/blockBytes*blockBytes)
+			for end := min(within.Hi, (x.Hi+blockBytes-1)/blockBytes*blockBytes); lo < end; {
+				hi := min(end, (lo/ChunkBytes+1)*ChunkBytes)
+				if !yield(record.Extent{Lo: lo, Hi: hi}, nil) {
+					return
+				}
+				lo = hi
+			}
+		}
+	}
+}
+
+// copyExtent adds all of x to the layer.
+func (k *chunker) copyExtent(ctx context.Context, x record.Extent) error {
+	k.done = x.Lo
+	var data []record.Extent // within one chunk
+	for found, err := range dataBlocks(ctx, k.src, x) {
+		if err == nil && len(data) > 0 && found.Lo/ChunkBytes != data[0].Lo/ChunkBytes {
+			err = k.copyInChunk(ctx, x, data)
+			data = data[:0]
+		}
+		if err != nil {
+			return err
+		}
+		data = append(data, found)
+	}
+	if len(data) > 0 {
+		if err := k.copyInChunk(ctx, x, data); err != nil {
+			return err
+		}
+	}
+	return k.zeroUpTo(ctx, x.Hi)
+}
+
+// copyInChunk adds the data that x has in one chunk. It stores a chunk whole if all of it is wanted and most of it is
+// data, because equal chunks are then stored only once, in whichever base they appear.
+func (k *chunker) copyInChunk(ctx context.Context, x record.Extent, data []record.Extent) error {
+	whole, bytes := chunkExtent(data[0].Lo/ChunkBytes, k.size), int64(0)
+	for _, d := range data {
+		bytes += d.Len()
+	}
+	var err error
+	if k.plan.version1 || x.Lo <= whole.Lo && whole.Hi <= x.Hi && 2*bytes >= whole.Len() {
+		err = k.copyWhole(ctx, whole, data)
+	} else {
+		err = k.copyBlocks(ctx, data)
+	}
+	if err != nil {
+		return err
+	}
+	if k.o.Progress != nil {
+		k.o.Progress(k.done)
+	}
+	return k.save(ctx)
+}
+
+func (k *chunker) copyWhole(ctx context.Context, whole record.Extent, data []record.Extent) error {
+	if err := k.zeroUpTo(ctx, whole.Lo); err != nil {
+		return err
+	}
+	if err := k.flush(ctx); err != nil {
+		return err
+	}
+	buf := record.Alloc(int(whole.Len()))
+	var ranges []Range
+	filled := int64(0)
+	for _, d := range data {
+		clear(buf[filled : d.Lo-whole.Lo])
+		filled = d.Hi - whole.Lo
+		ranges = append(ranges, Range{d.Lo, buf[d.Lo-whole.Lo : filled]})
+	}
+	clear(buf[filled:])
+	sealed, err := k.read(ctx, buf, ranges)
+	if err != nil {
+		return err
+	}
+	bytes := int64(0)
+	for x, zero := range blockRuns(buf, whole.Lo) {
+		if !zero {
+			bytes += x.Len()
+		}
+	}
+	if bytes == 0 {
+		sealed()
+		return k.zeroUpTo(ctx, whole.Hi)
+	}
+	k.done = whole.Hi
+	return k.add(ctx, chunkPack(chunk{whole.Lo / ChunkBytes, k.up.put(ctx, buf, sealed)}, k.size), bytes)
+}
+
+func (k *chunker) copyBlocks(ctx context.Context, data []record.Extent) error {
+	for _, d := range data {
+		if err := k.zeroUpTo(ctx, d.Lo); err != nil {
+			return err
+		}
+		for k.done < d.Hi {
+			if err := k.enqueue(ctx, min(d.Hi, k.done+packBytes-k.batchBytes), false); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// zeroUpTo notes that the bytes from done to end are zeroes. That needs a run only if it covers another layer.
+func (k *chunker) zeroUpTo(ctx context.Context, end int64) error {
+	if len(k.plan.below) == 0 || k.done == end {
+		k.done = end
+		return nil
+	}
+	return k.enqueue(ctx, end, true)
+}
+
+// enqueue adds the bytes from done to end to the batch, and stores the batch if it is full.
+func (k *chunker) enqueue(ctx context.Context, end int64, zero bool) error {
+	k.batch = appendRun(k.batch, record.Extent{Lo: k.done, Hi: end}, zero)
+	if !zero {
+		k.batchBytes += end - k.done
+	}
+	k.done = end
+	if k.batchBytes < packBytes && len(k.batch) < pageRuns {
+		return nil
+	}
+	return k.flush(ctx)
+}
+
+func appendRun(runs []packRun, x record.Extent, zero bool) []packRun {
+	if last := len(runs) - 1; last >= 0 && runs[last].Hi == x.Lo && runs[last].zero == zero {
+		runs[last].Hi = x.Hi
+		return runs
+	}
+	return append(runs, packRun{Extent: x, zero: zero})
+}
+
+// flush reads the batch, and stores it as a pack without the blocks that turn out to be zeroes.
+func (k *chunker) flush(ctx context.Context) error {
+	if len(k.batch) == 0 {
+		return nil
+	}
+	buf := record.Alloc(int(k.batchBytes))
+	var ranges []Range
+	rest := buf
+	for _, r := range k.batch {
+		if !r.zero {
+			ranges = append(ranges, Range{r.Lo, rest[:r.Len()]})
+			rest = rest[r.Len():]
+		}
+	}
+	sealed, err := k.read(ctx, buf, ranges)
+	if err != nil {
+		return err
+	}
+	p := new(pack)
+	for _, r := range k.batch {
+		if r.zero {
+			p.runs = appendRun(p.runs, r.Extent, true)
+			continue
+		}
+		content := ranges[0].Into
+		ranges = ranges[1:]
+		for x, zero := range blockRuns(content, r.Lo) {
+			if !zero {
+				p.bytes += int64(copy(buf[p.bytes:], content[x.Lo-r.Lo:x.Hi-r.Lo]))
+			}
+			if !zero || len(k.plan.below) > 0 {
+				p.runs = appendRun(p.runs, x, zero)
+			}
+		}
+	}
+	k.batch = k.batch[:0]
+	k.batchBytes = 0
+	if p.bytes > 0 {
+		p.sum = k.up.put(ctx, buf[:p.bytes], sealed)
+	} else {
+		sealed()
+	}
+	if len(p.runs) == 0 {
+		return nil
+	}
+	return k.add(ctx, p, p.bytes)
+}
+
+// read waits until an upload may start, and fills ranges, which lie in buf. It begins a step of the pacer. sealed ends
+// that step and frees buf.
+func (k *chunker) read(ctx context.Context, buf []byte, ranges []Range) (sealed func(), err error) {
+	if err := k.up.reserve(); err != nil {
+		return nil, err
+	}
+	end, err := k.a.Gate.Step(ctx, int64(len(buf)))
+	if err != nil {
+		return nil, err
+	}
+	if err := k.src.ReadRanges(ctx, ranges); err != nil {
+		end()
+		return nil, err
+	}
+	return func() {
+		end()
+		record.Free(buf)
+	}, ctx.Err()
+}
+
+// add lists a pack that has so many bytes of data.
+func (k *chunker) add(ctx context.Context, p *pack, data int64) error {
+	k.data += data
+	if k.o.save != nil {
+		k.unsaved.packs = appendPack(k.unsaved.packs, p)
+		k.unsaved.Data += data
+	}
+	if k.plan.version1 {
+		k.list = append(k.list, chunk{p.extent().Lo / ChunkBytes, p.sum})
+		return nil
+	}
+	return k.index.add(ctx, p)
+}
+
+// save periodically waits for the uploads in flight and records the progress.
+func (k *chunker) save(ctx context.Context) error {
+	if k.o.save == nil || time.Since(k.savedAt) < stretchEvery {
+		return nil
+	}
+	if err := k.flush(ctx); err != nil {
+		return err
+	}
+	if err := k.up.wait(); err != nil {
+		return err
+	}
+	s := k.unsaved
+	s.end = (k.done + blockBytes - 1) / blockBytes
+	s.Size = k.size
+	s.Below = k.plan.below
+	s.Version1 = k.plan.version1
+	if err := k.o.save(ctx, &s); err != nil {
+		return err
+	}
+	k.unsaved = stretch{first: s.end}
+	k.savedAt = time.Now()
+	return nil
+}
+
+// resume takes over the leading stretches of an interrupted attempt that had the same plan, as far as the store still
+// has their objects.
+func (k *chunker) resume(ctx context.Context) error {
+	if k.o.partial == nil {
+		return nil
+	}
+	for _, s := range k.o.partial.stretches {
+		if s.first != k.unsaved.first || s.Version1 != k.plan.version1 || !slices.Equal(s.Below, k.plan.below) {
+			continue
+		}
+		if s.Version1 && s.Size != k.size && s.end*blockBytes >= s.Size { // its last chunk has grown
+			continue
+		}
+		packs, err := decodePacks(s.packs)
+		if err != nil || slices.ContainsFunc(packs, func(p *pack) bool { return p.bytes > 0 && !k.o.present.has(p.sum) }) {
+			continue
+		}
+		for _, p := range packs {
+			if err := k.add(ctx, p, 0); err != nil {
+				return err
+			}
+		}
+		k.data += s.Data
+		k.done = s.end * blockBytes
+		k.unsaved = stretch{first: s.end}
+	}
+	return nil
+}

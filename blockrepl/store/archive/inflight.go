@@ -1,0 +1,164 @@
+package archive
+
+import (
+	"context"
+	"iter"
+	"sync"
+	"time"
+)
+
+// Comes from: bases, restores and checks, which move many objects. Does: keeps as many requests in flight as the
+// store's delay needs. Goes to: the store.
+
+const (
+	// chunksInFlight is the number of concurrent uploads or downloads with which a transfer begins.
+	chunksInFlight = 8
+	// inFlightMax bounds that number, and with it the memory of a transfer: 128 MiB for chunks.
+	inFlightMax = 32
+	// quickRequest is the duration below which more requests in flight gain nothing.
+	quickRequest = 5 * time.Millisecond
+)
+
+// window decides how many requests may be in flight. It doubles while they take no longer for it, which means that
+// the store's delay limits the transfer. It halves when they take longer, because then they only queue for the network.
+type window struct {
+	doubled int           // times that chunksInFlight has been doubled
+	alone   time.Duration // the mean duration of a request in the last round with chunksInFlight
+
+	// The round in progress, which lasts for size requests.
+	done   int
+	took   time.Duration
+	waited bool
+}
+
+func (w *window) size() int { return chunksInFlight << w.doubled }
+
+// note counts a finished request. waited says whether the transfer had to wait for it.
+func (w *window) note(took time.Duration, waited bool) {
+	w.done++
+	w.took += took
+	w.waited = w.waited || waited
+	if w.done < w.size() {
+		return
+	}
+	mean := w.took / time.Duration(w.done)
+	if w.doubled == 0 {
+		w.alone = mean
+	}
+	switch {
+	case mean > w.alone*7/4:
+		w.doubled--
+	case w.waited && mean >= quickRequest && mean <= w.alone*5/4 && w.size() < inFlightMax:
+		w.doubled++
+	}
+	*w = window{doubled: w.doubled, alone: w.alone}
+}
+
+// prefetch calls get concurrently for the items of list, and passes the results to take in order.
+func prefetch[K, V any](ctx context.Context, list []K, get func(context.Context, K) (V, error), take func(K, V) error) error {
+	return prefetchAll(ctx, func(yield func(K, error) bool) {
+		for _, k := range list {
+			if !yield(k, nil) {
+				return
+			}
+		}
+	}, get, take)
+}
+
+// prefetchAll is prefetch for items that are found along the way. items and take run on the caller's goroutine.
+func prefetchAll[K, V any](ctx context.Context, items iter.Seq2[K, error], get func(context.Context, K) (V, error), take func(K, V) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var all sync.WaitGroup
+	defer all.Wait()
+	defer cancel()
+	type result struct {
+		k    K
+		v    V
+		err  error
+		took time.Duration
+	}
+	var w window
+	var started []chan result
+	takeFirst := func() error {
+		waited := len(started[0]) == 0
+		r := <-started[0]
+		started = started[1:]
+		if r.err != nil {
+			return r.err
+		}
+		w.note(r.took, waited)
+		return take(r.k, r.v)
+	}
+	for k, err := range items {
+		for err == nil && len(started) >= w.size() {
+			err = takeFirst()
+		}
+		if err != nil {
+			return err
+		}
+		got := make(chan result, 1)
+		all.Go(func() {
+			began := time.Now()
+			v, err := get(ctx, k)
+			got <- result{k, v, err, time.Since(began)}
+		})
+		started = append(started, got)
+	}
+	for len(started) > 0 {
+		if err := takeFirst(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// requests runs calls to the store in the background, in any order. One goroutine uses it, and ends with wait.
+type requests struct {
+	window   window
+	active   int
+	finished chan finishedRequest // capacity inFlightMax
+	err      error                // the first
+}
+
+type finishedRequest struct {
+	err  error
+	took time.Duration
+}
+
+func newRequests() *requests { return &requests{finished: make(chan finishedRequest, inFlightMax)} }
+
+// reserve waits until another request may start. It returns the error of any earlier one.
+func (q *requests) reserve() error {
+	for q.active >= q.window.size() || len(q.finished) > 0 {
+		q.collect()
+	}
+	return q.err
+}
+
+// start runs call in the background. reserve must precede it.
+func (q *requests) start(call func() error) {
+	q.active++
+	go func() {
+		began := time.Now()
+		err := call()
+		q.finished <- finishedRequest{err, time.Since(began)}
+	}()
+}
+
+// wait waits for all requests, and returns the first error.
+func (q *requests) wait() error {
+	for q.active > 0 {
+		q.collect()
+	}
+	return q.err
+}
+
+func (q *requests) collect() {
+	waited := len(q.finished) == 0
+	r := <-q.finished
+	q.active--
+	q.window.note(r.took, waited)
+	if q.err == nil {
+		q.err = r.err
+	}
+}

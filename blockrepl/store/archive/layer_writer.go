@@ -1,0 +1,98 @@
+package archive
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: chunker.go, with each pack that it has read. Does: uploads the objects of a layer and writes its index.
+// Goes to: the store, and the base that lists the layer.
+
+// uploads stores the objects that a store lacks, several at a time.
+type uploads struct {
+	*requests
+	a       *Archive
+	present *stored
+}
+
+// put starts the upload of p unless the store has it, and returns its sum. It calls sealed once it is done with p.
+// reserve must precede it.
+func (u *uploads) put(ctx context.Context, p []byte, sealed func()) Sum {
+	sum := u.a.Key.sum(p)
+	if u.present.has(sum) {
+		sealed()
+		return sum
+	}
+	again := u.present.isBad(sum)
+	u.start(func() error { return u.a.putChunk(ctx, sum, p, again, sealed) })
+	return sum
+}
+
+// layerWriter builds the index of one layer.
+type layerWriter struct {
+	up        *uploads
+	page      []byte // the packs that are in no page yet, encoded
+	extent    record.Extent
+	packs     int // in page
+	runs      int // in page
+	directory []pageRef
+	objects   []Sum
+}
+
+// add appends a pack whose object is stored, or on its way.
+func (w *layerWriter) add(ctx context.Context, p *pack) error {
+	if w.packs == 0 {
+		w.extent.Lo = p.extent().Lo
+	}
+	w.extent.Hi = p.extent().Hi
+	w.page = appendPack(w.page, p)
+	w.packs++
+	w.runs += len(p.runs)
+	if p.bytes > 0 {
+		w.objects = append(w.objects, p.sum)
+	}
+	if w.packs < pagePacks && w.runs < pageRuns {
+		return nil
+	}
+	return w.closePage(ctx)
+}
+
+func (w *layerWriter) closePage(ctx context.Context) error {
+	if w.packs == 0 {
+		return nil
+	}
+	sum, err := w.putIndex(ctx, w.page)
+	*w = layerWriter{up: w.up, directory: append(w.directory, pageRef{Extent: w.extent, sum: sum}), objects: append(w.objects, sum)}
+	return err
+}
+
+func (w *layerWriter) putIndex(ctx context.Context, b []byte) (Sum, error) {
+	if len(b) > baseBytes {
+		return Sum{}, fmt.Errorf("the volume has too much data for an archive: %d objects", len(w.objects))
+	}
+	if err := w.up.reserve(); err != nil {
+		return Sum{}, err
+	}
+	return w.up.put(ctx, b, func() {}), nil
+}
+
+// finish waits until all objects are stored, and appends l to below with the sums of its index. It leaves an empty
+// layer out.
+func (w *layerWriter) finish(ctx context.Context, below []layer, l layer) (_ []layer, err error) {
+	if err := w.closePage(ctx); err != nil || len(w.directory) == 0 {
+		return below, err
+	}
+	if l.Directory, err = w.putIndex(ctx, encodeDirectory(w.directory)); err != nil {
+		return nil, err
+	}
+	w.objects = append(w.objects, l.Directory)
+	slices.SortFunc(w.objects, compareSums)
+	w.objects = slices.Compact(w.objects)
+	if l.Objects, err = w.putIndex(ctx, encodeSums(w.objects)); err != nil {
+		return nil, err
+	}
+	return append(slices.Clip(below), l), w.up.wait()
+}

@@ -1,0 +1,251 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: parent.go, with an earlier base and the blocks that have changed since. Does: decides which of its layers
+// the new base inherits. Goes to: chunker.go, which reads the rest from the volume.
+//
+// A merge downloads no data. It leaves layers out, and adds their extents to the blocks that are read from the volume.
+// That also heals a layer that has lost an object.
+
+const (
+	// layersMax bounds the layers of a base, and with them the requests for one block and the memory of a restore. It
+	// allows a month of daily differences.
+	layersMax = 33
+	// costPercentMax bounds what a restore reads for a base, in percent of the volume's data. The rest to 200 is for the
+	// indexes.
+	costPercentMax = 195
+	// costPercentMerged is what merging all differences must achieve. Otherwise the next merge would soon be due, so the
+	// first layer is replaced too.
+	costPercentMerged = 150
+)
+
+// copyPlan says how a base is made.
+type copyPlan struct {
+	changed   *blockSet // the blocks to read; nil for all
+	below     []layer   // inherited
+	inherited int64     // a lower bound of the data in below that stays visible, in bytes
+
+	version1 bool
+	chunks   []chunk // inherited by a base of version 1
+}
+
+// extents yields what has to be read of a volume of size bytes.
+func (p *copyPlan) extents(size int64) iter.Seq[record.Extent] {
+	if p.changed == nil {
+		return slices.Values([]record.Extent{{Hi: size}})
+	}
+	return p.changed.extents()
+}
+
+// isResumable reports whether the base can save its progress. One that inherits chunks cannot, because another
+// attempt may inherit other chunks.
+func (p *copyPlan) isResumable() bool { return !p.version1 || p.changed == nil }
+
+// layersToKeep returns how many of the layers stay below a new one with so many bytes. If there is no room, it merges
+// the newest ones, and weighs the bytes that this stores again against the square of the places that it frees. With
+// equal differences, a block is then merged once in the first 500 bases, and small differences never drag a large one
+// along for long.
+func layersToKeep(layers []layer, bytes int64) int {
+	if len(layers) < layersMax {
+		return len(layers)
+	}
+	keep, best := 0, 0.0
+	for i, l := range slices.Backward(layers) {
+		bytes += l.Cost
+		freed := float64(len(layers) - i)
+		if price := float64(bytes) / (freed * freed); keep == 0 || price < best {
+			keep = i
+			best = price
+		}
+	}
+	return keep
+}
+
+// isCheap reports whether the layers and a new one with so many bytes cost at most percent of the volume's data.
+func isCheap(layers []layer, bytes, data, percent int64) bool {
+	for _, l := range layers {
+		bytes += l.Cost
+	}
+	return float64(bytes)*100 <= float64(data)*float64(percent)
+}
+
+func (k *chunker) makePlan(ctx context.Context) (plan copyPlan, err error) {
+	var p *parent
+	if k.o.findParent != nil {
+		if p, err = k.o.findParent(ctx, k.size); err != nil {
+			return plan, err
+		}
+	}
+	switch {
+	case p == nil:
+		return copyPlan{version1: k.o.Version1}, nil
+	case p.Version == layeredVersion:
+		plan, err = k.planLayers(ctx, p, p.Layers)
+	case k.o.Version1:
+		return k.planChunks(p), nil
+	default:
+		var layers []layer
+		if layers, err = k.convert(ctx, p); err == nil {
+			plan, err = k.planLayers(ctx, p, layers)
+		}
+	}
+	if k.survives(err) {
+		return copyPlan{}, nil
+	}
+	return plan, err
+}
+
+// survives reports whether err is the damage of an object that the new base can do without. If the base has an equal
+// object, it will upload that again.
+func (k *chunker) survives(err error) bool {
+	if e, ok := errors.AsType[corruptChunk](err); ok {
+		k.o.present.spoil(e.sum)
+	}
+	return IsDamage(coldAsLost(err))
+}
+
+// planLayers plans a base on top of the parent's layers.
+func (k *chunker) planLayers(ctx context.Context, p *parent, layers []layer) (copyPlan, error) {
+	written, span, err := k.measure(ctx, p.changed.extents())
+	if err != nil {
+		return copyPlan{}, err
+	}
+	keep := layersToKeep(layers, written)
+	for i, l := range layers[:keep] {
+		if p.Version != layeredVersion { // convert has just checked the layer
+			break
+		}
+		if err := k.o.present.missingOf(ctx, k.a, l); k.survives(err) {
+			keep = i
+			break
+		} else if err != nil {
+			return copyPlan{}, err
+		}
+	}
+	data, exact := max(0, p.DataLeast-span)+written, false
+	for percent := int64(costPercentMax); keep > 0; percent = costPercentMerged {
+		if keep < len(layers) {
+			if err := k.addExtents(ctx, p, layers[keep:]); err != nil {
+				return copyPlan{}, err
+			}
+			layers = layers[:keep]
+			if written, _, err = k.measure(ctx, p.changed.extents()); err != nil {
+				return copyPlan{}, err
+			}
+		}
+		if !exact && !isCheap(layers, written, data, percent) { // the volume may have more data than its parent knew of
+			exact = true
+			if data, _, err = k.measure(ctx, new(copyPlan).extents(k.size)); err != nil {
+				return copyPlan{}, err
+			}
+		}
+		if isCheap(layers, written, data, percent) {
+			return copyPlan{changed: p.changed, below: layers, inherited: max(0, data-written)}, nil
+		}
+		if keep == 1 || !isCheap(layers[:1], written, data, costPercentMerged) {
+			break
+		}
+		keep = 1
+	}
+	return copyPlan{}, nil
+}
+
+// measure returns the bytes of the volume's data within some extents, and the bytes of the extents.
+func (k *chunker) measure(ctx context.Context, extents iter.Seq[record.Extent]) (data, span int64, err error) {
+	for x := range extents {
+		span += x.Len()
+		for found, err := range dataBlocks(ctx, k.src, x) {
+			if err == nil {
+				err = ctx.Err()
+			}
+			if err != nil {
+				return 0, 0, err
+			}
+			data += found.Len()
+		}
+	}
+	return data, span, nil
+}
+
+// addExtents adds the extents of some of the parent's layers to its changed blocks.
+func (k *chunker) addExtents(ctx context.Context, p *parent, layers []layer) error {
+	r := k.a.openBase(p.Base)
+	for _, l := range layers {
+		pages, err := r.directory(ctx, l)
+		if err != nil {
+			return err
+		}
+		err = prefetch(ctx, pages, r.page, func(_ pageRef, runs []packRun) error {
+			for _, x := range runs {
+				p.changed.add(x.Extent)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// convert makes a layer of a parent of version 1, without touching its chunks. A chunk that the store has lost counts
+// as changed.
+func (k *chunker) convert(ctx context.Context, p *parent) ([]layer, error) {
+	w, l := layerWriter{up: k.up}, layer{Number: p.number}
+	for _, c := range p.chunks {
+		whole := chunkPack(c, p.Size)
+		if !k.o.present.has(c.sum) {
+			p.changed.add(whole.extent())
+			continue
+		}
+		l.Data += whole.bytes
+		if err := w.add(ctx, whole); err != nil {
+			return nil, err
+		}
+	}
+	slices.SortFunc(w.objects, compareSums)
+	err := k.a.Store.List(ctx, k.a.dir(chunksDir), "", func(o Object) error {
+		if sum, ok := parseSum(o.Name); ok && contains(w.objects, sum) {
+			l.Cost += o.Bytes
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return w.finish(ctx, nil, l)
+}
+
+// planChunks plans a base of version 1, which inherits the unchanged chunks of a parent of that version.
+func (k *chunker) planChunks(p *parent) copyPlan {
+	plan := copyPlan{version1: true, changed: newBlockSet(k.size)}
+	touched := map[int64]bool{}
+	touch := func(index int64) {
+		if !touched[index] {
+			touched[index] = true
+			plan.changed.add(chunkExtent(index, k.size))
+		}
+	}
+	for x := range p.changed.extents() {
+		for index := x.Lo / ChunkBytes; index*ChunkBytes < x.Hi; index++ {
+			touch(index)
+		}
+	}
+	for _, c := range p.chunks {
+		if !k.o.present.has(c.sum) || chunkExtent(c.index, p.Size) != chunkExtent(c.index, k.size) {
+			touch(c.index)
+		}
+		if !touched[c.index] {
+			plan.chunks = append(plan.chunks, c)
+		}
+	}
+	return plan
+}

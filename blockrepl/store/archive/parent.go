@@ -1,0 +1,205 @@
+package archive
+
+import (
+	"context"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a base that is about to be made. Does: finds an earlier base in the same history, and all blocks in which
+// the two may differ. Goes to: merge.go.
+//
+// A block that is missing here stays wrong in every later base. So a parent is used only if its history is proved by
+// its epoch and number, which no other record has, and if only records have changed the volume since.
+
+// parentsMax bounds the bases that are tried as the parent of a new one.
+const parentsMax = 4
+
+// parent is a base from which a new one inherits.
+type parent struct {
+	*Base
+	number  record.Seq // its From, or the number of its snapshot
+	changed *blockSet
+}
+
+// Changes calls visit for each extent in which two states of a volume may differ. If it cannot name them all, it
+// returns false.
+type Changes func(ctx context.Context, visit func(record.Extent)) (known bool)
+
+// parentBy returns b as the parent for a volume of size bytes, or nil if changes cannot say how the two differ.
+func parentBy(ctx context.Context, b *Base, number record.Seq, size int64, changes Changes) *parent {
+	p := &parent{b, number, newBlockSet(size)}
+	if changes == nil || !changes(ctx, p.changed.add) {
+		return nil
+	}
+	return p
+}
+
+// candidate reads a base that may become the parent for a volume of size bytes. It returns nil if the base is of no use.
+func (a *Archive) candidate(ctx context.Context, name BaseName, size int64) (*Base, error) {
+	b, err := a.Base(ctx, name)
+	if IsDamage(coldAsLost(err)) || err == nil && b.Size > size {
+		return nil, nil
+	}
+	return b, err
+}
+
+// findParent returns the newest base whose differences to the start of c are known, or nil.
+func (c *Copy) findParent(ctx context.Context, size int64) (*parent, error) {
+	names := slices.DeleteFunc(slices.Clone(c.bases), func(b BaseName) bool { return b.At.Seq > c.from.Seq })
+	history := c.u.journalHistory()
+	for _, name := range slices.Backward(names[max(0, len(names)-parentsMax):]) {
+		b, err := c.a.candidate(ctx, name, size)
+		if err != nil {
+			return nil, err
+		}
+		if b == nil || !history.continues(b) {
+			continue
+		}
+		if at, err := c.u.Journal.TimedPos(b.At.Seq); err == nil && at.Pos != b.At {
+			continue
+		}
+		if c.u.ChangesSince != nil {
+			if p := parentBy(ctx, b, b.From.Seq, size, c.u.ChangesSince(history.epochAt(b.From.Seq), b.From.Seq)); p != nil {
+				return p, nil
+			}
+		}
+		p, _, err := c.a.parentByRecords(ctx, b, size, c.from, c.from.Seq)
+		if p != nil || err != nil {
+			return p, err
+		}
+	}
+	return nil, ctx.Err()
+}
+
+// parentByRecords reads the changes between b and number upto from the archive's records that lead to end. It returns
+// nil unless b lies on that chain and the store has all of them. epoch is that of record upto.
+func (a *Archive) parentByRecords(ctx context.Context, b *Base, size int64, end record.Pos, upto record.Seq) (p *parent, epoch record.Epoch, err error) {
+	parts, err := a.parts(ctx, b.From.Seq)
+	if err != nil {
+		return nil, epoch, err
+	}
+	chain := index(parts).to(end, b.From.Seq)
+	ok, err := a.onChain(ctx, chain, Line{To: TimedPos{Pos: end}}, b.BaseName)
+	if ok {
+		p = &parent{b, b.From.Seq, newBlockSet(size)}
+		epoch = b.Epoch
+		chain = slices.DeleteFunc(chain, func(part Part) bool { return part.From.Seq >= upto })
+		err = prefetch(ctx, chain, a.records, func(_ Part, recs []*record.Record) error {
+			for _, r := range recs {
+				if r.Seq <= b.From.Seq || r.Seq > upto {
+					continue
+				}
+				epoch = r.Epoch
+				if r.Kind.ChangesImage() {
+					p.changed.add(r.Extent())
+				}
+			}
+			return nil
+		})
+	}
+	if IsDamage(coldAsLost(err)) {
+		return nil, epoch, nil
+	}
+	return p, epoch, err
+}
+
+// findParent returns a base whose differences to the snapshot are known, or nil. It prefers the nearest before the
+// snapshot.
+func (c *SnapshotCopy) findParent(ctx context.Context, a *Archive, size int64) (*parent, error) {
+	names, err := a.Bases(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range slices.Backward(names) {
+		if name.At.Seq > c.Number {
+			continue
+		}
+		if c.Earlier == nil || c.Earlier.Number < name.From.Seq {
+			if p, err := c.parentBefore(ctx, a, name, size); p != nil || err != nil {
+				return p, err
+			}
+		}
+		break
+	}
+	if c.Earlier != nil {
+		b, err := a.candidate(ctx, c.Earlier.baseName(), size)
+		if err != nil {
+			return nil, err
+		}
+		if b != nil {
+			if p := parentBy(ctx, b, c.Earlier.Number, size, c.SinceEarlier); p != nil {
+				return p, nil
+			}
+		}
+	}
+	later := slices.IndexFunc(names, func(b BaseName) bool { return b.From.Seq >= c.Number && b.At.Seq <= c.History.committed })
+	if later < 0 {
+		return nil, ctx.Err()
+	}
+	b, err := a.candidate(ctx, names[later], size)
+	if b == nil || !c.History.continues(b) || c.Number < c.History.lastLoss {
+		return nil, err
+	}
+	return parentBy(ctx, b, b.From.Seq, size, c.Afterwards), ctx.Err()
+}
+
+// parentBefore returns a base of the volume as the snapshot's parent, if the archive has the records between the two.
+func (c *SnapshotCopy) parentBefore(ctx context.Context, a *Archive, name BaseName, size int64) (*parent, error) {
+	lines := c.History.lines
+	i := slices.IndexFunc(lines, func(l Line) bool { return l.Contains(name) && c.Number <= l.To.Seq })
+	if i < 0 {
+		return nil, nil
+	}
+	b, err := a.candidate(ctx, name, size)
+	if b == nil || !c.History.continues(b) {
+		return nil, err
+	}
+	p, epoch, err := a.parentByRecords(ctx, b, size, lines[i].To.Pos, c.Number)
+	if err != nil || !c.History.holds(epoch, c.Number) { // the archive may still end in records that the volume has abandoned
+		return nil, err
+	}
+	return p, nil
+}
+
+// History is what a server knew of a volume's records at one time.
+type History struct {
+	committed record.Seq
+	epochs    []Epoch // of its journal
+	lastLoss  record.Seq
+	lines     []Line // of the archive
+}
+
+// History returns the volume's history as of the last Refresh.
+func (u *Uploader) History() History {
+	h := u.journalHistory()
+	h.lines = slices.Clone(u.head.Lines)
+	return h
+}
+
+// journalHistory is History without the lines, for any goroutine.
+func (u *Uploader) journalHistory() History {
+	h := History{committed: u.Journal.Committed(), epochs: u.Journal.Epochs()}
+	if u.LastLoss != nil {
+		h.lastLoss = u.LastLoss()
+	}
+	return h
+}
+
+// continues reports whether the volume has come from the state of a base by records alone.
+func (h *History) continues(b *Base) bool {
+	return h.holds(b.Epoch, b.At.Seq) && !h.epochAt(b.From.Seq).IsZero() && b.From.Seq >= h.lastLoss
+}
+
+func (h *History) epochAt(seq record.Seq) record.Epoch {
+	if seq > h.committed {
+		return record.Epoch{}
+	}
+	return (&Head{Epochs: h.epochs}).EpochAt(seq)
+}
+
+// holds reports whether the record with this epoch and number is committed in the history.
+func (h *History) holds(epoch record.Epoch, seq record.Seq) bool {
+	return !epoch.IsZero() && h.epochAt(seq) == epoch
+}

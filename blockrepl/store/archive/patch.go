@@ -1,0 +1,181 @@
+package archive
+
+import (
+	"context"
+	"iter"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a standby, which holds an earlier state of the volume. Does: fetches the packs in which a base differs
+// from that state. Goes to: the standby's content.
+
+// Content is a volume that already has content.
+type Content interface {
+	Sink
+	Size() int64
+	// Read reads len(p) bytes at off. If zero is set, the range is all zeroes and p is undefined.
+	Read(ctx context.Context, p []byte, off int64) (zero bool, err error)
+	// Data yields, in ascending order, the extents within a range that may hold data.
+	Data(ctx context.Context, within record.Extent) iter.Seq2[record.Extent, error]
+}
+
+// Patcher changes a volume into states of the archive. Nobody else may write to the volume meanwhile. It is not safe
+// for concurrent use, nor after an error of the volume.
+type Patcher struct {
+	To Content
+}
+
+// Replay applies a record.
+func (p *Patcher) Replay(r *record.Record) error { return apply(p.To, r, new(p.To.Size())) }
+
+// Precedes reports whether the record with this epoch and number lies in the history of a base, at or before its start.
+func (h *Head) Precedes(epoch record.Epoch, seq record.Seq, b *Base) bool {
+	return h != nil && seq <= b.From.Seq && h.holds(epoch, seq) && h.holds(b.Epoch, b.At.Seq)
+}
+
+// holds is InHistory for a record that is not at hand.
+func (h *Head) holds(epoch record.Epoch, seq record.Seq) bool {
+	return !epoch.IsZero() && h.EpochAt(seq) == epoch
+}
+
+// Patch makes the volume equal to the base of a plan, and reads only the packs that differ. A volume that is larger
+// than the base ends in zeroes. progress receives the bytes of the base that are done.
+//
+// has is zero, or a number that Precedes the base and whose state the volume holds exactly. The layers up to that
+// number then need no comparison.
+func (p *Patcher) Patch(ctx context.Context, plan *Plan, has record.Seq, progress func(done int64)) error {
+	base := plan.Base
+	if base.Size > p.To.Size() {
+		if err := p.To.Resize(base.Size); err != nil {
+			return err
+		}
+	}
+	if rest := p.To.Size() - base.Size; rest > 0 {
+		if err := p.To.Zero(base.Size, rest); err != nil {
+			return err
+		}
+	}
+	r, data := plan.a.openBase(base), dataFinder{to: p.To}
+	zero := func(x record.Extent) error {
+		lo, err := data.firstIn(ctx, x)
+		if err != nil || lo == x.Hi {
+			return err
+		}
+		return p.To.Zero(lo, x.Hi-lo)
+	}
+	out := joiner{write: func(b []byte, off int64) (err error) {
+		for x, isZero := range blockRuns(b, off) {
+			if isZero {
+				err = zero(x)
+			} else {
+				err = p.To.Write(b[x.Lo-off:x.Hi-off], x.Lo)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		progress(off)
+		return nil
+	}}
+	err := r.stream(ctx, p.differing(ctx, r, has), func(x piece, content []byte) error {
+		if content != nil {
+			return out.add(content, x.Lo)
+		}
+		if err := out.flush(); err != nil {
+			return err
+		}
+		return zero(x.Extent)
+	})
+	if err == nil {
+		err = out.flush()
+	}
+	if err == nil {
+		progress(base.Size)
+	}
+	return err
+}
+
+// differing yields the pieces of a base that the volume may lack.
+func (p *Patcher) differing(ctx context.Context, r *baseReader, has record.Seq) iter.Seq2[piece, error] {
+	return func(yield func(piece, error) bool) {
+		type verdict struct {
+			pack *pack
+			same bool
+		}
+		last := make([]verdict, len(r.layers))
+		c := packComparer{data: dataFinder{to: p.To}, key: r.a.Key}
+		for x, err := range r.pieces(ctx, record.Extent{Hi: r.size}) {
+			if err == nil && has > 0 && len(r.layers) > 0 && r.layers[x.layer].Number <= has {
+				continue
+			}
+			if err == nil && x.pack != nil && last[x.layer].pack != x.pack {
+				v := verdict{pack: x.pack}
+				// A newer pack of scattered blocks holds what has changed, and comparing it would cost a read for each.
+				if has == 0 || len(x.pack.runs) == 1 {
+					v.same, err = c.isPresent(ctx, x)
+				}
+				last[x.layer] = v
+			}
+			if err == nil && x.pack != nil && last[x.layer].same {
+				continue
+			}
+			if !yield(x, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// packComparer compares packs with a volume, by their sums.
+type packComparer struct {
+	data dataFinder
+	key  Key
+	buf  []byte
+}
+
+// isPresent reports whether the volume holds the whole pack of a piece. The pieces must ascend.
+func (c *packComparer) isPresent(ctx context.Context, x piece) (bool, error) {
+	if lo, err := c.data.firstIn(ctx, x.Extent); err != nil || lo == x.Hi {
+		return false, err
+	}
+	if c.buf == nil {
+		c.buf = make([]byte, ChunkBytes)
+	}
+	for _, r := range x.pack.runs {
+		if r.zero {
+			continue
+		}
+		into := c.buf[r.at:][:r.Len()]
+		zero, err := c.data.to.Read(ctx, into, r.Lo)
+		if err != nil {
+			return false, err
+		}
+		if zero {
+			clear(into)
+		}
+	}
+	return c.key.sum(c.buf[:x.pack.bytes]) == x.pack.sum, nil
+}
+
+// dataFinder finds a volume's data in ascending ranges. It asks the volume once for a whole hole.
+type dataFinder struct {
+	to   Content
+	next record.Extent // the first data that the last question found; empty at the end of the volume
+}
+
+// firstIn returns the offset of the first data in x, or x.Hi.
+func (f *dataFinder) firstIn(ctx context.Context, x record.Extent) (int64, error) {
+	if f.next.Hi <= x.Lo {
+		size := f.to.Size()
+		f.next = record.Extent{Lo: size, Hi: size}
+		for found, err := range f.to.Data(ctx, record.Extent{Lo: x.Lo, Hi: size}) {
+			if err != nil {
+				return 0, err
+			}
+			f.next = found
+			break
+		}
+	}
+	return min(max(f.next.Lo, x.Lo), x.Hi), nil
+}
