@@ -247,7 +247,7 @@ func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached wri
 		return reached, err
 	}
 	defer func() { <-x.patches }()
-	if err := x.checkRoomForBase(ctx, plan.Base.Bytes(), plan.Base.Size); err != nil {
+	if err := x.checkRoomForBase(ctx, plan); err != nil {
 		return reached, err
 	}
 	fill, err := plan.FillAtBase(ctx)

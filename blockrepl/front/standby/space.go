@@ -7,6 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -29,7 +30,11 @@ func (s *Service) dataBytesOf(ctx context.Context, order *directory.Follow, from
 	if err != nil {
 		return 1
 	}
-	return max(1, plan.Base.Bytes())
+	bytes, err := plan.BaseBytes(ctx)
+	if err != nil {
+		return 1
+	}
+	return max(1, bytes)
 }
 
 // checkRoom returns an error if the standby's copies cannot grow by so many bytes.
@@ -41,8 +46,12 @@ func (x *session) checkRoom(ctx context.Context, bytes int64) error {
 }
 
 // checkRoomForBase assumes that a base replaces the data that the standby has.
-func (x *session) checkRoomForBase(ctx context.Context, dataBytes, size int64) error {
-	return x.checkRoom(ctx, min(dataBytes, size)-x.v.DataBytes())
+func (x *session) checkRoomForBase(ctx context.Context, plan *archive.Plan) error {
+	bytes, err := plan.BaseBytes(ctx)
+	if err != nil {
+		return err
+	}
+	return x.checkRoom(ctx, min(bytes, plan.Base.Size)-x.v.DataBytes())
 }
 
 // checkRoomForRecords checks the space for the blocks that the records write and that hold no data yet.

@@ -2,7 +2,7 @@ package archive
 
 import "context"
 
-// Comes from: the plan of a restore. Does: estimates the space that the restored volume takes. Goes to: the check of
+// Comes from: the plan of a restore or a standby. Does: estimates the space that the restored volume takes. Goes to: the check of
 // the servers' free space.
 
 // DataBytes estimates the data of the restored volume: that of the base, and the stored size of the records after it.
@@ -20,6 +20,27 @@ func (p *Plan) DataBytes(ctx context.Context) (int64, error) {
 		if part, ok := parsePart(o.Name); ok && replayed[part] {
 			delete(replayed, part) // a listing that is retried repeats its objects
 			bytes += o.Bytes
+		}
+		return nil
+	})
+	return bytes, err
+}
+
+// BaseBytes is Base.Bytes for a caller whom no operator can overrule, such as a standby. The chunks of a base of version 1
+// count with their stored size, because a chunk of a thin volume may hold a single block. That takes one listing.
+func (p *Plan) BaseBytes(ctx context.Context) (int64, error) {
+	if len(p.Base.chunks) == 0 {
+		return p.Base.Bytes(), nil
+	}
+	uses := make(map[Sum]int64, len(p.Base.chunks))
+	for _, c := range p.Base.chunks {
+		uses[c.sum]++
+	}
+	bytes := int64(0)
+	err := p.a.Store.List(ctx, p.a.dir(chunksDir), "", func(o Object) error {
+		if sum, ok := parseSum(o.Name); ok {
+			bytes += uses[sum] * o.Bytes
+			delete(uses, sum) // a listing that is retried repeats its objects
 		}
 		return nil
 	})
