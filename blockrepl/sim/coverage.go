@@ -79,6 +79,7 @@ const (
 	ntIdle                       // a trim was answered without a record
 	ntUndone                     // the operator cut a long probation short
 	ntRestEnded                  // a silent link ended a rest
+	ntKnown                      // a resync from a known state received a sector
 	notables
 )
 
@@ -87,7 +88,8 @@ var notableNames = [notables]string{"two lines", "accepted loss", "wrong old-mas
 	"created by init", "init refused", "crash in init", "record mended", "record not mended", "failed at a record", "second promotion", "hung into the calm", "hung disk repaired",
 	"image fsync failed", "fsync of a resync failed", "image write failed", "image full", "image read failed", "client got a read error", "resync waited for a bad sector",
 	"configurations differed", "taken over by itself", "left out by a majority", "obeyed where cut off", "majority aided",
-	"left out for lack of space", "handed over for lack of space", "kept records given up", "records refused for lack of space", "trim without a record", "taken back by command", "rest ended by silence"}
+	"left out for lack of space", "handed over for lack of space", "kept records given up", "records refused for lack of space", "trim without a record", "taken back by command", "rest ended by silence",
+	"resync from a known state"}
 
 func (m *Coverage) note(t notable) { m.things[t]++ }
 

@@ -108,6 +108,7 @@ func (n *node) copied(session uint64, d *wire.ExtentData) {
 	}
 	for i := range d.Chunks {
 		k := &d.Chunks[i]
+		n.checkKnown(int(k.Offset / sectorBytes))
 		v := uint64(0)
 		if !k.Zero {
 			v = getValue(k.Data)
@@ -126,6 +127,20 @@ func (n *node) copied(session uint64, d *wire.ExtentData) {
 	c.offset += d.Length
 	c.since++
 	n.copyNext()
+}
+
+// checkKnown is the oracle for a sector that differs from the master's. The model compares every sector, but a real
+// resync with a known state copies only those that the master's history has changed since. A swapped image is for the
+// shell to detect.
+func (n *node) checkKnown(sector int) {
+	known, l := n.copying.order.Known, n.s.truth.of[n.copying.order.Epoch]
+	if known == nil || l == nil || n.s.prof.swap != 0 {
+		return
+	}
+	n.s.coverage.note(ntKnown)
+	if v := l.vers[sector]; len(v) == 0 || v[len(v)-1].seq <= known.Seq {
+		n.s.fail("only changed sectors differ", "%v takes its image for the state after number %d, but its sector %d differs, which has not changed since", n.id, known.Seq, sector)
+	}
 }
 
 // copySync fsyncs the image before progress is reported.

@@ -55,6 +55,7 @@ func (h *Host) serveRoutes() {
 	astrayRoute.Serve(h.Relay, h.serveAstray)
 	allocatedRoute.Serve(h.Relay, h.serveAllocated)
 	conditionRoute.Serve(h.Relay, h.serveCondition)
+	Serve(h, changesRoute, func(v *Volume) *Volume { return v }, (*Volume).serveChanges)
 	Serve(h, timeline.ListRoute, (*Volume).Timeline, (*timeline.Timeline).ServeList)
 	Serve(h, timeline.PastRoute, (*Volume).Timeline, (*timeline.Timeline).ServePast)
 	Serve(h, timeline.ZeroesRoute, (*Volume).Timeline, (*timeline.Timeline).ServeZeroes)

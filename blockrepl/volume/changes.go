@@ -11,6 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal"
@@ -37,6 +39,9 @@ func (v *Volume) dropOutdatedChanges(log *journal.Log) error {
 func (v *Volume) openChanges(start *saved.Start, applied record.Seq) {
 	if v.Image == nil {
 		return
+	}
+	if m := start.Hard.Resync; m != nil && m.Target == 0 && m.Known != nil { // the resync will add the changes since
+		applied = m.Known.Seq
 	}
 	kind := jobs.Kind{Name: "merge changes", Routine: true, Limit: jobs.AtMost(mergesMax), Retry: backoff.Between(time.Minute, time.Hour)}
 	merging := v.jobs.Add(kind, func(ctx context.Context) error {
@@ -67,4 +72,36 @@ func (v *Volume) ChangesSince(p epochs.Point) (*changes.View, error) {
 		return nil, fmt.Errorf("%w: the image has not come from record %d of epoch %v by records alone", changes.ErrUnknown, p.Seq, p.Epoch)
 	}
 	return view, nil
+}
+
+// changesRoute lists the master's record of changes for a resync. Like the blocks, it travels on every link.
+var changesRoute = relay.Route[resync.ChangeQuery, resync.ChangePage]{Path: "/peer/resync/{name}/changes", Plain: true}
+
+// askChanges calls changesRoute. After an error the call is worth repeating.
+func (v *Volume) askChanges(ctx context.Context, master record.ServerID, q resync.ChangeQuery) (resync.ChangePage, error) {
+	page, err := changesRoute.On(v.Name(), v.UUID()).Call(ctx, v.host.Relay, master, q)
+	_, unsupported := errors.AsType[*relay.UnsupportedError](err)
+	if e, ok := errors.AsType[*relay.UnreachableError](err); unsupported || ok && e.Linked { // the link may carry the blocks even so
+		return resync.ChangePage{Unknown: err.Error()}, nil
+	}
+	return page, err
+}
+
+// serveChanges answers changesRoute. The caller has checked that its number belongs to the history of the epoch.
+func (v *Volume) serveChanges(ctx context.Context, q resync.ChangeQuery) (page resync.ChangePage, err error) {
+	master := resyncAdapter{v}
+	if master.Leads(q.Epoch) {
+		if err := master.AwaitCommitted(ctx); err != nil {
+			return page, err
+		}
+		if ours, err := v.position(q.Shared.Seq); q.Shared.Seq != 0 && err == nil && ours != q.Shared {
+			page.Unknown = fmt.Sprintf("it has another record %d", ours.Seq)
+		} else {
+			page = resync.PageOf(v.changes, q)
+		}
+		if master.Leads(q.Epoch) { // otherwise the page may be of another history
+			return page, nil
+		}
+	}
+	return resync.ChangePage{}, fmt.Errorf("server %s does not lead %s in epoch %v", v.host.ID, v.Name(), q.Epoch)
 }

@@ -145,7 +145,7 @@ func (v opener) usedElsewhere(start *saved.Start) (why string, err error) {
 		return "", nil
 	case d.Volume != id || !d.Heir.IsZero():
 		return "", fmt.Errorf("`blockrepl volume recover` has given the image %s to another volume, %s", v.opt.Image, cmp.Or(d.Heir, d.Volume))
-	case resync != nil && resync.Target == 0: // it begins anew anyway
+	case resync != nil && resync.Target == 0 && resync.Known == nil: // every block is compared anyway
 		return "", nil
 	}
 	return fmt.Sprintf("another data directory of server %s has changed the image %s", d.Server, v.opt.Image), nil

@@ -45,6 +45,9 @@ func (t *transfers) receive(from *peer.Link, msg wire.Message) bool {
 	case *wire.HashQuery:
 		t.serving.SetRank(rankOf(t.v.published.roster.Load(), from.Peer()))
 		t.answerer.Ask(from, m)
+	case *wire.BlockQuery:
+		t.serving.SetRank(rankOf(t.v.published.roster.Load(), from.Peer()))
+		t.answerer.AskBlocks(from, m)
 	case *wire.ExtentData:
 		t.extents.Deliver(m.ID, m)
 	case *wire.Fetch:
@@ -117,9 +120,10 @@ func (r resyncAdapter) Applying() record.Seq { return r.v.Applier.Applying() }
 
 func (r resyncAdapter) Overwriting(ctx context.Context) error {
 	r.v.travels.LearnList(ctx)
-	return errors.Join(r.v.changes.Restart(r.v.Applier.Applied()), r.v.describe(ctx))
+	return r.v.describe(ctx)
 }
 
+func (r resyncAdapter) Rely() error             { return r.v.Scrubber.Owe() }
 func (r resyncAdapter) Resize(size int64) error { return r.v.resizeImage(size) }
 func (r resyncAdapter) Wrote(off int64)         { r.v.sampler.Note(off) }
 
@@ -141,12 +145,19 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 		v.imageGen.Add(1)
 	}
 	resets := v.in.journalResets()
-	v.transfers.copier.Order(resync.Order{
+	link := v.host.Links.To(o.To)
+	listsChanges := link == nil || link.Can(wire.CanListChanges) // without a link the order is about to be withdrawn
+	order := resync.Order{
 		ResyncOrder: *o,
 		Gate:        v.Share.NewGate(rankOf(v.rep.Roster(), v.host.ID)),
 		Ask:         func(q *wire.HashQuery) { v.host.Links.Send(o.To, o.Session, v.tag, q) },
-		Helpers:     v.helpers(o.To),
+		Helpers:     v.helpers(o.To, listsChanges),
+		Record:      v.changes,
 		Report:      func(p replica.ResyncProgress) { v.in.postIf(resets, p) },
+		Doubted: func(why error) {
+			v.logr.Info("the resync compares the whole image", "reason", why)
+			v.in.postIf(resets, replica.ResyncProgress{Order: o.ID, Doubted: true})
+		},
 		Failed: func(err error) {
 			if _, ofImage := errors.AsType[*image.Error](err); ofImage {
 				v.fail("image", fmt.Errorf("resync: %w", err))
@@ -155,14 +166,22 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 			v.logr.Warn("resync interrupted", "from", o.To.String(), "err", err)
 			v.host.Links.Close(peerAdapter{v}, o.To, o.Session, "resync: "+err.Error())
 		},
-	})
+	}
+	if listsChanges {
+		order.AskBlocks = func(q *wire.BlockQuery) { v.host.Links.Send(o.To, o.Session, v.tag, q) }
+		order.AskChanges = func(ctx context.Context, q resync.ChangeQuery) (resync.ChangePage, error) {
+			return v.askChanges(ctx, o.To, q)
+		}
+	}
+	v.transfers.copier.Order(order)
 }
 
-// helpers returns the linked copies in sync, other than the master. It belongs to the loop.
-func (v *Volume) helpers(master record.ServerID) (list []resync.Helper) {
+// helpers returns the linked copies in sync, other than the master. With scattered it returns only those that answer
+// a BlockQuery. It belongs to the loop.
+func (v *Volume) helpers(master record.ServerID, scattered bool) (list []resync.Helper) {
 	for _, m := range v.rep.Roster().InSync {
-		if l := v.host.Links.To(m.ID); l != nil && m.ID != master {
-			list = append(list, func(q *wire.HashQuery) { l.Send(v.tag, q) })
+		if l := v.host.Links.To(m.ID); l != nil && m.ID != master && (!scattered || l.Can(wire.CanListChanges)) {
+			list = append(list, resync.Helper{Ask: func(q *wire.HashQuery) { l.Send(v.tag, q) }, AskBlocks: func(q *wire.BlockQuery) { l.Send(v.tag, q) }})
 		}
 	}
 	return list

@@ -23,6 +23,7 @@ type Schedule struct {
 	Master    bool
 	Begun     bool // a scrub was interrupted
 	Doubted   bool // the image was changed while the server was down, or the last scrub must be repeated
+	Owed      bool // a resync has relied on the record of changes
 	Inquiring bool // see Wear.Inquiring; it needs its scrub even if Every is 0
 	Unchecked bool // some blocks have no sum
 	Tried     bool // the last scrub left such blocks too
@@ -41,6 +42,10 @@ func (s Schedule) Due() bool {
 		pause = min(slavePause, 2*s.Every)
 		every += pause
 	}
+	if s.Owed {
+		every = 0
+		pause = min(masterPause, s.Every/2)
+	}
 	if s.Doubted {
 		every, pause = 0, min(doubtedPause, 2*s.Every)
 	}
@@ -50,7 +55,7 @@ func (s Schedule) Due() bool {
 // Urgency orders the scrubs that are due on one server; the highest goes first.
 func (s Schedule) Urgency() int {
 	switch {
-	case s.Inquiring || s.Doubted:
+	case s.Inquiring || s.Doubted || s.Owed:
 		return 2
 	case s.Begun || s.Unchecked:
 		return 1

@@ -115,6 +115,8 @@ type ResyncOrder struct {
 	From    int64
 	Size    int64 // size in bytes that the image must have before the copy starts
 	High    record.Seq
+	Base    record.Seq   // the records above it are replayed after the copy
+	Known   *saved.Known // nil if every block must be compared
 	Stop    bool
 }
 

@@ -145,6 +145,8 @@ type ResyncProgress struct {
 	Applied record.Seq // highest so far; with Done it is S1
 	Done    bool
 	Image   []saved.Sample // with Done
+	// Doubted means that the copy has ended, because it cannot rely on ResyncOrder.Known.
+	Doubted bool
 }
 
 // Promote: the operator makes this server the master.

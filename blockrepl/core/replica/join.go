@@ -240,6 +240,7 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 		r.stepDown(health.Fact(health.WhyLeadsEpoch, p.id, j.Epoch))
 	}
 	r.stopResync() // it used another master or link, and resumes once this Join is durable
+	known := r.knownAfter(j)
 	newEpoch := r.hard.Following != j.Epoch
 	if m := r.hard.Resync; m != nil && !j.Resync && m.High > epochs.Common(epochs.Journal{Epochs: r.hard.Epochs, Last: max(r.last.Seq, m.High)}, epochs.Journal{Epochs: j.Epochs, Last: j.Last}) {
 		r.warn(NoteCopiesAnew, "high", uint64(m.High), "epoch", j.Epoch.String())
@@ -276,6 +277,9 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 		r.warn(NoteSetAside, "first", uint64(j.Match.Seq+1), "last", uint64(r.last.Seq), "epoch", j.Epoch.String())
 		r.cutTo(j.Match)
 		s.Cut = &j.Match
+	}
+	if m := r.hard.Resync; m != nil {
+		m.Known = known
 	}
 	// Earlier commits above the match were either abandoned or will be announced again.
 	r.commit = max(r.applyTo, min(r.commit, j.Match.Seq))

@@ -167,6 +167,9 @@ func New(cfg Config, was saved.Start, now Time) *Replica {
 		again := *m
 		r.hard.Resync = &again
 		again.Restart()
+		if again.Known = m.Known.After(m.Offset); again.Known != nil {
+			again.Known.Reopened = true
+		}
 	}
 	r.commit, r.applied, r.applyTo = r.hard.Checkpoint, r.hard.Checkpoint, r.hard.Checkpoint
 	if was.Table.AsOf == 0 && was.Table.Size == 0 {

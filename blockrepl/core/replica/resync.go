@@ -15,6 +15,7 @@ import (
 //  1. beginResync: Hard.Resync is durable, the journal restarts after Base (S0).
 //  2. The stream from S0+1 goes to the journal as always; nothing is applied.
 //  3. The shell compares and copies extents; resyncProgress notes how far.
+//     If the image is a known earlier state, it copies only what has changed since (known.go).
 //  4. With the last extent Target (S1) is known: S0+1..S1 are applied, which
 //     leaves the image as the state at S1; the next image fsync clears Hard.Resync.
 
@@ -97,7 +98,8 @@ func (r *Replica) continueResync() {
 	}
 	r.resync.running = true
 	r.resync.order++
-	r.out.Resync = &ResyncOrder{ID: r.resync.order, To: p.id, Session: p.session, Epoch: r.hard.Following, From: m.Offset, Size: r.tables.Applied.Size, High: m.High}
+	r.out.Resync = &ResyncOrder{ID: r.resync.order, To: p.id, Session: p.session, Epoch: r.hard.Following, From: m.Offset, Size: r.tables.Applied.Size, High: m.High,
+		Base: m.Base, Known: m.Known}
 }
 
 // stopResync stops the copying; Hard.Resync stays.
@@ -115,11 +117,18 @@ func (r *Replica) resyncProgress(ev ResyncProgress) {
 	if m == nil || !r.resync.running || ev.Order != r.resync.order || m.Target != 0 {
 		return
 	}
+	if ev.Doubted {
+		r.compareWhole(m)
+		return
+	}
 	m.Offset = max(m.Offset, ev.Offset)
 	m.High = max(m.High, ev.Applied)
 	if ev.Done {
 		r.resync.running, r.hard.Image = false, ev.Image
 		m.Target = max(m.High, m.Base)
+		if m.Known = m.Known.After(m.Offset); m.Known != nil {
+			m.Known.Image = nil // the saved state has space for one set of samples
+		}
 		r.note(NoteCompared, "from", uint64(m.Base+1), "to", uint64(m.Target))
 	}
 	r.saveHard(r.resyncApplied)

@@ -252,6 +252,16 @@ func (m *HashQuery) fields(c *coder) {
 	list(c, "hashes", &m.Hashes, MaxHashes, 8, func(c *coder, h *uint64) { c.u64("hash", h) })
 }
 
+func (m *BlockQuery) fields(c *coder) {
+	c.epoch("epoch", &m.Epoch)
+	c.u64("id", &m.ID)
+	list(c, "extents", &m.Extents, MaxChunks, 16, func(c *coder, x *record.Extent) {
+		c.size("lo", &x.Lo)
+		c.size("hi", &x.Hi)
+	})
+	list(c, "hashes", &m.Hashes, MaxHashes, 8, func(c *coder, h *uint64) { c.u64("hash", h) })
+}
+
 func (k *Chunk) fields(c *coder) {
 	c.size("chunk offset", &k.Offset)
 	c.size("chunk length", &k.Length)

@@ -34,6 +34,7 @@ var makers = [1 << 8]func() coded{
 	TypeTakeOver:      empty[TakeOver],
 	TypeQuery:         empty[Query],
 	TypeHashQuery:     empty[HashQuery],
+	TypeBlockQuery:    empty[BlockQuery],
 	TypeExtentData:    empty[ExtentData],
 	TypeLeaving:       empty[Leaving],
 	TypeFetch:         empty[Fetch],

@@ -273,6 +273,16 @@ type HashQuery struct {
 	Hashes []uint64
 }
 
+// BlockQuery is a HashQuery about scattered extents, which ascend. Each is divided into blocks of 64 KiB from its
+// start. Without hashes it asks for their whole content. The answer covers the range from the first extent to the
+// last. It needs CanListChanges.
+type BlockQuery struct {
+	Epoch   record.Epoch
+	ID      uint64
+	Extents []record.Extent
+	Hashes  []uint64
+}
+
 // Chunk is one differing extent.
 type Chunk struct {
 	Offset int64

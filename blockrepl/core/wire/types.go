@@ -43,6 +43,7 @@ const (
 	TypeQuiet         Type = 36
 	TypeBeat          Type = 37
 	TypeRest          Type = 38
+	TypeBlockQuery    Type = 39
 )
 
 func (*Greeting) messageType() Type      { return TypeGreeting }
@@ -83,3 +84,4 @@ func (*Allowance) messageType() Type     { return TypeAllowance }
 func (*Quiet) messageType() Type         { return TypeQuiet }
 func (*Beat) messageType() Type          { return TypeBeat }
 func (*Rest) messageType() Type          { return TypeRest }
+func (*BlockQuery) messageType() Type    { return TypeBlockQuery }

@@ -18,5 +18,8 @@ type Capability uint16
 // CanReadLayers means that the server reads those bases of an archive that store only the changed blocks.
 const CanReadLayers Capability = 7
 
+// CanListChanges: the server keeps a record of changes, lists it for a resync, and answers a BlockQuery.
+const CanListChanges Capability = 7
+
 // In reports whether a peer that speaks this protocol version has the capability.
 func (c Capability) In(version uint16) bool { return version >= uint16(c) }

@@ -84,6 +84,8 @@ func messageBytes(msg wire.Message) int64 {
 		}
 	case *wire.HashQuery:
 		n += int64(8 * len(m.Hashes))
+	case *wire.BlockQuery:
+		n += int64(16*len(m.Extents) + 8*len(m.Hashes))
 	case *wire.Scrub:
 		n += int64(len(m.Body))
 	case *wire.Ask:

@@ -67,7 +67,7 @@ type stuck struct {
 
 type queuedQuery struct {
 	link Transport
-	msg  *wire.HashQuery
+	*query
 }
 
 // NewAnswerer returns the Answerer for the volume with that tag. It stops with runner. gate may be nil.
@@ -76,7 +76,12 @@ func NewAnswerer(v Source, img *image.Image, tag uint64, gate *pacer.Gate, runne
 }
 
 // Ask queues a query from a link's reader without blocking.
-func (a *Answerer) Ask(l Transport, m *wire.HashQuery) {
+func (a *Answerer) Ask(l Transport, m *wire.HashQuery) { a.enqueue(l, ofHashes(m)) }
+
+// AskBlocks is Ask for a query about scattered extents.
+func (a *Answerer) AskBlocks(l Transport, m *wire.BlockQuery) { a.enqueue(l, ofBlocks(m)) }
+
+func (a *Answerer) enqueue(l Transport, m *query) {
 	a.start.Do(func() {
 		for range answerers {
 			a.jobs.Go(a.run)
@@ -100,20 +105,19 @@ func (a *Answerer) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case q := <-a.queue:
-			if err := a.answer(q.link, q.msg); err != nil && a.ctx.Err() == nil {
-				a.log.Warn("hash query not answered", "peer", q.link.Peer().String(), "offset", q.msg.Offset, "err", err)
+			if err := a.answer(q.link, q.query); err != nil && a.ctx.Err() == nil {
+				a.log.Warn("hash query not answered", "peer", q.link.Peer().String(), "offset", q.Offset, "err", err)
 			}
 		}
 	}
 }
 
-func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
+func (a *Answerer) answer(l Transport, m *query) error {
 	leads := a.v.Leads(m.Epoch)
 	if !leads && !a.v.Helps(m.Epoch) {
 		return nil // the peer retries
 	}
-	holes := m.Block == 0 && len(m.Hashes) == 0
-	if m.Length <= 0 || !holes && (m.Block != Block || m.Length > queryMax || int64(len(m.Hashes)) != (m.Length+m.Block-1)/m.Block) {
+	if !m.valid {
 		l.Close("hash query of an unknown shape")
 		return nil
 	}
@@ -123,12 +127,12 @@ func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
 		return err
 	}
 	if !leads {
-		a.help(l, m, holes)
+		a.help(l, m)
 		return nil
 	}
 	out := &wire.ExtentData{Epoch: m.Epoch, ID: m.ID, Offset: m.Offset, Length: m.Length}
-	if holes {
-		a.listHoles(m, out)
+	if m.holes {
+		a.listHoles(&m.HashQuery, out)
 		doubts := a.v.Doubts(record.Extent{Lo: out.Offset, Hi: out.Offset + out.Length}) // one keeps the peer from its helpers
 		a.remark(out, nil, append(extentsOf(out.Chunks), doubts[:min(1, len(doubts))]...)...)
 		out.Applied = a.v.Applying()
@@ -136,7 +140,7 @@ func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
 		return nil
 	}
 	c := comparing{Answerer: a}
-	err := a.gate.Serve(a.ctx, m.Length, func() error { return c.compare(m, out) })
+	err := c.compareAll(m, out)
 	if errors.Is(err, image.ErrNoSpace) || a.ctx.Err() != nil {
 		return nil // the peer retries, and succeeds once the image is whole
 	}
@@ -145,7 +149,7 @@ func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
 		return nil // the peer retries
 	}
 	a.unstick(l.Peer(), m.Offset)
-	a.remark(out, c.lost, record.Extent{Lo: m.Offset, Hi: m.Offset + m.Length})
+	a.remark(out, c.lost, m.extents()...)
 	out.Applied = a.v.Applying()
 	a.send(l, out)
 	return nil
@@ -208,6 +212,18 @@ type comparing struct {
 	lost repair.Set // so far
 }
 
+// compareAll compares the parts of a query, as one step of the pacer.
+func (a *comparing) compareAll(m *query, out *wire.ExtentData) error {
+	return a.gate.Serve(a.ctx, m.bytes, func() error {
+		for i := range m.parts {
+			if err := a.compare(&m.parts[i], out); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
 // compare adds the differing blocks to out. If the volume has shrunk, the range past its end is sent as
 // zeroes; the peer will receive the resize record later.
 func (a *comparing) compare(m *wire.HashQuery, out *wire.ExtentData) error {
@@ -241,13 +257,21 @@ func (a *comparing) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64)
 	first := len(out.Chunks)
 	for at := int64(0); at < n; at += m.Block {
 		length := min(m.Block, n-at)
-		switch compareBlock(data[at:at+length], hole, m.Hashes[(off-m.Offset+at)/m.Block]) {
-		case differs:
-			a.sent.Add(uint64(length))
-			join(out, first, off+at, length, false)
-		case isZero:
+		block, theirs := data[at:at+length], ^zeroHash
+		if m.Hashes != nil {
+			theirs = m.Hashes[(off-m.Offset+at)/m.Block]
+			if matches(block, hole, theirs) {
+				continue
+			}
+		}
+		if hole {
 			a.sent.Add(uint64(length))
 			join(out, 0, off+at, length, true)
+			continue
+		}
+		for _, ch := range image.Writes(block, off+at, theirs != zeroHash) { // a blank block needs no zeroes
+			a.sent.Add(uint64(ch.Len))
+			join(out, first, ch.Off, ch.Len, ch.Kind == record.KindTrim)
 		}
 	}
 	if hole {
@@ -279,34 +303,14 @@ func join(out *wire.ExtentData, first int, off, n int64, zero bool) {
 // zeroHash is the hash of a whole block of zeroes.
 var zeroHash = image.Hash(make([]byte, Block))
 
-// comparison is the outcome of one block.
-type comparison int
-
-const (
-	same comparison = iota
-	differs
-	isZero // and differs
-)
-
-// compareBlock compares an image block with the peer's hash. If hole is set, the content of p is ignored.
-func compareBlock(p []byte, hole bool, theirs uint64) comparison {
+// matches compares an image block with the peer's hash. If hole is set, the content of p is ignored.
+func matches(p []byte, hole bool, theirs uint64) bool {
 	whole := len(p) == Block
 	if hole && !whole {
 		clear(p)
 	}
-	zero := hole || record.IsZero(p)
-	var equal bool
-	if whole && (zero || theirs == zeroHash) {
-		equal = zero && theirs == zeroHash // no need to hash: a new server's blank disk
-	} else {
-		equal = image.Hash(p) == theirs
+	if zero := hole || record.IsZero(p); whole && (zero || theirs == zeroHash) {
+		return zero && theirs == zeroHash // no need to hash: a new server's blank disk
 	}
-	switch {
-	case equal:
-		return same
-	case zero:
-		return isZero
-	default:
-		return differs
-	}
+	return image.Hash(p) == theirs
 }

@@ -95,7 +95,7 @@ func TestClientIOTakesPriorityOverResync(t *testing.T) {
 			l := newLink("b", func(wire.Message) { got++ })
 			began := time.Now()
 			for range answers {
-				if err := a.answer(l, q); err != nil {
+				if err := a.answer(l, ofHashes(q)); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -145,7 +145,7 @@ func TestReplacedMasterDoesNotAnswer(t *testing.T) {
 		s := &source{}
 		s.committed = func() { s.over.Store(replaced) }
 		got := 0
-		err := newAnswerer(t, s, im).answer(newLink("b", func(wire.Message) { got++ }), q)
+		err := newAnswerer(t, s, im).answer(newLink("b", func(wire.Message) { got++ }), ofHashes(q))
 		if want := map[bool]int{false: 1, true: 0}[replaced]; err != nil || got != want {
 			t.Errorf("replaced %v: %d answers, %v; want %d", replaced, got, err, want)
 		}
@@ -165,7 +165,7 @@ func TestMalformedHashQueryClosesTheLink(t *testing.T) {
 		q.Epoch = masters
 		spoil(q)
 		l := newLink("b", func(wire.Message) { t.Errorf("%s: it was answered", what) })
-		if err := newAnswerer(t, &source{}, im).answer(l, q); err != nil || l.closed == "" {
+		if err := newAnswerer(t, &source{}, im).answer(l, ofHashes(q)); err != nil || l.closed == "" {
 			t.Errorf("%s: the link was not closed, %v", what, err)
 		}
 	}
@@ -203,14 +203,14 @@ func TestUnanswerableQueryIsReportedUntilItSucceeds(t *testing.T) {
 	a, got := newAnswerer(t, &source{}, im), 0
 	l := newLink("b", func(wire.Message) { got++ })
 	f.bad.Store(true)
-	if err := a.answer(l, q); err != nil || got != 0 {
+	if err := a.answer(l, ofHashes(q)); err != nil || got != 0 {
 		t.Errorf("%d answers, %v", got, err)
 	}
 	if peer, why := a.Stuck(); peer != l.peer || !strings.Contains(why, "[40960,45056)") || !strings.Contains(why, syscall.EIO.Error()) {
 		t.Errorf("stuck is %v: %s", peer, why)
 	}
 	f.bad.Store(false)
-	if err := errors.Join(a.answer(newLink("c", func(wire.Message) {}), q), a.answer(l, q)); err != nil || got != 1 {
+	if err := errors.Join(a.answer(newLink("c", func(wire.Message) {}), ofHashes(q)), a.answer(l, ofHashes(q))); err != nil || got != 1 {
 		t.Errorf("%d answers, %v", got, err)
 	}
 	if peer, why := a.Stuck(); !peer.IsZero() {

@@ -2,6 +2,7 @@ package resync
 
 import (
 	"context"
+	"errors"
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
@@ -11,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -22,6 +24,9 @@ type Answers = pending.Answers[*wire.ExtentData]
 type Target interface {
 	// Overwriting is called before a copy changes the image.
 	Overwriting(context.Context) error
+	// Rely is called before a copy skips the blocks that have not changed. It durably orders a scrub, or returns why the
+	// whole image must be compared.
+	Rely() error
 	Resize(size int64) error // of the image
 	Wrote(off int64)         // to the image
 	// Await retries do until the image's file system has space for it, or ctx ends.
@@ -39,6 +44,13 @@ type Order struct {
 	Gate   *pacer.Gate           // may be nil
 	Ask    func(*wire.HashQuery) // sends a query to the source
 	Report func(replica.ResyncProgress)
+	// AskBlocks and AskChanges are nil if the source lacks wire.CanListChanges. If it has that, so must the helpers.
+	AskBlocks  func(*wire.BlockQuery)
+	AskChanges func(context.Context, ChangeQuery) (ChangePage, error)
+	// Record is the local record of changes. It may be nil.
+	Record *changes.Record
+	// Doubted is called in place of Failed if the copy cannot rely on Known.
+	Doubted func(why error)
 	// Helpers are the other copies in sync.
 	Helpers []Helper
 	// Failed is called if the copy fails, but not if it is cancelled. An *image.Error concerns the local
@@ -101,6 +113,10 @@ func (s *Copier) step(context.Context) error {
 	defer c.cancel()
 	err := c.run()
 	if err == nil || c.ctx.Err() != nil {
+		return nil
+	}
+	if errors.Is(err, changes.ErrUnknown) {
+		c.order.Doubted(err)
 		return nil
 	}
 	c.order.Failed(err)

@@ -1,6 +1,7 @@
 package resync
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,7 +19,7 @@ import (
 )
 
 // Comes from: a resync order (copier.go). Does: walks the image in windows, past the holes that it shares with the
-// master's (holes.go), in three concurrent stages:
+// master's (holes.go) and the blocks that have not changed (changed.go), in three concurrent stages:
 //
 //	hash   reads windows ahead of the answers, and hashes their blocks
 //	walk   sends the hashes, and writes the differing blocks that come back
@@ -56,8 +57,10 @@ type copying struct {
 // window is one query under way.
 type window struct {
 	id       uint64
-	off, len int64
-	hashes   []uint64
+	off, len int64 // from the first extent to the last
+	extents  []record.Extent
+	bytes    int64    // of the extents
+	hashes   []uint64 // nil if the extents are known to differ
 	done     bool
 	endStep  func()
 	askedAt  replica.Time
@@ -77,13 +80,18 @@ func (c *copying) run() error {
 		return err
 	}
 	c.img.ForgetTorn() // left by the previous copy; the extent is compared again
+	if c.order.Known != nil {
+		if err := c.rely(c.ctx); err != nil {
+			return err
+		}
+	}
 	if c.img.Size() != c.order.Size {
 		if err := c.v.Resize(c.order.Size); err != nil {
 			return err
 		}
 	}
 	c.slots, c.saves = make(chan struct{}, inFlight), make(chan synced)
-	c.sources.list = []*supplier{{ask: c.order.Ask}}
+	c.sources.list = []*supplier{{Helper: Helper{c.order.Ask, c.order.AskBlocks}}}
 	defer c.enlistAll()()
 	g, ctx := errgroup.WithContext(c.ctx)
 	g.Go(func() error { return c.copyAll(ctx) })
@@ -91,35 +99,58 @@ func (c *copying) run() error {
 	return g.Wait()
 }
 
-// copyAll carries out one plan after another.
+// copyAll copies the rest of the image, and then the record of changes.
 func (c *copying) copyAll(ctx context.Context) error {
 	defer close(c.saves)
-	for off := c.order.From; off < c.order.Size; {
-		p, err := c.plan(ctx, off)
-		if err != nil {
-			return err
-		}
-		c.effort.rest.Store(p.work(c.order.Size))
-		hashed := make(chan *window)
-		g, stages := errgroup.WithContext(ctx)
-		g.Go(func() error { return c.hash(stages, p, hashed) })
-		g.Go(func() error { return c.walk(stages, hashed) })
-		if err := g.Wait(); err != nil {
-			return err
-		}
-		off = p.Hi
-		c.copied.Store(off)
+	copyRest := c.copyData
+	if c.order.Known != nil {
+		copyRest = c.copyChanged
+	}
+	if err := copyRest(ctx, record.Extent{Lo: c.order.From, Hi: c.order.Size}); err != nil {
+		return err
+	}
+	if err := c.inherit(ctx); err != nil {
+		return err
 	}
 	return c.handOver(ctx, true)
 }
 
-// plan returns the next plan, from off on. A file gets the master's holes without being read. A device is compared
+// copyData copies all of x but the holes, one plan after another.
+func (c *copying) copyData(ctx context.Context, x record.Extent) error {
+	for x.Len() > 0 {
+		p, err := c.plan(ctx, x)
+		if err == nil {
+			err = c.carryOut(ctx, p)
+		}
+		if err != nil {
+			return err
+		}
+		x.Lo = p.Hi
+	}
+	return nil
+}
+
+// carryOut copies what a plan does not skip.
+func (c *copying) carryOut(ctx context.Context, p plan) error {
+	c.effort.rest.Store(p.work(c.order.Size))
+	hashed := make(chan *window)
+	g, stages := errgroup.WithContext(ctx)
+	g.Go(func() error { return c.hash(stages, p, hashed) })
+	g.Go(func() error { return c.walk(stages, hashed) })
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	c.copied.Store(p.Hi)
+	return nil
+}
+
+// plan returns the plan for the start of x. A file gets the master's holes without being read. A device is compared
 // there too, because zeroing it may take longer and allocate it.
-func (c *copying) plan(ctx context.Context, off int64) (p plan, err error) {
-	theirs, flaws, err := c.askHoles(ctx, off)
+func (c *copying) plan(ctx context.Context, x record.Extent) (p plan, err error) {
+	theirs, flaws, err := c.askHoles(ctx, x)
 	c.flawed = len(flaws) > 0
-	for i := 0; err == nil && c.img.FastZero() && i < len(theirs.holes); i++ {
-		err = c.clear(ctx, theirs.holes[i])
+	for i := 0; err == nil && c.img.FastZero() && i < len(theirs.skipped); i++ {
+		err = c.clear(ctx, theirs.skipped[i])
 	}
 	if err == nil {
 		p, err = theirs.shared(c.img)
@@ -128,20 +159,20 @@ func (c *copying) plan(ctx context.Context, off int64) (p plan, err error) {
 		return p, err
 	}
 	if unsummed, _ := c.img.Unsummed(p.Lo, p.Len(), 1); len(unsummed) > 0 {
-		for _, x := range p.holes {
+		for _, x := range p.skipped {
 			_ = c.img.Adopt(x.Lo, x.Len()) // otherwise the next scrub gives them sums
 		}
 	}
 	return p, c.copyFlaws(flaws, theirs.Extent)
 }
 
-// askHoles returns the master's holes from off on, and their flaws.
-func (c *copying) askHoles(ctx context.Context, off int64) (p plan, flaws []wire.Chunk, err error) {
+// askHoles returns the master's holes from the start of x on, and their flaws.
+func (c *copying) askHoles(ctx context.Context, x record.Extent) (p plan, flaws []wire.Chunk, err error) {
 	id, answer := c.answers.Ask()
 	defer c.answers.Drop(id)
 	again := time.NewTicker(askAgain)
 	defer again.Stop()
-	for q := holeQuery(c.order.Epoch, id, off, c.order.Size); ; {
+	for q := holeQuery(c.order.Epoch, id, x.Lo, x.Hi); ; {
 		c.order.Ask(q)
 		select {
 		case m := <-answer:
@@ -158,23 +189,24 @@ func (c *copying) askHoles(ctx context.Context, off int64) (p plan, flaws []wire
 
 // clear zeroes the data within x.
 func (c *copying) clear(ctx context.Context, x record.Extent) error {
-	for off := x.Lo; off < x.Hi && ctx.Err() == nil; {
-		to, hole, err := c.img.SegmentBefore(off, x.Hi)
-		if err == nil && !hole {
-			to = min(to, off+clearStep)
-			err = c.write(image.Change{Kind: record.KindTrim, Off: off, Len: to - off})
+	for stored, err := range c.img.Stored(x, clearStep) {
+		if err = cmp.Or(err, ctx.Err()); err == nil {
+			err = c.write(image.Change{Kind: record.KindTrim, Off: stored.Lo, Len: stored.Len()})
 		}
 		if err != nil {
 			return err
 		}
-		off = to
 	}
 	return ctx.Err()
 }
 
 // write applies a difference to the image.
 func (c *copying) write(ch image.Change) error {
-	if err := c.v.Await(c.ctx, func() error { return c.img.Apply([]image.Change{ch}) }); err != nil {
+	list := []image.Change{ch}
+	if ch.Kind == record.KindWrite { // a master of 0.4.0 sends the zeroes within a Block
+		list = image.Writes(ch.Data, ch.Off, true)
+	}
+	if err := c.v.Await(c.ctx, func() error { return c.img.Apply(list) }); err != nil {
 		return err
 	}
 	c.sent.Add(ch.Len)
@@ -184,22 +216,14 @@ func (c *copying) write(ch image.Change) error {
 
 // hash prepares the queries of a plan, at most inFlight ahead of the copy. It closes hashed after the last.
 func (c *copying) hash(ctx context.Context, p plan, hashed chan<- *window) error {
-	for x := range c.portions(p) {
-		if err := clock.Take(ctx, c.slots); err != nil {
-			return err
+	for w := range c.portions(p) {
+		err := clock.Take(ctx, c.slots)
+		if err == nil {
+			w.endStep, err = c.order.Gate.Step(ctx, w.bytes)
 		}
-		end, err := c.order.Gate.Step(ctx, x.Len())
-		if err != nil {
-			return err
+		if known := c.order.Known; err == nil && (known == nil || w.off < known.Copied) { // other changed blocks differ anyway
+			err = c.v.Await(ctx, func() error { return c.hashWindow(w) })
 		}
-		w := &window{off: x.Lo, len: x.Len(), endStep: end}
-		err = c.v.Await(ctx, func() (err error) {
-			w.hashes, err = c.img.HashAndSum(w.off, w.len, Block)
-			if _, damaged := errors.AsType[*image.DamageError](err); damaged {
-				return nil // those hashes match nothing, so the master sends the blocks
-			}
-			return err
-		})
 		if err != nil {
 			return err
 		}
@@ -213,17 +237,46 @@ func (c *copying) hash(ctx context.Context, p plan, hashed chan<- *window) error
 	return nil
 }
 
-// portions yields the windows of p. Beside clients it splits them, since their records queue behind an answer.
-func (c *copying) portions(p plan) iter.Seq[record.Extent] {
-	return func(yield func(record.Extent) bool) {
-		for x := range p.windows() {
+func (c *copying) hashWindow(w *window) error {
+	w.hashes = nil
+	for _, x := range w.extents {
+		hashes, err := c.img.HashAndSum(x.Lo, x.Len(), Block)
+		if _, damaged := errors.AsType[*image.DamageError](err); err != nil && !damaged {
+			return err
+		}
+		w.hashes = append(w.hashes, hashes...) // those of damaged blocks match nothing, so the master sends the blocks
+	}
+	return nil
+}
+
+// portions yields the windows of p. A window gathers short extents if the source takes a BlockQuery. Beside clients
+// the windows are smaller, since their records queue behind an answer.
+func (c *copying) portions(p plan) iter.Seq[*window] {
+	return func(yield func(*window) bool) {
+		var w *window
+		var limit int64
+		for x := range p.wanted() {
 			for x.Len() > 0 {
-				end := x.Lo + c.order.Gate.Piece(x.Len())
-				if !yield(record.Extent{Lo: x.Lo, Hi: end}) {
+				if w == nil {
+					w = &window{off: x.Lo}
+					limit = c.order.Gate.Piece(windowBytes)
+				}
+				part := record.Extent{Lo: x.Lo, Hi: min(x.Hi, x.Lo+limit-w.bytes)}
+				w.extents = append(w.extents, part)
+				w.bytes += part.Len()
+				w.len = part.Hi - w.off
+				x.Lo = part.Hi
+				if w.bytes < limit && len(w.extents) < extentsMax && c.order.AskBlocks != nil {
+					continue
+				}
+				if !yield(w) {
 					return
 				}
-				x.Lo = end
+				w = nil
 			}
+		}
+		if w != nil {
+			yield(w)
 		}
 	}
 }
@@ -269,7 +322,11 @@ func (c *copying) send(w *window, to *supplier) {
 	}
 	w.askedAt, w.source = c.now(), to
 	to.asked++
-	to.ask(&wire.HashQuery{Epoch: c.order.Epoch, ID: w.id, Offset: w.off, Block: Block, Length: w.len, Hashes: w.hashes})
+	if len(w.extents) > 1 || w.hashes == nil {
+		to.AskBlocks(&wire.BlockQuery{Epoch: c.order.Epoch, ID: w.id, Extents: w.extents, Hashes: w.hashes})
+		return
+	}
+	to.Ask(&wire.HashQuery{Epoch: c.order.Epoch, ID: w.id, Offset: w.off, Block: Block, Length: w.len, Hashes: w.hashes})
 }
 
 // repeat resends overdue queries, since an overloaded master drops them. A helper's go to the master.
@@ -315,8 +372,8 @@ func (c *copying) take(m *wire.ExtentData) error {
 	c.high = max(c.high, m.Applied)
 	for len(c.windows) > 0 && c.windows[0].done {
 		c.copied.Store(c.windows[0].off + c.windows[0].len)
-		c.unsaved += c.windows[0].len
-		c.effort.spend(c.windows[0].len)
+		c.unsaved += c.windows[0].bytes
+		c.effort.spend(c.windows[0].bytes)
 		c.windows = c.windows[1:]
 		<-c.slots
 	}

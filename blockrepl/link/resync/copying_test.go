@@ -24,6 +24,8 @@ import (
 type target struct {
 	img   *image.Image
 	wrote func() // may be nil
+	// distrusted is the result of Rely.
+	distrusted error
 
 	mu       sync.Mutex
 	progress []replica.ResyncProgress
@@ -38,6 +40,8 @@ func (v *target) Resize(size int64) error { return v.img.Resize(size, nil) }
 func (v *target) Await(_ context.Context, do func() error) error { return do() }
 
 func (v *target) Overwriting(context.Context) error { return nil }
+
+func (v *target) Rely() error { return v.distrusted }
 
 func (v *target) Wrote(int64) {
 	if v.wrote != nil {
@@ -69,7 +73,7 @@ func (v *target) fail(err error) {
 // order is one of the whole image, from a server that is asked by ask.
 func (v *target) order(size int64, ask func(*wire.HashQuery)) Order {
 	return Order{ResyncOrder: replica.ResyncOrder{ID: 7, To: masters.Server, Epoch: masters, Size: size, High: 1},
-		Ask: ask, Report: v.report, Failed: v.fail}
+		Ask: ask, Report: v.report, Failed: v.fail, Doubted: v.fail}
 }
 
 func newJobs() *jobs.Runner { return jobs.New(slog.New(slog.DiscardHandler)) }

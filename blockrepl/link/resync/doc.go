@@ -4,8 +4,9 @@
 //	Answerer  the master's side of that, and the side of the other copies in sync, which help (helpers.go)
 //	Mender    fetches damaged journal records from any server
 //
-// Images are compared by block hashes, so only differing blocks are transferred. Holes that both images
-// have are skipped, whatever their length. Blocks that the master has lost or cannot vouch for
+// An image that is a known earlier state gets only the blocks that the master's record of changes names (changed.go).
+// Others are compared by block hashes, so only differing blocks are transferred. Holes that both images
+// have are skipped, whatever their length, and no block of zeroes is sent or written. Blocks that the master has lost or cannot vouch for
 // arrive marked as such (flaws.go).
 //
 // The package sees a volume through small interfaces, declared next to their users, and a peer through Link.

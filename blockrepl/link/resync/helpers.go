@@ -25,12 +25,15 @@ import (
 // Only the master reports flaws. A helper declines a window in which it has any, and is not asked at all while the
 // master reports some. A slave of 0.3.0 ignores the queries, and so never gets a window.
 
-// Helper sends a query to a slave, over one link.
-type Helper func(*wire.HashQuery)
+// Helper sends queries to a slave, over one link.
+type Helper struct {
+	Ask       func(*wire.HashQuery)
+	AskBlocks func(*wire.BlockQuery)
+}
 
 // supplier is the master or a helper. Its counts belong to copying.walk.
 type supplier struct {
-	ask   func(*wire.HashQuery)
+	Helper
 	helps bool
 	asked int           // windows that it has yet to answer
 	took  time.Duration // its last answer
@@ -63,7 +66,7 @@ func (s *sources) choose(masterOnly bool) *supplier {
 func (s *sources) add(h Helper) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.list = append(s.list, &supplier{ask: h, helps: true})
+	s.list = append(s.list, &supplier{Helper: h, helps: true})
 }
 
 // dismiss drops a helper. The master stays.
@@ -99,7 +102,7 @@ func (c *copying) probe(ctx context.Context, h Helper) record.Seq {
 	defer cancel()
 	id, answer := c.answers.Ask()
 	defer c.answers.Drop(id)
-	h(holeQuery(c.order.Epoch, id, 0, c.order.Size))
+	h.Ask(holeQuery(c.order.Epoch, id, 0, c.order.Size))
 	select {
 	case m := <-answer:
 		return m.Applied
@@ -109,12 +112,12 @@ func (c *copying) probe(ctx context.Context, h Helper) record.Seq {
 }
 
 // help answers a query as a slave. The answer to a probe, and to a window that it declines, covers no bytes.
-func (a *Answerer) help(l Transport, m *wire.HashQuery, probe bool) {
+func (a *Answerer) help(l Transport, m *query) {
 	out := &wire.ExtentData{Epoch: m.Epoch, ID: m.ID, Offset: m.Offset}
-	if !probe {
+	if !m.holes {
 		c := comparing{Answerer: a}
-		err := a.gate.Serve(a.ctx, m.Length, func() error { return c.compare(m, out) })
-		a.remark(out, c.lost, record.Extent{Lo: m.Offset, Hi: m.Offset + m.Length})
+		err := c.compareAll(m, out)
+		a.remark(out, c.lost, m.extents()...)
 		if _, flaws := splitFlaws(out.Chunks); err == nil && len(flaws) == 0 {
 			out.Length = m.Length
 		} else {

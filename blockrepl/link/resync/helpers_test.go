@@ -33,13 +33,13 @@ func (m *member) Helps(record.Epoch) bool           { return m.slave && !m.over.
 func (m *member) Applying() record.Seq              { return m.applied }
 func (m *member) Doubts(x record.Extent) repair.Set { return m.doubts.Within(x) }
 
-func (m *member) link(t *testing.T, im *image.Image, answers *Answers) func(*wire.HashQuery) {
+func (m *member) link(t *testing.T, im *image.Image, answers *Answers) Helper {
 	m.committed = func() { m.over.Store(m.queries.Add(1) > 1 && m.leaves) }
 	a := NewAnswerer(m, im, 1, nil, newJobs(), slog.New(slog.DiscardHandler))
 	t.Cleanup(a.jobs.Stop)
 	l := newLink("b", func(msg wire.Message) {
 		out := msg.(*wire.ExtentData)
-		if out.Length > 0 && out.Length <= windowBytes {
+		if out.Length > 0 && out.Length < im.Size() { // not the map of holes
 			m.windows.Add(1)
 		}
 		if m.slave && out.Length == 0 {
@@ -49,11 +49,12 @@ func (m *member) link(t *testing.T, im *image.Image, answers *Answers) func(*wir
 		time.Sleep(m.delay + 5*time.Millisecond)
 		answers.Deliver(out.ID, out)
 	})
-	return func(q *wire.HashQuery) {
-		if !m.silent || q.Block == 0 {
-			a.Ask(l, q)
+	ask := func(q *query) {
+		if !m.silent || q.holes {
+			a.enqueue(l, q)
 		}
 	}
+	return Helper{func(q *wire.HashQuery) { ask(ofHashes(q)) }, func(q *wire.BlockQuery) { ask(ofBlocks(q)) }}
 }
 
 // The copy's base is 40, and the master is at 42. A helper that must not be used has other content.
@@ -65,7 +66,7 @@ func TestHelpersSupplyOnlyWhatTheyCanVouchFor(t *testing.T) {
 		im.UseSums(sumstest.Table())
 		apply(t, im, image.Change{Kind: record.KindTrim, Len: size}) // gives the holes their sums
 	}
-	for off := int64(0); off < size; off += holeMin {
+	for off := int64(0); off < size; off += windowBytes {
 		apply(t, right, image.Change{Kind: record.KindWrite, Off: off, Len: Block, Data: noise(rnd, Block)})
 	}
 	want := content(t, right)
@@ -91,7 +92,7 @@ func TestHelpersSupplyOnlyWhatTheyCanVouchFor(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var answers Answers
 				v, began := newTarget(copied), time.Now()
-				o := v.order(size, c.master.link(t, right, &answers))
+				o := v.order(size, c.master.link(t, right, &answers).Ask)
 				o.High, o.Helpers = 40, []Helper{c.helper.link(t, theirs, &answers)}
 				c.master.delay = time.Millisecond // a probe ends first
 				newCopier(t, v, &answers, newJobs()).Order(o)

@@ -15,28 +15,22 @@ import (
 // The master's map is an answer like any other: each hole is at least as new as the query, and no newer than
 // Applied. A later write into a hole reaches this server as a record.
 
-// holesOf returns the long holes of [off, end) in whole Blocks. After about segmentsMax runs it stops early, at to.
-func holesOf(img *image.Image, off, end int64) (holes []record.Extent, to int64, err error) {
-	for seen := 0; off < end && seen < segmentsMax; {
-		list, err := img.Extents(off, end-off, segmentsAtOnce)
+// holesOf returns the parts of x that a walk over x passes over. At holesMax or mapBytes it stops early, at to.
+func holesOf(x record.Extent, walk iter.Seq2[record.Extent, error]) (holes []record.Extent, to int64, err error) {
+	p, data := plan{Extent: record.Extent{Lo: x.Lo, Hi: x.Lo}}, int64(0)
+	for found, err := range walk {
 		if err != nil {
 			return nil, 0, err
 		}
-		for _, s := range list {
-			x := record.Extent{Lo: roundUp(s.Lo), Hi: s.Hi / Block * Block}
-			if s.Hi == end {
-				x.Hi = end
-			}
-			if s.Hole && x.Len() >= holeMin {
-				holes = append(holes, x)
-			}
+		p.skipTo(found.Lo)
+		p.Hi = found.Hi
+		if data += found.Len(); len(p.skipped) >= holesMax || data >= mapBytes {
+			return p.skipped, p.Hi, nil
 		}
-		off, seen = list[len(list)-1].Hi, seen+len(list)
 	}
-	return holes, min(roundUp(off), end), nil
+	p.skipTo(x.Hi)
+	return p.skipped, p.Hi, nil
 }
-
-func roundUp(off int64) int64 { return (off + Block - 1) / Block * Block }
 
 // holeQuery asks for the holes of [off, end).
 func holeQuery(epoch record.Epoch, id uint64, off, end int64) *wire.HashQuery {
@@ -46,7 +40,8 @@ func holeQuery(epoch record.Epoch, id uint64, off, end int64) *wire.HashQuery {
 // listHoles answers a hole query. If the image cannot be mapped it reports no holes, so that the hash queries that
 // follow find the cause.
 func (a *Answerer) listHoles(m *wire.HashQuery, out *wire.ExtentData) {
-	holes, to, err := holesOf(a.img, m.Offset, min(m.Offset+m.Length, a.img.Size()))
+	asked := record.Extent{Lo: m.Offset, Hi: min(m.Offset+m.Length, a.img.Size())}
+	holes, to, err := holesOf(asked, a.img.Data(asked, 0))
 	if err != nil {
 		to = m.Offset + min(m.Length, queryMax)
 	}
@@ -61,7 +56,15 @@ func (a *Answerer) listHoles(m *wire.HashQuery, out *wire.ExtentData) {
 // plan is a range of the image, and the parts of it that need no comparison.
 type plan struct {
 	record.Extent
-	holes []record.Extent // ascending and disjoint
+	skipped []record.Extent // ascending and disjoint
+}
+
+// skipTo extends the plan to off, by bytes that are skipped.
+func (p *plan) skipTo(off int64) {
+	if off > p.Hi {
+		p.skipped = append(p.skipped, record.Extent{Lo: p.Hi, Hi: off})
+		p.Hi = off
+	}
 }
 
 // planOf validates the answer to a hole query, and returns the master's holes.
@@ -79,7 +82,7 @@ func planOf(q *wire.HashQuery, m *wire.ExtentData) (plan, error) {
 			return plan{}, fmt.Errorf("answer %d has data at %d, asked were holes", m.ID, k.Offset)
 		}
 		from = k.Offset + k.Length
-		p.holes = append(p.holes, record.Extent{Lo: k.Offset, Hi: from})
+		p.skipped = append(p.skipped, record.Extent{Lo: k.Offset, Hi: from})
 	}
 	return p, nil
 }
@@ -87,13 +90,13 @@ func planOf(q *wire.HashQuery, m *wire.ExtentData) (plan, error) {
 // shared narrows p to the holes that img has too. It may shorten p, to bound their number.
 func (p plan) shared(img *image.Image) (plan, error) {
 	both := plan{Extent: p.Extent}
-	for _, x := range p.holes {
-		holes, to, err := holesOf(img, x.Lo, x.Hi)
+	for _, x := range p.skipped {
+		holes, to, err := holesOf(x, img.Stored(x, 0))
 		if err != nil {
 			return plan{}, err
 		}
-		both.holes = append(both.holes, holes...)
-		if to < x.Hi || len(both.holes) >= segmentsMax {
+		both.skipped = append(both.skipped, holes...)
+		if to < x.Hi || len(both.skipped) >= holesMax {
 			both.Hi = to
 			break
 		}
@@ -101,23 +104,18 @@ func (p plan) shared(img *image.Image) (plan, error) {
 	return both, nil
 }
 
-// windows yields the ranges to compare, ascending, each of at most windowBytes.
-func (p plan) windows() iter.Seq[record.Extent] {
+// wanted yields the ranges that the plan does not skip, ascending.
+func (p plan) wanted() iter.Seq[record.Extent] {
 	return func(yield func(record.Extent) bool) {
-		for off, holes := p.Lo, p.holes; off < p.Hi; {
-			end := p.Hi
-			if len(holes) > 0 {
-				end = holes[0].Lo
-			}
-			if off == end {
-				off, holes = holes[0].Hi, holes[1:]
-				continue
-			}
-			x := record.Extent{Lo: off, Hi: min(off+windowBytes, end)}
-			if !yield(x) {
+		off := p.Lo
+		for _, x := range p.skipped {
+			if off < x.Lo && !yield(record.Extent{Lo: off, Hi: x.Lo}) {
 				return
 			}
 			off = x.Hi
+		}
+		if off < p.Hi {
+			yield(record.Extent{Lo: off, Hi: p.Hi})
 		}
 	}
 }
@@ -125,7 +123,7 @@ func (p plan) windows() iter.Seq[record.Extent] {
 // work estimates the bytes to compare from p.Lo to size, assuming that the rest of the image is as full as p.
 func (p plan) work(size int64) int64 {
 	n := p.Len()
-	for _, x := range p.holes {
+	for _, x := range p.skipped {
 		n -= x.Len()
 	}
 	return n + int64(float64(n)/float64(p.Len())*float64(size-p.Hi))

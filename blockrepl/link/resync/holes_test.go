@@ -145,7 +145,7 @@ func TestTimeLeftCountsData(t *testing.T) {
 				got, _ = c.Progress()
 			}
 		})
-		if got.Left != 3*time.Second || got.Done != 8<<40+Block || got.Total != thinSize {
+		if got.Left != 3*time.Second || got.Done != 8<<40+image.BlockBytes || got.Total != thinSize {
 			t.Errorf("after one of four seconds the progress is %+v", got)
 		}
 	})
@@ -172,12 +172,12 @@ func TestWrongMapIsRefused(t *testing.T) {
 func TestMapIsBounded(t *testing.T) {
 	im := thinImage(t, "")
 	p := plan{Extent: record.Extent{Hi: thinSize}}
-	for i := range int64(segmentsMax + 10) {
-		p.holes = append(p.holes, record.Extent{Lo: 2 * i * holeMin, Hi: (2*i + 1) * holeMin})
+	for i := range int64(holesMax + 10) {
+		p.skipped = append(p.skipped, record.Extent{Lo: 2 * i * chunkBytes, Hi: (2*i + 1) * chunkBytes})
 	}
 	both, err := p.shared(im)
-	if err != nil || len(both.holes) != segmentsMax || both.Hi != both.holes[segmentsMax-1].Hi {
-		t.Errorf("%d holes up to %d, %v", len(both.holes), both.Hi, err)
+	if err != nil || len(both.skipped) != holesMax || both.Hi != both.skipped[holesMax-1].Hi {
+		t.Errorf("%d holes up to %d, %v", len(both.skipped), both.Hi, err)
 	}
 	if got := both.work(thinSize); got < thinSize*49/100 || got > thinSize/2 {
 		t.Errorf("the work is estimated at %d bytes, want half of the image", got)

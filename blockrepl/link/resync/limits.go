@@ -2,7 +2,7 @@ package resync
 
 import "time"
 
-// Block is the number of bytes per hash, and so the granularity of differences.
+// Block is the number of bytes per hash. A block that differs is sent without its 4 KiB blocks of zeroes.
 const Block = 64 << 10
 
 // The package's limits, each with the behavior when it is reached.
@@ -20,12 +20,19 @@ const (
 	// syncBytes is the number of bytes copied between fsyncs. The copy runs on during an fsync, and blocks at
 	// twice that amount.
 	syncBytes = 64 << 20
-	// holeMin is the length of the shortest hole that is worth skipping, in bytes.
-	holeMin = 1 << 20
-	// segmentsMax bounds the runs of holes and data that one plan maps; the next plan continues there.
-	// segmentsAtOnce are mapped at a time, while writes to the image wait.
-	segmentsMax    = 1 << 16
-	segmentsAtOnce = 64
+	// extentsMax bounds the extents of one BlockQuery, since each may cost the master a seek.
+	extentsMax = 256
+	// holesMax and mapBytes bound the holes and the bytes of data that one plan maps; the next plan continues there.
+	holesMax = 1 << 15
+	mapBytes = 4 << 30
+	// pageEntries bounds the entries of a ChangePage; the next query continues there.
+	pageEntries = 1 << 15
+	// longChange is the length from which a changed extent is worth a query for its holes, in bytes.
+	longChange = 64 << 20
+	// changesPause is the time before a ChangeQuery is repeated that the master has not answered.
+	changesPause = 200 * time.Millisecond
+	// probes is the number of blocks, spread over the image, whose sums show that it was not swapped during a copy.
+	probes = 16
 	// clearStep bounds the bytes that one change turns into a hole, so that a copy can be cancelled.
 	clearStep = 256 << 20
 	// uncheckedMax bounds the unchecked extents of one answer, since each costs the peer an fsync. Beyond it, the gaps

@@ -276,6 +276,7 @@ func (s *Scrubber) advance(q *reading, before uint64) error {
 		}
 		st.Checked, st.Next, st.Unchecked, st.Tried, st.PastNext = s.v.Wall().UTC(), 0, lacks, lacks, max(st.PastNext, 1)
 		st.Wear, st.Doubted = st.Wear.Scrubbed(st.Before)
+		st.Owed = false
 		s.resumed = 0
 		st.Dispute.end(repair.Set{{Lo: q.Range.Hi, Hi: record.MaxSize}}) // the volume has shrunk
 		if q.Hurry && st.Wear.Blocks == st.Before {

@@ -238,7 +238,7 @@ func (s *Scrubber) scheduleLocked(p Position, now time.Time) repair.Schedule {
 		since = st.Since
 	}
 	return repair.Schedule{Every: p.Roster.Settings.ScrubEvery(), Age: now.Sub(since), Quiet: time.Since(s.heard), Master: p.Epoch.Server == s.self,
-		Begun: st.Next > 0, Doubted: st.Doubted, Inquiring: st.Wear.Inquiring(now), Unchecked: st.Unchecked, Tried: st.Tried}
+		Begun: st.Next > 0, Doubted: st.Doubted, Owed: st.Owed, Inquiring: st.Wear.Inquiring(now), Unchecked: st.Unchecked, Tried: st.Tried}
 }
 
 var errOff = errors.New("scrubbing was turned off")

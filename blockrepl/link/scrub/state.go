@@ -3,6 +3,7 @@ package scrub
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -29,6 +30,9 @@ type State struct {
 	// Doubted means that the image was found changed at a start or was a former copy, and no scrub has read it since, or that
 	// the last scrub must be repeated (repair.Wear.Scrubbed).
 	Doubted bool `json:"doubted,omitempty"`
+	// Owed means that a resync has skipped blocks because the record of changes did not name them, and that no scrub has
+	// compared the copies since.
+	Owed bool `json:"owed,omitempty"`
 	// Next is the offset below which the current scrub has read everything, and Before is Wear.Blocks at its start.
 	Next   int64       `json:"next,omitempty"`
 	Before uint64      `json:"before,omitempty"`
@@ -272,10 +276,32 @@ func (s *Scrubber) Copying(source record.ServerID) {
 // Carried records blocks that a resync has marked as bad, because its source lacks them too.
 func (s *Scrubber) Carried(x record.Extent) { s.update(func(st *State) { st.Lost = st.Lost.With(x) }) }
 
+// Owe durably makes a scrub due, for a resync that will skip the blocks which have not changed. It refuses if anything
+// speaks against those blocks.
+func (s *Scrubber) Owe() error {
+	switch st := s.now(); {
+	case st.Unchecked:
+		return errors.New("some blocks of the image have no checksum")
+	case st.Doubted || len(st.Lost)+len(st.Waiting)+len(st.Dispute.extents()) > 0:
+		return errors.New("the image may be damaged, or differ from the other copies")
+	}
+	s.update(func(st *State) {
+		st.Owed = true
+		st.Next = 0
+	})
+	return s.save()
+}
+
 // Copied records the end of a resync, after which the image equals the master's.
 func (s *Scrubber) Copied() {
-	lacks := s.lacksSums()
-	s.update(func(st *State) { st.Dispute, st.Next, st.Unchecked, st.Tried = Dispute{}, 0, lacks, false })
+	was := s.now()
+	lacks := (was.Unchecked || !was.Owed) && s.lacksSums() // a resync of a few blocks must not read all sums
+	s.update(func(st *State) {
+		st.Dispute, st.Next, st.Unchecked, st.Tried = Dispute{}, 0, lacks, false
+		if st.Owed {
+			s.heard = time.Now() // the copy first gets time to catch up
+		}
+	})
 	_ = s.save() // it is logged
 }
 

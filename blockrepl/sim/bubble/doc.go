@@ -24,6 +24,7 @@
 //	pause     a server that sleeps and wakes up             pause_test.go
 //	upset     one disk loses what it had called durable     upset_test.go
 //	careless  an operator who does not look                 careless_test.go
+//	changes   does the record of changes name each write?   changes_test.go
 //	cover     which fault met which state                   cover_test.go
 //	replay    seeds, traces, and the proof that they repeat replay_test.go
 //	shorten   what a failing plan needs                     shorten_test.go

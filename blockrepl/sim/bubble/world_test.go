@@ -391,6 +391,9 @@ func (m *machine) checkJournal(sums map[record.Seq]uint64, img []byte) (err erro
 	if rep.Damaged > 0 {
 		return nil // it cannot be replayed
 	}
+	if err := m.checkChanges(l); err != nil {
+		return err
+	}
 	whole, again := l.First() == 1, make([]byte, len(img))
 	for seq := l.First(); seq <= l.Last().Seq; {
 		seq, err = l.Read(seq, l.Last().Seq, 1<<20, func(r *record.Record) error {

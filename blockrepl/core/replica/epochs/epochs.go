@@ -132,3 +132,18 @@ func end(h []wire.EpochStart, i int, last record.Seq) record.Seq {
 func Continues(h []wire.EpochStart, p Point) bool {
 	return !p.Epoch.IsZero() && At(h, p.Seq) == p && !slices.ContainsFunc(h, func(s wire.EpochStart) bool { return s.Loss && s.First.Seq > p.Seq })
 }
+
+// Extends reports whether the epoch list theirs continues ours without giving up a committed record. An elected master
+// has all of them. So has one that was forced to lead alone after its own epoch, unless the operator accepted a loss.
+func Extends(ours, theirs []wire.EpochStart) bool {
+	ours, theirs = aligned(ours, theirs)
+	if len(ours) == 0 || parting(ours, theirs) < len(ours) {
+		return false
+	}
+	for i := len(ours); i < len(theirs); i++ {
+		if s := theirs[i]; s.Loss || s.Forced && s.Epoch.Server != theirs[i-1].Epoch.Server {
+			return false
+		}
+	}
+	return true
+}

@@ -149,3 +149,37 @@ func TestWitnessStaysSplitAfterEpochsArePruned(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyRecordsLeadFromAPointOrAList(t *testing.T) {
+	start := func(counter uint64, server string, first record.Seq) wire.EpochStart {
+		return wire.EpochStart{Epoch: record.Epoch{Counter: counter, Server: record.MustServerID(server)}, First: record.Pos{Seq: first}}
+	}
+	one, elected, other, alone := start(1, "a", 1), start(2, "b", 10), start(2, "b", 10), start(2, "a", 10)
+	other.Forced = true
+	alone.Forced = true
+	lost := alone
+	lost.Loss = true
+	type list = []wire.EpochStart
+	for what, c := range map[string]struct {
+		theirs             list
+		continues, extends bool
+	}{
+		"the same":                 {list{one}, true, true},
+		"an election":              {list{one, elected}, true, true},
+		"the same master, alone":   {list{one, alone}, true, true},
+		"another master, by force": {list{one, other}, true, false},
+		"an accepted loss":         {list{one, lost}, false, false},
+		"a fork before the point":  {list{one, start(2, "b", 5)}, false, true},
+		"pruned":                   {list{elected}, false, false},
+	} {
+		if got := Continues(c.theirs, Point{one.Epoch, 7}); got != c.continues {
+			t.Errorf("%s: Continues is %v", what, got)
+		}
+		if got := Extends(list{one}, c.theirs); got != c.extends {
+			t.Errorf("%s: Extends is %v", what, got)
+		}
+	}
+	if Extends(list{one, other}, list{one, start(3, "a", 12)}) || Continues(list{one}, Point{}) {
+		t.Error("an abandoned epoch, or no point at all, is continued")
+	}
+}

@@ -112,6 +112,32 @@ type Resync struct {
 	// High is the highest number applied at the master when any extent so far was read.
 	// Invariant: Base <= High, and Target is 0 or High.
 	High record.Seq
+	// Known is nil if every block must be compared.
+	Known *Known `json:",omitempty"`
+}
+
+// Known says that the image differs from the master's only in the blocks that have changed after record Seq. It is
+// never modified.
+type Known struct {
+	Seq record.Seq
+	// Last is the last record that the old journal shared with the master according to their epochs, or zero.
+	Last record.Pos
+	// Image holds the samples at Seq, until the copy is complete.
+	Image []Sample `json:",omitempty"`
+	// Copied is how far an earlier attempt has come. Most blocks below it are right already.
+	Copied int64 `json:",omitempty"`
+	// Reopened means that the server has started during the copy, when it could not check the samples.
+	Reopened bool `json:",omitempty"`
+}
+
+// After returns a copy of k for the attempt after one that has come to offset. k may be nil.
+func (k *Known) After(offset int64) *Known {
+	if k == nil {
+		return nil
+	}
+	next := *k
+	next.Copied = max(k.Copied, offset)
+	return &next
 }
 
 // Clone copies the state, so that the copy may be written while the state changes.
