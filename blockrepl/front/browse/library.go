@@ -21,8 +21,8 @@ import (
 const (
 	// OpenMax bounds the moments that are open on one server. A further one is refused.
 	OpenMax = 8
-	// cacheBytes bounds the downloaded records that the open moments keep.
-	cacheBytes = 64 << 20
+	// cacheBytes bounds the downloaded records and blocks that the open moments keep.
+	cacheBytes = 128 << 20
 	// mapBytes bounds the maps of the open moments. One record after the base takes about 16 bytes, and twice as much
 	// while its moment is being opened.
 	mapBytes = 1 << 30

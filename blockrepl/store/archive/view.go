@@ -100,18 +100,34 @@ func (v *View) Data(ctx context.Context, x record.Extent, limit int) (data []rec
 		}
 	}
 	for end = x.Lo; end < x.Hi && len(data) < limit; end = min(x.Hi, regionEnd(end)) {
-		for _, piece := range v.updates.latest(record.Extent{Lo: end, Hi: min(x.Hi, regionEnd(end))}) {
-			switch piece.effect {
-			case effectWrite:
-				add(piece.Extent)
-			case effectNone:
-				if err := v.baseData(ctx, piece.Extent, add); err != nil {
-					return nil, 0, err
-				}
-			}
+		if err := v.regionData(ctx, record.Extent{Lo: end, Hi: min(x.Hi, regionEnd(end))}, add); err != nil {
+			return nil, 0, err
 		}
 	}
 	return data, end, nil
+}
+
+// regionData passes the ascending extents of x that may hold data to add. x must lie in one region. The base is walked
+// once for all of x, because each walk begins anew in every layer.
+func (v *View) regionData(ctx context.Context, x record.Extent, add func(record.Extent)) error {
+	var inBase []record.Extent
+	if err := v.baseData(ctx, x, func(y record.Extent) { inBase = append(inBase, y) }); err != nil {
+		return err
+	}
+	for _, piece := range v.updates.latest(x) {
+		for len(inBase) > 0 && inBase[0].Hi <= piece.Lo {
+			inBase = inBase[1:]
+		}
+		switch piece.effect {
+		case effectWrite:
+			add(piece.Extent)
+		case effectNone:
+			for i := 0; i < len(inBase) && inBase[i].Lo < piece.Hi; i++ {
+				add(record.Extent{Lo: max(inBase[i].Lo, piece.Lo), Hi: min(inBase[i].Hi, piece.Hi)})
+			}
+		}
+	}
+	return nil
 }
 
 // written is the uncompressed payload of a record, which is empty unless the record is a write.
