@@ -33,7 +33,7 @@ func (s *Server) openDirectory() (err error) {
 		dirsync.Route.Serve(s.Relay, func(ctx context.Context, q *dirsync.Request) (dirsync.Reply, error) {
 			return s.directory.Serve(ctx, relay.CallOf(ctx).From, q)
 		})
-		s.host.ArchiveRemovals(s.directory.Table)
+		s.host.StartArchiving(s.directory.Table)
 	}
 	return err
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -64,16 +65,34 @@ func (v *Volume) newArchiver() *archiver.Switch {
 	})
 }
 
-// ArchiveRemovals has the removals in the directory noted in the archive. It must precede Open.
-func (h *Host) ArchiveRemovals(table func() *directory.Table) {
-	h.Archiving.Follow(h.Jobs, archiver.Cluster{Self: h.ID, Table: table, Wall: h.Wall, RemovedAt: func(id record.VolumeID) time.Time {
+// archiveProgressRoute returns how far the server has sent a volume to the archive.
+var archiveProgressRoute = relay.Route[archiveProgressRequest, archiver.Progress]{Path: "/peer/archive/progress"}
+
+type archiveProgressRequest struct {
+	Volume record.VolumeID `json:"volume"`
+}
+
+// archiveProgressWait bounds that call. The caller then reads the store instead.
+const archiveProgressWait = time.Second
+
+// StartArchiving adds the archive's jobs that the volumes share. It must precede Open.
+func (h *Host) StartArchiving(table func() *directory.Table) {
+	archiveProgressRoute.Serve(h.Relay, func(_ context.Context, q archiveProgressRequest) (archiver.Progress, error) {
+		return h.Archiving.Progress(q.Volume), nil
+	})
+	ask := func(ctx context.Context, server record.ServerID, id record.VolumeID) (archiver.Progress, error) {
+		return archiveProgressRoute.Within(archiveProgressWait).Call(ctx, h.Relay, server, archiveProgressRequest{id})
+	}
+	removedAt := func(id record.VolumeID) time.Time {
 		for _, e := range h.Catalog.Removed() {
 			if e.UUID == id {
 				return e.Removed
 			}
 		}
 		return time.Time{}
-	}})
+	}
+	h.Archiving.Follow(h.Jobs, archiver.Cluster{Self: h.ID, Incarnation: h.Data.Identity.Incarnation, AskProgress: ask, Table: table, Wall: h.Wall,
+		RemovedAt: removedAt})
 }
 
 // sweepArchiver retries a deferred trim and updates the lag. The archiver's job may be blocked on the store.

@@ -70,7 +70,7 @@ func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *h
 			continue
 		}
 		v := archivedVolume(e, all.History)
-		switch err := survey(ctx, &archive.Archive{Store: store, Key: key, Volume: e.Volume}, e, &v); {
+		switch err := survey(ctx, all, &archive.Archive{Store: store, Key: key, Volume: e.Volume}, e, &v); {
 		case archive.IsDamage(err):
 			v.Missing = append(v.Missing, err.Error())
 		case err != nil:
@@ -116,8 +116,12 @@ func archivedVolume(e *archive.Entry, history *terms.History) client.ArchiveVolu
 }
 
 // survey adds to v what can be restored.
-func survey(ctx context.Context, a *archive.Archive, e *archive.Entry, v *client.ArchiveVolume) (err error) {
-	if v.Seen, err = a.Seen(ctx); err != nil || e.Unwritten {
+func survey(ctx context.Context, all *archive.Catalog, a *archive.Archive, e *archive.Entry, v *client.ArchiveVolume) (err error) {
+	v.Seen, err = all.Seen(ctx, a)
+	if v.Seen.IsZero() && e.Described { // the heartbeats forget a volume a week after its end
+		v.Seen = e.Written
+	}
+	if err != nil || e.Unwritten {
 		return err
 	}
 	s := new(archive.Survey)

@@ -119,7 +119,7 @@ func lastSign(ctx context.Context, a *archive.Archive, e *archive.Entry) (time.T
 }
 
 // silentFor is how long a volume of another cluster must have given no sign of life before it counts as gone.
-const silentFor = 10 * archive.PulseEvery
+const silentFor = 10 * archive.HeartbeatEvery
 
 // checkGone returns an error unless the archived volume belonged to cluster, and no server may still be sending it.
 func (d *API) checkGone(ctx context.Context, e *archive.Entry, cluster string) error {

@@ -68,32 +68,40 @@ func (s *Service) Needs(ctx context.Context, c *archive.Catalog, a *archive.Arch
 	return slices.Concat(ours, described), cmp.Or(err, ctx.Err())
 }
 
-// catalogKept is how long one reading of the catalog serves the prunings of all volumes. Without that, their cost
-// would grow with the square of the number of volumes.
+// catalogKept is how long one reading of the catalog serves the prunings of all volumes. The next reading lists
+// the volumes again, and reads only those that have changed.
 const catalogKept = 10 * time.Minute
 
 // cachedCatalog is the catalog of the server's own archive.
 type cachedCatalog struct {
 	mu      sync.Mutex // guards the other fields
 	catalog *archive.Catalog
+	reader  *archive.CatalogReader // for store and key
 	store   string
+	key     archive.Key
 	read    time.Time
 }
 
 func (c *cachedCatalog) get(ctx context.Context, a *archive.Archive) (*archive.Catalog, error) {
 	c.mu.Lock()
-	catalog, fresh := c.catalog, c.store == a.Store.String() && time.Since(c.read) < catalogKept
+	if c.reader == nil || c.store != a.Store.String() || !slices.Equal(c.key, a.Key) {
+		c.reader = archive.NewCatalogReader(archive.NewHeartbeats(), archive.EntryKept)
+		c.store, c.key, c.read = a.Store.String(), a.Key, time.Time{}
+	}
+	catalog, reader, fresh := c.catalog, c.reader, time.Since(c.read) < catalogKept
 	c.mu.Unlock()
 	if fresh {
 		return catalog, nil
 	}
-	catalog, err := archive.ReadCatalog(ctx, a.Store, a.Key)
+	catalog, err := reader.Read(ctx, a.Store, a.Key)
 	if err != nil {
 		return nil, err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.catalog, c.store, c.read = catalog, a.Store.String(), time.Now()
+	if c.reader == reader {
+		c.catalog, c.read = catalog, time.Now()
+	}
 	return catalog, nil
 }
 

@@ -45,7 +45,7 @@ type activated struct {
 const (
 	// restTries bounds the attempts to take the rest of an archive that answers.
 	restTries = 3
-	// announcedWait is the wait for records of which only a pulse speaks. After a disaster they never come. storedWait is
+	// announcedWait is the wait for records of which only a heartbeat speaks. After a disaster they never come. storedWait is
 	// for those that the head shows to be stored.
 	announcedWait = 5 * time.Second
 	storedWait    = time.Minute
@@ -183,7 +183,7 @@ func (x *session) patience() time.Duration {
 	defer x.f.mu.Unlock()
 	h := x.source.Head
 	switch {
-	case x.f.has(x.state), x.server.Wall().Sub(x.f.spoke) > 2*archive.PulseEvery:
+	case x.f.has(x.state), x.server.Wall().Sub(x.f.spoke) > archive.LiveFor:
 		return 0
 	case h != nil && len(h.Lines) > 0 && h.Lines[len(h.Lines)-1].From.Seq <= x.state.Has.Seq && h.End().Seq > x.state.Has.Seq:
 		return storedWait

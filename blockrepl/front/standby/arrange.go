@@ -163,7 +163,7 @@ func (s *Service) discover(ctx context.Context) error {
 		if order.Stopped {
 			continue
 		}
-		c, err := s.readCatalog(ctx, &order, reading{})
+		c, err := s.readCatalog(ctx, &order, reading{routine: true})
 		if err == nil {
 			err = c.Damage
 		}

@@ -29,7 +29,7 @@ const (
 	lateAfter = 5 * time.Minute
 	// clockSlack is the difference within which the times of two words do not show their order.
 	clockSlack = 20 * time.Second
-	// listenEvery separates two readings of the source's pulse.
+	// listenEvery separates two readings of the pulse of a source for which no heartbeat vouches.
 	listenEvery = archive.PulseEvery / 3
 )
 
@@ -62,6 +62,7 @@ type heard struct {
 	failure          error
 	failing          time.Time // since when
 	notes            []string
+	read             lastRead // what a round may use in place of the archive
 }
 
 // followerOf returns the follower of v, and forgets what it has heard of an earlier source.
@@ -153,11 +154,12 @@ func (s *Service) round(ctx context.Context, v *volume.Volume, f *follower) (not
 	if order, err := s.orderOf(state); err != nil || order.Stopped || state.Phase != writers.Following {
 		return nil, err
 	}
-	x, err := s.openSession(ctx, v, f)
+	x, err := s.openRound(ctx, v, f)
 	if err != nil {
 		return nil, err
 	}
 	defer x.close()
+	defer func() { x.remember(err) }()
 	err = x.noteSource(ctx)
 	if err == nil && x.source.Described && !x.state.Source.Removed {
 		if err = x.followRemovals(ctx); err == nil {
@@ -167,20 +169,26 @@ func (s *Service) round(ctx context.Context, v *volume.Volume, f *follower) (not
 	if err != nil {
 		return notes, err
 	}
-	stuck := x.catchUp(ctx)
+	var stuck error
+	if !x.isCurrent() {
+		stuck = x.catchUp(ctx)
+	}
 	more, err := x.mirror(ctx)
 	return append(notes, more...), cmp.Or(stuck, err)
 }
 
-// listen notes what the description and the pulse say of the source.
+// listen notes what the description, the heartbeats and the pulse say of the source.
 func (f *follower) listen(ctx context.Context, x *session) {
 	if h := x.source.Head; h == nil {
 		f.hear(x.state, x.source.Number, x.source.Written)
 	} else if len(h.Lines) > 0 {
 		f.hear(x.state, h.End().Seq, timeOf(h.End().Time))
 	}
+	if sign := x.news.Sign; !sign.Time.IsZero() {
+		f.hear(x.state, sign.Number, sign.Time)
+	}
 	pulses := x.source.Described
-	if time.Since(f.listened) >= listenEvery {
+	if !x.cached && !x.news.Live && time.Since(f.listened) >= listenEvery {
 		if p, err := x.a.Pulse(ctx); err == nil { // otherwise the silence grows
 			f.listened, pulses = time.Now(), true
 			f.hear(x.state, p.Number, p.Time)

@@ -112,6 +112,7 @@ func (p *play) run() {
 	}
 	p.calm()
 	p.checkSnapshots(true)
+	p.rest()
 	// The store has lost objects, so any earlier state of the name may be the last one left. A later one is never right.
 	p.ledger.lose(0)
 	for range 3 {
@@ -119,6 +120,20 @@ func (p *play) run() {
 		if ![]*site{p.from, p.to}[p.rand.IntN(2)].audit(p.ledger, then, disk) {
 			p.seen["a restore to a time"]++
 		}
+	}
+}
+
+// rest lets the volume be idle. The heartbeats alone must then keep the standby quiet, and wake it for the next write.
+func (p *play) rest() {
+	time.Sleep(archivetest.DelayMax + 2*time.Minute)
+	if st := p.to.status(disk).Standby; st.Late || st.LagSeconds > 0 || st.SilentSeconds > 90 {
+		p.t.Fatalf("the standby of an idle source: %+v", st)
+	}
+	began := time.Now()
+	p.write()
+	p.to.awaitFollowed(p.from, disk)
+	if took := time.Since(began); took > time.Minute && !p.lossy {
+		p.t.Fatalf("a write after a rest took %v to the standby", took)
 	}
 }
 
@@ -248,7 +263,7 @@ func (p *play) parts() (all []string) {
 }
 
 func (p *play) lose() {
-	dir := []string{"/records/", "/records/", "/chunks/", "/bases/", "heads/"}[p.rand.IntN(5)]
+	dir := []string{"/records/", "/records/", "/chunks/", "/bases/", "heads/", "heartbeats/"}[p.rand.IntN(6)]
 	p.bucket.Lose(dir, func(names []string) []string {
 		lost := names[p.rand.IntN(len(names)):]
 		lost = lost[:1+p.rand.IntN(min(len(lost), 3))]

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -40,15 +41,22 @@ type session struct {
 	source *archive.Entry
 	state  *writers.Standby // as last stored
 
+	watch  *watch
+	news   archive.News // as of before source was read, in a round
+	cached bool         // source is that of an earlier round
+	read   lastRead     // for the next round
+	opened time.Time
+	began  writers.Moment // state.Has at that time
+
 	conn    *volume.Conn // nil until the first change
 	content *refill.Content
 	patcher archive.Patcher
 	copies  int // of bases, begun so far
 }
 
-// openSession reads what the archive says of v's source. The caller has the follower's turn, and closes the session.
-func (s *Service) openSession(ctx context.Context, v *volume.Volume, f *follower) (*session, error) {
-	x := &session{Service: s, f: f, v: v, state: v.Standby()}
+// newSession returns a session that has yet to get its source. The caller has the follower's turn.
+func (s *Service) newSession(v *volume.Volume, f *follower) (*session, error) {
+	x := &session{Service: s, f: f, v: v, state: v.Standby(), opened: time.Now()}
 	order, err := s.orderOf(x.state)
 	if err != nil {
 		return nil, err
@@ -57,12 +65,31 @@ func (s *Service) openSession(ctx context.Context, v *volume.Volume, f *follower
 	if err != nil {
 		return nil, err
 	}
-	x.a = p.of(x.state.Source.Volume)
-	if x.source, err = x.a.Entry(ctx); errors.Is(err, archive.ErrMissing) {
-		return nil, fmt.Errorf("%s no longer has the source, %.8s", p.store, x.state.Source.Volume)
-	} else if err != nil {
+	x.a, x.watch, x.began = p.of(x.state.Source.Volume), p.watch, x.state.Has
+	return x, nil
+}
+
+func (x *session) readSource(ctx context.Context) (err error) {
+	x.source, err = x.a.Entry(ctx)
+	if errors.Is(err, archive.ErrMissing) {
+		return fmt.Errorf("%s no longer has the source, %.8s", x.a.Store, x.state.Source.Volume)
+	}
+	return err
+}
+
+// openSession reads all that the archive says of v's source now. The caller has the follower's turn, and closes the session.
+func (s *Service) openSession(ctx context.Context, v *volume.Volume, f *follower) (*session, error) {
+	f.takeRead() // the session may leave work for the next round
+	x, err := s.newSession(v, f)
+	if err == nil {
+		err = x.readSource(ctx)
+	}
+	if err != nil {
 		return nil, err
 	}
+	_ = x.watch.beats.Poll(ctx, x.a.Store, x.a.Key, 0) // otherwise the silence grows
+	x.news = x.watch.beats.Of(x.a.Volume)
+	x.news.Live = false // so that the pulse is read too, in which a server of 0.4.0 may have said more
 	f.listen(ctx, x)
 	return x, nil
 }
@@ -176,7 +203,11 @@ func (x *session) tail(ctx context.Context) (*archive.Tail, error) {
 		return nil, nil
 	}
 	known := stretchOf(x.state)
-	t, err := x.a.Tail(ctx, x.source.Head, archive.TimedPos{Pos: known.From.Pos(), Time: known.From.Time})
+	var news archive.News // without any, the parts are listed
+	if x.cached {
+		news = x.news
+	}
+	t, err := x.a.TailUpTo(ctx, x.source.Head, archive.TimedPos{Pos: known.From.Pos(), Time: known.From.Time}, news)
 	if err != nil || t.End.Seq < known.Upto.Seq {
 		return nil, err
 	}

@@ -34,7 +34,8 @@ type world struct {
 	rand   *rand.Rand
 	bucket *archivetest.Bucket
 	a, b   *site
-	disks  bool // the images lie on disks that outlive a reinstallation
+	disks  bool                         // the images lie on disks that outlive a reinstallation
+	tune   func(*site, *server.Options) // changes the options of each server, unless it is nil
 }
 
 // site is one cluster.
@@ -82,8 +83,12 @@ func (c counted) Load(ctx context.Context, name string, bytesMax int) ([]byte, s
 func inWorld(t *testing.T, seed uint64, n int, f func(w *world)) { inWorldWith(t, seed, n, false, f) }
 
 func inWorldWith(t *testing.T, seed uint64, n int, disks bool, f func(w *world)) {
+	(&world{disks: disks}).begin(t, seed, n, f)
+}
+
+func (w *world) begin(t *testing.T, seed uint64, n int, f func(w *world)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, disks: disks, rand: rand.New(rand.NewPCG(seed, 0))}
+		w.t, w.rand = t, rand.New(rand.NewPCG(seed, 0))
 		w.bucket = &archivetest.Bucket{Versioned: seed%2 == 1, Rand: rand.New(rand.NewPCG(seed, 1)), Objects: map[string]archivetest.Object{}, Logf: func(string, ...any) {}}
 		w.a, w.b = w.newSite("one", 0, n, seed), w.newSite("two", 1, n, seed)
 		f(w)
@@ -110,6 +115,9 @@ func (w *world) newSite(name string, index, n int, seed uint64) *site {
 			o.Logger = slog.New(slog.DiscardHandler)
 		}
 		o.Archive = &archiver.Options{Store: counted{w.bucket.At(index), s}, Bases: 4 * time.Minute, Audit: time.Minute}
+		if w.tune != nil {
+			w.tune(s, o)
+		}
 		o.Rand = func() uint64 {
 			mu.Lock()
 			defer mu.Unlock()

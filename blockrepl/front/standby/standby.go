@@ -26,6 +26,7 @@
 //	provide.go       it creates a standby
 //	convert.go       an existing volume becomes a standby, or gets another source
 //	follower.go      the job on a standby's master, and its status
+//	watch.go         the heartbeats of the source's servers, which say when a round must read the archive
 //	session.go       one round of that job: the way through the archive; route.go decides
 //	mirror.go        the source's snapshots and options
 //	activate_all.go  the activate command
@@ -78,7 +79,7 @@ type Service struct {
 	resize           ResizeFunc
 	replays, patches chan struct{} // semaphores
 	followers        sync.Map      // record.VolumeID → *follower
-	stores           sync.Map      // directory.Follow.ID → openStore
+	watches          watches
 	discovery        discovery
 	successors       successors
 }
@@ -118,6 +119,7 @@ func serve[Request, Report any](s *Service, rt relay.Route[Request, Report], do 
 type place struct {
 	store archive.Store
 	key   archive.Key
+	watch *watch
 }
 
 func (p place) of(id record.VolumeID) *archive.Archive {
@@ -131,12 +133,6 @@ func (p place) id() string {
 	return fmt.Sprintf("%016x", h.Sum64())
 }
 
-// openStore is the store of an order. All its followers share it, and with it the connections.
-type openStore struct {
-	url   string
-	store archive.Store
-}
-
 // open returns the archive of an order, or the server's own for the zero order. Its calls fail soon, since the jobs
 // repeat them, and an activation must not wait for a store that is gone. The key is read each time, so that the
 // operator can mend its file.
@@ -145,19 +141,27 @@ func (s *Service) open(o *directory.Follow) (p place, err error) {
 	if own, _, err := s.server.OpenArchive(client.ArchivePlace{}); err == nil && own.String() == o.URL {
 		at.URL = "" // as `backup status` spells it, without the credentials
 	}
-	if p.store, p.key, err = s.server.OpenArchive(at); err != nil { // it does not contact the store
-		return p, err
+	kept := s.watches.of(o.ID)
+	if kept != nil && kept.url == at.URL && at.URL != "" { // all followers share the store, and with it the connections
+		p.store = kept.store
+		p.key, err = s.keyOf(o)
+	} else {
+		p.store, p.key, err = s.server.OpenArchive(at) // it does not contact the store
+	}
+	if err != nil {
+		return place{}, err
 	}
 	p.store = archive.WithRetries(p.store, answerWait, nil)
-	if o.Version == 0 || at.URL == "" { // the order is not stored, or the server keeps that store open
-		return p, nil
-	}
-	if kept, ok := s.stores.Load(o.ID); ok && kept.(openStore).url == o.URL {
-		p.store = kept.(openStore).store
-	} else {
-		s.stores.Store(o.ID, openStore{o.URL, p.store})
-	}
+	p.watch = s.watches.keep(o, at.URL, p)
 	return p, nil
+}
+
+// keyOf returns the key of an order, which defaults to the server's own.
+func (s *Service) keyOf(o *directory.Follow) (archive.Key, error) {
+	if own := s.server.Host().Archiving.Options(); o.KeyFile == "" && own != nil {
+		return own.Key, nil
+	}
+	return archive.ReadKey(o.KeyFile)
 }
 
 // orderOf returns the order that a standby follows.

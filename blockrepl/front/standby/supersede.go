@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -24,8 +25,48 @@ const sparedMax = 32
 // successors is the state of that job.
 type successors struct {
 	job    *jobs.Job
+	key    archive.Key
 	digest uint64
 	list   []*archive.Description // as of digest; only those of other clusters
+
+	activation string    // the last result of archive.LastActivation
+	changed    time.Time // when that changed
+	listed     time.Time // when the successors were last listed
+}
+
+const (
+	// successorsEvery separates two listings while no activation is announced. Release 0.4.0 announces none.
+	successorsEvery = 30 * time.Second
+	// successorsLag is how long after an announcement every step lists, because the listing may lag.
+	successorsLag = time.Minute
+)
+
+// update reads the successors if they may have changed. After a failure, which the archiver reports, list still holds.
+func (found *successors) update(ctx context.Context, s *Service, p place) {
+	activation, err := archive.LastActivation(ctx, p.store)
+	now := time.Now()
+	if err == nil && activation != found.activation {
+		found.activation, found.changed = activation, now
+	}
+	if err == nil && now.Sub(found.changed) >= successorsLag && now.Sub(found.listed) < successorsEvery-discoverEvery/2 &&
+		!s.server.Host().Archiving.ServesOldStandbys() {
+		return
+	}
+	found.listed = time.Time{}
+	digest, err := archive.SuccessorsDigest(ctx, p.store)
+	if err != nil {
+		return
+	}
+	if digest != found.digest {
+		list, err := archive.Successors(ctx, p.store, p.key)
+		if table := s.server.Directory().Table(); err == nil || len(list) > 0 {
+			found.list = slices.DeleteFunc(list, func(d *archive.Description) bool { _, own := table.Volume(d.Volume); return own })
+		}
+		if err != nil {
+			return
+		}
+	}
+	found.digest, found.listed = digest, now
 }
 
 func (s *Service) findSuccessors(ctx context.Context) error {
@@ -34,16 +75,10 @@ func (s *Service) findSuccessors(ctx context.Context) error {
 		return nil // there is no archive, or nothing to look for
 	}
 	found := &s.successors
-	// The archiver reports a store that fails. What was read before still holds.
-	if digest, err := archive.SuccessorsDigest(ctx, p.store); err == nil && digest != found.digest {
-		list, err := archive.Successors(ctx, p.store, p.key)
-		if err == nil {
-			found.digest = digest
-		}
-		if table := s.server.Directory().Table(); err == nil || len(list) > 0 {
-			found.list = slices.DeleteFunc(list, func(d *archive.Description) bool { _, own := table.Volume(d.Volume); return own })
-		}
+	if !slices.Equal(found.key, p.key) { // the new key may open other notes
+		found.key, found.digest, found.listed = p.key, 0, time.Time{}
 	}
+	found.update(ctx, s, p)
 	var failures []error
 	for _, v := range s.server.Volumes() {
 		by, st := successorOf(v.UUID(), v.Standby(), found.list), v.State()

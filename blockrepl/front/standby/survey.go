@@ -3,7 +3,6 @@ package standby
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -85,6 +84,10 @@ type catalog struct {
 	undescribed     []record.VolumeID
 	digest, version uint64    // of the listings, and of the order
 	began           time.Time // the reading
+	watch           *watch    // through which it was read
+	beats           uint64    // the digest of the heartbeats before that
+	damaged         bool      // a volume that the key opens cannot be read, or only in part
+	vouched         bool      // the heartbeats would tell of a change of any living volume
 }
 
 // catalogs holds the newest catalog of each order.
@@ -114,10 +117,14 @@ func (all *catalogs) keep(order string, c *catalog) {
 // that only a head has.
 const catalogKept = 5 * time.Minute
 
+// catalogListEvery separates the job's listings while the heartbeats vouch for all volumes, and show no change.
+const catalogListEvery = 25 * time.Second
+
 // reading says how a catalog is read.
 type reading struct {
 	impatient bool // give up as soon as one object takes longer than answerWait
 	afresh    bool // read it even if the listings have not changed
+	routine   bool // the heartbeats may stand in for the listings
 }
 
 // readCatalog returns the catalog of an order's archive.
@@ -131,46 +138,55 @@ func (s *Service) readCatalog(ctx context.Context, order *directory.Follow, how 
 	}
 	listing, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()
+	var unheard error
+	if how.routine { // a command must not wait behind the poll of a follower
+		unheard = p.watch.beats.Poll(listing, p.store, p.key, pollGap)
+	}
+	c, beats := s.discovery.catalogs.newest(order.ID), p.watch.beats.Digest()
+	holds := c != nil && c.watch == p.watch && c.version == order.Version && c.beats == beats && time.Since(c.began) < catalogKept && !how.afresh
+	if holds && how.routine && unheard == nil && c.vouched && time.Since(p.watch.listed) < catalogListEvery {
+		return c, nil
+	}
+	listing, cancel = context.WithTimeout(ctx, answerWait)
+	defer cancel()
 	digest, err := archive.CatalogDigest(listing, p.store)
 	if err != nil {
 		return nil, err
 	}
-	if c := s.discovery.catalogs.newest(order.ID); c != nil && c.digest == digest && c.version == order.Version && c.Damage == nil &&
-		time.Since(c.began) < catalogKept && !how.afresh {
-		return c, nil
+	if !holds || c.digest != digest || c.damaged {
+		if how.afresh {
+			p.watch.catalogs.Forget()
+		}
+		if c, err = p.readCatalog(ctx); err != nil {
+			return nil, err
+		}
+		c.digest, c.version, c.beats = digest, order.Version, beats
+		s.discovery.catalogs.keep(order.ID, c)
 	}
-	c, err := p.readCatalog(ctx)
-	if err != nil {
-		return nil, err
+	if how.routine {
+		p.watch.listed = time.Now()
 	}
-	c.digest, c.version = digest, order.Version
-	s.discovery.catalogs.keep(order.ID, c)
 	return c, nil
 }
 
 // readCatalog fails if the archive has volumes and none of them can be read, as with a wrong key.
 func (p place) readCatalog(ctx context.Context) (c *catalog, err error) {
-	c = &catalog{began: time.Now()}
-	if c.Catalog, err = archive.ReadCatalog(ctx, p.store, p.key); err != nil {
+	c = &catalog{began: time.Now(), watch: p.watch, vouched: true}
+	if c.Catalog, err = p.watch.catalogs.Read(ctx, p.store, p.key); err != nil {
 		return nil, err
 	}
-	if c.undescribed, err = p.undescribedSuccessors(ctx, c.Catalog); err != nil || c.Damage == nil {
-		return c, err
-	}
-	if len(c.Entries) == 0 {
+	if len(c.Entries) == 0 && c.Damage != nil {
 		return nil, c.Damage
 	}
-	names, err := archive.Stored(ctx, p.store)
-	for _, name := range slices.Sorted(maps.Keys(names)) {
-		var id record.VolumeID
-		if id.UnmarshalText([]byte(name)) != nil || c.Entry(id) != nil {
-			continue
-		}
-		// Clusters with different keys may share a store.
-		if _, err := p.of(id).Entry(ctx); err != nil && !errors.Is(err, archive.ErrMissing) && !errors.Is(err, archive.ErrKey) {
-			c.unreadable = append(c.unreadable, directory.Wish{Source: id, Why: "it cannot be read: " + firstOf(err)})
-		}
+	for _, e := range c.Entries {
+		c.damaged = c.damaged || e.Damage != nil
+		c.vouched = c.vouched && (!e.Removed.IsZero() || !p.watch.beats.Of(e.Volume).Seen.IsZero())
 	}
+	for _, id := range slices.SortedFunc(maps.Keys(c.Unreadable), func(a, b record.VolumeID) int { return slices.Compare(a[:], b[:]) }) {
+		c.damaged = true
+		c.unreadable = append(c.unreadable, directory.Wish{Source: id, Why: "it cannot be read: " + firstOf(c.Unreadable[id])})
+	}
+	c.undescribed, err = p.undescribedSuccessors(ctx, c.Catalog)
 	return c, err
 }
 

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
@@ -14,8 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: commands that name an archived volume, or want all. Does: reads every head and description.
-// Goes to: history.go, which says what a name means.
+// Comes from: commands that name an archived volume, or want all. Does: reads a volume's head and description.
+// Goes to: catalog_read.go, which reads them all, and history.go, which says what a name means.
 
 // Entry is one volume of an archive.
 type Entry struct {
@@ -23,7 +21,7 @@ type Entry struct {
 	Description
 	Described bool
 	Head      *Head     // nil if no record was ever archived
-	Seen      time.Time // the last pulse; ReadCatalog sets it only for a volume that another may have replaced
+	Seen      time.Time // the last sign of life; ReadCatalog sets it only for a volume that another may have replaced
 	Unlisted  bool      // the store's listings lag, and show none of its objects; only ReadCatalog sets it
 	// Damage is the reason why a stored description or head could not be read. The other may still serve.
 	Damage error
@@ -88,80 +86,14 @@ type Catalog struct {
 	Damage error
 	// Newer lists the volumes whose descriptions or heads a later release has written. Entries may lack them.
 	Newer []record.VolumeID
+	// Unreadable holds the errors of the volumes that Entries lacks, except those that the key does not open.
+	Unreadable map[record.VolumeID]error
 
+	beats    *Heartbeats // nil until Seen needs them
 	byID     map[record.VolumeID]*Entry
 	store    string
 	locked   error // the first ErrKey
 	nameless error // the first error of another kind that hides a volume's name
-}
-
-// Stored returns the UUIDs of the volumes that have objects in a store, among any stray names.
-func Stored(ctx context.Context, s Store) (map[string]bool, error) {
-	dirs, err := s.Dirs(ctx, volumesDir)
-	names := map[string]bool{}
-	for _, name := range dirs {
-		names[name] = true
-	}
-	for _, dir := range []string{headsDir, descriptionsDir} {
-		if err == nil {
-			err = s.List(ctx, dir, "", func(o Object) error {
-				if dir == headsDir || new(record.VolumeID).UnmarshalText([]byte(o.Name)) == nil {
-					names[o.Name] = true
-				}
-				return nil
-			})
-		}
-	}
-	return names, err
-}
-
-// ReadCatalog takes four listings, three reads, two more for each volume, and one for each successor. For a volume
-// that another may have replaced it also reads the pulse.
-func ReadCatalog(ctx context.Context, s Store, k Key) (*Catalog, error) {
-	names, err := Stored(ctx, s)
-	if err != nil {
-		return nil, err
-	}
-	hidden, err := unlisted(ctx, s, time.Now(), names)
-	if err != nil {
-		return nil, err
-	}
-	for _, name := range hidden {
-		names[name] = true
-	}
-	type result struct {
-		id    record.VolumeID
-		entry *Entry
-		err   error
-	}
-	c := &Catalog{store: s.String()}
-	err = prefetch(ctx, slices.Sorted(maps.Keys(names)), func(ctx context.Context, name string) (r result, _ error) {
-		if r.id.UnmarshalText([]byte(name)) != nil {
-			return result{err: fmt.Errorf("%s: %w: the name is no volume's", join(headsDir, name), ErrCorrupt)}, nil
-		}
-		r.entry, r.err = (&Archive{Store: s, Key: k, Volume: r.id}).readableEntry(ctx)
-		return r, nil
-	}, func(name string, r result) error {
-		if r.err == nil {
-			r.entry.Unlisted = slices.Contains(hidden, name)
-		}
-		return c.add(r.id, r.entry, r.err)
-	})
-	if err != nil {
-		return nil, err
-	}
-	successors, err := readSuccessors(ctx, s, k, nil, isUnreadable) // the descriptions say the same, and Damage has their errors
-	if err != nil {
-		return nil, err
-	}
-	c.index(successors)
-	for _, old := range c.Entries {
-		if _, replaced := c.History.ReplacedBy(old.Volume); replaced && err == nil {
-			old.Seen, err = (&Archive{Store: s, Key: k, Volume: old.Volume}).Seen(ctx)
-		}
-	}
-	c.index(successors) // a volume that still gives signs of life has not been replaced
-	return c, err
 }
 
 // add enters the result of reading one volume. It returns an error that concerns the whole store.
@@ -176,13 +108,33 @@ func (c *Catalog) add(id record.VolumeID, e *Entry, err error) error {
 	case errors.Is(err, ErrKey):
 		c.locked = cmp.Or(c.locked, err)
 	case !id.IsZero():
-		c.nameless = cmp.Or(c.nameless, err)
+		c.nameless, c.Unreadable[id] = cmp.Or(c.nameless, err), err
 	}
 	if errors.Is(err, ErrVersion) {
 		c.Newer = append(c.Newer, id)
 	}
 	c.Damage = errors.Join(c.Damage, err)
 	return nil
+}
+
+// Seen returns the last sign of life of a volume in the catalog's store, or zero if none can be read. The volumes share
+// one reading of the heartbeats. It is not safe for concurrent use.
+func (c *Catalog) Seen(ctx context.Context, a *Archive) (time.Time, error) {
+	if c.beats == nil {
+		c.beats = NewHeartbeats()
+	}
+	if err := c.beats.Poll(ctx, a.Store, a.Key, HeartbeatEvery); err != nil {
+		return time.Time{}, err
+	}
+	pulsed, err := a.pulsed(ctx)
+	return later(pulsed, c.beats.Of(a.Volume).Seen), err
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
 }
 
 // CheckKey returns ErrKey if the key opens none of the archive's volumes. Clusters with different keys may share one.

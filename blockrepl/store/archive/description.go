@@ -41,7 +41,7 @@ type Description struct {
 	Terms []terms.Event `json:"terms,omitempty"`
 
 	Server  string     `json:"server"`  // the writer
-	Written time.Time  `json:"written"` // by its clock; see Pulse for the last sign of life
+	Written time.Time  `json:"written"` // by its clock; see Archive.Seen for the last sign of life
 	Number  record.Seq `json:"number"`  // the last record as of which it is right
 	Order   Order      `json:"order,omitzero"`
 }
@@ -275,13 +275,18 @@ func (a *Archive) PutSuccessor(ctx context.Context, d Description) error {
 	if err != nil {
 		return err
 	}
-	return a.Store.Put(ctx, name, object, false)
+	if err := a.Store.Put(ctx, name, object, false); err != nil {
+		return err
+	}
+	noteActivation(ctx, a.Store)
+	return nil
 }
 
 // Successors returns the successors, each as it was described at its last activation. It takes one listing, and one
-// read for each result. A successor is in force if its Generation is above that of the volume that it continues.
+// read for each result. A successor is in force if its Generation is above that of the volume that it continues. Those
+// that the key does not open belong to other clusters, and are left out.
 func Successors(ctx context.Context, s Store, k Key) ([]*Description, error) {
-	return readSuccessors(ctx, s, k, nil, func(err error) bool { return errors.Is(err, ErrMissing) })
+	return readSuccessors(ctx, s, k, nil, func(err error) bool { return errors.Is(err, ErrMissing) || errors.Is(err, ErrKey) })
 }
 
 // readSuccessors reads the wanted notes, or all if wanted is nil. It skips those whose errors are to be ignored.

@@ -46,7 +46,7 @@ func restored(t *testing.T, p *Plan, err error) []byte {
 // Every later version must read the archive in testdata/described1.txt.
 func TestDescriptionOfVersion1IsRead(t *testing.T) {
 	const file = "testdata/described1.txt"
-	ctx, want, pulse := t.Context(), described(), Pulse{noon, 3, "a"}
+	ctx, want, pulse := t.Context(), described(), Pulse{Time: noon, Number: 3, Server: "a"}
 	a := &Archive{Store: newMemoryStore(), Key: bytes.Repeat([]byte{1}, KeyBytes), Volume: volumeID}
 	if *writeGolden {
 		small(t, a)

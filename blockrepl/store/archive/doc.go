@@ -12,12 +12,13 @@
 //	arrivals/DAY                        the volumes first described on that day arrivals.go
 //	descriptions/UUID                   name, options, snapshots and terms      description.go, history.go
 //	successors/UUID.UUID                a family, and an activated standby of it description.go
+//	heartbeats/…                        each server's sign of life, and notices heartbeat.go
 //	heads/UUID                          the lines and epochs                    head.go, inventory.go
 //	volumes/UUID/records/TO-FROM-TIME   a part: consecutive journal records     names.go, part.go
 //	volumes/UUID/index/TO-FROM-SUM      which ranges many parts change          index.go, summary.go
 //	volumes/UUID/bases/AT-FROM-TIME     a base: the volume's layers or chunks   base.go
 //	volumes/UUID/bases/ffff…            the base of a named snapshot            snapshot.go
-//	volumes/UUID/pulses/TIME            the volume's last sign of life          pulse.go
+//	volumes/UUID/pulses/TIME            a sign of life, as of release 0.4.0     pulse.go
 //	volumes/UUID/chunks/SUM             a chunk, a pack or a layer's index      layer.go
 //	volumes/UUID/locks/SERVER.RANDOM    held while making a base or pruning     lock.go
 //	volumes/UUID/stretches/FROM-CHUNKS  saved progress of an unfinished base    stretch.go
@@ -67,8 +68,8 @@
 // Little-endian.
 //
 //	 0  u32   magic "BRA" and the format version: 2 for a base with layers, otherwise 1
-//	 4  u8    1 head, 2 records, 3 base, 4 chunk, 5 lock or a note of damage, 6 stretch, 7 description, 8 pulse,
-//	          9 arrivals, 12 index
+//	 4  u8    1 head, 2 records, 3 base, 4 chunk, 5 lock or a note of damage, 6 stretch, 7 description, 8 pulse
+//	          or heartbeat, 9 arrivals or a period's servers, 12 index
 //	 5  u8    codec of the content, as of a record: 0 none, 1 s2
 //	 6  u8    cipher: 0 none, 1 AES-256-GCM
 //	 7  u8    zero

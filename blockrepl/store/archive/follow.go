@@ -45,6 +45,18 @@ func (a *Archive) Tail(ctx context.Context, h *Head, from TimedPos) (*Tail, erro
 	if err != nil {
 		return nil, err
 	}
+	return a.tailOf(ctx, h, from, parts)
+}
+
+// TailUpTo is like Tail, but may end at news.Stored. It needs no listing if the news name the parts up to there.
+func (a *Archive) TailUpTo(ctx context.Context, h *Head, from TimedPos, news News) (*Tail, error) {
+	if parts := news.partsAfter(from.Pos); parts != nil {
+		return a.tailOf(ctx, h, from, parts)
+	}
+	return a.Tail(ctx, h, from)
+}
+
+func (a *Archive) tailOf(ctx context.Context, h *Head, from TimedPos, parts []Part) (*Tail, error) {
 	rest, chains := &Head{Epochs: h.Epochs, Lines: []Line{{From: from, To: from}}}, index(parts)
 	if err := a.extendLines(ctx, rest, parts, chains, abandoned{}); err != nil {
 		return nil, err

@@ -9,14 +9,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a volume's servers, even while nobody writes. Does: stores a sign of life. Goes to: standbys, which
-// could otherwise not tell an idle volume from one that no longer reaches the archive.
+// Comes from: the servers of release 0.4.0, and later ones while standbys of 0.4.0 may follow them. Does: stores a sign
+// of life for a single volume. Goes to: standbys. Heartbeats have taken its place.
 
 // Pulse says that the volume existed at Time, and that Number was its last committed record.
 type Pulse struct {
 	Time   time.Time  `json:"time"` // by the server's clock
 	Number record.Seq `json:"number"`
 	Server string     `json:"server"`
+	// Until is when the server will stop storing pulses. Release 0.4.0 leaves it out.
+	Until time.Time `json:"until,omitzero"`
 }
 
 const (
@@ -51,8 +53,7 @@ func (a *Archive) PutPulse(ctx context.Context, p Pulse, previous time.Time) err
 	return err
 }
 
-// Pulse reads the last pulse, with one listing and one read. It returns ErrMissing if there is none, as while only
-// servers of 0.3.0 have the volume.
+// Pulse reads the last pulse, with one listing and one read. It returns ErrMissing if there is none.
 func (a *Archive) Pulse(ctx context.Context) (p Pulse, err error) {
 	var last Object
 	err = a.Store.List(ctx, a.dir(pulsesDir), "", func(o Object) error {
@@ -87,8 +88,8 @@ func (a *Archive) readPulse(ctx context.Context, name string) (p Pulse, err erro
 	return p, err
 }
 
-// Seen returns the time of the last pulse, or zero if none can be read.
-func (a *Archive) Seen(ctx context.Context) (time.Time, error) {
+// pulsed returns the time of the last pulse, or zero if none can be read.
+func (a *Archive) pulsed(ctx context.Context) (time.Time, error) {
 	p, err := a.Pulse(ctx)
 	if IsDamage(coldAsLost(err)) { // only an old pulse is cold
 		return time.Time{}, nil

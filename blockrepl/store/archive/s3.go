@@ -34,6 +34,10 @@ type bucket struct {
 // amazon is the default endpoint.
 const amazon = "https://s3.amazonaws.com"
 
+// idleConnections is the number of connections that stay open for a minute, so that the requests of a base or a restore
+// need no new ones. A server that only polls uses one, and the others close.
+const idleConnections = 64
+
 // optionsOf parses the options of a bucket's URL.
 func optionsOf(u *url.URL) (url.Values, error) {
 	q, err := url.ParseQuery(strings.ReplaceAll(u.RawQuery, "+", "%2B")) // a plus in a path is not a space
@@ -72,6 +76,7 @@ func openS3(u *url.URL) (Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("archive: %w", err)
 	}
+	transport.MaxIdleConnsPerHost = idleConnections
 	client, err := minio.New(at.Host, &minio.Options{Creds: credentials.New(&secrets{path: q.Get("credentials"), profile: q.Get("profile")}), Secure: at.Scheme == "https", Region: region,
 		MaxRetries: 1, Transport: headers{transport}}) // WithRetries does the retrying
 	if err != nil {

@@ -40,7 +40,7 @@ type Journal interface {
 // ErrTrimmed means that no server has the records any longer.
 var ErrTrimmed = errors.New("no server has these records any more")
 
-// Uploader sends a volume's records to its archive. Only End and Line are safe for concurrent use.
+// Uploader sends a volume's records to its archive. Only End, Line and Notice are safe for concurrent use.
 type Uploader struct {
 	Archive *Archive
 	Journal Journal
@@ -68,6 +68,7 @@ type Uploader struct {
 	mu   sync.Mutex // guards the fields below
 	line Line       // the newest
 	seen bool
+	own  progress
 }
 
 // newer tracks a head from a newer mastership whose history diverges from the journal's.
@@ -149,6 +150,7 @@ func (u *Uploader) take(h *Head) {
 	if len(h.Lines) > 0 {
 		u.line = h.Lines[len(h.Lines)-1]
 	}
+	u.own.end, u.own.head = u.line.To.Seq, digestOf(u.object)
 }
 
 // IsCurrent reports whether the head last read or written has the volume's present name.
@@ -267,6 +269,7 @@ func (u *Uploader) sendPart(ctx context.Context, h *Head, to record.Seq) error {
 		return err
 	}
 	u.indexer.add(part, recs)
+	u.noteSent(part)
 	line.To = TimedPos{part.To, part.Time}
 	return nil
 }

@@ -26,7 +26,9 @@ type Options struct {
 	Every time.Duration // interval between uploads of records; 8 MiB of records trigger one early
 	Bases time.Duration // interval between bases
 	Keep  archive.Keep
-	Audit time.Duration // interval between checks that the newest state is restorable
+	Audit time.Duration // interval between checks that the newest state is restorable; by default see auditEvery
+	// OldStandbys says whether standbys of release 0.4.0 follow the archive. If it is nil, the server guesses; see pulses.go.
+	OldStandbys *bool
 }
 
 // Defaults of Options.
@@ -46,19 +48,20 @@ const (
 	sendersMax = 2
 	// listingLag is how long a new object may be missing from listings.
 	listingLag = time.Minute
-	// defaultAudit is how often each server checks that the newest state is restorable.
-	defaultAudit = time.Hour
+	// refreshEvery is how long a server that keeps sending relies on its own knowledge of where the archive ends.
+	refreshEvery = time.Minute
 	// baseRetry bounds the backoff after a failed base. It is also the wait while another server holds the
 	// lock.
 	baseRetry = 5 * time.Minute
 )
 
 // Archiver archives one volume. The job of its rounds owns all fields that are neither atomic nor guarded by mu,
-// except describing.
+// except describing, pulsing and vouching.
 type Archiver struct {
 	v    Volume
 	host Host
 	o    Options
+	from *Options // the Service's, of which o is a copy
 	up   archive.Uploader
 
 	keeps  atomic.Bool   // this server retains records for the archive
@@ -69,7 +72,16 @@ type Archiver struct {
 	shared     atomic.Bool                         // the volume's option, once the description's job has read it
 	stored     atomic.Pointer[archive.Description] // as last read or written; nil if unknown or missing
 	pulsed     atomic.Uint64                       // the number of the pulse that was last read or written
+	doubted    atomic.Bool                         // the listing shows another description than the one last read
 	describing describing
+	pulsing    pulsing
+	vouching   vouching
+
+	rank         int        // as of this round
+	refreshed    time.Time  // when this server last read the store's end; zero unless it has sent all records since
+	sendersBase  record.Pos // Progress.Base, as last heard
+	auditWanted  atomic.Bool
+	waitsForBase bool // guarded by Service.baseTurns
 
 	jobs      *jobs.Runner
 	job       *jobs.Job    // runs the rounds
@@ -93,9 +105,10 @@ type Archiver struct {
 	undescribed    string                       // why the description's job has failed, if it has
 }
 
-func newArchiver(v Volume, host Host, o Options) *Archiver {
-	o.Every, o.Bases, o.Audit = cmp.Or(o.Every, DefaultEvery), cmp.Or(o.Bases, DefaultBases), cmp.Or(o.Audit, defaultAudit)
-	a := &Archiver{v: v, host: host, o: o, jobs: host.Jobs.Part(v.Name, host.Logger), covers: map[snapshotID]archive.Cover{}}
+func newArchiver(v Volume, host Host, from *Options) *Archiver {
+	o := *from
+	o.Every, o.Bases = cmp.Or(o.Every, DefaultEvery), cmp.Or(o.Bases, DefaultBases)
+	a := &Archiver{v: v, host: host, o: o, from: from, jobs: host.Jobs.Part(v.Name, host.Logger), covers: map[snapshotID]archive.Cover{}}
 	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastLoss: a.lastLoss}
 	a.keeps.Store(true) // until the first round decides
 	a.keep.Store(host.KeepBytes)
@@ -155,6 +168,8 @@ func (a *Archiver) isScratch() bool {
 // close ends the jobs, and abandons the base in progress.
 func (a *Archiver) close() {
 	a.jobs.Stop()
+	a.host.Service.archivers.CompareAndDelete(a.v.UUID(), a)
+	a.confirm(nil)
 	a.dropBase(a.jobs.Context())
 }
 
@@ -176,6 +191,8 @@ func (a *Archiver) step(ctx context.Context) error {
 	}
 	a.recorded.Store(state.WrittenBytes)
 	err := a.round(ctx, time.Now())
+	a.host.Service.offerBaseTurn()
+	a.announceChange()
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -232,6 +249,7 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	a.keeps.Store(ok)
 	a.keep.Store(status.Config.Keep)
 	if !ok || !a.v.State().Consistent {
+		a.refreshed = time.Time{}
 		a.resetLag()
 		a.dropBase(ctx)
 		a.dropSnapshot()
@@ -243,36 +261,103 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	a.up.Archive = a.archive()
-	if err := a.sendAll(ctx, now, rank); err != nil {
+	a.rank = rank
+	if err := a.sendAll(ctx, now, firstSender(&status)); err != nil {
+		a.refreshed = time.Time{}
 		return err
 	}
 	return a.tendSnapshots(ctx, now, rank)
 }
 
 // sendAll audits the archive and, if it is this server's turn, sends records and advances the base.
-func (a *Archiver) sendAll(ctx context.Context, now time.Time, rank int) error {
-	commit := records{a}.Committed()
-	end, seen := a.up.End()
-	if seen && end.Seq == commit && a.up.IsCurrent() && a.base.copy == nil && !a.baseDue(now) && !a.auditDue(now) {
-		return nil
+func (a *Archiver) sendAll(ctx context.Context, now time.Time, sender record.ServerID) error {
+	if wanted := a.auditWanted.Swap(false); wanted {
+		a.audited.time = time.Time{}
 	}
-	if err := a.up.Refresh(ctx); err != nil {
-		return err
-	}
-	if a.awaitsDescription() {
-		if a.describer.State().Failures == 0 {
-			a.describer.Wake()
+	refreshed := false
+	if a.needsStore(ctx, now, sender) {
+		refreshed = !a.knowsEnd(now)
+		if refreshed {
+			a.refreshed = time.Time{}
+			if err := a.up.Refresh(ctx); err != nil {
+				return err
+			}
 		}
+		if a.awaitsDescription() {
+			if a.describer.State().Failures == 0 {
+				a.describer.Wake()
+			}
+			return nil
+		}
+		sends, err := a.sendAndAudit(ctx, now)
+		if err != nil || !sends {
+			return err
+		}
+		if refreshed {
+			a.refreshed = now
+		}
+	} else if a.rank > 0 && !a.isBaseLate(now) {
 		return nil
 	}
-	sends := a.lag(now) >= time.Duration(rank)*(standbyWait+2*a.o.Every) || a.base.copy != nil
-	a.setSending(sends)
-	// A standby also steps in if the servers before it send records but fail to make a base.
-	if !sends && (a.baselessFor(now) < time.Duration(rank)*baseRetry || !a.baseDue(now)) {
-		return a.audit(ctx, now)
+	return a.advanceBase(ctx, now, refreshed)
+}
+
+// isTurn reports whether this server sends, because those ranked before it have had their time.
+func (a *Archiver) isTurn(now time.Time) bool {
+	return a.lag(now) >= time.Duration(a.rank)*(standbyWait+2*a.o.Every) || a.base.copy != nil
+}
+
+// isBaseLate reports whether the servers ranked before this one fail to make a base, although they may send records.
+func (a *Archiver) isBaseLate(now time.Time) bool {
+	return a.baselessFor(now) >= time.Duration(a.rank)*baseRetry && a.baseDue(now)
+}
+
+// needsStore reports whether the round has records to send or an audit to make, or cannot learn otherwise whether it has.
+func (a *Archiver) needsStore(ctx context.Context, now time.Time, sender record.ServerID) bool {
+	end, seen := a.up.End()
+	if !seen || !a.up.IsCurrent() || a.base.copy != nil {
+		return true
 	}
-	if err := cmp.Or(a.send(ctx, now), a.audit(ctx, now)); err != nil {
-		return err
+	behind := end.Seq != records{a}.Committed()
+	if a.rank > 0 && (behind || a.baseDue(now)) && a.followSender(ctx, sender) && !a.isTurn(now) {
+		a.setSending(false)
+		a.refreshed, behind = time.Time{}, false
+	}
+	return behind || a.auditDue(now)
+}
+
+// knowsEnd reports whether the round may do without a Refresh, which costs more than the upload of the records. If
+// another server has sent meanwhile, some records are stored twice.
+func (a *Archiver) knowsEnd(now time.Time) bool {
+	return a.rank == 0 && a.o.Store.MayKeepVersions() && now.Sub(a.refreshed) < refreshEvery && a.base.copy == nil && !a.auditDue(now)
+}
+
+// sendAndAudit reports whether this server has sent, and so may make a base.
+func (a *Archiver) sendAndAudit(ctx context.Context, now time.Time) (sent bool, err error) {
+	sends := a.isTurn(now)
+	a.setSending(sends)
+	if !sends && !a.isBaseLate(now) {
+		return false, a.audit(ctx, now)
+	}
+	return true, cmp.Or(a.send(ctx, now), a.audit(ctx, now))
+}
+
+// advanceBase calls makeBase if a base is in progress, or is due and has its turn.
+func (a *Archiver) advanceBase(ctx context.Context, now time.Time, refreshed bool) error {
+	if a.base.copy != nil {
+		return a.makeBase(ctx, now)
+	}
+	if !a.baseDue(now) || !a.host.Service.takeBaseTurn(a) {
+		return nil
+	}
+	defer a.host.Service.endBaseTurn()
+	if !refreshed {
+		if err := a.up.Refresh(ctx); err != nil {
+			return err
+		}
+		if sent, err := a.sendAndAudit(ctx, now); err != nil || !sent {
+			return err
+		}
 	}
 	return a.makeBase(ctx, now)
 }

@@ -1,11 +1,13 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the archiver's rounds, on the sender and the standbys alike. Does: checks that the store still lists
@@ -13,9 +15,19 @@ import (
 
 // auditState is the outcome of the last audit.
 type auditState struct {
-	time    time.Time // zero forces an audit
+	time    time.Time  // zero forces an audit
+	end     record.Pos // of the archive at that time
 	suspect *suspectBase
 }
+
+const (
+	// busyAudit and idleAudit are the default intervals between a server's audits of a volume.
+	busyAudit = time.Hour
+	idleAudit = 24 * time.Hour
+	// While a volume has no usable base, its audits are apart by a baselessShare of that time, up to baselessAuditMax.
+	baselessShare    = 10
+	baselessAuditMax = 10 * time.Minute
+)
 
 // suspectBase is a base that failed an audit. Listings may lag behind writes, so the objects count as lost only
 // if a later audit of the same range fails too.
@@ -26,9 +38,23 @@ type suspectBase struct {
 	confirmed bool
 }
 
-func (a *Archiver) auditDue(now time.Time) bool {
-	_, ok := a.usableBase()
-	return !ok || a.audited.suspect != nil || now.Sub(a.audited.time) >= min(a.o.Audit, a.o.Bases)
+func (a *Archiver) auditDue(now time.Time) bool { return now.Sub(a.audited.time) >= a.auditEvery(now) }
+
+// auditEvery returns the present interval between audits. An audit lists all of a volume's objects, so only the sender
+// makes one every hour, and only while the volume is written to. The others audit when the sender's base changes.
+func (a *Archiver) auditEvery(now time.Time) time.Duration {
+	_, usable := a.usableBase()
+	end, _ := a.up.End()
+	every := min(cmp.Or(a.o.Audit, busyAudit), a.o.Bases)
+	switch {
+	case !usable:
+		return min(a.baselessFor(now)/baselessShare, baselessAuditMax, every)
+	case a.audited.suspect != nil:
+		return 0
+	case a.o.Audit == 0 && every == busyAudit && (a.rank > 0 || end.Pos == a.audited.end):
+		return idleAudit
+	}
+	return every
 }
 
 // audit lists the bases and checks the newest one, if that is due.
@@ -52,7 +78,8 @@ func (a *Archiver) audit(ctx context.Context, now time.Time) error {
 	if usable != nil && (a.usable == nil || *usable != *a.usable) {
 		a.base.failed = nil // another server may have succeeded
 	}
-	a.audited.time = now
+	end, _ := a.up.End()
+	a.audited.time, a.audited.end = now, end.Pos
 
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -138,11 +138,14 @@ func (a *Archiver) copyImage(ctx context.Context, c *archive.Copy, src *baseSour
 	}
 	work := a.v.BeginWork("archive", src.Size())
 	defer work.End()
-	return c.Run(ctx, src, archive.CopyOptions{Progress: work.Reach, Version1: a.hasOldMember()}, src.upto)
+	return c.Run(ctx, src, archive.CopyOptions{Progress: work.Reach, Version1: a.hasOldReader()}, src.upto)
 }
 
-// hasOldMember reports whether a server of 0.4.0 audits the archive too, and may take over the sending.
-func (a *Archiver) hasOldMember() bool { return !a.v.MembersCan(wire.CanReadLayers) }
+// hasOldReader reports whether a server of 0.4.0 audits the archive too, and may take over the sending, or whether
+// the operator has said that standbys of 0.4.0 follow it.
+func (a *Archiver) hasOldReader() bool {
+	return !a.v.MembersCan(wire.CanReadLayers) || a.o.OldStandbys != nil && *a.o.OldStandbys
+}
 
 // endBase cleans up after an attempt, and schedules a retry if it failed.
 func (a *Archiver) endBase(now time.Time, err error) error {

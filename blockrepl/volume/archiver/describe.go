@@ -16,14 +16,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a job of its own, so that a backlog of records delays nothing. Does: keeps the volume's description in
-// the archive current, and stores its pulse. Goes to: package archive.
+// the archive current, and confirms the volume to the heartbeat. Goes to: package archive.
 //
-// Every in-sync server compares. The first to notice a change stores it, and the others then find nothing to do. The
-// pulse is the first sender's task, and the others step in when it is stale.
+// Every in-sync server compares. The first to notice a change stores it, and the others then find nothing to do.
 
 const (
 	// describeEvery is the longest interval at which the description is compared with the volume, and describeRetry
@@ -33,17 +31,14 @@ const (
 	// laterFor is how long a serving server leaves a description alone that was made from a later state than its own.
 	// If that lasts, the cluster has abandoned the state.
 	laterFor = 2 * time.Minute
-	// pulseGap is the least time between two pulses, and pulseWait how long a server waits for each one ranked before it.
-	pulseGap  = 5 * time.Second
-	pulseWait = 15 * time.Second
+	// describeAgain is how often the description is read even if neither the volume nor the listing shows a change.
+	describeAgain = 24 * time.Hour
 )
 
 // describing is owned by the job.
 type describing struct {
-	read     time.Time // when the stored description was last read
-	pulsed   time.Time // the Time of this server's last pulse
-	unpulsed lagTimer
-	later    time.Time // since when the stored description is both different and later; zero if it is not
+	read  time.Time // when the stored description was last read
+	later time.Time // since when the stored description is both different and later; zero if it is not
 }
 
 // own returns the description that this server would store, and false if the volume must not be described now.
@@ -129,45 +124,57 @@ func isLater(stored, own *archive.Description) bool {
 	return s.Naming > o.Naming || order > 0 || s.Epoch == o.Epoch && stored.Number > own.Number
 }
 
-// describeStep reads the stored description when the volume has changed, and once a minute. The latter also repairs
-// a description that was lost, or overwritten by a delayed write.
-func (a *Archiver) describeStep(ctx context.Context) (err error) {
+// describeStep keeps the description current. The heartbeat vouches for the volume only while that succeeds.
+func (a *Archiver) describeStep(ctx context.Context) error {
+	confirmed, err := a.tendDescription(ctx)
+	a.confirm(confirmed)
+	return err
+}
+
+// tendDescription reads the stored description if it or the volume has changed. It returns nil unless this server
+// archives the volume.
+func (a *Archiver) tendDescription(ctx context.Context) (_ *confirmation, err error) {
 	if left := a.leftOut(); left != "" && left != noBackup {
-		return nil
+		return nil, nil
 	}
 	own, ok := a.own(ctx)
-	now, d := time.Now(), &a.describing
-	beats := !own.LeftOut() && now.Sub(d.read) > archive.PulseEvery-describeEvery/2
-	reads := beats || d.read.IsZero() || replacement(a.stored.Load(), own) != nil
-	pulses := beats || !own.LeftOut() && record.Seq(a.pulsed.Load()) < a.v.State().Committed
-	if !ok || !reads && !pulses {
-		return nil
+	if !ok {
+		return nil, nil
 	}
 	status, err := a.v.StatusSoon(ctx)
 	rank, inSync := senderRank(&status, false)
 	if err != nil || !inSync {
-		return err
+		return nil, err
 	}
 	if !a.shared.Swap(status.Config.Shared) && status.Config.Shared {
-		return a.describeStep(ctx)
+		return a.tendDescription(ctx)
 	}
 	defer func() { a.publishDescribed(ctx, err) }()
-	if reads {
-		err = a.storeDescription(ctx, own, now, status.State == health.Suspended)
-	}
-	if err == nil && pulses {
-		err = a.pulse(ctx, now, rank, beats)
-	}
-	if err == nil && (beats || d.read.IsZero()) {
+	now, d := time.Now(), &a.describing
+	doubted := a.doubted.Swap(false)
+	if doubted || now.Sub(d.read) >= describeAgain || replacement(a.stored.Load(), own) != nil {
+		d.read = time.Time{} // so that a failure is repeated
+		if err := a.storeDescription(ctx, own, now, status.State == health.Suspended); err != nil {
+			return nil, err
+		}
 		d.read = now
 	}
-	return err
+	if own.LeftOut() {
+		return nil, nil
+	}
+	if err := a.tendPulse(ctx, now, rank); err != nil {
+		return nil, err
+	}
+	return &confirmation{volume: a.v.UUID(), epoch: own.Order.Epoch, suspended: status.State == health.Suspended, time: now}, nil
 }
 
 func (a *Archiver) storeDescription(ctx context.Context, own archive.Description, now time.Time, suspended bool) error {
 	d := &a.describing
 	var unannounced error
 	stored, err := a.archive().Describe(ctx, func(stored *archive.Description) *archive.Description {
+		if stored == nil && a.stored.Load() != nil { // the store may have lost more
+			a.auditWanted.Store(true)
+		}
 		if stored == nil && !own.LeftOut() {
 			unannounced = a.host.Service.announce(ctx, a.o.Store, a.v.UUID(), own.Written)
 			if unannounced != nil {
@@ -208,34 +215,6 @@ func (a *Archiver) created() time.Time {
 	return time.Unix(0, first[0].Time).UTC()
 }
 
-// pulse stores one if that is this server's task, and otherwise learns the number of the last. A standby reads the number
-// without a listing, and so knows what an activation must reach.
-func (a *Archiver) pulse(ctx context.Context, now time.Time, rank int, beats bool) error {
-	d, arch := &a.describing, a.archive()
-	p := archive.Pulse{Time: a.host.Wall().UTC(), Number: a.v.State().Committed, Server: a.host.Self.String()}
-	if !beats && p.Time.Sub(d.pulsed).Abs() < pulseGap {
-		return nil
-	}
-	if rank > 0 {
-		last, err := arch.PulseAt(ctx, p.Time)
-		if err != nil && !archive.IsDamage(err) {
-			return err
-		}
-		a.pulsed.Store(uint64(last.Number))
-		wait := time.Duration(rank) * pulseWait
-		stale := beats && p.Time.Sub(last.Time).Abs() >= archive.PulseEvery+wait || d.unpulsed.update(last.Number, p.Number, now) >= wait
-		if !stale && last.Server != p.Server {
-			return nil
-		}
-	}
-	if err := arch.PutPulse(ctx, p, d.pulsed); err != nil {
-		return err
-	}
-	d.pulsed = p.Time
-	a.pulsed.Store(uint64(p.Number))
-	return nil
-}
-
 // withOthers adds to own the stored snapshots that only other servers have, or may have. A new copy learns of them late.
 func (a *Archiver) withOthers(ctx context.Context, own archive.Description, stored *archive.Description) archive.Description {
 	if stored == nil || own.LeftOut() {
@@ -266,7 +245,7 @@ func (a *Archiver) described(ctx context.Context, now time.Time) *client.Descrip
 	own, ok := a.own(ctx)
 	current := ok && replacement(a.stored.Load(), own) == nil
 	if current {
-		st.Number = min(uint64(own.Number), a.pulsed.Load())
+		st.Number = uint64(min(own.Number, a.announcedNumber()))
 	}
 	list := a.namedSnapshots()
 	line, _ := a.up.Line()

@@ -33,6 +33,46 @@ func entryOf(t *testing.T, store archive.Store, name string) *archive.Entry {
 	return e
 }
 
+// signOf returns what the heartbeats say of a volume.
+func signOf(t *testing.T, a *archive.Archive) archive.Sign {
+	t.Helper()
+	beats := archive.NewHeartbeats()
+	if err := beats.Poll(t.Context(), a.Store, a.Key, 0); err != nil {
+		t.Fatal(err)
+	}
+	return beats.Of(a.Volume).Sign
+}
+
+// Standbys of release 0.4.0 read no heartbeats, and would take an idle source for dead.
+func TestPulsesOutlastAnUpgrade(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	servertest.InBubble(t, 2, slowly(archiver.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1)
+		a := &archive.Archive{Store: store, Volume: entryOf(t, store, "vol0").Volume}
+		reload := func(oldStandbys *bool) {
+			for _, s := range c.Servers {
+				s.Host().Archiving.Use(&archiver.Options{Store: store, OldStandbys: oldStandbys})
+			}
+		}
+		want := func(when string, fresh bool) {
+			time.Sleep(3 * time.Minute) // virtual time
+			if p, err := a.Pulse(t.Context()); err != nil || (time.Since(p.Time) <= archive.PulseEvery) != fresh {
+				t.Fatalf("%s: got %+v, %v; want a fresh pulse: %v", when, p, err, fresh)
+			}
+		}
+		c.Must(nil, a.PutPulse(t.Context(), archive.Pulse{Time: time.Now().Add(-30*24*time.Hour + 7*time.Minute)}, time.Time{}))
+		reload(nil)
+		want("after a pulse of 0.4.0", true)
+		reload(nil)
+		want("after a reload", true)
+		want("30 days after that pulse", false)
+		reload(new(true))
+		want("on request", true)
+		reload(nil)
+		want("without the request", false)
+	})
+}
+
 func TestDescriptionFollowsTheLifeOfAVolume(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	servertest.InBubble(t, 3, slowly(archiver.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
@@ -47,19 +87,20 @@ func TestDescriptionFollowsTheLifeOfAVolume(t *testing.T) {
 			t.Errorf("got %+v, want the options %v and a held snapshot", e, want)
 		}
 		a := &archive.Archive{Store: store, Volume: e.Volume}
-		senders := map[string]bool{}
+		wantSign := func(when string) {
+			if s := signOf(t, a); time.Since(s.Time) > archive.HeartbeatEvery || s.Number < e.Number {
+				t.Fatalf("the sign of life of an idle volume %s: %+v", when, s)
+			}
+		}
 		for range 30 {
 			time.Sleep(10 * time.Second) // virtual time
-			p, err := a.Pulse(ctx)
-			senders[p.Server] = true
-			if err != nil || time.Since(p.Time) > archive.PulseEvery || p.Number < e.Number {
-				t.Fatalf("the pulse of an idle volume: %+v, %v", p, err)
-			}
+			wantSign("on two servers")
 		}
 		c.Servers[0].Host().Archiving.Use(nil)
 		time.Sleep(3 * time.Minute) // virtual time
-		if p, err := a.Pulse(ctx); err != nil || time.Since(p.Time) > archive.PulseEvery || !maps.Equal(senders, map[string]bool{"a": true}) {
-			t.Errorf("the pulses came from %v, want a; without its archive the last is %+v, %v", senders, p, err)
+		wantSign("on one server")
+		if p, err := a.Pulse(ctx); !errors.Is(err, archive.ErrMissing) {
+			t.Errorf("got the pulse %+v, %v; want none", p, err)
 		}
 		if again := entryOf(t, store, "db"); !again.Written.Equal(e.Written) {
 			t.Errorf("the description of an idle volume was rewritten: %+v", again)
@@ -118,6 +159,10 @@ func TestVolumeIsLeftOutOfTheArchive(t *testing.T) {
 		conn.Write(0, []byte("2"))
 		if e := entryOf(t, store, "vol0"); !e.LeftOut() || e.Head.End() != before.Head.End() || c.Vol(0).Archived().LeftOut == "" {
 			t.Errorf("with backup=no: %+v, %+v", e, c.Vol(0).Archived())
+		}
+		time.Sleep(time.Minute) // virtual time
+		if s := signOf(t, &archive.Archive{Store: store, Volume: before.Volume}); time.Since(s.Time) < 2*archive.HeartbeatEvery || s.Time.IsZero() {
+			t.Errorf("the heartbeat should only remember a volume with backup=no: %+v", s)
 		}
 		if _, err := archive.Find(t.Context(), store, nil, "cache", record.VolumeID{}); !errors.Is(err, archive.ErrMissing) {
 			t.Errorf("a volume that never had a backup: %v", err)
@@ -193,8 +238,8 @@ func TestSnapshotsOutliveTheRecords(t *testing.T) {
 				t.Errorf("snapshot %s is not restored as it was: %v", s.Name, err)
 			}
 		}
-		if p, err := a.Pulse(ctx); err != nil || uint64(p.Number) != c.Status(0).Committed {
-			t.Errorf("the pulse lacks the last record: %+v, %v", p, err)
+		if s := signOf(t, a); uint64(s.Number) != c.Status(0).Committed {
+			t.Errorf("the heartbeat lacks the last record: %+v", s)
 		}
 		if found, err := a.Verify(ctx, true, func(int, int) {}); err != nil || found.Snapshots != 3 || len(found.Damage) > 0 {
 			t.Errorf("verify: %+v, %v", found, err)

@@ -18,10 +18,13 @@ import (
 // Comes from: the cluster's directory. Does: notes in the archive that a volume was removed, or undeleted. Every server
 // does so for all volumes, because a removed one has no sender, and its servers may be gone. Goes to: the descriptions.
 
-// Cluster is the part of a server that the notes of removals need.
+// Cluster is the part of a server that the Service needs.
 type Cluster struct {
-	Self  record.ServerID
-	Table func() *directory.Table
+	Self        record.ServerID
+	Incarnation record.Incarnation
+	// AskProgress calls Service.Progress on another server. It gives up soon.
+	AskProgress func(ctx context.Context, server record.ServerID, volume record.VolumeID) (Progress, error)
+	Table       func() *directory.Table
 	// RemovedAt returns when a volume was removed, or zero if this server does not know.
 	RemovedAt func(record.VolumeID) time.Time
 	Wall      func() time.Time
@@ -48,9 +51,10 @@ type removalNote struct {
 	due    time.Time // zero after the second check
 }
 
-// Follow adds the job that notes removals. It must precede NewSwitch.
+// Follow adds the jobs that the server's volumes share. It must precede NewSwitch.
 func (s *Service) Follow(runner *jobs.Runner, c Cluster) {
-	s.table = c.Table
+	s.table, s.cluster = c.Table, c
+	s.addSharedJobs(runner)
 	r := &removals{Cluster: c, service: s}
 	runner.Add(jobs.Kind{Name: "note removals in the archive", Routine: true, Every: describeEvery, Retry: backoff.Between(describeEvery, describeRetry),
 		Warn: "the archive may list a removed volume as living"}, r.step)

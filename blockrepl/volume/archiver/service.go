@@ -28,6 +28,14 @@ type Service struct {
 
 	announces chan struct{} // held while announcing volumes
 	arriving  sync.Map      // the record.VolumeID of each volume that waits for that
+
+	cluster        Cluster   // set by Follow
+	archivers      sync.Map  // record.VolumeID → *Archiver, once that has confirmed its volume
+	beater, lister *jobs.Job // see heartbeat.go
+	baseTurns      baseTurns
+
+	mu          sync.Mutex   // held while pulsesUntil is changed
+	pulsesUntil atomic.Int64 // in Unix seconds; see pulses.go
 }
 
 // NewService returns the Service of one server. o is as for Use.
@@ -38,7 +46,12 @@ func NewService(o *Options) *Service {
 }
 
 // Use replaces the settings; nil ends the archiving. The volumes follow within a second or two.
-func (s *Service) Use(o *Options) { s.options.Store(o) }
+func (s *Service) Use(o *Options) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pulsesUntil.Store(0) // the volumes look for pulses again
+	s.options.Store(o)
+}
 
 // Options returns the settings, or nil if the server has no archive.
 func (s *Service) Options() *Options { return s.options.Load() }
@@ -114,7 +127,7 @@ func (s *Switch) replace() (old *Archiver) {
 	var next *Archiver
 	o := s.host.Service.Options()
 	if o != nil {
-		next = newArchiver(s.v, s.host, *o)
+		next = newArchiver(s.v, s.host, o)
 		next.wanted.Store(uint64(s.DeferredTrim()))
 	}
 	old = s.now.Swap(next)

@@ -160,7 +160,7 @@ func (a *Archiver) beginSnapshot(ctx context.Context, s archive.Snapshot, list [
 		return
 	}
 	c := archive.SnapshotCopy{Snapshot: s, Server: a.host.Self.String(), VolumeName: a.v.Name(), History: a.up.History(),
-		Version1: a.hasOldMember()}
+		Version1: a.hasOldReader()}
 	for _, earlier := range list {
 		if earlier.Number < s.Number && !earlier.Lost && a.covers[idOf(earlier.Snapshot)] == archive.ByOwnBase {
 			c.Earlier = &earlier.Snapshot

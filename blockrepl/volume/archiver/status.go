@@ -33,6 +33,7 @@ func (a *Archiver) report() *client.ArchiveStatus {
 		return &client.ArchiveStatus{Archive: a.o.Store.String(), Unseen: true} // the next round begins, as after an activation
 	}
 	used, _ := a.isUsed(ctx)
+	silent := a.host.Service.heartbeatFailure()
 	described := a.described(ctx, time.Now())
 	late, last := a.lag(time.Now()), records{a}.Committed()
 	if log := a.v.Journal(); log != nil {
@@ -51,7 +52,7 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	if kind := a.v.Filling(); st.Failure == "" && kind != "" && !a.baseless.IsZero() && time.Since(a.baseless) >= baseRetry {
 		st.Failure = "there is no new base while the volume is " + kind.Activity() + "; if that was interrupted, repeat the command"
 	}
-	st.Description, st.Failure = described, cmp.Or(st.Failure, a.undescribed)
+	st.Description, st.Failure = described, cmp.Or(st.Failure, a.undescribed, silent)
 	st.Archive, st.Number, st.Unused, st.Unseen = a.o.Store.String(), uint64(end.Seq), !used, used && !seen
 	if end.Seq != 0 {
 		st.Newest = time.Unix(0, end.Time).UTC()

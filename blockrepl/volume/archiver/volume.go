@@ -7,6 +7,9 @@
 //
 //	service.go   the settings, which a reload may change
 //	archiver.go  the rounds, and the order of senders
+//	sender.go    what the other servers learn from the sender, and the turns for bases
+//	heartbeat.go the server's sign of life, for all its volumes
+//	pulses.go    a sign of life for each volume, for standbys of release 0.4.0
 //	base.go      copies what has changed in the image when a base is due
 //	audit.go     checks that the newest state is restorable
 //	describe.go  keeps the description current

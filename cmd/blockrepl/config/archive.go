@@ -20,6 +20,8 @@ type Archive struct {
 	Bases     term.Duration `toml:"bases"`      // interval between uploads of the full content
 	Keep      term.Duration `toml:"keep"`       // older moments are deleted; 0: none are
 	KeepBases int           `toml:"keep_bases"` // number of bases kept regardless of age
+	// OldStandbys says whether standbys of release 0.4.0 follow the archive; nil leaves it to the servers.
+	OldStandbys *bool `toml:"old_standbys"`
 }
 
 func defaultArchive() Archive {
@@ -104,5 +106,5 @@ func (a *Archive) Options() (*archiver.Options, error) {
 		return nil, err
 	}
 	return &archiver.Options{Store: store, Key: key, Every: time.Duration(a.Every), Bases: time.Duration(a.Bases),
-		Keep: archive.Keep{Age: time.Duration(a.Keep), Count: a.KeepBases}}, nil
+		Keep: archive.Keep{Age: time.Duration(a.Keep), Count: a.KeepBases}, OldStandbys: a.OldStandbys}, nil
 }

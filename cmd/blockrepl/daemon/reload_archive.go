@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"reflect"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
@@ -23,7 +24,7 @@ func (r *reloader) readArchive(ctx context.Context, next *config.Config) (*archi
 	if err != nil || o == nil || r.limited {
 		return nil, err
 	}
-	if now := r.server.Host().Archiving.Options(); now != nil && next.Archive == r.cfg.Load().Archive && bytes.Equal(o.Key, now.Key) {
+	if now := r.server.Host().Archiving.Options(); now != nil && reflect.DeepEqual(next.Archive, r.cfg.Load().Archive) && bytes.Equal(o.Key, now.Key) {
 		return now, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, keyCheckWait)

@@ -1,0 +1,252 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: commands, and the jobs that need the catalog again and again. Does: reads the entries of all volumes,
+// or of those that have changed since the last time. Goes to: catalog.go.
+
+// Stamp identifies a version of an object, as far as a listing can. The zero value means that it is not listed.
+type Stamp struct{ time, bytes int64 }
+
+// listStamps returns the stamps of the objects in a directory, by name.
+func listStamps(ctx context.Context, s Store, dir string) (map[string]Stamp, error) {
+	stamps := map[string]Stamp{}
+	err := s.List(ctx, dir, "", func(o Object) error {
+		stamps[o.Name] = Stamp{o.Time.UnixNano(), o.Bytes}
+		if o.Cold { // a change of the class leaves the time as it is
+			stamps[o.Name] = Stamp{o.Time.UnixNano(), -1}
+		}
+		return nil
+	})
+	return stamps, err
+}
+
+// DescriptionStamps returns the stamps of all descriptions, by the volume's UUID. It takes one listing.
+func DescriptionStamps(ctx context.Context, s Store) (map[string]Stamp, error) {
+	return listStamps(ctx, s, descriptionsDir)
+}
+
+// listing holds the volumes that the store lists.
+type listing struct {
+	names               map[string]bool
+	heads, descriptions map[string]Stamp
+}
+
+func listVolumes(ctx context.Context, s Store) (l listing, err error) {
+	dirs, err := s.Dirs(ctx, volumesDir)
+	if err == nil {
+		l.heads, err = listStamps(ctx, s, headsDir)
+	}
+	if err == nil {
+		l.descriptions, err = DescriptionStamps(ctx, s)
+	}
+	l.names = map[string]bool{}
+	for _, name := range slices.AppendSeq(dirs, maps.Keys(l.heads)) {
+		l.names[name] = true
+	}
+	for name := range l.descriptions {
+		if new(record.VolumeID).UnmarshalText([]byte(name)) == nil {
+			l.names[name] = true
+		}
+	}
+	return l, err
+}
+
+// Stored returns the UUIDs of the volumes that have objects in a store, among any stray names.
+func Stored(ctx context.Context, s Store) (map[string]bool, error) {
+	l, err := listVolumes(ctx, s)
+	return l.names, err
+}
+
+// ReadCatalog takes four listings, three reads, two more for each volume, and one for each successor. If another volume
+// may have replaced one, it also reads the signs of life.
+func ReadCatalog(ctx context.Context, s Store, k Key) (*Catalog, error) {
+	return NewCatalogReader(NewHeartbeats(), 0).Read(ctx, s, k)
+}
+
+const (
+	// EntryKept is the longest time for which an entry is used without being read again.
+	EntryKept = 6 * time.Hour
+	// stampSlack is the time within which two versions of an object may get the same stamp, given the clocks' error.
+	stampSlack = time.Minute
+	// pulseKept is how long a pulse that was older than this is not read again.
+	pulseKept = time.Hour
+)
+
+// CatalogReader reads the catalog of one store with one key repeatedly. It reads an entry again only if the listings or
+// the heartbeats show a change. It is safe for concurrent use.
+type CatalogReader struct {
+	beats     *Heartbeats
+	unvouched time.Duration
+
+	mu         sync.Mutex // guards the fields below
+	entries    map[string]keptEntry
+	pulses     map[record.VolumeID]keptPulse
+	successors []*Description
+	noted      uint64    // the SuccessorsDigest of successors
+	notesRead  time.Time // when they were read
+}
+
+// keptEntry is the result of reading a volume, and what the listings and the heartbeats said just before.
+type keptEntry struct {
+	id     record.VolumeID
+	entry  *Entry
+	err    error
+	read   time.Time
+	stamps [2]Stamp
+	news   News
+	final  bool // a later version would have another stamp
+}
+
+type keptPulse struct{ time, read time.Time }
+
+// NewCatalogReader returns a reader that has read nothing yet. If the caller polls beats, the reader notices changes
+// even while the listings lag. unvouched is how long it keeps the entry of a volume for which no heartbeat vouches.
+func NewCatalogReader(beats *Heartbeats, unvouched time.Duration) *CatalogReader {
+	return &CatalogReader{beats: beats, unvouched: unvouched, entries: map[string]keptEntry{}, pulses: map[record.VolumeID]keptPulse{}}
+}
+
+// Forget makes the next Read read everything.
+func (r *CatalogReader) Forget() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	clear(r.entries)
+	clear(r.pulses)
+	r.notesRead = time.Time{}
+}
+
+// Read returns the present catalog.
+func (r *CatalogReader) Read(ctx context.Context, s Store, k Key) (*Catalog, error) {
+	l, err := listVolumes(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	hidden, err := unlisted(ctx, s, time.Now(), l.names)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range hidden {
+		l.names[name] = true
+	}
+	c := &Catalog{store: s.String(), Unreadable: map[record.VolumeID]error{}}
+	err = prefetch(ctx, slices.Sorted(maps.Keys(l.names)), func(ctx context.Context, name string) (keptEntry, error) {
+		return r.entry(ctx, &Archive{Store: s, Key: k}, name, [2]Stamp{l.heads[name], l.descriptions[name]}), nil
+	}, func(name string, e keptEntry) error {
+		if e.err == nil {
+			e.entry = new(*e.entry) // each catalog has its own Unlisted and Seen
+			e.entry.Unlisted = slices.Contains(hidden, name)
+		}
+		return c.add(e.id, e.entry, e.err)
+	})
+	if err != nil {
+		return nil, err
+	}
+	r.keepOnly(l.names)
+	successors, err := r.readSuccessors(ctx, s, k)
+	if err != nil {
+		return nil, err
+	}
+	c.index(successors)
+	for _, old := range c.Entries {
+		if _, replaced := c.History.ReplacedBy(old.Volume); replaced && err == nil {
+			old.Seen, err = r.seen(ctx, &Archive{Store: s, Key: k, Volume: old.Volume})
+		}
+	}
+	c.index(successors) // a volume that still gives signs of life has not been replaced
+	return c, err
+}
+
+// entry returns the entry of the volume with that name. It sets a.Volume.
+func (r *CatalogReader) entry(ctx context.Context, a *Archive, name string, stamps [2]Stamp) keptEntry {
+	if a.Volume.UnmarshalText([]byte(name)) != nil {
+		return keptEntry{err: fmt.Errorf("%s: %w: the name is no volume's", join(headsDir, name), ErrCorrupt)}
+	}
+	next := keptEntry{id: a.Volume, read: time.Now(), stamps: stamps, news: r.beats.Of(a.Volume)}
+	r.mu.Lock()
+	kept := r.entries[name]
+	r.mu.Unlock()
+	if kept.stillHolds(&next, r.unvouched) {
+		return kept
+	}
+	next.entry, next.err = a.readableEntry(ctx)
+	next.final = kept.stamps == stamps && next.read.Sub(kept.read) > time.Second ||
+		next.read.Sub(time.Unix(0, max(stamps[0].time, stamps[1].time))) > stampSlack
+	sound := next.err == nil && next.entry.Damage == nil || errors.Is(next.err, ErrKey) // damage may be mended in place
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.entries, name)
+	if sound {
+		r.entries[name] = next
+	}
+	return next
+}
+
+// stillHolds reports whether e may be used in place of now, which is about to be read.
+func (e *keptEntry) stillHolds(now *keptEntry, unvouched time.Duration) bool {
+	keptFor := EntryKept
+	if e.err == nil && e.entry != nil && e.entry.Removed.IsZero() && now.news.Seen.IsZero() {
+		keptFor = unvouched
+	}
+	return e.final && e.stamps == now.stamps && e.stamps != [2]Stamp{} && !now.news.Outdates(e.news) && now.read.Sub(e.read) < keptFor
+}
+
+// keepOnly forgets the volumes that the store no longer has.
+func (r *CatalogReader) keepOnly(names map[string]bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.entries, func(name string, _ keptEntry) bool { return !names[name] })
+	maps.DeleteFunc(r.pulses, func(id record.VolumeID, _ keptPulse) bool { return !names[id.String()] })
+}
+
+// readSuccessors ignores the notes that cannot be read. The descriptions say the same, and Damage has their errors.
+func (r *CatalogReader) readSuccessors(ctx context.Context, s Store, k Key) ([]*Description, error) {
+	r.mu.Lock()
+	list, noted, read := r.successors, r.noted, r.notesRead
+	r.mu.Unlock()
+	digest := uint64(0)
+	if len(list) > 0 { // otherwise the digest would cost as much as the notes
+		var err error
+		digest, err = SuccessorsDigest(ctx, s)
+		if err != nil || digest == noted && time.Since(read) < EntryKept {
+			return list, err
+		}
+	}
+	list, err := readSuccessors(ctx, s, k, nil, isUnreadable)
+	if err != nil {
+		return nil, err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.successors, r.noted, r.notesRead = list, digest, time.Now()
+	return list, nil
+}
+
+// seen returns a volume's last sign of life.
+func (r *CatalogReader) seen(ctx context.Context, a *Archive) (_ time.Time, err error) {
+	if err := r.beats.Poll(ctx, a.Store, a.Key, HeartbeatGap); err != nil {
+		return time.Time{}, err
+	}
+	r.mu.Lock()
+	p := r.pulses[a.Volume]
+	r.mu.Unlock()
+	if time.Since(p.read) >= pulseKept || p.read.Sub(p.time) < pulseKept {
+		p.read = time.Now()
+		if p.time, err = a.pulsed(ctx); err != nil {
+			return time.Time{}, err
+		}
+		r.mu.Lock()
+		r.pulses[a.Volume] = p
+		r.mu.Unlock()
+	}
+	return later(p.time, r.beats.Of(a.Volume).Seen), nil
+}

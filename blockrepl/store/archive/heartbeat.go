@@ -1,0 +1,347 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: each server that archives volumes, even while nobody writes. Does: stores one sign of life for all of
+// them, which also says how far each has got. Goes to: heartbeat_read.go.
+//
+//	heartbeats/SERVER.PERIOD         the heartbeat: the notices that differ from those in its list
+//	heartbeats/SERVER.list-RANDOM    a list of notices, which never changes; readers fetch it once
+//	heartbeats/servers.PERIOD        the names of the period's heartbeats, for stores whose listings lag
+//	heartbeats/activated.PERIOD      changes whenever a successor is noted
+//
+// A heartbeat and its list hold states, not events, so a reader loses nothing if it misses some. No promise depends on
+// a deletion: old objects only take space.
+
+// Notice is what a server says about one volume of which it has a copy in sync.
+type Notice struct {
+	Volume record.VolumeID `json:"volume"`
+	Epoch  record.Epoch    `json:"epoch,omitzero"`   // of the server's roster
+	Number record.Seq      `json:"number"`           // the last committed record
+	Stored record.Seq      `json:"stored,omitempty"` // the last record that the server has seen in the archive
+	// Digest changes when the server has seen another head or description.
+	Digest uint64 `json:"digest,string"`
+	// Parts holds the names of the parts that the server has just stored, with spaces between them.
+	Parts string `json:"parts,omitempty"`
+	// Suspended is set if the volume takes no writes at this server. Servers that it cannot reach may be further on.
+	Suspended bool `json:"suspended,omitempty"`
+	// Ended is zero while the server vouches for the volume. Afterwards it is the time of the last heartbeat that did,
+	// in Unix nanoseconds.
+	Ended int64 `json:"ended,omitempty"`
+}
+
+// heartbeat says that its notices were true at Time. A list has the same form, with only Version and Notices.
+type heartbeat struct {
+	Version int       `json:"version"`
+	Time    time.Time `json:"time,omitzero"` // by the server's clock
+	// Run identifies the writer's process, and Count orders the heartbeats of one Run whatever its clock does.
+	Run     uint64   `json:"run,string,omitempty"`
+	Count   uint64   `json:"count,omitempty"`
+	List    string   `json:"list,omitempty"`
+	Notices []Notice `json:"notices,omitempty"`
+}
+
+const (
+	// HeartbeatEvery is the longest interval between a server's heartbeats. HeartbeatGap is the shortest, with which a
+	// name gets fewer than the 10,000 versions that some stores allow.
+	HeartbeatEvery = time.Minute
+	HeartbeatGap   = 5 * time.Second
+
+	heartbeatsDir    = "heartbeats"
+	heartbeatVersion = 1
+	serversStem      = "servers"
+	activatedStem    = "activated"
+	listMark         = ".list-"
+
+	// inlineMax is the number of notices that a heartbeat carries before a new list is worth its download. A list is
+	// used for at least listFor. It is replaced after listAgain, in case the store has lost it.
+	inlineMax = 16
+	listFor   = 10 * time.Minute
+	listAgain = time.Hour
+	// endedFor is how long a server that vouches for other volumes repeats an ended notice. endedMax bounds them.
+	endedFor = 7 * 24 * time.Hour
+	endedMax = 4096
+	// serversMax bounds the heartbeats that one period names, and those that a reader follows.
+	serversMax = 4096
+)
+
+// periodic returns the name of an object in heartbeatsDir that is replaced often, and so gets a new name twice a day.
+func periodic(stem string, at time.Time) string { return stem + "." + pulseName(at) }
+
+// isHeartbeat reports whether a name in heartbeatsDir is that of a heartbeat.
+func isHeartbeat(name string) bool {
+	_, ok := parseHex(strings.Replace(name, ".", "-", 1), 2)
+	return ok && strings.Contains(name, ".")
+}
+
+func readHeartbeat(ctx context.Context, s Store, k Key, name string) (h heartbeat, err error) {
+	name = join(heartbeatsDir, name)
+	b, err := s.Get(ctx, name, headBytes+1024)
+	if err != nil {
+		return h, err
+	}
+	err = openJSON(k, kindPulse, name, b, &h)
+	switch {
+	case h.Version > heartbeatVersion:
+		return h, fmt.Errorf("%s has version %d, this program knows %d: %w", name, h.Version, heartbeatVersion, ErrVersion)
+	case err == nil && (h.Version < 1 || h.List != "" && !isList(h.List)):
+		return h, fmt.Errorf("%s: %w: the heartbeat is malformed", name, ErrCorrupt)
+	}
+	return h, err
+}
+
+func isList(name string) bool {
+	server, random, _ := strings.Cut(name, listMark)
+	_, ok := parseHex(server+"-"+random, 2)
+	return ok
+}
+
+// HeartbeatWriter stores the heartbeats of one server. It is not safe for concurrent use.
+type HeartbeatWriter struct {
+	store  Store
+	key    Key
+	server string
+	run    uint64
+	count  uint64
+
+	notices map[record.VolumeID]Notice // as last stored; nil until the server's earlier heartbeat has been read
+	time    time.Time                  // of the last heartbeat
+	name    string                     // of the last heartbeat
+	list    noticeList
+	earlier []string  // the heartbeat's name and list before they last changed, which a reader may still ask for
+	checked time.Time // when the period's servers last included name
+}
+
+// noticeList is a stored list. The zero value stands for none.
+type noticeList struct {
+	name    string
+	notices map[record.VolumeID]Notice
+	made    time.Time
+}
+
+// NewHeartbeatWriter returns the writer of the server with that data directory. Names would not do, because the
+// clusters in one store may use the same.
+func NewHeartbeatWriter(s Store, k Key, server record.Incarnation) *HeartbeatWriter {
+	h := fnv.New64a()
+	h.Write(server[:])
+	return &HeartbeatWriter{store: s, key: k, server: hex16(h.Sum64()), run: rand.Uint64()}
+}
+
+// Put vouches for the volumes of live, and for no others. now is the server's time. A server that vouches for nothing
+// falls silent once it has said so.
+func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Notice) error {
+	if len(live) == 0 && !anyLive(w.notices) {
+		return nil
+	}
+	if w.notices == nil {
+		if err := w.resume(ctx, now); err != nil {
+			return err
+		}
+	}
+	name, all := periodic(w.server, now), nextNotices(w.notices, w.time, live)
+	list, age := w.list, time.Since(w.list.made)
+	if len(differing(all, list.notices)) > inlineMax && age >= listFor || list.name != "" && age >= listAgain {
+		list = noticeList{w.server + listMark + hex16(rand.Uint64()), withoutOld(all, now), time.Now()}
+		all = list.notices
+		if err := w.put(ctx, list.name, heartbeat{Notices: differing(all, nil)}); err != nil {
+			return err
+		}
+	}
+	w.count++
+	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Notices: differing(all, list.notices)})
+	renamed := name != w.name || list.name != w.list.name
+	if renamed { // even after an error, because the heartbeat may have arrived
+		w.earlier, w.checked = []string{w.name, w.list.name}, time.Time{}
+	}
+	w.name, w.list = name, list
+	if err != nil {
+		return err
+	}
+	w.notices, w.time = all, now
+	if renamed {
+		w.deleteOld(ctx, now)
+	}
+	return w.enrol(ctx, now)
+}
+
+func (w *HeartbeatWriter) put(ctx context.Context, name string, h heartbeat) error {
+	h.Version, name = heartbeatVersion, join(heartbeatsDir, name)
+	object, err := (&Archive{Key: w.key}).sealJSON(kindPulse, name, h)
+	if err != nil {
+		return err
+	}
+	return w.store.Put(ctx, name, object, false)
+}
+
+// resume reads the server's last heartbeat, so that a restart does not erase when a volume was last seen.
+func (w *HeartbeatWriter) resume(ctx context.Context, now time.Time) error {
+	names := map[string]bool{periodic(w.server, now): true}
+	err := w.store.List(ctx, heartbeatsDir, "", func(o Object) error {
+		if isHeartbeat(o.Name) && strings.HasPrefix(o.Name, w.server) {
+			names[o.Name] = true
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	last := &beat{notices: map[record.VolumeID]Notice{}}
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		b, err := readBeat(ctx, w.store, w.key, name, nil)
+		if err != nil && !isUnreadable(err) {
+			return err
+		}
+		if err == nil && b.Time.After(last.Time) {
+			last, w.name = b, name
+		}
+	}
+	w.notices, w.time, w.list = last.notices, last.Time, noticeList{name: last.List} // the list counts as outdated
+	return nil
+}
+
+func anyLive(notices map[record.VolumeID]Notice) bool {
+	for _, n := range notices {
+		if n.Ended == 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// nextNotices returns live, and an ended notice for each other volume of the heartbeat that was stored at a time.
+func nextNotices(stored map[record.VolumeID]Notice, at time.Time, live []Notice) map[record.VolumeID]Notice {
+	all := make(map[record.VolumeID]Notice, len(stored))
+	for id, n := range stored {
+		n.Ended, n.Parts = cmp.Or(n.Ended, at.UnixNano()), ""
+		all[id] = n
+	}
+	for _, n := range live {
+		all[n.Volume] = n
+	}
+	return all
+}
+
+// withoutOld returns the notices without those that have ended long ago.
+func withoutOld(all map[record.VolumeID]Notice, now time.Time) map[record.VolumeID]Notice {
+	kept, ended := maps.Clone(all), 0
+	newestFirst := func(a, b Notice) int { return cmp.Compare(b.Ended, a.Ended) }
+	for _, n := range slices.SortedFunc(maps.Values(all), newestFirst) {
+		if n.Ended == 0 {
+			continue
+		}
+		ended++
+		if ended > endedMax || now.Sub(time.Unix(0, n.Ended)) > endedFor {
+			delete(kept, n.Volume)
+		}
+	}
+	return kept
+}
+
+// differing returns the notices of all that listed lacks, ordered by volume.
+func differing(all, listed map[record.VolumeID]Notice) (list []Notice) {
+	for id, n := range all {
+		if listed[id] != n {
+			list = append(list, n)
+		}
+	}
+	slices.SortFunc(list, func(a, b Notice) int { return slices.Compare(a.Volume[:], b.Volume[:]) })
+	return list
+}
+
+// deleteOld deletes the server's replaced objects, and the shared ones of past periods. It ignores failures, because
+// a store may forbid deletions.
+func (w *HeartbeatWriter) deleteOld(ctx context.Context, now time.Time) {
+	keep, past := append([]string{w.name, w.list.name}, w.earlier...), pulseName(now.Add(-2*pulsePeriod))
+	var old []string
+	_ = w.store.List(ctx, heartbeatsDir, "", func(o Object) error {
+		stem, period, _ := strings.Cut(o.Name, ".")
+		if stem == w.server && !slices.Contains(keep, o.Name) || (stem == serversStem || stem == activatedStem) && period < past {
+			old = append(old, o.Name)
+		}
+		return nil
+	})
+	for _, name := range old {
+		if err := w.store.Delete(ctx, join(heartbeatsDir, name)); err != nil {
+			return
+		}
+	}
+}
+
+// servers names the heartbeats of one period. It is never encrypted, because clusters with different keys share it.
+type servers struct {
+	Version    int      `json:"version"`
+	Heartbeats []string `json:"heartbeats"`
+}
+
+// loadServers returns no names if the object is missing or damaged.
+func loadServers(ctx context.Context, s Store, at time.Time) (names []string, tag string, err error) {
+	var found servers
+	name := join(heartbeatsDir, periodic(serversStem, at))
+	b, tag, err := s.Load(ctx, name, arrivalsBytes)
+	if err == nil {
+		err = openJSON(nil, kindArrivals, name, b, &found)
+	}
+	if isUnreadable(err) {
+		return nil, tag, nil
+	}
+	return slices.DeleteFunc(found.Heartbeats, func(name string) bool { return !isHeartbeat(name) }), tag, err
+}
+
+// enrol adds the heartbeat to the period's servers. It looks again every minute, because a store without conditional
+// writes may drop a name.
+func (w *HeartbeatWriter) enrol(ctx context.Context, now time.Time) error {
+	if time.Since(w.checked) < HeartbeatEvery-HeartbeatGap {
+		return nil
+	}
+	name := join(heartbeatsDir, periodic(serversStem, now))
+	for range headTries {
+		names, tag, err := loadServers(ctx, w.store, now)
+		if err != nil {
+			return err
+		}
+		if slices.Contains(names, w.name) {
+			w.checked = time.Now()
+			return nil
+		}
+		if !w.checked.IsZero() { // the store may have lost the list too
+			w.list.made = time.Time{}
+		}
+		names = append(names, w.name)
+		object, err := new(Archive).sealJSON(kindArrivals, name, servers{heartbeatVersion, names[max(0, len(names)-serversMax):]})
+		if err == nil {
+			_, err = w.store.Swap(ctx, name, object, tag)
+		}
+		if !errors.Is(err, ErrExists) {
+			return err
+		}
+	}
+	return nil // many servers have begun the period at once; the next heartbeat tries again
+}
+
+// noteActivation changes the result of LastActivation. It ignores a failure, because the readers also list the successors.
+func noteActivation(ctx context.Context, s Store) {
+	_ = s.Put(ctx, join(heartbeatsDir, periodic(activatedStem, time.Now())), []byte(hex16(rand.Uint64())), false)
+}
+
+// LastActivation returns a text that changes when a successor is noted, except by release 0.4.0. It takes one read, which
+// costs a twelfth of a listing at Amazon.
+func LastActivation(ctx context.Context, s Store) (string, error) {
+	b, err := s.Get(ctx, join(heartbeatsDir, periodic(activatedStem, time.Now())), pulseBytes)
+	if errors.Is(err, ErrMissing) {
+		return "", nil
+	}
+	return string(b), err
+}

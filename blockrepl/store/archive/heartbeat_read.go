@@ -1,0 +1,349 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the heartbeats of all servers in a store. Does: keeps the newest of each, and joins their notices about a
+// volume. Goes to: standbys, which read a volume only if it has moved, and the catalog.
+
+const (
+	// LiveFor is how long a heartbeat vouches for its volumes after it was first read. It is measured by the reader's
+	// clock alone.
+	LiveFor = 2 * HeartbeatEvery
+	// relistEvery separates two listings. They find the heartbeats of dead servers, and of those with wrong clocks.
+	relistEvery = 2 * time.Minute
+	// A poll reads quietPerPoll of the heartbeats whose volumes have not moved lately, so that its cost hardly grows with
+	// the number of idle servers. It reads each of them after quietMax at the latest.
+	quietPerPoll = 4
+	quietMax     = 25 * time.Second
+)
+
+// beat is a heartbeat together with its list. It is immutable.
+type beat struct {
+	heartbeat
+	listed  map[record.VolumeID]Notice
+	notices map[record.VolumeID]Notice // listed, and overridden by the heartbeat's own
+	digest  uint64                     // of the volumes and their digests
+	arrived time.Time                  // when it was first read
+	moved   time.Time                  // when a heartbeat of this name last had other notices
+}
+
+// readBeat returns known, which may be nil, unless the store has a later heartbeat.
+func readBeat(ctx context.Context, s Store, k Key, name string, known *beat) (*beat, error) {
+	h, err := readHeartbeat(ctx, s, k, name)
+	if err != nil {
+		return nil, err
+	}
+	if known != nil && h.Run == known.Run && h.Count <= known.Count { // a delayed write may have replaced a later one
+		return known, nil
+	}
+	b := &beat{heartbeat: h, listed: map[record.VolumeID]Notice{}, arrived: time.Now()}
+	if known != nil && known.List == h.List {
+		b.listed = known.listed
+	} else if h.List != "" {
+		list, err := readHeartbeat(ctx, s, k, h.List)
+		if err != nil {
+			return nil, err
+		}
+		for _, n := range list.Notices {
+			b.listed[n.Volume] = n
+		}
+	}
+	b.notices = maps.Clone(b.listed)
+	for _, n := range h.Notices {
+		b.notices[n.Volume] = n
+	}
+	for id, n := range b.notices {
+		b.digest += n.Digest ^ binary.LittleEndian.Uint64(id[:])
+	}
+	if known != nil {
+		b.moved = known.moved
+		if !maps.Equal(known.notices, b.notices) {
+			b.moved = b.arrived
+		}
+	}
+	return b, nil
+}
+
+// watched is a reader's state for one name.
+type watched struct {
+	beat     *beat     // nil if none could be read
+	read     time.Time // the last attempt; zero forces the next
+	stamp    time.Time // as last listed
+	enrolled time.Time // when a period's servers last included it
+}
+
+// Heartbeats follows the heartbeats in one store, as far as one key opens them. It is safe for concurrent use.
+type Heartbeats struct {
+	turn chan struct{} // held by a poll
+
+	// Owned by the holder of turn.
+	names        map[string]*watched
+	listed       time.Time
+	began, ended time.Time // the last poll
+	thorough     bool      // it has read all heartbeats that may have changed
+	err          error
+
+	mu    sync.Mutex // guards beats, whose elements never change
+	beats []*beat
+}
+
+// NewHeartbeats returns a reader that has read nothing yet.
+func NewHeartbeats() *Heartbeats {
+	return &Heartbeats{turn: make(chan struct{}, 1), names: map[string]*watched{}}
+}
+
+// Poll looks for new heartbeats, unless a poll has ended less than maxAge ago, in which case it returns the error of
+// that one. With a maxAge of 0 it finds all that were stored before the call.
+func (h *Heartbeats) Poll(ctx context.Context, s Store, k Key, maxAge time.Duration) error {
+	called := time.Now()
+	if err := clock.Take(ctx, h.turn); err != nil {
+		return err
+	}
+	defer func() { <-h.turn }()
+	if time.Since(h.ended) < maxAge || h.thorough && h.began.After(called) {
+		return h.err
+	}
+	began := time.Now()
+	err := h.find(ctx, s)
+	err = cmp.Or(err, h.read(ctx, s, k, h.due(began, maxAge == 0)))
+	var beats []*beat
+	for _, name := range slices.Sorted(maps.Keys(h.names)) {
+		if b := h.names[name].beat; b != nil {
+			beats = append(beats, b)
+		}
+	}
+	h.mu.Lock()
+	h.beats = beats
+	h.mu.Unlock()
+	if ctx.Err() == nil { // otherwise the error is only this caller's
+		h.began, h.ended, h.thorough, h.err = began, time.Now(), maxAge == 0, err
+	}
+	return err
+}
+
+// find updates the names.
+func (h *Heartbeats) find(ctx context.Context, s Store) error {
+	now, periods := time.Now(), []time.Duration{0}
+	relists := now.Sub(h.listed) >= relistEvery
+	if relists {
+		periods = append(periods, -1, 1) // the writer's clock may be ahead
+	}
+	named := map[string]bool{}
+	for _, period := range periods {
+		names, _, err := loadServers(ctx, s, now.Add(period*pulsePeriod))
+		if err != nil {
+			return err
+		}
+		for _, name := range names {
+			named[name] = true
+			if w := h.watch(name); period == 0 {
+				w.enrolled = now
+			}
+		}
+	}
+	if !relists {
+		return nil
+	}
+	err := s.List(ctx, heartbeatsDir, "", func(o Object) error {
+		if !isHeartbeat(o.Name) {
+			return nil
+		}
+		named[o.Name] = true
+		if w := h.watch(o.Name); !w.stamp.Equal(o.Time) {
+			w.stamp, w.read = o.Time, time.Time{}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	h.listed = now
+	maps.DeleteFunc(h.names, func(name string, w *watched) bool { return !named[name] && !w.isLive(now) })
+	return nil
+}
+
+// watch returns the state for a name. A name beyond serversMax gets one that is not kept.
+func (h *Heartbeats) watch(name string) *watched {
+	w := cmp.Or(h.names[name], &watched{})
+	if len(h.names) < serversMax {
+		h.names[name] = w
+	}
+	return w
+}
+
+func (w *watched) isLive(now time.Time) bool {
+	return w.beat != nil && now.Sub(w.beat.arrived) < LiveFor
+}
+
+// due returns the names that a poll reads.
+func (h *Heartbeats) due(now time.Time, thorough bool) (list []string) {
+	longestUnread := func(a, b string) int { return cmp.Or(h.names[a].read.Compare(h.names[b].read), cmp.Compare(a, b)) }
+	quiet := 0
+	for _, name := range slices.SortedFunc(maps.Keys(h.names), longestUnread) {
+		w := h.names[name]
+		switch {
+		case w.read.IsZero():
+		case !w.isLive(now) && w.enrolled.Before(now): // its server has died, or has begun another period
+			continue
+		case thorough, now.Sub(w.read) >= quietMax, w.beat != nil && now.Sub(w.beat.moved) < HeartbeatEvery:
+		case w.beat != nil && quiet < quietPerPoll: // without a beat it belongs to a cluster with another key
+			quiet++
+		default:
+			continue
+		}
+		list = append(list, name)
+	}
+	return list
+}
+
+// read reads heartbeats, and returns the first failure of the store. A few are read one after the other, so that they
+// share a connection.
+func (h *Heartbeats) read(ctx context.Context, s Store, k Key, names []string) (failure error) {
+	type result struct {
+		beat *beat
+		err  error
+	}
+	began := time.Now()
+	get := func(ctx context.Context, name string) (r result, _ error) {
+		r.beat, r.err = readBeat(ctx, s, k, name, h.names[name].beat)
+		return r, nil
+	}
+	take := func(name string, r result) error {
+		w := h.names[name]
+		switch {
+		case r.err == nil:
+			if w.beat == nil && !w.stamp.IsZero() && began.Sub(w.stamp) > listAgain { // its server has long been dead
+				r.beat.arrived = w.stamp
+			}
+			w.beat, w.read = r.beat, began
+		case isUnreadable(r.err): // what is known of it ages
+			w.read = began
+		default:
+			failure = cmp.Or(failure, r.err)
+		}
+		return nil
+	}
+	atOnce := 1
+	if len(names) > 2*quietPerPoll {
+		atOnce = len(names)
+	}
+	for batch := range slices.Chunk(names, atOnce) {
+		if err := prefetch(ctx, batch, get, take); err != nil || failure != nil {
+			return cmp.Or(failure, err)
+		}
+	}
+	return ctx.Err()
+}
+
+func (h *Heartbeats) current() []*beat {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.beats
+}
+
+// Digest returns a number that changes when a volume appears, or gets another head or description.
+func (h *Heartbeats) Digest() (sum uint64) {
+	for _, b := range h.current() {
+		sum += b.digest
+	}
+	return sum
+}
+
+// Sign says that a volume existed at Time, and that Number was its last committed record.
+type Sign struct {
+	Time   time.Time
+	Epoch  record.Epoch
+	Number record.Seq
+}
+
+// News is what the heartbeats say about one volume.
+type News struct {
+	Seen time.Time // the last time at which any server vouched for it; zero if no heartbeat names it
+	// Sign is that of the server which is furthest on, so that one which was cut off cannot hide later writes.
+	Sign Sign
+	// Live is set while a server vouches for the volume, and knows of all its writes. Suspended is set while one
+	// vouches that may be cut off from the others. Stored is the last record that either has seen in the archive.
+	Live, Suspended bool
+	Stored          record.Seq
+
+	digests []uint64
+	parts   []Part
+}
+
+// Of returns the news of a volume as of the last poll.
+func (h *Heartbeats) Of(id record.VolumeID) (news News) {
+	var signs []Sign
+	for _, b := range h.current() {
+		n, ok := b.notices[id]
+		if !ok {
+			continue
+		}
+		sign := Sign{b.Time, n.Epoch, n.Number}
+		if n.Ended != 0 {
+			sign.Time = time.Unix(0, n.Ended).UTC()
+		}
+		signs = append(signs, sign)
+		news.Seen = later(news.Seen, sign.Time)
+		news.digests = append(news.digests, n.Digest)
+		if n.Ended == 0 && time.Since(b.arrived) < LiveFor {
+			news.add(n)
+		}
+	}
+	for _, s := range signs {
+		best := news.Sign
+		abandoned := news.Seen.Sub(s.Time) >= newerFor // the cluster may have gone on without that server's writes
+		if !abandoned && cmp.Or(s.Epoch.Compare(best.Epoch), cmp.Compare(s.Number, best.Number), s.Time.Compare(best.Time)) > 0 {
+			news.Sign = s
+		}
+	}
+	return news
+}
+
+// add enters the notice of a server that vouches for the volume.
+func (n *News) add(notice Notice) {
+	if notice.Suspended {
+		n.Suspended = true
+	} else {
+		n.Live = true
+	}
+	n.Stored = max(n.Stored, notice.Stored)
+	for name := range strings.FieldsSeq(notice.Parts) {
+		if p, ok := parsePart(name); ok {
+			n.parts = append(n.parts, p)
+		}
+	}
+}
+
+// Outdates reports whether a server has seen a head or a description that none had at the earlier news.
+func (n News) Outdates(earlier News) bool {
+	return slices.ContainsFunc(n.digests, func(digest uint64) bool { return !slices.Contains(earlier.digests, digest) })
+}
+
+// partsAfter returns the parts that lead from a position to Stored, or nil unless the news name them all.
+func (n News) partsAfter(at record.Pos) (chain []Part) {
+	for at.Seq < n.Stored {
+		i := slices.IndexFunc(n.parts, func(p Part) bool { return p.From == at })
+		if i < 0 {
+			return nil
+		}
+		chain, at = append(chain, n.parts[i]), n.parts[i].To
+	}
+	return chain
+}
+
+// Seen returns the volume's last sign of life, or zero if none can be read. For many volumes Catalog.Seen is cheaper.
+func (a *Archive) Seen(ctx context.Context) (time.Time, error) {
+	return new(Catalog).Seen(ctx, a)
+}

@@ -1,0 +1,72 @@
+package archive
+
+import (
+	"hash/fnv"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the uploader. Does: tells others how far the archive has got, and learns that from the sending server.
+// Goes to: the heartbeat, and the servers that stand by. Neither then needs a listing.
+
+const (
+	// A notice names the last partsNamed parts, for partsNamedFor after the last one was stored.
+	partsNamed    = 3
+	partsNamedFor = time.Minute
+)
+
+// progress is what an uploader has itself seen in the store.
+type progress struct {
+	end    record.Seq
+	head   uint64 // digest of the stored object
+	sent   []string
+	sentAt time.Time
+}
+
+func digestOf(b []byte) uint64 {
+	h := fnv.New64a()
+	h.Write(b)
+	return h.Sum64()
+}
+
+func (u *Uploader) noteSent(p Part) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.own.sent = append(u.own.sent[max(0, len(u.own.sent)+1-partsNamed):], p.name())
+	u.own.sentAt = time.Now()
+}
+
+// Notice returns the volume's notice without its Number. d is the description as last read or written.
+func (u *Uploader) Notice(d *Description) Notice {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	described := digestOf([]byte(d.Server + " " + strconv.FormatInt(d.Written.UnixNano(), 10)))
+	n := Notice{Stored: u.own.end, Digest: u.own.head + described}
+	if time.Since(u.own.sentAt) < partsNamedFor {
+		n.Parts = strings.Join(u.own.sent, " ")
+	}
+	return n
+}
+
+// Advance takes the newest line as the sending server knows it, in place of a Refresh. It reports false, and changes
+// nothing, unless that is the line which this server knows, and ends with a record of its journal.
+func (u *Uploader) Advance(theirs Line) bool {
+	own, seen := u.Line()
+	if !seen || len(u.head.Lines) == 0 || own.From.Pos != theirs.From.Pos {
+		return false
+	}
+	if theirs.To.Seq <= own.To.Seq {
+		return theirs.To.Pos == own.To.Pos
+	}
+	if at, err := u.Journal.TimedPos(theirs.To.Seq); err != nil || at.Pos != theirs.To.Pos {
+		return false
+	}
+	u.head.Lines[len(u.head.Lines)-1].To = theirs.To
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.line.To = theirs.To
+	return true
+}

@@ -1,0 +1,109 @@
+package archiver
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the description's job. Does: stores a pulse for each volume while standbys of release 0.4.0 may follow the
+// archive, because they read no heartbeats. Goes to: package archive.
+//
+// A standby only reads, so the servers cannot know its release. Unless Options.OldStandbys says, they assume that such
+// standbys exist until oldStandbysFor after the last pulse of a server of 0.4.0. The pulse is the first sender's task,
+// and the others step in when it is stale.
+
+const (
+	oldStandbysFor = 30 * 24 * time.Hour
+	// pulseGap is the least time between two pulses, and pulseWait how long a server waits for each one ranked before it.
+	pulseGap  = 5 * time.Second
+	pulseWait = 15 * time.Second
+)
+
+// pulsing is owned by the description's job.
+type pulsing struct {
+	looked   bool      // for the pulse of an earlier server
+	checked  time.Time // when the stored pulse was last found fresh, or replaced
+	time     time.Time // the Time of this server's last pulse
+	unpulsed lagTimer
+}
+
+// ServesOldStandbys reports whether standbys of release 0.4.0 may follow the server's archive.
+func (s *Service) ServesOldStandbys() bool {
+	if o := s.Options(); o != nil && o.OldStandbys != nil {
+		return *o.OldStandbys
+	}
+	return s.cluster.Wall().Unix() < s.pulsesUntil.Load()
+}
+
+// lookForOldPulse learns from the volume's last pulse for how long pulses are needed.
+func (a *Archiver) lookForOldPulse(ctx context.Context) error {
+	p, err := a.archive().Pulse(ctx)
+	if archive.IsDamage(err) || errors.Is(err, archive.ErrCold) || errors.Is(err, archive.ErrVersion) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	until, latest := p.Until, a.host.Wall().Add(oldStandbysFor)
+	if until.IsZero() {
+		until = p.Time.Add(oldStandbysFor)
+	}
+	a.host.Service.mu.Lock()
+	defer a.host.Service.mu.Unlock()
+	known := &a.host.Service.pulsesUntil
+	known.Store(max(known.Load(), min(until.Unix(), latest.Unix()))) // a wrong clock may have dated the pulse
+	return nil
+}
+
+// tendPulse stores a pulse if one is due.
+func (a *Archiver) tendPulse(ctx context.Context, now time.Time, rank int) error {
+	w := &a.pulsing
+	if !w.looked && a.o.OldStandbys == nil {
+		if err := a.lookForOldPulse(ctx); err != nil {
+			return err
+		}
+		w.looked = true
+	}
+	beats := now.Sub(w.checked) > archive.PulseEvery-describeEvery/2
+	if !a.host.Service.ServesOldStandbys() || !beats && record.Seq(a.pulsed.Load()) >= a.v.State().Committed {
+		return nil
+	}
+	err := a.pulse(ctx, now, rank, beats)
+	if err == nil && beats {
+		w.checked = now
+	}
+	return err
+}
+
+// pulse stores one if that is this server's task, and otherwise learns the number of the last. A standby reads the number
+// without a listing, and so knows what an activation must reach.
+func (a *Archiver) pulse(ctx context.Context, now time.Time, rank int, beats bool) error {
+	w, arch := &a.pulsing, a.archive()
+	p := archive.Pulse{Time: a.host.Wall().UTC(), Number: a.v.State().Committed, Server: a.host.Self.String()}
+	p.Until = time.Unix(max(p.Time.Unix(), a.host.Service.pulsesUntil.Load()), 0).UTC()
+	if !beats && p.Time.Sub(w.time).Abs() < pulseGap {
+		return nil
+	}
+	if rank > 0 {
+		last, err := arch.PulseAt(ctx, p.Time)
+		if err != nil && !archive.IsDamage(err) {
+			return err
+		}
+		a.pulsed.Store(uint64(last.Number))
+		wait := time.Duration(rank) * pulseWait
+		stale := beats && p.Time.Sub(last.Time).Abs() >= archive.PulseEvery+wait || w.unpulsed.update(last.Number, p.Number, now) >= wait
+		if !stale && last.Server != p.Server {
+			return nil
+		}
+	}
+	if err := arch.PutPulse(ctx, p, w.time); err != nil {
+		return err
+	}
+	w.time = p.Time
+	a.pulsed.Store(uint64(p.Number))
+	return nil
+}

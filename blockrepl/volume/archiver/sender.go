@@ -1,0 +1,112 @@
+package archiver
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the rounds. Does: spares them the requests whose answers the cluster knows. A server that stands by asks
+// the sender how far the archive is, and volumes wait for their turn to begin a base. Goes to: archiver.go.
+
+// Progress is a sending server's view of a volume's archive.
+type Progress struct {
+	Archive string       `json:"archive,omitempty"` // "" if the server does not send the volume
+	Line    archive.Line `json:"line"`
+	Base    record.Pos   `json:"base"` // the At of the usable base; zero if there is none
+}
+
+// Progress answers Cluster.AskProgress.
+func (s *Service) Progress(id record.VolumeID) (p Progress) {
+	found, ok := s.archivers.Load(id)
+	if !ok {
+		return p
+	}
+	a := found.(*Archiver)
+	line, seen := a.up.Line()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !seen || !a.status.Sends {
+		return p
+	}
+	p.Archive, p.Line = a.o.Store.String(), line
+	if a.coversLocked(line) {
+		p.Base = a.usable.At
+	}
+	return p
+}
+
+// firstSender returns the in-sync server that ranks first unless its image is suspect.
+func firstSender(status *replica.Status) (first record.ServerID) {
+	master := status.Config.Master()
+	first = master
+	for _, m := range status.Config.InSync {
+		if m.ID != master && (first == master || m.ID.Compare(first) < 0) {
+			first = m.ID
+		}
+	}
+	return first
+}
+
+// followSender takes the end of the archive from the sender, and reports whether it could. A server of 0.4.0 does not
+// answer. If the sender's base has changed, followSender makes an audit due.
+func (a *Archiver) followSender(ctx context.Context, sender record.ServerID) bool {
+	if sender == a.host.Self {
+		return false
+	}
+	p, err := a.host.Service.cluster.AskProgress(ctx, sender, a.v.UUID())
+	if err != nil || p.Archive != a.o.Store.String() || !a.up.Advance(p.Line) {
+		return false
+	}
+	if own, _ := a.usableBase(); p.Base != own.At && p.Base != a.sendersBase {
+		a.audited.time = time.Time{}
+	}
+	a.sendersBase = p.Base
+	return true
+}
+
+// baseTurns lets one volume at a time check whether its base is still due, and only while the server copies none. That
+// check takes an audit, which all waiting volumes would otherwise repeat in every round.
+type baseTurns struct {
+	mu      sync.Mutex // guards the fields below
+	taken   bool
+	waiting []*Archiver // oldest first
+}
+
+// takeBaseTurn reports whether a may begin a base now. If so, it must call endBaseTurn. If not, it is woken later.
+func (s *Service) takeBaseTurn(a *Archiver) bool {
+	t := &s.baseTurns
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.taken && len(s.bases) < cap(s.bases) {
+		t.taken = true
+		return true
+	}
+	if !a.waitsForBase {
+		a.waitsForBase, t.waiting = true, append(t.waiting, a)
+	}
+	return false
+}
+
+func (s *Service) endBaseTurn() {
+	s.baseTurns.mu.Lock()
+	defer s.baseTurns.mu.Unlock()
+	s.baseTurns.taken = false
+}
+
+// offerBaseTurn wakes the volume that has waited longest, if the turn is free. Every round ends with it.
+func (s *Service) offerBaseTurn() {
+	t := &s.baseTurns
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.taken || len(s.bases) == cap(s.bases) || len(t.waiting) == 0 {
+		return
+	}
+	next := t.waiting[0]
+	next.waitsForBase, t.waiting = false, t.waiting[1:]
+	next.job.Wake()
+}
