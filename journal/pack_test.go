@@ -195,13 +195,13 @@ func TestDamagedPackedFileYieldsNoWrongRecord(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
 		spoil   func(path string, f *packFile) error
-		lost    int  // records
-		atStart bool // Log.Damage lists it
+		lost    int          // records
+		atStart []record.Seq // in Log.Damage
 	}{
-		{"a payload", flip(func(*packFile) int64 { return 200 }), 1, false},
-		{"an index page", flip(func(f *packFile) int64 { return int64(f.pages[0].at) + 20 }), groupRecords, false},
-		{"truncated", func(path string, f *packFile) error { return os.Truncate(path, f.size()-1) }, 1, true},
-		{"removed", func(path string, _ *packFile) error { return os.Remove(path) }, 200, true},
+		{"a payload", flip(func(*packFile) int64 { return 200 }), 1, nil},
+		{"an index page", flip(func(f *packFile) int64 { return int64(f.pages[0].at) + 20 }), groupRecords, nil},
+		{"truncated", func(path string, f *packFile) error { return os.Truncate(path, f.size()-1) }, 1, []record.Seq{groupRecords + 1, 200}},
+		{"removed", func(path string, _ *packFile) error { return os.Remove(path) }, 200, []record.Seq{1, 200}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			o := onDisk(t)
@@ -214,7 +214,8 @@ func TestDamagedPackedFileYieldsNoWrongRecord(t *testing.T) {
 				t.Fatal(err)
 			}
 			l = mustLog(t, mustOpen(t, o), vol1)
-			if l.Last() != recs[199].Pos() || len(l.Damage()) > 0 != tc.atStart {
+			isAt := func(damage *CorruptError, seq record.Seq) bool { return damage.Seq == seq }
+			if l.Last() != recs[199].Pos() || !slices.EqualFunc(l.Damage(), tc.atStart, isAt) {
 				t.Errorf("the log ends at %s, with the damage %v", l.Last(), l.Damage())
 			}
 			mustWrite(t, l, Batch{Records: recs[200:]})

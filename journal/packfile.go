@@ -129,6 +129,16 @@ func (f *packFile) size() int64 {
 	return int64(f.lastOffset-f.beforeOffset) + f.pageBytes(len(f.pages))
 }
 
+// firstBeyond returns the first record that may be unreadable if the file has only size bytes. A group needs its
+// index page, which follows its records.
+func (f *packFile) firstBeyond(size int64) record.Seq {
+	whole := 0
+	for whole < len(f.pages) && f.pages[whole].end() <= size {
+		whole++
+	}
+	return f.firstOf(whole)
+}
+
 // tailRecords returns the number of records in tail. It is negative if the last page has less than a whole group.
 func (f *packFile) tailRecords() int {
 	return int(f.last.Seq-f.before.Seq) - len(f.pages)*groupRecords

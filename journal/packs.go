@@ -147,6 +147,7 @@ func (l *Log) openPacks() error {
 	return nil
 }
 
+// checkPackSize frees the bytes after a file's last record. If the file is too short, it notes both ends of the loss.
 func (l *Log) checkPackSize(f *packFile) {
 	p := &l.j.packs
 	p.mu.Lock()
@@ -158,6 +159,9 @@ func (l *Log) checkPackSize(f *packFile) {
 	if size < f.size() {
 		err := fmt.Errorf("%w: %s has %d of its %d bytes", errPayload, p.path(f.number), size, f.size())
 		l.j.o.Logger.Error("a packed file of the journal is missing or too short", "volume", l.v, "err", err)
+		if first := max(f.firstBeyond(size), l.state.begin.Seq+1); first < f.last.Seq {
+			l.note(&CorruptError{l.v, first, err})
+		}
 		l.note(&CorruptError{l.v, f.last.Seq, err})
 	}
 }
