@@ -340,6 +340,7 @@ func (v *Volume) noteStore(s *saved.Store) {
 		v.imageGen.Add(1)
 	}
 	v.ring.Add(s.Records, v.Applier.Applied())
+	v.Applier.Arrived(s.Records)
 }
 
 // retry writes the batches that were waiting for space.

@@ -67,7 +67,8 @@ type Applier struct {
 
 	ahead record.Seq // removeAhead has read the records through it
 
-	erasure erasure
+	erasure  erasure
+	prefetch prefetcher
 
 	// Scratch of the goroutine.
 	recs    []*record.Record
@@ -98,6 +99,7 @@ func New(v Volume, o Options) (*Applier, *Checkpointer) {
 	a := &Applier{v: v, img: o.Image, seen: o.Samples, ring: o.Ring, log: o.Log, past: o.Past, noted: o.Changes, target: o.Applied, missed: o.Missed}
 	a.calls.now, a.calls.took = o.Clock, o.TookApply
 	a.wake.L = &a.mu
+	a.prefetch = prefetcher{a: a, next: o.Applied + 1, quit: make(chan struct{})}
 	a.applied.Store(uint64(o.Applied))
 	a.applying.Store(uint64(o.Applied))
 	if o.Image != nil && o.Last > o.Applied {
@@ -142,6 +144,7 @@ func (a *Applier) Reset(seq record.Seq) {
 		a.img.Withhold(record.Extent{})
 	}
 	a.erasure = erasure{}
+	a.prefetch.again(seq)
 	a.redoTo.Store(0)
 	a.target, a.stuck, a.ahead = seq, false, 0
 	a.applied.Store(uint64(seq))
@@ -151,6 +154,7 @@ func (a *Applier) Reset(seq record.Seq) {
 
 // Cut says that the journal has lost its records above last. They were not committed, so the image has none.
 func (a *Applier) Cut(last record.Seq) {
+	a.prefetch.again(last)
 	if to := a.redoTo.Load(); to > uint64(last) {
 		a.redoTo.CompareAndSwap(to, uint64(last)+1) // the next record ends the redo, even if last is applied
 	}
@@ -188,6 +192,7 @@ func (a *Applier) next() (from, to record.Seq, ok bool) {
 
 // Run applies records until Close or a disk failure.
 func (a *Applier) Run() {
+	defer a.prefetch.stop()
 	for {
 		from, to, ok := a.next()
 		if !ok {
@@ -267,6 +272,7 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	recs = a.limitErasing(recs)
 	last = recs[len(recs)-1].Seq
 	a.note(recs)
+	a.prefetch.batch(recs)
 	a.applying.Store(uint64(last))
 	a.changes, a.plain, a.found = a.changes[:0], a.plain[:0], nil
 	for _, rec := range recs {

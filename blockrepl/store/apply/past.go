@@ -39,6 +39,7 @@ func (a *Applier) snapshot(rec *record.Record) *failure {
 	case b.Done:
 		return pastFailed(a.past.Arrived(b.Name, rec.Seq))
 	}
+	defer a.prefetch.again(rec.Seq)
 	return pastFailed(a.past.Take(past.Snapshot{Name: b.Name, Seq: rec.Seq, Time: cmp.Or(b.Taken, rec.Time), Left: b.Keep, Back: b.RollbackTo, Hold: b.Hold, Source: b.Source}))
 }
 

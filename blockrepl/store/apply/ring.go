@@ -24,6 +24,8 @@ type Budget struct {
 	max   int64
 	share atomic.Int64 // guaranteed bytes per volume
 	used  atomic.Int64
+
+	sumLoads chan struct{} // has an entry for each read of sums in flight; see prefetch.go
 }
 
 // ringShareMin is the minimum share of a volume, in bytes.
@@ -31,7 +33,7 @@ const ringShareMin = 256 << 10
 
 // NewBudget returns a budget of bytesMax for the given number of volumes.
 func NewBudget(bytesMax int64, volumes int) *Budget {
-	b := &Budget{max: bytesMax}
+	b := &Budget{max: bytesMax, sumLoads: make(chan struct{}, sumLoadsMax)}
 	b.Share(volumes)
 	return b
 }
@@ -167,6 +169,21 @@ func (r *Ring) Get(dst []*record.Record, from, to record.Seq, recordsMax int, by
 		dst = append(dst, rec)
 	}
 	return dst
+}
+
+// within returns the last of the records from..to that the ring holds, and that together change at most bytesMax.
+// No record counts for more than eachMax. It returns from-1 if there is none.
+func (r *Ring) within(from, to record.Seq, bytesMax, eachMax int64) record.Seq {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	seq := from
+	for ; seq <= to && seq >= r.first && seq < r.first+record.Seq(r.count); seq++ {
+		bytesMax -= min(r.reach[r.slotLocked(int(seq-r.first))].Len(), eachMax)
+		if bytesMax < 0 {
+			break
+		}
+	}
+	return seq - 1
 }
 
 // Has reports whether the ring holds record seq.

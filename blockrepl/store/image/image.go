@@ -64,6 +64,8 @@ type Image struct {
 
 	// syncing is held through Sync, so that Close does not close the file under it.
 	syncing sync.Mutex
+	// loading is held for reading through LoadSums, so that Close does not close the table under it.
+	loading sync.RWMutex
 	// flushing is held through each fsync, since the kernel reports a lost write to only one of them.
 	flushing sync.Mutex
 }
@@ -260,6 +262,8 @@ func (im *Image) TryResize(size int64) (missing int64, err error) {
 
 // Close waits for running calls, then closes. Later calls get ErrClosed. It does not sync.
 func (im *Image) Close() error {
+	im.loading.Lock()
+	defer im.loading.Unlock()
 	im.changing.Lock()
 	defer im.changing.Unlock()
 	im.syncing.Lock()
