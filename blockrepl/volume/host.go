@@ -96,6 +96,7 @@ type Host struct {
 	looker   *jobs.Job // runs lookAtFiles
 	suspects []string  // the files that the last look has missed; owned by lookAtFiles
 	warnings logmerge.Merger
+	stalls   *apply.StallWatch
 
 	// The volumes take turns at these.
 	snapshotTransfers travel.Transfers
@@ -124,6 +125,7 @@ func NewHost(c Config, r *relay.Relay) *Host {
 	h.Running = c.Jobs.Context()
 	h.LVM = lvm.New(c.Pool, h.ImageDir(), c.Cluster, c.ID.String())
 	h.Pacer = pacer.NewServer(h.Monotonic)
+	h.stalls = apply.NewStallWatch(replica.HungTimeouts*c.PeerTimeout, h.journalHangs)
 	h.serveRoutes()
 	return h
 }

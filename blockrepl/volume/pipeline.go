@@ -58,7 +58,7 @@ func (v *Volume) newPipeline(start *saved.Start) {
 		Image: v.Image, Samples: v.sampler, Ring: &v.ring, Log: v.log.Load, Past: v.Past, Changes: v.changes, Applied: at, Last: start.Last.Seq, Missed: start.Missed,
 		Clock: o.Clock, TookApply: t.Applied, TookSync: t.ImageSynced,
 	})
-	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.JournalSynced, Reflinks: v.reflinks})
+	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.JournalSynced, Reflinks: v.reflinks, Stalls: o.stalls})
 }
 
 // reflinks reports whether the image takes large writes from the journal without copying them.

@@ -88,7 +88,7 @@ func (r *Replica) mustWait() bool {
 			return true // the old master answered the survey and may lead alone by now, unless the operator asserts its death
 		}
 		p := r.peer(id)
-		answers := p != nil && p.session != 0 && p.greeting != nil && p.state != health.Down && id != r.takeover.hungMaster
+		answers := p != nil && p.session != 0 && p.greeting != nil && p.state != health.Down && id != r.takeover.hungMaster && !p.hung
 		if r.promiseOf(id) == nil && (answers || c.why == restarting) && r.now < c.promiseUntil {
 			r.wake(c.promiseUntil)
 			return true

@@ -21,10 +21,6 @@ import (
 //
 // Goes to: change.go.
 
-// hungParts: a server that responds but makes nothing durable is excluded after hungParts*PeerTimeout. The
-// wait is long because it may only be slow.
-const hungParts = 5
-
 // canAccept counts the voters of a roster that are likely to accept it, and how many must.
 func (r *Replica) canAccept(ro *roster.Roster) (have, need int) {
 	return r.master.lead.Enough(ro, r.responsive())
@@ -34,7 +30,7 @@ func (r *Replica) canAccept(ro *roster.Roster) (have, need int) {
 func (r *Replica) responsive() []roster.Server {
 	list := []roster.Server{r.me()}
 	for _, p := range r.peers {
-		if p.session != 0 && p.greeting != nil && p.state != health.Down && !p.probation.Stops && r.lacksRosterFor(p) == 0 && r.hangs(p) == 0 {
+		if p.session != 0 && p.greeting != nil && p.state != health.Down && !p.probation.Stops && r.lacksRosterFor(p) == 0 && r.hangs(p) == 0 && !p.hung {
 			list = append(list, p.server())
 		}
 	}
@@ -126,7 +122,7 @@ func (r *Replica) excludeHung() {
 	if r.policy() != roster.Majority {
 		return
 	}
-	most := hungParts * r.cfg.PeerTimeout
+	most := HungTimeouts * r.cfg.PeerTimeout
 	if d := r.diskHangsFor(); d > r.cfg.PeerTimeout {
 		full := r.short(nil, SpaceReserve) // a full disk is not merely slow
 		if (d > most || full) && r.peersCanElect() {
@@ -138,7 +134,7 @@ func (r *Replica) excludeHung() {
 		return
 	}
 	for _, p := range r.peers {
-		if r.blocksWrites(p) && r.now.Sub(p.last()) > most || r.lacksRoster(p) && r.now.Sub(max(r.master.proposedAt, p.since)) > most {
+		if r.wouldBlockWrites(p) || r.blocksWrites(p) && r.now.Sub(p.last()) > most || r.lacksRoster(p) && r.now.Sub(max(r.master.proposedAt, p.since)) > most {
 			if at := r.gap(); at != 0 && at <= r.master.hole && r.peersCanElect() {
 				r.failAt(at)
 				return
@@ -169,7 +165,7 @@ func (r *Replica) peersCanElect() bool {
 	var list []roster.Server
 	able := false
 	for _, p := range r.peers {
-		if p.greeting != nil && !r.silent(p) {
+		if p.greeting != nil && !r.silent(p) && !p.hung {
 			list, able = append(list, p.server()), able || inSync(r.state(), p.id) && inSync(&r.hard.State, p.id)
 		}
 	}

@@ -7,9 +7,39 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the clock. Does: detects a hung disk under a live process, where writes block although no
+// Comes from: the clock, and Hung. Does: detects a hung disk under a live process, where writes block although no
 // server is silent or failed. Goes to: status; exclude.go, which waits longer because the disk may only be
 // slow.
+
+// HungTimeouts is how long a journal may complete nothing before its server is given up, in multiples of PeerTimeout.
+// The wait is long because the disk may only be slow.
+const HungTimeouts = 5
+
+// Hung: the journal that all volumes of Server share has completed nothing for HungTimeouts, so this volume need not
+// wait as long again. For is 0 when it answers again. Session is that of the link, unless Server is this server.
+type Hung struct {
+	Server  record.ServerID
+	Session uint64
+	For     time.Duration
+}
+
+func (ev Hung) take(r *Replica) {
+	var since Time
+	if ev.For > 0 {
+		since = max(1, r.now.Add(-ev.For))
+	}
+	if ev.Server == r.cfg.Self {
+		r.hungSince = since
+	} else if p := r.peer(ev.Server); p != nil && p.session == ev.Session {
+		p.hung = ev.For > 0
+	}
+	r.wake(r.now)
+}
+
+// wouldBlockWrites reports whether the next write would wait for a peer whose journal hangs.
+func (r *Replica) wouldBlockWrites(p *peer) bool {
+	return p.hung && r.waited(p.id) && !r.dropped(p.id) && p.state != health.Down
+}
 
 // hangs returns how long a connected, awaited peer has been behind without making anything durable, or 0 if
 // that is within peer_timeout.
@@ -39,12 +69,15 @@ func (r *Replica) diskHangs() time.Duration {
 	return r.overdue(r.now.Add(-r.diskHangsFor()))
 }
 
-// diskHangsFor returns how long the journal has had Stores pending without completing one.
-func (r *Replica) diskHangsFor() time.Duration {
-	if len(r.storing) == 0 {
-		return 0
+// diskHangsFor returns how long the journal has had Stores pending without completing one, of this volume or of all.
+func (r *Replica) diskHangsFor() (d time.Duration) {
+	if len(r.storing) > 0 {
+		d = r.now.Sub(r.syncedAt)
 	}
-	return r.now.Sub(r.syncedAt)
+	if r.hungSince != 0 {
+		d = max(d, r.now.Sub(r.hungSince))
+	}
+	return d
 }
 
 // overdue returns the time since at, rounded to seconds, or 0 if it is within peer_timeout.

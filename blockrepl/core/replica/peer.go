@@ -76,6 +76,7 @@ type peer struct {
 type linkState struct {
 	session  uint64
 	watched  bool           // LinkUp.Watched
+	hung     bool           // it has announced that its journal hangs
 	restsOn  Time           // the offer of a rest that it has agreed to
 	greeting *wire.Greeting // the newest; nil before the first
 	// borrows: it follows from before the start of our journal. borrowFailed: no other server had those records.

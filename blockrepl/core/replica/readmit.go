@@ -100,7 +100,7 @@ func (r *Replica) readmit() {
 
 // updateProbation updates the probation of an out-of-sync peer.
 func (r *Replica) updateProbation(p *peer) {
-	fit := p.joined && p.state == health.Live && !p.resyncing && !p.probation.Stops && !r.short(p, r.spaceToRejoin(p))
+	fit := p.joined && p.state == health.Live && !p.hung && !p.resyncing && !p.probation.Stops && !r.short(p, r.spaceToRejoin(p))
 	if p.probation.Try(r.probationFacts(p), fit) {
 		r.note(NoteFallsBehind, "peer", p.id.String(), "seq", uint64(p.durable))
 	}

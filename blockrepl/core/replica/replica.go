@@ -100,6 +100,8 @@ type Replica struct {
 	// Invariant: their IDs are consecutive and end at storeID, and no seq exceeds last.Seq.
 	storing  []storing
 	syncedAt Time // when a Store last completed, or storing became non-empty
+	// hungSince is when the server's journal last answered, if Hung has reported it; otherwise 0.
+	hungSince Time
 	// batch holds the records numbered or received in this Step that are not yet in a Store.
 	// Invariant: it is empty between Steps.
 	batch []*record.Record

@@ -271,7 +271,7 @@ func (r *Replica) excludeFull() {
 			r.autoExclude(p, health.NoSpace(p.id, p.disk, spaceFor(waiting)-SpaceReserve))
 		}
 	}
-	if staysFull(nil, &r.master.fullSince) && r.stopID == 0 && r.master.serving && r.master.handover == nil && r.master.lead.Settled() && r.now.Sub(r.master.offeredAt) > hungParts*r.cfg.PeerTimeout {
+	if staysFull(nil, &r.master.fullSince) && r.stopID == 0 && r.master.serving && r.master.handover == nil && r.master.lead.Settled() && r.now.Sub(r.master.offeredAt) > HungTimeouts*r.cfg.PeerTimeout {
 		r.forgetRefusals()
 		if r.nextSuccessor(r.roomy) == nil {
 			return

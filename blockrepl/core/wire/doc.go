@@ -119,6 +119,7 @@
 //	37 Beat           i64 every
 //	38 Rest           epoch, i64 offer, u64 last
 //	39 BlockQuery     epoch, u64 id, list(size lo, size hi) extents, list(u64) hashes; since version 7
+//	40 Hung           i64 for; since version 7
 //
 // Annotated examples of every frame are in testdata.
 package wire

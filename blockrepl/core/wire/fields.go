@@ -370,6 +370,8 @@ func (m *Quiet) fields(c *coder) {
 
 func (m *Beat) fields(c *coder) { c.clock("every", &m.Every) }
 
+func (m *Hung) fields(c *coder) { c.clock("for", &m.For) }
+
 func (m *Rest) fields(c *coder) {
 	c.epoch("epoch", &m.Epoch)
 	c.clock("offer", &m.Offer)

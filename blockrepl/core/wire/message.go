@@ -52,6 +52,7 @@ var makers = [1 << 8]func() coded{
 	TypeQuiet:         empty[Quiet],
 	TypeBeat:          empty[Beat],
 	TypeRest:          empty[Rest],
+	TypeHung:          empty[Hung],
 }
 
 func empty[M any]() coded { return any(new(M)).(coded) }

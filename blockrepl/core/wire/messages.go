@@ -427,6 +427,11 @@ type Beat struct {
 	Every int64 // ns until the next one
 }
 
+// Hung says that the sender's journal hangs, or answers again. Like Beat, it belongs to no volume.
+type Hung struct {
+	For int64 // how long the journal had completed no batch, in nanoseconds; 0: it works
+}
+
 // Rest suspends an idle volume's own heartbeats. The master offers it, and a member agrees by returning the message.
 // The zero Rest, from any member, ends it.
 type Rest struct {

@@ -44,6 +44,7 @@ const (
 	TypeBeat          Type = 37
 	TypeRest          Type = 38
 	TypeBlockQuery    Type = 39
+	TypeHung          Type = 40
 )
 
 func (*Greeting) messageType() Type      { return TypeGreeting }
@@ -85,3 +86,4 @@ func (*Quiet) messageType() Type         { return TypeQuiet }
 func (*Beat) messageType() Type          { return TypeBeat }
 func (*Rest) messageType() Type          { return TypeRest }
 func (*BlockQuery) messageType() Type    { return TypeBlockQuery }
+func (*Hung) messageType() Type          { return TypeHung }

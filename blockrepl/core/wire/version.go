@@ -23,3 +23,6 @@ const CanListChanges Capability = 7
 
 // In reports whether a peer that speaks this protocol version has the capability.
 func (c Capability) In(version uint16) bool { return version >= uint16(c) }
+
+// CanHearOfHang is the capability to receive Hung.
+const CanHearOfHang Capability = 7

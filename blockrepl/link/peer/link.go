@@ -38,7 +38,9 @@ type Link struct {
 	written chan struct{} // closed when the writer has ended
 
 	writing chan struct{} // capacity 1; held during a write
-	repace  chan struct{} // capacity 1: the period of the heartbeats may have changed
+	repace  chan struct{} // capacity 1: the period of the heartbeats, or the state of the journal, may have changed
+
+	toldHang int64 // the last wire.Hung that was sent; owned by the watchdog
 
 	pulse pulse
 	users users
@@ -186,6 +188,9 @@ func (l *Link) dispatch(f wire.Frame) {
 	switch m := f.Message.(type) {
 	case *wire.Beat:
 		l.onBeat(m)
+		return
+	case *wire.Hung:
+		l.onHung(m)
 		return
 	case *wire.Ask, *wire.Answer:
 		l.links.cfg.Relay(l, f.Message)

@@ -97,6 +97,8 @@ type Net interface {
 // Goroutines: one for each server that is dialled, one that accepts, one for each link that is being
 // accepted or was. All end with Stop.
 type Links struct {
+	hangsFor atomic.Int64 // see AnnounceHang
+
 	cfg        Config
 	began      replica.Time
 	nonce      wire.Nonce

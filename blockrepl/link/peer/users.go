@@ -26,6 +26,8 @@ type users struct {
 	// greeted holds the tags that the peer has greeted, since their volumes may be added or reopened later.
 	// Beyond greetedMax it is nil, and every tag counts.
 	greeted map[uint64]struct{}
+	// hangsFor is the peer's latest wire.Hung.
+	hangsFor time.Duration
 }
 
 // openUsers admits the volumes that concern the peer.
@@ -70,7 +72,7 @@ func (l *Link) admitLocked(v Volume) {
 	}
 	d := l.server.holdBack(v, cfg.Clock())
 	if d == 0 || len(cfg.Volumes()) == 1 { // the only volume disturbs no other
-		v.Post(l.upEvent())
+		l.postUpLocked(v)
 		return
 	}
 	// The peer's messages to the volume are dropped meanwhile, so the peer is then asked to start over.
@@ -79,10 +81,17 @@ func (l *Link) admitLocked(v Volume) {
 		u.mu.Lock()
 		defer u.mu.Unlock()
 		if u.have[tag] == v {
-			v.Post(l.upEvent())
+			l.postUpLocked(v)
 			l.Send(tag, &wire.Query{})
 		}
 	})
+}
+
+func (l *Link) postUpLocked(v Volume) {
+	v.Post(l.upEvent())
+	if l.users.hangsFor > 0 {
+		v.Post(l.hungEventLocked())
+	}
 }
 
 func (l *Link) upEvent() replica.LinkUp {

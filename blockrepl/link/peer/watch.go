@@ -73,10 +73,14 @@ func (l *Link) sendBeat(sending *sync.WaitGroup, period time.Duration, news bool
 		}
 		return
 	}
+	hung := l.hangNews()
 	sending.Go(func() {
 		defer func() { <-l.writing }()
 		var w wire.Writer
 		_ = w.Add(0, m) // it exceeds no limit
+		if hung != nil {
+			_ = w.Add(0, hung)
+		}
 		if _, err := l.write(&w, nil); err != nil {
 			l.Close(l.broke(err))
 		}

@@ -1,8 +1,10 @@
 // Package apply writes a volume's records to this server's disks.
 //
 //	Writer        batches to the journal, in order; waits for their fsyncs
+//	StallWatch    notices that the journal hangs, for all volumes at once
 //	Ring          keeps the newest records in memory, for the applier and the senders
 //	Applier       committed records to the image, neighbours in one call
+//	prefetcher    requests the old blocks that records will need, as they arrive
 //	Checkpointer  fsyncs the image, so that records need not be kept
 //	Sampler       hashes a few blocks, to recognize the image after a restart
 //

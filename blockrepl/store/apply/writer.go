@@ -57,6 +57,7 @@ type WriterOptions struct {
 	Took  func(time.Duration) // receives each batch's commit latency
 	// Reflinks, if not nil, reports whether the image reflinks payloads from the journal.
 	Reflinks func() bool
+	Stalls   *StallWatch // of the server; may be nil
 }
 
 // NewWriter returns a Writer. The caller must start Run.
@@ -65,7 +66,7 @@ func NewWriter(v Journaled, o WriterOptions) *Writer {
 	return &Writer{
 		log: o.Log, wall: o.Wall, reflinks: o.Reflinks, checkpoint: hard.Checkpoint,
 		committer: committer{
-			v: v, clock: o.Clock, took: o.Took, queue: make(chan storing, storesMax),
+			v: v, clock: o.Clock, took: o.Took, stalls: o.Stalls, queue: make(chan storing, storesMax),
 			at: datadir.HighWaterMark{Durable: o.Saved.Last, Following: hard.Following, Promised: hard.Promised},
 		},
 	}
@@ -106,8 +107,10 @@ func (w *Writer) write(s *saved.Store) error {
 		now := w.wall()
 		b.Cut = &journal.Cut{After: *s.Cut, Quarantine: datadir.QuarantineID(now, log.Last().Seq), Reason: "another server's past was chosen", Time: now.UnixNano()}
 	}
+	w.stalls.begin()
 	p, err := log.Write(b)
 	if err != nil {
+		w.stalls.end()
 		return err
 	}
 	w.queue <- storing{id: s.ID, pending: p, last: log.Last(), hard: s.Hard, at: w.clock()}
@@ -189,12 +192,13 @@ func (w *Writer) Close() { close(w.queue) }
 // While one fsync runs, the loop submits further batches, and the next fsync covers them all. Group commit
 // needs no timer.
 type committer struct {
-	v     Journaled
-	clock func() replica.Time
-	took  func(time.Duration)
-	queue chan storing          // closed by the loop, its only sender
-	at    datadir.HighWaterMark // the durable position, for the high-water file
-	lower bool                  // the high-water mark may move back, because data was lost or is being resynced
+	v      Journaled
+	clock  func() replica.Time
+	took   func(time.Duration)
+	stalls *StallWatch
+	queue  chan storing          // closed by the loop, its only sender
+	at     datadir.HighWaterMark // the durable position, for the high-water file
+	lower  bool                  // the high-water mark may move back, because data was lost or is being resynced
 }
 
 // Journaled is the Writer's view of its volume. No method may block.
@@ -221,9 +225,12 @@ func (c *committer) Run() {
 	failed := false
 	for s := range c.queue {
 		if failed {
+			c.stalls.end()
 			continue
 		}
-		if err := s.pending.Wait(); err != nil {
+		err := s.pending.Wait()
+		c.stalls.end()
+		if err != nil {
 			// A failed fsync is final, since a retry proves nothing. No later batch may be reported as
 			// durable.
 			failed = true

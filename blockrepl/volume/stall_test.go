@@ -1,0 +1,84 @@
+package volume_test
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Bug: each resting volume waited five peer timeouts of its own for a disk that was known to hang.
+func TestHungJournalDelaysOnlyTheFirstVolume(t *testing.T) {
+	var hangs atomic.Pointer[chan struct{}]
+	onHangingDisk := func(o *server.Options) {
+		o.Volumes = nil
+		if o.ID != record.MustServerID("c") {
+			return
+		}
+		disk := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if until := hangs.Load(); until != nil && (op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData) {
+				<-*until
+			}
+			return nil
+		}))
+		o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
+			j.FS, j.MemTableBytes, j.ReserveBytes = disk, 4<<20, -1
+			return journal.Open(j)
+		}
+	}
+	servertest.InBubble(t, 3, onHangingDisk, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1, 2)
+		names := []string{"first", "led-by-a", "led-by-b", "led-by-c"}
+		for i, servers := range [][]string{{"a", "b", "c"}, {"a", "b", "c"}, {"b", "a", "c"}, {"c", "a", "b"}} {
+			c.Must(c.Operator(0).Create(t.Context(), names[i], client.CreateRequest{SizeBytes: 1 << 20, Servers: servers}))
+		}
+		time.Sleep(time.Minute) // they rest
+		repaired := make(chan struct{})
+		repair := sync.OnceFunc(func() { close(repaired) })
+		defer repair()
+		hangs.Store(&repaired)
+		write := func(name string) time.Duration {
+			began := time.Now()
+			conn := c.ConnectTo(0, name)
+			defer conn.Close()
+			conn.Write(0, []byte(name))
+			return time.Since(began)
+		}
+		timeout := c.Options(0).PeerTimeout
+		if took := write(names[0]); took < 4*timeout || took > 6*timeout {
+			t.Errorf("the first write took %v", took)
+		}
+		for _, name := range names[1:] {
+			if took := write(name); took > timeout {
+				t.Errorf("the write to %s took %v", name, took)
+			}
+		}
+		hasC := func(name string) bool {
+			status, err := c.Servers[0].Volume(name).Status(t.Context())
+			c.Must(nil, err)
+			return status.Config.HasInSync(record.MustServerID("c"))
+		}
+		time.Sleep(time.Minute)
+		if slices.ContainsFunc(names, hasC) {
+			t.Error("c is in sync although its disk hangs")
+		}
+		repair()
+		time.Sleep(time.Minute)
+		for _, name := range names {
+			if !hasC(name) {
+				t.Errorf("c has not returned to %s", name)
+			}
+			c.ConnectTo(2, name).WantRead(0, []byte(name))
+		}
+	})
+}
