@@ -37,6 +37,8 @@ type Storage interface {
 	Strays(disk string) []string
 	// Beside names the other disks on the drive of a disk.
 	Beside(disk string) []string
+	// Families describes those of the given copies that could share blocks with others on this server.
+	Families(ids []record.VolumeID) map[record.VolumeID]relocate.Family
 	// Prepare creates a blank image for a running copy on another disk.
 	Prepare(ctx context.Context, volume record.VolumeID, disk string) (relocate.Target, error)
 }
@@ -118,6 +120,10 @@ func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []rel
 		}
 		known[o.ID()] = c
 	}
+	var families map[record.VolumeID]relocate.Family
+	if len(ids) > 0 {
+		families = h.Storage.Families(ids)
+	}
 	beside := map[string][]string{}
 	for _, im := range images {
 		if _, asked := beside[im.Disk]; !asked {
@@ -125,6 +131,7 @@ func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []rel
 		}
 		c, ok := known[im.ID]
 		c.Beside = beside[im.Disk]
+		c.Family = families[im.ID]
 		c.ID, c.Name, c.Disk, c.Silent = im.ID, im.Name, im.Disk, !ok
 		list = append(list, c)
 	}

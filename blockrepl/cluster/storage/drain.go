@@ -71,6 +71,18 @@ type spareImage struct {
 func (t *spareImage) Images() (from, to *image.Image) { return t.v.Image, t.img }
 func (t *spareImage) CheckSpace() error               { return draftServer{t.s}.CheckSpace(t.img) }
 
+func (t *spareImage) Relatives() (images []*image.Image) {
+	if !slices.Contains(t.s.host.Disks.Reflinking(), t.disk) {
+		return nil
+	}
+	for _, v := range t.s.relativesOf(t.v.ID()) {
+		if len(images) < relativesMax && v != t.v && v.InDataDir() && t.s.host.Disks.Of(v.Path()) == t.disk {
+			images = append(images, v.Image)
+		}
+	}
+	return images
+}
+
 // Commit cannot race with a removal, which closes the image before it renames the handle.
 func (t *spareImage) Commit() (moved bool, err error) {
 	set, handle := t.s.host.Disks, t.v.Path()

@@ -22,6 +22,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 const (
@@ -50,13 +51,15 @@ type Storage struct {
 	onPartial atomic.Pointer[PartialFunc] // nil until OnPartial
 	// givingWay is a lock, held from before a volume gives up its name until its image is deleted.
 	givingWay chan struct{}
-	spared    sync.Map           // the handles of the found images that no resync may overwrite
+	spared    sync.Map // the handles of the found images that no resync may overwrite
+	sharings  sharings
 	described map[keptState]bool // owned by describeKept
 }
 
 // Open opens the disks, and sets the fields Disks, Book and Rescuer of h.
 func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Settings) (s *Storage, err error) {
 	s = &Storage{host: h, givingWay: make(chan struct{}, 1), fleet: fleet}
+	s.sharings.of = map[record.VolumeID]sharing{}
 	h.Disks, err = disks.Open(disks.Options{
 		Cluster: h.Cluster, Server: h.ID.String(), DataDir: h.DataDir, Pool: h.Pool, LVM: h.LVM, Host: files, Mounts: disks.HostMounts, PeerTimeout: h.PeerTimeout,
 		Incarnation: h.Data.Identity.Incarnation, Wall: h.Wall, HeadStart: s.headStart,

@@ -36,6 +36,9 @@ type Mirror struct {
 	unread unread
 	fresh  bool // the target has never been written within run
 
+	relatives []*Image // see ShareWith
+	theirs    []byte   // scratch for their bytes
+
 	mu       sync.Mutex    // never held over I/O
 	run      record.Extent // taken, and not yet copied
 	cursor   int64         // the first pass has taken everything below; MaxInt64 once it has ended
@@ -127,7 +130,8 @@ func (m *Mirror) Left() int64 {
 // Step is the work of one call of Mirror.Next. It is zero at the end of a pass.
 type Step struct {
 	Bytes   int64 // of the volume, including holes
-	Written int64
+	Written int64 // of data
+	Shared  int64 // the part of Written that was reflinked from a relative
 }
 
 // Next copies at most a MiB of data. The first pass covers the whole image, and each later one the blocks that have
@@ -211,7 +215,9 @@ func (m *Mirror) copy(x record.Extent) (Step, error) {
 	if window.Lo > x.Lo && !m.fresh {
 		changes = append(changes, Change{Kind: record.KindTrim, Off: x.Lo, Len: window.Lo - x.Lo})
 	}
-	if err := m.to.Apply(changes); err != nil {
+	var left []Change
+	left, step.Shared = m.share(changes)
+	if err := m.to.Apply(left); err != nil {
 		return Step{}, err
 	}
 	m.unread.note(changes)

@@ -13,6 +13,7 @@
 //	2  mover.go         a few moves run at a time, and those that fail are retried
 //	3  move.go          a first pass copies the image, and further ones the blocks that have changed meanwhile;
 //	   image/mirror.go  if those do not shrink, changes are slowed to half the speed of the copying
+//	   image/relatives.go  the first pass reflinks the blocks that a clone or its source on the new disk has too
 //	4  move.go          changes wait, the last blocks are copied, and both files are fsynced
 //	5  image/mirror.go  the image's link is switched, and the open image takes the new file
 //

@@ -30,6 +30,8 @@ var errTooSlow = errors.New("the new disk cannot keep up with the volume's write
 type Target interface {
 	// Images returns the copy's image, and the blank one on the new disk.
 	Images() (from, to *image.Image)
+	// Relatives returns a few images on the new disk with which the copy may have blocks in common.
+	Relatives() []*image.Image
 	// CheckSpace returns an error if the new disk is about to be full.
 	CheckSpace() error
 	// Commit durably makes the new file the copy's image; see image.Mirror.Switch.
@@ -57,6 +59,7 @@ func run(ctx context.Context, t Target, gate *pacer.Gate, patience time.Duration
 		return err
 	}
 	defer m.mirror.Close()
+	m.mirror.ShareWith(t.Relatives())
 	defer context.AfterFunc(ctx, m.mirror.Close)() // at once, even if the target hangs
 	before := int64(image.NoLimit)
 	for range passesMax {

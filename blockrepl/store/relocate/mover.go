@@ -136,35 +136,45 @@ func (m *Mover) Round(ctx context.Context, limit int) (active bool) {
 	defer m.mu.Unlock()
 	waiting := m.updateLocked(copies, draining, known)
 	limit -= m.superviseLocked(sheet.Disks())
+	p := newPlanning(sheet)
+	// The copies of a family move one after the other, because each shares only with those that have arrived.
+	moving := map[record.VolumeID]bool{} // by Family.ID
+	for _, j := range m.moves {
+		if j.attempt != nil && j.attempt.why == nil {
+			p.expect(&j.Copy, j.to)
+			moving[j.Family.ID] = !j.Family.ID.IsZero()
+		}
+	}
 	for _, j := range waiting {
-		if m.assignLocked(j, sheet) && limit > 0 && m.startLocked(j, j.claimOf(j.to, sheet)) {
+		if m.assignLocked(j, p) && limit > 0 && !moving[j.Family.ID] && m.startLocked(j, j.claimToStart(sheet)) {
+			moving[j.Family.ID] = !j.Family.ID.IsZero()
 			limit--
 		}
 	}
 	return len(m.moves) > 0
 }
 
-// claimOf is the job's claim to one of the sheet's disks, or to any if disk is "".
-func (j *transfer) claimOf(disk string, sheet *book.Sheet) book.Claim {
-	c := j.claim(j.failedOn)
-	for _, d := range sheet.Disks() {
-		if disk != "" && d.Name != disk {
-			c.Except = append(c.Except, d.Name)
-		}
+// claimToStart is the job's claim to the disk that was assigned to it. It counts only on relatives that are there already.
+func (j *transfer) claimToStart(sheet *book.Sheet) book.Claim {
+	if slices.Contains(j.Family.On, j.to) {
+		return j.beside(j.claim(j.failedOn), j.to, sheet)
 	}
-	return c
+	return only(j.claim(j.failedOn), j.to, sheet)
 }
 
 // assignLocked plans the disk of a waiting job. It reports whether the move could start.
-func (m *Mover) assignLocked(j *transfer, sheet *book.Sheet) bool {
+func (m *Mover) assignLocked(j *transfer, p *planning) bool {
 	if j.Unreadable == "" {
 		j.readableAt = m.Clock()
 	}
 	if m.Clock()-j.readableAt > rebuildWaits*m.Patience {
 		j.noDisk = errors.New(j.Unreadable)
 	} else {
-		to, err := sheet.Take(j.claimOf(j.ordered, sheet))
-		j.to, j.noDisk = to.Name, err
+		claim := j.claim(j.failedOn)
+		if j.ordered != "" {
+			claim = only(claim, j.ordered, p.sheet)
+		}
+		j.to, j.noDisk = p.take(&j.Copy, claim)
 	}
 	if j.noDisk != nil && j.ordered != "" { // the plan is out of date
 		j.failure, j.failedAt = j.noDisk, m.Clock()
@@ -292,7 +302,8 @@ func (m *Mover) startLocked(j *transfer, claim book.Claim) bool {
 // if it is stuck.
 func (m *Mover) move(ctx context.Context, c Copy, claim book.Claim, written *atomic.Int64) error {
 	key := book.Key("move", c.ID)
-	claim.Arrived = written.Load
+	ownFraction := float64(claim.Bytes) / float64(max(1, c.DataBytes)) // written also counts the blocks that are shared
+	claim.Arrived = func() int64 { return int64(ownFraction * float64(written.Load())) }
 	to, err := m.Book.Take(key, claim)
 	if err != nil {
 		return err

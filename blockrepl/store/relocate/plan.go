@@ -19,6 +19,8 @@ type Copy struct {
 	SizeBytes, DataBytes int64
 	// Beside lists the disks that share a drive with Disk. A drain is meant to empty that drive, so they come last.
 	Beside []string
+	// Family is zero unless the copy could share blocks with another one on this server.
+	Family Family
 	// Unreadable is why the image cannot be copied, or "".
 	Unreadable string
 	// Silent is set if the volume has not answered in time, so that its tags and sizes are unknown.
@@ -28,6 +30,67 @@ type Copy struct {
 // claim asks for another disk. It takes one of those to avoid only if no other fits.
 func (c *Copy) claim(avoid []string) book.Claim {
 	return book.Claim{Volume: c.ID, Request: placement.Request{Tags: c.Tags, Bytes: c.DataBytes, SizeBytes: c.SizeBytes}, Except: []string{c.Disk}, Avoid: slices.Concat(avoid, c.Beside)}
+}
+
+// Family describes the copies that descend from one volume by cloning, as one of them sees them.
+type Family struct {
+	ID         record.VolumeID // the same for all of them
+	Shared     float64         // the fraction of this copy's data that it shares with other files
+	On         []string        // the disks that have one of them
+	Reflinking []string        // the disks on which files can share blocks
+}
+
+// only narrows a claim to one disk of the sheet.
+func only(c book.Claim, disk string, sheet *book.Sheet) book.Claim {
+	c.Except = slices.Clone(c.Except)
+	for _, d := range sheet.Disks() {
+		if d.Name != disk {
+			c.Except = append(c.Except, d.Name)
+		}
+	}
+	return c
+}
+
+// beside narrows the copy's claim to a disk on which it finds a relative. The shared blocks then need no space.
+func (c *Copy) beside(claim book.Claim, disk string, sheet *book.Sheet) book.Claim {
+	if slices.Contains(c.Family.Reflinking, disk) {
+		claim.Bytes -= int64(c.Family.Shared * float64(claim.Bytes))
+	}
+	return only(claim, disk, sheet)
+}
+
+// planning charges a sheet with one move after the other.
+type planning struct {
+	sheet  *book.Sheet
+	coming map[record.VolumeID][]string // by Family.ID: the disks to which its copies are going
+}
+
+func newPlanning(sheet *book.Sheet) *planning {
+	return &planning{sheet: sheet, coming: map[record.VolumeID][]string{}}
+}
+
+// expect notes that a copy is going to a disk.
+func (p *planning) expect(c *Copy, disk string) {
+	if id := c.Family.ID; !id.IsZero() && !slices.Contains(p.coming[id], disk) {
+		p.coming[id] = append(p.coming[id], disk)
+	}
+}
+
+// take chooses the disk for a copy's claim. A copy that shares blocks follows its relatives, if it fits there.
+func (p *planning) take(c *Copy, claim book.Claim) (disk string, err error) {
+	for _, disk := range slices.Concat(c.Family.On, p.coming[c.Family.ID]) {
+		if c.Family.Shared == 0 || !slices.Contains(c.Family.Reflinking, disk) || slices.Contains(claim.Avoid, disk) {
+			continue
+		}
+		if _, err := p.sheet.Take(c.beside(claim, disk, p.sheet)); err == nil {
+			return disk, nil
+		}
+	}
+	to, err := p.sheet.Take(claim)
+	if err == nil {
+		p.expect(c, to.Name)
+	}
+	return to.Name, err
 }
 
 // largestFirst sorts copies so that small ones fill the gaps. The data grows, so it would not give a stable order.
@@ -54,14 +117,18 @@ type Status struct {
 func Plan(sheet *book.Sheet, copies []Copy, moves []Status) (plan []Status) {
 	copies = slices.Clone(copies)
 	largestFirst(copies)
+	p := newPlanning(sheet)
 	for _, c := range copies {
 		i := slices.IndexFunc(moves, func(m Status) bool { return m.ID == c.ID && m.From == c.Disk })
 		if i >= 0 && (moves[i].Running || moves[i].Obstacle != "") {
+			if moves[i].Running {
+				p.expect(&c, moves[i].To)
+			}
 			plan = append(plan, moves[i])
 			continue
 		}
-		to, err := sheet.Take(c.claim(nil))
-		plan = append(plan, c.status(to.Name, err))
+		to, err := p.take(&c, c.claim(nil))
+		plan = append(plan, c.status(to, err))
 		if i >= 0 {
 			plan[len(plan)-1] = moves[i]
 		}

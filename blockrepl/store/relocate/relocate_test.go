@@ -87,6 +87,7 @@ func newTarget(t *testing.T, size int64, onWrite func(int) error) *target {
 }
 
 func (g *target) Images() (from, to *image.Image) { return g.from, g.to }
+func (g *target) Relatives() []*image.Image       { return nil }
 func (g *target) CheckSpace() error               { return nil }
 func (g *target) Close()                          {}
 

@@ -27,6 +27,7 @@ type saving struct {
 }
 
 func (t saving) Images() (from, to *image.Image) { return t.img, t.twin.Image }
+func (t saving) Relatives() []*image.Image       { return nil }
 func (t saving) Commit() (bool, error)           { return t.twin.Commit() }
 func (t saving) Close()                          { t.twin.Discard() }
 

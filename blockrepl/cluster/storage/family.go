@@ -1,0 +1,175 @@
+package storage
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
+	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a clone on a server that lacks its source, and a move between disks. Does: finds the copies here that descend
+// by cloning from the same volume, its family. Goes to: draft/fetch.go and image/relatives.go, which share blocks with them.
+//
+// Both compare the content, so a wrong answer here costs only space.
+
+const (
+	// generationsMax bounds the search for a family's first volume.
+	generationsMax = 64
+	// relativesMax bounds the images with which a move compares each block.
+	relativesMax = 4
+	// sharingKept is how long a measurement of shared blocks outlives its last use.
+	sharingKept = 10 * time.Minute
+)
+
+// originOf returns the volume of which id is a clone, or zero.
+func (s *Storage) originOf(id record.VolumeID) record.VolumeID {
+	entry, _ := s.Directory.Table().Volume(id)
+	for _, e := range entry.Terms {
+		if e.Cause == terms.Cloned {
+			return e.Origin.Volume
+		}
+	}
+	if v := s.host.ByID(id); v != nil { // the directory lacks the origin of a clone that 0.4.0 made
+		return v.Options().Template.Source
+	}
+	return record.VolumeID{}
+}
+
+// familyOf returns the oldest known volume from which id descends, which may be id itself.
+func (s *Storage) familyOf(id record.VolumeID) record.VolumeID {
+	for range generationsMax {
+		origin := s.originOf(id)
+		if origin.IsZero() {
+			break
+		}
+		id = origin
+	}
+	return id
+}
+
+// lendsBlocks reports whether v has a whole image that a relative could share.
+func lendsBlocks(v *volume.Volume) bool {
+	return v.Image != nil && !v.ID().IsZero() && v.State().Consistent && !strings.HasSuffix(v.Name(), client.PartialSuffix)
+}
+
+// relativesOf returns the copies here of a volume's family, including its own. The closest come first, and among those the
+// ones with the fewest writes.
+func (s *Storage) relativesOf(id record.VolumeID) (list []*volume.Volume) {
+	family, origin := s.familyOf(id), s.originOf(id)
+	type rank struct {
+		distance int
+		applied  record.Seq
+	}
+	ranks := map[*volume.Volume]rank{}
+	for _, v := range s.host.All() {
+		if !lendsBlocks(v) || s.familyOf(v.ID()) != family {
+			continue
+		}
+		r := rank{distance: 3, applied: v.Applier.Applied()}
+		switch itsOrigin := s.originOf(v.ID()); {
+		case v.ID() == id:
+			r.distance = 0
+		case v.ID() == origin || itsOrigin == id:
+			r.distance = 1
+		case itsOrigin == origin:
+			r.distance = 2
+		}
+		ranks[v] = r
+		list = append(list, v)
+	}
+	slices.SortStableFunc(list, func(a, b *volume.Volume) int {
+		return cmp.Or(cmp.Compare(ranks[a].distance, ranks[b].distance), cmp.Compare(ranks[a].applied, ranks[b].applied))
+	})
+	return list
+}
+
+// sharingRelative returns the closest copy of source's family whose blocks a new image at path could share, or nil. The
+// image has that size and those tags.
+func (s *Storage) sharingRelative(source record.VolumeID, path string, size int64, tags string) *volume.Volume {
+	tried := map[string]bool{} // disks
+	for _, v := range s.relativesOf(source) {
+		if !v.InDataDir() && v.ID() != source || v.Image.Size() < size {
+			continue
+		}
+		disk := s.host.Disks.Of(v.Path())
+		if !tried[disk] && s.shares(v, path, tags) {
+			return v
+		}
+		tried[disk] = v.InDataDir()
+	}
+	return nil
+}
+
+// sharings remembers how much each copy shared when a move first asked. The last copy of a family shares nothing any
+// more on the disk that the others have left, but will on their new one.
+type sharings struct {
+	mu sync.Mutex // never held while measuring
+	of map[record.VolumeID]sharing
+}
+
+type sharing struct {
+	fraction float64
+	usedAt   time.Duration
+}
+
+func (s *Storage) sharedFraction(v *volume.Volume) float64 {
+	s.sharings.mu.Lock()
+	known, ok := s.sharings.of[v.ID()]
+	s.sharings.mu.Unlock()
+	if !ok {
+		known.fraction = v.Image.Shared(record.Extent{Hi: v.Image.Size()})
+	}
+	known.usedAt = s.host.Monotonic()
+	s.sharings.mu.Lock()
+	defer s.sharings.mu.Unlock()
+	s.sharings.of[v.ID()] = known
+	return known.fraction
+}
+
+func (s *Storage) forgetSharings() {
+	s.sharings.mu.Lock()
+	defer s.sharings.mu.Unlock()
+	maps.DeleteFunc(s.sharings.of, func(_ record.VolumeID, m sharing) bool { return s.host.Monotonic()-m.usedAt > sharingKept })
+}
+
+// Families describes those of the given copies that have a relative on this server, if any disk has reflinks.
+func (s *Storage) Families(ids []record.VolumeID) map[record.VolumeID]relocate.Family {
+	s.forgetSharings()
+	members := map[record.VolumeID][]*volume.Volume{}
+	for _, v := range s.host.All() {
+		if lendsBlocks(v) && v.InDataDir() {
+			family := s.familyOf(v.ID())
+			members[family] = append(members[family], v)
+		}
+	}
+	reflinking := sync.OnceValue(s.host.Disks.Reflinking)
+	homes := map[record.VolumeID][]string{}
+	found := map[record.VolumeID]relocate.Family{}
+	for _, id := range ids {
+		v, family := s.host.ByID(id), s.familyOf(id)
+		if v == nil || v.Image == nil || len(members[family]) < 2 || len(reflinking()) == 0 {
+			continue
+		}
+		if homes[family] == nil {
+			homes[family] = s.disksOf(members[family])
+		}
+		found[id] = relocate.Family{ID: family, Shared: s.sharedFraction(v), On: homes[family], Reflinking: reflinking()}
+	}
+	return found
+}
+
+func (s *Storage) disksOf(copies []*volume.Volume) (disks []string) {
+	for _, v := range copies {
+		disks = append(disks, s.host.Disks.Of(v.Path()))
+	}
+	slices.Sort(disks)
+	return slices.Compact(disks)
+}
