@@ -58,6 +58,7 @@ func (h *Host) serveRoutes() {
 	Serve(h, changesRoute, func(v *Volume) *Volume { return v }, (*Volume).serveChanges)
 	Serve(h, timeline.ListRoute, (*Volume).Timeline, (*timeline.Timeline).ServeList)
 	Serve(h, timeline.PastRoute, (*Volume).Timeline, (*timeline.Timeline).ServePast)
+	Serve(h, timeline.HashesRoute, (*Volume).Timeline, (*timeline.Timeline).ServeHashes)
 	Serve(h, timeline.ZeroesRoute, (*Volume).Timeline, (*timeline.Timeline).ServeZeroes)
 	Serve(h, timeline.ChangesRoute, (*Volume).Timeline, (*timeline.Timeline).ServeChanges)
 	Serve(h, travel.ReportRoute, (*Volume).Courier, (*travel.Courier).ServeReport)

@@ -42,7 +42,8 @@ type Options struct {
 	// Copies is the number of servers that CreateVolume chooses if Servers is empty; 0: the default.
 	Copies    int
 	Placement roster.Placement
-	// Near makes Servers and Witnesses a preference: CreateVolume replaces those that are unfit, and picks the first.
+	// Near makes Servers and Witnesses a preference: CreateVolume replaces those that are unfit or, with healing on,
+	// fuller than others. It picks the first.
 	Near bool
 	// NoMajority creates the volume although no majority of the cluster answers.
 	NoMajority bool

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	figures "github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -128,6 +128,7 @@ func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string
 	_, first := c.options.Split(setLast)
 	option.Fill(&q, first)
 	q.SizeBytes, q.Shared, q.HistorySeconds = size, c.shared, *cmp.Or(history, new(int64))
+	q.CloneOf = on.cloneOf
 	if q.Servers == nil {
 		q.Copies, q.HealAfterSeconds = c.copies, cmp.Or(q.HealAfterSeconds, new(int64(healAfterDefault.Seconds())))
 		if on.servers == nil {
@@ -151,7 +152,7 @@ func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string
 // onMembers returns q for members that the driver has chosen. The volume still gets the class's tags and apart, and
 // the default for follow of one that the servers place.
 func (c *creation) onMembers(q client.CreateRequest, on members) client.CreateRequest {
-	q.Servers, q.Witnesses, q.CloneOf, q.Copies = on.servers, on.witnesses, on.cloneOf, 0
+	q.Servers, q.Witnesses, q.Copies = on.servers, on.witnesses, 0
 	q.Chosen, q.Tags, q.Apart, q.Follow = true, c.tags(), c.apart(), cmp.Or(q.Follow, "master")
 	return q
 }
@@ -159,21 +160,18 @@ func (c *creation) onMembers(q client.CreateRequest, on members) client.CreateRe
 // members are the servers that the driver has chosen: near a pod, or those of a clone's source.
 type members struct {
 	servers, witnesses []string
-	cloneOf            string // the source's uuid, if they can copy it locally
+	cloneOf            string // the uuid of a clone's source, whose blocks it may share
 }
 
-// membersOfSource returns the members of source if they can have its clone of this class, or none. Only they can copy
-// it without the network.
+// membersOfSource returns the members of source if they can have its clone of this class and are no fuller than other
+// servers, or none. Only they can copy it without the network.
 func (c *creation) membersOfSource(ctx context.Context, s *clusterState, source *client.ClusterVolume, at *client.Bookmark) members {
 	var on members
 	on.servers, on.witnesses = stayWith(source, s, &c.parameters, preferredPlace(s.Cluster, c.request.GetAccessibilityRequirements()))
-	if on.servers == nil || c.options[option.Servers] != "" {
+	if on.servers == nil || c.options[option.Servers] != "" || !figures.CloneStays(s.Servers, on.servers, c.wish(), at.SizeBytes) {
 		return members{}
 	}
-	if !slices.ContainsFunc(on.servers, func(id string) bool { return !slices.Contains(at.Servers, id) }) {
-		on.cloneOf = source.UUID
-	}
-	if _, err := c.admin.Create(ctx, c.name+client.PartialSuffix, c.onMembers(client.CreateRequest{SizeBytes: at.SizeBytes, DryRun: true}, on)); err != nil {
+	if _, err := c.admin.Create(ctx, c.name+client.PartialSuffix, c.onMembers(client.CreateRequest{SizeBytes: at.SizeBytes, CloneOf: source.UUID, DryRun: true}, on)); err != nil {
 		c.log.Warn("the source's servers cannot take its clone, so it is copied to others", "volume", c.name, "err", err)
 		return members{}
 	}
@@ -224,6 +222,7 @@ func (c *creation) clone(ctx context.Context, s *clusterState) (*client.ClusterV
 	}
 	if partial == nil {
 		on := c.membersOfSource(ctx, s, source, &at)
+		on.cloneOf = source.UUID
 		if partial, err = c.createEmpty(ctx, s, c.name+client.PartialSuffix, at.SizeBytes, nil, on); err != nil {
 			return nil, err
 		}

@@ -22,10 +22,11 @@ func (l *Volumes) Place(ctx context.Context, e *datadir.Entry, copies int, force
 	return l.place(ctx, e, placement.Request{}, copies, witnesses, force, servers, rng)
 }
 
-// PlaceNear is like Place, but keeps as many of e's servers and witnesses as it can.
+// PlaceNear is like Place, but keeps as many of e's servers and witnesses as it can. If the cluster may move e's
+// copies, which healing implies, it also passes over those that are fuller than other servers.
 func (l *Volumes) PlaceNear(ctx context.Context, e *datadir.Entry, force bool, servers []placement.Server, rng *rand.Rand) error {
 	servers = slices.DeleteFunc(servers, func(s placement.Server) bool { return slices.Contains(e.Async, record.MustServerID(s.ID)) })
-	q := placement.Request{NearCopies: roster.Strings(e.Servers), NearWitnesses: roster.Strings(e.Witnesses)}
+	q := placement.Request{NearCopies: roster.Strings(e.Servers), NearWitnesses: roster.Strings(e.Witnesses), Spread: e.Placement.HealAfter > 0}
 	return l.place(ctx, e, q, len(e.Servers), len(e.Witnesses), force, servers, rng)
 }
 

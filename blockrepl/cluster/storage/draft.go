@@ -22,6 +22,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -64,6 +65,17 @@ func (s *Storage) AdvanceDraft(ctx context.Context, o draft.Order, seq record.Se
 		_, _ = v.Timeline().BorrowSnapshot(ctx, client.Bookmark{Seq: uint64(seq), Servers: []string{s.host.ID.String()}}) // keeps the view open for the next call
 	}
 	return done, err
+}
+
+// FetchDraft is draft.Drafts.Fetch. The draft shares blocks with a relative of the source, if this server has one.
+func (s *Storage) FetchDraft(ctx context.Context, o draft.Order, from *timeline.LookBack, limit time.Duration) (done int64, err error) {
+	source := draft.RemoteSource{Remote: from, Seq: record.Seq(from.Seq), Size: from.SizeBytes}
+	if partial := s.host.ByID(o.Key); partial != nil {
+		if v := s.sharingRelative(o.Source, datadir.ImageFile(s.host.DataDir, o.Name), source.Size, partial.State().Roster.Tags); v != nil {
+			source.Relative = v.Image
+		}
+	}
+	return s.drafts.Fetch(ctx, o, source, limit)
 }
 
 // Drafts returns the server's drafts.
@@ -128,6 +140,10 @@ func (s *Storage) needsSpace(e *datadir.Entry, path string) (bytes int64, err er
 	case source != nil && source.Image != nil && s.shares(source, path, e.Placement.Tags):
 		if u, err := source.Image.Usage(); err == nil {
 			return max(0, e.Size-u.Allocated), nil
+		}
+	case source == nil:
+		if relative := s.sharingRelative(e.Template.Source, path, e.Size, e.Placement.Tags); relative != nil {
+			return max(0, e.Size-relative.DataBytes()), nil
 		}
 	}
 	return e.Size, nil

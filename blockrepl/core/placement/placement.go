@@ -13,6 +13,7 @@
 // never compromises the first two preferences.
 //
 //	placement.go  Choose: one more member; Initial: all members of a new volume
+//	near.go       the members of a clone: near its source, unless those servers are fuller
 //	disk.go       ChooseDisk: the disk of one server
 //	replace.go    Replace: the successor of a member, with the fallbacks of a small cluster
 //	plan.go       Drain: the moves that empty a server
@@ -106,20 +107,31 @@ type Request struct {
 	Leaving string
 	// NearCopies and NearWitnesses are the servers that Initial takes first, if they are eligible.
 	NearCopies, NearWitnesses []string
+	// Spread lets Initial pass over those of NearCopies that are fuller than other servers.
+	Spread bool
 }
 
 // Choose returns the server for one more member. The error explains in one sentence why there is none.
 func Choose(servers []Server, q Request, rng *rand.Rand) (string, error) {
-	best, err := candidates(servers, &q)
+	best, err := ranked(servers, &q, rng)
 	if err != nil {
 		return "", err
+	}
+	return best[rng.IntN(min(shortlist, len(best)))].ID, nil
+}
+
+// ranked returns the servers that are about as good as the best one, the best first. There is at least one.
+func ranked(servers []Server, q *Request, rng *rand.Rand) ([]*Server, error) {
+	best, err := candidates(servers, q)
+	if err != nil {
+		return nil, err
 	}
 	if !q.Witness && slices.ContainsFunc(best, func(s *Server) bool { return s.HeadStart }) {
 		best = slices.DeleteFunc(best, func(s *Server) bool { return !s.HeadStart })
 	}
 	best = slices.DeleteFunc(best, func(s *Server) bool { return s.Busy })
 	if len(best) == 0 {
-		return "", ErrBusy
+		return nil, ErrBusy
 	}
 	ranks := map[*Server]int{}
 	for _, s := range best {
@@ -132,11 +144,11 @@ func Choose(servers []Server, q Request, rng *rand.Rand) (string, error) {
 	slices.SortStableFunc(best, func(a, b *Server) int {
 		return cmp.Or(cmp.Compare(fullness(a), fullness(b)), cmp.Compare(a.Volumes, b.Volumes), cmp.Compare(a.Masters, b.Masters))
 	})
-	n := min(shortlist, len(best))
+	n := len(best)
 	for fullness(best[n-1]) > fullness(best[0])+1 { // in a small cluster the third best may be nearly full
 		n--
 	}
-	return best[rng.IntN(n)].ID, nil
+	return best[:n], nil
 }
 
 // Shape returns the numbers of copies and witnesses of a new volume. copies is the wish, or 0 for the default. Cordoned
@@ -176,21 +188,6 @@ func Initial(servers []Server, q Request, copies, witnesses int, rng *rand.Rand)
 	}
 	slices.SortFunc(q.Members[:copies], func(a, b string) int { return cmp.Or(cmp.Compare(masters(a), masters(b)), cmp.Compare(a, b)) })
 	return q.Members, nil
-}
-
-// chooseNear is Choose, but takes one of the request's near servers if it can.
-func chooseNear(servers []Server, q Request, rng *rand.Rand) (string, error) {
-	near := q.NearCopies
-	if q.Witness {
-		near = q.NearWitnesses
-	}
-	if len(near) > 0 {
-		others := func(s Server) bool { return !slices.Contains(near, s.ID) && !slices.Contains(q.Members, s.ID) }
-		if id, err := Choose(slices.DeleteFunc(slices.Clone(servers), others), q, rng); err == nil {
-			return id, nil
-		}
-	}
-	return Choose(servers, q, rng)
 }
 
 // returned returns a copy of servers in which those that are away are fit.

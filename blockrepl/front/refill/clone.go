@@ -21,7 +21,7 @@ import (
 // Comes from: the volume clone command. Does: runs the steps of a clone, each on a server that has the volume. Goes to:
 //
 //	clone_partial.go  creates the placeholder NAME.partial, and reserves it for this run
-//	clone_local.go    each server copies the snapshot locally, and NAME is created on those copies
+//	clone_local.go    each server copies the snapshot, locally if it has that, and NAME is created on those copies
 //	clone_fill.go     if they cannot: the snapshot is written to NAME.partial, which is then renamed
 //
 // Only the first step goes by name. After any interruption the same command resumes the clone, and removing the
@@ -39,6 +39,7 @@ var (
 	createPartialStep = step[client.CloneRequest, client.CloneReport]("clone")
 	reserveStep       = step[ReserveRequest, ReserveReport]("reserve")
 	draftStep         = step[DraftRequest, client.FillReport]("draft")
+	fetchDraftStep    = step[FetchDraftRequest, client.FillReport]("fetch-draft")
 	createCloneStep   = step[CreateCloneRequest, CreateCloneReport]("create-clone")
 	fillStep          = step[client.FillRequest, client.FillReport]("fill")
 )
@@ -52,6 +53,7 @@ func (s *Service) Serve() {
 	serveStep(s, createPartialStep, s.CreatePartial)
 	serveStep(s, reserveStep, s.Reserve)
 	serveStep(s, draftStep, s.Draft)
+	serveStep(s, fetchDraftStep, s.FetchDraft)
 	serveStep(s, createCloneStep, s.CreateClone)
 	serveStep(s, fillStep, s.Fill)
 	serveStep(s, noteStep, serveNote)
@@ -151,8 +153,7 @@ func (c *clone) run(ctx context.Context, q *client.CloneRequest, progress func(c
 		progress(c.CloneReport, client.WorkStatus{What: "clone", DoneBytes: done, TotalBytes: c.Bookmark.SizeBytes, LeftSeconds: work.Report().LeftSeconds})
 	}
 	report(0)
-	// Only a server with a draft can be the first master, and the operator may have chosen that one.
-	if !copied && q.Local && c.roster != nil && slices.Contains(c.Bookmark.Servers, c.Servers[0]) {
+	if !copied && q.Local && c.roster != nil {
 		var made bool
 		if made, err = c.fromDrafts(ctx, q.Force || q.IgnoreSpace, report); made {
 			return c.CloneReport, c.finishDrafted(ctx, q)

@@ -14,7 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 )
 
-// Comes from: clone.go, if too few servers can copy the snapshot locally. Does: writes its content to the partial
+// Comes from: clone.go, if too few servers can make a draft. Does: writes its content to the partial
 // volume, as a client would. Goes to: writer.go.
 
 // fill requests one part after another. When a server fails, the next one continues; the copy fails when all

@@ -21,11 +21,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: clone.go, once NAME.partial is reserved. Does: has each member draft its image from its own copy of
-// the source. Once a majority has one, it creates NAME on those drafts, and deletes NAME.partial. Goes to: package
+// the source, or else from a server that has the snapshot. Once a majority has one, it creates NAME on those drafts, and deletes NAME.partial. Goes to: package
 // draft, and package lifecycle.
 //
 // The partial volume stays empty. It only holds the name, the members and the job. NAME is a new volume whose first
@@ -35,6 +36,9 @@ const (
 	// stragglerWait is the least time for which the slower servers may continue once a majority is done. They
 	// get as long as the majority took: a resync would cost them more, and share no blocks.
 	stragglerWait = 2 * time.Second
+	// fetchWait is the least time for which they may continue after a server that fetches the snapshot has advanced.
+	// That takes longer than a local copy, and a resync would be no faster.
+	fetchWait = 5 * partTime
 	// createTimeout bounds the creation of the clone and the removal of its partial volume.
 	createTimeout = 2 * lifecycle.BirthTimeout
 	// createTries bounds the attempts at that creation, each with a job of its own.
@@ -46,6 +50,15 @@ type DraftRequest struct {
 	Job  string `json:"job"`
 	Name string `json:"name"`           // of the clone
 	Drop bool   `json:"drop,omitempty"` // delete the draft instead
+}
+
+// FetchDraftRequest is the request of fetchDraftStep. It is a step of its own, because a server of 0.4.0 would ignore a
+// new field of DraftRequest, and copy a state of its own.
+type FetchDraftRequest struct {
+	Job     string   `json:"job"`
+	Name    string   `json:"name"`    // of the clone
+	Source  string   `json:"source"`  // its name
+	Servers []string `json:"servers"` // those that have the snapshot
 }
 
 // CreateCloneRequest is the request of createCloneStep.
@@ -82,6 +95,10 @@ func (c *clone) fromDrafts(ctx context.Context, force bool, progress func(done i
 	founders, err := c.draftAll(ctx, progress)
 	if ctx.Err() != nil {
 		return false, ctx.Err()
+	}
+	// Only a server with a draft can be the first master, and the operator may have chosen that one.
+	if first := record.MustServerID(c.Servers[0]); err == nil && c.fetches(first) && !slices.Contains(founders, first) {
+		err = fmt.Errorf("server %s could not fetch the snapshot", first)
 	}
 	if lacksSpace(err) && !force {
 		c.dropDrafts(ctx)
@@ -154,15 +171,19 @@ func (c *clone) draftAll(ctx context.Context, progress func(done int64)) ([]reco
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	t, news := newTally(c.roster, c.Bookmark.SizeBytes), make(chan drafted)
+	fetching := map[record.ServerID]time.Time{} // when each server that still fetches has last advanced
 	for _, m := range c.roster {
 		switch {
 		case m.ID != c.s.server.ID() && !slices.Contains(c.s.server.Linked(), m.ID):
 			t.note(drafted{server: m.ID, err: fmt.Errorf("no link to server %s", m.ID)})
 		case m.Role == roster.Witness:
-		case !slices.Contains(c.Bookmark.Servers, m.ID.String()): // it may differ, or have that number on another side of a fork
+		case m.Role == roster.Async && c.fetches(m.ID): // nothing waits for its link
 			t.note(drafted{server: m.ID, err: fmt.Errorf("server %s lacks the snapshot", m.ID)})
 		default:
 			all.Go(func() { c.draftAt(ctx, m.ID, news) })
+			if c.fetches(m.ID) {
+				fetching[m.ID] = time.Now()
+			}
 		}
 	}
 	var late <-chan time.Time
@@ -170,8 +191,15 @@ func (c *clone) draftAll(ctx context.Context, progress func(done int64)) ([]reco
 		select {
 		case n := <-news:
 			t.note(n)
+			delete(fetching, n.server)
+			if c.fetches(n.server) && n.err == nil && n.done < t.size {
+				fetching[n.server] = time.Now()
+			}
 		case <-late:
-			return t.founders(), nil
+			if !anyAdvances(fetching) {
+				return t.founders(), nil
+			}
+			late = time.After(stragglerWait)
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
@@ -187,10 +215,33 @@ func (c *clone) draftAll(ctx context.Context, progress func(done int64)) ([]reco
 	return t.founders(), nil
 }
 
+// fetches reports whether a server lacks the snapshot. Its copy of the source, if it has one, may differ, or have that
+// number on another side of a fork.
+func (c *clone) fetches(id record.ServerID) bool {
+	return !slices.Contains(c.Bookmark.Servers, id.String())
+}
+
+func anyAdvances(advancedAt map[record.ServerID]time.Time) bool {
+	for _, at := range advancedAt {
+		if time.Since(at) < fetchWait {
+			return true
+		}
+	}
+	return false
+}
+
+// draftPart has a server work on its draft for partTime.
+func (c *clone) draftPart(ctx context.Context, id record.ServerID) (client.FillReport, error) {
+	if c.fetches(id) {
+		return call(ctx, c, fetchDraftStep, id.String(), FetchDraftRequest{Job: c.job, Name: c.Volume, Source: c.Source, Servers: c.Bookmark.Servers})
+	}
+	return call(ctx, c, draftStep, id.String(), DraftRequest{Job: c.job, Name: c.Volume})
+}
+
 // draftAt advances one server's draft until it is whole or has failed.
 func (c *clone) draftAt(ctx context.Context, id record.ServerID, news chan<- drafted) {
 	for n := (drafted{server: id}); n.err == nil && n.done < c.Bookmark.SizeBytes; {
-		r, err := call(ctx, c, draftStep, id.String(), DraftRequest{Job: c.job, Name: c.Volume})
+		r, err := c.draftPart(ctx, id)
 		n.done, n.err = r.Next, err
 		select {
 		case news <- n:
@@ -294,11 +345,32 @@ func (s *Service) Draft(ctx context.Context, v *volume.Volume, q DraftRequest) (
 		return r, s.server.Storage().Drafts().Drop(ctx, v.UUID())
 	}
 	r.Next, err = s.server.Storage().AdvanceDraft(ctx, orderOf(v, job, q.Name), record.Seq(job.Seq), partTime)
-	if errors.Is(err, image.ErrNoSpace) {
-		err = fmt.Errorf("%w: server %s: %w; free some space there; or add --ignore-space, although the writes to its other volumes may then wait",
-			replica.ErrNeedsFlag, s.server.ID(), err)
+	return r, s.explainSpace(err)
+}
+
+// FetchDraft is Draft for a server that lacks the snapshot.
+func (s *Service) FetchDraft(ctx context.Context, v *volume.Volume, q FetchDraftRequest) (r client.FillReport, err error) {
+	job, err := owningJob(ctx, v, q.Job, q.Name)
+	if err != nil {
+		return r, err
 	}
-	return r, err
+	snapshot := client.Bookmark{Seq: job.Seq, SizeBytes: v.State().Size, Servers: q.Servers}
+	old, err := timeline.OpenRemote(ctx, s.server.ID(), s.server.Relay, q.Source, job.Source, snapshot)
+	if err != nil {
+		return r, err
+	}
+	defer old.Close()
+	r.Next, err = s.server.Storage().FetchDraft(ctx, orderOf(v, job, q.Name), old, partTime)
+	return r, s.explainSpace(err)
+}
+
+// explainSpace adds the way out to a draft's lack of space.
+func (s *Service) explainSpace(err error) error {
+	if !errors.Is(err, image.ErrNoSpace) {
+		return err
+	}
+	return fmt.Errorf("%w: server %s: %w; free some space there; or add --ignore-space, although the writes to its other volumes may then wait",
+		replica.ErrNeedsFlag, s.server.ID(), err)
 }
 
 // CreateClone creates the clone from the drafts, with the members and options of the partial volume v, and deletes v.

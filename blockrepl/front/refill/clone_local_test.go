@@ -134,6 +134,7 @@ func TestMemberWithoutADraftGetsAResync(t *testing.T) {
 // Server d has no draft, and the master dies before it has told d of the clone.
 func TestFreshDegradedCloneSurvivesItsMaster(t *testing.T) {
 	withSource(t, 4, func(t *testing.T, c *servertest.Cluster, want []byte) {
+		refuse(c, 3, "/fetch-draft", false)
 		r := cloneGold(c, t.Context(), client.CloneRequest{To: "test", Servers: []string{"a", "b", "d"}})
 		if !slices.Equal(r.Absent, []string{"d"}) {
 			t.Fatalf("the clone is reported as %+v", r)

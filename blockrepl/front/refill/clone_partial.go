@@ -145,10 +145,10 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 		defer func() { <-s.placing }()
 	case <-time.After(placingWait):
 	}
-	if o, err = s.place(ctx, o, &status.Config.Roster, q, r.Bookmark.Servers); err != nil {
+	if o, err = s.place(ctx, o, &status.Config.Roster, q); err != nil {
 		return err
 	}
-	if !q.Local || !canDraft(&o, r.Bookmark.Servers) {
+	if !q.Local {
 		// The partial volume becomes the clone, and the rename does not move its file.
 		o.Image, o.Template.Source = filepath.Base(datadir.ImageFile("", q.To)), record.VolumeID{}
 	}
@@ -186,8 +186,8 @@ func placesAnew(q *client.CloneRequest) bool {
 }
 
 // place returns o with its servers. Unless q says otherwise, they are those of the source, but for any that is
-// draining, cordoned, full or down and can be replaced. The first is among those that have the snapshot, if any is.
-func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Roster, q *client.CloneRequest, have []string) (volume.Options, error) {
+// draining, cordoned, full or down and can be replaced, and any that placement finds fuller than others.
+func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Roster, q *client.CloneRequest) (volume.Options, error) {
 	draining := func(id record.ServerID) bool { return s.server.Healer().Profile(id).Draining }
 	closed := func(id record.ServerID) bool {
 		p := s.server.Healer().Profile(id)
@@ -203,9 +203,6 @@ func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Ro
 		var plan volume.Options
 		if plan, err = s.server.PlanVolume(ctx, o, q.Force || q.IgnoreSpace); err == nil {
 			o.Servers, o.Witnesses = plan.Servers, plan.Witnesses
-			if i := slices.IndexFunc(o.Servers, func(id record.ServerID) bool { return slices.Contains(have, id.String()) }); i > 0 {
-				o.Servers[0], o.Servers[i] = o.Servers[i], o.Servers[0]
-			}
 		} else if !o.Near || slices.ContainsFunc(slices.Concat(o.Servers, o.Witnesses), closed) {
 			return o, err
 		}
@@ -216,12 +213,6 @@ func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Ro
 		return o, cmp.Or(err, fmt.Errorf("%w: server %s is being drained; first type `blockrepl server undrain %[2]s`", replica.ErrRefused, all[i]))
 	}
 	return o, nil
-}
-
-// canDraft reports whether enough servers of o have the snapshot to make the clone from their own copies.
-func canDraft(o *volume.Options, have []string) bool {
-	lacking := slices.DeleteFunc(slices.Clone(o.Servers), func(id record.ServerID) bool { return slices.Contains(have, id.String()) })
-	return !slices.Contains(lacking, o.Servers[0]) && roster.CanFound(slices.Concat(roster.Members(roster.Copy, o.Servers...), roster.Members(roster.Witness, o.Witnesses...)), lacking)
 }
 
 // ReserveRequest is the request of reserveStep.

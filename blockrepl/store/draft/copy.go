@@ -52,7 +52,7 @@ func (c *copying) ranges(ctx context.Context) error {
 	size := c.from.View.Size
 	blocks := size &^ (image.BlockBytes - 1)
 	for c.done < blocks {
-		to, err := c.next(ctx, blocks)
+		to, err := c.next(ctx, c.done, blocks)
 		if errors.Is(err, image.ErrRedo) {
 			clock.Sleep(ctx, redoPoll)
 			to, err = c.done, nil
@@ -83,8 +83,8 @@ func (c *copying) reach(off int64) error {
 	return nil
 }
 
-// next copies the next range in this draft's turn, and returns its end.
-func (c *copying) next(ctx context.Context, end int64) (to int64, err error) {
+// next copies a range from off on in this draft's turn, and returns its end.
+func (c *copying) next(ctx context.Context, off, end int64) (to int64, err error) {
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
@@ -97,7 +97,7 @@ func (c *copying) next(ctx context.Context, end int64) (to int64, err error) {
 	}
 	c.copier.Step = c.gate.Portion(image.CopyStep)
 	err = c.gate.Do(ctx, c.copier.Step, func() (err error) {
-		to, err = c.copier.Next(c.done, end)
+		to, err = c.copier.Next(off, end)
 		return err
 	})
 	// A client's request may need the source's lock several times, and must not lose it to a reflink each time.

@@ -1,9 +1,10 @@
 // Package draft makes the image of a clone from the same server's copy of its source, without network and journal. It also
-// takes the image of a restored volume from the server that reads the archive.
+// takes the image of a restored volume from the server that reads the archive, and that of a clone from a server that has
+// the snapshot.
 //
 // # Promise
 //
-// A whole draft is durable, holds exactly the source's content at one number, and has the source's checksums. No
+// A whole draft is durable, holds exactly the source's content at one number; a local one also has the source's checksums. No
 // other draft becomes a volume's image. A draft belongs to no volume until [Drafts.Take], and a restart deletes
 // it, so a crash leaves nothing that could pass for a clone.
 //
@@ -17,10 +18,11 @@
 //	thin LVM     one snapshot, before the first range
 //	otherwise    a copy of the blocks that are not zero
 //
-// A draft advances only during [Drafts.Advance] or [Drafts.Put]. The package has no goroutines.
+// A draft advances only during [Drafts.Advance], [Drafts.Fetch] or [Drafts.Put]. The package has no goroutines.
 //
 //	draft.go  Drafts: the drafts of one server, and their files
 //	copy.go   one range after the other
+//	fetch.go  a draft on a server that lacks the snapshot
 //	fill.go   the batches of a restore
 package draft
 
@@ -96,13 +98,14 @@ type Drafts struct {
 type draft struct {
 	busy chan struct{} // a lock for the fields below that are not marked
 
-	order Order
-	seq   record.Seq
-	path  string
-	img   *image.Image // nil: not begun
-	table *sums.Table
-	thin  bool
-	done  int64 // all bytes below are final
+	order   Order
+	seq     record.Seq
+	path    string
+	img     *image.Image // nil: not begun
+	table   *sums.Table
+	thin    bool
+	fetched bool  // Fetch has begun it, so it may hold blocks of another volume from done on
+	done    int64 // all bytes below are final
 
 	// Of a restore.
 	next  uint64 // the number of the next batch
@@ -146,27 +149,39 @@ func (ds *Drafts) keys() []record.VolumeID {
 // Advance begins or continues a draft for about limit. It returns how many bytes are final; with all of them the
 // draft is whole. After an error other than the context's, the draft is deleted.
 func (ds *Drafts) Advance(ctx context.Context, o Order, from Source, limit time.Duration) (done int64, err error) {
+	open := func(d *draft) (err error) {
+		d.img, d.thin, err = ds.server.Open(d.path, o.Key, from.View.Size, from.Image)
+		return err
+	}
+	return ds.advance(ctx, o, from.View.Seq, from.View.Size, false, open, func(d *draft) error { return ds.copy(ctx, d, from, limit) })
+}
+
+// advance has work bring a draft nearer to the state at seq. open makes its image, if it has none of that state.
+func (ds *Drafts) advance(ctx context.Context, o Order, seq record.Seq, size int64, fetches bool, open, work func(*draft) error) (done int64, err error) {
 	d, err := ds.lock(ctx, o.Key, true)
 	if d == nil {
 		return 0, cmp.Or(err, errTooLate)
 	}
 	defer ds.unlock(d)
-	err = ds.prepare(d, o, from.View.Seq, from.View.Size, func() (err error) {
-		d.img, d.thin, err = ds.server.Open(d.path, o.Key, from.View.Size, from.Image)
-		return err
-	})
-	if err == nil {
-		err = ds.copy(ctx, d, from, limit)
+	if d.fetched && !fetches { // a local copy skips the source's holes, and so would keep those blocks
+		err = ds.discard(d)
 	}
-	if err == nil && d.done == from.View.Size {
+	if err == nil {
+		err = ds.prepare(d, o, seq, size, func() error { return open(d) })
+	}
+	d.fetched = fetches
+	if err == nil {
+		err = work(d)
+	}
+	if err == nil && d.done == size {
 		err = d.img.Sync()
 	}
 	if err != nil && !errors.Is(err, ctx.Err()) {
-		return 0, errors.Join(fmt.Errorf("copy number %d locally: %w", from.View.Seq, err), ds.drop(o.Key, d))
+		return 0, errors.Join(fmt.Errorf("copy number %d locally: %w", seq, err), ds.drop(o.Key, d))
 	}
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
-	d.whole = err == nil && d.done == from.View.Size
+	d.whole = err == nil && d.done == size
 	return d.done, err
 }
 
@@ -253,6 +268,7 @@ func (ds *Drafts) discard(d *draft) (err error) {
 		err = errors.Join(err, ds.server.Remove(d.path))
 	}
 	d.img, d.table, d.path, d.note = nil, nil, "", ""
+	d.thin, d.fetched = false, false
 	d.wake()
 	return err
 }
