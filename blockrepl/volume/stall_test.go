@@ -42,6 +42,12 @@ func TestHungJournalDelaysOnlyTheFirstVolume(t *testing.T) {
 		for i, servers := range [][]string{{"a", "b", "c"}, {"a", "b", "c"}, {"b", "a", "c"}, {"c", "a", "b"}} {
 			c.Must(c.Operator(0).Create(t.Context(), names[i], client.CreateRequest{SizeBytes: 1 << 20, Servers: servers}))
 		}
+		// pebble's memtable must grow first. A full one waits for the hung disk under a mutex, which stops a bubble's clock.
+		filler, noise := c.ConnectTo(0, names[0]), servertest.Seeded(t)
+		for range 30 {
+			filler.Write(0, servertest.Noise(noise, 64<<10))
+		}
+		filler.Close()
 		time.Sleep(time.Minute) // they rest
 		repaired := make(chan struct{})
 		repair := sync.OnceFunc(func() { close(repaired) })
@@ -68,7 +74,7 @@ func TestHungJournalDelaysOnlyTheFirstVolume(t *testing.T) {
 			c.Must(nil, err)
 			return status.Config.HasInSync(record.MustServerID("c"))
 		}
-		time.Sleep(time.Minute)
+		time.Sleep(5 * timeout)
 		if slices.ContainsFunc(names, hasC) {
 			t.Error("c is in sync although its disk hangs")
 		}
