@@ -272,7 +272,7 @@ func (r *Replica) greeting() *wire.Greeting {
 		Epochs: slices.Clone(r.hard.Epochs), Last: r.durablePos(), First: r.first,
 		Checkpoint: r.hard.Checkpoint, Applied: r.applied, Committed: r.commit, Role: r.role(),
 		Resyncing: r.resyncing(), Distrusted: r.distrustReason != "", SplitBrain: !r.splitBy.IsZero(),
-		Size: r.cfg.Create.Size, Memory: slices.Clone(r.memory.Servers), Free: r.freeBytes,
+		Size: r.cfg.Create.Size, Memory: r.memory.ToSend(&r.hard.State.Roster), Free: r.freeBytes,
 		Servers: creatorFirst(r.cfg.First, r.cfg.Create.MemberIDs()),
 	}
 }

@@ -66,6 +66,22 @@ func (l *List) ToStore() []wire.Memory {
 	return slices.Clone(l.Servers)
 }
 
+// ToSend copies the list for a greeting. A volume that has moved often remembers more servers than a greeting can hold,
+// so the greeting then omits some that are no longer members.
+func (l *List) ToSend(r *roster.Roster) []wire.Memory {
+	excess := len(l.Servers) - wire.MaxServers
+	return slices.DeleteFunc(slices.Clone(l.Servers), func(m wire.Memory) bool {
+		if excess <= 0 {
+			return false
+		}
+		_, member := r.Member(m.Server)
+		if !member {
+			excess--
+		}
+		return !member
+	})
+}
+
 // Amnesia returns how greeting g contradicts known, or the zero Reason. in is the peer's entry in the in-sync
 // set, or zero if it has none.
 func Amnesia(known *wire.Memory, in roster.Server, g *wire.Greeting) health.Reason {
