@@ -16,18 +16,25 @@ const (
 	Buckets = 256
 	// EntriesMax bounds a table. Beyond it, Merge ignores new keys.
 	EntriesMax = 1 << 22
+	// CreationsMax is the size of a table at which no further volume is created. The rest stays free for servers and
+	// revocations, and a bucket still fits into one answer to a peer.
+	CreationsMax = EntriesMax / 2
 )
 
 // Table is an immutable directory. The zero value is empty. A change copies only the buckets that it touches.
 type Table struct {
 	buckets [Buckets]map[Key]row
 	sums    Sums
-	names   [Buckets]map[string][]record.VolumeID // the holders of each name, ascending
-	servers []record.ServerID                     // ascending
-	follows []string                              // ascending
+	holders index             // by the names that the volumes hold
+	named   index             // by Volume.Name and Volume.Table, in any state
+	servers []record.ServerID // ascending
+	follows []string          // ascending
 	len     int
 	trust   uint64 // see TrustChanges
 }
+
+// index lists the volumes under each name, ascending.
+type index [Buckets]map[string][]record.VolumeID
 
 type row struct {
 	Entry
@@ -43,7 +50,7 @@ func bucketOf[S ~string](s S) int { return int(xxh3.HashString(string(s)) % Buck
 // are none. The entries must have passed Check.
 func (t *Table) Merge(entries ...Entry) (next *Table, changed []Entry) {
 	next = t
-	var own struct{ buckets, names [Buckets]bool } // the maps that next no longer shares with t
+	var own struct{ buckets, holders, named [Buckets]bool } // the maps that next no longer shares with t
 	for _, e := range entries {
 		key := e.Key()
 		b := bucketOf(key)
@@ -68,7 +75,9 @@ func (t *Table) Merge(entries ...Entry) (next *Table, changed []Entry) {
 			next.trust++
 		}
 		if e.Volume != nil {
-			next.index(was.Volume, e.Volume, &own.names)
+			before := cmp.Or(was.Volume, new(Volume))
+			next.holders.move(e.Volume.ID, before.Names(), e.Volume.Names(), &own.holders)
+			next.named.move(e.Volume.ID, before.recordedNames(), e.Volume.recordedNames(), &own.named)
 		} else if e.Server != nil && !known {
 			next.servers = slices.SortedFunc(slices.Values(append(slices.Clone(next.servers), e.Server.ID)), record.ServerID.Compare)
 		} else if e.Follow != nil && !known {
@@ -89,23 +98,45 @@ func unshare[K comparable, V any](m *map[K]V, own *bool) map[K]V {
 	return *m
 }
 
-// index moves a volume from the names of was, which may be nil, to those of now.
-func (t *Table) index(was, now *Volume, own *[Buckets]bool) {
-	names := now.Names()
-	if was != nil {
-		names = append(names, was.Names()...)
+// recordedNames returns the keys of a volume in Table.named.
+func (v *Volume) recordedNames() []string {
+	return slices.DeleteFunc([]string{v.Name, v.Table}, func(name string) bool { return name == "" })
+}
+
+// move lists a volume under the names in now, in place of those in was.
+func (x *index) move(id record.VolumeID, was, now []string, own *[Buckets]bool) {
+	if slices.Equal(was, now) {
+		return
 	}
-	for _, name := range names {
+	for _, name := range slices.Concat(now, was) {
 		b := bucketOf(name)
-		m := unshare(&t.names[b], &own[b])
-		ids := slices.DeleteFunc(slices.Clone(m[name]), func(id record.VolumeID) bool { return id == now.ID })
-		if slices.Contains(now.Names(), name) {
-			ids = append(ids, now.ID)
-			slices.SortFunc(ids, func(a, b record.VolumeID) int { return bytes.Compare(a[:], b[:]) })
-		}
-		m[name] = ids
-		if len(ids) == 0 {
+		m := unshare(&x[b], &own[b])
+		at, listed := slices.BinarySearchFunc(m[name], id, func(a, b record.VolumeID) int { return bytes.Compare(a[:], b[:]) })
+		switch wanted := slices.Contains(now, name); {
+		case wanted == listed:
+		case wanted:
+			m[name] = slices.Concat(m[name][:at], []record.VolumeID{id}, m[name][at:])
+		case len(m[name]) == 1:
 			delete(m, name)
+		default:
+			m[name] = slices.Concat(m[name][:at], m[name][at+1:])
+		}
+	}
+}
+
+// ChangedSince yields the entries that an earlier state of the table lacked, or had with another content. It looks only
+// into the buckets that differ.
+func (t *Table) ChangedSince(earlier *Table) iter.Seq[Entry] {
+	return func(yield func(Entry) bool) {
+		for b := range t.buckets {
+			if t.sums[b] == earlier.sums[b] {
+				continue
+			}
+			for key, r := range t.buckets[b] {
+				if r.sum != earlier.buckets[b][key].sum && !yield(r.Entry) {
+					return
+				}
+			}
 		}
 	}
 }
@@ -141,9 +172,14 @@ func (t *Table) Volume(id record.VolumeID) (Volume, bool) {
 }
 
 // Volumes returns the volumes in a state, by name and id.
-func (t *Table) Volumes(state VolumeState) (list []Volume) {
+func (t *Table) Volumes(state VolumeState) []Volume {
+	return t.VolumesWhere(func(v *Volume) bool { return v.State == state })
+}
+
+// VolumesWhere returns the volumes that pass a test, by name and id. The test must not modify them.
+func (t *Table) VolumesWhere(test func(*Volume) bool) (list []Volume) {
 	for e := range t.All() {
-		if e.Volume != nil && e.Volume.State == state {
+		if e.Volume != nil && test(e.Volume) {
 			list = append(list, *e.Volume)
 		}
 	}
@@ -153,7 +189,7 @@ func (t *Table) Volumes(state VolumeState) (list []Volume) {
 
 // Holders returns the volumes that hold a name, as their present or a former one, by id.
 func (t *Table) Holders(name string) (list []Volume) {
-	for _, id := range t.names[bucketOf(name)][name] {
+	for _, id := range t.holders[bucketOf(name)][name] {
 		v, _ := t.Volume(id)
 		list = append(list, v)
 	}
@@ -162,13 +198,13 @@ func (t *Table) Holders(name string) (list []Volume) {
 
 // Former returns a volume that had a name and has given it up, by a removal or a rename. A living one comes first.
 func (t *Table) Former(name string) (former Volume, found bool) {
-	for e := range t.All() {
-		v := e.Volume
-		if v == nil || v.Change == 0 || v.State == New || v.State == Living && v.Name == name {
+	for _, id := range t.named[bucketOf(name)][name] {
+		v, _ := t.Volume(id)
+		if v.Change == 0 || v.State == New || v.State == Living && v.Name == name {
 			continue
 		}
-		if (v.Name == name || v.Table == name) && former.State != Living {
-			former, found = *v, true
+		if former.State != Living {
+			former, found = v, true
 		}
 	}
 	return former, found
@@ -176,9 +212,9 @@ func (t *Table) Former(name string) (former Volume, found bool) {
 
 // Removals returns the volumes that were removed under a name, deleted ones included, the highest Removal first.
 func (t *Table) Removals(name string) (list []Volume) {
-	for e := range t.All() {
-		if v := e.Volume; v != nil && v.Name == name && (v.State == Removed || v.State == Gone) {
-			list = append(list, *v)
+	for _, id := range t.named[bucketOf(name)][name] {
+		if v, _ := t.Volume(id); v.Name == name && (v.State == Removed || v.State == Gone) {
+			list = append(list, v)
 		}
 	}
 	slices.SortFunc(list, func(a, b Volume) int {
