@@ -34,19 +34,25 @@ import (
 //	 4  u32  count        entries, at most 1000: of volumes that are gone no longer
 //	                      than there is space
 //	 8  u64  generation   the higher valid one counts
-//	16  count x 64 bytes, ascending by volume:
+//	16  count x 64 bytes, in any order:
 //	      0  [16]  volume          uuid
 //	     16  u64   durable number  and
 //	     24  u64   its header sum
 //	     32  u64   following counter, 40 [8] following server
 //	     48  u64   promised counter,  56 [8] promised server
 //	..  u64  XXH3-64 of all before it
+//
+// An entry keeps its place, and only the pages of a slot that differ are written. So the mark of one volume costs four
+// pages at most: the head, the checksum, its own, and that of the mark which the other slot got last.
 
 const (
 	highWaterMagic = 'B' | 'R'<<8 | 'M'<<16 | 1<<24
 	highWaterSlot  = 64 << 10
+	highWaterPage  = 4 << 10
 	highWaterHead  = 16
 	highWaterSize  = 64
+	// highWaterRefresh is the number of writes after which both slots are written whole, in case a page has rotted.
+	highWaterRefresh = 1024
 	// HighWaterEvery is the minimum interval between writes of the file.
 	HighWaterEvery = 200 * time.Millisecond
 )
@@ -66,9 +72,13 @@ type HighWaterMark struct {
 type HighWaterFile struct {
 	file File
 	log  *slog.Logger
+	// slots holds what Write has stored in each slot, or nil if that is unknown. spare is a buffer for the next.
+	slots [2][]byte
+	spare []byte
 
 	mu    sync.Mutex
 	byVol map[record.VolumeID]HighWaterMark
+	order []record.VolumeID // the keys of byVol, in the order of the file
 	// used orders volumes by their last Get or Set. 0 means none since startup, so the server no longer has
 	// the volume. The marks of old contents stay at usedByPast.
 	used  map[record.VolumeID]uint64
@@ -105,6 +115,7 @@ func openHighWater(o *Options) (*HighWaterFile, error) {
 			valid++
 		}
 	}
+	m.order = sortedVolumes(m.byVol)
 	if valid == 0 {
 		// Missing high-water marks are no reason to reject the journal, since the peers remember too. But a single crash
 		// cannot damage both slots, so warn.
@@ -161,8 +172,7 @@ func (m *HighWaterFile) SetPast(v record.VolumeID, end record.Pos) {
 	id, k := PastID(v), HighWaterMark{Durable: end}
 	m.used[id] = usedByPast
 	if m.byVol[id] != k {
-		m.byVol[id] = k
-		m.touchLocked()
+		m.putLocked(id, k)
 	}
 }
 
@@ -177,8 +187,7 @@ func (m *HighWaterFile) Set(v record.VolumeID, k HighWaterMark, lower bool) {
 		k.Durable = old.Durable
 	}
 	if old != k {
-		m.byVol[v] = k
-		m.touchLocked()
+		m.putLocked(v, k)
 	}
 	m.mu.Unlock()
 }
@@ -189,6 +198,24 @@ func (m *HighWaterFile) Drop(v record.VolumeID) {
 	defer m.mu.Unlock()
 	if _, had := m.byVol[v]; had {
 		m.touchLocked()
+	}
+	m.dropLocked(v)
+}
+
+func (m *HighWaterFile) putLocked(v record.VolumeID, k HighWaterMark) {
+	if _, had := m.byVol[v]; !had {
+		m.order = append(m.order, v)
+	}
+	m.byVol[v] = k
+	m.touchLocked()
+}
+
+// dropLocked gives a mark's place in the file to the last one, so that no other moves.
+func (m *HighWaterFile) dropLocked(v record.VolumeID) {
+	if at := slices.Index(m.order, v); at >= 0 {
+		last := len(m.order) - 1
+		m.order[at] = m.order[last]
+		m.order = m.order[:last]
 	}
 	delete(m.byVol, v)
 	delete(m.used, v)
@@ -222,23 +249,50 @@ func (m *HighWaterFile) Write() error {
 	m.gen++
 	gen := m.gen
 	gone := m.evictLocked()
-	b := encodeHighWater(gen, m.byVol)
+	b := appendHighWater(m.spare[:0], gen, m.order, m.byVol)
 	m.mu.Unlock()
 	for _, v := range gone {
 		m.log.Warn("marks file is full; what this server once held of a volume is known to its peers only", "volume", v.String())
 	}
 
 	slot := gen % 2
-	_, err := m.file.WriteAt(b, int64(slot)*highWaterSlot)
+	if gen%highWaterRefresh < 2 {
+		m.slots[slot] = nil
+	}
+	err := m.writeDiffering(int64(slot)*highWaterSlot, m.slots[slot], b)
 	if err == nil {
 		err = m.file.Sync()
 	}
+	m.spare = m.slots[slot]
+	m.slots[slot] = b
 	if err != nil {
-		// The slot may be torn: the next write goes there again, never to the other.
+		// The slot may be torn: the next write goes there again, never to the other, and covers all of it.
+		m.slots[slot] = nil
 		m.mu.Lock()
 		m.gen, m.dirty = gen-1, true
 		m.mu.Unlock()
 		return fmt.Errorf("write marks: %w", err)
+	}
+	return nil
+}
+
+// writeDiffering turns the slot at an offset, which holds was, into now.
+func (m *HighWaterFile) writeDiffering(offset int64, was, now []byte) error {
+	differs := func(at int) bool {
+		end := min(at+highWaterPage, len(now))
+		return end > len(was) || !bytes.Equal(was[at:end], now[at:end])
+	}
+	for at := 0; at < len(now); at += highWaterPage {
+		from := at
+		for at < len(now) && differs(at) {
+			at += highWaterPage
+		}
+		if at == from {
+			continue
+		}
+		if _, err := m.file.WriteAt(now[from:min(at, len(now))], offset+int64(from)); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -256,18 +310,20 @@ func (m *HighWaterFile) evictLocked() (gone []record.VolumeID) {
 		if m.used[v] != usedByPast {
 			gone = append(gone, v)
 		}
-		delete(m.byVol, v)
-		delete(m.used, v)
+		m.dropLocked(v)
 	}
 	return gone
 }
 
 func (m *HighWaterFile) close() error { return m.file.Close() }
 
-func encodeHighWater(gen uint64, byVol map[record.VolumeID]HighWaterMark) []byte {
-	vols := slices.SortedFunc(maps.Keys(byVol), func(a, b record.VolumeID) int { return cmp.Compare(string(a[:]), string(b[:])) })
+func sortedVolumes(byVol map[record.VolumeID]HighWaterMark) []record.VolumeID {
+	return slices.SortedFunc(maps.Keys(byVol), func(a, b record.VolumeID) int { return bytes.Compare(a[:], b[:]) })
+}
+
+// appendHighWater encodes a slot into the empty buffer b. vols has the keys of byVol.
+func appendHighWater(b []byte, gen uint64, vols []record.VolumeID, byVol map[record.VolumeID]HighWaterMark) []byte {
 	le := binary.LittleEndian
-	b := make([]byte, 0, highWaterHead+len(vols)*highWaterSize+8)
 	b = le.AppendUint32(b, highWaterMagic)
 	b = le.AppendUint32(b, uint32(len(vols)))
 	b = le.AppendUint64(b, gen)

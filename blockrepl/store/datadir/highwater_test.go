@@ -13,6 +13,10 @@ import (
 	"pgregory.net/rapid"
 )
 
+func encodeHighWater(gen uint64, byVol map[record.VolumeID]HighWaterMark) []byte {
+	return appendHighWater(nil, gen, sortedVolumes(byVol), byVol)
+}
+
 func TestHighWaterMarksRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		byVol := map[record.VolumeID]HighWaterMark{}
