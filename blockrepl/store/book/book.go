@@ -63,11 +63,18 @@ type Copy struct {
 
 // Book holds the space that one server has granted. It is safe for concurrent use.
 type Book struct {
+	// CopyOf returns the copy of one volume, or false if that does not run here. It does not block. If it is set, the
+	// server must call Changed, and the book then does not read all copies for each claim.
+	CopyOf func(record.VolumeID) (Copy, bool)
+
 	server Server
 	clock  func() time.Duration
 
-	mu      sync.Mutex // guards entries and their fields; never held while blocking
+	mu      sync.Mutex // guards entries, their fields and tally; never held while blocking
 	entries map[string]*entry
+	tally   *tally // nil before the first claim
+
+	changes changes
 }
 
 type entry struct {
@@ -116,6 +123,9 @@ func (b *Book) Take(key string, c Claim) (Grant, error) {
 func (b *Book) Return(key string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if e := b.entries[key]; e != nil && !e.Volume.IsZero() {
+		b.Changed(e.Volume) // the work may have moved its copy to another disk
+	}
 	delete(b.entries, key)
 }
 
@@ -151,7 +161,7 @@ func (b *Book) Bookings() map[record.VolumeID]Booking {
 	if len(b.entries) == 0 {
 		return nil
 	}
-	b.tidyLocked(b.server.Copies())
+	b.tidyLocked(b.tallyLocked(record.VolumeID{}).copies)
 	all := map[record.VolumeID]Booking{}
 	for _, e := range b.entries {
 		if !e.Volume.IsZero() {
@@ -185,14 +195,9 @@ func (b *Book) measure(volume record.VolumeID) (m measurement) {
 	return m
 }
 
-// tidyLocked drops the entries that have ended, and returns the copies by volume.
-func (b *Book) tidyLocked(list []Copy) map[record.VolumeID]Copy {
-	now, copies := b.clock(), make(map[record.VolumeID]Copy, len(list))
-	for _, c := range list {
-		if !c.Volume.IsZero() {
-			copies[c.Volume] = c
-		}
-	}
+// tidyLocked drops the entries that have ended.
+func (b *Book) tidyLocked(copies map[record.VolumeID]Copy) {
+	now := b.clock()
 	maps.DeleteFunc(b.entries, func(_ string, e *entry) bool {
 		c, runs := copies[e.Volume]
 		if e.kept && e.fills(c) {
@@ -200,7 +205,6 @@ func (b *Book) tidyLocked(list []Copy) map[record.VolumeID]Copy {
 		}
 		return e.until != 0 && now > e.until || e.kept && (!runs || c.Disk == e.disk && c.SizeBytes >= e.SizeBytes)
 	})
-	return copies
 }
 
 // fills reports whether the entry books data for the copy c, which has yet to receive it.
@@ -220,43 +224,45 @@ func (e *entry) missing(c Copy, arrived int64) int64 {
 // sheetLocked charges a sheet with all copies and entries but those of the given volume. It reads the copies under the
 // lock, so that a volume that is being created counts exactly once.
 func (b *Book) sheetLocked(m measurement, volume record.VolumeID) *Sheet {
-	list := b.server.Copies()
-	copies := b.tidyLocked(list)
+	tally := b.tallyLocked(volume)
+	copies := tally.copies
+	b.tidyLocked(copies)
 	own := func(id record.VolumeID) bool { return id == volume && !id.IsZero() }
 	type place struct {
 		volume record.VolumeID
 		disk   string
 	}
-	sizes := map[place]int64{} // the largest of a volume's copy and entries
+	sizes := map[place]int64{} // the largest of a volume's entries
+	sizeAt := func(at place) int64 {
+		if c := copies[at.volume]; c.Disk == at.disk {
+			return max(sizes[at], c.SizeBytes)
+		}
+		return sizes[at]
+	}
 	s := &Sheet{serverTags: m.serverTags}
 	for _, d := range m.disks {
-		r, unwritten := row{Grant{Disk: d.Disk}, d.FileSystem}, int64(0)
-		for _, c := range list {
-			if c.Disk != d.Name {
-				continue
-			}
-			sizes[place{c.Volume, c.Disk}] = c.SizeBytes
-			if !own(c.Volume) {
-				r.PromisedBytes, unwritten = r.PromisedBytes+c.SizeBytes, unwritten+c.SizeBytes-c.UsedBytes
-			}
+		r, others := row{Grant{Disk: d.Disk}, d.FileSystem}, tally.disks[d.Name]
+		if c := copies[volume]; c.Disk == d.Name {
+			others = others.without(c)
 		}
+		r.PromisedBytes = others.promisedBytes
 		r.SizeBytes = r.PromisedBytes
 		if d.UsedBytes > 0 && d.Overcommit == 0 { // the disk counts blocks that clones share once, but a limit does not
-			r.SizeBytes = min(r.SizeBytes, d.UsedBytes+unwritten)
+			r.SizeBytes = min(r.SizeBytes, d.UsedBytes+others.unwrittenBytes)
 		}
 		s.rows = append(s.rows, r)
 	}
 	for _, e := range b.entries {
 		at := place{e.Volume, e.disk}
-		growth := max(0, e.SizeBytes-sizes[at])
-		sizes[at] += growth
+		growth := max(0, e.SizeBytes-sizeAt(at))
+		sizes[at] = max(sizes[at], e.SizeBytes)
 		missing := e.missing(copies[e.Volume], m.arrived[e])
 		if r := s.find(e.disk); r != nil && !own(e.Volume) {
 			s.charge(r, growth, missing)
 		}
 	}
 	for i := 0; i < len(s.rows) && !volume.IsZero(); i++ {
-		s.rows[i].OwnBytes = sizes[place{volume, s.rows[i].Name}]
+		s.rows[i].OwnBytes = sizeAt(place{volume, s.rows[i].Name})
 	}
 	return s
 }

@@ -55,6 +55,7 @@ type Set struct {
 	rescuer  atomic.Pointer[jobs.Job] // of the Rescuer; nil before there is one
 	// dataSearched is disk.searched for the pool of Data.
 	dataSearched atomic.Bool
+	dataUse      atomic.Pointer[dataUse] // see dataHoldsImage
 
 	// changing is held while links or DATA/disks change, and never across a call to a disk.
 	changing sync.Mutex
@@ -354,7 +355,7 @@ func (s *Set) List() (list []Disk) {
 	for _, d := range s.all() {
 		list = append(list, s.measure(d))
 	}
-	if data := s.data(); data.Closed == "" || len(s.Handles(Data)) > 0 {
+	if data := s.data(); data.Closed == "" || s.dataHoldsImage() {
 		list = append(list, data)
 	}
 	return list
@@ -366,7 +367,7 @@ func (s *Set) Known() (list []Disk) {
 		now, _ := s.current(d)
 		list = append(list, now)
 	}
-	if data := s.unmeasuredData(); data.Closed == "" || len(s.Handles(Data)) > 0 || slices.ContainsFunc(s.Found(), func(f Found) bool { return f.Disk == Data }) {
+	if data := s.unmeasuredData(); data.Closed == "" || s.dataHoldsImage() || slices.ContainsFunc(s.Found(), func(f Found) bool { return f.Disk == Data }) {
 		list = append(list, data)
 	}
 	return list

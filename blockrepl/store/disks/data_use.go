@@ -1,0 +1,33 @@
+package disks
+
+import "time"
+
+// Comes from: each list of the disks. Does: finds out whether Data holds an image although it takes no new ones. Goes to:
+// that list, which otherwise omits Data.
+
+const (
+	// The answer needs every link to be read. Among more than manyHandles links it is kept for dataUseKept, because
+	// every creation lists the disks several times.
+	manyHandles = 64
+	dataUseKept = 10 * time.Second
+)
+
+type dataUse struct {
+	holdsImage bool
+	until      time.Time
+}
+
+func (s *Set) dataHoldsImage() bool {
+	if last := s.dataUse.Load(); last != nil && time.Now().Before(last.until) {
+		return last.holdsImage
+	}
+	links := s.scan()
+	now := &dataUse{until: time.Now().Add(dataUseKept)}
+	for path, l := range links {
+		now.holdsImage = now.holdsImage || isHandle(path) && l.id == ""
+	}
+	if len(links) > manyHandles {
+		s.dataUse.Store(now)
+	}
+	return now.holdsImage
+}
