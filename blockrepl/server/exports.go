@@ -39,5 +39,10 @@ func (s *Server) ClusterExports(ctx context.Context) []string {
 		others = append(others, names...)
 	}
 	slices.Sort(others)
-	return append(own, slices.DeleteFunc(slices.Compact(others), func(name string) bool { return slices.Contains(own, name) })...)
+	sorted := slices.Sorted(slices.Values(own))
+	isOwn := func(name string) bool {
+		_, found := slices.BinarySearch(sorted, name)
+		return found
+	}
+	return append(own, slices.DeleteFunc(slices.Compact(others), isOwn)...)
 }

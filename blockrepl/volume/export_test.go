@@ -10,6 +10,8 @@ import (
 
 const OpsBytesMax = opsBytesMax
 
+var VolumesFor = volumesFor
+
 func (v *Volume) DropLease()                  { v.published.lease.Store(0) }
 func (v *Volume) ReplaceImage()               { v.imageGen.Add(1) }
 func (v *Volume) DetectClash()                { v.clients.detectClash() }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"log/slog"
 	"path/filepath"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -111,8 +110,8 @@ type Catalog interface {
 	Has(record.VolumeID) bool
 	Entries() []datadir.Entry
 	Removed() []datadir.Entry
-	// Wake reports that a volume's roster, size or master has changed. It does not block.
-	Wake()
+	// Changed reports that a volume has started or stopped, or that its roster, size or master has changed. It does not block.
+	Changed(record.VolumeID)
 	// Locked runs f while no command changes the volume of that name.
 	Locked(ctx context.Context, name string, f func() error) error
 	// Meet asks a peer whether its volume with that id is the one that a table is about to create here.
@@ -163,8 +162,8 @@ func (h *Host) FindLogs(log *slog.Logger) (*datadir.FoundLogs, error) {
 
 // Had reports whether the journal has the volume, running or not. A file at the image's path is then that volume's image.
 func (h *Host) Had(id record.VolumeID) bool {
-	ids, err := h.Journal.Volumes()
-	return err == nil && slices.Contains(ids, id)
+	has, _ := h.Journal.Has(id) // opening the volume reports the error
+	return has
 }
 
 // SavedState returns a volume's state from the journal. It is zero if that has none, or is damaged.

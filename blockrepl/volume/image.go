@@ -45,6 +45,9 @@ func (h *Host) ClaimOf(volume record.VolumeID, size int64, tags string, source r
 
 // PlaceAndOpen is OpenImage, but first chooses a disk for an image that is to be created.
 func (h *Host) PlaceAndOpen(o image.Options, c book.Claim) (*image.Image, lvm.Name, error) {
+	if err := checkOpenFiles(); err != nil {
+		return nil, lvm.Name{}, &image.Error{Op: "open", Path: o.Path, Err: err}
+	}
 	if !h.NeedsDisk(o.Path) {
 		return h.OpenImage(o)
 	}

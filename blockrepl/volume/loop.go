@@ -177,11 +177,11 @@ func (v *Volume) endBatch() {
 func (v *Volume) publish() {
 	wasStranded := v.published.stranded.Load()
 	changed := v.published.updateStanding(v.rep)
-	if changed {
-		v.host.Catalog.Wake()
-	}
 	v.reporter.describer.watch(v.rep, changed)
 	v.published.update(v.rep)
+	if changed { // after the update, so that its readers see the new size
+		v.host.changed(v)
+	}
 	v.times.Committed(v.rep.Commit(), v.roundAt)
 	if v.published.stranded.Load() != wasStranded {
 		v.clients.dismissStranded()

@@ -18,13 +18,8 @@ import (
 // Comes from: the links to peers. Does: dispatches incoming messages, and supplies the records to send. Goes
 // to: the volume's loop, resync, record repair and resize.go.
 
-// Peers returns the volumes as the links see them.
-func (h *Host) Peers() (list []peer.Volume) {
-	for _, v := range h.All() {
-		list = append(list, peerAdapter{v})
-	}
-	return list
-}
+// Peers returns the volumes as the links see them. The slice is read-only.
+func (h *Host) Peers() []peer.Volume { return h.volumesNow().peers }
 
 // Peer returns the one of Peers with that tag, or nil.
 func (h *Host) Peer(tag uint64) peer.Volume {

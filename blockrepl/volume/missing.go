@@ -25,6 +25,8 @@ import (
 const (
 	// lookEvery is the time between two looks at the server's own files.
 	lookEvery = 2 * time.Second
+	// lookedAtOnce is the number of volumes for which that time grows by lookEvery.
+	lookedAtOnce = 64
 	// saveRetryMax bounds the pause after a failed attempt to save an image, which may have copied most of it.
 	saveRetryMax = time.Minute
 	// saveWaitMax bounds the wait of a graceful stop for the images that are being saved. Our systemd unit waits 45 seconds.
@@ -259,7 +261,11 @@ func (h *Host) lookAtFiles(context.Context) error {
 	before := h.suspects
 	h.suspects = slices.Concat(state, sums)
 	slices.Sort(h.suspects)
-	if len(h.suspects) == 0 {
+	switch rounds := len(h.All()) / lookedAtOnce; {
+	case len(h.suspects) > 0:
+	case rounds > 1: // not Doze, because then each volume that wakes would cause a look at the files of all
+		h.looker.Pause(h.Jobs.InLull(jobs.Lengthen(lookEvery, rounds)))
+	default:
 		h.looker.Doze()
 	}
 	isNew := func(path string) bool {

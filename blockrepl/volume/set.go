@@ -3,6 +3,7 @@ package volume
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 
@@ -19,21 +20,55 @@ import (
 // volumeSet is an immutable set of a server's volumes.
 type volumeSet struct {
 	list   []*Volume          // in the order of the options
+	peers  []peer.Volume      // the same, as the links see them
 	byName map[string]*Volume // also by old names that still work
 	byTag  map[uint64]*Volume
+	byPath map[string]*Volume // of the image
+	byID   map[record.VolumeID]*Volume
+	// withoutID has the volumes that a table had yet to create when they entered the set. They get their ids later.
+	withoutID []*Volume
 }
 
 func newVolumeSet(list []*Volume) *volumeSet {
-	set := &volumeSet{list: list, byName: map[string]*Volume{}, byTag: map[uint64]*Volume{}}
+	n := len(list)
+	set := &volumeSet{byName: make(map[string]*Volume, n), byTag: make(map[uint64]*Volume, n), byPath: make(map[string]*Volume, n),
+		byID: make(map[record.VolumeID]*Volume, n)}
 	for _, v := range list {
-		for _, old := range v.names.Load().also {
+		set.add(v)
+	}
+	return set
+}
+
+// with returns the set with one more volume. It reads none of the other volumes.
+func (set *volumeSet) with(v *Volume) *volumeSet {
+	if len(set.list) == 0 {
+		return newVolumeSet([]*Volume{v})
+	}
+	next := &volumeSet{list: slices.Clip(set.list), peers: slices.Clip(set.peers), withoutID: slices.Clip(set.withoutID),
+		byName: maps.Clone(set.byName), byTag: maps.Clone(set.byTag), byPath: maps.Clone(set.byPath), byID: maps.Clone(set.byID)}
+	next.add(v)
+	return next
+}
+
+// add changes a set that nobody reads yet.
+func (set *volumeSet) add(v *Volume) {
+	set.list = append(set.list, v)
+	set.peers = append(set.peers, peerAdapter{v})
+	for _, old := range v.names.Load().also {
+		if other := set.byName[old]; other == nil || other.Name() != old { // current names take precedence
 			set.byName[old] = v
 		}
 	}
-	for _, v := range list { // current names take precedence
-		set.byName[v.Name()], set.byTag[v.tag] = v, v
+	set.byName[v.Name()] = v
+	set.byTag[v.tag] = v
+	if set.byPath[v.opt.Image] == nil && (!v.witness || v.InDataDir()) { // a witness may become a copy; a device may serve another volume until then
+		set.byPath[v.opt.Image] = v
 	}
-	return set
+	if id := v.ID(); id.IsZero() {
+		set.withoutID = append(set.withoutID, v)
+	} else if set.byID[id] == nil {
+		set.byID[id] = v
+	}
 }
 
 // volumesNow returns the current set, which is empty before Start.
@@ -55,7 +90,11 @@ func (h *Host) ByTag(tag uint64) *Volume { return h.volumesNow().byTag[tag] }
 
 // ByID returns the volume with that id, or nil.
 func (h *Host) ByID(id record.VolumeID) *Volume {
-	for _, v := range h.All() {
+	set := h.volumesNow()
+	if v := set.byID[id]; v != nil {
+		return v
+	}
+	for _, v := range set.withoutID {
 		if v.ID() == id {
 			return v
 		}
@@ -63,14 +102,33 @@ func (h *Host) ByID(id record.VolumeID) *Volume {
 	return nil
 }
 
+// Uncreated returns the volumes that tables have yet to create.
+func (h *Host) Uncreated() []*Volume {
+	return slices.DeleteFunc(slices.Clone(h.volumesNow().withoutID), func(v *Volume) bool { return !v.ID().IsZero() })
+}
+
 // ImageOf returns the name of the volume whose image is at path, or "".
 func (h *Host) ImageOf(path string) string {
-	for _, v := range h.All() {
-		if v.opt.Image == path && (!v.witness || v.InDataDir()) { // a witness may become a copy; a device may serve another volume until then
-			return v.Name()
-		}
+	if v := h.volumesNow().byPath[path]; v != nil {
+		return v.Name()
 	}
 	return ""
+}
+
+// Leading counts the volumes with State.Leads.
+func (h *Host) Leading() (n int) {
+	for _, v := range h.All() {
+		if v.published.epoch.Load().Server == h.ID {
+			n++
+		}
+	}
+	return n
+}
+
+// changed tells the catalog and the book that a volume has entered or left the set, or has another roster or size.
+func (h *Host) changed(v *Volume) {
+	h.Book.Changed(v.ID())
+	h.Catalog.Changed(v.ID())
 }
 
 // Open opens each volume's log and image. One failure does not affect the other volumes, and images are retried. If
@@ -91,10 +149,12 @@ func (h *Host) Open(volumes []Options) error {
 		}
 		list = append(list, v)
 		if h.Disks.Several() { // the choice of the next disk must count it
-			h.set.Store(newVolumeSet(list))
+			h.set.Store(h.volumesNow().with(v))
+			h.changed(v)
 		}
 	}
 	h.set.Store(newVolumeSet(list))
+	h.Book.Changed(record.VolumeID{})
 	if len(broken) == len(list) {
 		return errors.Join(broken...)
 	}
@@ -144,7 +204,8 @@ func (h *Host) Add(o Options) (*Volume, error) {
 			return nil
 		}
 		added = true
-		h.set.Store(newVolumeSet(append(slices.Clone(h.All()), v)))
+		h.set.Store(h.volumesNow().with(v))
+		h.changed(v)
 		h.Ring.Share(len(h.All()))
 		v.start()
 		return peerAdapter{v}
@@ -165,6 +226,7 @@ func (h *Host) Call(e *datadir.Entry) {
 		}
 		v.names.Store(namesOf(&Options{Name: e.Name, Former: e.Former, Also: e.Also}))
 		h.set.Store(newVolumeSet(h.All()))
+		h.changed(v)
 		v.reporter.describer.job.Wake()
 		return nil
 	})
@@ -180,6 +242,7 @@ func (h *Host) End(which func() *Volume, then func(Life)) bool {
 			return nil
 		}
 		h.set.Store(newVolumeSet(slices.DeleteFunc(slices.Clone(h.All()), func(o *Volume) bool { return o == v })))
+		h.changed(v)
 		done = make(chan struct{})
 		h.Jobs.Go(func(context.Context) { // Stop waits for it
 			defer close(done)
@@ -208,6 +271,7 @@ func (h *Host) replace(ctx context.Context, v *Volume, successor func() *Volume)
 		list := slices.Clone(h.All())
 		list[slices.Index(list, v)] = again
 		h.set.Store(newVolumeSet(list))
+		h.changed(again)
 		again.start()
 		return peerAdapter{again}
 	})

@@ -203,7 +203,7 @@ func (h *Healer) addJobs() {
 // look runs a round if one is due, or if anything has changed.
 func (h *Healer) look(ctx context.Context) error {
 	h.watchLinks()
-	leads := len(h.leading())
+	leads := h.countLeads()
 	if h.beginRound() || leads != h.leads || h.untilRound() <= 0 {
 		h.roundPause = h.round(ctx)
 		h.roundEnded, h.leads = h.Monotonic(), leads
@@ -231,6 +231,18 @@ func (h *Healer) Overcommit() float64 {
 // MovesPerServer returns the present limit on the copies that this server sends, and on those that it receives.
 // It takes no lock.
 func (h *Healer) MovesPerServer() int { return int(h.movesMax.Load()) }
+
+// countLeads returns a number that changes when this server gains or loses a master. Among many volumes it omits those
+// that still have their first master, so that a creation causes no round over all the others.
+func (h *Healer) countLeads() (leads int) {
+	volumes := h.volumes()
+	for _, v := range volumes {
+		if now := v.State(); now.Leads && (len(volumes) <= manyVolumes || now.Epoch.Counter > 1) {
+			leads++
+		}
+	}
+	return leads
+}
 
 func (h *Healer) leading() []Volume {
 	return slices.DeleteFunc(h.volumes(), func(v Volume) bool { return !v.State().Leads })

@@ -41,6 +41,8 @@ const (
 	// raceTries is how often a move may fail before it counts as failing. A single failure is usually a race with
 	// another change.
 	raceTries = 1
+	// manyVolumes is the number of volumes above which a new one waits for the next regular round.
+	manyVolumes = 64
 	// parallelMax bounds the concurrent handovers and cancellations; further ones wait for the next round.
 	parallelMax = 16
 )

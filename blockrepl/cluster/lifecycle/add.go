@@ -113,7 +113,7 @@ func (l *Volumes) clearLeftover(ctx context.Context, name string) {
 		return
 	}
 	l.mu.Lock()
-	e, ok := l.entries[v.ID()]
+	e, ok := l.entries.byID[v.ID()]
 	young := l.young[v.ID()]
 	l.mu.Unlock()
 	if !ok || e.State != datadir.EntryNew || young {
@@ -137,19 +137,6 @@ func (l *Volumes) mayAdd(e *datadir.Entry, again bool) error {
 		e.Image = filepath.Base(e.Aside(path))
 	}
 	return l.Server.MayAdd(e, again)
-}
-
-// imageOwner returns the name of the live volume whose image is at path, or "".
-func (l *Volumes) imageOwner(path string) string {
-	l.mu.Lock()
-	for _, e := range l.entries {
-		if !e.IsRemoved() && e.Path(l.Data) == path {
-			l.mu.Unlock()
-			return e.Name
-		}
-	}
-	l.mu.Unlock()
-	return l.Server.ImageOf(path)
 }
 
 // awaitCreation waits until the creation of a volume commits. It removes the volume if the creation can no

@@ -14,6 +14,14 @@ import (
 //
 // A start checks none of these counts: a server must open whatever it has stored.
 
+// checkDirectorySpace returns an error if a directory with that many entries can list no further volume.
+func checkDirectorySpace(entries int) error {
+	if entries < directory.CreationsMax {
+		return nil
+	}
+	return fmt.Errorf("%w: the cluster remembers %d volumes, deleted ones included, and can create no more; create the volume in another cluster", ErrInUse, entries)
+}
+
 // checkCatalogSpace returns an error if this server keeps too many volumes, removed ones included, to create another.
 // Healing does not ask, because the safety of a living volume must not wait for removed ones to expire.
 func (l *Volumes) checkCatalogSpace(e *datadir.Entry) error {
@@ -21,7 +29,7 @@ func (l *Volumes) checkCatalogSpace(e *datadir.Entry) error {
 		return nil
 	}
 	l.mu.Lock()
-	count := len(l.entries) + len(l.lost)
+	count := len(l.entries.byID) + len(l.lost)
 	l.mu.Unlock()
 	if count < datadir.EntriesMax {
 		return nil
@@ -47,8 +55,11 @@ func (l *Volumes) checkMembersHaveSpace(id record.VolumeID) error {
 		return nil
 	}
 	counts := map[record.ServerID]int{}
-	for _, v := range l.Directory.Table().Volumes(directory.Living) {
-		for _, m := range v.Members {
+	for e := range l.Directory.Table().All() {
+		if e.Volume == nil || e.Volume.State != directory.Living {
+			continue
+		}
+		for _, m := range e.Volume.Members {
 			counts[m.ID]++
 		}
 	}

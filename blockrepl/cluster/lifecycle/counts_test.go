@@ -19,7 +19,7 @@ func TestCreationIsRefusedWhileTooManyRemovedVolumesAreKept(t *testing.T) {
 		l := w.at(0).manager()
 		l.mu.Lock()
 		for i := range datadir.EntriesMax - 1 {
-			l.entries[numberedID(i)] = datadir.Entry{Name: fmt.Sprint("old", i), UUID: numberedID(i), State: datadir.EntryRemoved, Left: time.Hour + time.Duration(i)}
+			l.entries.put(datadir.Entry{Name: fmt.Sprint("old", i), UUID: numberedID(i), State: datadir.EntryRemoved, Left: time.Hour + time.Duration(i)})
 		}
 		l.mu.Unlock()
 		if err := w.create(t.Context(), 0, "last"); err != nil {
@@ -69,4 +69,14 @@ func TestUndeletionIsRefusedIfAMemberIsFull(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Bug: a full directory ignored new entries without a word, those of joining servers and of revocations too.
+func TestCreationIsRefusedBeforeTheDirectoryIsFull(t *testing.T) {
+	if err := checkDirectorySpace(directory.CreationsMax - 1); err != nil {
+		t.Error(err)
+	}
+	if err := checkDirectorySpace(directory.CreationsMax); err == nil || directory.CreationsMax >= directory.EntriesMax {
+		t.Error("the creation that would pass the limit is accepted")
+	}
 }

@@ -16,7 +16,9 @@
 // state: it commits once all founders have the volume, and otherwise each server undoes it on its own. Later
 // changes are numbered, and the entry with the higher number wins.
 //
-//	volumes.go  Volumes: the entries of one server, and locks on names
+//	volumes.go  Volumes, and its locks on names
+//	catalog.go  the entries of one server
+//	counts.go   limits on the number of volumes
 //	part.go     calls between servers
 //	identify.go Identify: which volume has a name
 //	find.go     Locate: which servers have a volume

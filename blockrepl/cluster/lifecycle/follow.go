@@ -141,7 +141,7 @@ func (l *Volumes) keepBlank(ctx context.Context, id record.VolumeID) error {
 func (l *Volumes) noteInvitation(id record.VolumeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if e := l.entries[id]; e.IsRemoved() {
+	if e := l.entries.byID[id]; e.IsRemoved() {
 		l.invited[id] = time.Now()
 	}
 }

@@ -1,9 +1,11 @@
 package lifecycle
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -17,8 +19,13 @@ import (
 // Comes from: a change of the directory, of a roster or of the catalog. Does: lists the volumes that this server
 // leads, and finds those whose copy here lags behind the directory. Goes to: follow.go.
 
-// Wake makes the keeper look at the volumes again. It does not block.
-func (l *Volumes) Wake() { l.keeper.Wake() }
+// Changed makes the keeper look at a volume again. It does not block.
+func (l *Volumes) Changed(id record.VolumeID) {
+	l.mu.Lock()
+	l.changed[id] = true
+	l.mu.Unlock()
+	l.keeper.Wake()
+}
 
 // publish writes to the directory what this server is the authority on.
 func (l *Volumes) publish(v Volume, st *volume.State) {
@@ -154,9 +161,44 @@ func lags(own *datadir.Entry, d *directory.Volume, v Volume) bool {
 	return d.Change > own.Change || own.IsRemoved() && d.Change > 0 || !own.IsRemoved() && (name != d.Name || !slices.Equal(own.Also, d.Also))
 }
 
-// dueChores looks at each volume once.
+// toLookAt returns the running and the removed volumes that may have a chore: those that have changed here or in the
+// directory, and those that had a chore at the last look. Now and then it returns all, in case a change was not reported.
+func (l *Volumes) toLookAt() (running []Volume, removed []datadir.Entry) {
+	l.mu.Lock()
+	ids := l.changed
+	l.changed = map[record.VolumeID]bool{}
+	l.mu.Unlock()
+	earlier := l.seen
+	l.seen = l.Directory.Table()
+	if earlier == nil || !time.Now().Before(l.nextSweep) {
+		running = l.Server.Volumes()
+		removed = append(l.in(datadir.EntryRemoved), l.in(datadir.EntryGone)...)
+		l.nextSweep = time.Now().Add(l.PeerTimeout/2 + l.PeerTimeout*time.Duration((len(running)+len(removed))/sweptPerTimeout))
+		return running, removed
+	}
+	for e := range l.seen.ChangedSince(earlier) {
+		if e.Volume != nil {
+			ids[e.Volume.ID] = true
+		}
+	}
+	for c := range l.users {
+		ids[c.volume] = true
+	}
+	for _, id := range slices.SortedFunc(maps.Keys(ids), func(a, b record.VolumeID) int { return bytes.Compare(a[:], b[:]) }) {
+		if v := l.Server.ByID(id); v != nil {
+			running = append(running, v)
+		}
+		if own, _ := l.Entry(id); own.IsRemoved() {
+			removed = append(removed, own)
+		}
+	}
+	return running, removed
+}
+
+// dueChores returns the chores of all volumes.
 func (l *Volumes) dueChores() (due []jobs.Due) {
 	l.endInvitations()
+	running, removed := l.toLookAt()
 	known := l.users
 	l.users = map[choreCause]*oldNameUsers{}
 	look := func(id record.VolumeID, own datadir.Entry, v Volume, st volume.State) {
@@ -179,13 +221,13 @@ func (l *Volumes) dueChores() (due []jobs.Due) {
 			return err
 		}})
 	}
-	for _, v := range l.Server.Volumes() {
+	for _, v := range running {
 		st := v.State()
 		l.publish(v, &st)
 		own, _ := l.Entry(v.ID())
 		look(v.ID(), own, v, st)
 	}
-	for _, own := range append(l.in(datadir.EntryRemoved), l.in(datadir.EntryGone)...) {
+	for _, own := range removed {
 		l.inheritRemoval(&own)
 		if own.State == datadir.EntryRemoved {
 			look(own.UUID, own, nil, volume.State{})

@@ -106,8 +106,8 @@ func (w *world) wantNoTrace() {
 				w.t.Errorf("server %s has %s", id, path)
 			}
 		}
-		if len(n.records) > 0 || len(n.run.manager.entries) > 0 {
-			w.t.Errorf("server %s has records of %v and entries of %v", id, n.records, n.run.manager.entries)
+		if len(n.records) > 0 || len(n.run.manager.entries.byID) > 0 {
+			w.t.Errorf("server %s has records of %v and entries of %v", id, n.records, n.run.manager.entries.byID)
 		}
 	}
 }

@@ -20,8 +20,10 @@ const (
 	formerKept = 10 * time.Minute
 	// masterHeadStart is how long Identify waits for a master before it also asks the cluster.
 	masterHeadStart = 50 * time.Millisecond
-	// keeperPause is the shortest time between two looks at all volumes.
+	// keeperPause is the shortest time between two looks at the volumes that have changed.
 	keeperPause = 10 * time.Millisecond
+	// sweptPerTimeout is the number of volumes for which the pause between two looks at all of them grows by a peer timeout.
+	sweptPerTimeout = 64
 	// pendingTimeouts is how long a member leaves a pending entry to its command, in peer timeouts.
 	pendingTimeouts = 2
 	// alsoMax bounds the old names of a volume that still work. Beyond it renames are refused.

@@ -107,7 +107,7 @@ func lastOf(t *directory.Table, name string, kept map[record.ServerID][]record.V
 
 // keptUnder returns the volumes of that name which this server can restore, in the order in which it removed them.
 func (l *Volumes) keptUnder(name string) (ids []record.VolumeID) {
-	list := l.Removed()
+	list := l.removedAs(name)
 	slices.SortFunc(list, func(a, b datadir.Entry) int { return a.Removed.Compare(b.Removed) })
 	for _, e := range list {
 		if e.Name == name && slices.Contains(e.Members, l.ID) {

@@ -163,7 +163,7 @@ func (l *Volumes) check(ctx context.Context, q founding) error {
 	if q.Force {
 		err = nil
 	}
-	err = cmp.Or(l.checkCatalogSpace(e), l.Server.AdmitNew(e), err)
+	err = cmp.Or(checkDirectorySpace(l.Directory.Table().Len()), l.checkCatalogSpace(e), l.Server.AdmitNew(e), err)
 	return cmp.Or(l.mayAdd(e, false), err)
 }
 

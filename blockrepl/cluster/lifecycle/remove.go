@@ -193,7 +193,7 @@ func (l *Volumes) finishRemoval(ctx context.Context, id record.VolumeID, force b
 }
 
 func (l *Volumes) hasFormerCopy(name string) bool {
-	return slices.ContainsFunc(l.Removed(), func(e datadir.Entry) bool { return e.Name == name && e.IsFormerCopy() })
+	return slices.ContainsFunc(l.removedAs(name), func(e datadir.Entry) bool { return e.Name == name && e.IsFormerCopy() })
 }
 
 // removeCopy refuses if this server is a member of the volume, or has clients of it.

@@ -187,11 +187,6 @@ func (l *Volumes) placeOfRestored(e datadir.Entry) (image, path string, err erro
 	return e.Image, path, err
 }
 
-// Removed returns the removed volumes that this server can restore.
-func (l *Volumes) Removed() []datadir.Entry {
-	return slices.DeleteFunc(l.in(datadir.EntryRemoved), func(e datadir.Entry) bool { return e.Left <= nothingKept })
-}
-
 // Restorable returns the directory's entry of the volume that Restore would bring back, or false if there is none.
 func (l *Volumes) Restorable(name string) (directory.Volume, bool) {
 	e, ok := l.whole(name)
@@ -222,10 +217,10 @@ func (l *Volumes) whole(name string) (e datadir.Entry, ok bool) {
 // lastRemoved returns the most recently removed volume of that name. The leftover copy of a volume that this
 // server had left ranks below all others.
 func (l *Volumes) lastRemoved(name string) (last datadir.Entry, ok bool) {
-	for _, e := range l.Removed() {
+	for _, e := range l.removedAs(name) {
 		whole, before := slices.Contains(e.Members, l.ID), slices.Contains(last.Members, l.ID)
 		later := whole == before && !e.Removed.Before(last.Removed)
-		if (e.Name == name || e.Aside(e.Name) == name) && (!ok || later || whole && !before) {
+		if !ok || later || whole && !before {
 			last, ok = e, true
 		}
 	}

@@ -45,7 +45,7 @@ func (l *Volumes) CheckTable(name string) error {
 	// The directory lacks a volume that was removed before its creation or under 0.2.0, and all names but the first.
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, e := range l.entries {
+	for _, e := range l.entries.byID {
 		switch {
 		case !slices.Contains(e.Names(), name):
 		case e.IsRemoved():

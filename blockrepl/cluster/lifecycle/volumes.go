@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -101,7 +102,7 @@ type Volume interface {
 	MayLeave(ctx context.Context) error
 	// ScrubSoon makes a scrub due.
 	ScrubSoon()
-	// State does not block. The server calls Wake when its Roster, Size or Serving changes.
+	// State does not block. The server calls Changed when its Roster, Size or Serving changes.
 	State() volume.State
 	// RenewLease ends a rest that has cost the master its lease.
 	RenewLease(ctx context.Context)
@@ -140,9 +141,13 @@ type Volumes struct {
 	Options
 	keeper *jobs.Job                    // finds the chores
 	users  map[choreCause]*oldNameUsers // of its chores
+	seen   *directory.Table             // at the keeper's last look; nil before the first
+	// nextSweep is when the keeper looks at all volumes again.
+	nextSweep time.Time
 
 	mu      sync.Mutex // guards the fields below; never held while blocking
-	entries map[record.VolumeID]datadir.Entry
+	entries catalog
+	changed map[record.VolumeID]bool   // since the keeper's last look
 	lost    map[record.VolumeID]Lost   // volumes with a damaged entry
 	busy    map[string]chan struct{}   // names locked by a command; closed on release
 	young   map[record.VolumeID]bool   // new volumes that may not have reached the peers yet
@@ -162,11 +167,11 @@ func (l *Volumes) setYoung(id record.VolumeID, young bool) {
 
 // New returns the Volumes for a server's catalog entries.
 func New(o Options, entries []datadir.Entry) *Volumes {
-	l := &Volumes{Options: o, entries: map[record.VolumeID]datadir.Entry{}, lost: map[record.VolumeID]Lost{},
+	l := &Volumes{Options: o, entries: newCatalog(o.Data), changed: map[record.VolumeID]bool{}, lost: map[record.VolumeID]Lost{},
 		busy: map[string]chan struct{}{}, young: map[record.VolumeID]bool{},
 		refused: map[record.VolumeID]string{}, invited: map[record.VolumeID]time.Time{}}
 	for _, e := range entries {
-		l.entries[e.UUID] = e
+		l.entries.put(e)
 	}
 	l.keeper = o.Jobs.Queue(jobs.Kind{Name: "watch volumes", Routine: true, Every: o.PeerTimeout, Gap: keeperPause},
 		jobs.Kind{Name: "follow directory", Routine: true, Gap: o.PeerTimeout / 2}, l.dueChores)
@@ -176,8 +181,8 @@ func New(o Options, entries []datadir.Entry) *Volumes {
 
 // Start resumes unfinished creations, and starts expiring removed volumes.
 func (l *Volumes) Start() {
-	l.Directory.Watch(l.Wake)
-	l.Wake()
+	l.Directory.Watch(l.keeper.Wake)
+	l.keeper.Wake()
 	var passed time.Duration
 	l.Jobs.Add(jobs.Kind{Name: "expire removed volumes", Routine: true, Every: expiryEvery}, func(ctx context.Context) error {
 		l.Expire(ctx, passed)
@@ -262,74 +267,7 @@ func (l *Volumes) Locked(ctx context.Context, name string, f func() error) error
 func (l *Volumes) Has(id record.VolumeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	_, known := l.entries[id]
+	_, known := l.entries.byID[id]
 	_, lost := l.lost[id]
 	return known || lost
-}
-
-// Entry returns a volume's catalog entry.
-func (l *Volumes) Entry(id record.VolumeID) (datadir.Entry, bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	e, ok := l.entries[id]
-	return e, ok
-}
-
-// Entries returns the catalog's entries of the living and the removed volumes.
-func (l *Volumes) Entries() []datadir.Entry {
-	return slices.Concat(l.in(datadir.EntryLiving), l.Removed())
-}
-
-// in returns the entries in the given state.
-func (l *Volumes) in(state datadir.EntryState) (list []datadir.Entry) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, e := range l.entries {
-		if e.State == state {
-			list = append(list, e)
-		}
-	}
-	return list
-}
-
-// Keep writes an entry.
-func (l *Volumes) Keep(e datadir.Entry) error {
-	if e.State != datadir.EntryNew {
-		e.Placement, e.Absent, e.Template = roster.Placement{}, nil, datadir.Template{} // the roster has them now
-	}
-	if err := l.Catalog.Put(e); err != nil {
-		return err
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.entries[e.UUID] = e
-	l.Wake()
-	return nil
-}
-
-func (l *Volumes) forget(e *datadir.Entry) error {
-	if err := l.Catalog.Drop(e.UUID); err != nil {
-		return err
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	delete(l.entries, e.UUID)
-	return nil
-}
-
-// Free returns an error if volume id cannot take the name on this server. A live volume holds its name even
-// while it is not running.
-func (l *Volumes) Free(name string, id record.VolumeID) error {
-	v := l.Server.Volume(name)
-	if v != nil && v.Name() != name && v.ID() != id {
-		return fmt.Errorf("%w: %s is the old name of %s, which clients may still use; it is free once they have detached", ErrExists, name, v.Name())
-	}
-	taken := v != nil && (v.ID() != id || id.IsZero())
-	for _, e := range append(l.in(datadir.EntryLiving), l.in(datadir.EntryNew)...) {
-		taken = taken || e.Name == name && e.UUID != id
-	}
-	if taken {
-		return Errorf("%w: server %s has %s", ErrExists, l.ID, name)
-	}
-	return nil
 }

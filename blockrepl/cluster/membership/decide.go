@@ -84,9 +84,16 @@ func Lacks(m directory.Seat, now record.Incarnation) bool {
 // Lost returns, for each server that came back empty, the names of the living volumes that it still lacks.
 func Lost(t *directory.Table) map[record.ServerID][]string {
 	lost := map[record.ServerID][]string{}
-	for _, v := range t.Volumes(directory.Living) {
+	incarnations := map[record.ServerID]record.Incarnation{}
+	for _, e := range t.Servers() {
+		incarnations[e.ID] = e.Incarnation
+	}
+	lacks := func(m directory.Seat) bool { return Lacks(m, incarnations[m.ID]) }
+	for _, v := range t.VolumesWhere(func(v *directory.Volume) bool {
+		return v.State == directory.Living && slices.ContainsFunc(v.Members, lacks)
+	}) {
 		for _, m := range v.Members {
-			if e, _ := t.Server(m.ID); Lacks(m, e.Incarnation) {
+			if lacks(m) {
 				lost[m.ID] = append(lost[m.ID], v.Name)
 			}
 		}

@@ -276,10 +276,7 @@ func (s *Servers) use(list []peer.ServerAddr, seek bool) error {
 
 // judgeTables holds back or releases the volumes that tables have yet to create (rule N8).
 func (s *Servers) judgeTables() {
-	for _, v := range s.opt.All() {
-		if !v.ID().IsZero() {
-			continue
-		}
+	for _, v := range s.opt.Uncreated() {
 		t := s.JudgeTable(v.Name())
 		v.Post(replica.Await{Servers: t.Await})
 		if t.Spent {

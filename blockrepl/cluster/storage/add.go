@@ -66,8 +66,8 @@ func (s *Storage) MayAdd(e *datadir.Entry, again bool) error {
 
 // HasPlace rejects a volume that exceeds the server's limit or uses another volume's image.
 func (s *Storage) HasPlace(o *volume.Options) error {
-	if n := len(s.host.All()); n >= datadir.VolumesMax {
-		return lifecycle.Errorf("server %s has %d volumes, and can have no more", s.host.ID, n)
+	if err := s.host.CheckCount(); err != nil {
+		return lifecycle.Errorf("%w", err)
 	}
 	if other := s.host.ImageOf(o.Image); other != "" {
 		return fmt.Errorf("image %s belongs to volume %s", o.Image, other)

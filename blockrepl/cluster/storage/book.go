@@ -7,9 +7,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -48,12 +48,25 @@ func (h bookServer) Disks(id record.VolumeID) (list []book.Disk, serverTags []st
 
 func (h bookServer) Copies() (list []book.Copy) {
 	for _, v := range h.s.host.All() {
-		c, r := v.Copy(), v.State().Roster
-		m, _ := r.Member(h.s.host.ID)
-		whole := v.State().Consistent && (r.HasInSync(h.s.host.ID) || m.Role == roster.Async)
-		list = append(list, book.Copy{Volume: c.Volume, Disk: c.Disk, SizeBytes: c.SizeBytes, UsedBytes: c.UsedBytes, Whole: whole})
+		list = append(list, h.copyOf(v))
 	}
 	return list
+}
+
+// copyByID implements book.Book.CopyOf.
+func (h bookServer) copyByID(id record.VolumeID) (book.Copy, bool) {
+	v := h.s.host.ByID(id)
+	if v == nil {
+		return book.Copy{}, false
+	}
+	return h.copyOf(v), true
+}
+
+func (h bookServer) copyOf(v *volume.Volume) book.Copy {
+	c, now := v.Copy(), v.State()
+	m, _ := now.Roster.Member(h.s.host.ID)
+	whole := now.Consistent && (now.Roster.HasInSync(h.s.host.ID) || m.Role == roster.Async)
+	return book.Copy{Volume: c.Volume, Disk: c.Disk, SizeBytes: c.SizeBytes, UsedBytes: c.UsedBytes, Whole: whole}
 }
 
 // ownTags returns the server's tags, without those of its disks.
@@ -96,14 +109,10 @@ func (s *Storage) Load(id record.VolumeID) (load placement.Load, unfit string) {
 			load.TotalBytes, load.FreeBytes, load.SizeBytes = d.TotalBytes, d.FreeBytes, d.SizeBytes
 		}
 	}
-	for _, v := range s.host.All() {
-		load.Volumes++
-		if v.State().Leads {
-			load.Masters++
-		}
-	}
+	load.Volumes = len(s.host.All())
+	load.Masters = s.host.Leading()
 	switch {
-	case load.Volumes >= datadir.VolumesMax:
+	case s.host.CheckCount() != nil:
 		unfit = "too many volumes"
 	case slices.ContainsFunc(s.host.FullDisks(), func(d wire.Disk) bool {
 		_, separate := s.host.Disks.At(d.Path) // then only that disk is unfit

@@ -69,6 +69,7 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 		return nil, err
 	}
 	h.Book = book.New(bookServer{s}, h.Monotonic)
+	h.Book.CopyOf = bookServer{s}.copyByID
 	h.Rescuer = disks.NewRescuer(h.Disks, h.Book, h.Jobs, s.copies)
 	s.Leftovers = leftover.NewCustodian(leftoverHost{s}, h.PeerTimeout, h.Logger)
 	s.drafts = draft.New(draftServer{s}, h.ImageDir(), h.Data.Sums, h.Pacer.NewGate(pacer.Restore))

@@ -7,7 +7,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/report/usage"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
@@ -24,7 +23,7 @@ func (s *Storage) DiskUsage(ctx context.Context) (list []client.DiskStatus, unfi
 			list[i].Found = append(list[i].Found, f.FoundImage)
 		}
 	}
-	if len(s.host.All()) >= datadir.VolumesMax {
+	if s.host.CheckCount() != nil {
 		unfit = "too many volumes"
 	}
 	for _, full := range s.host.FullDisks() {

@@ -10,9 +10,9 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
@@ -65,7 +65,7 @@ func New(s *server.Server, o Options) *API {
 	d.balancer, d.standby = d.newBalancer(), standby.New(s, d.resize)
 	d.mux.HandleFunc("GET /v1/status", d.status)
 	d.mux.HandleFunc("GET /v1/report", func(w http.ResponseWriter, r *http.Request) {
-		_, report := d.report(r.Context())
+		_, report := d.report(r.Context(), &reportQuery{})
 		answer(w, report)
 	})
 	d.mux.HandleFunc("GET /v1/events", func(w http.ResponseWriter, _ *http.Request) { answer(w, s.Events()) })
@@ -216,7 +216,7 @@ func (d *API) find(w http.ResponseWriter, r *http.Request) *volume.Volume {
 	}
 	status, e := classify(err)
 	if len(names) > 0 {
-		e.Next = "its volumes are: " + strings.Join(names, ", ")
+		e.Next = "its volumes are: " + units.Some(names, namesListedMax)
 	}
 	if q := r.URL.Query(); !q.Has(relay.Passed) && !q.Has(relay.Sought) {
 		if has, ok := d.holder(r.Context(), t, false); ok {

@@ -19,6 +19,11 @@ var (
 	// farReportRoute asks for the report of the server {name}, to which the caller has no link.
 	farReportRoute = relay.Route[relay.None, overview.Report]{Path: "GET /v1/servers/{name}/report"}
 	listRoute      = relay.Route[listQuery, client.VolumeList]{Path: "GET /v1/volumes"}
+
+	// Servers of 0.4.0 lack these routes, and are asked for everything instead.
+	selectedReportRoute = relay.Route[reportQuery, overview.Report]{Path: "/peer/selected-report"}
+	selectedListRoute   = relay.Route[selection, client.VolumeList]{Path: "/peer/selected-volumes"}
+	removedRoute        = relay.Route[relay.None, client.VolumeList]{Path: "/peer/removed-volumes"}
 )
 
 type listQuery struct {
@@ -30,9 +35,15 @@ func (d *API) serveRoutes() {
 	r.SetClassifier(classify)
 	d.refill.Serve()
 	reportRoute.Serve(r, func(ctx context.Context, _ relay.None) (overview.Report, error) {
-		_, report := d.report(ctx)
+		_, report := d.report(ctx, &reportQuery{})
 		return report, nil
 	})
+	selectedReportRoute.Serve(r, func(ctx context.Context, q reportQuery) (overview.Report, error) {
+		_, report := d.report(ctx, &q)
+		return report, nil
+	})
+	selectedListRoute.Serve(r, func(ctx context.Context, s selection) (client.VolumeList, error) { return d.volumeList(ctx, &s), nil })
+	removedRoute.Serve(r, func(ctx context.Context, _ relay.None) (client.VolumeList, error) { return d.keptHere(ctx), nil })
 	farReportRoute.Serve(r, func(ctx context.Context, q relay.None) (overview.Report, error) {
 		id, err := parseServer(relay.CallOf(ctx).Volume.Name)
 		if err != nil {

@@ -29,7 +29,7 @@ func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.Cord
 	var check func() error
 	var outages []overview.Outage
 	if q.MaintenanceSeconds > 0 && !q.All {
-		survey, reports := d.surveyWithReports(ctx, "")
+		survey, reports := d.survey(ctx, d.wholeCluster(""))
 		check = func() error {
 			d.addCordons(survey.Servers, nil)
 			d.dropFinishedMaintenances(survey.Servers, reports)

@@ -10,6 +10,8 @@
 //	forward.go          passes a request on to the server that must answer it
 //	report.go           the status of a volume, and the report of a promotion
 //	survey.go           the status of the whole cluster
+//	list.go             the list of volumes
+//	selection.go        which volumes a request for either means, and which servers it needs
 //	trouble.go          adds the problems of this server's disks and clients to the status
 //	records.go          records and quarantines, also for a stopped server's journal
 //	metrics.go          the status as numbers

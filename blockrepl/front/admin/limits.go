@@ -15,6 +15,8 @@ const (
 	// surveyWait bounds the wait for the peers' reports; a slower peer is reported as not answering.
 	reportWait = time.Second
 	surveyWait = 1500 * time.Millisecond
+	// namesListedMax bounds the volumes that an error names. A client reads only 64 KiB of an error.
+	namesListedMax = 20
 	// surveysMax bounds the surveys of the cluster that are under way at once; more wait.
 	surveysMax = 4
 )

@@ -6,16 +6,19 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the removed volumes and former copies of each server. Does: finds the servers that a restore needs.
 // Goes to: the list of volumes, the status of a drained server, and retire.
 
-// removedHere lists this server's removed volumes and former copies.
-func (d *API) removedHere() []client.KeptVolume {
+// removedHere lists the selected ones of this server's removed volumes and former copies.
+func (d *API) removedHere(s *selection) []client.KeptVolume {
 	list := []client.KeptVolume{}
-	for _, e := range d.server.Lifecycle().Removed() {
+	for _, e := range d.removedEntries(s) {
 		k := client.KeptVolume{Name: e.Aside(e.Name), UUID: e.UUID.String(), SizeBytes: e.Size, KeptSeconds: int64(e.Left.Seconds()),
 			Copy: e.IsFormerCopy(), Keepers: client.KeptOn()}
 		if d.server.Lifecycle().KeptImage(&e) != "" { // a witness has none
@@ -26,12 +29,29 @@ func (d *API) removedHere() []client.KeptVolume {
 	return list
 }
 
+func (d *API) removedEntries(s *selection) (list []datadir.Entry) {
+	volumes := d.server.Lifecycle()
+	if !s.Only {
+		return slices.DeleteFunc(volumes.Removed(), func(e datadir.Entry) bool { return !s.has(e.Aside(e.Name), e.UUID.String()) })
+	}
+	for _, key := range s.Keys {
+		if e, _ := volumes.Entry(parseUUID(key)); lifecycle.IsRestorable(&e) && key == e.UUID.String() {
+			list = append(list, e)
+		}
+	}
+	return list
+}
+
 // mergeRemoved returns one entry for each volume in the servers' lists. A former copy is outdated, so it is left
 // out if any server can restore the volume.
 func mergeRemoved(all []client.KeptVolume, living []client.VolumeLine) []client.KeptVolume {
 	merged, at := []client.KeptVolume{}, map[string]int{}
+	lives := map[string]bool{}
+	for i := range living {
+		lives[living[i].UUID] = true
+	}
 	for _, k := range all {
-		k.Copy = k.Copy || slices.ContainsFunc(living, func(v client.VolumeLine) bool { return v.UUID == k.UUID })
+		k.Copy = k.Copy || lives[k.UUID]
 		switch i, seen := at[k.UUID]; {
 		case !seen:
 			at[k.UUID], merged = len(merged), append(merged, k)
@@ -44,13 +64,23 @@ func mergeRemoved(all []client.KeptVolume, living []client.VolumeLine) []client.
 	return merged
 }
 
+// keptHere is the list of the cluster, reduced to the removed volumes whose data this server keeps. The whole list of a
+// large cluster would not fit into one answer on a link.
+func (d *API) keptHere(ctx context.Context) client.VolumeList {
+	list := d.list(ctx, false)
+	return client.VolumeList{Removed: list.RemovedOn(d.server.ID().String())}
+}
+
 // checkRemoved returns the removed volumes whose data a server keeps. Unless force is set, it fails if that
 // server is the last one to keep any of them.
 func (d *API) checkRemoved(ctx context.Context, id record.ServerID, force bool) ([]client.KeptVolume, error) {
 	if !d.server.Passes(id) {
 		return nil, nil // nothing can be restored from it anyway
 	}
-	list, err := listRoute.Call(ctx, d.server.Relay, id, listQuery{})
+	list, err := removedRoute.Call(ctx, d.server.Relay, id, relay.None{})
+	if isType[*relay.UnsupportedError](err) {
+		list, err = listRoute.Call(ctx, d.server.Relay, id, listQuery{})
+	}
 	if err != nil && !force {
 		return nil, fmt.Errorf("cannot see whether server %s keeps removed volumes: %w; try again", id, err)
 	}

@@ -37,24 +37,35 @@ func (d *API) Status(ctx context.Context) client.Status {
 		all.Go(func() { st.Volumes[i] = d.volume(ctx, v) })
 	}
 	all.Wait()
-	d.unserved(&st)
+	d.unserved(&st, &selection{})
 	return st
 }
 
+// reportQuery asks a server for its report. The zero value asks for all of it.
+type reportQuery struct {
+	Volumes selection `json:"volumes"`
+	// Brief leaves out the figures of the server that are sums over all its volumes: its disks, and the masters.
+	Brief bool `json:"brief,omitempty"`
+}
+
 // report returns this server's status, and the report derived from it for a cluster survey.
-func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
+func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overview.Report) {
 	ctx, cancel := context.WithTimeout(ctx, reportWait)
 	defer cancel()
-	volumes := d.server.Volumes()
+	volumes := d.selected(&q.Volumes)
 	st, words := d.about(), make([]overview.Words, len(volumes))
 	st.Volumes = make([]client.VolumeStatus, len(volumes))
 	var all sync.WaitGroup
 	for i, v := range volumes {
 		all.Go(func() { st.Volumes[i], words[i] = d.inspect(ctx, v) })
 	}
-	disks, unfit := d.server.Storage().DiskUsage(ctx)
+	var disks []client.DiskStatus
+	var unfit string
+	if !q.Brief {
+		disks, unfit = d.server.Storage().DiskUsage(ctx)
+	}
 	all.Wait()
-	words = append(words, d.unserved(&st)...)
+	words = append(words, d.unserved(&st, &q.Volumes)...)
 	r := overview.Of(&st)
 	for i := range r.Volumes {
 		r.Volumes[i].Away = &words[i]
@@ -64,14 +75,19 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 	profile := d.server.Healer().Profile(d.server.ID())
 	r.Server.Door, r.Server.MaxConnections = profile.Door, d.opt.MaxConnections
 	r.Server.Place, r.Server.Tags, r.Server.Draining = profile.Place, profile.Tags, profile.Draining
-	if profile.Draining {
-		r.Server.Removed = len((&client.VolumeList{Removed: d.removedHere()}).RemovedOn(st.Server))
+	if profile.Draining && !q.Brief {
+		r.Server.Removed = len((&client.VolumeList{Removed: d.removedHere(&selection{})}).RemovedOn(st.Server))
 	}
 	use := d.server.Usage()
-	r.Server.Volumes = len(volumes)
+	r.Server.Volumes = len(d.server.Host().All())
+	if q.Brief {
+		r.Server.Leads = 0
+	} else if !q.Volumes.isAll() {
+		r.Server.Leads = d.server.Host().Leading()
+	}
 	r.Server.UpSeconds, r.Server.FreeBytes = int64(use.Up.Seconds()), use.DataFree
 	r.SetLinks(d.server.Links())
-	r.Server.Reason, r.Server.Next = d.fullDisks(volumes)
+	r.Server.Reason, r.Server.Next = d.fullDisks(d.server.Host().All())
 	if why, next := d.server.Disks().Troubles(); len(why) > 0 {
 		r.Server.Reason = strings.TrimSuffix(strings.Join(why, "; ")+"; "+r.Server.Reason, "; ")
 		r.Server.Next = strings.TrimSuffix("on "+st.Server+": "+strings.Join(slices.Compact(next), "; ")+"; "+r.Server.Next, "; ")
@@ -82,8 +98,10 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 	if why, next := d.standby.Trouble(); why != "" {
 		addTrouble(&r.Server, why, next)
 	}
-	if why, next := snapshotRisk(d.server.Storage().SnapshotSpace()); why != "" {
-		addTrouble(&r.Server, why, next)
+	if !q.Brief {
+		if why, next := snapshotRisk(d.server.Storage().SnapshotSpace()); why != "" {
+			addTrouble(&r.Server, why, next)
+		}
 	}
 	for i, v := range volumes {
 		w := &r.Volumes[i]

@@ -21,13 +21,20 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: GET /v1/status?cluster, on any server. Does: fetches all peers' reports in parallel over the
+// Comes from: GET /v1/status?cluster, on any server. Does: fetches the peers' reports in parallel over the
 // links, with a short timeout. Goes to: package overview, which merges them.
 
 // status serves the local status of one or all volumes or, with the parameter "cluster", a survey.
 func (d *API) status(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	switch {
+	case q.Has("cluster") && q.Has(client.OnlyParameter):
+		keys, err := parseKeys(q)
+		if err != nil {
+			refuse(w, err)
+			return
+		}
+		answer(w, d.surveyNamed(r.Context(), client.StatusQuery{Volumes: keys, Detail: q.Get("detail"), AllServers: q.Has(client.AllServersParameter)}))
 	case q.Has("cluster"):
 		answer(w, withDoors{d}.Survey(r.Context(), q.Get("detail")))
 	case q.Has("volume"):
@@ -49,16 +56,57 @@ func (d *API) statusOf(ctx context.Context, q volume.StatusQuery) client.Status 
 	return st
 }
 
+// scope is the extent of a survey.
+type scope struct {
+	reportQuery
+	peers  []record.ServerID
+	detail string // the name of the volume that gets its full status
+	// silent has the peers that have not answered in time, with their errors. A survey adds to it, and does not wait
+	// for those that it finds there.
+	silent map[record.ServerID]error
+}
+
+// wholeCluster returns the scope of all servers and volumes.
+func (d *API) wholeCluster(detail string) *scope {
+	return &scope{peers: d.server.Others(), detail: detail, silent: map[record.ServerID]error{}}
+}
+
+// surveyNamed asks the members of some volumes. It asks all servers about these volumes if the members leave a doubt,
+// because then another server may have a copy, or an image that it has found.
+func (d *API) surveyNamed(ctx context.Context, q client.StatusQuery) (st client.ClusterStatus) {
+	wanted, members, known := selectNamed(d.server.Directory().Table(), q.Volumes)
+	all := d.wholeCluster(q.Detail)
+	all.Volumes = wanted
+	settled := false
+	if known && !q.AllServers {
+		st, _ = d.survey(ctx, &scope{reportQuery{Volumes: wanted, Brief: true}, d.othersAmong(members), q.Detail, all.silent})
+		settled = overview.AccountsFor(&st, q.Volumes)
+	}
+	if !settled {
+		st = withDoors{d}.surveyAllServers(ctx, all)
+	}
+	unwanted := func(name, uuid string) bool {
+		return !slices.Contains(q.Volumes, name) && !slices.Contains(q.Volumes, uuid)
+	}
+	st.Volumes = slices.DeleteFunc(st.Volumes, func(v client.VolumeStatus) bool { return unwanted(v.Name, v.UUID) })
+	st.ClusterVolumes = slices.DeleteFunc(st.ClusterVolumes, func(v client.ClusterVolume) bool { return unwanted(v.Name, v.UUID) })
+	return st
+}
+
 // withDoors is the API as the status and the page show it: its survey also lists the limited doors and wrong clocks.
 type withDoors struct{ *API }
 
 func (d withDoors) Survey(ctx context.Context, detail string) client.ClusterStatus {
+	return d.surveyAllServers(ctx, d.wholeCluster(detail))
+}
+
+func (d withDoors) surveyAllServers(ctx context.Context, of *scope) client.ClusterStatus {
 	var clocks map[record.ServerID]trust.Offset
 	var compared sync.WaitGroup
 	compared.Go(func() { clocks = d.server.Clocks().Offsets(ctx) })
 	var few *directory.NoMajorityError
 	compared.Go(func() { few = d.server.Directory().Doubt(ctx) })
-	st := d.API.Survey(ctx, detail)
+	st, _ := d.survey(ctx, of)
 	compared.Wait()
 	if few != nil && slices.ContainsFunc(st.Servers, func(s client.ServerStatus) bool { return !s.Runs() }) {
 		st.Incomplete = few.Reason() + "; " + few.Next()
@@ -88,45 +136,57 @@ func noteClock(s *client.ServerStatus, off trust.Offset) {
 // Survey collects the status of all servers and volumes. Unresponsive servers are listed as such. The volume
 // named detail also gets the full status from its authoritative server.
 func (d *API) Survey(ctx context.Context, detail string) client.ClusterStatus {
-	out, _ := d.surveyWithReports(ctx, detail)
+	out, _ := d.survey(ctx, d.wholeCluster(detail))
 	return out
 }
 
-// surveyWithReports is like Survey, and also returns the reports from which the survey was made.
-func (d *API) surveyWithReports(ctx context.Context, detail string) (client.ClusterStatus, []overview.Report) {
-	if clock.Take(ctx, d.surveys) == nil {
+// survey is Survey within a scope. It also returns the reports from which the survey was made.
+func (d *API) survey(ctx context.Context, of *scope) (client.ClusterStatus, []overview.Report) {
+	whole := of.Volumes.isAll()
+	if whole && clock.Take(ctx, d.surveys) == nil {
 		defer func() { <-d.surveys }()
 	}
 	soon, cancel := context.WithTimeout(ctx, surveyWait)
 	defer cancel()
-	others, before := d.server.Others(), d.server.Directory().Table()
-	own, reports, away := d.ask(soon, others)
+	before := d.server.Directory().Table()
+	own, reports, away := d.ask(soon, of)
 	list := append([]overview.Report{}, reports...)
 	out := client.ClusterStatus{Status: own, Servers: overview.Servers(list, away), ClusterVolumes: overview.Volumes(own.Server, list)}
-	d.addAbsences(&out, before)
+	d.addAbsences(&out, before, &of.reportQuery)
 	d.addCordons(out.Servers, reports)
 	for i := range out.Servers {
 		s := &out.Servers[i]
 		if s.InMaintenance() && s.Next == relay.NoLinkAdvice {
 			explainMaintenance(s)
 		} else if id, err := record.ParseServerID(s.Server); err == nil && !s.Runs() && s.Next != "" && !d.server.Passes(id) {
-			s.Next += "; " + overview.IfGone(&out, s.Server)
+			if whole || overview.IsMissed(&out, s.Server) { // otherwise the advice depends on volumes that the survey lacks
+				s.Next += "; " + overview.IfGone(&out, s.Server)
+			}
 		}
 	}
 	d.markConflicts(&out)
-	out.Capacity = capacity.Of(&out)
-	if v := out.ClusterVolume(detail); v != nil {
+	if !of.Brief {
+		out.Capacity = capacity.Of(&out)
+		if !whole {
+			out.Capacity.Loss = nil // it needs all copies
+		}
+	}
+	if v := out.ClusterVolume(of.detail); v != nil {
 		v.Detail = d.detail(ctx, &own, v)
 	}
 	return out, reports
 }
 
 // ask collects the reports of this server and the others. away lists the servers that sent none.
-func (d *API) ask(ctx context.Context, others []record.ServerID) (own client.Status, reports []overview.Report, away []client.ServerStatus) {
+func (d *API) ask(ctx context.Context, of *scope) (own client.Status, reports []overview.Report, away []client.ServerStatus) {
 	var replies relay.Replies[overview.Report]
 	var asking sync.WaitGroup
-	asking.Go(func() { replies = reportRoute.All(ctx, d.server.Relay, others, relay.None{}) })
-	own, report := d.report(ctx)
+	asking.Go(func() {
+		replies = relay.AskAll(ctx, of.peers, func(ctx context.Context, to record.ServerID) (overview.Report, error) {
+			return d.askReport(ctx, to, of)
+		})
+	})
+	own, report := d.report(ctx, &of.reportQuery)
 	asking.Wait()
 	reports = append(reports, report)
 	for _, r := range replies {
@@ -139,7 +199,9 @@ func (d *API) ask(ctx context.Context, others []record.ServerID) (own client.Sta
 		if r.Err == nil {
 			continue
 		}
-		if by, ok := linked(direct, r.From); ok {
+		if errors.Is(r.Err, context.DeadlineExceeded) {
+			of.silent[r.From] = r.Err
+		} else if by, ok := linked(direct, r.From); ok {
 			if far, err := farReportRoute.On(r.From.String(), record.VolumeID{}).Call(ctx, d.server.Relay, by, relay.None{}); err == nil {
 				reports = append(reports, far)
 				continue
@@ -147,7 +209,24 @@ func (d *API) ask(ctx context.Context, others []record.ServerID) (own client.Sta
 		}
 		away = append(away, d.absent(r.From, r.Err))
 	}
+	for i := range reports {
+		reports[i].Volumes = slices.DeleteFunc(reports[i].Volumes, func(w overview.Word) bool { return !of.Volumes.has(w.Name, w.UUID) })
+	}
 	return own, reports, away
+}
+
+// askReport returns a peer's report. A server of 0.4.0 can only report on all its volumes.
+func (d *API) askReport(ctx context.Context, to record.ServerID, of *scope) (overview.Report, error) {
+	if err := of.silent[to]; err != nil {
+		return overview.Report{}, err
+	}
+	if !of.Volumes.isAll() {
+		report, err := selectedReportRoute.Call(ctx, d.server.Relay, to, of.reportQuery)
+		if !isType[*relay.UnsupportedError](err) {
+			return report, err
+		}
+	}
+	return reportRoute.Call(ctx, d.server.Relay, to, relay.None{})
 }
 
 // linked finds another server that has a link to id, where this one has none.

@@ -14,11 +14,10 @@ import (
 // Comes from: the directory. Does: adds what no server can report: volumes whose servers are all away, and servers
 // that came back empty (rule N5). Goes to: the cluster's status, the list of volumes, and the metrics.
 
-// living returns the volumes that have been living since the directory was before. One that was created or removed
+// living returns the selected volumes that have been living since the directory was before. One that was created or removed
 // meanwhile may rightly be missing from the servers' answers.
-func (d *API) living(before *directory.Table) (list []overview.Known) {
-	now := d.server.Directory().Table()
-	for _, v := range now.Volumes(directory.Living) {
+func (d *API) living(before *directory.Table, s *selection) (list []overview.Known) {
+	for _, v := range s.living(d.server.Directory().Table()) {
 		if was, _ := before.Volume(v.ID); was.State != directory.Living {
 			continue
 		}
@@ -35,8 +34,11 @@ func (d *API) living(before *directory.Table) (list []overview.Known) {
 }
 
 // addAbsences completes a survey that began when the directory was before.
-func (d *API) addAbsences(s *client.ClusterStatus, before *directory.Table) {
-	overview.AddUnreachable(s, d.living(before))
+func (d *API) addAbsences(s *client.ClusterStatus, before *directory.Table, q *reportQuery) {
+	overview.AddUnreachable(s, d.living(before, &q.Volumes))
+	if q.Brief {
+		return
+	}
 	lost := membership.Lost(d.server.Directory().Table())
 	for i := range s.Servers {
 		if id, err := record.ParseServerID(s.Servers[i].Server); err == nil {
@@ -47,12 +49,12 @@ func (d *API) addAbsences(s *client.ClusterStatus, before *directory.Table) {
 }
 
 // addUnreachable is the same for a list of volumes.
-func (d *API) addUnreachable(list *client.VolumeList, before *directory.Table) {
+func (d *API) addUnreachable(list *client.VolumeList, before *directory.Table, s *selection) {
 	listed := map[string]bool{}
 	for _, v := range list.Volumes {
 		listed[v.UUID] = true
 	}
-	for _, k := range d.living(before) {
+	for _, k := range d.living(before, s) {
 		if listed[k.UUID] || slices.ContainsFunc(k.Members, d.notAsked) {
 			continue
 		}
@@ -82,8 +84,8 @@ func (d *API) outOfReach() map[string]bool {
 		return d.server.Directory().Sees(m.ID).Linked() && !membership.Lacks(m, e.Incarnation)
 	}
 	names := map[string]bool{}
-	for _, v := range t.Volumes(directory.Living) {
-		if d.server.VolumeByID(v.ID) == nil && !slices.ContainsFunc(v.Members, has) {
+	for e := range t.All() {
+		if v := e.Volume; v != nil && v.State == directory.Living && d.server.VolumeByID(v.ID) == nil && !slices.ContainsFunc(v.Members, has) {
 			names[v.Name] = true
 		}
 	}

@@ -10,9 +10,12 @@ import (
 // Comes from: volumes that are on this server's disks but not served. Does: reports each as failed here. Goes
 // to: the status, so that the operator does not create an empty volume in its place.
 
-// unserved adds these volumes to st, and returns their explanations worded for other servers.
-func (d *API) unserved(st *client.Status) (words []overview.Words) {
+// unserved adds the selected ones of these volumes to st, and returns their explanations worded for other servers.
+func (d *API) unserved(st *client.Status, s *selection) (words []overview.Words) {
 	for _, u := range d.server.Storage().Unserved() {
+		if !s.has(u.Name, u.State.UUID.String()) {
+			continue
+		}
 		say := explain.Speaker{Volume: u.Name, Self: d.server.ID(), Passes: d.server.Passes}
 		away := say
 		away.Away = true

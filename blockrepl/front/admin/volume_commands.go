@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
@@ -16,18 +15,15 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: volume create, list, rename, remove and restore, which any server accepts. Does: parses
+// Comes from: volume create, rename, remove and restore, which any server accepts. Does: parses
 // the request, or forwards it to a server that has the volume. Goes to: package lifecycle.
 
 // volumeCommands registers the handlers.
 func (d *API) volumeCommands() {
-	d.mux.HandleFunc("GET /v1/volumes", func(w http.ResponseWriter, r *http.Request) {
-		answer(w, d.list(r.Context(), r.URL.Query().Has("here")))
-	})
+	d.mux.HandleFunc("GET /v1/volumes", d.serveList)
 	cluster(d, "create", d.create, nil)
 	cluster(d, "remove", d.remove, d.removesHere)
 	cluster(d, "rename", d.renameForOperator, d.isLocal)
@@ -159,106 +155,6 @@ func (d *API) restore(ctx context.Context, t target, q client.RestoreRequest) (o
 		out.Waits = cmp.Or(st.Reason, string(st.State))
 	}
 	return out, nil
-}
-
-// list returns the volumes of the cluster or, with here, of this server.
-func (d *API) list(ctx context.Context, here bool) client.VolumeList {
-	before := d.server.Directory().Table()
-	list := d.volumeList(ctx)
-	if !here {
-		d.addOthers(ctx, &list)
-		d.addUnreachable(&list, before)
-		if dir := d.server.Directory(); dir.CheckMajority() != nil { // with a majority linked, the peers' lists complete this one
-			if few := dir.Doubt(ctx); few != nil {
-				list.Incomplete = few.Reason() + "; " + few.Next()
-			}
-		}
-	}
-	return list
-}
-
-// volumeList returns a summary of each local volume.
-func (d *API) volumeList(ctx context.Context) client.VolumeList {
-	volumes := d.server.Volumes()
-	list := client.VolumeList{Volumes: make([]client.VolumeLine, len(volumes)), Removed: d.removedHere()}
-	var all sync.WaitGroup
-	for i, v := range volumes {
-		all.Go(func() {
-			list.Volumes[i] = volumeLine(ctx, v)
-			standby, _, _ := d.standby.Status(v)
-			list.Volumes[i].Standby = standby.StateOrNone()
-		})
-	}
-	all.Wait()
-	for _, u := range d.server.Storage().Unserved() {
-		list.Volumes = append(list.Volumes, client.VolumeLine{Name: u.Name, UUID: u.State.UUID.String(), State: client.StateFailed, SizeBytes: u.State.Size,
-			InSync: []string{}, Members: roster.Strings(u.State.MemberIDs())})
-	}
-	sortVolumes(&list)
-	return list
-}
-
-func volumeLine(ctx context.Context, v *volume.Volume) client.VolumeLine {
-	l := client.VolumeLine{Name: v.Name(), State: client.StateFailed, SizeBytes: v.State().Size, InSync: []string{}, Members: roster.Strings(v.Options().All())}
-	status, err := v.StatusSoon(ctx)
-	if err != nil {
-		return l
-	}
-	c := &status.Config
-	l.UUID, l.State, l.SizeBytes, l.Master, l.Members = c.UUID.String(), client.VolumeState(status.State), status.Size, c.Master().String(), roster.Strings(c.MemberIDs())
-	l.Label, l.Claim = c.Settings.Text(roster.KeyLabel), c.Settings.Get(roster.KeyClaim)
-	l.InSync = roster.Strings(roster.IDs(c.InSync))
-	return l
-}
-
-func sortVolumes(l *client.VolumeList) {
-	slices.SortFunc(l.Volumes, func(a, b client.VolumeLine) int { return strings.Compare(a.Name, b.Name) })
-	slices.SortFunc(l.Removed, func(a, b client.KeptVolume) int { return strings.Compare(a.Name, b.Name) })
-}
-
-// addOthers adds what the peers know of volumes.
-func (d *API) addOthers(ctx context.Context, list *client.VolumeList) {
-	var theirs []client.VolumeLine
-	for _, r := range listRoute.Within(othersWait).All(ctx, d.server.Relay, d.server.Linked(), listQuery{Here: true}) {
-		theirs = append(theirs, r.Answer.Volumes...) // an incomplete list is better than none
-		list.Removed = append(list.Removed, r.Answer.Removed...)
-	}
-	list.Volumes = mergeVolumes(d.server.ID().String(), list.Volumes, theirs)
-	list.Removed = mergeRemoved(list.Removed, list.Volumes)
-	sortVolumes(list)
-}
-
-// mergeVolumes adds the volumes that only peers have to the lines of server self. Each volume gets the largest size
-// that a server reports: a witness never learns of a resize, a slave may lag, and no volume shrinks.
-func mergeVolumes(self string, own, theirs []client.VolumeLine) []client.VolumeLine {
-	sizes := map[string]int64{}
-	for _, v := range theirs {
-		sizes[v.UUID] = max(sizes[v.UUID], v.SizeBytes)
-	}
-	merged := slices.DeleteFunc(own, func(v client.VolumeLine) bool { // this server is no longer a member, so prefer a peer's line
-		_, elsewhere := sizes[v.UUID]
-		return elsewhere && len(v.Members) > 0 && !slices.Contains(v.Members, self)
-	})
-	at := map[string]int{}
-	for i, v := range merged {
-		at[v.UUID] = i
-	}
-	for _, v := range theirs {
-		switch i, seen := at[v.UUID]; {
-		case !seen:
-			at[v.UUID], merged = len(merged), append(merged, v)
-		case merged[i].Master == "" && merged[i].State != client.StateFailed && v.Master != "": // a blank copy knows only the options
-			merged[i] = v
-		case merged[i].Standby == "" && !slices.Contains(merged[i].InSync, self) && len(v.InSync) > 0: // a witness knows nothing of standbys
-			merged[i].Standby = v.Standby
-		}
-	}
-	for i := range merged {
-		if v := &merged[i]; v.UUID != "" {
-			v.SizeBytes = max(v.SizeBytes, sizes[v.UUID])
-		}
-	}
-	return merged
 }
 
 // presence serves GET /v1/volumes/{name}/presence?uuid=.

@@ -136,7 +136,7 @@ func (at *attempt) remove(ctx context.Context, v *client.ClusterVolume) error {
 	var unchanged bool
 	lost := v.State == client.StateUnreachable
 	if lost {
-		status, err := at.admin.ClusterStatus(ctx, "")
+		status, err := at.admin.StatusOf(ctx, client.StatusQuery{Volumes: []string{v.UUID}})
 		if err != nil {
 			return err
 		}

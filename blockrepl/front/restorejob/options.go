@@ -50,7 +50,7 @@ func OptionsOfExisting(ctx context.Context, a *client.Client, volume string, arc
 	ctx, cancel := context.WithTimeout(ctx, requestWait)
 	defer cancel()
 	var now option.Values
-	s, _ := a.ClusterStatus(ctx, volume) // without an answer, the backup's options win
+	s, _ := a.StatusOf(ctx, client.StatusQuery{Volumes: []string{volume}, Detail: volume}) // without an answer, the backup's options win
 	if v := s.ClusterVolume(volume); v != nil && v.Detail != nil {
 		now = option.OfStatus(v.Detail)
 	}

@@ -6,6 +6,7 @@
 //	merge.go    Volumes: one entry a volume
 //	servers.go  Servers: which are there, and which links are missing between them
 //	gone.go     IfGone: what to do about servers that never return
+//	narrow.go   what a survey of only some volumes shows
 //	unreachable.go what the directory knows and no server reports
 package overview
 

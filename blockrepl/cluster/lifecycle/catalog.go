@@ -1,0 +1,173 @@
+package lifecycle
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: every change to this server's part of a volume. Does: stores the volume's entry, and keeps all entries in
+// memory. Goes to: the commands, which find an entry without reading the others.
+
+// catalog holds the entries of one server. Invariant: the indexes list exactly the entries of byID.
+type catalog struct {
+	data    string // the data directory
+	byID    map[record.VolumeID]datadir.Entry
+	byName  index[string]
+	byPath  index[string] // of the image
+	byState index[datadir.EntryState]
+}
+
+// index holds the volumes that have each key.
+type index[Key comparable] map[Key]map[record.VolumeID]bool
+
+func (x index[Key]) add(key Key, id record.VolumeID) {
+	if x[key] == nil {
+		x[key] = map[record.VolumeID]bool{}
+	}
+	x[key][id] = true
+}
+
+func (x index[Key]) remove(key Key, id record.VolumeID) {
+	delete(x[key], id)
+	if len(x[key]) == 0 {
+		delete(x, key)
+	}
+}
+
+func newCatalog(data string) catalog {
+	return catalog{data, map[record.VolumeID]datadir.Entry{}, index[string]{}, index[string]{}, index[datadir.EntryState]{}}
+}
+
+func (c *catalog) put(e datadir.Entry) {
+	c.drop(e.UUID)
+	c.byID[e.UUID] = e
+	c.byName.add(e.Name, e.UUID)
+	c.byPath.add(e.Path(c.data), e.UUID)
+	c.byState.add(e.State, e.UUID)
+}
+
+func (c *catalog) drop(id record.VolumeID) {
+	e, known := c.byID[id]
+	if !known {
+		return
+	}
+	delete(c.byID, id)
+	c.byName.remove(e.Name, id)
+	c.byPath.remove(e.Path(c.data), id)
+	c.byState.remove(e.State, id)
+}
+
+// get returns the entries of some volumes.
+func (c *catalog) get(ids map[record.VolumeID]bool) []datadir.Entry {
+	list := slices.Grow([]datadir.Entry(nil), len(ids))
+	for id := range ids {
+		list = append(list, c.byID[id])
+	}
+	return list
+}
+
+// Entry returns a volume's catalog entry.
+func (l *Volumes) Entry(id record.VolumeID) (datadir.Entry, bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	e, ok := l.entries.byID[id]
+	return e, ok
+}
+
+// Entries returns the catalog's entries of the living and the removed volumes.
+func (l *Volumes) Entries() []datadir.Entry {
+	return append(l.in(datadir.EntryLiving), l.Removed()...)
+}
+
+// in returns the entries in the given state.
+func (l *Volumes) in(state datadir.EntryState) []datadir.Entry {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.entries.get(l.entries.byState[state])
+}
+
+// called returns the entries with a name, in any state.
+func (l *Volumes) called(name string) []datadir.Entry {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.entries.get(l.entries.byName[name])
+}
+
+// IsRestorable reports whether an entry is one of Removed.
+func IsRestorable(e *datadir.Entry) bool {
+	return e.State == datadir.EntryRemoved && e.Left > nothingKept
+}
+
+// Removed returns the removed volumes that this server can restore.
+func (l *Volumes) Removed() []datadir.Entry {
+	return slices.DeleteFunc(l.in(datadir.EntryRemoved), func(e datadir.Entry) bool { return !IsRestorable(&e) })
+}
+
+// removedAs returns those of Removed that have a name, or that it selects as NAME~UUID.
+func (l *Volumes) removedAs(name string) []datadir.Entry {
+	list := l.called(name)
+	if end := strings.LastIndex(name, "~"); end >= 0 {
+		list = append(list, l.called(name[:end])...)
+	}
+	return slices.DeleteFunc(list, func(e datadir.Entry) bool { return !IsRestorable(&e) || e.Name != name && e.Aside(e.Name) != name })
+}
+
+// imageOwner returns the name of the live volume whose image is at path, or "".
+func (l *Volumes) imageOwner(path string) string {
+	l.mu.Lock()
+	users := l.entries.get(l.entries.byPath[path])
+	l.mu.Unlock()
+	for _, e := range users {
+		if !e.IsRemoved() {
+			return e.Name
+		}
+	}
+	return l.Server.ImageOf(path)
+}
+
+// Keep writes an entry.
+func (l *Volumes) Keep(e datadir.Entry) error {
+	if e.State != datadir.EntryNew {
+		e.Placement, e.Absent, e.Template = roster.Placement{}, nil, datadir.Template{} // the roster has them now
+	}
+	if err := l.Catalog.Put(e); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	l.entries.put(e)
+	l.mu.Unlock()
+	l.Changed(e.UUID)
+	return nil
+}
+
+func (l *Volumes) forget(e *datadir.Entry) error {
+	if err := l.Catalog.Drop(e.UUID); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.entries.drop(e.UUID)
+	return nil
+}
+
+// Free returns an error if volume id cannot take the name on this server. A live volume holds its name even
+// while it is not running.
+func (l *Volumes) Free(name string, id record.VolumeID) error {
+	v := l.Server.Volume(name)
+	if v != nil && v.Name() != name && v.ID() != id {
+		return fmt.Errorf("%w: %s is the old name of %s, which clients may still use; it is free once they have detached", ErrExists, name, v.Name())
+	}
+	taken := v != nil && (v.ID() != id || id.IsZero())
+	for _, e := range l.called(name) {
+		taken = taken || !e.IsRemoved() && e.UUID != id
+	}
+	if taken {
+		return Errorf("%w: server %s has %s", ErrExists, l.ID, name)
+	}
+	return nil
+}

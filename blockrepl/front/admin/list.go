@@ -1,0 +1,198 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: GET /v1/volumes, on any server. Does: collects the servers' lines for all volumes, for a page of them, or
+// for named ones. Goes to: `volume list` and the plugins.
+
+func (d *API) serveList(w http.ResponseWriter, r *http.Request) {
+	switch q := r.URL.Query(); {
+	case q.Has(client.OnlyParameter):
+		keys, err := parseKeys(q)
+		if err != nil {
+			refuse(w, err)
+			return
+		}
+		answer(w, d.listNamed(r.Context(), keys))
+	case q.Has(client.LimitParameter) || q.Has(client.AfterParameter) || q.Has(client.NameParameter):
+		page, err := parsePage(q)
+		if err != nil {
+			refuse(w, err)
+			return
+		}
+		answer(w, d.listPage(r.Context(), &page))
+	default:
+		answer(w, d.list(r.Context(), q.Has("here")))
+	}
+}
+
+// list returns the volumes of the cluster or, with here, of this server.
+func (d *API) list(ctx context.Context, here bool) client.VolumeList {
+	if here {
+		return d.volumeList(ctx, &selection{})
+	}
+	list, _ := d.listFrom(ctx, &selection{}, d.server.Linked())
+	return list
+}
+
+func (d *API) listPage(ctx context.Context, q *pageQuery) client.VolumeList {
+	s := selectPage(d.server.Directory().Table(), q)
+	list, silent := d.listFrom(ctx, &s, roster.Without(d.server.Linked(), q.silent...))
+	list.Next = nextPage(&s, append(silent, q.silent...))
+	return list
+}
+
+// listNamed asks the members of the volumes. If those do not account for every volume, it asks all servers.
+func (d *API) listNamed(ctx context.Context, keys []string) (list client.VolumeList) {
+	s, members, known := selectNamed(d.server.Directory().Table(), keys)
+	var silent []record.ServerID
+	if known {
+		list, silent = d.listFrom(ctx, &s, d.othersAmong(members))
+	}
+	if !known || !listsAll(&list, keys) {
+		list, _ = d.listFrom(ctx, &s, roster.Without(d.server.Linked(), silent...))
+	}
+	list.Volumes = slices.DeleteFunc(list.Volumes, func(v client.VolumeLine) bool {
+		return !slices.Contains(keys, v.Name) && !slices.Contains(keys, v.UUID)
+	})
+	list.Removed = slices.DeleteFunc(list.Removed, func(v client.KeptVolume) bool { return !slices.Contains(keys, v.UUID) })
+	return list
+}
+
+// listsAll reports whether each name or uuid has a volume with a master in the list, or a removed volume.
+func listsAll(list *client.VolumeList, keys []string) bool {
+	found := map[string]bool{}
+	for _, v := range list.Volumes {
+		if v.Master != "" {
+			found[v.Name] = true
+			found[v.UUID] = true
+		}
+	}
+	for _, v := range list.Removed {
+		found[v.UUID] = found[v.UUID] || !v.Copy
+	}
+	return !slices.ContainsFunc(keys, func(key string) bool { return !found[key] })
+}
+
+// listFrom merges the lines of this server and of the peers. silent lists the peers that have not answered in time.
+func (d *API) listFrom(ctx context.Context, s *selection, peers []record.ServerID) (list client.VolumeList, silent []record.ServerID) {
+	dir := d.server.Directory()
+	before := dir.Table()
+	list = d.volumeList(ctx, s)
+	var theirs []client.VolumeLine
+	for _, r := range relay.AskAll(ctx, peers, func(ctx context.Context, to record.ServerID) (client.VolumeList, error) { return d.askList(ctx, to, s) }) {
+		theirs = append(theirs, r.Answer.Volumes...) // an incomplete list is better than none
+		list.Removed = append(list.Removed, r.Answer.Removed...)
+		if errors.Is(r.Err, context.DeadlineExceeded) {
+			silent = append(silent, r.From)
+		}
+	}
+	unwanted := func(l client.VolumeLine) bool { return !s.hasLine(before, &l) }
+	list.Volumes = mergeVolumes(d.server.ID().String(), slices.DeleteFunc(list.Volumes, unwanted), slices.DeleteFunc(theirs, unwanted))
+	list.Removed = mergeRemoved(slices.DeleteFunc(list.Removed, func(k client.KeptVolume) bool { return !s.has(k.Name, k.UUID) }), list.Volumes)
+	d.addUnreachable(&list, before, s)
+	if dir.CheckMajority() != nil { // with a majority linked, the peers' lists complete this one
+		if few := dir.Doubt(ctx); few != nil {
+			list.Incomplete = few.Reason() + "; " + few.Next()
+		}
+	}
+	return list, silent
+}
+
+// askList returns a peer's own lines. A server of 0.4.0 can only send all of them.
+func (d *API) askList(ctx context.Context, to record.ServerID, s *selection) (client.VolumeList, error) {
+	ctx, cancel := context.WithTimeout(ctx, othersWait)
+	defer cancel()
+	if !s.isAll() {
+		list, err := selectedListRoute.Call(ctx, d.server.Relay, to, *s)
+		if !isType[*relay.UnsupportedError](err) {
+			return list, err
+		}
+	}
+	return listRoute.Call(ctx, d.server.Relay, to, listQuery{Here: true})
+}
+
+// volumeList returns a summary of each selected volume of this server.
+func (d *API) volumeList(ctx context.Context, s *selection) client.VolumeList {
+	volumes := d.selected(s)
+	list := client.VolumeList{Volumes: make([]client.VolumeLine, len(volumes)), Removed: d.removedHere(s)}
+	var all sync.WaitGroup
+	for i, v := range volumes {
+		all.Go(func() {
+			list.Volumes[i] = volumeLine(ctx, v)
+			standby, _, _ := d.standby.Status(v)
+			list.Volumes[i].Standby = standby.StateOrNone()
+		})
+	}
+	all.Wait()
+	for _, u := range d.server.Storage().Unserved() {
+		list.Volumes = append(list.Volumes, client.VolumeLine{Name: u.Name, UUID: u.State.UUID.String(), State: client.StateFailed, SizeBytes: u.State.Size,
+			InSync: []string{}, Members: roster.Strings(u.State.MemberIDs())})
+	}
+	sortVolumes(&list)
+	return list
+}
+
+func volumeLine(ctx context.Context, v *volume.Volume) client.VolumeLine {
+	l := client.VolumeLine{Name: v.Name(), State: client.StateFailed, SizeBytes: v.State().Size, InSync: []string{}, Members: roster.Strings(v.Options().All())}
+	status, err := v.StatusSoon(ctx)
+	if err != nil {
+		return l
+	}
+	c := &status.Config
+	l.UUID, l.State, l.SizeBytes, l.Master, l.Members = c.UUID.String(), client.VolumeState(status.State), status.Size, c.Master().String(), roster.Strings(c.MemberIDs())
+	l.Label, l.Claim = c.Settings.Text(roster.KeyLabel), c.Settings.Get(roster.KeyClaim)
+	l.InSync = roster.Strings(roster.IDs(c.InSync))
+	return l
+}
+
+func sortVolumes(l *client.VolumeList) {
+	slices.SortFunc(l.Volumes, func(a, b client.VolumeLine) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(l.Removed, func(a, b client.KeptVolume) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// mergeVolumes adds the volumes that only peers have to the lines of server self. Each volume gets the largest size
+// that a server reports: a witness never learns of a resize, a slave may lag, and no volume shrinks.
+func mergeVolumes(self string, own, theirs []client.VolumeLine) []client.VolumeLine {
+	sizes := map[string]int64{}
+	for _, v := range theirs {
+		sizes[v.UUID] = max(sizes[v.UUID], v.SizeBytes)
+	}
+	merged := slices.DeleteFunc(own, func(v client.VolumeLine) bool { // this server is no longer a member, so prefer a peer's line
+		_, elsewhere := sizes[v.UUID]
+		return elsewhere && len(v.Members) > 0 && !slices.Contains(v.Members, self)
+	})
+	at := map[string]int{}
+	for i, v := range merged {
+		at[v.UUID] = i
+	}
+	for _, v := range theirs {
+		switch i, seen := at[v.UUID]; {
+		case !seen:
+			at[v.UUID], merged = len(merged), append(merged, v)
+		case merged[i].Master == "" && merged[i].State != client.StateFailed && v.Master != "": // a blank copy knows only the options
+			merged[i] = v
+		case merged[i].Standby == "" && !slices.Contains(merged[i].InSync, self) && len(v.InSync) > 0: // a witness knows nothing of standbys
+			merged[i].Standby = v.Standby
+		}
+	}
+	for i := range merged {
+		if v := &merged[i]; v.UUID != "" {
+			v.SizeBytes = max(v.SizeBytes, sizes[v.UUID])
+		}
+	}
+	return merged
+}
