@@ -129,20 +129,16 @@ func drillExit(r *client.DrillReport) error {
 
 // masterStatus returns the status of a volume as its master sees it.
 func masterStatus(ctx context.Context, a *client.Client, volume string) (*client.VolumeStatus, error) {
-	list, err := a.Volumes(ctx)
+	list, err := a.VolumesOf(ctx, volume)
 	if err != nil {
 		return nil, err
 	}
 	i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == volume })
 	if i < 0 {
-		var names []string
-		for _, v := range list.Volumes {
-			names = append(names, v.Name)
-		}
-		cluster, _ := a.ClusterStatus(ctx, "") // it only improves the error
-		return nil, cmp.Or(cannotKnow(&cluster, volume), noVolume("the cluster", volume, names))
+		cluster, _ := a.StatusOf(ctx, client.StatusQuery{Volumes: []string{volume}}) // it only improves the error
+		return nil, cmp.Or(cannotKnow(&cluster, volume), noVolume("the cluster", volume, volumeNames(ctx, a)))
 	}
-	s, err := atServer(a, list.Volumes[i].Master, a.UUID).Status(ctx)
+	s, err := askServer(ctx, atServer(a, list.Volumes[i].Master, a.UUID), volume)
 	if err != nil {
 		return nil, err
 	}

@@ -243,11 +243,7 @@ const findWait = 30 * time.Second
 func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 	ctx, cancel := context.WithTimeout(c.Context, findWait)
 	defer cancel()
-	s, err := a.Status(ctx)
-	if err != nil {
-		return false, err
-	}
-	list, err := a.Volumes(ctx)
+	list, err := a.VolumesOf(ctx, cmp.Or(a.UUID, volume))
 	if err != nil {
 		return false, err
 	}
@@ -259,6 +255,10 @@ func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 	}
 	if id := list.Volumes[i].UUID; id != (record.VolumeID{}).String() { // a table's volume gets its uuid when it is created
 		a.UUID = id
+	}
+	s, err := a.LocalStatusOf(ctx, list.Volumes[i].Name)
+	if err != nil {
+		return false, err
 	}
 	own := s.Volume(list.Volumes[i].Name) // 0 bytes: it is a witness
 	if in := list.Volumes[i].InSync; a.Server == "" && len(in) > 0 && (own == nil || own.SizeBytes == 0) {

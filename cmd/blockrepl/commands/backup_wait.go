@@ -196,18 +196,11 @@ func (b *awaitedBackup) note(current *client.CurrentBackup) {
 
 // checkExists returns an error unless the cluster has the volume, which one of its servers has not found.
 func (b *awaitedBackup) checkExists(ctx context.Context, a *client.Client) error {
-	cluster, err := a.ClusterStatus(ctx, "")
-	if err != nil {
-		return nil // the next question meets the same error
+	cluster, err := a.StatusOf(ctx, client.StatusQuery{Volumes: []string{cmp.Or(b.uuid, b.name)}})
+	if err != nil || len(cluster.ClusterVolumes) > 0 {
+		return nil // the next question meets the same error, if there is one
 	}
-	var names []string
-	for _, v := range cluster.ClusterVolumes {
-		if v.UUID == b.uuid || b.uuid == "" && v.Name == b.name {
-			return nil
-		}
-		names = append(names, v.Name)
-	}
-	return cmp.Or(cannotKnow(&cluster, b.name), noVolume("the cluster", b.name, names))
+	return cmp.Or(cannotKnow(&cluster, b.name), noVolume("the cluster", b.name, volumeNames(ctx, a)))
 }
 
 // outcome describes a volume that is over, and has no error.

@@ -111,7 +111,7 @@ func snapshotNames(ctx context.Context, a *client.Client) (names []string) {
 }
 
 func serverNames(ctx context.Context, a *client.Client) (names []string) {
-	st, _ := a.ClusterStatus(ctx, "")
+	st, _ := a.StatusOf(ctx, client.StatusQuery{AllServers: true})
 	for i := range st.Servers {
 		names = append(names, st.Servers[i].Server)
 	}
@@ -119,7 +119,7 @@ func serverNames(ctx context.Context, a *client.Client) (names []string) {
 }
 
 func diskNames(ctx context.Context, a *client.Client) (names []string) {
-	st, _ := a.ClusterStatus(ctx, "")
+	st, _ := a.StatusOf(ctx, client.StatusQuery{AllServers: true})
 	for i := range st.Servers {
 		for _, d := range st.Servers[i].Disks {
 			names = append(names, st.Servers[i].Server+"/"+d.Name)

@@ -79,7 +79,7 @@ func events(c *cli.Context, a *client.Client) error {
 	}
 	list, err := next()
 	if err == nil && len(list) == 0 && c.Args().Present() { // only now check that it exists: a removed volume still has events
-		_, err = askStatus(ctx, c, a)
+		_, err = askStatus(ctx, c, a, false)
 	}
 	if err != nil {
 		return err

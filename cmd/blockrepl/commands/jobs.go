@@ -44,7 +44,7 @@ func listJobs(c *cli.Context, a *client.Client) error {
 	if err == nil && c.Args().Present() {
 		list.Jobs = slices.DeleteFunc(list.Jobs, func(j client.Job) bool { return j.Volume != c.Args().First() })
 		if len(list.Jobs) == 0 { // only now check that it exists: a clone has a job before it has its volume
-			_, err = askStatus(c.Context, c, a)
+			_, err = askStatus(c.Context, c, a, false)
 		}
 	}
 	if err != nil {

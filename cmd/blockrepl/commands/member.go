@@ -112,7 +112,7 @@ EXIT STATUS:
    0 done   1 an error   6 the server does not answer`,
 		Flags: adminFlags(),
 		Action: adminAction(oneVolume, func(c *cli.Context, a *client.Client) error {
-			s, err := askStatus(c.Context, c, a)
+			s, err := askStatus(c.Context, c, a, false)
 			if err != nil {
 				return err
 			}

@@ -56,14 +56,14 @@ func pollProgress(ctx context.Context, w io.Writer, show func(context.Context)) 
 }
 
 func printProgress(ctx context.Context, w io.Writer, a *client.Client, volume string) {
-	s, err := a.Status(ctx)
+	s, err := a.LocalStatusOf(ctx, volume)
 	if err != nil {
 		return // the command itself reports errors
 	}
 	if v := s.Volume(volume); v != nil && v.Work != nil {
 		fmt.Fprint(w, eraseLine+workText(v.Work))
 	} else if v == nil || v.Scrub == nil { // a server with a copy does the work
-		cluster, _ := a.ClusterStatus(ctx, volume)
+		cluster, _ := a.StatusOf(ctx, client.StatusQuery{Volumes: []string{volume}, Detail: volume})
 		if v := cluster.ClusterVolume(volume); v != nil && v.Detail != nil && v.Detail.Work != nil {
 			fmt.Fprint(w, eraseLine+workText(v.Detail.Work))
 		}

@@ -25,6 +25,7 @@ last minute, and half of them for how long. The cluster's space follows. Warning
 that fill up do not affect the exit status.
 
 With a VOLUME it prints all that the volume's master knows, such as how far others are behind.
+It then asks only the volume's members, unless the volume is in trouble or you add --json.
 With --server ID it prints what that server sees of its volumes.
 
 ` + filterHelp + `
@@ -69,7 +70,7 @@ func status(c *cli.Context, a *client.Client) error {
 	if c.Bool("watch") {
 		return watchStatus(c, a)
 	}
-	s, err := askStatus(c.Context, c, a)
+	s, err := askStatus(c.Context, c, a, c.Bool("json")) // scripts read all servers and the capacity from it
 	if err != nil {
 		return err
 	}
@@ -90,18 +91,22 @@ type statusResponse struct {
 // isCluster reports whether s covers the cluster. With --server it covers one server.
 func (s *statusResponse) isCluster() bool { return s.Servers != nil }
 
-// askStatus fetches the status, restricted to the volume argument if there is one.
-func askStatus(ctx context.Context, c *cli.Context, a *client.Client) (s *statusResponse, err error) {
+// askStatus fetches the status, restricted to the volume argument if there is one. allServers is then as in
+// client.StatusQuery.
+func askStatus(ctx context.Context, c *cli.Context, a *client.Client, allServers bool) (s *statusResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
 	s = &statusResponse{volume: c.Args().First(), ignoreArchive: c.Bool("ignore-archive")}
 	if s.selection, err = selectionOf(c); err != nil {
 		return s, err
 	}
-	if a.Server != "" {
-		s.Status, err = a.Status(ctx)
-	} else {
-		s.ClusterStatus, err = a.ClusterStatus(ctx, s.volume)
+	switch {
+	case a.Server != "":
+		s.Status, err = askServer(ctx, a, s.volume)
+	case s.volume != "":
+		err = s.askMembers(ctx, a, allServers)
+	default:
+		s.ClusterStatus, err = a.ClusterStatus(ctx, "")
 	}
 	switch {
 	case err != nil:
@@ -111,6 +116,31 @@ func askStatus(ctx context.Context, c *cli.Context, a *client.Client) (s *status
 	}
 	s.ClusterStatus = s.Select(s.filter)
 	return s, s.checkServer(s.Servers)
+}
+
+// askServer returns one server's status of a volume. It returns that of all its volumes if volume is "" or does not run there.
+func askServer(ctx context.Context, a *client.Client, volume string) (client.Status, error) {
+	if volume != "" {
+		if s, err := a.LocalStatusOf(ctx, volume); err != nil || s.Volume(volume) != nil {
+			return s, err
+		}
+	}
+	return a.Status(ctx)
+}
+
+// askMembers fetches the cluster's status of the requested volume.
+func (s *statusResponse) askMembers(ctx context.Context, a *client.Client, allServers bool) (err error) {
+	q := client.StatusQuery{Volumes: []string{s.volume}, Detail: s.volume, AllServers: allServers}
+	s.ClusterStatus, err = a.StatusOf(ctx, q)
+	switch v := s.ClusterVolume(s.volume); {
+	case err != nil:
+	case v == nil:
+		s.ClusterStatus, err = a.ClusterStatus(ctx, s.volume) // the error names the volumes that there are
+	case s.Capacity == nil && v.Placement != nil && (len(v.Placement.Tags) > 0 || v.Placement.Apart != ""):
+		q.AllServers = true // whether a lost copy can be replaced depends on the tags and places of the other servers
+		s.ClusterStatus, err = a.StatusOf(ctx, q)
+	}
+	return err
 }
 
 // narrow drops all volumes but the one that was asked for.

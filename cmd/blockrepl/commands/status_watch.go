@@ -38,7 +38,7 @@ func watchStatus(c *cli.Context, a *client.Client) error {
 		defer signal.Stop(resized)
 	}
 	for {
-		s, err := askStatus(ctx, c, a)
+		s, err := askStatus(ctx, c, a, true) // or servers would seem to come and go with the trouble of a volume
 		if ctx.Err() != nil {
 			return nil
 		}

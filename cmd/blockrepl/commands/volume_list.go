@@ -44,14 +44,14 @@ func volumeList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	list, err := a.Volumes(ctx)
+	list, err := a.VolumesMatching(ctx, sel.filter.Name)
 	if err != nil {
 		return err
 	}
 	list = list.Select(sel.filter)
 	var cluster client.ClusterStatus
 	if !c.Bool("json") || sel.filter.Server != "" {
-		cluster, _ = a.ClusterStatus(ctx, "") // on error, print the list alone
+		cluster, _ = a.StatusOf(ctx, client.StatusQuery{AllServers: true}) // on error, print the list alone
 	}
 	if err := sel.checkServer(cluster.Servers); err != nil {
 		return err

@@ -54,11 +54,10 @@ type shownVolume struct {
 }
 
 func volumeShow(ctx context.Context, c *cli.Context, a *client.Client) error {
-	st, err := a.ClusterStatus(ctx, c.Args().First())
-	if err != nil {
+	s := statusResponse{volume: c.Args().First()}
+	if err := s.askMembers(ctx, a, false); err != nil {
 		return err
 	}
-	s := statusResponse{ClusterStatus: st, volume: c.Args().First()}
 	if err := s.narrow(); err != nil {
 		return err
 	}

@@ -98,7 +98,7 @@ func (p *plugin) createMissing(ctx context.Context, name string, w *wish) error 
 		return err
 	}
 	p.seen.change(func(uuids map[string]string) { uuids[name] = "" })
-	_, _ = p.learn(ctx) // or the next survey finds the uuid
+	_, _ = p.learnOf(ctx, name, "") // or the next survey finds the uuid
 	return nil
 }
 
@@ -141,7 +141,7 @@ func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest
 
 // discard removes a scratch volume, if it exists.
 func (p *plugin) discard(ctx context.Context, scratch string) error {
-	list, err := p.Admin.Volumes(ctx)
+	list, err := p.Admin.VolumesOf(ctx, scratch)
 	// A renamed volume answers to its old name for a while, so only the list is proof of a scratch volume.
 	if i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == scratch }); err == nil && i >= 0 {
 		_, err = p.Admin.ByID(list.Volumes[i].UUID).Remove(ctx, scratch, client.RemoveRequest{Force: true})

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
 // The cluster's directory lacks the volumes of servers that have never written to it: those that have been down since
@@ -15,7 +17,7 @@ const copiesDefault = 3
 // checkNotHidden returns an error if all copies of a volume could be on such servers that do not answer. Containers
 // would otherwise start on an empty volume of the same name.
 func (p *plugin) checkNotHidden(ctx context.Context, copies int) error {
-	status, err := p.Admin.ClusterStatus(ctx, "")
+	status, err := p.Admin.StatusOf(ctx, client.StatusQuery{AllServers: true})
 	var silent []string
 	for _, s := range status.Servers {
 		if !s.Answers && !s.Door && !s.Listed {

@@ -173,7 +173,7 @@ func (p *plugin) release(ctx context.Context, s *slot, name string, rec *record)
 	s.stopAttacher()
 	err := target{p.NBD, name, rec.UUID}.free(ctx, p.host)
 	if isAway(err) { // the record must outlast an outage, or the volume would keep its owner for good
-		if list, listErr := p.learn(ctx); listErr == nil && errors.Is(p.whyMissing(ctx, list, name, rec.UUID), errNoVolume) {
+		if list, listErr := p.learnOf(ctx, name, rec.UUID); listErr == nil && errors.Is(p.whyMissing(ctx, list, name, rec.UUID), errNoVolume) {
 			err = nil
 		}
 	}

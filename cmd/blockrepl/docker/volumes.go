@@ -37,9 +37,14 @@ func serverAway(err error) error {
 	return awayError{fmt.Errorf("%w; is the server running? see: systemctl status blockrepl", err)}
 }
 
-// volumes returns the cluster's volumes.
-func volumes(ctx context.Context, admin *client.Client) ([]client.VolumeLine, error) {
-	list, err := admin.Volumes(ctx)
+// volumes returns the volumes with these names or uuids. Without any, it returns all volumes of the cluster.
+func volumes(ctx context.Context, admin *client.Client, keys ...string) (lines []client.VolumeLine, err error) {
+	var list client.VolumeList
+	if len(keys) == 0 {
+		list, err = admin.Volumes(ctx)
+	} else {
+		list, err = admin.VolumesOf(ctx, keys...)
+	}
 	if _, answered := errors.AsType[*client.CommandError](err); err != nil && !answered {
 		err = serverAway(err)
 	}
@@ -72,16 +77,24 @@ func named(list []client.VolumeLine, name, uuid string) (client.VolumeLine, erro
 
 // lookUp asks the servers that answer for a volume. Its errNoVolume does not prove that the volume is gone.
 func lookUp(ctx context.Context, admin *client.Client, name string) (client.VolumeLine, error) {
-	list, err := volumes(ctx, admin)
+	list, err := volumes(ctx, admin, Prefix+name)
 	if err != nil {
 		return client.VolumeLine{}, err
 	}
 	return named(list, name, "")
 }
 
-// learn returns the cluster's volumes, and remembers the plugin's.
-func (p *plugin) learn(ctx context.Context) ([]client.VolumeLine, error) {
-	list, err := volumes(ctx, p.Admin)
+// learnOf is learn for one Docker volume. It also finds the volume that had the name, if that was renamed.
+func (p *plugin) learnOf(ctx context.Context, name, uuid string) ([]client.VolumeLine, error) {
+	if uuid == "" {
+		return p.learn(ctx, Prefix+name)
+	}
+	return p.learn(ctx, Prefix+name, uuid)
+}
+
+// learn is like volumes, and remembers those that are the plugin's.
+func (p *plugin) learn(ctx context.Context, keys ...string) ([]client.VolumeLine, error) {
+	list, err := volumes(ctx, p.Admin, keys...)
 	p.seen.change(func(uuids map[string]string) {
 		byName := map[string][]client.VolumeLine{}
 		for _, v := range list {
@@ -100,7 +113,8 @@ func (p *plugin) learn(ctx context.Context) ([]client.VolumeLine, error) {
 
 // find is lookUp, but returns an awayError for a volume that this host has seen and that may still exist.
 func (p *plugin) find(ctx context.Context, name string) (client.VolumeLine, error) {
-	list, err := p.learn(ctx)
+	before, _ := p.seen.uuid(name)
+	list, err := p.learnOf(ctx, name, before)
 	if err != nil {
 		return client.VolumeLine{}, err
 	}

@@ -112,7 +112,7 @@ func (im *Import) prepare(ctx context.Context, partial string) (remains bool, er
 	if err := im.Admin.CheckImport(ctx); err != nil {
 		return false, err
 	}
-	list, err := im.Admin.Volumes(ctx)
+	list, err := im.Admin.VolumesOf(ctx, im.Volume, partial)
 	if err != nil {
 		return false, err
 	}
@@ -141,7 +141,7 @@ func (im *Import) prepare(ctx context.Context, partial string) (remains bool, er
 		return false, err
 	}
 	uuid := list.Volumes[at].UUID
-	list, _ = im.Admin.Volumes(ctx) // after an error here or below, it expires like any removed volume
+	list, _ = im.Admin.VolumesOf(ctx, uuid) // after an error here or below, it expires like any removed volume
 	for _, kept := range list.Removed {
 		if kept.UUID == uuid {
 			_, _ = im.Admin.Remove(ctx, kept.Name, client.RemoveRequest{})
