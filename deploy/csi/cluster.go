@@ -17,21 +17,52 @@ import (
 // cluster is the servers, reached through the one on this host. Its methods return gRPC errors.
 type cluster struct{ admin *client.Client }
 
-// clusterState is the state of all servers and volumes at one time.
+// clusterState is the state of servers and volumes at one time.
 type clusterState struct {
 	client.ClusterStatus
 	began time.Time
 }
 
-func (c cluster) readState(ctx context.Context) (*clusterState, error) { return c.readStateOf(ctx, "") }
-
-// readStateOf is like readState, and includes the details of the volume with a name.
-func (c cluster) readStateOf(ctx context.Context, name string) (*clusterState, error) {
+// readState asks all servers about all volumes.
+func (c cluster) readState(ctx context.Context) (*clusterState, error) {
 	ctx, cancel := context.WithTimeout(ctx, stateWait)
 	defer cancel()
 	began := time.Now()
-	s, err := c.admin.ClusterStatus(ctx, name)
+	s, err := c.admin.ClusterStatus(ctx, "")
 	return &clusterState{s, began}, rpcError(err, codes.Unavailable)
+}
+
+// readPart returns the part of the cluster's state that q selects.
+func (c cluster) readPart(ctx context.Context, q client.StatusQuery) (*clusterState, error) {
+	if len(q.Volumes) > client.PageMax {
+		return c.readState(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, stateWait)
+	defer cancel()
+	began := time.Now()
+	s, err := c.admin.StatusOf(ctx, q)
+	return &clusterState{s, began}, rpcError(err, codes.Unavailable)
+}
+
+// readVolumes returns the state of the volumes behind some ids of volumes or snapshots. It may list only their members
+// as servers.
+func (c cluster) readVolumes(ctx context.Context, ids ...string) (*clusterState, error) {
+	return c.readPart(ctx, client.StatusQuery{Volumes: volumesBehind(ids...)})
+}
+
+// readServers returns the state of all servers, without any volume.
+func (c cluster) readServers(ctx context.Context) (*clusterState, error) {
+	return c.readPart(ctx, client.StatusQuery{AllServers: true})
+}
+
+// volumesBehind returns the uuids in ids of volumes or snapshots. It skips malformed ones, which lookUp reports.
+func volumesBehind(ids ...string) (uuids []string) {
+	for _, id := range ids {
+		if uuid, _, _ := strings.Cut(id, "@"); volumeID.MatchString(uuid) {
+			uuids = append(uuids, uuid)
+		}
+	}
+	return uuids
 }
 
 // server returns a server's status, which is empty if the cluster has no such server.
@@ -52,9 +83,9 @@ func (s *clusterState) absent() (ids []string) {
 	return ids
 }
 
-// find reads the cluster's state, and looks one volume up in it.
+// find reads the state of one volume, and looks it up.
 func (c cluster) find(ctx context.Context, id string) (*client.ClusterVolume, *clusterState, error) {
-	s, err := c.readState(ctx)
+	s, err := c.readVolumes(ctx, id)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -107,7 +138,7 @@ func (c cluster) lookUpSnapshot(ctx context.Context, s *clusterState, text strin
 
 // removed returns the name under which a removed volume is kept, or "".
 func (c cluster) removed(ctx context.Context, id string) (string, error) {
-	list, err := c.admin.Volumes(ctx)
+	list, err := c.admin.VolumesOf(ctx, volumesBehind(id)...)
 	for _, v := range list.Removed {
 		if v.UUID == id && !v.Copy {
 			return v.Name, nil

@@ -78,7 +78,7 @@ func (c *controller) withVolume(ctx context.Context, id string, do func(*client.
 
 // DeleteVolume refuses while the volume has snapshots, since they would go with it.
 func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
-	err := unlessGone(c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, s *clusterState) error {
+	err := unlessGone(c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *clusterState) error {
 		list, err := c.admin.ByID(v.UUID).Bookmarks(ctx, v.Name)
 		if err != nil {
 			return rpcError(err, codes.Unavailable)
@@ -90,7 +90,7 @@ func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeReques
 			return status.Errorf(codes.FailedPrecondition, "volume %s is being cloned", v.Name)
 		}
 		_, err = c.admin.ByID(v.UUID).Remove(ctx, v.Name, client.RemoveRequest{})
-		if v.Clients() == 0 && len(s.absent()) > 0 {
+		if err != nil && v.Clients() == 0 && c.lacksServers(ctx) {
 			return rpcError(err, codes.Unavailable)
 		}
 		return rpcError(err, codes.FailedPrecondition)
@@ -99,6 +99,12 @@ func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeReques
 		err = c.discard(ctx, q.GetVolumeId())
 	}
 	return &csi.DeleteVolumeResponse{}, err
+}
+
+// lacksServers reports whether a server may be away.
+func (c cluster) lacksServers(ctx context.Context) bool {
+	s, err := c.readServers(ctx)
+	return err != nil || len(s.absent()) > 0
 }
 
 // discard frees the space of a removed volume.
@@ -192,20 +198,18 @@ func notShared(v *client.ClusterVolume) error {
 
 // ListVolumes lists the volumes that the driver has created. The health monitor also needs those that an operator has made.
 func (c *controller) ListVolumes(ctx context.Context, q *csi.ListVolumesRequest) (*csi.ListVolumesResponse, error) {
-	s, err := c.readState(ctx)
-	if err != nil {
-		return nil, err
-	}
-	out := &csi.ListVolumesResponse{}
-	for i := range s.ClusterVolumes {
-		if v := &s.ClusterVolumes[i]; ownVolume(v.Name) || c.condition && claimable(v) {
-			out.Entries = append(out.Entries, &csi.ListVolumesResponse_Entry{Volume: describe(s, v),
-				Status: withCondition(&csi.ListVolumesResponse_VolumeStatus{}, ailmentsOf(v))})
+	entries := func(s *clusterState) (list []*csi.ListVolumesResponse_Entry, _ error) {
+		for i := range s.ClusterVolumes {
+			if v := &s.ClusterVolumes[i]; ownVolume(v.Name) || c.condition && claimable(v) {
+				list = append(list, &csi.ListVolumesResponse_Entry{Volume: describe(s, v),
+					Status: withCondition(&csi.ListVolumesResponse_VolumeStatus{}, ailmentsOf(v))})
+			}
 		}
+		return list, nil
 	}
 	id := func(e *csi.ListVolumesResponse_Entry) string { return e.Volume.VolumeId }
-	out.Entries, out.NextToken, err = page(out.Entries, id, q.GetStartingToken(), q.GetMaxEntries())
-	return out, err
+	list, next, err := listPage(ctx, c.cluster, entries, id, q.GetStartingToken(), q.GetMaxEntries())
+	return &csi.ListVolumesResponse{Entries: list, NextToken: next}, err
 }
 
 func (c *controller) GetCapacity(ctx context.Context, q *csi.GetCapacityRequest) (*csi.GetCapacityResponse, error) {
@@ -213,7 +217,7 @@ func (c *controller) GetCapacity(ctx context.Context, q *csi.GetCapacityRequest)
 	if err != nil {
 		return nil, err
 	}
-	s, err := c.readState(ctx)
+	s, err := c.readServers(ctx)
 	if err != nil {
 		return nil, err
 	}

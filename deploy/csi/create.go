@@ -74,7 +74,8 @@ func (c *controller) CreateVolume(ctx context.Context, q *csi.CreateVolumeReques
 func (c *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, error) {
 	c.progress = progress
 	source := c.request.GetVolumeContentSource()
-	s, err := c.readStateOf(ctx, c.name)
+	volumes := append(volumesBehind(source.GetSnapshot().GetSnapshotId(), source.GetVolume().GetVolumeId()), c.name, c.name+client.PartialSuffix)
+	s, err := c.readPart(ctx, client.StatusQuery{Volumes: volumes, Detail: c.name, AllServers: true})
 	if err != nil {
 		return nil, err
 	}

@@ -75,7 +75,7 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, q *csi.Control
 		server, node, _ := strings.Cut(q.GetNodeId(), "/")
 		writer, token := ownWriter(node), uint64(0)
 		switch {
-		case node == "" || s.server(server).Server == "" && !c.retired(ctx, server):
+		case node == "" || s.server(server).Server == "" && !c.knows(ctx, server):
 			return status.Errorf(codes.NotFound, "node %q has no server in cluster %s", q.GetNodeId(), s.Cluster)
 		case a.readOnly:
 		case a.shared && !v.Shared:
@@ -94,11 +94,11 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, q *csi.Control
 	})
 }
 
-// retired reports whether a server was once in the cluster. A node that returns gets a new server, but the orchestrator
+// knows reports whether a server is in the cluster, or was once. A node that returns gets a new server, but the orchestrator
 // keeps the node's id until its driver restarts.
-func (c cluster) retired(ctx context.Context, server string) bool {
+func (c cluster) knows(ctx context.Context, server string) bool {
 	members, _ := c.admin.Membership(ctx) // the orchestrator repeats the call
-	return slices.Contains(members.Retired, server)
+	return slices.Contains(slices.Concat(members.Linked, members.Unlinked, members.Retired), server)
 }
 
 // grant returns the token of the node's grant, and first makes one if it has none. It refuses while another node is connected

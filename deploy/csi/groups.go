@@ -37,7 +37,7 @@ func (c *controller) CreateVolumeGroupSnapshot(ctx context.Context, q *csi.Creat
 		return nil, err
 	}
 	defer release()
-	s, err := c.readState(ctx)
+	s, err := c.readVolumes(ctx, ids...)
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func (c *controller) GetVolumeGroupSnapshot(ctx context.Context, q *csi.GetVolum
 	if len(q.GetSnapshotIds()) == 0 {
 		return nil, invalid("snapshot_ids is missing")
 	}
-	s, err := c.readState(ctx)
+	s, err := c.readVolumes(ctx, q.GetSnapshotIds()...)
 	if err != nil {
 		return nil, err
 	}

@@ -43,7 +43,7 @@ func (c cluster) inspect(ctx context.Context, id string) (*client.ClusterVolume,
 	if err := required("volume_id", id); err != nil {
 		return nil, nil, err
 	}
-	s, err := c.readState(ctx)
+	s, err := c.readVolumes(ctx, id)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -64,19 +64,17 @@ func (c *controller) ControllerGetVolumeHealth(ctx context.Context, q *csi.Contr
 
 // ControllerListVolumeHealth includes the volumes that an operator has made, since a PersistentVolume may name one.
 func (c *controller) ControllerListVolumeHealth(ctx context.Context, q *csi.ControllerListVolumeHealthRequest) (*csi.ControllerListVolumeHealthResponse, error) {
-	s, err := c.readState(ctx)
-	if err != nil {
-		return nil, err
-	}
-	out := &csi.ControllerListVolumeHealthResponse{}
-	for i := range s.ClusterVolumes {
-		v := &s.ClusterVolumes[i]
-		if list := ailmentsOf(v); len(list) > 0 && claimable(v) {
-			out.Entries = append(out.Entries, &csi.VolumeHealth{VolumeId: v.UUID, HealthStatuses: list})
+	entries := func(s *clusterState) (ailing []*csi.VolumeHealth, _ error) {
+		for i := range s.ClusterVolumes {
+			v := &s.ClusterVolumes[i]
+			if list := ailmentsOf(v); len(list) > 0 && claimable(v) {
+				ailing = append(ailing, &csi.VolumeHealth{VolumeId: v.UUID, HealthStatuses: list})
+			}
 		}
+		return ailing, nil
 	}
-	out.Entries, out.NextToken, err = page(out.Entries, (*csi.VolumeHealth).GetVolumeId, q.GetStartingToken(), q.GetMaxEntries())
-	return out, err
+	list, next, err := listPage(ctx, c.cluster, entries, (*csi.VolumeHealth).GetVolumeId, q.GetStartingToken(), q.GetMaxEntries())
+	return &csi.ControllerListVolumeHealthResponse{Entries: list, NextToken: next}, err
 }
 
 // claimable reports whether an orchestrator may know the volume.

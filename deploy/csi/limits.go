@@ -59,8 +59,11 @@ const (
 
 	// scanParallel bounds concurrent requests for the snapshots of all volumes.
 	scanParallel = 16
-	// scanWait bounds the search for a snapshot's name in other volumes; those not reached are skipped.
-	scanWait = 3 * time.Second
+	// scanWait and scannedMax bound the search for a snapshot's name in other volumes; those not reached are skipped.
+	scanWait   = 3 * time.Second
+	scannedMax = 32
+	// pageVolumesMin is the least number of volumes that a list reads at once, because many may have no entry in it.
+	pageVolumesMin = 100
 
 	// Before formatting, the driver asks for the extents of extentsBytes at a time, waits extentsWait for each answer,
 	// and reads the allocated ones in pieces of pieceBytes.

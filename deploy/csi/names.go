@@ -109,11 +109,13 @@ func parseSnapshotID(text string) (s snapshotID, err error) {
 // nodeID returns the id of a node, in which the controller can find the node's server.
 func nodeID(server, node string) string { return server + "/" + fit(node, nameMax) }
 
+// tokenPrefix begins each token of page.
+const tokenPrefix = "after:"
+
 // page returns at most limit items (0: all) that follow a token, in the order of their ids, and the next token. A
 // token names the last id, so it stays valid when items come and go.
 func page[T any](items []T, id func(T) string, token string, limit int32) ([]T, string, error) {
-	const prefix = "after:"
-	last, ok := strings.CutPrefix(token, prefix)
+	last, ok := strings.CutPrefix(token, tokenPrefix)
 	switch {
 	case limit < 0:
 		return nil, "", invalid("max_entries is negative")
@@ -125,5 +127,5 @@ func page[T any](items []T, id func(T) string, token string, limit int32) ([]T, 
 	if limit == 0 || len(items) <= int(limit) {
 		return items, "", nil
 	}
-	return items[:limit], prefix + id(items[limit-1]), nil
+	return items[:limit], tokenPrefix + id(items[limit-1]), nil
 }

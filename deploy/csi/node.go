@@ -57,9 +57,9 @@ func (n *node) NodeGetInfo(ctx context.Context, _ *csi.NodeGetInfoRequest) (*csi
 	}
 	waiting, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	s, err := n.readState(ctx)
+	s, err := n.readServers(ctx)
 	for err != nil && clock.Sleep(waiting, keepRetry) {
-		s, err = n.readState(ctx)
+		s, err = n.readServers(ctx)
 	}
 	if err != nil {
 		return nil, err

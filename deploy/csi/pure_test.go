@@ -169,7 +169,8 @@ func TestMoveNearKeepsTheSpread(t *testing.T) {
 
 func TestCloneStaysWithItsSourceIfTheClassAllowsIt(t *testing.T) {
 	s := fleet("a north r1 9", "b south r1 9", "c south r2 9", "d west r1 9")
-	s.ClusterVolumes = []client.ClusterVolume{{Master: "a"}, {Master: "a"}, {Master: "c"}}
+	s.Servers[0].Leads = 2
+	s.Servers[2].Leads = 1
 	source := &client.ClusterVolume{Roster: []client.MemberStatus{{Server: "a"}, {Server: "b"}, {Server: "c"}}}
 	for _, test := range []struct {
 		p          parameters

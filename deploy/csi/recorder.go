@@ -36,7 +36,11 @@ func (r *recorder) round(ctx context.Context) error {
 	if err != nil || len(changed) == 0 {
 		return err
 	}
-	s, err := r.readState(ctx)
+	var ids []string
+	for _, line := range changed {
+		ids = append(ids, line.UUID)
+	}
+	s, err := r.readVolumes(ctx, ids...)
 	if err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ func (c *controller) CreateSnapshot(ctx context.Context, q *csi.CreateSnapshotRe
 	if err != nil {
 		return nil, err
 	}
-	if err := c.checkFree(ctx, s, func(at *client.ClusterVolume, b string) bool { return b == name && at != v }); err != nil {
+	if err := c.checkFree(ctx, s, func(at *client.ClusterVolume, b string) bool { return b == name && at.UUID != v.UUID }); err != nil {
 		return nil, err
 	}
 	b, err := c.ensureSnapshot(ctx, v, client.BookmarkRequest{Name: name})
@@ -58,14 +58,22 @@ func noParameters(parameters map[string]string) error {
 }
 
 // checkFree returns AlreadyExists if any snapshot conflicts with a new one. It skips volumes that do not answer
-// in time: a duplicate name harms nothing, whereas one sick volume must not block the snapshots of all others.
+// in time: a duplicate name harms nothing, whereas one sick volume must not block the snapshots of all others. For the
+// same reason it looks only at the volumes of s and at scannedMax others.
 func (c cluster) checkFree(ctx context.Context, s *clusterState, conflicts func(v *client.ClusterVolume, name string) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, scanWait)
 	defer cancel()
-	lists, _ := c.scan(ctx, s.ClusterVolumes)
+	volumes := slices.Clone(s.ClusterVolumes)
+	others, _ := c.admin.VolumePage(ctx, client.ListQuery{Limit: scannedMax})
+	for _, line := range others.Volumes[:min(len(others.Volumes), scannedMax)] {
+		if s.VolumeByID(line.UUID) == nil {
+			volumes = append(volumes, client.ClusterVolume{Name: line.Name, UUID: line.UUID})
+		}
+	}
+	lists, _ := c.scan(ctx, volumes)
 	for i, list := range lists {
 		for _, b := range list {
-			if v := &s.ClusterVolumes[i]; conflicts(v, b.Name) {
+			if v := &volumes[i]; conflicts(v, b.Name) {
 				return status.Errorf(codes.AlreadyExists, "the name belongs to snapshot %s of volume %s", b.Name, v.Name)
 			}
 		}
@@ -129,7 +137,7 @@ func (c *controller) deleteSnapshots(ctx context.Context, ids ...string) error {
 	if i := slices.IndexFunc(ids, c.jobs.reads); i >= 0 {
 		return status.Errorf(codes.FailedPrecondition, "a volume is being restored from snapshot %s", ids[i])
 	}
-	s, err := c.readState(ctx)
+	s, err := c.readVolumes(ctx, ids...)
 	if err != nil {
 		return err
 	}
@@ -149,20 +157,30 @@ func (c *controller) deleteSnapshots(ctx context.Context, ids ...string) error {
 }
 
 func (c *controller) ListSnapshots(ctx context.Context, q *csi.ListSnapshotsRequest) (*csi.ListSnapshotsResponse, error) {
-	s, err := c.readState(ctx)
-	if err != nil {
-		return nil, err
-	}
-	snapshots, err := c.snapshots(ctx, s, q.GetSourceVolumeId(), q.GetSnapshotId())
-	if unlessGone(err) != nil {
-		return nil, err
-	}
-	out := &csi.ListSnapshotsResponse{}
-	snapshots, out.NextToken, err = page(snapshots, (*csi.Snapshot).GetSnapshotId, q.GetStartingToken(), q.GetMaxEntries())
+	snapshots, next, err := c.pageOfSnapshots(ctx, q)
+	out := &csi.ListSnapshotsResponse{NextToken: next}
 	for _, snapshot := range snapshots {
 		out.Entries = append(out.Entries, &csi.ListSnapshotsResponse_Entry{Snapshot: snapshot})
 	}
 	return out, err
+}
+
+// pageOfSnapshots returns the snapshots that q asks for, and the next token.
+func (c cluster) pageOfSnapshots(ctx context.Context, q *csi.ListSnapshotsRequest) ([]*csi.Snapshot, string, error) {
+	volume, id := q.GetSourceVolumeId(), q.GetSnapshotId()
+	if volume == "" && id == "" {
+		entries := func(s *clusterState) ([]*csi.Snapshot, error) { return c.snapshots(ctx, s, "", "") }
+		return listPage(ctx, c, entries, (*csi.Snapshot).GetSnapshotId, q.GetStartingToken(), q.GetMaxEntries())
+	}
+	s, err := c.readVolumes(ctx, volume, id)
+	if err != nil {
+		return nil, "", err
+	}
+	list, err := c.snapshots(ctx, s, volume, id)
+	if unlessGone(err) != nil {
+		return nil, "", err
+	}
+	return page(list, (*csi.Snapshot).GetSnapshotId, q.GetStartingToken(), q.GetMaxEntries())
 }
 
 // snapshots returns the driver's snapshots, of one volume if that is set. An id may also name one of an operator.

@@ -127,16 +127,11 @@ func stayWith(source *client.ClusterVolume, s *clusterState, p *parameters, plac
 	if len(servers) != cmp.Or(p.copies, 3) || (len(witnesses) == 1) != (len(servers) == 2) {
 		return nil, nil
 	}
-	rank := func(id string) (n int) {
+	rank := func(id string) int {
 		if place != nil && contains(topologyOf(s.Cluster, s.server(id).Place).Segments, place) {
 			return -1
 		}
-		for i := range s.ClusterVolumes {
-			if s.ClusterVolumes[i].Master == id {
-				n++
-			}
-		}
-		return n
+		return s.server(id).Leads
 	}
 	rand.Shuffle(len(servers), func(i, j int) { servers[i], servers[j] = servers[j], servers[i] }) // claims come in bursts
 	slices.SortStableFunc(servers, func(a, b string) int { return cmp.Compare(rank(a), rank(b)) })
