@@ -199,7 +199,7 @@ func (w *janitor) run(ctx context.Context, j *Journal) {
 	defer shrink.Stop()
 	thin := time.NewTimer(thinEvery)
 	defer thin.Stop()
-	rest := thinEvery
+	var rest tableRest
 	var changed <-chan struct{} // nil while thin runs
 	for {
 		select {
@@ -211,16 +211,17 @@ func (w *janitor) run(ctx context.Context, j *Journal) {
 			continue
 		case <-changed:
 			changed = nil
-			thin.Reset(rest)
+			thin.Reset(thinEvery)
 			continue
 		case <-thin.C:
 			began := time.Now()
-			w.thinTables(ctx, j)
-			rest = max(thinEvery, thinRest*time.Since(began))
-			if w.stuck {
-				rest = max(rest, thinRetry)
-				w.stuck = false
+			if rest.lasts(began, w.flushes.Load()) {
+				thin.Reset(thinEvery)
+				continue
 			}
+			w.thinTables(ctx, j)
+			rest = restAfter(began, time.Now(), w.flushes.Load(), w.stuck)
+			w.stuck = false
 			changed = w.tablesChanged
 			continue
 		case <-w.signal:

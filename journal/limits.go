@@ -71,6 +71,8 @@ const (
 	// The janitor looks at the number of tables at most every thinEvery, and pauses thinRest times as long as that took.
 	thinEvery = time.Second
 	thinRest  = 2
+	// thinQuiet is how long no flush may come before that pause ends early.
+	thinQuiet = 2 * time.Second
 	// thinRetry is the pause after a table could not be freed or merged, as when it is damaged.
 	thinRetry = time.Minute
 

@@ -355,3 +355,25 @@ func TestJanitorSparesTheNewLogOfADroppedVolume(t *testing.T) {
 		mustClose(t, j)
 	})
 }
+
+func TestRestAfterFreeingTablesEndsWithTheLoad(t *testing.T) {
+	began := time.Now()
+	ended := began.Add(10 * time.Second)
+	for _, tc := range []struct {
+		name    string
+		failed  bool
+		after   time.Duration
+		flushes uint64
+		want    bool
+	}{
+		{"flushes go on", false, 5 * time.Second, 8, true},
+		{"flushes have stopped", false, 5 * time.Second, 7, false},
+		{"it is over", false, 21 * time.Second, 8, false},
+		{"after a failure", true, 30 * time.Second, 7, true},
+	} {
+		rest := restAfter(began, ended, 7, tc.failed)
+		if got := rest.lasts(ended.Add(tc.after), tc.flushes); got != tc.want {
+			t.Errorf("%s: the rest lasts: %v, want %v", tc.name, got, tc.want)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -78,6 +79,32 @@ func mergeable(tables []table, small uint64) (runs []span) {
 		tables = tables[min(n+1, len(tables)):]
 	}
 	return runs
+}
+
+// tableRest is the pause after thinTables. It bounds the CPU that this work takes from clients, so it ends early once
+// the flushes have stopped, unless the work has failed.
+type tableRest struct {
+	until     time.Time
+	failed    bool
+	flushes   uint64    // at the last look
+	flushedAt time.Time // when that count last changed
+}
+
+func restAfter(began, now time.Time, flushes uint64, failed bool) tableRest {
+	pause := thinRest * now.Sub(began)
+	if failed {
+		pause = max(pause, thinRetry)
+	}
+	return tableRest{until: now.Add(pause), failed: failed, flushes: flushes, flushedAt: now}
+}
+
+// lasts reports whether the pause goes on.
+func (r *tableRest) lasts(now time.Time, flushes uint64) bool {
+	if flushes != r.flushes {
+		r.flushes = flushes
+		r.flushedAt = now
+	}
+	return now.Before(r.until) && (r.failed || now.Sub(r.flushedAt) < thinQuiet)
 }
 
 // thinTables frees the tables that hold only trimmed records if there are many, and merges small ones that stay.
