@@ -124,7 +124,8 @@ func (p *packs) appendTo(f *packFile, recs []*record.Record) (n int, err error) 
 		w.write(recs[n].Raw)
 		w.write(f.add(recs[n], p.limit))
 	}
-	if w.flush(); w.err != nil {
+	w.flush()
+	if w.err != nil {
 		_ = file.Close() // the caller removes what was written
 		return 0, w.err
 	}

@@ -164,8 +164,10 @@ func (l *Log) unusedSpans(commit bool) []span {
 	if l.bad != nil || l.removed.Load() {
 		return nil
 	}
-	if commit && l.deleted < l.state.begin.Seq && l.deleteTrimmed() != nil { // an error fails the journal
-		return nil
+	if commit && l.deleted < l.state.begin.Seq {
+		if err := l.deleteTrimmed(); err != nil {
+			return nil // and the journal has failed
+		}
 	}
 	owned, _, err := l.quarantinedRanges()
 	if err != nil {
