@@ -6,10 +6,13 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: provide.go. Does: on the master, makes a superseded or unused volume a standby (rule Y6), or gives a
@@ -113,4 +116,29 @@ func checkUnused(ctx context.Context, v *volume.Volume, source *unused) error {
 		return fmt.Errorf("%w: volume %s is in use, or does not fit", replica.ErrRefused, v.Name())
 	}
 	return err
+}
+
+// changesSince implements archive.Patcher.ChangesSince. The changes include those of an interrupted way back.
+func (x *session) changesSince(id record.VolumeID, epoch record.Epoch, seq record.Seq) archive.Changes {
+	if id != x.v.UUID() {
+		return nil
+	}
+	return func(ctx context.Context, visit func(record.Extent)) bool {
+		if x.v.Applier.Reach(ctx, x.state.Seq) != nil { // every earlier write precedes that mark
+			return false
+		}
+		view, err := x.v.ChangesSince(epochs.Point{Epoch: epoch, Seq: seq})
+		if err != nil {
+			x.server.Logger().Info("the way back compares the whole volume", "volume", x.v.Name(), "reason", err)
+			return false
+		}
+		defer view.Close()
+		for changed, err := range view.Extents(0, x.v.State().Size) {
+			if err != nil {
+				return false
+			}
+			visit(changed)
+		}
+		return true
+	}
 }

@@ -121,6 +121,7 @@ func (x *session) attach(ctx context.Context) (err error) {
 		return fmt.Errorf("attach the follower: %w", err)
 	}
 	x.content = refill.NewContent(ctx, x.conn)
+	x.patcher.ChangesSince = x.changesSince
 	x.patcher.To = grown{x.content, x.v, func(size int64) error {
 		if _, err := x.resize(ctx, x.v, client.ResizeRequest{SizeBytes: size, NoMajority: true, IgnoreSpace: true}); err != nil {
 			return fmt.Errorf("grow to %d bytes: %w", size, err)

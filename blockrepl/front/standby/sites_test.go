@@ -22,8 +22,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks/diskstest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 )
@@ -49,6 +51,8 @@ type site struct {
 	chunks atomic.Int64 // read from the store
 	broken atomic.Value // the name of an object that cannot be read
 	parts  atomic.Int64 // bytes of records read from the store
+
+	imageReads atomic.Int64 // bytes
 
 	installs int // each has data directories of its own
 }
@@ -77,6 +81,17 @@ func (c counted) Load(ctx context.Context, name string, bytesMax int) ([]byte, s
 		return nil, "", errors.New("the store is going away")
 	}
 	return c.Store.Load(ctx, name, bytesMax)
+}
+
+// countedImage counts what a site reads of an image.
+type countedImage struct {
+	image.File
+	s *site
+}
+
+func (c countedImage) ReadAt(p []byte, off int64) (int, error) {
+	c.s.imageReads.Add(int64(len(p)))
+	return c.File.ReadAt(p, off)
 }
 
 // inWorld runs f on two sites of n servers each, which have no volumes.
@@ -115,6 +130,16 @@ func (w *world) newSite(name string, index, n int, seed uint64) *site {
 			o.Logger = slog.New(slog.DiscardHandler)
 		}
 		o.Archive = &archiver.Options{Store: counted{w.bucket.At(index), s}, Bases: 4 * time.Minute, Audit: time.Minute}
+		if files, ok := o.Files.(datadirtest.Files); ok && !w.disks {
+			o.OpenImage = func(i image.Options) (*image.Image, error) {
+				i.OpenFile = func() (image.File, error) {
+					f, err := files.Image(i.Path)
+					return countedImage{f, s}, err
+				}
+				i.Size = max(i.Size, 512) // a real file reports its own size
+				return image.Open(i)
+			}
+		}
 		if w.tune != nil {
 			w.tune(s, o)
 		}

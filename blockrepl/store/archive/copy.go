@@ -108,9 +108,13 @@ func (c *Copy) Run(ctx context.Context, src Source, o CopyOptions, upto func() (
 		s.from = c.from
 		return c.a.putStretch(ctx, s)
 	}
+	departure := c.departure(ctx)
 	base, err := c.a.copyLocked(ctx, c.lock, src, o)
 	if err != nil {
 		return err
+	}
+	if top := len(base.Layers) - 1; departure != nil && top >= 0 && base.Layers[top].Number == c.from.Seq {
+		base.Layers[top].Departure = departure
 	}
 	c.base = base
 	c.upto, err = upto()

@@ -49,7 +49,8 @@
 // A base lists up to 33 layers, and each covers those before it. The first holds all data of the volume. Each further
 // one holds the 4 KiB blocks that had changed when its base was made. A new base repeats the layers of an earlier one
 // and adds its own, so it needs no other base object, and pruning may delete any. merge.go bounds the number and the
-// size of the layers.
+// size of the layers. The first layer that a standby stores after its activation also says where it differs from the
+// last state of its source (departure.go).
 //
 // A layer is a series of packs. A pack lists runs of bytes, and names the object that holds those that are not zero,
 // one after the other. It is either a whole aligned chunk of 4 MiB, or up to 1 MiB of scattered blocks. Three more kinds

@@ -37,6 +37,8 @@ type layer struct {
 	// Cost is what a restore reads for the layer, in bytes. It equals Data, unless the layer was made from a base of
 	// version 1, which does not say how much of a chunk is data.
 	Cost int64 `json:"cost_bytes"`
+	// Departure is set in the first layer that a standby has stored after its activation.
+	Departure *Departure `json:"departure,omitempty"`
 }
 
 // pack is a piece of a layer: some runs, and the object that holds the content of those that are not zero, one after

@@ -24,6 +24,9 @@ type Content interface {
 // for concurrent use, nor after an error of the volume.
 type Patcher struct {
 	To Content
+	// ChangesSince, if set, returns the changes of the content after a record of the given volume, or nil if the content
+	// is not that volume's.
+	ChangesSince func(record.VolumeID, record.Epoch, record.Seq) Changes
 }
 
 // Replay applies a record.
@@ -56,6 +59,10 @@ func (p *Patcher) Patch(ctx context.Context, plan *Plan, has record.Seq, progres
 			return err
 		}
 	}
+	var kin kinship
+	if has == 0 {
+		kin = p.kinshipWith(ctx, base)
+	}
 	r, data := plan.a.openBase(base), dataFinder{to: p.To}
 	zero := func(x record.Extent) error {
 		lo, err := data.firstIn(ctx, x)
@@ -78,7 +85,7 @@ func (p *Patcher) Patch(ctx context.Context, plan *Plan, has record.Seq, progres
 		progress(off)
 		return nil
 	}}
-	err := r.stream(ctx, p.differing(ctx, r, has), func(x piece, content []byte) error {
+	err := r.stream(ctx, p.differing(ctx, r, has, kin), func(x piece, content []byte) error {
 		if content != nil {
 			return out.add(content, x.Lo)
 		}
@@ -97,7 +104,7 @@ func (p *Patcher) Patch(ctx context.Context, plan *Plan, has record.Seq, progres
 }
 
 // differing yields the pieces of a base that the volume may lack.
-func (p *Patcher) differing(ctx context.Context, r *baseReader, has record.Seq) iter.Seq2[piece, error] {
+func (p *Patcher) differing(ctx context.Context, r *baseReader, has record.Seq, kin kinship) iter.Seq2[piece, error] {
 	return func(yield func(piece, error) bool) {
 		type verdict struct {
 			pack *pack
@@ -105,14 +112,14 @@ func (p *Patcher) differing(ctx context.Context, r *baseReader, has record.Seq) 
 		}
 		last := make([]verdict, len(r.layers))
 		c := packComparer{data: dataFinder{to: p.To}, key: r.a.Key}
-		for x, err := range r.pieces(ctx, record.Extent{Hi: r.size}) {
+		for x, err := range kin.narrow(r.pieces(ctx, record.Extent{Hi: r.size})) {
 			if err == nil && has > 0 && len(r.layers) > 0 && r.layers[x.layer].Number <= has {
 				continue
 			}
 			if err == nil && x.pack != nil && last[x.layer].pack != x.pack {
 				v := verdict{pack: x.pack}
 				// A newer pack of scattered blocks holds what has changed, and comparing it would cost a read for each.
-				if has == 0 || len(x.pack.runs) == 1 {
+				if (has == 0 || len(x.pack.runs) == 1) && !kin.differs(x) {
 					v.same, err = c.isPresent(ctx, x)
 				}
 				last[x.layer] = v

@@ -52,6 +52,8 @@ type Uploader struct {
 	// LastLoss, if set, returns the first number of the newest epoch for which the operator has accepted a loss, or zero.
 	// The volume may have taken any content then, so no base before that number can be a parent.
 	LastLoss func() record.Seq
+	// Activation, if set, returns nil unless the volume is an activated standby.
+	Activation func() *Activation
 
 	head      *Head  // reconciled with the stored parts; nil before the first Refresh
 	stored    *Head  // as stored; nil if the store has none

@@ -109,7 +109,7 @@ func newArchiver(v Volume, host Host, from *Options) *Archiver {
 	o := *from
 	o.Every, o.Bases = cmp.Or(o.Every, DefaultEvery), cmp.Or(o.Bases, DefaultBases)
 	a := &Archiver{v: v, host: host, o: o, from: from, jobs: host.Jobs.Part(v.Name, host.Logger), covers: map[snapshotID]archive.Cover{}}
-	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastLoss: a.lastLoss}
+	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastLoss: a.lastLoss, Activation: a.activation}
 	a.keeps.Store(true) // until the first round decides
 	a.keep.Store(host.KeepBytes)
 	a.recorded.Store(-archive.PartBytes)

@@ -104,7 +104,7 @@ func (a *Archiver) changesSince(epoch record.Epoch, seq record.Seq) archive.Chan
 	return func(ctx context.Context, visit func(record.Extent)) bool {
 		view, err := a.v.ChangesSince(epochs.Point{Epoch: epoch, Seq: seq})
 		if err != nil {
-			a.host.Logger.Info("the base takes the changed blocks from the archive's records", "seq", uint64(seq), "err", err)
+			a.host.Logger.Info("the base is made without the record of changes", "seq", uint64(seq), "err", err)
 			return false
 		}
 		defer view.Close()
@@ -116,6 +116,16 @@ func (a *Archiver) changesSince(epoch record.Epoch, seq record.Seq) archive.Chan
 		}
 		return true
 	}
+}
+
+// activation implements archive.Uploader.Activation.
+func (a *Archiver) activation() *archive.Activation {
+	s := a.v.Standby()
+	if s == nil || s.Activated == 0 || s.IsStandby() || s.Has.Volume != s.Source.Volume || s.Has.Epoch.IsZero() {
+		return nil
+	}
+	source := archive.Departure{Volume: s.Has.Volume, Epoch: s.Has.Epoch, Number: s.Has.Seq}
+	return &archive.Activation{Departure: source, Since: s.Ended, Changes: a.changesSince(epochs.At(a.v.Epochs(), s.Ended).Epoch, s.Ended)}
 }
 
 // lastLoss implements archive.Uploader.LastLoss.
