@@ -215,6 +215,11 @@ type comparing struct {
 // compareAll compares the parts of a query, as one step of the pacer.
 func (a *comparing) compareAll(m *query, out *wire.ExtentData) error {
 	return a.gate.Serve(a.ctx, m.bytes, func() error {
+		if len(m.parts) > 1 { // otherwise the disk would get one short read at a time
+			for _, x := range m.extents() {
+				a.img.Prefetch(x)
+			}
+		}
 		for i := range m.parts {
 			if err := a.compare(&m.parts[i], out); err != nil {
 				return err

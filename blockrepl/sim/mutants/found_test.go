@@ -3,7 +3,7 @@ package mutants
 // foundImages holds the rules for the images that outlive their data directory.
 var foundImages = area{"blockrepl", []mutation{
 	{"believe a found image unchecked", test("TestReinstalledServerFetchesOnlyTheDifferencesAndTrustsNothing"), edits{
-		{"for x := range c.portions(p) {", "for x := range c.portions(map[bool]plan{true: p}[c.img.Blank()]) {"},
+		{"for w := range c.portions(p) {", "for w := range c.portions(map[bool]plan{true: p}[c.img.Blank()]) {"},
 	}},
 	{"believe an image that another server has changed", test("TestAnotherServerBeginsWithTheDiskAndTheFirstDistrustsItThen"), edits{
 		{"case !foreign || id.IsZero() || d.Heir == id:", "case !foreign || id.IsZero() || d.Heir == id || d.Volume == id:"},

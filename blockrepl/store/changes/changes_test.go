@@ -321,7 +321,7 @@ func extentsSince(t *testing.T, r *changes.Record, since record.Seq) (list []rec
 }
 
 // The golden files have a run and a log, with a write, a repair, a huge trim, and a volume that shrinks and grows.
-func TestFilesOfVersion1Open(t *testing.T) {
+func TestRecordOfChangesOfVersion1Opens(t *testing.T) {
 	if *update {
 		s := changes.NewStore(datadir.OSFiles{}, "testdata/v1")
 		s.Limits.LogBytes = 0
