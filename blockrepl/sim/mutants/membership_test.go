@@ -3,10 +3,10 @@ package mutants
 // absences holds the rules by which the cluster remembers its servers, and shows what is missing (N2, N5, N8).
 var absences = area{"blockrepl", []mutation{
 	{"omit an unreachable volume from the status", test("TestVolumeOfADeadServerIsUnreachable"), edits{
-		{"overview.AddUnreachable(s, d.living(before))", ""},
+		{"overview.AddUnreachable(s, d.living(before, &q.Volumes))", ""},
 	}},
 	{"omit an unreachable volume from the list", test("TestVolumeOfADeadServerIsUnreachable"), edits{
-		{"d.addUnreachable(&list, before)", "_ = before"},
+		{"d.addUnreachable(&list, before, s)", "_ = before"},
 	}},
 	{"overlook a server that came back empty", test("TestServerWithoutItsDiskCreatesNoEmptyVolume"), edits{
 		{"return m.Role != roster.Async && !m.Incarnation.IsZero()", "return false && m.Role != roster.Async && !m.Incarnation.IsZero()"},
