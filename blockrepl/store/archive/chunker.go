@@ -31,8 +31,8 @@ type Range struct {
 type CopyOptions struct {
 	// Progress receives the number of bytes done so far.
 	Progress func(off int64)
-	// Version1 asks for a base that servers of 0.4.0 can read, which stores each changed chunk whole. It has no effect
-	// on a base whose parent they cannot read either.
+	// Version1 asks for a base that servers of 0.4.0 can read, which stores each changed chunk whole. After a base
+	// with layers, that takes a read of the whole volume.
 	Version1 bool
 
 	number record.Seq // of the new layer

@@ -62,7 +62,7 @@
 //	objects    the [32] sums of the layer's packs, pages and directory, ascending; for audits and pruning
 //
 // A base of version 1 lists whole chunks instead. Release 0.4.0 knows only that version, so a server still writes it
-// while a member of the volume runs 0.4.0, unless the previous base has layers.
+// while a member of the volume runs 0.4.0, or the operator has set old_standbys.
 //
 // # Format of an object
 //

@@ -515,6 +515,12 @@ func TestBasesStayReadableFor040WhileAMemberRunsIt(t *testing.T) {
 	if b := w.nextBase(Keep{}); frameOf(b) != 2 {
 		t.Errorf("a base with layers has format version %d, which 0.4.0 would read", frameOf(b))
 	}
+	w.version1 = true // the member was down during the last base
+	w.put(blockBytes, blockBytes)
+	if b := w.nextBase(Keep{}); frameOf(b) != 1 || b.Version != 1 {
+		t.Errorf("after a base with layers, 0.4.0 gets one of format version %d", frameOf(b))
+	}
+	w.newest()
 }
 
 // Every later version must read the archive in testdata/layers2.txt. Its second base adds a block and a hole to a base of version 1.

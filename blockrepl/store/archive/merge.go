@@ -85,7 +85,7 @@ func (k *chunker) makePlan(ctx context.Context) (plan copyPlan, err error) {
 		}
 	}
 	switch {
-	case p == nil:
+	case p == nil, k.o.Version1 && p.Version == layeredVersion: // a base of version 1 cannot inherit layers
 		return copyPlan{version1: k.o.Version1}, nil
 	case p.Version == layeredVersion:
 		plan, err = k.planLayers(ctx, p, p.Layers)
