@@ -182,6 +182,7 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 		err = u.write(ctx, u.head)
 	}
 	if err == nil {
+		keep.made = &c.base.BaseName
 		deleted, err = u.Archive.Prune(ctx, c.lock, keep, u.About().Written)
 	}
 	if deleted > 0 && err == nil {

@@ -28,6 +28,8 @@ type Keep struct {
 	AsOf      record.Seq
 	// Needed, if set, returns further numbers that must stay restorable. It is called only if something has expired.
 	Needed func(context.Context, *Archive) ([]record.Seq, error)
+
+	made *BaseName // the base that has just been stored, because a listing may show its objects but not yet the base
 }
 
 // Prune deletes expired objects and returns their number. It deletes a base before its chunks and records, so
@@ -41,6 +43,9 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 	bases, err := a.Bases(ctx)
 	if err != nil {
 		return 0, err
+	}
+	if keep.made != nil && !slices.Contains(bases, *keep.made) {
+		bases = append(bases, *keep.made)
 	}
 	if at := l.now(); at.Before(now) {
 		now = at
@@ -192,7 +197,7 @@ func (a *Archive) pruneChunks(ctx context.Context, kept []BaseName, remove func(
 		b, err := a.Base(ctx, name)
 		if err == nil {
 			fresh := slices.DeleteFunc(b.Layers, func(l layer) bool { return seen[l] })
-			err = prefetch(ctx, fresh, a.objectsOf, func(l layer, sums []Sum) error {
+			err = prefetch(ctx, fresh, a.objectsToKeep, func(l layer, sums []Sum) error {
 				seen[l] = true
 				for _, sum := range sums {
 					needed = append(needed, binary.BigEndian.Uint64(sum[:]))
@@ -226,6 +231,31 @@ func (a *Archive) pruneChunks(ctx context.Context, kept []BaseName, remove func(
 		}
 	}
 	return nil
+}
+
+// objectsToKeep is objectsOf, but reads the layer's pages if its list of objects is lost. Otherwise no chunk could be
+// deleted until the last base with that layer has expired.
+func (a *Archive) objectsToKeep(ctx context.Context, l layer) ([]Sum, error) {
+	sums, err := a.objectsOf(ctx, l)
+	if !IsDamage(coldAsLost(err)) {
+		return sums, err
+	}
+	r := &baseReader{a: a}
+	pages, err := r.directory(ctx, l)
+	if err != nil {
+		return nil, err
+	}
+	sums = []Sum{l.Objects, l.Directory}
+	err = prefetch(ctx, pages, r.page, func(ref pageRef, runs []packRun) error {
+		sums = append(sums, ref.sum)
+		for _, x := range runs {
+			if !x.zero && x.pack.sum != sums[len(sums)-1] {
+				sums = append(sums, x.pack.sum)
+			}
+		}
+		return nil
+	})
+	return sums, err
 }
 
 // Forget drops the lines that end before all bases.

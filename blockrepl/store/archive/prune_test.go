@@ -2,7 +2,9 @@ package archive
 
 import (
 	"bytes"
+	"context"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -61,5 +63,65 @@ func TestPruningKeepsTheChunksOfASnapshot(t *testing.T) {
 	}
 	if p, err := a.PlanSnapshot(ctx, s); !bytes.HasPrefix(restored(t, p, err), []byte("first")) {
 		t.Error("the snapshot has another content")
+	}
+}
+
+// lateBases lists only the bases that it knows, and all other objects.
+type lateBases struct {
+	Store
+	known []BaseName
+}
+
+func (s lateBases) List(ctx context.Context, dir, after string, visit func(Object) error) error {
+	return s.Store.List(ctx, dir, after, func(o Object) error {
+		if name, _ := parseBase(o.Name); strings.HasSuffix(dir, basesDir) && !slices.Contains(s.known, name) {
+			return nil
+		}
+		return visit(o)
+	})
+}
+
+func TestPruningSparesTheNewBaseBeforeItIsListed(t *testing.T) {
+	w, m := filledWorld(t, 9, 1<<20, false)
+	ctx, a := t.Context(), w.up[0].Archive
+	w.scatter(3, 1<<20)
+	w.nextBase(Keep{})
+	known, err := a.Bases(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	a.Store = lateBases{m, known}
+	w.scatter(3, 1<<20)
+	b := w.nextBase(Keep{Age: time.Nanosecond})
+	a.Store = m
+	if left, err := a.Bases(ctx); err != nil || slices.Contains(left, known[0]) {
+		t.Fatalf("nothing was pruned: %v, %v", left, err)
+	}
+	if err := a.Audit(ctx, b.BaseName, w.up[0].head.End()); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestPruningGoesOnWithoutALayersListOfObjects(t *testing.T) {
+	w, m := filledWorld(t, 10, 1<<20, false)
+	ctx, a := t.Context(), w.up[0].Archive
+	w.scatter(3, 1<<20)
+	b := w.nextBase(Keep{})
+	sums, err := a.objectsOf(ctx, b.Layers[1])
+	if err != nil {
+		t.Fatal(err)
+	}
+	delete(m.list, a.chunkName(b.Layers[1].Objects))
+	garbage := a.chunkName(Sum{1})
+	m.list[garbage] = []byte("of no base")
+	w.scatter(3, 1<<20)
+	w.nextBase(Keep{Age: time.Nanosecond}) // one pruning deletes only the first base
+	if m.list[garbage] != nil {
+		t.Error("no chunk was deleted")
+	}
+	for _, sum := range sums {
+		if sum != b.Layers[1].Objects && m.list[a.chunkName(sum)] == nil {
+			t.Errorf("object %s of a kept base was deleted", sum)
+		}
 	}
 }
