@@ -27,10 +27,15 @@ func (p *Plan) DataBytes(ctx context.Context) (int64, error) {
 }
 
 // BaseBytes is Base.Bytes for a caller whom no operator can overrule, such as a standby. The chunks of a base of version 1
-// count with their stored size, because a chunk of a thin volume may hold a single block. That takes one listing.
+// count with their stored size, because a chunk of a thin volume may hold a single block. That takes one listing,
+// unless they have become a layer.
 func (p *Plan) BaseBytes(ctx context.Context) (int64, error) {
 	if len(p.Base.chunks) == 0 {
-		return p.Base.Bytes(), nil
+		bytes := int64(0)
+		for _, l := range p.Base.Layers {
+			bytes = min(bytes+l.Cost, p.Base.Size)
+		}
+		return bytes, nil
 	}
 	uses := make(map[Sum]int64, len(p.Base.chunks))
 	for _, c := range p.Base.chunks {

@@ -13,3 +13,13 @@ func TestChunksOfVersion1CountWithTheirStoredSize(t *testing.T) {
 		t.Errorf("a base of %d bytes counts as %d: %v", p.Base.Size, got, err)
 	}
 }
+
+func TestThinChunksCountByTheirSizeAsALayerToo(t *testing.T) {
+	w, _ := filledWorld(t, 11, 64*blockBytes, true)
+	w.scatter(1, 64*blockBytes)
+	b := w.nextBase(Keep{})
+	bytes, err := w.up[0].Archive.planWhole(b, TimedPos{}).BaseBytes(t.Context())
+	if err != nil || len(b.Layers) != 2 || bytes < 64*blockBytes || bytes > 2*64*blockBytes {
+		t.Errorf("64 blocks in %d layers count as %d bytes, %v", len(b.Layers), bytes, err)
+	}
+}
