@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/browse"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -110,6 +111,27 @@ func TestEveryKindOfMomentOpensAndItsPinStays(t *testing.T) {
 			d.Close()
 		}
 		wantWord(c.T, open(c.T, l, id[:8], ""), "new")
+	})
+}
+
+func TestRemovedVolumeOpensByNameAndID(t *testing.T) {
+	inCluster(t, newBucket(), func(c *servertest.Cluster, l *browse.Library) {
+		ctx, op := c.T.Context(), c.Operator(0)
+		c.Must(op.Create(ctx, "db", client.CreateRequest{SizeBytes: size}))
+		for _, day := range []string{"mon", "tue"} {
+			c.PutDay("db", day, day)
+			time.Sleep(2 * time.Minute) // virtual time, in which the archive gets the day
+		}
+		id := c.Servers[0].Volume("db").UUID().String()
+		c.Must(op.Remove(ctx, "db", client.RemoveRequest{Force: true}))
+		time.Sleep(2 * time.Minute) // virtual time, in which the removal is described
+		for _, x := range []struct{ name, at, want string }{{"db", "", "tue"}, {id, "", "tue"}, {"db", "mon", "mon"}, {"db", "-5m", "mon"}} {
+			d, got := open(c.T, l, x.name, x.at), make([]byte, len(x.want))
+			if err := d.ReadAt(ctx, got, 0); err != nil || string(got) != x.want {
+				c.T.Errorf("%s at %q has %q, %v; want %q", x.name, x.at, got, err, x.want)
+			}
+			d.Close()
+		}
 	})
 }
 

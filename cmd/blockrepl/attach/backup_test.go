@@ -39,7 +39,21 @@ func (r *testServer) archiveSector(b byte) []byte {
 	return sector
 }
 
+// A device outlives an upgrade of the command, so every later version must adopt this identifier.
+func TestPinInABackendIdentifierOfRelease050IsRead(t *testing.T) {
+	const pin = "01020300-0000-0000-0000-000000000000~17~42"
+	k := newFakeKernel(t)
+	k.put("sys/nbd0/backend", "blockrepl:vol0?backup&at=-7d:db1\t"+pin+"\n")
+	a := &attachment{device: k.device(), Options: Options{Volume: "vol0", Client: "db1", Backup: true, At: "-7d"}}
+	found := a.adoptBackend()
+	a.inherit()
+	if found != a.backend() || a.moment() != pin {
+		t.Errorf("the device has %q, and the command expects %q and asks for %q", found, a.backend(), a.moment())
+	}
+}
+
 func TestAttachedBackupKeepsItsMoment(t *testing.T) {
+	t.Parallel() // it mostly waits for the server's rounds
 	file := filepath.Join(t.TempDir(), "blockrepl.toml")
 	if err := os.WriteFile(file, fmt.Appendf(nil, "[archive]\nurl = \"file://%s\"\nevery = \"1s\"\n", t.TempDir()), 0o600); err != nil {
 		t.Fatal(err)
