@@ -135,7 +135,7 @@ func billedSites(t *testing.T, servers, volumes int, f func(w *world, b *bill, n
 		for _, name := range names {
 			w.b.awaitFollowed(w.a, name)
 		}
-		time.Sleep(3 * time.Minute)
+		time.Sleep(2 * time.Minute)
 		b.reset()
 		f(w, b, names)
 	})

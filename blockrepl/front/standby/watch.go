@@ -20,7 +20,7 @@ import (
 const (
 	// pollGap is the time within which the rounds share one reading of the heartbeats.
 	pollGap = pollEvery * 9 / 10
-	// rereadAfter is when a round reads again what has just changed, because a store may have returned an older version.
+	// rereadAfter is when a round repeats a doubted reading.
 	rereadAfter = time.Minute
 	// stalledAfter is how long a standby may be behind, and gain nothing, before it lists the records itself.
 	stalledAfter = 30 * time.Second
@@ -77,7 +77,7 @@ type lastRead struct {
 	source   *archive.Entry
 	news     archive.News // as of before the reading
 	time     time.Time    // of the reading
-	again    bool         // the reading was the first after a change
+	doubted  bool         // the reading differs from what a heartbeat has announced
 	advanced time.Time    // when the standby last read the source, gained records, or lacked none
 }
 
@@ -92,7 +92,7 @@ type outlook struct {
 func (r *lastRead) holds(o outlook) bool {
 	age := o.now.Sub(r.time)
 	switch {
-	case o.news.Outdates(r.news), r.again && age >= rereadAfter:
+	case o.news.Outdates(r.news), r.doubted && age >= rereadAfter:
 		return false
 	case o.news.Live:
 		return age < archive.EntryKept && o.now.Sub(r.advanced) < stalledAfter
@@ -133,7 +133,7 @@ func (s *Service) openRound(ctx context.Context, v *volume.Volume, f *follower) 
 		if err := x.readSource(ctx); err != nil {
 			return nil, err
 		}
-		x.read = lastRead{watch: x.watch, source: x.source, news: x.news, time: x.opened, again: x.news.Outdates(last.news), advanced: x.opened}
+		x.read = lastRead{watch: x.watch, source: x.source, news: x.news, time: x.opened, doubted: x.news.Doubts(x.source, last.news), advanced: x.opened}
 	}
 	f.listen(ctx, x)
 	return x, nil

@@ -25,6 +25,8 @@ type Entry struct {
 	Unlisted  bool      // the store's listings lag, and show none of its objects; only ReadCatalog sets it
 	// Damage is the reason why a stored description or head could not be read. The other may still serve.
 	Damage error
+
+	digest uint64 // as in a Notice
 }
 
 // Entry reads the volume's head and description. It returns ErrMissing if it has neither, and ErrVersion if a later
@@ -53,7 +55,7 @@ func (a *Archive) readableEntry(ctx context.Context) (*Entry, error) {
 	if noDescription != nil && !isUnreadable(noDescription) {
 		return nil, noDescription
 	}
-	e := &Entry{Head: h, Described: d != nil}
+	e := &Entry{Head: h, Described: d != nil, digest: h.digest()}
 	for _, err := range []error{noHead, noDescription} {
 		if isWithheld(err) {
 			e.Damage = err
@@ -64,6 +66,7 @@ func (a *Archive) readableEntry(ctx context.Context) (*Entry, error) {
 	switch {
 	case d != nil:
 		e.Description = *d
+		e.digest += digestOf(d.Server, d.Written)
 	case h != nil:
 		e.Description = Description{Volume: a.Volume, Cluster: h.Cluster, Name: h.Name, Server: h.Server, Written: h.Written}
 	default:

@@ -331,6 +331,12 @@ func (n News) Outdates(earlier News) bool {
 	return slices.ContainsFunc(n.digests, func(digest uint64) bool { return !slices.Contains(earlier.digests, digest) })
 }
 
+// Doubts reports whether e, which was read because of these news, is not what a server has seen since the earlier ones.
+// The store may then have returned an old version.
+func (n News) Doubts(e *Entry, earlier News) bool {
+	return n.Outdates(News{digests: append([]uint64{e.digest}, earlier.digests...)})
+}
+
 // partsAfter returns the parts that lead from a position to Stored, or nil unless the news name them all.
 func (n News) partsAfter(at record.Pos) (chain []Part) {
 	for at.Seq < n.Stored {

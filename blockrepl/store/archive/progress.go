@@ -21,15 +21,24 @@ const (
 // progress is what an uploader has itself seen in the store.
 type progress struct {
 	end    record.Seq
-	head   uint64 // digest of the stored object
+	head   uint64 // digest of the stored head
 	sent   []string
 	sentAt time.Time
 }
 
-func digestOf(b []byte) uint64 {
+// digestOf identifies the version of a head or a description that a server wrote at a time.
+func digestOf(server string, written time.Time) uint64 {
 	h := fnv.New64a()
-	h.Write(b)
+	h.Write([]byte(server + " " + strconv.FormatInt(written.UnixNano(), 10)))
 	return h.Sum64()
+}
+
+// digest returns 0 for a missing head.
+func (h *Head) digest() uint64 {
+	if h == nil {
+		return 0
+	}
+	return digestOf(h.Server, h.Written)
 }
 
 func (u *Uploader) noteSent(p Part) {
@@ -43,8 +52,7 @@ func (u *Uploader) noteSent(p Part) {
 func (u *Uploader) Notice(d *Description) Notice {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	described := digestOf([]byte(d.Server + " " + strconv.FormatInt(d.Written.UnixNano(), 10)))
-	n := Notice{Stored: u.own.end, Digest: u.own.head + described}
+	n := Notice{Stored: u.own.end, Digest: u.own.head + digestOf(d.Server, d.Written)}
 	if time.Since(u.own.sentAt) < partsNamedFor {
 		n.Parts = strings.Join(u.own.sent, " ")
 	}

@@ -152,7 +152,8 @@ func (u *Uploader) take(h *Head) {
 	if len(h.Lines) > 0 {
 		u.line = h.Lines[len(h.Lines)-1]
 	}
-	u.own.end, u.own.head = u.line.To.Seq, digestOf(u.object)
+	u.own.end = u.line.To.Seq
+	u.own.head = u.stored.digest()
 }
 
 // IsCurrent reports whether the head last read or written has the volume's present name.
