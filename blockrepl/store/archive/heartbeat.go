@@ -79,12 +79,18 @@ const (
 )
 
 // periodic returns the name of an object in heartbeatsDir that is replaced often, and so gets a new name twice a day.
-func periodic(stem string, at time.Time) string { return stem + "." + pulseName(at) }
+func periodic(stem string, at time.Time) string { return stem + "." + periodName(at) }
+
+// periodName returns the start of a period in Unix seconds, as 8 hexadecimal digits.
+func periodName(at time.Time) string {
+	return fmt.Sprintf("%08x", uint32(at.Truncate(pulsePeriod).Unix()))
+}
 
 // isHeartbeat reports whether a name in heartbeatsDir is that of a heartbeat.
 func isHeartbeat(name string) bool {
-	_, ok := parseHex(strings.Replace(name, ".", "-", 1), 2)
-	return ok && strings.Contains(name, ".")
+	server, period, _ := strings.Cut(name, ".")
+	_, ok := parseHex(server+"-00000000"+period, 2)
+	return ok
 }
 
 func readHeartbeat(ctx context.Context, s Store, k Key, name string) (h heartbeat, err error) {
@@ -264,7 +270,7 @@ func differing(all, listed map[record.VolumeID]Notice) (list []Notice) {
 // deleteOld deletes the server's replaced objects, and the shared ones of past periods. It ignores failures, because
 // a store may forbid deletions.
 func (w *HeartbeatWriter) deleteOld(ctx context.Context, now time.Time) {
-	keep, past := append([]string{w.name, w.list.name}, w.earlier...), pulseName(now.Add(-2*pulsePeriod))
+	keep, past := append([]string{w.name, w.list.name}, w.earlier...), periodName(now.Add(-2*pulsePeriod))
 	var old []string
 	_ = w.store.List(ctx, heartbeatsDir, "", func(o Object) error {
 		stem, period, _ := strings.Cut(o.Name, ".")

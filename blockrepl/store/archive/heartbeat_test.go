@@ -93,7 +93,7 @@ func TestHeartbeatOfVersion1IsRead(t *testing.T) {
 	if listed := h.Of(numbered(2)); listed.Sign.Number != 5 || !listed.Seen.Equal(noon.Add(time.Minute)) {
 		t.Errorf("the listed volume: %+v", listed)
 	}
-	b, err := readBeat(t.Context(), s, key, h.current()[0].List[:16]+"."+pulseName(noon), nil)
+	b, err := readBeat(t.Context(), s, key, h.current()[0].List[:16]+"."+periodName(noon), nil)
 	want := Notice{Volume: numbered(1), Epoch: epoch, Number: 9, Stored: 8, Digest: 7, Parts: part.name(), Suspended: true}
 	if err != nil || b.notices[numbered(1)] != want {
 		t.Errorf("got %+v, %v; want %+v", b, err, want)
