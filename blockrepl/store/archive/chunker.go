@@ -366,7 +366,7 @@ func (k *chunker) resume(ctx context.Context) error {
 		return nil
 	}
 	for _, s := range k.o.partial.stretches {
-		if s.first != k.unsaved.first || s.Version1 != k.plan.version1 || !slices.Equal(s.Below, k.plan.below) {
+		if s.first != k.unsaved.first || s.Version1 != k.plan.version1 || !slices.EqualFunc(s.Below, k.plan.below, sameContent) {
 			continue
 		}
 		if s.Version1 && s.Size != k.size && s.end*blockBytes >= s.Size { // its last chunk has grown

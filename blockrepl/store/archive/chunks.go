@@ -19,7 +19,7 @@ type stored struct {
 	bad  []Sum // present but damaged; ascending
 	cold []Sum // present, but only readable if somebody has thawed them; ascending
 
-	layers map[layer]error // the results of missingOf, because bases share most of their layers
+	layers map[Sum]error // the results of missingOf by layer.Objects, because bases share most of their layers
 }
 
 // chunkMin is the size of the smallest valid object. Anything shorter was truncated.
@@ -115,7 +115,7 @@ func (s *stored) missing(ctx context.Context, a *Archive, b *Base) error {
 
 // missingOf is missing for one layer.
 func (s *stored) missingOf(ctx context.Context, a *Archive, l layer) error {
-	err, known := s.layers[l]
+	err, known := s.layers[l.Objects]
 	if known {
 		return err
 	}
@@ -127,9 +127,9 @@ func (s *stored) missingOf(ctx context.Context, a *Archive, l layer) error {
 		err = s.lacks(sums[i])
 	}
 	if s.layers == nil {
-		s.layers = map[layer]error{}
+		s.layers = map[Sum]error{}
 	}
-	s.layers[l] = err
+	s.layers[l.Objects] = err
 	return err
 }
 

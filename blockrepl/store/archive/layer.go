@@ -41,6 +41,9 @@ type layer struct {
 	Departure *Departure `json:"departure,omitempty"`
 }
 
+// sameContent reports whether two layers hold the same blocks. == would compare the addresses of their Departures.
+func sameContent(a, b layer) bool { return a.Directory == b.Directory }
+
 // pack is a piece of a layer: some runs, and the object that holds the content of those that are not zero, one after
 // the other. The packs of a layer ascend and do not interleave.
 type pack struct {

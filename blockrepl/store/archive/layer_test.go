@@ -292,6 +292,14 @@ func TestDamageInTheMiddleOfTheLayersIsFoundAndHealed(t *testing.T) {
 	}
 }
 
+func TestBaseResumesOnALayerWithADeparture(t *testing.T) {
+	below := func() []layer { return []layer{{Directory: Sum{1}, Departure: &Departure{Number: 5}}} } // as read from two objects
+	k := &chunker{plan: copyPlan{below: below()}, o: CopyOptions{partial: &partial{stretches: []*stretch{{Below: below(), end: 3}}}}}
+	if err := k.resume(t.Context()); err != nil || k.done != 3*blockBytes {
+		t.Errorf("the base resumes at byte %d, %v", k.done, err)
+	}
+}
+
 // frozen is the content of a snapshot or a standby.
 type frozen struct{ memory }
 

@@ -191,14 +191,14 @@ func (a *Archive) pruneParts(ctx context.Context, kept []BaseName, remove func(d
 }
 
 func (a *Archive) pruneChunks(ctx context.Context, kept []BaseName, remove func(dir, name string) error) error {
-	var needed []uint64 // sum prefixes; a collision merely keeps an extra chunk
-	seen := map[layer]bool{}
+	var needed []uint64    // sum prefixes; a collision merely keeps an extra chunk
+	seen := map[Sum]bool{} // by layer.Objects
 	for _, name := range kept {
 		b, err := a.Base(ctx, name)
 		if err == nil {
-			fresh := slices.DeleteFunc(b.Layers, func(l layer) bool { return seen[l] })
+			fresh := slices.DeleteFunc(b.Layers, func(l layer) bool { return seen[l.Objects] })
 			err = prefetch(ctx, fresh, a.objectsToKeep, func(l layer, sums []Sum) error {
-				seen[l] = true
+				seen[l.Objects] = true
 				for _, sum := range sums {
 					needed = append(needed, binary.BigEndian.Uint64(sum[:]))
 				}

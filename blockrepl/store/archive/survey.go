@@ -174,7 +174,7 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 	if err != nil {
 		return nil, err
 	}
-	bases := &baseCheck{a: a, c: c, present: present, needed: map[Sum]int{}, layers: map[layer]bool{}}
+	bases := &baseCheck{a: a, c: c, present: present, needed: map[Sum]int{}, layers: map[Sum]bool{}}
 	needed := bases.needed
 	check := func(name BaseName, what string) bool { return bases.isWhole(ctx, name, what) }
 	for _, span := range s.Spans {
@@ -208,8 +208,8 @@ type baseCheck struct {
 	a       *Archive
 	c       *Checked
 	present map[Sum]Object
-	needed  map[Sum]int    // with the bound of each one's length
-	layers  map[layer]bool // whether each is whole
+	needed  map[Sum]int  // with the bound of each one's length
+	layers  map[Sum]bool // whether each is whole, by layer.Objects
 }
 
 // isWhole checks a base, which what names for the operator.
@@ -234,10 +234,10 @@ func (k *baseCheck) isWhole(ctx context.Context, name BaseName, what string) boo
 		need(c.sum, ChunkBytes)
 	}
 	for _, l := range b.Layers {
-		intact, known := k.layers[l]
+		intact, known := k.layers[l.Objects]
 		if !known {
 			intact = k.checkLayer(ctx, l, what, need)
-			k.layers[l] = intact
+			k.layers[l.Objects] = intact
 		}
 		if known && !intact && whole {
 			k.c.damaged(fmt.Errorf("%s: it needs the blocks that were stored at number %d, which are incomplete", what, l.Number))
