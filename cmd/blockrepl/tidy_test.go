@@ -64,6 +64,7 @@ var layers = map[string][]string{
 	"blockrepl/link/peer":        {"journal/record", "blockrepl/core/replica", "blockrepl/base/loglimit", "blockrepl/core/wire"},
 	"blockrepl/front/door":       {"blockrepl/link/relay", "nbd", "journal/record", "blockrepl/server", "blockrepl/volume", "blockrepl/client", "blockrepl/core/replica/epochs"},
 	"blockrepl/front/browse":     {"nbd", "journal/record", "blockrepl/"},
+	"blockrepl/front/bench":      {"journal/record", "blockrepl/"},
 	"blockrepl/front/refill":     {"journal/record", "blockrepl/"},
 	"blockrepl/front/standby":    {"journal/record", "blockrepl/"},
 	"blockrepl/front/restorejob": {"journal/record", "blockrepl/"},

@@ -101,6 +101,7 @@ func New(s *server.Server, o Options) *API {
 	d.mux.Handle("GET "+web.Path, page)
 	d.volumeCommands()
 	d.cloneCommands()
+	d.benchCommands()
 	d.groupCommands()
 	d.serverCommands()
 	d.revokeCommands()

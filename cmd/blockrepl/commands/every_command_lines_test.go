@@ -175,6 +175,9 @@ server retire d
 server retire b --no-majority
 server retire x
 
+bench --size 1MiB --requests 4
+bench --size 1
+
 volume set far history=1h
 `
 

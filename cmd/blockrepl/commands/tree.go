@@ -95,6 +95,7 @@ func tree() []*cli.Command {
 			dockerReleaseCommand(),
 		),
 
+		benchCommand(),
 		reportCommand(),
 		noun("journal", "look into a server's journal", journalHelp,
 			journalListCommand(),

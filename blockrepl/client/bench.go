@@ -1,0 +1,89 @@
+package client
+
+import "context"
+
+// The requests of `blockrepl bench`. Servers of 0.4.0 lack them, and refuse them with a CommandError.
+
+// A scratch volume is the only kind of volume that BenchVolume writes to. Its name begins with ScratchPrefix, and its
+// label is ScratchLabel.
+const (
+	ScratchPrefix = "bench-"
+	ScratchLabel  = "scratch volume of the bench command"
+)
+
+// Latency summarizes how long a series of operations took. It is zero if nothing was measured.
+type Latency struct {
+	Count       int     `json:"count"`
+	MedianMilli float64 `json:"p50_ms"`
+	P99Milli    float64 `json:"p99_ms"`
+}
+
+// BenchServerRequest is the body of POST /v1/bench.
+type BenchServerRequest struct {
+	// Links names the servers to which the round trip is measured.
+	Links []string `json:"links,omitempty"`
+}
+
+// BenchServerReport holds the latencies of one server's disks and links.
+type BenchServerReport struct {
+	Disks []DiskLatency `json:"disks"`
+	Links []LinkLatency `json:"links"`
+}
+
+// DiskLatency is how long a disk takes to write 4 KiB and to sync them.
+type DiskLatency struct {
+	Server string `json:"server"`
+	Holds  string `json:"holds"`          // journal or images
+	Disk   string `json:"disk,omitempty"` // its name in the status; "" for the journal
+	Path   string `json:"path"`
+	Latency
+	// Skipped says why this kind of disk is never measured, and Error why a measurement failed.
+	Skipped string `json:"skipped,omitempty"`
+	Error   string `json:"error,omitempty"`
+}
+
+// LinkLatency is the round trip of a small message between two servers.
+type LinkLatency struct {
+	From string `json:"from"`
+	To   string `json:"to"`
+	Latency
+	Error string `json:"error,omitempty"` // why the measurement failed
+}
+
+// BenchServer measures the disks and links of one server, one after the other. It changes no volume.
+func (c *Client) BenchServer(ctx context.Context, q BenchServerRequest) (BenchServerReport, error) {
+	report, err := post[BenchServerReport](ctx, c, "/v1/bench", q)
+	return report, explainNoBench(err)
+}
+
+// BenchLoad is the body of POST /v1/volumes/{name}/bench. The load ends after Seconds or after Requests, whichever
+// comes first.
+type BenchLoad struct {
+	Write      bool    `json:"write"`
+	Sequential bool    `json:"sequential"` // otherwise the offsets are random
+	BlockBytes int64   `json:"block_bytes"`
+	Depth      int     `json:"depth"`      // requests in flight
+	SpanBytes  int64   `json:"span_bytes"` // the load uses this much of the volume, from its start
+	Seconds    float64 `json:"seconds"`
+	Requests   int     `json:"requests"`
+}
+
+// BenchLoadReport is the result of a BenchLoad.
+type BenchLoadReport struct {
+	Latency
+	RequestsPerSecond float64 `json:"requests_per_second"`
+	BytesPerSecond    float64 `json:"bytes_per_second"`
+}
+
+// BenchVolume runs a load on a scratch volume, inside a server that has a copy of the volume.
+func (c *Client) BenchVolume(ctx context.Context, volume string, q BenchLoad) (BenchLoadReport, error) {
+	report, err := command[BenchLoadReport](ctx, c, volume, "bench", q)
+	return report, explainNoBench(err)
+}
+
+func explainNoBench(err error) error {
+	if lacksRoute(err) {
+		return &CommandError{Text: "the server runs a version before 0.5.0, which cannot measure", Next: "upgrade it", Code: CodeRefused}
+	}
+	return err
+}
