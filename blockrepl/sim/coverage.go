@@ -80,6 +80,7 @@ const (
 	ntUndone                     // the operator cut a long probation short
 	ntRestEnded                  // a silent link ended a rest
 	ntKnown                      // a resync from a known state received a sector
+	ntHangHeard                  // a link carried news about a hung journal
 	notables
 )
 
@@ -89,7 +90,7 @@ var notableNames = [notables]string{"two lines", "accepted loss", "wrong old-mas
 	"image fsync failed", "fsync of a resync failed", "image write failed", "image full", "image read failed", "client got a read error", "resync waited for a bad sector",
 	"configurations differed", "taken over by itself", "left out by a majority", "obeyed where cut off", "majority aided",
 	"left out for lack of space", "handed over for lack of space", "kept records given up", "records refused for lack of space", "trim without a record", "taken back by command", "rest ended by silence",
-	"resync from a known state"}
+	"resync from a known state", "heard of a hung journal"}
 
 func (m *Coverage) note(t notable) { m.things[t]++ }
 

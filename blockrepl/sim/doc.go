@@ -17,6 +17,7 @@
 //	link      ordered sessions in which some frames may be lost, duplicated or
 //	          reordered (net.go); the sender's cursors (stream.go)
 //	silence   a link's own heartbeat, and the clients' pauses (silence.go)
+//	hang      the news that a server's journal hangs (hang.go)
 //	copying   the extents of a resync (resync.go)
 //	client    writes, reads, fails over and resends (client.go)
 //	profile   the parameters that a seed picks for a schedule (profile.go)

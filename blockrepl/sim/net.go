@@ -25,6 +25,8 @@ type link struct {
 	watched  bool              // it has a heartbeat of its own
 	beat     [2]int64          // when this end last heard that
 	silent   [2]bool           // this end has reported its absence
+
+	hangsFor [2]time.Duration // what this end last heard about the journal of the other
 }
 
 func (l *link) end(i int8) int {
@@ -42,6 +44,7 @@ func (s *Sim) dial(n, m *node) {
 	if !n.up || n.paused {
 		return
 	}
+	n.watchJournal()
 	if l := s.linkOf[n.i][m.i]; l != nil {
 		k := l.end(n.i)
 		dumb := s.blocked[m.i][n.i] || l.stuck[1-k] || l.closed[1-k] || m.run != l.runs[1-k] || !m.up // otherwise the shell's own frames keep it alive

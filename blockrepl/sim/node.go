@@ -48,6 +48,7 @@ type node struct {
 	knownFree int64    // the free space last reported to its state machine
 	slowTo    int64    // the disk is slow until then
 	hungTo    int64    // no fsync ends before
+	stall     stall
 	app       applier
 	sync      syncing
 	copying   copying
@@ -160,6 +161,7 @@ func (n *node) start() {
 	n.in, n.app, n.sync, n.copying, n.cursors = inbox{}, applier{}, syncing{}, copying{}, [nodesMax]cursor{}
 	n.rash, n.initRun, n.mends, n.opened = 0, nil, nil, 0
 	n.stopped = stops{}
+	n.stall = stall{}
 	n.aware = aware{at: n.s.now, awake: n.s.now}
 	n.ring = n.journal.os.last.Seq + 1
 	n.rounds, n.stops = map[uint64][]uint64{}, map[uint64]bool{}

@@ -79,7 +79,7 @@ func TestCoverage(t *testing.T) {
 			t.Fatal(report(f, opt))
 		}
 	}
-	for seed := uint64(5000); seed < 5100 && (*everyFlag || coverage.things[ntRestEnded] == 0); seed++ {
+	for seed := uint64(5000); seed < 5100 && (*everyFlag || coverage.things[ntRestEnded] == 0 || coverage.things[ntHangHeard] == 0); seed++ {
 		play(seed, Options{Restful: true})
 	}
 	played := uint64(0)

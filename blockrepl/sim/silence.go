@@ -45,6 +45,7 @@ func (s *Sim) listen(n, m *node, l *link, dumb bool) {
 	}
 	if !dumb && (!m.paused || s.now >= m.pausedTo) {
 		l.beat[k] = s.now
+		s.hearOfHang(n, m, l)
 	}
 	quiet := time.Duration(s.now - max(l.beat[k], l.received[k]))
 	if !s.calm && chance(s.dice.rest, s.prof.alarms) { // the network has stalled
