@@ -76,7 +76,7 @@ type fetching struct {
 func (f *fetching) step(ctx context.Context) error {
 	zeroes, err := f.remote.Zeroes(ctx, f.done, f.remote.Size)
 	if err != nil {
-		return err
+		zeroes = 0 // the read below also tries the other servers, and reports a lasting error
 	}
 	x := record.Extent{Lo: f.done, Hi: f.done + zeroes&^(image.BlockBytes-1)}
 	if x.Len() > 0 {

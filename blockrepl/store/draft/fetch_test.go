@@ -38,10 +38,14 @@ func (plainServer) Has(record.VolumeID) bool      { return false }
 type snapshot struct {
 	content []byte
 	old     bool // it cannot compare
+	lost    bool // the server that reports zeroes is gone, and only the reads find another
 	fetched int  // bytes
 }
 
 func (s *snapshot) Zeroes(_ context.Context, off, end int64) (int64, error) {
+	if s.lost {
+		return 0, errors.New("no link")
+	}
 	rest := s.content[off:end]
 	return int64(len(rest) - len(bytes.TrimLeft(rest, "\x00"))), nil
 }
@@ -79,9 +83,11 @@ func TestFetchedDraftIsExactAndTakesOnlyWhatItsRelativeLacks(t *testing.T) {
 	for _, test := range []struct {
 		name              string
 		alone, old, rots  bool
+		lost              bool
 		closesAt, fetches int64
 	}{
 		{name: "without a relative", alone: true, fetches: 4*mib + 512},
+		{name: "after the loss of a server", alone: true, lost: true, fetches: size},
 		{name: "with a relative", fetches: 2*4096 + 512},
 		{name: "from a server that cannot compare", old: true, fetches: 4*mib + 512},
 		{name: "with a rotten relative", rots: true, fetches: mib + 2*4096 + 512},
@@ -99,7 +105,7 @@ func TestFetchedDraftIsExactAndTakesOnlyWhatItsRelativeLacks(t *testing.T) {
 			_, err = f.WriteAt([]byte("rot"), 2*mib)
 			must(errors.Join(err, f.Close()))
 		}
-		remote := &snapshot{content: content, old: test.old}
+		remote := &snapshot{content: content, old: test.old, lost: test.lost}
 		from := RemoteSource{Remote: remote, Seq: 5, Size: size, Relative: relative}
 		if test.alone {
 			from.Relative = nil
