@@ -96,8 +96,7 @@ func (c *clone) fromDrafts(ctx context.Context, force bool, progress func(done i
 	if ctx.Err() != nil {
 		return false, ctx.Err()
 	}
-	// Only a server with a draft can be the first master, and the operator may have chosen that one.
-	if first := record.MustServerID(c.Servers[0]); err == nil && c.fetches(first) && !slices.Contains(founders, first) {
+	if first := record.MustServerID(c.Servers[0]); err == nil && c.needsDraftOf(first) && !slices.Contains(founders, first) {
 		err = fmt.Errorf("server %s could not fetch the snapshot", first)
 	}
 	if lacksSpace(err) && !force {
@@ -190,6 +189,9 @@ func (c *clone) draftAll(ctx context.Context, progress func(done int64)) ([]reco
 	for began := time.Now(); t.possible() && t.working(); {
 		select {
 		case n := <-news:
+			if n.err != nil && c.needsDraftOf(n.server) {
+				return nil, n.err
+			}
 			t.note(n)
 			delete(fetching, n.server)
 			if c.fetches(n.server) && n.err == nil && n.done < t.size {
@@ -219,6 +221,12 @@ func (c *clone) draftAll(ctx context.Context, progress func(done int64)) ([]reco
 // number on another side of a fork.
 func (c *clone) fetches(id record.ServerID) bool {
 	return !slices.Contains(c.Bookmark.Servers, id.String())
+}
+
+// needsDraftOf reports whether the other drafts are useless without that of a server that fetches. Only a server with a
+// draft can be the first master, and the operator may have chosen that one.
+func (c *clone) needsDraftOf(id record.ServerID) bool {
+	return id.String() == c.Servers[0] && c.fetches(id)
 }
 
 func anyAdvances(advancedAt map[record.ServerID]time.Time) bool {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
@@ -76,5 +77,48 @@ func TestCloneOnAServerThatCannotFetchGoesThroughTheJournal(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		c.ConnectTo(3, "test").WantRead(0, want)
+	})
+}
+
+// Bug: if the first server lacked the space for its draft, the clone went through the journal, and so filled that disk.
+func TestCloneStopsIfItsFirstServerLacksTheSpaceToFetch(t *testing.T) {
+	withSource(t, 4, func(t *testing.T, c *servertest.Cluster, want []byte) {
+		c.Servers[3].Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
+			if strings.HasSuffix(call.Path, "/fetch-draft") {
+				return fmt.Errorf("%w: no space; add --ignore-space", replica.ErrNeedsFlag)
+			}
+			return serve()
+		})
+		q := client.CloneRequest{At: "gold", To: "test", Servers: []string{"d", "a", "b"}}
+		if _, err := c.Operator(0).Clone(t.Context(), "src", q, nil); err == nil || !strings.Contains(err.Error(), "no space") {
+			t.Fatalf("got %v, want a lack of space", err)
+		}
+		q.IgnoreSpace = true
+		cloneGold(c, t.Context(), q)
+		c.ConnectTo(3, "test").WantRead(0, want)
+	})
+}
+
+func TestInterruptedCloneContinuesWithAFetchedDraft(t *testing.T) {
+	withSource(t, 4, func(t *testing.T, c *servertest.Cluster, want []byte) {
+		ctx, interrupt := context.WithCancel(t.Context())
+		defer interrupt()
+		c.Servers[3].Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
+			err := serve()
+			if strings.HasSuffix(call.Path, "/fetch-draft") {
+				interrupt()
+				time.Sleep(time.Second) // the command ends before this answer arrives
+			}
+			return err
+		})
+		q := client.CloneRequest{At: "gold", To: "test", Servers: []string{"d", "a", "b"}}
+		if _, err := c.Operator(0).Clone(ctx, "src", q, nil); err == nil {
+			t.Fatal("the clone was not interrupted")
+		}
+		time.Sleep(5 * time.Second)
+		if r := cloneGold(c, t.Context(), q); len(r.Absent) > 0 {
+			t.Errorf("the clone is reported as %+v", r)
+		}
+		wantClone(c, "test", want, 0, 1, 3)
 	})
 }
