@@ -184,7 +184,11 @@ func (r *restore) beginDrafts(ctx context.Context, c *clone, f *feed) error {
 		found[a.From] = a.Answer
 	}
 	kept, mark := r.job.resumption(f.servers, found, r.plan.StepsOf)
-	start := draft.Start{SizeBytes: r.report.VolumeBytes, DataBytes: min(r.report.VolumeBytes, r.plan.Base.Bytes())}
+	dataBytes, err := r.plan.BaseBytes(ctx)
+	if err != nil {
+		dataBytes = r.plan.Base.Bytes() // the replay waits for the store, or reports its error
+	}
+	start := draft.Start{SizeBytes: r.report.VolumeBytes, DataBytes: min(r.report.VolumeBytes, dataBytes)}
 	r.report.Resumed = f.enough(kept) && r.plan.Resume(mark)
 	if r.report.Resumed {
 		f.servers, start.Note = kept, r.draftNote()
@@ -199,7 +203,7 @@ func (r *restore) beginDrafts(ctx context.Context, c *clone, f *feed) error {
 			Call(ctx, r.server.Relay, id, beginRequest{Job: r.job.ID, Name: c.Volume, Start: start})
 		f.note(id, err)
 	}
-	_, err := f.left()
+	_, err = f.left()
 	return err
 }
 
