@@ -7,6 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -17,8 +18,13 @@ import (
 // A standby that lacks space stops before it writes. It thus keeps a state that can be activated, and leaves the disk's
 // reserve to the other volumes.
 
-// uncheckedMax is how many bytes of records a standby writes between two checks. The reserve of a disk covers them.
-const uncheckedMax = 4 << 20
+const (
+	// uncheckedMax is how many bytes of records a standby writes between two checks.
+	uncheckedMax = 4 << 20
+	// journalShare is the most of the new data that a check counts twice, in bytes, because the journal holds it too
+	// until a checkpoint.
+	journalShare = 64 << 20
+)
 
 // dataBytesOf returns the data in the newest base of a source, and at least 1. The session checks what is unknown now.
 func (s *Service) dataBytesOf(ctx context.Context, order *directory.Follow, from source) int64 {
@@ -37,12 +43,13 @@ func (s *Service) dataBytesOf(ctx context.Context, order *directory.Follow, from
 	return max(1, bytes)
 }
 
-// checkRoom returns an error if the standby's copies cannot grow by so many bytes.
+// checkRoom returns an error if the standby's copies cannot grow by so many bytes. A disk counts as full
+// already at replica.SpaceReserve above the reserve that its book leaves out.
 func (x *session) checkRoom(ctx context.Context, bytes int64) error {
 	if bytes <= 0 {
 		return nil
 	}
-	return x.server.Storage().CheckRoom(ctx, x.v, bytes)
+	return x.server.Storage().CheckRoom(ctx, x.v, bytes+min(bytes, journalShare)+uncheckedMax+replica.SpaceReserve)
 }
 
 // checkRoomForBase assumes that a base replaces the data that the standby has.

@@ -36,7 +36,7 @@ func TestStandbyNeedsSpaceOnlyForTheDataOfItsSource(t *testing.T) {
 		if err != nil || !slices.ContainsFunc(r.Volumes, refused) {
 			w.t.Fatalf("follow without space: %+v, %v", r, err)
 		}
-		b.leaveFree(reserve + 32<<20)
+		b.leaveFree(reserve + 48<<20)
 		b.awaitFollowed(a, "db")
 
 		a.must(a.operator().Resize(ctx, "db", client.ResizeRequest{SizeBytes: reserve + 128<<20}))
@@ -45,7 +45,7 @@ func TestStandbyNeedsSpaceOnlyForTheDataOfItsSource(t *testing.T) {
 			w.t.Errorf("the standby has %d bytes, want %d", got, want)
 		}
 
-		b.leaveFree(reserve + 1<<20)
+		b.leaveFree(reserve + 16<<20) // the disk counts as full here
 		conn, err := a.connect("db", volume.ClientInfo{Identity: "db"})
 		a.must(conn, err)
 		conn.Write(1<<20, servertest.Noise(w.rand, 5<<20))
@@ -57,7 +57,7 @@ func TestStandbyNeedsSpaceOnlyForTheDataOfItsSource(t *testing.T) {
 		if b.volume("db").Standby().Moves() {
 			w.t.Error("the standby has stopped between two states")
 		}
-		b.leaveFree(reserve + 32<<20)
+		b.leaveFree(reserve + 48<<20)
 		b.awaitFollowed(a, "db")
 	})
 }
