@@ -2,8 +2,8 @@ package mutants
 
 // copying holds the rules of a resync from several copies, and of a restore into drafts.
 var copying = area{"blockrepl", []mutation{
-	{"search the whole file for a hole at each read", test("TestReadOfDataSearchesNoHole"), edits{
-		{"im.segment(off, off+min(n, 1))", "im.segment(off, off+n)"},
+	{"search the whole file for a hole at each read", test("TestPassOverDataSearchesForItsEndOnce"), edits{
+		{"run != nil && run.freed == freed &&", "false && run.freed == freed &&"},
 	}},
 
 	// Helpers.
