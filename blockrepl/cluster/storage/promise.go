@@ -101,7 +101,8 @@ func (s *Storage) BookForMember(ctx context.Context, v *volume.Volume, id record
 func (s *Storage) CheckRoom(ctx context.Context, v *volume.Volume, dataBytes int64) (refusal error) {
 	state := v.State()
 	copies := slices.DeleteFunc(slices.Clone(state.Roster.Copies()), func(id record.ServerID) bool { return !state.Roster.HasInSync(id) })
-	p := overcommit.Promise{Volume: v.UUID(), DataBytes: dataBytes}
+	// A book counts the volume's own image as free space.
+	p := overcommit.Promise{Volume: v.UUID(), DataBytes: v.DataBytes() + dataBytes}
 	refusals := 0
 	for _, id := range copies {
 		if _, err := s.guard.Promise(ctx, p, []record.ServerID{id}, true); err != nil {

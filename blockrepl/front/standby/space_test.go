@@ -45,11 +45,16 @@ func TestStandbyNeedsSpaceOnlyForTheDataOfItsSource(t *testing.T) {
 			w.t.Errorf("the standby has %d bytes, want %d", got, want)
 		}
 
-		b.leaveFree(reserve + 16<<20) // the disk counts as full here
-		conn, err := a.connect("db", volume.ClientInfo{Identity: "db"})
-		a.must(conn, err)
-		conn.Write(1<<20, servertest.Noise(w.rand, 5<<20))
-		leave(conn)
+		write := func(off int64, n int) {
+			conn, err := a.connect("db", volume.ClientInfo{Identity: "db"})
+			a.must(conn, err)
+			conn.Write(off, servertest.Noise(w.rand, n))
+			leave(conn)
+		}
+		write(1<<20, 10<<20) // the standby's own data is no free space
+		b.awaitFollowed(a, "db")
+		b.leaveFree(reserve + 24<<20) // enough for the data, but the disk would then count as full
+		write(11<<20, 5<<20)
 		w.await("a status that names the lack of space", func() bool {
 			st := b.status("db")
 			return st.Standby.Late && strings.Contains(st.Reason, "disk a/d0 lacks") && strings.Contains(st.Next, "free space")
