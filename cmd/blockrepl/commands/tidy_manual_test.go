@@ -121,7 +121,7 @@ func TestTidyPagesAreListedInTheReadme(t *testing.T) {
 // A quoted word with an underscore is a key of the configuration or of the set command.
 func TestTidyPagesNameKeysThatExist(t *testing.T) {
 	var keys []string
-	for _, table := range [][]string{nil, {"nbd_tls"}, {"nbd_tls", "client"}, {"peer_tls"}, {"nbd_socket"}, {"limits"}, {"hook"}, {"server"}, {"volume"}} {
+	for _, table := range [][]string{nil, {"nbd_tls"}, {"nbd_tls", "client"}, {"peer_tls"}, {"nbd_socket"}, {"limits"}, {"hook"}, {"archive"}, {"server"}, {"volume"}} {
 		keys = append(keys, config.Keys(table)...)
 	}
 	found := 0
