@@ -186,6 +186,7 @@ func TestManualExamplesWork(t *testing.T) {
 	}
 	a.types(t, shutdown[1][0])
 	a.runs(t, page(t, "docs/archive.md"))
+	a.runs(t, page(t, "docs/restore.md"))
 	a.types(t, "qemu-img compare -f raw -F raw nbd://127.0.0.1/restored 'nbd://127.0.0.1/vol0%3Fat=tuesday'")
 }
 
