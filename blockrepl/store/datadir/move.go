@@ -17,8 +17,12 @@ import (
 //
 // After a crash at any step journal.place names a complete journal, and the same move finishes the job.
 
-// copyBytes is how much of a file is copied at once, in bytes.
-const copyBytes = 1 << 20
+const (
+	// copyBytes is how much of a file is copied at once, in bytes.
+	copyBytes = 1 << 20
+	// holeStep is the unit in which the zeroes at the start of a file are skipped, in bytes.
+	holeStep = 16 << 10
+)
 
 // Move describes a move of the journal of a stopped server.
 type Move struct {
@@ -93,7 +97,7 @@ func (m *Move) plan(from, to string, old *placeFile, mover record.Incarnation) (
 		if err != nil {
 			return 0, err
 		}
-		n, err := io.Copy(io.Discard, io.NewSectionReader(src, 0, record.MaxSize))
+		n, err := io.Copy(io.Discard, io.NewSectionReader(src, startOfData(src), record.MaxSize))
 		if err := errors.Join(err, src.Close()); err != nil {
 			return 0, err
 		}
@@ -220,11 +224,27 @@ func (m *Move) copyFile(from, to string, buf []byte) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	n, err := io.CopyBuffer(io.NewOffsetWriter(dst, 0), io.NewSectionReader(src, 0, record.MaxSize), buf)
+	start := startOfData(src)
+	n, err := io.CopyBuffer(io.NewOffsetWriter(dst, start), io.NewSectionReader(src, start, record.MaxSize), buf)
 	if err == nil {
 		err = dst.Sync()
 	}
 	return n, errors.Join(err, dst.Close())
+}
+
+// startOfData returns where the copy of a file must begin. A packed file begins with a hole of up to 64 MiB once its
+// oldest records are trimmed, and the new disk may have no space for those zeroes.
+func startOfData(src io.ReaderAt) int64 {
+	buf := make([]byte, holeStep)
+	for off := int64(0); ; off += holeStep {
+		n, err := src.ReadAt(buf, off)
+		if !record.IsZero(buf[:n]) {
+			return off
+		}
+		if err != nil { // the file has only zeroes, which give the copy its size, or the copy will meet the error too
+			return 0
+		}
+	}
 }
 
 // removeDir durably removes a directory of files, or a file. It does not follow a symbolic link.
