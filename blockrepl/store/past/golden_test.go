@@ -48,6 +48,20 @@ func TestFormatOfFetchedSnapshotsIsStable(t *testing.T) {
 	}
 }
 
+func TestFormatOfOverlapsIsStable(t *testing.T) {
+	marks := snapshots{Version: 1, Passed: 70,
+		List: []Snapshot{
+			{Name: "measured", Seq: 12, Time: 1766234735000000000, Size: 1 << 30, After: 3, Layer: fetchedBase + 1},
+			{Name: "noted", Seq: 70, Time: 1766234736000000000, Size: 1 << 30, After: 9},
+		},
+		Overlaps: map[record.Seq]overlap{12: {After: 3, Layer: fetchedBase + 1, Stored: 9000, Needed: 5000, Most: 6000}, 70: {}},
+	}
+	var read snapshots
+	if err := read.decode([]byte(golden(t, "testdata/bookmarks-overlaps.json", string(marks.encode())))); err != nil || !reflect.DeepEqual(read, marks) {
+		t.Errorf("read %+v, %v", read, err)
+	}
+}
+
 // golden compares got with a file, unless it is empty, and returns the file's content.
 func golden(t *testing.T, path, got string) string {
 	t.Helper()
