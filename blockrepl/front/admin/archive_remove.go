@@ -53,7 +53,7 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 		return r, &archiveError{cmp.Or(err, all.Damage)}
 	}
 	a := &archive.Archive{Store: store, Key: key, Volume: e.Volume}
-	if e.Seen, err = lastSign(ctx, a, e); err != nil {
+	if e.Seen, err = d.lastSign(ctx, a, e); err != nil {
 		return r, &archiveError{err}
 	}
 	if err := d.checkGone(ctx, e, cmp.Or(q.Cluster, d.server.Cluster())); err != nil {
@@ -107,8 +107,12 @@ func (d *API) checkUnneeded(ctx context.Context, all *archive.Catalog, a *archiv
 }
 
 // lastSign returns when the volume's servers last reached the archive. Those of 0.3.0 store no pulse.
-func lastSign(ctx context.Context, a *archive.Archive, e *archive.Entry) (time.Time, error) {
+func (d *API) lastSign(ctx context.Context, a *archive.Archive, e *archive.Entry) (time.Time, error) {
 	seen, err := a.Seen(ctx)
+	_, ours := d.server.Directory().Table().Volume(e.Volume)
+	if archive.IsRefusal(err) && (ours || !e.Removed.IsZero()) { // checkGone needs no sign of life then
+		err = nil
+	}
 	signs := []time.Time{seen, e.Written}
 	if inv, unread := a.Inventory(ctx); unread == nil && len(inv.Head.Lines) > 0 {
 		signs = append(signs, time.Unix(0, inv.Head.End().Time))

@@ -4,10 +4,12 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"io/fs"
 	"maps"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -184,46 +186,97 @@ func TestBusyVolumesCostLittleMoreThanTheirRecords(t *testing.T) {
 	})
 }
 
-// refusing is a store that refuses the writes of some objects.
+// refusing is a store whose policy forbids some objects.
 type refusing struct {
 	archive.Store
 	refuses func(name string) bool
 }
 
-func (s refusing) Put(ctx context.Context, name string, b []byte, once bool) error {
+func (s refusing) check(name string) error {
 	if s.refuses(name) {
-		return fmt.Errorf("the store refuses %s", name)
+		return fmt.Errorf("%s: %w", name, fs.ErrPermission)
+	}
+	return nil
+}
+
+func (s refusing) Put(ctx context.Context, name string, b []byte, once bool) error {
+	if err := s.check(name); err != nil {
+		return err
 	}
 	return s.Store.Put(ctx, name, b, once)
 }
 
-func TestHeartbeatsHideNoLag(t *testing.T) {
-	for dir, check := range map[string]func(st *client.StandbyStatus, content stamps) bool{
-		"/records/": func(st *client.StandbyStatus, content stamps) bool {
-			return st.Late && st.LagSeconds > 300 && content == row(1)
-		},
-		"heartbeats/": func(_ *client.StandbyStatus, content stamps) bool { return content == row(2) },
-	} {
-		t.Run("the store refuses "+dir, func(t *testing.T) {
-			var from sync.Map
-			w := &world{tune: func(_ *site, o *server.Options) {
-				o.Archive.Store = refusing{o.Archive.Store, func(name string) bool { _, on := from.Load(dir); return on && strings.Contains(name, dir) }}
-			}}
-			w.begin(t, 1, 1, func(w *world) {
-				w.a.create("db", 1<<20)
-				w.a.put("db", 1, 0)
-				w.b.follow(client.FollowRequest{})
-				w.b.awaitFollowed(w.a, "db")
-				time.Sleep(3 * time.Minute)
-				from.Store(dir, nil)
-				w.a.put("db", 2, 0)
-				time.Sleep(8 * time.Minute)
-				if st := w.b.status("db").Standby; !check(st, w.b.content("db", "")) || w.a.volume("db").Archived().Failure == "" {
-					w.t.Errorf("the standby: %+v; its source: %+v", st, w.a.volume("db").Archived())
-				}
-			})
-		})
+func (s refusing) Load(ctx context.Context, name string, bytesMax int) ([]byte, string, error) {
+	if err := s.check(name); err != nil {
+		return nil, "", err
 	}
+	return s.Store.Load(ctx, name, bytesMax)
+}
+
+// afterRefusal has the store refuse a directory to some sites. It then writes to a followed volume, and calls check seven
+// minutes later.
+func afterRefusal(t *testing.T, dir string, sites []string, check func(w *world)) {
+	var refuses atomic.Bool
+	w := &world{tune: func(s *site, o *server.Options) {
+		o.Archive.Store = refusing{o.Archive.Store, func(name string) bool {
+			return refuses.Load() && slices.Contains(sites, s.name) && strings.Contains(name, dir)
+		}}
+	}}
+	w.begin(t, 1, 1, func(w *world) {
+		w.a.create("db", 1<<20)
+		w.a.put("db", 1, 0)
+		w.b.follow(client.FollowRequest{})
+		w.b.awaitFollowed(w.a, "db")
+		time.Sleep(3 * time.Minute)
+		refuses.Store(true)
+		w.a.put("db", 2, 0)
+		time.Sleep(7 * time.Minute)
+		check(w)
+	})
+}
+
+func TestHeartbeatsHideNoLag(t *testing.T) {
+	afterRefusal(t, "/records/", []string{"one"}, func(w *world) {
+		w.b.want("db", "", row(1))
+		if st := w.b.status("db").Standby; !st.Late || st.LagSeconds <= 300 || w.a.volume("db").Archived().Failure == "" {
+			w.t.Errorf("the standby: %+v; its source: %+v", st, w.a.volume("db").Archived())
+		}
+	})
+}
+
+// A policy that was written for release 0.4.0 may allow only the directories which that uses.
+func TestPulsesReplaceRefusedHeartbeats(t *testing.T) {
+	afterRefusal(t, "heartbeats/", []string{"one", "two"}, func(w *world) {
+		w.b.want("db", "", row(2))
+		if st := w.b.status("db").Standby; st.Late || st.SilentSeconds > 90 {
+			w.t.Errorf("the standby: %+v", st)
+		}
+		source := w.a.volume("db")
+		if st := source.Archived(); !st.HasAll(uint64(source.State().Committed)) || !strings.Contains(st.Failure, "heartbeat") {
+			w.t.Errorf("the source: %+v, %+v", st, st.Description)
+		}
+		w.b.activate(client.ActivateRequest{All: true})
+		time.Sleep(30 * time.Second)
+		store := w.b.Servers[0].Host().Archiving.Options().Store
+		c, err := archive.ReadCatalog(w.t.Context(), store, nil)
+		w.b.must(c, err)
+		if seen, err := c.Seen(w.t.Context(), &archive.Archive{Store: store, Volume: source.UUID()}); err != nil || time.Since(seen) > 90*time.Second {
+			w.t.Errorf("the source was last seen at %v, %v", seen, err)
+		}
+	})
+}
+
+func TestSourceIsNotTakenForGoneBehindRefusedHeartbeats(t *testing.T) {
+	afterRefusal(t, "heartbeats/", []string{"two"}, func(w *world) {
+		w.b.want("db", "", row(2))
+		if st := w.b.status("db"); !st.Standby.Late || !strings.Contains(st.Reason, "cannot read the heartbeats") {
+			w.t.Errorf("the standby: %s; %+v", st.Reason, st.Standby)
+		}
+		a := &archive.Archive{Store: w.b.Servers[0].Host().Archiving.Options().Store, Volume: w.a.volume("db").UUID()}
+		if seen, err := a.Seen(w.t.Context()); !archive.IsRefusal(err) {
+			w.t.Errorf("the sign of life for `backup remove`: %v, %v", seen, err)
+		}
+	})
 }
 
 func TestStandbyOfALostSourceReadsItLessAndLess(t *testing.T) {

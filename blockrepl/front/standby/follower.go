@@ -59,6 +59,7 @@ type heard struct {
 	pulses           bool       // the source speaks even while it is idle
 	unwritten        bool       // it holds only zeroes, whatever its number
 	leftOut          bool       // it has backup=no
+	unheard          error      // why the last round could not read the heartbeats
 	failure          error
 	failing          time.Time // since when
 	notes            []string
@@ -250,6 +251,9 @@ func (h *heard) measure(st *client.StandbyStatus, state *writers.Standby, now ti
 	case copied && lag > lateAfter:
 		return fmt.Sprintf("the standby is %v behind its source%s", units.Short(lag.Truncate(time.Minute)), cause)
 	case h.pulses && silence > lateAfter && !state.Source.Removed:
+		if h.failure == nil && h.unheard != nil {
+			return fmt.Sprintf("the standby cannot tell whether its source lives, because it cannot read the heartbeats: %v", h.unheard)
+		}
 		return fmt.Sprintf("the standby's source has not reached the archive for %v%s", units.Short(silence.Truncate(time.Minute)), cause)
 	}
 	return ""

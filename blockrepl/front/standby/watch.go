@@ -124,6 +124,7 @@ func (s *Service) openRound(ctx context.Context, v *volume.Volume, f *follower) 
 	cancel()
 	x.news = x.watch.beats.Of(x.a.Volume)
 	f.mu.Lock()
+	f.unheard = unheard
 	o := outlook{now: x.opened, news: x.news, silence: s.server.Wall().Sub(f.spoke)}
 	f.mu.Unlock()
 	x.cached = unheard == nil && last.watch == x.watch && last.holds(o)

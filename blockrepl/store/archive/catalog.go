@@ -121,12 +121,12 @@ func (c *Catalog) add(id record.VolumeID, e *Entry, err error) error {
 }
 
 // Seen returns the last sign of life of a volume in the catalog's store, or zero if none can be read. The volumes share
-// one reading of the heartbeats. It is not safe for concurrent use.
+// one reading of the heartbeats. If the store refuses that, only the pulse counts. It is not safe for concurrent use.
 func (c *Catalog) Seen(ctx context.Context, a *Archive) (time.Time, error) {
 	if c.beats == nil {
 		c.beats = NewHeartbeats()
 	}
-	if err := c.beats.Poll(ctx, a.Store, a.Key, HeartbeatEvery); err != nil {
+	if err := c.beats.Poll(ctx, a.Store, a.Key, HeartbeatEvery); err != nil && !IsRefusal(err) {
 		return time.Time{}, err
 	}
 	pulsed, err := a.pulsed(ctx)

@@ -231,9 +231,9 @@ func (r *CatalogReader) readSuccessors(ctx context.Context, s Store, k Key) ([]*
 	return list, nil
 }
 
-// seen returns a volume's last sign of life.
+// seen returns a volume's last sign of life, like Catalog.Seen.
 func (r *CatalogReader) seen(ctx context.Context, a *Archive) (_ time.Time, err error) {
-	if err := r.beats.Poll(ctx, a.Store, a.Key, HeartbeatGap); err != nil {
+	if err := r.beats.Poll(ctx, a.Store, a.Key, HeartbeatGap); err != nil && !IsRefusal(err) {
 		return time.Time{}, err
 	}
 	r.mu.Lock()

@@ -349,7 +349,12 @@ func (n News) partsAfter(at record.Pos) (chain []Part) {
 	return chain
 }
 
-// Seen returns the volume's last sign of life, or zero if none can be read. For many volumes Catalog.Seen is cheaper.
+// Seen returns the volume's last sign of life, or zero if it has none. Unlike Catalog.Seen it fails if the store refuses
+// the heartbeats, so that a caller may conclude from it that the volume is gone.
 func (a *Archive) Seen(ctx context.Context) (time.Time, error) {
-	return new(Catalog).Seen(ctx, a)
+	c := &Catalog{beats: NewHeartbeats()}
+	if err := c.beats.Poll(ctx, a.Store, a.Key, 0); err != nil {
+		return time.Time{}, err
+	}
+	return c.Seen(ctx, a)
 }

@@ -65,11 +65,16 @@ func WithRetries(s Store, wait time.Duration, notify func(error)) Store {
 	return &retrying{s, wait, notify}
 }
 
+// IsRefusal reports whether the store answers, but does not allow the request, as under a bucket's policy.
+func IsRefusal(err error) bool {
+	_, refused := errors.AsType[refusal](err)
+	return refused || errors.Is(err, fs.ErrPermission)
+}
+
 // final reports whether a retry would return the same error.
 func final(err error) bool {
-	_, refused := errors.AsType[refusal](err)
-	return refused || errors.Is(err, ErrMissing) || errors.Is(err, ErrExists) || errors.Is(err, ErrCorrupt) ||
-		errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EROFS)
+	return IsRefusal(err) || errors.Is(err, ErrMissing) || errors.Is(err, ErrExists) || errors.Is(err, ErrCorrupt) ||
+		errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EROFS)
 }
 
 func (p *retrying) retry(ctx context.Context, do func(context.Context) error) error {

@@ -76,6 +76,9 @@ func (a *Archiver) announceChange() {
 // announcedNumber returns the number that standbys can know of without a listing, and that an activation therefore reaches.
 func (a *Archiver) announcedNumber() record.Seq {
 	last := a.vouching.announced.Load()
+	if a.host.Service.isHeartbeatRefused() {
+		return record.Seq(a.pulsed.Load())
+	}
 	if last == nil {
 		return 0
 	}
@@ -90,7 +93,7 @@ func (s *Service) addSharedJobs(runner *jobs.Runner) {
 	var writer *archive.HeartbeatWriter
 	var options *Options // of writer
 	s.beater = runner.Add(jobs.Kind{Name: "store the heartbeat in the archive", Routine: true, Every: archive.HeartbeatEvery, Gap: archive.HeartbeatGap,
-		Retry: backoff.Between(archive.HeartbeatGap, describeRetry)}, func(ctx context.Context) error {
+		Retry: backoff.Between(archive.HeartbeatGap, describeRetry), Warn: "the heartbeat is not stored in the archive"}, func(ctx context.Context) error {
 		o := s.Options()
 		if o == nil {
 			return nil
@@ -135,10 +138,13 @@ func (s *Service) beat(ctx context.Context, w *archive.HeartbeatWriter, o *Optio
 // heartbeatFailure returns why the last heartbeat was not stored, or "".
 func (s *Service) heartbeatFailure() string {
 	if err := s.beater.State().Err; err != nil {
-		return err.Error()
+		return "the heartbeat is not stored: " + err.Error()
 	}
 	return ""
 }
+
+// isHeartbeatRefused reports whether the store forbids the heartbeat, as a policy written for release 0.4.0 may.
+func (s *Service) isHeartbeatRefused() bool { return archive.IsRefusal(s.beater.State().Err) }
 
 // listDescriptions has each description read again that is missing or has changed. That repairs one which the store has
 // lost, or which a delayed write has replaced.

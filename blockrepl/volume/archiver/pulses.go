@@ -10,7 +10,7 @@ import (
 )
 
 // Comes from: the description's job. Does: stores a pulse for each volume while standbys of release 0.4.0 may follow the
-// archive, because they read no heartbeats. Goes to: package archive.
+// archive, because they read no heartbeats, and while the store refuses the heartbeat. Goes to: package archive.
 //
 // A standby only reads, so the servers cannot know its release. Unless Options.OldStandbys says, they assume that such
 // standbys exist until oldStandbysFor after the last pulse of a server of 0.4.0. The pulse is the first sender's task,
@@ -69,7 +69,8 @@ func (a *Archiver) tendPulse(ctx context.Context, now time.Time, rank int) error
 		w.looked = true
 	}
 	beats := now.Sub(w.checked) > archive.PulseEvery-describeEvery/2
-	if !a.host.Service.ServesOldStandbys() || !beats && record.Seq(a.pulsed.Load()) >= a.v.State().Committed {
+	needed := a.host.Service.ServesOldStandbys() || a.host.Service.isHeartbeatRefused()
+	if !needed || !beats && record.Seq(a.pulsed.Load()) >= a.v.State().Committed {
 		return nil
 	}
 	err := a.pulse(ctx, now, rank, beats)
