@@ -118,7 +118,7 @@ func archivedVolume(e *archive.Entry, history *terms.History) client.ArchiveVolu
 // survey adds to v what can be restored.
 func survey(ctx context.Context, all *archive.Catalog, a *archive.Archive, e *archive.Entry, v *client.ArchiveVolume) (err error) {
 	v.Seen, err = all.Seen(ctx, a)
-	if v.Seen.IsZero() && e.Described { // the heartbeats forget a volume a week after its end
+	if e.Described && v.Seen.Before(e.Written) { // the heartbeats forget a volume a week after its end
 		v.Seen = e.Written
 	}
 	if err != nil || e.Unwritten {

@@ -21,8 +21,8 @@ import (
 )
 
 var (
-	idleVolumes = flag.Int("idle-volumes", 2, "the number of volumes in TestIdleVolumesCostNextToNothing")
-	idleLength  = flag.Duration("idle-length", 2*time.Hour, "for how long they are idle on one server; 24h includes the daily requests")
+	idleVolumes = flag.Int("idle-volumes", 1, "the number of volumes in TestIdleVolumesCostNextToNothing")
+	idleLength  = flag.Duration("idle-length", 64*time.Minute, "for how long they are idle on one server; 24h includes the daily requests")
 )
 
 // bill counts the requests of two sites.
@@ -145,15 +145,15 @@ func billedSites(t *testing.T, servers, volumes int, f func(w *world, b *bill, n
 
 // Virtual hours are dear with six servers, so only the sites of one server show the rare requests.
 func TestIdleVolumesCostNextToNothing(t *testing.T) {
-	t.Run("three servers", func(t *testing.T) { checkIdleCost(t, 3, 5*time.Minute) })
-	t.Run("one server", func(t *testing.T) { checkIdleCost(t, 1, *idleLength) })
+	t.Run("three servers", func(t *testing.T) { checkIdleCost(t, 3, 2*time.Minute, 12) })
+	t.Run("one server", func(t *testing.T) { checkIdleCost(t, 1, *idleLength, 4+15) }) // $15 for the rare pulses, and the first one's listing
 }
 
-func checkIdleCost(t *testing.T, servers int, length time.Duration) {
+func checkIdleCost(t *testing.T, servers int, length time.Duration, dollarsMax float64) {
 	billedSites(t, servers, *idleVolumes, func(w *world, b *bill, names []string) {
 		time.Sleep(length)
 		shared, each := b.monthly(w.t, len(names))
-		if total := shared + 500*each; total > 4*float64(servers) {
+		if total := shared + 500*each; total > dollarsMax {
 			w.t.Errorf("500 idle volumes and their standbys cost $%.2f a month", total)
 		}
 		if st := w.b.status(names[0]).Standby; st.Late || st.LagSeconds > 0 || st.SilentSeconds > 70 {
@@ -204,6 +204,11 @@ func (s refusing) Put(ctx context.Context, name string, b []byte, once bool) err
 		return err
 	}
 	return s.Store.Put(ctx, name, b, once)
+}
+
+func (s refusing) Get(ctx context.Context, name string, bytesMax int) ([]byte, error) {
+	b, _, err := s.Load(ctx, name, bytesMax)
+	return b, err
 }
 
 func (s refusing) Load(ctx context.Context, name string, bytesMax int) ([]byte, string, error) {

@@ -162,7 +162,7 @@ func (a *Archiver) tendDescription(ctx context.Context) (_ *confirmation, err er
 	if own.LeftOut() {
 		return nil, nil
 	}
-	if err := a.tendPulse(ctx, now, rank); err != nil {
+	if err := a.tendPulse(ctx, now, rank, status.State == health.Suspended); err != nil {
 		return nil, err
 	}
 	return &confirmation{volume: a.v.UUID(), epoch: own.Order.Epoch, suspended: status.State == health.Suspended, time: now}, nil

@@ -73,6 +73,31 @@ func TestPulsesOutlastAnUpgrade(t *testing.T) {
 	})
 }
 
+// `backup remove` of release 0.4.0 takes another cluster's volume for gone after ten minutes without a pulse or a record.
+func TestIdleVolumeStaysAliveForOldClusters(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	servertest.InBubble(t, 2, slowly(archiver.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1)
+		conn := c.Connect(0, "db")
+		defer conn.Close()
+		conn.Write(0, []byte("1"))
+		a := &archive.Archive{Store: store, Volume: entryOf(t, store, "vol0").Volume}
+		lastPulse := func() archive.Pulse {
+			time.Sleep(8 * time.Minute) // virtual time
+			p, err := a.Pulse(t.Context())
+			if err != nil || time.Since(p.Time) > 2*time.Minute {
+				t.Fatalf("got %+v, %v; want a recent pulse", p, err)
+			}
+			return p
+		}
+		sender := lastPulse().Server
+		c.Servers[sender[0]-'a'].Host().Archiving.Use(nil)
+		if p := lastPulse(); p.Server == sender {
+			t.Errorf("the other server has not stepped in: %+v", p)
+		}
+	})
+}
+
 func TestDescriptionFollowsTheLifeOfAVolume(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	servertest.InBubble(t, 3, slowly(archiver.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
@@ -96,12 +121,12 @@ func TestDescriptionFollowsTheLifeOfAVolume(t *testing.T) {
 			time.Sleep(10 * time.Second) // virtual time
 			wantSign("on two servers")
 		}
-		c.Servers[0].Host().Archiving.Use(nil)
-		time.Sleep(3 * time.Minute) // virtual time
-		wantSign("on one server")
 		if p, err := a.Pulse(ctx); !errors.Is(err, archive.ErrMissing) {
 			t.Errorf("got the pulse %+v, %v; want none", p, err)
 		}
+		c.Servers[0].Host().Archiving.Use(nil)
+		time.Sleep(3 * time.Minute) // virtual time
+		wantSign("on one server")
 		if again := entryOf(t, store, "db"); !again.Written.Equal(e.Written) {
 			t.Errorf("the description of an idle volume was rewritten: %+v", again)
 		}

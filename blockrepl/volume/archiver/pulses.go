@@ -15,12 +15,17 @@ import (
 // A standby only reads, so the servers cannot know its release. Unless Options.OldStandbys says, they assume that such
 // standbys exist until oldStandbysFor after the last pulse of a server of 0.4.0. The pulse is the first sender's task,
 // and the others step in when it is stale.
+//
+// At other times an idle volume gets a rare pulse, because `backup remove` of 0.4.0 deletes the backups of another
+// cluster's volume after ten minutes without a pulse or a record.
 
 const (
 	oldStandbysFor = 30 * 24 * time.Hour
 	// pulseGap is the least time between two pulses, and pulseWait how long a server waits for each one ranked before it.
 	pulseGap  = 5 * time.Second
 	pulseWait = 15 * time.Second
+	// rarePulseEvery leaves two of those ten minutes for the other servers to step in, and for the clocks' error.
+	rarePulseEvery = 8 * time.Minute
 )
 
 // pulsing is owned by the description's job.
@@ -28,6 +33,7 @@ type pulsing struct {
 	looked   bool      // for the pulse of an earlier server
 	checked  time.Time // when the stored pulse was last found fresh, or replaced
 	time     time.Time // the Time of this server's last pulse
+	others   time.Time // the Time of the last rare pulse that this server has read
 	unpulsed lagTimer
 }
 
@@ -60,7 +66,7 @@ func (a *Archiver) lookForOldPulse(ctx context.Context) error {
 }
 
 // tendPulse stores a pulse if one is due.
-func (a *Archiver) tendPulse(ctx context.Context, now time.Time, rank int) error {
+func (a *Archiver) tendPulse(ctx context.Context, now time.Time, rank int, suspended bool) error {
 	w := &a.pulsing
 	if !w.looked && a.o.OldStandbys == nil {
 		if err := a.lookForOldPulse(ctx); err != nil {
@@ -68,9 +74,14 @@ func (a *Archiver) tendPulse(ctx context.Context, now time.Time, rank int) error
 		}
 		w.looked = true
 	}
+	if !a.host.Service.ServesOldStandbys() && !a.host.Service.isHeartbeatRefused() {
+		if a.o.OldStandbys != nil || suspended { // a server that is cut off would hide the later numbers of the others
+			return nil
+		}
+		return a.tendRarePulse(ctx, rank)
+	}
 	beats := now.Sub(w.checked) > archive.PulseEvery-describeEvery/2
-	needed := a.host.Service.ServesOldStandbys() || a.host.Service.isHeartbeatRefused()
-	if !needed || !beats && record.Seq(a.pulsed.Load()) >= a.v.State().Committed {
+	if !beats && record.Seq(a.pulsed.Load()) >= a.v.State().Committed {
 		return nil
 	}
 	err := a.pulse(ctx, now, rank, beats)
@@ -80,17 +91,42 @@ func (a *Archiver) tendPulse(ctx context.Context, now time.Time, rank int) error
 	return err
 }
 
+// tendRarePulse stores a pulse if the archive has records of the volume, but neither a recent one nor a recent pulse.
+func (a *Archiver) tendRarePulse(ctx context.Context, rank int) error {
+	w, p := &a.pulsing, a.newPulse()
+	isRecent := func(t time.Time) bool { return p.Time.Sub(t).Abs() < rarePulseEvery+time.Duration(rank)*pulseWait }
+	end, _ := a.up.End()
+	if end.Seq == 0 || isRecent(time.Unix(0, end.Time)) || isRecent(w.time) || isRecent(w.others) {
+		return nil
+	}
+	if rank > 0 {
+		last, err := a.archive().PulseAt(ctx, p.Time)
+		if err != nil && !archive.IsDamage(err) {
+			return err
+		}
+		w.others = last.Time
+		if isRecent(last.Time) {
+			return nil
+		}
+	}
+	return a.putPulse(ctx, p)
+}
+
+func (a *Archiver) newPulse() archive.Pulse {
+	p := archive.Pulse{Time: a.host.Wall().UTC(), Number: a.v.State().Committed, Server: a.host.Self.String()}
+	p.Until = time.Unix(max(p.Time.Unix(), a.host.Service.pulsesUntil.Load()), 0).UTC()
+	return p
+}
+
 // pulse stores one if that is this server's task, and otherwise learns the number of the last. A standby reads the number
 // without a listing, and so knows what an activation must reach.
 func (a *Archiver) pulse(ctx context.Context, now time.Time, rank int, beats bool) error {
-	w, arch := &a.pulsing, a.archive()
-	p := archive.Pulse{Time: a.host.Wall().UTC(), Number: a.v.State().Committed, Server: a.host.Self.String()}
-	p.Until = time.Unix(max(p.Time.Unix(), a.host.Service.pulsesUntil.Load()), 0).UTC()
+	w, p := &a.pulsing, a.newPulse()
 	if !beats && p.Time.Sub(w.time).Abs() < pulseGap {
 		return nil
 	}
 	if rank > 0 {
-		last, err := arch.PulseAt(ctx, p.Time)
+		last, err := a.archive().PulseAt(ctx, p.Time)
 		if err != nil && !archive.IsDamage(err) {
 			return err
 		}
@@ -101,10 +137,14 @@ func (a *Archiver) pulse(ctx context.Context, now time.Time, rank int, beats boo
 			return nil
 		}
 	}
-	if err := arch.PutPulse(ctx, p, w.time); err != nil {
+	return a.putPulse(ctx, p)
+}
+
+func (a *Archiver) putPulse(ctx context.Context, p archive.Pulse) error {
+	if err := a.archive().PutPulse(ctx, p, a.pulsing.time); err != nil {
 		return err
 	}
-	w.time = p.Time
+	a.pulsing.time = p.Time
 	a.pulsed.Store(uint64(p.Number))
 	return nil
 }
