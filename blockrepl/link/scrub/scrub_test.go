@@ -147,6 +147,16 @@ func TestStoredStateOfVersion1IsRead(t *testing.T) {
 	}
 }
 
+func TestStoredDebtOfAScrubIsRead(t *testing.T) {
+	stored, err := os.ReadFile("testdata/state-owed.json")
+	must(t, err)
+	var st State
+	must(t, json.Unmarshal(stored, &st))
+	if again, err := json.Marshal(&st); err != nil || !st.Owed || !bytes.Equal(again, bytes.TrimSpace(stored)) {
+		t.Errorf("the state is read as %s: %v", again, err)
+	}
+}
+
 // A server of 0.4.0 hashes the holes of a window too, and compares its hashes with ours.
 func TestBallotOfAThinWindowHasTheHashesOfAllItsBlocks(t *testing.T) {
 	img := open(t, filepath.Join(t.TempDir(), "img"), sumstest.New(), true)

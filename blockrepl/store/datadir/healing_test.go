@@ -42,3 +42,18 @@ func TestSavedFirstHistoryIsRead(t *testing.T) {
 		t.Errorf("got %+v; %v", got, err)
 	}
 }
+
+func TestSavedKnownStateIsStable(t *testing.T) {
+	want := saved.Resync{Base: 90, Offset: 8192, High: 95, Known: &saved.Known{
+		Seq: 7, Last: record.Pos{Seq: 9, Sum: 11}, Image: []saved.Sample{{Off: 4096, Len: 4096, Sum: 13, Stamp: 2}}, Copied: 12288, Reopened: true,
+	}}
+	stored, err := os.ReadFile("testdata/resync-known.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := encodeMeta(keyHard, &saved.Hard{Resync: &want})
+	var got saved.Hard
+	if err := decodeMeta(keyHard, b, &got); err != nil || !reflect.DeepEqual(got.Resync, &want) || !bytes.Contains(b, bytes.TrimSpace(stored)) {
+		t.Errorf("it is stored as %q, and read as %+v; %v", b, got.Resync, err)
+	}
+}
