@@ -370,6 +370,23 @@ func TestInheritedRecordAnswersLikeItsSource(t *testing.T) {
 	}
 }
 
+// The size of another copy's record is not known beforehand, and it must not take the journal's space.
+func TestLargeInheritanceStopsOnATightDisk(t *testing.T) {
+	disk := sumstest.New()
+	disk.Left = 140 << 20
+	entries := func(yield func(changes.Entry, error) bool) {
+		for i := range int64(1 << 20) {
+			if !yield(changes.Entry{Extent: record.Extent{Lo: 2 * i * block, Hi: (2*i + 1) * block}, Seq: record.Seq(1 + i%2<<56)}, nil) {
+				return
+			}
+		}
+	}
+	err := open(storeOn(disk, small), 0, 0).Inherit(t.Context(), changes.Inheritance{Entries: entries, Through: 1})
+	if names, _ := disk.List(dir); err == nil || !strings.Contains(err.Error(), "are free") || len(names) > 0 {
+		t.Errorf("got %v, and the files %v", err, names)
+	}
+}
+
 // counted counts the calls and bytes of the host's files.
 type counted struct {
 	datadir.OSFiles

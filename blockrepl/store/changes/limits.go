@@ -26,6 +26,9 @@ const (
 	// syncPages is the number of pages after which a growing run is fsynced, so that the journal's fsyncs never queue
 	// behind more.
 	syncPages = 16 * writePages
-	// spareBytes is the free space that a merge leaves to the journal. With less, the merge waits.
-	spareBytes = 128 << 20
+	// A run that is being written leaves spareTimes its size free, but between spareLeast and spareMost bytes, because a
+	// server gives up histories and snapshots when its disk gets tight. With less, a merge waits and an inheritance fails.
+	spareTimes = 16
+	spareLeast = 128 << 20
+	spareMost  = 2 << 30
 )

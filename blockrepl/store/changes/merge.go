@@ -58,9 +58,9 @@ func (r *Record) openPair() ([]run, *View, error) {
 }
 
 func (r *Record) merge(ctx context.Context, gate *pacer.Gate, pair []run, w *View) error {
-	need := (pair[0].pages+pair[1].pages)*pageBytes + spareBytes
-	if free, err := r.store.files.Free(r.store.dir); err == nil && free < need {
-		return fmt.Errorf("merge the record of changes in %s: %d bytes are free, and %d are needed", r.dir(), free, need)
+	bytes := (pair[0].pages + pair[1].pages) * pageBytes
+	if err := r.store.checkFree(bytes + spareBeside(bytes)); err != nil {
+		return fmt.Errorf("merge the record of changes in %s: %w", r.dir(), err)
 	}
 	return r.build(ctx, w.Entries(0, record.MaxSize), gate, func(merged []run) {
 		if i := slices.Index(r.runs, pair[0]); i >= 0 && i+1 < len(r.runs) && r.runs[i+1] == pair[1] { // or the record has begun anew

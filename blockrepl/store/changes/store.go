@@ -29,6 +29,17 @@ func (s *Store) dirOf(id record.VolumeID) string {
 	return filepath.Join(s.dir, hex.EncodeToString(id[:]))
 }
 
+// spareBeside returns the free space that a run of so many bytes must leave.
+func spareBeside(bytes int64) int64 { return min(max(spareTimes*bytes, spareLeast), spareMost) }
+
+// checkFree returns an error if the disk is known to have fewer bytes free.
+func (s *Store) checkFree(need int64) error {
+	if free, err := s.files.Free(s.dir); err == nil && free < need {
+		return fmt.Errorf("%d bytes are free, and %d are needed", free, need)
+	}
+	return nil
+}
+
 // Remove durably deletes a volume's record.
 func (s *Store) Remove(id record.VolumeID) error {
 	dir := s.dirOf(id)
