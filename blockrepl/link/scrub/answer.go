@@ -307,6 +307,10 @@ func (s *Scrubber) settle(ctx context.Context, _ record.ServerID, q *settlement)
 	if err := s.prepare(ctx, &q.query); err != nil {
 		return nil, err
 	}
+	// A base may hold the outvoted content, and this copy may be the one that makes the next base.
+	if len(q.Altered) > 0 && s.altering != nil {
+		_ = s.altering(q.Altered.Span()) // it is logged, and each checkpoint tries again
+	}
 	r := &outcome{}
 	for _, t := range q.Take {
 		for _, x := range t.Blocks {

@@ -130,6 +130,8 @@ type settlement struct {
 	Take    []take     `json:"take,omitempty"`
 	Decided repair.Set `json:"decided,omitempty"` // earlier disputes end here
 	Dispute Dispute    `json:"dispute,omitzero"`
+	// Altered lists the blocks that any copy takes. Servers of 0.4.0 ignore it.
+	Altered repair.Set `json:"altered,omitempty"`
 }
 
 func (q settlement) valid() bool {
@@ -137,7 +139,7 @@ func (q settlement) valid() bool {
 		return b.Lo < q.Range.Lo || b.Lo%repair.Block != 0 || b.Hi <= b.Lo || b.Hi > q.Range.Hi
 	}
 	return q.query.valid() && (len(q.Adopt) == 0 || len(q.Hashes) == blocksIn(q.Range)*hashBytes) && !slices.ContainsFunc(q.Adopt, outside) &&
-		!slices.ContainsFunc(q.Take, func(t take) bool { return slices.ContainsFunc(t.Blocks, outside) })
+		!slices.ContainsFunc(q.Altered, outside) && !slices.ContainsFunc(q.Take, func(t take) bool { return slices.ContainsFunc(t.Blocks, outside) })
 }
 
 // take orders an outvoted copy to fetch blocks from a winner.

@@ -151,12 +151,19 @@ func (t *poll) undecided(b record.Extent, ballots []repair.Ballot) {
 
 // carryOut sends the orders, and counts the results.
 func (t *poll) carryOut(ctx context.Context) error {
+	var altered repair.Set
+	for _, order := range t.orders {
+		for _, k := range order.Take {
+			altered = altered.With(k.Blocks...)
+		}
+	}
 	t.each(ctx, func(ctx context.Context, j int) error {
 		if t.ballots[j] == nil {
 			return nil
 		}
 		c, q := t.copies[j], t.orders[j]
 		q.Range = t.x
+		q.Altered = altered
 		if len(q.Adopt) > 0 {
 			q.Hashes = t.ballots[j].Hashes
 		}

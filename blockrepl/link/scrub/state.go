@@ -99,7 +99,8 @@ type Options struct {
 	Jobs   *jobs.Runner // started and stopped by the Scrubber
 	Gate   *pacer.Gate  // may be nil
 	Saved  State
-	// Altering, if not nil, is called before blocks get a content that no record has given them. An error prevents that.
+	// Altering, if not nil, is called before blocks get a content that no record has given them, here or on another
+	// copy. An error prevents that here.
 	Altering func(record.Extent) error
 	Logger   *slog.Logger
 }
