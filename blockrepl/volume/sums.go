@@ -38,9 +38,13 @@ func (v *Volume) openSums(start *saved.Start) {
 		return
 	}
 	unused := !v.opt.Drafted && (start.Hard.State.Epoch.IsZero() || v.Image.Blank() && (start.Last.Seq == 0 || v.awaitsResync(start)))
+	samples := start.Hard.Image
+	if m := start.Hard.Resync; m != nil && m.Target == 0 && m.Known != nil {
+		samples = m.Known.Image // sums from before the known state would vouch for an old copy of the image
+	}
 	v.Image.UseSums(v.host.Data.Sums.Open(sums.Options{
 		ID: v.log.Load().Volume(), Blocks: (v.Image.Size() + image.BlockBytes - 1) / image.BlockBytes,
-		Least: apply.SumsStamp(start.Hard.Image), Anew: unused || v.Image.Created(), Blank: v.Image.Blank(), Logger: v.logr,
+		Least: apply.SumsStamp(samples), Anew: unused || v.Image.Created(), Blank: v.Image.Blank(), Logger: v.logr,
 	}))
 }
 

@@ -3,6 +3,7 @@ package onservers
 import (
 	"bytes"
 	"errors"
+	"io"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -19,6 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
@@ -250,6 +252,78 @@ func TestCopyThatReturnsAfterKeepReadsWhatHasChanged(t *testing.T) {
 			})
 		})
 	}
+}
+
+// backUp returns a function that puts the present content of a stopped server's image and sums back.
+func (l *lab) backUp(i int, image string) (restore func()) {
+	disk, sums := l.disk(i), datadir.SumsDir(l.Options(i).DataDir)
+	names, err := disk.List(sums)
+	l.Must(nil, err)
+	paths := []string{image}
+	for _, name := range names {
+		paths = append(paths, filepath.Join(sums, name))
+	}
+	contents := map[string][]byte{}
+	for _, path := range paths {
+		f, err := disk.Open(path)
+		l.Must(nil, err)
+		contents[path], err = io.ReadAll(f)
+		l.Must(nil, errors.Join(err, f.Close()))
+	}
+	return func() {
+		l.Must(nil, errors.Join(disk.RemoveAll(sums), disk.MkdirAll(sums, 0o700)))
+		for path, content := range contents {
+			l.overwrite(i, path, 0, content)
+		}
+	}
+}
+
+// fill overwrites n blocks through server a.
+func (l *lab) fill(first, n int) {
+	p := l.want[first*block:][:n*block]
+	copy(p, servertest.Noise(l.rnd, len(p)))
+	conn := l.Connect(0, "client")
+	conn.Write(int64(first*block), p)
+	l.Must(nil, conn.Close())
+}
+
+// The old copy fits its own sums, and differs only in a sample that the resync overwrites anyway.
+func TestOldImageWithItsSumsIsNotPatched(t *testing.T) {
+	inLab(t, 3<<20, false, func(t *testing.T, l *lab) {
+		image := l.Vol(2).Path()
+		l.Stop(2, false)
+		restore := l.backUp(2, image)
+		l.Start(2)
+		l.settle(0, 1, 2)
+		l.fill(100, 50)
+		l.settle(0, 1, 2)
+		l.Stop(2, false)
+		l.fill(100, 1)
+		l.miss(0, 1)
+		l.interrupt()
+		restore()
+		if l.returns(0) {
+			t.Error("the resync has relied on the record of changes")
+		}
+	})
+}
+
+// The wrong block may be in a base, and any copy may make the next one.
+func TestEveryCopyRecordsAnOutvotedBlock(t *testing.T) {
+	inLab(t, 1<<20, false, func(t *testing.T, l *lab) {
+		st := l.Vol(0).State()
+		wrong := moment{epochs.Point{Epoch: st.Epoch, Seq: st.Committed}, slices.Clone(l.want)}
+		lost := wrong.content[100*block:][:block]
+		clear(lost)
+		l.Must(nil, l.Vol(2).Image.Repair(100*block, lost))
+		l.Must(l.Vol(0).Scrubber.Verify(t.Context(), scrub.Order{Reach: func(int64) {}}))
+		l.settle(0, 1, 2)
+		for i := range 3 {
+			if !l.vouches(i, wrong) {
+				t.Errorf("server %d cannot say what has changed", i)
+			}
+		}
+	})
 }
 
 func TestScrubFollowsAResyncThatReliedOnTheRecord(t *testing.T) {
