@@ -10,8 +10,10 @@
 //
 // `make deps` installs fio and the peers. The exit status is 1 if a measurement or a check has failed.
 //
-// The manual's parts (recovery.go, idle.go, paths.go, neighbours.go, scale.go, disk.go, postgres.go) use a site (site.go).
-// publish.go writes their tables. The part others runs jobs (jobs.go) on peers (peers.go). A scenario (away.go, pairs.go,
+// The manual's parts (production.go, recovery.go, idle.go, paths.go, neighbours.go, scale.go, disk.go, postgres.go) use a
+// site (site.go). publish.go writes their tables.
+//
+// The part others runs jobs (jobs.go) on peers (peers.go). A scenario (away.go, pairs.go,
 // memory.go, sums.go, fleet.go) has its own cluster (cluster.go). All end in samples (result.go), which report.go
 // compares with each other and with targets.go.
 //
@@ -80,6 +82,7 @@ type part struct {
 
 // parts run in this order.
 var parts = []part{
+	{"production", (*bench).production, (*result).productionTables},
 	{"recovery", (*bench).recovery, (*result).recoveryTable}, // before the parts whose servers stay
 	{"idle", (*bench).idle, (*result).idleTable},
 	{"paths", (*bench).paths, (*result).pathTables},
@@ -122,7 +125,7 @@ func main() {
 	for _, k := range kinds {
 		peerNames += " " + k.name
 	}
-	flag.StringVar(&onlyParts, "parts", "", "run these `PARTS`, with commas (default: the first seven):"+partNames)
+	flag.StringVar(&onlyParts, "parts", "", "run these `PARTS`, with commas (default: the first eight):"+partNames)
 	flag.TextVar(&onlyJobs, "jobs", regexp.MustCompile(""), "of the part others, only jobs that match `REGEX`:"+jobNames)
 	flag.TextVar(&onlyPeers, "peers", regexp.MustCompile(""), "of the part others, only peers that match `REGEX`:"+peerNames)
 	flag.Parse()

@@ -67,6 +67,10 @@ func (r *result) block(name string) string {
 		return r.machineText()
 	case name == "aims":
 		return r.aimTable()
+	case name == "costs":
+		if len(r.of("production").Samples) > 0 {
+			return r.of("production").costTable()
+		}
 	case i < 0:
 		failf("a page asks for the unknown block %q", name)
 	case len(r.of(name).Samples) > 0:

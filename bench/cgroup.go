@@ -1,0 +1,32 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// limitMemory makes a server start in a control group of its own. The limit covers the page cache too, so the
+// server's images do not fit in memory although the machine has plenty.
+func (b *bench) limitMemory(s *server, limitBytes int64) {
+	parent, limitFile := memoryGroups()
+	group := must(os.MkdirTemp(parent, "blockrepl-bench-"))
+	b.atEnd.add(func() { cleanup("rmdir", group) })
+	if err := os.WriteFile(filepath.Join(group, limitFile), fmt.Append(nil, limitBytes), 0o644); err != nil {
+		failf("limit the memory of server %s: %w; this part needs root, and the kernel's memory controller", s.id, err)
+	}
+	s.wrapper = []string{"sh", "-c", `echo $$ > "$0/cgroup.procs" && exec "$@"`, group}
+}
+
+// memoryGroups returns the directory in which a group with a memory limit can be made, and the name of the file that
+// sets the limit.
+func memoryGroups() (parent, limitFile string) {
+	for line := range strings.Lines(readFile("/proc/self/cgroup")) {
+		if _, own, ok := strings.Cut(strings.TrimSpace(line), ":memory:"); ok {
+			return "/sys/fs/cgroup/memory" + own, "memory.limit_in_bytes"
+		}
+	}
+	// In version 2, a group with processes, such as our own, can give its children no limits. The root can.
+	return "/sys/fs/cgroup", "memory.max"
+}

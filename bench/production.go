@@ -1,0 +1,119 @@
+package main
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+const (
+	// productionTimes is how much larger than -size the volume of the part production is.
+	productionTimes = 20
+	// dataPerMemory is how much larger that volume is than the memory of each server.
+	dataPerMemory = 10
+	// serverMemoryMin is the least memory that a server under full load can live in.
+	serverMemoryMin = 512 << 20
+
+	archivePerByte = "archive bytes a client byte"
+)
+
+var productionLoads = []load{writeLone, writeDeep, writeLarge, mixedDeep, readLone, readDeep}
+
+// productionSite is a cluster whose volume is archived, has snapshots, and does not fit in the servers' memory.
+type productionSite struct {
+	*site
+	archive   string // the directory
+	snapshots int    // how many have been taken
+}
+
+// production measures a volume as people use one, beside a file of the same size that is written synchronously.
+func (b *bench) production() {
+	checkOnDisk()
+	size := productionTimes * sizeBytes()
+	if size/dataPerMemory < serverMemoryMin {
+		failf("a server needs %d MiB, so this part needs -size %d or more", serverMemoryMin>>20, serverMemoryMin*dataPerMemory/productionTimes>>20)
+	}
+	b.use(onDisk())
+	defer os.RemoveAll(b.dir)
+	s := &productionSite{site: b.newSite(3, false), archive: subdir(b.dir)}
+	defer s.all().remove()
+	for _, server := range s.servers {
+		server.keys += fmt.Sprintf("\narchive = {url = %q}", "file://"+s.archive)
+		b.limitMemory(server, size/dataPerMemory)
+	}
+	s.all().useTLS()
+	s.start()
+	s.create("vol0", size)
+	s.fill(s.servers[0].engine("vol0"))
+	s.command("volume", "set", "vol0", "snapshots=hourly:24")
+	s.awaitBackup()
+
+	file := []string{"--ioengine=libaio", "--direct=1", "--filename=" + b.dir + "/bare", fmt.Sprint("--size=", size)}
+	b.fill(file)
+	bare := func(l load) figures {
+		b.exec("sync", "-f", b.dir) // so that no load pays for the one before
+		return b.fio(append(file, "--sync=dsync"), l.plain()+lasting(2))
+	}
+	b.compare(productionLoads, []way{{bareDisk, bare}, {onVolume, s.afterSnapshot}})
+}
+
+// afterSnapshot runs a load in the first seconds after a snapshot. These are the worst of the hour, because nearly
+// every write must first save the old content of its block. The costs include the load's backup.
+func (s *productionSite) afterSnapshot(l load) figures {
+	master := s.servers[0]
+	s.snapshots++
+	s.command("snapshot", "create", fmt.Sprint("vol0@hour", s.snapshots))
+	cost := &peer{cluster: s.servers}
+	for _, server := range s.servers {
+		cost.procs = append(cost.procs, server.proc)
+		cost.links = append(cost.links, server.peer)
+	}
+	archived := treeBytes(s.archive)
+	f := s.withCost(cost, func() figures {
+		defer s.awaitBackup()
+		return s.fio(master.engine("vol0"), l.plain()+lasting(2))
+	})
+	f[archivePerByte] = (treeBytes(s.archive) - archived) / f[clientBytes]
+	s.wantMaster("vol0", master)
+	return f
+}
+
+func (s *productionSite) awaitBackup() { s.command("backup", "wait", "vol0", "--timeout", "30m") }
+
+// treeBytes returns the length of all files below a directory.
+func treeBytes(dir string) (sum float64) {
+	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error { // locks and uploads come and go
+		if info, err := os.Stat(path); err == nil && !info.IsDir() {
+			sum += float64(info.Size())
+		}
+		return nil
+	})
+	return sum
+}
+
+func (r *result) productionTables() string {
+	var rows [][]string
+	for _, l := range productionLoads {
+		rows = append(rows, r.besideBareDisk(l))
+	}
+	return table(besideBareDiskHeader, rows)
+}
+
+// costTable shows what the loads of the part production cost the three servers.
+func (r *result) costTable() string {
+	var rows [][]string
+	for _, l := range []load{writeLone, writeDeep, writeLarge, readDeep} {
+		row := []string{l.name}
+		for _, unit := range []string{cpuPerRequest, resident, diskPerByte, slavePerByte, archivePerByte} {
+			if l.writes() || unit == cpuPerRequest || unit == resident {
+				row = append(row, r.figure(l.name, onVolume, unit))
+			} else {
+				row = append(row, "")
+			}
+		}
+		rows = append(rows, row)
+	}
+	return table([]string{"load", "µs of CPU for each request, on all servers", "MiB of memory in the largest server",
+		"bytes to all disks, for each byte written", "bytes to each slave", "bytes to the archive"}, rows)
+}
