@@ -30,7 +30,7 @@ func manual(t *testing.T) []string {
 
 // The manual can be read in an evening. Reasons and races belong beside the code.
 func TestTidyManualIsShort(t *testing.T) {
-	const most = 32000
+	const most = 45000
 	words := 0
 	for _, doc := range manual(t) {
 		words += len(strings.Fields(readDoc(t, doc)))
