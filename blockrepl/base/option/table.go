@@ -86,67 +86,67 @@ const (
 // All lists the options in the order in which they are shown. Callers must not modify it.
 var All = []*Option{{
 	Name: Copies, Arg: "N", Default: "3", Change: ByMember, field: "copies", kind: copies{},
-	Help: "The number of servers that are chosen for copies. Two copies also get a witness.",
+	Help: "How many servers hold a copy of the volume. A volume with two copies also gets a witness, a server that votes and holds no data.",
 }, {
 	Name: Servers, Arg: "IDS", Default: "chosen automatically", Change: ByMember, field: "servers", kind: servers{},
-	Help: "Each of these servers holds a copy, such as a,b,c. The first is the master.",
+	Help: "The servers that hold a copy of the volume, such as a,b,c. The first becomes the master, which orders the writes.",
 }, {
 	Name: Witnesses, Aliases: []string{"witness"}, Arg: "IDS", Default: "none", Change: ByMember, field: "witnesses", kind: servers{},
-	Help: "These servers vote and hold no data.",
+	Help: "The servers that vote on the volume's master, but hold no data.",
 }, {
 	Name: Async, Arg: "IDS", Default: "none", Change: ByMember, field: "async", kind: servers{},
-	Help: "These servers hold a copy for which no write waits.",
+	Help: "The servers that hold an asynchronous copy, which writes never wait for.",
 }, {
 	Name: OnDegraded, Arg: "POLICY", Default: "majority where three servers vote, else suspend", Change: BySet, field: "on_degraded",
 	kind: choice{"suspend", "continue", "majority"},
-	Help: "The response to a silent server. suspend: writes wait for it. continue: the master writes alone. " +
-		"majority: the others continue while more than half of them answer, and replace a silent master.",
+	Help: "What happens when a server stops answering. suspend: writes wait for that server. continue: the master goes on writing without it. " +
+		"majority: writes go on while more than half of the volume's servers answer, and a dead master is replaced.",
 }, {
 	Name: Keep, Arg: "SIZE", Default: "4GiB", Change: BySet, field: "keep_bytes", kind: size{},
-	Help: "This much of the newest writes is kept for servers that are away. Beyond it they are resynced.",
+	Help: "How many bytes of recent writes are kept, so that a server that was down can catch up. A server that has missed more needs a resync.",
 }, {
 	Name: History, Arg: "TIME", Default: Off, Change: BySet, Late: true, field: "history_seconds",
 	kind: period{least: historyMin, most: leapYear, example: "30m or 7d", retention: true},
-	Help: "The volume can go back to any moment of this period, such as 24h or 7d.",
+	Help: "How far back you can open, clone or roll back the volume to any moment, such as 24h or 7d.",
 }, {
 	Name: Snapshots, Aliases: []string{"bookmarks"}, Arg: "SCHEDULE", Default: Off, Change: BySet, Late: true, field: "bookmarks", kind: plan{},
-	Help: "Snapshots are taken by the clock, and this many are kept, such as hourly:24,daily:7,weekly:4,monthly:12.",
+	Help: "A schedule for snapshots, with the number to keep of each kind, such as hourly:24,daily:7,weekly:4,monthly:12.",
 }, {
 	Name: ScrubEvery, Arg: "TIME", Default: "30d", Change: BySet, Late: true, field: "scrub_every_seconds",
 	kind: period{least: time.Second, most: leapYear, example: "7d", monthsLikely: true},
-	Help: "Each copy reads and checks all its data once in this period, such as 7d.",
+	Help: "How often each server reads its whole copy and checks it for damage, such as 7d.",
 }, {
 	Name: Follow, Arg: "WHAT", Default: "master; off with servers", Change: BySet, field: "follow", kind: choice{"master", "copy", Off},
-	Help: "master: the server at which the only writer has stayed for 30 s becomes the master. " +
-		"copy: after 10 minutes it also gets a copy, if it has none.",
+	Help: "What moves to the server that the volume's only writer is connected to. master: after 30 s that server becomes the master. " +
+		"copy: after 10 minutes that server also gets a copy, if it has none.",
 }, {
 	Name: IOPS, Arg: "N", Default: Off, Change: BySet, Late: true, field: "iops", kind: requests{},
-	Help: "All clients together may make this many requests per second, such as 2000 or 2k.",
+	Help: "How many requests per second all clients together may make, such as 2000 or 2k.",
 }, {
 	Name: Bandwidth, Arg: "SIZE", Default: Off, Change: BySet, Late: true, field: "bandwidth_bytes", kind: rate{},
-	Help: "All clients together may read and write this much per second, such as 100MiB or 1Gbit.",
+	Help: "How many bytes per second all clients together may read and write, such as 100MiB or 1Gbit.",
 }, {
 	Name: HealAfter, Arg: "TIME", Default: "1h; off with servers or image", Change: BySet, field: "heal_after_seconds",
 	kind: period{least: time.Second, most: roster.HealAfterMax, example: "30m or 7d", zeroMisleads: true},
-	Help: "A member that is away or out of sync for this long is replaced, such as 30m.",
+	Help: "How long one of the volume's servers may be down or out of sync before another server replaces it, such as 30m.",
 }, {
 	Name: Tags, Aliases: []string{"tag"}, Arg: "TAGS", Default: Off, Change: BySet, field: "tags", kind: tags{},
-	Help: "Copies go only to servers with all of these tags, such as ssd,fast.",
+	Help: "The tags that a server needs to get a copy of the volume, such as ssd,fast.",
 }, {
 	Name: Apart, Arg: "LABEL", Default: Off, Change: BySet, field: "apart", kind: placeLabel{},
-	Help: "No two members share this label of place, such as zone or rack.",
+	Help: "A label of the servers' place, such as zone or rack. No two servers of the volume may have the same value for it.",
 }, {
 	Name: Backup, Arg: "yes|no", Default: "yes", Change: BySet, field: "backup", kind: yesNo{},
-	Help: "no leaves the volume out of the servers' archive. Its earlier backups stay.",
+	Help: "Whether the servers back the volume up. With no, its earlier backups are kept.",
 }, {
 	Name: Label, Arg: "TEXT", Default: Off, Change: BySet, Late: true, field: "label", kind: label{},
-	Help: "A note of at most 128 bytes on the volume's purpose. The status, the page and the metrics show it.",
+	Help: "A note of at most 128 bytes on the volume's purpose. The status, the web page and the metrics show it.",
 }, {
 	Name: Shared, Default: "no", field: "shared", kind: yesNo{},
-	Help: "Any number of clients may write at once. Only cluster file systems survive that.",
+	Help: "Several clients may write at once. Use this only with a cluster file system, because any other file system would be corrupted.",
 }, {
 	Name: Image, Arg: "PATH", Default: "a file in the data directory, on a disk or in the thin pool", field: "image", kind: path{},
-	Help: "This file or device holds the data, on every server.",
+	Help: "The path of the file or device that holds the volume's data on each server.",
 }}
 
 // Find returns the option with that name or alias, or nil. It ignores case, dashes and underscores.
