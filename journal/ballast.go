@@ -57,7 +57,7 @@ func (b *ballast) give() {
 		b.log.Error("the disk is full, and the ballast cannot be removed", "file", b.path(), "err", err)
 		return
 	}
-	b.log.Warn("the disk is full; the journal continues in the space of its ballast, which it makes again when there is space", "dir", b.dir, "bytes", n)
+	b.log.Warn("the disk is full; the journal deletes its ballast (a file that reserves space) to continue, and makes the ballast again when there is space", "dir", b.dir, "bytes", n)
 }
 
 // removeLocked also syncs the directory, because some file systems free the blocks only then.
@@ -85,7 +85,7 @@ func (b *ballast) make() {
 		return
 	}
 	b.useless.Store(errors.Is(err, unix.EOPNOTSUPP))
-	b.log.Warn("the journal has no ballast: on a full disk it may not start", "dir", b.dir, "bytes", b.want, "err", errors.Join(err, b.removeLocked()))
+	b.log.Warn("the journal has no ballast (a file that reserves space), so it may not start on a full disk", "dir", b.dir, "bytes", b.want, "err", errors.Join(err, b.removeLocked()))
 }
 
 func (b *ballast) allocate() error {

@@ -257,7 +257,7 @@ func (w *janitor) press(j *Journal) bool {
 	// With two memtables or more a flush is under way, and one more would wait for it.
 	if n, m := j.files.logged.Load(), int64(j.o.MemTableBytes); n >= m/2 && n < 2*m {
 		if _, err := j.db.AsyncFlush(); err != nil {
-			j.o.Logger.Warn("logs could not be emptied; tried again later", "err", err)
+			j.o.Logger.Warn("the journal's write-ahead logs could not be flushed; retrying later", "err", err)
 		}
 	}
 	return true
@@ -327,7 +327,7 @@ func (j *Journal) free(ctx context.Context, s span) error {
 		err = it.Error()
 	}
 	if err = errors.Join(err, it.Close()); err != nil {
-		return fmt.Errorf("what lies beside them cannot be read: %w", err)
+		return fmt.Errorf("the keys next to the range to be freed cannot be read: %w", err)
 	}
 	return j.db.Excise(ctx, pebble.KeyRange{Start: s.lo, End: s.hi})
 }

@@ -118,7 +118,7 @@ func (j *Journal) findPayloads() error {
 		j.o.Logger.Error("the list of payload files is damaged, so none is removed; to free them, give this server an empty data directory", "dir", j.o.Dir, "err", damage)
 	}
 	if err != nil {
-		return fmt.Errorf("read whose the payload files are: %w", err)
+		return fmt.Errorf("read which volumes own the payload files: %w", err)
 	}
 	names, err := j.fs.List(j.o.Dir)
 	if err != nil {

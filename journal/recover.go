@@ -223,7 +223,7 @@ func (l *Log) sweep(openErr error) error {
 	if openErr == nil && pebble.IsCorruptionError(err) {
 		// Any record might be quarantined, so delete only those above the end. The end lies above every segment that
 		// was cut.
-		l.j.o.Logger.Error("quarantines cannot be read, or an old value beside them; what they hold stays, and what was trimmed before the start", "volume", l.v, "err", err)
+		l.j.o.Logger.Error("quarantines cannot be read, or an old value beside them; their records stay on the disk, and so do the records that were trimmed before this start", "volume", l.v, "err", err)
 		return l.clear(span{l.end(), after(volumeKey(keyRecord, l.v))})
 	}
 	if err != nil {

@@ -193,7 +193,7 @@ func refusal(resp *http.Response, method string) error {
 	e := new(CommandError)
 	if err := json.Unmarshal(text, e); err != nil || e.Text == "" {
 		e = &CommandError{Text: fmt.Sprintf("the answer is %s: %q", resp.Status, bytes.TrimSpace(text)),
-			Next: "is that a server's address for commands? at its `metrics` there are none"}
+			Next: "is that a server's address for commands? the `metrics` address accepts no commands"}
 	}
 	if e.Code == "" && method == http.MethodPost && resp.StatusCode >= http.StatusInternalServerError {
 		// A proxy answers so after it has passed the command on, and a server's answer may have been cut short.

@@ -87,7 +87,7 @@ type CloneError struct {
 // Error names the volume and the reason.
 func (e *CloneError) Error() string {
 	if e.Copied {
-		return fmt.Sprintf("all is copied, but %s cannot be renamed: %v", e.Partial, e.Err)
+		return fmt.Sprintf("all data is copied, but %s cannot be renamed: %v", e.Partial, e.Err)
 	}
 	return fmt.Sprintf("volume %s is not whole: %v", e.Partial, e.Err)
 }

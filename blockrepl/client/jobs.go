@@ -15,7 +15,7 @@ type JobList struct {
 }
 
 // ErrNoJobs is the reason why a server of 0.3.0 is unlisted.
-var ErrNoJobs = errors.New("it runs an older version, which cannot list them; upgrade it")
+var ErrNoJobs = errors.New("it runs an older version, which cannot list jobs; upgrade it")
 
 // Add appends the jobs of a server, or notes why they are missing.
 func (l *JobList) Add(server string, jobs []Job, err error) {

@@ -145,7 +145,7 @@ func explainRemote(addr Addr, err error) error {
 	switch {
 	case isAlert(err):
 		return &CommandError{Text: fmt.Sprintf("%s does not accept this certificate: %v", addr, err), Code: CodeRefused,
-			Next: "it is of another CA, or one of the two clocks is wrong; the server's log says which"}
+			Next: "the certificate is of another CA, or the clock of this host or of the server is wrong; the server's log says which"}
 	case errors.As(err, &e):
 		return &NoAnswerError{Addr: addr, Err: e.err, Next: e.next}
 	}

@@ -172,7 +172,7 @@ func (t *Tenure) admitted(name ExportName, export nbdclient.Export) {
 		t.since = sinceOf(export)
 	}
 	if t.takeover && !t.begun() && t.since == 0 {
-		t.warn("the server runs an older version, so the volume is taken over only by the first write, and the other client may take it back; upgrade the servers")
+		t.warn("the server runs an older version, so the volume is taken over only by the first write of this client, and the other client may take the volume back; upgrade the servers")
 	}
 	t.good, t.connected = t.token, true
 }

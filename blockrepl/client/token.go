@@ -46,7 +46,7 @@ type TakenError struct {
 // Error names the other client.
 func (e *TakenError) Error() string {
 	if e.By == "" {
-		return "the volume has changed hands"
+		return "another client has taken the volume"
 	}
 	return fmt.Sprintf("client %q has attached the volume since", e.By)
 }

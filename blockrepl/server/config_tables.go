@@ -38,7 +38,7 @@ func (s *Server) joinTables(list []datadir.Entry, living []volume.Options, lost 
 		switch spent := s.lifecycle.CheckTable(t.Name); {
 		case i >= 0:
 			if exists {
-				s.opt.Logger.Error("another volume of this name takes no part, which the [[volume]] table made: rename this one, and restart the server", "volume", t.Name, "uuid", living[i].UUID.String())
+				s.opt.Logger.Error("a [[volume]] table made another volume of this name, which is not served: rename the volume with this uuid, and restart the server", "volume", t.Name, "uuid", living[i].UUID.String())
 			} else if err := s.useTable(list, &living[i], &t); err != nil {
 				return err
 			}
@@ -136,7 +136,7 @@ func (s *Server) placeImage(list []datadir.Entry, o *volume.Options, path string
 		o.Image, list[i].Image = path, path
 		return s.lifecycle.Keep(list[i])
 	case !usual:
-		s.opt.Logger.Warn("the volume keeps its image: it is not in that of its [[volume]] table, which has to be corrected", "volume", o.Name, "image", o.Image, "table", path)
+		s.opt.Logger.Warn("the volume keeps its image, although its [[volume]] table names another path; correct the table", "volume", o.Name, "image", o.Image, "table", path)
 	}
 	return nil
 }

@@ -39,7 +39,7 @@ func TestLyingServerIsDisconnectedWithTheReason(t *testing.T) {
 			pos.Sum++
 			return &wire.Ack{Epoch: v.State().Epoch, Incarnation: servertest.ServerOf(v).Host().Data.Identity.Incarnation, Durable: pos}
 		}},
-		{"more is committed than there is", master, "it calls number 1000 committed; by its own word its last is 3", func(v *volume.Volume) wire.Message {
+		{"more is committed than there is", master, "it reports number 1000 as committed, but 3 as its last number", func(v *volume.Volume) wire.Message {
 			return &wire.Heartbeat{Epoch: v.State().Epoch, Last: 3, Commit: 1000}
 		}},
 		{"a record that follows another past", master, "ours ends at", func(v *volume.Volume) wire.Message {

@@ -68,7 +68,7 @@ func (s *Server) renameDuplicates(list []datadir.Entry) error {
 		}
 		if name := e.Name; taken[name] {
 			e.Rename(e.Aside(name))
-			s.opt.Logger.Warn("two volumes have one name, so one is called otherwise: see what it holds, then rename or remove it", "volume", e.Name, "name", name)
+			s.opt.Logger.Warn("two volumes have one name, so one of them was renamed: see what it holds, then rename or remove it", "volume", e.Name, "name", name)
 			if err := s.lifecycle.Keep(*e); err != nil {
 				return err
 			}

@@ -45,7 +45,7 @@ func (v *Volume) AwaitArchived(ctx context.Context, number uint64) error {
 func (v *Volume) adviseRestore(found []travel.Finding) {
 	for i, f := range found {
 		if f.GivesUp != "" && v.archiver != nil && v.archiver.Covers(f.GivesUp) {
-			found[i].Next = fmt.Sprintf("the archive has it until it is removed, so first save it as a volume: blockrepl backup restore NEW --source %s --at %s; %s", v.Name(), f.GivesUp, f.Next)
+			found[i].Next = fmt.Sprintf("the archive has the snapshot only until the snapshot is removed, so first save it as a volume: blockrepl backup restore NEW --source %s --at %s; %s", v.Name(), f.GivesUp, f.Next)
 		}
 	}
 }

@@ -69,7 +69,7 @@ func (v *Volume) ChangesSince(p epochs.Point) (*changes.View, error) {
 	// These checks come last, because a resync or a forced promotion may have begun meanwhile.
 	if !epochs.Continues(*v.published.epochs.Load(), p) || !v.published.consistent.Load() || v.in.journalResets() != resets {
 		view.Close()
-		return nil, fmt.Errorf("%w: the image has not come from record %d of epoch %v by records alone", changes.ErrUnknown, p.Seq, p.Epoch)
+		return nil, fmt.Errorf("%w: the image has changed since record %d of epoch %v in another way than by records, such as a resync", changes.ErrUnknown, p.Seq, p.Epoch)
 	}
 	return view, nil
 }

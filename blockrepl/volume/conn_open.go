@@ -110,7 +110,7 @@ func (v *Volume) keepOff(ctx context.Context, info *ClientInfo) error {
 	if err != nil || by.IsZero() {
 		return err
 	}
-	return fmt.Errorf("%w: split brain of volume %q: client %q has written on the side of server %v, and would miss that here", ErrAborted, v.Name(), info.Identity, by)
+	return fmt.Errorf("%w: split brain of volume %q: client %q has written on the side of server %v, and this server lacks those writes", ErrAborted, v.Name(), info.Identity, by)
 }
 
 // settle waits like a read, so that a lagging server does not advertise the size from before a completed

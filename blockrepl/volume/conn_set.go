@@ -138,7 +138,7 @@ func (cs *clients) abort(id uint64, reason string) {
 	if c == nil {
 		return
 	}
-	cs.v.logLimited(slog.LevelInfo, "client is sent away without a reply", "client", c.info.Identity, "addr", c.info.Addr, "reason", reason)
+	cs.v.logLimited(slog.LevelInfo, "a client's connection is closed without a reply", "client", c.info.Identity, "addr", c.info.Addr, "reason", reason)
 	c.cutOff(reason)
 }
 

@@ -119,7 +119,7 @@ func (v opener) headStart(start *saved.Start, o *image.Options) error {
 			if err := set.Adopt(o.Path, f); err != nil {
 				return err
 			}
-			v.logr.Info("the copy begins with an image that was found on a disk", "disk", f.Disk, "image", f.Path)
+			v.logr.Info("the copy is made from an image that was found on a disk", "disk", f.Disk, "image", f.Path)
 		}
 	}
 	if f, ok := set.Adopted(o.Path); ok {

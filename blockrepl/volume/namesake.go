@@ -91,7 +91,7 @@ func (v *Volume) askIdentity(ctx context.Context, from record.ServerID, h *heldB
 			return same
 		}
 		if try == 1 {
-			v.logr.Warn("another server has a volume of this name, and does not say whether it is this one", "peer", from.String(), "err", err)
+			v.logr.Warn("another server has a volume of this name, and does not say whether it is the same volume", "peer", from.String(), "err", err)
 		}
 		link := v.host.Links.To(from)
 		switch lacks := errors.Is(err, relay.ErrNotFound); {

@@ -124,7 +124,7 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	if known {
 		size = expect.Size
 		if size != v.opt.Size && !v.retried {
-			v.logr.Info("the volume has another size than the configuration names, which counts at its creation only; `blockrepl volume resize` changes it",
+			v.logr.Info("the volume has another size than the configuration names; the configured size counts at its creation only; `blockrepl volume resize` changes it",
 				"bytes", size, "configured", v.opt.Size)
 		}
 	}
@@ -168,7 +168,7 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 		return nil
 	case renamed != "" && start.DistrustReason == "":
 		start.ImageMismatch = renamed
-		v.logr.Warn("volume does not come into being by itself", "reason", start.ImageMismatch)
+		v.logr.Warn("the volume is not created automatically", "reason", start.ImageMismatch)
 		return nil
 	default:
 		why := cmp.Or(changed, v.sampler.Unlike(expect.Samples, start.Hard.Checkpoint))
@@ -276,7 +276,7 @@ func (v *Volume) scanBlank(ctx context.Context) {
 	found, off, err := resync.LookBlank(v.Image, w.Reach, func() bool { return ctx.Err() != nil || clock.IsClosed(v.created) })
 	switch {
 	case err != nil:
-		v.logr.Error("the image cannot be read, so nobody knows whether it is blank", "err", err)
+		v.logr.Error("the image cannot be read, so the server cannot tell whether it is blank", "err", err)
 	case found == resync.HasContent:
 		v.logr.Warn("the image has content, and the journal knows nothing of it", "image", v.opt.Image, "offset", off)
 	}

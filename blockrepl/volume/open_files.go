@@ -54,7 +54,7 @@ func checkOpenFiles() error {
 	}
 	_ = unix.Close(lowest) // nothing was written
 	if files := openFilesLimit(); lowest >= files-min(files/8, filesInReserve) {
-		return fmt.Errorf("%w: the server needs the rest of its %d for itself; raise that limit, as with LimitNOFILE in its unit, and restart the server", unix.EMFILE, files)
+		return fmt.Errorf("%w: the server needs the rest of its %d open files for itself; raise that limit, as with LimitNOFILE in its unit, and restart the server", unix.EMFILE, files)
 	}
 	return nil
 }

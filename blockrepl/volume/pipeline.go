@@ -37,7 +37,7 @@ func (a applyAdapter) Awaited()               { a.v.in.post(replica.Awaited{}) }
 func (a applyAdapter) Mend(damage error) bool { return a.v.transfers.mender.Mend(damage) }
 
 func (a applyAdapter) Unreadable(seq record.Seq, damage error) {
-	a.v.logr.Error("journal record cannot be applied and was not mended", "seq", seq, "err", damage)
+	a.v.logr.Error("a journal record cannot be applied, and could not be repaired from another server", "seq", seq, "err", damage)
 	a.v.in.post(replica.Unreadable{Seq: seq, Apply: true})
 }
 

@@ -38,7 +38,7 @@ func (v *Volume) CheckNoRollback() error {
 	if v.PendingRollback() == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: volume %s is going back to an earlier state; try again when it is there: blockrepl status %[2]s", replica.ErrRefused, v.Name())
+	return fmt.Errorf("%w: volume %s is going back to an earlier state; try again when the rollback has finished: blockrepl status %[2]s", replica.ErrRefused, v.Name())
 }
 
 // rollbackAbort returns the error for a connecting client during a rollback, or nil.

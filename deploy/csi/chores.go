@@ -31,7 +31,9 @@ func (c *controller) startChores(ctx context.Context, o options, running *sync.W
 	}
 	if o.guards != "" {
 		g := &guards{cluster: c.cluster, api: api, log: c.log, namespace: o.guards, image: o.guardImage}
-		running.Go(func() { repeat(ctx, g.round, guardEvery, nil, c.log, "the guards of the nodes are not up to date") })
+		running.Go(func() {
+			repeat(ctx, g.round, guardEvery, nil, c.log, "the guard pods, which delay the drain of a node that volumes need, are not up to date")
+		})
 	}
 	return nil
 }

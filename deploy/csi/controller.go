@@ -164,7 +164,7 @@ func (c *controller) change(ctx context.Context, v *client.ClusterVolume, p *par
 		loss = p.options.Loss(&list, time.Now())
 	}
 	if loss != "" { // before the change, because a retry after a lost answer would find nothing to report
-		c.log.Warn("the new options of a volume delete a part of its past", "volume", v.Name, "deletes", loss)
+		c.log.Warn("the new options of a volume delete a part of its history or snapshots", "volume", v.Name, "deletes", loss)
 	}
 	_, err := admin.Set(ctx, v.Name, p.settings)
 	return err

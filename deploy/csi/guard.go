@@ -177,7 +177,7 @@ func (g *guards) round(ctx context.Context) error {
 	}
 	for name, h := range missing {
 		if failed := g.create(ctx, name, h); failed != nil {
-			err, warnings[h.node] = cmp.Or(err, failed), fmt.Sprintf("a drain would not wait: cannot create a pod in %s: %v", g.namespace, failed)
+			err, warnings[h.node] = cmp.Or(err, failed), fmt.Sprintf("a drain would not wait for this node's volumes: cannot create a pod in %s: %v", g.namespace, failed)
 		}
 	}
 	for _, p := range pods {

@@ -81,7 +81,7 @@ func (p period) parse(text string) (any, string, error) {
 	case p.retention && meansEndless(text):
 		return int64(p.most / time.Second), units.Period(p.most) + ", the longest time", nil
 	case off && p.zeroMisleads && (ok || text == "0"):
-		return int64(0), "off, not as at once; the shortest time is " + units.Period(p.least), nil
+		return int64(0), "off (never), not as at once; the shortest time is " + units.Period(p.least), nil
 	case off:
 		return int64(0), "", nil
 	}

@@ -68,7 +68,7 @@ func TestSlipsAreReadLiterallyWithAWarning(t *testing.T) {
 		"history=unlimited": "history 366d: history=unlimited is read as 366d, the longest time",
 		"tags=none":         "tags none: tags=none is read as the name of a tag that the servers must have; for no restriction type off",
 		"apart=no":          "apart no: apart=no is read as the name of a label that the servers must have; for no restriction type off",
-		"heal_after=0":      "heal_after off: heal_after=0 is read as off, not as at once; the shortest time is 1s",
+		"heal_after=0":      "heal_after off: heal_after=0 is read as off (never), not as at once; the shortest time is 1s",
 	} {
 		in, err := read(word)
 		if got := fmt.Sprintf("%v: %s", in.Values, strings.Join(in.Warnings, "|")); got != want || err != nil {

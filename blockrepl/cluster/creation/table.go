@@ -11,7 +11,7 @@ import (
 // Comes from: a [[volume]] table that leaves the choice of servers to the cluster. Does: creates the volume as the
 // command would, unless the directory has ever had its name (rule N8).
 
-var errUnheard = errors.New("a majority of the servers has not answered yet, and may know the volume")
+var errUnheard = errors.New("a majority of the servers has not answered yet, and one of those servers may already have the volume")
 
 // CreateOnce returns nil once the directory has a volume of that name, or has had one. Every server with the table
 // calls it, and the claim to the name lets only one succeed.

@@ -72,7 +72,7 @@ func (f *file) load(log *slog.Logger) (*directory.Table, error) {
 	if err != nil {
 		f.size, f.merged = 0, false
 		if !errors.Is(err, fs.ErrNotExist) {
-			log.Warn("the directory's file is damaged; the other servers will refill it", "path", f.path, "err", err)
+			log.Warn("the file of the cluster's directory (its list of volumes and servers) is damaged; the other servers will refill it", "path", f.path, "err", err)
 		}
 	}
 	table, _ := new(directory.Table).Merge(entries...)

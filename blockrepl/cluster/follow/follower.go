@@ -183,7 +183,7 @@ func (f *Follower) take(ctx context.Context, l *looked, s *step) {
 	switch s.action {
 	case note:
 		if err = l.change(ctx, s.changes); err == nil && s.why != "" {
-			f.host.Logger.Info("the operator's promotion has ended; the master follows its writer again", "volume", l.Name(), "reason", s.why)
+			f.host.Logger.Info("the master is no longer pinned by `blockrepl volume promote`; the master follows its writer again", "volume", l.Name(), "reason", s.why)
 		}
 	case handOver:
 		if _, err = route.Call(ctx, f.host.Relay, s.server, Request{Lead: l.ID(), Why: s.why}); err != nil {

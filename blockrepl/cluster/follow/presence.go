@@ -43,7 +43,7 @@ func (f *Follower) PresenceOf(v *volume.Volume) (p Presence) {
 	case v.Scrubber.Finding().Suspect():
 		p.Unfit = "verify found a difference in its image"
 	case scrub.Rotting || scrub.RepairedLately:
-		p.Unfit = "its disk has damaged blocks lately"
+		p.Unfit = "its disk has recently corrupted blocks"
 	case v.DiskBlocks():
 		p.Unfit = "its disk is full or hangs"
 	case f.healer.Profile(f.host.ID).Maintenance > 0:

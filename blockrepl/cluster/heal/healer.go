@@ -173,7 +173,7 @@ func New(o Options, s Settings) *Healer {
 		h.leaving = []record.VolumeID{}
 	}
 	if err := datadir.LoadFleet(o.DataDir, o.Files, &h.stored); err != nil {
-		o.Logger.Warn("cannot read whether this server was being drained; if so, repeat `blockrepl server drain`", "err", err)
+		o.Logger.Warn("cannot read whether this server was being drained; if it was, repeat `blockrepl server drain`", "err", err)
 		h.unsaved = true
 	}
 	for id, p := range h.stored.Profiles {

@@ -23,7 +23,7 @@ func (h *Healer) PlanToward(ctx context.Context, volume record.VolumeID, to reco
 	v := o.describe()
 	v.DataBytes, v.Fixed = o.DataBytes(), o.fixed(ctx)
 	for _, id := range keep {
-		v.Fixed[id.String()] = cmp.Or(v.Fixed[id.String()], "the operator promoted it, or the writer of a shared volume uses it")
+		v.Fixed[id.String()] = cmp.Or(v.Fixed[id.String()], "the operator promoted this copy, or a client that writes to the shared volume uses this copy")
 	}
 	step, err := v.Toward(h.surveyFor(ctx, volume), to.String(), h.ID.String())
 	if err != nil {

@@ -120,7 +120,7 @@ func (l *Volumes) clearLeftover(ctx context.Context, name string) {
 		return // another client may be creating it
 	}
 	if _, err := l.settle(ctx, &e, false); err != nil {
-		l.Logger.Warn("the remains of a volume that was not created cannot be removed yet", "volume", name, "err", err)
+		l.Logger.Warn("the files of a volume whose creation failed cannot be removed yet", "volume", name, "err", err)
 	}
 }
 

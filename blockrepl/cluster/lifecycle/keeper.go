@@ -216,7 +216,7 @@ func (l *Volumes) dueChores() (due []jobs.Due) {
 		due = append(due, jobs.Due{Key: id.String(), Volume: d.Name, Cause: c, After: wait, Step: func(ctx context.Context, j *jobs.Job) error {
 			err := l.doChore(ctx, c, users)
 			if _, few := errors.AsType[*directory.NoMajorityError](err); err != nil && !few && j.State().Failures == 0 && ctx.Err() == nil {
-				l.Logger.Warn("cannot bring a volume in line with the directory; retrying", "uuid", id.String(), "err", err)
+				l.Logger.Warn("cannot apply a change of the cluster's directory (its list of volumes) to this server's copy of a volume; retrying", "uuid", id.String(), "err", err)
 			}
 			return err
 		}})

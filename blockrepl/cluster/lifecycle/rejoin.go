@@ -98,9 +98,9 @@ func (l *Volumes) isLive(id record.VolumeID) bool {
 }
 
 // errNoTable needs the operator's action. The link reports it.
-var errNoTable = errors.New("its table is missing from the configuration")
+var errNoTable = errors.New("its [[volume]] table is missing from the configuration")
 
-var errUndescribed = errors.New("no other server describes it")
+var errUndescribed = errors.New("no other server has sent the volume's description")
 
 // provesBirth reports whether a peer's entry shows that the creation has committed. A witness cannot know that.
 func (m *Membership) provesBirth(from record.ServerID, e *datadir.Entry) bool {

@@ -357,10 +357,10 @@ func (l *Volumes) mayRemove(ctx context.Context, id record.VolumeID, d *director
 func (l *Volumes) checkAnswering(d *directory.Volume, at *Location, master record.ServerID, members []record.ServerID) error {
 	const next = "or, if it is gone for good, add --no-majority"
 	if _, here := l.own(d.ID); at.rank() < fromMember && !(here && d.Has(l.ID)) {
-		return fmt.Errorf("%w: none of the servers of volume %s serves it (%s); bring it back; %s", ErrInUse, d.Name, roster.Listed(members), next)
+		return fmt.Errorf("%w: none of the servers of volume %s serves it (%s); start one of them; %s", ErrInUse, d.Name, roster.Listed(members), next)
 	}
 	if !master.IsZero() && !l.answers(master) {
-		return fmt.Errorf("%w: the master %s of volume %s does not answer, and may have clients; bring it back; %s", ErrInUse, master, d.Name, next)
+		return fmt.Errorf("%w: the master %s of volume %s does not answer, and may have clients; start that server; %s", ErrInUse, master, d.Name, next)
 	}
 	if !at.Leased && !d.Blocks(l.answers) {
 		return fmt.Errorf("%w: most servers of volume %s do not answer (%s), and may have clients; start them; or, if they are gone for good, add --no-majority",
@@ -436,7 +436,7 @@ func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry, r *Removal) 
 			continue
 		}
 		if _, err := discardPart.Call(ctx, l.Relay, id, subject{*e}); err != nil && len(deleted) > 0 {
-			return fmt.Errorf("%w: it is deleted only on %s: %w; type the same command again", ErrIncomplete, roster.Names(deleted), err)
+			return fmt.Errorf("%w: the volume is deleted only on %s: %w; type the same command again", ErrIncomplete, roster.Names(deleted), err)
 		} else if err != nil {
 			return err
 		}

@@ -159,7 +159,7 @@ func (l *Volumes) applyNames(e *datadir.Entry) error {
 	if from != e.Name {
 		l.Logger.Info("volume renamed", "volume", e.Name, "from", from, "uuid", e.UUID.String())
 	} else {
-		l.Logger.Info("old names of a volume are free again, except those that clients use", "volume", e.Name, "used", e.Also)
+		l.Logger.Info("the old names of a renamed volume are free again, except the names that clients still use", "volume", e.Name, "used", e.Also)
 	}
 	return nil
 }

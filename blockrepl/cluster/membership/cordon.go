@@ -98,7 +98,7 @@ func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.T
 	if refusal != nil {
 		entries = undo
 		if err := d.Commit(ctx, q.NoMajority, undo...); err != nil {
-			return r, fmt.Errorf("%w: it could not be taken back (%v), although %v", dirsync.ErrStored, err, refusal)
+			return r, fmt.Errorf("%w: the cordon could not be taken back (%v), although %v", dirsync.ErrStored, err, refusal)
 		}
 	}
 	d.StoreAt(ctx, all, entries...) // the next command may be typed at any of them

@@ -280,7 +280,7 @@ func (s *Servers) judgeTables() {
 		t := s.JudgeTable(v.Name())
 		v.Post(replica.Await{Servers: t.Await})
 		if t.Spent {
-			s.opt.Logger.Warn("the volume was removed or renamed by command, so its table in the configuration makes none: take the table out", "volume", v.Name())
+			s.opt.Logger.Warn("the volume was removed or renamed by command, so its [[volume]] table in the configuration creates nothing: take the table out", "volume", v.Name())
 			s.opt.GiveWay(v.Name())
 		}
 	}

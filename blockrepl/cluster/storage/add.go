@@ -104,7 +104,7 @@ func (s *Storage) GiveWay(name string) {
 		return
 	}
 	s.host.End(func() *volume.Volume { return v }, func(life volume.Life) {
-		v.SendLeaving("the volume of its table gives way")
+		v.SendLeaving("the volume that the [[volume]] table would have created is closed, to free its name")
 		if e := v.Entry(); life.Blank && e.OwnImage {
 			_ = s.Lifecycle.RemoveImage(v.Path()) // on failure an empty image is left behind
 		}

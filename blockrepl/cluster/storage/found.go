@@ -173,7 +173,7 @@ func (s *Storage) DiscardFound(ctx context.Context, q client.DiscardRequest) (cl
 	im := s.leftoverOf(&f)
 	im.Due = true
 	if slices.ContainsFunc(s.host.All(), func(v *volume.Volume) bool { return s.host.Disks.LeadsTo(v.Path(), f.Path) }) {
-		return f.FoundImage, fmt.Errorf("%w: the copy of %s on server %s begins with that image", lifecycle.ErrInUse, f.Volume, s.host.ID)
+		return f.FoundImage, fmt.Errorf("%w: the copy of %s on server %s is being made from that image", lifecycle.ErrInUse, f.Volume, s.host.ID)
 	}
 	if objection := leftover.MayGo(s.caseOfFound(ctx, &im)); objection != nil && !q.AcceptLoss {
 		return f.FoundImage, fmt.Errorf("%w: %s is kept, since %w; to look into it: blockrepl volume recover NAME --from %[2]s", lifecycle.ErrInUse, f.Path, objection)
@@ -188,7 +188,7 @@ func (s *Storage) discardFound(handle string) error {
 	s.spared.Delete(handle)
 	err := s.host.Disks.DiscardFound(handle)
 	if err == nil {
-		s.host.Logger.Info("a found image is deleted", "image", handle)
+		s.host.Logger.Info("an image that another data directory had left on a disk is deleted", "image", handle)
 	}
 	return err
 }
@@ -200,7 +200,7 @@ func (s *Storage) beginRecovered(v *volume.Volume) error {
 	}
 	s.host.Jobs.Go(func(ctx context.Context) {
 		if _, err := v.Init(ctx, client.InitKeep, nil); err != nil && ctx.Err() == nil {
-			s.host.Logger.Warn("the found image has not become the volume", "volume", v.Name(), "err", err)
+			s.host.Logger.Warn("the volume could not be recovered from the image that was found on a disk", "volume", v.Name(), "err", err)
 		}
 	})
 	return nil

@@ -71,7 +71,7 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.
 	}
 	if q.Older {
 		if used.Ends.IsZero() {
-			return r, fmt.Errorf("no server %s has said which certificate it uses, so --older cannot spare that one", q.Name)
+			return r, fmt.Errorf("no server %s has said which certificate it uses, so --older cannot tell which certificate to keep valid", q.Name)
 		}
 		r.Until = used.Issued.Add(-1)
 		return r, nil
@@ -79,7 +79,7 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.
 	var agreed bool
 	r.Until, agreed = g.now(ctx)
 	if !agreed && !q.Force && !q.IgnoreClocks {
-		return r, fmt.Errorf("the servers' clocks differ by an hour or more: correct them, or add --ignore-clocks, which also revokes what %s is issued until %s",
+		return r, fmt.Errorf("the servers' clocks differ by an hour or more: correct them, or add --ignore-clocks, which also revokes every certificate that %s is issued until %s",
 			q.Name, r.Until.UTC().Format(time.RFC3339))
 	}
 	// The CA's clock may be ahead of the servers'. The caller's is often the CA's.
@@ -151,7 +151,7 @@ func (g *Guard) commit(ctx context.Context, r directory.Revocation, force, dryRu
 func (g *Guard) Invite(ctx context.Context, c *x509.Certificate) error {
 	next := describe(c)
 	if r := g.opt.Directory.Table().Revokes(next); r != nil {
-		return fmt.Errorf("the new certificate is revoked already, like all that server %s was issued until %s: correct the clock of the CA's host, or choose another id",
+		return fmt.Errorf("the new certificate is revoked already, like every certificate that server %s was issued until %s: correct the clock of the CA's host, or choose another id",
 			next.Name, r.Until.Format(time.RFC3339))
 	}
 	if err := g.checkIssued(ctx, next); err != nil {

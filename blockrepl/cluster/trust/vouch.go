@@ -60,7 +60,7 @@ func (g *Guard) Vouch(ctx context.Context, id record.ServerID, cert *x509.Certif
 		return nil
 	}
 	if now != was {
-		g.opt.Logger.Warn("another server refuses this peer's certificate; exchanging no commands with it", "peer", id.String())
+		g.opt.Logger.Warn("another server refuses this peer's certificate, so this server exchanges no commands with the peer", "peer", id.String())
 	}
 	return fmt.Errorf("another server refuses the certificate of server %s", id)
 }

@@ -112,7 +112,7 @@ func (h *History) noSnapshot(t *Term, name string) error {
 }
 
 func (h *History) noteEmpty(t *Term) string {
-	return fmt.Sprintf("the volume that is called %s now, %.8s, was never written, so this is the earlier one", t.Name, t.Volume)
+	return fmt.Sprintf("the volume that is called %s now, %.8s, was never written, so this is the earlier volume of that name", t.Name, t.Volume)
 }
 
 func (h *History) noteOtherName(q Query, t *Term) string {
@@ -124,7 +124,7 @@ func (h *History) noteRemoved(t *Term) string {
 }
 
 func (h *History) noteRestoredAndRemoved(t, earlier *Term) string {
-	return fmt.Sprintf("this is the %s that was restored at %s, and removed later; for the one that it replaced, use --source %.8s",
+	return fmt.Sprintf("this is the %s that was restored at %s, and removed later; for the volume that it replaced, use --source %.8s",
 		t.Name, h.words.FormatTime(t.Content.Time), earlier.Volume)
 }
 
@@ -138,7 +138,7 @@ func (h *History) noteElsewhere(v *volume) string {
 }
 
 func (h *History) noteOtherSide(t *Term) string {
-	return fmt.Sprintf("%.8s of cluster %s was still running after the activation at %s; for what its clients wrote since, use --source %.8[1]s",
+	return fmt.Sprintf("%.8s of cluster %s was still running after the activation at %s; for the data that its clients wrote since, use --source %.8[1]s",
 		t.Volume, h.volumes[t.Volume].Cluster, h.words.FormatTime(t.Until))
 }
 

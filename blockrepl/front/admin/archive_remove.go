@@ -99,9 +99,9 @@ func (d *API) checkUnneeded(ctx context.Context, all *archive.Catalog, a *archiv
 	case n.Restoring:
 		return fmt.Errorf("%w: the restore into %s is reading the backups of %s; wait until it has ended", replica.ErrRefused, n.Name, e.Name)
 	case n.Snapshot != "":
-		return fmt.Errorf("%w: the snapshot %s@%s has no backup of its own yet, only that of %.8s; try again after `blockrepl backup wait %[2]s`", replica.ErrRefused, n.Name, n.Snapshot, e.Volume)
+		return fmt.Errorf("%w: the snapshot %s@%s has no backup of its own yet, and depends on the backups of %.8s; try again after `blockrepl backup wait %[2]s`", replica.ErrRefused, n.Name, n.Snapshot, e.Volume)
 	default:
-		return fmt.Errorf("%w: volume %s (%.8s) has no base of its own yet, so it can only be restored from the backups of %.8s; try again after `blockrepl backup wait %[2]s`; or, if it no longer exists, first remove its own backups",
+		return fmt.Errorf("%w: volume %s (%.8s) has no base of its own yet (no full backup), so it can only be restored from the backups of %.8s; try again after `blockrepl backup wait %[2]s`; or, if it no longer exists, first remove its own backups",
 			replica.ErrRefused, n.Name, n.Volume, e.Volume)
 	}
 }
@@ -143,9 +143,9 @@ func (d *API) checkGone(ctx context.Context, e *archive.Entry, cluster string) e
 	case !p.Gone && len(p.Silent) > 0:
 		return fmt.Errorf("%w: volume %s may still exist, since no answer came from %s; start those servers", replica.ErrRefused, e.Name, roster.Names(p.Silent))
 	case !p.Gone:
-		return fmt.Errorf("%w: volume %s still exists, and keeps its backups; keep in [archive] says for how long", replica.ErrRefused, e.Name)
+		return fmt.Errorf("%w: volume %s still exists, and keeps its backups; keep in [archive] says for how long they are kept", replica.ErrRefused, e.Name)
 	case e.Cluster != cluster && e.Cluster != "": // a rebuilt head may name none
-		return fmt.Errorf("%w: the backups of %s were made by cluster %s; if that no longer has the volume, add --cluster %[3]s", replica.ErrRefused, e.Name, e.Cluster)
+		return fmt.Errorf("%w: the backups of %s were made by cluster %s; if that cluster no longer has the volume, add --cluster %[3]s", replica.ErrRefused, e.Name, e.Cluster)
 	}
 	return nil
 }

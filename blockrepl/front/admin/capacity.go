@@ -34,7 +34,7 @@ func (d *API) exportCapacity(ctx context.Context, e exporter) {
 			continue
 		}
 		e.space("disk", "the disk", disk.DiskSpace)
-		e.gauge("disk_overcommit", disk.Overcommit, "The limit of the disk's promises, as a multiple of its size; 0: none.")
+		e.gauge("disk_overcommit", disk.Overcommit, "The overcommit limit: the full sizes of the disk's copies may add up to this multiple of its size; 0: no limit.")
 		e.gauge("disk_growth_bytes", float64(disk.GrowthBytes), "The change of the disk's used space in the last day.")
 		e.gauge("disk_largest_volume_bytes", float64(disk.LargestBytes), "The largest new volume of which the disk would take a copy.")
 	}

@@ -224,9 +224,9 @@ func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRe
 	doubts := strings.Join(perhaps, "; ")
 	switch {
 	case len(never) > 0:
-		return out, booking, fmt.Errorf("%w: not every server can have %d bytes, or be asked: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; "))
+		return out, booking, fmt.Errorf("%w: not every server can have %d bytes, or be asked whether it can: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; "))
 	case len(flags) > 0 && !q.Force:
-		return out, booking, fmt.Errorf("%w: %s; a server that cannot follow fails, and no volume gets smaller again; add %s if all of them will have space for %d bytes",
+		return out, booking, fmt.Errorf("%w: %s; a copy that cannot grow fails, and a volume can never shrink again; add %s if all of them will have space for %d bytes",
 			replica.ErrRefused, doubts, strings.Join(slices.Compact(slices.Sorted(slices.Values(flags))), " "), size)
 	}
 	out.Warning = strings.Join(append(perhaps, absent...), "; ")

@@ -24,7 +24,7 @@ func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.Cord
 	case q.All == (len(q.Servers) > 0):
 		return r, fmt.Errorf("%w: either name the servers, or select all", server.ErrBadRequest)
 	case seconds < 0 || seconds > int64(client.MaintenanceMax.Seconds()) || q.Undo && seconds != 0 || q.All && !q.Undo && seconds == 0:
-		return r, fmt.Errorf("%w: a maintenance of %d seconds: want at most %v, some with all, and none with undo", server.ErrBadRequest, seconds, client.MaintenanceMax)
+		return r, fmt.Errorf("%w: a maintenance of %d seconds: want at most %v; the field all needs a time, and the field undo allows none", server.ErrBadRequest, seconds, client.MaintenanceMax)
 	}
 	var check func() error
 	var outages []overview.Outage
@@ -148,8 +148,8 @@ func (d *API) exportCordons(out exporter) {
 		c := membership.CordonAt(e, now)
 		if c.Closed() || e.ID == d.server.ID() {
 			out := out.with("server", e.ID.String())
-			out.gauge("server_cordoned", truth(c.Closed()), "1 for each server that is cordoned or in maintenance, even if it is down; 0 for this one otherwise.")
-			out.gauge("server_maintenance_end_timestamp_seconds", timestamp(c.MaintenanceUntil), "When the maintenance of such a server ends; 0: it is in none.")
+			out.gauge("server_cordoned", truth(c.Closed()), "1 for each server that is cordoned or in maintenance, even if it is down; otherwise 0, only for the server that reports.")
+			out.gauge("server_maintenance_end_timestamp_seconds", timestamp(c.MaintenanceUntil), "When the maintenance of a cordoned server ends; 0: the server is not in maintenance.")
 		}
 	}
 }

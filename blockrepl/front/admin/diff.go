@@ -16,7 +16,7 @@ func serveDiff(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	q := r.URL.Query()
 	off, err := strconv.ParseInt(cmp.Or(q.Get("off"), "0"), 10, 64)
 	if err != nil || q.Get("from") == "" {
-		return fmt.Errorf("%w: want from, a snapshot, and off, a number of bytes", server.ErrBadRequest)
+		return fmt.Errorf("%w: want the parameters from (a snapshot) and off (an offset in bytes)", server.ErrBadRequest)
 	}
 	report, err := v.Timeline().Diff(r.Context(), q.Get("from"), q.Get("to"), off)
 	if err != nil {

@@ -100,7 +100,7 @@ func (d *API) exportServer(e exporter, st *client.Status) {
 	e.gauge("bookmarks_bytes", float64(snapshots.Named), "Old contents that the named snapshots of all volumes take.")
 	e.gauge("bookmarks_at_risk", truth(snapshots.AtRisk()), "1 if the journal's disk has little space left for named snapshots.")
 	e.gauge("ring_bytes", float64(use.RingBytes), "Memory that holds recent records.")
-	e.gauge("journal_free_bytes", float64(use.JournalFree), "Bytes that the journal may still promise.")
+	e.gauge("journal_free_bytes", float64(use.JournalFree), "Bytes that the journal can still reserve for new records.")
 	e.gauge("journal_disk_bytes", float64(use.JournalDisk), "Bytes that the journal takes on disk.")
 	for id, n := range use.LinkFlaps {
 		e.with("peer", id.String()).counter("peer_link_flaps_total", float64(n), "Links to the peer that broke soon after they were up.")
@@ -161,7 +161,7 @@ func (e exporter) volume(v *client.VolumeStatus) {
 	e.gauge("volume_size_bytes", float64(v.SizeBytes), "The volume's size.")
 	for what, n := range map[string]uint64{"last": v.Last, "durable": v.Durable, "committed": v.Committed,
 		"applied": v.Applied, "checkpoint": v.Checkpoint, "first_kept": v.FirstKept} {
-		e.with("what", what).gauge("volume_number", float64(n), "Numbers: last, durable, committed, applied, checkpoint, first_kept.")
+		e.with("what", what).gauge("volume_number", float64(n), "Record numbers of the volume on this server: last, durable, committed, applied, checkpoint, first_kept.")
 	}
 	e.gauge("volume_in_sync_servers", float64(len(v.InSync)), "Servers whose acknowledgement a write waits for.")
 	e.gauge("volume_member_servers", float64(len(v.Members)), "Servers that hold the volume.")
@@ -173,7 +173,7 @@ func (e exporter) volume(v *client.VolumeStatus) {
 		writes += c.Writes
 	}
 	for kind, n := range map[string]uint64{"read": reads, "write": writes} {
-		e.with("kind", kind).gauge("volume_client_requests", float64(n), "Requests of the present connections.")
+		e.with("kind", kind).gauge("volume_client_requests", float64(n), "Requests of the clients that are connected now.")
 	}
 	for kind, n := range v.Counters {
 		e.with("kind", kind).counter("volume_events_total", float64(n), "What happened to the volume here, by kind.")
@@ -196,7 +196,7 @@ func (e exporter) snapshots(v *client.VolumeStatus) {
 		reach = map[string]float64{"wanted": float64(h.WantedSeconds), "bookmarks": age(h.Since), "any": age(h.ExactSince)}
 	}
 	for to, seconds := range reach {
-		e.with("to", to).gauge("volume_history_seconds", seconds, "How far back one can go: wanted; to automatic snapshots; to any moment.")
+		e.with("to", to).gauge("volume_history_seconds", seconds, "How far back the volume can be rolled: as configured; to automatic snapshots; to any moment.")
 	}
 	lacked := cmp.Or(v.Bookmarks, &client.BookmarkStatus{})
 	e.gauge("volume_bookmarks_missing", float64(lacked.Missing), "Named snapshots whose content is missing or damaged on this server.")
@@ -220,7 +220,7 @@ func (e exporter) peers(v *client.VolumeStatus, self string) {
 		if v.Role != "master" || p.Role == client.RoleWitness { // only the master knows the lag, and a witness gets no records
 			continue
 		}
-		e.gauge("peer_lag_records", float64(p.LagRecords), "Records that the peer lacks; the master knows.")
+		e.gauge("peer_lag_records", float64(p.LagRecords), "Records that the peer lacks; only the master reports it.")
 		e.gauge("peer_lag_bytes", float64(p.LagBytes), "Their bytes.")
 		e.gauge("peer_lag_seconds", p.LagSeconds, "Age of the oldest record that the peer lacks.")
 	}
@@ -232,7 +232,7 @@ func (e exporter) waits(w *client.WaitStatus) {
 		return
 	}
 	for quantile, milli := range map[string]float64{"0.5": w.MedianMilli, "0.99": w.P99Milli} {
-		e.with("quantile", quantile).gauge("server_wait_seconds", milli/1000, "How long writes waited for the server's journal in the last minute; the master knows.")
+		e.with("quantile", quantile).gauge("server_wait_seconds", milli/1000, "How long writes waited for the server's journal in the last minute; only the master reports it.")
 	}
 	e.gauge("server_wait_mean_seconds", w.MeanMilli/1000, "The same, on average.")
 }
@@ -247,10 +247,10 @@ func (e exporter) standby(s *client.StandbyStatus) {
 	if superseded {
 		return
 	}
-	e.gauge("standby_moment_timestamp_seconds", timestamp(s.Time), "The source's moment that the standby holds; 0: its first copy is not complete.")
+	e.gauge("standby_moment_timestamp_seconds", timestamp(s.Time), "The time of the source's state that the standby holds; 0: the standby's first copy is not complete.")
 	if s.Measured {
-		e.gauge("standby_lag_seconds", s.LagSeconds, "How far the standby is behind what its source last said; its master knows.")
-		e.gauge("standby_silent_seconds", s.SilentSeconds, "How long ago that was. An idle source speaks once a minute.")
+		e.gauge("standby_lag_seconds", s.LagSeconds, "How far the standby is behind its source's last report in the archive; only the standby's master reports it.")
+		e.gauge("standby_silent_seconds", s.SilentSeconds, "How long ago the standby's source last reported to the archive. An idle source reports once a minute.")
 		e.gauge("standby_late", truth(s.Late), "1 if the standby has been behind, failing or without word from its source for five minutes, or lacks its source's name.")
 	}
 }
@@ -265,17 +265,17 @@ func (e exporter) archive(a *client.ArchiveStatus) {
 	}
 	e.gauge("archive_lag_seconds", a.LagSeconds, "For how long the volume's archive has lacked records.")
 	e.gauge("archive_lag_records", float64(a.LagRecords), "Records that it lacks.")
-	e.gauge("archive_baseless_seconds", a.BaselessSeconds, "For how long nothing could be restored from it; 0 while a base is being made.")
-	e.gauge("archive_oldest_timestamp_seconds", timestamp(a.Oldest), "The first moment at which it can restore the volume; 0: there is none.")
-	e.counter("archive_failures_total", float64(a.Failures), "Attempts to bring it records that failed.")
-	e.counter("archive_gaps_total", float64(a.Gaps), "Times at which records were lost for it.")
+	e.gauge("archive_baseless_seconds", a.BaselessSeconds, "For how long nothing of the volume could be restored from the archive; 0 while a base (full backup) is being made.")
+	e.gauge("archive_oldest_timestamp_seconds", timestamp(a.Oldest), "The earliest moment to which the archive can restore the volume; 0: there is none.")
+	e.counter("archive_failures_total", float64(a.Failures), "Failed attempts to send the volume's records to the archive.")
+	e.counter("archive_gaps_total", float64(a.Gaps), "Times that records were lost before they reached the archive.")
 }
 
 // limits exports the limits of a volume's clients, and their effect.
 func (e exporter) limits(l *client.LimitStatus) {
 	e.gauge("volume_limit_iops", float64(l.IOPS), "Requests per second that all clients may make together; 0: no limit.")
-	e.gauge("volume_limit_bandwidth_bytes", float64(l.BandwidthBytes), "Bytes per second that they may read and write; 0: no limit.")
-	e.gauge("volume_limited", truth(l.Limited), "1 while requests wait for a limit; the master knows of all servers.")
+	e.gauge("volume_limit_bandwidth_bytes", float64(l.BandwidthBytes), "Bytes per second that all clients together may read and write; 0: no limit.")
+	e.gauge("volume_limited", truth(l.Limited), "1 while requests wait for a limit; the master reports this for all servers.")
 	e.counter("volume_limit_waits_total", float64(l.Waits), "Requests of clients here that have waited for a limit.")
 	e.counter("volume_limit_wait_seconds_total", l.WaitSeconds, "Their time of waiting.")
 }

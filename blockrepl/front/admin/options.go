@@ -83,7 +83,7 @@ func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (o
 	} else if history != nil {
 		err := setHistory(ctx, v, *history)
 		if err != nil && changesRoster {
-			return out, fmt.Errorf("%w: the other options are set; as for the history: %w", replica.ErrIncomplete, err)
+			return out, fmt.Errorf("%w: the other options are set, but setting the history gave an error: %w", replica.ErrIncomplete, err)
 		}
 		if err != nil {
 			return out, err

@@ -138,7 +138,7 @@ func snapshotRisk(o reclaim.Outlook) (why, next string) {
 	}
 	then := "the oldest are dropped"
 	if o.Held {
-		then = "those that are not held are dropped, and then writes wait"
+		then = "snapshots that are not held are dropped, and then writes wait"
 	}
 	return fmt.Sprintf("snapshots take %s, and the journal's disk has %s left for them; after that %s", units.BytesInText(o.Named), units.BytesInText(o.Left()), then),
 		"add space, or remove the oldest snapshots; see `blockrepl snapshot list " + o.Largest + "`"

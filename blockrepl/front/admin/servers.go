@@ -87,7 +87,7 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 		warnings = append(warnings, "these volumes stay unreachable until you remove them: "+strings.Join(lost, ", "))
 	}
 	if deaf := d.server.Directory().View().Where(func(s directory.Seen) bool { return s.Mute && s.ID != id }); len(deaf) > 0 {
-		warnings = append(warnings, fmt.Sprintf("these servers keep no directory with this one: %s; if their files have a [[server]] table for %s, upgrade them, or repeat this command on them",
+		warnings = append(warnings, fmt.Sprintf("these servers do not share the cluster's list of servers with this one: %s; if their files have a [[server]] table for %s, upgrade them, or repeat this command on them",
 			roster.Names(deaf), id))
 	}
 	if e, listed := d.server.Directory().Table().Server(id); q.DryRun && (!listed || e.State == directory.Retired) {

@@ -60,7 +60,7 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 	case (q.Remove || q.Existing) && there < 0:
 		return out, fmt.Errorf("%w: volume %s has no snapshot %q", server.ErrNotFound, v.Name(), q.Name)
 	case (q.Remove || q.Existing) && mirrored:
-		return out, fmt.Errorf("%w: volume %s is a standby, and snapshot %s follows its source's; change it there, or clone it to keep it", replica.ErrRefused, v.Name(), q.Name)
+		return out, fmt.Errorf("%w: volume %s is a standby, and snapshot %s follows its source's snapshot; change the snapshot at the source, or clone the snapshot to keep it", replica.ErrRefused, v.Name(), q.Name)
 	case q.Existing:
 		return changeHold(ctx, v, q, list.Bookmarks[there], basis)
 	case q.UnlessHeld && list.Bookmarks[there].Held:
@@ -133,7 +133,7 @@ func changeHold(ctx context.Context, v *volume.Volume, q client.BookmarkRequest,
 		err = v.CommitChecked(ctx, writers.ChangeHold(b.Name, q.Hold), basis.For(b.Name))
 	}
 	if err == nil && q.Hold && !q.DryRun && !isHeld(ctx, v, b) {
-		return out, fmt.Errorf("%w: snapshot %s of %s went before it could be held", server.ErrNotFound, b.Name, v.Name())
+		return out, fmt.Errorf("%w: snapshot %s of %s was removed before it could be held", server.ErrNotFound, b.Name, v.Name())
 	}
 	b.Held = q.Hold
 	return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
@@ -145,7 +145,7 @@ func checkSnapshot(q client.BookmarkRequest) error {
 		return fmt.Errorf("%w: snapshot %q: a name begins with a letter and has at most 64 letters, digits, dots, dashes and underscores", server.ErrBadRequest, q.Name)
 	}
 	if past.IsAutomaticName(q.Name) && !q.Remove {
-		return fmt.Errorf("%w: snapshot %q: such names are for automatic ones", server.ErrBadRequest, q.Name)
+		return fmt.Errorf("%w: snapshot %q: such names are for automatic snapshots", server.ErrBadRequest, q.Name)
 	}
 	if q.Remove && (q.Hold || q.Existing) || q.Existing && q.KeepSeconds != 0 || q.UnlessHeld && !q.Remove {
 		return fmt.Errorf("%w: a request takes a snapshot, removes it or changes its hold, but only one of these", server.ErrBadRequest)

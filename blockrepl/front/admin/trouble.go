@@ -21,7 +21,7 @@ import (
 
 // Messages for a full journal, which the state machine learns of only at the next disk check.
 const (
-	journalFull = "{at}no space for the journal; what was numbered waits in memory"
+	journalFull = "{at}no space for the journal; new writes wait in memory"
 	makeSpace   = "{on}free some space on the file system of %s"
 )
 
@@ -56,9 +56,9 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 	switch {
 	case !here.ImageFull || !fine && !waits:
 	case here.GoesBack:
-		t.instead(client.StateSuspended, say.Text("{at}the volume is going back to a snapshot, and finds no space to keep what it held before"), spaceAdvice(say, here, here.DataDir))
+		t.instead(client.StateSuspended, say.Text("{at}the volume is going back to a snapshot, and finds no space to keep its previous content, which is needed to undo the rollback"), spaceAdvice(say, here, here.DataDir))
 	default:
-		t.instead(client.StateSuspended, say.Text("the image finds no space for what is committed; reads here wait for it"), spaceAdvice(say, here, here.ImagePlace))
+		t.instead(client.StateSuspended, say.Text("the image finds no space for committed writes; reads on this server wait until there is space"), spaceAdvice(say, here, here.ImagePlace))
 	}
 	if fine && t.leads() && here.GoesBack {
 		t.rollback(here.RollbackStall)
@@ -109,7 +109,7 @@ func archiveTrouble(a *client.ArchiveStatus) string {
 // rollback explains why clients cannot attach during a rollback.
 func (t *diagnosis) rollback(lost *volume.RollbackStall) {
 	if lost == nil {
-		t.add("the volume is going back to an earlier state; clients are let in when it is there", "")
+		t.add("the volume is going back to an earlier state; clients are let in when the rollback has finished", "")
 		return
 	}
 	var next []string
@@ -201,7 +201,7 @@ func (t *diagnosis) hang(here *volume.Local) {
 		next = fmt.Sprintf("on another server in sync (%s): blockrepl volume promote %s; then %s", strings.Join(others, " "), t.Name, next)
 	}
 	t.State, t.Words.Next = client.StateSuspended, ""
-	t.add(t.say.Text("this server's image has not answered for %v; reads here wait for it, and in the end writes", here.Hangs), next)
+	t.add(t.say.Text("this server's image has not answered for %v; reads here wait for it, and in the end writes wait too", here.Hangs), next)
 }
 
 // missing reports files that the next start would lack. Their advice comes first, since any other may include a restart.
@@ -221,7 +221,7 @@ func (t *diagnosis) unreadable(u *volume.Unreadable) {
 		return
 	}
 	if u.Reads > 0 {
-		t.add(t.say.Text("%d reads of this server's image failed, and nobody else could answer; the last: %s", u.Reads, u.Last),
+		t.add(t.say.Text("%d reads of this server's image failed, and no other server could answer them; the last error: %s", u.Reads, u.Last),
 			t.say.Text("bring another server in sync, then replace the disk of this server"))
 	}
 	waits := func(p client.PeerStatus) bool {
@@ -235,5 +235,5 @@ func (t *diagnosis) unreadable(u *volume.Unreadable) {
 	if others := t.others(t.Master); len(others) > 0 {
 		t.Words.Next = fmt.Sprintf("on another server in sync (%s), which has these bytes: blockrepl volume promote %s; then replace the disk of %s", strings.Join(others, " "), t.Name, t.Master)
 	}
-	t.add(fmt.Sprintf("the resync of %s cannot pass: %s", u.Stuck, u.Why), "")
+	t.add(fmt.Sprintf("the resync of %s cannot pass some unreadable bytes: %s", u.Stuck, u.Why), "")
 }

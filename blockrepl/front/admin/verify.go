@@ -186,7 +186,7 @@ func (t *diagnosis) remedy(x *client.VerifyFinding) string {
 // barPromotion turns the report of a possible promotion into a refusal, because the image is suspect.
 func (d *API) barPromotion(ctx context.Context, v *volume.Volume, r *client.PromoteReport) {
 	r.Allowed, r.Needs, r.Warning = false, "--accept-damage", ""
-	r.Reason = "verify found a difference in its image, which clients and new copies would get"
+	r.Reason = "verify found a difference in its image, and clients and new copies would get the differing bytes"
 	if t := d.diagnosisForAll(ctx, v); t.Verify != nil {
 		r.Reason = fmt.Sprintf("%s: %s; better: %s", found(t.Verify), verdict(t.Verify), t.remedy(t.Verify))
 	}

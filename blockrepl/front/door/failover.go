@@ -359,7 +359,7 @@ func (d *Disk) reconnect() (*upstream, error) {
 		}
 		if pause == pauseMax && time.Since(logged) >= time.Minute {
 			logged = time.Now()
-			d.log.Warn("client waits for a member", "err", err)
+			d.log.Warn("a client waits, because no server of its volume serves the volume yet", "err", err)
 		}
 		if !clock.Sleep(d.ctx, pause) {
 			return nil, err

@@ -215,7 +215,7 @@ func checkWhole(v *volume.Volume) error {
 	if v.PendingRollback() == nil {
 		return nil
 	}
-	return &failure{Text: fmt.Sprintf("volume %s is going back to an earlier state", v.Name()), Next: "try again when it is there: blockrepl status " + v.Name()}
+	return &failure{Text: fmt.Sprintf("volume %s is going back to an earlier state", v.Name()), Next: "try again when the rollback has finished: blockrepl status " + v.Name()}
 }
 
 func exists(volume string, b *client.Bookmark) *failure {

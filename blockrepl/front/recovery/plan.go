@@ -107,7 +107,7 @@ func decide(q *client.RecoverRequest, f *facts) (p plan, err error) {
 	case !p.GiveUp.IsZero() && f.serving:
 		return p, refuse("volume %s is running; to look into the image, give it another name: blockrepl volume recover NAME --from %s", q.Volume, p.Image.Path)
 	case !p.GiveUp.IsZero() && len(f.journals) > 0 && !q.AcceptLoss:
-		return p, refuse("server %s has a copy of %s with its journal and snapshots; `blockrepl volume promote %[2]s --server %[1]s --dry-run` says what that lacks; to give it up for the image, add --accept-loss", f.journals[0], q.Volume)
+		return p, refuse("server %s has a copy of %s with its journal and snapshots; `blockrepl volume promote %[2]s --server %[1]s --dry-run` says which writes that copy lacks; to give the copy up and use the image, add --accept-loss", f.journals[0], q.Volume)
 	case replaces && len(silent) > 0 && !q.NoMajority:
 		return p, refuse("no answer from %s, which may have a newer copy of %s; start %[1]s; or, if that is gone for good, add --no-majority", roster.Names(silent), q.Volume)
 	case len(later) > 0 && q.From == "":

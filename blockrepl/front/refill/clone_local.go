@@ -104,7 +104,7 @@ func (c *clone) fromDrafts(ctx context.Context, force bool, progress func(done i
 		return false, err
 	}
 	if err != nil {
-		c.s.server.Logger().Info("a clone is copied through the journal", "volume", c.Volume, "reason", err)
+		c.s.server.Logger().Info("the servers cannot copy a clone locally, so it is copied through the journal, which is slower", "volume", c.Volume, "reason", err)
 		c.dropDrafts(ctx)
 		return false, nil
 	}
@@ -431,7 +431,7 @@ func (s *Service) deletePartial(ctx context.Context, v *volume.Volume) {
 		err = remove(e.Aside(e.Name), record.VolumeID{})
 	}
 	if refusal, ok := errors.AsType[*client.CommandError](err); err != nil && !(ok && refusal.Code == client.CodeNotFound) {
-		v.Warn("the partial volume of a complete clone is not deleted yet", "err", err)
+		v.Warn("a clone is complete, but its temporary .partial volume is not deleted yet", "err", err)
 	}
 }
 

@@ -37,7 +37,7 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 		return r, err
 	}
 	if !client.ValidName(q.To) || !client.ValidName(r.Partial) {
-		return r, fmt.Errorf("%w: name %q: %w; while it is copied, it is called %q", server.ErrBadRequest, q.To, volume.ErrName, r.Partial)
+		return r, fmt.Errorf("%w: name %q: %w; while the clone is copied, it is called %q", server.ErrBadRequest, q.To, volume.ErrName, r.Partial)
 	}
 	if q.DryRun {
 		defer func() { r.Partial, r.UUID = "", "" }() // a client would begin to copy into it

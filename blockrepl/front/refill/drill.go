@@ -90,7 +90,7 @@ func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillReq
 	}
 	if left := d.cleanUp(ctx, d.scratch, d.report.Number); left != nil {
 		d.report.CleanupError = left.Error()
-		v.Warn("restore drill could not clean up; the next one retries", "err", left)
+		v.Warn("restore drill could not clean up; the next drill retries", "err", left)
 	}
 	d.report.Volume, d.report.Seconds = v.Name(), time.Since(began).Seconds()
 	return d.report, err

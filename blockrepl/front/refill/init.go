@@ -280,7 +280,7 @@ func openSource(v *volume.Volume, path string, raw bool) (src *os.File, size int
 	case err != nil:
 		err = fmt.Errorf("init from %s: %w", path, err)
 	case same:
-		err = fmt.Errorf("%w: %s is the image itself, which would be zeroed first; content %q takes it as it is", replica.ErrRefused, path, client.InitKeep)
+		err = fmt.Errorf("%w: %s is the image itself, which would be zeroed first; content %q keeps what the image holds", replica.ErrRefused, path, client.InitKeep)
 	case container != nil:
 		err = container
 	case size > limit:

@@ -47,7 +47,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 		return r, err
 	}
 	if err := writerTable(table).checkUnused(v.Name()); err != nil {
-		return r, fmt.Errorf("%w, and an archive replaces nothing; restore it under another name: blockrepl backup restore NEW --source %s; or roll it back: blockrepl snapshot rollback %s@NAME|TIME", err, cmp.Or(q.Volume, v.Name()), v.Name())
+		return r, fmt.Errorf("%w, and a restore never overwrites such a volume; restore it under another name: blockrepl backup restore NEW --source %s; or roll it back: blockrepl snapshot rollback %s@NAME|TIME", err, cmp.Or(q.Volume, v.Name()), v.Name())
 	}
 	if q.As != nil {
 		if err := s.checkFinal(ctx, v, q.As); err != nil {
@@ -59,7 +59,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 		return r, err
 	}
 	if need := r.VolumeBytes; size < need {
-		return r, fmt.Errorf("%w: volume %s has %d bytes, and that of the archive had %d: blockrepl volume resize %s %d", replica.ErrRefused, v.Name(), size, need, v.Name(), need)
+		return r, fmt.Errorf("%w: volume %s has %d bytes, and the archived volume had %d; enlarge it first: blockrepl volume resize %s %d", replica.ErrRefused, v.Name(), size, need, v.Name(), need)
 	}
 	r.VolumeBytes = size
 	job, endJob := s.startJob(ctx, kindRestore, plan.Head.Volume, r.Number, q.To)
@@ -247,7 +247,7 @@ func (r *restored) Zero(off, n int64) error {
 
 func (r *restored) Resize(size int64) error {
 	if size > r.size {
-		return fmt.Errorf("%w: the volume has %d bytes, and grew to %d then: enlarge it first", replica.ErrRefused, r.size, size)
+		return fmt.Errorf("%w: the volume has %d bytes, but the archived volume grew to %d: enlarge it first", replica.ErrRefused, r.size, size)
 	}
 	r.had = size
 	return nil

@@ -120,7 +120,7 @@ func (r *restore) fromDrafts(ctx context.Context, final *client.FinalVolume) (ma
 	f := r.newFeed(ctx, c)
 	if err := r.beginDrafts(ctx, c, f); err != nil {
 		if ctx.Err() == nil {
-			r.server.Logger().Info("a restore is written through the journal", "volume", final.Name, "reason", err)
+			r.server.Logger().Info("the servers cannot write a restore directly into their images, so it is written through the journal, which is slower", "volume", final.Name, "reason", err)
 			c.dropDrafts(ctx)
 		}
 		r.plan.Rewind()

@@ -183,7 +183,7 @@ func (w *wanted) planInTerm(ctx context.Context, a *archive.Archive, e *archive.
 		}
 	}
 	if err != nil || !plan.Reaches(answer.Least) {
-		return nil, fmt.Errorf("%w: volume %s has no base since its activation", archive.ErrNoBase, e.Name)
+		return nil, fmt.Errorf("%w: volume %s has no base since its activation (no full backup in the archive)", archive.ErrNoBase, e.Name)
 	}
 	if !w.Time.IsZero() {
 		plan.called = answer.Name
@@ -206,13 +206,13 @@ func planOrigin(ctx context.Context, a *archive.Archive, c *archive.Catalog, ans
 		return nil, err
 	}
 	if max(seen.Sub(began), e.Written.Sub(began)) > baselessMax {
-		return nil, fmt.Errorf("%w; for the state from which it began at %s: blockrepl backup restore NEW --source %.8s --at %s",
+		return nil, fmt.Errorf("%w; to restore the state from which it began at %s, without any later write: blockrepl backup restore NEW --source %.8s --at %s",
 			noBase, client.FormatTime(began), origin.Volume, cmp.Or(origin.Snapshot, fmt.Sprint(origin.Number)))
 	}
 	w := wanted{Moment: client.Moment{Seq: uint64(origin.Number)}, snapshot: origin.Snapshot}
 	plan, err := w.plan(ctx, &archive.Archive{Store: a.Store, Key: a.Key, Volume: origin.Volume}, c.Entry(origin.Volume))
 	if err != nil {
-		return nil, fmt.Errorf("%w, and the state of %.8s from which it began cannot be restored: %w", noBase, origin.Volume, err)
+		return nil, fmt.Errorf("%w, and the state of its source %.8s from which it began cannot be restored: %w", noBase, origin.Volume, err)
 	}
 	plan.size = max(plan.size, e.Size)
 	return plan, nil

@@ -104,7 +104,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		return refuse("%s", why)
 	}
 	if id, n := least(r.Short); id != "" && !q.Force && !q.IgnoreSpace {
-		return refuse("server %s has space for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some on the disk of its journal; or, if clients may have to wait until there is space, add --ignore-space",
+		return refuse("server %s has space for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some space on the disk of its journal; or, if clients may have to wait until there is space, add --ignore-space",
 			id, n>>20, v.Name(), r.Bytes>>20)
 	}
 	order := writers.Snapshot{Name: undoName(s.server.Wall(), &all), RollbackTo: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}
@@ -124,7 +124,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		}
 		// Versions before 0.2.0 would otherwise run both rollbacks in turn.
 		if err := v.Timeline().CommitSnapshot(ctx, earlier.End()); err != nil {
-			v.Warn("a superseded rollback could not be ended", "bookmark", earlier.Name, "err", err) // the new one has begun
+			v.Warn("an earlier rollback, which a new rollback has replaced, could not be marked as ended", "bookmark", earlier.Name, "err", err) // the new one has begun
 		}
 	}
 	return r, awaitRollback(ctx, v, order.Name, &r)

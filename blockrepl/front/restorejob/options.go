@@ -18,7 +18,7 @@ func ArchivedOptions(r *client.FromArchiveReport, given option.Values) (archived
 	archived = option.Values(r.Options).With(nil)
 	if label := archived.Only(func(o *option.Option) bool { return o.Name == option.Label }).Changed(); len(label) > 0 && r.Source != r.Volume && given[option.Label] == "" {
 		delete(archived, option.Label)
-		unmet = []string{"the label is left out under another name; to set it: " + label.Command(r.Volume)}
+		unmet = []string{"the label is left out, because the volume is restored under another name; to set it: " + label.Command(r.Volume)}
 	}
 	return archived, unmet
 }
@@ -62,7 +62,7 @@ func OptionsOfExisting(ctx context.Context, a *client.Client, volume string, arc
 		return own[o.Name] == "" && option.Except(option.Shared, option.Tags, option.Apart, option.OnDegraded)(o)
 	})
 	if len(kept) > 0 {
-		unmet = []string{fmt.Sprintf("%s is left out: the volume existed, and keeps its own", strings.Join(kept.Words(), " "))}
+		unmet = []string{fmt.Sprintf("%s is left out: the volume existed, and keeps its own options", strings.Join(kept.Words(), " "))}
 	}
 	return set.With(given), unmet
 }
@@ -76,7 +76,7 @@ func MissingWrites(r *client.FromArchiveReport) (notes []string) {
 		return []string{r.Unfinished}
 	}
 	if r.Lost {
-		return []string{"newer records are in the archive, but after a gap, and no base makes them useful"}
+		return []string{"newer records are in the archive, but after a gap, and they cannot be restored without a base (full backup) after the gap"}
 	}
 	if r.Reached > r.Number {
 		return []string{fmt.Sprintf("the volume had reached number %d, but the archive lists no later record than %d: the rest was never sent, or the store's lists lag; "+

@@ -194,7 +194,7 @@ func (at *attempt) prepareExisting(ctx context.Context, there *client.ClusterVol
 		at.markPresent(there)
 		at.Servers, at.Snapshots = there.InSync, at.plan.Snapshots
 		if has.Number < at.plan.Number {
-			at.Notes = []string{fmt.Sprintf("it is in use, and began with number %d; the archive has reached number %d since", has.Number, at.plan.Number)}
+			at.Notes = []string{fmt.Sprintf("the volume is in use, and began with number %d of its backup; the archive has reached number %d since", has.Number, at.plan.Number)}
 		}
 		return nil
 	}

@@ -209,7 +209,7 @@ func (o *order) report(volumes []volumeRow) client.RestoreJob {
 		job.Volumes = append(job.Volumes, v.RestoreJobVolume)
 	}
 	for _, id := range slices.Sorted(maps.Keys(o.Blind)) {
-		job.Warnings = append(job.Warnings, fmt.Sprintf("server %s cannot read the archive, so the others do: %s", id, o.Blind[id]))
+		job.Warnings = append(job.Warnings, fmt.Sprintf("server %s cannot read the archive, so the other servers read it: %s", id, o.Blind[id]))
 	}
 	return job
 }

@@ -366,7 +366,7 @@ func (s *Service) Cancel(ctx context.Context, q client.CancelRestoreJobsRequest)
 		volumes, _ := o.volumesIn(d.Table())
 		r.Jobs = append(r.Jobs, o.report(volumes))
 		if !q.DryRun && !slices.Contains(answered, o.Server) {
-			r.Warnings = append(r.Warnings, fmt.Sprintf("server %s ran the job %s, and does not answer; it stops when it learns of the cancellation", o.Server, o.Job))
+			r.Warnings = append(r.Warnings, fmt.Sprintf("server %s ran the job %s, and does not answer; that server stops the job when it learns of the cancellation", o.Server, o.Job))
 		}
 	}
 	return r, nil

@@ -168,7 +168,7 @@ func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q
 	case errors.Is(err, errGap):
 		return answered, "the archive has later records, but lacks those before them"
 	case errors.Is(err, errRollsBack):
-		return answered, "the source began a rollback, an init or a restore then, whose end is not in the archive"
+		return answered, "the source began a rollback, an init or a restore at that moment, and the archive does not have the end of that operation"
 	case err != nil:
 		return answered, err.Error()
 	case !f.has(v.Standby()):
@@ -208,7 +208,7 @@ func (s *Service) decide(ctx context.Context, v *volume.Volume, state *writers.S
 		return next, b, fmt.Errorf("%w: its first copy is not complete%s; repeat this when the archive answers; or, if nobody needs it: blockrepl volume remove %s",
 			replica.ErrRefused, incomplete, v.Name())
 	case next.Has.Volume == v.UUID() && !q.AcceptLoss:
-		return next, b, fmt.Errorf("%w: it lacks what its successor has written%s; follow that one's archive, and wait until `blockrepl status` shows no lag; or, to give those writes up: blockrepl backup activate %s --accept-loss",
+		return next, b, fmt.Errorf("%w: it lacks what its successor has written%s; follow the archive of the successor (the standby that was activated elsewhere), and wait until `blockrepl status` shows no lag; or, to give those writes up: blockrepl backup activate %s --accept-loss",
 			replica.ErrRefused, incomplete, v.Name())
 	case state.Stretch == nil:
 		return next, b, nil
@@ -216,7 +216,7 @@ func (s *Service) decide(ctx context.Context, v *volume.Volume, state *writers.S
 	list := v.Timeline().AllSnapshots(ctx)
 	whole, err := list.Find(writers.WholeSnapshot, now)
 	if err != nil {
-		return next, b, fmt.Errorf("%w: it is between two states of its source%s, and no server that answers has the earlier one: %v", replica.ErrRefused, incomplete, err)
+		return next, b, fmt.Errorf("%w: it is between two states of its source%s, and no server that answers has the earlier, consistent state: %v", replica.ErrRefused, incomplete, err)
 	}
 	next.Phase = writers.Activating
 	return next, writers.Snapshot{Name: "standby-mixed", RollbackTo: record.Seq(whole.Seq)}, nil
@@ -231,7 +231,7 @@ func (s *Service) awaitActivation(ctx context.Context, v *volume.Volume) error {
 		case err == nil && state.Phase != writers.Activating && v.State().Committed >= state.Seq:
 			return nil
 		case err == nil && (stall != nil && stall.Repeated || !v.State().Leads):
-			err = errors.New("it is still going back to its last whole state")
+			err = errors.New("the standby is still going back to its last consistent state")
 		case err == nil && !clock.Sleep(ctx, activationPoll):
 			err = ctx.Err()
 		}
@@ -269,6 +269,6 @@ func (s *Service) announce(ctx context.Context, v *volume.Volume) {
 		err = p.of(v.UUID()).PutSuccessor(ctx, d)
 	}
 	if err != nil {
-		s.server.Logger().Info("the followed archive does not learn of the activation", "volume", v.Name(), "err", err)
+		s.server.Logger().Info("cannot record the activation in the followed archive, so the source's cluster does not learn of it there", "volume", v.Name(), "err", err)
 	}
 }

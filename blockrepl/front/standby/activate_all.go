@@ -66,7 +66,7 @@ func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r cli
 		return r, nil
 	}
 	if _, err := s.stop(ctx, &client.FollowRequest{NoMajority: true, DryRun: q.DryRun}); err != nil {
-		r.Warnings = append(r.Warnings, fmt.Sprintf("the archive is still followed: %v; end that: blockrepl backup follow --stop", err))
+		r.Warnings = append(r.Warnings, fmt.Sprintf("the archive is still followed: %v; to stop following it: blockrepl backup follow --stop", err))
 	}
 	return r, nil
 }
@@ -224,7 +224,7 @@ func (a *activating) activate(ctx context.Context, l *local) activated {
 		return activated{Activation: about, Renamed: x.Renamed}
 	case err == nil:
 		if again && x.Already {
-			x.Already, x.Incomplete = false, "the master's first answer was lost; `blockrepl events` shows whether it got all of the archive"
+			x.Already, x.Incomplete = false, "the master's first answer was lost; `blockrepl events` shows whether the standby got all writes from the archive"
 		}
 		x.Volume = l.Name
 		return x

@@ -141,7 +141,7 @@ func (p *pass) storeFindings(ctx context.Context) directory.Findings {
 	}
 	if next, changed := stored.WithFindings(found); changed {
 		if err := d.Commit(ctx, true, next.Entry()); err != nil { // the next pass repeats it
-			p.server.Logger().Info("what the standbys lack is not stored yet", "err", err)
+			p.server.Logger().Info("cannot store the list of followed volumes that lack a standby; retrying", "err", err)
 		}
 	}
 	return found

@@ -83,7 +83,7 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 // checkSuperseded returns why a volume with content cannot become a standby now.
 func checkSuperseded(ctx context.Context, v *volume.Volume, disconnect bool) error {
 	if err := timeline.CheckRoom(v.Timeline().AllSnapshots(ctx)); err != nil {
-		return fmt.Errorf("%w: a snapshot must keep its content, but %w", replica.ErrRefused, err)
+		return fmt.Errorf("%w: the volume's content must be kept in a snapshot first, but %w", replica.ErrRefused, err)
 	}
 	users, err := v.AwaitUsers(ctx, disconnect)
 	if why := users.Refusal(); err == nil && why != "" && !disconnect {
@@ -113,7 +113,7 @@ func checkUnused(ctx context.Context, v *volume.Volume, source *unused) error {
 		fits, err = conn.IsZero(ctx)
 	}
 	if err == nil && !fits {
-		return fmt.Errorf("%w: volume %s is in use, or does not fit", replica.ErrRefused, v.Name())
+		return fmt.Errorf("%w: volume %s is in use, or does not fit its source (in size, or in the option shared)", replica.ErrRefused, v.Name())
 	}
 	return err
 }
@@ -129,7 +129,7 @@ func (x *session) changesSince(id record.VolumeID, epoch record.Epoch, seq recor
 		}
 		view, err := x.v.ChangesSince(epochs.Point{Epoch: epoch, Seq: seq})
 		if err != nil {
-			x.server.Logger().Info("the way back compares the whole volume", "volume", x.v.Name(), "reason", err)
+			x.server.Logger().Info("a volume that becomes a standby is compared whole with its source, because its changed blocks are unknown", "volume", x.v.Name(), "reason", err)
 			return false
 		}
 		defer view.Close()

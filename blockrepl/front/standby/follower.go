@@ -243,7 +243,7 @@ func (h *heard) measure(st *client.StandbyStatus, state *writers.Standby, now ti
 	switch {
 	case state.Source.Removed && h.has(state):
 	case h.leftOut:
-		return "the standby does not get its source's writes, because that has backup=no"
+		return "the standby does not get its source's writes, because the source has backup=no"
 	case lacksRoom(h.failure):
 		return "the standby cannot follow its source" + cause
 	case h.failure != nil && now.Sub(h.failing) > lateAfter:
@@ -295,7 +295,7 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 		why = append(why, f.notes...)
 		if late := f.measure(st, state, s.server.Wall()); late != "" && !st.Spare { // a replaced source is silent for good
 			st.Late, why = true, append(why, late)
-			next = "check the archive and the source's cluster; or, if that is lost: blockrepl backup activate --all"
+			next = "check the archive and the source's cluster; or, if that cluster is lost: blockrepl backup activate --all"
 			if lacksRoom(f.failure) {
 				next = "free space on its disks, or add a disk; the standby then continues by itself"
 			}
@@ -343,5 +343,5 @@ func describeName(st *client.StandbyStatus, v *volume.Volume, order *directory.F
 const whySpare = "its source was replaced, or has another standby"
 
 func whyMisnamed(w directory.Wish) string {
-	return fmt.Sprintf("the standby's source is called %s, but %s", w.Name, w.Why)
+	return fmt.Sprintf("the standby's source is called %s, but the standby cannot take that name: %s", w.Name, w.Why)
 }

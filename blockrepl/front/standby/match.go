@@ -228,7 +228,7 @@ func pairKin(order *directory.Follow, e source, here *site, kin *local, command 
 		return p, wanted && yields(s, generation, e.Volume, e.Generation())
 	case s.Source.Volume != e.Volume && e.Generation() == generation && e.named && kin.follows(order):
 		p.action, p.volume = client.FollowCreates, nil
-		p.wait = fmt.Errorf("two clusters have activated it, and the standby %s follows the other one; to get a new standby: blockrepl volume remove %[1]s", kin.Name)
+		p.wait = fmt.Errorf("two clusters have activated the volume, and the standby %s follows the other cluster; to get a new standby: blockrepl volume remove %[1]s", kin.Name)
 		return p, wanted && !order.Stopped
 	case s.Source.Volume != e.Volume:
 		p.retarget = true

@@ -268,7 +268,7 @@ func (s *Service) warnings(ctx context.Context, order *directory.Follow, c *arch
 	for _, l := range s.survey(ctx) {
 		listed := slices.ContainsFunc(r.Volumes, func(v client.FollowedVolume) bool { return v.Volume == l.Name })
 		if l.Standby != nil && l.Standby.Phase == writers.Superseded && !listed && matches(order.Patterns, l.Name) {
-			list = append(list, fmt.Sprintf("%s stays superseded, because its successor is not in this archive; follow the one that cluster %s writes to, or repeat this in a minute",
+			list = append(list, fmt.Sprintf("%s stays superseded, because its successor is not in this archive; follow the archive that cluster %s writes to, or repeat this in a minute",
 				l.Name, l.Standby.Successor.Cluster))
 		}
 	}

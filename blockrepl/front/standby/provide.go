@@ -22,7 +22,7 @@ import (
 // creationsMax bounds the standbys that are created at a time. More would choose the same servers.
 const creationsMax = 2
 
-var errHurried = errors.New("it is created after the activation that is running")
+var errHurried = errors.New("the standby is created after the running activation has finished")
 
 // provide acts on the pairings, and reports whether it may have changed the cluster.
 func (p *pass) provide(ctx context.Context) (report []client.FollowedVolume, changed bool) {

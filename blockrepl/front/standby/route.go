@@ -15,7 +15,7 @@ import (
 // its batches end, and which states are whole (rule Y2). Goes to: session.go.
 
 var (
-	errGap           = errors.New("the archive lacks the next records; the standby continues when the source has stored a new base")
+	errGap           = errors.New("the archive lacks the next records; the standby continues when the source has stored a new base (full backup)")
 	errRollsBack     = errors.New("the source is in the middle of a rollback, an init or a restore; the standby continues when that has ended")
 	errSourceFollows = errors.New("the source has become a standby itself; follow the archive of its successor")
 )
@@ -110,7 +110,7 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 }
 
 // errOtherPast means that the content may have writes which are not in the source's history.
-var errOtherPast = fmt.Errorf("the source has another past than the standby: %w", archive.ErrMissing)
+var errOtherPast = fmt.Errorf("the standby may hold writes that are not in its source's history: %w", archive.ErrMissing)
 
 // isFollowed reports whether a standby copies the source's snapshot of that name.
 func isFollowed(name string) bool {

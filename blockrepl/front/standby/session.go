@@ -161,7 +161,7 @@ func (x *session) stretch(ctx context.Context, known writers.Stretch) error {
 	if slices.ContainsFunc(x.v.Timeline().Snapshots(), func(b past.Snapshot) bool { return b.Seq == x.state.Seq }) {
 		return nil
 	}
-	err := fmt.Errorf("the snapshot %s, which must keep the last whole state, cannot be taken; remove one from `blockrepl snapshot list %s`", b.Name, x.v.Name())
+	err := fmt.Errorf("the snapshot %s, which must keep the last consistent state, cannot be taken; remove one from `blockrepl snapshot list %s`", b.Name, x.v.Name())
 	return errors.Join(err, x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.Stretch = nil }))
 }
 
@@ -248,7 +248,7 @@ func (x *session) catchUp(ctx context.Context) error {
 	case t != nil && t.HasShortcut(ctx, newest):
 		return x.replayAll(ctx, t)
 	case errors.Is(err, archive.ErrNoPoint) && t == nil:
-		return errors.New("the archive has no base of the source yet")
+		return errors.New("the archive has no base of the source yet (no full backup)")
 	case archive.IsDamage(err), errors.Is(err, archive.ErrNoPoint):
 		return stuck // the plan's error advises a restore
 	}

@@ -66,7 +66,7 @@ func (ls *Links) announce(p *server) {
 	case isAlert(err), isDistrusted(err):
 		p.troubled(ls, err) // only this handshake shows which certificate is refused
 	case err != nil:
-		ls.cfg.Logger.Debug("server not reached; it is waited for", "peer", p.id.String(), "err", err)
+		ls.cfg.Logger.Debug("another server was not reached; retrying", "peer", p.id.String(), "err", err)
 	}
 }
 

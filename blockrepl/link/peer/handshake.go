@@ -135,7 +135,7 @@ func certified(conn net.Conn, id record.ServerID) error {
 		return fmt.Errorf("server %s showed no certificate", id)
 	}
 	if err := names(certs[0], id); err != nil {
-		return fmt.Errorf("server %s showed the certificate of another: %w", id, err)
+		return fmt.Errorf("server %s showed the certificate of another server: %w", id, err)
 	}
 	return nil
 }
@@ -172,7 +172,7 @@ func withClock(err error) error {
 	case expired(err):
 		return fmt.Errorf("%w; if this host's clock is wrong set it, else renew the certificate: blockrepl cert renew", err)
 	case isAlert(err):
-		return fmt.Errorf("%w; the other server refused the TLS handshake, and its log says why: if it does not take this one's certificate, that may be revoked, or its clock may be wrong", err)
+		return fmt.Errorf("%w; the other server refused the TLS handshake, and its log says why: if it does not take this server's certificate, the certificate may be revoked, or the other server's clock may be wrong", err)
 	}
 	return err
 }

@@ -40,7 +40,7 @@ func (p *pulse) beat(period, timeout time.Duration) (dead string, gap time.Durat
 	}
 	switch {
 	case p.empty >= deadAfter*timeout:
-		return "nothing was heard for too long", gap
+		return "nothing was heard for too long from the other server", gap
 	case p.seen%2 == 1 && p.still >= writeTimeout:
 		return fmt.Sprintf("a write to the peer has hung for %v", writeTimeout), gap
 	}

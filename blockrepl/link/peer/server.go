@@ -163,7 +163,7 @@ func (p *server) install(ls *Links, l *Link) (*Link, error) {
 	p.mu.Unlock()
 	if was != (record.Incarnation{}) && was != inc {
 		if _, ok := p.swaps.Pass(now, ""); ok {
-			ls.cfg.Logger.Warn("another data directory answers under this server's id; if it was not replaced there are two servers of one id",
+			ls.cfg.Logger.Warn("another data directory answers under this server's id; unless that server was replaced, two servers have the same id",
 				"peer", p.id.String(), "incarnation", inc.String(), "before", was.String())
 		}
 	}

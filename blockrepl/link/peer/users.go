@@ -76,7 +76,7 @@ func (l *Link) admitLocked(v Volume) {
 		return
 	}
 	// The peer's messages to the volume are dropped meanwhile, so the peer is then asked to start over.
-	v.Warn("volume closed the link again and again; it waits before it uses the new one", "peer", l.Peer().String(), "wait", d)
+	v.Warn("a volume has closed the link to a server again and again, so the volume waits before it uses the new link", "peer", l.Peer().String(), "wait", d)
 	time.AfterFunc(d, func() {
 		u.mu.Lock()
 		defer u.mu.Unlock()

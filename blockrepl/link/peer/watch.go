@@ -109,7 +109,7 @@ func (l *Link) judgeSilence(gap, every time.Duration, was bool) bool {
 		return is
 	}
 	if was && gap < cfg.Timeout {
-		l.log(slog.LevelInfo, "peer was only slow; it may be silent for longer from now on", "silent_for", gap, "limit", limit)
+		l.log(slog.LevelInfo, "a peer that seemed down was only slow, so its timeout is longer from now on", "silent_for", gap, "limit", limit)
 	}
 	p.setSilent(is)
 	for _, v := range l.users.list() {

@@ -193,7 +193,7 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 	select {
 	case slots <- struct{}{}:
 	default:
-		reject(http.StatusServiceUnavailable, fmt.Sprintf("server %s carries out %d commands of other servers", r.cfg.Self, cap(slots)), "try again")
+		reject(http.StatusServiceUnavailable, fmt.Sprintf("server %s is already carrying out %d commands of other servers, which is its limit", r.cfg.Self, cap(slots)), "try again")
 		return
 	}
 	admitted := func(ctx context.Context) bool {

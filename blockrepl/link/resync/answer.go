@@ -168,7 +168,7 @@ func (a *Answerer) stick(at stuck) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.stuck != at {
-		a.log.Error("image cannot be read, and a resync cannot pass", "peer", at.peer.String(), "err", at.why)
+		a.log.Error("a part of the image cannot be read, and another server's resync cannot pass that part", "peer", at.peer.String(), "err", at.why)
 	}
 	a.stuck = at
 }

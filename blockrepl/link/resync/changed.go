@@ -251,7 +251,7 @@ func (c *copying) takeRecord(ctx context.Context) error {
 		return err
 	}
 	if page.Since > c.order.Base {
-		return errors.New("the master's record begins after the base")
+		return errors.New("the master's record of changed blocks does not reach back far enough")
 	}
 	q.Oldest = false
 	q.Since = page.Since

@@ -66,7 +66,7 @@ func (c *copying) copyFlaws(flaws []wire.Chunk, x record.Extent) error {
 			err = c.img.MarkBad(k.Offset, k.Length)
 			c.v.Lost(record.Extent{Lo: k.Offset, Hi: k.Offset + k.Length})
 		default:
-			err = fmt.Errorf("content at %d follows a flaw", k.Offset)
+			err = fmt.Errorf("the answer has data at %d after a damaged range", k.Offset)
 		}
 		if err != nil {
 			return err

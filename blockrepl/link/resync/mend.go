@@ -103,7 +103,7 @@ func (m *Mender) Begin(seq record.Seq, err error) {
 		case repaired:
 			m.v.Mended()
 		case m.ctx.Err() == nil:
-			m.log.Error("journal record cannot be read and was not mended", "seq", seq, "err", err)
+			m.log.Error("a journal record cannot be read, and could not be repaired from another server", "seq", seq, "err", err)
 			m.v.Unreadable(seq)
 		}
 	})
@@ -179,7 +179,7 @@ func (m *Mender) fetch(l Transport, seq record.Seq) bool {
 		return false
 	}
 	if err := m.v.Log().Replace(recs[0]); err != nil {
-		m.v.Say(slog.LevelWarn, "another server's record does not mend ours", "peer", l.Peer().String(), "seq", seq, "err", err)
+		m.v.Say(slog.LevelWarn, "a damaged journal record cannot be repaired with another server's copy of it", "peer", l.Peer().String(), "seq", seq, "err", err)
 		return false
 	}
 	m.repaired.Add(1)

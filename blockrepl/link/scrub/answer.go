@@ -191,7 +191,7 @@ func (s *Scrubber) read(ctx context.Context, _ record.ServerID, q *reading) (*re
 		return nil, err
 	}
 	if s.isAccepting() { // a repair would undo the changes that Accept has not reached
-		return nil, errors.New("its image is being accepted")
+		return nil, errors.New("its image is being written to all copies, by `blockrepl volume scrub --accept`")
 	}
 	r := &readout{}
 	if found := damagedIn(x, b.Conditions); len(found) > 0 {
@@ -316,7 +316,7 @@ func (s *Scrubber) settle(ctx context.Context, _ record.ServerID, q *settlement)
 		for _, x := range t.Blocks {
 			for _, piece := range pieces(x) {
 				if err := s.take(ctx, t.From, piece); err != nil {
-					s.log.Warn("outvoted blocks were not repaired", "from", t.From.String(), "extent", piece.String(), "err", err)
+					s.log.Warn("blocks that differ from the majority of the copies were not repaired", "from", t.From.String(), "extent", piece.String(), "err", err)
 					r.Damaged = r.Damaged.With(piece)
 				} else {
 					r.Repaired = r.Repaired.With(piece)

@@ -55,15 +55,15 @@ var notes = map[string]noted{
 
 	replica.NoteJournalFull:     {client.EventDiskFull, "no space for the journal; writes wait until there is"},
 	replica.NoteJournalHasSpace: {client.EventDiskRoom, "there is space for the journal again"},
-	replica.NoteImageFull:       {client.EventDiskFull, "no space for the image; what is committed waits until there is"},
+	replica.NoteImageFull:       {client.EventDiskFull, "no space for the image; committed writes wait in the journal until there is space"},
 	replica.NoteImageHasSpace:   {client.EventDiskRoom, "there is space for the image again"},
 
 	replica.NoteSnapshotGone: {client.EventBookmarkGone, "snapshot {bookmark} is gone from this server: {reason}"},
 	replica.NoteSnapshotLost: {client.EventBookmarkLost, "snapshot {bookmark} is lost: no copy has its content"},
 	replica.NoteRestored:     {client.EventRestored, "the volume holds what the archive {archive} has of {time}"},
-	replica.NoteArchiveGap:   {client.EventArchiveGap, "the archive has a gap, which a new base ends: {reason}"},
+	replica.NoteArchiveGap:   {client.EventArchiveGap, "the archive has a gap, which a new base (full backup) ends: {reason}"},
 	replica.NoteRolledBack:   {client.EventRolledBack, "the volume went back to snapshot {bookmark}; what it held before is snapshot {before}"},
-	replica.NoteActivated:    {client.EventActivated, "the volume is activated, with number {number} of {source}, of {time}"},
+	replica.NoteActivated:    {client.EventActivated, "the volume is activated, with number {number} of {source}, written at {time}"},
 	replica.NoteSuperseded:   {client.EventSuperseded, "cluster {cluster} has activated a standby of the volume, which takes no new writers"},
 
 	// Details.

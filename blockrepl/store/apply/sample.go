@@ -118,7 +118,7 @@ func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 		}
 		p := make([]byte, x.Len)
 		if err := s.img.ReadUnchecked(p, x.Off); err != nil {
-			s.log.Warn("block of the image not compared with what it held", "offset", x.Off, "err", err)
+			s.log.Warn("a block of the image could not be compared with its content before the restart", "offset", x.Off, "err", err)
 			continue
 		}
 		if xxh3.Hash(p) == x.Sum {

@@ -52,7 +52,7 @@ func (a *Archive) planMoment(ctx context.Context, inv *Inventory, until Until) (
 		return p, err
 	}
 	if fill.Unseen {
-		return nil, filling(fmt.Sprintf("volume %s was %s then, and the archive lacks the start of that; choose an earlier or a later moment from `blockrepl backup list`",
+		return nil, filling(fmt.Sprintf("volume %s was %s then, and the archive lacks the start of that operation; choose an earlier or a later moment from `blockrepl backup list`",
 			p.Head.Name, fill.Kind.Activity()))
 	}
 	before, err := a.plan(ctx, inv, func(seq record.Seq, time int64) bool { return seq <= fill.Began && until(seq, time) })
@@ -71,7 +71,7 @@ func (a *Archive) planMoment(ctx context.Context, inv *Inventory, until Until) (
 // CheckNumber returns ErrFilling if the plan stops before seq because that number is no moment.
 func (p *Plan) CheckNumber(seq record.Seq) error {
 	if s := p.Unfinished; s != nil && s.Hides(seq) {
-		return filling(fmt.Sprintf("number %d is no moment of volume %s, which was %s after number %d; add --at %[4]d for what it held before, at %s",
+		return filling(fmt.Sprintf("number %d is no moment (no consistent state) of volume %s, which was %s after number %d; add --at %[4]d for what it held before, at %s",
 			seq, p.Head.Name, s.Kind.Activity(), s.Began, moment(s.BeganAt)))
 	}
 	return nil

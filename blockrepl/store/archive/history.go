@@ -151,7 +151,7 @@ func (c *Catalog) Resolve(q terms.Query) (terms.Answer, error) {
 	case e.Head == nil && c.Damage != nil:
 		return a, c.errMayBeOther(e)
 	case c.nameless != nil && !a.Lasts() && (q.Time.IsZero() || !q.Time.Before(a.Until)):
-		return a, fmt.Errorf("volume %s has ended, and a volume that cannot be read may have its name now; if you mean the earlier one, use its ID, %.8s: %w", q.Name, a.Volume, c.nameless)
+		return a, fmt.Errorf("volume %s has ended, and an archived volume that cannot be read may have its name now; if you mean the earlier volume, use its ID, %.8s: %w", q.Name, a.Volume, c.nameless)
 	}
 	return a, nil
 }

@@ -206,7 +206,7 @@ func (a *Archive) pruneChunks(ctx context.Context, kept []BaseName, remove func(
 			})
 		}
 		if err != nil {
-			return fmt.Errorf("chunks that nobody needs are not deleted: %w", err)
+			return fmt.Errorf("unused chunks of the archive could not be deleted: %w", err)
 		}
 		for _, c := range b.chunks {
 			needed = append(needed, binary.BigEndian.Uint64(c.sum[:]))

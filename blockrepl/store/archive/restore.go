@@ -187,7 +187,7 @@ func lostRecords(h *Head, after, through record.Seq) error {
 // inGap returns an ErrGap that names the restorable moments around the gap after line i.
 func (a *Archive) inGap(ctx context.Context, inv *Inventory, chains chains, i int) error {
 	head := inv.Head
-	before, after := head.Lines[i].To, "the next base begins what can be restored after it"
+	before, after := head.Lines[i].To, "moments after the gap can be restored only from the next base (full backup) on"
 	for _, line := range head.Lines[i+1:] {
 		chain := chains.to(line.To.Pos, line.From.Seq)
 		for _, b := range inv.Bases {
@@ -286,7 +286,7 @@ func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (
 	}
 	if err := p.restoreBase(ctx, to, step); err != nil {
 		if e, ok := errors.AsType[corruptChunk](err); ok && e.marked {
-			err = fmt.Errorf("%w: start the restore again, and it takes another base", err)
+			err = fmt.Errorf("%w: start the restore again, and it takes another base (full backup)", err)
 		}
 		return at, err
 	}

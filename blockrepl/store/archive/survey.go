@@ -43,7 +43,7 @@ func (a *Archive) Survey(ctx context.Context) (*Survey, error) {
 		return nil, err
 	}
 	if inv.Lost != nil {
-		s.Missing = append(s.Missing, fmt.Sprintf("the head (%v); the next records bring a new one", inv.Lost))
+		s.Missing = append(s.Missing, fmt.Sprintf("the head (%v); the servers write a new head with the next records", inv.Lost))
 	}
 	for i, line := range inv.Head.Lines {
 		if line.hole && i > 0 {
@@ -162,7 +162,7 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 	c.Parts = len(s.parts)
 	c.Damage = append(c.Damage, s.Missing...)
 	if len(s.Spans) == 0 && len(s.Missing) == 0 {
-		c.Damage = append(c.Damage, "there is no base yet: nothing can be restored")
+		c.Damage = append(c.Damage, "there is no base yet: nothing can be restored before the first full backup")
 	}
 	present := map[Sum]Object{}
 	err = a.Store.List(ctx, a.dir(chunksDir), "", func(o Object) error {
@@ -187,7 +187,7 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 		case own && check(x.baseName(), "snapshot "+x.Name) || s.includes(x.Number):
 			c.Snapshots++
 		case !own && len(s.Spans) > 0 && x.Number < s.Spans[len(s.Spans)-1].Last.Seq: // the records of a later one are on their way
-			c.damaged(fmt.Errorf("snapshot %s has no base, and the records up to its number, %d, are missing; the servers store one while they have the snapshot", x.Name, x.Number))
+			c.damaged(fmt.Errorf("snapshot %s has no base, and the records up to its number, %d, are missing; the servers store a base (full backup) while they have the snapshot", x.Name, x.Number))
 		}
 	}
 	if ctx.Err() != nil {

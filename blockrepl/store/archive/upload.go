@@ -92,7 +92,7 @@ const (
 )
 
 // ErrNewer means that a newer mastership with a different history writes to the archive.
-var ErrNewer = errors.New("servers with another past and a newer mastership write to this archive")
+var ErrNewer = errors.New("a newer master of this volume, whose history of writes differs from this server's, writes to this archive")
 
 // Refresh reads from the store where the archive ends.
 func (u *Uploader) Refresh(ctx context.Context) error {
@@ -326,7 +326,7 @@ func (u *Uploader) join(ctx context.Context, h *Head) (gap string, err error) {
 	if err := u.maySkip(asked); err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("records from number %d on were not kept until the archive had them", h.End().Seq+1), u.begin(h, now)
+	return fmt.Sprintf("records from number %d on were not kept in the journal until the archive had them", h.End().Seq+1), u.begin(h, now)
 }
 
 // diverged reports whether the archive and the journal conflict, and returns their last common number.

@@ -179,7 +179,7 @@ func (o *opening) account() error {
 	if used < o.held {
 		o.cache.maps.Release(o.held - used)
 	} else if enough := o.cache.maps.TryAcquire(used - o.held); !enough {
-		return fmt.Errorf("%w, because this one lies %d records after its base; close another, choose a moment soon after a base, or restore it",
+		return fmt.Errorf("%w, because this backup lies %d records after its base (full backup); close another backup, choose a moment soon after a base, or restore the backup",
 			ErrTooLarge, max(o.plan.End.Seq, o.base.From.Seq)-o.base.From.Seq)
 	}
 	o.held = used

@@ -36,7 +36,7 @@ const (
 )
 
 // ErrTooMany is returned if the book is full.
-var ErrTooMany = errors.New("space is held for too many commands and moves; try again")
+var ErrTooMany = errors.New("disk space is reserved for too many commands and moves; try again")
 
 // Server is the server whose disks a Book accounts for.
 type Server interface {

@@ -67,7 +67,7 @@ func (s *Store) Open(o Options) *Record {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		r.failed = true
-		o.Logger.Info("the record of changes begins anew", "seq", uint64(o.Applied), "reason", err)
+		o.Logger.Info("the record of changes begins anew, without the earlier changed blocks", "seq", uint64(o.Applied), "reason", err)
 	default:
 		r.origin = found.origin
 		r.saved = found.span

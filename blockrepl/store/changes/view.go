@@ -15,7 +15,7 @@ import (
 // memory.
 
 // ErrUnknown means that the record cannot say what has changed. Any block may have.
-var ErrUnknown = errors.New("the record of changes cannot vouch for that number")
+var ErrUnknown = errors.New("the record of changes cannot say which blocks have changed since that number")
 
 // View holds the changes since a number, as they were when it was opened. It may be read many times, also concurrently.
 type View struct {

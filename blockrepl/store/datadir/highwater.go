@@ -119,7 +119,7 @@ func openHighWater(o *Options) (*HighWaterFile, error) {
 	if valid == 0 {
 		// Missing high-water marks are no reason to reject the journal, since the peers remember too. But a single crash
 		// cannot damage both slots, so warn.
-		o.Logger.Warn("marks file is damaged; what this server once held is known to its peers only", "file", path)
+		o.Logger.Warn("marks file is damaged; only the other servers can now tell whether this server has lost records", "file", path)
 	}
 	return m, nil
 }
@@ -252,7 +252,7 @@ func (m *HighWaterFile) Write() error {
 	b := appendHighWater(m.spare[:0], gen, m.order, m.byVol)
 	m.mu.Unlock()
 	for _, v := range gone {
-		m.log.Warn("marks file is full; what this server once held of a volume is known to its peers only", "volume", v.String())
+		m.log.Warn("marks file is full; only the other servers can tell whether this server has lost records of a volume", "volume", v.String())
 	}
 
 	slot := gen % 2

@@ -56,7 +56,7 @@ func Salvage(j *journal.Journal, wall func() time.Time, logr *slog.Logger) error
 		if err != nil {
 			return fmt.Errorf("volume %q: %w", h.State.Name, err)
 		}
-		logr.Error("journal of a volume is damaged and what does not hang together was set aside; this server must be resynced",
+		logr.Error("journal of a volume is damaged and its inconsistent records were set aside; this server must be resynced",
 			"volume", h.State.Name, "seq", last.Seq, "err", damage)
 	}
 	return nil
@@ -131,7 +131,7 @@ func FindLogs(j *journal.Journal, volumes []Volume, inCatalog func(record.Volume
 	f := &FoundLogs{Whole: map[string]*journal.Log{}, Damaged: map[string]error{}}
 	list, err := NamedLogs(j)
 	if errors.Is(err, journal.ErrIncomplete) {
-		logr.Error("the journal's list of volumes is damaged; those that have records were found by them", "err", err)
+		logr.Error("the journal's list of volumes is damaged; the volumes that have records were found through their records", "err", err)
 		f.nameless = append(f.nameless, err)
 	} else if err != nil {
 		return nil, err
@@ -154,7 +154,7 @@ func FindLogs(j *journal.Journal, volumes []Volume, inCatalog func(record.Volume
 			f.Damaged[n.Name] = n.Err
 		case !promises[id]:
 			f.nameless = append(f.nameless, fmt.Errorf("volume %s: %w", id, n.Err))
-			logr.Error("journal of a volume is damaged, with its name", "uuid", id.String(), "err", n.Err)
+			logr.Error("journal of a volume is damaged, including the volume's name", "uuid", id.String(), "err", n.Err)
 		}
 	}
 	return f, nil

@@ -161,7 +161,7 @@ func (p *placeFile) checkOwner(files Files, data, dir string) error {
 		has = "another journal, or an old copy"
 	}
 	if dir != p.Dir {
-		return misplaced("%s holds %s; the journal of %s was last in %s: correct the key journal, or move it: blockrepl journal move %s %s", dir, has, data, p.Dir, data, dir)
+		return misplaced("%s holds %s; the journal of %s was last in %s: correct the key journal in the configuration, or move the journal: blockrepl journal move %s %s", dir, has, data, p.Dir, data, dir)
 	}
 	return misplaced("%s holds %s: mount the disk with the journal of %s. %s", dir, has, data, ifLost)
 }

@@ -108,7 +108,7 @@ func memoryPath(data string) string { return filepath.Join(data, "disks") }
 func readMemory(files datadir.Files, data string) ([]remembered, error) {
 	m, err := readSealed[memory](files, memoryPath(data))
 	if errors.Is(err, errDamaged) {
-		err = fmt.Errorf("%w: mount all disks, then delete it; the server reads their labels again", err)
+		err = fmt.Errorf("%w: mount all disks, then delete that file; the server reads their labels again", err)
 	}
 	if m == nil {
 		return nil, err

@@ -276,9 +276,9 @@ func (k *Custodian) Troubles() (why, next string) {
 	}
 	switch h := retained[0]; {
 	case h.Away:
-		next = fmt.Sprintf("bring disk %s back, so that its image can supply what it has", h.Disk)
+		next = fmt.Sprintf("bring disk %s back, so that the other copies can fetch data from its image", h.Disk)
 	case h.Snapshots && h.Rejoin != "":
-		next = fmt.Sprintf("make it a member again, so that the others can fetch them: %s (`%s` would destroy them)", h.Rejoin, h.Delete)
+		next = fmt.Sprintf("make it a member again, so that the other servers can fetch its snapshots: %s (`%s` would destroy them)", h.Rejoin, h.Delete)
 	case h.Objection == *errRemoved:
 		next = "wait until the removed volume expires; if its servers have lost their data, import this last image, or destroy it: " + h.Delete
 	case h.Kind == FoundImage:

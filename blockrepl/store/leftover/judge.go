@@ -76,7 +76,7 @@ type Objection struct {
 func (h *Objection) Error() string { return h.Why }
 
 // ErrUnserved is the Objection of an image whose volume has no master.
-var ErrUnserved = &Objection{Why: "no other server serves the volume, so it may be the last good one"}
+var ErrUnserved = &Objection{Why: "no other server serves the volume, so this image may be the last good one"}
 
 // errRemoved lasts until a member deletes the removed volume. That never happens if all members have lost their data.
 var errRemoved = &Objection{Why: "the volume is removed, but has not expired"}

@@ -124,7 +124,7 @@ type extentMap struct {
 	closed bool
 }
 
-var errMapClosed = errors.New("nobody looks at it any more")
+var errMapClosed = errors.New("the snapshot's view is closed")
 
 // add adds pieces, oldest first, and reports whether the caller should call move.
 func (a *extentMap) add(list ...piece) (long bool) {

@@ -44,7 +44,7 @@ const (
 	layYieldMax = time.Millisecond
 )
 
-var errNoLayout = errors.New("it is no longer used, or its space is needed")
+var errNoLayout = errors.New("the index of the snapshot's blocks is no longer used, or its space is needed")
 
 // Scratch is a file that is gone when it is closed, and after a crash.
 type Scratch interface {
@@ -227,7 +227,7 @@ func (v *View) keepLayout(l *layout, err error) {
 	if err == nil {
 		<-v.wanted.Done()
 	} else if !errors.Is(err, errNoLayout) {
-		v.p.o.Logger.Debug("old contents are looked up one by one", "err", err)
+		v.p.o.Logger.Debug("no index of a snapshot's blocks could be built, so each block is looked up separately", "err", err)
 	}
 	l.through.Store(0)
 	for _, f := range l.files {

@@ -150,7 +150,7 @@ func insert(list []Snapshot, b Snapshot) []Snapshot {
 func (p *Past) takeMixed(b Snapshot) error {
 	p.setSince(blocks{}) // as in Take
 	if b.Automatic() {
-		p.reportGone([]Snapshot{b}, "its image was being copied from another server when it was taken")
+		p.reportGone([]Snapshot{b}, "the image was being copied from another server when the snapshot was taken")
 	} else if b.Seq > p.snapshots.Passed {
 		p.change(func() {
 			p.snapshots.Passed = b.Seq

@@ -407,7 +407,7 @@ func (p *Past) forget() {
 	p.thinned.Store(true)
 	before := log.Bytes()
 	if err := log.Trim(upto); err != nil {
-		p.o.Logger.Warn("old contents that nobody needs are not freed yet", "err", err)
+		p.o.Logger.Warn("unused old contents of snapshots are not freed yet", "err", err)
 		return
 	}
 	p.o.Space.Freed(before - log.Bytes())

@@ -173,7 +173,7 @@ func (v *View) add(list []content) (long bool) {
 // move spills a to a file and logs a failure.
 func (v *View) move(a *extentMap) {
 	if err := a.move(); err != nil {
-		v.p.o.Logger.Warn("where old contents are stays in memory", "err", err)
+		v.p.o.Logger.Warn("cannot write the index of a snapshot's blocks to disk, so the index stays in memory", "err", err)
 	}
 }
 

@@ -121,7 +121,7 @@ func (a *Archiver) auditBase(ctx context.Context, name archive.BaseName, now tim
 		return a.usable, nil
 	}
 	if !suspect.confirmed {
-		a.v.Warn("the archive has lost objects and needs a new base", "archive", a.o.Store.String(), "err", err)
+		a.v.Warn("the archive has lost objects and needs a new base (full backup)", "archive", a.o.Store.String(), "err", err)
 	}
 	return nil, nil
 }

@@ -57,7 +57,7 @@ func (s *Service) Follow(runner *jobs.Runner, c Cluster) {
 	s.addSharedJobs(runner)
 	r := &removals{Cluster: c, service: s}
 	runner.Add(jobs.Kind{Name: "note removals in the archive", Routine: true, Every: describeEvery, Retry: backoff.Between(describeEvery, describeRetry),
-		Warn: "the archive may list a removed volume as living"}, r.step)
+		Warn: "the archive may still list a removed volume as existing"}, r.step)
 }
 
 func (r *removals) step(ctx context.Context) error {

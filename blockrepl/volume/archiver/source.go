@@ -104,7 +104,7 @@ func (a *Archiver) changesSince(epoch record.Epoch, seq record.Seq) archive.Chan
 	return func(ctx context.Context, visit func(record.Extent)) bool {
 		view, err := a.v.ChangesSince(epochs.Point{Epoch: epoch, Seq: seq})
 		if err != nil {
-			a.host.Logger.Info("the base is made without the record of changes", "seq", uint64(seq), "err", err)
+			a.host.Logger.Info("the base (full backup) is made without the record of changed blocks", "seq", uint64(seq), "err", err)
 			return false
 		}
 		defer view.Close()

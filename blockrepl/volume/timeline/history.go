@@ -49,7 +49,7 @@ func (t *Timeline) autoSnapshot() {
 		ctx, cancel := context.WithTimeout(ctx, historyRetry)
 		defer cancel()
 		if err := t.takeAutomatic(ctx, wanted); err != nil && !errors.Is(err, apply.ErrStopped) {
-			t.o.Logger.Debug("no automatic snapshot; tried again", "err", err)
+			t.o.Logger.Debug("an automatic snapshot could not be taken; retrying", "err", err)
 		}
 		return nil
 	})

@@ -191,7 +191,7 @@ func (s *survey) moveWait() moveWait {
 	}
 	what := names(lacked)
 	if r.Stuck != "" {
-		return moveWait{fmt.Sprintf("%s cannot fetch %s: %s", to, what, r.Stuck), fmt.Sprintf("repair that on %s, or remove snapshots that you no longer need", to)}
+		return moveWait{fmt.Sprintf("%s cannot fetch %s: %s", to, what, r.Stuck), fmt.Sprintf("repair the cause on %s, or remove snapshots that you no longer need", to)}
 	}
 	return moveWait{why: fmt.Sprintf("%s is still fetching %s", to, what)}
 }

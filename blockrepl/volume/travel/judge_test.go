@@ -50,7 +50,7 @@ func TestMoveWaitsForEverySnapshotThatCanArrive(t *testing.T) {
 		"has has lacks":           {why: "c is still fetching snapshot monday"},
 		"has has damaged":         {why: "c is still fetching snapshot monday"},
 		"has silent has":          {why: "b has not listed its snapshots yet"},
-		"has has lacks,stuck":     {"c cannot fetch snapshot monday: no space", "repair that on c, or remove snapshots that you no longer need"},
+		"has has lacks,stuck":     {"c cannot fetch snapshot monday: no space", "repair the cause on c, or remove snapshots that you no longer need"},
 	} {
 		if got := draining(words).moveWait(); got != want {
 			t.Errorf("%s: %q, want %q", words, got, want)

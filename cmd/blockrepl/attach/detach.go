@@ -34,8 +34,8 @@ func (a *attachment) detachForeign() error {
 	backendID, _ := a.device.backend()
 	a.foreignID = &backendID
 	if a.checkOwned() != nil {
-		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("detach: %s was attached by a program that alone can detach it", a.device.path),
-			Next: "end its use (umount), then that program"}
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("detach: %s was attached by another program, and only that program can detach it", a.device.path),
+			Next: "end its use (umount), then stop that program"}
 	}
 	err := a.detachUnused()
 	if err == nil {
@@ -71,7 +71,7 @@ func (a *attachment) detach() error {
 		return nil
 	}
 	if used, ok := errors.AsType[*inUseError](err); ok {
-		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("attach: %s %w and stays attached, but nobody reconnects it", a.device.path, used),
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("attach: %s %w and stays attached, but nobody reconnects it if its connection breaks", a.device.path, used),
 			Next: "run the same command again; or end that use (umount), then type: blockrepl detach " + a.device.path}
 	}
 	return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("attach: %s stays attached, because nobody can tell whether it is in use: %w", a.device.path, err),

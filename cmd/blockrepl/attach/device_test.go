@@ -108,7 +108,7 @@ func TestAttachFindsTheHostsNetwork(t *testing.T) {
 	if err := os.Link(filepath.Join(k.dir, "proc/self/ns/net"), filepath.Join(k.dir, "proc/1/ns/net")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := look(); err == nil || !strings.Contains(err.Error(), "process 1 is in it, too") {
+	if _, err := look(); err == nil || !strings.Contains(err.Error(), "process 1 is in the same network namespace") {
 		t.Errorf("in a container with processes of its own: %v", err)
 	}
 	os.Remove(filepath.Join(k.dir, "proc/1/ns/net"))

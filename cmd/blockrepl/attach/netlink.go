@@ -106,7 +106,7 @@ func hostNetwork(proc string) (*os.File, error) {
 				return host, nil
 			}
 			host.Close()
-			err = errors.New("process 1 is in it, too")
+			err = errors.New("process 1 is in the same network namespace")
 		}
 	}
 	return nil, &term.Failure{Code: term.ExitError,

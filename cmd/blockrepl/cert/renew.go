@@ -163,7 +163,7 @@ func (k *Keys) Accept(signed *client.SignedCertificate, key *ecdsa.PrivateKey, c
 	}
 	r := &Renewal{Cert: certs[0], ca: certs[1], key: key, replaces: k.configured}
 	if key == nil || !key.PublicKey.Equal(r.Cert.PublicKey) {
-		return nil, errors.New("the new certificate answers no open request; the server may have restarted")
+		return nil, errors.New("the new certificate does not match a pending signing request; the server may have restarted")
 	}
 	if err := r.Cert.CheckSignatureFrom(r.ca); err != nil {
 		return nil, fmt.Errorf("the new certificate: %w", err)

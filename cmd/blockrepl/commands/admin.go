@@ -32,7 +32,7 @@ func adminFlags(more ...cli.Flag) []cli.Flag {
 			Usage: "ask the server on another host, at `HOST` or HOST:PORT, by certificate (see `blockrepl cert create --for-admin`)"},
 		&cli.StringFlag{Name: "certificates", EnvVars: config.Env("CERTIFICATES"),
 			Usage: "`DIR` with the certificate for --host (default: the config's, else ~/.config/blockrepl)"},
-		&cli.StringFlag{Name: "server", Usage: "have server `ID` answer, whichever is asked"},
+		&cli.StringFlag{Name: "server", Usage: "pass the command on to server `ID`, and print that server's answer"},
 		config.FileFlag(),
 		&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
 		jsonFlag(),
@@ -48,7 +48,7 @@ func noAnswer(e *client.NoAnswerError) *term.Failure {
 	case errors.Is(e.Err, context.DeadlineExceeded) && e.Command:
 		return &term.Failure{Code: term.ExitUnreachable, Err: fmt.Errorf("no answer from %s in time", e.Addr), Next: mayStill + "; --timeout gives a command more time"}
 	case errors.Is(e.Err, context.DeadlineExceeded):
-		return &term.Failure{Code: term.ExitUnreachable, Err: fmt.Errorf("no answer from %s in time", e.Addr), Next: "look at the server's log, or give it more with --timeout"}
+		return &term.Failure{Code: term.ExitUnreachable, Err: fmt.Errorf("no answer from %s in time", e.Addr), Next: "look at the server's log, or give the command more time with --timeout"}
 	case errors.Is(e.Err, context.Canceled) && e.Command:
 		return &term.Failure{Code: term.ExitError, Err: errors.New("interrupted"), Next: mayStill}
 	case errors.Is(e.Err, context.Canceled):

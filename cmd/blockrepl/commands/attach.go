@@ -21,11 +21,11 @@ func attachCommand() *cli.Command {
 		Name:      "attach",
 		Usage:     "attach a volume as a block device, and keep it attached",
 		UsageText: "blockrepl attach DEVICE VOLUME SERVER [SERVER …] [--backup] [--at MOMENT] [--writable]",
-		Description: `Connects DEVICE, such as /dev/nbd0, to VOLUME on the first SERVER (host:port) that serves
-it, and keeps running. When the connection dies, or the server stops answering while
-another one takes this client, it connects to the next server and hands the new socket to
-the kernel, which sends unanswered requests again. A mounted file system waits and sees no
-error. A server that is only slow is not left.
+		Description: `Connects DEVICE, such as /dev/nbd0, to VOLUME on the first SERVER (host:port) that serves it, and
+keeps running. When the connection dies, or the server stops answering while another one takes
+this client, it connects to the next server and hands the new socket to the kernel, which sends
+unanswered requests again. A mounted file system waits and sees no error. The command stays with
+a server that is only slow.
 
 One SERVER is enough, since every server exports every volume. The command learns the
 addresses of the volume's copies from it. Prefer the server or door on this host
@@ -34,28 +34,29 @@ addresses of the volume's copies from it. Prefer the server or door on this host
 After "blockrepl volume resize" the device grows within seconds, even while it is mounted. Then
 grow the file system: resize2fs DEVICE, or xfs_growfs.
 
-SIGINT or SIGTERM detaches the device, unless it is in use by a mount, as swap or by a
-program. Then it stays attached, but nobody reconnects it until you run the same command
-again. "blockrepl detach" detaches a device later, if it is not in use.
+SIGINT or SIGTERM detaches the device, unless it is in use by a mount, as swap or by a program. A
+device in use stays attached, but nobody reconnects it until you run the same command again.
+"blockrepl detach" detaches a device later, if it is not in use.
 
 Each connection carries a newer token, taken from the clock, so that a write stuck in an old
-server can never overwrite a newer one. If a client of this name has written with a token
-from a clock that was ahead, a new start continues above that token. Of two running commands
-with one client name the one that was started first ends, with status 3.
+server can never overwrite a newer one. If a client of this name has written with a token from a
+clock that was ahead, a new start continues above that token. If two running commands use the
+same client name, the command that was started first ends with status 3.
 
 --takeover takes the volume from its holder before the device appears. A device that has lost
 its volume to another client never writes again, not even after that client has left or this
 command is started again. The command then ends with status 3.
 
-With --at the device shows what the volume held at a snapshot, or at a time such as -15m,
-while the volume stays in use. To mount it, add --writable: a file system's journal may still
-hold files that were synced before, and to replay it takes writes. The volume never sees them,
-and they are gone when the device is detached. XFS also needs mount -o nouuid.
+With --at the device shows what the volume held at a snapshot, or at a time such as -15m, while
+the volume stays in use. To mount the device, add --writable, because the file system must write
+to replay its journal, which may still hold synced files. These writes never reach the volume,
+and are gone when the device is detached. XFS also needs mount -o nouuid.
 
 With --backup the device shows the volume as the archive has it: at --at, or else its newest
 state. VOLUME and --at mean what --source and --at mean to "blockrepl backup restore", so the
 volume may be removed, or belong to another cluster. The server downloads only what you read.
-Name every SERVER that may take over, because a backup has no copies to learn of.
+Name every SERVER that may take over, because the command cannot learn other servers for a
+backup.
 
 With --connections the kernel gives each group of CPUs its own connection to the server, so a
 large read does not delay the small ones of other CPUs. All connections move together. The
@@ -92,8 +93,8 @@ EXIT STATUS:
 			&cli.IntFlag{Name: "connections", Value: 1, Usage: "open `N` connections to the server, at most 16 and best no more than this host has CPUs"},
 			&cli.StringFlag{Name: "at", Usage: "attach what the volume held at `SNAPSHOT`, or at a time, read-only"},
 			&cli.BoolFlag{Name: "backup", Usage: "attach the volume's backup in the archive, read-only, without restoring it"},
-			&cli.BoolFlag{Name: "writable", Usage: "with --at or --backup: take writes, and forget them at the end"},
-			&cli.StringFlag{Name: "changes", Value: attach.DefaultChangesDir, Usage: "with --writable: keep what is written in a file in `DIR` until then"},
+			&cli.BoolFlag{Name: "writable", Usage: "with --at or --backup: accept writes, and discard them at the detach"},
+			&cli.StringFlag{Name: "changes", Value: attach.DefaultChangesDir, Usage: "with --writable: keep the writes in a file in `DIR`"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "request-timeout", Value: attach.DefaultTimeout, Usage: "`TIME` after which the kernel resends unanswered requests at a fail-over; it also logs each request that waits longer"}},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "silence", Value: 4 * time.Second, Usage: "an idle connection ends when its host is silent for `TIME`, at most 2m"}},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "give-up", Value: 24 * time.Hour, Usage: "if no server is found, I/O errors begin after `TIME`, in whole seconds"}},

@@ -20,22 +20,25 @@ func backupActivateCommand() *cli.Command {
 		Name:      "activate",
 		Usage:     "let clients write to standbys",
 		UsageText: "blockrepl backup activate VOLUME... | --all [--ignore-archive] [--accept-loss] [options]",
-		Description: `Each standby takes the rest of its archive, if that answers, and becomes an ordinary volume. It
-holds a state that its source had, and the command prints which. It needs neither the first
-site nor the archive. VOLUME may be a pattern. --all leaves out the standbys whose source was
-removed or replaced, and stops following. After an interruption, repeat the command.
+		Description: `A standby is a volume that follows the backups of a volume in another cluster, its source. Each
+standby applies the remaining writes from the archive, if the archive answers, and becomes an
+ordinary volume. The command prints which state of the source the volume holds. The command needs
+neither the first site nor the archive. VOLUME may be a pattern. --all leaves out the standbys
+whose source was removed or replaced, and stops following. After an interruption, repeat the
+command.
 
 The standbys first get the names that their sources have. If a volume has no standby, or none
-under its name, the others are activated and the command exits with 1. To activate a standby
-under another name than its source's, give the first 8 digits of its UUID as VOLUME.
+under its name, the other standbys are activated and the command exits with 1. To activate a
+standby under another name than its source's, give the first 8 digits of its UUID as VOLUME.
 
 Nothing stops the clients of the first site: make sure that they are gone. For a planned switch,
 stop them, type "blockrepl backup wait VOLUME" there, and activate here. Nothing is lost then.
 If the source may have had a later state, the command says so, and still exits with 0.
 With --json, "incomplete" has the reason.
 
-A volume is superseded once its standby was activated elsewhere. With --accept-loss it keeps its
-own content and takes writers again, and the other one is superseded instead.
+A volume is superseded once its standby was activated elsewhere. If you activate a superseded
+volume with --accept-loss, it keeps its own content and accepts writes again. The volume that was
+activated elsewhere is then superseded instead.
 
 EXAMPLES:
    blockrepl backup activate --all --dry-run

@@ -23,8 +23,9 @@ matches. The servers keep the standbys up to date, and add new volumes by themse
 you add --stop or activate all. They only read the archive. Clients can read a standby's
 snapshots and clone them, but cannot write to it. "blockrepl status" shows the lag.
 
-This is also the way back. A volume whose standby was activated elsewhere becomes a standby
-of that one, and a held snapshot keeps what it had. Stop its clients first.
+Use this command also to fail back to the first site. A volume whose standby was activated
+elsewhere becomes a standby of the activated volume, and a held snapshot keeps its old content.
+Stop the volume's clients first.
 
 Repeat the command to change the patterns, the key or the archive's address. Existing standbys
 continue.

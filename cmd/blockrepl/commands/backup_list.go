@@ -20,9 +20,9 @@ func backupListCommand() *cli.Command {
 		Usage:     "list the volumes and moments that can be restored",
 		UsageText: "blockrepl backup list [VOLUME] [--archive URL] [options]",
 		Description: `Lists the volumes of an archive: from when to when each can be restored, its label and named
-snapshots, whether it was removed, which volume it continues, and its former names. With a
-VOLUME it also shows the options, every snapshot, and from when to when it had each name. The
-server that you ask reads the archive, with its own credentials.
+snapshots, whether it was removed, which volume it continues, and its former names. With a VOLUME
+the command also shows the options, every snapshot, and when the volume had each name. The server
+that you ask reads the archive, with its own credentials.
 
 EXAMPLES:
    blockrepl backup list

@@ -27,23 +27,24 @@ func backupRestoreCommand() *cli.Command {
 		UsageText: "blockrepl backup restore VOLUME [--source NAME[@SNAPSHOT]] [--at TIME|SNAPSHOT|NUMBER] [options]\n   blockrepl backup restore --all [PATTERN …] [--at TIME|SNAPSHOT] [options]\n   blockrepl backup restore --cancel [JOB …]",
 		Description: `Fills VOLUME with what a volume held, as an archive has it: the newest state, or that of --at.
 TIME is such as -15m or 2026-01-31T15:04. If the cluster has no VOLUME, it is created: that is
-much faster than filling an existing one. It is called VOLUME.partial until it is whole.
-The backup supplies the options that no flag gives. Those that cannot hold in this cluster are
-named and left out, and so is the label under another name. Snapshots stay in the archive.
---from and --to are other spellings of --archive and --at.
+much faster than filling an existing one. It is called VOLUME.partial until it is whole. The
+backup supplies the options that no flag gives. The command names and leaves out the options that
+do not fit this cluster. It also leaves out the label if you restore under another name.
+Snapshots stay in the archive. --from and --to are other spellings of --archive and --at.
 
-It is refused once a client has written to the volume, if it is a clone, or while another restore
-fills it. To go back on a volume in use, see "blockrepl snapshot rollback"; to look at an old
-state, restore it under another name. The beginning of an existing volume is written last:
-after an interruption it does not look whole. Run the command again then.
+The restore is refused if a client has written to VOLUME, if VOLUME is a clone, or while another
+restore fills VOLUME. To go back on a volume in use, see "blockrepl snapshot rollback"; to look
+at an old state, restore it under another name. The beginning of an existing volume is written
+last, so that a half-restored volume does not look usable. After an interruption, run the command
+again.
 
 --all restores every volume of the archive, or those whose name, label or id matches a PATTERN.
-It leaves out those whose place a later one has taken, and removed ones unless a PATTERN is their
-name or id. With a TIME it restores the volumes that existed then. Several are filled at once,
-each by one of its own servers, so every server needs the key. A volume is called NAME.partial
-until it is whole. One that fails stops no other. A volume of the same name is replaced if it
-was never written, such as the vol0 of "blockrepl setup"; with --no-majority also if it is
-unreachable.
+It leaves out a volume that a later volume has replaced. It leaves out a removed volume unless a
+PATTERN is exactly that volume's name or id. With a TIME it restores the volumes that existed
+then. Several are filled at once, each by one of its own servers, so every server needs the key.
+A volume is called NAME.partial until it is whole. If one volume fails, the others continue. An
+existing volume of the same name is replaced if it was never written, such as the vol0 of
+"blockrepl setup". With --no-majority an unreachable volume of the same name is replaced too.
 
 --all is a job of the servers, which "blockrepl jobs" lists. It continues after Ctrl-C or
 --timeout, and if its server restarts or is lost. The same command watches the job again.
@@ -63,7 +64,7 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "all", Usage: "restore every volume of the archive, or those that match a PATTERN"},
 			&cli.BoolFlag{Name: "cancel", Usage: "stop the running jobs of --all, or those with the given ids"},
 			&cli.StringFlag{Name: "at", Usage: "as it was at `TIME`, at a snapshot or at a number (default: the newest state)"},
-			&cli.StringFlag{Name: "source", Usage: "the volume is called `NAME` in the archive (with a TIME: was called so then), or has this uuid; NAME@SNAPSHOT is one of its snapshots (default: VOLUME)"},
+			&cli.StringFlag{Name: "source", Usage: "the volume is called `NAME` in the archive (with a TIME: had that name at that time), or has this uuid; NAME@SNAPSHOT is one of its snapshots (default: VOLUME)"},
 			&cli.StringFlag{Name: "cluster", Usage: "with --all, the backups were made by the cluster `NAME` (default: this one, or the archive's only one)"},
 			&cli.BoolFlag{Name: "accept-loss", Usage: "continue without the options of a volume whose description is damaged"},
 			ignoreSpaceFlag(),

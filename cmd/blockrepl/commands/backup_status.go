@@ -216,7 +216,7 @@ func archiveReach(a *client.ArchiveStatus) string {
 	case a.Unused || a.Unseen || a.LeftOut != "":
 		return ""
 	case a.Oldest.IsZero():
-		return "cannot restore it before the first base is there"
+		return "cannot restore it before the first base (full backup) is there"
 	}
 	return "back to " + client.FormatTime(a.Oldest)
 }

@@ -188,7 +188,7 @@ func (b *awaitedBackup) note(current *client.CurrentBackup) {
 	}
 	b.archive, b.doubt = current.Archive, ""
 	if b.archive == nil {
-		b.err = &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, nor stands by for it", current.Server, b.name),
+		b.err = &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, and is not ready to take that task over from another server", current.Server, b.name),
 			Next: "see blockrepl status " + b.name + ", and docs/archive.md"}
 	}
 	b.over = b.archive == nil || b.archive.LeftOut != "" || b.archive.HasAll(b.number)
@@ -209,7 +209,7 @@ func (b *awaitedBackup) outcome() string {
 	case a.LeftOut != "":
 		return fmt.Sprintf("%s is not archived: %s", b.name, a.LeftOut)
 	case a.Unused:
-		return fmt.Sprintf("nobody has written to %s, and the archive need not have it", b.name)
+		return fmt.Sprintf("nobody has written to %s, so it needs no backup", b.name)
 	default:
 		return fmt.Sprintf("%s can be restored from the archive as it is at number %d, %s", b.name, a.Number, client.FormatTime(a.Newest))
 	}

@@ -25,16 +25,17 @@ func balanceCommand() *cli.Command {
 counts the same. A master hands over gracefully, one volume after the other; nothing is lost,
 and clients wait a few milliseconds. It stops at the first error; what has moved stays.
 
-A volume that is not healthy stays where it is, and only a server in sync gets one. A master
-that follows its writer ("blockrepl volume set") stays too. Any server can be asked.
+A volume that is not healthy keeps its master, and only a server in sync becomes a master. A
+master that follows its writer ("blockrepl volume set") stays too. Any server can be asked.
 
 With balance = "auto" in the configuration of the servers they do so by themselves, once a
 server has returned and all volumes are healthy again.
 
-With --move-copies it moves data instead: first members that break their volume's tags or apart
-or share a zone needlessly, then copies from the fullest disks to the emptiest. A copy at which
-clients are attached stays on its server. Each run moves a copy at most once, and at most one
-member of a volume to another server. The servers carry on if you interrupt the command.
+With --move-copies the command moves data instead. It first moves members that violate their
+volume's option tags or apart, or that share a zone needlessly. Then it moves copies from the
+fullest disks to the emptiest. A copy at which clients are attached stays on its server. Each run
+moves a copy at most once, and at most one member of a volume to another server. The servers
+carry on if you interrupt the command.
 
 EXAMPLES:
    blockrepl server balance --move-copies --dry-run

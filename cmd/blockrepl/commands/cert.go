@@ -37,16 +37,16 @@ and other servers; it names the cluster and the id, so that no client can pass f
 server. A client's name is its identity: its permissions go by it, and it holds a volume
 under that name.
 
-With an admin's certificate every command works from a workstation, by --host; a viewer
-sees all but what clients have written, and changes nothing. Neither opens a volume.
+With an admin's certificate every command works from a workstation, by --host. A viewer sees
+everything except the data of volumes, and changes nothing. Neither certificate opens a volume.
 
 nbdinfo and nbdcopy take a client's directory in the URI. nbdfuse and fio look in
 /etc/pki/libnbd as root, and in ~/.pki/libnbd otherwise.
 
-Nothing is overwritten. An existing CA is used again, so that you can add clients later;
-a warning appears if it was made for another cluster.
-With --config only the missing certificates of servers are made. "blockrepl cert renew"
-renews those of running servers. To make any other again, move its directory away.
+Nothing is overwritten. An existing CA is used again, so that you can add clients later; a
+warning appears if it was made for another cluster. With --config only the missing certificates
+of servers are made. "blockrepl cert renew" renews those of running servers. To make any other
+certificate again, move its directory away.
 
 EXAMPLES:
    blockrepl cert create --dir pki --cluster lab --for-server a=10.0.0.1,host-a --for-client db1

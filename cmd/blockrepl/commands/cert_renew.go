@@ -59,7 +59,7 @@ EXIT STATUS:
    0 all are renewed   1 one is not, or an error   2 wrong usage, or there is no CA
    6 the server does not answer`,
 		Flags: adminFlags(
-			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, as setup and cert leave it"},
+			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, where setup and cert create put it"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: setupValid, Usage: "the certificates are valid for `TIME`, five years by default"}},
 			&cli.StringFlag{Name: "old-ca", Usage: "also renew certificates that a CA in `FILE` signed"},
 			dryRunFlag(),

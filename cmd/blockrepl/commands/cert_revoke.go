@@ -28,10 +28,10 @@ func certRevokeCommand() *cli.Command {
 admin or viewer. Within seconds they open no link, volume, command or page on any server,
 and what they have opened is closed. A server that is down learns of it when it returns.
 
-A majority of the servers must store the revocation. It cannot be undone, but a certificate
-that you make afterwards for the same name is valid. The command needs no CA. Where the CA's
-directory is, it refuses a name that has no certificate there, unless you give --role. If
-no certificate of NAME is known, it stores the revocation and warns that NAME may be wrong.
+A majority of the servers must store the revocation. It cannot be undone, but a certificate that
+you make afterwards for the same name is valid. The command needs no CA. On the host with the
+CA's directory, the command refuses a name that has no certificate there, unless you give --role.
+If no certificate of NAME is known, it stores the revocation and warns that NAME may be wrong.
 
 A revoked server is cut off, as if it had failed. To keep it running after its key was copied,
 renew it first and then use --older. Retiring or replacing a server revokes its certificate too.
@@ -47,11 +47,11 @@ EXIT STATUS:
    4 stored, but a server's version ignores it   6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "role", Usage: "NAME has this `ROLE`: server, client, admin or view"},
-			&cli.BoolFlag{Name: "older", Usage: "spare the certificate that the server NAME uses"},
+			&cli.BoolFlag{Name: "older", Usage: "revoke only certificates older than the one that server NAME uses now"},
 			&cli.StringFlag{Name: "file", Usage: "revoke only the certificate in `FILE`"},
 			noMajorityFlag(), dryRunFlag(),
 			&cli.BoolFlag{Name: "ignore-clocks", Usage: "continue although the servers' clocks differ by an hour or more"},
-			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "look NAME up in `DIR`, as setup and cert leave it"},
+			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "look NAME up in `DIR`, where setup and cert create put the certificates"},
 		),
 		Action: queryAction(anyArguments, certRevoke),
 	}
@@ -140,7 +140,7 @@ func revokeRequest(c *cli.Context) (q client.RevokeRequest, err error) {
 func revocations(ctx context.Context, a *client.Client) ([]client.Revocation, error) {
 	list, err := a.Revocations(ctx)
 	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == "" {
-		e.Text, e.Next = "this address knows no revocations: "+e.Text, "upgrade the server, or ask another at its address for commands"
+		e.Text, e.Next = "this address knows no revocations: "+e.Text, "upgrade the server, or ask another server at its admin address"
 	}
 	return list, err
 }

@@ -13,7 +13,7 @@ func confirm(c *cli.Context, question, name string) error {
 		return nil
 	}
 	if !term.IsTerminal(c.App.Reader) {
-		return term.Usagef("%s: nobody can be asked here; add --yes", commandName(c))
+		return term.Usagef("%s: nobody can be asked here, because there is no terminal; add --yes", commandName(c))
 	}
 	q := term.NewPrompt(c.App.Reader, c.App.ErrWriter)
 	answer := q.Ask(question, func(string) error { return nil })

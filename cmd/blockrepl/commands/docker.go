@@ -41,7 +41,7 @@ EXIT STATUS:
    0 ended by a signal   1 an error   2 wrong usage`,
 		Flags: append(flags, dockerNBDFlag(),
 			&cli.StringFlag{Name: "socket", Value: "/run/docker/plugins/blockrepl.sock", EnvVars: config.Env("DOCKER_SOCKET"),
-				Usage: "listen on `PATH`, after which Docker names the driver"},
+				Usage: "listen on `PATH`; Docker names the driver after this socket's file"},
 			&cli.StringFlag{Name: "state-dir", Value: "/var/lib/blockrepl-docker", EnvVars: config.Env("DOCKER_STATE"),
 				Usage: "keep mount points and their counts in `DIR`"}),
 		Action: localAction(noArguments, dockerServe),

@@ -22,17 +22,17 @@ func eventsCommand() *cli.Command {
 		Name:      "events",
 		Usage:     "show what happened to volumes and servers",
 		UsageText: "blockrepl events [VOLUME] [--watch] [--since TIME] [--admin ADDR] [--json]",
-		Description: `Prints a line for each event, the oldest first: a new master and the reason, a server that
-left the in-sync set or came back, a full disk, a finding of verify. Each server keeps its
-newest events, also over a restart. The command reads those of all servers, whichever is
-asked, and prints an event once even if several saw it. --server ID reads the log of one.
-What happens to many volumes for one reason is one line, which names them.
+		Description: `Prints a line for each event, the oldest first: a new master and the reason, a server that left
+the in-sync set or came back, a full disk, a finding of verify. Each server keeps its newest
+events, also over a restart. The command reads those of all servers, whichever is asked, and
+prints an event once even if several saw it. --server ID reads only that server's log. What
+happens to many volumes for one reason is one line, which names them.
 
 --since takes a time that has passed, such as 90m or 24h, or a date and time of this host:
 "2026-01-31", "2026-01-31 15:04", 15:04.
 
---json prints one object a line, for each volume its own. Programs branch on its "kind";
-docs/monitoring.md lists the kinds, and how to run a program at each event.
+--json prints one object a line, and a separate object for each volume. Scripts should test
+"kind"; docs/monitoring.md lists the kinds, and how to run a program at each event.
 
 EXAMPLES:
    blockrepl events vol0 --since 2h

@@ -17,9 +17,10 @@ func healCommand() *cli.Command {
 		UsageText: "blockrepl server heal [SERVER...] [--all-volumes] [--no-wait] [--admin ADDR] [--json]",
 		Description: `Replaces the copies and witnesses of each SERVER, or of all servers that are away, now.
 
-Volumes do this by themselves after heal_after, unless more than a quarter of the servers or a
-whole zone went away within ten minutes. Use this command when you know that they will not
-return. The order holds until SERVER is back, even if you interrupt the command.
+The servers do this by themselves after heal_after, unless more than a quarter of the servers or
+a whole zone went away within ten minutes. Use this command when you know that they will not
+return. The order to replace SERVER holds until SERVER is back, even if you interrupt the
+command.
 
 EXAMPLES:
    blockrepl server heal

@@ -17,11 +17,10 @@ func initCommand() *cli.Command {
 		Name:      "init",
 		Usage:     "create a volume from one server's image",
 		UsageText: "blockrepl volume init VOLUME --as-is | --zero | --from FILE [--raw] [--admin ADDR]",
-		Description: `A volume is created by itself once all its servers are up, none has seen it, and their
-images are empty. This command creates it from the image of the server that you ask: with
-what the image holds (--as-is), empty (--zero, which destroys what it holds), or with the
-content of a FILE or device on that host (--from). The other servers copy it, whatever they
-held.
+		Description: `A configured volume is created by itself once all its servers are up, none has seen it, and their
+images are empty. This command creates it from the image of the server that you ask: with what
+the image holds (--as-is), empty (--zero, which destroys what it holds), or with the content of a
+FILE or device on that host (--from). The other servers copy it, whatever they held.
 
 It is refused if the volume exists on that server or on one that answers. Only --from also
 fills a volume that exists, as long as no client has written to it.

@@ -36,7 +36,7 @@ its id, such as d, and ADDRESS is where the others reach it: a host, and a port 
 whoever types it first joins in place of the new server.
 
 To replace a server, invite the new machine by the id of the old one, which must be off. The
-others give it all its volumes back.
+other servers copy all volumes of the old machine to the new one.
 
 With --volumes the new host becomes a limited door: it opens only the volumes whose names
 match, and gives no commands. The other servers enforce that, so its host need not be trusted.
@@ -56,7 +56,7 @@ EXIT STATUS:
    0 done   1 an error   2 wrong usage, or there is no CA   3 refused, the message says why
    6 the server does not answer`,
 		Flags: adminFlags(
-			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, as setup and cert leave it"},
+			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, where setup and cert create put it"},
 			&cli.StringFlag{Name: "volumes", Usage: "invite a door that opens only the volumes that match `PATTERNS`, separated by commas"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: time.Hour, Usage: "the line works for `TIME`, an hour by default"}},
 			noMajorityFlag(), dryRunFlag(),

@@ -35,9 +35,9 @@ server, also after a restart; nobody has to edit their files. It starts nothing,
 the command to type next.
 
 The configuration has what the others have: permissions of clients, [archive], [hook] and
-balance. Files that these name, such as the archive's key, stay where they are: the command
-says which ones this host lacks, and how to copy them. A volume brings its own settings,
-history among them. The configuration has no [[disk]] table; the command prints one for each
+balance. Files that these settings name, such as the archive's key, are not copied: the command
+says which files this host lacks, and how to copy them. The options of a volume, such as history,
+come with the volume. The configuration has no [[disk]] table; the command prints one for each
 disk that it finds at /srv/blockrepl.
 
 With --door the server holds no volumes. It exports those of the cluster to the clients on
@@ -198,7 +198,7 @@ func printPrerequisites(w io.Writer, s *config.Shared, host string, systemd bool
 	if strings.Contains(host, ":") {
 		at = "[" + host + "]"
 	}
-	fmt.Fprint(w, "\nfirst, here, what the configuration names and this host lacks:\n")
+	fmt.Fprint(w, "\nfirst, here, provide what the configuration names and this host lacks:\n")
 	for _, path := range p.files {
 		fmt.Fprintf(w, "   mkdir -p %s && scp -p root@%s:%s %[1]s/\n", units.ShellWord(filepath.Dir(path)), at, units.ShellWord(path))
 		if systemd && (s.Hook == nil || path != s.Hook.Command[0]) {

@@ -36,8 +36,8 @@ func journalRemoveCommand() *cli.Command {
 quarantines, and that there ever was such a volume. That frees the space. It leaves the image:
 remove that yourself. "blockrepl volume remove VOLUME --no-majority" then frees the name.
 
-Use it only for a retired volume, and on all its servers. If the others still have the
-volume, this server is no longer believed and must be resynced, as if it had lost its disk.
+Use it only for a retired volume, and on all its servers. If the others still have the volume,
+this server's copy is distrusted and must be resynced, as if it had lost its disk.
 
 The command is refused while the configuration has the volume. Run it as the user that the
 server runs as, or the server could not open what it writes.

@@ -26,13 +26,13 @@ func memberAddCommand() *cli.Command {
 		Name:      "add",
 		Usage:     "add a server to a volume, or change what it does there",
 		UsageText: "blockrepl volume member add VOLUME SERVER [--witness | --async] [--admin ADDR] [--dry-run] [--yes] [--accept-damage]",
-		Description: `Asks the master of VOLUME to add SERVER. SERVER gets all data first; writes wait for it
-only once it has everything. A new server joins the cluster before, by "blockrepl server invite".
-Where servers have no TLS, SERVER needs a [[volume]] table of VOLUME.
+		Description: `Asks the master of VOLUME to add SERVER. SERVER gets all data first; writes wait for it only once
+it has everything. A new server must first join with "blockrepl server invite". Where servers
+have no TLS, SERVER needs a [[volume]] table of VOLUME.
 
-With --witness it votes and holds no data: two copies and a witness on a small machine fail
-over by themselves. With --async it gets a copy that no write waits for, as far away as you
-like. That one does not vote, and may lack the newest writes.
+With --witness it votes and holds no data: two copies and a witness on a small machine fail over
+by themselves. With --async it gets a copy that no write waits for, as far away as you like. An
+asynchronous copy does not vote, and may lack the newest writes.
 
 Without an option, a witness or an asynchronous copy becomes a full copy. If the change
 would leave a single full copy, the command asks for --yes.
@@ -42,8 +42,8 @@ EXAMPLES:
    blockrepl volume member add vol0 w --witness
    blockrepl volume member add vol0 far --async --dry-run` + memberExits,
 		Flags: memberFlags(
-			&cli.BoolFlag{Name: "witness", Usage: "it votes and holds no data"},
-			&cli.BoolFlag{Name: "async", Usage: "it gets a copy that nobody waits for"},
+			&cli.BoolFlag{Name: "witness", Usage: "SERVER votes and holds no data"},
+			&cli.BoolFlag{Name: "async", Usage: "SERVER gets a copy that no write waits for"},
 		),
 		Action: adminAction(exactly("VOLUME", "SERVER"), func(c *cli.Context, a *client.Client) error {
 			role := client.RoleCopy

@@ -25,9 +25,9 @@ From then on SERVER lacks completed writes. Do not promote it before it is in sy
 If it answers and is the last other copy in sync, a warning says that only the master holds
 all of the data then.
 
---no-majority continues although too few members answer to take note. Then no server can warn
-you later, and with on_degraded = majority SERVER might take over by itself. Keep it off until
-it can follow this master, unless it lost its data.
+--no-majority continues although too few members answer to record the exclusion. Then no server
+can warn you later that SERVER lacks writes, and with on_degraded = majority SERVER might take
+over by itself. Keep SERVER stopped until it can reach this master, unless SERVER lost its data.
 
 EXAMPLES:
    blockrepl volume member exclude vol0 c
@@ -38,7 +38,7 @@ EXIT STATUS:
    0 done   1 an error   3 refused, the message names the flag   6 the server does not answer`,
 		Flags: adminFlags(
 			noMajorityFlag(), dryRunFlag(),
-			&cli.BoolFlag{Name: "undo", Usage: "take SERVER back as soon as it has everything"},
+			&cli.BoolFlag{Name: "undo", Usage: "take SERVER back as soon as it has caught up"},
 		),
 		Action: adminAction(exactly("VOLUME", "SERVER"), exclude),
 	}

@@ -30,10 +30,10 @@ see:
                        other server has taken over, as one may by itself with
                        on_degraded = majority. Check both.
    --accept-loss       continue although completed writes may be missing here. The report
-                       says of how many seconds, and how much is known of.
+                       says how many seconds of writes, and which records, may be missing.
 
 A server on which "blockrepl volume scrub" has found a difference is refused, because clients and
-new copies would get its bytes. Repair it first, or add --accept-damage.
+new copies would get its bytes. Repair that copy first, or add --accept-damage.
 
 If the server is the master already, nothing changes. The command succeeds if clients are
 served, and otherwise says what writes wait for.

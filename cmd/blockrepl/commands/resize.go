@@ -17,16 +17,16 @@ func resizeCommand() *cli.Command {
 		Name:      "resize",
 		Usage:     "make a volume larger",
 		UsageText: "blockrepl volume resize VOLUME SIZE [--admin ADDR] [--dry-run] [--ignore-space] [--no-majority]",
-		Description: `Gives VOLUME a new SIZE, such as 2GiB, on all its servers. Devices of "blockrepl attach"
-grow within seconds, mounted or not; other clients must attach again. The server that is
-asked disconnects its clients with the export option "reconnects" for that. Then grow the
-file system (resize2fs, xfs_growfs).
+		Description: `Gives VOLUME a new SIZE, such as 2GiB, on all its servers. Devices of "blockrepl attach" grow
+within seconds, mounted or not; other clients must attach again. The server that you ask
+disconnects those of its clients that have the export option "reconnects", so that they see the
+new size. Then grow the file system (resize2fs, xfs_growfs).
 
 No volume can shrink. The command is refused if an image cannot grow so far: enlarge block
 devices on all servers first. Without --ignore-space it is also refused if a file system lacks
-the space. A member that is absent and out of sync follows when it returns, provided that a
-majority runs. Any other that cannot be asked takes --no-majority, as does one whose image is
-a block device: a server fails if its device is too small.
+the space. A member that is absent and out of sync grows when it returns, provided that a
+majority runs. You need --no-majority if any other member does not answer, or if an absent
+member's image is a block device, because a copy fails if its device is too small.
 
 EXAMPLES:
    blockrepl volume resize vol0 2GiB

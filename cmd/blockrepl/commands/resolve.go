@@ -24,8 +24,9 @@ that is given up, since what they wrote there would vanish below their file syst
 overrides this. Then compare both sides: run "blockrepl status" and "blockrepl journal
 list" on each.
 
-SERVER refuses, too, while so many others of its side are away that they may have continued
-without it. Start them, or give up what only they hold: --accept-loss.
+SERVER also refuses while so many other servers of its side are away that they may have continued
+without SERVER. Start those servers, or add --accept-loss to give up the writes that only they
+hold.
 
 EXAMPLES:
    blockrepl volume resolve vol0 --winner b --admin 127.0.0.1:10821
@@ -34,7 +35,7 @@ EXIT STATUS:
    0 done   1 an error   2 --winner is missing   3 refused   6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "winner", Usage: "the `SERVER` whose side is kept"},
-			&cli.BoolFlag{Name: "accept-loss", Usage: "give up what other servers of that side may have written without it"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "give up writes that only absent servers of the winner's side may hold"},
 			disconnectFlag(), dryRunFlag(),
 		),
 		Action: adminAction(oneVolume, resolve),

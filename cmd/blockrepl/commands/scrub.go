@@ -30,7 +30,8 @@ files through each server, and name the intact one with --repair --winner SERVER
 of a volume with two copies, --repair alone chooses the master, except with --all.
 
 If you changed a stopped server's image on purpose, start the server and type --accept SERVER
-before a client attaches. That writes the changes to all copies; a read would undo them.
+before a client attaches. That writes your changes to all copies. A read before that would treat
+your changes as damage, and undo them.
 
 --dry-run reads no data. It checks the options, and names the copies that would take part.
 
@@ -175,9 +176,9 @@ func showScrub(w io.Writer, r *client.VerifyReport, q client.VerifyRequest) {
 		case c.Skipped != "":
 			fmt.Fprintf(w, "  %s: would not be checked: %s\n", c.Server, c.Skipped)
 		case c.Server == q.Accept:
-			fmt.Fprintf(w, "  %s: its changes would be written to all copies\n", c.Server)
+			fmt.Fprintf(w, "  %s: the changes that were made directly to its image would be written to all copies\n", c.Server)
 		case c.Server == q.From:
-			fmt.Fprintf(w, "  %s: would win where there is no majority\n", c.Server)
+			fmt.Fprintf(w, "  %s: would win where there is no majority for one version of a block\n", c.Server)
 		default:
 			fmt.Fprintf(w, "  %s: would be checked\n", c.Server)
 		}

@@ -31,7 +31,7 @@ With --maintenance the cordon ends by itself after TIME. Until then SERVER hands
 that it leads, and is not replaced however long it is away. The command waits for the handovers.
 A master stays if no other copy may take over. Repeat the command to change the end.
 
-A maintenance is refused if a volume would stop with SERVER: because it has no other copy in
+A maintenance is refused if a volume would stop without SERVER: because it has no other copy in
 sync, has on_degraded=suspend, or would lose its majority. Another server in maintenance counts
 as stopped until it has restarted.
 
@@ -50,9 +50,9 @@ EXIT STATUS:
    3 refused, as without a majority, or because a volume would stop
    4 stored, but a server's version ignores it   6 the server does not answer`,
 		Flags: adminFlags(
-			&cli.StringFlag{Name: "maintenance", Usage: "for `TIME`, such as 4h or 2d: masters leave, and nothing is healed away"},
+			&cli.StringFlag{Name: "maintenance", Usage: "for `TIME`, such as 4h: SERVER hands its volumes over, and is not replaced"},
 			&cli.BoolFlag{Name: "all", Usage: "every server of the cluster"},
-			&cli.BoolFlag{Name: "accept-outage", Usage: "begin the maintenance although volumes will stop with SERVER"},
+			&cli.BoolFlag{Name: "accept-outage", Usage: "begin the maintenance although volumes will stop while SERVER is down"},
 			noWaitFlag(), noMajorityFlag(), dryRunFlag(),
 		),
 		Action: adminAction(anyArguments, cordonServers),

@@ -26,12 +26,13 @@ configuration count only when a volume is created. Most can be turned off with K
 
 ` + settableHelp() + `
 Existing members follow tags and apart at the next "blockrepl server balance --move-copies".
-Every server in sync must answer, and more than half of all. With on_degraded=majority a
-silent one is left out first.
+Every server in sync must answer, and more than half of all. With on_degraded=majority a server
+that does not answer is first taken out of the in-sync set.
 
 A shorter history, or a schedule that keeps fewer snapshots, deletes the older ones. The command
-then says what goes, and on a terminal it asks for the volume's name. Elsewhere it goes ahead,
-unless a value looks like a slip, such as history=12M for twelve months; that needs --yes.
+then says what it deletes, and on a terminal it asks for the volume's name. Without a terminal it
+continues, unless a value looks like a typo, such as history=12M for twelve months; that needs
+--yes.
 
 EXAMPLES:
    blockrepl volume set vol0 on_degraded=majority

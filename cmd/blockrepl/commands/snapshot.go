@@ -28,8 +28,8 @@ takes the snapshot at the same moment. From then on the servers keep what is ove
 Several volumes, such as a database and its log, get the snapshot at one instant, or none does.
 Their writes wait for that, usually for milliseconds and at most for a second at a time.
 
-Old contents take space beside the journal. A server whose disk fills up drops history first,
-and named snapshots last. It never drops a held one, and counts as full instead.
+Old contents take space beside the journal. A server whose disk fills up drops history first, and
+named snapshots last. It never drops a held snapshot; the disk then counts as full.
 
 EXAMPLES:
    blockrepl snapshot create vol0@before-upgrade
@@ -88,7 +88,7 @@ func snapshotReleaseCommand() *cli.Command {
 		Name:      "release",
 		Usage:     "end the hold of a snapshot",
 		UsageText: "blockrepl snapshot release VOLUME@NAME [options]",
-		Description: `Makes a held snapshot an ordinary one again. If it has expired meanwhile, it goes at once.
+		Description: `Makes a held snapshot an ordinary one again. If it has expired meanwhile, it is removed at once.
 
 EXAMPLES:
    blockrepl snapshot release vol0@monday

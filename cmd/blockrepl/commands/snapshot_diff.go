@@ -16,9 +16,9 @@ func snapshotDiffCommand() *cli.Command {
 		Name:      "diff",
 		Usage:     "list what changed between two snapshots of a volume",
 		UsageText: "blockrepl snapshot diff VOLUME@NAME [VOLUME@NAME] [--json]",
-		Description: `Prints the ranges of VOLUME, in bytes, that were written between two snapshots; with one, those
-written since. The volume's data is not read, so a range may hold the same again. What the
-volume has grown by counts as changed.
+		Description: `Prints the ranges of VOLUME, in bytes, that were written between two snapshots. With one
+snapshot, it prints the ranges written since that snapshot. The volume's data is not read, so a
+range may have been rewritten with the same bytes. Space added by a resize counts as changed.
 
 A NAME can also be a time, as for rollback. Then the snapshots around it are compared.
 

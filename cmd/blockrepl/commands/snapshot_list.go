@@ -168,7 +168,7 @@ func historyText(h *client.HistoryStatus) string {
 	stamp := client.FormatTime
 	switch {
 	case h.Since.IsZero():
-		return fmt.Sprintf("none yet of %v, or its disk has no space", units.Period(time.Duration(h.WantedSeconds)*time.Second))
+		return fmt.Sprintf("none yet of the %v that are configured, or its disk has no space", units.Period(time.Duration(h.WantedSeconds)*time.Second))
 	case h.ExactSince.IsZero():
 		return "back to automatic snapshots since " + stamp(h.Since)
 	case h.ExactSince.Equal(h.Since):

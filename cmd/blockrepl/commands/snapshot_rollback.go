@@ -24,17 +24,17 @@ func snapshotRollbackCommand() *cli.Command {
 can also be a time, such as -15m or 2026-01-31T15:04. Where the records of that time are not
 kept any more, it means the newest snapshot before; --dry-run says which moment it is.
 
-Unmount and detach first: the command is refused while clients are attached, also those that
-only read. One whose connection broke has 15 seconds to come back. --disconnect cuts them off
+Unmount and detach first: the command is refused while clients are attached, also those that only
+read. A client whose connection broke counts for 15 more seconds. --disconnect cuts clients off
 for good: requests of a file system that is still mounted there wait until that host restarts.
-It is refused, too, where the disk of a journal may lack space for what VOLUME holds now, which
-is kept, to undo the rollback; with --ignore-space clients wait until there is space.
-It reads the old contents first, and is refused if no server can read a block of them.
-No client is let in until all is written. If the master dies meanwhile, the next one continues,
-with the old contents of any server that has them.
+The rollback keeps what VOLUME holds now, so that you can undo it. It is refused if a journal's
+disk may lack space for that data; with --ignore-space clients wait until there is space. The
+command reads the old contents first, and is refused if no server can read a block of them. No
+client is let in until all is written. If the master dies meanwhile, the next one continues, with
+the old contents of any server that has them.
 
-The state before is kept as a snapshot, so that you can undo it, also while VOLUME is still on
-its way; or go back to another snapshot instead.
+The state before the rollback is kept as a snapshot. You can roll back to that snapshot, or to
+any other, even while the first rollback is still running.
 
 On a terminal it asks for the volume's name; elsewhere it needs --yes.
 

@@ -18,11 +18,11 @@ func statusCommand() *cli.Command {
 		Name:      "status",
 		Usage:     "show all servers and volumes, and what to do",
 		UsageText: "blockrepl status [VOLUME] [--all] [--on ID] [--state STATE] [--name TEXT] [--admin ADDR] [--watch] [--json]",
-		Description: `Prints a line for each server and each volume of the cluster, whichever server is asked.
-Problems come first, with the reason and the next command. CLIENTS names the client that may
-write, or counts connections. SLOWEST is the server for which writes waited longest in the
-last minute, and half of them for how long. The cluster's space follows. Warnings about disks
-that fill up do not affect the exit status.
+		Description: `Prints a line for each server and each volume of the cluster, whichever server is asked. Problems
+come first, with the reason and the next command. CLIENTS names the client that may write, or
+counts connections. SLOWEST is the server for which writes waited longest in the last minute,
+with the median of their waits. The cluster's space follows. Warnings about disks that fill up do
+not affect the exit status.
 
 With a VOLUME it prints all that the volume's master knows, such as how far others are behind.
 It then asks only the volume's members, unless the volume is in trouble or you add --json.
@@ -55,7 +55,7 @@ EXIT STATUS:
 		Flags: adminFlags(append(filterFlags(),
 			&cli.BoolFlag{Name: "ignore-archive", Usage: "exit with 0 even if an archive is late or a certificate is due, as a rolling restart needs"},
 			&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "show it live until interrupted"},
-			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "interval", Value: 2 * time.Second, Usage: "`TIME` between two looks of --watch"}},
+			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "interval", Value: 2 * time.Second, Usage: "`TIME` between two updates of --watch"}},
 		)...),
 		Action: adminAction(optionalVolume, status),
 	}

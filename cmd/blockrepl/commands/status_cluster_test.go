@@ -153,8 +153,8 @@ func TestLiveViewFitsTheTerminal(t *testing.T) {
 	}{
 		{17, "1 2 3 4 5 6 7 8 9  CHANGES x y z u v w"},
 		{15, "1 2 3 4 5 6 7 8 9  CHANGES x y z u"},
-		{12, "1 2 3 4 5 6 … 3 more lines below; what needs you is above  CHANGES x y z"},
-		{2, "… 9 more lines below; what needs you is above  CHANGES x y z"},
+		{12, "1 2 3 4 5 6 … 3 more lines below; the problems are listed above  CHANGES x y z"},
+		{2, "… 9 more lines below; the problems are listed above  CHANGES x y z"},
 	} {
 		got := fit(lines, changes, tt.height)
 		if strings.Join(got, " ") != tt.want || len(got) > max(tt.height, 6) {

@@ -142,7 +142,7 @@ func fit(lines, changes []string, height int) []string {
 	}
 	if most := max(1, height-len(changes)); len(lines) > most {
 		cut := len(lines) - most + 1
-		lines = append(slices.Clone(lines[:most-1]), fmt.Sprintf("… %s below; what needs you is above", term.Count(uint64(cut), "more line")))
+		lines = append(slices.Clone(lines[:most-1]), fmt.Sprintf("… %s below; the problems are listed above", term.Count(uint64(cut), "more line")))
 	}
 	return slices.Concat(lines, changes)
 }

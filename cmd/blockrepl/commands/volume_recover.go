@@ -27,8 +27,8 @@ the snapshots were in the lost journal, so check the file system before you moun
 "blockrepl disk list" names the images. See docs/disasters.md.
 
 With --from it uses that image, and VOLUME may be a new name. With --all it recovers each
-unreachable volume that has an image; one that fails stops no other. It names, and fails
-for, any other volume that has an image and no master.
+unreachable volume that has an image; if one volume fails, the others continue. If any other
+volume has an image and no master, the command names that volume and exits with an error.
 
 EXAMPLES:
    blockrepl volume recover vol1 --dry-run

@@ -16,12 +16,12 @@ func volumeRenameCommand() *cli.Command {
 		Usage:     "give a volume another name",
 		UsageText: "blockrepl volume rename VOLUME NAME [--no-majority]",
 		Description: `Renames VOLUME to NAME. A server that is away follows when it is back. Attached clients notice
-nothing: the old name keeps working for them, also when they reconnect. It is free once they have
-detached, or ten minutes after a client was cut off and did not come back.
+nothing: the old name keeps working for them, also when they reconnect. The name is free once
+they detach, or ten minutes after a client was cut off and did not come back.
 
 If two volumes have one name, "blockrepl status" shows how to tell them apart: vol1~1a2b3c4d.
 
-Afterwards correct what names the volume: its [[volume]] table, the clients' permissions in
+Afterwards change the name wherever it is used: its [[volume]] table, the clients' permissions in
 [nbd_tls], mount units and alerts.
 
 EXAMPLES:

@@ -13,9 +13,10 @@ func volumeUndeleteCommand() *cli.Command {
 		Name:      "undelete",
 		Usage:     "bring a removed volume back",
 		UsageText: "blockrepl volume undelete VOLUME [--no-majority]",
-		Description: `Brings VOLUME back on all its servers, as it was when it was removed. Of several
-that had the name it is the last one; "blockrepl volume list" names the others. A former
-copy, which a server keeps after it has left a volume, is outdated and cannot be restored.
+		Description: `Brings VOLUME back on all its servers, as it was when it was removed. If several removed volumes
+had that name, the command brings back the one that was removed last; "blockrepl volume list"
+names the others. A former copy, which a server keeps after it has left a volume, is outdated and
+cannot be restored.
 
 EXAMPLES:
    blockrepl volume undelete vol1

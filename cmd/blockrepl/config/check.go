@@ -102,7 +102,7 @@ func (c *Config) checkAddresses(p *problems) {
 		p.addf("peers %q: servers connect over TCP; want \"host:port\"", c.Peers)
 	}
 	if !c.Insecure && c.Admin.Check() == nil && !c.Admin.Local() {
-		p.addf("admin %q: anyone who reaches it may promote and forget; use 127.0.0.1 or unix:/path, `metrics` for monitoring, or insecure = true", c.Admin)
+		p.addf("admin %q: anyone who reaches it may promote and forget (exclude) servers; use 127.0.0.1 or unix:/path, `metrics` for monitoring, or insecure = true", c.Admin)
 	}
 }
 

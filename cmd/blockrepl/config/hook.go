@@ -101,6 +101,6 @@ func findHook(s *checker, p *problems) {
 	case unix.Access(path, unix.X_OK) != nil:
 		p.addf("hook: %s may not be executed by this user; chmod a+x makes it a program", path)
 	case st.Mode().Perm()&0o002 != 0:
-		p.addf("hook: everybody may change %s, and with it what runs as the server's user; type: chmod o-w %s", path, path)
+		p.addf("hook: everybody may change %s, and so run any program as the server's user; type: chmod o-w %s", path, path)
 	}
 }

@@ -26,7 +26,7 @@ type pastDisk struct {
 	dirty  dirty
 }
 
-var errPastReadOnly = fmt.Errorf("the past is read-only: %w", syscall.EPERM)
+var errPastReadOnly = fmt.Errorf("a snapshot or past state of a volume is read-only: %w", syscall.EPERM)
 
 // ReadAt implements door.Link.
 func (d *pastDisk) ReadAt(ctx context.Context, p []byte, off int64) error {
@@ -77,7 +77,7 @@ func (m *backend) openPast(ctx context.Context, r *door.Request) (*pastDisk, doo
 	d := &pastDisk{LookBack: back, volume: v, flow: flowOf(v, r), dirty: dirty{volume: v, at: back.Name}}
 	if r.Resume != nil && r.Resume.Seen != d.Position() {
 		back.Close()
-		return nil, door.Opened{}, fmt.Errorf("%w: %s names another state now", nbd.ErrNotPermitted, r.Export.At)
+		return nil, door.Opened{}, fmt.Errorf("%w: %s now means another state of the volume than when the client connected", nbd.ErrNotPermitted, r.Export.At)
 	}
 	return d, door.Opened{Info: m.pastInfo(v, &back.Bookmark), At: back.Name}, nil
 }

@@ -94,7 +94,7 @@ func (i *invitations) redeem(secret []byte, now time.Time, use func(*client.Invi
 	}
 	found.Used, found.Keys = now, ""
 	if err := i.saveLocked(); err != nil { // the join has already succeeded
-		i.log.Warn("an invitation was taken up, but its keys are still on the disk", "peer", found.Server, "err", err)
+		i.log.Warn("an invitation was used, but its keys could not be deleted from the disk", "peer", found.Server, "err", err)
 	}
 	return nil
 }

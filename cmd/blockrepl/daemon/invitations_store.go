@@ -30,7 +30,7 @@ func (i *invitations) open(data string, now time.Time, log *slog.Logger) {
 		err = json.Unmarshal(text, &kept)
 	}
 	if err != nil || len(kept) > invitationsMax {
-		log.Warn("the invitations of before the restart are lost; invite the new servers again", "err", err)
+		log.Warn("the invitations from before the restart are lost; invite the new servers again", "err", err)
 		return
 	}
 	for _, k := range kept {
@@ -55,7 +55,7 @@ func (i *invitations) scheduleExpiryLocked(v *invitation, now time.Time) {
 		}
 		v.Keys = ""
 		if err := i.saveLocked(); err != nil {
-			i.log.Warn("an invitation has ended, but its keys are still on the disk", "peer", v.Server, "err", err)
+			i.log.Warn("an invitation has ended, but its keys could not be deleted from the disk", "peer", v.Server, "err", err)
 		}
 	})
 }

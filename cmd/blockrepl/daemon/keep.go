@@ -60,7 +60,7 @@ func (d *process) keepClients() {
 	if err := store(kept); err != nil {
 		d.log.Warn("clients on this host cannot be kept for the next start, and are disconnected", "err", err)
 	} else {
-		d.log.Info("clients on this host wait for the next start", "connections", len(kept), "disconnected", len(list)-len(kept))
+		d.log.Info("clients on this host stay connected, and wait for the server's next start", "connections", len(kept), "disconnected", len(list)-len(kept))
 	}
 	for _, s := range list {
 		s.Socket.Close()

@@ -133,7 +133,7 @@ func (c remoteConn) abort() { _ = c.Conn.(*tls.Conn).NetConn().Close() }
 
 // authorize returns the reason for rejecting the request and advice, or empty strings if holder may make it.
 func authorize(cluster string, holder client.Holder, r *http.Request) (why, way string) {
-	const makeAdmin = "use an admin's, which `blockrepl cert create --for-admin NAME` makes"
+	const makeAdmin = "use an admin's certificate, which `blockrepl cert create --for-admin NAME` makes"
 	switch {
 	case holder.Role != "" && holder.Cluster != cluster:
 		return fmt.Sprintf("this certificate is for cluster %s, and the server belongs to cluster %s", holder.Cluster, cluster), makeAdmin

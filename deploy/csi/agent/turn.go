@@ -120,7 +120,7 @@ func (a *agent) takeTurn(ctx context.Context, d *departure) error {
 	}
 	look()
 	if obstacle == nil && !inSlot(&s, time.Now(), slotPolls*a.poll) {
-		return fmt.Errorf("the servers stop one by one by the clock, since the registry is out of reach: %w", err)
+		return fmt.Errorf("the servers take turns to stop by fixed time slots, since the registry is out of reach: %w", err)
 	}
 	return obstacle
 }

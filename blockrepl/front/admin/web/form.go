@@ -163,8 +163,8 @@ var actions = map[string]*action{
 		plan: planDrain("undrain"),
 	},
 	"cordon": {
-		Verb: "Cordon", About: "The server gets no new copies but those that are asked for by name.", Subjects: []string{"server"},
-		Fields: []field{{"maintenance", "Maintenance", "Such as 4h. Its masters leave, and nothing is healed away until then.", false}},
+		Verb: "Cordon", About: "The server gets no new copies, unless a command names the server.", Subjects: []string{"server"},
+		Fields: []field{{"maintenance", "Maintenance", "Such as 4h. The server hands over the volumes that it leads, and its copies are not replaced until then.", false}},
 		plan:   planCordon("cordon"),
 	},
 	"uncordon": {

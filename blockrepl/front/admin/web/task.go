@@ -87,7 +87,7 @@ func (s *tasks) start(t *task, now *sample, typed string) (started bool, refusal
 	case t.Started:
 		return false, ""
 	case t.Plan.Refusal != "":
-		return false, "The dry run ruled this command out."
+		return false, "The preview showed that this command cannot run."
 	case time.Since(t.made) > previewLife, v != nil && replaced(v):
 		return false, "This preview is out of date. Choose Edit to repeat it."
 	case t.Plan.Danger != "" && typed != v.Name:

@@ -219,7 +219,7 @@ func (p *pages) news(w http.ResponseWriter, r *http.Request) {
 	case p.watchers <- struct{}{}:
 		defer func() { <-p.watchers }()
 	default:
-		http.Error(w, fmt.Sprintf("%d browsers watch already; close one", watchersMax), http.StatusServiceUnavailable)
+		http.Error(w, fmt.Sprintf("%d browsers are already showing this server's page, which is the limit; close one", watchersMax), http.StatusServiceUnavailable)
 		return
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
