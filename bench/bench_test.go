@@ -96,6 +96,7 @@ func TestPublishingKeepsOtherPartsAndNamesTheirMachines(t *testing.T) {
 	(&result{Version: resultVersion}).write(root + "/" + publishedFile)
 	check(os.WriteFile(root+"/README.md", []byte("makes <!-- bench:headline -->0<!-- /bench --> writes"), 0o644))
 	check(os.WriteFile(root+"/bench/README.md", nil, 0o644))
+	check(os.WriteFile(root+"/docs/sizing.md", []byte("<!-- bench:costs --><!-- /bench -->"), 0o644))
 	check(os.WriteFile(root+"/docs/performance.md", []byte("<!-- bench:machine --><!-- /bench --><!-- bench:aims --><!-- /bench --> and <!-- bench:postgres --><!-- /bench -->"), 0o644))
 	paths := []sample{
 		{"paths", writeDeep.name, atMaster, figures{iops: 25349}},
@@ -122,6 +123,9 @@ func TestPublishingKeepsOtherPartsAndNamesTheirMachines(t *testing.T) {
 				t.Errorf("step %d: the pages lack %q:\n%s", i, want, got)
 			}
 		}
+	}
+	if got := readFile(root + "/docs/sizing.md"); !strings.Contains(got, "Not measured") {
+		t.Errorf("the block of costs in the page on sizing was not filled in: %s", got)
 	}
 }
 
