@@ -11,10 +11,13 @@ import (
 // server's images do not fit in memory although the machine has plenty.
 func (b *bench) limitMemory(s *server, limitBytes int64) {
 	parent, limitFile := memoryGroups()
-	group := must(os.MkdirTemp(parent, "blockrepl-bench-"))
+	group, err := os.MkdirTemp(parent, "blockrepl-bench-")
+	if err != nil {
+		failf("create a control group for server %s: %w; this part needs root, and a writable /sys/fs/cgroup", s.id, err)
+	}
 	b.atEnd.add(func() { cleanup("rmdir", group) })
 	if err := os.WriteFile(filepath.Join(group, limitFile), fmt.Append(nil, limitBytes), 0o644); err != nil {
-		failf("limit the memory of server %s: %w; this part needs root, and the kernel's memory controller", s.id, err)
+		failf("limit the memory of server %s: %w; this part needs the kernel's memory controller", s.id, err)
 	}
 	s.wrapper = []string{"sh", "-c", `echo $$ > "$0/cgroup.procs" && exec "$@"`, group}
 }
