@@ -24,6 +24,8 @@ const (
 	samplingTime = time.Second
 	// pingTimeout bounds one round trip.
 	pingTimeout = 5 * time.Second
+	// linksMax bounds the links of one request, and so the time of its measurement. No cluster has more servers.
+	linksMax = 256
 
 	probeName  = ".bench"
 	probeBytes = 4096
@@ -35,6 +37,9 @@ var pingRoute = relay.Route[relay.None, relay.None]{Path: "GET /peer/ping", Plai
 // Server measures this server's disks, and its links to the servers in the request. A disk or link that fails gets an
 // error in its own entry of the report.
 func (b *Service) Server(ctx context.Context, q client.BenchServerRequest) (client.BenchServerReport, error) {
+	if len(q.Links) > linksMax {
+		return client.BenchServerReport{}, fmt.Errorf("%w: links names %d servers: want at most %d", server.ErrBadRequest, len(q.Links), linksMax)
+	}
 	var peers []record.ServerID
 	for _, name := range q.Links {
 		id, err := record.ParseServerID(name)

@@ -107,10 +107,12 @@ func (r *benchRun) createScratch(ctx context.Context) (client.CreateReport, erro
 	defer cancel()
 	var random [4]byte
 	rand.Read(random[:])
-	scratch, err := r.admin.Create(ctx, client.ScratchPrefix+hex.EncodeToString(random[:]), r.create)
+	name := client.ScratchPrefix + hex.EncodeToString(random[:])
+	scratch, err := r.admin.Create(ctx, name, r.create)
 	if err != nil {
+		// The error names the volume, because the volume may exist after a timeout.
 		failure := *asFailure(err)
-		failure.Err = fmt.Errorf("bench: create the scratch volume: %w", failure.Err)
+		failure.Err = fmt.Errorf("bench: create the scratch volume %s: %w", name, failure.Err)
 		return scratch, &failure
 	}
 	r.report.Volume = scratch.Volume

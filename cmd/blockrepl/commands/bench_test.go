@@ -149,13 +149,17 @@ func TestBenchSparesOtherVolumesAndNamesLeftovers(t *testing.T) {
 				t.Errorf("a load on %s: %v, want a refusal with %q", tt.name, err, tt.refusal)
 			}
 		}
+		tooManyLinks := client.BenchServerRequest{Links: strings.Fields(strings.Repeat("b ", 257))}
+		if _, err := admin.BenchServer(ctx, tooManyLinks); err == nil || !strings.Contains(err.Error(), "at most 256") {
+			t.Errorf("a request for 257 links: %v, want a refusal", err)
+		}
 		out := o.do(shortBench, 0, "blockrepl volume remove bench-0badcafe --yes")
 		if strings.Contains(out, "bench-results") || strings.Contains(out, "renamed") {
 			t.Errorf("a user's volume is taken for a scratch volume:\n%s", out)
 		}
 		o.do("volume remove bench-0badcafe --yes", 0, "")
 		o.do(shortBench, 0, "blockrepl volume remove bench-0badcafe~")
-		o.do("bench --size 60TiB", term.ExitRefused, "create the scratch volume")
+		o.do("bench --size 60TiB", term.ExitRefused, "create the scratch volume bench-")
 		o.do("bench --time 1h", term.ExitUsage, "--time")
 		o.do("bench --requests 0", term.ExitUsage, "--requests")
 	})
