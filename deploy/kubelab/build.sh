@@ -10,7 +10,7 @@ needs go buildah mmdebstrap mkfs.ext4
 # mmdebstrap and buildah mount things.
 [ -n "${KUBELAB_INSIDE:-}" ] || KUBELAB_INSIDE=1 exec flock -o "$cache/build.lock" nice unshare --mount ./build.sh "$@"
 containerfile=$repo/deploy/csi/Containerfile
-release=af01a069 # 0.3.0
+release=6c9708c7 # 0.4.0
 export CGO_ENABLED=0
 mkdir -p "$cache/images"
 
@@ -128,7 +128,7 @@ previous() {
 	rm -rf "$dir"
 	mkdir -p "$dir/out"
 	git -C "$repo" archive "$release" | tar -x -C "$dir"
-	go build -C "$dir" -buildvcs=false -trimpath -ldflags '-s -w -X main.version=0.3.0-dev' -o out/blockrepl ./cmd/blockrepl
+	go build -C "$dir" -buildvcs=false -trimpath -ldflags '-s -w' -o out/blockrepl ./cmd/blockrepl
 	go build -C "$dir/deploy/csi" -buildvcs=false -trimpath -ldflags '-s -w' -o "$dir/out/blockrepl-csi" .
 	go build -C "$dir/deploy/csi" -buildvcs=false -trimpath -ldflags '-s -w' -o "$dir/out/blockrepl-agent" ./agent
 	c=$(buildah from --pull-never "$image")

@@ -1,5 +1,6 @@
 # Only with SERVERS=chart.
-# The chart and image of 0.3.0 are upgraded under a writer, and rolled back.
+# The chart and image of 0.4.0 are upgraded under a writer, and rolled back.
+# The scenario takes no snapshot, because 0.4.0 cannot open the snapshots of this release.
 timed "an empty cluster is up" lose_cluster
 kubectl create namespace "$NAMESPACE" >/dev/null
 helm install blockrepl-csi "$cache/previous/deploy/csi/chart" --namespace kube-system --set image=localhost/previous:lab,snapshots=true,groupSnapshots=true >/dev/null
@@ -10,10 +11,11 @@ node=node1 run=$writer pod writer data
 ready writer
 writes writer
 guards() { kubectl -n blockrepl-guards get pods --field-selector status.phase=Running -o name | wc -l; }
-# runs TRUE|FALSE: whether each server is of 0.3.0.
+# runs TRUE|FALSE: checks whether all servers run 0.4.0, that each has its drain guard, and that the writer writes.
 runs() {
 	await 120 whole
-	is "[$1]" ask '[.servers[].version | startswith("0.3.0")] | unique | tojson'
+	is "[$1]" ask '[.servers[].version | startswith("0.4.0")] | unique | tojson'
+	await 120 is 3 guards
 	writes writer
 }
 runs true
@@ -21,18 +23,15 @@ runs true
 upgrade --set "image=$image"
 timed "the upgrade" rolled_out
 runs false
-await 120 is 3 guards
 timed "the older claim is recorded" await 120 driver claims "$NAMESPACE/data"
 
 rollback
 timed "the rollback" rolled_out
 runs true
-await 120 is 0 guards
 
 upgrade --set "image=$image"
 timed "the second upgrade" rolled_out
 runs false
-await 120 is 3 guards
 say "every confirmed write is there"
 confirmed=$(kubectl logs writer)
 kubectl delete pod writer >/dev/null
