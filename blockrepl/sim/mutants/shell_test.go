@@ -30,7 +30,7 @@ var shell = area{"blockrepl", []mutation{
 
 	// Durability.
 	{"call a batch durable before its fsync", bubble(41), edits{
-		{"if err := s.pending.Wait(); err != nil {", "c.v.Stored(s.id); if err := s.pending.Wait(); err != nil {"},
+		{"err := s.pending.Wait()", "c.v.Stored(s.id); err := s.pending.Wait()"},
 		{"c.v.Stored(s.id)", ""},
 	}},
 	{"answer a write that is not committed", bubble(0), edits{

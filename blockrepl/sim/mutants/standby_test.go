@@ -125,6 +125,7 @@ var standby = area{"blockrepl", []mutation{
 		{"again := time.Since(began) < x.patience()", "again := time.Since(began) < 0"},
 	}},
 	{"fetch every chunk on the way back", test("TestWayBackMovesAtMostTwiceWhatHasChanged"), edits{
-		{"case want.sum == have:", "case false:"},
+		{"kin = p.kinshipWith(ctx, base)", ""},
+		{"v.same, err = c.isPresent(ctx, x)", "_ = c"},
 	}},
 }}
