@@ -70,7 +70,7 @@ func status(c *cli.Context, a *client.Client) error {
 	if c.Bool("watch") {
 		return watchStatus(c, a)
 	}
-	s, err := askStatus(c.Context, c, a, c.Bool("json")) // scripts read all servers and the capacity from it
+	s, err := askStatus(c.Context, c, a, false)
 	if err != nil {
 		return err
 	}
@@ -103,10 +103,10 @@ func askStatus(ctx context.Context, c *cli.Context, a *client.Client, allServers
 	switch {
 	case a.Server != "":
 		s.Status, err = askServer(ctx, a, s.volume)
-	case s.volume != "":
+	case s.volume != "" && !c.Bool("json"): // scripts also read capacity.loss, which needs all volumes
 		err = s.askMembers(ctx, a, allServers)
 	default:
-		s.ClusterStatus, err = a.ClusterStatus(ctx, "")
+		s.ClusterStatus, err = a.ClusterStatus(ctx, s.volume)
 	}
 	switch {
 	case err != nil:
