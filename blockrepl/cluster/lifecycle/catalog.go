@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -138,11 +139,31 @@ func (l *Volumes) Keep(e datadir.Entry) error {
 	if err := l.Catalog.Put(e); err != nil {
 		return err
 	}
-	l.mu.Lock()
-	l.entries.put(e)
-	l.mu.Unlock()
+	l.keepInMemory(e)
 	l.Changed(e.UUID)
 	return nil
+}
+
+func (l *Volumes) keepInMemory(e datadir.Entry) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.entries.put(e)
+}
+
+// retentionClock decides when the remaining retention of the removed volumes is written to their files. A restart
+// forgets the time since then, and so keeps the volumes that much longer.
+type retentionClock struct{ uptime, unsaved time.Duration }
+
+// advance reports whether the files are due. The interval is an eighth of the uptime, so that a server that restarts
+// often still expires its volumes, and one that runs for weeks seldom writes thousands of files.
+func (c *retentionClock) advance(passed time.Duration) (save bool) {
+	c.uptime += passed
+	c.unsaved += passed
+	if c.unsaved < min(c.uptime/8, retentionUnsavedMax) {
+		return false
+	}
+	c.unsaved = 0
+	return true
 }
 
 func (l *Volumes) forget(e *datadir.Entry) error {

@@ -80,3 +80,20 @@ func TestCreationIsRefusedBeforeTheDirectoryIsFull(t *testing.T) {
 		t.Error("the creation that would pass the limit is accepted")
 	}
 }
+
+// Bug: each removed volume's file was rewritten every ten minutes, a thousand times in all.
+func TestRetentionIsSeldomWritten(t *testing.T) {
+	var clock retentionClock
+	writes := 0
+	for clock.uptime < RemovedKept {
+		if clock.advance(expiryEvery) {
+			writes++
+		}
+		if clock.unsaved > min(clock.uptime/8, retentionUnsavedMax) {
+			t.Fatalf("a restart after %v would forget %v", clock.uptime, clock.unsaved)
+		}
+	}
+	if writes > 50 {
+		t.Errorf("a removed volume's file is written %d times, want 50 at most", writes)
+	}
+}

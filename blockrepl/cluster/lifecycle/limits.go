@@ -30,6 +30,8 @@ const (
 	alsoMax = 8
 	// expiryEvery is how often the remaining retention of removed volumes is updated.
 	expiryEvery = 10 * time.Minute
+	// retentionUnsavedMax bounds the time after which that retention is also written to the disk.
+	retentionUnsavedMax = 12 * time.Hour
 	// restoreWait is how long a restore waits until clients can use the volume.
 	restoreWait = 5 * time.Second
 )

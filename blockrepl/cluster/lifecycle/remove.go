@@ -387,6 +387,9 @@ func inUse(volume string, clients []string) error {
 // Expire deducts passed from the retention of each removed volume and deletes the expired ones, except former
 // copies that their volumes may need, and undeleted ones. If an entry cannot be written, its retention stays unchanged.
 func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
+	l.mu.Lock()
+	save := l.retention.advance(passed)
+	l.mu.Unlock()
 	for _, e := range l.in(datadir.EntryRemoved) {
 		if passed == 0 && e.Left > nothingKept {
 			continue
@@ -404,10 +407,13 @@ func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 			if held || now.Left <= nothingKept && undeleted {
 				now.Left = expiryEvery // the next call asks again
 			}
-			if now.Left > nothingKept {
-				err = l.Keep(now)
-			} else {
+			switch {
+			case now.Left <= nothingKept:
 				err = l.discard(&now)
+			case save:
+				err = l.Keep(now)
+			default:
+				l.keepInMemory(now)
 			}
 		}
 		done()

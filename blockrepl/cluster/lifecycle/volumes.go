@@ -154,6 +154,8 @@ type Volumes struct {
 	refused map[record.VolumeID]string // why this member could not add the volume
 
 	invited map[record.VolumeID]time.Time // when a master last asked this server to add the volume
+
+	retention retentionClock
 }
 
 func (l *Volumes) setYoung(id record.VolumeID, young bool) {
