@@ -41,8 +41,8 @@ func (c *cluster) add(i int, name string, which ...int) error {
 		deliver(ctx, c.Servers[i].Relay)
 		return nil
 	}})
-	add := relay.Route[datadir.Entry, relay.None]{Path: "/v1/volumes/{name}/part", Envelope: relay.Envelope[datadir.Entry]{Verb: "add", In: "entry"}}
-	_, err := add.On(name, record.VolumeID{}).Call(c.T.Context(), peer, c.Addrs[i].ID, c.Servers[i].Host().EntryOf(&o))
+	add := relay.Route[map[string]datadir.Entry, relay.None]{Path: "/peer/lifecycle-add"}
+	_, err := add.Call(c.T.Context(), peer, c.Addrs[i].ID, map[string]datadir.Entry{"entry": c.Servers[i].Host().EntryOf(&o)})
 	return err
 }
 

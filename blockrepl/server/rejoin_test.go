@@ -140,7 +140,7 @@ func TestFailedRejoinIsRetried(t *testing.T) {
 		c.member("copy")
 		for i := range 2 {
 			c.Servers[i].Intercept(func(_ context.Context, c relay.Call, serve func() error) error {
-				if c.Verb == "has" {
+				if c.Path == "/peer/lifecycle-has" {
 					return errors.New("busy")
 				}
 				return serve()

@@ -56,7 +56,7 @@ func TestMasterMakesTheChecksThatARemovalDoesNotSkip(t *testing.T) {
 			c.AwaitHealthy(0, 1, 2)
 			attach, calls := make(chan struct{}), 0
 			c.Servers[0].Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
-				if call.Verb != "remove" {
+				if call.Path != "/peer/lifecycle-remove" {
 					return serve()
 				}
 				calls++

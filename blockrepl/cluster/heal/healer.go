@@ -443,8 +443,8 @@ func (o *observed) describe() *placement.Volume {
 
 func (h *Healer) rng() *rand.Rand { return rand.New(rand.NewPCG(h.Rand(), 0)) }
 
-func route[Request, Answer any](verb, in, out string) relay.Route[Request, Answer] {
-	return relay.Route[Request, Answer]{Path: Path, Envelope: relay.Envelope[Request]{Verb: verb, In: in, Out: out, Signed: true}}
+func route[Request, Answer any](name string) relay.Route[Request, Answer] {
+	return relay.Route[Request, Answer]{Path: PathPrefix + name}
 }
 
 // ask calls a route on a server, which may be this one.

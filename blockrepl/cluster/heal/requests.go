@@ -12,19 +12,19 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Path is that of all calls between Healers.
-const Path = "/v1/healer"
+// PathPrefix begins the path of each call between Healers.
+const PathPrefix = "/peer/heal/"
 
 // The calls beside the walk of a heal; slots.go and reserve.go have the others. serveRoutes names the function behind each.
 var (
-	announceRoute  = route[announcement, relay.None]("announce", "", "")
-	reportRoute    = route[Query, Report]("report", "query", "report")
-	drainRoute     = route[Profile, relay.None]("drain", "profile", "") // only Draining counts
-	orderRoute     = route[map[record.ServerID]Order, relay.None]("order", "orders", "")
-	levelRoute     = route[map[record.VolumeID]roster.Move, relay.None]("level", "moves", "")
-	diskRoute      = route[DiskRequest, DiskReport]("disk", "disk", "disk")
-	drainDiskRoute = route[DiskRequest, DiskReport]("drain-disk", "disk", "disk")
-	relocateRoute  = route[DiskRequest, DiskReport]("relocate", "disk", "disk")
+	announceRoute  = route[announcement, relay.None]("announce")
+	reportRoute    = route[Query, Report]("report")
+	drainRoute     = route[Profile, relay.None]("drain") // only Draining counts
+	orderRoute     = route[map[record.ServerID]Order, relay.None]("order")
+	levelRoute     = route[map[record.VolumeID]roster.Move, relay.None]("level")
+	diskRoute      = route[DiskRequest, DiskReport]("disk")
+	drainDiskRoute = route[DiskRequest, DiskReport]("drain-disk")
+	relocateRoute  = route[DiskRequest, DiskReport]("relocate")
 )
 
 func (h *Healer) serveRoutes() {

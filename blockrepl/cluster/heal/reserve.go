@@ -22,9 +22,9 @@ import (
 
 // The calls of a master to a server that may become a member.
 var (
-	loadRoute    = route[loadQuery, offer]("load", "", "")               // runs load
-	reserveRoute = route[Reservation, offer]("reserve", "room", "")      // runs reserve
-	releaseRoute = route[Reservation, relay.None]("release", "room", "") // runs endTurnLocked
+	loadRoute    = route[loadQuery, offer]("load")           // runs load
+	reserveRoute = route[Reservation, offer]("reserve")      // runs reserve
+	releaseRoute = route[Reservation, relay.None]("release") // runs endTurnLocked
 )
 
 // loadQuery asks for an offer.

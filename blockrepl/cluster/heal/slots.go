@@ -29,7 +29,7 @@ type slots struct {
 }
 
 // slotsRoute runs grant on the arbiter.
-var slotsRoute = route[SlotRequest, []record.VolumeID]("claim", "claim", "granted")
+var slotsRoute = route[SlotRequest, []record.VolumeID]("claim")
 
 // SlotRequest is a master's complete demand for slots. It replaces that master's previous one.
 type SlotRequest struct {

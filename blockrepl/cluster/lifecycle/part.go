@@ -20,30 +20,29 @@ import (
 
 // The parts. serveParts names the function behind each.
 var (
-	checkPart    = part[founding, relay.None]("check", "")     // could the volume be added?
-	addPart      = part[founding, relay.None]("add", "")       // add it
-	awaitPart    = part[founding, relay.None]("await", "")     // answer when clients can use it
-	withdrawPart = part[subject, bool]("withdraw", "born")     // abort its creation; true: too late
-	hasPart      = part[subject, having]("has", "")            // is it there?
-	imagePart    = part[order, string]("image", "no_image")    // why could the witness not open an image?
-	unusedPart   = part[subject, relay.None]("unused", "")     // refuse while clients are attached
-	hearPart     = part[subject, outcome]("hear", "")          // it was removed, restored or renamed
-	renamePart   = part[order, decision]("rename", "")         // decide its rename
-	removePart   = part[order, decision]("remove", "")         // decide its removal
-	followPart   = part[listedEntry, relay.None]("follow", "") // apply its entry in the directory
-	namePart     = part[order, relay.None]("name", "")         // refuse if another volume has the name To
-	usesPart     = part[subject, []string]("uses", "uses")     // by which old names are clients attached?
-	discardPart  = part[subject, relay.None]("discard", "")    // delete a removed one for good
-	findPart     = part[subject, finding]("find", "")          // is there one of this name, living or removed?
+	checkPart    = part[founding, relay.None]("check")     // could the volume be added?
+	addPart      = part[founding, relay.None]("add")       // add it
+	awaitPart    = part[founding, relay.None]("await")     // answer when clients can use it
+	withdrawPart = part[subject, bool]("withdraw")         // abort its creation; true: too late
+	hasPart      = part[subject, having]("has")            // is it there?
+	imagePart    = part[order, string]("image")            // why could the witness not open an image?
+	unusedPart   = part[subject, relay.None]("unused")     // refuse while clients are attached
+	hearPart     = part[subject, outcome]("hear")          // it was removed, restored or renamed
+	renamePart   = part[order, decision]("rename")         // decide its rename
+	removePart   = part[order, decision]("remove")         // decide its removal
+	followPart   = part[listedEntry, relay.None]("follow") // apply its entry in the directory
+	namePart     = part[order, relay.None]("name")         // refuse if another volume has the name To
+	usesPart     = part[subject, []string]("uses")         // by which old names are clients attached?
+	discardPart  = part[subject, relay.None]("discard")    // delete a removed one for good
+	findPart     = part[subject, finding]("find")          // is there one of this name, living or removed?
 )
 
 // request is the request of any part.
 type request interface{ volume() *datadir.Entry }
 
-func part[Request request, Answer any](verb, out string) relay.Route[Request, Answer] {
-	name := func(q Request) string { return q.volume().Name }
+func part[Request request, Answer any](name string) relay.Route[Request, Answer] {
 	// The directory confirms a name by asking the volume's master (rule N3), so that works without TLS too.
-	return relay.Route[Request, Answer]{Path: "/v1/volumes/{name}/part", Plain: verb == "find", Envelope: relay.Envelope[Request]{Verb: verb, Out: out, Name: name}}
+	return relay.Route[Request, Answer]{Path: "/peer/lifecycle-" + name, Plain: name == "find"}
 }
 
 // subject is the volume that a part is about.

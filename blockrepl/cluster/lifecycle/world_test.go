@@ -232,7 +232,7 @@ func (r *run) carry(ctx context.Context, id record.ServerID, deliver func(contex
 
 // count counts the searches of peers.
 func (r *run) count(_ context.Context, c relay.Call, serve func() error) error {
-	if c.Verb == findPart.Verb && c.From != r.n.id {
+	if c.Path == findPart.Path && c.From != r.n.id {
 		r.n.w.locked(func() { r.n.asked++ })
 	}
 	return serve()

@@ -63,8 +63,8 @@ var (
 	dropRoute = route[relay.None]("drop") // it was refused
 )
 
-func route[Answer any](verb string) relay.Route[request, Answer] {
-	return relay.Route[request, Answer]{Path: "/v1/overcommit", Envelope: relay.Envelope[request]{Verb: verb}}
+func route[Answer any](name string) relay.Route[request, Answer] {
+	return relay.Route[request, Answer]{Path: "/peer/overcommit/" + name}
 }
 
 // Guard is one server's part in the promises of commands.

@@ -26,3 +26,6 @@ func (c Capability) In(version uint16) bool { return version >= uint16(c) }
 
 // CanHearOfHang is the capability to receive Hung.
 const CanHearOfHang Capability = 7
+
+// CanCallByPath means that the server serves each call at a path of its own, those of a scrub included.
+const CanCallByPath Capability = 7

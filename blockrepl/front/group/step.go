@@ -22,8 +22,8 @@ import (
 // Comes from: round.go, on this server or a peer. Does: carries out one step for the volumes that this server
 // leads. Goes to: replica/freeze.go.
 
-// StepPath is the path of the route that carries all steps.
-const StepPath = "/v1/bookmarks/step"
+// StepPrefix begins the path of each step.
+const StepPrefix = "/peer/snapshot-group/"
 
 // The steps; see the package's documentation.
 var stepCheck, stepFreeze, stepTake, stepUndo, stepEnd = route("check"), route("freeze"), route("take"), route("undo"), route("end")
@@ -31,8 +31,8 @@ var stepCheck, stepFreeze, stepTake, stepUndo, stepEnd = route("check"), route("
 // step is the route of one step. It returns an outcome for each of Step.Here.
 type step = *relay.Route[Step, []Outcome]
 
-func route(verb string) step {
-	return &relay.Route[Step, []Outcome]{Path: StepPath, Envelope: relay.Envelope[Step]{Verb: verb}}
+func route(name string) step {
+	return &relay.Route[Step, []Outcome]{Path: StepPrefix + name}
 }
 
 // Step is the request of a step.

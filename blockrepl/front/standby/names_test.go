@@ -69,7 +69,7 @@ func (s *site) activateAll(q client.ActivateRequest, lacking ...string) {
 func (s *site) refuseCreations() {
 	for _, srv := range s.running() {
 		srv.Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
-			if call.Verb == "check" {
+			if call.Path == "/peer/lifecycle-check" {
 				return fmt.Errorf("%w: no space", replica.ErrRefused)
 			}
 			return serve()

@@ -14,23 +14,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: route.go. Does: turns calls into the requests that release 0.3.0 sends and serves, and back. No other
-// file knows their form. Goes to: a wire.Ask and its wire.Answer.
+// Comes from: route.go. Does: turns calls into requests, and back. Goes to: a wire.Ask and its wire.Answer.
 //
 //	POST PATH?uuid=ID   the request is the body, as JSON
 //	GET PATH?uuid=ID&…  the request's JSON fields are parameters, so each must be a string; a url.Values goes as it is
 //
 // The parameters in a route's Path are always sent, and a request matches the route only if it has them.
-
-// Envelope describes a route's place in a JSON object that serves several routes. Routes do not wrap their
-// messages otherwise.
-type Envelope[Request any] struct {
-	Verb    string // the value of the field "do", which selects the route
-	In, Out string // the fields that hold the request and the answer; "": they are the whole object
-	Signed  bool   // the field "from" names the sender
-	// Name, if not nil, returns the value of {name} in the path. It replaces On.
-	Name func(Request) string
-}
 
 // Bytes is the type of a request or an answer that is not JSON.
 type Bytes []byte
@@ -64,12 +53,8 @@ func splitPath(declared string) (method, path string, fixed url.Values) {
 	return http.MethodPost, path, fixed
 }
 
-func (rt *Route[Request, Answer]) encodeRequest(from record.ServerID, q Request) (*wire.Ask, error) {
+func (rt *Route[Request, Answer]) encodeRequest(q Request) (*wire.Ask, error) {
 	method, path, parameters := splitPath(rt.Path)
-	name := rt.volume.Name
-	if rt.Name != nil {
-		name = rt.Name(q)
-	}
 	if !rt.volume.ID.IsZero() {
 		parameters.Set(client.UUIDParameter, rt.volume.ID.String())
 	}
@@ -79,13 +64,11 @@ func (rt *Route[Request, Answer]) encodeRequest(from record.ServerID, q Request)
 		body, err = json.Marshal(q)
 	}
 	switch values, asIs := any(q).(url.Values); {
-	case err != nil, raw:
-	case method == http.MethodPost:
-		body, err = rt.wrap(from, json.RawMessage(body))
+	case err != nil, raw, method == http.MethodPost:
 	case asIs:
 		maps.Copy(parameters, values)
-	case rt.In != "":
-		parameters.Set(rt.In, string(body))
+	case rt.Parameter != "":
+		parameters.Set(rt.Parameter, string(body))
 	default:
 		var fields map[string]string
 		err = json.Unmarshal(body, &fields)
@@ -93,7 +76,7 @@ func (rt *Route[Request, Answer]) encodeRequest(from record.ServerID, q Request)
 			parameters.Set(key, value)
 		}
 	}
-	ask := &wire.Ask{Method: method, Path: strings.Replace(path, "{name}", url.PathEscape(name), 1)}
+	ask := &wire.Ask{Method: method, Path: strings.Replace(path, "{name}", url.PathEscape(rt.volume.Name), 1)}
 	if len(parameters) > 0 {
 		ask.Path += "?" + parameters.Encode()
 	}
@@ -103,24 +86,6 @@ func (rt *Route[Request, Answer]) encodeRequest(from record.ServerID, q Request)
 	return ask, err
 }
 
-// wrap puts a request's JSON into its envelope.
-func (e *Envelope[Request]) wrap(from record.ServerID, request json.RawMessage) ([]byte, error) {
-	if e.Verb == "" {
-		return request, nil
-	}
-	fields := map[string]json.RawMessage{}
-	if e.In != "" {
-		fields[e.In] = request
-	} else if err := json.Unmarshal(request, &fields); err != nil {
-		return nil, err
-	}
-	fields["do"], _ = json.Marshal(e.Verb) // a string
-	if e.Signed {
-		fields["from"], _ = json.Marshal(from.String())
-	}
-	return json.Marshal(fields)
-}
-
 func (rt *Route[Request, Answer]) decodeRequest(in *inbound, q *Request) error {
 	if raw, ok := any(q).(*Bytes); ok {
 		*raw = in.Body
@@ -128,12 +93,12 @@ func (rt *Route[Request, Answer]) decodeRequest(in *inbound, q *Request) error {
 	}
 	switch values, asIs := any(q).(*url.Values); {
 	case in.Method == http.MethodPost:
-		return unwrap(in.Body, rt.In, q)
+		return json.Unmarshal(in.Body, q)
 	case asIs:
 		*values = in.parameters
 		return nil
-	case rt.In != "":
-		return json.Unmarshal([]byte(in.parameters.Get(rt.In)), q)
+	case rt.Parameter != "":
+		return json.Unmarshal([]byte(in.parameters.Get(rt.Parameter)), q)
 	}
 	fields := map[string]string{}
 	for key := range in.parameters {
@@ -143,24 +108,9 @@ func (rt *Route[Request, Answer]) decodeRequest(in *inbound, q *Request) error {
 	return json.Unmarshal(text, q)
 }
 
-// unwrap decodes one field of an object, or all of the text if field is "". A missing field is zero.
-func unwrap(text []byte, field string, into any) error {
-	if field == "" {
-		return json.Unmarshal(text, into)
-	}
-	var fields map[string]json.RawMessage
-	if err := json.Unmarshal(text, &fields); err != nil || fields[field] == nil {
-		return err
-	}
-	return json.Unmarshal(fields[field], into)
-}
-
 func (rt *Route[Request, Answer]) encodeAnswer(a Answer) ([]byte, error) {
 	if raw, ok := any(a).(Bytes); ok {
 		return raw, nil
-	}
-	if rt.Out != "" {
-		return json.Marshal(map[string]Answer{rt.Out: a})
 	}
 	return json.Marshal(a)
 }
@@ -171,7 +121,7 @@ func (rt *Route[Request, Answer]) decodeReply(from record.ServerID, reply *wire.
 	}
 	if raw, ok := any(&a).(*Bytes); ok {
 		*raw = reply.Body
-	} else if err := unwrap(reply.Body, rt.Out, &a); err != nil {
+	} else if err := json.Unmarshal(reply.Body, &a); err != nil {
 		return a, &UnknownError{Text: fmt.Sprintf("decode the answer of server %s: %v", from, err)}
 	}
 	return a, nil
@@ -182,7 +132,6 @@ type inbound struct {
 	wire.Ask
 	path       string // escaped, without the parameters
 	parameters url.Values
-	verb       *string // nil until a route has needed it
 }
 
 func newInbound(q wire.Ask) *inbound {
@@ -202,12 +151,7 @@ func (in *inbound) calls(h *handler) bool {
 			return false
 		}
 	}
-	if h.verb != "" && in.verb == nil {
-		var envelope struct{ Do string }
-		_ = json.Unmarshal(in.Body, &envelope) // a malformed body has no verb
-		in.verb = &envelope.Do
-	}
-	return method == in.Method && (h.verb == "" || h.verb == *in.verb)
+	return method == in.Method
 }
 
 // name reports whether the request has a route's path, and returns the escaped value of {name}.

@@ -22,7 +22,7 @@ func (r *Relay) Forward(ctx context.Context, to record.ServerID, method, path st
 	q := &wire.Ask{Method: method, Path: path, Body: body}
 	if to == r.cfg.Self {
 		a = r.serveForwarded(ctx, q)
-	} else if a, err = r.carry(ctx, to, q, true, false); err != nil {
+	} else if a, err = r.carry(ctx, to, q, true, access{}); err != nil {
 		return 0, nil, err
 	}
 	return int(a.Status), a.Body, nil

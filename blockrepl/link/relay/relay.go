@@ -12,6 +12,7 @@
 //	route.go    Route: declaring, calling and serving
 //	all.go      asking several servers
 //	encode.go   the bytes of a call
+//	previous.go the form of some calls for servers of 0.4.0
 //	errors.go   refusals and failures
 //	forward.go  an operator's requests
 //	relay.go    sending and receiving both kinds
@@ -80,7 +81,7 @@ func New(cfg Config) *Relay {
 }
 
 // carry sends a request to a peer. An error means that no answer arrived.
-func (r *Relay) carry(ctx context.Context, to record.ServerID, q *wire.Ask, long, plain bool) (a *wire.Answer, err error) {
+func (r *Relay) carry(ctx context.Context, to record.ServerID, q *wire.Ask, long bool, allowed access) (a *wire.Answer, err error) {
 	switch {
 	case r.cfg.Carry != nil:
 		err = r.cfg.Carry(ctx, to, func(ctx context.Context, there *Relay) {
@@ -91,11 +92,11 @@ func (r *Relay) carry(ctx context.Context, to record.ServerID, q *wire.Ask, long
 	case long:
 		return r.askLong(ctx, to, q)
 	}
-	return r.ask(ctx, to, q, plain)
+	return r.ask(ctx, to, q, allowed)
 }
 
 // ask sends one message and waits for its answer, for at most askTimeout.
-func (r *Relay) ask(ctx context.Context, to record.ServerID, q *wire.Ask, plain bool) (*wire.Answer, error) {
+func (r *Relay) ask(ctx context.Context, to record.ServerID, q *wire.Ask, allowed access) (*wire.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	probe := *q
@@ -105,12 +106,16 @@ func (r *Relay) ask(ctx context.Context, to record.ServerID, q *wire.Ask, plain 
 	if _, err := wire.Encode(nil, &probe); err != nil { // an unencodable message would close the link
 		return nil, fmt.Errorf("pass a command on to server %s: %w", to, err)
 	}
-	l, err := r.linkTo(to, plain)
+	l, err := r.linkTo(to, allowed.plain)
 	if err != nil {
 		return nil, err
 	}
-	if err := r.admit(ctx, l, q); err != nil {
+	if err := r.admit(ctx, l, q, allowed); err != nil {
 		return nil, &UnreachableError{err.Error(), admitAdvice, true}
+	}
+	q, unwrap, err := wrapFor(l, r.cfg.Self, q)
+	if err != nil {
+		return nil, fmt.Errorf("encode a request to server %s: %w", to, err)
 	}
 	id, reply := r.answers.Ask()
 	defer r.answers.Drop(id)
@@ -118,7 +123,7 @@ func (r *Relay) ask(ctx context.Context, to record.ServerID, q *wire.Ask, plain 
 	l.Send(0, q)
 	select {
 	case a := <-reply:
-		return a, nil
+		return unwrap(a), nil
 	case <-l.Done():
 		return nil, &NoReplyError{fmt.Errorf("the link to server %s broke before it answered", to)}
 	case <-ctx.Done():
@@ -129,8 +134,8 @@ func (r *Relay) ask(ctx context.Context, to record.ServerID, q *wire.Ask, plain 
 // admitAdvice accompanies an error of Config.Admit.
 const admitAdvice = "compare `blockrepl cert list --revoked` on the servers"
 
-func (r *Relay) admit(ctx context.Context, l *peer.Link, q *wire.Ask) error {
-	if r.cfg.Admit == nil || q.Method == http.MethodGet {
+func (r *Relay) admit(ctx context.Context, l *peer.Link, q *wire.Ask, allowed access) error {
+	if r.cfg.Admit == nil || allowed.skipsAdmit || q.Method == http.MethodGet {
 		return nil
 	}
 	return r.cfg.Admit(ctx, l, q.Path)
@@ -172,16 +177,19 @@ func (r *Relay) Receive(l *peer.Link, m wire.Message) {
 // accept starts serving a peer's request, or rejects it.
 func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 	back := caller{l, q.ID}
+	q, wrap := unwrapFrom(l, q)
 	reject := func(status int, text, next string) {
 		back.answer(*refuse(status, client.CommandError{Text: text, Next: next, Code: client.CodeRefused}))
 	}
 	path, longName := splitName(q.Path)
 	in := newInbound(wire.Ask{Method: q.Method, Path: path, Body: q.Body})
 	h, slots := r.handler(in.calls), r.forwarded
+	var allowed access
 	if h != nil {
 		slots = h.slots
+		allowed = h.access
 	}
-	if !l.Private() && (h == nil || !h.plain) {
+	if !l.Private() && !allowed.plain {
 		e := errNeedsTLS(r.cfg.Self)
 		reject(http.StatusForbidden, e.Why, e.Next)
 		return
@@ -197,13 +205,13 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 		return
 	}
 	admitted := func(ctx context.Context) bool {
-		err := r.admit(ctx, l, q)
+		err := r.admit(ctx, l, q, allowed)
 		if err != nil {
 			reject(http.StatusForbidden, err.Error(), admitAdvice)
 		}
 		return err == nil
 	}
-	serve := func(ctx context.Context) *wire.Answer { return r.serve(ctx, l.Peer(), h, in) }
+	serve := func(ctx context.Context) *wire.Answer { return wrap(r.serve(ctx, l.Peer(), h, in)) }
 	if longName != "" {
 		e := &longCall{asks: make(chan caller, 1), gone: make(chan struct{}, 1)}
 		r.long.served.Store(longName, e)

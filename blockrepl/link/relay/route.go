@@ -31,8 +31,11 @@ type Route[Request, Answer any] struct {
 	Long bool
 	// Plain allows the call over a link without TLS.
 	Plain bool
-	// Envelope is zero except for the routes that share a path in release 0.3.0.
-	Envelope[Request]
+	// SkipsAdmit exempts the call from Config.Admit. It is for calls that, like replication, must work whenever
+	// there is a link.
+	SkipsAdmit bool
+	// Parameter, for a query, names the one parameter that holds the whole request as JSON.
+	Parameter string
 
 	volume  Volume
 	timeout time.Duration
@@ -72,17 +75,17 @@ func (rt Route[Request, Answer]) Call(ctx context.Context, r *Relay, to record.S
 		defer cancel()
 	}
 	if to == r.cfg.Self {
-		h := r.handler(func(h *handler) bool { return h.path == rt.Path && h.verb == rt.Verb })
+		h := r.handler(func(h *handler) bool { return h.path == rt.Path })
 		if h == nil {
 			return a, r.errNotReady()
 		}
 		return h.local.(func(context.Context, Call, Request) (Answer, error))(ctx, Call{From: to, Volume: rt.volume}, q)
 	}
-	ask, err := rt.encodeRequest(r.cfg.Self, q)
+	ask, err := rt.encodeRequest(q)
 	if err != nil {
 		return a, fmt.Errorf("encode a request to server %s: %w", to, err)
 	}
-	reply, err := r.carry(ctx, to, ask, rt.Long, rt.Plain)
+	reply, err := r.carry(ctx, to, ask, rt.Long, rt.access())
 	if err != nil {
 		return a, err
 	}
@@ -103,7 +106,8 @@ func (rt Route[Request, Answer]) Command(ctx context.Context, r *Relay, to recor
 // Serve makes f the function that serves the route on this server.
 func (rt Route[Request, Answer]) Serve(r *Relay, f func(context.Context, Request) (Answer, error)) {
 	local := func(ctx context.Context, c Call, q Request) (a Answer, err error) {
-		c.Path, c.Verb, c.Request = rt.Path, rt.Verb, q
+		c.Path = rt.Path
+		c.Request = q
 		serve := func() error {
 			a, err = f(context.WithValue(ctx, callKey{}, c), q)
 			return err
@@ -128,9 +132,14 @@ func (rt Route[Request, Answer]) Serve(r *Relay, f func(context.Context, Request
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.handlers = slices.DeleteFunc(r.handlers, func(h *handler) bool { return h.path == rt.Path && h.verb == rt.Verb })
-	r.handlers = append(r.handlers, &handler{rt.Path, rt.Verb, rt.Plain, make(chan struct{}, routeInboundMax), local, remote})
+	r.handlers = slices.DeleteFunc(r.handlers, func(h *handler) bool { return h.path == rt.Path })
+	r.handlers = append(r.handlers, &handler{rt.Path, rt.access(), make(chan struct{}, routeInboundMax), local, remote})
 }
+
+// access holds a route's Plain and SkipsAdmit. It is zero for an operator's request.
+type access struct{ plain, skipsAdmit bool }
+
+func (rt *Route[Request, Answer]) access() access { return access{rt.Plain, rt.SkipsAdmit} }
 
 // None is the request or the answer of a route that needs none.
 type None struct{}
@@ -139,9 +148,9 @@ type None struct{}
 type Call struct {
 	From   record.ServerID
 	Volume Volume
-	// Path and Verb are the route's, and Request is the function's argument.
-	Path, Verb string
-	Request    any
+	// Path is the route's, and Request is the function's argument.
+	Path    string
+	Request any
 }
 
 type callKey struct{}
@@ -154,11 +163,11 @@ func CallOf(ctx context.Context) Call {
 
 // handler is a route that this server serves.
 type handler struct {
-	path, verb string
-	plain      bool
-	slots      chan struct{} // one token per call from a peer
-	local      any           // a func(context.Context, Call, Request) (Answer, error)
-	remote     func(context.Context, Call, *inbound) ([]byte, error)
+	path string
+	access
+	slots  chan struct{} // one token per call from a peer
+	local  any           // a func(context.Context, Call, Request) (Answer, error)
+	remote func(context.Context, Call, *inbound) ([]byte, error)
 }
 
 // handler returns the first one that matches, or nil.

@@ -46,7 +46,7 @@ type question struct {
 	Space Flag `json:"space,omitzero"`
 }
 
-// wantForm checks that a call is sent as sent, which is what 0.3.0 sends, and that its answer travels as answered.
+// wantForm checks that a call is sent as sent, which is what 0.4.0 sends, and that its answer travels as answered.
 func wantForm[Request any](t *testing.T, rt Route[Request, int], q Request, sent, answered string) {
 	t.Helper()
 	relays := cluster()
@@ -58,7 +58,7 @@ func wantForm[Request any](t *testing.T, rt Route[Request, int], q Request, sent
 		fmt.Fprint(w, answered)
 	}))
 	rt.Serve(relays[c], func(ctx context.Context, got Request) (int, error) {
-		if call := CallOf(ctx); !reflect.DeepEqual(got, q) || call.From != a || rt.Name == nil && call.Volume != rt.volume {
+		if call := CallOf(ctx); !reflect.DeepEqual(got, q) || call.From != a || call.Volume != rt.volume {
 			t.Errorf("%s arrives as %+v in %+v", sent, got, call)
 		}
 		return 7, nil
@@ -76,13 +76,9 @@ func wantForm[Request any](t *testing.T, rt Route[Request, int], q Request, sent
 func TestCallsHaveTheFormOfThePreviousRelease(t *testing.T) {
 	q := order{"v/1"}
 	wantForm(t, Route[order, int]{Path: "/peer/x"}, q, `POST /peer/x {"name":"v/1"}`, "7")
-	wantForm(t, Route[order, int]{Path: "/v1/x", Envelope: Envelope[order]{Verb: "claim", In: "room", Out: "n", Signed: true}}, q,
-		`POST /v1/x {"do":"claim","from":"a","room":{"name":"v/1"}}`, `{"n":7}`)
-	wantForm(t, Route[order, int]{Path: "/v1/volumes/{name}/part", Envelope: Envelope[order]{Verb: "has", Name: func(q order) string { return q.Name }}}, q,
-		`POST /v1/volumes/v%2F1/part {"do":"has","name":"v/1"}`, "7")
 	wantForm(t, Route[question, int]{Path: "GET /v1/volumes/{name}/x?own"}.On("v 1", record.VolumeID{}), question{3, true},
 		"GET /v1/volumes/v%201/x?own=&reach=3&space= ", "7")
-	wantForm(t, Route[order, int]{Path: "GET /v1/volumes/{name}/x", Envelope: Envelope[order]{In: "q"}}.On("v", record.VolumeID{1}), order{"n"},
+	wantForm(t, Route[order, int]{Path: "GET /v1/volumes/{name}/x", Parameter: "q"}.On("v", record.VolumeID{1}), order{"n"},
 		"GET /v1/volumes/v/x?q=%7B%22name%22%3A%22n%22%7D&uuid="+record.VolumeID{1}.String()+" ", "7")
 	wantForm(t, Route[url.Values, int]{Path: "GET /v1/x"}, url.Values{"after": {"a", "b"}}, "GET /v1/x?after=a&after=b ", "7")
 }
@@ -91,17 +87,13 @@ func TestOnlyAMatchingRequestOfAServerIsACall(t *testing.T) {
 	r := New(Config{Self: a})
 	none := func(context.Context, None) (None, error) { return None{}, nil }
 	Route[None, None]{Path: "GET /v1/volumes/{name}/list?own"}.Serve(r, none)
-	Route[None, None]{Path: "/v1/healer", Envelope: Envelope[None]{Verb: "load"}}.Serve(r, none)
 	for q, want := range map[[3]string]bool{
-		{"GET", "/v1/volumes/v/list?own"}:                 true,
-		{"GET", "/v1/volumes/v/list"}:                     false,
-		{"POST", "/v1/volumes/v/list?own"}:                false,
-		{"GET", "/v1/volumes/v/w/list?own"}:               false,
-		{"GET", "/v1/volumes/v/list?own&passed=b"}:        false,
-		{"GET", "/v1/volumes/v/list?own&sought=b"}:        false,
-		{"POST", "/v1/healer", `{"do":"load","later":1}`}: true,
-		{"POST", "/v1/healer", `{"do":"rosters"}`}:        false,
-		{"POST", "/v1/healer", `{`}:                       false,
+		{"GET", "/v1/volumes/v/list?own"}:          true,
+		{"GET", "/v1/volumes/v/list"}:              false,
+		{"POST", "/v1/volumes/v/list?own"}:         false,
+		{"GET", "/v1/volumes/v/w/list?own"}:        false,
+		{"GET", "/v1/volumes/v/list?own&passed=b"}: false,
+		{"GET", "/v1/volumes/v/list?own&sought=b"}: false,
 	} {
 		in := newInbound(wire.Ask{Method: q[0], Path: q[1], Body: []byte(q[2])})
 		if got := r.handler(in.calls) != nil; got != want {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -291,9 +292,9 @@ func (f *fleet) wantSilence() {
 	for _, m := range f.machines {
 		if p := m.process(); p != nil {
 			p.srv.Intercept(func(_ context.Context, c relay.Call, serve func() error) error {
-				if c.Path == heal.Path && c.From != m.id {
+				if strings.HasPrefix(c.Path, heal.PathPrefix) && c.From != m.id {
 					requests.Add(1)
-					f.tracef("%v calls the Healer of %s: %s %+v", c.From, m.name, c.Verb, c.Request)
+					f.tracef("%v calls the Healer of %s: %s %+v", c.From, m.name, c.Path, c.Request)
 				}
 				return serve()
 			})

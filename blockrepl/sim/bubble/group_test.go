@@ -54,7 +54,8 @@ func inChain(t *testing.T, seed uint64, body func(c *chain)) {
 // tap passes the steps that m receives through c.intercept.
 func (c *chain) tap(m *machine) {
 	m.process().srv.Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
-		if see := c.intercept.Load(); see != nil && call.Path == group.StepPath && !(*see)(m, call.Verb) {
+		step, isStep := strings.CutPrefix(call.Path, group.StepPrefix)
+		if see := c.intercept.Load(); see != nil && isStep && !(*see)(m, step) {
 			return errors.New("the step is lost")
 		}
 		return serve()

@@ -18,7 +18,7 @@ var (
 	ListRoute    = relay.Route[ListQuery, client.BookmarkList]{Path: "GET /v1/volumes/{name}/bookmarks?own"}
 	PastRoute    = relay.Route[Range, relay.Bytes]{Path: "GET /v1/volumes/{name}/past"}
 	ZeroesRoute  = relay.Route[Range, int64]{Path: "GET /v1/volumes/{name}/zeroes"}
-	ChangesRoute = relay.Route[ChangesQuery, ChangesAnswer]{Path: "GET /v1/volumes/{name}/changes", Envelope: relay.Envelope[ChangesQuery]{In: "q"}}
+	ChangesRoute = relay.Route[ChangesQuery, ChangesAnswer]{Path: "GET /v1/volumes/{name}/changes", Parameter: "q"}
 )
 
 // ListQuery asks for one server's snapshots.
