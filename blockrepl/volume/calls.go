@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 )
@@ -55,6 +56,7 @@ func (h *Host) serveRoutes() {
 	astrayRoute.Serve(h.Relay, h.serveAstray)
 	allocatedRoute.Serve(h.Relay, h.serveAllocated)
 	conditionRoute.Serve(h.Relay, h.serveCondition)
+	scrub.Serve(h.Relay, h.calledScrubber)
 	Serve(h, changesRoute, func(v *Volume) *Volume { return v }, (*Volume).serveChanges)
 	Serve(h, timeline.ListRoute, (*Volume).Timeline, (*timeline.Timeline).ServeList)
 	Serve(h, timeline.PastRoute, (*Volume).Timeline, (*timeline.Timeline).ServePast)

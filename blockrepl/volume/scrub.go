@@ -20,7 +20,7 @@ import (
 // to: the Scrubber.
 
 func (v *Volume) newScrubber() *scrub.Scrubber {
-	return scrub.New(scrub.Options{Jobs: v.newJobs(), Self: v.host.ID, Tag: v.tag, Volume: &scrubAdapter{v: v}, Image: v.Image, Slots: v.host.scrubSlots,
+	return scrub.New(scrub.Options{Jobs: v.newJobs(), Self: v.host.ID, Tag: v.tag, Volume: &scrubAdapter{v: v}, Relay: v.host.Relay, Image: v.Image, Slots: v.host.scrubSlots,
 		Gate: v.Share.NewGate(pacer.Scrub), Saved: v.loadScrub(), Altering: func(x record.Extent) error { return v.changes.Alter(x) }, Logger: v.logr})
 }
 
@@ -79,6 +79,17 @@ func (a *scrubAdapter) Position() scrub.Position {
 	return scrub.Position{Applied: image.Seq, Applying: v.Applier.Applying(), Resets: image.Resets, Roster: v.published.roster.Load(),
 		Epoch: *v.published.epoch.Load(), Whole: v.Image != nil && v.published.consistent.Load() && !v.Image.Redoing()}
 }
+
+// calledScrubber returns the Scrubber of the volume that a peer's call is about.
+func (h *Host) calledScrubber(ctx context.Context) (*scrub.Scrubber, error) {
+	v, err := h.Called(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return v.Scrubber, nil
+}
+
+func (a *scrubAdapter) Identity() (string, record.VolumeID) { return a.v.Name(), a.v.UUID() }
 
 func (a *scrubAdapter) Link(id record.ServerID) scrub.Transport {
 	if l := a.v.host.Links.To(id); l != nil {

@@ -3,7 +3,6 @@ package scrub
 import (
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -23,7 +22,7 @@ import (
 var errNotWhole = errors.New("its copy is failed, or is not yet following a master")
 
 func (s *Scrubber) serveRoutes() {
-	s.handlers = map[string]handler{}
+	s.handlers = map[string]any{}
 	fetchRoute.serve(s, s.lend)
 	readRoute.serve(s, s.read)
 	ballotRoute.serve(s, s.cast)
@@ -31,43 +30,81 @@ func (s *Scrubber) serveRoutes() {
 	rottingRoute.serve(s, s.noteRotting)
 }
 
-// Receive handles a peer's message without blocking.
-func (s *Scrubber) Receive(from Transport, m *wire.Scrub) {
-	if m.Reply {
-		s.replies.Deliver(m.ID, m.Body)
-		return
-	}
-	send := func(body []byte, err error) {
+// Serve makes a server answer its peers. called returns the Scrubber of the volume that a call is about.
+func Serve(r *relay.Relay, called func(context.Context) (*Scrubber, error)) {
+	fetchRoute.offer(r, called)
+	readRoute.offer(r, called)
+	ballotRoute.offer(r, called)
+	settleRoute.offer(r, called)
+	rottingRoute.offer(r, called)
+}
+
+// handler is the function behind a route.
+type handler[Request, Answer any] func(ctx context.Context, from record.ServerID, q *Request) (*Answer, error)
+
+func (rt route[Request, Answer]) serve(s *Scrubber, f handler[Request, Answer]) {
+	s.handlers[rt.name] = f
+}
+
+func (rt route[Request, Answer]) offer(r *relay.Relay, called func(context.Context) (*Scrubber, error)) {
+	rt.relayed().Serve(r, func(ctx context.Context, q Request) (none Answer, err error) {
+		s, err := called(ctx)
 		if err != nil {
-			body, _ = json.Marshal(stamp{Err: err.Error()}) // plain values only
+			return none, err
 		}
-		from.Send(s.tag, &wire.Scrub{ID: m.ID, Reply: true, Body: body})
-	}
-	var envelope struct{ Do string }
-	err := json.Unmarshal(m.Body, &envelope)
-	serve, slots := s.handlers[envelope.Do], s.steps
-	switch {
-	case err != nil:
-		send(nil, fmt.Errorf("decode request: %w", err))
-		return
-	case serve == nil:
-		send(nil, fmt.Errorf("it does not know the request %q", envelope.Do))
-		return
-	case envelope.Do == fetchRoute.verb: // steps wait for fetches, so they must not take their slots
+		type result struct {
+			answer Answer
+			err    error
+		}
+		done := make(chan result, 1)
+		rt.start(s, relay.CallOf(ctx).From, q, func(a Answer, err error) { done <- result{a, err} })
+		select {
+		case got := <-done:
+			return got.answer, got.err
+		case <-ctx.Done(): // the links must be able to stop while a disk hangs
+			return none, ctx.Err()
+		}
+	})
+}
+
+// start runs a peer's request in the background, where Stop waits for it. It calls reply once, and does not block.
+func (rt route[Request, Answer]) start(s *Scrubber, from record.ServerID, q Request, reply func(Answer, error)) {
+	var none Answer
+	slots := s.steps
+	if rt.name == fetchRoute.name { // steps wait for fetches, so they must not take their slots
 		slots = s.fetches
 	}
 	select {
 	case slots <- struct{}{}:
 	default:
-		send(nil, errors.New("it is busy"))
+		reply(none, errors.New("it is busy"))
 		return
 	}
-	s.jobs.Go(func(ctx context.Context) {
+	started := s.jobs.Go(func(ctx context.Context) {
 		defer func() { <-slots }()
 		ctx, cancel := context.WithTimeout(ctx, stepWait)
 		defer cancel()
-		send(serve(ctx, from.Peer(), m.Body))
+		reply(rt.run(ctx, s, from, q))
 	})
+	if !started {
+		<-slots
+		reply(none, errors.New("it is stopping"))
+	}
+}
+
+// run answers a request of any copy, this one included.
+func (rt route[Request, Answer]) run(ctx context.Context, s *Scrubber, from record.ServerID, q Request) (none Answer, err error) {
+	if s.img == nil {
+		return none, errors.New("it has no image")
+	}
+	if !q.valid() {
+		return none, fmt.Errorf("the %s of %s has a wrong shape", rt.name, q.extent())
+	}
+	a, err := s.handlers[rt.name].(handler[Request, Answer])(ctx, from, &q)
+	if err != nil {
+		return none, err
+	}
+	return *a, nil
 }
 
 func (s *Scrubber) noteRotting(_ context.Context, from record.ServerID, _ *query) (*stamp, error) {

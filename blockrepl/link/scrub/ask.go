@@ -2,7 +2,6 @@ package scrub
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,20 +9,20 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: mend.go and pass.go. Does: sends a request to one copy, which may be this one, and checks the shape
 // of the reply. Goes to: answer.go on that copy.
 
-// route is one kind of request to a copy. Unlike a relay.Route it travels in a message of the volume, a wire.Scrub,
-// which any link carries. The body is the request's JSON, with the verb in the field "do".
+// route is one kind of request to a copy.
 type route[Request request, Answer answer] struct {
-	verb string
+	name string
 	wait time.Duration // bounds a call
 }
 
-// The routes. serveRoutes names the function behind each.
+// The routes. serveRoutes names the function behind each, and Serve offers them to the peers.
 var (
 	fetchRoute   = route[fetch, fetched]{"fetch", fetchWait}
 	readRoute    = route[reading, readout]{"read", stepWait}
@@ -32,6 +31,11 @@ var (
 	rottingRoute = route[query, stamp]{"rotting", fetchWait} // the sender's disk rots
 )
 
+// relayed returns the route between servers. Every link carries it, because a client's read may wait for a repair.
+func (rt route[Request, Answer]) relayed() relay.Route[Request, Answer] {
+	return relay.Route[Request, Answer]{Path: "/peer/scrub/{name}/" + rt.name, Plain: true, SkipsAdmit: true}
+}
+
 type request interface {
 	extent() record.Extent
 	// valid is false for a request that would cost unbounded memory, or reach outside its range.
@@ -39,7 +43,6 @@ type request interface {
 }
 
 type answer interface {
-	refusal() string
 	// fits reports whether the lengths in the answer are those of the request's range.
 	fits(record.Extent) bool
 }
@@ -60,7 +63,6 @@ func (q query) valid() bool {
 
 // stamp is the common part of all answers.
 type stamp struct {
-	Err string `json:"err,omitempty"`
 	// The bytes that were read include all records through Low, and none above High. Epoch is zero unless the image
 	// was whole and followed that epoch throughout.
 	Epoch record.Epoch `json:"epoch,omitzero"`
@@ -68,7 +70,6 @@ type stamp struct {
 	High  record.Seq   `json:"high,omitempty"`
 }
 
-func (a stamp) refusal() string         { return a.Err }
 func (a stamp) fits(record.Extent) bool { return a.Low <= a.High }
 
 // fetch asks for the bytes of a range, and their conditions.
@@ -182,66 +183,26 @@ var errNoLink = errors.New("there is no link to it")
 func (rt route[Request, Answer]) call(ctx context.Context, s *Scrubber, to record.ServerID, q Request) (*Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, rt.wait)
 	defer cancel()
-	body, err := json.Marshal(q)
-	if err != nil {
-		return nil, fmt.Errorf("encode request: %w", err)
-	}
-	body, err = s.exchange(ctx, to, rt.verb, fmt.Appendf(nil, `{"do":%q,%s`, rt.verb, body[1:]))
+	a, err := rt.send(ctx, s, to, q)
 	if err != nil {
 		return nil, err
 	}
-	var a Answer
-	switch err := json.Unmarshal(body, &a); {
-	case err != nil:
-		return nil, fmt.Errorf("decode its answer: %w", err)
-	case a.refusal() != "":
-		return nil, errors.New(a.refusal())
-	case !a.fits(q.extent()):
-		return nil, fmt.Errorf("its answer to the %s of %s has a wrong shape", rt.verb, q.extent())
+	if !a.fits(q.extent()) {
+		return nil, fmt.Errorf("its answer to the %s of %s has a wrong shape", rt.name, q.extent())
 	}
 	return &a, nil
 }
 
-func (s *Scrubber) exchange(ctx context.Context, to record.ServerID, verb string, body []byte) ([]byte, error) {
+func (rt route[Request, Answer]) send(ctx context.Context, s *Scrubber, to record.ServerID, q Request) (a Answer, err error) {
 	if to == s.self {
-		return s.handlers[verb](ctx, to, body)
+		return rt.run(ctx, s, to, q)
 	}
 	l := s.v.Link(to)
 	if l == nil {
-		return nil, errNoLink
+		return a, errNoLink
 	}
-	id, answer := s.replies.Ask()
-	defer s.replies.Drop(id)
-	l.Send(s.tag, &wire.Scrub{ID: id, Body: body})
-	select {
-	case body = <-answer:
-		return body, nil
-	case <-l.Done():
-		return nil, errNoLink
-	case <-ctx.Done():
-		return nil, fmt.Errorf("it did not answer: %w", ctx.Err())
+	if !l.Can(wire.CanCallByPath) {
+		return rt.sendAsMessage(ctx, s, l, q)
 	}
-}
-
-// handler turns the body of a request into that of its answer.
-type handler func(ctx context.Context, from record.ServerID, body []byte) ([]byte, error)
-
-// serve makes f the function that serves the route on this copy.
-func (rt route[Request, Answer]) serve(s *Scrubber, f func(context.Context, record.ServerID, *Request) (*Answer, error)) {
-	s.handlers[rt.verb] = func(ctx context.Context, from record.ServerID, body []byte) ([]byte, error) {
-		var q Request
-		switch err := json.Unmarshal(body, &q); {
-		case err != nil:
-			return nil, fmt.Errorf("decode request: %w", err)
-		case s.img == nil:
-			return nil, errors.New("it has no image")
-		case !q.valid():
-			return nil, fmt.Errorf("the %s of %s has a wrong shape", rt.verb, q.extent())
-		}
-		a, err := f(ctx, from, &q)
-		if err != nil {
-			return nil, err
-		}
-		return json.Marshal(a)
-	}
+	return rt.relayed().On(s.v.Identity()).Call(ctx, s.relay, to, q)
 }

@@ -5,6 +5,7 @@
 //	verify.go  a scrub on request, and its report
 //	settle.go  the vote where digests differ or sums are missing
 //	answer.go  this copy's side of all three
+//	ask.go     the calls between copies; previous.go has their form for servers of 0.4.0
 //	chores.go  starts scrubs when they are due, retries lost blocks, reports repairs
 //	disk.go    the image, in the terms of package repair
 //
@@ -34,7 +35,8 @@ import (
 
 // Volume is a Scrubber's view of its volume.
 type Volume interface {
-	// Position and Link do not block.
+	// Identity, Position and Link do not block.
+	Identity() (name string, id record.VolumeID)
 	Position() Position
 	Link(record.ServerID) Transport // nil if it is down
 
@@ -77,6 +79,7 @@ func (p Position) continues(next Position) bool {
 // Transport is a connection to one peer.
 type Transport interface {
 	Peer() record.ServerID
+	Can(wire.Capability) bool
 	Send(tag uint64, msg wire.Message) // never waits
 	Done() <-chan struct{}             // closed when the link has ended
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -94,6 +95,7 @@ type Options struct {
 	Self   record.ServerID
 	Tag    uint64
 	Volume Volume
+	Relay  *relay.Relay
 	Image  *image.Image // nil on a server without a copy
 	Slots  *Slots
 	Jobs   *jobs.Runner // started and stopped by the Scrubber
@@ -111,6 +113,7 @@ type Scrubber struct {
 	self  record.ServerID
 	tag   uint64
 	v     Volume
+	relay *relay.Relay
 	img   *image.Image
 	slots *Slots
 	gate  *pacer.Gate
@@ -122,7 +125,7 @@ type Scrubber struct {
 	ctx                                                        context.Context // of jobs
 	scrubbing, vetting, retrying, saver, probing, checkingPast *jobs.Job
 
-	handlers              map[string]handler // by verb
+	handlers              map[string]any // a handler for the name of each route
 	replies               pending.Answers[[]byte]
 	mends, fetches, steps chan struct{} // semaphores
 	saving                chan struct{} // held while the state is stored
@@ -144,7 +147,7 @@ type Scrubber struct {
 
 // New returns the Scrubber of a copy.
 func New(o Options) *Scrubber {
-	s := &Scrubber{self: o.Self, tag: o.Tag, v: o.Volume, img: o.Image, slots: o.Slots, gate: o.Gate, log: o.Logger, state: o.Saved, resumed: o.Saved.Next, heard: time.Now(),
+	s := &Scrubber{self: o.Self, tag: o.Tag, v: o.Volume, relay: o.Relay, img: o.Image, slots: o.Slots, gate: o.Gate, log: o.Logger, state: o.Saved, resumed: o.Saved.Next, heard: time.Now(),
 		mends: make(chan struct{}, mendsMax), fetches: make(chan struct{}, fetchesMax), steps: make(chan struct{}, stepsMax), saving: make(chan struct{}, 1),
 		rotting: map[record.ServerID]time.Time{}}
 	s.altering = o.Altering

@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// released plays a master of 0.3.0 that answers every request with one body.
+// released plays a master of 0.4.0 that answers every request with one body.
 type released struct {
 	unlinked
 	s            *Scrubber
@@ -20,6 +20,7 @@ type released struct {
 
 func (r *released) Link(record.ServerID) Transport { return r }
 func (r *released) Peer() record.ServerID          { return master }
+func (r *released) Can(wire.Capability) bool       { return false }
 func (r *released) Done() <-chan struct{}          { return nil }
 
 func (r *released) Send(_ uint64, m wire.Message) {
