@@ -11,7 +11,7 @@ func TestGroupSnapshotFollowsAVolumeWhoseNameIsReused(t *testing.T) {
 	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0)
 		c.Must(c.Operator(0).Create(t.Context(), "log", client.CreateRequest{SizeBytes: c.Volume.Size, Servers: []string{"a"}}))
-		c.Before("step", func() { c.PassName("log", "a") })
+		c.Before("check", func() { c.PassName("log", "a") })
 		c.Must(c.Operator(0).GroupBookmark(t.Context(), client.GroupBookmarkRequest{Name: "x", Volumes: []string{"vol0", "log"}}))
 		for name, want := range map[string]int{"vol0": 1, "moved": 1, "log": 0} {
 			if list, err := c.Operator(0).Bookmarks(t.Context(), name); len(list.Bookmarks) != want || err != nil {
