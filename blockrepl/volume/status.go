@@ -100,16 +100,25 @@ func (v *Volume) Local() Local {
 		l.Unseen = unseen(v.opt.Image)
 	}
 	l.GoesBack, l.RollbackStall = v.PendingRollback() != nil, v.rollbackStall.Load()
-	var size int64
-	for _, e := range v.host.Catalog.Removed() {
-		if e.Size > size {
-			l.Kept, size = e.Aside(e.Name), e.Size
-		}
+	if l.JournalFull || l.ImageFull { // otherwise a status would read all removed volumes once for each living one
+		l.Kept = v.host.LargestRemoved()
 	}
 	if t := v.clients.clash.Load(); t != nil {
 		l.Clash = t.text()
 	}
 	return l
+}
+
+// LargestRemoved returns NAME~UUID of the largest removed volume that this server keeps, or "".
+func (h *Host) LargestRemoved() (name string) {
+	var size int64
+	for _, e := range h.Catalog.Removed() {
+		if e.Size > size {
+			name = e.Aside(e.Name)
+			size = e.Size
+		}
+	}
+	return name
 }
 
 func (cs *clients) status() []client.ClientStatus {

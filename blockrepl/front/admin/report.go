@@ -125,6 +125,7 @@ func (d *API) fullDisks(volumes []*volume.Volume) (why, next string) {
 		return "", ""
 	}
 	here, whys := volumes[0].Local(), make([]string, len(full))
+	here.Kept = d.server.Host().LargestRemoved()
 	for i, f := range full {
 		whys[i] = fmt.Sprintf("the disk of %s is full: %s are free, and writes need %s", f.Path, units.BytesInText(f.Free), units.BytesInText(f.Need))
 	}
