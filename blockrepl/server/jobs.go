@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -28,9 +27,6 @@ func (s *Server) Jobs(ctx context.Context, all, here bool) (list client.JobList)
 		ids = slices.SortedFunc(slices.Values(append(ids, s.host.Links.Others()...)), record.ServerID.Compare)
 	}
 	for _, r := range jobsRoute.Within(s.opt.PeerTimeout).All(ctx, s.Relay, ids, all) {
-		if _, old := errors.AsType[*relay.UnsupportedError](r.Err); old {
-			r.Err = client.ErrNoJobs
-		}
 		list.Add(r.From.String(), r.Answer, r.Err)
 	}
 	return list

@@ -50,40 +50,35 @@ func TestRemovalAwaitsTheLinkedMembers(t *testing.T) {
 
 // Bug: the server at which the command was typed made the other checks, and the master none.
 func TestMasterMakesTheChecksThatARemovalDoesNotSkip(t *testing.T) {
-	for _, old := range []bool{false, true} {
-		inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
-			c.Start(0, 1, 2)
-			c.AwaitHealthy(0, 1, 2)
-			attach, calls := make(chan struct{}), 0
-			c.Servers[0].Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
-				if call.Path != "/peer/lifecycle-remove" {
-					return serve()
-				}
-				calls++
-				if calls == 1 {
-					attach <- struct{}{}
-					<-attach
-				}
-				if calls == 1 && old {
-					return ErrBadRequest // as 0.3.0 does
-				}
+	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		attach, calls := make(chan struct{}), 0
+		c.Servers[0].Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
+			if call.Path != "/peer/lifecycle-remove" {
 				return serve()
-			})
-			removed := make(chan error)
-			remove := func() {
-				_, err := c.Operator(1).Remove(t.Context(), "vol0", client.RemoveRequest{NoMajority: true})
-				removed <- err
 			}
-			go remove()
-			<-attach
-			conn := c.Connect(0, "db")
-			conn.Write(0, []byte("kept"))
-			close(attach)
-			if err := <-removed; err == nil || !strings.Contains(err.Error(), "clients are attached") {
-				t.Errorf("old master: %v; got %v, want a refusal", old, err)
+			calls++
+			if calls == 1 {
+				attach <- struct{}{}
+				<-attach
 			}
+			return serve()
 		})
-	}
+		removed := make(chan error)
+		remove := func() {
+			_, err := c.Operator(1).Remove(t.Context(), "vol0", client.RemoveRequest{NoMajority: true})
+			removed <- err
+		}
+		go remove()
+		<-attach
+		conn := c.Connect(0, "db")
+		conn.Write(0, []byte("kept"))
+		close(attach)
+		if err := <-removed; err == nil || !strings.Contains(err.Error(), "clients are attached") {
+			t.Errorf("got %v, want a refusal", err)
+		}
+	})
 }
 
 func TestRetiringAMemberOfAnUnreachableVolumeNeedsAcceptLoss(t *testing.T) {

@@ -1,9 +1,7 @@
 package volume
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -35,14 +33,7 @@ func Members(r *roster.Roster) []client.MemberStatus {
 func (h *Host) Conditions(ctx context.Context, servers []record.ServerID, q StatusQuery, wait time.Duration) relay.Replies[client.VolumeStatus] {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	return relay.AskAll(ctx, servers, func(ctx context.Context, to record.ServerID) (client.VolumeStatus, error) {
-		c, err := conditionRoute.Call(ctx, h.Relay, to, q)
-		if _, old := errors.AsType[*relay.UnsupportedError](err); !old {
-			return c, err
-		}
-		st, err := StatusRoute.Call(ctx, h.Relay, to, q) // a server of 0.3.0 has nothing else
-		return *cmp.Or(st.Volume(q.Volume), &c), err
-	})
+	return conditionRoute.All(ctx, h.Relay, servers, q)
 }
 
 func (h *Host) serveCondition(ctx context.Context, q StatusQuery) (c client.VolumeStatus, _ error) {

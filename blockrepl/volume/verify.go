@@ -67,7 +67,7 @@ func (h *Host) serveAstray(_ context.Context, id record.VolumeID) (string, error
 }
 
 // doubtAstray marks as unchecked each copy whose image is not at its path. The scrub has read the open file, which says
-// nothing about what the next start finds. A server that does not answer, such as one of 0.3.0, keeps its result.
+// nothing about what the next start finds. A server that does not answer keeps its result.
 func (v *Volume) doubtAstray(ctx context.Context, copies []client.VerifiedCopy) {
 	var servers []record.ServerID
 	for _, c := range copies {

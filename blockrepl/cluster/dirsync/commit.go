@@ -107,7 +107,7 @@ func (d *Directory) Doubt(ctx context.Context) *directory.NoMajorityError {
 	voters, counts := d.Voters(), map[record.ServerID]bool{}
 	var unmerged []record.ServerID
 	doubt := func() *directory.NoMajorityError {
-		few := directory.Majority(voters, func(id record.ServerID) bool { return counts[id] || d.Sees(id).Mute })
+		few := directory.Majority(voters, func(id record.ServerID) bool { return counts[id] })
 		if few == nil || 2*len(few.Missing) <= few.Voters {
 			return nil
 		}
@@ -188,17 +188,6 @@ func (d *Directory) collect(ctx context.Context, servers []record.ServerID, q *R
 	return relay.Replies[Reply](slices.Collect(d.poll(ctx, servers, q))).Answers()
 }
 
-// IgnoringCordons names those of the servers that answer, but drop the cordons in entries. It omits doors.
-func (d *Directory) IgnoringCordons(ctx context.Context, servers []record.ServerID) (names []string) {
-	for id, a := range d.collect(ctx, servers, &Request{}) {
-		if !a.Cordons && !a.Door {
-			names = append(names, id.String())
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
 // Tell is like StoreAt, but does not wait for the disks.
 func (d *Directory) Tell(ctx context.Context, servers []record.ServerID, entries ...directory.Entry) {
 	d.collect(ctx, servers, &Request{Entries: entries, Urgent: true})
@@ -211,7 +200,7 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 	ctx, cancel := context.WithTimeout(parent, answerTimeouts*d.opt.PeerTimeout)
 	defer cancel()
 	agreed, unmerged := map[record.ServerID]bool{}, map[record.ServerID]bool{}
-	agrees := func(id record.ServerID) bool { return agreed[id] || d.Sees(id).Mute }
+	agrees := func(id record.ServerID) bool { return agreed[id] }
 	lacking := func() int {
 		few := directory.Majority(voters, agrees)
 		switch {
@@ -271,6 +260,6 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 // poll sends q to those of the servers that are linked, this one included, and yields their answers until ctx
 // ends. The requests continue if the caller stops early, so that every server gets a change.
 func (d *Directory) poll(ctx context.Context, servers []record.ServerID, q *Request) iter.Seq[relay.Reply[Reply]] {
-	servers = slices.DeleteFunc(slices.Clone(servers), func(id record.ServerID) bool { return !d.Sees(id).Linked() || d.Sees(id).Mute })
+	servers = slices.DeleteFunc(slices.Clone(servers), func(id record.ServerID) bool { return !d.Sees(id).Linked() })
 	return relay.Gather(ctx, d.opt.Jobs.Go, servers, func(ctx context.Context, to record.ServerID) (Reply, error) { return d.ask(ctx, to, q) })
 }

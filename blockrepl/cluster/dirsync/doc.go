@@ -26,8 +26,6 @@
 // compare digests and fetch the buckets that differ. Each server also compares with one peer after another, soon
 // after a change and seldom otherwise, so that a change gets past a broken link or the crash of its author.
 //
-// A server of 0.3.0 exchanges no directory over a link without TLS. While it is linked, it counts as agreeing.
-//
 // # Format
 //
 // DATA/directory is a log of lines: 16 hexadecimal digits, a space, and the JSON of which they are the XXH3-64.

@@ -41,7 +41,7 @@ type Reply struct {
 	Digest  uint64                `json:"digest"`
 	Counts  bool                  `json:"counts,omitempty"` // the server has merged with a majority
 	Door    bool                  `json:"door,omitempty"`
-	Cordons bool                  `json:"cordons,omitempty"` // the server keeps directory.Cordon, as one of 0.3.0 does not
+	Cordons bool                  `json:"cordons,omitempty"` // always true, or a server of 0.4.0 warns that cordons are ignored
 	Taken   *directory.TakenError `json:"taken,omitempty"`   // why a claim was refused
 	Entries []directory.Entry     `json:"entries,omitempty"`
 	Next    int                   `json:"next,omitempty"` // the From of the next request; directory.Buckets at the end

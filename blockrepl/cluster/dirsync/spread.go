@@ -55,7 +55,7 @@ func (d *Directory) watchLinksLocked() {
 		}
 	}
 	for _, id := range d.opt.Host.Others() {
-		if l := d.opt.Host.Link(id); l.Session != 0 && !l.Mute && d.peers[id] == nil {
+		if l := d.opt.Host.Link(id); l.Session != 0 && d.peers[id] == nil {
 			job := d.opt.Jobs.Add(jobs.Kind{Name: "exchange directory", Routine: true, Offered: true, Retry: jobs.Steady(d.opt.PeerTimeout / 2), Then: d.spreader}, nil)
 			job.About("", "with "+id.String())
 			d.peers[id] = &peer{session: l.Session, unsent: map[directory.Key]bool{}, fetch: true, job: job}
@@ -116,7 +116,7 @@ func (d *Directory) noteMergedLocked() bool {
 func (d *Directory) sourceLocked(id record.ServerID) directory.Source {
 	p := d.peers[id]
 	switch s, _ := d.Table().Server(id); {
-	case p != nil && p.intact || d.opt.Host.Link(id).Mute:
+	case p != nil && p.intact:
 		return directory.Intact
 	case p != nil && p.fetched || id == d.opt.ID:
 		return directory.Forgetful

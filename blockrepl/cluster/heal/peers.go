@@ -307,7 +307,7 @@ func (h *Healer) surveyFor(ctx context.Context, volume record.VolumeID) []placem
 	for _, s := range h.serversLocked() {
 		id := record.MustServerID(s.ID)
 		r, ok := replies[id]
-		if ok { // its announcement may still be on its way, and a server of 0.3.0 does not know of its cordon
+		if ok { // its announcement may still be on its way
 			known := h.listed(id)
 			r.Profile.Cordoned, r.Profile.Maintenance = known.Cordoned, known.Maintenance
 			s.Place, s.Tags, s.Load, s.Unfit = r.Profile.Place, r.Profile.Tags, r.Load, cmp.Or(r.Profile.unfit(), r.Unfit)

@@ -44,7 +44,7 @@ type Report struct {
 type Led struct {
 	placement.Volume
 	ID record.VolumeID `json:"id"`
-	// Spared is set if heal_after is off. Servers of 0.3.0 omit it.
+	// Spared is set if heal_after is off.
 	Spared  bool             `json:"spared,omitempty"`
 	Healthy bool             `json:"healthy"`
 	Move    *client.CopyMove `json:"move,omitempty"`

@@ -38,7 +38,6 @@ type offer struct {
 	Profile Profile        `json:"profile,omitzero"`
 	Load    placement.Load `json:"load,omitzero"`
 	Unfit   string         `json:"unfit,omitempty"`
-	Swaps   bool           `json:"swaps,omitempty"` // without it, a master of 0.3.0 turns no witness into a copy
 	Resyncs *Resyncs       `json:"resyncs,omitempty"`
 	// Overcommitted names the disk of the reservation, if the copy passes its overcommit limit.
 	Overcommitted string `json:"overcommitted,omitempty"`
@@ -111,7 +110,6 @@ func (h *Healer) completeLocked(r *offer, volume record.VolumeID) {
 func (h *Healer) reserve(ctx context.Context, want *Reservation) (r offer) {
 	refusal := cmp.Or(h.checkDisks(ctx), h.checkNotRunning(ctx, want))
 	r.Load, r.Unfit = h.Storage.Load(want.Volume)
-	r.Swaps = true
 	t := h.beginTurn(&r, want, refusal)
 	if t == nil || want.Bytes == 0 && want.SizeBytes == 0 { // a witness needs no disk
 		return r

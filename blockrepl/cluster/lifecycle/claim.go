@@ -150,7 +150,6 @@ func (l *Volumes) spread(ctx context.Context, id record.VolumeID) (applied []rec
 		return nil, err
 	}
 	d, _ := l.listing(id)
-	d.Removal, d.Overruled = 0, record.Epoch{} // a server of 0.3.0 would reject these fields; the others get them from the directory
 	for from := range poll(ctx, l, followPart, d.MemberIDs(), listedEntry{named(d.Name, id), &d}) {
 		applied = append(applied, from)
 	}

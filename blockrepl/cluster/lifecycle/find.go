@@ -156,7 +156,7 @@ func (l *Volumes) improve(ctx context.Context, servers []record.ServerID, name s
 }
 
 // locationHere returns this server's knowledge of a running volume. It asks the volume's loop, which may hang,
-// whether it is usable only with life, or if the master is mute: that one answers no call.
+// whether it is usable only with life.
 func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Location {
 	v.RenewLease(ctx)
 	st := v.State()
@@ -166,7 +166,7 @@ func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Locatio
 	if d, _ := l.listing(at.ID); l.isFormer(&d, &st) {
 		return Location{Name: d.Name, ID: d.ID, Members: d.MemberIDs(), Master: d.Master(), Source: l.ID}
 	}
-	if (life || l.Directory.Sees(at.Master).Mute) && !at.Usable || st.Roster.IsZero() {
+	if life && !at.Usable || st.Roster.IsZero() {
 		ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout/4)
 		defer cancel()
 		if life, err := v.Life(ctx); err == nil {

@@ -56,7 +56,7 @@ func TestRefusalOfAPeerDoesNotConfirmItsVolume(t *testing.T) {
 		if same, err := meet(); same || err == nil {
 			t.Errorf("the peer is busy: %v, %v", same, err)
 		}
-		w.locked(func() { peer.old = true })
+		w.locked(func() { peer.plain = true })
 		if same, err := meet(); !same || err != nil {
 			t.Errorf("the peer cannot be asked: %v, %v", same, err)
 		}

@@ -157,7 +157,7 @@ func (l *Volumes) confirm(ctx context.Context, name string) (byMaster record.Vol
 	masterless := make(chan struct{})
 	both.Go(func() {
 		at := l.find(ctx, name, proposed, fromMaster)
-		if now, err := l.Guess(name); err == nil && now == proposed && (at.Leased || at.Usable && l.Directory.Sees(at.Master).Mute) {
+		if now, err := l.Guess(name); err == nil && now == proposed && at.Leased {
 			byMaster = proposed
 			cancel()
 		}

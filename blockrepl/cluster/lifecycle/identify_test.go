@@ -155,21 +155,6 @@ func TestServerThatStartsAloneOpensTheVolumeThatItLeads(t *testing.T) {
 	})
 }
 
-// Without TLS a link to a server of 0.3.0 carries no calls.
-func TestSlaveOfAMuteMasterNeedsNoMajorityOfTheCluster(t *testing.T) {
-	inWorld(t, 1, 5, func(t *testing.T, w *world) {
-		e, _ := w.createAt(0)
-		w.settle()
-		for i := 2; i < 5; i++ {
-			w.at(i).kill()
-		}
-		w.locked(func() { w.at(0).old, w.at(0).hung = true, true })
-		if id, err := w.at(1).manager().Identify(t.Context(), "vol0"); id != e.UUID {
-			t.Errorf("the name opens %v: %v", id, err)
-		}
-	})
-}
-
 // Server a removed its outdated copy with 0.2.0, after the volume had left d and e as well. It is a member again.
 func TestRemovalByAStaleRosterDoesNotSpread(t *testing.T) {
 	inWorld(t, 1, 5, func(t *testing.T, w *world) {

@@ -27,7 +27,6 @@ var (
 	hasPart      = part[subject, having]("has")            // is it there?
 	imagePart    = part[order, string]("image")            // why could the witness not open an image?
 	unusedPart   = part[subject, relay.None]("unused")     // refuse while clients are attached
-	hearPart     = part[subject, outcome]("hear")          // it was removed, restored or renamed
 	renamePart   = part[order, decision]("rename")         // decide its rename
 	removePart   = part[order, decision]("remove")         // decide its removal
 	followPart   = part[listedEntry, relay.None]("follow") // apply its entry in the directory
@@ -75,7 +74,7 @@ type order struct {
 	Force  bool   `json:"force,omitempty"`
 	To     string `json:"to,omitempty"`     // another name for the volume
 	Passed bool   `json:"passed,omitempty"` // the sender takes the receiver for the master
-	// Skip is set for a removal that skips only one of the checks that Force does. Servers of 0.3.0 reject it.
+	// Skip is set for a removal that skips only one of the checks that Force does.
 	Skip Override `json:"skip,omitzero"`
 }
 
@@ -108,7 +107,6 @@ func (l *Volumes) serveParts() {
 	serve(l, hasPart, l.answerHas)
 	serve(l, imagePart, l.tryImage)
 	serve(l, unusedPart, silently(l.checkUnused))
-	serve(l, hearPart, func(ctx context.Context, q subject) (outcome, error) { return l.hear(ctx, &q.Entry) })
 	serve(l, renamePart, func(ctx context.Context, q order) (decision, error) { return l.decided(q, false, l.rename(ctx, q)) })
 	serve(l, removePart, func(ctx context.Context, q order) (decision, error) {
 		kept, err := l.remove(ctx, q)

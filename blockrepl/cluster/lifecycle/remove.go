@@ -11,7 +11,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
@@ -78,22 +77,16 @@ func (l *Volumes) RemoveWith(ctx context.Context, r Removal) (kept bool, err err
 	case v != nil && (r.ID.IsZero() || !l.isListed(r.ID) && v.State().Roster.Number == 0):
 		return l.removeUncreated(ctx, v, &r)
 	}
+	if r.DryRun {
+		at, d := l.locateForCommand(ctx, r.ID.String(), r.ID), l.latest(r.ID)
+		err = l.mayRemove(ctx, r.ID, &d, &at, r.Skip)
+		return err == nil, err
+	}
 	q := order{subject: named(r.ID.String(), r.ID), Force: r.Skip.Clients && r.Skip.Majority}
 	if !q.Force {
 		q.Skip = Override{Clients: r.Skip.Clients, Majority: r.Skip.Majority}
 	}
-	if !r.DryRun {
-		kept, err = l.remove(ctx, q)
-		if !relay.IsRejected(err) || q.Skip == (Override{}) {
-			return kept, err
-		}
-	}
-	// A master of 0.3.0 makes all checks or none, so this server makes the other one, as it does in a dry run.
-	at, d := l.locateForCommand(ctx, r.ID.String(), r.ID), l.latest(r.ID)
-	if err := l.mayRemove(ctx, r.ID, &d, &at, r.Skip); err != nil || r.DryRun {
-		return err == nil, err
-	}
-	return l.remove(ctx, order{subject: q.subject, Force: true})
+	return l.remove(ctx, q)
 }
 
 // toRemove is Identify for a removal, which also applies to volumes that no client can open.

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -42,7 +41,7 @@ func (l *Volumes) presenceOfUnlisted(ctx context.Context, name string, id record
 	others := l.others()
 	silent := slices.DeleteFunc(slices.Clone(others), func(id record.ServerID) bool {
 		s, _ := l.Directory.Table().Server(id)
-		return s.Door || fresh && s.Version > 0 && !s.Older && !l.Directory.Sees(id).Mute
+		return s.Door || fresh && s.Version > 0 && !s.Older
 	})
 	exists, removed := false, false
 	note := func(a finding) { // a former member's copy proves nothing: the volume may have moved, or been removed later
@@ -60,25 +59,4 @@ func (l *Volumes) presenceOfUnlisted(ctx context.Context, name string, id record
 	}
 	slices.SortFunc(silent, record.ServerID.Compare)
 	return Presence{Gone: !exists && (removed || len(silent) == 0), Silent: silent}
-}
-
-// newer reports whether a supersedes b. Concurrent commands on two servers can produce equal numbers; all
-// servers break the tie the same way.
-func newer(a, b *datadir.Entry) bool {
-	switch {
-	case a.Change != b.Change:
-		return a.Change > b.Change
-	case a.IsRemoved() != b.IsRemoved():
-		return a.IsRemoved()
-	}
-	return cmp.Or(cmp.Compare(a.Name, b.Name), slices.Compare(a.Also, b.Also)) > 0
-}
-
-// hear applies the entry of a peer's catalog if it is newer, unless the directory knows that the peer was stale. Only
-// servers of 0.3.0 send one, for a volume that the directory does not list.
-func (l *Volumes) hear(ctx context.Context, e *datadir.Entry) (outcome, error) {
-	return l.applyChange(ctx, e, true, func(own *datadir.Entry) bool {
-		d, _ := l.listing(e.UUID)
-		return newer(e, own) && e.Change >= d.Change
-	})
 }

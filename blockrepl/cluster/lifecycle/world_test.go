@@ -60,7 +60,7 @@ type node struct {
 	records map[record.VolumeID]bool
 	run     *run // nil: it is dead
 	hung    bool // it answers no request
-	old     bool // it runs 0.3.0, and its links lack TLS
+	plain   bool // its links lack TLS
 	busy    bool // it refuses every request
 	broken  bool // it can remove no image
 	asked   int  // searches that it has answered
@@ -267,7 +267,8 @@ func (h directoryHost) Link(id record.ServerID) (l directory.Link) {
 	h.n.w.mu.Lock()
 	defer h.n.w.mu.Unlock()
 	if to := h.n.w.nodes[id]; id != h.n.id && h.n.run == h.run && to != nil && to.run != nil && to.run.manager != nil {
-		l.Session, l.Mute, l.Plain = to.run.session, to.old || h.n.old, to.old || h.n.old
+		l.Session = to.run.session
+		l.Plain = to.plain || h.n.plain
 	}
 	return l
 }

@@ -58,7 +58,8 @@ func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.T
 	var all []record.ServerID
 	var keys []directory.Key
 	for _, e := range d.Table().Servers() {
-		all, keys = append(all, e.ID), append(keys, directory.ServerKey(e.ID))
+		all = append(all, e.ID)
+		keys = append(keys, directory.ServerKey(e.ID))
 	}
 	if err := s.refresh(ctx, keys, q.NoMajority); err != nil {
 		return r, err
@@ -81,7 +82,6 @@ func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.T
 		entries = append(entries, directory.Server{ID: e.ID, Cordon: e.Cordon}.Entry())
 		r.Servers = append(r.Servers, client.ServerCordon{Server: e.ID.String(), Cordon: CordonAt(e, now)})
 	}
-	r.Ignoring = d.IgnoringCordons(ctx, all)
 	if q.DryRun {
 		return r, nil
 	}

@@ -33,7 +33,7 @@ type Server interface {
 type Promise struct {
 	Volume    record.VolumeID `json:"volume"`
 	SizeBytes int64           `json:"size_bytes"`
-	// DataBytes is what a new member must copy. Servers of 0.3.0 ignore it.
+	// DataBytes is what a new member must copy.
 	DataBytes int64 `json:"data_bytes,omitempty"`
 	// Tags and Source, the volume of which it is a clone, guide the choice of a disk for a new copy.
 	Tags   []string        `json:"tags,omitempty"`

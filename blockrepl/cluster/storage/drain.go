@@ -2,7 +2,6 @@ package storage
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -114,13 +113,9 @@ type DiskStays struct {
 	Next string `json:"next,omitempty"`
 }
 
-// DiskStays asks a server, possibly this one, about one of its disks. A server of 0.3.0 has no objection.
+// DiskStays asks a server, possibly this one, about one of its disks.
 func (s *Storage) DiskStays(ctx context.Context, server record.ServerID, disk string) (DiskStays, error) {
-	stays, err := staysRoute.Call(ctx, s.host.Relay, server, disk)
-	if _, old := errors.AsType[*relay.UnsupportedError](err); old {
-		err = nil
-	}
-	return stays, err
+	return staysRoute.Call(ctx, s.host.Relay, server, disk)
 }
 
 // Beside names the other disks on the drive of a disk.

@@ -10,7 +10,6 @@ import (
 type Link struct {
 	Session uint64 // 0: down
 	Plain   bool   // it lacks TLS, so it carries the directory but no commands
-	Mute    bool   // it carries not even the directory, because it lacks TLS and the server runs 0.3.0
 	// Shaky is set while this link and the one before it have both been short, as in a crash loop.
 	Shaky bool
 }

@@ -31,7 +31,7 @@ func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.Cord
 	if q.MaintenanceSeconds > 0 && !q.All {
 		survey, reports := d.survey(ctx, d.wholeCluster(""))
 		check = func() error {
-			d.addCordons(survey.Servers, nil)
+			d.addCordons(survey.Servers)
 			d.dropFinishedMaintenances(survey.Servers, reports)
 			outages = overview.Outages(&survey, q.Servers)
 			if len(outages) == 0 || q.AcceptOutage {
@@ -118,16 +118,11 @@ func explainMaintenance(s *client.ServerStatus) {
 }
 
 // addCordons completes a survey from this server's directory, which also knows the servers that are down.
-func (d *API) addCordons(servers []client.ServerStatus, reports []overview.Report) {
-	now, closed := d.server.Wall(), false
+func (d *API) addCordons(servers []client.ServerStatus) {
+	now := d.server.Wall()
 	for i := range servers {
 		id, _ := record.ParseServerID(servers[i].Server) // zero has no entry
 		servers[i].Cordon = membership.CordonAt(d.server.Membership().Entry(id), now)
-		closed = closed || servers[i].Closed()
-	}
-	for i := range servers {
-		older := func(r overview.Report) bool { return r.Server.Server == servers[i].Server && !r.KnowsCordons }
-		servers[i].IgnoresCordons = closed && slices.ContainsFunc(reports, older)
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -85,10 +84,6 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	}
 	if len(lost) > 0 {
 		warnings = append(warnings, "these volumes stay unreachable until you remove them: "+strings.Join(lost, ", "))
-	}
-	if deaf := d.server.Directory().View().Where(func(s directory.Seen) bool { return s.Mute && s.ID != id }); len(deaf) > 0 {
-		warnings = append(warnings, fmt.Sprintf("these servers do not share the cluster's list of servers with this one: %s; if their files have a [[server]] table for %s, upgrade them, or repeat this command on them",
-			roster.Names(deaf), id))
 	}
 	if e, listed := d.server.Directory().Table().Server(id); q.DryRun && (!listed || e.State == directory.Retired) {
 		return "", fmt.Errorf("%w: no server %s in the cluster", relay.ErrNotFound, id)

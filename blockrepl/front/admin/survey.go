@@ -153,7 +153,7 @@ func (d *API) survey(ctx context.Context, of *scope) (client.ClusterStatus, []ov
 	list := append([]overview.Report{}, reports...)
 	out := client.ClusterStatus{Status: own, Servers: overview.Servers(list, away), ClusterVolumes: overview.Volumes(own.Server, list)}
 	d.addAbsences(&out, before, &of.reportQuery)
-	d.addCordons(out.Servers, reports)
+	d.addCordons(out.Servers)
 	for i := range out.Servers {
 		s := &out.Servers[i]
 		if s.InMaintenance() && s.Next == relay.NoLinkAdvice {

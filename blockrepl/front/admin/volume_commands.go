@@ -75,7 +75,7 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 	} else if err == nil {
 		o, err = d.server.CreateVolume(ctx, o, q.Force || q.IgnoreSpace)
 	}
-	if err == nil && !q.DryRun && o.History > 0 { // a master of 0.3.0 does not start it by itself, and a repeated command is refused
+	if err == nil && !q.DryRun && o.History > 0 { // so that the history has begun when the command returns
 		err = d.server.Finish(context.WithoutCancel(ctx), name, o.UUID, o.Servers, option.Values{option.History: units.Period(o.History)})
 	}
 	if err != nil {

@@ -70,7 +70,7 @@ type CreateCloneRequest struct {
 	HistorySeconds int64 `json:"history_seconds,omitempty"`
 	NoMajority     bool  `json:"no_majority,omitempty"`
 
-	// Settings and Options are those of a restore. Servers of 0.3.0 would ignore them.
+	// Settings and Options are those of a restore.
 	Settings roster.Settings `json:"settings,omitempty"`
 	Options  option.Values   `json:"options,omitempty"`
 }

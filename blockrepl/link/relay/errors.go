@@ -2,7 +2,6 @@ package relay
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"math"
 	"net/http"
@@ -55,12 +54,6 @@ type UnsupportedError struct{ Server record.ServerID }
 
 func (e *UnsupportedError) Error() string {
 	return fmt.Sprintf("server %s runs an older version, which lacks this request: upgrade it", e.Server)
-}
-
-// IsRejected reports whether a peer has called a request invalid, as one of 0.3.0 does for a field that it lacks.
-func IsRejected(err error) bool {
-	e, ok := errors.AsType[*client.CommandError](err)
-	return ok && e.Code == client.CodeBadRequest
 }
 
 // errNeedsTLS is the error for a request that a link without TLS does not carry to a server.

@@ -21,7 +21,7 @@ import (
 type Report struct {
 	Server  client.ServerStatus `json:"server"`
 	Volumes []Word              `json:"volumes"`
-	// KnowsCordons is false for a server of 0.3.0.
+	// KnowsCordons is always true, or a server of 0.4.0 warns that cordons are ignored.
 	KnowsCordons bool `json:"knows_cordons,omitempty"`
 	// CordonAtStart is the version of the server's cordon when it started. A server of 0.4.0 leaves it 0.
 	CordonAtStart uint64 `json:"cordon_at_start,omitempty"`

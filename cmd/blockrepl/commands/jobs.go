@@ -25,7 +25,7 @@ fetches of snapshots, backups. A job is running, queued behind others of its kin
 for its next try. OBSTACLE says why it is stalled, or why its last try failed.
 
 Housekeeping is listed only while it fails or hangs, or with --all. A server that does not
-answer, or runs 0.3.0, is named below the table. --server ID lists the jobs of one server.
+answer is named below the table. --server ID lists the jobs of one server.
 
 EXAMPLES:
    blockrepl jobs

@@ -38,8 +38,6 @@ as stopped until it has restarted.
 With --all no master moves, and a new volume needs --servers. Type that before you shut the
 whole cluster down.
 
-Servers of 0.3.0 know no cordons. The command names them, and says what follows from that.
-
 EXAMPLES:
    blockrepl server cordon far1
    blockrepl server cordon c --maintenance 4h && ssh c poweroff
@@ -135,11 +133,7 @@ func cordonServers(c *cli.Context, a *client.Client) error {
 	if !q.DryRun {
 		err = afterChange(err)
 	}
-	err = cmp.Or(err, output(c, out, func(w io.Writer) { out.print(c, w, &st, undo) }))
-	if err == nil && !undo && len(out.Ignoring) > 0 {
-		return term.QuietExit(term.ExitUnhealthy)
-	}
-	return err
+	return cmp.Or(err, output(c, out, func(w io.Writer) { out.print(c, w, &st, undo) }))
 }
 
 // undrain ends the drains of the servers that q names.
@@ -187,7 +181,7 @@ func (o *cordonOutcome) findMasters(st *client.ClusterStatus) {
 	for _, v := range st.ClusterVolumes {
 		switch {
 		case !selected(v.Master) || v.Server != v.Master:
-		case slices.ContainsFunc(v.InSync, mayLead) && !slices.Contains(o.Ignoring, v.Master):
+		case slices.ContainsFunc(v.InSync, mayLead):
 			o.Leaving = append(o.Leaving, v.Name)
 		default:
 			o.Staying = append(o.Staying, v.Name)
@@ -222,9 +216,6 @@ func (o *cordonOutcome) print(c *cli.Context, w io.Writer, st *client.ClusterSta
 	if text := o.shortage(st.Servers); text != "" && !c.Bool("all") {
 		fmt.Fprintln(w, "warning: "+text)
 	}
-	if len(o.Ignoring) > 0 {
-		fmt.Fprintf(w, "warning: "+ignoredCordons+"\nnext: upgrade them; until then, `blockrepl volume set VOLUME heal_after=off` stops the healing\n", strings.Join(o.Ignoring, ", "))
-	}
 }
 
 // shortage returns the warning if the cordons leave too few servers for a new volume with default options, or "". It
@@ -251,22 +242,4 @@ func (o *cordonOutcome) shortage(servers []client.ServerStatus) string {
 		return text + ", unless it has --copies 1"
 	}
 	return text + ", unless it has --servers " + strings.Join(open[:2], ",") + " or --copies 1"
-}
-
-// ignoredCordons is the format of the warning about servers of 0.3.0.
-const ignoredCordons = "servers of 0.3.0 know no cordons (%s): they keep their masters, heal in spite of a maintenance, " +
-	"and may put copies on a cordoned server that is down or runs 0.3.0"
-
-// ignoredCordonsText returns that warning for a status, or "".
-func ignoredCordonsText(servers []client.ServerStatus) string {
-	var older []string
-	for _, s := range servers {
-		if s.IgnoresCordons {
-			older = append(older, s.Server)
-		}
-	}
-	if older == nil {
-		return ""
-	}
-	return fmt.Sprintf(ignoredCordons, someOf(older))
 }

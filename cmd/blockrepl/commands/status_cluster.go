@@ -94,7 +94,6 @@ func (s *statusResponse) head(p *page) []string {
 		lines = append(lines, p.note("    ", affectsText(hurt[v.Server]), "")...)
 		lines = append(lines, p.note("    next: ", v.Next, term.Bold)...)
 	}
-	lines = append(lines, p.note("! ", ignoredCordonsText(s.Servers), term.Yellow)...)
 	if n := len(s.Servers) - len(list); n > 0 {
 		lines = append(lines, term.Count(uint64(n), "healthy server")+"; to list them: blockrepl server list")
 	}

@@ -246,7 +246,7 @@ func TestDisplayedCommandIsQuotedForTheShell(t *testing.T) {
 
 func TestEachButtonShowsItsCommandAndSendsItsRequest(t *testing.T) {
 	held := client.BookmarkReport{Bookmark: client.Bookmark{Name: "monday"}}
-	cordoned := client.CordonReport{Servers: []client.ServerCordon{{Server: "c"}}, Ignoring: []string{"a"}}
+	cordoned := client.CordonReport{Servers: []client.ServerCordon{{Server: "c"}}}
 	for _, c := range []struct {
 		form, command, body string
 		report              any
