@@ -22,8 +22,7 @@ type link struct {
 	received [2]int64
 	held     [2][]wire.Message // sent by this end, waiting for the network
 	stuck    [2]bool           // nothing more that this end sends arrives
-	watched  bool              // it has a heartbeat of its own
-	beat     [2]int64          // when this end last heard that
+	beat     [2]int64          // when this end last heard the link's heartbeat
 	silent   [2]bool           // this end has reported its absence
 
 	hangsFor [2]time.Duration // what this end last heard about the journal of the other
@@ -79,7 +78,6 @@ func (s *Sim) connect(n, m *node) {
 	}
 	s.session++
 	l := &link{session: s.session, ends: [2]int8{n.i, m.i}, runs: [2]uint32{n.run, m.run}}
-	l.watched = s.prof.restAfter != 0 && !chance(s.dice.rest, s.prof.old)
 	s.links, s.opening[n.i][m.i], s.opening[m.i][n.i] = append(s.links, l), l, l
 	for _, e := range []*node{n, m} {
 		e.after(s.latency(), event{what: evLinkUp, a: l.session})
@@ -101,7 +99,7 @@ func (s *Sim) linkUp(n *node, ev *event) {
 	}
 	l.up[k], l.received[k] = true, s.now
 	s.linkOf[n.i][m.i] = l
-	n.post(replica.LinkUp{Peer: m.id, Session: l.session, Incarnation: m.incarnation, Watched: l.watched})
+	n.post(replica.LinkUp{Peer: m.id, Session: l.session, Incarnation: m.incarnation})
 	if !s.blocked[m.i][n.i] {
 		s.release(n, l, k)
 	}

@@ -65,7 +65,6 @@ type profile struct {
 	restAfter time.Duration // replica.Config.RestAfter; 0: links have no heartbeat either
 	silence   time.Duration // after which a link reports its peer
 	alarms    float64       // of a link's looks: it reports a peer that is alive
-	old       float64       // of links: they speak the previous release's protocol
 }
 
 func (o *Options) off(f fault) bool { return slices.Contains(o.Off, f.String()) }

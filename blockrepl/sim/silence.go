@@ -18,7 +18,6 @@ func (s *Sim) drawRestful(opt Options) {
 	p.restAfter = pick(r, peerTimeout/8, peerTimeout/2, 2*peerTimeout)
 	p.silence = pick(r, peerTimeout/4, peerTimeout/4, peerTimeout)
 	p.alarms = pick(r, 0, 0, 0.002)
-	p.old = pick(r, 0, 0, 0, 0.2)
 	p.every = pick(r, peerTimeout/2, 2*peerTimeout, 5*peerTimeout)
 	if opt.Length == 0 {
 		p.length = max(p.length, 40*peerTimeout)
@@ -40,7 +39,7 @@ func (s *Sim) inLull() bool {
 // listen tells n when its link to m falls silent, and when that ends. dumb means that nothing of m arrives.
 func (s *Sim) listen(n, m *node, l *link, dumb bool) {
 	k := l.end(n.i)
-	if !l.watched || !l.up[k] {
+	if s.prof.restAfter == 0 || !l.up[k] {
 		return
 	}
 	if !dumb && (!m.paused || s.now >= m.pausedTo) {

@@ -53,7 +53,7 @@ func newLine(b *testing.B, n int) *line {
 	for i, id := range members {
 		for j := range members {
 			if i != j {
-				l.post(j, LinkUp{id, session(i, j), record.Incarnation{byte(i + 1)}, false})
+				l.post(j, LinkUp{id, session(i, j), record.Incarnation{byte(i + 1)}})
 			}
 		}
 	}

@@ -151,9 +151,8 @@ func (c *cluster) start(ids ...string) {
 func (c *cluster) link(a, b *node) {
 	c.session++
 	a.links[b.id], b.links[a.id] = c.session, c.session
-	watched := a.cfg.RestAfter != 0 && b.cfg.RestAfter != 0
-	a.step(LinkUp{b.id, c.session, b.cfg.Incarnation, watched})
-	b.step(LinkUp{a.id, c.session, a.cfg.Incarnation, watched})
+	a.step(LinkUp{b.id, c.session, b.cfg.Incarnation})
+	b.step(LinkUp{a.id, c.session, a.cfg.Incarnation})
 }
 
 func (c *cluster) unlink(a, b *node) {

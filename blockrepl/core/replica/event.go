@@ -34,7 +34,6 @@ type LinkUp struct {
 	Peer        record.ServerID
 	Session     uint64
 	Incarnation record.Incarnation
-	Watched     bool // the link has a heartbeat of its own, and reports Silent
 }
 
 // LinkDown: the link is closed; nothing of Session arrives after it.

@@ -75,7 +75,6 @@ type peer struct {
 // Invariant: without a session there is no greeting, join or lease.
 type linkState struct {
 	session  uint64
-	watched  bool           // LinkUp.Watched
 	hung     bool           // it has announced that its journal hangs
 	restsOn  Time           // the offer of a rest that it has agreed to
 	greeting *wire.Greeting // the newest; nil before the first
@@ -167,7 +166,7 @@ func (r *Replica) setPeers(members []roster.Member) {
 			continue
 		}
 		if p.session != 0 { // it may be added again
-			r.strangers = append(r.strangers, stranger{LinkUp: LinkUp{p.id, p.session, p.incarnation, p.watched}, since: r.now})
+			r.strangers = append(r.strangers, stranger{LinkUp: LinkUp{p.id, p.session, p.incarnation}, since: r.now})
 		}
 	}
 	r.peers = peers
@@ -204,7 +203,7 @@ func (r *Replica) linkUp(ev LinkUp) {
 	if p.session != 0 {
 		r.unlink(p, health.Fact(health.WhyNewerLink))
 	}
-	p.linkState = linkState{session: ev.Session, watched: ev.Watched}
+	p.linkState = linkState{session: ev.Session}
 	p.incarnation, p.lastHeard, p.mutedAt, p.remembered = ev.Incarnation, r.now, 0, r.memory.Of(p.id)
 	p.vowed, p.progressAt, p.probation.Stops = false, r.now, false
 	if r.now.Sub(p.since) > r.cfg.PeerTimeout {

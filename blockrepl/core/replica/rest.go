@@ -85,7 +85,7 @@ func (r *Replica) stir() {
 		return
 	}
 	for _, p := range r.peers {
-		if p.watched {
+		if p.session != 0 {
 			r.send(p, &wire.Rest{})
 		}
 	}
@@ -106,7 +106,7 @@ func (r *Replica) idle() bool {
 		return r.idleMaster()
 	}
 	p := r.peer(r.hard.State.Master())
-	if r.role() != wire.RoleSlave || p == nil || !p.watched || p.mutedAt != 0 || r.hard.Promised != r.hard.State.Epoch {
+	if r.role() != wire.RoleSlave || p == nil || p.session == 0 || p.mutedAt != 0 || r.hard.Promised != r.hard.State.Epoch {
 		return false
 	}
 	return witness || r.slave.joined && p.state == health.Live && r.applied == r.last.Seq && !r.slave.full && r.slave.window.Empty()
@@ -122,7 +122,7 @@ func (r *Replica) idleMaster() bool {
 	return !slices.ContainsFunc(r.peers, func(p *peer) bool {
 		complete := p.joined && p.durable == r.last.Seq && p.applied == r.last.Seq && !r.short(p, spaceLow)
 		placed := p.role == roster.Async || inSync(r.state(), p.id)
-		return !p.watched || p.mutedAt != 0 || p.state != health.Live || p.role != roster.Witness && !(complete && placed)
+		return p.session == 0 || p.mutedAt != 0 || p.state != health.Live || p.role != roster.Witness && !(complete && placed)
 	})
 }
 

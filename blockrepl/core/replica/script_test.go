@@ -31,7 +31,7 @@ import (
 //	start a b [without c]     they start, with links to all that run, or not to c
 //	kill a b                  their processes end, one after the other
 //	ended a b                 b finds that nobody listens at a's address any more
-//	watched a b               their links have a heartbeat, and they rest after 4 s; before the start
+//	restful a b               they rest after 4 s; before the start
 //	silent a b, heard a b     b's link has carried nothing of a for half a second; it does again
 //	resting                   the servers that need no tick
 //	sleep a, wake a           nothing runs there, its links stay
@@ -247,7 +247,7 @@ func (s *script) command(line string) {
 		s.node(arg(0)).step(Read{s.ids})
 	case "ended":
 		s.node(arg(1)).step(Ended{Peer: s.node(arg(0)).id})
-	case "watched":
+	case "restful":
 		for _, id := range args {
 			s.node(id).cfg.RestAfter = 4 * time.Second
 		}

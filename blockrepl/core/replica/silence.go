@@ -11,8 +11,7 @@ import (
 // Comes from: a link that has carried nothing, not even its own heartbeat. Does: distinguishes a silent host from a slow
 // volume, which gets peer_timeout (rule M14). Goes to: exclude.go on the master, takeover.go on a slave.
 
-// Silent: nothing has arrived on the link for a time that is unusual for it. For is 0 when bytes arrive again. Only
-// a link that is LinkUp.Watched reports it.
+// Silent: nothing has arrived on the link for a time that is unusual for it. For is 0 when bytes arrive again.
 type Silent struct {
 	Peer    record.ServerID
 	Session uint64

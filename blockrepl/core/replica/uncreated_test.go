@@ -27,7 +27,7 @@ func TestPromiseIsRefusedForADifferentServerList(t *testing.T) {
 		}
 		st.Members = members
 		c.session++
-		b.step(LinkUp{a.id, c.session, a.cfg.Incarnation, false})
+		b.step(LinkUp{a.id, c.session, a.cfg.Incarnation})
 		b.step(Received{a.id, c.session, &wire.Prepare{Epoch: record.Epoch{Counter: 1, Server: a.id}, State: st}})
 		c.run()
 		if want := len(members) < 3; len(answers) != 1 || strings.Contains(answers[0], string(health.WhyServersDiffer)) != want {

@@ -22,7 +22,7 @@ func TestLinkCarriesVolumeMessages(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		a, b, l := pair(t, n)
 		for _, v := range b.volumes {
-			if events, _ := v.received(); len(events) != 1 || events[0] != (replica.LinkUp{Peer: mustID("a"), Session: b.To(mustID("a")).Session(), Incarnation: record.Incarnation{'a'}, Watched: true}) {
+			if events, _ := v.received(); len(events) != 1 || events[0] != (replica.LinkUp{Peer: mustID("a"), Session: b.To(mustID("a")).Session(), Incarnation: record.Incarnation{'a'}}) {
 				t.Errorf("b's volume heard %+v, want one LinkUp from a", events)
 			}
 		}

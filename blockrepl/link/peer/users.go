@@ -95,7 +95,7 @@ func (l *Link) postUpLocked(v Volume) {
 }
 
 func (l *Link) upEvent() replica.LinkUp {
-	return replica.LinkUp{Peer: l.Peer(), Session: l.session, Incarnation: l.inc, Watched: true}
+	return replica.LinkUp{Peer: l.Peer(), Session: l.session, Incarnation: l.inc}
 }
 
 func (u *users) noteGreeting(tag uint64) {
