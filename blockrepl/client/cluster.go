@@ -96,6 +96,8 @@ type ClusterVolume struct {
 	// Reason and Next name every server, so they can be read anywhere.
 	Reason string `json:"reason"`
 	Next   string `json:"next"`
+	// Reasons has the parts of Reason. It is nil if none of them has a kind, and from a server of 0.4.0.
+	Reasons []Reason `json:"reasons,omitempty"`
 	// Server is the source of State: the master, if it responds. It is "" for an unreachable volume.
 	Server      string             `json:"server"`
 	Master      string             `json:"master"` // "" when none is known to lead

@@ -8,6 +8,24 @@ import (
 // Comes from: Groups. Does: takes a failed disk's error and advice out of the texts of its volumes, since the
 // server's entry shows them. Goes to: `blockrepl status` and the web page. The JSON keeps the full texts.
 
+// Reason is one reason for the state of a volume.
+type Reason struct {
+	Kind   ReasonKind `json:"kind,omitempty"`   // "" for a reason that has only its text
+	Server string     `json:"server,omitempty"` // whose copy it is about
+	Disk   string     `json:"disk,omitempty"`   // of that server
+	Text   string     `json:"text"`
+	Next   string     `json:"next,omitempty"` // the advice for this reason alone
+}
+
+// ReasonKind says what a Reason is about. Later releases may add kinds.
+type ReasonKind string
+
+// The kinds of reasons.
+const (
+	ReasonDisk      ReasonKind = "disk"        // the copy's image cannot be opened because of its disk
+	ReasonOutOfSync ReasonKind = "out-of-sync" // the master says that the copy is not in sync
+)
+
 // failedDisk is a disk that its server's entry explains.
 type failedDisk struct {
 	server string
@@ -18,7 +36,7 @@ func (s *ClusterStatus) failedDisks() (list []failedDisk) {
 	for i := range s.Servers {
 		server := &s.Servers[i]
 		for j := range server.Disks {
-			if d := &server.Disks[j]; d.State == DiskFailed && d.Reason != "" && strings.Contains(server.Reason, d.Reason) {
+			if d := &server.Disks[j]; d.State == DiskFailed && d.Reason != "" {
 				list = append(list, failedDisk{server.Server, d})
 			}
 		}
@@ -26,10 +44,13 @@ func (s *ClusterStatus) failedDisks() (list []failedDisk) {
 	return list
 }
 
-// affects reports whether the disk is a reason for the state of v.
-func (d failedDisk) affects(v *ClusterVolume) bool {
-	return strings.Contains("; "+v.Reason, "; "+d.server+": "+d.Reason)
+// causes reports whether the reason is this disk.
+func (d failedDisk) causes(r Reason) bool {
+	return r.Kind == ReasonDisk && r.Server == d.server && r.Disk == d.Name
 }
+
+// affects reports whether the disk is a reason for the state of v.
+func (d failedDisk) affects(v *ClusterVolume) bool { return slices.ContainsFunc(v.Reasons, d.causes) }
 
 // brief returns v, or a copy that only refers to the disks that affect it, and the server of one of those.
 func brief(v *ClusterVolume, disks []failedDisk) (_ *ClusterVolume, cause string) {
@@ -37,15 +58,26 @@ func brief(v *ClusterVolume, disks []failedDisk) (_ *ClusterVolume, cause string
 		if !d.affects(v) {
 			continue
 		}
-		v, cause = new(*v), d.server
-		others := strings.Split(strings.Replace("; "+v.Reason, "; "+d.server+": "+d.Reason, "", 1), "; ")[1:]
-		// The master repeats the error, with the path of each image.
-		others = slices.DeleteFunc(others, func(why string) bool { return strings.HasPrefix(why, d.server+" is not in sync: ") })
-		v.Reason = strings.Join(slices.Insert(others, 0, "the copy on disk "+d.server+"/"+d.Name+" cannot be used"), "; ")
-		// A volume that is only degraded needs nothing but the disk's repair, so an alternative to that goes too.
-		if rest, same := strings.CutPrefix(v.Next, d.server+": "+d.Next); same && v.State == StateDegraded && (rest == "" || strings.HasPrefix(rest, "; or ")) {
-			v.Next = ""
+		v = new(*v)
+		cause = d.server
+		reasons := []Reason{{Text: "the copy on disk " + d.server + "/" + d.Name + " cannot be used"}}
+		for _, r := range v.Reasons {
+			switch {
+			case d.causes(r):
+				if v.State == StateDegraded && v.Next == r.Next { // the volume needs nothing but the disk's repair
+					v.Next = ""
+				}
+			case r.Kind == ReasonOutOfSync && r.Server == d.server: // the master repeats the error, with the path of each image
+			default:
+				reasons = append(reasons, r)
+			}
 		}
+		var texts []string
+		for _, r := range reasons {
+			texts = append(texts, r.Text)
+		}
+		v.Reasons = reasons
+		v.Reason = strings.Join(texts, "; ")
 	}
 	return v, cause
 }

@@ -234,19 +234,24 @@ func (v *Volume) Copy() usage.Copy {
 
 // explainClosed completes the reason why an image is not open with the present state of its disk. next is "" if
 // that disk works.
-func (v *Volume) explainClosed(reason string) (why, next string) {
+func (v *Volume) explainClosed(reason string) (why, next string, fault *DiskFault) {
 	at, obstacle := v.host.Disks.Locate(v.opt.Image), v.host.Rescuer.Obstacle(v.opt.Image)
 	e, ok := errors.AsType[*disks.Error](at.Err)
 	if ok {
 		reason, next = e.Error(), e.Next
+		fault = &DiskFault{Disk: at.Disk, Why: reason}
 	}
 	switch {
 	case ok && at.Lost && errors.Is(obstacle, leftover.ErrUnserved):
-		return v.explainLoss(at)
+		why, next = v.explainLoss(at)
+		return why, next, nil
 	case obstacle != nil:
-		return reason + "; " + obstacle.Error(), next
+		reason += "; " + obstacle.Error()
+		if ok {
+			fault.Obstacle = obstacle.Error()
+		}
 	}
-	return reason, next
+	return reason, next, fault
 }
 
 // explainLoss describes a copy that went with a replaced disk, and has no source for a rebuild.

@@ -45,6 +45,7 @@ type Local struct {
 	Retry         time.Duration         // the longest interval between attempts to open the image
 	Late          string                // the last error of opening it, while it is being retried
 	DiskNext      string                // the next step, if that is because of its disk
+	DiskFault     *DiskFault            // the parts of Late, if that is the error of its disk
 	Unseen        string                // why the image is distrusted, while it is being scanned for content
 	JournalFull   bool                  // numbered records are waiting in memory for space
 	ImageFull     bool                  // committed records are waiting for space in the image
@@ -61,6 +62,12 @@ type Local struct {
 	SnapshotFindings []travel.Finding
 
 	Counters map[string]uint64 // in addition to those of replica.Status
+}
+
+// DiskFault says why a disk keeps an image from being opened.
+type DiskFault struct {
+	Disk, Why string
+	Obstacle  string // to a rebuild of the copy on another disk, or ""
 }
 
 // Unreadable describes read errors of an image that the volume depends on.
@@ -93,7 +100,7 @@ func (v *Volume) Local() Local {
 	l.Counters["bookmark_bytes_fetched"] = v.travels.Received()
 	l.Counters["image_reads_failed"] = l.Unreadable.Reads + v.readErrors.lost.Load()
 	if why := v.fault.openErr.Load(); why != nil {
-		l.Late, l.DiskNext = v.explainClosed(*why)
+		l.Late, l.DiskNext, l.DiskFault = v.explainClosed(*why)
 	}
 	l.Missing = v.missing()
 	if v.scanning.Load() {

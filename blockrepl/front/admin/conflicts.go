@@ -43,6 +43,9 @@ func (d *API) markConflicts(s *client.ClusterStatus) {
 			if v := &s.ClusterVolumes[i]; len(holders[name]) > 1 {
 				c := lifecycle.ConflictError{Name: name, IDs: holders[name]}
 				v.Reason, v.Next = strings.TrimSuffix(c.Reason()+"; "+v.Reason, "; "), "rename one: blockrepl volume rename "+name+"~"+v.UUID[:8]+" NAME"
+				if v.Reasons != nil {
+					v.Reasons = append([]client.Reason{{Text: c.Reason()}}, v.Reasons...)
+				}
 				if v.State == client.StateHealthy {
 					v.State = client.StateDegraded
 				}

@@ -42,6 +42,7 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 	t.State, t.Words.Next = client.VolumeState(status.State), say.Advice(status.Next)
 	if len(status.Reasons) > 0 {
 		t.Seen = []string{say.Reasons(status.Reasons)}
+		t.SetParts(t.Seen[0], typedReasons(say, status.Reasons)...)
 	}
 	if slices.ContainsFunc(status.Reasons, func(r health.Reason) bool { return r.Why == health.WhyRemoved }) {
 		t.Words.Next = fmt.Sprintf("blockrepl volume remove %s --copy %s", t.Name, say.Self) // the volume need not come from a table in the configuration
@@ -79,6 +80,19 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 	}
 	st.Reason, st.Next, st.LocalReason = t.Words.Reason(), t.Words.Next, strings.Join(t.Local, "; ")
 	return t.Words
+}
+
+// typedReasons returns the state machine's reasons one by one.
+func typedReasons(say explain.Speaker, reasons []health.Reason) (parts []client.Reason) {
+	for i, r := range reasons {
+		part := client.Reason{Text: say.Reasons(reasons[i : i+1])}
+		if r.Why == health.WhyOutOfSync && len(r.Servers) == 1 {
+			part.Kind = client.ReasonOutOfSync
+			part.Server = r.Servers[0].String()
+		}
+		parts = append(parts, part)
+	}
+	return parts
 }
 
 // archiveTrouble returns why an archive needs attention, or "". Among the servers that can reach the archive,
@@ -180,7 +194,15 @@ func (t *diagnosis) late(here *volume.Local) {
 	if others := t.others(t.say.Self.String()); t.leads() && len(others) > 0 {
 		next += fmt.Sprintf("; or promote another one that is in sync (%s): blockrepl volume promote %s --server %s", strings.Join(others, " "), t.Name, others[0])
 	}
-	t.instead(t.State, t.say.Text("{at}%s", here.Late), next)
+	why := t.say.Text("{at}%s", here.Late)
+	t.instead(t.State, why, next)
+	if fault := here.DiskFault; fault != nil {
+		parts := []client.Reason{{Kind: client.ReasonDisk, Server: t.say.Self.String(), Disk: fault.Disk, Text: t.say.Text("{at}%s", fault.Why), Next: next}}
+		if fault.Obstacle != "" {
+			parts = append(parts, client.Reason{Text: fault.Obstacle})
+		}
+		t.SetParts(why, parts...)
+	}
 }
 
 // unseen replaces the statement that the image has content while the check for a blank image is still running.

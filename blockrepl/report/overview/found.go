@@ -42,6 +42,9 @@ func AddFound(s *client.ClusterStatus) {
 			continue
 		}
 		v.Reason = strings.TrimPrefix(v.Reason+"; "+lastImages(list), "; ")
+		if v.Reasons != nil {
+			v.Reasons = append(v.Reasons, client.Reason{Text: lastImages(list)})
+		}
 		v.Next = strings.TrimSuffix(fmt.Sprintf("unless a copy in sync has kept its journal: blockrepl volume recover %s; otherwise %s", v.Name, v.Next), "; otherwise ")
 	}
 	for i := range s.Servers {

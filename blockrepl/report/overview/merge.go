@@ -3,6 +3,7 @@ package overview
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -140,6 +141,7 @@ func merge(all []statement) client.ClusterVolume {
 		}
 	}
 	v.Reason, v.Next = words.Reason(), words.Next
+	v.Reasons = words.reasons()
 	v.MasterStays, v.Hint = following(&v, all)
 	slices.SortFunc(v.Scrubs, func(a, b client.ServerScrub) int { return strings.Compare(a.Server, b.Server) })
 	slices.SortFunc(v.Disks, func(a, b client.CopyDisk) int { return strings.Compare(a.Server, b.Server) })
@@ -189,6 +191,9 @@ func add(v *client.ClusterVolume, words *Words, w *statement) {
 		return
 	}
 	words.Local, words.Next = append(words.Local, news...), cmp.Or(words.Next, own.Next)
+	for _, text := range news {
+		words.SetParts(text, own.Parts[text]...)
+	}
 	if v.State == client.StateHealthy && w.State != client.StateHealthy && !stranger {
 		v.State = client.StateDegraded
 	}
@@ -199,7 +204,7 @@ func (s *statement) words() Words {
 	if s.Away == nil {
 		return Words{}
 	}
-	return Words{slices.Clone(s.Away.Seen), slices.Clone(s.Away.Local), s.Away.Next}
+	return Words{slices.Clone(s.Away.Seen), slices.Clone(s.Away.Local), s.Away.Next, maps.Clone(s.Away.Parts)}
 }
 
 // addWaits adds the effect of the limits on one server to sum. Either may be nil.

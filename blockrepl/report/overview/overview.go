@@ -67,6 +67,36 @@ type Words struct {
 	Seen  []string `json:"seen,omitempty"`  // reasons that any server may know
 	Local []string `json:"local,omitempty"` // reasons in one server's own disks and clients
 	Next  string   `json:"next,omitempty"`
+	// Parts has the typed parts of some texts of Seen and Local. A server of 0.4.0 sends none.
+	Parts map[string][]client.Reason `json:"parts,omitempty"`
+}
+
+// SetParts records the parts of a text of Seen or Local, if one of them has a kind.
+func (w *Words) SetParts(text string, parts ...client.Reason) {
+	if !slices.ContainsFunc(parts, hasKind) {
+		return
+	}
+	if w.Parts == nil {
+		w.Parts = map[string][]client.Reason{}
+	}
+	w.Parts[text] = parts
+}
+
+func hasKind(r client.Reason) bool { return r.Kind != "" }
+
+// reasons returns the value of client.ClusterVolume.Reasons.
+func (w *Words) reasons() (list []client.Reason) {
+	for _, text := range slices.Concat(w.Seen, w.Local) {
+		if parts, typed := w.Parts[text]; typed {
+			list = append(list, parts...)
+		} else {
+			list = append(list, client.Reason{Text: text})
+		}
+	}
+	if !slices.ContainsFunc(list, hasKind) {
+		return nil
+	}
+	return list
 }
 
 // Reason joins all reasons into one line.

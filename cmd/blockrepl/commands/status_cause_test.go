@@ -13,7 +13,14 @@ func TestStatusShowsAFailedDiskOnce(t *testing.T) {
 	s.Servers = []client.ServerStatus{{Server: "c", Answers: true, Reason: why, Next: "on c: " + next,
 		Disks: []client.DiskStatus{{Name: "d1", State: client.DiskFailed, Reason: why, Next: next}}}}
 	volume := func(name, seen, local, advice string) {
-		s.ClusterVolumes = append(s.ClusterVolumes, client.ClusterVolume{Name: name, State: client.StateDegraded, Reason: seen + "; c: " + why + local, Next: advice})
+		reasons := []client.Reason{{Text: seen}, {Kind: client.ReasonDisk, Server: "c", Disk: "d1", Text: "c: " + why, Next: advice}}
+		if local == "" {
+			reasons[0] = client.Reason{Kind: client.ReasonOutOfSync, Server: "c", Text: seen}
+		} else {
+			reasons[1].Next = "c: " + next
+			reasons = append(reasons, client.Reason{Text: strings.TrimPrefix(local, "; ")})
+		}
+		s.ClusterVolumes = append(s.ClusterVolumes, client.ClusterVolume{Name: name, State: client.StateDegraded, Reason: seen + "; c: " + why + local, Reasons: reasons, Next: advice})
 		s.Volumes = append(s.Volumes, client.VolumeStatus{Name: name, State: client.StateFailed, Reason: why + local, Next: next})
 	}
 	volume("db", "c is not in sync: image: apply image /d1/db.img: input/output error", "", "c: "+next)
