@@ -135,7 +135,7 @@ func (d *drill) restore(ctx context.Context, number uint64) (*volume.Volume, err
 		return nil, drillFailure{err}
 	}
 	o := volume.Options{Name: d.name, Size: max(plan.VolumeBytes, d.report.SizeBytes), Servers: d.servers}
-	o.Template.DataBytes = max(plan.DataBytes, d.v.DataBytes()) // the plan counts compressed records too low
+	o.Template.DataBytes = max(plan.DataBytes, d.v.DataBytes()) // the plan has only an estimate
 	o.NoMajority = d.request.Force || d.request.NoMajority
 	if o, err = d.server.CreateVolume(ctx, o, d.request.Force || d.request.IgnoreSpace); err != nil {
 		return nil, fmt.Errorf("create the scratch volume: %w", err)

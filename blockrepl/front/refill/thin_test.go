@@ -117,11 +117,13 @@ func TestRestoreNeedsSpaceOnlyForTheData(t *testing.T) {
 		c := servertest.NewDiskCluster(t, 1, func(o *server.Options) {
 			o.Archive = &archiver.Options{Store: store, Every: time.Second, Bases: time.Hour}
 		})
+		c.Volume.Size = 1 << 30
 		c.Start(0)
 		conn := c.Connect(0, "db1")
 		conn.Write(0, []byte("1"))
 		c.AwaitArchive(0)
-		conn.Write(8<<20, servertest.Noise(servertest.Seeded(t), 5<<20))
+		conn.Write(8<<20, bytes.Repeat([]byte("compressible"), 5<<20/12+1))
+		conn.Write(16<<20, make([]byte, 8<<20))
 		c.AwaitArchive(0)
 		plan, err := c.Operator(0).PlanRestore(t.Context(), "new", client.FromArchiveRequest{Volume: "vol0"})
 		if err != nil || plan.DataBytes < 5<<20 || plan.DataBytes > 10<<20 {

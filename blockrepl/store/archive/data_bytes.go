@@ -1,53 +1,176 @@
 package archive
 
-import "context"
+import (
+	"context"
+	"slices"
 
-// Comes from: the plan of a restore or a standby. Does: estimates the space that the restored volume takes. Goes to: the check of
-// the servers' free space.
+	"github.com/blockrepl/blockrepl/journal/record"
+)
 
-// DataBytes estimates the data of the restored volume: that of the base, and the stored size of the records after it.
-// It is too high if records overwrite each other, too low if they are compressed, and never 0.
+// Comes from: the plan of a restore or a standby. Does: estimates the space that the restored volume takes. Goes to: the
+// check of the servers' free space.
+//
+// A layer says how much data it has. Records and the chunks of a base of version 1 do not, and they are compressed, so
+// a few of them are read as a sample. A sample that cannot be read is left out, because the restore reports that error.
+
+const (
+	// sampledChunks and sampledParts are the sizes of a sample, in objects.
+	sampledChunks = 16
+	sampledParts  = 4
+	// sampledPayload bounds the bytes that are decompressed for one part.
+	sampledPayload = 64 << 20
+	// unsampledMax is the size of the largest volume that is not worth the requests of a sample, in bytes.
+	unsampledMax = 64 << 20
+)
+
+// DataBytes estimates the data of the restored volume: that of the base, and that of the records after it. It is too
+// high if records overwrite each other, and never 0.
 func (p *Plan) DataBytes(ctx context.Context) (int64, error) {
 	bytes, err := p.BaseBytes(ctx)
 	bytes = max(1, bytes)
 	if err != nil || len(p.parts) == 0 {
 		return bytes, err
 	}
-	replayed := make(map[Part]bool, len(p.parts))
-	for _, part := range p.parts {
-		replayed[part] = true
-	}
+	sizes := make(map[Part]int64, len(p.parts))
 	err = p.a.Store.List(ctx, p.a.dir(partsDir), hex16(uint64(p.Base.From.Seq)), func(o Object) error {
-		if part, ok := parsePart(o.Name); ok && replayed[part] {
-			delete(replayed, part) // a listing that is retried repeats its objects
-			bytes += o.Bytes
+		if part, ok := parsePart(o.Name); ok {
+			sizes[part] = o.Bytes
 		}
 		return nil
 	})
-	return bytes, err
+	if err != nil {
+		return 0, err
+	}
+	stored := int64(0)
+	for _, part := range p.parts {
+		stored += sizes[part]
+	}
+	var sampleStored, sampleData float64
+	for _, part := range sampleOf(p, p.parts, sampledParts) {
+		if recs, err := p.a.records(ctx, part); err == nil {
+			sampleStored += float64(sizes[part])
+			sampleData += float64(sizes[part]) * expansion(recs)
+		}
+	}
+	if sampleData > sampleStored {
+		stored = int64(min(float64(stored)*sampleData/sampleStored, record.MaxSize))
+	}
+	return bytes + stored, ctx.Err()
 }
 
-// BaseBytes estimates the data of the base. The chunks of a base of version 1 count with their stored size, because a
-// chunk of a thin volume may hold a single block. That takes one listing, unless they have become a layer.
-func (p *Plan) BaseBytes(ctx context.Context) (int64, error) {
-	if len(p.Base.chunks) == 0 {
-		bytes := int64(0)
-		for _, l := range p.Base.Layers {
-			bytes = min(bytes+l.Cost, p.Base.Size)
+// expansion returns how many bytes of data the records write for each byte that they take in the archive.
+func expansion(recs []*record.Record) float64 {
+	var stored, payload, data int64
+	for _, r := range recs {
+		if payload >= sampledPayload {
+			break
 		}
-		return bytes, nil
+		stored += int64(len(r.Raw))
+		if r.Kind != record.KindWrite {
+			continue
+		}
+		if content, err := r.Payload(nil); err == nil {
+			payload += r.Length
+			data += nonZeroBytes(content, r.Offset)
+		}
 	}
+	return float64(data) / float64(max(1, stored))
+}
+
+// BaseBytes estimates the data of the base. A chunk of a base of version 1 may hold a single block, or be full. Such chunks
+// count with their stored size, or by a sample if that shows more.
+func (p *Plan) BaseBytes(ctx context.Context) (int64, error) {
+	bytes, err := p.chunksBytes(ctx)
+	if err != nil {
+		return 0, err
+	}
+	for _, l := range p.Base.Layers {
+		data := l.Cost
+		if l.Cost < l.Data && p.isSampled() {
+			data = max(data, p.dataOfChunks(ctx, p.chunksOfLayer(ctx, l), l.Data))
+		}
+		bytes = min(bytes+data, p.Base.Size)
+	}
+	return bytes, ctx.Err()
+}
+
+// chunksBytes is BaseBytes for a base of version 1. It takes one listing.
+func (p *Plan) chunksBytes(ctx context.Context) (int64, error) {
+	if len(p.Base.chunks) == 0 {
+		return 0, nil
+	}
+	var sums []Sum
 	uses := make(map[Sum]int64, len(p.Base.chunks))
 	for _, c := range p.Base.chunks {
+		sums = append(sums, c.sum)
 		uses[c.sum]++
 	}
-	bytes := int64(0)
+	stored := int64(0)
 	err := p.a.Store.List(ctx, p.a.dir(chunksDir), "", func(o Object) error {
 		if sum, ok := parseSum(o.Name); ok {
-			bytes += uses[sum] * o.Bytes
+			stored += uses[sum] * o.Bytes
 			delete(uses, sum) // a listing that is retried repeats its objects
 		}
 		return nil
 	})
-	return bytes, err
+	if err != nil {
+		return 0, err
+	}
+	return max(stored, p.dataOfChunks(ctx, sums, int64(len(sums))*ChunkBytes)), nil
+}
+
+// chunksOfLayer lists the objects of a layer without its index, or none if that cannot be read.
+func (p *Plan) chunksOfLayer(ctx context.Context, l layer) []Sum {
+	sums, err := p.a.objectsOf(ctx, l)
+	if err != nil {
+		return nil
+	}
+	pages, err := readLayerIndex(ctx, p.a, l.Directory, decodeDirectory)
+	if err != nil {
+		return nil
+	}
+	isIndex := map[Sum]bool{l.Objects: true, l.Directory: true}
+	for _, page := range pages {
+		isIndex[page.sum] = true
+	}
+	return slices.DeleteFunc(sums, func(sum Sum) bool { return isIndex[sum] })
+}
+
+// dataOfChunks estimates the data in chunks that cover so many bytes of the volume. It returns 0 without a sample.
+func (p *Plan) dataOfChunks(ctx context.Context, sums []Sum, covered int64) int64 {
+	var read, data int64
+	for _, sum := range sampleOf(p, sums, sampledChunks) {
+		if content, err := p.a.chunk(ctx, sum, ChunkBytes); err == nil {
+			read += int64(len(content))
+			data += nonZeroBytes(content, 0)
+		}
+	}
+	return int64(float64(covered) * float64(data) / float64(max(1, read)))
+}
+
+// isSampled reports whether the volume is large enough for samples.
+func (p *Plan) isSampled() bool {
+	return p.Base.Size > unsampledMax || p.Head != nil && p.Head.Size > unsampledMax
+}
+
+// sampleOf returns up to n objects of a plan, evenly spread over a list.
+func sampleOf[T any](p *Plan, list []T, n int) (sample []T) {
+	if !p.isSampled() {
+		return nil
+	}
+	n = min(n, len(list))
+	for i := range n {
+		sample = append(sample, list[(2*i+1)*len(list)/(2*n)])
+	}
+	return sample
+}
+
+// nonZeroBytes returns the bytes of p, which lies at off, in blocks that are not zero.
+func nonZeroBytes(p []byte, off int64) (bytes int64) {
+	for x, zero := range blockRuns(p, off) {
+		if !zero {
+			bytes += x.Len()
+		}
+	}
+	return bytes
 }
