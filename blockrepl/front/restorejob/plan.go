@@ -95,6 +95,7 @@ func (s *Service) plan(ctx context.Context, o *order) (*plan, error) {
 		p.volumes = append(p.volumes, &attempt{volumeRow: row, cluster: p.cluster})
 	}
 	each(p.pending(), lookupsMax, func(at *attempt) { p.prepare(ctx, at, ch.unrecorded[at.Volume]) })
+	p.noteSpace()
 	o.Blind, err = p.checkReaders(ctx)
 	return p, cmp.Or(ctx.Err(), err)
 }
@@ -225,9 +226,7 @@ func (p *plan) checkReaders(ctx context.Context) (map[string]string, error) {
 		}
 	})
 	for _, at := range pending {
-		var q client.CreateRequest
-		option.Fill(&q, at.options)
-		if copies := cmp.Or(len(q.Servers), q.Copies, min(3, len(holders))); len(blind) > 0 && len(blind) >= copies {
+		if len(blind) > 0 && len(blind) >= at.copies(len(holders)) {
 			return nil, cannotRead(slices.Sorted(maps.Keys(blind)), blind)
 		}
 	}

@@ -1,0 +1,40 @@
+package restorejob
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: plan.go, which has checked the space for each volume by itself. Does: adds the volumes up. Goes to: the
+// notes of the report.
+
+// noteSpace gives a note to each new volume for which the earlier ones leave too little space. It refuses none, because
+// the estimates may be too high, and each volume is checked again when it is created.
+func (p *plan) noteSpace() {
+	capacity := p.status.Capacity
+	if capacity == nil || len(capacity.Uncounted) > 0 || p.request.IgnoreSpace {
+		return
+	}
+	holders, need := len(runningHolders(p.status)), int64(0)
+	for _, at := range p.pending() {
+		if !at.isNew || at.way != wayCreate {
+			continue
+		}
+		need += at.plan.DataBytes * int64(at.copies(holders))
+		if need > capacity.FreeBytes {
+			at.note(fmt.Sprintf("it may not fit: with the volumes before it, the copies need about %s, and the cluster has %s free",
+				units.Bytes(need), units.Bytes(capacity.FreeBytes)))
+		}
+	}
+}
+
+// copies returns how many copies the volume gets, if so many servers can hold one.
+func (at *attempt) copies(holders int) int {
+	var q client.CreateRequest
+	option.Fill(&q, at.options)
+	return cmp.Or(len(q.Servers), q.Copies, min(3, holders))
+}
