@@ -182,8 +182,9 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 			}
 			err = afterChange(finishRestored(c, atServer(a, "", a.UUID), into, volume, late))
 		}
-		if !there { // the plan has resolved the name, and the restore got only the id
-			done.Remarks = r.Remarks
+		if !there {
+			done.Remarks = r.Remarks     // the plan has resolved the name, and the restore got only the id
+			done.DataBytes = r.DataBytes // only a plan estimates it
 		}
 		return restoreReport{FromArchiveReport: done, Notes: append(notes, restorejob.MissingWrites(&done)...)}, err
 	}
