@@ -225,10 +225,10 @@ func TestRestoreAllTakesOneMomentAndAFailureStopsNoOther(t *testing.T) {
 }
 
 func TestRestoreAllResumesInTheMiddleOfAVolume(t *testing.T) {
-	const parts = 48
+	const parts = 120 // several times as many as a restore has in flight
 	atCluster(t, func(old operator) {
 		for i := range parts { // each write becomes an object of records
-			old.put("vol0", int64(i)*8192, strings.Repeat(string(rune('A'+i)), 12000))
+			old.put("vol0", int64(i)*8192, strings.Repeat(string(rune('A'+i%26)), 12000))
 			time.Sleep(12 * time.Second)
 		}
 		o, reads := old.burnDown(3, "lab")
@@ -257,7 +257,7 @@ func TestRestoreAllResumesInTheMiddleOfAVolume(t *testing.T) {
 		}
 		o.do("backup wait vol0 --timeout 5m", 0, "can be restored")
 		for i := range parts {
-			o.want("vol0", int64(i)*8192, strings.Repeat(string(rune('A'+i)), 8192))
+			o.want("vol0", int64(i)*8192, strings.Repeat(string(rune('A'+i%26)), 8192))
 		}
 	})
 }

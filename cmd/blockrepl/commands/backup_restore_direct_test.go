@@ -87,7 +87,10 @@ func TestRestoreFillsTheImagesAndIsArchivedByABase(t *testing.T) {
 		if st := o.Servers[0].Volume("db").Archived(); st == nil || st.Has(1) {
 			o.T.Errorf("before its first base, the status is %+v", st)
 		}
-		if n := reads.reset(0); n > pieceCount+4 {
+		// Each of two plans reads the list of the base's objects, and the restore its directory and its page. The new
+		// volume's first base may have read its own list twice by now.
+		const indexReads = 6
+		if n := reads.reset(0); n > pieceCount+4+indexReads {
 			o.T.Errorf("%d objects were read, and the archive has %d", n, pieceCount)
 		}
 		o.wantVolumes("db vol0")
