@@ -1,6 +1,7 @@
 package pacer_test
 
 import (
+	"bytes"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -133,7 +134,7 @@ func beside(t *testing.T, start func(*servertest.Cluster), every time.Duration) 
 		c.Must(c.Operator(0).Create(t.Context(), "quiet", client.CreateRequest{SizeBytes: 64 << 10, Backup: new(false)})) // its base would be a second copier
 		source, block := c.ConnectTo(0, "source"), servertest.Noise(servertest.Seeded(t), 4096)
 		for off := int64(0); off < sourceBytes; off += 1 << 20 {
-			source.Write(off, append(block, make([]byte, 1<<20-len(block))...))
+			source.Write(off, bytes.Repeat(block, 1<<20/len(block))) // no zeroes, because copiers skip them
 		}
 		c.Must(c.Operator(0).Bookmark(t.Context(), "source", client.BookmarkRequest{Name: "full"}))
 		time.Sleep(2 * time.Second) // those writes no longer count
