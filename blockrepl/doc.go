@@ -2,16 +2,19 @@
 // down only.
 //
 //	sim/      simulators that try to break the promises
-//	front/    requests that drive a server: admin, door, refill, group
+//	front/    requests that drive a server: admin, door, populate, group
 //	server/   starts, connects and stops the parts of one server
 //	cluster/  volumes across servers: dirsync, lifecycle, heal, storage, ...
-//	volume/   Volume, Conn and the loop that runs the state machine; timeline, travel, archiver
+//	volume/   Volume, Conn and the loop that runs the state machine; archiver
 //	link/     traffic between servers: peer, relay, resync, scrub, throttle
 //	report/   words for the operator: explain, overview, events, ...
-//	store/    a server's disks: image, apply, past, disks, archive, ...
+//	store/    a server's disks: image, apply, disks, archive, ...
 //	base/     small tools: atomicfile, clock, loglimit, pending, units, ...
 //	core/     decisions, without I/O: replica, roster, wire, placement, ...
 //	client/   the library for other programs
+//
+// The folder snapshot/ gathers the code for snapshots, and so spans three floors: packages pointintime and transfer
+// belong to the floor of volume/, package snapshot to that of store/, and package schedule to that of core/.
 //
 // # Packages for other programs
 //

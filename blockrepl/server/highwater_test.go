@@ -14,7 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
-	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	. "github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -277,7 +277,7 @@ func TestKeptImageIsDurableBeforeTheVolumeExists(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Start(0)
-		if _, err := refill.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
+		if _, err := populate.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 			t.Fatal(err)
 		}
 		if syncs.Load() == 0 {
@@ -300,7 +300,7 @@ func TestInitFromTheImageItselfIsRefused(t *testing.T) {
 		}
 		c.Start(0)
 		for _, from := range []string{c.imagePath(0), link} {
-			_, err := refill.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitCopy, From: from})
+			_, err := populate.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitCopy, From: from})
 			if !errors.Is(err, replica.ErrRefused) {
 				t.Errorf("from %s: %v, want it refused", from, err)
 			}
@@ -358,7 +358,7 @@ func TestInitFromANonDiskIsRefused(t *testing.T) {
 		}
 		c.Start(0)
 		for _, from := range []string{"/dev/zero", t.TempDir(), pipe} {
-			_, err := refill.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitCopy, From: from})
+			_, err := populate.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitCopy, From: from})
 			if !errors.Is(err, replica.ErrRefused) {
 				t.Errorf("from %s: %v, want it refused", from, err)
 			}

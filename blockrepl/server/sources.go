@@ -5,12 +5,12 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package refill. Does: opens the archive or the snapshot from which it restores or clones a volume.
+// Comes from: package populate. Does: opens the archive or the snapshot from which it restores or clones a volume.
 
 // OpenArchive opens the archive at p. The URL and the key default to the configured ones.
 func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key archive.Key, err error) {
@@ -34,9 +34,9 @@ func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key ar
 }
 
 // BorrowSnapshot is Timeline.BorrowSnapshot for a volume that this server need not have.
-func (s *Server) BorrowSnapshot(ctx context.Context, volume string, id record.VolumeID, b client.Bookmark) (*timeline.LookBack, error) {
+func (s *Server) BorrowSnapshot(ctx context.Context, volume string, id record.VolumeID, b client.Bookmark) (*pointintime.LookBack, error) {
 	if v := s.VolumeByID(id); v != nil {
 		return v.Timeline().BorrowSnapshot(ctx, b)
 	}
-	return timeline.OpenRemote(ctx, s.opt.ID, s.Relay, volume, id, b)
+	return pointintime.OpenRemote(ctx, s.opt.ID, s.Relay, volume, id, b)
 }

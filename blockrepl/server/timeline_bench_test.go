@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -64,7 +64,7 @@ func BenchmarkWriteAfterSnapshot(b *testing.B) {
 				case "bookmark":
 					takeSnapshot(b, conn.Volume(), "noon", 0)
 				case "history":
-					takeSnapshot(b, conn.Volume(), past.AutomaticName(time.Now()), time.Hour)
+					takeSnapshot(b, conn.Volume(), snapshot.AutomaticName(time.Now()), time.Hour)
 				}
 				order := rand.New(rand.NewPCG(4, 4)).Perm(pastBytes / 4096)
 				b.SetBytes(4096)
@@ -90,7 +90,7 @@ func BenchmarkReadPast(b *testing.B) {
 		b.Run("replaced="+replaced.name, func(b *testing.B) {
 			conn := benchCluster(b, 1)
 			fill(b, conn)
-			takeSnapshot(b, conn.Volume(), past.AutomaticName(time.Now()), time.Hour)
+			takeSnapshot(b, conn.Volume(), snapshot.AutomaticName(time.Now()), time.Hour)
 			order := make([]int, pastBytes/replaced.block)
 			for i := range order {
 				order[i] = i

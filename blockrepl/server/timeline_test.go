@@ -14,8 +14,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	. "github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 )
 
 // snapshotsWait is how long a list waits for other servers.
@@ -35,12 +35,12 @@ func TestSnapshotListWaitsForTheCallersPosition(t *testing.T) {
 			want  time.Duration
 		}{{0, 0, 0}, {1, 100 * time.Millisecond, 100 * time.Millisecond}, {1, snapshotsWait, snapshotsWait / 2}} {
 			synctest.Wait()
-			query := timeline.ListQuery{After: uint64(v.Applier.Applied()) + q.ahead}
+			query := pointintime.ListQuery{After: uint64(v.Applier.Applied()) + q.ahead}
 			if q.ahead > 0 {
 				time.AfterFunc(q.write, func() { conn.Begin(volume.OpWrite, 0, bytes.Repeat([]byte("1"), 512), 0) })
 			}
 			began := time.Now()
-			_, err := timeline.ListRoute.On(v.Name(), v.UUID()).Call(t.Context(), c.Servers[0].Relay, c.Servers[1].ID(), query)
+			_, err := pointintime.ListRoute.On(v.Name(), v.UUID()).Call(t.Context(), c.Servers[0].Relay, c.Servers[1].ID(), query)
 			if took := time.Since(began); err != nil || took < q.want || took > q.want+10*time.Millisecond {
 				t.Errorf("%+v: error %v after %v", q, err, took)
 			}

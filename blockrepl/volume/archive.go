@@ -13,8 +13,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -42,7 +42,7 @@ func (v *Volume) AwaitArchived(ctx context.Context, number uint64) error {
 
 // adviseRestore puts a restore before the advice to give up a snapshot that the archive has. Its removal would let
 // pruning delete that last copy.
-func (v *Volume) adviseRestore(found []travel.Finding) {
+func (v *Volume) adviseRestore(found []transfer.Finding) {
 	for i, f := range found {
 		if f.GivesUp != "" && v.archiver != nil && v.archiver.Covers(f.GivesUp) {
 			found[i].Next = fmt.Sprintf("the archive has the snapshot only until the snapshot is removed, so first save it as a volume: blockrepl backup restore NEW --source %s --at %s; %s", v.Name(), f.GivesUp, f.Next)

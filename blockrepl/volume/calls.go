@@ -7,8 +7,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 )
 
 // Comes from: a server's call about one volume. Does: finds the volume. Goes to: its timeline, its snapshots, or the
@@ -58,11 +58,11 @@ func (h *Host) serveRoutes() {
 	conditionRoute.Serve(h.Relay, h.serveCondition)
 	scrub.Serve(h.Relay, h.calledScrubber)
 	Serve(h, changesRoute, func(v *Volume) *Volume { return v }, (*Volume).serveChanges)
-	Serve(h, timeline.ListRoute, (*Volume).Timeline, (*timeline.Timeline).ServeList)
-	Serve(h, timeline.PastRoute, (*Volume).Timeline, (*timeline.Timeline).ServePast)
-	Serve(h, timeline.HashesRoute, (*Volume).Timeline, (*timeline.Timeline).ServeHashes)
-	Serve(h, timeline.ZeroesRoute, (*Volume).Timeline, (*timeline.Timeline).ServeZeroes)
-	Serve(h, timeline.ChangesRoute, (*Volume).Timeline, (*timeline.Timeline).ServeChanges)
-	Serve(h, travel.ReportRoute, (*Volume).Courier, (*travel.Courier).ServeReport)
-	Serve(h, travel.PageRoute, (*Volume).Courier, (*travel.Courier).ServePage)
+	Serve(h, pointintime.ListRoute, (*Volume).Timeline, (*pointintime.Timeline).ServeList)
+	Serve(h, pointintime.PastRoute, (*Volume).Timeline, (*pointintime.Timeline).ServePast)
+	Serve(h, pointintime.HashesRoute, (*Volume).Timeline, (*pointintime.Timeline).ServeHashes)
+	Serve(h, pointintime.ZeroesRoute, (*Volume).Timeline, (*pointintime.Timeline).ServeZeroes)
+	Serve(h, pointintime.ChangesRoute, (*Volume).Timeline, (*pointintime.Timeline).ServeChanges)
+	Serve(h, transfer.ReportRoute, (*Volume).Courier, (*transfer.Courier).ServeReport)
+	Serve(h, transfer.PageRoute, (*Volume).Courier, (*transfer.Courier).ServePage)
 }

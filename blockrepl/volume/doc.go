@@ -21,7 +21,7 @@
 //	          ├─ replica.Replica   decides; owned by the loop
 //	          ├─ journal.Log       records, on disk; ring: the newest in memory
 //	          ├─ image.Image       the bytes that clients read
-//	          ├─ timeline.Timeline snapshots and history; package travel fetches missing snapshots
+//	          ├─ pointintime.Timeline snapshots and history; package transfer fetches missing snapshots
 //	          ├─ archiver.Archiver sends to the archive
 //	          └─ Conn …            one for each client's connection
 //

@@ -20,16 +20,16 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -67,7 +67,7 @@ type Host struct {
 	Reclaim *reclaim.Reclaimer
 	LVM     *lvm.Store
 	Disks   *disks.Set
-	Book    *book.Book
+	Book    *reservation.Book
 	Rescuer *disks.Rescuer
 	Pacer   *pacer.Server
 	Relay   *relay.Relay
@@ -98,7 +98,7 @@ type Host struct {
 	stalls   *apply.StallWatch
 
 	// The volumes take turns at these.
-	snapshotTransfers travel.Transfers
+	snapshotTransfers transfer.Transfers
 	scrubSlots        *scrub.Slots
 
 	awake   awake

@@ -12,11 +12,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/report/usage"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -34,8 +34,8 @@ func (h *Host) NeedsDisk(path string) bool {
 
 // ClaimOf describes a new image of a volume. It goes where its space is booked. Otherwise a clone prefers the disk of
 // its source, if that shares blocks.
-func (h *Host) ClaimOf(volume record.VolumeID, size int64, tags string, source record.VolumeID) book.Claim {
-	c := book.Claim{Volume: volume, Request: placement.Request{SizeBytes: size, Tags: placement.Split(tags)}, Insist: true}
+func (h *Host) ClaimOf(volume record.VolumeID, size int64, tags string, source record.VolumeID) reservation.Claim {
+	c := reservation.Claim{Volume: volume, Request: placement.Request{SizeBytes: size, Tags: placement.Split(tags)}, Insist: true}
 	c.BookedDisk = h.Book.Bookings()[volume].Disk
 	if v := h.ByID(source); !source.IsZero() && v != nil && v.Image != nil && h.Disks.Shares(v.opt.Image) {
 		c.NearDisk = h.Disks.Of(v.opt.Image)
@@ -44,7 +44,7 @@ func (h *Host) ClaimOf(volume record.VolumeID, size int64, tags string, source r
 }
 
 // PlaceAndOpen is OpenImage, but first chooses a disk for an image that is to be created.
-func (h *Host) PlaceAndOpen(o image.Options, c book.Claim) (*image.Image, lvm.Name, error) {
+func (h *Host) PlaceAndOpen(o image.Options, c reservation.Claim) (*image.Image, lvm.Name, error) {
 	if err := checkOpenFiles(); err != nil {
 		return nil, lvm.Name{}, &image.Error{Op: "open", Path: o.Path, Err: err}
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package refill. Does: gives clone, restore and init what they need beyond a client's connection. Goes to:
+// Comes from: package populate. Does: gives clone, restore and init what they need beyond a client's connection. Goes to:
 // the volume's loop and image.
 
 // The identities under which a server writes to its own volumes.

@@ -14,10 +14,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal"
 )
 
@@ -87,7 +87,7 @@ func (v opener) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 	}
 	start, expect, err := datadir.LoadSaved(log)
 	if err == nil {
-		err = timeline.HideHistory(log, &start)
+		err = pointintime.HideHistory(log, &start)
 	}
 	if err == nil {
 		err = v.dropOutdatedSums(log)

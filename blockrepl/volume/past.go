@@ -11,8 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -20,12 +20,12 @@ import (
 )
 
 // Comes from: the opening of a volume. Does: loads its snapshots, and invalidates their old contents if the image is
-// distrusted. Goes to: package past, which stores them.
+// distrusted. Goes to: package snapshot, which stores them.
 
 // openPast loads the snapshots of the previous run.
 func (v *Volume) openPast(start *saved.Start) error {
 	on, _ := space.Below(v.host.JournalHome()) // if it is unknown, no image counts as sharing it
-	v.Past = past.New(past.Options{
+	v.Past = snapshot.New(snapshot.Options{
 		Image: v.Image, Self: v.host.ID, Records: v.log.Load, Wall: v.host.Wall, Logger: v.logr,
 		Log:     func() (*journal.Log, error) { return v.pastLog(datadir.PastID) },
 		Fetched: func() (*journal.Log, error) { return v.pastLog(datadir.FetchedID) },
@@ -34,7 +34,7 @@ func (v *Volume) openPast(start *saved.Start) error {
 		Trim:    func() { v.in.call(func() { v.Trim(v.Past.Spared()) }) },
 		Mixed:   func() record.Seq { return record.Seq(v.published.mixedSeq.Load()) },
 		Scratch: v.scratch, Pacer: v.host.Pacer,
-		Gone: func(b *past.Snapshot, why string) {
+		Gone: func(b *snapshot.Snapshot, why string) {
 			v.PostNote(&replica.Note{Text: replica.NoteSnapshotGone, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
 		},
 		Removed: v.emitSnapshotRemoved,
@@ -63,7 +63,7 @@ func (v *Volume) openPast(start *saved.Start) error {
 }
 
 // emitSnapshotRemoved is called on every copy. The fact lets a reader show the event once.
-func (v *Volume) emitSnapshotRemoved(b *past.Snapshot) {
+func (v *Volume) emitSnapshotRemoved(b *snapshot.Snapshot) {
 	if b.Name == writers.WholeSnapshot { // it comes and goes every few seconds
 		return
 	}
@@ -91,7 +91,7 @@ func (v *Volume) pastLog(idOf func(record.VolumeID) record.VolumeID) (*journal.L
 }
 
 // scratch creates an unnamed file on the journal's disk. Not every file system supports that.
-func (v *Volume) scratch() (past.Scratch, error) {
+func (v *Volume) scratch() (snapshot.Scratch, error) {
 	dir := v.host.RecordsDir()
 	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 )
 
 // Comes from: a rollback in the table of writers. Does: keeps clients out until it ends, and has the master run it. Goes
-// to: package refill, which writes the old content.
+// to: package populate, which writes the old content.
 
 // RollbackFunc writes the old content of b and commits the record that ends the rollback. It returns
 // a RollbackStall with its error if it cannot read that content.

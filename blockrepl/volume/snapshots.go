@@ -10,37 +10,37 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume's startup. Does: connects its snapshots to the loop and the links. Goes to: package timeline,
+// Comes from: the volume's startup. Does: connects its snapshots to the loop and the links. Goes to: package pointintime,
 // which takes and reads them, and travel, which fetches those that this server lacks.
 
 // Timeline returns the volume's snapshots, history and old contents.
-func (v *Volume) Timeline() *timeline.Timeline { return v.timeline }
+func (v *Volume) Timeline() *pointintime.Timeline { return v.timeline }
 
 // newTimeline needs the applier.
-func (v *Volume) newTimeline() *timeline.Timeline {
+func (v *Volume) newTimeline() *pointintime.Timeline {
 	o := v.host
-	return timeline.New(timelineAdapter{v}, timeline.Options{
+	return pointintime.New(timelineAdapter{v}, pointintime.Options{
 		Self: o.ID, Relay: v.host.Relay, Store: v.Past, Image: v.Image, Applier: v.Applier, Space: v.host.Reclaim,
 		Jobs: v.jobs, InitialHistory: v.opt.History, Clock: o.Clock, Wall: o.Wall, Logger: v.logr,
 	})
 }
 
-// timelineAdapter implements timeline.Volume.
+// timelineAdapter implements pointintime.Volume.
 type timelineAdapter struct{ *Volume }
 
 func (v timelineAdapter) Closed() error  { return v.closed() }
 func (v timelineAdapter) DriveRollback() { v.driveRollback() }
 
-func (v timelineAdapter) State() timeline.State {
+func (v timelineAdapter) State() pointintime.State {
 	p := &v.published
 	self, _ := p.roster.Load().Member(v.host.ID)
-	return timeline.State{Committed: p.committed(), Mixed: record.Seq(p.mixedSeq.Load()), Size: p.size.Load(), Leads: p.hasLease(), Witness: self.Role == roster.Witness}
+	return pointintime.State{Committed: p.committed(), Mixed: record.Seq(p.mixedSeq.Load()), Size: p.size.Load(), Leads: p.hasLease(), Witness: self.Role == roster.Witness}
 }
 
 func (v timelineAdapter) Pause(ctx context.Context) error {
@@ -79,16 +79,16 @@ func (v timelineAdapter) Present(ctx context.Context) (client.Bookmark, error) {
 
 // travels keeps the volume's snapshots on this server.
 type travels struct {
-	*travel.Courier
-	borrower *travel.Borrower
+	*transfer.Courier
+	borrower *transfer.Borrower
 }
 
 // Courier returns the part of the volume that fetches missing snapshots, and serves those of other servers.
-func (v *Volume) Courier() *travel.Courier { return v.travels.Courier }
+func (v *Volume) Courier() *transfer.Courier { return v.travels.Courier }
 
 // newTravels needs the applier.
 func (v *Volume) newTravels() travels {
-	return travels{borrower: travel.NewBorrower(travelAdapter{v}), Courier: travel.New(travelAdapter{v}, travel.Options{
+	return travels{borrower: transfer.NewBorrower(travelAdapter{v}), Courier: transfer.New(travelAdapter{v}, transfer.Options{
 		Jobs: v.jobs, Self: v.host.ID, Relay: v.host.Relay, Store: v.Past, Applier: v.Applier, Logger: v.logr, Transfers: &v.host.snapshotTransfers, Book: v.host.Book,
 		Pacer: v.Share,
 		Limit: v.host.FetchLimit,
@@ -109,7 +109,7 @@ func (v *Volume) borrowPosition(seq record.Seq) {
 	})
 }
 
-// travelAdapter implements travel.Volume and travel.Lenders.
+// travelAdapter implements transfer.Volume and transfer.Lenders.
 type travelAdapter struct{ *Volume }
 
 func (v travelAdapter) Consistent() bool          { return v.published.consistent.Load() }
@@ -121,7 +121,7 @@ func (v travelAdapter) Link(id record.ServerID) (linked, plain bool) {
 	return l != nil, l != nil && !l.Private()
 }
 
-func (v travelAdapter) Lost(b past.Snapshot) {
+func (v travelAdapter) Lost(b snapshot.Snapshot) {
 	v.PostNote(&replica.Note{Text: replica.NoteSnapshotLost, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq)}, Warn: true})
 }
 

@@ -12,9 +12,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/promotion"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/prometheus/client_golang/prometheus"
@@ -59,7 +59,7 @@ type Local struct {
 	Scrub         *client.ScrubStatus   // nil without an image
 
 	Snapshots        *client.BookmarkStatus // nil unless this server lacks a named snapshot
-	SnapshotFindings []travel.Finding
+	SnapshotFindings []transfer.Finding
 
 	Counters map[string]uint64 // in addition to those of replica.Status
 }

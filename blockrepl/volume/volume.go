@@ -24,14 +24,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -96,7 +96,7 @@ type Volume struct {
 	changes      *changes.Record // nil without an image
 	file         *imageWatch
 	FreeSpace    *space.Account
-	Past         *past.Past // nil without an image
+	Past         *snapshot.Past // nil without an image
 
 	// Commands and background work.
 	results        pending.Answers[replica.Result]
@@ -105,7 +105,7 @@ type Volume struct {
 	identityChecks identityChecks
 	transfers      transfers
 	Scrubber       *scrub.Scrubber
-	timeline       *timeline.Timeline
+	timeline       *pointintime.Timeline
 	travels        travels
 	archiver       *archiver.Switch // nil without an image
 	activity       activity

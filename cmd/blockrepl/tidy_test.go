@@ -32,8 +32,8 @@ var layers = map[string][]string{
 	"blockrepl/report/explain":   {"journal/record", "blockrepl/base/units", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/core/wire"}, // replica's findings in English
 	"blockrepl/core/roster":      {"journal/record"},
 	"blockrepl/store/image":      {"journal/record", "blockrepl/base/atomicfile", "blockrepl/core/repair", "blockrepl/store/sums"},
-	"blockrepl/store/relocate":   {"journal/record", "blockrepl/client", "blockrepl/core/placement", "blockrepl/store/image", "blockrepl/store/book"},
-	"blockrepl/store/draft":      {"journal/record", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/store/sums"},
+	"blockrepl/store/relocate":   {"journal/record", "blockrepl/client", "blockrepl/core/placement", "blockrepl/store/image", "blockrepl/store/reservation"},
+	"blockrepl/store/staging":    {"journal/record", "blockrepl/store/image", "blockrepl/snapshot", "blockrepl/store/sums"},
 	"blockrepl/store/sums":       {"journal/record", "blockrepl/base/atomicfile"},
 	"blockrepl/store/changes":    {"journal/record", "blockrepl/base/atomicfile", "blockrepl/store/sums"},
 	"blockrepl/core/wire":        {"journal/record", "blockrepl/core/roster"},
@@ -41,9 +41,9 @@ var layers = map[string][]string{
 	"blockrepl/base/pending":     {},
 	"blockrepl/link/resync":      {"journal", "journal/record", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/changes", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire", "blockrepl/core/repair"},
 	"blockrepl/front/admin":      {"journal", "journal/record", "blockrepl/"},
-	"blockrepl/front/admin/web":  {"journal/record", "blockrepl/link/relay", "blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/report/capacity", "blockrepl/report/concern"},
+	"blockrepl/front/admin/web":  {"journal/record", "blockrepl/link/relay", "blockrepl/client", "blockrepl/snapshot/schedule", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/report/capacity", "blockrepl/report/concern"},
 	"blockrepl/base/serial":      {},
-	"blockrepl/base/option":      {"blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/core/roster", "blockrepl/core/schedule"}, // the CSI driver imports it
+	"blockrepl/base/option":      {"blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/core/roster", "blockrepl/snapshot/schedule"}, // the CSI driver imports it
 	"blockrepl/base/plain":       {},
 	"blockrepl/base/pod":         {},
 	"blockrepl/base/units":       {"blockrepl/core/sizes"},
@@ -53,10 +53,10 @@ var layers = map[string][]string{
 	"blockrepl/volume":           {"journal", "journal/record", "blockrepl/"}, // from the floors below
 	"blockrepl/cluster/storage":  {"journal/record", "blockrepl/"},
 	"blockrepl/cluster/creation": {"journal/record", "blockrepl/"},
-	"blockrepl/store/datadir":    {"blockrepl/core/terms", "journal", "journal/record", "blockrepl/store/changes", "blockrepl/store/sums", "blockrepl/store/past", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire", "blockrepl/base/atomicfile"},
+	"blockrepl/store/datadir":    {"blockrepl/core/terms", "journal", "journal/record", "blockrepl/store/changes", "blockrepl/store/sums", "blockrepl/snapshot", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire", "blockrepl/base/atomicfile"},
 	"blockrepl/store/space":      {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/core/replica", "blockrepl/core/wire"},
-	"blockrepl/store/apply":      {"journal", "journal/record", "blockrepl/store/changes", "blockrepl/store/sums", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/store/space"},
-	"blockrepl/store/past":       {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image"},
+	"blockrepl/store/apply":      {"journal", "journal/record", "blockrepl/store/changes", "blockrepl/store/sums", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/snapshot", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/store/space"},
+	"blockrepl/snapshot":         {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image"},
 	"blockrepl/base/loglimit":    {"blockrepl/core/replica"},
 	"blockrepl/cluster/balance":  {"journal/record", "blockrepl/core/directory", "blockrepl/client"},
 	"blockrepl/report/hook":      {"blockrepl/client", "blockrepl/base/loglimit"},
@@ -65,7 +65,7 @@ var layers = map[string][]string{
 	"blockrepl/front/door":       {"blockrepl/link/relay", "nbd", "journal/record", "blockrepl/server", "blockrepl/volume", "blockrepl/client", "blockrepl/core/replica/epochs"},
 	"blockrepl/front/browse":     {"nbd", "journal/record", "blockrepl/"},
 	"blockrepl/front/bench":      {"journal/record", "blockrepl/"},
-	"blockrepl/front/refill":     {"journal/record", "blockrepl/"},
+	"blockrepl/front/populate":   {"journal/record", "blockrepl/"},
 	"blockrepl/front/standby":    {"journal/record", "blockrepl/"},
 	"blockrepl/front/restorejob": {"journal/record", "blockrepl/"},
 	"blockrepl/report/restores":  {"blockrepl/client", "blockrepl/base/units"}, // the CSI driver imports it
@@ -89,7 +89,7 @@ var layers = map[string][]string{
 	"blockrepl/link/throttle":             {"journal/record", "blockrepl/client", "blockrepl/core/"},
 	"blockrepl/core/stamps":               {},
 	"blockrepl/core/terms":                {"journal/record"},
-	"blockrepl/core/schedule":             {},
+	"blockrepl/snapshot/schedule":         {},
 	"blockrepl/core/directory":            {"blockrepl/core/terms", "journal/record", "blockrepl/core/roster"},
 	"blockrepl/cluster/dirsync":           {"blockrepl/link/relay", "journal/record", "blockrepl/base/atomicfile", "blockrepl/core/directory", "blockrepl/store/datadir"},
 	"blockrepl/cluster/membership":        {"blockrepl/volume", "blockrepl/core/replica", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/units", "blockrepl/cluster/dirsync", "blockrepl/core/directory", "blockrepl/core/roster", "blockrepl/link/peer", "blockrepl/store/datadir"},
@@ -99,27 +99,27 @@ var layers = map[string][]string{
 	"blockrepl/core/sizes":                {},
 	"blockrepl/base/atomicfile":           {},
 	"blockrepl/store/leftover":            {"journal/record", "blockrepl/client"},
-	"blockrepl/store/disks":               {"journal/record", "blockrepl/client", "blockrepl/store/leftover", "blockrepl/base/atomicfile", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/store/book"},
+	"blockrepl/store/disks":               {"journal/record", "blockrepl/client", "blockrepl/store/leftover", "blockrepl/base/atomicfile", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/store/reservation"},
 	"blockrepl/store/disks/diskstest":     {"blockrepl/store/"},
 	"blockrepl/store/lvm":                 {"blockrepl/store/image"},
 	"blockrepl/cluster/follow":            {"blockrepl/volume", "blockrepl/cluster/heal", "blockrepl/link/relay", "journal/record", "blockrepl/core/"},
-	"blockrepl/cluster/heal":              {"blockrepl/volume", "blockrepl/core/directory", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/store/relocate", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/store/book"},
+	"blockrepl/cluster/heal":              {"blockrepl/volume", "blockrepl/core/directory", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/store/relocate", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/store/reservation"},
 	"blockrepl/cluster/lifecycle":         {"blockrepl/core/terms", "blockrepl/client", "blockrepl/core/wire", "blockrepl/volume", "blockrepl/link/relay", "blockrepl/core/replica", "blockrepl/store/leftover", "journal/record", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/dirsync"},
-	"blockrepl/volume/archiver":           {"journal", "journal/record", "blockrepl/base/option", "blockrepl/client", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/volume/timeline"},
+	"blockrepl/volume/archiver":           {"journal", "journal/record", "blockrepl/base/option", "blockrepl/client", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image", "blockrepl/snapshot", "blockrepl/snapshot/pointintime"},
 	"blockrepl/cluster/trust":             {"blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/serial", "blockrepl/core/directory"},
 	"blockrepl/report/capacity":           {"blockrepl/core/sizes", "blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it
 	"blockrepl/report/concern":            {"blockrepl/client"},
 	"blockrepl/report/usage":              {"journal/record", "blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/report/capacity", "blockrepl/store/datadir"},
-	"blockrepl/cluster/overcommit":        {"blockrepl/client", "blockrepl/link/relay", "journal/record", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/report/capacity", "blockrepl/store/book"},
-	"blockrepl/store/book":                {"journal/record", "blockrepl/core/placement"},
+	"blockrepl/cluster/overcommit":        {"blockrepl/client", "blockrepl/link/relay", "journal/record", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/report/capacity", "blockrepl/store/reservation"},
+	"blockrepl/store/reservation":         {"journal/record", "blockrepl/core/placement"},
 	"blockrepl/base/container":            {},
 	"blockrepl/base/logmerge":             {},
 	"blockrepl/report/timing":             {"journal/record", "blockrepl/core/"},
 	"blockrepl/store/sums/sumstest":       {"blockrepl/store/sums"},
 	"blockrepl/store/archive/archivetest": {"blockrepl/base/clock", "blockrepl/store/archive"},
 	"blockrepl/store/datadir/datadirtest": {"blockrepl/store/datadir", "blockrepl/store/image"},
-	"blockrepl/volume/travel":             {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/past", "blockrepl/store/book"},
-	"blockrepl/volume/timeline":           {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/client", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/store/past"},
+	"blockrepl/snapshot/transfer":         {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/snapshot", "blockrepl/store/reservation"},
+	"blockrepl/snapshot/pointintime":      {"blockrepl/snapshot/schedule", "blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/client", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/snapshot"},
 	"blockrepl/store/archive":             {"journal/record", "blockrepl/client", "blockrepl/core/replica/writers", "blockrepl/core/stamps", "blockrepl/core/terms", "blockrepl/base/atomicfile"}, // knows no server: a program can read archives with it
 	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"},                                                                                     // merges the servers' reports
 
@@ -147,13 +147,19 @@ var common = []string{"blockrepl/base/clock", "blockrepl/base/jobs", "blockrepl/
 // further down this list.
 var floors = []string{"sim", "front", "server", "cluster", "volume", "link", "report", "store", "base", "core", "client"}
 
+// snapshotFloors gives each package of the folder snapshot its floor. That folder gathers one subject, so it spans three floors.
+var snapshotFloors = map[string]string{"snapshot/pointintime": "volume", "snapshot/transfer": "volume", "snapshot": "store", "snapshot/schedule": "core"}
+
 // floorOf returns a package's index in floors, or -1 for a package outside them.
 func floorOf(name string) int {
 	rest, ok := strings.CutPrefix(name, "blockrepl/")
 	if !ok {
 		return -1
 	}
-	floor, _, _ := strings.Cut(rest, "/")
+	floor, ok := snapshotFloors[rest]
+	if !ok {
+		floor, _, _ = strings.Cut(rest, "/")
+	}
 	return slices.Index(floors, floor)
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/schedule"
 )
 
 // A kind reads and writes one type of value: an int64, a string, a []string or a bool, as a request carries it.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/schedule"
 )
 
 // lossNamesMax bounds the snapshots that Loss names.

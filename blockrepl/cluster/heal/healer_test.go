@@ -20,8 +20,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -63,7 +63,7 @@ func healerOn(host fakeHost, dir string, now *time.Duration) *Healer {
 	return healerWith(emptyDisks{{Name: "data", FreeBytes: 100}}, host, dir, now)
 }
 
-func healerWith(disks book.Server, host fakeHost, dir string, now *time.Duration) *Healer {
+func healerWith(disks reservation.Server, host fakeHost, dir string, now *time.Duration) *Healer {
 	clock := func() time.Duration { return *now }
 	peer := relay.New(relay.Config{})
 	host.serve(peer)
@@ -72,7 +72,7 @@ func healerWith(disks book.Server, host fakeHost, dir string, now *time.Duration
 		return nil
 	}})
 	log := slog.New(slog.DiscardHandler)
-	server := &volume.Host{Relay: own, Book: book.New(disks, clock), Config: volume.Config{ID: id("a"), Jobs: jobs.New(log), DataDir: dir, Files: datadir.OSFiles{},
+	server := &volume.Host{Relay: own, Book: reservation.New(disks, clock), Config: volume.Config{ID: id("a"), Jobs: jobs.New(log), DataDir: dir, Files: datadir.OSFiles{},
 		PeerTimeout: time.Second, Clock: func() replica.Time { return replica.Time(*now) }, Logger: log}}
 	server.Events = events.Open(events.Options{Data: dir, Files: server.Files, Wall: time.Now, Clock: server.Clock, Logger: log})
 	server.Events.Close()                     // no test reads the events
@@ -82,14 +82,14 @@ func healerWith(disks book.Server, host fakeHost, dir string, now *time.Duration
 	return h
 }
 
-// emptyDisks implements book.Server.
+// emptyDisks implements reservation.Server.
 type emptyDisks []placement.Disk
 
-func (emptyDisks) Copies() []book.Copy { return nil }
+func (emptyDisks) Copies() []reservation.Copy { return nil }
 
-func (disks emptyDisks) Disks(record.VolumeID) (list []book.Disk, _ []string) {
+func (disks emptyDisks) Disks(record.VolumeID) (list []reservation.Disk, _ []string) {
 	for _, d := range disks {
-		list = append(list, book.Disk{Disk: d})
+		list = append(list, reservation.Disk{Disk: d})
 	}
 	return list, nil
 }
@@ -163,8 +163,8 @@ func (resyncHost) serve(peer *relay.Relay) {
 
 type resyncDisks struct{ emptyDisks }
 
-func (resyncDisks) Copies() []book.Copy {
-	return []book.Copy{{Volume: record.VolumeID{'v'}, Disk: "data"}}
+func (resyncDisks) Copies() []reservation.Copy {
+	return []reservation.Copy{{Volume: record.VolumeID{'v'}, Disk: "data"}}
 }
 
 // The resync of a copy that has become a witness never continues.

@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -66,7 +66,7 @@ type turn struct {
 	until time.Duration
 }
 
-func turnKey(volume record.VolumeID) string { return book.Key("heal", volume) }
+func turnKey(volume record.VolumeID) string { return reservation.Key("heal", volume) }
 
 // endTurnLocked ends the turn of a volume, if it has one, and returns its space.
 func (h *Healer) endTurnLocked(volume record.VolumeID) {
@@ -115,7 +115,7 @@ func (h *Healer) reserve(ctx context.Context, want *Reservation) (r offer) {
 		return r
 	}
 	q := placement.Request{Tags: want.Tags, Bytes: want.Bytes, SizeBytes: want.SizeBytes, Heal: want.Heal}
-	disk, err := h.Book.Take(turnKey(want.Volume), book.Claim{Volume: want.Volume, Request: q})
+	disk, err := h.Book.Take(turnKey(want.Volume), reservation.Claim{Volume: want.Volume, Request: q})
 	none, _ := errors.AsType[*placement.NoDiskError](err)
 	switch {
 	case none != nil:

@@ -16,7 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -26,7 +26,7 @@ const bookingTime = 2 * time.Minute
 // Server is the server that a Guard runs on.
 type Server interface {
 	// Claim describes the image for the promise. needsDisk is false if the image belongs on none of the disks.
-	Claim(*Promise) (c book.Claim, needsDisk bool)
+	Claim(*Promise) (c reservation.Claim, needsDisk bool)
 }
 
 // Promise is the size that a copy of a volume is to have.
@@ -72,14 +72,14 @@ type Guard struct {
 	ID      record.ServerID
 	Server  Server
 	Relay   *relay.Relay
-	Book    *book.Book
+	Book    *reservation.Book
 	Timeout time.Duration // for a peer's answer
 }
 
 // Serve makes the Guard answer the steps of commands, those of its own server included.
 func (g *Guard) Serve() {
 	key := func(ctx context.Context, q request) string {
-		return book.Key("command of "+relay.CallOf(ctx).From.String(), q.Ticket)
+		return reservation.Key("command of "+relay.CallOf(ctx).From.String(), q.Ticket)
 	}
 	tryRoute.Serve(g.Relay, func(_ context.Context, q request) (verdict, error) { return g.try(&q.Promise), nil })
 	bookRoute.Serve(g.Relay, func(ctx context.Context, q request) (verdict, error) { return g.take(key(ctx, q), &q.Promise), nil })
@@ -94,12 +94,12 @@ func (g *Guard) Serve() {
 }
 
 func (g *Guard) try(p *Promise) verdict {
-	return g.answer(p, func(c book.Claim) (book.Grant, error) { return g.Book.Sheet(c.Volume).Take(c) })
+	return g.answer(p, func(c reservation.Claim) (reservation.Grant, error) { return g.Book.Sheet(c.Volume).Take(c) })
 }
 
 func (g *Guard) take(key string, p *Promise) verdict {
 	var booked bool
-	v := g.answer(p, func(c book.Claim) (book.Grant, error) {
+	v := g.answer(p, func(c reservation.Claim) (reservation.Grant, error) {
 		grant, err := g.Book.Take(key, c)
 		booked = err == nil
 		return grant, err
@@ -118,13 +118,13 @@ func (g *Guard) Check(p Promise) error {
 
 // answer claims the promise by take. Free space for a thin image and tags only guide the choice of its disk: other checks
 // enforce them, and the operator can override those.
-func (g *Guard) answer(p *Promise, take func(book.Claim) (book.Grant, error)) verdict {
+func (g *Guard) answer(p *Promise, take func(reservation.Claim) (reservation.Grant, error)) verdict {
 	c, needsDisk := g.Server.Claim(p)
 	if !needsDisk {
 		return verdict{}
 	}
 	c.Volume, c.SizeBytes, c.Bytes, c.Insist, c.Lease = p.Volume, p.SizeBytes, p.DataBytes, true, bookingTime
-	c.Accept = func(d book.Grant) error { return judge(g.ID, p, d) }
+	c.Accept = func(d reservation.Grant) error { return judge(g.ID, p, d) }
 	d, err := take(c)
 	if _, none := errors.AsType[*placement.NoDiskError](err); none {
 		return verdict{} // other checks refuse a disk that cannot be used
@@ -136,7 +136,7 @@ func (g *Guard) answer(p *Promise, take func(book.Claim) (book.Grant, error)) ve
 }
 
 // judge returns an error if the disk cannot keep the promise.
-func judge(id record.ServerID, p *Promise, d book.Grant) error {
+func judge(id record.ServerID, p *Promise, d reservation.Grant) error {
 	switch {
 	case d.TotalBytes <= 0: // other checks refuse a disk that cannot be measured
 	case p.SizeBytes > d.OwnBytes && d.Excess(p.SizeBytes) > 0:
@@ -149,7 +149,7 @@ func judge(id record.ServerID, p *Promise, d book.Grant) error {
 }
 
 // warning returns a sentence about a disk that has accepted a promise which it may not keep, or "".
-func warning(id record.ServerID, p *Promise, d book.Grant) string {
+func warning(id record.ServerID, p *Promise, d reservation.Grant) string {
 	d.SizeBytes = d.PromisedBytes + max(p.SizeBytes, d.OwnBytes)
 	text := capacity.Overpromised(id.String(), d.Disk)
 	if text == "" && p.DataBytes > 0 && d.Overcommit == 0 && d.Cramped(p.SizeBytes) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -18,22 +18,22 @@ const mib = 1 << 20
 // host has one disk of 100 MiB, and reaches no other server.
 type host struct {
 	limit  float64
-	copies []book.Copy
+	copies []reservation.Copy
 	now    time.Duration
 }
 
-func (h *host) Disks(record.VolumeID) ([]book.Disk, []string) {
-	return []book.Disk{{Disk: placement.Disk{Name: "data", TotalBytes: 100 * mib, FreeBytes: 100 * mib, Overcommit: h.limit}}}, nil
+func (h *host) Disks(record.VolumeID) ([]reservation.Disk, []string) {
+	return []reservation.Disk{{Disk: placement.Disk{Name: "data", TotalBytes: 100 * mib, FreeBytes: 100 * mib, Overcommit: h.limit}}}, nil
 }
-func (h *host) Copies() []book.Copy               { return h.copies }
-func (h *host) Claim(*Promise) (book.Claim, bool) { return book.Claim{}, true }
+func (h *host) Copies() []reservation.Copy               { return h.copies }
+func (h *host) Claim(*Promise) (reservation.Claim, bool) { return reservation.Claim{}, true }
 
 func (h *host) has(volume byte, sizeMiB int64) {
-	h.copies = []book.Copy{{Volume: record.VolumeID{volume}, Disk: "data", SizeBytes: sizeMiB * mib}}
+	h.copies = []reservation.Copy{{Volume: record.VolumeID{volume}, Disk: "data", SizeBytes: sizeMiB * mib}}
 }
 
 func (h *host) guard() *Guard {
-	g := &Guard{ID: record.MustServerID("a"), Server: h, Timeout: time.Hour, Book: book.New(h, func() time.Duration { return h.now })}
+	g := &Guard{ID: record.MustServerID("a"), Server: h, Timeout: time.Hour, Book: reservation.New(h, func() time.Duration { return h.now })}
 	g.Relay = relay.New(relay.Config{Self: g.ID, Carry: func(context.Context, record.ServerID, func(context.Context, *relay.Relay)) error {
 		return errors.New("no link")
 	}})

@@ -6,20 +6,20 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package book, and the placement of a copy. Does: shows them this server's disks and copies. Goes to: all
+// Comes from: package reservation, and the placement of a copy. Does: shows them this server's disks and copies. Goes to: all
 // code that puts something on a disk.
 
-// bookServer implements book.Server.
+// bookServer implements reservation.Server.
 type bookServer struct{ s *Storage }
 
-func (h bookServer) Disks(id record.VolumeID) (list []book.Disk, serverTags []string) {
+func (h bookServer) Disks(id record.VolumeID) (list []reservation.Disk, serverTags []string) {
 	s := h.s
 	former, full := "", s.host.FullDisks()
 	if e, ok := s.Lifecycle.Entry(id); ok {
@@ -40,33 +40,33 @@ func (h bookServer) Disks(id record.VolumeID) (list []book.Disk, serverTags []st
 		if d.Name == found.Disk && former == "" {
 			fit.FreeBytes += found.UsedBytes
 		}
-		list = append(list, book.Disk{Disk: fit, UsedBytes: d.TotalBytes - d.FreeBytes, FileSystem: d.FileSystem})
+		list = append(list, reservation.Disk{Disk: fit, UsedBytes: d.TotalBytes - d.FreeBytes, FileSystem: d.FileSystem})
 	}
 	journal, _ := space.Below(s.host.JournalHome()) // on error it shares its space with no disk
-	return append(list, book.Disk{Disk: placement.Disk{Name: book.Journal}, FileSystem: journal.ID}), s.ownTags()
+	return append(list, reservation.Disk{Disk: placement.Disk{Name: reservation.Journal}, FileSystem: journal.ID}), s.ownTags()
 }
 
-func (h bookServer) Copies() (list []book.Copy) {
+func (h bookServer) Copies() (list []reservation.Copy) {
 	for _, v := range h.s.host.All() {
 		list = append(list, h.copyOf(v))
 	}
 	return list
 }
 
-// copyByID implements book.Book.CopyOf.
-func (h bookServer) copyByID(id record.VolumeID) (book.Copy, bool) {
+// copyByID implements reservation.Book.CopyOf.
+func (h bookServer) copyByID(id record.VolumeID) (reservation.Copy, bool) {
 	v := h.s.host.ByID(id)
 	if v == nil {
-		return book.Copy{}, false
+		return reservation.Copy{}, false
 	}
 	return h.copyOf(v), true
 }
 
-func (h bookServer) copyOf(v *volume.Volume) book.Copy {
+func (h bookServer) copyOf(v *volume.Volume) reservation.Copy {
 	c, now := v.Copy(), v.State()
 	m, _ := now.Roster.Member(h.s.host.ID)
 	whole := now.Consistent && (now.Roster.HasInSync(h.s.host.ID) || m.Role == roster.Async)
-	return book.Copy{Volume: c.Volume, Disk: c.Disk, SizeBytes: c.SizeBytes, UsedBytes: c.UsedBytes, Whole: whole}
+	return reservation.Copy{Volume: c.Volume, Disk: c.Disk, SizeBytes: c.SizeBytes, UsedBytes: c.UsedBytes, Whole: whole}
 }
 
 // ownTags returns the server's tags, without those of its disks.

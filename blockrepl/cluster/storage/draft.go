@@ -15,19 +15,19 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
-	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/store/staging"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package refill, which clones a volume. Does: gives package draft the source's image and old contents,
-// and makes a draft the image of a new volume. Goes to: package draft, and the volume's opening.
+// Comes from: package populate, which clones a volume. Does: gives package staging the source's image and old contents,
+// and makes a draft the image of a new volume. Goes to: package staging, and the volume's opening.
 
 const (
 	// draftSweepEvery is the interval at which a server looks for the remains of clones.
@@ -45,8 +45,8 @@ type PartialFunc func(context.Context, *volume.Volume)
 // OnPartial registers the function that the server calls for each such volume, again and again.
 func (s *Storage) OnPartial(f PartialFunc) { s.onPartial.Store(&f) }
 
-// AdvanceDraft is draft.Drafts.Advance for this server's copy of the source at seq.
-func (s *Storage) AdvanceDraft(ctx context.Context, o draft.Order, seq record.Seq, limit time.Duration) (done int64, err error) {
+// AdvanceDraft is staging.Drafts.Advance for this server's copy of the source at seq.
+func (s *Storage) AdvanceDraft(ctx context.Context, o staging.Order, seq record.Seq, limit time.Duration) (done int64, err error) {
 	v := s.host.ByID(o.Source)
 	if v == nil || v.Image == nil {
 		return 0, fmt.Errorf("%w: server %s has no copy of the source", lifecycle.ErrNotFound, s.host.ID)
@@ -61,15 +61,15 @@ func (s *Storage) AdvanceDraft(ctx context.Context, o draft.Order, seq record.Se
 		return 0, fmt.Errorf("%w: %w", lifecycle.ErrNotFound, err)
 	}
 	defer view.Close()
-	if done, err = s.drafts.Advance(ctx, o, draft.Source{Image: v.Image, View: view}, limit); err == nil && done < view.Size {
+	if done, err = s.drafts.Advance(ctx, o, staging.Source{Image: v.Image, View: view}, limit); err == nil && done < view.Size {
 		_, _ = v.Timeline().BorrowSnapshot(ctx, client.Bookmark{Seq: uint64(seq), Servers: []string{s.host.ID.String()}}) // keeps the view open for the next call
 	}
 	return done, err
 }
 
-// FetchDraft is draft.Drafts.Fetch. The draft shares blocks with a relative of the source, if this server has one.
-func (s *Storage) FetchDraft(ctx context.Context, o draft.Order, from *timeline.LookBack, limit time.Duration) (done int64, err error) {
-	source := draft.RemoteSource{Remote: from, Seq: record.Seq(from.Seq), Size: from.SizeBytes}
+// FetchDraft is staging.Drafts.Fetch. The draft shares blocks with a relative of the source, if this server has one.
+func (s *Storage) FetchDraft(ctx context.Context, o staging.Order, from *pointintime.LookBack, limit time.Duration) (done int64, err error) {
+	source := staging.RemoteSource{Remote: from, Seq: record.Seq(from.Seq), Size: from.SizeBytes}
 	if partial := s.host.ByID(o.Key); partial != nil {
 		if v := s.sharingRelative(o.Source, datadir.ImageFile(s.host.DataDir, o.Name), source.Size, partial.State().Roster.Tags); v != nil {
 			source.Relative = v.Image
@@ -79,7 +79,7 @@ func (s *Storage) FetchDraft(ctx context.Context, o draft.Order, from *timeline.
 }
 
 // Drafts returns the server's drafts.
-func (s *Storage) Drafts() *draft.Drafts { return s.drafts }
+func (s *Storage) Drafts() *staging.Drafts { return s.drafts }
 
 func (s *Storage) warnOfDraft(err error) {
 	if err != nil && !errors.Is(err, context.Canceled) {
@@ -185,13 +185,13 @@ func (s *Storage) sharesInData(v *volume.Volume, path string) bool {
 	return image.CanReflink(v.Path(), filepath.Dir(path)) == nil
 }
 
-// draftServer implements draft.Server.
+// draftServer implements staging.Server.
 type draftServer struct{ s *Storage }
 
 func (h draftServer) List(dir string) ([]string, error) { return h.s.host.Files.List(dir) }
 func (h draftServer) Has(id record.VolumeID) bool       { return h.s.Lifecycle.Has(id) }
 
-func draftKey(path string) string { return book.Key("draft", path) }
+func draftKey(path string) string { return reservation.Key("draft", path) }
 
 func (h draftServer) Move(from, to string) error {
 	h.s.host.Book.Return(draftKey(from))
@@ -266,7 +266,7 @@ func (s *Storage) placeDraft(path string, size int64, source, partial *volume.Vo
 }
 
 // bookDraft books the data of a draft, if it fits, preferably on the disk of its partial volume.
-func (s *Storage) bookDraft(path string, c book.Claim, near string, dataBytes int64) error {
+func (s *Storage) bookDraft(path string, c reservation.Claim, near string, dataBytes int64) error {
 	switch {
 	case !s.host.Disks.Several():
 		c.On = disks.Data
@@ -274,7 +274,7 @@ func (s *Storage) bookDraft(path string, c book.Claim, near string, dataBytes in
 		c.BookedDisk = near // the new volume takes over the promise to its partial volume
 	}
 	c.NearDisk, c.Bytes, c.Arrived = near, dataBytes, func() int64 { return s.allocatedAt(path, c.SizeBytes) }
-	c.Accept = func(g book.Grant) error {
+	c.Accept = func(g reservation.Grant) error {
 		if g.Cramped(c.Bytes) {
 			return fmt.Errorf("%w: disk %s lacks %d MiB", image.ErrNoSpace, g.Name, (c.Bytes-g.FreeBytes)>>20+1)
 		}

@@ -16,7 +16,7 @@ import (
 )
 
 // Comes from: a clone on a server that lacks its source, and a move between disks. Does: finds the copies here that descend
-// by cloning from the same volume, its family. Goes to: draft/fetch.go and image/relatives.go, which share blocks with them.
+// by cloning from the same volume, its family. Goes to: staging/fetch.go and image/relatives.go, which share blocks with them.
 //
 // Both compare the content, so a wrong answer here costs only space.
 

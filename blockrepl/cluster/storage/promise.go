@@ -11,8 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -23,7 +23,7 @@ import (
 // guardServer implements overcommit.Server.
 type guardServer struct{ s *Storage }
 
-func (h guardServer) Claim(p *overcommit.Promise) (c book.Claim, needsDisk bool) {
+func (h guardServer) Claim(p *overcommit.Promise) (c reservation.Claim, needsDisk bool) {
 	v := h.s.host.ByID(p.Volume)
 	c = h.s.host.ClaimOf(p.Volume, p.SizeBytes, strings.Join(p.Tags, ","), p.Source)
 	if v != nil {

@@ -17,10 +17,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/report/usage"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
-	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
+	"github.com/blockrepl/blockrepl/blockrepl/store/staging"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -45,7 +45,7 @@ type Storage struct {
 
 	host      *volume.Host
 	fleet     heal.Settings // as configured; they apply until Healer is set
-	drafts    *draft.Drafts
+	drafts    *staging.Drafts
 	meter     *usage.Meter
 	guard     *overcommit.Guard
 	onPartial atomic.Pointer[PartialFunc] // nil until OnPartial
@@ -68,11 +68,11 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 	if err != nil {
 		return nil, err
 	}
-	h.Book = book.New(bookServer{s}, h.Monotonic)
+	h.Book = reservation.New(bookServer{s}, h.Monotonic)
 	h.Book.CopyOf = bookServer{s}.copyByID
 	h.Rescuer = disks.NewRescuer(h.Disks, h.Book, h.Jobs, s.copies)
 	s.Leftovers = leftover.NewCustodian(leftoverHost{s}, h.PeerTimeout, h.Logger)
-	s.drafts = draft.New(draftServer{s}, h.ImageDir(), h.Data.Sums, h.Pacer.NewGate(pacer.Restore))
+	s.drafts = staging.New(draftServer{s}, h.ImageDir(), h.Data.Sums, h.Pacer.NewGate(pacer.Restore))
 	s.guard = &overcommit.Guard{ID: h.ID, Server: guardServer{s}, Relay: h.Relay, Book: h.Book, Timeout: 2 * h.PeerTimeout}
 	s.meter = usage.New(usage.Options{Server: usageServer{s}, Jobs: h.Jobs, Data: h.DataDir, JournalDir: h.JournalHome(), Files: h.Files, Logger: h.Logger, Clock: h.Monotonic})
 	offerRoute.Serve(h.Relay, s.takeOffer)

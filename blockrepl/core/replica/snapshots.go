@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package travel, which knows where the snapshots are, and join.go. Does: holds back the two steps
+// Comes from: package transfer, which knows where the snapshots are, and join.go. Does: holds back the two steps
 // that cost a server its snapshots: its removal by a planned move, and a resync. Goes to:
 // move.go and join_resync.go.
 

@@ -28,7 +28,7 @@ const (
 	KeyFetched    = "fetched"       // the servers that got a copy for their writer lately; see package follow
 	KeyBackup     = "backup"        // "no" leaves the volume out of the archive
 	KeyContinues  = "continues"     // the archive.Origin of a restored volume
-	KeyRestoring  = "restoring"     // how far a restore has come; see package refill
+	KeyRestoring  = "restoring"     // how far a restore has come; see package populate
 	KeyRestoredAt = "restored_at"   // the moment as its request spelled it, escaped, if the volume was made from drafts
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
-	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/front/restorejob"
 	"github.com/blockrepl/blockrepl/blockrepl/front/standby"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -42,7 +42,7 @@ type Options struct {
 // API is the http.Handler of a server's admin API. It is safe for concurrent use.
 type API struct {
 	server   *server.Server
-	refill   *refill.Service
+	refill   *populate.Service
 	restores *restorejob.Service
 	standby  *standby.Service
 	balancer *balance.Balancer
@@ -61,7 +61,7 @@ func New(s *server.Server, o Options) *API {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	d := &API{server: s, refill: refill.New(s), restores: restorejob.New(s), opt: o, mux: http.NewServeMux(), surveys: make(chan struct{}, surveysMax)}
+	d := &API{server: s, refill: populate.New(s), restores: restorejob.New(s), opt: o, mux: http.NewServeMux(), surveys: make(chan struct{}, surveysMax)}
 	d.balancer, d.standby = d.newBalancer(), standby.New(s, d.resize)
 	d.mux.HandleFunc("GET /v1/status", d.status)
 	d.mux.HandleFunc("GET /v1/report", func(w http.ResponseWriter, r *http.Request) {

@@ -9,13 +9,13 @@ import (
 	"net/http"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Comes from: the volume clone command. Does: streams a clone's progress, and serves the steps that a program may
-// request by itself. Goes to: package refill.
+// request by itself. Goes to: package populate.
 
 // cloneCommands registers the handlers.
 func (d *API) cloneCommands() {
@@ -60,7 +60,7 @@ func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	t := targetOf(r)
-	from := refill.CloneSource{Name: t.name, ID: t.id, Server: r.PathValue("server"), Replace: r.URL.Query().Has("replace")}
+	from := populate.CloneSource{Name: t.name, ID: t.id, Server: r.PathValue("server"), Replace: r.URL.Query().Has("replace")}
 	report, err := d.refill.Clone(r.Context(), from, q, func(report client.CloneReport, work client.WorkStatus) {
 		answer(w, client.CloneUpdate{CloneReport: report, Work: &work})
 		_ = http.NewResponseController(w).Flush() // if the client has gone, the context ends
@@ -77,7 +77,7 @@ func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 }
 
 func serveRestored(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
-	has, err := refill.Restored(r.Context(), v)
+	has, err := populate.Restored(r.Context(), v)
 	if err == nil {
 		answer(w, has)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -238,7 +238,7 @@ func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRe
 func (d *API) init(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.InitReport, error) {
 	switch q.Content {
 	case client.InitKeep, client.InitZero, client.InitCopy:
-		return refill.Init(ctx, v, q)
+		return populate.Init(ctx, v, q)
 	}
 	return client.InitReport{}, fmt.Errorf("%w: content %q; want %q, %q or %q", server.ErrBadRequest, q.Content, client.InitKeep, client.InitZero, client.InitCopy)
 }

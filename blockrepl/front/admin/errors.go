@@ -16,9 +16,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 )
 
 // Comes from: any handler that fails. Does: maps the error to a code and an HTTP status. Goes to: the caller, as
@@ -34,14 +34,14 @@ var errorCodes = []struct {
 	{is(dirsync.ErrStored), client.CodeTimeout, http.StatusGatewayTimeout},
 	{isStored, client.CodeTimeout, http.StatusGatewayTimeout},
 	{is(lifecycle.ErrIncomplete), client.CodeIncomplete, http.StatusInternalServerError},
-	{is(timeline.ErrStale), client.CodeRefused, http.StatusServiceUnavailable},
+	{is(pointintime.ErrStale), client.CodeRefused, http.StatusServiceUnavailable},
 	{is(server.ErrBadRequest), client.CodeBadRequest, http.StatusBadRequest},
 	{is(server.ErrNotFound), client.CodeNotFound, http.StatusNotFound},
 	{ends(client.OutcomeUnknown), client.CodeTimeout, http.StatusGatewayTimeout},
 	{is(archive.ErrKey), client.CodeBadRequest, http.StatusBadRequest},
 	{is(terms.ErrSeveral), client.CodeBadRequest, http.StatusBadRequest},
 	{is(archive.ErrMissing), client.CodeNotFound, http.StatusNotFound},
-	{is(timeline.ErrDamaged), client.CodeDamaged, http.StatusInternalServerError},
+	{is(pointintime.ErrDamaged), client.CodeDamaged, http.StatusInternalServerError},
 	{ends(client.OutcomeIncomplete), client.CodeIncomplete, http.StatusInternalServerError},
 	{is(volume.ErrStopped), client.CodeRefused, http.StatusServiceUnavailable},
 	{is(replica.ErrFailed), client.CodeRefused, http.StatusServiceUnavailable},

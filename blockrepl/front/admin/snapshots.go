@@ -14,9 +14,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/standby"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 )
 
 // Comes from: api.go. Does: takes, removes and lists snapshots. Goes to:
@@ -53,9 +53,9 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 		return out, err
 	}
 	list := v.Timeline().AllSnapshots(ctx)
-	list = timeline.WithMissing(list)
+	list = pointintime.WithMissing(list)
 	there := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == q.Name })
-	mirrored := slices.ContainsFunc(v.Timeline().Snapshots(), func(b past.Snapshot) bool { return b.Name == q.Name && standby.IsCopy(v.Standby(), b) })
+	mirrored := slices.ContainsFunc(v.Timeline().Snapshots(), func(b snapshot.Snapshot) bool { return b.Name == q.Name && standby.IsCopy(v.Standby(), b) })
 	switch {
 	case (q.Remove || q.Existing) && there < 0:
 		return out, fmt.Errorf("%w: volume %s has no snapshot %q", server.ErrNotFound, v.Name(), q.Name)
@@ -71,7 +71,7 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 		return out, fmt.Errorf("%w: there is a snapshot %q of %s; take another name; or, if nobody needs that snapshot, remove it first: blockrepl snapshot remove %s@%s",
 			replica.ErrRefused, q.Name, client.FormatTime(list.Bookmarks[there].Time), v.Name(), q.Name)
 	}
-	if err := timeline.CheckRoom(list); err != nil && !q.Remove {
+	if err := pointintime.CheckRoom(list); err != nil && !q.Remove {
 		return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
 	if q.DryRun {
@@ -114,11 +114,11 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 // isHeld reports whether a server lists b as held.
 func isHeld(ctx context.Context, v *volume.Volume, b client.Bookmark) bool {
 	list := v.Timeline().AllSnapshots(ctx)
-	return slices.ContainsFunc(timeline.WithMissing(list).Bookmarks, func(o client.Bookmark) bool { return o.Seq == b.Seq && o.Held })
+	return slices.ContainsFunc(pointintime.WithMissing(list).Bookmarks, func(o client.Bookmark) bool { return o.Seq == b.Seq && o.Held })
 }
 
 func heldError(v *volume.Volume, name string) error {
-	if past.AlwaysHeld(name) {
+	if snapshot.AlwaysHeld(name) {
 		return fmt.Errorf("%w: snapshot %s belongs to Kubernetes or Proxmox, and is always held; delete it there", replica.ErrRefused, name)
 	}
 	return fmt.Errorf("%w: snapshot %s of %s is held; if nobody needs it, release it first: blockrepl snapshot release %[3]s@%[2]s", replica.ErrRefused, name, v.Name())
@@ -126,7 +126,7 @@ func heldError(v *volume.Volume, name string) error {
 
 // changeHold holds or releases b.
 func changeHold(ctx context.Context, v *volume.Volume, q client.BookmarkRequest, b client.Bookmark, basis writers.Basis) (out client.BookmarkReport, err error) {
-	if !q.Hold && past.AlwaysHeld(b.Name) {
+	if !q.Hold && snapshot.AlwaysHeld(b.Name) {
 		return out, heldError(v, b.Name)
 	}
 	if !q.DryRun {
@@ -144,7 +144,7 @@ func checkSnapshot(q client.BookmarkRequest) error {
 	if !client.ValidBookmark(q.Name) {
 		return fmt.Errorf("%w: snapshot %q: a name begins with a letter and has at most 64 letters, digits, dots, dashes and underscores", server.ErrBadRequest, q.Name)
 	}
-	if past.IsAutomaticName(q.Name) && !q.Remove {
+	if snapshot.IsAutomaticName(q.Name) && !q.Remove {
 		return fmt.Errorf("%w: snapshot %q: such names are for automatic snapshots", server.ErrBadRequest, q.Name)
 	}
 	if q.Remove && (q.Hold || q.Existing) || q.Existing && q.KeepSeconds != 0 || q.UnlessHeld && !q.Remove {
@@ -166,6 +166,6 @@ func serveSnapshots(w http.ResponseWriter, r *http.Request, v *volume.Volume) er
 	}
 	list := v.Timeline().SnapshotsAt(r.Context(), at)
 	list.Stale = v.Timeline().IsStale(r.Context(), &list)
-	answer(w, timeline.WithMissing(list))
+	answer(w, pointintime.WithMissing(list))
 	return nil
 }

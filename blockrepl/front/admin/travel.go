@@ -7,17 +7,17 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the status, and member remove. Does: asks package travel about the snapshots.
+// Comes from: the status, and member remove. Does: asks package transfer about the snapshots.
 // Goes to: their answers.
 
 // snapshots reports the named snapshots that this server lacks. Those of a server that is being resynced are on
 // their way, like its image.
-func (t *diagnosis) snapshots(found []travel.Finding) {
+func (t *diagnosis) snapshots(found []transfer.Finding) {
 	if t.State != client.StateHealthy && t.State != client.StateDegraded {
 		return
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
-	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 )
@@ -100,7 +100,7 @@ func (l *Library) Open(ctx context.Context, name, at string) (*Disk, error) {
 // find returns the moment of a request with one more user, and begins to open it if necessary.
 func (l *Library) find(ctx context.Context, name, at string) (_ *moment, remarks []string, _ error) {
 	if !isPin(at) {
-		plan, p, err := l.plan(ctx, name, at, refill.PlanReading)
+		plan, p, err := l.plan(ctx, name, at, populate.PlanReading)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -114,7 +114,7 @@ func (l *Library) find(ctx context.Context, name, at string) (_ *moment, remarks
 	if m, _ := l.use(p, nil); m != nil {
 		return m, nil, nil
 	}
-	plan, err := l.planPin(ctx, p, refill.PlanReading)
+	plan, err := l.planPin(ctx, p, populate.PlanReading)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -122,10 +122,10 @@ func (l *Library) find(ctx context.Context, name, at string) (_ *moment, remarks
 	return m, nil, err
 }
 
-// planner is refill.PlanReading or refill.PlanReadingChecked.
-type planner func(ctx context.Context, s *server.Server, name, at string) (*refill.Reading, error)
+// planner is populate.PlanReading or populate.PlanReadingChecked.
+type planner func(ctx context.Context, s *server.Server, name, at string) (*populate.Reading, error)
 
-func (l *Library) plan(ctx context.Context, name, at string, how planner) (*refill.Reading, pin, error) {
+func (l *Library) plan(ctx context.Context, name, at string, how planner) (*populate.Reading, pin, error) {
 	if err := clock.Take(ctx, l.plans); err != nil {
 		return nil, pin{}, err
 	}
@@ -142,7 +142,7 @@ func (l *Library) plan(ctx context.Context, name, at string, how planner) (*refi
 	return plan, p, err
 }
 
-func (l *Library) planPin(ctx context.Context, want pin, how planner) (*refill.Reading, error) {
+func (l *Library) planPin(ctx context.Context, want pin, how planner) (*populate.Reading, error) {
 	plan, found, err := l.plan(ctx, want.volume.String(), want.moment(), how)
 	if err == nil && found != want {
 		return nil, fmt.Errorf("the archive no longer has the state %s; in its place it has %s", want, found)
@@ -151,7 +151,7 @@ func (l *Library) planPin(ctx context.Context, want pin, how planner) (*refill.R
 }
 
 // use adds a user to the moment of a pin. If that is not open, use opens it by plan, or returns nil if plan is nil.
-func (l *Library) use(p pin, plan *refill.Reading) (*moment, error) {
+func (l *Library) use(p pin, plan *populate.Reading) (*moment, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := l.moments[p]
@@ -173,7 +173,7 @@ func (l *Library) use(p pin, plan *refill.Reading) (*moment, error) {
 }
 
 // beginLocked adds a moment, and opens it in the background.
-func (l *Library) beginLocked(p pin, plan *refill.Reading) (*moment, error) {
+func (l *Library) beginLocked(p pin, plan *populate.Reading) (*moment, error) {
 	for _, other := range l.moments {
 		if len(l.moments) >= OpenMax && other.users == 0 {
 			l.dropLocked(other)
@@ -197,7 +197,7 @@ func (l *Library) beginLocked(p pin, plan *refill.Reading) (*moment, error) {
 	return m, nil
 }
 
-func (l *Library) open(ctx context.Context, m *moment, plan *refill.Reading) {
+func (l *Library) open(ctx context.Context, m *moment, plan *populate.Reading) {
 	defer close(m.ready)
 	began := time.Now()
 	view, err := plan.Open(ctx, l.cache)
@@ -265,7 +265,7 @@ func (l *Library) replan(ctx context.Context, m *moment, failed *archive.View) *
 	if now := m.view.Load(); now != failed || !m.replanned.IsZero() && time.Since(m.replanned) < replanEvery {
 		return now
 	}
-	plan, err := l.planPin(ctx, m.pin, refill.PlanReadingChecked)
+	plan, err := l.planPin(ctx, m.pin, populate.PlanReadingChecked)
 	var view *archive.View
 	if err == nil {
 		view, err = plan.Open(ctx, l.cache)

@@ -14,8 +14,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -130,13 +130,13 @@ func (a *Attempt) check(ctx context.Context, v *volume.Volume) (Outcome, error) 
 		return Outcome{}, err
 	}
 	list := v.Timeline().AllSnapshots(ctx)
-	if err := timeline.CheckRoom(list); err != nil {
+	if err := pointintime.CheckRoom(list); err != nil {
 		return Outcome{}, &failure{Text: err.Error()}
 	}
 	status, err := v.StatusSoon(ctx)
 	plan := &client.Bookmark{Name: a.Name, Seq: uint64(v.State().Committed), Time: time.Unix(0, a.Time).UTC(), SizeBytes: status.Size, LeftSeconds: a.KeepSeconds, Held: a.Hold}
 	plan.Servers = roster.Strings(roster.IDs(status.Config.InSync))
-	return Outcome{Snapshot: a.find(timeline.WithMissing(list)), Plan: plan}, err
+	return Outcome{Snapshot: a.find(pointintime.WithMissing(list)), Plan: plan}, err
 }
 
 // settled succeeds if this server leads the volume, and has applied every snapshot that an earlier freeze led to.
@@ -194,7 +194,7 @@ func (a *Attempt) undo(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	if err := settled(ctx, v); err != nil {
 		return Outcome{}, err
 	}
-	if list := v.Timeline().AllSnapshots(ctx); !a.took(a.find(timeline.WithMissing(list))) {
+	if list := v.Timeline().AllSnapshots(ctx); !a.took(a.find(pointintime.WithMissing(list))) {
 		return Outcome{}, nil
 	}
 	return Outcome{}, v.Timeline().CommitSnapshot(ctx, writers.Snapshot{Name: a.Name, Remove: true})

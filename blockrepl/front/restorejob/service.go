@@ -12,7 +12,7 @@
 //   - J2. The directory holds no secret. The order has the archive's URL, which cannot contain one, and the paths of the
 //     files with the key and the credentials.
 //   - J3. The order names the server that runs the job. If a majority has lost that server, another one that can read
-//     the archive takes over. No safety rests on this: package refill keeps two restores of one volume apart.
+//     the archive takes over. No safety rests on this: package populate keeps two restores of one volume apart.
 //   - J4. A volume's outcome is stored on a majority. Progress within a volume lies in that volume, so an attempt
 //     begins by looking at what is there. It fills NAME.partial, because a client could format a half-filled NAME.
 //   - J5. Only a volume that was unreachable at the start is given up, and only on request.

@@ -9,9 +9,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -82,7 +82,7 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 
 // checkSuperseded returns why a volume with content cannot become a standby now.
 func checkSuperseded(ctx context.Context, v *volume.Volume, disconnect bool) error {
-	if err := timeline.CheckRoom(v.Timeline().AllSnapshots(ctx)); err != nil {
+	if err := pointintime.CheckRoom(v.Timeline().AllSnapshots(ctx)); err != nil {
 		return fmt.Errorf("%w: the volume's content must be kept in a snapshot first, but %w", replica.ErrRefused, err)
 	}
 	users, err := v.AwaitUsers(ctx, disconnect)

@@ -15,8 +15,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -44,21 +44,21 @@ func outlast(left time.Duration) time.Duration {
 }
 
 // named returns the standby's named snapshots, also those that only its other servers have.
-func (x *session) named() []past.Snapshot {
+func (x *session) named() []snapshot.Snapshot {
 	all := x.v.Past.Inventory()
-	return slices.DeleteFunc(append(all.Have, all.Missing...), func(b past.Snapshot) bool { return b.Lost })
+	return slices.DeleteFunc(append(all.Have, all.Missing...), func(b snapshot.Snapshot) bool { return b.Lost })
 }
 
-func (x *session) find(name string) (past.Snapshot, bool) {
+func (x *session) find(name string) (snapshot.Snapshot, bool) {
 	list := x.named()
-	if i := slices.IndexFunc(list, func(b past.Snapshot) bool { return b.Name == name }); i >= 0 {
+	if i := slices.IndexFunc(list, func(b snapshot.Snapshot) bool { return b.Name == name }); i >= 0 {
 		return list[i], true
 	}
-	return past.Snapshot{}, false
+	return snapshot.Snapshot{}, false
 }
 
 // IsCopy reports whether a standby has b from its present source. Any other snapshot is its own, and stays.
-func IsCopy(s *writers.Standby, b past.Snapshot) bool {
+func IsCopy(s *writers.Standby, b snapshot.Snapshot) bool {
 	return s.Copied(b.Seq, b.Source)
 }
 
@@ -76,7 +76,7 @@ func (x *session) take(ctx context.Context, b writers.Snapshot) error {
 		if err := x.changeSnapshots(ctx, writers.Snapshot{Name: b.Name, Remove: true}); err != nil {
 			return err
 		}
-	case len(x.named()) >= past.NamedMax-1: // the last place is for WholeSnapshot
+	case len(x.named()) >= snapshot.NamedMax-1: // the last place is for WholeSnapshot
 		return nil
 	}
 	return x.changeSnapshots(ctx, b)
@@ -91,7 +91,7 @@ func (x *session) followRemovals(ctx context.Context) error {
 		var err error
 		if theirs, gone := x.source.Snapshot(have.Name); gone != nil || theirs.Time.UnixNano() != have.Time {
 			err = x.changeSnapshots(ctx, writers.Snapshot{Name: have.Name, Remove: true})
-		} else if theirs.Held != have.Held() && !past.AlwaysHeld(have.Name) {
+		} else if theirs.Held != have.Held() && !snapshot.AlwaysHeld(have.Name) {
 			err = x.changeSnapshots(ctx, writers.ChangeHold(have.Name, theirs.Held))
 		}
 		if err != nil {

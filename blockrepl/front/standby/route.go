@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -114,5 +114,5 @@ var errOtherPast = fmt.Errorf("the standby may hold writes that are not in its s
 
 // isFollowed reports whether a standby copies the source's snapshot of that name.
 func isFollowed(name string) bool {
-	return !past.IsAutomaticName(name) && name != writers.WholeSnapshot
+	return !snapshot.IsAutomaticName(name) && name != writers.WholeSnapshot
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
-	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/front/populate"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -49,7 +49,7 @@ type session struct {
 	began  writers.Moment // state.Has at that time
 
 	conn    *volume.Conn // nil until the first change
-	content *refill.Content
+	content *populate.Content
 	patcher archive.Patcher
 	copies  int // of bases, begun so far
 }
@@ -101,9 +101,9 @@ func (x *session) close() {
 	}
 }
 
-// grown completes refill.Content.
+// grown completes populate.Content.
 type grown struct {
-	*refill.Content
+	*populate.Content
 	v    *volume.Volume
 	grow func(size int64) error
 }
@@ -120,7 +120,7 @@ func (x *session) attach(ctx context.Context) (err error) {
 	if x.conn, err = x.v.AttachSelf(ctx, writers.FollowerIdentity, 0, newest); err != nil {
 		return fmt.Errorf("attach the follower: %w", err)
 	}
-	x.content = refill.NewContent(ctx, x.conn)
+	x.content = populate.NewContent(ctx, x.conn)
 	x.patcher.ChangesSince = x.changesSince
 	x.patcher.To = grown{x.content, x.v, func(size int64) error {
 		if _, err := x.resize(ctx, x.v, client.ResizeRequest{SizeBytes: size, NoMajority: true, IgnoreSpace: true}); err != nil {
@@ -158,7 +158,7 @@ func (x *session) stretch(ctx context.Context, known writers.Stretch) error {
 	if err := x.commit(ctx, b, func(s *writers.Standby) { s.Stretch = &known }); err != nil || !begins {
 		return err
 	}
-	if slices.ContainsFunc(x.v.Timeline().Snapshots(), func(b past.Snapshot) bool { return b.Seq == x.state.Seq }) {
+	if slices.ContainsFunc(x.v.Timeline().Snapshots(), func(b snapshot.Snapshot) bool { return b.Seq == x.state.Seq }) {
 		return nil
 	}
 	err := fmt.Errorf("the snapshot %s, which must keep the last consistent state, cannot be taken; remove one from `blockrepl snapshot list %s`", b.Name, x.v.Name())

@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -17,7 +17,7 @@ import (
 func (s *site) leaveFree(bytes int64) {
 	server := s.Servers[0]
 	disk, _ := server.Host().Disks.Get("d0")
-	s.must(server.Healer().Book.Take("other", book.Claim{On: "d0", Request: placement.Request{Bytes: disk.FreeBytes - bytes}}))
+	s.must(server.Healer().Book.Take("other", reservation.Claim{On: "d0", Request: placement.Request{Bytes: disk.FreeBytes - bytes}}))
 }
 
 func TestStandbyNeedsSpaceOnlyForTheDataOfItsSource(t *testing.T) {

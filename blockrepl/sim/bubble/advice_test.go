@@ -132,7 +132,7 @@ func (t *trial) acceptsLoss(listed *client.ClusterVolume) string {
 	}
 	s := v.snapshots[found[2]]
 	if s == nil { // a rollback has taken it
-		s = &snapshot{state: known(present)}
+		s = &takenSnapshot{state: known(present)}
 	}
 	if !t.isExpendable(v, s) && !s.state.may(absent) {
 		return ""

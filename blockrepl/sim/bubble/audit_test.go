@@ -120,7 +120,7 @@ func (t *trial) seeSnapshots(seen *findings, v *ledger, list client.BookmarkList
 }
 
 // isExpendable reports whether a snapshot may have gone for space on all the copies that had it.
-func (t *trial) isExpendable(v *ledger, s *snapshot) bool {
+func (t *trial) isExpendable(v *ledger, s *takenSnapshot) bool {
 	return s.state.may(present) && len(t.squeezed) > 0 && (len(t.squeezed) >= v.copies || t.strange.Load())
 }
 
@@ -164,7 +164,7 @@ func (t *trial) auditContents(status *client.ClusterStatus) string {
 	defer t.guard.Unlock()
 	for _, v := range t.ledgers {
 		for _, s := range v.sortedSnapshots() {
-			group := slices.DeleteFunc(slices.Clone(s.group), func(o *snapshot) bool { return !o.read })
+			group := slices.DeleteFunc(slices.Clone(s.group), func(o *takenSnapshot) bool { return !o.read })
 			if len(group) > 1 && torn(group) != "" {
 				t.errorf("%s", torn(group))
 			}

@@ -15,8 +15,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 )
 
 // A fleet keeps a model of its snapshots. A volume's only writer takes them between two writes, so it knows their
@@ -150,7 +150,7 @@ func withSnapshots(t *testing.T, n int, servers string, body func(f *fleet, v *f
 func (f *fleet) withhold(m *machine) (release func()) {
 	p := m.process()
 	p.srv.Intercept(func(_ context.Context, c relay.Call, serve func() error) error {
-		if c.Path == travel.PageRoute.Path {
+		if c.Path == transfer.PageRoute.Path {
 			return errors.New("withheld")
 		}
 		return serve()

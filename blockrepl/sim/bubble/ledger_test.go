@@ -148,21 +148,21 @@ const (
 	held    = "held" // a snapshot only
 )
 
-// snapshot is a named snapshot that a command has tried to take.
-type snapshot struct {
+// takenSnapshot is a named snapshot that a command has tried to take.
+type takenSnapshot struct {
 	name    string
 	state   *fact
 	expires bool
 	*capture
-	read  bool        // by an audit
-	group []*snapshot // all that the command took together, until an audit has compared them
+	read  bool             // by an audit
+	group []*takenSnapshot // all that the command took together, until an audit has compared them
 }
 
 // ledger is the entry of one volume.
 type ledger struct {
 	uuid                          string
 	state, name, size, label      *fact
-	snapshots                     map[string]*snapshot
+	snapshots                     map[string]*takenSnapshot
 	fewest, most                  int  // members
 	copies, witnesses             int  // as of the last audit
 	ssd, history, heals, majority bool // likewise
@@ -211,7 +211,7 @@ func (v *ledger) becomes(c *content, now uint64) {
 	v.contents = []*content{c}
 }
 
-func (v *ledger) sortedSnapshots() (list []*snapshot) {
+func (v *ledger) sortedSnapshots() (list []*takenSnapshot) {
 	for _, name := range slices.Sorted(maps.Keys(v.snapshots)) {
 		list = append(list, v.snapshots[name])
 	}
@@ -227,7 +227,7 @@ type birth struct {
 }
 
 // torn describes why the snapshots of a group, once read, show no single instant.
-func torn(group []*snapshot) string {
+func torn(group []*takenSnapshot) string {
 	lastBegun, firstEnded := uint64(0), uint64(math.MaxUint64)
 	for _, s := range group {
 		begun, ended := uint64(math.MaxUint64), uint64(0)

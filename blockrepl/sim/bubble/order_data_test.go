@@ -166,7 +166,7 @@ func (t *trial) restoreAll(s *scene) *order {
 }
 
 // diff must list each sector that has changed between a snapshot and the start of the command, and is not back.
-func (t *trial) diff(s *scene, at string, of *snapshot) *order {
+func (t *trial) diff(s *scene, at string, of *takenSnapshot) *order {
 	return &order{line: "snapshot diff " + at, begin: func() func(outcome, answer) {
 		now := s.v.capture()
 		return func(o outcome, a answer) {

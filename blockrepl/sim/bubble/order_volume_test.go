@@ -112,17 +112,17 @@ func ofVolume(command func(t *trial, s *scene, name string) *order) func(*trial,
 }
 
 // ofSnapshot also chooses a snapshot that may exist. at is VOLUME@NAME.
-func ofSnapshot(command func(t *trial, s *scene, at string, of *snapshot) *order) func(*trial, *scene) *order {
+func ofSnapshot(command func(t *trial, s *scene, at string, of *takenSnapshot) *order) func(*trial, *scene) *order {
 	return ofVolume(func(t *trial, s *scene, name string) *order {
-		list := locked(t, func() []*snapshot {
-			return slices.DeleteFunc(s.v.sortedSnapshots(), func(o *snapshot) bool { return o.state.is(absent) || !o.ended || o.group != nil })
+		list := locked(t, func() []*takenSnapshot {
+			return slices.DeleteFunc(s.v.sortedSnapshots(), func(o *takenSnapshot) bool { return o.state.is(absent) || !o.ended || o.group != nil })
 		})
 		if len(list) == 0 {
 			return nil
 		}
 		of := list[s.rng.IntN(len(list))]
 		if s.with == "newest" {
-			of = slices.MaxFunc(list, func(a, b *snapshot) int { return cmp.Or(len(a.name)-len(b.name), strings.Compare(a.name, b.name)) })
+			of = slices.MaxFunc(list, func(a, b *takenSnapshot) int { return cmp.Or(len(a.name)-len(b.name), strings.Compare(a.name, b.name)) })
 		}
 		return command(t, s, name+"@"+of.name, of)
 	})
@@ -162,7 +162,7 @@ func (t *trial) ledgerOf(uuid string) *ledger {
 
 // adopt opens the ledger of a new volume, and starts its client. Its size and members are unknown until an audit.
 func (t *trial) adopt(uuid string, births ...*birth) *ledger {
-	v := &ledger{uuid: uuid, state: known(present), name: known(births[0].name), label: known(""), snapshots: map[string]*snapshot{}, moments: map[string]*capture{}}
+	v := &ledger{uuid: uuid, state: known(present), name: known(births[0].name), label: known(""), snapshots: map[string]*takenSnapshot{}, moments: map[string]*capture{}}
 	for _, b := range births {
 		v.contents = append(v.contents, borrow(b.from.contents, 0)...)
 	}
@@ -374,13 +374,13 @@ func (t *trial) takes(volumes []*ledger, names []string, state string) *order {
 	if state == held {
 		o.line += " --hold"
 	}
-	var group []*snapshot
+	var group []*takenSnapshot
 	doubted := false
 	o.begin = func() func(outcome, answer) {
 		var ends []func(outcome)
 		for _, v := range volumes {
 			if v.snapshots[name] == nil {
-				v.snapshots[name] = &snapshot{name: name, state: known(absent), capture: v.capture()}
+				v.snapshots[name] = &takenSnapshot{name: name, state: known(absent), capture: v.capture()}
 				group = append(group, v.snapshots[name])
 			}
 			v.snapshots[name].expires = strings.Contains(o.line, "--expire")
@@ -431,8 +431,8 @@ func (t *trial) takeGroup(*scene) *order {
 	return t.takes(volumes, names, present)
 }
 
-func changeSnapshot(verb, state string) func(*trial, *scene, string, *snapshot) *order {
-	return func(t *trial, _ *scene, at string, of *snapshot) *order {
+func changeSnapshot(verb, state string) func(*trial, *scene, string, *takenSnapshot) *order {
+	return func(t *trial, _ *scene, at string, of *takenSnapshot) *order {
 		if state == present && of.expires {
 			return nil // it would go at a time that the ledger does not know
 		}
@@ -449,7 +449,7 @@ func changeSnapshot(verb, state string) func(*trial, *scene, string, *snapshot) 
 	}
 }
 
-func (t *trial) rollBack(s *scene, at string, to *snapshot) *order {
+func (t *trial) rollBack(s *scene, at string, to *takenSnapshot) *order {
 	return t.goBack(s.v, at, to.capture)
 }
 
@@ -478,7 +478,7 @@ func (t *trial) goBack(v *ledger, at string, to *capture) *order {
 	}}
 }
 
-func (t *trial) cloneSnapshot(s *scene, at string, of *snapshot) *order {
+func (t *trial) cloneSnapshot(s *scene, at string, of *takenSnapshot) *order {
 	name := locked(t, func() string { return t.newName(s) })
 	o := &order{line: "volume clone " + at + " " + name, begin: t.bears(name, func() *capture { return of.capture }, habit(s.n)%habits)}
 	if s.with == "far" {

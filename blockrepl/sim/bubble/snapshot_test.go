@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -47,7 +47,7 @@ func (s *schedule) readSnapshots() {
 		v := m.process().srv.Volume(volumeName)
 		for _, b := range v.Timeline().Snapshots() {
 			got, err := readSnapshot(v.Timeline().LookAt(context.Background(), b.Seq))
-			if errors.Is(err, past.ErrLost) {
+			if errors.Is(err, snapshot.ErrLost) {
 				continue
 			}
 			if err != nil {
@@ -63,7 +63,7 @@ func (s *schedule) readSnapshots() {
 	}
 }
 
-func readSnapshot(v *past.View, err error) ([]byte, error) {
+func readSnapshot(v *snapshot.View, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}

@@ -18,14 +18,14 @@ var timeOrder = area{"blockrepl/core/stamps/stamps.go", []mutation{
 }}
 
 // scheduling holds the rule that a wrong clock removes no scheduled snapshot.
-var scheduling = area{"blockrepl/core/schedule/schedule.go", []mutation{
+var scheduling = area{"blockrepl/snapshot/schedule/schedule.go", []mutation{
 	{"count a snapshot whatever its time", test("TestRestartsWithAWrongClockRemoveNothing"), edits{
 		{"if counts[i] {", "if counts[i] || !b.Lost {"},
 	}},
 }}
 
 // keepingHeld holds the rule that only a command that names it removes a held snapshot.
-var keepingHeld = area{"blockrepl/store/past", []mutation{
+var keepingHeld = area{"blockrepl/snapshot", []mutation{
 	{"expire a held snapshot", test("TestHeldSnapshotOutlivesItsRetentionUntilItIsReleased"), edits{
 		{"b.Left <= d && s.holds(b.Name):", "false:"},
 	}},

@@ -1,7 +1,7 @@
 package mutants
 
 // freeing holds rule B3, and what keeps snapshots right while space is freed.
-var freeing = area{"blockrepl/store", []mutation{
+var freeing = area{"blockrepl", []mutation{
 	{"let the largest volume give first, whatever it has", test("TestAllVolumesGiveInOneOrder"), edits{
 		{"o.Class < offers[best].Class || o.Class == offers[best].Class && ", ""},
 	}},
@@ -28,7 +28,7 @@ var freeing = area{"blockrepl/store", []mutation{
 	}},
 }}
 
-var holds = area{"blockrepl/store/past/space.go", []mutation{
+var holds = area{"blockrepl/snapshot/space.go", []mutation{
 	{"drop a held snapshot", test("TestOnlySnapshotsBeforeAHeldOneAreGivenUp"), edits{
 		{"return !b.Held()", "return true"},
 	}},

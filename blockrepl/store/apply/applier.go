@@ -11,9 +11,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -37,7 +37,7 @@ type Applier struct {
 	seen  *Sampler
 	ring  *Ring
 	log   func() *journal.Log
-	past  *past.Past      // may be nil
+	past  *snapshot.Past  // may be nil
 	noted *changes.Record // may be nil
 	check *Checkpointer
 
@@ -84,7 +84,7 @@ type Options struct {
 	Samples *Sampler            // of the image
 	Ring    *Ring               // the newest records; older ones are read from Log
 	Log     func() *journal.Log // returns nil until the log exists
-	Past    *past.Past          // saves old contents for snapshots; may be nil
+	Past    *snapshot.Past      // saves old contents for snapshots; may be nil
 	Changes *changes.Record     // notes which blocks change; may be nil
 	Applied record.Seq          // the last number in the image
 	Last    record.Seq          // the journal's end: the image may hold parts of the records up to it
@@ -205,7 +205,7 @@ func (a *Applier) Run() {
 			switch {
 			case damaged && a.repair(resets, failed.err):
 			case errors.Is(failed.err, image.ErrNoSpace):
-				if errors.Is(failed.err, past.ErrWaits) {
+				if errors.Is(failed.err, snapshot.ErrWaits) {
 					a.removeAhead(from, to)
 				}
 				a.v.Full(failed.err)

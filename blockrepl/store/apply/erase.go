@@ -1,13 +1,13 @@
 package apply
 
 import (
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the applier, with trims and writes of zeroes. Does: applies them a part at a time while the disk has no
-// space for all their old contents (past.Tight). Goes to: package past and the image, in turns.
+// space for all their old contents (snapshot.Tight). Goes to: package snapshot and the image, in turns.
 
 // holeLeast is the shortest write of zeroes, in bytes, that is worth a hole.
 const holeLeast = 64 << 10
@@ -45,7 +45,7 @@ func (a *Applier) limitErasing(recs []*record.Record) []*record.Record {
 		if erases(rec) {
 			bytes += rec.Length
 		}
-		if bytes > past.PartBytes {
+		if bytes > snapshot.PartBytes {
 			return recs[:max(1, i)]
 		}
 	}
@@ -63,7 +63,7 @@ func (a *Applier) kindOf(rec *record.Record) record.Kind {
 // change saves the old contents of a.changes, and applies them. from is the first record of the batch.
 func (a *Applier) change(from record.Seq) *failure {
 	var failed *failure
-	if c := a.changes; a.erasure.tight && len(c) == 1 && c[0].Kind == record.KindTrim && c[0].Len > past.PartBytes {
+	if c := a.changes; a.erasure.tight && len(c) == 1 && c[0].Kind == record.KindTrim && c[0].Len > snapshot.PartBytes {
 		failed = a.eraseInParts(from, record.Extent{Lo: c[0].Off, Hi: c[0].Off + c[0].Len})
 	} else {
 		failed = a.keepAndFlush(from)

@@ -11,14 +11,14 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-const erasedBytes = 6 * past.PartBytes
+const erasedBytes = 6 * snapshot.PartBytes
 
 // tightDisk is a volume with a snapshot at number 1, on a disk with space for a third of its data.
 type tightDisk struct {
@@ -49,20 +49,20 @@ func newTightDisk(t *testing.T, recs ...*record.Record) *tightDisk {
 	d.must(err)
 	t.Cleanup(func() { d.must(j.Close()) })
 	need, _ := img.SpaceNeed()
-	a.past = past.New(past.Options{
+	a.past = snapshot.New(snapshot.Options{
 		Image: img, FileSystem: need.FileSystem, Self: record.MustServerID("a"), Logger: slog.New(slog.DiscardHandler),
 		Log:     func() (*journal.Log, error) { return j.Log(record.VolumeID{2}) },
 		Records: func() *journal.Log { return nil },
 		Space:   reclaim.New(func() reclaim.Disk { return reclaim.Disk{Free: reclaim.Disk{}.Scarce() + d.free()} }, func() {}),
 		Mixed:   func() record.Seq { return 0 },
-		Gone:    func(b *past.Snapshot, why string) { t.Errorf("snapshot %s is gone: %s", b.Name, why) },
+		Gone:    func(b *snapshot.Snapshot, why string) { t.Errorf("snapshot %s is gone: %s", b.Name, why) },
 		Wall: func() time.Time {
 			d.saving()
 			return time.Now()
 		},
 	})
 	t.Cleanup(a.past.Close)
-	d.must(a.past.Take(past.Snapshot{Name: "before", Seq: 1}))
+	d.must(a.past.Take(snapshot.Snapshot{Name: "before", Seq: 1}))
 	return d
 }
 
@@ -118,7 +118,7 @@ func TestErasingNeedsNoSpaceForSnapshots(t *testing.T) {
 				}
 				d := newTightDisk(t, recs...)
 				d.saving = func() {
-					if free := d.free(); free < past.PartBytes/2 {
+					if free := d.free(); free < snapshot.PartBytes/2 {
 						t.Errorf("only %d bytes are free halfway", free)
 					}
 				}
@@ -140,7 +140,7 @@ func TestNoReaderSeesHalfATrim(t *testing.T) {
 			t.Errorf("a read sees a part of the trim: %v", err)
 		}
 	}
-	if _, _, failed := d.step(2, 2); failed == nil || !errors.Is(failed.err, past.ErrWaits) || waited == 0 {
+	if _, _, failed := d.step(2, 2); failed == nil || !errors.Is(failed.err, snapshot.ErrWaits) || waited == 0 {
 		t.Fatalf("the trim must wait halfway for a full journal: %+v, after %d reads have waited", failed, waited)
 	}
 	d.saving()

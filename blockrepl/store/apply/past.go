@@ -6,13 +6,13 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the applier. Does: passes on each snapshot, and each change before it reaches the image. Goes
-// to: package past, which makes the old contents durable before it returns.
+// to: package snapshot, which makes the old contents durable before it returns.
 
 // keep saves the old contents that a.changes will overwrite. from is the first record of the batch.
 func (a *Applier) keep(from record.Seq) *failure {
@@ -28,7 +28,7 @@ func (a *Applier) snapshot(rec *record.Record) *failure {
 	switch {
 	case b == nil || a.past == nil:
 		return nil
-	case b.Remove && b.Name == past.NoHistory:
+	case b.Remove && b.Name == snapshot.NoHistory:
 		return pastFailed(a.past.Forgo(rec.Seq))
 	case b.Remove && b.UnlessHeld:
 		return pastFailed(a.past.RemoveUnlessHeld(b.Name, rec.Seq))
@@ -40,7 +40,7 @@ func (a *Applier) snapshot(rec *record.Record) *failure {
 		return pastFailed(a.past.Arrived(b.Name, rec.Seq))
 	}
 	defer a.prefetch.again(rec.Seq)
-	return pastFailed(a.past.Take(past.Snapshot{Name: b.Name, Seq: rec.Seq, Time: cmp.Or(b.Taken, rec.Time), Left: b.Keep, Back: b.RollbackTo, Hold: b.Hold, Source: b.Source}))
+	return pastFailed(a.past.Take(snapshot.Snapshot{Name: b.Name, Seq: rec.Seq, Time: cmp.Or(b.Taken, rec.Time), Left: b.Keep, Back: b.RollbackTo, Hold: b.Hold, Source: b.Source}))
 }
 
 // removeAhead carries out the removals and releases of snapshots among the committed records from..to. A change
@@ -59,7 +59,7 @@ func (a *Applier) removeAhead(from, to record.Seq) {
 		if unreadable != nil {
 			return
 		}
-		if b := writers.SnapshotOf(rec); b != nil && (b.Remove && b.Name != past.NoHistory || b.Existing != "") && a.snapshot(rec) != nil {
+		if b := writers.SnapshotOf(rec); b != nil && (b.Remove && b.Name != snapshot.NoHistory || b.Existing != "") && a.snapshot(rec) != nil {
 			return
 		}
 	}

@@ -4,8 +4,8 @@ import (
 	"math"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -126,7 +126,7 @@ func (p *prefetcher) request(needed []record.Extent) {
 }
 
 // blocksReadBy appends to dst the blocks that applying rec will read. snapshots may be nil.
-func blocksReadBy(dst []record.Extent, rec *record.Record, snapshots *past.Past) []record.Extent {
+func blocksReadBy(dst []record.Extent, rec *record.Record, snapshots *snapshot.Past) []record.Extent {
 	if !rec.Kind.ChangesImage() {
 		return dst
 	}

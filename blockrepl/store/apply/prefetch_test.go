@@ -14,9 +14,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal"
@@ -126,7 +126,7 @@ func onColdDisk(t *testing.T, body func(d *coldDisk)) {
 		log, err := j.Log(record.VolumeID{1})
 		d.must(err)
 		quiet := slog.New(slog.DiscardHandler)
-		snapshots := past.New(past.Options{
+		snapshots := snapshot.New(snapshot.Options{
 			Image: img, Self: record.MustServerID("a"), Logger: quiet, Wall: time.Now,
 			Log:     func() (*journal.Log, error) { return j.Log(record.VolumeID{2}) },
 			Records: func() *journal.Log { return nil },

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/zeebo/xxh3"
@@ -31,7 +31,7 @@ func Salvage(j *journal.Journal, wall func() time.Time, logr *slog.Logger) error
 		if !errors.As(err, &damage) {
 			continue // FindLogs reports all other errors
 		}
-		if _, isPast, err := l.Meta(past.MetaKey); isPast && err == nil {
+		if _, isPast, err := l.Meta(snapshot.MetaKey); isPast && err == nil {
 			logr.Warn("old contents of a volume are damaged in the journal: its snapshots are gone from this server", "log", id.String(), "err", damage)
 			if err := j.DropVolume(id); err != nil {
 				return fmt.Errorf("drop damaged old contents: %w", err)
@@ -180,7 +180,7 @@ func NameID(name string) record.VolumeID {
 	return record.VolumeID(h.Bytes())
 }
 
-// PastID returns the journal id for a volume's old contents (package past).
+// PastID returns the journal id for a volume's old contents (package snapshot).
 func PastID(uuid record.VolumeID) record.VolumeID {
 	h := xxh3.HashString128("blockrepl past " + uuid.String())
 	return record.VolumeID(h.Bytes())

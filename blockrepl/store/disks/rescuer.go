@@ -12,8 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -62,7 +62,7 @@ type Survey struct {
 type Rescuer struct {
 	set      *Set
 	copies   func() []Copy // of the server
-	book     *book.Book
+	book     *reservation.Book
 	look     *jobs.Job // finds the copies that are due
 	lookedAt time.Time // owned by look
 
@@ -78,7 +78,7 @@ type trouble struct {
 }
 
 // NewRescuer returns a Rescuer, and adds its jobs.
-func NewRescuer(set *Set, b *book.Book, runner *jobs.Runner, copies func() []Copy) *Rescuer {
+func NewRescuer(set *Set, b *reservation.Book, runner *jobs.Runner, copies func() []Copy) *Rescuer {
 	k := &Rescuer{set: set, copies: copies, book: b, troubles: map[string]*trouble{}, lookedAt: time.Now()}
 	every := set.o.PeerTimeout / 4
 	k.look = runner.Queue(jobs.Kind{Name: "watch copies", Routine: true, Every: every}, jobs.Kind{Name: "recover copy", Gap: every}, k.due)
@@ -204,7 +204,7 @@ func (k *Rescuer) rebuild(ctx context.Context, c Copy, at Location, down time.Du
 	case left > 0:
 		return min(left, retryTimeouts*timeout), fmt.Errorf("the copy is rebuilt on another disk after %v", min(survey.HealAfter/2, graceMax))
 	}
-	key := book.Key("rebuild", c.ID())
+	key := reservation.Key("rebuild", c.ID())
 	to, err := k.book.Take(key, claimOf(c.ID(), survey.Need, at))
 	if err == nil && k.set.Locate(c.Handle()).Err == nil && at.Err != nil {
 		err = fmt.Errorf("disk %s has returned", at.Disk)
@@ -222,9 +222,9 @@ func (k *Rescuer) rebuild(ctx context.Context, c Copy, at Location, down time.Du
 }
 
 // claimOf asks for the disk of a rebuild: the one that has replaced its own, or else another.
-func claimOf(volume record.VolumeID, q placement.Request, from Location) book.Claim {
+func claimOf(volume record.VolumeID, q placement.Request, from Location) reservation.Claim {
 	q.Heal, q.NearDisk = true, from.Disk
-	c := book.Claim{Volume: volume, Request: q, Except: []string{Data}}
+	c := reservation.Claim{Volume: volume, Request: q, Except: []string{Data}}
 	if !from.Lost {
 		c.Except = append(c.Except, from.Disk)
 	}

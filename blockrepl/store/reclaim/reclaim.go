@@ -7,7 +7,7 @@ import (
 )
 
 // Comes from: a timer, and volumes that must save many old contents at once. Does: collects the offers of all
-// volumes, and accepts them in order. Goes to: package past, and the removal of former copies.
+// volumes, and accepts them in order. Goes to: package snapshot, and the removal of former copies.
 
 const (
 	// every is the interval between two looks at the disk.

@@ -15,7 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -48,7 +48,7 @@ type Host interface {
 // Options configures a Mover.
 type Options struct {
 	Host  Host
-	Book  *book.Book
+	Book  *reservation.Book
 	Jobs  *jobs.Runner
 	Then  *jobs.Job     // calls Round; may be nil
 	Pacer *pacer.Server // may be nil
@@ -155,7 +155,7 @@ func (m *Mover) Round(ctx context.Context, limit int) (active bool) {
 }
 
 // claimToStart is the job's claim to the disk that was assigned to it. It counts only on relatives that are there already.
-func (j *transfer) claimToStart(sheet *book.Sheet) book.Claim {
+func (j *transfer) claimToStart(sheet *reservation.Sheet) reservation.Claim {
 	if slices.Contains(j.Family.On, j.to) {
 		return j.beside(j.claim(j.failedOn), j.to, sheet)
 	}
@@ -279,7 +279,7 @@ func (a *attempt) stop(why error) {
 }
 
 // startLocked starts an attempt, unless the move pauses after a failure.
-func (m *Mover) startLocked(j *transfer, claim book.Claim) bool {
+func (m *Mover) startLocked(j *transfer, claim reservation.Claim) bool {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	a, c, st := &attempt{began: m.Clock(), cancel: cancel}, j.Copy, m.statusLocked(j)
 	started := j.job.Offer(0, func(running context.Context) error {
@@ -300,8 +300,8 @@ func (m *Mover) startLocked(j *transfer, claim book.Claim) bool {
 
 // move books the space that the round has planned, and moves the copy. A canceled move returns its space at once, even
 // if it is stuck.
-func (m *Mover) move(ctx context.Context, c Copy, claim book.Claim, written *atomic.Int64) error {
-	key := book.Key("move", c.ID)
+func (m *Mover) move(ctx context.Context, c Copy, claim reservation.Claim, written *atomic.Int64) error {
+	key := reservation.Key("move", c.ID)
 	ownFraction := float64(claim.Bytes) / float64(max(1, c.DataBytes)) // written also counts the blocks that are shared
 	claim.Arrived = func() int64 { return int64(ownFraction * float64(written.Load())) }
 	to, err := m.Book.Take(key, claim)

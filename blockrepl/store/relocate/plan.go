@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -28,8 +28,8 @@ type Copy struct {
 }
 
 // claim asks for another disk. It takes one of those to avoid only if no other fits.
-func (c *Copy) claim(avoid []string) book.Claim {
-	return book.Claim{Volume: c.ID, Request: placement.Request{Tags: c.Tags, Bytes: c.DataBytes, SizeBytes: c.SizeBytes}, Except: []string{c.Disk}, Avoid: slices.Concat(avoid, c.Beside)}
+func (c *Copy) claim(avoid []string) reservation.Claim {
+	return reservation.Claim{Volume: c.ID, Request: placement.Request{Tags: c.Tags, Bytes: c.DataBytes, SizeBytes: c.SizeBytes}, Except: []string{c.Disk}, Avoid: slices.Concat(avoid, c.Beside)}
 }
 
 // Family describes the copies that descend from one volume by cloning, as one of them sees them.
@@ -41,7 +41,7 @@ type Family struct {
 }
 
 // only narrows a claim to one disk of the sheet.
-func only(c book.Claim, disk string, sheet *book.Sheet) book.Claim {
+func only(c reservation.Claim, disk string, sheet *reservation.Sheet) reservation.Claim {
 	c.Except = slices.Clone(c.Except)
 	for _, d := range sheet.Disks() {
 		if d.Name != disk {
@@ -52,7 +52,7 @@ func only(c book.Claim, disk string, sheet *book.Sheet) book.Claim {
 }
 
 // beside narrows the copy's claim to a disk on which it finds a relative. The shared blocks then need no space.
-func (c *Copy) beside(claim book.Claim, disk string, sheet *book.Sheet) book.Claim {
+func (c *Copy) beside(claim reservation.Claim, disk string, sheet *reservation.Sheet) reservation.Claim {
 	if slices.Contains(c.Family.Reflinking, disk) {
 		claim.Bytes -= int64(c.Family.Shared * float64(claim.Bytes))
 	}
@@ -61,11 +61,11 @@ func (c *Copy) beside(claim book.Claim, disk string, sheet *book.Sheet) book.Cla
 
 // planning charges a sheet with one move after the other.
 type planning struct {
-	sheet  *book.Sheet
+	sheet  *reservation.Sheet
 	coming map[record.VolumeID][]string // by Family.ID: the disks to which its copies are going
 }
 
-func newPlanning(sheet *book.Sheet) *planning {
+func newPlanning(sheet *reservation.Sheet) *planning {
 	return &planning{sheet: sheet, coming: map[record.VolumeID][]string{}}
 }
 
@@ -77,7 +77,7 @@ func (p *planning) expect(c *Copy, disk string) {
 }
 
 // take chooses the disk for a copy's claim. A copy that shares blocks follows its relatives, if it fits there.
-func (p *planning) take(c *Copy, claim book.Claim) (disk string, err error) {
+func (p *planning) take(c *Copy, claim reservation.Claim) (disk string, err error) {
 	for _, disk := range slices.Concat(c.Family.On, p.coming[c.Family.ID]) {
 		if c.Family.Shared == 0 || !slices.Contains(c.Family.Reflinking, disk) || slices.Contains(claim.Avoid, disk) {
 			continue
@@ -114,7 +114,7 @@ type Status struct {
 
 // Plan returns the moves that would empty the disks of the copies. Each accounts for the space of the earlier ones,
 // and one that is under way has its space already.
-func Plan(sheet *book.Sheet, copies []Copy, moves []Status) (plan []Status) {
+func Plan(sheet *reservation.Sheet, copies []Copy, moves []Status) (plan []Status) {
 	copies = slices.Clone(copies)
 	largestFirst(copies)
 	p := newPlanning(sheet)

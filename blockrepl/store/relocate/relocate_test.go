@@ -17,8 +17,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -193,7 +193,7 @@ func inHost(t *testing.T, names string, sizes []int64, body func(h *host)) {
 			h.copies = append(h.copies, Copy{ID: record.VolumeID{byte(i + 1)}, Name: fmt.Sprint("v", i), Disk: h.disks[0].Name, SizeBytes: size, DataBytes: size})
 		}
 		clock := func() time.Duration { return time.Since(began) }
-		h.Mover = New(Options{Host: h, Jobs: jobs.New(slog.New(slog.DiscardHandler)), Book: book.New(hostDisks{h}, clock), Patience: patience, Clock: clock})
+		h.Mover = New(Options{Host: h, Jobs: jobs.New(slog.New(slog.DiscardHandler)), Book: reservation.New(hostDisks{h}, clock), Patience: patience, Clock: clock})
 		h.Jobs.Start()
 		defer h.Jobs.Stop()
 		body(h)
@@ -215,26 +215,26 @@ func (h *host) Draining() (names []string) {
 	return names
 }
 
-// hostDisks implements book.Server.
+// hostDisks implements reservation.Server.
 type hostDisks struct{ *host }
 
-func (h hostDisks) Copies() (list []book.Copy) {
+func (h hostDisks) Copies() (list []reservation.Copy) {
 	h.with(func() {
 		for _, c := range h.copies {
-			list = append(list, book.Copy{Volume: c.ID, Disk: c.Disk, SizeBytes: c.SizeBytes, UsedBytes: c.DataBytes, Whole: true})
+			list = append(list, reservation.Copy{Volume: c.ID, Disk: c.Disk, SizeBytes: c.SizeBytes, UsedBytes: c.DataBytes, Whole: true})
 		}
 	})
 	return list
 }
 
-func (h hostDisks) Disks(record.VolumeID) (list []book.Disk, _ []string) {
+func (h hostDisks) Disks(record.VolumeID) (list []reservation.Disk, _ []string) {
 	for _, d := range h.disks {
 		for _, c := range h.Copies() {
 			if c.Disk == d.Name {
 				d.FreeBytes -= c.UsedBytes
 			}
 		}
-		list = append(list, book.Disk{Disk: d})
+		list = append(list, reservation.Disk{Disk: d})
 	}
 	return list, nil
 }
@@ -313,7 +313,7 @@ func TestDrainMovesAFewAtATimeAndNamesTheCopyThatFitsNowhere(t *testing.T) {
 
 func TestMoveAndOtherWorkNeverGetTheSameSpace(t *testing.T) {
 	inHost(t, "old a", []int64{60}, func(h *host) {
-		other := book.Claim{Request: placement.Request{Bytes: 60}}
+		other := reservation.Claim{Request: placement.Request{Bytes: 60}}
 		if _, err := h.Book.Take("other", other); err != nil {
 			t.Fatal(err)
 		}

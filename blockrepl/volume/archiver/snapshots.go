@@ -11,8 +11,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -263,7 +263,7 @@ func (a *Archiver) retention(ctx context.Context) archive.Keep {
 
 // snapshotSource adapts a snapshot to archive.Source.
 type snapshotSource struct {
-	*timeline.LookBack
+	*pointintime.LookBack
 	size int64
 }
 
@@ -307,7 +307,7 @@ func isSnapshot(s archive.Snapshot) func(client.Bookmark) bool {
 }
 
 // openSnapshot reads a snapshot, here or on another server.
-func (a *Archiver) openSnapshot(ctx context.Context, s archive.Snapshot) (*timeline.LookBack, error) {
+func (a *Archiver) openSnapshot(ctx context.Context, s archive.Snapshot) (*pointintime.LookBack, error) {
 	all := a.host.Timeline.AllSnapshots(ctx).Bookmarks
 	i := slices.IndexFunc(all, isSnapshot(s))
 	if i < 0 {

@@ -34,12 +34,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/changes"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/past"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -119,8 +119,8 @@ type Host struct {
 	Disk      *journal.Journal
 	Image     *image.Image
 	Applier   *apply.Applier
-	Past      *past.Past // nil if it could not be opened
-	Timeline  *timeline.Timeline
+	Past      *snapshot.Past // nil if it could not be opened
+	Timeline  *pointintime.Timeline
 	Gate      *pacer.Gate // paces bases; may be nil
 	KeepBytes int64       // limits the retained records until the first round reads the roster
 	Wall      func() time.Time

@@ -7,13 +7,13 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
 // Comes from: an NBD client that makes an incremental copy. Does: exposes each snapshot as a QEMU
-// dirty-bitmap metadata context, which backup tools understand. Goes to: timeline.Changes.
+// dirty-bitmap metadata context, which backup tools understand. Goes to: pointintime.Changes.
 
 // dirtyBitmap is the prefix of the context names. Their only flag marks a written range.
 const dirtyBitmap = "qemu:dirty-bitmap:"
@@ -68,7 +68,7 @@ type dirty struct {
 	at     string // the snapshot that is exported; "": the present
 
 	mu    sync.Mutex // no I/O under it
-	since map[string]*timeline.Changes
+	since map[string]*pointintime.Changes
 }
 
 func (d *dirty) marks(ctx context.Context, name string, off, n int64, limit int) ([]nbd.Mark, error) {
@@ -89,7 +89,7 @@ func (d *dirty) marks(ctx context.Context, name string, off, n int64, limit int)
 		return nil, clientError(err)
 	}
 	if d.since == nil {
-		d.since = map[string]*timeline.Changes{}
+		d.since = map[string]*pointintime.Changes{}
 	}
 	d.since[name] = c
 	end := off + n

@@ -9,18 +9,18 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/link/throttle"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
 // Comes from: member.go, for a client that asked for VOLUME?at=…. Does: serves the volume's content
-// at that time, read-only. Goes to: timeline.LookBack.
+// at that time, read-only. Goes to: pointintime.LookBack.
 
 // pastDisk serves a past state of a volume to one connection.
 type pastDisk struct {
-	*timeline.LookBack
+	*pointintime.LookBack
 	volume *volume.Volume
 	flow   *throttle.Flow
 	dirty  dirty

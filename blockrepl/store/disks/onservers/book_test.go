@@ -8,7 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -18,7 +18,7 @@ func TestRebuildAndOtherWorkNeverGetTheSameSpace(t *testing.T) {
 	inLab(t, func(t *testing.T, l *lab) {
 		hit, other := l.two(20 * time.Second)
 		b := l.Servers[0].Healer().Book
-		l.Must(b.Take("move", book.Claim{On: other, Request: placement.Request{Bytes: driveBytes}}))
+		l.Must(b.Take("move", reservation.Claim{On: other, Request: placement.Request{Bytes: driveBytes}}))
 		l.drives[hit].Fail()
 		l.await("the rebuild lacks space", func() bool { return strings.Contains(l.status(0, "hit").Reason, "too little space") })
 		o := volume.Options{Name: "new", Size: 1 << 20, Servers: []record.ServerID{l.Addrs[0].ID}}

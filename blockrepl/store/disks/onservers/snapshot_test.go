@@ -8,7 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
 )
 
 // Bug: healing made the failed copy the witness, after which its snapshot counted as lost, and the copy was rebuilt. If
@@ -24,7 +24,7 @@ func TestLastCopyOfASnapshotOutlastsTheAbsenceOfItsDisk(t *testing.T) {
 				l.write(0, "v", "old")
 				l.Must(op(0).Bookmark(ctx, "v", client.BookmarkRequest{Name: "m", Hold: true}))
 				l.write(0, "v", "new")
-				l.Hide(0, travel.PageRoute.Path)
+				l.Hide(0, transfer.PageRoute.Path)
 				l.Must(op(0).Member(ctx, "v", client.MemberRequest{Server: "b", Role: client.RoleCopy}))
 				l.await("b is in sync", func() bool { return len(l.status(0, "v").InSync) == 2 })
 				l.Must(op(0).Member(ctx, "v", client.MemberRequest{Server: "c", Role: client.RoleWitness}))

@@ -1,0 +1,294 @@
+package populate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the volume clone command. Does: runs the steps of a clone, each on a server that has the volume. Goes to:
+//
+//	clone_partial.go  creates the placeholder NAME.partial, and reserves it for this run
+//	clone_local.go    each server copies the snapshot, locally if it has that, and NAME is created on those copies
+//	clone_fill.go     if they cannot: the snapshot is written to NAME.partial, which is then renamed
+//
+// Only the first step goes by name. After any interruption the same command resumes the clone, and removing the
+// partial volume abandons it.
+
+// retryDelay is the pause before the next server takes over the copy.
+const retryDelay = time.Second
+
+// partTime is how long one call of Draft or Fill works. It sets the interval of progress reports and the work repeated after a
+// failure.
+const partTime = 2 * time.Second
+
+// The steps, each on a server that has the volume. The first is about the source, the others about the partial volume.
+var (
+	createPartialStep = step[client.CloneRequest, client.CloneReport]("clone")
+	reserveStep       = step[ReserveRequest, ReserveReport]("reserve")
+	draftStep         = step[DraftRequest, client.FillReport]("draft")
+	fetchDraftStep    = step[FetchDraftRequest, client.FillReport]("fetch-draft")
+	createCloneStep   = step[CreateCloneRequest, CreateCloneReport]("create-clone")
+	fillStep          = step[client.FillRequest, client.FillReport]("fill")
+)
+
+func step[Request, Report any](name string) relay.Route[Request, Report] {
+	return relay.Route[Request, Report]{Path: "/v1/volumes/{name}/" + name, Long: true}
+}
+
+// Serve makes the Service run the steps of clones and restores, those that its own server requests included.
+func (s *Service) Serve() {
+	serveStep(s, createPartialStep, s.CreatePartial)
+	serveStep(s, reserveStep, s.Reserve)
+	serveStep(s, draftStep, s.Draft)
+	serveStep(s, fetchDraftStep, s.FetchDraft)
+	serveStep(s, createCloneStep, s.CreateClone)
+	serveStep(s, fillStep, s.Fill)
+	serveStep(s, noteStep, serveNote)
+	serveStep(s, progressStep, s.serveProgress)
+	serveStep(s, beginStep, s.serveBegin)
+	serveStep(s, batchStep, s.serveBatch)
+	needsRoute.Serve(s.server.Relay, s.localNeeds)
+	s.server.Host().Archiving.OnPrune(s.neededNumbers)
+	runsRoute.Serve(s.server.Relay, func(ctx context.Context, _ relay.None) (bool, error) {
+		return s.Runs(relay.CallOf(ctx).Volume.Name), nil
+	})
+}
+
+func serveStep[Request, Report any](s *Service, rt relay.Route[Request, Report], run func(context.Context, *volume.Volume, Request) (Report, error)) {
+	rt.Serve(s.server.Relay, func(ctx context.Context, q Request) (none Report, err error) {
+		v, err := s.server.Host().Called(ctx)
+		if about := relay.CallOf(ctx).Volume; err != nil {
+			return none, cmp.Or(s.server.Lifecycle().WhyMissing(ctx, about.Name, about.ID), err)
+		}
+		return run(ctx, v, q)
+	})
+}
+
+// call runs a step for the partial volume of c at a server.
+func call[Request, Report any](ctx context.Context, c *clone, rt relay.Route[Request, Report], server string, q Request) (none Report, err error) {
+	to, err := record.ParseServerID(server)
+	if err != nil {
+		return none, err
+	}
+	return rt.On(cmp.Or(c.Partial, c.Volume), c.partialID).Command(ctx, c.s.server.Relay, to, q)
+}
+
+// holder returns a server that has a volume, preferably this one. It also returns this one if none is found.
+func (s *Service) holder(ctx context.Context, name string, id record.VolumeID) record.ServerID {
+	if v := s.server.VolumeByID(id); !id.IsZero() && v != nil && !s.server.Lifecycle().IsStale(v) {
+		return s.server.ID()
+	}
+	at, _ := s.server.Lifecycle().Locate(ctx, name, id) // the step then says why
+	return cmp.Or(at.Source, s.server.ID())
+}
+
+// CloneSource names the volume to clone.
+type CloneSource struct {
+	Name   string
+	ID     record.VolumeID // zero: go by the name
+	Server string          // creates the partial volume; "": any
+	// Replace is set if the caller does not expect the clone to have the uuid of an existing partial volume.
+	Replace bool
+}
+
+// clone is one run of Clone.
+type clone struct {
+	client.CloneReport
+	s                   *Service
+	sourceID, partialID record.VolumeID
+	members             []record.ServerID // of the partial volume
+	roster              []roster.Member   // the same with their roles; nil if its servers cannot draft
+	job                 string            // its id
+
+	noMajority bool // as the request says
+}
+
+// Clone runs a whole clone, and stops when ctx ends. This server need not have either volume. It calls progress
+// once the partial volume is reserved, and then every few seconds; from the first call on, errors are of type
+// *client.CloneError. Earlier errors have that type if the source is lost or the partial volume is unreachable.
+func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
+	c := &clone{s: s}
+	q.Local = from.Replace || !s.exists(ctx, q.To+client.PartialSuffix)
+	if err := c.createPartial(ctx, from, q); err != nil || q.DryRun {
+		return c.CloneReport, err
+	}
+	for try := 1; ; try++ {
+		r, err := c.run(ctx, &q, progress)
+		if _, typed := errors.AsType[*client.CloneError](err); err != nil && !typed && try > 1 { // progress has been called
+			return r, &client.CloneError{Partial: c.Partial, Err: err}
+		}
+		if _, again := errors.AsType[notCreated](err); !again || try == createTries || ctx.Err() != nil || c.Partial == "" || s.exists(ctx, c.Volume) {
+			return r, err
+		}
+	}
+}
+
+// run reserves the partial volume for a new job, and carries that out.
+func (c *clone) run(ctx context.Context, q *client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
+	c.noMajority = q.Force || q.NoMajority
+	job, end := c.s.startJob(ctx, kindClone, c.sourceID, c.Bookmark.Seq, q.At)
+	defer end()
+	copied, err := c.reserve(ctx, job)
+	if err != nil {
+		return c.CloneReport, err
+	}
+	work := c.s.server.Host().Jobs.Begin("clone", c.Bookmark.SizeBytes)
+	defer work.End()
+	work.About(c.Volume, "of "+c.Source)
+	report := func(done int64) {
+		work.Reach(done)
+		progress(c.CloneReport, client.WorkStatus{What: "clone", DoneBytes: done, TotalBytes: c.Bookmark.SizeBytes, LeftSeconds: work.Report().LeftSeconds})
+	}
+	report(0)
+	if !copied && q.Local && c.roster != nil {
+		var made bool
+		if made, err = c.fromDrafts(ctx, q.Force || q.IgnoreSpace, report); made {
+			return c.CloneReport, c.finishDrafted(ctx, q)
+		}
+	}
+	if !copied && err == nil {
+		err = c.fill(ctx, report)
+	}
+	if err == nil {
+		err = c.setOptions(ctx, q)
+	}
+	copied = err == nil
+	if copied {
+		err = c.rename(ctx)
+	}
+	if err != nil {
+		c.forgetLostName(ctx)
+		return c.CloneReport, &client.CloneError{Partial: c.Partial, Copied: copied, Err: err}
+	}
+	c.Partial = ""
+	return c.CloneReport, nil
+}
+
+// createPartial runs the first step, and learns the ids of both volumes.
+func (c *clone) createPartial(ctx context.Context, from CloneSource, q client.CloneRequest) (err error) {
+	to := c.s.holder(ctx, from.Name, from.ID)
+	if from.Server != "" {
+		if to, err = record.ParseServerID(from.Server); err != nil {
+			return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+		}
+	}
+	c.CloneReport, err = createPartialStep.On(from.Name, from.ID).Command(ctx, c.s.server.Relay, to, q)
+	if err != nil || q.DryRun {
+		return err
+	}
+	source, err := c.s.locate(ctx, c.Source, c.SourceUUID)
+	if err != nil {
+		return &client.CloneError{Partial: c.Partial, Err: err}
+	}
+	partial, err := c.s.locate(ctx, c.Partial, c.UUID)
+	if err != nil {
+		return c.unreserved(ctx, err)
+	}
+	c.sourceID, c.partialID, c.members = source.ID, partial.ID, partial.Members
+	return nil
+}
+
+// reserve makes job the owner of the partial volume, at the first server that can.
+func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
+	servers := slices.Clone(c.Servers)
+	for _, id := range c.members {
+		if !slices.Contains(servers, id.String()) {
+			servers = append(servers, id.String())
+		}
+	}
+	q := ReserveRequest{Job: job, Name: c.Partial, SizeBytes: c.Bookmark.SizeBytes}
+	var failure, absence error
+	for _, server := range servers {
+		r, err := call(ctx, c, reserveStep, server, q)
+		refusal, refused := errors.AsType[*client.CommandError](err)
+		switch {
+		case err == nil:
+			c.roster, c.Degraded = r.Members, client.DegradedBy(slices.Compact(slices.Sorted(slices.Values(append(r.Absent, c.Absent...)))))
+			c.job = job.ID
+			if len(r.Servers) > len(c.Servers) || c.roster != nil {
+				c.Servers = r.Servers
+			}
+			return r.Copied, nil
+		case refused && refusal.Code != client.CodeNotFound:
+			failure = cmp.Or(failure, err)
+		default:
+			absence = cmp.Or(absence, err)
+		}
+	}
+	if failure != nil {
+		return false, failure
+	}
+	return false, c.unreserved(ctx, cmp.Or(absence, fmt.Errorf("no server has a copy of %s yet", c.Partial)))
+}
+
+// unreserved returns the error of a clone that cannot reach its partial volume. If a rival has replaced that, nothing of
+// this clone is left.
+func (c *clone) unreserved(ctx context.Context, err error) error {
+	if _, lost := c.s.locate(ctx, c.Partial, c.UUID); errors.Is(lost, lifecycle.ErrNotFound) && !errors.Is(lost, lifecycle.ErrUnreachable) {
+		return err
+	}
+	return &client.CloneError{Partial: c.Partial, Err: err}
+}
+
+// forgetLostName clears Partial if another volume has that name, so that nobody is advised to remove that one.
+func (c *clone) forgetLostName(ctx context.Context) {
+	if at, err := c.s.locate(ctx, c.Partial, ""); err == nil && at.ID != c.partialID {
+		c.Partial = ""
+	}
+}
+
+// setOptions sets the options after the copy. A history or a schedule would otherwise keep what is copied, and the
+// partial volume may stem from a run with other options.
+func (c *clone) setOptions(ctx context.Context, q *client.CloneRequest) error {
+	values := option.Values(q.Options).Only(option.Settable)
+	if c.HistorySeconds > 0 {
+		values = values.With(option.Of(&client.SetRequest{HistorySeconds: &c.HistorySeconds}))
+	}
+	var servers volume.Options
+	if err := servers.SetServers(c.Servers, nil, nil); err != nil {
+		return err
+	}
+	return c.s.server.Finish(ctx, cmp.Or(c.Partial, c.Volume), c.partialID, servers.Servers, values)
+}
+
+// finishDrafted sets the options of a clone that is complete and has its name.
+func (c *clone) finishDrafted(ctx context.Context, q *client.CloneRequest) error {
+	if err := c.setOptions(context.WithoutCancel(ctx), q); err != nil { // repeating the command would not set them
+		return &client.CloneError{Err: err}
+	}
+	return nil
+}
+
+func (c *clone) rename(ctx context.Context) error {
+	_, err := call(ctx, c, server.RenameRoute, c.s.holder(ctx, c.Partial, c.partialID).String(), client.RenameRequest{To: c.Volume, Force: c.noMajority})
+	return err
+}
+
+// locate finds a volume by uuid or, if that is "", by name.
+func (s *Service) locate(ctx context.Context, name, uuid string) (lifecycle.Location, error) {
+	var id record.VolumeID
+	if uuid != "" {
+		if err := id.UnmarshalText([]byte(uuid)); err != nil {
+			return lifecycle.Location{}, err
+		}
+	}
+	return s.server.Lifecycle().Locate(ctx, name, id)
+}
+
+func (s *Service) exists(ctx context.Context, name string) bool {
+	_, err := s.locate(ctx, name, "")
+	return err == nil
+}

@@ -1,0 +1,124 @@
+package populate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+// Comes from: clone.go, if too few servers can make a draft. Does: writes its content to the partial
+// volume, as a client would. Goes to: writer.go.
+
+// fill requests one part after another. When a server fails, the next one continues; the copy fails when all
+// have failed in a row.
+func (c *clone) fill(ctx context.Context, progress func(done int64)) error {
+	total := c.Bookmark.SizeBytes
+	q := client.FillRequest{Source: c.Source, Seq: c.Bookmark.Seq, Servers: c.Bookmark.Servers, Job: c.job}
+	for i, failures := 0, 0; q.Offset < total; {
+		part, err := call(ctx, c, fillStep, c.Servers[i], q)
+		if err == nil && (part.Next <= q.Offset || part.Next > total) {
+			err = fmt.Errorf("server %s copied from byte %d to %d of %d", c.Servers[i], q.Offset, part.Next, total)
+		}
+		if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeDamaged {
+			return err // every server that has the snapshot was asked
+		}
+		if err != nil {
+			failures++
+			if failures > len(c.Servers) || !clock.Sleep(ctx, retryDelay) {
+				return err
+			}
+			i = (i + 1) % len(c.Servers)
+			continue
+		}
+		failures, q.Offset = 0, part.Next
+		progress(q.Offset)
+	}
+	return nil
+}
+
+// Fill copies the source's old content into the partial volume v for partTime, starting at q.Offset. Blocks that
+// an earlier run copied are not written again.
+func (s *Service) Fill(ctx context.Context, v *volume.Volume, q client.FillRequest) (r client.FillReport, err error) {
+	if _, err := v.ImageSize(); err != nil {
+		return r, err
+	}
+	table, err := v.CurrentWriters(ctx)
+	if err != nil {
+		return r, err
+	}
+	size := v.State().Size
+	if q.Offset < 0 || q.Offset >= size {
+		return r, fmt.Errorf("%w: offset %d of %d bytes", server.ErrBadRequest, q.Offset, size)
+	}
+	job, err := s.jobOf(ctx, v, table, &q)
+	if err != nil || job.Done { // the answer to the last part was lost
+		return client.FillReport{Next: size}, err
+	}
+	old, err := s.openSource(ctx, job, &q)
+	if err != nil {
+		return r, err
+	}
+	defer old.Close()
+	conn, err := v.AttachSelf(ctx, volume.InitIdentity, uint64(job.Gen), writerTable(table).fence())
+	if err != nil {
+		return r, err
+	}
+	r.Next, err = fillPart(ctx, conn, old, q.Offset)
+	if err = cmp.Or(err, conn.Close()); err != nil {
+		return r, err
+	}
+	if r.Next == size && q.Job != "" {
+		return r, complete(ctx, v, q.Job)
+	}
+	if table, err = v.Writers(ctx); err == nil {
+		_, err = s.jobOf(ctx, v, table, &q)
+	}
+	if r.Next == size {
+		v.AwaitRelease(ctx)
+	}
+	return r, err
+}
+
+// jobOf returns the job of a request, provided that it may write to v. A program that requests the steps itself
+// sends none, and names the source instead.
+func (s *Service) jobOf(ctx context.Context, v *volume.Volume, table writerTable, q *client.FillRequest) (*Job, error) {
+	if q.Job != "" {
+		return ownedBy(v, table, q.Job)
+	}
+	source, err := s.locate(ctx, q.Source, "")
+	if err != nil {
+		return nil, err
+	}
+	j := s.describeJob(kindClone, source.ID, q.Seq, "")
+	return &j, s.admit(ctx, v, table, &j)
+}
+
+// openSource opens the state that a job copies.
+func (s *Service) openSource(ctx context.Context, j *Job, q *client.FillRequest) (*pointintime.LookBack, error) {
+	source, err := s.server.Lifecycle().Locate(ctx, q.Source, j.Source)
+	if errors.Is(err, server.ErrNotFound) {
+		return nil, fmt.Errorf("%w: the source %s (uuid %s) was removed, or its servers do not answer", server.ErrNotFound, q.Source, j.Source)
+	} else if err != nil {
+		return nil, err
+	}
+	return s.server.BorrowSnapshot(ctx, source.Name, j.Source, client.Bookmark{Seq: j.Seq, Servers: q.Servers})
+}
+
+// fillPart copies from off on for partTime, and returns the offset that it has reached.
+func fillPart(ctx context.Context, conn *volume.Conn, old *pointintime.LookBack, off int64) (next int64, err error) {
+	w, size := &writer{conn: conn}, conn.Size()
+	for start := time.Now(); err == nil && off < size && time.Since(start) < partTime; {
+		var c copied
+		c, err = w.copyOld(ctx, old, off, size)
+		off += c.bytes
+	}
+	return off, cmp.Or(err, w.flush())
+}

@@ -1,0 +1,453 @@
+package populate
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: clone.go, once NAME.partial is reserved. Does: has each member draft its image from its own copy of
+// the source, or else from a server that has the snapshot. Once a majority has one, it creates NAME on those drafts, and deletes NAME.partial. Goes to: package
+// draft, and package lifecycle.
+//
+// The partial volume stays empty. It only holds the name, the members and the job. NAME is a new volume whose first
+// record already finds it whole, so no image ever changes without a record.
+
+const (
+	// stragglerWait is the least time for which the slower servers may continue once a majority is done. They
+	// get as long as the majority took: a resync would cost them more, and share no blocks.
+	stragglerWait = 2 * time.Second
+	// fetchWait is the least time for which they may continue after a server that fetches the snapshot has advanced.
+	// That takes longer than a local copy, and a resync would be no faster.
+	fetchWait = 5 * partTime
+	// createTimeout bounds the creation of the clone and the removal of its partial volume.
+	createTimeout = 2 * lifecycle.BirthTimeout
+	// createTries bounds the attempts at that creation, each with a job of its own.
+	createTries = 3
+)
+
+// DraftRequest is the request of draftStep.
+type DraftRequest struct {
+	Job  string `json:"job"`
+	Name string `json:"name"`           // of the clone
+	Drop bool   `json:"drop,omitempty"` // delete the draft instead
+}
+
+// FetchDraftRequest is the request of fetchDraftStep. It is a step of its own, because a server of 0.4.0 would ignore a
+// new field of DraftRequest, and copy a state of its own.
+type FetchDraftRequest struct {
+	Job     string   `json:"job"`
+	Name    string   `json:"name"`    // of the clone
+	Source  string   `json:"source"`  // its name
+	Servers []string `json:"servers"` // those that have the snapshot
+}
+
+// CreateCloneRequest is the request of createCloneStep.
+type CreateCloneRequest struct {
+	Job      string            `json:"job"`
+	Name     string            `json:"name"`     // of the clone
+	Founders []record.ServerID `json:"founders"` // the members that have a whole draft, or need none
+
+	HistorySeconds int64 `json:"history_seconds,omitempty"`
+	NoMajority     bool  `json:"no_majority,omitempty"`
+
+	// Settings and Options are those of a restore.
+	Settings roster.Settings `json:"settings,omitempty"`
+	Options  option.Values   `json:"options,omitempty"`
+}
+
+// CreateCloneReport is the answer to a CreateCloneRequest.
+type CreateCloneReport struct {
+	Servers []string `json:"servers"` // those that have or get a copy, master first
+	Absent  []string `json:"absent"`
+}
+
+// cloneID returns the uuid of the volume that a job makes from drafts. A job tries that once, so the uuid is
+// fresh (rule M1). Some of its bits say that the volume is prefilled: it has content before its first record.
+func cloneID(partial record.VolumeID, job string) record.VolumeID {
+	sum := sha256.Sum256(append(partial[:], job...))
+	return wire.AsPrefilled(record.VolumeID(sum[:16]))
+}
+
+// fromDrafts makes the clone from local copies. It returns false and no error if too few members can, and the
+// partial volume must be filled instead. If they lack space, that takes force: it would fill their disks, and so stop
+// their other volumes.
+func (c *clone) fromDrafts(ctx context.Context, force bool, progress func(done int64)) (made bool, err error) {
+	founders, err := c.draftAll(ctx, progress)
+	if ctx.Err() != nil {
+		return false, ctx.Err()
+	}
+	if first := record.MustServerID(c.Servers[0]); err == nil && c.needsDraftOf(first) && !slices.Contains(founders, first) {
+		err = fmt.Errorf("server %s could not fetch the snapshot", first)
+	}
+	if lacksSpace(err) && !force {
+		c.dropDrafts(ctx)
+		return false, err
+	}
+	if err != nil {
+		c.s.server.Logger().Info("the servers cannot copy a clone locally, so it is copied through the journal, which is slower", "volume", c.Volume, "reason", err)
+		c.dropDrafts(ctx)
+		return false, nil
+	}
+	err = c.create(ctx, CreateCloneRequest{Founders: founders, HistorySeconds: c.HistorySeconds, NoMajority: c.noMajority})
+	return err == nil, err
+}
+
+// create has the first of the founders create the volume from the drafts.
+func (c *clone) create(ctx context.Context, q CreateCloneRequest) error {
+	id, first := cloneID(c.partialID, c.job), ""
+	for _, server := range c.Servers {
+		if slices.Contains(q.Founders, record.MustServerID(server)) {
+			first = cmp.Or(first, server)
+		}
+	}
+	q.Job, q.Name = c.job, c.Volume
+	r, err := call(ctx, c, createCloneStep, first, q)
+	if err != nil {
+		if !c.awaitOutcome(ctx, id) {
+			return notCreated{err}
+		}
+		r.Servers = c.Servers // only the answer was lost
+	}
+	c.UUID, c.Servers, c.Degraded = id.String(), r.Servers, client.DegradedBy(r.Absent)
+	c.Partial, c.partialID = "", id
+	return nil
+}
+
+// lacksSpace reports whether draftStep has failed for lack of space, which is its only refusal that a flag overrides.
+func lacksSpace(err error) bool {
+	refusal, ok := errors.AsType[*client.CommandError](err)
+	return ok && refusal.Needs != ""
+}
+
+// notCreated is the error of a creation from drafts. Another job may try again.
+type notCreated struct{ error }
+
+func (e notCreated) Unwrap() error { return e.error }
+
+// awaitOutcome waits until a creation whose server gave no answer has committed, or is undone.
+func (c *clone) awaitOutcome(ctx context.Context, id record.VolumeID) (committed bool) {
+	ctx, cancel := context.WithTimeout(ctx, createTimeout)
+	defer cancel()
+	for clock.Sleep(ctx, retryDelay) {
+		if at, err := c.s.server.Lifecycle().Locate(ctx, c.Volume, id); err != nil || at.Usable {
+			return err == nil
+		}
+	}
+	return false
+}
+
+// drafted is one server's progress.
+type drafted struct {
+	server record.ServerID
+	done   int64
+	err    error
+}
+
+// draftAll has every member with a copy make a draft, and returns the founders.
+func (c *clone) draftAll(ctx context.Context, progress func(done int64)) ([]record.ServerID, error) {
+	var all sync.WaitGroup
+	defer all.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	t, news := newTally(c.roster, c.Bookmark.SizeBytes), make(chan drafted)
+	fetching := map[record.ServerID]time.Time{} // when each server that still fetches has last advanced
+	for _, m := range c.roster {
+		switch {
+		case m.ID != c.s.server.ID() && !slices.Contains(c.s.server.Linked(), m.ID):
+			t.note(drafted{server: m.ID, err: fmt.Errorf("no link to server %s", m.ID)})
+		case m.Role == roster.Witness:
+		case m.Role == roster.Async && c.fetches(m.ID): // nothing waits for its link
+			t.note(drafted{server: m.ID, err: fmt.Errorf("server %s lacks the snapshot", m.ID)})
+		default:
+			all.Go(func() { c.draftAt(ctx, m.ID, news) })
+			if c.fetches(m.ID) {
+				fetching[m.ID] = time.Now()
+			}
+		}
+	}
+	var late <-chan time.Time
+	for began := time.Now(); t.possible() && t.working(); {
+		select {
+		case n := <-news:
+			if n.err != nil && c.needsDraftOf(n.server) {
+				return nil, n.err
+			}
+			t.note(n)
+			delete(fetching, n.server)
+			if c.fetches(n.server) && n.err == nil && n.done < t.size {
+				fetching[n.server] = time.Now()
+			}
+		case <-late:
+			if !anyAdvances(fetching) {
+				return t.founders(), nil
+			}
+			late = time.After(stragglerWait)
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+		if done := t.progress(); done == t.size && late == nil {
+			late = time.After(max(stragglerWait, time.Since(began)))
+		} else if done > 0 && done < t.size {
+			progress(done)
+		}
+	}
+	if !t.possible() {
+		return nil, t.failure
+	}
+	return t.founders(), nil
+}
+
+// fetches reports whether a server lacks the snapshot. Its copy of the source, if it has one, may differ, or have that
+// number on another side of a fork.
+func (c *clone) fetches(id record.ServerID) bool {
+	return !slices.Contains(c.Bookmark.Servers, id.String())
+}
+
+// needsDraftOf reports whether the other drafts are useless without that of a server that fetches. Only a server with a
+// draft can be the first master, and the operator may have chosen that one.
+func (c *clone) needsDraftOf(id record.ServerID) bool {
+	return id.String() == c.Servers[0] && c.fetches(id)
+}
+
+func anyAdvances(advancedAt map[record.ServerID]time.Time) bool {
+	for _, at := range advancedAt {
+		if time.Since(at) < fetchWait {
+			return true
+		}
+	}
+	return false
+}
+
+// draftPart has a server work on its draft for partTime.
+func (c *clone) draftPart(ctx context.Context, id record.ServerID) (client.FillReport, error) {
+	if c.fetches(id) {
+		return call(ctx, c, fetchDraftStep, id.String(), FetchDraftRequest{Job: c.job, Name: c.Volume, Source: c.Source, Servers: c.Bookmark.Servers})
+	}
+	return call(ctx, c, draftStep, id.String(), DraftRequest{Job: c.job, Name: c.Volume})
+}
+
+// draftAt advances one server's draft until it is whole or has failed.
+func (c *clone) draftAt(ctx context.Context, id record.ServerID, news chan<- drafted) {
+	for n := (drafted{server: id}); n.err == nil && n.done < c.Bookmark.SizeBytes; {
+		r, err := c.draftPart(ctx, id)
+		n.done, n.err = r.Next, err
+		select {
+		case news <- n:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// dropDrafts frees the space of the drafts. One that it misses goes when the partial volume is renamed.
+func (c *clone) dropDrafts(ctx context.Context) {
+	var servers []record.ServerID
+	for _, m := range c.roster {
+		servers = append(servers, m.ID)
+	}
+	draftStep.On(c.Partial, c.partialID).Within(runningWait).All(ctx, c.s.server.Relay, servers, DraftRequest{Job: c.job, Name: c.Volume, Drop: true})
+}
+
+// tally decides, without I/O, when enough drafts are whole.
+type tally struct {
+	members []roster.Member
+	size    int64
+	done    map[record.ServerID]int64 // bytes; a member that has failed is missing
+	failure error                     // a lack of space, or else the first
+}
+
+func newTally(members []roster.Member, size int64) *tally {
+	t := &tally{members: members, size: size, done: map[record.ServerID]int64{}}
+	for _, m := range members {
+		t.done[m.ID] = 0
+		if m.Role == roster.Witness {
+			t.done[m.ID] = size
+		}
+	}
+	return t
+}
+
+func (t *tally) note(n drafted) {
+	t.done[n.server] = n.done
+	if n.err != nil {
+		delete(t.done, n.server)
+		if t.failure == nil || lacksSpace(n.err) {
+			t.failure = n.err
+		}
+	}
+}
+
+// reach reports whether the members that have come so far could found the clone.
+func (t *tally) reach(bytes int64) bool {
+	var behind []record.ServerID
+	for _, m := range t.members {
+		if done, ok := t.done[m.ID]; !ok || done < bytes {
+			behind = append(behind, m.ID)
+		}
+	}
+	return roster.CanFound(t.members, behind)
+}
+
+func (t *tally) possible() bool { return t.reach(0) }
+
+func (t *tally) working() bool { return len(t.founders()) < len(t.done) }
+
+// progress returns how far a majority has come.
+func (t *tally) progress() (bytes int64) {
+	for _, done := range t.done {
+		if t.reach(done) {
+			bytes = max(bytes, done)
+		}
+	}
+	return bytes
+}
+
+func (t *tally) founders() (list []record.ServerID) {
+	for _, m := range t.members {
+		if t.done[m.ID] == t.size {
+			list = append(list, m.ID)
+		}
+	}
+	return list
+}
+
+// owningJob returns the job with that id, provided that it owns the partial volume v.
+func owningJob(ctx context.Context, v *volume.Volume, id, name string) (*Job, error) {
+	if !client.ValidName(name) {
+		return nil, fmt.Errorf("%w: name %q: %w", server.ErrBadRequest, name, volume.ErrName)
+	}
+	table, err := v.CurrentWriters(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return ownedBy(v, table, id)
+}
+
+// Draft advances this server's draft for the partial volume v, for partTime.
+func (s *Service) Draft(ctx context.Context, v *volume.Volume, q DraftRequest) (r client.FillReport, err error) {
+	job, err := owningJob(ctx, v, q.Job, q.Name)
+	if err != nil {
+		return r, err
+	}
+	if q.Drop {
+		return r, s.server.Storage().Drafts().Drop(ctx, v.UUID())
+	}
+	r.Next, err = s.server.Storage().AdvanceDraft(ctx, orderOf(v, job, q.Name), record.Seq(job.Seq), partTime)
+	return r, s.explainSpace(err)
+}
+
+// FetchDraft is Draft for a server that lacks the snapshot.
+func (s *Service) FetchDraft(ctx context.Context, v *volume.Volume, q FetchDraftRequest) (r client.FillReport, err error) {
+	job, err := owningJob(ctx, v, q.Job, q.Name)
+	if err != nil {
+		return r, err
+	}
+	snapshot := client.Bookmark{Seq: job.Seq, SizeBytes: v.State().Size, Servers: q.Servers}
+	old, err := pointintime.OpenRemote(ctx, s.server.ID(), s.server.Relay, q.Source, job.Source, snapshot)
+	if err != nil {
+		return r, err
+	}
+	defer old.Close()
+	r.Next, err = s.server.Storage().FetchDraft(ctx, orderOf(v, job, q.Name), old, partTime)
+	return r, s.explainSpace(err)
+}
+
+// explainSpace adds the way out to a draft's lack of space.
+func (s *Service) explainSpace(err error) error {
+	if !errors.Is(err, image.ErrNoSpace) {
+		return err
+	}
+	return fmt.Errorf("%w: server %s: %w; free some space there; or add --ignore-space, although the writes to its other volumes may then wait",
+		replica.ErrNeedsFlag, s.server.ID(), err)
+}
+
+// CreateClone creates the clone from the drafts, with the members and options of the partial volume v, and deletes v.
+// It continues if the caller goes away.
+func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateCloneRequest) (r CreateCloneReport, err error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), createTimeout)
+	defer cancel()
+	job, err := owningJob(ctx, v, q.Job, q.Name)
+	if err != nil {
+		return r, err
+	}
+	status, err := v.StatusSoon(ctx)
+	if err != nil {
+		return r, err
+	}
+	st := &status.Config
+	o := volume.Options{Name: q.Name, UUID: cloneID(v.UUID(), job.ID), Size: status.Size, OnDegraded: st.OnDegraded, Keep: st.Keep,
+		Shared: st.Shared, Placement: st.Placement, Template: datadir.Template{Source: job.Source, Settings: st.Settings.Chosen()}}
+	if job.Kind == kindClone { // the settings of a restored volume have its origin
+		o.Template.Began = clonedFrom(job.Source, job.Seq)
+	}
+	o.History = time.Duration(q.HistorySeconds) * time.Second
+	o.Template.Settings = o.Template.Settings.Apply(roster.Settings("").With(roster.KeyLabel, st.Settings.Get(roster.KeyLabel)))
+	o.Template.Settings, o.NoMajority = o.Template.Settings.Apply(q.Settings), q.NoMajority
+	if err := o.Use(q.Options); err != nil {
+		return r, err
+	}
+	o.TakeMembers(&st.Roster)
+	for _, id := range o.All() {
+		if !slices.Contains(q.Founders, id) {
+			o.Absent = append(o.Absent, roster.Server{ID: id})
+		}
+	}
+	if o, err = s.server.CreateVolume(ctx, o, false); err != nil {
+		return r, err
+	}
+	s.deletePartial(ctx, v)
+	return CreateCloneReport{Servers: roster.Strings(slices.Concat(o.Servers, o.Async)), Absent: roster.Strings(roster.IDs(o.Absent))}, nil
+}
+
+// deletePartial removes a partial volume for good. If that fails, sweepPartial tries again.
+func (s *Service) deletePartial(ctx context.Context, v *volume.Volume) {
+	remove := func(name string, id record.VolumeID) error {
+		_, err := server.RemoveRoute.On(name, id).Command(ctx, s.server.Relay, s.server.ID(), client.RemoveRequest{Force: true})
+		return err
+	}
+	e := datadir.Entry{Name: v.Name(), UUID: v.UUID()}
+	err := remove(e.Name, e.UUID)
+	if err == nil {
+		err = remove(e.Aside(e.Name), record.VolumeID{})
+	}
+	if refusal, ok := errors.AsType[*client.CommandError](err); err != nil && !(ok && refusal.Code == client.CodeNotFound) {
+		v.Warn("a clone is complete, but its temporary .partial volume is not deleted yet", "err", err)
+	}
+}
+
+// sweepPartial deletes a partial volume that a crash has left beside its complete clone.
+func (s *Service) sweepPartial(ctx context.Context, v *volume.Volume) {
+	ctx, cancel := context.WithTimeout(ctx, createTimeout)
+	defer cancel()
+	table, _ := v.Writers(ctx) // without it there is no owner
+	job := writerTable(table).owner()
+	if job == nil || writerTable(table).client() != "" {
+		return
+	}
+	if e, _ := s.server.Lifecycle().Entry(cloneID(v.UUID(), job.ID)); e.State != datadir.EntryLiving {
+		return
+	}
+	if status, err := v.StatusSoon(ctx); err == nil && status.Serving && !s.runsAt(ctx, job.Server, job.ID) {
+		s.deletePartial(ctx, v)
+	}
+}

@@ -1,0 +1,263 @@
+package populate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: clone.go, on this server or a peer. Does: creates NAME.partial with the options of the source, and makes
+// a job, one run of the command, its owner. Goes to: package lifecycle, and reserve.go, which stores the job.
+
+// placingWait bounds the wait for other clones to be placed. After it, their masters may be less well spread.
+const placingWait = 3 * time.Second
+
+// CreatePartial creates the partial volume for a clone of v, or finds the one from an earlier run.
+func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.CloneRequest) (r client.CloneReport, err error) {
+	r = client.CloneReport{Volume: q.To, Source: v.Name(), SourceUUID: v.UUID().String(), Partial: q.To + client.PartialSuffix}
+	given, err := cloneOptions(&q)
+	if err != nil {
+		return r, err
+	}
+	if !client.ValidName(q.To) || !client.ValidName(r.Partial) {
+		return r, fmt.Errorf("%w: name %q: %w; while the clone is copied, it is called %q", server.ErrBadRequest, q.To, volume.ErrName, r.Partial)
+	}
+	if q.DryRun {
+		defer func() { r.Partial, r.UUID = "", "" }() // a client would begin to copy into it
+	}
+	back, err := v.Timeline().LookBack(ctx, q.At)
+	if err != nil {
+		return r, fmt.Errorf("%w: %w", server.ErrNotFound, err)
+	}
+	r.Bookmark = back.Bookmark
+	back.Close()
+	r.HistorySeconds = historyOf(ctx, v, q.HistorySeconds)
+	if err := s.server.Lifecycle().Available(ctx, q.To); err != nil {
+		return r, err
+	}
+	if at, there := s.server.Lifecycle().Holder(ctx, q.To, false); there {
+		return r, fmt.Errorf("%w: server %v has %s", server.ErrExists, at, q.To)
+	}
+	if at, err := s.locate(ctx, r.Partial, ""); err == nil {
+		job := s.describeJob(kindClone, v.UUID(), r.Bookmark.Seq, q.At)
+		return r, s.findPartial(ctx, &at, &job, &r)
+	}
+	return r, s.newPartial(ctx, v, &q, given, &r)
+}
+
+// findPartial adds the existing partial volume to r. A server with a copy of it also predicts whether Reserve will
+// admit job, for dry runs.
+func (s *Service) findPartial(ctx context.Context, at *lifecycle.Location, job *Job, r *client.CloneReport) error {
+	r.UUID, r.Servers = at.ID.String(), []string{cmp.Or(at.Master, at.Source).String()}
+	p := s.server.VolumeByID(at.ID)
+	if p == nil {
+		return nil
+	}
+	status, err := p.StatusSoon(ctx)
+	if err != nil {
+		return err
+	}
+	if copies := copiesOf(&status); len(copies) > 0 {
+		r.Servers = copies
+	}
+	if err := checkPartial(p, r.Partial, r.Bookmark.SizeBytes); err != nil {
+		return err
+	}
+	table, err := p.Writers(ctx)
+	if err != nil {
+		return err
+	}
+	return s.admit(ctx, p, table, job)
+}
+
+// copiesOf returns the servers that have a copy of a volume, master first.
+func copiesOf(status *replica.Status) (names []string) {
+	for _, m := range status.Config.Members {
+		switch {
+		case m.ID == status.Config.Master():
+			names = slices.Insert(names, 0, m.ID.String())
+		case m.Role != roster.Witness:
+			names = append(names, m.ID.String())
+		}
+	}
+	return names
+}
+
+// cloneOptions returns the options in which a clone is to differ from its source.
+func cloneOptions(q *client.CloneRequest) (option.Values, error) {
+	given := option.Values(q.Options).With(option.Of(q))
+	err := cmp.Or(given.Check(), given.CheckMembers())
+	if given[option.Image] != "" {
+		err = errors.New("a clone cannot be given an image")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	return given, nil
+}
+
+// historyOf returns the length of the clone's history, which defaults to the source's.
+func historyOf(ctx context.Context, v *volume.Volume, wanted *int64) (seconds int64) {
+	if wanted != nil {
+		return *wanted
+	}
+	list := v.Timeline().AllSnapshots(ctx)
+	for _, h := range list.History {
+		seconds = max(seconds, h.WantedSeconds)
+	}
+	return seconds
+}
+
+// newPartial creates the partial volume with the options of v and the given ones, and adds it to r.
+func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.CloneRequest, given option.Values, r *client.CloneReport) error {
+	status, err := v.StatusSoon(ctx)
+	if err != nil {
+		return err
+	}
+	o := inherited(&status.Config, placesAnew(q))
+	if err := o.Use(given.Only(option.Except(option.History, option.Snapshots))); err != nil { // both would keep what is copied
+		return err
+	}
+	o.Name, o.Size, o.NoMajority = r.Partial, r.Bookmark.SizeBytes, q.Force || q.NoMajority
+	o.Template.Began = clonedFrom(v.UUID(), r.Bookmark.Seq)
+	if q.Local {
+		o.Template.Source = v.UUID()
+	}
+	select { // clones that start together would all choose the same master
+	case s.placing <- struct{}{}:
+		defer func() { <-s.placing }()
+	case <-time.After(placingWait):
+	}
+	if o, err = s.place(ctx, o, &status.Config.Roster, q); err != nil {
+		return err
+	}
+	if !q.Local {
+		// The partial volume becomes the clone, and the rename does not move its file.
+		o.Image, o.Template.Source = filepath.Base(datadir.ImageFile("", q.To)), record.VolumeID{}
+	}
+	create := s.server.CreateVolume
+	if q.DryRun {
+		create = s.server.PlanVolume
+	}
+	o, err = create(ctx, o, q.Force || q.IgnoreSpace)
+	r.Warning = o.Warning
+	r.UUID, r.Servers, r.Degraded = o.UUID.String(), roster.Strings(slices.Concat(o.Servers, o.Async)), client.DegradedBy(roster.Strings(roster.IDs(o.Absent)))
+	return err
+}
+
+func clonedFrom(source record.VolumeID, number uint64) terms.Event {
+	return terms.Event{Cause: terms.Cloned, Origin: terms.Origin{Volume: source, Number: record.Seq(number)}}
+}
+
+// inherited returns the options that a clone takes from its source: all but its names and its schedule of snapshots.
+func inherited(source *wire.State, placedAnew bool) volume.Options {
+	o := volume.Options{OnDegraded: source.OnDegraded, Keep: source.Keep, Shared: source.Shared, Placement: source.Placement}
+	o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, volume.NoHealing)
+	o.Template.Settings = source.Settings.Chosen().Apply(roster.KeySnapshots + "=")
+	if o.OnDegraded == roster.Majority {
+		o.OnDegraded = 0 // the default, which is majority if there are enough servers
+	}
+	if placedAnew {
+		lasting := source.Appoint(source.Move.To, 0)
+		o.Copies = lasting.Count(roster.Copy)
+	}
+	return o
+}
+
+func placesAnew(q *client.CloneRequest) bool {
+	return q.Copies != 0 || len(q.Tags) > 0 || q.Apart != ""
+}
+
+// place returns o with its servers. Unless q says otherwise, they are those of the source, but for any that is
+// draining, cordoned, full or down and can be replaced, and any that placement finds fuller than others.
+func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Roster, q *client.CloneRequest) (volume.Options, error) {
+	draining := func(id record.ServerID) bool { return s.server.Healer().Profile(id).Draining }
+	closed := func(id record.ServerID) bool {
+		p := s.server.Healer().Profile(id)
+		return p.Cordoned || p.Maintenance > 0
+	}
+	var err error
+	if len(o.Servers) == 0 {
+		o.Near = !placesAnew(q)
+		if o.Near {
+			o.TakeMembers(source)
+			o.Async = slices.DeleteFunc(slices.DeleteFunc(o.Async, draining), closed)
+		}
+		var plan volume.Options
+		if plan, err = s.server.PlanVolume(ctx, o, q.Force || q.IgnoreSpace); err == nil {
+			o.Servers, o.Witnesses = plan.Servers, plan.Witnesses
+		} else if !o.Near || slices.ContainsFunc(slices.Concat(o.Servers, o.Witnesses), closed) {
+			return o, err
+		}
+		o.Near = false // after an error the source's own servers may still do, as if the operator had named them
+	}
+	all := o.All()
+	if i := slices.IndexFunc(all, draining); i >= 0 {
+		return o, cmp.Or(err, fmt.Errorf("%w: server %s is being drained; first type `blockrepl server undrain %[2]s`", replica.ErrRefused, all[i]))
+	}
+	return o, nil
+}
+
+// ReserveRequest is the request of reserveStep.
+type ReserveRequest struct {
+	Job       Job    `json:"job"`
+	Name      string `json:"name"`       // of the partial volume
+	SizeBytes int64  `json:"size_bytes"` // of the snapshot
+}
+
+// ReserveReport is the answer to a ReserveRequest.
+type ReserveReport struct {
+	Servers []string `json:"servers"` // those with a copy, master first
+	Copied  bool     `json:"copied"`  // an earlier run has copied everything
+	// Members and Absent, those out of sync, are omitted by servers that cannot draft.
+	Members []roster.Member `json:"members,omitempty"`
+	Absent  []string        `json:"absent,omitempty"`
+}
+
+// Reserve makes a job the owner of the partial volume v.
+func (s *Service) Reserve(ctx context.Context, v *volume.Volume, q ReserveRequest) (r ReserveReport, err error) {
+	if stored, ok := writers.ParseJob(q.Job.identity()); !ok || Job(stored) != q.Job || q.Job.Kind != kindClone || len(q.Job.identity()) > jobBytesMax {
+		return r, fmt.Errorf("%w: job %q", server.ErrBadRequest, q.Job.identity())
+	}
+	if _, err := v.ImageSize(); err != nil {
+		return r, fmt.Errorf("%w: %w", server.ErrNotFound, err)
+	}
+	if err := checkPartial(v, q.Name, q.SizeBytes); err != nil {
+		return r, err
+	}
+	if r.Copied, err = s.reserve(ctx, v, q.Job); err != nil {
+		return r, err
+	}
+	status, err := v.StatusSoon(ctx)
+	r.Servers, r.Members, r.Absent = copiesOf(&status), status.Config.Members, roster.Strings(status.Config.OutOfSync())
+	return r, err
+}
+
+// checkPartial returns an error unless v is still called name, and has the size of the snapshot.
+func checkPartial(v *volume.Volume, name string, sizeBytes int64) error {
+	switch {
+	case v.Name() != name:
+		return fmt.Errorf("%w: %s has just been renamed to %s; see `blockrepl volume list`, then try again", replica.ErrRefused, name, v.Name())
+	case v.State().Size != sizeBytes:
+		return fmt.Errorf("%w: %s has %d bytes, and this clone needs %d; choose another name; or, if nobody will finish it: blockrepl volume remove %[2]s",
+			server.ErrExists, name, v.State().Size, sizeBytes)
+	}
+	return nil
+}

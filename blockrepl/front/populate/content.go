@@ -1,0 +1,61 @@
+package populate
+
+import (
+	"context"
+	"iter"
+
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package standby. Does: presents a connection as the content that an archive.Patcher changes. Goes to:
+// writer.go.
+
+// Content implements archive.Content, but for Resize. It is not safe for concurrent use.
+type Content struct {
+	ctx context.Context // that of the connection
+	w   writer
+}
+
+// NewContent returns the content behind conn, which lasts as long as ctx.
+func NewContent(ctx context.Context, conn *volume.Conn) *Content {
+	return &Content{ctx, writer{conn: conn}}
+}
+
+// Write starts a write, whose blocks of zeroes become holes. Its error may be that of an earlier change.
+func (c *Content) Write(p []byte, off int64) error {
+	return c.w.write(c.ctx, p, off)
+}
+
+// Zero is like Write.
+func (c *Content) Zero(off, n int64) error {
+	return c.w.submit(c.ctx, volume.OpHole, off, n, nil)
+}
+
+// Flush waits until all changes are committed.
+func (c *Content) Flush() error { return c.w.flush() }
+
+// Data yields the extents within a range that may hold data. It sees the changes before the call.
+func (c *Content) Data(ctx context.Context, within record.Extent) iter.Seq2[record.Extent, error] {
+	if err := c.w.flush(); err != nil {
+		return func(yield func(record.Extent, error) bool) { yield(record.Extent{}, err) }
+	}
+	return c.w.conn.Data(ctx, within)
+}
+
+// Read sees all earlier changes.
+func (c *Content) Read(ctx context.Context, p []byte, off int64) (zero bool, err error) {
+	if err := c.w.flush(); err != nil {
+		return false, err
+	}
+	conn, n := c.w.conn, int64(len(p))
+	list, err := conn.Extents(ctx, off, n, 1)
+	if err != nil || len(list) > 0 && list[0].Hole && list[0].Hi >= off+n {
+		return true, err
+	}
+	for done := int64(0); done < n && err == nil; done += chunkBytes {
+		piece := p[done:min(n, done+chunkBytes)]
+		err = conn.Gate().Do(ctx, int64(len(piece)), func() error { return conn.ReadSparse(ctx, piece, off+done) })
+	}
+	return false, err
+}

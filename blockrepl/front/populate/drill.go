@@ -1,0 +1,247 @@
+package populate
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the archive drill command. Does: takes a snapshot, restores that moment from the archive into a
+// scratch volume, compares the two, and deletes both. Goes to: a report.
+//
+// The drill runs on the master, which serializes the drills of a volume and cleans up even if the command is
+// killed. The snapshot and the scratch volume are named after the volume's UUID, so the next drill finds whatever
+// a crashed server left behind.
+
+const (
+	// drillSnapshotKeep expires the snapshot if the server crashes and no further drill runs.
+	drillSnapshotKeep = 7 * 24 * time.Hour
+	// drillCleanupTimeout bounds the cleanup, which outlives a canceled request.
+	drillCleanupTimeout = time.Minute
+)
+
+// drillFailure is a fault of the archive, as opposed to an error that prevented the drill.
+type drillFailure struct{ error }
+
+// drill is one run of Drill.
+type drill struct {
+	*Service
+	v       *volume.Volume
+	name    string            // of both the snapshot and the scratch volume
+	servers []record.ServerID // of the scratch volume, this one first
+	scratch record.VolumeID   // zero until it is created
+	request client.DrillRequest
+	report  client.DrillReport
+}
+
+// Drill proves that v can be restored from its archive. A fault of the archive is returned in the report's
+// Failure; an error means that the drill could not run.
+func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillRequest) (r client.DrillReport, err error) {
+	status, err := v.StatusSoon(ctx)
+	if err != nil {
+		return r, err
+	}
+	if master := status.Config.Master(); master != status.Self && !master.IsZero() {
+		return r, &replica.ElsewhereError{Server: master}
+	}
+	if st := v.Archived(); st == nil {
+		return r, fmt.Errorf("%w: server %s does not archive %s; see docs/archive.md", replica.ErrRefused, status.Self, v.Name())
+	} else if st.LeftOut != "" {
+		return r, fmt.Errorf("%w: %s is not archived: %s", replica.ErrRefused, v.Name(), st.LeftOut)
+	} else if st.Unused {
+		return r, fmt.Errorf("%w: no client has written to %s, so the archive has no data of it", replica.ErrRefused, v.Name())
+	}
+	d := &drill{Service: s, v: v, name: client.DrillName(v.UUID().String()), servers: []record.ServerID{status.Self}, request: q}
+	for _, m := range status.Config.InSync {
+		if m.ID != status.Self {
+			d.servers = append(d.servers, m.ID)
+		}
+	}
+	_, running := s.running.LoadOrStore(d.name, ctx)
+	if !running {
+		defer s.running.Delete(d.name)
+	}
+	// A former master may still be running one.
+	runsThere := func(id record.ServerID) bool { return id != status.Self && s.runsAt(ctx, id, d.name) }
+	if running || slices.ContainsFunc(status.Config.MemberIDs(), runsThere) {
+		return r, fmt.Errorf("%w: a drill of %s is already running", replica.ErrRefused, v.Name())
+	}
+	if err := d.removeLeftovers(ctx); err != nil {
+		return r, fmt.Errorf("clean up after an earlier drill: %w", err)
+	}
+
+	began := time.Now()
+	err = d.run(ctx)
+	if failure, ok := errors.AsType[drillFailure](err); ok && ctx.Err() == nil {
+		d.report.Failure, err = failure.Error(), nil
+		v.Warn("restore drill failed", "err", failure)
+	}
+	if left := d.cleanUp(ctx, d.scratch, d.report.Number); left != nil {
+		d.report.CleanupError = left.Error()
+		v.Warn("restore drill could not clean up; the next drill retries", "err", left)
+	}
+	d.report.Volume, d.report.Seconds = v.Name(), time.Since(began).Seconds()
+	return d.report, err
+}
+
+func (d *drill) run(ctx context.Context) error {
+	if err := d.v.AwaitArchived(ctx, 0); err != nil { // a snapshot older than the first base is not restorable
+		return drillFailure{err}
+	}
+	snapshot, err := d.snapshot(ctx, client.BookmarkRequest{Name: d.name, KeepSeconds: int64(drillSnapshotKeep.Seconds())})
+	if err != nil {
+		return err
+	}
+	d.report.Number, d.report.Time, d.report.SizeBytes = snapshot.Seq, snapshot.Time, snapshot.SizeBytes
+	if err := d.v.AwaitArchived(ctx, snapshot.Seq); err != nil {
+		return drillFailure{err}
+	}
+	scratch, err := d.restore(ctx, snapshot.Seq)
+	if err != nil {
+		return err
+	}
+	if err := d.compare(ctx, scratch, snapshot); err != nil {
+		return err
+	}
+	d.report.Passed = true
+	return nil
+}
+
+// snapshot looks for the master each time, because that may change during the drill.
+func (d *drill) snapshot(ctx context.Context, q client.BookmarkRequest) (client.Bookmark, error) {
+	at, _ := d.server.Lifecycle().Locate(ctx, d.v.Name(), d.v.UUID()) // this server then says why
+	r, err := server.SnapshotRoute.On(d.v.Name(), d.v.UUID()).Command(ctx, d.server.Relay, cmp.Or(at.Master, d.server.ID()), q)
+	return r.Bookmark, err
+}
+
+// restore takes the steps of a restore into an existing volume, which is the slower kind.
+func (d *drill) restore(ctx context.Context, number uint64) (*volume.Volume, error) {
+	began := time.Now()
+	q := client.FromArchiveRequest{Volume: d.v.UUID().String(), To: strconv.FormatUint(number, 10)}
+	plan, err := d.PlanRestore(ctx, d.name, &q)
+	if err != nil {
+		return nil, drillFailure{err}
+	}
+	o := volume.Options{Name: d.name, Size: max(plan.VolumeBytes, d.report.SizeBytes), Servers: d.servers}
+	o.Template.DataBytes = max(plan.DataBytes, d.v.DataBytes()) // the plan has only an estimate
+	o.NoMajority = d.request.Force || d.request.NoMajority
+	if o, err = d.server.CreateVolume(ctx, o, d.request.Force || d.request.IgnoreSpace); err != nil {
+		return nil, fmt.Errorf("create the scratch volume: %w", err)
+	}
+	d.scratch = o.UUID
+	scratch := d.server.VolumeByID(d.scratch)
+	if scratch == nil {
+		return nil, fmt.Errorf("scratch volume %s was removed", d.name)
+	}
+	r, err := d.FromArchive(ctx, scratch, q)
+	if err != nil {
+		return nil, drillFailure{err}
+	}
+	d.report.Servers, d.report.WrittenBytes, d.report.RestoreSeconds = r.Servers, r.WrittenBytes, time.Since(began).Seconds()
+	return scratch, nil
+}
+
+// compare returns a drillFailure at the first byte in which the scratch volume differs from the snapshot.
+func (d *drill) compare(ctx context.Context, scratch *volume.Volume, snapshot client.Bookmark) error {
+	old, err := d.v.Timeline().OpenSnapshot(ctx, snapshot)
+	if err != nil {
+		return err
+	}
+	defer old.Close()
+	conn, err := scratch.ConnectSelf(ctx, volume.InitIdentity)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	size := d.report.SizeBytes
+	work := scratch.BeginWork("compare", size)
+	defer work.End()
+	got, want := make([]byte, chunkBytes), make([]byte, chunkBytes)
+	for off, n := int64(0), int64(0); off < size; off += n {
+		work.Reach(off)
+		if n, err = commonHole(ctx, old, conn, off, size); err != nil {
+			return err
+		} else if n > 0 {
+			continue
+		}
+		n = min(chunkBytes, size-off)
+		err := conn.Gate().Do(ctx, n, func() error {
+			return errors.Join(ctx.Err(), old.ReadAt(ctx, want[:n], off), conn.ReadSparse(ctx, got[:n], off))
+		})
+		if err != nil {
+			return fmt.Errorf("compare at byte %d: %w", off, err)
+		}
+		if !bytes.Equal(got[:n], want[:n]) {
+			for i := 0; got[i] == want[i]; i++ {
+				off++
+			}
+			return drillFailure{fmt.Errorf("the restored volume differs from the copy on server %s at byte %d", old.Server(), off)}
+		}
+	}
+	return nil
+}
+
+// commonHole returns the length of the range at off that is unallocated on both sides.
+func commonHole(ctx context.Context, old *pointintime.LookBack, conn *volume.Conn, off, end int64) (int64, error) {
+	n, err := old.Zeroes(ctx, off, end)
+	if n == 0 || err != nil {
+		return 0, err
+	}
+	list, err := conn.Extents(ctx, off, n, 1)
+	if err != nil || len(list) == 0 || !list[0].Hole {
+		return 0, err
+	}
+	return min(n, list[0].Hi-off), nil
+}
+
+// removeLeftovers deletes the scratch volume and the snapshot of a drill whose server crashed.
+func (d *drill) removeLeftovers(ctx context.Context) error {
+	at, _ := d.locate(ctx, d.name, "") // the id stays zero if there is none
+	if v := d.server.Volume(d.name); v != nil {
+		if table, err := v.Writers(ctx); err == nil && writerTable(table).client() != "" {
+			return fmt.Errorf("%w; rename it, or if nobody needs it: blockrepl volume remove %s", writerTable(table).checkUnused(d.name), d.name)
+		}
+	}
+	return d.cleanUp(ctx, at.ID, 0)
+}
+
+// cleanUp deletes a scratch volume and the snapshot if they exist, even after ctx has ended. Unless number is 0,
+// the snapshot must have that number.
+func (d *drill) cleanUp(ctx context.Context, scratch record.VolumeID, number uint64) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drillCleanupTimeout)
+	defer cancel()
+	var errs []error
+	remove := func(name string, id record.VolumeID) {
+		_, err := server.RemoveRoute.On(name, id).Command(ctx, d.server.Relay, d.server.ID(), client.RemoveRequest{Force: true})
+		if e, refused := errors.AsType[*client.CommandError](err); err != nil && !(refused && e.Code == client.CodeNotFound) {
+			errs = append(errs, fmt.Errorf("remove volume %s: %w", name, err))
+		}
+	}
+	if !scratch.IsZero() {
+		remove(d.name, scratch)
+	}
+	for _, e := range d.server.Lifecycle().Removed() {
+		if e.UUID == scratch || number == 0 && e.Name == d.name { // a removed volume would otherwise occupy its space for a week
+			remove(e.Aside(e.Name), record.VolumeID{})
+		}
+	}
+	isOurs := func(b client.Bookmark) bool { return b.Name == d.name && (number == 0 || b.Seq == number) }
+	if list := d.v.Timeline().AllSnapshots(ctx); slices.ContainsFunc(list.Bookmarks, isOurs) {
+		if _, err := d.snapshot(ctx, client.BookmarkRequest{Name: d.name, Remove: true}); err != nil {
+			errs = append(errs, fmt.Errorf("remove snapshot %s: %w", d.name, err))
+		}
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,166 @@
+package populate_test
+
+import (
+	"context"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// withArchive runs f on two servers whose volume is archived.
+func withArchive(t *testing.T, f func(t *testing.T, c *servertest.Cluster, b *archivetest.Bucket)) {
+	b := &archivetest.Bucket{Rand: servertest.Seeded(t), Objects: map[string]archivetest.Object{}, Logf: func(string, ...any) {}}
+	with := func(o *server.Options) {
+		o.Archive, o.Rand, o.PeerTimeout = &archiver.Options{Store: b.At(int(o.ID[0] - 'a'))}, rand.Uint64, 10*time.Second
+	}
+	servertest.InBubble(t, 2, with, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1)
+		c.Connect(0, "db").Write(4096, []byte("data"))
+		time.Sleep(time.Minute) // virtual time, which is cheaper than polling
+		c.AwaitArchive(0)
+		f(t, c, b)
+	})
+}
+
+// withArchivedVolume is like withArchive, and then checks that no drill left a trace.
+func withArchivedVolume(t *testing.T, f func(t *testing.T, c *servertest.Cluster, b *archivetest.Bucket)) {
+	withArchive(t, func(t *testing.T, c *servertest.Cluster, b *archivetest.Bucket) {
+		f(t, c, b)
+		time.Sleep(time.Minute) // virtual time
+		for i, s := range c.Servers {
+			if volumes, removed, snapshots := len(s.Volumes()), s.Lifecycle().Removed(), c.Vol(i).Timeline().Snapshots(); volumes != 1 || len(removed)+len(snapshots) > 0 {
+				t.Errorf("server %d is left with %d volumes, removed volumes %v, snapshots %v", i, volumes, removed, snapshots)
+			}
+		}
+		store, _ := b.Copy()
+		if all, err := archive.ReadCatalog(t.Context(), store, nil); err != nil || len(all.Entries) != 1 {
+			t.Errorf("the archive has %+v (%v), want one volume", all, err)
+		}
+	})
+}
+
+// drill asks the slave, which forwards the request.
+func drill(c *servertest.Cluster, ctx context.Context) (client.DrillReport, error) {
+	return servertest.Command[client.DrillReport](ctx, c.Vol(1), "drill", "{}")
+}
+
+func scratch(c *servertest.Cluster) *volume.Volume {
+	return c.Servers[0].Volume(client.DrillName(c.Vol(0).UUID().String()))
+}
+
+// startSlowDrill returns once a drill is restoring. Its result arrives on the channel.
+func startSlowDrill(c *servertest.Cluster, ctx context.Context, b *archivetest.Bucket) <-chan client.DrillReport {
+	b.SetFaults(archivetest.Faults{Slow: time.Second}, 0)
+	done := make(chan client.DrillReport, 1)
+	go func() {
+		r, _ := drill(c, ctx)
+		done <- r
+	}()
+	for end := time.Now().Add(time.Minute); scratch(c) == nil; time.Sleep(100 * time.Millisecond) {
+		if time.Now().After(end) {
+			c.T.Fatal("the drill creates no scratch volume")
+		}
+	}
+	time.Sleep(time.Second)
+	return done
+}
+
+func TestDrillPassesWhileClientsWrite(t *testing.T) {
+	withArchivedVolume(t, func(t *testing.T, c *servertest.Cluster, b *archivetest.Bucket) {
+		c.Connect(0, "db").Write(0, []byte("before"))
+		done := startSlowDrill(c, t.Context(), b)
+		c.Connect(0, "db").Write(0, []byte("during"))
+		if _, err := drill(c, t.Context()); err == nil || !strings.Contains(err.Error(), "already running") {
+			t.Errorf("second drill: %v, want a refusal", err)
+		}
+		if r := <-done; !r.Passed || len(r.Servers) != 2 || r.RestoreSeconds <= 0 || r.CleanupError != "" {
+			t.Errorf("got %+v, want a passed drill on two servers", r)
+		}
+	})
+}
+
+func TestDrillReportsABadArchive(t *testing.T) {
+	for want, spoil := range map[string]func(*servertest.Cluster, *archivetest.Bucket){
+		"no such object": func(_ *servertest.Cluster, b *archivetest.Bucket) {
+			b.Lose("chunks/", func(all []string) []string { return all })
+		},
+		"not restorable": func(_ *servertest.Cluster, b *archivetest.Bucket) { b.SetFaults(archivetest.Faults{Refuse: 100}, 0, 1) },
+		"at byte 700000": func(c *servertest.Cluster, _ *archivetest.Bucket) {
+			if err := c.Vol(0).Image.Apply([]image.Change{{Kind: record.KindWrite, Off: 700000, Len: 1, Data: []byte{1}}}); err != nil {
+				c.T.Fatal(err)
+			}
+		},
+	} {
+		withArchivedVolume(t, func(t *testing.T, c *servertest.Cluster, b *archivetest.Bucket) {
+			spoil(c, b)
+			if r, err := drill(c, t.Context()); err != nil || r.Passed || !strings.Contains(r.Failure, want) {
+				t.Errorf("got %+v, %v; want a failure with %q", r, err, want)
+			}
+		})
+	}
+}
+
+func TestCanceledDrillCleansUp(t *testing.T) {
+	withArchivedVolume(t, func(t *testing.T, c *servertest.Cluster, b *archivetest.Bucket) {
+		ctx, cancel := context.WithCancel(t.Context())
+		done := startSlowDrill(c, ctx, b)
+		b.SetFaults(archivetest.Faults{Hang: 100}, 0)
+		cancel()
+		if r := <-done; r.Passed {
+			t.Errorf("a canceled drill passed: %+v", r)
+		}
+	})
+}
+
+func TestDrillRemovesTheLeftoversOfACrash(t *testing.T) {
+	withArchivedVolume(t, func(t *testing.T, c *servertest.Cluster, b *archivetest.Bucket) {
+		name := client.DrillName(c.Vol(0).UUID().String())
+		if _, err := servertest.Command[client.BookmarkReport](t.Context(), c.Vol(0), "bookmark", `{"name":"`+name+`"}`); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.Servers[0].CreateVolume(t.Context(), volume.Options{Name: name, Size: c.Volume.Size, Servers: c.Volume.Servers}, false); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := servertest.Command[client.FromArchiveReport](t.Context(), scratch(c), "from-archive", `{"volume":"vol0"}`); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute) // an ordinary volume would be archived by now
+		if r, err := drill(c, t.Context()); !r.Passed {
+			t.Errorf("got %+v, %v; want a passed drill", r, err)
+		}
+	})
+}
+
+// A lost chunk reaches the cluster's status without a write or a verify, and a new base clears it.
+func TestStatusReportsAnUnrestorableArchive(t *testing.T) {
+	withArchivedVolume(t, func(t *testing.T, c *servertest.Cluster, b *archivetest.Bucket) {
+		check := func(want bool) {
+			t.Helper()
+			st, _ := servertest.Ask[client.ClusterStatus](t, c.Servers[0], "GET", "/v1/status?cluster", "")
+			if v := st.ClusterVolumes[0]; v.ArchiveLate != want || strings.Contains(v.Reason, "archive") != want {
+				t.Errorf("archive_late %v, reason %q; want %v", v.ArchiveLate, v.Reason, want)
+			}
+			if alert := min(c.Vol(0).Archived().BaselessSeconds, c.Vol(1).Archived().BaselessSeconds) > 300; alert != want {
+				t.Errorf("the alert's condition is %v, want %v", alert, want)
+			}
+		}
+		b.SetFaults(archivetest.Faults{NoChunks: true}, 0, 1)
+		b.Lose("chunks/", func(all []string) []string { return all })
+		time.Sleep(time.Hour + 10*time.Minute) // virtual time
+		check(true)
+		b.SetFaults(archivetest.Faults{}, 0, 1)
+		time.Sleep(10 * time.Minute)
+		check(false)
+	})
+}

@@ -1,0 +1,353 @@
+package populate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the init command, and restore.go. Does: loads initial content into a volume that
+// no client has used. Goes to: the image if the volume has not been created yet; otherwise a
+// writer, since a single server creates its volumes empty at its first start.
+
+// initStep is how much of a file is copied at a time, in bytes.
+const initStep = 4 << 20
+
+// Init sets the initial content of a volume.
+func Init(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.InitReport, error) {
+	if q.Content == client.InitKeep && !q.Raw {
+		if err := checkRawImage(ctx, v); err != nil {
+			return client.InitReport{}, err
+		}
+	}
+	if q.DryRun {
+		return planInit(ctx, v, q)
+	}
+	return v.Init(ctx, q.Content, loader{v: v, open: func() (*content, error) {
+		src, size, err := openSource(v, q.From, q.Raw)
+		if err != nil {
+			return nil, err
+		}
+		return &content{from: q.From, close: src.Close, copy: func(ctx context.Context, put func(image.Change) error, _ func() error) error {
+			return copySource(ctx, v, src, size, put)
+		}}, nil
+	}})
+}
+
+// planInit makes the checks of Init, and those of its loader.
+func planInit(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.InitReport, error) {
+	r, err := v.PlanInit(ctx, q.Content)
+	if err != nil || q.Content != client.InitCopy {
+		return r, err
+	}
+	src, _, err := openSource(v, q.From, q.Raw)
+	if err != nil {
+		return r, err
+	}
+	defer src.Close()
+	if !r.Existed {
+		return r, nil
+	}
+	table, err := checkOverwrite(ctx, v)
+	if err != nil {
+		return r, err
+	}
+	return r, checkNoJob(v, table)
+}
+
+// checkNoJob refuses an init of a volume that a clone or a restore fills.
+func checkNoJob(v *volume.Volume, table writerTable) error {
+	if owner := table.owner(); isClone(v, table) || owner != nil && (owner.Kind != kindRestore || !owner.Done) {
+		return refuseOverwrite("it holds a clone or an unfinished restore")
+	}
+	return nil
+}
+
+// content is an open file or archive to load.
+type content struct {
+	from string // for messages
+	// copy calls put with the non-zero data. Later changes overwrite earlier ones. put must not retain the
+	// data. flush makes the changes so far durable; it is nil where an interrupted load cannot be resumed.
+	copy    func(ctx context.Context, put func(image.Change) error, flush func() error) error
+	close   func() error // may be nil
+	resumes bool         // copy adds to the content of an earlier attempt; loader.reserve may set it
+}
+
+func (c *content) end() {
+	if c.close != nil {
+		_ = c.close() // it was read only
+	}
+}
+
+// loader implements volume.Loader.
+type loader struct {
+	v    *volume.Volume
+	open func() (*content, error)
+	// reserve, if set, makes a restore the owner of an existing volume, and returns the id of its job.
+	reserve func(context.Context) (string, error)
+}
+
+func (l loader) LoadImage(ctx context.Context, img *image.Image) error {
+	c, err := l.open()
+	if err != nil {
+		return err
+	}
+	defer c.end()
+	if err := img.ZeroAll(ctx, nil); err != nil {
+		return l.incomplete(err)
+	}
+	return l.incomplete(c.copy(ctx, func(change image.Change) error {
+		return l.v.Share.Refill.Do(ctx, int64(len(change.Data)), func() error { return img.Apply([]image.Change{change}) })
+	}, nil))
+}
+
+// incomplete wraps an error that struck after the first write, unless it is nil.
+func (l loader) incomplete(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: volume %s holds only a part of the content, so do not use it: %w", replica.ErrIncomplete, l.v.Name(), err)
+}
+
+func (l loader) LoadVolume(ctx context.Context) error {
+	c, err := l.open()
+	if err != nil {
+		return err
+	}
+	defer c.end()
+	conn, job, err := l.attach(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	w := &writer{conn: conn}
+	if !c.resumes { // the trim discards the content of an earlier attempt
+		if err := cmp.Or(w.submit(ctx, volume.OpTrim, 0, conn.Size(), nil), w.flush()); err != nil {
+			return l.incomplete(fmt.Errorf("init from %s: %w", c.from, err))
+		}
+	}
+	err = c.copy(ctx, func(change image.Change) error {
+		if err := w.change(ctx, change); err != nil {
+			return fmt.Errorf("init from %s: write before byte %d: %w; run it again", c.from, change.Off, err)
+		}
+		return nil
+	}, w.flush)
+	if last := w.flush(); err == nil && last != nil {
+		err = fmt.Errorf("init from %s: write: %w; run it again", c.from, last)
+	}
+	if err != nil {
+		return l.incomplete(err)
+	}
+	if job == "" {
+		if err := endLoad(ctx, l.v, conn); err != nil {
+			return fmt.Errorf("%w: volume %s has the content of %s, but may count as unfinished; run the command again: %w", replica.ErrIncomplete, l.v.Name(), c.from, err)
+		}
+	}
+	if err = conn.Close(); err == nil && job != "" {
+		return complete(ctx, l.v, job)
+	}
+	l.v.AwaitRelease(ctx)
+	return err
+}
+
+// attach takes the volume over, unless it has data to lose. job is "" for an init.
+func (l loader) attach(ctx context.Context) (conn *volume.Conn, job string, err error) {
+	table, err := checkOverwrite(ctx, l.v)
+	if err != nil {
+		return nil, "", err
+	}
+	if l.reserve == nil {
+		if err := checkNoJob(l.v, table); err != nil {
+			return nil, "", err
+		}
+		if err := beginLoad(ctx, l.v, table); err != nil {
+			return nil, "", err
+		}
+		conn, err = l.v.AttachSelf(ctx, volume.InitIdentity, 0, table.fence())
+		return conn, "", l.incomplete(err)
+	}
+	if job, err = l.reserve(ctx); err != nil {
+		return nil, "", err
+	}
+	if table, err = l.v.Writers(ctx); err != nil {
+		return nil, "", err
+	}
+	owner, err := ownedBy(l.v, table, job)
+	if err != nil {
+		return nil, "", err
+	}
+	conn, err = l.v.AttachSelf(ctx, volume.InitIdentity, uint64(owner.Gen), table.fence())
+	return conn, job, err
+}
+
+// beginLoad commits the first mark of an init. The master refuses it if anybody has attached since table was read,
+// because the mark would then declare that client's writes unfinished.
+func beginLoad(ctx context.Context, v *volume.Volume, table writerTable) error {
+	basis, err := v.Confirm(ctx)
+	if err != nil {
+		return err
+	}
+	now, err := v.Writers(ctx)
+	if err != nil {
+		return err
+	}
+	if !maps.Equal(now, table) {
+		return refuseOverwrite("another command or a client has just attached to it")
+	}
+	basis.Unused = true
+	return v.CommitChecked(ctx, writers.BeginLoad(), &basis)
+}
+
+// endLoad commits the last mark of the init that has written through conn.
+func endLoad(ctx context.Context, v *volume.Volume, conn *volume.Conn) error {
+	gen, err := conn.Generation(ctx)
+	if err == nil && gen == 0 {
+		err = volume.ErrAborted
+	}
+	if err != nil {
+		return err
+	}
+	return v.Timeline().CommitSnapshot(ctx, writers.EndLoad(gen))
+}
+
+// checkOverwrite rejects a volume with a client's data, and returns its writers otherwise. An earlier init does not
+// count: it may have been interrupted or used the wrong file.
+func checkOverwrite(ctx context.Context, v *volume.Volume) (table writerTable, err error) {
+	conn, err := v.ConnectSelf(ctx, volume.InitIdentity)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	if table, err = v.Writers(ctx); err != nil {
+		return nil, err
+	}
+	if name := table.client(); name != "" {
+		return nil, refuseOverwrite(fmt.Sprintf("client %q has written to it", name))
+	}
+	if len(table) > 0 || isRestoredFromDrafts(v, table) {
+		return table, nil
+	}
+	empty, err := conn.IsZero(ctx)
+	if err == nil && !empty {
+		err = refuseOverwrite("it was created with content")
+	}
+	return table, err
+}
+
+func refuseOverwrite(why string) error {
+	return fmt.Errorf("%w: the volume exists, and %s; give the file a volume of its own", replica.ErrRefused, why)
+}
+
+// openSource opens the file or device to copy, and returns its size in bytes. raw accepts a container.
+func openSource(v *volume.Volume, path string, raw bool) (src *os.File, size int64, err error) {
+	limit, err := v.ImageSize()
+	if err != nil {
+		return nil, 0, err
+	}
+	if st, err := os.Stat(path); err != nil {
+		return nil, 0, fmt.Errorf("init from: %w", err)
+	} else if m := st.Mode(); !m.IsRegular() && m&(fs.ModeDevice|fs.ModeCharDevice) != fs.ModeDevice {
+		return nil, 0, fmt.Errorf("%w: %s is neither a regular file nor a block device", replica.ErrRefused, path)
+	}
+	if src, err = os.Open(path); err != nil {
+		return nil, 0, fmt.Errorf("init from: %w", err)
+	}
+	same, err := isImage(v, src)
+	if err == nil && !same {
+		size, err = src.Seek(0, io.SeekEnd) // also works for devices
+	}
+	var container error
+	if !raw {
+		container = checkRaw(src)
+	}
+	switch {
+	case err != nil:
+		err = fmt.Errorf("init from %s: %w", path, err)
+	case same:
+		err = fmt.Errorf("%w: %s is the image itself, which would be zeroed first; content %q keeps what the image holds", replica.ErrRefused, path, client.InitKeep)
+	case container != nil:
+		err = container
+	case size > limit:
+		err = fmt.Errorf("%w: %s has %d bytes, the volume %d", server.ErrBadRequest, path, size, limit)
+	default:
+		return src, size, nil
+	}
+	return nil, 0, errors.Join(err, src.Close())
+}
+
+// copySource calls put with the non-zero blocks of src. It does not read the holes of a file.
+func copySource(ctx context.Context, v *volume.Volume, src *os.File, size int64, put func(image.Change) error) error {
+	w := v.BeginWork("init", size)
+	defer w.End()
+	buf := make([]byte, initStep)
+	for data := nextData(src, 0, size); data.Len() > 0; {
+		off := data.Lo
+		if err := ctx.Err(); err != nil {
+			return fmt.Errorf("init from %s: stopped at byte %d: %w", src.Name(), off, err)
+		}
+		n, err := src.ReadAt(buf[:min(initStep, data.Len())], off)
+		if err != nil && !errors.Is(err, io.EOF) || n == 0 {
+			return fmt.Errorf("init from %s: read at byte %d: %w", src.Name(), off, errors.Join(err, io.ErrUnexpectedEOF))
+		}
+		for _, c := range image.Writes(buf[:n], off, false) {
+			if err := put(c); err != nil {
+				return err
+			}
+		}
+		data.Lo += int64(n)
+		w.Reach(data.Lo)
+		if data.Len() == 0 {
+			data = nextData(src, data.Hi, size)
+		}
+	}
+	return nil
+}
+
+// nextData returns the first range of src from off on that is no hole, or an empty one. Where the system cannot tell,
+// the rest counts as data. So does the last sector, whose read fails if the file has shrunk meanwhile.
+func nextData(src *os.File, off, size int64) record.Extent {
+	const sector = 512
+	lo, err := src.Seek(off, unix.SEEK_DATA)
+	if errors.Is(err, unix.ENXIO) {
+		return record.Extent{Lo: max(off, (size-1)&^(sector-1)), Hi: size}
+	}
+	hi, holeErr := src.Seek(lo, unix.SEEK_HOLE)
+	if err != nil || holeErr != nil || lo < off || hi <= lo {
+		return record.Extent{Lo: off, Hi: size}
+	}
+	return record.Extent{Lo: min(lo, size), Hi: min(hi, size)}
+}
+
+// isImage reports whether an open file is the volume's image, under whatever name.
+func isImage(v *volume.Volume, f *os.File) (bool, error) {
+	a, err := f.Stat()
+	if err != nil {
+		return false, err
+	}
+	b, err := os.Stat(v.Local().Image)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil // Options.OpenImage supplied an image without a file
+	}
+	if err != nil {
+		return false, err
+	}
+	x, y := a.Sys().(*syscall.Stat_t), b.Sys().(*syscall.Stat_t)
+	device := x.Mode&syscall.S_IFMT == syscall.S_IFBLK && y.Mode&syscall.S_IFMT == syscall.S_IFBLK
+	return os.SameFile(a, b) || device && x.Rdev == y.Rdev, nil
+}

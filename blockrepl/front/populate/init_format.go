@@ -1,0 +1,44 @@
+package populate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/container"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+// Comes from: init.go. Does: recognizes a file that only contains a disk, which no client could boot or mount from
+// a volume. Goes to: a refusal that names the conversion.
+
+// checkRaw refuses a file that is a container.
+func checkRaw(f *os.File) error {
+	head := make([]byte, container.HeadBytes)
+	n, err := f.ReadAt(head, 0)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return fmt.Errorf("init: %w", err)
+	}
+	if c, ok := container.Recognize(f.Name(), head[:n]); ok {
+		return fmt.Errorf("%w: %s is %s, not a raw disk: %s, and give the result to --from; to store these bytes as they are, add --raw",
+			replica.ErrRefused, f.Name(), c.Is, c.Next)
+	}
+	return nil
+}
+
+// checkRawImage is checkRaw for an image that is to become the volume as it is.
+func checkRawImage(ctx context.Context, v *volume.Volume) error {
+	status, err := v.StatusSoon(ctx)
+	if err != nil || !status.Blank || v.Local().Late != "" { // Volume.Init refuses one that exists or has no open image
+		return err
+	}
+	f, err := os.Open(v.Local().Image)
+	if err != nil {
+		return nil // the image has no file, or Volume.Init reports why it is closed
+	}
+	defer f.Close()
+	return checkRaw(f)
+}

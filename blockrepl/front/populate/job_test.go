@@ -1,0 +1,84 @@
+package populate
+
+import (
+	"math"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Volumes store this text, so it must stay readable.
+func TestStoredJobOfVersion1IsRead(t *testing.T) {
+	const stored = `blockrepl init 1 clone 01020000-0000-0000-0000-000000000000 12 "2026-01-31 15:04" by a 00000000000000ff after 7 done true`
+	want := Job{Kind: kindClone, Source: record.VolumeID{1, 2}, Seq: 12, At: "2026-01-31 15:04", Server: record.MustServerID("a"), ID: "00000000000000ff", After: 7, Done: true}
+	if got, ok := writers.ParseJob(stored); !ok || Job(got) != want || want.identity() != stored {
+		t.Errorf("read %+v, %v; wrote %s", got, ok, want.identity())
+	}
+	if table := (writerTable{strings.Replace(stored, " 1 ", " 2 ", 1): 1}); table.owner() != nil || table.client() == "" {
+		t.Error("a job of an unknown version does not protect the volume as a client does")
+	}
+}
+
+// Rosters store these settings, so they must stay readable.
+func TestStoredSettingsOfARestoreFromDraftsAreRead(t *testing.T) {
+	const source = "01020000-0000-0000-0000-000000000000"
+	const stored = "continues=" + source + ":12:1769871840:true restored_at=2026-01-31+15%3A04%2B01%3A00"
+	var got client.Restored
+	restoredFromDrafts(stored, &got)
+	if want := (client.Restored{SourceUUID: source, To: "2026-01-31 15:04+01:00", Number: 12, Done: true}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestLongestJobFitsInAnIdentity(t *testing.T) {
+	j := Job{Kind: kindRestore, Seq: math.MaxUint64, At: strings.Repeat("x", atMax), Server: record.MustServerID("12345678"), ID: "00000000000000ff"}
+	fresh := len(j.identity())
+	if j.After = math.MaxUint64; fresh > jobBytesMax || writers.Identity(j.identity()) != j.identity() {
+		t.Errorf("a job has %d to %d bytes", fresh, len(j.identity()))
+	}
+}
+
+func TestFirstOfTwoRacingJobsOwnsTheVolume(t *testing.T) {
+	entry := func(id string, after record.Seq) string {
+		return (&Job{Kind: kindClone, Server: record.MustServerID("a"), ID: id, After: after}).identity()
+	}
+	table := writerTable{entry("winner", 0): 3, entry("loser", 0): 4, volume.InitIdentity: 5}
+	if got := table.owner(); got.ID != "winner" || got.Gen != 3 || table.client() != "" {
+		t.Errorf("owner %+v, client %q", got, table.client())
+	}
+	if table[entry("next", 3)] = 9; table.owner().ID != "next" {
+		t.Errorf("owner %+v, want its successor", table.owner())
+	}
+}
+
+func TestJobSuccessionRules(t *testing.T) {
+	job := func(kind string, source byte, seq uint64, at string) Job {
+		return Job{Kind: kind, Source: record.VolumeID{source}, Seq: seq, At: at}
+	}
+	clone, restore := job(kindClone, 1, 5, "-15m"), job(kindRestore, 1, 5, "")
+	for name, c := range map[string]struct {
+		earlier, next    Job
+		unfinished, done bool
+	}{
+		"same clone":              {clone, clone, true, true},
+		"same number":             {clone, job(kindClone, 1, 5, "monday"), true, true},
+		"same words, later":       {clone, job(kindClone, 1, 6, "-15m"), true, false},
+		"other snapshot":          {clone, job(kindClone, 1, 6, "friday"), false, false},
+		"namesake of the source":  {clone, job(kindClone, 2, 5, "-15m"), false, false},
+		"restore over a clone":    {clone, job(kindRestore, 1, 5, "-15m"), false, false},
+		"clone over a restore":    {restore, job(kindClone, 1, 5, ""), false, false},
+		"same restore, later":     {restore, job(kindRestore, 1, 6, ""), true, true},
+		"restore of another time": {restore, job(kindRestore, 1, 4, "4"), true, true},
+		"restore of another disk": {restore, job(kindRestore, 2, 5, ""), true, true},
+	} {
+		for done, want := range map[bool]bool{false: c.unfinished, true: c.done} {
+			if c.earlier.Done = done; c.next.mayFollow(&c.earlier) != want {
+				t.Errorf("%s, earlier job done %v: want %v", name, done, want)
+			}
+		}
+	}
+}

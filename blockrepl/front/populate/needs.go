@@ -1,0 +1,119 @@
+package populate
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the command backup remove, and the archiver before it prunes. Does: adds to the needs that the archive shows
+// those that only the servers know: running restores, and restored volumes that are not described yet (rule H4). Goes
+// to: the caller.
+
+// needsRoute returns the states of an archived volume that a server's restores read, or that its volumes began from.
+var needsRoute = relay.Route[needsRequest, []archive.Need]{Path: "/peer/archive/needs"}
+
+type needsRequest struct {
+	Source record.VolumeID `json:"source"`
+}
+
+func (s *Service) localNeeds(_ context.Context, q needsRequest) (list []archive.Need, _ error) {
+	for key, name := range s.reading.Range {
+		if plan := key.(*planned); plan.from.Volume == q.Source {
+			list = append(list, archive.Need{Name: name.(string), Restoring: true, Number: plan.Base.At.Seq})
+		}
+	}
+	for _, v := range s.server.Volumes() {
+		st, standby := v.State(), cmp.Or(v.Standby(), &writers.Standby{})
+		o := cmp.Or(v.Succeeds(), archive.ParseOrigin(st.Roster.Settings.Get(roster.KeyContinues)))
+		archived := st.HasCopy && !st.Roster.Settings.NoBackup() && standby.Phase == writers.Active && !s.server.Lifecycle().IsStale(v)
+		if archived && o != nil && o.Volume == q.Source && o.Number > 0 {
+			list = append(list, archive.Need{Volume: v.UUID(), Name: v.Name(), Since: o.Since, Number: o.Number})
+		} else if archived && s.isRecoveredFrom(v.UUID(), q.Source) {
+			list = append(list, archive.Need{Volume: v.UUID(), Name: v.Name()})
+		}
+	}
+	return list, nil
+}
+
+// isRecoveredFrom reports whether the directory says that a volume began with an image of source.
+func (s *Service) isRecoveredFrom(id, source record.VolumeID) bool {
+	entry, _ := s.server.Directory().Table().Volume(id)
+	return slices.ContainsFunc(entry.Terms, func(e terms.Event) bool { return e.Cause == terms.Recovered && e.Origin.Volume == source })
+}
+
+// Needs returns the reasons to keep states of a's volume. c is the catalog of a's store. A server that does not
+// answer runs no restore, and its volumes count as far as the archive describes them.
+func (s *Service) Needs(ctx context.Context, c *archive.Catalog, a *archive.Archive) ([]archive.Need, error) {
+	var known []archive.Need
+	servers := s.server.Directory().View().Where(func(o directory.Seen) bool { return !o.Door })
+	for _, r := range needsRoute.Within(2*s.server.Host().PeerTimeout).All(ctx, s.server.Relay, servers, needsRequest{a.Volume}) {
+		known = append(known, r.Answer...)
+	}
+	ours, err := c.Unmet(ctx, a, known)
+	if err != nil {
+		return nil, err
+	}
+	described, err := c.Needs(ctx, a)
+	return slices.Concat(ours, described), cmp.Or(err, ctx.Err())
+}
+
+// catalogKept is how long one reading of the catalog serves the prunings of all volumes. The next reading lists
+// the volumes again, and reads only those that have changed.
+const catalogKept = 10 * time.Minute
+
+// cachedCatalog is the catalog of the server's own archive.
+type cachedCatalog struct {
+	mu      sync.Mutex // guards the other fields
+	catalog *archive.Catalog
+	reader  *archive.CatalogReader // for store and key
+	store   string
+	key     archive.Key
+	read    time.Time
+}
+
+func (c *cachedCatalog) get(ctx context.Context, a *archive.Archive) (*archive.Catalog, error) {
+	c.mu.Lock()
+	if c.reader == nil || c.store != a.Store.String() || !slices.Equal(c.key, a.Key) {
+		c.reader = archive.NewCatalogReader(archive.NewHeartbeats(), archive.EntryKept)
+		c.store, c.key, c.read = a.Store.String(), a.Key, time.Time{}
+	}
+	catalog, reader, fresh := c.catalog, c.reader, time.Since(c.read) < catalogKept
+	c.mu.Unlock()
+	if fresh {
+		return catalog, nil
+	}
+	catalog, err := reader.Read(ctx, a.Store, a.Key)
+	if err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.reader == reader {
+		c.catalog, c.read = catalog, time.Now()
+	}
+	return catalog, nil
+}
+
+// neededNumbers implements archiver.NeededFunc.
+func (s *Service) neededNumbers(ctx context.Context, a *archive.Archive) (numbers []record.Seq, _ error) {
+	catalog, err := s.catalog.get(ctx, a)
+	if err != nil {
+		return nil, err
+	}
+	needs, err := s.Needs(ctx, catalog, a)
+	for _, n := range needs {
+		numbers = append(numbers, n.Number)
+	}
+	return numbers, err
+}

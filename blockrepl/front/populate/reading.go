@@ -1,0 +1,53 @@
+package populate
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package browse. Does: plans a restore that will only be read, so that both mean the same bytes. Goes to:
+// archive.Plan.Open.
+
+// Reading is the plan of a backup that is opened instead of restored.
+type Reading struct {
+	*archive.Plan
+	// Snapshot is the name of the snapshot that the plan reads, or "".
+	Snapshot string
+	// Remarks say in English why the state may not be the one that the user expects.
+	Remarks []string
+}
+
+// PlanReading plans the state that a restore of the archived volume name would give at a moment, or the newest state if at
+// is "". It avoids the long listings, so the plan may lack objects that a restore would have found missing.
+func PlanReading(ctx context.Context, s *server.Server, name, at string) (*Reading, error) {
+	return planReading(ctx, s, name, at, true)
+}
+
+// PlanReadingChecked is like PlanReading, but passes over an incomplete base, as a restore does.
+func PlanReadingChecked(ctx context.Context, s *server.Server, name, at string) (*Reading, error) {
+	return planReading(ctx, s, name, at, false)
+}
+
+func planReading(ctx context.Context, s *server.Server, name, at string, near bool) (*Reading, error) {
+	q := &client.FromArchiveRequest{To: at, AcceptLoss: true} // a reader needs no options
+	plan, report, err := planRequest(ctx, s, name, record.VolumeID{}, q, near)
+	if err != nil {
+		return nil, err
+	}
+	r := &Reading{Plan: plan.Plan, Snapshot: plan.snapshot, Remarks: report.Remarks}
+	if report.Unfinished != "" {
+		r.Remarks = append(r.Remarks, report.Unfinished)
+	}
+	if report.Baseless != "" {
+		r.Remarks = append(r.Remarks, fmt.Sprintf("volume %.8s has no base (full backup) yet, so this backup shows the state from which it began, without later writes", report.Baseless))
+	}
+	if report.Lost {
+		r.Remarks = append(r.Remarks, "the archive has later writes, but cannot restore them before its next base (full backup)")
+	}
+	return r, nil
+}

@@ -1,0 +1,164 @@
+package populate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: clone and restore. Does: reserves a volume for one job, connects that job to it, and records when
+// the content is complete. Goes to: the volume's table of writers (job.go).
+//
+// Safety does not depend on knowing whether an earlier job still runs. Each job writes with a higher token than
+// the one before, so the master discards the earlier job's writes.
+
+// runsRoute asks a server whether it is running the job with the id {name}.
+var runsRoute = relay.Route[relay.None, bool]{Path: "GET /v1/jobs/{name}"}
+
+const (
+	// runningWait bounds that question. A server that takes longer counts as stopped.
+	runningWait = 3 * time.Second
+	// recordTries bounds the attempts to record a job while others attach to the volume, and recordPause
+	// separates them.
+	recordTries = 5
+	recordPause = 100 * time.Millisecond
+)
+
+// startJob returns a job that counts as running until ctx ends or end is called.
+func (s *Service) startJob(ctx context.Context, kind string, source record.VolumeID, seq uint64, at string) (j Job, end func()) {
+	j = s.describeJob(kind, source, seq, at)
+	j.ID = fmt.Sprintf("%016x", rand.Uint64())
+	s.running.Store(j.ID, ctx)
+	return j, func() { s.running.Delete(j.ID) }
+}
+
+// describeJob returns a job without an id, which is enough for admit.
+func (s *Service) describeJob(kind string, source record.VolumeID, seq uint64, at string) Job {
+	return Job{Kind: kind, Source: source, Seq: seq, At: at[:min(len(at), atMax)], Server: s.server.ID()}
+}
+
+// Runs reports whether this server is running the job or drill with that id.
+func (s *Service) Runs(id string) bool {
+	ctx, ok := s.running.Load(id)
+	return ok && ctx.(context.Context).Err() == nil
+}
+
+// runsAt is like Runs, for any server.
+func (s *Service) runsAt(ctx context.Context, at record.ServerID, id string) bool {
+	runs, err := runsRoute.On(id, record.VolumeID{}).Within(runningWait).Call(ctx, s.server.Relay, at, relay.None{})
+	return err == nil && runs
+}
+
+// admit returns why j may not take v over, or nil.
+func (s *Service) admit(ctx context.Context, v *volume.Volume, table writerTable, j *Job) error {
+	switch owner := table.owner(); {
+	case table.client() == "" && (isClone(v, table) || j.Kind == kindClone && wire.Prefilled(v.UUID())):
+		return fmt.Errorf("%w: volume %s holds a complete clone; choose another name; or, if nobody needs it: blockrepl volume remove %[2]s",
+			replica.ErrRefused, v.Name())
+	case owner == nil || owner.ID == j.ID || table.client() != "":
+		return table.checkUnused(v.Name())
+	case s.runsAt(ctx, owner.Server, owner.ID):
+		return fmt.Errorf("%w: another command, at server %s, is filling volume %s with a %s; wait for it, or choose another name",
+			replica.ErrRefused, owner.Server, v.Name(), s.describe(owner))
+	case j.mayFollow(owner):
+		return nil
+	case owner.Done:
+		return fmt.Errorf("%w: volume %s holds a complete %s; choose another name; or, if nobody needs it: blockrepl volume remove %[2]s",
+			replica.ErrRefused, v.Name(), s.describe(owner))
+	default:
+		return fmt.Errorf("%w: volume %s holds an unfinished %s; choose another name; or, if nobody will finish it: blockrepl volume remove %[2]s",
+			replica.ErrRefused, v.Name(), s.describe(owner))
+	}
+}
+
+// describe names the content of a job, such as "clone of vol0@monday (number 12)".
+func (s *Service) describe(j *Job) string {
+	source := j.Source.String()
+	if v := s.server.VolumeByID(j.Source); v != nil {
+		source = v.Name()
+	}
+	if j.At != "" {
+		source += "@" + j.At
+	}
+	return fmt.Sprintf("%s of %s (number %d)", j.Kind, source, j.Seq)
+}
+
+// reserve makes the clone j the owner of v. complete is set if an earlier run of the same clone has copied everything.
+func (s *Service) reserve(ctx context.Context, v *volume.Volume, j Job) (complete bool, err error) {
+	err = recordJob(ctx, v, func(table writerTable) (*Job, error) {
+		owner := table.owner()
+		j.Done = owner != nil && owner.Done
+		return &j, s.admit(ctx, v, table, &j)
+	})
+	return j.Done, err
+}
+
+// complete records that the job with that id has written all of v.
+func complete(ctx context.Context, v *volume.Volume, id string) error {
+	return recordJob(ctx, v, func(table writerTable) (*Job, error) {
+		j, err := ownedBy(v, table, id)
+		if err == nil {
+			j.Done = true
+		}
+		return j, err
+	})
+}
+
+// ownedBy returns the job with that id, provided that v is still reserved for it and has had no real client.
+func ownedBy(v *volume.Volume, table writerTable, id string) (*Job, error) {
+	owner := table.owner()
+	if owner == nil || owner.ID != id {
+		return nil, fmt.Errorf("%w: another command has taken over volume %s", replica.ErrRefused, v.Name())
+	}
+	return owner, table.checkUnused(v.Name())
+}
+
+// recordJob stores the job that decide returns. It calls decide again if the table has changed meanwhile.
+func recordJob(ctx context.Context, v *volume.Volume, decide func(writerTable) (*Job, error)) error {
+	for try := 1; ; try++ {
+		table, err := v.CurrentWriters(ctx)
+		if err != nil {
+			return err
+		}
+		j, err := decide(table)
+		if err != nil {
+			return err
+		}
+		if err = storeJob(ctx, v, table, *j); !errors.Is(err, volume.ErrAborted) {
+			return err
+		}
+		if try == recordTries || !clock.Sleep(ctx, recordPause) {
+			return fmt.Errorf("record the %s in volume %s: %w", j.Kind, v.Name(), err)
+		}
+	}
+}
+
+// storeJob replaces the owner in table with j. It returns volume.ErrAborted if another entry came first.
+func storeJob(ctx context.Context, v *volume.Volume, table writerTable, j Job) error {
+	j.After = 0
+	if owner := table.owner(); owner != nil {
+		j.After = owner.Gen
+	}
+	conn, err := v.AttachSelf(ctx, j.identity(), 0, table.fence())
+	if err != nil {
+		return err
+	}
+	if err := conn.Close(); err != nil {
+		return err
+	}
+	v.AwaitRelease(ctx)
+	// On a shared volume the master's fence ignores other identities.
+	if table, err = v.Writers(ctx); err == nil && table.owner().identity() != j.identity() {
+		return volume.ErrAborted
+	}
+	return err
+}

@@ -1,0 +1,263 @@
+package populate
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the restore command, with a plan from restore_plan.go. Does: replays an archive into an unused volume.
+// Goes to: restore_local.go if a new volume may replace that; otherwise the loader of init.go, and restore_note.go.
+
+// restore is one run of FromArchive.
+type restore struct {
+	*Service
+	content
+	v      *volume.Volume // after a restore from drafts the new volume, or nil if this server has yet to add it
+	plan   *planned
+	job    Job
+	report *client.FromArchiveReport
+}
+
+// FromArchive restores an archived state into v. If the store becomes unreachable, it waits and resumes where
+// it stopped. Into a partial volume it also resumes an earlier run of the same request.
+func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.FromArchiveRequest) (r client.FromArchiveReport, err error) {
+	size, err := v.ImageSize()
+	if err != nil {
+		return r, fmt.Errorf("%w: %w", replica.ErrRefused, err)
+	}
+	if err := v.CheckNoStandby(); err != nil {
+		return r, err
+	}
+	began := time.Now()
+	table, err := v.Writers(ctx)
+	if err != nil {
+		return r, err
+	}
+	if err := writerTable(table).checkUnused(v.Name()); err != nil {
+		return r, fmt.Errorf("%w, and a restore never overwrites such a volume; restore it under another name: blockrepl backup restore NEW --source %s; or roll it back: blockrepl snapshot rollback %s@NAME|TIME", err, cmp.Or(q.Volume, v.Name()), v.Name())
+	}
+	if q.As != nil {
+		if err := s.checkFinal(ctx, v, q.As); err != nil {
+			return r, err
+		}
+	}
+	plan, r, err := s.planRestore(ctx, v.Name(), v.UUID(), &q)
+	if err != nil {
+		return r, err
+	}
+	if need := r.VolumeBytes; size < need {
+		return r, fmt.Errorf("%w: volume %s has %d bytes, and the archived volume had %d; enlarge it first: blockrepl volume resize %s %d", replica.ErrRefused, v.Name(), size, need, v.Name(), need)
+	}
+	r.VolumeBytes = size
+	job, endJob := s.startJob(ctx, kindRestore, plan.Head.Volume, r.Number, q.To)
+	defer endJob()
+	if err := s.admit(ctx, v, table, &job); err != nil || q.DryRun {
+		return r, err
+	}
+	s.reading.Store(plan, v.Name())
+	defer s.reading.Delete(plan)
+	run := &restore{Service: s, v: v, plan: plan, job: job, report: &r}
+	var made bool
+	if q.As != nil && run.mayDraft(table, q.As.Name) {
+		made, err = run.fromDrafts(ctx, q.As)
+	}
+	if !made && err == nil {
+		err = run.throughJournal(ctx)
+	}
+	if err != nil {
+		return r, err
+	}
+	r.Done, r.Seconds = true, time.Since(began).Seconds()
+	if run.v != nil {
+		run.v.PostNote(&replica.Note{Text: replica.NoteRestored, Args: []any{"archive", r.From, "number", r.Number, "time", r.Time}})
+	}
+	return r, nil
+}
+
+// throughJournal writes the content to the volume as a client.
+func (r *restore) throughJournal(ctx context.Context) error {
+	v := r.v
+	r.content = content{from: r.report.From, copy: r.replay}
+	if _, err := v.Init(ctx, client.InitCopy, loader{v, func() (*content, error) { return &r.content, nil }, r.begin}); err != nil {
+		return err
+	}
+	if err := r.mustNote(ctx, v, r.finalNote(v.Name())); err != nil {
+		return fmt.Errorf("%w: volume %s has its content, but no record of its origin; type the command again: %w", replica.ErrIncomplete, v.Name(), err)
+	}
+	if status, err := v.StatusSoon(ctx); err == nil { // the restore has succeeded either way
+		r.report.UUID, r.report.State, r.report.Servers = status.Config.UUID.String(), client.VolumeState(status.State), copiesOf(&status)
+	}
+	return nil
+}
+
+// finalNote returns the settings that a whole volume of that name gets.
+func (r *restore) finalNote(name string) roster.Settings {
+	origin := archive.Origin{Volume: r.job.Source, Number: record.Seq(r.report.Number), Time: r.server.Wall(), SameName: isNamedAfter(name, r.plan.from.Name)}
+	// A lost volume is also replaced under the name that it had at the restored time. One that lives here has given that name up.
+	if source, _ := r.server.Directory().Table().Volume(r.job.Source); source.State != directory.Living && isNamedAfter(name, r.plan.called) {
+		origin.SameName = true
+	}
+	return roster.Settings("").With(roster.KeyContinues, origin.String()).With(roster.KeyRestoring, "").WithClaim(r.report.Claim)
+}
+
+// isNamedAfter reports whether a volume has the name of its source, or will when it is no longer partial.
+func isNamedAfter(name, source string) bool {
+	return strings.TrimSuffix(name, client.PartialSuffix) == source
+}
+
+// reserveFor makes the job the owner of the volume, and returns the one before. The journal may follow the drafts, so it
+// may be called twice.
+func (r *restore) reserveFor(ctx context.Context) (earlier *Job, err error) {
+	err = recordJob(ctx, r.v, func(table writerTable) (*Job, error) {
+		earlier = table.owner()
+		return &r.job, r.admit(ctx, r.v, table, &r.job)
+	})
+	return earlier, err
+}
+
+// begin reserves the volume, decides whether to resume the job before, and returns the id of this one.
+func (r *restore) begin(ctx context.Context) (string, error) {
+	earlier, err := r.reserveFor(ctx)
+	if err != nil {
+		return "", err
+	}
+	settings := r.v.State().Roster.Settings
+	r.resumes = resumable(r.v) && r.plan.Resume(r.job.markOf(earlier, settings))
+	r.report.Resumed = r.resumes
+	if !r.resumes && settings.Get(roster.KeyContinues) == "" {
+		return r.job.ID, nil
+	}
+	return r.job.ID, r.mustNote(ctx, r.v, progressNote(&r.job, r.plan.Plan).With(roster.KeyContinues, ""))
+}
+
+// replay implements content.copy.
+func (r *restore) replay(ctx context.Context, put func(image.Change) error, flush func() error) error {
+	to, notes := r.destination(put), flush != nil && (r.resumes || resumable(r.v))
+	if !notes {
+		to.front = make([]byte, min(frontBytes, r.report.SizeBytes))
+	}
+	began, noted := time.Now(), time.Now()
+	return r.read(ctx, to, func() {
+		if notes && time.Since(noted) >= min(max(time.Since(began)/10, noteEveryMin), noteEveryMax) && flush() == nil {
+			_ = r.note(ctx, r.v, progressNote(&r.job, r.plan.Plan)) // the note before stays true
+			noted = time.Now()
+		}
+	})
+}
+
+// read carries out the plan, and calls stepped after each of its steps.
+func (r *restore) read(ctx context.Context, to *restored, stepped func()) error {
+	work, from := r.v.BeginWork("restore", r.report.ReadBytes), r.report.From
+	defer work.End()
+	r.plan.Waits = func(err error) {
+		work.Wait(err)
+		if err != nil {
+			r.v.Warn("the restore waits for the archive", "archive", from, "err", err)
+		}
+	}
+	end, err := r.plan.Restore(ctx, to, func(steps int) {
+		work.Reach(int64(steps) * archive.ChunkBytes)
+		stepped()
+	})
+	if err != nil {
+		return fmt.Errorf("restore from %s: %w", from, err)
+	}
+	r.report.Number, r.report.Time, r.report.SizeBytes = uint64(end.Seq), time.Unix(0, end.Time).UTC(), to.had
+	err = to.end()
+	r.report.WrittenBytes = to.wrote
+	return err
+}
+
+// frontBytes is the size of the volume's start, which is written last. An interrupted restore thus shows no
+// partition table or file system, and cannot be mistaken for a complete one. A partial volume has its name for that.
+const frontBytes = 1 << 20
+
+// restored is the destination of an archive.Plan.
+type restored struct {
+	put   func(image.Change) error
+	size  int64 // of the destination
+	had   int64 // size of the archived volume
+	wrote int64 // bytes, excluding zeroes
+	front []byte
+	// blankFrom is the offset from which on the destination holds only zeroes, so that none need to be put there.
+	blankFrom int64
+}
+
+// destination returns the destination of this run, which is blank unless the run continues another.
+func (r *restore) destination(put func(image.Change) error) *restored {
+	to := &restored{put: put, size: r.report.VolumeBytes}
+	if r.report.Resumed {
+		to.blankFrom = to.size
+	}
+	return to
+}
+
+// Write turns blocks of zeroes into holes, so that a thin volume stays thin.
+func (r *restored) Write(p []byte, off int64) (err error) {
+	for _, c := range image.Writes(p, off, true) {
+		if c.Kind == record.KindWrite {
+			err = r.writeData(c.Data, c.Off)
+		} else {
+			err = r.Zero(c.Off, c.Len)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *restored) writeData(p []byte, off int64) error {
+	r.wrote += int64(len(p))
+	r.blankFrom = max(r.blankFrom, off+int64(len(p)))
+	if off < int64(len(r.front)) {
+		n := copy(r.front[off:], p)
+		p, off = p[n:], off+int64(n)
+	}
+	if len(p) == 0 {
+		return nil
+	}
+	return r.put(image.Change{Kind: record.KindWrite, Off: off, Len: int64(len(p)), Data: p})
+}
+
+func (r *restored) Zero(off, n int64) error {
+	if front := int64(len(r.front)); off < front {
+		m := min(n, front-off)
+		clear(r.front[off : off+m])
+		off, n = off+m, n-m
+	}
+	if n == 0 || off >= r.blankFrom {
+		return nil
+	}
+	return r.put(image.Change{Kind: record.KindTrim, Off: off, Len: n})
+}
+
+func (r *restored) Resize(size int64) error {
+	if size > r.size {
+		return fmt.Errorf("%w: the volume has %d bytes, but the archived volume grew to %d: enlarge it first", replica.ErrRefused, r.size, size)
+	}
+	r.had = size
+	return nil
+}
+
+func (r *restored) end() error {
+	for _, c := range slices.Backward(image.Writes(r.front, 0, false)) { // the first sector comes last
+		if err := r.put(c); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,271 @@
+package populate
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/staging"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: restore.go, for a partial volume that is to become NAME. Does: reads the archive once, on this server,
+// into a draft on each member, and creates NAME on those as a clone is created. Goes to: restore_feed.go, and
+// CreateClone.
+//
+// The partial volume stays empty, and NAME has its content before its first record. So no journal holds that content,
+// and the archive gets it as a base only. A member that drops out gets a resync once NAME exists.
+//
+// Each draft notes how far it has come. A later run, at any member, continues on the drafts that suit its plan, if they
+// are enough to found the volume. A server that restarts has lost its draft.
+
+// batchTimeouts bounds a member's answer to a batch, in peer timeouts. The last batch waits for an fsync of the whole
+// draft, and has only the limit of any call.
+const batchTimeouts = 10
+
+// beginRequest is the request of beginStep.
+type beginRequest struct {
+	Job  string `json:"job"`
+	Name string `json:"name"` // of the restored volume
+	staging.Start
+}
+
+// The steps, each on a member of the partial volume.
+var (
+	progressStep = relay.Route[relay.None, staging.Progress]{Path: "/v1/volumes/{name}/restore-progress"}
+	beginStep    = relay.Route[beginRequest, relay.None]{Path: "/v1/volumes/{name}/restore-begin"}
+	batchStep    = relay.Route[relay.Bytes, relay.None]{Path: "/v1/volumes/{name}/restore-batch-1"}
+)
+
+func (s *Service) serveProgress(ctx context.Context, v *volume.Volume, _ relay.None) (staging.Progress, error) {
+	return s.server.Storage().Drafts().Progress(ctx, v.UUID())
+}
+
+func (s *Service) serveBegin(ctx context.Context, v *volume.Volume, q beginRequest) (relay.None, error) {
+	job, err := owningJob(ctx, v, q.Job, q.Name)
+	if err == nil {
+		err = s.server.Storage().Drafts().Begin(ctx, orderOf(v, job, q.Name), q.Start)
+	}
+	return relay.None{}, err
+}
+
+func (s *Service) serveBatch(ctx context.Context, v *volume.Volume, encoded relay.Bytes) (relay.None, error) {
+	b, err := decodeBatch(encoded)
+	if err != nil {
+		return relay.None{}, err
+	}
+	if relay.CallOf(ctx).From != s.server.ID() {
+		v.Share.Refill.Served()
+	}
+	return relay.None{}, s.server.Storage().Drafts().Put(ctx, b)
+}
+
+func orderOf(partial *volume.Volume, j *Job, name string) staging.Order {
+	return staging.Order{Key: partial.UUID(), Volume: cloneID(partial.UUID(), j.ID), Name: name, Source: j.Source}
+}
+
+// allDraft reports whether every linked server can take part in a restore from drafts, which needs TLS.
+func (s *Service) allDraft() bool {
+	return !slices.ContainsFunc(s.server.Host().Links.Up(), func(l *peer.Link) bool { return !l.Private() })
+}
+
+// checkFinal validates the part of a request that concerns the volume which replaces v.
+func (s *Service) checkFinal(ctx context.Context, v *volume.Volume, final *client.FinalVolume) error {
+	if !client.ValidName(final.Name) || !resumable(v) {
+		return fmt.Errorf("%w: %q cannot replace %s: that needs a valid name, and a volume whose name ends in %s", server.ErrBadRequest, final.Name, v.Name(), client.PartialSuffix)
+	}
+	if err := option.Values(final.Options).Only(option.IsLate).Check(); err != nil {
+		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	return s.server.Lifecycle().Available(ctx, final.Name)
+}
+
+// mayDraft reports whether the partial volume can be replaced: it holds nothing, and not the image of its successor.
+func (r *restore) mayDraft(table writerTable, name string) bool {
+	_, written := table[volume.InitIdentity]
+	return r.allDraft() && !written && !wire.Prefilled(r.v.UUID()) && r.v.Pinned() == "" &&
+		filepath.Base(r.v.Local().Image) != filepath.Base(datadir.ImageFile("", name))
+}
+
+// fromDrafts restores into drafts, and creates the final volume. It returns false and no error if too few members can
+// begin one, and the partial volume must be filled instead.
+func (r *restore) fromDrafts(ctx context.Context, final *client.FinalVolume) (made bool, err error) {
+	if _, err := checkOverwrite(ctx, r.v); err != nil {
+		return false, err
+	}
+	if _, err := r.reserveFor(ctx); err != nil {
+		return false, err
+	}
+	status, err := r.v.StatusSoon(ctx)
+	if err != nil {
+		return false, err
+	}
+	c := &clone{s: r.Service, partialID: r.v.UUID(), roster: status.Config.Members, job: r.job.ID}
+	c.Volume, c.Partial, c.Servers = final.Name, r.v.Name(), copiesOf(&status)
+	f := r.newFeed(ctx, c)
+	if err := r.beginDrafts(ctx, c, f); err != nil {
+		if ctx.Err() == nil {
+			r.server.Logger().Info("the servers cannot write a restore directly into their images, so it is written through the journal, which is slower", "volume", final.Name, "reason", err)
+			c.dropDrafts(ctx)
+		}
+		r.plan.Rewind()
+		return false, ctx.Err()
+	}
+	founders, err := r.feedAll(ctx, f)
+	if err != nil {
+		return false, loader{v: r.v}.incomplete(err)
+	}
+	settings := r.finalNote(final.Name).With(roster.KeyRestoredAt, url.QueryEscape(r.job.At))
+	create := CreateCloneRequest{Founders: c.withWitnesses(founders), Settings: settings, Options: option.Values(final.Options).Only(option.IsLate)}
+	if err := c.create(ctx, create); err != nil {
+		return false, err
+	}
+	r.report.Volume, r.report.UUID, r.report.Servers, r.report.State = final.Name, c.UUID, c.Servers, client.StateHealthy
+	if len(c.Absent) > 0 {
+		r.report.State = client.StateDegraded
+	}
+	r.v = r.server.VolumeByID(c.partialID)
+	return true, nil
+}
+
+// withWitnesses returns the founders, given the members that have a draft. A witness needs only a link.
+func (c *clone) withWitnesses(drafted []record.ServerID) (founders []record.ServerID) {
+	for _, m := range c.roster {
+		if slices.Contains(drafted, m.ID) || m.Role == roster.Witness && slices.Contains(c.s.server.Linked(), m.ID) {
+			founders = append(founders, m.ID)
+		}
+	}
+	return founders
+}
+
+// newFeed returns a feed for the copies of c. Asynchronous ones would slow it down, and get a resync instead.
+func (r *restore) newFeed(ctx context.Context, c *clone) *feed {
+	f := &feed{ctx: ctx, order: orderOf(r.v, &r.job, c.Volume), gate: &r.v.Share.Refill, self: r.server.ID()}
+	var all []record.ServerID
+	for _, m := range c.roster {
+		all = append(all, m.ID)
+		if m.Role == roster.Copy {
+			f.servers = append(f.servers, m.ID)
+		}
+	}
+	f.enough = func(servers []record.ServerID) bool {
+		return roster.CanFound(c.roster, roster.Without(all, c.withWitnesses(servers)...))
+	}
+	f.send = func(ctx context.Context, to record.ServerID, batch []byte) error {
+		step := batchStep.On(c.Partial, c.partialID)
+		if !isLast(batch) {
+			step = step.Within(batchTimeouts * r.server.Host().PeerTimeout)
+		}
+		_, err := step.Call(ctx, r.server.Relay, to, batch)
+		return err
+	}
+	return f
+}
+
+// beginDrafts readies the drafts of f's servers, and drops the servers that have none then.
+func (r *restore) beginDrafts(ctx context.Context, c *clone, f *feed) error {
+	found := map[record.ServerID]staging.Progress{}
+	for _, a := range progressStep.On(c.Partial, c.partialID).Within(runningWait).All(ctx, r.server.Relay, f.servers, relay.None{}) {
+		found[a.From] = a.Answer
+	}
+	kept, mark := r.job.resumption(f.servers, found, r.plan.StepsOf)
+	dataBytes, err := r.plan.BaseBytes(ctx)
+	if err != nil {
+		dataBytes = r.plan.Base.Bytes() // the replay waits for the store, or reports its error
+	}
+	start := staging.Start{SizeBytes: r.report.VolumeBytes, DataBytes: min(r.report.VolumeBytes, dataBytes)}
+	r.report.Resumed = f.enough(kept) && r.plan.Resume(mark)
+	if r.report.Resumed {
+		f.servers, start.Note = kept, r.draftNote()
+	} else {
+		f.holds = func(p []byte, off int64) bool { return r.server.Storage().Drafts().Holds(ctx, f.order, p, off) }
+	}
+	for _, id := range f.servers {
+		if r.report.Resumed {
+			start.Keep = found[id].Volume
+		}
+		_, err := beginStep.On(c.Partial, c.partialID).Within(batchTimeouts*r.server.Host().PeerTimeout).
+			Call(ctx, r.server.Relay, id, beginRequest{Job: r.job.ID, Name: c.Volume, Start: start})
+		f.note(id, err)
+	}
+	_, err = f.left()
+	return err
+}
+
+// draftNote is what a draft remembers of its run.
+type draftNote struct {
+	At   string `json:"at"`
+	Seq  uint64 `json:"seq"`
+	Mark string `json:"mark"`
+}
+
+func (r *restore) draftNote() string {
+	text, _ := json.Marshal(draftNote{r.job.At, r.job.Seq, r.plan.Mark()}) // strings and a number
+	return string(text)
+}
+
+// resumption returns the servers whose drafts j can continue, and the mark of the one that lags most. stepsOf is
+// archive.Plan.StepsOf.
+func (j *Job) resumption(servers []record.ServerID, found map[record.ServerID]staging.Progress, stepsOf func(string) int) (kept []record.ServerID, mark string) {
+	for _, id := range servers {
+		var n draftNote
+		if json.Unmarshal([]byte(found[id].Note), &n) != nil || n.At != j.At || n.Seq > j.Seq || stepsOf(n.Mark) == 0 {
+			continue
+		}
+		kept = append(kept, id)
+		if mark == "" || stepsOf(n.Mark) < stepsOf(mark) {
+			mark = n.Mark
+		}
+	}
+	return kept, mark
+}
+
+// feedAll replays the archive, and returns the servers whose drafts are whole then.
+func (r *restore) feedAll(ctx context.Context, f *feed) ([]record.ServerID, error) {
+	r.plan.Gate = r.v.Share.Refill.Stage()
+	noted := time.Now()
+	err := r.read(ctx, r.destination(f.put), func() {
+		if time.Since(noted) >= noteEveryMin {
+			_ = f.flush(r.draftNote(), false) // the next batch meets the same error
+			noted = time.Now()
+		}
+	})
+	if err == nil {
+		err = f.flush(r.draftNote(), true)
+	}
+	servers, last := f.wait()
+	return servers, cmp.Or(err, last)
+}
+
+// restoredFromDrafts fills in what the settings of such a volume say about its restore.
+func restoredFromDrafts(settings roster.Settings, r *client.Restored) {
+	if o := archive.ParseOrigin(settings.Get(roster.KeyContinues)); o != nil {
+		r.To, _ = url.QueryUnescape(settings.Get(roster.KeyRestoredAt)) // "" if it is malformed
+		r.SourceUUID, r.Number, r.Done = o.Volume.String(), uint64(o.Number), true
+	}
+}
+
+// isRestoredFromDrafts reports whether a restore has made v, and no job has filled it since.
+func isRestoredFromDrafts(v *volume.Volume, table writerTable) bool {
+	return wire.Prefilled(v.UUID()) && table.owner() == nil && v.State().Roster.Settings.Get(roster.KeyContinues) != ""
+}
+
+// isClone reports whether a clone has made v from drafts. Such a volume takes no job.
+func isClone(v *volume.Volume, table writerTable) bool {
+	return wire.Prefilled(v.UUID()) && table.owner() == nil && !isRestoredFromDrafts(v, table)
+}

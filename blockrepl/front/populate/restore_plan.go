@@ -1,0 +1,279 @@
+package populate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/stamps"
+	"github.com/blockrepl/blockrepl/blockrepl/core/terms"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the restore command. Does: asks package terms which archived volume a request means, and plans the
+// restore of that moment. While the volume has no base, it plans the state from which the volume began. Goes to:
+// restore.go.
+
+// baselessMax is the longest life of a volume for which its origin stands in. An older one may have lost its bases.
+const baselessMax = 24 * time.Hour
+
+// planned is a plan, and the archived volume that it reads.
+type planned struct {
+	*archive.Plan
+	from     *archive.Entry
+	called   string // the name that from had at the wanted time, if the request has one
+	size     int64  // that a restored volume gets
+	snapshot string // the snapshot that the plan reads, if any
+}
+
+// PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
+func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.FromArchiveRequest) (client.FromArchiveReport, error) {
+	plan, r, err := s.planRestore(ctx, volume, record.VolumeID{}, q)
+	r.Direct = s.allDraft()
+	if err == nil {
+		r.DataBytes, err = plan.DataBytes(ctx)
+		r.DataBytes = min(r.DataBytes, r.VolumeBytes)
+	}
+	return r, err
+}
+
+// planRestore plans the restore of the requested moment into the volume with that name and uuid. The report's
+// VolumeBytes is the size that it needs.
+func (s *Service) planRestore(ctx context.Context, name string, own record.VolumeID, q *client.FromArchiveRequest) (*planned, client.FromArchiveReport, error) {
+	return planRequest(ctx, s.server, name, own, q, false)
+}
+
+// planRequest is planRestore. near is as in wanted.
+func planRequest(ctx context.Context, s *server.Server, name string, own record.VolumeID, q *client.FromArchiveRequest, near bool) (_ *planned, r client.FromArchiveReport, err error) {
+	store, key, err := s.OpenArchive(q.ArchivePlace)
+	if err != nil {
+		return nil, r, err
+	}
+	w, err := parseWanted(q.To, s.Wall().Local())
+	if err != nil {
+		return nil, r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	w.near = near
+	query := terms.Query{Name: cmp.Or(q.Volume, name), Time: w.Time, Snapshot: w.snapshot}
+	c, err := readCatalog(ctx, store, key, query.Name, own)
+	if err != nil {
+		return nil, r, notFound(err)
+	}
+	answer, err := c.Resolve(query)
+	if err != nil {
+		return nil, r, notFound(err)
+	}
+	e := describing(c, query, &answer)
+	r = client.FromArchiveReport{Volume: name, From: store.String(), Source: e.Name, Options: e.Options, Claim: e.Claim, Remarks: answer.Notes}
+	if isNamedAfter(name, answer.Name) {
+		r.Source = answer.Name
+	}
+	if err := checkDescription(e); err != nil && !q.AcceptLoss {
+		return nil, r, fmt.Errorf("%w: the description of volume %s cannot be used: %w; add --accept-loss to restore its content without its options", replica.ErrRefused, e.Name, err)
+	} else if err != nil {
+		r.Options = nil
+	}
+	a := &archive.Archive{Store: store, Key: key, Volume: answer.Volume}
+	plan, err := w.planInTerm(ctx, a, c.Entry(answer.Volume), &answer)
+	if err == nil {
+		err = c.History.Confirm(query, &answer, plan.Base.Name)
+	} else if origin, ok := c.History.Fallback(&answer); ok && w.fallsBack(c.Entry(answer.Volume), err) {
+		if plan, err = planOrigin(ctx, a, c, &answer, &origin, err); err == nil {
+			r.Baseless, e = answer.Volume.String(), plan.from
+		}
+	} else if ok && w.snapshot != "" && errors.Is(err, archive.ErrMissing) {
+		err = fmt.Errorf("%w; the volume that it was activated from has a snapshot of that name: --source %.8s@%s", err, origin.Volume, origin.Snapshot)
+	} else if from := answer.Content.Origin.Volume; answer.Content.Cause == terms.Recovered && c.Entry(from) != nil && errors.Is(err, archive.ErrNoBase) {
+		err = fmt.Errorf("%w; it was recovered from an image of %.8s, whose backups may be older than that image: --source %.8[2]s", err, from)
+	}
+	if err != nil {
+		return nil, r, notFound(err)
+	}
+	r.SourceUUID, r.Number, r.Time = plan.Head.Volume.String(), uint64(plan.End.Seq), time.Unix(0, plan.End.Time).UTC()
+	r.SizeBytes, r.VolumeBytes, r.ReadBytes = plan.Base.Size, max(plan.size, plan.Base.Size), int64(plan.Steps())*archive.ChunkBytes
+	r.Unfinished = plan.Shortfall()
+	for _, snapshot := range e.Snapshots {
+		r.Snapshots = append(r.Snapshots, snapshot.Name)
+	}
+	if q.To == "" && r.Baseless == "" {
+		r.Lost = plan.Line < len(plan.Head.Lines)-1
+		if e.Number > plan.End.Seq {
+			r.Reached = uint64(e.Number)
+		}
+	}
+	return plan, r, nil
+}
+
+// readCatalog reads as much of the catalog as is needed to resolve a name, without the volume own. A full id needs
+// little, which spares a restore of many volumes the reading of the whole catalog for each.
+func readCatalog(ctx context.Context, store archive.Store, key archive.Key, name string, own record.VolumeID) (*archive.Catalog, error) {
+	var id record.VolumeID
+	if id.UnmarshalText([]byte(name)) == nil && id != own {
+		if c, err := archive.ReadLine(ctx, store, key, id); !errors.Is(err, archive.ErrMissing) {
+			return c, err
+		}
+	}
+	c, err := archive.ReadCatalog(ctx, store, key)
+	if err != nil {
+		return nil, err
+	}
+	return c.Without(own), nil
+}
+
+// describing returns the entry whose options a restored volume gets. If the answer is a past state of the disk that has
+// the name now, that is the present volume, because its description is the newer one.
+func describing(c *archive.Catalog, q terms.Query, answer *terms.Answer) *archive.Entry {
+	if now, err := c.Resolve(terms.Query{Name: q.Name}); err == nil && (q.Snapshot != "" || now.Latest == answer.Latest) {
+		return c.Entry(now.Volume)
+	}
+	return c.Entry(answer.Volume)
+}
+
+func checkDescription(e *archive.Entry) error {
+	if !e.Described {
+		return e.Damage
+	}
+	return option.Values(e.Options).Only(option.Any).Check()
+}
+
+// wanted is the moment that a request names. It is the newest state if Moment and snapshot are zero.
+type wanted struct {
+	client.Moment
+	snapshot string
+	now      time.Time
+	near     bool // try with archive.Near first
+}
+
+func parseWanted(to string, now time.Time) (w wanted, err error) {
+	if to == "" {
+		return w, nil
+	}
+	w.now = now
+	switch w.Moment, err = client.ParseMoment(to, now); {
+	case err == nil:
+		return w, pointintime.CheckPast(w.Moment, now)
+	case errors.Is(err, client.ErrUnclearTime):
+		return w, err
+	case client.ValidBookmark(to):
+		return wanted{snapshot: to}, nil
+	}
+	return w, fmt.Errorf("an archive has no %q: want a snapshot's name, a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m", to)
+}
+
+// planInTerm plans the wanted moment of a's volume, which e describes. A state from before the volume's activation is
+// no answer, because another volume was in force then.
+func (w *wanted) planInTerm(ctx context.Context, a *archive.Archive, e *archive.Entry, answer *terms.Answer) (*planned, error) {
+	plan, err := w.plan(ctx, a, e)
+	if err != nil || w.Seq != 0 || w.snapshot != "" {
+		return plan, err
+	}
+	if !plan.Reaches(answer.Least) && !w.Time.IsZero() { // the activation may have ended just after that time
+		activated := wanted{Moment: client.Moment{Seq: uint64(answer.Least)}}
+		plan, err = activated.plan(ctx, a, e)
+		if err != nil && !errors.Is(notFound(err), server.ErrNotFound) {
+			return nil, err
+		}
+	}
+	if err != nil || !plan.Reaches(answer.Least) {
+		return nil, fmt.Errorf("%w: volume %s has no base since its activation (no full backup in the archive)", archive.ErrNoBase, e.Name)
+	}
+	if !w.Time.IsZero() {
+		plan.called = answer.Name
+	}
+	return plan, nil
+}
+
+// fallsBack reports whether the restore should read e's origin instead, after e's own plan has failed with err. A
+// request for a number or a snapshot never falls back.
+func (w *wanted) fallsBack(e *archive.Entry, err error) bool {
+	return errors.Is(err, archive.ErrNoBase) && !e.Unlisted && w.Seq == 0 && w.snapshot == ""
+}
+
+// planOrigin plans origin, the state from which the volume of a and of answer began. noBase is the error of that
+// volume's own plan.
+func planOrigin(ctx context.Context, a *archive.Archive, c *archive.Catalog, answer, origin *terms.Answer, noBase error) (*planned, error) {
+	e, began := c.Entry(answer.Volume), answer.Content.Time
+	seen, err := a.Seen(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if max(seen.Sub(began), e.Written.Sub(began)) > baselessMax {
+		return nil, fmt.Errorf("%w; to restore the state from which it began at %s, without any later write: blockrepl backup restore NEW --source %.8s --at %s",
+			noBase, client.FormatTime(began), origin.Volume, cmp.Or(origin.Snapshot, fmt.Sprint(origin.Number)))
+	}
+	w := wanted{Moment: client.Moment{Seq: uint64(origin.Number)}, snapshot: origin.Snapshot}
+	plan, err := w.plan(ctx, &archive.Archive{Store: a.Store, Key: a.Key, Volume: origin.Volume}, c.Entry(origin.Volume))
+	if err != nil {
+		return nil, fmt.Errorf("%w, and the state of its source %.8s from which it began cannot be restored: %w", noBase, origin.Volume, err)
+	}
+	plan.size = max(plan.size, e.Size)
+	return plan, nil
+}
+
+// plan returns the plan for the volume of a, which e describes.
+func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *archive.Entry) (*planned, error) {
+	if w.near {
+		number := record.Seq(w.Seq)
+		if snapshot, err := e.Snapshot(w.snapshot); err == nil {
+			number = snapshot.Number
+		}
+		plan, err := w.planIn(ctx, a.Near(number, w.Time), e)
+		if err == nil && plan.IsSure() || err != nil && !archive.IsDamage(err) && !isRefusal(notFound(err)) {
+			return plan, err
+		}
+	}
+	return w.planIn(ctx, a, e)
+}
+
+// isRefusal reports whether an error concerns the request, and not the store.
+func isRefusal(err error) bool {
+	return errors.Is(err, server.ErrNotFound) || errors.Is(err, server.ErrBadRequest)
+}
+
+func (w *wanted) planIn(ctx context.Context, a *archive.Archive, e *archive.Entry) (_ *planned, err error) {
+	var plan *archive.Plan
+	number := record.Seq(w.Seq)
+	switch {
+	case w.snapshot != "":
+		snapshot, err := e.Snapshot(w.snapshot)
+		if err == nil {
+			plan, err = a.PlanSnapshot(ctx, snapshot)
+		}
+		if err == nil { // the names of the objects may show only an earlier number
+			plan.End.Seq, plan.End.Time = snapshot.Number, snapshot.Time.UnixNano()
+		}
+		return &planned{Plan: plan, from: e, size: snapshot.Size, snapshot: w.snapshot}, err
+	case number == 0 && !w.Time.IsZero():
+		plan, err = a.PlanAt(ctx, w.Time, w.now)
+	default:
+		plan, err = a.Plan(ctx, func(seq record.Seq, _ int64) bool { return number == 0 || seq <= number })
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := plan.CheckNumber(number); err != nil {
+		return nil, err
+	}
+	if !plan.Reaches(number) {
+		return nil, fmt.Errorf("%w: the archive does not have number %d of volume %s; the last one before it is %d", server.ErrNotFound, number, e.Name, plan.End.Seq)
+	}
+	return &planned{Plan: plan, from: e, size: max(e.Size, plan.Head.Size)}, nil
+}
+
+func notFound(err error) error {
+	switch {
+	case errors.Is(err, archive.ErrMissing), errors.Is(err, archive.ErrNoPoint), errors.Is(err, archive.ErrGap):
+		return fmt.Errorf("%w: %w", server.ErrNotFound, err)
+	case errors.Is(err, terms.ErrSeveral), errors.Is(err, archive.ErrKey), errors.Is(err, stamps.ErrOutOfOrder):
+		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	return err
+}

@@ -1,0 +1,209 @@
+package populate
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the rollback command. Does: commits an undo snapshot whose record names the target;
+// from then on all servers keep clients out. Goes to: rollback_run.go, which writes the old content.
+
+// rollbackPoll is the interval at which the command checks for completion.
+const rollbackPoll = 100 * time.Millisecond
+
+// RollBack reverts v to a snapshot or moment, or reports the effect of doing so in a dry run. It supersedes a
+// rollback in progress.
+func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.RollbackRequest) (r client.RollbackReport, err error) {
+	status, err := v.StatusSoon(ctx)
+	if err != nil {
+		return r, err
+	}
+	refuse := func(text string, args ...any) (client.RollbackReport, error) {
+		return r, fmt.Errorf("%w: "+text, append([]any{replica.ErrRefused}, args...)...)
+	}
+	if m := status.Config.Master(); m != s.server.ID() && !m.IsZero() {
+		return r, &replica.ElsewhereError{Server: m}
+	}
+	if _, err := v.ImageSize(); err != nil || !status.Serving {
+		return refuse("volume %s has no master that serves it", v.Name())
+	}
+	basis, err := v.Confirm(ctx)
+	if err != nil {
+		return r, err
+	}
+	if m := basis.Epoch.Server; m != s.server.ID() {
+		return r, &replica.ElsewhereError{Server: m}
+	}
+	r.Volume, r.UUID = v.Name(), v.UUID().String()
+	if m, err := client.ParseMoment(q.To, s.server.Wall()); err == nil && m.Seq > uint64(v.State().Committed) {
+		return r, fmt.Errorf("%w: volume %s has no number %d yet; its last one is %d", server.ErrBadRequest, v.Name(), m.Seq, uint64(v.State().Committed))
+	}
+	earlier := v.PendingRollback()
+	if earlier != nil && (q.Force || q.AcceptLoss) && q.To != "" && isNow(q.To, s.server.Wall()) { // the way out if neither state is readable
+		r.Done = !q.DryRun
+		if r.Done {
+			err = v.CommitChecked(ctx, earlier.End(), &basis)
+		}
+		r.To = client.Bookmark{Name: strconv.FormatUint(uint64(v.State().Committed), 10), Seq: uint64(v.State().Committed), Time: s.server.Wall().UTC(), SizeBytes: v.State().Size, Servers: []string{}}
+		return r, err
+	}
+	back, err := v.Timeline().LookBack(ctx, q.To)
+	if err != nil {
+		return r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	defer back.Close()
+	r.To, r.Records = back.Bookmark, uint64(v.State().Committed)-back.Seq
+	if earlier != nil && uint64(earlier.To) == r.To.Seq && (earlier.AcceptLoss || !q.AcceptLoss) { // a retry, perhaps after a lost reply
+		r.Undo = earlier.Undo()
+		if !q.DryRun {
+			err = awaitRollback(ctx, v, earlier.Name, &r)
+		}
+		return r, err
+	}
+	for x, err := range back.Changed(ctx) {
+		if err != nil {
+			return r, err
+		}
+		r.Extents++
+		r.Bytes += x.Len()
+	}
+	all := v.Timeline().AllSnapshots(ctx)
+	if err := checkReadable(ctx, v, back, &q, &r, slices.Sorted(maps.Keys(all.Silent))); err != nil {
+		return r, err
+	}
+	if err := pointintime.CheckRoom(all); err != nil && earlier == nil { // none can be removed while a rollback runs
+		return refuse("the rollback needs a snapshot to undo it, but %w", err)
+	}
+	r.Short = shortOf(all.RoomBytes, status.Config.InSync, r.Bytes)
+	disconnect := q.Force || q.Disconnect
+	users, err := v.AwaitUsers(ctx, disconnect)
+	if err != nil {
+		return r, err
+	}
+	r.Attached = users.Names()
+	if q.DryRun {
+		return r, nil
+	}
+	if why := users.Refusal(); why != "" && !disconnect {
+		return refuse("%s", why)
+	}
+	if id, n := least(r.Short); id != "" && !q.Force && !q.IgnoreSpace {
+		return refuse("server %s has space for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some space on the disk of its journal; or, if clients may have to wait until there is space, add --ignore-space",
+			id, n>>20, v.Name(), r.Bytes>>20)
+	}
+	order := writers.Snapshot{Name: undoName(s.server.Wall(), &all), RollbackTo: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}
+	if disconnect {
+		err = v.CommitChecked(ctx, order, basis.For(r.To.Name))
+	} else {
+		err = v.CommitUnused(ctx, order, basis.For(r.To.Name), &users)
+	}
+	if err != nil {
+		return r, err
+	}
+	r.Undo = order.Name
+	if earlier != nil {
+		r.Undo = earlier.Undo()
+		if r.Undo == r.To.Name {
+			r.Undo = ""
+		}
+		// Versions before 0.2.0 would otherwise run both rollbacks in turn.
+		if err := v.Timeline().CommitSnapshot(ctx, earlier.End()); err != nil {
+			v.Warn("an earlier rollback, which a new rollback has replaced, could not be marked as ended", "bookmark", earlier.Name, "err", err) // the new one has begun
+		}
+	}
+	return r, awaitRollback(ctx, v, order.Name, &r)
+}
+
+// checkReadable refuses a rollback that would stall at damaged old content, and so keep all clients out. It reads
+// everything that the rollback will write. A dry run must be quick, and reads only if there is a sign of damage.
+func checkReadable(ctx context.Context, v *volume.Volume, back *pointintime.LookBack, q *client.RollbackRequest, r *client.RollbackReport, silent []string) error {
+	if q.DryRun && !q.AcceptLoss && !slices.ContainsFunc(v.Timeline().Snapshots(), func(b snapshot.Snapshot) bool { return b.Damaged }) {
+		return nil
+	}
+	lost, err := findLost(ctx, v, back, r.Bytes)
+	if err != nil {
+		return fmt.Errorf("%w: nothing was changed, because %s of %s cannot be read: %v", replica.ErrRefused, back.Name, v.Name(), err)
+	}
+	r.LostBytes = lost.bytes
+	for _, x := range lost.list {
+		r.Lost = append(r.Lost, client.DifferentExtent{Offset: x.Lo, Length: x.Len()})
+	}
+	if lost.bytes == 0 || q.AcceptLoss {
+		return nil
+	}
+	next := "choose another from `blockrepl snapshot list " + v.Name() + "`; or, to go back with zeroes in their place, add --accept-loss"
+	if len(silent) > 0 {
+		next = "start " + strings.Join(silent, " and ") + ", which may have them; or " + next
+	}
+	return fmt.Errorf("%w: nothing was changed, because %s of %s is damaged: %v; %s", replica.ErrRefused, back.Name, v.Name(), &lost, next)
+}
+
+// isNow reports whether at means the present.
+func isNow(at string, now time.Time) bool {
+	m, err := client.ParseMoment(at, now)
+	return err == nil && m.Seq == 0 && !m.Time.Before(now)
+}
+
+// awaitRollback waits until the rollback with that undo snapshot completes or stalls.
+func awaitRollback(ctx context.Context, v *volume.Volume, name string, r *client.RollbackReport) error {
+	for !r.Done && clock.Sleep(ctx, rollbackPoll) {
+		b := v.PendingRollback()
+		if b != nil && b.Name != name {
+			return fmt.Errorf("%w: the rollback began, but another command now takes %s back to number %d; see `blockrepl status %[2]s`", replica.ErrIncomplete, v.Name(), b.To)
+		}
+		r.Done = b == nil
+		if stall := v.Local().RollbackStall; !r.Done && stall != nil && stall.Name == name && stall.Repeated {
+			break // the status shows the reason
+		}
+	}
+	return nil
+}
+
+// undoName returns an unused name for the undo snapshot.
+func undoName(now time.Time, all *client.BookmarkList) string {
+	name := "before-rollback-" + now.UTC().Format("20060102-150405")
+	for i, try := 2, name; ; i++ {
+		if !slices.ContainsFunc(all.Bookmarks, func(b client.Bookmark) bool { return b.Name == try }) {
+			return try
+		}
+		try = fmt.Sprintf("%s-%d", name, i)
+	}
+}
+
+// shortOf returns the in-sync servers that have space for fewer than bytes, with their space. Servers that did
+// not report are assumed to have enough.
+func shortOf(free map[string]int64, inSync []roster.Server, bytes int64) map[string]int64 {
+	short := map[string]int64{}
+	for _, s := range inSync {
+		if n, reported := free[s.ID.String()]; reported && n < bytes {
+			short[s.ID.String()] = n
+		}
+	}
+	return short
+}
+
+// least returns the server with the least space, or "".
+func least(short map[string]int64) (id string, free int64) {
+	for s, n := range short {
+		if id == "" || n < free || n == free && s < id {
+			id, free = s, n
+		}
+	}
+	return id, free
+}

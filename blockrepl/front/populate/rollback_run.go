@@ -1,0 +1,136 @@
+package populate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/pointintime"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+// Comes from: the master's sweep, while a rollback is pending. Does: writes the old content, or finds out what
+// stalls the rollback. Goes to: a final record that ends it, or the status.
+
+// errSuperseded stops a rollback that the operator has replaced with another one.
+var errSuperseded = errors.New("the rollback was superseded")
+
+// runRollback implements volume.RollbackFunc.
+func runRollback(ctx context.Context, v *volume.Volume, b *writers.Rollback) (*volume.RollbackStall, error) {
+	target, stall, found := findTarget(ctx, v, b)
+	if !found {
+		return stall, fmt.Errorf("%w: no server that answers can show number %d of the volume", snapshot.ErrGone, b.To)
+	}
+	err := writeBack(ctx, v, b, target)
+	switch lost, damaged := errors.AsType[*lostError](err); {
+	case err == nil, errors.Is(err, errSuperseded):
+		return nil, nil
+	case errors.Is(err, volume.ErrAborted), errors.Is(err, replica.ErrRefused), errors.Is(err, replica.ErrUnknown), ctx.Err() != nil:
+		return nil, err // the volume's own state explains these
+	case damaged:
+		stall.Lost = lost.list[0]
+	default:
+		stall.Cause = err.Error()
+	}
+	return stall, err
+}
+
+// findTarget looks up the rollback's target state. It also returns the ways out, in case the rollback stalls.
+func findTarget(ctx context.Context, v *volume.Volume, b *writers.Rollback) (target client.Bookmark, stall *volume.RollbackStall, found bool) {
+	to := client.Moment{Seq: uint64(b.To)}
+	list := v.Timeline().SnapshotsAt(ctx, to)
+	stall = &volume.RollbackStall{Name: b.Name, To: to.Seq, Silent: slices.Sorted(maps.Keys(list.Silent))}
+	for i := range list.Bookmarks {
+		if name := list.Bookmarks[i].Name; name == b.Undo() {
+			stall.Undo = name
+		} else if name != b.Name {
+			stall.Others = true
+		}
+	}
+	if m := list.Moment; m != nil {
+		list.Bookmarks = append(list.Bookmarks, *m)
+	}
+	i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Seq == to.Seq })
+	if i < 0 {
+		return target, stall, false
+	}
+	return list.Bookmarks[i], stall, true
+}
+
+// writeBack writes the target's content and ends the rollback.
+func writeBack(ctx context.Context, v *volume.Volume, b *writers.Rollback, target client.Bookmark) error {
+	old, err := v.Timeline().OpenSnapshot(ctx, target)
+	if err != nil {
+		return err
+	}
+	defer old.Close()
+	// Otherwise each attempt would compare all that lies before the damage.
+	if was := v.Local().RollbackStall; was != nil && was.Name == b.Name && was.Lost.Len() > 0 {
+		if err := readOld(ctx, old, make([]byte, was.Lost.Len()), was.Lost.Lo, false); err != nil {
+			return err
+		}
+	}
+	v.RollbackProceeds()
+	conn, err := v.ConnectSelf(ctx, volume.RollbackIdentity)
+	if err != nil {
+		return err
+	}
+	// The first write takes the volume from its holder. The next pass finds whatever the holder
+	// wrote until then. Holes are punched in every pass, so only those of the first one count.
+	w := &writer{conn: conn, acceptLoss: b.AcceptLoss}
+	if added := conn.Size() - old.SizeBytes; added > 0 && v.Standby().IsStandby() { // the source had nothing there yet
+		err = cmp.Or(w.submit(ctx, volume.OpHole, old.SizeBytes, added, nil), w.flush())
+	}
+	for first, again := true, true; again && err == nil; first = false {
+		var pass copied
+		pass, err = rollbackPass(ctx, v, b, w, old)
+		err = cmp.Or(err, w.flush())
+		again = pass.differed || first && pass.hole
+	}
+	if err = errors.Join(err, conn.Close()); err != nil {
+		return err
+	}
+	if err := v.Timeline().CommitSnapshot(ctx, b.End()); err != nil {
+		return err
+	}
+	v.PostNote(&replica.Note{Text: replica.NoteRolledBack, Args: []any{"bookmark", old.Name, "seq", old.Seq, "before", b.Name}})
+	return nil
+}
+
+// rollbackPass copies the old content over every extent that has changed since.
+func rollbackPass(ctx context.Context, v *volume.Volume, b *writers.Rollback, w *writer, old *pointintime.LookBack) (sum copied, err error) {
+	var total int64
+	for x, err := range old.Changed(ctx) {
+		if err != nil {
+			return sum, err
+		}
+		total += x.Len()
+	}
+	work := v.BeginWork("rollback", total)
+	defer work.End()
+	for x, err := range old.Changed(ctx) {
+		if err != nil {
+			return sum, err
+		}
+		for x.Lo < x.Hi {
+			if now := v.PendingRollback(); now == nil || *now != *b {
+				return sum, errSuperseded
+			}
+			c, err := w.copyOld(ctx, old, x.Lo, x.Hi)
+			if err != nil {
+				return sum, err
+			}
+			x.Lo += c.bytes
+			sum = copied{sum.bytes + c.bytes, sum.hole || c.hole, sum.differed || c.differed}
+			work.Reach(sum.bytes)
+		}
+	}
+	return sum, nil
+}

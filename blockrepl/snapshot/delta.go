@@ -1,0 +1,210 @@
+package snapshot
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a server that fetches a snapshot from this one. Does: finds the blocks that were written between
+// that snapshot and a later state, and reads them. Goes to: arrival.go on that server.
+
+// ErrUnlisted means that this server does not know which blocks were written since a snapshot.
+var ErrUnlisted = errors.New("the changes since the snapshot are not recorded here")
+
+// Delta is a snapshot's content in the blocks that were written before a later state.
+type Delta struct {
+	v *View
+	// Until is the number of the snapshot at which it ends, or 0 for the present.
+	Until record.Seq
+	// Bytes estimates the space that it takes, at most.
+	Bytes int64
+	// stored is the size of the records that it draws on, and likely its own size if it compresses as well as they do.
+	stored, likely int64
+	compared       bool // see layer.Compared
+}
+
+// DeltaEnd returns the number of the first snapshot at or above through, or 0.
+func (p *Past) DeltaEnd(through record.Seq) record.Seq {
+	if b := p.deltaEnd(through); b != nil {
+		return b.Seq
+	}
+	return 0
+}
+
+func (p *Past) deltaEnd(through record.Seq) *Snapshot {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if i := slices.IndexFunc(p.snapshots.List, func(b Snapshot) bool { return b.Seq >= through && !b.Partial }); i >= 0 {
+		return new(p.snapshots.List[i])
+	}
+	return nil
+}
+
+// Delta opens the blocks of b that were written through that number, which must be applied. It includes later ones up
+// to the next snapshot. Its cost follows these blocks, however many snapshots come after.
+func (p *Past) Delta(b Snapshot, through record.Seq) (*Delta, error) {
+	d, err := p.localDelta(b, through)
+	if err == nil && d.compared {
+		d.Close()
+		return nil, ErrUnlisted
+	}
+	return d, err
+}
+
+// localDelta is like Delta, but also opens contents that were found by comparing. They hold only for the snapshots
+// of this server.
+func (p *Past) localDelta(b Snapshot, through record.Seq) (*Delta, error) {
+	until := p.deltaEnd(max(through, b.Seq+1))
+	v, err := p.lookAlone(p.current(b), until)
+	if err != nil {
+		return nil, err
+	}
+	d := &Delta{v: v, stored: v.storedBytes()}
+	if until != nil {
+		d.Until = until.Seq
+	}
+	d.compared = slices.ContainsFunc(v.layers, func(l layer) bool { return l.Compared })
+	for e, err := range ascending(&v.where, 0) {
+		if err != nil {
+			v.Close()
+			return nil, v.goneOr(err)
+		}
+		d.Bytes += e.plainBytes()
+	}
+	share := float64(d.Bytes) / float64(max(v.plainBytes.Load(), d.Bytes, 1))
+	d.Bytes = min(d.Bytes, d.stored)
+	d.likely = min(d.Bytes, int64(share*float64(d.stored)))
+	return d, nil
+}
+
+// plainBytes returns the space that a piece takes in a log without compression.
+func (e piece) plainBytes() int64 {
+	if e.Len() > pieceBytes { // a hole
+		return record.HeaderSize + contentBytes
+	}
+	return record.HeaderSize + contentBytes + e.Len()
+}
+
+// Close releases the delta.
+func (d *Delta) Close() { d.v.Close() }
+
+// Read returns unnumbered records with about limit bytes of content, ascending from off, and the offset to continue
+// from. At the end that is the snapshot's size.
+func (d *Delta) Read(off, limit int64) (recs []*record.Record, next int64, err error) {
+	v := d.v
+	var runs []record.Extent // of data; a hole is longer than pieceBytes
+	next = v.Size
+	for e, err := range ascending(&v.where, off) {
+		if err != nil {
+			return nil, 0, v.goneOr(err)
+		}
+		if limit <= 0 || e.Lo >= v.Size {
+			next = min(e.Lo, v.Size)
+			break
+		}
+		x, last := record.Extent{Lo: e.Lo, Hi: min(e.Hi, v.Size)}, len(runs)-1
+		limit -= min(x.Len(), pieceBytes)
+		if last >= 0 && runs[last].Hi == x.Lo && x.Hi-runs[last].Lo <= pieceBytes {
+			runs[last].Hi = x.Hi
+		} else {
+			runs = append(runs, x)
+		}
+	}
+	for _, x := range runs {
+		if x.Len() > pieceBytes {
+			recs = append(recs, record.NewZero(x.Lo, x.Len()))
+		} else if recs, err = v.Records(recs, x); err != nil {
+			return nil, 0, err
+		}
+	}
+	return recs, next, v.checkGone()
+}
+
+// Records appends the view's content in x to recs, in the form that Put takes.
+func (v *View) Records(recs []*record.Record, x record.Extent) ([]*record.Record, error) {
+	return v.records(recs, x, pieceBytes)
+}
+
+func (v *View) records(recs []*record.Record, x record.Extent, step int64) (_ []*record.Record, err error) {
+	for ; x.Lo < x.Hi; x.Lo += step {
+		n := min(step, x.Len())
+		b := make([]byte, n)
+		switch err = v.ReadAt(b, x.Lo); {
+		case err == nil:
+			recs = append(recs, record.NewWrite(x.Lo, b))
+		case !isDamage(err):
+			return nil, err
+		case n <= blockBytes:
+			recs = append(recs, record.NewTrim(x.Lo, n))
+		default:
+			if recs, err = v.records(recs, record.Extent{Lo: x.Lo, Hi: x.Lo + n}, blockBytes); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return recs, nil
+}
+
+// lookAlone opens a view that is not shared. With until, it knows only the blocks that were written before that
+// snapshot, and must not read others.
+func (p *Past) lookAlone(b Snapshot, until *Snapshot) (*View, error) {
+	v := p.newView(b, b.Seq)
+	v.alone, v.until = true, until
+	p.change(func() { p.views[v] = struct{}{} })
+	if err := v.open(); err != nil {
+		v.Close()
+		return nil, err
+	}
+	return v, nil
+}
+
+// errPassed ends addSaved early. Once v.until has been stored again, its After lies beyond later snapshots.
+var errPassed = errors.New("the contents are those of a later snapshot")
+
+// addSaved adds the contents that were saved before v.until. It reads the journal's index, because the lists can only
+// be walked from the newest.
+func (v *View) addSaved() error {
+	if v.until.After <= v.below.After {
+		return nil
+	}
+	err := v.p.log.Load().Outlines(v.below.After+1, v.until.After, func(o journal.Outline) error {
+		if o.Kind.ChangesImage() && record.Seq(o.Attachment) > v.until.Seq {
+			return errPassed
+		}
+		if o.Kind.ChangesImage() && v.add([]content{contentOf(o)}) {
+			v.move(&v.where)
+		}
+		return nil
+	})
+	if c, ok := errors.AsType[*journal.CorruptError](err); ok {
+		v.p.suspect(c.Seq, err)
+	}
+	if err != nil && !errors.Is(err, errPassed) {
+		return fmt.Errorf("list old contents: %w", err)
+	}
+	return nil
+}
+
+// storedBytes returns the size of the records that the view draws on. It is too high if one is damaged.
+func (v *View) storedBytes() (n int64) {
+	between := func(log *journal.Log, after, last record.Seq) int64 {
+		lo, err1 := log.BytesThrough(after)
+		hi, err2 := log.BytesThrough(last)
+		if err1 != nil || err2 != nil {
+			return log.Bytes()
+		}
+		return max(0, hi-lo)
+	}
+	for _, l := range v.layers {
+		n += between(v.p.fetched.Load(), l.First-1, l.Last)
+	}
+	log := v.p.log.Load()
+	if v.until != nil {
+		return n + between(log, v.below.After, v.until.After)
+	}
+	return n + between(log, v.below.After, log.Last().Seq)
+}

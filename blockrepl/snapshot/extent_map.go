@@ -1,0 +1,298 @@
+package snapshot
+
+import (
+	"errors"
+	"iter"
+	"math"
+	"slices"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a view, as it learns which record holds which old content. Does: keeps the newest mappings in
+// memory and spills the rest to files. Goes to: the view's readers.
+
+const (
+	// spillPieces is the number of pieces kept in memory before they spill to a file: 6 MiB.
+	spillPieces = 1 << 18
+	// mergeFiles is the number of files of one tier that are merged into one.
+	mergeFiles = 8
+	// stepBytes is the range of the volume that a full scan looks up at a time.
+	stepBytes = 16 << 20
+)
+
+// source maps byte ranges to the records that hold their content.
+type source interface {
+	// within appends the pieces that overlap x to list. They are ascending and disjoint.
+	within(list []piece, x record.Extent) ([]piece, error)
+	// find returns the first piece that overlaps x. Its part beyond x may be superseded.
+	find(x record.Extent) (e piece, ok bool, err error)
+}
+
+// layers is a stack of sources, oldest first. Where they overlap, the older wins.
+type layers []source
+
+func (l layers) within(list []piece, x record.Extent) ([]piece, error) {
+	var all pieces
+	var found []piece
+	for _, s := range l {
+		var err error
+		if found, err = s.within(found[:0], x); err != nil {
+			return list, err
+		}
+		for _, e := range found {
+			all.add(e)
+		}
+	}
+	return all.within(list, x), nil
+}
+
+func (l layers) find(x record.Extent) (e piece, ok bool, err error) {
+	var all pieces
+	for _, s := range l {
+		if e, ok, err = s.find(x); err != nil {
+			return e, false, err
+		}
+		if ok {
+			all.add(e) // an older layer may truncate it; the remainder does not matter here
+		}
+	}
+	e, ok = all.find(x)
+	return e, ok, nil
+}
+
+// inMemory adapts pieces to source.
+type inMemory struct{ pieces }
+
+func (m inMemory) within(list []piece, x record.Extent) ([]piece, error) {
+	return m.pieces.within(list, x), nil
+}
+
+func (m inMemory) find(x record.Extent) (piece, bool, error) {
+	e, ok := m.pieces.find(x)
+	return e, ok, nil
+}
+
+// ascending yields a source's pieces from byte lo on, in order, and stops after an error. It may miss pieces
+// added meanwhile.
+func ascending(s source, lo int64) iter.Seq2[piece, error] {
+	return func(yield func(piece, error) bool) {
+		var list []piece
+		for {
+			first, ok, err := s.find(record.Extent{Lo: lo, Hi: math.MaxInt64})
+			if err != nil {
+				yield(first, err)
+			}
+			if err != nil || !ok {
+				return
+			}
+			lo = max(lo, first.Lo)
+			end := lo + stepBytes
+			list = append(list[:0], first)
+			if first.Hi < end {
+				if list, err = s.within(list[:0], record.Extent{Lo: lo, Hi: end}); err != nil {
+					yield(first, err)
+					return
+				}
+			}
+			for i, e := range list {
+				if i > 0 && e.Hi > end { // another source may supersede its part beyond end
+					break
+				}
+				e.Lo = max(e.Lo, lo)
+				if !yield(e, nil) {
+					return
+				}
+				lo = e.Hi
+			}
+		}
+	}
+}
+
+// extentMap maps byte ranges to the records of one log. Where pieces overlap, the first one added wins.
+type extentMap struct {
+	scratch func() (Scratch, error) // nil: all stays in memory
+
+	mu     sync.Mutex // no I/O under it
+	most   int        // spill threshold, in pieces
+	newest pieces
+	moving pieces    // on their way to a file; older than newest
+	busy   bool      // a move is running
+	files  []*index  // oldest first, all older than the pieces in memory; copy-on-write
+	opened []Scratch // every file so far, since readers may still use merged ones
+	closed bool
+}
+
+var errMapClosed = errors.New("the snapshot's view is closed")
+
+// add adds pieces, oldest first, and reports whether the caller should call move.
+func (a *extentMap) add(list ...piece) (long bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.closed {
+		return false
+	}
+	for _, e := range list {
+		a.newest.add(e)
+	}
+	return !a.busy && a.scratch != nil && a.newest.len() >= a.most
+}
+
+// len returns an upper bound on the number of pieces.
+func (a *extentMap) len() int {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	n := a.newest.len() + a.moving.len()
+	for _, x := range a.files {
+		n += x.count
+	}
+	return n
+}
+
+func (a *extentMap) within(list []piece, x record.Extent) ([]piece, error) {
+	a.mu.Lock()
+	if len(a.files) == 0 && !a.busy || a.closed {
+		defer a.mu.Unlock()
+		return a.newest.within(list, x), a.closedLocked()
+	}
+	all := a.filesLocked()
+	for _, p := range []*pieces{&a.moving, &a.newest} {
+		if young := p.within(nil, x); len(young) > 0 {
+			all = append(all, inMemory{pieces{[][]piece{young}}})
+		}
+	}
+	a.mu.Unlock()
+	return all.within(list, x)
+}
+
+func (a *extentMap) find(x record.Extent) (piece, bool, error) {
+	a.mu.Lock()
+	all := a.filesLocked()
+	for _, p := range []*pieces{&a.moving, &a.newest} {
+		if e, ok := p.find(x); ok {
+			all = append(all, inMemory{pieces{[][]piece{{e}}}})
+		}
+	}
+	err := a.closedLocked()
+	a.mu.Unlock()
+	if err != nil {
+		return piece{}, false, err
+	}
+	return all.find(x)
+}
+
+func (a *extentMap) closedLocked() error {
+	if a.closed {
+		return errMapClosed
+	}
+	return nil
+}
+
+func (a *extentMap) filesLocked() layers {
+	all := make(layers, 0, len(a.files)+2)
+	for _, x := range a.files {
+		all = append(all, x)
+	}
+	return all
+}
+
+// move spills the pieces in memory to a file. On failure they stay in memory and the threshold doubles.
+func (a *extentMap) move() error {
+	a.mu.Lock()
+	if a.busy || a.closed {
+		a.mu.Unlock()
+		return nil
+	}
+	moving, files := a.newest, a.files
+	a.busy, a.moving, a.newest = true, moving, pieces{}
+	a.mu.Unlock()
+
+	x, err := a.file(inMemory{moving})
+	if err == nil {
+		files, err = a.merge(append(slices.Clone(files), x))
+	}
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.busy = false
+	if a.closed {
+		return nil
+	}
+	if x == nil {
+		for e := range ascending(inMemory{a.newest}, 0) {
+			a.moving.add(e)
+		}
+		a.newest, a.most = a.moving, 2*a.most
+	} else {
+		a.files = files
+	}
+	a.moving = pieces{}
+	return err
+}
+
+// merge merges the newest files while mergeFiles of them are in the same tier.
+func (a *extentMap) merge(files []*index) ([]*index, error) {
+	for {
+		last := len(files) - mergeFiles
+		if last < 0 || files[last].tier != files[len(files)-1].tier {
+			return files, nil
+		}
+		var all layers
+		for _, x := range files[last:] {
+			all = append(all, x)
+		}
+		one, err := a.file(all)
+		if err != nil {
+			return files, err
+		}
+		one.tier = files[last].tier + 1
+		files = append(files[:last], one)
+	}
+}
+
+// file writes a source's pieces to a new index file.
+func (a *extentMap) file(s source) (*index, error) {
+	f, err := a.scratch()
+	if err != nil {
+		return nil, err
+	}
+	x := &index{file: f}
+	for e, failed := range ascending(s, 0) {
+		if err = failed; err == nil {
+			err = x.add(e, 0)
+		}
+		if err != nil {
+			break
+		}
+	}
+	if err = errors.Join(err, x.flush()); err == nil && !a.keeps(f) {
+		err = errMapClosed
+	}
+	if err != nil {
+		_ = f.Close() // scratch data
+		return nil, err
+	}
+	return x, nil
+}
+
+// keeps registers a file for close. It returns false if the map is already closed.
+func (a *extentMap) keeps(f Scratch) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !a.closed {
+		a.opened = append(a.opened, f)
+	}
+	return !a.closed
+}
+
+// close releases the files. Later lookups fail.
+func (a *extentMap) close() {
+	a.mu.Lock()
+	opened := a.opened
+	a.closed, a.newest, a.moving, a.files, a.opened = true, pieces{}, pieces{}, nil, nil
+	a.mu.Unlock()
+	for _, f := range opened {
+		_ = f.Close() // scratch data
+	}
+}

@@ -1,0 +1,263 @@
+package snapshot
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: arrival.go. Does: keeps the contents that came from other servers, in a log of their own, and tracks
+// which snapshots rest on damaged records. Goes to: the views.
+//
+// Snapshots arrive newest first and are dropped oldest first, so this log frees space at its end, where the log of
+// old contents frees it at its start.
+
+// fetchedBase is the number after which the log of fetched contents begins. A piece's number thus names its log.
+const fetchedBase record.Seq = 1 << 62
+
+// damageMax bounds the damaged records that wait for Tidy. A further one is found again by the next read.
+const damageMax = 64
+
+// layer holds a fetched snapshot's content wherever that may differ from the state at number Through.
+type layer struct {
+	Seq     record.Seq `json:"seq"` // of the snapshot
+	Through record.Seq `json:"through"`
+	// First and Last bound its records. Last is a list. First also names the layer.
+	First record.Seq `json:"first,omitempty"`
+	Last  record.Seq `json:"last,omitempty"`
+	Base  record.Seq `json:"base,omitempty"` // the layer that it rests on; 0: none
+	// Compared is set if the blocks were found by their content. It then lacks those that changed and changed
+	// back, and says nothing about the states between Seq and Through.
+	Compared bool `json:"compared,omitempty"`
+}
+
+// skips reports whether one of the layers says nothing about the state at seq; see layer.Compared.
+func skips(list []layer, seq record.Seq) bool {
+	return slices.ContainsFunc(list, func(l layer) bool { return l.Compared && l.Seq < seq && seq < l.Through })
+}
+
+// layerOf returns the index of the layer that holds record seq.
+func layerOf(ascending []layer, seq record.Seq) (int, bool) {
+	i, _ := slices.BinarySearchFunc(ascending, seq, func(l layer, seq record.Seq) int { return cmp.Compare(l.Last, seq) })
+	return i, i < len(ascending) && ascending[i].First <= seq
+}
+
+// chain returns a layer and all that it rests on, the oldest snapshot's first.
+func (s *snapshots) chain(first record.Seq) []layer { return s.chainBefore(first, present.Seq) }
+
+// chainBefore is chain for the layers of the snapshots below that number.
+func (s *snapshots) chainBefore(first, until record.Seq) (list []layer) {
+	for first != 0 {
+		i, ok := layerOf(s.Layers, first)
+		if !ok || s.Layers[i].Base >= first || s.Layers[i].Seq >= until {
+			break
+		}
+		list, first = append(list, s.Layers[i]), s.Layers[i].Base
+	}
+	return list
+}
+
+// prune drops what no snapshot needs: an arrival that is no longer wanted, and unused layers.
+func (s *snapshots) prune() {
+	if a := s.Arrival; a != nil {
+		i := slices.IndexFunc(s.List, func(b Snapshot) bool { return b.Seq == a.Seq })
+		if i < 0 || s.List[i].Partial && !slices.ContainsFunc(s.Missing, s.List[i].Same) {
+			s.Arrival = nil
+		}
+	}
+	if s.Arrival == nil && slices.ContainsFunc(s.List, isPartial) {
+		s.List = slices.DeleteFunc(slices.Clone(s.List), isPartial)
+	}
+	if len(s.Layers) == 0 {
+		return
+	}
+	used := map[record.Seq]bool{}
+	for _, b := range s.List {
+		used[b.Layer] = true
+	}
+	if s.Arrival != nil {
+		used[s.Arrival.Base] = true
+	}
+	for _, l := range slices.Backward(s.Layers) {
+		used[l.Base] = used[l.Base] || used[l.First]
+	}
+	s.Layers = slices.DeleteFunc(slices.Clone(s.Layers), func(l layer) bool { return !used[l.First] })
+}
+
+func isPartial(b Snapshot) bool { return b.Partial }
+
+// fetchedRange returns the first and the last record that the layers and the arrival need, or zeroes.
+func (s *snapshots) fetchedRange() (first, last record.Seq) {
+	if n := len(s.Layers); n > 0 {
+		first, last = s.Layers[0].First, s.Layers[n-1].Last
+	}
+	if a := s.Arrival; a != nil && a.First != 0 {
+		first, last = cmp.Or(first, a.First), a.Last
+	}
+	return first, last
+}
+
+// logOf returns the log that holds an old content.
+func (p *Past) logOf(seq record.Seq) *journal.Log {
+	if seq > fetchedBase {
+		return p.fetched.Load()
+	}
+	return p.log.Load()
+}
+
+// loadFetched opens the log of fetched contents. If it has lost records, the snapshots that need it are dropped.
+func (p *Past) loadFetched() error {
+	if p.o.Fetched == nil {
+		return nil
+	}
+	log, err := p.o.Fetched()
+	if err != nil {
+		return fmt.Errorf("open the log of fetched contents: %w", err)
+	}
+	p.fetched.Store(log)
+	if first, last := p.snapshots.fetchedRange(); first == 0 || log.First() <= first && last <= log.Last().Seq {
+		return nil
+	}
+	var gone, kept []Snapshot
+	for _, b := range p.snapshots.List {
+		if b.Layer != 0 {
+			gone = append(gone, b)
+		} else {
+			kept = append(kept, b)
+		}
+	}
+	p.change(func() { p.snapshots.List, p.snapshots.Arrival = kept, nil })
+	p.reportGone(gone, "its old contents are damaged")
+	return p.store(nil)
+}
+
+// freeFetched frees the records before the first layer and after the last. The snapshots must have been stored.
+func (p *Past) freeFetched() {
+	log := p.fetched.Load()
+	if log == nil || log.Bytes() == 0 || p.snapshots.Arrival != nil {
+		return
+	}
+	before := log.Bytes()
+	first, last := p.snapshots.fetchedRange()
+	var err error
+	if first == 0 {
+		first = log.Last().Seq + 1
+	} else if last < log.Last().Seq {
+		err = p.cutFetched(log, last)
+	}
+	if err = errors.Join(err, log.Trim(first-1)); err != nil {
+		p.o.Logger.Warn("unused contents of snapshots are not freed yet", "err", err)
+	}
+	p.o.Space.Freed(before - log.Bytes())
+}
+
+func (p *Past) cutFetched(log *journal.Log, last record.Seq) error {
+	pos, err := log.Position(last)
+	if err != nil {
+		return err
+	}
+	w, err := log.Write(journal.Batch{Cut: &journal.Cut{After: pos}, Urgent: true})
+	if err == nil {
+		p.pending = append(p.pending, w)
+	}
+	return err
+}
+
+// addLayers adds the fetched contents of the view's snapshot. They take precedence over those saved here.
+func (v *View) addLayers(chain []layer) error {
+	for _, l := range chain {
+		if v.until != nil && l.Seq >= v.until.Seq {
+			break
+		}
+		for at := l.Last; at >= l.First; {
+			before, list, err := v.p.list(at)
+			if err != nil {
+				return err
+			}
+			found := make([]piece, len(list))
+			for i, c := range list {
+				found[i] = c.piece
+				v.plainBytes.Add(c.plainBytes())
+			}
+			at = before
+			if v.where.add(found...) {
+				v.move(&v.where)
+			}
+		}
+		v.layers = append(v.layers, l)
+	}
+	slices.Reverse(v.layers)
+	return nil
+}
+
+// precedes reports whether the block of a piece first changed before snapshot b, or may have.
+func (v *View) precedes(e piece, b *Snapshot) bool {
+	if i, ok := layerOf(v.layers, e.Seq); ok {
+		return v.layers[i].Seq < b.Seq
+	}
+	return e.Seq <= b.After
+}
+
+// isDamage reports whether err means that a record of old contents is unusable for good.
+func isDamage(err error) bool {
+	_, corrupt := errors.AsType[*journal.CorruptError](err)
+	return corrupt || errors.Is(err, ErrLost) || errors.Is(err, record.ErrCorrupt)
+}
+
+// suspect notes that record seq is damaged if err says so. It takes no turn, because readers call it.
+func (p *Past) suspect(seq record.Seq, err error) {
+	if !isDamage(err) {
+		return
+	}
+	p.change(func() {
+		if len(p.damage) < damageMax && !slices.Contains(p.damage, seq) {
+			p.damage = append(p.damage, seq)
+		}
+	})
+}
+
+// markDamageOfStart marks the snapshots that need a record which the journal found damaged when it opened a log.
+func (p *Past) markDamageOfStart() {
+	for _, log := range []*journal.Log{p.log.Load(), p.fetched.Load()} {
+		if log == nil {
+			continue
+		}
+		for _, damage := range log.Damage() {
+			p.suspect(damage.Seq, damage)
+		}
+		p.markDamaged()
+	}
+}
+
+// markDamaged marks the snapshots that may need a suspect record, so that they are fetched again.
+func (p *Past) markDamaged() {
+	p.change(func() {
+		for _, seq := range p.damage {
+			p.unstored = p.snapshots.damage(seq) || p.unstored
+		}
+		p.damage = nil
+	})
+}
+
+// damage marks the snapshots that may need record seq, and reports whether that is news.
+func (s *snapshots) damage(seq record.Seq) (changed bool) {
+	hit := map[record.Seq]bool{}
+	for _, l := range s.Layers {
+		hit[l.First] = l.First <= seq && seq <= l.Last || hit[l.Base]
+	}
+	needs := func(after, layer record.Seq) bool { return hit[layer] || after < seq && seq < fetchedBase }
+	s.List = slices.Clone(s.List)
+	for i := range s.List {
+		if b := &s.List[i]; !b.Damaged && needs(b.After, b.Layer) {
+			b.Damaged, changed = true, true
+		}
+	}
+	if a := s.Arrival; a != nil && !a.Damaged && needs(a.After, a.Base) {
+		a.Damaged, changed = true, true
+	}
+	return changed
+}

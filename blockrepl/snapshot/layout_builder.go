@@ -1,0 +1,238 @@
+package snapshot
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: View.layOut. Does: reads the records that a view needs in one sequential pass over a log, and
+// sorts each stretch by offset while the next is read. Goes to: the layout's file.
+
+// layoutBuilder writes a layout's file.
+type layoutBuilder struct {
+	v   *View
+	l   *layout
+	own bool
+
+	need blocks // numbers of the records to copy
+	last record.Seq
+
+	read stretch         // the stretch being read
+	full chan stretch    // passes stretches to the writer
+	ctx  context.Context // ends when a stretch could not be written
+
+	// Owned by the writer.
+	index pages
+	batch []placed
+	buf   []byte
+}
+
+// stretch is a batch of records that are written together.
+type stretch struct {
+	recs    []unpacked
+	bytes   int
+	through record.Seq
+}
+
+// placed is data with its offset in the layout's file.
+type placed struct {
+	at   int64
+	data []byte
+}
+
+func (f *layoutBuilder) build() error {
+	if err := f.plan(); err != nil {
+		return err
+	}
+	log := f.v.p.log.Load()
+	if f.own {
+		log = f.v.p.o.Records()
+	}
+	var both *errgroup.Group
+	both, f.ctx = errgroup.WithContext(context.Background())
+	f.full = make(chan stretch)
+	both.Go(func() error {
+		defer close(f.full)
+		return f.readLog(log)
+	})
+	both.Go(func() error {
+		f.index = f.l.index.pages()
+		defer f.index.free()
+		gate := f.v.p.o.Pacer.NewGate(pacer.Restore)
+		for {
+			end, err := gate.Step(f.v.wanted, layStep) // it includes the wait for the reader
+			if err != nil {
+				return errNoLayout
+			}
+			s, more := <-f.full
+			if more {
+				err = f.write(s)
+			}
+			end()
+			if !more || err != nil {
+				return err
+			}
+		}
+	})
+	return both.Wait()
+}
+
+// readLog reads the records in need.
+func (f *layoutBuilder) readLog(log *journal.Log) error {
+	end := int64(f.last) + 1
+	for at := f.need.next(0, end, true); at < end; at = f.need.next(at, end, true) {
+		to := f.need.next(at, end, false)
+		for next := f.need.next(to, end, true); next < end && next-to < layGap; next = f.need.next(to, end, true) {
+			to = f.need.next(next, end, false)
+		}
+		for at < to {
+			next, err := log.Read(record.Seq(at), record.Seq(to-1), f.v.p.layStep, f.take)
+			if err != nil {
+				return err
+			}
+			at = int64(next)
+		}
+	}
+	return f.hand(f.last)
+}
+
+// plan finds the needed records and assigns their blocks consecutive places in the file.
+func (f *layoutBuilder) plan() (err error) {
+	for range 2 {
+		file, err := f.v.p.o.Scratch()
+		if err != nil {
+			return err
+		}
+		f.l.files = append(f.l.files, file)
+	}
+	f.l.file, f.l.index = f.l.files[0], &index{file: f.l.files[1]}
+	size, last := int64(0), int64(-1) // the file's size, and the image block at its end
+	for e, err := range ascending(f.v.extentMap(f.own), 0) {
+		if err != nil {
+			return f.v.goneOr(err)
+		}
+		if e.Seq == 0 || !f.own && e.Len() > pieceBytes || e.Seq > fetchedBase { // zeroes, or sorted already
+			continue
+		}
+		if f.l.index.count%pageBlocks == 0 && f.v.wanted.Err() != nil {
+			return errNoLayout
+		}
+		f.last = max(f.last, e.Seq)
+		f.need.add(int64(e.Seq), int64(e.Seq)+1)
+		first := e.Lo / blockBytes
+		if first == last { // the volume's records may share a block
+			size -= blockBytes
+		}
+		if err := f.l.index.add(e, size+e.Lo%blockBytes); err != nil {
+			return err
+		}
+		last = (e.Hi - 1) / blockBytes
+		size += (last - first + 1) * blockBytes
+	}
+	if err := f.l.index.flush(); err != nil {
+		return err
+	}
+	if size > f.v.p.spareSpace()/2 {
+		return errNoLayout
+	}
+	return f.l.file.Truncate(size) // unwritten parts read as zeroes
+}
+
+// take adds a record to the stretch if it is needed.
+func (f *layoutBuilder) take(rec *record.Record) error {
+	if seq := int64(rec.Seq); f.need.next(seq, seq+1, true) != seq || rec.Kind == record.KindZero {
+		rec.Free()
+		return nil
+	}
+	if rec.Kind == record.KindTrim {
+		return ErrLost // readers must get the error, not zeroes
+	}
+	data, err := rec.Payload(nil)
+	if err != nil {
+		return err
+	}
+	f.read.recs = append(f.read.recs, unpacked{seq: rec.Seq, off: rec.Offset, data: data, rec: rec})
+	f.read.bytes += len(data)
+	if f.read.bytes < f.v.p.layStep {
+		return nil
+	}
+	return f.hand(rec.Seq)
+}
+
+// hand passes the stretch, which ends at record through, to the writer.
+func (f *layoutBuilder) hand(through record.Seq) error {
+	f.read.through = through
+	select {
+	case f.full <- f.read:
+		f.read = stretch{}
+		return nil
+	case <-f.ctx.Done():
+		return context.Cause(f.ctx)
+	}
+}
+
+// write writes a stretch and makes it visible to readers.
+func (f *layoutBuilder) write(s stretch) error {
+	p := f.v.p
+	if f.v.wanted.Err() != nil || p.spareSpace() < 2*layStep {
+		return errNoLayout
+	}
+	if err := f.place(s.recs); err != nil {
+		return err
+	}
+	slices.SortFunc(f.batch, func(a, b placed) int { return cmp.Compare(a.at, b.at) })
+	for batch := f.batch; len(batch) > 0; {
+		n, end := 1, batch[0].at+int64(len(batch[0].data))
+		for n < len(batch) && batch[n].at == end && end-batch[0].at < layJoined {
+			end += int64(len(batch[n].data))
+			n++
+		}
+		data := batch[0].data
+		if n > 1 {
+			f.buf = f.buf[:0]
+			for _, b := range batch[:n] {
+				f.buf = append(f.buf, b.data...)
+			}
+			data = f.buf
+		}
+		if _, err := f.l.file.WriteAt(data, batch[0].at); err != nil {
+			return err
+		}
+		f.l.bytes.Add(int64(len(data)))
+		batch = batch[n:]
+	}
+	clear(f.batch)
+	f.batch = f.batch[:0]
+	for i := range s.recs {
+		s.recs[i].rec.Free()
+	}
+	f.l.through.Store(uint64(s.through))
+	return nil
+}
+
+// place maps the needed parts of recs to file offsets. It sorts them first, to read each index page once.
+func (f *layoutBuilder) place(recs []unpacked) error {
+	slices.SortFunc(recs, func(a, b unpacked) int { return cmp.Compare(a.off, b.off) })
+	for i := range recs {
+		r := &recs[i]
+		for e, err := range f.index.from(r.off) {
+			if err != nil {
+				return err
+			}
+			if e.Lo >= r.off+int64(len(r.data)) {
+				break
+			}
+			if e.Seq == r.seq {
+				f.batch = append(f.batch, placed{e.at, r.data[e.Lo-r.off : e.Hi-r.off]})
+			}
+		}
+	}
+	return nil
+}

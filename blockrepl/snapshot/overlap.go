@@ -1,0 +1,146 @@
+package snapshot
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the estimate of a compaction (waste.go). Does: knows which snapshots may have saved a block more than once,
+// and how much of their contents they need. Goes to: the estimate, which reads the index only of those snapshots.
+//
+// The contents between a snapshot and the next normally have each block once, so the snapshot needs them all. They
+// overlap only if a snapshot in between was removed, or the set of saved blocks was lost, as in a restart.
+
+// remeasureParts says when a measure is out of date: once the contents have grown by one in that many parts.
+const remeasureParts = 2 * partsMost
+
+// overlap is the last measure of a snapshot whose contents may overlap, in bytes. It is zero until they are measured.
+type overlap struct {
+	// After and Layer are the snapshot's at that time.
+	After  record.Seq `json:"after,omitempty"`
+	Layer  record.Seq `json:"layer,omitempty"`
+	Stored int64      `json:"stored,omitempty"`
+	Needed int64      `json:"needed,omitempty"`
+	Most   int64      `json:"most,omitempty"`
+}
+
+// wasteAt returns the waste of b, whose contents now have stored bytes, or false if they must be measured again. What was
+// added since the measure counts as needed.
+func (o overlap) wasteAt(b Snapshot, stored int64) (waste, bool) {
+	added := stored - o.Stored
+	valid := o.After == b.After && o.Layer == b.Layer && added >= 0 && added <= o.Stored/remeasureParts
+	return waste{stored, o.Needed + added, o.Most + added}, valid
+}
+
+// setOverlap stores the measure of the snapshot with that number.
+func (s *snapshots) setOverlap(seq record.Seq, o overlap) {
+	if s.Overlaps == nil {
+		s.Overlaps = map[record.Seq]overlap{}
+	}
+	s.Overlaps[seq] = o
+}
+
+// noteOverlap notes that the contents of the snapshot with that number may overlap. An earlier measure stays.
+func (s *snapshots) noteOverlap(seq record.Seq) { s.setOverlap(seq, s.Overlaps[seq]) }
+
+// noteRemovals compares the list with an earlier one. The contents of each snapshot that has gone since then now
+// belong to the snapshot before it.
+func (s *snapshots) noteRemovals(earlier []Snapshot) {
+	there := make(map[record.Seq]bool, len(s.List))
+	for _, b := range s.List {
+		there[b.Seq] = true
+	}
+	for _, b := range earlier {
+		if there[b.Seq] {
+			continue
+		}
+		if before, ok := s.newest(b.Seq); ok {
+			s.noteOverlap(before.Seq)
+		}
+	}
+	maps.DeleteFunc(s.Overlaps, func(seq record.Seq, _ overlap) bool { return !there[seq] })
+}
+
+// noteSavingAgain is called before blocks are saved. If the newest snapshot has contents of which the set of saved
+// blocks knows nothing, some of those blocks may be saved again.
+func (p *Past) noteSavingAgain() {
+	newest := p.snapshots.List[len(p.snapshots.List)-1]
+	if _, noted := p.snapshots.Overlaps[newest.Seq]; noted || !p.since.empty() || p.log.Load().Last().Seq <= newest.After {
+		return
+	}
+	p.change(func() { p.snapshots.noteOverlap(newest.Seq) })
+	p.unstored = true
+}
+
+// mayWaste reports whether any stored contents may be unneeded.
+func (p *Past) mayWaste() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.snapshots.Overlaps)+len(p.snapshots.Layers) > 0
+}
+
+// wasteOf returns the waste in the contents between a snapshot and the next.
+func (p *Past) wasteOf(b, next Snapshot) (waste, error) {
+	p.mu.Lock()
+	known, noted := p.snapshots.Overlaps[b.Seq]
+	own := p.snapshots.chainBefore(b.Layer, next.Seq)
+	p.mu.Unlock()
+	saved := span{b.After, next.After}
+	if next == present {
+		saved[1] = p.log.Load().Last().Seq
+	}
+	stored, err := p.spanBytes(p.log.Load(), saved)
+	for i := 0; i < len(own) && err == nil; i++ {
+		var n int64
+		n, err = p.spanBytes(p.fetched.Load(), span{own[i].First - 1, own[i].Last})
+		stored += n
+	}
+	if err != nil {
+		return waste{}, err
+	}
+	onlySaved := b.Layer == 0 && next.Layer == 0 && !noted
+	onlyOneLayer := len(own) == 1 && saved[1] <= saved[0]
+	if onlySaved || onlyOneLayer {
+		return waste{stored, stored + layerBytes, stored + layerBytes}, nil
+	}
+	if w, valid := known.wasteAt(b, stored); valid {
+		return w, nil
+	}
+	return p.measureOverlap(b, next)
+}
+
+// measureOverlap reads the index of the contents between a snapshot and the next, and remembers their waste.
+func (p *Past) measureOverlap(b, next Snapshot) (waste, error) {
+	delta, err := p.localDelta(b, next.Seq)
+	if err != nil {
+		return waste{}, err
+	}
+	delta.Close()
+	w := waste{delta.stored, delta.likely + layerBytes, delta.Bytes + layerBytes}
+	p.turn <- struct{}{}
+	defer p.leave()
+	if slices.ContainsFunc(p.snapshots.List, b.storedAs) {
+		p.change(func() { p.snapshots.setOverlap(b.Seq, overlap{b.After, b.Layer, w.stored, w.needed, w.most}) })
+		p.unstored = true
+	}
+	return w, nil
+}
+
+// spanBytes returns the size of the records in s. It reads nothing if the last call of measure has met that span.
+func (p *Past) spanBytes(log *journal.Log, s span) (int64, error) {
+	p.mu.Lock()
+	n, known := p.usage.spans[s]
+	p.mu.Unlock()
+	if known || s[0] >= s[1] {
+		return n, nil
+	}
+	lo, err := log.BytesThrough(s[0])
+	if err != nil {
+		return 0, err
+	}
+	hi, err := log.BytesThrough(s[1])
+	return max(0, hi-lo), err
+}

@@ -1,0 +1,35 @@
+package pointintime_test
+
+import (
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
+)
+
+func TestStatusAdvisesARestoreOfALostSnapshot(t *testing.T) {
+	withFreeSpace(t, func(t *testing.T, c *servertest.Cluster, free *atomic.Int64) {
+		bucket := &archivetest.Bucket{Rand: servertest.Seeded(t), Objects: map[string]archivetest.Object{}, Logf: func(string, ...any) {}}
+		for i, s := range c.Servers {
+			s.Host().Archiving.Use(&archiver.Options{Store: bucket.At(i), Every: time.Second})
+		}
+		c.Connect(0, "db1").Write(0, []byte("data"))
+		c.Await(0, "archived", func(s client.VolumeStatus) bool { return s.Archive != nil && s.Archive.Bases > 0 })
+		free.Store(60 * mib)
+		time.Sleep(time.Second) // virtual time
+		c.Snapshot(0, "monday")
+		c.Await(0, "advising a restore", func(s client.VolumeStatus) bool {
+			return strings.Contains(s.Next, "blockrepl backup restore NEW --source vol0 --at monday; ") && s.Archive.HasAll(s.Committed)
+		})
+		a := &archive.Archive{Store: bucket.At(0), Volume: c.Vol(0).UUID()}
+		if found, err := a.Verify(t.Context(), true, func(int, int) {}); err != nil || found.Snapshots != 1 {
+			t.Errorf("verify: %+v, %v; want the snapshot", found, err)
+		}
+	})
+}

@@ -1,0 +1,92 @@
+package pointintime
+
+import (
+	"context"
+	"fmt"
+	"math"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the Timeline of the same volume on another server. Does: checks the request. Goes to: this server's
+// snapshots and old contents.
+
+// The calls. The method that serves each has its name.
+var (
+	ListRoute    = relay.Route[ListQuery, client.BookmarkList]{Path: "GET /v1/volumes/{name}/bookmarks?own"}
+	PastRoute    = relay.Route[Range, relay.Bytes]{Path: "GET /v1/volumes/{name}/past"}
+	ZeroesRoute  = relay.Route[Range, int64]{Path: "GET /v1/volumes/{name}/zeroes"}
+	ChangesRoute = relay.Route[ChangesQuery, ChangesAnswer]{Path: "GET /v1/volumes/{name}/changes", Parameter: "q"}
+)
+
+// ListQuery asks for one server's snapshots.
+type ListQuery struct {
+	// After delays the answer until that number is applied, by at most half of snapshotsWait. Otherwise a lagging
+	// peer could list a removed snapshot and block the reuse of its name.
+	After uint64 `json:"behind,string"`
+	At    string `json:"at,omitempty"` // a moment to look up
+}
+
+// Range is a part of the volume as it was at a number.
+type Range struct {
+	Seq uint64 `json:"seq,string"`
+	Off int64  `json:"off,string"`
+	Len int64  `json:"len,string"`
+}
+
+// check returns an error if r is malformed, or longer than limit.
+func (r Range) check(limit int64) error {
+	if r.Off < 0 || r.Len < 0 || r.Len > limit || r.Off > math.MaxInt64-r.Len {
+		return fmt.Errorf("%w: cannot read %d bytes at %d", relay.ErrBadRequest, r.Len, r.Off)
+	}
+	return nil
+}
+
+// ServeList returns this server's snapshots.
+func (t *Timeline) ServeList(ctx context.Context, q ListQuery) (list client.BookmarkList, err error) {
+	at, err := t.ParseMoment(q.At)
+	if err != nil {
+		return list, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, snapshotsWait/2)
+	defer cancel()
+	_ = t.o.Applier.Reach(ctx, record.Seq(q.After)) // only briefly, since this server may be far behind
+	list = t.OwnSnapshots()
+	t.addOwnMoment(&list, at)
+	return list, nil
+}
+
+// ParseMoment parses the moment of a request for the list. "" is the zero Moment.
+func (t *Timeline) ParseMoment(text string) (at client.Moment, err error) {
+	if text == "" {
+		return at, nil
+	}
+	at, err = client.ParseMoment(text, t.Now())
+	if err != nil {
+		return at, fmt.Errorf("%w: %w", relay.ErrBadRequest, err)
+	}
+	return at, nil
+}
+
+// ServePast returns old content.
+func (t *Timeline) ServePast(ctx context.Context, r Range) (relay.Bytes, error) {
+	if err := r.check(pastReadMax); err != nil {
+		return nil, err
+	}
+	p := make([]byte, r.Len)
+	return p, t.PastAt(ctx, record.Seq(r.Seq), p, r.Off)
+}
+
+// ServeZeroes returns the length of a known run of zeroes in old content.
+func (t *Timeline) ServeZeroes(ctx context.Context, r Range) (int64, error) {
+	if err := r.check(math.MaxInt64); err != nil {
+		return 0, err
+	}
+	view, err := t.cachedView(ctx, record.Seq(r.Seq))
+	if err != nil {
+		return 0, err
+	}
+	return zeroesIn(view, r.Off, r.Off+r.Len)
+}

@@ -1,0 +1,72 @@
+package pointintime
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: moments.go. Does: applies rule H2. A number in the middle of a rollback or another fill is refused, and a
+// time there means the state before the fill. Goes to: the list of snapshots, and FindMoment.
+
+// addState sets list.Moment to the state after record seq. If that lies in a fill, it sets list.Unfinished and takes
+// the state before the fill instead.
+func (t *Timeline) addState(list *client.BookmarkList, log *journal.Log, marks []snapshot.Snapshot, seq record.Seq) {
+	fill, sure, err := writers.FillAt(seq, 0, func(seq record.Seq) (*record.Record, error) {
+		if seq < log.First() {
+			return nil, nil
+		}
+		return log.Get(seq)
+	})
+	s := t.v.Standby()
+	switch {
+	case err != nil: // the record was just trimmed, or is damaged, so another server must answer
+		return
+	case fill.Hides(seq):
+		list.Unfinished = &client.Unfinished{After: uint64(fill.Began), Through: uint64(seq), Activity: fill.Kind.Activity()}
+		if fill.Unseen || fill.Kind == writers.FillStandby { // a standby's snapshots are closer, and are whole too
+			return
+		}
+		seq = fill.Began
+	case fill.Unseen, !sure && s != nil && (s.IsStandby() || seq < s.Ended): // the first mark has been trimmed
+		return
+	}
+	list.Moment = t.stateAfter(log, marks, seq)
+}
+
+// isUnfinished reports whether some server has found that a number lies in a fill.
+func isUnfinished(list *client.BookmarkList, seq uint64) bool {
+	u := list.Unfinished
+	return u != nil && u.After < seq && seq <= u.Through
+}
+
+// joinUnfinished adopts the finding of a peer, unless that lags. A server of 0.4.0 offers moments in a fill.
+func joinUnfinished(all, list *client.BookmarkList) {
+	if u := list.Unfinished; u != nil && (all.Unfinished == nil || u.Through > all.Unfinished.Through) {
+		all.Unfinished = u
+	}
+	if all.Moment != nil && isUnfinished(all, all.Moment.Seq) {
+		all.Moment = nil
+	}
+}
+
+// keepWhole refuses a request for a mixture, and removes from list the snapshots that hold one. at is the requested
+// name or moment, and m is the latter.
+func (t *Timeline) keepWhole(list *client.BookmarkList, at string, m client.Moment) error {
+	spoiled := func(b client.Bookmark) writers.FillKind { return t.v.Spoiled(b.Name, record.Seq(b.Seq)) }
+	if i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == at }); i >= 0 && spoiled(list.Bookmarks[i]) != "" {
+		return fmt.Errorf("snapshot %s holds a mixture of two states, because volume %s was %s then; choose another from `blockrepl snapshot list %[2]s`",
+			at, list.Volume, spoiled(list.Bookmarks[i]).Activity())
+	}
+	list.Bookmarks = slices.DeleteFunc(list.Bookmarks, func(b client.Bookmark) bool { return spoiled(b) != "" })
+	if u := list.Unfinished; isUnfinished(list, m.Seq) && !slices.ContainsFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Seq == m.Seq }) {
+		return fmt.Errorf("number %d is no moment (no consistent state) of volume %s, which was %s after number %d; choose that number, or one from `blockrepl snapshot list %[2]s`",
+			m.Seq, list.Volume, u.Activity, u.After)
+	}
+	return nil
+}

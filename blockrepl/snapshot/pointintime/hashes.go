@@ -1,0 +1,59 @@
+package pointintime
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a server that makes a clone without having its source, and has similar bytes from an earlier clone. Does:
+// compares them with the snapshot by hashes. Goes to: store/staging, which fetches only the blocks that differ.
+//
+// The hash is SHA-256, because the client of the earlier clone chooses those bytes, and must not get them into another volume.
+
+// HashesRoute returns the hashes of the blocks of a range, one after the other.
+var HashesRoute = relay.Route[Range, relay.Bytes]{Path: "GET /v1/volumes/{name}/past-hashes"}
+
+// ServeHashes returns the hashes of old content.
+func (t *Timeline) ServeHashes(ctx context.Context, r Range) (relay.Bytes, error) {
+	p, err := t.ServePast(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	return hashesOf(p), nil
+}
+
+func hashesOf(p []byte) (hashes []byte) {
+	for block := range slices.Chunk(p, image.BlockBytes) {
+		hash := sha256.Sum256(block)
+		hashes = append(hashes, hash[:]...)
+	}
+	return hashes
+}
+
+// Differing returns the blocks in which p differs from the old content at off, in ascending order. p has at most 4 MiB. A
+// server of 0.4.0 cannot answer.
+func (l *LookBack) Differing(ctx context.Context, p []byte, off int64) (blocks []record.Extent, err error) {
+	theirs, err := askRange(ctx, l, l.from, HashesRoute, off, int64(len(p)))
+	if err != nil {
+		return nil, err
+	}
+	ours := hashesOf(p)
+	if len(theirs) != len(ours) {
+		return nil, fmt.Errorf("server %v returned %d bytes of hashes of %s instead of %d", l.from, len(theirs), l.volumeName(), len(ours))
+	}
+	end := off + int64(len(p))
+	for at := 0; at < len(ours); at += sha256.Size {
+		if !bytes.Equal(ours[at:at+sha256.Size], theirs[at:at+sha256.Size]) {
+			blocks = append(blocks, record.Extent{Lo: off, Hi: min(off+image.BlockBytes, end)})
+		}
+		off += image.BlockBytes
+	}
+	return blocks, nil
+}

@@ -1,0 +1,56 @@
+package pointintime
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: snapshots.go. Does: lists the named snapshots whose content is missing or damaged on a server. Goes to:
+// the operator's list, and the choice of a server to read from.
+
+// addLacked adds the snapshots that this server lacks to its part of the list.
+func (t *Timeline) addLacked(list *client.BookmarkList) {
+	own := t.o.Store.Inventory()
+	for _, b := range own.Missing {
+		list.Missing = append(list.Missing, client.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time).UTC(),
+			SizeBytes: b.Size, LeftSeconds: int64(b.Left.Seconds()), Held: b.Held(), Lost: b.Lost, Servers: []string{}})
+	}
+	for _, b := range own.Have {
+		if b.Damaged {
+			list.Damaged = append(list.Damaged, client.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Servers: []string{t.o.Self.String()}})
+		}
+	}
+}
+
+// settleLacked reduces all.Missing to the snapshots that no server has, and omits the servers of a damaged one
+// unless no others remain.
+func settleLacked(all *client.BookmarkList) {
+	there, lost, damaged := map[string]bool{}, map[string]bool{}, map[uint64][]string{}
+	for _, b := range all.Damaged {
+		damaged[b.Seq] = append(damaged[b.Seq], b.Servers...)
+	}
+	for i, b := range all.Bookmarks {
+		there[b.Name], all.Bookmarks[i].Servers = true, preferIntact(b.Servers, damaged[b.Seq])
+	}
+	for _, b := range all.Missing {
+		lost[b.Name] = lost[b.Name] || b.Lost || len(all.Silent) == 0
+	}
+	var missing []client.Bookmark
+	for _, b := range all.Missing {
+		if !there[b.Name] {
+			there[b.Name], b.Lost = true, lost[b.Name]
+			missing = append(missing, b)
+		}
+	}
+	all.Missing, all.Damaged = missing, nil
+}
+
+// WithMissing returns the list as the operator sees it: with the missing snapshots among the others.
+func WithMissing(list client.BookmarkList) client.BookmarkList {
+	list.Bookmarks, list.Missing = append(slices.Clip(list.Bookmarks), list.Missing...), nil
+	slices.SortStableFunc(list.Bookmarks, func(a, b client.Bookmark) int { return cmp.Compare(a.Seq, b.Seq) })
+	return list
+}

@@ -1,0 +1,127 @@
+package pointintime
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/stamps"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a request for the state at a time or number. Does: finds the latest readable state up to then:
+// a snapshot, or a snapshot plus retained records. Goes to: read.go.
+
+// addOwnMoment sets list.Moment to the latest state between snapshots, at or before m, that this server can read, or
+// list.Disorder if m is a time without a certain place. It sets neither if a snapshot is as close or m is zero.
+func (t *Timeline) addOwnMoment(list *client.BookmarkList, m client.Moment) {
+	log := t.v.Journal()
+	if m == (client.Moment{}) || log == nil || t.o.Store == nil || t.v.State().Witness {
+		return
+	}
+	marks := t.Snapshots()
+	seq := max(t.o.Applier.Applied(), min(t.v.State().Committed, log.Last().Seq)) // LookAt waits until it is applied
+	if m.Seq != 0 {
+		t.addState(list, log, marks, min(seq, record.Seq(m.Seq)))
+		return
+	}
+	switch seq, err := numberAt(log, marks, seq, m.Time, t.o.Wall()); {
+	case errors.Is(err, stamps.ErrOutOfOrder):
+		list.Disorder = err.Error()
+	case err == nil: // otherwise the records were just trimmed, or are damaged
+		t.addState(list, log, marks, seq)
+	}
+}
+
+// stateAfter returns the state after record seq, or nil if that is a snapshot or this server cannot read it.
+func (t *Timeline) stateAfter(log *journal.Log, list []snapshot.Snapshot, seq record.Seq) *client.Bookmark {
+	i := len(list) - 1
+	for i >= 0 && list[i].Seq > seq {
+		i--
+	}
+	if i < 0 || list[i].Seq == seq || log.First() > list[i].Seq+1 {
+		return nil
+	}
+	h, err := log.Header(seq)
+	if err != nil {
+		return nil
+	}
+	size := t.o.Image.Size()
+	if i+1 < len(list) {
+		size = list[i+1].Size
+	}
+	if size != list[i].Size { // it has grown between the two
+		size = list[i].Size
+		if err := log.Headers(list[i].Seq+1, h.Seq, func(h *record.Header) error {
+			if h.Kind == record.KindResize {
+				size = h.Length
+			}
+			return nil
+		}); err != nil {
+			return nil
+		}
+	}
+	return &client.Bookmark{Name: strconv.FormatUint(uint64(h.Seq), 10), Seq: uint64(h.Seq), Time: time.Unix(0, h.Time).UTC(),
+		SizeBytes: size, Servers: []string{t.o.Self.String()}}
+}
+
+// FindMoment resolves at to a snapshot by name, or else to the latest state up to that moment that any server
+// can read. below is the last snapshot up to then.
+func (t *Timeline) FindMoment(ctx context.Context, at string) (found, below client.Bookmark, err error) {
+	var m client.Moment
+	if !client.ValidBookmark(at) {
+		if m, err = client.ParseMoment(at, t.Now()); err != nil {
+			return found, below, err
+		}
+		if err := CheckPast(m, t.o.Wall()); err != nil {
+			return found, below, err
+		}
+	}
+	list := t.SnapshotsAt(ctx, m)
+	if err := t.keepWhole(&list, at, m); err != nil {
+		return found, below, err
+	}
+	if m == (client.Moment{}) {
+		below, err = list.Find(at, t.o.Wall())
+	} else {
+		below, _, err = around(&list, m, t.o.Wall())
+	}
+	if err == nil && list.Moment != nil && list.Moment.Seq > below.Seq {
+		return *list.Moment, below, nil
+	}
+	return below, below, t.doubt(ctx, &list, at, err)
+}
+
+// Now returns the cluster's time in this server's zone, which is how the server reads a client.Moment.
+func (t *Timeline) Now() time.Time { return t.o.Wall().Local() }
+
+// CheckPast refuses a moment that lies in the future.
+func CheckPast(m client.Moment, now time.Time) error {
+	if m.Time.Sub(now) > stamps.FutureMax {
+		return fmt.Errorf("%s is in the future: it is %s now", client.FormatTime(m.Time), client.FormatTime(now))
+	}
+	return nil
+}
+
+// LookAt opens the local state after record seq. That must be a snapshot, or follow one with all records in
+// between retained. After a restart it waits for the redo to reach seq.
+func (t *Timeline) LookAt(ctx context.Context, seq record.Seq) (*snapshot.View, error) {
+	if t.o.Store == nil {
+		return nil, t.v.Closed()
+	}
+	if err := t.o.Applier.Reach(ctx, seq); err != nil {
+		return nil, err
+	}
+	for _, b := range slices.Backward(t.Snapshots()) {
+		if b.Seq <= seq {
+			return t.o.Store.LookAt(b, seq)
+		}
+	}
+	return nil, fmt.Errorf("%w: number %d", snapshot.ErrGone, seq)
+}

@@ -1,0 +1,325 @@
+package pointintime
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: an NBD client that opens a past state, a clone, or a rollback. Does: reads that state
+// locally, or from a peer if this server lacks it. Goes to: package snapshot, here or on the peer.
+
+// LookBack reads a volume as it was at a snapshot, or between two. It is safe for concurrent use.
+type LookBack struct {
+	client.Bookmark
+	self   record.ServerID
+	peers  *relay.Relay
+	id     record.VolumeID
+	t      *Timeline       // nil if this server does not have the volume
+	volume string          // its name in that case
+	from   record.ServerID // the server that reads
+	view   *snapshot.View  // nil if that is a peer, or if the view is borrowed from t.held
+	// zero is set if the last remote read returned only zeroes. Only then is it worth a round
+	// trip to ask how far they extend.
+	zero atomic.Bool
+}
+
+// openTriesMax bounds the attempts to open a moment whose records are being trimmed concurrently. The last
+// attempt falls back to the preceding snapshot.
+const openTriesMax = 3
+
+// LookBack opens the past state that FindMoment resolves at to.
+func (t *Timeline) LookBack(ctx context.Context, at string) (*LookBack, error) {
+	for try := 1; ; try++ {
+		found, below, err := t.FindMoment(ctx, at)
+		if err != nil {
+			return nil, err
+		}
+		if try == openTriesMax {
+			found = below
+		}
+		l, err := t.OpenSnapshot(ctx, found)
+		if err == nil || found.Seq == below.Seq || ctx.Err() != nil {
+			return l, err
+		}
+	}
+}
+
+// OpenSnapshot opens b on the first of b.Servers that can read it, preferring this server.
+func (t *Timeline) OpenSnapshot(ctx context.Context, b client.Bookmark) (*LookBack, error) {
+	l := &LookBack{Bookmark: b, self: t.o.Self, peers: t.o.Relay, id: t.v.UUID(), t: t}
+	return l, l.open(ctx, func() (err error) {
+		l.view, err = t.LookAt(ctx, record.Seq(b.Seq))
+		return err
+	})
+}
+
+// BorrowSnapshot is like OpenSnapshot, but a local view stays cached after Close. It suits a series of short
+// requests.
+func (t *Timeline) BorrowSnapshot(ctx context.Context, b client.Bookmark) (*LookBack, error) {
+	l := &LookBack{Bookmark: b, self: t.o.Self, peers: t.o.Relay, id: t.v.UUID(), t: t}
+	return l, l.open(ctx, func() error {
+		_, err := l.localView(ctx)
+		return err
+	})
+}
+
+// OpenRemote opens b from a peer, on a server that does not have the volume.
+func OpenRemote(ctx context.Context, self record.ServerID, peers *relay.Relay, volume string, id record.VolumeID, b client.Bookmark) (*LookBack, error) {
+	l := &LookBack{Bookmark: b, self: self, peers: peers, id: id, volume: volume}
+	return l, l.open(ctx, nil)
+}
+
+// open sets l.from.
+func (l *LookBack) open(ctx context.Context, openLocal func() error) error {
+	self := l.self
+	err := fmt.Errorf("%w: no server has number %d of %s", relay.ErrBadRequest, l.Seq, l.volumeName())
+	if l.t != nil && slices.Contains(l.Servers, self.String()) {
+		l.from, err = self, openLocal()
+	}
+	for _, name := range l.Servers {
+		if err == nil || ctx.Err() != nil {
+			break
+		}
+		if id, bad := record.ParseServerID(name); bad == nil && id != self {
+			l.from = id
+			_, err = askRange(ctx, l, id, PastRoute, 0, 1) // makes the peer open its view
+			if errors.Is(err, ErrDamaged) {                // it concerns only the first block
+				err = nil
+			}
+		}
+	}
+	return err
+}
+
+// volumeName follows a rename where it can.
+func (l *LookBack) volumeName() string {
+	if l.t != nil {
+		return l.t.v.Name()
+	}
+	return l.volume
+}
+
+func (l *LookBack) localView(ctx context.Context) (*snapshot.View, error) {
+	if l.view != nil {
+		return l.view, nil
+	}
+	return l.t.cachedView(ctx, record.Seq(l.Seq))
+}
+
+// Server returns the server that reads the old content.
+func (l *LookBack) Server() record.ServerID { return l.from }
+
+// Close releases the local view.
+func (l *LookBack) Close() {
+	if l.view != nil {
+		l.view.Close()
+	}
+}
+
+// ReadAt reads the old content at off into p. After an error it tries the other servers that have it. It returns
+// ErrDamaged if all of them found damage in that range.
+func (l *LookBack) ReadAt(ctx context.Context, p []byte, off int64) error {
+	err := l.readFrom(ctx, l.from, p, off)
+	for _, name := range l.Servers { // a damaged record or a dropped snapshot concerns one server alone
+		if id, bad := record.ParseServerID(name); err != nil && ctx.Err() == nil && bad == nil && id != l.from && id != l.self {
+			other := l.readFrom(ctx, id, p, off)
+			if other == nil {
+				return nil
+			}
+			err = worse(err, other)
+		}
+	}
+	return err
+}
+
+func (l *LookBack) readFrom(ctx context.Context, from record.ServerID, p []byte, off int64) error {
+	if from == l.self {
+		view, err := l.localView(ctx)
+		if err != nil {
+			return err
+		}
+		return l.t.readView(ctx, view, p, off)
+	}
+	for part := range slices.Chunk(p, pastReadMax) {
+		data, err := askRange(ctx, l, from, PastRoute, off, int64(len(part)))
+		if err != nil {
+			return err
+		}
+		if len(data) != len(part) {
+			return fmt.Errorf("server %v returned %d bytes of %s instead of %d", from, len(data), l.volumeName(), len(part))
+		}
+		off += int64(copy(part, data))
+	}
+	l.zero.Store(record.IsZero(p))
+	return nil
+}
+
+// Zeroes returns how many bytes at the start of [off, end) are known to be zero without reading them.
+func (l *LookBack) Zeroes(ctx context.Context, off, end int64) (n int64, err error) {
+	if l.from == l.self {
+		view, err := l.localView(ctx)
+		if err != nil {
+			return 0, err
+		}
+		return zeroesIn(view, off, end)
+	}
+	if !l.zero.Load() {
+		return 0, nil
+	}
+	n, err = askRange(ctx, l, l.from, ZeroesRoute, off, end-off)
+	return min(n, end-off), err
+}
+
+// Changed yields, in ascending order, the extents written between l and the current commit number.
+// They may hold the same data again. Space added by a resize is left out. This server must have the volume.
+func (l *LookBack) Changed(ctx context.Context) iter.Seq2[record.Extent, error] {
+	c := Changes{t: l.t, at: l.from, From: l.Bookmark, view: l.view}
+	reach := uint64(l.t.v.State().Committed)
+	return func(yield func(record.Extent, error) bool) {
+		for next, more := int64(0), true; more; more = next != 0 {
+			var list []record.Extent
+			var err error
+			if list, next, err = c.until(ctx, reach, next, changesMax); err != nil {
+				yield(record.Extent{}, err)
+				return
+			}
+			for _, x := range list {
+				x.Hi = min(x.Hi, l.SizeBytes)
+				if x.Lo < x.Hi && !yield(x, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// askRange sends a query about a range to a peer.
+func askRange[Answer any](ctx context.Context, l *LookBack, from record.ServerID, rt relay.Route[Range, Answer], off, n int64) (Answer, error) {
+	a, err := rt.On(l.volumeName(), l.id).Call(ctx, l.peers, from, Range{l.Seq, off, n})
+	if e, refused := errors.AsType[*client.CommandError](err); refused {
+		err = fmt.Errorf("server %v cannot read number %d of %s: %s", from, l.Seq, l.volumeName(), e.Text)
+		if e.Code == client.CodeDamaged {
+			err = damageError{err}
+		}
+	}
+	return a, err
+}
+
+// pastReadMax bounds one remote read, in bytes.
+const pastReadMax = 4 << 20
+
+// readView reads from a view. While the image has no free space for a change it waits, as other reads do.
+func (t *Timeline) readView(ctx context.Context, view *snapshot.View, p []byte, off int64) error {
+	for {
+		err := view.ReadAt(p, off)
+		if !errors.Is(err, image.ErrNoSpace) {
+			return markDamage(err)
+		}
+		if err := t.v.Pause(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// Extents describes [off, off+n) from its beginning, in at most limit segments; it may stop early.
+func (l *LookBack) Extents(off, n int64, limit int) ([]image.Segment, error) {
+	data := []image.Segment{{Extent: record.Extent{Lo: off, Hi: off + n}}}
+	if l.view == nil {
+		return data, nil
+	}
+	list, err := l.view.Segments(off, off+n, limit)
+	if errors.Is(err, image.ErrNoSpace) {
+		return data, nil
+	}
+	return list, err
+}
+
+// viewCache caches the views that peers and clones read, because opening one may read long lists.
+type viewCache struct {
+	mu   sync.Mutex // no I/O under it
+	list map[record.Seq]*cachedView
+}
+
+type cachedView struct {
+	*snapshot.View
+	used replica.Time
+}
+
+// heldFor is the idle time after which a cached view is closed; heldMax bounds their number.
+const (
+	heldFor = time.Minute
+	heldMax = 16
+)
+
+// PastAt serves a peer's read of the state after record seq.
+func (t *Timeline) PastAt(ctx context.Context, seq record.Seq, p []byte, off int64) error {
+	view, err := t.cachedView(ctx, seq)
+	if err != nil {
+		return err
+	}
+	return t.readView(ctx, view, p, off)
+}
+
+func zeroesIn(view *snapshot.View, off, end int64) (int64, error) {
+	to, zero, err := view.Segment(off, end)
+	if !zero || errors.Is(err, image.ErrNoSpace) {
+		return 0, nil // the following read waits for space or reports the error
+	}
+	return to - off, err
+}
+
+func (t *Timeline) cachedView(ctx context.Context, seq record.Seq) (*snapshot.View, error) {
+	h := &t.views
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if there := h.list[seq]; there != nil && there.Gone() {
+		there.Close()
+		delete(h.list, seq)
+	} else if there != nil {
+		there.used = t.o.Clock()
+		return there.View, nil
+	}
+	if len(h.list) >= heldMax {
+		return nil, fmt.Errorf("%d snapshots are being read for other servers, try again later", heldMax)
+	}
+	h.mu.Unlock()
+	view, err := t.LookAt(ctx, seq)
+	h.mu.Lock()
+	if err != nil {
+		return nil, err
+	}
+	if h.list == nil {
+		h.list = map[record.Seq]*cachedView{}
+	}
+	if there := h.list[seq]; there != nil {
+		view.Close()
+		return there.View, nil
+	}
+	h.list[seq] = &cachedView{view, t.o.Clock()}
+	return view, nil
+}
+
+// release closes idle views.
+func (h *viewCache) release(now replica.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for seq, view := range h.list {
+		if now.Sub(view.used) > heldFor {
+			view.Close()
+			delete(h.list, seq)
+		}
+	}
+}

@@ -1,0 +1,136 @@
+package pointintime
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/schedule"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+)
+
+// Comes from: the sweep and the setting "bookmarks". Does: takes and removes the snapshots that package schedule
+// names, on the master. Goes to: the replicated log.
+
+const (
+	// scheduleEvery is the interval between two looks at the schedule.
+	scheduleEvery = 10 * time.Second
+	// scheduleWait bounds one round of taking and removing.
+	scheduleWait = time.Minute
+)
+
+// scheduler runs a volume's schedule.
+type scheduler struct {
+	job
+	plan    atomic.Pointer[schedule.Plan]
+	changed atomic.Bool // the plan is new, so the next look is due at once
+
+	state schedule.Schedule // owned by the job
+}
+
+// NoteSettings adopts the roster's schedule and first history. It ignores values that only a later version can read.
+func (t *Timeline) NoteSettings(s roster.Settings) {
+	first, _ := time.ParseDuration(s.Get(roster.KeyHistory))
+	t.firstHistory.Store(int64(first))
+	plan, _ := schedule.Parse(s.Get(roster.KeySnapshots))
+	if old := t.scheduler.plan.Swap(&plan); old == nil || *old != plan {
+		t.scheduler.changed.Store(true)
+	}
+}
+
+// noteSchedule marks the snapshots that the schedule removes.
+func (t *Timeline) noteSchedule(list *client.BookmarkList) {
+	plan := t.scheduler.plan.Load()
+	if plan == nil {
+		return
+	}
+	for _, part := range [][]client.Bookmark{list.Bookmarks, list.Missing} {
+		for i := range part {
+			part[i].Schedule = plan.Removing(part[i].Name)
+		}
+	}
+}
+
+// sweepSchedule starts a round if one is due. It does not block the sweep.
+func (t *Timeline) sweepSchedule() {
+	s, now := &t.scheduler, t.o.Clock()
+	plan := s.plan.Load()
+	if plan == nil || *plan == (schedule.Plan{}) || t.o.Store == nil || t.v.Filling() != "" || t.v.Standby().IsStandby() ||
+		now.Sub(s.at) < scheduleEvery && !s.changed.Load() {
+		return
+	}
+	started := s.start(now, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, scheduleWait)
+		defer cancel()
+		if err := t.followSchedule(ctx, *plan); !errors.Is(err, apply.ErrStopped) {
+			return err
+		}
+		return nil
+	})
+	if started {
+		s.changed.Store(false)
+	}
+}
+
+func (t *Timeline) followSchedule(ctx context.Context, plan schedule.Plan) error {
+	state := &t.scheduler.state
+	var own []schedule.Snapshot
+	for _, b := range t.Snapshots() {
+		own = append(own, schedule.Snapshot{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time), Held: b.Held()})
+	}
+	if take, remove := state.Due(plan, own, t.scheduleNow()); len(take)+len(remove) == 0 || !t.v.State().Leads {
+		return nil
+	}
+	all := t.AllSnapshots(ctx)
+	list := scheduled(all)
+	take, _ := state.Due(plan, list, t.scheduleNow())
+	if CheckRoom(all) != nil { // no server would keep a further one, so the old ones go first
+		for _, name := range take {
+			list = append(list, schedule.Snapshot{Name: name, Time: t.o.Wall()})
+		}
+		if err := t.removeSurplus(ctx, plan, list); err != nil {
+			return err
+		}
+	}
+	for _, name := range take {
+		if err := t.CommitSnapshot(ctx, writers.Snapshot{Name: name}); err != nil {
+			return fmt.Errorf("take snapshot %s: %w", name, err)
+		}
+		state.Took(name, t.scheduleNow())
+	}
+	// Listed again, so that an old snapshot goes only if some server could keep the new one.
+	all = t.AllSnapshots(ctx)
+	return t.removeSurplus(ctx, plan, scheduled(all))
+}
+
+func (t *Timeline) removeSurplus(ctx context.Context, plan schedule.Plan, list []schedule.Snapshot) error {
+	_, remove := t.scheduler.state.Due(plan, list, t.scheduleNow())
+	for _, name := range remove {
+		if err := t.v.CheckNoRollback(); err != nil {
+			return err // it may need any snapshot
+		}
+		if err := t.CommitSnapshot(ctx, writers.Snapshot{Name: name, Remove: true, UnlessHeld: true}); err != nil {
+			return fmt.Errorf("remove snapshot %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// scheduled converts the snapshots of all copies, since this one may lack some, and the lost ones.
+func scheduled(all client.BookmarkList) (list []schedule.Snapshot) {
+	for _, b := range WithMissing(all).Bookmarks {
+		if b.Lost || len(b.Servers) > 0 { // any other counts again when its server returns
+			list = append(list, schedule.Snapshot{Name: b.Name, Seq: b.Seq, Time: b.Time, Held: b.Held, Lost: b.Lost})
+		}
+	}
+	return list
+}
+
+func (t *Timeline) scheduleNow() schedule.Now {
+	return schedule.Now{Wall: t.o.Wall(), Uptime: t.o.Clock().Sub(0)}
+}

@@ -1,0 +1,165 @@
+package pointintime
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+)
+
+// Comes from: snapshot commands, and clients that open a past state. Does: collects the snapshots from all
+// servers of a volume. Goes to: package admin and read.go.
+
+// snapshotsWait bounds how long the list of snapshots waits for other servers.
+const snapshotsWait = 1500 * time.Millisecond
+
+// Snapshots returns the snapshots that this server can read, oldest first.
+func (t *Timeline) Snapshots() []snapshot.Snapshot {
+	if t.o.Store == nil {
+		return nil
+	}
+	return t.o.Store.Snapshots()
+}
+
+// OwnSnapshots returns this server's part of the snapshot list.
+func (t *Timeline) OwnSnapshots() client.BookmarkList {
+	list := client.BookmarkList{Volume: t.v.Name(), Bookmarks: []client.Bookmark{}}
+	if t.v.State().Witness { // a former copy misses every later removal
+		t.v.Describe(&list)
+		return list
+	}
+	for _, b := range t.Snapshots() {
+		list.Bookmarks = append(list.Bookmarks, client.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time).UTC(),
+			SizeBytes: b.Size, LeftSeconds: leftSeconds(b), BackTo: uint64(b.Back), Automatic: b.Automatic(), Held: b.Held(), Followed: t.v.Standby().Copied(b.Seq, b.Source),
+			UsedBytes: t.o.Store.BytesOf(b), Servers: []string{t.o.Self.String()}})
+	}
+	if t.o.Store != nil {
+		t.addLacked(&list)
+		list.RoomBytes = map[string]int64{t.o.Self.String(): max(0, t.o.Store.FreeSpace())}
+	}
+	if h := t.History(); h != nil {
+		list.History = map[string]client.HistoryStatus{t.o.Self.String(): *h}
+	}
+	t.v.Describe(&list)
+	return list
+}
+
+// leftSeconds never rounds down to 0, which would mean no limit.
+func leftSeconds(b snapshot.Snapshot) int64 {
+	return max(int64(b.Left.Seconds()), min(int64(b.Left), 1))
+}
+
+// CheckRoom returns an error if a volume with this list may have no further named snapshot.
+func CheckRoom(list client.BookmarkList) error {
+	named := slices.DeleteFunc(slices.Concat(list.Bookmarks, list.Missing), func(b client.Bookmark) bool { return b.Automatic })
+	if len(named) < snapshot.NamedMax {
+		return nil
+	}
+	return fmt.Errorf("volume %s has %d snapshots, and may have no more; choose one from `blockrepl snapshot list %[1]s`, and remove it: blockrepl snapshot remove %[1]s@NAME",
+		list.Volume, len(named))
+}
+
+// AllSnapshots queries all copies of the volume in parallel. Those that none can read are in all.Missing.
+func (t *Timeline) AllSnapshots(ctx context.Context) client.BookmarkList {
+	return t.SnapshotsAt(ctx, client.Moment{})
+}
+
+// SnapshotsAt is like AllSnapshots, and also finds the readable state closest to a moment.
+func (t *Timeline) SnapshotsAt(ctx context.Context, at client.Moment) (all client.BookmarkList) {
+	defer t.noteSchedule(&all)
+	all = t.OwnSnapshots()
+	t.addOwnMoment(&all, at)
+	status, err := t.v.StatusSoon(ctx)
+	if err != nil {
+		all.Silent = map[string]string{t.o.Self.String(): err.Error()}
+		settleLacked(&all)
+		return all
+	}
+	copies := roster.Without(status.Config.Copies(), t.o.Self)
+	q := ListQuery{After: uint64(max(t.o.Applier.Applied(), t.v.State().Committed))}
+	if at != (client.Moment{}) {
+		q.At = at.String()
+	}
+	for _, r := range ListRoute.On(t.v.Name(), t.v.UUID()).Within(snapshotsWait).All(ctx, t.o.Relay, copies, q) {
+		if r.Err != nil {
+			all.Silent = merged(all.Silent, map[string]string{r.From.String(): r.Err.Error()})
+		}
+		join(&all, &r.Answer)
+	}
+	slices.SortFunc(all.Bookmarks, func(a, b client.Bookmark) int { return cmp.Compare(a.Seq, b.Seq) })
+	if copies := status.Config.Count(roster.Copy, roster.Async); 2*len(all.Differing) >= copies {
+		all.Differing = nil // without a majority, either side may be wrong
+	}
+	settleLacked(&all)
+	for i := range all.Bookmarks {
+		all.Bookmarks[i].Servers = preferIntact(all.Bookmarks[i].Servers, all.Differing)
+	}
+	if all.Moment != nil {
+		all.Moment.Servers = preferIntact(all.Moment.Servers, all.Differing)
+	}
+	return all
+}
+
+// preferIntact omits the servers whose images failed verification, unless no others remain.
+func preferIntact(servers, differing []string) []string {
+	slices.Sort(servers)
+	if others := slices.DeleteFunc(slices.Clone(servers), func(id string) bool { return slices.Contains(differing, id) }); len(others) > 0 {
+		return others
+	}
+	return servers
+}
+
+// join merges a peer's list into all.
+func join(all, list *client.BookmarkList) {
+	joinUnfinished(all, list)
+	switch m := list.Moment; {
+	case m == nil || isUnfinished(all, m.Seq) || all.Moment != nil && m.Seq < all.Moment.Seq:
+	case all.Moment == nil || m.Seq > all.Moment.Seq:
+		all.Moment = m
+	default:
+		all.Moment.Servers = append(all.Moment.Servers, m.Servers...)
+	}
+	all.Disorder = cmp.Or(all.Disorder, list.Disorder)
+	all.History = merged(all.History, list.History)
+	all.RoomBytes = merged(all.RoomBytes, list.RoomBytes)
+	all.Clients = merged(all.Clients, list.Clients)
+	all.Left = merged(all.Left, list.Left)
+	all.UpSeconds = merged(all.UpSeconds, list.UpSeconds)
+	all.Differing = append(all.Differing, list.Differing...)
+	all.Missing, all.Damaged = append(all.Missing, list.Missing...), append(all.Damaged, list.Damaged...)
+	for _, b := range list.Bookmarks {
+		i := slices.IndexFunc(all.Bookmarks, func(o client.Bookmark) bool { return o.Seq == b.Seq })
+		if i < 0 {
+			all.Bookmarks = append(all.Bookmarks, b)
+			continue
+		}
+		have := &all.Bookmarks[i]
+		have.Servers = append(have.Servers, b.Servers...)
+		have.UsedBytes = max(have.UsedBytes, b.UsedBytes)
+		have.Held = have.Held || b.Held
+		have.LeftSeconds = max(have.LeftSeconds, b.LeftSeconds)
+	}
+}
+
+// merged returns all with a peer's entries added.
+func merged[V any](all, own map[string]V) map[string]V {
+	if all == nil {
+		return own
+	}
+	maps.Copy(all, own)
+	return all
+}
+
+// CommitSnapshot commits a record that takes or removes a snapshot, or starts or ends a rollback.
+func (t *Timeline) CommitSnapshot(ctx context.Context, b writers.Snapshot) error {
+	_, err := t.v.Command(ctx, func(id uint64) replica.Event { return replica.Snapshot{ID: id, Snapshot: b} })
+	return err
+}

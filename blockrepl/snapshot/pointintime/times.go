@@ -1,0 +1,160 @@
+package pointintime
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sort"
+	"strconv"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/stamps"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: moments.go and diff.go, with a time. Does: collects the times of snapshots and records, from which
+// package stamps finds the number that it means. Goes to: the same files.
+
+// A history may have millions of records, so only a sample of their times is checked for order.
+const (
+	sampleNear   = 2048 // records on each side of the requested time
+	sampleSpread = 128  // records at even distances over the rest
+)
+
+// numberAt returns the last number up to last that is dated at or before at, or 0.
+func numberAt(log *journal.Log, marks []snapshot.Snapshot, last record.Seq, at, now time.Time) (record.Seq, error) {
+	if len(marks) == 0 {
+		return 0, nil
+	}
+	s := sample{log: log, first: max(log.First(), marks[0].Seq+1), last: last}
+	for _, b := range marks {
+		s.list = append(s.list, stamps.Stamp{Seq: uint64(b.Seq), Time: time.Unix(0, b.Time)})
+	}
+	near := s.first + sampleNear
+	if s.last > near+sampleNear {
+		err := s.addSpread()
+		if err == nil {
+			near, err = s.search(at, now)
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+	if lo, hi := max(s.first, near-min(near, sampleNear)), min(s.last, near+sampleNear); lo <= hi {
+		if err := log.Headers(lo, hi, s.add); err != nil {
+			return 0, err
+		}
+	}
+	return s.search(at, now)
+}
+
+// sample holds the times of snapshots, and of some of the records first..last.
+type sample struct {
+	log         *journal.Log
+	first, last record.Seq
+	list        []stamps.Stamp
+}
+
+// add ignores a record that leaves the content as it is. A master makes such records before it has compared its clock.
+func (s *sample) add(h *record.Header) error {
+	if h.Kind.ChangesImage() || h.Kind == record.KindResize {
+		s.list = append(s.list, stamps.Stamp{Seq: uint64(h.Seq), Time: time.Unix(0, h.Time)})
+	}
+	return nil
+}
+
+func (s *sample) addSpread() error {
+	for i := range record.Seq(sampleSpread + 1) {
+		h, err := s.log.Header(s.first + (s.last-s.first)*i/sampleSpread)
+		if err == nil {
+			err = s.add(&h)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// search places at in the sample, and then bisects the records between its two neighbours.
+func (s *sample) search(at, now time.Time) (record.Seq, error) {
+	slices.SortFunc(s.list, func(a, b stamps.Stamp) int { return cmp.Compare(a.Seq, b.Seq) })
+	span, err := stamps.Place(s.list, at, now, client.FormatTime)
+	found := record.Seq(span.Before)
+	lo, hi := max(found+1, s.first), min(record.Seq(span.After-1), s.last)
+	if err != nil || lo > hi {
+		return found, err
+	}
+	n := sort.Search(int(hi-lo+1), func(i int) bool {
+		h, e := s.log.Header(lo + record.Seq(i))
+		err = cmp.Or(err, e)
+		return e != nil || h.Time > at.UnixNano()
+	})
+	if n > 0 {
+		found = lo + record.Seq(n) - 1
+	}
+	return found, err
+}
+
+// around returns the last readable snapshot at or before a moment, and the first at or after it. above is unnamed if
+// there is none yet. list must come from SnapshotsAt for that moment.
+func around(list *client.BookmarkList, m client.Moment, now time.Time) (below, above client.Bookmark, err error) {
+	lo, hi := m.Seq, m.Seq
+	if m.Seq == 0 {
+		if lo, hi, err = placeAmong(list, m.Time, now); err != nil {
+			return below, above, fmt.Errorf("volume %s has no certain moment of %s: %w", list.Volume, client.FormatTime(m.Time), err)
+		}
+	}
+	at := m.String() // no snapshot is early enough, and Find says so
+	if lo != 0 {
+		at = strconv.FormatUint(lo, 10)
+	}
+	below, err = list.Find(at, now)
+	if i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Seq >= hi }); i >= 0 {
+		above = list.Bookmarks[i]
+	}
+	return below, above, err
+}
+
+// placeAmong returns numbers between which a time lies, with no snapshot between them. They are equal if it names one.
+func placeAmong(list *client.BookmarkList, at, now time.Time) (lo, hi uint64, err error) {
+	if list.Disorder != "" {
+		return 0, 0, peerError(list.Disorder)
+	}
+	var marks []stamps.Stamp
+	for _, b := range list.Bookmarks {
+		marks = append(marks, stamps.Stamp{Seq: b.Seq, Time: b.Time})
+	}
+	span, err := stamps.Place(marks, at, now, client.FormatTime)
+	if m := list.Moment; err != nil && m != nil { // the records have settled what the snapshots leave open
+		return m.Seq, m.Seq, nil
+	}
+	for _, b := range marks {
+		// Times are printed in whole seconds. Without a history, the printed time of a snapshot would otherwise
+		// open the one before, which may be days older.
+		printed := b.Seq == span.After && b.Time.Truncate(time.Second).Equal(at) && !hasExact(list, at)
+		if printed || b.Seq == span.Before && b.Time.Equal(at) && list.Moment == nil {
+			return b.Seq, b.Seq, err
+		}
+	}
+	return span.Before, span.After, err
+}
+
+// hasExact reports whether the history of some server has every moment from at on.
+func hasExact(list *client.BookmarkList, at time.Time) bool {
+	for _, h := range list.History {
+		if !h.ExactSince.IsZero() && !h.ExactSince.After(at) {
+			return true
+		}
+	}
+	return false
+}
+
+// peerError is the text of a stamps.ErrOutOfOrder that came in a list of snapshots.
+type peerError string
+
+func (e peerError) Error() string { return string(e) }
+func (e peerError) Unwrap() error { return stamps.ErrOutOfOrder }

@@ -1,0 +1,305 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a survey that found a source for a snapshot that this server lacks. Does: fetches it page by page.
+// Goes to: snapshot.Put, which keeps the position across restarts.
+
+// attempts remembers earlier attempts at the snapshots that this server knows, so that none repeats in a loop.
+type attempts map[record.Seq]*tries
+
+// tries is the record of one snapshot.
+type tries struct {
+	failures int   // in a row
+	needs    int64 // the free space without which a further attempt is pointless
+	fetched  int   // how often it has arrived
+	at       time.Time
+}
+
+// spaceError means that a snapshot does not fit.
+type spaceError struct{ needs int64 }
+
+func (e *spaceError) Error() string {
+	return fmt.Sprintf("the journal's disk has no space for %s of old contents", units.BytesInText(e.needs))
+}
+
+var errDroppedAgain = errors.New("the snapshot was fetched and then dropped again, so the next attempt waits")
+
+// startFetch starts to fetch the wanted snapshots that have a source, unless that is under way or has just failed.
+func (k *Courier) startFetch(wants []want) {
+	a, arriving := k.o.Store.Arrival()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if st := k.fetching.State(); st.Busy || st.Pausing() {
+		return
+	}
+	if arriving && slices.ContainsFunc(wants, func(w want) bool { return w.Seq == a.Seq && w.lost }) {
+		k.fetching.Offer(0, func(context.Context) error { return k.endFetch(0, k.o.Store.Abandon()) })
+		return
+	}
+	wants = slices.DeleteFunc(slices.Clone(wants), func(w want) bool { return len(w.sources) == 0 })
+	if len(wants) == 0 {
+		k.progress = progress{at: k.progress.at}
+		return
+	}
+	if i := slices.IndexFunc(wants, func(w want) bool { return arriving && w.Seq == a.Seq }); i > 0 {
+		wants = slices.Concat(wants[i:i+1], wants[:i], wants[i+1:])
+	}
+	k.fetching.Offer(0, func(ctx context.Context) error { return k.endFetch(k.fetchAll(ctx, wants)) })
+}
+
+// endFetch notes the outcome of an attempt, and returns err. An error without failures is a lack of space.
+func (k *Courier) endFetch(failures int, err error) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.progress = progress{at: k.progress.at}
+	switch {
+	case err == nil:
+		k.pause.Store(0)
+	case failures == 0:
+		k.fetching.Pause(spaceRetry)
+	default:
+		k.fetching.Pause(backoff.Between(retryMin, retryMax).After(failures + 1))
+	}
+	if failures == 0 || failures >= skipAfter {
+		k.progress.obstacle = err
+	}
+	return err
+}
+
+// fetchAll fetches snapshots in order, so that each can rest on the one before. It stops at a failure, unless that
+// keeps happening.
+func (k *Courier) fetchAll(ctx context.Context, wants []want) (failures int, first error) {
+	own := &Report{Inventory: k.o.Store.Inventory()}
+	k.attempts.forgetUnknown(own.Inventory)
+	for _, w := range wants {
+		if own.has(w.Snapshot, true) {
+			continue // it arrived during the survey
+		}
+		t := k.attempts.of(w.Seq)
+		err := k.fetch(ctx, &w, t)
+		if space, ok := errors.AsType[*spaceError](err); ok {
+			t.needs = space.needs
+			return 0, errors.Join(err, k.o.Store.Abandon())
+		}
+		switch {
+		case err == nil:
+			*t = tries{fetched: t.fetched + 1, at: time.Now()}
+		case errors.Is(err, snapshot.ErrGone): // removed or dropped meanwhile
+			if now := (&Report{Inventory: k.o.Store.Inventory()}); now.lists(w.Snapshot) {
+				t.fetched, t.at = t.fetched+1, time.Now()
+				return 1, err
+			}
+		case errors.Is(err, errDroppedAgain):
+			return 0, err
+		default:
+			k.o.Logger.Debug("snapshot is not fetched yet", "bookmark", w.Name, "err", err)
+			t.failures++
+			if t.failures < skipAfter || ctx.Err() != nil {
+				return t.failures, err
+			}
+			failures, first = max(failures, t.failures), cmp.Or(first, err)
+		}
+	}
+	return failures, errors.Join(first, k.o.Store.Sync())
+}
+
+func (a attempts) of(seq record.Seq) *tries {
+	if a[seq] == nil {
+		a[seq] = new(tries)
+	}
+	return a[seq]
+}
+
+// forgetUnknown drops the records of removed snapshots.
+func (a attempts) forgetUnknown(own snapshot.Inventory) {
+	known := map[record.Seq]bool{}
+	for _, b := range slices.Concat(own.Have, own.Missing) {
+		known[b.Seq] = true
+	}
+	maps.DeleteFunc(a, func(seq record.Seq, _ *tries) bool { return !known[seq] })
+}
+
+// rests reports whether the snapshot has come and gone too recently. Once may be chance.
+func (t *tries) rests(now time.Time) bool {
+	return t.fetched > 1 && now.Sub(t.at) < backoff.Between(againMin, againMax).After(t.fetched-1)
+}
+
+// fetch fetches one snapshot, from the first source that can send it.
+func (k *Courier) fetch(ctx context.Context, w *want, t *tries) (err error) {
+	if needs := max(t.needs, blockBytes); !k.o.Store.Fits(needs) {
+		return &spaceError{needs}
+	}
+	if t.rests(time.Now()) {
+		return errDroppedAgain
+	}
+	x := &fetchAttempt{Courier: k, want: w}
+	defer k.o.Book.Return(x.key())
+	ok := false
+	x.a, ok = k.o.Store.Arrival()
+	if !ok || x.a.Seq != w.Seq {
+		x.a, err = k.o.Store.Begin(w.Snapshot, w.flawed, func() (record.Seq, bool) { return k.o.Applier.Applying(), k.v.Consistent() })
+		if err != nil {
+			return err
+		}
+	}
+	var unlisted []record.ServerID
+	for _, id := range w.sources {
+		if err = x.list(ctx, id); errors.Is(err, snapshot.ErrUnlisted) {
+			unlisted = append(unlisted, id)
+		} else if settles(err) {
+			return err
+		}
+	}
+	if len(unlisted) < len(w.sources) || t.failures < compareAfter && !x.a.Compared {
+		return err // a server that lags may catch up, and then knows the changes exactly
+	}
+	for _, id := range unlisted {
+		if err = x.compare(ctx, id); settles(err) {
+			break
+		}
+	}
+	return err
+}
+
+// settles reports whether another source could not change the outcome.
+func settles(err error) bool {
+	_, full := errors.AsType[*spaceError](err)
+	return err == nil || full || errors.Is(err, snapshot.ErrGone)
+}
+
+// fetchAttempt is one attempt at a snapshot.
+type fetchAttempt struct {
+	*Courier
+	want   *want
+	a      snapshot.Arrival
+	stored atomic.Int64 // bytes in this attempt
+}
+
+// list fetches the blocks that were written between the snapshot and the state that it will rest on.
+func (x *fetchAttempt) list(ctx context.Context, from record.ServerID) error {
+	status, err := x.v.StatusSoon(ctx)
+	for done := false; err == nil && !done; {
+		done, err = x.step(ctx, from, Query{Epoch: status.Epoch, Through: x.a.Through, BaseTime: x.a.BaseTime})
+	}
+	return err
+}
+
+// compare fetches the blocks that differ from that state. The source has not seen the writes since it fell behind or
+// was replaced, so both servers read all their data.
+func (x *fetchAttempt) compare(ctx context.Context, from record.ServerID) error {
+	if err := x.awaitCheckpoint(ctx); err != nil {
+		return err
+	}
+	below, err := x.o.Store.LookBelow(x.a)
+	if err != nil {
+		return err
+	}
+	defer below.Close()
+	buf := make([]byte, compareBytes)
+	for done := false; err == nil && !done; {
+		var q Query
+		if q, err = describe(below, x.a.Next, buf); err == nil {
+			done, err = x.step(ctx, from, q)
+		}
+	}
+	return err
+}
+
+// describe returns a query with the hashes of the blocks from off on, or with the end of a long run of zeroes.
+func describe(v *snapshot.View, off int64, buf []byte) (q Query, err error) {
+	if q.End, err = zeroesUntil(v, off, v.Size); err != nil || q.End-off >= compareBytes {
+		return q, err
+	}
+	q.End = min(off+compareBytes, v.Size)
+	if err = v.ReadAt(buf[:q.End-off], off); err != nil {
+		return q, err
+	}
+	for block := range slices.Chunk(buf[:q.End-off], blockBytes) {
+		q.Hashes = appendHash(q.Hashes, block)
+	}
+	return q, nil
+}
+
+// awaitCheckpoint waits until no restart can redo the records through the arrival's base.
+func (x *fetchAttempt) awaitCheckpoint(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, pageWait)
+	defer cancel()
+	err := x.o.Applier.Reach(ctx, x.a.Through)
+	for err == nil {
+		if status, err := x.v.StatusSoon(ctx); err != nil || status.Checkpoint >= x.a.Through {
+			return err
+		}
+		if err = x.v.Checkpoint(); !clock.Sleep(ctx, pauseMin) {
+			return ctx.Err()
+		}
+	}
+	return err
+}
+
+// step fetches and stores the next page.
+func (x *fetchAttempt) step(ctx context.Context, from record.ServerID, q Query) (done bool, err error) {
+	w := x.want
+	q.Name, q.Seq, q.Time, q.Off = w.Name, w.Seq, w.Time, x.a.Next
+	end, err := x.fetchGate.Step(ctx, pageBytes)
+	if err != nil {
+		return false, err
+	}
+	defer end()
+	body, err := PageRoute.On(x.v.Name(), x.v.UUID()).Within(pageWait).Call(ctx, x.o.Relay, from, q)
+	if err != nil {
+		return false, fmt.Errorf("ask server %s: %w", from, err)
+	}
+	p, err := decodePage(body)
+	switch {
+	case err != nil:
+		return false, fmt.Errorf("the answer of server %s: %w", from, err)
+	case p.unlisted:
+		return false, fmt.Errorf("server %s: %w", from, snapshot.ErrUnlisted)
+	case p.next <= q.Off && p.next < w.Size:
+		return false, fmt.Errorf("server %s continues at byte %d after byte %d", from, p.next, q.Off)
+	case !w.flawed && slices.ContainsFunc(p.recs, func(r *record.Record) bool { return r.Kind == record.KindTrim }):
+		return false, fmt.Errorf("server %s: %w", from, snapshot.ErrLost)
+	case q.Off == 0 && !x.takeSpace(p.bytes):
+		return false, &spaceError{x.withMargin(p.bytes)}
+	}
+	x.stored.Add(int64(len(body)))
+	if x.a, err = x.o.Store.Put(x.a, p.recs, p.next, q.End != 0); errors.Is(err, snapshot.ErrNoSpace) {
+		return false, &spaceError{x.withMargin(max(p.bytes, x.stored.Load()))}
+	} else if err != nil {
+		return false, err
+	}
+	x.noteProgress(progress{name: w.Name, source: from, done: p.next, total: w.Size, at: time.Now()})
+	x.received.Add(uint64(len(body)))
+	return p.next == w.Size, nil
+}
+
+// key names the transfer in the book.
+func (x *fetchAttempt) key() string { return reservation.Key("bookmark", fmt.Sprintf("%p", x)) }
+
+// takeSpace books the bytes of the snapshot, and reports whether they fit beside those that others have booked.
+func (x *fetchAttempt) takeSpace(bytes int64) bool {
+	grant, err := x.o.Book.Take(x.key(), reservation.Claim{On: reservation.Journal, Request: placement.Request{Bytes: x.stored.Load() + bytes}, Arrived: x.stored.Load})
+	return err == nil && x.o.Store.Fits(x.withMargin(bytes)+grant.ComingBytes)
+}
+
+// withMargin returns the free space that a snapshot of that size requires. Dropping it frees less than that, so it
+// does not come back until other space is freed.
+func (k *Courier) withMargin(bytes int64) int64 { return bytes + min(bytes, k.o.Reserve()) }

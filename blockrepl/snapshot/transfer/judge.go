@@ -1,0 +1,273 @@
+package transfer
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: survey.go and leave.go. Does: decides. This file is pure.
+
+// survey holds the reports of the servers that answered, this one included.
+type survey struct {
+	self    record.ServerID
+	roster  *roster.Roster
+	floor   record.Seq // this server had applied no higher number when it asked
+	reports map[record.ServerID]*Report
+	plain   []record.ServerID // connected, but cannot be asked
+}
+
+func (s *survey) own() *Report { return s.reports[s.self] }
+
+// formerCopies returns the servers that may have been copies: the evicted ones, and the witnesses.
+func (s *survey) formerCopies() []record.ServerID {
+	return slices.Concat(s.roster.Evicted, roster.Without(s.roster.MemberIDs(), s.roster.Copies()...))
+}
+
+// current reports whether r reflects every removal that this server has seen.
+func (s *survey) current(r *Report) bool {
+	return r.Epoch == s.own().Epoch && r.Applied >= s.floor && !r.Resyncing
+}
+
+func find(list []snapshot.Snapshot, b snapshot.Snapshot) (snapshot.Snapshot, bool) {
+	i, ok := slices.BinarySearchFunc(list, b.Seq, func(o snapshot.Snapshot, seq record.Seq) int { return cmp.Compare(o.Seq, seq) })
+	if !ok || !list[i].Same(b) {
+		return snapshot.Snapshot{}, false
+	}
+	return list[i], true
+}
+
+// has reports whether the server has b, and unless intact is false, without damage.
+func (r *Report) has(b snapshot.Snapshot, intact bool) bool {
+	if r == nil {
+		return false
+	}
+	found, ok := find(r.Have, b)
+	return ok && !(intact && found.Damaged)
+}
+
+// lists reports whether the server knows of b.
+func (r *Report) lists(b snapshot.Snapshot) bool {
+	_, missing := find(r.Missing, b)
+	return missing || r.has(b, false)
+}
+
+// holders returns the servers that have b, the best source first: intact, up to date, and not the master.
+func (s *survey) holders(b snapshot.Snapshot) []record.ServerID {
+	rank := func(id record.ServerID) (n int) {
+		r := s.reports[id]
+		for _, worse := range []bool{!r.has(b, true), !s.current(r), id == s.roster.Master()} {
+			n *= 2
+			if worse {
+				n++
+			}
+		}
+		return n
+	}
+	list := slices.DeleteFunc(slices.Collect(maps.Keys(s.reports)), func(id record.ServerID) bool { return !s.reports[id].has(b, false) })
+	slices.SortFunc(list, func(a, b record.ServerID) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), a.Compare(b)) })
+	return list
+}
+
+// want is a snapshot that is missing or damaged here.
+type want struct {
+	snapshot.Snapshot
+	fate
+	sources []record.ServerID
+	flawed  bool // it is damaged on all of them
+}
+
+// fate says why a wanted snapshot has no source. The zero value means that it has one.
+type fate struct {
+	lost   bool              // every copy answered, and none has it
+	unsure []record.ServerID // may have it
+	plain  bool              // one of those cannot be asked without TLS
+	beyond bool              // it is damaged here, and no other server has it intact
+}
+
+// wants returns the snapshots that this server should fetch, newest first.
+func (s *survey) wants() (list []want) {
+	own := s.own()
+	for _, b := range slices.Concat(own.Have, own.Missing) {
+		if own.has(b, true) {
+			continue
+		}
+		w := want{Snapshot: b}
+		for _, id := range s.holders(b) {
+			if id != s.self && (!b.Damaged || s.reports[id].has(b, true)) {
+				w.sources = append(w.sources, id)
+			}
+		}
+		if len(w.sources) > 0 {
+			w.flawed = !s.reports[w.sources[0]].has(b, true)
+		} else {
+			w.beyond = b.Damaged
+			w.unsure = s.unsure(b)
+			w.plain = slices.ContainsFunc(w.unsure, func(id record.ServerID) bool { return slices.Contains(s.plain, id) })
+			w.lost = !b.Damaged && len(w.unsure) == 0
+		}
+		list = append(list, w)
+	}
+	slices.SortFunc(list, func(a, b want) int { return cmp.Compare(b.Seq, a.Seq) })
+	return list
+}
+
+// unsure returns the copies whose reports leave open whether b is lost: silent ones, those that have yet to take it,
+// and those that may have applied its removal.
+func (s *survey) unsure(b snapshot.Snapshot) []record.ServerID {
+	own := s.own()
+	return slices.DeleteFunc(slices.Clone(own.Copies), func(id record.ServerID) bool {
+		r := s.reports[id]
+		if r == nil {
+			return false
+		}
+		return id == s.self || r.Resyncing || r.lists(b) || r.Epoch == own.Epoch && r.Applied >= b.Seq && r.Applied <= own.Applied
+	})
+}
+
+// spare returns the servers whose resync must wait, because they may have a snapshot that no other copy in sync has, or
+// has intact. That includes a server that is still in sync, since its resync may follow its exclusion at once. holds is
+// set if one that is out of sync is known to have such a snapshot. With onlyHeld, snapshots without a hold do not count.
+func (s *survey) spare(onlyHeld bool) (ev replica.Spare, holds bool) {
+	lacked := slices.DeleteFunc(slices.Concat(s.own().Have, s.own().Missing), func(b snapshot.Snapshot) bool {
+		return s.own().has(b, true) || onlyHeld && !b.Held()
+	})
+	if len(lacked) == 0 {
+		return ev, false
+	}
+	ev = replica.Spare{All: true, Except: slices.Clone(s.plain)}
+	for _, id := range s.own().Copies {
+		r := s.reports[id]
+		needed := slices.ContainsFunc(lacked, func(b snapshot.Snapshot) bool {
+			return (r == nil || r.has(b, b.Damaged)) && !s.inSyncBeside(id, b)
+		})
+		if !needed {
+			ev.Except = append(ev.Except, id)
+		}
+		holds = holds || needed && r != nil && !s.roster.HasInSync(id)
+	}
+	return ev, holds
+}
+
+// inSyncBeside reports whether a copy in sync other than id has b, and has it intact if it is damaged here.
+func (s *survey) inSyncBeside(id record.ServerID, b snapshot.Snapshot) bool {
+	return slices.ContainsFunc(s.roster.InSync, func(o roster.Server) bool { return o.ID != id && s.reports[o.ID].has(b, b.Damaged) })
+}
+
+// serves reports whether the server can read b without a master. After a crash it may first have to redo records.
+func (r *Report) serves(b snapshot.Snapshot) bool { return r.has(b, false) && b.Seq <= r.Applied }
+
+// moveEnds reports whether a planned move has only the removal of its old member left.
+func (s *survey) moveEnds() bool {
+	return s.roster.Move.Planned() && s.roster.HasInSync(s.roster.Move.To)
+}
+
+// moveWait says why a move does not end yet. next is set if the operator must act.
+type moveWait struct{ why, next string }
+
+// moveWait returns the zero value once the new member has every snapshot that another copy has. Those that cannot
+// arrive count only if the old member alone has them.
+func (s *survey) moveWait() moveWait {
+	from, to := s.roster.Move.From, s.roster.Move.To
+	for _, id := range []record.ServerID{to, from} {
+		if r := s.reports[id]; s.roster.HasInSync(id) && (r == nil || !s.current(r)) {
+			return moveWait{why: fmt.Sprintf("%s has not listed its snapshots yet", id)}
+		}
+	}
+	r := s.reports[to]
+	lacked := s.lackedBy(r)
+	// A move in progress keeps other members from being healed, so it must not wait in vain then.
+	urgent := r.Stuck != "" && slices.ContainsFunc(s.roster.OutOfSync(), func(id record.ServerID) bool { return id != from })
+	lacked = slices.DeleteFunc(lacked, func(b snapshot.Snapshot) bool { return urgent && !s.onlyOn(from, b) })
+	if len(lacked) == 0 {
+		return moveWait{}
+	}
+	what := names(lacked)
+	if r.Stuck != "" {
+		return moveWait{fmt.Sprintf("%s cannot fetch %s: %s", to, what, r.Stuck), fmt.Sprintf("repair the cause on %s, or remove snapshots that you no longer need", to)}
+	}
+	return moveWait{why: fmt.Sprintf("%s is still fetching %s", to, what)}
+}
+
+// lackedBy returns the snapshots of which another copy has a better content than r, oldest first. It omits those
+// that r's server will take by itself.
+func (s *survey) lackedBy(r *Report) []snapshot.Snapshot {
+	lacked := map[record.Seq]snapshot.Snapshot{}
+	for _, id := range s.own().Copies {
+		if other := s.reports[id]; other != nil {
+			for _, b := range other.Have {
+				if b.Seq <= r.Applied && !r.has(b, !b.Damaged) && (s.current(other) || s.own().lists(b)) {
+					lacked[b.Seq] = b
+				}
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Values(lacked), func(a, b snapshot.Snapshot) int { return cmp.Compare(a.Seq, b.Seq) })
+}
+
+// onlyOn reports whether server id has a better content of b than every other server that answered.
+func (s *survey) onlyOn(id record.ServerID, b snapshot.Snapshot) bool {
+	intact := s.reports[id].has(b, true)
+	return s.reports[id].has(b, false) && !slices.ContainsFunc(s.holders(b), func(o record.ServerID) bool { return o != id && s.reports[o].has(b, intact) })
+}
+
+// lostWithout returns the snapshots that no remaining copy is known to have if server id leaves. If id is silent,
+// they are those that it may have.
+func (s *survey) lostWithout(id record.ServerID) []snapshot.Snapshot {
+	r := s.reports[id]
+	if r == nil {
+		return slices.DeleteFunc(slices.Clone(s.own().Missing), func(b snapshot.Snapshot) bool { return b.Lost || len(s.holders(b)) > 0 })
+	}
+	return slices.DeleteFunc(slices.Clone(r.Have), func(b snapshot.Snapshot) bool { return !s.onlyOn(id, b) || !s.current(r) && !s.own().lists(b) })
+}
+
+// neededHere returns the snapshots of this former copy that a member lists, and none has.
+func (s *survey) neededHere() []snapshot.Snapshot {
+	return slices.DeleteFunc(slices.Clone(s.own().Have), func(b snapshot.Snapshot) bool {
+		listed := slices.ContainsFunc(s.members(), func(id record.ServerID) bool { return s.reports[id].lists(b) })
+		held := slices.ContainsFunc(s.members(), func(id record.ServerID) bool { return s.reports[id].has(b, !b.Damaged) })
+		return !s.own().serves(b) || !listed || held
+	})
+}
+
+// lackedByMembers returns the snapshots that a member lists, and none has.
+func (s *survey) lackedByMembers() (lacked []snapshot.Snapshot) {
+	for _, id := range s.members() {
+		for _, b := range s.reports[id].Missing {
+			if len(s.holders(b)) == 0 && !slices.ContainsFunc(lacked, b.Same) {
+				lacked = append(lacked, b)
+			}
+		}
+	}
+	return lacked
+}
+
+// members returns the other servers that answered and are copies in a roster without this one.
+func (s *survey) members() []record.ServerID {
+	return slices.DeleteFunc(slices.Collect(maps.Keys(s.reports)), func(id record.ServerID) bool {
+		r := s.reports[id]
+		return id == s.self || !slices.Contains(r.Copies, id) || slices.Contains(r.Copies, s.self)
+	})
+}
+
+// namesMax bounds the snapshots that a message names.
+const namesMax = 3
+
+// names returns "snapshot a", "snapshots a, b", or "snapshots a, b, c and 7 more".
+func names(list []snapshot.Snapshot) string {
+	if len(list) == 1 {
+		return "snapshot " + list[0].Name
+	}
+	var all []string
+	for _, b := range list {
+		all = append(all, b.Name)
+	}
+	return "snapshots " + units.Some(all, namesMax)
+}

@@ -1,0 +1,58 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+)
+
+// Comes from: a resync, which has discarded the list of snapshots. Does: stores the master's list before the first
+// block is copied; later snapshots arrive as records. Goes to: survey.go, which fetches their contents.
+//
+// So every copy in sync knows which snapshots it lacks. Rebuilds, resyncs and the deletion of former copies rely on
+// that: a copy that lists none as missing lets the others give theirs up.
+
+// LearnList returns once the master's list is durable here, or cannot be had.
+func (k *Courier) LearnList(resync context.Context) {
+	ctx, cancel := context.WithTimeout(resync, learnWait)
+	defer cancel()
+	err := k.askMaster(ctx)
+	for failures := 1; err != nil && clock.Sleep(ctx, backoff.Between(pauseMin, pauseMax).After(failures)); failures++ {
+		err = k.askMaster(ctx)
+	}
+	if err != nil && resync.Err() == nil {
+		k.o.Logger.Warn("the resync begins without the master's list of snapshots; the server asks again later", "err", err)
+	}
+	if k.o.Store != nil && k.o.Store.Lacks() {
+		k.v.Post(replica.Spare{All: true}) // until the survey, as after a start
+		k.poke()
+	}
+}
+
+// askMaster adopts the master's list. It does nothing if the link cannot carry snapshots.
+func (k *Courier) askMaster(ctx context.Context) error {
+	own, status, err := k.ownReport(ctx)
+	if err != nil {
+		return err
+	}
+	master := own.Epoch.Server
+	if _, plain := k.v.Link(master); plain {
+		return nil
+	}
+	s := k.newSurvey(own, &status)
+	r, err := k.reportOf(ctx, master, s.floor)
+	if err != nil {
+		return fmt.Errorf("ask server %s: %w", master, err)
+	}
+	if r == nil || !s.current(r) {
+		return fmt.Errorf("the list of server %s is not up to date", master)
+	}
+	if stored, _ := k.adoptList(own, r); !stored {
+		return errors.New("the list cannot be stored")
+	}
+	return nil
+}

@@ -1,0 +1,90 @@
+package travel_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot/transfer"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Bug: a copy could be in sync before it had any list. It then vouched that no snapshot needed the other copies.
+func TestResyncedCopyKnowsWhatItLacksBeforeItIsInSync(t *testing.T) {
+	inLab(t, nil, func(l *lab) {
+		l.write(0, 8192)
+		l.take(0, "old")
+		l.exclude(1)
+		l.Must(nil, os.RemoveAll(l.Options(1).DataDir))
+		answersAt := time.Now().Add(10 * time.Second)
+		for _, i := range []int{0, 2} {
+			l.Servers[i].Intercept(func(_ context.Context, c relay.Call, serve func() error) error {
+				if c.Path == transfer.PageRoute.Path || c.Path == transfer.ReportRoute.Path && time.Now().Before(answersAt) {
+					return errors.New("not now")
+				}
+				return serve()
+			})
+		}
+		l.Start(1)
+		l.awaitInSync(0, 1)
+		if got := l.Status(1).Bookmarks; got == nil || got.Missing != 1 {
+			t.Errorf("b is in sync and reports %+v, want one missing snapshot", got)
+		}
+	})
+}
+
+// returnUnfetched stops c for a while. When it is back, no copy can fetch from it.
+func (l *lab) returnUnfetched(whileAway func()) {
+	l.Stop(2, false)
+	l.Must(nil, l.Forget(0, "c", true))
+	whileAway()
+	l.Start(2)
+	l.Hide(2, transfer.PageRoute.Path)
+}
+
+// Bug: after five minutes in which no copy could fetch it, the resync dropped a held snapshot too.
+func TestResyncGivesUpOnlyASnapshotWithoutAHold(t *testing.T) {
+	for _, held := range []bool{true, false} {
+		inLab(t, keepLittle, func(l *lab) {
+			l.soleHolder()
+			if held {
+				l.Must(l.Operator(0).Bookmark(l.T.Context(), l.Volume.Name, client.BookmarkRequest{Name: "old", Hold: true, Existing: true}))
+			}
+			l.returnUnfetched(l.outrun)
+			time.Sleep(6 * time.Minute)
+			if resynced := slices.Contains(l.Status(0).InSync, "c"); resynced == held {
+				t.Fatalf("held: %v, resynced: %v", held, resynced)
+			}
+			if held {
+				l.servePages(2, 1000)
+				l.awaitInSync(0, 2)
+				l.wantAll(0)
+			}
+		})
+	}
+}
+
+// Bug: only a resync for lack of kept records waited.
+func TestResyncForAnUnreadableRecordWaitsForASnapshotToo(t *testing.T) {
+	inLab(t, nil, func(l *lab) {
+		l.soleHolder()
+		l.returnUnfetched(func() {
+			l.write(0, 8192)
+			time.Sleep(time.Second) // until the image has it
+			l.Vol(0).Post(replica.Unreadable{Seq: record.Seq(l.Status(0).Last)})
+		})
+		time.Sleep(20 * time.Second)
+		if slices.Contains(l.Status(0).InSync, "c") {
+			t.Fatal("c is in sync, although no other copy has its snapshot")
+		}
+		l.servePages(2, 1000)
+		l.awaitInSync(0, 2)
+		l.wantAll(0)
+	})
+}

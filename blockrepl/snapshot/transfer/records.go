@@ -1,0 +1,123 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a master whose journal begins after the end of a returning server's. Does: borrows the records in
+// between from the servers in sync, which spares that one a resync and the loss of its past. Goes to: its link.
+
+// borrowBytes is the size of the records that are borrowed at a time, for one returning server.
+const borrowBytes = 4 << 20
+
+// Lenders is a Borrower's view of its volume.
+type Lenders interface {
+	StatusSoon(context.Context) (replica.Status, error)
+	// Borrow returns at least one of a peer's records from..to, and up to about bytesMax.
+	Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error)
+	// Go runs f in a goroutine that the volume waits for, unless the volume is stopping.
+	Go(f func(context.Context))
+	// Restream makes the links ask for their next records again.
+	Restream()
+}
+
+// Borrower supplies records from before the start of the local journal. It is safe for concurrent use.
+type Borrower struct {
+	v Lenders
+
+	mu    sync.Mutex // guards the fields below; no I/O under it
+	below record.Seq // only lower numbers are borrowed
+	busy  bool       // one loan runs at a time
+	loans []loan     // at most one for each member
+}
+
+// loan is the outcome of asking for the records from a number on.
+type loan struct {
+	from record.Seq
+	recs []*record.Record
+	err  error
+}
+
+// NewBorrower returns a Borrower that supplies nothing until Position has succeeded.
+func NewBorrower(v Lenders) *Borrower { return &Borrower{v: v} }
+
+// Position finds the position of record at from its successor, and passes it to done in another goroutine. first is the
+// lowest number that the state machine keeps.
+func (b *Borrower) Position(at, first record.Seq, done func(record.Pos, error)) {
+	b.v.Go(func(ctx context.Context) {
+		recs, err := b.borrow(ctx, at+1, at+1)
+		if err != nil {
+			done(record.Pos{}, err)
+			return
+		}
+		b.mu.Lock()
+		b.below, b.loans = first, nil
+		b.mu.Unlock()
+		done(record.Pos{Seq: at, Sum: recs[0].Prev}, nil)
+	})
+}
+
+// Records returns the next frame of the records from..to. It returns neither records nor an error while they are on
+// their way, and calls Restream when they have arrived.
+func (b *Borrower) Records(from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if from >= b.below {
+		return nil, errors.New("they are trimmed")
+	}
+	i := slices.IndexFunc(b.loans, func(l loan) bool { return l.from == from })
+	if i < 0 {
+		b.startLocked(from, min(to, b.below-1))
+		return nil, nil
+	}
+	l := b.loans[i]
+	n := 0
+	for bytes := int64(0); n < min(len(l.recs), recordsMax) && l.recs[n].Seq <= to; n++ {
+		bytes += int64(len(l.recs[n].Raw))
+		if n > 0 && bytes > bytesMax {
+			break
+		}
+	}
+	b.loans[i] = (loan{from: from + record.Seq(n), recs: l.recs[n:]})
+	if n == len(l.recs) {
+		b.loans = slices.Delete(b.loans, i, i+1)
+	}
+	return l.recs[:n], l.err
+}
+
+func (b *Borrower) startLocked(from, to record.Seq) {
+	if b.busy {
+		return
+	}
+	b.busy = true
+	b.v.Go(func(ctx context.Context) {
+		recs, err := b.borrow(ctx, from, to)
+		b.mu.Lock()
+		b.busy, b.loans = false, append(b.loans[max(0, len(b.loans)+1-replica.MembersMax):], loan{from, recs, err})
+		b.mu.Unlock()
+		b.v.Restream()
+	})
+}
+
+// borrow asks the servers in sync in turn. Their records up to our first are committed, and so are ours too.
+func (b *Borrower) borrow(ctx context.Context, from, to record.Seq) ([]*record.Record, error) {
+	status, err := b.v.StatusSoon(ctx)
+	for _, p := range status.Peers {
+		if !p.InSync {
+			continue
+		}
+		recs, refusal := b.v.Borrow(ctx, p.Server, from, to, borrowBytes)
+		if refusal == nil {
+			return recs, nil
+		}
+		err = errors.Join(err, refusal)
+	}
+	return nil, errors.Join(fmt.Errorf("no other server has record %d", from), err)
+}

@@ -1,0 +1,154 @@
+package transfer
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the last survey and the fetch in progress. Does: describes them. Goes to: the status and package heal.
+
+// progress describes the fetch in progress, or why there is none.
+type progress struct {
+	name        string
+	source      record.ServerID
+	done, total int64
+	at          time.Time // when the last page arrived
+	obstacle    error
+}
+
+func (k *Courier) noteProgress(p progress) {
+	k.fetching.Measure(p.done, p.total)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.progress = p
+}
+
+func (k *Courier) progressed() time.Time {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.progress.at
+}
+
+func (k *Courier) obstacle() string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.progress.obstacle == nil {
+		return ""
+	}
+	return k.progress.obstacle.Error()
+}
+
+func (k *Courier) note(fates map[record.Seq]fate, move moveWait) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.fates, k.move = fates, move
+}
+
+// MoveWaits returns why the move that this master leads has not ended, or "". next is set if the operator must act.
+func (k *Courier) MoveWaits() (why, next string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.move.why, k.move.next
+}
+
+// Received returns the bytes of snapshots that this server has fetched since its start.
+func (k *Courier) Received() uint64 { return k.received.Load() }
+
+// describe implements jobs.Kind.Describe. It also lists a fetch that cannot begin.
+func (k *Courier) describe(j *client.Job) {
+	switch st, found := k.Status(); {
+	case st == nil:
+	case st.Fetching != "":
+		j.Detail = fmt.Sprintf("(%s from %s)", st.Fetching, st.Source)
+	case j.State == "" && len(st.Lost) < st.Missing:
+		j.State, j.Obstacle = client.JobWaiting, found[len(found)-1].Why
+	}
+}
+
+// Finding is a line of the status. Next is set unless the snapshots are on their way.
+type Finding struct {
+	Why, Next string
+	// WhyAt and NextAt are the placeholders of package explain that name this server before the texts, or "".
+	WhyAt, NextAt string
+	GivesUp       string // the snapshot that Next removes, or ""
+}
+
+// Status describes the named snapshots that this server lacks. It returns nil if there are none.
+func (k *Courier) Status() (*client.BookmarkStatus, []Finding) {
+	if k.o.Store == nil || k.witness.Load() || !k.o.Store.Lacks() {
+		return nil, nil
+	}
+	own := k.o.Store.Inventory()
+	k.mu.Lock()
+	fates, p := k.fates, k.progress
+	k.mu.Unlock()
+	return status(k.v.Name(), slices.Concat(own.Missing, slices.DeleteFunc(own.Have, func(b snapshot.Snapshot) bool { return !b.Damaged })), fates, p)
+}
+
+func status(volume string, lacked []snapshot.Snapshot, fates map[record.Seq]fate, p progress) (*client.BookmarkStatus, []Finding) {
+	st := &client.BookmarkStatus{Missing: len(lacked), Fetching: p.name, Source: p.source.String(), DoneBytes: p.done, TotalBytes: p.total}
+	var lost, beyond, unsure, coming []snapshot.Snapshot
+	for _, b := range lacked {
+		switch f, judged := fates[b.Seq]; {
+		case f.lost || !judged && b.Lost:
+			lost, st.Lost = append(lost, b), append(st.Lost, b.Name)
+		case f.beyond:
+			beyond = append(beyond, b)
+		case len(f.unsure) > 0:
+			unsure = append(unsure, b)
+		default:
+			coming = append(coming, b)
+		}
+	}
+	var found []Finding
+	add := func(list []snapshot.Snapshot, whyAt, nextAt string, describe func(what string, first fate) (why, next string)) {
+		if len(list) > 0 {
+			why, next := describe(names(list), fates[list[0].Seq])
+			found = append(found, Finding{Why: why, Next: next, WhyAt: whyAt, NextAt: nextAt})
+		}
+	}
+	add(lost, "", "", func(what string, _ fate) (string, string) {
+		return "no copy has the content of " + what + ", which is lost",
+			fmt.Sprintf("start a server that had a copy, if one is left; to accept the loss: blockrepl snapshot remove %s@%s", volume, lost[0].Name)
+	})
+	add(beyond, "{at}", "", func(what string, _ fate) (string, string) {
+		return fmt.Sprintf("%s may be damaged, and no server that answers has an intact copy", what),
+			fmt.Sprintf("copy what is still readable, then: blockrepl snapshot remove %s@%s", volume, beyond[0].Name)
+	})
+	for i, list := range slices.DeleteFunc([][]snapshot.Snapshot{lost, beyond}, func(l []snapshot.Snapshot) bool { return len(l) == 0 }) {
+		found[i].GivesUp = list[0].Name
+	}
+	add(unsure, "{at}", "", func(what string, f fate) (string, string) {
+		next := fmt.Sprintf("start %s, or repair its disk or the network", roster.Names(f.unsure))
+		if f.plain {
+			next = "configure [peer_tls]: snapshots travel only over TLS"
+		}
+		return fmt.Sprintf("%s cannot be fetched: only %s may have the content", what, roster.Names(f.unsure)), next
+	})
+	add(coming, "{at}", "{on}", p.describe)
+	return st, found
+}
+
+// describe returns the line for snapshots that have a source, and advice if they do not arrive.
+func (p progress) describe(what string, _ fate) (why, next string) {
+	_, full := errors.AsType[*spaceError](p.obstacle)
+	switch {
+	case full || errors.Is(p.obstacle, errDroppedAgain):
+		next = "free space on the journal's disk, or remove snapshots that you no longer need"
+	case p.obstacle != nil:
+		next = "look at the server's log"
+	case p.name == "":
+		return "waiting to fetch " + what, ""
+	default:
+		return fmt.Sprintf("fetching %s; %d %% of %s came from %s", what, 100*p.done/cmp.Or(p.total, 1), p.name, p.source), ""
+	}
+	return fmt.Sprintf("%s cannot be fetched: %v", what, p.obstacle), next
+}
