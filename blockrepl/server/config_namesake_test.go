@@ -58,7 +58,7 @@ func TestStaleConfigDoesNotServeVolumeUnderReusedName(t *testing.T) {
 }
 
 // c was away while the volume was removed, and the others have had their tables taken out and put back.
-func TestTableThatWasAwayDoesNotReviveARemovedVolume(t *testing.T) {
+func TestSectionThatWasAwayDoesNotReviveARemovedVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
 		c.Volume.OnDegraded = roster.Majority
@@ -69,8 +69,8 @@ func TestTableThatWasAwayDoesNotReviveARemovedVolume(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 2 {
-			c.Servers[i].UseTables(t.Context(), nil, nil)
-			if added, problems := c.Servers[i].UseTables(t.Context(), []volume.Options{c.Volume}, nil); len(added) > 0 || len(problems) != 1 {
+			c.Servers[i].UseSections(t.Context(), nil, nil)
+			if added, problems := c.Servers[i].UseSections(t.Context(), []volume.Options{c.Volume}, nil); len(added) > 0 || len(problems) != 1 {
 				t.Fatal(added, problems)
 			}
 		}

@@ -33,7 +33,7 @@ func (s *Server) openDirectory() (err error) {
 		dirsync.Route.Serve(s.Relay, func(ctx context.Context, q *dirsync.Request) (dirsync.Reply, error) {
 			return s.directory.Serve(ctx, relay.CallOf(ctx).From, q)
 		})
-		s.host.StartArchiving(s.directory.Table)
+		s.host.StartArchiving(s.directory.Metadata)
 	}
 	return err
 }
@@ -88,7 +88,7 @@ func (s *Server) Membership() *membership.Servers { return s.membership }
 
 func (s *Server) newMembership() *membership.Servers {
 	return membership.New(membership.Options{
-		Host: s.host, Incarnation: s.host.Data.Identity.Incarnation, Tables: s.opt.Servers, Doors: s.opt.Doors, Directory: s.directory,
+		Host: s.host, Incarnation: s.host.Data.Identity.Incarnation, Sections: s.opt.Servers, Doors: s.opt.Doors, Directory: s.directory,
 		Profile:        func() directory.Profile { return s.healer.Profile(s.opt.ID).Announcement() },
 		ServersChanged: func() { s.healer.ProfilesChanged() },
 		GiveWay:        s.storage.GiveWay,

@@ -102,7 +102,7 @@ func toldFull(t *testing.T, c *cluster) {
 	for _, d := range []wire.Disk{{Free: 5, Need: 10, Path: full}, {Free: 4, Need: 10, Path: same}} {
 		s.Host().NoteDisk(v, d)
 	}
-	if st, _ := c.survey(0); !strings.Contains(st.Servers[0].Reason, full+" is full: 4 bytes are free") || !strings.Contains(st.Servers[0].Next, "on a: free some space") {
+	if st, _ := c.poll(0); !strings.Contains(st.Servers[0].Reason, full+" is full: 4 bytes are free") || !strings.Contains(st.Servers[0].Next, "on a: free some space") {
 		t.Errorf("the cluster sees %+v", st.Servers[0])
 	}
 	s.Host().NoteDisk(v, wire.Disk{Free: 50, Need: 10, Path: "/elsewhere"})
@@ -112,7 +112,7 @@ func toldFull(t *testing.T, c *cluster) {
 	if err != nil || len(list) != 2 || list[0].Kind != client.EventDiskFull || list[1].Kind != client.EventDiskRoom || list[1].Args["path"] != full {
 		t.Errorf("reported %s, %v", text, err)
 	}
-	if st, _ := c.survey(0); st.Servers[0].Reason != "" {
+	if st, _ := c.poll(0); st.Servers[0].Reason != "" {
 		t.Errorf("the cluster sees %+v", st.Servers[0])
 	}
 }
@@ -145,8 +145,8 @@ func TestGracefulStopAndCrashAreBothReported(t *testing.T) {
 	}
 }
 
-// survey returns a server's view of the cluster: the servers that answer, and the others in brackets.
-func (c *cluster) survey(i int) (client.ClusterStatus, string) {
+// poll returns a server's view of the cluster: the servers that answer, and the others in brackets.
+func (c *cluster) poll(i int) (client.ClusterStatus, string) {
 	c.T.Helper()
 	st, _ := servertest.Ask[client.ClusterStatus](c.T, c.Servers[i], "GET", "/v1/status?cluster=1&detail=vol0", "")
 	var there []string

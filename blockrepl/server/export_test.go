@@ -11,11 +11,11 @@ func (s *Server) CloseAll(graceful bool) { s.closeAll(graceful) }
 
 func (o Options) WithDefaults(list []volume.Options) []volume.Options { return o.withDefaults(list) }
 
-// JoinTables returns the volumes that a start would open, given these tables and these volumes of the catalog.
-func (s *Server) JoinTables(tables, living []volume.Options) ([]volume.Options, error) {
+// JoinSections returns the volumes that a start would open, given these tables and these volumes of the catalog.
+func (s *Server) JoinSections(sections, living []volume.Options) ([]volume.Options, error) {
 	probe := &Server{opt: s.opt, host: s.host, lifecycle: s.lifecycle, directory: s.directory}
-	probe.tables.Store(s.tables.Load())
-	probe.opt.Volumes = tables
-	err := probe.joinTables(nil, living, false)
+	probe.sections.Store(s.sections.Load())
+	probe.opt.Volumes = sections
+	err := probe.joinSections(nil, living, false)
 	return probe.opt.Volumes, err
 }

@@ -140,7 +140,7 @@ func TestAbsentMemberKeepsAFileAtTheImagesPath(t *testing.T) {
 }
 
 // Both founders lose their disks. They must wait for c, which has the data, and not create the volume again.
-func TestFoundersWithoutTheirDisksCreateNothing(t *testing.T) {
+func TestInitialMembersWithoutTheirDisksCreateNothing(t *testing.T) {
 	withOneDown(t, func(t *testing.T, c *cluster) {
 		c.found(volume.Options{})
 		c.Start(2)

@@ -59,7 +59,7 @@ func call[Report any](l *lab, i int, method, path, body string) (r Report) {
 	return r
 }
 
-func (l *lab) survey(i int) *client.ClusterVolume {
+func (l *lab) poll(i int) *client.ClusterVolume {
 	st := call[client.ClusterStatus](l, i, "GET", "/v1/status?cluster", "")
 	return st.ClusterVolume("vol0")
 }
@@ -81,7 +81,7 @@ func (l *lab) replaceC() {
 	l.T.Helper()
 	call[client.HealReport](l, 0, "POST", "/v1/heal", `{"servers":["c"],"all_volumes":true}`)
 	time.Sleep(time.Minute)
-	if v := l.survey(1); strings.Join(v.InSync, "") != "abd" {
+	if v := l.poll(1); strings.Join(v.InSync, "") != "abd" {
 		l.T.Fatalf("d has not replaced c: %+v", v)
 	}
 }

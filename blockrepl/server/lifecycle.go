@@ -23,8 +23,8 @@ func (s *Server) RenameVolume(ctx context.Context, name, to string) (old []strin
 	return s.lifecycle.Rename(ctx, name, record.VolumeID{}, client.RenameRequest{To: to})
 }
 
-// greeted implements peer.Config.Unknown.
-func (s *Server) greeted(tag uint64, g *wire.Greeting) (comes bool, why string) {
+// onUnknownVolume implements peer.Config.Unknown.
+func (s *Server) onUnknownVolume(tag uint64, g *wire.StatusMessage) (comes bool, why string) {
 	if g.UUID.IsZero() {
 		return false, ""
 	}
@@ -63,6 +63,6 @@ func (h lifecycleServer) Incarnation(id record.ServerID) record.Incarnation {
 	if id == h.ID {
 		return h.Data.Identity.Incarnation
 	}
-	known, _ := h.Directory.Table().Server(id)
+	known, _ := h.Directory.Metadata().Server(id)
 	return cmp.Or(h.Links.Incarnation(id), known.Incarnation)
 }

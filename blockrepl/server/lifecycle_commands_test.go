@@ -99,7 +99,7 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 		t.Fatalf("a new one of a removed one's name: %v", err)
 	}
 	c.awaitOf(s.Volume("vol1"), "healthy and listed", func(st VolumeStatus) bool { // unlike create, add claims no name
-		return st.State == StateHealthy && len(s.Directory().Table().Holders("vol1")) == 1
+		return st.State == StateHealthy && len(s.Directory().Metadata().Holders("vol1")) == 1
 	})
 	c.Connect(0, "db").Write(0, []byte("last"))
 	if _, err := s.Lifecycle().Restore(t.Context(), "vol1", false); !errors.Is(err, ErrExists) {
@@ -482,7 +482,7 @@ func TestReloadCreatesConfiguredVolumes(t *testing.T) {
 		list = append(list, o)
 	}
 	for i := range 3 {
-		added, problems := c.Servers[i].UseTables(t.Context(), list, nil)
+		added, problems := c.Servers[i].UseSections(t.Context(), list, nil)
 		if !slices.Equal(added, []string{"vol3"}) || len(problems) != 1 || !strings.Contains(problems[0].Error(), `call it "db" in`) {
 			t.Errorf("server %d added %v; %v", i, added, problems)
 		}
@@ -493,12 +493,12 @@ func TestReloadCreatesConfiguredVolumes(t *testing.T) {
 	if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol3", lifecycle.Override{}); err != nil {
 		t.Fatal(err)
 	}
-	if added, problems := c.Servers[0].UseTables(t.Context(), list, nil); len(added) > 0 || len(problems) != 2 {
+	if added, problems := c.Servers[0].UseSections(t.Context(), list, nil); len(added) > 0 || len(problems) != 2 {
 		t.Errorf("an empty one comes in the place of a removed volume: %v; %v", added, problems)
 	}
 	for i := range 3 {
-		c.Servers[i].UseTables(t.Context(), list[:1], nil)
-		if added, problems := c.Servers[i].UseTables(t.Context(), []volume.Options{list[0], list[2]}, nil); len(added) > 0 || len(problems) != 1 {
+		c.Servers[i].UseSections(t.Context(), list[:1], nil)
+		if added, problems := c.Servers[i].UseSections(t.Context(), []volume.Options{list[0], list[2]}, nil); len(added) > 0 || len(problems) != 1 {
 			t.Errorf("a table that was away makes the volume again: %v; %v", added, problems)
 		}
 	}
@@ -553,7 +553,7 @@ func TestRenameDoesNotFinishACreationThatHasNotCommitted(t *testing.T) {
 		if _, err := s.Lifecycle().Rename(t.Context(), "", entry.ID, client.RenameRequest{To: "other"}); err == nil {
 			t.Error("it is renamed")
 		}
-		if now, _ := s.Directory().Table().Volume(entry.ID); now.State != directory.New {
+		if now, _ := s.Directory().Metadata().Volume(entry.ID); now.State != directory.New {
 			t.Errorf("the directory has %+v", now)
 		}
 	})

@@ -118,11 +118,11 @@ func (c *cluster) spoilOldKeys(i int) {
 	if err := errors.Join(it.Close(), db.Flush(), db.Close()); err != nil {
 		c.T.Fatal(err)
 	}
-	tables, err := filepath.Glob(filepath.Join(dir, "*.sst"))
+	sections, err := filepath.Glob(filepath.Join(dir, "*.sst"))
 	if err != nil {
 		c.T.Fatal(err)
 	}
-	for _, name := range tables {
+	for _, name := range sections {
 		b, err := os.ReadFile(name)
 		if err != nil {
 			c.T.Fatal(err)

@@ -40,7 +40,7 @@ func TestAllServersLearnOfJoinsAndDepartures(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if _, ok := c.Servers[1].Directory().Table().Server(e); !ok {
+		if _, ok := c.Servers[1].Directory().Metadata().Server(e); !ok {
 			t.Error("at the end of the command b has no entry of e")
 		}
 		synctest.Wait() // b's links follow its directory in a goroutine of their own
@@ -92,7 +92,7 @@ func TestInvitationRefusesAnAddressInUse(t *testing.T) {
 	})
 }
 
-func TestNoTableBringsARetiredServerBack(t *testing.T) {
+func TestNoSectionBringsARetiredServerBack(t *testing.T) {
 	inBubble(t, 4, nil, func(t *testing.T, c *cluster) {
 		c.Start(0, 1, 2, 3)
 		time.Sleep(5 * time.Second)
@@ -105,7 +105,7 @@ func TestNoTableBringsARetiredServerBack(t *testing.T) {
 		}
 		c.Start(0, 1, 2, 3)
 		time.Sleep(5 * time.Second)
-		if err := c.Servers[0].Membership().AddTables(t.Context(), c.Addrs); err != nil {
+		if err := c.Servers[0].Membership().AddSections(t.Context(), c.Addrs); err != nil {
 			t.Fatal(err)
 		}
 		for i, want := range []string{"[b c]", "[a c]", "[a b]"} {

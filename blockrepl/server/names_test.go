@@ -41,7 +41,7 @@ func TestReusedNamesLoseNoVolume(t *testing.T) {
 			h := &history{t: t, r: rand.New(rand.NewPCG(seed+n, 0)), living: map[string]*being{}}
 			h.c = newMemCluster(t, 1+int(n%3), h.files)
 			for i := range h.c.Servers {
-				h.tables = append(h.tables, nil)
+				h.sections = append(h.sections, nil)
 				h.put(i, "vol0")
 			}
 			h.restart(h.all()...)
@@ -60,13 +60,13 @@ func TestReusedNamesLoseNoVolume(t *testing.T) {
 
 // history is a cluster together with the operator's model of it.
 type history struct {
-	t      *testing.T
-	r      *rand.Rand
-	c      *cluster
-	tables [][]string        // the names of the tables in each server's file
-	living map[string]*being // by name
-	gone   []*being          // removed ones
-	drawn  int               // names of contents
+	t        *testing.T
+	r        *rand.Rand
+	c        *cluster
+	sections [][]string        // the names of the tables in each server's file
+	living   map[string]*being // by name
+	gone     []*being          // removed ones
+	drawn    int               // names of contents
 }
 
 // being models a volume by the data written to it.
@@ -93,7 +93,7 @@ func (h *history) files(o *Options) {
 }
 
 func (h *history) read(i int, data string) (list []volume.Options) {
-	for _, name := range h.tables[i] {
+	for _, name := range h.sections[i] {
 		v := h.c.Volume
 		v.Name = name
 		if name == "vol1" {
@@ -106,11 +106,11 @@ func (h *history) read(i int, data string) (list []volume.Options) {
 
 // put adds a table to a server's file, or takes it out.
 func (h *history) put(i int, name string) {
-	if at := slices.Index(h.tables[i], name); at >= 0 {
-		h.tables[i] = slices.Delete(h.tables[i], at, at+1)
+	if at := slices.Index(h.sections[i], name); at >= 0 {
+		h.sections[i] = slices.Delete(h.sections[i], at, at+1)
 		return
 	}
-	h.tables[i] = append(h.tables[i], name)
+	h.sections[i] = append(h.sections[i], name)
 }
 
 func (h *history) restart(which ...int) {
@@ -187,12 +187,12 @@ func (h *history) step() {
 		}
 	case 6:
 		what = "edit " + name + " and reload"
-		listed := slices.Contains(h.tables[0], name)
+		listed := slices.Contains(h.sections[0], name)
 		for i, s := range h.c.Servers {
-			if slices.Contains(h.tables[i], name) == listed {
+			if slices.Contains(h.sections[i], name) == listed {
 				h.put(i, name)
 			}
-			_, problems := s.UseTables(ctx, s.Options().WithDefaults(h.read(i, s.Options().DataDir)), nil)
+			_, problems := s.UseSections(ctx, s.Options().WithDefaults(h.read(i, s.Options().DataDir)), nil)
 			what += fmt.Sprint(" ", problems)
 		}
 		h.settle()
@@ -211,7 +211,7 @@ func (h *history) step() {
 	if err != nil && strings.Contains(err.Error(), "move it away") {
 		h.t.Errorf("%s: %v", what, err)
 	}
-	h.t.Logf("%s: %s: %v; tables %q", s.ID(), what, err, h.tables)
+	h.t.Logf("%s: %s: %v; tables %q", s.ID(), what, err, h.sections)
 	h.wantAll()
 }
 
@@ -344,7 +344,7 @@ func TestTwoVolumesOfOneNameAreBothServed(t *testing.T) {
 }
 
 // A table only creates its volume. That stays in service without it, also if the table has named its image.
-func TestVolumeOutlivesItsTable(t *testing.T) {
+func TestVolumeOutlivesItsSection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out := false
 		c := newDiskCluster(t, 2, func(o *Options) {
@@ -387,22 +387,22 @@ func TestHalfCreatedConfiguredVolumeReleasesItsName(t *testing.T) {
 	for _, how := range []string{"reload", "remove", "restart"} {
 		t.Run(how, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var tables []volume.Options
+				var sections []volume.Options
 				c := newDiskCluster(t, 2, func(o *Options) {
 					if o.Volumes = nil; o.ID == record.MustServerID("a") {
-						o.Volumes = tables
+						o.Volumes = sections
 					}
 				})
-				tables = []volume.Options{c.Volume}
+				sections = []volume.Options{c.Volume}
 				c.Start(0, 1)
 				time.Sleep(time.Minute)
 				if c.Servers[0].Volume("vol0") == nil {
 					t.Fatal("the table has begun no volume")
 				}
-				tables = nil
+				sections = nil
 				switch how {
 				case "reload":
-					c.Servers[0].UseTables(t.Context(), nil, nil)
+					c.Servers[0].UseSections(t.Context(), nil, nil)
 				case "remove":
 					if kept, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol0", lifecycle.Override{}); err != nil || kept {
 						t.Fatal(kept, err)

@@ -96,8 +96,8 @@ type Options struct {
 	OpenJournal func(journal.Options) (*journal.Journal, error)
 	OpenImage   func(image.Options) (*image.Image, error)
 	DiskHost    disks.Host // for Disks, and the links to them
-	// SweptAtRest is how many resting volumes are swept each second; 0: twenty. Simulators lower it.
-	SweptAtRest int
+	// QuiescentSweeps is how many resting volumes are swept each second; 0: twenty. Simulators lower it.
+	QuiescentSweeps int
 	// AfterStep, if not nil, inspects a volume's state machine after each event. Simulators check its invariants.
 	AfterStep func(*replica.Replica)
 }

@@ -74,9 +74,9 @@ func TestLateMemberReceivesAConfiguredVolume(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var reported atomic.Int64
 				c := guest(t)
-				table := c.Change
+				section := c.Change
 				c.Change = func(o *Options) {
-					table(o)
+					section(o)
 					countLines(o, "c", "counts on this one", &reported)
 				}
 				c.Start(0, 1)
@@ -115,9 +115,9 @@ func TestLateMemberReceivesAConfiguredVolume(t *testing.T) {
 func TestMemberWithItsOwnConfiguredVolumesRejoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := guest(t)
-		table := c.Change
+		section := c.Change
 		c.Change = func(o *Options) {
-			if table(o); o.ID == record.MustServerID("c") {
+			if section(o); o.ID == record.MustServerID("c") {
 				o.Volumes = []volume.Options{{Name: "vol1", Size: 1 << 20, Servers: []record.ServerID{o.ID}, OnDegraded: roster.Suspend}}
 			}
 		}
@@ -186,9 +186,9 @@ func TestRemovedMemberDoesNotRejoin(t *testing.T) {
 func TestMemberUsesItsOwnImagePath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := guest(t)
-		table, disk := c.Change, filepath.Join(t.TempDir(), "disk")
+		section, disk := c.Change, filepath.Join(t.TempDir(), "disk")
 		c.Change = func(o *Options) {
-			if table(o); o.ID == record.MustServerID("a") {
+			if section(o); o.ID == record.MustServerID("a") {
 				o.Volumes[0].Image = disk
 			}
 		}

@@ -123,7 +123,7 @@ func TestServerAddedWhileDownJoinsOnStart(t *testing.T) {
 
 // The new machine's configuration of the volume is as old as the volume, older, or missing.
 func TestReplacedServerGetsTheVolumeBackWithAnyConfiguration(t *testing.T) {
-	table := func(o *Options, servers ...string) {
+	section := func(o *Options, servers ...string) {
 		o.Volumes = []volume.Options{{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
 		for _, id := range servers {
 			o.Volumes[0].Servers = append(o.Volumes[0].Servers, record.MustServerID(id))
@@ -137,12 +137,12 @@ func TestReplacedServerGetsTheVolumeBackWithAnyConfiguration(t *testing.T) {
 		before func(*Options) // where the volume comes into being
 		after  func(*Options) // of the new machine
 	}{
-		{"a table of another volume", func(o *Options) { table(o, "a", "b", "c") }, func(o *Options) {
+		{"a table of another volume", func(o *Options) { section(o, "a", "b", "c") }, func(o *Options) {
 			o.Volumes = []volume.Options{{Name: "vol1", Size: 1 << 20, Servers: []record.ServerID{o.ID}, OnDegraded: roster.Suspend}}
 		}},
-		{"a table that does not name it", func(o *Options) { table(o, "a", "b", "c") }, func(o *Options) { table(o, "a", "b") }},
-		{"a table of the volume, which a command made", func(o *Options) { o.Volumes = nil }, func(o *Options) { table(o, "a", "b", "c") }},
-		{"a table of itself alone, of a volume that a command made", func(o *Options) { o.Volumes = nil }, func(o *Options) { table(o, "c") }},
+		{"a table that does not name it", func(o *Options) { section(o, "a", "b", "c") }, func(o *Options) { section(o, "a", "b") }},
+		{"a table of the volume, which a command made", func(o *Options) { o.Volumes = nil }, func(o *Options) { section(o, "a", "b", "c") }},
+		{"a table of itself alone, of a volume that a command made", func(o *Options) { o.Volumes = nil }, func(o *Options) { section(o, "c") }},
 	} {
 		t.Run(file.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -246,7 +246,7 @@ func TestReplacedServerKeepsTheVolumesHistory(t *testing.T) {
 		c.Start(0, 1, 2)
 		c.whole("vol0", 0, 1, 2)
 		c.Connect(0, "db").Write(0, []byte("1"))
-		if err := c.Vol(0).Timeline().SetHistory(t.Context(), 24*time.Hour); err != nil {
+		if err := c.Vol(0).PointInTime().SetHistory(t.Context(), 24*time.Hour); err != nil {
 			t.Fatal(err)
 		}
 		c.Kill(2)
@@ -256,7 +256,7 @@ func TestReplacedServerKeepsTheVolumesHistory(t *testing.T) {
 		c.replace(2)
 		c.whole("vol0", 0, 1, 2)
 		c.awaitOf(c.Vol(2), "history", func(VolumeStatus) bool {
-			h := c.Vol(2).Timeline().History()
+			h := c.Vol(2).PointInTime().History()
 			return h != nil && h.WantedSeconds == 24*60*60 && !h.ExactSince.IsZero()
 		})
 	})

@@ -20,11 +20,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// wantPast expects content at the oldest snapshot of server i.
-func (l *lab) wantPast(i int, want []byte) {
+// wantOldContent expects content at the oldest snapshot of server i.
+func (l *lab) wantOldContent(i int, want []byte) {
 	l.T.Helper()
-	got, t := make([]byte, len(want)), l.Vol(i).Timeline()
-	if err := t.PastAt(l.T.Context(), t.Snapshots()[0].Seq, got, 0); err != nil || !bytes.Equal(got, want) {
+	got, t := make([]byte, len(want)), l.Vol(i).PointInTime()
+	if err := t.OldContentAt(l.T.Context(), t.Snapshots()[0].Seq, got, 0); err != nil || !bytes.Equal(got, want) {
 		l.T.Errorf("the snapshot of server %d has other content: %v", i, err)
 	}
 }
@@ -126,8 +126,8 @@ func TestSnapshotStaysRightWhenTheImageRotsUnderIt(t *testing.T) {
 		c.WantRead(0, l.data)
 		l.Vol(1).Applier.Resume()
 		l.equalUpTo(1, 0)
-		l.wantPast(0, before)
-		l.wantPast(1, before)
+		l.wantOldContent(0, before)
+		l.wantOldContent(1, before)
 	})
 }
 
@@ -267,7 +267,7 @@ func TestRottingDiskIsReplacedWithoutLosingItsGoodBlocks(t *testing.T) {
 				t.Errorf("%s, %+v", st.State, st.Scrub)
 			}
 			time.Sleep(time.Minute)
-			if v := l.survey(2); len(v.InSync) != 3 || strings.Contains(strings.Join(v.InSync, ""), l.Addrs[rotting].ID.String()) {
+			if v := l.poll(2); len(v.InSync) != 3 || strings.Contains(strings.Join(v.InSync, ""), l.Addrs[rotting].ID.String()) {
 				t.Fatalf("in sync: %v; move %+v", v.InSync, v.Move)
 			}
 			l.wantIntact(3)

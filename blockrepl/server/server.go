@@ -67,7 +67,7 @@ type Server struct {
 	trust      *trust.Guard
 	healer     *heal.Healer
 	follower   *follow.Follower
-	tables     atomic.Pointer[tables]
+	sections   atomic.Pointer[sections]
 
 	mu       sync.Mutex
 	started  bool
@@ -91,12 +91,12 @@ func NewServer(o Options) (*Server, error) {
 	s.host = volume.NewHost(volume.Config{
 		Cluster: o.Cluster, ID: o.ID, DataDir: o.DataDir, JournalDir: o.JournalDir, WriteTwice: o.WriteTwice, Door: o.Door, Pool: o.Pool,
 		PeerTimeout: o.PeerTimeout, IOTimeout: o.IOTimeout, Archive: o.Archive, Logger: o.Logger, Jobs: runner,
-		Clock: o.Clock, Wall: s.clocks.Now, Rand: o.Rand, Files: o.Files, OpenFile: o.OpenImage, AfterStep: o.AfterStep, SweptAtRest: o.SweptAtRest,
+		Clock: o.Clock, Wall: s.clocks.Now, Rand: o.Rand, Files: o.Files, OpenFile: o.OpenImage, AfterStep: o.AfterStep, QuiescentSweeps: o.QuiescentSweeps,
 	}, s.Relay)
 	s.host.Ring = apply.NewBudget(o.RingBytes, len(o.Volumes))
-	s.host.Tables = func() []datadir.Volume { return named(s.tables.Load().all()) }
-	s.host.JudgeTable = func(o *volume.Options) (outside, await []record.ServerID) {
-		return s.outside(o), s.membership.JudgeTable(o.Name).Await
+	s.host.Sections = func() []datadir.Volume { return named(s.sections.Load().all()) }
+	s.host.JudgeSection = func(o *volume.Options) (outside, await []record.ServerID) {
+		return s.outside(o), s.membership.JudgeSection(o.Name).Await
 	}
 	s.host.FetchLimit = func() int { return s.healer.MovesPerServer() }
 	return s, nil
@@ -134,7 +134,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 		return err
 	}
 	s.storage.Directory = s.directory
-	s.storage.ImageInTable = s.imageInTable
+	s.storage.ImageInSection = s.imageInSection
 	s.membership = s.newMembership()
 	s.membership.Follow(s.host.Jobs)
 	if err := s.openVolumes(); err != nil {
@@ -181,7 +181,7 @@ func (s *Server) openVolumes() error {
 		return err
 	}
 	s.sweepSums()
-	s.tables.Store(&tables{s.opt.Volumes, s.opt.Unlisted})
+	s.sections.Store(&sections{s.opt.Volumes, s.opt.Unlisted})
 	if err := s.openCatalog(); err != nil {
 		return err
 	}
@@ -326,7 +326,7 @@ func (s *Server) newLinks() *peer.Links {
 		Cluster: s.opt.Cluster, Self: s.opt.ID, Incarnation: s.host.Data.Identity.Incarnation, Software: "blockrepl " + s.opt.Version,
 		Listen: s.opt.Peers, Servers: s.membership.Addresses(), Timeout: s.opt.PeerTimeout, Silence: s.opt.Silence, TLS: s.opt.TLS,
 		Net: s.opt.Net, Clock: s.opt.Clock, Rand: s.opt.Rand, Logger: s.opt.Logger,
-		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.greeted,
+		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.onUnknownVolume,
 		Trust: s.trust, Up: func() { s.directory.LinkUp(); s.trust.LinkUp(); s.clocks.Recheck() },
 		Volumes: s.host.Peers, Volume: s.host.Peer, Named: func(name string) bool { return s.Volume(name) != nil },
 	})

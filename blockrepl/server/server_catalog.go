@@ -44,7 +44,7 @@ func (s *Server) openCatalog() error {
 	for id, why := range damaged {
 		s.markDamaged(id, why, living)
 	}
-	if err := s.joinTables(list, living, len(damaged) > 0); err != nil {
+	if err := s.joinSections(list, living, len(damaged) > 0); err != nil {
 		return err
 	}
 	if err := s.separateWitnesses(list); err != nil {
@@ -101,7 +101,7 @@ func (s *Server) finishInterrupted(e *datadir.Entry) error {
 // markDamaged registers a damaged catalog entry. It reserves the volume's name if that is known and no other volume
 // uses it.
 func (s *Server) markDamaged(id record.VolumeID, why error, living []volume.Options) {
-	listed, _ := s.directory.Table().Volume(id)
+	listed, _ := s.directory.Metadata().Volume(id)
 	name := cmp.Or(listed.Name, s.host.SavedState(id).Name) // the journal has only the first name
 	taken := slices.ContainsFunc(living, func(o volume.Options) bool { return o.Name == name })
 	for _, other := range s.lifecycle.Lost() {

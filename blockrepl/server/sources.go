@@ -34,9 +34,9 @@ func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key ar
 }
 
 // BorrowSnapshot is Timeline.BorrowSnapshot for a volume that this server need not have.
-func (s *Server) BorrowSnapshot(ctx context.Context, volume string, id record.VolumeID, b client.Bookmark) (*pointintime.LookBack, error) {
+func (s *Server) BorrowSnapshot(ctx context.Context, volume string, id record.VolumeID, b client.Bookmark) (*pointintime.Reader, error) {
 	if v := s.VolumeByID(id); v != nil {
-		return v.Timeline().BorrowSnapshot(ctx, b)
+		return v.PointInTime().BorrowSnapshot(ctx, b)
 	}
 	return pointintime.OpenRemote(ctx, s.opt.ID, s.Relay, volume, id, b)
 }

@@ -12,7 +12,7 @@ import (
 // Bug: the attachment table held up to 4096 identities of 256 bytes as JSON, where "<" takes six bytes, but a
 // journal value is limited to 1 MiB. With valid NBD names (up to 128 printable characters) any writer could
 // fail the volume on all servers, permanently, because the attachments were redone at each start.
-func TestTableOfManyLongIdentitiesFitsTheJournal(t *testing.T) {
+func TestClientMapOfManyLongIdentitiesFitsTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		c.Start(0)

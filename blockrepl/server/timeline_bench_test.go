@@ -17,14 +17,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// pastBytes is how much of the volume these benchmarks use, in bytes.
-const pastBytes = 256 << 20
+// snapshotBytes is how much of the volume these benchmarks use, in bytes.
+const snapshotBytes = 256 << 20
 
 // fill writes noise to the range that the benchmarks use: holes would cost nothing to keep.
 func fill(b *testing.B, conn *volume.Conn) {
 	r := rand.New(rand.NewPCG(3, 3))
 	done := make(chan error, 1)
-	for off := int64(0); off < pastBytes; off += 1 << 20 {
+	for off := int64(0); off < snapshotBytes; off += 1 << 20 {
 		p := conn.Alloc(1 << 20)
 		copy(p, servertest.Noise(r, 1<<20))
 		conn.Submit(b.Context(), &volume.Write{Kind: volume.OpWrite, Off: off, Len: 1 << 20, Data: p, Done: func(err error) { done <- err }})
@@ -66,7 +66,7 @@ func BenchmarkWriteAfterSnapshot(b *testing.B) {
 				case "history":
 					takeSnapshot(b, conn.Volume(), snapshot.AutomaticName(time.Now()), time.Hour)
 				}
-				order := rand.New(rand.NewPCG(4, 4)).Perm(pastBytes / 4096)
+				order := rand.New(rand.NewPCG(4, 4)).Perm(snapshotBytes / 4096)
 				b.SetBytes(4096)
 				b.ResetTimer()
 				writeBlocks(b, conn, 32, 4096, b.N, func(i int) int64 { return int64(order[i%len(order)]) * 4096 })
@@ -76,8 +76,8 @@ func BenchmarkWriteAfterSnapshot(b *testing.B) {
 	}
 }
 
-// BenchmarkReadPast reads the volume as it is, at a snapshot and at a moment after it, in turn: N rounds.
-func BenchmarkReadPast(b *testing.B) {
+// BenchmarkReadSnapshot reads the volume as it is, at a snapshot and at a moment after it, in turn: N rounds.
+func BenchmarkReadSnapshot(b *testing.B) {
 	for _, replaced := range []struct {
 		name    string
 		percent int
@@ -91,7 +91,7 @@ func BenchmarkReadPast(b *testing.B) {
 			conn := benchCluster(b, 1)
 			fill(b, conn)
 			takeSnapshot(b, conn.Volume(), snapshot.AutomaticName(time.Now()), time.Hour)
-			order := make([]int, pastBytes/replaced.block)
+			order := make([]int, snapshotBytes/replaced.block)
 			for i := range order {
 				order[i] = i
 			}
@@ -100,29 +100,29 @@ func BenchmarkReadPast(b *testing.B) {
 			}
 			writeBlocks(b, conn, 32, replaced.block, len(order)*replaced.percent/100, func(i int) int64 { return int64(order[i]) * int64(replaced.block) })
 			settle(b, conn.Volume())
-			b.Run("backup", func(b *testing.B) { benchReadPast(b, conn, true) })
-			b.Run("4KiB-at-random", func(b *testing.B) { benchReadPast(b, conn, false) })
+			b.Run("backup", func(b *testing.B) { benchReadSnapshot(b, conn, true) })
+			b.Run("4KiB-at-random", func(b *testing.B) { benchReadSnapshot(b, conn, false) })
 		})
 	}
 }
 
-// benchReadPast compares what reads cost: a backup opens the volume and reads all of it in order, 256 KiB at a time,
+// benchReadSnapshot compares what reads cost: a backup opens the volume and reads all of it in order, 256 KiB at a time,
 // four at once. Others stay, and read 4 KiB at random, eight at once.
-func benchReadPast(b *testing.B, conn *volume.Conn, backup bool) {
+func benchReadSnapshot(b *testing.B, conn *volume.Conn, backup bool) {
 	type reader interface {
 		ReadAt(ctx context.Context, p []byte, off int64) error
 	}
 	size, depth, reads := int64(4<<10), 8, int64(4096)
 	if backup {
-		size, depth, reads = 256<<10, 4, pastBytes/(256<<10)
+		size, depth, reads = 256<<10, 4, snapshotBytes/(256<<10)
 	}
 	names := []string{"now", "bookmark", "moment"}
-	at := []string{"", conn.Volume().Timeline().Snapshots()[0].Name, fmt.Sprint(conn.Volume().State().Committed - 1)}
+	at := []string{"", conn.Volume().PointInTime().Snapshots()[0].Name, fmt.Sprint(conn.Volume().State().Committed - 1)}
 	open := func(i int) (reader, func()) {
 		if i == 0 {
 			return conn, func() {}
 		}
-		l, err := conn.Volume().Timeline().LookBack(b.Context(), at[i])
+		l, err := conn.Volume().PointInTime().LookBack(b.Context(), at[i])
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -151,7 +151,7 @@ func benchReadPast(b *testing.B, conn *volume.Conn, backup bool) {
 					rnd := rand.New(rand.NewPCG(uint64(round), uint64(d)))
 					for n := next.Add(1) - 1; n < reads; n = next.Add(1) - 1 {
 						if !backup {
-							n = rnd.Int64N(pastBytes / size)
+							n = rnd.Int64N(snapshotBytes / size)
 						}
 						if err := r.ReadAt(b.Context(), p, n*size); err != nil {
 							b.Error(err)

@@ -63,7 +63,7 @@ func TestSnapshotListBringsPeersToTheLastAnsweredWrite(t *testing.T) {
 		if got := c.Vol(0).Applier.Applied(); got >= answered {
 			t.Fatalf("the master has applied %d already, so the test shows nothing", got)
 		}
-		if list := c.Vol(0).Timeline().AllSnapshots(t.Context()); len(list.Silent) > 0 {
+		if list := c.Vol(0).PointInTime().AllSnapshots(t.Context()); len(list.Silent) > 0 {
 			t.Fatal(list.Silent)
 		}
 		if got := c.Vol(1).Applier.Applied(); got < answered {
@@ -84,10 +84,10 @@ func TestAnyServerReportsChangesBetweenSnapshots(t *testing.T) {
 		cl.Write(32<<10, servertest.Noise(r, 512))
 		c.Snapshot(0, "b")
 		cl.Write(8<<10, servertest.Noise(r, 8<<10))
-		c.Vol(2).Past.Drop("a test wants it")
+		c.Vol(2).SnapshotStore.Drop("a test wants it")
 		first, second := client.DifferentExtent{Offset: 8 << 10, Length: 4 << 10}, client.DifferentExtent{Offset: 32 << 10, Length: 4 << 10}
 		both := client.DifferentExtent{Offset: 8 << 10, Length: 8 << 10}
-		between := strconv.FormatUint(uint64(c.Vol(0).Timeline().Snapshots()[0].Seq)+1, 10)
+		between := strconv.FormatUint(uint64(c.Vol(0).PointInTime().Snapshots()[0].Seq)+1, 10)
 		for i := range 3 {
 			for _, d := range []struct {
 				from, to string
@@ -101,12 +101,12 @@ func TestAnyServerReportsChangesBetweenSnapshots(t *testing.T) {
 				{"b", "", []client.DifferentExtent{both}},
 				{"a", "", []client.DifferentExtent{both, second}},
 			} {
-				got, err := c.Vol(i).Timeline().Diff(t.Context(), d.from, d.to, 0)
+				got, err := c.Vol(i).PointInTime().Diff(t.Context(), d.from, d.to, 0)
 				if err != nil || !slices.Equal(got.Extents, d.want) || got.To.Name == "" != (d.to == "") {
 					t.Errorf("server %s, %q to %q: %+v, %v; want %v", c.Addrs[i].ID, d.from, d.to, got, err, d.want)
 				}
 			}
-			if _, err := c.Vol(i).Timeline().Diff(t.Context(), "a", "c", 0); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), `no snapshot "c"`) {
+			if _, err := c.Vol(i).PointInTime().Diff(t.Context(), "a", "c", 0); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), `no snapshot "c"`) {
 				t.Errorf("server %s, a snapshot that is not there: %v", c.Addrs[i].ID, err)
 			}
 		}
@@ -119,9 +119,9 @@ func TestChangesFromALostPeerFailAsALostLink(t *testing.T) {
 		c.Start(0, 1)
 		c.Connect(0, "db1").Write(0, []byte("1"))
 		c.Snapshot(0, "a")
-		c.Await(1, "the snapshot", func(VolumeStatus) bool { return len(c.Vol(1).Timeline().Snapshots()) > 0 })
-		c.Vol(0).Past.Drop("a test wants it")
-		changes, err := c.Vol(0).Timeline().Changes(t.Context(), "a", "")
+		c.Await(1, "the snapshot", func(VolumeStatus) bool { return len(c.Vol(1).PointInTime().Snapshots()) > 0 })
+		c.Vol(0).SnapshotStore.Drop("a test wants it")
+		changes, err := c.Vol(0).PointInTime().Changes(t.Context(), "a", "")
 		if err != nil {
 			t.Fatal(err)
 		}

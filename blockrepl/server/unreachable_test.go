@@ -34,7 +34,7 @@ func soleCopy(t *testing.T) *cluster {
 func (c *cluster) wantUnreachable(i int, reason string) client.ClusterStatus {
 	c.T.Helper()
 	time.Sleep(time.Minute)
-	st, _ := c.survey(i)
+	st, _ := c.poll(i)
 	if v := st.ClusterVolumes; len(v) != 1 || v[0].State != client.StateUnreachable || !strings.Contains(v[0].Reason, reason) {
 		c.T.Errorf("server %d has the status %+v, want vol0 as unreachable: %s", i, v, reason)
 	}
@@ -69,7 +69,7 @@ func TestStatusDoesNotAdviseStartingAServerThatIsRefused(t *testing.T) {
 		c := newMemCluster(t, 2, func(o *Options) { o.Cluster = "of-" + o.ID.String() })
 		c.Start(0, 1)
 		time.Sleep(time.Minute)
-		if st, _ := c.survey(0); !strings.Contains(st.Servers[1].Next, "correct the cause") {
+		if st, _ := c.poll(0); !strings.Contains(st.Servers[1].Next, "correct the cause") {
 			t.Errorf("got %+v", st.Servers[1])
 		}
 	})
@@ -123,14 +123,14 @@ func TestServerWithoutItsDiskCreatesNoEmptyVolume(t *testing.T) {
 		c.awaitEvent(0, client.EventCameBackEmpty, "")
 		swap(".empty", ".disk")
 		time.Sleep(time.Minute)
-		if st, _ := c.survey(1); st.Servers[0].Reason != "" || st.ClusterVolumes[0].State != client.StateHealthy {
+		if st, _ := c.poll(1); st.Servers[0].Reason != "" || st.ClusterVolumes[0].State != client.StateHealthy {
 			t.Errorf("with the disk back: %+v, %+v", st.Servers[0], st.ClusterVolumes)
 		}
 		c.Connect(0, "db").WantRead(0, []byte("1"))
 	})
 }
 
-func TestTableDoesNotBringBackAVolumeThatWasGivenUpOrRenamed(t *testing.T) {
+func TestSectionDoesNotBringBackAVolumeThatWasGivenUpOrRenamed(t *testing.T) {
 	for _, command := range [][2]string{{"remove", `{"force":true}`}, {"rename", `{"to":"other"}`}} {
 		t.Run(command[0], func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -145,7 +145,7 @@ func TestTableDoesNotBringBackAVolumeThatWasGivenUpOrRenamed(t *testing.T) {
 				time.Sleep(5 * time.Minute) // until the old name is free
 				c.replace(0)
 				time.Sleep(time.Minute)
-				if st, _ := c.survey(1); st.ClusterVolume("vol0") != nil {
+				if st, _ := c.poll(1); st.ClusterVolume("vol0") != nil {
 					t.Errorf("got %+v", st.ClusterVolumes)
 				}
 			})
@@ -171,7 +171,7 @@ func TestRefilledServerNoLongerCountsAsEmpty(t *testing.T) {
 				time.Sleep(5 * time.Second)
 				c.replace(2)
 				time.Sleep(time.Minute)
-				if st, _ := c.survey(0); st.Servers[2].Reason != "" || st.ClusterVolumes[0].State != client.StateHealthy {
+				if st, _ := c.poll(0); st.Servers[2].Reason != "" || st.ClusterVolumes[0].State != client.StateHealthy {
 					t.Errorf("got %+v and %+v", st.Servers[2], st.ClusterVolumes)
 				}
 			})

@@ -34,7 +34,7 @@ func TestVerifyNamesAndRepairsTheWrongCopyAtAnyServer(t *testing.T) {
 				}
 				l.wantIntact(0, 1, 2)
 			}
-			if v := l.survey(3); v.State != client.StateHealthy || len(v.Scrubs) != 3 || v.Scrubs[1].RepairedBlocks != 2 || v.Scrubs[0].Checked.IsZero() {
+			if v := l.poll(3); v.State != client.StateHealthy || len(v.Scrubs) != 3 || v.Scrubs[1].RepairedBlocks != 2 || v.Scrubs[0].Checked.IsZero() {
 				t.Errorf("%s: %+v", v.State, v.Scrubs)
 			}
 		})
@@ -112,7 +112,7 @@ func TestBlocksWithoutSumsGetThemByVote(t *testing.T) {
 		l.wantIntact(0, 1, 2)
 		l.flip(0, 900000)
 		l.Connect(0, "client").WantRead(0, l.data)
-		for _, s := range l.survey(0).Scrubs {
+		for _, s := range l.poll(0).Scrubs {
 			if s.Unchecked {
 				t.Errorf("%+v", s)
 			}
@@ -162,7 +162,7 @@ func TestLateVoteEndsATieByItself(t *testing.T) {
 		l.withoutSums(2)
 		l.Stop(2, true)
 		l.tie(0)
-		if next := l.survey(0).Next; !strings.Contains(next, "start c") {
+		if next := l.poll(0).Next; !strings.Contains(next, "start c") {
 			t.Errorf("next: %s", next)
 		}
 		l.Start(2)
@@ -195,7 +195,7 @@ func TestDrainComparesUncheckedCopiesFirst(t *testing.T) {
 		l.flip(0, 70000)
 		call[client.MoveReport](l, 0, "POST", "/v1/drain", `{"server":"c"}`)
 		time.Sleep(time.Minute)
-		if v := l.survey(1); strings.Join(v.InSync, "") != "abd" {
+		if v := l.poll(1); strings.Join(v.InSync, "") != "abd" {
 			t.Fatalf("%+v, move %+v", v, v.Move)
 		}
 		l.wantIntact(0, 1, 3)
@@ -208,7 +208,7 @@ func TestTieHoldsUpADrainAndARemoval(t *testing.T) {
 		l.tie(1)
 		call[client.MoveReport](l, 0, "POST", "/v1/drain", `{"server":"a"}`)
 		time.Sleep(time.Minute)
-		if v := l.survey(1); v.Master != "a" || len(v.Roster) != 2 {
+		if v := l.poll(1); v.Master != "a" || len(v.Roster) != 2 {
 			t.Fatalf("%+v, move %+v", v, v.Move)
 		}
 		if _, err := servertest.Command[client.MemberReport](t.Context(), l.Vol(0), "member", `{"server":"b","yes":true}`); err == nil || !strings.Contains(err.Error(), "--accept-damage") {
@@ -256,7 +256,7 @@ func TestAcceptWritesAChangedImageToAllCopies(t *testing.T) {
 			t.Errorf("%+v", rep)
 		}
 		l.wantIntact(0, 1, 2)
-		l.wantPast(1, before)
+		l.wantOldContent(1, before)
 		if s := l.Status(1).Scrub; s.RepairedBlocks != 0 {
 			t.Errorf("the change counts as rot: %+v", s)
 		}
@@ -322,7 +322,7 @@ func TestIntactImageIsPreferredToADifferingOne(t *testing.T) {
 		c.Connect(0, "db1").Write(0, []byte("1"))
 		c.Snapshot(0, "monday")
 		for i := range 3 {
-			list := c.Vol(i).Timeline().AllSnapshots(t.Context())
+			list := c.Vol(i).PointInTime().AllSnapshots(t.Context())
 			if b, err := list.Find("monday", time.Now()); err != nil || !slices.Equal(b.Servers, []string{"a", "c"}) {
 				t.Errorf("server %d: %+v, %v", i, b, err)
 			}

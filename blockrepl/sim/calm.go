@@ -315,12 +315,12 @@ func (s *Sim) done() bool {
 	if !s.calm || s.now < s.calmAt+int64(s.prof.wind) {
 		return false
 	}
-	if (s.events%64 == 0 || len(s.nodes) == 1 && s.nodes[0].up && s.nodes[0].rep.Resting()) && s.healthy() { // one at rest makes no events
+	if (s.events%64 == 0 || len(s.nodes) == 1 && s.nodes[0].up && s.nodes[0].rep.Quiescent()) && s.healthy() { // one at rest makes no events
 		if s.wellAt == 0 {
 			s.wellAt = s.now
 		}
 		// Frames for requests that clients abandoned may still be in flight.
-		return s.now > s.wellAt+int64(restMost) || !slices.ContainsFunc(s.nodes, func(n *node) bool { return s.left(n) != "" })
+		return s.now > s.wellAt+int64(drainMost) || !slices.ContainsFunc(s.nodes, func(n *node) bool { return s.left(n) != "" })
 	}
 	if s.now > s.calmAt+int64(s.calmMost()) {
 		for _, n := range s.nodes {

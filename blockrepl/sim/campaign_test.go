@@ -27,9 +27,9 @@ const (
 	// One seed in absentEvery creates the volume without some members. Those up to absentFrom keep the schedules
 	// that the mutants name.
 	absentEvery = 7
-	// One of those in restfulEvery lets the volume rest. Such a schedule is several times as long.
-	restfulEvery = 11
-	absentFrom   = 1 << 40
+	// One of those in quiescingEvery lets the volume rest. Such a schedule is several times as long.
+	quiescingEvery = 11
+	absentFrom     = 1 << 40
 	// progressEvery is how often a campaign with -failures reports progress.
 	progressEvery = 5 * time.Minute
 )
@@ -55,7 +55,7 @@ func TestSchedules(t *testing.T) {
 		opt.Restless = opt.Restless || (c.first+uint64(c.played))%restlessEvery == 0
 		opt.Coverage = c.coverage
 		opt.Absent = opt.Absent || hasAbsent(c.first+uint64(c.played))
-		opt.Restful = opt.Restful || isRestful(c.first+uint64(c.played))
+		opt.Quiescing = opt.Quiescing || isQuiescing(c.first+uint64(c.played))
 		s := New(c.first+uint64(c.played), opt)
 		f := s.Run()
 		if f == nil && s.Seed%judgeEvery == 0 {
@@ -79,8 +79,8 @@ func TestSchedules(t *testing.T) {
 	t.Logf("%v\n%v", c, c.coverage)
 }
 
-func hasAbsent(seed uint64) bool { return seed > absentFrom && seed%absentEvery == 0 }
-func isRestful(seed uint64) bool { return seed > absentFrom && seed%restfulEvery == 0 }
+func hasAbsent(seed uint64) bool   { return seed > absentFrom && seed%absentEvery == 0 }
+func isQuiescing(seed uint64) bool { return seed > absentFrom && seed%quiescingEvery == 0 }
 
 // campaign holds the totals of TestSchedules.
 type campaign struct {
@@ -151,7 +151,7 @@ func report(f *Failure, opt Options) string {
 		if opt.Restless {
 			line += " -restless"
 		}
-		if opt.Restful {
+		if opt.Quiescing {
 			line += " -restful"
 		}
 		if opt.Absent {

@@ -202,7 +202,7 @@ func (n *node) before() []wire.EpochStart {
 // keeps checks that the side of a split brain that is kept is kept whole.
 func (s *Sim) keeps(n *node) {
 	h := n.before()
-	for _, l := range s.truth.lines {
+	for _, l := range s.truth.timelines {
 		if len(h) > 0 && h[len(h)-1].Epoch == l.epoch && s.common(n, l) < l.last() {
 			s.fail("resolve keeps its side whole", "%v resolves in favour of its side, which has committed %d; its journal agrees up to %d", n.id, l.last(), s.common(n, l))
 		}
@@ -210,7 +210,7 @@ func (s *Sim) keeps(n *node) {
 }
 
 // common returns the last number at which n's journal agrees with l.
-func (s *Sim) common(n *node, l *line) record.Seq {
+func (s *Sim) common(n *node, l *timeline) record.Seq {
 	for q := min(l.last(), n.rep.Status(n.now()).Last); q > 0; q-- {
 		rec := n.find(q)
 		if rec == nil { // trimmed, and therefore committed
@@ -239,7 +239,7 @@ func (s *Sim) announced(n *node, rep *promotion.Report, why string) {
 			loss = h.Epoch
 		}
 	}
-	for _, l := range s.truth.lines {
+	for _, l := range s.truth.timelines {
 		if l.epoch.Less(before) {
 			continue // given up when that began, if at all
 		}

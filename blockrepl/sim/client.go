@@ -41,7 +41,7 @@ type request struct {
 
 	seq      record.Seq   // lowest number that a copy got on the first line, 0: none
 	afterSeq record.Seq   // for a no-op trim: the number it was ordered after
-	line     *line        // on which it was done
+	timeline *timeline    // on which it was done
 	floors   []record.Seq // reads: for each line, every write answered before has a number up to here
 	before   []int64      // reads: for each sector, when the newest write answered before began
 	value    []uint64     // reads: the result
@@ -97,7 +97,7 @@ func (c *client) act() {
 		c.connect()
 	case len(c.pending) > 0 && s.now-max(c.since, c.pending[0].inv) > c.patience:
 		c.leave("waited too long")
-	case s.inLull():
+	case s.clientsAreIdle():
 	case !s.calm && chance(r, s.prof.move):
 		c.leave("moves")
 	case len(c.pending) < s.prof.depth && (!s.calm || s.now <= s.calmAt+int64(s.prof.wind)):

@@ -34,7 +34,7 @@ func (n *node) config() replica.Config {
 	}
 	return replica.Config{
 		Absent: absent, Self: n.id, Incarnation: n.incarnation, PeerTimeout: n.timeout,
-		First: serverIDs[0], EpochsKept: p.clients, Linger: p.linger, RestAfter: p.restAfter, OpBase: n.s.dice.node.Uint64() >> 16,
+		First: serverIDs[0], EpochsKept: p.clients, Linger: p.linger, QuiesceAfter: p.quiesceAfter, OpBase: n.s.dice.node.Uint64() >> 16,
 		Create: wire.State{
 			Roster: roster.Roster{Members: members, Options: roster.Options{OnDegraded: p.policy, Keep: p.keep}},
 			Size:   int64(p.sectors) * sectorBytes, Shared: p.shared, Name: "vol", UUID: uuid,

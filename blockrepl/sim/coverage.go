@@ -78,7 +78,7 @@ const (
 	ntStarved                    // a full slave refused records
 	ntIdle                       // a trim was answered without a record
 	ntUndone                     // the operator cut a long probation short
-	ntRestEnded                  // a silent link ended a rest
+	ntUnquiesced                 // a silent link ended a rest
 	ntKnown                      // a resync from a known state received a sector
 	ntHangHeard                  // a link carried news about a hung journal
 	notables

@@ -32,7 +32,7 @@
 //	calm      follows status advice after the faults, until all is healthy (calm.go)
 //	init      volumes created by command from an image's content (init.go)
 //	careless  an operator who ignores warnings, and the loss allowed then (careless.go)
-//	line      one order of committed records; an accepted loss forks another (line.go)
+//	line      one order of committed records; an accepted loss forks another (timeline.go)
 //	change    checks that enough servers accepted each roster in force (change.go)
 //	oracle    the promises, during a run and at its end (oracle.go); bounded
 //	          memory (held.go); the state machine's invariants after each step (node.go)

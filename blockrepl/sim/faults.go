@@ -12,51 +12,51 @@ import (
 type fault uint8
 
 const (
-	fCrash      fault = iota // the process is killed
-	fPower                   // the machine loses power
-	fPause                   // the process stops for a while and does not know it
-	fCut                     // a link is cut
-	fIsolate                 // a server is isolated in both directions
-	fOneWay                  // traffic between two servers is blocked in one direction
-	fSlowDisk                // fsyncs take long
-	fSickDisk                // a journal fsync fails
-	fReplace                 // the data directory is replaced by an empty one
-	fOldCopy                 // the data directory is an older copy of itself
-	fLoseTail                // the journal silently loses its last records
-	fNoSpace                 // the journal runs out of space for a while
-	fPromote                 // promote, without a flag
-	fOldDead                 // promote --old-master-dead, while the master is dead
-	fForget                  // forget a server
-	fStop                    // a graceful stop with handover
-	fResize                  // the volume grows
-	fUsurp                   // the master is cut off or sleeps, and a slave is promoted
-	fLose                    // a frame is lost
-	fDouble                  // a frame arrives twice
-	fOvertake                // a frame is overtaken
-	fMove                    // a client moves to another server and sends again
-	fCorrupt                 // bits of a frame are flipped
-	fBare                    // a client without a token sends again
-	fWildLoss                // careless: promote --accept-loss
-	fWildDead                // careless: promote --old-master-dead, even if the master is alive
-	fWildForget              // careless: forget --force, ignoring its warning
-	fResolve                 // resolve
-	fInit                    // init
-	fSet                     // on_degraded and keep are changed
-	fHungDisk                // fsyncs hang for a while, but the process responds
-	fUneven                  // a server starts with another peer_timeout
-	fRot                     // journal records become unreadable
-	fTwo                     // two operators issue commands on two servers at once
-	fSickImage               // an image fsync, write or read fails, or its disk is full
-	fSwapImage               // a server starts with the wrong image
-	fDiffer                  // a server's configuration differs from its peers'
-	fMajority                // on_degraded = majority
-	fStranded                // a server is cut off together with an operator who follows its advice
-	fPartition               // the servers are partitioned into two groups
-	fFullDisk                // a server's disks fill up, and are emptied later
-	fFlap                    // a link flaps
-	fChoke                   // a link stalls at the first record
-	fWitness                 // the last server is a witness
-	fMember                  // a server becomes an asynchronous copy, is removed, or a copy again
+	fCrash            fault = iota // the process is killed
+	fPower                         // the machine loses power
+	fPause                         // the process stops for a while and does not know it
+	fCut                           // a link is cut
+	fIsolate                       // a server is isolated in both directions
+	fOneWay                        // traffic between two servers is blocked in one direction
+	fSlowDisk                      // fsyncs take long
+	fSickDisk                      // a journal fsync fails
+	fReplace                       // the data directory is replaced by an empty one
+	fOldCopy                       // the data directory is an older copy of itself
+	fLoseTail                      // the journal silently loses its last records
+	fNoSpace                       // the journal runs out of space for a while
+	fPromote                       // promote, without a flag
+	fOldDead                       // promote --old-master-dead, while the master is dead
+	fForget                        // forget a server
+	fStop                          // a graceful stop with handover
+	fResize                        // the volume grows
+	fUsurp                         // the master is cut off or sleeps, and a slave is promoted
+	fLose                          // a frame is lost
+	fDouble                        // a frame arrives twice
+	fOvertake                      // a frame is overtaken
+	fMove                          // a client moves to another server and sends again
+	fCorrupt                       // bits of a frame are flipped
+	fBare                          // a client without a token sends again
+	fWildLoss                      // careless: promote --accept-loss
+	fWildDead                      // careless: promote --old-master-dead, even if the master is alive
+	fWildForget                    // careless: forget --force, ignoring its warning
+	fResolve                       // resolve
+	fInit                          // init
+	fSet                           // on_degraded and keep are changed
+	fHungDisk                      // fsyncs hang for a while, but the process responds
+	fUneven                        // a server starts with another peer_timeout
+	fRot                           // journal records become unreadable
+	fTwo                           // two operators issue commands on two servers at once
+	fSickImage                     // an image fsync, write or read fails, or its disk is full
+	fSwapImage                     // a server starts with the wrong image
+	fDiffer                        // a server's configuration differs from its peers'
+	fMajority                      // on_degraded = majority
+	fIsolatedOperator              // a server is cut off together with an operator who follows its advice
+	fPartition                     // the servers are partitioned into two groups
+	fFullDisk                      // a server's disks fill up, and are emptied later
+	fFlap                          // a link flaps
+	fChoke                         // a link stalls at the first record
+	fWitness                       // the last server is a witness
+	fMember                        // a server becomes an asynchronous copy, is removed, or a copy again
 	faults
 )
 
@@ -107,7 +107,7 @@ func (s *Sim) strike() {
 func (s *Sim) inflict(f fault, n *node) {
 	r := s.dice.fault
 	if f.commanded() {
-		s.oper.order(s, f, n)
+		s.oper.issueCommand(s, f, n)
 		return
 	}
 	if !n.up {
@@ -136,7 +136,7 @@ func (s *Sim) inflict(f fault, n *node) {
 			s.at(short, event{what: evLinkDown, n: n.i, run: n.run, a: l.session})
 			s.at(pick(r, 0, short), event{what: evLinkDown, n: m.i, run: m.run, a: l.session})
 			if r.IntN(4) == 0 { // a firewall refuses in its name
-				s.at(pick(r, 0, 2*short), event{what: evEnded, n: n.i, p: m.i, run: n.run})
+				s.at(pick(r, 0, 2*short), event{what: evPeerExited, n: n.i, p: m.i, run: n.run})
 			}
 		}
 	case fIsolate:
@@ -179,8 +179,8 @@ func (s *Sim) inflict(f fault, n *node) {
 			n.post(replica.Space{Free: s.prof.free, Image: wire.ImageSpace{Bytes: replica.SpaceReserve + int64(k), At: n.app.applied}})
 		}
 		s.at(long, event{what: evUndo, n: n.i, a: uint64(f), b: uint64(n.run)})
-	case fStranded:
-		s.oper.strand(s, n)
+	case fIsolatedOperator:
+		s.oper.isolate(s, n)
 	case fPartition:
 		s.hit(f, n)
 		mask := 1 + r.Uint64N(1<<len(s.nodes)-2)

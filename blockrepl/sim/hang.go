@@ -7,7 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 )
 
-// Comes from: a hung disk, in schedules with Options.Restful. Does: reports it as a server does whose other volumes keep the
+// Comes from: a hung disk, in schedules with Options.Quiescing. Does: reports it as a server does whose other volumes keep the
 // journal busy, so the news also reaches a volume that rests. Goes to: replica.Hung, on that server and on its peers.
 
 // stall is what one run of a server knows about its journal.
@@ -19,7 +19,7 @@ type stall struct {
 // watchJournal tells n when its journal has hung for long enough, and when it answers again.
 func (n *node) watchJournal() {
 	s := n.s
-	if s.prof.restAfter == 0 {
+	if s.prof.quiesceAfter == 0 {
 		return
 	}
 	var hangsFor time.Duration

@@ -25,7 +25,7 @@ func (s *Sim) holding(n *node) {
 		{"connections", h.Conns, n.opened + len(n.in.events)},
 		{"changes without a number", h.Pending + h.Sent - h.Found, heldOpsMax}, // Overfull bounds the others
 		{"lookups", h.Lookups, heldLookupsMax * len(s.nodes)},
-		{"links to strangers", h.Strangers, len(s.nodes)},
+		{"links to strangers", h.NonMembers, len(s.nodes)},
 		{"samples of its length", h.Kept, heldSamplesMax},
 	} {
 		if q.n > q.max {

@@ -55,8 +55,8 @@ func (s *Sim) foreign(sector int) uint64 {
 	return q.id
 }
 
-// ordered repeats the init command until a volume exists.
-func (o *operator) ordered(s *Sim) {
+// repeatInit repeats the init command until a volume exists.
+func (o *operator) repeatInit(s *Sim) {
 	n := o.creator
 	s.at(int64(peerTimeout)+exp(s.dice.bits, 2*peerTimeout), event{what: evInit, n: n.i})
 	for _, m := range s.nodes {
@@ -143,7 +143,7 @@ func (s *Sim) initialized(n *node, err error) {
 		return
 	}
 	s.coverage.note(ntInit)
-	l := s.truth.lines[0]
+	l := s.truth.timelines[0]
 	if l.last() > 0 {
 		s.fail("a volume is created once", "%v creates it; it has %d records", n.id, l.last())
 		return

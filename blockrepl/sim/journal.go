@@ -15,12 +15,12 @@ var errDisk = errors.New("the model disk fails")
 
 // content is one view of a journal.
 type content struct {
-	first  record.Seq // lowest number kept; last.Seq+1 when none is
-	last   record.Pos
-	recs   []*record.Record // first..last
-	hard   saved.Hard
-	table  writers.Table
-	memory []wire.Memory
+	first     record.Seq // lowest number kept; last.Seq+1 when none is
+	last      record.Pos
+	recs      []*record.Record // first..last
+	hard      saved.Hard
+	clientMap writers.ClientMap
+	memory    []wire.Memory
 }
 
 // journal has two views: os holds everything written, and durable the part sure to survive a crash. pending
@@ -90,8 +90,8 @@ func (c *content) write(st *saved.Store) {
 	if st.Hard != nil {
 		c.hard = *st.Hard
 	}
-	if st.Table != nil {
-		c.table = *st.Table
+	if st.ClientMap != nil {
+		c.clientMap = *st.ClientMap
 	}
 	if st.Memory != nil {
 		c.memory = st.Memory
@@ -177,14 +177,14 @@ func (j *journal) loseTail(k int) record.Seq {
 // saved returns the state loaded at startup.
 func (j *journal) saved() saved.Start {
 	c := &j.os
-	s := saved.Start{Hard: c.hard, First: c.first, Last: c.last, Table: c.table, Memory: slices.Clone(c.memory)}
+	s := saved.Start{Hard: c.hard, First: c.first, Last: c.last, ClientMap: c.clientMap, Memory: slices.Clone(c.memory)}
 	s.Hard.Epochs = slices.Clone(c.hard.Epochs)
 	if m := c.hard.Resync; m != nil {
 		k := *m
 		s.Hard.Resync = &k
 	}
-	s.Table.Entries = slices.Clone(c.table.Entries)
-	from := max(c.first, min(c.table.AsOf, c.hard.Checkpoint)+1)
+	s.ClientMap.Entries = slices.Clone(c.clientMap.Entries)
+	from := max(c.first, min(c.clientMap.AsOf, c.hard.Checkpoint)+1)
 	hole := false // the number before cannot be read
 	for q := from; q <= c.last.Seq; q++ {
 		rec := c.get(q)
@@ -193,7 +193,7 @@ func (j *journal) saved() saved.Start {
 				s.Sums = s.Sums[:0]
 			}
 			s.Sums, hole = append(s.Sums, 0), true // the next record's Prev supplies it
-			if q > c.table.AsOf {
+			if q > c.clientMap.AsOf {
 				s.Missed = append(s.Missed, q)
 			}
 			continue
@@ -205,7 +205,7 @@ func (j *journal) saved() saved.Start {
 			s.Sums[len(s.Sums)-1], hole = rec.Prev, false
 		}
 		s.Sums = append(s.Sums, rec.Sum)
-		if q > c.table.AsOf && (rec.Kind == record.KindMark || rec.Kind == record.KindResize) {
+		if q > c.clientMap.AsOf && (rec.Kind == record.KindMark || rec.Kind == record.KindResize) {
 			s.Marks = append(s.Marks, rec)
 		}
 	}

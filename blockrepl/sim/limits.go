@@ -44,16 +44,16 @@ const (
 	// calmForServer, since it may need its own forget.
 	calmMax       = 12 * time.Second
 	calmForServer = 4 * time.Second
-	// restMost is how long a healthy cluster may take to drain its queues.
-	restMost = 10 * peerTimeout
+	// drainMost is how long a healthy cluster may take to drain its queues.
+	drainMost = 10 * peerTimeout
 	// carelessMax replaces calmMax after a careless operator, since there is more to repair.
 	carelessMax = 30 * time.Second
 	// decidingMost is how long the operator waits for a majority to recover automatically.
 	decidingMost = 6 * time.Second
 	// leadingMost is how long a new master may take to become known to all servers.
 	leadingMost = 2 * time.Second
-	// strandedLook is the interval between a stranded operator's status checks.
-	strandedLook = peerTimeout / 2
+	// isolatedOperatorLook is the interval between a stranded operator's status checks.
+	isolatedOperatorLook = peerTimeout / 2
 	// operatorLook is how often the operator looks at status in the calm.
 	operatorLook = 3 * peerTimeout
 )

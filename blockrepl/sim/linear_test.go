@@ -75,7 +75,7 @@ func TestReadsAndWritesAreLinearizable(t *testing.T) {
 // judge checks every sector's history after a run. It returns the number of operations checked and whether
 // all checks were conclusive. Runs that abandoned committed records have no single history and are skipped.
 func (s *Sim) judge() (ops int, decided bool) {
-	if len(s.truth.lines) > 1 {
+	if len(s.truth.timelines) > 1 {
 		return 0, true
 	}
 	decided = true
@@ -123,7 +123,7 @@ func (s *Sim) history(sector, most int) []porcupine.Operation {
 		until = touching[most].inv
 	}
 	var ops []porcupine.Operation
-	if v := s.truth.lines[0].at(sector, 0); v != 0 { // the initial content
+	if v := s.truth.timelines[0].at(sector, 0); v != 0 { // the initial content
 		ops = append(ops, porcupine.Operation{Call: -2, Return: -1, Input: registerOp{value: v}})
 	}
 	for _, q := range touching {

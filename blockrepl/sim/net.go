@@ -165,7 +165,7 @@ func (s *Sim) cutLinks(n *node, silent bool) {
 
 // ended reports to node i that node j's address refuses connections. The report may be wrong or late.
 func (s *Sim) ended(i, j int8, run uint32) {
-	s.at(2*s.latency(), event{what: evEnded, n: i, p: j, run: run})
+	s.at(2*s.latency(), event{what: evPeerExited, n: i, p: j, run: run})
 }
 
 // safe reports whether a frame may be lost, doubled and overtaken.

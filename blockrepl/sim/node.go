@@ -69,29 +69,29 @@ type node struct {
 	epoch         record.Epoch
 
 	// State of the oracle and the operator.
-	line    *line        // the line of its commits
-	roster  wire.State   // the last roster it considered in force as master
-	seen    record.Seq   // commit number looked at
-	damaged bool         // a fault destroyed data that it had acknowledged
-	warned  bool         // the operator was warned not to promote it
-	leftBy  record.Epoch // the promotion that caused the warning, if any
-	without wire.State   // the automatic exclusion that caused the warning, if any
-	out     bool         // it knew itself out of sync when resolve ran on it
-	rash    uint64       // its pending careless forget --force; 0: none
-	held    bool         // the operator keeps it down
-	doubt   wire.State   // the newest state when forget last named it
-	looks   int          // rounds, for holding
-	aware   aware
-	stopped stops
-	downAt  int64
-	opened  int  // open connections known to its state machine
-	ailed   int  // how often status has blamed its disk
-	failed  int  // how often it had failed when the operator looked
-	tidy    bool // stopping gracefully
-	ends    bool // its Stop was answered
-	copyOf  *backup
-	aside   *image // the correct image, while it is swapped out
-	spared  int64  // must not crash before then: it alone can detect a peer's loss
+	timeline *timeline    // the line of its commits
+	roster   wire.State   // the last roster it considered in force as master
+	seen     record.Seq   // commit number looked at
+	damaged  bool         // a fault destroyed data that it had acknowledged
+	warned   bool         // the operator was warned not to promote it
+	leftBy   record.Epoch // the promotion that caused the warning, if any
+	without  wire.State   // the automatic exclusion that caused the warning, if any
+	out      bool         // it knew itself out of sync when resolve ran on it
+	rash     uint64       // its pending careless forget --force; 0: none
+	held     bool         // the operator keeps it down
+	doubt    wire.State   // the newest state when forget last named it
+	looks    int          // rounds, for holding
+	aware    aware
+	stopped  stops
+	downAt   int64
+	opened   int  // open connections known to its state machine
+	ailed    int  // how often status has blamed its disk
+	failed   int  // how often it had failed when the operator looked
+	tidy     bool // stopping gracefully
+	ends     bool // its Stop was answered
+	copyOf   *backup
+	aside    *image // the correct image, while it is swapped out
+	spared   int64  // must not crash before then: it alone can detect a peer's loss
 }
 
 // inbox holds the loop's pending input.
@@ -124,7 +124,7 @@ func newNode(s *Sim, i int) *node {
 	r := s.dice.node
 	n.clock = clock{zero: r.Int64N(int64(time.Hour)), ppm: r.Int64N(20001) - 10000}
 	n.newData()
-	n.line = s.truth.lines[0]
+	n.timeline = s.truth.timelines[0]
 	return n
 }
 
@@ -192,7 +192,7 @@ func (n *node) start() {
 	}
 	n.app.target, n.app.applied = at, at
 	n.image.seq, n.image.sum = at, n.journal.os.sumAt(at)
-	n.line = n.s.truth.lineOf(n)
+	n.timeline = n.s.truth.timelineOf(n)
 	n.seen = saved.Hard.Checkpoint
 	n.s.logf(n.i, "starts: journal %v..%v, checkpoint %v, forgot %q", saved.First, saved.Last.Seq, at, saved.DistrustReason)
 	n.publish()
@@ -280,7 +280,7 @@ func (n *node) round() {
 
 // armTick schedules the next tick.
 func (n *node) armTick() {
-	if !n.up || n.rep.Resting() {
+	if !n.up || n.rep.Quiescent() {
 		return
 	}
 	at := max(n.clock.until(n.nextTick), n.s.now+1)
@@ -302,10 +302,10 @@ func (n *node) step(now replica.Time, ev replica.Event) {
 		return
 	}
 	stores := len(n.eff.Stores)
-	rested := n.rep.Resting()
+	rested := n.rep.Quiescent()
 	n.rep.Step(now, ev, &n.eff)
 	if _, silent := ev.(replica.Silent); silent && rested {
-		n.s.coverage.note(ntRestEnded)
+		n.s.coverage.note(ntUnquiesced)
 	}
 	if err := n.rep.CheckInvariants(); err != nil {
 		n.s.fail("the invariants hold", "%v, after %T: %v", n.id, ev, err)
@@ -377,7 +377,7 @@ func (n *node) carryOut(e *replica.Effects) {
 		n.looked(l.Seq)
 	}
 	if e.Resync != nil {
-		n.order(e.Resync)
+		n.submitResync(e.Resync)
 	}
 	if e.Trim != 0 && !n.dead {
 		s.trimmed(n, e.Trim)

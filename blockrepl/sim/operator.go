@@ -37,7 +37,7 @@ type operator struct {
 	tried   [nodesMax]int // promotions in the calm
 	kept    [nodesMax]int // sides of a split brain, likewise
 	creator *node         // where the volume is created, when by command
-	here    stranded
+	here    isolatedOperator
 	asked   replica.Forget    // the last advised forget in the calm
 	wild    map[uint64]string // commands of a careless operator, and why
 }
@@ -48,8 +48,8 @@ type advised struct {
 	looks int
 }
 
-// order issues the command of fault f, on n or on the server that must run it.
-func (o *operator) order(s *Sim, f fault, n *node) {
+// issueCommand issues the command of fault f, on n or on the server that must run it.
+func (o *operator) issueCommand(s *Sim, f fault, n *node) {
 	r := s.dice.oper
 	if !n.up || n.broken() {
 		return
@@ -166,7 +166,7 @@ func (o *operator) second(s *Sim, n *node) {
 	case k == 4:
 		o.set(s, at)
 	default:
-		o.order(s, fResize, at)
+		o.issueCommand(s, fResize, at)
 	}
 }
 

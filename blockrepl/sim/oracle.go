@@ -18,11 +18,11 @@ import (
 // treating each sector as a register: a read must not return a value that a strictly later write had replaced
 // before the read began.
 type truth struct {
-	s     *Sim
-	lines []*line
-	wild  map[record.Epoch]string // epochs begun by an act that the operator was warned of
-	alone map[record.Epoch]bool   // epochs in which a server was forgotten by force without a look
-	of    map[record.Epoch]*line  // where a mastership committed last
+	s         *Sim
+	timelines []*timeline
+	wild      map[record.Epoch]string    // epochs begun by an act that the operator was warned of
+	alone     map[record.Epoch]bool      // epochs in which a server was forgotten by force without a look
+	of        map[record.Epoch]*timeline // where a mastership committed last
 
 	// For each sector: when the newest answered write began; when the last zero was
 	// answered (zeroes look alike). Of one line only.
@@ -33,8 +33,8 @@ type truth struct {
 func stack() string { return string(debug.Stack()) }
 
 func (t *truth) init(s *Sim) {
-	t.s, t.wild, t.alone, t.of = s, map[record.Epoch]string{}, map[record.Epoch]bool{}, map[record.Epoch]*line{}
-	t.lines = []*line{{ops: map[opKey]record.Seq{}, size: s.prof.sectors}}
+	t.s, t.wild, t.alone, t.of = s, map[record.Epoch]string{}, map[record.Epoch]bool{}, map[record.Epoch]*timeline{}
+	t.timelines = []*timeline{{ops: map[opKey]record.Seq{}, size: s.prof.sectors}}
 	for i := range t.newest {
 		t.newest[i], t.zeroed[i] = -1, -1
 	}
@@ -65,11 +65,11 @@ func (s *Sim) checkSlaveCommit(n *node, c record.Seq) {
 	rec := n.find(c)
 	if rec != nil {
 		if l := t.holding(n, c, rec.Sum); l != nil {
-			n.line = l
+			n.timeline = l
 			return
 		}
 	}
-	for _, l := range t.lines {
+	for _, l := range t.timelines {
 		if rec == nil && c <= l.last() {
 			return
 		}
@@ -95,7 +95,7 @@ func (n *node) find(q record.Seq) *record.Record {
 // late, provided that the current master holds the same record under that number.
 func (t *truth) commit(n *node, from, c record.Seq) {
 	s := t.s
-	defer func() { t.of[n.rep.Epoch()] = n.line }()
+	defer func() { t.of[n.rep.Epoch()] = n.timeline }()
 	for q := from + 1; q <= c; q++ {
 		rec := n.find(q)
 		if rec == nil {
@@ -108,7 +108,7 @@ func (t *truth) commit(n *node, from, c record.Seq) {
 		// A later master's line may be the only one with this record, adopted while its fate was unknown.
 		// This master was paused when it was declared dead, and does not belong to that line.
 		if l := t.holding(n, q, rec.Sum); l != nil && !n.rep.Epoch().Less(l.led) {
-			n.line = l
+			n.timeline = l
 			continue
 		}
 		l := t.ending(n, rec)
@@ -119,14 +119,14 @@ func (t *truth) commit(n *node, from, c record.Seq) {
 				return
 			}
 		}
-		n.line = l
+		n.timeline = l
 		if rec.Epoch.Less(l.epoch) {
 			s.fail("epochs monotone", "master %v commits %d of epoch %v after epoch %v", n.id, q, rec.Epoch, l.epoch)
 			return
 		}
 		if e := n.rep.Epoch(); l.led != e && (t.wild[e] != "" || len(t.alone) > 0) {
 			l = t.part(l, q-1) // others may not know of it
-			l.led, n.line = e, l
+			l.led, n.timeline = e, l
 		}
 		l.add(s, rec)
 		t.durable(n, rec)
@@ -137,11 +137,11 @@ func (t *truth) commit(n *node, from, c record.Seq) {
 }
 
 // ending returns the line that rec extends.
-func (t *truth) ending(n *node, rec *record.Record) *line {
-	if n.line.last() == rec.Seq-1 && n.line.end().Sum == rec.Prev {
-		return n.line
+func (t *truth) ending(n *node, rec *record.Record) *timeline {
+	if n.timeline.last() == rec.Seq-1 && n.timeline.end().Sum == rec.Prev {
+		return n.timeline
 	}
-	for _, l := range t.lines {
+	for _, l := range t.timelines {
 		if l.last() == rec.Seq-1 && l.end().Sum == rec.Prev {
 			return l
 		}
@@ -177,7 +177,7 @@ func (n *node) holds(rec *record.Record) bool {
 
 // conflict: a master commits another record under a committed number.
 func (s *Sim) conflict(n *node, q record.Seq, rec *record.Record) {
-	was := n.line.recs[min(q, n.line.last())-1]
+	was := n.timeline.recs[min(q, n.timeline.last())-1]
 	s.fail("nothing is lost", "master %v of epoch %v commits %d as %016x; committed before was %016x of epoch %v", n.id, n.rep.Epoch(), q, rec.Sum, was.Sum, was.Epoch)
 }
 
@@ -292,7 +292,7 @@ func (s *Sim) dropping(n *node, last, base record.Pos) {
 	t := &s.truth
 	was := t.holding(n, last.Seq, last.Sum)
 	if l := t.holding(n, base.Seq, base.Sum); l != nil {
-		n.line = l
+		n.timeline = l
 		if was != nil && n.journal.os.get(last.Seq) != nil && n.journal.os.hard.Resync == nil && !l.holds(last.Seq, last.Sum) {
 			s.fail("nothing is dropped silently", "%v begins anew after %v; its journal ended at %v, committed on another line", n.id, base, last)
 		}
@@ -319,7 +319,7 @@ func (t *truth) completed(n *node, q *request) {
 	if n.image.seq < seq && n.commit < seq {
 		t.s.fail("completed is visible", "%v completes request %d, number %d; its image holds %d", n.id, q.id, seq, n.image.seq)
 	}
-	q.line = l
+	q.timeline = l
 }
 
 // idle checks a no-op trim ordered after number p. The extent must be zero at p, and p must be a number that
@@ -337,12 +337,12 @@ func (t *truth) idle(n *node, q *request, p record.Seq) {
 			return
 		}
 	}
-	q.line, q.afterSeq = l, p
+	q.timeline, q.afterSeq = l, p
 }
 
 // place returns a completed change's number, or for a no-op the number it follows.
 func (q *request) place() record.Seq {
-	if seq := q.line.seqOf(q); seq != 0 {
+	if seq := q.timeline.seqOf(q); seq != 0 {
 		return seq
 	}
 	return q.afterSeq
@@ -351,18 +351,18 @@ func (q *request) place() record.Seq {
 // answered: a client knows the outcome.
 func (t *truth) answered(q *request) {
 	if q.failed {
-		if q.copies == 1 && q.seq != 0 && len(t.lines) == 1 {
+		if q.copies == 1 && q.seq != 0 && len(t.timelines) == 1 {
 			t.s.fail("refused is not done", "request %d was refused, and is number %d", q.id, q.seq)
 		}
 		t.open(q) // an earlier copy may still come
 		return
 	}
 	if q.changes() {
-		if q.line == nil || q.place() == 0 {
+		if q.timeline == nil || q.place() == 0 {
 			t.s.fail("completed is committed", "request %d is answered, of which nothing is committed", q.id)
 			return
 		}
-		q.line.done = max(q.line.done, q.place())
+		q.timeline.done = max(q.timeline.done, q.place())
 		for i := q.lo; i < q.lo+q.n; i++ {
 			t.newest[i] = max(t.newest[i], q.inv)
 			if q.kind != reqWrite {
@@ -403,7 +403,7 @@ func (t *truth) saw(n *node, q *request) {
 			s.fail("one prefix", "%v %d at %v: sector %d is %d, after number %d it is %d", q.kind, q.id, n.id, sector, v, p, want)
 			return
 		}
-		if q.kind == reqRead && len(t.lines) == 1 && t.over(sector, v) < q.before[i] {
+		if q.kind == reqRead && len(t.timelines) == 1 && t.over(sector, v) < q.before[i] {
 			s.fail("a stale write never wins", "%v %d at %v: sector %d is %d, which was over before a write began that was answered before this read", q.kind, q.id, n.id, sector, v)
 			return
 		}
@@ -444,14 +444,14 @@ func (t *truth) over(sector int, v uint64) int64 {
 }
 
 // shown returns the line of n's image. At a fork point it prefers the line of n's master.
-func (t *truth) shown(n *node) *line {
+func (t *truth) shown(n *node) *timeline {
 	if l := t.of[n.rep.Epoch()]; l != nil && l.holds(n.image.seq, n.image.sum) {
 		return l
 	}
 	if l := t.holding(n, n.image.seq, n.image.sum); l != nil {
 		return l
 	}
-	return n.line
+	return n.timeline
 }
 
 // whole checks a whole image against the replay of its prefix.

@@ -10,12 +10,12 @@ import (
 
 // Options constrain the schedule that a seed generates.
 type Options struct {
-	Off      []string      // names of faults that never strike
-	Length   time.Duration // of the time of faults; 0: drawn
-	Restless bool          // masterships change hands all the time
-	Absent   bool          // the volume is created without a minority of its members
-	Restful  bool          // links report silence, and the volume rests between bursts of requests
-	Coverage *Coverage     // counts fault × state; may be nil
+	Off       []string      // names of faults that never strike
+	Length    time.Duration // of the time of faults; 0: drawn
+	Restless  bool          // masterships change hands all the time
+	Absent    bool          // the volume is created without a minority of its members
+	Quiescing bool          // links report silence, and the volume rests between bursts of requests
+	Coverage  *Coverage     // counts fault × state; may be nil
 
 	// Prompt turns replica.Config.Linger off, as it was when the saved seeds were found.
 	Prompt bool
@@ -61,10 +61,10 @@ type profile struct {
 	linger time.Duration // replica.Config.Linger
 	blunt  bool          // servers stop gracefully but without handing over
 
-	// Drawn by drawRestful.
-	restAfter time.Duration // replica.Config.RestAfter; 0: links have no heartbeat either
-	silence   time.Duration // after which a link reports its peer
-	alarms    float64       // of a link's looks: it reports a peer that is alive
+	// Drawn by drawQuiescing.
+	quiesceAfter time.Duration // replica.Config.QuiesceAfter; 0: links have no heartbeat either
+	silence      time.Duration // after which a link reports its peer
+	alarms       float64       // of a link's looks: it reports a peer that is alive
 }
 
 func (o *Options) off(f fault) bool { return slices.Contains(o.Off, f.String()) }
@@ -188,12 +188,12 @@ func (p *profile) drawParted(r *rand.Rand, opt Options) {
 	}
 }
 
-// drawStranded may enable a stranded operator, but not together with a careless one, whose excused losses
+// drawIsolatedOperator may enable a stranded operator, but not together with a careless one, whose excused losses
 // would mask bad advice.
-func (p *profile) drawStranded(r *rand.Rand, opt Options) {
-	if p.nodes > 1 && !p.careless && chance(r, 0.3) && !opt.off(fStranded) {
-		p.weight[fStranded] = 4
-		p.total += p.weight[fStranded]
+func (p *profile) drawIsolatedOperator(r *rand.Rand, opt Options) {
+	if p.nodes > 1 && !p.careless && chance(r, 0.3) && !opt.off(fIsolatedOperator) {
+		p.weight[fIsolatedOperator] = 4
+		p.total += p.weight[fIsolatedOperator]
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 // copying models a resync. It compares windows of a few sectors with the master's image, and fsyncs and
 // reports its progress every few windows.
 type copying struct {
-	order  replica.ResyncOrder
+	task   replica.ResyncTask
 	active bool
 	ask    uint64 // the query under way
 	offset int64
@@ -22,7 +22,7 @@ type copying struct {
 
 const copyWindow = 4 * sectorBytes
 
-func (n *node) order(o *replica.ResyncOrder) {
+func (n *node) submitResync(o *replica.ResyncTask) {
 	ask := n.copying.ask
 	n.copying = copying{ask: ask}
 	if o.Stop || n.ill {
@@ -36,7 +36,7 @@ func (n *node) order(o *replica.ResyncOrder) {
 	for i := n.image.size; i < sectorsMax; i++ {
 		n.image.set(i, 0) // of an abandoned line, on which the volume was larger
 	}
-	n.copying = copying{order: *o, active: true, ask: ask, offset: o.From, high: o.High}
+	n.copying = copying{task: *o, active: true, ask: ask, offset: o.From, high: o.High}
 	n.s.logf(n.i, "copies extents from %v at %d", o.To, o.From)
 	n.copyNext()
 }
@@ -56,13 +56,13 @@ func (n *node) copyStep(ev *event) {
 		n.after(n.wakes(), *ev)
 		return
 	}
-	if c.offset >= c.order.Size || c.since >= 3 {
-		c.done = c.offset >= c.order.Size
+	if c.offset >= c.task.Size || c.since >= 3 {
+		c.done = c.offset >= c.task.Size
 		c.saving, c.synced, c.since = true, false, 0
 		n.copySync()
 		return
 	}
-	q := &wire.HashQuery{Epoch: c.order.Epoch, ID: c.ask, Offset: c.offset, Block: sectorBytes, Length: min(copyWindow, c.order.Size-c.offset)}
+	q := &wire.HashQuery{Epoch: c.task.Epoch, ID: c.ask, Offset: c.offset, Block: sectorBytes, Length: min(copyWindow, c.task.Size-c.offset)}
 	if n.image.blind(int(q.Offset/sectorBytes), int(q.Length/sectorBytes)) {
 		n.failImage(ntImageRead)
 		return
@@ -70,7 +70,7 @@ func (n *node) copyStep(ev *event) {
 	for i := range q.Length / sectorBytes {
 		q.Hashes = append(q.Hashes, n.image.val[c.offset/sectorBytes+i])
 	}
-	n.s.send(n, c.order.Session, q)
+	n.s.send(n, c.task.Session, q)
 	n.after(int64(2*peerTimeout), event{what: evCopy, a: c.ask}) // asks again
 }
 
@@ -103,7 +103,7 @@ func (n *node) answer(from int8, session uint64, q *wire.HashQuery) {
 // copied takes the master's answer.
 func (n *node) copied(session uint64, d *wire.ExtentData) {
 	c := &n.copying
-	if !c.active || session != c.order.Session || d.Epoch != c.order.Epoch || d.ID != c.ask || d.Offset != c.offset || c.saving || n.ill {
+	if !c.active || session != c.task.Session || d.Epoch != c.task.Epoch || d.ID != c.ask || d.Offset != c.offset || c.saving || n.ill {
 		return
 	}
 	for i := range d.Chunks {
@@ -133,7 +133,7 @@ func (n *node) copied(session uint64, d *wire.ExtentData) {
 // resync with a known state copies only those that the master's history has changed since. A swapped image is for the
 // shell to detect.
 func (n *node) checkKnown(sector int) {
-	known, l := n.copying.order.Known, n.s.truth.of[n.copying.order.Epoch]
+	known, l := n.copying.task.Known, n.s.truth.of[n.copying.task.Epoch]
 	if known == nil || l == nil || n.s.prof.swap != 0 {
 		return
 	}
@@ -164,7 +164,7 @@ func (n *node) copySaved() {
 		return
 	}
 	c.saving = false
-	n.post(replica.ResyncProgress{Order: c.order.ID, Offset: c.offset, Applied: c.high, Done: c.done, Image: n.samples()})
+	n.post(replica.ResyncProgress{Task: c.task.ID, Offset: c.offset, Applied: c.high, Done: c.done, Image: n.samples()})
 	if c.done {
 		c.active = false
 		return

@@ -12,7 +12,7 @@ var (
 	seedFlag   = flag.Uint64("seed", 0, "replay this seed with its whole trace")
 	offFlag    = flag.String("off", "", "faults that never strike, by name, separated by commas")
 	restless   = flag.Bool("restless", false, "play schedules in which masterships change hands all the time")
-	restful    = flag.Bool("restful", false, "play schedules in which links report silence, and the volume rests")
+	quiescing  = flag.Bool("restful", false, "play schedules in which links report silence, and the volume rests")
 	absent     = flag.Bool("absent", false, "play schedules in which the volume is created without a minority of its members")
 	prompt     = flag.Bool("prompt", false, "servers apply each record at once, instead of letting writes gather")
 	keepCache  = flag.Bool("keep-cache", false, "let a resync compare what the page cache shows after a failed fsync, which breaks rules")
@@ -22,7 +22,7 @@ var (
 
 // options returns the Options set by flags.
 func options() Options {
-	opt := Options{Length: *faultsFlag, Restless: *restless, Absent: *absent, Restful: *restful, Prompt: *prompt, KeepCache: *keepCache}
+	opt := Options{Length: *faultsFlag, Restless: *restless, Absent: *absent, Quiescing: *quiescing, Prompt: *prompt, KeepCache: *keepCache}
 	if *offFlag != "" {
 		opt.Off = strings.Split(*offFlag, ",")
 	}
@@ -79,8 +79,8 @@ func TestCoverage(t *testing.T) {
 			t.Fatal(report(f, opt))
 		}
 	}
-	for seed := uint64(5000); seed < 5100 && (*everyFlag || coverage.things[ntRestEnded] == 0 || coverage.things[ntHangHeard] == 0); seed++ {
-		play(seed, Options{Restful: true})
+	for seed := uint64(5000); seed < 5100 && (*everyFlag || coverage.things[ntUnquiesced] == 0 || coverage.things[ntHangHeard] == 0); seed++ {
+		play(seed, Options{Quiescing: true})
 	}
 	played := uint64(0)
 	for played < coverSeeds && (*everyFlag || len(coverage.missing()) > 0) {

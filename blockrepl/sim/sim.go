@@ -17,44 +17,44 @@ import (
 type what uint8
 
 const (
-	evRound     what = iota + 1 // a node's loop is free again
-	evTick                      // a node's timer
-	evFsynced                   // journal: everything through store a is durable
-	evApplied                   // image: the batch under way is in it
-	evCheck                     // image: time for a checkpoint
-	evImgSync                   // image: the fsync under way ended
-	evHighWater                 // the high-water file is written
-	evLinkUp                    // a session opens at node n
-	evLinkDown                  // a session ends at node n
-	evEnded                     // node n finds that p's address refuses connections
-	evFrame                     // msg arrives at node n from node p over session a
-	evPump                      // a stream's cursor may send
-	evDial                      // node n looks for a link to p
-	evCopy                      // a resync's next step
-	evConn                      // a client's connection reaches its server
-	evOp                        // request a reaches the server of connection b
-	evLook                      // a granted read looks at the image
-	evReply                     // the answer to request a reaches its client
-	evGone                      // the server learns that connection a is closed
-	evLost                      // a client learns that connection a is closed
-	evClient                    // client n acts
-	evFault                     // a fault strikes
-	evUndo                      // the end of a fault
-	evStart                     // node n starts
-	evOperator                  // the operator acts
-	evCalm                      // faults stop
-	evUsurp                     // node n is promoted without the master's knowledge
-	evCrash                     // node n crashes
-	evQuit                      // node n waited for the answer to its stop a
-	evInit                      // the operator creates the volume at node n
-	evInitStep                  // node n's init continues
-	evLeft                      // node n, which has missed commits, is promoted
-	evSecond                    // a second operator issues a command on node n
-	evMend                      // node n waited for a record that it asked for
-	evSick                      // an image's disk fails
-	evSwap                      // a server starts with the wrong image
-	evFull                      // a server's disks fill up
-	evStranded                  // the stranded operator checks node n's status
+	evRound            what = iota + 1 // a node's loop is free again
+	evTick                             // a node's timer
+	evFsynced                          // journal: everything through store a is durable
+	evApplied                          // image: the batch under way is in it
+	evCheck                            // image: time for a checkpoint
+	evImgSync                          // image: the fsync under way ended
+	evHighWater                        // the high-water file is written
+	evLinkUp                           // a session opens at node n
+	evLinkDown                         // a session ends at node n
+	evPeerExited                       // node n finds that p's address refuses connections
+	evFrame                            // msg arrives at node n from node p over session a
+	evPump                             // a stream's cursor may send
+	evDial                             // node n looks for a link to p
+	evCopy                             // a resync's next step
+	evConn                             // a client's connection reaches its server
+	evOp                               // request a reaches the server of connection b
+	evLook                             // a granted read looks at the image
+	evReply                            // the answer to request a reaches its client
+	evGone                             // the server learns that connection a is closed
+	evLost                             // a client learns that connection a is closed
+	evClient                           // client n acts
+	evFault                            // a fault strikes
+	evUndo                             // the end of a fault
+	evStart                            // node n starts
+	evOperator                         // the operator acts
+	evCalm                             // faults stop
+	evUsurp                            // node n is promoted without the master's knowledge
+	evCrash                            // node n crashes
+	evQuit                             // node n waited for the answer to its stop a
+	evInit                             // the operator creates the volume at node n
+	evInitStep                         // node n's init continues
+	evLeft                             // node n, which has missed commits, is promoted
+	evSecond                           // a second operator issues a command on node n
+	evMend                             // node n waited for a record that it asked for
+	evSick                             // an image's disk fails
+	evSwap                             // a server starts with the wrong image
+	evFull                             // a server's disks fill up
+	evIsolatedOperator                 // the stranded operator checks node n's status
 )
 
 // event is one entry of the heap. n, p, a, b and msg depend on what.
@@ -71,7 +71,7 @@ type event struct {
 // dice are the streams of random numbers, one for each part, so that a fault
 // switched off changes the others as little as possible.
 type dice struct {
-	net, disk, client, fault, oper, node, bits, time, rot, sick, swap, conf, full, here, member, absent, rest *rand.Rand
+	net, disk, client, fault, oper, node, bits, time, rot, sick, swap, conf, full, here, member, absent, quiesce *rand.Rand
 }
 
 // Sim is one schedule under way.
@@ -107,8 +107,8 @@ type Sim struct {
 	unwellAt  int64 // when a server last reported a state other than healthy
 	wellAt    int64 // when all servers were first healthy after that
 	quiet     int64 // no fault strikes before
-	lullEnd   int64 // the clients pause until then
-	lullNext  int64 // and again from then
+	idleEnd   int64 // the clients pause until then
+	idleNext  int64 // and again from then
 	failure   *Failure
 	trace     [traceMax]trace
 	traced    int
@@ -178,7 +178,7 @@ func New(seed uint64, opt Options) *Sim {
 		s.coverage = &Coverage{}
 	}
 	stream := func(i uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, i)) }
-	s.dice = dice{net: stream(1), disk: stream(2), client: stream(3), fault: stream(4), oper: stream(5), node: stream(6), bits: stream(8), time: stream(11), rot: stream(12), sick: stream(13), swap: stream(14), conf: stream(15), full: stream(18), here: stream(19), member: stream(40), absent: stream(60), rest: stream(70)}
+	s.dice = dice{net: stream(1), disk: stream(2), client: stream(3), fault: stream(4), oper: stream(5), node: stream(6), bits: stream(8), time: stream(11), rot: stream(12), sick: stream(13), swap: stream(14), conf: stream(15), full: stream(18), here: stream(19), member: stream(40), absent: stream(60), quiesce: stream(70)}
 	s.prof = drawProfile(stream(7), opt)
 	s.prof.drawHarsh(stream(9), opt)
 	if opt.Restless {
@@ -186,12 +186,12 @@ func New(seed uint64, opt Options) *Sim {
 	}
 	s.prof.drawMajority(stream(16), opt)
 	s.prof.drawParted(stream(17), opt)
-	s.prof.drawStranded(s.dice.here, opt)
+	s.prof.drawIsolatedOperator(s.dice.here, opt)
 	s.prof.drawFlaps(stream(30), opt)
 	if !opt.Prompt {
 		s.prof.linger = pick(stream(50), 0, peerTimeout/80, peerTimeout/8)
 	}
-	s.drawRestful(opt)
+	s.drawQuiescing(opt)
 	s.drawMembers(opt)
 	s.reqs = append(s.reqs, nil) // request 0 is none
 	s.conns = append(s.conns, nil)
@@ -318,7 +318,7 @@ func (s *Sim) pop() event {
 func (s *Sim) dispatch(ev *event) {
 	var n *node
 	switch ev.what {
-	case evClient, evFault, evUndo, evOperator, evCalm, evLost, evReply, evInit, evSick, evSwap, evFull, evStranded:
+	case evClient, evFault, evUndo, evOperator, evCalm, evLost, evReply, evInit, evSick, evSwap, evFull, evIsolatedOperator:
 	default:
 		n = s.nodes[ev.n]
 		if ev.run != 0 && (ev.run != n.run || !n.up) {
@@ -349,8 +349,8 @@ func (s *Sim) dispatch(ev *event) {
 		s.linkUp(n, ev)
 	case evLinkDown:
 		s.linkDown(n, ev)
-	case evEnded:
-		n.post(replica.Ended{Peer: serverIDs[ev.p]})
+	case evPeerExited:
+		n.post(replica.PeerExited{Peer: serverIDs[ev.p]})
 	case evDial:
 		s.dial(n, s.nodes[ev.p])
 	case evCopy:
@@ -375,7 +375,7 @@ func (s *Sim) dispatch(ev *event) {
 		s.swap()
 	case evFull:
 		s.fillUp()
-	case evStranded:
+	case evIsolatedOperator:
 		s.oper.here.look(s)
 	case evSick:
 		s.sicken()
@@ -394,7 +394,7 @@ func (s *Sim) dispatch(ev *event) {
 	case evSecond:
 		s.oper.second(s, n)
 	case evInit:
-		s.oper.ordered(s)
+		s.oper.repeatInit(s)
 	case evInitStep:
 		n.stepInit()
 	case evMend:

@@ -55,7 +55,7 @@ func sumOf(seed uint64) uint64 {
 	opt := options()
 	opt.Restless = opt.Restless || seed%restlessEvery == 0
 	opt.Absent = opt.Absent || hasAbsent(seed)
-	opt.Restful = opt.Restful || isRestful(seed)
+	opt.Quiescing = opt.Quiescing || isQuiescing(seed)
 	s := New(seed, opt)
 	d := listen(s)
 	s.Run()

@@ -17,7 +17,7 @@ const checkBytes = 1 << 20
 
 // Check reads some old contents, beginning with the first at or above number from, and notes those that are damaged.
 // It returns the number to continue with, or 0 at the end.
-func (p *Past) Check(from record.Seq) (next record.Seq, err error) {
+func (p *Store) Check(from record.Seq) (next record.Seq, err error) {
 	log, from := p.nextToCheck(from)
 	if log == nil {
 		return 0, nil
@@ -36,7 +36,7 @@ func (p *Past) Check(from record.Seq) (next record.Seq, err error) {
 	switch {
 	case isDamage(err):
 		p.suspect(next, err)
-		p.turn <- struct{}{} // at once, since the list of suspects is short
+		p.changeLock <- struct{}{} // at once, since the list of suspects is short
 		defer p.leave()
 		p.markDamaged()
 		return next + 1, nil
@@ -50,7 +50,7 @@ func (p *Past) Check(from record.Seq) (next record.Seq, err error) {
 
 // firstNeeded returns the number of the first of these unreadable contents that a snapshot may need, or 0. Most are
 // harmless: a redo saves a block again while that is ahead of its sum, and the first entry wins.
-func (p *Past) firstNeeded(blanks []content) record.Seq {
+func (p *Store) firstNeeded(blanks []content) record.Seq {
 	views := map[record.Seq]*View{}
 	defer func() {
 		for _, v := range views {
@@ -94,7 +94,7 @@ func readers(list []Snapshot, c content) (found []Snapshot) {
 }
 
 // nextToCheck returns the first stored record at or above from, and its log, or nil.
-func (p *Past) nextToCheck(from record.Seq) (*journal.Log, record.Seq) {
+func (p *Store) nextToCheck(from record.Seq) (*journal.Log, record.Seq) {
 	for _, log := range []*journal.Log{p.log.Load(), p.fetched.Load()} {
 		if log != nil && max(from, log.First()) <= log.Last().Seq {
 			return log, max(from, log.First())

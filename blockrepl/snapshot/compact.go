@@ -15,7 +15,7 @@ import (
 
 // Comes from: a timer, after snapshots have gone. Does: frees the old contents that only a removed snapshot needed,
 // when an older one keeps the log from being trimmed. It stores the remaining snapshots again as layers, as if they
-// came from another server. Goes to: arrival.go.
+// came from another server. Goes to: incoming.go.
 //
 // Without it, one old snapshot would retain the contents of every hourly or automatic snapshot taken since.
 
@@ -26,7 +26,7 @@ const compactStep = 2 << 20
 var present = Snapshot{Seq: math.MaxUint64}
 
 // Thinned reports whether Compact may have work: snapshots have changed, or a compaction that was put off is due.
-func (p *Past) Thinned() bool {
+func (p *Store) Thinned() bool {
 	_, due := p.due()
 	return due || p.thinned.Load()
 }
@@ -54,11 +54,11 @@ func (s *snapshots) compactable() []Snapshot {
 }
 
 // fetches reports whether a snapshot is arriving from another server.
-func (s *snapshots) fetches() bool { return s.Arrival != nil && !s.Arrival.Local }
+func (s *snapshots) fetches() bool { return s.Incoming != nil && !s.Incoming.Local }
 
 // Compact frees the contents of removed snapshots if that is worth it, and returns their size. It may take long. A
 // snapshot that starts to arrive from another server interrupts it.
-func (p *Past) Compact(ctx context.Context) (freed int64, err error) {
+func (p *Store) Compact(ctx context.Context) (freed int64, err error) {
 	var list []Snapshot
 	p.change(func() {
 		list = p.snapshots.compactable()
@@ -74,7 +74,7 @@ func (p *Past) Compact(ctx context.Context) (freed int64, err error) {
 	switch {
 	case err != nil || len(list) < 2 || !w.gains(d, partsMost):
 		return 0, err
-	case !w.worthwhile(d, p.rested()):
+	case !w.worthwhile(d, p.pauseIsOver()):
 		putOff = &w
 		return 0, nil
 	case !w.fits(d):
@@ -85,12 +85,12 @@ func (p *Past) Compact(ctx context.Context) (freed int64, err error) {
 	if err := p.storeAllAgain(ctx, list); err != nil {
 		return 0, err
 	}
-	p.restsUntil.Store(new(time.Now().Add(max(restLeast, time.Duration(w.needed>>20)*restPerMiB))))
+	p.pausesUntil.Store(new(time.Now().Add(max(pauseLeast, time.Duration(w.needed>>20)*pausePerMiB))))
 	return w.gain(), nil
 }
 
 // storeAllAgain stores the result of compactable again, newest first.
-func (p *Past) storeAllAgain(ctx context.Context, list []Snapshot) error {
+func (p *Store) storeAllAgain(ctx context.Context, list []Snapshot) error {
 	p.compacting.Store(true)
 	defer p.compacting.Store(false)
 	for _, b := range slices.Backward(list[:len(list)-1]) {
@@ -103,7 +103,7 @@ func (p *Past) storeAllAgain(ctx context.Context, list []Snapshot) error {
 }
 
 // storeAgain makes b a new layer over the next snapshot, or over the present. The old contents stay until it is complete.
-func (p *Past) storeAgain(ctx context.Context, b Snapshot) error {
+func (p *Store) storeAgain(ctx context.Context, b Snapshot) error {
 	a, there, err := p.beginLocal(b)
 	if err != nil || !there {
 		return err
@@ -132,8 +132,8 @@ func (p *Past) storeAgain(ctx context.Context, b Snapshot) error {
 }
 
 // beginLocal starts an arrival of b from this server. there is false if b has been removed.
-func (p *Past) beginLocal(b Snapshot) (a Arrival, there bool, err error) {
-	p.turn <- struct{}{}
+func (p *Store) beginLocal(b Snapshot) (a Incoming, there bool, err error) {
+	p.changeLock <- struct{}{}
 	defer p.leave()
 	if p.snapshots.fetches() || p.closed {
 		return a, false, ErrGone
@@ -153,15 +153,15 @@ func (p *Past) beginLocal(b Snapshot) (a Arrival, there bool, err error) {
 	p.setSince(saved)
 	a.Local = true
 	if err == nil {
-		p.change(func() { p.snapshots.Arrival.Local = true })
+		p.change(func() { p.snapshots.Incoming.Local = true })
 	}
 	return a, true, err
 }
 
-func (p *Past) abandonLocal() error {
-	p.turn <- struct{}{}
+func (p *Store) abandonLocal() error {
+	p.changeLock <- struct{}{}
 	defer p.leave()
-	if a := p.snapshots.Arrival; a == nil || !a.Local || p.closed {
+	if a := p.snapshots.Incoming; a == nil || !a.Local || p.closed {
 		return nil
 	}
 	return p.abandon()

@@ -84,9 +84,9 @@ func TestOldSnapshotDoesNotRetainThoseRemovedSince(t *testing.T) {
 
 // changes lists what diff reports for each pair of snapshots.
 func (m *machine) changes() (lists [][]record.Extent) {
-	all := m.past.Snapshots()
+	all := m.store.Snapshots()
 	for i, b := range all {
-		v, err := m.past.Look(b)
+		v, err := m.store.Look(b)
 		m.must(err)
 		for j := i + 1; j < len(all); j++ {
 			list, _, err := v.ChangesFrom(0, &all[j], 1<<20)
@@ -109,7 +109,7 @@ func TestCompactionOutlivesPowerCuts(t *testing.T) {
 		m.draw(60 + m.rng.IntN(100))
 		exact := true // an interrupted compaction may make diff report more
 		m.between = func() {
-			list := m.past.snapshots.compactable()
+			list := m.store.snapshots.compactable()
 			if list == nil || m.rng.IntN(4) != 0 {
 				return
 			}
@@ -117,7 +117,7 @@ func TestCompactionOutlivesPowerCuts(t *testing.T) {
 				list = list[:last] // the newest stays as it is
 			}
 			before := m.changes()
-			m.must(m.past.storeAllAgain(t.Context(), list))
+			m.must(m.store.storeAllAgain(t.Context(), list))
 			for i, after := range m.changes() {
 				if exact && !slices.Equal(before[i], after) {
 					t.Errorf("the changes between two snapshots were\n%v, and are\n%v", before[i], after)
@@ -232,7 +232,7 @@ func TestRemovedSnapshotsGiveTheirSpaceBack(t *testing.T) {
 				one := r.Bytes() / 8
 				for _, name := range order {
 					r.remove(string(name))
-					r.restsUntil.Store(nil)
+					r.pausesUntil.Store(nil)
 					r.compactAll()
 				}
 				if rewrite(); r.Bytes() > one*5/4 {

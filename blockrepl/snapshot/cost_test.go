@@ -21,7 +21,7 @@ import (
 func (r *rig) restart() {
 	r.t.Helper()
 	r.Close()
-	r.Past = New(r.o)
+	r.Store = New(r.o)
 	if err := r.Load(r.log, r.seq, 0, ""); err != nil {
 		r.t.Fatal(err)
 	}

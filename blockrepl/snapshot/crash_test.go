@@ -80,7 +80,7 @@ type machine struct {
 	j     *journal.Journal
 	recs  *journal.Log // the volume's own records
 	img   *image.Image
-	past  *Past
+	store *Store
 	looks int // at numbers between snapshots
 	laid  int // contents that a layout had when a view began
 
@@ -227,15 +227,15 @@ func (m *machine) boot(cut int) {
 	log := func() (*journal.Log, error) { return m.j.Log(record.VolumeID{9}) }
 	m.recs, err = m.j.Log(record.VolumeID{8})
 	m.must(err)
-	m.past = New(Options{Image: m.img, Self: record.MustServerID("a"), Log: log, Wall: time.Now, Logger: slog.New(slog.NewTextHandler(m.t.Output(), nil)),
+	m.store = New(Options{Image: m.img, Self: record.MustServerID("a"), Log: log, Wall: time.Now, Logger: slog.New(slog.NewTextHandler(m.t.Output(), nil)),
 		Fetched: func() (*journal.Log, error) { return m.j.Log(record.VolumeID{7}) },
-		Records: func() *journal.Log { return m.recs }, Trim: func() { m.trim(m.past.Spared()) },
+		Records: func() *journal.Log { return m.recs }, Trim: func() { m.trim(m.store.Spared()) },
 		Space: spaceOf(func() int64 { return 1 << 40 }), Mixed: func() record.Seq { return m.mixed }, Gone: func(*Snapshot, string) {}, Scratch: scratch})
-	m.past.listMax, m.past.spillPieces = 1+m.rng.IntN(30), 1+m.rng.IntN(60)
-	m.past.layLeast, m.past.laySlow, m.past.layStep = 1+m.rng.Int64N(60), 0, 1+m.rng.IntN(64<<10)
+	m.store.listMax, m.store.spillPieces = 1+m.rng.IntN(30), 1+m.rng.IntN(60)
+	m.store.layLeast, m.store.laySlow, m.store.layStep = 1+m.rng.Int64N(60), 0, 1+m.rng.IntN(64<<10)
 	l, err := log()
 	m.must(err)
-	m.must(m.past.Load(l, 0, 0, ""))
+	m.must(m.store.Load(l, 0, 0, ""))
 	m.cutAfter(cut)
 }
 
@@ -258,7 +258,7 @@ func (m *machine) write(seq record.Seq) {
 }
 
 func (m *machine) trim(upto record.Seq) {
-	m.must(m.recs.Trim(m.past.Trim(upto)))
+	m.must(m.recs.Trim(m.store.Trim(upto)))
 }
 
 // run applies the rest of the history, as an applier does, until the power is cut.
@@ -281,13 +281,13 @@ func (m *machine) run() {
 			if s.grow != 0 {
 				m.must(m.img.Resize(s.grow, nil))
 			} else if s.take != "" {
-				m.must(m.past.Take(Snapshot{Name: s.take, Seq: first, Left: time.Hour}))
+				m.must(m.store.Take(Snapshot{Name: s.take, Seq: first, Left: time.Hour}))
 			} else {
-				m.must(m.past.Remove(s.remove, first))
+				m.must(m.store.Remove(s.remove, first))
 			}
 			m.applied++
 		} else {
-			m.must(m.past.Keep(first, changes))
+			m.must(m.store.Keep(first, changes))
 			m.must(m.img.Apply(changes))
 			m.applied += record.Seq(n)
 		}
@@ -304,17 +304,17 @@ func (m *machine) run() {
 		if m.between != nil {
 			m.between()
 		}
-		if list := m.past.Snapshots(); len(list) > 0 && m.rng.IntN(4) == 0 && m.applied >= list[len(list)-1].Seq {
+		if list := m.store.Snapshots(); len(list) > 0 && m.rng.IntN(4) == 0 && m.applied >= list[len(list)-1].Seq {
 			b := list[m.rng.IntN(len(list))]
 			seq := b.Seq + record.Seq(m.rng.IntN(int(m.applied-b.Seq)+1))
-			if v, err := m.past.LookAt(b, seq); err == nil {
+			if v, err := m.store.LookAt(b, seq); err == nil {
 				views = append(views, v)
 				m.looks++
 				if m.rng.IntN(2) == 0 {
 					m.layOut(v)
 				}
-			} else if !errors.Is(err, journal.ErrTrimmed) || m.recs.First() <= b.Seq+1 && m.past.trimmedTo <= b.Seq ||
-				m.past.History().Exact.Name != "" && m.past.History().Exact.Seq <= b.Seq {
+			} else if !errors.Is(err, journal.ErrTrimmed) || m.recs.First() <= b.Seq+1 && m.store.trimmedTo <= b.Seq ||
+				m.store.History().Exact.Name != "" && m.store.History().Exact.Seq <= b.Seq {
 				m.t.Errorf("seed %d: look at number %d above snapshot %d: %v; records from %d are kept", m.seed, seq, b.Seq, err, m.recs.First())
 			}
 		}
@@ -346,7 +346,7 @@ func (m *machine) layOut(v *View) {
 		err := (&layoutBuilder{v: v, l: l, own: own}).build()
 		m.must(err)
 		m.laid += l.index.count
-		m.past.layouts.Go(func() { v.keepLayout(l, err) })
+		m.store.layouts.Go(func() { v.keepLayout(l, err) })
 	}
 }
 
@@ -360,7 +360,7 @@ func (m *machine) crash() {
 
 func (m *machine) off() {
 	m.cutAfter(0)
-	m.past.Close()
+	m.store.Close()
 	m.must(m.j.Close())
 	if m.after == nil {
 		m.must(m.img.Sync())
@@ -378,12 +378,12 @@ func (m *machine) compare() {
 		}
 		delete(want, s.remove)
 	}
-	list := m.past.Snapshots()
+	list := m.store.Snapshots()
 	if !slices.IsSortedFunc(list, func(a, b Snapshot) int { return int(a.Seq) - int(b.Seq) }) || len(list) != len(want) {
 		m.t.Errorf("seed %d: snapshots %+v, want %v", m.seed, list, want)
 	}
 	for _, b := range list {
-		v, err := m.past.Look(b)
+		v, err := m.store.Look(b)
 		m.must(err)
 		got, err := io.ReadAll(io.NewSectionReader(reader{v}, 0, v.Size))
 		m.must(err)

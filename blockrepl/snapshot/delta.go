@@ -10,7 +10,7 @@ import (
 )
 
 // Comes from: a server that fetches a snapshot from this one. Does: finds the blocks that were written between
-// that snapshot and a later state, and reads them. Goes to: arrival.go on that server.
+// that snapshot and a later state, and reads them. Goes to: incoming.go on that server.
 
 // ErrUnlisted means that this server does not know which blocks were written since a snapshot.
 var ErrUnlisted = errors.New("the changes since the snapshot are not recorded here")
@@ -28,14 +28,14 @@ type Delta struct {
 }
 
 // DeltaEnd returns the number of the first snapshot at or above through, or 0.
-func (p *Past) DeltaEnd(through record.Seq) record.Seq {
+func (p *Store) DeltaEnd(through record.Seq) record.Seq {
 	if b := p.deltaEnd(through); b != nil {
 		return b.Seq
 	}
 	return 0
 }
 
-func (p *Past) deltaEnd(through record.Seq) *Snapshot {
+func (p *Store) deltaEnd(through record.Seq) *Snapshot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if i := slices.IndexFunc(p.snapshots.List, func(b Snapshot) bool { return b.Seq >= through && !b.Partial }); i >= 0 {
@@ -46,7 +46,7 @@ func (p *Past) deltaEnd(through record.Seq) *Snapshot {
 
 // Delta opens the blocks of b that were written through that number, which must be applied. It includes later ones up
 // to the next snapshot. Its cost follows these blocks, however many snapshots come after.
-func (p *Past) Delta(b Snapshot, through record.Seq) (*Delta, error) {
+func (p *Store) Delta(b Snapshot, through record.Seq) (*Delta, error) {
 	d, err := p.localDelta(b, through)
 	if err == nil && d.compared {
 		d.Close()
@@ -57,7 +57,7 @@ func (p *Past) Delta(b Snapshot, through record.Seq) (*Delta, error) {
 
 // localDelta is like Delta, but also opens contents that were found by comparing. They hold only for the snapshots
 // of this server.
-func (p *Past) localDelta(b Snapshot, through record.Seq) (*Delta, error) {
+func (p *Store) localDelta(b Snapshot, through record.Seq) (*Delta, error) {
 	until := p.deltaEnd(max(through, b.Seq+1))
 	v, err := p.lookAlone(p.current(b), until)
 	if err != nil {
@@ -151,7 +151,7 @@ func (v *View) records(recs []*record.Record, x record.Extent, step int64) (_ []
 
 // lookAlone opens a view that is not shared. With until, it knows only the blocks that were written before that
 // snapshot, and must not read others.
-func (p *Past) lookAlone(b Snapshot, until *Snapshot) (*View, error) {
+func (p *Store) lookAlone(b Snapshot, until *Snapshot) (*View, error) {
 	v := p.newView(b, b.Seq)
 	v.alone, v.until = true, until
 	p.change(func() { p.views[v] = struct{}{} })

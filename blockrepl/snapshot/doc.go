@@ -17,13 +17,13 @@
 //	blocks     bitmap of the blocks saved since the newest snapshot  blocks.go
 //	pieces     maps byte ranges to records of the log                pieces.go
 //	snapshots  the list of snapshots: taking, replay, eviction       snapshots.go
-//	Past       saves old contents and drops snapshots                past.go, keep.go
+//	Past       saves old contents and drops snapshots                store.go, keep.go
 //	View       reads the volume as it was                            view.go, reading.go
 //	extentMap  like pieces, but spills to files                      extent_map.go, index.go
 //	layout     old contents sorted by offset, for bulk reads         layout.go, layout_builder.go
 //	Inventory  the named snapshots, also those that are missing here  missing.go
 //	Delta      the blocks of a snapshot, for another server          delta.go
-//	Arrival    stores the blocks that come from another server       arrival.go, layers.go
+//	Arrival    stores the blocks that come from another server       incoming.go, layers.go
 //	Check      reads all old contents after a scrub                  check.go
 //	Offers     what may go when the server needs space               space.go, hold.go
 //	Compact    frees the contents of removed snapshots               compact.go, waste.go, overlap.go
@@ -33,7 +33,7 @@
 //
 // For a number S between two snapshots, each byte comes from the newest record that wrote it between the
 // lower snapshot and S, or else from that snapshot (moment.go). The volume retains those records while a view
-// needs them, or for the length of its history (Past.Trim, history.go).
+// needs them, or for the length of its history (Store.Trim, history.go).
 //
 // A restart loses the bitmap and reapplies the records above the checkpoint, so a block may be saved again
 // with content that is too new. That is harmless, because the first entry wins.

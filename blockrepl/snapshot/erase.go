@@ -22,7 +22,7 @@ const freeingFor = 3 * time.Second
 
 // Tight reports whether the erasing changes must go in parts and free their blocks, because saving their old contents at
 // once would cost history or snapshots.
-func (p *Past) Tight(erasing []image.Change) bool {
+func (p *Store) Tight(erasing []image.Change) bool {
 	if p.idle.Load() {
 		return false
 	}
@@ -44,7 +44,7 @@ func (p *Past) Tight(erasing []image.Change) bool {
 
 // Part returns the first part of an extent that is being erased. If space is scarce and another file keeps most of the
 // blocks in use, erasing gains nothing. The part is then all of x, and Keep makes space for it as for a write.
-func (p *Past) Part(x record.Extent) (record.Extent, error) {
+func (p *Store) Part(x record.Extent) (record.Extent, error) {
 	if p.idle.Load() || p.FreeSpace() < PartBytes && p.o.Image.Shared(x) > 0.5 {
 		return x, nil
 	}
@@ -65,7 +65,7 @@ func (p *Past) Part(x record.Extent) (record.Extent, error) {
 }
 
 // noteErased notes that the old contents of changes are saved, and that trims among them will free as much.
-func (p *Past) noteErased(changes []image.Change) {
+func (p *Store) noteErased(changes []image.Change) {
 	trims := slices.ContainsFunc(changes, func(c image.Change) bool { return c.Kind == record.KindTrim && c.Len > pieceBytes })
 	if trims && p.o.Image.CanFree(record.KindTrim, p.o.FileSystem) {
 		p.freeingUntil.Store(new(time.Now().Add(freeingFor)))
@@ -73,7 +73,7 @@ func (p *Past) noteErased(changes []image.Change) {
 }
 
 // freeing reports whether the space of a trim may not show yet.
-func (p *Past) freeing() bool {
+func (p *Store) freeing() bool {
 	until := p.freeingUntil.Load()
 	return until != nil && time.Now().Before(*until)
 }

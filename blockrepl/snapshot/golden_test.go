@@ -37,10 +37,10 @@ func TestFormatOfFetchedSnapshotsIsStable(t *testing.T) {
 	partial := older
 	partial.After, partial.Layer, partial.Partial = 3, fetchedBase+1, true
 	marks := snapshots{Version: 2, Passed: 70, Ended: []record.Seq{2},
-		List:    []Snapshot{partial, {Name: "monday", Seq: 12, Time: 1766234735000000000, Size: 1 << 30, After: 3, Layer: fetchedBase + 1, Damaged: true}},
-		Missing: []Snapshot{{Name: "oldest", Seq: 4, Time: 1766234733000000000, Size: 1 << 30, Lost: true}, older},
-		Layers:  []layer{{Seq: 12, Through: 60, First: fetchedBase + 1, Last: fetchedBase + 9, Compared: true}},
-		Arrival: &Arrival{layer: layer{Seq: 5, Through: 12, First: fetchedBase + 10, Last: fetchedBase + 11, Base: fetchedBase + 1}, After: 3, BaseTime: 1766234735000000000, Next: 8192},
+		List:     []Snapshot{partial, {Name: "monday", Seq: 12, Time: 1766234735000000000, Size: 1 << 30, After: 3, Layer: fetchedBase + 1, Damaged: true}},
+		Missing:  []Snapshot{{Name: "oldest", Seq: 4, Time: 1766234733000000000, Size: 1 << 30, Lost: true}, older},
+		Layers:   []layer{{Seq: 12, Through: 60, First: fetchedBase + 1, Last: fetchedBase + 9, Compared: true}},
+		Incoming: &Incoming{layer: layer{Seq: 5, Through: 12, First: fetchedBase + 10, Last: fetchedBase + 11, Base: fetchedBase + 1}, After: 3, BaseTime: 1766234735000000000, Next: 8192},
 	}
 	var read snapshots
 	if err := read.decode([]byte(golden(t, "testdata/bookmarks-2.json", string(marks.encode())))); err != nil || !reflect.DeepEqual(read, marks) {

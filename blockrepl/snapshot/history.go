@@ -10,7 +10,7 @@ import (
 
 // Comes from: automatic snapshots, which one of the volume's servers takes periodically. Does: tracks their
 // retention, and retains the volume's records since the oldest, so that every moment in between can be shown.
-// Goes to: Past.Trim. When space is short, space.go offers the oldest records, then the oldest snapshots.
+// Goes to: Store.Trim. When space is short, space.go offers the oldest records, then the oldest snapshots.
 //
 // The history setting needs no storage of its own. Each automatic snapshot carries the retention and is a
 // record, so all servers learn it at the same number. A resynced server learns it from the next one.
@@ -75,8 +75,8 @@ func (s *snapshots) automatic(seq record.Seq) (Snapshot, bool) {
 }
 
 // Forgo removes all automatic snapshots and disables history, as ordered by record seq.
-func (p *Past) Forgo(seq record.Seq) error {
-	p.turn <- struct{}{}
+func (p *Store) Forgo(seq record.Seq) error {
+	p.changeLock <- struct{}{}
 	defer p.leave()
 	if err := p.makeLog(); err != nil {
 		return err
@@ -97,7 +97,7 @@ type History struct {
 }
 
 // History returns the state of the automatic snapshots.
-func (p *Past) History() History {
+func (p *Store) History() History {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	h := History{Wanted: p.snapshots.History, Newest: p.auto.seq, Taken: p.auto.at}
@@ -109,7 +109,7 @@ func (p *Past) History() History {
 }
 
 // noteAutomatic records the arrival of an automatic snapshot. The caller holds mu.
-func (p *Past) noteAutomatic(b *Snapshot) {
+func (p *Store) noteAutomatic(b *Snapshot) {
 	if !b.Automatic() || b.Seq <= p.auto.seq {
 		return
 	}
@@ -117,7 +117,7 @@ func (p *Past) noteAutomatic(b *Snapshot) {
 }
 
 // loadHistory restores the history state from the snapshots and records of the last run. The caller holds mu.
-func (p *Past) loadHistory() {
+func (p *Store) loadHistory() {
 	for _, b := range p.snapshots.List {
 		if b.Automatic() {
 			p.auto.seq, p.auto.at = b.Seq, time.Now().Add(min(0, b.Left-p.snapshots.History))
@@ -131,7 +131,7 @@ func (p *Past) loadHistory() {
 
 // advanceExact moves exact up to a snapshot that still exists, which releases the records below it. The
 // caller holds mu.
-func (p *Past) advanceExact() {
+func (p *Store) advanceExact() {
 	if p.exact != 0 {
 		b, _ := p.snapshots.automatic(p.exact)
 		p.exact = b.Seq
@@ -140,7 +140,7 @@ func (p *Past) advanceExact() {
 
 // shorten releases the oldest records retained for history or views, up to the next automatic snapshot. It
 // returns false if no records are retained for those alone.
-func (p *Past) shorten() bool {
+func (p *Store) shorten() bool {
 	log := p.o.Records()
 	p.mu.Lock()
 	from, upto := p.retained(), p.spared

@@ -47,8 +47,8 @@ func TestHistoryReachesBackAsFarAsConfigured(t *testing.T) {
 	if got := r.minutes(); got != "40 50 60" { // it is 70 now
 		t.Errorf("snapshots of minutes %s are there", got)
 	}
-	if h := r.History(); h.Wanted != 25*time.Minute || h.Oldest.Seq != h.Exact.Seq || r.Past.Trim(r.seq) != h.Oldest.Seq {
-		t.Errorf("history is %+v, and records are held from %d", h, r.Past.Trim(r.seq))
+	if h := r.History(); h.Wanted != 25*time.Minute || h.Oldest.Seq != h.Exact.Seq || r.Store.Trim(r.seq) != h.Oldest.Seq {
+		t.Errorf("history is %+v, and records are held from %d", h, r.Store.Trim(r.seq))
 	}
 	r.auto(70, time.Hour) // a longer retention also extends the existing snapshots
 	r.Tidy(30 * time.Minute)
@@ -60,7 +60,7 @@ func TestHistoryReachesBackAsFarAsConfigured(t *testing.T) {
 	if err := r.Forgo(r.seq); err != nil {
 		t.Fatal(err)
 	}
-	if h := r.History(); r.minutes() != "mine" || h.Wanted >= 0 || r.Past.Trim(r.seq) != r.seq {
+	if h := r.History(); r.minutes() != "mine" || h.Wanted >= 0 || r.Store.Trim(r.seq) != r.seq {
 		t.Errorf("without history snapshots %s are there: %+v", r.minutes(), h)
 	}
 }
@@ -74,7 +74,7 @@ func TestHistoryDropsRecordsBeforeSnapshots(t *testing.T) {
 			r.write(int64(i)*4096, 4096, byte(minute+i))
 		}
 	}
-	r.Past.Trim(r.seq)
+	r.Store.Trim(r.seq)
 	v, err := r.LookAt(r.Snapshots()[0], r.Snapshots()[0].Seq+5)
 	if err != nil {
 		t.Fatal(err)

@@ -42,18 +42,18 @@ func (s *snapshots) named(name string) (Snapshot, bool) {
 }
 
 // Remove removes a snapshot, held or not, as ordered by record seq.
-func (p *Past) Remove(name string, seq record.Seq) error {
+func (p *Store) Remove(name string, seq record.Seq) error {
 	return p.removeIf(name, seq, func(Snapshot) bool { return true })
 }
 
 // RemoveUnlessHeld is Remove for a record that spares a held snapshot. The check is made here, in the order of the
 // records, because a hold may arrive after the sender's check.
-func (p *Past) RemoveUnlessHeld(name string, seq record.Seq) error {
+func (p *Store) RemoveUnlessHeld(name string, seq record.Seq) error {
 	// A later change of the hold means that this record is a replay, and has spared the snapshot before.
 	return p.removeIf(name, seq, func(b Snapshot) bool { return !b.Held() && b.HoldSeq < seq })
 }
 
-func (p *Past) removeIf(name string, seq record.Seq, mayGo func(Snapshot) bool) error {
+func (p *Store) removeIf(name string, seq record.Seq, mayGo func(Snapshot) bool) error {
 	var b Snapshot
 	removed := false
 	err := p.update(func() bool {
@@ -68,7 +68,7 @@ func (p *Past) removeIf(name string, seq record.Seq, mayGo func(Snapshot) bool) 
 }
 
 // SetHold holds or releases a snapshot, as ordered by record seq. A replay does not undo a later order.
-func (p *Past) SetHold(name string, hold bool, seq record.Seq) error {
+func (p *Store) SetHold(name string, hold bool, seq record.Seq) error {
 	return p.update(func() bool {
 		return p.snapshots.setHold(hold, seq, func(b Snapshot) bool { return b.Name == name && max(b.Seq, b.HoldSeq) < seq })
 	})

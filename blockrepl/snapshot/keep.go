@@ -41,11 +41,11 @@ func (c *content) weight() int64 { return 160 + min(c.Len(), pieceBytes) }
 // Keep saves the image data that changes will overwrite, and returns once it is durable. The changes come
 // from the records starting at from, which must not span a snapshot. After an error, from the journal or the
 // image, the caller must not apply them.
-func (p *Past) Keep(from record.Seq, changes []image.Change) error {
+func (p *Store) Keep(from record.Seq, changes []image.Change) error {
 	if p.idle.Load() {
 		return nil
 	}
-	p.turn <- struct{}{}
+	p.changeLock <- struct{}{}
 	defer p.leave()
 	err := p.keep(from, changes)
 	p.batch, p.bytes = nil, 0
@@ -55,7 +55,7 @@ func (p *Past) Keep(from record.Seq, changes []image.Change) error {
 	return err
 }
 
-func (p *Past) keep(from record.Seq, changes []image.Change) error {
+func (p *Store) keep(from record.Seq, changes []image.Change) error {
 	if !p.snapshots.below(from) {
 		return p.settle()
 	}
@@ -106,7 +106,7 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 
 // WillSave reports whether a change of x would now make Keep read old contents. It never waits for a disk. The answer
 // is only a hint, because a snapshot or another change may be applied first.
-func (p *Past) WillSave(x record.Extent) bool {
+func (p *Store) WillSave(x record.Extent) bool {
 	if p.idle.Load() {
 		return false
 	}
@@ -120,14 +120,14 @@ func (p *Past) WillSave(x record.Extent) bool {
 }
 
 // setSince replaces the set of saved blocks. The caller has the turn.
-func (p *Past) setSince(saved blocks) {
+func (p *Store) setSince(saved blocks) {
 	p.sinceMu.Lock()
 	defer p.sinceMu.Unlock()
 	p.since = saved
 }
 
 // fresh returns the changed blocks that are not saved yet, as ascending extents, and marks them as saved.
-func (p *Past) fresh(changes []image.Change) (list []record.Extent) {
+func (p *Store) fresh(changes []image.Change) (list []record.Extent) {
 	size := p.o.Image.Size()
 	p.sinceMu.Lock()
 	defer p.sinceMu.Unlock()
@@ -158,7 +158,7 @@ func (p *Past) fresh(changes []image.Change) (list []record.Extent) {
 }
 
 // dataBytes returns an upper bound on the bytes of the extents that are not holes.
-func (p *Past) dataBytes(list []record.Extent) (sum int64, err error) {
+func (p *Store) dataBytes(list []record.Extent) (sum int64, err error) {
 	for _, x := range list {
 		n, err := p.dataIn(x)
 		if err != nil {
@@ -169,7 +169,7 @@ func (p *Past) dataBytes(list []record.Extent) (sum int64, err error) {
 	return sum, nil
 }
 
-func (p *Past) dataIn(x record.Extent) (n int64, err error) {
+func (p *Store) dataIn(x record.Extent) (n int64, err error) {
 	if x.Len() <= pieceBytes {
 		return x.Len(), nil
 	}
@@ -187,7 +187,7 @@ func (p *Past) dataIn(x record.Extent) (n int64, err error) {
 }
 
 // read calls fn with records that hold the image's content in x.
-func (p *Past) read(x record.Extent, fn func(*record.Record) error) error {
+func (p *Store) read(x record.Extent, fn func(*record.Record) error) error {
 	for x.Lo < x.Hi {
 		to, hole := x.Hi, false
 		if x.Len() > pieceBytes {
@@ -214,7 +214,7 @@ func (p *Past) read(x record.Extent, fn func(*record.Record) error) error {
 
 // readPiece reads at most pieceBytes. After a read error it retries block by block and records unreadable
 // blocks as lost. The pending write then heals the image.
-func (p *Past) readPiece(x record.Extent, fn func(*record.Record) error) error {
+func (p *Store) readPiece(x record.Extent, fn func(*record.Record) error) error {
 	b := record.Alloc(int(x.Len()))
 	err := p.o.Image.ReadBefore(b, x.Lo)
 	if err == nil {
@@ -241,7 +241,7 @@ func (p *Past) readPiece(x record.Extent, fn func(*record.Record) error) error {
 }
 
 // add puts a record into the batch.
-func (p *Past) add(rec *record.Record, from record.Seq) error {
+func (p *Store) add(rec *record.Record, from record.Seq) error {
 	record.Free(rec.TakePlain())
 	rec.Attachment = uint64(from)
 	p.batch = append(p.batch, rec)
@@ -254,7 +254,7 @@ func (p *Past) add(rec *record.Record, from record.Seq) error {
 
 // flush writes the batch to the journal. If that is full, the change waits for named snapshots. Automatic ones
 // are dropped, and the batch with the last of them.
-func (p *Past) flush() error {
+func (p *Store) flush() error {
 	recs := p.batch
 	p.batch, p.bytes = nil, 0
 	if len(recs) == 0 || len(p.snapshots.List) == 0 {
@@ -279,7 +279,7 @@ func (p *Past) flush() error {
 }
 
 // sealIn makes the records the next ones of a log.
-func (p *Past) sealIn(log *journal.Log, recs []*record.Record) {
+func (p *Store) sealIn(log *journal.Log, recs []*record.Record) {
 	last, now := log.Last(), p.o.Wall().UnixNano()
 	for _, rec := range recs {
 		rec.Volume, rec.Origin = log.Volume(), p.o.Self
@@ -289,7 +289,7 @@ func (p *Past) sealIn(log *journal.Log, recs []*record.Record) {
 }
 
 // publish passes newly durable contents to the views, and writes a list once enough have accumulated.
-func (p *Past) publish(kept []content) error {
+func (p *Store) publish(kept []content) error {
 	p.change(func() {
 		for _, c := range kept {
 			p.tail = append(p.tail, c)
@@ -306,7 +306,7 @@ func (p *Past) publish(kept []content) error {
 }
 
 // makeList writes an index of the newest contents, so that they can be located without reading them.
-func (p *Past) makeList() error {
+func (p *Store) makeList() error {
 	for len(p.tail) > 0 && len(p.snapshots.List) > 0 {
 		n := min(len(p.tail), record.MaxState/contentBytes-1)
 		p.batch = []*record.Record{record.NewState(record.KindMembers, encodeList(p.snapshots.Lists, p.tail[:n]))}
@@ -359,7 +359,7 @@ func decodeList(b []byte) (before record.Seq, list []content, err error) {
 }
 
 // loadTail finds the contents after the newest list.
-func (p *Past) loadTail() error {
+func (p *Store) loadTail() error {
 	log := p.log.Load()
 	from := max(log.First(), p.snapshots.Lists+1)
 	if from > log.Last().Seq {

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: arrival.go. Does: keeps the contents that came from other servers, in a log of their own, and tracks
+// Comes from: incoming.go. Does: keeps the contents that came from other servers, in a log of their own, and tracks
 // which snapshots rest on damaged records. Goes to: the views.
 //
 // Snapshots arrive newest first and are dropped oldest first, so this log frees space at its end, where the log of
@@ -63,13 +63,13 @@ func (s *snapshots) chainBefore(first, until record.Seq) (list []layer) {
 
 // prune drops what no snapshot needs: an arrival that is no longer wanted, and unused layers.
 func (s *snapshots) prune() {
-	if a := s.Arrival; a != nil {
+	if a := s.Incoming; a != nil {
 		i := slices.IndexFunc(s.List, func(b Snapshot) bool { return b.Seq == a.Seq })
 		if i < 0 || s.List[i].Partial && !slices.ContainsFunc(s.Missing, s.List[i].Same) {
-			s.Arrival = nil
+			s.Incoming = nil
 		}
 	}
-	if s.Arrival == nil && slices.ContainsFunc(s.List, isPartial) {
+	if s.Incoming == nil && slices.ContainsFunc(s.List, isPartial) {
 		s.List = slices.DeleteFunc(slices.Clone(s.List), isPartial)
 	}
 	if len(s.Layers) == 0 {
@@ -79,8 +79,8 @@ func (s *snapshots) prune() {
 	for _, b := range s.List {
 		used[b.Layer] = true
 	}
-	if s.Arrival != nil {
-		used[s.Arrival.Base] = true
+	if s.Incoming != nil {
+		used[s.Incoming.Base] = true
 	}
 	for _, l := range slices.Backward(s.Layers) {
 		used[l.Base] = used[l.Base] || used[l.First]
@@ -95,14 +95,14 @@ func (s *snapshots) fetchedRange() (first, last record.Seq) {
 	if n := len(s.Layers); n > 0 {
 		first, last = s.Layers[0].First, s.Layers[n-1].Last
 	}
-	if a := s.Arrival; a != nil && a.First != 0 {
+	if a := s.Incoming; a != nil && a.First != 0 {
 		first, last = cmp.Or(first, a.First), a.Last
 	}
 	return first, last
 }
 
 // logOf returns the log that holds an old content.
-func (p *Past) logOf(seq record.Seq) *journal.Log {
+func (p *Store) logOf(seq record.Seq) *journal.Log {
 	if seq > fetchedBase {
 		return p.fetched.Load()
 	}
@@ -110,7 +110,7 @@ func (p *Past) logOf(seq record.Seq) *journal.Log {
 }
 
 // loadFetched opens the log of fetched contents. If it has lost records, the snapshots that need it are dropped.
-func (p *Past) loadFetched() error {
+func (p *Store) loadFetched() error {
 	if p.o.Fetched == nil {
 		return nil
 	}
@@ -130,15 +130,15 @@ func (p *Past) loadFetched() error {
 			kept = append(kept, b)
 		}
 	}
-	p.change(func() { p.snapshots.List, p.snapshots.Arrival = kept, nil })
+	p.change(func() { p.snapshots.List, p.snapshots.Incoming = kept, nil })
 	p.reportGone(gone, "its old contents are damaged")
 	return p.store(nil)
 }
 
 // freeFetched frees the records before the first layer and after the last. The snapshots must have been stored.
-func (p *Past) freeFetched() {
+func (p *Store) freeFetched() {
 	log := p.fetched.Load()
-	if log == nil || log.Bytes() == 0 || p.snapshots.Arrival != nil {
+	if log == nil || log.Bytes() == 0 || p.snapshots.Incoming != nil {
 		return
 	}
 	before := log.Bytes()
@@ -155,7 +155,7 @@ func (p *Past) freeFetched() {
 	p.o.Space.Freed(before - log.Bytes())
 }
 
-func (p *Past) cutFetched(log *journal.Log, last record.Seq) error {
+func (p *Store) cutFetched(log *journal.Log, last record.Seq) error {
 	pos, err := log.Position(last)
 	if err != nil {
 		return err
@@ -209,7 +209,7 @@ func isDamage(err error) bool {
 }
 
 // suspect notes that record seq is damaged if err says so. It takes no turn, because readers call it.
-func (p *Past) suspect(seq record.Seq, err error) {
+func (p *Store) suspect(seq record.Seq, err error) {
 	if !isDamage(err) {
 		return
 	}
@@ -221,7 +221,7 @@ func (p *Past) suspect(seq record.Seq, err error) {
 }
 
 // markDamageOfStart marks the snapshots that need a record which the journal found damaged when it opened a log.
-func (p *Past) markDamageOfStart() {
+func (p *Store) markDamageOfStart() {
 	for _, log := range []*journal.Log{p.log.Load(), p.fetched.Load()} {
 		if log == nil {
 			continue
@@ -234,7 +234,7 @@ func (p *Past) markDamageOfStart() {
 }
 
 // markDamaged marks the snapshots that may need a suspect record, so that they are fetched again.
-func (p *Past) markDamaged() {
+func (p *Store) markDamaged() {
 	p.change(func() {
 		for _, seq := range p.damage {
 			p.unstored = p.snapshots.damage(seq) || p.unstored
@@ -256,7 +256,7 @@ func (s *snapshots) damage(seq record.Seq) (changed bool) {
 			b.Damaged, changed = true, true
 		}
 	}
-	if a := s.Arrival; a != nil && !a.Damaged && needs(a.After, a.Base) {
+	if a := s.Incoming; a != nil && !a.Damaged && needs(a.After, a.Base) {
 		a.Damaged, changed = true, true
 	}
 	return changed

@@ -62,7 +62,7 @@ type layout struct {
 	spent    atomic.Int64 // their total duration, in ns
 	begun    atomic.Bool  // a build is attempted only once
 	building atomic.Bool
-	turn     chan struct{} // serializes lookups during the build
+	lock     chan struct{} // serializes lookups during the build
 
 	// through is the last record whose data is in the file, or 0 if the file is unusable. file, index and
 	// files are set before it and never change.
@@ -184,8 +184,8 @@ func (v *View) lookUp(parts []part) error {
 // lookUpMeanwhile is lookUp while the layout is being built. The build benefits all readers, so they take
 // turns and then sleep, to leave it the disk and CPU.
 func (v *View) lookUpMeanwhile(l *layout, parts []part) error {
-	l.turn <- struct{}{}
-	defer func() { <-l.turn }()
+	l.lock <- struct{}{}
+	defer func() { <-l.lock }()
 	if !l.building.Load() { // the build ended while this reader waited
 		slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.off, b.off) })
 		parts = l.read(parts)

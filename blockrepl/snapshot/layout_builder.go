@@ -24,8 +24,8 @@ type layoutBuilder struct {
 	need blocks // numbers of the records to copy
 	last record.Seq
 
-	read stretch         // the stretch being read
-	full chan stretch    // passes stretches to the writer
+	read writeBatch      // the stretch being read
+	full chan writeBatch // passes stretches to the writer
 	ctx  context.Context // ends when a stretch could not be written
 
 	// Owned by the writer.
@@ -34,8 +34,8 @@ type layoutBuilder struct {
 	buf   []byte
 }
 
-// stretch is a batch of records that are written together.
-type stretch struct {
+// writeBatch is a batch of records that are written together.
+type writeBatch struct {
 	recs    []unpacked
 	bytes   int
 	through record.Seq
@@ -57,7 +57,7 @@ func (f *layoutBuilder) build() error {
 	}
 	var both *errgroup.Group
 	both, f.ctx = errgroup.WithContext(context.Background())
-	f.full = make(chan stretch)
+	f.full = make(chan writeBatch)
 	both.Go(func() error {
 		defer close(f.full)
 		return f.readLog(log)
@@ -171,7 +171,7 @@ func (f *layoutBuilder) hand(through record.Seq) error {
 	f.read.through = through
 	select {
 	case f.full <- f.read:
-		f.read = stretch{}
+		f.read = writeBatch{}
 		return nil
 	case <-f.ctx.Done():
 		return context.Cause(f.ctx)
@@ -179,7 +179,7 @@ func (f *layoutBuilder) hand(through record.Seq) error {
 }
 
 // write writes a stretch and makes it visible to readers.
-func (f *layoutBuilder) write(s stretch) error {
+func (f *layoutBuilder) write(s writeBatch) error {
 	p := f.v.p
 	if f.v.wanted.Err() != nil || p.spareSpace() < 2*layStep {
 		return errNoLayout

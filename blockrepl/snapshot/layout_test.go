@@ -21,7 +21,7 @@ import (
 // head models a disk that seeks: one request at a time, each delayed by its seek. Sequential reads get
 // read-ahead, as from a kernel. It is for synctest, where time is free.
 type head struct {
-	turn chan struct{}
+	lock chan struct{}
 	at   location     // the head's position; guarded by turn
 	owed atomic.Int64 // nanoseconds
 
@@ -45,7 +45,7 @@ const (
 )
 
 func newHead() *head {
-	return &head{turn: make(chan struct{}, 1), ends: map[location]bool{}, ahead: map[string]record.Extent{}}
+	return &head{lock: make(chan struct{}, 1), ends: map[location]bool{}, ahead: map[string]record.Extent{}}
 }
 
 func (h *head) read(file string, off int64, n int) {
@@ -53,8 +53,8 @@ func (h *head) read(file string, off int64, n int) {
 	if there {
 		return
 	}
-	h.turn <- struct{}{}
-	defer func() { <-h.turn }()
+	h.lock <- struct{}{}
+	defer func() { <-h.lock }()
 	if h.at != (location{file, off}) {
 		time.Sleep(headSeek)
 	}

@@ -39,7 +39,7 @@ func TestSnapshotsAreDroppedIfTheirLogLostItsEnd(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			r.Past = New(r.o)
+			r.Store = New(r.o)
 			if err := r.Load(r.log, r.seq, reached.Seq+tc.lost, ""); err != nil {
 				t.Fatal(err)
 			}

@@ -34,7 +34,7 @@ func (b Snapshot) bare() Snapshot {
 }
 
 // Inventory returns the named snapshots that this server knows of.
-func (p *Past) Inventory() Inventory {
+func (p *Store) Inventory() Inventory {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return Inventory{
@@ -44,7 +44,7 @@ func (p *Past) Inventory() Inventory {
 }
 
 // Lacks reports whether a named snapshot is missing or damaged here.
-func (p *Past) Lacks() bool {
+func (p *Store) Lacks() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.snapshots.Missing) > 0 || slices.ContainsFunc(p.snapshots.List, func(b Snapshot) bool { return b.Damaged && !b.Automatic() })
@@ -53,8 +53,8 @@ func (p *Past) Lacks() bool {
 // Adopt notes the unknown ones among another server's snapshots as missing, takes over newer holds, and drops those
 // that have ended there. That server must have applied every record that this one had when Inventory returned edits.
 // Adopt returns false if a record has changed the list since, because it may have removed one of them.
-func (p *Past) Adopt(named []Snapshot, ended []record.Seq, edits uint64) (bool, error) {
-	p.turn <- struct{}{}
+func (p *Store) Adopt(named []Snapshot, ended []record.Seq, edits uint64) (bool, error) {
+	p.changeLock <- struct{}{}
 	defer p.leave()
 	news, over := p.snapshots.news(named, ended)
 	holds := p.snapshots.newerHolds(named)
@@ -90,8 +90,8 @@ func (p *Past) Adopt(named []Snapshot, ended []record.Seq, edits uint64) (bool, 
 }
 
 // NoteLost records whether the loss of a missing snapshot has been reported, and returns whether that is a change.
-func (p *Past) NoteLost(b Snapshot, lost bool) (changed bool) {
-	p.turn <- struct{}{}
+func (p *Store) NoteLost(b Snapshot, lost bool) (changed bool) {
+	p.changeLock <- struct{}{}
 	defer p.leave()
 	i := slices.IndexFunc(p.snapshots.Missing, b.Same)
 	if i < 0 || p.snapshots.Missing[i].Lost == lost {
@@ -147,7 +147,7 @@ func insert(list []Snapshot, b Snapshot) []Snapshot {
 }
 
 // takeMixed notes a snapshot that is taken while the image is being copied from another server.
-func (p *Past) takeMixed(b Snapshot) error {
+func (p *Store) takeMixed(b Snapshot) error {
 	p.setSince(blocks{}) // as in Take
 	if b.Automatic() {
 		p.reportGone([]Snapshot{b}, "the image was being copied from another server when the snapshot was taken")
@@ -165,7 +165,7 @@ func (p *Past) takeMixed(b Snapshot) error {
 
 // reportGone reports snapshots that were dropped without a command, and notes the named ones as ended or missing.
 // The caller stores that.
-func (p *Past) reportGone(gone []Snapshot, why string) {
+func (p *Store) reportGone(gone []Snapshot, why string) {
 	p.change(func() {
 		for _, b := range gone {
 			switch {
@@ -182,7 +182,7 @@ func (p *Past) reportGone(gone []Snapshot, why string) {
 
 // tellGone calls Options.Gone. Automatic snapshots expire routinely, so it reports only the first of a series that
 // is dropped early.
-func (p *Past) tellGone(gone []Snapshot, why string) {
+func (p *Store) tellGone(gone []Snapshot, why string) {
 	for i := range gone {
 		if gone[i].Partial {
 			continue

@@ -18,7 +18,7 @@ const writtenStep = 16 << 10
 
 // LookAt opens the volume as it was after record seq, using snapshot b at or below seq and the volume's
 // records since. It returns journal.ErrTrimmed if those records are gone.
-func (p *Past) LookAt(b Snapshot, seq record.Seq) (*View, error) {
+func (p *Store) LookAt(b Snapshot, seq record.Seq) (*View, error) {
 	v, err := p.lookAt(b, seq)
 	if now := p.current(b); errors.Is(err, ErrGone) && !now.storedAs(b) {
 		return p.lookAt(now, seq)
@@ -27,7 +27,7 @@ func (p *Past) LookAt(b Snapshot, seq record.Seq) (*View, error) {
 }
 
 // current returns b as it is stored now, which differs once it has been compacted or fetched again.
-func (p *Past) current(b Snapshot) Snapshot {
+func (p *Store) current(b Snapshot) Snapshot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if i := slices.IndexFunc(p.snapshots.List, b.Same); i >= 0 && !p.snapshots.List[i].Partial {
@@ -36,7 +36,7 @@ func (p *Past) current(b Snapshot) Snapshot {
 	return b
 }
 
-func (p *Past) lookAt(b Snapshot, seq record.Seq) (*View, error) {
+func (p *Store) lookAt(b Snapshot, seq record.Seq) (*View, error) {
 	v, found := p.join(b, seq)
 	if found {
 		<-v.opened // wait until its lists are read
@@ -110,7 +110,7 @@ func (v *View) findWritten() error {
 
 // Trim returns how far the volume's journal may be trimmed, given that nothing else needs the records through
 // upto. The volume's loop calls it.
-func (p *Past) Trim(upto record.Seq) record.Seq {
+func (p *Store) Trim(upto record.Seq) record.Seq {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.spared = upto
@@ -120,7 +120,7 @@ func (p *Past) Trim(upto record.Seq) record.Seq {
 }
 
 // Spared returns the last argument of Trim.
-func (p *Past) Spared() record.Seq {
+func (p *Store) Spared() record.Seq {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.spared
@@ -128,7 +128,7 @@ func (p *Past) Spared() record.Seq {
 
 // retained returns the number above which the volume's records are retained for history, views or a rollback. The
 // caller holds mu.
-func (p *Past) retained() record.Seq {
+func (p *Store) retained() record.Seq {
 	from := record.Seq(math.MaxUint64)
 	if p.exact != 0 {
 		from = p.exact
@@ -148,14 +148,14 @@ func (p *Past) retained() record.Seq {
 
 // mayBeTrimmed reports whether records above seq may already be trimmed. If not, a registered view retains
 // them from now on.
-func (p *Past) mayBeTrimmed(seq record.Seq) bool {
+func (p *Store) mayBeTrimmed(seq record.Seq) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.trimmedTo > seq
 }
 
 // release asks the volume to trim its journal if records are no longer retained.
-func (p *Past) release() {
+func (p *Store) release() {
 	p.mu.Lock()
 	more := min(p.spared, p.retained()) > p.trimmedTo
 	p.mu.Unlock()

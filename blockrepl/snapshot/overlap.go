@@ -66,7 +66,7 @@ func (s *snapshots) noteRemovals(earlier []Snapshot) {
 
 // noteSavingAgain is called before blocks are saved. If the newest snapshot has contents of which the set of saved
 // blocks knows nothing, some of those blocks may be saved again.
-func (p *Past) noteSavingAgain() {
+func (p *Store) noteSavingAgain() {
 	newest := p.snapshots.List[len(p.snapshots.List)-1]
 	if _, noted := p.snapshots.Overlaps[newest.Seq]; noted || !p.since.empty() || p.log.Load().Last().Seq <= newest.After {
 		return
@@ -76,14 +76,14 @@ func (p *Past) noteSavingAgain() {
 }
 
 // mayWaste reports whether any stored contents may be unneeded.
-func (p *Past) mayWaste() bool {
+func (p *Store) mayWaste() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.snapshots.Overlaps)+len(p.snapshots.Layers) > 0
 }
 
 // wasteOf returns the waste in the contents between a snapshot and the next.
-func (p *Past) wasteOf(b, next Snapshot) (waste, error) {
+func (p *Store) wasteOf(b, next Snapshot) (waste, error) {
 	p.mu.Lock()
 	known, noted := p.snapshots.Overlaps[b.Seq]
 	own := p.snapshots.chainBefore(b.Layer, next.Seq)
@@ -113,14 +113,14 @@ func (p *Past) wasteOf(b, next Snapshot) (waste, error) {
 }
 
 // measureOverlap reads the index of the contents between a snapshot and the next, and remembers their waste.
-func (p *Past) measureOverlap(b, next Snapshot) (waste, error) {
+func (p *Store) measureOverlap(b, next Snapshot) (waste, error) {
 	delta, err := p.localDelta(b, next.Seq)
 	if err != nil {
 		return waste{}, err
 	}
 	delta.Close()
 	w := waste{delta.stored, delta.likely + layerBytes, delta.Bytes + layerBytes}
-	p.turn <- struct{}{}
+	p.changeLock <- struct{}{}
 	defer p.leave()
 	if slices.ContainsFunc(p.snapshots.List, b.storedAs) {
 		p.change(func() { p.snapshots.setOverlap(b.Seq, overlap{b.After, b.Layer, w.stored, w.needed, w.most}) })
@@ -130,7 +130,7 @@ func (p *Past) measureOverlap(b, next Snapshot) (waste, error) {
 }
 
 // spanBytes returns the size of the records in s. It reads nothing if the last call of measure has met that span.
-func (p *Past) spanBytes(log *journal.Log, s span) (int64, error) {
+func (p *Store) spanBytes(log *journal.Log, s span) (int64, error) {
 	p.mu.Lock()
 	n, known := p.usage.spans[s]
 	p.mu.Unlock()

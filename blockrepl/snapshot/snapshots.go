@@ -65,10 +65,10 @@ type snapshots struct {
 	// and negative if the operator disabled them.
 	History time.Duration `json:"history,omitempty"`
 	// Missing lists the named snapshots whose content is not here, ascending by Seq. For Ended, see Inventory.
-	Missing []Snapshot   `json:"missing,omitempty"`
-	Ended   []record.Seq `json:"ended,omitempty"`
-	Layers  []layer      `json:"layers,omitempty"` // ascending by First; each rests on an earlier one
-	Arrival *Arrival     `json:"arrival,omitempty"`
+	Missing  []Snapshot   `json:"missing,omitempty"`
+	Ended    []record.Seq `json:"ended,omitempty"`
+	Layers   []layer      `json:"layers,omitempty"` // ascending by First; each rests on an earlier one
+	Incoming *Incoming    `json:"arrival,omitempty"`
 	// Overlaps has the snapshots whose contents may hold a block more than once, by their numbers.
 	Overlaps map[record.Seq]overlap `json:"overlaps,omitempty"`
 }
@@ -196,15 +196,15 @@ func (s *snapshots) needs(last record.Seq) record.Seq {
 	for _, b := range s.List {
 		last = min(last, b.After)
 	}
-	if s.Arrival != nil {
-		last = min(last, s.Arrival.After)
+	if s.Incoming != nil {
+		last = min(last, s.Incoming.After)
 	}
 	return last
 }
 
 func (s *snapshots) encode() []byte {
 	s.Version = plainVersion
-	if len(s.Layers) > 0 || s.Arrival != nil {
+	if len(s.Layers) > 0 || s.Incoming != nil {
 		s.Version = stateVersion
 	}
 	b, err := json.Marshal(s)

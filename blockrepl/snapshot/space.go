@@ -35,7 +35,7 @@ type usage struct {
 }
 
 // measure finds the size of the old contents that were saved between each snapshot and the next.
-func (p *Past) measure() {
+func (p *Store) measure() {
 	list := p.snapshots.List
 	now := usage{make(map[record.Seq]int64, len(list)), map[span]int64{}}
 	size := func(log *journal.Log, s span) int64 {
@@ -63,14 +63,14 @@ func (p *Past) measure() {
 
 // BytesOf returns the size of the old contents that were saved between a snapshot and the next, as of the last
 // Tidy. Older snapshots may need them too.
-func (p *Past) BytesOf(b Snapshot) int64 {
+func (p *Store) BytesOf(b Snapshot) int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.usage.bytes[b.Seq]
 }
 
 // Offers implements reclaim.Source.
-func (p *Past) Offers() (list []reclaim.Offer) {
+func (p *Store) Offers() (list []reclaim.Offer) {
 	if p.idle.Load() {
 		return nil
 	}
@@ -131,11 +131,11 @@ func (s *snapshots) enclosed() []Snapshot {
 }
 
 // give runs f with the turn, unless the turn takes too long.
-func (p *Past) give(f func() bool) bool {
+func (p *Store) give(f func() bool) bool {
 	late := time.NewTimer(giveWait)
 	defer late.Stop()
 	select {
-	case p.turn <- struct{}{}:
+	case p.changeLock <- struct{}{}:
 	case <-late.C:
 		return false
 	}
@@ -149,14 +149,14 @@ func (p *Past) give(f func() bool) bool {
 }
 
 // evict drops the oldest snapshot if it may go.
-func (p *Past) evict(mayGo func(Snapshot) bool) bool {
+func (p *Store) evict(mayGo func(Snapshot) bool) bool {
 	oldest := p.snapshots.leading(mayGo)
 	return p.dropForSpace(oldest[:min(1, len(oldest))])
 }
 
-func (p *Past) evictEnclosed() bool { return p.dropForSpace(p.snapshots.enclosed()) }
+func (p *Store) evictEnclosed() bool { return p.dropForSpace(p.snapshots.enclosed()) }
 
-func (p *Past) dropForSpace(gone []Snapshot) bool {
+func (p *Store) dropForSpace(gone []Snapshot) bool {
 	if len(gone) == 0 {
 		return false
 	}
@@ -170,7 +170,7 @@ func (p *Past) dropForSpace(gone []Snapshot) bool {
 }
 
 // historyBytes returns the size of the volume's records that only history and views retain.
-func (p *Past) historyBytes() int64 {
+func (p *Store) historyBytes() int64 {
 	p.mu.Lock()
 	from, upto := p.retained(), p.spared
 	_, goes := p.snapshots.back()
@@ -187,7 +187,7 @@ func (p *Past) historyBytes() int64 {
 	return hi - lo
 }
 
-func (p *Past) layoutBytes() (n int64) {
+func (p *Store) layoutBytes() (n int64) {
 	for _, v := range p.watchers() {
 		if v.wanted.Err() == nil {
 			n += v.laid[0].bytes.Load() + v.laid[1].bytes.Load()
@@ -196,7 +196,7 @@ func (p *Past) layoutBytes() (n int64) {
 	return n
 }
 
-func (p *Past) dropLayouts() bool {
+func (p *Store) dropLayouts() bool {
 	n := p.layoutBytes()
 	if n == 0 {
 		return false
@@ -209,28 +209,28 @@ func (p *Past) dropLayouts() bool {
 }
 
 // FreeSpace returns how many more bytes named snapshots may use. History goes to provide them.
-func (p *Past) FreeSpace() int64 {
+func (p *Store) FreeSpace() int64 {
 	d := p.o.Space.Disk()
 	return d.Free - d.Scarce()
 }
 
 // Fits reports whether a named snapshot of that size fits, if need be in the place of history.
-func (p *Past) Fits(bytes int64) bool {
+func (p *Store) Fits(bytes int64) bool {
 	return bytes <= p.FreeSpace() || p.o.Space.MakeSpace(bytes, reclaim.Automatic)
 }
 
 // spareSpace returns how many bytes a layout may use without costing any history.
-func (p *Past) spareSpace() int64 {
+func (p *Store) spareSpace() int64 {
 	d := p.o.Space.Disk()
 	return d.Free - d.Ample()
 }
 
 // makeSpace prepares a large save, as for a trim of the whole volume. The volume that causes it pays first: other
 // volumes lose a named snapshot only for a held one or a rollback. It gives up the turn meanwhile.
-func (p *Past) makeSpace(bytes int64) error {
+func (p *Store) makeSpace(bytes int64) error {
 	others := func(last reclaim.Class) bool {
 		p.leave()
-		defer func() { p.turn <- struct{}{} }()
+		defer func() { p.changeLock <- struct{}{} }()
 		return p.o.Space.MakeSpace(bytes, last)
 	}
 	if bytes < largeSave || bytes <= p.FreeSpace() || others(reclaim.Automatic) {

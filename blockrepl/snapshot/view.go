@@ -28,7 +28,7 @@ var ErrLost = errors.New("this content could not be read when it was replaced")
 type View struct {
 	Snapshot          // the state shown; between snapshots its name is the number
 	below    Snapshot // the base: the newest snapshot at or below it
-	p        *Past
+	p        *Store
 	where    extentMap // old contents in the past's log
 	written  extentMap // last writes since below, in the volume's log; Seq 0 means zeroes; immutable
 	layers   []layer   // those that where draws on, ascending by First; immutable
@@ -56,7 +56,7 @@ type View struct {
 }
 
 // join returns the existing view of seq, which may still be opening, or registers a new one.
-func (p *Past) join(b Snapshot, seq record.Seq) (v *View, found bool) {
+func (p *Store) join(b Snapshot, seq record.Seq) (v *View, found bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for v := range p.views {
@@ -70,13 +70,13 @@ func (p *Past) join(b Snapshot, seq record.Seq) (v *View, found bool) {
 	return v, false
 }
 
-func (p *Past) newView(b Snapshot, seq record.Seq) *View {
+func (p *Store) newView(b Snapshot, seq record.Seq) *View {
 	v := &View{Snapshot: b, below: b, p: p, users: 1, opened: make(chan struct{})}
 	v.wanted, v.drop = context.WithCancel(context.Background())
 	v.where.scratch, v.where.most = p.o.Scratch, p.spillPieces
 	v.written.scratch, v.written.most = p.o.Scratch, p.spillPieces
 	for i := range v.laid {
-		v.laid[i].turn = make(chan struct{}, 1)
+		v.laid[i].lock = make(chan struct{}, 1)
 	}
 	if seq != b.Seq {
 		v.Snapshot = Snapshot{Name: strconv.FormatUint(uint64(seq), 10), Seq: seq, Time: b.Time, Size: b.Size}
@@ -90,7 +90,7 @@ func (v *View) open() error {
 	p.mu.Lock()
 	// A snapshot that was fetched again has other contents than the caller's copy of it names.
 	there := slices.ContainsFunc(p.snapshots.List, b.storedAs)
-	if a := p.snapshots.Arrival; v.alone && a != nil && a.Seq == b.Seq && a.After == b.After && a.Base == b.Layer {
+	if a := p.snapshots.Incoming; v.alone && a != nil && a.Seq == b.Seq && a.After == b.After && a.Base == b.Layer {
 		there = true
 	}
 	newest, tail, chain := p.snapshots.Lists, slices.Clone(p.tail), p.snapshots.chain(b.Layer)
@@ -142,7 +142,7 @@ func (v *View) addLists(newest record.Seq) error {
 }
 
 // list reads a list of old contents, and the number of the previous list.
-func (p *Past) list(seq record.Seq) (before record.Seq, list []content, err error) {
+func (p *Store) list(seq record.Seq) (before record.Seq, list []content, err error) {
 	defer func() { p.suspect(seq, err) }()
 	rec, err := p.logOf(seq).Get(seq)
 	if err != nil {

@@ -13,9 +13,9 @@ import (
 // Goes to: Compact, and package reclaim, which drops no named snapshot while such space is on its way.
 
 const (
-	// restLeast and restPerMiB set the rest after a compaction, during which only a large gain starts another.
-	restLeast  = 10 * time.Second
-	restPerMiB = time.Second
+	// pauseLeast and pausePerMiB set the rest after a compaction, during which only a large gain starts another.
+	pauseLeast  = 10 * time.Second
+	pausePerMiB = time.Second
 	// layerBytes is about the size of an empty layer.
 	layerBytes = 256
 )
@@ -43,11 +43,11 @@ const partsMost = 8
 
 // worthwhile reports whether to compact now. A gain that is smaller than the copy is taken if space is short, or if
 // the volume has rested and the copy costs no history.
-func (w waste) worthwhile(d reclaim.Disk, rested bool) bool {
+func (w waste) worthwhile(d reclaim.Disk, pauseIsOver bool) bool {
 	switch {
 	case d.Free < d.Ample():
 		return w.gains(d, partsMost)
-	case rested && w.most <= d.Free-d.Ample():
+	case pauseIsOver && w.most <= d.Free-d.Ample():
 		return w.gains(d, partsMost/2)
 	}
 	return w.gains(d, 1)
@@ -72,7 +72,7 @@ func compactSpace(d reclaim.Disk) int64 {
 
 // estimate measures a result of compactable. It leaves the newest snapshot as it is if copying that one gains too little
 // or does not fit, and returns the list that remains. It stops early if no compaction can be worthwhile.
-func (p *Past) estimate(ctx context.Context, list []Snapshot, d reclaim.Disk) (_ []Snapshot, w waste, err error) {
+func (p *Store) estimate(ctx context.Context, list []Snapshot, d reclaim.Disk) (_ []Snapshot, w waste, err error) {
 	log, last := p.log.Load(), len(list)-1
 	var newest waste
 	if list[last] == present {
@@ -102,25 +102,25 @@ func (p *Past) estimate(ctx context.Context, list []Snapshot, d reclaim.Disk) (_
 	return slices.Clip(list[:last+1]), w, nil
 }
 
-func (p *Past) fetchedBytes() int64 {
+func (p *Store) fetchedBytes() int64 {
 	if log := p.fetched.Load(); log != nil {
 		return log.Bytes()
 	}
 	return 0
 }
 
-// rested reports whether the last compaction was long enough ago.
-func (p *Past) rested() bool {
-	until := p.restsUntil.Load()
+// pauseIsOver reports whether the last compaction was long enough ago.
+func (p *Store) pauseIsOver() bool {
+	until := p.pausesUntil.Load()
 	return until == nil || !time.Now().Before(*until)
 }
 
 // due returns the estimate of a compaction that was put off, and whether it can run now.
-func (p *Past) due() (waste, bool) {
+func (p *Store) due() (waste, bool) {
 	w := p.putOff.Load()
 	if w == nil {
 		return waste{}, false
 	}
 	d := p.o.Space.Disk()
-	return *w, w.worthwhile(d, p.rested()) && w.fits(d)
+	return *w, w.worthwhile(d, p.pauseIsOver()) && w.fits(d)
 }

@@ -58,7 +58,7 @@ func (v *Volume) newArchiver() *archiver.Switch {
 	h := v.host
 	return archiver.NewSwitch(archiverAdapter{v}, archiver.Host{
 		Cluster: h.Cluster, Self: h.ID, Service: h.Archiving, Jobs: v.jobs, Disk: h.Journal, Image: v.Image, Applier: v.Applier,
-		Past: v.Past, Timeline: v.timeline, KeepBytes: v.opt.Keep, Wall: h.Wall, Logger: v.logr, Gate: h.Pacer.NewGate(pacer.Drain),
+		SnapshotStore: v.SnapshotStore, PointInTime: v.pointInTime, KeepBytes: v.opt.Keep, Wall: h.Wall, Logger: v.logr, Gate: h.Pacer.NewGate(pacer.Drain),
 		Has: func(id record.VolumeID) bool {
 			return slices.ContainsFunc(h.All(), func(o *Volume) bool { return o.UUID() == id })
 		},
@@ -76,7 +76,7 @@ type archiveProgressRequest struct {
 const archiveProgressWait = time.Second
 
 // StartArchiving adds the archive's jobs that the volumes share. It must precede Open.
-func (h *Host) StartArchiving(table func() *directory.Table) {
+func (h *Host) StartArchiving(metadata func() *directory.Metadata) {
 	archiveProgressRoute.Serve(h.Relay, func(_ context.Context, q archiveProgressRequest) (archiver.Progress, error) {
 		return h.Archiving.Progress(q.Volume), nil
 	})
@@ -91,7 +91,7 @@ func (h *Host) StartArchiving(table func() *directory.Table) {
 		}
 		return time.Time{}
 	}
-	h.Archiving.Follow(h.Jobs, archiver.Cluster{Self: h.ID, Incarnation: h.Data.Identity.Incarnation, AskProgress: ask, Table: table, Wall: h.Wall,
+	h.Archiving.Follow(h.Jobs, archiver.Cluster{Self: h.ID, Incarnation: h.Data.Identity.Incarnation, AskProgress: ask, Metadata: metadata, Wall: h.Wall,
 		RemovedAt: removedAt})
 }
 
@@ -124,7 +124,7 @@ func (v archiverAdapter) State() archiver.State {
 }
 
 func (v archiverAdapter) Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
-	return travelAdapter(v).Borrow(ctx, peer, from, to, bytesMax)
+	return transferAdapter(v).Borrow(ctx, peer, from, to, bytesMax)
 }
 
 func (v archiverAdapter) MembersCan(c wire.Capability) bool {

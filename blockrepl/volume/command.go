@@ -93,14 +93,14 @@ func (v *Volume) await(ctx context.Context, id uint64, ev replica.Event, answer 
 
 // Confirm waits until this server knows the volume's present state, and returns the basis for a command's record.
 // It waits through a failover, and refuses the command on a server that is cut off.
-func (v *Volume) Confirm(ctx context.Context) (writers.Basis, error) {
+func (v *Volume) Confirm(ctx context.Context) (writers.Precondition, error) {
 	return v.confirm(ctx, replica.Confirm{Wait: v.confirmWait(), Master: true, Apply: v.host.PeerTimeout})
 }
 
 // RenewLease has a master whose lease has lapsed in a rest get a new one, which takes a round trip. State shows
 // whether it has.
 func (v *Volume) RenewLease(ctx context.Context) {
-	if st := v.State(); st.Serving && !st.Leased && v.published.rested.Load() {
+	if st := v.State(); st.Serving && !st.Leased && v.published.wasQuiescent.Load() {
 		ctx, cancel := context.WithTimeout(ctx, v.host.PeerTimeout/4) // the loop may hang
 		defer cancel()
 		_, _ = v.confirm(ctx, replica.Confirm{Wait: v.host.PeerTimeout / 4, Master: true})
@@ -108,8 +108,10 @@ func (v *Volume) RenewLease(ctx context.Context) {
 }
 
 // CommitChecked commits a snapshot record, unless the state that the command has checked has changed.
-func (v *Volume) CommitChecked(ctx context.Context, b writers.Snapshot, basis *writers.Basis) error {
-	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Snapshot{ID: id, Snapshot: b, Basis: basis} })
+func (v *Volume) CommitChecked(ctx context.Context, b writers.Snapshot, precondition *writers.Precondition) error {
+	_, err := v.Command(ctx, func(id uint64) replica.Event {
+		return replica.Snapshot{ID: id, Snapshot: b, Precondition: precondition}
+	})
 	return err
 }
 
@@ -117,7 +119,7 @@ func (v *Volume) confirmWait() time.Duration {
 	return min(max(transientRetry, confirmTimeouts*v.host.PeerTimeout), commandTimeout/3)
 }
 
-func (v *Volume) confirm(ctx context.Context, ev replica.Confirm) (writers.Basis, error) {
+func (v *Volume) confirm(ctx context.Context, ev replica.Confirm) (writers.Precondition, error) {
 	id, answer := v.results.Ask()
 	defer v.results.Drop(id)
 	ev.ID = id
@@ -125,7 +127,7 @@ func (v *Volume) confirm(ctx context.Context, ev replica.Confirm) (writers.Basis
 	if errors.Is(err, replica.ErrTimeout) {
 		err = v.givenUp()
 	}
-	return res.Basis, err
+	return res.Precondition, err
 }
 
 // givenUp returns the refusal of a command whose context ended before it changed anything.
@@ -155,7 +157,7 @@ func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.
 			return replica.Result{}, err
 		}
 		var attached []string
-		all := v.timeline.AllSnapshots(ctx)
+		all := v.pointInTime.AllSnapshots(ctx)
 		for _, id := range there {
 			if why, silent := all.Silent[id.String()]; silent && v.host.Links.To(id) != nil { // a server without a link may be gone for good
 				return replica.Result{}, fmt.Errorf("%w: server %v has a link, but did not say which clients are attached there (%s): type the same command again; or, if no client is attached there, add --disconnect", replica.ErrRefused, id, why)

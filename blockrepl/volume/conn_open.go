@@ -79,9 +79,9 @@ func (v *Volume) connect(ctx context.Context, info ClientInfo) (_ *Conn, holder 
 		return nil, "", v.closed()
 	}
 	c.stop = context.AfterFunc(ctx, func() { c.abandon(ErrAborted) })
-	if c.stranded() { // after add, so that dismissStranded cannot miss it
+	if c.excludedForDisk() { // after add, so that dismissExcludedForDisk cannot miss it
 		c.Leave()
-		return nil, "", errors.Join(fmt.Errorf("%w: volume %q: %s", ErrAborted, v.Name(), strandedText), c.Close())
+		return nil, "", errors.Join(fmt.Errorf("%w: volume %q: %s", ErrAborted, v.Name(), excludedForDiskText), c.Close())
 	}
 	err = c.settle(ctx, holder != "")
 	if err == nil && !info.rollback {

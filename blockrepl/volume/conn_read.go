@@ -24,8 +24,8 @@ import (
 
 // readWait is a read that waits for its round.
 type readWait struct {
-	conn *Conn
-	turn chan uint64 // capacity 1; receives Volume.imageGen when the round is granted
+	conn    *Conn
+	granted chan uint64 // capacity 1; receives Volume.imageGen when the round is granted
 }
 
 // ReadNow reads without waiting for a peer or a disk. If it cannot, it returns false and p is undefined.
@@ -189,7 +189,7 @@ func (c *Conn) whenCurrentIn(ctx context.Context, x record.Extent, see func() er
 		if c.info.StaleOK {
 			err = c.waitStale(ctx)
 		} else {
-			ok, err = c.readInTurn(ctx, see)
+			ok, err = c.readAfterRound(ctx, see)
 		}
 		if ok || err != nil {
 			return err
@@ -212,22 +212,22 @@ func (c *Conn) inTime(see func() error) func() error {
 	}
 }
 
-// readInTurn waits for a read round; false when the image stopped being readable
+// readAfterRound waits for a read round; false when the image stopped being readable
 // meanwhile and the read must begin again.
-func (c *Conn) readInTurn(ctx context.Context, see func() error) (bool, error) {
+func (c *Conn) readAfterRound(ctx context.Context, see func() error) (bool, error) {
 	v := c.v
 	if !c.enterGate(ctx) {
 		return false, ErrAborted
 	}
 	defer v.clients.gate.Release(1)
-	w := &readWait{conn: c, turn: make(chan uint64, 1)}
+	w := &readWait{conn: c, granted: make(chan uint64, 1)}
 	if !v.in.read(w) {
 		return false, ErrAborted
 	}
 	late := time.NewTimer(v.host.IOTimeout)
 	defer late.Stop()
 	select {
-	case imageGen := <-w.turn:
+	case imageGen := <-w.granted:
 		err := see()
 		if errors.Is(err, image.ErrNoSpace) || v.awaitsRepair(err) {
 			return false, c.waitStale(ctx)
@@ -298,6 +298,6 @@ func (cs *clients) grant(id uint64) {
 	delete(cs.rounds, id)
 	cs.mu.Unlock()
 	for _, w := range waits {
-		w.turn <- imageGen
+		w.granted <- imageGen
 	}
 }

@@ -152,18 +152,18 @@ func (cs *clients) abortAll(reason string) {
 	}
 }
 
-const strandedText = "this server's disk is full or hangs, and the other servers continue without it"
+const excludedForDiskText = "this server's disk is full or hangs, and the other servers continue without it"
 
-// stranded reports whether c's requests would wait here although another server could complete them.
-func (c *Conn) stranded() bool {
-	return c.v.published.stranded.Load() && !c.info.StaleOK && c.info.Addr != ownAddr
+// excludedForDisk reports whether c's requests would wait here although another server could complete them.
+func (c *Conn) excludedForDisk() bool {
+	return c.v.published.excludedForDisk.Load() && !c.info.StaleOK && c.info.Addr != ownAddr
 }
 
-// dismissStranded closes such connections. Their clients, or the door, continue at another server.
-func (cs *clients) dismissStranded() {
+// dismissExcludedForDisk closes such connections. Their clients, or the door, continue at another server.
+func (cs *clients) dismissExcludedForDisk() {
 	for _, c := range cs.list() {
-		if c.stranded() {
-			cs.abort(c.id, strandedText)
+		if c.excludedForDisk() {
+			cs.abort(c.id, excludedForDiskText)
 		}
 	}
 }

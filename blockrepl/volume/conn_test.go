@@ -64,7 +64,7 @@ func TestReadOfAHungImageDisconnectsTheClient(t *testing.T) {
 			go func() { ended <- c.whenCurrent(t.Context(), func() error { <-hang; return nil }) }()
 			if !master { // its turn comes at once
 				synctest.Wait()
-				v.in.take().reads[0].turn <- 0
+				v.in.take().reads[0].granted <- 0
 			}
 			time.Sleep(2 * o.IOTimeout)
 			synctest.Wait()

@@ -56,12 +56,12 @@ func (u *Users) Refusal() string {
 func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err error) {
 	began := v.host.Clock()
 	for {
-		list := v.timeline.AllSnapshots(ctx)
+		list := v.pointInTime.AllSnapshots(ctx)
 		attached, err := askLoop(ctx, v, v.rep.Attached)
 		if err != nil {
 			return u, err
 		}
-		u = usersOf(&list, attached, v.PendingRollback() != nil, func(id record.ServerID) bool { return v.host.Links.Ended(ctx, id) })
+		u = usersOf(&list, attached, v.PendingRollback() != nil, func(id record.ServerID) bool { return v.host.Links.Exited(ctx, id) })
 		if atOnce || len(u.open) > 0 || len(u.awaited) == 0 {
 			return u, nil
 		}
@@ -77,7 +77,7 @@ func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err erro
 
 // CommitUnused is CommitChecked for a record that no client may meet. seen is the result of an earlier AwaitUsers. The
 // master checks again while it keeps new clients out, except those that accept stale reads at a slave.
-func (v *Volume) CommitUnused(ctx context.Context, b writers.Snapshot, basis *writers.Basis, seen *Users) error {
+func (v *Volume) CommitUnused(ctx context.Context, b writers.Snapshot, precondition *writers.Precondition, seen *Users) error {
 	id, answer := v.results.Ask()
 	defer v.results.Drop(id)
 	defer v.in.post(replica.Withdraw{ID: id})
@@ -94,8 +94,8 @@ func (v *Volume) CommitUnused(ctx context.Context, b writers.Snapshot, basis *wr
 	if why := u.Refusal(); why != "" {
 		return fmt.Errorf("%w: %s", replica.ErrRefused, why)
 	}
-	basis.Unused = true
-	return v.CommitChecked(ctx, b, basis)
+	precondition.Unused = true
+	return v.CommitChecked(ctx, b, precondition)
 }
 
 // usersOf combines the servers' client lists with the table of writers. ended reports whether a silent server

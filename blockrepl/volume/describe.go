@@ -29,13 +29,13 @@ const describeEvery = 10 * time.Minute
 // describer keeps the description of a volume's image.
 type describer struct {
 	job *jobs.Job
-	// turn is a lock, held from reading the facts until they are stored, so that older ones never come last.
-	turn chan struct{}
+	// lock is a lock, held from reading the facts until they are stored, so that older ones never come last.
+	lock chan struct{}
 	last client.Standing // owned by the loop; it does not tell behind from in sync, which the roster does
 }
 
 func (d *describer) init(v *Volume) {
-	d.turn = make(chan struct{}, 1)
+	d.lock = make(chan struct{}, 1)
 	d.job = v.jobs.Add(jobs.Kind{Name: "describe image", Routine: true, Every: describeEvery, Retry: backoff.Between(time.Second, time.Minute),
 		Warn: "the description beside the image is outdated; the server tries again"}, v.describe)
 }
@@ -64,11 +64,11 @@ func (v *Volume) describe(ctx context.Context) error {
 	if v.Image == nil || !v.host.Disks.Outlives(v.opt.Image) {
 		return nil
 	}
-	if err := clock.Take(ctx, v.reporter.describer.turn); err != nil {
+	if err := clock.Take(ctx, v.reporter.describer.lock); err != nil {
 		return err
 	}
-	defer func() { <-v.reporter.describer.turn }()
-	history := cmp.Or(v.timeline.History(), &client.HistoryStatus{}).WantedSeconds
+	defer func() { <-v.reporter.describer.lock }()
+	history := cmp.Or(v.pointInTime.History(), &client.HistoryStatus{}).WantedSeconds
 	d, err := askLoop(ctx, v, func() disks.Description {
 		st := v.rep.Status(v.host.Clock())
 		d := Described(&st.Config.Roster, st.Config.Shared, history)
@@ -141,10 +141,10 @@ func (v opener) usedElsewhere(start *saved.Start) (why string, err error) {
 	d, foreign, _ := v.host.Disks.Foreign(v.opt.Image) // without a description the samples decide
 	id, resync := v.idIn(start), start.Hard.Resync
 	switch {
-	case !foreign || id.IsZero() || d.Heir == id:
+	case !foreign || id.IsZero() || d.RecoveredAs == id:
 		return "", nil
-	case d.Volume != id || !d.Heir.IsZero():
-		return "", fmt.Errorf("`blockrepl volume recover` has given the image %s to another volume, %s", v.opt.Image, cmp.Or(d.Heir, d.Volume))
+	case d.Volume != id || !d.RecoveredAs.IsZero():
+		return "", fmt.Errorf("`blockrepl volume recover` has given the image %s to another volume, %s", v.opt.Image, cmp.Or(d.RecoveredAs, d.Volume))
 	case resync != nil && resync.Target == 0 && resync.Known == nil: // every block is compared anyway
 		return "", nil
 	}
@@ -163,7 +163,7 @@ func (v opener) foundNamesake(start *saved.Start) string {
 
 // checkNotFound keeps init from changing or accepting a found image, unless that is meant for this volume.
 func (v *Volume) checkNotFound() error {
-	if f, ok := v.host.Disks.Adopted(v.opt.Image); ok && f.Heir != v.opt.UUID {
+	if f, ok := v.host.Disks.Adopted(v.opt.Image); ok && f.RecoveredAs != v.opt.UUID {
 		return fmt.Errorf("%w: its image %s may be the last one of the volume; start the other servers, or type: blockrepl volume recover %s", replica.ErrRefused, f.Path, v.Name())
 	}
 	return nil

@@ -21,7 +21,7 @@
 //	          ├─ replica.Replica   decides; owned by the loop
 //	          ├─ journal.Log       records, on disk; ring: the newest in memory
 //	          ├─ image.Image       the bytes that clients read
-//	          ├─ pointintime.Timeline snapshots and history; package transfer fetches missing snapshots
+//	          ├─ pointintime.Service snapshots and history; package transfer fetches missing snapshots
 //	          ├─ archiver.Archiver sends to the archive
 //	          └─ Conn …            one for each client's connection
 //
@@ -31,10 +31,10 @@
 // machine, hands the record to packages apply and peer, and calls Done.
 //
 //	host.go, set.go                      the server's volumes: adding, replacing and ending one
-//	open.go, reopen.go, image.go         opening a volume and its image; sums.go and past.go open the rest
+//	open.go, reopen.go, image.go         opening a volume and its image; sums.go and snapshot_store.go open the rest
 //	conn*.go                             client connections and reads
 //	state.go                             State: the loop's position, as other goroutines see it
-//	sweep.go, missing.go, full.go        timeouts, deleted files and full disks; lull.go slows the sweep of resting volumes
+//	sweep.go, missing.go, full.go        timeouts, deleted files and full disks; idle.go slows the sweep of resting volumes
 //	command.go, resize.go, verify.go     the operator's commands; also init.go and rollback.go
 //	status.go, reporter.go               reports to the operator
 //	pipeline.go, messages.go, pace.go    a write's way to the disks and to the peers, and its pace

@@ -29,8 +29,8 @@ func (v *Volume) Filling() writers.FillKind {
 	return ""
 }
 
-// CheckWhole returns a refusal for a command that would take a snapshot of a mixture.
-func (v *Volume) CheckWhole() error {
+// CheckConsistent returns a refusal for a command that would take a snapshot of a mixture.
+func (v *Volume) CheckConsistent() error {
 	if v.Filling() == writers.FillLoad {
 		return fmt.Errorf("%w: volume %s holds only a part of its content; wait for the init, restore, clone or import that fills it; or, if that was interrupted, repeat it",
 			replica.ErrRefused, v.Name())

@@ -50,7 +50,7 @@ type Config struct {
 	Rand                   func() uint64
 	Files                  datadir.Files
 	OpenFile               func(image.Options) (*image.Image, error)
-	SweptAtRest            int
+	QuiescentSweeps        int
 	AfterStep              func(*replica.Replica)
 }
 
@@ -58,28 +58,28 @@ type Config struct {
 // starts: Links before Start, and the others before Open. They do not change afterwards.
 type Host struct {
 	Config
-	Began   replica.Time // when the server started
-	Data    *datadir.Dir
-	Events  *events.Log
-	Journal *journal.Journal
-	Ring    *apply.Budget
-	Space   *space.Watch
-	Reclaim *reclaim.Reclaimer
-	LVM     *lvm.Store
-	Disks   *disks.Set
-	Book    *reservation.Book
-	Rescuer *disks.Rescuer
-	Pacer   *pacer.Server
-	Relay   *relay.Relay
-	Links   *peer.Links
-	Catalog Catalog
+	Began        replica.Time // when the server started
+	Data         *datadir.Dir
+	Events       *events.Log
+	Journal      *journal.Journal
+	Ring         *apply.Budget
+	Space        *space.Watch
+	Reclaim      *reclaim.Reclaimer
+	LVM          *lvm.Store
+	Disks        *disks.Set
+	Reservations *reservation.Ledger
+	Rescuer      *disks.Rescuer
+	Pacer        *pacer.Server
+	Relay        *relay.Relay
+	Links        *peer.Links
+	Catalog      Catalog
 	// Archiving holds the current settings of the archive; Config.Archive has only the first.
 	Archiving *archiver.Service
 
-	// Tables returns the [[volume]] tables of the current configuration.
-	Tables func() []datadir.Volume
-	// JudgeTable returns the servers that a table does not list, and those that must answer before it creates a volume.
-	JudgeTable func(*Options) (outside, await []record.ServerID)
+	// Sections returns the [[volume]] tables of the current configuration.
+	Sections func() []datadir.Volume
+	// JudgeSection returns the servers that a table does not list, and those that must answer before it creates a volume.
+	JudgeSection func(*Options) (outside, await []record.ServerID)
 	// FetchLimit returns how many volumes may fetch snapshots at a time.
 	FetchLimit func() int
 
@@ -98,7 +98,7 @@ type Host struct {
 	stalls   *apply.StallWatch
 
 	// The volumes take turns at these.
-	snapshotTransfers transfer.Transfers
+	snapshotTransfers transfer.Limiter
 	scrubSlots        *scrub.Slots
 
 	awake   awake
@@ -157,7 +157,7 @@ func (h *Host) Known() map[record.ServerID]bool {
 
 // FindLogs finds the logs of the configuration's volumes by name.
 func (h *Host) FindLogs(log *slog.Logger) (*datadir.FoundLogs, error) {
-	return datadir.FindLogs(h.Journal, h.Tables(), h.Catalog.Has, log)
+	return datadir.FindLogs(h.Journal, h.Sections(), h.Catalog.Has, log)
 }
 
 // Had reports whether the journal has the volume, running or not. A file at the image's path is then that volume's image.
@@ -196,6 +196,6 @@ func (h *Host) DropRecords(id record.VolumeID) error {
 		return err
 	}
 	h.Data.HighWater.Drop(id)
-	h.Data.HighWater.Drop(datadir.PastID(id))
+	h.Data.HighWater.Drop(datadir.SnapshotLogID(id))
 	return errors.Join(h.Data.Sums.Remove(id), h.Data.Changes.Remove(id))
 }

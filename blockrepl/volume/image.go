@@ -32,11 +32,11 @@ func (h *Host) NeedsDisk(path string) bool {
 	return vacant
 }
 
-// ClaimOf describes a new image of a volume. It goes where its space is booked. Otherwise a clone prefers the disk of
+// SpaceRequestOf describes a new image of a volume. It goes where its space is booked. Otherwise a clone prefers the disk of
 // its source, if that shares blocks.
-func (h *Host) ClaimOf(volume record.VolumeID, size int64, tags string, source record.VolumeID) reservation.Claim {
-	c := reservation.Claim{Volume: volume, Request: placement.Request{SizeBytes: size, Tags: placement.Split(tags)}, Insist: true}
-	c.BookedDisk = h.Book.Bookings()[volume].Disk
+func (h *Host) SpaceRequestOf(volume record.VolumeID, size int64, tags string, source record.VolumeID) reservation.SpaceRequest {
+	c := reservation.SpaceRequest{Volume: volume, Request: placement.Request{SizeBytes: size, Tags: placement.Split(tags)}, Insist: true}
+	c.ReservedDisk = h.Reservations.ReservedByVolume()[volume].Disk
 	if v := h.ByID(source); !source.IsZero() && v != nil && v.Image != nil && h.Disks.Shares(v.opt.Image) {
 		c.NearDisk = h.Disks.Of(v.opt.Image)
 	}
@@ -44,14 +44,14 @@ func (h *Host) ClaimOf(volume record.VolumeID, size int64, tags string, source r
 }
 
 // PlaceAndOpen is OpenImage, but first chooses a disk for an image that is to be created.
-func (h *Host) PlaceAndOpen(o image.Options, c reservation.Claim) (*image.Image, lvm.Name, error) {
+func (h *Host) PlaceAndOpen(o image.Options, c reservation.SpaceRequest) (*image.Image, lvm.Name, error) {
 	if err := checkOpenFiles(); err != nil {
 		return nil, lvm.Name{}, &image.Error{Op: "open", Path: o.Path, Err: err}
 	}
 	if !h.NeedsDisk(o.Path) {
 		return h.OpenImage(o)
 	}
-	d, err := h.Book.Sheet(c.Volume).Take(c) // from now on the book sees the copy itself
+	d, err := h.Reservations.Forecast(c.Volume).Take(c) // from now on the book sees the copy itself
 	if _, empty := h.Disks.Vacant(o.Path); err == nil && o.OnCreate != nil && d.Name != disks.Data {
 		err, o.OnCreate = o.OnCreate(empty), func(bool) error { return nil }
 	}

@@ -56,7 +56,7 @@ func (v *Volume) AttachSelf(ctx context.Context, identity string, token uint64, 
 func (v *Volume) Restoring(ctx context.Context) bool {
 	table, _ := v.Writers(ctx) // without it, nothing is known of a restore
 	for identity := range table {
-		if !writers.IsRefill(identity) {
+		if !writers.IsPopulating(identity) {
 			return false
 		}
 	}
@@ -73,7 +73,7 @@ func (v *Volume) AwaitRelease(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, v.host.PeerTimeout)
 	defer cancel()
 	for {
-		if status, err := v.Status(ctx); err != nil || !writers.IsRefill(status.Holder) || !clock.Sleep(ctx, releasePoll) {
+		if status, err := v.Status(ctx); err != nil || !writers.IsPopulating(status.Holder) || !clock.Sleep(ctx, releasePoll) {
 			return
 		}
 	}

@@ -33,7 +33,7 @@ type Life struct {
 // Entry returns the catalog entry for the volume.
 func (v *Volume) Entry() datadir.Entry {
 	o := v.Options()
-	o.Table = o.Table || o.UUID.IsZero()
+	o.FromSection = o.FromSection || o.UUID.IsZero()
 	o.UUID = v.ID()
 	if !o.UUID.IsZero() {
 		return v.host.EntryOf(o)
@@ -105,8 +105,8 @@ func (v *Volume) SetSettings(ctx context.Context, changes roster.Settings) error
 
 // MayLeave returns an error while the members need a snapshot that only this former copy has.
 func (v *Volume) MayLeave(ctx context.Context) error {
-	if v.Past == nil && v.fault.onlyImage() && !v.host.Disks.Locate(v.opt.Image).Lost {
-		return v.travels.MayLeaveUnread(ctx)
+	if v.SnapshotStore == nil && v.fault.onlyImage() && !v.host.Disks.Locate(v.opt.Image).Lost {
+		return v.snapshotTransfers.MayLeaveUnread(ctx)
 	}
-	return v.travels.MayLeave(ctx)
+	return v.snapshotTransfers.MayLeave(ctx)
 }

@@ -23,8 +23,8 @@ const (
 	holeCheckMax = 50 * time.Millisecond
 	// applyLinger is how long writes gather while nobody reads (replica/linger.go).
 	applyLinger = 25 * time.Millisecond
-	// restTimeouts is how long a volume must be unused before it rests, in peer timeouts (replica/rest.go).
-	restTimeouts = 2
+	// quiesceTimeouts is how long a volume must be unused before it rests, in peer timeouts (replica/quiesce.go).
+	quiesceTimeouts = 2
 	// inboxBytesMax bounds a volume's unprocessed peer messages, in bytes. Beyond it the link is not read; if
 	// the loop stalls for inboxPatience, streamed records are dropped instead.
 	inboxBytesMax = 64 << 20
@@ -38,9 +38,9 @@ const (
 	clashApart = time.Second
 	// sweepEvery is the interval of the sweep.
 	sweepEvery = time.Second
-	// sweptAtRest is how many resting volumes a server sweeps in each interval on average, within
-	// jobs.LullPauseMax. A sweep takes about 50 µs, most of it to look for the image's file.
-	sweptAtRest = 20
+	// quiescentSweeps is how many resting volumes a server sweeps in each interval on average, within
+	// jobs.IdlePauseMax. A sweep takes about 50 µs, most of it to look for the image's file.
+	quiescentSweeps = 20
 	// commandTimeout bounds a command of the operator.
 	commandTimeout = 60 * time.Second
 	// transientRetry is how long a command is retried while another change of the volume blocks it.

@@ -38,7 +38,7 @@ func (v *Volume) runLoop() {
 		if v.in.drained() {
 			return
 		}
-		if v.rep.Resting() {
+		if v.rep.Quiescent() {
 			timer.Stop()
 			armed = 0
 		} else if armed != v.nextTick { // a Reset may wake another thread
@@ -161,9 +161,9 @@ func (v *Volume) step(now replica.Time, ev replica.Event) {
 
 // endBatch publishes the new state, then executes the effects.
 func (v *Volume) endBatch() {
-	v.setAwake(!v.rep.Resting()) // before the journal can block the loop
+	v.setAwake(!v.rep.Quiescent()) // before the journal can block the loop
 	v.publish()
-	if v.published.updateCircle(v.rep) {
+	if v.published.updateNeededPeers(v.rep) {
 		v.host.Links.Reconsider(peerAdapter{v})
 	}
 	if v.eff.Wake != 0 {
@@ -175,7 +175,7 @@ func (v *Volume) endBatch() {
 
 // publish makes the state machine's position visible to readers and senders, and acts on its changes.
 func (v *Volume) publish() {
-	wasStranded := v.published.stranded.Load()
+	wasExcludedForDisk := v.published.excludedForDisk.Load()
 	changed := v.published.updateStanding(v.rep)
 	v.reporter.describer.watch(v.rep, changed)
 	v.published.update(v.rep)
@@ -183,8 +183,8 @@ func (v *Volume) publish() {
 		v.host.changed(v)
 	}
 	v.times.Committed(v.rep.Commit(), v.roundAt)
-	if v.published.stranded.Load() != wasStranded {
-		v.clients.dismissStranded()
+	if v.published.excludedForDisk.Load() != wasExcludedForDisk {
+		v.clients.dismissExcludedForDisk()
 	}
 	if !v.becomesCopy && v.rep.NeedsImage() {
 		v.becomesCopy = true
@@ -205,7 +205,7 @@ func (v *Volume) sizeKnown() bool {
 // would otherwise keep the members resting, and none would take over.
 func (v *Volume) wakeMembers(sends []replica.Send) {
 	for i := range sends {
-		if m, ok := sends[i].Msg.(*wire.Rest); ok && m.Offer == 0 {
+		if m, ok := sends[i].Msg.(*wire.Quiesce); ok && m.Offer == 0 {
 			v.host.Links.Send(sends[i].To, sends[i].Session, v.tag, m)
 		}
 	}
@@ -248,7 +248,7 @@ func (v *Volume) carryOut(e *replica.Effects) {
 		v.lookUp(l)
 	}
 	if e.Resync != nil {
-		v.order(e.Resync)
+		v.submitResync(e.Resync)
 	}
 	if e.Trim != 0 {
 		v.Trim(e.Trim)
@@ -272,7 +272,7 @@ func (v *Volume) store(s *saved.Store) {
 		return
 	}
 	v.activity.wrote(s.Records)
-	v.Share.Logged(s.Records, v.rep.Commit(), v.refills(s.Records))
+	v.Share.Logged(s.Records, v.rep.Commit(), v.isPopulating(s.Records))
 	v.times.Numbered(v.host.ID, v.rep.Epoch(), s, v.roundAt)
 	if err := v.openLog(s); err != nil {
 		v.fail("journal", v.writer.Fail(s, err))
@@ -315,9 +315,9 @@ func (v *Volume) openLog(s *saved.Store) error {
 func (v *Volume) noteStore(s *saved.Store) {
 	if s.Hard != nil {
 		v.published.epochs.Store(&s.Hard.Epochs)
-		v.timeline.NoteInSync(s.Hard.State.InSync)
-		v.travels.NoteRoster(&s.Hard.State.Roster)
-		v.timeline.NoteSettings(s.Hard.State.Settings)
+		v.pointInTime.NoteInSync(s.Hard.State.InSync)
+		v.snapshotTransfers.NoteRoster(&s.Hard.State.Roster)
+		v.pointInTime.NoteSettings(s.Hard.State.Settings)
 		v.throttle.Adopt(&s.Hard.State.Roster)
 	}
 	if v.archiver != nil && (s.Cut != nil || s.Reset != nil) {
@@ -332,10 +332,10 @@ func (v *Volume) noteStore(s *saved.Store) {
 		v.ring.Clear()
 		v.host.Links.Unstream(peerAdapter{v})
 		v.Applier.Reset(s.Reset.Seq)
-		if v.Past != nil {
-			v.Past.Drop("the journal begins anew, and the image may be copied from another server")
+		if v.SnapshotStore != nil {
+			v.SnapshotStore.Drop("the journal begins anew, and the image may be copied from another server")
 		}
-		v.travels.NoteReset()
+		v.snapshotTransfers.NoteReset()
 		v.in.reset()
 		v.imageGen.Add(1)
 	}
@@ -361,8 +361,8 @@ func (v *Volume) Trim(upto record.Seq) {
 	if v.archiver != nil {
 		upto = v.archiver.LimitTrim(upto)
 	}
-	if v.Past != nil {
-		upto = v.Past.Trim(upto)
+	if v.SnapshotStore != nil {
+		upto = v.SnapshotStore.Trim(upto)
 	}
 	upto, err := v.writer.Trim(upto)
 	if _, corrupt := errors.AsType[*journal.CorruptError](err); corrupt {

@@ -37,8 +37,8 @@ func (l peerAdapter) Tag() uint64 { return l.v.tag }
 // Concerns implements peer.Volume. A volume from a [[volume]] table is identified by its name, so any
 // server may have one of the same name.
 func (l peerAdapter) Concerns(id record.ServerID) bool {
-	c := l.v.published.circle.Load()
-	return c.all || slices.Contains(c.ids, id) || l.v.opt.UUID.IsZero() || l.v.opt.Table
+	c := l.v.published.neededPeers.Load()
+	return c.all || slices.Contains(c.ids, id) || l.v.opt.UUID.IsZero() || l.v.opt.FromSection
 }
 
 func (l peerAdapter) Post(ev replica.Event)         { l.v.in.post(ev) }
@@ -109,7 +109,7 @@ func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to re
 	case errors.Is(err, journal.ErrNotYet):
 		return nil, false, nil // the journal is full; Volume.retry resumes the stream
 	case errors.Is(err, journal.ErrTrimmed):
-		if recs, err = v.travels.borrower.Records(from, to, peer.FrameRecords, peer.FrameBytes); err != nil {
+		if recs, err = v.snapshotTransfers.borrower.Records(from, to, peer.FrameRecords, peer.FrameBytes); err != nil {
 			return nil, false, fmt.Errorf("volume %q: read records from %d to send them: %w", v.Name(), from, err)
 		}
 		own = false

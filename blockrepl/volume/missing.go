@@ -45,13 +45,13 @@ type fileWatch struct{ missing atomic.Pointer[Missing] }
 type imageWatch struct {
 	fileWatch
 	job    *jobs.Job     // the sweep offers its steps
-	turn   chan struct{} // held during keepImage
+	lock   chan struct{} // held during keepImage
 	saving atomic.Bool   // a deleted image is being copied
 }
 
 func (v *Volume) newImageWatch() *imageWatch {
 	job := v.jobs.Add(jobs.Kind{Name: "keep image", Routine: true, Offered: true}, v.keepImage)
-	return &imageWatch{job: job, turn: make(chan struct{}, 1)}
+	return &imageWatch{job: job, lock: make(chan struct{}, 1)}
 }
 
 // note sets what is missing, and reports whether that begins a trouble.
@@ -73,7 +73,7 @@ func (h *Host) AwaitSaves() {
 	ctx, cancel := context.WithTimeout(context.Background(), saveWaitMax)
 	defer cancel()
 	for _, v := range h.All() {
-		if v.file.saving.Load() || ctx.Err() == nil && v.dozes() && v.astray() != "" { // its sweep may not have noticed yet
+		if v.file.saving.Load() || ctx.Err() == nil && v.maySweepLate() && v.astray() != "" { // its sweep may not have noticed yet
 			v.logr.Warn("the stop waits until the deleted image is saved")
 			v.keepImageAtStop(ctx)
 		}
@@ -93,10 +93,10 @@ func (v *Volume) keepImageAtStop(ctx context.Context) {
 
 // keepImage makes sure that the volume's handle leads to the open image.
 func (v *Volume) keepImage(ctx context.Context) error {
-	if err := clock.Take(ctx, v.file.turn); err != nil {
+	if err := clock.Take(ctx, v.file.lock); err != nil {
 		return err
 	}
-	defer func() { <-v.file.turn }()
+	defer func() { <-v.file.lock }()
 	if v.fault.imageErr.Load() != nil { // a journal that has failed is no reason to lose the image too
 		return nil
 	}
@@ -264,9 +264,9 @@ func (h *Host) lookAtFiles(context.Context) error {
 	switch rounds := len(h.All()) / lookedAtOnce; {
 	case len(h.suspects) > 0:
 	case rounds > 1: // not Doze, because then each volume that wakes would cause a look at the files of all
-		h.looker.Pause(h.Jobs.InLull(jobs.Lengthen(lookEvery, rounds)))
+		h.looker.Pause(h.Jobs.IdlePause(jobs.Lengthen(lookEvery, rounds)))
 	default:
-		h.looker.Doze()
+		h.looker.MarkIdle()
 	}
 	isNew := func(path string) bool {
 		_, known := slices.BinarySearch(before, path)

@@ -48,7 +48,7 @@ func (v *Volume) receiveUnconfirmed(m replica.Received, size int) {
 	v.identityChecks.mu.Lock()
 	defer v.identityChecks.mu.Unlock()
 	h := v.identityChecks.held[m.Peer]
-	if g, ok := m.Msg.(*wire.Greeting); ok && v.published.uuid.Load() == nil && !g.UUID.IsZero() && (h == nil || h.session != m.Session || h.id != g.UUID) {
+	if g, ok := m.Msg.(*wire.StatusMessage); ok && v.published.uuid.Load() == nil && !g.UUID.IsZero() && (h == nil || h.session != m.Session || h.id != g.UUID) {
 		if self, member := g.State.Member(v.host.ID); member || v.host.Catalog.Has(g.UUID) {
 			h = (&heldBack{session: m.Session, id: g.UUID})
 			if v.identityChecks.held == nil {

@@ -59,12 +59,12 @@ func (v opener) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
 	named := v.opt.Named()
 	renamed := ""
 	if v.opt.UUID.IsZero() {
-		renamed = cmp.Or(datadir.Renamed(&named, v.host.Tables(), logs.Whole), v.foundNamesake(&start))
+		renamed = cmp.Or(datadir.Renamed(&named, v.host.Sections(), logs.Whole), v.foundNamesake(&start))
 	}
 	if err := v.openImage(&start, &expect, renamed); err != nil {
 		return start, &failure{"image", err}
 	}
-	if err := v.openPast(&start); err != nil {
+	if err := v.openSnapshotStore(&start); err != nil {
 		return start, &failure{"journal", err}
 	}
 	return start, nil
@@ -150,8 +150,8 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	if err != nil {
 		return err
 	}
-	claim := v.host.ClaimOf(v.idIn(start), size, cmp.Or(start.Hard.State.Tags, v.opt.Placement.Tags), v.opt.Template.Source)
-	img, pool, err := v.host.PlaceAndOpen(o, claim)
+	request := v.host.SpaceRequestOf(v.idIn(start), size, cmp.Or(start.Hard.State.Tags, v.opt.Placement.Tags), v.opt.Template.Source)
+	img, pool, err := v.host.PlaceAndOpen(o, request)
 	if err != nil {
 		return err
 	}
@@ -162,7 +162,7 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	case o.OnCreate != nil && img.Created(): // emptied has set the reason
 	case known && start.Last.Seq == 0 && start.DistrustReason == "" && !img.Blank():
 		start.DistrustReason = fmt.Sprintf("the image %s has content, and the journal has no record", v.opt.Image)
-	case !known && !img.Blank() && start.DistrustReason == "" && !v.opt.Drafted:
+	case !known && !img.Blank() && start.DistrustReason == "" && !v.opt.Staged:
 		start.ImageMismatch = unseen(v.opt.Image)
 		v.scanning.Store(true)
 		return nil

@@ -34,8 +34,8 @@ type Options struct {
 	Image   string // a device or file; "": DataDir/images/NAME.img
 	// UUID is set for a volume created by command. If zero, it is generated at creation. CreateVolume keeps only
 	// one that is wire.Prefilled.
-	UUID  record.VolumeID
-	Table bool // created by a [[volume]] table, although UUID is set
+	UUID        record.VolumeID
+	FromSection bool // created by a [[volume]] table, although UUID is set
 	// Former and Also are earlier names, as in datadir.Entry.
 	Former, Also []string
 
@@ -50,10 +50,10 @@ type Options struct {
 	// Absent lists the members that the volume is created without. CreateVolume adds those that do not answer.
 	Absent   []roster.Server
 	Template datadir.Template
-	Warning  string // set by CreateVolume; see overcommit.Booking
+	Warning  string // set by CreateVolume; see overcommit.Reservation
 	// Follow overrides that of Template.Settings. If it is "", a volume that the cluster places follows its writer.
-	Follow  roster.Follow
-	Drafted bool // this run has made the image from a draft
+	Follow roster.Follow
+	Staged bool // this run has made the image from a draft
 }
 
 // NoHealing as Options.Placement.HealAfter turns healing off, where zero selects the default.
@@ -178,7 +178,7 @@ func (v *Options) members() []roster.Member {
 // Tag identifies the volume in peer messages. A volume created by command uses its uuid, so it cannot be
 // confused with the remains of an earlier one of the same name.
 func (v *Options) Tag() uint64 {
-	if v.UUID.IsZero() || v.Table {
+	if v.UUID.IsZero() || v.FromSection {
 		return wire.Tag(namesOf(v).first)
 	}
 	return wire.Tag(v.UUID.String())
@@ -206,7 +206,7 @@ func NewID(rand func() uint64) (id record.VolumeID) {
 func (h *Host) EntryOf(o *Options) datadir.Entry {
 	e := datadir.Entry{
 		Name: o.Name, UUID: o.UUID, Size: o.Size, Servers: o.Servers, Witnesses: o.Witnesses, Async: o.Async,
-		OnDegraded: o.OnDegraded.String(), Keep: o.Keep, Shared: o.Shared, Table: o.Table,
+		OnDegraded: o.OnDegraded.String(), Keep: o.Keep, Shared: o.Shared, FromSection: o.FromSection,
 		Former: o.Former, Also: o.Also,
 	}
 	if o.Image != datadir.ImageFile(h.DataDir, o.Name) { // the default path moves with the data directory
@@ -220,7 +220,7 @@ func (h *Host) OptionsOf(e *datadir.Entry) (Options, error) {
 	policy, err := roster.ParseOnDegraded(e.OnDegraded)
 	return Options{
 		Name: e.Name, UUID: e.UUID, Size: e.Size, Servers: e.Servers, Witnesses: e.Witnesses, Async: e.Async,
-		OnDegraded: policy, Keep: e.Keep, Shared: e.Shared, Image: e.Path(h.DataDir), Table: e.Table,
+		OnDegraded: policy, Keep: e.Keep, Shared: e.Shared, Image: e.Path(h.DataDir), FromSection: e.FromSection,
 		Former: e.Former, Also: e.Also, Placement: e.Placement, Absent: e.Absent, Template: e.Template,
 	}, err
 }

@@ -18,7 +18,7 @@ import (
 // passes its other work through the same gate.
 func (c *Conn) Gate() *pacer.Gate {
 	if c.info.Addr == ownAddr || c.info.Identity == ImportIdentity {
-		return &c.v.Share.Refill
+		return &c.v.Share.Populate
 	}
 	return &c.v.Share.Clients
 }
@@ -31,8 +31,8 @@ func (c *Conn) countRead() {
 	}
 }
 
-// refills reports whether a batch comes from an init, a clone, a restore, a rollback or a follower. It belongs to the loop.
-func (v *Volume) refills(recs []*record.Record) bool {
+// isPopulating reports whether a batch comes from an init, a clone, a restore, a rollback or a follower. It belongs to the loop.
+func (v *Volume) isPopulating(recs []*record.Record) bool {
 	if len(recs) == 0 {
 		return false
 	}

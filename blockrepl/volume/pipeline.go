@@ -55,7 +55,7 @@ func (v *Volume) newPipeline(start *saved.Start) {
 	}
 	v.openChanges(start, at)
 	v.Applier, v.Checkpointer = apply.New(applyAdapter{v}, apply.Options{
-		Image: v.Image, Samples: v.sampler, Ring: &v.ring, Log: v.log.Load, Past: v.Past, Changes: v.changes, Applied: at, Last: start.Last.Seq, Missed: start.Missed,
+		Image: v.Image, Samples: v.sampler, Ring: &v.ring, Log: v.log.Load, SnapshotStore: v.SnapshotStore, Changes: v.changes, Applied: at, Last: start.Last.Seq, Missed: start.Missed,
 		Clock: o.Clock, TookApply: t.Applied, TookSync: t.ImageSynced,
 	})
 	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.JournalSynced, Reflinks: v.reflinks, Stalls: o.stalls})

@@ -74,7 +74,7 @@ func (h *Host) openAgain(ctx context.Context, v *Volume, o opener, logs *datadir
 // successor returns a bare volume to replace v. It opens its image as after a restart.
 func (v *Volume) successor() *Volume {
 	o := *v.Options()
-	o.Drafted = false
+	o.Staged = false
 	return bareVolume(v.host, o)
 }
 

@@ -23,11 +23,11 @@ func (h *Host) OnRollback(f RollbackFunc) { h.rollback.Store(&f) }
 // PendingRollback returns the rollback in progress, or nil. Every server keeps it in its table of writers, even
 // after a resync, so a rollback survives a failover.
 func (v *Volume) PendingRollback() *writers.Rollback {
-	if b := v.published.rollback.Load(); b != nil || v.Past == nil {
+	if b := v.published.rollback.Load(); b != nil || v.SnapshotStore == nil {
 		return b
 	}
 	// Versions before 0.2.0 record a rollback only in the snapshot, not in the table that they store or send.
-	if b, ok := v.Past.Back(); ok {
+	if b, ok := v.SnapshotStore.Back(); ok {
 		return &writers.Rollback{Name: b.Name, To: b.Back}
 	}
 	return nil

@@ -26,7 +26,7 @@ func (v *Volume) newScrubber() *scrub.Scrubber {
 
 // startScrubber passes on what the opening of the image has shown. A new clone has its source's sums, or lacks them too.
 func (v *Volume) startScrubber() {
-	v.Scrubber.Start(!v.UUID().IsZero() || v.opt.Drafted)
+	v.Scrubber.Start(!v.UUID().IsZero() || v.opt.Staged)
 	if v.sampler != nil && v.sampler.Damaged() {
 		v.Scrubber.Doubt()
 	}
@@ -77,7 +77,7 @@ func (a *scrubAdapter) Position() scrub.Position {
 	v := a.v
 	image := v.Applier.ImageVersion()
 	return scrub.Position{Applied: image.Seq, Applying: v.Applier.Applying(), Resets: image.Resets, Roster: v.published.roster.Load(),
-		Epoch: *v.published.epoch.Load(), Whole: v.Image != nil && v.published.consistent.Load() && !v.Image.Redoing()}
+		Epoch: *v.published.epoch.Load(), Consistent: v.Image != nil && v.published.consistent.Load() && !v.Image.Redoing()}
 }
 
 // calledScrubber returns the Scrubber of the volume that a peer's call is about.
@@ -113,7 +113,7 @@ func (a *scrubAdapter) Records(from, to record.Seq) ([]*record.Record, error) {
 }
 
 func (a *scrubAdapter) Snapshot() (newest record.Seq) {
-	for _, b := range a.v.timeline.Snapshots() {
+	for _, b := range a.v.pointInTime.Snapshots() {
 		if b.Seq <= a.v.Applier.Applied() {
 			newest = max(newest, b.Seq)
 		}
@@ -121,12 +121,12 @@ func (a *scrubAdapter) Snapshot() (newest record.Seq) {
 	return newest
 }
 
-func (a *scrubAdapter) PastAt(ctx context.Context, seq record.Seq, p []byte, off int64) error {
-	return a.v.timeline.PastAt(ctx, seq, p, off)
+func (a *scrubAdapter) OldContentAt(ctx context.Context, seq record.Seq, p []byte, off int64) error {
+	return a.v.pointInTime.OldContentAt(ctx, seq, p, off)
 }
 
-func (a *scrubAdapter) CheckPast(from record.Seq) (record.Seq, error) {
-	return a.v.Past.Check(from)
+func (a *scrubAdapter) CheckSnapshots(from record.Seq) (record.Seq, error) {
+	return a.v.SnapshotStore.Check(from)
 }
 
 func (a *scrubAdapter) Changed(bytes int64, altered bool) {

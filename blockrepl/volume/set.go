@@ -127,7 +127,7 @@ func (h *Host) Leading() (n int) {
 
 // changed tells the catalog and the book that a volume has entered or left the set, or has another roster or size.
 func (h *Host) changed(v *Volume) {
-	h.Book.Changed(v.ID())
+	h.Reservations.Changed(v.ID())
 	h.Catalog.Changed(v.ID())
 }
 
@@ -154,7 +154,7 @@ func (h *Host) Open(volumes []Options) error {
 		}
 	}
 	h.set.Store(newVolumeSet(list))
-	h.Book.Changed(record.VolumeID{})
+	h.Reservations.Changed(record.VolumeID{})
 	if len(broken) == len(list) {
 		return errors.Join(broken...)
 	}
@@ -172,7 +172,7 @@ func (h *Host) Start(ctx context.Context) error {
 	var check *jobs.Job
 	check = h.lasting.Add(jobs.Kind{Name: "watch space", Routine: true, Every: space.Every}, func(context.Context) error {
 		if ample := h.Space.Check(); ample {
-			check.Doze()
+			check.MarkIdle()
 		}
 		return nil
 	})

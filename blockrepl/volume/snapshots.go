@@ -19,38 +19,38 @@ import (
 // Comes from: the volume's startup. Does: connects its snapshots to the loop and the links. Goes to: package pointintime,
 // which takes and reads them, and travel, which fetches those that this server lacks.
 
-// Timeline returns the volume's snapshots, history and old contents.
-func (v *Volume) Timeline() *pointintime.Timeline { return v.timeline }
+// PointInTime returns the volume's snapshots, history and old contents.
+func (v *Volume) PointInTime() *pointintime.Service { return v.pointInTime }
 
-// newTimeline needs the applier.
-func (v *Volume) newTimeline() *pointintime.Timeline {
+// newPointInTime needs the applier.
+func (v *Volume) newPointInTime() *pointintime.Service {
 	o := v.host
-	return pointintime.New(timelineAdapter{v}, pointintime.Options{
-		Self: o.ID, Relay: v.host.Relay, Store: v.Past, Image: v.Image, Applier: v.Applier, Space: v.host.Reclaim,
+	return pointintime.New(pointInTimeAdapter{v}, pointintime.Options{
+		Self: o.ID, Relay: v.host.Relay, Store: v.SnapshotStore, Image: v.Image, Applier: v.Applier, Space: v.host.Reclaim,
 		Jobs: v.jobs, InitialHistory: v.opt.History, Clock: o.Clock, Wall: o.Wall, Logger: v.logr,
 	})
 }
 
-// timelineAdapter implements pointintime.Volume.
-type timelineAdapter struct{ *Volume }
+// pointInTimeAdapter implements pointintime.Volume.
+type pointInTimeAdapter struct{ *Volume }
 
-func (v timelineAdapter) Closed() error  { return v.closed() }
-func (v timelineAdapter) DriveRollback() { v.driveRollback() }
+func (v pointInTimeAdapter) Closed() error  { return v.closed() }
+func (v pointInTimeAdapter) DriveRollback() { v.driveRollback() }
 
-func (v timelineAdapter) State() pointintime.State {
+func (v pointInTimeAdapter) State() pointintime.State {
 	p := &v.published
 	self, _ := p.roster.Load().Member(v.host.ID)
 	return pointintime.State{Committed: p.committed(), Mixed: record.Seq(p.mixedSeq.Load()), Size: p.size.Load(), Leads: p.hasLease(), Witness: self.Role == roster.Witness}
 }
 
-func (v timelineAdapter) Pause(ctx context.Context) error {
+func (v pointInTimeAdapter) Pause(ctx context.Context) error {
 	if !clock.Sleep(ctx, stalePoll) {
 		return ErrAborted
 	}
 	return nil
 }
 
-func (v timelineAdapter) Describe(list *client.BookmarkList) {
+func (v pointInTimeAdapter) Describe(list *client.BookmarkList) {
 	self := v.host.ID.String()
 	if v.Scrubber.Finding().Suspect() {
 		list.Differing = []string{self}
@@ -64,7 +64,7 @@ func (v timelineAdapter) Describe(list *client.BookmarkList) {
 	list.UpSeconds = map[string]float64{self: time.Since(v.began).Seconds()}
 }
 
-func (v timelineAdapter) Present(ctx context.Context) (client.Bookmark, error) {
+func (v pointInTimeAdapter) Present(ctx context.Context) (client.Bookmark, error) {
 	var size int64
 	conn, err := v.Connect(ctx, ClientInfo{Addr: ownAddr, Identity: "diff", ReadOnly: true})
 	if err == nil {
@@ -77,19 +77,19 @@ func (v timelineAdapter) Present(ctx context.Context) (client.Bookmark, error) {
 	return client.Bookmark{Seq: uint64(v.Applier.Applied()), Time: v.host.Wall().UTC(), SizeBytes: size, Servers: []string{}}, err
 }
 
-// travels keeps the volume's snapshots on this server.
-type travels struct {
-	*transfer.Courier
+// snapshotTransfers keeps the volume's snapshots on this server.
+type snapshotTransfers struct {
+	*transfer.Manager
 	borrower *transfer.Borrower
 }
 
-// Courier returns the part of the volume that fetches missing snapshots, and serves those of other servers.
-func (v *Volume) Courier() *transfer.Courier { return v.travels.Courier }
+// SnapshotTransfer returns the part of the volume that fetches missing snapshots, and serves those of other servers.
+func (v *Volume) SnapshotTransfer() *transfer.Manager { return v.snapshotTransfers.Manager }
 
-// newTravels needs the applier.
-func (v *Volume) newTravels() travels {
-	return travels{borrower: transfer.NewBorrower(travelAdapter{v}), Courier: transfer.New(travelAdapter{v}, transfer.Options{
-		Jobs: v.jobs, Self: v.host.ID, Relay: v.host.Relay, Store: v.Past, Applier: v.Applier, Logger: v.logr, Transfers: &v.host.snapshotTransfers, Book: v.host.Book,
+// newSnapshotTransfers needs the applier.
+func (v *Volume) newSnapshotTransfers() snapshotTransfers {
+	return snapshotTransfers{borrower: transfer.NewBorrower(transferAdapter{v}), Manager: transfer.New(transferAdapter{v}, transfer.Options{
+		Jobs: v.jobs, Self: v.host.ID, Relay: v.host.Relay, Store: v.SnapshotStore, Applier: v.Applier, Logger: v.logr, Transfers: &v.host.snapshotTransfers, Reservations: v.host.Reservations,
 		Pacer: v.Share,
 		Limit: v.host.FetchLimit,
 		Reserve: func() int64 {
@@ -101,7 +101,7 @@ func (v *Volume) newTravels() travels {
 
 // borrowPosition answers a lookup below the journal's start. The loop calls it.
 func (v *Volume) borrowPosition(seq record.Seq) {
-	v.travels.borrower.Position(seq, v.rep.Status(v.host.Clock()).First, func(pos record.Pos, err error) {
+	v.snapshotTransfers.borrower.Position(seq, v.rep.Status(v.host.Clock()).First, func(pos record.Pos, err error) {
 		if err != nil {
 			v.logr.Debug("records cannot be borrowed", "seq", seq+1, "err", err)
 		}
@@ -109,23 +109,23 @@ func (v *Volume) borrowPosition(seq record.Seq) {
 	})
 }
 
-// travelAdapter implements transfer.Volume and transfer.Lenders.
-type travelAdapter struct{ *Volume }
+// transferAdapter implements transfer.Volume and transfer.Lenders.
+type transferAdapter struct{ *Volume }
 
-func (v travelAdapter) Consistent() bool          { return v.published.consistent.Load() }
-func (v travelAdapter) Others() []record.ServerID { return v.host.Links.Others() }
-func (v travelAdapter) Restream()                 { v.host.Links.Restream(peerAdapter{v.Volume}) }
+func (v transferAdapter) Consistent() bool          { return v.published.consistent.Load() }
+func (v transferAdapter) Others() []record.ServerID { return v.host.Links.Others() }
+func (v transferAdapter) Restream()                 { v.host.Links.Restream(peerAdapter{v.Volume}) }
 
-func (v travelAdapter) Link(id record.ServerID) (linked, plain bool) {
+func (v transferAdapter) Link(id record.ServerID) (linked, plain bool) {
 	l := v.host.Links.To(id)
 	return l != nil, l != nil && !l.Private()
 }
 
-func (v travelAdapter) Lost(b snapshot.Snapshot) {
+func (v transferAdapter) Lost(b snapshot.Snapshot) {
 	v.PostNote(&replica.Note{Text: replica.NoteSnapshotLost, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq)}, Warn: true})
 }
 
-func (v travelAdapter) Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
+func (v transferAdapter) Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
 	l := v.host.Links.To(peer)
 	if l == nil {
 		return nil, fmt.Errorf("server %s is away", peer)
@@ -133,4 +133,4 @@ func (v travelAdapter) Borrow(ctx context.Context, peer record.ServerID, from, t
 	return v.transfers.mender.Borrow(ctx, l, from, to, bytesMax)
 }
 
-func (v travelAdapter) Go(f func(context.Context)) { v.jobs.Go(f) }
+func (v transferAdapter) Go(f func(context.Context)) { v.jobs.Go(f) }

@@ -47,9 +47,9 @@ func (v *Volume) awaitsActivation() bool {
 
 // CommitStandby replaces the state whose Seq next has, in one record with a change of snapshots, and returns the
 // stored state once that is applied here. Only the master may call it. basis may be nil.
-func (v *Volume) CommitStandby(ctx context.Context, next writers.Standby, b writers.Snapshot, basis *writers.Basis) (*writers.Standby, error) {
+func (v *Volume) CommitStandby(ctx context.Context, next writers.Standby, b writers.Snapshot, precondition *writers.Precondition) (*writers.Standby, error) {
 	_, err := v.Command(ctx, func(id uint64) replica.Event {
-		return replica.Snapshot{ID: id, Snapshot: b, Basis: basis, Standby: &next}
+		return replica.Snapshot{ID: id, Snapshot: b, Precondition: precondition, Standby: &next}
 	})
 	if err != nil {
 		return nil, err

@@ -18,12 +18,12 @@ import (
 
 // State is a volume on this server, as of the loop's last round.
 type State struct {
-	Roster    roster.Roster  // in force if Serving; zero before the volume's creation
-	Accepted  *roster.Roster // the newest that this server has accepted; read-only
-	Epoch     record.Epoch   // that this server leads or follows
-	Committed record.Seq     // the highest number that this server knows to be committed
-	Size      int64          // in bytes
-	Table     string         // the name in the [[volume]] table that created the volume, or ""
+	Roster      roster.Roster  // in force if Serving; zero before the volume's creation
+	Accepted    *roster.Roster // the newest that this server has accepted; read-only
+	Epoch       record.Epoch   // that this server leads or follows
+	Committed   record.Seq     // the highest number that this server knows to be committed
+	Size        int64          // in bytes
+	SectionName string         // the name in the [[volume]] table that created the volume, or ""
 
 	Leads   bool // this server appears to be the master
 	Serving bool // it has also begun to serve, and has not failed
@@ -33,9 +33,9 @@ type State struct {
 	HasCopy    bool // clients may open it here; witnesses and removed members have no copy
 	Serves     bool // that copy has neither failed nor stopped
 	Consistent bool // the image is the state after some record
-	// Stranded means that the other servers continue without this one, because its disk is full or hangs. It then
+	// ExcludedForDisk means that the other servers continue without this one, because its disk is full or hangs. It then
 	// serves only stale reads.
-	Stranded bool
+	ExcludedForDisk bool
 }
 
 // State returns the volume's state without blocking, even if the loop hangs. A round that ends meanwhile may show in
@@ -47,12 +47,12 @@ func (v *Volume) State() State {
 	st := State{
 		Roster: now.Roster, Accepted: p.roster.Load(), Epoch: *p.epoch.Load(), Committed: p.committed(), Size: p.size.Load(),
 		Serving: now.Serving && !failed,
-		Witness: v.witness, HasCopy: p.hasCopy.Load(), Consistent: p.consistent.Load(), Stranded: p.stranded.Load(),
+		Witness: v.witness, HasCopy: p.hasCopy.Load(), Consistent: p.consistent.Load(), ExcludedForDisk: p.excludedForDisk.Load(),
 	}
 	st.Leads, st.Leased = st.Epoch.Server == v.host.ID, st.Serving && leased
 	st.Serves = st.HasCopy && !failed && !clock.IsClosed(v.loopDone)
-	if v.opt.Table || v.opt.UUID.IsZero() {
-		st.Table = v.names.Load().first
+	if v.opt.FromSection || v.opt.UUID.IsZero() {
+		st.SectionName = v.names.Load().first
 	}
 	return st
 }
@@ -60,28 +60,28 @@ func (v *Volume) State() State {
 // published is the state machine's position. The loop updates it before it executes a round's effects, so it
 // reflects a commit before any client or peer learns of it.
 type published struct {
-	commit     atomic.Uint64
-	floor      atomic.Uint64
-	lease      atomic.Int64 // replica.Time; 0: none
-	size       atomic.Int64
-	mixedSeq   atomic.Uint64 // Replica.Mixed
-	consistent atomic.Bool   // the image is the state after some record, so stale=ok may read it
-	hasCopy    atomic.Bool   // this server has a copy to export
-	stranded   atomic.Bool   // replica.Stranded
-	alone      atomic.Bool   // no other server could serve a read
-	split      atomic.Bool   // this server knows of a split brain
-	hasAsync   atomic.Bool   // the volume has an asynchronous copy
-	rested     atomic.Bool   // replica.Rested
-	read       atomic.Bool   // a client has read under the lease; the loop resets it
-	epoch      atomic.Pointer[record.Epoch]
-	vow        atomic.Pointer[record.Epoch]     // sent to peers at a graceful stop
-	rollback   atomic.Pointer[writers.Rollback] // the pending rollback, or nil
-	keepsOut   atomic.Bool                      // a rollback is about to begin
-	standby    atomic.Pointer[writers.Standby]
-	fills      atomic.Pointer[writers.Fills]
-	roster     atomic.Pointer[roster.Roster]
-	circle     atomic.Pointer[circle]
-	standing   atomic.Pointer[standing]
+	commit          atomic.Uint64
+	floor           atomic.Uint64
+	lease           atomic.Int64 // replica.Time; 0: none
+	size            atomic.Int64
+	mixedSeq        atomic.Uint64 // Replica.Mixed
+	consistent      atomic.Bool   // the image is the state after some record, so stale=ok may read it
+	hasCopy         atomic.Bool   // this server has a copy to export
+	excludedForDisk atomic.Bool   // replica.ExcludedForDisk
+	alone           atomic.Bool   // no other server could serve a read
+	split           atomic.Bool   // this server knows of a split brain
+	hasAsync        atomic.Bool   // the volume has an asynchronous copy
+	wasQuiescent    atomic.Bool   // replica.WasQuiescent
+	read            atomic.Bool   // a client has read under the lease; the loop resets it
+	epoch           atomic.Pointer[record.Epoch]
+	vow             atomic.Pointer[record.Epoch]     // sent to peers at a graceful stop
+	rollback        atomic.Pointer[writers.Rollback] // the pending rollback, or nil
+	keepsOut        atomic.Bool                      // a rollback is about to begin
+	standby         atomic.Pointer[writers.Standby]
+	fills           atomic.Pointer[writers.Fills]
+	roster          atomic.Pointer[roster.Roster]
+	neededPeers     atomic.Pointer[neededPeers]
+	standing        atomic.Pointer[standing]
 
 	// These change with the journal batch that stores them.
 	uuid   atomic.Pointer[record.VolumeID] // nil until the volume is created
@@ -115,10 +115,10 @@ func (p *published) update(rep *replica.Replica) {
 	}
 	p.consistent.Store(rep.StaleReadable())
 	p.alone.Store(rep.Alone())
-	p.rested.Store(rep.Rested())
+	p.wasQuiescent.Store(rep.WasQuiescent())
 	p.split.Store(rep.Split())
 	p.hasAsync.Store(rep.HasAsync())
-	p.stranded.Store(rep.Stranded())
+	p.excludedForDisk.Store(rep.ExcludedForDisk())
 	p.hasCopy.Store(rep.HasCopy())
 	p.size.Store(rep.Size())
 	p.rollback.Store(rep.Rollback())
@@ -143,20 +143,20 @@ func (p *published) committed() record.Seq { return record.Seq(p.commit.Load()) 
 // hasLease reports whether this server is a serving master. The lease may have expired.
 func (p *published) hasLease() bool { return p.lease.Load() != 0 }
 
-// circle is the set of servers that a volume greets on every new link.
-type circle struct {
+// neededPeers is the set of servers that a volume greets on every new link.
+type neededPeers struct {
 	ids []record.ServerID
 	all bool
 }
 
-// updateCircle copies the circle of rep, and reports whether it has changed.
-func (p *published) updateCircle(rep *replica.Replica) bool {
+// updateNeededPeers copies the circle of rep, and reports whether it has changed.
+func (p *published) updateNeededPeers(rep *replica.Replica) bool {
 	var scratch [2 * replica.MembersMax]record.ServerID
-	ids, all := rep.Circle(scratch[:0])
-	if c := p.circle.Load(); c != nil && c.all == all && slices.Equal(c.ids, ids) {
+	ids, all := rep.NeededPeers(scratch[:0])
+	if c := p.neededPeers.Load(); c != nil && c.all == all && slices.Equal(c.ids, ids) {
 		return false
 	}
-	p.circle.Store(&circle{append([]record.ServerID(nil), ids...), all})
+	p.neededPeers.Store(&neededPeers{append([]record.ServerID(nil), ids...), all})
 	return true
 }
 

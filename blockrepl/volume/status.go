@@ -95,9 +95,9 @@ func (v *Volume) Local() Local {
 		Retry: reopenMax, Counters: map[string]uint64{"resync_bytes": v.transfers.answerer.Sent(), "records_mended": v.transfers.mender.Count(),
 			"resync_queries_dropped": v.transfers.answerer.Dropped()},
 	}
-	l.Snapshots, l.SnapshotFindings = v.travels.Status()
+	l.Snapshots, l.SnapshotFindings = v.snapshotTransfers.Status()
 	v.adviseRestore(l.SnapshotFindings)
-	l.Counters["bookmark_bytes_fetched"] = v.travels.Received()
+	l.Counters["bookmark_bytes_fetched"] = v.snapshotTransfers.Received()
 	l.Counters["image_reads_failed"] = l.Unreadable.Reads + v.readErrors.lost.Load()
 	if why := v.fault.openErr.Load(); why != nil {
 		l.Late, l.DiskNext, l.DiskFault = v.explainClosed(*why)
@@ -265,7 +265,7 @@ func (v *Volume) UnreadableFor() record.ServerID { return v.unreadable().Stuck }
 
 // MoveWaits returns why a planned move has not ended although its new member is in sync, or "". next is set if the
 // operator must act.
-func (v *Volume) MoveWaits() (why, next string) { return v.travels.MoveWaits() }
+func (v *Volume) MoveWaits() (why, next string) { return v.snapshotTransfers.MoveWaits() }
 
 // CollectTimings sends the volume's latency histograms to ch.
 func (v *Volume) CollectTimings(ch chan<- prometheus.Metric) {

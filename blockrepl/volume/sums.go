@@ -37,7 +37,7 @@ func (v *Volume) openSums(start *saved.Start) {
 		_ = v.host.Data.Sums.Remove(v.log.Load().Volume()) // they would be outdated
 		return
 	}
-	unused := !v.opt.Drafted && (start.Hard.State.Epoch.IsZero() || v.Image.Blank() && (start.Last.Seq == 0 || v.awaitsResync(start)))
+	unused := !v.opt.Staged && (start.Hard.State.Epoch.IsZero() || v.Image.Blank() && (start.Last.Seq == 0 || v.awaitsResync(start)))
 	samples := start.Hard.Image
 	if m := start.Hard.Resync; m != nil && m.Target == 0 && m.Known != nil {
 		samples = m.Known.Image // sums from before the known state would vouch for an old copy of the image

@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 )
 
-// Comes from: a timer, once a second, or less often during a rest (lull.go). Does: disconnects clients whose requests
+// Comes from: a timer, once a second, or less often during a rest (idle.go). Does: disconnects clients whose requests
 // wait too long, looks for clients that clash, and drives the volume's housekeeping. Goes to: the connections, the log
 // and the status.
 
@@ -23,7 +23,7 @@ func (v *Volume) runSweep(ctx context.Context) {
 	defer t.Stop()
 	for {
 		every := sweepEvery
-		if v.dozes() {
+		if v.maySweepLate() {
 			every = jobs.Lengthen(sweepEvery, v.host.stride())
 		}
 		t.Reset(clock.UntilBeat(v.host.Clock().Sub(v.host.Began), every))
@@ -37,8 +37,8 @@ func (v *Volume) runSweep(ctx context.Context) {
 		v.clients.detectClash()
 		v.reporter.flushLog()
 		v.reporter.emitStall()
-		v.timeline.Sweep()
-		v.travels.Sweep()
+		v.pointInTime.Sweep()
+		v.snapshotTransfers.Sweep()
 		v.sweepArchiver()
 		v.Scrubber.Tick()
 		if v.Image != nil && v.host.hasRealFiles() {

@@ -119,7 +119,7 @@ func (r resyncAdapter) Applying() record.Seq { return r.v.Applier.Applying() }
 // The receiving side of a resync.
 
 func (r resyncAdapter) Overwriting(ctx context.Context) error {
-	r.v.travels.LearnList(ctx)
+	r.v.snapshotTransfers.LearnList(ctx)
 	return r.v.describe(ctx)
 }
 
@@ -139,24 +139,24 @@ func (r resyncAdapter) Copied() []saved.Sample {
 	return r.v.sampler.Take()
 }
 
-// order starts or stops a resync for the state machine.
-func (v *Volume) order(o *replica.ResyncOrder) {
+// submitResync starts or stops a resync for the state machine.
+func (v *Volume) submitResync(o *replica.ResyncTask) {
 	if !o.Stop {
 		v.imageGen.Add(1)
 	}
 	resets := v.in.journalResets()
 	link := v.host.Links.To(o.To)
 	listsChanges := link == nil || link.Can(wire.CanListChanges) // without a link the order is about to be withdrawn
-	order := resync.Order{
-		ResyncOrder: *o,
-		Gate:        v.Share.NewGate(rankOf(v.rep.Roster(), v.host.ID)),
-		Ask:         func(q *wire.HashQuery) { v.host.Links.Send(o.To, o.Session, v.tag, q) },
-		Helpers:     v.helpers(o.To, listsChanges),
-		Record:      v.changes,
-		Report:      func(p replica.ResyncProgress) { v.in.postIf(resets, p) },
+	task := resync.Task{
+		ResyncTask: *o,
+		Gate:       v.Share.NewGate(rankOf(v.rep.Roster(), v.host.ID)),
+		Ask:        func(q *wire.HashQuery) { v.host.Links.Send(o.To, o.Session, v.tag, q) },
+		Helpers:    v.helpers(o.To, listsChanges),
+		Record:     v.changes,
+		Report:     func(p replica.ResyncProgress) { v.in.postIf(resets, p) },
 		Doubted: func(why error) {
 			v.logr.Info("the resync compares the whole image", "reason", why)
-			v.in.postIf(resets, replica.ResyncProgress{Order: o.ID, Doubted: true})
+			v.in.postIf(resets, replica.ResyncProgress{Task: o.ID, Doubted: true})
 		},
 		Failed: func(err error) {
 			if _, ofImage := errors.AsType[*image.Error](err); ofImage {
@@ -168,12 +168,12 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 		},
 	}
 	if listsChanges {
-		order.AskBlocks = func(q *wire.BlockQuery) { v.host.Links.Send(o.To, o.Session, v.tag, q) }
-		order.AskChanges = func(ctx context.Context, q resync.ChangeQuery) (resync.ChangePage, error) {
+		task.AskBlocks = func(q *wire.BlockQuery) { v.host.Links.Send(o.To, o.Session, v.tag, q) }
+		task.AskChanges = func(ctx context.Context, q resync.ChangeQuery) (resync.ChangePage, error) {
 			return v.askChanges(ctx, o.To, q)
 		}
 	}
-	v.transfers.copier.Order(order)
+	v.transfers.copier.Submit(task)
 }
 
 // helpers returns the linked copies in sync, other than the master. With scattered it returns only those that answer

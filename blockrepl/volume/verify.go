@@ -48,7 +48,7 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (report cli
 	}
 	work := v.BeginWork("verify", v.Image.Size())
 	defer work.End()
-	if report, err = v.Scrubber.Verify(ctx, scrub.Order{Choice: choice, Reach: work.Reach}); err != nil {
+	if report, err = v.Scrubber.Verify(ctx, scrub.VerifyOptions{Choice: choice, Reach: work.Reach}); err != nil {
 		return report, fmt.Errorf("verify volume %q: %w", v.Name(), err)
 	}
 	report.Volume, report.AcceptedBytes = v.Name(), accepted

@@ -87,29 +87,29 @@ type Volume struct {
 	becomesCopy bool          // openCopy was called
 
 	// The image. imageGen grows whenever anything but a record changes it; reads in flight are then repeated.
-	imageGen     atomic.Uint64
-	thin         atomic.Pointer[thinImage] // nil unless package lvm holds it
-	witness      bool                      // there is no image, since this server holds no data of the volume
-	scanning     atomic.Bool               // scanBlank is running
-	initializing atomic.Bool               // an init or a restore is running, so the content is incomplete
-	sampler      *apply.Sampler
-	changes      *changes.Record // nil without an image
-	file         *imageWatch
-	FreeSpace    *space.Account
-	Past         *snapshot.Past // nil without an image
+	imageGen      atomic.Uint64
+	thin          atomic.Pointer[thinImage] // nil unless package lvm holds it
+	witness       bool                      // there is no image, since this server holds no data of the volume
+	scanning      atomic.Bool               // scanBlank is running
+	initializing  atomic.Bool               // an init or a restore is running, so the content is incomplete
+	sampler       *apply.Sampler
+	changes       *changes.Record // nil without an image
+	file          *imageWatch
+	FreeSpace     *space.Account
+	SnapshotStore *snapshot.Store // nil without an image
 
 	// Commands and background work.
-	results        pending.Answers[replica.Result]
-	sizing         sizing
-	vacancy        vacancy
-	identityChecks identityChecks
-	transfers      transfers
-	Scrubber       *scrub.Scrubber
-	timeline       *pointintime.Timeline
-	travels        travels
-	archiver       *archiver.Switch // nil without an image
-	activity       activity
-	Share          *pacer.Volume // paces its clients and its copiers
+	results           pending.Answers[replica.Result]
+	sizing            sizing
+	vacancy           vacancy
+	identityChecks    identityChecks
+	transfers         transfers
+	Scrubber          *scrub.Scrubber
+	pointInTime       *pointintime.Service
+	snapshotTransfers snapshotTransfers
+	archiver          *archiver.Switch // nil without an image
+	activity          activity
+	Share             *pacer.Volume // paces its clients and its copiers
 
 	// For the status, the metrics and the log.
 	reporter      reporter
@@ -173,10 +173,10 @@ func (v *Volume) assemble(saved saved.Start) {
 	h.Data.HighWater.Drop(datadir.NameID(v.names.Load().first)) // written by versions before 0.2.0; the file has one slot per volume
 	saved.Image.At = saved.Hard.Checkpoint
 	v.newPipeline(&saved)
-	v.timeline, v.travels = v.newTimeline(), v.newTravels()
-	v.timeline.NoteInSync(saved.Hard.State.InSync)
-	v.travels.NoteRoster(&saved.Hard.State.Roster)
-	v.timeline.NoteSettings(saved.Hard.State.Settings)
+	v.pointInTime, v.snapshotTransfers = v.newPointInTime(), v.newSnapshotTransfers()
+	v.pointInTime.NoteInSync(saved.Hard.State.InSync)
+	v.snapshotTransfers.NoteRoster(&saved.Hard.State.Roster)
+	v.pointInTime.NoteSettings(saved.Hard.State.Settings)
 	v.throttle.Adopt(&saved.Hard.State.Roster)
 	epochs := slices.Clone(saved.Hard.Epochs)
 	v.published.epochs.Store(&epochs)
@@ -186,7 +186,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	saved.Free, saved.Image.Bytes = now.Free, now.Image.Bytes
 	cfg := replica.Config{
 		Self: h.ID, Incarnation: h.Data.Identity.Incarnation, PeerTimeout: h.PeerTimeout,
-		First: opt.Servers[0], Absent: opt.Absent, Drafted: opt.Drafted, OpBase: h.Rand() >> 16, Linger: applyLinger, RestAfter: restTimeouts * h.PeerTimeout, Imageless: v.witness, KeepsSnapshots: true, Say: explain.Detail,
+		First: opt.Servers[0], Absent: opt.Absent, Staged: opt.Staged, OpBase: h.Rand() >> 16, Linger: applyLinger, QuiesceAfter: quiesceTimeouts * h.PeerTimeout, Imageless: v.witness, KeepsSnapshots: true, Say: explain.Detail,
 		Create: wire.State{
 			Roster: roster.Roster{
 				Members: opt.members(),
@@ -197,7 +197,7 @@ func (v *Volume) assemble(saved saved.Start) {
 		},
 	}
 	if opt.UUID.IsZero() { // defined by a table, and possibly created long ago
-		cfg.Outside, cfg.Await = h.JudgeTable(opt)
+		cfg.Outside, cfg.Await = h.JudgeSection(opt)
 	}
 	v.clients.init(v)
 	v.rep = replica.New(cfg, saved, h.Clock())
@@ -205,7 +205,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	v.Scrubber = v.newScrubber()
 	v.transfers.init(v)
 	v.publish()
-	v.published.updateCircle(v.rep)
+	v.published.updateNeededPeers(v.rep)
 }
 
 // start starts the goroutines.
@@ -216,13 +216,13 @@ func (v *Volume) start() {
 		v.jobs.Go(func(context.Context) { run() }) // stop closes them first
 	}
 	v.jobs.Go(v.runSweep)
-	if v.opt.Drafted && v.Image != nil {
+	if v.opt.Staged && v.Image != nil {
 		v.Checkpointer.Ask(1) // a swapped image goes undetected until the first checkpoint
 	}
 	if v.scanning.Load() {
 		v.jobs.Go(v.scanBlank)
 	}
-	v.travels.Start()
+	v.snapshotTransfers.Start()
 	go func() {
 		defer close(v.loopDone)
 		v.runLoop()
@@ -376,7 +376,7 @@ func (v *Volume) stop(running bool) {
 		v.Applier.Close()
 		v.Checkpointer.Close()
 		v.jobs.Stop()
-		v.travels.Close()
+		v.snapshotTransfers.Close()
 		if v.archiver != nil {
 			v.archiver.Close()
 		}
@@ -389,8 +389,8 @@ func (v *Volume) stop(running bool) {
 	if v.Image == nil {
 		return
 	}
-	if v.Past != nil {
-		v.Past.Close()
+	if v.SnapshotStore != nil {
+		v.SnapshotStore.Close()
 	}
 	if err := v.Image.Close(); err != nil {
 		v.logr.Warn("image not closed", "err", err)

@@ -207,8 +207,8 @@ func addArchivedNotes(s *clusterState, notes map[string]string, archived func() 
 			continue
 		}
 		r, _ := archivedRecord(archived(), v.UUID)
-		if r == nil && slices.ContainsFunc(archived(), func(a client.ArchiveVolume) bool { return a.Volume == wholeName(v) }) {
-			r, _ = archivedRecord(archived(), resolve(wholeName(v)))
+		if r == nil && slices.ContainsFunc(archived(), func(a client.ArchiveVolume) bool { return a.Volume == finalName(v) }) {
+			r, _ = archivedRecord(archived(), resolve(finalName(v)))
 		}
 		if r != nil {
 			notes[v.UUID] = r.String()

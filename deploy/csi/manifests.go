@@ -33,7 +33,7 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 	holders, unmatched := map[string][]string{}, slices.Clone(patterns)
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
-		r, err := parseRecord(notes[v.UUID], wholeName(v))
+		r, err := parseRecord(notes[v.UUID], finalName(v))
 		if r != nil && r.Cut {
 			err = errCut
 		}
@@ -83,8 +83,8 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 	return chosen, remarks, errors.Join(problems...)
 }
 
-// wholeName returns the name that a volume has once it is restored or cloned.
-func wholeName(v *client.ClusterVolume) string {
+// finalName returns the name that a volume has once it is restored or cloned.
+func finalName(v *client.ClusterVolume) string {
 	return strings.TrimSuffix(v.Name, client.PartialSuffix)
 }
 

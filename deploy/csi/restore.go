@@ -122,7 +122,7 @@ func (c *command) holdersOf(ctx context.Context, claim, except string) (names []
 	}
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
-		if r, _ := parseRecord(notes[v.UUID], wholeName(v)); r != nil && r.bound() && r.claimName() == claim && v.Name != except {
+		if r, _ := parseRecord(notes[v.UUID], finalName(v)); r != nil && r.bound() && r.claimName() == claim && v.Name != except {
 			names = append(names, v.Name)
 		}
 	}

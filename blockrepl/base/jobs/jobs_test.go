@@ -169,19 +169,19 @@ func TestCanceledStepHasNotFailedAndNothingRunsAfterStop(t *testing.T) {
 	})
 }
 
-func TestJobDozesOnlyDuringALull(t *testing.T) {
+func TestIdleJobSlowsDownOnlyWithAnIdleFactor(t *testing.T) {
 	inLab(t, func(l *lab) {
 		var j atomic.Pointer[Job]
 		j.Store(l.Add(Kind{Name: "k", Every: 2 * time.Second}, func(ctx context.Context) error {
-			j.Load().Doze()
+			j.Load().MarkIdle()
 			return l.step("", 0, nil)(ctx)
 		}))
 		l.want(5*time.Second, "2 4")
-		l.Lull(5)
+		l.SetIdleFactor(5)
 		l.want(22*time.Second, "6 16 26")
-		l.Lull(1000)
-		l.want(LullPauseMax+10*time.Second, "36 66")
-		l.Lull(1)
+		l.SetIdleFactor(1000)
+		l.want(IdlePauseMax+10*time.Second, "36 66")
+		l.SetIdleFactor(1)
 		l.want(4*time.Second, "67 68 70")
 	})
 }

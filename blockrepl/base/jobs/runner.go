@@ -14,7 +14,7 @@
 //	runner.go  Runner: the lifetime of jobs, and the limits
 //	job.go     Kind and Job: when a step runs
 //	queue.go   Queue
-//	lull.go    longer pauses while all volumes rest
+//	idle.go    longer pauses while all volumes rest
 //	list.go    progress, and the list for the operator
 package jobs
 
@@ -45,11 +45,11 @@ type Runner struct {
 type shared struct {
 	began time.Time
 
-	mu      sync.Mutex // guards the fields below, and the mutable ones of all Runners and Jobs
-	runners []*Runner
-	lines   map[string]*line // by Kind.Name
-	lull    int              // the factor of the present lull; at most 1 if there is none
-	dozing  []*Job
+	mu         sync.Mutex // guards the fields below, and the mutable ones of all Runners and Jobs
+	runners    []*Runner
+	lines      map[string]*line // by Kind.Name
+	idleFactor int              // the factor of the present lull; at most 1 if there is none
+	idleJobs   []*Job
 }
 
 // line holds the jobs of one kind that run, or wait for their turn.

@@ -22,17 +22,17 @@ type Neighbours struct {
 	equals         int    // the other copiers of the same rank
 	ranksBelow     int    // the lower ranks that are at work
 
-	restUntil time.Duration // the end of this copier's own rest
+	pauseUntil time.Duration // the end of this copier's own rest
 }
 
 // load is the recent past of one volume's clients, or of one copier.
 type load struct {
-	rank      Rank
-	quiet     tally
-	seenAt    time.Duration
-	busyUntil time.Duration
-	restUntil time.Duration // all stages of a copier rest together, or its clients would always meet one of them
-	listed    bool          // Invariant: set exactly if it is in crowd.busy
+	rank       Rank
+	quiet      tally
+	seenAt     time.Duration
+	busyUntil  time.Duration
+	pauseUntil time.Duration // all stages of a copier rest together, or its clients would always meet one of them
+	listed     bool          // Invariant: set exactly if it is in crowd.busy
 }
 
 // crowd is the recent past of all loads of a server. It is the server's one measure of how busy it is.
@@ -110,10 +110,10 @@ func (c *crowd) saw(now time.Duration, l *load, inFlight int64) (busy bool) {
 }
 
 // works notes that l is busy, and will be again after that rest.
-func (c *crowd) works(now time.Duration, l *load, rest time.Duration) {
-	l.seenAt, l.busyUntil = now, max(l.busyUntil, now+rest+busyFor)
-	if rest >= restMin {
-		l.restUntil = max(l.restUntil, now+rest)
+func (c *crowd) works(now time.Duration, l *load, pause time.Duration) {
+	l.seenAt, l.busyUntil = now, max(l.busyUntil, now+pause+busyFor)
+	if pause >= pauseMin {
+		l.pauseUntil = max(l.pauseUntil, now+pause)
 	}
 	if l.listed {
 		return
@@ -150,6 +150,6 @@ func (c *crowd) beside(now time.Duration, l *load) (n Neighbours) {
 		n.Busy++
 		n.busyAt = max(n.busyAt, o.seenAt)
 	}
-	n.ranksBelow, n.restUntil = bits.OnesCount8(below), l.restUntil
+	n.ranksBelow, n.pauseUntil = bits.OnesCount8(below), l.pauseUntil
 	return n
 }

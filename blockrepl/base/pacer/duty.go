@@ -46,12 +46,12 @@ func (d *duty) admit(now time.Duration, cost int64, n Neighbours) (again time.Du
 	switch {
 	case limit == 0:
 		d.owed, d.window, d.settled = 0, window{}, false
-	case now < n.restUntil:
-		return n.restUntil
-	case d.inFlight == 0 && d.owed >= restMin:
+	case now < n.pauseUntil:
+		return n.pauseUntil
+	case d.inFlight == 0 && d.owed >= pauseMin:
 		return now + d.owed
 	case d.inFlight == 0, now >= d.at+stalledAfter:
-	case d.owed >= restMin, d.inFlight+cost > limit:
+	case d.owed >= pauseMin, d.inFlight+cost > limit:
 		return d.at + stalledAfter
 	}
 	return 0
@@ -82,13 +82,13 @@ func (d *duty) done(now time.Duration, k ticket, n Neighbours) {
 	if k.cost > limit { // it had many reads and writes, and a client waited for only some of them
 		took = time.Duration(float64(took) * float64(limit) / float64(k.cost))
 	}
-	d.owed = min(d.owed+time.Duration(float64(worked)*restRatio(took, n)), owedMax)
+	d.owed = min(d.owed+time.Duration(float64(worked)*pauseRatio(took, n)), owedMax)
 }
 
 // stepGoal returns how long a step should take: as long as it earns no rest, within bounds.
 func stepGoal(n Neighbours) time.Duration {
 	free := time.Duration(lightPerStep * float64(time.Second) / max(1, n.requests()))
-	return min(max(free, turnGoal), lightGoal)
+	return min(max(free, timeSliceGoal), lightGoal)
 }
 
 // requests returns those of all clients, per second.
@@ -99,7 +99,7 @@ func (d *duty) learn(filled int64, took, goal time.Duration) {
 	was := d.window.doublings
 	d.window.learn(filled, took, goal)
 	switch {
-	case d.window.turns == 0:
+	case d.window.timeSlices == 0:
 		d.settled = false
 	case d.window.doublings < was:
 		d.settled = true
@@ -108,12 +108,12 @@ func (d *duty) learn(filled int64, took, goal time.Duration) {
 	}
 }
 
-// restRatio returns how long a copier rests for each unit of work, if its steps take that long.
+// pauseRatio returns how long a copier rests for each unit of work, if its steps take that long.
 //
 // A client's request waits in the same queues as a step, and no longer. Clients that make one request in two steps
 // thus lose at most half of their time, and need no rest. A client that loses more makes more requests, and more again
 // in each rest. Its rests therefore grow until it has half of its own rate, on any hardware.
-func restRatio(took time.Duration, n Neighbours) float64 {
+func pauseRatio(took time.Duration, n Neighbours) float64 {
 	use := min(1, max(0, n.requests()*took.Seconds()-lightPerStep)/(steadyPerStep-lightPerStep))
 	equals := float64(1 + n.equals)
 	if n.outranked {

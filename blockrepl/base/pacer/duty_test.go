@@ -225,7 +225,7 @@ func TestCatchUpYieldsButOutpacesItsOwnClients(t *testing.T) {
 	})
 }
 
-func TestLightClientCostsNoRestAndNoWindow(t *testing.T) {
+func TestLightClientCostsNoPauseAndNoWindow(t *testing.T) {
 	var d duty
 	var now time.Duration
 	for range 100 { // each step is a whole window, at 1 ms for a MiB

@@ -13,10 +13,10 @@ type Gate struct {
 	v    *Volume
 	load *load // shared by the stages of one copier
 
-	mu      sync.Mutex
-	turns   turns           // decides for clients
-	duty    *duty           // decides for a copier; nil for clients
-	waiting []chan struct{} // one for each blocked request; only the first asks for admission
+	mu         sync.Mutex
+	timeSlices timeSlices      // decides for clients
+	duty       *duty           // decides for a copier; nil for clients
+	waiting    []chan struct{} // one for each blocked request; only the first asks for admission
 }
 
 // Pass is a request in flight.
@@ -81,7 +81,7 @@ func (g *Gate) enter(ctx context.Context, cost int64) (Pass, error) {
 
 // tryLocked starts a request, or returns how long it must wait.
 func (g *Gate) tryLocked(cost int64) (p Pass, wait time.Duration) {
-	t := &g.turns
+	t := &g.timeSlices
 	if g.duty == nil && t.unhindered(cost) {
 		return Pass{g, t.start(cost)}, 0
 	}
@@ -113,18 +113,18 @@ func (p Pass) Leave() {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.duty == nil && g.turns.spent == 0 {
-		g.turns.done(0, p.ticket, Neighbours{})
+	if g.duty == nil && g.timeSlices.spent == 0 {
+		g.timeSlices.done(0, p.ticket, Neighbours{})
 		return
 	}
 	now, n := g.v.neighbours(g.load)
 	if g.duty == nil {
-		g.turns.done(now, p.ticket, n)
+		g.timeSlices.done(now, p.ticket, n)
 	} else {
 		g.duty.done(now, p.ticket, n)
 		g.v.works(g.load, g.duty.owed)
 	}
-	if g.turns.spent == 0 {
+	if g.timeSlices.spent == 0 {
 		g.wakeLocked()
 	}
 }
@@ -176,8 +176,8 @@ func (g *Gate) Serve(ctx context.Context, n int64, work func() error) error {
 // Served notes this server's part of a step that a peer drives and that must not wait, since later ones may wait for it.
 func (g *Gate) Served() { g.v.works(g.load, 0) }
 
-// Rest waits until the next step could start, or ctx ends.
-func (g *Gate) Rest(ctx context.Context) {
+// Pause waits until the next step could start, or ctx ends.
+func (g *Gate) Pause(ctx context.Context) {
 	p, _ := g.enter(ctx, 1) // the caller's next step sees the error
 	p.Leave()
 }

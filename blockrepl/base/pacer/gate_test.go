@@ -44,8 +44,8 @@ func TestMembersLearnOfQuietVolumesOnOtherServers(t *testing.T) {
 
 func TestStagesOfOneCopierAreNoRivals(t *testing.T) {
 	v := newServer().NewVolume(nil)
-	v.Refill.Served()
-	if _, n := v.neighbours(v.Refill.Stage().load); n.equals != 0 {
+	v.Populate.Served()
+	if _, n := v.neighbours(v.Populate.Stage().load); n.equals != 0 {
 		t.Errorf("a stage has %d rivals", n.equals)
 	}
 	if _, n := v.neighbours(v.NewGate(Restore).load); n.equals != 1 {
@@ -53,17 +53,17 @@ func TestStagesOfOneCopierAreNoRivals(t *testing.T) {
 	}
 }
 
-func TestStagesOfOneCopierRestTogether(t *testing.T) {
+func TestStagesOfOneCopierPauseTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := newServer().NewVolume(nil)
 		v.Hear(record.ServerID{'b'}, Neighbours{Writes: 3000})
-		end, _ := v.Refill.Step(t.Context(), windowMin)
-		time.Sleep(restMin)
+		end, _ := v.Populate.Step(t.Context(), windowMin)
+		time.Sleep(pauseMin)
 		end()
 		began := time.Now()
-		v.Refill.Stage().Rest(t.Context())
-		if waited := time.Since(began); waited != restMin {
-			t.Errorf("a stage began after %v of the other's rest of %v", waited, restMin)
+		v.Populate.Stage().Pause(t.Context())
+		if waited := time.Since(began); waited != pauseMin {
+			t.Errorf("a stage began after %v of the other's rest of %v", waited, pauseMin)
 		}
 	})
 }
@@ -94,8 +94,8 @@ func TestEveryRequestPassesOrIsCancelled(t *testing.T) {
 		all.Wait()
 		synctest.Wait()
 		for _, g := range gates {
-			if g.turns.inFlight != 0 || g.turns.spent != 0 || g.turns.stalled || len(g.waiting) != 0 || g.duty != nil && g.duty.inFlight != 0 {
-				t.Errorf("%d wait at an idle gate: %+v, %+v", len(g.waiting), g.turns, g.duty)
+			if g.timeSlices.inFlight != 0 || g.timeSlices.spent != 0 || g.timeSlices.stalled || len(g.waiting) != 0 || g.duty != nil && g.duty.inFlight != 0 {
+				t.Errorf("%d wait at an idle gate: %+v, %+v", len(g.waiting), g.timeSlices, g.duty)
 			}
 		}
 	})

@@ -18,29 +18,29 @@ const (
 	// windowMin and windowMax bound the cost of one turn.
 	windowMin = 1 << 20
 	windowMax = 64 << 20
-	// turnGoal is how long a turn should take at most, since a quiet write may wait for all of it.
-	turnGoal = 2500 * time.Microsecond
+	// timeSliceGoal is how long a turn should take at most, since a quiet write may wait for all of it.
+	timeSliceGoal = 2500 * time.Microsecond
 	// farAway is the duration of the fastest turn above which distance or a slow fsync may be the cause.
 	farAway = 6 * time.Millisecond
 	// relearnAfter is the number of turns after which the window starts again at windowMin.
 	relearnAfter = 128
-	// restMax bounds a rest, unless the turn itself took longer.
-	restMax = 100 * time.Millisecond
+	// pauseMax bounds a rest, unless the turn itself took longer.
+	pauseMax = 100 * time.Millisecond
 	// stalledAfter is how long a turn may go without a completion. Then all requests pass, because one of them may
 	// be the cure, such as a trim on a full disk.
 	stalledAfter = time.Second
 
 	// A copier's rests follow the number of requests that clients make in the time of one step. There are none up
-	// to lightPerStep, and they take half of the time from steadyPerStep on; see restRatio.
+	// to lightPerStep, and they take half of the time from steadyPerStep on; see pauseRatio.
 	lightPerStep, steadyPerStep = 0.5, 2.5
 	// lightGoal is how long a step should take at most beside clients whose requests are rare.
 	lightGoal = 10 * time.Millisecond
 	// outrankedParts: beside a higher rank, a rank gets one of that many parts of the time that clients leave.
 	outrankedParts = 8
-	// restMin is a copier's shortest rest; it works on until it owes that much. Each rest empties its pipeline,
+	// pauseMin is a copier's shortest rest; it works on until it owes that much. Each rest empties its pipeline,
 	// so several steps must fit between two. owedMax is its longest.
-	restMin = 12 * turnGoal
-	owedMax = time.Second
+	pauseMin = 12 * timeSliceGoal
+	owedMax  = time.Second
 	// wideWindows is how many windows a copier has in flight if no neighbour is quiet. Busy ones have several too.
 	wideWindows = 4
 	// pieces is the number of steps that share a window, so that the stages of a copier overlap.

@@ -38,8 +38,8 @@ func (s *Server) NewGate(rank Rank) *Gate {
 type Volume struct {
 	// Clients admits the writes that enter the volume at this server.
 	Clients Gate
-	// Refill admits those that the server makes itself, for a restore, a clone or a rollback.
-	Refill Gate
+	// Populate admits those that the server makes itself, for a restore, a clone or a rollback.
+	Populate Gate
 
 	s        *Server
 	report   func(Neighbours)
@@ -58,7 +58,7 @@ type heard struct {
 func (s *Server) NewVolume(report func(Neighbours)) *Volume {
 	v := &Volume{s: s, report: report, heard: map[record.ServerID]heard{}}
 	v.Clients.v, v.Clients.load = v, new(load)
-	v.Refill.v, v.Refill.load, v.Refill.duty = v, &load{rank: Restore}, new(duty)
+	v.Populate.v, v.Populate.load, v.Populate.duty = v, &load{rank: Restore}, new(duty)
 	return v
 }
 
@@ -72,8 +72,8 @@ func (v *Volume) NewGate(rank Rank) *Gate {
 }
 
 // Logged notes a batch for the journal, on a master or a slave. committed is the volume's commit number. refill is
-// set if the batch has passed a Refill gate, on any server.
-func (v *Volume) Logged(recs []*record.Record, committed record.Seq, refill bool) {
+// set if the batch has passed a Populate gate, on any server.
+func (v *Volume) Logged(recs []*record.Record, committed record.Seq, populate bool) {
 	var cost, n int64
 	for _, r := range recs {
 		if r.Kind == record.KindWrite {
@@ -85,8 +85,8 @@ func (v *Volume) Logged(recs []*record.Record, committed record.Seq, refill bool
 	}
 	switch {
 	case n == 0:
-	case refill:
-		v.works(v.Refill.load, 0)
+	case populate:
+		v.works(v.Populate.load, 0)
 	default:
 		// The earlier records that are in flight probably resemble these.
 		if last := recs[len(recs)-1].Seq; last > committed {
@@ -97,9 +97,9 @@ func (v *Volume) Logged(recs []*record.Record, committed record.Seq, refill bool
 }
 
 // works notes that a copier is at work, and will continue after that rest.
-func (v *Volume) works(l *load, rest time.Duration) {
+func (v *Volume) works(l *load, pause time.Duration) {
 	v.note(l, func(now time.Duration) bool {
-		v.s.crowd.works(now, l, rest)
+		v.s.crowd.works(now, l, pause)
 		return true
 	})
 }

@@ -23,7 +23,7 @@ import (
 // Cluster is a Balancer's view of the cluster.
 type Cluster interface {
 	View() directory.View
-	Survey(ctx context.Context) client.ClusterStatus
+	PollStatus(ctx context.Context) client.ClusterStatus
 	Promote(ctx context.Context, server, volume string, q client.PromoteRequest) (client.PromoteReport, error)
 }
 
@@ -74,7 +74,7 @@ func (k *Balancer) look(ctx context.Context) error {
 	if !k.plan.due || !view.Acting().Self {
 		return nil
 	}
-	if st := k.cluster.Survey(ctx); k.plan.now(now, allHealthy(&st)) {
+	if st := k.cluster.PollStatus(ctx); k.plan.now(now, allHealthy(&st)) {
 		k.spread(ctx, st.Moves())
 	}
 	return nil

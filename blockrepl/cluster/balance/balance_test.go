@@ -60,7 +60,7 @@ func (f *fake) View() (view directory.View) {
 
 func name(i int) string { return string(rune('0' + i)) }
 
-func (f *fake) Survey(context.Context) (st client.ClusterStatus) {
+func (f *fake) PollStatus(context.Context) (st client.ClusterStatus) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, id := range []string{"a", "b", "c"} {

@@ -86,14 +86,14 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 	o = o.WithDefaults(c.Host.DataDir)
 	e := c.Host.EntryOf(&o)
 	e.Placement, e.Absent, e.Template = o.Placement, o.Absent, o.Template
-	if err := c.Lifecycle.Muster(ctx, &e); err != nil {
+	if err := c.Lifecycle.ChooseInitialMembers(ctx, &e); err != nil {
 		return o, err
 	}
 	o.Servers, o.Absent = e.Servers, e.Absent
 	if o.History > 0 { // the master starts the history, even if this server dies first
 		e.Template.Settings = e.Template.Settings.With(roster.KeyHistory, o.History.String())
 	}
-	hold, err := c.Storage.BookForNew(ctx, &e, dryRun)
+	hold, err := c.Storage.ReserveForNew(ctx, &e, dryRun)
 	o.Warning = hold.Warning
 	if err != nil {
 		return o, lostRace{err}
@@ -138,7 +138,7 @@ func (c *Creator) place(ctx context.Context, o *volume.Options, e datadir.Entry,
 	if len(o.Servers) > 0 && !o.Near {
 		return nil
 	}
-	servers := c.Healer.Survey(ctx)
+	servers := c.Healer.PollLoads(ctx)
 	e.Placement, e.Template = o.Placement, o.Template
 	var err error
 	if rng := drawFor(o.Name); o.Near {

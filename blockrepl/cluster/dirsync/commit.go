@@ -81,7 +81,7 @@ func (d *Directory) CommitNames(ctx context.Context, force bool, claims []direct
 	if errors.Is(err, errCannotSave) {
 		return fmt.Errorf("%w: %w", ErrStored, err)
 	}
-	if err == nil && slices.ContainsFunc(entries, func(e directory.Entry) bool { now, ok := d.Table().Get(e.Key()); return ok && now.Overtakes(e) }) {
+	if err == nil && slices.ContainsFunc(entries, func(e directory.Entry) bool { now, ok := d.Metadata().Get(e.Key()); return ok && now.Overtakes(e) }) {
 		return ErrOvertaken
 	}
 	return err

@@ -43,7 +43,7 @@ type Host interface {
 // Directory is one server's copy of the cluster's directory. It is safe for concurrent use.
 type Directory struct {
 	opt             Options
-	table           atomic.Pointer[directory.Table] // replaced under mu
+	metadata        atomic.Pointer[directory.Metadata] // replaced under mu
 	merged          atomic.Bool
 	spreader, saver *jobs.Job
 	file            file          // owned by saver
@@ -55,7 +55,7 @@ type Directory struct {
 	watchers  []func()
 	peers     map[record.ServerID]*peer
 	comparing int
-	rest      time.Duration // the present pause between comparisons
+	pause     time.Duration // the present pause between comparisons
 	compareAt time.Duration
 	turn      uint64        // selects the peer of the next comparison
 	startEnds time.Duration // when AwaitPeers gives up; 0 before the first step of spreader
@@ -68,14 +68,14 @@ func Open(o Options) (*Directory, error) {
 	d := &Directory{opt: o, file: file{files: o.Files, path: Path(o.Data)},
 		peers: map[record.ServerID]*peer{}, unwritten: map[directory.Key]bool{}, heard: make(chan struct{})}
 	d.grants.Alive = func(c directory.Claimant) bool { return c.Server == o.ID || o.Host.Link(c.Server).Session == c.Session }
-	table, err := d.file.load(o.Logger)
+	metadata, err := d.file.load(o.Logger)
 	if err != nil {
 		return nil, err
 	}
-	if own, _ := table.Server(o.ID); own.Door && !o.Door { // no majority included it, so it joins the voters like a new server
+	if own, _ := metadata.Server(o.ID); own.Door && !o.Door { // no majority included it, so it joins the voters like a new server
 		d.file.size, d.file.merged = 0, false
 	}
-	d.table.Store(table)
+	d.metadata.Store(metadata)
 	d.merged.Store(d.file.merged)
 	d.endStart = sync.OnceFunc(func() { close(d.heard) })
 	d.saver = o.Jobs.Add(jobs.Kind{Name: "save directory", Routine: true, Retry: jobs.Steady(o.PeerTimeout), Warn: "cannot save the directory; retrying"}, d.save)
@@ -91,10 +91,10 @@ func (d *Directory) Close() {
 	}
 }
 
-// Table returns the present table.
-func (d *Directory) Table() *directory.Table { return d.table.Load() }
+// Metadata returns the present table.
+func (d *Directory) Metadata() *directory.Metadata { return d.metadata.Load() }
 
-// Watch has wake called after each change of Table or Merged. It runs under the Directory's lock, and must not block.
+// Watch has wake called after each change of Metadata or Merged. It runs under the Directory's lock, and must not block.
 func (d *Directory) Watch(wake func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -166,19 +166,19 @@ func (d *Directory) Merge(from record.ServerID, entries []directory.Entry) error
 
 // mergeLocked merges entries into the table, and returns the rows that changed.
 func (d *Directory) mergeLocked(entries []directory.Entry) []directory.Entry {
-	next, changed := d.Table().Merge(entries...)
+	next, changed := d.Metadata().Merge(entries...)
 	if len(changed) == 0 {
 		return nil
 	}
-	d.table.Store(next)
+	d.metadata.Store(next)
 	for _, e := range changed {
 		d.unwritten[e.Key()] = true
 		if e.Server != nil {
 			d.saver.Wake() // an emptied server learns from these entries whom it must wait for
 		}
 	}
-	if d.rest > d.opt.PeerTimeout {
-		d.rest, d.compareAt = d.opt.PeerTimeout, d.opt.Clock()+d.opt.PeerTimeout
+	if d.pause > d.opt.PeerTimeout {
+		d.pause, d.compareAt = d.opt.PeerTimeout, d.opt.Clock()+d.opt.PeerTimeout
 		d.spreader.Wake()
 	}
 	d.announceLocked()

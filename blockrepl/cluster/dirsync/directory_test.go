@@ -140,8 +140,8 @@ func TestCommitNeedsAMajorityOrForce(t *testing.T) {
 	inWorld(t, 3, func(w *world) {
 		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 		a.connect(false, b, c)
-		if err := a.Commit(w.t.Context(), false, volume(1, "v")); !is[*directory.NoMajorityError](err) || a.Table().Len() > 0 {
-			t.Fatalf("got %v and %d entries", err, a.Table().Len())
+		if err := a.Commit(w.t.Context(), false, volume(1, "v")); !is[*directory.NoMajorityError](err) || a.Metadata().Len() > 0 {
+			t.Fatalf("got %v and %d entries", err, a.Metadata().Len())
 		}
 		if err := errors.Join(a.Commit(w.t.Context(), true, volume(1, "v")), b.Commit(w.t.Context(), false, volume(2, "w"))); err != nil {
 			t.Fatal(err)
@@ -151,8 +151,8 @@ func TestCommitNeedsAMajorityOrForce(t *testing.T) {
 		}
 		a.connect(true, b, c)
 		for _, n := range w.nodes {
-			if n.Table().Len() != 2 {
-				t.Errorf("%s has %d entries after the links came up", n.id, n.Table().Len())
+			if n.Metadata().Len() != 2 {
+				t.Errorf("%s has %d entries after the links came up", n.id, n.Metadata().Len())
 			}
 		}
 	})
@@ -173,8 +173,8 @@ func TestCommitThatOnlyAPeerStoresIsNoRefusal(t *testing.T) {
 		a.start()
 		a.connect(true, b)
 		full.Store(true)
-		if err := a.Commit(w.t.Context(), false, volume(1, "v")); !errors.Is(err, ErrStored) || b.Table().Len() != 1 {
-			t.Errorf("got %v, and the peer has %d entries", err, b.Table().Len())
+		if err := a.Commit(w.t.Context(), false, volume(1, "v")); !errors.Is(err, ErrStored) || b.Metadata().Len() != 1 {
+			t.Errorf("got %v, and the peer has %d entries", err, b.Metadata().Len())
 		}
 	})
 }
@@ -194,7 +194,7 @@ func TestChangeCostsOneMessageAPeerAndPassesABrokenLink(t *testing.T) {
 		}
 		select {
 		case <-changed:
-		case <-time.After(2 * restTimeoutsMax * time.Second):
+		case <-time.After(2 * pauseTimeoutsMax * time.Second):
 			t.Error("the change has not reached the server without a link")
 		}
 	})
@@ -239,13 +239,13 @@ func TestDamagedFileIsRefilledBeforeItsServerCounts(t *testing.T) {
 			t.Fatal(err)
 		}
 		a.start()
-		if synctest.Wait(); a.Merged() || a.Table().Len() == 0 || a.Table().Len() == len(many) {
-			t.Fatalf("merged: %v, with %d entries", a.Merged(), a.Table().Len())
+		if synctest.Wait(); a.Merged() || a.Metadata().Len() == 0 || a.Metadata().Len() == len(many) {
+			t.Fatalf("merged: %v, with %d entries", a.Merged(), a.Metadata().Len())
 		}
 		a.connect(true, w.nodes...)
 		a.stop()
-		if a.start(); !a.Merged() || a.Table().Len() != len(many) {
-			t.Errorf("merged: %v, with %d entries", a.Merged(), a.Table().Len())
+		if a.start(); !a.Merged() || a.Metadata().Len() != len(many) {
+			t.Errorf("merged: %v, with %d entries", a.Merged(), a.Metadata().Len())
 		}
 	})
 }
@@ -281,13 +281,13 @@ func TestFormat1IsReadAndALaterOneIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, _ := d.Table().Server(record.MustServerID("b"))
-	if v := d.Table().Holders("old"); !d.Merged() || len(v) != 1 || v[0].Name != "v" || len(v[0].Members) != 1 || s.State != directory.Retired || !s.Draining ||
-		s.Place["zone"] != "z" || d.Table().Revokes(directory.Certificate{Serial: "1f", Name: "c"}) == nil {
+	s, _ := d.Metadata().Server(record.MustServerID("b"))
+	if v := d.Metadata().Holders("old"); !d.Merged() || len(v) != 1 || v[0].Name != "v" || len(v[0].Members) != 1 || s.State != directory.Retired || !s.Draining ||
+		s.Place["zone"] != "z" || d.Metadata().Revokes(directory.Certificate{Serial: "1f", Name: "c"}) == nil {
 		t.Errorf("read %+v and %+v", v, s)
 	}
-	if c, _ := d.Table().Credential(s.ID); c.Ends.Year() != 2031 || d.Table().Revokes(directory.Certificate{Role: "client", Name: "db", Issued: c.Issued}) == nil {
-		t.Errorf("read %+v and %+v", c, d.Table().Revocations())
+	if c, _ := d.Metadata().Credential(s.ID); c.Ends.Year() != 2031 || d.Metadata().Revokes(directory.Certificate{Role: "client", Name: "db", Issued: c.Issued}) == nil {
+		t.Errorf("read %+v and %+v", c, d.Metadata().Revocations())
 	}
 	if err := os.WriteFile(filepath.Join(dir, "directory"), appendLine(nil, line{Format: format + 1}), 0o600); err != nil {
 		t.Fatal(err)
@@ -331,12 +331,12 @@ func TestFormerDoorCountsLikeANewServer(t *testing.T) {
 }
 
 func TestStoredCordonIsRead(t *testing.T) {
-	table, err := Read("testdata/cordon", datadir.OSFiles{})
+	metadata, err := Read("testdata/cordon", datadir.OSFiles{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := directory.Cordon{Version: 3, Lasting: true, Until: time.Date(2031, 2, 3, 4, 5, 6, 0, time.UTC)}
-	if s, _ := table.Server(record.MustServerID("b")); s.Cordon != want {
+	if s, _ := metadata.Server(record.MustServerID("b")); s.Cordon != want {
 		t.Errorf("got %+v, want %+v", s.Cordon, want)
 	}
 }

@@ -3,7 +3,7 @@
 //
 // # Reading
 //
-// [Directory.Table] returns an immutable copy and takes no lock. It may lag behind the cluster;
+// [Directory.Metadata] returns an immutable copy and takes no lock. It may lag behind the cluster;
 // [Directory.Refresh] first asks half of the cluster. [Directory.Watch] reports its changes.
 //
 // # Writing

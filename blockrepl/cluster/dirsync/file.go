@@ -48,12 +48,12 @@ type file struct {
 }
 
 // Read returns the table in a data directory, for a program whose server does not run. Damaged lines are skipped.
-func Read(data string, files datadir.Files) (*directory.Table, error) {
+func Read(data string, files datadir.Files) (*directory.Metadata, error) {
 	return (&file{files: files, path: Path(data)}).load(slog.New(slog.DiscardHandler))
 }
 
 // load returns what is readable of the file.
-func (f *file) load(log *slog.Logger) (*directory.Table, error) {
+func (f *file) load(log *slog.Logger) (*directory.Metadata, error) {
 	var entries []directory.Entry
 	later := 0
 	err := f.scan(func(l line) {
@@ -75,8 +75,8 @@ func (f *file) load(log *slog.Logger) (*directory.Table, error) {
 			log.Warn("the file of the cluster's directory (its list of volumes and servers) is damaged; the other servers will refill it", "path", f.path, "err", err)
 		}
 	}
-	table, _ := new(directory.Table).Merge(entries...)
-	return table, nil
+	metadata, _ := new(directory.Metadata).Merge(entries...)
+	return metadata, nil
 }
 
 // scan calls each for the intact lines, and returns an error if there are others.
@@ -120,7 +120,7 @@ func appendLine(b []byte, l line) []byte {
 }
 
 // write makes t durable. Only the entries with the given keys have changed since the last call.
-func (f *file) write(t *directory.Table, keys map[directory.Key]bool, merged bool) (err error) {
+func (f *file) write(t *directory.Metadata, keys map[directory.Key]bool, merged bool) (err error) {
 	if t.Len() == 0 {
 		return nil
 	}
@@ -171,10 +171,10 @@ func (f *file) append(b []byte) error {
 // save writes the changes to the file. Those that arrive during one write share the next.
 func (d *Directory) save(context.Context) error {
 	d.mu.Lock()
-	table, merged, keys, flushed := d.Table(), d.Merged(), d.unwritten, d.flushed
+	metadata, merged, keys, flushed := d.Metadata(), d.Merged(), d.unwritten, d.flushed
 	d.unwritten, d.flushed = map[directory.Key]bool{}, nil
 	d.mu.Unlock()
-	err := d.file.write(table, keys, merged)
+	err := d.file.write(metadata, keys, merged)
 	for _, done := range flushed {
 		done <- err
 	}

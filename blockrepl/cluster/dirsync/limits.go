@@ -13,8 +13,8 @@ const (
 	unsentMax = 4096
 	// comparesMax bounds the peers from which a server fetches at once, so that an empty one fetches little twice.
 	comparesMax = 4
-	// restTimeoutsMax bounds the pause between comparisons while nothing changes, in peer timeouts.
-	restTimeoutsMax = 32
+	// pauseTimeoutsMax bounds the pause between comparisons while nothing changes, in peer timeouts.
+	pauseTimeoutsMax = 32
 	// answerTimeouts bounds the wait for a peer's answer, which may include an fsync, in peer timeouts.
 	answerTimeouts = 3
 	// outdatedMin is the number of outdated lines below which the file is never rewritten.

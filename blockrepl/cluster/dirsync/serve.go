@@ -65,7 +65,7 @@ func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request)
 	if q.Urgent {
 		d.saver.Wake()
 	}
-	t := d.Table()
+	t := d.Metadata()
 	r.Digest = t.Digest()
 	if q.Sums != nil {
 		r.Entries, r.Next = t.Differing(q.Sums, q.From, batchMax)
@@ -93,7 +93,7 @@ func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request)
 
 // wanted returns the volumes that a request needs to see and cannot name, up to batchMax: the latest removals of a
 // name, or the volumes of a server that is to be retired.
-func wanted(t *directory.Table, q *Request) (list []directory.Volume) {
+func wanted(t *directory.Metadata, q *Request) (list []directory.Volume) {
 	if q.Removed != "" {
 		list = t.Removals(q.Removed)
 	}
@@ -122,9 +122,9 @@ func (d *Directory) apply(from record.ServerID, q *Request) *directory.TakenErro
 		d.grants.Release(c)
 	}
 	for _, c := range q.Claims {
-		taken := d.grants.Check(d.Table(), c, d.opt.Clock())
+		taken := d.grants.Check(d.Metadata(), c, d.opt.Clock())
 		if q.Lasting {
-			taken = d.grants.Grant(d.Table(), c, directory.Claimant{Server: from, Session: d.opt.Host.Link(from).Session}, d.opt.Clock())
+			taken = d.grants.Grant(d.Metadata(), c, directory.Claimant{Server: from, Session: d.opt.Host.Link(from).Session}, d.opt.Clock())
 		}
 		if taken != nil {
 			return taken

@@ -80,8 +80,8 @@ func (d *Directory) spread(context.Context) error {
 	d.watchLinksLocked()
 	ids := slices.SortedFunc(maps.Keys(d.peers), record.ServerID.Compare)
 	if now >= d.compareAt {
-		d.rest = backoff.Between(d.opt.PeerTimeout, restTimeoutsMax*d.opt.PeerTimeout).Next(d.rest)
-		d.compareAt, d.turn = now+d.rest, d.turn+1
+		d.pause = backoff.Between(d.opt.PeerTimeout, pauseTimeoutsMax*d.opt.PeerTimeout).Next(d.pause)
+		d.compareAt, d.turn = now+d.pause, d.turn+1
 		if len(ids) > 0 {
 			p := d.peers[ids[d.turn%uint64(len(ids))]]
 			p.fetch, p.offer = true, true
@@ -115,7 +115,7 @@ func (d *Directory) noteMergedLocked() bool {
 
 func (d *Directory) sourceLocked(id record.ServerID) directory.Source {
 	p := d.peers[id]
-	switch s, _ := d.Table().Server(id); {
+	switch s, _ := d.Metadata().Server(id); {
 	case p != nil && p.intact:
 		return directory.Intact
 	case p != nil && p.fetched || id == d.opt.ID:
@@ -146,7 +146,7 @@ func (d *Directory) startExchangeLocked(id record.ServerID, p *peer) {
 func (d *Directory) exchange(ctx context.Context, to record.ServerID, p *peer, keys map[directory.Key]bool, fetch, offer bool) error {
 	var entries []directory.Entry
 	for key := range keys {
-		e, _ := d.Table().Get(key)
+		e, _ := d.Metadata().Get(key)
 		entries = append(entries, e)
 	}
 	intact, err := false, d.send(ctx, to, entries)
@@ -181,15 +181,15 @@ func (d *Directory) send(ctx context.Context, to record.ServerID, entries []dire
 func (d *Directory) compare(ctx context.Context, to record.ServerID, offer bool) (intact bool, err error) {
 	r, err := d.ask(ctx, to, &Request{})
 	intact = r.Counts
-	if err != nil || r.Digest == d.Table().Digest() {
+	if err != nil || r.Digest == d.Metadata().Digest() {
 		return intact, err
 	}
 	for from := 0; from < directory.Buckets; from = max(r.Next, from+1) {
-		if r, err = d.ask(ctx, to, &Request{Sums: new(d.Table().Sums()), From: from}); err != nil {
+		if r, err = d.ask(ctx, to, &Request{Sums: new(d.Metadata().Sums()), From: from}); err != nil {
 			return false, err
 		}
 	}
-	if offer && r.Digest != d.Table().Digest() {
+	if offer && r.Digest != d.Metadata().Digest() {
 		_, err = d.ask(ctx, to, &Request{Fetch: true})
 	}
 	return intact, err

@@ -12,7 +12,7 @@ import (
 
 // View returns the cluster's servers as this one sees them now. It does not block.
 func (d *Directory) View() directory.View {
-	t, ids := d.Table(), append(slices.Clone(d.opt.Host.Others()), d.opt.ID)
+	t, ids := d.Metadata(), append(slices.Clone(d.opt.Host.Others()), d.opt.ID)
 	for _, s := range t.Servers() { // the links may not know the newest yet
 		if s.State != directory.Retired {
 			ids = append(ids, s.ID)
@@ -27,9 +27,9 @@ func (d *Directory) View() directory.View {
 }
 
 // Sees returns one server of the View.
-func (d *Directory) Sees(id record.ServerID) directory.Seen { return d.see(d.Table(), id) }
+func (d *Directory) Sees(id record.ServerID) directory.Seen { return d.see(d.Metadata(), id) }
 
-func (d *Directory) see(t *directory.Table, id record.ServerID) directory.Seen {
+func (d *Directory) see(t *directory.Metadata, id record.ServerID) directory.Seen {
 	if id == d.opt.ID {
 		return directory.Seen{ID: id, Self: true, Votes: !d.opt.Door, Door: d.opt.Door}
 	}

@@ -44,7 +44,7 @@ const muteText = "it does not answer, or has a link without TLS"
 type action uint8
 
 const (
-	rest     action = iota
+	idle     action = iota
 	note            // change the settings
 	handOver        // to the server
 	fetch           // a copy to the server, and change the settings first
@@ -79,7 +79,7 @@ type stay struct {
 	admissions int
 	fitSince   time.Duration
 
-	ordered record.ServerID // the writer's host while the order of a copy to it is open, or zero
+	requested record.ServerID // the writer's host while the order of a copy to it is open, or zero
 }
 
 // retry spaces out the attempts at one server.
@@ -106,7 +106,7 @@ func (m *memory) decide(f *facts) step {
 	m.watch(f)
 	r, w := &f.status.Config.Roster, m.writer
 	p := promotionIn(r.Settings)
-	if s := m.review(f, p); s.action != rest {
+	if s := m.review(f, p); s.action != idle {
 		return s
 	}
 	var s step
@@ -124,7 +124,7 @@ func (m *memory) decide(f *facts) step {
 	default:
 		m.candidate = record.ServerID{}
 	}
-	if c := m.copy(f, p); s.action == rest && (c.action != rest || c.why != "") {
+	if c := m.copy(f, p); s.action == idle && (c.action != idle || c.why != "") {
 		return c
 	}
 	return s
@@ -143,7 +143,7 @@ func (m *memory) watch(f *facts) {
 		only = f.writers[0]
 	}
 	if only != m.writer || f.newest != m.newest {
-		m.writer, m.newest, m.since, m.ordered = only, f.newest, f.now, record.ServerID{}
+		m.writer, m.newest, m.since, m.requested = only, f.newest, f.now, record.ServerID{}
 	}
 }
 
@@ -267,7 +267,7 @@ func (m *memory) copy(f *facts, p promotion) step {
 	r, host := &f.status.Config.Roster, m.writer.host()
 	member, _ := r.Member(host)
 	if r.Settings.Follow() != roster.FollowCopy || host.IsZero() || member.Role == roster.Copy || member.Role == roster.Async {
-		m.ordered = record.ServerID{}
+		m.requested = record.ServerID{}
 		return step{}
 	}
 	if f.now-m.since < CopyAfter {
@@ -275,7 +275,7 @@ func (m *memory) copy(f *facts, p promotion) step {
 	}
 	var obstacle string
 	switch {
-	case m.ordered != host && slices.Contains(r.Evicted, host) && slices.ContainsFunc(fetchedIn(r.Settings, f.wall), entryOf(host)):
+	case m.requested != host && slices.Contains(r.Evicted, host) && slices.ContainsFunc(fetchedIn(r.Settings, f.wall), entryOf(host)):
 		obstacle = "a copy has moved there and away again within a day; to allow another: blockrepl volume set " + f.name + " follow=copy"
 	case f.status.State != health.Healthy:
 		obstacle = "the volume is " + string(f.status.State)
@@ -288,7 +288,7 @@ func (m *memory) copy(f *facts, p promotion) step {
 		if f.status.Config.Shared { // moving its tunnel could apply a write twice
 			s.keep = append(s.keep, m.writer.member)
 		}
-		if m.ordered != host {
+		if m.requested != host {
 			s.changes = fetched(r.Settings, host, f.wall)
 		}
 		return s
@@ -304,7 +304,7 @@ func (m *memory) took(s *step, now time.Duration, err error) {
 	case s.action == handOver:
 		m.handovers.extend(s.server, now, "the last attempt failed: "+err.Error())
 	case s.action == fetch && err == nil: // the order is repeated, since package heal gives it up after some failures
-		m.ordered = s.server
+		m.requested = s.server
 		m.fetches.extend(s.server, now, "the move has not started yet")
 	case s.action == fetch:
 		m.fetches.extend(s.server, now, err.Error())

@@ -59,29 +59,29 @@ func (f *Follower) Reason(id record.VolumeID) string {
 // round decides on each volume once, and waits for the steps.
 func (f *Follower) round(ctx context.Context) error {
 	list := f.look(ctx)
-	replies := f.survey(ctx, list)
+	replies := f.poll(ctx, list)
 	ctx, cancel := context.WithTimeout(ctx, stepsTimeout)
 	defer cancel()
 	var all sync.WaitGroup
 	defer all.Wait()
-	reasons, turns := map[record.VolumeID]string{}, make(chan struct{}, stepsMax)
+	reasons, slots := map[record.VolumeID]string{}, make(chan struct{}, stepsMax)
 	for _, l := range list {
 		f.complete(l, replies)
-		ordered := l.ordered
+		requested := l.requested
 		s := l.decide(&l.facts)
-		if ordered != l.ordered {
+		if requested != l.requested {
 			f.healer.WithdrawMove(l.ID())
 		}
-		if s.action == rest {
+		if s.action == idle {
 			reasons[l.ID()] = s.why
 			continue
 		}
 		all.Go(func() {
-			turns <- struct{}{}
+			slots <- struct{}{}
 			if ctx.Err() == nil {
 				f.take(ctx, l, &s)
 			}
-			<-turns
+			<-slots
 		})
 	}
 	f.mu.Lock()
@@ -98,7 +98,7 @@ func (f *Follower) look(ctx context.Context) (list []*looked) {
 		settings := now.Accepted.Settings
 		state, follows := f.volumes[id], settings.Follow() != roster.FollowOff
 		switch {
-		case state != nil && !follows && !state.ordered.IsZero():
+		case state != nil && !follows && !state.requested.IsZero():
 			f.healer.WithdrawMove(id)
 			continue
 		case !follows, state == nil && !now.Leads:
@@ -131,9 +131,9 @@ func (f *Follower) look(ctx context.Context) (list []*looked) {
 	})
 }
 
-// survey asks the servers that have an attachment, or that the operator promoted. Each gets one request. A writer at
+// poll asks the servers that have an attachment, or that the operator promoted. Each gets one request. A writer at
 // the master causes none.
-func (f *Follower) survey(ctx context.Context, list []*looked) map[record.ServerID]Reply {
+func (f *Follower) poll(ctx context.Context, list []*looked) map[record.ServerID]Reply {
 	wanted := map[record.ServerID][]record.VolumeID{}
 	for _, l := range list {
 		servers := map[record.ServerID]bool{promotionIn(l.facts.status.Config.Settings).master: true}
@@ -203,7 +203,7 @@ func (f *Follower) fetch(ctx context.Context, l *looked, s *step) error {
 		err = l.change(ctx, s.changes)
 	}
 	if err == nil {
-		f.healer.OrderMove(l.ID(), move, s.why)
+		f.healer.RequestMove(l.ID(), move, s.why)
 	}
 	return err
 }

@@ -126,7 +126,7 @@ func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
 			m.Slow = m.Trouble == "" && p.Role != roster.Witness && now-max(a.since, server.since) >= slowAfter
 		}
 		if m.Trouble != "" && server.Session == 0 {
-			m.Outage, m.Order = server.outage, h.stored.Orders[p.Server]
+			m.Outage, m.Command = server.outage, h.stored.Commands[p.Server]
 			if server.inOutage != 0 {
 				m.GraceLeft = min(outageWindow, f.Roster.HealAfter) - (now - server.inOutage)
 			}

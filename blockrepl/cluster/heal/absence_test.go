@@ -247,7 +247,7 @@ func TestFirstArbiterWarmsUpFromItsStart(t *testing.T) {
 
 // The master never sees this witness down, because it restarts between two rounds.
 func TestWitnessThatKeepsRestartingAtOnceIsReplaced(t *testing.T) {
-	for restarts, want := range map[int]Action{1: Rest, 400: Start} {
+	for restarts, want := range map[int]Action{1: Idle, 400: Start} {
 		s := newStage(t)
 		r := &s.status.Config.Roster
 		for i := range r.Members {

@@ -146,7 +146,7 @@ func (h *Healer) planLeaving(ctx context.Context, server string, cause roster.Ca
 			volumes = append(volumes, v.Volume)
 		}
 	}
-	return planned(placement.Drain(h.Survey(ctx), volumes, server, h.rng()), cause)
+	return planned(placement.Drain(h.PollLoads(ctx), volumes, server, h.rng()), cause)
 }
 
 func planned(plan []placement.Move, cause roster.Cause) []client.CopyMove {
@@ -162,9 +162,9 @@ func planned(plan []placement.Move, cause roster.Cause) []client.CopyMove {
 
 // Heal serves client.Client.Heal.
 func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.HealReport, err error) {
-	order, orders := OrderHealing, map[record.ServerID]Order{}
+	command, commands := CommandHealing, map[record.ServerID]Command{}
 	if q.AllVolumes {
-		order = OrderAll
+		command = CommandAll
 	}
 	for _, name := range q.Servers {
 		id, link, err := h.server(name)
@@ -174,27 +174,27 @@ func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.Hea
 		if link.Linked() {
 			return out, fmt.Errorf("server %s is running; to move its volumes away, type `blockrepl server drain %[1]s`", id)
 		}
-		orders[id] = order
+		commands[id] = command
 	}
 	out.Servers = []string{}
 	for _, s := range h.Servers.View() {
-		if orders[s.ID] != 0 || len(q.Servers) == 0 && !s.Linked() && !s.Door && h.Profile(s.ID).Maintenance == 0 {
-			orders[s.ID], out.Servers = order, append(out.Servers, s.ID.String())
+		if commands[s.ID] != 0 || len(q.Servers) == 0 && !s.Linked() && !s.Door && h.Profile(s.ID).Maintenance == 0 {
+			commands[s.ID], out.Servers = command, append(out.Servers, s.ID.String())
 		}
 	}
 	if q.DryRun {
-		out.Moves, out.Silent = h.planHeal(ctx, orders)
+		out.Moves, out.Silent = h.planHeal(ctx, commands)
 		return out, nil
 	}
-	out.Silent = askAll(ctx, h, orderRoute, h.reachable(), orders).Failed()
+	out.Silent = askAll(ctx, h, commandRoute, h.reachable(), commands).Failed()
 	return out, nil
 }
 
 // planHeal returns the moves that the orders would cause.
-func (h *Healer) planHeal(ctx context.Context, orders map[record.ServerID]Order) (moves []client.CopyMove, silent []string) {
-	for _, id := range slices.SortedFunc(maps.Keys(orders), record.ServerID.Compare) {
+func (h *Healer) planHeal(ctx context.Context, commands map[record.ServerID]Command) (moves []client.CopyMove, silent []string) {
+	for _, id := range slices.SortedFunc(maps.Keys(commands), record.ServerID.Compare) {
 		all, _, unheard := h.collect(ctx, Query{Member: id, Plan: true})
-		plan := h.planLeaving(ctx, id.String(), roster.Heal, all.Led, func(v Led) bool { return !v.Spared || orders[id] == OrderAll })
+		plan := h.planLeaving(ctx, id.String(), roster.Heal, all.Led, func(v Led) bool { return !v.Spared || commands[id] == CommandAll })
 		moves, silent = append(moves, plan...), unheard
 	}
 	return moves, silent
@@ -228,7 +228,7 @@ func (h *Healer) Level(ctx context.Context, q client.LevelRequest, attached func
 		v.Fixed = fixed
 		volumes, ids[v.Name] = append(volumes, v.Volume), v.ID
 	}
-	out := client.MoveReport{Moves: planned(placement.Level(h.Survey(ctx), volumes), roster.Balance), Silent: silent}
+	out := client.MoveReport{Moves: planned(placement.Level(h.PollLoads(ctx), volumes), roster.Balance), Silent: silent}
 	for i := 0; i < len(out.Moves) && !q.DryRun; i++ {
 		m := &out.Moves[i]
 		id, move := ids[m.Volume], roster.Move{From: record.MustServerID(m.From), To: record.MustServerID(m.To), Cause: roster.Balance}

@@ -60,7 +60,7 @@ type MemberCondition struct {
 	Leaving, MayBeLeaving bool
 	Outage                string        // the mass outage that it is part of, or ""
 	GraceLeft             time.Duration // the rest of its grace period after such an outage, or after a maintenance
-	Order                 Order
+	Command               Command
 }
 
 // sheds reports whether the member should not lead.
@@ -69,13 +69,13 @@ func (m MemberCondition) sheds() bool { return m.Draining || m.Maintenance > 0 }
 // votes reports whether a member with this trouble can take part in a majority.
 func (t Trouble) votes() bool { return t != Away && t != Failed }
 
-// Order is the operator's instruction to replace a server that is away without further waiting.
-type Order uint8
+// Command is the operator's instruction to replace a server that is away without further waiting.
+type Command uint8
 
 // The orders. Zero means none.
 const (
-	OrderHealing Order = 1 // in volumes with heal_after
-	OrderAll     Order = 2 // in all volumes
+	CommandHealing Command = 1 // in volumes with heal_after
+	CommandAll     Command = 2 // in all volumes
 )
 
 // Action is a master's next step.
@@ -83,7 +83,7 @@ type Action uint8
 
 // The actions. Of a volume's members, the one with the highest action is served first.
 const (
-	Rest     Action = iota
+	Idle     Action = iota
 	Wait            // until heal_after runs out
 	Block           // until the cluster changes or the operator acts
 	Start           // replace Move.From
@@ -194,7 +194,7 @@ func (f *Facts) due(m roster.Member) Decision {
 		if f.Members[m.ID].Trouble == Failed && !f.Roster.HasInSync(m.ID) {
 			d.Move.Cause, d.Rank = roster.Heal, RankDegraded
 		}
-	case d.Action == Rest && f.Roster.HealAfter != 0 && m.Role == roster.Copy && slices.Contains(f.Rotting, m.ID) && f.Members[m.ID].Maintenance == 0:
+	case d.Action == Idle && f.Roster.HealAfter != 0 && m.Role == roster.Copy && slices.Contains(f.Rotting, m.ID) && f.Members[m.ID].Maintenance == 0:
 		// A drain keeps it in sync until the new copy is complete, because it may have blocks that the others have lost.
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Drain}, Rank: RankDegraded, Why: "the disk of " + m.ID.String() + " keeps damaging blocks"}
 	case f.Balance == m.ID:
@@ -211,7 +211,7 @@ func (f *Facts) lost(m roster.Member) Decision {
 		why := fmt.Sprintf("%s is still catching up, and is kept while it makes progress", m.ID)
 		return Decision{Action: Block, Move: roster.Move{From: m.ID, Cause: roster.Heal}, Why: why, Next: "wait, or replace it: " + byHand(f.Name, m.ID)}
 	}
-	if c.Trouble == "" || m.Role == roster.Async || after == 0 && c.Order != OrderAll || expected && c.Order == 0 {
+	if c.Trouble == "" || m.Role == roster.Async || after == 0 && c.Command != CommandAll || expected && c.Command == 0 {
 		return Decision{}
 	}
 	if c.Trouble == Failed {
@@ -222,7 +222,7 @@ func (f *Facts) lost(m roster.Member) Decision {
 		d.Rank = RankLastCopy
 	}
 	switch left := max(max(after, f.MinGrace)-c.For, f.patience(c)-c.Stalled, c.GraceLeft, c.Maintenance); {
-	case c.Order != 0:
+	case c.Command != 0:
 		d.Why = fmt.Sprintf("%s is away, and the operator ordered its replacement", m.ID)
 	case c.Outage != "" && c.Maintenance == 0:
 		d.Action, d.Why, d.Next = Block, c.Outage, "restore their network or power; if they are gone for good: blockrepl server heal"
@@ -279,13 +279,13 @@ func (f *Facts) supervise(other *Decision) Decision {
 	switch {
 	case f.Roster.HasInSync(move.To) || target.Role == roster.Witness && target.Votes && to.Trouble == "":
 		d.Action, d.Why, d.Next = Continue, f.Awaited, f.AwaitedNext // only the removal is left
-	case to.Trouble != "" && (target.Votes || to.Order != 0 || to.Stalled >= f.patience(to)):
+	case to.Trouble != "" && (target.Votes || to.Command != 0 || to.Stalled >= f.patience(to)):
 		d.Why = f.stall(move.To)
 	case f.Suspect && move.Cause != roster.Heal:
 		d.Why = "verify found a difference on " + f.Roster.Master().String() + ", from which the new copy is made"
 	case to.Draining:
 		d.Why = move.To.String() + " is being drained"
-	case move.Cause == roster.Heal && from.Maintenance > 0 && from.Order == 0 && !from.Draining && !from.Leaving:
+	case move.Cause == roster.Heal && from.Maintenance > 0 && from.Command == 0 && !from.Draining && !from.Leaving:
 		d.Why = move.From.String() + " is in maintenance"
 	case move.Cause == roster.Heal && from.Trouble == "" && !from.Draining && !from.Leaving && (target.Role == roster.Witness || f.Roster.HasInSync(move.From)):
 		d.Why = move.From.String() + " is back"

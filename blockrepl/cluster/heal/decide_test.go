@@ -59,7 +59,7 @@ func factsOf(t *testing.T, text string) *Facts {
 		case "held":
 			m.GraceLeft = d
 		case "ordered":
-			m.Order++
+			m.Command++
 		case "leveled":
 			f.Balance = s
 		case "off":
@@ -153,7 +153,7 @@ func TestDecide(t *testing.T) {
 	} {
 		d := Decide(factsOf(t, c[0]))
 		got := map[Action]string{
-			Rest: "rest", Wait: fmt.Sprint("wait ", d.Left), Block: "block: " + d.Why, Continue: "continue", Cancel: "cancel: " + d.Why,
+			Idle: "rest", Wait: fmt.Sprint("wait ", d.Left), Block: "block: " + d.Why, Continue: "continue", Cancel: "cancel: " + d.Why,
 			Start: fmt.Sprintf("%v %v, rank %d", d.Move.Cause, d.Move.From, d.Rank), HandOver: fmt.Sprint("hand over to ", d.Successors),
 		}[d.Action]
 		if got != c[1] {

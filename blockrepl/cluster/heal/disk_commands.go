@@ -120,7 +120,7 @@ func (r *DiskReport) moves(server record.ServerID, all *Report, elsewhere []clie
 func localMove(server record.ServerID, st relocate.Status) client.CopyMove {
 	m := copyMove(st.Volume, roster.Move{From: server, To: server, Cause: roster.Drain}, client.MoveWaiting)
 	m.FromDisk, m.ToDisk, m.DataBytes, m.LeftSeconds = st.From, st.To, st.DataBytes, st.LeftSeconds
-	if st.Ordered {
+	if st.Requested {
 		m.Cause = roster.Balance.String()
 	}
 	if st.Obstacle != "" {

@@ -73,7 +73,7 @@ func (h *Healer) moveLocally(ctx context.Context) error {
 	}
 	leaving := []record.VolumeID{}
 	for _, m := range h.mover.Moves() {
-		if m.Obstacle != "" && !m.Ordered {
+		if m.Obstacle != "" && !m.Requested {
 			leaving = append(leaving, m.ID)
 		}
 	}
@@ -140,7 +140,7 @@ func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []rel
 
 // findDisk returns the beginning of a disk's report, or an error if this server has no such disk.
 func (h *Healer) findDisk(name string) (DiskReport, error) {
-	if placement.FindDisk(h.Book.Sheet(record.VolumeID{}).Disks(), name) == nil && name != placement.DefaultDisk { // that one is not listed while it is unused
+	if placement.FindDisk(h.Reservations.Forecast(record.VolumeID{}).Disks(), name) == nil && name != placement.DefaultDisk { // that one is not listed while it is unused
 		return DiskReport{}, fmt.Errorf("%w: server %s has no disk %q; see `blockrepl disk list`", lifecycle.ErrNotFound, h.ID, name)
 	}
 	return DiskReport{Name: name, Draining: slices.Contains(h.Storage.Draining(), name)}, nil
@@ -172,19 +172,19 @@ func (h *Healer) relocateTo(ctx context.Context, q DiskRequest) (DiskReport, err
 	}
 	defer h.leveler.Wake()
 	for _, c := range h.copies(ctx, func(im Image) bool { return im.ID == q.Volume && im.Disk != q.Name }) {
-		h.mover.Order(c, q.Name)
+		h.mover.Request(c, q.Name)
 	}
 	return r, nil
 }
 
 // listDisk returns the contents of a disk.
 func (h *Healer) listDisk(ctx context.Context, q DiskRequest) (DiskReport, error) {
-	sheet, moves := h.Book.Sheet(record.VolumeID{}), h.mover.Moves()
+	forecast, moves := h.Reservations.Forecast(record.VolumeID{}), h.mover.Moves()
 	r, err := h.findDisk(q.Name)
 	if err != nil {
 		return r, err
 	}
-	r.Copies = relocate.Plan(sheet, h.copies(ctx, func(im Image) bool { return im.Disk == q.Name }), moves)
+	r.Copies = relocate.Plan(forecast, h.copies(ctx, func(im Image) bool { return im.Disk == q.Name }), moves)
 	r.Strays = h.Storage.Strays(q.Name)
 	for _, im := range h.Storage.Images() {
 		if im.Disk == q.Name && im.Kept != nil {

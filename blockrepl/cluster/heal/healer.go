@@ -106,25 +106,25 @@ type Healer struct {
 	roundEnded, roundPause time.Duration // of the last round
 	leads                  int           // volumes at the last round
 
-	mu        sync.Mutex // guards the fields below and all they point to; never held while blocking
-	settings  Settings
-	revision  uint64 // counts changes of this server's profile
-	stored    stored
-	unsaved   bool
-	leaving   []record.VolumeID                               // the copies that must leave this server; nil until that is known
-	diskTags  []string                                        // of this server
-	absent    map[record.VolumeID]map[record.ServerID]absence // of the volumes that run here
-	heals     bool                                            // one of them has heal_after
-	avoid     map[record.ServerID]time.Duration               // servers to which a move has failed, and until when they come last
-	diskCheck *diskCheck                                      // the latest, or nil
-	changed   bool                                            // links, profiles or orders have changed since the last round
-	peers     map[record.ServerID]*peer
-	led       map[record.VolumeID]*ledVolume
-	balancing map[record.VolumeID]roster.Move // ordered by the operator, and not started yet
-	acting    int                             // tasks at work on volumes
-	turns     map[record.VolumeID]*turn
-	evicted   map[record.VolumeID]time.Duration // since when; see orphaned
-	slots     slots
+	mu           sync.Mutex // guards the fields below and all they point to; never held while blocking
+	settings     Settings
+	revision     uint64 // counts changes of this server's profile
+	stored       stored
+	unsaved      bool
+	leaving      []record.VolumeID                               // the copies that must leave this server; nil until that is known
+	diskTags     []string                                        // of this server
+	absent       map[record.VolumeID]map[record.ServerID]absence // of the volumes that run here
+	heals        bool                                            // one of them has heal_after
+	avoid        map[record.ServerID]time.Duration               // servers to which a move has failed, and until when they come last
+	diskCheck    *diskCheck                                      // the latest, or nil
+	changed      bool                                            // links, profiles or orders have changed since the last round
+	peers        map[record.ServerID]*peer
+	led          map[record.VolumeID]*ledVolume
+	balancing    map[record.VolumeID]roster.Move // ordered by the operator, and not started yet
+	acting       int                             // tasks at work on volumes
+	receiveSlots map[record.VolumeID]*receiveSlot
+	evicted      map[record.VolumeID]time.Duration // since when; see orphaned
+	slots        slots
 
 	maintenanceEnds map[record.ServerID]time.Duration // as of the last round
 }
@@ -145,8 +145,8 @@ type ledVolume struct {
 	progress map[record.ServerID]*progress // of the absent members
 	filling  record.ServerID               // the witness that this server has turned into a copy, until that is in sync
 	reported string                        // the obstacle of the last event
-	// orderedFor is the reason for its entry in Healer.balancing, or "" if the operator ordered that.
-	orderedFor string
+	// requestedFor is the reason for its entry in Healer.balancing, or "" if the operator ordered that.
+	requestedFor string
 
 	// job runs its tasks. tasks is the job's state, which is read only before statuses are taken, so that no decision
 	// rests on a status that predates a task's change.
@@ -161,10 +161,10 @@ func New(o Options, s Settings) *Healer {
 	now := o.Monotonic()
 	h := &Healer{
 		Options: o, volumes: o.running, saving: make(chan struct{}, 1),
-		stored: stored{Orders: map[record.ServerID]Order{}},
+		stored: stored{Commands: map[record.ServerID]Command{}},
 		peers:  map[record.ServerID]*peer{}, led: map[record.VolumeID]*ledVolume{}, balancing: map[record.VolumeID]roster.Move{},
-		turns:  map[record.VolumeID]*turn{},
-		absent: map[record.VolumeID]map[record.ServerID]absence{}, avoid: map[record.ServerID]time.Duration{}, started: now,
+		receiveSlots: map[record.VolumeID]*receiveSlot{},
+		absent:       map[record.VolumeID]map[record.ServerID]absence{}, avoid: map[record.ServerID]time.Duration{}, started: now,
 		slots: slots{lease: leaseTimeouts * o.PeerTimeout, warmUp: warmTimeouts * o.PeerTimeout, started: now, first: true},
 	}
 	h.addJobs()
@@ -196,7 +196,7 @@ func (h *Healer) addJobs() {
 	h.poller = h.Jobs.Queue(jobs.Kind{Name: "watch resyncs", Routine: true}, jobs.Kind{Name: "poll resyncs", Routine: true, Gap: timeout / 2}, h.duePolls)
 	h.booker = h.Jobs.Add(jobs.Kind{Name: "book resyncs", Routine: true, Offered: true}, nil)
 	h.leveler = h.Jobs.Add(jobs.Kind{Name: "watch disks", Routine: true, Every: timeout}, h.moveLocally)
-	h.mover = relocate.New(relocate.Options{Host: moverHost{h}, Book: h.Book, Pacer: h.Pacer, Jobs: h.Jobs, Then: h.leveler, Patience: timeout, Clock: h.Monotonic})
+	h.mover = relocate.New(relocate.Options{Host: moverHost{h}, Reservations: h.Reservations, Pacer: h.Pacer, Jobs: h.Jobs, Then: h.leveler, Patience: timeout, Clock: h.Monotonic})
 	h.Jobs.Add(jobs.Kind{Name: "save absences", Routine: true, Every: timeout, Warn: "cannot save the places and absences of the servers; retrying"}, h.keepFile)
 }
 
@@ -215,8 +215,8 @@ func (h *Healer) look(ctx context.Context) error {
 // untilRound returns the time until the next round. A lull lengthens only the pause of a healer with nothing to do.
 func (h *Healer) untilRound() time.Duration {
 	pause := h.roundPause
-	if pause >= restTimeouts*h.PeerTimeout {
-		pause = h.Jobs.InLull(pause)
+	if pause >= idleTimeouts*h.PeerTimeout {
+		pause = h.Jobs.IdlePause(pause)
 	}
 	return h.roundEnded + pause - h.Monotonic()
 }
@@ -252,7 +252,7 @@ func (h *Healer) leading() []Volume {
 func (h *Healer) beginRound() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	news := h.changed || len(h.turns) > 0
+	news := h.changed || len(h.receiveSlots) > 0
 	h.acting = 0
 	for id, l := range h.led {
 		if h.changed {
@@ -280,8 +280,8 @@ func (h *Healer) round(ctx context.Context) time.Duration {
 	now := h.Monotonic()
 	h.watchAbsencesLocked(now, volumes)
 	h.watchOutagesLocked(now)
-	h.watchTurnsLocked(now, volumes)
-	h.bookResyncsLocked(volumes)
+	h.watchReceiveSlotsLocked(now, volumes)
+	h.reserveResyncsLocked(volumes)
 	h.watchEvictionsLocked(now, volumes)
 	events := append(h.watchMaintenanceLocked(now), h.decideLocked(now, volumes)...)
 	h.poller.Wake()
@@ -313,11 +313,11 @@ func observe(ctx context.Context, volumes []Volume) []observed {
 }
 
 func (h *Healer) pauseLocked(volumes []observed) time.Duration {
-	pause := restTimeouts * h.PeerTimeout
+	pause := idleTimeouts * h.PeerTimeout
 	if len(h.evicted)+len(h.absent) > 0 || slices.ContainsFunc(volumes, func(o observed) bool { return h.stored.Draining || o.status.State != health.Healthy }) {
 		pause = h.PeerTimeout
 	}
-	active := len(h.turns) > 0
+	active := len(h.receiveSlots) > 0
 	for _, l := range h.led {
 		active = active || l.decision.Action >= Start && !l.blocked()
 	}
@@ -360,7 +360,7 @@ func (h *Healer) decideLocked(now time.Duration, volumes []observed) (events []c
 		}
 		if d.Action != Start || d.Move.Cause != roster.Balance {
 			delete(h.balancing, o.ID()) // it has started, or the plan is out of date
-			l.orderedFor = ""
+			l.requestedFor = ""
 		}
 		l.decision = d
 		events = append(events, l.obstacleEvents(facts)...)
@@ -401,7 +401,7 @@ func (h *Healer) factsLocked(now time.Duration, l *ledVolume) *Facts {
 		f.Awaited, f.AwaitedNext = l.MoveWaits()
 	}
 	f.Rotting, f.Split = l.Rotting(), l.status.State == health.SplitBrain
-	f.BalanceWhy = l.orderedFor
+	f.BalanceWhy = l.requestedFor
 	h.conditionsLocked(now, l, f)
 	return f
 }

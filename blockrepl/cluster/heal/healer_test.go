@@ -72,7 +72,7 @@ func healerWith(disks reservation.Server, host fakeHost, dir string, now *time.D
 		return nil
 	}})
 	log := slog.New(slog.DiscardHandler)
-	server := &volume.Host{Relay: own, Book: reservation.New(disks, clock), Config: volume.Config{ID: id("a"), Jobs: jobs.New(log), DataDir: dir, Files: datadir.OSFiles{},
+	server := &volume.Host{Relay: own, Reservations: reservation.New(disks, clock), Config: volume.Config{ID: id("a"), Jobs: jobs.New(log), DataDir: dir, Files: datadir.OSFiles{},
 		PeerTimeout: time.Second, Clock: func() replica.Time { return replica.Time(*now) }, Logger: log}}
 	server.Events = events.Open(events.Options{Data: dir, Files: server.Files, Wall: time.Now, Clock: server.Clock, Logger: log})
 	server.Events.Close()                     // no test reads the events
@@ -113,7 +113,7 @@ func TestReservationsCountAgainstTheirOwnDisk(t *testing.T) {
 	} {
 		c.Volume = record.VolumeID{byte(i + 1)}
 		r := h.reserve(t.Context(), &c.Reservation)
-		disk := h.Book.Bookings()[c.Volume].Disk
+		disk := h.Reservations.ReservedByVolume()[c.Volume].Disk
 		if got := disk + "," + r.Unfit + "," + r.Overcommitted; got != c.want {
 			t.Errorf("%+v: got %q, want %q", c.Reservation, got, c.want)
 		}
@@ -168,19 +168,19 @@ func (resyncDisks) Copies() []reservation.Copy {
 }
 
 // The resync of a copy that has become a witness never continues.
-func TestResyncBooksItsDataAgainAfterARestart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { resyncBooksItsData(t, roster.Copy, "too little space") })
-	synctest.Test(t, func(t *testing.T) { resyncBooksItsData(t, roster.Witness, "") })
+func TestResyncReservesItsDataAgainAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { resyncReservesItsData(t, roster.Copy, "too little space") })
+	synctest.Test(t, func(t *testing.T) { resyncReservesItsData(t, roster.Witness, "") })
 }
 
-func resyncBooksItsData(t *testing.T, role roster.Role, unfit string) {
+func resyncReservesItsData(t *testing.T, role roster.Role, unfit string) {
 	h := healerWith(resyncDisks{emptyDisks{{Name: "data", FreeBytes: 100}}}, resyncHost{}, t.TempDir(), new(time.Duration))
 	h.Storage = resyncHost{}
 	v := observed{Volume: namedVolume{name: "v"}}
 	v.status.Config.Epoch.Server, v.status.Resync = id("b"), new(saved.Resync)
 	v.status.Config.Members = roster.Members(role, h.ID)
 	h.mu.Lock()
-	h.bookResyncsLocked([]observed{v})
+	h.reserveResyncsLocked([]observed{v})
 	h.mu.Unlock()
 	h.looker.End() // a round would find no such volume
 	h.Jobs.Start()
@@ -215,11 +215,11 @@ func TestFleetFileFormatIsStable(t *testing.T) {
 		return healerOn(host, dir, now), host.profiles
 	}
 	h, profiles := open(released)
-	if !h.Profile(id("a")).Draining || profiles[id("b")].Place["zone"] != "north" || h.stored.Orders[id("b")] != OrderAll {
+	if !h.Profile(id("a")).Draining || profiles[id("b")].Place["zone"] != "north" || h.stored.Commands[id("b")] != CommandAll {
 		t.Errorf("from the file of 0.2.0: %+v and %+v", h.stored, profiles)
 	}
 	h.setDraining(true) // saves
-	if h, profiles = open(nil); !h.Profile(id("a")).Draining || len(profiles) > 0 || h.stored.Orders[id("b")] != OrderAll {
+	if h, profiles = open(nil); !h.Profile(id("a")).Draining || len(profiles) > 0 || h.stored.Commands[id("b")] != CommandAll {
 		t.Errorf("after a restart: %+v and %+v", h.stored, profiles)
 	}
 	if h, profiles = open(bytes.Replace(released, []byte("north"), []byte("south"), 1)); len(profiles) > 0 || h.stored.Draining {

@@ -50,7 +50,7 @@ const (
 // Times in multiples of peer_timeout.
 const (
 	askTimeouts       = 2  // a peer may take to answer
-	restTimeouts      = 5  // between looks at volumes that need nothing
+	idleTimeouts      = 5  // between looks at volumes that need nothing
 	minGraceTimeouts  = 3  // the effective minimum of heal_after: an outage must show in full first
 	leaseTimeouts     = 10 // a silent master keeps its slots; its successor requests them meanwhile
 	warmTimeouts      = 2  // an arbiter collects requests before its first grant

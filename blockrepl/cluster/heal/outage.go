@@ -57,7 +57,7 @@ func (h *Healer) watchOutagesLocked(now time.Duration) {
 	awayFor := func(least time.Duration) map[record.ServerID]string {
 		list := []presence{{id: h.ID, zone: h.settings.Place[placement.Zone]}}
 		for id, p := range h.peers {
-			if profile := h.listed(id); !profile.Door && h.stored.Orders[id] == 0 {
+			if profile := h.listed(id); !profile.Door && h.stored.Commands[id] == 0 {
 				list = append(list, presence{id, profile.Place[placement.Zone], p.Session == 0 && now-p.since >= least && profile.Maintenance == 0, p.since})
 			}
 		}

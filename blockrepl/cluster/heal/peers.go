@@ -66,7 +66,7 @@ func (p Profile) unfit() string {
 type stored struct {
 	Draining bool                        `json:"draining,omitempty"`
 	Profiles map[record.ServerID]Profile `json:"profiles,omitempty"` // written by 0.2.0; New passes them on
-	Orders   map[record.ServerID]Order   `json:"orders,omitempty"`   // each lasts until its server returns
+	Commands map[record.ServerID]Command `json:"orders,omitempty"`   // each lasts until its server returns
 	Absences Absences                    `json:"absences,omitzero"`
 }
 
@@ -168,8 +168,8 @@ func (h *Healer) watchLinks() {
 		if s.Works() && id.Compare(h.ID) < 0 {
 			h.slots.first = false
 		}
-		if l.Session != 0 && h.stored.Orders[id] != 0 {
-			delete(h.stored.Orders, id)
+		if l.Session != 0 && h.stored.Commands[id] != 0 {
+			delete(h.stored.Commands, id)
 			h.unsaved = true
 		}
 	}
@@ -177,7 +177,7 @@ func (h *Healer) watchLinks() {
 		if _, ok := view.Of(id); !ok { // it was retired
 			delete(h.peers, id)
 			delete(h.avoid, id)
-			delete(h.stored.Orders, id)
+			delete(h.stored.Commands, id)
 			h.unsaved = true
 		}
 	}
@@ -237,7 +237,7 @@ func (h *Healer) save() error {
 		h.mu.Unlock()
 		return nil
 	}
-	s := stored{h.stored.Draining, nil, maps.Clone(h.stored.Orders), h.stored.Absences}
+	s := stored{h.stored.Draining, nil, maps.Clone(h.stored.Commands), h.stored.Absences}
 	h.unsaved = false
 	h.mu.Unlock()
 	err := datadir.KeepFleet(h.DataDir, h.Files, &s)
@@ -293,13 +293,13 @@ func (h *Healer) serversLocked() (list []placement.Server) {
 	return list
 }
 
-// Survey returns all servers except doors, with their current loads.
-func (h *Healer) Survey(ctx context.Context) []placement.Server {
-	return h.surveyFor(ctx, record.VolumeID{})
+// PollLoads returns all servers except doors, with their current loads.
+func (h *Healer) PollLoads(ctx context.Context) []placement.Server {
+	return h.pollLoadsFor(ctx, record.VolumeID{})
 }
 
-// surveyFor is Survey for a new member of a volume; see Storage.Load.
-func (h *Healer) surveyFor(ctx context.Context, volume record.VolumeID) []placement.Server {
+// pollLoadsFor is PollLoads for a new member of a volume; see Storage.Load.
+func (h *Healer) pollLoadsFor(ctx context.Context, volume record.VolumeID) []placement.Server {
 	replies := askAll(ctx, h, loadRoute, h.reachable(), loadQuery{For: Reservation{Volume: volume}}).Answers()
 	h.mu.Lock()
 	defer h.mu.Unlock()

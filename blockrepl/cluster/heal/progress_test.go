@@ -45,7 +45,7 @@ func TestCatchUpIsProgressOnlyWhileTheLagShrinks(t *testing.T) {
 
 func TestStatusNamesAResyncThatOutlastsHealAfter(t *testing.T) {
 	s := newStage(t)
-	s.want(s.resync(59*time.Minute), Rest, 0)
+	s.want(s.resync(59*time.Minute), Idle, 0)
 	s.resync(2 * time.Minute)
 	if m := s.h.led[s.ID()].report(); m == nil || m.State != client.MoveBlocked || !strings.Contains(m.Reason, "c is still catching up") || m.Next == "" {
 		t.Errorf("the status has %+v", m)

@@ -60,7 +60,7 @@ func (h *Healer) Status(status *replica.Status) *client.CopyMove {
 	switch {
 	case running.Cause != 0 && (l == nil || l.decision.Move != running): // the decision may be a round behind
 		return copyMove(status.Name, running, client.MoveRunning)
-	case (l == nil || l.decision.Action == Rest) && h.balancing[id].Cause != 0:
+	case (l == nil || l.decision.Action == Idle) && h.balancing[id].Cause != 0:
 		return copyMove(status.Name, h.balancing[id], client.MoveWaiting)
 	case l == nil || !status.Serving:
 		return nil
@@ -155,7 +155,7 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 		}
 	}
 	for _, st := range h.mover.Moves() {
-		if st.Ordered || st.Obstacle == "" { // the master reports the others
+		if st.Requested || st.Obstacle == "" { // the master reports the others
 			r.Local = append(r.Local, localMove(h.ID, st))
 		}
 	}

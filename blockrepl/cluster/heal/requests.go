@@ -20,7 +20,7 @@ var (
 	announceRoute  = route[announcement, relay.None]("announce")
 	reportRoute    = route[Query, Report]("report")
 	drainRoute     = route[Profile, relay.None]("drain") // only Draining counts
-	orderRoute     = route[map[record.ServerID]Order, relay.None]("order")
+	commandRoute   = route[map[record.ServerID]Command, relay.None]("order")
 	levelRoute     = route[map[record.VolumeID]roster.Move, relay.None]("level")
 	diskRoute      = route[DiskRequest, DiskReport]("disk")
 	drainDiskRoute = route[DiskRequest, DiskReport]("drain-disk")
@@ -37,8 +37,8 @@ func (h *Healer) serveRoutes() {
 		h.setDraining(p.Draining)
 		return relay.None{}, nil
 	})
-	releaseRoute.Serve(h.Relay, locked(h, func(r Reservation) { h.endTurnLocked(r.Volume) }))
-	orderRoute.Serve(h.Relay, locked(h, h.orderLocked))
+	releaseRoute.Serve(h.Relay, locked(h, func(r Reservation) { h.endReceiveSlotLocked(r.Volume) }))
+	commandRoute.Serve(h.Relay, locked(h, h.storeCommandsLocked))
 	levelRoute.Serve(h.Relay, locked(h, h.levelLocked))
 	diskRoute.Serve(h.Relay, h.listDisk)
 	drainDiskRoute.Serve(h.Relay, h.serveDrainDisk)
@@ -86,11 +86,11 @@ func (h *Healer) hear(ctx context.Context, q announcement) (none relay.None, err
 	return none, nil
 }
 
-// orderLocked stores the operator's orders to heal absent servers now.
-func (h *Healer) orderLocked(orders map[record.ServerID]Order) {
+// storeCommandsLocked stores the operator's orders to heal absent servers now.
+func (h *Healer) storeCommandsLocked(commands map[record.ServerID]Command) {
 	for id := range h.peers {
-		if order := orders[id]; order != 0 {
-			h.stored.Orders[id], h.unsaved = order, true
+		if command := commands[id]; command != 0 {
+			h.stored.Commands[id], h.unsaved = command, true
 		}
 	}
 	h.changedLocked()

@@ -24,7 +24,7 @@ import (
 var (
 	loadRoute    = route[loadQuery, offer]("load")           // runs load
 	reserveRoute = route[Reservation, offer]("reserve")      // runs reserve
-	releaseRoute = route[Reservation, relay.None]("release") // runs endTurnLocked
+	releaseRoute = route[Reservation, relay.None]("release") // runs endReceiveSlotLocked
 )
 
 // loadQuery asks for an offer.
@@ -60,18 +60,18 @@ type Reservation struct {
 	Heal      bool     `json:"heal,omitempty"`
 }
 
-// turn is one of the few copies that this server receives at a time. The book holds its space.
-type turn struct {
+// receiveSlot is one of the few copies that this server receives at a time. The book holds its space.
+type receiveSlot struct {
 	Reservation
 	until time.Duration
 }
 
-func turnKey(volume record.VolumeID) string { return reservation.Key("heal", volume) }
+func receiveSlotKey(volume record.VolumeID) string { return reservation.Key("heal", volume) }
 
-// endTurnLocked ends the turn of a volume, if it has one, and returns its space.
-func (h *Healer) endTurnLocked(volume record.VolumeID) {
-	delete(h.turns, volume)
-	h.Book.Return(turnKey(volume))
+// endReceiveSlotLocked ends the turn of a volume, if it has one, and returns its space.
+func (h *Healer) endReceiveSlotLocked(volume record.VolumeID) {
+	delete(h.receiveSlots, volume)
+	h.Reservations.Return(receiveSlotKey(volume))
 }
 
 // load returns this server's profile and load, less the space that it has promised. The free space includes a
@@ -93,11 +93,11 @@ func (h *Healer) load(_ context.Context, q loadQuery) (r offer, err error) {
 
 // completeLocked adds to a reply what the Healer knows. The turn of the given volume does not count.
 func (h *Healer) completeLocked(r *offer, volume record.VolumeID) {
-	turns := len(h.turns)
-	if h.turns[volume] != nil {
-		turns--
+	receiveSlots := len(h.receiveSlots)
+	if h.receiveSlots[volume] != nil {
+		receiveSlots--
 	}
-	r.Profile, r.Load.Busy = h.profileLocked(h.ID), turns >= h.settings.MovesPerServer
+	r.Profile, r.Load.Busy = h.profileLocked(h.ID), receiveSlots >= h.settings.MovesPerServer
 	if c := h.diskCheck; c != nil && c.ended == 0 && h.Monotonic()-c.began > askTimeouts*h.PeerTimeout {
 		r.Unfit = errDiskHangs.Error()
 	}
@@ -110,12 +110,12 @@ func (h *Healer) completeLocked(r *offer, volume record.VolumeID) {
 func (h *Healer) reserve(ctx context.Context, want *Reservation) (r offer) {
 	refusal := cmp.Or(h.checkDisks(ctx), h.checkNotRunning(ctx, want))
 	r.Load, r.Unfit = h.Storage.Load(want.Volume)
-	t := h.beginTurn(&r, want, refusal)
+	t := h.beginReceiveSlot(&r, want, refusal)
 	if t == nil || want.Bytes == 0 && want.SizeBytes == 0 { // a witness needs no disk
 		return r
 	}
 	q := placement.Request{Tags: want.Tags, Bytes: want.Bytes, SizeBytes: want.SizeBytes, Heal: want.Heal}
-	disk, err := h.Book.Take(turnKey(want.Volume), reservation.Claim{Volume: want.Volume, Request: q})
+	disk, err := h.Reservations.Take(receiveSlotKey(want.Volume), reservation.SpaceRequest{Volume: want.Volume, Request: q})
 	none, _ := errors.AsType[*placement.NoDiskError](err)
 	switch {
 	case none != nil:
@@ -129,26 +129,26 @@ func (h *Healer) reserve(ctx context.Context, want *Reservation) (r offer) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if now := h.turns[want.Volume]; now == nil || now == t && err != nil { // the master may have released it meanwhile
-		h.endTurnLocked(want.Volume)
+	if now := h.receiveSlots[want.Volume]; now == nil || now == t && err != nil { // the master may have released it meanwhile
+		h.endReceiveSlotLocked(want.Volume)
 	}
 	return r
 }
 
-// beginTurn completes the reply. It returns the volume's new turn, or nil if the reply is unfit or busy.
-func (h *Healer) beginTurn(r *offer, want *Reservation, refusal error) *turn {
+// beginReceiveSlot completes the reply. It returns the volume's new turn, or nil if the reply is unfit or busy.
+func (h *Healer) beginReceiveSlot(r *offer, want *Reservation, refusal error) *receiveSlot {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.endTurnLocked(want.Volume)
+	h.endReceiveSlotLocked(want.Volume)
 	h.completeLocked(r, want.Volume)
 	if r.Unfit == "" && refusal != nil {
 		r.Unfit = refusal.Error()
 	}
 	if r.Unfit == "" && !r.Load.Busy {
-		h.turns[want.Volume] = &turn{*want, h.Monotonic() + reservationTime}
+		h.receiveSlots[want.Volume] = &receiveSlot{*want, h.Monotonic() + reservationTime}
 		h.looker.Wake()
 	}
-	return h.turns[want.Volume]
+	return h.receiveSlots[want.Volume]
 }
 
 // checkNotRunning returns an error if a copy of the volume still runs here. One that was replaced is about to be set
@@ -173,7 +173,7 @@ func (h *Healer) checkNotRunning(ctx context.Context, want *Reservation) error {
 func (h *Healer) incoming() []Volume {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.find(slices.Collect(maps.Keys(h.turns))...)
+	return h.find(slices.Collect(maps.Keys(h.receiveSlots))...)
 }
 
 // find returns those of the volumes that run here.
@@ -184,39 +184,39 @@ func (h *Healer) find(ids ...record.VolumeID) []Volume {
 	return slices.DeleteFunc(h.volumes(), func(v Volume) bool { return !slices.Contains(ids, v.ID()) })
 }
 
-// watchTurnsLocked renews the turns of copies that are arriving, and ends the others.
-func (h *Healer) watchTurnsLocked(now time.Duration, volumes []observed) {
+// watchReceiveSlotsLocked renews the turns of copies that are arriving, and ends the others.
+func (h *Healer) watchReceiveSlotsLocked(now time.Duration, volumes []observed) {
 	for i := range volumes {
 		o := &volumes[i]
-		r, held := &o.status.Config.Roster, h.turns[o.ID()]
+		r, held := &o.status.Config.Roster, h.receiveSlots[o.ID()]
 		switch arriving := r.Move.To == h.ID || held != nil && held.Witness && slices.Contains(r.OutOfSync(), h.ID); {
 		case arriving && (o.status.Resync == nil || o.mayBeReplaced()):
 		case arriving && held == nil: // this server has restarted
-			h.turns[o.ID()] = &turn{Reservation{Volume: o.ID()}, now + reservationTime}
+			h.receiveSlots[o.ID()] = &receiveSlot{Reservation{Volume: o.ID()}, now + reservationTime}
 		case arriving:
 			held.until = now + reservationTime
 		case held != nil && r.Compare(&roster.Roster{Epoch: held.Epoch, Number: held.Number}) > 0:
-			h.endTurnLocked(o.ID())
+			h.endReceiveSlotLocked(o.ID())
 		}
 	}
-	for id, t := range h.turns {
+	for id, t := range h.receiveSlots {
 		if now > t.until {
-			h.endTurnLocked(id)
+			h.endReceiveSlotLocked(id)
 		}
 	}
 }
 
-// bookResyncsLocked books the data of the resyncs for which nobody has: those that began before this server's start,
+// reserveResyncsLocked books the data of the resyncs for which nobody has: those that began before this server's start,
 // and those of members that were absent. Only their masters know how much it is.
-func (h *Healer) bookResyncsLocked(volumes []observed) {
+func (h *Healer) reserveResyncsLocked(volumes []observed) {
 	var masters []record.ServerID
-	unbooked, booked := map[record.VolumeID]bool{}, sync.OnceValue(h.Book.Bookings)
+	unbooked, reserved := map[record.VolumeID]bool{}, sync.OnceValue(h.Reservations.ReservedByVolume)
 	for _, o := range volumes {
 		master := o.status.Config.Master()
 		if p := h.peers[master]; o.status.Resync == nil || o.pinned != "" || p == nil || !p.reachable() {
 			continue
 		}
-		if self, member := o.status.Config.Member(h.ID); member && self.Role != roster.Witness && !booked()[o.ID()].Data {
+		if self, member := o.status.Config.Member(h.ID); member && self.Role != roster.Witness && !reserved()[o.ID()].Data {
 			unbooked[o.ID()], masters = true, append(masters, master)
 		}
 	}
@@ -230,7 +230,7 @@ func (h *Healer) bookResyncsLocked(volumes []observed) {
 		for _, r := range replies {
 			for _, v := range r.Led {
 				if unbooked[v.ID] && disks[v.ID] != "" {
-					h.Book.Expect(v.ID, disks[v.ID], v.DataBytes)
+					h.Reservations.Expect(v.ID, disks[v.ID], v.DataBytes)
 				}
 			}
 		}

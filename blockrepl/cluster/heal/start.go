@@ -156,7 +156,7 @@ func (h *Healer) start(ctx context.Context, l *ledVolume) error {
 
 // candidates surveys the servers, and marks those that this move must not use.
 func (h *Healer) candidates(ctx context.Context, l *ledVolume) []placement.Server {
-	servers := h.surveyFor(ctx, l.ID())
+	servers := h.pollLoadsFor(ctx, l.ID())
 	h.mu.Lock()
 	planned := h.balancing[l.ID()].To
 	h.mu.Unlock()

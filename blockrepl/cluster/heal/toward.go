@@ -25,28 +25,28 @@ func (h *Healer) PlanToward(ctx context.Context, volume record.VolumeID, to reco
 	for _, id := range keep {
 		v.Fixed[id.String()] = cmp.Or(v.Fixed[id.String()], "the operator promoted this copy, or a client that writes to the shared volume uses this copy")
 	}
-	step, err := v.Toward(h.surveyFor(ctx, volume), to.String(), h.ID.String())
+	step, err := v.Toward(h.pollLoadsFor(ctx, volume), to.String(), h.ID.String())
 	if err != nil {
 		return roster.Move{}, err
 	}
 	return roster.Move{From: record.MustServerID(step.From), To: record.MustServerID(step.To), Cause: roster.Balance}, nil
 }
 
-// OrderMove starts a planned move in its turn, unless the operator has ordered another. why is for its event.
-func (h *Healer) OrderMove(volume record.VolumeID, m roster.Move, why string) {
+// RequestMove starts a planned move in its turn, unless the operator has ordered another. why is for its event.
+func (h *Healer) RequestMove(volume record.VolumeID, m roster.Move, why string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if l := h.led[volume]; l != nil && (l.orderedFor != "" || h.balancing[volume].Cause == 0) {
-		h.balancing[volume], l.orderedFor = m, why
+	if l := h.led[volume]; l != nil && (l.requestedFor != "" || h.balancing[volume].Cause == 0) {
+		h.balancing[volume], l.requestedFor = m, why
 		h.changedLocked()
 	}
 }
 
-// WithdrawMove cancels an OrderMove, unless the move has started.
+// WithdrawMove cancels an RequestMove, unless the move has started.
 func (h *Healer) WithdrawMove(volume record.VolumeID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if l := h.led[volume]; l != nil && l.orderedFor != "" {
+	if l := h.led[volume]; l != nil && l.requestedFor != "" {
 		delete(h.balancing, volume)
 		h.changedLocked()
 	}

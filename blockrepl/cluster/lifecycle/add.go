@@ -38,7 +38,7 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	}
 	file, absent, template, born := e.Image, e.Absent, e.Template, again && e.State == datadir.EntryLiving
 	e = asCreated(&e)
-	if again || !e.Table {
+	if again || !e.FromSection {
 		e.Image = file // the creator may have chosen a file name
 	}
 	if err := l.mayAdd(&e, again); err != nil {
@@ -239,7 +239,7 @@ func (l *Volumes) undoCreate(e *datadir.Entry) (gone bool, err error) {
 func (l *Volumes) orphaned(ctx context.Context, e *datadir.Entry, blank bool) bool {
 	servers := e.Servers[:1]
 	if blank {
-		servers = founders(e)
+		servers = initialMembers(e)
 	}
 	return l.lacking(ctx, e, servers) > 0
 }

@@ -22,10 +22,10 @@ import (
 
 // Available returns an error if this server knows that a volume has the name.
 func (l *Volumes) Available(ctx context.Context, name string) error {
-	if len(l.Directory.Table().Holders(name)) > 0 || l.Server.Volume(name) != nil {
+	if len(l.Directory.Metadata().Holders(name)) > 0 || l.Server.Volume(name) != nil {
 		l.catchUp(ctx, name)
 	}
-	if holders := l.Directory.Table().Holders(name); len(holders) > 0 {
+	if holders := l.Directory.Metadata().Holders(name); len(holders) > 0 {
 		return explainTaken(&directory.TakenError{Name: name, Holder: &holders[0]})
 	}
 	return l.Free(name, record.VolumeID{})
@@ -44,7 +44,7 @@ func (l *Volumes) claim(ctx context.Context, c directory.Claim, force bool) (rel
 	release, err = l.Directory.Claim(ctx, force, c)
 	if taken, ok := errors.AsType[*directory.TakenError](err); ok && taken.Holder != nil {
 		l.catchUp(ctx, c.Name)
-		if len(l.Directory.Table().Holders(c.Name)) == 0 {
+		if len(l.Directory.Metadata().Holders(c.Name)) == 0 {
 			release, err = l.Directory.Claim(ctx, force, c)
 		}
 	}
@@ -59,7 +59,7 @@ func (l *Volumes) checkMajority(skip bool) error {
 }
 
 func (l *Volumes) isRetired(id record.ServerID) bool {
-	s, _ := l.Directory.Table().Server(id)
+	s, _ := l.Directory.Metadata().Server(id)
 	return s.State == directory.Retired
 }
 
@@ -184,7 +184,7 @@ func (l *Volumes) own(id record.VolumeID) (e datadir.Entry, known bool) {
 }
 
 // atMaster finds a volume's master. If that is another server which can decide a command, it passes q on.
-func (l *Volumes) atMaster(ctx context.Context, rt relay.Route[order, decision], q order) (at Location, a decision, passed bool, err error) {
+func (l *Volumes) atMaster(ctx context.Context, rt relay.Route[command, decision], q command) (at Location, a decision, passed bool, err error) {
 	at = l.locateForCommand(ctx, q.Entry.Name, q.Entry.UUID)
 	if q.Passed || at.rank() < fromMember || at.Source != at.Master || at.Master == l.ID || l.Directory.Sees(at.Master).Plain {
 		return at, a, false, nil

@@ -55,7 +55,7 @@ func (l *Volumes) checkMembersHaveSpace(id record.VolumeID) error {
 		return nil
 	}
 	counts := map[record.ServerID]int{}
-	for e := range l.Directory.Table().All() {
+	for e := range l.Directory.Metadata().All() {
 		if e.Volume == nil || e.Volume.State != directory.Living {
 			continue
 		}

@@ -46,7 +46,7 @@ func TestUndeletionIsRefusedIfAMemberIsFull(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.settle()
-		other := l.Directory.Table().Holders("db")[0]
+		other := l.Directory.Metadata().Holders("db")[0]
 		if _, err := l.Remove(t.Context(), "db", Override{}); err != nil {
 			t.Fatal(err)
 		}

@@ -31,13 +31,13 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, ignoreSpace, noMa
 	if err != nil {
 		return err
 	}
-	l.Directory.Tell(ctx, founders(&e), d.Entry()) // or the master would list it by itself, like a volume from before the directory
-	if err = l.createOnFounders(ctx, e, ignoreSpace); err == nil {
+	l.Directory.Tell(ctx, initialMembers(&e), d.Entry()) // or the master would list it by itself, like a volume from before the directory
+	if err = l.createOnInitialMembers(ctx, e, ignoreSpace); err == nil {
 		d.State = directory.Living
 		ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
 		switch err = l.agree(ctx, d, noMajority); {
 		case err == nil:
-			l.Directory.Tell(ctx, founders(&e), d.Entry()) // so that it opens even if this server and the cluster's majority die now
+			l.Directory.Tell(ctx, initialMembers(&e), d.Entry()) // so that it opens even if this server and the cluster's majority die now
 		case !errors.Is(err, ErrExists) && !errors.Is(err, ErrInUse): // agree reverts it only if the name is taken
 			err = unfinished("creation", err)
 		}
@@ -48,14 +48,14 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, ignoreSpace, noMa
 	return err
 }
 
-// createOnFounders creates a volume on all its servers but e.Absent, and returns once clients can use it. A failed creation
+// createOnInitialMembers creates a volume on all its servers but e.Absent, and returns once clients can use it. A failed creation
 // leaves nothing behind; an unreachable server cleans up after BirthTimeout.
-func (l *Volumes) createOnFounders(ctx context.Context, e datadir.Entry, force bool) error {
+func (l *Volumes) createOnInitialMembers(ctx context.Context, e datadir.Entry, force bool) error {
 	if err := l.CheckCreate(ctx, e, force, true); err != nil { // the claim has settled the majority
 		return err
 	}
 	q := founding{subject{e}, force, e.Absent, e.Template}
-	err := addPart.All(ctx, l.Relay, founders(&e), q).Err() // each runs Volumes.add
+	err := addPart.All(ctx, l.Relay, initialMembers(&e), q).Err() // each runs Volumes.add
 	added := err == nil
 	if added {
 		err = awaitPart.All(ctx, l.Relay, l.usable(&e), q).Err()
@@ -77,7 +77,7 @@ func (l *Volumes) CheckCreate(ctx context.Context, e datadir.Entry, ignoreSpace,
 	if err := l.checkMajority(noMajority); err != nil {
 		return err
 	}
-	return checkPart.All(ctx, l.Relay, founders(&e), founding{subject: subject{e}, Force: ignoreSpace, Template: e.Template}).Err()
+	return checkPart.All(ctx, l.Relay, initialMembers(&e), founding{subject: subject{e}, Force: ignoreSpace, Template: e.Template}).Err()
 }
 
 // usable returns the servers that must be serving a new volume when the command returns: the master and the
@@ -119,7 +119,7 @@ func (l *Volumes) withdrawAll(e datadir.Entry) (born bool, err error) {
 	if err == nil && born {
 		return true, nil
 	}
-	if err := withdrawPart.All(ctx, l.Relay, founders(&e)[1:], subject{e}).Err(); err != nil {
+	if err := withdrawPart.All(ctx, l.Relay, initialMembers(&e)[1:], subject{e}).Err(); err != nil {
 		l.Logger.Warn("a server still has the volume that could not be created; it will remove it by itself", "volume", e.Name, "err", err)
 	}
 	return false, err

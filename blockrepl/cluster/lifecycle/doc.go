@@ -23,12 +23,12 @@
 //	identify.go Identify: which volume has a name
 //	find.go     Locate: which servers have a volume
 //	claim.go    taking a name at a majority of the cluster
-//	founders.go Muster: a majority of the members founds a volume, and the others follow later
+//	initial_members.go ChooseInitialMembers: a majority of the members founds a volume, and the others follow later
 //	create.go   Create: all founders examine the new volume, then add it
 //	place.go    choosing servers if the operator names none; evicting a replaced copy
 //	add.go      a new volume on one server, until its creation commits or is undone
 //	rename.go   Rename, and how long the old name stays valid
-//	table.go    whether a table of the configuration may create its volume
+//	section.go    whether a table of the configuration may create its volume
 //	remove.go   Remove; the files that are kept, and for how long
 //	restore.go  Restore
 //	namesakes.go which of several removed volumes had a name last

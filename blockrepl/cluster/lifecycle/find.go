@@ -53,8 +53,8 @@ func (at *Location) rank() int {
 
 // outranks reports whether at deserves more trust than o.
 func (at *Location) outranks(o *Location) bool {
-	if order := cmp.Or(cmp.Compare(at.rank(), o.rank()), at.Epoch.Compare(o.Epoch)); order != 0 {
-		return order > 0
+	if cmd := cmp.Or(cmp.Compare(at.rank(), o.rank()), at.Epoch.Compare(o.Epoch)); cmd != 0 {
+		return cmd > 0
 	}
 	return !at.Source.IsZero() && (o.ID.IsZero() || at.Source == at.Master)
 }
@@ -92,7 +92,7 @@ func (l *Volumes) Locate(ctx context.Context, name string, id record.VolumeID) (
 // zero, and returns nil only if the cluster has no such volume.
 func (l *Volumes) WhyMissing(ctx context.Context, name string, id record.VolumeID) error {
 	d, listed := l.listing(id)
-	if holders := l.Directory.Table().Holders(name); id.IsZero() && len(holders) > 0 {
+	if holders := l.Directory.Metadata().Holders(name); id.IsZero() && len(holders) > 0 {
 		d, listed = holders[0], true
 	}
 	switch {
@@ -197,7 +197,7 @@ func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeI
 	if v != nil {
 		a.Location, id = l.locationHere(ctx, v, true), v.ID()
 	}
-	t := l.Directory.Table() // after the lease was checked
+	t := l.Directory.Metadata() // after the lease was checked
 	if d, ok := t.Volume(id); ok {
 		a.Entries = append(a.Entries, d.Entry())
 	}

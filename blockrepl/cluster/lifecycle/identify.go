@@ -116,10 +116,10 @@ func (l *Volumes) Guess(name string) (record.VolumeID, error) {
 	if v != nil {
 		l.publish(v, new(v.State()))
 	}
-	holders := l.Directory.Table().Holders(name)
+	holders := l.Directory.Metadata().Holders(name)
 	plain, _, _ := strings.Cut(name, "~")
 	if len(holders) == 0 && isAside(name) {
-		holders = slices.DeleteFunc(l.Directory.Table().Holders(plain), func(d directory.Volume) bool { return aside(plain, d.ID) != name })
+		holders = slices.DeleteFunc(l.Directory.Metadata().Holders(plain), func(d directory.Volume) bool { return aside(plain, d.ID) != name })
 		name = plain
 	}
 	var ids []record.VolumeID
@@ -145,7 +145,7 @@ func (l *Volumes) Guess(name string) (record.VolumeID, error) {
 // answered, and otherwise whether half of the cluster has.
 func (l *Volumes) confirm(ctx context.Context, name string) (byMaster record.VolumeID, fresh bool) {
 	proposed, err := l.Guess(name)
-	if holders := l.Directory.Table().Holders(name); errors.Is(err, ErrUnconfirmed) && len(holders) > 0 {
+	if holders := l.Directory.Metadata().Holders(name); errors.Is(err, ErrUnconfirmed) && len(holders) > 0 {
 		proposed = holders[0].ID // its master may know that the command has finished
 	}
 	if proposed.IsZero() {
@@ -185,7 +185,7 @@ func (l *Volumes) refresh(ctx context.Context, name string, ids ...record.Volume
 		ids = append(ids, v.ID())
 	}
 	for asked := map[record.VolumeID]bool{}; ; ids = nil { // again if a lagging server has named another holder
-		for _, d := range l.Directory.Table().Holders(name) {
+		for _, d := range l.Directory.Metadata().Holders(name) {
 			ids = append(ids, d.ID)
 		}
 		var keys []directory.Key
@@ -206,7 +206,7 @@ func (l *Volumes) refresh(ctx context.Context, name string, ids ...record.Volume
 
 // listing returns a volume's entry in the directory, and whether it is more than the trace of a creation.
 func (l *Volumes) listing(id record.VolumeID) (d directory.Volume, listed bool) {
-	d, listed = l.Directory.Table().Volume(id)
+	d, listed = l.Directory.Metadata().Volume(id)
 	return d, listed && d.State != directory.New
 }
 
@@ -241,7 +241,7 @@ func (l *Volumes) Presence(ctx context.Context, name string, id record.VolumeID)
 	name = cmp.Or(name, id.String())
 	fresh := l.refresh(ctx, name, id)
 	d, listed := l.listing(id)
-	if holders := l.Directory.Table().Holders(name); id.IsZero() && len(holders) > 0 {
+	if holders := l.Directory.Metadata().Holders(name); id.IsZero() && len(holders) > 0 {
 		d, listed = holders[0], true
 	}
 	if !listed {

@@ -22,11 +22,11 @@ func (l *Volumes) isAhead(own *datadir.Entry, d *directory.Volume) bool {
 
 // inheritRemoval lists a removal that the directory lacks.
 func (l *Volumes) inheritRemoval(own *datadir.Entry) {
-	if d, known := l.Directory.Table().Volume(own.UUID); known && l.isAhead(own, &d) && l.removedAsMember(own, &d) {
+	if d, known := l.Directory.Metadata().Volume(own.UUID); known && l.isAhead(own, &d) && l.removedAsMember(own, &d) {
 		d.Naming = namingOf(own) // a crash has cost the directory the removal, or a server of 0.2.0 made it
 		l.put(d)
 	}
-	if _, known := l.Directory.Table().Volume(own.UUID); !known && len(own.Unacked) > 0 {
+	if _, known := l.Directory.Metadata().Volume(own.UUID); !known && len(own.Unacked) > 0 {
 		l.put(l.latest(own.UUID)) // 0.2.0 has removed it, and a member does not know that yet
 	}
 }

@@ -42,7 +42,7 @@ func (l *Volumes) invite(ctx context.Context, e datadir.Entry, now *roster.Roste
 	if !l.answers(id) {
 		return nil
 	}
-	if e.Table {
+	if e.FromSection {
 		if a, err := findPart.Call(ctx, l.Relay, id, named(e.Name, record.VolumeID{})); err != nil || a.Has || l.Directory.Sees(id).Plain {
 			return nil
 		}
@@ -65,7 +65,7 @@ func (l *Volumes) invite(ctx context.Context, e datadir.Entry, now *roster.Roste
 // checkWitness returns an error if a witness could not open an image of e's size. The operator may overwrite an
 // existing image, and may choose a witness that cannot be asked.
 func (l *Volumes) checkWitness(ctx context.Context, e datadir.Entry, id record.ServerID, byOperator bool) error {
-	why, err := imagePart.Call(ctx, l.Relay, id, order{subject: subject{e}, Force: byOperator})
+	why, err := imagePart.Call(ctx, l.Relay, id, command{subject: subject{e}, Force: byOperator})
 	switch {
 	case why != "":
 		return fmt.Errorf("%w: the witness %s cannot hold a copy: %s", ErrInUse, id, why)
@@ -76,7 +76,7 @@ func (l *Volumes) checkWitness(ctx context.Context, e datadir.Entry, id record.S
 }
 
 // tryImage is the witness's part in checkWitness.
-func (l *Volumes) tryImage(ctx context.Context, q order) (why string, err error) {
+func (l *Volumes) tryImage(ctx context.Context, q command) (why string, err error) {
 	done, err := l.lockNames(ctx, "~trial") // no volume has that name
 	if err != nil {
 		return "", err

@@ -33,7 +33,7 @@ func (l *Volumes) publish(v Volume, st *volume.State) {
 	if id.IsZero() || st.Roster.IsZero() {
 		return
 	}
-	was, known := l.Directory.Table().Volume(id)
+	was, known := l.Directory.Metadata().Volume(id)
 	own, ok := l.Entry(id)
 	if !ok {
 		own.Name = v.Name()
@@ -55,9 +55,9 @@ func (l *Volumes) publish(v Volume, st *volume.State) {
 		if d.Overruled.Less(st.Roster.Overruled) {
 			d.Overruled = st.Roster.Overruled
 		}
-		d.Size, d.Table = max(d.Size, st.Size), cmp.Or(d.Table, st.Table)
+		d.Size, d.SectionName = max(d.Size, st.Size), cmp.Or(d.SectionName, st.SectionName)
 	}
-	if d.Change != was.Change || d.State != was.State || d.Size != was.Size || d.Table != was.Table || d.Overruled != was.Overruled ||
+	if d.Change != was.Change || d.State != was.State || d.Size != was.Size || d.SectionName != was.SectionName || d.Overruled != was.Overruled ||
 		d.CompareRoster(was.Epoch, was.Number) != 0 {
 		l.put(d)
 	}
@@ -169,7 +169,7 @@ func (l *Volumes) toLookAt() (running []Volume, removed []datadir.Entry) {
 	l.changed = map[record.VolumeID]bool{}
 	l.mu.Unlock()
 	earlier := l.seen
-	l.seen = l.Directory.Table()
+	l.seen = l.Directory.Metadata()
 	if earlier == nil || !time.Now().Before(l.nextSweep) {
 		running = l.Server.Volumes()
 		removed = append(l.in(datadir.EntryRemoved), l.in(datadir.EntryGone)...)
@@ -202,7 +202,7 @@ func (l *Volumes) dueChores() (due []jobs.Due) {
 	known := l.users
 	l.users = map[choreCause]*oldNameUsers{}
 	look := func(id record.VolumeID, own datadir.Entry, v Volume, st volume.State) {
-		d, listed := l.Directory.Table().Volume(id)
+		d, listed := l.Directory.Metadata().Volume(id)
 		if !listed {
 			return
 		}
@@ -234,7 +234,7 @@ func (l *Volumes) dueChores() (due []jobs.Due) {
 		}
 	}
 	if len(due) == 0 {
-		l.keeper.Doze()
+		l.keeper.MarkIdle()
 	}
 	return due
 }

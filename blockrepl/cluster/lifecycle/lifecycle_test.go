@@ -275,7 +275,7 @@ func TestRemovalOfANewVolumeOutlastsALostDirectoryEntry(t *testing.T) {
 		d := directory.Volume{ID: e.UUID, Naming: directory.Naming{Name: e.Name, State: directory.New}, Size: e.Size}
 		d.Seats = directory.SeatsOf(&roster.Roster{Members: roster.Members(roster.Copy, e.Servers...)})
 		a.Directory.Tell(t.Context(), w.ids(), d.Entry())
-		if err := a.createOnFounders(t.Context(), e, false); err != nil {
+		if err := a.createOnInitialMembers(t.Context(), e, false); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()

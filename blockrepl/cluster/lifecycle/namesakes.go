@@ -22,7 +22,7 @@ import (
 // numberRemoval puts d's removal after those of its namesakes. After an error it may have missed some.
 func (l *Volumes) numberRemoval(ctx context.Context, d *directory.Volume) error {
 	err := l.Directory.RefreshRemoved(ctx, d.Name)
-	if earlier := l.Directory.Table().Removals(d.Name); len(earlier) > 0 {
+	if earlier := l.Directory.Metadata().Removals(d.Name); len(earlier) > 0 {
 		d.Removal = max(d.Removal, earlier[0].Removal)
 	}
 	d.Removal++
@@ -43,7 +43,7 @@ func (l *Volumes) LastRemoved(ctx context.Context, name string) (string, error) 
 			kept[from] = []record.VolumeID{a.Entry.UUID}
 		}
 	}
-	last := lastOf(l.Directory.Table(), name, kept)
+	last := lastOf(l.Directory.Metadata(), name, kept)
 	var names []string
 	for _, id := range last {
 		names = append(names, aside(name, id))
@@ -66,7 +66,7 @@ func (l *Volumes) LastRemoved(ctx context.Context, name string) (string, error) 
 // lastOf returns the removed volumes of a name after which no other is known to have been removed. kept has the
 // restorable ones of each server that answered, in the order in which it removed them. That order decides only
 // between removals that lack numbers, or have the same.
-func lastOf(t *directory.Table, name string, kept map[record.ServerID][]record.VolumeID) []record.VolumeID {
+func lastOf(t *directory.Metadata, name string, kept map[record.ServerID][]record.VolumeID) []record.VolumeID {
 	numbers := map[record.VolumeID]uint64{}
 	for _, list := range kept {
 		for _, id := range list {

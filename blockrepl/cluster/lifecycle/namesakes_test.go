@@ -28,7 +28,7 @@ func TestLastRemovalIsFoundWithoutComparingClocks(t *testing.T) {
 			return directory.Volume{ID: record.VolumeID{id}, Naming: directory.Naming{Name: "v", State: directory.Removed}, Removal: number,
 				Seats: directory.Seats{Members: []directory.Seat{{ID: record.MustServerID(at)}}}}.Entry()
 		}
-		table, _ := new(directory.Table).Merge(removed('x', "a", c.x), removed('y', "b", c.y))
+		metadata, _ := new(directory.Metadata).Merge(removed('x', "a", c.x), removed('y', "b", c.y))
 		kept := map[record.ServerID][]record.VolumeID{}
 		for field := range strings.FieldsSeq(c.kept) {
 			var list []record.VolumeID
@@ -38,7 +38,7 @@ func TestLastRemovalIsFoundWithoutComparingClocks(t *testing.T) {
 			kept[record.MustServerID(field[:1])] = list
 		}
 		var got []byte
-		for _, id := range lastOf(table, "v", kept) {
+		for _, id := range lastOf(metadata, "v", kept) {
 			got = append(got, id[0])
 		}
 		if slices.Sort(got); string(got) != c.want {

@@ -25,12 +25,12 @@ var (
 	awaitPart    = part[founding, relay.None]("await")     // answer when clients can use it
 	withdrawPart = part[subject, bool]("withdraw")         // abort its creation; true: too late
 	hasPart      = part[subject, having]("has")            // is it there?
-	imagePart    = part[order, string]("image")            // why could the witness not open an image?
+	imagePart    = part[command, string]("image")          // why could the witness not open an image?
 	unusedPart   = part[subject, relay.None]("unused")     // refuse while clients are attached
-	renamePart   = part[order, decision]("rename")         // decide its rename
-	removePart   = part[order, decision]("remove")         // decide its removal
+	renamePart   = part[command, decision]("rename")       // decide its rename
+	removePart   = part[command, decision]("remove")       // decide its removal
 	followPart   = part[listedEntry, relay.None]("follow") // apply its entry in the directory
-	namePart     = part[order, relay.None]("name")         // refuse if another volume has the name To
+	namePart     = part[command, relay.None]("name")       // refuse if another volume has the name To
 	usesPart     = part[subject, []string]("uses")         // by which old names are clients attached?
 	discardPart  = part[subject, relay.None]("discard")    // delete a removed one for good
 	findPart     = part[subject, finding]("find")          // is there one of this name, living or removed?
@@ -68,8 +68,8 @@ func (q founding) volume() *datadir.Entry {
 	return &q.Entry
 }
 
-// order carries the operator's choices.
-type order struct {
+// command carries the operator's choices.
+type command struct {
 	subject
 	Force  bool   `json:"force,omitempty"`
 	To     string `json:"to,omitempty"`     // another name for the volume
@@ -107,8 +107,8 @@ func (l *Volumes) serveParts() {
 	serve(l, hasPart, l.answerHas)
 	serve(l, imagePart, l.tryImage)
 	serve(l, unusedPart, silently(l.checkUnused))
-	serve(l, renamePart, func(ctx context.Context, q order) (decision, error) { return l.decided(q, false, l.rename(ctx, q)) })
-	serve(l, removePart, func(ctx context.Context, q order) (decision, error) {
+	serve(l, renamePart, func(ctx context.Context, q command) (decision, error) { return l.decided(q, false, l.rename(ctx, q)) })
+	serve(l, removePart, func(ctx context.Context, q command) (decision, error) {
 		kept, err := l.remove(ctx, q)
 		return l.decided(q, kept, err)
 	})
@@ -160,7 +160,7 @@ func (l *Volumes) check(ctx context.Context, q founding) error {
 	if q.Force {
 		err = nil
 	}
-	err = cmp.Or(checkDirectorySpace(l.Directory.Table().Len()), l.checkCatalogSpace(e), l.Server.AdmitNew(e), err)
+	err = cmp.Or(checkDirectorySpace(l.Directory.Metadata().Len()), l.checkCatalogSpace(e), l.Server.AdmitNew(e), err)
 	return cmp.Or(l.mayAdd(e, false), err)
 }
 
@@ -192,7 +192,7 @@ func (l *Volumes) followListing(ctx context.Context, q listedEntry) error {
 	return l.followFully(ctx, q.Entry.UUID, true)
 }
 
-func (l *Volumes) checkName(ctx context.Context, q order) error {
+func (l *Volumes) checkName(ctx context.Context, q command) error {
 	if v := l.Server.Volume(q.To); v != nil && v.ID() != q.Entry.UUID {
 		l.catchUp(ctx, q.To)
 	}
@@ -206,7 +206,7 @@ func (l *Volumes) usedNames(_ context.Context, q subject) ([]string, error) {
 
 // decided returns the outcome of a command that another server has passed on. Its error is worded for the operator
 // already.
-func (l *Volumes) decided(q order, kept bool, err error) (decision, error) {
+func (l *Volumes) decided(q command, kept bool, err error) (decision, error) {
 	if err != nil {
 		return decision{}, serverError{err}
 	}

@@ -26,8 +26,8 @@ type Membership struct {
 	Members []record.ServerID
 	Role    roster.Role
 	Roster  roster.Roster // the peer's; zero if unknown
-	// Table is set if a table in the configuration created the volume.
-	Table bool
+	// FromSection is set if a table in the configuration created the volume.
+	FromSection bool
 	// Joined is set if the membership is new according to this server's stored state: it never had the
 	// volume, or was removed from it and then added again.
 	Joined bool
@@ -42,17 +42,17 @@ type Membership struct {
 
 // MembershipOf interprets a peer's greeting about a volume that does not run on h. One without commits needs further
 // proof, since its creation may be being undone, unless a table defines it: such a greeting comes from a witness.
-func MembershipOf(h *volume.Host, tag uint64, g *wire.Greeting) Membership {
+func MembershipOf(h *volume.Host, tag uint64, g *wire.StatusMessage) Membership {
 	self, _ := g.State.Member(h.ID)
-	m := Membership{Name: g.State.Name, ID: g.UUID, Members: g.State.MemberIDs(), Role: self.Role, Roster: g.State.Roster, Table: wire.Tag(g.Name) == tag, Joined: true}
+	m := Membership{Name: g.State.Name, ID: g.UUID, Members: g.State.MemberIDs(), Role: self.Role, Roster: g.State.Roster, FromSection: wire.Tag(g.Name) == tag, Joined: true}
 	if was := h.LastRoster(g.UUID); was != nil {
 		_, member := was.Member(h.ID)
 		older := was.Compare(&g.State.Roster) < 0
 		m.Joined, m.Missed = older && !member, older && member
-	} else if !m.Table {
+	} else if !m.FromSection {
 		m.Newcomer = self.Incarnation == h.Data.Identity.Incarnation || self.Incarnation.IsZero() && !self.Votes
 	}
-	m.Unproven = g.Committed == 0 && !m.Table
+	m.Unproven = g.Committed == 0 && !m.FromSection
 	return m
 }
 
@@ -81,14 +81,14 @@ func (l *Volumes) Rejoin(m Membership) (comes bool, why string) {
 	l.mu.Unlock()
 	l.Jobs.Go(func(ctx context.Context) {
 		err := l.rejoin(ctx, &m)
-		if l.isLive(m.ID) || errors.Is(err, errNoTable) || m.Unproven && errors.Is(err, errUndescribed) {
+		if l.isLive(m.ID) || errors.Is(err, errNoSection) || m.Unproven && errors.Is(err, errUndescribed) {
 			err = nil
 		}
 		if ctx.Err() == nil && l.refuse(m.ID, err) {
 			l.Logger.Warn("this server belongs to a volume, but cannot add it", "volume", m.Name, "err", err)
 		}
 	})
-	return (m.Joined || !m.Table) && why == "", why
+	return (m.Joined || !m.FromSection) && why == "", why
 }
 
 // isLive reports whether the volume is in the catalog and not removed.
@@ -97,8 +97,8 @@ func (l *Volumes) isLive(id record.VolumeID) bool {
 	return ok && !e.IsRemoved()
 }
 
-// errNoTable needs the operator's action. The link reports it.
-var errNoTable = errors.New("its [[volume]] table is missing from the configuration")
+// errNoSection needs the operator's action. The link reports it.
+var errNoSection = errors.New("its [[volume]] table is missing from the configuration")
 
 var errUndescribed = errors.New("no other server has sent the volume's description")
 
@@ -122,14 +122,14 @@ func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
 		if path := e.Path(l.Data); m.Newcomer && e.Image == "" && l.IsThere(path) {
 			e.Image = filepath.Base(e.Aside(path)) // the resync would overwrite that file
 		}
-		if e.Table && len(e.Former) == 0 && !m.Joined {
-			return errNoTable
+		if e.FromSection && len(e.Former) == 0 && !m.Joined {
+			return errNoSection
 		}
 		// A local table may use the volume's name although the peers do not know the volume by it, because it
 		// was renamed or created by command. A table may also use a former name of a volume that a table
 		// created.
 		names := []string{e.Name}
-		if e.Table {
+		if e.FromSection {
 			names = e.Names()
 		}
 		for _, name := range names {
@@ -180,7 +180,7 @@ func (l *Volumes) Meet(ctx context.Context, name string, id record.VolumeID, fro
 	case a.Entry.Name == name && !l.Server.HasHeadStart(id): // the table has made an empty image
 		return true, nil
 	}
-	return false, l.rejoin(ctx, &Membership{Name: name, ID: id, Members: []record.ServerID{from}, Role: role, Table: true, Joined: true})
+	return false, l.rejoin(ctx, &Membership{Name: name, ID: id, Members: []record.ServerID{from}, Role: role, FromSection: true, Joined: true})
 }
 
 // refuse records why a volume could not be added (nil on success), and reports whether this is its first
@@ -204,8 +204,8 @@ func (l *Volumes) refuse(id record.VolumeID, why error) (news bool) {
 // path, which may hold something else on another host.
 func asCreated(e *datadir.Entry) datadir.Entry {
 	c := datadir.Entry{Name: e.Name, UUID: e.UUID, Size: e.Size, Servers: e.Servers, Witnesses: e.Witnesses, Async: e.Async,
-		OnDegraded: e.OnDegraded, Keep: e.Keep, Shared: e.Shared, Table: e.Table, Former: e.Former, Also: e.Also, Change: e.Change, Placement: e.Placement}
-	if filepath.IsAbs(e.Image) && !e.Table { // other paths are local to that server
+		OnDegraded: e.OnDegraded, Keep: e.Keep, Shared: e.Shared, FromSection: e.FromSection, Former: e.Former, Also: e.Also, Change: e.Change, Placement: e.Placement}
+	if filepath.IsAbs(e.Image) && !e.FromSection { // other paths are local to that server
 		c.Image = e.Image
 	}
 	return c

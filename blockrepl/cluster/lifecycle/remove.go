@@ -82,7 +82,7 @@ func (l *Volumes) RemoveWith(ctx context.Context, r Removal) (kept bool, err err
 		err = l.mayRemove(ctx, r.ID, &d, &at, r.Skip)
 		return err == nil, err
 	}
-	q := order{subject: named(r.ID.String(), r.ID), Force: r.Skip.Clients && r.Skip.Majority}
+	q := command{subject: named(r.ID.String(), r.ID), Force: r.Skip.Clients && r.Skip.Majority}
 	if !q.Force {
 		q.Skip = Override{Clients: r.Skip.Clients, Majority: r.Skip.Majority}
 	}
@@ -93,7 +93,7 @@ func (l *Volumes) RemoveWith(ctx context.Context, r Removal) (kept bool, err err
 func (l *Volumes) toRemove(ctx context.Context, name string, force bool) (id record.VolumeID, err error) {
 	v := l.Server.Volume(name)
 	plain, _, _ := strings.Cut(name, "~")
-	if isAside(name) && v == nil && len(l.Directory.Table().Holders(plain)) < 2 { // outside a conflict it names a kept copy
+	if isAside(name) && v == nil && len(l.Directory.Metadata().Holders(plain)) < 2 { // outside a conflict it names a kept copy
 		return id, fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, name)
 	}
 	id, err = l.Identify(ctx, name)
@@ -109,7 +109,7 @@ func (l *Volumes) toRemove(ctx context.Context, name string, force bool) (id rec
 	if v != nil && l.isNew(v.ID()) {
 		return v.ID(), nil
 	}
-	if holders := l.Directory.Table().Holders(name); len(holders) == 1 && (force || l.Directory.CheckMajority() == nil) { // a command has left it pending
+	if holders := l.Directory.Metadata().Holders(name); len(holders) == 1 && (force || l.Directory.CheckMajority() == nil) { // a command has left it pending
 		return holders[0].ID, nil
 	}
 	if few := l.Directory.CheckMajority(); few != nil && errors.Is(err, ErrUnconfirmed) {
@@ -120,7 +120,7 @@ func (l *Volumes) toRemove(ctx context.Context, name string, force bool) (id rec
 
 // remove decides a removal, or has the master do so. The entry stays pending, and holds the name, until so many
 // members have stopped that the rest cannot elect a master.
-func (l *Volumes) remove(ctx context.Context, q order) (kept bool, err error) {
+func (l *Volumes) remove(ctx context.Context, q command) (kept bool, err error) {
 	id := q.Entry.UUID
 	at, a, passed, err := l.atMaster(ctx, removePart, q)
 	if passed {
@@ -277,7 +277,7 @@ func (l *Volumes) removeHere(v Volume, e *datadir.Entry) error {
 	life, err := v.Life(context.Background())
 	blank := err == nil && life.Blank
 	e.State, e.Removed, e.Left, e.Also = datadir.EntryRemoved, l.Wall().UTC(), RemovedKept, nil
-	e.Shadows = e.Table && len(e.Members) > 0 // a former member may be added again
+	e.Shadows = e.FromSection && len(e.Members) > 0 // a former member may be added again
 	switch {
 	case blank && !e.OwnImage:
 		e.State, e.Left = datadir.EntryGone, 0

@@ -33,7 +33,7 @@ func (l *Volumes) Rename(ctx context.Context, name string, id record.VolumeID, r
 			return nil, cmp.Or(err, l.errBlank(name))
 		}
 	}
-	q := order{subject: named(id.String(), id), To: r.To, Force: r.Force}
+	q := command{subject: named(id.String(), id), To: r.To, Force: r.Force}
 	if r.DryRun {
 		at, d := l.locateForCommand(ctx, id.String(), id), l.latest(id)
 		if err = l.mayRename(ctx, &d, &at, &q); err == nil && !slices.Contains(d.Also, q.To) {
@@ -56,7 +56,7 @@ func (l *Volumes) errNoLonger(id record.VolumeID) error {
 	return fmt.Errorf("%w: server %s no longer has the volume with uuid %s", ErrNotFound, l.ID, id)
 }
 
-func (l *Volumes) rename(ctx context.Context, q order) error {
+func (l *Volumes) rename(ctx context.Context, q command) error {
 	id := q.Entry.UUID
 	at, a, passed, err := l.atMaster(ctx, renamePart, q)
 	if passed {
@@ -80,7 +80,7 @@ func (l *Volumes) rename(ctx context.Context, q order) error {
 		return err
 	}
 	d.Also = append(slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return name == q.To }), d.Name)
-	d.Change, d.Name, d.Table = d.Change+1, q.To, cmp.Or(d.Table, d.Name)
+	d.Change, d.Name, d.SectionName = d.Change+1, q.To, cmp.Or(d.SectionName, d.Name)
 	if err := l.takeName(ctx, "rename", directory.Claim{Name: q.To, Volume: id}, d, q.Force); err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (l *Volumes) adopt(ctx context.Context, at *Location, a *decision, err erro
 	return unfinished("change", l.followFully(ctx, at.ID, true))
 }
 
-func (l *Volumes) mayRename(ctx context.Context, d *directory.Volume, at *Location, q *order) error {
+func (l *Volumes) mayRename(ctx context.Context, d *directory.Volume, at *Location, q *command) error {
 	switch {
 	case d.State != directory.Living || at.rank() < fromMember:
 		return l.errNoLonger(q.Entry.UUID)
@@ -135,7 +135,7 @@ func (l *Volumes) mayRename(ctx context.Context, d *directory.Volume, at *Locati
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()
-	err := namePart.All(ctx, l.Relay, roster.Without(at.Members, away...), order{subject: named(d.Name, d.ID), To: q.To}).Err()
+	err := namePart.All(ctx, l.Relay, roster.Without(at.Members, away...), command{subject: named(d.Name, d.ID), To: q.To}).Err()
 	if ctx.Err() != nil {
 		return nil // a member that hangs catches up like one that is down
 	}

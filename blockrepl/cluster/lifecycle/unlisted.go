@@ -15,7 +15,7 @@ import (
 
 // search improves on best by asking all servers, if the directory knows neither the volume nor its name.
 func (l *Volumes) search(ctx context.Context, name string, id record.VolumeID, best Location) Location {
-	if l.isListed(cmp.Or(id, best.ID)) || id.IsZero() && len(l.Directory.Table().Holders(name)) > 0 {
+	if l.isListed(cmp.Or(id, best.ID)) || id.IsZero() && len(l.Directory.Metadata().Holders(name)) > 0 {
 		return best
 	}
 	if v := l.Server.Volume(name); id.IsZero() && best.rank() == fromNobody && v != nil && !l.isListed(v.ID()) {
@@ -40,7 +40,7 @@ func (l *Volumes) fateOf(id record.VolumeID) (stopped, deleted bool) {
 func (l *Volumes) presenceOfUnlisted(ctx context.Context, name string, id record.VolumeID, fresh bool) Presence {
 	others := l.others()
 	silent := slices.DeleteFunc(slices.Clone(others), func(id record.ServerID) bool {
-		s, _ := l.Directory.Table().Server(id)
+		s, _ := l.Directory.Metadata().Server(id)
 		return s.Door || fresh && s.Version > 0 && !s.Older
 	})
 	exists, removed := false, false

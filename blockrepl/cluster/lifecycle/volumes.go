@@ -141,7 +141,7 @@ type Volumes struct {
 	Options
 	keeper *jobs.Job                    // finds the chores
 	users  map[choreCause]*oldNameUsers // of its chores
-	seen   *directory.Table             // at the keeper's last look; nil before the first
+	seen   *directory.Metadata          // at the keeper's last look; nil before the first
 	// nextSweep is when the keeper looks at all volumes again.
 	nextSweep time.Time
 

@@ -430,7 +430,7 @@ func (v *fakeVolume) life() volume.Life {
 	if v.blank {
 		return volume.Life{Blank: true, Unborn: true}
 	}
-	born := w.born[v.e.UUID] || !slices.ContainsFunc(founders(&v.e), func(id record.ServerID) bool {
+	born := w.born[v.e.UUID] || !slices.ContainsFunc(initialMembers(&v.e), func(id record.ServerID) bool {
 		r := w.nodes[id].run
 		return r == nil || r.set[v.e.UUID] == nil
 	})

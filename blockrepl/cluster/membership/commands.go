@@ -92,7 +92,7 @@ func (s *Servers) change(ctx context.Context, id record.ServerID, force bool, ed
 		return err
 	}
 	var all []record.ServerID // a new server may dial any of them next
-	for _, o := range d.Table().Servers() {
+	for _, o := range d.Metadata().Servers() {
 		all = append(all, o.ID)
 	}
 	d.StoreAt(ctx, all, e.Entry())

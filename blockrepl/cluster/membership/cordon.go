@@ -57,14 +57,14 @@ func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.T
 	d := s.opt.Directory
 	var all []record.ServerID
 	var keys []directory.Key
-	for _, e := range d.Table().Servers() {
+	for _, e := range d.Metadata().Servers() {
 		all = append(all, e.ID)
 		keys = append(keys, directory.ServerKey(e.ID))
 	}
 	if err := s.refresh(ctx, keys, q.NoMajority); err != nil {
 		return r, err
 	}
-	selected, err := selectServers(d.Table().Servers(), &q)
+	selected, err := selectServers(d.Metadata().Servers(), &q)
 	if err != nil {
 		return r, err
 	}

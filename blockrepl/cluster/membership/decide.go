@@ -12,17 +12,17 @@ import (
 
 // addresses returns where the cluster's servers are dialled. One that has moved appears with its table's address
 // too, since either may be outdated.
-func addresses(entries []directory.Server, tables []peer.ServerAddr) (list []peer.ServerAddr) {
+func addresses(entries []directory.Server, sections []peer.ServerAddr) (list []peer.ServerAddr) {
 	for _, e := range entries {
 		if e.State == directory.Retired {
 			continue
 		}
-		table := addrIn(tables, e.ID)
-		if e.Addr != "" && e.Addr != table && (e.Term > 0 || table == "") {
+		section := addrIn(sections, e.ID)
+		if e.Addr != "" && e.Addr != section && (e.Term > 0 || section == "") {
 			list = append(list, peer.ServerAddr{ID: e.ID, Addr: e.Addr})
 		}
-		if table != "" {
-			list = append(list, peer.ServerAddr{ID: e.ID, Addr: table})
+		if section != "" {
+			list = append(list, peer.ServerAddr{ID: e.ID, Addr: section})
 		}
 	}
 	return list
@@ -82,7 +82,7 @@ func Lacks(m directory.Seat, now record.Incarnation) bool {
 }
 
 // Lost returns, for each server that came back empty, the names of the living volumes that it still lacks.
-func Lost(t *directory.Table) map[record.ServerID][]string {
+func Lost(t *directory.Metadata) map[record.ServerID][]string {
 	lost := map[record.ServerID][]string{}
 	incarnations := map[record.ServerID]record.Incarnation{}
 	for _, e := range t.Servers() {
@@ -101,26 +101,26 @@ func Lost(t *directory.Table) map[record.ServerID][]string {
 	return lost
 }
 
-// Table is the verdict on a [[volume]] table whose volume this server has never had (rule N8).
-type Table struct {
+// SectionVerdict is the verdict on a [[volume]] table whose volume this server has never had (rule N8).
+type SectionVerdict struct {
 	// Await lists the servers that may have the volume, or know of it. Until there are none, it is not created.
 	Await []record.ServerID
 	// Spent is set if the volume was removed or renamed.
 	Spent bool
 }
 
-// judgeTable decides on the table of a name. unheard lists the servers whose directories this one needs first.
-func judgeTable(t *directory.Table, name string, self record.ServerID, own record.Incarnation, unheard []record.ServerID) Table {
+// judgeSection decides on the table of a name. unheard lists the servers whose directories this one needs first.
+func judgeSection(t *directory.Metadata, name string, self record.ServerID, own record.Incarnation, unheard []record.ServerID) SectionVerdict {
 	if holders := t.Holders(name); len(holders) > 0 {
-		return Table{Await: holders[0].MemberIDs()}
+		return SectionVerdict{Await: holders[0].MemberIDs()}
 	}
 	v, had := t.Former(name)
 	lost := func(m directory.Seat) bool { return m.ID == self && Lacks(m, own) }
 	switch {
 	case had && v.State == directory.Living && len(v.Members) > 1 && slices.ContainsFunc(v.Members, lost):
-		return Table{Await: v.MemberIDs()} // it was renamed; they send it, to the table's image
+		return SectionVerdict{Await: v.MemberIDs()} // it was renamed; they send it, to the table's image
 	case had:
-		return Table{Await: []record.ServerID{self}, Spent: true}
+		return SectionVerdict{Await: []record.ServerID{self}, Spent: true}
 	}
-	return Table{Await: unheard}
+	return SectionVerdict{Await: unheard}
 }

@@ -23,7 +23,7 @@ import (
 type Options struct {
 	*volume.Host
 	Incarnation record.Incarnation
-	Tables      []peer.ServerAddr // of the configuration, this server included
+	Sections    []peer.ServerAddr // of the configuration, this server included
 	Doors       []record.ServerID // those whose tables call them doors
 	Directory   *dirsync.Directory
 	// Profile returns this server's place, tags, and whether it is a door or draining.
@@ -36,9 +36,9 @@ type Options struct {
 
 // Servers is one server's view of the cluster's servers. It is safe for concurrent use.
 type Servers struct {
-	opt    Options
-	tables atomic.Pointer[[]peer.ServerAddr]
-	job    *jobs.Job
+	opt      Options
+	sections atomic.Pointer[[]peer.ServerAddr]
+	job      *jobs.Job
 
 	cordonAtStart uint64 // see CordonAtStart
 
@@ -56,26 +56,26 @@ type Servers struct {
 
 // sources identifies a state of the servers' entries and of the configuration's tables.
 type sources struct {
-	changes uint64
-	tables  *[]peer.ServerAddr
+	changes  uint64
+	sections *[]peer.ServerAddr
 }
 
 // New seeds the directory from the configuration and from the files of 0.2.0.
 func New(o Options) *Servers {
 	s := &Servers{opt: o, changing: make(chan struct{}, 1), fresh: !o.Directory.Merged()}
-	s.tables.Store(&o.Tables)
+	s.sections.Store(&o.Sections)
 	s.inheritList()
-	s.seed(o.Tables)
+	s.seed(o.Sections)
 	own := s.Entry(o.ID)
-	s.moved = own.Incarnation == o.Incarnation && own.Addr != addrIn(o.Tables, o.ID)
+	s.moved = own.Incarnation == o.Incarnation && own.Addr != addrIn(o.Sections, o.ID)
 	s.cordonAtStart = own.Cordon.Version
 	s.used = s.Addresses()
 	return s
 }
 
 // seed makes entries for the tables that have none.
-func (s *Servers) seed(tables []peer.ServerAddr) {
-	for _, a := range tables {
+func (s *Servers) seed(sections []peer.ServerAddr) {
+	for _, a := range sections {
 		if s.Entry(a.ID).ID.IsZero() {
 			s.put(directory.Server{ID: a.ID, Profile: directory.Profile{Addr: a.Addr, Door: slices.Contains(s.opt.Doors, a.ID)}})
 		}
@@ -90,7 +90,7 @@ func (s *Servers) put(e directory.Server) {
 
 // Entry returns a server's entry, or the zero value.
 func (s *Servers) Entry(id record.ServerID) directory.Server {
-	e, _ := s.opt.Directory.Table().Server(id)
+	e, _ := s.opt.Directory.Metadata().Server(id)
 	return e
 }
 
@@ -100,24 +100,24 @@ func (s *Servers) View() directory.View { return s.opt.Directory.View() }
 // Addresses returns the cluster's servers, this one included unless it is retired. A server may appear twice, with
 // its newer address first.
 func (s *Servers) Addresses() []peer.ServerAddr {
-	return addresses(s.opt.Directory.Table().Servers(), *s.tables.Load())
+	return addresses(s.opt.Directory.Metadata().Servers(), *s.sections.Load())
 }
 
 // OwnAddr returns this server's configured address.
-func (s *Servers) OwnAddr() string { return addrIn(*s.tables.Load(), s.opt.ID) }
+func (s *Servers) OwnAddr() string { return addrIn(*s.sections.Load(), s.opt.ID) }
 
-// JudgeTable decides whether a [[volume]] table may create its volume.
-func (s *Servers) JudgeTable(name string) Table {
+// JudgeSection decides whether a [[volume]] table may create its volume.
+func (s *Servers) JudgeSection(name string) SectionVerdict {
 	var unheard []record.ServerID
 	d := s.opt.Directory
 	if !d.Merged() { // asked first: the table is then at least as new
-		for _, e := range d.Table().Servers() {
+		for _, e := range d.Metadata().Servers() {
 			if e.Votes() && e.ID != s.opt.ID {
 				unheard = append(unheard, e.ID)
 			}
 		}
 	}
-	return judgeTable(d.Table(), name, s.opt.ID, s.opt.Incarnation, unheard)
+	return judgeSection(d.Metadata(), name, s.opt.ID, s.opt.Incarnation, unheard)
 }
 
 // Reconsider must be called when Options.Profile has changed, or a table's volume was added. It does not block.
@@ -139,7 +139,7 @@ func (s *Servers) follow(ctx context.Context) error {
 	if !settled {
 		s.job.Pause(s.opt.PeerTimeout)
 	}
-	s.judgeTables()
+	s.judgeSections()
 	return err
 }
 
@@ -147,13 +147,13 @@ func (s *Servers) follow(ctx context.Context) error {
 func (s *Servers) followLocked() (settled bool, err error) {
 	settled = s.announceLocked()
 	s.noticeLossLocked()
-	table := s.opt.Directory.Table()
-	now := sources{table.TrustChanges(), s.tables.Load()}
+	metadata := s.opt.Directory.Metadata()
+	now := sources{metadata.TrustChanges(), s.sections.Load()}
 	if now == s.followed { // most changes concern volumes
 		return settled, nil
 	}
-	entries, tables := table.Servers(), *now.tables
-	list, seek := addresses(entries, tables), s.Entry(s.opt.ID).Term > 0
+	entries, sections := metadata.Servers(), *now.sections
+	list, seek := addresses(entries, sections), s.Entry(s.opt.ID).Term > 0
 	same := reflect.DeepEqual(entries, s.seen)
 	if !slices.Equal(list, s.used) || !same && seek {
 		if err := s.use(list, seek); err != nil {
@@ -162,7 +162,7 @@ func (s *Servers) followLocked() (settled bool, err error) {
 		s.used = list
 	}
 	if !same {
-		s.logChangesLocked(entries, tables)
+		s.logChangesLocked(entries, sections)
 		s.seen = entries
 		s.opt.ServersChanged()
 	}
@@ -203,7 +203,7 @@ func (s *Servers) noticeLossLocked() {
 	}
 	s.fresh = !s.opt.Directory.Merged()
 	var held []string
-	for _, v := range s.opt.Directory.Table().Volumes(directory.Living) {
+	for _, v := range s.opt.Directory.Metadata().Volumes(directory.Living) {
 		if slices.ContainsFunc(v.Members, func(m directory.Seat) bool { return m.ID == s.opt.ID && Lacks(m, s.opt.Incarnation) }) {
 			held = append(held, v.Name)
 		}
@@ -215,19 +215,19 @@ func (s *Servers) noticeLossLocked() {
 }
 
 // logChangesLocked logs joins, moves and retirements, and at the start the tables that they have outdated.
-func (s *Servers) logChangesLocked(entries []directory.Server, tables []peer.ServerAddr) {
+func (s *Servers) logChangesLocked(entries []directory.Server, sections []peer.ServerAddr) {
 	for _, e := range entries {
 		i := slices.IndexFunc(s.seen, func(o directory.Server) bool { return o.ID == e.ID })
-		log, table := s.opt.Logger.With("peer", e.ID.String()), addrIn(tables, e.ID)
+		log, section := s.opt.Logger.With("peer", e.ID.String()), addrIn(sections, e.ID)
 		switch {
 		case e.Term == 0 || i >= 0 && s.seen[i].Term == e.Term:
 		case e.State == directory.Retired && e.ID == s.opt.ID:
 			log.Warn("this server is retired: stop it, or invite it again")
-		case e.State == directory.Retired && table != "":
+		case e.State == directory.Retired && section != "":
 			log.Info("server has left the cluster; its [[server]] table is ignored")
-		case e.ID != s.opt.ID && table != "" && table != e.Addr:
+		case e.ID != s.opt.ID && section != "" && section != e.Addr:
 			log.Warn("a server has moved, and its [[server]] table here has the old address: correct the table when you can; both are tried until then",
-				"table", table, "now", e.Addr)
+				"table", section, "now", e.Addr)
 		case s.seen == nil:
 		case e.State == directory.Retired:
 			log.Info("server left the cluster")
@@ -237,19 +237,19 @@ func (s *Servers) logChangesLocked(entries []directory.Server, tables []peer.Ser
 	}
 }
 
-// AddTables applies the new and changed [[server]] tables of a reloaded configuration. If this server's address has
+// AddSections applies the new and changed [[server]] tables of a reloaded configuration. If this server's address has
 // changed, it returns when the linked peers know that. On error nothing changes.
-func (s *Servers) AddTables(ctx context.Context, list []peer.ServerAddr) error {
+func (s *Servers) AddSections(ctx context.Context, list []peer.ServerAddr) error {
 	if err := s.lock(ctx); err != nil {
 		return err
 	}
 	defer s.unlock()
 	before := s.OwnAddr()
-	tables := append(slices.DeleteFunc(slices.Clone(*s.tables.Load()), func(t peer.ServerAddr) bool { return addrIn(list, t.ID) != "" }), list...)
+	sections := append(slices.DeleteFunc(slices.Clone(*s.sections.Load()), func(t peer.ServerAddr) bool { return addrIn(list, t.ID) != "" }), list...)
 	if err := s.use(s.used, false); err != nil { // it may have to open the listener
 		return err
 	}
-	s.tables.Store(&tables)
+	s.sections.Store(&sections)
 	s.seed(list)
 	moved := s.OwnAddr() != before
 	s.moved = s.moved || moved
@@ -274,10 +274,10 @@ func (s *Servers) use(list []peer.ServerAddr, seek bool) error {
 	return err
 }
 
-// judgeTables holds back or releases the volumes that tables have yet to create (rule N8).
-func (s *Servers) judgeTables() {
+// judgeSections holds back or releases the volumes that tables have yet to create (rule N8).
+func (s *Servers) judgeSections() {
 	for _, v := range s.opt.Uncreated() {
-		t := s.JudgeTable(v.Name())
+		t := s.JudgeSection(v.Name())
 		v.Post(replica.Await{Servers: t.Await})
 		if t.Spent {
 			s.opt.Logger.Warn("the volume was removed or renamed by command, so its [[volume]] table in the configuration creates nothing: take the table out", "volume", v.Name())

@@ -19,15 +19,15 @@ import (
 
 var a, b, d, e = record.MustServerID("a"), record.MustServerID("b"), record.MustServerID("d"), record.MustServerID("e")
 
-func TestTableAloneCountsUntilItsServerMoves(t *testing.T) {
+func TestSectionAloneCountsUntilItsServerMoves(t *testing.T) {
 	entries := []directory.Server{
 		{ID: a, Profile: directory.Profile{Version: 3, Addr: "a:2"}},
 		{ID: b, Profile: directory.Profile{Version: 3, Addr: "b:2"}},
 		{ID: d, Profile: directory.Profile{Term: 1, Addr: "d:2"}},
 		retired(directory.Server{ID: e, Profile: directory.Profile{Addr: "e:1"}}),
 	}
-	tables := []peer.ServerAddr{{ID: a, Addr: "a:1"}, {ID: d, Addr: "d:1"}, {ID: e, Addr: "e:1"}}
-	if got := fmt.Sprint(addresses(entries, tables)); got != "[{a a:1} {b b:2} {d d:2} {d d:1}]" {
+	sections := []peer.ServerAddr{{ID: a, Addr: "a:1"}, {ID: d, Addr: "d:1"}, {ID: e, Addr: "e:1"}}
+	if got := fmt.Sprint(addresses(entries, sections)); got != "[{a a:1} {b b:2} {d d:2} {d d:1}]" {
 		t.Errorf("the servers are %s", got)
 	}
 }
@@ -49,25 +49,25 @@ func TestNewServerVotesOnlyAfterItHasMerged(t *testing.T) {
 	}
 }
 
-func TestTableCreatesNoVolumeThatTheDirectoryKnows(t *testing.T) {
+func TestSectionCreatesNoVolumeThatTheDirectoryKnows(t *testing.T) {
 	was, now := record.Incarnation{1}, record.Incarnation{2}
 	for _, c := range []struct {
 		name    string
 		state   directory.VolumeState
 		held    record.Incarnation
 		unheard []record.ServerID
-		want    Table
+		want    SectionVerdict
 	}{
-		{"another name", directory.Living, was, nil, Table{}},
-		{"another name", directory.Living, was, []record.ServerID{b}, Table{Await: []record.ServerID{b}}},
-		{"v", directory.Living, was, nil, Table{Await: []record.ServerID{a}}},
-		{"v", directory.Gone, was, nil, Table{Await: []record.ServerID{a}, Spent: true}},
-		{"v", directory.Removed, now, nil, Table{Await: []record.ServerID{a}, Spent: true}},
+		{"another name", directory.Living, was, nil, SectionVerdict{}},
+		{"another name", directory.Living, was, []record.ServerID{b}, SectionVerdict{Await: []record.ServerID{b}}},
+		{"v", directory.Living, was, nil, SectionVerdict{Await: []record.ServerID{a}}},
+		{"v", directory.Gone, was, nil, SectionVerdict{Await: []record.ServerID{a}, Spent: true}},
+		{"v", directory.Removed, now, nil, SectionVerdict{Await: []record.ServerID{a}, Spent: true}},
 	} {
 		v := directory.Volume{ID: record.VolumeID{1}, Naming: directory.Naming{Change: 1, Name: c.name, State: c.state},
 			Seats: directory.Seats{Members: []directory.Seat{{ID: a, Incarnation: c.held, Role: roster.Copy}}}}
-		table, _ := new(directory.Table).Merge(v.Entry())
-		if got := judgeTable(table, "v", a, now, c.unheard); !reflect.DeepEqual(got, c.want) {
+		metadata, _ := new(directory.Metadata).Merge(v.Entry())
+		if got := judgeSection(metadata, "v", a, now, c.unheard); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%+v: got %+v", c, got)
 		}
 	}
@@ -88,12 +88,12 @@ func upgraded(t *testing.T) *Servers {
 	if err != nil {
 		t.Fatal(err)
 	}
-	table, err := dirsync.Open(dirsync.Options{ID: a, Host: alone{}, Jobs: jobs.New(log), Data: dir, Files: datadir.OSFiles{}, Logger: log})
+	section, err := dirsync.Open(dirsync.Options{ID: a, Host: alone{}, Jobs: jobs.New(log), Data: dir, Files: datadir.OSFiles{}, Logger: log})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return New(Options{Host: &volume.Host{Config: volume.Config{ID: a, DataDir: dir, Files: datadir.OSFiles{}, Logger: log}}, Incarnation: record.Incarnation{1}, Directory: table,
-		Tables: []peer.ServerAddr{{ID: a, Addr: "a:1"}, {ID: e, Addr: "e:1"}}})
+	return New(Options{Host: &volume.Host{Config: volume.Config{ID: a, DataDir: dir, Files: datadir.OSFiles{}, Logger: log}}, Incarnation: record.Incarnation{1}, Directory: section,
+		Sections: []peer.ServerAddr{{ID: a, Addr: "a:1"}, {ID: e, Addr: "e:1"}}})
 }
 
 func TestFilesOfTheReleaseBecomeEntries(t *testing.T) {

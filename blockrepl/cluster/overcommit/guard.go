@@ -1,6 +1,6 @@
 // Package overcommit keeps commands from promising more on a disk than its limit allows.
 //
-// A command that adds or enlarges a copy first has each server book the promise (booking.go). The server checks it and
+// A command that adds or enlarges a copy first has each server book the promise (reservation.go). The server checks it and
 // enters it in its book in one step (guard.go), so commands that run at once cannot pass the limit together.
 package overcommit
 
@@ -20,13 +20,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// bookingTime is how long a booking lasts if its command dies.
-const bookingTime = 2 * time.Minute
+// reservationTime is how long a booking lasts if its command dies.
+const reservationTime = 2 * time.Minute
 
 // Server is the server that a Guard runs on.
 type Server interface {
-	// Claim describes the image for the promise. needsDisk is false if the image belongs on none of the disks.
-	Claim(*Promise) (c reservation.Claim, needsDisk bool)
+	// SpaceRequest describes the image for the promise. needsDisk is false if the image belongs on none of the disks.
+	SpaceRequest(*Promise) (c reservation.SpaceRequest, needsDisk bool)
 }
 
 // Promise is the size that a copy of a volume is to have.
@@ -50,17 +50,17 @@ type request struct {
 
 // verdict is a server's answer to a promise.
 type verdict struct {
-	Booked  bool   `json:"held,omitempty"`
-	Refusal string `json:"refusal,omitempty"`
-	Warning string `json:"warning,omitempty"`
+	Reserved bool   `json:"held,omitempty"`
+	Refusal  string `json:"refusal,omitempty"`
+	Warning  string `json:"warning,omitempty"`
 }
 
 // The steps.
 var (
-	tryRoute  = route[verdict]("try")     // answer as for bookRoute, but book nothing
-	bookRoute = route[verdict]("hold")    // check the promise, and count it
-	keepRoute = route[relay.None]("keep") // the command has succeeded, or may have
-	dropRoute = route[relay.None]("drop") // it was refused
+	tryRoute     = route[verdict]("try")     // answer as for reserveRoute, but book nothing
+	reserveRoute = route[verdict]("hold")    // check the promise, and count it
+	keepRoute    = route[relay.None]("keep") // the command has succeeded, or may have
+	dropRoute    = route[relay.None]("drop") // it was refused
 )
 
 func route[Answer any](name string) relay.Route[request, Answer] {
@@ -69,11 +69,11 @@ func route[Answer any](name string) relay.Route[request, Answer] {
 
 // Guard is one server's part in the promises of commands.
 type Guard struct {
-	ID      record.ServerID
-	Server  Server
-	Relay   *relay.Relay
-	Book    *reservation.Book
-	Timeout time.Duration // for a peer's answer
+	ID           record.ServerID
+	Server       Server
+	Relay        *relay.Relay
+	Reservations *reservation.Ledger
+	Timeout      time.Duration // for a peer's answer
 }
 
 // Serve makes the Guard answer the steps of commands, those of its own server included.
@@ -82,29 +82,31 @@ func (g *Guard) Serve() {
 		return reservation.Key("command of "+relay.CallOf(ctx).From.String(), q.Ticket)
 	}
 	tryRoute.Serve(g.Relay, func(_ context.Context, q request) (verdict, error) { return g.try(&q.Promise), nil })
-	bookRoute.Serve(g.Relay, func(ctx context.Context, q request) (verdict, error) { return g.take(key(ctx, q), &q.Promise), nil })
+	reserveRoute.Serve(g.Relay, func(ctx context.Context, q request) (verdict, error) { return g.take(key(ctx, q), &q.Promise), nil })
 	keepRoute.Serve(g.Relay, func(ctx context.Context, q request) (relay.None, error) {
-		g.Book.Keep(key(ctx, q)) // this copy may learn of its new size later
+		g.Reservations.Keep(key(ctx, q)) // this copy may learn of its new size later
 		return relay.None{}, nil
 	})
 	dropRoute.Serve(g.Relay, func(ctx context.Context, q request) (relay.None, error) {
-		g.Book.Return(key(ctx, q))
+		g.Reservations.Return(key(ctx, q))
 		return relay.None{}, nil
 	})
 }
 
 func (g *Guard) try(p *Promise) verdict {
-	return g.answer(p, func(c reservation.Claim) (reservation.Grant, error) { return g.Book.Sheet(c.Volume).Take(c) })
+	return g.answer(p, func(c reservation.SpaceRequest) (reservation.Grant, error) {
+		return g.Reservations.Forecast(c.Volume).Take(c)
+	})
 }
 
 func (g *Guard) take(key string, p *Promise) verdict {
-	var booked bool
-	v := g.answer(p, func(c reservation.Claim) (reservation.Grant, error) {
-		grant, err := g.Book.Take(key, c)
-		booked = err == nil
+	var reserved bool
+	v := g.answer(p, func(c reservation.SpaceRequest) (reservation.Grant, error) {
+		grant, err := g.Reservations.Take(key, c)
+		reserved = err == nil
 		return grant, err
 	})
-	v.Booked = booked
+	v.Reserved = reserved
 	return v
 }
 
@@ -118,12 +120,12 @@ func (g *Guard) Check(p Promise) error {
 
 // answer claims the promise by take. Free space for a thin image and tags only guide the choice of its disk: other checks
 // enforce them, and the operator can override those.
-func (g *Guard) answer(p *Promise, take func(reservation.Claim) (reservation.Grant, error)) verdict {
-	c, needsDisk := g.Server.Claim(p)
+func (g *Guard) answer(p *Promise, take func(reservation.SpaceRequest) (reservation.Grant, error)) verdict {
+	c, needsDisk := g.Server.SpaceRequest(p)
 	if !needsDisk {
 		return verdict{}
 	}
-	c.Volume, c.SizeBytes, c.Bytes, c.Insist, c.Lease = p.Volume, p.SizeBytes, p.DataBytes, true, bookingTime
+	c.Volume, c.SizeBytes, c.Bytes, c.Insist, c.Lease = p.Volume, p.SizeBytes, p.DataBytes, true, reservationTime
 	c.Accept = func(d reservation.Grant) error { return judge(g.ID, p, d) }
 	d, err := take(c)
 	if _, none := errors.AsType[*placement.NoDiskError](err); none {

@@ -25,15 +25,17 @@ type host struct {
 func (h *host) Disks(record.VolumeID) ([]reservation.Disk, []string) {
 	return []reservation.Disk{{Disk: placement.Disk{Name: "data", TotalBytes: 100 * mib, FreeBytes: 100 * mib, Overcommit: h.limit}}}, nil
 }
-func (h *host) Copies() []reservation.Copy               { return h.copies }
-func (h *host) Claim(*Promise) (reservation.Claim, bool) { return reservation.Claim{}, true }
+func (h *host) Copies() []reservation.Copy { return h.copies }
+func (h *host) SpaceRequest(*Promise) (reservation.SpaceRequest, bool) {
+	return reservation.SpaceRequest{}, true
+}
 
 func (h *host) has(volume byte, sizeMiB int64) {
 	h.copies = []reservation.Copy{{Volume: record.VolumeID{volume}, Disk: "data", SizeBytes: sizeMiB * mib}}
 }
 
 func (h *host) guard() *Guard {
-	g := &Guard{ID: record.MustServerID("a"), Server: h, Timeout: time.Hour, Book: reservation.New(h, func() time.Duration { return h.now })}
+	g := &Guard{ID: record.MustServerID("a"), Server: h, Timeout: time.Hour, Reservations: reservation.New(h, func() time.Duration { return h.now })}
 	g.Relay = relay.New(relay.Config{Self: g.ID, Carry: func(context.Context, record.ServerID, func(context.Context, *relay.Relay)) error {
 		return errors.New("no link")
 	}})
@@ -42,18 +44,18 @@ func (h *host) guard() *Guard {
 }
 
 // holder returns a function that holds a size for a volume on h and on an absent server.
-func (h *host) holder(t *testing.T) func(volume byte, sizeMiB int64) (Booking, error) {
+func (h *host) holder(t *testing.T) func(volume byte, sizeMiB int64) (Reservation, error) {
 	g := h.guard()
-	return func(volume byte, sizeMiB int64) (Booking, error) {
+	return func(volume byte, sizeMiB int64) (Reservation, error) {
 		return g.Promise(t.Context(), Promise{Volume: record.VolumeID{volume}, SizeBytes: sizeMiB * mib}, []record.ServerID{record.MustServerID("b"), g.ID}, false)
 	}
 }
 
 func TestHoldCountsUntilItsCommandFailsOrDies(t *testing.T) {
-	for name, end := range map[string]func(*host, Booking){
-		"fails":                     func(_ *host, h Booking) { h.End(t.Context(), errors.New("refused")) },
-		"dies":                      func(h *host, _ Booking) { h.now += bookingTime + 1 },
-		"succeeds, and is reverted": func(_ *host, h Booking) { h.End(t.Context(), nil) },
+	for name, end := range map[string]func(*host, Reservation){
+		"fails":                     func(_ *host, h Reservation) { h.End(t.Context(), errors.New("refused")) },
+		"dies":                      func(h *host, _ Reservation) { h.now += reservationTime + 1 },
+		"succeeds, and is reverted": func(_ *host, h Reservation) { h.End(t.Context(), nil) },
 	} {
 		h := &host{limit: 1}
 		hold := h.holder(t)
@@ -123,7 +125,7 @@ func TestDiskWithoutALimitWarnsAboveTwiceItsSize(t *testing.T) {
 
 func TestNewMemberNeedsSpaceForItsData(t *testing.T) {
 	g := new(host).guard()
-	add := func(volume byte, sizeMiB, dataMiB int64) (Booking, error) {
+	add := func(volume byte, sizeMiB, dataMiB int64) (Reservation, error) {
 		return g.Promise(t.Context(), Promise{Volume: record.VolumeID{volume}, SizeBytes: sizeMiB * mib, DataBytes: dataMiB * mib}, []record.ServerID{g.ID}, false)
 	}
 	if h, err := add(1, 101, 60); err != nil || !strings.Contains(h.Warning, "has space for only 100 MiB") {
@@ -135,7 +137,7 @@ func TestNewMemberNeedsSpaceForItsData(t *testing.T) {
 }
 
 // Bug: the first command after a restart had the ticket of the first before it, and replaced that booking.
-func TestCommandOfARestartedServerLeavesEarlierBookings(t *testing.T) {
+func TestCommandOfARestartedServerLeavesEarlierReservations(t *testing.T) {
 	g := (&host{limit: 1}).guard()
 	hold := func(volume byte, sizeMiB int64) error {
 		restarted := &Guard{ID: g.ID, Relay: g.Relay, Timeout: time.Hour}

@@ -28,15 +28,15 @@ func (s *Storage) MayAdd(e *datadir.Entry, again bool) error {
 	if s.host.Door {
 		return lifecycle.Errorf("%w: server %s is a door, and holds no volumes: choose another, or remove `door = true` from its configuration", replica.ErrRefused, s.host.ID)
 	}
-	path := s.ImageInTable(e.Names()...)
+	path := s.ImageInSection(e.Names()...)
 	keepsAnother := func(o datadir.Entry) bool { return o.UUID != e.UUID && o.Image == path }
-	if e.Table && path != "" && !slices.ContainsFunc(s.Lifecycle.Removed(), keepsAnother) {
+	if e.FromSection && path != "" && !slices.ContainsFunc(s.Lifecycle.Removed(), keepsAnother) {
 		e.Image = path
 	}
 	o, err := s.host.OptionsOf(e)
 	if err == nil {
 		known := s.host.Known()
-		for _, o := range s.Directory.Table().Servers() { // a roster may still name a retired server
+		for _, o := range s.Directory.Metadata().Servers() { // a roster may still name a retired server
 			known[o.ID] = true
 		}
 		err = o.Check(known)
@@ -81,7 +81,7 @@ func (s *Storage) StartVolume(e *datadir.Entry) error {
 	if err != nil {
 		return err
 	}
-	notTaken := s.takeDraft(&o) // the volume then starts without it, so that it can be undone
+	notTaken := s.takeStagingImage(&o) // the volume then starts without it, so that it can be undone
 	v, err := s.host.Add(o)
 	if v == nil {
 		return err
@@ -137,12 +137,12 @@ func (s *Storage) CheckSpace(e *datadir.Entry) error {
 	if s.host.NeedsDisk(path) || s.host.Disks.Linked(path) {
 		return s.checkDiskSpace(e, need)
 	}
-	var booked int64
+	var reserved int64
 	if filepath.Dir(path) == s.host.ImageDir() {
-		booked = s.host.Book.Sheet(e.UUID).Coming(disks.Data)
+		reserved = s.host.Reservations.Forecast(e.UUID).Coming(disks.Data)
 	}
 	if s.host.LVM.Manages(path) && !s.host.Pool.IsZero() {
-		return s.checkPoolSpace(e, need, booked)
+		return s.checkPoolSpace(e, need, reserved)
 	}
 	if err := image.CheckFileSize(path, e.Size); err != nil {
 		return lifecycle.Errorf("server %s: %w", s.host.ID, err)
@@ -151,12 +151,12 @@ func (s *Storage) CheckSpace(e *datadir.Entry) error {
 	if err != nil {
 		free = 0 // assume the worst
 	}
-	return s.checkFits(e, "the file system of image "+path, min(need, image.SpaceNeedOf(path, e.Size).Left), free-booked)
+	return s.checkFits(e, "the file system of image "+path, min(need, image.SpaceNeedOf(path, e.Size).Left), free-reserved)
 }
 
 // checkDiskSpace is checkPoolSpace for a server with several disks.
 func (s *Storage) checkDiskSpace(e *datadir.Entry, need int64) error {
-	d, err := s.host.Book.Sheet(e.UUID).Take(s.host.ClaimOf(e.UUID, e.Size, e.Placement.Tags, e.Template.Source))
+	d, err := s.host.Reservations.Forecast(e.UUID).Take(s.host.SpaceRequestOf(e.UUID, e.Size, e.Placement.Tags, e.Template.Source))
 	if err != nil {
 		return lifecycle.Errorf("server %s: %w", s.host.ID, err)
 	}
@@ -165,7 +165,7 @@ func (s *Storage) checkDiskSpace(e *datadir.Entry, need int64) error {
 }
 
 // checkPoolSpace returns an error if the pool for new images lacks the needed bytes beside those that are booked.
-func (s *Storage) checkPoolSpace(e *datadir.Entry, need, booked int64) error {
+func (s *Storage) checkPoolSpace(e *datadir.Entry, need, reserved int64) error {
 	if err := s.host.LVM.Activate(); err != nil {
 		return lifecycle.Errorf("server %s: %w", s.host.ID, err)
 	}
@@ -173,7 +173,7 @@ func (s *Storage) checkPoolSpace(e *datadir.Entry, need, booked int64) error {
 	if err != nil {
 		return err
 	}
-	return s.checkFits(e, "thin pool "+s.host.Pool.String(), need, free-booked)
+	return s.checkFits(e, "thin pool "+s.host.Pool.String(), need, free-reserved)
 }
 
 // checkFits returns the refusal for a place that has fewer bytes free than needed. Bookings may have made free negative.
@@ -249,7 +249,7 @@ func (s *Storage) tryNewImage(path string, e *datadir.Entry) error {
 	if err := s.Lifecycle.RemoveImage(path); err != nil { // a crash may have left it
 		return err
 	}
-	img, _, err := s.host.PlaceAndOpen(image.Options{Path: path, Size: e.Size, Create: true}, s.host.ClaimOf(e.UUID, e.Size, e.Placement.Tags, record.VolumeID{}))
+	img, _, err := s.host.PlaceAndOpen(image.Options{Path: path, Size: e.Size, Create: true}, s.host.SpaceRequestOf(e.UUID, e.Size, e.Placement.Tags, record.VolumeID{}))
 	if err == nil {
 		err = img.Close()
 	}

@@ -68,7 +68,7 @@ type spareImage struct {
 }
 
 func (t *spareImage) Images() (from, to *image.Image) { return t.v.Image, t.img }
-func (t *spareImage) CheckSpace() error               { return draftServer{t.s}.CheckSpace(t.img) }
+func (t *spareImage) CheckSpace() error               { return stagingServer{t.s}.CheckSpace(t.img) }
 
 func (t *spareImage) Relatives() (images []*image.Image) {
 	if !slices.Contains(t.s.host.Disks.Reflinking(), t.disk) {

@@ -31,7 +31,7 @@ const (
 
 // originOf returns the volume of which id is a clone, or zero.
 func (s *Storage) originOf(id record.VolumeID) record.VolumeID {
-	entry, _ := s.Directory.Table().Volume(id)
+	entry, _ := s.Directory.Metadata().Volume(id)
 	for _, e := range entry.Terms {
 		if e.Cause == terms.Cloned {
 			return e.Origin.Volume

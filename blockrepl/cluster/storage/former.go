@@ -85,7 +85,7 @@ func (f formerCopies) nearlyFull(disk string) bool {
 func (f formerCopies) discard(e *datadir.Entry) bool {
 	ctx, cancel := context.WithTimeout(f.s.host.Running, formerCopyWait)
 	defer cancel()
-	now, _ := f.s.Directory.Table().Volume(e.UUID)
+	now, _ := f.s.Directory.Metadata().Volume(e.UUID)
 	if f.s.Lifecycle.DiscardFormerCopy(ctx, e.UUID) != nil {
 		return false
 	}

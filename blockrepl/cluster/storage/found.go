@@ -44,10 +44,10 @@ func (s *Storage) Found() (list []Found) {
 		if _, thin := lvm.Target(on.Path); !thin { // a resize may have come too late for the description
 			f.Description.Size = max(on.Size, on.Length)
 		}
-		listed, _ := s.Directory.Table().Volume(on.Volume)
+		listed, _ := s.Directory.Metadata().Volume(on.Volume)
 		f.Owner = on.Volume
-		if heir, _ := s.Directory.Table().Volume(on.Heir); heir.State == directory.Living {
-			f.Owner, listed = on.Heir, heir
+		if recoveredAs, _ := s.Directory.Metadata().Volume(on.RecoveredAs); recoveredAs.State == directory.Living {
+			f.Owner, listed = on.RecoveredAs, recoveredAs
 		} else if on.Cluster != s.host.Cluster {
 			f.Cluster, listed = on.Cluster, directory.Volume{}
 		}
@@ -79,10 +79,10 @@ func (s *Storage) headStart(id record.VolumeID) (best disks.Found, ok bool) {
 		_, spared := s.spared.Load(f.on.Handle)
 		switch {
 		case id.IsZero() || f.on.Err != nil:
-		case f.on.Heir == id:
+		case f.on.RecoveredAs == id:
 			return f.on, true
 		case spared || f.Fate == client.FateOverruled:
-		case f.Owner == id && f.Cluster == "" && f.on.Heir.IsZero() && (!ok || f.UsedBytes > best.UsedBytes):
+		case f.Owner == id && f.Cluster == "" && f.on.RecoveredAs.IsZero() && (!ok || f.UsedBytes > best.UsedBytes):
 			best, ok = f.on, true
 		}
 	}
@@ -105,7 +105,7 @@ func (s *Storage) vetHeadStart(id record.VolumeID, becomesCopy bool) {
 		}
 		_ = s.Directory.Refresh(ctx, []directory.Key{directory.VolumeKey(id)}) // a new server may not know the members yet
 		s.spared.Delete(f.on.Handle)
-		listed, _ := s.Directory.Table().Volume(id)
+		listed, _ := s.Directory.Metadata().Volume(id)
 		witness := slices.ContainsFunc(listed.Members, func(m directory.Seat) bool { return m.ID == s.host.ID && m.Role == roster.Witness })
 		if im := s.leftoverOf(&f); witness && !becomesCopy || !s.Leftovers.MayOverwrite(ctx, &im, f.on.Ahead) {
 			s.spared.Store(f.on.Handle, true)
@@ -121,7 +121,7 @@ func (s *Storage) leftoverOf(f *Found) leftover.Image {
 		im.Open = s.host.Disks.LeadsTo(v.Path(), f.Path)
 		im.Spare = st.Consistent && st.Roster.HasInSync(s.host.ID)
 	}
-	listed, _ := s.Directory.Table().Volume(f.Owner)
+	listed, _ := s.Directory.Metadata().Volume(f.Owner)
 	im.Spare = im.Spare || listed.State == directory.Gone || formerCopies{s}.nearlyFull(f.Disk)
 	return im
 }
@@ -131,7 +131,7 @@ func (s *Storage) caseOfFound(ctx context.Context, im *leftover.Image) leftover.
 	c := leftover.Case{Kind: im.Kind, Fate: leftover.Unknown}
 	list := s.Found()
 	i := slices.IndexFunc(list, func(f Found) bool { return f.on.Handle == im.Handle })
-	switch listed, _ := s.Directory.Table().Volume(im.Volume); {
+	switch listed, _ := s.Directory.Metadata().Volume(im.Volume); {
 	case i < 0 || list[i].Cluster != "":
 	case list[i].Fate == client.FateLiving:
 		c = s.caseOf(ctx, im.Kind, im.Volume)
@@ -195,7 +195,7 @@ func (s *Storage) discardFound(handle string) error {
 
 // beginRecovered creates a new volume from the found image that it has adopted.
 func (s *Storage) beginRecovered(v *volume.Volume) error {
-	if f, ok := s.host.Disks.Adopted(v.Path()); !ok || f.Heir != v.Options().UUID {
+	if f, ok := s.host.Disks.Adopted(v.Path()); !ok || f.RecoveredAs != v.Options().UUID {
 		return fmt.Errorf("server %s cannot use the found image of %s now; `blockrepl disk list` shows its disk", s.host.ID, v.Name())
 	}
 	s.host.Jobs.Go(func(ctx context.Context) {
@@ -235,7 +235,7 @@ func (s *Storage) describeEntry(e *datadir.Entry, handle string) error {
 	}
 	if d.Volume.IsZero() { // 0.3.0 has made it
 		d = volume.Described(cmp.Or(s.host.LastRoster(e.UUID), new(roster.Roster)), e.Shared, 0)
-		listed, _ := s.Directory.Table().Volume(e.UUID)
+		listed, _ := s.Directory.Metadata().Volume(e.UUID)
 		d.Volume, d.Size, d.Standing = e.UUID, max(e.Size, listed.Size), client.StandingBehind
 	}
 	if e.IsFormerCopy() && d.Standing == client.StandingInSync {

@@ -46,7 +46,7 @@ func (s *Storage) MayDiscard(ctx context.Context, id record.VolumeID, early bool
 // caseOf asks all members of a volume at once, since any of them may be the master by now.
 func (s *Storage) caseOf(ctx context.Context, kind leftover.Kind, id record.VolumeID) leftover.Case {
 	c := leftover.Case{Kind: kind, Holder: s.host.ID.String()}
-	listed, _ := s.Directory.Table().Volume(id)
+	listed, _ := s.Directory.Metadata().Volume(id)
 	name, members := listed.Name, listed.MemberIDs()
 	if v := s.host.ByID(id); v != nil {
 		standing := v.State()
@@ -77,7 +77,7 @@ func (s *Storage) caseOf(ctx context.Context, kind leftover.Kind, id record.Volu
 func (s *Storage) fateOf(id record.VolumeID, listed *directory.Volume) leftover.Fate {
 	own, known := s.Lifecycle.Entry(id)
 	mayKeep := func(m directory.Seat) bool {
-		server, _ := s.Directory.Table().Server(m.ID)
+		server, _ := s.Directory.Metadata().Server(m.ID)
 		return m.Role != roster.Witness && server.State != directory.Retired
 	}
 	switch {
@@ -102,7 +102,7 @@ func (h leftoverHost) Images() (list []leftover.Image) {
 			h.Discard(&leftover.Image{Handle: old.Handle}) // its disk was replaced, or its volume deleted
 			continue
 		}
-		listed, _ := s.Directory.Table().Volume(id)
+		listed, _ := s.Directory.Metadata().Volume(id)
 		im := leftover.Image{Kind: leftover.OldImage, Handle: old.Handle, Volume: id, Disk: old.Disk, Away: old.Err != nil, Absent: old.Absent,
 			Title: fmt.Sprintf("the old image of %s on disk %s", cmp.Or(listed.Name, id.String()), old.Disk), Delete: "rm " + old.Path}
 		if lv, thin := lvm.Target(old.Path); thin {
@@ -116,7 +116,7 @@ func (h leftoverHost) Images() (list []leftover.Image) {
 		}
 		if handle := s.Lifecycle.KeptImage(&e); handle != "" {
 			at := s.host.Disks.Locate(handle)
-			listed, _ := s.Directory.Table().Volume(e.UUID)
+			listed, _ := s.Directory.Metadata().Volume(e.UUID)
 			list = append(list, leftover.Image{Kind: leftover.FormerCopy, Handle: handle, Volume: e.UUID, Disk: at.Disk, Away: at.Err != nil, Absent: at.Lost,
 				Due: lifecycle.IsDue(&e), Title: "the former copy " + e.Aside(e.Name),
 				Delete: fmt.Sprintf("blockrepl volume remove %s --copy %s --accept-loss", e.Aside(e.Name), s.host.ID),

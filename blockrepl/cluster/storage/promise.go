@@ -23,9 +23,9 @@ import (
 // guardServer implements overcommit.Server.
 type guardServer struct{ s *Storage }
 
-func (h guardServer) Claim(p *overcommit.Promise) (c reservation.Claim, needsDisk bool) {
+func (h guardServer) SpaceRequest(p *overcommit.Promise) (c reservation.SpaceRequest, needsDisk bool) {
 	v := h.s.host.ByID(p.Volume)
-	c = h.s.host.ClaimOf(p.Volume, p.SizeBytes, strings.Join(p.Tags, ","), p.Source)
+	c = h.s.host.SpaceRequestOf(p.Volume, p.SizeBytes, strings.Join(p.Tags, ","), p.Source)
 	if v != nil {
 		c.On = v.Copy().Disk
 	} else if e, kept := h.s.Lifecycle.Entry(p.Volume); kept && e.IsRemoved() { // its image comes back where it is
@@ -51,18 +51,18 @@ func (s *Storage) AdmitNew(e *datadir.Entry) error {
 	return nil
 }
 
-// BookForNew books the space of a new volume on its founders.
-func (s *Storage) BookForNew(ctx context.Context, e *datadir.Entry, dryRun bool) (overcommit.Booking, error) {
+// ReserveForNew books the space of a new volume on its founders.
+func (s *Storage) ReserveForNew(ctx context.Context, e *datadir.Entry, dryRun bool) (overcommit.Reservation, error) {
 	p, needed := promiseOf(e)
 	if !needed {
-		return overcommit.Booking{}, nil
+		return overcommit.Reservation{}, nil
 	}
 	absent := func(id record.ServerID) bool { return slices.Contains(roster.IDs(e.Absent), id) }
 	return s.guard.Promise(ctx, p, slices.DeleteFunc(slices.Concat(e.Servers, e.Async), absent), dryRun)
 }
 
-// BookForRestore books the space of the removed volume of that name, if there is one.
-func (s *Storage) BookForRestore(ctx context.Context, name string, dryRun bool) (overcommit.Booking, error) {
+// ReserveForRestore books the space of the removed volume of that name, if there is one.
+func (s *Storage) ReserveForRestore(ctx context.Context, name string, dryRun bool) (overcommit.Reservation, error) {
 	d, _ := s.Lifecycle.Restorable(name)
 	var copies []record.ServerID
 	if e, _ := s.Lifecycle.Entry(d.ID); !filepath.IsAbs(e.Image) {
@@ -75,20 +75,20 @@ func (s *Storage) BookForRestore(ctx context.Context, name string, dryRun bool) 
 	return s.guard.Promise(ctx, overcommit.Promise{Volume: d.ID, SizeBytes: d.Size}, copies, dryRun)
 }
 
-// BookForSize books the space for the volume to grow on the given servers.
-func (s *Storage) BookForSize(ctx context.Context, v *volume.Volume, size int64, at []record.ServerID, dryRun bool) (overcommit.Booking, error) {
+// ReserveForSize books the space for the volume to grow on the given servers.
+func (s *Storage) ReserveForSize(ctx context.Context, v *volume.Volume, size int64, at []record.ServerID, dryRun bool) (overcommit.Reservation, error) {
 	r := v.State().Roster
 	at = slices.DeleteFunc(at, func(id record.ServerID) bool { m, _ := r.Member(id); return m.Role == roster.Witness })
 	return s.guard.Promise(ctx, overcommit.Promise{Volume: v.UUID(), SizeBytes: size}, at, dryRun)
 }
 
-// BookForMember books the space for a server to take a role in the volume.
-func (s *Storage) BookForMember(ctx context.Context, v *volume.Volume, id record.ServerID, role roster.Role, dryRun bool) (overcommit.Booking, error) {
+// ReserveForMember books the space for a server to take a role in the volume.
+func (s *Storage) ReserveForMember(ctx context.Context, v *volume.Volume, id record.ServerID, role roster.Role, dryRun bool) (overcommit.Reservation, error) {
 	r := v.State().Roster
-	if m, member := r.Member(id); role == roster.Witness || member && m.Role != roster.Witness || !v.InDataDir() && !v.Entry().Table {
-		return overcommit.Booking{}, nil
+	if m, member := r.Member(id); role == roster.Witness || member && m.Role != roster.Witness || !v.InDataDir() && !v.Entry().FromSection {
+		return overcommit.Reservation{}, nil
 	}
-	d, _ := s.Directory.Table().Volume(v.UUID()) // a witness does not know the size
+	d, _ := s.Directory.Metadata().Volume(v.UUID()) // a witness does not know the size
 	p := overcommit.Promise{Volume: v.UUID(), SizeBytes: max(v.State().Size, v.Options().Size, d.Size), Tags: placement.Split(r.Placement.Tags), DataBytes: 1}
 	if v.Image != nil && v.State().Consistent { // otherwise the new member asks the master later
 		p.DataBytes = max(1, v.DataBytes())

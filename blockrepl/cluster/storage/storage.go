@@ -28,8 +28,8 @@ import (
 const (
 	// activateEvery is the interval at which a server checks that its thin pool is active.
 	activateEvery = 10 * time.Second
-	// restTimeouts is the interval at which a server with one disk looks at its unused images, in peer timeouts.
-	restTimeouts = 5
+	// idleTimeouts is the interval at which a server with one disk looks at its unused images, in peer timeouts.
+	idleTimeouts = 5
 )
 
 // Storage manages the disks of one server. It is safe for concurrent use.
@@ -38,17 +38,17 @@ type Storage struct {
 	Directory *dirsync.Directory
 	Lifecycle *lifecycle.Volumes
 	Healer    *heal.Healer
-	// ImageInTable returns the image that a [[volume]] table of one of these names gives, or "".
-	ImageInTable func(names ...string) string
+	// ImageInSection returns the image that a [[volume]] table of one of these names gives, or "".
+	ImageInSection func(names ...string) string
 
-	Leftovers *leftover.Custodian // of the unused images
+	Leftovers *leftover.Manager // of the unused images
 
-	host      *volume.Host
-	fleet     heal.Settings // as configured; they apply until Healer is set
-	drafts    *staging.Drafts
-	meter     *usage.Meter
-	guard     *overcommit.Guard
-	onPartial atomic.Pointer[PartialFunc] // nil until OnPartial
+	host          *volume.Host
+	fleet         heal.Settings // as configured; they apply until Healer is set
+	stagingImages *staging.Images
+	meter         *usage.Meter
+	guard         *overcommit.Guard
+	onPartial     atomic.Pointer[PartialFunc] // nil until OnPartial
 	// givingWay is a lock, held from before a volume gives up its name until its image is deleted.
 	givingWay chan struct{}
 	spared    sync.Map // the handles of the found images that no resync may overwrite
@@ -68,12 +68,12 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 	if err != nil {
 		return nil, err
 	}
-	h.Book = reservation.New(bookServer{s}, h.Monotonic)
-	h.Book.CopyOf = bookServer{s}.copyByID
-	h.Rescuer = disks.NewRescuer(h.Disks, h.Book, h.Jobs, s.copies)
-	s.Leftovers = leftover.NewCustodian(leftoverHost{s}, h.PeerTimeout, h.Logger)
-	s.drafts = staging.New(draftServer{s}, h.ImageDir(), h.Data.Sums, h.Pacer.NewGate(pacer.Restore))
-	s.guard = &overcommit.Guard{ID: h.ID, Server: guardServer{s}, Relay: h.Relay, Book: h.Book, Timeout: 2 * h.PeerTimeout}
+	h.Reservations = reservation.New(ledgerServer{s}, h.Monotonic)
+	h.Reservations.CopyOf = ledgerServer{s}.copyByID
+	h.Rescuer = disks.NewRescuer(h.Disks, h.Reservations, h.Jobs, s.copies)
+	s.Leftovers = leftover.NewManager(leftoverHost{s}, h.PeerTimeout, h.Logger)
+	s.stagingImages = staging.New(stagingServer{s}, h.ImageDir(), h.Data.Sums, h.Pacer.NewGate(pacer.Restore))
+	s.guard = &overcommit.Guard{ID: h.ID, Server: guardServer{s}, Relay: h.Relay, Reservations: h.Reservations, Timeout: 2 * h.PeerTimeout}
 	s.meter = usage.New(usage.Options{Server: usageServer{s}, Jobs: h.Jobs, Data: h.DataDir, JournalDir: h.JournalHome(), Files: h.Files, Logger: h.Logger, Clock: h.Monotonic})
 	offerRoute.Serve(h.Relay, s.takeOffer)
 	staysRoute.Serve(h.Relay, s.serveStays)
@@ -84,18 +84,18 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 // Start adds the jobs.
 func (s *Storage) Start() {
 	h := s.host
-	h.Jobs.Go(func(context.Context) { s.warnOfDraft(s.drafts.Tidy()) })
-	h.Jobs.Add(jobs.Kind{Name: "sweep clones", Routine: true, Every: draftSweepEvery}, s.sweepDrafts)
+	h.Jobs.Go(func(context.Context) { s.warnOfStagingImage(s.stagingImages.Tidy()) })
+	h.Jobs.Add(jobs.Kind{Name: "sweep clones", Routine: true, Every: stagingSweepEvery}, s.sweepStagingImages)
 	s.meter.FollowGrowth()
 	var leftovers, reclaim *jobs.Job
 	leftovers = h.Jobs.Add(jobs.Kind{Name: "tend unused images", Routine: true, Every: h.PeerTimeout}, func(ctx context.Context) error {
 		s.Leftovers.Round(ctx)
 		if !h.Disks.Several() { // only a second disk gets old images, which cannot wait
-			leftovers.Pause(restTimeouts * h.PeerTimeout)
+			leftovers.Pause(idleTimeouts * h.PeerTimeout)
 		}
 		return nil
 	})
-	kept := h.Jobs.Add(jobs.Kind{Name: "describe kept images", Routine: true, Every: restTimeouts * h.PeerTimeout, Gap: h.PeerTimeout / 10}, s.describeKept)
+	kept := h.Jobs.Add(jobs.Kind{Name: "describe kept images", Routine: true, Every: idleTimeouts * h.PeerTimeout, Gap: h.PeerTimeout / 10}, s.describeKept)
 	s.Directory.Watch(kept.Wake)
 	h.Jobs.Add(jobs.Kind{Name: "free image disks", Routine: true, Every: h.PeerTimeout / 2}, formerCopies{s}.freeDisks)
 	h.Reclaim.Add(formerCopies{s})
@@ -111,4 +111,4 @@ func (s *Storage) Start() {
 }
 
 // Close deletes the drafts. The jobs must have stopped.
-func (s *Storage) Close() { s.warnOfDraft(s.drafts.Close()) }
+func (s *Storage) Close() { s.warnOfStagingImage(s.stagingImages.Close()) }

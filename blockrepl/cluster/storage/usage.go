@@ -38,8 +38,8 @@ func (s *Storage) DiskUsage(ctx context.Context) (list []client.DiskStatus, unfi
 func (s *Storage) SnapshotSpace() reclaim.Outlook {
 	o := reclaim.Outlook{Disk: s.host.Reclaim.Disk()}
 	for _, v := range s.host.All() {
-		for _, b := range v.Timeline().Snapshots() {
-			o.Add(v.Name(), v.Past.BytesOf(b), b.Automatic(), b.Held())
+		for _, b := range v.PointInTime().Snapshots() {
+			o.Add(v.Name(), v.SnapshotStore.BytesOf(b), b.Automatic(), b.Held())
 		}
 		if log := v.Journal(); log != nil {
 			o.Yields += log.Bytes()

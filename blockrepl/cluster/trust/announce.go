@@ -39,7 +39,7 @@ func (g *Guard) Publish(ctx context.Context) {
 		return
 	}
 	g.announce()
-	if c, ok := g.opt.Directory.Table().Credential(g.opt.ID); ok {
+	if c, ok := g.opt.Directory.Metadata().Credential(g.opt.ID); ok {
 		_ = g.opt.Directory.Commit(ctx, true, c.Entry()) // it spreads anyway
 	}
 }
@@ -51,7 +51,7 @@ func (g *Guard) announce() {
 	o := g.own
 	g.own = nil
 	g.mu.Unlock()
-	t := g.opt.Directory.Table()
+	t := g.opt.Directory.Metadata()
 	var entries []directory.Entry
 	if o != nil && describe(o.cert).Name == g.opt.ID.String() {
 		c := g.credential(g.opt.ID, g.opt.Incarnation, o.cert)
@@ -71,7 +71,7 @@ func (g *Guard) credential(id record.ServerID, inc record.Incarnation, cert *x50
 
 // ShutsOut reports whether a command has revoked the certificate that a server used last.
 func (g *Guard) ShutsOut(id record.ServerID) bool {
-	t := g.opt.Directory.Table()
+	t := g.opt.Directory.Metadata()
 	c, ok := t.Credential(id)
 	if !ok {
 		return false
@@ -82,7 +82,7 @@ func (g *Guard) ShutsOut(id record.ServerID) bool {
 
 // Explain adds what the directory knows of the certificate of a server that does not answer.
 func (g *Guard) Explain(st *client.ServerStatus, id record.ServerID) {
-	t := g.opt.Directory.Table()
+	t := g.opt.Directory.Metadata()
 	c, ok := t.Credential(id)
 	if !ok || st.Runs() {
 		return

@@ -19,7 +19,7 @@ const doorRole = "door"
 
 // CheckDoor returns an error if a limited door cannot have that id.
 func (g *Guard) CheckDoor(id record.ServerID) error {
-	if _, listed := g.opt.Directory.Table().Server(id); listed || id == g.opt.ID || g.isPeer(id) {
+	if _, listed := g.opt.Directory.Metadata().Server(id); listed || id == g.opt.ID || g.isPeer(id) {
 		return fmt.Errorf("the cluster has or had a server %s, and a limited door cannot take its place: choose another id", id)
 	}
 	return nil
@@ -37,7 +37,7 @@ func (g *Guard) JoinDoor(ctx context.Context, id record.ServerID, c *x509.Certif
 	if err := g.checkIssued(ctx, describe(c)); err != nil {
 		return err
 	}
-	return g.opt.Directory.Commit(ctx, force, append(replacements(g.opt.Directory.Table(), id, describe(c)), g.doorCredential(id, c, addr))...)
+	return g.opt.Directory.Commit(ctx, force, append(replacements(g.opt.Directory.Metadata(), id, describe(c)), g.doorCredential(id, c, addr))...)
 }
 
 // RenewDoor records that a limited door has installed the certificate c. It needs no majority, since the entry spreads.
@@ -48,7 +48,7 @@ func (g *Guard) RenewDoor(ctx context.Context, id record.ServerID, c *x509.Certi
 // MoveDoor records the address that a limited door has announced. It is kept in the directory, because a door whose
 // certificate has ended can announce nothing.
 func (g *Guard) MoveDoor(id record.ServerID, addr string) (moved bool) {
-	c, _ := g.opt.Directory.Table().Credential(id)
+	c, _ := g.opt.Directory.Metadata().Credential(id)
 	if !g.IsDoor(id) || c.Addr == addr {
 		return false
 	}
@@ -60,7 +60,7 @@ func (g *Guard) MoveDoor(id record.ServerID, addr string) (moved bool) {
 }
 
 func (g *Guard) doorCredential(id record.ServerID, cert *x509.Certificate, addr string) directory.Entry {
-	was, _ := g.opt.Directory.Table().Credential(id)
+	was, _ := g.opt.Directory.Metadata().Credential(id)
 	c := g.credential(id, record.Incarnation{}, cert)
 	c.Version, c.Begins, c.Ends, c.Addr = max(c.Version, was.Version+1), cert.NotBefore, cert.NotAfter, addr
 	return c.Entry()
@@ -68,7 +68,7 @@ func (g *Guard) doorCredential(id record.ServerID, cert *x509.Certificate, addr 
 
 // DoorAddr returns where the limited door with that id accepts a renewal, or "" if there is no such door.
 func (g *Guard) DoorAddr(id record.ServerID) string {
-	if c, _ := g.opt.Directory.Table().Credential(id); g.IsDoor(id) {
+	if c, _ := g.opt.Directory.Metadata().Credential(id); g.IsDoor(id) {
 		return c.Addr
 	}
 	return ""
@@ -97,7 +97,7 @@ func DoorAdvice(id string) string {
 // RevokedForDoors returns the revocations that a limited door must keep. It has no entries of servers, so it gets one
 // for the last certificate of each retired server.
 func (g *Guard) RevokedForDoors() []directory.Revocation {
-	t := g.opt.Directory.Table()
+	t := g.opt.Directory.Metadata()
 	list := t.Revocations()
 	for _, s := range t.Servers() {
 		if c, ok := t.Credential(s.ID); ok && s.State == directory.Retired {
@@ -109,13 +109,13 @@ func (g *Guard) RevokedForDoors() []directory.Revocation {
 
 // IsDoor reports whether a limited door has joined with that id.
 func (g *Guard) IsDoor(id record.ServerID) bool {
-	_, certified := g.opt.Directory.Table().Credential(id)
+	_, certified := g.opt.Directory.Metadata().Credential(id)
 	return certified && g.CheckDoor(id) == nil
 }
 
 // Doors returns the limited doors that have joined and are not revoked, whether or not they run.
 func (g *Guard) Doors() []string {
-	t, ids := g.opt.Directory.Table(), []string{}
+	t, ids := g.opt.Directory.Metadata(), []string{}
 	for e := range t.All() {
 		if c := e.Credential; c != nil && g.IsDoor(c.Server) && t.Revokes(c.Certificate()) == nil {
 			ids = append(ids, c.Server.String())

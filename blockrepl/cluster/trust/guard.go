@@ -41,7 +41,7 @@ const (
 
 // Directory is the part of the cluster's directory that a Guard uses.
 type Directory interface {
-	Table() *directory.Table
+	Metadata() *directory.Metadata
 	Watch(wake func())
 	Merged() bool
 	Voters() []record.ServerID
@@ -65,7 +65,7 @@ type Guard struct {
 	opt     Options
 	began   time.Duration
 	job     *jobs.Job
-	swept   uint64      // Table.TrustChanges at the last sweep; owned by job
+	swept   uint64      // Metadata.TrustChanges at the last sweep; owned by job
 	pending atomic.Bool // an announcement is due
 
 	announcing sync.Mutex // keeps announcements in order
@@ -88,7 +88,7 @@ func New(o Options) *Guard {
 	g := &Guard{opt: o, began: o.Clock(), open: map[*connection]bool{}, verdicts: map[record.ServerID]verdict{}}
 	g.job = o.Jobs.Add(jobs.Kind{Name: "enforce revocations", Routine: true}, g.follow)
 	refusesRoute.Serve(o.Relay, func(_ context.Context, c directory.Certificate) (bool, error) {
-		return refusal(o.Directory.Table(), c) != nil, nil
+		return refusal(o.Directory.Metadata(), c) != nil, nil
 	})
 	g.job.Wake()
 	o.Directory.Watch(g.job.Wake)
@@ -136,7 +136,7 @@ func describe(c *x509.Certificate) directory.Certificate {
 }
 
 // refusal returns why t refuses c, or nil.
-func refusal(t *directory.Table, c directory.Certificate) error {
+func refusal(t *directory.Metadata, c directory.Certificate) error {
 	why, former := "is revoked", true
 	switch r := t.Revokes(c); {
 	case t.Retires(c):
@@ -156,7 +156,7 @@ func (g *Guard) Check(c *x509.Certificate) error {
 	if c == nil {
 		return nil
 	}
-	err := refusal(g.opt.Directory.Table(), describe(c))
+	err := refusal(g.opt.Directory.Metadata(), describe(c))
 	if e, refused := errors.AsType[*RefusedError](err); refused {
 		e.limited = client.HolderOf(c).Role == doorRole
 	}
@@ -181,7 +181,7 @@ func (g *Guard) Track(c *x509.Certificate, abort func(error)) (done func()) {
 	}
 	conn := &connection{describe(c), abort}
 	g.mu.Lock()
-	err := refusal(g.opt.Directory.Table(), conn.Certificate) // under the lock, or a sweep could miss conn
+	err := refusal(g.opt.Directory.Metadata(), conn.Certificate) // under the lock, or a sweep could miss conn
 	if err == nil {
 		g.open[conn] = true
 	}
@@ -200,7 +200,7 @@ func (g *Guard) Track(c *x509.Certificate, abort func(error)) (done func()) {
 func (g *Guard) sweep() {
 	refused := map[*connection]error{}
 	g.mu.Lock()
-	t := g.opt.Directory.Table()
+	t := g.opt.Directory.Metadata()
 	for conn := range g.open {
 		if err := refusal(t, conn.Certificate); err != nil {
 			refused[conn] = err
@@ -215,7 +215,7 @@ func (g *Guard) sweep() {
 
 // follow closes the connections that the directory now refuses, and announces this server's certificate.
 func (g *Guard) follow(context.Context) error {
-	if n := g.opt.Directory.Table().TrustChanges(); n != g.swept {
+	if n := g.opt.Directory.Metadata().TrustChanges(); n != g.swept {
 		g.swept = n
 		g.sweep()
 	}

@@ -67,7 +67,7 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.
 	var used directory.Credential
 	if r.Role == directory.ServerRole && !id.IsZero() {
 		_ = g.opt.Directory.Refresh(ctx, []directory.Key{directory.CredentialKey(id)}) // commit reports a missing majority
-		used, _ = g.opt.Directory.Table().Credential(id)
+		used, _ = g.opt.Directory.Metadata().Credential(id)
 	}
 	if q.Older {
 		if used.Ends.IsZero() {
@@ -107,13 +107,13 @@ func (g *Guard) connected(r directory.Revocation) (issued []time.Time) {
 // hasSeen reports whether this server knows that the holder of r has a certificate.
 func (g *Guard) hasSeen(r directory.Revocation) bool {
 	id, _ := record.ParseServerID(r.Name) // zero is no server's
-	_, announced := g.opt.Directory.Table().Credential(id)
+	_, announced := g.opt.Directory.Metadata().Credential(id)
 	return announced && r.Role == directory.ServerRole || len(g.connected(r)) > 0
 }
 
 // Knows reports whether the cluster has or had a server with that id.
 func (g *Guard) Knows(id record.ServerID) bool {
-	t := g.opt.Directory.Table()
+	t := g.opt.Directory.Metadata()
 	_, listed := t.Server(id)
 	_, certified := t.Credential(id)
 	return id == g.opt.ID || listed || certified || g.isPeer(id)
@@ -150,7 +150,7 @@ func (g *Guard) commit(ctx context.Context, r directory.Revocation, force, dryRu
 // of that one stay void when the id is in use again.
 func (g *Guard) Invite(ctx context.Context, c *x509.Certificate) error {
 	next := describe(c)
-	if r := g.opt.Directory.Table().Revokes(next); r != nil {
+	if r := g.opt.Directory.Metadata().Revokes(next); r != nil {
 		return fmt.Errorf("the new certificate is revoked already, like every certificate that server %s was issued until %s: correct the clock of the CA's host, or choose another id",
 			next.Name, r.Until.Format(time.RFC3339))
 	}
@@ -158,7 +158,7 @@ func (g *Guard) Invite(ctx context.Context, c *x509.Certificate) error {
 		return err
 	}
 	id, _ := record.ParseServerID(next.Name) // the caller has checked it
-	if s, _ := g.opt.Directory.Table().Server(id); s.State != directory.Retired && g.isPeer(id) || g.IsDoor(id) {
+	if s, _ := g.opt.Directory.Metadata().Server(id); s.State != directory.Retired && g.isPeer(id) || g.IsDoor(id) {
 		return nil // the invitation may never be used
 	}
 	return g.Replace(ctx, c)
@@ -172,12 +172,12 @@ func (g *Guard) Replace(ctx context.Context, c *x509.Certificate) error {
 	if !g.Knows(id) {
 		return nil
 	}
-	return g.opt.Directory.Commit(ctx, true, replacements(g.opt.Directory.Table(), id, next)...)
+	return g.opt.Directory.Commit(ctx, true, replacements(g.opt.Directory.Metadata(), id, next)...)
 }
 
 // replacements returns the revocations for the machine that had an id before the holder of next. That machine's
 // certificate is the newer one if it was renewed while the invitation was open.
-func replacements(t *directory.Table, id record.ServerID, next directory.Certificate) []directory.Entry {
+func replacements(t *directory.Metadata, id record.ServerID, next directory.Certificate) []directory.Entry {
 	entries := []directory.Entry{directory.Replacement(next.Name, next.Issued).Entry()}
 	if was, ok := t.Credential(id); ok && was.Serial != next.Serial && !was.Issued.Before(next.Issued) {
 		r := revocationOf(was)
@@ -193,7 +193,7 @@ func revocationOf(c directory.Credential) directory.Revocation {
 
 // List returns what this server refuses, by name.
 func (g *Guard) List() []client.Revocation {
-	t, list := g.opt.Directory.Table(), []client.Revocation{}
+	t, list := g.opt.Directory.Metadata(), []client.Revocation{}
 	for _, r := range t.Revocations() {
 		list = append(list, listed(r))
 	}

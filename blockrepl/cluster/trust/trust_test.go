@@ -24,19 +24,19 @@ var a, b = record.MustServerID("a"), record.MustServerID("b")
 
 // table is the directory of server a, whose peers have the entries in missed.
 type table struct {
-	now     atomic.Pointer[directory.Table]
+	now     atomic.Pointer[directory.Metadata]
 	changed func()
 	missed  []directory.Entry
 	linked  time.Time // from when on a majority answers
 }
 
-func (d *table) Table() *directory.Table   { return d.now.Load() }
-func (d *table) Watch(wake func())         { d.changed = wake }
-func (d *table) Merged() bool              { return true }
-func (d *table) Voters() []record.ServerID { return []record.ServerID{a} }
+func (d *table) Metadata() *directory.Metadata { return d.now.Load() }
+func (d *table) Watch(wake func())             { d.changed = wake }
+func (d *table) Merged() bool                  { return true }
+func (d *table) Voters() []record.ServerID     { return []record.ServerID{a} }
 
 func (d *table) Put(entries ...directory.Entry) error {
-	next, _ := d.Table().Merge(entries...)
+	next, _ := d.Metadata().Merge(entries...)
 	d.now.Store(next)
 	d.changed()
 	return nil
@@ -85,7 +85,7 @@ func newGuard(t *testing.T, skews ...time.Duration) (*Guard, *table) {
 	d, began := new(table), time.Now()
 	runner := idleJobs()
 	t.Cleanup(runner.Stop)
-	d.now.Store(new(directory.Table))
+	d.now.Store(new(directory.Metadata))
 	uptime := func() time.Duration { return time.Since(began) }
 	clocks := NewClocks(ClockOptions{ID: a, Jobs: runner, Relay: links, Peers: func() directory.View { return peers }, Wall: time.Now, Clock: uptime, Emit: func(client.StateChange) {}})
 	g := New(Options{Directory: d, Clocks: clocks, Logger: slog.New(slog.DiscardHandler)})

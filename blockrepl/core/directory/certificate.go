@@ -72,7 +72,7 @@ func (c Certificate) Keys() []Key {
 }
 
 // Revokes returns the revocation that covers c, or nil.
-func (t *Table) Revokes(c Certificate) *Revocation {
+func (t *Metadata) Revokes(c Certificate) *Revocation {
 	for _, key := range c.Keys() {
 		e, _ := t.Get(key)
 		if r := e.Revoked; r != nil && r.Name == c.Name && (r.Serial != "" || !c.Issued.After(r.Until)) {
@@ -83,7 +83,7 @@ func (t *Table) Revokes(c Certificate) *Revocation {
 }
 
 // Retires reports whether c belongs to a retired server.
-func (t *Table) Retires(c Certificate) bool {
+func (t *Metadata) Retires(c Certificate) bool {
 	id, err := record.ParseServerID(c.Name)
 	s, _ := t.Server(id)
 	return c.Role == ServerRole && err == nil && s.State == Retired
@@ -124,7 +124,7 @@ func (c *Credential) check() error {
 }
 
 // Credential returns a server's credential.
-func (t *Table) Credential(id record.ServerID) (Credential, bool) {
+func (t *Metadata) Credential(id record.ServerID) (Credential, bool) {
 	if e, ok := t.Get(CredentialKey(id)); ok {
 		return *e.Credential, true
 	}
@@ -135,7 +135,7 @@ func (t *Table) Credential(id record.ServerID) (Credential, bool) {
 //
 // A newer certificate on another data directory means another machine, so the older ones are revoked. That does not
 // hold for a renewed one, which lives in the data directory: the right directory may only be unmounted.
-func (t *Table) Announce(c Credential, renewed bool) []Entry {
+func (t *Metadata) Announce(c Credential, renewed bool) []Entry {
 	was, known := t.Credential(c.Server)
 	if known && was.Serial == c.Serial && was.Incarnation == c.Incarnation && was.Ends.Equal(c.Ends) {
 		return nil

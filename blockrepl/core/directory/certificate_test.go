@@ -10,7 +10,7 @@ import (
 func at(second int64) time.Time { return time.Unix(second, 0).UTC() }
 
 func TestRevocationCoversOnlyWhatItsHolderHad(t *testing.T) {
-	table := tableOf(
+	metadata := metadataOf(
 		Revocation{Name: "a", Until: at(100)}.Entry(), Revocation{Name: "a", Until: at(50)}.Entry(),
 		Revocation{Role: "client", Name: "db", Until: at(50)}.Entry(), Revocation{Role: "client", Name: "db", Until: at(100)}.Entry(),
 		Revocation{Serial: "1f", Name: "one"}.Entry(), Replacement("b", at(100)).Entry(),
@@ -30,7 +30,7 @@ func TestRevocationCoversOnlyWhatItsHolderHad(t *testing.T) {
 		{ServerRole, "c", "1", at(900)}:  true,
 		{"client", "c", "1", at(900)}:    false,
 	} {
-		if got := table.Revokes(cert) != nil || table.Retires(cert); got != want {
+		if got := metadata.Revokes(cert) != nil || metadata.Retires(cert); got != want {
 			t.Errorf("%+v: refused %t, want %t", cert, got, want)
 		}
 	}
@@ -52,11 +52,11 @@ func TestOnlyAnotherMachineVoidsAServersCertificate(t *testing.T) {
 		{"a new machine", 2, 200, false, true},
 	} {
 		next := Credential{Server: a, Incarnation: record.Incarnation{tt.inc}, Serial: "2", Issued: at(tt.issued)}
-		table := tableOf(first.Entry())
-		table, _ = table.Merge(table.Announce(next, tt.renewed)...)
-		now, _ := table.Credential(a)
-		if voids := table.Revokes(first.Certificate()) != nil; voids != tt.voids || table.Revokes(next.Certificate()) != nil || now.Serial != "2" {
-			t.Errorf("%s: the revocations are %+v, and the credential is %+v", tt.name, table.Revocations(), now)
+		metadata := metadataOf(first.Entry())
+		metadata, _ = metadata.Merge(metadata.Announce(next, tt.renewed)...)
+		now, _ := metadata.Credential(a)
+		if voids := metadata.Revokes(first.Certificate()) != nil; voids != tt.voids || metadata.Revokes(next.Certificate()) != nil || now.Serial != "2" {
+			t.Errorf("%s: the revocations are %+v, and the credential is %+v", tt.name, metadata.Revocations(), now)
 		}
 	}
 }

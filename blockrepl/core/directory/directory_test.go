@@ -17,8 +17,8 @@ func living(id int, name string) Volume {
 	return Volume{ID: record.VolumeID{1, byte(id), byte(id >> 8)}, Naming: Naming{Name: name, State: Living}}
 }
 
-func tableOf(entries ...Entry) *Table {
-	t, _ := new(Table).Merge(entries...)
+func metadataOf(entries ...Entry) *Metadata {
+	t, _ := new(Metadata).Merge(entries...)
 	return t
 }
 
@@ -42,17 +42,17 @@ func randomEntry(r *rand.Rand) Entry {
 	return Revocation{Serial: "1", Name: word()}.Entry()
 }
 
-func TestTablesAgreeInAnyOrderOfMerging(t *testing.T) {
+func TestMetadataAgreesInAnyOrderOfMerging(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		var list []Entry
 		for range 10 {
 			list = append(list, randomEntry(r))
 		}
-		want := tableOf(list...)
+		want := metadataOf(list...)
 		r.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
-		got := tableOf(list[:5]...)
-		for e := range tableOf(list[3:]...).All() {
+		got := metadataOf(list[:5]...)
+		for e := range metadataOf(list[3:]...).All() {
 			got, _ = got.Merge(e)
 		}
 		if got.Digest() != want.Digest() || !reflect.DeepEqual(got.Holders("x"), want.Holders("x")) {
@@ -67,12 +67,12 @@ func TestTablesAgreeInAnyOrderOfMerging(t *testing.T) {
 func TestOneAuthorityCannotUndoAnother(t *testing.T) {
 	removed, stale := living(1, "v"), living(1, "v")
 	removed.Change, removed.State, stale.Number = 1, Removed, 9
-	before := tableOf(stale.Entry(), Server{ID: a, Profile: Profile{Version: 9}}.Entry())
-	table, _ := before.Merge(removed.Entry(), Server{ID: a, Standing: Standing{Change: 1, State: Retired}}.Entry())
-	if v, _ := table.Volume(stale.ID); v.State != Removed || v.Number != 9 || len(table.Holders("v")) > 0 {
+	before := metadataOf(stale.Entry(), Server{ID: a, Profile: Profile{Version: 9}}.Entry())
+	metadata, _ := before.Merge(removed.Entry(), Server{ID: a, Standing: Standing{Change: 1, State: Retired}}.Entry())
+	if v, _ := metadata.Volume(stale.ID); v.State != Removed || v.Number != 9 || len(metadata.Holders("v")) > 0 {
 		t.Errorf("the volume is %+v", v)
 	}
-	if s, _ := table.Server(a); s.Votes() || s.Version != 9 {
+	if s, _ := metadata.Server(a); s.Votes() || s.Version != 9 {
 		t.Errorf("the server is %+v", s)
 	}
 	if len(before.Holders("v")) != 1 {
@@ -80,12 +80,12 @@ func TestOneAuthorityCannotUndoAnother(t *testing.T) {
 	}
 }
 
-func TestLargeTablesExchangeLittle(t *testing.T) {
+func TestLargeDirectoriesExchangeLittle(t *testing.T) {
 	var list []Entry
 	for i := range 10000 {
 		list = append(list, living(i, fmt.Sprint("v", i)).Entry())
 	}
-	old := tableOf(list...)
+	old := metadataOf(list...)
 	now, _ := old.Merge(living(10000, "new").Entry())
 	sent, next := now.Differing(new(old.Sums()), 0, 1000)
 	if got, _ := old.Merge(sent...); len(sent) > 80 || next != Buckets || got.Digest() != now.Digest() {
@@ -97,10 +97,10 @@ func TestNameIsGrantedOnce(t *testing.T) {
 	alive := true
 	g := Grants{Alive: func(Claimant) bool { return alive }}
 	first, second := living(1, "v"), living(2, "v")
-	grant := func(table *Table, v Volume, now time.Duration) bool {
-		return g.Grant(table, Claim{Name: v.Name, Volume: v.ID}, Claimant{Server: a}, now) == nil
+	grant := func(metadata *Metadata, v Volume, now time.Duration) bool {
+		return g.Grant(metadata, Claim{Name: v.Name, Volume: v.ID}, Claimant{Server: a}, now) == nil
 	}
-	empty := new(Table)
+	empty := new(Metadata)
 	if !grant(empty, first, 0) || grant(empty, second, ClaimKept-1) {
 		t.Error("a claim does not hold its name")
 	}
@@ -110,7 +110,7 @@ func TestNameIsGrantedOnce(t *testing.T) {
 	if alive = false; !grant(empty, first, ClaimKept) {
 		t.Error("a claim outlasts its server")
 	}
-	if grant(tableOf(first.Entry()), second, 0) || grant(tableOf(first.Entry(), second.Entry()), second, 0) {
+	if grant(metadataOf(first.Entry()), second, 0) || grant(metadataOf(first.Entry(), second.Entry()), second, 0) {
 		t.Error("the name of a living volume is granted")
 	}
 }
@@ -169,7 +169,7 @@ func TestEmptiedServerCountsOnlyIfNoMajorityCanHaveForgotten(t *testing.T) {
 
 func TestRetirementAndMembershipExcludeEachOther(t *testing.T) {
 	retire, create := Retirement(c, record.VolumeID{9}), Claim{Name: "v", Volume: record.VolumeID{1}, Members: []record.ServerID{b, c}}
-	admit, empty := Admission(record.VolumeID{2}, c), new(Table)
+	admit, empty := Admission(record.VolumeID{2}, c), new(Metadata)
 	for _, row := range []struct {
 		first, second Claim
 		refused, veto bool
@@ -188,7 +188,7 @@ func TestRetirementAndMembershipExcludeEachOther(t *testing.T) {
 			t.Errorf("%q is refused after the release of %q", row.second.Name, row.first.Name)
 		}
 	}
-	if new(Grants).Check(tableOf(Server{ID: c, Standing: Standing{Change: 1, State: Retired}}.Entry()), create, 0) == nil {
+	if new(Grants).Check(metadataOf(Server{ID: c, Standing: Standing{Change: 1, State: Retired}}.Entry()), create, 0) == nil {
 		t.Error("a retired server may become a member")
 	}
 }

@@ -23,7 +23,7 @@
 //	certificate.go  revocations, and the certificate that each server uses
 //	follow.go    an order to follow an archive
 //	restore.go   the rows of a restore job
-//	table.go     an immutable table, with its digests
+//	metadata.go     an immutable table, with its digests
 //	grants.go    claims to names and servers
 //	majority.go  counting a majority, and when a new server counts
 package directory

@@ -101,7 +101,7 @@ func (e Entry) Overtakes(o Entry) bool {
 		a.Pending, b.Pending = false, false
 		return a.Compare(b) > 0
 	case e.Follow != nil:
-		return e.Follow.compareOrders(o.Follow) > 0
+		return e.Follow.comparePolicies(o.Follow) > 0
 	case e.Restore != nil:
 		return e.Restore.compare(o.Restore) > 0
 	case e.Server != nil:

@@ -84,11 +84,11 @@ func FollowKey(id string) Key { return Key("follow " + id) }
 func (f Follow) Entry() Entry { return Entry{Follow: &f} }
 
 func (f *Follow) compare(o *Follow) int {
-	return cmp.Or(f.compareOrders(o), cmp.Compare(f.Findings.Number, o.Findings.Number))
+	return cmp.Or(f.comparePolicies(o), cmp.Compare(f.Findings.Number, o.Findings.Number))
 }
 
-// compareOrders compares only what the operator has given.
-func (f *Follow) compareOrders(o *Follow) int {
+// comparePolicies compares only what the operator has given.
+func (f *Follow) comparePolicies(o *Follow) int {
 	a, b := *f, *o
 	a.Findings, b.Findings = Findings{}, Findings{}
 	return cmp.Or(cmp.Compare(a.Version, b.Version), compareEncoded(a, b))
@@ -102,7 +102,7 @@ func (f *Follow) check() error {
 }
 
 // Follow returns the order with that id.
-func (t *Table) Follow(id string) (Follow, bool) {
+func (t *Metadata) Follow(id string) (Follow, bool) {
 	if e, ok := t.Get(FollowKey(id)); ok {
 		return *e.Follow, true
 	}
@@ -110,7 +110,7 @@ func (t *Table) Follow(id string) (Follow, bool) {
 }
 
 // Follows returns the orders by id, stopped ones included.
-func (t *Table) Follows() (list []Follow) {
+func (t *Metadata) Follows() (list []Follow) {
 	for _, id := range t.follows {
 		f, _ := t.Follow(id)
 		list = append(list, f)
@@ -118,6 +118,6 @@ func (t *Table) Follows() (list []Follow) {
 	return list
 }
 
-func (t *Table) addFollow(id string) {
+func (t *Metadata) addFollow(id string) {
 	t.follows = slices.Sorted(slices.Values(append(slices.Clone(t.follows), id)))
 }

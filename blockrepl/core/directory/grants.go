@@ -100,7 +100,7 @@ func (g *Grants) inForce(o grant, now time.Duration) bool { return now < o.until
 
 // Check returns why a volume may not have a name, or nil (rule N2). An entry of its own is no reason to agree: the
 // table may have merged it.
-func (g *Grants) Check(t *Table, c Claim, now time.Duration) *TakenError {
+func (g *Grants) Check(t *Metadata, c Claim, now time.Duration) *TakenError {
 	for _, v := range t.Holders(c.Name) {
 		if v.ID != c.Volume {
 			return &TakenError{Name: c.Name, Holder: &v}
@@ -113,7 +113,7 @@ func (g *Grants) Check(t *Table, c Claim, now time.Duration) *TakenError {
 }
 
 // checkServers refuses a member that is leaving the cluster, and the retirement of a server that is becoming one.
-func (g *Grants) checkServers(t *Table, c Claim, now time.Duration) (taken *TakenError) {
+func (g *Grants) checkServers(t *Metadata, c Claim, now time.Duration) (taken *TakenError) {
 	for _, id := range c.Members {
 		if s, _ := t.Server(id); s.State == Retired {
 			return &TakenError{Name: c.Name, Leaving: id}
@@ -132,7 +132,7 @@ func (g *Grants) checkServers(t *Table, c Claim, now time.Duration) (taken *Take
 }
 
 // Grant is like Check, and on success holds the name for ClaimKept.
-func (g *Grants) Grant(t *Table, c Claim, by Claimant, now time.Duration) *TakenError {
+func (g *Grants) Grant(t *Metadata, c Claim, by Claimant, now time.Duration) *TakenError {
 	if err := g.Check(t, c, now); err != nil {
 		return err
 	}

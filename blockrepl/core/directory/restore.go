@@ -21,9 +21,9 @@ type Restore struct {
 	Job string `json:"job"`
 	// Ended is set in the order only. No later change of the same job can undo it.
 	Ended bool `json:"ended,omitempty"`
-	// Turn counts the servers that have taken the job over, and Version the changes that the last one has made.
-	Turn    uint64 `json:"turn,omitempty"`
-	Version uint64 `json:"version,omitempty"`
+	// Takeovers counts the servers that have taken the job over, and Version the changes that the last one has made.
+	Takeovers uint64 `json:"turn,omitempty"`
+	Version   uint64 `json:"version,omitempty"`
 	// Body belongs to package restorejob.
 	Body json.RawMessage `json:"body"`
 }
@@ -36,7 +36,7 @@ func (r Restore) Entry() Entry { return Entry{Restore: &r} }
 
 func (r *Restore) compare(o *Restore) int {
 	return cmp.Or(cmp.Compare(r.Run, o.Run), cmp.Compare(r.Job, o.Job), compareFlags(r.Ended, o.Ended),
-		cmp.Compare(r.Turn, o.Turn), cmp.Compare(r.Version, o.Version), compareEncoded(r, o))
+		cmp.Compare(r.Takeovers, o.Takeovers), cmp.Compare(r.Version, o.Version), compareEncoded(r, o))
 }
 
 func (r *Restore) check() error {
@@ -50,7 +50,7 @@ func (r *Restore) check() error {
 }
 
 // Restore returns a row of the restore job in a slot.
-func (t *Table) Restore(slot, row int) (Restore, bool) {
+func (t *Metadata) Restore(slot, row int) (Restore, bool) {
 	if e, ok := t.Get(RestoreKey(slot, row)); ok {
 		return *e.Restore, true
 	}

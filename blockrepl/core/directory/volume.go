@@ -21,9 +21,9 @@ type Volume struct {
 	Naming
 	Size int64 `json:"size,omitempty"` // bytes; the larger wins, since no volume shrinks
 	Seats
-	// Table is its first name if a [[volume]] table has created it, or if it was renamed. No table creates another
+	// SectionName is its first name if a [[volume]] table has created it, or if it was renamed. No table creates another
 	// volume of that name (rule N8).
-	Table string `json:"table,omitempty"`
+	SectionName string `json:"table,omitempty"`
 	// Removal orders the removals under one name: it exceeds that of each namesake which was removed earlier. The
 	// larger wins. It is 0 if the volume was never removed, or by a server of 0.3.0.
 	Removal uint64 `json:"removal,omitempty"`
@@ -207,7 +207,7 @@ func VolumeKey(id record.VolumeID) Key { return Key("volume " + id.String()) }
 func (v Volume) Entry() Entry { return Entry{Volume: &v} }
 
 func (v *Volume) merge(o *Volume) Volume {
-	return Volume{ID: v.ID, Naming: later(v.Naming.Compare(o.Naming), v.Naming, o.Naming), Size: max(v.Size, o.Size), Table: max(v.Table, o.Table),
+	return Volume{ID: v.ID, Naming: later(v.Naming.Compare(o.Naming), v.Naming, o.Naming), Size: max(v.Size, o.Size), SectionName: max(v.SectionName, o.SectionName),
 		Removal: max(v.Removal, o.Removal), Overruled: slices.MaxFunc([]record.Epoch{v.Overruled, o.Overruled}, record.Epoch.Compare),
 		Seats: later(v.CompareRoster(o.Epoch, o.Number), v.Seats, o.Seats), Terms: terms.Newest(terms.Merge(v.Terms, o.Terms), termsMax)}
 }

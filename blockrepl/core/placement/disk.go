@@ -110,7 +110,7 @@ func FindDisk(disks []Disk, name string) *Disk {
 }
 
 // ChooseDisk returns the disk for a copy, among those of one server. Of the request it reads Tags, Bytes,
-// SizeBytes, Heal, NearDisk and BookedDisk. The error is a *NoDiskError.
+// SizeBytes, Heal, NearDisk and ReservedDisk. The error is a *NoDiskError.
 //
 // The disk must be fit, have the tags that the server lacks, have space for the data, and keep its overcommit limit.
 // Without a limit it must be as large as the volume. A heal passes both if every disk would; Disk.Excess then says by
@@ -118,7 +118,7 @@ func FindDisk(disks []Disk, name string) *Disk {
 // afterwards. The choice is deterministic, so the server that creates the image arrives at the disk by which the
 // cluster has ranked it.
 func ChooseDisk(disks []Disk, serverTags []string, q Request) (Disk, error) {
-	if d := FindDisk(disks, q.BookedDisk); q.BookedDisk != "" && d != nil && d.Unfit == "" && !d.Draining {
+	if d := FindDisk(disks, q.ReservedDisk); q.ReservedDisk != "" && d != nil && d.Unfit == "" && !d.Draining {
 		return *d, nil
 	}
 	var best *Disk

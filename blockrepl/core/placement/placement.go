@@ -100,8 +100,8 @@ type Request struct {
 	Heal bool
 	// NearDisk is the disk that ChooseDisk takes first, if it fits.
 	NearDisk string
-	// BookedDisk is a disk that has been promised the copy already. ChooseDisk takes it unless it has become unfit.
-	BookedDisk string
+	// ReservedDisk is a disk that has been promised the copy already. ChooseDisk takes it unless it has become unfit.
+	ReservedDisk string
 	// Members are the volume's servers. Leaving is the one being replaced, whose place does not count.
 	Members []string
 	Leaving string

@@ -16,7 +16,7 @@ import (
 // A slave whose disk hangs while many small records come (a slave that catches up is
 // sent them as fast as the link takes them) panicked at the next greeting: the sum of
 // its last durable record had left the ring of recent sums.
-func TestSlaveGreetsWhileManyRecordsAreNotDurable(t *testing.T) {
+func TestSlaveSendsItsStatusWhileManyRecordsAreNotDurable(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
 	c.pass(time.Second)

@@ -17,7 +17,7 @@ func (r *Replica) onAppend(p *peer, a *wire.Append) {
 	if r.hard.Following != a.Epoch || !r.takes(a.Epoch) || r.role() != wire.RoleSlave || r.slave.master != p.id {
 		if r.now.Sub(p.lastRefusal) >= r.cfg.PeerTimeout/4 || p.lastRefusal == 0 {
 			p.lastRefusal = r.now
-			r.send(p, r.greeting()) // fences a master of an older epoch
+			r.send(p, r.statusMessage()) // fences a master of an older epoch
 		}
 		return
 	}
@@ -168,7 +168,7 @@ func (r *Replica) onHeartbeat(p *peer, h *wire.Heartbeat) {
 		switch {
 		case h.Epoch.IsZero():
 		case r.hard.Following != h.Epoch && r.hard.Promised != h.Epoch, h.Epoch.Less(r.hard.Promised), r.distrustReason != "":
-			r.send(p, r.greeting()) // fences a master that has no writes in flight
+			r.send(p, r.statusMessage()) // fences a master that has no writes in flight
 		default: // not joined yet: without a reply the master would consider this server dead and never join it
 			r.send(p, &wire.HeartbeatAck{Ack: wire.Ack{Epoch: h.Epoch, Incarnation: r.me().Incarnation}, SentAt: h.SentAt})
 		}

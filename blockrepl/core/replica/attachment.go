@@ -92,7 +92,7 @@ func (r *Replica) detach(a *attachment) {
 // detachRollback ends the attachment of an earlier master's rollback. That server would resend its unanswered
 // writes, perhaps after this master has finished the rollback and let clients in.
 func (r *Replica) detachRollback() {
-	if gen := uint64(r.LastAttached(writers.RollbackIdentity)); r.tables.Numbered.Rollback != nil && r.tables.Numbered.Live(gen) {
+	if gen := uint64(r.LastAttached(writers.RollbackIdentity)); r.clientMaps.Numbered.Rollback != nil && r.clientMaps.Numbered.Live(gen) {
 		r.number(r.mark(writers.MarkPayload{Detach: true}, nil, gen).Rec)
 	}
 }
@@ -115,7 +115,7 @@ func (r *Replica) attach(a *attachment, fence record.Seq) {
 // noteDisplaced reports a mark that is about to take the volume from another client.
 func (r *Replica) noteDisplaced(rec *record.Record) {
 	m, err := writers.ReadMark(rec)
-	if h := r.tables.Numbered.Holder(); err == nil && !r.hard.State.Shared && h != nil && m.Displaces(h, rec.Origin) {
+	if h := r.clientMaps.Numbered.Holder(); err == nil && !r.hard.State.Shared && h != nil && m.Displaces(h, rec.Origin) {
 		r.warn(NoteClientTakesOver, "client", m.Identity, "holder", h.Identity, "server", rec.Origin.String())
 	}
 }
@@ -128,7 +128,7 @@ func (r *Replica) attached(a *attachment, gen record.Seq) {
 		r.detach(a)
 		return
 	}
-	if !r.tables.Numbered.Live(a.gen) {
+	if !r.clientMaps.Numbered.Live(a.gen) {
 		r.endAttachment(a, health.Fact(health.WhyNewerClient))
 		return
 	}
@@ -147,25 +147,25 @@ func (r *Replica) Generation(conn uint64) record.Seq {
 	return 0
 }
 
-// Rival returns the newest attachment that competes with identity; see writers.Table.Rival.
+// Rival returns the newest attachment that competes with identity; see writers.ClientMap.Rival.
 func (r *Replica) Rival(identity string) writers.Entry {
-	return r.tables.Numbered.Rival(writers.Identity(identity), r.hard.State.Shared)
+	return r.clientMaps.Numbered.Rival(writers.Identity(identity), r.hard.State.Shared)
 }
 
 // LastAttached returns the generation of identity's newest attachment, or 0.
 func (r *Replica) LastAttached(identity string) record.Seq {
-	return r.tables.Numbered.Rival(identity, true).Gen
+	return r.clientMaps.Numbered.Rival(identity, true).Gen
 }
 
-// changeTable applies a change to the writer table and closes the local connections whose generation it ends.
-func (r *Replica) changeTable(c writers.Change) {
-	r.tables.Add(c, r.hard.State.Shared)
+// changeClientMap applies a change to the writer table and closes the local connections whose generation it ends.
+func (r *Replica) changeClientMap(c writers.Change) {
+	r.clientMaps.Add(c, r.hard.State.Shared)
 	for _, a := range r.attachments {
-		if a.gen != 0 && !a.ended && !r.tables.Numbered.Live(a.gen) {
+		if a.gen != 0 && !a.ended && !r.clientMaps.Numbered.Live(a.gen) {
 			r.endAttachment(a, health.Fact(health.WhyNewerClient))
 		}
 	}
-	r.sendWriterTable()
+	r.sendClientMap()
 }
 
 // endAttachment closes an attachment's connections without a reply and drops their queued changes. Changes

@@ -31,15 +31,15 @@ type candidate struct {
 	settings    roster.Settings   // Promote.Settings
 	reason      string            // Promote.Why
 
-	oldMasterDead bool // the operator asserts that the old master is dead
-	handover      bool // the old master is stepping down; its promise is required, since it may have timed out and resumed
-	alone         bool // creating: by Init, without asking anyone
-	leaseUntil    Time // when our lease to the old master expires
-	greetUntil    Time // restarting: how long to wait for the peers' greetings
-	promiseUntil  Time // servers that have not promised by then may be excluded
-	askedAt       Time // when promises were last asked for
-	deadline      Time // promoting: when the promotion times out
-	retryAt       Time // when to retry with a higher epoch; 0: never
+	oldMasterDead    bool // the operator asserts that the old master is dead
+	handover         bool // the old master is stepping down; its promise is required, since it may have timed out and resumed
+	alone            bool // creating: by Init, without asking anyone
+	leaseUntil       Time // when our lease to the old master expires
+	awaitStatusUntil Time // restarting: how long to wait for the peers' greetings
+	promiseUntil     Time // servers that have not promised by then may be excluded
+	askedAt          Time // when promises were last asked for
+	deadline         Time // promoting: when the promotion times out
+	retryAt          Time // when to retry with a higher epoch; 0: never
 
 	// tailFrom is the server whose longer journal is being fetched, and tailRequestAt the time of the next
 	// request (adopt.go).
@@ -80,14 +80,14 @@ func (r *Replica) mayRestart() {
 		!r.intact() || r.deposed(st) || r.diskHangsFor() > r.cfg.PeerTimeout {
 		return
 	}
-	if !r.allGreeted() && r.now < r.startedAt.Add(r.cfg.PeerTimeout/4) {
+	if !r.allSentStatus() && r.now < r.startedAt.Add(r.cfg.PeerTimeout/4) {
 		r.wake(r.startedAt.Add(r.cfg.PeerTimeout / 4))
 		return // a peer may know of a newer master
 	}
 	if r.hard.Promised.Server != r.cfg.Self && r.now < r.promisedAt.Add(2*r.cfg.PeerTimeout) {
 		return // the candidate that holds our promise may still use it
 	}
-	r.beginCandidacy(&candidate{why: restarting, greetUntil: r.startedAt.Add(r.cfg.PeerTimeout / 2)})
+	r.beginCandidacy(&candidate{why: restarting, awaitStatusUntil: r.startedAt.Add(r.cfg.PeerTimeout / 2)})
 }
 
 // intact reports whether this server's data allows it to lead without the operator's consent.
@@ -103,11 +103,11 @@ func (r *Replica) promoting() bool { return r.candidate != nil && r.candidate.co
 
 // deposed reports whether a peer knows a newer epoch than st.
 func (r *Replica) deposed(st *wire.State) bool {
-	return slices.ContainsFunc(r.peers, func(p *peer) bool { return p.greeting != nil && st.Epoch.Less(p.greeting.State.Epoch) })
+	return slices.ContainsFunc(r.peers, func(p *peer) bool { return p.statusMessage != nil && st.Epoch.Less(p.statusMessage.State.Epoch) })
 }
 
-func (r *Replica) allGreeted() bool {
-	return !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.greeting == nil })
+func (r *Replica) allSentStatus() bool {
+	return !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.statusMessage == nil })
 }
 
 // nextEpoch returns an epoch above every epoch this server has seen.
@@ -143,7 +143,7 @@ func (r *Replica) beginCandidacy(c *candidate) {
 			return
 		}
 		for _, p := range r.peers {
-			if p.greeting != nil {
+			if p.statusMessage != nil {
 				r.askPromise(p)
 			}
 		}
@@ -169,7 +169,7 @@ func (r *Replica) resetRole(why health.Reason) {
 }
 
 // promiseOf returns the greeting that came with a server's promise, or nil if it has not promised.
-func (r *Replica) promiseOf(id record.ServerID) *wire.Greeting {
+func (r *Replica) promiseOf(id record.ServerID) *wire.StatusMessage {
 	if p := r.peer(id); p != nil {
 		return p.promise
 	}
@@ -187,8 +187,8 @@ func (r *Replica) askPromise(p *peer) {
 	r.send(p, &wire.Prepare{Epoch: r.candidate.epoch, State: st})
 }
 
-// greetedCandidate requests a peer's promise, or steps down if the peer knows of a newer master.
-func (r *Replica) greetedCandidate(p *peer, g *wire.Greeting) {
+// onStatusAsCandidate requests a peer's promise, or steps down if the peer knows of a newer master.
+func (r *Replica) onStatusAsCandidate(p *peer, g *wire.StatusMessage) {
 	if r.supersedes(&g.State) {
 		r.stepDown(health.Fact(health.WhyKnowsEpoch, p.id, g.State.Epoch))
 		return
@@ -206,7 +206,7 @@ func (r *Replica) supersedes(st *wire.State) bool {
 // until the promise is durable (rule M2).
 func (r *Replica) onPrepare(p *peer, q *wire.Prepare) {
 	if why := r.refusal(p, q); why.Why != "" {
-		m := &wire.Promise{Epoch: q.Epoch, Reason: r.cfg.Say(why), Greeting: *r.greeting()}
+		m := &wire.Promise{Epoch: q.Epoch, Reason: r.cfg.Say(why), Greeting: *r.statusMessage()}
 		m.Greeting.Promised = r.hard.Promised // the epoch that the candidate must exceed
 		r.send(p, m)
 		return
@@ -223,7 +223,7 @@ func (r *Replica) onPrepare(p *peer, q *wire.Prepare) {
 	session := p.session
 	reply := func() {
 		if p.session == session && r.hard.Promised == q.Epoch {
-			r.send(p, &wire.Promise{Epoch: q.Epoch, OK: true, Greeting: *r.greeting()})
+			r.send(p, &wire.Promise{Epoch: q.Epoch, OK: true, Greeting: *r.statusMessage()})
 		}
 	}
 	if r.stable.Promised == q.Epoch && len(r.storing) == 0 {
@@ -269,9 +269,9 @@ func (r *Replica) leaveMaster() {
 // onPromise handles the reply to a Prepare.
 func (r *Replica) onPromise(p *peer, m *wire.Promise) {
 	g := m.Greeting
-	p.greeting, p.incarnation, p.staleGreeting = &g, g.Incarnation, false
+	p.statusMessage, p.incarnation, p.staleStatusMessage = &g, g.Incarnation, false
 	r.observeEpoch(&g)
-	r.checkOwnPast(p, &g)
+	r.checkOwnHistory(p, &g)
 	c := r.candidate
 	if c == nil || m.Epoch != c.epoch {
 		return

@@ -67,7 +67,7 @@ func (r *Replica) propose(next roster.Roster, command uint64, details ...health.
 	for _, p := range r.peers { // a re-added peer stopped following when it learned of its removal
 		_, was := st.Member(p.id)
 		if _, is := ro.Member(p.id); is && !was {
-			p.joined, p.joining, p.staleGreeting = false, false, true
+			p.joined, p.joining, p.staleStatusMessage = false, false, true
 		}
 	}
 	st.Roster = ro
@@ -100,7 +100,7 @@ func (r *Replica) hasCommitted(s roster.Server) bool {
 
 // sendRoster sends the newest roster to a peer that lacks it, provided it is durable here.
 func (r *Replica) sendRoster(p *peer) {
-	blank := !p.joined && (p.greeting == nil || p.greeting.UUID.IsZero()) // a blank copy receives the roster with its Join
+	blank := !p.joined && (p.statusMessage == nil || p.statusMessage.UUID.IsZero()) // a blank copy receives the roster with its Join
 	if !blank || p.role == roster.Witness {
 		r.sendRosterEvenIfBlank(p)
 	}
@@ -125,7 +125,7 @@ func (r *Replica) resendRoster() {
 		if !p.joined && r.now.Sub(p.lastHeard) > r.cfg.PeerTimeout {
 			// The peer may not know us as a member, in which case it only listens to greetings.
 			p.rosterSentAt = r.now
-			r.send(p, r.greeting())
+			r.send(p, r.statusMessage())
 			continue
 		}
 		r.sendRoster(p)
@@ -148,7 +148,7 @@ func (r *Replica) onStateUpdate(p *peer, u *wire.StateUpdate) {
 		old, newcomer := r.hard.State, r.blank() && !witness
 		if err := r.accept(&st, witness); err != nil {
 			if errors.Is(err, roster.ErrOld) && st.Epoch.Less(r.hard.Promised) {
-				r.send(p, r.greeting()) // fences the old master
+				r.send(p, r.statusMessage()) // fences the old master
 			}
 			return
 		}
@@ -199,8 +199,8 @@ func (r *Replica) onStateAck(p *peer, a *wire.StateAck) {
 		}
 		r.settle()
 	}
-	if r.survey.open && !a.Epoch.Less(r.hard.State.Epoch) {
-		r.survey.masterHeard = true
+	if r.poll.open && !a.Epoch.Less(r.hard.State.Epoch) {
+		r.poll.masterHeard = true
 	}
 }
 

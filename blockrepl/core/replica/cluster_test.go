@@ -33,39 +33,39 @@ type cluster struct {
 }
 
 type node struct {
-	c        *cluster
-	id       record.ServerID
-	cfg      Config
-	r        *Replica
-	up       bool
-	links    map[record.ServerID]uint64
-	log      []*record.Record // durable; log[i].Seq == first+i
-	base     record.Pos
-	hard     saved.Hard
-	table    writers.Table
-	memory   []wire.Memory
-	image    record.Seq // applied
-	done     map[uint64]error
-	reads    map[uint64]bool
-	aborted  map[uint64]string
-	results  map[uint64]Result
-	notes    []string
-	orders   []ResyncOrder // that were not carried out, with
-	slowCopy bool
-	forged   bool // the test wrote a saved state that breaks the invariants
-	frozen   bool // journal writes are not durable yet
-	still    bool // the image is stalled short of target
-	target   record.Seq
-	waiting  []uint64
-	forgot   string
-	unlike   string
-	aside    []*record.Record
-	cursors  map[uint64]record.Seq // of the senders, by session
-	bad      []record.Seq          // unreadable records that no peer has
-	lent     bool                  // a peer can supply them after all
-	asking   record.Seq            // the others are asked for it, to be sent; 0: none
-	askedAt  Time
-	unread   []record.Seq // at the start
+	c         *cluster
+	id        record.ServerID
+	cfg       Config
+	r         *Replica
+	up        bool
+	links     map[record.ServerID]uint64
+	log       []*record.Record // durable; log[i].Seq == first+i
+	base      record.Pos
+	hard      saved.Hard
+	clientMap writers.ClientMap
+	memory    []wire.Memory
+	image     record.Seq // applied
+	done      map[uint64]error
+	reads     map[uint64]bool
+	aborted   map[uint64]string
+	results   map[uint64]Result
+	notes     []string
+	tasks     []ResyncTask // that were not carried out, with
+	slowCopy  bool
+	forged    bool // the test wrote a saved state that breaks the invariants
+	frozen    bool // journal writes are not durable yet
+	still     bool // the image is stalled short of target
+	target    record.Seq
+	waiting   []uint64
+	forgot    string
+	unlike    string
+	aside     []*record.Record
+	cursors   map[uint64]record.Seq // of the senders, by session
+	bad       []record.Seq          // unreadable records that no peer has
+	lent      bool                  // a peer can supply them after all
+	asking    record.Seq            // the others are asked for it, to be sent; 0: none
+	askedAt   Time
+	unread    []record.Seq // at the start
 }
 
 func newCluster(t *testing.T, n int, policy roster.OnDegraded) *cluster {
@@ -121,7 +121,7 @@ func (c *cluster) start(ids ...string) {
 				n.cfg.Outside = append(n.cfg.Outside, o.id)
 			}
 		}
-		s := saved.Start{Hard: n.hard, First: n.base.Seq + 1, Last: n.base, Table: n.table, Memory: n.memory, Free: 1 << 40, DistrustReason: n.forgot, ImageMismatch: n.unlike}
+		s := saved.Start{Hard: n.hard, First: n.base.Seq + 1, Last: n.base, ClientMap: n.clientMap, Memory: n.memory, Free: 1 << 40, DistrustReason: n.forgot, ImageMismatch: n.unlike}
 		for _, rec := range n.log {
 			s.Last = rec.Pos()
 			if slices.Contains(n.bad, rec.Seq) && slices.Contains(n.bad, rec.Seq-1) {
@@ -132,7 +132,7 @@ func (c *cluster) start(ids ...string) {
 				s.Missed = append(s.Missed, rec.Seq)
 				continue
 			}
-			if _, ok := writers.ChangeOf(rec); ok && rec.Seq > n.table.AsOf {
+			if _, ok := writers.ChangeOf(rec); ok && rec.Seq > n.clientMap.AsOf {
 				s.Marks = append(s.Marks, rec)
 			}
 		}
@@ -318,10 +318,10 @@ func (n *node) carryOut(e *Effects) {
 		n.later(func() {
 			m := n.c.node(o.To.String())
 			if n.slowCopy {
-				n.orders = append(n.orders, *o)
+				n.tasks = append(n.tasks, *o)
 				return
 			}
-			n.step(ResyncProgress{Order: o.ID, Offset: o.Size, Applied: m.r.applied, Done: true})
+			n.step(ResyncProgress{Task: o.ID, Offset: o.Size, Applied: m.r.applied, Done: true})
 		})
 	}
 	if e.Trim != 0 {
@@ -360,8 +360,8 @@ func (n *node) storeOne(s saved.Store) {
 		if s.Hard != nil {
 			n.hard = *s.Hard
 		}
-		if s.Table != nil {
-			n.table = *s.Table
+		if s.ClientMap != nil {
+			n.clientMap = *s.ClientMap
 		}
 		if s.Memory != nil {
 			n.memory = s.Memory

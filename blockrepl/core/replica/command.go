@@ -20,8 +20,8 @@ const commandsMax = 1024
 
 // resize numbers a change of the volume's size.
 func (r *Replica) resize(ev Resize) {
-	if _, witness := r.witness(&r.hard.State); !witness && ev.Size < r.tables.Numbered.Size {
-		r.refuse(ev.ID, shrinks(r.tables.Numbered.Size))
+	if _, witness := r.witness(&r.hard.State); !witness && ev.Size < r.clientMaps.Numbered.Size {
+		r.refuse(ev.ID, shrinks(r.clientMaps.Numbered.Size))
 		return
 	}
 	r.offer(ev.ID, record.NewResize(ev.Size))
@@ -35,7 +35,7 @@ func (r *Replica) snapshot(ev Snapshot) {
 		r.refuse(ev.ID, health.Fact(health.WhyOtherMaster))
 		return
 	}
-	r.offer(ev.ID, writers.MarkPayload{Detach: true, Snapshot: &ev.Snapshot, Basis: ev.Basis, Standby: ev.Standby}.Record())
+	r.offer(ev.ID, writers.MarkPayload{Detach: true, Snapshot: &ev.Snapshot, Precondition: ev.Precondition, Standby: ev.Standby}.Record())
 }
 
 // offer passes a command's record to the present master, or refuses the command if there is none.
@@ -102,13 +102,13 @@ func (r *Replica) orderCommand(op *Op) {
 
 // outdated returns why a command's record must never be numbered, or the zero Reason.
 func (r *Replica) outdated(rec *record.Record) health.Reason {
-	table := &r.tables.Numbered
+	clientMap := &r.clientMaps.Numbered
 	if rec.Time != 0 { // an earlier master sealed it, and a server of 0.3.0 sends it again
 		return health.Fact(health.WhyOtherMaster)
 	}
 	if rec.Kind == record.KindResize {
-		if rec.Length < table.Size {
-			return shrinks(table.Size)
+		if rec.Length < clientMap.Size {
+			return shrinks(clientMap.Size)
 		}
 		return health.Reason{}
 	}
@@ -116,14 +116,14 @@ func (r *Replica) outdated(rec *record.Record) health.Reason {
 	if why := r.refusedByStandby(&m, rec.Origin); why.Why != "" {
 		return why
 	}
-	switch b := m.Basis; {
+	switch b := m.Precondition; {
 	case m.Snapshot.RollbackTo != 0 && rec.Origin != r.cfg.Self, b != nil && (b.Epoch != r.epoch() || b.AsOf < r.master.start):
 		return health.Fact(health.WhyOtherMaster)
 	case b == nil:
 	case r.master.snapshots.Outdates(b):
 		return health.Fact(health.WhyOtherCommand)
-	case b.Unused && table.AttachedAfter(b.AsOf) != "":
-		return health.Fact(health.WhyAttachedSince, health.Name(table.AttachedAfter(b.AsOf)))
+	case b.Unused && clientMap.AttachedAfter(b.AsOf) != "":
+		return health.Fact(health.WhyAttachedSince, health.Name(clientMap.AttachedAfter(b.AsOf)))
 	}
 	return health.Reason{}
 }
@@ -159,7 +159,7 @@ func (r *Replica) settleCommands() {
 		return
 	}
 	s := &r.slave
-	settled := r.role() == wire.RoleMaster && r.master.serving || s.joined && s.lineSettled && r.commit >= s.epochStart
+	settled := r.role() == wire.RoleMaster && r.master.serving || s.joined && s.cutoffSettled && r.commit >= s.epochStart
 	r.commands = slices.DeleteFunc(r.commands, func(op *Op) bool {
 		if settled && op.seq == 0 && op.link != s.link && r.underWay[keyOf(op.Rec)] == op {
 			delete(r.underWay, keyOf(op.Rec))
@@ -184,8 +184,8 @@ func (r *Replica) forgetCommands() {
 // cannot be taken back.
 func (r *Replica) withdraw(id uint64) {
 	r.confirms = slices.DeleteFunc(r.confirms, func(c confirm) bool { return c.ID == id })
-	if r.survey.open && (r.survey.ask.ID == id || r.survey.resolveID == id) {
-		r.survey = survey{}
+	if r.poll.open && (r.poll.ask.ID == id || r.poll.resolveID == id) {
+		r.poll = poll{}
 	}
 	if m := r.master; m != nil { // otherwise forceIfStuck could still lead alone for it
 		m.commands = slices.DeleteFunc(m.commands, func(c rosterCommand) bool { return c.command == id })

@@ -13,8 +13,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func snapshotWith(b writers.Snapshot, basis *writers.Basis) func(uint64) Event {
-	return func(id uint64) Event { return Snapshot{ID: id, Snapshot: b, Basis: basis} }
+func snapshotWith(b writers.Snapshot, precondition *writers.Precondition) func(uint64) Event {
+	return func(id uint64) Event { return Snapshot{ID: id, Snapshot: b, Precondition: precondition} }
 }
 
 var rollBack = writers.Snapshot{Name: "undo", RollbackTo: 1}
@@ -36,9 +36,9 @@ func (n *node) must(make func(id uint64) Event) *Result {
 	return res
 }
 
-func (n *node) basis() writers.Basis {
+func (n *node) precondition() writers.Precondition {
 	n.c.t.Helper()
-	return n.must(func(id uint64) Event { return Confirm{ID: id, Wait: time.Second, Master: true, Apply: time.Second} }).Basis
+	return n.must(func(id uint64) Event { return Confirm{ID: id, Wait: time.Second, Master: true, Apply: time.Second} }).Precondition
 }
 
 // isolate cuts n off, and returns the function that links it again.
@@ -137,16 +137,16 @@ func TestCommandIsNumberedWhileTheImageIsStuck(t *testing.T) {
 			o.still = true
 		}
 		a.mustComplete(a.write(conn, 0, "y"))
-		basis := n.basis()
-		n.begin(snapshotWith(writers.Snapshot{Name: "m", Remove: true}, basis.For("m")))
+		precondition := n.precondition()
+		n.begin(snapshotWith(writers.Snapshot{Name: "m", Remove: true}, precondition.For("m")))
 		c.pass(time.Second)
-		if last := a.log[len(a.log)-1]; !isCommand(last) || a.r.commit != last.Seq || n.r.applied >= basis.AsOf {
+		if last := a.log[len(a.log)-1]; !isCommand(last) || a.r.commit != last.Seq || n.r.applied >= precondition.AsOf {
 			t.Errorf("at %s: the last record is %v, %d are committed and %d applied", at, last.Kind, a.r.commit, n.r.applied)
 		}
 	}
 }
 
-func TestRecordIsCheckedAgainstItsBasis(t *testing.T) {
+func TestRecordIsCheckedAgainstItsPrecondition(t *testing.T) {
 	take := func(name string) func(*cluster) {
 		return func(c *cluster) { c.node("c").must(snapshotWith(writers.Snapshot{Name: name}, nil)) }
 	}
@@ -173,11 +173,11 @@ func TestRecordIsCheckedAgainstItsBasis(t *testing.T) {
 		c := three(t, roster.Majority)
 		take("m")(c)
 		n := c.node(tc.at)
-		basis := n.basis()
-		basis.Unused = true
+		precondition := n.precondition()
+		precondition.Unused = true
 		tc.meanwhile(c)
 		c.pass(time.Second)
-		res := n.command(snapshotWith(writers.Snapshot{Name: "m", Remove: true}, basis.For("m")))
+		res := n.command(snapshotWith(writers.Snapshot{Name: "m", Remove: true}, precondition.For("m")))
 		if res == nil || errors.Is(res.Err, ErrRefused) != tc.refused {
 			t.Errorf("%s: got %+v, want refused = %t", tc.name, res, tc.refused)
 		}
@@ -190,8 +190,8 @@ func TestLateResizeDoesNotShrink(t *testing.T) {
 	b.step(Resize{ID: 1, Size: 2 << 20})
 	a.step(Resize{ID: 2, Size: 3 << 20}) // before the forward arrives
 	c.pass(time.Second)
-	if err := b.results[1].Err; !errors.Is(err, ErrRefused) || a.r.tables.Applied.Size != 3<<20 {
-		t.Errorf("the smaller resize: %v; the volume has %d bytes", err, a.r.tables.Applied.Size)
+	if err := b.results[1].Err; !errors.Is(err, ErrRefused) || a.r.clientMaps.Applied.Size != 3<<20 {
+		t.Errorf("the smaller resize: %v; the volume has %d bytes", err, a.r.clientMaps.Applied.Size)
 	}
 }
 

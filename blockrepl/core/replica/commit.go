@@ -161,7 +161,7 @@ func (r *Replica) onApplied(ev Applied) {
 	}
 	r.applied = seq
 	r.trimPlain()
-	r.tables.Apply(seq, r.hard.State.Shared)
+	r.clientMaps.Apply(seq, r.hard.State.Shared)
 	r.complete()
 	r.redone()
 	r.readsApplied()
@@ -174,7 +174,7 @@ func (r *Replica) onApplied(ev Applied) {
 func (r *Replica) addMissed(recs []*record.Record) {
 	for _, rec := range recs {
 		if c, ok := writers.ChangeOf(rec); ok && rec.Seq > r.applied {
-			r.tables.Find(c, r.hard.State.Shared)
+			r.clientMaps.Find(c, r.hard.State.Shared)
 		}
 	}
 }
@@ -191,6 +191,6 @@ func (r *Replica) imageSynced(seq record.Seq, image []saved.Sample) {
 	}
 	r.hard.Checkpoint, r.hard.Image = seq, image
 	ended := r.endResync()
-	t := r.tables.Applied.Clone()
-	r.store(saved.Store{Table: &t, Hard: r.hard.Clone(), Memory: r.memory.ToStore()}, ended)
+	t := r.clientMaps.Applied.Clone()
+	r.store(saved.Store{ClientMap: &t, Hard: r.hard.Clone(), Memory: r.memory.ToStore()}, ended)
 }

@@ -26,8 +26,8 @@ type Config struct {
 	// none. Only the run that is asked to create a volume of a fresh UUID may have any: in a later run they may
 	// hold all that is left of it.
 	Absent []roster.Server
-	// Drafted: the image has the content that a wire.Prefilled volume has before its first record.
-	Drafted bool
+	// Staged: the image has the content that a wire.Prefilled volume has before its first record.
+	Staged bool
 	// Outside lists the cluster's servers that Create does not name. Membership changes, so they may hold the
 	// volume, and First checks with them before creating it.
 	Outside []record.ServerID
@@ -38,8 +38,8 @@ type Config struct {
 	// Linger is how long committed writes may gather before they are applied, and their commit number before
 	// it is sent, while nothing waits for either (linger.go). 0 applies them at once.
 	Linger time.Duration
-	// RestAfter is how long a volume must be unused before it rests (rest.go). 0: it never does.
-	RestAfter time.Duration
+	// QuiesceAfter is how long a volume must be unused before it rests (quiesce.go). 0: it never does.
+	QuiesceAfter time.Duration
 	// Imageless: this server opened no image of the volume, since it is a witness.
 	Imageless bool
 	// KeepsSnapshots: the shell sends Carried and Spare, and answers a Lookup with Borrow (snapshots.go).

@@ -69,12 +69,12 @@ func (r *Replica) answerConfirm(c *confirm) bool {
 	}
 	switch {
 	case why.Why == "" && !c.reading:
-		r.result(Result{ID: c.ID, Basis: writers.Basis{Epoch: r.epoch(), AsOf: r.applied}})
+		r.result(Result{ID: c.ID, Precondition: writers.Precondition{Epoch: r.epoch(), AsOf: r.applied}})
 	case r.now < until:
 		r.wake(until)
 		return false
 	case why.Why == "":
-		r.result(Result{ID: c.ID, Basis: writers.Basis{Epoch: r.epoch(), AsOf: r.commit}})
+		r.result(Result{ID: c.ID, Precondition: writers.Precondition{Epoch: r.epoch(), AsOf: r.commit}})
 	case r.follows(): // the master can say what is wrong
 		r.refuseElsewhere(c.ID)
 	default:

@@ -86,7 +86,7 @@ func TestOlderEpochIsRejectedAfterAPromise(t *testing.T) {
 	a.mustComplete(a.write(conn, 0, "x"))
 	c.unlink(a, b)
 	c.mangle = func(to record.ServerID, m wire.Message) []wire.Message {
-		if _, hello := m.(*wire.Greeting); hello && to == a.id {
+		if _, hello := m.(*wire.StatusMessage); hello && to == a.id {
 			return nil // it would reveal the promise to a
 		}
 		return []wire.Message{m}

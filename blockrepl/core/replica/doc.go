@@ -29,7 +29,7 @@
 //	change.go     changes the roster, for exclude.go, readmit.go, member.go and options.go
 //
 // handover.go replaces a live master, split.go detects and resolves a split brain, and resync.go rebuilds an
-// image when the records it needs have been trimmed. silence.go handles a silent host, and rest.go
+// image when the records it needs have been trimmed. silence.go handles a silent host, and quiesce.go
 // stops the timers of an unused volume.
 //
 // # Subpackages

@@ -36,7 +36,7 @@ type Effects struct {
 	CloseLinks []CloseLink
 	Lookups    []Lookup
 	// Resync is non-nil when the copying of extents must start, restart or stop.
-	Resync *ResyncOrder
+	Resync *ResyncTask
 	// Fail is non-nil when this server cannot continue. The shell treats it like a failure it detected
 	// itself.
 	Fail    *Failed
@@ -106,8 +106,8 @@ type CloseLink struct {
 	Reason  health.Reason
 }
 
-// ResyncOrder starts copying the image from server To at offset From, or stops the copy if Stop is set.
-type ResyncOrder struct {
+// ResyncTask starts copying the image from server To at offset From, or stops the copy if Stop is set.
+type ResyncTask struct {
 	ID      uint64 // for ResyncProgress; never used again
 	To      record.ServerID
 	Session uint64
@@ -122,12 +122,12 @@ type ResyncOrder struct {
 
 // Result answers a command event.
 type Result struct {
-	ID     uint64
-	Err    error             // nil on success, else an error from errors.go
-	Why    []health.Reason   // reasons for a failure, or remarks on a success
-	Report *promotion.Report // of Promote and Resolve
-	Basis  writers.Basis     // of Confirm
-	Frozen time.Duration     // of Thaw: how long no change was numbered
+	ID           uint64
+	Err          error                // nil on success, else an error from errors.go
+	Why          []health.Reason      // reasons for a failure, or remarks on a success
+	Report       *promotion.Report    // of Promote and Resolve
+	Precondition writers.Precondition // of Confirm
+	Frozen       time.Duration        // of Thaw: how long no change was numbered
 }
 
 // Note is one log line for the operator, about a state change.

@@ -72,8 +72,8 @@ func (r *Replica) tryElect() {
 // mustWait reports whether the candidate must keep waiting even if it has a majority.
 func (r *Replica) mustWait() bool {
 	c := r.candidate
-	if r.now < c.greetUntil && !r.allGreeted() {
-		r.wake(c.greetUntil)
+	if r.now < c.awaitStatusUntil && !r.allSentStatus() {
+		r.wake(c.awaitStatusUntil)
 		return true
 	}
 	if c.handover && r.promiseOf(r.hard.State.Master()) == nil {
@@ -88,7 +88,7 @@ func (r *Replica) mustWait() bool {
 			return true // the old master answered the survey and may lead alone by now, unless the operator asserts its death
 		}
 		p := r.peer(id)
-		answers := p != nil && p.session != 0 && p.greeting != nil && p.state != health.Down && id != r.takeover.hungMaster && !p.hung
+		answers := p != nil && p.session != 0 && p.statusMessage != nil && p.state != health.Down && id != r.takeover.hungMaster && !p.hung
 		if r.promiseOf(id) == nil && (answers || c.why == restarting) && r.now < c.promiseUntil {
 			r.wake(c.promiseUntil)
 			return true
@@ -145,7 +145,7 @@ func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
 	r.commit = min(r.commit, first.Seq-1)
 	r.setPeers(st.Members)
 	for _, p := range r.peers {
-		p.vowed, p.staleGreeting = false, p.greeting != nil && p.promise == nil
+		p.vowed, p.staleStatusMessage = false, p.statusMessage != nil && p.promise == nil
 		p.ackEpoch, p.durable = record.Epoch{}, 0
 		p.progressAt, p.stalledSince = r.now, 0
 		if contains(r.hard.KeptOut, p.id) && !p.probation.KeptOut {
@@ -236,12 +236,12 @@ func (r *Replica) leadAlone(loss bool, commands ...uint64) {
 func (r *Replica) acceptOwnData() saved.Store {
 	r.trust()
 	r.hard.Epochs, r.hard.Image = epochs.Unlike(r.hard.Epochs), nil
-	at := record.Pos{Seq: max(r.hard.Checkpoint, r.tables.Applied.AsOf)}
+	at := record.Pos{Seq: max(r.hard.Checkpoint, r.clientMaps.Applied.AsOf)}
 	if at.Seq <= r.last.Seq {
 		return saved.Store{Accepts: true}
 	}
-	t := r.tables.Applied.Clone()
+	t := r.clientMaps.Applied.Clone()
 	t.AsOf = at.Seq
 	r.beginAfter(at, t)
-	return saved.Store{Reset: &at, Table: &t, Accepts: true}
+	return saved.Store{Reset: &at, ClientMap: &t, Accepts: true}
 }

@@ -79,7 +79,7 @@ func TestCopyOlderThanAllEpochsIsNotASplitBrain(t *testing.T) {
 	old := third.hard
 	old.State.InSync = []roster.Server{{ID: third.id, Incarnation: third.cfg.Incarnation}}
 	old.State.Number = 9
-	log, base, table := third.log, third.base, third.table
+	log, base, clientMap := third.log, third.base, third.clientMap
 	c.start("c")
 	c.pass(2 * time.Second)
 	for range 3 {
@@ -92,7 +92,7 @@ func TestCopyOlderThanAllEpochsIsNotASplitBrain(t *testing.T) {
 	}
 	c.kill("c")
 	third.forged = true
-	third.hard, third.log, third.base, third.table, third.memory = old, log, base, table, nil
+	third.hard, third.log, third.base, third.clientMap, third.memory = old, log, base, clientMap, nil
 	a.memory, b.memory = nil, nil
 	c.start("c")
 	c.pass(3 * time.Second)

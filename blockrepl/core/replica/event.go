@@ -23,7 +23,7 @@ func (t Time) Sub(u Time) time.Duration { return time.Duration(t - u) }
 // Event is an input to Step. The end of this file maps each event type to its handler.
 type Event interface{ take(r *Replica) }
 
-// Tick: time passed. Due at Effects.Wake, and at least every Config.PeerTimeout/8, unless the replica is Resting.
+// Tick: time passed. Due at Effects.Wake, and at least every Config.PeerTimeout/8, unless the replica is Quiescent.
 type Tick struct {
 	Read bool // a client has read under the lease since the last one
 }
@@ -43,9 +43,9 @@ type LinkDown struct {
 	Reason  string
 }
 
-// Ended: the peer closed its link and its address refuses connections, so its process has probably exited.
+// PeerExited: the peer closed its link and its address refuses connections, so its process has probably exited.
 // The event may be late, or wrong if a firewall rejects the connection.
-type Ended struct{ Peer record.ServerID }
+type PeerExited struct{ Peer record.ServerID }
 
 // Received: a message came over the link.
 type Received struct {
@@ -139,12 +139,12 @@ type Compared struct{ Differs, Repaired bool }
 // ResyncProgress: every extent below Offset is copied and fsynced, and none reflects a record above Applied.
 // Image holds samples taken at the end of the copy.
 type ResyncProgress struct {
-	Order   uint64 // ResyncOrder.ID; progress of a replaced or stopped order is ignored
+	Task    uint64 // ResyncTask.ID; progress of a replaced or stopped order is ignored
 	Offset  int64
 	Applied record.Seq // highest so far; with Done it is S1
 	Done    bool
 	Image   []saved.Sample // with Done
-	// Doubted means that the copy has ended, because it cannot rely on ResyncOrder.Known.
+	// Doubted means that the copy has ended, because it cannot rely on ResyncTask.Known.
 	Doubted bool
 }
 
@@ -180,7 +180,7 @@ type Resolve struct {
 }
 
 // Confirm: a command is about to make its checks, or its change. A master answers once each voter has been heard
-// since, or counts as down. The Result has the Basis for the command's record.
+// since, or counts as down. The Result has the Precondition for the command's record.
 type Confirm struct {
 	ID   uint64
 	Wait time.Duration // after this it is refused
@@ -204,8 +204,8 @@ type Resize struct {
 type Snapshot struct {
 	ID uint64
 	writers.Snapshot
-	Basis   *writers.Basis   // nil if the command has checked nothing
-	Standby *writers.Standby // see writers.MarkPayload
+	Precondition *writers.Precondition // nil if the command has checked nothing
+	Standby      *writers.Standby      // see writers.MarkPayload
 }
 
 // KeepOut: a rollback is about to check for clients. Until Withdraw, the master confirms no read of a slave, and its
@@ -295,7 +295,7 @@ type Stop struct {
 func (Tick) take(r *Replica)              { r.tick() }
 func (ev LinkUp) take(r *Replica)         { r.linkUp(ev) }
 func (ev LinkDown) take(r *Replica)       { r.linkDown(ev) }
-func (ev Ended) take(r *Replica)          { r.onEnded(ev.Peer) }
+func (ev PeerExited) take(r *Replica)     { r.onPeerExited(ev.Peer) }
 func (ev Received) take(r *Replica)       { r.received(ev) }
 func (ev Submit) take(r *Replica)         { r.submit(ev.Ops) }
 func (ev Open) take(r *Replica)           { r.open(ev) }

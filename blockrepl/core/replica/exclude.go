@@ -30,7 +30,7 @@ func (r *Replica) canAccept(ro *roster.Roster) (have, need int) {
 func (r *Replica) responsive() []roster.Server {
 	list := []roster.Server{r.me()}
 	for _, p := range r.peers {
-		if p.session != 0 && p.greeting != nil && p.state != health.Down && !p.probation.Stops && r.lacksRosterFor(p) == 0 && r.hangs(p) == 0 && !p.hung {
+		if p.session != 0 && p.statusMessage != nil && p.state != health.Down && !p.probation.Stops && r.lacksRosterFor(p) == 0 && r.hangs(p) == 0 && !p.hung {
 			list = append(list, p.server())
 		}
 	}
@@ -43,7 +43,7 @@ func (r *Replica) responsive() []roster.Server {
 func (r *Replica) retireIncarnations() {
 	for _, m := range slices.Concat(r.hard.State.Members, r.master.state.Members) {
 		p := r.peer(m.ID)
-		if p == nil || p.greeting == nil || p.session == 0 || m.Incarnation.IsZero() {
+		if p == nil || p.statusMessage == nil || p.session == 0 || m.Incarnation.IsZero() {
 			continue
 		}
 		if m.Server == p.server() {
@@ -80,7 +80,7 @@ func (r *Replica) autoExclude(p *peer, why ...health.Reason) {
 	switch enough := have >= need; {
 	case enough && r.propose(next, 0) != nil, !enough && policy == roster.Majority:
 		return
-	case !enough && (!r.master.serving || !r.master.heir.IsZero()):
+	case !enough && (!r.master.serving || !r.master.handoverTarget.IsZero()):
 		return
 	case !enough:
 		r.continueAlone(why)
@@ -128,7 +128,7 @@ func (r *Replica) excludeHung() {
 		if (d > most || full) && r.peersCanElect() {
 			r.stepDown(health.Fact(health.WhyDiskSlow, d.Round(time.Second)))
 			for _, p := range r.peers { // see detectStepDown
-				r.send(p, r.greeting())
+				r.send(p, r.statusMessage())
 			}
 		}
 		return
@@ -165,7 +165,7 @@ func (r *Replica) peersCanElect() bool {
 	var list []roster.Server
 	able := false
 	for _, p := range r.peers {
-		if p.greeting != nil && !r.silent(p) && !p.hung {
+		if p.statusMessage != nil && !r.silent(p) && !p.hung {
 			list, able = append(list, p.server()), able || inSync(r.state(), p.id) && inSync(&r.hard.State, p.id)
 		}
 	}
@@ -191,7 +191,7 @@ func (r *Replica) updateVotes() {
 	}
 	for _, p := range r.peers {
 		m, ok := r.hard.State.Member(p.id)
-		if !ok || p.greeting == nil || p.state == health.Down || r.incoming(p) {
+		if !ok || p.statusMessage == nil || p.state == health.Down || r.incoming(p) {
 			continue
 		}
 		switch {
@@ -278,8 +278,8 @@ func (r *Replica) exclude(p *peer, ev Forget) bool {
 		r.master.commands[len(r.master.commands)-1].force = ev.Force
 		return true
 	}
-	if !r.master.heir.IsZero() {
-		r.refuse(ev.ID, health.Because(health.WhyHeir, r.master.heir))
+	if !r.master.handoverTarget.IsZero() {
+		r.refuse(ev.ID, health.Because(health.WhyHandoverTarget, r.master.handoverTarget))
 		return false
 	}
 	r.leadAlone(false, ev.ID)
@@ -288,7 +288,7 @@ func (r *Replica) exclude(p *peer, ev Forget) bool {
 
 // forceIfStuck leads alone when a change requested with --force can no longer reach a majority.
 func (r *Replica) forceIfStuck() {
-	if r.master.lead.Settled() || !r.master.heir.IsZero() || !slices.ContainsFunc(r.master.commands, func(a rosterCommand) bool { return a.force }) {
+	if r.master.lead.Settled() || !r.master.handoverTarget.IsZero() || !slices.ContainsFunc(r.master.commands, func(a rosterCommand) bool { return a.force }) {
 		return
 	}
 	if have, need := r.canAccept(&r.hard.State.Roster); have < need {

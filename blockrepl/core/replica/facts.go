@@ -41,7 +41,7 @@ func (r *Replica) facts() *health.Facts {
 	case wire.RoleCandidate:
 		c := r.candidate
 		f.Candidate = health.Candidate{
-			Asks: c.ownPromised && c.vote != nil, Restarts: c.why == restarting, Promotes: c.why == promoting, Waits: r.now < max(c.greetUntil, c.leaseUntil),
+			Asks: c.ownPromised && c.vote != nil, Restarts: c.why == restarting, Promotes: c.why == promoting, Waits: r.now < max(c.awaitStatusUntil, c.leaseUntil),
 			Tail: c.tailFrom, TailFor: r.overdue(c.tailProgressAt),
 		}
 		if c.vote != nil {
@@ -49,7 +49,7 @@ func (r *Replica) facts() *health.Facts {
 			f.Candidate.Have, f.Candidate.Need = c.vote.Votes()
 		}
 	case wire.RoleSlave:
-		f.Slave = health.Slave{Master: r.slave.master, Joined: r.slave.joined, Line: r.slave.line}
+		f.Slave = health.Slave{Master: r.slave.master, Joined: r.slave.joined, ForwardCutoff: r.slave.forwardCutoff}
 		if h := r.slave.beat; h != nil && h.Last > r.last.Seq+liveLag {
 			f.Slave.Ahead = h.Last
 		}
@@ -60,15 +60,15 @@ func (r *Replica) facts() *health.Facts {
 func (r *Replica) factsOf(p *peer) health.Peer {
 	f := health.Peer{
 		Server: p.server(), Role: p.role, State: p.state, Reason: p.reason, Linked: p.session != 0, Asked: p.querying, Heard: r.silence(p), Silent: r.unheard(p),
-		Greeting: p.greeting, GreetingOld: r.now.Sub(p.greetedAt) > r.cfg.PeerTimeout, Foreign: p.foreign, Emptied: p.emptied && p.greeting != nil,
+		StatusMessage: p.statusMessage, StatusMessageOld: r.now.Sub(p.statusAt) > r.cfg.PeerTimeout, Foreign: p.foreign, Emptied: p.emptied && p.statusMessage != nil,
 		Promised: p.promise != nil, Failed: p.failed && p.state == health.Down,
 		Joined: p.joined, Waited: r.waited(p.id), NeedsCopy: p.needsCopy, Durable: p.durable, Applied: p.applied, Space: r.spaceOf(p),
 	}
-	if g := p.greeting; g != nil && g.UUID.IsZero() && !g.Distrusted {
+	if g := p.statusMessage; g != nil && g.UUID.IsZero() && !g.Distrusted {
 		f.Newcomer = r.memory.Of(p.id).Server.IsZero()
 	}
-	if r.blank() && p.greeting != nil {
-		f.Differs = r.differs(p.id, p.greeting.Servers, p.greeting.Size)
+	if r.blank() && p.statusMessage != nil {
+		f.Differs = r.differs(p.id, p.statusMessage.Servers, p.statusMessage.Size)
 	}
 	if r.master == nil {
 		return f
@@ -98,8 +98,8 @@ func (r *Replica) newest() *wire.State {
 		st = &own
 	}
 	for _, p := range r.peers {
-		if p.greeting != nil && newer(&p.greeting.State, st) {
-			st = &p.greeting.State
+		if p.statusMessage != nil && newer(&p.statusMessage.State, st) {
+			st = &p.statusMessage.State
 		}
 	}
 	return st

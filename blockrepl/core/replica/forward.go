@@ -96,14 +96,14 @@ func (r *Replica) onRefuse(p *peer, m *wire.Refuse) {
 	}
 }
 
-// settleForwards decides the outcome of the forwards of earlier links once the journal reaches slave.line, the
+// settleForwards decides the outcome of the forwards of earlier links once the journal reaches slave.forwardCutoff, the
 // master's last number at the Join (rule M8). A forward not found by then will never be numbered, so it is safe
 // to retry.
 func (r *Replica) settleForwards() {
-	if r.slave.lineSettled || r.last.Seq < r.slave.line {
+	if r.slave.cutoffSettled || r.last.Seq < r.slave.forwardCutoff {
 		return
 	}
-	r.slave.lineSettled = true
+	r.slave.cutoffSettled = true
 	r.retryForwards()
 }
 
@@ -150,7 +150,7 @@ func (r *Replica) forgetForwards() {
 			continue
 		}
 		r.endAttachment(a, health.Fact(health.WhyJournalAnew))
-		if a.gen != 0 && r.tables.Applied.Live(a.gen) {
+		if a.gen != 0 && r.clientMaps.Applied.Live(a.gen) {
 			r.pending = append(r.pending, r.mark(writers.MarkPayload{Detach: true}, nil, a.gen))
 		}
 	}

@@ -14,10 +14,10 @@ import (
 
 // askHandover asks the old master to step down.
 func (r *Replica) askHandover(base *wire.State) {
-	r.survey.handoverAsked = true
-	r.survey.until = r.now.Add(3 * r.cfg.PeerTimeout)
-	r.survey.epoch = base.Epoch
-	r.wake(r.survey.until)
+	r.poll.handoverAsked = true
+	r.poll.until = r.now.Add(3 * r.cfg.PeerTimeout)
+	r.poll.epoch = base.Epoch
+	r.wake(r.poll.until)
 	r.send(r.peer(base.Master()), &wire.Handover{Epoch: base.Epoch})
 }
 
@@ -69,11 +69,11 @@ func (r *Replica) onHandoverReady(p *peer, m *wire.HandoverReady) {
 		r.passOver(p)
 		return
 	}
-	if !r.survey.open || !r.survey.handoverAsked || m.Epoch != r.survey.epoch {
+	if !r.poll.open || !r.poll.handoverAsked || m.Epoch != r.poll.epoch {
 		return
 	}
 	if !m.OK {
-		r.endSurvey(ErrRefused, health.Reason{Why: health.WhyNoHandover, Servers: []record.ServerID{p.id}, Text: m.Reason}, health.Because(health.WhyIfItLeads, p.id))
+		r.endPoll(ErrRefused, health.Reason{Why: health.WhyNoHandover, Servers: []record.ServerID{p.id}, Text: m.Reason}, health.Because(health.WhyIfItLeads, p.id))
 		return
 	}
 	r.stand(false)
@@ -85,16 +85,16 @@ func (r *Replica) onHandoverReady(p *peer, m *wire.HandoverReady) {
 // The operator's assertion that it is dead is evidently false, so it only causes the master to be treated as
 // unreachable: a majority must still promise, which fences it, and our lease to it must expire.
 func (r *Replica) notHandedOver() {
-	base, rep := &r.promotion().Tally().Base, r.survey.report
-	if r.survey.ask.OldMasterDead && base.Epoch == r.survey.epoch && base.OnDegraded != roster.Continue && len(base.Members) > 2 && inSync(base, r.cfg.Self) {
+	base, rep := &r.promotion().Tally().Base, r.poll.report
+	if r.poll.ask.OldMasterDead && base.Epoch == r.poll.epoch && base.OnDegraded != roster.Continue && len(base.Members) > 2 && inSync(base, r.cfg.Self) {
 		rep.Graceful, rep.Why = false, []health.Reason{health.Because(health.WhyNoHandover, base.Master())}
-		r.warn(NoteNotHandedOver, "master", base.Master().String(), "epoch", r.survey.epoch.String())
-		r.survey.handoverAsked = false
+		r.warn(NoteNotHandedOver, "master", base.Master().String(), "epoch", r.poll.epoch.String())
+		r.poll.handoverAsked = false
 		r.stand(false)
 		return
 	}
-	master := []record.ServerID{r.survey.epoch.Server}
-	r.endSurvey(ErrTimeout, health.Reason{Why: health.WhyNoHandover, Servers: master}, health.Reason{Why: health.WhyIfItLeads, Servers: master})
+	master := []record.ServerID{r.poll.epoch.Server}
+	r.endPoll(ErrTimeout, health.Reason{Why: health.WhyNoHandover, Servers: master}, health.Reason{Why: health.WhyIfItLeads, Servers: master})
 }
 
 // onTakeOver handles a stopping or full peer. From the master the message acts as a Promote command, which a
@@ -105,7 +105,7 @@ func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 		r.excludeIfAbsent(p, false)
 		return
 	}
-	if r.role() != wire.RoleSlave || !r.slave.joined || r.slave.master != p.id || m.Epoch != r.hard.Following || r.survey.open {
+	if r.role() != wire.RoleSlave || !r.slave.joined || r.slave.master != p.id || m.Epoch != r.hard.Following || r.poll.open {
 		return
 	}
 	if repeated := p.turnedDownAt != 0 && r.now.Sub(p.turnedDownAt) < r.cfg.PeerTimeout/2; (r.imageDiffers || r.imageRepaired) && !repeated {
@@ -170,7 +170,7 @@ func (r *Replica) stop(ev Stop) {
 		}
 		if p := r.nextSuccessor(func(*peer) bool { return true }); p != nil {
 			p.urged = p.declinedAt != 0
-			r.stopID, r.successor, r.master.heir = ev.ID, p.id, p.id
+			r.stopID, r.successor, r.master.handoverTarget = ev.ID, p.id, p.id
 			r.send(p, &wire.TakeOver{Epoch: r.epoch()})
 			return
 		}

@@ -26,7 +26,7 @@ func TestTrimOfAHoleNeedsNoRecord(t *testing.T) {
 		before := n.r.last.Seq
 		n.mustComplete(n.clear(conn, before))
 		last := n.r.last.Seq
-		if last == before || n.r.tables.Applied.Holder() == nil {
+		if last == before || n.r.clientMaps.Applied.Holder() == nil {
 			t.Fatalf("on %s the first change of a client does not attach it", at)
 		}
 		for range 3 {

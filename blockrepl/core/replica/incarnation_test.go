@@ -19,7 +19,7 @@ func TestNewIncarnationIsAnnouncedOnlyWhenDurable(t *testing.T) {
 	b.forgot, b.frozen = "the marks say that it held more", true
 	c.start("b")
 	c.pass(time.Second)
-	if p := a.r.peer(b.id); p.greeting == nil || !p.greeting.Distrusted || p.server() != old {
+	if p := a.r.peer(b.id); p.statusMessage == nil || !p.statusMessage.Distrusted || p.server() != old {
 		t.Errorf("a hears of %v, want %v, which forgot what it held", p.server(), old)
 	}
 	b.frozen = false

@@ -21,7 +21,7 @@ type InFlight struct {
 	Conns       int // clients' connections
 	Attachments int
 	Reads       int // queued reads
-	Strangers   int // links to non-members
+	NonMembers  int // links to non-members
 	Memory      int // servers that are remembered
 	Epochs      int // entries
 	Kept        int // samples of the journal's length
@@ -32,9 +32,9 @@ type InFlight struct {
 func (r *Replica) InFlight() InFlight {
 	h := InFlight{
 		Window: r.slave.window.Len(), Sums: r.sums.Len(),
-		Storing: len(r.storing), Lookups: len(r.lookups), Marks: len(r.tables.Between),
+		Storing: len(r.storing), Lookups: len(r.lookups), Marks: len(r.clientMaps.Between),
 		Found: len(r.numbered), Sent: len(r.underWay), Attachments: len(r.attachments),
-		Strangers: len(r.strangers), Memory: len(r.memory.Servers),
+		NonMembers: len(r.nonMembers), Memory: len(r.memory.Servers),
 		Epochs: len(r.hard.Epochs), Kept: r.keptBytes.Len() + r.plainBytes.Len(), Counters: len(r.counters),
 	}
 	for _, a := range r.attachments {
@@ -67,7 +67,7 @@ func (r *Replica) Overfull() string {
 		{"pending forwards", h.Early, pendingMax + wire.MaxRecords},
 		// The ring grows past SumsMax while that many records are not durable.
 		{"header sums", h.Sums, max(tail.SumsMax, 2*above(r.durable))},
-		{"table records", h.Marks, above(min(r.applied, r.tables.Applied.AsOf))},
+		{"table records", h.Marks, above(min(r.applied, r.clientMaps.Applied.AsOf))},
 		{"changes with a number", h.Found, above(r.applied)},
 		{"remembered servers", h.Memory, len(r.hard.State.Members) + len(r.cfg.Create.Members)},
 		{"lines of the epoch history", h.Epochs, EpochsMax},
@@ -78,7 +78,7 @@ func (r *Replica) Overfull() string {
 			return q.what
 		}
 	}
-	if !r.tables.Applied.Fits() || !r.tables.Numbered.Fits() {
+	if !r.clientMaps.Applied.Fits() || !r.clientMaps.Numbered.Fits() {
 		return "entries of the table"
 	}
 	return ""

@@ -51,10 +51,10 @@ func TestOverfullNamesTheExceededBound(t *testing.T) {
 				r.sums.Push(0, 0)
 			}
 		},
-		"table records":         func(r *Replica) { r.tables.Between = make([]writers.Change, 1) },
+		"table records":         func(r *Replica) { r.clientMaps.Between = make([]writers.Change, 1) },
 		"changes with a number": func(r *Replica) { r.numbered = make([]*Op, 1) },
 		"remembered servers":    func(r *Replica) { r.memory.Servers = make([]wire.Memory, 7) },
-		"entries of the table":  func(r *Replica) { r.tables.Numbered.Entries = make([]writers.Entry, 5000) },
+		"entries of the table":  func(r *Replica) { r.clientMaps.Numbered.Entries = make([]writers.Entry, 5000) },
 		"attachments":           func(r *Replica) { r.attachments = []*attachment{{}} },
 		"lines of the epoch history": func(r *Replica) {
 			r.hard.Epochs = make([]wire.EpochStart, EpochsMax+1)

@@ -19,10 +19,10 @@ func (r *Replica) mayCreate() {
 		return
 	}
 	for _, p := range r.peers {
-		if _, absent := r.absent(p.id); absent && (p.greeting == nil || p.greeting.UUID.IsZero()) {
+		if _, absent := r.absent(p.id); absent && (p.statusMessage == nil || p.statusMessage.UUID.IsZero()) {
 			continue
 		}
-		if g := p.greeting; g == nil || !g.UUID.IsZero() || g.Distrusted || r.differs(p.id, g.Servers, g.Size).Why != "" {
+		if g := p.statusMessage; g == nil || !g.UUID.IsZero() || g.Distrusted || r.differs(p.id, g.Servers, g.Size).Why != "" {
 			return // status says why
 		}
 	}
@@ -35,7 +35,7 @@ func (r *Replica) mayCreate() {
 
 // lacksContent reports whether a volume has content before its first record, and this server has neither.
 func (r *Replica) lacksContent(id record.VolumeID) bool {
-	return wire.Prefilled(id) && !r.cfg.Drafted && r.last.Seq == 0 && len(r.hard.Epochs) == 0
+	return wire.Prefilled(id) && !r.cfg.Staged && r.last.Seq == 0 && len(r.hard.Epochs) == 0
 }
 
 // absent reports whether the volume is created without a member. That requires a majority of founders.
@@ -47,13 +47,13 @@ func (r *Replica) absent(id record.ServerID) (roster.Server, bool) {
 	return r.cfg.Absent[i], true
 }
 
-// greetAgain repeats our greeting to a linked member that has sent none. If it missed the creation, it adds the
+// resendStatus repeats our greeting to a linked member that has sent none. If it missed the creation, it adds the
 // volume only when a greeting proves a commit (rule M1), and the one at link-up may have come too early. A master
 // repeats its greeting too (resendRoster), but may die first.
-func (r *Replica) greetAgain(p *peer) {
-	if p.session != 0 && p.greeting == nil && !r.blank() {
-		p.greetedAgainAt = r.now
-		r.send(p, r.greeting())
+func (r *Replica) resendStatus(p *peer) {
+	if p.session != 0 && p.statusMessage == nil && !r.blank() {
+		p.statusResentAt = r.now
+		r.send(p, r.statusMessage())
 	}
 }
 
@@ -64,8 +64,8 @@ func (r *Replica) seekAbsent() {
 		return
 	}
 	for _, p := range r.peers {
-		if p.state == health.Probe && r.now.Sub(max(p.since, p.greetedAgainAt)) >= r.cfg.PeerTimeout/2 {
-			r.greetAgain(p)
+		if p.state == health.Probe && r.now.Sub(max(p.since, p.statusResentAt)) >= r.cfg.PeerTimeout/2 {
+			r.resendStatus(p)
 		}
 	}
 }
@@ -92,7 +92,7 @@ func (r *Replica) initStart(ev InitStart) {
 	r.initializing = true
 	r.saveHard(func() {
 		for _, p := range r.peers {
-			r.send(p, r.greeting())
+			r.send(p, r.statusMessage())
 		}
 		r.result(Result{ID: ev.ID})
 	})
@@ -137,7 +137,7 @@ func (r *Replica) initEnd() {
 	}
 	r.initializing = false
 	for _, p := range r.peers {
-		r.send(p, r.greeting())
+		r.send(p, r.statusMessage())
 	}
 }
 
@@ -148,7 +148,7 @@ func (r *Replica) foundBlank() {
 	}
 	r.distrustReason, r.imageMismatch = "", false
 	for _, p := range r.peers {
-		r.send(p, r.greeting())
+		r.send(p, r.statusMessage())
 	}
 	r.mayCreate()
 }
@@ -198,7 +198,7 @@ func (r *Replica) firstState() (wire.State, bool) {
 			m.Server, m.Votes = s, m.Role != roster.Async && !s.Incarnation.IsZero()
 			continue
 		}
-		if g == nil || !g.UUID.IsZero() || g.Distrusted || p.session == 0 || p.greeting == nil || p.greeting.Distrusted { // an init may have begun there since
+		if g == nil || !g.UUID.IsZero() || g.Distrusted || p.session == 0 || p.statusMessage == nil || p.statusMessage.Distrusted { // an init may have begun there since
 			return st, false
 		}
 		m.Incarnation, m.Votes = g.Incarnation, m.Role != roster.Async

@@ -12,20 +12,20 @@ import (
 func prefilled(t *testing.T, lacking string) *cluster {
 	c := newCluster(t, 3, roster.Suspend)
 	for _, n := range c.nodes {
-		n.cfg.Create.UUID, n.cfg.Drafted = wire.AsPrefilled(n.cfg.Create.UUID), n != c.node(lacking)
+		n.cfg.Create.UUID, n.cfg.Staged = wire.AsPrefilled(n.cfg.Create.UUID), n != c.node(lacking)
 	}
 	c.start("a", "b", "c")
 	c.pass(5 * time.Second)
 	return c
 }
 
-func TestServerWithoutItsDraftCreatesNoClone(t *testing.T) {
+func TestServerWithoutItsStagingImageCreatesNoClone(t *testing.T) {
 	if c := prefilled(t, "a"); !c.node("a").r.blank() {
 		t.Error("the clone was created from an empty image")
 	}
 }
 
-func TestFounderWithoutItsDraftDoesNotCatchUpFromTheFirstRecord(t *testing.T) {
+func TestInitialMemberWithoutItsStagingImageDoesNotCatchUpFromTheFirstRecord(t *testing.T) {
 	c := prefilled(t, "c")
 	if with, without := c.node("b").r, c.node("c").r; with.last.Seq != 1 || without.last.Seq != 0 {
 		t.Errorf("b has %d records and c %d, want 1 and 0", with.last.Seq, without.last.Seq)

@@ -50,7 +50,7 @@ func TestResyncWaitsForTheEndOfAnInit(t *testing.T) {
 	}
 	a.mustInit()
 	c.pass(10 * time.Second)
-	if len(b.orders) > 0 {
+	if len(b.tasks) > 0 {
 		t.Fatal("b copies extents into the image that its init is filling")
 	}
 	if most := int(10*time.Second/a.cfg.PeerTimeout) * 8; joins < 2 || joins > most {
@@ -66,8 +66,8 @@ func TestResyncWaitsForTheEndOfAnInit(t *testing.T) {
 	if res == nil || !errors.Is(res.Err, ErrRefused) || facts(res.Why) != "copy-to-come a" {
 		t.Fatalf("init b: %+v; want it refused, with the server that has the volume", res)
 	}
-	if len(b.orders) != 1 {
-		t.Fatalf("b was given %d orders to copy once its init had ended, want 1", len(b.orders))
+	if len(b.tasks) != 1 {
+		t.Fatalf("b was given %d orders to copy once its init had ended, want 1", len(b.tasks))
 	}
 }
 
@@ -78,8 +78,8 @@ func TestResyncBeginsAfterACanceledInit(t *testing.T) {
 	c.pass(time.Second)
 	b.step(InitEnd{})
 	c.run()
-	if len(b.orders) != 1 {
-		t.Fatalf("b was given %d orders to copy once its init was called off, want 1", len(b.orders))
+	if len(b.tasks) != 1 {
+		t.Fatalf("b was given %d orders to copy once its init was called off, want 1", len(b.tasks))
 	}
 	if res := b.command(func(q uint64) Event { return InitStart{ID: q} }); res == nil || !errors.Is(res.Err, ErrRefused) {
 		t.Fatalf("init-start b in the middle of its resync: %+v; want it refused", res)
@@ -128,8 +128,8 @@ func TestResyncBeginsAfterACrashDuringInit(t *testing.T) {
 	b.forgot = ""
 	c.start("b")
 	c.pass(time.Second)
-	if len(b.orders) != 1 {
-		t.Fatalf("b was given %d orders to copy after its restart, want 1", len(b.orders))
+	if len(b.tasks) != 1 {
+		t.Fatalf("b was given %d orders to copy after its restart, want 1", len(b.tasks))
 	}
 }
 
@@ -146,7 +146,7 @@ func TestInitOfAKnownVolumeIsRefusedWithoutALink(t *testing.T) {
 	}
 	c.link(a, b)
 	c.run()
-	if len(b.orders) != 1 {
-		t.Fatalf("b was given %d orders to copy, want 1", len(b.orders))
+	if len(b.tasks) != 1 {
+		t.Fatalf("b was given %d orders to copy, want 1", len(b.tasks))
 	}
 }

@@ -23,8 +23,8 @@ func (r *Replica) CheckInvariants() error {
 		c.that(p.id != r.cfg.Self && (i == 0 || r.peers[i-1].id.Compare(p.id) < 0), "the peers are other servers, ascending by ID")
 		r.checkPeer(&c, p)
 	}
-	for i, s := range r.strangers {
-		c.that(!slices.ContainsFunc(r.strangers[:i], func(o stranger) bool { return o.Peer == s.Peer }), "no server is a stranger twice")
+	for i, s := range r.nonMembers {
+		c.that(!slices.ContainsFunc(r.nonMembers[:i], func(o nonMember) bool { return o.Peer == s.Peer }), "no server is a stranger twice")
 	}
 	if c.broken == "" {
 		return nil
@@ -69,7 +69,7 @@ func (r *Replica) checkTimes(c *checker) {
 		latest = max(latest, m.since, m.proposedAt, m.beatAt, m.freeze.since)
 	}
 	for _, p := range r.peers {
-		latest = max(latest, p.lastHeard, p.since, p.promisedAt, p.progressAt, p.greetedAt, p.declinedAt, p.failedMatch.failedAt)
+		latest = max(latest, p.lastHeard, p.since, p.promisedAt, p.progressAt, p.statusAt, p.declinedAt, p.failedMatch.failedAt)
 	}
 	c.that(latest <= r.now, "no past event is later than now")
 }
@@ -83,7 +83,7 @@ func (r *Replica) checkSaved(c *checker) {
 	if n := len(h.Epochs); n > 1 {
 		c.that(h.Epochs[n-2].Epoch.Less(h.Epochs[n-1].Epoch), "the epochs ascend")
 	}
-	c.that(!r.rest.resting || r.idle(), "only an idle volume rests")
+	c.that(!r.quiescence.quiescent || r.idle(), "only an idle volume rests")
 	c.that(r.lease.granting <= r.stable.Lease, "no lease is longer than a restart would wait")
 	c.that(!r.imageMismatch || r.distrustReason != "", "a server with the wrong image is distrusted")
 }
@@ -110,7 +110,7 @@ func (r *Replica) checkChanges(c *checker) {
 		c.that(a.ended || !slices.ContainsFunc(r.attachments[:i], twin), "an identity, token and route have one live attachment")
 		c.that(len(a.conns) > 0, "an attachment has a connection")
 		c.that(a.gen == 0 || !a.attaching && len(a.pending) == 0, "nothing waits for a generation that is known")
-		c.that(a.gen == 0 || a.ended || r.tables.Numbered.Live(a.gen), "an attachment ends with its generation")
+		c.that(a.gen == 0 || a.ended || r.clientMaps.Numbered.Live(a.gen), "an attachment ends with its generation")
 	}
 }
 
@@ -128,7 +128,7 @@ func (r *Replica) checkResync(c *checker) {
 
 func (r *Replica) checkRole(c *checker) {
 	c.that(r.master == nil || r.candidate == nil, "a master is not a candidate")
-	c.that(r.survey.open || !r.survey.handoverAsked && len(r.survey.awaited) == 0, "a closed survey waits for nothing")
+	c.that(r.poll.open || !r.poll.handoverAsked && len(r.poll.awaited) == 0, "a closed survey waits for nothing")
 	c.that(r.stopID == 0 || !r.successor.IsZero() && r.successor != r.cfg.Self, "a Stop that hands over has a successor")
 	switch {
 	case r.failure != "":
@@ -185,13 +185,13 @@ func (r *Replica) checkSlave(c *checker) {
 	c.that(s.master == r.epoch().Server && r.takes(r.epoch()), "a joined slave follows the epoch that it has promised")
 	c.that(p != nil && p.session != 0, "a joined slave has a link to its master")
 	c.that(s.acked <= max(r.durable, r.hard.Match), "a slave acknowledges only durable records")
-	c.that(s.epochStart <= s.line, "epochStart <= line")
+	c.that(s.epochStart <= s.forwardCutoff, "epochStart <= line")
 	early, ok := s.window.First()
 	c.that(!ok || early > r.last.Seq+1, "a gap precedes the early records")
 }
 
 func (r *Replica) checkPeer(c *checker, p *peer) {
-	c.that(p.session != 0 || p.greeting == nil && !p.joined && !p.joining && p.leaseUntil == 0, "a peer without a link has no link state")
+	c.that(p.session != 0 || p.statusMessage == nil && !p.joined && !p.joining && p.leaseUntil == 0, "a peer without a link has no link state")
 	c.that(!p.joined || !p.joining, "a joined peer is not joining")
 	c.that(p.clients == nil || p.split, "only the other side of a split brain has a writer table here")
 	c.that(p.leaseLength <= r.cfg.PeerTimeout, "no lease is trusted for longer than peer_timeout")

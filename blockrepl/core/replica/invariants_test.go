@@ -22,7 +22,7 @@ func TestCheckInvariantsNamesTheBrokenOne(t *testing.T) {
 		{"b", "the master is in sync", func(r *Replica) { r.hard.State.InSync = r.hard.State.InSync[1:] }},
 		{"b", "only durable records", func(r *Replica) { r.slave.acked++ }},
 		{"b", "later than now", func(r *Replica) { r.peers[0].lastHeard = r.now + 1 }},
-		{"b", "epochStart <= line", func(r *Replica) { r.slave.epochStart = r.slave.line + 1 }},
+		{"b", "epochStart <= line", func(r *Replica) { r.slave.epochStart = r.slave.forwardCutoff + 1 }},
 		{"a", "one live attachment", func(r *Replica) { r.attachments = append(r.attachments, r.attachments[0]) }},
 		{"b", "only while Hard.Resync is set", func(r *Replica) { r.resync.running = true }},
 	} {

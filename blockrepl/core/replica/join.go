@@ -24,7 +24,7 @@ import (
 
 // join sends a slave the position from which it must follow this epoch.
 func (r *Replica) join(p *peer) {
-	g := p.greeting
+	g := p.statusMessage
 	if p.role == roster.Witness {
 		r.sendRoster(p)
 		return
@@ -36,7 +36,7 @@ func (r *Replica) join(p *peer) {
 		r.fenced(p, g.Promised)
 		return
 	}
-	if p.staleGreeting {
+	if p.staleStatusMessage {
 		if p.askedAt == 0 || r.now.Sub(p.askedAt) >= r.cfg.PeerTimeout/4 {
 			p.askedAt = r.now
 			r.send(p, &wire.Query{})
@@ -84,7 +84,7 @@ func (r *Replica) join(p *peer) {
 		r.resyncUnlessSpared(p, health.Fact(health.WhyBeginsAbove, g.First, at))
 		return
 	}
-	if p.failedMatch.failedAt != 0 && p.failedMatch.at == at && p.failedMatch.end == g.Last && r.now.Sub(p.failedMatch.failedAt) < pastAgain*r.cfg.PeerTimeout {
+	if p.failedMatch.failedAt != 0 && p.failedMatch.at == at && p.failedMatch.end == g.Last && r.now.Sub(p.failedMatch.failedAt) < refetchTimeouts*r.cfg.PeerTimeout {
 		r.joinWithoutMatch(p)
 		return
 	}
@@ -124,7 +124,7 @@ func (r *Replica) sendJoin(p *peer, match record.Pos, resync bool) {
 		Match: match, Resync: resync, Last: r.last.Seq, Commit: r.commit,
 	}
 	if resync {
-		j.Table = r.tables.Applied.Encode() // as applied, which is at match
+		j.Table = r.clientMaps.Applied.Encode() // as applied, which is at match
 	}
 	r.send(p, j)
 }
@@ -179,7 +179,7 @@ func (r *Replica) refuseJoin(p *peer, j *wire.Join) bool {
 	if why.Why != "" {
 		r.notJoined(p, j, false, why)
 		if r.role() != wire.RoleCandidate || r.candidate.ownPromised { // otherwise the greeting holds no news and would only trigger another Join
-			r.send(p, r.greeting())
+			r.send(p, r.statusMessage())
 		}
 	}
 	return why.Why != ""
@@ -259,7 +259,7 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 	p = r.peer(p.id)
 	r.takeover.hasLed(r.now)
 	r.givenUp = nil
-	r.slave = slave{master: p.id, joined: true, epochStart: j.Epochs[len(j.Epochs)-1].First.Seq, line: j.Last, floor: r.slave.floor, link: r.slave.link + 1}
+	r.slave = slave{master: p.id, joined: true, epochStart: j.Epochs[len(j.Epochs)-1].First.Seq, forwardCutoff: j.Last, floor: r.slave.floor, link: r.slave.link + 1}
 	r.reads.Restart()
 	if newEpoch {
 		r.redo.to = 0 // the previous master's commit number may never be reached
@@ -271,8 +271,8 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 		t, _ := writers.Decode(j.Table) // checked by onJoin
 		r.beginResync(j.Match, t)
 		s.Cut, s.Reset = aside, &j.Match
-		t = r.tables.Applied.Clone()
-		s.Table = &t
+		t = r.clientMaps.Applied.Clone()
+		s.ClientMap = &t
 	case r.last.Seq > j.Match.Seq:
 		r.warn(NoteSetAside, "first", uint64(j.Match.Seq+1), "last", uint64(r.last.Seq), "epoch", j.Epoch.String())
 		r.cutTo(j.Match)
@@ -331,13 +331,13 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 		p.stalledSince = 0
 	}
 	p.joined, p.refusedAt, p.ackEpoch, p.durable, p.probation.At = true, 0, r.epoch(), j.Last.Seq, probation.Behind
-	p.freeBytes, p.imageSpace = p.greeting.Free, wire.ImageSpace{} // until its first answer
+	p.freeBytes, p.imageSpace = p.statusMessage.Free, wire.ImageSpace{} // until its first answer
 	p.fullSince, p.recordsShed = 0, false
-	p.greeting.Promised = r.epoch()
+	p.statusMessage.Promised = r.epoch()
 	p.streamed, p.batchDue, p.commitSent, p.progressAt = r.last.Seq, 0, r.commit, r.now
 	// This is a guess. The first acknowledgement corrects it before writes can wait for the peer
 	// (probation.Account).
-	p.resyncing = p.state == health.Resync || p.greeting.Resyncing
+	p.resyncing = p.state == health.Resync || p.statusMessage.Resyncing
 	r.remember(p, j.Last)
 	switch {
 	case !p.resyncing:

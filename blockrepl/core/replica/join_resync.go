@@ -13,7 +13,7 @@ import (
 // records that the master lacks. Goes to: join.go (sendJoin, follow), then resync.go.
 
 // lossOf returns why a known peer cannot simply catch up, or the zero Reason.
-func (r *Replica) lossOf(p *peer, g *wire.Greeting) health.Reason {
+func (r *Replica) lossOf(p *peer, g *wire.StatusMessage) health.Reason {
 	if why := r.amnesia(p, g); why.Why != "" {
 		return why
 	}
@@ -46,7 +46,7 @@ func (r *Replica) joinResync(p *peer, why health.Reason) {
 	}
 	begin := r.applied
 	r.joinAt(p, begin, func(base record.Pos, ok bool) {
-		if !ok || base.Seq != r.tables.Applied.AsOf {
+		if !ok || base.Seq != r.clientMaps.Applied.AsOf {
 			return // the image advanced during the lookup; the next tick retries
 		}
 		r.sendJoin(p, base, true)
@@ -61,7 +61,7 @@ func (r *Replica) matchUnreadable(p *peer, at record.Seq) {
 		r.resyncUnlessSpared(p, health.Fact(health.WhyNotKept, at))
 		return
 	}
-	p.failedMatch = failedMatch{failedAt: r.now, at: at, end: p.greeting.Last}
+	p.failedMatch = failedMatch{failedAt: r.now, at: at, end: p.statusMessage.Last}
 	r.joinWithoutMatch(p)
 }
 

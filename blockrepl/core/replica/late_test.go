@@ -21,7 +21,7 @@ func TestSlaveIsResyncedAfterLateDiscoveryOfDataLoss(t *testing.T) {
 	a, b, s := c.node("a"), c.node("b"), c.node("c")
 	a.mustComplete(a.write(a.open("db1", 0), 0, "x"))
 	c.pass(time.Second)
-	g := b.r.greeting()
+	g := b.r.statusMessage()
 	g.Committed = s.r.last.Seq + 1
 	s.step(Received{b.id, s.links[b.id], g})
 	c.run()
@@ -46,7 +46,7 @@ func TestAbandonedRecordsDoNotCountAsDataLoss(t *testing.T) {
 	c.start("a", "b", "c")
 	c.pass(time.Second)
 	a, b, s := c.node("a"), c.node("b"), c.node("c")
-	g := a.r.greeting()
+	g := a.r.statusMessage()
 	c.kill("a")
 	c.pass(3 * time.Second)
 	if res := b.command(func(n uint64) Event { return Promote{ID: n} }); res == nil || res.Err != nil {
@@ -72,14 +72,14 @@ func TestResyncRestartsAfterItsCopiedDataWasDiscarded(t *testing.T) {
 	if res := a.command(func(n uint64) Event { return Forget{ID: n, Server: s.id} }); res == nil || res.Err != nil {
 		t.Fatalf("forget c: %+v", res)
 	}
-	s.hard, s.log, s.table, s.memory, s.slowCopy = saved.Hard{}, nil, writers.Table{}, nil, true
+	s.hard, s.log, s.clientMap, s.memory, s.slowCopy = saved.Hard{}, nil, writers.ClientMap{}, nil, true
 	s.cfg.Incarnation[9]++
 	c.start("c")
 	c.pass(time.Second)
-	if len(s.orders) != 1 {
-		t.Fatalf("%d orders to copy; want 1", len(s.orders))
+	if len(s.tasks) != 1 {
+		t.Fatalf("%d orders to copy; want 1", len(s.tasks))
 	}
-	s.step(ResyncProgress{Order: s.orders[0].ID, Offset: 4096, Applied: 50})
+	s.step(ResyncProgress{Task: s.tasks[0].ID, Offset: 4096, Applied: 50})
 	c.run()
 	c.kill("a")
 	c.pass(3 * time.Second)
@@ -87,8 +87,8 @@ func TestResyncRestartsAfterItsCopiedDataWasDiscarded(t *testing.T) {
 		t.Fatalf("promote b: %+v", res)
 	}
 	c.pass(time.Second)
-	if k := len(s.orders); k != 2 || s.orders[1].From != 0 || s.orders[1].High >= 50 {
-		t.Fatalf("orders to copy: %+v; want a second one from the beginning", s.orders)
+	if k := len(s.tasks); k != 2 || s.tasks[1].From != 0 || s.tasks[1].High >= 50 {
+		t.Fatalf("orders to copy: %+v; want a second one from the beginning", s.tasks)
 	}
 }
 
@@ -156,8 +156,8 @@ func TestResyncRestartsIfImageIsPastItsTarget(t *testing.T) {
 		t.Fatalf("promote b: %+v", res)
 	}
 	c.pass(time.Second)
-	if len(s.orders) != 1 || s.orders[0].From != 0 || s.base.Seq < end {
-		t.Fatalf("orders to copy: %+v, journal behind %v, state %+v; want the whole image copied anew", s.orders, s.base, s.hard.Resync)
+	if len(s.tasks) != 1 || s.tasks[0].From != 0 || s.base.Seq < end {
+		t.Fatalf("orders to copy: %+v, journal behind %v, state %+v; want the whole image copied anew", s.tasks, s.base, s.hard.Resync)
 	}
 }
 

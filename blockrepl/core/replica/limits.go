@@ -51,9 +51,9 @@ const (
 	outsideTimeouts = 5
 )
 
-// pastAgain: a failed fetch of the damaged records needed to match a peer's journal is retried after
-// pastAgain*peer_timeout.
-const pastAgain = 4
+// refetchTimeouts: a failed fetch of the damaged records needed to match a peer's journal is retried after
+// refetchTimeouts*peer_timeout.
+const refetchTimeouts = 4
 
 // FreezeMax bounds a Freeze. After it the master numbers changes again, and refuses the snapshot.
 const FreezeMax = time.Second
@@ -75,10 +75,10 @@ const (
 	// commitDelayMin is how long an urgent commit number may wait for a frame that carries it.
 	commitDelayMin = time.Millisecond
 	// lingerRecords and lingerBytes (uncompressed) bound the writes that gather before they are applied, and so
-	// the wait of the first read. After a read, none gather for lingerRest.
+	// the wait of the first read. After a read, none gather for lingerPause.
 	lingerRecords = 256
 	lingerBytes   = 1 << 20
-	lingerRest    = 5 * time.Second
+	lingerPause   = 5 * time.Second
 	// gatherFor and gatherBytes bound the batching of records for an asynchronous copy. Every frame costs the
 	// clients some throughput.
 	gatherFor   = 10 * time.Millisecond

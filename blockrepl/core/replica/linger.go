@@ -21,7 +21,7 @@ type linger struct {
 }
 
 // hurry stops writes from gathering for a while. One read or comparison is usually followed by more.
-func (r *Replica) hurry() { r.linger.promptUntil = r.now.Add(lingerRest) }
+func (r *Replica) hurry() { r.linger.promptUntil = r.now.Add(lingerPause) }
 
 // lingers reports whether the records through to may wait, and asks for a Tick when they are due.
 func (r *Replica) lingers(to record.Seq) bool {

@@ -16,7 +16,7 @@ func (r *Replica) keepSettings(m wire.Message) {
 // stateIn returns the state that a message carries, or nil.
 func stateIn(m wire.Message) *wire.State {
 	switch m := m.(type) {
-	case *wire.Greeting:
+	case *wire.StatusMessage:
 		return &m.State
 	case *wire.Prepare:
 		return &m.State

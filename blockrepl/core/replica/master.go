@@ -45,12 +45,12 @@ type master struct {
 
 	freeze   freeze
 	handover *handover // Invariant: it is nil unless serving.
-	// heir is the server that was asked to take over from this stopping master. It may do so at any time, so
+	// handoverTarget is the server that was asked to take over from this stopping master. It may do so at any time, so
 	// this master must no longer lead alone.
-	heir      record.ServerID
-	beatAt    Time // of the last round of heartbeats
-	commitDue Time // when the commit number must be sent on its own; 0: not pending
-	restartAt Time // when to replace this fenced epoch; 0: not fenced
+	handoverTarget record.ServerID
+	beatAt         Time // of the last round of heartbeats
+	commitDue      Time // when the commit number must be sent on its own; 0: not pending
+	restartAt      Time // when to replace this fenced epoch; 0: not fenced
 	// leaseFrom: replies to earlier heartbeats grant no lease. It is set when a handover is canceled, because
 	// the successor may have begun to serve.
 	leaseFrom Time
@@ -102,7 +102,7 @@ func (r *Replica) tickMaster() {
 				r.warn(NoteSilent, "peer", p.id.String(), "for", r.unheardFor(p).String())
 			}
 		}
-		if p.role == roster.Witness && !silent && !p.split && p.session != 0 && p.greeting != nil {
+		if p.role == roster.Witness && !silent && !p.split && p.session != 0 && p.statusMessage != nil {
 			r.setState(p, health.Live, health.Reason{})
 		}
 		if silent || p.probation.Stops {
@@ -110,7 +110,7 @@ func (r *Replica) tickMaster() {
 		}
 		// Retry a refused Join, but not on every tick. A new greeting triggers an earlier retry.
 		waits := p.refusedAt != 0 && r.now.Sub(p.refusedAt) < r.cfg.PeerTimeout/4
-		if p.session != 0 && p.greeting != nil && !p.joined && !p.joining && !silent && !waits {
+		if p.session != 0 && p.statusMessage != nil && !p.joined && !p.joining && !silent && !waits {
 			r.join(p)
 		}
 	}
@@ -167,9 +167,9 @@ func (r *Replica) silent(p *peer) bool {
 	return r.mute(p) || r.now.Sub(max(p.lastHeard, r.master.since)) > r.cfg.PeerTimeout
 }
 
-// greetedMaster handles a greeting on the master. It joins the peer, unless the greeting ends this
+// onStatusAsMaster handles a greeting on the master. It joins the peer, unless the greeting ends this
 // mastership.
-func (r *Replica) greetedMaster(p *peer, g *wire.Greeting) {
+func (r *Replica) onStatusAsMaster(p *peer, g *wire.StatusMessage) {
 	if newer(&g.State, &r.hard.State) && r.hard.State.Epoch.Less(g.State.Epoch) {
 		if g.State.Master() == p.id && g.Last.Seq < r.last.Seq && !roster.Follows(r.me(), &r.hard.State.Roster, &g.State.Roster, false) {
 			// The peer was just forced to lead and has not stored that yet. Its next greeting shows whether
@@ -203,7 +203,7 @@ func (r *Replica) greetedMaster(p *peer, g *wire.Greeting) {
 // ledBefore reports whether a peer's epoch list shows that this server has used its current epoch before. That
 // happens when it is restored from an old copy and forced to lead before it meets a peer. The rosters of the
 // two masterships would be indistinguishable.
-func (r *Replica) ledBefore(g *wire.Greeting) bool {
+func (r *Replica) ledBefore(g *wire.StatusMessage) bool {
 	own := r.hard.Epochs[len(r.hard.Epochs)-1]
 	return own.Forced && slices.ContainsFunc(g.Epochs, func(l wire.EpochStart) bool {
 		return l.Epoch == own.Epoch && l.First.Sum != 0 && l.First != own.First

@@ -12,10 +12,10 @@ import (
 // reached, and detects any server, including this one, that returns with less (rule M10). Goes to:
 // join_resync.go, which resyncs that server.
 
-// checkOwnPast distrusts this server if the peer remembers it holding more (rule M10). A peer across a split
+// checkOwnHistory distrusts this server if the peer remembers it holding more (rule M10). A peer across a split
 // brain is ignored: the operator may have promoted a server restored from a copy, and must remain able to
 // choose that side.
-func (r *Replica) checkOwnPast(p *peer, g *wire.Greeting) {
+func (r *Replica) checkOwnHistory(p *peer, g *wire.StatusMessage) {
 	if !r.blank() && !g.UUID.IsZero() && !r.hasFollowed(g.Following) && epochs.Parted(r.side(), epochs.SideOf(p.id, g)) {
 		return
 	}
@@ -33,21 +33,21 @@ func (r *Replica) distrust(why health.Reason) {
 	r.distrustReason, r.imageMismatch = r.cfg.Say(why), false
 	r.newIncarnation()
 	r.warn(NoteDistrusted, "reason", r.distrustReason)
-	if r.survey.open && r.survey.handoverAsked { // the promotion was approved before the loss was known
-		r.endSurvey(ErrRefused, health.Reason{Why: health.WhyNotBelieved, Text: r.distrustReason})
+	if r.poll.open && r.poll.handoverAsked { // the promotion was approved before the loss was known
+		r.endPoll(ErrRefused, health.Reason{Why: health.WhyNotBelieved, Text: r.distrustReason})
 	}
 	if r.role() != wire.RoleSlave {
 		r.stepDown(health.Fact(health.WhyDataLost))
 	} else if r.slave.joined { // the greeting was already in flight when we joined
 		r.leaveMaster()
 	}
-	r.greetAll()
+	r.sendStatusToAll()
 }
 
-// greetAll sends a fresh greeting to every peer.
-func (r *Replica) greetAll() {
+// sendStatusToAll sends a fresh greeting to every peer.
+func (r *Replica) sendStatusToAll() {
 	for _, p := range r.peers {
-		r.send(p, r.greeting())
+		r.send(p, r.statusMessage())
 	}
 }
 
@@ -59,8 +59,8 @@ func (r *Replica) newIncarnation() {
 	}
 }
 
-// rememberGreeting records the journal end that a peer announces, unless we remember a later one.
-func (r *Replica) rememberGreeting(p *peer, g *wire.Greeting) {
+// rememberStatusMessage records the journal end that a peer announces, unless we remember a later one.
+func (r *Replica) rememberStatusMessage(p *peer, g *wire.StatusMessage) {
 	if g.UUID.IsZero() || g.Resyncing || g.Following.IsZero() || r.amnesia(p, g).Why != "" {
 		return
 	}
@@ -71,7 +71,7 @@ func (r *Replica) rememberGreeting(p *peer, g *wire.Greeting) {
 }
 
 // amnesia returns how greeting g contradicts our memory of the peer, or the zero Reason.
-func (r *Replica) amnesia(p *peer, g *wire.Greeting) health.Reason {
+func (r *Replica) amnesia(p *peer, g *wire.StatusMessage) health.Reason {
 	in, _ := r.hard.State.Synced(p.id)
 	return memory.Amnesia(&p.remembered, in, g)
 }

@@ -34,15 +34,15 @@ type peer struct {
 	// remembered is our memory of the peer when the link opened, or zero. Greetings are checked against it rather
 	// than the current memory, because a greeting may be older than an acknowledgement on the same link.
 	remembered    wire.Memory
-	promise       *wire.Greeting  // the greeting in its promise to this candidate; nil: no promise
-	promisedAt    Time            // when that promise last arrived
-	split         bool            // it is known to be on the other side of a split brain
-	clients       *writers.Table  // that side's writer table; nil: not received. Invariant: it is nil unless split.
-	agreedThrough record.Seq      // through this number the two sides agree
-	sideMaster    record.ServerID // that side's master
-	foreign       bool            // it holds a different or incompatible volume
-	vowed         bool            // it stopped gracefully and will not be promoted before it rejoins
-	admissions    int             // how often this server has seen it enter the in-sync set
+	promise       *wire.StatusMessage // the greeting in its promise to this candidate; nil: no promise
+	promisedAt    Time                // when that promise last arrived
+	split         bool                // it is known to be on the other side of a split brain
+	clients       *writers.ClientMap  // that side's writer table; nil: not received. Invariant: it is nil unless split.
+	agreedThrough record.Seq          // through this number the two sides agree
+	sideMaster    record.ServerID     // that side's master
+	foreign       bool                // it holds a different or incompatible volume
+	vowed         bool                // it stopped gracefully and will not be promoted before it rejoins
+	admissions    int                 // how often this server has seen it enter the in-sync set
 
 	state  health.PeerState
 	reason health.Reason // explains state; may be zero
@@ -74,25 +74,25 @@ type peer struct {
 //
 // Invariant: without a session there is no greeting, join or lease.
 type linkState struct {
-	session  uint64
-	hung     bool           // it has announced that its journal hangs
-	restsOn  Time           // the offer of a rest that it has agreed to
-	greeting *wire.Greeting // the newest; nil before the first
+	session       uint64
+	hung          bool                // it has announced that its journal hangs
+	quiesceOffer  Time                // the offer of a rest that it has agreed to
+	statusMessage *wire.StatusMessage // the newest; nil before the first
 	// borrows: it follows from before the start of our journal. borrowFailed: no other server had those records.
 	borrows, borrowFailed bool
 
-	greetedAt Time // when it came
+	statusAt Time // when it came
 	// emptied is set if that greeting was blank although the roster here had the peer in sync. A blank greeting
 	// alone may date from before the volume's creation.
 	emptied  bool
 	querying bool // a Query is unanswered
 	askedAt  Time
-	// greetedAgainAt is when we last repeated our greeting for lack of the peer's.
-	greetedAgainAt Time
-	// staleGreeting: the greeting predates our epoch. The peer may have advanced since, so it is queried (askedAt)
+	// statusResentAt is when we last repeated our greeting for lack of the peer's.
+	statusResentAt Time
+	// staleStatusMessage: the greeting predates our epoch. The peer may have advanced since, so it is queried (askedAt)
 	// before it is joined.
-	staleGreeting bool
-	disk          wire.Disk // as last announced, for status
+	staleStatusMessage bool
+	disk               wire.Disk // as last announced, for status
 	// yieldedAt is when it asked this server to take over while its disk was full; 0: it did not.
 	yieldedAt Time
 	// declinedAt is when it last refused to take over from this master; 0: it did not.
@@ -101,8 +101,8 @@ type linkState struct {
 	urged     bool
 	reluctant bool // it has declined only because its image was repaired lately
 	// turnedDownAt is when this server last refused to take over from it; 0: it did not.
-	turnedDownAt Time
-	tableSent    record.Seq // in a split brain: AsOf of the last writer table sent to it
+	turnedDownAt  Time
+	clientMapSent record.Seq // in a split brain: AsOf of the last writer table sent to it
 
 	// Invariant: at most one of joined and joining is true, and neither on a slave or candidate.
 	// Invariant: while joined, streamed <= last.Seq and commitSent <= commit.
@@ -166,7 +166,7 @@ func (r *Replica) setPeers(members []roster.Member) {
 			continue
 		}
 		if p.session != 0 { // it may be added again
-			r.strangers = append(r.strangers, stranger{LinkUp: LinkUp{p.id, p.session, p.incarnation}, since: r.now})
+			r.nonMembers = append(r.nonMembers, nonMember{LinkUp: LinkUp{p.id, p.session, p.incarnation}, since: r.now})
 		}
 	}
 	r.peers = peers
@@ -192,12 +192,12 @@ func (r *Replica) closeLink(p *peer, reason health.Reason) {
 }
 
 func (r *Replica) linkUp(ev LinkUp) {
-	r.strangers = slices.DeleteFunc(r.strangers, func(s stranger) bool { return s.Peer == ev.Peer })
+	r.nonMembers = slices.DeleteFunc(r.nonMembers, func(s nonMember) bool { return s.Peer == ev.Peer })
 	p := r.peer(ev.Peer)
 	if p == nil {
-		r.strangers = append(r.strangers, stranger{LinkUp: ev, since: r.now})
+		r.nonMembers = append(r.nonMembers, nonMember{LinkUp: ev, since: r.now})
 		// It may consider us a member. The greeting allows it to report the mismatch.
-		r.out.Sends = append(r.out.Sends, Send{ev.Peer, ev.Session, r.greeting()})
+		r.out.Sends = append(r.out.Sends, Send{ev.Peer, ev.Session, r.statusMessage()})
 		return
 	}
 	if p.session != 0 {
@@ -210,14 +210,14 @@ func (r *Replica) linkUp(ev LinkUp) {
 		p.stalledSince = 0
 	}
 	r.setState(p, health.Probe, health.Reason{})
-	r.send(p, r.greeting())
+	r.send(p, r.statusMessage())
 	if r.disk.Need > 0 {
 		r.send(p, new(r.disk))
 	}
 }
 
 func (r *Replica) linkDown(ev LinkDown) {
-	r.strangers = slices.DeleteFunc(r.strangers, func(s stranger) bool { return s.Session == ev.Session })
+	r.nonMembers = slices.DeleteFunc(r.nonMembers, func(s nonMember) bool { return s.Session == ev.Session })
 	if p := r.peer(ev.Peer); p != nil && p.session == ev.Session {
 		reason := health.Quote(ev.Reason)
 		if ev.Reason == "" {
@@ -227,18 +227,18 @@ func (r *Replica) linkDown(ev LinkDown) {
 	}
 }
 
-// adoptStrangers adopts the links of strangers that have turned out to be members. Their earlier messages were
+// adoptNonMembers adopts the links of strangers that have turned out to be members. Their earlier messages were
 // dropped, so it requests a new greeting.
-func (r *Replica) adoptStrangers() {
+func (r *Replica) adoptNonMembers() {
 	if !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.session == 0 }) {
 		return // the usual case must not cost more in a large cluster
 	}
-	for _, s := range slices.Clone(r.strangers) {
+	for _, s := range slices.Clone(r.nonMembers) {
 		if p := r.peer(s.Peer); p != nil {
 			r.linkUp(s.LinkUp)
 			r.send(p, &wire.Query{})
-			if g := s.greeting; g != nil && r.forkedOff(s.Peer, g) { // it ignores the Query if it has removed us too
-				r.onGreeting(p, g)
+			if g := s.statusMessage; g != nil && r.forkedOff(s.Peer, g) { // it ignores the Query if it has removed us too
+				r.onStatusMessage(p, g)
 			}
 		}
 	}
@@ -257,15 +257,15 @@ func (r *Replica) unlink(p *peer, reason health.Reason) {
 	r.passOver(p)
 }
 
-// greeting describes this server's state. It hides a candidacy that is not durable yet, because a newer epoch
+// statusMessage describes this server's state. It hides a candidacy that is not durable yet, because a newer epoch
 // fences the master even if our disk then hangs. It also hides a new incarnation until that is durable: after
 // a power cut the old one, which a master had written off, would vote again.
-func (r *Replica) greeting() *wire.Greeting {
+func (r *Replica) statusMessage() *wire.StatusMessage {
 	promised := r.hard.Promised
 	if r.role() == wire.RoleCandidate && !r.candidate.ownPromised {
 		promised = r.stable.Promised
 	}
-	return &wire.Greeting{
+	return &wire.StatusMessage{
 		Name: r.cfg.Create.Name, UUID: r.hard.State.UUID, Incarnation: r.stable.Incarnation(r.cfg.Incarnation),
 		State: r.hard.State, Promised: promised, Following: r.stable.Following,
 		Epochs: slices.Clone(r.hard.Epochs), Last: r.durablePos(), First: r.first,
@@ -285,35 +285,35 @@ func (r *Replica) durablePos() record.Pos {
 	return record.Pos{Seq: r.durable, Sum: sum}
 }
 
-// onGreeting compares the peer's epochs with ours, then acts according to our role.
-func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
+// onStatusMessage compares the peer's epochs with ours, then acts according to our role.
+func (r *Replica) onStatusMessage(p *peer, g *wire.StatusMessage) {
 	why := r.volumeMismatch(g)
 	p.foreign = why.Why != ""
 	if p.foreign {
 		r.setState(p, health.Down, why)
 		return
 	}
-	if p.greeting == nil {
+	if p.statusMessage == nil {
 		r.takeover.why = nil // the last attempt was judged without this peer
 	}
-	p.greeting, p.greetedAt, p.incarnation = g, r.now, g.Incarnation
+	p.statusMessage, p.statusAt, p.incarnation = g, r.now, g.Incarnation
 	p.emptied = g.UUID.IsZero() && r.hard.State.HasInSync(p.id)
-	p.querying, p.staleGreeting, p.needsCopy = false, false, false
+	p.querying, p.staleStatusMessage, p.needsCopy = false, false, false
 	r.learnMembers(g)
 	r.observeEpoch(g)
-	r.checkOwnPast(p, g)
-	r.rememberGreeting(p, g)
+	r.checkOwnHistory(p, g)
+	r.rememberStatusMessage(p, g)
 	wasApart := p.split
 	apart := r.split(p, g)
-	r.surveyed(p)
+	r.polled(p)
 	if apart || wasApart && r.dismiss(p, g) {
 		return
 	}
 	switch r.role() {
 	case wire.RoleMaster:
-		r.greetedMaster(p, g)
+		r.onStatusAsMaster(p, g)
 	case wire.RoleCandidate:
-		r.greetedCandidate(p, g)
+		r.onStatusAsCandidate(p, g)
 	case wire.RoleSlave:
 		r.setState(p, health.Live, health.Reason{})
 		r.detectStepDown(p, g)
@@ -322,7 +322,7 @@ func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
 }
 
 // observeEpoch tracks the highest epoch seen, for nextEpoch.
-func (r *Replica) observeEpoch(g *wire.Greeting) {
+func (r *Replica) observeEpoch(g *wire.StatusMessage) {
 	for _, e := range []record.Epoch{g.Promised, g.State.Epoch} {
 		if r.maxEpoch.Less(e) {
 			r.maxEpoch = e
@@ -331,7 +331,7 @@ func (r *Replica) observeEpoch(g *wire.Greeting) {
 }
 
 // volumeMismatch returns why g belongs to another volume, or the zero Reason.
-func (r *Replica) volumeMismatch(g *wire.Greeting) health.Reason {
+func (r *Replica) volumeMismatch(g *wire.StatusMessage) health.Reason {
 	if g.Name != r.cfg.Create.Name {
 		return health.Fact(health.WhyOtherName, health.Name(g.Name))
 	}
@@ -353,7 +353,7 @@ func (r *Replica) onLeaving(p *peer, m *wire.Leaving) {
 	r.note(NotePeerLeaves, "peer", p.id.String(), "reason", []health.Reason{reason}, "failed", m.Failed)
 	p.vowed = p.vowed || p.joined && r.role() == wire.RoleMaster && m.Vow == r.epoch()
 	p.joined, p.joining, p.leaseUntil = false, false, 0
-	p.greeting, p.probation.Stops = nil, m.Restart
+	p.statusMessage, p.probation.Stops = nil, m.Restart
 	if m.Restart { // a deliberate restart clears its penalty
 		p.probation.Forgive()
 	}

@@ -14,10 +14,10 @@ import (
 // Comes from: a Promote command, a handover or takeover.go. Does: surveys the reachable peers and has package
 // promotion judge their replies. Goes to: candidate.go, or leadAlone if the promotion is forced.
 
-// survey is the round of queries that precedes a promotion.
+// poll is the round of queries that precedes a promotion.
 //
 // Invariant: unless it is open, awaited is empty and handoverAsked is false.
-type survey struct {
+type poll struct {
 	ask        Promote
 	resolveID  uint64 // ID of the Resolve command, if the survey is for that instead
 	resolveDry bool   // that command is a dry run
@@ -36,7 +36,7 @@ type survey struct {
 func (r *Replica) promote(ev Promote) {
 	leads := r.role() == wire.RoleMaster
 	switch {
-	case r.survey.open && !r.survey.ask.automatic, r.promoting() && !ev.DryRun: // a command replaces an automatic survey
+	case r.poll.open && !r.poll.ask.automatic, r.promoting() && !ev.DryRun: // a command replaces an automatic survey
 		r.refuse(ev.ID, health.Because(health.WhyPromoting))
 		return
 	case leads:
@@ -53,24 +53,24 @@ func (r *Replica) promote(ev Promote) {
 		r.refuse(ev.ID, health.Reason{Why: health.WhyWitness, Servers: roster.IDs(r.hard.State.InSync)})
 		return
 	}
-	r.beginSurvey(survey{ask: ev, wasMaster: leads})
+	r.beginPoll(poll{ask: ev, wasMaster: leads})
 }
 
-// beginSurvey begins a survey with every server that has a link.
-func (r *Replica) beginSurvey(s survey) {
+// beginPoll begins a survey with every server that has a link.
+func (r *Replica) beginPoll(s poll) {
 	s.open, s.until = true, r.now.Add(r.cfg.PeerTimeout/4)
-	r.survey = s
+	r.poll = s
 	for _, p := range r.peers {
 		if p.session != 0 {
 			if !s.ask.automatic || p.state != health.Down { // a takeover does not wait for a peer that is already down
-				r.survey.awaited = append(r.survey.awaited, p.id)
+				r.poll.awaited = append(r.poll.awaited, p.id)
 			}
 			p.querying = true
-			r.greetAgain(p) // a server that lacks the volume ignores the query
+			r.resendStatus(p) // a server that lacks the volume ignores the query
 			r.send(p, &wire.Query{})
 		}
 	}
-	r.wake(r.survey.until)
+	r.wake(r.poll.until)
 	r.judgeWhenDone()
 }
 
@@ -78,41 +78,41 @@ func (r *Replica) beginSurvey(s survey) {
 // StateAck.
 func (r *Replica) onQuery(p *peer) {
 	st := &r.stable.State
-	if r.role() == wire.RoleSlave && !st.IsZero() && st.Epoch == r.hard.Promised && st.Master() != p.id && r.takeover.lastBeat != 0 && r.takeover.endedAt == 0 &&
+	if r.role() == wire.RoleSlave && !st.IsZero() && st.Epoch == r.hard.Promised && st.Master() != p.id && r.takeover.lastBeat != 0 && r.takeover.exitedAt == 0 &&
 		r.now.Sub(r.takeover.lastBeat) <= r.cfg.PeerTimeout/vouchParts && !r.mute(r.peer(st.Master())) {
 		r.send(p, &wire.StateAck{Epoch: st.Epoch, Number: st.Number})
 	}
-	r.send(p, r.greeting())
+	r.send(p, r.statusMessage())
 }
 
-// surveyed notes an answer.
-func (r *Replica) surveyed(p *peer) {
-	r.survey.awaited = slices.DeleteFunc(r.survey.awaited, func(id record.ServerID) bool { return id == p.id })
+// polled notes an answer.
+func (r *Replica) polled(p *peer) {
+	r.poll.awaited = slices.DeleteFunc(r.poll.awaited, func(id record.ServerID) bool { return id == p.id })
 	r.judgeWhenDone()
 }
 
 func (r *Replica) judgeWhenDone() {
-	if !r.survey.open || r.survey.handoverAsked || len(r.survey.awaited) > 0 && r.now < r.survey.until {
+	if !r.poll.open || r.poll.handoverAsked || len(r.poll.awaited) > 0 && r.now < r.poll.until {
 		return
 	}
-	if r.survey.resolveID != 0 {
+	if r.poll.resolveID != 0 {
 		r.judgeSide()
 		return
 	}
 	rep, h := r.promotion().Judge()
-	r.survey.report = rep
+	r.poll.report = rep
 	switch {
-	case r.survey.ask.DryRun, rep.Already:
-		r.endSurvey(nil)
-	case r.survey.ask.automatic && !r.mayTakeOver(rep):
-		r.survey = survey{}
+	case r.poll.ask.DryRun, rep.Already:
+		r.endPoll(nil)
+	case r.poll.ask.automatic && !r.mayTakeOver(rep):
+		r.poll = poll{}
 	case !rep.Allowed:
-		r.endSurvey(ErrRefused, rep.Why...)
+		r.endPoll(ErrRefused, rep.Why...)
 	case rep.Graceful:
 		r.askHandover(&h.Base)
-	case r.survey.ask.Graceful:
-		r.endSurvey(ErrRefused, health.Because(health.WhySilent, h.Base.Master()))
-	case rep.Needs != "" && !(r.survey.ask.OldMasterDead && rep.Needs == "old-master-dead" && h.Elect(r.cfg.Self)):
+	case r.poll.ask.Graceful:
+		r.endPoll(ErrRefused, health.Because(health.WhySilent, h.Base.Master()))
+	case rep.Needs != "" && !(r.poll.ask.OldMasterDead && rep.Needs == "old-master-dead" && h.Elect(r.cfg.Self)):
 		r.force(rep.Needs == "accept-loss")
 	default:
 		r.stand(rep.Needs != "")
@@ -125,7 +125,7 @@ func (r *Replica) mayTakeOver(rep *promotion.Report) bool {
 	switch {
 	case r.takeover.askedAt == 0 || r.promisedAt >= r.takeover.askedAt:
 		return false
-	case r.survey.masterHeard && r.takeover.endedAt == 0: // retry soon: the master may have just died, or may exclude us
+	case r.poll.masterHeard && r.takeover.exitedAt == 0: // retry soon: the master may have just died, or may exclude us
 		r.takeover.tries, r.takeover.retryAt = r.takeover.tries-1, r.now.Add(r.askAgainIn())
 		r.wakeToRetry()
 		return false
@@ -145,44 +145,44 @@ func (r *Replica) mayTakeOver(rep *promotion.Report) bool {
 // stand begins the candidacy. The old master may still serve reads, so our lease to it must expire first,
 // unless it hands over or the operator asserts that it is dead.
 func (r *Replica) stand(asserted bool) {
-	c := &candidate{why: promoting, command: r.survey.ask.ID, oldMasterDead: asserted, handover: r.survey.handoverAsked, report: r.survey.report}
-	c.settings, c.reason = r.survey.ask.Settings, r.survey.ask.Why
+	c := &candidate{why: promoting, command: r.poll.ask.ID, oldMasterDead: asserted, handover: r.poll.handoverAsked, report: r.poll.report}
+	c.settings, c.reason = r.poll.ask.Settings, r.poll.ask.Why
 	if r.promoting() {
-		r.endSurvey(ErrRefused, health.Because(health.WhyPromoting))
+		r.endPoll(ErrRefused, health.Because(health.WhyPromoting))
 		return
 	}
 	if !asserted && !c.handover {
 		c.leaseUntil = r.lease.until
 	}
-	r.survey = survey{}
+	r.poll = poll{}
 	r.beginCandidacy(c)
 }
 
 // force begins an epoch on the operator's assertion, without promises.
 func (r *Replica) force(loss bool) {
-	ask, rep := r.survey.ask, r.survey.report
+	ask, rep := r.poll.ask, r.poll.report
 	if r.promoting() {
-		r.endSurvey(ErrRefused, health.Because(health.WhyPromoting))
+		r.endPoll(ErrRefused, health.Because(health.WhyPromoting))
 		return
 	}
-	r.survey = survey{}
+	r.poll = poll{}
 	r.leadAlone(loss)
 	r.promoted(&candidate{why: promoting, epoch: r.epoch(), command: ask.ID, report: rep})
 }
 
-func (r *Replica) endSurvey(err error, why ...health.Reason) {
-	if r.survey.report.Already { // the reply to the original promotion may have been lost
+func (r *Replica) endPoll(err error, why ...health.Reason) {
+	if r.poll.report.Already { // the reply to the original promotion may have been lost
 		why = barred(r.hard.State.OutOfSync()...)
 	}
-	r.result(Result{ID: r.survey.ask.ID, Err: err, Why: why, Report: r.survey.report})
-	r.survey = survey{}
+	r.result(Result{ID: r.poll.ask.ID, Err: err, Why: why, Report: r.poll.report})
+	r.poll = poll{}
 }
 
 // promotion collects the input for package promotion.
 func (r *Replica) promotion() *promotion.Case {
 	c := &promotion.Case{
-		Facts: r.facts(), OldMasterDead: r.survey.ask.OldMasterDead, AcceptLoss: r.survey.ask.AcceptLoss,
-		Side: r.side(), Known: max(r.slave.line, r.commit), Vow: r.hard.Vow, Leads: r.survey.masterHeard, Led: r.survey.wasMaster,
+		Facts: r.facts(), OldMasterDead: r.poll.ask.OldMasterDead, AcceptLoss: r.poll.ask.AcceptLoss,
+		Side: r.side(), Known: max(r.slave.forwardCutoff, r.commit), Vow: r.hard.Vow, Leads: r.poll.masterHeard, Led: r.poll.wasMaster,
 	}
 	if r.slave.beat != nil {
 		c.Known = max(c.Known, r.slave.beat.Last)
@@ -223,12 +223,12 @@ func (r *Replica) promoted(c *candidate) {
 	r.result(Result{ID: c.command, Report: rep, Why: barred(out...)})
 }
 
-// tickSurvey handles the timeouts of a survey or handover.
-func (r *Replica) tickSurvey() {
-	if !r.survey.open {
+// tickPoll handles the timeouts of a survey or handover.
+func (r *Replica) tickPoll() {
+	if !r.poll.open {
 		return
 	}
-	if r.survey.handoverAsked && r.now >= r.survey.until {
+	if r.poll.handoverAsked && r.now >= r.poll.until {
 		r.notHandedOver()
 		return
 	}

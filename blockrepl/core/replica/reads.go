@@ -72,7 +72,7 @@ func (r *Replica) onReadIndex(p *peer, m *wire.ReadIndex) {
 // serveReads answers the read rounds and local reads that wait for the master's lease.
 func (r *Replica) serveReads() {
 	// A slave must learn of a rollback before it serves the content that is about to go.
-	rollbackBegins := r.KeepsOut() || r.tables.Numbered.Rollback != nil && r.tables.Applied.Rollback == nil
+	rollbackBegins := r.KeepsOut() || r.clientMaps.Numbered.Rollback != nil && r.clientMaps.Applied.Rollback == nil
 	for _, p := range r.peers {
 		if p.readRound == 0 || rollbackBegins || !r.leased() {
 			continue

@@ -82,17 +82,17 @@ type Replica struct {
 	master    *master    // nil in other roles
 	candidate *candidate // nil in other roles
 	slave     slave      // used while both are nil
-	survey    survey     // a promotion under consideration, in any role
+	poll      poll       // a promotion under consideration, in any role
 	lease     lease      // granted to the master, as a slave
 
 	// peers holds every other member.
 	// Invariant: it ascends by ID, and lacks this server.
 	peers []*peer
-	// strangers are open links to servers not known to be members. A newer roster may name a server that our
+	// nonMembers are open links to servers not known to be members. A newer roster may name a server that our
 	// configuration lacks.
 	// Invariant: no server appears twice.
-	strangers []stranger
-	awaited   []record.ServerID // see Await
+	nonMembers []nonMember
+	awaited    []record.ServerID // see Await
 
 	// The journal.
 	storeID uint64
@@ -106,8 +106,8 @@ type Replica struct {
 	// Invariant: it is empty between Steps.
 	batch []*record.Record
 
-	// tables lists the clients that may write.
-	tables writers.Tables
+	// clientMaps lists the clients that may write.
+	clientMaps writers.ClientMaps
 
 	// The changes of this server's clients, and of its slaves' as the master.
 	//
@@ -126,13 +126,13 @@ type Replica struct {
 	commands []*Op  // the operations of underWay that belong to commands, oldest first
 	confirms []confirm
 
-	reads    reads.Queue
-	linger   linger
-	redo     redo
-	resync   resync
-	takeover takeover
-	rest     rest
-	maxEpoch record.Epoch // the highest epoch in any peer's roster or promise
+	reads      reads.Queue
+	linger     linger
+	redo       redo
+	resync     resync
+	takeover   takeover
+	quiescence quiescence
+	maxEpoch   record.Epoch // the highest epoch in any peer's roster or promise
 	// givenUp lists the in-sync servers that the operator allows the next epoch to begin without.
 	givenUp []record.ServerID
 
@@ -174,13 +174,13 @@ func New(cfg Config, was saved.Start, now Time) *Replica {
 		}
 	}
 	r.commit, r.applied, r.applyTo = r.hard.Checkpoint, r.hard.Checkpoint, r.hard.Checkpoint
-	if was.Table.AsOf == 0 && was.Table.Size == 0 {
-		was.Table.Size = r.initialSize()
+	if was.ClientMap.AsOf == 0 && was.ClientMap.Size == 0 {
+		was.ClientMap.Size = r.initialSize()
 	}
-	r.tables.Begin(was.Table)
+	r.clientMaps.Begin(was.ClientMap)
 	for _, rec := range was.Marks {
 		c, _ := writers.ChangeOf(rec)
-		r.changeTable(c)
+		r.changeClientMap(c)
 	}
 	if r.cfg.EpochsKept == 0 {
 		r.cfg.EpochsKept = epochsKeep

@@ -21,7 +21,7 @@ import (
 
 // resync is the volatile state of a resync.
 type resync struct {
-	order uint64 // ID of the newest order
+	task uint64 // ID of the newest order
 	// running: the shell is copying.
 	// Invariant: it implies that Hard.Resync is set, its Target is 0, and this slave is joined.
 	running bool
@@ -54,17 +54,17 @@ func (r *Replica) Mixed() record.Seq {
 
 // beginResync discards this server's journal and marks its image as inconsistent. The caller stores Hard.Resync
 // with the reset.
-func (r *Replica) beginResync(base record.Pos, t writers.Table) {
+func (r *Replica) beginResync(base record.Pos, t writers.ClientMap) {
 	r.warn(NoteResync, "seq", uint64(base.Seq), "master", r.slave.master.String())
 	r.beginAfter(base, t)
 	r.hard.Resync = &saved.Resync{Base: base.Seq, High: base.Seq}
 	r.trust()
-	r.resync = resync{order: r.resync.order}
+	r.resync = resync{task: r.resync.task}
 }
 
 // beginAfter resets the journal to start after base, treating the image and writer table t as being at base.
 // The caller issues the Store with the Reset.
-func (r *Replica) beginAfter(base record.Pos, t writers.Table) {
+func (r *Replica) beginAfter(base record.Pos, t writers.ClientMap) {
 	r.flush()
 	for i := range r.storing {
 		r.storing[i].seq = 0
@@ -74,7 +74,7 @@ func (r *Replica) beginAfter(base record.Pos, t writers.Table) {
 	r.sums = tail.NewSums(base, []uint64{base.Sum})
 	r.keptBytes.Reset(base.Seq)
 	r.plainBytes.Reset(base.Seq)
-	r.tables.Begin(t)
+	r.clientMaps.Begin(t)
 	r.hard.Checkpoint, r.hard.Image = base.Seq, nil
 	r.redo = redo{}
 	// Earlier effects of this round refer to the dropped journal, whose numbers now name other records.
@@ -97,8 +97,8 @@ func (r *Replica) continueResync() {
 		return
 	}
 	r.resync.running = true
-	r.resync.order++
-	r.out.Resync = &ResyncOrder{ID: r.resync.order, To: p.id, Session: p.session, Epoch: r.hard.Following, From: m.Offset, Size: r.tables.Applied.Size, High: m.High,
+	r.resync.task++
+	r.out.Resync = &ResyncTask{ID: r.resync.task, To: p.id, Session: p.session, Epoch: r.hard.Following, From: m.Offset, Size: r.clientMaps.Applied.Size, High: m.High,
 		Base: m.Base, Known: m.Known}
 }
 
@@ -106,7 +106,7 @@ func (r *Replica) continueResync() {
 func (r *Replica) stopResync() {
 	if r.resync.running {
 		r.resync.running = false
-		r.out.Resync = &ResyncOrder{Stop: true}
+		r.out.Resync = &ResyncTask{Stop: true}
 	}
 }
 
@@ -114,7 +114,7 @@ func (r *Replica) stopResync() {
 // copy here while the shell still writes extents over applied records.
 func (r *Replica) resyncProgress(ev ResyncProgress) {
 	m := r.hard.Resync
-	if m == nil || !r.resync.running || ev.Order != r.resync.order || m.Target != 0 {
+	if m == nil || !r.resync.running || ev.Task != r.resync.task || m.Target != 0 {
 		return
 	}
 	if ev.Doubted {
@@ -152,12 +152,12 @@ func (r *Replica) endResync() (ended func()) {
 		return nil
 	}
 	r.hard.Resync = nil
-	r.resync = resync{order: r.resync.order, saving: true}
+	r.resync = resync{task: r.resync.task, saving: true}
 	r.note(NoteResyncOver, "seq", uint64(r.hard.Checkpoint))
 	r.readsApplied()
-	order := r.resync.order
+	task := r.resync.task
 	return func() {
-		if !r.resync.saving || r.hard.Resync != nil || r.resync.order != order {
+		if !r.resync.saving || r.hard.Resync != nil || r.resync.task != task {
 			return
 		}
 		r.resync.saving = false

@@ -54,7 +54,7 @@ func TestSlaveSilentAtResyncStartIsNotAdmitted(t *testing.T) {
 		}
 	}
 	b.want(health.Resyncing)
-	b.step(ResyncProgress{Order: b.orders[0].ID, Offset: b.orders[0].Size, Applied: a.r.applied, Done: true})
+	b.step(ResyncProgress{Task: b.tasks[0].ID, Offset: b.tasks[0].Size, Applied: a.r.applied, Done: true})
 	c.pass(time.Second)
 	a.want(health.Healthy)
 	b.want(health.Healthy)
@@ -67,7 +67,7 @@ func TestEndOfAResyncIsAnnouncedOnlyWhenDurable(t *testing.T) {
 	c.start("b")
 	c.pass(time.Second)
 	c.show = func(n *node, e *Effects) { n.frozen = n.frozen || n == b && e.SyncImage != 0 }
-	b.step(ResyncProgress{Order: b.orders[0].ID, Offset: b.orders[0].Size, Applied: a.r.applied, Done: true})
+	b.step(ResyncProgress{Task: b.tasks[0].ID, Offset: b.tasks[0].Size, Applied: a.r.applied, Done: true})
 	c.run()
 	c.pass(time.Second)
 	if b.r.hard.Resync != nil || len(b.waiting) == 0 {
@@ -135,7 +135,7 @@ func TestResyncWithoutRecordsEndsAfterARestart(t *testing.T) {
 			asked, e.SyncImage = true, 0 // it dies before
 		}
 	}
-	b.step(ResyncProgress{Order: b.orders[0].ID, Offset: b.orders[0].Size, Applied: a.r.applied, Done: true})
+	b.step(ResyncProgress{Task: b.tasks[0].ID, Offset: b.tasks[0].Size, Applied: a.r.applied, Done: true})
 	c.run()
 	if !asked || b.hard.Resync == nil || b.hard.Resync.Target == 0 {
 		t.Fatalf("asked for an fsync: %v, Hard.Resync %+v; want one whose extents are copied", asked, b.hard.Resync)

@@ -52,14 +52,14 @@ func (s *script) host(n *node, what string, args []string) bool {
 	case "slow-copy":
 		n.slowCopy = true
 	case "copied":
-		o := n.orders[len(n.orders)-1]
-		ev := ResyncProgress{Order: o.ID, Offset: o.Size, Applied: s.c.node(o.To.String()).r.applied, Done: true}
+		o := n.tasks[len(n.tasks)-1]
+		ev := ResyncProgress{Task: o.ID, Offset: o.Size, Applied: s.c.node(o.To.String()).r.applied, Done: true}
 		switch {
 		case len(args) == 0:
 		case args[0] == "part":
 			ev.Offset, ev.Done = 4096, false
 		default:
-			ev.Order = n.orders[s.number(args[0])-1].ID
+			ev.Task = n.tasks[s.number(args[0])-1].ID
 		}
 		n.step(ev)
 	default:
@@ -159,13 +159,13 @@ func (s *script) damage(n *node, what string, args []string) bool {
 
 // replace empties the data directory of a stopped server.
 func (n *node) replace() {
-	n.log, n.base, n.hard, n.table, n.memory = nil, record.Pos{}, saved.Hard{}, writers.Table{}, nil
+	n.log, n.base, n.hard, n.clientMap, n.memory = nil, record.Pos{}, saved.Hard{}, writers.ClientMap{}, nil
 	n.cfg.Incarnation[15]++
 }
 
 // putBack restores a stopped server's data directory from older.
 func (n *node) putBack(older *node) {
-	n.log, n.base, n.hard, n.table, n.memory = older.log, older.base, older.hard, older.table, older.memory
+	n.log, n.base, n.hard, n.clientMap, n.memory = older.log, older.base, older.hard, older.clientMap, older.memory
 }
 
 // startApart starts servers that have no link to those in apart.

@@ -169,7 +169,7 @@ func message(m wire.Message) string {
 		return "no: " + why
 	}
 	switch m := m.(type) {
-	case *wire.Heartbeat, *wire.HeartbeatAck, *wire.Greeting, *wire.Query:
+	case *wire.Heartbeat, *wire.HeartbeatAck, *wire.StatusMessage, *wire.Query:
 		return ""
 	case *wire.Prepare:
 		return fmt.Sprintf("Prepare %v", m.Epoch)
@@ -335,11 +335,11 @@ func (s *script) journal(n *node) {
 	}
 }
 
-// resting prints the running servers that need no tick.
-func (s *script) resting() {
+// quiescent prints the running servers that need no tick.
+func (s *script) quiescent() {
 	var ids []record.ServerID
 	for _, n := range s.c.nodes {
-		if n.up && n.r.Resting() {
+		if n.up && n.r.Quiescent() {
 			ids = append(ids, n.id)
 		}
 	}

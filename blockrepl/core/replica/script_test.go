@@ -246,10 +246,10 @@ func (s *script) command(line string) {
 		s.reads[s.ids] = arg(1)
 		s.node(arg(0)).step(Read{s.ids})
 	case "ended":
-		s.node(arg(1)).step(Ended{Peer: s.node(arg(0)).id})
+		s.node(arg(1)).step(PeerExited{Peer: s.node(arg(0)).id})
 	case "restful":
 		for _, id := range args {
-			s.node(id).cfg.RestAfter = 4 * time.Second
+			s.node(id).cfg.QuiesceAfter = 4 * time.Second
 		}
 	case "silent", "heard":
 		ev := Silent{Peer: s.node(arg(0)).id, Session: s.node(arg(1)).links[s.node(arg(0)).id]}
@@ -258,7 +258,7 @@ func (s *script) command(line string) {
 		}
 		s.node(arg(1)).step(ev)
 	case "resting":
-		s.resting()
+		s.quiescent()
 	case "forge":
 		s.forge(s.node(arg(0)), s.node(arg(1)), args[2:])
 	case "status":

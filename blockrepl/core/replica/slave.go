@@ -17,9 +17,9 @@ type slave struct {
 	joined bool
 	// epochStart is the number of the epoch record: commit numbers count from there.
 	// Invariant: epochStart <= line.
-	epochStart  record.Seq
-	line        record.Seq // forwards of earlier links are numbered at or below this, or never
-	lineSettled bool       // settleForwards has settled those forwards
+	epochStart    record.Seq
+	forwardCutoff record.Seq // forwards of earlier links are numbered at or below this, or never
+	cutoffSettled bool       // settleForwards has settled those forwards
 	// window holds the records that came early.
 	// Invariant: while joined, they are all above last.Seq+1.
 	window tail.Window
@@ -52,7 +52,7 @@ func (r *Replica) tickSlave() {
 		return
 	}
 	for _, p := range r.peers { // a former master that was marked down may be responsive again
-		if p.id != r.slave.master && p.state == health.Down && p.session != 0 && p.greeting != nil && !p.split && !r.unheard(p) {
+		if p.id != r.slave.master && p.state == health.Down && p.session != 0 && p.statusMessage != nil && !p.split && !r.unheard(p) {
 			r.setState(p, health.Live, health.Reason{})
 		}
 	}

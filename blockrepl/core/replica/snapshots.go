@@ -48,7 +48,7 @@ func (r *Replica) awaitsSnapshots() bool {
 // joinBelowFirst joins a peer whose journal ends before ours begins. A master that became a member after the peer
 // left never had these records, but the others have kept them, so it passes theirs on.
 func (r *Replica) joinBelowFirst(p *peer, at record.Seq) {
-	g := p.greeting
+	g := p.statusMessage
 	if !r.mayBorrow(p, at) {
 		r.resyncUnlessSpared(p, health.Fact(health.WhyNotKept, at+1))
 		return
@@ -74,9 +74,9 @@ func (r *Replica) joinBelowFirst(p *peer, at record.Seq) {
 // mayBorrow reports whether another server may have kept the records after at for p. None has if the records here
 // already exceed the budget.
 func (r *Replica) mayBorrow(p *peer, at record.Seq) bool {
-	g := p.greeting
+	g := p.statusMessage
 	lends := func(o *peer) bool {
-		return o != p && inSync(&r.hard.State, o.id) && o.greeting != nil && o.greeting.First <= at+1
+		return o != p && inSync(&r.hard.State, o.id) && o.statusMessage != nil && o.statusMessage.First <= at+1
 	}
 	return r.cfg.KeepsSnapshots && !p.borrowFailed && !p.recordsShed && r.master.unreadable <= at && (g.First <= at+1 || g.Last.Seq <= at) &&
 		r.keptBytes.Below(r.hard.State.Keep) == 0 && slices.ContainsFunc(r.peers, lends)
@@ -84,7 +84,7 @@ func (r *Replica) mayBorrow(p *peer, at record.Seq) bool {
 
 // resyncUnlessSpared resyncs a peer that may have intact snapshots, once no snapshot depends on it.
 func (r *Replica) resyncUnlessSpared(p *peer, why health.Reason) {
-	if r.spared.All && !slices.Contains(r.spared.Except, p.id) && !r.waited(p.id) && r.master.serving && !p.greeting.Resyncing {
+	if r.spared.All && !slices.Contains(r.spared.Except, p.id) && !r.waited(p.id) && r.master.serving && !p.statusMessage.Resyncing {
 		r.setState(p, health.Probe, health.Fact(health.WhySpared))
 		r.sendRoster(p) // the roster may need its vote, and a Join that it refuses does not deliver the roster
 		return

@@ -183,9 +183,9 @@ func (r *Replica) resume(master *peer) {
 	}
 }
 
-// Stranded reports whether a master continues without this server, whose disk is full or hangs. Nothing is applied
+// ExcludedForDisk reports whether a master continues without this server, whose disk is full or hangs. Nothing is applied
 // here then, so no request completes, and clients should use another server.
-func (r *Replica) Stranded() bool {
+func (r *Replica) ExcludedForDisk() bool {
 	if r.role() != wire.RoleSlave || !r.slave.joined || inSync(&r.hard.State, r.cfg.Self) {
 		return false
 	}

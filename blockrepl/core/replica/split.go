@@ -24,7 +24,7 @@ func (r *Replica) journal() epochs.Journal {
 }
 
 // split reports whether a peer is on the other side of a split brain, and marks or clears it accordingly.
-func (r *Replica) split(p *peer, g *wire.Greeting) bool {
+func (r *Replica) split(p *peer, g *wire.StatusMessage) bool {
 	_, belongs := g.State.Member(p.id) // a removed server is on no side: its roster is ahead of its journal
 	if r.blank() || r.removed() || !belongs || g.UUID.IsZero() || !epochs.Parted(r.side(), epochs.SideOf(p.id, g)) {
 		if p.split {
@@ -43,7 +43,7 @@ func (r *Replica) split(p *peer, g *wire.Greeting) bool {
 	p.split, p.agreedThrough = true, epochs.Records(r.journal(), epochs.SideOf(p.id, g).Journal)
 	r.noteSplit()
 	r.setState(p, health.Down, reason)
-	r.sendWriterTable()
+	r.sendClientMap()
 	r.dropSplitClients()
 	return true
 }
@@ -62,7 +62,7 @@ func (r *Replica) splitPeer() (id record.ServerID) {
 	for _, p := range r.peers {
 		switch {
 		case !p.split:
-		case p.greeting != nil && p.greeting.State.Master() == p.id:
+		case p.statusMessage != nil && p.statusMessage.State.Master() == p.id:
 			return p.id
 		case id.IsZero():
 			id = p.id
@@ -95,8 +95,8 @@ func (r *Replica) pollOtherSide() {
 			continue
 		}
 		// Our last greeting may predate our side's first durable record, and a side that has removed us ignores a Query.
-		if g := p.greeting; g != nil && (!g.SplitBrain || !contains(g.State.MemberIDs(), r.cfg.Self)) {
-			r.send(p, r.greeting())
+		if g := p.statusMessage; g != nil && (!g.SplitBrain || !contains(g.State.MemberIDs(), r.cfg.Self)) {
+			r.send(p, r.statusMessage())
 		}
 		r.send(p, &wire.Query{})
 	}
@@ -109,7 +109,7 @@ func (r *Replica) recheckSplit() {
 		return
 	}
 	for _, p := range r.peers {
-		g := p.greeting
+		g := p.statusMessage
 		if !p.split || g != nil && p.session != 0 && epochs.Parted(r.side(), epochs.SideOf(p.id, g)) {
 			continue
 		}
@@ -130,12 +130,12 @@ func (r *Replica) resolve(ev Resolve) {
 	switch why := r.resolveRefusal(); {
 	case len(why) > 0:
 		r.refuse(ev.ID, why...)
-	case r.promoting(), r.survey.open:
+	case r.promoting(), r.poll.open:
 		r.refuse(ev.ID, health.Because(health.WhyPromoting))
 	case ev.AcceptLoss:
 		r.keepSide(ev.ID, ev.DryRun)
 	default:
-		r.beginSurvey(survey{resolveID: ev.ID, resolveDry: ev.DryRun})
+		r.beginPoll(poll{resolveID: ev.ID, resolveDry: ev.DryRun})
 	}
 }
 
@@ -161,18 +161,18 @@ func (r *Replica) resolveRefusal() []health.Reason {
 
 // judgeSide ends the survey of a Resolve.
 func (r *Replica) judgeSide() {
-	id, dryRun, silent := r.survey.resolveID, r.survey.resolveDry, r.survey.awaited
-	r.survey = survey{}
+	id, dryRun, silent := r.poll.resolveID, r.poll.resolveDry, r.poll.awaited
+	r.poll = poll{}
 	if why := r.resolveRefusal(); len(why) > 0 {
 		r.refuse(id, why...)
 		return
 	}
 	st, answered := r.state(), []roster.Server{r.me()}
 	for _, p := range r.peers {
-		if p.session == 0 || p.greeting == nil || slices.Contains(silent, p.id) {
+		if p.session == 0 || p.statusMessage == nil || slices.Contains(silent, p.id) {
 			continue
 		}
-		theirs := &p.greeting.State
+		theirs := &p.statusMessage.State
 		if by := r.peer(theirs.Master()); !p.split && (by == nil || !by.split) && newer(theirs, st) && !inSync(theirs, r.cfg.Self) {
 			r.refuse(id, health.Reason{Why: health.WhyPartOfSide, Servers: roster.IDs(theirs.InSync)})
 			return

@@ -17,14 +17,14 @@ import (
 // keptOffMax bounds the clients that status names.
 const keptOffMax = 8
 
-// sendWriterTable sends our writer table to the other side whenever it has changed.
-func (r *Replica) sendWriterTable() {
+// sendClientMap sends our writer table to the other side whenever it has changed.
+func (r *Replica) sendClientMap() {
 	if r.splitBy.IsZero() {
 		return
 	}
 	for _, p := range r.peers {
-		if t := &r.tables.Numbered; p.split && p.session != 0 && p.tableSent < t.AsOf && p.role != roster.Witness {
-			p.tableSent = t.AsOf
+		if t := &r.clientMaps.Numbered; p.split && p.session != 0 && p.clientMapSent < t.AsOf && p.role != roster.Witness {
+			p.clientMapSent = t.AsOf
 			r.send(p, &wire.Clients{Table: t.Encode()})
 		}
 	}
@@ -54,7 +54,7 @@ func (r *Replica) WroteThere(identity string) record.ServerID {
 	there := func(id record.ServerID) bool { p := r.peer(id); return p != nil && p.split }
 	identity = writers.Identity(identity)
 	for _, p := range r.peers {
-		if p.split && p.role != roster.Witness && writers.WroteThere(identity, &r.tables.Numbered, p.clients, p.agreedThrough, there) {
+		if p.split && p.role != roster.Witness && writers.WroteThere(identity, &r.clientMaps.Numbered, p.clients, p.agreedThrough, there) {
 			return p.id
 		}
 	}

@@ -11,14 +11,14 @@ import (
 // the follower from changing it outside a stretch (rules Y1 and Y2). Goes to: their refusals.
 
 // StoredStandby returns the state in the table at the journal's end, or nil.
-func (r *Replica) StoredStandby() *writers.Standby { return r.tables.Numbered.Standby }
+func (r *Replica) StoredStandby() *writers.Standby { return r.clientMaps.Numbered.Standby }
 
 // Fills returns those in the table at the journal's end, or nil.
-func (r *Replica) Fills() *writers.Fills { return r.tables.Numbered.Fills }
+func (r *Replica) Fills() *writers.Fills { return r.clientMaps.Numbered.Fills }
 
 // standby is like StoredStandby, but falls back on the state that the volume was created with.
 func (r *Replica) standby() *writers.Standby {
-	if s := r.tables.Numbered.Standby; s != nil {
+	if s := r.clientMaps.Numbered.Standby; s != nil {
 		return s
 	}
 	return writers.Born(r.hard.State.Settings.Get(roster.KeyStandby))
@@ -33,27 +33,27 @@ func (r *Replica) mayAttach(m *writers.MarkPayload, origin record.ServerID) bool
 	return !s.IsStandby() || m.Identity == writers.RollbackIdentity && m.Takeover
 }
 
-// restsWhole reports whether the volume is a standby that holds a whole state, which no write may change.
-func (r *Replica) restsWhole() bool {
-	s := r.tables.Numbered.Standby
-	return s != nil && s.Phase == writers.Following && s.Stretch == nil
+// isConsistentStandby reports whether the volume is a standby that holds a whole state, which no write may change.
+func (r *Replica) isConsistentStandby() bool {
+	s := r.clientMaps.Numbered.Standby
+	return s != nil && s.Phase == writers.Following && s.DirtyInterval == nil
 }
 
 // refusedByStandby returns why the volume's phase forbids a command's mark, or the zero Reason.
 func (r *Replica) refusedByStandby(m *writers.MarkPayload, origin record.ServerID) health.Reason {
 	s, b := r.standby(), m.Snapshot
 	if next := m.Standby; next != nil {
-		follower := r.tables.Numbered.Rival(writers.FollowerIdentity, true)
+		follower := r.clientMaps.Numbered.Rival(writers.FollowerIdentity, true)
 		switch {
 		case origin != r.cfg.Self, s.Vouches(next) && !(follower.Attached && follower.Server == origin):
 			return health.Fact(health.WhyOtherMaster)
-		case s != nil && s.Seq != next.Seq, r.tables.Numbered.Rollback != nil && next.Phase != writers.Superseded:
+		case s != nil && s.Seq != next.Seq, r.clientMaps.Numbered.Rollback != nil && next.Phase != writers.Superseded:
 			return health.Fact(health.WhyOtherCommand)
 		}
 		return health.Reason{}
 	}
-	needed := s.IsStandby() && (s.Stretch != nil || s.Phase == writers.Activating)
-	if needed && b.Name+b.Existing == writers.WholeSnapshot || b.RollbackTo != 0 && s != nil && s.Phase == writers.Following {
+	needed := s.IsStandby() && (s.DirtyInterval != nil || s.Phase == writers.Activating)
+	if needed && b.Name+b.Existing == writers.ConsistentSnapshot || b.RollbackTo != 0 && s != nil && s.Phase == writers.Following {
 		return health.Fact(health.WhyStandby)
 	}
 	return health.Reason{}

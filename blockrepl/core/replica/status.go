@@ -83,12 +83,12 @@ func (r *Replica) Standing() (now *roster.Roster, serving bool) {
 }
 
 // Size returns the volume's applied size in bytes.
-func (r *Replica) Size() int64 { return r.tables.Applied.Size }
+func (r *Replica) Size() int64 { return r.clientMaps.Applied.Size }
 
 // SizeStands reports whether Size is known to be current without asking the master: this server is in sync,
 // so it holds every completed resize, and it has applied them all.
 func (r *Replica) SizeStands() bool {
-	return inSync(r.state(), r.cfg.Self) && r.hard.Resync == nil && r.tables.Numbered.Size == r.tables.Applied.Size
+	return inSync(r.state(), r.cfg.Self) && r.hard.Resync == nil && r.clientMaps.Numbered.Size == r.clientMaps.Applied.Size
 }
 
 // Holder returns the identity that holds an unshared volume, or "".
@@ -96,7 +96,7 @@ func (r *Replica) Holder() string {
 	if r.hard.State.Shared {
 		return ""
 	}
-	if h := r.tables.Applied.Holder(); h != nil {
+	if h := r.clientMaps.Applied.Holder(); h != nil {
 		return h.Identity
 	}
 	return ""
@@ -105,7 +105,7 @@ func (r *Replica) Holder() string {
 // StayingHolder is like Holder, but returns "" if no client is attached at the end of the journal. This server may
 // hear of the commit of a detach only from the next master.
 func (r *Replica) StayingHolder() string {
-	if r.tables.Numbered.Holder() == nil {
+	if r.clientMaps.Numbered.Holder() == nil {
 		return ""
 	}
 	return r.Holder()
@@ -113,22 +113,22 @@ func (r *Replica) StayingHolder() string {
 
 // Token returns an identity's highest applied token, or 0.
 func (r *Replica) Token(identity string) uint64 {
-	return r.tables.Applied.Token(writers.Identity(identity))
+	return r.clientMaps.Applied.Token(writers.Identity(identity))
 }
 
 // Writers returns the clients that have ever written to the volume. Beyond a few thousand, the oldest are
 // omitted.
 func (r *Replica) Writers() []string {
 	var names []string
-	for i := range r.tables.Numbered.Entries {
-		names = append(names, r.tables.Numbered.Entries[i].Identity)
+	for i := range r.clientMaps.Numbered.Entries {
+		names = append(names, r.clientMaps.Numbered.Entries[i].Identity)
 	}
 	return names
 }
 
 // Attached returns the clients that may write through any server, as applied here.
 func (r *Replica) Attached() (list []writers.Entry) {
-	for _, e := range r.tables.Applied.Entries {
+	for _, e := range r.clientMaps.Applied.Entries {
 		if e.Attached {
 			list = append(list, e)
 		}
@@ -139,7 +139,7 @@ func (r *Replica) Attached() (list []writers.Entry) {
 // Attachments returns the clients that may write as of the journal's end, and the generation of the last
 // attachment, even if that has ended.
 func (r *Replica) Attachments() (list []writers.Entry, newest record.Seq) {
-	for _, e := range r.tables.Numbered.Entries {
+	for _, e := range r.clientMaps.Numbered.Entries {
 		newest = max(newest, e.Gen)
 		if e.Attached {
 			list = append(list, e)
@@ -150,18 +150,18 @@ func (r *Replica) Attachments() (list []writers.Entry, newest record.Seq) {
 
 // Rollback returns the rollback in progress at the journal's end or in the image, or nil.
 func (r *Replica) Rollback() *writers.Rollback {
-	return cmp.Or(r.tables.Numbered.Rollback, r.tables.Applied.Rollback)
+	return cmp.Or(r.clientMaps.Numbered.Rollback, r.clientMaps.Applied.Rollback)
 }
 
 // Status returns the volume's status on this server.
 func (r *Replica) Status(now Time) Status {
 	r.now = max(r.now, now)
-	if r.rest.resting {
+	if r.quiescence.quiescent {
 		r.hearThroughLinks()
 	}
 	v := Status{
 		Name: r.cfg.Create.Name, Self: r.cfg.Self, Role: r.role(), Blank: r.blank(), Config: *r.state(), Epoch: r.hard.Following,
-		Size: r.tables.Applied.Size, Holder: r.Holder(), Serving: r.role() == wire.RoleMaster && r.master.serving,
+		Size: r.clientMaps.Applied.Size, Holder: r.Holder(), Serving: r.role() == wire.RoleMaster && r.master.serving,
 		First: r.first, Last: r.last.Seq, Durable: r.durable, Committed: r.commit,
 		Applied: r.applied, Checkpoint: r.hard.Checkpoint, Counters: maps.Clone(r.counters), Disk: r.disk,
 	}
@@ -209,7 +209,7 @@ func (r *Replica) reachedBy(p *peer) record.Seq {
 		return min(p.durable, r.last.Seq)
 	}
 	m := r.memory.Of(p.id)
-	if p.needsCopy || p.greeting != nil && r.lossOf(p, p.greeting).Why != "" || !r.hasFollowed(m.Epoch) {
+	if p.needsCopy || p.statusMessage != nil && r.lossOf(p, p.statusMessage).Why != "" || !r.hasFollowed(m.Epoch) {
 		return 0
 	}
 	last := min(m.Durable.Seq, r.last.Seq)

@@ -14,19 +14,19 @@ import (
 // Step handles one event and appends its effects to out.
 func (r *Replica) Step(now Time, ev Event, out *Effects) {
 	r.now, r.out = max(now, r.now), out
-	if r.rest.resting {
+	if r.quiescence.quiescent {
 		r.hearThroughLinks()
 	} else if r.steppedAt != 0 && r.now.Sub(r.steppedAt) > r.cfg.PeerTimeout/2 {
 		r.afterPause()
 	}
 	r.steppedAt = r.now
 	if !isRoutine(ev) {
-		r.stir()
+		r.unquiesce()
 	}
 	if r.role() != wire.RoleFailed {
 		if r.distrustReason != r.hard.DistrustReason && !r.imageMismatch {
 			r.hard.DistrustReason = r.distrustReason
-			r.saveHard(r.greetAll) // announces the new incarnation
+			r.saveHard(r.sendStatusToAll) // announces the new incarnation
 		}
 		ev.take(r) // its handler: submit for Submit, stored for Stored, received for Received
 		r.advance()
@@ -35,8 +35,8 @@ func (r *Replica) Step(now Time, ev Event, out *Effects) {
 		r.stepFailed(ev)
 	}
 	r.flush()
-	if r.rest.resting && !r.idle() {
-		r.stir()
+	if r.quiescence.quiescent && !r.idle() {
+		r.unquiesce()
 	}
 	r.out = nil
 }
@@ -45,11 +45,11 @@ func (r *Replica) Step(now Time, ev Event, out *Effects) {
 // that from the closed link.
 func (r *Replica) received(ev Received) {
 	p := r.peer(ev.Peer)
-	if g, ok := ev.Msg.(*wire.Greeting); ok && p == nil {
-		r.onStranger(ev.Peer, ev.Session, g)
+	if g, ok := ev.Msg.(*wire.StatusMessage); ok && p == nil {
+		r.onNonMember(ev.Peer, ev.Session, g)
 	}
 	if p == nil || p.session == 0 {
-		r.fromStranger(ev)
+		r.fromNonMember(ev)
 		return
 	}
 	if p.session != ev.Session {
@@ -68,8 +68,8 @@ func (r *Replica) received(ev Received) {
 		r.onHeartbeat(p, m)
 	case *wire.HeartbeatAck:
 		r.onHeartbeatAck(p, m)
-	case *wire.Rest:
-		r.onRest(p, m)
+	case *wire.Quiesce:
+		r.onQuiesce(p, m)
 	case *wire.ReadIndex:
 		r.onReadIndex(p, m)
 	case *wire.ReadIndexOK:
@@ -82,8 +82,8 @@ func (r *Replica) received(ev Received) {
 		r.onZeroes(p, m)
 	case *wire.Idle:
 		r.onIdle(p, m)
-	case *wire.Greeting:
-		r.onGreeting(p, m)
+	case *wire.StatusMessage:
+		r.onStatusMessage(p, m)
 	case *wire.Query:
 		r.onQuery(p)
 	case *wire.Prepare:

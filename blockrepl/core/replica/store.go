@@ -38,7 +38,7 @@ func (r *Replica) push(rec *record.Record) {
 		r.linger.urgent = rec.Seq
 	}
 	if c, ok := writers.ChangeOf(rec); ok {
-		r.changeTable(c)
+		r.changeClientMap(c)
 	}
 	r.find(rec)
 }
@@ -162,7 +162,7 @@ func (r *Replica) cutTo(to record.Pos) {
 	r.sums.Cut(to)
 	r.keptBytes.Cut(to.Seq)
 	r.plainBytes.Cut(to.Seq)
-	r.tables.Cut(to.Seq, r.hard.State.Shared)
+	r.clientMaps.Cut(to.Seq, r.hard.State.Shared)
 	r.unfind(to.Seq)
 }
 

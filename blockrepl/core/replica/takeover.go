@@ -14,7 +14,7 @@ import (
 // its peers before it requests promises, so a healthy master is not fenced, and servers take turns, so they
 // do not all stand at once. A promotion that needs a flag is left to the operator.
 //
-// Comes from: the clock, Silent and Ended. Does: decides when to promote this server. Goes to: promote.go.
+// Comes from: the clock, Silent and PeerExited. Does: decides when to promote this server. Goes to: promote.go.
 
 // takeover is the state of the master failure detector.
 type takeover struct {
@@ -24,8 +24,8 @@ type takeover struct {
 	lastBeat Time // when the last heartbeat arrived; 0: never
 	askedAt  Time // start of the last automatic survey; 0: none since led
 	retryAt  Time // earliest time of the next attempt
-	// endedAt is when the master's process was seen to exit, or the master to step down; 0: neither.
-	endedAt Time
+	// exitedAt is when the master's process was seen to exit, or the master to step down; 0: neither.
+	exitedAt Time
 	// hungMaster is the master that stepped down because its disk hangs. A candidate does not wait for its promise.
 	hungMaster record.ServerID
 	tries      int
@@ -40,9 +40,9 @@ const (
 	// vouchParts: a slave vouches for its master for PeerTimeout/vouchParts after a heartbeat. That is two
 	// intervals, so one heartbeat may be lost.
 	vouchParts = 2
-	// endedParts: after the master's process exits, the first server takes over at once and each further one
-	// PeerTimeout/endedParts later.
-	endedParts = 8
+	// exitedParts: after the master's process exits, the first server takes over at once and each further one
+	// PeerTimeout/exitedParts later.
+	exitedParts = 8
 	// triesMost bounds the backoff between attempts: 2, 4, then 8 times PeerTimeout.
 	triesMost = 3
 )
@@ -50,23 +50,23 @@ const (
 // hasLed records that a master leads, which resets all attempts.
 func (a *takeover) hasLed(now Time) { *a = takeover{ledAt: now, lastBeat: a.lastBeat} }
 
-// onEnded starts a takeover without waiting for peer_timeout when the master's process has exited. A false
+// onPeerExited starts a takeover without waiting for peer_timeout when the master's process has exited. A false
 // report costs a change of master but is safe, because the lease must still expire.
-func (r *Replica) onEnded(id record.ServerID) {
+func (r *Replica) onPeerExited(id record.ServerID) {
 	p := r.peer(id)
-	if p == nil || p.session != 0 || r.hard.State.Master() != id || r.role() != wire.RoleSlave || r.takeover.endedAt != 0 {
+	if p == nil || p.session != 0 || r.hard.State.Master() != id || r.role() != wire.RoleSlave || r.takeover.exitedAt != 0 {
 		return
 	}
-	r.takeover.endedAt = r.now
+	r.takeover.exitedAt = r.now
 	r.takeOver()
 }
 
 // detectStepDown starts a takeover early when the master's greeting shows that it has stepped down without a
 // successor.
-func (r *Replica) detectStepDown(p *peer, g *wire.Greeting) {
+func (r *Replica) detectStepDown(p *peer, g *wire.StatusMessage) {
 	follows := r.slave.joined && r.slave.master == p.id && r.newest().OnDegraded == roster.Majority
-	if follows && g.Role == wire.RoleSlave && g.Promised == r.hard.Following && r.takeover.endedAt == 0 {
-		r.takeover.endedAt, r.takeover.hungMaster = r.now, p.id
+	if follows && g.Role == wire.RoleSlave && g.Promised == r.hard.Following && r.takeover.exitedAt == 0 {
+		r.takeover.exitedAt, r.takeover.hungMaster = r.now, p.id
 		r.wake(r.now)
 	}
 }
@@ -79,22 +79,22 @@ func (r *Replica) takeOver() {
 		return
 	}
 	if r.newest().OnDegraded != roster.Majority || !r.intact() ||
-		r.survey.open || r.stopID != 0 || r.departure.command != 0 || r.vowCommand != 0 {
+		r.poll.open || r.stopID != 0 || r.departure.command != 0 || r.vowCommand != 0 {
 		return
 	}
 	if _, witness := r.witness(&r.hard.State); witness || r.role() == wire.RoleMaster || r.role() == wire.RoleCandidate && r.candidate.why != restarting {
 		return
 	}
-	turn := time.Duration(r.turn()) * r.cfg.PeerTimeout / 4
-	due := a.ledAt.Add(takeOverParts*r.cfg.PeerTimeout/4 + turn)
+	delay := time.Duration(r.takeoverRank()) * r.cfg.PeerTimeout / 4
+	due := a.ledAt.Add(takeOverParts*r.cfg.PeerTimeout/4 + delay)
 	old := r.peer(r.hard.State.Master())
 	switch used := r.hard.Promised == r.hard.State.Epoch; {
-	case !used && r.hard.Promised.Server != r.cfg.Self && r.now < r.promisedAt.Add(2*r.cfg.PeerTimeout+turn):
+	case !used && r.hard.Promised.Server != r.cfg.Self && r.now < r.promisedAt.Add(2*r.cfg.PeerTimeout+delay):
 		return // the candidate that holds our promise may be about to lead
-	case used && a.endedAt != 0:
-		due = min(due, a.endedAt.Add(time.Duration(max(r.turn(), 1)-1)*r.cfg.PeerTimeout/endedParts))
+	case used && a.exitedAt != 0:
+		due = min(due, a.exitedAt.Add(time.Duration(max(r.takeoverRank(), 1)-1)*r.cfg.PeerTimeout/exitedParts))
 	case used && r.mute(old):
-		due = min(due, old.mutedAt.Add(max(0, turn-r.cfg.PeerTimeout/4)))
+		due = min(due, old.mutedAt.Add(max(0, delay-r.cfg.PeerTimeout/4)))
 	}
 	if r.candidate != nil { // give our own restart time to finish
 		due = max(due, r.candidate.promiseUntil.Add(r.cfg.PeerTimeout/4))
@@ -107,7 +107,7 @@ func (r *Replica) takeOver() {
 		return
 	}
 	a.askedAt, a.tries = r.now, min(a.tries+1, triesMost)
-	a.retryAt = r.now.Add(backoff.Between(2*r.cfg.PeerTimeout, r.cfg.PeerTimeout<<triesMost).After(a.tries) + turn)
+	a.retryAt = r.now.Add(backoff.Between(2*r.cfg.PeerTimeout, r.cfg.PeerTimeout<<triesMost).After(a.tries) + delay)
 	r.promote(Promote{automatic: true})
 }
 
@@ -128,10 +128,10 @@ func (r *Replica) wakeToRetry() {
 	}
 }
 
-// turn returns this server's rank in a takeover: the old master first, then the in-sync servers by ID. A
+// takeoverRank returns this server's rank in a takeover: the old master first, then the in-sync servers by ID. A
 // server that believes itself out of sync still tries, but last, because it may have been admitted just
 // before the master died. A server that is full, or whose image is in doubt or was repaired, also goes last.
-func (r *Replica) turn() int {
+func (r *Replica) takeoverRank() int {
 	n, st := 0, &r.hard.State
 	if r.imageDiffers || r.imageRepaired {
 		return 2 * len(st.InSync) // one turn would let it overtake an intact server on a busy host

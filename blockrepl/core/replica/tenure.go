@@ -24,10 +24,10 @@ func (a *attachment) tenure() writers.Tenure {
 // client is not applied here, since it may still be discarded.
 func (r *Replica) TakenFrom(c writers.Tenure) (by string, certain bool) {
 	c.Identity = writers.Identity(c.Identity)
-	if e, lost := r.tables.Applied.TakenFrom(c, r.hard.State.Shared); lost {
+	if e, lost := r.clientMaps.Applied.TakenFrom(c, r.hard.State.Shared); lost {
 		return e.Identity, true
 	}
-	if e, lost := r.tables.Numbered.TakenFrom(c, r.hard.State.Shared); lost {
+	if e, lost := r.clientMaps.Numbered.TakenFrom(c, r.hard.State.Shared); lost {
 		return e.Identity, false
 	}
 	return "", false
@@ -40,18 +40,18 @@ func (r *Replica) Begin(conn uint64) record.Seq {
 	if a == nil {
 		return 0
 	}
-	a.since = cmp.Or(a.since, r.tables.Numbered.Start(a.tenure(), r.hard.State.Shared))
+	a.since = cmp.Or(a.since, r.clientMaps.Numbered.Start(a.tenure(), r.hard.State.Shared))
 	return a.since
 }
 
 // guard completes the attach record of a client. It returns false if the client has lost the volume, and has then
 // ended the changes that waited.
 func (r *Replica) guard(a *attachment, m *writers.MarkPayload) bool {
-	table := &r.tables.Numbered
-	by, lost := table.TakenFrom(a.tenure(), r.hard.State.Shared)
-	newest := table.Token(a.identity)
+	clientMap := &r.clientMaps.Numbered
+	by, lost := clientMap.TakenFrom(a.tenure(), r.hard.State.Shared)
+	newest := clientMap.Token(a.identity)
 	switch {
-	case lost && by.Identity != a.identity && !table.HasAttached(a.tenure()) && !a.takeover:
+	case lost && by.Identity != a.identity && !clientMap.HasAttached(a.tenure()) && !a.takeover:
 		// The client never had the volume. It gets an error, like any other second writer.
 		r.refuseOp(&Op{Rec: m.Record(), att: a}, wire.CodeHeld, health.Fact(health.WhyHolder, health.Name(by.Identity), by.Server))
 		return false
@@ -60,11 +60,11 @@ func (r *Replica) guard(a *attachment, m *writers.MarkPayload) bool {
 		return false
 	case a.token == 0 && a.takeover && newest != 0 && newest != math.MaxUint64:
 		m.Token = newest + 1 // with its token unchanged, the entry would pass for that of the displaced namesake
-	case !table.Guarded(a.tenure()):
+	case !clientMap.Guarded(a.tenure()):
 		return true
 	}
 	// An uncommitted record may be replaced by another client's attach with a lower number, so the fence ignores it.
-	fence := min(by.Gen, max(r.commit, r.tables.Applied.AsOf)) + 1
+	fence := min(by.Gen, max(r.commit, r.clientMaps.Applied.AsOf)) + 1
 	m.Fence = min(fence, cmp.Or(m.Fence, fence))
 	return true
 }

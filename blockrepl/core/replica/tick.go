@@ -11,14 +11,14 @@ import (
 
 // tick runs the timers of all roles.
 func (r *Replica) tick() {
-	if r.rest.resting {
+	if r.quiescence.quiescent {
 		return
 	}
-	r.adoptStrangers()
+	r.adoptNonMembers()
 	r.seekAbsent()
 	r.pollOtherSide()
 	r.departed()
-	r.tickSurvey()
+	r.tickPoll()
 	switch r.role() {
 	case wire.RoleSlave:
 		r.tickSlave()
@@ -32,7 +32,7 @@ func (r *Replica) tick() {
 		r.store(saved.Store{Memory: r.memory.ToStore()}, nil)
 	}
 	if r.master != nil {
-		r.offerRest()
+		r.offerQuiesce()
 	}
 }
 
@@ -58,7 +58,7 @@ func (r *Replica) tickCandidate() {
 	}
 	c.askedAt = r.now
 	for _, p := range r.peers {
-		if p.greeting != nil && (p.promise == nil || r.now.Sub(p.promisedAt) >= r.cfg.PeerTimeout) {
+		if p.statusMessage != nil && (p.promise == nil || r.now.Sub(p.promisedAt) >= r.cfg.PeerTimeout) {
 			r.askPromise(p)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 // A resize and a mark that the start could not read were never in the table, although
 // another server gave the records before they were applied: a resync then compared the
 // old size, and a stale write could be of a known generation.
-func TestTableIncludesEntriesUnreadableAtStart(t *testing.T) {
+func TestClientMapIncludesEntriesUnreadableAtStart(t *testing.T) {
 	c := newCluster(t, 2, roster.Suspend)
 	c.start("a", "b")
 	a, b := c.node("a"), c.node("b")
@@ -44,17 +44,17 @@ func TestTableIncludesEntriesUnreadableAtStart(t *testing.T) {
 	c.start("b")
 	c.pass(3 * time.Second)
 	a.want(health.Healthy)
-	if a.r.tables.Applied.Size != 2<<20 || a.r.tables.Numbered.Size != 2<<20 {
-		t.Errorf("a takes the size for %d, and %d where it numbers, want %d", a.r.tables.Applied.Size, a.r.tables.Numbered.Size, 2<<20)
+	if a.r.clientMaps.Applied.Size != 2<<20 || a.r.clientMaps.Numbered.Size != 2<<20 {
+		t.Errorf("a takes the size for %d, and %d where it numbers, want %d", a.r.clientMaps.Applied.Size, a.r.clientMaps.Numbered.Size, 2<<20)
 	}
-	if got, want := a.r.tables.Applied.Entries, b.r.tables.Applied.Entries; len(want) != 1 || !slices.Equal(got, want) {
+	if got, want := a.r.clientMaps.Applied.Entries, b.r.clientMaps.Applied.Entries; len(want) != 1 || !slices.Equal(got, want) {
 		t.Errorf("a has the entries %v, b %v", got, want)
 	}
 }
 
-// damagedPast is a master whose records 4 and 5 are damaged, and a slave, known to be
+// damagedHistory is a master whose records 4 and 5 are damaged, and a slave, known to be
 // gone, whose journal ends at 4. With applied they are in the master's image.
-func damagedPast(t *testing.T, applied bool) (c *cluster, a, b *node) {
+func damagedHistory(t *testing.T, applied bool) (c *cluster, a, b *node) {
 	c = newCluster(t, 2, roster.Continue)
 	c.start("a", "b")
 	a, b = c.node("a"), c.node("b")
@@ -80,7 +80,7 @@ func damagedPast(t *testing.T, applied bool) (c *cluster, a, b *node) {
 }
 
 func TestUnreadableMatchPointCausesAResync(t *testing.T) {
-	c, a, b := damagedPast(t, true)
+	c, a, b := damagedHistory(t, true)
 	said := peerReasons(c, a)
 	c.start("a", "b")
 	c.pass(5 * time.Second)
@@ -97,7 +97,7 @@ func TestUnreadableMatchPointCausesAResync(t *testing.T) {
 // Regression: a master whose own image lacked a damaged record blamed the slave and advised excluding it,
 // although it might hold the last copy.
 func TestMasterDoesNotBlameSlaveForItsOwnDamage(t *testing.T) {
-	c, a, b := damagedPast(t, false)
+	c, a, b := damagedHistory(t, false)
 	said := peerReasons(c, a)
 	a.still = true // asks others for the record
 	c.start("a", "b")

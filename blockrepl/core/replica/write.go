@@ -122,7 +122,7 @@ func (r *Replica) number(rec *record.Record) {
 	rec.Volume = r.hard.State.UUID
 	rec.Seal(r.epoch(), r.last, cmp.Or(rec.Time, r.wall))
 	if b := writers.SnapshotOf(rec); b != nil {
-		r.master.snapshots.Add(rec.Seq, b, r.tables.Numbered.Rollback)
+		r.master.snapshots.Add(rec.Seq, b, r.clientMaps.Numbered.Rollback)
 	}
 	r.push(rec)
 	r.master.recent.Add(rec)
@@ -160,11 +160,11 @@ func (r *Replica) admissible(rec *record.Record) (wire.Code, health.Reason) {
 	default:
 		return wire.CodeRange, health.Fact(health.WhyNoChange, rec.Kind)
 	}
-	if !r.tables.Numbered.Live(rec.Attachment) || r.restsWhole() {
+	if !r.clientMaps.Numbered.Live(rec.Attachment) || r.isConsistentStandby() {
 		return wire.CodeOldGeneration, health.Fact(health.WhyOldGeneration, rec.Attachment)
 	}
-	if rec.Offset < 0 || rec.Length < 0 || rec.Offset > r.tables.Numbered.Size-rec.Length {
-		return wire.CodeRange, health.Fact(health.WhyExtent, rec.Extent(), r.tables.Numbered.Size)
+	if rec.Offset < 0 || rec.Length < 0 || rec.Offset > r.clientMaps.Numbered.Size-rec.Length {
+		return wire.CodeRange, health.Fact(health.WhyExtent, rec.Extent(), r.clientMaps.Numbered.Size)
 	}
 	return 0, health.Reason{}
 }
@@ -185,13 +185,13 @@ func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) 
 	}
 	// A rollback would undo a client's writes, and a late attach of an ended rollback would displace a client.
 	own := m.Identity == writers.RollbackIdentity && m.Takeover
-	if r.tables.Numbered.Rollback != nil && !own {
+	if r.clientMaps.Numbered.Rollback != nil && !own {
 		return wire.CodeOldGeneration, health.Fact(health.WhyGoesBack)
 	}
-	if own && (r.tables.Numbered.Rollback == nil || rec.Origin != r.cfg.Self) {
+	if own && (r.clientMaps.Numbered.Rollback == nil || rec.Origin != r.cfg.Self) {
 		return wire.CodeOldGeneration, health.Fact(health.WhyOtherMaster)
 	}
-	if newest := r.tables.Numbered.Token(m.Identity); m.Token != 0 && m.Token < newest {
+	if newest := r.clientMaps.Numbered.Token(m.Identity); m.Token != 0 && m.Token < newest {
 		return wire.CodeOldGeneration, health.Fact(health.WhyOldToken, m.Token, newest)
 	}
 	if m.Fence != 0 && r.Rival(m.Identity).Gen >= m.Fence {
@@ -200,7 +200,7 @@ func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) 
 	if r.hard.State.Shared || m.Takeover {
 		return 0, health.Reason{}
 	}
-	if h := r.tables.Numbered.Holder(); h != nil && h.Identity != m.Identity && !r.away(h.Server) {
+	if h := r.clientMaps.Numbered.Holder(); h != nil && h.Identity != m.Identity && !r.away(h.Server) {
 		return wire.CodeHeld, health.Fact(health.WhyHolder, health.Name(h.Identity), h.Server)
 	}
 	return 0, health.Reason{}

@@ -127,7 +127,7 @@ func New(volumes []Volume, words Words) *History {
 	}
 	for _, kin := range lines {
 		for _, v := range kin {
-			v.yieldToHeirs(kin)
+			v.yieldToReplacements(kin)
 		}
 	}
 	return h
@@ -299,18 +299,18 @@ func connect(volumes []Volume, counts func(Cause) bool) func(record.VolumeID) re
 	return root
 }
 
-// yieldToHeirs finds the first restored or recovered volume among kin that took v's name after v was removed or fell silent.
-func (v *volume) yieldToHeirs(kin []*volume) {
+// yieldToReplacements finds the first restored or recovered volume among kin that took v's name after v was removed or fell silent.
+func (v *volume) yieldToReplacements(kin []*volume) {
 	last := v.last()
 	if !v.replacedBy.IsZero() {
 		return
 	}
 	var first *Term
-	for _, heir := range kin {
-		for _, t := range heir.terms {
+	for _, replacement := range kin {
+		for _, t := range replacement.terms {
 			takesName := t.Name == last.Name || t.Content.SameName && t.Content.Origin.Volume == v.ID
 			wasGone := last.Lasts() && v.Seen.Before(t.From) || !last.Lasts() && !last.Until.After(t.From)
-			if heir.family != v.family && t.Content.Cause.continues() && !t.scratch && takesName && wasGone && t.From.After(last.From) &&
+			if replacement.family != v.family && t.Content.Cause.continues() && !t.scratch && takesName && wasGone && t.From.After(last.From) &&
 				(first == nil || t.From.Before(first.From)) {
 				first = t
 			}

@@ -144,9 +144,9 @@ func TestOversizedMessagesAreNotEncoded(t *testing.T) {
 		&ExtentData{Chunks: []Chunk{{Data: make([]byte, MaxBody+1)}}},
 		&ExtentData{Chunks: []Chunk{{Data: make([]byte, MaxBody)}}},
 		&Join{Epochs: make([]EpochStart, MaxEpochs+1)},
-		&Greeting{Name: strings.Repeat("n", MaxName+1)},
-		&Greeting{Name: strings.Repeat("n", 1<<16+1)},
-		&Greeting{Name: "\xff"},
+		&StatusMessage{Name: strings.Repeat("n", MaxName+1)},
+		&StatusMessage{Name: strings.Repeat("n", 1<<16+1)},
+		&StatusMessage{Name: "\xff"},
 		&StateUpdate{State: State{Roster: roster.Roster{Members: make([]roster.Member, MaxServers+1)}}},
 		&StateUpdate{State: State{Roster: roster.Roster{Options: roster.Options{OnDegraded: roster.Majority + 1}}}},
 	} {
@@ -236,8 +236,8 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-func TestChunkCarriesItsFlaw(t *testing.T) {
-	want := &ExtentData{Chunks: []Chunk{{Length: 1, Zero: true}, {Length: 2, Flaw: FlawLost}, {Length: 3, Flaw: FlawUnchecked}}}
+func TestChunkCarriesItsDefect(t *testing.T) {
+	want := &ExtentData{Chunks: []Chunk{{Length: 1, Zero: true}, {Length: 2, Flaw: DefectLost}, {Length: 3, Flaw: DefectUnchecked}}}
 	b, err := Encode(nil, want)
 	if err != nil {
 		t.Fatal(err)

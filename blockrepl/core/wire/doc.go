@@ -121,5 +121,7 @@
 //	39 BlockQuery     epoch, u64 id, list(size lo, size hi) extents, list(u64) hashes; since version 7
 //	40 Hung           i64 for; since version 7
 //
+// Greeting is the released name of [StatusMessage], and Rest is the released name of [Quiesce].
+//
 // Annotated examples of every frame are in testdata.
 package wire

@@ -54,8 +54,8 @@ func (f *filler) value(name string, v reflect.Value, t Type) {
 	case *roster.Cause:
 		*p = roster.Cause(f.n(name, int(roster.Balance)+1))
 		return
-	case *Flaw:
-		return // it shares a byte with Zero; see TestChunkCarriesItsFlaw
+	case *Defect:
+		return // it shares a byte with Zero; see TestChunkCarriesItsDefect
 	case *Role:
 		*p = Role(f.n(name, int(RoleFailed)+1))
 		return

@@ -104,7 +104,7 @@ func (c *coder) memory(v *[]Memory) {
 	list(c, "memory", v, MaxServers, 56, func(c *coder, m *Memory) { m.fields(c) })
 }
 
-func (m *Greeting) fields(c *coder) {
+func (m *StatusMessage) fields(c *coder) {
 	c.text("name", &m.Name, MaxName)
 	c.volume("uuid", &m.UUID)
 	c.incarnation("incarnation", &m.Incarnation)
@@ -269,9 +269,9 @@ func (k *Chunk) fields(c *coder) {
 	if k.Zero {
 		kind++
 	}
-	c.enum("zero", &kind, 2*uint8(FlawUnchecked)+1)
+	c.enum("zero", &kind, 2*uint8(DefectUnchecked)+1)
 	if !c.enc {
-		k.Zero, k.Flaw = kind%2 == 1, Flaw(kind/2)
+		k.Zero, k.Flaw = kind%2 == 1, Defect(kind/2)
 	}
 	c.enum("codec", (*uint8)(&k.Codec), uint8(record.CodecZstd))
 	c.part("data", &k.Data)
@@ -372,7 +372,7 @@ func (m *Beat) fields(c *coder) { c.clock("every", &m.Every) }
 
 func (m *Hung) fields(c *coder) { c.clock("for", &m.For) }
 
-func (m *Rest) fields(c *coder) {
+func (m *Quiesce) fields(c *coder) {
 	c.epoch("epoch", &m.Epoch)
 	c.clock("offer", &m.Offer)
 	c.seq("last", &m.Last)

@@ -190,7 +190,7 @@ func (v *Verdict) fields(c *coder) {
 func writeHello(w io.Writer, h *Hello) error {
 	c := coder{enc: true}
 	h.fields(&c)
-	if err := sendGreeting(w, helloMagic, &c); err != nil {
+	if err := sendHandshake(w, helloMagic, &c); err != nil {
 		return fmt.Errorf("send hello: %w", err)
 	}
 	return nil
@@ -198,7 +198,7 @@ func writeHello(w io.Writer, h *Hello) error {
 
 func readHello(r io.Reader) (Hello, error) {
 	var h Hello
-	b, err := receiveGreeting(r, helloMagic)
+	b, err := receiveHandshake(r, helloMagic)
 	if err != nil {
 		return h, fmt.Errorf("receive hello: %w", err)
 	}
@@ -220,7 +220,7 @@ func writeVerdict(w io.Writer, version uint16, refusal error) error {
 	}
 	c := coder{enc: true}
 	v.fields(&c)
-	if err := sendGreeting(w, verdictMagic, &c); err != nil {
+	if err := sendHandshake(w, verdictMagic, &c); err != nil {
 		return fmt.Errorf("send verdict: %w", err)
 	}
 	return nil
@@ -228,7 +228,7 @@ func writeVerdict(w io.Writer, version uint16, refusal error) error {
 
 // readVerdict returns nil if the peer accepts and chose the same version.
 func readVerdict(r io.Reader, peer *Hello, version uint16) error {
-	b, err := receiveGreeting(r, verdictMagic)
+	b, err := receiveHandshake(r, verdictMagic)
 	if err != nil {
 		return fmt.Errorf("receive verdict of server %s: %w", peer.Server, err)
 	}
@@ -247,8 +247,8 @@ func readVerdict(r io.Reader, peer *Hello, version uint16) error {
 	return nil
 }
 
-// sendGreeting sends magic, length, c's fields and the sum of all that.
-func sendGreeting(w io.Writer, magic [8]byte, c *coder) error {
+// sendHandshake sends magic, length, c's fields and the sum of all that.
+func sendHandshake(w io.Writer, magic [8]byte, c *coder) error {
 	if c.err == nil && len(c.b) > maxHello {
 		c.fail("greeting", "%d bytes, at most %d are allowed", len(c.b), maxHello)
 	}
@@ -262,8 +262,8 @@ func sendGreeting(w io.Writer, magic [8]byte, c *coder) error {
 	return err
 }
 
-// receiveGreeting returns the bytes between length and sum. Callers ignore trailing fields of later versions.
-func receiveGreeting(r io.Reader, magic [8]byte) ([]byte, error) {
+// receiveHandshake returns the bytes between length and sum. Callers ignore trailing fields of later versions.
+func receiveHandshake(r io.Reader, magic [8]byte) ([]byte, error) {
 	b := make([]byte, 12, 128)
 	if n, err := io.ReadFull(r, b); err != nil {
 		if n > 0 && [8]byte(b[:8]) != magic {

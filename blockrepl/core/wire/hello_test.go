@@ -207,7 +207,7 @@ func TestLaterVersionsMayAddToHello(t *testing.T) {
 	b.fields(&c)
 	c.b = append(c.b, "a field of the year 2040"...)
 	var out bytes.Buffer
-	if err := sendGreeting(&out, helloMagic, &c); err != nil {
+	if err := sendHandshake(&out, helloMagic, &c); err != nil {
 		t.Fatal(err)
 	}
 	got, err := readHello(&out)

@@ -13,7 +13,7 @@ type coded interface {
 
 // makers has the function that makes an empty message of each type.
 var makers = [1 << 8]func() coded{
-	TypeGreeting:      empty[Greeting],
+	TypeStatusMessage: empty[StatusMessage],
 	TypePrepare:       empty[Prepare],
 	TypePromise:       empty[Promise],
 	TypeJoin:          empty[Join],
@@ -51,7 +51,7 @@ var makers = [1 << 8]func() coded{
 	TypeAllowance:     empty[Allowance],
 	TypeQuiet:         empty[Quiet],
 	TypeBeat:          empty[Beat],
-	TypeRest:          empty[Rest],
+	TypeQuiesce:       empty[Quiesce],
 	TypeHung:          empty[Hung],
 }
 
@@ -65,8 +65,14 @@ func newMessage(t Type) coded {
 	return makers[t]()
 }
 
+// releasedNames has the names that release 0.4.0 gave to two messages. Errors and golden files keep these names.
+var releasedNames = map[Type]string{TypeStatusMessage: "Greeting", TypeQuiesce: "Rest"}
+
 // String returns the message's name.
 func (t Type) String() string {
+	if name, ok := releasedNames[t]; ok {
+		return name
+	}
 	if m := newMessage(t); m != nil {
 		return fmt.Sprintf("%T", m)[len("*wire."):]
 	}

@@ -56,9 +56,9 @@ const (
 	RoleFailed    Role = 4 // its disk or journal failed; acknowledges nothing
 )
 
-// Greeting describes a server's copy of a volume. It is the first message on a link and is sent again after
+// StatusMessage describes a server's copy of a volume. It is the first message on a link and is sent again after
 // relevant changes.
-type Greeting struct {
+type StatusMessage struct {
 	Name        string
 	UUID        record.VolumeID // zero: blank
 	Incarnation record.Incarnation
@@ -93,7 +93,7 @@ type Promise struct {
 	Epoch    record.Epoch
 	OK       bool
 	Reason   string // when refused
-	Greeting Greeting
+	Greeting StatusMessage
 }
 
 // Join makes a slave follow an epoch from the position where the journals agree. The slave quarantines its
@@ -291,16 +291,16 @@ type Chunk struct {
 	Codec  record.Codec // of Data
 	Data   []byte
 	// Flaw makes the chunk a remark on an extent instead of its content. Such chunks come last.
-	Flaw Flaw
+	Flaw Defect
 }
 
-// Flaw is the reason why the source of a resync cannot vouch for an extent.
-type Flaw uint8
+// Defect is the reason why the source of a resync cannot vouch for an extent.
+type Defect uint8
 
 // The flaws. Zero means none.
 const (
-	FlawLost      Flaw = 1 // no copy has the content
-	FlawUnchecked Flaw = 2 // the content has no sums, or the copies disagree on it
+	DefectLost      Defect = 1 // no copy has the content
+	DefectUnchecked Defect = 2 // the content has no sums, or the copies disagree on it
 )
 
 // ExtentData answers HashQuery with the extents that differ. Each byte is at least as new as the query, and
@@ -432,9 +432,9 @@ type Hung struct {
 	For int64 // how long the journal had completed no batch, in nanoseconds; 0: it works
 }
 
-// Rest suspends an idle volume's own heartbeats. The master offers it, and a member agrees by returning the message.
-// The zero Rest, from any member, ends it.
-type Rest struct {
+// Quiesce suspends an idle volume's own heartbeats. The master offers it, and a member agrees by returning the message.
+// The zero Quiesce, from any member, ends it.
+type Quiesce struct {
 	Epoch record.Epoch
 	Offer int64      // identifies the offer
 	Last  record.Seq // the end of the master's journal

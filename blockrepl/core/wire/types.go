@@ -5,7 +5,7 @@ type Type uint8
 
 // The message types.
 const (
-	TypeGreeting      Type = 1
+	TypeStatusMessage Type = 1
 	TypePrepare       Type = 2
 	TypePromise       Type = 3
 	TypeJoin          Type = 4
@@ -42,12 +42,12 @@ const (
 	TypeAllowance     Type = 35
 	TypeQuiet         Type = 36
 	TypeBeat          Type = 37
-	TypeRest          Type = 38
+	TypeQuiesce       Type = 38
 	TypeBlockQuery    Type = 39
 	TypeHung          Type = 40
 )
 
-func (*Greeting) messageType() Type      { return TypeGreeting }
+func (*StatusMessage) messageType() Type { return TypeStatusMessage }
 func (*Prepare) messageType() Type       { return TypePrepare }
 func (*Promise) messageType() Type       { return TypePromise }
 func (*Join) messageType() Type          { return TypeJoin }
@@ -84,6 +84,6 @@ func (*Scrub) messageType() Type         { return TypeScrub }
 func (*Allowance) messageType() Type     { return TypeAllowance }
 func (*Quiet) messageType() Type         { return TypeQuiet }
 func (*Beat) messageType() Type          { return TypeBeat }
-func (*Rest) messageType() Type          { return TypeRest }
+func (*Quiesce) messageType() Type       { return TypeQuiesce }
 func (*BlockQuery) messageType() Type    { return TypeBlockQuery }
 func (*Hung) messageType() Type          { return TypeHung }

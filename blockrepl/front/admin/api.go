@@ -42,7 +42,7 @@ type Options struct {
 // API is the http.Handler of a server's admin API. It is safe for concurrent use.
 type API struct {
 	server   *server.Server
-	refill   *populate.Service
+	populate *populate.Service
 	restores *restorejob.Service
 	standby  *standby.Service
 	balancer *balance.Balancer
@@ -51,8 +51,8 @@ type API struct {
 	// epochs caches the epoch of each quarantine's first record. Quarantines never change, and each read of a
 	// damaged block costs pebble about 50 ms.
 	epochs sync.Map // quarantine → string
-	// surveys is a semaphore that bounds concurrent cluster surveys.
-	surveys chan struct{}
+	// pollSlots is a semaphore that bounds concurrent cluster surveys.
+	pollSlots chan struct{}
 }
 
 // New returns the API of a server, which need not be started yet. The API also handles commands that peers
@@ -61,7 +61,7 @@ func New(s *server.Server, o Options) *API {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	d := &API{server: s, refill: populate.New(s), restores: restorejob.New(s), opt: o, mux: http.NewServeMux(), surveys: make(chan struct{}, surveysMax)}
+	d := &API{server: s, populate: populate.New(s), restores: restorejob.New(s), opt: o, mux: http.NewServeMux(), pollSlots: make(chan struct{}, pollsMax)}
 	d.balancer, d.standby = d.newBalancer(), standby.New(s, d.resize)
 	d.mux.HandleFunc("GET /v1/status", d.status)
 	d.mux.HandleFunc("GET /v1/report", func(w http.ResponseWriter, r *http.Request) {
@@ -83,7 +83,7 @@ func New(s *server.Server, o Options) *API {
 	command(d, "resize", unlessStandby(d.resize))
 	command(d, "set", d.set)
 	command(d, "bookmark", d.snapshot)
-	command(d, "rollback", unlessStandby(d.refill.RollBack))
+	command(d, "rollback", unlessStandby(d.populate.RollBack))
 	command(d, "verify", d.verify)
 	command(d, "init", unlessStandby(d.init))
 	command(d, "drop", d.drop)

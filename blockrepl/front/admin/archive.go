@@ -20,12 +20,12 @@ import (
 // Goes to: JSON.
 
 func (d *API) archiveCommands() {
-	command(d, "from-archive", unlessStandby(d.refill.FromArchive))
-	command(d, "drill", d.refill.Drill)
+	command(d, "from-archive", unlessStandby(d.populate.FromArchive))
+	command(d, "drill", d.populate.Drill)
 	d.query("current-backup", d.serveCurrentBackup)
 	currentBackupRoute.Serve(d.server.Relay, d.confirmBackup)
 	cluster(d, "plan-restore", func(ctx context.Context, t target, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-		return d.refill.PlanRestore(ctx, t.name, &q)
+		return d.populate.PlanRestore(ctx, t.name, &q)
 	}, nil)
 	look := func(path string, do func(context.Context, archive.Store, archive.Key, *http.Request) (any, error)) {
 		d.mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
@@ -70,7 +70,7 @@ func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *h
 			continue
 		}
 		v := archivedVolume(e, all.History)
-		switch err := survey(ctx, all, &archive.Archive{Store: store, Key: key, Volume: e.Volume}, e, &v); {
+		switch err := addOverview(ctx, all, &archive.Archive{Store: store, Key: key, Volume: e.Volume}, e, &v); {
 		case archive.IsDamage(err):
 			v.Missing = append(v.Missing, err.Error())
 		case err != nil:
@@ -97,8 +97,8 @@ func archivedVolume(e *archive.Entry, history *terms.History) client.ArchiveVolu
 	if o := e.Continues; o != nil {
 		v.Continues = &client.ArchiveOrigin{UUID: o.Volume.String(), Number: uint64(o.Number), Time: o.Time, Successor: o.Successor}
 	}
-	if h := e.Head; h != nil && len(h.Lines) > 0 {
-		v.Began = time.Unix(0, h.Lines[0].From.Time).UTC()
+	if h := e.Manifest; h != nil && len(h.Timelines) > 0 {
+		v.Began = time.Unix(0, h.Timelines[0].From.Time).UTC()
 	}
 	for _, t := range history.Terms(e.Volume) {
 		term := client.ArchiveTerm{Name: t.Name, How: string(t.How), From: t.From.UTC(), Until: t.Until.UTC()}
@@ -115,8 +115,8 @@ func archivedVolume(e *archive.Entry, history *terms.History) client.ArchiveVolu
 	return v
 }
 
-// survey adds to v what can be restored.
-func survey(ctx context.Context, all *archive.Catalog, a *archive.Archive, e *archive.Entry, v *client.ArchiveVolume) (err error) {
+// addOverview adds to v what can be restored.
+func addOverview(ctx context.Context, all *archive.Catalog, a *archive.Archive, e *archive.Entry, v *client.ArchiveVolume) (err error) {
 	v.Seen, err = all.Seen(ctx, a)
 	if e.Described && v.Seen.Before(e.Written) { // the heartbeats forget a volume a week after its end
 		v.Seen = e.Written
@@ -124,9 +124,9 @@ func survey(ctx context.Context, all *archive.Catalog, a *archive.Archive, e *ar
 	if err != nil || e.Unwritten {
 		return err
 	}
-	s := new(archive.Survey)
-	if e.Head != nil {
-		if s, err = a.Survey(ctx); err != nil {
+	s := new(archive.Overview)
+	if e.Manifest != nil {
+		if s, err = a.Overview(ctx); err != nil {
 			return err
 		}
 	}
@@ -145,7 +145,7 @@ func survey(ctx context.Context, all *archive.Catalog, a *archive.Archive, e *ar
 // data, which a rebuilt cluster is about to restore.
 func (d *API) findArchived(ctx context.Context, store archive.Store, key archive.Key, name string) (*archive.Entry, error) {
 	var own *archive.Entry
-	for _, v := range d.server.Directory().Table().Holders(name) { // this server may have no copy
+	for _, v := range d.server.Directory().Metadata().Holders(name) { // this server may have no copy
 		if !v.Opens(name) {
 			continue
 		}
@@ -177,7 +177,7 @@ func (d *API) verifyArchive(ctx context.Context, store archive.Store, key archiv
 	if err != nil {
 		return nil, err
 	}
-	out := client.ArchiveCheck{Volume: h.Name, Records: c.Parts, Bases: c.Bases, Chunks: c.Chunks, Snapshots: c.Snapshots, ReadBytes: c.Bytes, Damage: []string{}}
+	out := client.ArchiveCheck{Volume: h.Name, Records: c.Segments, Bases: c.Bases, Chunks: c.Chunks, Snapshots: c.Snapshots, ReadBytes: c.Bytes, Damage: []string{}}
 	out.Damage = append(out.Damage, c.Damage...)
 	return out, nil
 }

@@ -44,13 +44,13 @@ func (d *API) confirmBackup(ctx context.Context, _ relay.None) (client.CurrentBa
 	if err != nil {
 		return client.CurrentBackup{}, err
 	}
-	basis, err := v.Confirm(ctx)
+	precondition, err := v.Confirm(ctx)
 	if err != nil {
 		return client.CurrentBackup{}, err
 	}
-	if basis.Epoch.Server != d.server.ID() { // a slave may lack the newest records
+	if precondition.Epoch.Server != d.server.ID() { // a slave may lack the newest records
 		return client.CurrentBackup{}, fmt.Errorf("%w: server %s is no longer the master of %s", replica.ErrRefused, d.server.ID(), v.Name())
 	}
-	number := max(basis.AsOf, v.State().Committed)
+	number := max(precondition.AsOf, v.State().Committed)
 	return client.CurrentBackup{Server: d.server.ID().String(), UUID: v.UUID().String(), Number: uint64(number), Archive: v.Archived()}, nil
 }

@@ -88,7 +88,7 @@ func (d *API) checkUnneeded(ctx context.Context, all *archive.Catalog, a *archiv
 	} else if err != nil {
 		return &archiveError{err}
 	}
-	needs, err := d.refill.Needs(ctx, all, a)
+	needs, err := d.populate.Needs(ctx, all, a)
 	if err != nil {
 		return &archiveError{err}
 	}
@@ -109,13 +109,13 @@ func (d *API) checkUnneeded(ctx context.Context, all *archive.Catalog, a *archiv
 // lastSign returns when the volume's servers last reached the archive. Those of 0.3.0 store no pulse.
 func (d *API) lastSign(ctx context.Context, a *archive.Archive, e *archive.Entry) (time.Time, error) {
 	seen, err := a.Seen(ctx)
-	_, ours := d.server.Directory().Table().Volume(e.Volume)
+	_, ours := d.server.Directory().Metadata().Volume(e.Volume)
 	if archive.IsRefusal(err) && (ours || !e.Removed.IsZero()) { // checkGone needs no sign of life then
 		err = nil
 	}
 	signs := []time.Time{seen, e.Written}
-	if inv, unread := a.Inventory(ctx); unread == nil && len(inv.Head.Lines) > 0 {
-		signs = append(signs, time.Unix(0, inv.Head.End().Time))
+	if inv, unread := a.Inventory(ctx); unread == nil && len(inv.Manifest.Timelines) > 0 {
+		signs = append(signs, time.Unix(0, inv.Manifest.End().Time))
 	} else if !archive.IsDamage(unread) {
 		err = cmp.Or(err, unread)
 	}
@@ -128,8 +128,8 @@ const silentFor = 10 * archive.HeartbeatEvery
 // checkGone returns an error unless the archived volume belonged to cluster, and no server may still be sending it.
 func (d *API) checkGone(ctx context.Context, e *archive.Entry, cluster string) error {
 	p := d.server.Lifecycle().Presence(ctx, e.Name, e.Volume)
-	_, ours := d.server.Directory().Table().Volume(e.Volume)
-	volumes := d.Survey(ctx, "").ClusterVolumes
+	_, ours := d.server.Directory().Metadata().Volume(e.Volume)
+	volumes := d.PollStatus(ctx, "").ClusterVolumes
 	standby := slices.IndexFunc(volumes, func(v client.ClusterVolume) bool {
 		return v.Standby != nil && v.Standby.State == client.StandbyFollowing && v.Standby.SourceUUID == e.Volume.String()
 	})

@@ -34,9 +34,9 @@ type balanceCluster struct {
 // View implements balance.Cluster.
 func (b balanceCluster) View() directory.View { return b.Directory().View() }
 
-// Survey implements balance.Cluster.
-func (b balanceCluster) Survey(ctx context.Context) client.ClusterStatus {
-	return b.api.Survey(ctx, "")
+// PollStatus implements balance.Cluster.
+func (b balanceCluster) PollStatus(ctx context.Context) client.ClusterStatus {
+	return b.api.PollStatus(ctx, "")
 }
 
 // Promote implements balance.Cluster.

@@ -33,7 +33,7 @@ type listQuery struct {
 func (d *API) serveRoutes() {
 	r := d.server.Relay
 	r.SetClassifier(classify)
-	d.refill.Serve()
+	d.populate.Serve()
 	reportRoute.Serve(r, func(ctx context.Context, _ relay.None) (overview.Report, error) {
 		_, report := d.report(ctx, &reportQuery{})
 		return report, nil

@@ -41,7 +41,7 @@ func (d *API) exportCapacity(ctx context.Context, e exporter) {
 	if len(disks) == 0 || !d.exportsCluster() {
 		return
 	}
-	c := d.Survey(ctx, "").Capacity
+	c := d.PollStatus(ctx, "").Capacity
 	e.space("cluster", "the cluster's disks", c.DiskSpace)
 	e.gauge("cluster_largest_volume_bytes", float64(c.LargestBytes), "The largest volume that can be created.")
 	e.gauge("cluster_uncounted", float64(len(c.Uncounted)), "Servers and disks that the cluster's figures omit.")

@@ -19,7 +19,7 @@ import (
 
 // cloneCommands registers the handlers.
 func (d *API) cloneCommands() {
-	createPartial := stepHandler(d, "clone", d.refill.CreatePartial)
+	createPartial := stepHandler(d, "clone", d.populate.CreatePartial)
 	d.mux.HandleFunc("POST /v1/volumes/{name}/clone", func(w http.ResponseWriter, r *http.Request) {
 		// A forwarded answer is buffered, and could show no progress.
 		if q := r.URL.Query(); q.Has("wait") && !q.Has(relay.Passed) {
@@ -37,7 +37,7 @@ func (d *API) cloneCommands() {
 		d.named(w, r)
 	})
 	d.query("restored", serveRestored)
-	d.mux.HandleFunc("POST /v1/volumes/{name}/fill", stepHandler(d, "fill", d.refill.Fill))
+	d.mux.HandleFunc("POST /v1/volumes/{name}/fill", stepHandler(d, "fill", d.populate.Fill))
 }
 
 // stepHandler runs a step here, or forwards it to a server with the volume.
@@ -61,7 +61,7 @@ func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 	}
 	t := targetOf(r)
 	from := populate.CloneSource{Name: t.name, ID: t.id, Server: r.PathValue("server"), Replace: r.URL.Query().Has("replace")}
-	report, err := d.refill.Clone(r.Context(), from, q, func(report client.CloneReport, work client.WorkStatus) {
+	report, err := d.populate.Clone(r.Context(), from, q, func(report client.CloneReport, work client.WorkStatus) {
 		answer(w, client.CloneUpdate{CloneReport: report, Work: &work})
 		_ = http.NewResponseController(w).Flush() // if the client has gone, the context ends
 	})

@@ -122,8 +122,8 @@ func (d *API) member(ctx context.Context, v *volume.Volume, q client.MemberReque
 			return replica.SetMember{ID: n, Server: id, Role: role, DryRun: dryRun, OneCopy: q.Yes}
 		})
 	}
-	var booking overcommit.Booking
-	defer func() { booking.End(ctx, err) }()
+	var reservation overcommit.Reservation
+	defer func() { reservation.End(ctx, err) }()
 	if role != 0 {
 		if err := d.server.CheckReach(id); err != nil {
 			return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
@@ -131,7 +131,7 @@ func (d *API) member(ctx context.Context, v *volume.Volume, q client.MemberReque
 		if err := d.checkNewMember(ctx, v, id); err != nil {
 			return out, err
 		}
-		if booking, err = d.server.Storage().BookForMember(ctx, v, id, role, q.DryRun); err != nil {
+		if reservation, err = d.server.Storage().ReserveForMember(ctx, v, id, role, q.DryRun); err != nil {
 			return out, err
 		}
 		if !q.DryRun {
@@ -160,7 +160,7 @@ func (d *API) member(ctx context.Context, v *volume.Volume, q client.MemberReque
 	if needsYes || slices.ContainsFunc(res.Why, func(r health.Reason) bool { return r.Why == health.WhyNeedsYes }) {
 		out.Needs = "--yes"
 	}
-	for _, warning := range []string{warning, loss, booking.Warning} {
+	for _, warning := range []string{warning, loss, reservation.Warning} {
 		if warning != "" {
 			out.Note += "; warning: " + warning
 		}
@@ -177,26 +177,26 @@ func (d *API) resize(ctx context.Context, v *volume.Volume, q client.ResizeReque
 	if q.DryRun {
 		return d.planResize(ctx, v, q)
 	}
-	out, booking, err := d.mayResize(ctx, v, q)
+	out, reservation, err := d.mayResize(ctx, v, q)
 	if err != nil {
 		return out, err
 	}
 	_, err = v.Command(ctx, func(id uint64) replica.Event { return replica.Resize{ID: id, Size: q.SizeBytes} })
-	booking.End(ctx, err)
+	reservation.End(ctx, err)
 	return out, err
 }
 
 // mayResize asks all servers and fails if one cannot grow to size. If that is only in doubt, a flag turns the
 // error into a warning. An absent member is only a warning. The caller ends the booking.
-func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRequest) (out client.ResizeReport, booking overcommit.Booking, err error) {
+func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRequest) (out client.ResizeReport, reservation overcommit.Reservation, err error) {
 	size := q.SizeBytes
 	out = client.ResizeReport{Volume: v.Name(), SizeBytes: size}
 	if size <= v.State().Size {
-		return out, booking, nil // the state machine answers requests that do not grow the volume
+		return out, reservation, nil // the state machine answers requests that do not grow the volume
 	}
 	answers, err := v.AskSize(ctx, size)
 	if err != nil {
-		return out, booking, err
+		return out, reservation, err
 	}
 	var never, perhaps, absent []string
 	var flags []string // that q lacks to override the doubts
@@ -224,15 +224,15 @@ func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRe
 	doubts := strings.Join(perhaps, "; ")
 	switch {
 	case len(never) > 0:
-		return out, booking, fmt.Errorf("%w: not every server can have %d bytes, or be asked whether it can: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; "))
+		return out, reservation, fmt.Errorf("%w: not every server can have %d bytes, or be asked whether it can: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; "))
 	case len(flags) > 0 && !q.Force:
-		return out, booking, fmt.Errorf("%w: %s; a copy that cannot grow fails, and a volume can never shrink again; add %s if all of them will have space for %d bytes",
+		return out, reservation, fmt.Errorf("%w: %s; a copy that cannot grow fails, and a volume can never shrink again; add %s if all of them will have space for %d bytes",
 			replica.ErrRefused, doubts, strings.Join(slices.Compact(slices.Sorted(slices.Values(flags))), " "), size)
 	}
 	out.Warning = strings.Join(append(perhaps, absent...), "; ")
-	booking, err = d.server.Storage().BookForSize(ctx, v, size, present, q.DryRun)
-	out.Overpromised = booking.Warning
-	return out, booking, err
+	reservation, err = d.server.Storage().ReserveForSize(ctx, v, size, present, q.DryRun)
+	out.Overpromised = reservation.Warning
+	return out, reservation, err
 }
 
 func (d *API) init(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.InitReport, error) {

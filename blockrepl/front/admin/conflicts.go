@@ -14,7 +14,7 @@ import (
 
 // markConflicts goes by the directory, and by the reports for the volumes that it does not list.
 func (d *API) markConflicts(s *client.ClusterStatus) {
-	table := d.server.Directory().Table()
+	metadata := d.server.Directory().Metadata()
 	holders := map[string][]record.VolumeID{}
 	namesOf := make([][]string, len(s.ClusterVolumes))
 	for i := range s.ClusterVolumes {
@@ -22,7 +22,7 @@ func (d *API) markConflicts(s *client.ClusterStatus) {
 		if id.UnmarshalText([]byte(s.ClusterVolumes[i].UUID)) != nil || id.IsZero() {
 			continue
 		}
-		v, listed := table.Volume(id)
+		v, listed := metadata.Volume(id)
 		if !listed {
 			v.ID, v.Name, v.State = id, s.ClusterVolumes[i].Name, directory.Living
 		}
@@ -31,7 +31,7 @@ func (d *API) markConflicts(s *client.ClusterStatus) {
 				continue
 			}
 			namesOf[i] = append(namesOf[i], name)
-			for _, h := range append(table.Holders(name), v) { // the survey lacks the volumes behind links without TLS
+			for _, h := range append(metadata.Holders(name), v) { // the survey lacks the volumes behind links without TLS
 				if h.Opens(name) && !slices.Contains(holders[name], h.ID) {
 					holders[name] = append(holders[name], h.ID)
 				}

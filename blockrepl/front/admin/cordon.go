@@ -29,15 +29,15 @@ func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.Cord
 	var check func() error
 	var outages []overview.Outage
 	if q.MaintenanceSeconds > 0 && !q.All {
-		survey, reports := d.survey(ctx, d.wholeCluster(""))
+		poll, reports := d.poll(ctx, d.wholeCluster(""))
 		check = func() error {
-			d.addCordons(survey.Servers)
-			d.dropFinishedMaintenances(survey.Servers, reports)
-			outages = overview.Outages(&survey, q.Servers)
+			d.addCordons(poll.Servers)
+			d.dropFinishedMaintenances(poll.Servers, reports)
+			outages = overview.Outages(&poll, q.Servers)
 			if len(outages) == 0 || q.AcceptOutage {
 				return nil
 			}
-			return refuseOutages(&survey, q.Servers, outages)
+			return refuseOutages(&poll, q.Servers, outages)
 		}
 	}
 	r, err = d.server.Membership().Cordon(ctx, q, d.server.Wall(), check)
@@ -87,14 +87,14 @@ func namesOfOutages(outages []overview.Outage) (names []string) {
 }
 
 // refuseOutages explains the first outage, and how to avoid it.
-func refuseOutages(survey *client.ClusterStatus, leaving []string, outages []overview.Outage) error {
+func refuseOutages(poll *client.ClusterStatus, leaving []string, outages []overview.Outage) error {
 	first := outages[0]
 	text := fmt.Sprintf("volume %s would stop without %s, because %s", first.Volume, strings.Join(leaving, " and "), first.Why)
 	if len(outages) > 1 {
 		text += "; these volumes would stop too: " + units.Some(namesOfOutages(outages[1:]), 10)
 	}
 	var steps []string
-	for _, s := range survey.Servers {
+	for _, s := range poll.Servers {
 		if slices.Contains(first.Missing, s.Server) && !s.Runs() {
 			steps = append(steps, "start "+s.Server)
 		}
@@ -102,7 +102,7 @@ func refuseOutages(survey *client.ClusterStatus, leaving []string, outages []ove
 			steps = append(steps, fmt.Sprintf("end the maintenance of %s with `blockrepl server uncordon %[1]s`", s.Server))
 		}
 	}
-	if survey.ClusterVolume(first.Volume).State != client.StateHealthy {
+	if poll.ClusterVolume(first.Volume).State != client.StateHealthy {
 		steps = append(steps, "wait until `blockrepl status` is healthy")
 	}
 	if len(steps) > 0 {
@@ -128,7 +128,7 @@ func (d *API) addCordons(servers []client.ServerStatus) {
 
 // shortfall returns the warning for a new volume with that many members, if only cordons keep it from having three.
 func (d *API) shortfall(name string, q *client.CreateRequest, members int) string {
-	for _, e := range d.server.Directory().Table().Servers() {
+	for _, e := range d.server.Directory().Metadata().Servers() {
 		if members == 2 && len(q.Servers) == 0 && e.Cordon.Lasting && !e.Door {
 			return fmt.Sprintf("%s is cordoned, so %s has two copies and no witness, and does not fail over by itself; "+
 				"for a third vote: blockrepl volume member add %[2]s %[1]s --witness, then: blockrepl volume set %[2]s on_degraded=majority", e.ID, name)
@@ -139,7 +139,7 @@ func (d *API) shortfall(name string, q *client.CreateRequest, members int) strin
 
 func (d *API) exportCordons(out exporter) {
 	now := d.server.Wall()
-	for _, e := range d.server.Directory().Table().Servers() {
+	for _, e := range d.server.Directory().Metadata().Servers() {
 		c := membership.CordonAt(e, now)
 		if c.Closed() || e.ID == d.server.ID() {
 			out := out.with("server", e.ID.String())

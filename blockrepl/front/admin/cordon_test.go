@@ -13,14 +13,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
-func surveyAt(c *servertest.Cluster, i int) client.ClusterStatus {
+func pollAt(c *servertest.Cluster, i int) client.ClusterStatus {
 	st, err := c.Operator(i).ClusterStatus(c.T.Context(), "")
 	c.Must(nil, err)
 	return st
 }
 
 func membersOf(c *servertest.Cluster, i int, volume string) (ids string) {
-	st := surveyAt(c, i)
+	st := pollAt(c, i)
 	for _, m := range st.ClusterVolume(volume).Roster {
 		ids += m.Server
 	}
@@ -77,7 +77,7 @@ func TestMaintenanceMovesMastersAndHoldsHealingAcrossRestarts(t *testing.T) {
 		c.Start(0, 1, 2, 3)
 		c.AwaitLinks(0, 1, 2, 3)
 		ctx := t.Context()
-		master := func(volume string) string { return new(surveyAt(c, 0)).ClusterVolume(volume).Master }
+		master := func(volume string) string { return new(pollAt(c, 0)).ClusterVolume(volume).Master }
 		c.Must(c.Operator(0).Create(ctx, "v", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"c", "a", "b"}, HealAfterSeconds: new(int64(10))}))
 		c.Must(c.Operator(0).Create(ctx, "alone", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"c"}}))
 		c.Must(c.Operator(0).Cordon(ctx, client.CordonRequest{All: true, MaintenanceSeconds: 60}))
@@ -98,7 +98,7 @@ func TestMaintenanceMovesMastersAndHoldsHealingAcrossRestarts(t *testing.T) {
 		}
 		c.Start(0, 1, 3)
 		time.Sleep(170 * time.Second)
-		st, end := surveyAt(c, 3), r.Servers[0].MaintenanceUntil
+		st, end := pollAt(c, 3), r.Servers[0].MaintenanceUntil
 		if i := slices.IndexFunc(st.Servers, func(s client.ServerStatus) bool { return s.InMaintenance() }); i < 0 || st.Servers[i].Server != "c" || !st.Servers[i].MaintenanceUntil.Equal(end) {
 			t.Errorf("the status lacks the end %v: %+v", end, st.Servers)
 		}
@@ -163,7 +163,7 @@ func TestConcurrentMaintenancesDoNotStopAVolume(t *testing.T) {
 				})
 			}
 			commands.Wait()
-			for i, s := range surveyAt(c, 0).Servers {
+			for i, s := range pollAt(c, 0).Servers {
 				if s.InMaintenance() != granted[i] || granted[1] && granted[2] {
 					t.Fatalf("round %d: granted %v, and %s is %q", round, granted, s.Server, s.Cordon.Text())
 				}

@@ -18,7 +18,7 @@ func serveDiff(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	if err != nil || q.Get("from") == "" {
 		return fmt.Errorf("%w: want the parameters from (a snapshot) and off (an offset in bytes)", server.ErrBadRequest)
 	}
-	report, err := v.Timeline().Diff(r.Context(), q.Get("from"), q.Get("to"), off)
+	report, err := v.PointInTime().Diff(r.Context(), q.Get("from"), q.Get("to"), off)
 	if err != nil {
 		return err
 	}

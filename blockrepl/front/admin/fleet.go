@@ -31,7 +31,7 @@ func (d *API) fleetCommands() {
 	fleetCommand(d, "heal", (*heal.Healer).Heal)
 	fleetCommand(d, "level", func(h *heal.Healer, ctx context.Context, q client.LevelRequest) (client.MoveReport, error) {
 		attached := map[[2]string]bool{}
-		for _, v := range d.Survey(ctx, "").ClusterVolumes {
+		for _, v := range d.PollStatus(ctx, "").ClusterVolumes {
 			for _, s := range v.Served {
 				attached[[2]string{v.Name, s.Server}] = s.Clients > 0
 			}

@@ -12,13 +12,13 @@ const (
 	// othersWait bounds how long the list of volumes waits for other servers.
 	othersWait = 2 * time.Second
 	// reportWait bounds how long a report waits for the local volumes; a slower volume is reported as failed.
-	// surveyWait bounds the wait for the peers' reports; a slower peer is reported as not answering.
+	// pollWait bounds the wait for the peers' reports; a slower peer is reported as not answering.
 	reportWait = time.Second
-	surveyWait = 1500 * time.Millisecond
+	pollWait   = 1500 * time.Millisecond
 	// namesListedMax bounds the volumes that an error names. A client reads only 64 KiB of an error.
 	namesListedMax = 20
-	// surveysMax bounds the surveys of the cluster that are under way at once; more wait.
-	surveysMax = 4
+	// pollsMax bounds the surveys of the cluster that are under way at once; more wait.
+	pollsMax = 4
 )
 
 // Bounds of the HTTP servers.

@@ -49,7 +49,7 @@ func (d *API) list(ctx context.Context, here bool) client.VolumeList {
 }
 
 func (d *API) listPage(ctx context.Context, q *pageQuery) client.VolumeList {
-	s := selectPage(d.server.Directory().Table(), q)
+	s := selectPage(d.server.Directory().Metadata(), q)
 	list, silent := d.listFrom(ctx, &s, roster.Without(d.server.Linked(), q.silent...))
 	list.Next = nextPage(&s, append(silent, q.silent...))
 	return list
@@ -57,7 +57,7 @@ func (d *API) listPage(ctx context.Context, q *pageQuery) client.VolumeList {
 
 // listNamed asks the members of the volumes. If those do not account for every volume, it asks all servers.
 func (d *API) listNamed(ctx context.Context, keys []string) (list client.VolumeList) {
-	s, members, known := selectNamed(d.server.Directory().Table(), keys)
+	s, members, known := selectNamed(d.server.Directory().Metadata(), keys)
 	var silent []record.ServerID
 	if known {
 		list, silent = d.listFrom(ctx, &s, d.othersAmong(members))
@@ -90,7 +90,7 @@ func listsAll(list *client.VolumeList, keys []string) bool {
 // listFrom merges the lines of this server and of the peers. silent lists the peers that have not answered in time.
 func (d *API) listFrom(ctx context.Context, s *selection, peers []record.ServerID) (list client.VolumeList, silent []record.ServerID) {
 	dir := d.server.Directory()
-	before := dir.Table()
+	before := dir.Metadata()
 	list = d.volumeList(ctx, s)
 	var theirs []client.VolumeLine
 	for _, r := range relay.AskAll(ctx, peers, func(ctx context.Context, to record.ServerID) (client.VolumeList, error) { return d.askList(ctx, to, s) }) {

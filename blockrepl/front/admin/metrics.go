@@ -95,7 +95,7 @@ func timestamp(t time.Time) float64 { return float64(max(0, t.Unix())) }
 
 func (d *API) exportServer(e exporter, st *client.Status) {
 	use, snapshots := d.server.Usage(), d.server.Storage().SnapshotSpace()
-	e.gauge("lost_volumes", float64(len(membership.Lost(d.server.Directory().Table())[d.server.ID()])), "Volumes that this server held before it came back empty, and still lacks.")
+	e.gauge("lost_volumes", float64(len(membership.Lost(d.server.Directory().Metadata())[d.server.ID()])), "Volumes that this server held before it came back empty, and still lacks.")
 	e.gauge("standbys_missing", float64(len(st.MissingStandbys)), "Volumes of the followed archives that have no standby in this cluster.")
 	e.gauge("bookmarks_bytes", float64(snapshots.Named), "Old contents that the named snapshots of all volumes take.")
 	e.gauge("bookmarks_at_risk", truth(snapshots.AtRisk()), "1 if the journal's disk has little space left for named snapshots.")

@@ -94,7 +94,7 @@ func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (o
 		out = option.Report(new(change.Applied(status.Config.Roster))) // a dry run has changed nothing
 	}
 	out.Volume, out.HistorySeconds = v.Name(), q.HistorySeconds
-	if h := v.Timeline().History(); h != nil && history == nil {
+	if h := v.PointInTime().History(); h != nil && history == nil {
 		out.HistorySeconds = &h.WantedSeconds
 	}
 	return out, nil
@@ -102,7 +102,7 @@ func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (o
 
 // setHistory sets the history's length. The one that the volume was created with then no longer counts.
 func setHistory(ctx context.Context, v *volume.Volume, length time.Duration) error {
-	if err := v.Timeline().SetHistory(ctx, length); err != nil {
+	if err := v.PointInTime().SetHistory(ctx, length); err != nil {
 		return err
 	}
 	if st := v.State(); st.Roster.Settings.Get(roster.KeyHistory) != "" {

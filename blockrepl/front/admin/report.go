@@ -198,7 +198,7 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 		st.Peers[i].Link, st.Peers[i].LinkFlaps = d.server.Host().Links.Status(p.Server)
 		st.Peers[i].LagSeconds = v.Lag(p, &status).Seconds()
 	}
-	st.History, st.LogicalVolume = v.Timeline().History(), v.LogicalVolume()
+	st.History, st.LogicalVolume = v.PointInTime().History(), v.LogicalVolume()
 	if log := v.Journal(); log != nil {
 		st.JournalBytes = log.Bytes()
 		st.FirstKept = uint64(log.First())

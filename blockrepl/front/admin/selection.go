@@ -17,7 +17,7 @@ import (
 )
 
 // Comes from: a request for some volumes, or for a page of the list. Does: finds in the directory which volumes that
-// means, and which servers have them. Goes to: survey.go and list.go, here and on those servers.
+// means, and which servers have them. Goes to: poll.go and list.go, here and on those servers.
 
 // selection says which volumes a server reports. The zero value selects all.
 type selection struct {
@@ -56,7 +56,7 @@ func (s *selection) has(name, uuid string) bool { return s.onPage(uuid) && s.mat
 
 // hasLine is has for a server's line. A copy that has failed or is blank may not know its uuid, so it goes on the page of
 // the volume that has its name.
-func (s *selection) hasLine(t *directory.Table, l *client.VolumeLine) bool {
+func (s *selection) hasLine(t *directory.Metadata, l *client.VolumeLine) bool {
 	uuid := l.UUID
 	if l.Master == "" {
 		_, listed := t.Volume(parseUUID(uuid))
@@ -76,7 +76,7 @@ func parseUUID(text string) (id record.VolumeID) {
 }
 
 // entriesOf returns the directory's volumes with a name or a uuid.
-func entriesOf(t *directory.Table, key string) []directory.Volume {
+func entriesOf(t *directory.Metadata, key string) []directory.Volume {
 	list := t.Holders(key)
 	if v, listed := t.Volume(parseUUID(key)); listed {
 		list = append(list, v)
@@ -85,7 +85,7 @@ func entriesOf(t *directory.Table, key string) []directory.Volume {
 }
 
 // living returns the selected volumes that the directory calls living.
-func (s *selection) living(t *directory.Table) (list []directory.Volume) {
+func (s *selection) living(t *directory.Metadata) (list []directory.Volume) {
 	if s.Only {
 		for _, key := range s.Keys { // they include the uuids of the volumes that have the names
 			if v, _ := t.Volume(parseUUID(key)); v.State == directory.Living && key == v.ID.String() {
@@ -109,7 +109,7 @@ func parseKeys(parameters url.Values) ([]string, error) {
 // selectNamed selects volumes by their names and uuids, and returns their members. Each volume is selected by both,
 // because a member may have missed a rename, or may not know the uuid yet. known is false if other servers may have
 // one of the volumes: the directory lacks it, or a forced promotion may have split it.
-func selectNamed(t *directory.Table, keys []string) (s selection, members []record.ServerID, known bool) {
+func selectNamed(t *directory.Metadata, keys []string) (s selection, members []record.ServerID, known bool) {
 	s = selection{Only: true, Keys: slices.Clone(keys)}
 	known = true
 	for _, key := range keys {
@@ -181,7 +181,7 @@ func nextPage(s *selection, silent []record.ServerID) string {
 
 // selectPage selects a range of uuids in which the directory has q.limit matching volumes. The last page has no upper
 // bound, so the pages also cover the volumes that the directory lacks.
-func selectPage(t *directory.Table, q *pageQuery) selection {
+func selectPage(t *directory.Metadata, q *pageQuery) selection {
 	s := selection{Name: q.name}
 	if !q.after.IsZero() {
 		s.After = q.after.String()

@@ -28,7 +28,7 @@ func (d *API) serverCommands() {
 
 func (d *API) membership() client.Membership {
 	out := client.Membership{Linked: []string{}, Unlinked: []string{}, Retired: []string{}}
-	for _, e := range d.server.Directory().Table().Servers() {
+	for _, e := range d.server.Directory().Metadata().Servers() {
 		list := &out.Unlinked
 		if e.State == directory.Retired {
 			list = &out.Retired
@@ -63,10 +63,10 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	defer release()
 	ctx, cancel := context.WithTimeout(ctx, directory.ClaimKept)
 	defer cancel()
-	survey := d.Survey(ctx, "")
-	lost, err := needed(&survey, id, acceptLoss)
+	poll := d.PollStatus(ctx, "")
+	lost, err := needed(&poll, id, acceptLoss)
 	if err == nil && !noMajority {
-		err = checkNoneHidden(&survey, id, d.mayHide)
+		err = checkNoneHidden(&poll, id, d.mayHide)
 	}
 	if err != nil {
 		return "", err
@@ -85,7 +85,7 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	if len(lost) > 0 {
 		warnings = append(warnings, "these volumes stay unreachable until you remove them: "+strings.Join(lost, ", "))
 	}
-	if e, listed := d.server.Directory().Table().Server(id); q.DryRun && (!listed || e.State == directory.Retired) {
+	if e, listed := d.server.Directory().Metadata().Server(id); q.DryRun && (!listed || e.State == directory.Retired) {
 		return "", fmt.Errorf("%w: no server %s in the cluster", relay.ErrNotFound, id)
 	} else if !q.DryRun {
 		err = d.server.Membership().Retire(ctx, id, noMajority)

@@ -32,37 +32,37 @@ func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkR
 		return out, err
 	}
 	for try := 1; ; try++ {
-		basis, err := v.Confirm(ctx)
+		precondition, err := v.Confirm(ctx)
 		if err != nil {
 			return client.BookmarkReport{}, err
 		}
-		out, err = d.snapshotOn(ctx, v, q, basis)
+		out, err = d.snapshotOn(ctx, v, q, precondition)
 		unchanged := errors.Is(err, replica.ErrRefused) && client.IsRefusal(err)
-		if !unchanged || v.State().Epoch == basis.Epoch || try == snapshotTries {
+		if !unchanged || v.State().Epoch == precondition.Epoch || try == snapshotTries {
 			return out, err
 		}
 	}
 }
 
 // snapshotOn checks q against the state at basis, and commits its record.
-func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.BookmarkRequest, basis writers.Basis) (out client.BookmarkReport, err error) {
+func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.BookmarkRequest, precondition writers.Precondition) (out client.BookmarkReport, err error) {
 	if err := v.CheckNoRollback(); err != nil {
 		return out, err // the content is inconsistent, and any snapshot may be needed to recover
 	}
-	if err := v.CheckWhole(); err != nil && !q.Remove && !q.Existing {
+	if err := v.CheckConsistent(); err != nil && !q.Remove && !q.Existing {
 		return out, err
 	}
-	list := v.Timeline().AllSnapshots(ctx)
+	list := v.PointInTime().AllSnapshots(ctx)
 	list = pointintime.WithMissing(list)
 	there := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == q.Name })
-	mirrored := slices.ContainsFunc(v.Timeline().Snapshots(), func(b snapshot.Snapshot) bool { return b.Name == q.Name && standby.IsCopy(v.Standby(), b) })
+	mirrored := slices.ContainsFunc(v.PointInTime().Snapshots(), func(b snapshot.Snapshot) bool { return b.Name == q.Name && standby.IsCopy(v.Standby(), b) })
 	switch {
 	case (q.Remove || q.Existing) && there < 0:
 		return out, fmt.Errorf("%w: volume %s has no snapshot %q", server.ErrNotFound, v.Name(), q.Name)
 	case (q.Remove || q.Existing) && mirrored:
 		return out, fmt.Errorf("%w: volume %s is a standby, and snapshot %s follows its source's snapshot; change the snapshot at the source, or clone the snapshot to keep it", replica.ErrRefused, v.Name(), q.Name)
 	case q.Existing:
-		return changeHold(ctx, v, q, list.Bookmarks[there], basis)
+		return changeHold(ctx, v, q, list.Bookmarks[there], precondition)
 	case q.UnlessHeld && list.Bookmarks[there].Held:
 		return out, heldError(v, q.Name)
 	case !q.Remove && there >= 0 && (mirrored || list.Bookmarks[there].Held): // its removal would be refused
@@ -84,7 +84,7 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 		return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
 	}
 	order := writers.Snapshot{Name: q.Name, Keep: time.Duration(q.KeepSeconds) * time.Second, Remove: q.Remove, UnlessHeld: q.UnlessHeld, Hold: q.Hold}
-	if err := v.CommitChecked(ctx, order, basis.For(q.Name)); err != nil {
+	if err := v.CommitChecked(ctx, order, precondition.For(q.Name)); err != nil {
 		return out, err
 	}
 	out.Volume = v.Name()
@@ -95,7 +95,7 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 		}
 		return out, nil
 	}
-	list = v.Timeline().AllSnapshots(ctx)
+	list = v.PointInTime().AllSnapshots(ctx)
 	for _, b := range list.Bookmarks {
 		if b.Name == q.Name {
 			out.Bookmark = b
@@ -105,7 +105,7 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 	if len(list.Silent) > 0 {
 		return out, fmt.Errorf("%w: no server that answers could keep snapshot %q, but another may have it; to find out, once all answer: blockrepl snapshot list %s", replica.ErrUnknown, q.Name, v.Name())
 	}
-	if err := v.Timeline().CommitSnapshot(ctx, writers.Snapshot{Name: q.Name, Remove: true}); err != nil {
+	if err := v.PointInTime().CommitSnapshot(ctx, writers.Snapshot{Name: q.Name, Remove: true}); err != nil {
 		return out, fmt.Errorf("%w: no server could keep snapshot %q, and it may be listed as lost: %w", replica.ErrIncomplete, q.Name, err)
 	}
 	return out, fmt.Errorf("%w: no server could keep snapshot %q: see `blockrepl events %s`", replica.ErrRefused, q.Name, v.Name())
@@ -113,7 +113,7 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 
 // isHeld reports whether a server lists b as held.
 func isHeld(ctx context.Context, v *volume.Volume, b client.Bookmark) bool {
-	list := v.Timeline().AllSnapshots(ctx)
+	list := v.PointInTime().AllSnapshots(ctx)
 	return slices.ContainsFunc(pointintime.WithMissing(list).Bookmarks, func(o client.Bookmark) bool { return o.Seq == b.Seq && o.Held })
 }
 
@@ -125,12 +125,12 @@ func heldError(v *volume.Volume, name string) error {
 }
 
 // changeHold holds or releases b.
-func changeHold(ctx context.Context, v *volume.Volume, q client.BookmarkRequest, b client.Bookmark, basis writers.Basis) (out client.BookmarkReport, err error) {
+func changeHold(ctx context.Context, v *volume.Volume, q client.BookmarkRequest, b client.Bookmark, precondition writers.Precondition) (out client.BookmarkReport, err error) {
 	if !q.Hold && snapshot.AlwaysHeld(b.Name) {
 		return out, heldError(v, b.Name)
 	}
 	if !q.DryRun {
-		err = v.CommitChecked(ctx, writers.ChangeHold(b.Name, q.Hold), basis.For(b.Name))
+		err = v.CommitChecked(ctx, writers.ChangeHold(b.Name, q.Hold), precondition.For(b.Name))
 	}
 	if err == nil && q.Hold && !q.DryRun && !isHeld(ctx, v, b) {
 		return out, fmt.Errorf("%w: snapshot %s of %s was removed before it could be held", server.ErrNotFound, b.Name, v.Name())
@@ -160,12 +160,12 @@ func checkSnapshot(q client.BookmarkRequest) error {
 const keepMax = 100 * 365 * 24 * time.Hour
 
 func serveSnapshots(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
-	at, err := v.Timeline().ParseMoment(r.URL.Query().Get("at"))
+	at, err := v.PointInTime().ParseMoment(r.URL.Query().Get("at"))
 	if err != nil {
 		return err
 	}
-	list := v.Timeline().SnapshotsAt(r.Context(), at)
-	list.Stale = v.Timeline().IsStale(r.Context(), &list)
+	list := v.PointInTime().SnapshotsAt(r.Context(), at)
+	list.Stale = v.PointInTime().IsStale(r.Context(), &list)
 	answer(w, pointintime.WithMissing(list))
 	return nil
 }

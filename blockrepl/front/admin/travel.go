@@ -39,7 +39,7 @@ func checkSnapshots(ctx context.Context, v *volume.Volume, id record.ServerID, r
 	if err != nil || !status.Serving || !member || id == status.Self || m.Role == roster.Witness || role != 0 && role != roster.Witness {
 		return "", err
 	}
-	switch lost, held, sure := v.Courier().LostWithout(ctx, id); {
+	switch lost, held, sure := v.SnapshotTransfer().LostWithout(ctx, id); {
 	case lost == "":
 		return "", nil
 	case !sure:

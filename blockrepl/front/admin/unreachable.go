@@ -16,8 +16,8 @@ import (
 
 // living returns the selected volumes that have been living since the directory was before. One that was created or removed
 // meanwhile may rightly be missing from the servers' answers.
-func (d *API) living(before *directory.Table, s *selection) (list []overview.Known) {
-	for _, v := range s.living(d.server.Directory().Table()) {
+func (d *API) living(before *directory.Metadata, s *selection) (list []overview.Known) {
+	for _, v := range s.living(d.server.Directory().Metadata()) {
 		if was, _ := before.Volume(v.ID); was.State != directory.Living {
 			continue
 		}
@@ -34,12 +34,12 @@ func (d *API) living(before *directory.Table, s *selection) (list []overview.Kno
 }
 
 // addAbsences completes a survey that began when the directory was before.
-func (d *API) addAbsences(s *client.ClusterStatus, before *directory.Table, q *reportQuery) {
+func (d *API) addAbsences(s *client.ClusterStatus, before *directory.Metadata, q *reportQuery) {
 	overview.AddUnreachable(s, d.living(before, &q.Volumes))
 	if q.Brief {
 		return
 	}
-	lost := membership.Lost(d.server.Directory().Table())
+	lost := membership.Lost(d.server.Directory().Metadata())
 	for i := range s.Servers {
 		if id, err := record.ParseServerID(s.Servers[i].Server); err == nil {
 			overview.CameBackEmpty(&s.Servers[i], lost[id])
@@ -49,7 +49,7 @@ func (d *API) addAbsences(s *client.ClusterStatus, before *directory.Table, q *r
 }
 
 // addUnreachable is the same for a list of volumes.
-func (d *API) addUnreachable(list *client.VolumeList, before *directory.Table, s *selection) {
+func (d *API) addUnreachable(list *client.VolumeList, before *directory.Metadata, s *selection) {
 	listed := map[string]bool{}
 	for _, v := range list.Volumes {
 		listed[v.UUID] = true
@@ -78,7 +78,7 @@ func (d *API) notAsked(m client.MemberStatus) bool {
 
 // outOfReach returns the names of the volumes that neither this server nor a linked one has. It asks nobody.
 func (d *API) outOfReach() map[string]bool {
-	t := d.server.Directory().Table()
+	t := d.server.Directory().Metadata()
 	has := func(m directory.Seat) bool {
 		e, _ := t.Server(m.ID)
 		return d.server.Directory().Sees(m.ID).Linked() && !membership.Lacks(m, e.Incarnation)

@@ -55,8 +55,8 @@ func (d *API) verifyElsewhere(w http.ResponseWriter, r *http.Request, body []byt
 	if st, ok := d.Volume(r.Context(), t.name); ok && (len(st.Roster) == 0 || slices.Contains(copies(st.Roster), self) && cmp.Or(q.Accept, self) == self) {
 		return false
 	}
-	survey := d.Survey(r.Context(), "")
-	v := survey.ClusterVolume(t.name)
+	poll := d.PollStatus(r.Context(), "")
+	v := poll.ClusterVolume(t.name)
 	if v == nil || !t.id.IsZero() && t.id.String() != v.UUID {
 		return false
 	}

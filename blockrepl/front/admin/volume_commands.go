@@ -136,21 +136,21 @@ func (d *API) lastRemoved(next http.HandlerFunc) http.HandlerFunc {
 }
 
 func (d *API) restore(ctx context.Context, t target, q client.RestoreRequest) (out client.RestoreReport, err error) {
-	booking, err := d.server.Storage().BookForRestore(ctx, t.name, q.DryRun)
+	reservation, err := d.server.Storage().ReserveForRestore(ctx, t.name, q.DryRun)
 	if err != nil {
 		return out, err
 	}
 	if q.DryRun {
 		out.Volume, err = d.server.Lifecycle().PlanRestore(ctx, t.name, q.Force)
-		out.Warning = booking.Warning
+		out.Warning = reservation.Warning
 		return out, err
 	}
 	out.Volume, err = d.server.Lifecycle().Restore(ctx, t.name, q.Force)
-	booking.End(ctx, err)
+	reservation.End(ctx, err)
 	if err != nil {
 		return out, err
 	}
-	out.Warning = booking.Warning
+	out.Warning = reservation.Warning
 	if st, ok := d.Volume(ctx, out.Volume); ok && !slices.Contains([]client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp}, st.State) {
 		out.Waits = cmp.Or(st.Reason, string(st.State))
 	}

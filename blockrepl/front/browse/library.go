@@ -135,7 +135,7 @@ func (l *Library) plan(ctx context.Context, name, at string, how planner) (*popu
 		return nil, pin{}, err
 	}
 	last, err := plan.Last(ctx)
-	p := pin{volume: plan.Head.Volume, at: last.Pos, snapshot: plan.Snapshot}
+	p := pin{volume: plan.Manifest.Volume, at: last.Pos, snapshot: plan.Snapshot}
 	if p.snapshot != "" {
 		p.at.Sum = 0
 	}
@@ -202,7 +202,7 @@ func (l *Library) open(ctx context.Context, m *moment, plan *populate.Reading) {
 	began := time.Now()
 	view, err := plan.Open(ctx, l.cache)
 	if err == nil {
-		l.log.Info("backup opened", "volume", plan.Head.Name, "at", m.pin.String(), "took", time.Since(began))
+		l.log.Info("backup opened", "volume", plan.Manifest.Name, "at", m.pin.String(), "took", time.Since(began))
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

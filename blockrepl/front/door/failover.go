@@ -182,7 +182,7 @@ func (d *Disk) connect(ctx context.Context, resume, here bool) (*upstream, error
 	for ctx.Err() == nil {
 		route := g.liveRoute()
 		if route == nil {
-			if err := clock.Take(ctx, g.turn); err != nil {
+			if err := clock.Take(ctx, g.lock); err != nil {
 				return nil, err
 			}
 			route = g.liveRoute()

@@ -19,7 +19,7 @@ import (
 type group struct {
 	key   groupKey
 	disks []*Disk       // guarded by Door.mu
-	turn  chan struct{} // held during a search, and while attaching
+	lock  chan struct{} // held during a search, and while attaching
 
 	mu     sync.Mutex // never held while blocking
 	route  *route     // nil before the first upstream
@@ -54,7 +54,7 @@ var errAbandoned = errors.New("the client abandoned requests on another connecti
 func (d *Door) join(disk *Disk, layout Layout, trail volume.Trail) {
 	r := &disk.request
 	key := groupKey{r.ID, r.Identity, r.Export.Token}
-	disk.group = &group{key: key, turn: make(chan struct{}, 1), layout: layout, trail: trail}
+	disk.group = &group{key: key, lock: make(chan struct{}, 1), layout: layout, trail: trail}
 	if r.Export.ReadOnly {
 		return
 	}
@@ -84,7 +84,7 @@ func (d *Door) leave(disk *Disk) {
 }
 
 // release returns the group's turn.
-func (g *group) release() { <-g.turn }
+func (g *group) release() { <-g.lock }
 
 // liveRoute returns the current route, or nil if it has ended.
 func (g *group) liveRoute() *route {
@@ -121,7 +121,7 @@ func (g *group) setLayout(l Layout) {
 
 // attach obtains a generation on l (rules D1 and D3).
 func (g *group) attach(l *upstream) error {
-	if err := clock.Take(l.ctx, g.turn); err != nil {
+	if err := clock.Take(l.ctx, g.lock); err != nil {
 		return err
 	}
 	defer g.release()

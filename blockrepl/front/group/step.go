@@ -123,13 +123,13 @@ func (s *Service) volume(name string, id record.VolumeID) *volume.Volume {
 }
 
 func (a *Attempt) check(ctx context.Context, v *volume.Volume) (Outcome, error) {
-	if err := checkWhole(v); err != nil {
+	if err := checkConsistent(v); err != nil {
 		return Outcome{}, err
 	}
 	if err := settled(ctx, v); err != nil {
 		return Outcome{}, err
 	}
-	list := v.Timeline().AllSnapshots(ctx)
+	list := v.PointInTime().AllSnapshots(ctx)
 	if err := pointintime.CheckRoom(list); err != nil {
 		return Outcome{}, &failure{Text: err.Error()}
 	}
@@ -162,7 +162,7 @@ func (a *Attempt) freeze(ctx context.Context, v *volume.Volume) (Outcome, error)
 		return Outcome{}, err
 	}
 	// Another command may have taken the name since the check, and take would replace its snapshot.
-	for _, b := range v.Timeline().Snapshots() {
+	for _, b := range v.PointInTime().Snapshots() {
 		if b.Name == a.Name {
 			return Outcome{}, transient(v.Name(), fmt.Errorf("another command has just taken snapshot %s", a.Name))
 		}
@@ -174,12 +174,12 @@ func (a *Attempt) take(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	order := &writers.Snapshot{Name: a.Name, Keep: time.Duration(a.KeepSeconds) * time.Second, Hold: a.Hold}
 	res, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Thaw{ID: id, Group: a.Time, Snapshot: order} })
 	if err == nil {
-		err = checkWhole(v) // one may have begun since the check
+		err = checkConsistent(v) // one may have begun since the check
 	}
 	if err != nil {
 		return Outcome{}, err
 	}
-	list := v.Timeline().AllSnapshots(ctx)
+	list := v.PointInTime().AllSnapshots(ctx)
 	if b := a.find(list); a.took(b) {
 		return Outcome{Snapshot: b, Frozen: res.Frozen}, nil
 	}
@@ -194,10 +194,10 @@ func (a *Attempt) undo(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	if err := settled(ctx, v); err != nil {
 		return Outcome{}, err
 	}
-	if list := v.Timeline().AllSnapshots(ctx); !a.took(a.find(pointintime.WithMissing(list))) {
+	if list := v.PointInTime().AllSnapshots(ctx); !a.took(a.find(pointintime.WithMissing(list))) {
 		return Outcome{}, nil
 	}
-	return Outcome{}, v.Timeline().CommitSnapshot(ctx, writers.Snapshot{Name: a.Name, Remove: true})
+	return Outcome{}, v.PointInTime().CommitSnapshot(ctx, writers.Snapshot{Name: a.Name, Remove: true})
 }
 
 func (a *Attempt) end(ctx context.Context, v *volume.Volume) (Outcome, error) {
@@ -208,7 +208,7 @@ func (a *Attempt) end(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	return Outcome{}, err
 }
 
-func checkWhole(v *volume.Volume) error {
+func checkConsistent(v *volume.Volume) error {
 	if v.Filling() == writers.FillLoad {
 		return &failure{Text: fmt.Sprintf("volume %s holds only a part of its content", v.Name()), Next: "wait for the command that fills it; or, if that was interrupted, repeat it"}
 	}

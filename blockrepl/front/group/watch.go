@@ -69,7 +69,7 @@ func (s *Service) runWatch(ctx context.Context, r *round, key watchKey, ended <-
 		case <-tick.C:
 		}
 		if !incomplete {
-			unknown, incomplete = r.survey(ctx, unknown)
+			unknown, incomplete = r.poll(ctx, unknown)
 		}
 		switch {
 		case !incomplete && len(unknown) == 0:
@@ -82,8 +82,8 @@ func (s *Service) runWatch(ctx context.Context, r *round, key watchKey, ended <-
 	log.Warn("an interrupted group snapshot may be incomplete; remove it with `blockrepl snapshot remove`")
 }
 
-// survey checks some volumes. It returns those that did not answer, and whether any lacks the attempt's snapshot.
-func (r *round) survey(ctx context.Context, volumes []string) (unknown []string, incomplete bool) {
+// poll checks some volumes. It returns those that did not answer, and whether any lacks the attempt's snapshot.
+func (r *round) poll(ctx context.Context, volumes []string) (unknown []string, incomplete bool) {
 	outcomes := r.run(ctx, stepCheck, stepWait, volumes)
 	return failedVolumes(outcomes), slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.Failure == nil && !r.took(o.Snapshot) })
 }

@@ -30,18 +30,18 @@ import (
 // retryDelay is the pause before the next server takes over the copy.
 const retryDelay = time.Second
 
-// partTime is how long one call of Draft or Fill works. It sets the interval of progress reports and the work repeated after a
+// partTime is how long one call of Stage or Fill works. It sets the interval of progress reports and the work repeated after a
 // failure.
 const partTime = 2 * time.Second
 
 // The steps, each on a server that has the volume. The first is about the source, the others about the partial volume.
 var (
-	createPartialStep = step[client.CloneRequest, client.CloneReport]("clone")
-	reserveStep       = step[ReserveRequest, ReserveReport]("reserve")
-	draftStep         = step[DraftRequest, client.FillReport]("draft")
-	fetchDraftStep    = step[FetchDraftRequest, client.FillReport]("fetch-draft")
-	createCloneStep   = step[CreateCloneRequest, CreateCloneReport]("create-clone")
-	fillStep          = step[client.FillRequest, client.FillReport]("fill")
+	createPartialStep     = step[client.CloneRequest, client.CloneReport]("clone")
+	reserveStep           = step[ReserveRequest, ReserveReport]("reserve")
+	stageStep             = step[StageRequest, client.FillReport]("draft")
+	fetchStagingImageStep = step[FetchStagingImageRequest, client.FillReport]("fetch-draft")
+	createCloneStep       = step[CreateCloneRequest, CreateCloneReport]("create-clone")
+	fillStep              = step[client.FillRequest, client.FillReport]("fill")
 )
 
 func step[Request, Report any](name string) relay.Route[Request, Report] {
@@ -52,8 +52,8 @@ func step[Request, Report any](name string) relay.Route[Request, Report] {
 func (s *Service) Serve() {
 	serveStep(s, createPartialStep, s.CreatePartial)
 	serveStep(s, reserveStep, s.Reserve)
-	serveStep(s, draftStep, s.Draft)
-	serveStep(s, fetchDraftStep, s.FetchDraft)
+	serveStep(s, stageStep, s.Stage)
+	serveStep(s, fetchStagingImageStep, s.FetchStagingImage)
 	serveStep(s, createCloneStep, s.CreateClone)
 	serveStep(s, fillStep, s.Fill)
 	serveStep(s, noteStep, serveNote)
@@ -155,8 +155,8 @@ func (c *clone) run(ctx context.Context, q *client.CloneRequest, progress func(c
 	report(0)
 	if !copied && q.Local && c.roster != nil {
 		var made bool
-		if made, err = c.fromDrafts(ctx, q.Force || q.IgnoreSpace, report); made {
-			return c.CloneReport, c.finishDrafted(ctx, q)
+		if made, err = c.fromStagingImages(ctx, q.Force || q.IgnoreSpace, report); made {
+			return c.CloneReport, c.finishStaged(ctx, q)
 		}
 	}
 	if !copied && err == nil {
@@ -264,8 +264,8 @@ func (c *clone) setOptions(ctx context.Context, q *client.CloneRequest) error {
 	return c.s.server.Finish(ctx, cmp.Or(c.Partial, c.Volume), c.partialID, servers.Servers, values)
 }
 
-// finishDrafted sets the options of a clone that is complete and has its name.
-func (c *clone) finishDrafted(ctx context.Context, q *client.CloneRequest) error {
+// finishStaged sets the options of a clone that is complete and has its name.
+func (c *clone) finishStaged(ctx context.Context, q *client.CloneRequest) error {
 	if err := c.setOptions(context.WithoutCancel(ctx), q); err != nil { // repeating the command would not set them
 		return &client.CloneError{Err: err}
 	}

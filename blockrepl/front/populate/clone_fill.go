@@ -67,7 +67,7 @@ func (s *Service) Fill(ctx context.Context, v *volume.Volume, q client.FillReque
 		return r, err
 	}
 	defer old.Close()
-	conn, err := v.AttachSelf(ctx, volume.InitIdentity, uint64(job.Gen), writerTable(table).fence())
+	conn, err := v.AttachSelf(ctx, volume.InitIdentity, uint64(job.Gen), writerGenerations(table).fence())
 	if err != nil {
 		return r, err
 	}
@@ -89,7 +89,7 @@ func (s *Service) Fill(ctx context.Context, v *volume.Volume, q client.FillReque
 
 // jobOf returns the job of a request, provided that it may write to v. A program that requests the steps itself
 // sends none, and names the source instead.
-func (s *Service) jobOf(ctx context.Context, v *volume.Volume, table writerTable, q *client.FillRequest) (*Job, error) {
+func (s *Service) jobOf(ctx context.Context, v *volume.Volume, table writerGenerations, q *client.FillRequest) (*Job, error) {
 	if q.Job != "" {
 		return ownedBy(v, table, q.Job)
 	}
@@ -102,7 +102,7 @@ func (s *Service) jobOf(ctx context.Context, v *volume.Volume, table writerTable
 }
 
 // openSource opens the state that a job copies.
-func (s *Service) openSource(ctx context.Context, j *Job, q *client.FillRequest) (*pointintime.LookBack, error) {
+func (s *Service) openSource(ctx context.Context, j *Job, q *client.FillRequest) (*pointintime.Reader, error) {
 	source, err := s.server.Lifecycle().Locate(ctx, q.Source, j.Source)
 	if errors.Is(err, server.ErrNotFound) {
 		return nil, fmt.Errorf("%w: the source %s (uuid %s) was removed, or its servers do not answer", server.ErrNotFound, q.Source, j.Source)
@@ -113,7 +113,7 @@ func (s *Service) openSource(ctx context.Context, j *Job, q *client.FillRequest)
 }
 
 // fillPart copies from off on for partTime, and returns the offset that it has reached.
-func fillPart(ctx context.Context, conn *volume.Conn, old *pointintime.LookBack, off int64) (next int64, err error) {
+func fillPart(ctx context.Context, conn *volume.Conn, old *pointintime.Reader, off int64) (next int64, err error) {
 	w, size := &writer{conn: conn}, conn.Size()
 	for start := time.Now(); err == nil && off < size && time.Since(start) < partTime; {
 		var c copied

@@ -45,16 +45,16 @@ const (
 	createTries = 3
 )
 
-// DraftRequest is the request of draftStep.
-type DraftRequest struct {
+// StageRequest is the request of stageStep.
+type StageRequest struct {
 	Job  string `json:"job"`
 	Name string `json:"name"`           // of the clone
 	Drop bool   `json:"drop,omitempty"` // delete the draft instead
 }
 
-// FetchDraftRequest is the request of fetchDraftStep. It is a step of its own, because a server of 0.4.0 would ignore a
-// new field of DraftRequest, and copy a state of its own.
-type FetchDraftRequest struct {
+// FetchStagingImageRequest is the request of fetchStagingImageStep. It is a step of its own, because a server of 0.4.0 would ignore a
+// new field of StageRequest, and copy a state of its own.
+type FetchStagingImageRequest struct {
 	Job     string   `json:"job"`
 	Name    string   `json:"name"`    // of the clone
 	Source  string   `json:"source"`  // its name
@@ -63,9 +63,9 @@ type FetchDraftRequest struct {
 
 // CreateCloneRequest is the request of createCloneStep.
 type CreateCloneRequest struct {
-	Job      string            `json:"job"`
-	Name     string            `json:"name"`     // of the clone
-	Founders []record.ServerID `json:"founders"` // the members that have a whole draft, or need none
+	Job            string            `json:"job"`
+	Name           string            `json:"name"`     // of the clone
+	InitialMembers []record.ServerID `json:"founders"` // the members that have a whole draft, or need none
 
 	HistorySeconds int64 `json:"history_seconds,omitempty"`
 	NoMajority     bool  `json:"no_majority,omitempty"`
@@ -88,27 +88,27 @@ func cloneID(partial record.VolumeID, job string) record.VolumeID {
 	return wire.AsPrefilled(record.VolumeID(sum[:16]))
 }
 
-// fromDrafts makes the clone from local copies. It returns false and no error if too few members can, and the
+// fromStagingImages makes the clone from local copies. It returns false and no error if too few members can, and the
 // partial volume must be filled instead. If they lack space, that takes force: it would fill their disks, and so stop
 // their other volumes.
-func (c *clone) fromDrafts(ctx context.Context, force bool, progress func(done int64)) (made bool, err error) {
-	founders, err := c.draftAll(ctx, progress)
+func (c *clone) fromStagingImages(ctx context.Context, force bool, progress func(done int64)) (made bool, err error) {
+	initialMembers, err := c.stageAll(ctx, progress)
 	if ctx.Err() != nil {
 		return false, ctx.Err()
 	}
-	if first := record.MustServerID(c.Servers[0]); err == nil && c.needsDraftOf(first) && !slices.Contains(founders, first) {
+	if first := record.MustServerID(c.Servers[0]); err == nil && c.needsStagingImageOf(first) && !slices.Contains(initialMembers, first) {
 		err = fmt.Errorf("server %s could not fetch the snapshot", first)
 	}
 	if lacksSpace(err) && !force {
-		c.dropDrafts(ctx)
+		c.dropStagingImages(ctx)
 		return false, err
 	}
 	if err != nil {
 		c.s.server.Logger().Info("the servers cannot copy a clone locally, so it is copied through the journal, which is slower", "volume", c.Volume, "reason", err)
-		c.dropDrafts(ctx)
+		c.dropStagingImages(ctx)
 		return false, nil
 	}
-	err = c.create(ctx, CreateCloneRequest{Founders: founders, HistorySeconds: c.HistorySeconds, NoMajority: c.noMajority})
+	err = c.create(ctx, CreateCloneRequest{InitialMembers: initialMembers, HistorySeconds: c.HistorySeconds, NoMajority: c.noMajority})
 	return err == nil, err
 }
 
@@ -116,7 +116,7 @@ func (c *clone) fromDrafts(ctx context.Context, force bool, progress func(done i
 func (c *clone) create(ctx context.Context, q CreateCloneRequest) error {
 	id, first := cloneID(c.partialID, c.job), ""
 	for _, server := range c.Servers {
-		if slices.Contains(q.Founders, record.MustServerID(server)) {
+		if slices.Contains(q.InitialMembers, record.MustServerID(server)) {
 			first = cmp.Or(first, server)
 		}
 	}
@@ -133,7 +133,7 @@ func (c *clone) create(ctx context.Context, q CreateCloneRequest) error {
 	return nil
 }
 
-// lacksSpace reports whether draftStep has failed for lack of space, which is its only refusal that a flag overrides.
+// lacksSpace reports whether stageStep has failed for lack of space, which is its only refusal that a flag overrides.
 func lacksSpace(err error) bool {
 	refusal, ok := errors.AsType[*client.CommandError](err)
 	return ok && refusal.Needs != ""
@@ -156,30 +156,30 @@ func (c *clone) awaitOutcome(ctx context.Context, id record.VolumeID) (committed
 	return false
 }
 
-// drafted is one server's progress.
-type drafted struct {
+// stageResult is one server's progress.
+type stageResult struct {
 	server record.ServerID
 	done   int64
 	err    error
 }
 
-// draftAll has every member with a copy make a draft, and returns the founders.
-func (c *clone) draftAll(ctx context.Context, progress func(done int64)) ([]record.ServerID, error) {
+// stageAll has every member with a copy make a draft, and returns the founders.
+func (c *clone) stageAll(ctx context.Context, progress func(done int64)) ([]record.ServerID, error) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	t, news := newTally(c.roster, c.Bookmark.SizeBytes), make(chan drafted)
+	t, news := newTally(c.roster, c.Bookmark.SizeBytes), make(chan stageResult)
 	fetching := map[record.ServerID]time.Time{} // when each server that still fetches has last advanced
 	for _, m := range c.roster {
 		switch {
 		case m.ID != c.s.server.ID() && !slices.Contains(c.s.server.Linked(), m.ID):
-			t.note(drafted{server: m.ID, err: fmt.Errorf("no link to server %s", m.ID)})
+			t.note(stageResult{server: m.ID, err: fmt.Errorf("no link to server %s", m.ID)})
 		case m.Role == roster.Witness:
 		case m.Role == roster.Async && c.fetches(m.ID): // nothing waits for its link
-			t.note(drafted{server: m.ID, err: fmt.Errorf("server %s lacks the snapshot", m.ID)})
+			t.note(stageResult{server: m.ID, err: fmt.Errorf("server %s lacks the snapshot", m.ID)})
 		default:
-			all.Go(func() { c.draftAt(ctx, m.ID, news) })
+			all.Go(func() { c.stageAt(ctx, m.ID, news) })
 			if c.fetches(m.ID) {
 				fetching[m.ID] = time.Now()
 			}
@@ -189,7 +189,7 @@ func (c *clone) draftAll(ctx context.Context, progress func(done int64)) ([]reco
 	for began := time.Now(); t.possible() && t.working(); {
 		select {
 		case n := <-news:
-			if n.err != nil && c.needsDraftOf(n.server) {
+			if n.err != nil && c.needsStagingImageOf(n.server) {
 				return nil, n.err
 			}
 			t.note(n)
@@ -199,7 +199,7 @@ func (c *clone) draftAll(ctx context.Context, progress func(done int64)) ([]reco
 			}
 		case <-late:
 			if !anyAdvances(fetching) {
-				return t.founders(), nil
+				return t.initialMembers(), nil
 			}
 			late = time.After(stragglerWait)
 		case <-ctx.Done():
@@ -214,7 +214,7 @@ func (c *clone) draftAll(ctx context.Context, progress func(done int64)) ([]reco
 	if !t.possible() {
 		return nil, t.failure
 	}
-	return t.founders(), nil
+	return t.initialMembers(), nil
 }
 
 // fetches reports whether a server lacks the snapshot. Its copy of the source, if it has one, may differ, or have that
@@ -223,9 +223,9 @@ func (c *clone) fetches(id record.ServerID) bool {
 	return !slices.Contains(c.Bookmark.Servers, id.String())
 }
 
-// needsDraftOf reports whether the other drafts are useless without that of a server that fetches. Only a server with a
+// needsStagingImageOf reports whether the other drafts are useless without that of a server that fetches. Only a server with a
 // draft can be the first master, and the operator may have chosen that one.
-func (c *clone) needsDraftOf(id record.ServerID) bool {
+func (c *clone) needsStagingImageOf(id record.ServerID) bool {
 	return id.String() == c.Servers[0] && c.fetches(id)
 }
 
@@ -238,18 +238,18 @@ func anyAdvances(advancedAt map[record.ServerID]time.Time) bool {
 	return false
 }
 
-// draftPart has a server work on its draft for partTime.
-func (c *clone) draftPart(ctx context.Context, id record.ServerID) (client.FillReport, error) {
+// stageSome has a server work on its draft for partTime.
+func (c *clone) stageSome(ctx context.Context, id record.ServerID) (client.FillReport, error) {
 	if c.fetches(id) {
-		return call(ctx, c, fetchDraftStep, id.String(), FetchDraftRequest{Job: c.job, Name: c.Volume, Source: c.Source, Servers: c.Bookmark.Servers})
+		return call(ctx, c, fetchStagingImageStep, id.String(), FetchStagingImageRequest{Job: c.job, Name: c.Volume, Source: c.Source, Servers: c.Bookmark.Servers})
 	}
-	return call(ctx, c, draftStep, id.String(), DraftRequest{Job: c.job, Name: c.Volume})
+	return call(ctx, c, stageStep, id.String(), StageRequest{Job: c.job, Name: c.Volume})
 }
 
-// draftAt advances one server's draft until it is whole or has failed.
-func (c *clone) draftAt(ctx context.Context, id record.ServerID, news chan<- drafted) {
-	for n := (drafted{server: id}); n.err == nil && n.done < c.Bookmark.SizeBytes; {
-		r, err := c.draftPart(ctx, id)
+// stageAt advances one server's draft until it is whole or has failed.
+func (c *clone) stageAt(ctx context.Context, id record.ServerID, news chan<- stageResult) {
+	for n := (stageResult{server: id}); n.err == nil && n.done < c.Bookmark.SizeBytes; {
+		r, err := c.stageSome(ctx, id)
 		n.done, n.err = r.Next, err
 		select {
 		case news <- n:
@@ -259,13 +259,13 @@ func (c *clone) draftAt(ctx context.Context, id record.ServerID, news chan<- dra
 	}
 }
 
-// dropDrafts frees the space of the drafts. One that it misses goes when the partial volume is renamed.
-func (c *clone) dropDrafts(ctx context.Context) {
+// dropStagingImages frees the space of the drafts. One that it misses goes when the partial volume is renamed.
+func (c *clone) dropStagingImages(ctx context.Context) {
 	var servers []record.ServerID
 	for _, m := range c.roster {
 		servers = append(servers, m.ID)
 	}
-	draftStep.On(c.Partial, c.partialID).Within(runningWait).All(ctx, c.s.server.Relay, servers, DraftRequest{Job: c.job, Name: c.Volume, Drop: true})
+	stageStep.On(c.Partial, c.partialID).Within(runningWait).All(ctx, c.s.server.Relay, servers, StageRequest{Job: c.job, Name: c.Volume, Drop: true})
 }
 
 // tally decides, without I/O, when enough drafts are whole.
@@ -287,7 +287,7 @@ func newTally(members []roster.Member, size int64) *tally {
 	return t
 }
 
-func (t *tally) note(n drafted) {
+func (t *tally) note(n stageResult) {
 	t.done[n.server] = n.done
 	if n.err != nil {
 		delete(t.done, n.server)
@@ -310,7 +310,7 @@ func (t *tally) reach(bytes int64) bool {
 
 func (t *tally) possible() bool { return t.reach(0) }
 
-func (t *tally) working() bool { return len(t.founders()) < len(t.done) }
+func (t *tally) working() bool { return len(t.initialMembers()) < len(t.done) }
 
 // progress returns how far a majority has come.
 func (t *tally) progress() (bytes int64) {
@@ -322,7 +322,7 @@ func (t *tally) progress() (bytes int64) {
 	return bytes
 }
 
-func (t *tally) founders() (list []record.ServerID) {
+func (t *tally) initialMembers() (list []record.ServerID) {
 	for _, m := range t.members {
 		if t.done[m.ID] == t.size {
 			list = append(list, m.ID)
@@ -343,21 +343,21 @@ func owningJob(ctx context.Context, v *volume.Volume, id, name string) (*Job, er
 	return ownedBy(v, table, id)
 }
 
-// Draft advances this server's draft for the partial volume v, for partTime.
-func (s *Service) Draft(ctx context.Context, v *volume.Volume, q DraftRequest) (r client.FillReport, err error) {
+// Stage advances this server's draft for the partial volume v, for partTime.
+func (s *Service) Stage(ctx context.Context, v *volume.Volume, q StageRequest) (r client.FillReport, err error) {
 	job, err := owningJob(ctx, v, q.Job, q.Name)
 	if err != nil {
 		return r, err
 	}
 	if q.Drop {
-		return r, s.server.Storage().Drafts().Drop(ctx, v.UUID())
+		return r, s.server.Storage().StagingImages().Drop(ctx, v.UUID())
 	}
-	r.Next, err = s.server.Storage().AdvanceDraft(ctx, orderOf(v, job, q.Name), record.Seq(job.Seq), partTime)
+	r.Next, err = s.server.Storage().AdvanceStagingImage(ctx, specOf(v, job, q.Name), record.Seq(job.Seq), partTime)
 	return r, s.explainSpace(err)
 }
 
-// FetchDraft is Draft for a server that lacks the snapshot.
-func (s *Service) FetchDraft(ctx context.Context, v *volume.Volume, q FetchDraftRequest) (r client.FillReport, err error) {
+// FetchStagingImage is Stage for a server that lacks the snapshot.
+func (s *Service) FetchStagingImage(ctx context.Context, v *volume.Volume, q FetchStagingImageRequest) (r client.FillReport, err error) {
 	job, err := owningJob(ctx, v, q.Job, q.Name)
 	if err != nil {
 		return r, err
@@ -368,7 +368,7 @@ func (s *Service) FetchDraft(ctx context.Context, v *volume.Volume, q FetchDraft
 		return r, err
 	}
 	defer old.Close()
-	r.Next, err = s.server.Storage().FetchDraft(ctx, orderOf(v, job, q.Name), old, partTime)
+	r.Next, err = s.server.Storage().FetchStagingImage(ctx, specOf(v, job, q.Name), old, partTime)
 	return r, s.explainSpace(err)
 }
 
@@ -408,7 +408,7 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 	}
 	o.TakeMembers(&st.Roster)
 	for _, id := range o.All() {
-		if !slices.Contains(q.Founders, id) {
+		if !slices.Contains(q.InitialMembers, id) {
 			o.Absent = append(o.Absent, roster.Server{ID: id})
 		}
 	}
@@ -440,8 +440,8 @@ func (s *Service) sweepPartial(ctx context.Context, v *volume.Volume) {
 	ctx, cancel := context.WithTimeout(ctx, createTimeout)
 	defer cancel()
 	table, _ := v.Writers(ctx) // without it there is no owner
-	job := writerTable(table).owner()
-	if job == nil || writerTable(table).client() != "" {
+	job := writerGenerations(table).owner()
+	if job == nil || writerGenerations(table).client() != "" {
 		return
 	}
 	if e, _ := s.server.Lifecycle().Entry(cloneID(v.UUID(), job.ID)); e.State != datadir.EntryLiving {

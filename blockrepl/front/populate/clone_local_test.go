@@ -113,7 +113,7 @@ func TestServersCloneFromTheirOwnCopies(t *testing.T) {
 }
 
 // All records of the clone are still kept, but they do not hold its content.
-func TestMemberWithoutADraftGetsAResync(t *testing.T) {
+func TestMemberWithoutAStagingImageGetsAResync(t *testing.T) {
 	for _, down := range []bool{false, true} {
 		withSource(t, 3, func(t *testing.T, c *servertest.Cluster, want []byte) {
 			if refuse(c, 2, "/draft", false); down {
@@ -221,7 +221,7 @@ func TestCloneIsPlacedAnewOnRequest(t *testing.T) {
 	})
 }
 
-func TestInterruptedCloneKeepsItsDraftsUntilARestart(t *testing.T) {
+func TestInterruptedCloneKeepsItsStagingImagesUntilARestart(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		withSource(t, 3, func(t *testing.T, c *servertest.Cluster, want []byte) {
 			ctx, cancel := context.WithCancel(t.Context())
@@ -234,8 +234,8 @@ func TestInterruptedCloneKeepsItsDraftsUntilARestart(t *testing.T) {
 				c.Start(1)
 			}
 			time.Sleep(time.Minute)
-			if drafts, _ := filepath.Glob(filepath.Join(c.Options(1).DataDir, "images", "*.draft")); (len(drafts) == 0) != restart {
-				t.Errorf("after a restart (%v) the drafts are %v", restart, drafts)
+			if stagingImages, _ := filepath.Glob(filepath.Join(c.Options(1).DataDir, "images", "*.draft")); (len(stagingImages) == 0) != restart {
+				t.Errorf("after a restart (%v) the drafts are %v", restart, stagingImages)
 			}
 			c.Before("create-clone", func() {})
 			cloneGold(c, t.Context(), client.CloneRequest{To: "test"})
@@ -244,7 +244,7 @@ func TestInterruptedCloneKeepsItsDraftsUntilARestart(t *testing.T) {
 	}
 }
 
-func TestCloneOutlivesAFounderAndALostAnswer(t *testing.T) {
+func TestCloneOutlivesAnInitialMemberAndALostAnswer(t *testing.T) {
 	withSource(t, 3, func(t *testing.T, c *servertest.Cluster, want []byte) {
 		var refused atomic.Bool
 		c.Servers[1].Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
@@ -279,7 +279,7 @@ func TestCloneOfARenamedVolumeHasOnlyItsOwnName(t *testing.T) {
 		c.Must(c.Servers[0].RenameVolume(t.Context(), "src", "base"))
 		c.Must(c.Operator(0).Clone(t.Context(), "base", client.CloneRequest{At: "gold", To: "test"}, nil))
 		wantClone(c, "test", want, 0, 1, 2)
-		if holders := c.Servers[0].Directory().Table().Holders("base"); len(holders) != 1 {
+		if holders := c.Servers[0].Directory().Metadata().Holders("base"); len(holders) != 1 {
 			t.Errorf("the name belongs to %+v", holders)
 		}
 	})

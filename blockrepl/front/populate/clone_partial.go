@@ -42,7 +42,7 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 	if q.DryRun {
 		defer func() { r.Partial, r.UUID = "", "" }() // a client would begin to copy into it
 	}
-	back, err := v.Timeline().LookBack(ctx, q.At)
+	back, err := v.PointInTime().LookBack(ctx, q.At)
 	if err != nil {
 		return r, fmt.Errorf("%w: %w", server.ErrNotFound, err)
 	}
@@ -118,7 +118,7 @@ func historyOf(ctx context.Context, v *volume.Volume, wanted *int64) (seconds in
 	if wanted != nil {
 		return *wanted
 	}
-	list := v.Timeline().AllSnapshots(ctx)
+	list := v.PointInTime().AllSnapshots(ctx)
 	for _, h := range list.History {
 		seconds = max(seconds, h.WantedSeconds)
 	}

@@ -23,7 +23,7 @@ func TestCloneStopsIfOtherWorkHasTakenItsSpace(t *testing.T) {
 			}
 			c.Before("reserve", func() {
 				for _, s := range c.Servers {
-					c.Must(s.Healer().Book.Take("other", reservation.Claim{On: disks.Data, Request: placement.Request{Bytes: 1 << 60}}))
+					c.Must(s.Healer().Reservations.Take("other", reservation.SpaceRequest{On: disks.Data, Request: placement.Request{Bytes: 1 << 60}}))
 				}
 			})
 			q := client.CloneRequest{At: "gold", To: "test", Force: force}
@@ -32,7 +32,7 @@ func TestCloneStopsIfOtherWorkHasTakenItsSpace(t *testing.T) {
 					t.Fatalf("got %v, want a lack of space", err)
 				}
 				for _, s := range c.Servers {
-					s.Healer().Book.Return("other")
+					s.Healer().Reservations.Return("other")
 				}
 			}
 			cloneGold(c, t.Context(), q)

@@ -99,7 +99,7 @@ func TestCloneStopsIfItsFirstServerLacksTheSpaceToFetch(t *testing.T) {
 	})
 }
 
-func TestInterruptedCloneContinuesWithAFetchedDraft(t *testing.T) {
+func TestInterruptedCloneContinuesWithAFetchedStagingImage(t *testing.T) {
 	withSource(t, 4, func(t *testing.T, c *servertest.Cluster, want []byte) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()

@@ -132,7 +132,7 @@ func TestCloneHasTheSettingsOfItsSource(t *testing.T) {
 		c.Volume.Keep, c.Volume.Shared, c.Volume.OnDegraded = 32<<20, true, roster.Majority
 		c.Start(0, 1, 2)
 		c.Connect(0, "db1").Write(0, []byte("1"))
-		if err := c.Vol(0).Timeline().SetHistory(t.Context(), 20*time.Minute); err != nil {
+		if err := c.Vol(0).PointInTime().SetHistory(t.Context(), 20*time.Minute); err != nil {
 			t.Fatal(err)
 		}
 		c.Snapshot(0, "a")
@@ -192,7 +192,7 @@ func TestCloneIsOneCommand(t *testing.T) {
 		if u := clone("/fill", 1); u.Failure != nil || u.Partial != "" || u.Work != nil {
 			t.Fatalf("the first server cannot copy: %+v, %v", u, u.Failure)
 		}
-		if !bytes.Equal(c.ConnectTo(1, "test").Read(0, len(want)), want) || c.Servers[1].Volume("test").Timeline().History() == nil {
+		if !bytes.Equal(c.ConnectTo(1, "test").Read(0, len(want)), want) || c.Servers[1].Volume("test").PointInTime().History() == nil {
 			t.Error("the clone has the wrong content or no history")
 		}
 		for server, want := range map[string]int{"b": http.StatusOK, "unknown": http.StatusConflict} {

@@ -155,7 +155,7 @@ func (d *drill) restore(ctx context.Context, number uint64) (*volume.Volume, err
 
 // compare returns a drillFailure at the first byte in which the scratch volume differs from the snapshot.
 func (d *drill) compare(ctx context.Context, scratch *volume.Volume, snapshot client.Bookmark) error {
-	old, err := d.v.Timeline().OpenSnapshot(ctx, snapshot)
+	old, err := d.v.PointInTime().OpenSnapshot(ctx, snapshot)
 	if err != nil {
 		return err
 	}
@@ -194,7 +194,7 @@ func (d *drill) compare(ctx context.Context, scratch *volume.Volume, snapshot cl
 }
 
 // commonHole returns the length of the range at off that is unallocated on both sides.
-func commonHole(ctx context.Context, old *pointintime.LookBack, conn *volume.Conn, off, end int64) (int64, error) {
+func commonHole(ctx context.Context, old *pointintime.Reader, conn *volume.Conn, off, end int64) (int64, error) {
 	n, err := old.Zeroes(ctx, off, end)
 	if n == 0 || err != nil {
 		return 0, err
@@ -210,8 +210,8 @@ func commonHole(ctx context.Context, old *pointintime.LookBack, conn *volume.Con
 func (d *drill) removeLeftovers(ctx context.Context) error {
 	at, _ := d.locate(ctx, d.name, "") // the id stays zero if there is none
 	if v := d.server.Volume(d.name); v != nil {
-		if table, err := v.Writers(ctx); err == nil && writerTable(table).client() != "" {
-			return fmt.Errorf("%w; rename it, or if nobody needs it: blockrepl volume remove %s", writerTable(table).checkUnused(d.name), d.name)
+		if table, err := v.Writers(ctx); err == nil && writerGenerations(table).client() != "" {
+			return fmt.Errorf("%w; rename it, or if nobody needs it: blockrepl volume remove %s", writerGenerations(table).checkUnused(d.name), d.name)
 		}
 	}
 	return d.cleanUp(ctx, at.ID, 0)
@@ -238,7 +238,7 @@ func (d *drill) cleanUp(ctx context.Context, scratch record.VolumeID, number uin
 		}
 	}
 	isOurs := func(b client.Bookmark) bool { return b.Name == d.name && (number == 0 || b.Seq == number) }
-	if list := d.v.Timeline().AllSnapshots(ctx); slices.ContainsFunc(list.Bookmarks, isOurs) {
+	if list := d.v.PointInTime().AllSnapshots(ctx); slices.ContainsFunc(list.Bookmarks, isOurs) {
 		if _, err := d.snapshot(ctx, client.BookmarkRequest{Name: d.name, Remove: true}); err != nil {
 			errs = append(errs, fmt.Errorf("remove snapshot %s: %w", d.name, err))
 		}

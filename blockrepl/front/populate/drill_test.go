@@ -39,7 +39,7 @@ func withArchivedVolume(t *testing.T, f func(t *testing.T, c *servertest.Cluster
 		f(t, c, b)
 		time.Sleep(time.Minute) // virtual time
 		for i, s := range c.Servers {
-			if volumes, removed, snapshots := len(s.Volumes()), s.Lifecycle().Removed(), c.Vol(i).Timeline().Snapshots(); volumes != 1 || len(removed)+len(snapshots) > 0 {
+			if volumes, removed, snapshots := len(s.Volumes()), s.Lifecycle().Removed(), c.Vol(i).PointInTime().Snapshots(); volumes != 1 || len(removed)+len(snapshots) > 0 {
 				t.Errorf("server %d is left with %d volumes, removed volumes %v, snapshots %v", i, volumes, removed, snapshots)
 			}
 		}

@@ -72,7 +72,7 @@ func planInit(ctx context.Context, v *volume.Volume, q client.InitRequest) (clie
 }
 
 // checkNoJob refuses an init of a volume that a clone or a restore fills.
-func checkNoJob(v *volume.Volume, table writerTable) error {
+func checkNoJob(v *volume.Volume, table writerGenerations) error {
 	if owner := table.owner(); isClone(v, table) || owner != nil && (owner.Kind != kindRestore || !owner.Done) {
 		return refuseOverwrite("it holds a clone or an unfinished restore")
 	}
@@ -113,7 +113,7 @@ func (l loader) LoadImage(ctx context.Context, img *image.Image) error {
 		return l.incomplete(err)
 	}
 	return l.incomplete(c.copy(ctx, func(change image.Change) error {
-		return l.v.Share.Refill.Do(ctx, int64(len(change.Data)), func() error { return img.Apply([]image.Change{change}) })
+		return l.v.Share.Populate.Do(ctx, int64(len(change.Data)), func() error { return img.Apply([]image.Change{change}) })
 	}, nil))
 }
 
@@ -198,8 +198,8 @@ func (l loader) attach(ctx context.Context) (conn *volume.Conn, job string, err 
 
 // beginLoad commits the first mark of an init. The master refuses it if anybody has attached since table was read,
 // because the mark would then declare that client's writes unfinished.
-func beginLoad(ctx context.Context, v *volume.Volume, table writerTable) error {
-	basis, err := v.Confirm(ctx)
+func beginLoad(ctx context.Context, v *volume.Volume, table writerGenerations) error {
+	precondition, err := v.Confirm(ctx)
 	if err != nil {
 		return err
 	}
@@ -210,8 +210,8 @@ func beginLoad(ctx context.Context, v *volume.Volume, table writerTable) error {
 	if !maps.Equal(now, table) {
 		return refuseOverwrite("another command or a client has just attached to it")
 	}
-	basis.Unused = true
-	return v.CommitChecked(ctx, writers.BeginLoad(), &basis)
+	precondition.Unused = true
+	return v.CommitChecked(ctx, writers.BeginLoad(), &precondition)
 }
 
 // endLoad commits the last mark of the init that has written through conn.
@@ -223,12 +223,12 @@ func endLoad(ctx context.Context, v *volume.Volume, conn *volume.Conn) error {
 	if err != nil {
 		return err
 	}
-	return v.Timeline().CommitSnapshot(ctx, writers.EndLoad(gen))
+	return v.PointInTime().CommitSnapshot(ctx, writers.EndLoad(gen))
 }
 
 // checkOverwrite rejects a volume with a client's data, and returns its writers otherwise. An earlier init does not
 // count: it may have been interrupted or used the wrong file.
-func checkOverwrite(ctx context.Context, v *volume.Volume) (table writerTable, err error) {
+func checkOverwrite(ctx context.Context, v *volume.Volume) (table writerGenerations, err error) {
 	conn, err := v.ConnectSelf(ctx, volume.InitIdentity)
 	if err != nil {
 		return nil, err
@@ -240,7 +240,7 @@ func checkOverwrite(ctx context.Context, v *volume.Volume) (table writerTable, e
 	if name := table.client(); name != "" {
 		return nil, refuseOverwrite(fmt.Sprintf("client %q has written to it", name))
 	}
-	if len(table) > 0 || isRestoredFromDrafts(v, table) {
+	if len(table) > 0 || isRestoredFromStagingImages(v, table) {
 		return table, nil
 	}
 	empty, err := conn.IsZero(ctx)

@@ -32,14 +32,14 @@ const (
 
 func (j *Job) identity() string { return (*writers.Job)(j).Identity() }
 
-// writerTable maps each identity that has attached to a volume to its newest generation.
-type writerTable map[string]record.Seq
+// writerGenerations maps each identity that has attached to a volume to its newest generation.
+type writerGenerations map[string]record.Seq
 
 // owner returns the volume's newest job, or nil.
-func (t writerTable) owner() *Job { return (*Job)(writers.Owner(t)) }
+func (t writerGenerations) owner() *Job { return (*Job)(writers.Owner(t)) }
 
 // fence returns the lowest generation that the table has not seen.
-func (t writerTable) fence() (gen record.Seq) {
+func (t writerGenerations) fence() (gen record.Seq) {
 	for _, g := range t {
 		gen = max(gen, g)
 	}
@@ -47,7 +47,7 @@ func (t writerTable) fence() (gen record.Seq) {
 }
 
 // client returns a real client that has written to the volume, or "".
-func (t writerTable) client() string {
+func (t writerGenerations) client() string {
 	for _, identity := range slices.Sorted(maps.Keys(t)) {
 		if _, isJob := writers.ParseJob(identity); !isJob && identity != volume.InitIdentity {
 			return identity
@@ -57,7 +57,7 @@ func (t writerTable) client() string {
 }
 
 // checkUnused rejects a volume that a real client has written to.
-func (t writerTable) checkUnused(volume string) error {
+func (t writerGenerations) checkUnused(volume string) error {
 	if name := t.client(); name != "" {
 		return fmt.Errorf("%w: client %q has written to volume %s", replica.ErrRefused, name, volume)
 	}

@@ -18,17 +18,17 @@ func TestStoredJobOfVersion1IsRead(t *testing.T) {
 	if got, ok := writers.ParseJob(stored); !ok || Job(got) != want || want.identity() != stored {
 		t.Errorf("read %+v, %v; wrote %s", got, ok, want.identity())
 	}
-	if table := (writerTable{strings.Replace(stored, " 1 ", " 2 ", 1): 1}); table.owner() != nil || table.client() == "" {
+	if table := (writerGenerations{strings.Replace(stored, " 1 ", " 2 ", 1): 1}); table.owner() != nil || table.client() == "" {
 		t.Error("a job of an unknown version does not protect the volume as a client does")
 	}
 }
 
 // Rosters store these settings, so they must stay readable.
-func TestStoredSettingsOfARestoreFromDraftsAreRead(t *testing.T) {
+func TestStoredSettingsOfARestoreFromStagingImagesAreRead(t *testing.T) {
 	const source = "01020000-0000-0000-0000-000000000000"
 	const stored = "continues=" + source + ":12:1769871840:true restored_at=2026-01-31+15%3A04%2B01%3A00"
 	var got client.Restored
-	restoredFromDrafts(stored, &got)
+	restoredFromStagingImages(stored, &got)
 	if want := (client.Restored{SourceUUID: source, To: "2026-01-31 15:04+01:00", Number: 12, Done: true}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -46,7 +46,7 @@ func TestFirstOfTwoRacingJobsOwnsTheVolume(t *testing.T) {
 	entry := func(id string, after record.Seq) string {
 		return (&Job{Kind: kindClone, Server: record.MustServerID("a"), ID: id, After: after}).identity()
 	}
-	table := writerTable{entry("winner", 0): 3, entry("loser", 0): 4, volume.InitIdentity: 5}
+	table := writerGenerations{entry("winner", 0): 3, entry("loser", 0): 4, volume.InitIdentity: 5}
 	if got := table.owner(); got.ID != "winner" || got.Gen != 3 || table.client() != "" {
 		t.Errorf("owner %+v, client %q", got, table.client())
 	}

@@ -38,7 +38,7 @@ func (e *lostError) add(lost []record.Extent) {
 }
 
 // readOld reads old content. Lost blocks read as zeroes if acceptLoss is set, and are a *lostError otherwise.
-func readOld(ctx context.Context, old *pointintime.LookBack, p []byte, off int64, acceptLoss bool) error {
+func readOld(ctx context.Context, old *pointintime.Reader, p []byte, off int64, acceptLoss bool) error {
 	list, err := old.Salvage(ctx, p, off)
 	if err != nil || len(list) == 0 || acceptLoss {
 		return err
@@ -49,7 +49,7 @@ func readOld(ctx context.Context, old *pointintime.LookBack, p []byte, off int64
 }
 
 // findLost reads all old content that a rollback would write, about total bytes, and sums up the lost blocks.
-func findLost(ctx context.Context, v *volume.Volume, old *pointintime.LookBack, total int64) (lost lostError, err error) {
+func findLost(ctx context.Context, v *volume.Volume, old *pointintime.Reader, total int64) (lost lostError, err error) {
 	work := v.BeginWork("rollback check", total)
 	defer work.End()
 	buf, done := make([]byte, chunkBytes), int64(0)

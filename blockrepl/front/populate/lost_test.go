@@ -61,9 +61,9 @@ func TestRollbackToADamagedSnapshotIsRefused(t *testing.T) {
 func TestRollbackAcceptsTheLossOfADamagedBlock(t *testing.T) {
 	for _, stalled := range []bool{false, true} {
 		withRottenSnapshot(t, func(t *testing.T, c *servertest.Cluster, old, now []byte) {
-			to := c.Vol(0).Timeline().Snapshots()[0].Seq
+			to := c.Vol(0).PointInTime().Snapshots()[0].Seq
 			if stalled {
-				c.Must(nil, c.Vol(0).Timeline().CommitSnapshot(t.Context(), writers.Snapshot{Name: "undo", RollbackTo: to}))
+				c.Must(nil, c.Vol(0).PointInTime().CommitSnapshot(t.Context(), writers.Snapshot{Name: "undo", RollbackTo: to}))
 				advice := fmt.Sprintf("blockrepl snapshot rollback vol0@%d --accept-loss", to)
 				c.Await(0, "naming the way out", func(s client.VolumeStatus) bool { return strings.Contains(s.Next, advice) })
 			}
@@ -83,7 +83,7 @@ func TestRollbackAcceptsTheLossOfADamagedBlock(t *testing.T) {
 func TestRollbackThatStallsAtDamageNamesTheWayOut(t *testing.T) {
 	withRottenSnapshot(t, func(t *testing.T, c *servertest.Cluster, _, now []byte) {
 		v := c.Vol(0)
-		c.Must(nil, v.Timeline().CommitSnapshot(t.Context(), writers.Snapshot{Name: "undo", RollbackTo: v.Timeline().Snapshots()[0].Seq}))
+		c.Must(nil, v.PointInTime().CommitSnapshot(t.Context(), writers.Snapshot{Name: "undo", RollbackTo: v.PointInTime().Snapshots()[0].Seq}))
 		c.Await(0, "naming the way out", func(s client.VolumeStatus) bool {
 			return strings.Contains(s.Next, "blockrepl snapshot rollback vol0@undo")
 		})

@@ -48,7 +48,7 @@ func (s *Service) localNeeds(_ context.Context, q needsRequest) (list []archive.
 
 // isRecoveredFrom reports whether the directory says that a volume began with an image of source.
 func (s *Service) isRecoveredFrom(id, source record.VolumeID) bool {
-	entry, _ := s.server.Directory().Table().Volume(id)
+	entry, _ := s.server.Directory().Metadata().Volume(id)
 	return slices.ContainsFunc(entry.Terms, func(e terms.Event) bool { return e.Cause == terms.Recovered && e.Origin.Volume == source })
 }
 

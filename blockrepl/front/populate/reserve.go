@@ -59,7 +59,7 @@ func (s *Service) runsAt(ctx context.Context, at record.ServerID, id string) boo
 }
 
 // admit returns why j may not take v over, or nil.
-func (s *Service) admit(ctx context.Context, v *volume.Volume, table writerTable, j *Job) error {
+func (s *Service) admit(ctx context.Context, v *volume.Volume, table writerGenerations, j *Job) error {
 	switch owner := table.owner(); {
 	case table.client() == "" && (isClone(v, table) || j.Kind == kindClone && wire.Prefilled(v.UUID())):
 		return fmt.Errorf("%w: volume %s holds a complete clone; choose another name; or, if nobody needs it: blockrepl volume remove %[2]s",
@@ -94,7 +94,7 @@ func (s *Service) describe(j *Job) string {
 
 // reserve makes the clone j the owner of v. complete is set if an earlier run of the same clone has copied everything.
 func (s *Service) reserve(ctx context.Context, v *volume.Volume, j Job) (complete bool, err error) {
-	err = recordJob(ctx, v, func(table writerTable) (*Job, error) {
+	err = recordJob(ctx, v, func(table writerGenerations) (*Job, error) {
 		owner := table.owner()
 		j.Done = owner != nil && owner.Done
 		return &j, s.admit(ctx, v, table, &j)
@@ -104,7 +104,7 @@ func (s *Service) reserve(ctx context.Context, v *volume.Volume, j Job) (complet
 
 // complete records that the job with that id has written all of v.
 func complete(ctx context.Context, v *volume.Volume, id string) error {
-	return recordJob(ctx, v, func(table writerTable) (*Job, error) {
+	return recordJob(ctx, v, func(table writerGenerations) (*Job, error) {
 		j, err := ownedBy(v, table, id)
 		if err == nil {
 			j.Done = true
@@ -114,7 +114,7 @@ func complete(ctx context.Context, v *volume.Volume, id string) error {
 }
 
 // ownedBy returns the job with that id, provided that v is still reserved for it and has had no real client.
-func ownedBy(v *volume.Volume, table writerTable, id string) (*Job, error) {
+func ownedBy(v *volume.Volume, table writerGenerations, id string) (*Job, error) {
 	owner := table.owner()
 	if owner == nil || owner.ID != id {
 		return nil, fmt.Errorf("%w: another command has taken over volume %s", replica.ErrRefused, v.Name())
@@ -123,7 +123,7 @@ func ownedBy(v *volume.Volume, table writerTable, id string) (*Job, error) {
 }
 
 // recordJob stores the job that decide returns. It calls decide again if the table has changed meanwhile.
-func recordJob(ctx context.Context, v *volume.Volume, decide func(writerTable) (*Job, error)) error {
+func recordJob(ctx context.Context, v *volume.Volume, decide func(writerGenerations) (*Job, error)) error {
 	for try := 1; ; try++ {
 		table, err := v.CurrentWriters(ctx)
 		if err != nil {
@@ -143,7 +143,7 @@ func recordJob(ctx context.Context, v *volume.Volume, decide func(writerTable) (
 }
 
 // storeJob replaces the owner in table with j. It returns volume.ErrAborted if another entry came first.
-func storeJob(ctx context.Context, v *volume.Volume, table writerTable, j Job) error {
+func storeJob(ctx context.Context, v *volume.Volume, table writerGenerations, j Job) error {
 	j.After = 0
 	if owner := table.owner(); owner != nil {
 		j.After = owner.Gen

@@ -46,7 +46,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if err != nil {
 		return r, err
 	}
-	if err := writerTable(table).checkUnused(v.Name()); err != nil {
+	if err := writerGenerations(table).checkUnused(v.Name()); err != nil {
 		return r, fmt.Errorf("%w, and a restore never overwrites such a volume; restore it under another name: blockrepl backup restore NEW --source %s; or roll it back: blockrepl snapshot rollback %s@NAME|TIME", err, cmp.Or(q.Volume, v.Name()), v.Name())
 	}
 	if q.As != nil {
@@ -62,7 +62,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 		return r, fmt.Errorf("%w: volume %s has %d bytes, and the archived volume had %d; enlarge it first: blockrepl volume resize %s %d", replica.ErrRefused, v.Name(), size, need, v.Name(), need)
 	}
 	r.VolumeBytes = size
-	job, endJob := s.startJob(ctx, kindRestore, plan.Head.Volume, r.Number, q.To)
+	job, endJob := s.startJob(ctx, kindRestore, plan.Manifest.Volume, r.Number, q.To)
 	defer endJob()
 	if err := s.admit(ctx, v, table, &job); err != nil || q.DryRun {
 		return r, err
@@ -71,8 +71,8 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	defer s.reading.Delete(plan)
 	run := &restore{Service: s, v: v, plan: plan, job: job, report: &r}
 	var made bool
-	if q.As != nil && run.mayDraft(table, q.As.Name) {
-		made, err = run.fromDrafts(ctx, q.As)
+	if q.As != nil && run.mayStage(table, q.As.Name) {
+		made, err = run.fromStagingImages(ctx, q.As)
 	}
 	if !made && err == nil {
 		err = run.throughJournal(ctx)
@@ -107,7 +107,7 @@ func (r *restore) throughJournal(ctx context.Context) error {
 func (r *restore) finalNote(name string) roster.Settings {
 	origin := archive.Origin{Volume: r.job.Source, Number: record.Seq(r.report.Number), Time: r.server.Wall(), SameName: isNamedAfter(name, r.plan.from.Name)}
 	// A lost volume is also replaced under the name that it had at the restored time. One that lives here has given that name up.
-	if source, _ := r.server.Directory().Table().Volume(r.job.Source); source.State != directory.Living && isNamedAfter(name, r.plan.called) {
+	if source, _ := r.server.Directory().Metadata().Volume(r.job.Source); source.State != directory.Living && isNamedAfter(name, r.plan.called) {
 		origin.SameName = true
 	}
 	return roster.Settings("").With(roster.KeyContinues, origin.String()).With(roster.KeyRestoring, "").WithClaim(r.report.Claim)
@@ -121,7 +121,7 @@ func isNamedAfter(name, source string) bool {
 // reserveFor makes the job the owner of the volume, and returns the one before. The journal may follow the drafts, so it
 // may be called twice.
 func (r *restore) reserveFor(ctx context.Context) (earlier *Job, err error) {
-	err = recordJob(ctx, r.v, func(table writerTable) (*Job, error) {
+	err = recordJob(ctx, r.v, func(table writerGenerations) (*Job, error) {
 		earlier = table.owner()
 		return &r.job, r.admit(ctx, r.v, table, &r.job)
 	})

@@ -32,10 +32,10 @@ var errTooFew = errors.New("too few of the volume's servers answer")
 
 // feed sends the content of one run. Its methods belong to the goroutine of the replay.
 type feed struct {
-	ctx   context.Context // of the run
-	order staging.Order
-	gate  *pacer.Gate
-	send  func(ctx context.Context, to record.ServerID, batch []byte) error
+	ctx  context.Context // of the run
+	spec staging.Spec
+	gate *pacer.Gate
+	send func(ctx context.Context, to record.ServerID, batch []byte) error
 	// enough reports whether these servers can found the volume.
 	enough func(servers []record.ServerID) bool
 	// holds reports whether the draft of self has p at off. It is nil unless all drafts began empty.
@@ -124,7 +124,7 @@ func (f *feed) flush(note string, last bool) error {
 	if err != nil {
 		return err
 	}
-	batch := endBatch(f.open, &staging.Batch{Key: f.order.Key, Volume: f.order.Volume, Number: f.number, Note: note, Last: last})
+	batch := endBatch(f.open, &staging.Batch{Key: f.spec.Key, Volume: f.spec.Volume, Number: f.number, Note: note, Last: last})
 	sent := sentBatch{f.hull, make(chan struct{})}
 	f.inflight = append(f.inflight, sent)
 	f.number, f.open, f.hull, f.room, f.limit = f.number+1, nil, record.Extent{}, 0, 0

@@ -73,7 +73,7 @@ func TestFeedSkipsOnlyWritesThatNoOtherPrecedes(t *testing.T) {
 	})
 }
 
-func TestRestoreResumesAtTheDraftThatLagsMost(t *testing.T) {
+func TestRestoreResumesAtTheStagingImageThatLagsMost(t *testing.T) {
 	var servers []record.ServerID
 	found := map[record.ServerID]staging.Progress{}
 	for i, note := range []string{`{"at":"-1h","seq":9,"mark":"xxx"}`, `{"at":"-1h","seq":8,"mark":"xx"}`, `{"at":"-1h","seq":9,"mark":"xxxx"}`,

@@ -53,13 +53,13 @@ var (
 )
 
 func (s *Service) serveProgress(ctx context.Context, v *volume.Volume, _ relay.None) (staging.Progress, error) {
-	return s.server.Storage().Drafts().Progress(ctx, v.UUID())
+	return s.server.Storage().StagingImages().Progress(ctx, v.UUID())
 }
 
 func (s *Service) serveBegin(ctx context.Context, v *volume.Volume, q beginRequest) (relay.None, error) {
 	job, err := owningJob(ctx, v, q.Job, q.Name)
 	if err == nil {
-		err = s.server.Storage().Drafts().Begin(ctx, orderOf(v, job, q.Name), q.Start)
+		err = s.server.Storage().StagingImages().Begin(ctx, specOf(v, job, q.Name), q.Start)
 	}
 	return relay.None{}, err
 }
@@ -70,17 +70,17 @@ func (s *Service) serveBatch(ctx context.Context, v *volume.Volume, encoded rela
 		return relay.None{}, err
 	}
 	if relay.CallOf(ctx).From != s.server.ID() {
-		v.Share.Refill.Served()
+		v.Share.Populate.Served()
 	}
-	return relay.None{}, s.server.Storage().Drafts().Put(ctx, b)
+	return relay.None{}, s.server.Storage().StagingImages().Put(ctx, b)
 }
 
-func orderOf(partial *volume.Volume, j *Job, name string) staging.Order {
-	return staging.Order{Key: partial.UUID(), Volume: cloneID(partial.UUID(), j.ID), Name: name, Source: j.Source}
+func specOf(partial *volume.Volume, j *Job, name string) staging.Spec {
+	return staging.Spec{Key: partial.UUID(), Volume: cloneID(partial.UUID(), j.ID), Name: name, Source: j.Source}
 }
 
-// allDraft reports whether every linked server can take part in a restore from drafts, which needs TLS.
-func (s *Service) allDraft() bool {
+// allStage reports whether every linked server can take part in a restore from drafts, which needs TLS.
+func (s *Service) allStage() bool {
 	return !slices.ContainsFunc(s.server.Host().Links.Up(), func(l *peer.Link) bool { return !l.Private() })
 }
 
@@ -95,16 +95,16 @@ func (s *Service) checkFinal(ctx context.Context, v *volume.Volume, final *clien
 	return s.server.Lifecycle().Available(ctx, final.Name)
 }
 
-// mayDraft reports whether the partial volume can be replaced: it holds nothing, and not the image of its successor.
-func (r *restore) mayDraft(table writerTable, name string) bool {
+// mayStage reports whether the partial volume can be replaced: it holds nothing, and not the image of its successor.
+func (r *restore) mayStage(table writerGenerations, name string) bool {
 	_, written := table[volume.InitIdentity]
-	return r.allDraft() && !written && !wire.Prefilled(r.v.UUID()) && r.v.Pinned() == "" &&
+	return r.allStage() && !written && !wire.Prefilled(r.v.UUID()) && r.v.Pinned() == "" &&
 		filepath.Base(r.v.Local().Image) != filepath.Base(datadir.ImageFile("", name))
 }
 
-// fromDrafts restores into drafts, and creates the final volume. It returns false and no error if too few members can
+// fromStagingImages restores into drafts, and creates the final volume. It returns false and no error if too few members can
 // begin one, and the partial volume must be filled instead.
-func (r *restore) fromDrafts(ctx context.Context, final *client.FinalVolume) (made bool, err error) {
+func (r *restore) fromStagingImages(ctx context.Context, final *client.FinalVolume) (made bool, err error) {
 	if _, err := checkOverwrite(ctx, r.v); err != nil {
 		return false, err
 	}
@@ -118,20 +118,20 @@ func (r *restore) fromDrafts(ctx context.Context, final *client.FinalVolume) (ma
 	c := &clone{s: r.Service, partialID: r.v.UUID(), roster: status.Config.Members, job: r.job.ID}
 	c.Volume, c.Partial, c.Servers = final.Name, r.v.Name(), copiesOf(&status)
 	f := r.newFeed(ctx, c)
-	if err := r.beginDrafts(ctx, c, f); err != nil {
+	if err := r.beginStagingImages(ctx, c, f); err != nil {
 		if ctx.Err() == nil {
 			r.server.Logger().Info("the servers cannot write a restore directly into their images, so it is written through the journal, which is slower", "volume", final.Name, "reason", err)
-			c.dropDrafts(ctx)
+			c.dropStagingImages(ctx)
 		}
 		r.plan.Rewind()
 		return false, ctx.Err()
 	}
-	founders, err := r.feedAll(ctx, f)
+	initialMembers, err := r.feedAll(ctx, f)
 	if err != nil {
 		return false, loader{v: r.v}.incomplete(err)
 	}
 	settings := r.finalNote(final.Name).With(roster.KeyRestoredAt, url.QueryEscape(r.job.At))
-	create := CreateCloneRequest{Founders: c.withWitnesses(founders), Settings: settings, Options: option.Values(final.Options).Only(option.IsLate)}
+	create := CreateCloneRequest{InitialMembers: c.withWitnesses(initialMembers), Settings: settings, Options: option.Values(final.Options).Only(option.IsLate)}
 	if err := c.create(ctx, create); err != nil {
 		return false, err
 	}
@@ -144,18 +144,18 @@ func (r *restore) fromDrafts(ctx context.Context, final *client.FinalVolume) (ma
 }
 
 // withWitnesses returns the founders, given the members that have a draft. A witness needs only a link.
-func (c *clone) withWitnesses(drafted []record.ServerID) (founders []record.ServerID) {
+func (c *clone) withWitnesses(staged []record.ServerID) (initialMembers []record.ServerID) {
 	for _, m := range c.roster {
-		if slices.Contains(drafted, m.ID) || m.Role == roster.Witness && slices.Contains(c.s.server.Linked(), m.ID) {
-			founders = append(founders, m.ID)
+		if slices.Contains(staged, m.ID) || m.Role == roster.Witness && slices.Contains(c.s.server.Linked(), m.ID) {
+			initialMembers = append(initialMembers, m.ID)
 		}
 	}
-	return founders
+	return initialMembers
 }
 
 // newFeed returns a feed for the copies of c. Asynchronous ones would slow it down, and get a resync instead.
 func (r *restore) newFeed(ctx context.Context, c *clone) *feed {
-	f := &feed{ctx: ctx, order: orderOf(r.v, &r.job, c.Volume), gate: &r.v.Share.Refill, self: r.server.ID()}
+	f := &feed{ctx: ctx, spec: specOf(r.v, &r.job, c.Volume), gate: &r.v.Share.Populate, self: r.server.ID()}
 	var all []record.ServerID
 	for _, m := range c.roster {
 		all = append(all, m.ID)
@@ -177,8 +177,8 @@ func (r *restore) newFeed(ctx context.Context, c *clone) *feed {
 	return f
 }
 
-// beginDrafts readies the drafts of f's servers, and drops the servers that have none then.
-func (r *restore) beginDrafts(ctx context.Context, c *clone, f *feed) error {
+// beginStagingImages readies the drafts of f's servers, and drops the servers that have none then.
+func (r *restore) beginStagingImages(ctx context.Context, c *clone, f *feed) error {
 	found := map[record.ServerID]staging.Progress{}
 	for _, a := range progressStep.On(c.Partial, c.partialID).Within(runningWait).All(ctx, r.server.Relay, f.servers, relay.None{}) {
 		found[a.From] = a.Answer
@@ -191,9 +191,9 @@ func (r *restore) beginDrafts(ctx context.Context, c *clone, f *feed) error {
 	start := staging.Start{SizeBytes: r.report.VolumeBytes, DataBytes: min(r.report.VolumeBytes, dataBytes)}
 	r.report.Resumed = f.enough(kept) && r.plan.Resume(mark)
 	if r.report.Resumed {
-		f.servers, start.Note = kept, r.draftNote()
+		f.servers, start.Note = kept, r.stagingNote()
 	} else {
-		f.holds = func(p []byte, off int64) bool { return r.server.Storage().Drafts().Holds(ctx, f.order, p, off) }
+		f.holds = func(p []byte, off int64) bool { return r.server.Storage().StagingImages().Holds(ctx, f.spec, p, off) }
 	}
 	for _, id := range f.servers {
 		if r.report.Resumed {
@@ -207,15 +207,15 @@ func (r *restore) beginDrafts(ctx context.Context, c *clone, f *feed) error {
 	return err
 }
 
-// draftNote is what a draft remembers of its run.
-type draftNote struct {
+// stagingNote is what a draft remembers of its run.
+type stagingNote struct {
 	At   string `json:"at"`
 	Seq  uint64 `json:"seq"`
 	Mark string `json:"mark"`
 }
 
-func (r *restore) draftNote() string {
-	text, _ := json.Marshal(draftNote{r.job.At, r.job.Seq, r.plan.Mark()}) // strings and a number
+func (r *restore) stagingNote() string {
+	text, _ := json.Marshal(stagingNote{r.job.At, r.job.Seq, r.plan.Mark()}) // strings and a number
 	return string(text)
 }
 
@@ -223,7 +223,7 @@ func (r *restore) draftNote() string {
 // archive.Plan.StepsOf.
 func (j *Job) resumption(servers []record.ServerID, found map[record.ServerID]staging.Progress, stepsOf func(string) int) (kept []record.ServerID, mark string) {
 	for _, id := range servers {
-		var n draftNote
+		var n stagingNote
 		if json.Unmarshal([]byte(found[id].Note), &n) != nil || n.At != j.At || n.Seq > j.Seq || stepsOf(n.Mark) == 0 {
 			continue
 		}
@@ -237,35 +237,35 @@ func (j *Job) resumption(servers []record.ServerID, found map[record.ServerID]st
 
 // feedAll replays the archive, and returns the servers whose drafts are whole then.
 func (r *restore) feedAll(ctx context.Context, f *feed) ([]record.ServerID, error) {
-	r.plan.Gate = r.v.Share.Refill.Stage()
+	r.plan.Gate = r.v.Share.Populate.Stage()
 	noted := time.Now()
 	err := r.read(ctx, r.destination(f.put), func() {
 		if time.Since(noted) >= noteEveryMin {
-			_ = f.flush(r.draftNote(), false) // the next batch meets the same error
+			_ = f.flush(r.stagingNote(), false) // the next batch meets the same error
 			noted = time.Now()
 		}
 	})
 	if err == nil {
-		err = f.flush(r.draftNote(), true)
+		err = f.flush(r.stagingNote(), true)
 	}
 	servers, last := f.wait()
 	return servers, cmp.Or(err, last)
 }
 
-// restoredFromDrafts fills in what the settings of such a volume say about its restore.
-func restoredFromDrafts(settings roster.Settings, r *client.Restored) {
+// restoredFromStagingImages fills in what the settings of such a volume say about its restore.
+func restoredFromStagingImages(settings roster.Settings, r *client.Restored) {
 	if o := archive.ParseOrigin(settings.Get(roster.KeyContinues)); o != nil {
 		r.To, _ = url.QueryUnescape(settings.Get(roster.KeyRestoredAt)) // "" if it is malformed
 		r.SourceUUID, r.Number, r.Done = o.Volume.String(), uint64(o.Number), true
 	}
 }
 
-// isRestoredFromDrafts reports whether a restore has made v, and no job has filled it since.
-func isRestoredFromDrafts(v *volume.Volume, table writerTable) bool {
+// isRestoredFromStagingImages reports whether a restore has made v, and no job has filled it since.
+func isRestoredFromStagingImages(v *volume.Volume, table writerGenerations) bool {
 	return wire.Prefilled(v.UUID()) && table.owner() == nil && v.State().Roster.Settings.Get(roster.KeyContinues) != ""
 }
 
 // isClone reports whether a clone has made v from drafts. Such a volume takes no job.
-func isClone(v *volume.Volume, table writerTable) bool {
-	return wire.Prefilled(v.UUID()) && table.owner() == nil && !isRestoredFromDrafts(v, table)
+func isClone(v *volume.Volume, table writerGenerations) bool {
+	return wire.Prefilled(v.UUID()) && table.owner() == nil && !isRestoredFromStagingImages(v, table)
 }

@@ -87,12 +87,12 @@ func Restored(ctx context.Context, v *volume.Volume) (r client.Restored, err err
 	if err != nil {
 		return r, err
 	}
-	r.Client = writerTable(table).client()
-	if j := writerTable(table).owner(); j != nil && j.Kind == kindRestore {
+	r.Client = writerGenerations(table).client()
+	if j := writerGenerations(table).owner(); j != nil && j.Kind == kindRestore {
 		r.SourceUUID, r.To, r.Number = j.Source.String(), j.At, j.Seq
 		r.Done = j.Done && (r.Client != "" || v.State().Roster.Settings.Get(roster.KeyContinues) != "")
-	} else if isRestoredFromDrafts(v, table) {
-		restoredFromDrafts(v.State().Roster.Settings, &r)
+	} else if isRestoredFromStagingImages(v, table) {
+		restoredFromStagingImages(v.State().Roster.Settings, &r)
 	}
 	r.Unused, r.Pinned = len(table) == 0 && !wire.Prefilled(v.UUID()), v.Pinned() != ""
 	if !r.Blank() {

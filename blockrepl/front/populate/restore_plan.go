@@ -37,7 +37,7 @@ type planned struct {
 // PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
 func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.FromArchiveRequest) (client.FromArchiveReport, error) {
 	plan, r, err := s.planRestore(ctx, volume, record.VolumeID{}, q)
-	r.Direct = s.allDraft()
+	r.Direct = s.allStage()
 	if err == nil {
 		r.DataBytes, err = plan.DataBytes(ctx)
 		r.DataBytes = min(r.DataBytes, r.VolumeBytes)
@@ -97,14 +97,14 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 	if err != nil {
 		return nil, r, notFound(err)
 	}
-	r.SourceUUID, r.Number, r.Time = plan.Head.Volume.String(), uint64(plan.End.Seq), time.Unix(0, plan.End.Time).UTC()
+	r.SourceUUID, r.Number, r.Time = plan.Manifest.Volume.String(), uint64(plan.End.Seq), time.Unix(0, plan.End.Time).UTC()
 	r.SizeBytes, r.VolumeBytes, r.ReadBytes = plan.Base.Size, max(plan.size, plan.Base.Size), int64(plan.Steps())*archive.ChunkBytes
 	r.Unfinished = plan.Shortfall()
 	for _, snapshot := range e.Snapshots {
 		r.Snapshots = append(r.Snapshots, snapshot.Name)
 	}
 	if q.To == "" && r.Baseless == "" {
-		r.Lost = plan.Line < len(plan.Head.Lines)-1
+		r.Lost = plan.Timeline < len(plan.Manifest.Timelines)-1
 		if e.Number > plan.End.Seq {
 			r.Reached = uint64(e.Number)
 		}
@@ -117,7 +117,7 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 func readCatalog(ctx context.Context, store archive.Store, key archive.Key, name string, own record.VolumeID) (*archive.Catalog, error) {
 	var id record.VolumeID
 	if id.UnmarshalText([]byte(name)) == nil && id != own {
-		if c, err := archive.ReadLine(ctx, store, key, id); !errors.Is(err, archive.ErrMissing) {
+		if c, err := archive.ReadLineage(ctx, store, key, id); !errors.Is(err, archive.ErrMissing) {
 			return c, err
 		}
 	}
@@ -159,7 +159,7 @@ func parseWanted(to string, now time.Time) (w wanted, err error) {
 	w.now = now
 	switch w.Moment, err = client.ParseMoment(to, now); {
 	case err == nil:
-		return w, pointintime.CheckPast(w.Moment, now)
+		return w, pointintime.CheckNotFuture(w.Moment, now)
 	case errors.Is(err, client.ErrUnclearTime):
 		return w, err
 	case client.ValidBookmark(to):
@@ -265,7 +265,7 @@ func (w *wanted) planIn(ctx context.Context, a *archive.Archive, e *archive.Entr
 	if !plan.Reaches(number) {
 		return nil, fmt.Errorf("%w: the archive does not have number %d of volume %s; the last one before it is %d", server.ErrNotFound, number, e.Name, plan.End.Seq)
 	}
-	return &planned{Plan: plan, from: e, size: max(e.Size, plan.Head.Size)}, nil
+	return &planned{Plan: plan, from: e, size: max(e.Size, plan.Manifest.Size)}, nil
 }
 
 func notFound(err error) error {

@@ -43,11 +43,11 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	if _, err := v.ImageSize(); err != nil || !status.Serving {
 		return refuse("volume %s has no master that serves it", v.Name())
 	}
-	basis, err := v.Confirm(ctx)
+	precondition, err := v.Confirm(ctx)
 	if err != nil {
 		return r, err
 	}
-	if m := basis.Epoch.Server; m != s.server.ID() {
+	if m := precondition.Epoch.Server; m != s.server.ID() {
 		return r, &replica.ElsewhereError{Server: m}
 	}
 	r.Volume, r.UUID = v.Name(), v.UUID().String()
@@ -58,12 +58,12 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	if earlier != nil && (q.Force || q.AcceptLoss) && q.To != "" && isNow(q.To, s.server.Wall()) { // the way out if neither state is readable
 		r.Done = !q.DryRun
 		if r.Done {
-			err = v.CommitChecked(ctx, earlier.End(), &basis)
+			err = v.CommitChecked(ctx, earlier.End(), &precondition)
 		}
 		r.To = client.Bookmark{Name: strconv.FormatUint(uint64(v.State().Committed), 10), Seq: uint64(v.State().Committed), Time: s.server.Wall().UTC(), SizeBytes: v.State().Size, Servers: []string{}}
 		return r, err
 	}
-	back, err := v.Timeline().LookBack(ctx, q.To)
+	back, err := v.PointInTime().LookBack(ctx, q.To)
 	if err != nil {
 		return r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
@@ -83,7 +83,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		r.Extents++
 		r.Bytes += x.Len()
 	}
-	all := v.Timeline().AllSnapshots(ctx)
+	all := v.PointInTime().AllSnapshots(ctx)
 	if err := checkReadable(ctx, v, back, &q, &r, slices.Sorted(maps.Keys(all.Silent))); err != nil {
 		return r, err
 	}
@@ -109,9 +109,9 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	}
 	order := writers.Snapshot{Name: undoName(s.server.Wall(), &all), RollbackTo: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}
 	if disconnect {
-		err = v.CommitChecked(ctx, order, basis.For(r.To.Name))
+		err = v.CommitChecked(ctx, order, precondition.For(r.To.Name))
 	} else {
-		err = v.CommitUnused(ctx, order, basis.For(r.To.Name), &users)
+		err = v.CommitUnused(ctx, order, precondition.For(r.To.Name), &users)
 	}
 	if err != nil {
 		return r, err
@@ -123,7 +123,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 			r.Undo = ""
 		}
 		// Versions before 0.2.0 would otherwise run both rollbacks in turn.
-		if err := v.Timeline().CommitSnapshot(ctx, earlier.End()); err != nil {
+		if err := v.PointInTime().CommitSnapshot(ctx, earlier.End()); err != nil {
 			v.Warn("an earlier rollback, which a new rollback has replaced, could not be marked as ended", "bookmark", earlier.Name, "err", err) // the new one has begun
 		}
 	}
@@ -132,8 +132,8 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 
 // checkReadable refuses a rollback that would stall at damaged old content, and so keep all clients out. It reads
 // everything that the rollback will write. A dry run must be quick, and reads only if there is a sign of damage.
-func checkReadable(ctx context.Context, v *volume.Volume, back *pointintime.LookBack, q *client.RollbackRequest, r *client.RollbackReport, silent []string) error {
-	if q.DryRun && !q.AcceptLoss && !slices.ContainsFunc(v.Timeline().Snapshots(), func(b snapshot.Snapshot) bool { return b.Damaged }) {
+func checkReadable(ctx context.Context, v *volume.Volume, back *pointintime.Reader, q *client.RollbackRequest, r *client.RollbackReport, silent []string) error {
+	if q.DryRun && !q.AcceptLoss && !slices.ContainsFunc(v.PointInTime().Snapshots(), func(b snapshot.Snapshot) bool { return b.Damaged }) {
 		return nil
 	}
 	lost, err := findLost(ctx, v, back, r.Bytes)

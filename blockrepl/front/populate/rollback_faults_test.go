@@ -181,7 +181,7 @@ func TestRollbackThatCannotFinishIsUndone(t *testing.T) {
 		}
 		awaitBack(c, 1, 2)
 		c.WantVolume(now, 1, 2)
-		if list := c.Vol(1).Timeline().Snapshots(); len(list) != 1 || list[0].Name != undo || list[0].Back != 0 {
+		if list := c.Vol(1).PointInTime().Snapshots(); len(list) != 1 || list[0].Name != undo || list[0].Back != 0 {
 			t.Errorf("snapshots after that: %+v, want %s", list, undo)
 		}
 		c.Start(0)
@@ -199,7 +199,7 @@ func TestRollbackToAMomentThatTheMasterCannotShow(t *testing.T) {
 		c.Start(0, 1, 2)
 		cl := c.Connect(0, "db1")
 		cl.Write(0, servertest.Noise(r, 1<<20))
-		if err := c.Vol(0).Timeline().SetHistory(t.Context(), time.Hour); err != nil {
+		if err := c.Vol(0).PointInTime().SetHistory(t.Context(), time.Hour); err != nil {
 			t.Fatal(err)
 		}
 		p := servertest.Noise(r, 1<<20)
@@ -288,7 +288,7 @@ func TestRollbackSurvivesAnyServerFailure(t *testing.T) {
 				if c.Status(i).Master != c.Addrs[i].ID.String() {
 					continue
 				}
-				for _, b := range c.Vol(i).Timeline().Snapshots() {
+				for _, b := range c.Vol(i).PointInTime().Snapshots() {
 					if b.Name == "old" {
 						continue
 					}

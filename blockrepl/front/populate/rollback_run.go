@@ -45,7 +45,7 @@ func runRollback(ctx context.Context, v *volume.Volume, b *writers.Rollback) (*v
 // findTarget looks up the rollback's target state. It also returns the ways out, in case the rollback stalls.
 func findTarget(ctx context.Context, v *volume.Volume, b *writers.Rollback) (target client.Bookmark, stall *volume.RollbackStall, found bool) {
 	to := client.Moment{Seq: uint64(b.To)}
-	list := v.Timeline().SnapshotsAt(ctx, to)
+	list := v.PointInTime().SnapshotsAt(ctx, to)
 	stall = &volume.RollbackStall{Name: b.Name, To: to.Seq, Silent: slices.Sorted(maps.Keys(list.Silent))}
 	for i := range list.Bookmarks {
 		if name := list.Bookmarks[i].Name; name == b.Undo() {
@@ -66,7 +66,7 @@ func findTarget(ctx context.Context, v *volume.Volume, b *writers.Rollback) (tar
 
 // writeBack writes the target's content and ends the rollback.
 func writeBack(ctx context.Context, v *volume.Volume, b *writers.Rollback, target client.Bookmark) error {
-	old, err := v.Timeline().OpenSnapshot(ctx, target)
+	old, err := v.PointInTime().OpenSnapshot(ctx, target)
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func writeBack(ctx context.Context, v *volume.Volume, b *writers.Rollback, targe
 	if err = errors.Join(err, conn.Close()); err != nil {
 		return err
 	}
-	if err := v.Timeline().CommitSnapshot(ctx, b.End()); err != nil {
+	if err := v.PointInTime().CommitSnapshot(ctx, b.End()); err != nil {
 		return err
 	}
 	v.PostNote(&replica.Note{Text: replica.NoteRolledBack, Args: []any{"bookmark", old.Name, "seq", old.Seq, "before", b.Name}})
@@ -105,7 +105,7 @@ func writeBack(ctx context.Context, v *volume.Volume, b *writers.Rollback, targe
 }
 
 // rollbackPass copies the old content over every extent that has changed since.
-func rollbackPass(ctx context.Context, v *volume.Volume, b *writers.Rollback, w *writer, old *pointintime.LookBack) (sum copied, err error) {
+func rollbackPass(ctx context.Context, v *volume.Volume, b *writers.Rollback, w *writer, old *pointintime.Reader) (sum copied, err error) {
 	var total int64
 	for x, err := range old.Changed(ctx) {
 		if err != nil {

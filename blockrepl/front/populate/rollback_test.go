@@ -195,5 +195,5 @@ func TestEveryServerAdmitsClientsRightAfterARollback(t *testing.T) {
 
 // goesBack reports whether a local snapshot records an unfinished rollback.
 func goesBack(v *volume.Volume) bool {
-	return slices.ContainsFunc(v.Timeline().Snapshots(), func(b snapshot.Snapshot) bool { return b.Back != 0 })
+	return slices.ContainsFunc(v.PointInTime().Snapshots(), func(b snapshot.Snapshot) bool { return b.Back != 0 })
 }

@@ -131,7 +131,7 @@ func TestRestoreNeedsSpaceOnlyForTheData(t *testing.T) {
 		}
 		q := client.CreateRequest{SizeBytes: 15 << 40, DataBytes: plan.DataBytes, DryRun: true}
 		c.Must(c.Operator(0).Create(t.Context(), "new", q))
-		c.Must(c.Servers[0].Healer().Book.Take("other", reservation.Claim{On: disks.Data, Request: placement.Request{Bytes: 1 << 60}}))
+		c.Must(c.Servers[0].Healer().Reservations.Take("other", reservation.SpaceRequest{On: disks.Data, Request: placement.Request{Bytes: 1 << 60}}))
 		if _, err := c.Operator(0).Create(t.Context(), "new", q); err == nil || !strings.Contains(err.Error(), "for the volume's data; add --ignore-space") {
 			t.Errorf("got %v, want a lack of space", err)
 		}

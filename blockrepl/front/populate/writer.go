@@ -121,7 +121,7 @@ type copied struct {
 }
 
 // copyOld makes a prefix of [off, end) equal to the old content: one chunk, or one long run of zeroes.
-func (w *writer) copyOld(ctx context.Context, old *pointintime.LookBack, off, end int64) (c copied, err error) {
+func (w *writer) copyOld(ctx context.Context, old *pointintime.Reader, off, end int64) (c copied, err error) {
 	n, err := old.Zeroes(ctx, off, end)
 	if err != nil {
 		return c, err

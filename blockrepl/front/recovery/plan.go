@@ -49,7 +49,7 @@ func refuse(format string, args ...any) error {
 func identify(q *client.RecoverRequest, matches []storage.Found) (storage.Found, error) {
 	all := matches
 	matches = slices.DeleteFunc(slices.Clone(all), func(f storage.Found) bool {
-		return !f.Description.Heir.IsZero() && f.Owner != f.Description.Heir && slices.ContainsFunc(all, func(o storage.Found) bool { return o.Owner == f.Description.Heir })
+		return !f.Description.RecoveredAs.IsZero() && f.Owner != f.Description.RecoveredAs && slices.ContainsFunc(all, func(o storage.Found) bool { return o.Owner == f.Description.RecoveredAs })
 	})
 	for _, fate := range []client.Fate{client.FateLiving, client.FateOverruled, client.FateUnknown, client.FateGivenUp, client.FateRemoved, ""} {
 		like := slices.DeleteFunc(slices.Clone(matches), func(f storage.Found) bool { return f.Fate != fate })

@@ -127,7 +127,7 @@ func (s *Service) Recover(ctx context.Context, q client.RecoverRequest) (r clien
 	if !slices.ContainsFunc(f.images, func(im storage.Found) bool { return im.Path == one.Path }) {
 		return r, refuse("server %s has stopped answering, or has begun to use %s; try again", one.Server, one.Path)
 	}
-	f.listed, _ = s.server.Directory().Table().Volume(one.Owner)
+	f.listed, _ = s.server.Directory().Metadata().Volume(one.Owner)
 	p, err := decide(&q, &f)
 	if err != nil {
 		return r, err
@@ -145,7 +145,7 @@ func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverRepo
 	o.Template.Began = terms.Event{Cause: terms.Recovered, Origin: terms.Origin{Volume: p.Image.Owner}}
 	r = client.RecoverReport{Volume: q.Volume, Image: p.Image.FoundImage, Warnings: p.Warnings}
 	r.Members = roster.Strings(o.All())
-	if holders := s.server.Directory().Table().Holders(q.Volume); len(holders) > 0 && holders[0].ID != p.GiveUp {
+	if holders := s.server.Directory().Metadata().Holders(q.Volume); len(holders) > 0 && holders[0].ID != p.GiveUp {
 		return r, fmt.Errorf("%w; give the image another name: blockrepl volume recover NAME --from %s", lifecycle.ErrExists, p.Image.Path)
 	}
 	if q.DryRun {
@@ -174,13 +174,13 @@ func (s *Service) handDown(ctx context.Context, p *plan, o *volume.Options) erro
 	if p.Image.Undescribed != "" {
 		d = disks.Description{Cluster: s.server.Cluster(), Server: s.server.ID(), Volume: o.UUID, Name: o.Name, Size: o.Size, Standing: client.StandingBehind}
 	}
-	d.Heir = o.UUID
+	d.RecoveredAs = o.UUID
 	if _, err := s.bequeath(ctx, bequest{o.Name, p.Image.Path, d}); err != nil {
 		return err
 	}
 	for _, im := range p.Others { // a server that fails gets a new image, and keeps the old one
 		d := im.Description
-		d.Heir, d.Epoch, d.Roster, d.Ahead = o.UUID, record.Epoch{}, 0, false
+		d.RecoveredAs, d.Epoch, d.Roster, d.Ahead = o.UUID, record.Epoch{}, 0, false
 		if d.Standing == client.StandingInSync {
 			d.Standing = client.StandingBehind
 		}
@@ -195,7 +195,7 @@ func (s *Service) handDown(ctx context.Context, p *plan, o *volume.Options) erro
 // bequeath also frees the name of a [[volume]] table's unfinished volume, and of an earlier attempt.
 func (s *Service) bequeath(ctx context.Context, q bequest) (_ relay.None, err error) {
 	if v := s.server.Volume(q.Name); v != nil && v.Options().Servers[0] == s.server.ID() {
-		if f, ok := s.server.Disks().Adopted(v.Path()); ok && f.Heir == v.ID() && v.State().Roster.Number == 0 {
+		if f, ok := s.server.Disks().Adopted(v.Path()); ok && f.RecoveredAs == v.ID() && v.State().Roster.Number == 0 {
 			_, err = s.server.Lifecycle().RemoveWith(ctx, lifecycle.Removal{ID: v.ID(), Skip: lifecycle.Forced})
 		}
 	}

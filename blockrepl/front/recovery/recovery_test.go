@@ -366,7 +366,7 @@ func TestOnlyImageStaysUntilItIsRecovered(t *testing.T) {
 		if now := l.status().ClusterVolume("w"); len(r.Warnings) > 0 || now.UUID == v.UUID || !now.Shared || now.Label != "books" {
 			t.Errorf("%+v after %+v", now, r)
 		}
-		log := l.Servers[c].Directory().Table().Holders("w")[0].Terms
+		log := l.Servers[c].Directory().Metadata().Holders("w")[0].Terms
 		if !slices.ContainsFunc(log, func(e terms.Event) bool { return e.Cause == terms.Recovered && e.Origin.Volume.String() == v.UUID }) {
 			t.Errorf("the terms do not name the predecessor %s: %+v", v.UUID, log)
 		}

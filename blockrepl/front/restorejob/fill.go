@@ -158,9 +158,9 @@ func (at *attempt) remove(ctx context.Context, v *client.ClusterVolume) error {
 
 // fill has a member read the archive into the volume.
 func (r *run) fill(ctx context.Context, at *attempt) (client.FromArchiveReport, error) {
-	members := slices.DeleteFunc(slices.Clone(at.Servers), func(id string) bool { return r.order.Blind[id] != "" })
+	members := slices.DeleteFunc(slices.Clone(at.Servers), func(id string) bool { return r.spec.Blind[id] != "" })
 	if len(members) == 0 {
-		return client.FromArchiveReport{}, cannotRead(at.Servers, r.order.Blind)
+		return client.FromArchiveReport{}, cannotRead(at.Servers, r.spec.Blind)
 	}
 	if len(members) > 1 {
 		members = slices.DeleteFunc(members, func(id string) bool { return id == at.history.failedAt })

@@ -68,7 +68,7 @@ func (p *plan) pending() []*attempt {
 }
 
 // plan plans the request of an order, and completes the order.
-func (s *Service) plan(ctx context.Context, o *order) (*plan, error) {
+func (s *Service) plan(ctx context.Context, o *spec) (*plan, error) {
 	status, err := s.admin.ClusterStatus(ctx, "")
 	if err != nil {
 		return nil, err

@@ -18,7 +18,7 @@ import (
 // Comes from: the directory. Does: converts between a job and its rows, and chooses the slot of a new job, without I/O.
 // Goes to: the directory, and the report.
 //
-// The bodies of the rows are the JSON of orderBody and of volumeRow. Unknown fields are ignored, and a job whose order
+// The bodies of the rows are the JSON of specBody and of volumeRow. Unknown fields are ignored, and a job whose order
 // has another format is left alone.
 
 const (
@@ -31,13 +31,13 @@ const (
 	textMax = 1000
 )
 
-// order is row 0 of a job.
-type order struct {
+// spec is row 0 of a job.
+type spec struct {
 	directory.Restore // its Body is outdated
-	orderBody
+	specBody
 }
 
-type orderBody struct {
+type specBody struct {
 	Format int `json:"format"`
 	// Request has the moment in a form that means the same later, and TypedAt is its spelling in the command.
 	Request client.RestoreJobRequest `json:"request"`
@@ -81,52 +81,52 @@ func (v *volumeRow) fail(err error) {
 	}
 }
 
-// ordersIn returns the jobs of a table by slot, ended ones included.
-func ordersIn(t *directory.Table) (list []*order) {
+// specsIn returns the jobs of a table by slot, ended ones included.
+func specsIn(t *directory.Metadata) (list []*spec) {
 	for slot := range directory.RestoreSlots {
-		if o := orderAt(t, slot); o != nil {
+		if o := specAt(t, slot); o != nil {
 			list = append(list, o)
 		}
 	}
 	return list
 }
 
-// orderAt returns the job in a slot, or nil if there is none that this program can read.
-func orderAt(t *directory.Table, slot int) *order {
+// specAt returns the job in a slot, or nil if there is none that this program can read.
+func specAt(t *directory.Metadata, slot int) *spec {
 	row, ok := t.Restore(slot, 0)
-	o := &order{Restore: row}
-	if !ok || json.Unmarshal(row.Body, &o.orderBody) != nil || o.Format != rowFormat {
+	o := &spec{Restore: row}
+	if !ok || json.Unmarshal(row.Body, &o.specBody) != nil || o.Format != rowFormat {
 		return nil
 	}
 	return o
 }
 
-func runningIn(t *directory.Table) []*order {
-	return slices.DeleteFunc(ordersIn(t), func(o *order) bool { return o.Ended })
+func runningIn(t *directory.Metadata) []*spec {
+	return slices.DeleteFunc(specsIn(t), func(o *spec) bool { return o.Ended })
 }
 
-func orderKeys() (keys []directory.Key) {
+func specKeys() (keys []directory.Key) {
 	for slot := range directory.RestoreSlots {
 		keys = append(keys, directory.RestoreKey(slot, 0))
 	}
 	return keys
 }
 
-func (o *order) entry() directory.Entry {
+func (o *spec) entry() directory.Entry {
 	row := o.Restore
-	row.Body, _ = json.Marshal(o.orderBody) // strings, numbers and a time
+	row.Body, _ = json.Marshal(o.specBody) // strings, numbers and a time
 	return row.Entry()
 }
 
 // end returns the order of the job after its end.
-func (o order) end(canceled bool, now time.Time) *order {
+func (o spec) end(canceled bool, now time.Time) *spec {
 	o.Ended, o.Canceled, o.EndedAt = true, canceled, now.UTC()
 	return &o
 }
 
 // volumeEntry returns the row of the volume with an index. It shortens what would not fit.
-func (o *order) volumeEntry(index int, v volumeRow) directory.Entry {
-	row := directory.Restore{Slot: o.Slot, Row: index + 1, Run: o.Run, Job: o.Job, Turn: o.Turn}
+func (o *spec) volumeEntry(index int, v volumeRow) directory.Entry {
+	row := directory.Restore{Slot: o.Slot, Row: index + 1, Run: o.Run, Job: o.Job, Takeovers: o.Takeovers}
 	if !v.isPending() {
 		row.Version = hasOutcome
 	}
@@ -157,7 +157,7 @@ func clip(text string) string {
 }
 
 // volumesIn returns the job's volumes, and the keys of the rows that the table lacks.
-func (o *order) volumesIn(t *directory.Table) (list []volumeRow, missing []directory.Key) {
+func (o *spec) volumesIn(t *directory.Metadata) (list []volumeRow, missing []directory.Key) {
 	for i := range o.Volumes {
 		var v volumeRow
 		row, _ := t.Restore(o.Slot, i+1)
@@ -170,7 +170,7 @@ func (o *order) volumesIn(t *directory.Table) (list []volumeRow, missing []direc
 }
 
 // countPending returns the number of volumes without an outcome. It decodes no row, so it is cheap.
-func (o *order) countPending(t *directory.Table) (n int) {
+func (o *spec) countPending(t *directory.Metadata) (n int) {
 	for i := range o.Volumes {
 		if row, _ := t.Restore(o.Slot, i+1); row.Job != o.Job || row.Version != hasOutcome {
 			n++
@@ -180,7 +180,7 @@ func (o *order) countPending(t *directory.Table) (n int) {
 }
 
 // serves reports whether the job was started by the same request as q, which has its moment as it was typed.
-func (o *order) serves(q client.RestoreJobRequest) bool {
+func (o *spec) serves(q client.RestoreJobRequest) bool {
 	if q.At == o.TypedAt {
 		q.At = o.Request.At
 	}
@@ -190,7 +190,7 @@ func (o *order) serves(q client.RestoreJobRequest) bool {
 }
 
 // report returns the job as a client sees it.
-func (o *order) report(volumes []volumeRow) client.RestoreJob {
+func (o *spec) report(volumes []volumeRow) client.RestoreJob {
 	job := client.RestoreJob{Archive: o.Archive, Cluster: o.Cluster, At: o.Request.At, Damaged: o.Damaged, ID: o.Job,
 		State: client.RestoreJobRunning, Volumes: []client.RestoreJobVolume{}}
 	if !o.Server.IsZero() {
@@ -216,9 +216,9 @@ func (o *order) report(volumes []volumeRow) client.RestoreJob {
 
 // chooseSlot returns the slot for a new job, and false if every slot has a running one. It prefers a slot whose job
 // ended long ago to an unused one, so that the table stays small.
-func chooseSlot(t *directory.Table, now time.Time) (slot int, ok bool) {
-	ended := slices.DeleteFunc(ordersIn(t), func(o *order) bool { return !o.Ended })
-	if i := slices.IndexFunc(ended, func(o *order) bool { return now.Sub(o.EndedAt) > endedKept }); i >= 0 {
+func chooseSlot(t *directory.Metadata, now time.Time) (slot int, ok bool) {
+	ended := slices.DeleteFunc(specsIn(t), func(o *spec) bool { return !o.Ended })
+	if i := slices.IndexFunc(ended, func(o *spec) bool { return now.Sub(o.EndedAt) > endedKept }); i >= 0 {
 		return ended[i].Slot, true
 	}
 	for slot := range directory.RestoreSlots {
@@ -229,12 +229,12 @@ func chooseSlot(t *directory.Table, now time.Time) (slot int, ok bool) {
 	if len(ended) == 0 {
 		return 0, false
 	}
-	return slices.MinFunc(ended, func(a, b *order) int { return a.EndedAt.Compare(b.EndedAt) }).Slot, true
+	return slices.MinFunc(ended, func(a, b *spec) int { return a.EndedAt.Compare(b.EndedAt) }).Slot, true
 }
 
 // nextRun returns a Run above that of every row which a new job with that many volumes overwrites. A start that failed
 // halfway has left rows without an order.
-func nextRun(t *directory.Table, slot, volumes int) (run uint64) {
+func nextRun(t *directory.Metadata, slot, volumes int) (run uint64) {
 	for i := range volumes + 1 {
 		row, _ := t.Restore(slot, i)
 		run = max(run, row.Run)
@@ -243,7 +243,7 @@ func nextRun(t *directory.Table, slot, volumes int) (run uint64) {
 }
 
 // pendingIn calls do for each volume that a running job is still to restore.
-func pendingIn(t *directory.Table, do func(*order, *volumeRow)) {
+func pendingIn(t *directory.Metadata, do func(*spec, *volumeRow)) {
 	for _, o := range runningIn(t) {
 		volumes, _ := o.volumesIn(t)
 		for i := range volumes {
@@ -255,8 +255,8 @@ func pendingIn(t *directory.Table, do func(*order, *volumeRow)) {
 }
 
 // readerOf returns the id of a running job that is still to read an archived volume, or "".
-func readerOf(t *directory.Table, uuid string) (job string) {
-	pendingIn(t, func(o *order, v *volumeRow) {
+func readerOf(t *directory.Metadata, uuid string) (job string) {
+	pendingIn(t, func(o *spec, v *volumeRow) {
 		if v.Source == uuid || v.Reads == uuid {
 			job = cmp.Or(job, o.Job)
 		}

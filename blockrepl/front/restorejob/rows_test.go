@@ -14,8 +14,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func tableOf(entries ...directory.Entry) *directory.Table {
-	t, _ := new(directory.Table).Merge(entries...)
+func metadataOf(entries ...directory.Entry) *directory.Metadata {
+	t, _ := new(directory.Metadata).Merge(entries...)
 	return t
 }
 
@@ -31,16 +31,16 @@ func TestJobOfFormat1StaysReadable(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	table := tableOf(entries...)
-	o := orderAt(table, 3)
-	volumes, missing := o.volumesIn(table)
+	metadata := metadataOf(entries...)
+	o := specAt(metadata, 3)
+	volumes, missing := o.volumesIn(metadata)
 	for i, e := range []directory.Entry{o.entry(), o.volumeEntry(0, volumes[0]), o.volumeEntry(1, volumes[1])} {
 		if got, _ := json.Marshal(e); string(got) != lines[i] || len(missing) > 0 {
 			t.Errorf("row %d is written as %s, and %v are missing", i, got, missing)
 		}
 	}
 	for uuid, want := range map[string]string{"later": o.Job, "earlier": o.Job, "other": ""} {
-		if got := readerOf(table, uuid); got != want {
+		if got := readerOf(metadata, uuid); got != want {
 			t.Errorf("%s is read by %q, want %q", uuid, got, want)
 		}
 	}
@@ -52,14 +52,14 @@ func TestJobOfFormat1StaysReadable(t *testing.T) {
 	}
 }
 
-func newOrder(slot int, job string) *order {
-	return &order{directory.Restore{Slot: slot, Run: 1, Job: job}, orderBody{Format: rowFormat}}
+func newSpec(slot int, job string) *spec {
+	return &spec{directory.Restore{Slot: slot, Run: 1, Job: job}, specBody{Format: rowFormat}}
 }
 
 func TestTakeoverCannotUndoACancellation(t *testing.T) {
-	taken := newOrder(0, "job")
-	taken.Turn = 5
-	if o := orderAt(tableOf(newOrder(0, "job").end(true, time.Now()).entry(), taken.entry()), 0); !o.Canceled {
+	taken := newSpec(0, "job")
+	taken.Takeovers = 5
+	if o := specAt(metadataOf(newSpec(0, "job").end(true, time.Now()).entry(), taken.entry()), 0); !o.Canceled {
 		t.Errorf("got %+v", o)
 	}
 }
@@ -67,11 +67,11 @@ func TestTakeoverCannotUndoACancellation(t *testing.T) {
 func TestNewJobSparesRunningAndJustEndedOnes(t *testing.T) {
 	now := time.Now()
 	ended := func(slot int, ago time.Duration) directory.Entry {
-		return newOrder(slot, "job").end(false, now.Add(-ago)).entry()
+		return newSpec(slot, "job").end(false, now.Add(-ago)).entry()
 	}
 	var running []directory.Entry
 	for slot := range directory.RestoreSlots {
-		running = append(running, newOrder(slot, "job").entry())
+		running = append(running, newSpec(slot, "job").entry())
 	}
 	for _, c := range []struct {
 		entries []directory.Entry
@@ -83,7 +83,7 @@ func TestNewJobSparesRunningAndJustEndedOnes(t *testing.T) {
 		{append(slices.Clone(running), ended(2, time.Second), ended(5, time.Minute)), 5},
 		{running, -1},
 	} {
-		if slot, ok := chooseSlot(tableOf(c.entries...), now); ok != (c.want >= 0) || ok && slot != c.want {
+		if slot, ok := chooseSlot(metadataOf(c.entries...), now); ok != (c.want >= 0) || ok && slot != c.want {
 			t.Errorf("with %d jobs: got slot %d, %t; want %d", len(c.entries), slot, ok, c.want)
 		}
 	}
@@ -93,7 +93,7 @@ func TestLongVolumeFitsIntoItsRow(t *testing.T) {
 	var v volumeRow
 	v.Reason, v.Notes = strings.Repeat("<", 1<<20), slices.Repeat([]string{strings.Repeat("n", 5000)}, 40)
 	v.Snapshots = append(slices.Repeat([]string{strings.Repeat("s", 64)}, 1000), "newest")
-	e := newOrder(0, "job").volumeEntry(0, v)
+	e := newSpec(0, "job").volumeEntry(0, v)
 	if err := e.Check(); err != nil || !strings.Contains(string(e.Restore.Body), "newest") {
 		t.Errorf("got %v", err)
 	}

@@ -38,7 +38,7 @@ const (
 // run is one server's work on a job, until the job ends or the server stops.
 type run struct {
 	*Service
-	order    *order
+	spec     *spec
 	listed   *jobs.Job
 	status   *client.ClusterStatus // at the beginning
 	creating chan struct{}         // a lock: volumes that are placed at once would all choose the same servers
@@ -52,7 +52,7 @@ type run struct {
 }
 
 // run is the step of a job. After an error the runner repeats it, with the volumes that are still pending.
-func (s *Service) run(parent context.Context, listed *jobs.Job, due *order) error {
+func (s *Service) run(parent context.Context, listed *jobs.Job, due *spec) error {
 	ctx, end := s.begin(parent, due.Job, false)
 	defer end()
 	err := s.runUntilStopped(ctx, listed, due)
@@ -65,7 +65,7 @@ func (s *Service) run(parent context.Context, listed *jobs.Job, due *order) erro
 	return err
 }
 
-func (s *Service) runUntilStopped(ctx context.Context, listed *jobs.Job, due *order) error {
+func (s *Service) runUntilStopped(ctx context.Context, listed *jobs.Job, due *spec) error {
 	d := s.server.Directory()
 	s.mu.Lock()
 	fresh := s.fresh[due.Job]
@@ -75,7 +75,7 @@ func (s *Service) runUntilStopped(ctx context.Context, listed *jobs.Job, due *or
 	if err := s.refresh(ctx, append(due.volumeKeys(), directory.RestoreKey(due.Slot, 0))); err != nil {
 		return err
 	}
-	o := orderAt(d.Table(), due.Slot)
+	o := specAt(d.Metadata(), due.Slot)
 	if o == nil || o.Job != due.Job || o.Ended || o.Server != s.server.ID() {
 		return nil
 	}
@@ -87,7 +87,7 @@ func (s *Service) runUntilStopped(ctx context.Context, listed *jobs.Job, due *or
 	if err != nil {
 		return err
 	}
-	r := &run{Service: s, order: o, listed: listed, status: &status, creating: make(chan struct{}, 1), fillers: map[*attempt]string{}, links: d.View()}
+	r := &run{Service: s, spec: o, listed: listed, status: &status, creating: make(chan struct{}, 1), fillers: map[*attempt]string{}, links: d.View()}
 	if !fresh {
 		r.disturbed = time.Now()
 	}
@@ -95,7 +95,7 @@ func (s *Service) runUntilStopped(ctx context.Context, listed *jobs.Job, due *or
 		return err
 	}
 	err = d.Commit(context.WithoutCancel(ctx), false, o.end(false, s.server.Wall()).entry()) // the end of the order cancels ctx
-	if now := orderAt(d.Table(), o.Slot); now != nil && now.Job == o.Job && now.Ended {
+	if now := specAt(d.Metadata(), o.Slot); now != nil && now.Job == o.Job && now.Ended {
 		s.announceEnd(o, volumes)
 	}
 	return err
@@ -124,7 +124,7 @@ func (r *run) restoreAll(ctx context.Context, volumes []volumeRow) error {
 	defer stop()
 
 	unstored := make([]error, len(volumes))
-	readers := max(1, len(runningHolders(r.status))-len(r.order.Blind))
+	readers := max(1, len(runningHolders(r.status))-len(r.spec.Blind))
 	each(pending, min(fillsMax, fillsPerServer*readers), func(i int) {
 		planned := volumes[i].ReadBytes
 		r.restore(ctx, &volumes[i])
@@ -143,7 +143,7 @@ func (r *run) restoreAll(ctx context.Context, volumes []volumeRow) error {
 func (r *run) storeOutcome(ctx context.Context, index int, v *volumeRow) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestWait)
 	defer cancel()
-	err := r.server.Directory().Commit(ctx, false, r.order.volumeEntry(index, *v))
+	err := r.server.Directory().Commit(ctx, false, r.spec.volumeEntry(index, *v))
 	if errors.Is(err, dirsync.ErrOvertaken) { // by the server that has taken the job over
 		return nil
 	}
@@ -155,7 +155,7 @@ func (r *run) restore(ctx context.Context, v *volumeRow) {
 	var history attempts
 	status, pause := r.status, time.Duration(0)
 	for ctx.Err() == nil {
-		at := &attempt{volumeRow: *v, cluster: cluster{admin: r.admin, request: &r.order.Request, status: status}, history: &history}
+		at := &attempt{volumeRow: *v, cluster: cluster{admin: r.admin, request: &r.spec.Request, status: status}, history: &history}
 		err := r.try(ctx, at)
 		if err == nil {
 			*v = at.volumeRow
@@ -225,7 +225,7 @@ func (r *run) runMeter(ctx context.Context, total int64) {
 }
 
 // announceEnd writes the result of a job to the event log, since nobody may be watching it.
-func (s *Service) announceEnd(o *order, volumes []volumeRow) {
+func (s *Service) announceEnd(o *spec, volumes []volumeRow) {
 	restored := 0
 	var failed []string
 	reason := ""

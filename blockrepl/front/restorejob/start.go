@@ -51,7 +51,7 @@ func (s *Service) Start(ctx context.Context, q client.RestoreJobRequest) (client
 	if err := checkRequest(&q, s.server.Wall()); err != nil {
 		return client.RestoreJob{}, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
-	o := &order{orderBody: orderBody{Format: rowFormat, Request: q, TypedAt: typedAt}}
+	o := &spec{specBody: specBody{Format: rowFormat, Request: q, TypedAt: typedAt}}
 	if q.DryRun {
 		return s.dryRun(ctx, o)
 	}
@@ -72,14 +72,14 @@ func (s *Service) Start(ctx context.Context, q client.RestoreJobRequest) (client
 	}
 }
 
-func (s *Service) dryRun(ctx context.Context, o *order) (client.RestoreJob, error) {
+func (s *Service) dryRun(ctx context.Context, o *spec) (client.RestoreJob, error) {
 	p, err := s.plan(ctx, o)
 	if err != nil {
 		return client.RestoreJob{}, err
 	}
 	o.Request.DryRun = false
 	volumes, same := p.rows(), s.sameJob(o)
-	failTaken(s.server.Directory().Table(), volumes, same)
+	failTaken(s.server.Directory().Metadata(), volumes, same)
 	for i := range volumes {
 		if volumes[i].isPending() {
 			volumes[i].Outcome = client.RestorePlanned
@@ -93,7 +93,7 @@ func (s *Service) dryRun(ctx context.Context, o *order) (client.RestoreJob, erro
 	return job, nil
 }
 
-func (s *Service) start(ctx context.Context, o *order) (client.RestoreJob, error) {
+func (s *Service) start(ctx context.Context, o *spec) (client.RestoreJob, error) {
 	if s.countPlans() >= plansMax {
 		return client.RestoreJob{}, refusal(fmt.Sprintf("server %s is planning %d restores already", s.server.ID(), plansMax), "see blockrepl jobs, and try again later")
 	}
@@ -107,7 +107,7 @@ func (s *Service) start(ctx context.Context, o *order) (client.RestoreJob, error
 	listed.About("", "job "+id+": planning")
 
 	if s.server.Directory().CheckMajority() == nil { // without one, the plan fails and says what to type
-		_ = s.server.Directory().Refresh(ctx, orderKeys()) // store insists on it
+		_ = s.server.Directory().Refresh(ctx, specKeys()) // store insists on it
 		if same := s.sameJob(o); same != nil {
 			return s.join(ctx, same)
 		}
@@ -134,10 +134,10 @@ func (s *Service) countPlans() (n int) {
 }
 
 // sameJob returns the running job that has the request of a new order, or nil.
-func (s *Service) sameJob(o *order) *order {
+func (s *Service) sameJob(o *spec) *spec {
 	typed := o.Request
 	typed.At = o.TypedAt
-	for _, running := range runningIn(s.server.Directory().Table()) {
+	for _, running := range runningIn(s.server.Directory().Metadata()) {
 		if running.serves(typed) {
 			return running
 		}
@@ -145,7 +145,7 @@ func (s *Service) sameJob(o *order) *order {
 	return nil
 }
 
-func (s *Service) join(ctx context.Context, o *order) (client.RestoreJob, error) {
+func (s *Service) join(ctx context.Context, o *spec) (client.RestoreJob, error) {
 	volumes, err := s.volumesOf(ctx, o)
 	job := o.report(volumes)
 	job.Joined = true
@@ -153,9 +153,9 @@ func (s *Service) join(ctx context.Context, o *order) (client.RestoreJob, error)
 }
 
 // failTaken fails the pending volumes that a running job is restoring, unless that job is except.
-func failTaken(t *directory.Table, volumes []volumeRow, except *order) {
+func failTaken(t *directory.Metadata, volumes []volumeRow, except *spec) {
 	taken := map[string]string{}
-	pendingIn(t, func(o *order, v *volumeRow) {
+	pendingIn(t, func(o *spec, v *volumeRow) {
 		if except == nil || o.Job != except.Job {
 			taken[v.Volume] = o.Job
 		}
@@ -169,7 +169,7 @@ func failTaken(t *directory.Table, volumes []volumeRow, except *order) {
 
 // store has a majority store a planned job under an id, unless there is nothing to do. The order goes last, so that
 // whoever finds it can get its rows.
-func (s *Service) store(ctx context.Context, id string, o *order, volumes []volumeRow) (client.RestoreJob, error) {
+func (s *Service) store(ctx context.Context, id string, o *spec, volumes []volumeRow) (client.RestoreJob, error) {
 	hasWork := func() bool { return slices.ContainsFunc(volumes, func(v volumeRow) bool { return v.isPending() }) }
 	if !hasWork() {
 		return o.report(volumes), nil
@@ -186,11 +186,11 @@ func (s *Service) store(ctx context.Context, id string, o *order, volumes []volu
 	if same := s.sameJob(o); same != nil {
 		return s.join(ctx, same)
 	}
-	failTaken(d.Table(), volumes, nil)
+	failTaken(d.Metadata(), volumes, nil)
 	if !hasWork() {
 		return o.report(volumes), nil
 	}
-	slot, free := chooseSlot(d.Table(), s.server.Wall())
+	slot, free := chooseSlot(d.Metadata(), s.server.Wall())
 	if !free {
 		return client.RestoreJob{}, refusal(fmt.Sprintf("%d restore jobs are running already", directory.RestoreSlots), "see blockrepl jobs, and try again when one has ended")
 	}
@@ -226,11 +226,11 @@ func (s *Service) claimStart(ctx context.Context) (release func(), err error) {
 }
 
 // storeVolumes gives the order its Run, and stores the rows of its volumes.
-func (s *Service) storeVolumes(ctx context.Context, o *order, volumes []volumeRow) error {
+func (s *Service) storeVolumes(ctx context.Context, o *spec, volumes []volumeRow) error {
 	if err := s.refresh(ctx, o.volumeKeys()); err != nil {
 		return err
 	}
-	o.Run = nextRun(s.server.Directory().Table(), o.Slot, o.Volumes)
+	o.Run = nextRun(s.server.Directory().Metadata(), o.Slot, o.Volumes)
 	var entries []directory.Entry
 	for i, v := range volumes {
 		entries = append(entries, o.volumeEntry(i, v))
@@ -243,7 +243,7 @@ func (s *Service) storeVolumes(ctx context.Context, o *order, volumes []volumeRo
 	return nil
 }
 
-func (o *order) volumeKeys() (keys []directory.Key) {
+func (o *spec) volumeKeys() (keys []directory.Key) {
 	for i := range o.Volumes {
 		keys = append(keys, directory.RestoreKey(o.Slot, i+1))
 	}
@@ -262,10 +262,10 @@ func (s *Service) refresh(ctx context.Context, keys []directory.Key) error {
 
 // refreshRunning refreshes the orders, and fetches the rows of the running jobs that this server lacks.
 func (s *Service) refreshRunning(ctx context.Context) error {
-	if err := s.refresh(ctx, orderKeys()); err != nil {
+	if err := s.refresh(ctx, specKeys()); err != nil {
 		return err
 	}
-	for _, o := range runningIn(s.server.Directory().Table()) {
+	for _, o := range runningIn(s.server.Directory().Metadata()) {
 		if _, err := s.volumesOf(ctx, o); err != nil {
 			return err
 		}
@@ -274,15 +274,15 @@ func (s *Service) refreshRunning(ctx context.Context) error {
 }
 
 // volumesOf returns the volumes of a job. It fetches the rows that have not reached this server yet.
-func (s *Service) volumesOf(ctx context.Context, o *order) ([]volumeRow, error) {
-	volumes, missing := o.volumesIn(s.server.Directory().Table())
+func (s *Service) volumesOf(ctx context.Context, o *spec) ([]volumeRow, error) {
+	volumes, missing := o.volumesIn(s.server.Directory().Metadata())
 	if len(missing) == 0 {
 		return volumes, nil
 	}
 	if err := s.refresh(ctx, missing); err != nil {
 		return nil, err
 	}
-	volumes, missing = o.volumesIn(s.server.Directory().Table())
+	volumes, missing = o.volumesIn(s.server.Directory().Metadata())
 	if len(missing) > 0 {
 		return nil, refusal(fmt.Sprintf("the servers that answer lack %d volumes of the job %s", len(missing), o.Job),
 			"start the other servers; or cancel the job, and repeat the restore: blockrepl backup restore --cancel "+o.Job)
@@ -292,16 +292,16 @@ func (s *Service) volumesOf(ctx context.Context, o *order) ([]volumeRow, error) 
 
 // Job reports on a job. A server without a majority refuses, because the job may have moved on without it.
 func (s *Service) Job(ctx context.Context, id string) (client.RestoreJob, error) {
-	find := func() *order {
-		orders := ordersIn(s.server.Directory().Table())
-		if i := slices.IndexFunc(orders, func(o *order) bool { return o.Job == id }); i >= 0 {
-			return orders[i]
+	find := func() *spec {
+		specs := specsIn(s.server.Directory().Metadata())
+		if i := slices.IndexFunc(specs, func(o *spec) bool { return o.Job == id }); i >= 0 {
+			return specs[i]
 		}
 		return nil
 	}
 	o := find()
 	if o == nil || !o.Ended && s.server.Directory().CheckMajority() != nil {
-		if err := s.refresh(ctx, orderKeys()); err != nil {
+		if err := s.refresh(ctx, specKeys()); err != nil {
 			return client.RestoreJob{}, fmt.Errorf("server %s cannot know the state of the job: %w", s.server.ID(), err)
 		}
 		o = find()
@@ -322,7 +322,7 @@ func (s *Service) CheckUnread(ctx context.Context, name string, id record.Volume
 		}
 		return fmt.Errorf("%w: server %s cannot know whether a restore is reading the backups of %s: %s", replica.ErrRefused, s.server.ID(), name, why)
 	}
-	if job := readerOf(s.server.Directory().Table(), id.String()); job != "" {
+	if job := readerOf(s.server.Directory().Metadata(), id.String()); job != "" {
 		return fmt.Errorf("%w: the job %s is restoring from the backups of %s; wait for it, or stop it: blockrepl backup restore --cancel %[2]s", replica.ErrRefused, job, name)
 	}
 	return nil
@@ -332,15 +332,15 @@ func (s *Service) CheckUnread(ctx context.Context, name string, id record.Volume
 func (s *Service) Cancel(ctx context.Context, q client.CancelRestoreJobsRequest) (r client.CancelRestoreJobsReport, err error) {
 	r.Jobs = []client.RestoreJob{}
 	d := s.server.Directory()
-	if err := s.refresh(ctx, orderKeys()); err != nil && !q.NoMajority {
+	if err := s.refresh(ctx, specKeys()); err != nil && !q.NoMajority {
 		return r, refusal(err.Error(), "to cancel the jobs that this server knows of, add --no-majority")
 	}
 	// The plans stop first, so that none of them becomes a job after the jobs are listed.
 	r.Planning, _ = s.stopAll(ctx, stopRequest{Plans: q.IDs, AllPlans: len(q.IDs) == 0, DryRun: q.DryRun})
-	var ended []*order
+	var ended []*spec
 	var entries []directory.Entry
-	_ = s.refresh(ctx, orderKeys()) // it has just succeeded, or is not needed
-	for _, o := range runningIn(d.Table()) {
+	_ = s.refresh(ctx, specKeys()) // it has just succeeded, or is not needed
+	for _, o := range runningIn(d.Metadata()) {
 		if len(q.IDs) == 0 || slices.Contains(q.IDs, o.Job) {
 			o = o.end(true, s.server.Wall())
 			ended, entries = append(ended, o), append(entries, o.entry())
@@ -348,7 +348,7 @@ func (s *Service) Cancel(ctx context.Context, q client.CancelRestoreJobsRequest)
 		}
 	}
 	for _, id := range q.IDs {
-		if !slices.Contains(r.Planning, id) && !slices.ContainsFunc(ended, func(o *order) bool { return o.Job == id }) {
+		if !slices.Contains(r.Planning, id) && !slices.ContainsFunc(ended, func(o *spec) bool { return o.Job == id }) {
 			r.Warnings = append(r.Warnings, fmt.Sprintf("no restore job %.20q is running", id))
 		}
 	}
@@ -363,7 +363,7 @@ func (s *Service) Cancel(ctx context.Context, q client.CancelRestoreJobsRequest)
 		_, answered = s.stopAll(ctx, stopRequest{Ended: entries})
 	}
 	for _, o := range ended {
-		volumes, _ := o.volumesIn(d.Table())
+		volumes, _ := o.volumesIn(d.Metadata())
 		r.Jobs = append(r.Jobs, o.report(volumes))
 		if !q.DryRun && !slices.Contains(answered, o.Server) {
 			r.Warnings = append(r.Warnings, fmt.Sprintf("server %s ran the job %s, and does not answer; that server stops the job when it learns of the cancellation", o.Server, o.Job))

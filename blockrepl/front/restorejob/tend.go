@@ -48,13 +48,13 @@ func (s *Service) dueRuns() (due []jobs.Due) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	own := map[string]bool{}
-	for _, o := range runningIn(s.server.Directory().Table()) {
+	for _, o := range runningIn(s.server.Directory().Metadata()) {
 		if o.Server != s.server.ID() {
 			s.takeovers.Wake()
 			continue
 		}
 		own[o.Job] = true
-		due = append(due, jobs.Due{Key: o.Job, Detail: o.detail(s.server.Directory().Table()), Step: func(ctx context.Context, listed *jobs.Job) error {
+		due = append(due, jobs.Due{Key: o.Job, Detail: o.detail(s.server.Directory().Metadata()), Step: func(ctx context.Context, listed *jobs.Job) error {
 			return s.run(ctx, listed, o)
 		}})
 	}
@@ -67,17 +67,17 @@ func (s *Service) dueRuns() (due []jobs.Due) {
 }
 
 // detail describes a job in the list of jobs.
-func (o *order) detail(t *directory.Table) string {
+func (o *spec) detail(t *directory.Metadata) string {
 	return fmt.Sprintf("job %s: %d of %d volumes left", o.Job, o.countPending(t), o.Volumes)
 }
 
 // dueTakeovers returns the jobs whose server this one has lost.
 func (s *Service) dueTakeovers() (due []jobs.Due) {
 	d := s.server.Directory()
-	for _, o := range runningIn(d.Table()) {
+	for _, o := range runningIn(d.Metadata()) {
 		s.takeovers.WakeIn(tendEvery) // the loss of a link changes nothing in the directory
 		if after, ok := takeoverDelay(d.View(), o.Server); ok {
-			due = append(due, jobs.Due{Key: o.Job, Cause: o.Turn, After: after, Detail: fmt.Sprintf("job %s: to be taken over from %s", o.Job, o.Server),
+			due = append(due, jobs.Due{Key: o.Job, Cause: o.Takeovers, After: after, Detail: fmt.Sprintf("job %s: to be taken over from %s", o.Job, o.Server),
 				Step: func(ctx context.Context, _ *jobs.Job) error { return s.takeOver(ctx, o) }})
 		}
 	}
@@ -96,9 +96,9 @@ func takeoverDelay(view directory.View, runner record.ServerID) (time.Duration, 
 }
 
 // takeOver makes this server the one that runs a job.
-func (s *Service) takeOver(ctx context.Context, lost *order) error {
+func (s *Service) takeOver(ctx context.Context, lost *spec) error {
 	d := s.server.Directory()
-	if err := s.refresh(ctx, orderKeys()); err != nil {
+	if err := s.refresh(ctx, specKeys()); err != nil {
 		return err
 	}
 	if s.hasMajority(ctx, lost.Server) {
@@ -107,11 +107,11 @@ func (s *Service) takeOver(ctx context.Context, lost *order) error {
 	if err := s.checkReadable(ctx, lost); err != nil {
 		return fmt.Errorf("server %s cannot read the archive: %w", s.server.ID(), err)
 	}
-	o := orderAt(d.Table(), lost.Slot)
-	if o == nil || o.Job != lost.Job || o.Turn != lost.Turn || o.Ended {
+	o := specAt(d.Metadata(), lost.Slot)
+	if o == nil || o.Job != lost.Job || o.Takeovers != lost.Takeovers || o.Ended {
 		return nil
 	}
-	o.Turn, o.Server = o.Turn+1, s.server.ID()
+	o.Takeovers, o.Server = o.Takeovers+1, s.server.ID()
 	if err := d.Commit(ctx, false, o.entry()); err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func (s *Service) hasMajority(ctx context.Context, id record.ServerID) bool {
 }
 
 // checkReadable returns an error unless this server has the access and the key to read a volume of the job.
-func (s *Service) checkReadable(ctx context.Context, o *order) error {
+func (s *Service) checkReadable(ctx context.Context, o *spec) error {
 	ctx, cancel := context.WithTimeout(ctx, requestWait)
 	defer cancel()
 	volumes, err := s.volumesOf(ctx, o)

@@ -181,11 +181,11 @@ func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q
 func (x *session) patience() time.Duration {
 	x.f.mu.Lock()
 	defer x.f.mu.Unlock()
-	h := x.source.Head
+	h := x.source.Manifest
 	switch {
 	case x.f.has(x.state), x.server.Wall().Sub(x.f.spoke) > archive.LiveFor:
 		return 0
-	case h != nil && len(h.Lines) > 0 && h.Lines[len(h.Lines)-1].From.Seq <= x.state.Has.Seq && h.End().Seq > x.state.Has.Seq:
+	case h != nil && len(h.Timelines) > 0 && h.Timelines[len(h.Timelines)-1].From.Seq <= x.state.Has.Seq && h.End().Seq > x.state.Has.Seq:
 		return storedWait
 	}
 	return announcedWait
@@ -195,7 +195,7 @@ func (x *session) patience() time.Duration {
 func (s *Service) decide(ctx context.Context, v *volume.Volume, state *writers.Standby, q *client.ActivateRequest, incomplete string) (next writers.Standby, b writers.Snapshot, err error) {
 	now := s.server.Wall()
 	next, b = *state, writers.NoSnapshot
-	next.Phase, next.Generation, next.Activated, next.Stretch, next.Successor = writers.Active, state.Generation+1, now.UnixNano(), nil, nil
+	next.Phase, next.Generation, next.Activated, next.DirtyInterval, next.Successor = writers.Active, state.Generation+1, now.UnixNano(), nil, nil
 	if by := state.Successor; by != nil {
 		next.Generation, next.Source = by.Generation+1, writers.Source{Volume: by.Volume}
 		next.Has = writers.Moment{Volume: v.UUID(), Seq: v.State().Committed, Time: now.UnixNano()}
@@ -210,16 +210,16 @@ func (s *Service) decide(ctx context.Context, v *volume.Volume, state *writers.S
 	case next.Has.Volume == v.UUID() && !q.AcceptLoss:
 		return next, b, fmt.Errorf("%w: it lacks what its successor has written%s; follow the archive of the successor (the standby that was activated elsewhere), and wait until `blockrepl status` shows no lag; or, to give those writes up: blockrepl backup activate %s --accept-loss",
 			replica.ErrRefused, incomplete, v.Name())
-	case state.Stretch == nil:
+	case state.DirtyInterval == nil:
 		return next, b, nil
 	}
-	list := v.Timeline().AllSnapshots(ctx)
-	whole, err := list.Find(writers.WholeSnapshot, now)
+	list := v.PointInTime().AllSnapshots(ctx)
+	consistent, err := list.Find(writers.ConsistentSnapshot, now)
 	if err != nil {
 		return next, b, fmt.Errorf("%w: it is between two states of its source%s, and no server that answers has the earlier, consistent state: %v", replica.ErrRefused, incomplete, err)
 	}
 	next.Phase = writers.Activating
-	return next, writers.Snapshot{Name: "standby-mixed", RollbackTo: record.Seq(whole.Seq)}, nil
+	return next, writers.Snapshot{Name: "standby-mixed", RollbackTo: record.Seq(consistent.Seq)}, nil
 }
 
 // awaitActivation waits until an activated volume takes writers.
@@ -248,14 +248,14 @@ func (s *Service) finishActivation(ctx context.Context, v *volume.Volume) error 
 		return nil
 	}
 	next.Phase, next.Activated = writers.Active, s.server.Wall().UnixNano()
-	_, err := v.CommitStandby(ctx, next, writers.Snapshot{Name: writers.WholeSnapshot, Remove: true}, nil)
+	_, err := v.CommitStandby(ctx, next, writers.Snapshot{Name: writers.ConsistentSnapshot, Remove: true}, nil)
 	return err
 }
 
 // announce tells the source's cluster of its successor, if this one may write to that archive. The archiver does the same
 // in this cluster's own archive, which may be another.
 func (s *Service) announce(ctx context.Context, v *volume.Volume) {
-	order, err := s.orderOf(v.Standby())
+	policy, err := s.policyOf(v.Standby())
 	if err != nil {
 		return // it has kept its own content, and never followed an archive
 	}
@@ -264,7 +264,7 @@ func (s *Service) announce(ctx context.Context, v *volume.Volume) {
 	st := v.State()
 	d := archive.Description{Cluster: s.server.Cluster(), Name: v.Name(), Size: st.Size, Continues: v.Succeeds(),
 		Server: s.server.ID().String(), Written: s.server.Wall().UTC(), Number: st.Committed}
-	p, err := s.open(order)
+	p, err := s.open(policy)
 	if err == nil {
 		err = p.of(v.UUID()).PutSuccessor(ctx, d)
 	}

@@ -129,10 +129,10 @@ func (a *activating) insists(l *local) bool {
 
 // selection returns the volumes that the request means. It includes those whose servers are silent, which may be standbys.
 func (a *activating) selection(ctx context.Context) (list []local) {
-	locals := a.survey(ctx)
-	here := newSite(a.server.Directory().Table(), locals)
-	for _, v := range here.table.Volumes(directory.Living) {
-		if len(here.table.Follows()) > 0 && here.isSilent(v.ID) {
+	locals := a.pollVolumes(ctx)
+	here := newSite(a.server.Directory().Metadata(), locals)
+	for _, v := range here.metadata.Volumes(directory.Living) {
+		if len(here.metadata.Follows()) > 0 && here.isSilent(v.ID) {
 			list = append(list, local{ID: v.ID, Name: v.Name})
 		}
 	}

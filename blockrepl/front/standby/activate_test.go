@@ -136,10 +136,10 @@ func TestArchiveNamesThePredecessorBeforeItHasRecords(t *testing.T) {
 		successor := &archive.Archive{Store: w.bucket.At(a.index), Volume: b.volume("db").UUID()}
 		w.await("the successor's records", func() bool {
 			e, err := successor.Entry(w.t.Context())
-			if err == nil && e.Head != nil && e.Continues == nil {
+			if err == nil && e.Manifest != nil && e.Continues == nil {
 				w.t.Fatalf("the archive has %+v", e)
 			}
-			return err == nil && e.Head != nil
+			return err == nil && e.Manifest != nil
 		})
 	})
 }

@@ -31,8 +31,8 @@ const troubleAfter = 3
 // discovery is the state of the search for new volumes and names.
 type discovery struct {
 	job *jobs.Job
-	// turn is held during a pass. The job would otherwise race with a command.
-	turn chan struct{}
+	// lock is held during a pass. The job would otherwise race with a command.
+	lock chan struct{}
 	// activations counts those that wait for turn. The pass that has it leaves its further creations to the next.
 	activations atomic.Int32
 	catalogs    catalogs
@@ -41,7 +41,7 @@ type discovery struct {
 // pass is one attempt to make the cluster agree with an order.
 type pass struct {
 	*Service
-	order   *directory.Follow
+	policy  *directory.Follow
 	catalog *catalog              // nil if the archive cannot be read
 	command *client.FollowRequest // nil unless the operator has just given the order
 	dryRun  bool
@@ -77,29 +77,29 @@ func (p *pass) run(ctx context.Context) (report []client.FollowedVolume, found d
 
 // look surveys the cluster, and decides anew.
 func (p *pass) look(ctx context.Context) {
-	locals := p.survey(ctx) // before the table, which then has all that the survey lacks
-	p.here = newSite(p.server.Directory().Table(), locals)
+	locals := p.pollVolumes(ctx) // before the table, which then has all that the survey lacks
+	p.here = newSite(p.server.Directory().Metadata(), locals)
 	p.layout = newLayout(p.here)
-	if stored, ok := p.here.table.Follow(p.order.ID); ok {
-		p.order.Findings = stored.Findings
+	if stored, ok := p.here.metadata.Follow(p.policy.ID); ok {
+		p.policy.Findings = stored.Findings
 	}
 	var sources []source
 	if p.catalog != nil {
-		sources = sourcesOf(p.catalog, p.here.table)
+		sources = sourcesOf(p.catalog, p.here.metadata)
 	}
 	if len(sources) == 0 { // an empty mount point or a wiped bucket must not erase the findings
-		p.pairings, p.naming = nil, wishesAsFound(p.order, p.here, p.renamed)
+		p.pairings, p.naming = nil, wishesAsFound(p.policy, p.here, p.renamed)
 		return
 	}
-	p.pairings = pair(p.order, sources, p.here, p.command != nil)
-	p.naming = wishesOfArchive(p.order, sources, p.pairings, p.here)
+	p.pairings = pair(p.policy, sources, p.here, p.command != nil)
+	p.naming = wishesOfArchive(p.policy, sources, p.pairings, p.here)
 	for _, x := range p.pairings {
 		if x.wait != nil {
 			p.why[x.source.Volume] = x.wait.Error()
 		}
 	}
 	for _, w := range p.catalog.unreadable {
-		if _, own := p.here.table.Volume(w.Source); !own && !p.order.Stopped && p.here.bySource[w.Source] == nil && p.here.byFamily[w.Source] == nil {
+		if _, own := p.here.metadata.Volume(w.Source); !own && !p.policy.Stopped && p.here.bySource[w.Source] == nil && p.here.byFamily[w.Source] == nil {
 			p.naming.wishes = append(p.naming.wishes, w)
 		}
 	}
@@ -107,7 +107,7 @@ func (p *pass) look(ctx context.Context) {
 
 // settleNames renames standbys. It stores the wanted names first, so that any server can finish without the archive.
 func (p *pass) settleNames(ctx context.Context) {
-	planned := p.naming.planRenames(p.order, p.here)
+	planned := p.naming.planRenames(p.policy, p.here)
 	if p.dryRun || len(planned.renames) == 0 {
 		p.layout = planned
 		return
@@ -134,8 +134,8 @@ func (p *pass) updateNames(report []client.FollowedVolume) {
 
 // storeFindings stores what is wrong in the order, if that has changed, and returns all of it.
 func (p *pass) storeFindings(ctx context.Context) directory.Findings {
-	found, d := p.naming.findings(p.order, p.layout, p.why), p.server.Directory()
-	stored, ok := d.Table().Follow(p.order.ID)
+	found, d := p.naming.findings(p.policy, p.layout, p.why), p.server.Directory()
+	stored, ok := d.Metadata().Follow(p.policy.ID)
 	if !ok || p.dryRun || ctx.Err() != nil { // a survey that was cut short has missed volumes
 		return found
 	}
@@ -147,10 +147,10 @@ func (p *pass) storeFindings(ctx context.Context) directory.Findings {
 	return found
 }
 
-// orderError is a failure of the job that the findings do not show.
-type orderError struct {
+// policyError is a failure of the job that the findings do not show.
+type policyError struct {
 	error
-	order directory.Follow
+	policy directory.Follow
 }
 
 // discover is the step of the acting server's job. It turns no existing volume into a standby: only the command does.
@@ -159,24 +159,24 @@ func (s *Service) discover(ctx context.Context) error {
 		return nil
 	}
 	var unread, unmet error
-	for _, order := range s.server.Directory().Table().Follows() {
-		if order.Stopped {
+	for _, policy := range s.server.Directory().Metadata().Follows() {
+		if policy.Stopped {
 			continue
 		}
-		c, err := s.readCatalog(ctx, &order, reading{routine: true})
+		c, err := s.readCatalog(ctx, &policy, reading{routine: true})
 		if err == nil {
 			err = c.Damage
 		}
 		if err != nil && unread == nil {
-			unread = orderError{err, order}
+			unread = policyError{err, policy}
 		}
-		p := &pass{Service: s, order: &order, catalog: c, creates: true, yields: true}
-		report, found, err := p.runInTurn(ctx)
+		p := &pass{Service: s, policy: &policy, catalog: c, creates: true, yields: true}
+		report, found, err := p.runWithLock(ctx)
 		if err != nil {
 			return err
 		}
 		if i := slices.IndexFunc(report, func(v client.FollowedVolume) bool { return v.Failure != "" }); i >= 0 && len(found.Unmet) == 0 {
-			unread = cmp.Or(unread, error(orderError{fmt.Errorf("volume %s: %s", report[i].Source, report[i].Failure), order}))
+			unread = cmp.Or(unread, error(policyError{fmt.Errorf("volume %s: %s", report[i].Source, report[i].Failure), policy}))
 		}
 		if len(found.Unmet) > 0 {
 			unmet = cmp.Or(unmet, fmt.Errorf("volume %s has no standby under its name: %s", nameOf(found.Unmet[0]), found.Unmet[0].Why))
@@ -185,17 +185,17 @@ func (s *Service) discover(ctx context.Context) error {
 	return cmp.Or(unread, unmet)
 }
 
-// runInTurn waits for the turn, and runs the pass with the order and the catalog as they are then.
-func (p *pass) runInTurn(ctx context.Context) (report []client.FollowedVolume, found directory.Findings, _ error) {
-	if err := clock.Take(ctx, p.discovery.turn); err != nil {
+// runWithLock waits for the turn, and runs the pass with the order and the catalog as they are then.
+func (p *pass) runWithLock(ctx context.Context) (report []client.FollowedVolume, found directory.Findings, _ error) {
+	if err := clock.Take(ctx, p.discovery.lock); err != nil {
 		return nil, found, err
 	}
-	defer func() { <-p.discovery.turn }()
-	if now, ok := p.server.Directory().Table().Follow(p.order.ID); ok {
-		p.order = &now
+	defer func() { <-p.discovery.lock }()
+	if now, ok := p.server.Directory().Metadata().Follow(p.policy.ID); ok {
+		p.policy = &now
 	}
 	if p.catalog != nil {
-		p.catalog = p.discovery.catalogs.newest(p.order.ID) // an older one would undo the renames of another pass
+		p.catalog = p.discovery.catalogs.newest(p.policy.ID) // an older one would undo the renames of another pass
 	}
 	report, found = p.run(ctx)
 	return report, found, ctx.Err()
@@ -207,24 +207,24 @@ func nameOf(w directory.Wish) string { return cmp.Or(w.Name, fmt.Sprintf("%.8s",
 // Trouble returns why this server cannot tell whether each volume of a followed archive has a standby, or "".
 func (s *Service) Trouble() (why, next string) {
 	st := s.discovery.job.State()
-	if e, ok := errors.AsType[orderError](st.Err); ok && st.Failures >= troubleAfter {
-		return "volumes of a followed archive may lack a standby: " + e.Error(), "remove the cause; to see whether it is gone: " + followCommand(&e.order) + " --dry-run"
+	if e, ok := errors.AsType[policyError](st.Err); ok && st.Failures >= troubleAfter {
+		return "volumes of a followed archive may lack a standby: " + e.Error(), "remove the cause; to see whether it is gone: " + followCommand(&e.policy) + " --dry-run"
 	}
 	return "", ""
 }
 
 // Missing returns the volumes of the followed archives that have no standby, as last found.
 func (s *Service) Missing() (list []client.MissingStandby) {
-	for _, order := range s.server.Directory().Table().Follows() {
-		if order.Stopped {
+	for _, policy := range s.server.Directory().Metadata().Follows() {
+		if policy.Stopped {
 			continue
 		}
-		for _, w := range order.Findings.Unmet {
+		for _, w := range policy.Findings.Unmet {
 			if w.Standby.IsZero() {
 				list = append(list, client.MissingStandby{Name: nameOf(w), SourceUUID: w.Source.String(), Reason: w.Why})
 			}
 		}
-		if n := order.Findings.Omitted; n > 0 {
+		if n := policy.Findings.Omitted; n > 0 {
 			list = append(list, client.MissingStandby{Reason: whyOmitted(n)})
 		}
 	}
@@ -267,11 +267,11 @@ type arrangement struct {
 func (s *Service) arrange(ctx context.Context, q arrangeRequest) (r arrangement, _ error) {
 	s.discovery.activations.Add(1)
 	defer s.discovery.activations.Add(-1)
-	orders, locals := s.server.Directory().Table().Follows(), s.survey(ctx)
-	orders = slices.DeleteFunc(orders, func(o directory.Follow) bool {
+	policies, locals := s.server.Directory().Metadata().Follows(), s.pollVolumes(ctx)
+	policies = slices.DeleteFunc(policies, func(o directory.Follow) bool {
 		return o.Stopped && !slices.ContainsFunc(locals, func(l local) bool { return l.follows(&o) })
 	})
-	catalogs, failures := make([]*catalog, len(orders)), make([]error, len(orders))
+	catalogs, failures := make([]*catalog, len(policies)), make([]error, len(policies))
 	if !q.IgnoreArchive {
 		ctx := ctx
 		if !q.Create { // the standbys that are ready must not wait for a large catalog
@@ -280,13 +280,13 @@ func (s *Service) arrange(ctx context.Context, q arrangeRequest) (r arrangement,
 			defer cancel()
 		}
 		how := reading{impatient: true, afresh: len(q.Renamed) > 0}
-		each(len(orders), commandsMax, func(i int) { catalogs[i], failures[i] = s.readCatalog(ctx, &orders[i], how) })
+		each(len(policies), commandsMax, func(i int) { catalogs[i], failures[i] = s.readCatalog(ctx, &policies[i], how) })
 		r.Slow = ctx.Err() != nil
 	}
 	r.Names = map[record.VolumeID]string{}
-	for i := range orders {
-		p := &pass{Service: s, order: &orders[i], catalog: catalogs[i], dryRun: q.DryRun, creates: q.Create && !orders[i].Stopped, renamed: q.Renamed}
-		report, found, err := p.runInTurn(ctx)
+	for i := range policies {
+		p := &pass{Service: s, policy: &policies[i], catalog: catalogs[i], dryRun: q.DryRun, creates: q.Create && !policies[i].Stopped, renamed: q.Renamed}
+		report, found, err := p.runWithLock(ctx)
 		if err != nil {
 			return r, err
 		}
@@ -298,12 +298,12 @@ func (s *Service) arrange(ctx context.Context, q arrangeRequest) (r arrangement,
 		}
 		r.Unmet, r.Spare, r.Omitted = append(r.Unmet, found.Unmet...), append(r.Spare, found.Spare...), r.Omitted+found.Omitted
 		for _, l := range p.here.locals {
-			if l.follows(p.order) {
+			if l.follows(p.policy) {
 				r.Names[l.ID] = l.Name
 			}
 		}
 		maps.Copy(r.Names, p.layout.names)
-		if failures[i] != nil && !orders[i].Stopped {
+		if failures[i] != nil && !policies[i].Stopped {
 			r.Unread = cmp.Or(r.Unread, failures[i].Error())
 		}
 		for _, x := range p.pairings {

@@ -42,7 +42,7 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 		}
 		defer release()
 	}
-	basis, err := v.Confirm(ctx)
+	precondition, err := v.Confirm(ctx)
 	if err = cmp.Or(err, v.CheckNoRollback()); err != nil {
 		return "", err
 	}
@@ -52,7 +52,7 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 	switch {
 	case q.Unused != nil:
 		err = checkUnused(ctx, v, q.Unused)
-		basis.Unused = true
+		precondition.Unused = true
 	case family != q.To.Family, next.Phase == writers.Activating, !yields(was, generation, q.To.Source.Volume, q.To.Generation):
 		err = fmt.Errorf("%w: volume %s has just been activated; see `blockrepl status %[2]s`", replica.ErrRefused, v.Name())
 	case !was.IsStandby():
@@ -61,7 +61,7 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 		next.Yielded = now.UnixNano()
 		next.Has = writers.Moment{Volume: v.UUID(), Seq: v.State().Committed, Time: now.UnixNano()}
 		err = checkSuperseded(ctx, v, q.Disconnect)
-		basis.Unused = !q.Disconnect
+		precondition.Unused = !q.Disconnect
 	}
 	if err != nil || q.DryRun {
 		return b.Name, err
@@ -69,12 +69,12 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 	if next.Source.Volume != q.To.Source.Volume || !was.IsStandby() {
 		next.Source = writers.Source{Volume: q.To.Source.Volume}
 	}
-	if next.Stretch != nil {
-		next.Stretch = &writers.Stretch{} // an earlier follower may still be writing
+	if next.DirtyInterval != nil {
+		next.DirtyInterval = &writers.DirtyInterval{} // an earlier follower may still be writing
 	}
 	next.Phase, next.Family, next.Generation, next.Successor = writers.Following, q.To.Family, q.To.Generation, nil
 	next.Source.Archive = q.To.Source.Archive
-	if _, err = v.CommitStandby(ctx, next, b, basis.For(cmp.Or(b.Name, writers.WholeSnapshot))); err == nil {
+	if _, err = v.CommitStandby(ctx, next, b, precondition.For(cmp.Or(b.Name, writers.ConsistentSnapshot))); err == nil {
 		s.server.Logger().Info("volume follows a new source", "volume", v.Name(), "source", next.Source.Volume.String(), "snapshot", b.Name)
 	}
 	return b.Name, err
@@ -82,7 +82,7 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 
 // checkSuperseded returns why a volume with content cannot become a standby now.
 func checkSuperseded(ctx context.Context, v *volume.Volume, disconnect bool) error {
-	if err := pointintime.CheckRoom(v.Timeline().AllSnapshots(ctx)); err != nil {
+	if err := pointintime.CheckRoom(v.PointInTime().AllSnapshots(ctx)); err != nil {
 		return fmt.Errorf("%w: the volume's content must be kept in a snapshot first, but %w", replica.ErrRefused, err)
 	}
 	users, err := v.AwaitUsers(ctx, disconnect)
@@ -107,7 +107,7 @@ func checkUnused(ctx context.Context, v *volume.Volume, source *unused) error {
 	if err != nil {
 		return err
 	}
-	list := v.Timeline().AllSnapshots(ctx)
+	list := v.PointInTime().AllSnapshots(ctx)
 	fits := v.Standby() == nil && len(table)+len(list.Clients) == 0 && status.Size <= source.SizeBytes && status.Config.Shared == source.Shared
 	if fits {
 		fits, err = conn.IsZero(ctx)

@@ -250,7 +250,7 @@ func TestHeartbeatsHideNoLag(t *testing.T) {
 }
 
 // A policy that was written for release 0.4.0 may allow only the directories which that uses.
-func TestPulsesReplaceRefusedHeartbeats(t *testing.T) {
+func TestVolumeHeartbeatsReplaceRefusedHeartbeats(t *testing.T) {
 	afterRefusal(t, "heartbeats/", []string{"one", "two"}, func(w *world) {
 		w.b.want("db", "", row(2))
 		if st := w.b.status("db").Standby; st.Late || st.SilentSeconds > 90 {

@@ -55,7 +55,7 @@ func (s *site) wantNoMoment(name string, number record.Seq, at string, before st
 	t, ctx := s.w.t, s.w.t.Context()
 	_, _, err := s.restore(name, fmt.Sprint(number))
 	wantRefusal(t, "the restore of a number", err, "is no moment")
-	if _, err := s.volume(name).Timeline().LookBack(ctx, fmt.Sprint(number)); err == nil || !strings.Contains(err.Error(), "is no moment") {
+	if _, err := s.volume(name).PointInTime().LookBack(ctx, fmt.Sprint(number)); err == nil || !strings.Contains(err.Error(), "is no moment") {
 		t.Errorf("a look at number %d: %v", number, err)
 	}
 	if r := s.wantRestored(name, at, before); r.Unfinished == "" {
@@ -95,7 +95,7 @@ func TestHalfARollbackIsNoMoment(t *testing.T) {
 			}
 			return nil, err
 		})
-		a.must(nil, v.Timeline().CommitSnapshot(w.t.Context(), writers.Snapshot{Name: "undo", RollbackTo: record.Seq(a.snapshots("db")["good"].Seq)}))
+		a.must(nil, v.PointInTime().CommitSnapshot(w.t.Context(), writers.Snapshot{Name: "undo", RollbackTo: record.Seq(a.snapshots("db")["good"].Seq)}))
 		time.Sleep(5 * time.Minute) // a base is due meanwhile
 		half, at := v.State().Committed, instant()
 		a.wantRestored("db", "", row(2, 2))
@@ -126,7 +126,7 @@ func TestInterruptedInitIsNoMomentUntilItIsRepeated(t *testing.T) {
 		b.awaitFollowed(a, "db")
 
 		v := a.volume("db")
-		a.must(nil, v.Timeline().CommitSnapshot(ctx, writers.BeginLoad()))
+		a.must(nil, v.PointInTime().CommitSnapshot(ctx, writers.BeginLoad()))
 		conn, err := v.AttachSelf(ctx, volume.InitIdentity, 0, 1<<60)
 		a.must(conn, err)
 		a.must(nil, (&servertest.Conn{Conn: conn, Cluster: a.Cluster}).Change(volume.OpTrim, 0, nil, slotBytes))
@@ -138,7 +138,7 @@ func TestInterruptedInitIsNoMomentUntilItIsRepeated(t *testing.T) {
 		a.wantNoMoment("db", half, at, row(1))
 		w.await("half of the init at the standby", func() bool { return b.content("db", "") == "" })
 		time.Sleep(time.Minute)
-		b.want("db", writers.WholeSnapshot, row(1))
+		b.want("db", writers.ConsistentSnapshot, row(1))
 
 		load(2)
 		a.wantRestored("db", "", row(2))

@@ -30,12 +30,12 @@ const (
 	// clockSlack is the difference within which the times of two words do not show their order.
 	clockSlack = 20 * time.Second
 	// listenEvery separates two readings of the pulse of a source for which no heartbeat vouches.
-	listenEvery = archive.PulseEvery / 3
+	listenEvery = archive.VolumeHeartbeatEvery / 3
 )
 
 // follower is what a master remembers of a standby between rounds.
 type follower struct {
-	turn chan struct{} // held by a round or a command
+	lock chan struct{} // held by a round or a command
 
 	// Owned by the holder of turn.
 	visits    map[visit]outcome
@@ -56,7 +56,7 @@ type heard struct {
 	number           record.Seq // of the source's last word
 	spoke            time.Time  // its time
 	current          time.Time  // that of the last word which the standby had caught up with
-	pulses           bool       // the source speaks even while it is idle
+	volumeHeartbeats bool       // the source speaks even while it is idle
 	unwritten        bool       // it holds only zeroes, whatever its number
 	leftOut          bool       // it has backup=no
 	unheard          error      // why the last round could not read the heartbeats
@@ -68,7 +68,7 @@ type heard struct {
 
 // followerOf returns the follower of v, and forgets what it has heard of an earlier source.
 func (s *Service) followerOf(v *volume.Volume) *follower {
-	there, _ := s.followers.LoadOrStore(v.UUID(), &follower{turn: make(chan struct{}, 1), visits: map[visit]outcome{}})
+	there, _ := s.followers.LoadOrStore(v.UUID(), &follower{lock: make(chan struct{}, 1), visits: map[visit]outcome{}})
 	f := there.(*follower)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -89,11 +89,11 @@ func (f *follower) seize(ctx context.Context) (release func(), err error) {
 		}
 	}
 	count(1)
-	if err := clock.Take(ctx, f.turn); err != nil {
+	if err := clock.Take(ctx, f.lock); err != nil {
 		count(-1)
 		return nil, err
 	}
-	return func() { count(-1); <-f.turn }, nil
+	return func() { count(-1); <-f.lock }, nil
 }
 
 // dueFollowers lists the standbys that this server leads, and forgets the others.
@@ -129,10 +129,10 @@ func (s *Service) step(ctx context.Context, v *volume.Volume) error {
 	if wanted {
 		return nil
 	}
-	if clock.Take(ctx, f.turn) != nil {
+	if clock.Take(ctx, f.lock) != nil {
 		return nil
 	}
-	defer func() { <-f.turn }()
+	defer func() { <-f.lock }()
 	notes, err := s.round(ctx, v, f)
 	if ctx.Err() != nil {
 		return nil
@@ -152,7 +152,7 @@ func (s *Service) round(ctx context.Context, v *volume.Volume, f *follower) (not
 	if state.Phase == writers.Activating {
 		return nil, s.finishActivation(ctx, v)
 	}
-	if order, err := s.orderOf(state); err != nil || order.Stopped || state.Phase != writers.Following {
+	if policy, err := s.policyOf(state); err != nil || policy.Stopped || state.Phase != writers.Following {
 		return nil, err
 	}
 	x, err := s.openRound(ctx, v, f)
@@ -180,18 +180,18 @@ func (s *Service) round(ctx context.Context, v *volume.Volume, f *follower) (not
 
 // listen notes what the description, the heartbeats and the pulse say of the source.
 func (f *follower) listen(ctx context.Context, x *session) {
-	if h := x.source.Head; h == nil {
+	if h := x.source.Manifest; h == nil {
 		f.hear(x.state, x.source.Number, x.source.Written)
-	} else if len(h.Lines) > 0 {
+	} else if len(h.Timelines) > 0 {
 		f.hear(x.state, h.End().Seq, timeOf(h.End().Time))
 	}
 	if sign := x.news.Sign; !sign.Time.IsZero() {
 		f.hear(x.state, sign.Number, sign.Time)
 	}
-	pulses := x.source.Described
+	volumeHeartbeats := x.source.Described
 	if !x.cached && !x.news.Live && time.Since(f.listened) >= listenEvery {
-		if p, err := x.a.Pulse(ctx); err == nil { // otherwise the silence grows
-			f.listened, pulses = time.Now(), true
+		if p, err := x.a.VolumeHeartbeat(ctx); err == nil { // otherwise the silence grows
+			f.listened, volumeHeartbeats = time.Now(), true
 			f.hear(x.state, p.Number, p.Time)
 		} else if errors.Is(err, archive.ErrMissing) {
 			f.listened = time.Now()
@@ -199,7 +199,7 @@ func (f *follower) listen(ctx context.Context, x *session) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.archive, f.cluster, f.pulses = x.a.Store.String(), x.source.Cluster, f.pulses || pulses
+	f.archive, f.cluster, f.volumeHeartbeats = x.a.Store.String(), x.source.Cluster, f.volumeHeartbeats || volumeHeartbeats
 	f.unwritten, f.leftOut = x.source.Unwritten, x.source.LeftOut()
 }
 
@@ -250,7 +250,7 @@ func (h *heard) measure(st *client.StandbyStatus, state *writers.Standby, now ti
 		return fmt.Sprintf("the standby has not followed its source for %v%s", units.Short(now.Sub(h.failing).Truncate(time.Minute)), cause)
 	case copied && lag > lateAfter:
 		return fmt.Sprintf("the standby is %v behind its source%s", units.Short(lag.Truncate(time.Minute)), cause)
-	case h.pulses && silence > lateAfter && !state.Source.Removed:
+	case h.volumeHeartbeats && silence > lateAfter && !state.Source.Removed:
 		if h.failure == nil && h.unheard != nil {
 			return fmt.Sprintf("the standby cannot tell whether its source lives, because it cannot read the heartbeats: %v", h.unheard)
 		}
@@ -278,16 +278,16 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 	if st.Removed {
 		why, next = []string{"the standby's source was removed"}, "if nobody needs it: blockrepl volume remove "+v.Name()
 	}
-	order, err := s.orderOf(state)
+	policy, err := s.policyOf(state)
 	if err == nil && state.Phase == writers.Following && !st.Removed {
-		why, next = describeName(st, v, order)
+		why, next = describeName(st, v, policy)
 	}
 	switch {
 	case state.Phase == writers.Activating:
 		st.State = client.StandbyActivating
-	case err == nil && order.Stopped:
+	case err == nil && policy.Stopped:
 		st.State = client.StandbyStopped
-		why, next = append(why, "the standby no longer follows its source"), followCommand(order)+"; or: blockrepl backup activate "+v.Name()
+		why, next = append(why, "the standby no longer follows its source"), followCommand(policy)+"; or: blockrepl backup activate "+v.Name()
 	case v.State().Leads:
 		f := s.followerOf(v)
 		f.mu.Lock()
@@ -313,11 +313,11 @@ func (s *Service) CheckRename(v *volume.Volume, to string) error {
 	if !state.IsStandby() || state.Source.Removed {
 		return nil
 	}
-	order, known := s.server.Directory().Table().Follow(state.Source.Archive)
-	if !known || order.Stopped || slices.Contains(order.Findings.Spare, v.UUID()) {
+	policy, known := s.server.Directory().Metadata().Follow(state.Source.Archive)
+	if !known || policy.Stopped || slices.Contains(policy.Findings.Spare, v.UUID()) {
 		return nil
 	}
-	wanted := slices.ContainsFunc(order.Findings.Unmet, func(w directory.Wish) bool { return w.Standby == v.UUID() && w.Name == to })
+	wanted := slices.ContainsFunc(policy.Findings.Unmet, func(w directory.Wish) bool { return w.Standby == v.UUID() && w.Name == to })
 	if wanted || to == v.Name() {
 		return nil
 	}
@@ -326,16 +326,16 @@ func (s *Service) CheckRename(v *volume.Volume, to string) error {
 }
 
 // describeName completes the status of a standby from its order's findings.
-func describeName(st *client.StandbyStatus, v *volume.Volume, order *directory.Follow) (why []string, next string) {
-	if slices.Contains(order.Findings.Spare, v.UUID()) {
+func describeName(st *client.StandbyStatus, v *volume.Volume, policy *directory.Follow) (why []string, next string) {
+	if slices.Contains(policy.Findings.Spare, v.UUID()) {
 		st.Spare = true
 		return []string{"the standby is spare, because " + whySpare}, "if nobody needs it: blockrepl volume remove " + v.Name()
 	}
-	i := slices.IndexFunc(order.Findings.Unmet, func(w directory.Wish) bool { return w.Standby == v.UUID() })
-	if i < 0 || order.Stopped {
+	i := slices.IndexFunc(policy.Findings.Unmet, func(w directory.Wish) bool { return w.Standby == v.UUID() })
+	if i < 0 || policy.Stopped {
 		return nil, ""
 	}
-	w := order.Findings.Unmet[i]
+	w := policy.Findings.Unmet[i]
 	st.WantedName, st.Late = w.Name, true
 	return []string{whyMisnamed(w)}, ""
 }

@@ -29,22 +29,22 @@ type local struct {
 }
 
 // follows reports whether the volume is a standby of an order's archive.
-func (l *local) follows(order *directory.Follow) bool {
-	return l.Standby.IsStandby() && l.Standby.Source.Archive == order.ID
+func (l *local) follows(policy *directory.Follow) bool {
+	return l.Standby.IsStandby() && l.Standby.Source.Archive == policy.ID
 }
 
 // site is this cluster, as the decisions see it.
 type site struct {
-	table  *directory.Table
-	locals []local // it lacks the volumes whose servers are silent
-	byID   map[record.VolumeID]*local
+	metadata *directory.Metadata
+	locals   []local // it lacks the volumes whose servers are silent
+	byID     map[record.VolumeID]*local
 	// byFamily and bySource hold the volume that stands for a family, and the standby of a source. There may be others,
 	// if a standby was created twice.
 	byFamily, bySource map[record.VolumeID]*local
 }
 
-func newSite(table *directory.Table, locals []local) *site {
-	here := &site{table: table, locals: locals, byID: map[record.VolumeID]*local{}, byFamily: map[record.VolumeID]*local{}, bySource: map[record.VolumeID]*local{}}
+func newSite(metadata *directory.Metadata, locals []local) *site {
+	here := &site{metadata: metadata, locals: locals, byID: map[record.VolumeID]*local{}, byFamily: map[record.VolumeID]*local{}, bySource: map[record.VolumeID]*local{}}
 	choose := func(among map[record.VolumeID]*local, key record.VolumeID, l *local) {
 		if other := among[key]; other == nil || slices.Compare(rank(l), rank(other)) > 0 {
 			among[key] = l
@@ -80,7 +80,7 @@ func (here *site) isSecond(l *local) bool { return here.byFamily[l.Standby.Famil
 
 // isSilent reports whether a volume exists, and none of its servers answers.
 func (here *site) isSilent(id record.VolumeID) bool {
-	v, listed := here.table.Volume(id)
+	v, listed := here.metadata.Volume(id)
 	return listed && v.State == directory.Living && here.byID[id] == nil
 }
 
@@ -109,10 +109,10 @@ type source struct {
 }
 
 // sourcesOf returns the volumes of an archive that a standby may follow, those with a name first.
-func sourcesOf(c *catalog, table *directory.Table) []source {
+func sourcesOf(c *catalog, metadata *directory.Metadata) []source {
 	skipped := slices.Clone(c.undescribed) // and this cluster's own volumes
 	for _, e := range c.Entries {
-		if _, listed := table.Volume(e.Volume); listed {
+		if _, listed := metadata.Volume(e.Volume); listed {
 			skipped = append(skipped, e.Volume)
 		}
 	}
@@ -164,18 +164,18 @@ type pairing struct {
 }
 
 // pair returns the pairings for an order. Only the operator's command takes standbys from an order that is not stopped.
-func pair(order *directory.Follow, sources []source, here *site, command bool) (list []pairing) {
+func pair(policy *directory.Follow, sources []source, here *site, command bool) (list []pairing) {
 	paired := map[record.VolumeID]bool{}
 	for _, e := range sources {
 		kin := cmp.Or(here.byFamily[e.Family()], here.bySource[e.Volume])
 		switch {
 		case kin != nil && paired[kin.ID]:
 		case kin != nil:
-			if p, ok := pairKin(order, e, here, kin, command); ok {
+			if p, ok := pairKin(policy, e, here, kin, command); ok {
 				paired[kin.ID], list = true, append(list, p)
 			}
-		case e.named && !e.LeftOut() && !order.Stopped && matches(order.Patterns, e.Name):
-			list = append(list, pairNew(order, e, here))
+		case e.named && !e.LeftOut() && !policy.Stopped && matches(policy.Patterns, e.Name):
+			list = append(list, pairNew(policy, e, here))
 		}
 	}
 	slices.SortStableFunc(list, func(a, b pairing) int { return cmp.Compare(a.source.Name, b.source.Name) })
@@ -183,13 +183,13 @@ func pair(order *directory.Follow, sources []source, here *site, command bool) (
 }
 
 // pairNew pairs an archived volume that seems to have no standby. It waits while one may exist unseen.
-func pairNew(order *directory.Follow, e source, here *site) pairing {
+func pairNew(policy *directory.Follow, e source, here *site) pairing {
 	p := pairing{source: e, action: client.FollowCreates}
 	suspects := []record.VolumeID{e.Family()}
-	for _, v := range slices.Concat(here.table.Holders(e.Name), here.table.Holders(asideName(e.Name, e.Volume))) {
+	for _, v := range slices.Concat(here.metadata.Holders(e.Name), here.metadata.Holders(asideName(e.Name, e.Volume))) {
 		suspects = append(suspects, v.ID)
 	}
-	for _, w := range order.Findings.Unmet {
+	for _, w := range policy.Findings.Unmet {
 		if w.Source == e.Volume {
 			suspects = append(suspects, w.Standby)
 		}
@@ -197,7 +197,7 @@ func pairNew(order *directory.Follow, e source, here *site) pairing {
 	for _, id := range suspects {
 		switch l := here.byID[id]; {
 		case here.isSilent(id):
-			v, _ := here.table.Volume(id)
+			v, _ := here.metadata.Volume(id)
 			p.wait = fmt.Errorf("no server of volume %s answers", v.Name)
 		case l == nil || l.Name != e.Name || l.Standby != nil:
 		case l.Master.IsZero(): // the record that makes it the standby may yet be committed
@@ -218,23 +218,23 @@ func yields(s *writers.Standby, generation int, to record.VolumeID, theirs int) 
 }
 
 // pairKin pairs an archived volume with one of its family, or returns false if that is not to follow it.
-func pairKin(order *directory.Follow, e source, here *site, kin *local, command bool) (pairing, bool) {
+func pairKin(policy *directory.Follow, e source, here *site, kin *local, command bool) (pairing, bool) {
 	p, s := pairing{source: e, action: client.FollowKeeps, volume: kin}, kin.Standby
 	_, generation := lineage(kin.ID, s)
-	wanted := matches(order.Patterns, e.Name) || matches(order.Patterns, kin.Name)
+	wanted := matches(policy.Patterns, e.Name) || matches(policy.Patterns, kin.Name)
 	switch {
 	case !s.IsStandby():
 		p.action = client.FollowConverts
 		return p, wanted && yields(s, generation, e.Volume, e.Generation())
-	case s.Source.Volume != e.Volume && e.Generation() == generation && e.named && kin.follows(order):
+	case s.Source.Volume != e.Volume && e.Generation() == generation && e.named && kin.follows(policy):
 		p.action, p.volume = client.FollowCreates, nil
 		p.wait = fmt.Errorf("two clusters have activated the volume, and the standby %s follows the other cluster; to get a new standby: blockrepl volume remove %[1]s", kin.Name)
-		return p, wanted && !order.Stopped
+		return p, wanted && !policy.Stopped
 	case s.Source.Volume != e.Volume:
 		p.retarget = true
 		return p, e.Generation() > generation
 	}
-	old, known := here.table.Follow(s.Source.Archive)
-	p.retarget = !kin.follows(order) // the archive has another address now
-	return p, !p.retarget || !order.Stopped && (known && old.Stopped || command && wanted)
+	old, known := here.metadata.Follow(s.Source.Archive)
+	p.retarget = !kin.follows(policy) // the archive has another address now
+	return p, !p.retarget || !policy.Stopped && (known && old.Stopped || command && wanted)
 }

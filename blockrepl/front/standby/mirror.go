@@ -45,7 +45,7 @@ func outlast(left time.Duration) time.Duration {
 
 // named returns the standby's named snapshots, also those that only its other servers have.
 func (x *session) named() []snapshot.Snapshot {
-	all := x.v.Past.Inventory()
+	all := x.v.SnapshotStore.Inventory()
 	return slices.DeleteFunc(append(all.Have, all.Missing...), func(b snapshot.Snapshot) bool { return b.Lost })
 }
 
@@ -76,7 +76,7 @@ func (x *session) take(ctx context.Context, b writers.Snapshot) error {
 		if err := x.changeSnapshots(ctx, writers.Snapshot{Name: b.Name, Remove: true}); err != nil {
 			return err
 		}
-	case len(x.named()) >= snapshot.NamedMax-1: // the last place is for WholeSnapshot
+	case len(x.named()) >= snapshot.NamedMax-1: // the last place is for ConsistentSnapshot
 		return nil
 	}
 	return x.changeSnapshots(ctx, b)
@@ -108,7 +108,7 @@ func (x *session) visitSnapshots(ctx context.Context) (notes []string, err error
 	for _, s := range x.source.Snapshots {
 		key := visit{s.Name, s.Time.UnixNano(), x.state.Began}
 		have, there := x.find(s.Name)
-		if there && have.Time != key.taken && !IsCopy(x.state, have) || s.Name == writers.WholeSnapshot {
+		if there && have.Time != key.taken && !IsCopy(x.state, have) || s.Name == writers.ConsistentSnapshot {
 			notes = append(notes, fmt.Sprintf("the source's snapshot %s is not copied, because the standby has that name for one of its own", s.Name))
 		}
 		if there || !isFollowed(s.Name) || !s.Held && !s.Expires.IsZero() && s.Expires.Before(now) {
@@ -168,7 +168,7 @@ var errNotYet = errors.New("the archive has yet to get the snapshot")
 // visit brings the content to a snapshot's state, and takes it.
 func (x *session) visit(ctx context.Context, s archive.Snapshot) error {
 	t, err := x.tail(ctx)
-	if known := stretchOf(x.state); err != nil {
+	if known := dirtyIntervalOf(x.state); err != nil {
 		return err
 	} else if t != nil && known.From.Seq < s.Number && known.Upto.Seq <= s.Number && !t.HasShortcut(ctx, s.Number) {
 		if t.End.Seq >= s.Number {
@@ -252,9 +252,9 @@ func (x *session) noteName(ctx context.Context) error {
 // isRenamed reports whether the standby should have another name. Under a stopped order it keeps one that the operator
 // has given it.
 func (x *session) isRenamed() bool {
-	order, err := x.orderOf(x.state)
+	policy, err := x.policyOf(x.state)
 	name := x.source.Name
-	kept := err == nil && order.Stopped && name == x.state.Source.Name
+	kept := err == nil && policy.Stopped && name == x.state.Source.Name
 	return name != x.v.Name() && !kept && !x.state.Source.Removed
 }
 

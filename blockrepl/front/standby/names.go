@@ -27,7 +27,7 @@ type naming struct {
 }
 
 // wishesOfArchive returns the naming that follows from an archive.
-func wishesOfArchive(order *directory.Follow, sources []source, pairings []pairing, here *site) naming {
+func wishesOfArchive(policy *directory.Follow, sources []source, pairings []pairing, here *site) naming {
 	var n naming
 	known, paired := map[record.VolumeID]bool{}, map[record.VolumeID]bool{}
 	for _, e := range sources {
@@ -38,12 +38,12 @@ func wishesOfArchive(order *directory.Follow, sources []source, pairings []pairi
 		switch {
 		case p.action == client.FollowCreates:
 			w := directory.Wish{Name: e.Name, Source: e.Volume}
-			if i := slices.IndexFunc(order.Findings.Unmet, func(w directory.Wish) bool { return w.Source == e.Volume && here.isSilent(w.Standby) }); i >= 0 {
-				w.Standby = order.Findings.Unmet[i].Standby
+			if i := slices.IndexFunc(policy.Findings.Unmet, func(w directory.Wish) bool { return w.Source == e.Volume && here.isSilent(w.Standby) }); i >= 0 {
+				w.Standby = policy.Findings.Unmet[i].Standby
 			}
 			n.wishes = append(n.wishes, w)
-		case !l.follows(order):
-		case e.named && order.Stopped && l.Standby.Source.Name == e.Name: // the operator may have renamed it since
+		case !l.follows(policy):
+		case e.named && policy.Stopped && l.Standby.Source.Name == e.Name: // the operator may have renamed it since
 			paired[l.ID], n.wishes = true, append(n.wishes, directory.Wish{Name: l.Name, Source: e.Volume, Standby: l.ID})
 		case e.named:
 			paired[l.ID], n.wishes = true, append(n.wishes, directory.Wish{Name: e.Name, Source: e.Volume, Standby: l.ID})
@@ -53,11 +53,11 @@ func wishesOfArchive(order *directory.Follow, sources []source, pairings []pairi
 	}
 	for i := range here.locals {
 		switch l := &here.locals[i]; {
-		case !l.follows(order) || paired[l.ID]:
+		case !l.follows(policy) || paired[l.ID]:
 		case known[l.Standby.Source.Volume] || here.isSecond(l):
 			n.spare = append(n.spare, l.ID)
 		default: // its source is deleted or damaged, or the store does not list it
-			n.addAsFound(order, l, here)
+			n.addAsFound(policy, l, here)
 		}
 	}
 	return n.sorted()
@@ -65,20 +65,20 @@ func wishesOfArchive(order *directory.Follow, sources []source, pairings []pairi
 
 // wishesAsFound returns the naming without the archive: the standbys have their sources' names, except as the order's
 // findings or their followers say. renamed holds newer names of sources, by standby.
-func wishesAsFound(order *directory.Follow, here *site, renamed map[record.VolumeID]string) naming {
+func wishesAsFound(policy *directory.Follow, here *site, renamed map[record.VolumeID]string) naming {
 	var n naming
 	for i := range here.locals {
 		l := &here.locals[i]
-		if name := renamed[l.ID]; l.follows(order) && name != "" {
+		if name := renamed[l.ID]; l.follows(policy) && name != "" {
 			n.wishes = append(n.wishes, directory.Wish{Name: name, Source: l.Standby.Source.Volume, Standby: l.ID})
-		} else if l.follows(order) {
-			n.addAsFound(order, l, here)
+		} else if l.follows(policy) {
+			n.addAsFound(policy, l, here)
 		}
 	}
-	if order.Stopped {
+	if policy.Stopped {
 		return n.sorted()
 	}
-	for _, w := range order.Findings.Unmet {
+	for _, w := range policy.Findings.Unmet {
 		switch {
 		case here.isSilent(w.Standby):
 		case here.byID[w.Standby] != nil, slices.ContainsFunc(here.locals, func(l local) bool { return l.Standby != nil && l.Standby.Source.Volume == w.Source }):
@@ -88,24 +88,24 @@ func wishesAsFound(order *directory.Follow, here *site, renamed map[record.Volum
 		}
 		n.wishes = append(n.wishes, w)
 	}
-	n.omitted = order.Findings.Omitted
+	n.omitted = policy.Findings.Omitted
 	return n.sorted()
 }
 
 // addAsFound adds what the order's findings say of a standby, or else its own state.
-func (n *naming) addAsFound(order *directory.Follow, l *local, here *site) {
+func (n *naming) addAsFound(policy *directory.Follow, l *local, here *site) {
 	from := l.Standby.Source
 	switch {
 	case from.Removed:
-	case here.isSecond(l) || slices.Contains(order.Findings.Spare, l.ID):
+	case here.isSecond(l) || slices.Contains(policy.Findings.Spare, l.ID):
 		n.spare = append(n.spare, l.ID)
 	default:
 		w := directory.Wish{Name: l.Name, Source: from.Volume, Standby: l.ID}
 		if l.Name == from.Name { // otherwise the acting server has renamed it since, and may know a newer name
 			w.Name = cmp.Or(from.Renamed, l.Name)
 		}
-		if i := slices.IndexFunc(order.Findings.Unmet, func(u directory.Wish) bool { return u.Standby == l.ID || u.Source == from.Volume }); i >= 0 {
-			w.Name = cmp.Or(order.Findings.Unmet[i].Name, w.Name)
+		if i := slices.IndexFunc(policy.Findings.Unmet, func(u directory.Wish) bool { return u.Standby == l.ID || u.Source == from.Volume }); i >= 0 {
+			w.Name = cmp.Or(policy.Findings.Unmet[i].Name, w.Name)
 		}
 		n.wishes = append(n.wishes, w)
 	}
@@ -155,7 +155,7 @@ func (y *layout) holder(name string, except record.VolumeID) record.VolumeID {
 	if id, changed := y.holders[name]; changed && id != except {
 		return id
 	} else if !changed {
-		for _, v := range y.here.table.Holders(name) {
+		for _, v := range y.here.metadata.Holders(name) {
 			if v.ID != except {
 				return v.ID
 			}
@@ -192,7 +192,7 @@ func (y *layout) reserve(e source) string {
 
 // planRenames returns the layout in which each standby has its source's name if that is possible, and no standby has the
 // name of another source. It breaks a cycle by moving one standby aside first.
-func (n *naming) planRenames(order *directory.Follow, here *site) *layout {
+func (n *naming) planRenames(policy *directory.Follow, here *site) *layout {
 	y, claims := newLayout(here), n.claims()
 	wanted, pending := map[record.VolumeID]string{}, map[record.VolumeID]bool{}
 	for _, w := range n.wishes {
@@ -218,7 +218,7 @@ func (n *naming) planRenames(order *directory.Follow, here *site) *layout {
 	renameToFreeNames()
 	for i := range here.locals {
 		l := &here.locals[i]
-		if name := y.nameOf(l); l.follows(order) && name != wanted[l.ID] && len(claims[name]) > 0 {
+		if name := y.nameOf(l); l.follows(policy) && name != wanted[l.ID] && len(claims[name]) > 0 {
 			y.moveAside(l, cmp.Or(wanted[l.ID], name))
 			renameToFreeNames()
 		}
@@ -227,10 +227,10 @@ func (n *naming) planRenames(order *directory.Follow, here *site) *layout {
 }
 
 // findings returns what is wrong in a layout. why holds the failures of renames and creations, by standby or else by source.
-func (n *naming) findings(order *directory.Follow, y *layout, why map[record.VolumeID]string) directory.Findings {
+func (n *naming) findings(policy *directory.Follow, y *layout, why map[record.VolumeID]string) directory.Findings {
 	found, claims := directory.Findings{Spare: n.spare, Omitted: n.omitted}, n.claims()
 	earlier := map[record.VolumeID]string{}
-	for _, w := range order.Findings.Unmet {
+	for _, w := range policy.Findings.Unmet {
 		earlier[w.Source] = w.Why
 	}
 	for _, w := range n.wishes {
@@ -245,7 +245,7 @@ func (n *naming) findings(order *directory.Follow, y *layout, why map[record.Vol
 		case y.nameOf(l) == w.Name:
 			continue
 		case !holder.IsZero() && failure == "":
-			w.Why = y.whyHeld(w.Name, holder, order)
+			w.Why = y.whyHeld(w.Name, holder, policy)
 		default:
 			w.Why = cmp.Or(failure, earlier[w.Source], whyRenaming)
 		}
@@ -260,12 +260,12 @@ const (
 )
 
 // whyHeld explains that another volume has a name.
-func (y *layout) whyHeld(name string, holder record.VolumeID, order *directory.Follow) string {
-	v, _ := y.here.table.Volume(holder)
+func (y *layout) whyHeld(name string, holder record.VolumeID, policy *directory.Follow) string {
+	v, _ := y.here.metadata.Volume(holder)
 	if slices.Contains(v.Also, name) {
 		return fmt.Sprintf("clients still use that name for volume %s; detach them", v.Name)
 	}
-	if l := y.here.byID[holder]; l != nil && l.follows(order) {
+	if l := y.here.byID[holder]; l != nil && l.follows(policy) {
 		return "another standby has that name, and is being renamed"
 	}
 	return whyTaken

@@ -13,11 +13,11 @@ import (
 )
 
 func siteOf(locals []local) *site {
-	table := new(directory.Table)
+	metadata := new(directory.Metadata)
 	for _, l := range locals {
-		table, _ = table.Merge(directory.Volume{ID: l.ID, Naming: directory.Naming{Name: l.Name, State: directory.Living}}.Entry())
+		metadata, _ = metadata.Merge(directory.Volume{ID: l.ID, Naming: directory.Naming{Name: l.Name, State: directory.Living}}.Entry())
 	}
-	return newSite(table, locals)
+	return newSite(metadata, locals)
 }
 
 func standbyOf(id, source byte, name string) local {
@@ -27,7 +27,7 @@ func standbyOf(id, source byte, name string) local {
 
 // The sources permute their names. Some are removed, and some names belong to the cluster's own volumes.
 func TestRenamesReachEveryFreeNameAndThenRest(t *testing.T) {
-	order := &directory.Follow{ID: "order"}
+	policy := &directory.Follow{ID: "order"}
 	for seed := range uint64(500) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		have, want := rng.Perm(8), rng.Perm(8)
@@ -45,15 +45,15 @@ func TestRenamesReachEveryFreeNameAndThenRest(t *testing.T) {
 			}
 			locals = append(locals, l)
 		}
-		for _, r := range n.planRenames(order, siteOf(locals)).renames {
+		for _, r := range n.planRenames(policy, siteOf(locals)).renames {
 			l := &locals[r.volume[0]-1]
 			if l.Standby == nil || l.Name != r.from || slices.ContainsFunc(locals, func(o local) bool { return o.Name == r.to }) {
 				t.Fatalf("seed %d: %+v is impossible", seed, r)
 			}
 			l.Name = r.to
 		}
-		after := n.planRenames(order, siteOf(locals))
-		unmet := n.findings(order, after, nil).Unmet
+		after := n.planRenames(policy, siteOf(locals))
+		unmet := n.findings(policy, after, nil).Unmet
 		for _, w := range n.wishes {
 			listed := slices.ContainsFunc(unmet, func(u directory.Wish) bool { return u.Standby == w.Standby })
 			if named := locals[w.Standby[0]-1].Name == w.Name; named == own[w.Name] || listed == named {
@@ -86,14 +86,14 @@ func TestNameThatAFollowerHasSeenUndoesNoLaterRename(t *testing.T) {
 	}
 }
 
-func TestFindingsFitTheOrderAndNeverUndoIt(t *testing.T) {
-	order := directory.Follow{ID: "order", Version: 1, URL: "file:///a"}
+func TestFindingsFitThePolicyAndNeverUndoIt(t *testing.T) {
+	policy := directory.Follow{ID: "order", Version: 1, URL: "file:///a"}
 	var found directory.Findings
 	for i := range 1000 {
 		found.Unmet = append(found.Unmet, directory.Wish{Name: fmt.Sprint("v", i), Why: strings.Repeat("<", 1000)})
 		found.Spare = append(found.Spare, record.VolumeID{})
 	}
-	full, changed := order.WithFindings(found)
+	full, changed := policy.WithFindings(found)
 	if err := full.Entry().Check(); err != nil || !changed || len(full.Findings.Unmet)+full.Findings.Omitted != 1000 {
 		t.Errorf("%v; changed: %t; %d wishes, %d omitted", err, changed, len(full.Findings.Unmet), full.Findings.Omitted)
 	}
@@ -101,11 +101,11 @@ func TestFindingsFitTheOrderAndNeverUndoIt(t *testing.T) {
 		t.Error("the same findings are a change")
 	}
 	cleared, _ := full.WithFindings(directory.Findings{})
-	if got := full.Entry().Merge(cleared.Entry()).Follow; len(got.Findings.Unmet) > 0 || cleared.Entry().Overtakes(order.Entry()) {
+	if got := full.Entry().Merge(cleared.Entry()).Follow; len(got.Findings.Unmet) > 0 || cleared.Entry().Overtakes(policy.Entry()) {
 		t.Error("newer findings lose, or count as another command")
 	}
-	order.Version, order.Stopped = 2, true
-	if !full.Entry().Merge(order.Entry()).Follow.Stopped {
+	policy.Version, policy.Stopped = 2, true
+	if !full.Entry().Merge(policy.Entry()).Follow.Stopped {
 		t.Error("findings have undone the operator's change")
 	}
 }

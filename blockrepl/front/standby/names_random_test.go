@@ -158,8 +158,8 @@ func (p *story) swap() {
 	if !ok || len(names) < 2 {
 		return
 	}
-	order := p.rand.Perm(len(names))
-	a, b := names[order[0]], names[order[1]]
+	policy := p.rand.Perm(len(names))
+	a, b := names[policy[0]], names[policy[1]]
 	p.note("a swap", a, b)
 	for _, step := range [][2]string{{a, free}, {b, a}, {free, b}} {
 		p.move(step[0], step[1])

@@ -263,7 +263,7 @@ func TestStandbyUnderAnotherNameIsActivatedOnlyOnDemand(t *testing.T) {
 	})
 }
 
-func TestOperatorRenamesAStandbyOnlyWhileTheOrderIsStopped(t *testing.T) {
+func TestOperatorRenamesAStandbyOnlyWhileThePolicyIsStopped(t *testing.T) {
 	followed(t, 1, func(w *world, a, b *site) {
 		ctx := w.t.Context()
 		for _, dryRun := range []bool{true, false} {
@@ -428,9 +428,9 @@ func TestStandbysFollowTheArchiveToANewAddress(t *testing.T) {
 		}
 		b.awaitFollowed(a, "db")
 		b.want("db", "", row(2))
-		for _, order := range b.Servers[0].Directory().Table().Follows() {
-			if order.Stopped == (order.URL == url) {
-				w.t.Errorf("order: %+v", order)
+		for _, policy := range b.Servers[0].Directory().Metadata().Follows() {
+			if policy.Stopped == (policy.URL == url) {
+				w.t.Errorf("order: %+v", policy)
 			}
 		}
 	})

@@ -63,7 +63,7 @@ func (p *pass) carryOut(ctx context.Context, x *pairing, r *client.FollowedVolum
 	}
 	q := cmp.Or(p.command, &client.FollowRequest{DryRun: p.dryRun})
 	first := writers.Standby{Phase: writers.Following, Family: x.source.Family(), Generation: x.source.Generation(),
-		Source: writers.Source{Archive: p.order.ID, Volume: x.source.Volume}}
+		Source: writers.Source{Archive: p.policy.ID, Volume: x.source.Volume}}
 	conversion := convertRequest{To: first, Disconnect: q.Disconnect, DryRun: q.DryRun}
 	if x.action != client.FollowCreates {
 		r.Snapshot, err = atMaster(ctx, p.Service, convertRoute, x.volume, conversion)
@@ -79,19 +79,19 @@ func (p *pass) carryOut(ctx context.Context, x *pairing, r *client.FollowedVolum
 	if p.yields && p.discovery.activations.Load() > 0 {
 		return errHurried
 	}
-	if p.dryRun && len(p.here.table.Holders(r.Volume)) > 0 { // a standby would give up the name first
+	if p.dryRun && len(p.here.metadata.Holders(r.Volume)) > 0 { // a standby would give up the name first
 		planned := *r
 		planned.Volume = asideName(x.source.Name, x.source.Volume)
-		err = p.create(ctx, p.order, x.source, &first, q, &planned)
+		err = p.create(ctx, p.policy, x.source, &first, q, &planned)
 		r.Unmet = planned.Unmet
 		return err
 	}
-	return p.create(ctx, p.order, x.source, &first, q, r)
+	return p.create(ctx, p.policy, x.source, &first, q, r)
 }
 
 // create creates a standby. Its first roster already keeps clients out.
-func (s *Service) create(ctx context.Context, order *directory.Follow, from source, first *writers.Standby, q *client.FollowRequest, r *client.FollowedVolume) error {
-	dataBytes := sync.OnceValue(func() int64 { return s.dataBytesOf(ctx, order, from) })
+func (s *Service) create(ctx context.Context, policy *directory.Follow, from source, first *writers.Standby, q *client.FollowRequest, r *client.FollowedVolume) error {
+	dataBytes := sync.OnceValue(func() int64 { return s.dataBytesOf(ctx, policy, from) })
 	// plan prefers servers with space for the whole size. Otherwise the source's data must fit.
 	plan := func(o *volume.Options) error {
 		if _, err := s.server.PlanVolume(ctx, *o, false); err == nil {
@@ -114,8 +114,8 @@ func (s *Service) create(ctx context.Context, order *directory.Follow, from sour
 		return o, err
 	}
 	given := option.Values{}
-	if order.Copies > 0 {
-		given[option.Copies] = strconv.Itoa(order.Copies)
+	if policy.Copies > 0 {
+		given[option.Copies] = strconv.Itoa(policy.Copies)
 	}
 	servers := roster.Strings(s.server.Directory().View().Where(func(x directory.Seen) bool { return !x.Door }))
 	fit, unmet, err := option.Fit(from.Options, given, servers, func(values option.Values) error {

@@ -184,8 +184,8 @@ func (p *play) write() {
 	p.logf("%s has %v at %d", p.from.name, p.now(), p.number())
 }
 
-// whole starts all servers of the source, for a command that is not under test.
-func (p *play) whole() *client.Client {
+// consistent starts all servers of the source, for a command that is not under test.
+func (p *play) consistent() *client.Client {
 	p.from.startAll()
 	p.await("a healthy source", func() bool { return p.from.status(disk).State == client.StateHealthy })
 	return p.from.operator()
@@ -193,7 +193,7 @@ func (p *play) whole() *client.Client {
 
 func (p *play) takeSnapshot() {
 	name := fmt.Sprint("s", len(p.taken))
-	p.from.must(p.whole().Bookmark(p.t.Context(), disk, client.BookmarkRequest{Name: name}))
+	p.from.must(p.consistent().Bookmark(p.t.Context(), disk, client.BookmarkRequest{Name: name}))
 	p.taken[name], p.kept = p.now(), append(p.kept, name)
 	p.logf("snapshot %s at %d", name, p.number())
 }
@@ -201,7 +201,7 @@ func (p *play) takeSnapshot() {
 func (p *play) removeSnapshot() {
 	if len(p.kept) > 0 {
 		p.logf("snapshot %s is removed", p.kept[0])
-		p.from.must(p.whole().Bookmark(p.t.Context(), disk, client.BookmarkRequest{Name: p.kept[0], Remove: true}))
+		p.from.must(p.consistent().Bookmark(p.t.Context(), disk, client.BookmarkRequest{Name: p.kept[0], Remove: true}))
 		p.kept = p.kept[1:]
 	}
 }
@@ -217,14 +217,14 @@ func (p *play) rollBack() {
 		content += stamps(make([]byte, 2*slots-len(content))) + now[2*slots:]
 	}
 	p.change(content, func() {
-		p.from.must(p.whole().Rollback(p.t.Context(), disk, client.RollbackRequest{To: name, Force: true}))
+		p.from.must(p.consistent().Rollback(p.t.Context(), disk, client.RollbackRequest{To: name, Force: true}))
 	})
 }
 
 func (p *play) grow() {
 	p.size += 3 * slotApart
 	p.logf("the source grows to %d", p.size)
-	p.from.must(p.whole().Resize(p.t.Context(), disk, client.ResizeRequest{SizeBytes: p.size}))
+	p.from.must(p.consistent().Resize(p.t.Context(), disk, client.ResizeRequest{SizeBytes: p.size}))
 }
 
 // crash kills a server, after it has started the others.
@@ -280,7 +280,7 @@ func (p *play) ambush() int {
 		limit = 3 * time.Minute // for the base after a gap
 	}
 	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if v := p.to.leader(disk); v != nil && v.Standby().Stretch != nil && v.State().Committed > v.Standby().Seq {
+		if v := p.to.leader(disk); v != nil && v.Standby().DirtyInterval != nil && v.State().Committed > v.Standby().Seq {
 			return int(v.State().Epoch.Server[0] - 'a')
 		}
 	}
@@ -339,7 +339,7 @@ func (p *play) switchOver() (last stamps) {
 	case !p.to.takesWriters(disk):
 		p.t.Fatal("the activated volume takes no writer")
 	}
-	if _, left := p.to.snapshots(disk)[writers.WholeSnapshot]; left {
+	if _, left := p.to.snapshots(disk)[writers.ConsistentSnapshot]; left {
 		p.t.Fatal("the activation has left its snapshot")
 	}
 	p.checkSnapshots(false)
@@ -385,8 +385,8 @@ func (p *play) activation() (a client.Activation) {
 		}
 		r, err := p.to.operator().Activate(p.t.Context(), client.ActivateRequest{All: true})
 		if err == nil && r.Volumes[0].Failure == "" {
-			if a = r.Volumes[0]; before != nil && before.Stretch != nil && a.Number == uint64(before.Has.Seq) {
-				p.note(map[bool]string{true: "an activation in a copy", false: "an activation in a replay"}[before.Stretch.From == writers.Moment{}])
+			if a = r.Volumes[0]; before != nil && before.DirtyInterval != nil && a.Number == uint64(before.Has.Seq) {
+				p.note(map[bool]string{true: "an activation in a copy", false: "an activation in a replay"}[before.DirtyInterval.From == writers.Moment{}])
 			}
 			return true
 		}

@@ -20,17 +20,17 @@ var (
 	errSourceFollows = errors.New("the source has become a standby itself; follow the archive of its successor")
 )
 
-// stretchOf returns the standby's stretch, or the empty one at which it rests.
-func stretchOf(s *writers.Standby) writers.Stretch {
-	if s.Stretch != nil {
-		return *s.Stretch
+// dirtyIntervalOf returns the standby's stretch, or the empty one at which it rests.
+func dirtyIntervalOf(s *writers.Standby) writers.DirtyInterval {
+	if s.DirtyInterval != nil {
+		return *s.DirtyInterval
 	}
-	return writers.Stretch{From: s.Has, Upto: s.Has}
+	return writers.DirtyInterval{From: s.Has, Upto: s.Has}
 }
 
 // canReplay reports whether the source's records may continue the standby's content.
-func canReplay(s *writers.Standby, h *archive.Head) bool {
-	x := stretchOf(s)
+func canReplay(s *writers.Standby, h *archive.Manifest) bool {
+	x := dirtyIntervalOf(s)
 	return h != nil && x.From.Volume == s.Source.Volume && x.From.Sum != 0 && !h.Abandoned(x.From.Epoch, x.From.Seq) && !h.Abandoned(x.Upto.Epoch, x.Upto.Seq)
 }
 
@@ -40,8 +40,8 @@ func isBehind(s *writers.Standby, at writers.Moment) bool {
 	return s.Has.Volume == at.Volume && at.Seq < s.Has.Seq && (s.Has.Epoch.IsZero() || !s.Has.Epoch.Less(at.Epoch))
 }
 
-// isWhole reports whether the standby may rest, and be activated, at the end of x.
-func isWhole(s *writers.Standby, x writers.Stretch) bool {
+// isConsistent reports whether the standby may rest, and be activated, at the end of x.
+func isConsistent(s *writers.Standby, x writers.DirtyInterval) bool {
 	return x.From.Pos() == x.Upto.Pos() && !x.Filling().IsOpen() && x.From.Seq >= s.Source.Since && !isBehind(s, x.From)
 }
 
@@ -50,9 +50,9 @@ func momentOf(s *writers.Standby, r *record.Record) writers.Moment {
 	return writers.Moment{Volume: s.Source.Volume, Seq: r.Seq, Sum: r.Sum, Epoch: r.Epoch, Time: r.Time}
 }
 
-// stretchOfBase returns the stretch of content that equals a base.
-func stretchOfBase(s *writers.Standby, b *archive.Base) writers.Stretch {
-	x := writers.Stretch{
+// dirtyIntervalOfBase returns the stretch of content that equals a base.
+func dirtyIntervalOfBase(s *writers.Standby, b *archive.Base) writers.DirtyInterval {
+	x := writers.DirtyInterval{
 		From: writers.Moment{Volume: s.Source.Volume, Seq: b.From.Seq, Sum: b.From.Sum, Time: b.Time},
 		Upto: writers.Moment{Volume: s.Source.Volume, Seq: b.At.Seq, Sum: b.At.Sum, Epoch: b.Epoch, Time: b.Time},
 	}
@@ -65,9 +65,9 @@ func stretchOfBase(s *writers.Standby, b *archive.Base) writers.Stretch {
 // batch is a run of records after which the standby stores its position.
 type batch struct {
 	recs    []*record.Record
-	changes bool            // the content or the size
-	during  writers.Stretch // while they are written
-	after   writers.Stretch
+	changes bool                  // the content or the size
+	during  writers.DirtyInterval // while they are written
+	after   writers.DirtyInterval
 	// snapshot is the one that the last record takes, if the content is exactly that then.
 	snapshot *writers.Snapshot
 }
@@ -75,7 +75,7 @@ type batch struct {
 // nextBatch returns the first batch of recs, which follow the From of the standby's stretch. It is not empty unless
 // there is an error.
 func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
-	b.during = stretchOf(s)
+	b.during = dirtyIntervalOf(s)
 	b.after = b.during
 	for i, r := range recs {
 		var m writers.MarkPayload
@@ -87,7 +87,7 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 		case m.Standby.IsStandby() && r.Seq > s.Source.Since:
 			err = errSourceFollows
 		case r.Seq == b.during.Upto.Seq && r.Sum != b.during.Upto.Sum:
-			err = errOtherPast
+			err = errOtherHistory
 		}
 		fill := b.after.Filling().After(r)
 		if i > 0 && (err != nil || fill.Began == r.Seq) { // the state before it is still whole
@@ -109,10 +109,10 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 	return b, nil
 }
 
-// errOtherPast means that the content may have writes which are not in the source's history.
-var errOtherPast = fmt.Errorf("the standby may hold writes that are not in its source's history: %w", archive.ErrMissing)
+// errOtherHistory means that the content may have writes which are not in the source's history.
+var errOtherHistory = fmt.Errorf("the standby may hold writes that are not in its source's history: %w", archive.ErrMissing)
 
 // isFollowed reports whether a standby copies the source's snapshot of that name.
 func isFollowed(name string) bool {
-	return !snapshot.IsAutomaticName(name) && name != writers.WholeSnapshot
+	return !snapshot.IsAutomaticName(name) && name != writers.ConsistentSnapshot
 }

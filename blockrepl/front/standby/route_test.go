@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestBatchesEndAtWholeStates(t *testing.T) {
+func TestBatchesEndAtConsistentStates(t *testing.T) {
 	source := record.VolumeID{1}
 	mark := func(m writers.MarkPayload) *record.Record { m.Detach = true; return m.Record() }
 	recs := []*record.Record{
@@ -37,22 +37,22 @@ func TestBatchesEndAtWholeStates(t *testing.T) {
 		since      record.Seq
 		available  int // the last record that was read
 		end        record.Seq
-		whole      bool
+		consistent bool
 		snapshot   string
 		err        error
 	}{
-		"all that was read":                  {from: at(1), upto: at(1), available: 2, end: 2, whole: true},
-		"a snapshot":                         {from: at(1), upto: at(1), available: 7, end: 3, whole: true, snapshot: "monday"},
+		"all that was read":                  {from: at(1), upto: at(1), available: 2, end: 2, consistent: true},
+		"a snapshot":                         {from: at(1), upto: at(1), available: 7, end: 3, consistent: true, snapshot: "monday"},
 		"before earlier writes":              {from: at(1), upto: at(4), available: 2, end: 2},
-		"a snapshot before earlier writes":   {from: at(1), upto: at(4), available: 4, end: 4, whole: true},
-		"before a rollback":                  {from: at(3), upto: at(3), available: 7, end: 4, whole: true},
+		"a snapshot before earlier writes":   {from: at(1), upto: at(4), available: 4, end: 4, consistent: true},
+		"before a rollback":                  {from: at(3), upto: at(3), available: 7, end: 4, consistent: true},
 		"the start of a rollback":            {from: at(4), upto: at(4), available: 7, end: 5, snapshot: "undo"},
-		"its end":                            {from: at(5), upto: at(5), rollback: "undo", available: 7, end: 6, whole: true},
+		"its end":                            {from: at(5), upto: at(5), rollback: "undo", available: 7, end: 6, consistent: true},
 		"a source that has become a standby": {from: at(6), upto: at(6), available: 7, err: errSourceFollows},
 		"before the source's activation":     {from: at(1), upto: at(1), since: 6, available: 2, end: 2},
-		"the writes of another past":         {from: at(3), upto: other, available: 4, err: errOtherPast},
+		"the writes of another past":         {from: at(3), upto: other, available: 4, err: errOtherHistory},
 	} {
-		s := &writers.Standby{Source: writers.Source{Volume: source, Since: c.since}, Stretch: &writers.Stretch{From: c.from, Upto: c.upto, Rollback: c.rollback}}
+		s := &writers.Standby{Source: writers.Source{Volume: source, Since: c.since}, DirtyInterval: &writers.DirtyInterval{From: c.from, Upto: c.upto, Rollback: c.rollback}}
 		b, err := nextBatch(s, recs[c.from.Seq:c.available])
 		if !errors.Is(err, c.err) {
 			t.Errorf("%s: got %v, want %v", name, err, c.err)
@@ -64,8 +64,8 @@ func TestBatchesEndAtWholeStates(t *testing.T) {
 		if b.snapshot != nil {
 			snapshot = b.snapshot.Name
 		}
-		if b.after.From.Seq != c.end || isWhole(s, b.after) != c.whole || snapshot != c.snapshot || b.during.Upto.Seq != max(c.end, c.upto.Seq) {
-			t.Errorf("%s: the batch ends at %d, whole %v, snapshot %q, during %+v; want %+v", name, b.after.From.Seq, isWhole(s, b.after), snapshot, b.during, c)
+		if b.after.From.Seq != c.end || isConsistent(s, b.after) != c.consistent || snapshot != c.snapshot || b.during.Upto.Seq != max(c.end, c.upto.Seq) {
+			t.Errorf("%s: the batch ends at %d, whole %v, snapshot %q, during %+v; want %+v", name, b.after.From.Seq, isConsistent(s, b.after), snapshot, b.during, c)
 		}
 	}
 }

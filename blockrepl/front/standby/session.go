@@ -29,8 +29,8 @@ import (
 // newest as a goal means the end of the archive.
 const newest = record.Seq(math.MaxUint64)
 
-// backlogParts is the length of a tail from which on its replay is listed with its progress.
-const backlogParts = 32
+// backlogSegments is the length of a tail from which on its replay is listed with its progress.
+const backlogSegments = 32
 
 // session is one attachment of the follower. It is useless after an error of the volume.
 type session struct {
@@ -57,11 +57,11 @@ type session struct {
 // newSession returns a session that has yet to get its source. The caller has the follower's turn.
 func (s *Service) newSession(v *volume.Volume, f *follower) (*session, error) {
 	x := &session{Service: s, f: f, v: v, state: v.Standby(), opened: time.Now()}
-	order, err := s.orderOf(x.state)
+	policy, err := s.policyOf(x.state)
 	if err != nil {
 		return nil, err
 	}
-	p, err := s.open(order)
+	p, err := s.open(policy)
 	if err != nil {
 		return nil, err
 	}
@@ -149,32 +149,32 @@ func (x *session) commit(ctx context.Context, b writers.Snapshot, change func(*w
 	return err
 }
 
-// stretch stores what is known of the content from now on. It must precede each run of writes.
-func (x *session) stretch(ctx context.Context, known writers.Stretch) error {
-	b, begins := writers.NoSnapshot, x.state.Stretch == nil && x.state.Has != writers.Moment{}
+// storeDirtyInterval stores what is known of the content from now on. It must precede each run of writes.
+func (x *session) storeDirtyInterval(ctx context.Context, known writers.DirtyInterval) error {
+	b, begins := writers.NoSnapshot, x.state.DirtyInterval == nil && x.state.Has != writers.Moment{}
 	if begins {
-		b = writers.Snapshot{Name: writers.WholeSnapshot, Hold: true}
+		b = writers.Snapshot{Name: writers.ConsistentSnapshot, Hold: true}
 	}
-	if err := x.commit(ctx, b, func(s *writers.Standby) { s.Stretch = &known }); err != nil || !begins {
+	if err := x.commit(ctx, b, func(s *writers.Standby) { s.DirtyInterval = &known }); err != nil || !begins {
 		return err
 	}
-	if slices.ContainsFunc(x.v.Timeline().Snapshots(), func(b snapshot.Snapshot) bool { return b.Seq == x.state.Seq }) {
+	if slices.ContainsFunc(x.v.PointInTime().Snapshots(), func(b snapshot.Snapshot) bool { return b.Seq == x.state.Seq }) {
 		return nil
 	}
 	err := fmt.Errorf("the snapshot %s, which must keep the last consistent state, cannot be taken; remove one from `blockrepl snapshot list %s`", b.Name, x.v.Name())
-	return errors.Join(err, x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.Stretch = nil }))
+	return errors.Join(err, x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.DirtyInterval = nil }))
 }
 
 // settle stores the position that the writes have reached, and ends the stretch if that is a whole state.
-func (x *session) settle(ctx context.Context, reached writers.Stretch) error {
-	if !isWhole(x.state, reached) {
-		return x.stretch(ctx, reached)
+func (x *session) settle(ctx context.Context, reached writers.DirtyInterval) error {
+	if !isConsistent(x.state, reached) {
+		return x.storeDirtyInterval(ctx, reached)
 	}
 	b := writers.NoSnapshot
-	if x.state.Stretch != nil {
-		b = writers.Snapshot{Name: writers.WholeSnapshot, Remove: true}
+	if x.state.DirtyInterval != nil {
+		b = writers.Snapshot{Name: writers.ConsistentSnapshot, Remove: true}
 	}
-	return x.commit(ctx, b, func(s *writers.Standby) { s.Has, s.Stretch = reached.From, nil })
+	return x.commit(ctx, b, func(s *writers.Standby) { s.Has, s.DirtyInterval = reached.From, nil })
 }
 
 // noteSource stores the source's generation, before any state of that generation, and its removal. It stores a new
@@ -200,15 +200,15 @@ func (x *session) noteSource(ctx context.Context) error {
 
 // tail returns the records that lead from the content to an exact state, or nil.
 func (x *session) tail(ctx context.Context) (*archive.Tail, error) {
-	if !canReplay(x.state, x.source.Head) {
+	if !canReplay(x.state, x.source.Manifest) {
 		return nil, nil
 	}
-	known := stretchOf(x.state)
+	known := dirtyIntervalOf(x.state)
 	var news archive.News // without any, the parts are listed
 	if x.cached {
 		news = x.news
 	}
-	t, err := x.a.TailUpTo(ctx, x.source.Head, archive.TimedPos{Pos: known.From.Pos(), Time: known.From.Time}, news)
+	t, err := x.a.TailUpTo(ctx, x.source.Manifest, archive.TimedPos{Pos: known.From.Pos(), Time: known.From.Time}, news)
 	if err != nil || t.End.Seq < known.Upto.Seq {
 		return nil, err
 	}
@@ -218,14 +218,14 @@ func (x *session) tail(ctx context.Context) (*archive.Tail, error) {
 
 // catchUp brings the standby to the end of the archive, as that is now.
 func (x *session) catchUp(ctx context.Context) error {
-	if x.source.Unwritten && x.state.Has.Volume == x.state.Source.Volume && x.state.Stretch == nil && x.source.Size <= x.v.State().Size {
+	if x.source.Unwritten && x.state.Has.Volume == x.state.Source.Volume && x.state.DirtyInterval == nil && x.source.Size <= x.v.State().Size {
 		return nil
 	}
 	t, err := x.tail(ctx)
 	if err != nil {
 		return err
 	}
-	if stretchOf(x.state).Upto.Seq < x.state.Source.Since {
+	if dirtyIntervalOf(x.state).Upto.Seq < x.state.Source.Since {
 		t = nil // the records up to there are those with which the source was a standby
 	}
 	stuck := errGap
@@ -257,9 +257,9 @@ func (x *session) catchUp(ctx context.Context) error {
 
 // gains reports whether a plan leads further than the records after the content, which replays says exist.
 func (x *session) gains(plan *archive.Plan, replays bool) bool {
-	end := writers.Moment{Volume: x.state.Source.Volume, Seq: plan.End.Seq, Epoch: plan.Head.EpochAt(plan.End.Seq)}
+	end := writers.Moment{Volume: x.state.Source.Volume, Seq: plan.End.Seq, Epoch: plan.Manifest.EpochAt(plan.End.Seq)}
 	at := plan.Base.At.Seq
-	return at >= x.state.Source.Since && !isBehind(x.state, end) && (!replays || at > stretchOf(x.state).Upto.Seq)
+	return at >= x.state.Source.Since && !isBehind(x.state, end) && (!replays || at > dirtyIntervalOf(x.state).Upto.Seq)
 }
 
 // patch makes the content equal to the base of a plan, and stores that.
@@ -272,7 +272,7 @@ func (x *session) patch(ctx context.Context, plan *archive.Plan) error {
 }
 
 // copyBase is patch without its last step.
-func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached writers.Stretch, err error) {
+func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached writers.DirtyInterval, err error) {
 	work := x.v.BeginWork("standby copy", plan.Base.Size)
 	defer work.End()
 	if err := clock.Take(ctx, x.patches); err != nil {
@@ -287,14 +287,14 @@ func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached wri
 		return reached, err
 	}
 	known := record.Seq(0) // the source's number whose state the standby has, if the base continues that
-	if has := x.state.Has; x.state.Stretch == nil && has.Volume == x.state.Source.Volume && x.source.Head.Precedes(has.Epoch, has.Seq, plan.Base) {
+	if has := x.state.Has; x.state.DirtyInterval == nil && has.Volume == x.state.Source.Volume && x.source.Manifest.Precedes(has.Epoch, has.Seq, plan.Base) {
 		known = has.Seq
 	}
-	if err := x.stretch(ctx, writers.Stretch{}); err != nil {
+	if err := x.storeDirtyInterval(ctx, writers.DirtyInterval{}); err != nil {
 		return reached, err
 	}
 	x.copies++
-	reached = stretchOfBase(x.state, plan.Base)
+	reached = dirtyIntervalOfBase(x.state, plan.Base)
 	reached.SetFilling(fill)
 	return reached, x.patcher.Patch(ctx, plan, known, work.Reach)
 }
@@ -302,12 +302,12 @@ func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached wri
 // replayAll replays a tail. It returns nil only if the standby then rests at the end of the archive.
 func (x *session) replayAll(ctx context.Context, t *archive.Tail) error {
 	err := x.replay(ctx, t, newest)
-	switch known := stretchOf(x.state); {
+	switch known := dirtyIntervalOf(x.state); {
 	case err != nil:
 		return err
 	case known.Filling().IsOpen() && !t.Blocked:
 		return errRollsBack
-	case t.Blocked, x.state.Stretch != nil:
+	case t.Blocked, x.state.DirtyInterval != nil:
 		return errGap
 	}
 	return nil
@@ -315,22 +315,22 @@ func (x *session) replayAll(ctx context.Context, t *archive.Tail) error {
 
 // replay applies the records of a tail up to a number.
 func (x *session) replay(ctx context.Context, t *archive.Tail, upto record.Seq) error {
-	if known := stretchOf(x.state); x.state.Stretch != nil && isWhole(x.state, known) { // it has waited for the description
+	if known := dirtyIntervalOf(x.state); x.state.DirtyInterval != nil && isConsistent(x.state, known) { // it has waited for the description
 		if err := x.settle(ctx, known); err != nil {
 			return err
 		}
 	}
-	parts, progress := t.Parts(), func(int64) {}
-	if parts > backlogParts {
-		work := x.v.BeginWork("standby replay", int64(parts)*archive.PartBytes)
+	segments, progress := t.Segments(), func(int64) {}
+	if segments > backlogSegments {
+		work := x.v.BeginWork("standby replay", int64(segments)*archive.SegmentBytes)
 		defer work.End()
 		progress = work.Reach
 	}
-	for t.Parts() > 0 && stretchOf(x.state).From.Seq < upto {
+	for t.Segments() > 0 && dirtyIntervalOf(x.state).From.Seq < upto {
 		if err := x.replayNext(ctx, t, upto); err != nil {
 			return err
 		}
-		progress(int64(parts-t.Parts()) * archive.PartBytes)
+		progress(int64(segments-t.Segments()) * archive.SegmentBytes)
 	}
 	return nil
 }
@@ -345,8 +345,8 @@ func (x *session) replayNext(ctx context.Context, t *archive.Tail, upto record.S
 	recs = slices.DeleteFunc(recs, func(r *record.Record) bool { return r.Seq > upto })
 	for len(recs) > 0 {
 		b, err := nextBatch(x.state, recs)
-		if errors.Is(err, errOtherPast) {
-			return cmp.Or(x.stretch(ctx, writers.Stretch{}), err)
+		if errors.Is(err, errOtherHistory) {
+			return cmp.Or(x.storeDirtyInterval(ctx, writers.DirtyInterval{}), err)
 		}
 		if err == nil {
 			err = x.apply(ctx, &b)
@@ -365,7 +365,7 @@ func (x *session) apply(ctx context.Context, b *batch) error {
 		if err := x.checkRoomForRecords(ctx, b.recs); err != nil {
 			return err
 		}
-		if err := x.stretch(ctx, b.during); err != nil {
+		if err := x.storeDirtyInterval(ctx, b.during); err != nil {
 			return err
 		}
 		for _, r := range b.recs {

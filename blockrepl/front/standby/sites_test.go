@@ -149,7 +149,7 @@ func (w *world) newSite(name string, index, n int, seed uint64) *site {
 			return ids.Uint64()
 		}
 		o.AfterStep = func(r *replica.Replica) {
-			if state := r.StoredStandby(); s.drag.Load() && state != nil && state.Stretch != nil && r.Epoch().Server == o.ID {
+			if state := r.StoredStandby(); s.drag.Load() && state != nil && state.DirtyInterval != nil && r.Epoch().Server == o.ID {
 				time.Sleep(5 * time.Millisecond)
 			}
 		}
@@ -357,7 +357,7 @@ func (s *site) content(name, snapshot string) (c stamps) {
 		defer leave(conn)
 		read, size = conn.ReadAt, conn.Size()
 	} else {
-		old, err := s.volume(name).Timeline().LookBack(ctx, snapshot)
+		old, err := s.volume(name).PointInTime().LookBack(ctx, snapshot)
 		s.must(old, err)
 		defer old.Close()
 		read, size = old.ReadAt, old.SizeBytes
@@ -383,7 +383,7 @@ func (s *site) want(name, snapshot string, want stamps) {
 
 func (s *site) snapshots(name string) map[string]client.Bookmark {
 	all := map[string]client.Bookmark{}
-	for _, b := range s.volume(name).Timeline().AllSnapshots(s.w.t.Context()).Bookmarks {
+	for _, b := range s.volume(name).PointInTime().AllSnapshots(s.w.t.Context()).Bookmarks {
 		all[b.Name] = b
 	}
 	return all

@@ -27,8 +27,8 @@ const (
 )
 
 // dataBytesOf returns the data in the newest base of a source, and at least 1. The session checks what is unknown now.
-func (s *Service) dataBytesOf(ctx context.Context, order *directory.Follow, from source) int64 {
-	p, err := s.open(order)
+func (s *Service) dataBytesOf(ctx context.Context, policy *directory.Follow, from source) int64 {
+	p, err := s.open(policy)
 	if err != nil {
 		return 1
 	}

@@ -17,7 +17,7 @@ import (
 func (s *site) leaveFree(bytes int64) {
 	server := s.Servers[0]
 	disk, _ := server.Host().Disks.Get("d0")
-	s.must(server.Healer().Book.Take("other", reservation.Claim{On: "d0", Request: placement.Request{Bytes: disk.FreeBytes - bytes}}))
+	s.must(server.Healer().Reservations.Take("other", reservation.SpaceRequest{On: "d0", Request: placement.Request{Bytes: disk.FreeBytes - bytes}}))
 }
 
 func TestStandbyNeedsSpaceOnlyForTheDataOfItsSource(t *testing.T) {

@@ -20,8 +20,8 @@
 //
 // # Files
 //
-//	order.go         the follow command, which stores an order in the directory
-//	survey.go        the cluster's volumes, and the archive's
+//	policy.go         the follow command, which stores an order in the directory
+//	poll.go        the cluster's volumes, and the archive's
 //	arrange.go       the acting server gives each archived volume a standby under its name; match.go and names.go decide
 //	provide.go       it creates a standby
 //	convert.go       an existing volume becomes a standby, or gets another source
@@ -87,11 +87,11 @@ type Service struct {
 // New starts the Service of a server, which need not be started yet.
 func New(srv *server.Server, resize ResizeFunc) *Service {
 	s := &Service{server: srv, resize: resize, replays: make(chan struct{}, replaysMax), patches: make(chan struct{}, patchesMax)}
-	s.discovery.turn = make(chan struct{}, 1)
+	s.discovery.lock = make(chan struct{}, 1)
 	r, runner, retry := srv.Relay, srv.Host().Jobs, backoff.Between(pollEvery, retryMax)
 	localsRoute.Serve(r, s.locals)
 	probeRoute.Serve(r, s.probe)
-	orderRoute.Serve(r, s.order)
+	policyRoute.Serve(r, s.setPolicy)
 	arrangeRoute.Serve(r, s.arrange)
 	serve(s, convertRoute, s.convert)
 	serve(s, activateRoute, s.activateOne)
@@ -164,9 +164,9 @@ func (s *Service) keyOf(o *directory.Follow) (archive.Key, error) {
 	return archive.ReadKey(o.KeyFile)
 }
 
-// orderOf returns the order that a standby follows.
-func (s *Service) orderOf(state *writers.Standby) (*directory.Follow, error) {
-	o, ok := s.server.Directory().Table().Follow(state.Source.Archive)
+// policyOf returns the order that a standby follows.
+func (s *Service) policyOf(state *writers.Standby) (*directory.Follow, error) {
+	o, ok := s.server.Directory().Metadata().Follow(state.Source.Archive)
 	if !ok {
 		return nil, fmt.Errorf("server %s does not know which archive to follow; repeat `blockrepl backup follow URL`", s.server.ID())
 	}

@@ -140,18 +140,18 @@ func stall(w *world, a, b *site) {
 	b.broken.Store(fmt.Sprintf("volumes/%s/chunks/%x", b.status("db").Standby.SourceUUID, sha256.Sum256(last)))
 	b.faults(archivetest.Faults{})
 	w.await("a stretch", func() bool {
-		return b.volume("db").Standby().Stretch != nil && b.content("db", "") == row(2, 3).with(16, 4)
+		return b.volume("db").Standby().DirtyInterval != nil && b.content("db", "") == row(2, 3).with(16, 4)
 	})
 	b.faults(storeGone)
 }
 
-func TestActivationInAStretchReturnsToTheLastWholeState(t *testing.T) {
+func TestActivationInADirtyIntervalReturnsToTheLastConsistentState(t *testing.T) {
 	followed(t, 3, func(w *world, a, b *site) {
 		before := b.status("db").Standby.Number
 		stall(w, a, b)
 		_, err := b.operator().Bookmark(w.t.Context(), "db", client.BookmarkRequest{Name: "mixed"})
 		wantRefusal(w.t, "a snapshot", err, "between two states")
-		_, err = b.operator().Bookmark(w.t.Context(), "db", client.BookmarkRequest{Name: writers.WholeSnapshot, Remove: true})
+		_, err = b.operator().Bookmark(w.t.Context(), "db", client.BookmarkRequest{Name: writers.ConsistentSnapshot, Remove: true})
 		wantRefusal(w.t, "the removal of the last whole state", err, "is a standby")
 		b.want("db", "-0s", row(1))
 
@@ -169,7 +169,7 @@ func TestActivationInAStretchReturnsToTheLastWholeState(t *testing.T) {
 	})
 }
 
-func TestStretchOffersNoMoment(t *testing.T) {
+func TestDirtyIntervalOffersNoMoment(t *testing.T) {
 	followed(t, 1, func(w *world, a, b *site) {
 		// Without a history, the journal soon drops the records that such a moment needs.
 		a.must(a.operator().Set(w.t.Context(), "db", client.SetRequest{HistorySeconds: new(int64(3600))}))
@@ -194,7 +194,7 @@ func TestStandbyWaitsOutARollbackOfItsSource(t *testing.T) {
 			}
 			return nil, err
 		})
-		a.must(nil, v.Timeline().CommitSnapshot(w.t.Context(), writers.Snapshot{Name: "undo", RollbackTo: record.Seq(a.snapshots("db")["good"].Seq)}))
+		a.must(nil, v.PointInTime().CommitSnapshot(w.t.Context(), writers.Snapshot{Name: "undo", RollbackTo: record.Seq(a.snapshots("db")["good"].Seq)}))
 		w.await("half of the rollback at the standby", func() bool { return b.content("db", "") == row(2) })
 		if got := b.activate(client.ActivateRequest{All: true})[0]; !strings.Contains(got.Incomplete, "rollback") {
 			w.t.Errorf("activation: %+v", got)
@@ -214,7 +214,7 @@ func TestStandbyKeepsWritesThatTheStoreHasLost(t *testing.T) {
 		a.killAll()
 		w.bucket.Lose("/records/", func(all []string) []string { return all[len(old):] })
 		// A snapshot that the standby lacks takes it on a detour, from which only older records lead on.
-		b.must(nil, b.volume("db").Timeline().CommitSnapshot(w.t.Context(), writers.Snapshot{Name: "old", Remove: true}))
+		b.must(nil, b.volume("db").PointInTime().CommitSnapshot(w.t.Context(), writers.Snapshot{Name: "old", Remove: true}))
 		b.killAll()
 		b.startAll()
 		w.await("the snapshot", func() bool { return b.snapshots("db")["old"].Name != "" })
@@ -228,12 +228,12 @@ func TestStandbyKeepsWritesThatTheStoreHasLost(t *testing.T) {
 func TestIdleSourceAndDeadArchiveLookDifferent(t *testing.T) {
 	followed(t, 1, func(w *world, a, b *site) {
 		time.Sleep(10 * time.Minute)
-		if st := b.status("db").Standby; st.Late || st.LagSeconds != 0 || st.SilentSeconds > 2*archive.PulseEvery.Seconds() {
+		if st := b.status("db").Standby; st.Late || st.LagSeconds != 0 || st.SilentSeconds > 2*archive.VolumeHeartbeatEvery.Seconds() {
 			w.t.Errorf("an idle source: %+v", st)
 		}
 		a.put("db", 2, 0)
 		for range 30 {
-			if st := b.status("db").Standby; st.LagSeconds > 2*archive.PulseEvery.Seconds() {
+			if st := b.status("db").Standby; st.LagSeconds > 2*archive.VolumeHeartbeatEvery.Seconds() {
 				w.t.Fatalf("one write after a long rest: %+v", st)
 			}
 			time.Sleep(time.Second)
@@ -267,7 +267,7 @@ func TestRemovalIsShownAndNeverFollowed(t *testing.T) {
 	})
 }
 
-func TestOrderSelectsVolumesAndOutlivesEveryServer(t *testing.T) {
+func TestPolicySelectsVolumesAndOutlivesEveryServer(t *testing.T) {
 	inWorld(t, 1, 3, func(w *world) {
 		t, a, b := w.t, w.a, w.b
 		for _, name := range []string{"db-1", "web", "vol0", "mine"} {
@@ -435,18 +435,18 @@ func TestMasterRefusesAStaleFollower(t *testing.T) {
 		}
 		conn.Close()
 
-		whole, next := *v.Standby(), *v.Standby()
-		next.Stretch = &writers.Stretch{}
+		consistent, next := *v.Standby(), *v.Standby()
+		next.DirtyInterval = &writers.DirtyInterval{}
 		conn = attach()
 		stored, err := v.CommitStandby(ctx, next, writers.NoSnapshot, nil)
 		b.must(stored, err)
-		if _, err := v.CommitStandby(ctx, whole, writers.NoSnapshot, nil); err == nil {
+		if _, err := v.CommitStandby(ctx, consistent, writers.NoSnapshot, nil); err == nil {
 			t.Fatal("a state has replaced one that its sender had not seen")
 		}
 		conn.Close()
 		time.Sleep(time.Second)
-		whole.Seq = stored.Seq
-		if _, err := v.CommitStandby(ctx, whole, writers.NoSnapshot, nil); err == nil {
+		consistent.Seq = stored.Seq
+		if _, err := v.CommitStandby(ctx, consistent, writers.NoSnapshot, nil); err == nil {
 			t.Error("a follower that is no longer the writer has ended a stretch")
 		}
 	})
@@ -511,7 +511,7 @@ func TestActivationNamesWhatTheStandbyLacks(t *testing.T) {
 		a.must(a.operator().Set(ctx, "db", client.SetRequest{Backup: new(false)}))
 		w.await("backup=no in the status", func() bool { return strings.Contains(b.status("db").Reason, "backup=no") })
 		b.must(b.operator().Follow(ctx, client.FollowRequest{Stop: true}))
-		b.must(nil, b.volume("db").Timeline().CommitSnapshot(ctx, writers.Snapshot{Name: "monday", Remove: true}))
+		b.must(nil, b.volume("db").PointInTime().CommitSnapshot(ctx, writers.Snapshot{Name: "monday", Remove: true}))
 		r, err := b.operator().Activate(ctx, client.ActivateRequest{All: true})
 		if err != nil || !strings.Contains(r.Volumes[0].Incomplete, "backup=no") || !strings.Contains(fmt.Sprint(r.Warnings), "snapshots monday") {
 			t.Errorf("activation: %+v, %v", r, err)

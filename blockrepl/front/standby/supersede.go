@@ -59,8 +59,8 @@ func (found *successors) update(ctx context.Context, s *Service, p place) {
 	}
 	if digest != found.digest {
 		list, err := archive.Successors(ctx, p.store, p.key)
-		if table := s.server.Directory().Table(); err == nil || len(list) > 0 {
-			found.list = slices.DeleteFunc(list, func(d *archive.Description) bool { _, own := table.Volume(d.Volume); return own })
+		if metadata := s.server.Directory().Metadata(); err == nil || len(list) > 0 {
+			found.list = slices.DeleteFunc(list, func(d *archive.Description) bool { _, own := metadata.Volume(d.Volume); return own })
 		}
 		if err != nil {
 			return

@@ -42,31 +42,31 @@ type watch struct {
 
 // watches holds the watch of each order.
 type watches struct {
-	mu      sync.Mutex // guards byOrder
-	byOrder map[string]*watch
+	mu       sync.Mutex // guards byPolicy
+	byPolicy map[string]*watch
 }
 
-func (all *watches) of(order string) *watch {
+func (all *watches) of(policy string) *watch {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	return all.byOrder[order]
+	return all.byPolicy[policy]
 }
 
 // keep returns the watch of an order whose archive is open at p. An order that is not stored gets one that is not kept.
 func (all *watches) keep(o *directory.Follow, url string, p place) *watch {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	w := all.byOrder[o.ID]
+	w := all.byPolicy[o.ID]
 	if w != nil && o.Version != 0 && w.url == url && w.store.String() == p.store.String() && slices.Equal(w.key, p.key) {
 		return w
 	}
 	w = &watch{url: url, store: p.store, key: p.key, beats: archive.NewHeartbeats()}
 	w.catalogs = archive.NewCatalogReader(w.beats, catalogKept)
-	if all.byOrder == nil {
-		all.byOrder = map[string]*watch{}
+	if all.byPolicy == nil {
+		all.byPolicy = map[string]*watch{}
 	}
 	if o.Version != 0 {
-		all.byOrder[o.ID] = w
+		all.byPolicy[o.ID] = w
 	}
 	return w
 }
@@ -143,7 +143,7 @@ func (s *Service) openRound(ctx context.Context, v *volume.Volume, f *follower) 
 // isCurrent reports whether the heartbeats show that the archive has nothing for the standby.
 func (x *session) isCurrent() bool {
 	has := x.state.Has
-	return x.cached && x.state.Stretch == nil && has == x.began && has.Volume == x.state.Source.Volume && has.Seq >= x.news.Stored
+	return x.cached && x.state.DirtyInterval == nil && has == x.began && has.Volume == x.state.Source.Volume && has.Seq >= x.news.Stored
 }
 
 // remember keeps the round's reading for the next, unless the round has failed.

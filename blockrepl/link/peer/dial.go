@@ -118,7 +118,7 @@ func (e dialError) Error() string {
 // dial opens a link and blocks until it closes.
 func (ls *Links) dial(p *server) error {
 	addr := p.addr()
-	conn, endTurn, err := ls.connectInTurn(p, addr)
+	conn, releaseSlot, err := ls.connectInSlot(p, addr)
 	if errors.Is(err, errNeedless) {
 		return nil
 	}
@@ -127,7 +127,7 @@ func (ls *Links) dial(p *server) error {
 		return fmt.Errorf("dial server %s at %s: %w", p.id, addr, dialError{err})
 	}
 	l, err := ls.handshake(conn, p)
-	endTurn()
+	releaseSlot()
 	p.stalled.Store(timedOut(err))
 	if err != nil {
 		conn.Close()

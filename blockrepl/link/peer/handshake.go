@@ -44,13 +44,13 @@ func (ls *Links) handshake(raw net.Conn, p *server) (*Link, error) {
 	if t, ok := conn.(*tls.Conn); ok && p == nil && t.ConnectionState().NegotiatedProtocol != "" {
 		return nil, ls.receive(raw, conn)
 	}
-	var greeting io.ReadWriter = conn
+	var statusMessage io.ReadWriter = conn
 	if p == nil {
-		if greeting, err = ls.divertTunnel(raw, conn); err != nil {
+		if statusMessage, err = ls.divertTunnel(raw, conn); err != nil {
 			return nil, err
 		}
 	}
-	theirs, version, err := shake(greeting, &side)
+	theirs, version, err := shake(statusMessage, &side)
 	if err != nil {
 		return nil, err
 	}

@@ -24,17 +24,17 @@ const (
 	// dialTimeout and handshakeTimeout bound the opening of a link.
 	dialTimeout      = 5 * time.Second
 	handshakeTimeout = 5 * time.Second
-	// endedTimeout bounds the probe of a peer whose link has just closed.
-	endedTimeout = time.Second
-	endedPause   = 100 * time.Millisecond
+	// exitedTimeout bounds the probe of a peer whose link has just closed.
+	exitedTimeout = time.Second
+	exitedPause   = 100 * time.Millisecond
 	// handshakesMax bounds concurrent incoming handshakes. Beyond it the oldest is closed. All peers
 	// of the largest cluster may dial a starting server at once.
 	handshakesMax = 320
-	// turnsMax bounds the handshakes that a server with more than unpacedPeers peers starts at once. Further dials
-	// wait. A handshake counts for at most turnLife, since its peer may be frozen.
-	turnsMax     = 4
-	unpacedPeers = 16
-	turnLife     = 2 * time.Second
+	// handshakeSlotsMax bounds the handshakes that a server with more than unpacedPeers peers starts at once. Further dials
+	// wait. A handshake counts for at most handshakeSlotLife, since its peer may be frozen.
+	handshakeSlotsMax = 4
+	unpacedPeers      = 16
+	handshakeSlotLife = 2 * time.Second
 	// backoffMin and backoffMax bound the exponential backoff between dials. Jitter shortens each wait by up
 	// to half.
 	backoffMin = 50 * time.Millisecond
@@ -70,9 +70,9 @@ const (
 	// lackedMax bounds the log lines, one per volume, about volumes that a peer expects here but this server
 	// lacks. The peer still gets a reply for each.
 	lackedMax = 64
-	// greetedMax bounds the volumes that a link remembers as greeted by the peer. Beyond it every new volume
+	// announcedMax bounds the volumes that a link remembers as greeted by the peer. Beyond it every new volume
 	// greets that peer.
-	greetedMax = 4096
+	announcedMax = 4096
 
 	// leaveTimeout bounds how long a stopping server waits for its Leaving messages to be sent.
 	leaveTimeout = 500 * time.Millisecond

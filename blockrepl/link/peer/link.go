@@ -42,9 +42,9 @@ type Link struct {
 
 	toldHang int64 // the last wire.Hung that was sent; owned by the watchdog
 
-	pulse pulse
-	users users
-	out   outbox
+	heartbeatMonitor heartbeatMonitor
+	users            users
+	out              outbox
 
 	closing sync.Once
 	reason  string // set once, before the connection is closed
@@ -147,11 +147,11 @@ func (l *Link) run() {
 
 // Read reads from the connection for wire.Reader and notes that data has arrived.
 func (l *Link) Read(p []byte) (int, error) {
-	l.pulse.reading.Store(true)
+	l.heartbeatMonitor.reading.Store(true)
 	n, err := l.conn.Read(p)
-	l.pulse.reading.Store(false)
+	l.heartbeatMonitor.reading.Store(false)
 	if n > 0 {
-		l.pulse.heard.Store(true)
+		l.heartbeatMonitor.heard.Store(true)
 	}
 	return n, err
 }
@@ -196,21 +196,21 @@ func (l *Link) dispatch(f wire.Frame) {
 		l.links.cfg.Relay(l, f.Message)
 		return
 	}
-	g, greets := f.Message.(*wire.Greeting)
-	if greets {
-		l.users.noteGreeting(f.Tag)
+	g, sendsStatus := f.Message.(*wire.StatusMessage)
+	if sendsStatus {
+		l.users.noteStatusMessage(f.Tag)
 	}
 	if v := l.links.cfg.Volume(f.Tag); v != nil {
 		l.admit(v)
 		v.Receive(l, f.Message)
-	} else if greets {
+	} else if sendsStatus {
 		l.lacks(f.Tag, g)
 	} // else a keep-alive, or about a volume that this server does not have
 }
 
 // lacks replies to a peer that expects a volume which this server does not have. Without a reply, the peer
 // would consider this server silent.
-func (l *Link) lacks(tag uint64, g *wire.Greeting) {
+func (l *Link) lacks(tag uint64, g *wire.StatusMessage) {
 	members := g.State.MemberIDs()
 	if g.UUID.IsZero() { // a blank peer sends its configured servers
 		members = g.Servers

@@ -9,7 +9,7 @@
 //	tunnel.go            further connections to a peer, for the clients of a door
 //	server.go            peer state that outlasts a link
 //	link.go              a running link, and its reader
-//	watch.go, pulse.go   its heartbeat, and the silence of the peer
+//	watch.go, heartbeat_monitor.go   its heartbeat, and the silence of the peer
 //	users.go             which volumes use a link
 //	outbox.go, writer.go the send queue and its writer
 //	trouble.go           log and status for links that fail or flap
@@ -66,7 +66,7 @@ type Config struct {
 	Named   func(name string) bool    // reports whether a local volume has that name
 	// Unknown is called when a peer expects a volume that this server lacks. It returns whether the volume is
 	// about to be added, or why it cannot be. If Unknown is nil, no volume is added.
-	Unknown func(tag uint64, g *wire.Greeting) (comes bool, why string)
+	Unknown func(tag uint64, g *wire.StatusMessage) (comes bool, why string)
 }
 
 // ServerAddr is where a server listens for its peers. A list may name a server with several addresses, which
@@ -110,8 +110,8 @@ type Links struct {
 	seeking    bool                         // see Seek; guarded by configMu
 	handshakes handshakes
 	expired    loglimit.Lines // limits warnings about expired and revoked certificates, which anyone can present
-	// turns and stalledTurns pace the dials of a large cluster; see pace.go.
-	turns, stalledTurns handshakeSlots
+	// slots and stalledSlots pace the dials of a large cluster; see pace.go.
+	slots, stalledSlots handshakeSlots
 	// notifyMu keeps a link from starting while a volume is exchanged. It is never held while waiting for a link.
 	notifyMu sync.Mutex
 	ctx      context.Context // ends with Stop
@@ -127,7 +127,7 @@ func New(cfg Config) *Links {
 	binary.LittleEndian.PutUint64(ls.nonce[8:], cfg.Rand())
 	ls.ctx, ls.cancel = context.WithCancel(context.Background())
 	ls.at = cfg.Listen
-	ls.turns, ls.stalledTurns = newHandshakeSlots(), newHandshakeSlots()
+	ls.slots, ls.stalledSlots = newHandshakeSlots(), newHandshakeSlots()
 	servers := map[record.ServerID]*server{}
 	for id, at := range byServer(cfg.Servers) {
 		if id != cfg.Self {

@@ -45,7 +45,7 @@ type cursor struct {
 	next  record.Seq // the first one not sent
 	end   record.Seq
 	ready bool        // Invariant: true iff it is in outbox.ready
-	turn  *time.Timer // ends a delay of the catch-up; nil if not waiting
+	delay *time.Timer // ends a delay of the catch-up; nil if not waiting
 }
 
 func (o *outbox) init(overflow func(string)) {
@@ -113,7 +113,7 @@ func (o *outbox) stream(v Volume, st *replica.Stream) {
 			c = &cursor{v: v}
 			o.cursors[v] = c
 		}
-		c.next, c.turn = st.From, nil
+		c.next, c.delay = st.From, nil
 	}
 	if c == nil || o.closed {
 		return
@@ -124,7 +124,7 @@ func (o *outbox) stream(v Volume, st *replica.Stream) {
 
 // queueLocked queues a cursor that has records to send and is not waiting.
 func (o *outbox) queueLocked(c *cursor) {
-	if c.ready || c.turn != nil || c.next > c.end || o.closed {
+	if c.ready || c.delay != nil || c.next > c.end || o.closed {
 		return
 	}
 	c.ready = true
@@ -151,16 +151,16 @@ func (o *outbox) later(c *cursor, at cursor, d time.Duration) {
 		o.queueLocked(c)
 		return
 	}
-	var turn *time.Timer
-	turn = time.AfterFunc(d, func() {
+	var delay *time.Timer
+	delay = time.AfterFunc(d, func() {
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		if c.turn == turn {
-			c.turn = nil
+		if c.delay == delay {
+			c.delay = nil
 			o.queueLocked(c)
 		}
 	})
-	c.turn = turn
+	c.delay = delay
 }
 
 // restream queues a volume's cursor again after missing records have come.

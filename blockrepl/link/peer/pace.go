@@ -18,7 +18,7 @@ import (
 // handshakeSlots limits the concurrent handshakes that this server starts.
 type handshakeSlots chan struct{}
 
-func newHandshakeSlots() handshakeSlots { return make(handshakeSlots, turnsMax) }
+func newHandshakeSlots() handshakeSlots { return make(handshakeSlots, handshakeSlotsMax) }
 
 // try takes a turn if one is free.
 func (t handshakeSlots) try() bool {
@@ -30,10 +30,10 @@ func (t handshakeSlots) try() bool {
 	}
 }
 
-// occupy keeps a turn until end is called, or for turnLife.
+// occupy keeps a turn until end is called, or for handshakeSlotLife.
 func (t handshakeSlots) occupy() (end func()) {
 	free := sync.OnceFunc(func() { <-t })
-	timer := time.AfterFunc(turnLife, free)
+	timer := time.AfterFunc(handshakeSlotLife, free)
 	return func() {
 		timer.Stop()
 		free()
@@ -43,16 +43,16 @@ func (t handshakeSlots) occupy() (end func()) {
 // errNeedless means that the peer linked, or left, while this server waited for its turn.
 var errNeedless = errors.New("no dial is needed")
 
-// connectInTurn connects to p when it is this server's turn to start a handshake. The caller calls end after it.
-func (ls *Links) connectInTurn(p *server, addr string) (_ net.Conn, end func(), _ error) {
+// connectInSlot connects to p when it is this server's turn to start a handshake. The caller calls end after it.
+func (ls *Links) connectInSlot(p *server, addr string) (_ net.Conn, end func(), _ error) {
 	// Connecting comes first, so that hosts that are down take no turns.
 	conn, err := ls.connect(addr)
 	if err != nil || len(ls.others()) <= unpacedPeers {
 		return conn, func() {}, err
 	}
-	t := ls.turns
+	t := ls.slots
 	if p.stalled.Load() { // frozen peers wait only for each other
-		t = ls.stalledTurns
+		t = ls.stalledSlots
 	}
 	if t.try() {
 		return conn, t.occupy(), nil

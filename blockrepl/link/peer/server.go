@@ -149,7 +149,7 @@ func (p *server) install(ls *Links, l *Link) (*Link, error) {
 	l.up = now
 	l.done, l.written = make(chan struct{}), make(chan struct{})
 	l.writing, l.repace = make(chan struct{}, 1), make(chan struct{}, 1)
-	l.pulse.heard.Store(true) // the handshake
+	l.heartbeatMonitor.heard.Store(true) // the handshake
 	p.setSilent(false)
 	l.out.init(l.Close)
 	p.link.Store(l)

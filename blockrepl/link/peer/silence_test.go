@@ -120,7 +120,7 @@ func TestOnlyAUsedLinkBeatsOften(t *testing.T) {
 		l := b.start().await("a")
 		every := func() time.Duration {
 			time.Sleep(10 * time.Second)
-			return time.Duration(l.pulse.every.Load())
+			return time.Duration(l.heartbeatMonitor.every.Load())
 		}
 		if got := every(); got != 2*time.Second {
 			t.Errorf("unused, it beats every %v", got)
@@ -135,7 +135,7 @@ func TestOnlyAUsedLinkBeatsOften(t *testing.T) {
 			t.Errorf("unused again, it beats every %v", got)
 		}
 		events, messages := b.volumes[0].received()
-		if len(messages) != 1 || *messages[0].(*wire.Rest) != (wire.Rest{}) || len(events) != 1 {
+		if len(messages) != 1 || *messages[0].(*wire.Quiesce) != (wire.Quiesce{}) || len(events) != 1 {
 			t.Errorf("the peer's volume got %v and %v, want LinkUp and the end of its rest", events, messages)
 		}
 	})

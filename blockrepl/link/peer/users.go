@@ -23,9 +23,9 @@ type users struct {
 	mu   sync.Mutex        // never held while blocking, so a volume's loop may take it
 	open bool              // between the link's start and LinkDown
 	have map[uint64]Volume // by tag; each has received LinkUp, or is held back
-	// greeted holds the tags that the peer has greeted, since their volumes may be added or reopened later.
-	// Beyond greetedMax it is nil, and every tag counts.
-	greeted map[uint64]struct{}
+	// announced holds the tags that the peer has greeted, since their volumes may be added or reopened later.
+	// Beyond announcedMax it is nil, and every tag counts.
+	announced map[uint64]struct{}
 	// hangsFor is the peer's latest wire.Hung.
 	hangsFor time.Duration
 }
@@ -35,7 +35,7 @@ func (l *Link) openUsers() {
 	u := &l.users
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.open, u.have, u.greeted = true, map[uint64]Volume{}, map[uint64]struct{}{}
+	u.open, u.have, u.announced = true, map[uint64]Volume{}, map[uint64]struct{}{}
 	for _, v := range l.links.cfg.Volumes() {
 		if v.Concerns(l.Peer()) {
 			l.admitLocked(v)
@@ -55,7 +55,7 @@ func (l *Link) admitAdded(v Volume) {
 	u := &l.users
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if _, greeted := u.greeted[v.Tag()]; u.open && (greeted || u.greeted == nil || v.Concerns(l.Peer())) {
+	if _, announced := u.announced[v.Tag()]; u.open && (announced || u.announced == nil || v.Concerns(l.Peer())) {
 		l.admitLocked(v)
 		l.Send(v.Tag(), &wire.Query{})
 	}
@@ -98,13 +98,13 @@ func (l *Link) upEvent() replica.LinkUp {
 	return replica.LinkUp{Peer: l.Peer(), Session: l.session, Incarnation: l.inc}
 }
 
-func (u *users) noteGreeting(tag uint64) {
+func (u *users) noteStatusMessage(tag uint64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if len(u.greeted) >= greetedMax {
-		u.greeted = nil
-	} else if u.greeted != nil {
-		u.greeted[tag] = struct{}{}
+	if len(u.announced) >= announcedMax {
+		u.announced = nil
+	} else if u.announced != nil {
+		u.announced[tag] = struct{}{}
 	}
 }
 
@@ -130,7 +130,7 @@ func (l *Link) forget(v Volume) {
 	}
 	u.mu.Unlock()
 	if used {
-		l.Send(v.Tag(), &wire.Rest{})
+		l.Send(v.Tag(), &wire.Quiesce{})
 	}
 }
 

@@ -22,7 +22,7 @@ func TestVolumeUsesOnlyTheLinksThatConcernIt(t *testing.T) {
 			b.Reconsider(v)
 		}, true},
 		"the peer greeted before it was added": {func(b *side, _ *Link, v *fakeVolume) {
-			b.To(mustID("a")).users.noteGreeting(v.tag)
+			b.To(mustID("a")).users.noteStatusMessage(v.tag)
 			b.Exchange(func() Volume { return v })
 		}, true},
 	} {

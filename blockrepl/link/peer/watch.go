@@ -37,8 +37,8 @@ func (l *Link) watch(quit chan struct{}) {
 		period := l.period()
 		l.sendBeat(&sending, period, period != own)
 		own = period
-		if every := time.Duration(l.pulse.every.Load()); every != theirs {
-			theirs, l.pulse.quiet = every, 0 // the gap of a slow period says nothing about the link
+		if every := time.Duration(l.heartbeatMonitor.every.Load()); every != theirs {
+			theirs, l.heartbeatMonitor.quiet = every, 0 // the gap of a slow period says nothing about the link
 		}
 		if theirs > 0 {
 			period = min(period, max(theirs, beatLeast))
@@ -51,7 +51,7 @@ func (l *Link) watch(quit chan struct{}) {
 			continue
 		case <-t.C:
 		}
-		dead, gap := l.pulse.beat(period, cfg.Timeout)
+		dead, gap := l.heartbeatMonitor.beat(period, cfg.Timeout)
 		if dead != "" {
 			l.Close(dead)
 			return
@@ -90,7 +90,7 @@ func (l *Link) sendBeat(sending *sync.WaitGroup, period time.Duration, news bool
 // onBeat notes the period of the peer's heartbeats.
 func (l *Link) onBeat(m *wire.Beat) {
 	every := min(max(0, m.Every), int64(beatMost))
-	if l.pulse.every.Swap(every) != every {
+	if l.heartbeatMonitor.every.Swap(every) != every {
 		clock.Signal(l.repace)
 	}
 }
@@ -104,7 +104,7 @@ func (l *Link) judgeSilence(gap, every time.Duration, was bool) bool {
 	}
 	p.patience.learn(now, gap, every, cfg.Timeout, was)
 	limit := p.patience.limit(now, every, cfg.Silence)
-	is := l.pulse.quiet >= limit || was && l.pulse.quiet > 0
+	is := l.heartbeatMonitor.quiet >= limit || was && l.heartbeatMonitor.quiet > 0
 	if is == was {
 		return is
 	}
@@ -113,7 +113,7 @@ func (l *Link) judgeSilence(gap, every time.Duration, was bool) bool {
 	}
 	p.setSilent(is)
 	for _, v := range l.users.list() {
-		v.Post(replica.Silent{Peer: p.id, Session: l.session, For: l.pulse.quiet})
+		v.Post(replica.Silent{Peer: p.id, Session: l.session, For: l.heartbeatMonitor.quiet})
 	}
 	return is
 }

@@ -66,7 +66,7 @@ func (l *Link) runWriter() {
 
 // addFrame adds one Append for a cursor's volume and returns its records.
 func (l *Link) addFrame(w *wire.Writer, c *cursor, at cursor, dst []*record.Record) (recs []*record.Record, own bool, err error) {
-	if at.next > at.end || at.turn != nil {
+	if at.next > at.end || at.delay != nil {
 		return dst, false, nil
 	}
 	if d := at.v.CatchUpDelay(l.server.id, at.next); d > 0 {
@@ -91,8 +91,8 @@ func (l *Link) addFrame(w *wire.Writer, c *cursor, at cursor, dst []*record.Reco
 // write sends the contents of w in one system call. Connections without writev use flat as a scratch buffer. The
 // caller holds l.writing.
 func (l *Link) write(w *wire.Writer, flat []byte) ([]byte, error) {
-	l.pulse.writes.Add(1)
-	defer l.pulse.writes.Add(1)
+	l.heartbeatMonitor.writes.Add(1)
+	defer l.heartbeatMonitor.writes.Add(1)
 	var err error
 	if tcp, ok := l.conn.(*net.TCPConn); ok {
 		bufs := net.Buffers(w.Buffers())

@@ -80,8 +80,8 @@ func (e *doubtError) Unwrap() error { return changes.ErrUnknown }
 
 // changeQuery asks what has changed in x since the known state, or, without one, for all that the master knows.
 func (c *copying) changeQuery(x record.Extent) ChangeQuery {
-	q := ChangeQuery{Epoch: c.order.Epoch, Oldest: true, Through: c.order.Base, Lo: x.Lo, Hi: x.Hi}
-	if known := c.order.Known; known != nil {
+	q := ChangeQuery{Epoch: c.task.Epoch, Oldest: true, Through: c.task.Base, Lo: x.Lo, Hi: x.Hi}
+	if known := c.task.Known; known != nil {
 		q.Oldest = false
 		q.Since = known.Seq
 		q.Shared = known.Last
@@ -91,11 +91,11 @@ func (c *copying) changeQuery(x record.Extent) ChangeQuery {
 
 // askChanges returns a page and its entries. It asks until the master answers, or the order is withdrawn.
 func (c *copying) askChanges(ctx context.Context, q ChangeQuery) (page ChangePage, list []changes.Entry, err error) {
-	if c.order.AskChanges == nil {
+	if c.task.AskChanges == nil {
 		return page, nil, doubt("the master runs an older version, which keeps no record of changes")
 	}
 	for {
-		if page, err = c.order.AskChanges(ctx, q); err == nil {
+		if page, err = c.task.AskChanges(ctx, q); err == nil {
 			break
 		}
 		if !clock.Sleep(ctx, changesPause) {
@@ -122,7 +122,7 @@ func (c *copying) rely(ctx context.Context) error {
 	if _, _, err := c.askChanges(ctx, c.changeQuery(record.Extent{Hi: changes.BlockBytes})); err != nil {
 		return err
 	}
-	if c.order.Known.Reopened {
+	if c.task.Known.Reopened {
 		if err := c.recognize(ctx); err != nil {
 			return err
 		}
@@ -146,7 +146,7 @@ func (c *copying) recognize(ctx context.Context) error {
 			return err
 		}
 		if len(list) == 0 {
-			return doubt("the image is not what it was at number %d: its block at %d has other content", c.order.Known.Seq, off)
+			return doubt("the image is not what it was at number %d: its block at %d has other content", c.task.Known.Seq, off)
 		}
 	}
 	return nil
@@ -155,7 +155,7 @@ func (c *copying) recognize(ctx context.Context) error {
 // suspects returns the offsets of the samples that differ, and of the probed blocks that fail their sums.
 func (c *copying) suspects() (offsets []int64, err error) {
 	size, p := c.img.Size(), make([]byte, changes.BlockBytes)
-	for _, s := range c.order.Known.Image {
+	for _, s := range c.task.Known.Image {
 		if s.Len > int64(len(p)) || c.img.ReadUnchecked(p[:s.Len], s.Off) != nil || image.Hash(p[:s.Len]) != s.Sum {
 			offsets = append(offsets, s.Off)
 		}
@@ -189,7 +189,7 @@ func (c *copying) copyChanged(ctx context.Context, x record.Extent) error {
 			if len(p.skipped) == 0 && p.Len() >= longChange {
 				err = c.copyData(ctx, p.Extent)
 			} else {
-				c.flawed = true // only the answer to a hole query would tell that the master has no doubts
+				c.hasDefects = true // only the answer to a hole query would tell that the master has no doubts
 				err = c.carryOut(ctx, p)
 			}
 			if err != nil {
@@ -234,12 +234,12 @@ func plansOf(x record.Extent, entries []changes.Entry) (plans []plan) {
 
 // inherit makes this copy's record of changes fit its new image, so that the copy can help an absent one in its turn.
 func (c *copying) inherit(ctx context.Context) error {
-	if c.order.Record == nil {
+	if c.task.Record == nil {
 		return nil
 	}
 	err := c.takeRecord(ctx)
 	if err != nil && ctx.Err() == nil { // the image is right even so
-		return c.order.Record.Restart(c.order.Base)
+		return c.task.Record.Restart(c.task.Base)
 	}
 	return err
 }
@@ -250,7 +250,7 @@ func (c *copying) takeRecord(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if page.Since > c.order.Base {
+	if page.Since > c.task.Base {
 		return errors.New("the master's record of changed blocks does not reach back far enough")
 	}
 	q.Oldest = false
@@ -271,5 +271,5 @@ func (c *copying) takeRecord(ctx context.Context) error {
 			}
 		}
 	}
-	return c.order.Record.Inherit(ctx, changes.Inheritance{Entries: entries, Since: q.Since, Through: c.order.Base, Continues: c.order.Known != nil})
+	return c.task.Record.Inherit(ctx, changes.Inheritance{Entries: entries, Since: q.Since, Through: c.task.Base, Continues: c.task.Known != nil})
 }

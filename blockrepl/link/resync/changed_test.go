@@ -54,7 +54,7 @@ func change(t *testing.T, off, n int64, data []byte, copies ...*recorded) {
 type traffic struct{ queries, askedBytes, hashes, dataBytes int64 }
 
 // resyncFrom copies master to v. adjust may change the order.
-func resyncFrom(t *testing.T, master *recorded, v *target, own *changes.Record, adjust func(*Order)) (seen traffic) {
+func resyncFrom(t *testing.T, master *recorded, v *target, own *changes.Record, adjust func(*Task)) (seen traffic) {
 	synctest.Test(t, func(t *testing.T) {
 		var answers Answers
 		v.over = make(chan struct{})
@@ -78,13 +78,13 @@ func resyncFrom(t *testing.T, master *recorded, v *target, own *changes.Record, 
 			}
 			a.enqueue(l, q)
 		}
-		o := v.order(master.img.Size(), func(q *wire.HashQuery) { ask(ofHashes(q)) })
+		o := v.task(master.img.Size(), func(q *wire.HashQuery) { ask(ofHashes(q)) })
 		o.AskBlocks = func(q *wire.BlockQuery) { ask(ofBlocks(q)) }
 		o.AskChanges = func(_ context.Context, q ChangeQuery) (ChangePage, error) { return PageOf(master.record, q), nil }
 		o.Base = master.last
 		o.Record = own
 		adjust(&o)
-		newCopier(t, v, &answers, newJobs()).Order(o)
+		newCopier(t, v, &answers, newJobs()).Submit(o)
 		<-v.over
 	})
 	return seen
@@ -122,7 +122,7 @@ func absent(t *testing.T, rnd *rand.Rand) (master, stale *recorded) {
 func TestKnownImageGetsOnlyTheChangedBlocks(t *testing.T) {
 	master, stale := absent(t, seeded(t))
 	v := newTarget(stale.img)
-	seen := resyncFrom(t, master, v, stale.record, func(o *Order) { o.Known = &saved.Known{Seq: stale.last} })
+	seen := resyncFrom(t, master, v, stale.record, func(o *Task) { o.Known = &saved.Known{Seq: stale.last} })
 	if v.failed != nil || seen.askedBytes != 599*page+512 || seen.hashes > 0 || seen.queries > 6 {
 		t.Errorf("%+v, %v; want 600 blocks, in few queries and without hashes", seen, v.failed)
 	}
@@ -131,7 +131,7 @@ func TestKnownImageGetsOnlyTheChangedBlocks(t *testing.T) {
 	if got, want := PageOf(stale.record, q), PageOf(master.record, q); got.Unknown != "" || got.Since != 0 || !bytes.Equal(got.Entries, want.Entries) {
 		t.Errorf("the copy's record differs from the master's: it begins at %d; %s", got.Since, got.Unknown)
 	}
-	again := resyncFrom(t, master, v, stale.record, func(o *Order) {
+	again := resyncFrom(t, master, v, stale.record, func(o *Task) {
 		o.Known = &saved.Known{Seq: stale.last, Copied: o.Size, Reopened: true, Image: []saved.Sample{{Off: 1 << 40, Len: page}}}
 	})
 	if v.failed != nil || again.dataBytes > 0 {
@@ -142,8 +142,8 @@ func TestKnownImageGetsOnlyTheChangedBlocks(t *testing.T) {
 func TestDoubtEndsACopyBeforeItWrites(t *testing.T) {
 	rnd := seeded(t)
 	master, stale := absent(t, rnd)
-	spoiled := func(spoil func(*ChangePage)) func(*Order, *target) {
-		return func(o *Order, _ *target) {
+	spoiled := func(spoil func(*ChangePage)) func(*Task, *target) {
+		return func(o *Task, _ *target) {
 			o.AskChanges = func(_ context.Context, q ChangeQuery) (ChangePage, error) {
 				p := PageOf(master.record, q)
 				spoil(&p)
@@ -154,20 +154,20 @@ func TestDoubtEndsACopyBeforeItWrites(t *testing.T) {
 	blank, table := openImage(t, master.img.Size()), sumstest.Table()
 	table.Set(sums.Update{Hi: 1, Fill: sums.Of(0, noise(rnd, page))}) // of the image that it has replaced
 	blank.UseSums(table)
-	for what, adjust := range map[string]func(*Order, *target){
-		"an older master":       func(o *Order, _ *target) { o.AskChanges = nil },
-		"a later number":        func(o *Order, _ *target) { o.Known.Seq = master.last + 1 },
-		"a record that is late": func(o *Order, _ *target) { o.Base++ },
-		"a damaged image":       func(_ *Order, v *target) { v.distrusted = errors.New("damaged") },
-		"another sample":        func(o *Order, _ *target) { o.Known.Image = []saved.Sample{{Len: page, Sum: 1}} },
-		"another image":         func(_ *Order, v *target) { v.img = blank },
+	for what, adjust := range map[string]func(*Task, *target){
+		"an older master":       func(o *Task, _ *target) { o.AskChanges = nil },
+		"a later number":        func(o *Task, _ *target) { o.Known.Seq = master.last + 1 },
+		"a record that is late": func(o *Task, _ *target) { o.Base++ },
+		"a damaged image":       func(_ *Task, v *target) { v.distrusted = errors.New("damaged") },
+		"another sample":        func(o *Task, _ *target) { o.Known.Image = []saved.Sample{{Len: page, Sum: 1}} },
+		"another image":         func(_ *Task, v *target) { v.img = blank },
 		"another number":        spoiled(func(p *ChangePage) { p.Since++ }),
 		"an empty page":         spoiled(func(p *ChangePage) { p.Hi = 0 }),
 		"malformed entries":     spoiled(func(p *ChangePage) { p.Entries = []byte{0xff} }),
 		"entries outside":       spoiled(func(p *ChangePage) { p.Entries = changes.Pack([]changes.Entry{{Extent: record.Extent{Hi: 1 << 50}}}) }),
 	} {
 		v := newTarget(stale.img)
-		seen := resyncFrom(t, master, v, nil, func(o *Order) {
+		seen := resyncFrom(t, master, v, nil, func(o *Task) {
 			o.Known = &saved.Known{Seq: stale.last, Reopened: true}
 			adjust(o, v)
 		})
@@ -187,7 +187,7 @@ func TestNewCopyOfAThinImageIsAsThin(t *testing.T) {
 	want, _ := master.img.Usage()
 	fresh := newRecorded(t, master.img.Size())
 	v := newTarget(fresh.img)
-	seen := resyncFrom(t, master, v, fresh.record, func(*Order) {})
+	seen := resyncFrom(t, master, v, fresh.record, func(*Task) {})
 	if v.failed != nil || seen.askedBytes != blocks*page || seen.queries > 3 {
 		t.Errorf("%+v, %v; want %d blocks in three queries", seen, v.failed, blocks)
 	}
@@ -199,7 +199,7 @@ func TestNewCopyOfAThinImageIsAsThin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var answers Answers
 		v := newTarget(beside.img)
-		newCopier(t, v, &answers, newJobs()).Order(v.order(master.img.Size(), withoutHoles(&answers, func(q *wire.HashQuery) {
+		newCopier(t, v, &answers, newJobs()).Submit(v.task(master.img.Size(), withoutHoles(&answers, func(q *wire.HashQuery) {
 			m := &wire.ExtentData{ID: q.ID, Epoch: q.Epoch, Offset: q.Offset, Length: q.Length}
 			for off := q.Offset; off < q.Offset+q.Length; off += 512 << 10 {
 				m.Chunks = append(m.Chunks, wire.Chunk{Offset: off, Length: Block, Data: make([]byte, Block)})
@@ -227,7 +227,7 @@ func TestLongRecordComesInPages(t *testing.T) {
 	}
 	apply(t, master.img, image.Change{Kind: record.KindTrim, Len: 1 << 40})
 	v := newTarget(stale.img)
-	resyncFrom(t, master, v, stale.record, func(o *Order) {
+	resyncFrom(t, master, v, stale.record, func(o *Task) {
 		o.Known = &saved.Known{Seq: 1}
 		o.From = 2 * 5 * page
 		ask := o.AskBlocks

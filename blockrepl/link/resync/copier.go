@@ -38,9 +38,9 @@ type Target interface {
 	Copied() []saved.Sample
 }
 
-// Order is a resync order with its callbacks, which must not block.
-type Order struct {
-	replica.ResyncOrder
+// Task is a resync order with its callbacks, which must not block.
+type Task struct {
+	replica.ResyncTask
 	Gate   *pacer.Gate           // may be nil
 	Ask    func(*wire.HashQuery) // sends a query to the source
 	Report func(replica.ResyncProgress)
@@ -86,9 +86,9 @@ func NewCopier(v Target, img *image.Image, answers *Answers, runner *jobs.Runner
 	return s
 }
 
-// Order cancels the current copy and, unless o.Stop is set, starts a new one. It does not block; the new copy
+// Submit cancels the current copy and, unless o.Stop is set, starts a new one. It does not block; the new copy
 // waits for the old one to end.
-func (s *Copier) Order(o Order) {
+func (s *Copier) Submit(o Task) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.cur != nil {
@@ -97,7 +97,7 @@ func (s *Copier) Order(o Order) {
 	if o.Stop {
 		return
 	}
-	c := &copying{destination: s.destination, order: o, began: s.now(), responses: make(chan *wire.ExtentData, inFlight), high: o.High}
+	c := &copying{destination: s.destination, task: o, began: s.now(), responses: make(chan *wire.ExtentData, inFlight), high: o.High}
 	c.ctx, c.cancel = context.WithCancel(s.jobs.Context())
 	c.copied.Store(o.From)
 	s.cur = c
@@ -116,10 +116,10 @@ func (s *Copier) step(context.Context) error {
 		return nil
 	}
 	if errors.Is(err, changes.ErrUnknown) {
-		c.order.Doubted(err)
+		c.task.Doubted(err)
 		return nil
 	}
-	c.order.Failed(err)
+	c.task.Failed(err)
 	return err
 }
 
@@ -139,7 +139,7 @@ func (s *Copier) Progress() (Progress, bool) {
 	if c == nil {
 		return Progress{}, false
 	}
-	return Progress{Source: c.order.To, Done: c.copied.Load(), Total: c.order.Size, Sent: c.sent.Load(), Left: c.effort.left(s.now().Sub(c.began))}, true
+	return Progress{Source: c.task.To, Done: c.copied.Load(), Total: c.task.Size, Sent: c.sent.Load(), Left: c.effort.left(s.now().Sub(c.began))}, true
 }
 
 // describe implements jobs.Kind.Describe.

@@ -31,7 +31,7 @@ import (
 // copying is one order being carried out.
 type copying struct {
 	destination
-	order     Order
+	task      Task
 	began     replica.Time
 	ctx       context.Context
 	cancel    context.CancelFunc
@@ -47,11 +47,11 @@ type copying struct {
 	saves chan synced   // closed after the last window
 
 	// Owned by copyAll, which calls walk.
-	windows []*window  // under way, ascending by offset
-	high    record.Seq // upper bound on the number of any data copied so far
-	unsaved int64      // bytes copied since the last fsync was ordered
-	flawed  bool       // the master has remarked on the current plan, and answers all of it
-	plain   []byte     // scratch: the data of one chunk, decompressed
+	windows    []*window  // under way, ascending by offset
+	high       record.Seq // upper bound on the number of any data copied so far
+	unsaved    int64      // bytes copied since the last fsync was ordered
+	hasDefects bool       // the master has remarked on the current plan, and answers all of it
+	plain      []byte     // scratch: the data of one chunk, decompressed
 }
 
 // window is one query under way.
@@ -80,18 +80,18 @@ func (c *copying) run() error {
 		return err
 	}
 	c.img.ForgetTorn() // left by the previous copy; the extent is compared again
-	if c.order.Known != nil {
+	if c.task.Known != nil {
 		if err := c.rely(c.ctx); err != nil {
 			return err
 		}
 	}
-	if c.img.Size() != c.order.Size {
-		if err := c.v.Resize(c.order.Size); err != nil {
+	if c.img.Size() != c.task.Size {
+		if err := c.v.Resize(c.task.Size); err != nil {
 			return err
 		}
 	}
 	c.slots, c.saves = make(chan struct{}, inFlight), make(chan synced)
-	c.sources.list = []*supplier{{Helper: Helper{c.order.Ask, c.order.AskBlocks}}}
+	c.sources.list = []*supplier{{Helper: Helper{c.task.Ask, c.task.AskBlocks}}}
 	defer c.enlistAll()()
 	g, ctx := errgroup.WithContext(c.ctx)
 	g.Go(func() error { return c.copyAll(ctx) })
@@ -103,10 +103,10 @@ func (c *copying) run() error {
 func (c *copying) copyAll(ctx context.Context) error {
 	defer close(c.saves)
 	copyRest := c.copyData
-	if c.order.Known != nil {
+	if c.task.Known != nil {
 		copyRest = c.copyChanged
 	}
-	if err := copyRest(ctx, record.Extent{Lo: c.order.From, Hi: c.order.Size}); err != nil {
+	if err := copyRest(ctx, record.Extent{Lo: c.task.From, Hi: c.task.Size}); err != nil {
 		return err
 	}
 	if err := c.inherit(ctx); err != nil {
@@ -132,7 +132,7 @@ func (c *copying) copyData(ctx context.Context, x record.Extent) error {
 
 // carryOut copies what a plan does not skip.
 func (c *copying) carryOut(ctx context.Context, p plan) error {
-	c.effort.rest.Store(p.work(c.order.Size))
+	c.effort.pause.Store(p.work(c.task.Size))
 	hashed := make(chan *window)
 	g, stages := errgroup.WithContext(ctx)
 	g.Go(func() error { return c.hash(stages, p, hashed) })
@@ -147,8 +147,8 @@ func (c *copying) carryOut(ctx context.Context, p plan) error {
 // plan returns the plan for the start of x. A file gets the master's holes without being read. A device is compared
 // there too, because zeroing it may take longer and allocate it.
 func (c *copying) plan(ctx context.Context, x record.Extent) (p plan, err error) {
-	theirs, flaws, err := c.askHoles(ctx, x)
-	c.flawed = len(flaws) > 0
+	theirs, defects, err := c.askHoles(ctx, x)
+	c.hasDefects = len(defects) > 0
 	for i := 0; err == nil && c.img.FastZero() && i < len(theirs.skipped); i++ {
 		err = c.clear(ctx, theirs.skipped[i])
 	}
@@ -163,23 +163,23 @@ func (c *copying) plan(ctx context.Context, x record.Extent) (p plan, err error)
 			_ = c.img.Adopt(x.Lo, x.Len()) // otherwise the next scrub gives them sums
 		}
 	}
-	return p, c.copyFlaws(flaws, theirs.Extent)
+	return p, c.copyDefects(defects, theirs.Extent)
 }
 
 // askHoles returns the master's holes from the start of x on, and their flaws.
-func (c *copying) askHoles(ctx context.Context, x record.Extent) (p plan, flaws []wire.Chunk, err error) {
+func (c *copying) askHoles(ctx context.Context, x record.Extent) (p plan, defects []wire.Chunk, err error) {
 	id, answer := c.answers.Ask()
 	defer c.answers.Drop(id)
 	again := time.NewTicker(askAgain)
 	defer again.Stop()
-	for q := holeQuery(c.order.Epoch, id, x.Lo, x.Hi); ; {
-		c.order.Ask(q)
+	for q := holeQuery(c.task.Epoch, id, x.Lo, x.Hi); ; {
+		c.task.Ask(q)
 		select {
 		case m := <-answer:
 			c.high = max(c.high, m.Applied)
-			m.Chunks, flaws = splitFlaws(m.Chunks)
+			m.Chunks, defects = splitDefects(m.Chunks)
 			p, err = planOf(q, m)
-			return p, flaws, err
+			return p, defects, err
 		case <-again.C:
 		case <-ctx.Done():
 			return plan{}, nil, ctx.Err()
@@ -219,9 +219,9 @@ func (c *copying) hash(ctx context.Context, p plan, hashed chan<- *window) error
 	for w := range c.portions(p) {
 		err := clock.Take(ctx, c.slots)
 		if err == nil {
-			w.endStep, err = c.order.Gate.Step(ctx, w.bytes)
+			w.endStep, err = c.task.Gate.Step(ctx, w.bytes)
 		}
-		if known := c.order.Known; err == nil && (known == nil || w.off < known.Copied) { // other changed blocks differ anyway
+		if known := c.task.Known; err == nil && (known == nil || w.off < known.Copied) { // other changed blocks differ anyway
 			err = c.v.Await(ctx, func() error { return c.hashWindow(w) })
 		}
 		if err != nil {
@@ -259,14 +259,14 @@ func (c *copying) portions(p plan) iter.Seq[*window] {
 			for x.Len() > 0 {
 				if w == nil {
 					w = &window{off: x.Lo}
-					limit = c.order.Gate.Piece(windowBytes)
+					limit = c.task.Gate.Piece(windowBytes)
 				}
 				part := record.Extent{Lo: x.Lo, Hi: min(x.Hi, x.Lo+limit-w.bytes)}
 				w.extents = append(w.extents, part)
 				w.bytes += part.Len()
 				w.len = part.Hi - w.off
 				x.Lo = part.Hi
-				if w.bytes < limit && len(w.extents) < extentsMax && c.order.AskBlocks != nil {
+				if w.bytes < limit && len(w.extents) < extentsMax && c.task.AskBlocks != nil {
 					continue
 				}
 				if !yield(w) {
@@ -299,7 +299,7 @@ func (c *copying) walk(ctx context.Context, hashed <-chan *window) error {
 			}
 			w.id = c.answers.AskInto(c.responses)
 			c.windows = append(c.windows, w)
-			c.send(w, c.sources.choose(c.flawed))
+			c.send(w, c.sources.choose(c.hasDefects))
 		case m := <-c.responses:
 			if err := c.take(m); err != nil {
 				return err
@@ -323,10 +323,10 @@ func (c *copying) send(w *window, to *supplier) {
 	w.askedAt, w.source = c.now(), to
 	to.asked++
 	if len(w.extents) > 1 || w.hashes == nil {
-		to.AskBlocks(&wire.BlockQuery{Epoch: c.order.Epoch, ID: w.id, Extents: w.extents, Hashes: w.hashes})
+		to.AskBlocks(&wire.BlockQuery{Epoch: c.task.Epoch, ID: w.id, Extents: w.extents, Hashes: w.hashes})
 		return
 	}
-	to.Ask(&wire.HashQuery{Epoch: c.order.Epoch, ID: w.id, Offset: w.off, Block: Block, Length: w.len, Hashes: w.hashes})
+	to.Ask(&wire.HashQuery{Epoch: c.task.Epoch, ID: w.id, Offset: w.off, Block: Block, Length: w.len, Hashes: w.hashes})
 }
 
 // repeat resends overdue queries, since an overloaded master drops them. A helper's go to the master.
@@ -343,16 +343,16 @@ func (c *copying) repeat() {
 // take writes a response's data to the image.
 func (c *copying) take(m *wire.ExtentData) error {
 	i := slices.IndexFunc(c.windows, func(w *window) bool { return w.id == m.ID })
-	w := c.windows[i]                              // Answers delivers only pending ids, and each once
-	if m.Length == 0 && len(c.order.Helpers) > 0 { // a helper declines
+	w := c.windows[i]                             // Answers delivers only pending ids, and each once
+	if m.Length == 0 && len(c.task.Helpers) > 0 { // a helper declines
 		w.id = c.answers.AskInto(c.responses)
 		c.send(w, c.sources.choose(true))
 		return nil
 	}
-	if m.Epoch != c.order.Epoch || m.Offset != w.off || m.Length != w.len {
-		return fmt.Errorf("answer %d covers %d bytes at %d in epoch %v, asked were %d at %d in epoch %v", m.ID, m.Length, m.Offset, m.Epoch, w.len, w.off, c.order.Epoch)
+	if m.Epoch != c.task.Epoch || m.Offset != w.off || m.Length != w.len {
+		return fmt.Errorf("answer %d covers %d bytes at %d in epoch %v, asked were %d at %d in epoch %v", m.ID, m.Length, m.Offset, m.Epoch, w.len, w.off, c.task.Epoch)
 	}
-	chunks, flaws := splitFlaws(m.Chunks)
+	chunks, defects := splitDefects(m.Chunks)
 	for i := range chunks {
 		ch, plain, err := changeOf(&chunks[i], w.off, w.len, c.plain)
 		if err != nil {
@@ -363,7 +363,7 @@ func (c *copying) take(m *wire.ExtentData) error {
 			return err
 		}
 	}
-	if err := c.copyFlaws(flaws, record.Extent{Lo: w.off, Hi: w.off + w.len}); err != nil {
+	if err := c.copyDefects(defects, record.Extent{Lo: w.off, Hi: w.off + w.len}); err != nil {
 		return err
 	}
 	w.done, w.hashes = true, nil
@@ -441,11 +441,11 @@ func (c *copying) save(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		ev := replica.ResyncProgress{Order: c.order.ID, Offset: p.offset, Applied: p.high, Done: p.done}
+		ev := replica.ResyncProgress{Task: c.task.ID, Offset: p.offset, Applied: p.high, Done: p.done}
 		if p.done {
 			ev.Image = c.v.Copied()
 		}
-		c.order.Report(ev)
+		c.task.Report(ev)
 	}
 	return nil
 }

@@ -70,9 +70,9 @@ func (v *target) fail(err error) {
 	close(v.over)
 }
 
-// order is one of the whole image, from a server that is asked by ask.
-func (v *target) order(size int64, ask func(*wire.HashQuery)) Order {
-	return Order{ResyncOrder: replica.ResyncOrder{ID: 7, To: masters.Server, Epoch: masters, Size: size, High: 1},
+// task is one of the whole image, from a server that is asked by ask.
+func (v *target) task(size int64, ask func(*wire.HashQuery)) Task {
+	return Task{ResyncTask: replica.ResyncTask{ID: 7, To: masters.Server, Epoch: masters, Size: size, High: 1},
 		Ask: ask, Report: v.report, Failed: v.fail, Doubted: v.fail}
 }
 
@@ -99,7 +99,7 @@ func TestCopySurvivesLostQueries(t *testing.T) {
 		l := newLink("b", func(msg wire.Message) { m := msg.(*wire.ExtentData); answers.Deliver(m.ID, m) })
 		asked := 0
 		c := newCopier(t, v, &answers, newJobs())
-		c.Order(v.order(size, func(q *wire.HashQuery) {
+		c.Submit(v.task(size, func(q *wire.HashQuery) {
 			if asked++; !lost[asked%len(lost)] {
 				a.Ask(l, q)
 			}
@@ -109,7 +109,7 @@ func TestCopySurvivesLostQueries(t *testing.T) {
 			t.Fatal(v.failed)
 		}
 		last := v.progress[len(v.progress)-1]
-		if !last.Done || last.Offset != size || last.Applied != 42 || last.Order != 7 || len(last.Image) != 1 {
+		if !last.Done || last.Offset != size || last.Applied != 42 || last.Task != 7 || len(last.Image) != 1 {
 			t.Errorf("the last progress is %+v", last)
 		}
 		if !slices.IsSortedFunc(v.progress, func(a, b replica.ResyncProgress) int { return int(a.Offset - b.Offset) }) {
@@ -126,7 +126,7 @@ func TestCopyingResumesAtTheOrderedOffset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var answers Answers
 		v := newTarget(openImage(t, 4*windowBytes))
-		o := v.order(4*windowBytes, nil)
+		o := v.task(4*windowBytes, nil)
 		o.From = 3 * windowBytes
 		o.Ask = func(q *wire.HashQuery) {
 			if q.Offset != o.From || q.Length != windowBytes || q.Epoch != masters {
@@ -134,7 +134,7 @@ func TestCopyingResumesAtTheOrderedOffset(t *testing.T) {
 			}
 			go answers.Deliver(q.ID, &wire.ExtentData{ID: q.ID, Epoch: q.Epoch, Offset: q.Offset, Length: q.Length})
 		}
-		newCopier(t, v, &answers, newJobs()).Order(o)
+		newCopier(t, v, &answers, newJobs()).Submit(o)
 		<-v.over
 	})
 }
@@ -153,7 +153,7 @@ func TestCopyingRefusesUnrequestedData(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var answers Answers
 				v := newTarget(openImage(t, 2*windowBytes))
-				newCopier(t, v, &answers, newJobs()).Order(v.order(2*windowBytes, func(q *wire.HashQuery) {
+				newCopier(t, v, &answers, newJobs()).Submit(v.task(2*windowBytes, func(q *wire.HashQuery) {
 					if q.Offset != 0 {
 						return
 					}
@@ -185,7 +185,7 @@ func TestConcurrentCopiesAreBounded(t *testing.T) {
 		for i := range asks {
 			v := newTarget(openImage(t, 512))
 			c := newCopier(t, v, &answers, server)
-			c.Order(v.order(512, func(*wire.HashQuery) { asks[i].Store(true) }))
+			c.Submit(v.task(512, func(*wire.HashQuery) { asks[i].Store(true) }))
 			copiers = append(copiers, c)
 			synctest.Wait() // so that they queue in order
 		}
@@ -201,9 +201,9 @@ func TestConcurrentCopiesAreBounded(t *testing.T) {
 		if got := copied(); len(got) != copiesMax || len(server.List(false)) != len(asks) {
 			t.Fatalf("volumes %v are copied, want %d", got, copiesMax)
 		}
-		stop := Order{ResyncOrder: replica.ResyncOrder{Stop: true}}
-		copiers[copiesMax].Order(stop) // it still waits
-		copiers[3].Order(stop)
+		stop := Task{ResyncTask: replica.ResyncTask{Stop: true}}
+		copiers[copiesMax].Submit(stop) // it still waits
+		copiers[3].Submit(stop)
 		copiers[0].jobs.Stop()
 		got := copied()
 		if len(got) != copiesMax || got[0] != 1 || got[len(got)-1] != copiesMax+2 {
@@ -221,7 +221,7 @@ func TestHungCopyDoesNotBlockTheLink(t *testing.T) {
 		v, hangs := newTarget(openImage(t, 100*windowBytes)), make(chan struct{})
 		v.wrote = func() { <-hangs }
 		asked := make(chan *wire.HashQuery, 1000)
-		newCopier(t, v, &answers, newJobs()).Order(v.order(v.img.Size(), withoutHoles(&answers, func(q *wire.HashQuery) { asked <- q })))
+		newCopier(t, v, &answers, newJobs()).Submit(v.task(v.img.Size(), withoutHoles(&answers, func(q *wire.HashQuery) { asked <- q })))
 		time.Sleep(3 * askAgain)
 		if len(asked) <= inFlight {
 			t.Fatalf("%d queries were sent, want %d and again", len(asked), inFlight)
@@ -244,7 +244,7 @@ func TestCopyTakesTurnsWithQuietVolumes(t *testing.T) {
 		share.Hear(masters.Server, pacer.Neighbours{Writes: 1000})
 		v := newTarget(openImage(t, size))
 		var next int64
-		o := v.order(size, func(q *wire.HashQuery) {
+		o := v.task(size, func(q *wire.HashQuery) {
 			mib := time.Duration(next >> 20) // 8 MiB earn the shortest rest
 			if at := time.Since(began); q.Offset != next || q.Length != 256<<10 || at != took*(mib+mib/8*8) {
 				t.Errorf("asked for %d bytes at %d after %v", q.Length, q.Offset, at)
@@ -256,7 +256,7 @@ func TestCopyTakesTurnsWithQuietVolumes(t *testing.T) {
 		})
 		o.Ask = withoutHoles(&answers, o.Ask)
 		o.Gate = share.NewGate(pacer.Heal)
-		newCopier(t, v, &answers, newJobs()).Order(o)
+		newCopier(t, v, &answers, newJobs()).Submit(o)
 		if <-v.over; v.failed != nil || next != size {
 			t.Errorf("copied %d bytes: %v", next, v.failed)
 		}

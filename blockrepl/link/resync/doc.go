@@ -7,7 +7,7 @@
 // An image that is a known earlier state gets only the blocks that the master's record of changes names (changed.go).
 // Others are compared by block hashes, so only differing blocks are transferred. Holes that both images
 // have are skipped, whatever their length, and no block of zeroes is sent or written. Blocks that the master has lost or cannot vouch for
-// arrive marked as such (flaws.go).
+// arrive marked as such (defects.go).
 //
 // The package sees a volume through small interfaces, declared next to their users, and a peer through Link.
 // It makes no decisions about numbers, epochs or the in-sync set: package replica orders a copy and is

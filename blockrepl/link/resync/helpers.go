@@ -80,10 +80,10 @@ func (s *sources) dismiss(late *supplier) {
 func (c *copying) enlistAll() (stop func()) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	var all sync.WaitGroup
-	for _, h := range c.order.Helpers {
+	for _, h := range c.task.Helpers {
 		all.Go(func() {
 			for range enlistTries {
-				if c.probe(ctx, h) >= max(1, c.order.High) { // High is S0 or more
+				if c.probe(ctx, h) >= max(1, c.task.High) { // High is S0 or more
 					c.sources.add(h)
 					return
 				}
@@ -102,7 +102,7 @@ func (c *copying) probe(ctx context.Context, h Helper) record.Seq {
 	defer cancel()
 	id, answer := c.answers.Ask()
 	defer c.answers.Drop(id)
-	h.Ask(holeQuery(c.order.Epoch, id, 0, c.order.Size))
+	h.Ask(holeQuery(c.task.Epoch, id, 0, c.task.Size))
 	select {
 	case m := <-answer:
 		return m.Applied
@@ -118,7 +118,7 @@ func (a *Answerer) help(l Transport, m *query) {
 		c := comparing{Answerer: a}
 		err := c.compareAll(m, out)
 		a.remark(out, c.lost, m.extents()...)
-		if _, flaws := splitFlaws(out.Chunks); err == nil && len(flaws) == 0 {
+		if _, defects := splitDefects(out.Chunks); err == nil && len(defects) == 0 {
 			out.Length = m.Length
 		} else {
 			out.Chunks = nil

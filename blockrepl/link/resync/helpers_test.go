@@ -92,10 +92,10 @@ func TestHelpersSupplyOnlyWhatTheyCanVouchFor(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var answers Answers
 				v, began := newTarget(copied), time.Now()
-				o := v.order(size, c.master.link(t, right, &answers).Ask)
+				o := v.task(size, c.master.link(t, right, &answers).Ask)
 				o.High, o.Helpers = 40, []Helper{c.helper.link(t, theirs, &answers)}
 				c.master.delay = time.Millisecond // a probe ends first
-				newCopier(t, v, &answers, newJobs()).Order(o)
+				newCopier(t, v, &answers, newJobs()).Submit(o)
 				if <-v.over; v.failed != nil {
 					t.Fatal(v.failed)
 				}

@@ -53,7 +53,7 @@ func copyByHoles(t *testing.T, v *target, master *image.Image, from int64, see f
 		}
 		answers.Deliver(m.ID, m)
 	})
-	o := v.order(master.Size(), func(q *wire.HashQuery) {
+	o := v.task(master.Size(), func(q *wire.HashQuery) {
 		if asked = append(asked, q); len(asked) == 1000 {
 			t.Error("holes are compared")
 			v.fail(nil)
@@ -61,7 +61,7 @@ func copyByHoles(t *testing.T, v *target, master *image.Image, from int64, see f
 		a.Ask(l, q)
 	})
 	o.From = from
-	c.Order(o)
+	c.Submit(o)
 	<-v.over
 	c.jobs.Stop()
 	return asked

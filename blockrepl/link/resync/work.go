@@ -17,16 +17,16 @@ type Progress struct {
 
 // effort counts the bytes that a pass has compared, and those that it expects to. Skipped holes take no time, so
 // they are in neither.
-type effort struct{ spent, rest atomic.Int64 }
+type effort struct{ spent, pause atomic.Int64 }
 
 func (e *effort) spend(n int64) {
 	e.spent.Add(n)
-	e.rest.Add(-n)
+	e.pause.Add(-n)
 }
 
 func (e *effort) left(took time.Duration) time.Duration {
 	if spent := e.spent.Load(); spent > 0 {
-		return time.Duration(float64(took) / float64(spent) * float64(e.rest.Load()))
+		return time.Duration(float64(took) / float64(spent) * float64(e.pause.Load()))
 	}
 	return 0
 }

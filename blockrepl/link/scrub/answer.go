@@ -19,7 +19,7 @@ import (
 
 // Comes from: ask.go, on a peer or here. Does: reads, repairs or adopts the local blocks. Goes to: the sender.
 
-var errNotWhole = errors.New("its copy is failed, or is not yet following a master")
+var errNotConsistent = errors.New("its copy is failed, or is not yet following a master")
 
 func (s *Scrubber) serveRoutes() {
 	s.handlers = map[string]any{}
@@ -116,8 +116,8 @@ func (s *Scrubber) noteRotting(_ context.Context, from record.ServerID, _ *query
 
 // prepare precedes a step of a scrub.
 func (s *Scrubber) prepare(ctx context.Context, q *query) error {
-	if !s.v.Position().Whole {
-		return errNotWhole
+	if !s.v.Position().Consistent {
+		return errNotConsistent
 	}
 	s.catchUp(ctx, q.Number)
 	return nil
@@ -153,9 +153,9 @@ func (s *Scrubber) lend(ctx context.Context, _ record.ServerID, q *fetch) (*fetc
 		s.MendLater(found)
 	}
 	if q.Snapshot != 0 && r.High > q.Number {
-		r.Past = make([]byte, x.Len())
+		r.OldContent = make([]byte, x.Len())
 		for _, b := range (repair.Set{x}).Without(found...) { // reading the others would wait for their repair
-			_ = s.v.PastAt(ctx, q.Snapshot, part(r.Past, x, b), b.Lo) // the sender has the sums
+			_ = s.v.OldContentAt(ctx, q.Snapshot, part(r.OldContent, x, b), b.Lo) // the sender has the sums
 		}
 	}
 	return r, nil
@@ -223,7 +223,7 @@ func (s *Scrubber) read(ctx context.Context, _ record.ServerID, q *reading) (*re
 		return nil, err
 	}
 	x, before := q.Range, s.now().Wear.Blocks
-	b, err := s.readInTurn(ctx, q)
+	b, err := s.readPaced(ctx, q)
 	if err != nil {
 		return nil, err
 	}
@@ -255,17 +255,17 @@ func (s *Scrubber) read(ctx context.Context, _ record.ServerID, q *reading) (*re
 	return r, s.advance(q, before)
 }
 
-// readInTurn reads the window from the disk. It rests afterwards, so that all copies read the next one at the same time.
-func (s *Scrubber) readInTurn(ctx context.Context, q *reading) (b *ballot, err error) {
-	err = s.inTurn(ctx, q.Hurry, q.Range.Len(), func() (err error) {
+// readPaced reads the window from the disk. It rests afterwards, so that all copies read the next one at the same time.
+func (s *Scrubber) readPaced(ctx context.Context, q *reading) (b *ballot, err error) {
+	err = s.paced(ctx, q.Hurry, q.Range.Len(), func() (err error) {
 		b, err = s.ballot(q.Range, true)
 		return err
 	})
 	return b, err
 }
 
-// inTurn runs read as one step of the pacer, and then rests. Scheduled scrubs read one at a time, at a lower rank than a verify.
-func (s *Scrubber) inTurn(ctx context.Context, hurry bool, bytes int64, read func() error) error {
+// paced runs read as one step of the pacer, and then rests. Scheduled scrubs read one at a time, at a lower rank than a verify.
+func (s *Scrubber) paced(ctx context.Context, hurry bool, bytes int64, read func() error) error {
 	rank := pacer.Drain
 	if !hurry {
 		if err := clock.Take(ctx, s.slots.reading); err != nil {
@@ -275,7 +275,7 @@ func (s *Scrubber) inTurn(ctx context.Context, hurry bool, bytes int64, read fun
 		rank = pacer.Scrub
 	}
 	s.gate.SetRank(rank)
-	defer s.gate.Rest(ctx)
+	defer s.gate.Pause(ctx)
 	return s.gate.Do(ctx, bytes, read)
 }
 
@@ -311,7 +311,7 @@ func (s *Scrubber) advance(q *reading, before uint64) error {
 		if st.Next == 0 { // the image has no data
 			st.Before = before
 		}
-		st.Checked, st.Next, st.Unchecked, st.Tried, st.PastNext = s.v.Wall().UTC(), 0, lacks, lacks, max(st.PastNext, 1)
+		st.Checked, st.Next, st.Unchecked, st.Tried, st.SnapshotsNext = s.v.Wall().UTC(), 0, lacks, lacks, max(st.SnapshotsNext, 1)
 		st.Wear, st.Doubted = st.Wear.Scrubbed(st.Before)
 		st.Owed = false
 		s.resumed = 0
@@ -328,8 +328,8 @@ func (s *Scrubber) advance(q *reading, before uint64) error {
 func (s *Scrubber) paused(f func() error) error {
 	s.v.Pause()
 	defer s.v.Resume()
-	if !s.v.Position().Whole {
-		return errNotWhole
+	if !s.v.Position().Consistent {
+		return errNotConsistent
 	}
 	return f()
 }

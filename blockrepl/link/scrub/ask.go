@@ -84,12 +84,12 @@ func (q fetch) valid() bool { return q.query.valid() && q.Range.Len() <= pieceBy
 type fetched struct {
 	stamp
 	Data       []byte             `json:"data,omitempty"`
-	Past       []byte             `json:"past,omitempty"`
+	OldContent []byte             `json:"past,omitempty"`
 	Conditions []repair.Condition `json:"conditions,omitempty"`
 }
 
 func (a fetched) fits(x record.Extent) bool {
-	return a.stamp.fits(x) && len(a.Conditions) == blocksIn(x) && int64(len(a.Data)) == x.Len() && (a.Past == nil || len(a.Past) == len(a.Data))
+	return a.stamp.fits(x) && len(a.Conditions) == blocksIn(x) && int64(len(a.Data)) == x.Len() && (a.OldContent == nil || len(a.OldContent) == len(a.Data))
 }
 
 // reading has a copy read and repair a range. An empty one at the image's end completes the scrub.

@@ -68,7 +68,7 @@ func (s *Scrubber) addJobs() {
 	}
 	s.scrubbing = add(jobs.Kind{Name: "scrub", Limit: jobs.AtMost(1), Describe: s.describe}, s.scrub)
 	s.vetting = add(jobs.Kind{Name: "scrub before move"}, s.vet)
-	s.checkingPast = add(jobs.Kind{Name: "scrub snapshots"}, s.checkPast)
+	s.checkingSnapshots = add(jobs.Kind{Name: "scrub snapshots"}, s.checkSnapshots)
 	s.retrying = add(jobs.Kind{Name: "repair"}, s.retry)
 	s.saver = add(jobs.Kind{Name: "save scrub", Routine: true, Retry: jobs.Steady(time.Second / 2)}, func(context.Context) error { return s.save() })
 	s.probing = add(jobs.Kind{Name: "probe checksums", Routine: true}, func(context.Context) error {
@@ -88,7 +88,7 @@ func (s *Scrubber) describe(j *client.Job) {
 func (s *Scrubber) Tick() {
 	s.saveAgain()
 	p := s.v.Position()
-	if s.img == nil || !p.Whole || !slices.Contains(p.Roster.Copies(), s.self) {
+	if s.img == nil || !p.Consistent || !slices.Contains(p.Roster.Copies(), s.self) {
 		return
 	}
 	now := s.v.Wall()
@@ -112,8 +112,8 @@ func (s *Scrubber) Tick() {
 	if s.retryDueLocked(p) {
 		s.retrying.Offer(0, nil)
 	}
-	if st.PastNext != 0 {
-		s.checkingPast.Offer(0, nil)
+	if st.SnapshotsNext != 0 {
+		s.checkingSnapshots.Offer(0, nil)
 	}
 	if schedule := s.scheduleLocked(p, now); schedule.Due() {
 		s.scrubbing.Offer(schedule.Urgency(), nil)
@@ -209,11 +209,11 @@ func (s *Scrubber) retry(ctx context.Context) error {
 	return nil
 }
 
-// checkPast reads the snapshots' old contents, at the rank of a scheduled scrub.
-func (s *Scrubber) checkPast(ctx context.Context) error {
-	for next, storedAt := s.now().PastNext, time.Now(); next != 0; {
-		err := s.inTurn(ctx, false, pieceBytes, func() (err error) {
-			next, err = s.v.CheckPast(next)
+// checkSnapshots reads the snapshots' old contents, at the rank of a scheduled scrub.
+func (s *Scrubber) checkSnapshots(ctx context.Context) error {
+	for next, storedAt := s.now().SnapshotsNext, time.Now(); next != 0; {
+		err := s.paced(ctx, false, pieceBytes, func() (err error) {
+			next, err = s.v.CheckSnapshots(next)
 			return err
 		})
 		if ctx.Err() != nil {
@@ -224,7 +224,7 @@ func (s *Scrubber) checkPast(ctx context.Context) error {
 			next = 0
 		}
 		if next == 0 || time.Since(storedAt) >= saveEvery {
-			s.update(func(st *State) { st.PastNext = next })
+			s.update(func(st *State) { st.SnapshotsNext = next })
 			storedAt = time.Now()
 		}
 	}

@@ -42,8 +42,8 @@ func conditionsIn(inspected record.Extent, found *image.Findings) []repair.Condi
 // examine reads x from the page cache and from the disk, since either may be the damaged one. A block's condition is
 // the worse of the two. r.Data and r.Past hold the two versions.
 func (s *Scrubber) examine(x record.Extent) (r *fetched, err error) {
-	r = &fetched{Data: make([]byte, x.Len()), Past: make([]byte, x.Len())}
-	onDisk, err := s.inspect(r.Past, x.Lo, true) // first, so that the image forgets the failures that have passed
+	r = &fetched{Data: make([]byte, x.Len()), OldContent: make([]byte, x.Len())}
+	onDisk, err := s.inspect(r.OldContent, x.Lo, true) // first, so that the image forgets the failures that have passed
 	if err != nil {
 		return nil, err
 	}

@@ -45,11 +45,11 @@ type Volume interface {
 	Reach(context.Context, record.Seq) error // waits until the image holds all through a number
 	// Records returns a non-empty prefix of the records from..to, or an error if they are not kept.
 	Records(from, to record.Seq) ([]*record.Record, error)
-	// Snapshot returns the number of the newest local snapshot, or 0. PastAt reads the content at a snapshot.
+	// Snapshot returns the number of the newest local snapshot, or 0. OldContentAt reads the content at a snapshot.
 	Snapshot() record.Seq
-	PastAt(ctx context.Context, seq record.Seq, p []byte, off int64) error
-	// CheckPast reads about pieceBytes of the snapshots' old contents, and has damaged ones replaced. next is 0 at the end.
-	CheckPast(from record.Seq) (next record.Seq, err error)
+	OldContentAt(ctx context.Context, seq record.Seq, p []byte, off int64) error
+	// CheckSnapshots reads about pieceBytes of the snapshots' old contents, and has damaged ones replaced. next is 0 at the end.
+	CheckSnapshots(from record.Seq) (next record.Seq, err error)
 
 	// Changed reports bytes that were written outside the log. altered means that readers may have seen others.
 	Changed(bytes int64, altered bool)
@@ -63,17 +63,17 @@ type Volume interface {
 
 // Position is the state of the local copy at one moment.
 type Position struct {
-	Roster *roster.Roster
-	Epoch  record.Epoch // changes before the journal or the image does
-	Whole  bool         // the image is the state after some record
-	Resets int          // changes whenever the journal is dropped
+	Roster     *roster.Roster
+	Epoch      record.Epoch // changes before the journal or the image does
+	Consistent bool         // the image is the state after some record
+	Resets     int          // changes whenever the journal is dropped
 	// Applied is the last number in the image. Applying is an upper bound on the number of any data in it.
 	Applied, Applying record.Seq
 }
 
 // continues reports whether the image went from p to next by records of one epoch alone.
 func (p Position) continues(next Position) bool {
-	return p.Whole && next.Whole && p.Epoch == next.Epoch && p.Resets == next.Resets
+	return p.Consistent && next.Consistent && p.Epoch == next.Epoch && p.Resets == next.Resets
 }
 
 // Transport is a connection to one peer.

@@ -118,7 +118,7 @@ func (s *Scrubber) mendPiece(ctx context.Context, x record.Extent, how patience,
 		} else if err != nil {
 			s.log.Debug("blocks were not repaired", "extent", x.String(), "err", err)
 		}
-		if len(left) > 0 && !sure && !s.Lost(left) && time.Now().Before(until) && s.v.Position().Whole && clock.Sleep(ctx, retryPause) {
+		if len(left) > 0 && !sure && !s.Lost(left) && time.Now().Before(until) && s.v.Position().Consistent && clock.Sleep(ctx, retryPause) {
 			continue
 		}
 		s.record(x, left, sure && !how.applier)
@@ -170,7 +170,7 @@ func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (
 		return nil, true, nil // another reader or a write was faster
 	}
 	m.x, m.left, m.unreadable = left.Span(), left, slices.Contains(own.Conditions, repair.Missing)
-	if err := m.restore(part(own.Data, x, m.x), part(own.Past, x, m.x)); err != nil {
+	if err := m.restore(part(own.Data, x, m.x), part(own.OldContent, x, m.x)); err != nil {
 		return m.left, false, err
 	}
 	if len(m.left) == 0 { // the page cache or the disk still had them
@@ -189,7 +189,7 @@ func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (
 		waiting--
 		if a.Err == nil { // any failure counts as silence
 			m.sources = append(m.sources, source{a.From, a.Answer})
-			if err := m.restore(a.Answer.Data, a.Answer.Past); err != nil || len(m.left) == 0 {
+			if err := m.restore(a.Answer.Data, a.Answer.OldContent); err != nil || len(m.left) == 0 {
 				return m.readBack(err)
 			}
 		} else if waiting > 0 {
@@ -199,7 +199,7 @@ func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (
 			return m.readBack(err)
 		}
 	}
-	return m.left, before.Whole && !slices.ContainsFunc(others, func(id record.ServerID) bool {
+	return m.left, before.Consistent && !slices.ContainsFunc(others, func(id record.ServerID) bool {
 		return before.Roster.HasInSync(id) && !slices.Contains(m.heard, id)
 	}), nil
 }
@@ -245,7 +245,7 @@ func (m *mending) readBack(err error) (left repair.Set, sure bool, _ error) {
 		return nil, false, err
 	}
 	left = damagedIn(m.x, own.Conditions)
-	if len(left) > 0 && m.before.Whole {
+	if len(left) > 0 && m.before.Consistent {
 		return left, false, fmt.Errorf("%w: %s", errRelapse, left[0])
 	}
 	return left, false, nil
@@ -253,7 +253,7 @@ func (m *mending) readBack(err error) (left repair.Set, sure bool, _ error) {
 
 // write repairs what the answers so far allow. Until all are in, only bytes that match our sum count.
 func (m *mending) write(ctx context.Context, all bool) error {
-	if !m.before.Whole || len(m.sources) == 0 {
+	if !m.before.Consistent || len(m.sources) == 0 {
 		return nil
 	}
 	if !m.how.applier {
@@ -267,7 +267,7 @@ func (m *mending) write(ctx context.Context, all bool) error {
 	}
 	now := m.v.Position()
 	if !m.before.continues(now) {
-		return errNotWhole
+		return errNotConsistent
 	}
 	versions, current := make([][]byte, len(m.sources)), make([]bool, len(m.sources))
 	m.heard = nil
@@ -364,7 +364,7 @@ func (m *mending) count(done repair.Set) {
 		}
 	}
 	m.mu.Unlock()
-	m.repaired(done, m.before.Whole, m.unreadable)
+	m.repaired(done, m.before.Consistent, m.unreadable)
 }
 
 // repaired records a repair. wear is false if the damage says nothing about the disk.
@@ -386,7 +386,7 @@ func (s *Scrubber) repaired(done repair.Set, wear, unreadable bool) {
 // number, they are the content at it.
 func (s *Scrubber) redone(r *fetched, x record.Extent, now Position) ([]byte, error) {
 	if r.Epoch != now.Epoch {
-		return nil, errNotWhole
+		return nil, errNotConsistent
 	}
 	p := slices.Clone(r.Data)
 	err := s.eachRecord(r.Low+1, now.Applied, func(rec *record.Record) error { return repair.Redo(p, x.Lo, rec) })
@@ -443,7 +443,7 @@ func (s *Scrubber) takeOnce(ctx context.Context, from record.ServerID, x record.
 	return s.paused(func() error {
 		now := s.v.Position()
 		if !before.continues(now) || now.Applied < r.High {
-			return errNotWhole
+			return errNotConsistent
 		}
 		p, err := s.redone(r, x, now)
 		if err != nil {

@@ -16,8 +16,8 @@ import (
 func (s *Scrubber) TakeOffer(p []byte, off int64) (next record.Extent, err error) {
 	x := record.Extent{Lo: off, Hi: off + int64(len(p))}
 	switch {
-	case s.img == nil || !s.v.Position().Whole:
-		return next, errNotWhole
+	case s.img == nil || !s.v.Position().Consistent:
+		return next, errNotConsistent
 	case off < 0 || off > record.MaxSize || off%repair.Block != 0 || len(p) > pieceBytes:
 		return next, fmt.Errorf("the offer of %s has a wrong shape", x)
 	}

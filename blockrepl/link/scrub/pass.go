@@ -153,7 +153,7 @@ func askAll[Request request, Answer answer](ctx context.Context, p *pass, rt rou
 		}
 		return err
 	})
-	if err := cmp.Or(ctx.Err(), p.copies[0].out); errors.Is(err, errNotWhole) {
+	if err := cmp.Or(ctx.Err(), p.copies[0].out); errors.Is(err, errNotConsistent) {
 		return nil, fmt.Errorf("%w: this server does not follow a master now", replica.ErrRefused)
 	} else if err != nil {
 		return nil, fmt.Errorf("at offset %d: %w", q.extent().Lo, err)

@@ -36,7 +36,7 @@ type unlinked struct{ Volume }
 func (unlinked) Position() Position {
 	a, b := roster.Member{Role: roster.Copy}, roster.Member{Role: roster.Copy}
 	a.ID, b.ID = master, slave
-	return Position{Roster: &roster.Roster{Members: []roster.Member{a, b}}, Epoch: record.Epoch{Counter: 1, Server: master}, Whole: true}
+	return Position{Roster: &roster.Roster{Members: []roster.Member{a, b}}, Epoch: record.Epoch{Counter: 1, Server: master}, Consistent: true}
 }
 
 func (unlinked) Link(record.ServerID) Transport          { return nil }

@@ -39,11 +39,11 @@ func (p *pass) vote(ctx context.Context, x record.Extent, read []*readout) error
 // poll is one vote on the open blocks of x.
 type poll struct {
 	*pass
-	x       record.Extent
-	open    repair.Set
-	read    []*readout // by copy; nil if it has none
-	ballots []*ballot  // likewise
-	orders  []settlement
+	x           record.Extent
+	open        repair.Set
+	read        []*readout // by copy; nil if it has none
+	ballots     []*ballot  // likewise
+	settlements []settlement
 }
 
 // changing returns the bytes that may differ because of writes. It drops the ballots that cannot be compared.
@@ -74,7 +74,7 @@ func (t *poll) changing(ctx context.Context) (written repair.Set) {
 
 // count votes on each open block, and returns those that need another vote.
 func (t *poll) count(written repair.Set) (again repair.Set) {
-	t.orders = make([]settlement, len(t.copies))
+	t.settlements = make([]settlement, len(t.copies))
 	ballots := make([]repair.Ballot, len(t.copies))
 	for i := range blocksIn(t.x) {
 		b := blockOf(t.x, i)
@@ -113,22 +113,22 @@ func (t *poll) decided(b record.Extent, ballots []repair.Ballot, winner repair.B
 	}
 	ends := 2*agree > len(ballots) || !slices.Contains(t.ballots, nil) || winner.Server == t.choice.Server
 	for j, o := range ballots {
-		order, right := &t.orders[j], o.Hash == winner.Hash
+		settled, right := &t.settlements[j], o.Hash == winner.Hash
 		if ends {
-			order.Decided.Append(b)
+			settled.Decided.Append(b)
 		}
 		switch {
 		case t.ballots[j] == nil, o.Condition == repair.Good && right:
 		case o.Condition.Damaged() && winner.Server != t.choice.Server: // it repairs the block by itself, against its own sum
 		case !ends && t.now().Dispute.Undecided.Overlaps(b):
 		case o.Condition == repair.Unchecked && right:
-			order.Adopt.Append(b)
+			settled.Adopt.Append(b)
 		default:
-			k := slices.IndexFunc(order.Take, func(k take) bool { return k.From == winner.Server })
+			k := slices.IndexFunc(settled.Take, func(k take) bool { return k.From == winner.Server })
 			if k < 0 {
-				k, order.Take = len(order.Take), append(order.Take, take{From: winner.Server})
+				k, settled.Take = len(settled.Take), append(settled.Take, take{From: winner.Server})
 			}
-			order.Take[k].Blocks.Append(b)
+			settled.Take[k].Blocks.Append(b)
 		}
 	}
 }
@@ -136,7 +136,7 @@ func (t *poll) decided(b record.Extent, ballots []repair.Ballot, winner repair.B
 // undecided has each copy that voted record the difference.
 func (t *poll) undecided(b record.Extent, ballots []repair.Ballot) {
 	for j, own := range ballots {
-		d := &t.orders[j].Dispute
+		d := &t.settlements[j].Dispute
 		d.Undecided.Append(b)
 		d.Absent = nil
 		for k, o := range ballots {
@@ -152,7 +152,7 @@ func (t *poll) undecided(b record.Extent, ballots []repair.Ballot) {
 // carryOut sends the orders, and counts the results.
 func (t *poll) carryOut(ctx context.Context) error {
 	var altered repair.Set
-	for _, order := range t.orders {
+	for _, order := range t.settlements {
 		for _, k := range order.Take {
 			altered = altered.With(k.Blocks...)
 		}
@@ -161,7 +161,7 @@ func (t *poll) carryOut(ctx context.Context) error {
 		if t.ballots[j] == nil {
 			return nil
 		}
-		c, q := t.copies[j], t.orders[j]
+		c, q := t.copies[j], t.settlements[j]
 		q.Range = t.x
 		q.Altered = altered
 		if len(q.Adopt) > 0 {
@@ -177,7 +177,7 @@ func (t *poll) carryOut(ctx context.Context) error {
 		c.lost.bytes -= counted.Bytes() - counted.Without(r.Repaired...).Bytes()
 		return nil
 	})
-	if found := t.orders[0].Dispute; len(found.extents()) > 0 {
+	if found := t.settlements[0].Dispute; len(found.extents()) > 0 {
 		d := &t.pass.dispute
 		d.Undecided, d.Outvoted = d.Undecided.With(found.Undecided...).Coarse(extentsMax), d.Outvoted.With(found.Outvoted...).Coarse(extentsMax)
 		d.Rival, d.Absent, d.Number, d.Time = found.Rival, found.Absent, t.v.Position().Applied, t.v.Wall().UTC()

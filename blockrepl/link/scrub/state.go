@@ -38,8 +38,8 @@ type State struct {
 	Next   int64       `json:"next,omitempty"`
 	Before uint64      `json:"before,omitempty"`
 	Wear   repair.Wear `json:"wear,omitzero"`
-	// PastNext is the next record of the snapshots' old contents, which are read after each scrub, or 0.
-	PastNext record.Seq `json:"past_next,omitempty"`
+	// SnapshotsNext is the next record of the snapshots' old contents, which are read after each scrub, or 0.
+	SnapshotsNext record.Seq `json:"past_next,omitempty"`
 	// Origin is the server from which unchecked blocks were last copied; see repair.Ballot.
 	Origin record.ServerID `json:"origin,omitzero"`
 
@@ -121,9 +121,9 @@ type Scrubber struct {
 
 	altering func(record.Extent) error // may be nil
 
-	jobs                                                       *jobs.Runner
-	ctx                                                        context.Context // of jobs
-	scrubbing, vetting, retrying, saver, probing, checkingPast *jobs.Job
+	jobs                                                            *jobs.Runner
+	ctx                                                             context.Context // of jobs
+	scrubbing, vetting, retrying, saver, probing, checkingSnapshots *jobs.Job
 
 	handlers              map[string]any // a handler for the name of each route
 	replies               pending.Answers[[]byte]
@@ -217,7 +217,7 @@ func (s *Scrubber) passedLocked(blocks repair.Set) bool {
 // standLocked tells the state machine if this copy's fitness to lead has changed.
 func (s *Scrubber) standLocked(p Position) {
 	next := replica.Compared{Differs: len(s.state.Dispute.Undecided) > 0}
-	next.Repaired = p.Whole && s.state.Wear.Lately(s.v.Wall())
+	next.Repaired = p.Consistent && s.state.Wear.Lately(s.v.Wall())
 	if next != s.stands {
 		s.stands = next
 		s.v.Stand(next)

@@ -13,14 +13,14 @@ import (
 
 // Comes from: the operator's verify, and planned moves. Does: scrubs all copies now. Goes to: the report.
 
-// Order is the operator's part in a Verify.
-type Order struct {
+// VerifyOptions is the operator's part in a Verify.
+type VerifyOptions struct {
 	Choice repair.Choice
 	Reach  func(off int64) // receives the progress
 }
 
 // Verify scrubs all copies now, at a higher rank than a scheduled scrub. The report lacks the volume's name and the advice.
-func (s *Scrubber) Verify(ctx context.Context, o Order) (client.VerifyReport, error) {
+func (s *Scrubber) Verify(ctx context.Context, o VerifyOptions) (client.VerifyReport, error) {
 	ctx, cancel := s.within(ctx)
 	defer cancel()
 	show := func(off int64) {
@@ -77,7 +77,7 @@ func (s *Scrubber) Vetted() bool {
 }
 
 func (s *Scrubber) vet(ctx context.Context) error {
-	r, err := s.Verify(ctx, Order{Reach: func(off int64) { s.vetting.Measure(off, s.img.Size()) }})
+	r, err := s.Verify(ctx, VerifyOptions{Reach: func(off int64) { s.vetting.Measure(off, s.img.Size()) }})
 	if err != nil && s.ctx.Err() == nil {
 		s.log.Warn("the scrub before a move failed", "err", err)
 	}

@@ -182,8 +182,8 @@ func rival(all []statement) *statement {
 // member. For links and lags the master's view is better.
 func add(v *client.ClusterVolume, words *Words, w *statement) {
 	own := w.words()
-	stranger := w.member() == "" && w.State != client.StateHealthy
-	if len(own.Local) == 0 && (w.State == client.StateFailed || stranger) {
+	nonMember := w.member() == "" && w.State != client.StateHealthy
+	if len(own.Local) == 0 && (w.State == client.StateFailed || nonMember) {
 		own.Local = own.Seen
 	}
 	news := slices.DeleteFunc(own.Local, func(why string) bool { return slices.Contains(words.Seen, why) || slices.Contains(words.Local, why) })
@@ -194,7 +194,7 @@ func add(v *client.ClusterVolume, words *Words, w *statement) {
 	for _, text := range news {
 		words.SetParts(text, own.Parts[text]...)
 	}
-	if v.State == client.StateHealthy && w.State != client.StateHealthy && !stranger {
+	if v.State == client.StateHealthy && w.State != client.StateHealthy && !nonMember {
 		v.State = client.StateDegraded
 	}
 }

@@ -158,7 +158,7 @@ func (t *trial) obey(status *client.ClusterStatus) {
 	delete(since, texts[i])
 	if line, a := t.follow(texts[i], byText[texts[i]]); line != "" {
 		time.Sleep(peerTimeout)
-		if now, ok := t.survey(); ok {
+		if now, ok := t.poll(); ok {
 			if still, _ := t.advised(now); slices.Contains(still, texts[i]) {
 				t.errorf("the advice is refused: %s\n$ %s\n%s", texts[i], line, a.stderr)
 			}
@@ -169,7 +169,7 @@ func (t *trial) obey(status *client.ClusterStatus) {
 // obeyOnce follows the first advice at once, while faults go on.
 func (t *trial) obeyOnce() {
 	t.awaitOrders()
-	status, _ := t.survey()
+	status, _ := t.poll()
 	if texts, byText := t.advised(status); len(texts) > 0 {
 		t.vigil()
 		t.quiet = false

@@ -21,7 +21,7 @@ func (t *trial) audit(status *client.ClusterStatus) string {
 		return open
 	}
 	for _, m := range t.awake() {
-		if other, ok := t.surveyAt(m); !ok || !slices.Equal(catalogue(other), catalogue(status)) {
+		if other, ok := t.pollAt(m); !ok || !slices.Equal(catalogue(other), catalogue(status)) {
 			return fmt.Sprintf("%s lists %v, and %s lists %v", m.name, catalogue(other), status.Server, catalogue(status))
 		}
 	}

@@ -84,9 +84,9 @@ func (t *trial) desk() *machine {
 	return list[t.calms%len(list)]
 }
 
-func (t *trial) survey() (*client.ClusterStatus, bool) { return t.surveyAt(t.desk()) }
+func (t *trial) poll() (*client.ClusterStatus, bool) { return t.pollAt(t.desk()) }
 
-func (t *trial) surveyAt(m *machine) (*client.ClusterStatus, bool) {
+func (t *trial) pollAt(m *machine) (*client.ClusterStatus, bool) {
 	ctx, cancel := context.WithTimeout(t.ctx, commandTimeout)
 	defer cancel()
 	status, err := m.admin().ClusterStatus(ctx, "")
@@ -111,7 +111,7 @@ func (t *trial) isRetired(status *client.ClusterStatus) bool { return !lists(sta
 // insist waits until missing returns "", while the operator follows the advice of `status`.
 func (t *trial) insist(missing func(*client.ClusterStatus) string) {
 	for began := time.Now(); ; time.Sleep(peerTimeout) {
-		status, ok := t.survey()
+		status, ok := t.poll()
 		open := "there is no status: " + status.Incomplete
 		if ok {
 			open = missing(status)

@@ -150,7 +150,7 @@ func TestCutOffServerCannotKnowASnapshot(t *testing.T) {
 			}
 		}
 		for _, m := range []*machine{at, other} {
-			_, _, err := m.process().srv.Volume(volumeName).Timeline().FindMoment(context.Background(), "typo")
+			_, _, err := m.process().srv.Volume(volumeName).PointInTime().FindMoment(context.Background(), "typo")
 			var list client.BookmarkList
 			if e := m.command("bookmarks", nil, &list); e != nil || list.Stale != (m == at) || errors.Is(err, client.ErrNoBookmark) == (m == at) {
 				w.errorf("%s lists %+v, %v; it says of a missing snapshot: %v", m.name, list, e, err)
@@ -220,7 +220,7 @@ func (w *world) observe(m *machine) string {
 		return err.Error()
 	}
 	var snapshots []string
-	for _, b := range v.Timeline().Snapshots() {
+	for _, b := range v.PointInTime().Snapshots() {
 		snapshots = append(snapshots, fmt.Sprint(b.Name, " ", b.Held()))
 	}
 	slices.Sort(snapshots)

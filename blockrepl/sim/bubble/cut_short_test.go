@@ -32,9 +32,9 @@ func TestRefusedChangeOfTheDirectoryChangesNothing(t *testing.T) {
 				f.mustCreateOn("v", "abc")
 				time.Sleep(peerTimeout)
 				observe := func() string {
-					table := f.host("b").process().srv.Directory().Table()
-					d, _ := table.Server(f.host("d").id)
-					return fmt.Sprint(len(table.Holders("v")), d.State)
+					metadata := f.host("b").process().srv.Directory().Metadata()
+					d, _ := metadata.Server(f.host("d").id)
+					return fmt.Sprint(len(metadata.Holders("v")), d.State)
 				}
 				before := observe()
 				f.net.setDelay(delay)

@@ -198,7 +198,7 @@ func TestRenamedVolumeHealsOntoItsFormerCopy(t *testing.T) {
 		f.crashAll("d")
 		f.awaitMembers("shop", "a b c")
 		f.at("a", func(_ context.Context, s *server.Server) {
-			if d, _ := s.Directory().Table().Volume(id); d.State != directory.Living || d.Name != "shop" {
+			if d, _ := s.Directory().Metadata().Volume(id); d.State != directory.Living || d.Name != "shop" {
 				f.errorf("the directory has %+v", d)
 			}
 		})

@@ -109,14 +109,14 @@ func (m *fleetSnapshots) compare(ctx context.Context, f *fleet, v *volume.Volume
 	m.mu.Lock()
 	content, sure := maps.Clone(m.content), maps.Clone(m.sure)
 	m.mu.Unlock()
-	list := v.Timeline().OwnSnapshots()
+	list := v.PointInTime().OwnSnapshots()
 	for _, b := range slices.Concat(list.Bookmarks, list.Missing) {
 		if taken, known := sure[b.Name]; known && !taken {
 			return "removed snapshot " + b.Name + " is listed"
 		}
 	}
-	for _, b := range v.Timeline().Snapshots() {
-		got, err := readSnapshot(v.Timeline().LookAt(ctx, b.Seq))
+	for _, b := range v.PointInTime().Snapshots() {
+		got, err := readSnapshot(v.PointInTime().LookAt(ctx, b.Seq))
 		if err != nil {
 			return fmt.Sprintf("snapshot %s: %v", b.Name, err)
 		}
@@ -128,7 +128,7 @@ func (m *fleetSnapshots) compare(ctx context.Context, f *fleet, v *volume.Volume
 	}
 	for name, taken := range sure {
 		if taken {
-			st, found := v.Courier().Status()
+			st, found := v.SnapshotTransfer().Status()
 			return fmt.Sprintf("snapshot %s is missing: %+v %+v", name, st, found)
 		}
 	}

@@ -90,7 +90,7 @@ func inFleetOf(t *testing.T, seed uint64, n, limit int, equip func(*machine), bo
 				o.Silence = peerTimeout / 4
 			}
 			if w.seed > 1<<32 && w.seed%5 == 1 {
-				o.SweptAtRest = 2
+				o.QuiescentSweeps = 2
 			}
 			o.OpenImage = reportingCreation(o.OpenImage, o.Files)
 			if m.i < fleetSSDs {

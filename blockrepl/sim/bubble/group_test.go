@@ -172,7 +172,7 @@ func (c *chain) numbers(name string) (list []uint64) {
 	for _, volume := range groupVolumes {
 		p := c.host(c.lead(volume).Self.String()).process()
 		p.use(func(ctx context.Context) {
-			back, err := p.srv.Volume(volume).Timeline().LookBack(ctx, name)
+			back, err := p.srv.Volume(volume).PointInTime().LookBack(ctx, name)
 			if err != nil {
 				return
 			}

@@ -73,7 +73,7 @@ func (h *harm) rewritten(lo, n int) {
 // mayHarm reports whether m may lose its copies of the volumes, and if so chooses a copy of each that is spared.
 func (t *trial) mayHarm(m *machine, volumes []*ledger) bool {
 	t.awaitOrders()
-	status, ok := t.survey()
+	status, ok := t.poll()
 	if !ok || locked(t, t.doubts) || t.lost != nil && !t.isRetired(status) {
 		return false
 	}

@@ -27,7 +27,7 @@ func hitMidway(d *dealer) {
 	}
 }
 
-func hitRefill(d *dealer) {
+func hitPopulate(d *dealer) {
 	d.add(action{do: "crash-in", with: "refill", at: d.oneOf("master", "slave"), lasts: 3*time.Second + d.about(2*time.Second)})
 	d.add(action{do: d.command(), how: d.oneOf("", repeated)})
 }
@@ -262,8 +262,8 @@ func struckAgain(d *dealer) {
 	d.add(action{do: "calm", after: 2 * fleetHealAfter})
 }
 
-// absentFounder creates a volume while a member is away. That returns for a moment, and is then replaced.
-func absentFounder(d *dealer) {
+// absentInitialMember creates a volume while a member is away. That returns for a moment, and is then replaced.
+func absentInitialMember(d *dealer) {
 	d.volume = -1
 	d.add(action{do: "calm"})
 	d.add(action{do: "crash", at: d.oneOf("a", "b", "c"), lasts: 6 * time.Second})

@@ -87,8 +87,8 @@ func (p *process) resolve(name string) (id record.VolumeID, err error) {
 	return id, err
 }
 
-func (f *fleet) survey(at string) (s client.ClusterStatus) {
-	f.at(at, func(ctx context.Context, _ *server.Server) { s = f.host(at).process().door.Survey(ctx, "") })
+func (f *fleet) poll(at string) (s client.ClusterStatus) {
+	f.at(at, func(ctx context.Context, _ *server.Server) { s = f.host(at).process().door.PollStatus(ctx, "") })
 	return s
 }
 
@@ -227,7 +227,7 @@ func TestGivenUpVolumeStaysRemovedAndAForcedNameIsAConflict(t *testing.T) {
 		if id, err := f.resolve("a", "w"); err == nil {
 			f.errorf("one of two volumes opens by name: %v", id)
 		}
-		list := f.survey("b").ClusterVolumes
+		list := f.poll("b").ClusterVolumes
 		if len(list) != 2 || slices.ContainsFunc(list, func(v client.ClusterVolume) bool {
 			return v.State == client.StateHealthy || !strings.Contains(v.Reason, first.String()) || !strings.Contains(v.Reason, second.String())
 		}) {
@@ -259,7 +259,7 @@ func TestDirectoryIsBuiltFromWhatTheServersHave(t *testing.T) {
 		w.awaitHealthy()
 		time.Sleep(4 * peerTimeout)
 		f.at("a", func(_ context.Context, s *server.Server) {
-			list := s.Directory().Table().Volumes(directory.Living)
+			list := s.Directory().Metadata().Volumes(directory.Living)
 			if len(list) != 2 || list[0].Name != "made" || len(list[0].Members) != 2 || list[1].Name != volumeName || list[1].Size != sectors*sector {
 				w.errorf("the directory has %+v", list)
 			}

@@ -61,7 +61,7 @@ func (t *trial) mayOverride(s *scene, flag string) bool {
 // keepsOldName reports whether m reserves the old name of a renamed volume. The others may have freed it by themselves.
 func keepsOldName(m *machine) bool {
 	p := m.process()
-	return p != nil && slices.ContainsFunc(p.srv.Directory().Table().Volumes(directory.Living), func(v directory.Volume) bool { return len(v.Also) > 0 })
+	return p != nil && slices.ContainsFunc(p.srv.Directory().Metadata().Volumes(directory.Living), func(v directory.Volume) bool { return len(v.Also) > 0 })
 }
 
 // giveUpRemoved notes that no removed volume need come back. The caller holds the mutex.

@@ -62,7 +62,7 @@ func pairsOf(seed uint64) (fault string, commands []string) {
 func everyPair(d *dealer) {
 	fault, commands := pairsOf(d.seed)
 	d.preparePairs(fault, commands)
-	midway := d.seed/pairSeeds()%2 == 1 && !slices.Contains(faultsAtRest, fault)
+	midway := d.seed/pairSeeds()%2 == 1 && !slices.Contains(faultsWhileQuiescent, fault)
 	strike := action{do: fault, at: d.oneOf("master", "slave")}
 	d.volume = 0
 	if fault == "doom" || fault == "split" { // they keep commands away from their volume
@@ -77,7 +77,7 @@ func everyPair(d *dealer) {
 		case name == "undrain": // a calm ends all drains
 			d.add(action{do: "drain", at: "running"})
 			d.add(action{do: "disk-drain", at: "running"})
-		case slices.Contains(faultsAtRest, fault) && slices.Contains([]string{"remove", "undelete", "member-remove"}, name):
+		case slices.Contains(faultsWhileQuiescent, fault) && slices.Contains([]string{"remove", "undelete", "member-remove"}, name):
 			d.volume = -1 // they spare a volume that has been harmed
 			d.add(action{do: "create", with: "3", at: "running"})
 			if name == "undelete" {
@@ -127,8 +127,8 @@ func (d *dealer) preparePairs(fault string, commands []string) {
 	d.add(action{do: "calm"})
 }
 
-// faultsAtRest strike only while no command runs.
-var faultsAtRest = strings.Fields("rot doom rot-file empty lose new-disk reinstall move-disks unlink split")
+// faultsWhileQuiescent strike only while no command runs.
+var faultsWhileQuiescent = strings.Fields("rot doom rot-file empty lose new-disk reinstall move-disks unlink split")
 
 // gapsOf returns the fault of a seed, and those of its commands that have not met it.
 func (m *meetings) gapsOf(seed uint64) (fault string, gaps []string) {

@@ -24,7 +24,7 @@ var profiles = []profile{
 	{name: "commands", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 0).slow().create("3", "3") },
 		faults: "isolate freeze crash", motifs: []func(*dealer){cutOffMidway, cutOffMidway, cutOffMidway, hitMidway, twoAtOnce, overridden}},
 	{name: "space", quick: 1, cluster: func(d *dealer) { d.size(3, 0, 0).create("3") }, commands: "snapshot hold", faults: "shrink fill", motifs: []func(*dealer){soleFault, soleFault, underFault}},
-	{name: "clocks", quick: 1, cluster: clusterWithAPast, commands: "snapshot promote", faults: "clock", motifs: []func(*dealer){wrongTime, wrongTime, wrongStart, underFault}},
+	{name: "clocks", quick: 1, cluster: clusterWithSnapshots, commands: "snapshot promote", faults: "clock", motifs: []func(*dealer){wrongTime, wrongTime, wrongStart, underFault}},
 	{name: "files", quick: 1, cluster: func(d *dealer) { d.files = true; d.size(3, 0, 0).create("3") }, motifs: []func(*dealer){unlinked, underFault}},
 	{name: "heal", quick: 1, cluster: healingCluster, commands: "drain snapshot snapshot-remove", faults: "crash stop crash-loop fill hang", motifs: []func(*dealer){lostMember}},
 	{name: "disks", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 3).create("ssd3", "3", "3", "2") },
@@ -35,7 +35,7 @@ var profiles = []profile{
 	{name: "names", quick: 1, cluster: func(d *dealer) { d.size([]int{3, 5, 5, 6}[d.IntN(4)], 0, 0).create(d.oneOf("3", "1")) },
 		commands: "create import remove undelete rename retire", faults: "crash isolate reset empty clock", motifs: []func(*dealer){underFault, hitMidway, twoAtOnce, lateReturn, slowedPair, namesakes, overridden}},
 	{name: "amnesia", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 0).slow().create(map[int]string{3: "1", 4: "3"}[d.servers]) },
-		commands: "rename set", faults: "crash isolate", motifs: []func(*dealer){forgottenName, struckAgain, absentFounder}},
+		commands: "rename set", faults: "crash isolate", motifs: []func(*dealer){forgottenName, struckAgain, absentInitialMember}},
 	{name: "large", cluster: func(d *dealer) { d.mib = bulkMiB; d.size(3, 0, 0).create("3") }, commands: "snapshot", faults: "shrink", motifs: []func(*dealer){soleFault, churn}},
 	{name: "thin", cluster: func(d *dealer) { d.mib = thinMiB; d.size(3, 0, 2+d.IntN(2)).create("1") },
 		commands: "disk-drain disk-drain drain balance", faults: "clock", motifs: []func(*dealer){oneCommand}},
@@ -46,9 +46,9 @@ var profiles = []profile{
 	{name: "doors", quick: 1, cluster: func(d *dealer) { d.size(4, 2, 0).create("3", d.oneOf("1", "3"), "3", "3") },
 		commands: "drain", faults: "freeze isolate crash", motifs: []func(*dealer){troubledDoor, troubledDoor, troubledDoor, missedMove}},
 	{name: "refills", quick: 1, cluster: func(d *dealer) { d.large = true; d.size(3, 0, 0).slow().create("3") },
-		commands: "clone rollback", faults: "crash stop crash-in blackout isolate reset noise", motifs: []func(*dealer){hitMidway, hitRefill, twoAtOnce}},
+		commands: "clone rollback", faults: "crash stop crash-in blackout isolate reset noise", motifs: []func(*dealer){hitMidway, hitPopulate, twoAtOnce}},
 	{name: "restores", quick: 1, cluster: func(d *dealer) { d.large, d.archive = true, true; d.size(3+d.IntN(2), 0, 0).slow().create("3") },
-		commands: "backup-restore", faults: "crash stop crash-in blackout isolate reset noise", motifs: []func(*dealer){hitMidway, hitRefill, twoAtOnce}},
+		commands: "backup-restore", faults: "crash stop crash-in blackout isolate reset noise", motifs: []func(*dealer){hitMidway, hitPopulate, twoAtOnce}},
 }
 
 // dealer draws a plan.
@@ -194,8 +194,8 @@ func anyCluster(d *dealer) {
 	}
 }
 
-// clusterWithAPast begins with a moment that no fault comes near, and which must open.
-func clusterWithAPast(d *dealer) {
+// clusterWithSnapshots begins with a moment that no fault comes near, and which must open.
+func clusterWithSnapshots(d *dealer) {
 	d.size(3, 0, 0).create("history", "hourly")
 	d.add(action{do: "calm", after: 10 * time.Second})
 	d.add(action{do: "moment"})

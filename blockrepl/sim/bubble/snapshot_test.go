@@ -45,8 +45,8 @@ func (s *schedule) readSnapshots() {
 	w.past = map[record.Seq][]byte{}
 	for _, m := range w.copies() {
 		v := m.process().srv.Volume(volumeName)
-		for _, b := range v.Timeline().Snapshots() {
-			got, err := readSnapshot(v.Timeline().LookAt(context.Background(), b.Seq))
+		for _, b := range v.PointInTime().Snapshots() {
+			got, err := readSnapshot(v.PointInTime().LookAt(context.Background(), b.Seq))
 			if errors.Is(err, snapshot.ErrLost) {
 				continue
 			}

@@ -170,7 +170,7 @@ func (t *trial) crashInACall(s *scene) func() {
 	ctx, disarm := context.WithCancel(t.ctx)
 	switch d := s.m.drives; {
 	case s.with == "refill":
-		t.running.Go(func() { awaitRefill(ctx, p, die) })
+		t.running.Go(func() { awaitPopulate(ctx, p, die) })
 	case d != nil && (s.with == "disk-move" || s.with == "images"):
 		var seen atomic.Int64
 		d.onChange.Store(new(func(*process) {
@@ -193,9 +193,9 @@ func (t *trial) crashInACall(s *scene) func() {
 // diskMover is the function that moves a copy to another disk.
 const diskMover = "relocate.(*Mover).startLocked.func1"
 
-// awaitRefill calls do once the server has an unfinished clone, or a client of its own writes there. That is a small
+// awaitPopulate calls do once the server has an unfinished clone, or a client of its own writes there. That is a small
 // part of a command, so other faults rarely meet it.
-func awaitRefill(ctx context.Context, p *process, do func()) {
+func awaitPopulate(ctx context.Context, p *process, do func()) {
 	for end := time.Now().Add(3 * peerTimeout); ctx.Err() == nil && time.Now().Before(end); sleep(ctx, 5*time.Millisecond) {
 		for _, v := range p.srv.Volumes() {
 			writes := isScratch(v.Name())

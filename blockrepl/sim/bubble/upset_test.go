@@ -126,7 +126,7 @@ func (w *world) snapshotsArrived() bool {
 		p := m.process()
 		p.use(func(context.Context) {
 			if v := p.srv.Volume(volumeName); v != nil {
-				for _, b := range v.Timeline().Snapshots() {
+				for _, b := range v.PointInTime().Snapshots() {
 					names = append(names, b.Name)
 				}
 			}

@@ -85,13 +85,13 @@ func (u *user) patience() time.Duration {
 	return 2*peerTimeout + u.upTo(2*peerTimeout)
 }
 
-// mayRest reports whether it should detach, and can.
-func (u *user) mayRest() bool { return u.v.state.is(absent) || u.parks > 0 && u.n == 0 }
+// mayQuiesce reports whether it should detach, and can.
+func (u *user) mayQuiesce() bool { return u.v.state.is(absent) || u.parks > 0 && u.n == 0 }
 
 func (u *user) run() {
 	for ; u.t.ctx.Err() == nil; sleep(u.t.ctx, peerTimeout/5) {
 		resting := locked(u.t, func() bool {
-			u.resting = u.mayRest()
+			u.resting = u.mayQuiesce()
 			return u.resting
 		})
 		if resting {
@@ -173,7 +173,7 @@ func (u *user) attend(e *export) {
 		case err != nil:
 			u.giveUp(e, err)
 			return
-		case u.habit != leased || locked(u.t, func() bool { return u.mayRest() || u.pinned != nil }):
+		case u.habit != leased || locked(u.t, func() bool { return u.mayQuiesce() || u.pinned != nil }):
 			e.leave()
 			return
 		}
@@ -190,7 +190,7 @@ func (u *user) work(e *export) error {
 	end := time.Now().Add(2*peerTimeout + u.upTo(10*peerTimeout))
 	for u.t.ctx.Err() == nil {
 		stays := locked(u.t, func() bool {
-			return !u.mayRest() && u.pinned == pinned && (pinned == e.p.m || pinned == nil && (u.habit == local || u.habit == roaming || time.Now().Before(end)))
+			return !u.mayQuiesce() && u.pinned == pinned && (pinned == e.p.m || pinned == nil && (u.habit == local || u.habit == roaming || time.Now().Before(end)))
 		})
 		if !stays {
 			break

@@ -8,41 +8,41 @@ var copying = area{"blockrepl", []mutation{
 
 	// Helpers.
 	{"copy from a slave that is behind the base", test("TestHelpersSupplyOnlyWhatTheyCanVouchFor"), edits{
-		{">= max(1, c.order.High) {", ">= 1 {"},
+		{">= max(1, c.task.High) {", ">= 1 {"},
 	}},
 	{"send a helper's blocks after it has left the epoch", test("TestHelpersSupplyOnlyWhatTheyCanVouchFor"), edits{
 		{"\tif a.v.Helps(m.Epoch) {\n", "\tif true {\n"},
 	}},
 	{"supply doubtful blocks as a helper", test("TestHelpersSupplyOnlyWhatTheyCanVouchFor"), edits{
-		{"err == nil && len(flaws) == 0 {", "err == nil && len(flaws) >= 0 {"},
+		{"err == nil && len(defects) == 0 {", "err == nil && len(defects) >= 0 {"},
 	}},
 	{"ask helpers although the master has doubts", test("TestHelpersSupplyOnlyWhatTheyCanVouchFor"), edits{
-		{"c.flawed = len(flaws) > 0", ""},
+		{"c.hasDefects = len(defects) > 0", ""},
 	}},
 	{"wait for a silent helper", test("TestHelpersSupplyOnlyWhatTheyCanVouchFor"), edits{
 		{" || w.source.helps && waited >= helperWait", ""},
 	}},
 
 	// Restores.
-	{"apply the batches of a restore in any order", test("TestDraftTakesTheBatchesOfOneRunInOrder"), edits{
+	{"apply the batches of a restore in any order", test("TestStagingImageTakesTheBatchesOfOneRunInOrder"), edits{
 		{"if ours && d.next == b.Number {", "if ours {"},
 	}},
-	{"apply a batch of an earlier run", test("TestDraftTakesTheBatchesOfOneRunInOrder"), edits{
-		{"d.order.Volume == b.Volume && ", ""},
+	{"apply a batch of an earlier run", test("TestStagingImageTakesTheBatchesOfOneRunInOrder"), edits{
+		{"d.spec.Volume == b.Volume && ", ""},
 	}},
-	{"continue the draft of an unknown run", test("TestDraftTakesTheBatchesOfOneRunInOrder"), edits{
-		{"d.order.Volume != s.Keep || ", ""},
+	{"continue the draft of an unknown run", test("TestStagingImageTakesTheBatchesOfOneRunInOrder"), edits{
+		{"d.spec.Volume != s.Keep || ", ""},
 	}},
-	{"begin a restore on old content", test("TestDraftTakesTheBatchesOfOneRunInOrder"), edits{
+	{"begin a restore on old content", test("TestStagingImageTakesTheBatchesOfOneRunInOrder"), edits{
 		{"case s.Keep.IsZero():\n\t\terr = ds.discard(d)", "case s.Keep.IsZero():"},
 	}},
 	{"skip a write that an earlier one is about to replace", test("TestFeedSkipsOnlyWritesThatNoOtherPrecedes"), edits{
 		{"return b.hull.Overlaps(x) })", "return false })"},
 	}},
-	{"resume a restore beyond a draft that lags", test("TestRestoreResumesAtTheDraftThatLagsMost"), edits{
+	{"resume a restore beyond a draft that lags", test("TestRestoreResumesAtTheStagingImageThatLagsMost"), edits{
 		{"stepsOf(n.Mark) < stepsOf(mark)", "stepsOf(n.Mark) > stepsOf(mark)"},
 	}},
-	{"resume a restore of a later moment", test("TestRestoreResumesAtTheDraftThatLagsMost"), edits{
+	{"resume a restore of a later moment", test("TestRestoreResumesAtTheStagingImageThatLagsMost"), edits{
 		{" || n.Seq > j.Seq", ""},
 	}},
 	{"found a volume on a server that missed a batch", test("TestCopyThatRestartsDuringARestoreGetsAResync"), edits{

@@ -21,7 +21,7 @@ var following = area{"blockrepl", []mutation{
 		{"p.Server == id && p.Admissions != admissions", "false"},
 	}},
 	{"fetch a copy back and forth", test("TestCopyGoesToTheWritersHostOnceADay"), edits{
-		{"case m.ordered != host && slices.Contains(r.Evicted, host) &&", "case false &&"},
+		{"case m.requested != host && slices.Contains(r.Evicted, host) &&", "case false &&"},
 	}},
 	{"give up a zone for the writer", test("TestTowardNeverBringsMembersCloser"), edits{
 		{"case gain < 0:", "case false:"},

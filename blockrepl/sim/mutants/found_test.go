@@ -6,7 +6,7 @@ var foundImages = area{"blockrepl", []mutation{
 		{"for w := range c.portions(p) {", "for w := range c.portions(map[bool]plan{true: p}[c.img.Blank()]) {"},
 	}},
 	{"believe an image that another server has changed", test("TestAnotherServerBeginsWithTheDiskAndTheFirstDistrustsItThen"), edits{
-		{"case !foreign || id.IsZero() || d.Heir == id:", "case !foreign || id.IsZero() || d.Heir == id || d.Volume == id:"},
+		{"case !foreign || id.IsZero() || d.RecoveredAs == id:", "case !foreign || id.IsZero() || d.RecoveredAs == id || d.Volume == id:"},
 	}},
 	{"delete the last image of an unreachable volume", test("TestOnlyImageStaysUntilItIsRecovered"), edits{
 		{"case l.objection == nil && (l.Kind == OldImage || l.Kind == FoundImage", "case (l.objection == nil || l.Kind == FoundImage) && (l.Kind == OldImage || l.Kind == FoundImage"},

@@ -55,7 +55,7 @@ var healing = area{"blockrepl", []mutation{
 	}},
 
 	// The last copy of something.
-	{"drop a volume whose table is gone", test("TestVolumeOutlivesItsTable"), edits{
-		{"s.withoutTables(made)", "s.withoutTables(nil)"},
+	{"drop a volume whose table is gone", test("TestVolumeOutlivesItsSection"), edits{
+		{"s.withoutSections(made)", "s.withoutSections(nil)"},
 	}},
 }}

@@ -14,11 +14,11 @@ var absences = area{"blockrepl", []mutation{
 	{"create a table's volume that the directory may know", test("TestServerWithoutItsDiskCreatesNoEmptyVolume"), edits{
 		{"if len(r.awaited) > 0 {", "if false {"},
 	}},
-	{"bring a removed volume back by its table", test("TestTableDoesNotBringBackAVolumeThatWasGivenUpOrRenamed/remove"), edits{
+	{"bring a removed volume back by its table", test("TestSectionDoesNotBringBackAVolumeThatWasGivenUpOrRenamed/remove"), edits{
 		{"v, had := t.Former(name)", `v, had := t.Former(name + "?")`},
 	}},
-	{"bring a retired server back by its table", test("TestNoTableBringsARetiredServerBack"), edits{
-		{"if e.State == directory.Retired {\n\t\t\tcontinue", "if e.State == directory.Retired && addrIn(tables, e.ID) == \"\" {\n\t\t\tcontinue"},
+	{"bring a retired server back by its table", test("TestNoSectionBringsARetiredServerBack"), edits{
+		{"if e.State == directory.Retired {\n\t\t\tcontinue", "if e.State == directory.Retired && addrIn(sections, e.ID) == \"\" {\n\t\t\tcontinue"},
 	}},
 	{"retire a server without a majority", test("TestJoinAndRetireNeedAMajority"), edits{
 		{"return s.change(ctx, id, force, func(e directory.Server) (directory.Server, error) {\n", "return s.change(ctx, id, true, func(e directory.Server) (directory.Server, error) {\n"},

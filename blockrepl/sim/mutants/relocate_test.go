@@ -30,7 +30,7 @@ var relocating = area{"blockrepl", []mutation{
 		{"defer context.AfterFunc(ctx, m.mirror.Close)()", ""},
 	}},
 	{"move all copies of a disk at once", test("TestDrainMovesAFewAtATimeAndNamesTheCopyThatFitsNowhere"), edits{
-		{"limit -= m.superviseLocked(sheet.Disks())", "m.superviseLocked(sheet.Disks())"},
+		{"limit -= m.superviseLocked(forecast.Disks())", "m.superviseLocked(forecast.Disks())"},
 	}},
 	{"keep the image of a move that a crash has ended", test("TestOnlyCopySurvivesAPowerCutAtAnyCallOfItsMove"), edits{
 		{"case !strings.HasSuffix(path, spareSuffix):", "case true:"},

@@ -22,7 +22,7 @@ var repairs = area{"blockrepl", []mutation{
 		{"case n > 0 && !hasSum:", "case n > 0:"},
 	}},
 	{"believe a repair without reading it back", test("TestFailedImageReadGetsNoReply"), edits{
-		{"len(left) > 0 && m.before.Whole {", "false {"},
+		{"len(left) > 0 && m.before.Consistent {", "false {"},
 	}},
 	{"keep a rotting disk", test("TestRottingDiskIsReplacedWithoutLosingItsGoodBlocks"), edits{
 		{"f.Rotting, f.Split = l.Rotting(),", "f.Rotting, f.Split = nil,"},
@@ -51,7 +51,7 @@ var repairs = area{"blockrepl", []mutation{
 
 	// Resyncs and moves.
 	{"copy a lost block as data", test("TestLostBlockFailsAloneTravelsAsLostAndHealsByAWrite"), edits{
-		{"out.Chunks = appendFlaws(out.Chunks, wire.FlawLost, lost)", ""},
+		{"out.Chunks = appendDefects(out.Chunks, wire.DefectLost, lost)", ""},
 	}},
 	{"give sums to copied unchecked blocks", test("TestCopyOfUncheckedBlocksAddsNoVote"), edits{
 		{"err = c.img.Forget(k.Offset, k.Length)", ""},

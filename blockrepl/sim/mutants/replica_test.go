@@ -6,10 +6,10 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"create a volume with a minority", test("TestMinorityCreatesNothing"), edits{
 		{"if i < 0 || !roster.CanFound(r.cfg.Create.Members, roster.IDs(r.cfg.Absent)) {", "if i < 0 {"},
 	}},
-	{"create a clone from an empty image", test("TestServerWithoutItsDraftCreatesNoClone"), edits{
+	{"create a clone from an empty image", test("TestServerWithoutItsStagingImageCreatesNoClone"), edits{
 		{" || r.lacksContent(r.cfg.Create.UUID) {", " {"},
 	}},
-	{"follow a clone from its first record without its content", test("TestFounderWithoutItsDraftDoesNotCatchUpFromTheFirstRecord"), edits{
+	{"follow a clone from its first record without its content", test("TestInitialMemberWithoutItsStagingImageDoesNotCatchUpFromTheFirstRecord"), edits{
 		{"case r.lacksContent(j.State.UUID),", "case false,"},
 	}},
 	{"trust the image of a witness with its vote", test("TestWitnessWithADistrustedImageIsResyncedAsACopy"), edits{
@@ -19,7 +19,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 		{"m.Role != roster.Async && !s.Incarnation.IsZero()", "m.Role != roster.Async"},
 	}},
 	{"leave it to the master to tell an absent member", test("TestMemberThatReturnsDuringTheCreationStandsInForADeadCreator"), edits{
-		{"if p.session != 0 && p.greeting == nil && !r.blank() {", "if false {"},
+		{"if p.session != 0 && p.statusMessage == nil && !r.blank() {", "if false {"},
 	}},
 
 	// Commands.
@@ -29,14 +29,14 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"number a command's record while writes are blocked", test("TestSuspendedMasterRefusesCommands"), edits{
 		{"if r.waited(p.id) && (!p.joined || p.state == health.Down) {", "if false {"},
 	}},
-	{"ignore what another command did to a snapshot", test("TestRecordIsCheckedAgainstItsBasis"), edits{
+	{"ignore what another command did to a snapshot", test("TestRecordIsCheckedAgainstItsPrecondition"), edits{
 		{"case r.master.snapshots.Outdates(b):", "case false:"},
 	}},
-	{"roll back under a client that has just attached", test("TestRecordIsCheckedAgainstItsBasis"), edits{
-		{`case b.Unused && table.AttachedAfter(b.AsOf) != "":`, "case false:"},
+	{"roll back under a client that has just attached", test("TestRecordIsCheckedAgainstItsPrecondition"), edits{
+		{`case b.Unused && clientMap.AttachedAfter(b.AsOf) != "":`, "case false:"},
 	}},
 	{"let a client attach during a rollback", test("TestNoClientAttachesDuringARollback"), edits{
-		{"r.tables.Numbered.Rollback != nil && !own {", "false {"},
+		{"r.clientMaps.Numbered.Rollback != nil && !own {", "false {"},
 	}},
 	{"accept the writes of a former master's rollback", test("TestRollbackOfAFormerMasterWritesNothing"), edits{
 		{"\t\tr.detachRollback()\n", ""},
@@ -105,7 +105,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 		{"p.lastHeard = r.now - 1\n", "p.lastHeard = r.now - 1\nif p.joined { p.leaseUntil = r.now.Add(r.cfg.PeerTimeout) }\n"},
 	}},
 	{"wake without the other members", test("replica.TestScripts/rule13_rest"), edits{
-		{"asleep := r.rest.resting || r.rest.offer != 0", "asleep := false"},
+		{"asleep := r.quiescence.quiescent || r.quiescence.offer != 0", "asleep := false"},
 	}},
 	{"fork on a short silence", test("replica.TestScripts/rule14_silence"), edits{
 		{" && r.hard.State.OnDegraded == roster.Majority && r.state().OnDegraded == roster.Majority", " && roster.Majority != 0"},
@@ -113,13 +113,13 @@ var replica = area{"blockrepl/core/replica", []mutation{
 
 	// Writes that pass through a slave, or come late.
 	{"drop the generation check", model(1139), edits{
-		{"if !r.tables.Numbered.Live(rec.Attachment) ||", "if false ||"},
+		{"if !r.clientMaps.Numbered.Live(rec.Attachment) ||", "if false ||"},
 	}},
 	{"forward anew before the line", model(34), edits{
-		{"if r.slave.lineSettled || r.last.Seq < r.slave.line {", "if r.slave.lineSettled {"},
+		{"if r.slave.cutoffSettled || r.last.Seq < r.slave.forwardCutoff {", "if r.slave.cutoffSettled {"},
 	}},
 	{"shrink by a late resize", test("TestLateResizeDoesNotShrink"), edits{
-		{"if rec.Length < table.Size {", "if false {"},
+		{"if rec.Length < clientMap.Size {", "if false {"},
 	}},
 	{"overtake what waits for space", test("TestSmallChangeDoesNotOvertakeAnOverlappingLargeOne"), edits{
 		{"func (r *Replica) overtakes(rec *record.Record) bool {", "func (r *Replica) overtakes(rec *record.Record) bool {\nreturn false"},
@@ -148,7 +148,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 		{"if !asserted && !c.handover {", "if false {"},
 	}},
 	{"take over from a master that others hear", test("replica.TestScripts/majority_heard"), edits{
-		{"case r.survey.masterHeard && r.takeover.endedAt == 0:", "case false:"},
+		{"case r.poll.masterHeard && r.takeover.exitedAt == 0:", "case false:"},
 	}},
 	{"never ask again who has promised", test("replica.TestScripts/rule02_epoch"), edits{
 		{"(p.promise == nil || r.now.Sub(p.promisedAt) >= r.cfg.PeerTimeout)", "p.promise == nil"},
@@ -189,7 +189,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 		{"behind := b.Following.Less(a.Following)", "behind := false"},
 	}},
 	{"offer the size of before a resize", test("TestSizeIsFinalOnlyAfterEveryResizeIsApplied"), edits{
-		{"&& r.tables.Numbered.Size == r.tables.Applied.Size", ""},
+		{"&& r.clientMaps.Numbered.Size == r.clientMaps.Applied.Size", ""},
 	}},
 	{"believe a witness that has an older copy", test("replica.TestScripts/witness_restored"), edits{
 		{"r.remember(p, record.Pos{Sum", "_ = (record.Pos{Sum"},
@@ -234,7 +234,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 		{"at := r.gap(); at != 0 &&", "at := r.gap(); false &&"},
 	}},
 	{"lead alone beside the heir", test("replica.TestScripts/rule04_stop"), edits{
-		{"if !r.master.heir.IsZero() {", "if false {"},
+		{"if !r.master.handoverTarget.IsZero() {", "if false {"},
 	}},
 	{"lead by an epoch that was led by before", test("replica.TestScripts/loss_epoch_twice"), edits{
 		{"if r.ledBefore(g) {", "if false {"},
@@ -251,12 +251,12 @@ var replica = area{"blockrepl/core/replica", []mutation{
 
 	// Servers whose past is lost, or another one.
 	{"believe another incarnation", model(11604), edits{
-		{"func (r *Replica) amnesia(p *peer, g *wire.Greeting) health.Reason {", "func (r *Replica) amnesia(p *peer, g *wire.Greeting) health.Reason {\nreturn health.Reason{}"},
+		{"func (r *Replica) amnesia(p *peer, g *wire.StatusMessage) health.Reason {", "func (r *Replica) amnesia(p *peer, g *wire.StatusMessage) health.Reason {\nreturn health.Reason{}"},
 		{"m.Incarnation == g.Incarnation &&", "(m.Incarnation == g.Incarnation || true) &&"},
 		{"ok && m.Incarnation != g.Incarnation {", "ok && m.Incarnation != g.Incarnation && false {"},
 	}},
 	{"believe a server that forgot", model(583), edits{
-		{"func (r *Replica) amnesia(p *peer, g *wire.Greeting) health.Reason {", "func (r *Replica) amnesia(p *peer, g *wire.Greeting) health.Reason {\nreturn health.Reason{}"},
+		{"func (r *Replica) amnesia(p *peer, g *wire.StatusMessage) health.Reason {", "func (r *Replica) amnesia(p *peer, g *wire.StatusMessage) health.Reason {\nreturn health.Reason{}"},
 		{`if r.distrustReason != "" && !r.imageMismatch {`, "if true {"},
 		{"if r.distrustReason == \"\" {\n\t\tr.distrustReason = cfg.Say(r.hard.Lost(", "r.distrustReason = \"\"\nif r.distrustReason == \"\" {\n\t\tr.distrustReason = cfg.Say(r.hard.Lost("},
 	}},
@@ -267,7 +267,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	// Resyncs.
 	{"resync beyond the journal's end", model(9), edits{
 		{"begin := r.applied", "begin := r.last.Seq"},
-		{"if !ok || base.Seq != r.tables.Applied.AsOf {", "if !ok {"},
+		{"if !ok || base.Seq != r.clientMaps.Applied.AsOf {", "if !ok {"},
 	}},
 	{"end a resync at its beginning", model(0), edits{
 		{"m.Target = max(m.High, m.Base)", "m.Target = m.Base"},
@@ -287,7 +287,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 
 	// The first epoch.
 	{"create without all members", model(28), edits{
-		{"if g := p.greeting; g == nil || !g.UUID.IsZero() ||", "if p.greeting == nil { continue }\nif g := p.greeting; g == nil || !g.UUID.IsZero() ||"},
+		{"if g := p.statusMessage; g == nil || !g.UUID.IsZero() ||", "if p.statusMessage == nil { continue }\nif g := p.statusMessage; g == nil || !g.UUID.IsZero() ||"},
 		{"if r.candidate.alone {\n\t\t\tcontinue", "if r.candidate.alone || g == nil {\n\t\t\tcontinue"},
 	}},
 	{"create while an init fills an image", model(806), edits{

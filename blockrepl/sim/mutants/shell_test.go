@@ -10,8 +10,8 @@ var shell = area{"blockrepl", []mutation{
 	{"put no old contents back into a draft", test("TestServersCloneFromTheirOwnCopies"), edits{
 		{"err = c.putBack(ctx, record.Extent{Lo: c.done, Hi: to})", "err = nil"},
 	}},
-	{"delete the draft of a renamed partial volume", test("TestDraftContinuesIfItsPartialVolumeIsRenamed"), edits{
-		{"(d.whole || mayAdvance) &&", "(d.whole || mayAdvance && false) &&"},
+	{"delete the draft of a renamed partial volume", test("TestStagingImageContinuesIfItsPartialVolumeIsRenamed"), edits{
+		{"(d.complete || mayAdvance) &&", "(d.complete || mayAdvance && false) &&"},
 	}},
 	{"give a draft the sums of its own bytes", test("TestRotOfTheSourceStaysVisibleInTheClone"), edits{
 		{"return to, c.takeSums(off, to)", "return to, nil"},
@@ -25,7 +25,7 @@ var shell = area{"blockrepl", []mutation{
 		{"v.report(n)", "_ = n"},
 	}},
 	{"wait for a hung request in every turn", test("TestHungRequestDelaysOthersOnlyOnce"), edits{
-		{"*t = turns{stalls: t.stalls + 1, stalled: true}", "t.stalled = true"},
+		{"*t = timeSlices{stalls: t.stalls + 1, stalled: true}", "t.stalled = true"},
 	}},
 
 	// Durability.

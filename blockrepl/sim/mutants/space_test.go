@@ -24,7 +24,7 @@ var freeing = area{"blockrepl", []mutation{
 		{"if list[last].Layer != 0 || newest.gains(d, partsMost) &&", "if list[last].Layer != 0 || false &&"},
 	}},
 	{"forget a compaction that was put off", test("TestCompactionThatWasPutOffComesBeforeAnyLoss"), edits{
-		{"return *w, w.worthwhile(d, p.rested()) && w.fits(d)", "return *w, false && w.fits(d)"},
+		{"return *w, w.worthwhile(d, p.pauseIsOver()) && w.fits(d)", "return *w, false && w.fits(d)"},
 	}},
 }}
 

@@ -14,32 +14,32 @@ var standby = area{"blockrepl", []mutation{
 	}},
 
 	// Y2: a stretch never shows.
-	{"activate in the middle of a stretch", test("TestActivationInAStretchReturnsToTheLastWholeState"), edits{
-		{"	case state.Stretch == nil:\n		return next, b, nil", "	case true:\n		return next, b, nil"},
+	{"activate in the middle of a stretch", test("TestActivationInADirtyIntervalReturnsToTheLastConsistentState"), edits{
+		{"	case state.DirtyInterval == nil:\n		return next, b, nil", "	case true:\n		return next, b, nil"},
 	}},
-	{"keep what a stretch wrote to added space", test("TestActivationInAStretchReturnsToTheLastWholeState"), edits{
+	{"keep what a stretch wrote to added space", test("TestActivationInADirtyIntervalReturnsToTheLastConsistentState"), edits{
 		{"added > 0 && v.Standby().IsStandby() {", "added > 0 && false {"},
 	}},
-	{"take a snapshot in the middle of a stretch", test("TestActivationInAStretchReturnsToTheLastWholeState"), edits{
+	{"take a snapshot in the middle of a stretch", test("TestActivationInADirtyIntervalReturnsToTheLastConsistentState"), edits{
 		{"case rec != nil && r.takesMixed(rec):", "case false:"},
 	}},
-	{"remove the last whole state in a stretch", test("TestActivationInAStretchReturnsToTheLastWholeState"), edits{
+	{"remove the last whole state in a stretch", test("TestActivationInADirtyIntervalReturnsToTheLastConsistentState"), edits{
 		{"if needed && b.Name+b.Existing", "if needed && false && b.Name+b.Existing"},
 	}},
-	{"offer a moment of a stretch", test("TestStretchOffersNoMoment"), edits{
+	{"offer a moment of a stretch", test("TestDirtyIntervalOffersNoMoment"), edits{
 		{"case fill.Hides(seq):", "case false:"},
 		{"case fill.Unseen, !sure && s != nil && (", "case false && !sure && s != nil && ("},
 	}},
 	{"activate before the first copy is complete", test("TestNewStandbyTakesNoWriterAndCannotBeActivated"), edits{
 		{"case next.Has == writers.Moment{}:", "case false:"},
 	}},
-	{"rest before a replay has passed the earlier writes", test("TestBatchesEndAtWholeStates"), edits{
+	{"rest before a replay has passed the earlier writes", test("TestBatchesEndAtConsistentStates"), edits{
 		{"return x.From.Pos() == x.Upto.Pos() && ", "return "},
 	}},
-	{"replay over the writes of another past", test("TestBatchesEndAtWholeStates"), edits{
+	{"replay over the writes of another past", test("TestBatchesEndAtConsistentStates"), edits{
 		{"case r.Seq == b.during.Upto.Seq && r.Sum != b.during.Upto.Sum:", "case false:"},
 	}},
-	{"rest at a state of an earlier generation", test("TestBatchesEndAtWholeStates"), edits{
+	{"rest at a state of an earlier generation", test("TestBatchesEndAtConsistentStates"), edits{
 		{" && x.From.Seq >= s.Source.Since && ", " && "},
 	}},
 	{"rest in the middle of the source's rollback", test("TestStandbyWaitsOutARollbackOfItsSource"), edits{
@@ -55,7 +55,7 @@ var standby = area{"blockrepl", []mutation{
 		{"case s != nil && s.Seq != next.Seq, ", "case "},
 	}},
 	{"write to a standby outside a stretch", test("TestMasterRefusesAStaleFollower"), edits{
-		{" || r.restsWhole() {", " {"},
+		{" || r.isConsistentStandby() {", " {"},
 	}},
 
 	// H2: a volume that is being filled has no moments.
@@ -63,7 +63,7 @@ var standby = area{"blockrepl", []mutation{
 		{"if err != nil || !fill.IsOpen() {", "if err != nil || true {"},
 	}},
 	{"store a base in the middle of a fill", test("TestBaseWaitsForTheEndOfAFillAndTheListOmitsIt"), edits{
-		{" || hides(u.About().Fills, line.To.Seq) {", " {"},
+		{" || hides(u.About().Fills, timeline.To.Seq) {", " {"},
 	}},
 	{"end an interrupted init with its detach", test("TestInterruptedInitIsNoMomentUntilItIsRepeated"), edits{
 		{"	case b.Load == nil:\n", "	case true:\n"},
@@ -106,7 +106,7 @@ var standby = area{"blockrepl", []mutation{
 	}},
 
 	// Y4 to Y6.
-	{"activate without the rest of the archive", test("TestOrderSelectsVolumesAndOutlivesEveryServer"), edits{
+	{"activate without the rest of the archive", test("TestPolicySelectsVolumesAndOutlivesEveryServer"), edits{
 		{"			err = x.catchUp(ctx)\n", ""},
 	}},
 	{"admit a new writer to a superseded volume", test("TestSupersededVolumeSparesItsClientsAndAdmitsNoOther"), edits{

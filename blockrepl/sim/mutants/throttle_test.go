@@ -31,11 +31,11 @@ var pacing = area{"blockrepl/base/pacer", []mutation{
 	{"rest as long for a light client as for a steady one", test("TestCopierTakesWhatClientsLeave"), edits{
 		{"n.requests()*took.Seconds()-lightPerStep", "n.requests()*1e9"},
 	}},
-	{"rest for a client that has time to spare", test("TestLightClientCostsNoRestAndNoWindow"), edits{
+	{"rest for a client that has time to spare", test("TestLightClientCostsNoPauseAndNoWindow"), edits{
 		{"took.Seconds()-lightPerStep)", "took.Seconds())"},
 	}},
-	{"keep the smallest window beside a light client", test("TestLightClientCostsNoRestAndNoWindow"), edits{
-		{"return min(max(free, turnGoal), lightGoal)", "return min(max(free, turnGoal), turnGoal)"},
+	{"keep the smallest window beside a light client", test("TestLightClientCostsNoPauseAndNoWindow"), edits{
+		{"return min(max(free, timeSliceGoal), lightGoal)", "return min(max(free, timeSliceGoal), timeSliceGoal)"},
 	}},
 	{"ignore a copier of a higher rank", test("TestLowerRankGetsOnlyItsShare"), edits{
 		{"n.outranked = true", ""},

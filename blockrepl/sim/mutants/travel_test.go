@@ -1,7 +1,7 @@
 package mutants
 
-// travel holds the rules that make a named snapshot as safe as its volume (B1, B2 and B4).
-var travel = area{"blockrepl", []mutation{
+// snapshotTransfer holds the rules that make a named snapshot as safe as its volume (B1, B2 and B4).
+var snapshotTransfer = area{"blockrepl", []mutation{
 	// B1: every copy gets the snapshots.
 	{"fetch no snapshot", test("TestSnapshotsOutliveAllServersOfTheirVolume"), edits{
 		{"k.startFetch(wants)", ""},
@@ -16,7 +16,7 @@ var travel = area{"blockrepl", []mutation{
 		{"if r.spared.All &&", "if false &&"},
 	}},
 	{"resync without the list of snapshots", test("TestResyncedCopyKnowsWhatItLacksBeforeItIsInSync"), edits{
-		{"r.v.travels.LearnList(ctx)", ""},
+		{"r.v.snapshotTransfers.LearnList(ctx)", ""},
 	}},
 	{"give up a held snapshot for a resync", test("TestResyncGivesUpOnlyASnapshotWithoutAHold"), edits{
 		{"ev, _ = s.spare(true)", "ev = replica.Spare{}"},

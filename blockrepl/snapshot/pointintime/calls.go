@@ -10,13 +10,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the Timeline of the same volume on another server. Does: checks the request. Goes to: this server's
+// Comes from: the Service of the same volume on another server. Does: checks the request. Goes to: this server's
 // snapshots and old contents.
 
 // The calls. The method that serves each has its name.
 var (
 	ListRoute    = relay.Route[ListQuery, client.BookmarkList]{Path: "GET /v1/volumes/{name}/bookmarks?own"}
-	PastRoute    = relay.Route[Range, relay.Bytes]{Path: "GET /v1/volumes/{name}/past"}
+	ReadRoute    = relay.Route[Range, relay.Bytes]{Path: "GET /v1/volumes/{name}/past"}
 	ZeroesRoute  = relay.Route[Range, int64]{Path: "GET /v1/volumes/{name}/zeroes"}
 	ChangesRoute = relay.Route[ChangesQuery, ChangesAnswer]{Path: "GET /v1/volumes/{name}/changes", Parameter: "q"}
 )
@@ -45,7 +45,7 @@ func (r Range) check(limit int64) error {
 }
 
 // ServeList returns this server's snapshots.
-func (t *Timeline) ServeList(ctx context.Context, q ListQuery) (list client.BookmarkList, err error) {
+func (t *Service) ServeList(ctx context.Context, q ListQuery) (list client.BookmarkList, err error) {
 	at, err := t.ParseMoment(q.At)
 	if err != nil {
 		return list, err
@@ -59,7 +59,7 @@ func (t *Timeline) ServeList(ctx context.Context, q ListQuery) (list client.Book
 }
 
 // ParseMoment parses the moment of a request for the list. "" is the zero Moment.
-func (t *Timeline) ParseMoment(text string) (at client.Moment, err error) {
+func (t *Service) ParseMoment(text string) (at client.Moment, err error) {
 	if text == "" {
 		return at, nil
 	}
@@ -70,17 +70,17 @@ func (t *Timeline) ParseMoment(text string) (at client.Moment, err error) {
 	return at, nil
 }
 
-// ServePast returns old content.
-func (t *Timeline) ServePast(ctx context.Context, r Range) (relay.Bytes, error) {
-	if err := r.check(pastReadMax); err != nil {
+// ServeRead returns old content.
+func (t *Service) ServeRead(ctx context.Context, r Range) (relay.Bytes, error) {
+	if err := r.check(remoteReadMax); err != nil {
 		return nil, err
 	}
 	p := make([]byte, r.Len)
-	return p, t.PastAt(ctx, record.Seq(r.Seq), p, r.Off)
+	return p, t.OldContentAt(ctx, record.Seq(r.Seq), p, r.Off)
 }
 
 // ServeZeroes returns the length of a known run of zeroes in old content.
-func (t *Timeline) ServeZeroes(ctx context.Context, r Range) (int64, error) {
+func (t *Service) ServeZeroes(ctx context.Context, r Range) (int64, error) {
 	if err := r.check(math.MaxInt64); err != nil {
 		return 0, err
 	}

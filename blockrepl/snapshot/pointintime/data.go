@@ -15,7 +15,7 @@ const dataStep = 1 << 20
 
 // Data yields the extents of the old content within a range that may hold data, in ascending order. Another server is
 // asked for its holes only after it has returned zeroes, so the caller should read each extent before it takes the next.
-func (l *LookBack) Data(ctx context.Context, within record.Extent) iter.Seq2[record.Extent, error] {
+func (l *Reader) Data(ctx context.Context, within record.Extent) iter.Seq2[record.Extent, error] {
 	return func(yield func(record.Extent, error) bool) {
 		for off := within.Lo; off < within.Hi; {
 			to, zero, err := l.segment(ctx, off, within.Hi)
@@ -35,7 +35,7 @@ func (l *LookBack) Data(ctx context.Context, within record.Extent) iter.Seq2[rec
 }
 
 // segment is snapshot.View.Segment on whichever server reads the old content.
-func (l *LookBack) segment(ctx context.Context, off, end int64) (to int64, zero bool, err error) {
+func (l *Reader) segment(ctx context.Context, off, end int64) (to int64, zero bool, err error) {
 	if err := ctx.Err(); err != nil {
 		return 0, false, err
 	}

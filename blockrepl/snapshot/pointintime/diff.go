@@ -19,7 +19,7 @@ import (
 type Changes struct {
 	From client.Bookmark
 	To   client.Bookmark // unnamed for the present
-	t    *Timeline
+	t    *Service
 	at   record.ServerID // the server to query
 	view *snapshot.View  // the local view of From; opened on demand if nil
 }
@@ -29,7 +29,7 @@ const changesMax = 1 << 15
 
 // Changes compares two moments, in either order. Each is a snapshot name or a client.Moment; an empty to
 // means the present. Moments between snapshots are rounded outwards, so no change is missed.
-func (t *Timeline) Changes(ctx context.Context, from, to string) (*Changes, error) {
+func (t *Service) Changes(ctx context.Context, from, to string) (*Changes, error) {
 	c := &Changes{t: t}
 	below, above, err := t.snapshotsAround(ctx, from)
 	if err == nil && to != "" {
@@ -60,7 +60,7 @@ func (t *Timeline) Changes(ctx context.Context, from, to string) (*Changes, erro
 }
 
 // snapshotsAround is around for the name of a snapshot or a client.Moment.
-func (t *Timeline) snapshotsAround(ctx context.Context, at string) (below, above client.Bookmark, err error) {
+func (t *Service) snapshotsAround(ctx context.Context, at string) (below, above client.Bookmark, err error) {
 	if client.ValidBookmark(at) {
 		list := t.AllSnapshots(ctx)
 		below, err = list.Find(at, t.Now())
@@ -113,7 +113,7 @@ type ChangesAnswer struct {
 }
 
 // ServeChanges answers another server.
-func (t *Timeline) ServeChanges(ctx context.Context, q ChangesQuery) (a ChangesAnswer, err error) {
+func (t *Service) ServeChanges(ctx context.Context, q ChangesQuery) (a ChangesAnswer, err error) {
 	if q.Off < 0 || q.Limit < 1 || q.Limit > changesMax {
 		return a, fmt.Errorf("%w: %d changes from byte %d on", relay.ErrBadRequest, q.Limit, q.Off)
 	}
@@ -121,7 +121,7 @@ func (t *Timeline) ServeChanges(ctx context.Context, q ChangesQuery) (a ChangesA
 	return a, err
 }
 
-func (t *Timeline) changesHere(ctx context.Context, q *ChangesQuery, view *snapshot.View) ([]record.Extent, int64, error) {
+func (t *Service) changesHere(ctx context.Context, q *ChangesQuery, view *snapshot.View) ([]record.Extent, int64, error) {
 	var until *snapshot.Snapshot
 	if q.Until != 0 {
 		own := t.Snapshots()
@@ -143,7 +143,7 @@ func (t *Timeline) changesHere(ctx context.Context, q *ChangesQuery, view *snaps
 }
 
 // Diff returns one page of the differences between two moments, starting at off.
-func (t *Timeline) Diff(ctx context.Context, from, to string, off int64) (r client.DiffReport, err error) {
+func (t *Service) Diff(ctx context.Context, from, to string, off int64) (r client.DiffReport, err error) {
 	if off < 0 {
 		return r, fmt.Errorf("%w: offset %d", relay.ErrBadRequest, off)
 	}

@@ -16,7 +16,7 @@ import (
 
 // addState sets list.Moment to the state after record seq. If that lies in a fill, it sets list.Unfinished and takes
 // the state before the fill instead.
-func (t *Timeline) addState(list *client.BookmarkList, log *journal.Log, marks []snapshot.Snapshot, seq record.Seq) {
+func (t *Service) addState(list *client.BookmarkList, log *journal.Log, marks []snapshot.Snapshot, seq record.Seq) {
 	fill, sure, err := writers.FillAt(seq, 0, func(seq record.Seq) (*record.Record, error) {
 		if seq < log.First() {
 			return nil, nil
@@ -55,9 +55,9 @@ func joinUnfinished(all, list *client.BookmarkList) {
 	}
 }
 
-// keepWhole refuses a request for a mixture, and removes from list the snapshots that hold one. at is the requested
+// keepConsistent refuses a request for a mixture, and removes from list the snapshots that hold one. at is the requested
 // name or moment, and m is the latter.
-func (t *Timeline) keepWhole(list *client.BookmarkList, at string, m client.Moment) error {
+func (t *Service) keepConsistent(list *client.BookmarkList, at string, m client.Moment) error {
 	spoiled := func(b client.Bookmark) writers.FillKind { return t.v.Spoiled(b.Name, record.Seq(b.Seq)) }
 	if i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == at }); i >= 0 && spoiled(list.Bookmarks[i]) != "" {
 		return fmt.Errorf("snapshot %s holds a mixture of two states, because volume %s was %s then; choose another from `blockrepl snapshot list %[2]s`",

@@ -21,8 +21,8 @@ import (
 var HashesRoute = relay.Route[Range, relay.Bytes]{Path: "GET /v1/volumes/{name}/past-hashes"}
 
 // ServeHashes returns the hashes of old content.
-func (t *Timeline) ServeHashes(ctx context.Context, r Range) (relay.Bytes, error) {
-	p, err := t.ServePast(ctx, r)
+func (t *Service) ServeHashes(ctx context.Context, r Range) (relay.Bytes, error) {
+	p, err := t.ServeRead(ctx, r)
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func hashesOf(p []byte) (hashes []byte) {
 
 // Differing returns the blocks in which p differs from the old content at off, in ascending order. p has at most 4 MiB. A
 // server of 0.4.0 cannot answer.
-func (l *LookBack) Differing(ctx context.Context, p []byte, off int64) (blocks []record.Extent, err error) {
+func (l *Reader) Differing(ctx context.Context, p []byte, off int64) (blocks []record.Extent, err error) {
 	theirs, err := askRange(ctx, l, l.from, HashesRoute, off, int64(len(p)))
 	if err != nil {
 		return nil, err

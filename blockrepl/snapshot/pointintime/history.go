@@ -36,7 +36,7 @@ const (
 )
 
 // autoSnapshot takes an automatic snapshot if one is due. It does not block the sweep.
-func (t *Timeline) autoSnapshot() {
+func (t *Service) autoSnapshot() {
 	if t.o.Store == nil || t.v.State().Size == 0 || t.o.Image == nil {
 		return
 	}
@@ -56,7 +56,7 @@ func (t *Timeline) autoSnapshot() {
 }
 
 // historyDue reports whether a snapshot is due, and how long to keep it.
-func (t *Timeline) historyDue(h snapshot.History, now replica.Time) (wanted time.Duration, due bool) {
+func (t *Service) historyDue(h snapshot.History, now replica.Time) (wanted time.Duration, due bool) {
 	leads := t.v.State().Leads
 	if t.taking.at != 0 && now.Sub(t.taking.at) < historyRetry {
 		return 0, false
@@ -90,7 +90,7 @@ func (t *Timeline) historyDue(h snapshot.History, now replica.Time) (wanted time
 
 // NoteInSync detects servers that are new in the in-sync set. They learn from the next automatic snapshot
 // that history is on.
-func (t *Timeline) NoteInSync(inSync []roster.Server) {
+func (t *Service) NoteInSync(inSync []roster.Server) {
 	first := len(t.seenInSync) == 0
 	for _, s := range inSync {
 		if slices.Contains(t.seenInSync, s) {
@@ -103,7 +103,7 @@ func (t *Timeline) NoteInSync(inSync []roster.Server) {
 
 // canRestartHistory reports whether this server dropped its history for lack of space and can now restart it. The master
 // may be unaware and has taken no snapshot since.
-func (t *Timeline) canRestartHistory(h snapshot.History, now replica.Time) bool {
+func (t *Service) canRestartHistory(h snapshot.History, now replica.Time) bool {
 	d := t.o.Space.Disk()
 	if h.Exact.Name != "" || t.v.State().Mixed != 0 || d.Free < d.Ample()+d.Reserve {
 		t.spaceSince = 0
@@ -113,7 +113,7 @@ func (t *Timeline) canRestartHistory(h snapshot.History, now replica.Time) bool 
 	return t.v.State().Leads || now.Sub(t.spaceSince) >= historyRetry
 }
 
-func (t *Timeline) takeAutomatic(ctx context.Context, keep time.Duration) error {
+func (t *Service) takeAutomatic(ctx context.Context, keep time.Duration) error {
 	b := writers.Snapshot{Name: snapshot.AutomaticName(t.o.Wall()), Keep: keep}
 	if keep == 0 {
 		b = writers.Snapshot{Name: snapshot.NoHistory, Remove: true}
@@ -122,7 +122,7 @@ func (t *Timeline) takeAutomatic(ctx context.Context, keep time.Duration) error 
 }
 
 // SetHistory sets how far back all servers of the volume keep every moment. Zero turns the history off.
-func (t *Timeline) SetHistory(ctx context.Context, keep time.Duration) error {
+func (t *Service) SetHistory(ctx context.Context, keep time.Duration) error {
 	if err := t.v.CheckNoRollback(); err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (t *Timeline) SetHistory(ctx context.Context, keep time.Duration) error {
 }
 
 // History reports how far back the local history reaches, or nil if it is off.
-func (t *Timeline) History() *client.HistoryStatus {
+func (t *Service) History() *client.HistoryStatus {
 	if t.o.Store == nil {
 		return nil
 	}
@@ -171,7 +171,7 @@ func HideHistory(log *journal.Log, start *saved.Start) error {
 	if err != nil {
 		return err
 	}
-	upto = min(upto, start.Hard.Checkpoint, start.Table.AsOf)
+	upto = min(upto, start.Hard.Checkpoint, start.ClientMap.AsOf)
 	if upto < start.First {
 		return nil
 	}

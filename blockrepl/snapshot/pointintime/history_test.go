@@ -47,7 +47,7 @@ func TestHistoryShowsEveryMomentInItsWindow(t *testing.T) {
 		}
 		c.AwaitHealthy(0, 1, 2)
 		for i := range 3 {
-			h := c.Vol(i).Timeline().History()
+			h := c.Vol(i).PointInTime().History()
 			if h == nil || h.WantedSeconds != 20*60 || time.Since(h.Since) < 20*time.Minute || time.Since(h.Since) > 32*time.Minute || !h.ExactSince.Equal(h.Since) {
 				t.Fatalf("server %s has history %+v at %v", c.Addrs[i].ID, h, time.Now())
 			}
@@ -56,18 +56,18 @@ func TestHistoryShowsEveryMomentInItsWindow(t *testing.T) {
 				wantMoment(c, i, fmt.Sprintf("-%ds", ago*60+59), s, "")
 			}
 		}
-		if err := c.Vol(2).Timeline().SetHistory(t.Context(), 0); err != nil {
+		if err := c.Vol(2).PointInTime().SetHistory(t.Context(), 0); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 3 {
 			c.Await(i, "without history", func(client.VolumeStatus) bool {
 				v := c.Vol(i)
-				return len(v.Timeline().Snapshots()) == 0 && v.Timeline().History() == nil && v.Journal().Last().Seq-v.Journal().First() < 20
+				return len(v.PointInTime().Snapshots()) == 0 && v.PointInTime().History() == nil && v.Journal().Last().Seq-v.Journal().First() < 20
 			})
 		}
 		cl.Write(0, held[:512])
 		time.Sleep(15 * time.Minute)
-		if n := len(c.Vol(master).Timeline().Snapshots()); n != 0 {
+		if n := len(c.Vol(master).PointInTime().Snapshots()); n != 0 {
 			t.Errorf("%d snapshots are taken though nobody wants history", n)
 		}
 	})
@@ -93,7 +93,7 @@ func TestHistoryResumesWhenSpaceIsFreed(t *testing.T) {
 		c.Start(0, 1)
 		cl := c.Connect(0, "db1")
 		cl.Write(0, []byte("old"))
-		exact := func(i int) bool { h := c.Vol(i).Timeline().History(); return h != nil && !h.ExactSince.IsZero() }
+		exact := func(i int) bool { h := c.Vol(i).PointInTime().History(); return h != nil && !h.ExactSince.IsZero() }
 		c.Await(1, "with history", func(client.VolumeStatus) bool { return exact(1) })
 		cl.Write(0, servertest.Noise(servertest.Seeded(t), 64<<10)) // a history that takes nothing would stay
 		free.Store(8 * reserve / 2)
@@ -108,7 +108,7 @@ func TestHistoryResumesWhenSpaceIsFreed(t *testing.T) {
 		t.Logf("after %v", time.Since(began))
 		time.Sleep(5 * time.Minute)
 		for i := range 2 {
-			if n := len(c.Vol(i).Timeline().Snapshots()); n > 2 {
+			if n := len(c.Vol(i).PointInTime().Snapshots()); n > 2 {
 				t.Errorf("server %d has %d snapshots", i, n)
 			}
 		}
@@ -123,7 +123,7 @@ func TestRestartDoesNotCountHistoryAsPeerBacklog(t *testing.T) {
 		r := servertest.Seeded(t)
 		c.Start(0, 1)
 		cl := c.Connect(0, "db1")
-		c.Await(0, "with history", func(client.VolumeStatus) bool { return len(c.Vol(0).Timeline().Snapshots()) > 0 })
+		c.Await(0, "with history", func(client.VolumeStatus) bool { return len(c.Vol(0).PointInTime().Snapshots()) > 0 })
 		early := servertest.Noise(r, 64<<10)
 		cl.Write(0, early)
 		seq := uint64(c.Vol(0).State().Committed)

@@ -12,7 +12,7 @@ import (
 // the operator's list, and the choice of a server to read from.
 
 // addLacked adds the snapshots that this server lacks to its part of the list.
-func (t *Timeline) addLacked(list *client.BookmarkList) {
+func (t *Service) addLacked(list *client.BookmarkList) {
 	own := t.o.Store.Inventory()
 	for _, b := range own.Missing {
 		list.Missing = append(list.Missing, client.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time).UTC(),

@@ -20,7 +20,7 @@ import (
 
 // addOwnMoment sets list.Moment to the latest state between snapshots, at or before m, that this server can read, or
 // list.Disorder if m is a time without a certain place. It sets neither if a snapshot is as close or m is zero.
-func (t *Timeline) addOwnMoment(list *client.BookmarkList, m client.Moment) {
+func (t *Service) addOwnMoment(list *client.BookmarkList, m client.Moment) {
 	log := t.v.Journal()
 	if m == (client.Moment{}) || log == nil || t.o.Store == nil || t.v.State().Witness {
 		return
@@ -40,7 +40,7 @@ func (t *Timeline) addOwnMoment(list *client.BookmarkList, m client.Moment) {
 }
 
 // stateAfter returns the state after record seq, or nil if that is a snapshot or this server cannot read it.
-func (t *Timeline) stateAfter(log *journal.Log, list []snapshot.Snapshot, seq record.Seq) *client.Bookmark {
+func (t *Service) stateAfter(log *journal.Log, list []snapshot.Snapshot, seq record.Seq) *client.Bookmark {
 	i := len(list) - 1
 	for i >= 0 && list[i].Seq > seq {
 		i--
@@ -73,18 +73,18 @@ func (t *Timeline) stateAfter(log *journal.Log, list []snapshot.Snapshot, seq re
 
 // FindMoment resolves at to a snapshot by name, or else to the latest state up to that moment that any server
 // can read. below is the last snapshot up to then.
-func (t *Timeline) FindMoment(ctx context.Context, at string) (found, below client.Bookmark, err error) {
+func (t *Service) FindMoment(ctx context.Context, at string) (found, below client.Bookmark, err error) {
 	var m client.Moment
 	if !client.ValidBookmark(at) {
 		if m, err = client.ParseMoment(at, t.Now()); err != nil {
 			return found, below, err
 		}
-		if err := CheckPast(m, t.o.Wall()); err != nil {
+		if err := CheckNotFuture(m, t.o.Wall()); err != nil {
 			return found, below, err
 		}
 	}
 	list := t.SnapshotsAt(ctx, m)
-	if err := t.keepWhole(&list, at, m); err != nil {
+	if err := t.keepConsistent(&list, at, m); err != nil {
 		return found, below, err
 	}
 	if m == (client.Moment{}) {
@@ -99,10 +99,10 @@ func (t *Timeline) FindMoment(ctx context.Context, at string) (found, below clie
 }
 
 // Now returns the cluster's time in this server's zone, which is how the server reads a client.Moment.
-func (t *Timeline) Now() time.Time { return t.o.Wall().Local() }
+func (t *Service) Now() time.Time { return t.o.Wall().Local() }
 
-// CheckPast refuses a moment that lies in the future.
-func CheckPast(m client.Moment, now time.Time) error {
+// CheckNotFuture refuses a moment that lies in the future.
+func CheckNotFuture(m client.Moment, now time.Time) error {
 	if m.Time.Sub(now) > stamps.FutureMax {
 		return fmt.Errorf("%s is in the future: it is %s now", client.FormatTime(m.Time), client.FormatTime(now))
 	}
@@ -111,7 +111,7 @@ func CheckPast(m client.Moment, now time.Time) error {
 
 // LookAt opens the local state after record seq. That must be a snapshot, or follow one with all records in
 // between retained. After a restart it waits for the redo to reach seq.
-func (t *Timeline) LookAt(ctx context.Context, seq record.Seq) (*snapshot.View, error) {
+func (t *Service) LookAt(ctx context.Context, seq record.Seq) (*snapshot.View, error) {
 	if t.o.Store == nil {
 		return nil, t.v.Closed()
 	}

@@ -22,7 +22,7 @@ type state struct {
 // wantMoment compares the moment at as server i shows it.
 func wantMoment(c *servertest.Cluster, i int, at string, want *state, name string) {
 	c.T.Helper()
-	l, err := c.Vol(i).Timeline().LookBack(c.T.Context(), at)
+	l, err := c.Vol(i).PointInTime().LookBack(c.T.Context(), at)
 	if err != nil {
 		c.T.Errorf("server %s at %s: %v", c.Addrs[i].ID, at, err)
 		return
@@ -66,10 +66,10 @@ func TestEachMomentIsShownAsLongAsItsRecordsAreKept(t *testing.T) {
 		noon := state{time.Now(), uint64(c.Vol(0).State().Committed), bytes.Clone(held)}
 		time.Sleep(time.Millisecond)
 		states := []state{write()}
-		var looks []*pointintime.LookBack
+		var looks []*pointintime.Reader
 		for i := range 3 {
 			c.Await(i, "aware of the commit", func(client.VolumeStatus) bool { return uint64(c.Vol(i).State().Committed) >= states[0].seq })
-			l, err := c.Vol(i).Timeline().LookBack(t.Context(), strconv.FormatUint(states[0].seq, 10))
+			l, err := c.Vol(i).PointInTime().LookBack(t.Context(), strconv.FormatUint(states[0].seq, 10))
 			if err != nil {
 				t.Fatal(err)
 			}

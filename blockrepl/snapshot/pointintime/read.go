@@ -21,13 +21,13 @@ import (
 // Comes from: an NBD client that opens a past state, a clone, or a rollback. Does: reads that state
 // locally, or from a peer if this server lacks it. Goes to: package snapshot, here or on the peer.
 
-// LookBack reads a volume as it was at a snapshot, or between two. It is safe for concurrent use.
-type LookBack struct {
+// Reader reads a volume as it was at a snapshot, or between two. It is safe for concurrent use.
+type Reader struct {
 	client.Bookmark
 	self   record.ServerID
 	peers  *relay.Relay
 	id     record.VolumeID
-	t      *Timeline       // nil if this server does not have the volume
+	t      *Service        // nil if this server does not have the volume
 	volume string          // its name in that case
 	from   record.ServerID // the server that reads
 	view   *snapshot.View  // nil if that is a peer, or if the view is borrowed from t.held
@@ -41,7 +41,7 @@ type LookBack struct {
 const openTriesMax = 3
 
 // LookBack opens the past state that FindMoment resolves at to.
-func (t *Timeline) LookBack(ctx context.Context, at string) (*LookBack, error) {
+func (t *Service) LookBack(ctx context.Context, at string) (*Reader, error) {
 	for try := 1; ; try++ {
 		found, below, err := t.FindMoment(ctx, at)
 		if err != nil {
@@ -58,8 +58,8 @@ func (t *Timeline) LookBack(ctx context.Context, at string) (*LookBack, error) {
 }
 
 // OpenSnapshot opens b on the first of b.Servers that can read it, preferring this server.
-func (t *Timeline) OpenSnapshot(ctx context.Context, b client.Bookmark) (*LookBack, error) {
-	l := &LookBack{Bookmark: b, self: t.o.Self, peers: t.o.Relay, id: t.v.UUID(), t: t}
+func (t *Service) OpenSnapshot(ctx context.Context, b client.Bookmark) (*Reader, error) {
+	l := &Reader{Bookmark: b, self: t.o.Self, peers: t.o.Relay, id: t.v.UUID(), t: t}
 	return l, l.open(ctx, func() (err error) {
 		l.view, err = t.LookAt(ctx, record.Seq(b.Seq))
 		return err
@@ -68,8 +68,8 @@ func (t *Timeline) OpenSnapshot(ctx context.Context, b client.Bookmark) (*LookBa
 
 // BorrowSnapshot is like OpenSnapshot, but a local view stays cached after Close. It suits a series of short
 // requests.
-func (t *Timeline) BorrowSnapshot(ctx context.Context, b client.Bookmark) (*LookBack, error) {
-	l := &LookBack{Bookmark: b, self: t.o.Self, peers: t.o.Relay, id: t.v.UUID(), t: t}
+func (t *Service) BorrowSnapshot(ctx context.Context, b client.Bookmark) (*Reader, error) {
+	l := &Reader{Bookmark: b, self: t.o.Self, peers: t.o.Relay, id: t.v.UUID(), t: t}
 	return l, l.open(ctx, func() error {
 		_, err := l.localView(ctx)
 		return err
@@ -77,13 +77,13 @@ func (t *Timeline) BorrowSnapshot(ctx context.Context, b client.Bookmark) (*Look
 }
 
 // OpenRemote opens b from a peer, on a server that does not have the volume.
-func OpenRemote(ctx context.Context, self record.ServerID, peers *relay.Relay, volume string, id record.VolumeID, b client.Bookmark) (*LookBack, error) {
-	l := &LookBack{Bookmark: b, self: self, peers: peers, id: id, volume: volume}
+func OpenRemote(ctx context.Context, self record.ServerID, peers *relay.Relay, volume string, id record.VolumeID, b client.Bookmark) (*Reader, error) {
+	l := &Reader{Bookmark: b, self: self, peers: peers, id: id, volume: volume}
 	return l, l.open(ctx, nil)
 }
 
 // open sets l.from.
-func (l *LookBack) open(ctx context.Context, openLocal func() error) error {
+func (l *Reader) open(ctx context.Context, openLocal func() error) error {
 	self := l.self
 	err := fmt.Errorf("%w: no server has number %d of %s", relay.ErrBadRequest, l.Seq, l.volumeName())
 	if l.t != nil && slices.Contains(l.Servers, self.String()) {
@@ -95,7 +95,7 @@ func (l *LookBack) open(ctx context.Context, openLocal func() error) error {
 		}
 		if id, bad := record.ParseServerID(name); bad == nil && id != self {
 			l.from = id
-			_, err = askRange(ctx, l, id, PastRoute, 0, 1) // makes the peer open its view
+			_, err = askRange(ctx, l, id, ReadRoute, 0, 1) // makes the peer open its view
 			if errors.Is(err, ErrDamaged) {                // it concerns only the first block
 				err = nil
 			}
@@ -105,14 +105,14 @@ func (l *LookBack) open(ctx context.Context, openLocal func() error) error {
 }
 
 // volumeName follows a rename where it can.
-func (l *LookBack) volumeName() string {
+func (l *Reader) volumeName() string {
 	if l.t != nil {
 		return l.t.v.Name()
 	}
 	return l.volume
 }
 
-func (l *LookBack) localView(ctx context.Context) (*snapshot.View, error) {
+func (l *Reader) localView(ctx context.Context) (*snapshot.View, error) {
 	if l.view != nil {
 		return l.view, nil
 	}
@@ -120,10 +120,10 @@ func (l *LookBack) localView(ctx context.Context) (*snapshot.View, error) {
 }
 
 // Server returns the server that reads the old content.
-func (l *LookBack) Server() record.ServerID { return l.from }
+func (l *Reader) Server() record.ServerID { return l.from }
 
 // Close releases the local view.
-func (l *LookBack) Close() {
+func (l *Reader) Close() {
 	if l.view != nil {
 		l.view.Close()
 	}
@@ -131,7 +131,7 @@ func (l *LookBack) Close() {
 
 // ReadAt reads the old content at off into p. After an error it tries the other servers that have it. It returns
 // ErrDamaged if all of them found damage in that range.
-func (l *LookBack) ReadAt(ctx context.Context, p []byte, off int64) error {
+func (l *Reader) ReadAt(ctx context.Context, p []byte, off int64) error {
 	err := l.readFrom(ctx, l.from, p, off)
 	for _, name := range l.Servers { // a damaged record or a dropped snapshot concerns one server alone
 		if id, bad := record.ParseServerID(name); err != nil && ctx.Err() == nil && bad == nil && id != l.from && id != l.self {
@@ -145,7 +145,7 @@ func (l *LookBack) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return err
 }
 
-func (l *LookBack) readFrom(ctx context.Context, from record.ServerID, p []byte, off int64) error {
+func (l *Reader) readFrom(ctx context.Context, from record.ServerID, p []byte, off int64) error {
 	if from == l.self {
 		view, err := l.localView(ctx)
 		if err != nil {
@@ -153,8 +153,8 @@ func (l *LookBack) readFrom(ctx context.Context, from record.ServerID, p []byte,
 		}
 		return l.t.readView(ctx, view, p, off)
 	}
-	for part := range slices.Chunk(p, pastReadMax) {
-		data, err := askRange(ctx, l, from, PastRoute, off, int64(len(part)))
+	for part := range slices.Chunk(p, remoteReadMax) {
+		data, err := askRange(ctx, l, from, ReadRoute, off, int64(len(part)))
 		if err != nil {
 			return err
 		}
@@ -168,7 +168,7 @@ func (l *LookBack) readFrom(ctx context.Context, from record.ServerID, p []byte,
 }
 
 // Zeroes returns how many bytes at the start of [off, end) are known to be zero without reading them.
-func (l *LookBack) Zeroes(ctx context.Context, off, end int64) (n int64, err error) {
+func (l *Reader) Zeroes(ctx context.Context, off, end int64) (n int64, err error) {
 	if l.from == l.self {
 		view, err := l.localView(ctx)
 		if err != nil {
@@ -185,7 +185,7 @@ func (l *LookBack) Zeroes(ctx context.Context, off, end int64) (n int64, err err
 
 // Changed yields, in ascending order, the extents written between l and the current commit number.
 // They may hold the same data again. Space added by a resize is left out. This server must have the volume.
-func (l *LookBack) Changed(ctx context.Context) iter.Seq2[record.Extent, error] {
+func (l *Reader) Changed(ctx context.Context) iter.Seq2[record.Extent, error] {
 	c := Changes{t: l.t, at: l.from, From: l.Bookmark, view: l.view}
 	reach := uint64(l.t.v.State().Committed)
 	return func(yield func(record.Extent, error) bool) {
@@ -207,7 +207,7 @@ func (l *LookBack) Changed(ctx context.Context) iter.Seq2[record.Extent, error] 
 }
 
 // askRange sends a query about a range to a peer.
-func askRange[Answer any](ctx context.Context, l *LookBack, from record.ServerID, rt relay.Route[Range, Answer], off, n int64) (Answer, error) {
+func askRange[Answer any](ctx context.Context, l *Reader, from record.ServerID, rt relay.Route[Range, Answer], off, n int64) (Answer, error) {
 	a, err := rt.On(l.volumeName(), l.id).Call(ctx, l.peers, from, Range{l.Seq, off, n})
 	if e, refused := errors.AsType[*client.CommandError](err); refused {
 		err = fmt.Errorf("server %v cannot read number %d of %s: %s", from, l.Seq, l.volumeName(), e.Text)
@@ -218,11 +218,11 @@ func askRange[Answer any](ctx context.Context, l *LookBack, from record.ServerID
 	return a, err
 }
 
-// pastReadMax bounds one remote read, in bytes.
-const pastReadMax = 4 << 20
+// remoteReadMax bounds one remote read, in bytes.
+const remoteReadMax = 4 << 20
 
 // readView reads from a view. While the image has no free space for a change it waits, as other reads do.
-func (t *Timeline) readView(ctx context.Context, view *snapshot.View, p []byte, off int64) error {
+func (t *Service) readView(ctx context.Context, view *snapshot.View, p []byte, off int64) error {
 	for {
 		err := view.ReadAt(p, off)
 		if !errors.Is(err, image.ErrNoSpace) {
@@ -235,7 +235,7 @@ func (t *Timeline) readView(ctx context.Context, view *snapshot.View, p []byte, 
 }
 
 // Extents describes [off, off+n) from its beginning, in at most limit segments; it may stop early.
-func (l *LookBack) Extents(off, n int64, limit int) ([]image.Segment, error) {
+func (l *Reader) Extents(off, n int64, limit int) ([]image.Segment, error) {
 	data := []image.Segment{{Extent: record.Extent{Lo: off, Hi: off + n}}}
 	if l.view == nil {
 		return data, nil
@@ -264,8 +264,8 @@ const (
 	heldMax = 16
 )
 
-// PastAt serves a peer's read of the state after record seq.
-func (t *Timeline) PastAt(ctx context.Context, seq record.Seq, p []byte, off int64) error {
+// OldContentAt serves a peer's read of the state after record seq.
+func (t *Service) OldContentAt(ctx context.Context, seq record.Seq, p []byte, off int64) error {
 	view, err := t.cachedView(ctx, seq)
 	if err != nil {
 		return err
@@ -281,7 +281,7 @@ func zeroesIn(view *snapshot.View, off, end int64) (int64, error) {
 	return to - off, err
 }
 
-func (t *Timeline) cachedView(ctx context.Context, seq record.Seq) (*snapshot.View, error) {
+func (t *Service) cachedView(ctx context.Context, seq record.Seq) (*snapshot.View, error) {
 	h := &t.views
 	h.mu.Lock()
 	defer h.mu.Unlock()

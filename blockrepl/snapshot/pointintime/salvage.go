@@ -33,7 +33,7 @@ func markDamage(err error) error {
 
 // Salvage is like ReadAt, but takes each block from whichever server can read it. It zeroes the blocks that are
 // damaged on all of l.Servers, and returns them, ascending.
-func (l *LookBack) Salvage(ctx context.Context, p []byte, off int64) (lost []record.Extent, err error) {
+func (l *Reader) Salvage(ctx context.Context, p []byte, off int64) (lost []record.Extent, err error) {
 	if err = l.ReadAt(ctx, p, off); !errors.Is(err, ErrDamaged) {
 		return nil, err
 	}

@@ -34,7 +34,7 @@ type scheduler struct {
 }
 
 // NoteSettings adopts the roster's schedule and first history. It ignores values that only a later version can read.
-func (t *Timeline) NoteSettings(s roster.Settings) {
+func (t *Service) NoteSettings(s roster.Settings) {
 	first, _ := time.ParseDuration(s.Get(roster.KeyHistory))
 	t.firstHistory.Store(int64(first))
 	plan, _ := schedule.Parse(s.Get(roster.KeySnapshots))
@@ -44,7 +44,7 @@ func (t *Timeline) NoteSettings(s roster.Settings) {
 }
 
 // noteSchedule marks the snapshots that the schedule removes.
-func (t *Timeline) noteSchedule(list *client.BookmarkList) {
+func (t *Service) noteSchedule(list *client.BookmarkList) {
 	plan := t.scheduler.plan.Load()
 	if plan == nil {
 		return
@@ -57,7 +57,7 @@ func (t *Timeline) noteSchedule(list *client.BookmarkList) {
 }
 
 // sweepSchedule starts a round if one is due. It does not block the sweep.
-func (t *Timeline) sweepSchedule() {
+func (t *Service) sweepSchedule() {
 	s, now := &t.scheduler, t.o.Clock()
 	plan := s.plan.Load()
 	if plan == nil || *plan == (schedule.Plan{}) || t.o.Store == nil || t.v.Filling() != "" || t.v.Standby().IsStandby() ||
@@ -77,7 +77,7 @@ func (t *Timeline) sweepSchedule() {
 	}
 }
 
-func (t *Timeline) followSchedule(ctx context.Context, plan schedule.Plan) error {
+func (t *Service) followSchedule(ctx context.Context, plan schedule.Plan) error {
 	state := &t.scheduler.state
 	var own []schedule.Snapshot
 	for _, b := range t.Snapshots() {
@@ -108,7 +108,7 @@ func (t *Timeline) followSchedule(ctx context.Context, plan schedule.Plan) error
 	return t.removeSurplus(ctx, plan, scheduled(all))
 }
 
-func (t *Timeline) removeSurplus(ctx context.Context, plan schedule.Plan, list []schedule.Snapshot) error {
+func (t *Service) removeSurplus(ctx context.Context, plan schedule.Plan, list []schedule.Snapshot) error {
 	_, remove := t.scheduler.state.Due(plan, list, t.scheduleNow())
 	for _, name := range remove {
 		if err := t.v.CheckNoRollback(); err != nil {
@@ -131,6 +131,6 @@ func scheduled(all client.BookmarkList) (list []schedule.Snapshot) {
 	return list
 }
 
-func (t *Timeline) scheduleNow() schedule.Now {
+func (t *Service) scheduleNow() schedule.Now {
 	return schedule.Now{Wall: t.o.Wall(), Uptime: t.o.Clock().Sub(0)}
 }

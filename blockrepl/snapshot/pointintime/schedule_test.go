@@ -20,7 +20,7 @@ func wantSnapshots(t *testing.T, c *servertest.Cluster, want ...string) {
 	t.Helper()
 	for i := range 3 {
 		var got []string
-		for _, b := range c.Vol(i).Timeline().Snapshots() {
+		for _, b := range c.Vol(i).PointInTime().Snapshots() {
 			got = append(got, b.Name[:min(len(b.Name), len("hourly.20000101-00"))])
 		}
 		if !slices.Equal(got, want) {
@@ -71,7 +71,7 @@ func TestHoldReachesAllCopiesAndOutlivesARestart(t *testing.T) {
 		c.EqualImages(0, 1, 2)
 		wantSnapshots(t, c, "held", "released", "later", "plain", "csi-snapshot")
 		for i := range 3 {
-			for _, b := range c.Vol(i).Timeline().Snapshots() {
+			for _, b := range c.Vol(i).PointInTime().Snapshots() {
 				if want := b.Name != "released" && b.Name != "plain"; b.Held() != want {
 					t.Errorf("server %s: snapshot %s is held: %v", c.Addrs[i].ID, b.Name, b.Held())
 				}
@@ -147,7 +147,7 @@ func TestFullListRefusesCommandsButTheScheduleContinues(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Hour + time.Minute)
-		list := c.Vol(0).Timeline().Snapshots()
+		list := c.Vol(0).PointInTime().Snapshots()
 		if last := list[len(list)-1].Name; len(list) != snapshot.NamedMax || list[0].Name != "b0" || !strings.HasPrefix(last, "hourly.20000101-01") {
 			t.Errorf("%d snapshots, from %s to %s", len(list), list[0].Name, last)
 		}

@@ -22,7 +22,7 @@ import (
 const snapshotsWait = 1500 * time.Millisecond
 
 // Snapshots returns the snapshots that this server can read, oldest first.
-func (t *Timeline) Snapshots() []snapshot.Snapshot {
+func (t *Service) Snapshots() []snapshot.Snapshot {
 	if t.o.Store == nil {
 		return nil
 	}
@@ -30,7 +30,7 @@ func (t *Timeline) Snapshots() []snapshot.Snapshot {
 }
 
 // OwnSnapshots returns this server's part of the snapshot list.
-func (t *Timeline) OwnSnapshots() client.BookmarkList {
+func (t *Service) OwnSnapshots() client.BookmarkList {
 	list := client.BookmarkList{Volume: t.v.Name(), Bookmarks: []client.Bookmark{}}
 	if t.v.State().Witness { // a former copy misses every later removal
 		t.v.Describe(&list)
@@ -68,12 +68,12 @@ func CheckRoom(list client.BookmarkList) error {
 }
 
 // AllSnapshots queries all copies of the volume in parallel. Those that none can read are in all.Missing.
-func (t *Timeline) AllSnapshots(ctx context.Context) client.BookmarkList {
+func (t *Service) AllSnapshots(ctx context.Context) client.BookmarkList {
 	return t.SnapshotsAt(ctx, client.Moment{})
 }
 
 // SnapshotsAt is like AllSnapshots, and also finds the readable state closest to a moment.
-func (t *Timeline) SnapshotsAt(ctx context.Context, at client.Moment) (all client.BookmarkList) {
+func (t *Service) SnapshotsAt(ctx context.Context, at client.Moment) (all client.BookmarkList) {
 	defer t.noteSchedule(&all)
 	all = t.OwnSnapshots()
 	t.addOwnMoment(&all, at)
@@ -159,7 +159,7 @@ func merged[V any](all, own map[string]V) map[string]V {
 }
 
 // CommitSnapshot commits a record that takes or removes a snapshot, or starts or ends a rollback.
-func (t *Timeline) CommitSnapshot(ctx context.Context, b writers.Snapshot) error {
+func (t *Service) CommitSnapshot(ctx context.Context, b writers.Snapshot) error {
 	_, err := t.v.Command(ctx, func(id uint64) replica.Event { return replica.Snapshot{ID: id, Snapshot: b} })
 	return err
 }

@@ -13,19 +13,19 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// wantPast compares a snapshot's content on server i, and returns it.
-func wantPast(c *servertest.Cluster, i int, name string, want []byte) snapshot.Snapshot {
+// wantOldContent compares a snapshot's content on server i, and returns it.
+func wantOldContent(c *servertest.Cluster, i int, name string, want []byte) snapshot.Snapshot {
 	c.T.Helper()
 	var found snapshot.Snapshot
 	c.Await(i, "has snapshot "+name, func(client.VolumeStatus) bool {
-		for _, b := range c.Vol(i).Timeline().Snapshots() {
+		for _, b := range c.Vol(i).PointInTime().Snapshots() {
 			if b.Name == name {
 				found = b
 			}
 		}
 		return found.Name != ""
 	})
-	v, err := c.Vol(i).Timeline().LookAt(c.T.Context(), found.Seq)
+	v, err := c.Vol(i).PointInTime().LookAt(c.T.Context(), found.Seq)
 	if err != nil {
 		c.T.Fatal(err)
 	}
@@ -51,9 +51,9 @@ func TestSnapshotIsTheSameOnAllServersAndOutlivesTheMaster(t *testing.T) {
 		for range 50 {
 			cl.Write(int64(512*r.IntN(400)), servertest.Noise(r, 512*(1+r.IntN(40))))
 		}
-		at := wantPast(c, 0, "before", old)
+		at := wantOldContent(c, 0, "before", old)
 		for _, i := range []int{1, 2} {
-			if b := wantPast(c, i, "before", old); b.Seq != at.Seq || b.Time != at.Time || b.Size != at.Size {
+			if b := wantOldContent(c, i, "before", old); b.Seq != at.Seq || b.Time != at.Time || b.Size != at.Size {
 				t.Errorf("server %s has %+v, server a %+v", c.Addrs[i].ID, b, at)
 			}
 		}
@@ -63,12 +63,12 @@ func TestSnapshotIsTheSameOnAllServersAndOutlivesTheMaster(t *testing.T) {
 		}
 		cl = c.Connect(1, "client")
 		cl.Write(0, servertest.Noise(r, 128<<10))
-		wantPast(c, 1, "before", old)
+		wantOldContent(c, 1, "before", old)
 		c.Kill(2)
 		c.Start(0, 2)
 		c.AwaitHealthy(0, 1, 2)
 		for i := range 3 {
-			wantPast(c, i, "before", old)
+			wantOldContent(c, i, "before", old)
 		}
 	})
 }
@@ -85,7 +85,7 @@ func TestResyncedServerGetsItsSnapshotsBack(t *testing.T) {
 		cl.Write(0, old)
 		c.AwaitHealthy(0, 1, 2)
 		c.Snapshot(0, "early")
-		wantPast(c, 2, "early", old)
+		wantOldContent(c, 2, "early", old)
 		c.Kill(2)
 		if err := c.Forget(0, "c", false); err != nil {
 			t.Fatal(err)
@@ -96,15 +96,15 @@ func TestResyncedServerGetsItsSnapshotsBack(t *testing.T) {
 		c.Await(0, "trimmed", func(s client.VolumeStatus) bool { return s.FirstKept > 100 })
 		c.Start(2)
 		c.AwaitHealthy(0, 1, 2)
-		if b := wantPast(c, 2, "early", old); b.Layer == 0 {
+		if b := wantOldContent(c, 2, "early", old); b.Layer == 0 {
 			t.Errorf("the snapshot outlived the resync: %+v", b)
 		}
-		wantPast(c, 0, "early", old)
+		wantOldContent(c, 0, "early", old)
 		now := cl.Read(0, 1<<20)
 		c.Snapshot(2, "late")
 		cl.Write(0, old)
 		for i := range 3 {
-			wantPast(c, i, "late", now)
+			wantOldContent(c, i, "late", now)
 		}
 	})
 }
@@ -119,11 +119,11 @@ func TestSnapshotsAreDroppedIfAnOlderVersionChangedTheImage(t *testing.T) {
 		c.Snapshot(0, "early")
 		c.Stop(0, false)
 		c.Start(0)
-		wantPast(c, 0, "early", old)
+		wantOldContent(c, 0, "early", old)
 		c.Stop(0, false)
 		unsealed(c, 0)
 		c.Start(0)
-		if list := c.Vol(0).Timeline().Snapshots(); len(list) != 0 {
+		if list := c.Vol(0).PointInTime().Snapshots(); len(list) != 0 {
 			t.Errorf("there are snapshots: %+v", list)
 		}
 	})

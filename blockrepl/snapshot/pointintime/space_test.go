@@ -51,7 +51,7 @@ func TestSnapshotThatTakesNothingOutlastsAFullDisk(t *testing.T) {
 		free.Store(30 * mib)
 		time.Sleep(time.Minute)
 		for i := range 2 {
-			if list := c.Vol(i).Timeline().Snapshots(); len(list) != 1 || list[0].Name != "tiny" {
+			if list := c.Vol(i).PointInTime().Snapshots(); len(list) != 1 || list[0].Name != "tiny" {
 				t.Errorf("server %d has the snapshots %+v, want tiny", i, list)
 			}
 		}
@@ -70,7 +70,7 @@ func TestRemovingAHeldSnapshotEndsTheWaitForItsSpace(t *testing.T) {
 		time.Sleep(time.Second)
 		c.Must(nil, cl.Change(volume.OpTrim, 0, nil, c.Volume.Size))
 		time.Sleep(5 * time.Second)
-		if st := c.Status(0); st.Applied == st.Committed || len(c.Vol(0).Timeline().Snapshots()) != 1 {
+		if st := c.Status(0); st.Applied == st.Committed || len(c.Vol(0).PointInTime().Snapshots()) != 1 {
 			t.Fatalf("the trim did not wait for the held snapshot: %+v", st)
 		}
 		c.Must(c.Operator(1).Bookmark(t.Context(), c.Volume.Name, client.BookmarkRequest{Name: "held", Remove: true}))

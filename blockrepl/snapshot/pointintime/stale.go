@@ -20,7 +20,7 @@ var ErrStale = errors.New("cannot know")
 
 // IsStale reports whether list may lack snapshots. It is complete if all copies answered, or if a master confirms
 // this server's state.
-func (t *Timeline) IsStale(ctx context.Context, list *client.BookmarkList) bool {
+func (t *Service) IsStale(ctx context.Context, list *client.BookmarkList) bool {
 	if len(list.Silent) == 0 {
 		return false
 	}
@@ -33,7 +33,7 @@ func (t *Timeline) IsStale(ctx context.Context, list *client.BookmarkList) bool 
 }
 
 // doubt replaces the error of a search for at if the snapshot may exist elsewhere.
-func (t *Timeline) doubt(ctx context.Context, list *client.BookmarkList, at string, err error) error {
+func (t *Service) doubt(ctx context.Context, list *client.BookmarkList, at string, err error) error {
 	if !errors.Is(err, client.ErrNoBookmark) || !t.IsStale(ctx, list) {
 		return err
 	}

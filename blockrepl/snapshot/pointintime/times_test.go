@@ -30,7 +30,7 @@ func TestWrongClockNeverOpensAnotherState(t *testing.T) {
 			var off atomic.Int64
 			servertest.InBubble(t, servers, wrongClock(&off), func(t *testing.T, c *servertest.Cluster) {
 				c.Start([]int{0, 1, 2}[:servers]...)
-				cl, line := c.Connect(0, "db1"), c.Vol(0).Timeline()
+				cl, line := c.Connect(0, "db1"), c.Vol(0).PointInTime()
 				c.Must(nil, line.SetHistory(t.Context(), time.Hour))
 				times := map[uint64]time.Time{}
 				for _, ahead := range []time.Duration{0, 0, wrong, wrong, 0, 0} {
@@ -64,7 +64,7 @@ func TestWrongClockNeverOpensAnotherState(t *testing.T) {
 func TestTimeIsFoundAmongMoreRecordsThanAreSampled(t *testing.T) {
 	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0)
-		cl, line := c.Connect(0, "db1"), c.Vol(0).Timeline()
+		cl, line := c.Connect(0, "db1"), c.Vol(0).PointInTime()
 		c.Must(nil, line.SetHistory(t.Context(), time.Hour))
 		times := map[uint64]time.Time{}
 		for i := range 4500 {
@@ -102,7 +102,7 @@ func TestStatusNamesAWrongClockOnEveryServer(t *testing.T) {
 func TestPrintedTimeOfASnapshotOpensIt(t *testing.T) {
 	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0)
-		cl, line := c.Connect(0, "db1"), c.Vol(0).Timeline()
+		cl, line := c.Connect(0, "db1"), c.Vol(0).PointInTime()
 		for _, name := range []string{"monday", "tuesday"} {
 			time.Sleep(2300 * time.Millisecond)
 			cl.Write(0, make([]byte, 512))
@@ -134,7 +134,7 @@ func TestDiffTakesItsMomentsInEitherOrder(t *testing.T) {
 		}
 		for i, from := range moments {
 			for j, to := range moments {
-				r, err := c.Vol(0).Timeline().Diff(t.Context(), from, to, 0)
+				r, err := c.Vol(0).PointInTime().Diff(t.Context(), from, to, 0)
 				c.Must(nil, err)
 				listed := map[int]bool{}
 				for _, x := range r.Extents {

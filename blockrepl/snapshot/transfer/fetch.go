@@ -43,8 +43,8 @@ func (e *spaceError) Error() string {
 var errDroppedAgain = errors.New("the snapshot was fetched and then dropped again, so the next attempt waits")
 
 // startFetch starts to fetch the wanted snapshots that have a source, unless that is under way or has just failed.
-func (k *Courier) startFetch(wants []want) {
-	a, arriving := k.o.Store.Arrival()
+func (k *Manager) startFetch(wants []want) {
+	a, arriving := k.o.Store.Incoming()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if st := k.fetching.State(); st.Busy || st.Pausing() {
@@ -66,7 +66,7 @@ func (k *Courier) startFetch(wants []want) {
 }
 
 // endFetch notes the outcome of an attempt, and returns err. An error without failures is a lack of space.
-func (k *Courier) endFetch(failures int, err error) error {
+func (k *Manager) endFetch(failures int, err error) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.progress = progress{at: k.progress.at}
@@ -86,7 +86,7 @@ func (k *Courier) endFetch(failures int, err error) error {
 
 // fetchAll fetches snapshots in order, so that each can rest on the one before. It stops at a failure, unless that
 // keeps happening.
-func (k *Courier) fetchAll(ctx context.Context, wants []want) (failures int, first error) {
+func (k *Manager) fetchAll(ctx context.Context, wants []want) (failures int, first error) {
 	own := &Report{Inventory: k.o.Store.Inventory()}
 	k.attempts.forgetUnknown(own.Inventory)
 	for _, w := range wants {
@@ -137,25 +137,25 @@ func (a attempts) forgetUnknown(own snapshot.Inventory) {
 	maps.DeleteFunc(a, func(seq record.Seq, _ *tries) bool { return !known[seq] })
 }
 
-// rests reports whether the snapshot has come and gone too recently. Once may be chance.
-func (t *tries) rests(now time.Time) bool {
+// isBackingOff reports whether the snapshot has come and gone too recently. Once may be chance.
+func (t *tries) isBackingOff(now time.Time) bool {
 	return t.fetched > 1 && now.Sub(t.at) < backoff.Between(againMin, againMax).After(t.fetched-1)
 }
 
 // fetch fetches one snapshot, from the first source that can send it.
-func (k *Courier) fetch(ctx context.Context, w *want, t *tries) (err error) {
+func (k *Manager) fetch(ctx context.Context, w *want, t *tries) (err error) {
 	if needs := max(t.needs, blockBytes); !k.o.Store.Fits(needs) {
 		return &spaceError{needs}
 	}
-	if t.rests(time.Now()) {
+	if t.isBackingOff(time.Now()) {
 		return errDroppedAgain
 	}
-	x := &fetchAttempt{Courier: k, want: w}
-	defer k.o.Book.Return(x.key())
+	x := &fetchAttempt{Manager: k, want: w}
+	defer k.o.Reservations.Return(x.key())
 	ok := false
-	x.a, ok = k.o.Store.Arrival()
+	x.a, ok = k.o.Store.Incoming()
 	if !ok || x.a.Seq != w.Seq {
-		x.a, err = k.o.Store.Begin(w.Snapshot, w.flawed, func() (record.Seq, bool) { return k.o.Applier.Applying(), k.v.Consistent() })
+		x.a, err = k.o.Store.Begin(w.Snapshot, w.damaged, func() (record.Seq, bool) { return k.o.Applier.Applying(), k.v.Consistent() })
 		if err != nil {
 			return err
 		}
@@ -187,9 +187,9 @@ func settles(err error) bool {
 
 // fetchAttempt is one attempt at a snapshot.
 type fetchAttempt struct {
-	*Courier
+	*Manager
 	want   *want
-	a      snapshot.Arrival
+	a      snapshot.Incoming
 	stored atomic.Int64 // bytes in this attempt
 }
 
@@ -275,7 +275,7 @@ func (x *fetchAttempt) step(ctx context.Context, from record.ServerID, q Query) 
 		return false, fmt.Errorf("server %s: %w", from, snapshot.ErrUnlisted)
 	case p.next <= q.Off && p.next < w.Size:
 		return false, fmt.Errorf("server %s continues at byte %d after byte %d", from, p.next, q.Off)
-	case !w.flawed && slices.ContainsFunc(p.recs, func(r *record.Record) bool { return r.Kind == record.KindTrim }):
+	case !w.damaged && slices.ContainsFunc(p.recs, func(r *record.Record) bool { return r.Kind == record.KindTrim }):
 		return false, fmt.Errorf("server %s: %w", from, snapshot.ErrLost)
 	case q.Off == 0 && !x.takeSpace(p.bytes):
 		return false, &spaceError{x.withMargin(p.bytes)}
@@ -296,10 +296,10 @@ func (x *fetchAttempt) key() string { return reservation.Key("bookmark", fmt.Spr
 
 // takeSpace books the bytes of the snapshot, and reports whether they fit beside those that others have booked.
 func (x *fetchAttempt) takeSpace(bytes int64) bool {
-	grant, err := x.o.Book.Take(x.key(), reservation.Claim{On: reservation.Journal, Request: placement.Request{Bytes: x.stored.Load() + bytes}, Arrived: x.stored.Load})
+	grant, err := x.o.Reservations.Take(x.key(), reservation.SpaceRequest{On: reservation.Journal, Request: placement.Request{Bytes: x.stored.Load() + bytes}, Arrived: x.stored.Load})
 	return err == nil && x.o.Store.Fits(x.withMargin(bytes)+grant.ComingBytes)
 }
 
 // withMargin returns the free space that a snapshot of that size requires. Dropping it frees less than that, so it
 // does not come back until other space is freed.
-func (k *Courier) withMargin(bytes int64) int64 { return bytes + min(bytes, k.o.Reserve()) }
+func (k *Manager) withMargin(bytes int64) int64 { return bytes + min(bytes, k.o.Reserve()) }

@@ -13,10 +13,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: survey.go and leave.go. Does: decides. This file is pure.
+// Comes from: poll.go and leave.go. Does: decides. This file is pure.
 
-// survey holds the reports of the servers that answered, this one included.
-type survey struct {
+// pollResult holds the reports of the servers that answered, this one included.
+type pollResult struct {
 	self    record.ServerID
 	roster  *roster.Roster
 	floor   record.Seq // this server had applied no higher number when it asked
@@ -24,15 +24,15 @@ type survey struct {
 	plain   []record.ServerID // connected, but cannot be asked
 }
 
-func (s *survey) own() *Report { return s.reports[s.self] }
+func (s *pollResult) own() *Report { return s.reports[s.self] }
 
 // formerCopies returns the servers that may have been copies: the evicted ones, and the witnesses.
-func (s *survey) formerCopies() []record.ServerID {
+func (s *pollResult) formerCopies() []record.ServerID {
 	return slices.Concat(s.roster.Evicted, roster.Without(s.roster.MemberIDs(), s.roster.Copies()...))
 }
 
 // current reports whether r reflects every removal that this server has seen.
-func (s *survey) current(r *Report) bool {
+func (s *pollResult) current(r *Report) bool {
 	return r.Epoch == s.own().Epoch && r.Applied >= s.floor && !r.Resyncing
 }
 
@@ -60,7 +60,7 @@ func (r *Report) lists(b snapshot.Snapshot) bool {
 }
 
 // holders returns the servers that have b, the best source first: intact, up to date, and not the master.
-func (s *survey) holders(b snapshot.Snapshot) []record.ServerID {
+func (s *pollResult) holders(b snapshot.Snapshot) []record.ServerID {
 	rank := func(id record.ServerID) (n int) {
 		r := s.reports[id]
 		for _, worse := range []bool{!r.has(b, true), !s.current(r), id == s.roster.Master()} {
@@ -81,7 +81,7 @@ type want struct {
 	snapshot.Snapshot
 	fate
 	sources []record.ServerID
-	flawed  bool // it is damaged on all of them
+	damaged bool // it is damaged on all of them
 }
 
 // fate says why a wanted snapshot has no source. The zero value means that it has one.
@@ -93,7 +93,7 @@ type fate struct {
 }
 
 // wants returns the snapshots that this server should fetch, newest first.
-func (s *survey) wants() (list []want) {
+func (s *pollResult) wants() (list []want) {
 	own := s.own()
 	for _, b := range slices.Concat(own.Have, own.Missing) {
 		if own.has(b, true) {
@@ -106,7 +106,7 @@ func (s *survey) wants() (list []want) {
 			}
 		}
 		if len(w.sources) > 0 {
-			w.flawed = !s.reports[w.sources[0]].has(b, true)
+			w.damaged = !s.reports[w.sources[0]].has(b, true)
 		} else {
 			w.beyond = b.Damaged
 			w.unsure = s.unsure(b)
@@ -121,7 +121,7 @@ func (s *survey) wants() (list []want) {
 
 // unsure returns the copies whose reports leave open whether b is lost: silent ones, those that have yet to take it,
 // and those that may have applied its removal.
-func (s *survey) unsure(b snapshot.Snapshot) []record.ServerID {
+func (s *pollResult) unsure(b snapshot.Snapshot) []record.ServerID {
 	own := s.own()
 	return slices.DeleteFunc(slices.Clone(own.Copies), func(id record.ServerID) bool {
 		r := s.reports[id]
@@ -135,7 +135,7 @@ func (s *survey) unsure(b snapshot.Snapshot) []record.ServerID {
 // spare returns the servers whose resync must wait, because they may have a snapshot that no other copy in sync has, or
 // has intact. That includes a server that is still in sync, since its resync may follow its exclusion at once. holds is
 // set if one that is out of sync is known to have such a snapshot. With onlyHeld, snapshots without a hold do not count.
-func (s *survey) spare(onlyHeld bool) (ev replica.Spare, holds bool) {
+func (s *pollResult) spare(onlyHeld bool) (ev replica.Spare, holds bool) {
 	lacked := slices.DeleteFunc(slices.Concat(s.own().Have, s.own().Missing), func(b snapshot.Snapshot) bool {
 		return s.own().has(b, true) || onlyHeld && !b.Held()
 	})
@@ -157,7 +157,7 @@ func (s *survey) spare(onlyHeld bool) (ev replica.Spare, holds bool) {
 }
 
 // inSyncBeside reports whether a copy in sync other than id has b, and has it intact if it is damaged here.
-func (s *survey) inSyncBeside(id record.ServerID, b snapshot.Snapshot) bool {
+func (s *pollResult) inSyncBeside(id record.ServerID, b snapshot.Snapshot) bool {
 	return slices.ContainsFunc(s.roster.InSync, func(o roster.Server) bool { return o.ID != id && s.reports[o.ID].has(b, b.Damaged) })
 }
 
@@ -165,7 +165,7 @@ func (s *survey) inSyncBeside(id record.ServerID, b snapshot.Snapshot) bool {
 func (r *Report) serves(b snapshot.Snapshot) bool { return r.has(b, false) && b.Seq <= r.Applied }
 
 // moveEnds reports whether a planned move has only the removal of its old member left.
-func (s *survey) moveEnds() bool {
+func (s *pollResult) moveEnds() bool {
 	return s.roster.Move.Planned() && s.roster.HasInSync(s.roster.Move.To)
 }
 
@@ -174,7 +174,7 @@ type moveWait struct{ why, next string }
 
 // moveWait returns the zero value once the new member has every snapshot that another copy has. Those that cannot
 // arrive count only if the old member alone has them.
-func (s *survey) moveWait() moveWait {
+func (s *pollResult) moveWait() moveWait {
 	from, to := s.roster.Move.From, s.roster.Move.To
 	for _, id := range []record.ServerID{to, from} {
 		if r := s.reports[id]; s.roster.HasInSync(id) && (r == nil || !s.current(r)) {
@@ -198,7 +198,7 @@ func (s *survey) moveWait() moveWait {
 
 // lackedBy returns the snapshots of which another copy has a better content than r, oldest first. It omits those
 // that r's server will take by itself.
-func (s *survey) lackedBy(r *Report) []snapshot.Snapshot {
+func (s *pollResult) lackedBy(r *Report) []snapshot.Snapshot {
 	lacked := map[record.Seq]snapshot.Snapshot{}
 	for _, id := range s.own().Copies {
 		if other := s.reports[id]; other != nil {
@@ -213,14 +213,14 @@ func (s *survey) lackedBy(r *Report) []snapshot.Snapshot {
 }
 
 // onlyOn reports whether server id has a better content of b than every other server that answered.
-func (s *survey) onlyOn(id record.ServerID, b snapshot.Snapshot) bool {
+func (s *pollResult) onlyOn(id record.ServerID, b snapshot.Snapshot) bool {
 	intact := s.reports[id].has(b, true)
 	return s.reports[id].has(b, false) && !slices.ContainsFunc(s.holders(b), func(o record.ServerID) bool { return o != id && s.reports[o].has(b, intact) })
 }
 
 // lostWithout returns the snapshots that no remaining copy is known to have if server id leaves. If id is silent,
 // they are those that it may have.
-func (s *survey) lostWithout(id record.ServerID) []snapshot.Snapshot {
+func (s *pollResult) lostWithout(id record.ServerID) []snapshot.Snapshot {
 	r := s.reports[id]
 	if r == nil {
 		return slices.DeleteFunc(slices.Clone(s.own().Missing), func(b snapshot.Snapshot) bool { return b.Lost || len(s.holders(b)) > 0 })
@@ -229,7 +229,7 @@ func (s *survey) lostWithout(id record.ServerID) []snapshot.Snapshot {
 }
 
 // neededHere returns the snapshots of this former copy that a member lists, and none has.
-func (s *survey) neededHere() []snapshot.Snapshot {
+func (s *pollResult) neededHere() []snapshot.Snapshot {
 	return slices.DeleteFunc(slices.Clone(s.own().Have), func(b snapshot.Snapshot) bool {
 		listed := slices.ContainsFunc(s.members(), func(id record.ServerID) bool { return s.reports[id].lists(b) })
 		held := slices.ContainsFunc(s.members(), func(id record.ServerID) bool { return s.reports[id].has(b, !b.Damaged) })
@@ -238,7 +238,7 @@ func (s *survey) neededHere() []snapshot.Snapshot {
 }
 
 // lackedByMembers returns the snapshots that a member lists, and none has.
-func (s *survey) lackedByMembers() (lacked []snapshot.Snapshot) {
+func (s *pollResult) lackedByMembers() (lacked []snapshot.Snapshot) {
 	for _, id := range s.members() {
 		for _, b := range s.reports[id].Missing {
 			if len(s.holders(b)) == 0 && !slices.ContainsFunc(lacked, b.Same) {
@@ -250,7 +250,7 @@ func (s *survey) lackedByMembers() (lacked []snapshot.Snapshot) {
 }
 
 // members returns the other servers that answered and are copies in a roster without this one.
-func (s *survey) members() []record.ServerID {
+func (s *pollResult) members() []record.ServerID {
 	return slices.DeleteFunc(slices.Collect(maps.Keys(s.reports)), func(id record.ServerID) bool {
 		r := s.reports[id]
 		return id == s.self || !slices.Contains(r.Copies, id) || slices.Contains(r.Copies, s.self)

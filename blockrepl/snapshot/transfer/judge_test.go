@@ -18,8 +18,8 @@ var (
 
 // draining returns a's survey at number 10, while c replaces b. Each word describes one of the three: it has monday,
 // lacks it, has it damaged, or is silent. A suffix adds that it cannot fetch.
-func draining(words string) *survey {
-	s := &survey{self: a, floor: 10, reports: map[record.ServerID]*Report{}, roster: &roster.Roster{}}
+func draining(words string) *pollResult {
+	s := &pollResult{self: a, floor: 10, reports: map[record.ServerID]*Report{}, roster: &roster.Roster{}}
 	s.roster.Move = roster.Move{From: b, To: c, Cause: roster.Drain}
 	ids := []record.ServerID{a, b, c}
 	for i, word := range strings.Fields(words) {
@@ -123,7 +123,7 @@ func TestSnapshotThatKeepsBeingDroppedWaitsLongerEachTime(t *testing.T) {
 	at := time.Unix(1000, 0)
 	for fetched, wait := range map[int]time.Duration{1: 0, 2: againMin, 4: 4 * againMin, 100: againMax} {
 		tr := tries{fetched: fetched, at: at}
-		if tr.rests(at.Add(wait)) || wait > 0 && !tr.rests(at.Add(wait-1)) {
+		if tr.isBackingOff(at.Add(wait)) || wait > 0 && !tr.isBackingOff(at.Add(wait-1)) {
 			t.Errorf("after %d arrivals the wait is not %v", fetched, wait)
 		}
 	}

@@ -11,13 +11,13 @@ import (
 )
 
 // Comes from: a resync, which has discarded the list of snapshots. Does: stores the master's list before the first
-// block is copied; later snapshots arrive as records. Goes to: survey.go, which fetches their contents.
+// block is copied; later snapshots arrive as records. Goes to: poll.go, which fetches their contents.
 //
 // So every copy in sync knows which snapshots it lacks. Rebuilds, resyncs and the deletion of former copies rely on
 // that: a copy that lists none as missing lets the others give theirs up.
 
 // LearnList returns once the master's list is durable here, or cannot be had.
-func (k *Courier) LearnList(resync context.Context) {
+func (k *Manager) LearnList(resync context.Context) {
 	ctx, cancel := context.WithTimeout(resync, learnWait)
 	defer cancel()
 	err := k.askMaster(ctx)
@@ -34,7 +34,7 @@ func (k *Courier) LearnList(resync context.Context) {
 }
 
 // askMaster adopts the master's list. It does nothing if the link cannot carry snapshots.
-func (k *Courier) askMaster(ctx context.Context) error {
+func (k *Manager) askMaster(ctx context.Context) error {
 	own, status, err := k.ownReport(ctx)
 	if err != nil {
 		return err
@@ -43,7 +43,7 @@ func (k *Courier) askMaster(ctx context.Context) error {
 	if _, plain := k.v.Link(master); plain {
 		return nil
 	}
-	s := k.newSurvey(own, &status)
+	s := k.newPoll(own, &status)
 	r, err := k.reportOf(ctx, master, s.floor)
 	if err != nil {
 		return fmt.Errorf("ask server %s: %w", master, err)

@@ -15,12 +15,12 @@ import (
 
 // LostWithout names the snapshots that no other copy is known to have, and the held ones among them; either may be "".
 // sure is false if server id does not answer, and so may lack them too.
-func (k *Courier) LostWithout(ctx context.Context, id record.ServerID) (snapshots, held string, sure bool) {
+func (k *Manager) LostWithout(ctx context.Context, id record.ServerID) (snapshots, held string, sure bool) {
 	own, status, err := k.ownReport(ctx)
 	if err != nil {
 		return "", "", false
 	}
-	s := k.newSurvey(own, &status)
+	s := k.newPoll(own, &status)
 	k.ask(ctx, s, own.Copies)
 	lost := s.lostWithout(id)
 	if len(lost) == 0 {
@@ -36,7 +36,7 @@ func (k *Courier) LostWithout(ctx context.Context, id record.ServerID) (snapshot
 
 // MayLeave returns an error while the members of the volume need a snapshot of this former copy. They ask the
 // former copies for whatever they all lack.
-func (k *Courier) MayLeave(ctx context.Context) error {
+func (k *Manager) MayLeave(ctx context.Context) error {
 	if k.o.Store == nil || len(k.o.Store.Inventory().Have) == 0 {
 		return nil
 	}
@@ -44,23 +44,23 @@ func (k *Courier) MayLeave(ctx context.Context) error {
 	if err != nil {
 		return nil // a copy whose disk hangs can send nothing
 	}
-	return k.mayLeave(ctx, k.newSurvey(own, &status), (*survey).neededHere)
+	return k.mayLeave(ctx, k.newPoll(own, &status), (*pollResult).neededHere)
 }
 
 // MayLeaveUnread is MayLeave for a former copy whose disk is away. It may have any snapshot that the members lack, and
 // can send that only if it still runs when the disk returns.
-func (k *Courier) MayLeaveUnread(ctx context.Context) error {
+func (k *Manager) MayLeaveUnread(ctx context.Context) error {
 	status, err := k.v.StatusSoon(ctx)
 	if err != nil {
 		return err
 	}
 	own := &Report{Copies: status.Config.Copies()}
-	s := &survey{self: k.o.Self, roster: &status.Config.Roster, reports: map[record.ServerID]*Report{k.o.Self: own}}
-	return k.mayLeave(ctx, s, (*survey).lackedByMembers)
+	s := &pollResult{self: k.o.Self, roster: &status.Config.Roster, reports: map[record.ServerID]*Report{k.o.Self: own}}
+	return k.mayLeave(ctx, s, (*pollResult).lackedByMembers)
 }
 
 // mayLeave adds the members' reports to s, and returns an error if neededIn finds a snapshot.
-func (k *Courier) mayLeave(ctx context.Context, s *survey, neededIn func(*survey) []snapshot.Snapshot) error {
+func (k *Manager) mayLeave(ctx context.Context, s *pollResult, neededIn func(*pollResult) []snapshot.Snapshot) error {
 	asked := s.own().Copies
 	s.floor = 0 // this copy may be ahead of a forced master
 	k.ask(ctx, s, asked)

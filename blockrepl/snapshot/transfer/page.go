@@ -10,7 +10,7 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// PageRoute leads to Courier.ServePage.
+// PageRoute leads to Manager.ServePage.
 var PageRoute = relay.Route[Query, relay.Bytes]{Path: "/v1/volumes/{name}/bookmark-page"}
 
 // Query asks for the next blocks of a snapshot.

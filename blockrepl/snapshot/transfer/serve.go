@@ -19,7 +19,7 @@ import (
 // state, or that differ from its hashes. Goes to: that server, as a page.
 
 // ServePage answers a query. It waits for one of the server's turns, and yields to clients as a resync does.
-func (k *Courier) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
+func (k *Manager) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
 	if k.o.Store == nil {
 		return nil, fmt.Errorf("%w: %s", snapshot.ErrGone, q.Name)
 	}
@@ -60,7 +60,7 @@ func (k *Courier) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
 }
 
 // reapplied reports whether the image holds the records through one of its snapshots, which a restart leaves open.
-func (k *Courier) reapplied(ctx context.Context, seq record.Seq) bool {
+func (k *Manager) reapplied(ctx context.Context, seq record.Seq) bool {
 	if k.o.Applier.Applied() >= seq {
 		return true
 	}
@@ -71,7 +71,7 @@ func (k *Courier) reapplied(ctx context.Context, seq record.Seq) bool {
 }
 
 // knowsChanges reports whether this server has seen every write through the asker's state.
-func (k *Courier) knowsChanges(ctx context.Context, q *Query, own []snapshot.Snapshot) bool {
+func (k *Manager) knowsChanges(ctx context.Context, q *Query, own []snapshot.Snapshot) bool {
 	if slices.ContainsFunc(own, func(b snapshot.Snapshot) bool { return b.Seq == q.Through && b.Time == q.BaseTime }) {
 		return true
 	}
@@ -86,7 +86,7 @@ func (k *Courier) knowsChanges(ctx context.Context, q *Query, own []snapshot.Sna
 
 // listed reads the blocks that were written. It reads again if a snapshot is taken meanwhile, since the writes after
 // that one must not count as changes before it.
-func (k *Courier) listed(b snapshot.Snapshot, q *Query) (p page, err error) {
+func (k *Manager) listed(b snapshot.Snapshot, q *Query) (p page, err error) {
 	end := func() record.Seq { return k.o.Store.DeltaEnd(max(q.Through, b.Seq+1)) }
 	for range 2 {
 		d, ok := k.open.take(sourceKey{b.Seq, end(), false}).(*snapshot.Delta)
@@ -106,7 +106,7 @@ func (k *Courier) listed(b snapshot.Snapshot, q *Query) (p page, err error) {
 }
 
 // compared reads the blocks that differ from the asker's.
-func (k *Courier) compared(b snapshot.Snapshot, q *Query) (p page, err error) {
+func (k *Manager) compared(b snapshot.Snapshot, q *Query) (p page, err error) {
 	key := sourceKey{b.Seq, 0, true}
 	v, ok := k.open.take(key).(*snapshot.View)
 	if !ok {

@@ -24,20 +24,20 @@ type progress struct {
 	obstacle    error
 }
 
-func (k *Courier) noteProgress(p progress) {
+func (k *Manager) noteProgress(p progress) {
 	k.fetching.Measure(p.done, p.total)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.progress = p
 }
 
-func (k *Courier) progressed() time.Time {
+func (k *Manager) progressed() time.Time {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.progress.at
 }
 
-func (k *Courier) obstacle() string {
+func (k *Manager) obstacle() string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.progress.obstacle == nil {
@@ -46,24 +46,24 @@ func (k *Courier) obstacle() string {
 	return k.progress.obstacle.Error()
 }
 
-func (k *Courier) note(fates map[record.Seq]fate, move moveWait) {
+func (k *Manager) note(fates map[record.Seq]fate, move moveWait) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.fates, k.move = fates, move
 }
 
 // MoveWaits returns why the move that this master leads has not ended, or "". next is set if the operator must act.
-func (k *Courier) MoveWaits() (why, next string) {
+func (k *Manager) MoveWaits() (why, next string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.move.why, k.move.next
 }
 
 // Received returns the bytes of snapshots that this server has fetched since its start.
-func (k *Courier) Received() uint64 { return k.received.Load() }
+func (k *Manager) Received() uint64 { return k.received.Load() }
 
 // describe implements jobs.Kind.Describe. It also lists a fetch that cannot begin.
-func (k *Courier) describe(j *client.Job) {
+func (k *Manager) describe(j *client.Job) {
 	switch st, found := k.Status(); {
 	case st == nil:
 	case st.Fetching != "":
@@ -82,7 +82,7 @@ type Finding struct {
 }
 
 // Status describes the named snapshots that this server lacks. It returns nil if there are none.
-func (k *Courier) Status() (*client.BookmarkStatus, []Finding) {
+func (k *Manager) Status() (*client.BookmarkStatus, []Finding) {
 	if k.o.Store == nil || k.witness.Load() || !k.o.Store.Lacks() {
 		return nil, nil
 	}

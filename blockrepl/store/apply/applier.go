@@ -32,14 +32,14 @@ const (
 
 // Applier writes committed records to the image.
 type Applier struct {
-	v     Volume
-	img   *image.Image // nil if this server has no image, and so nothing to apply
-	seen  *Sampler
-	ring  *Ring
-	log   func() *journal.Log
-	past  *snapshot.Past  // may be nil
-	noted *changes.Record // may be nil
-	check *Checkpointer
+	v             Volume
+	img           *image.Image // nil if this server has no image, and so nothing to apply
+	seen          *Sampler
+	ring          *Ring
+	log           func() *journal.Log
+	snapshotStore *snapshot.Store // may be nil
+	noted         *changes.Record // may be nil
+	check         *Checkpointer
 
 	mu     sync.Mutex
 	wake   sync.Cond // target, closed or busy changed
@@ -80,23 +80,23 @@ type Applier struct {
 
 // Options configures a volume's applier and checkpointer.
 type Options struct {
-	Image   *image.Image        // nil if this server has none
-	Samples *Sampler            // of the image
-	Ring    *Ring               // the newest records; older ones are read from Log
-	Log     func() *journal.Log // returns nil until the log exists
-	Past    *snapshot.Past      // saves old contents for snapshots; may be nil
-	Changes *changes.Record     // notes which blocks change; may be nil
-	Applied record.Seq          // the last number in the image
-	Last    record.Seq          // the journal's end: the image may hold parts of the records up to it
-	Missed  []record.Seq        // records unreadable at startup; later passed to Volume.Applied
-	Clock   func() replica.Time
+	Image         *image.Image        // nil if this server has none
+	Samples       *Sampler            // of the image
+	Ring          *Ring               // the newest records; older ones are read from Log
+	Log           func() *journal.Log // returns nil until the log exists
+	SnapshotStore *snapshot.Store     // saves old contents for snapshots; may be nil
+	Changes       *changes.Record     // notes which blocks change; may be nil
+	Applied       record.Seq          // the last number in the image
+	Last          record.Seq          // the journal's end: the image may hold parts of the records up to it
+	Missed        []record.Seq        // records unreadable at startup; later passed to Volume.Applied
+	Clock         func() replica.Time
 	// TookApply and TookSync receive the duration of each image write and fsync.
 	TookApply, TookSync func(time.Duration)
 }
 
 // New returns a volume's applier and checkpointer. The caller must start both Run methods.
 func New(v Volume, o Options) (*Applier, *Checkpointer) {
-	a := &Applier{v: v, img: o.Image, seen: o.Samples, ring: o.Ring, log: o.Log, past: o.Past, noted: o.Changes, target: o.Applied, missed: o.Missed}
+	a := &Applier{v: v, img: o.Image, seen: o.Samples, ring: o.Ring, log: o.Log, snapshotStore: o.SnapshotStore, noted: o.Changes, target: o.Applied, missed: o.Missed}
 	a.calls.now, a.calls.took = o.Clock, o.TookApply
 	a.wake.L = &a.mu
 	a.prefetch = prefetcher{a: a, next: o.Applied + 1, quit: make(chan struct{})}

@@ -31,11 +31,11 @@ func (a *Applier) limitErasing(recs []*record.Record) []*record.Record {
 	if !a.erasure.again {
 		var erasing []image.Change
 		for _, rec := range recs {
-			if a.past != nil && erases(rec) {
+			if a.snapshotStore != nil && erases(rec) {
 				erasing = append(erasing, image.Change{Kind: rec.Kind, Off: rec.Offset, Len: rec.Length})
 			}
 		}
-		a.erasure = erasure{tight: len(erasing) > 0 && a.past.Tight(erasing)}
+		a.erasure = erasure{tight: len(erasing) > 0 && a.snapshotStore.Tight(erasing)}
 	}
 	if !a.erasure.tight {
 		return recs
@@ -89,8 +89,8 @@ func (a *Applier) eraseInParts(seq record.Seq, x record.Extent) *failure {
 		part := record.Extent{Lo: x.Lo + e.done, Hi: x.Lo + e.done + e.torn}
 		if e.torn == 0 {
 			var err error
-			if part, err = a.past.Part(record.Extent{Lo: part.Lo, Hi: x.Hi}); err != nil {
-				return pastFailed(err)
+			if part, err = a.snapshotStore.Part(record.Extent{Lo: part.Lo, Hi: x.Hi}); err != nil {
+				return snapshotStoreFailed(err)
 			}
 		}
 		a.changes = append(a.changes[:0], image.Change{Kind: record.KindTrim, Off: part.Lo, Len: part.Len()})

@@ -49,7 +49,7 @@ func newTightDisk(t *testing.T, recs ...*record.Record) *tightDisk {
 	d.must(err)
 	t.Cleanup(func() { d.must(j.Close()) })
 	need, _ := img.SpaceNeed()
-	a.past = snapshot.New(snapshot.Options{
+	a.snapshotStore = snapshot.New(snapshot.Options{
 		Image: img, FileSystem: need.FileSystem, Self: record.MustServerID("a"), Logger: slog.New(slog.DiscardHandler),
 		Log:     func() (*journal.Log, error) { return j.Log(record.VolumeID{2}) },
 		Records: func() *journal.Log { return nil },
@@ -61,8 +61,8 @@ func newTightDisk(t *testing.T, recs ...*record.Record) *tightDisk {
 			return time.Now()
 		},
 	})
-	t.Cleanup(a.past.Close)
-	d.must(a.past.Take(snapshot.Snapshot{Name: "before", Seq: 1}))
+	t.Cleanup(a.snapshotStore.Close)
+	d.must(a.snapshotStore.Take(snapshot.Snapshot{Name: "before", Seq: 1}))
 	return d
 }
 
@@ -83,7 +83,7 @@ func (d *tightDisk) journalFree() (int64, error) {
 // free returns how many more bytes snapshots may take.
 func (d *tightDisk) free() int64 {
 	size := d.img.Size()
-	return erasedBytes*4/3 - (size - image.SpaceNeedOf(d.img.Path(), size).Left) - d.past.Bytes()
+	return erasedBytes*4/3 - (size - image.SpaceNeedOf(d.img.Path(), size).Left) - d.snapshotStore.Bytes()
 }
 
 // finish applies the records from 2 through last, and checks the image and the snapshot.
@@ -99,7 +99,7 @@ func (d *tightDisk) finish(last record.Seq) {
 	if d.must(d.img.ReadAt(got, 0)); !bytes.Equal(got[:512], d.data[:512]) || !record.IsZero(got[512:]) {
 		d.t.Error("the image must be erased from byte 512 on")
 	}
-	v, err := d.past.LookAt(d.past.Snapshots()[0], 1)
+	v, err := d.snapshotStore.LookAt(d.snapshotStore.Snapshots()[0], 1)
 	d.must(err)
 	defer v.Close()
 	if d.must(v.ReadAt(got, 0)); !bytes.Equal(got, d.data) {

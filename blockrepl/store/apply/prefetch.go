@@ -54,7 +54,7 @@ func (a *Applier) Arrived(recs []*record.Record) {
 	defer p.mu.Unlock()
 	for _, rec := range recs {
 		p.arrived = rec.Seq
-		if len(blocksReadBy(scratch[:0], rec, a.past)) > 0 {
+		if len(blocksReadBy(scratch[:0], rec, a.snapshotStore)) > 0 {
 			p.wanted = rec.Seq
 		}
 	}
@@ -85,7 +85,7 @@ func (p *prefetcher) takeArrived() (needed []record.Extent) {
 		from := p.a.Applied() + 1
 		last := p.a.ring.within(from, min(p.wanted, from+aheadRecords-1), aheadBytes, recordBytesMax)
 		for _, rec := range p.a.ring.Get(nil, max(from, p.next), last, aheadRecords, math.MaxInt64) {
-			needed = blocksReadBy(needed, rec, p.a.past)
+			needed = blocksReadBy(needed, rec, p.a.snapshotStore)
 			p.next = rec.Seq + 1
 		}
 	}
@@ -104,7 +104,7 @@ func (p *prefetcher) batch(recs []*record.Record) {
 	p.mu.Unlock()
 	var needed []record.Extent
 	for _, rec := range recs[requested:] {
-		needed = blocksReadBy(needed, rec, p.a.past)
+		needed = blocksReadBy(needed, rec, p.a.snapshotStore)
 	}
 	p.request(needed)
 }
@@ -126,7 +126,7 @@ func (p *prefetcher) request(needed []record.Extent) {
 }
 
 // blocksReadBy appends to dst the blocks that applying rec will read. snapshots may be nil.
-func blocksReadBy(dst []record.Extent, rec *record.Record, snapshots *snapshot.Past) []record.Extent {
+func blocksReadBy(dst []record.Extent, rec *record.Record, snapshots *snapshot.Store) []record.Extent {
 	if !rec.Kind.ChangesImage() {
 		return dst
 	}

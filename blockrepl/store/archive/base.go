@@ -35,8 +35,8 @@ type Base struct {
 	Size     int64  `json:"size_bytes"` // the volume's size at the start of the copy
 	// Epoch is that of record At. Servers before 0.2.0 did not write it.
 	Epoch record.Epoch `json:"epoch,omitzero"`
-	// Whole is set if the state at At is known to lie in no fill. Servers before 0.5.0 did not check that.
-	Whole bool `json:"whole,omitempty"`
+	// Consistent is set if the state at At is known to lie in no fill. Servers before 0.5.0 did not check that.
+	Consistent bool `json:"whole,omitempty"`
 	// Layers lists the content of a base of version 2, oldest first.
 	Layers []layer `json:"layers,omitempty"`
 	// DataLeast is a lower bound of the volume's data, in bytes. It only saves the next base a walk over the volume.

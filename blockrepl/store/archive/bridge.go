@@ -12,28 +12,28 @@ import (
 // head.
 
 // bridge tries once to close each gap in h.
-func (u *Uploader) bridge(ctx context.Context, h *Head) error {
-	for i := 1; i < len(h.Lines); i++ {
-		before, at := h.Lines[i-1].To, h.Lines[i].From.Pos
+func (u *Uploader) bridge(ctx context.Context, h *Manifest) error {
+	for i := 1; i < len(h.Timelines); i++ {
+		before, at := h.Timelines[i-1].To, h.Timelines[i].From.Pos
 		if u.bridged[at] {
 			continue
 		}
-		parts, err := u.Archive.parts(ctx, before.Seq)
+		segments, err := u.Archive.segments(ctx, before.Seq)
 		if err != nil {
 			return err
 		}
-		if err := u.Archive.endAt(ctx, parts, before.Pos, at); err != nil {
+		if err := u.Archive.endAt(ctx, segments, before.Pos, at); err != nil {
 			return err
 		}
 		if u.bridged == nil {
 			u.bridged = map[record.Pos]bool{}
 		}
 		u.bridged[at] = true
-		lines := len(h.Lines)
+		timelines := len(h.Timelines)
 		if err := u.extend(ctx, h, i-1); err != nil {
 			return err
 		}
-		if len(h.Lines) != lines || h.Lines[i-1].To.Seq >= at.Seq {
+		if len(h.Timelines) != timelines || h.Timelines[i-1].To.Seq >= at.Seq {
 			continue
 		}
 		if err := u.backfill(ctx, h, i); err != nil {
@@ -44,34 +44,34 @@ func (u *Uploader) bridge(ctx context.Context, h *Head) error {
 }
 
 // backfill uploads the records between lines i-1 and i if any server still has them.
-func (u *Uploader) backfill(ctx context.Context, h *Head, i int) error {
-	end, at := h.Lines[i-1].To, h.Lines[i].From.Pos
+func (u *Uploader) backfill(ctx context.Context, h *Manifest, i int) error {
+	end, at := h.Timelines[i-1].To, h.Timelines[i].From.Pos
 	for end.Seq < at.Seq {
-		recs, err := u.Journal.Records(end.Seq+1, at.Seq, PartBytes)
+		recs, err := u.Journal.Records(end.Seq+1, at.Seq, SegmentBytes)
 		if err != nil {
-			recs, err = u.Journal.Borrow(ctx, end.Seq+1, at.Seq, PartBytes)
+			recs, err = u.Journal.Borrow(ctx, end.Seq+1, at.Seq, SegmentBytes)
 		}
 		if err != nil || recs[0].Seq != end.Seq+1 || recs[0].Prev != end.Sum {
 			return nil // the gap is real
 		}
-		part, err := u.Archive.PutRecords(ctx, end.Pos, recs)
+		segment, err := u.Archive.PutRecords(ctx, end.Pos, recs)
 		if err != nil {
 			return err
 		}
-		end = TimedPos{part.To, part.Time}
+		end = TimedPos{segment.To, segment.Time}
 	}
 	if end.Pos == at {
-		h.Lines[i-1].To = h.Lines[i].To
-		h.Lines = slices.Delete(h.Lines, i, i+1)
+		h.Timelines[i-1].To = h.Timelines[i].To
+		h.Timelines = slices.Delete(h.Timelines, i, i+1)
 	}
 	return nil
 }
 
 // endAt stores a part that ends at the position at, cut from a stored part that spans it. It does nothing if
 // no chain connects from with at.
-func (a *Archive) endAt(ctx context.Context, parts []Part, from, at record.Pos) error {
-	chains := index(parts)
-	for _, p := range parts {
+func (a *Archive) endAt(ctx context.Context, segments []LogSegment, from, at record.Pos) error {
+	chains := index(segments)
+	for _, p := range segments {
 		if p.From.Seq >= at.Seq || p.To.Seq <= at.Seq {
 			continue
 		}

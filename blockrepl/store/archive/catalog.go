@@ -20,13 +20,13 @@ type Entry struct {
 	// Description is made from the head unless Described is set. It then has only the cluster, name and size.
 	Description
 	Described bool
-	Head      *Head     // nil if no record was ever archived
+	Manifest  *Manifest // nil if no record was ever archived
 	Seen      time.Time // the last sign of life; ReadCatalog sets it only for a volume that another may have replaced
 	Unlisted  bool      // the store's listings lag, and show none of its objects; only ReadCatalog sets it
 	// Damage is the reason why a stored description or head could not be read. The other may still serve.
 	Damage error
 
-	digest uint64 // as in a Notice
+	digest uint64 // as in a HeartbeatEntry
 }
 
 // Entry reads the volume's head and description. It returns ErrMissing if it has neither, and ErrVersion if a later
@@ -47,16 +47,16 @@ func isWithheld(err error) bool { return errors.Is(err, ErrVersion) || errors.Is
 
 // readableEntry is like Entry, but puts ErrVersion or ErrCold into Damage if one of the two objects can be read.
 func (a *Archive) readableEntry(ctx context.Context) (*Entry, error) {
-	h, _, noHead := a.headOrRebuilt(ctx)
-	if noHead != nil && !isUnreadable(noHead) {
-		return nil, noHead
+	h, _, noManifest := a.manifestOrRebuilt(ctx)
+	if noManifest != nil && !isUnreadable(noManifest) {
+		return nil, noManifest
 	}
 	d, noDescription := a.Description(ctx)
 	if noDescription != nil && !isUnreadable(noDescription) {
 		return nil, noDescription
 	}
-	e := &Entry{Head: h, Described: d != nil, digest: h.digest()}
-	for _, err := range []error{noHead, noDescription} {
+	e := &Entry{Manifest: h, Described: d != nil, digest: h.digest()}
+	for _, err := range []error{noManifest, noDescription} {
 		if isWithheld(err) {
 			e.Damage = err
 		} else if !errors.Is(err, ErrMissing) {
@@ -74,7 +74,7 @@ func (a *Archive) readableEntry(ctx context.Context) (*Entry, error) {
 	}
 	if h != nil { // the head changes first, and alone under release 0.3.0
 		e.Size, e.Unwritten = max(e.Size, h.Size), false
-		if h.Written.After(e.Written) && len(h.Lines) > 0 && e.Removed.IsZero() {
+		if h.Written.After(e.Written) && len(h.Timelines) > 0 && e.Removed.IsZero() {
 			e.Name, e.Written = h.Name, h.Written
 		}
 	}

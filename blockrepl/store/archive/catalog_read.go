@@ -38,20 +38,20 @@ func DescriptionStamps(ctx context.Context, s Store) (map[string]Stamp, error) {
 
 // listing holds the volumes that the store lists.
 type listing struct {
-	names               map[string]bool
-	heads, descriptions map[string]Stamp
+	names                   map[string]bool
+	manifests, descriptions map[string]Stamp
 }
 
 func listVolumes(ctx context.Context, s Store) (l listing, err error) {
 	dirs, err := s.Dirs(ctx, volumesDir)
 	if err == nil {
-		l.heads, err = listStamps(ctx, s, headsDir)
+		l.manifests, err = listStamps(ctx, s, manifestsDir)
 	}
 	if err == nil {
 		l.descriptions, err = DescriptionStamps(ctx, s)
 	}
 	l.names = map[string]bool{}
-	for _, name := range slices.AppendSeq(dirs, maps.Keys(l.heads)) {
+	for _, name := range slices.AppendSeq(dirs, maps.Keys(l.manifests)) {
 		l.names[name] = true
 	}
 	for name := range l.descriptions {
@@ -79,8 +79,8 @@ const (
 	EntryKept = 6 * time.Hour
 	// stampSlack is the time within which two versions of an object may get the same stamp, given the clocks' error.
 	stampSlack = time.Minute
-	// pulseKept is how long a pulse that was older than this is not read again.
-	pulseKept = time.Hour
+	// volumeHeartbeatKept is how long a pulse that was older than this is not read again.
+	volumeHeartbeatKept = time.Hour
 )
 
 // CatalogReader reads the catalog of one store with one key repeatedly. It reads an entry again only if the listings or
@@ -89,12 +89,12 @@ type CatalogReader struct {
 	beats     *Heartbeats
 	unvouched time.Duration
 
-	mu         sync.Mutex // guards the fields below
-	entries    map[string]keptEntry
-	pulses     map[record.VolumeID]keptPulse
-	successors []*Description
-	noted      uint64    // the SuccessorsDigest of successors
-	notesRead  time.Time // when they were read
+	mu               sync.Mutex // guards the fields below
+	entries          map[string]keptEntry
+	volumeHeartbeats map[record.VolumeID]keptVolumeHeartbeat
+	successors       []*Description
+	noted            uint64    // the SuccessorsDigest of successors
+	notesRead        time.Time // when they were read
 }
 
 // keptEntry is the result of reading a volume, and what the listings and the heartbeats said just before.
@@ -108,12 +108,12 @@ type keptEntry struct {
 	final  bool // a later version would have another stamp
 }
 
-type keptPulse struct{ time, read time.Time }
+type keptVolumeHeartbeat struct{ time, read time.Time }
 
 // NewCatalogReader returns a reader that has read nothing yet. If the caller polls beats, the reader notices changes
 // even while the listings lag. unvouched is how long it keeps the entry of a volume for which no heartbeat vouches.
 func NewCatalogReader(beats *Heartbeats, unvouched time.Duration) *CatalogReader {
-	return &CatalogReader{beats: beats, unvouched: unvouched, entries: map[string]keptEntry{}, pulses: map[record.VolumeID]keptPulse{}}
+	return &CatalogReader{beats: beats, unvouched: unvouched, entries: map[string]keptEntry{}, volumeHeartbeats: map[record.VolumeID]keptVolumeHeartbeat{}}
 }
 
 // Forget makes the next Read read everything.
@@ -121,7 +121,7 @@ func (r *CatalogReader) Forget() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	clear(r.entries)
-	clear(r.pulses)
+	clear(r.volumeHeartbeats)
 	r.notesRead = time.Time{}
 }
 
@@ -140,7 +140,7 @@ func (r *CatalogReader) Read(ctx context.Context, s Store, k Key) (*Catalog, err
 	}
 	c := &Catalog{store: s.String(), Unreadable: map[record.VolumeID]error{}}
 	err = prefetch(ctx, slices.Sorted(maps.Keys(l.names)), func(ctx context.Context, name string) (keptEntry, error) {
-		return r.entry(ctx, &Archive{Store: s, Key: k}, name, [2]Stamp{l.heads[name], l.descriptions[name]}), nil
+		return r.entry(ctx, &Archive{Store: s, Key: k}, name, [2]Stamp{l.manifests[name], l.descriptions[name]}), nil
 	}, func(name string, e keptEntry) error {
 		if e.err == nil {
 			e.entry = new(*e.entry) // each catalog has its own Unlisted and Seen
@@ -169,7 +169,7 @@ func (r *CatalogReader) Read(ctx context.Context, s Store, k Key) (*Catalog, err
 // entry returns the entry of the volume with that name. It sets a.Volume.
 func (r *CatalogReader) entry(ctx context.Context, a *Archive, name string, stamps [2]Stamp) keptEntry {
 	if a.Volume.UnmarshalText([]byte(name)) != nil {
-		return keptEntry{err: fmt.Errorf("%s: %w: the name is no volume's", join(headsDir, name), ErrCorrupt)}
+		return keptEntry{err: fmt.Errorf("%s: %w: the name is no volume's", join(manifestsDir, name), ErrCorrupt)}
 	}
 	next := keptEntry{id: a.Volume, read: time.Now(), stamps: stamps, news: r.beats.Of(a.Volume)}
 	r.mu.Lock()
@@ -205,7 +205,7 @@ func (r *CatalogReader) keepOnly(names map[string]bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	maps.DeleteFunc(r.entries, func(name string, _ keptEntry) bool { return !names[name] })
-	maps.DeleteFunc(r.pulses, func(id record.VolumeID, _ keptPulse) bool { return !names[id.String()] })
+	maps.DeleteFunc(r.volumeHeartbeats, func(id record.VolumeID, _ keptVolumeHeartbeat) bool { return !names[id.String()] })
 }
 
 // readSuccessors ignores the notes that cannot be read. The descriptions say the same, and Damage has their errors.
@@ -237,15 +237,15 @@ func (r *CatalogReader) seen(ctx context.Context, a *Archive) (_ time.Time, err 
 		return time.Time{}, err
 	}
 	r.mu.Lock()
-	p := r.pulses[a.Volume]
+	p := r.volumeHeartbeats[a.Volume]
 	r.mu.Unlock()
-	if time.Since(p.read) >= pulseKept || p.read.Sub(p.time) < pulseKept {
+	if time.Since(p.read) >= volumeHeartbeatKept || p.read.Sub(p.time) < volumeHeartbeatKept {
 		p.read = time.Now()
 		if p.time, err = a.pulsed(ctx); err != nil {
 			return time.Time{}, err
 		}
 		r.mu.Lock()
-		r.pulses[a.Volume] = p
+		r.volumeHeartbeats[a.Volume] = p
 		r.mu.Unlock()
 	}
 	return later(p.time, r.beats.Of(a.Volume).Seen), nil

@@ -41,7 +41,7 @@ type CopyOptions struct {
 	present    *stored  // objects that need no upload
 	partial    *partial // an interrupted base to resume
 	// save records that the objects of a stretch are stored.
-	save func(ctx context.Context, s *stretch) error
+	save func(ctx context.Context, s *finishedRange) error
 }
 
 // chunker stores one base.
@@ -60,8 +60,8 @@ type chunker struct {
 	batch      []packRun // the next pack, still unread
 	batchBytes int64
 
-	unsaved stretch   // the packs since the last save
-	savedAt time.Time // time of the last save
+	unsaved finishedRange // the packs since the last save
+	savedAt time.Time     // time of the last save
 }
 
 // CopyChunks uploads the content of src. The base becomes visible only with PutBase.
@@ -337,7 +337,7 @@ func (k *chunker) add(ctx context.Context, p *pack, data int64) error {
 
 // save periodically waits for the uploads in flight and records the progress.
 func (k *chunker) save(ctx context.Context) error {
-	if k.o.save == nil || time.Since(k.savedAt) < stretchEvery {
+	if k.o.save == nil || time.Since(k.savedAt) < finishedRangeEvery {
 		return nil
 	}
 	if err := k.flush(ctx); err != nil {
@@ -354,7 +354,7 @@ func (k *chunker) save(ctx context.Context) error {
 	if err := k.o.save(ctx, &s); err != nil {
 		return err
 	}
-	k.unsaved = stretch{first: s.end}
+	k.unsaved = finishedRange{first: s.end}
 	k.savedAt = time.Now()
 	return nil
 }
@@ -365,7 +365,7 @@ func (k *chunker) resume(ctx context.Context) error {
 	if k.o.partial == nil {
 		return nil
 	}
-	for _, s := range k.o.partial.stretches {
+	for _, s := range k.o.partial.finishedRanges {
 		if s.first != k.unsaved.first || s.Version1 != k.plan.version1 || !slices.EqualFunc(s.Below, k.plan.below, sameContent) {
 			continue
 		}
@@ -383,7 +383,7 @@ func (k *chunker) resume(ctx context.Context) error {
 		}
 		k.data += s.Data
 		k.done = s.end * blockBytes
-		k.unsaved = stretch{first: s.end}
+		k.unsaved = finishedRange{first: s.end}
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func backedUp(t *testing.T) (*world, *memoryStore, BaseName) {
 }
 
 func TestColdObjectsAreFoundAndReplaced(t *testing.T) {
-	for _, dir := range []string{chunksDir, partsDir, basesDir} {
+	for _, dir := range []string{chunksDir, segmentsDir, basesDir} {
 		t.Run(dir, func(t *testing.T) {
 			w, m, base := backedUp(t)
 			u, ctx := w.up[0], t.Context()
@@ -49,7 +49,7 @@ func TestColdObjectsAreFoundAndReplaced(t *testing.T) {
 					t.Errorf("verify, with data %v: got %+v, %v", data, c, err)
 				}
 			}
-			if err := a.Audit(ctx, base, u.head.End()); !IsDamage(err) || !strings.Contains(err.Error(), "Glacier") {
+			if err := a.Audit(ctx, base, u.manifest.End()); !IsDamage(err) || !strings.Contains(err.Error(), "Glacier") {
 				t.Errorf("audit: got %v", err)
 			}
 			if covers, err := u.Covers(ctx, []Snapshot{{Number: w.commit}}); err != nil || covers[0] != Uncovered {
@@ -108,11 +108,11 @@ func TestColdDescriptionHidesNoOtherVolume(t *testing.T) {
 func TestColdProgressDoesNotBlockTheNextBase(t *testing.T) {
 	w, m, old := backedUp(t)
 	a, ctx := w.up[0].Archive, t.Context()
-	progress := &stretch{Size: w.size, Upto: w.up[0].head.End(), from: w.last(), end: 1}
-	if err := a.putStretch(ctx, progress); err != nil {
+	progress := &finishedRange{Size: w.size, Upto: w.up[0].manifest.End(), from: w.last(), end: 1}
+	if err := a.putFinishedRange(ctx, progress); err != nil {
 		t.Fatal(err)
 	}
-	m.cold = map[string]bool{join(a.dir(stretchesDir), progress.name()): true}
+	m.cold = map[string]bool{join(a.dir(finishedRangesDir), progress.name()): true}
 	w.base()
 	w.base()
 	if bases, err := a.Bases(ctx); err != nil || len(bases) == 0 || bases[len(bases)-1] == old {

@@ -36,7 +36,7 @@ func (u *Uploader) BeginCopy(ctx context.Context, notify func(error)) (*Copy, er
 	}
 	a := *u.Archive
 	a.Store = WithRetries(a.Store, workPatience, notify)
-	c := &Copy{u: u, a: &a, lock: lock, from: u.head.End().Pos, breaks: u.breaks}
+	c := &Copy{u: u, a: &a, lock: lock, from: u.manifest.End().Pos, breaks: u.breaks}
 	if err := c.prepare(ctx); err != nil {
 		return nil, errors.Join(err, lock.Release(ctx))
 	}
@@ -55,7 +55,7 @@ func (c *Copy) prepare(ctx context.Context) error {
 	if c.present, err = u.Archive.stored(ctx); err != nil {
 		return err
 	}
-	if c.partial, err = u.Archive.unfinished(ctx, newest.From.Seq, u.About().Size, u.isOnLine); err != nil {
+	if c.partial, err = u.Archive.unfinished(ctx, newest.From.Seq, u.About().Size, u.isOnTimeline); err != nil {
 		return err
 	}
 	if c.partial != nil {
@@ -64,24 +64,24 @@ func (c *Copy) prepare(ctx context.Context) error {
 	return nil
 }
 
-// isOnLine reports whether a position lies on the newest line and in the journal's history.
-func (u *Uploader) isOnLine(at record.Pos) (bool, error) {
-	if at.Seq < u.head.Lines[len(u.head.Lines)-1].From.Seq {
+// isOnTimeline reports whether a position lies on the newest line and in the journal's history.
+func (u *Uploader) isOnTimeline(at record.Pos) (bool, error) {
+	if at.Seq < u.manifest.Timelines[len(u.manifest.Timelines)-1].From.Seq {
 		return false, nil
 	}
 	if present, err := u.Journal.TimedPos(at.Seq); err == nil {
 		return present.Pos == at, nil
 	}
-	if at.Seq >= u.head.End().Seq {
-		return at == u.head.End().Pos, nil
+	if at.Seq >= u.manifest.End().Seq {
+		return at == u.manifest.End().Pos, nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), silentMax)
 	defer cancel()
-	parts, err := u.Archive.parts(ctx, at.Seq)
+	segments, err := u.Archive.segments(ctx, at.Seq)
 	if err != nil {
 		return false, err
 	}
-	return u.Archive.connects(ctx, index(parts), at, u.head.End().Pos)
+	return u.Archive.connects(ctx, index(segments), at, u.manifest.End().Pos)
 }
 
 // From returns the number that the image must have applied before Run reads it.
@@ -97,7 +97,7 @@ func (c *Copy) Run(ctx context.Context, src Source, o CopyOptions, upto func() (
 	o.findParent = c.findParent
 	o.present = c.present
 	o.partial = c.partial
-	o.save = func(ctx context.Context, s *stretch) error {
+	o.save = func(ctx context.Context, s *finishedRange) error {
 		seq, err := upto()
 		if err != nil {
 			return err
@@ -106,7 +106,7 @@ func (c *Copy) Run(ctx context.Context, src Source, o CopyOptions, upto func() (
 			return err
 		}
 		s.from = c.from
-		return c.a.putStretch(ctx, s)
+		return c.a.putFinishedRange(ctx, s)
 	}
 	departure := c.departure(ctx)
 	base, err := c.a.copyLocked(ctx, c.lock, src, o)
@@ -158,28 +158,28 @@ var errBroken = errors.New("the archive got a gap in its records while the base 
 // If b is not nil, the base is stored and err concerns only the cleanup.
 func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err error) {
 	u := c.u
-	line := u.head.Lines[len(u.head.Lines)-1]
-	if c.breaks != u.breaks || line.From.Seq > c.from.Seq {
-		return nil, 0, errors.Join(errBroken, c.a.dropStretches(ctx), c.Cancel(ctx))
+	timeline := u.manifest.Timelines[len(u.manifest.Timelines)-1]
+	if c.breaks != u.breaks || timeline.From.Seq > c.from.Seq {
+		return nil, 0, errors.Join(errBroken, c.a.dropFinishedRanges(ctx), c.Cancel(ctx))
 	}
 	if err := c.lock.Renew(ctx); err != nil {
 		return nil, 0, errors.Join(err, c.Cancel(ctx))
 	}
 	// The server knows the fills up to the number that it has committed, and another sender may be ahead of that.
-	if line.To.Seq < c.upto || line.To.Seq > u.Journal.Committed() || hides(u.About().Fills, line.To.Seq) {
+	if timeline.To.Seq < c.upto || timeline.To.Seq > u.Journal.Committed() || hides(u.About().Fills, timeline.To.Seq) {
 		return nil, 0, ErrEarly
 	}
-	c.base.Whole = true
-	c.base.BaseName = BaseName{At: line.To.Pos, From: c.from, Time: line.To.Time}
-	c.base.Name = u.head.Name
-	c.base.Epoch = u.head.EpochAt(line.To.Seq)
+	c.base.Consistent = true
+	c.base.BaseName = BaseName{At: timeline.To.Pos, From: c.from, Time: timeline.To.Time}
+	c.base.Name = u.manifest.Name
+	c.base.Epoch = u.manifest.EpochAt(timeline.To.Seq)
 	if err := u.Archive.PutBase(ctx, c.base); err != nil {
 		return nil, 0, errors.Join(err, c.Cancel(ctx))
 	}
-	err = u.Archive.dropStretches(ctx)
+	err = u.Archive.dropFinishedRanges(ctx)
 	if err == nil { // a stale head could end before the pruned parts, which would look like lost records
 		u.stored = nil
-		err = u.write(ctx, u.head)
+		err = u.write(ctx, u.manifest)
 	}
 	if err == nil {
 		keep.made = &c.base.BaseName
@@ -188,8 +188,8 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 	if deleted > 0 && err == nil {
 		bases, listed := u.Archive.Bases(ctx)
 		if err = listed; err == nil {
-			u.head.Forget(bases)
-			if err = u.write(ctx, u.head); errors.Is(err, ErrExists) { // another server replaced it; the next pruning drops the lines
+			u.manifest.Forget(bases)
+			if err = u.write(ctx, u.manifest); errors.Is(err, ErrExists) { // another server replaced it; the next pruning drops the lines
 				err = nil
 			}
 		}

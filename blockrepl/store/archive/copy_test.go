@@ -156,7 +156,7 @@ func baseContinues(t *testing.T, grows bool) {
 		t.Fatal(err)
 	}
 	w.newest()
-	if list, err := w.up[0].Archive.stretches(t.Context()); err != nil || len(list) != 0 {
+	if list, err := w.up[0].Archive.finishedRanges(t.Context()); err != nil || len(list) != 0 {
 		t.Errorf("%d stretches are left, %v", len(list), err)
 	}
 }

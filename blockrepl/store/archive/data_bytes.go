@@ -14,9 +14,9 @@ import (
 // a few of them are read as a sample. A sample that cannot be read is left out, because the restore reports that error.
 
 const (
-	// sampledChunks and sampledParts are the sizes of a sample, in objects.
-	sampledChunks = 16
-	sampledParts  = 4
+	// sampledChunks and sampledSegments are the sizes of a sample, in objects.
+	sampledChunks   = 16
+	sampledSegments = 4
 	// sampledPayload bounds the bytes that are decompressed for one part.
 	sampledPayload = 64 << 20
 	// unsampledMax is the size of the largest volume that is not worth the requests of a sample, in bytes.
@@ -28,13 +28,13 @@ const (
 func (p *Plan) DataBytes(ctx context.Context) (int64, error) {
 	bytes, err := p.BaseBytes(ctx)
 	bytes = max(1, bytes)
-	if err != nil || len(p.parts) == 0 {
+	if err != nil || len(p.segments) == 0 {
 		return bytes, err
 	}
-	sizes := make(map[Part]int64, len(p.parts))
-	err = p.a.Store.List(ctx, p.a.dir(partsDir), hex16(uint64(p.Base.From.Seq)), func(o Object) error {
-		if part, ok := parsePart(o.Name); ok {
-			sizes[part] = o.Bytes
+	sizes := make(map[LogSegment]int64, len(p.segments))
+	err = p.a.Store.List(ctx, p.a.dir(segmentsDir), hex16(uint64(p.Base.From.Seq)), func(o Object) error {
+		if segment, ok := parseSegment(o.Name); ok {
+			sizes[segment] = o.Bytes
 		}
 		return nil
 	})
@@ -42,14 +42,14 @@ func (p *Plan) DataBytes(ctx context.Context) (int64, error) {
 		return 0, err
 	}
 	stored := int64(0)
-	for _, part := range p.parts {
-		stored += sizes[part]
+	for _, segment := range p.segments {
+		stored += sizes[segment]
 	}
 	var sampleStored, sampleData float64
-	for _, part := range sampleOf(p, p.parts, sampledParts) {
-		if recs, err := p.a.records(ctx, part); err == nil {
-			sampleStored += float64(sizes[part])
-			sampleData += float64(sizes[part]) * expansion(recs)
+	for _, segment := range sampleOf(p, p.segments, sampledSegments) {
+		if recs, err := p.a.records(ctx, segment); err == nil {
+			sampleStored += float64(sizes[segment])
+			sampleData += float64(sizes[segment]) * expansion(recs)
 		}
 	}
 	if sampleData > sampleStored {
@@ -150,7 +150,7 @@ func (p *Plan) dataOfChunks(ctx context.Context, sums []Sum, covered int64) int6
 
 // isSampled reports whether the volume is large enough for samples.
 func (p *Plan) isSampled() bool {
-	return p.Base.Size > unsampledMax || p.Head != nil && p.Head.Size > unsampledMax
+	return p.Base.Size > unsampledMax || p.Manifest != nil && p.Manifest.Size > unsampledMax
 }
 
 // sampleOf returns up to n objects of a plan, evenly spread over a list.

@@ -23,7 +23,7 @@ func TestThinChunksCountByTheirSizeAsALayerToo(t *testing.T) {
 	w, _ := filledWorld(t, 11, 64*blockBytes, true)
 	w.scatter(1, 64*blockBytes)
 	b := w.nextBase(Keep{})
-	bytes, err := w.up[0].Archive.planWhole(b, TimedPos{}).BaseBytes(t.Context())
+	bytes, err := w.up[0].Archive.planBaseOnly(b, TimedPos{}).BaseBytes(t.Context())
 	if err != nil || len(b.Layers) != 2 || bytes < 64*blockBytes || bytes > 2*64*blockBytes {
 		t.Errorf("64 blocks in %d layers count as %d bytes, %v", len(b.Layers), bytes, err)
 	}
@@ -39,7 +39,7 @@ func TestCompressedChunksCountByTheirData(t *testing.T) {
 		w.scatter(1, data)
 		b := *w.nextBase(Keep{})
 		b.Size = 2 * unsampledMax
-		got, err := w.up[0].Archive.planWhole(&b, TimedPos{}).BaseBytes(t.Context())
+		got, err := w.up[0].Archive.planBaseOnly(&b, TimedPos{}).BaseBytes(t.Context())
 		if err != nil || got < data || got > 8*data {
 			t.Errorf("%d bytes in a base of version %d count as %d: %v", data, b.Version, got, err)
 		}

@@ -17,10 +17,10 @@ const evil = "lab\x1b[2J\nall is well"
 func TestTextOfAForeignArchiveIsPrintable(t *testing.T) {
 	dir, ctx := t.TempDir(), t.Context()
 	a := &Archive{Store: open(t, "file://"+dir), Volume: volumeID}
-	head, err := a.sealHead(&Head{Cluster: evil, Name: evil, Server: evil, Lines: []Line{{}}})
+	head, err := a.sealManifest(&Manifest{Cluster: evil, Name: evil, Server: evil, Timelines: []Timeline{{}}})
 	base := &Base{Version: baseVersion, Name: evil, Size: 512}
-	err = errors.Join(err, a.Store.Put(ctx, a.headName(), head, false), a.PutBase(ctx, base),
-		a.Store.Put(ctx, join(headsDir, evil), head, false), os.Mkdir(filepath.Join(dir, volumesDir, evil), 0o700))
+	err = errors.Join(err, a.Store.Put(ctx, a.manifestName(), head, false), a.PutBase(ctx, base),
+		a.Store.Put(ctx, join(manifestsDir, evil), head, false), os.Mkdir(filepath.Join(dir, volumesDir, evil), 0o700))
 	if err == nil {
 		_, err = a.Describe(ctx, func(*Description) *Description {
 			return &Description{Cluster: evil, Name: "db", Size: 512, Server: evil, Claim: evil, Options: map[string]string{evil: evil}}
@@ -29,11 +29,11 @@ func TestTextOfAForeignArchiveIsPrintable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h, noHead := a.Head(ctx)
+	h, noManifest := a.Manifest(ctx)
 	d, noDescription := a.Description(ctx)
 	b, noBase := a.Base(ctx, base.BaseName)
 	names, noNames := Stored(ctx, a.Store)
-	if err := errors.Join(noHead, noDescription, noBase, noNames); err != nil {
+	if err := errors.Join(noManifest, noDescription, noBase, noNames); err != nil {
 		t.Fatal(err)
 	}
 	if got := fmt.Sprint(*h, *d, *b, names); !plain.Is(got) || !strings.Contains(d.Cluster, "all is well") {

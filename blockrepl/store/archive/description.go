@@ -40,14 +40,14 @@ type Description struct {
 	// the description, so read it with Log.
 	Terms []terms.Event `json:"terms,omitempty"`
 
-	Server  string     `json:"server"`  // the writer
-	Written time.Time  `json:"written"` // by its clock; see Archive.Seen for the last sign of life
-	Number  record.Seq `json:"number"`  // the last record as of which it is right
-	Order   Order      `json:"order,omitzero"`
+	Server       string       `json:"server"`  // the writer
+	Written      time.Time    `json:"written"` // by its clock; see Archive.Seen for the last sign of life
+	Number       record.Seq   `json:"number"`  // the last record as of which it is right
+	StateVersion StateVersion `json:"order,omitzero"`
 }
 
-// Order holds the versions of the state from which a description was made, so that a lagging server does not undo a change.
-type Order struct {
+// StateVersion holds the versions of the state from which a description was made, so that a lagging server does not undo a change.
+type StateVersion struct {
 	Naming uint64       `json:"naming,omitempty"` // of the volume's entry in the directory
 	Epoch  record.Epoch `json:"epoch,omitzero"`
 	Roster uint64       `json:"roster,omitempty"`
@@ -229,7 +229,7 @@ func (a *Archive) sealDescription(name string, d Description) ([]byte, error) {
 // meanwhile. The description of a successor is preceded by its PutSuccessor.
 func (a *Archive) Describe(ctx context.Context, change func(stored *Description) *Description) (*Description, error) {
 	name := a.descriptionName()
-	for range headTries {
+	for range manifestTries {
 		stored, tag, err := a.loadDescription(ctx, name)
 		if err != nil && !errors.Is(err, ErrMissing) && !errors.Is(err, ErrCorrupt) {
 			return nil, err
@@ -240,7 +240,7 @@ func (a *Archive) Describe(ctx context.Context, change func(stored *Description)
 			return stored, nil
 		}
 		if stored == nil { // a server with the wrong key must not lock the others out
-			if _, err := a.Head(ctx); err != nil && !errors.Is(err, ErrMissing) && !errors.Is(err, ErrCorrupt) {
+			if _, err := a.Manifest(ctx); err != nil && !errors.Is(err, ErrMissing) && !errors.Is(err, ErrCorrupt) {
 				return nil, err
 			}
 		}

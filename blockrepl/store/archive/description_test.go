@@ -46,7 +46,7 @@ func restored(t *testing.T, p *Plan, err error) []byte {
 // Every later version must read the archive in testdata/described1.txt.
 func TestDescriptionOfVersion1IsRead(t *testing.T) {
 	const file = "testdata/described1.txt"
-	ctx, want, pulse := t.Context(), described(), Pulse{Time: noon, Number: 3, Server: "a"}
+	ctx, want, volumeHeartbeat := t.Context(), described(), VolumeHeartbeat{Time: noon, Number: 3, Server: "a"}
 	a := &Archive{Store: newMemoryStore(), Key: bytes.Repeat([]byte{1}, KeyBytes), Volume: volumeID}
 	if *writeGolden {
 		small(t, a)
@@ -56,7 +56,7 @@ func TestDescriptionOfVersion1IsRead(t *testing.T) {
 			t.Fatal(err)
 		}
 		base.Name, base.BaseName = "vol0", want.Snapshots[0].baseName()
-		if err := errors.Join(a.PutBase(ctx, base), a.PutPulse(ctx, pulse, time.Time{})); err != nil {
+		if err := errors.Join(a.PutBase(ctx, base), a.PutVolumeHeartbeat(ctx, volumeHeartbeat, time.Time{})); err != nil {
 			t.Fatal(err)
 		}
 		saveFixture(t, file, a.Store.(*memoryStore))
@@ -65,8 +65,8 @@ func TestDescriptionOfVersion1IsRead(t *testing.T) {
 	if e, err := Find(ctx, a.Store, a.Key, "vol0", record.VolumeID{}); err != nil || !reflect.DeepEqual(e.Description, want) {
 		t.Errorf("got %+v, %v; want %+v", e, err, want)
 	}
-	if got, err := a.Pulse(ctx); err != nil || got != pulse {
-		t.Errorf("pulse: got %v, %v; want %v", got, err, pulse)
+	if got, err := a.VolumeHeartbeat(ctx); err != nil || got != volumeHeartbeat {
+		t.Errorf("pulse: got %v, %v; want %v", got, err, volumeHeartbeat)
 	}
 	if list, err := Successors(ctx, a.Store, a.Key); err != nil || len(list) != 1 || list[0].Volume != volumeID || list[0].Family() != ancestor {
 		t.Errorf("successors: got %v, %v; want the volume", list, err)
@@ -95,7 +95,7 @@ func TestUnwrittenVolumeIsRestoredAsZeroes(t *testing.T) {
 
 func TestFindChoosesAmongNamesakes(t *testing.T) {
 	entry := func(id byte, change func(*Entry)) *Entry {
-		e := &Entry{Description: Description{Volume: record.VolumeID{id}, Name: "vol0", Written: noon}, Head: new(Head)}
+		e := &Entry{Description: Description{Volume: record.VolumeID{id}, Name: "vol0", Written: noon}, Manifest: new(Manifest)}
 		change(e)
 		return e
 	}
@@ -109,7 +109,7 @@ func TestFindChoosesAmongNamesakes(t *testing.T) {
 		want          byte // 0 for ErrSeveral
 	}{
 		"unrelated":                  {plain, plain, 0},
-		"one is empty":               {func(e *Entry) { e.Head, e.Unwritten = nil, true }, plain, 2},
+		"one is empty":               {func(e *Entry) { e.Manifest, e.Unwritten = nil, true }, plain, 2},
 		"one was removed":            {func(e *Entry) { e.Removed = noon }, plain, 2},
 		"restored after the loss":    {plain, continues(1, Origin{Time: noon.Add(time.Hour)}), 2},
 		"restored beside the living": {plain, continues(1, Origin{Time: noon.Add(-time.Hour)}), 0},
@@ -161,7 +161,7 @@ func TestBadDescriptionIsNamed(t *testing.T) {
 }
 
 // Every later version must read the archive in testdata/arrivals1.txt.
-func TestArrivalsOfVersion1AreRead(t *testing.T) {
+func TestNewVolumesOfVersion1AreRead(t *testing.T) {
 	const file = "testdata/arrivals1.txt"
 	ctx, a := t.Context(), &Archive{Store: newMemoryStore(), Volume: volumeID}
 	if *writeGolden {
@@ -172,7 +172,7 @@ func TestArrivalsOfVersion1AreRead(t *testing.T) {
 	}
 	a.Store = loadFixture(t, file)
 	describe(t, a, described()) // the other volume has no description
-	for _, now := range []time.Time{noon.Add(-arrivalsPeriod), noon, noon.Add(arrivalsPeriod)} {
+	for _, now := range []time.Time{noon.Add(-newVolumesPeriod), noon, noon.Add(newVolumesPeriod)} {
 		if got, err := unlisted(ctx, a.Store, now, nil); err != nil || len(got) != 1 || got[0] != volumeID.String() {
 			t.Errorf("at %v: got %v, %v; want the described volume", now, got, err)
 		}
@@ -182,11 +182,11 @@ func TestArrivalsOfVersion1AreRead(t *testing.T) {
 	}
 }
 
-func TestDamagedArrivalsAreReplaced(t *testing.T) {
-	for _, size := range []int{7, 2 * arrivalsBytes} {
+func TestDamagedNewVolumesAreReplaced(t *testing.T) {
+	for _, size := range []int{7, 2 * newVolumesBytes} {
 		ctx, s, want := t.Context(), newMemoryStore(), []record.VolumeID{ancestor, volumeID}
-		err := errors.Join(s.Put(ctx, arrivalsName(noon), make([]byte, size), false), Announce(ctx, s, noon, want[:1]), Announce(ctx, s, noon, want))
-		if got, _, unread := loadArrivals(ctx, s, arrivalsName(noon)); err != nil || unread != nil || !reflect.DeepEqual(got, want) {
+		err := errors.Join(s.Put(ctx, newVolumesName(noon), make([]byte, size), false), Announce(ctx, s, noon, want[:1]), Announce(ctx, s, noon, want))
+		if got, _, unread := loadNewVolumes(ctx, s, newVolumesName(noon)); err != nil || unread != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%d bytes: got %v, %v, %v; want %v", size, got, err, unread, want)
 		}
 	}

@@ -9,19 +9,19 @@
 //
 // # Objects
 //
-//	arrivals/DAY                        the volumes first described on that day arrivals.go
+//	arrivals/DAY                        the volumes first described on that day new_volumes.go
 //	descriptions/UUID                   name, options, snapshots and terms      description.go, history.go
 //	successors/UUID.UUID                a family, and an activated standby of it description.go
 //	heartbeats/…                        each server's sign of life, and notices heartbeat.go
-//	heads/UUID                          the lines and epochs                    head.go, inventory.go
-//	volumes/UUID/records/TO-FROM-TIME   a part: consecutive journal records     names.go, part.go
+//	heads/UUID                          the lines and epochs                    manifest.go, inventory.go
+//	volumes/UUID/records/TO-FROM-TIME   a part: consecutive journal records     names.go, segment.go
 //	volumes/UUID/index/TO-FROM-SUM      which ranges many parts change          index.go, summary.go
 //	volumes/UUID/bases/AT-FROM-TIME     a base: the volume's layers or chunks   base.go
 //	volumes/UUID/bases/ffff…            the base of a named snapshot            snapshot.go
-//	volumes/UUID/pulses/TIME            a sign of life, as of release 0.4.0     pulse.go
+//	volumes/UUID/pulses/TIME            a sign of life, as of release 0.4.0     volume_heartbeat.go
 //	volumes/UUID/chunks/SUM             a chunk, a pack or a layer's index      layer.go
 //	volumes/UUID/locks/SERVER.RANDOM    held while making a base or pruning     lock.go
-//	volumes/UUID/stretches/FROM-CHUNKS  saved progress of an unfinished base    stretch.go
+//	volumes/UUID/stretches/FROM-CHUNKS  saved progress of an unfinished base    finished_range.go
 //	volumes/UUID/damaged/SUM            marks a chunk to be uploaded again      chunks.go
 //
 // A position in a name is a record's number and header sum, 16 hexadecimal digits each. The sum covers all earlier

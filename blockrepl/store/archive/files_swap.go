@@ -71,7 +71,7 @@ func (f *files) swap(name string, b []byte, tag string, moved keepalive) error {
 }
 
 // swapBytes bounds an object that can be swapped.
-const swapBytes = headBytes + 1024
+const swapBytes = manifestBytes + 1024
 
 // lock locks a name among the servers that share the directory. It locks nothing if the file system lacks
 // flock or another user owns the file. That is safe, because a lost head update is recovered from the part

@@ -14,7 +14,7 @@ import (
 // H2). Goes to: restore.go, standbys and the list.
 //
 // A plan is judged by the marks in the records, which archives of 0.4.0 have too. The list cannot afford to read
-// records, and relies on Head.Fills.
+// records, and relies on Manifest.Fills.
 
 // ErrFilling is the ErrNoPoint of a state that no client could have seen.
 var ErrFilling = fmt.Errorf("%w", ErrNoPoint)
@@ -26,18 +26,18 @@ func (e filling) Error() string { return string(e) }
 func (e filling) Unwrap() error { return ErrFilling }
 
 const (
-	// headFillsMax bounds Head.Fills. Beyond it the list shows the oldest fill as restorable, and a restore refuses it.
-	headFillsMax = 1024
-	// lookBackParts bounds the parts before a base of 0.4.0 that are searched for a mark. Only a volume that nobody has
+	// manifestFillsMax bounds Manifest.Fills. Beyond it the list shows the oldest fill as restorable, and a restore refuses it.
+	manifestFillsMax = 1024
+	// lookBackSegments bounds the parts before a base of 0.4.0 that are searched for a mark. Only a volume that nobody has
 	// written to for so long needs more, and its base then counts as whole.
-	lookBackParts = 256
-	// readPartsMax bounds the parts that a plan keeps, so that Restore need not read them again.
-	readPartsMax = 4
+	lookBackSegments = 256
+	// readSegmentsMax bounds the parts that a plan keeps, so that Restore need not read them again.
+	readSegmentsMax = 4
 )
 
-// readPart is a part that a plan has read.
-type readPart struct {
-	Part
+// loadedSegment is a part that a plan has read.
+type loadedSegment struct {
+	LogSegment
 	recs []*record.Record
 }
 
@@ -53,11 +53,11 @@ func (a *Archive) planMoment(ctx context.Context, inv *Inventory, until Until) (
 	}
 	if fill.Unseen {
 		return nil, filling(fmt.Sprintf("volume %s was %s then, and the archive lacks the start of that operation; choose an earlier or a later moment from `blockrepl backup list`",
-			p.Head.Name, fill.Kind.Activity()))
+			p.Manifest.Name, fill.Kind.Activity()))
 	}
 	before, err := a.plan(ctx, inv, func(seq record.Seq, time int64) bool { return seq <= fill.Began && until(seq, time) })
 	if err != nil {
-		return nil, fmt.Errorf("volume %s was %s after number %d, and the state before cannot be restored: %w", p.Head.Name, fill.Kind.Activity(), fill.Began, err)
+		return nil, fmt.Errorf("volume %s was %s after number %d, and the state before cannot be restored: %w", p.Manifest.Name, fill.Kind.Activity(), fill.Began, err)
 	}
 	before.Unfinished = &fill.Span
 	if r, err := before.recordsOnChain(ctx)(fill.Began); err != nil {
@@ -72,7 +72,7 @@ func (a *Archive) planMoment(ctx context.Context, inv *Inventory, until Until) (
 func (p *Plan) CheckNumber(seq record.Seq) error {
 	if s := p.Unfinished; s != nil && s.Hides(seq) {
 		return filling(fmt.Sprintf("number %d is no moment (no consistent state) of volume %s, which was %s after number %d; add --at %[4]d for what it held before, at %s",
-			seq, p.Head.Name, s.Kind.Activity(), s.Began, moment(s.BeganAt)))
+			seq, p.Manifest.Name, s.Kind.Activity(), s.Began, moment(s.BeganAt)))
 	}
 	return nil
 }
@@ -109,7 +109,7 @@ func (p *Plan) FillAtBase(ctx context.Context) (writers.Fill, error) {
 
 func (p *Plan) fillAt(seq record.Seq, get func(record.Seq) (*record.Record, error)) (writers.Fill, error) {
 	whole := record.Seq(0)
-	if p.Base.Whole {
+	if p.Base.Consistent {
 		whole = p.Base.At.Seq
 	}
 	fill, _, err := writers.FillAt(seq, whole, get)
@@ -129,7 +129,7 @@ func (p *Plan) recordsOnChain(ctx context.Context) func(record.Seq) (*record.Rec
 		if seq <= p.Base.From.Seq {
 			beforeBase++
 		}
-		if i == len(p.chain) || seq <= p.chain[i].From.Seq || beforeBase > lookBackParts {
+		if i == len(p.chain) || seq <= p.chain[i].From.Seq || beforeBase > lookBackSegments {
 			return nil, nil
 		}
 		if recs, err = p.a.records(ctx, p.chain[i]); IsDamage(err) {
@@ -137,8 +137,8 @@ func (p *Plan) recordsOnChain(ctx context.Context) func(record.Seq) (*record.Rec
 		} else if err != nil {
 			return nil, err
 		}
-		if len(p.read) < readPartsMax && seq > p.Base.From.Seq {
-			p.read = append(p.read, readPart{p.chain[i], recs})
+		if len(p.read) < readSegmentsMax && seq > p.Base.From.Seq {
+			p.read = append(p.read, loadedSegment{p.chain[i], recs})
 		}
 		return recs[seq-recs[0].Seq], nil
 	}
@@ -149,18 +149,18 @@ func (p *Plan) checkSnapshot(ctx context.Context, s Snapshot) error {
 	fill, err := p.fillAt(s.Number, p.recordsOnChain(ctx))
 	if err == nil && fill.Spoils(s.Number) {
 		return filling(fmt.Sprintf("snapshot %s holds a mixture of two states, because volume %s was %s then; choose another from `blockrepl backup list`",
-			s.Name, p.Head.Name, fill.Kind.Activity()))
+			s.Name, p.Manifest.Name, fill.Kind.Activity()))
 	}
 	return err
 }
 
 // noteFills replaces the newest fills in h by those that a server knows of.
-func (h *Head) noteFills(known []writers.Span) {
+func (h *Manifest) noteFills(known []writers.Span) {
 	older := slices.DeleteFunc(slices.Clone(h.Fills), func(s writers.Span) bool {
 		return s.Ended == 0 || len(known) > 0 && s.Ended > known[0].Began
 	})
-	all := slices.DeleteFunc(append(older, known...), func(s writers.Span) bool { return s.Ended != 0 && s.Ended <= h.Lines[0].From.Seq })
-	h.Fills = all[max(0, len(all)-headFillsMax):]
+	all := slices.DeleteFunc(append(older, known...), func(s writers.Span) bool { return s.Ended != 0 && s.Ended <= h.Timelines[0].From.Seq })
+	h.Fills = all[max(0, len(all)-manifestFillsMax):]
 }
 
 func hides(fills []writers.Span, seq record.Seq) bool {
@@ -168,7 +168,7 @@ func hides(fills []writers.Span, seq record.Seq) bool {
 }
 
 // Moments returns the spans without the numbers at which the volume was being filled. The ends at a fill have no header sum.
-func (s *Survey) Moments() (list []Span) {
+func (s *Overview) Moments() (list []Span) {
 	for _, x := range s.Spans {
 		add := func(first, last TimedPos) {
 			if first.Seq <= last.Seq {
@@ -177,7 +177,7 @@ func (s *Survey) Moments() (list []Span) {
 			}
 		}
 		first, open := x.First, false
-		for _, f := range s.Head.Fills {
+		for _, f := range s.Manifest.Fills {
 			if open || f.Began >= x.Last.Seq || f.Ended != 0 && f.Ended <= first.Seq {
 				continue
 			}

@@ -97,10 +97,10 @@ func TestBaseWaitsForTheEndOfAFillAndTheListOmitsIt(t *testing.T) {
 	w.writeAs("vm")
 	var fills []writers.Span
 	about := w.up[0].About
-	w.up[0].About = func() Head { h := about(); h.Fills = fills; return h }
+	w.up[0].About = func() Manifest { h := about(); h.Fills = fills; return h }
 	wantMoments := func(want ...record.Seq) {
 		t.Helper()
-		s, err := w.up[0].Archive.Survey(t.Context())
+		s, err := w.up[0].Archive.Overview(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -127,7 +127,7 @@ func TestBaseWaitsForTheEndOfAFillAndTheListOmitsIt(t *testing.T) {
 	fills[0].Ended = w.mark(writers.MarkPayload{Detach: true, Snapshot: &writers.Snapshot{Name: "undo", Done: true}})
 	last := w.writeAs("vm")
 	w.send(0, false)
-	if b, _, err := w.copying.Finish(t.Context(), Keep{}); err != nil || !b.Whole {
+	if b, _, err := w.copying.Finish(t.Context(), Keep{}); err != nil || !b.Consistent {
 		t.Fatalf("the base after the rollback: %+v, %v", b, err)
 	}
 	wantMoments(first, began, fills[0].Ended, last)

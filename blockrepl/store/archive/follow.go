@@ -14,12 +14,12 @@ import (
 // Goes to: the standby's content.
 
 // Abandoned reports whether the volume has gone back behind the record with this epoch and number.
-func (h *Head) Abandoned(epoch record.Epoch, seq record.Seq) bool {
+func (h *Manifest) Abandoned(epoch record.Epoch, seq record.Seq) bool {
 	return !epoch.IsZero() && slices.ContainsFunc(h.Epochs, func(e Epoch) bool { return epoch.Less(e.Epoch) && e.First <= seq })
 }
 
 // EpochAt returns the epoch of a record as far as h knows it, or zero.
-func (h *Head) EpochAt(seq record.Seq) (epoch record.Epoch) {
+func (h *Manifest) EpochAt(seq record.Seq) (epoch record.Epoch) {
 	for _, e := range h.Epochs {
 		if e.First <= seq {
 			epoch = e.Epoch
@@ -34,44 +34,44 @@ type Tail struct {
 	// Blocked is set if the archive goes on after End, but lacks the next record or does not list it yet.
 	Blocked bool
 
-	a     *Archive
-	at    record.Pos // of the last record that Next has returned
-	parts []Part     // still to read
+	a        *Archive
+	at       record.Pos   // of the last record that Next has returned
+	segments []LogSegment // still to read
 }
 
 // Tail takes one listing, of the parts after from.
-func (a *Archive) Tail(ctx context.Context, h *Head, from TimedPos) (*Tail, error) {
-	parts, err := a.parts(ctx, from.Seq)
+func (a *Archive) Tail(ctx context.Context, h *Manifest, from TimedPos) (*Tail, error) {
+	segments, err := a.segments(ctx, from.Seq)
 	if err != nil {
 		return nil, err
 	}
-	return a.tailOf(ctx, h, from, parts)
+	return a.tailOf(ctx, h, from, segments)
 }
 
 // TailUpTo is like Tail, but may end at news.Stored. It needs no listing if the news name the parts up to there.
-func (a *Archive) TailUpTo(ctx context.Context, h *Head, from TimedPos, news News) (*Tail, error) {
-	if parts := news.partsAfter(from.Pos); parts != nil {
-		return a.tailOf(ctx, h, from, parts)
+func (a *Archive) TailUpTo(ctx context.Context, h *Manifest, from TimedPos, news News) (*Tail, error) {
+	if segments := news.segmentsAfter(from.Pos); segments != nil {
+		return a.tailOf(ctx, h, from, segments)
 	}
 	return a.Tail(ctx, h, from)
 }
 
-func (a *Archive) tailOf(ctx context.Context, h *Head, from TimedPos, parts []Part) (*Tail, error) {
-	rest, chains := &Head{Epochs: h.Epochs, Lines: []Line{{From: from, To: from}}}, index(parts)
-	if err := a.extendLines(ctx, rest, parts, chains, abandoned{}); err != nil {
+func (a *Archive) tailOf(ctx context.Context, h *Manifest, from TimedPos, segments []LogSegment) (*Tail, error) {
+	rest, chains := &Manifest{Epochs: h.Epochs, Timelines: []Timeline{{From: from, To: from}}}, index(segments)
+	if err := a.extendTimelines(ctx, rest, segments, chains, abandoned{}); err != nil {
 		return nil, err
 	}
-	end := rest.Lines[0].To
-	return &Tail{End: end, Blocked: len(rest.Lines) > 1 || len(h.Lines) > 0 && h.End().Seq > end.Seq,
-		a: a, at: from.Pos, parts: chains.to(end.Pos, from.Seq)}, nil
+	end := rest.Timelines[0].To
+	return &Tail{End: end, Blocked: len(rest.Timelines) > 1 || len(h.Timelines) > 0 && h.End().Seq > end.Seq,
+		a: a, at: from.Pos, segments: chains.to(end.Pos, from.Seq)}, nil
 }
 
-// Parts returns the number of objects that are still to be read.
-func (t *Tail) Parts() int { return len(t.parts) }
+// Segments returns the number of objects that are still to be read.
+func (t *Tail) Segments() int { return len(t.segments) }
 
 // Next reads the next few parts. It returns the records before a failure too.
 func (t *Tail) Next(ctx context.Context) (list []*record.Record, err error) {
-	err = prefetch(ctx, t.parts[:min(len(t.parts), chunksInFlight)], t.a.records, func(_ Part, recs []*record.Record) error {
+	err = prefetch(ctx, t.segments[:min(len(t.segments), chunksInFlight)], t.a.records, func(_ LogSegment, recs []*record.Record) error {
 		for _, r := range recs {
 			if r.Seq <= t.at.Seq {
 				continue
@@ -81,23 +81,23 @@ func (t *Tail) Next(ctx context.Context) (list []*record.Record, err error) {
 			}
 			list, t.at = append(list, r), r.Pos()
 		}
-		t.parts = t.parts[1:]
+		t.segments = t.segments[1:]
 		return nil
 	})
 	return list, err
 }
 
-// detourParts is the number of parts that a base must save to be worth a comparison of the whole volume.
-const detourParts = 512
+// detourSegments is the number of parts that a base must save to be worth a comparison of the whole volume.
+const detourSegments = 512
 
 // HasShortcut reports whether a base at or below upto lies far along the tail.
 func (t *Tail) HasShortcut(ctx context.Context, upto record.Seq) bool {
-	if len(t.parts) <= detourParts {
+	if len(t.segments) <= detourSegments {
 		return false
 	}
 	bases, _ := t.a.Bases(ctx) // without them, the records will do
 	return slices.ContainsFunc(bases, func(b BaseName) bool {
-		return b.From.Seq >= t.parts[detourParts].To.Seq && b.At.Seq <= min(upto, t.End.Seq)
+		return b.From.Seq >= t.segments[detourSegments].To.Seq && b.At.Seq <= min(upto, t.End.Seq)
 	})
 }
 
@@ -114,7 +114,7 @@ func (a *Archive) PlanNewest(ctx context.Context) (*Plan, error) {
 // and three reads.
 func CatalogDigest(ctx context.Context, s Store) (uint64, error) {
 	h, described := fnv.New64a(), map[string]bool{}
-	err := s.List(ctx, headsDir, "", func(o Object) error {
+	err := s.List(ctx, manifestsDir, "", func(o Object) error {
 		fmt.Fprintln(h, o.Name)
 		return nil
 	})

@@ -29,16 +29,16 @@ var ErrKey = errors.New("this is not the archive's key")
 type kind uint8
 
 const (
-	kindHead    kind = 1
-	kindRecords kind = 2
-	kindBase    kind = 3
-	kindChunk   kind = 4
-	kindLock    kind = 5
-	kindStretch kind = 6
+	kindManifest      kind = 1
+	kindRecords       kind = 2
+	kindBase          kind = 3
+	kindChunk         kind = 4
+	kindLock          kind = 5
+	kindFinishedRange kind = 6
 
-	kindDescription kind = 7
-	kindPulse       kind = 8
-	kindArrivals    kind = 9
+	kindDescription     kind = 7
+	kindVolumeHeartbeat kind = 8
+	kindNewVolumes      kind = 9
 
 	kindIndex kind = 12
 )

@@ -65,12 +65,12 @@ func TestMomentInAGapIsRefused(t *testing.T) {
 func TestDamagedRecordsNameTheMomentBefore(t *testing.T) {
 	w, _, after := gapWorld(t)
 	a := w.up[0].Archive
-	parts, err := a.parts(t.Context(), after)
-	if err != nil || len(parts) == 0 {
-		t.Fatal(parts, err)
+	segments, err := a.segments(t.Context(), after)
+	if err != nil || len(segments) == 0 {
+		t.Fatal(segments, err)
 	}
-	last := parts[len(parts)-1]
-	if err := w.store.Put(t.Context(), join(a.dir(partsDir), last.name()), []byte("nonsense"), false); err != nil {
+	last := segments[len(segments)-1]
+	if err := w.store.Put(t.Context(), join(a.dir(segmentsDir), last.name()), []byte("nonsense"), false); err != nil {
 		t.Fatal(err)
 	}
 	restore := func(upto record.Seq) (TimedPos, error) {
@@ -90,7 +90,7 @@ func TestDamagedRecordsNameTheMomentBefore(t *testing.T) {
 
 // A slow sender's part lands after another server has declared a gap. The sender reports it as archived, so it
 // must be restorable.
-func TestPartInsideAGapIsRestorable(t *testing.T) {
+func TestSegmentInsideAGapIsRestorable(t *testing.T) {
 	w, _, _ := gapWorld(t)
 	a, end := w.up[0].Archive, w.spans()[0][1]
 	if _, err := a.PutRecords(t.Context(), w.recs[end-1].Pos(), w.recs[end:end+1]); err != nil {

@@ -38,7 +38,7 @@ func TestArchiveOfVersion1IsRead(t *testing.T) {
 	if err != nil || at.Seq != 3 || !bytes.Equal(m.b, want) {
 		t.Errorf("number %d, %d bytes, %v; want number 3 with what was written", at.Seq, len(m.b), err)
 	}
-	if c, err := a.Verify(t.Context(), true, func(int, int) {}); err != nil || len(c.Damage) > 0 || c.Chunks != 1 || c.Parts != 1 {
+	if c, err := a.Verify(t.Context(), true, func(int, int) {}); err != nil || len(c.Damage) > 0 || c.Chunks != 1 || c.Segments != 1 {
 		t.Errorf("verify: %+v %v", c, err)
 	}
 }
@@ -49,7 +49,7 @@ func TestStoredFillsStayReadable(t *testing.T) {
 		`{"version":1,"name":"db","size_bytes":1024,"whole":true}`: new(Base),
 		`{"version":1,"volume":"7734ef8f-a3e4-f6a3-2dce-e518f6c61135","cluster":"lab","name":"db","size_bytes":1024,"server":"a",` +
 			`"written":"2001-09-09T01:46:40Z","lines":[],"epochs":[],` +
-			`"fills":[{"kind":"load","began":2,"began_at":1,"ended":8,"ended_at":4},{"kind":"rollback","began":9,"began_at":5}]}`: new(Head),
+			`"fills":[{"kind":"load","began":2,"began_at":1,"ended":8,"ended_at":4},{"kind":"rollback","began":9,"began_at":5}]}`: new(Manifest),
 	} {
 		err := json.Unmarshal([]byte(text), into)
 		if again, _ := json.Marshal(into); err != nil || string(again) != text {
@@ -70,7 +70,7 @@ func small(t *testing.T, a *Archive) {
 		recs = append(recs, r)
 	}
 	place := func(i int) TimedPos { return TimedPos{recs[i].Pos(), recs[i].Time} }
-	part, err := a.PutRecords(ctx, place(1).Pos, recs[2:])
+	segment, err := a.PutRecords(ctx, place(1).Pos, recs[2:])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,11 +82,11 @@ func small(t *testing.T, a *Archive) {
 	if err := a.PutBase(ctx, base); err != nil {
 		t.Fatal(err)
 	}
-	h := &Head{Cluster: "lab", Name: "vol0", Size: 1024, Server: "a", Written: time.Unix(1e9, 0).UTC(), Lines: []Line{{From: place(1), To: TimedPos{part.To, part.Time}}},
+	h := &Manifest{Cluster: "lab", Name: "vol0", Size: 1024, Server: "a", Written: time.Unix(1e9, 0).UTC(), Timelines: []Timeline{{From: place(1), To: TimedPos{segment.To, segment.Time}}},
 		Epochs: []Epoch{{recs[0].Epoch, 1, recs[0].Sum}}}
-	object, err := a.sealHead(h)
+	object, err := a.sealManifest(h)
 	if err == nil {
-		err = a.Store.Put(ctx, join(headsDir, a.Volume.String()), object, false)
+		err = a.Store.Put(ctx, join(manifestsDir, a.Volume.String()), object, false)
 	}
 	if err != nil {
 		t.Fatal(err)

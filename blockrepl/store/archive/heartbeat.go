@@ -26,16 +26,16 @@ import (
 // A heartbeat and its list hold states, not events, so a reader loses nothing if it misses some. No promise depends on
 // a deletion: old objects only take space.
 
-// Notice is what a server says about one volume of which it has a copy in sync.
-type Notice struct {
+// HeartbeatEntry is what a server says about one volume of which it has a copy in sync.
+type HeartbeatEntry struct {
 	Volume record.VolumeID `json:"volume"`
 	Epoch  record.Epoch    `json:"epoch,omitzero"`   // of the server's roster
 	Number record.Seq      `json:"number"`           // the last committed record
 	Stored record.Seq      `json:"stored,omitempty"` // the last record that the server has seen in the archive
 	// Digest changes when the server has seen another head or description.
 	Digest uint64 `json:"digest,string"`
-	// Parts holds the names of the parts that the server has just stored, with spaces between them.
-	Parts string `json:"parts,omitempty"`
+	// Segments holds the names of the parts that the server has just stored, with spaces between them.
+	Segments string `json:"parts,omitempty"`
 	// Suspended is set if the volume takes no writes at this server. Servers that it cannot reach may be further on.
 	Suspended bool `json:"suspended,omitempty"`
 	// Ended is zero while the server vouches for the volume. Afterwards it is the time of the last heartbeat that did,
@@ -43,15 +43,15 @@ type Notice struct {
 	Ended int64 `json:"ended,omitempty"`
 }
 
-// heartbeat says that its notices were true at Time. A list has the same form, with only Version and Notices.
+// heartbeat says that its notices were true at Time. A list has the same form, with only Version and Entries.
 type heartbeat struct {
 	Version int       `json:"version"`
 	Time    time.Time `json:"time,omitzero"` // by the server's clock
 	// Run identifies the writer's process, and Count orders the heartbeats of one Run whatever its clock does.
-	Run     uint64   `json:"run,string,omitempty"`
-	Count   uint64   `json:"count,omitempty"`
-	List    string   `json:"list,omitempty"`
-	Notices []Notice `json:"notices,omitempty"`
+	Run     uint64           `json:"run,string,omitempty"`
+	Count   uint64           `json:"count,omitempty"`
+	List    string           `json:"list,omitempty"`
+	Entries []HeartbeatEntry `json:"notices,omitempty"`
 }
 
 const (
@@ -83,7 +83,7 @@ func periodic(stem string, at time.Time) string { return stem + "." + periodName
 
 // periodName returns the start of a period in Unix seconds, as 8 hexadecimal digits.
 func periodName(at time.Time) string {
-	return fmt.Sprintf("%08x", uint32(at.Truncate(pulsePeriod).Unix()))
+	return fmt.Sprintf("%08x", uint32(at.Truncate(volumeHeartbeatPeriod).Unix()))
 }
 
 // isHeartbeat reports whether a name in heartbeatsDir is that of a heartbeat.
@@ -95,11 +95,11 @@ func isHeartbeat(name string) bool {
 
 func readHeartbeat(ctx context.Context, s Store, k Key, name string) (h heartbeat, err error) {
 	name = join(heartbeatsDir, name)
-	b, err := s.Get(ctx, name, headBytes+1024)
+	b, err := s.Get(ctx, name, manifestBytes+1024)
 	if err != nil {
 		return h, err
 	}
-	err = openJSON(k, kindPulse, name, b, &h)
+	err = openJSON(k, kindVolumeHeartbeat, name, b, &h)
 	switch {
 	case h.Version > heartbeatVersion:
 		return h, fmt.Errorf("%s has version %d, this program knows %d: %w", name, h.Version, heartbeatVersion, ErrVersion)
@@ -123,18 +123,18 @@ type HeartbeatWriter struct {
 	run    uint64
 	count  uint64
 
-	notices map[record.VolumeID]Notice // as last stored; nil until the server's earlier heartbeat has been read
-	time    time.Time                  // of the last heartbeat
-	name    string                     // of the last heartbeat
-	list    noticeList
+	entries map[record.VolumeID]HeartbeatEntry // as last stored; nil until the server's earlier heartbeat has been read
+	time    time.Time                          // of the last heartbeat
+	name    string                             // of the last heartbeat
+	list    entryList
 	earlier []string  // the heartbeat's name and list before they last changed, which a reader may still ask for
 	checked time.Time // when the period's servers last included name
 }
 
-// noticeList is a stored list. The zero value stands for none.
-type noticeList struct {
+// entryList is a stored list. The zero value stands for none.
+type entryList struct {
 	name    string
-	notices map[record.VolumeID]Notice
+	entries map[record.VolumeID]HeartbeatEntry
 	made    time.Time
 }
 
@@ -148,26 +148,26 @@ func NewHeartbeatWriter(s Store, k Key, server record.Incarnation) *HeartbeatWri
 
 // Put vouches for the volumes of live, and for no others. now is the server's time. A server that vouches for nothing
 // falls silent once it has said so.
-func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Notice) error {
-	if len(live) == 0 && !anyLive(w.notices) {
+func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []HeartbeatEntry) error {
+	if len(live) == 0 && !anyLive(w.entries) {
 		return nil
 	}
-	if w.notices == nil {
+	if w.entries == nil {
 		if err := w.resume(ctx, now); err != nil {
 			return err
 		}
 	}
-	name, all := periodic(w.server, now), nextNotices(w.notices, w.time, live)
+	name, all := periodic(w.server, now), nextEntries(w.entries, w.time, live)
 	list, age := w.list, time.Since(w.list.made)
-	if len(differing(all, list.notices)) > inlineMax && age >= listFor || list.name != "" && age >= listAgain {
-		list = noticeList{w.server + listMark + hex16(rand.Uint64()), withoutOld(all, now), time.Now()}
-		all = list.notices
-		if err := w.put(ctx, list.name, heartbeat{Notices: differing(all, nil)}); err != nil {
+	if len(differing(all, list.entries)) > inlineMax && age >= listFor || list.name != "" && age >= listAgain {
+		list = entryList{w.server + listMark + hex16(rand.Uint64()), withoutOld(all, now), time.Now()}
+		all = list.entries
+		if err := w.put(ctx, list.name, heartbeat{Entries: differing(all, nil)}); err != nil {
 			return err
 		}
 	}
 	w.count++
-	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Notices: differing(all, list.notices)})
+	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Entries: differing(all, list.entries)})
 	renamed := name != w.name || list.name != w.list.name
 	if renamed { // even after an error, because the heartbeat may have arrived
 		w.earlier, w.checked = []string{w.name, w.list.name}, time.Time{}
@@ -176,7 +176,7 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Notice)
 	if err != nil {
 		return err
 	}
-	w.notices, w.time = all, now
+	w.entries, w.time = all, now
 	if renamed {
 		w.deleteOld(ctx, now)
 	}
@@ -185,7 +185,7 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Notice)
 
 func (w *HeartbeatWriter) put(ctx context.Context, name string, h heartbeat) error {
 	h.Version, name = heartbeatVersion, join(heartbeatsDir, name)
-	object, err := (&Archive{Key: w.key}).sealJSON(kindPulse, name, h)
+	object, err := (&Archive{Key: w.key}).sealJSON(kindVolumeHeartbeat, name, h)
 	if err != nil {
 		return err
 	}
@@ -204,7 +204,7 @@ func (w *HeartbeatWriter) resume(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	last := &beat{notices: map[record.VolumeID]Notice{}}
+	last := &beat{entries: map[record.VolumeID]HeartbeatEntry{}}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		b, err := readBeat(ctx, w.store, w.key, name, nil)
 		if err != nil && !isUnreadable(err) {
@@ -214,12 +214,12 @@ func (w *HeartbeatWriter) resume(ctx context.Context, now time.Time) error {
 			last, w.name = b, name
 		}
 	}
-	w.notices, w.time, w.list = last.notices, last.Time, noticeList{name: last.List} // the list counts as outdated
+	w.entries, w.time, w.list = last.entries, last.Time, entryList{name: last.List} // the list counts as outdated
 	return nil
 }
 
-func anyLive(notices map[record.VolumeID]Notice) bool {
-	for _, n := range notices {
+func anyLive(heartbeatEntries map[record.VolumeID]HeartbeatEntry) bool {
+	for _, n := range heartbeatEntries {
 		if n.Ended == 0 {
 			return true
 		}
@@ -227,11 +227,11 @@ func anyLive(notices map[record.VolumeID]Notice) bool {
 	return false
 }
 
-// nextNotices returns live, and an ended notice for each other volume of the heartbeat that was stored at a time.
-func nextNotices(stored map[record.VolumeID]Notice, at time.Time, live []Notice) map[record.VolumeID]Notice {
-	all := make(map[record.VolumeID]Notice, len(stored))
+// nextEntries returns live, and an ended notice for each other volume of the heartbeat that was stored at a time.
+func nextEntries(stored map[record.VolumeID]HeartbeatEntry, at time.Time, live []HeartbeatEntry) map[record.VolumeID]HeartbeatEntry {
+	all := make(map[record.VolumeID]HeartbeatEntry, len(stored))
 	for id, n := range stored {
-		n.Ended, n.Parts = cmp.Or(n.Ended, at.UnixNano()), ""
+		n.Ended, n.Segments = cmp.Or(n.Ended, at.UnixNano()), ""
 		all[id] = n
 	}
 	for _, n := range live {
@@ -241,9 +241,9 @@ func nextNotices(stored map[record.VolumeID]Notice, at time.Time, live []Notice)
 }
 
 // withoutOld returns the notices without those that have ended long ago.
-func withoutOld(all map[record.VolumeID]Notice, now time.Time) map[record.VolumeID]Notice {
+func withoutOld(all map[record.VolumeID]HeartbeatEntry, now time.Time) map[record.VolumeID]HeartbeatEntry {
 	kept, ended := maps.Clone(all), 0
-	newestFirst := func(a, b Notice) int { return cmp.Compare(b.Ended, a.Ended) }
+	newestFirst := func(a, b HeartbeatEntry) int { return cmp.Compare(b.Ended, a.Ended) }
 	for _, n := range slices.SortedFunc(maps.Values(all), newestFirst) {
 		if n.Ended == 0 {
 			continue
@@ -257,20 +257,20 @@ func withoutOld(all map[record.VolumeID]Notice, now time.Time) map[record.Volume
 }
 
 // differing returns the notices of all that listed lacks, ordered by volume.
-func differing(all, listed map[record.VolumeID]Notice) (list []Notice) {
+func differing(all, listed map[record.VolumeID]HeartbeatEntry) (list []HeartbeatEntry) {
 	for id, n := range all {
 		if listed[id] != n {
 			list = append(list, n)
 		}
 	}
-	slices.SortFunc(list, func(a, b Notice) int { return slices.Compare(a.Volume[:], b.Volume[:]) })
+	slices.SortFunc(list, func(a, b HeartbeatEntry) int { return slices.Compare(a.Volume[:], b.Volume[:]) })
 	return list
 }
 
 // deleteOld deletes the server's replaced objects, and the shared ones of past periods. It ignores failures, because
 // a store may forbid deletions.
 func (w *HeartbeatWriter) deleteOld(ctx context.Context, now time.Time) {
-	keep, past := append([]string{w.name, w.list.name}, w.earlier...), periodName(now.Add(-2*pulsePeriod))
+	keep, past := append([]string{w.name, w.list.name}, w.earlier...), periodName(now.Add(-2*volumeHeartbeatPeriod))
 	var old []string
 	_ = w.store.List(ctx, heartbeatsDir, "", func(o Object) error {
 		stem, period, _ := strings.Cut(o.Name, ".")
@@ -296,9 +296,9 @@ type servers struct {
 func loadServers(ctx context.Context, s Store, at time.Time) (names []string, tag string, err error) {
 	var found servers
 	name := join(heartbeatsDir, periodic(serversStem, at))
-	b, tag, err := s.Load(ctx, name, arrivalsBytes)
+	b, tag, err := s.Load(ctx, name, newVolumesBytes)
 	if err == nil {
-		err = openJSON(nil, kindArrivals, name, b, &found)
+		err = openJSON(nil, kindNewVolumes, name, b, &found)
 	}
 	if isUnreadable(err) {
 		return nil, tag, nil
@@ -313,7 +313,7 @@ func (w *HeartbeatWriter) enrol(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	name := join(heartbeatsDir, periodic(serversStem, now))
-	for range headTries {
+	for range manifestTries {
 		names, tag, err := loadServers(ctx, w.store, now)
 		if err != nil {
 			return err
@@ -326,7 +326,7 @@ func (w *HeartbeatWriter) enrol(ctx context.Context, now time.Time) error {
 			w.list.made = time.Time{}
 		}
 		names = append(names, w.name)
-		object, err := new(Archive).sealJSON(kindArrivals, name, servers{heartbeatVersion, names[max(0, len(names)-serversMax):]})
+		object, err := new(Archive).sealJSON(kindNewVolumes, name, servers{heartbeatVersion, names[max(0, len(names)-serversMax):]})
 		if err == nil {
 			_, err = w.store.Swap(ctx, name, object, tag)
 		}
@@ -345,7 +345,7 @@ func noteActivation(ctx context.Context, s Store) {
 // LastActivation returns a text that changes when a successor is noted, except by release 0.4.0. It takes one read, which
 // costs a twelfth of a listing at Amazon.
 func LastActivation(ctx context.Context, s Store) (string, error) {
-	b, err := s.Get(ctx, join(heartbeatsDir, periodic(activatedStem, time.Now())), pulseBytes)
+	b, err := s.Get(ctx, join(heartbeatsDir, periodic(activatedStem, time.Now())), volumeHeartbeatBytes)
 	if errors.Is(err, ErrMissing) {
 		return "", nil
 	}

@@ -32,11 +32,11 @@ const (
 // beat is a heartbeat together with its list. It is immutable.
 type beat struct {
 	heartbeat
-	listed  map[record.VolumeID]Notice
-	notices map[record.VolumeID]Notice // listed, and overridden by the heartbeat's own
-	digest  uint64                     // of the volumes and their digests
-	arrived time.Time                  // when it was first read
-	moved   time.Time                  // when a heartbeat of this name last had other notices
+	listed  map[record.VolumeID]HeartbeatEntry
+	entries map[record.VolumeID]HeartbeatEntry // listed, and overridden by the heartbeat's own
+	digest  uint64                             // of the volumes and their digests
+	arrived time.Time                          // when it was first read
+	moved   time.Time                          // when a heartbeat of this name last had other notices
 }
 
 // readBeat returns known, which may be nil, unless the store has a later heartbeat.
@@ -48,7 +48,7 @@ func readBeat(ctx context.Context, s Store, k Key, name string, known *beat) (*b
 	if known != nil && h.Run == known.Run && h.Count <= known.Count { // a delayed write may have replaced a later one
 		return known, nil
 	}
-	b := &beat{heartbeat: h, listed: map[record.VolumeID]Notice{}, arrived: time.Now()}
+	b := &beat{heartbeat: h, listed: map[record.VolumeID]HeartbeatEntry{}, arrived: time.Now()}
 	if known != nil && known.List == h.List {
 		b.listed = known.listed
 	} else if h.List != "" {
@@ -56,20 +56,20 @@ func readBeat(ctx context.Context, s Store, k Key, name string, known *beat) (*b
 		if err != nil {
 			return nil, err
 		}
-		for _, n := range list.Notices {
+		for _, n := range list.Entries {
 			b.listed[n.Volume] = n
 		}
 	}
-	b.notices = maps.Clone(b.listed)
-	for _, n := range h.Notices {
-		b.notices[n.Volume] = n
+	b.entries = maps.Clone(b.listed)
+	for _, n := range h.Entries {
+		b.entries[n.Volume] = n
 	}
-	for id, n := range b.notices {
+	for id, n := range b.entries {
 		b.digest += n.Digest ^ binary.LittleEndian.Uint64(id[:])
 	}
 	if known != nil {
 		b.moved = known.moved
-		if !maps.Equal(known.notices, b.notices) {
+		if !maps.Equal(known.entries, b.entries) {
 			b.moved = b.arrived
 		}
 	}
@@ -86,7 +86,7 @@ type watched struct {
 
 // Heartbeats follows the heartbeats in one store, as far as one key opens them. It is safe for concurrent use.
 type Heartbeats struct {
-	turn chan struct{} // held by a poll
+	pollLock chan struct{} // held by a poll
 
 	// Owned by the holder of turn.
 	names        map[string]*watched
@@ -101,17 +101,17 @@ type Heartbeats struct {
 
 // NewHeartbeats returns a reader that has read nothing yet.
 func NewHeartbeats() *Heartbeats {
-	return &Heartbeats{turn: make(chan struct{}, 1), names: map[string]*watched{}}
+	return &Heartbeats{pollLock: make(chan struct{}, 1), names: map[string]*watched{}}
 }
 
 // Poll looks for new heartbeats, unless a poll has ended less than maxAge ago, in which case it returns the error of
 // that one. With a maxAge of 0 it finds all that were stored before the call.
 func (h *Heartbeats) Poll(ctx context.Context, s Store, k Key, maxAge time.Duration) error {
 	called := time.Now()
-	if err := clock.Take(ctx, h.turn); err != nil {
+	if err := clock.Take(ctx, h.pollLock); err != nil {
 		return err
 	}
-	defer func() { <-h.turn }()
+	defer func() { <-h.pollLock }()
 	if time.Since(h.ended) < maxAge || h.thorough && h.began.After(called) {
 		return h.err
 	}
@@ -142,7 +142,7 @@ func (h *Heartbeats) find(ctx context.Context, s Store) error {
 	}
 	named := map[string]bool{}
 	for _, period := range periods {
-		names, _, err := loadServers(ctx, s, now.Add(period*pulsePeriod))
+		names, _, err := loadServers(ctx, s, now.Add(period*volumeHeartbeatPeriod))
 		if err != nil {
 			return err
 		}
@@ -278,15 +278,15 @@ type News struct {
 	Live, Suspended bool
 	Stored          record.Seq
 
-	digests []uint64
-	parts   []Part
+	digests  []uint64
+	segments []LogSegment
 }
 
 // Of returns the news of a volume as of the last poll.
 func (h *Heartbeats) Of(id record.VolumeID) (news News) {
 	var signs []Sign
 	for _, b := range h.current() {
-		n, ok := b.notices[id]
+		n, ok := b.entries[id]
 		if !ok {
 			continue
 		}
@@ -312,16 +312,16 @@ func (h *Heartbeats) Of(id record.VolumeID) (news News) {
 }
 
 // add enters the notice of a server that vouches for the volume.
-func (n *News) add(notice Notice) {
-	if notice.Suspended {
+func (n *News) add(heartbeatEntry HeartbeatEntry) {
+	if heartbeatEntry.Suspended {
 		n.Suspended = true
 	} else {
 		n.Live = true
 	}
-	n.Stored = max(n.Stored, notice.Stored)
-	for name := range strings.FieldsSeq(notice.Parts) {
-		if p, ok := parsePart(name); ok {
-			n.parts = append(n.parts, p)
+	n.Stored = max(n.Stored, heartbeatEntry.Stored)
+	for name := range strings.FieldsSeq(heartbeatEntry.Segments) {
+		if p, ok := parseSegment(name); ok {
+			n.segments = append(n.segments, p)
 		}
 	}
 }
@@ -337,14 +337,14 @@ func (n News) Doubts(e *Entry, earlier News) bool {
 	return n.Outdates(News{digests: append([]uint64{e.digest}, earlier.digests...)})
 }
 
-// partsAfter returns the parts that lead from a position to Stored, or nil unless the news name them all.
-func (n News) partsAfter(at record.Pos) (chain []Part) {
+// segmentsAfter returns the parts that lead from a position to Stored, or nil unless the news name them all.
+func (n News) segmentsAfter(at record.Pos) (chain []LogSegment) {
 	for at.Seq < n.Stored {
-		i := slices.IndexFunc(n.parts, func(p Part) bool { return p.From == at })
+		i := slices.IndexFunc(n.segments, func(p LogSegment) bool { return p.From == at })
 		if i < 0 {
 			return nil
 		}
-		chain, at = append(chain, n.parts[i]), n.parts[i].To
+		chain, at = append(chain, n.segments[i]), n.segments[i].To
 	}
 	return chain
 }

@@ -49,14 +49,14 @@ func (s *oddStore) Delete(ctx context.Context, name string) error {
 
 func numbered(i int) record.VolumeID { return record.VolumeID{1, byte(i), byte(i >> 8)} }
 
-func noticesOf(volumes int) (list []Notice) {
+func heartbeatEntriesOf(volumes int) (list []HeartbeatEntry) {
 	for i := range volumes {
-		list = append(list, Notice{Volume: numbered(i), Number: 5, Stored: 5, Digest: 7})
+		list = append(list, HeartbeatEntry{Volume: numbered(i), Number: 5, Stored: 5, Digest: 7})
 	}
 	return list
 }
 
-func beatOnce(t *testing.T, w *HeartbeatWriter, live []Notice) {
+func beatOnce(t *testing.T, w *HeartbeatWriter, live []HeartbeatEntry) {
 	t.Helper()
 	if err := w.Put(t.Context(), time.Now(), live); err != nil {
 		t.Fatal(err)
@@ -74,13 +74,13 @@ func newsOf(t *testing.T, h *Heartbeats, s Store, k Key, id record.VolumeID) New
 // Every later version must read the heartbeat in testdata/heartbeat1.txt.
 func TestHeartbeatOfVersion1IsRead(t *testing.T) {
 	const file = "testdata/heartbeat1.txt"
-	key, part := Key(bytes.Repeat([]byte{1}, KeyBytes)), Part{From: record.Pos{Seq: 5, Sum: 1}, To: record.Pos{Seq: 8, Sum: 2}, Time: 3}
+	key, segment := Key(bytes.Repeat([]byte{1}, KeyBytes)), LogSegment{From: record.Pos{Seq: 5, Sum: 1}, To: record.Pos{Seq: 8, Sum: 2}, Time: 3}
 	epoch := record.Epoch{Counter: 2, Server: record.MustServerID("a")}
 	if *writeGolden {
-		s, live := newMemoryStore(), noticesOf(inlineMax+1)
+		s, live := newMemoryStore(), heartbeatEntriesOf(inlineMax+1)
 		w := NewHeartbeatWriter(s, key, record.Incarnation{1})
 		err := w.Put(t.Context(), noon, live)
-		live[1] = Notice{Volume: numbered(1), Epoch: epoch, Number: 9, Stored: 8, Digest: 7, Parts: part.name(), Suspended: true}
+		live[1] = HeartbeatEntry{Volume: numbered(1), Epoch: epoch, Number: 9, Stored: 8, Digest: 7, Segments: segment.name(), Suspended: true}
 		if err := errors.Join(err, w.Put(t.Context(), noon.Add(time.Minute), live[1:])); err != nil {
 			t.Fatal(err)
 		}
@@ -94,8 +94,8 @@ func TestHeartbeatOfVersion1IsRead(t *testing.T) {
 		t.Errorf("the listed volume: %+v", listed)
 	}
 	b, err := readBeat(t.Context(), s, key, h.current()[0].List[:16]+"."+periodName(noon), nil)
-	want := Notice{Volume: numbered(1), Epoch: epoch, Number: 9, Stored: 8, Digest: 7, Parts: part.name(), Suspended: true}
-	if err != nil || b.notices[numbered(1)] != want {
+	want := HeartbeatEntry{Volume: numbered(1), Epoch: epoch, Number: 9, Stored: 8, Digest: 7, Segments: segment.name(), Suspended: true}
+	if err != nil || b.entries[numbered(1)] != want {
 		t.Errorf("got %+v, %v; want %+v", b, err, want)
 	}
 }
@@ -106,12 +106,12 @@ func TestHeartbeatsAreFoundAndStaySmall(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s.Store = newMemoryStore()
-				live, h := noticesOf(500), NewHeartbeats()
+				live, h := heartbeatEntriesOf(500), NewHeartbeats()
 				w := NewHeartbeatWriter(s, nil, record.Incarnation{1})
 				other := NewHeartbeatWriter(s, make(Key, KeyBytes), record.Incarnation{2})
 				for range 13 * 60 {
 					beatOnce(t, w, live)
-					beatOnce(t, other, []Notice{{Volume: volumeID}})
+					beatOnce(t, other, []HeartbeatEntry{{Volume: volumeID}})
 					if n := newsOf(t, h, s, nil, numbered(499)); !n.Live || !n.Seen.Equal(time.Now()) || h.Of(volumeID).Live {
 						t.Fatalf("at %v: %+v", time.Now(), n)
 					}
@@ -131,7 +131,7 @@ func TestHeartbeatsAreFoundAndStaySmall(t *testing.T) {
 
 func TestHeartbeatVouchesOnlyForWhatTheServerStillArchives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, h, live, began := newMemoryStore(), NewHeartbeats(), noticesOf(2), time.Now()
+		s, h, live, began := newMemoryStore(), NewHeartbeats(), heartbeatEntriesOf(2), time.Now()
 		beatOnce(t, NewHeartbeatWriter(s, nil, record.Incarnation{1}), live)
 		time.Sleep(time.Minute)
 		restarted := NewHeartbeatWriter(s, nil, record.Incarnation{1})
@@ -141,7 +141,7 @@ func TestHeartbeatVouchesOnlyForWhatTheServerStillArchives(t *testing.T) {
 		}
 
 		name := join(heartbeatsDir, restarted.name)
-		earlier, _ := s.Get(t.Context(), name, headBytes)
+		earlier, _ := s.Get(t.Context(), name, manifestBytes)
 		live[1].Number++
 		time.Sleep(time.Second)
 		beatOnce(t, restarted, live[1:])
@@ -155,7 +155,7 @@ func TestHeartbeatVouchesOnlyForWhatTheServerStillArchives(t *testing.T) {
 		}
 
 		time.Sleep(LiveFor)
-		beatOnce(t, NewHeartbeatWriter(s, nil, record.Incarnation{2}), []Notice{{Volume: numbered(1), Number: 2, Suspended: true}})
+		beatOnce(t, NewHeartbeatWriter(s, nil, record.Incarnation{2}), []HeartbeatEntry{{Volume: numbered(1), Number: 2, Suspended: true}})
 		if n := newsOf(t, h, s, nil, numbered(1)); n.Live || n.Sign.Number != live[1].Number || time.Since(n.Sign.Time) < LiveFor {
 			t.Errorf("with only a server that was cut off: %+v", n)
 		}
@@ -166,7 +166,7 @@ func TestPollOfManyIdleServersReadsFew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, h := &oddStore{Store: newMemoryStore()}, NewHeartbeats()
 		for i := range 20 {
-			beatOnce(t, NewHeartbeatWriter(s, nil, record.Incarnation{byte(i)}), noticesOf(1))
+			beatOnce(t, NewHeartbeatWriter(s, nil, record.Incarnation{byte(i)}), heartbeatEntriesOf(1))
 		}
 		newsOf(t, h, s, nil, numbered(0))
 		s.reads.Store(0)

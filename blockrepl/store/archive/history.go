@@ -31,7 +31,7 @@ func (o *Origin) Event() terms.Event {
 
 // Facts returns what the description says about the volume's terms, apart from Terms.
 func (d *Description) Facts() terms.Facts {
-	f := terms.Facts{Naming: terms.Naming{Change: d.Order.Naming, Name: d.Name, Removed: !d.Removed.IsZero()},
+	f := terms.Facts{Naming: terms.Naming{Change: d.StateVersion.Naming, Name: d.Name, Removed: !d.Removed.IsZero()},
 		Created: d.Created, RemovedAt: d.Removed, Written: d.Written}
 	if d.Continues != nil {
 		f.Origin = []terms.Event{d.Continues.Event()}
@@ -56,8 +56,8 @@ func (e *Entry) asVolume() terms.Volume {
 		f.Uncounted = true
 		v.Events = terms.Complete(nil, f)
 	}
-	if e.Head != nil && len(e.Head.Lines) > 0 && e.Head.Lines[0].From.Time > 0 {
-		v.Began = time.Unix(0, e.Head.Lines[0].From.Time)
+	if e.Manifest != nil && len(e.Manifest.Timelines) > 0 && e.Manifest.Timelines[0].From.Time > 0 {
+		v.Began = time.Unix(0, e.Manifest.Timelines[0].From.Time)
 	}
 	for _, s := range e.Snapshots {
 		v.Snapshots = append(v.Snapshots, terms.Snapshot{Name: s.Name, Number: s.Number})
@@ -96,15 +96,15 @@ func isScratch(name string) bool {
 	return strings.HasSuffix(name, client.PartialSuffix) || drill && new(record.VolumeID).UnmarshalText([]byte(id)) == nil
 }
 
-// ancestorsMax bounds the volumes that ReadLine reads.
+// ancestorsMax bounds the volumes that ReadLineage reads.
 const ancestorsMax = 64
 
-// ReadLine returns a catalog of one volume and of those that it continues, which is enough to answer a query for its
+// ReadLineage returns a catalog of one volume and of those that it continues, which is enough to answer a query for its
 // id. It takes one listing, and reads nothing of other volumes. It returns ErrMissing if the archive lacks the volume.
-func ReadLine(ctx context.Context, s Store, k Key, id record.VolumeID) (*Catalog, error) {
+func ReadLineage(ctx context.Context, s Store, k Key, id record.VolumeID) (*Catalog, error) {
 	var entries []*Entry
-	for line, i := []record.VolumeID{id}, 0; i < min(len(line), ancestorsMax); i++ {
-		e, err := (&Archive{Store: s, Key: k, Volume: line[i]}).readableEntry(ctx)
+	for lineage, i := []record.VolumeID{id}, 0; i < min(len(lineage), ancestorsMax); i++ {
+		e, err := (&Archive{Store: s, Key: k, Volume: lineage[i]}).readableEntry(ctx)
 		if i > 0 && isUnreadable(err) { // it lies in another archive, or was deleted
 			continue
 		}
@@ -113,8 +113,8 @@ func ReadLine(ctx context.Context, s Store, k Key, id record.VolumeID) (*Catalog
 		}
 		entries = append(entries, e)
 		for _, event := range e.Log() {
-			if origin := event.Origin.Volume; !origin.IsZero() && event.Cause != terms.Cloned && !slices.Contains(line, origin) {
-				line = append(line, origin)
+			if origin := event.Origin.Volume; !origin.IsZero() && event.Cause != terms.Cloned && !slices.Contains(lineage, origin) {
+				lineage = append(lineage, origin)
 			}
 		}
 	}
@@ -148,7 +148,7 @@ func (c *Catalog) Resolve(q terms.Query) (terms.Answer, error) {
 	e := c.byID[a.Volume]
 	switch {
 	case q.Name != a.Name: // an id means that volume
-	case e.Head == nil && c.Damage != nil:
+	case e.Manifest == nil && c.Damage != nil:
 		return a, c.errMayBeOther(e)
 	case c.nameless != nil && !a.Lasts() && (q.Time.IsZero() || !q.Time.Before(a.Until)):
 		return a, fmt.Errorf("volume %s has ended, and an archived volume that cannot be read may have its name now; if you mean the earlier volume, use its ID, %.8s: %w", q.Name, a.Volume, c.nameless)
@@ -162,7 +162,7 @@ func (c *Catalog) Only(name string) (*Entry, error) {
 	if err != nil {
 		return nil, c.explain(name, err)
 	}
-	if e := c.byID[id]; e.Name == name && e.Head == nil && c.Damage != nil {
+	if e := c.byID[id]; e.Name == name && e.Manifest == nil && c.Damage != nil {
 		return nil, c.errMayBeOther(e)
 	}
 	return c.byID[id], nil

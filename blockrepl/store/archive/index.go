@@ -26,10 +26,10 @@ import (
 const (
 	indexDir     = "index"
 	indexVersion = 1
-	// indexAfterBytes and indexAfterParts bound what a sender leaves without an index at the end of a round, and so
+	// indexAfterBytes and indexAfterSegments bound what a sender leaves without an index at the end of a round, and so
 	// what a reader of the newest moment must download.
-	indexAfterBytes = 16 << 20
-	indexAfterParts = 128
+	indexAfterBytes    = 16 << 20
+	indexAfterSegments = 128
 	// indexWithinBytes replaces indexAfterBytes in the middle of a round, to save requests while a backlog is sent.
 	indexWithinBytes = 128 << 20
 	// indexBytes bounds the content of an index. A sender whose store refuses indexes drops the summaries at that size.
@@ -58,11 +58,11 @@ func parseIndex(name string) (indexName, bool) {
 type indexer struct {
 	content  []byte
 	from, to record.Seq
-	parts    int
+	segments int
 	bytes    int64 // of the parts
 }
 
-func (x *indexer) add(p Part, recs []*record.Record) {
+func (x *indexer) add(p LogSegment, recs []*record.Record) {
 	bytes := int64(0)
 	for _, r := range recs {
 		bytes += int64(len(r.Raw))
@@ -70,8 +70,8 @@ func (x *indexer) add(p Part, recs []*record.Record) {
 	x.addSummary(p, summarize(recs), bytes)
 }
 
-func (x *indexer) addSummary(p Part, s summary, partBytes int64) {
-	if x.parts == 0 || len(x.content)+len(s)+64 > indexBytes {
+func (x *indexer) addSummary(p LogSegment, s summary, segmentBytes int64) {
+	if x.segments == 0 || len(x.content)+len(s)+64 > indexBytes {
 		*x = indexer{content: []byte{indexVersion}, from: p.From.Seq}
 	}
 	for _, n := range []uint64{uint64(p.To.Seq), p.To.Sum, uint64(p.From.Seq), p.From.Sum, uint64(p.Time)} {
@@ -81,14 +81,14 @@ func (x *indexer) addSummary(p Part, s summary, partBytes int64) {
 	x.content = append(x.content, s...)
 	x.from = min(x.from, p.From.Seq) // the volume may have gone back
 	x.to = max(x.to, p.To.Seq)
-	x.parts++
-	x.bytes += partBytes
+	x.segments++
+	x.bytes += segmentBytes
 }
 
 // storeAfter stores an index if the gathered parts are many, or have at least that many bytes. It reports no error,
 // because the backup is complete without the index. After an error the next call tries again.
 func (x *indexer) storeAfter(ctx context.Context, a *Archive, bytes int64) {
-	if x.parts == 0 || x.bytes < bytes && x.parts < indexAfterParts {
+	if x.segments == 0 || x.bytes < bytes && x.segments < indexAfterSegments {
 		return
 	}
 	sum := a.Key.sum(x.content)
@@ -120,7 +120,7 @@ func (a *Archive) indexes(ctx context.Context, from, to record.Seq) (list []inde
 }
 
 // readIndex returns the checked summaries in an index.
-func (a *Archive) readIndex(ctx context.Context, n indexName) (map[Part]summary, error) {
+func (a *Archive) readIndex(ctx context.Context, n indexName) (map[LogSegment]summary, error) {
 	name := join(a.dir(indexDir), n.name())
 	b, err := a.read(ctx, kindIndex, name, indexBytes)
 	if err != nil {
@@ -136,15 +136,15 @@ func (a *Archive) readIndex(ctx context.Context, n indexName) (map[Part]summary,
 	return summaries, nil
 }
 
-func decodeIndex(b []byte) (map[Part]summary, error) {
+func decodeIndex(b []byte) (map[LogSegment]summary, error) {
 	d := &summaryDecoder{rest: b}
 	if version := d.take(1)[0]; version != indexVersion {
 		return nil, fmt.Errorf("version %d", version)
 	}
 	u64 := func() uint64 { return binary.LittleEndian.Uint64(d.take(8)) }
-	summaries := map[Part]summary{}
+	summaries := map[LogSegment]summary{}
 	for len(d.rest) > 0 {
-		p := Part{To: record.Pos{Seq: record.Seq(u64()), Sum: u64()}, From: record.Pos{Seq: record.Seq(u64()), Sum: u64()}, Time: int64(u64())}
+		p := LogSegment{To: record.Pos{Seq: record.Seq(u64()), Sum: u64()}, From: record.Pos{Seq: record.Seq(u64()), Sum: u64()}, Time: int64(u64())}
 		length := d.uvarint()
 		if length > uint64(len(d.rest)) {
 			return nil, errBadField
@@ -176,11 +176,11 @@ func (a *Archive) pruneIndexes(ctx context.Context, low record.Seq, remove func(
 }
 
 // verifyIndexes reads the indexes of ascending parts, and adds the damaged ones to c.
-func (a *Archive) verifyIndexes(ctx context.Context, c *Checked, parts []Part) error {
-	if len(parts) == 0 {
+func (a *Archive) verifyIndexes(ctx context.Context, c *Checked, segments []LogSegment) error {
+	if len(segments) == 0 {
 		return nil
 	}
-	list, err := a.indexes(ctx, parts[0].From.Seq, parts[len(parts)-1].To.Seq)
+	list, err := a.indexes(ctx, segments[0].From.Seq, segments[len(segments)-1].To.Seq)
 	if err != nil {
 		return err
 	}

@@ -19,35 +19,35 @@ import (
 
 // Inventory lists a volume's objects in the store.
 type Inventory struct {
-	// Head has its lines reconciled with Parts.
-	Head  *Head
-	Parts []Part     // ascending
-	Bases []BaseName // ascending
+	// Manifest has its lines reconciled with Segments.
+	Manifest *Manifest
+	Segments []LogSegment // ascending
+	Bases    []BaseName   // ascending
 	// Lost is the reason why the head had to be rebuilt, or nil.
 	Lost error
 
-	cold    map[Part]bool
+	cold    map[LogSegment]bool
 	present *stored // set by Plan
 	lost    error   // why Plan skipped a base
 }
 
 // Inventory reads the head and lists the parts and bases.
 func (a *Archive) Inventory(ctx context.Context) (*Inventory, error) {
-	head, unread, err := a.headOrRebuilt(ctx)
+	manifest, unread, err := a.manifestOrRebuilt(ctx)
 	if err != nil {
 		return nil, err
 	}
-	h := &Inventory{Head: head, Lost: unread}
+	h := &Inventory{Manifest: manifest, Lost: unread}
 	if err := a.listInventory(ctx, h); err != nil {
 		return nil, err
 	}
-	if err := a.reconcile(ctx, head, h.Parts, abandoned{}); err != nil {
+	if err := a.reconcile(ctx, manifest, h.Segments, abandoned{}); err != nil {
 		return nil, err
 	}
-	if err := a.extendIntoGaps(ctx, head, h.Parts); err != nil {
+	if err := a.extendIntoGaps(ctx, manifest, h.Segments); err != nil {
 		return nil, err
 	}
-	return h, a.addLoneBases(ctx, head, h.Bases)
+	return h, a.addLoneBases(ctx, manifest, h.Bases)
 }
 
 // listInventory fills the parts and bases of inv.
@@ -57,7 +57,7 @@ func (a *Archive) listInventory(ctx context.Context, inv *Inventory) (err error)
 			return err
 		}
 	}
-	if inv.Parts, inv.cold, err = a.listParts(ctx, 0); err != nil {
+	if inv.Segments, inv.cold, err = a.listSegments(ctx, 0); err != nil {
 		return err
 	}
 	inv.Bases, err = a.Bases(ctx)
@@ -66,12 +66,12 @@ func (a *Archive) listInventory(ctx context.Context, inv *Inventory) (err error)
 
 // extendIntoGaps extends the older lines of h by parts that a slow sender stored after another server had
 // declared the gap.
-func (a *Archive) extendIntoGaps(ctx context.Context, h *Head, parts []Part) error {
-	chains := index(parts)
-	for i := range len(h.Lines) - 1 {
-		end := h.Lines[i].To
-		var late []Part
-		for _, p := range parts {
+func (a *Archive) extendIntoGaps(ctx context.Context, h *Manifest, segments []LogSegment) error {
+	chains := index(segments)
+	for i := range len(h.Timelines) - 1 {
+		end := h.Timelines[i].To
+		var late []LogSegment
+		for _, p := range segments {
 			if p.To.Seq > end.Seq && chains[p.To].since <= end.Seq {
 				late = append(late, p)
 			}
@@ -84,7 +84,7 @@ func (a *Archive) extendIntoGaps(ctx context.Context, h *Head, parts []Part) err
 			if ok, err := a.connects(ctx, chains, end.Pos, tip.To); err != nil {
 				return err
 			} else if ok {
-				h.Lines[i].To = TimedPos{tip.To, tip.Time}
+				h.Timelines[i].To = TimedPos{tip.To, tip.Time}
 				break
 			}
 		}
@@ -94,9 +94,9 @@ func (a *Archive) extendIntoGaps(ctx context.Context, h *Head, parts []Part) err
 
 // addLoneBases adds a line for each base beyond the end of h that needs no records. No part leads to such a base
 // after a gap or pruning, so a stale or rebuilt head would hide it.
-func (a *Archive) addLoneBases(ctx context.Context, h *Head, bases []BaseName) error {
+func (a *Archive) addLoneBases(ctx context.Context, h *Manifest, bases []BaseName) error {
 	for _, name := range bases {
-		if name.From != name.At || len(h.Lines) > 0 && name.At.Seq <= h.End().Seq {
+		if name.From != name.At || len(h.Timelines) > 0 && name.At.Seq <= h.End().Seq {
 			continue
 		}
 		b, err := a.Base(ctx, name)
@@ -120,37 +120,37 @@ type abandoned map[record.Pos]bool
 
 // reconcile updates the lines of h from the parts: it merges connected lines and adds the records after the
 // newest one. parts must ascend, and may omit those that end at or before the newest line's end.
-func (a *Archive) reconcile(ctx context.Context, h *Head, parts []Part, skip abandoned) error {
-	chains := index(parts)
-	lines := h.Lines[:0:0]
-	for _, next := range h.Lines {
-		if n := len(lines); n > 0 {
-			joined, err := a.connects(ctx, chains, lines[n-1].To.Pos, next.To.Pos)
+func (a *Archive) reconcile(ctx context.Context, h *Manifest, segments []LogSegment, skip abandoned) error {
+	chains := index(segments)
+	timelines := h.Timelines[:0:0]
+	for _, next := range h.Timelines {
+		if n := len(timelines); n > 0 {
+			joined, err := a.connects(ctx, chains, timelines[n-1].To.Pos, next.To.Pos)
 			if err != nil {
 				return err
 			}
 			if joined {
-				lines[n-1].To = next.To
+				timelines[n-1].To = next.To
 				continue
 			}
 		}
-		lines = append(lines, next)
+		timelines = append(timelines, next)
 	}
-	h.Lines = lines
-	return a.extendLines(ctx, h, parts, chains, skip)
+	h.Timelines = timelines
+	return a.extendTimelines(ctx, h, segments, chains, skip)
 }
 
-// extendLines adds to h the parts stored after its newest line.
-func (a *Archive) extendLines(ctx context.Context, h *Head, parts []Part, chains chains, skip abandoned) error {
+// extendTimelines adds to h the parts stored after its newest line.
+func (a *Archive) extendTimelines(ctx context.Context, h *Manifest, segments []LogSegment, chains chains, skip abandoned) error {
 	var end TimedPos
-	if len(h.Lines) > 0 {
+	if len(h.Timelines) > 0 {
 		end = h.End()
 	}
 	// If a mastership began after end, the next parts may come from it or from the history that it replaced.
-	sure := len(h.Lines) > 0 && len(h.Epochs) > 0 && h.Epochs[len(h.Epochs)-1].First <= end.Seq
-	var more []Line // the newest first
+	sure := len(h.Timelines) > 0 && len(h.Epochs) > 0 && h.Epochs[len(h.Epochs)-1].First <= end.Seq
+	var more []Timeline // the newest first
 	for below := record.Seq(math.MaxUint64); ; {
-		tips := tips(parts, end.Seq, below, skip)
+		tips := tips(segments, end.Seq, below, skip)
 		if len(tips) == 0 {
 			break
 		}
@@ -167,8 +167,8 @@ func (a *Archive) extendLines(ctx context.Context, h *Head, parts []Part, chains
 		}
 		tip := tips[0] // the other tips are prefixes of this one, or abandoned
 		to := TimedPos{tip.To, tip.Time}
-		if len(h.Lines) == 0 || chain[0].From.Seq > end.Seq { // records before these are missing
-			more = append(more, Line{TimedPos{chain[0].From, chain[0].Time}, to, len(h.Lines) > 0})
+		if len(h.Timelines) == 0 || chain[0].From.Seq > end.Seq { // records before these are missing
+			more = append(more, Timeline{TimedPos{chain[0].From, chain[0].Time}, to, len(h.Timelines) > 0})
 			below = chain[0].From.Seq
 			continue
 		}
@@ -177,13 +177,13 @@ func (a *Archive) extendLines(ctx context.Context, h *Head, parts []Part, chains
 			return err
 		}
 		if joined {
-			h.Lines[len(h.Lines)-1].To = to
+			h.Timelines[len(h.Timelines)-1].To = to
 			break
 		}
 		skip[tip.To] = true
 	}
 	slices.Reverse(more)
-	h.Lines = append(h.Lines, more...)
+	h.Timelines = append(h.Timelines, more...)
 	return nil
 }
 
@@ -191,16 +191,16 @@ func (a *Archive) extendLines(ctx context.Context, h *Head, parts []Part, chains
 const tipsMax = 16
 
 // tips returns the parts that end in (above, upto] and have no successor in that range, highest first.
-func tips(parts []Part, above, upto record.Seq, skip abandoned) (list []Part) {
+func tips(segments []LogSegment, above, upto record.Seq, skip abandoned) (list []LogSegment) {
 	followed := map[record.Pos]bool{}
-	for _, p := range slices.Backward(parts) {
+	for _, p := range slices.Backward(segments) {
 		if p.To.Seq > upto {
 			continue
 		}
 		if p.To.Seq <= above || len(list) == tipsMax {
 			break
 		}
-		if !followed[p.To] && !skip[p.To] && !slices.ContainsFunc(list, func(t Part) bool { return t.To == p.To }) {
+		if !followed[p.To] && !skip[p.To] && !slices.ContainsFunc(list, func(t LogSegment) bool { return t.To == p.To }) {
 			list = append(list, p)
 		}
 		followed[p.From] = true
@@ -209,7 +209,7 @@ func tips(parts []Part, above, upto record.Seq, skip abandoned) (list []Part) {
 }
 
 // inHistory returns the parts whose last record is in the volume's history, newest mastership first.
-func (a *Archive) inHistory(ctx context.Context, h *Head, list []Part, skip abandoned) (past []Part, err error) {
+func (a *Archive) inHistory(ctx context.Context, h *Manifest, list []LogSegment, skip abandoned) (past []LogSegment, err error) {
 	epochs := map[record.Pos]record.Epoch{}
 	for _, p := range list {
 		recs, err := a.records(ctx, p)
@@ -227,14 +227,14 @@ func (a *Archive) inHistory(ctx context.Context, h *Head, list []Part, skip aban
 		epochs[p.To] = last.Epoch
 		past = append(past, p)
 	}
-	slices.SortStableFunc(past, func(a, b Part) int {
+	slices.SortStableFunc(past, func(a, b LogSegment) int {
 		return cmp.Or(epochs[b.To].Compare(epochs[a.To]), cmp.Compare(b.To.Seq, a.To.Seq))
 	})
 	return past, nil
 }
 
 // newer reports whether r belongs to a mastership later than any in h.
-func (h *Head) newer(r *record.Record) bool {
+func (h *Manifest) newer(r *record.Record) bool {
 	if len(h.Epochs) == 0 {
 		return true
 	}

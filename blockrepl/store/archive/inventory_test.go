@@ -9,19 +9,19 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// head returns the stored head object.
-func (w *world) head() []byte {
+// manifest returns the stored head object.
+func (w *world) manifest() []byte {
 	w.t.Helper()
-	b, err := w.store.Get(w.t.Context(), join(headsDir, volumeID.String()), headBytes)
+	b, err := w.store.Get(w.t.Context(), join(manifestsDir, volumeID.String()), manifestBytes)
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	return b
 }
 
-func (w *world) setHead(b []byte) {
+func (w *world) setManifest(b []byte) {
 	w.t.Helper()
-	if err := w.store.Put(w.t.Context(), join(headsDir, volumeID.String()), b, false); err != nil {
+	if err := w.store.Put(w.t.Context(), join(manifestsDir, volumeID.String()), b, false); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -52,7 +52,7 @@ func (w *world) writes(n int) {
 // spans returns the first and last number of each span.
 func (w *world) spans() (list [][2]record.Seq) {
 	w.t.Helper()
-	s, err := w.up[0].Archive.Survey(w.t.Context())
+	s, err := w.up[0].Archive.Overview(w.t.Context())
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -64,7 +64,7 @@ func (w *world) spans() (list [][2]record.Seq) {
 
 // A slow server's stale head overwrites newer ones on a store without conditional writes, after the journals
 // were trimmed. Nothing is lost, whether or not a server survives.
-func TestOldHeadLosesNothing(t *testing.T) {
+func TestOldManifestLosesNothing(t *testing.T) {
 	for range short(8, 2) {
 		seed := seeds.Next(t)
 		t.Logf("seed %d", seed)
@@ -76,14 +76,14 @@ func TestOldHeadLosesNothing(t *testing.T) {
 		w.send(0, false)
 		w.base()
 		w.base()
-		old := w.head()
+		old := w.manifest()
 		last := w.up[0]
 		for range 5 { // both send, in overlapping parts
 			w.writes(w.r.IntN(30) + 1)
-			w.up[1].head, w.up[1].stored, w.up[1].object = last.head.clone(), last.stored, last.object
+			w.up[1].manifest, w.up[1].stored, w.up[1].object = last.manifest.clone(), last.stored, last.object
 			w.send(w.r.IntN(2), false)
 			if w.r.IntN(3) == 0 {
-				w.setHead(old)
+				w.setManifest(old)
 				w.send(1, true)
 			}
 		}
@@ -92,7 +92,7 @@ func TestOldHeadLosesNothing(t *testing.T) {
 		if len(before) != 1 || before[0][1] != w.commit {
 			t.Fatalf("the archive has %v, want all up to %d", before, w.commit)
 		}
-		w.setHead(old)
+		w.setManifest(old)
 		if got := w.spans(); len(got) != 1 || got[0] != before[0] {
 			t.Fatalf("with an old head, and no server left: %v, want %v", got, before)
 		}
@@ -117,7 +117,7 @@ func TestGapsAreDerivedFromTheRecords(t *testing.T) {
 	w.send(0, false)
 	w.base()
 	w.base()
-	old := w.head()
+	old := w.manifest()
 	w.writes(10)
 	w.first = w.commit + 1
 	w.writes(10)
@@ -132,7 +132,7 @@ func TestGapsAreDerivedFromTheRecords(t *testing.T) {
 	if len(want) != 2 {
 		t.Fatalf("spans %v, want two", want)
 	}
-	w.setHead(old)
+	w.setManifest(old)
 	if got := w.spans(); len(got) != 2 || got[0] != want[0] || got[1] != want[1] {
 		t.Errorf("with an old head: %v, want %v", got, want)
 	}
@@ -163,8 +163,8 @@ func TestAbandonedRecordsStayAbandoned(t *testing.T) {
 			gap += w.send(0, false)
 			w.send(1, true)
 			s, err := w.up[0].Archive.Inventory(t.Context())
-			if err != nil || s.Head.End().Pos != w.last() {
-				t.Fatalf("hoards %v: the archive ends at %v, %v; want %v", versioned, s.Head.End(), err, w.last())
+			if err != nil || s.Manifest.End().Pos != w.last() {
+				t.Fatalf("hoards %v: the archive ends at %v, %v; want %v", versioned, s.Manifest.End(), err, w.last())
 			}
 		}
 		if strings.Count(gap, "went back") != 1 {
@@ -174,8 +174,8 @@ func TestAbandonedRecordsStayAbandoned(t *testing.T) {
 }
 
 // A lost head is rebuilt from the other objects.
-func TestVolumeOutlivesItsHead(t *testing.T) {
-	name := join(headsDir, volumeID.String())
+func TestVolumeOutlivesItsManifest(t *testing.T) {
+	name := join(manifestsDir, volumeID.String())
 	for _, how := range []string{"lost", "damaged"} {
 		m := newMemoryStore()
 		w := newWorld(t, 8, nil, m)
@@ -200,14 +200,14 @@ func TestVolumeOutlivesItsHead(t *testing.T) {
 			t.Errorf("%s: %v, want %v", how, got, want)
 		}
 		w.newest()
-		if s, err := w.up[0].Archive.Survey(t.Context()); err != nil || len(s.Missing) != 1 {
+		if s, err := w.up[0].Archive.Overview(t.Context()); err != nil || len(s.Missing) != 1 {
 			t.Errorf("%s: nobody says that the head is: %+v %v", how, s, err)
 		}
 		w.writes(2)
 		if gap := w.send(1, true); gap != "" {
 			t.Errorf("%s: %s", how, gap)
 		}
-		if _, err := w.up[0].Archive.Head(t.Context()); err != nil {
+		if _, err := w.up[0].Archive.Manifest(t.Context()); err != nil {
 			t.Errorf("%s: the next records bring no new one: %v", how, err)
 		}
 		w.check()
@@ -234,26 +234,26 @@ func TestEmptiedStoreIsFilledAgain(t *testing.T) {
 }
 
 // A versioned bucket keeps every head, and some stores allow only 10,000 versions.
-func TestHeadIsRarelyReplacedInABucket(t *testing.T) {
+func TestManifestIsRarelyReplacedInABucket(t *testing.T) {
 	m := newMemoryStore()
 	m.versioned = true
 	w := newWorld(t, 9, nil, m)
 	w.busy = 0
-	heads := map[string]bool{}
+	manifests := map[string]bool{}
 	for range 50 {
 		w.writes(1)
 		if w.size != imageSize { // a resize rewrites the head
 			break
 		}
 		w.send(w.r.IntN(2), false)
-		heads[string(w.head())] = true
-		if end, _ := w.up[0].End(); len(heads) == 1 && end.Seq > w.commit {
+		manifests[string(w.manifest())] = true
+		if end, _ := w.up[0].End(); len(manifests) == 1 && end.Seq > w.commit {
 			t.Fatalf("the archive ends at %d of %d", end.Seq, w.commit)
 		}
 	}
 	w.send(0, true)
-	if end, _ := w.up[0].End(); end.Pos != w.last() || len(heads) > 2 {
-		t.Errorf("%d heads for records up to %v, and a server finds them up to %v", len(heads), w.last(), end.Pos)
+	if end, _ := w.up[0].End(); end.Pos != w.last() || len(manifests) > 2 {
+		t.Errorf("%d heads for records up to %v, and a server finds them up to %v", len(manifests), w.last(), end.Pos)
 	}
 }
 
@@ -268,7 +268,7 @@ func TestGapOfAnOlderServerIsClosed(t *testing.T) {
 		w.send(0, false)
 		w.base()
 		w.base()
-		old, err := w.up[0].Archive.Head(t.Context())
+		old, err := w.up[0].Archive.Manifest(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -276,7 +276,7 @@ func TestGapOfAnOlderServerIsClosed(t *testing.T) {
 		w.send(0, false)
 		began := w.commit + 3
 		w.writes(10)
-		part, err := w.up[0].Archive.PutRecords(t.Context(), w.up[0].head.End().Pos, w.recs[w.up[0].head.End().Seq:])
+		segment, err := w.up[0].Archive.PutRecords(t.Context(), w.up[0].manifest.End().Pos, w.recs[w.up[0].manifest.End().Seq:])
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -286,13 +286,13 @@ func TestGapOfAnOlderServerIsClosed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		old.Lines = append(old.Lines, Line{From: at, To: TimedPos{to.To, to.Time}})
-		object, err := w.up[0].Archive.sealHead(old)
+		old.Timelines = append(old.Timelines, Timeline{From: at, To: TimedPos{to.To, to.Time}})
+		object, err := w.up[0].Archive.sealManifest(old)
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.setHead(object)
-		if got := w.spans(); part.To.Seq <= began || len(got) != 1 || got[0][1] == w.commit {
+		w.setManifest(object)
+		if got := w.spans(); segment.To.Seq <= began || len(got) != 1 || got[0][1] == w.commit {
 			t.Fatalf("spans %v: want that of before the gap only", got)
 		}
 		w.first = w.commit + 1
@@ -317,17 +317,17 @@ func TestGapOfAnOlderServerIsFilled(t *testing.T) {
 	w.base()
 	w.base()
 	w.writes(30)
-	old, err := w.up[0].Archive.Head(t.Context())
+	old, err := w.up[0].Archive.Manifest(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	at := TimedPos{w.last(), w.recs[w.commit-1].Time}
-	old.Lines = append(old.Lines, Line{From: at, To: at})
-	object, err := w.up[0].Archive.sealHead(old)
+	old.Timelines = append(old.Timelines, Timeline{From: at, To: at})
+	object, err := w.up[0].Archive.sealManifest(old)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.setHead(object)
+	w.setManifest(object)
 	w.writes(2)
 	if gap := w.send(1, true); gap != "" {
 		t.Error(gap)
@@ -350,8 +350,8 @@ func TestDeletedRecordsAreNotMissing(t *testing.T) {
 		w.writes(10)
 		w.clock += 1e10
 		w.base()
-		w.up[0].About = func() Head {
-			return Head{Cluster: "lab", Name: "vol0", Size: w.size, Server: "a", Written: time.Unix(0, w.clock)}
+		w.up[0].About = func() Manifest {
+			return Manifest{Cluster: "lab", Name: "vol0", Size: w.size, Server: "a", Written: time.Unix(0, w.clock)}
 		}
 		if c := w.copying; c != nil {
 			w.copying = nil

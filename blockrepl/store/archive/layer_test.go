@@ -158,7 +158,7 @@ func TestRestoreReadsLessThanTwiceTheData(t *testing.T) {
 				left := day(w, i)
 				b := w.nextBase(Keep{})
 				m.fetched = 0
-				got := restored(t, w.up[0].Archive.planWhole(b, TimedPos{}), nil)
+				got := restored(t, w.up[0].Archive.planBaseOnly(b, TimedPos{}), nil)
 				if m.fetched >= 2*left || !bytes.Equal(got, w.image) {
 					t.Fatalf("day %d: the restore reads %d bytes for %d of data; right content: %v", i, m.fetched, left, bytes.Equal(got, w.image))
 				}
@@ -227,7 +227,7 @@ func TestBaseAndRestoreSkipHoles(t *testing.T) {
 	a, steps := &Archive{Store: m, Volume: volumeID}, 0
 	b, err := a.CopyChunks(t.Context(), v, CopyOptions{})
 	if err == nil {
-		_, err = a.planWhole(b, TimedPos{}).Restore(t.Context(), v, func(int) { steps++ })
+		_, err = a.planBaseOnly(b, TimedPos{}).Restore(t.Context(), v, func(int) { steps++ })
 	}
 	if data := v.runs * v.runBytes; err != nil || v.read != data || v.written != data || b.Bytes() != data || v.calls != 1 || steps != 1 || len(m.list) != 4 {
 		t.Errorf("got %+v, %d steps, %d objects, %v", v, steps, len(m.list), err)
@@ -243,7 +243,7 @@ func TestSlowStoreGetsMoreRequests(t *testing.T) {
 			t.Fatalf("%d uploads at a time, %v", m.mostFlying, err)
 		}
 		m.mostFlying = 0
-		if _, err := a.planWhole(b, TimedPos{}).Restore(t.Context(), v, func(int) {}); err != nil || m.mostFlying != inFlightMax {
+		if _, err := a.planBaseOnly(b, TimedPos{}).Restore(t.Context(), v, func(int) {}); err != nil || m.mostFlying != inFlightMax {
 			t.Errorf("%d downloads at a time, %v", m.mostFlying, err)
 		}
 	})
@@ -280,13 +280,13 @@ func TestDamageInTheMiddleOfTheLayersIsFoundAndHealed(t *testing.T) {
 		if c, err := a.Verify(ctx, !lost, func(int, int) {}); err != nil || len(c.Damage) == 0 || !strings.Contains(c.Damage[0], sum.String()) {
 			t.Errorf("case %d: verify: %+v, %v", i, c, err)
 		}
-		if err := a.Audit(ctx, b.BaseName, w.up[0].head.End()); !IsDamage(err) {
+		if err := a.Audit(ctx, b.BaseName, w.up[0].manifest.End()); !IsDamage(err) {
 			t.Errorf("case %d: audit: %v", i, err)
 		}
 		w.newest()
 		w.scatter(1, 1<<20)
 		b = w.nextBase(Keep{})
-		if err := a.Audit(ctx, b.BaseName, w.up[0].head.End()); err != nil || !bytes.Equal(restored(t, a.planWhole(b, TimedPos{}), nil), w.image) {
+		if err := a.Audit(ctx, b.BaseName, w.up[0].manifest.End()); err != nil || !bytes.Equal(restored(t, a.planBaseOnly(b, TimedPos{}), nil), w.image) {
 			t.Errorf("case %d: the next base has another content, or %v", i, err)
 		}
 	}
@@ -294,7 +294,7 @@ func TestDamageInTheMiddleOfTheLayersIsFoundAndHealed(t *testing.T) {
 
 func TestBaseResumesOnALayerWithADeparture(t *testing.T) {
 	below := func() []layer { return []layer{{Directory: Sum{1}, Departure: &Departure{Number: 5}}} } // as read from two objects
-	k := &chunker{plan: copyPlan{below: below()}, o: CopyOptions{partial: &partial{stretches: []*stretch{{Below: below(), end: 3}}}}}
+	k := &chunker{plan: copyPlan{below: below()}, o: CopyOptions{partial: &partial{finishedRanges: []*finishedRange{{Below: below(), end: 3}}}}}
 	if err := k.resume(t.Context()); err != nil || k.done != 3*blockBytes {
 		t.Errorf("the base resumes at byte %d, %v", k.done, err)
 	}
@@ -334,7 +334,7 @@ func (w *world) storeSnapshot(number record.Seq, earlier *Snapshot) Snapshot {
 		w.t.Fatal(err)
 	}
 	b, err := a.Base(w.t.Context(), c.baseName())
-	if err != nil || !bytes.Equal(restored(w.t, a.planWhole(b, TimedPos{}), nil), content.b) {
+	if err != nil || !bytes.Equal(restored(w.t, a.planBaseOnly(b, TimedPos{}), nil), content.b) {
 		w.t.Fatalf("the snapshot at number %d has another content, or %v", number, err)
 	}
 	return c.Snapshot
@@ -390,7 +390,7 @@ func TestBaseBeforeAnAcceptedLossIsNoParent(t *testing.T) {
 	loss := w.commit
 	w.up[0].LastLoss = func() record.Seq { return loss }
 	w.image[0]++ // the server that was forced to lead had not finished its resync
-	if b := w.nextBase(Keep{}); !bytes.Equal(restored(t, w.up[0].Archive.planWhole(b, TimedPos{}), nil), w.image) {
+	if b := w.nextBase(Keep{}); !bytes.Equal(restored(t, w.up[0].Archive.planBaseOnly(b, TimedPos{}), nil), w.image) {
 		t.Error("the base differs from the image")
 	}
 }
@@ -404,7 +404,7 @@ func TestPatchFetchesOnlyWhatTheStandbyLacks(t *testing.T) {
 	w.scatter(20, 2*ChunkBytes)
 	w.add(record.NewTrim(blockBytes, blockBytes))
 	w.writes(0)
-	plan := w.up[0].Archive.planWhole(w.nextBase(Keep{}), TimedPos{Pos: w.last()})
+	plan := w.up[0].Archive.planBaseOnly(w.nextBase(Keep{}), TimedPos{Pos: w.last()})
 	for has, content := range map[record.Seq][]byte{0: first, number: later} {
 		m.fetched = 0
 		standby := &frozen{memory{content}}
@@ -493,7 +493,7 @@ func TestLongChainsOfBasesMatchTheVolume(t *testing.T) {
 			t.Fatalf("round %d: the restore from %v differs, or the newest base is %v", round, p.Base.BaseName, b.BaseName)
 		}
 		number := record.Seq(0)
-		if has != nil && p.Head.Precedes(has.Epoch, has.At.Seq, b) {
+		if has != nil && p.Manifest.Precedes(has.Epoch, has.At.Seq, b) {
 			number = has.At.Seq
 		}
 		if err := (&Patcher{To: standby}).Patch(ctx, p, number, func(int64) {}); err != nil || !bytes.Equal(standby.b[:b.Size], w.image) {

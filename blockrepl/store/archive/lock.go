@@ -95,7 +95,7 @@ func (a *Archive) lockIsValid(ctx context.Context, name string, age time.Duratio
 	}
 	l := lockJSON{}
 	name = join(a.dir(locksDir), name)
-	b, err := a.Store.Get(ctx, name, headBytes)
+	b, err := a.Store.Get(ctx, name, manifestBytes)
 	if errors.Is(err, ErrMissing) { // it was released meanwhile
 		return false, nil
 	}

@@ -57,8 +57,8 @@ func newWorld(t *testing.T, seed uint64, key Key, s Store) *world {
 	w := &world{t: t, r: rand.New(rand.NewPCG(seed, 7)), first: 1, size: imageSize, image: make([]byte, imageSize), clock: 1e18, busy: 1}
 	w.store = &failing{Store: s, r: rand.New(rand.NewPCG(seed, 8))}
 	for i := range w.up {
-		w.up[i] = &Uploader{Archive: &Archive{Store: w.store, Key: key, Volume: volumeID}, Journal: w, About: func() Head {
-			return Head{Cluster: "lab", Name: "vol0", Size: w.size, Server: string(rune('a' + i)), Written: time.Unix(0, w.clock)}
+		w.up[i] = &Uploader{Archive: &Archive{Store: w.store, Key: key, Volume: volumeID}, Journal: w, About: func() Manifest {
+			return Manifest{Cluster: "lab", Name: "vol0", Size: w.size, Server: string(rune('a' + i)), Written: time.Unix(0, w.clock)}
 		}}
 	}
 	w.lead()
@@ -313,7 +313,7 @@ func (m *memory) Resize(size int64) error {
 func (w *world) check() (points int) {
 	ctx := context.Background()
 	a := w.up[0].Archive
-	s, err := a.Survey(ctx)
+	s, err := a.Overview(ctx)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -378,13 +378,13 @@ func (s without) List(ctx context.Context, dir, after string, visit func(Object)
 func (w *world) checkLosses() (restored, refused int) {
 	ctx := context.Background()
 	a := w.up[0].Archive
-	s, err := a.Survey(ctx)
+	s, err := a.Overview(ctx)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	for range min(5, len(s.parts)) {
-		lost, less := s.parts[w.r.IntN(len(s.parts))], *a
-		less.Store = without{a.Store, join(a.dir(partsDir), lost.name())}
+	for range min(5, len(s.segments)) {
+		lost, less := s.segments[w.r.IntN(len(s.segments))], *a
+		less.Store = without{a.Store, join(a.dir(segmentsDir), lost.name())}
 		for _, span := range s.Spans {
 			for _, n := range []record.Seq{span.Last.Seq, max(span.First.Seq, lost.From.Seq), lost.To.Seq, span.First.Seq + record.Seq(w.r.Uint64N(uint64(span.Last.Seq-span.First.Seq+1)))} {
 				if n < span.First.Seq || n > span.Last.Seq {
@@ -466,7 +466,7 @@ func TestRestoreMatchesTheVolumeAtEveryNumber(t *testing.T) {
 			w := newWorld(t, seed, key, m)
 			for range short(3, 2) {
 				w.play(60)
-				if _, err := w.up[0].Archive.Head(t.Context()); err == nil {
+				if _, err := w.up[0].Archive.Manifest(t.Context()); err == nil {
 					points += w.check()
 					yes, no := w.checkLosses()
 					restored, refused = restored+yes, refused+no
@@ -495,7 +495,7 @@ func TestLostRecordsAfterTheFirstBaseAreNotSkipped(t *testing.T) {
 	for range 8 {
 		grow()
 	}
-	if s, err := w.up[0].Archive.Survey(t.Context()); err != nil || len(s.Spans) != 1 || s.Spans[0].Bases[0].From != s.Head.Lines[0].From.Pos {
+	if s, err := w.up[0].Archive.Overview(t.Context()); err != nil || len(s.Spans) != 1 || s.Spans[0].Bases[0].From != s.Manifest.Timelines[0].From.Pos {
 		t.Fatalf("%+v %v, want one base, and records behind it", s, err)
 	}
 	if restored, refused := w.checkLosses(); restored == 0 || refused == 0 {

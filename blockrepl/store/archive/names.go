@@ -27,22 +27,22 @@ func (s *Sum) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// Part identifies an object that holds the records (From, To].
-type Part struct {
+// LogSegment identifies an object that holds the records (From, To].
+type LogSegment struct {
 	From, To record.Pos
 	Time     int64 // of the last record, in Unix nanoseconds
 }
 
-func (p Part) name() string {
+func (p LogSegment) name() string {
 	return posName(p.To) + "-" + posName(p.From) + "-" + hex16(uint64(p.Time))
 }
 
-func parsePart(name string) (p Part, ok bool) {
+func parseSegment(name string) (p LogSegment, ok bool) {
 	n, ok := parseHex(name, 5)
 	if !ok {
 		return p, false
 	}
-	p = Part{To: record.Pos{Seq: record.Seq(n[0]), Sum: n[1]}, From: record.Pos{Seq: record.Seq(n[2]), Sum: n[3]}, Time: int64(n[4])}
+	p = LogSegment{To: record.Pos{Seq: record.Seq(n[0]), Sum: n[1]}, From: record.Pos{Seq: record.Seq(n[2]), Sum: n[3]}, Time: int64(n[4])}
 	return p, p.From.Seq < p.To.Seq
 }
 

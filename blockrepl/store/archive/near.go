@@ -21,8 +21,8 @@ type nearMoment struct {
 	number record.Seq // or zero
 	time   time.Time  // or zero; if both are zero, the moment is the newest
 
-	mu         sync.Mutex // guards remembered
-	remembered []readPart // the newest last
+	mu         sync.Mutex      // guards remembered
+	remembered []loadedSegment // the newest last
 }
 
 // Near returns an Archive that plans a single moment with few and short listings. The moment is a number, or else a
@@ -38,7 +38,7 @@ func (a *Archive) Near(number record.Seq, at time.Time) *Archive {
 
 // IsSure reports whether a plan of Near ends where the usual plan would. It may not if the base is one of 0.4.0, because
 // only the records before such a base show whether it lies in a fill.
-func (p *Plan) IsSure() bool { return p.Base.Whole || len(p.Head.Lines) == 0 }
+func (p *Plan) IsSure() bool { return p.Base.Consistent || len(p.Manifest.Timelines) == 0 }
 
 // precedes reports whether a base lies at or before the moment.
 func (m *nearMoment) precedes(b BaseName) bool {
@@ -79,28 +79,28 @@ func (a *Archive) listNear(ctx context.Context, inv *Inventory) (bool, error) {
 	base := bases[i]
 	inv.Bases = []BaseName{base}
 	if i == len(bases)-1 {
-		inv.Parts, inv.cold, err = a.listPartsIn(ctx, base.From.Seq, math.MaxUint64)
+		inv.Segments, inv.cold, err = a.listSegmentsIn(ctx, base.From.Seq, math.MaxUint64)
 		return true, err
 	}
 	next := bases[i+1]
-	if inv.Parts, inv.cold, err = a.listPartsIn(ctx, base.From.Seq, next.At.Seq); err != nil {
+	if inv.Segments, inv.cold, err = a.listSegmentsIn(ctx, base.From.Seq, next.At.Seq); err != nil {
 		return false, err
 	}
 	// The parts are on a line if the last one is in the volume's history, because its sum covers the others.
-	last := slices.IndexFunc(inv.Parts, func(p Part) bool { return p.To == next.At })
+	last := slices.IndexFunc(inv.Segments, func(p LogSegment) bool { return p.To == next.At })
 	if last < 0 {
 		return false, nil
 	}
-	recs, err := a.records(ctx, inv.Parts[last])
-	if err != nil || !inv.Head.InHistory(recs[len(recs)-1]) {
+	recs, err := a.records(ctx, inv.Segments[last])
+	if err != nil || !inv.Manifest.InHistory(recs[len(recs)-1]) {
 		return false, err
 	}
-	inv.Head.Lines = []Line{{From: TimedPos{base.From, base.Time}, To: TimedPos{next.At, next.Time}}}
+	inv.Manifest.Timelines = []Timeline{{From: TimedPos{base.From, base.Time}, To: TimedPos{next.At, next.Time}}}
 	return true, nil
 }
 
 // records returns the records of a part, and calls read unless it has done so lately.
-func (m *nearMoment) records(ctx context.Context, p Part, read func(context.Context, Part) ([]*record.Record, error)) ([]*record.Record, error) {
+func (m *nearMoment) records(ctx context.Context, p LogSegment, read func(context.Context, LogSegment) ([]*record.Record, error)) ([]*record.Record, error) {
 	if recs := m.recall(p); recs != nil {
 		return recs, nil
 	}
@@ -110,18 +110,18 @@ func (m *nearMoment) records(ctx context.Context, p Part, read func(context.Cont
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.remembered = append(m.remembered, readPart{p, recs})
+	m.remembered = append(m.remembered, loadedSegment{p, recs})
 	if len(m.remembered) > rememberedMax {
 		m.remembered = slices.Delete(m.remembered, 0, 1)
 	}
 	return recs, nil
 }
 
-func (m *nearMoment) recall(p Part) []*record.Record {
+func (m *nearMoment) recall(p LogSegment) []*record.Record {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, r := range m.remembered {
-		if r.Part == p {
+		if r.LogSegment == p {
 			return r.recs
 		}
 	}

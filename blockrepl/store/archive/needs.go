@@ -38,32 +38,32 @@ func (c *Catalog) Needs(ctx context.Context, a *Archive) ([]Need, error) {
 
 // Unmet returns the needs of list for which the needing volume has no backup of its own in a's store.
 func (c *Catalog) Unmet(ctx context.Context, a *Archive, list []Need) (unmet []Need, err error) {
-	surveys := map[record.VolumeID]*Survey{}
+	overviews := map[record.VolumeID]*Overview{}
 	for _, n := range list {
-		if surveys[n.Volume] == nil && !n.Restoring {
-			if surveys[n.Volume], err = a.surveyOf(ctx, n.Volume); err != nil {
+		if overviews[n.Volume] == nil && !n.Restoring {
+			if overviews[n.Volume], err = a.overviewOf(ctx, n.Volume); err != nil {
 				return nil, err
 			}
 		}
-		if n.Restoring || !surveys[n.Volume].meets(&n, c.Entry(n.Volume)) {
+		if n.Restoring || !overviews[n.Volume].meets(&n, c.Entry(n.Volume)) {
 			unmet = append(unmet, n)
 		}
 	}
 	return unmet, nil
 }
 
-// surveyOf surveys another volume in a's store. The survey is empty if nothing of that volume can be read.
-func (a *Archive) surveyOf(ctx context.Context, id record.VolumeID) (*Survey, error) {
-	s, err := (&Archive{Store: a.Store, Key: a.Key, Volume: id}).Survey(ctx)
+// overviewOf surveys another volume in a's store. The survey is empty if nothing of that volume can be read.
+func (a *Archive) overviewOf(ctx context.Context, id record.VolumeID) (*Overview, error) {
+	s, err := (&Archive{Store: a.Store, Key: a.Key, Volume: id}).Overview(ctx)
 	if isUnreadable(err) {
-		return new(Survey), nil
+		return new(Overview), nil
 	}
 	return s, err
 }
 
 // meets reports whether the surveyed volume has its own backup for a need. Its entry e may be nil, unless the need is
 // that of a snapshot.
-func (s *Survey) meets(n *Need, e *Entry) bool {
+func (s *Overview) meets(n *Need, e *Entry) bool {
 	if n.Snapshot != "" {
 		return !slices.ContainsFunc(s.Lacking(e.Snapshots), func(x Snapshot) bool { return x.Name == n.Snapshot })
 	}
@@ -74,7 +74,7 @@ func (s *Survey) meets(n *Need, e *Entry) bool {
 // need the backups of any other.
 func (c *Catalog) CheckVersions(ctx context.Context, a *Archive) error {
 	for _, id := range c.Newer {
-		s, err := a.surveyOf(ctx, id)
+		s, err := a.overviewOf(ctx, id)
 		if err != nil {
 			return err
 		}

@@ -76,17 +76,17 @@ func (c *Copy) findParent(ctx context.Context, size int64) (*parent, error) {
 // parentByRecords reads the changes between b and number upto from the archive's records that lead to end. It returns
 // nil unless b lies on that chain and the store has all of them. epoch is that of record upto.
 func (a *Archive) parentByRecords(ctx context.Context, b *Base, size int64, end record.Pos, upto record.Seq) (p *parent, epoch record.Epoch, err error) {
-	parts, err := a.parts(ctx, b.From.Seq)
+	segments, err := a.segments(ctx, b.From.Seq)
 	if err != nil {
 		return nil, epoch, err
 	}
-	chain := index(parts).to(end, b.From.Seq)
-	ok, err := a.onChain(ctx, chain, Line{To: TimedPos{Pos: end}}, b.BaseName)
+	chain := index(segments).to(end, b.From.Seq)
+	ok, err := a.onChain(ctx, chain, Timeline{To: TimedPos{Pos: end}}, b.BaseName)
 	if ok {
 		p = &parent{b, b.From.Seq, newBlockSet(size)}
 		epoch = b.Epoch
-		chain = slices.DeleteFunc(chain, func(part Part) bool { return part.From.Seq >= upto })
-		err = prefetch(ctx, chain, a.records, func(_ Part, recs []*record.Record) error {
+		chain = slices.DeleteFunc(chain, func(segment LogSegment) bool { return segment.From.Seq >= upto })
+		err = prefetch(ctx, chain, a.records, func(_ LogSegment, recs []*record.Record) error {
 			for _, r := range recs {
 				if r.Seq <= b.From.Seq || r.Seq > upto {
 					continue
@@ -147,8 +147,8 @@ func (c *SnapshotCopy) findParent(ctx context.Context, a *Archive, size int64) (
 
 // parentBefore returns a base of the volume as the snapshot's parent, if the archive has the records between the two.
 func (c *SnapshotCopy) parentBefore(ctx context.Context, a *Archive, name BaseName, size int64) (*parent, error) {
-	lines := c.History.lines
-	i := slices.IndexFunc(lines, func(l Line) bool { return l.Contains(name) && c.Number <= l.To.Seq })
+	timelines := c.History.lineages
+	i := slices.IndexFunc(timelines, func(l Timeline) bool { return l.Contains(name) && c.Number <= l.To.Seq })
 	if i < 0 {
 		return nil, nil
 	}
@@ -156,7 +156,7 @@ func (c *SnapshotCopy) parentBefore(ctx context.Context, a *Archive, name BaseNa
 	if b == nil || !c.History.continues(b) {
 		return nil, err
 	}
-	p, epoch, err := a.parentByRecords(ctx, b, size, lines[i].To.Pos, c.Number)
+	p, epoch, err := a.parentByRecords(ctx, b, size, timelines[i].To.Pos, c.Number)
 	if err != nil || !c.History.holds(epoch, c.Number) { // the archive may still end in records that the volume has abandoned
 		return nil, err
 	}
@@ -168,13 +168,13 @@ type History struct {
 	committed record.Seq
 	epochs    []Epoch // of its journal
 	lastLoss  record.Seq
-	lines     []Line // of the archive
+	lineages  []Timeline // of the archive
 }
 
 // History returns the volume's history as of the last Refresh.
 func (u *Uploader) History() History {
 	h := u.journalHistory()
-	h.lines = slices.Clone(u.head.Lines)
+	h.lineages = slices.Clone(u.manifest.Timelines)
 	return h
 }
 
@@ -196,7 +196,7 @@ func (h *History) epochAt(seq record.Seq) record.Epoch {
 	if seq > h.committed {
 		return record.Epoch{}
 	}
-	return (&Head{Epochs: h.epochs}).EpochAt(seq)
+	return (&Manifest{Epochs: h.epochs}).EpochAt(seq)
 }
 
 // holds reports whether the record with this epoch and number is committed in the history.

@@ -33,12 +33,12 @@ type Patcher struct {
 func (p *Patcher) Replay(r *record.Record) error { return apply(p.To, r, new(p.To.Size())) }
 
 // Precedes reports whether the record with this epoch and number lies in the history of a base, at or before its start.
-func (h *Head) Precedes(epoch record.Epoch, seq record.Seq, b *Base) bool {
+func (h *Manifest) Precedes(epoch record.Epoch, seq record.Seq, b *Base) bool {
 	return h != nil && seq <= b.From.Seq && h.holds(epoch, seq) && h.holds(b.Epoch, b.At.Seq)
 }
 
 // holds is InHistory for a record that is not at hand.
-func (h *Head) holds(epoch record.Epoch, seq record.Seq) bool {
+func (h *Manifest) holds(epoch record.Epoch, seq record.Seq) bool {
 	return !epoch.IsZero() && h.EpochAt(seq) == epoch
 }
 

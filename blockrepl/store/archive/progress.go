@@ -13,9 +13,9 @@ import (
 // Goes to: the heartbeat, and the servers that stand by. Neither then needs a listing.
 
 const (
-	// A notice names the last partsNamed parts, for partsNamedFor after the last one was stored.
-	partsNamed    = 3
-	partsNamedFor = time.Minute
+	// A notice names the last segmentsNamed parts, for segmentsNamedFor after the last one was stored.
+	segmentsNamed    = 3
+	segmentsNamedFor = time.Minute
 )
 
 // progress is what an uploader has itself seen in the store.
@@ -34,36 +34,36 @@ func digestOf(server string, written time.Time) uint64 {
 }
 
 // digest returns 0 for a missing head.
-func (h *Head) digest() uint64 {
+func (h *Manifest) digest() uint64 {
 	if h == nil {
 		return 0
 	}
 	return digestOf(h.Server, h.Written)
 }
 
-func (u *Uploader) noteSent(p Part) {
+func (u *Uploader) noteSent(p LogSegment) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.own.sent = append(u.own.sent[max(0, len(u.own.sent)+1-partsNamed):], p.name())
+	u.own.sent = append(u.own.sent[max(0, len(u.own.sent)+1-segmentsNamed):], p.name())
 	u.own.sentAt = time.Now()
 }
 
-// Notice returns the volume's notice without its Number. d is the description as last read or written.
-func (u *Uploader) Notice(d *Description) Notice {
+// HeartbeatEntry returns the volume's notice without its Number. d is the description as last read or written.
+func (u *Uploader) HeartbeatEntry(d *Description) HeartbeatEntry {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	n := Notice{Stored: u.own.end, Digest: u.own.head + digestOf(d.Server, d.Written)}
-	if time.Since(u.own.sentAt) < partsNamedFor {
-		n.Parts = strings.Join(u.own.sent, " ")
+	n := HeartbeatEntry{Stored: u.own.end, Digest: u.own.head + digestOf(d.Server, d.Written)}
+	if time.Since(u.own.sentAt) < segmentsNamedFor {
+		n.Segments = strings.Join(u.own.sent, " ")
 	}
 	return n
 }
 
 // Advance takes the newest line as the sending server knows it, in place of a Refresh. It reports false, and changes
 // nothing, unless that is the line which this server knows, and ends with a record of its journal.
-func (u *Uploader) Advance(theirs Line) bool {
-	own, seen := u.Line()
-	if !seen || len(u.head.Lines) == 0 || own.From.Pos != theirs.From.Pos {
+func (u *Uploader) Advance(theirs Timeline) bool {
+	own, seen := u.Timeline()
+	if !seen || len(u.manifest.Timelines) == 0 || own.From.Pos != theirs.From.Pos {
 		return false
 	}
 	if theirs.To.Seq <= own.To.Seq {
@@ -72,9 +72,9 @@ func (u *Uploader) Advance(theirs Line) bool {
 	if at, err := u.Journal.TimedPos(theirs.To.Seq); err != nil || at.Pos != theirs.To.Pos {
 		return false
 	}
-	u.head.Lines[len(u.head.Lines)-1].To = theirs.To
+	u.manifest.Timelines[len(u.manifest.Timelines)-1].To = theirs.To
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.line.To = theirs.To
+	u.timeline.To = theirs.To
 	return true
 }

@@ -85,7 +85,7 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 			return deleted, err
 		}
 	}
-	if err := a.pruneParts(ctx, kept, remove); err != nil {
+	if err := a.pruneSegments(ctx, kept, remove); err != nil {
 		return deleted, err
 	}
 	err = a.pruneChunks(ctx, slices.Concat(kept, own), remove)
@@ -174,15 +174,15 @@ func lowestStart(bases []BaseName) record.Seq {
 	return slices.MinFunc(bases, func(a, b BaseName) int { return cmp.Compare(a.From.Seq, b.From.Seq) }).From.Seq
 }
 
-func (a *Archive) pruneParts(ctx context.Context, kept []BaseName, remove func(dir, name string) error) error {
+func (a *Archive) pruneSegments(ctx context.Context, kept []BaseName, remove func(dir, name string) error) error {
 	low := lowestStart(kept)
-	parts, err := a.parts(ctx, 0)
+	segments, err := a.segments(ctx, 0)
 	if err != nil {
 		return err
 	}
-	for _, p := range parts {
+	for _, p := range segments {
 		if p.To.Seq <= low {
-			if err := remove(partsDir, p.name()); err != nil {
+			if err := remove(segmentsDir, p.name()); err != nil {
 				return err
 			}
 		}
@@ -259,11 +259,11 @@ func (a *Archive) objectsToKeep(ctx context.Context, l layer) ([]Sum, error) {
 }
 
 // Forget drops the lines that end before all bases.
-func (h *Head) Forget(bases []BaseName) {
+func (h *Manifest) Forget(bases []BaseName) {
 	if len(bases) == 0 {
 		return
 	}
 	low := lowestStart(bases)
-	last := len(h.Lines) - 1
-	h.Lines = append(slices.DeleteFunc(slices.Clone(h.Lines[:last]), func(l Line) bool { return l.To.Seq <= low }), h.Lines[last])
+	last := len(h.Timelines) - 1
+	h.Timelines = append(slices.DeleteFunc(slices.Clone(h.Timelines[:last]), func(l Timeline) bool { return l.To.Seq <= low }), h.Timelines[last])
 }

@@ -8,7 +8,7 @@ import (
 // Comes from: the command backup remove. Does: deletes all objects of one volume. Goes to: the store.
 
 // removalOrder has the bases first, so that an interrupted removal leaves no base that lacks its chunks.
-var removalOrder = []string{basesDir, stretchesDir, indexDir, partsDir, chunksDir, damagedDir, pulsesDir}
+var removalOrder = []string{basesDir, finishedRangesDir, indexDir, segmentsDir, chunksDir, damagedDir, volumeHeartbeatsDir}
 
 // Usage counts the objects of a volume, without its head, description and locks.
 type Usage struct {
@@ -45,7 +45,7 @@ func (a *Archive) Remove(ctx context.Context, server string) (u Usage, err error
 			last = append(last, x.name)
 		}
 	}
-	for _, name := range append(last, a.headName(), a.descriptionName()) {
+	for _, name := range append(last, a.manifestName(), a.descriptionName()) {
 		if err == nil {
 			err = a.Store.Delete(ctx, name)
 		}

@@ -24,11 +24,11 @@ type Until func(seq record.Seq, time int64) bool
 
 // Plan lists the objects from which a volume is restored.
 type Plan struct {
-	Head *Head
-	Base *Base
+	Manifest *Manifest
+	Base     *Base
 	// End is the last included record as far as object names show. The last part may add more.
-	End  TimedPos
-	Line int // in Head.Lines
+	End      TimedPos
+	Timeline int // in Manifest.Timelines
 	// Waits, if set, receives each store error that Restore retries, and nil when the store recovers.
 	Waits func(error)
 	// Gate, if set, paces the checking and decoding of objects.
@@ -36,13 +36,13 @@ type Plan struct {
 	// Unfinished is set if the requested moment lies in this fill. The plan then ends at the state before it.
 	Unfinished *writers.Span
 
-	chain []Part     // all of the line
-	parts []Part     // those to replay
-	read  []readPart // while searching for marks
-	bases []BaseName // all bases in the store
-	until Until
-	check func(*record.Record) error // nil, or may refuse a record that until includes
-	a     *Archive
+	chain    []LogSegment    // all of the line
+	segments []LogSegment    // those to replay
+	read     []loadedSegment // while searching for marks
+	bases    []BaseName      // all bases in the store
+	until    Until
+	check    func(*record.Record) error // nil, or may refuse a record that until includes
+	a        *Archive
 
 	reached reached
 }
@@ -75,29 +75,29 @@ func (a *Archive) patient() *Archive {
 }
 
 func (a *Archive) plan(ctx context.Context, inv *Inventory, until Until) (_ *Plan, err error) {
-	head, chains := inv.Head, index(inv.Parts)
+	manifest, chains := inv.Manifest, index(inv.Segments)
 	if inv.present, err = a.restorable(ctx); err != nil {
 		return nil, err
 	}
-	for i, line := range slices.Backward(head.Lines) {
-		chain := chains.to(line.To.Pos, line.From.Seq)
-		p, err := a.planAlong(ctx, inv, chain, line, inv.Bases, until)
+	for i, timeline := range slices.Backward(manifest.Timelines) {
+		chain := chains.to(timeline.To.Pos, timeline.From.Seq)
+		p, err := a.planAlong(ctx, inv, chain, timeline, inv.Bases, until)
 		if p == nil && err == nil {
-			p, err = a.belowHole(ctx, inv, i, chains, until, chainStart(chain, line))
+			p, err = a.belowHole(ctx, inv, i, chains, until, chainStart(chain, timeline))
 		}
 		if err != nil {
 			return nil, err
 		}
 		if p != nil {
-			if i < len(head.Lines)-1 && !until(math.MaxUint64, math.MaxInt64) && until(line.To.Seq+1, line.To.Time+1) {
+			if i < len(manifest.Timelines)-1 && !until(math.MaxUint64, math.MaxInt64) && until(timeline.To.Seq+1, timeline.To.Time+1) {
 				return nil, a.inGap(ctx, inv, chains, i)
 			}
-			p.Head, p.Line, p.bases = head, i, inv.Bases
+			p.Manifest, p.Timeline, p.bases = manifest, i, inv.Bases
 			return p, nil
 		}
-		if line.hole && i > 0 {
-			if before := head.Lines[i-1].To; until(before.Seq+1, before.Time+1) { // the requested moment may be in the hole
-				return nil, lostRecords(head, before.Seq, line.From.Seq)
+		if timeline.hole && i > 0 {
+			if before := manifest.Timelines[i-1].To; until(before.Seq+1, before.Time+1) { // the requested moment may be in the hole
+				return nil, lostRecords(manifest, before.Seq, timeline.From.Seq)
 			}
 		}
 	}
@@ -106,20 +106,20 @@ func (a *Archive) plan(ctx context.Context, inv *Inventory, until Until) (_ *Pla
 	}
 	bases := inv.Bases
 	if len(bases) == 0 {
-		return nil, fmt.Errorf("%w: volume %s has no base yet", ErrNoBase, head.Name)
+		return nil, fmt.Errorf("%w: volume %s has no base yet", ErrNoBase, manifest.Name)
 	}
 	oldest := slices.MinFunc(bases, func(a, b BaseName) int { return cmp.Compare(a.Time, b.Time) })
-	return nil, fmt.Errorf("%w: it has volume %s from %s on, number %d", ErrNoPoint, head.Name, moment(oldest.Time), oldest.At.Seq)
+	return nil, fmt.Errorf("%w: it has volume %s from %s on, number %d", ErrNoPoint, manifest.Name, moment(oldest.Time), oldest.At.Seq)
 }
 
 // planAlong plans from the newest eligible base on a chain, and returns nil if there is none. It skips
 // incomplete bases, because an older base yields the same state with more records.
-func (a *Archive) planAlong(ctx context.Context, inv *Inventory, chain []Part, line Line, bases []BaseName, until Until) (*Plan, error) {
+func (a *Archive) planAlong(ctx context.Context, inv *Inventory, chain []LogSegment, timeline Timeline, bases []BaseName, until Until) (*Plan, error) {
 	for _, name := range slices.Backward(bases) {
 		if !until(name.At.Seq, name.Time) {
 			continue
 		}
-		if ok, err := a.onChain(ctx, chain, line, name); err != nil {
+		if ok, err := a.onChain(ctx, chain, timeline, name); err != nil {
 			return nil, err
 		} else if !ok {
 			continue
@@ -147,13 +147,13 @@ func (a *Archive) planAlong(ctx context.Context, inv *Inventory, chain []Part, l
 // state. Only the epochs tie the earlier parts to the line, since a deposed master may have sent parts of its
 // own.
 func (a *Archive) belowHole(ctx context.Context, inv *Inventory, i int, chains chains, until Until, hole record.Seq) (*Plan, error) {
-	head := inv.Head
-	line := head.Lines[i]
+	manifest := inv.Manifest
+	timeline := manifest.Timelines[i]
 	wanted := slices.DeleteFunc(slices.Clone(inv.Bases), func(b BaseName) bool { return !until(b.At.Seq, b.Time) })
-	if !hasBaseBelow(wanted, line, hole) {
+	if !hasBaseBelow(wanted, timeline, hole) {
 		return nil, nil
 	}
-	for _, end := range slices.Backward(inv.Parts) {
+	for _, end := range slices.Backward(inv.Segments) {
 		if end.To.Seq > hole {
 			continue
 		}
@@ -161,51 +161,51 @@ func (a *Archive) belowHole(ctx context.Context, inv *Inventory, i int, chains c
 		if err != nil {
 			return nil, err
 		}
-		if !head.InHistory(recs[len(recs)-1]) {
+		if !manifest.InHistory(recs[len(recs)-1]) {
 			continue
 		}
-		whole := Line{From: line.From, To: TimedPos{end.To, end.Time}}
-		p, err := a.planAlong(ctx, inv, chains.to(end.To, line.From.Seq), whole, wanted, until)
+		whole := Timeline{From: timeline.From, To: TimedPos{end.To, end.Time}}
+		p, err := a.planAlong(ctx, inv, chains.to(end.To, timeline.From.Seq), whole, wanted, until)
 		if err != nil {
 			return nil, err
 		}
 		if p != nil && until(end.To.Seq+1, end.Time+1) { // the requested moment may be in the hole
-			return nil, lostRecords(head, end.To.Seq, hole)
+			return nil, lostRecords(manifest, end.To.Seq, hole)
 		}
 		if p != nil {
 			return p, nil
 		}
 	}
-	return nil, fmt.Errorf("the records up to number %d of volume %s: %w", hole, head.Name, ErrMissing)
+	return nil, fmt.Errorf("the records up to number %d of volume %s: %w", hole, manifest.Name, ErrMissing)
 }
 
 // lostRecords returns the error for the lost records (after, through].
-func lostRecords(h *Head, after, through record.Seq) error {
+func lostRecords(h *Manifest, after, through record.Seq) error {
 	return fmt.Errorf("records %d to %d of volume %s: %w; add --at %d for what it held before them", after+1, through, h.Name, ErrMissing, after)
 }
 
 // inGap returns an ErrGap that names the restorable moments around the gap after line i.
 func (a *Archive) inGap(ctx context.Context, inv *Inventory, chains chains, i int) error {
-	head := inv.Head
-	before, after := head.Lines[i].To, "moments after the gap can be restored only from the next base (full backup) on"
-	for _, line := range head.Lines[i+1:] {
-		chain := chains.to(line.To.Pos, line.From.Seq)
+	manifest := inv.Manifest
+	before, after := manifest.Timelines[i].To, "moments after the gap can be restored only from the next base (full backup) on"
+	for _, timeline := range manifest.Timelines[i+1:] {
+		chain := chains.to(timeline.To.Pos, timeline.From.Seq)
 		for _, b := range inv.Bases {
 			if b.At.Seq <= before.Seq {
 				continue
 			}
-			if ok, err := a.onChain(ctx, chain, line, b); err != nil && !IsDamage(err) {
+			if ok, err := a.onChain(ctx, chain, timeline, b); err != nil && !IsDamage(err) {
 				return err
 			} else if ok {
 				after = fmt.Sprintf("or --at %d for the first moment after it, %s", b.At.Seq, moment(b.Time))
-				return gapError(head, before, after)
+				return gapError(manifest, before, after)
 			}
 		}
 	}
-	return gapError(head, before, after)
+	return gapError(manifest, before, after)
 }
 
-func gapError(h *Head, before TimedPos, after string) error {
+func gapError(h *Manifest, before TimedPos, after string) error {
 	return fmt.Errorf("%w: it lacks what was written to volume %s after number %d; add --at %d for what it held before, at %s; %s",
 		ErrGap, h.Name, before.Seq, before.Seq, moment(before.Time), after)
 }
@@ -213,11 +213,11 @@ func gapError(h *Head, before TimedPos, after string) error {
 func moment(ns int64) string { return client.FormatTime(time.Unix(0, ns)) }
 
 // onChain reports whether a base belongs to a line, that is, only records of the chain produced its content.
-func (a *Archive) onChain(ctx context.Context, chain []Part, line Line, b BaseName) (bool, error) {
-	if b.At.Seq > line.To.Seq {
+func (a *Archive) onChain(ctx context.Context, chain []LogSegment, timeline Timeline, b BaseName) (bool, error) {
+	if b.At.Seq > timeline.To.Seq {
 		return false, nil
 	}
-	if b.From == line.To.Pos { // it needs no records, and all of them may have been pruned
+	if b.From == timeline.To.Pos { // it needs no records, and all of them may have been pruned
 		return b.From == b.At, nil
 	}
 	for _, at := range []record.Pos{b.From, b.At} {
@@ -229,23 +229,23 @@ func (a *Archive) onChain(ctx context.Context, chain []Part, line Line, b BaseNa
 }
 
 // take selects the parts after the base that contain included records.
-func (p *Plan) take(chain []Part, base BaseName) {
+func (p *Plan) take(chain []LogSegment, base BaseName) {
 	p.End = TimedPos{base.At, base.Time}
-	for _, part := range chain {
-		if part.To.Seq <= base.From.Seq {
+	for _, segment := range chain {
+		if segment.To.Seq <= base.From.Seq {
 			continue
 		}
-		if part.From.Seq >= base.At.Seq && !p.until(part.From.Seq+1, math.MinInt64) {
+		if segment.From.Seq >= base.At.Seq && !p.until(segment.From.Seq+1, math.MinInt64) {
 			return // not needed, and it might be damaged
 		}
-		p.parts = append(p.parts, part)
-		if part.To.Seq <= base.At.Seq {
+		p.segments = append(p.segments, segment)
+		if segment.To.Seq <= base.At.Seq {
 			continue
 		}
-		if !p.until(part.To.Seq, part.Time) {
+		if !p.until(segment.To.Seq, segment.Time) {
 			return
 		}
-		p.End = TimedPos{part.To, part.Time}
+		p.End = TimedPos{segment.To, segment.Time}
 	}
 }
 
@@ -254,7 +254,7 @@ func (p *Plan) Reaches(seq record.Seq) bool {
 	if p.Unfinished != nil && seq > p.Unfinished.Began {
 		return false
 	}
-	return p.End.Seq >= seq || len(p.parts) > 0 && p.parts[len(p.parts)-1].To.Seq >= seq
+	return p.End.Seq >= seq || len(p.segments) > 0 && p.segments[len(p.segments)-1].To.Seq >= seq
 }
 
 // Sink receives a restored volume. Calls are sequential, and later ones overwrite earlier ones.
@@ -268,7 +268,7 @@ type Sink interface {
 }
 
 // Steps returns the number of steps of Restore: one for each ChunkBytes of the base's data, and one for each part.
-func (p *Plan) Steps() int { return p.baseSteps() + len(p.parts) }
+func (p *Plan) Steps() int { return p.baseSteps() + len(p.segments) }
 
 func (p *Plan) baseSteps() int { return int((p.Base.Bytes() + ChunkBytes - 1) / ChunkBytes) }
 
@@ -293,9 +293,9 @@ func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (
 	at = TimedPos{p.Base.From, p.Base.Time}
 	replayed := p.reached.steps - p.baseSteps()
 	if replayed > 0 {
-		at = TimedPos{p.parts[replayed-1].To, p.parts[replayed-1].Time}
+		at = TimedPos{p.segments[replayed-1].To, p.segments[replayed-1].Time}
 	}
-	err = prefetch(ctx, p.parts[replayed:], p.records, func(_ Part, recs []*record.Record) error {
+	err = prefetch(ctx, p.segments[replayed:], p.records, func(_ LogSegment, recs []*record.Record) error {
 		for _, r := range recs {
 			if r.Seq <= p.Base.From.Seq {
 				continue
@@ -387,13 +387,13 @@ func (p *Plan) restoreBase(ctx context.Context, to Sink, step func()) error {
 var errEnough = errors.New("enough")
 
 // records reads a part. If it is damaged, the error names the last moment before it.
-func (p *Plan) records(ctx context.Context, part Part) ([]*record.Record, error) {
-	if i := slices.IndexFunc(p.read, func(r readPart) bool { return r.Part == part }); i >= 0 {
+func (p *Plan) records(ctx context.Context, segment LogSegment) ([]*record.Record, error) {
+	if i := slices.IndexFunc(p.read, func(r loadedSegment) bool { return r.LogSegment == segment }); i >= 0 {
 		return p.read[i].recs, nil
 	}
-	recs, err := p.a.records(ctx, part)
-	if IsDamage(err) && slices.ContainsFunc(p.bases, func(b BaseName) bool { return b.At.Seq <= part.From.Seq }) {
-		err = fmt.Errorf("%w; add --at %d for what volume %s held before these records", err, part.From.Seq, p.Head.Name)
+	recs, err := p.a.records(ctx, segment)
+	if IsDamage(err) && slices.ContainsFunc(p.bases, func(b BaseName) bool { return b.At.Seq <= segment.From.Seq }) {
+		err = fmt.Errorf("%w; add --at %d for what volume %s held before these records", err, segment.From.Seq, p.Manifest.Name)
 	}
 	return recs, err
 }

@@ -43,14 +43,14 @@ func (a *Archive) PlanAt(ctx context.Context, at, now time.Time) (*Plan, error) 
 
 // place finds at among the times in the names of the parts, and then among the records of the parts next to it.
 func (a *Archive) place(ctx context.Context, inv *Inventory, at, now time.Time) (stamps.Span, error) {
-	var parts []Part
+	var segments []LogSegment
 	var list []stamps.Stamp
-	chains := index(inv.Parts)
-	for _, line := range inv.Head.Lines {
-		parts = append(parts, chains.to(line.To.Pos, line.From.Seq)...)
-		list = append(list, stampOf(line.To.Seq, line.To.Time))
+	chains := index(inv.Segments)
+	for _, timeline := range inv.Manifest.Timelines {
+		segments = append(segments, chains.to(timeline.To.Pos, timeline.From.Seq)...)
+		list = append(list, stampOf(timeline.To.Seq, timeline.To.Time))
 	}
-	for _, p := range parts {
+	for _, p := range segments {
 		list = append(list, stampOf(p.To.Seq, p.Time))
 	}
 	place := func() (stamps.Span, error) {
@@ -61,7 +61,7 @@ func (a *Archive) place(ctx context.Context, inv *Inventory, at, now time.Time) 
 	if err != nil {
 		return span, err
 	}
-	for _, p := range parts {
+	for _, p := range segments {
 		if end := uint64(p.To.Seq); end != span.Before && end != span.After {
 			continue
 		}

@@ -12,7 +12,7 @@ import (
 // Bug: a base or a part that a wrong clock had dated made a restore to a time succeed with another state.
 func TestRestoreToATimeIsRightOrRefused(t *testing.T) {
 	for _, wrong := range []time.Duration{0, -2 * time.Hour, 2 * time.Hour, 40 * 24 * time.Hour} {
-		for _, endsPart := range []bool{false, true} {
+		for _, endsSegment := range []bool{false, true} {
 			w := newWorld(t, 1, nil, newMemoryStore())
 			w.busy = 0
 			times := map[record.Seq]int64{} // the true ones
@@ -30,7 +30,7 @@ func TestRestoreToATimeIsRightOrRefused(t *testing.T) {
 			w.base()
 			write(0)
 			w.send(0, false)
-			if write(wrong); endsPart {
+			if write(wrong); endsSegment {
 				w.send(0, false)
 				w.base()
 				w.base()

@@ -23,7 +23,7 @@ const markFormat = "%d,%d,%d,%x"
 
 // Mark describes the steps that Restore has passed to its sink, in a short word.
 func (p *Plan) Mark() string {
-	return fmt.Sprintf(markFormat, p.reached.steps, p.reached.size, len(p.parts), p.fingerprint(len(p.parts)))
+	return fmt.Sprintf(markFormat, p.reached.steps, p.reached.size, len(p.segments), p.fingerprint(len(p.segments)))
 }
 
 // Resume makes Restore skip the steps of an earlier plan's mark, and reports whether it can. The sink must still hold
@@ -49,7 +49,7 @@ func (p *Plan) parseMark(mark string) (at reached) {
 	if _, err := fmt.Sscanf(mark, markFormat, &at.steps, &at.size, &parts, &sum); err != nil {
 		return reached{}
 	}
-	if parts < 0 || parts > len(p.parts) || sum != p.fingerprint(parts) || at.steps <= 0 || at.steps > p.baseSteps()+parts {
+	if parts < 0 || parts > len(p.segments) || sum != p.fingerprint(parts) || at.steps <= 0 || at.steps > p.baseSteps()+parts {
 		return reached{}
 	}
 	return at
@@ -65,8 +65,8 @@ func (p *Plan) fingerprint(n int) (sum uint64) {
 	for _, l := range p.Base.Layers {
 		h.Write(l.Directory[:])
 	}
-	for _, part := range p.parts[:n] {
-		fmt.Fprintln(h, part.name())
+	for _, segment := range p.segments[:n] {
+		fmt.Fprintln(h, segment.name())
 	}
 	return binary.BigEndian.Uint64(h.Sum(nil))
 }

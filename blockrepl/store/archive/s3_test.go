@@ -172,12 +172,12 @@ func TestBackupsAreReplacedVerifiedAndRemoved(t *testing.T) {
 				_, err := a.Describe(ctx, func(*Description) *Description {
 					return &Description{Cluster: fmt.Sprint("lab", round), Name: "vol0", Size: w.size}
 				})
-				err = errors.Join(err, Announce(ctx, a.Store, time.Now(), []record.VolumeID{{byte(round + 1)}}), a.PutPulse(ctx, Pulse{Time: time.Now()}, time.Time{}))
+				err = errors.Join(err, Announce(ctx, a.Store, time.Now(), []record.VolumeID{{byte(round + 1)}}), a.PutVolumeHeartbeat(ctx, VolumeHeartbeat{Time: time.Now()}, time.Time{}))
 				if err != nil {
 					t.Fatalf("round %d: %v", round, err)
 				}
 			}
-			if e, err := a.Entry(ctx); err != nil || e.Cluster != "lab2" || len(e.Head.Epochs) != 4 {
+			if e, err := a.Entry(ctx); err != nil || e.Cluster != "lab2" || len(e.Manifest.Epochs) != 4 {
 				t.Errorf("got %+v, %v; want the last description and head", e, err)
 			}
 			if c, err := a.Verify(ctx, true, func(int, int) {}); err != nil || c.Bases == 0 || len(c.Damage) > 0 {

@@ -33,7 +33,7 @@ func (a *Archive) PlanSnapshot(ctx context.Context, s Snapshot) (*Plan, error) {
 		unusable = present.missing(ctx, patient, base)
 	}
 	if unusable == nil {
-		return patient.planWhole(base, TimedPos{record.Pos{Seq: s.Number}, s.Time.UnixNano()}), nil
+		return patient.planBaseOnly(base, TimedPos{record.Pos{Seq: s.Number}, s.Time.UnixNano()}), nil
 	}
 	if !IsDamage(unusable) {
 		return nil, unusable
@@ -47,9 +47,9 @@ func (a *Archive) PlanSnapshot(ctx context.Context, s Snapshot) (*Plan, error) {
 		p, err = patient.planUnwritten(ctx, err)
 	}
 	switch {
-	case err == nil && len(p.Head.Lines) == 0: // never written
+	case err == nil && len(p.Manifest.Timelines) == 0: // never written
 		p.Base.Size = s.Size
-		return patient.planWhole(p.Base, TimedPos{record.Pos{Seq: s.Number}, s.Time.UnixNano()}), nil
+		return patient.planBaseOnly(p.Base, TimedPos{record.Pos{Seq: s.Number}, s.Time.UnixNano()}), nil
 	case err == nil && p.Reaches(s.Number):
 		return p, p.checkSnapshot(ctx, s)
 	case err != nil && !IsDamage(err) && !errors.Is(err, ErrGap) && !errors.Is(err, ErrNoPoint):
@@ -60,10 +60,10 @@ func (a *Archive) PlanSnapshot(ctx context.Context, s Snapshot) (*Plan, error) {
 	return nil, absent(fmt.Sprintf("the archive has neither a base of snapshot %s nor the records up to its number, %d; `blockrepl backup list` shows what can be restored", s.Name, s.Number))
 }
 
-// planWhole plans the restore of a base that needs no records.
-func (a *Archive) planWhole(b *Base, at TimedPos) *Plan {
+// planBaseOnly plans the restore of a base that needs no records.
+func (a *Archive) planBaseOnly(b *Base, at TimedPos) *Plan {
 	b.BaseName = BaseName{At: at.Pos, From: at.Pos, Time: at.Time}
-	return &Plan{Head: &Head{Version: headVersion, Volume: a.Volume, Name: b.Name, Size: b.Size}, Base: b, End: at, a: a}
+	return &Plan{Manifest: &Manifest{Version: manifestVersion, Volume: a.Volume, Name: b.Name, Size: b.Size}, Base: b, End: at, a: a}
 }
 
 // planUnwritten plans the restore of a volume without a head, which is possible if it was never written. why is the
@@ -79,5 +79,5 @@ func (a *Archive) planUnwritten(ctx context.Context, why error) (*Plan, error) {
 	if !d.Unwritten {
 		return nil, fmt.Errorf("%w: volume %s has no base yet", ErrNoBase, d.Name)
 	}
-	return a.planWhole(&Base{Name: d.Name, Size: d.Size}, TimedPos{record.Pos{Seq: d.Number}, d.Written.UnixNano()}), nil
+	return a.planBaseOnly(&Base{Name: d.Name, Size: d.Size}, TimedPos{record.Pos{Seq: d.Number}, d.Written.UnixNano()}), nil
 }

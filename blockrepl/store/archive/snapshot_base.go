@@ -69,14 +69,14 @@ func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error)
 	for len(inv.Bases) > 1 && inv.Bases[1].At.Seq <= list[oldest].Number { // the older parts need not be listed
 		inv.Bases = inv.Bases[1:]
 	}
-	parts, cold, err := a.listParts(ctx, inv.Bases[0].From.Seq)
+	segments, cold, err := a.listSegments(ctx, inv.Bases[0].From.Seq)
 	if err != nil {
 		return nil, err
 	}
-	inv.Parts = slices.DeleteFunc(parts, func(p Part) bool { return cold[p] })
-	chains := index(inv.Parts)
-	for _, line := range u.head.Lines {
-		if err := a.coverAlong(ctx, inv, chains.to(line.To.Pos, line.From.Seq), line, list, covers); err != nil {
+	inv.Segments = slices.DeleteFunc(segments, func(p LogSegment) bool { return cold[p] })
+	chains := index(inv.Segments)
+	for _, timeline := range u.manifest.Timelines {
+		if err := a.coverAlong(ctx, inv, chains.to(timeline.To.Pos, timeline.From.Seq), timeline, list, covers); err != nil {
 			return nil, err
 		}
 	}
@@ -84,15 +84,15 @@ func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error)
 }
 
 // coverAlong marks the snapshots that the records of one line cover. One plan serves all those after its base.
-func (a *Archive) coverAlong(ctx context.Context, inv *Inventory, chain []Part, line Line, list []Snapshot, covers []Cover) error {
+func (a *Archive) coverAlong(ctx context.Context, inv *Inventory, chain []LogSegment, timeline Timeline, list []Snapshot, covers []Cover) error {
 	var p *Plan
 	for i, s := range slices.Backward(list) {
-		if covers[i] != Uncovered || s.Number > line.To.Seq {
+		if covers[i] != Uncovered || s.Number > timeline.To.Seq {
 			continue
 		}
 		if p == nil || p.Base.At.Seq > s.Number {
 			var err error
-			if p, err = a.planAlong(ctx, inv, chain, line, inv.Bases, upTo(s.Number)); err != nil && !IsDamage(coldAsLost(err)) {
+			if p, err = a.planAlong(ctx, inv, chain, timeline, inv.Bases, upTo(s.Number)); err != nil && !IsDamage(coldAsLost(err)) {
 				return err
 			}
 		}

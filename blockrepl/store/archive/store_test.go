@@ -269,7 +269,7 @@ func TestObjectsAreReadIntactOrRefused(t *testing.T) {
 				t.Fatalf("%d of %d bytes were read as an object", n, len(b))
 			}
 		}
-		if _, err := k.open(kindHead, "a", b, 100); !errors.Is(err, ErrCorrupt) {
+		if _, err := k.open(kindManifest, "a", b, 100); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("a chunk was read as a head: %v", err)
 		}
 		if _, err := k.open(kindChunk, "a", b, 10); !errors.Is(err, ErrCorrupt) {

@@ -134,7 +134,7 @@ func (s summary) latest() int64 { return int64(binary.LittleEndian.Uint64(s)) }
 
 // walk checks the summary of part p. It passes each update to onUpdate, and after the updates of a page it passes the
 // page to onPage.
-func (s summary) walk(p Part, onUpdate func(update), onPage func(page)) error {
+func (s summary) walk(p LogSegment, onUpdate func(update), onPage func(page)) error {
 	d := &summaryDecoder{rest: s}
 	d.take(8)
 	d.shift = d.take(1)[0]
@@ -144,7 +144,7 @@ func (s summary) walk(p Part, onUpdate func(update), onPage func(page)) error {
 	seq, off := p.From.Seq, uint64(0)
 	for len(d.rest) > 0 && d.err == nil {
 		count, stored := d.uvarint(), d.uvarint()
-		if count == 0 || stored > pageBytesMax || count > stored/record.HeaderSize || off+stored > partBytes {
+		if count == 0 || stored > pageBytesMax || count > stored/record.HeaderSize || off+stored > segmentBytes {
 			return fmt.Errorf("a page of %d records in %d bytes at %d", count, stored, off)
 		}
 		next := page{first: seq + 1, sum: pageSum(d.take(len(pageSum{}))), off: int32(off), bytes: int32(stored)}

@@ -29,7 +29,7 @@ func FindSecrets(address string) error {
 const largestObject = record.HeaderSize + record.MaxPayload + 1024
 
 // topDirs are the directories beside volumesDir. A bucket's policy or a directory's owner may treat each differently.
-var topDirs = []string{headsDir, descriptionsDir, arrivalsDir, successorsDir, heartbeatsDir}
+var topDirs = []string{manifestsDir, descriptionsDir, newVolumesDir, successorsDir, heartbeatsDir}
 
 // trialVolume is the directory in which Try works if the archive has no volume yet. Readers take it for a volume that
 // was deleted.

@@ -88,7 +88,7 @@ func TestTryFindsWhatWouldHinderBackups(t *testing.T) {
 		"denies a listing":      {quirk: answers(403, "AccessDenied", is("GET", "%2F"+successorsDir)), fails: successorsDir},
 		"denies to skip":        {quirk: answers(400, "InvalidArgument", is("GET", "start-after")), fails: "list"},
 		"denies deletions":      {quirk: answers(403, "AccessDenied", is("DELETE", "")), fails: "delete"},
-		"keeps heads":           {quirk: answers(403, "AccessDenied", is("DELETE", headsDir)), warns: "backup remove"},
+		"keeps heads":           {quirk: answers(403, "AccessDenied", is("DELETE", manifestsDir)), warns: "backup remove"},
 		"deletes nothing":       {quirk: answers(204, "", is("DELETE", "")), fails: "after it was deleted"},
 		"limits the size":       {quirk: answers(413, "EntityTooLarge", func(r *http.Request) bool { return r.ContentLength >= large }), fails: "MiB"},
 	} {

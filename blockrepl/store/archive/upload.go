@@ -40,12 +40,12 @@ type Journal interface {
 // ErrTrimmed means that no server has the records any longer.
 var ErrTrimmed = errors.New("no server has these records any more")
 
-// Uploader sends a volume's records to its archive. Only End, Line and Notice are safe for concurrent use.
+// Uploader sends a volume's records to its archive. Only End, Timeline and HeartbeatEntry are safe for concurrent use.
 type Uploader struct {
 	Archive *Archive
 	Journal Journal
 	// About returns the cluster, name, size, server and time for a new head, and the newest fills.
-	About func() Head
+	About func() Manifest
 	// ChangesSince, if set, returns the volume's own account of the changes after a record, up to what the image has
 	// applied. Without it, a base reads the changes from the archive's records.
 	ChangesSince func(record.Epoch, record.Seq) Changes
@@ -55,10 +55,10 @@ type Uploader struct {
 	// Activation, if set, returns nil unless the volume is an activated standby.
 	Activation func() *Activation
 
-	head      *Head  // reconciled with the stored parts; nil before the first Refresh
-	stored    *Head  // as stored; nil if the store has none
-	object    []byte // encoding of stored
-	tag       string // the store's tag for object
+	manifest  *Manifest // reconciled with the stored parts; nil before the first Refresh
+	stored    *Manifest // as stored; nil if the store has none
+	object    []byte    // encoding of stored
+	tag       string    // the store's tag for object
 	abandoned abandoned
 	bridged   map[record.Pos]bool // line starts that bridge has examined
 	breaks    int                 // number of lines that have ended
@@ -67,10 +67,10 @@ type Uploader struct {
 	emptied   bool      // the volume has vanished from the store
 	lacking   time.Time // start of the wait for an unreachable peer that may have missing records
 
-	mu   sync.Mutex // guards the fields below
-	line Line       // the newest
-	seen bool
-	own  progress
+	mu       sync.Mutex // guards the fields below
+	timeline Timeline   // the newest
+	seen     bool
+	own      progress
 }
 
 // newer tracks a head from a newer mastership whose history diverges from the journal's.
@@ -82,11 +82,11 @@ type newer struct {
 const (
 	// newerFor is how long such a head must stay unchanged before its servers are presumed gone.
 	newerFor = 10 * time.Minute
-	// headEvery is how often a head is rewritten merely to advance its end, if the store may keep versions.
+	// manifestEvery is how often a head is rewritten merely to advance its end, if the store may keep versions.
 	// Some stores allow only 10,000 versions of an object.
-	headEvery = 6 * time.Hour
-	// headTries bounds the attempts to swap a head that other servers keep replacing.
-	headTries = 4
+	manifestEvery = 6 * time.Hour
+	// manifestTries bounds the attempts to swap a head that other servers keep replacing.
+	manifestTries = 4
 	// lackingFor bounds the wait for an unreachable peer that may have missing records.
 	lackingFor = 5 * time.Minute
 )
@@ -96,18 +96,18 @@ var ErrNewer = errors.New("a newer master of this volume, whose history of write
 
 // Refresh reads from the store where the archive ends.
 func (u *Uploader) Refresh(ctx context.Context) error {
-	object, tag, err := u.Archive.Store.Load(ctx, u.Archive.headName(), headBytes+1024)
-	h := new(Head)
+	object, tag, err := u.Archive.Store.Load(ctx, u.Archive.manifestName(), manifestBytes+1024)
+	h := new(Manifest)
 	switch {
 	case errors.Is(err, ErrMissing):
 		object, tag, err = nil, "", nil
 		u.stored = nil
-	case err == nil && u.head != nil && bytes.Equal(object, u.object):
-		h = u.head.clone() // includes the records sent since the head was written
+	case err == nil && u.manifest != nil && bytes.Equal(object, u.object):
+		h = u.manifest.clone() // includes the records sent since the head was written
 	case err == nil:
-		h, err = u.Archive.openHead(object)
+		h, err = u.Archive.openManifest(object)
 		if errors.Is(err, ErrCorrupt) { // the parts suffice to rebuild it
-			h, err = new(Head), nil
+			h, err = new(Manifest), nil
 		}
 		u.stored = h.clone()
 	}
@@ -117,70 +117,70 @@ func (u *Uploader) Refresh(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if len(h.Lines) == 0 || u.Archive.Store.MayKeepVersions() {
-		if err := u.extend(ctx, h, len(h.Lines)-1); err != nil {
+	if len(h.Timelines) == 0 || u.Archive.Store.MayKeepVersions() {
+		if err := u.extend(ctx, h, len(h.Timelines)-1); err != nil {
 			return err
 		}
 	}
-	u.emptied = u.head != nil && len(u.head.Lines) > 0 && len(h.Lines) == 0
+	u.emptied = u.manifest != nil && len(u.manifest.Timelines) > 0 && len(h.Timelines) == 0
 	u.object, u.tag = object, tag
 	u.take(h)
 	return nil
 }
 
 // extend adds to h the parts stored after the given line, or all parts if line is -1.
-func (u *Uploader) extend(ctx context.Context, h *Head, line int) error {
+func (u *Uploader) extend(ctx context.Context, h *Manifest, timeline int) error {
 	above := record.Seq(0)
-	if line >= 0 {
-		above = h.Lines[line].To.Seq
+	if timeline >= 0 {
+		above = h.Timelines[timeline].To.Seq
 	}
-	parts, err := u.Archive.parts(ctx, above)
+	segments, err := u.Archive.segments(ctx, above)
 	if err != nil {
 		return err
 	}
 	if u.abandoned == nil {
 		u.abandoned = abandoned{}
 	}
-	return u.Archive.reconcile(ctx, h, parts, u.abandoned)
+	return u.Archive.reconcile(ctx, h, segments, u.abandoned)
 }
 
-func (u *Uploader) take(h *Head) {
-	u.head = h
+func (u *Uploader) take(h *Manifest) {
+	u.manifest = h
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.seen, u.line = true, Line{}
-	if len(h.Lines) > 0 {
-		u.line = h.Lines[len(h.Lines)-1]
+	u.seen, u.timeline = true, Timeline{}
+	if len(h.Timelines) > 0 {
+		u.timeline = h.Timelines[len(h.Timelines)-1]
 	}
-	u.own.end = u.line.To.Seq
+	u.own.end = u.timeline.To.Seq
 	u.own.head = u.stored.digest()
 }
 
 // IsCurrent reports whether the head last read or written has the volume's present name.
-func (u *Uploader) IsCurrent() bool { return u.head != nil && u.head.Name == u.About().Name }
+func (u *Uploader) IsCurrent() bool { return u.manifest != nil && u.manifest.Name == u.About().Name }
 
 // End returns the last record known to be archived, which is zero for an empty archive. It returns false
 // before the first successful Refresh.
 func (u *Uploader) End() (TimedPos, bool) {
-	line, seen := u.Line()
-	return line.To, seen
+	timeline, seen := u.Timeline()
+	return timeline.To, seen
 }
 
-// Line is like End, but returns the whole newest line.
-func (u *Uploader) Line() (Line, bool) {
+// Timeline is like End, but returns the whole newest line.
+func (u *Uploader) Timeline() (Timeline, bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.line, u.seen
+	return u.timeline, u.seen
 }
 
 // Newest returns the newest base on the newest line as of the last Refresh, or false if there is none.
 func (u *Uploader) Newest(bases []BaseName) (newest BaseName, ok bool) {
-	if len(u.head.Lines) == 0 {
+	if len(u.manifest.Timelines) == 0 {
 		return newest, false
 	}
-	line := u.head.Lines[len(u.head.Lines)-1]
+	timeline := u.manifest.Timelines[len(u.manifest.Timelines)-1]
 	for _, b := range bases {
-		if line.Contains(b) && b.At.Seq >= newest.At.Seq {
+		if timeline.Contains(b) && b.At.Seq >= newest.At.Seq {
 			newest, ok = b, true
 		}
 	}
@@ -190,7 +190,7 @@ func (u *Uploader) Newest(bases []BaseName) (newest BaseName, ok bool) {
 // Send uploads the committed records that the archive lacks. Refresh must precede it. If Send had to skip or
 // abandon records, gap explains why.
 func (u *Uploader) Send(ctx context.Context) (gap string, err error) {
-	for range headTries {
+	for range manifestTries {
 		if gap, err = u.send(ctx); !errors.Is(err, ErrExists) {
 			return gap, err
 		}
@@ -202,7 +202,7 @@ func (u *Uploader) Send(ctx context.Context) (gap string, err error) {
 }
 
 func (u *Uploader) send(ctx context.Context) (gap string, err error) {
-	h := u.head.clone()
+	h := u.manifest.clone()
 	if gap, err = u.join(ctx, h); err != nil {
 		return "", err
 	}
@@ -215,7 +215,7 @@ func (u *Uploader) send(ctx context.Context) (gap string, err error) {
 			return gap, nil
 		}
 		u.indexer.storeAfter(ctx, u.Archive, indexWithinBytes)
-		if err := u.sendPart(ctx, h, to); err != nil {
+		if err := u.sendSegment(ctx, h, to); err != nil {
 			return gap, err
 		}
 		u.take(h.clone())
@@ -223,7 +223,7 @@ func (u *Uploader) send(ctx context.Context) (gap string, err error) {
 }
 
 // write stores h if the stored head is outdated.
-func (u *Uploader) write(ctx context.Context, h *Head) error {
+func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 	about, epochs := u.About(), u.Journal.Epochs()
 	h.Cluster, h.Name, h.Size, h.Server, h.Written = about.Cluster, about.Name, about.Size, about.Server, about.Written
 	if n := len(h.Epochs); n == 0 || len(epochs) > 0 && !epochs[len(epochs)-1].Epoch.Less(h.Epochs[n-1].Epoch) { // otherwise this journal lags behind the head
@@ -233,11 +233,11 @@ func (u *Uploader) write(ctx context.Context, h *Head) error {
 	if u.stored != nil && !u.outdated(h) {
 		return nil
 	}
-	object, err := u.Archive.sealHead(h)
+	object, err := u.Archive.sealManifest(h)
 	if err != nil {
 		return err
 	}
-	tag, err := u.Archive.Store.Swap(ctx, u.Archive.headName(), object, u.tag)
+	tag, err := u.Archive.Store.Swap(ctx, u.Archive.manifestName(), object, u.tag)
 	if err != nil {
 		return err
 	}
@@ -248,40 +248,40 @@ func (u *Uploader) write(ctx context.Context, h *Head) error {
 
 // outdated reports whether h must replace the stored head. A new end alone is not urgent, because the names
 // of the parts record it too.
-func (u *Uploader) outdated(h *Head) bool {
-	s, last := u.stored, len(h.Lines)-1
+func (u *Uploader) outdated(h *Manifest) bool {
+	s, last := u.stored, len(h.Timelines)-1
 	if s.Cluster != h.Cluster || s.Name != h.Name || s.Size != h.Size || !slices.Equal(s.Fills, h.Fills) ||
-		!slices.Equal(s.Epochs, h.Epochs) || len(s.Lines) != len(h.Lines) ||
-		!slices.Equal(s.Lines[:last], h.Lines[:last]) || s.Lines[last].From != h.Lines[last].From {
+		!slices.Equal(s.Epochs, h.Epochs) || len(s.Timelines) != len(h.Timelines) ||
+		!slices.Equal(s.Timelines[:last], h.Timelines[:last]) || s.Timelines[last].From != h.Timelines[last].From {
 		return true
 	}
-	return s.End() != h.End() && (!u.Archive.Store.MayKeepVersions() || h.Written.Sub(s.Written).Abs() >= headEvery)
+	return s.End() != h.End() && (!u.Archive.Store.MayKeepVersions() || h.Written.Sub(s.Written).Abs() >= manifestEvery)
 }
 
-func (u *Uploader) sendPart(ctx context.Context, h *Head, to record.Seq) error {
-	line := &h.Lines[len(h.Lines)-1]
-	recs, err := u.Journal.Records(line.To.Seq+1, to, PartBytes)
+func (u *Uploader) sendSegment(ctx context.Context, h *Manifest, to record.Seq) error {
+	timeline := &h.Timelines[len(h.Timelines)-1]
+	recs, err := u.Journal.Records(timeline.To.Seq+1, to, SegmentBytes)
 	if err != nil {
-		recs, err = u.Journal.Borrow(ctx, line.To.Seq+1, to, PartBytes)
+		recs, err = u.Journal.Borrow(ctx, timeline.To.Seq+1, to, SegmentBytes)
 	}
 	if err != nil {
 		return err
 	}
-	part, err := u.Archive.PutRecords(ctx, line.To.Pos, recs)
+	segment, err := u.Archive.PutRecords(ctx, timeline.To.Pos, recs)
 	if err != nil {
 		return err
 	}
-	u.indexer.add(part, recs)
-	u.noteSent(part)
-	line.To = TimedPos{part.To, part.Time}
+	u.indexer.add(segment, recs)
+	u.noteSent(segment)
+	timeline.To = TimedPos{segment.To, segment.Time}
 	return nil
 }
 
 // join adjusts h so that the journal continues its newest line. If the next records are gone, join starts a
 // new line and returns the reason.
-func (u *Uploader) join(ctx context.Context, h *Head) (gap string, err error) {
+func (u *Uploader) join(ctx context.Context, h *Manifest) (gap string, err error) {
 	now := u.Journal.Committed()
-	if len(h.Lines) == 0 {
+	if len(h.Timelines) == 0 {
 		if u.emptied {
 			gap = "what the archive had of the volume is gone"
 		}
@@ -304,10 +304,10 @@ func (u *Uploader) join(ctx context.Context, h *Head) (gap string, err error) {
 		}
 		u.breaks++
 		h.Epochs = u.Journal.Epochs()
-		if len(h.Lines) == 0 {
+		if len(h.Timelines) == 0 {
 			return gap, u.begin(h, now)
 		}
-		if err := u.extend(ctx, h, len(h.Lines)-1); err != nil { // a delayed write may have restored an old head
+		if err := u.extend(ctx, h, len(h.Timelines)-1); err != nil { // a delayed write may have restored an old head
 			return "", err
 		}
 	}
@@ -330,7 +330,7 @@ func (u *Uploader) join(ctx context.Context, h *Head) (gap string, err error) {
 }
 
 // diverged reports whether the archive and the journal conflict, and returns their last common number.
-func (u *Uploader) diverged(h *Head) (common record.Seq, diverged bool) {
+func (u *Uploader) diverged(h *Manifest) (common record.Seq, diverged bool) {
 	end := h.End()
 	if at, err := u.Journal.TimedPos(end.Seq); err == nil && at.Pos == end.Pos {
 		return end.Seq, false
@@ -339,7 +339,7 @@ func (u *Uploader) diverged(h *Head) (common record.Seq, diverged bool) {
 }
 
 // continues reports whether the newest line is up to date, or get can supply its next record.
-func (u *Uploader) continues(h *Head, now record.Seq, get func(from, to record.Seq, bytesMax int64) ([]*record.Record, error)) bool {
+func (u *Uploader) continues(h *Manifest, now record.Seq, get func(from, to record.Seq, bytesMax int64) ([]*record.Record, error)) bool {
 	if _, diverged := u.diverged(h); diverged {
 		return false
 	}
@@ -368,7 +368,7 @@ func (u *Uploader) maySkip(asked error) error {
 
 // mayCut reports whether the archive's diverging records may be abandoned: either their mastership is older,
 // or they have stopped growing.
-func (u *Uploader) mayCut(h *Head) bool {
+func (u *Uploader) mayCut(h *Manifest) bool {
 	ours := u.Journal.Epochs()
 	if len(ours) > 0 && (len(h.Epochs) == 0 || h.Epochs[len(h.Epochs)-1].Epoch.Less(ours[len(ours)-1].Epoch)) {
 		return true
@@ -379,7 +379,7 @@ func (u *Uploader) mayCut(h *Head) bool {
 	return time.Since(u.newer.since) >= newerFor
 }
 
-func (u *Uploader) begin(h *Head, now record.Seq) error {
+func (u *Uploader) begin(h *Manifest, now record.Seq) error {
 	at, err := u.Journal.TimedPos(now)
 	if err != nil {
 		return fmt.Errorf("begin the archive at number %d: %w", now, err)
@@ -391,24 +391,24 @@ func (u *Uploader) begin(h *Head, now record.Seq) error {
 }
 
 // cut removes the records after last from h, because they no longer belong to the volume's history.
-func (a *Archive) cut(ctx context.Context, h *Head, last record.Seq) error {
+func (a *Archive) cut(ctx context.Context, h *Manifest, last record.Seq) error {
 	h.Fills = slices.DeleteFunc(h.Fills, func(s writers.Span) bool { return s.Ended > last })
-	for len(h.Lines) > 0 && h.Lines[len(h.Lines)-1].From.Seq > last {
-		h.Lines = h.Lines[:len(h.Lines)-1]
+	for len(h.Timelines) > 0 && h.Timelines[len(h.Timelines)-1].From.Seq > last {
+		h.Timelines = h.Timelines[:len(h.Timelines)-1]
 	}
-	if len(h.Lines) == 0 {
+	if len(h.Timelines) == 0 {
 		return nil
 	}
-	line := &h.Lines[len(h.Lines)-1]
-	if line.To.Seq <= last {
+	timeline := &h.Timelines[len(h.Timelines)-1]
+	if timeline.To.Seq <= last {
 		return nil
 	}
-	parts, err := a.parts(ctx, line.From.Seq)
+	segments, err := a.segments(ctx, timeline.From.Seq)
 	if err != nil {
 		return err
 	}
-	end := line.From
-	for _, p := range index(parts).to(line.To.Pos, line.From.Seq) {
+	end := timeline.From
+	for _, p := range index(segments).to(timeline.To.Pos, timeline.From.Seq) {
 		if p.To.Seq <= last {
 			end = TimedPos{p.To, p.Time}
 			continue
@@ -430,6 +430,6 @@ func (a *Archive) cut(ctx context.Context, h *Head, last record.Seq) error {
 		end = TimedPos{p.To, p.Time}
 		break
 	}
-	line.To = end
+	timeline.To = end
 	return nil
 }

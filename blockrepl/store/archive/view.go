@@ -30,16 +30,16 @@ type View struct {
 	cache  *ViewCache
 	held   int64 // of cache.maps
 
-	size    int64
-	at      TimedPos
-	updates updateMap
-	parts   []*viewPart // ascending
-	pages   []page      // of all parts, ascending
+	size     int64
+	at       TimedPos
+	updates  updateMap
+	segments []*viewSegment // ascending
+	pages    []page         // of all parts, ascending
 }
 
-// viewPart is a part whose pages a View may read.
-type viewPart struct {
-	Part
+// viewSegment is a part whose pages a View may read.
+type viewSegment struct {
+	LogSegment
 	salt atomic.Pointer[[saltBytes]byte] // from the header of an encrypted part, once that has been read
 }
 
@@ -139,32 +139,32 @@ type written struct {
 // readWritten fills p with the bytes that a record wrote to a piece.
 func (v *View) readWritten(ctx context.Context, p []byte, piece update) error {
 	x := v.pages[sort.Search(len(v.pages), func(i int) bool { return v.pages[i].first > piece.seq })-1]
-	part := v.parts[sort.Search(len(v.parts), func(i int) bool { return v.parts[i].To.Seq >= piece.seq })]
-	list, err := fetch(ctx, v, x.first, int64(x.bytes)+int64(x.plainBytes), func(ctx context.Context) ([]written, error) { return v.loadPage(ctx, part, x) })
+	segment := v.segments[sort.Search(len(v.segments), func(i int) bool { return v.segments[i].To.Seq >= piece.seq })]
+	list, err := fetch(ctx, v, x.first, int64(x.bytes)+int64(x.plainBytes), func(ctx context.Context) ([]written, error) { return v.loadPage(ctx, segment, x) })
 	if err != nil {
 		return err
 	}
 	i := int(piece.seq - x.first)
 	if i >= len(list) || piece.Lo < list[i].off || piece.Hi > list[i].off+int64(len(list[i].data)) {
-		return fmt.Errorf("%s: %w: its index says that record %d wrote %v", v.a.partName(part.Part), ErrCorrupt, piece.seq, piece.Extent)
+		return fmt.Errorf("%s: %w: its index says that record %d wrote %v", v.a.segmentName(segment.LogSegment), ErrCorrupt, piece.seq, piece.Extent)
 	}
 	copy(p, list[i].data[piece.Lo-list[i].off:])
 	return nil
 }
 
 // loadPage downloads and decodes a page. It fetches a damaged page a second time, in case the damage occurred in transit.
-func (v *View) loadPage(ctx context.Context, part *viewPart, x page) ([]written, error) {
-	name := v.a.partName(part.Part)
+func (v *View) loadPage(ctx context.Context, segment *viewSegment, x page) ([]written, error) {
+	name := v.a.segmentName(segment.LogSegment)
 	for range 2 {
 		b, err := v.a.Store.GetRange(ctx, name, frameHeader+int64(x.off), int(x.bytes))
 		if err == nil && v.a.Key != nil {
-			err = v.decrypt(ctx, part, b, int(x.off))
+			err = v.decrypt(ctx, segment, b, int(x.off))
 		}
 		if err != nil {
 			return nil, err
 		}
 		if sum := sha256.Sum256(b); pageSum(sum[:]) != x.sum {
-			part.salt.Store(nil)
+			segment.salt.Store(nil)
 			continue
 		}
 		list, err := decodePage(b, x)
@@ -178,15 +178,15 @@ func (v *View) loadPage(ctx context.Context, part *viewPart, x page) ([]written,
 
 // decrypt decrypts in place the bytes at off in a part's content. It does not authenticate them: the sum of their page
 // does that.
-func (v *View) decrypt(ctx context.Context, part *viewPart, b []byte, off int) error {
-	salt := part.salt.Load()
+func (v *View) decrypt(ctx context.Context, segment *viewSegment, b []byte, off int) error {
+	salt := segment.salt.Load()
 	if salt == nil {
-		read, err := v.a.Store.GetRange(ctx, v.a.partName(part.Part), frameHeader-saltBytes, saltBytes)
+		read, err := v.a.Store.GetRange(ctx, v.a.segmentName(segment.LogSegment), frameHeader-saltBytes, saltBytes)
 		if err != nil {
 			return err
 		}
 		salt = (*[saltBytes]byte)(read)
-		part.salt.Store(salt)
+		segment.salt.Store(salt)
 	}
 	// GCM encrypts in counter mode, and counts the blocks of the content from 2 (NIST SP 800-38D, section 7.1).
 	counter := binary.BigEndian.AppendUint32(append([]byte(nil), zeroNonce[:]...), uint32(2+off/aes.BlockSize))

@@ -12,31 +12,31 @@ import (
 // Comes from: a plan. Does: learns which of the plan's records changed which bytes, from the indexes, or from the parts
 // that have none. Goes to: view.go, which reads the volume.
 
-// pageOverhead and partOverhead estimate the memory of a page and of a part in a View.
+// pageOverhead and segmentOverhead estimate the memory of a page and of a part in a View.
 const (
-	pageOverhead = 48
-	partOverhead = 192
+	pageOverhead    = 48
+	segmentOverhead = 192
 )
 
 // opening is a View that is being made.
 type opening struct {
 	*View
 	plan      *Plan
-	summaries map[Part]summary // from the indexes
-	indexed   int64            // bytes of summaries
+	summaries map[LogSegment]summary // from the indexes
+	indexed   int64                  // bytes of summaries
 }
 
 // Open returns the state that Restore would write, for reading at any offset. Open downloads the indexes of the plan's
 // parts, and those parts that have no index. The caller must close the view.
 func (p *Plan) Open(ctx context.Context, cache *ViewCache) (*View, error) {
 	a := &Archive{Store: WithRetries(p.a.Store, CommandPatience, nil), Key: p.a.Key, Volume: p.a.Volume}
-	o := &opening{plan: p, summaries: map[Part]summary{},
+	o := &opening{plan: p, summaries: map[LogSegment]summary{},
 		View: &View{id: cache.views.Add(1), a: a, base: p.Base, cache: cache, size: p.Base.Size, at: TimedPos{p.Base.From, p.Base.Time}}}
 	o.reader = a.openBase(p.Base)
 	o.reader.view = o.View
 	err := o.readIndexes(ctx)
 	if err == nil {
-		err = prefetch(ctx, p.parts, o.examine, o.enter)
+		err = prefetch(ctx, p.segments, o.examine, o.enter)
 	}
 	if errors.Is(err, errEnough) {
 		err = nil
@@ -57,10 +57,10 @@ func (p *Plan) Open(ctx context.Context, cache *ViewCache) (*View, error) {
 
 // Last returns the moment that Restore would return, and Open would show. It reads at most the plan's last part.
 func (p *Plan) Last(ctx context.Context) (TimedPos, error) {
-	if len(p.parts) == 0 {
+	if len(p.segments) == 0 {
 		return TimedPos{p.Base.From, p.Base.Time}, nil
 	}
-	last := p.parts[len(p.parts)-1]
+	last := p.segments[len(p.segments)-1]
 	if last.To.Seq <= p.End.Seq {
 		return TimedPos{last.To, last.Time}, nil
 	}
@@ -97,21 +97,21 @@ func (p *Plan) lastIncluded(recs []*record.Record) (last TimedPos, _ error) {
 // readIndexes reads the summaries of the plan's parts. It skips an index that cannot be read, because the parts serve
 // as well.
 func (o *opening) readIndexes(ctx context.Context) error {
-	parts := o.plan.parts
-	if len(parts) == 0 {
+	segments := o.plan.segments
+	if len(segments) == 0 {
 		return nil
 	}
-	list, err := o.a.indexes(ctx, parts[0].From.Seq, parts[len(parts)-1].To.Seq)
+	list, err := o.a.indexes(ctx, segments[0].From.Seq, segments[len(segments)-1].To.Seq)
 	if err != nil {
 		return err
 	}
-	return prefetch(ctx, list, func(ctx context.Context, n indexName) (map[Part]summary, error) {
+	return prefetch(ctx, list, func(ctx context.Context, n indexName) (map[LogSegment]summary, error) {
 		found, err := o.a.readIndex(ctx, n)
 		if isUnreadable(err) {
 			return nil, nil
 		}
 		return found, err
-	}, func(_ indexName, found map[Part]summary) error {
+	}, func(_ indexName, found map[LogSegment]summary) error {
 		maps.Copy(o.summaries, found)
 		for _, s := range found {
 			o.indexed += int64(len(s))
@@ -128,13 +128,13 @@ type examined struct {
 
 // examine decides how much of a part the plan includes, by the same rules as Restore. It downloads the part unless
 // the index settles that.
-func (o *opening) examine(ctx context.Context, part Part) (examined, error) {
+func (o *opening) examine(ctx context.Context, segment LogSegment) (examined, error) {
 	p := o.plan
-	s, indexed := o.summaries[part]
-	if indexed && part.To.Seq <= p.End.Seq && (p.check == nil || s.latest() <= p.End.Time) {
-		return examined{s, TimedPos{part.To, part.Time}}, nil
+	s, indexed := o.summaries[segment]
+	if indexed && segment.To.Seq <= p.End.Seq && (p.check == nil || s.latest() <= p.End.Time) {
+		return examined{s, TimedPos{segment.To, segment.Time}}, nil
 	}
-	recs, err := p.records(ctx, part)
+	recs, err := p.records(ctx, segment)
 	if err != nil {
 		return examined{}, err
 	}
@@ -143,12 +143,12 @@ func (o *opening) examine(ctx context.Context, part Part) (examined, error) {
 }
 
 // enter adds the included records of the next part to the view.
-func (o *opening) enter(part Part, e examined) error {
+func (o *opening) enter(segment LogSegment, e examined) error {
 	if e.last.Seq <= o.at.Seq {
 		return errEnough
 	}
 	var beyond error
-	err := e.summary.walk(part, func(u update) {
+	err := e.summary.walk(segment, func(u update) {
 		switch {
 		case u.seq <= o.at.Seq || u.seq > e.last.Seq || u.effect == effectNone:
 		case u.effect == effectResize:
@@ -160,14 +160,14 @@ func (o *opening) enter(part Part, e examined) error {
 		}
 	}, func(x page) { o.pages = append(o.pages, x) })
 	if err := errors.Join(err, beyond); err != nil {
-		return fmt.Errorf("%s: %w: %w", o.a.partName(part), ErrCorrupt, err)
+		return fmt.Errorf("%s: %w: %w", o.a.segmentName(segment), ErrCorrupt, err)
 	}
-	o.parts = append(o.parts, &viewPart{Part: part})
+	o.segments = append(o.segments, &viewSegment{LogSegment: segment})
 	o.at = e.last
 	if err := o.account(); err != nil {
 		return err
 	}
-	if e.last.Seq < part.To.Seq {
+	if e.last.Seq < segment.To.Seq {
 		return errEnough
 	}
 	return nil
@@ -175,7 +175,7 @@ func (o *opening) enter(part Part, e examined) error {
 
 // account makes the view hold as much of the shared memory as it uses now.
 func (o *opening) account() error {
-	used := o.indexed + o.updates.bytes + int64(len(o.pages))*pageOverhead + int64(len(o.parts))*partOverhead + baseMemory(o.base)
+	used := o.indexed + o.updates.bytes + int64(len(o.pages))*pageOverhead + int64(len(o.segments))*segmentOverhead + baseMemory(o.base)
 	if used < o.held {
 		o.cache.maps.Release(o.held - used)
 	} else if enough := o.cache.maps.TryAcquire(used - o.held); !enough {

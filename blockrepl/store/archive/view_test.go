@@ -142,8 +142,8 @@ func (s *synthetic) seal(recs []*record.Record) {
 	}
 }
 
-// part stores records as the sender does in one round.
-func (s *synthetic) part(recs ...*record.Record) Part {
+// segment stores records as the sender does in one round.
+func (s *synthetic) segment(recs ...*record.Record) LogSegment {
 	s.seal(recs)
 	p, err := s.a.PutRecords(s.t.Context(), s.end.Pos, recs)
 	if err != nil {
@@ -155,10 +155,10 @@ func (s *synthetic) part(recs ...*record.Record) Part {
 	return p
 }
 
-// hollowPart stores the name and the summary of a part, but no records.
-func (s *synthetic) hollowPart(like summary, records int, bytes int64) {
-	p := Part{From: s.end.Pos, To: record.Pos{Seq: s.end.Seq + record.Seq(records), Sum: 1}, Time: s.end.Time + int64(10*time.Second)}
-	s.memory.list[s.a.partName(p)] = nil
+// hollowSegment stores the name and the summary of a part, but no records.
+func (s *synthetic) hollowSegment(like summary, records int, bytes int64) {
+	p := LogSegment{From: s.end.Pos, To: record.Pos{Seq: s.end.Seq + record.Seq(records), Sum: 1}, Time: s.end.Time + int64(10*time.Second)}
+	s.memory.list[s.a.segmentName(p)] = nil
 	s.end = TimedPos{p.To, p.Time}
 	if like != nil {
 		s.indexer.addSummary(p, like, bytes)
@@ -168,19 +168,19 @@ func (s *synthetic) hollowPart(like summary, records int, bytes int64) {
 
 // base stores a base that is all zeroes.
 func (s *synthetic) base() {
-	b := &Base{BaseName: BaseName{At: s.end.Pos, From: s.end.Pos, Time: s.end.Time}, Version: baseVersion, Name: "vol0", Size: s.size, Whole: true}
+	b := &Base{BaseName: BaseName{At: s.end.Pos, From: s.end.Pos, Time: s.end.Time}, Version: baseVersion, Name: "vol0", Size: s.size, Consistent: true}
 	if err := s.a.PutBase(s.t.Context(), b); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-func (s *synthetic) head() {
-	object, err := s.a.sealHead(&Head{Name: "vol0", Size: s.size, Lines: []Line{{From: TimedPos{record.Pos{Seq: 1, Sum: 1}, 1e18}, To: s.end}},
+func (s *synthetic) manifest() {
+	object, err := s.a.sealManifest(&Manifest{Name: "vol0", Size: s.size, Timelines: []Timeline{{From: TimedPos{record.Pos{Seq: 1, Sum: 1}, 1e18}, To: s.end}},
 		Epochs: []Epoch{{syntheticEpoch, 1, 1}}})
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.memory.list[s.a.headName()] = object
+	s.memory.list[s.a.manifestName()] = object
 }
 
 func (s *synthetic) names(dir string) []string {
@@ -206,12 +206,12 @@ func noise(r *rand.ChaCha8, n int) []byte {
 // The reads are the worst for the group descriptors of an ext4: 128 adjacent blocks, each last written in another page.
 // The base is empty, so the test leaves it half of the 100 MiB that the first file may cost.
 func TestViewOfABusyDayDownloadsLittle(t *testing.T) {
-	const size, parts, perPart, otherParts = 1 << 40, 8640, 304, 3000
+	const size, segments, perSegment, otherSegments = 1 << 40, 8640, 304, 3000
 	source := rand.NewChaCha8([32]byte{})
 	r, block := rand.New(source), noise(source, 4096)
 	s := newSynthetic(t, bytes.Repeat([]byte{7}, KeyBytes), size)
 	scattered := func() (recs []*record.Record) {
-		for range perPart {
+		for range perSegment {
 			recs = append(recs, record.NewWrite(1<<20+r.Int64N(size/4096-256)*4096, bytes.Clone(block)))
 		}
 		return recs
@@ -220,12 +220,12 @@ func TestViewOfABusyDayDownloadsLittle(t *testing.T) {
 	s.seal(model)
 	like, want := summarize(model), noise(source, 128*4096)
 	s.base()
-	for range otherParts {
-		s.hollowPart(nil, 1, 0)
+	for range otherSegments {
+		s.hollowSegment(nil, 1, 0)
 	}
 	s.base()
-	for range parts - 16 {
-		s.hollowPart(like, perPart, perPart*(4096+record.HeaderSize))
+	for range segments - 16 {
+		s.hollowSegment(like, perSegment, perSegment*(4096+record.HeaderSize))
 	}
 	for i := range 16 {
 		recs := scattered()
@@ -233,16 +233,16 @@ func TestViewOfABusyDayDownloadsLittle(t *testing.T) {
 			off := (i*8 + j) * 4096
 			recs[j*16] = record.NewWrite(int64(off), bytes.Clone(want[off:][:4096]))
 		}
-		s.part(recs...)
+		s.segment(recs...)
 	}
 	moment := s.end
-	s.part(scattered()...)
+	s.segment(scattered()...)
 	s.base()
 	indexes := len(s.names(indexDir))
-	for range otherParts {
-		s.hollowPart(nil, 1, 0)
+	for range otherSegments {
+		s.hollowSegment(nil, 1, 0)
 	}
-	s.head()
+	s.manifest()
 
 	m := &metered{Store: s.memory}
 	then := time.Unix(0, moment.Time)
@@ -260,12 +260,12 @@ func TestViewOfABusyDayDownloadsLittle(t *testing.T) {
 	if m.bytes.Load() > 50<<20 || v.held > 64<<20 {
 		t.Errorf("%d bytes were downloaded, and %d are in memory; want at most 50 MiB and 64 MiB", m.bytes.Load(), v.held)
 	}
-	if indexes > parts/10 || m.listed.Load() > parts+parts/10 {
-		t.Errorf("%d indexes were stored, and %d objects listed, for a day of %d parts", indexes, m.listed.Load(), parts)
+	if indexes > segments/10 || m.listed.Load() > segments+segments/10 {
+		t.Errorf("%d indexes were stored, and %d objects listed, for a day of %d parts", indexes, m.listed.Load(), segments)
 	}
 }
 
-func TestSenderStoresAnIndexForManyPartsAndNoneWhileIdle(t *testing.T) {
+func TestSenderStoresAnIndexForManySegmentsAndNoneWhileIdle(t *testing.T) {
 	store := newMemoryStore()
 	w := newWorld(t, seeds.Next(t), nil, store)
 	u, s := w.up[0], &synthetic{a: w.up[0].Archive, memory: store}
@@ -278,17 +278,17 @@ func TestSenderStoresAnIndexForManyPartsAndNoneWhileIdle(t *testing.T) {
 		}
 	}
 	round()
-	for range 2*indexAfterParts + 5 {
+	for range 2*indexAfterSegments + 5 {
 		w.add(record.NewZero(0, 512))
 		w.commitTo(w.last().Seq)
 		round()
 		round()
 	}
 	if got := len(s.names(indexDir)); got != 2 {
-		t.Fatalf("got %d indexes for %d parts, want 2", got, len(s.names(partsDir)))
+		t.Fatalf("got %d indexes for %d parts, want 2", got, len(s.names(segmentsDir)))
 	}
-	kept := []BaseName{{From: record.Pos{Seq: indexAfterParts + 3}}}
-	err := s.a.pruneParts(t.Context(), kept, func(dir, name string) error { return store.Delete(t.Context(), join(s.a.dir(dir), name)) })
+	kept := []BaseName{{From: record.Pos{Seq: indexAfterSegments + 3}}}
+	err := s.a.pruneSegments(t.Context(), kept, func(dir, name string) error { return store.Delete(t.Context(), join(s.a.dir(dir), name)) })
 	if got := len(s.names(indexDir)); err != nil || got != 1 {
 		t.Errorf("after a pruning: got %d indexes, %v; want the one that still has parts", got, err)
 	}
@@ -303,11 +303,11 @@ func indexedVolume(t *testing.T, key Key, writeBytes int) (s *synthetic, size in
 	s = newSynthetic(t, key, size/2)
 	s.base()
 	first, second, third := noise(source, writeBytes), noise(source, writeBytes), noise(source, 3)
-	s.part(record.NewWrite(0, bytes.Clone(first)), record.NewWrite(regionBytes+4096, bytes.Clone(first)))
-	s.part(record.NewResize(size), record.NewTrim(regionBytes, 2*regionBytes+512), record.NewWrite(2*regionBytes-100, bytes.Clone(second)))
-	s.part(record.NewWrite(7, bytes.Clone(third)), record.NewState(record.KindEpoch, []byte("x")))
+	s.segment(record.NewWrite(0, bytes.Clone(first)), record.NewWrite(regionBytes+4096, bytes.Clone(first)))
+	s.segment(record.NewResize(size), record.NewTrim(regionBytes, 2*regionBytes+512), record.NewWrite(2*regionBytes-100, bytes.Clone(second)))
+	s.segment(record.NewWrite(7, bytes.Clone(third)), record.NewState(record.KindEpoch, []byte("x")))
 	s.indexer.storeAfter(t.Context(), s.a, 0)
-	s.head()
+	s.manifest()
 	copy(first[7:], third)
 	return s, size, map[int64][]byte{0: first, regionBytes + 4096: make([]byte, writeBytes), 2*regionBytes - 100: second}
 }
@@ -336,7 +336,7 @@ func TestIndexOfVersion1IsRead(t *testing.T) {
 	s.memory = loadFixture(t, file)
 	s.a.Store = s.memory
 	p := newest(t, s.a)
-	first := s.names(partsDir)[0]
+	first := s.names(segmentsDir)[0]
 	s.a.Store = without{s.memory, first} // it refuses to return the whole part
 	p.a.Store = s.a.Store
 	v := openView(t, p)
@@ -352,22 +352,22 @@ func TestIndexOfVersion1IsRead(t *testing.T) {
 func TestViewNeverReturnsDamagedBytes(t *testing.T) {
 	for _, key := range []Key{nil, bytes.Repeat([]byte{7}, KeyBytes)} {
 		s, _, want := indexedVolume(t, key, 40<<10+1)
-		plan, part, index := newest(t, s.a), s.names(partsDir)[0], s.names(indexDir)[0]
-		intact := s.memory.list[part]
+		plan, segment, index := newest(t, s.a), s.names(segmentsDir)[0], s.names(indexDir)[0]
+		intact := s.memory.list[segment]
 		flipped := bytes.Clone(intact)
 		flipped[frameHeader+record.HeaderSize+1000] ^= 1
 		other, content := newSynthetic(t, key, s.size), noise(rand.NewChaCha8([32]byte{2}), len(want[0])) // valid records of the same shape
-		foreign := other.a.partName(other.part(record.NewWrite(0, content)))
+		foreign := other.a.segmentName(other.segment(record.NewWrite(0, content)))
 		for what, object := range map[string][]byte{"flipped": flipped, "truncated": intact[:1000], "swapped": other.memory.list[foreign], "pruned": nil} {
 			v := openView(t, plan)
-			s.memory.list[part] = object
+			s.memory.list[segment] = object
 			if object == nil {
-				delete(s.memory.list, part)
+				delete(s.memory.list, segment)
 			}
 			if err := readsRight(t, v, want); !IsDamage(err) {
 				t.Errorf("a part is %s: got %v, want damage", what, err)
 			}
-			s.memory.list[part] = intact
+			s.memory.list[segment] = intact
 			if err := readsRight(t, v, want); err != nil {
 				t.Errorf("a part was %s, and is back: %v", what, err)
 			}

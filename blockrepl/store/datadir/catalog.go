@@ -47,9 +47,9 @@ type Entry struct {
 	Template Template `json:"-"`
 	// OwnImage is set if the image was created for the volume, and so is deleted with it.
 	OwnImage bool `json:"own_image,omitempty"`
-	// Table is set if a table in the configuration created the volume. Servers identify such volumes by name,
+	// FromSection is set if a table in the configuration created the volume. Servers identify such volumes by name,
 	// and others by uuid.
-	Table bool `json:"table,omitempty"`
+	FromSection bool `json:"table,omitempty"`
 	// Shadows is set if a table created the volume, and it was removed. The entry then stays, because 0.3.0 relies on
 	// it to keep that table from creating another.
 	Shadows bool       `json:"shadows,omitempty"`

@@ -17,7 +17,7 @@ func TestVolumeFileFormatIsStable(t *testing.T) {
 	want := Entry{
 		Version: 1, Name: "vol1", UUID: record.VolumeID{1, 2, 3}, Size: 10 << 30, Servers: []record.ServerID{a, b},
 		Witnesses: []record.ServerID{record.MustServerID("w")}, Async: []record.ServerID{record.MustServerID("far")},
-		OnDegraded: "majority", Keep: 1 << 30, Shared: true, Image: "/dev/vg/vol1", OwnImage: true, Table: true, Shadows: true,
+		OnDegraded: "majority", Keep: 1 << 30, Shared: true, Image: "/dev/vg/vol1", OwnImage: true, FromSection: true, Shadows: true,
 		State: EntryRemoved, Removed: time.Unix(1_797_000_000, 0).UTC(), Left: time.Hour, Change: 7,
 		Members: []record.ServerID{a, b}, Unacked: []record.ServerID{b},
 	}

@@ -80,7 +80,7 @@ type HighWaterFile struct {
 	byVol map[record.VolumeID]HighWaterMark
 	order []record.VolumeID // the keys of byVol, in the order of the file
 	// used orders volumes by their last Get or Set. 0 means none since startup, so the server no longer has
-	// the volume. The marks of old contents stay at usedByPast.
+	// the volume. The marks of old contents stay at usedBySnapshotLog.
 	used  map[record.VolumeID]uint64
 	uses  uint64
 	dirty bool
@@ -151,26 +151,26 @@ func (m *HighWaterFile) Get(v record.VolumeID) HighWaterMark {
 
 func (m *HighWaterFile) useLocked(v record.VolumeID) {
 	m.uses++
-	m.used[v] = usedByPast + m.uses
+	m.used[v] = usedBySnapshotLog + m.uses
 }
 
-// usedByPast ranks the marks of old contents below those of the server's volumes.
-const usedByPast = 1
+// usedBySnapshotLog ranks the marks of old contents below those of the server's volumes.
+const usedBySnapshotLog = 1
 
-// Past returns the number that the log of a volume's old contents has reached, or 0.
-func (m *HighWaterFile) Past(v record.VolumeID) record.Seq {
+// SnapshotLog returns the number that the log of a volume's old contents has reached, or 0.
+func (m *HighWaterFile) SnapshotLog(v record.VolumeID) record.Seq {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.used[PastID(v)] = usedByPast
-	return m.byVol[PastID(v)].Durable.Seq
+	m.used[SnapshotLogID(v)] = usedBySnapshotLog
+	return m.byVol[SnapshotLogID(v)].Durable.Seq
 }
 
-// SetPast records the durable end of that log, without I/O.
-func (m *HighWaterFile) SetPast(v record.VolumeID, end record.Pos) {
+// SetSnapshotLog records the durable end of that log, without I/O.
+func (m *HighWaterFile) SetSnapshotLog(v record.VolumeID, end record.Pos) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	id, k := PastID(v), HighWaterMark{Durable: end}
-	m.used[id] = usedByPast
+	id, k := SnapshotLogID(v), HighWaterMark{Durable: end}
+	m.used[id] = usedBySnapshotLog
 	if m.byVol[id] != k {
 		m.putLocked(id, k)
 	}
@@ -307,7 +307,7 @@ func (m *HighWaterFile) evictLocked() (gone []record.VolumeID) {
 		return cmp.Or(cmp.Compare(m.used[a], m.used[b]), bytes.Compare(a[:], b[:]))
 	})
 	for _, v := range vols[:len(vols)-VolumesMax] {
-		if m.used[v] != usedByPast {
+		if m.used[v] != usedBySnapshotLog {
 			gone = append(gone, v)
 		}
 		m.dropLocked(v)

@@ -215,7 +215,7 @@ func TestMarksOfOldContentsYieldToThoseOfVolumes(t *testing.T) {
 	for i := range VolumesMax - 1 {
 		ids = append(ids, record.VolumeID{1, byte(i), byte(i >> 8)})
 		m.Set(ids[i], k, false)
-		m.SetPast(ids[i], record.Pos{Seq: 1})
+		m.SetSnapshotLog(ids[i], record.Pos{Seq: 1})
 	}
 	if err := m.Write(); err != nil {
 		t.Fatal(err)
@@ -225,7 +225,7 @@ func TestMarksOfOldContentsYieldToThoseOfVolumes(t *testing.T) {
 		if got := m.Get(id); got != k {
 			t.Fatalf("the mark of %v is %+v", id, got)
 		}
-		pasts += m.Past(id)
+		pasts += m.SnapshotLog(id)
 	}
 	if pasts != 1 {
 		t.Errorf("%d marks of old contents are left, and one fits", pasts)

@@ -31,7 +31,7 @@ func Salvage(j *journal.Journal, wall func() time.Time, logr *slog.Logger) error
 		if !errors.As(err, &damage) {
 			continue // FindLogs reports all other errors
 		}
-		if _, isPast, err := l.Meta(snapshot.MetaKey); isPast && err == nil {
+		if _, isSnapshotLog, err := l.Meta(snapshot.MetaKey); isSnapshotLog && err == nil {
 			logr.Warn("old contents of a volume are damaged in the journal: its snapshots are gone from this server", "log", id.String(), "err", damage)
 			if err := j.DropVolume(id); err != nil {
 				return fmt.Errorf("drop damaged old contents: %w", err)
@@ -110,7 +110,7 @@ func RemoveVolume(j *journal.Journal, name string, uuid record.VolumeID) error {
 
 // DropRecords removes a volume's records and its past.
 func DropRecords(j *journal.Journal, uuid record.VolumeID) error {
-	for _, id := range []record.VolumeID{PastID(uuid), FetchedID(uuid)} {
+	for _, id := range []record.VolumeID{SnapshotLogID(uuid), FetchedID(uuid)} {
 		if err := j.DropVolume(id); err != nil {
 			return err
 		}
@@ -180,8 +180,8 @@ func NameID(name string) record.VolumeID {
 	return record.VolumeID(h.Bytes())
 }
 
-// PastID returns the journal id for a volume's old contents (package snapshot).
-func PastID(uuid record.VolumeID) record.VolumeID {
+// SnapshotLogID returns the journal id for a volume's old contents (package snapshot).
+func SnapshotLogID(uuid record.VolumeID) record.VolumeID {
 	h := xxh3.HashString128("blockrepl past " + uuid.String())
 	return record.VolumeID(h.Bytes())
 }

@@ -27,14 +27,14 @@ var ErrState = errors.New("volume's saved state is damaged")
 
 // The keys of a volume's metadata in the journal.
 const (
-	keyHard    = "hard"
-	keyTable   = "table"
-	keyMemory  = "memory"
-	keyVerify  = "verify"  // the finding of a verify of 0.2.0
-	keyScrub   = "scrub"   // the state of scrubbing; unknown to the state machine
-	keySeal    = "seal"    // the sum of "hard" as this program wrote it (Sealed)
-	keySummed  = "summed"  // the same, but unknown to 0.2.0 (Summed)
-	keyTracked = "tracked" // the same, but unknown to 0.4.0 (Tracked)
+	keyHard      = "hard"
+	keyClientMap = "table"
+	keyMemory    = "memory"
+	keyVerify    = "verify"  // the finding of a verify of 0.2.0
+	keyScrub     = "scrub"   // the state of scrubbing; unknown to the state machine
+	keySeal      = "seal"    // the sum of "hard" as this program wrote it (Sealed)
+	keySummed    = "summed"  // the same, but unknown to 0.2.0 (Summed)
+	keyTracked   = "tracked" // the same, but unknown to 0.4.0 (Tracked)
 )
 
 const (
@@ -87,8 +87,8 @@ func MetaOps(s *saved.Store) []journal.MetaOp {
 	if s.Hard != nil {
 		ops = append(ops, hardOps(s.Hard)...)
 	}
-	if s.Table != nil {
-		ops = append(ops, journal.MetaOp{Key: keyTable, Value: encodeMeta(keyTable, s.Table)})
+	if s.ClientMap != nil {
+		ops = append(ops, journal.MetaOp{Key: keyClientMap, Value: encodeMeta(keyClientMap, s.ClientMap)})
 	}
 	if s.Memory != nil {
 		ops = append(ops, journal.MetaOp{Key: keyMemory, Value: encodeMeta(keyMemory, s.Memory)})
@@ -167,7 +167,7 @@ func LoadSaved(l *journal.Log) (s saved.Start, img Image, err error) {
 		return s, img, err
 	}
 	s.Hard = hard
-	if _, err := loadMeta(l, keyTable, &s.Table); err != nil {
+	if _, err := loadMeta(l, keyClientMap, &s.ClientMap); err != nil {
 		return s, img, err
 	}
 	if _, err := loadMeta(l, keyMemory, &s.Memory); err != nil {
@@ -181,7 +181,7 @@ func LoadSaved(l *journal.Log) (s saved.Start, img Image, err error) {
 		s.Sums = []uint64{s.Last.Sum}
 	}
 	if !hard.State.Epoch.IsZero() {
-		img.Size = cmp.Or(s.Table.Size, hard.State.Size)
+		img.Size = cmp.Or(s.ClientMap.Size, hard.State.Size)
 	}
 	if m := hard.Resync; m != nil {
 		img.Grow = true
@@ -197,7 +197,7 @@ func LoadSaved(l *journal.Log) (s saved.Start, img Image, err error) {
 // also reveals whether it was a mark or a resize.
 func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 	img.Samples = slices.Clone(s.Hard.Image)
-	from := max(s.First, min(s.Table.AsOf, s.Hard.Checkpoint)+1)
+	from := max(s.First, min(s.ClientMap.AsOf, s.Hard.Checkpoint)+1)
 	first, hole := true, false
 	for next := from; next <= s.Last.Seq; {
 		err := ReadRecords(l, next, s.Last.Seq, func(rec *record.Record) error {
@@ -209,13 +209,13 @@ func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 			}
 			first, hole = false, false
 			s.Sums = append(s.Sums, rec.Sum)
-			if rec.Seq > s.Table.AsOf && (rec.Kind == record.KindMark || rec.Kind == record.KindResize) {
+			if rec.Seq > s.ClientMap.AsOf && (rec.Kind == record.KindMark || rec.Kind == record.KindResize) {
 				s.Marks = append(s.Marks, rec)
 			}
 			if rec.Seq > s.Hard.Checkpoint {
 				img.Samples = untouched(img.Samples, rec)
 				// The table reflects applied records, the checkpoint only fsynced ones.
-				img.Grow = img.Grow || rec.Kind == record.KindResize && rec.Seq <= s.Table.AsOf
+				img.Grow = img.Grow || rec.Kind == record.KindResize && rec.Seq <= s.ClientMap.AsOf
 			}
 			next = rec.Seq + 1
 			return nil
@@ -227,7 +227,7 @@ func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 		if !errors.As(err, &c) || c.Seq < next {
 			return img, fmt.Errorf("read records %d..%d: %w", next, s.Last.Seq, err)
 		}
-		if c.Seq > s.Table.AsOf {
+		if c.Seq > s.ClientMap.AsOf {
 			s.Missed = append(s.Missed, c.Seq)
 		}
 		if c.Seq > s.Hard.Checkpoint {

@@ -47,11 +47,11 @@ func looksLike(v *Volume, log *journal.Log) bool {
 	if err != nil || !ok || hard.State.Epoch.IsZero() {
 		return false
 	}
-	var table writers.Table
-	if _, err := loadMeta(log, keyTable, &table); err != nil {
+	var clientMap writers.ClientMap
+	if _, err := loadMeta(log, keyClientMap, &clientMap); err != nil {
 		return false
 	}
-	size := cmp.Or(table.Size, hard.State.Size)
+	size := cmp.Or(clientMap.Size, hard.State.Size)
 	return (v.Size == size || v.Size == hard.State.Size) && slices.Equal(sortedIDs(v.Servers), sortedIDs(hard.State.MemberIDs()))
 }
 

@@ -28,7 +28,7 @@ var ErrUndescribed = errors.New("it has no description")
 type Description struct {
 	Cluster string          `json:"cluster"`
 	Server  record.ServerID `json:"server,omitzero"`
-	// Incarnation is that of the data directory whose journal belongs to the image. It is zero once there is an Heir.
+	// Incarnation is that of the data directory whose journal belongs to the image. It is zero once there is an RecoveredAs.
 	Incarnation record.Incarnation `json:"incarnation,omitzero"`
 	Volume      record.VolumeID    `json:"volume,omitzero"`
 	Name        string             `json:"name"`
@@ -44,8 +44,8 @@ type Description struct {
 	Removed bool              `json:"removed,omitempty"`
 	Options map[string]string `json:"options,omitempty"` // as in package option, with the members
 	Since   time.Time         `json:"since"`             // the last change of any other field
-	// Heir is the volume that `volume recover` makes in the place of Volume. The image is meant for it.
-	Heir record.VolumeID `json:"heir,omitzero"`
+	// RecoveredAs is the volume that `volume recover` makes in the place of Volume. The image is meant for it.
+	RecoveredAs record.VolumeID `json:"heir,omitzero"`
 }
 
 // shelf reaches an image on a disk or in the thin pool of Data.

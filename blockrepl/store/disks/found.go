@@ -117,10 +117,10 @@ func (s *Set) linkedFiles() map[string]bool {
 	return linked
 }
 
-// survey updates the found images of a disk, or of the pool of Data if d is nil. It runs on the disk, without its gate.
+// scanFound updates the found images of a disk, or of the pool of Data if d is nil. It runs on the disk, without its gate.
 // It looks for new ones only once after the disk has begun to work: later, an image without a link may be open, and
 // have lost that to a clean-up.
-func (s *Set) survey(d *disk) (err error) {
+func (s *Set) scanFound(d *disk) (err error) {
 	store, id, dir, searched := s.o.LVM, "", "", &s.dataSearched
 	if d != nil {
 		now, _ := s.current(d)
@@ -248,7 +248,7 @@ func (s *Set) Adopt(handle string, f Found) error {
 	return cmp.Or(s.o.Host.SyncDir(s.dir), s.replace(handle, temp, "")) // the found link must be durable first
 }
 
-// Bequeath durably replaces the description of a found image by d, which names an Heir.
+// Bequeath durably replaces the description of a found image by d, which names an RecoveredAs.
 func (s *Set) Bequeath(f Found, d Description) error {
 	sh, err := s.shelfOf(s.read(f.Handle))
 	if sh == nil {

@@ -143,7 +143,7 @@ func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f finding) {
 		s.noteMount(d, c, f.FileSystem)
 	}
 	if !d.searched.Load() {
-		_ = s.survey(d) // the next probe tries again; a full data directory must not fail the disk
+		_ = s.scanFound(d) // the next probe tries again; a full data directory must not fail the disk
 	}
 	return f
 }

@@ -52,19 +52,19 @@ type Copy interface {
 // Health is the condition of a copy's image.
 type Health struct{ Failed, Open bool }
 
-// Survey is a master's description of its volume.
-type Survey struct {
+// VolumeNeeds is a master's description of its volume.
+type VolumeNeeds struct {
 	HealAfter time.Duration // 0: off
 	Need      placement.Request
 }
 
 // Rescuer brings back the copies of disks that have failed.
 type Rescuer struct {
-	set      *Set
-	copies   func() []Copy // of the server
-	book     *reservation.Book
-	look     *jobs.Job // finds the copies that are due
-	lookedAt time.Time // owned by look
+	set          *Set
+	copies       func() []Copy // of the server
+	reservations *reservation.Ledger
+	look         *jobs.Job // finds the copies that are due
+	lookedAt     time.Time // owned by look
 
 	mu       sync.Mutex          // guards troubles and their fields
 	troubles map[string]*trouble // by handle
@@ -78,8 +78,8 @@ type trouble struct {
 }
 
 // NewRescuer returns a Rescuer, and adds its jobs.
-func NewRescuer(set *Set, b *reservation.Book, runner *jobs.Runner, copies func() []Copy) *Rescuer {
-	k := &Rescuer{set: set, copies: copies, book: b, troubles: map[string]*trouble{}, lookedAt: time.Now()}
+func NewRescuer(set *Set, b *reservation.Ledger, runner *jobs.Runner, copies func() []Copy) *Rescuer {
+	k := &Rescuer{set: set, copies: copies, reservations: b, troubles: map[string]*trouble{}, lookedAt: time.Now()}
 	every := set.o.PeerTimeout / 4
 	k.look = runner.Queue(jobs.Kind{Name: "watch copies", Routine: true, Every: every}, jobs.Kind{Name: "recover copy", Gap: every}, k.due)
 	set.rescuer.Store(k.look)
@@ -193,19 +193,19 @@ func wait(down, healAfter time.Duration, givenUp bool) (left time.Duration, ends
 // rebuild gives the copy a new image if that is due and safe. Otherwise it returns the obstacle, and when to try again.
 func (k *Rescuer) rebuild(ctx context.Context, c Copy, at Location, down time.Duration) (pause time.Duration, err error) {
 	timeout := k.set.o.PeerTimeout
-	survey, err := Judge(c.Case(ctx), at.Lost)
+	needs, err := Judge(c.Case(ctx), at.Lost)
 	if err != nil {
 		return min(max(down/4, timeout/4), retryTimeouts*timeout), fmt.Errorf("the copy is not rebuilt, since %w", err)
 	}
 	old, _ := k.set.Get(at.Disk)
-	switch left, ends := wait(down, survey.HealAfter, at.Lost || old.Draining); {
+	switch left, ends := wait(down, needs.HealAfter, at.Lost || old.Draining); {
 	case !ends:
 		return 2 * timeout, errors.New("the copy waits for its disk, since heal_after is off")
 	case left > 0:
-		return min(left, retryTimeouts*timeout), fmt.Errorf("the copy is rebuilt on another disk after %v", min(survey.HealAfter/2, graceMax))
+		return min(left, retryTimeouts*timeout), fmt.Errorf("the copy is rebuilt on another disk after %v", min(needs.HealAfter/2, graceMax))
 	}
 	key := reservation.Key("rebuild", c.ID())
-	to, err := k.book.Take(key, claimOf(c.ID(), survey.Need, at))
+	to, err := k.reservations.Take(key, spaceRequestOf(c.ID(), needs.Need, at))
 	if err == nil && k.set.Locate(c.Handle()).Err == nil && at.Err != nil {
 		err = fmt.Errorf("disk %s has returned", at.Disk)
 	}
@@ -213,18 +213,18 @@ func (k *Rescuer) rebuild(ctx context.Context, c Copy, at Location, down time.Du
 		err = c.Reopen(ctx, to.Name)
 	}
 	if err != nil {
-		k.book.Return(key)
+		k.reservations.Return(key)
 		return 2 * timeout, fmt.Errorf("the copy is not rebuilt here: %w", err)
 	}
-	k.book.Keep(key)
+	k.reservations.Keep(key)
 	k.update(c.Handle(), func(t *trouble) { t.down, t.tries, t.obstacle = 0, 0, nil })
 	return 0, nil
 }
 
-// claimOf asks for the disk of a rebuild: the one that has replaced its own, or else another.
-func claimOf(volume record.VolumeID, q placement.Request, from Location) reservation.Claim {
+// spaceRequestOf asks for the disk of a rebuild: the one that has replaced its own, or else another.
+func spaceRequestOf(volume record.VolumeID, q placement.Request, from Location) reservation.SpaceRequest {
 	q.Heal, q.NearDisk = true, from.Disk
-	c := reservation.Claim{Volume: volume, Request: q, Except: []string{Data}}
+	c := reservation.SpaceRequest{Volume: volume, Request: q, Except: []string{Data}}
 	if !from.Lost {
 		c.Except = append(c.Except, from.Disk)
 	}
@@ -236,24 +236,24 @@ func (k *Rescuer) Obstacle(handle string) error { return k.update(handle, func(*
 
 // Judge returns an error unless a failed copy may be rebuilt: a master serves without it, and leftover.MayGo agrees.
 // If its disk is lost, the copy has nothing left that the volume could lack.
-func Judge(c leftover.Case, lost bool) (Survey, error) {
+func Judge(c leftover.Case, lost bool) (VolumeNeeds, error) {
 	for _, m := range c.Reports {
 		if m.Role == "master" && slices.Contains(m.InSync, c.Holder) {
-			return Survey{}, errors.New("it still counts as in sync")
+			return VolumeNeeds{}, errors.New("it still counts as in sync")
 		}
 	}
 	m := c.Master()
 	switch hold := leftover.MayGo(c); {
 	case m == nil:
-		return Survey{}, leftover.ErrUnserved
+		return VolumeNeeds{}, leftover.ErrUnserved
 	case !slices.Contains(m.Members, c.Holder):
-		return Survey{}, errors.New("it was replaced")
+		return VolumeNeeds{}, errors.New("it was replaced")
 	case m.Move != nil && m.Move.From == c.Holder && m.Move.To != "":
-		return Survey{}, fmt.Errorf("it is being replaced by one on %s", m.Move.To)
+		return VolumeNeeds{}, fmt.Errorf("it is being replaced by one on %s", m.Move.To)
 	case hold != nil && !lost:
-		return Survey{}, hold
+		return VolumeNeeds{}, hold
 	}
-	s := Survey{Need: placement.Request{Bytes: m.SizeBytes, SizeBytes: m.SizeBytes}}
+	s := VolumeNeeds{Need: placement.Request{Bytes: m.SizeBytes, SizeBytes: m.SizeBytes}}
 	if m.Space != nil {
 		s.Need.Bytes = m.Space.UsedBytes
 	}

@@ -107,7 +107,7 @@ func Open(o Options, list []Config) (*Set, error) {
 	if err := s.remember(s.disks, known); err != nil { // a full data directory must not stop the start
 		o.Logger.Warn("the list of disks is not saved", "err", err)
 	}
-	s.surveyData()
+	s.scanData()
 	s.watchAll(s.disks)
 	return s, nil
 }

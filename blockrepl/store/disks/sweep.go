@@ -98,7 +98,7 @@ func (s *Set) Sweep() {
 
 // Resurvey notices the found images that the operator has deleted, and forgets those of lost disks.
 func (s *Set) Resurvey() {
-	s.surveyData()
+	s.scanData()
 	names, _ := s.o.Host.List(s.dir) // the next call tries again
 	for _, name := range slices.DeleteFunc(names, func(name string) bool { return !isFound(name) }) {
 		l := s.read(filepath.Join(s.dir, name))
@@ -110,9 +110,9 @@ func (s *Set) Resurvey() {
 	}
 }
 
-func (s *Set) surveyData() {
+func (s *Set) scanData() {
 	if !s.o.Pool.IsZero() {
-		_ = s.survey(nil) // the job that activates the pool reports its errors
+		_ = s.scanFound(nil) // the job that activates the pool reports its errors
 	}
 }
 
@@ -161,7 +161,7 @@ func (s *Set) runSweeps(ctx context.Context, d *disk) {
 			s.sweep(d)
 			close(done)
 			if _, g := s.current(d); len(s.foundLinks(s.idOf(d))) > 0 {
-				_ = g.Run(func() { _ = s.survey(d) }) // the next sweep tries again
+				_ = g.Run(func() { _ = s.scanFound(d) }) // the next sweep tries again
 			}
 		}
 	}

@@ -23,9 +23,9 @@ const (
 	blockBytes = 4096
 	// imagesMax bounds the images that one round looks at. Those that have waited longest come first.
 	imagesMax = 8
-	// restTimeouts is the least time between two looks at a former copy that nobody needs, and offerTimeouts between
+	// idleTimeouts is the least time between two looks at a former copy that nobody needs, and offerTimeouts between
 	// two offers of the same blocks. Both are in peer timeouts.
-	restTimeouts  = 5
+	idleTimeouts  = 5
 	offerTimeouts = 150
 	// quietFor is how long an old image may stay for any reason before the status names it.
 	quietFor = 24 * time.Hour
@@ -67,7 +67,7 @@ type Wanted struct {
 	Length int64 `json:"length"`
 }
 
-// Host is the server of a Custodian.
+// Host is the server of a Manager.
 type Host interface {
 	Images() []Image
 	// Case asks the servers of the image's volume.
@@ -79,8 +79,8 @@ type Host interface {
 	Discard(*Image)
 }
 
-// Custodian looks after the unused images of one server. It is safe for concurrent use, and has no goroutine.
-type Custodian struct {
+// Manager looks after the unused images of one server. It is safe for concurrent use, and has no goroutine.
+type Manager struct {
 	host    Host
 	timeout time.Duration
 	log     *slog.Logger
@@ -99,13 +99,13 @@ type look struct {
 	offeredAt time.Time
 }
 
-// NewCustodian returns a Custodian.
-func NewCustodian(host Host, peerTimeout time.Duration, log *slog.Logger) *Custodian {
-	return &Custodian{host: host, timeout: peerTimeout, log: log}
+// NewManager returns a Manager.
+func NewManager(host Host, peerTimeout time.Duration, log *slog.Logger) *Manager {
+	return &Manager{host: host, timeout: peerTimeout, log: log}
 }
 
 // Round examines the images that are due. Calls must not overlap.
-func (k *Custodian) Round(ctx context.Context) {
+func (k *Manager) Round(ctx context.Context) {
 	for _, l := range k.due(k.host.Images()) {
 		c := k.host.Case(ctx, &l.Image)
 		if ctx.Err() != nil {
@@ -130,7 +130,7 @@ func (k *Custodian) Round(ctx context.Context) {
 // MayOverwrite reports whether a resync may begin with a found image. That would destroy the blocks which the volume
 // has lost, so it offers them first, and refuses if some stay lost. If the image was ahead of another
 // copy, it also refuses while there is no master: the operator may yet promote that copy.
-func (k *Custodian) MayOverwrite(ctx context.Context, im *Image, ahead bool) bool {
+func (k *Manager) MayOverwrite(ctx context.Context, im *Image, ahead bool) bool {
 	c := k.host.Case(ctx, im)
 	if ahead && c.Master() == nil {
 		return false
@@ -144,7 +144,7 @@ func (k *Custodian) MayOverwrite(ctx context.Context, im *Image, ahead bool) boo
 }
 
 // due forgets the images that are gone, and returns those to examine.
-func (k *Custodian) due(images []Image) (list []look) {
+func (k *Manager) due(images []Image) (list []look) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	known := k.looks
@@ -157,7 +157,7 @@ func (k *Custodian) due(images []Image) (list []look) {
 		l.Image = im
 		l.Due = l.Due || im.Kind == OldImage && time.Since(l.since) > quietFor || im.Kind == FoundImage && time.Since(l.since) > foundKept
 		k.looks[im.Handle] = l
-		if im.Kind == OldImage || l.objection != nil && l.objection.Needed || time.Since(l.at) >= restTimeouts*k.timeout {
+		if im.Kind == OldImage || l.objection != nil && l.objection.Needed || time.Since(l.at) >= idleTimeouts*k.timeout {
 			list = append(list, l)
 		}
 	}
@@ -165,7 +165,7 @@ func (k *Custodian) due(images []Image) (list []look) {
 	return list[:min(len(list), imagesMax)]
 }
 
-func (k *Custodian) note(l *look) {
+func (k *Manager) note(l *look) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.looks[l.Handle] = *l
@@ -181,7 +181,7 @@ func damageOf(reports []Report) (servers []string, damage string) {
 	return servers, damage
 }
 
-func (k *Custodian) offerAll(ctx context.Context, im *Image, servers []string) {
+func (k *Manager) offerAll(ctx context.Context, im *Image, servers []string) {
 	for _, server := range servers {
 		err := k.offer(ctx, im, server)
 		if err == nil && im.Kind == FormerCopy { // a crash may have left the block in its journal only
@@ -196,7 +196,7 @@ func (k *Custodian) offerAll(ctx context.Context, im *Image, servers []string) {
 }
 
 // offer sends a server the image's version of each block that it has lost.
-func (k *Custodian) offer(ctx context.Context, im *Image, server string) error {
+func (k *Manager) offer(ctx context.Context, im *Image, server string) error {
 	o := Offer{Volume: im.Volume}
 	for {
 		w, err := k.host.Offer(ctx, server, &o)
@@ -211,7 +211,7 @@ func (k *Custodian) offer(ctx context.Context, im *Image, server string) error {
 }
 
 // read returns zeroes for the blocks that cannot be read, since one bad sector must not hide its neighbours.
-func (k *Custodian) read(im *Image, off, n int64) []byte {
+func (k *Manager) read(im *Image, off, n int64) []byte {
 	p, err := k.host.Read(im, off, n)
 	if err == nil {
 		return p
@@ -232,7 +232,7 @@ type Retained struct {
 }
 
 // Retained returns the images that had to stay when they were last examined, in a stable order. It does not block.
-func (k *Custodian) Retained() (list []Retained) {
+func (k *Manager) Retained() (list []Retained) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, handle := range slices.Sorted(maps.Keys(k.looks)) {
@@ -245,7 +245,7 @@ func (k *Custodian) Retained() (list []Retained) {
 
 // RetainedOn returns an image on a disk that must stay, or false. It asks again about those that were not free to go at
 // the last examination, since a drain has just changed their volumes.
-func (k *Custodian) RetainedOn(ctx context.Context, disk string) (Retained, bool) {
+func (k *Manager) RetainedOn(ctx context.Context, disk string) (Retained, bool) {
 	images := slices.DeleteFunc(k.host.Images(), func(im Image) bool { return im.Disk != disk || im.Absent || im.Open })
 	k.mu.Lock()
 	images = slices.DeleteFunc(images, func(im Image) bool { return k.looks[im.Handle].objection == nil && !k.looks[im.Handle].at.IsZero() })
@@ -262,7 +262,7 @@ func (k *Custodian) RetainedOn(ctx context.Context, disk string) (Retained, bool
 const namesMax = 3
 
 // Troubles describes the images that their volumes need, or that stay beyond their time. It returns "" if there is none.
-func (k *Custodian) Troubles() (why, next string) {
+func (k *Manager) Troubles() (why, next string) {
 	retained := slices.DeleteFunc(k.Retained(), func(h Retained) bool { return !h.Needed && (!h.Due || h.Kind == FoundImage) })
 	if len(retained) == 0 {
 		return "", ""

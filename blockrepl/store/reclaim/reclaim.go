@@ -30,7 +30,7 @@ type Source interface{ Offers() []Offer }
 type Reclaimer struct {
 	look func() Disk
 	tidy func()
-	turn chan struct{} // a lock: one caller accepts offers at a time
+	lock chan struct{} // a lock: one caller accepts offers at a time
 
 	mu      sync.Mutex // no I/O under it
 	sources []Source
@@ -44,7 +44,7 @@ type Reclaimer struct {
 // New returns a Reclaimer for the disk that look measures. tidy asks the journal to free its unused files. Neither
 // may block.
 func New(look func() Disk, tidy func()) *Reclaimer {
-	return &Reclaimer{look: look, tidy: tidy, turn: make(chan struct{}, 1)}
+	return &Reclaimer{look: look, tidy: tidy, lock: make(chan struct{}, 1)}
 }
 
 // Add registers a source.
@@ -85,8 +85,8 @@ func (r *Reclaimer) Check() time.Duration {
 		r.scarceSince = time.Time{}
 		return every
 	}
-	r.turn <- struct{}{}
-	defer func() { <-r.turn }()
+	r.lock <- struct{}{}
+	defer func() { <-r.lock }()
 	offers := r.collect()
 	if len(offers.list) > 0 && time.Since(r.tidied) >= tidyEvery {
 		r.tidied = time.Now()
@@ -117,8 +117,8 @@ func (r *Reclaimer) Check() time.Duration {
 // all of them would not suffice, it frees nothing.
 func (r *Reclaimer) MakeSpace(bytes int64, last Class) bool {
 	goal := func(d Disk) int64 { return d.Scarce() + bytes }
-	r.turn <- struct{}{}
-	defer func() { <-r.turn }()
+	r.lock <- struct{}{}
+	defer func() { <-r.lock }()
 	offers, d := r.collect(), r.Disk()
 	return d.Free+d.within(offers.list, last) >= goal(d) && r.accept(offers, last, goal)
 }

@@ -15,7 +15,7 @@ func TestClonesFollowEachOtherAndAreChargedOnce(t *testing.T) {
 			for i := range h.copies {
 				h.copies[i].Family = Family{ID: record.VolumeID{9}, Shared: 0.9, On: []string{"old"}, Reflinking: reflinking}
 			}
-			return Plan(h.Book.Sheet(record.VolumeID{}), h.copies, nil)
+			return Plan(h.Reservations.Forecast(record.VolumeID{}), h.copies, nil)
 		}
 		if plan("old")[1].Obstacle == "" {
 			t.Error("clones fit on a disk where they cannot share")

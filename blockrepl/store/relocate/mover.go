@@ -47,11 +47,11 @@ type Host interface {
 
 // Options configures a Mover.
 type Options struct {
-	Host  Host
-	Book  *reservation.Book
-	Jobs  *jobs.Runner
-	Then  *jobs.Job     // calls Round; may be nil
-	Pacer *pacer.Server // may be nil
+	Host         Host
+	Reservations *reservation.Ledger
+	Jobs         *jobs.Runner
+	Then         *jobs.Job     // calls Round; may be nil
+	Pacer        *pacer.Server // may be nil
 	// Patience bounds each wait of a change to the image, and is the first pause after a failure.
 	Patience time.Duration
 	Clock    func() time.Duration // monotonic
@@ -67,9 +67,9 @@ type Mover struct {
 // transfer is a copy that should move.
 type transfer struct {
 	Copy
-	ordered string // the disk that the operator's plan names, or "" in a drain
-	to      string
-	noDisk  error
+	requestedDisk string // the disk that the operator's plan names, or "" in a drain
+	to            string
+	noDisk        error
 	// readableAt is when the image was last known to work, or when the transfer was planned.
 	readableAt time.Duration
 
@@ -93,11 +93,11 @@ var ErrCanceled = errors.New("the move is no longer wanted")
 // New returns a Mover.
 func New(o Options) *Mover { return &Mover{Options: o, moves: map[record.VolumeID]*transfer{}} }
 
-// Order queues the move of a copy to a disk. It does nothing if the copy is moving already.
-func (m *Mover) Order(c Copy, disk string) {
+// Request queues the move of a copy to a disk. It does nothing if the copy is moving already.
+func (m *Mover) Request(c Copy, disk string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if j := m.moves[c.ID]; j == nil || j.ordered != "" && j.attempt == nil {
+	if j := m.moves[c.ID]; j == nil || j.requestedDisk != "" && j.attempt == nil {
 		m.planLocked(c, disk)
 	}
 }
@@ -105,7 +105,7 @@ func (m *Mover) Order(c Copy, disk string) {
 // planLocked adds the move of a copy, in the place of any earlier one. disk is "" in a drain.
 func (m *Mover) planLocked(c Copy, disk string) *transfer {
 	m.dropLocked(c.ID)
-	j := &transfer{Copy: c, ordered: disk, to: disk, readableAt: m.Clock()}
+	j := &transfer{Copy: c, requestedDisk: disk, to: disk, readableAt: m.Clock()}
 	j.job = m.Jobs.Add(jobs.Kind{Name: "move", Offered: true, Retry: backoff.Between(m.Patience, retryMax), Then: m.Then,
 		Describe: func(l *client.Job) { m.describe(j, l) }}, nil)
 	m.moves[c.ID] = j
@@ -130,13 +130,13 @@ func (m *Mover) Round(ctx context.Context, limit int) (active bool) {
 	if len(copies)+len(known) == 0 {
 		return false
 	}
-	sheet := m.Book.Sheet(record.VolumeID{})
+	forecast := m.Reservations.Forecast(record.VolumeID{})
 	largestFirst(copies)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	waiting := m.updateLocked(copies, draining, known)
-	limit -= m.superviseLocked(sheet.Disks())
-	p := newPlanning(sheet)
+	limit -= m.superviseLocked(forecast.Disks())
+	p := newPlanning(forecast)
 	// The copies of a family move one after the other, because each shares only with those that have arrived.
 	moving := map[record.VolumeID]bool{} // by Family.ID
 	for _, j := range m.moves {
@@ -146,7 +146,7 @@ func (m *Mover) Round(ctx context.Context, limit int) (active bool) {
 		}
 	}
 	for _, j := range waiting {
-		if m.assignLocked(j, p) && limit > 0 && !moving[j.Family.ID] && m.startLocked(j, j.claimToStart(sheet)) {
+		if m.assignLocked(j, p) && limit > 0 && !moving[j.Family.ID] && m.startLocked(j, j.spaceRequestToStart(forecast)) {
 			moving[j.Family.ID] = !j.Family.ID.IsZero()
 			limit--
 		}
@@ -154,12 +154,12 @@ func (m *Mover) Round(ctx context.Context, limit int) (active bool) {
 	return len(m.moves) > 0
 }
 
-// claimToStart is the job's claim to the disk that was assigned to it. It counts only on relatives that are there already.
-func (j *transfer) claimToStart(sheet *reservation.Sheet) reservation.Claim {
+// spaceRequestToStart is the job's claim to the disk that was assigned to it. It counts only on relatives that are there already.
+func (j *transfer) spaceRequestToStart(forecast *reservation.Forecast) reservation.SpaceRequest {
 	if slices.Contains(j.Family.On, j.to) {
-		return j.beside(j.claim(j.failedOn), j.to, sheet)
+		return j.beside(j.spaceRequest(j.failedOn), j.to, forecast)
 	}
-	return only(j.claim(j.failedOn), j.to, sheet)
+	return only(j.spaceRequest(j.failedOn), j.to, forecast)
 }
 
 // assignLocked plans the disk of a waiting job. It reports whether the move could start.
@@ -170,13 +170,13 @@ func (m *Mover) assignLocked(j *transfer, p *planning) bool {
 	if m.Clock()-j.readableAt > rebuildWaits*m.Patience {
 		j.noDisk = errors.New(j.Unreadable)
 	} else {
-		claim := j.claim(j.failedOn)
-		if j.ordered != "" {
-			claim = only(claim, j.ordered, p.sheet)
+		request := j.spaceRequest(j.failedOn)
+		if j.requestedDisk != "" {
+			request = only(request, j.requestedDisk, p.forecast)
 		}
-		j.to, j.noDisk = p.take(&j.Copy, claim)
+		j.to, j.noDisk = p.take(&j.Copy, request)
 	}
-	if j.noDisk != nil && j.ordered != "" { // the plan is out of date
+	if j.noDisk != nil && j.requestedDisk != "" { // the plan is out of date
 		j.failure, j.failedAt = j.noDisk, m.Clock()
 	}
 	return j.noDisk == nil && j.Unreadable == ""
@@ -212,17 +212,17 @@ func (m *Mover) collectLocked(j *transfer, st jobs.State) {
 	}
 }
 
-func (j *transfer) givenUp() bool { return j.ordered != "" && j.failure != nil }
+func (j *transfer) givenUp() bool { return j.requestedDisk != "" && j.failure != nil }
 
 // updateLocked adds and removes moves, and returns those that wait.
 func (m *Mover) updateLocked(copies []Copy, draining []string, known []*transfer) (waiting []*transfer) {
 	wanted := map[*transfer]bool{}
 	for _, c := range copies {
 		j, drained := m.moves[c.ID], slices.Contains(draining, c.Disk)
-		if drained && (j == nil || j.attempt == nil && (j.Disk != c.Disk || j.ordered != "")) {
+		if drained && (j == nil || j.attempt == nil && (j.Disk != c.Disk || j.requestedDisk != "")) {
 			j = m.planLocked(c, "")
 		}
-		if j == nil || j.Disk != c.Disk || !drained && j.ordered == "" {
+		if j == nil || j.Disk != c.Disk || !drained && j.requestedDisk == "" {
 			continue
 		}
 		wanted[j] = true
@@ -279,13 +279,13 @@ func (a *attempt) stop(why error) {
 }
 
 // startLocked starts an attempt, unless the move pauses after a failure.
-func (m *Mover) startLocked(j *transfer, claim reservation.Claim) bool {
+func (m *Mover) startLocked(j *transfer, request reservation.SpaceRequest) bool {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	a, c, st := &attempt{began: m.Clock(), cancel: cancel}, j.Copy, m.statusLocked(j)
 	started := j.job.Offer(0, func(running context.Context) error {
 		defer context.AfterFunc(running, func() { cancel(errors.New("the server stops")) })()
 		defer cancel(nil)
-		err := m.move(ctx, c, claim, &a.written)
+		err := m.move(ctx, c, request, &a.written)
 		m.Host.Ended(st, err)
 		if err == nil || errors.Is(err, ErrCanceled) {
 			return nil
@@ -300,16 +300,16 @@ func (m *Mover) startLocked(j *transfer, claim reservation.Claim) bool {
 
 // move books the space that the round has planned, and moves the copy. A canceled move returns its space at once, even
 // if it is stuck.
-func (m *Mover) move(ctx context.Context, c Copy, claim reservation.Claim, written *atomic.Int64) error {
+func (m *Mover) move(ctx context.Context, c Copy, request reservation.SpaceRequest, written *atomic.Int64) error {
 	key := reservation.Key("move", c.ID)
-	ownFraction := float64(claim.Bytes) / float64(max(1, c.DataBytes)) // written also counts the blocks that are shared
-	claim.Arrived = func() int64 { return int64(ownFraction * float64(written.Load())) }
-	to, err := m.Book.Take(key, claim)
+	ownFraction := float64(request.Bytes) / float64(max(1, c.DataBytes)) // written also counts the blocks that are shared
+	request.Arrived = func() int64 { return int64(ownFraction * float64(written.Load())) }
+	to, err := m.Reservations.Take(key, request)
 	if err != nil {
 		return err
 	}
-	defer m.Book.Return(key)
-	defer context.AfterFunc(ctx, func() { m.Book.Return(key) })()
+	defer m.Reservations.Return(key)
+	defer context.AfterFunc(ctx, func() { m.Reservations.Return(key) })()
 	t, err := m.Host.Prepare(ctx, c, to.Name)
 	if err != nil {
 		return err
@@ -341,7 +341,7 @@ func (m *Mover) statusLocked(j *transfer) Status {
 		obstacle = cmp.Or(obstacle, j.failure)
 	}
 	st := j.status(j.to, obstacle)
-	st.Ordered = j.ordered != ""
+	st.Requested = j.requestedDisk != ""
 	if a == nil || a.why != nil {
 		return st
 	}

@@ -27,9 +27,9 @@ type Copy struct {
 	Silent bool
 }
 
-// claim asks for another disk. It takes one of those to avoid only if no other fits.
-func (c *Copy) claim(avoid []string) reservation.Claim {
-	return reservation.Claim{Volume: c.ID, Request: placement.Request{Tags: c.Tags, Bytes: c.DataBytes, SizeBytes: c.SizeBytes}, Except: []string{c.Disk}, Avoid: slices.Concat(avoid, c.Beside)}
+// spaceRequest asks for another disk. It takes one of those to avoid only if no other fits.
+func (c *Copy) spaceRequest(avoid []string) reservation.SpaceRequest {
+	return reservation.SpaceRequest{Volume: c.ID, Request: placement.Request{Tags: c.Tags, Bytes: c.DataBytes, SizeBytes: c.SizeBytes}, Except: []string{c.Disk}, Avoid: slices.Concat(avoid, c.Beside)}
 }
 
 // Family describes the copies that descend from one volume by cloning, as one of them sees them.
@@ -41,9 +41,9 @@ type Family struct {
 }
 
 // only narrows a claim to one disk of the sheet.
-func only(c reservation.Claim, disk string, sheet *reservation.Sheet) reservation.Claim {
+func only(c reservation.SpaceRequest, disk string, forecast *reservation.Forecast) reservation.SpaceRequest {
 	c.Except = slices.Clone(c.Except)
-	for _, d := range sheet.Disks() {
+	for _, d := range forecast.Disks() {
 		if d.Name != disk {
 			c.Except = append(c.Except, d.Name)
 		}
@@ -52,21 +52,21 @@ func only(c reservation.Claim, disk string, sheet *reservation.Sheet) reservatio
 }
 
 // beside narrows the copy's claim to a disk on which it finds a relative. The shared blocks then need no space.
-func (c *Copy) beside(claim reservation.Claim, disk string, sheet *reservation.Sheet) reservation.Claim {
+func (c *Copy) beside(request reservation.SpaceRequest, disk string, forecast *reservation.Forecast) reservation.SpaceRequest {
 	if slices.Contains(c.Family.Reflinking, disk) {
-		claim.Bytes -= int64(c.Family.Shared * float64(claim.Bytes))
+		request.Bytes -= int64(c.Family.Shared * float64(request.Bytes))
 	}
-	return only(claim, disk, sheet)
+	return only(request, disk, forecast)
 }
 
 // planning charges a sheet with one move after the other.
 type planning struct {
-	sheet  *reservation.Sheet
-	coming map[record.VolumeID][]string // by Family.ID: the disks to which its copies are going
+	forecast *reservation.Forecast
+	coming   map[record.VolumeID][]string // by Family.ID: the disks to which its copies are going
 }
 
-func newPlanning(sheet *reservation.Sheet) *planning {
-	return &planning{sheet: sheet, coming: map[record.VolumeID][]string{}}
+func newPlanning(forecast *reservation.Forecast) *planning {
+	return &planning{forecast: forecast, coming: map[record.VolumeID][]string{}}
 }
 
 // expect notes that a copy is going to a disk.
@@ -77,16 +77,16 @@ func (p *planning) expect(c *Copy, disk string) {
 }
 
 // take chooses the disk for a copy's claim. A copy that shares blocks follows its relatives, if it fits there.
-func (p *planning) take(c *Copy, claim reservation.Claim) (disk string, err error) {
+func (p *planning) take(c *Copy, request reservation.SpaceRequest) (disk string, err error) {
 	for _, disk := range slices.Concat(c.Family.On, p.coming[c.Family.ID]) {
-		if c.Family.Shared == 0 || !slices.Contains(c.Family.Reflinking, disk) || slices.Contains(claim.Avoid, disk) {
+		if c.Family.Shared == 0 || !slices.Contains(c.Family.Reflinking, disk) || slices.Contains(request.Avoid, disk) {
 			continue
 		}
-		if _, err := p.sheet.Take(c.beside(claim, disk, p.sheet)); err == nil {
+		if _, err := p.forecast.Take(c.beside(request, disk, p.forecast)); err == nil {
 			return disk, nil
 		}
 	}
-	to, err := p.sheet.Take(claim)
+	to, err := p.forecast.Take(request)
 	if err == nil {
 		p.expect(c, to.Name)
 	}
@@ -105,7 +105,7 @@ type Status struct {
 	From      string          `json:"from"`
 	To        string          `json:"to,omitempty"` // "" if no disk fits
 	DataBytes int64           `json:"data_bytes"`
-	Ordered   bool            `json:"ordered,omitempty"` // by Mover.Order, not by a drain
+	Requested bool            `json:"ordered,omitempty"` // by Mover.Request, not by a drain
 	Running   bool            `json:"running,omitempty"`
 	// Obstacle is why no disk fits, or why the move keeps failing. The copy of a drain must then leave the server.
 	Obstacle    string `json:"obstacle,omitempty"`
@@ -114,10 +114,10 @@ type Status struct {
 
 // Plan returns the moves that would empty the disks of the copies. Each accounts for the space of the earlier ones,
 // and one that is under way has its space already.
-func Plan(sheet *reservation.Sheet, copies []Copy, moves []Status) (plan []Status) {
+func Plan(forecast *reservation.Forecast, copies []Copy, moves []Status) (plan []Status) {
 	copies = slices.Clone(copies)
 	largestFirst(copies)
-	p := newPlanning(sheet)
+	p := newPlanning(forecast)
 	for _, c := range copies {
 		i := slices.IndexFunc(moves, func(m Status) bool { return m.ID == c.ID && m.From == c.Disk })
 		if i >= 0 && (moves[i].Running || moves[i].Obstacle != "") {
@@ -127,7 +127,7 @@ func Plan(sheet *reservation.Sheet, copies []Copy, moves []Status) (plan []Statu
 			plan = append(plan, moves[i])
 			continue
 		}
-		to, err := p.take(&c, c.claim(nil))
+		to, err := p.take(&c, c.spaceRequest(nil))
 		plan = append(plan, c.status(to, err))
 		if i >= 0 {
 			plan[len(plan)-1] = moves[i]

@@ -193,7 +193,7 @@ func inHost(t *testing.T, names string, sizes []int64, body func(h *host)) {
 			h.copies = append(h.copies, Copy{ID: record.VolumeID{byte(i + 1)}, Name: fmt.Sprint("v", i), Disk: h.disks[0].Name, SizeBytes: size, DataBytes: size})
 		}
 		clock := func() time.Duration { return time.Since(began) }
-		h.Mover = New(Options{Host: h, Jobs: jobs.New(slog.New(slog.DiscardHandler)), Book: reservation.New(hostDisks{h}, clock), Patience: patience, Clock: clock})
+		h.Mover = New(Options{Host: h, Jobs: jobs.New(slog.New(slog.DiscardHandler)), Reservations: reservation.New(hostDisks{h}, clock), Patience: patience, Clock: clock})
 		h.Jobs.Start()
 		defer h.Jobs.Stop()
 		body(h)
@@ -221,7 +221,7 @@ type hostDisks struct{ *host }
 func (h hostDisks) Copies() (list []reservation.Copy) {
 	h.with(func() {
 		for _, c := range h.copies {
-			list = append(list, reservation.Copy{Volume: c.ID, Disk: c.Disk, SizeBytes: c.SizeBytes, UsedBytes: c.DataBytes, Whole: true})
+			list = append(list, reservation.Copy{Volume: c.ID, Disk: c.Disk, SizeBytes: c.SizeBytes, UsedBytes: c.DataBytes, Complete: true})
 		}
 	})
 	return list
@@ -313,19 +313,19 @@ func TestDrainMovesAFewAtATimeAndNamesTheCopyThatFitsNowhere(t *testing.T) {
 
 func TestMoveAndOtherWorkNeverGetTheSameSpace(t *testing.T) {
 	inHost(t, "old a", []int64{60}, func(h *host) {
-		other := reservation.Claim{Request: placement.Request{Bytes: 60}}
-		if _, err := h.Book.Take("other", other); err != nil {
+		other := reservation.SpaceRequest{Request: placement.Request{Bytes: 60}}
+		if _, err := h.Reservations.Take("other", other); err != nil {
 			t.Fatal(err)
 		}
 		h.rounds(1)
 		h.want("old [no disk fits: too little space (a lacks 0.1 KiB)]")
-		h.Book.Return("other")
+		h.Reservations.Return("other")
 		h.rounds(1)
-		if _, err := h.Book.Take("other", other); err == nil {
+		if _, err := h.Reservations.Take("other", other); err == nil {
 			t.Error("the space of a running move is granted again")
 		}
 		h.rounds(10)
-		if h.want("a"); h.Book.Sheet(record.VolumeID{}).Coming("a") != 0 {
+		if h.want("a"); h.Reservations.Forecast(record.VolumeID{}).Coming("a") != 0 {
 			t.Error("the move has not returned its space")
 		}
 	})
@@ -380,8 +380,8 @@ func TestFailedImageWaitsForItsRebuildAndThenLeaves(t *testing.T) {
 func TestOrderedMoveIsCheckedAgainAndForgotten(t *testing.T) {
 	inHost(t, "old a", []int64{60, 50}, func(h *host) {
 		h.disks[0].Draining = false
-		h.Order(h.copies[0], "a")
-		h.Order(h.copies[1], "a")
+		h.Request(h.copies[0], "a")
+		h.Request(h.copies[1], "a")
 		h.rounds(10)
 		h.want("a old [no disk fits: too little space (a lacks 0.1 KiB)]")
 		time.Sleep(blockedKept)

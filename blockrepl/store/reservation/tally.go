@@ -8,7 +8,7 @@ import (
 )
 
 // Comes from: the server's copies. Does: keeps their sums for each disk, so that a claim costs the same among any
-// number of volumes. Goes to: each Sheet.
+// number of volumes. Goes to: each Forecast.
 
 // recountAfter is how long each copy lets the tally last, so a tally of 1000 copies lasts half a minute. The sizes are
 // exact meanwhile. Only the used bytes of the copies without an entry lag, and those merely rank the disks.
@@ -65,7 +65,7 @@ type changes struct {
 
 // Changed must be called after a volume has started or stopped, or its copy has changed its size or disk. The zero id
 // stands for all volumes. Changed does not block.
-func (b *Book) Changed(volume record.VolumeID) {
+func (b *Ledger) Changed(volume record.VolumeID) {
 	c := &b.changes
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -88,7 +88,7 @@ func (c *changes) take() map[record.VolumeID]bool {
 
 // tallyLocked brings the tally up to date. It reads the copies that have changed or have an entry, and that of the given
 // volume, which may be zero.
-func (b *Book) tallyLocked(volume record.VolumeID) *tally {
+func (b *Ledger) tallyLocked(volume record.VolumeID) *tally {
 	changed := b.changes.take()
 	if b.CopyOf == nil || b.tally == nil || b.clock() >= b.tally.until || changed[record.VolumeID{}] {
 		b.tally = newTally(b.server.Copies(), b.clock())

@@ -28,7 +28,7 @@ func (h *countingHost) copyOf(id record.VolumeID) (Copy, bool) {
 	return Copy{}, false
 }
 
-func TestSheetReadsOnlyTheCopiesThatHaveChanged(t *testing.T) {
+func TestForecastReadsOnlyTheCopiesThatHaveChanged(t *testing.T) {
 	const seed = 1
 	t.Logf("seed %d", seed)
 	r, h := rand.New(rand.NewPCG(seed, 0)), new(countingHost)
@@ -38,10 +38,10 @@ func TestSheetReadsOnlyTheCopiesThatHaveChanged(t *testing.T) {
 	for i := range 200 {
 		h.copies = append(h.copies, randomCopy(i))
 	}
-	exact := h.book()
+	exact := h.ledger()
 	b := New(h, exact.clock)
 	b.CopyOf = h.copyOf
-	b.Sheet(record.VolumeID{})
+	b.Forecast(record.VolumeID{})
 	for range 300 {
 		c := randomCopy(r.IntN(250))
 		h.copies = slices.DeleteFunc(h.copies, func(o Copy) bool { return o.Volume == c.Volume })
@@ -51,7 +51,7 @@ func TestSheetReadsOnlyTheCopiesThatHaveChanged(t *testing.T) {
 		b.Changed(c.Volume)
 		h.read = 0
 		own := randomCopy(r.IntN(250)).Volume
-		if got, want := b.Sheet(own), exact.Sheet(own); !reflect.DeepEqual(got, want) || h.read > 2 {
+		if got, want := b.Forecast(own), exact.Forecast(own); !reflect.DeepEqual(got, want) || h.read > 2 {
 			t.Fatalf("after reading %d copies the sheet is %+v, want %+v after two", h.read, got, want)
 		}
 	}
@@ -59,7 +59,7 @@ func TestSheetReadsOnlyTheCopiesThatHaveChanged(t *testing.T) {
 
 func TestCopyThatGetsItsIDCountsOnce(t *testing.T) {
 	h := &countingHost{host: host{copies: []Copy{{Disk: "one", SizeBytes: 10}}}}
-	b := h.book()
+	b := h.ledger()
 	b.CopyOf = h.copyOf
 	wantOne(t, b, "while a table creates it", 100, 10)
 	h.copies[0].Volume = record.VolumeID{1}

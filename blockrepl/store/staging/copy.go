@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: Drafts.Advance. Does: copies the source range by range, and puts the old contents back after each.
+// Comes from: Images.Advance. Does: copies the source range by range, and puts the old contents back after each.
 // Goes to: the draft's image.
 
 const (
@@ -26,8 +26,8 @@ var errTimeUp = errors.New("the time of this call is up")
 
 // copying is one call of Advance.
 type copying struct {
-	*Drafts
-	*draft
+	*Images
+	*stagingImage
 	from   Source
 	copier *image.Copier
 	buf    []byte
@@ -35,7 +35,7 @@ type copying struct {
 }
 
 // copy advances d for about limit.
-func (ds *Drafts) copy(ctx context.Context, d *draft, from Source, limit time.Duration) error {
+func (ds *Images) copy(ctx context.Context, d *stagingImage, from Source, limit time.Duration) error {
 	c := &copying{ds, d, from, image.NewCopier(d.img, from.Image, d.thin), make([]byte, windowBytes), time.Now().Add(limit)}
 	defer c.copier.Close()
 	switch err := c.ranges(ctx); {
@@ -88,10 +88,10 @@ func (c *copying) next(ctx context.Context, off, end int64) (to int64, err error
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
-	if err := clock.Take(ctx, c.turn); err != nil {
+	if err := clock.Take(ctx, c.rangeLock); err != nil {
 		return 0, err
 	}
-	defer func() { <-c.turn }()
+	defer func() { <-c.rangeLock }()
 	if err := c.server.CheckSpace(c.img); err != nil {
 		return 0, err
 	}

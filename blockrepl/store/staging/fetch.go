@@ -20,7 +20,7 @@ import (
 // fetchGap is the longest run of equal bytes that is fetched along with its neighbours, to save a round trip.
 const fetchGap = 128 << 10
 
-// Remote is a snapshot on other servers. pointintime.LookBack implements it.
+// Remote is a snapshot on other servers. pointintime.Reader implements it.
 type Remote interface {
 	// Zeroes returns how many bytes at the start of [off, end) are known to be zero.
 	Zeroes(ctx context.Context, off, end int64) (int64, error)
@@ -39,8 +39,8 @@ type RemoteSource struct {
 }
 
 // Fetch is Advance for a server that lacks the snapshot.
-func (ds *Drafts) Fetch(ctx context.Context, o Order, from RemoteSource, limit time.Duration) (done int64, err error) {
-	open := func(d *draft) (err error) {
+func (ds *Images) Fetch(ctx context.Context, o Spec, from RemoteSource, limit time.Duration) (done int64, err error) {
+	open := func(d *stagingImage) (err error) {
 		if from.Relative == nil {
 			d.img, err = ds.server.OpenEmpty(d.path, o.Key, from.Size, 0)
 			return err
@@ -48,8 +48,8 @@ func (ds *Drafts) Fetch(ctx context.Context, o Order, from RemoteSource, limit t
 		d.img, d.thin, err = ds.server.Open(d.path, o.Key, from.Size, from.Relative)
 		return err
 	}
-	return ds.advance(ctx, o, from.Seq, from.Size, true, open, func(d *draft) error {
-		f := &fetching{copying: copying{Drafts: ds, draft: d, buf: make([]byte, windowBytes)}, remote: from, own: make([]byte, windowBytes), compares: true}
+	return ds.advance(ctx, o, from.Seq, from.Size, true, open, func(d *stagingImage) error {
+		f := &fetching{copying: copying{Images: ds, stagingImage: d, buf: make([]byte, windowBytes)}, remote: from, own: make([]byte, windowBytes), compares: true}
 		if from.Relative != nil {
 			f.copier = image.NewCopier(d.img, from.Relative, d.thin)
 			defer f.copier.Close()

@@ -65,7 +65,7 @@ func (s *fakeSnapshot) ReadAt(_ context.Context, p []byte, off int64) error {
 	return nil
 }
 
-func TestFetchedDraftIsExactAndTakesOnlyWhatItsRelativeLacks(t *testing.T) {
+func TestFetchedStagingImageIsExactAndTakesOnlyWhatItsRelativeLacks(t *testing.T) {
 	const mib, size = 1 << 20, 6<<20 + 512
 	content := make([]byte, size)
 	noise := rand.NewChaCha8([32]byte{})
@@ -110,16 +110,16 @@ func TestFetchedDraftIsExactAndTakesOnlyWhatItsRelativeLacks(t *testing.T) {
 		if test.alone {
 			from.Relative = nil
 		}
-		drafts, o := New(plainServer{}, dir, store, nil), Order{Key: record.VolumeID{1}, Volume: record.VolumeID{2}, Name: "clone"}
+		stagingImages, o := New(plainServer{}, dir, store, nil), Spec{Key: record.VolumeID{1}, Volume: record.VolumeID{2}, Name: "clone"}
 		for done := int64(0); done < size; {
-			done, err = drafts.Fetch(t.Context(), o, from, 0)
+			done, err = stagingImages.Fetch(t.Context(), o, from, 0)
 			must(err)
 			if done == test.closesAt {
 				must(relative.Close())
 			}
 		}
 		must(relative.Close())
-		taken, err := drafts.Take(t.Context(), o.Volume, filepath.Join(dir, "clone"))
+		taken, err := stagingImages.Take(t.Context(), o.Volume, filepath.Join(dir, "clone"))
 		must(err)
 		clone, err := image.Open(image.Options{Path: filepath.Join(dir, "clone"), Size: size})
 		must(err)

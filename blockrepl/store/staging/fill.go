@@ -35,7 +35,7 @@ type Start struct {
 
 // Batch is a part of a draft's content.
 type Batch struct {
-	Key, Volume record.VolumeID // as in the Order
+	Key, Volume record.VolumeID // as in the Spec
 	Number      uint64          // from 0
 	Changes     []image.Change
 	Note        string // unless it is "", it replaces Progress.Note once the changes are applied
@@ -43,17 +43,17 @@ type Batch struct {
 }
 
 // Progress describes the draft of a key.
-func (ds *Drafts) Progress(ctx context.Context, key record.VolumeID) (Progress, error) {
+func (ds *Images) Progress(ctx context.Context, key record.VolumeID) (Progress, error) {
 	d, err := ds.lock(ctx, key, false)
 	if d == nil {
 		return Progress{}, err
 	}
 	defer ds.unlock(d)
-	return Progress{d.order.Volume, d.note}, nil
+	return Progress{d.spec.Volume, d.note}, nil
 }
 
 // Begin readies a draft for batch 0 of an order.
-func (ds *Drafts) Begin(ctx context.Context, o Order, s Start) error {
+func (ds *Images) Begin(ctx context.Context, o Spec, s Start) error {
 	d, err := ds.lock(ctx, o.Key, true)
 	if d == nil {
 		return errors.Join(err, errTooLate)
@@ -62,7 +62,7 @@ func (ds *Drafts) Begin(ctx context.Context, o Order, s Start) error {
 	switch {
 	case s.Keep.IsZero():
 		err = ds.discard(d)
-	case d.img == nil || d.order.Volume != s.Keep || d.order.Source != o.Source || d.img.Size() != s.SizeBytes:
+	case d.img == nil || d.spec.Volume != s.Keep || d.spec.Source != o.Source || d.img.Size() != s.SizeBytes:
 		return errNotBegun // Sweep deletes it
 	}
 	if err == nil {
@@ -81,8 +81,8 @@ func (ds *Drafts) Begin(ctx context.Context, o Order, s Start) error {
 
 // Put applies a batch once the ones before it are applied. The last one makes the draft whole. After an error of the
 // disk, the draft is deleted.
-func (ds *Drafts) Put(ctx context.Context, b *Batch) error {
-	d, err := ds.awaitTurn(ctx, b)
+func (ds *Images) Put(ctx context.Context, b *Batch) error {
+	d, err := ds.awaitBatch(ctx, b)
 	if err != nil {
 		return err
 	}
@@ -103,18 +103,18 @@ func (ds *Drafts) Put(ctx context.Context, b *Batch) error {
 	d.wake()
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
-	d.whole = b.Last
+	d.complete = b.Last
 	return nil
 }
 
-// awaitTurn returns the locked draft when b is its next batch.
-func (ds *Drafts) awaitTurn(ctx context.Context, b *Batch) (*draft, error) {
+// awaitBatch returns the locked draft when b is its next batch.
+func (ds *Images) awaitBatch(ctx context.Context, b *Batch) (*stagingImage, error) {
 	for {
 		d, err := ds.lock(ctx, b.Key, false)
 		if d == nil {
 			return nil, errors.Join(err, errNotBegun)
 		}
-		ours, moved := d.img != nil && d.order.Volume == b.Volume && d.next <= b.Number, d.moved
+		ours, moved := d.img != nil && d.spec.Volume == b.Volume && d.next <= b.Number, d.moved
 		if ours && d.next == b.Number {
 			return d, nil
 		}
@@ -131,7 +131,7 @@ func (ds *Drafts) awaitTurn(ctx context.Context, b *Batch) (*draft, error) {
 }
 
 // wake ends the wait of the batches of a locked draft.
-func (d *draft) wake() {
+func (d *stagingImage) wake() {
 	if d.moved != nil {
 		close(d.moved)
 	}
@@ -139,13 +139,13 @@ func (d *draft) wake() {
 }
 
 // Holds reports whether the draft of an order has p at off.
-func (ds *Drafts) Holds(ctx context.Context, o Order, p []byte, off int64) bool {
+func (ds *Images) Holds(ctx context.Context, o Spec, p []byte, off int64) bool {
 	d, _ := ds.lock(ctx, o.Key, false)
 	if d == nil {
 		return false
 	}
 	defer ds.unlock(d)
-	if d.img == nil || d.order.Volume != o.Volume {
+	if d.img == nil || d.spec.Volume != o.Volume {
 		return false
 	}
 	has := record.Alloc(len(p))

@@ -27,7 +27,7 @@ type Options struct {
 	Bases time.Duration // interval between bases
 	Keep  archive.Keep
 	Audit time.Duration // interval between checks that the newest state is restorable; by default see auditEvery
-	// OldStandbys says whether standbys of release 0.4.0 follow the archive. If it is nil, the server guesses; see pulses.go.
+	// OldStandbys says whether standbys of release 0.4.0 follow the archive. If it is nil, the server guesses; see volume_heartbeats.go.
 	OldStandbys *bool
 }
 
@@ -81,7 +81,7 @@ type Archiver struct {
 	refreshed    time.Time  // when this server last read the store's end; zero unless it has sent all records since
 	sendersBase  record.Pos // Progress.Base, as last heard
 	auditWanted  atomic.Bool
-	waitsForBase bool // guarded by Service.baseTurns
+	waitsForBase bool // guarded by Service.baseSlots
 
 	jobs      *jobs.Runner
 	job       *jobs.Job    // runs the rounds
@@ -112,7 +112,7 @@ func newArchiver(v Volume, host Host, from *Options) *Archiver {
 	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastLoss: a.lastLoss, Activation: a.activation}
 	a.keeps.Store(true) // until the first round decides
 	a.keep.Store(host.KeepBytes)
-	a.recorded.Store(-archive.PartBytes)
+	a.recorded.Store(-archive.SegmentBytes)
 	a.job = a.jobs.Add(jobs.Kind{Name: "backup", Routine: true, Every: max(o.Every, tickEvery), Describe: a.describe,
 		Retry: backoff.Between(max(2*o.Every, tickEvery), roundRetry)}, a.step)
 	every := min(max(o.Every, tickEvery), describeEvery)
@@ -124,9 +124,9 @@ func (a *Archiver) archive() *archive.Archive {
 	return &archive.Archive{Store: a.o.Store, Key: a.o.Key, Volume: a.v.UUID(), Gate: a.host.Gate}
 }
 
-func (a *Archiver) about() archive.Head {
+func (a *Archiver) about() archive.Manifest {
 	o := &a.host
-	return archive.Head{Cluster: o.Cluster, Name: a.v.Name(), Size: a.v.State().Size, Server: o.Self.String(), Written: o.Wall().UTC(),
+	return archive.Manifest{Cluster: o.Cluster, Name: a.v.Name(), Size: a.v.State().Size, Server: o.Self.String(), Written: o.Wall().UTC(),
 		Fills: a.v.Fills().Spans()}
 }
 
@@ -178,7 +178,7 @@ func (a *Archiver) tick() {
 	if a.keeps.Load() {
 		a.lag(time.Now())
 	}
-	if state := a.v.State(); state.Committed > 0 && state.WrittenBytes-a.recorded.Load() >= archive.PartBytes && a.job.State().Failures == 0 {
+	if state := a.v.State(); state.Committed > 0 && state.WrittenBytes-a.recorded.Load() >= archive.SegmentBytes && a.job.State().Failures == 0 {
 		a.job.Wake()
 	}
 }
@@ -191,7 +191,7 @@ func (a *Archiver) step(ctx context.Context) error {
 	}
 	a.recorded.Store(state.WrittenBytes)
 	err := a.round(ctx, time.Now())
-	a.host.Service.offerBaseTurn()
+	a.host.Service.offerBaseSlot()
 	a.announceChange()
 	if ctx.Err() != nil {
 		return nil
@@ -302,8 +302,8 @@ func (a *Archiver) sendAll(ctx context.Context, now time.Time, sender record.Ser
 	return a.advanceBase(ctx, now, refreshed)
 }
 
-// isTurn reports whether this server sends, because those ranked before it have had their time.
-func (a *Archiver) isTurn(now time.Time) bool {
+// isSender reports whether this server sends, because those ranked before it have had their time.
+func (a *Archiver) isSender(now time.Time) bool {
 	return a.lag(now) >= time.Duration(a.rank)*(standbyWait+2*a.o.Every) || a.base.copy != nil
 }
 
@@ -319,7 +319,7 @@ func (a *Archiver) needsStore(ctx context.Context, now time.Time, sender record.
 		return true
 	}
 	behind := end.Seq != records{a}.Committed()
-	if a.rank > 0 && (behind || a.baseDue(now)) && a.followSender(ctx, sender) && !a.isTurn(now) {
+	if a.rank > 0 && (behind || a.baseDue(now)) && a.followSender(ctx, sender) && !a.isSender(now) {
 		a.setSending(false)
 		a.refreshed, behind = time.Time{}, false
 	}
@@ -334,7 +334,7 @@ func (a *Archiver) knowsEnd(now time.Time) bool {
 
 // sendAndAudit reports whether this server has sent, and so may make a base.
 func (a *Archiver) sendAndAudit(ctx context.Context, now time.Time) (sent bool, err error) {
-	sends := a.isTurn(now)
+	sends := a.isSender(now)
 	a.setSending(sends)
 	if !sends && !a.isBaseLate(now) {
 		return false, a.audit(ctx, now)
@@ -347,10 +347,10 @@ func (a *Archiver) advanceBase(ctx context.Context, now time.Time, refreshed boo
 	if a.base.copy != nil {
 		return a.makeBase(ctx, now)
 	}
-	if !a.baseDue(now) || !a.host.Service.takeBaseTurn(a) {
+	if !a.baseDue(now) || !a.host.Service.takeBaseSlot(a) {
 		return nil
 	}
-	defer a.host.Service.endBaseTurn()
+	defer a.host.Service.releaseBaseSlot()
 	if !refreshed {
 		if err := a.up.Refresh(ctx); err != nil {
 			return err

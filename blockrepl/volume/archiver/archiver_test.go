@@ -170,7 +170,7 @@ func TestLongStoreOutageLeavesAGap(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := (&archive.Archive{Store: store, Volume: a.Volume}).Survey(t.Context())
+	s, err := (&archive.Archive{Store: store, Volume: a.Volume}).Overview(t.Context())
 	if err != nil || len(s.Spans) != 2 || len(s.Missing) != 0 {
 		t.Errorf("the archive has %+v, %v; want two spans, with the gap between them", s, err)
 	}
@@ -199,7 +199,7 @@ func TestArchiveUsesTheCurrentVolumeName(t *testing.T) {
 			}
 			time.Sleep(2 * archiver.DefaultEvery) // virtual time
 			a := archive.Archive{Store: store, Volume: c.Servers[0].Volume("db").UUID()}
-			if h, err := a.Head(t.Context()); err != nil || h.Name != "db" {
+			if h, err := a.Manifest(t.Context()); err != nil || h.Name != "db" {
 				t.Errorf("the archive calls it %+v, %v", h, err)
 			}
 		})

@@ -128,14 +128,14 @@ func (a *Archiver) auditBase(ctx context.Context, name archive.BaseName, now tim
 
 // usableBase returns the audited base from which the archive's newest records can be restored.
 func (a *Archiver) usableBase() (archive.BaseName, bool) {
-	line, _ := a.up.Line()
-	if !a.coversLocked(line) { // this goroutine is the only writer
+	timeline, _ := a.up.Timeline()
+	if !a.coversLocked(timeline) { // this goroutine is the only writer
 		return archive.BaseName{}, false
 	}
 	return *a.usable, true
 }
 
 // coversLocked reports whether the audited base lies on line. A gap starts a new line, which needs its own base.
-func (a *Archiver) coversLocked(line archive.Line) bool {
-	return a.usable != nil && line.Contains(*a.usable)
+func (a *Archiver) coversLocked(timeline archive.Timeline) bool {
+	return a.usable != nil && timeline.Contains(*a.usable)
 }

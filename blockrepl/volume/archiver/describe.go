@@ -45,16 +45,16 @@ type describing struct {
 func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	number := a.host.Applier.Applied() // first, so that the rest is at least as new
 	state, r := a.v.State(), a.v.Roster()
-	entry, listed := a.host.Service.table().Volume(a.v.UUID())
+	entry, listed := a.host.Service.metadata().Volume(a.v.UUID())
 	used, err := a.isUsed(ctx)
 	if err != nil || !state.Created || state.Committed == 0 || state.Loading || !state.Consistent || r == nil ||
 		listed && (entry.State == directory.Removed || entry.State == directory.Gone) {
 		return d, false
 	}
-	history := cmp.Or(a.host.Timeline.History(), &client.HistoryStatus{}).WantedSeconds
+	history := cmp.Or(a.host.PointInTime.History(), &client.HistoryStatus{}).WantedSeconds
 	d = archive.Description{Cluster: a.host.Cluster, Name: a.v.Name(), Size: state.Size, Options: optionsOf(r, history, a.shared.Load()),
 		Claim: r.Settings.Get(roster.KeyClaim), Unwritten: !used, Continues: a.origin(), Server: a.host.Self.String(), Written: a.host.Wall().UTC(), Number: number,
-		Order: archive.Order{Naming: entry.Change, Epoch: r.Epoch, Roster: r.Number}}
+		StateVersion: archive.StateVersion{Naming: entry.Change, Epoch: r.Epoch, Roster: r.Number}}
 	for _, s := range a.namedSnapshots() {
 		d.Snapshots = append(d.Snapshots, s.Snapshot)
 	}
@@ -119,7 +119,7 @@ func (a *Archiver) awaitsDescription() bool {
 
 // isLater reports whether stored was made from a later state of the volume than own.
 func isLater(stored, own *archive.Description) bool {
-	s, o := stored.Order, own.Order
+	s, o := stored.StateVersion, own.StateVersion
 	order := cmp.Or(s.Epoch.Compare(o.Epoch), cmp.Compare(s.Roster, o.Roster))
 	return s.Naming > o.Naming || order > 0 || s.Epoch == o.Epoch && stored.Number > own.Number
 }
@@ -162,10 +162,10 @@ func (a *Archiver) tendDescription(ctx context.Context) (_ *confirmation, err er
 	if own.LeftOut() {
 		return nil, nil
 	}
-	if err := a.tendPulse(ctx, now, rank, status.State == health.Suspended); err != nil {
+	if err := a.tendVolumeHeartbeat(ctx, now, rank, status.State == health.Suspended); err != nil {
 		return nil, err
 	}
-	return &confirmation{volume: a.v.UUID(), epoch: own.Order.Epoch, suspended: status.State == health.Suspended, time: now}, nil
+	return &confirmation{volume: a.v.UUID(), epoch: own.StateVersion.Epoch, suspended: status.State == health.Suspended, time: now}, nil
 }
 
 func (a *Archiver) storeDescription(ctx context.Context, own archive.Description, now time.Time, suspended bool) error {
@@ -248,11 +248,11 @@ func (a *Archiver) described(ctx context.Context, now time.Time) *client.Descrip
 		st.Number = uint64(min(own.Number, a.announcedNumber()))
 	}
 	list := a.namedSnapshots()
-	line, _ := a.up.Line()
+	timeline, _ := a.up.Timeline()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, s := range list {
-		if !own.Unwritten && !s.Lost && a.coverLocked(s.Snapshot, line) == archive.Uncovered {
+		if !own.Unwritten && !s.Lost && a.coverLocked(s.Snapshot, timeline) == archive.Uncovered {
 			st.Snapshots = append(st.Snapshots, s.Name)
 		}
 	}

@@ -44,7 +44,7 @@ func signOf(t *testing.T, a *archive.Archive) archive.Sign {
 }
 
 // Standbys of release 0.4.0 read no heartbeats, and would take an idle source for dead.
-func TestPulsesOutlastAnUpgrade(t *testing.T) {
+func TestVolumeHeartbeatsOutlastAnUpgrade(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	servertest.InBubble(t, 2, slowly(archiver.Options{Store: store}), func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0, 1)
@@ -56,11 +56,11 @@ func TestPulsesOutlastAnUpgrade(t *testing.T) {
 		}
 		want := func(when string, fresh bool) {
 			time.Sleep(3 * time.Minute) // virtual time
-			if p, err := a.Pulse(t.Context()); err != nil || (time.Since(p.Time) <= archive.PulseEvery) != fresh {
+			if p, err := a.VolumeHeartbeat(t.Context()); err != nil || (time.Since(p.Time) <= archive.VolumeHeartbeatEvery) != fresh {
 				t.Fatalf("%s: got %+v, %v; want a fresh pulse: %v", when, p, err, fresh)
 			}
 		}
-		c.Must(nil, a.PutPulse(t.Context(), archive.Pulse{Time: time.Now().Add(-30*24*time.Hour + 7*time.Minute)}, time.Time{}))
+		c.Must(nil, a.PutVolumeHeartbeat(t.Context(), archive.VolumeHeartbeat{Time: time.Now().Add(-30*24*time.Hour + 7*time.Minute)}, time.Time{}))
 		reload(nil)
 		want("after a pulse of 0.4.0", true)
 		reload(nil)
@@ -82,17 +82,17 @@ func TestIdleVolumeStaysAliveForOldClusters(t *testing.T) {
 		defer conn.Close()
 		conn.Write(0, []byte("1"))
 		a := &archive.Archive{Store: store, Volume: entryOf(t, store, "vol0").Volume}
-		lastPulse := func() archive.Pulse {
+		lastVolumeHeartbeat := func() archive.VolumeHeartbeat {
 			time.Sleep(8 * time.Minute) // virtual time
-			p, err := a.Pulse(t.Context())
+			p, err := a.VolumeHeartbeat(t.Context())
 			if err != nil || time.Since(p.Time) > 2*time.Minute {
 				t.Fatalf("got %+v, %v; want a recent pulse", p, err)
 			}
 			return p
 		}
-		sender := lastPulse().Server
+		sender := lastVolumeHeartbeat().Server
 		c.Servers[sender[0]-'a'].Host().Archiving.Use(nil)
-		if p := lastPulse(); p.Server == sender {
+		if p := lastVolumeHeartbeat(); p.Server == sender {
 			t.Errorf("the other server has not stepped in: %+v", p)
 		}
 	})
@@ -121,7 +121,7 @@ func TestDescriptionFollowsTheLifeOfAVolume(t *testing.T) {
 			time.Sleep(10 * time.Second) // virtual time
 			wantSign("on two servers")
 		}
-		if p, err := a.Pulse(ctx); !errors.Is(err, archive.ErrMissing) {
+		if p, err := a.VolumeHeartbeat(ctx); !errors.Is(err, archive.ErrMissing) {
 			t.Errorf("got the pulse %+v, %v; want none", p, err)
 		}
 		c.Servers[0].Host().Archiving.Use(nil)
@@ -165,7 +165,7 @@ func TestUnwrittenVolumeIsOnlyDescribed(t *testing.T) {
 	c := servertest.NewCluster(t, 1, func(o *server.Options) { o.Archive = &archiver.Options{Store: store, Every: time.Second} })
 	c.Start(0)
 	c.Await(0, "described", func(st client.VolumeStatus) bool { return st.Archive != nil && st.Archive.HasAll(st.Committed) })
-	if e, err := archive.Find(t.Context(), store, nil, "vol0", record.VolumeID{}); err != nil || !e.Unwritten || e.Head != nil || e.Size != c.Volume.Size {
+	if e, err := archive.Find(t.Context(), store, nil, "vol0", record.VolumeID{}); err != nil || !e.Unwritten || e.Manifest != nil || e.Size != c.Volume.Size {
 		t.Errorf("got %+v, %v", e, err)
 	}
 }
@@ -182,7 +182,7 @@ func TestVolumeIsLeftOutOfTheArchive(t *testing.T) {
 		c.Must(c.Operator(0).Set(t.Context(), "vol0", client.SetRequest{Backup: new(false)}))
 		before := entryOf(t, store, "vol0")
 		conn.Write(0, []byte("2"))
-		if e := entryOf(t, store, "vol0"); !e.LeftOut() || e.Head.End() != before.Head.End() || c.Vol(0).Archived().LeftOut == "" {
+		if e := entryOf(t, store, "vol0"); !e.LeftOut() || e.Manifest.End() != before.Manifest.End() || c.Vol(0).Archived().LeftOut == "" {
 			t.Errorf("with backup=no: %+v, %+v", e, c.Vol(0).Archived())
 		}
 		time.Sleep(time.Minute) // virtual time
@@ -250,7 +250,7 @@ func TestSnapshotsOutliveTheRecords(t *testing.T) {
 		}
 		e := entryOf(t, store, "vol0")
 		a := &archive.Archive{Store: store, Volume: e.Volume}
-		if s, err := a.Survey(ctx); err != nil || len(e.Snapshots) != 3 || s.Spans[0].First.Seq <= gone.Number || len(s.Lacking(append(e.Snapshots, gone))) != 1 {
+		if s, err := a.Overview(ctx); err != nil || len(e.Snapshots) != 3 || s.Spans[0].First.Seq <= gone.Number || len(s.Lacking(append(e.Snapshots, gone))) != 1 {
 			t.Fatalf("got %+v, %v, and snapshots %v; want three, and neither their records nor the base of the fourth", s, err, e.Snapshots)
 		}
 		for _, s := range e.Snapshots {

@@ -26,9 +26,9 @@ const (
 
 // vouching is a volume's part in the heartbeat.
 type vouching struct {
-	confirmed atomic.Pointer[confirmation]   // nil unless the description is stored, and the copy is in sync
-	announced atomic.Pointer[archive.Notice] // in the last heartbeat; nil if that does not vouch for the volume
-	listed    archive.Stamp                  // of the description; owned by the job that lists them
+	confirmed atomic.Pointer[confirmation]           // nil unless the description is stored, and the copy is in sync
+	announced atomic.Pointer[archive.HeartbeatEntry] // in the last heartbeat; nil if that does not vouch for the volume
+	listed    archive.Stamp                          // of the description; owned by the job that lists them
 }
 
 type confirmation struct {
@@ -47,13 +47,13 @@ func (a *Archiver) confirm(c *confirmation) {
 	a.announceChange()
 }
 
-// notice returns what the heartbeat should say about the volume, or false if it must not vouch for it. It does not block.
-func (a *Archiver) notice() (archive.Notice, bool) {
+// heartbeatEntry returns what the heartbeat should say about the volume, or false if it must not vouch for it. It does not block.
+func (a *Archiver) heartbeatEntry() (archive.HeartbeatEntry, bool) {
 	c, stored := a.vouching.confirmed.Load(), a.stored.Load()
 	if c == nil || stored == nil || time.Since(c.time) > confirmedFor {
-		return archive.Notice{}, false
+		return archive.HeartbeatEntry{}, false
 	}
-	n := a.up.Notice(stored)
+	n := a.up.HeartbeatEntry(stored)
 	n.Volume = c.volume
 	n.Epoch = c.epoch
 	n.Number = a.v.State().Committed
@@ -63,10 +63,10 @@ func (a *Archiver) notice() (archive.Notice, bool) {
 
 // announceChange asks for a heartbeat if the last one is outdated.
 func (a *Archiver) announceChange() {
-	n, vouches := a.notice()
+	n, vouches := a.heartbeatEntry()
 	last := a.vouching.announced.Load()
 	if last != nil {
-		n.Parts = last.Parts // they can wait for the next heartbeat
+		n.Segments = last.Segments // they can wait for the next heartbeat
 	}
 	if vouches != (last != nil) || vouches && n != *last {
 		a.host.Service.beater.WakeIn(min(gatherMax, a.o.Every/10))
@@ -118,11 +118,11 @@ func (s *Service) using(o *Options) (list []*Archiver) {
 }
 
 func (s *Service) beat(ctx context.Context, w *archive.HeartbeatWriter, o *Options) error {
-	var live []archive.Notice
-	said := map[*Archiver]*archive.Notice{}
+	var live []archive.HeartbeatEntry
+	said := map[*Archiver]*archive.HeartbeatEntry{}
 	for _, a := range s.using(o) {
 		said[a] = nil
-		if n, vouches := a.notice(); vouches {
+		if n, vouches := a.heartbeatEntry(); vouches {
 			live, said[a] = append(live, n), &n
 		}
 	}

@@ -76,7 +76,7 @@ func (h *archiveHistory) checkDescription(a *archive.Archive, losses int) {
 
 // knows reports whether server i has the content of a snapshot. A status omits those that it does not know, or that are lost.
 func (h *archiveHistory) knows(i int, name string) bool {
-	return slices.ContainsFunc(h.Vol(i).Timeline().OwnSnapshots().Bookmarks, func(b client.Bookmark) bool { return b.Name == name })
+	return slices.ContainsFunc(h.Vol(i).PointInTime().OwnSnapshots().Bookmarks, func(b client.Bookmark) bool { return b.Name == name })
 }
 
 func (h *archiveHistory) restoreSnapshot(a *archive.Archive, s archive.Snapshot) error {

@@ -276,11 +276,11 @@ func (h *archiveHistory) check() {
 		}
 	}
 	h.checkDescription(a, losses)
-	survey, err := a.Survey(h.T.Context())
+	overview, err := a.Overview(h.T.Context())
 	if err != nil {
 		return // nothing is offered
 	}
-	for _, span := range survey.Spans {
+	for _, span := range overview.Spans {
 		if err := h.restore(a, (span.First.Seq+span.Last.Seq)/2); err != nil {
 			if found, failed := a.Verify(h.T.Context(), false, func(int, int) {}); losses == 0 || failed == nil && len(found.Damage) == 0 {
 				h.fail(a, "numbers %d to %d are listed: %v; verify: %+v", span.First.Seq, span.Last.Seq, err, found)
@@ -293,11 +293,11 @@ func (h *archiveHistory) fail(a *archive.Archive, format string, args ...any) {
 	for _, i := range h.running() {
 		h.logf("%c: %+v", 'a'+i, h.Vol(i).Archived())
 	}
-	if head, err := a.Head(h.T.Context()); err == nil {
-		h.logf("lines of the stored head: %v", head.Lines)
+	if manifest, err := a.Manifest(h.T.Context()); err == nil {
+		h.logf("lines of the stored head: %v", manifest.Timelines)
 	}
 	if held, err := a.Inventory(h.T.Context()); err == nil {
-		h.logf("lines %v, bases %v", held.Head.Lines, held.Bases)
+		h.logf("lines %v, bases %v", held.Manifest.Timelines, held.Bases)
 	}
 	h.T.Fatalf("FAULT: "+format, args...)
 }

@@ -24,7 +24,7 @@ type Cluster struct {
 	Incarnation record.Incarnation
 	// AskProgress calls Service.Progress on another server. It gives up soon.
 	AskProgress func(ctx context.Context, server record.ServerID, volume record.VolumeID) (Progress, error)
-	Table       func() *directory.Table
+	Metadata    func() *directory.Metadata
 	// RemovedAt returns when a volume was removed, or zero if this server does not know.
 	RemovedAt func(record.VolumeID) time.Time
 	Wall      func() time.Time
@@ -36,11 +36,11 @@ const removalsAgain = 24 * time.Hour
 // removals is owned by its job.
 type removals struct {
 	Cluster
-	service *Service
-	options *Options         // for which notes holds
-	table   *directory.Table // of the last step that left nothing to do
-	began   time.Time        // of notes
-	notes   map[record.VolumeID]*removalNote
+	service  *Service
+	options  *Options            // for which notes holds
+	metadata *directory.Metadata // of the last step that left nothing to do
+	began    time.Time           // of notes
+	notes    map[record.VolumeID]*removalNote
 }
 
 // removalNote is the progress with one change of a volume's entry. It is checked a second time, because a listing may
@@ -53,7 +53,7 @@ type removalNote struct {
 
 // Follow adds the jobs that the server's volumes share. It must precede NewSwitch.
 func (s *Service) Follow(runner *jobs.Runner, c Cluster) {
-	s.table, s.cluster = c.Table, c
+	s.metadata, s.cluster = c.Metadata, c
 	s.addSharedJobs(runner)
 	r := &removals{Cluster: c, service: s}
 	runner.Add(jobs.Kind{Name: "note removals in the archive", Routine: true, Every: describeEvery, Retry: backoff.Between(describeEvery, describeRetry),
@@ -61,16 +61,16 @@ func (s *Service) Follow(runner *jobs.Runner, c Cluster) {
 }
 
 func (r *removals) step(ctx context.Context) error {
-	o, table, now := r.service.Options(), r.Table(), time.Now()
+	o, metadata, now := r.service.Options(), r.Metadata(), time.Now()
 	if o != r.options || now.Sub(r.began) >= removalsAgain {
-		r.options, r.table, r.began, r.notes = o, nil, now, map[record.VolumeID]*removalNote{}
+		r.options, r.metadata, r.began, r.notes = o, nil, now, map[record.VolumeID]*removalNote{}
 	}
-	if o == nil || table == r.table {
+	if o == nil || metadata == r.metadata {
 		return nil
 	}
-	due, waiting := r.findDue(table, now)
+	due, waiting := r.findDue(metadata, now)
 	if !waiting {
-		r.table = table
+		r.metadata = metadata
 	}
 	if len(due) == 0 {
 		return nil
@@ -97,9 +97,9 @@ func (r *removals) step(ctx context.Context) error {
 }
 
 // findDue returns the entries to check now, and whether any check is still to come.
-func (r *removals) findDue(table *directory.Table, now time.Time) (due []directory.Volume, waiting bool) {
-	undeleted := slices.DeleteFunc(table.Volumes(directory.Living), func(v directory.Volume) bool { return v.Removal == 0 && r.notes[v.ID] == nil })
-	for _, v := range slices.Concat(table.Volumes(directory.Removed), table.Volumes(directory.Gone), undeleted) {
+func (r *removals) findDue(metadata *directory.Metadata, now time.Time) (due []directory.Volume, waiting bool) {
+	undeleted := slices.DeleteFunc(metadata.Volumes(directory.Living), func(v directory.Volume) bool { return v.Removal == 0 && r.notes[v.ID] == nil })
+	for _, v := range slices.Concat(metadata.Volumes(directory.Removed), metadata.Volumes(directory.Gone), undeleted) {
 		n := r.notes[v.ID]
 		if n == nil || n.change != v.Change {
 			n = &removalNote{v.Change, now, now}
@@ -125,7 +125,7 @@ func (r *removals) note(ctx context.Context, a *archive.Archive, v *directory.Vo
 	_, err = a.Describe(ctx, func(stored *archive.Description) *archive.Description {
 		d := *cmp.Or(stored, &e.Description)
 		removed := r.removedAt(&d, v)
-		if d.Order.Naming > v.Change || removed.IsZero() && d.Removed.IsZero() {
+		if d.StateVersion.Naming > v.Change || removed.IsZero() && d.Removed.IsZero() {
 			return nil
 		}
 		was, now := d.Log(), r.Wall().UTC()
@@ -135,7 +135,7 @@ func (r *removals) note(ctx context.Context, a *archive.Archive, v *directory.Vo
 			return nil
 		}
 		d.Removed, d.Terms = removed, log
-		d.Name, d.Order.Naming, d.Server, d.Written = v.Name, v.Change, r.Self.String(), now
+		d.Name, d.StateVersion.Naming, d.Server, d.Written = v.Name, v.Change, r.Self.String(), now
 		return &d
 	})
 	return err

@@ -15,9 +15,9 @@ import (
 
 // Progress is a sending server's view of a volume's archive.
 type Progress struct {
-	Archive string       `json:"archive,omitempty"` // "" if the server does not send the volume
-	Line    archive.Line `json:"line"`
-	Base    record.Pos   `json:"base"` // the At of the usable base; zero if there is none
+	Archive  string           `json:"archive,omitempty"` // "" if the server does not send the volume
+	Timeline archive.Timeline `json:"line"`
+	Base     record.Pos       `json:"base"` // the At of the usable base; zero if there is none
 }
 
 // Progress answers Cluster.AskProgress.
@@ -27,14 +27,14 @@ func (s *Service) Progress(id record.VolumeID) (p Progress) {
 		return p
 	}
 	a := found.(*Archiver)
-	line, seen := a.up.Line()
+	timeline, seen := a.up.Timeline()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !seen || !a.status.Sends {
 		return p
 	}
-	p.Archive, p.Line = a.o.Store.String(), line
-	if a.coversLocked(line) {
+	p.Archive, p.Timeline = a.o.Store.String(), timeline
+	if a.coversLocked(timeline) {
 		p.Base = a.usable.At
 	}
 	return p
@@ -59,7 +59,7 @@ func (a *Archiver) followSender(ctx context.Context, sender record.ServerID) boo
 		return false
 	}
 	p, err := a.host.Service.cluster.AskProgress(ctx, sender, a.v.UUID())
-	if err != nil || p.Archive != a.o.Store.String() || !a.up.Advance(p.Line) {
+	if err != nil || p.Archive != a.o.Store.String() || !a.up.Advance(p.Timeline) {
 		return false
 	}
 	if own, _ := a.usableBase(); p.Base != own.At && p.Base != a.sendersBase {
@@ -69,17 +69,17 @@ func (a *Archiver) followSender(ctx context.Context, sender record.ServerID) boo
 	return true
 }
 
-// baseTurns lets one volume at a time check whether its base is still due, and only while the server copies none. That
+// baseSlots lets one volume at a time check whether its base is still due, and only while the server copies none. That
 // check takes an audit, which all waiting volumes would otherwise repeat in every round.
-type baseTurns struct {
+type baseSlots struct {
 	mu      sync.Mutex // guards the fields below
 	taken   bool
 	waiting []*Archiver // oldest first
 }
 
-// takeBaseTurn reports whether a may begin a base now. If so, it must call endBaseTurn. If not, it is woken later.
-func (s *Service) takeBaseTurn(a *Archiver) bool {
-	t := &s.baseTurns
+// takeBaseSlot reports whether a may begin a base now. If so, it must call releaseBaseSlot. If not, it is woken later.
+func (s *Service) takeBaseSlot(a *Archiver) bool {
+	t := &s.baseSlots
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.taken && len(s.bases) < cap(s.bases) {
@@ -92,15 +92,15 @@ func (s *Service) takeBaseTurn(a *Archiver) bool {
 	return false
 }
 
-func (s *Service) endBaseTurn() {
-	s.baseTurns.mu.Lock()
-	defer s.baseTurns.mu.Unlock()
-	s.baseTurns.taken = false
+func (s *Service) releaseBaseSlot() {
+	s.baseSlots.mu.Lock()
+	defer s.baseSlots.mu.Unlock()
+	s.baseSlots.taken = false
 }
 
-// offerBaseTurn wakes the volume that has waited longest, if the turn is free. Every round ends with it.
-func (s *Service) offerBaseTurn() {
-	t := &s.baseTurns
+// offerBaseSlot wakes the volume that has waited longest, if the turn is free. Every round ends with it.
+func (s *Service) offerBaseSlot() {
+	t := &s.baseSlots
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.taken || len(s.bases) == cap(s.bases) || len(t.waiting) == 0 {

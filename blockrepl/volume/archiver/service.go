@@ -20,11 +20,11 @@ import (
 
 // Service is the part that a server's volumes share.
 type Service struct {
-	options atomic.Pointer[Options]
-	table   func() *directory.Table    // set by Follow
-	needed  atomic.Pointer[NeededFunc] // see OnPrune
-	sends   chan struct{}              // held while sending or auditing
-	bases   chan struct{}              // held while copying a base
+	options  atomic.Pointer[Options]
+	metadata func() *directory.Metadata // set by Follow
+	needed   atomic.Pointer[NeededFunc] // see OnPrune
+	sends    chan struct{}              // held while sending or auditing
+	bases    chan struct{}              // held while copying a base
 
 	announces chan struct{} // held while announcing volumes
 	arriving  sync.Map      // the record.VolumeID of each volume that waits for that
@@ -32,10 +32,10 @@ type Service struct {
 	cluster        Cluster   // set by Follow
 	archivers      sync.Map  // record.VolumeID → *Archiver, once that has confirmed its volume
 	beater, lister *jobs.Job // see heartbeat.go
-	baseTurns      baseTurns
+	baseSlots      baseSlots
 
-	mu          sync.Mutex   // held while pulsesUntil is changed
-	pulsesUntil atomic.Int64 // in Unix seconds; see pulses.go
+	mu                    sync.Mutex   // held while volumeHeartbeatsUntil is changed
+	volumeHeartbeatsUntil atomic.Int64 // in Unix seconds; see volume_heartbeats.go
 }
 
 // NewService returns the Service of one server. o is as for Use.
@@ -49,7 +49,7 @@ func NewService(o *Options) *Service {
 func (s *Service) Use(o *Options) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.pulsesUntil.Store(0) // the volumes look for pulses again
+	s.volumeHeartbeatsUntil.Store(0) // the volumes look for pulses again
 	s.options.Store(o)
 }
 
@@ -204,8 +204,8 @@ func (s *Switch) Covers(name string) bool {
 		return false
 	}
 	snapshot, err := a.stored.Load().Snapshot(name)
-	line, _ := a.up.Line()
+	timeline, _ := a.up.Timeline()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return err == nil && a.coverLocked(snapshot, line) != archive.Uncovered
+	return err == nil && a.coverLocked(snapshot, timeline) != archive.Uncovered
 }

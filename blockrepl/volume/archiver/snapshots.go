@@ -47,9 +47,9 @@ type snapshotWork struct {
 }
 
 // coverLocked returns how s can be restored. A snapshot after the usable base needs no check of its own.
-func (a *Archiver) coverLocked(s archive.Snapshot, line archive.Line) archive.Cover {
+func (a *Archiver) coverLocked(s archive.Snapshot, timeline archive.Timeline) archive.Cover {
 	cover := a.covers[idOf(s)]
-	if cover == archive.Uncovered && a.coversLocked(line) && a.usable.At.Seq <= s.Number {
+	if cover == archive.Uncovered && a.coversLocked(timeline) && a.usable.At.Seq <= s.Number {
 		return archive.ByRecords
 	}
 	return cover
@@ -118,10 +118,10 @@ func selected(list []Snapshot, wanted func(Snapshot) bool) (found []archive.Snap
 
 // wantedSnapshots returns those that need a base of their own, oldest first.
 func (a *Archiver) wantedSnapshots(list []Snapshot) []archive.Snapshot {
-	line, _ := a.up.Line()
+	timeline, _ := a.up.Timeline()
 	now := a.host.Wall()
 	return selected(list, func(s Snapshot) bool {
-		cover := a.coverLocked(s.Snapshot, line) // this goroutine is the only writer
+		cover := a.coverLocked(s.Snapshot, timeline) // this goroutine is the only writer
 		return !s.Lost && (cover == archive.Uncovered || cover == archive.ByRecords && isDue(a.o.Keep, now.Sub(s.Time)))
 	})
 }
@@ -263,7 +263,7 @@ func (a *Archiver) retention(ctx context.Context) archive.Keep {
 
 // snapshotSource adapts a snapshot to archive.Source.
 type snapshotSource struct {
-	*pointintime.LookBack
+	*pointintime.Reader
 	size int64
 }
 
@@ -275,10 +275,10 @@ func (s *snapshotSource) ReadRanges(ctx context.Context, ranges []archive.Range)
 
 // namedSnapshots returns those that this server knows of, oldest first, unless they hold a mixture.
 func (a *Archiver) namedSnapshots() (list []Snapshot) {
-	if a.host.Past == nil {
+	if a.host.SnapshotStore == nil {
 		return nil
 	}
-	own := a.host.Past.Inventory()
+	own := a.host.SnapshotStore.Inventory()
 	for _, b := range slices.Concat(own.Have, own.Missing) {
 		s := archive.Snapshot{Name: b.Name, Number: b.Seq, Time: time.Unix(0, b.Time).UTC(), Size: b.Size, Held: b.Held()}
 		if b.Left > 0 {
@@ -294,8 +294,8 @@ func (a *Archiver) namedSnapshots() (list []Snapshot) {
 
 // remaining returns the snapshots of list that any server has, or may have.
 func (a *Archiver) remaining(ctx context.Context, list []archive.Snapshot) []archive.Snapshot {
-	all := a.host.Timeline.AllSnapshots(ctx)
-	if a.host.Timeline.IsStale(ctx, &all) {
+	all := a.host.PointInTime.AllSnapshots(ctx)
+	if a.host.PointInTime.IsStale(ctx, &all) {
 		return list
 	}
 	known := slices.Concat(all.Bookmarks, all.Missing)
@@ -307,13 +307,13 @@ func isSnapshot(s archive.Snapshot) func(client.Bookmark) bool {
 }
 
 // openSnapshot reads a snapshot, here or on another server.
-func (a *Archiver) openSnapshot(ctx context.Context, s archive.Snapshot) (*pointintime.LookBack, error) {
-	all := a.host.Timeline.AllSnapshots(ctx).Bookmarks
+func (a *Archiver) openSnapshot(ctx context.Context, s archive.Snapshot) (*pointintime.Reader, error) {
+	all := a.host.PointInTime.AllSnapshots(ctx).Bookmarks
 	i := slices.IndexFunc(all, isSnapshot(s))
 	if i < 0 {
 		return nil, errors.New("no server that answers has its content")
 	}
-	return a.host.Timeline.OpenSnapshot(ctx, all[i])
+	return a.host.PointInTime.OpenSnapshot(ctx, all[i])
 }
 
 // changesPage is the number of extents that changes asks for at a time.
@@ -321,7 +321,7 @@ const changesPage = 1 << 15
 
 // changes calls visit for each extent in which two snapshots may differ.
 func (a *Archiver) changes(ctx context.Context, from, to archive.Snapshot, visit func(record.Extent)) error {
-	c, err := a.host.Timeline.Changes(ctx, from.Name, to.Name)
+	c, err := a.host.PointInTime.Changes(ctx, from.Name, to.Name)
 	if err == nil && (!isSnapshot(from)(c.From) || !isSnapshot(to)(c.To)) {
 		return fmt.Errorf("snapshot %s or %s was replaced", from.Name, to.Name)
 	}

@@ -53,7 +53,7 @@ func (a records) Borrow(ctx context.Context, from, to record.Seq, bytesMax int64
 	if err != nil {
 		return nil, err
 	}
-	history := archive.Head{Epochs: a.Epochs()}
+	history := archive.Manifest{Epochs: a.Epochs()}
 	lacked := archive.ErrTrimmed
 	for _, m := range status.Config.Members {
 		if m.ID == status.Self || m.Role == roster.Witness {

@@ -39,12 +39,12 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	if log := a.v.Journal(); log != nil {
 		last = max(last, log.Last().Seq) // a slave learns of a commit later than the client
 	}
-	line, seen := a.up.Line()
-	end := line.To
+	timeline, seen := a.up.Timeline()
+	end := timeline.To
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	st := a.status
-	st.BehindGap = st.Bases > 0 && !a.coversLocked(line)
+	st.BehindGap = st.Bases > 0 && !a.coversLocked(timeline)
 	st.BaseElsewhere = st.BaseElsewhere && !a.baseless.IsZero()
 	if st.Failure == "" && a.waits != "" {
 		st.Failure = "there is no new base: " + a.waits
@@ -68,13 +68,13 @@ func (a *Archiver) report() *client.ArchiveStatus {
 
 // describe implements jobs.Kind.Describe. The rounds are no routine while this server has records to send.
 func (a *Archiver) describe(j *client.Job) {
-	line, _ := a.up.Line()
+	timeline, _ := a.up.Timeline()
 	committed := records{a}.Committed()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	j.Obstacle = cmp.Or(j.Obstacle, a.status.Failure, a.waits)
-	if a.status.Sends && committed > line.To.Seq {
-		j.Routine, j.Detail = false, fmt.Sprintf("(records %d to %d)", line.To.Seq+1, committed)
+	if a.status.Sends && committed > timeline.To.Seq {
+		j.Routine, j.Detail = false, fmt.Sprintf("(records %d to %d)", timeline.To.Seq+1, committed)
 	}
 }
 
@@ -83,16 +83,16 @@ func (a *Archiver) lag(now time.Time) time.Duration {
 	if !a.used.Load() {
 		return 0
 	}
-	line, _ := a.up.Line()
+	timeline, _ := a.up.Timeline()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
-	case a.coversLocked(line):
+	case a.coversLocked(timeline):
 		a.baseless = time.Time{}
 	case a.baseless.IsZero():
 		a.baseless = now
 	}
-	return a.late.update(line.To.Seq, records{a}.Committed(), now)
+	return a.late.update(timeline.To.Seq, records{a}.Committed(), now)
 }
 
 // baselessFor returns how long the newest records have had no usable base.

@@ -28,7 +28,7 @@ func (a *Archiver) terms(own, stored *archive.Description) []terms.Event {
 		facts.Origin[0].Yielded = time.Unix(0, s.Yielded)
 	}
 	// The volume's own name follows the directory with a delay, so own.Name may not belong to the entry's version.
-	entry, listed := a.host.Service.table().Volume(a.v.UUID())
+	entry, listed := a.host.Service.metadata().Volume(a.v.UUID())
 	facts.Change = 0
 	if listed && entry.State == directory.Living && !entry.Pending {
 		facts.Naming = entry.ForTerms()

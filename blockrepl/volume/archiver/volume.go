@@ -9,7 +9,7 @@
 //	archiver.go  the rounds, and the order of senders
 //	sender.go    what the other servers learn from the sender, and the turns for bases
 //	heartbeat.go the server's sign of life, for all its volumes
-//	pulses.go    a sign of life for each volume, for standbys of release 0.4.0
+//	volume_heartbeats.go    a sign of life for each volume, for standbys of release 0.4.0
 //	base.go      copies what has changed in the image when a base is due
 //	audit.go     checks that the newest state is restorable
 //	describe.go  keeps the description current
@@ -112,19 +112,19 @@ type State struct {
 
 // Host holds the parts of the server that an Archiver uses.
 type Host struct {
-	Cluster   string
-	Self      record.ServerID
-	Service   *Service
-	Jobs      *jobs.Runner
-	Disk      *journal.Journal
-	Image     *image.Image
-	Applier   *apply.Applier
-	Past      *snapshot.Past // nil if it could not be opened
-	Timeline  *pointintime.Timeline
-	Gate      *pacer.Gate // paces bases; may be nil
-	KeepBytes int64       // limits the retained records until the first round reads the roster
-	Wall      func() time.Time
-	Logger    *slog.Logger
+	Cluster       string
+	Self          record.ServerID
+	Service       *Service
+	Jobs          *jobs.Runner
+	Disk          *journal.Journal
+	Image         *image.Image
+	Applier       *apply.Applier
+	SnapshotStore *snapshot.Store // nil if it could not be opened
+	PointInTime   *pointintime.Service
+	Gate          *pacer.Gate // paces bases; may be nil
+	KeepBytes     int64       // limits the retained records until the first round reads the roster
+	Wall          func() time.Time
+	Logger        *slog.Logger
 
 	// Has reports whether this server has the volume with that uuid.
 	Has func(record.VolumeID) bool

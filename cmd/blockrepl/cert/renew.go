@@ -75,7 +75,7 @@ func CheckRequest(q *client.SigningRequest, cas []*x509.Certificate, cluster, id
 	if err != nil {
 		return nil, fmt.Errorf("its certificate: %w", err)
 	}
-	of, err := verifyEnded(chain, cas, cluster)
+	of, err := verifyExpired(chain, cas, cluster)
 	if err != nil {
 		return nil, err
 	}
@@ -96,8 +96,8 @@ func CheckRequest(q *client.SigningRequest, cas []*x509.Certificate, cluster, id
 	return &Applicant{chain[0], request.PublicKey, q.Trusted}, nil
 }
 
-// verifyEnded is VerifyDaemon at the first moment at which the chain was valid.
-func verifyEnded(chain, cas []*x509.Certificate, cluster string) (id string, err error) {
+// verifyExpired is VerifyDaemon at the first moment at which the chain was valid.
+func verifyExpired(chain, cas []*x509.Certificate, cluster string) (id string, err error) {
 	if len(chain) == 0 {
 		return "", errNoCertificate
 	}

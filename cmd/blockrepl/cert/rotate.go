@@ -40,7 +40,7 @@ func (r *Rotating) RenewTLS() *tls.Config {
 	cfg := k.PeerTLS(r.cluster)
 	cfg.NextProtos, cfg.SessionTicketsDisabled = []string{client.RenewProtocol}, true
 	cfg.VerifyConnection = func(s tls.ConnectionState) error {
-		_, err := verifyEnded(s.PeerCertificates, k.cas, r.cluster)
+		_, err := verifyExpired(s.PeerCertificates, k.cas, r.cluster)
 		return err
 	}
 	return cfg

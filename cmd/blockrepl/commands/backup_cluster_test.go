@@ -57,7 +57,7 @@ func TestBackupRemoveSparesTheVolumeOfAnotherCluster(t *testing.T) {
 		}))
 		o.do("backup remove theirs --yes", term.ExitRefused, "still exists in another cluster")
 		time.Sleep(9 * time.Minute) // virtual time
-		o.Must(nil, a.PutPulse(ctx, archive.Pulse{Time: time.Now().Add(-8 * time.Minute)}, time.Time{}))
+		o.Must(nil, a.PutVolumeHeartbeat(ctx, archive.VolumeHeartbeat{Time: time.Now().Add(-8 * time.Minute)}, time.Time{}))
 		time.Sleep(time.Minute) // virtual time
 		o.do("backup remove theirs --yes", term.ExitRefused, "still exists in another cluster")
 		time.Sleep(time.Minute) // virtual time

@@ -47,7 +47,7 @@ type benchRun struct {
 
 // run fills the report. It creates the scratch volume first, so that a lack of space or access ends the run at once.
 func (r *benchRun) run(ctx context.Context) error {
-	status, err := r.survey(ctx)
+	status, err := r.poll(ctx)
 	if err != nil {
 		return err
 	}
@@ -72,9 +72,9 @@ func (r *benchRun) miss(format string, args ...any) {
 	r.report.Missing = append(r.report.Missing, fmt.Sprintf(format, args...))
 }
 
-// survey returns the status of the servers, and warns of the scratch volumes of other runs. It does not delete them,
+// poll returns the status of the servers, and warns of the scratch volumes of other runs. It does not delete them,
 // because it cannot tell a run that was killed from one that is under way on another host.
-func (r *benchRun) survey(ctx context.Context) (client.ClusterStatus, error) {
+func (r *benchRun) poll(ctx context.Context) (client.ClusterStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
 	status, err := r.admin.StatusOf(ctx, client.StatusQuery{AllServers: true})

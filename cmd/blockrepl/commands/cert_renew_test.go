@@ -198,7 +198,7 @@ func TestRenewalKeepsClientsAndOutlastsACrash(t *testing.T) {
 	c.do("a", "cert renew a --dir "+cmdtest.PKI(t, "lab"), term.ExitError, "did not sign its certificate")
 }
 
-func TestEndedCertificatesAreShownAndRenewedWithoutLinks(t *testing.T) {
+func TestExpiredCertificatesAreShownAndRenewedWithoutLinks(t *testing.T) {
 	c := newCertified(t, "ab", -time.Minute)
 	c.start("ab")
 	const advice = "blockrepl cert renew"
@@ -222,7 +222,7 @@ func TestEndedCertificatesAreShownAndRenewedWithoutLinks(t *testing.T) {
 	runUntil(t, "2 servers", "status", "--admin", c.servers["a"].admin)
 }
 
-func TestLimitedDoorThatWasOffUntilItsCertificateEndedIsRenewed(t *testing.T) {
+func TestLimitedDoorThatWasOffUntilItsCertificateExpiredIsRenewed(t *testing.T) {
 	c := newCertified(t, "a", setupValid)
 	c.start("a")
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -309,7 +309,7 @@ func TestLostCAIsReplacedWhileServersRun(t *testing.T) {
 	}
 }
 
-func TestRenewalExtendsAnEndedCA(t *testing.T) {
+func TestRenewalExtendsAnExpiredCA(t *testing.T) {
 	c := newCertified(t, "ab", time.Hour)
 	if err := os.RemoveAll(filepath.Join(c.pki, "ca")); err != nil {
 		t.Fatal(err)

@@ -319,7 +319,7 @@ func (x *examiner) state() string {
 		if s == nil {
 			continue
 		}
-		for e := range s.Directory().Table().All() {
+		for e := range s.Directory().Metadata().All() {
 			text, _ := json.Marshal(e) // the directory stores it so
 			facts = append(facts, fmt.Sprintf("%s lists %s", s.ID(), text))
 		}

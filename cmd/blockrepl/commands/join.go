@@ -91,7 +91,7 @@ func join(c *cli.Context) error {
 			_, err = fmt.Fprintf(c.App.Writer, "would write %s and the keys beside it: server %s of cluster %s; the token is still unused\n", configFile, r.Server, r.Cluster)
 		}
 		if err == nil && !c.Bool("door") {
-			printDiskTables(c.App.Writer, findDisks(), &r, configFile)
+			printDiskSections(c.App.Writer, findDisks(), &r, configFile)
 		}
 		return err
 	}
@@ -122,7 +122,7 @@ func join(c *cli.Context) error {
 	host, _, _ := net.SplitHostPort(string(addr)) // validated by RemoteAddr
 	printPrerequisites(c.App.Writer, &shared, host, p.Systemd)
 	if !door {
-		printDiskTables(c.App.Writer, findDisks(), &r, configFile)
+		printDiskSections(c.App.Writer, findDisks(), &r, configFile)
 	}
 	fmt.Fprintf(c.App.Writer, "\nnext, here:\n   %s\n", startCommand(configFile))
 	if door {

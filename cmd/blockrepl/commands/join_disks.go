@@ -20,8 +20,8 @@ func findDisks() []disks.Candidate {
 	return disks.Discover(disks.OS{Files: datadir.OSFiles{}}, config.DisksDir)
 }
 
-// printDiskTables prints a [[disk]] table for each of the disks.
-func printDiskTables(w io.Writer, found []disks.Candidate, joined *client.JoinReport, configFile string) {
+// printDiskSections prints a [[disk]] table for each of the disks.
+func printDiskSections(w io.Writer, found []disks.Candidate, joined *client.JoinReport, configFile string) {
 	if len(found) == 0 {
 		return
 	}

@@ -94,7 +94,7 @@ func TestJoinOpensNBDOnlyWhereTheClusterDoes(t *testing.T) {
 
 func TestJoinPrintsTablesThatItsConfigurationAccepts(t *testing.T) {
 	var out strings.Builder
-	printDiskTables(&out, []disks.Candidate{{Path: "/srv/blockrepl/data", TotalBytes: 1 << 40}, {Path: "/srv/blockrepl/n1", Cluster: "lab", Server: "e", Name: "nvme1"},
+	printDiskSections(&out, []disks.Candidate{{Path: "/srv/blockrepl/data", TotalBytes: 1 << 40}, {Path: "/srv/blockrepl/n1", Cluster: "lab", Server: "e", Name: "nvme1"},
 		{Path: "/srv/blockrepl/n2", Cluster: "lab", Server: "b", Name: "nvme1"}}, &client.JoinReport{Cluster: "lab", Server: "e"}, "/etc/blockrepl/blockrepl.toml")
 	_, tables, _ := strings.Cut(out.String(), "blockrepl.toml:\n")
 	cfg := config.Default()

@@ -61,7 +61,7 @@ EXAMPLES:
 
 func volumeImport(c *cli.Context, a *client.Client) error {
 	a.Passed = nil
-	im, err := importOrder(c, a)
+	im, err := importOptions(c, a)
 	if err != nil {
 		return err
 	}
@@ -97,8 +97,8 @@ func volumeImport(c *cli.Context, a *client.Client) error {
 	return output(c, r, func(w io.Writer) { showImport(c, w, &r) })
 }
 
-// importOrder reads the command line, apart from the source.
-func importOrder(c *cli.Context, a *client.Client) (*importer.Import, error) {
+// importOptions reads the command line, apart from the source.
+func importOptions(c *cli.Context, a *client.Client) (*importer.Import, error) {
 	im := &importer.Import{Admin: a, Volume: c.Args().Get(1), Timeout: c.Duration("timeout")}
 	if !client.ValidName(im.Volume+client.PartialSuffix) || !client.ValidName(im.Volume) || strings.HasSuffix(im.Volume, client.PartialSuffix) {
 		return nil, term.Usagef("volume import: name %q: want 1 to %d letters, digits, dots, dashes and underscores that do not end in %s; SOURCE comes first, then NAME",

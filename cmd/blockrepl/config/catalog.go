@@ -54,8 +54,8 @@ func renamedTo(list []datadir.Entry, old string) string {
 	return ""
 }
 
-// IgnoredTables explains, by name, why the server ignores [[volume]] tables.
-func (c *Config) IgnoredTables() map[string]string {
+// IgnoredSections explains, by name, why the server ignores [[volume]] tables.
+func (c *Config) IgnoredSections() map[string]string {
 	why, d := map[string]string{}, c.directory()
 	for _, v := range c.Volumes {
 		former, had := d.Former(v.Name)
@@ -73,6 +73,6 @@ func (c *Config) IgnoredTables() map[string]string {
 
 // declaredVolumes returns the local volumes whose tables are not ignored.
 func (c *Config) declaredVolumes() []Volume {
-	ignored := c.IgnoredTables()
+	ignored := c.IgnoredSections()
 	return slices.DeleteFunc(c.LocalVolumes(), func(v Volume) bool { return ignored[v.Name] != "" })
 }

@@ -305,7 +305,7 @@ func TestVolumeFlag(t *testing.T) {
 	}
 }
 
-func TestVolumeTableTakesEveryOptionAsTyped(t *testing.T) {
+func TestVolumeSectionTakesEveryOptionAsTyped(t *testing.T) {
 	cfg, err := parsed(t, goodConfig+`history = "1d12h"
 bookmarks = { hourly = 24, daily = 7 }
 scrub-every = "1m"
@@ -336,7 +336,7 @@ tags = ["ssd", "fast"]
 	}
 }
 
-func TestTableWithAWordThatCommandsNowRefuseIsStillRead(t *testing.T) {
+func TestSectionWithAWordThatCommandsNowRefuseIsStillRead(t *testing.T) {
 	cfg := Default()
 	err := cfg.Parse("[[volume]]\nname = \"vol0\"\nsize = \"1MiB\"\nsnapshots = \"unlimited\"\n")
 	if slips := cfg.Slips(); err != nil || len(slips) != 1 || !strings.HasSuffix(slips[0], "snapshots=unlimited is read as off") {

@@ -11,10 +11,10 @@ import (
 // which the tables only seed. Goes to: check.go, which accepts what commands have outdated.
 
 // directory returns the directory in the data directory. It is empty if unreadable, which the server reports.
-func (c *Config) directory() *directory.Table {
+func (c *Config) directory() *directory.Metadata {
 	t, err := dirsync.Read(c.Data, datadir.OSFiles{})
 	if err != nil {
-		return new(directory.Table)
+		return new(directory.Metadata)
 	}
 	return t
 }

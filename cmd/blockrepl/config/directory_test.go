@@ -9,7 +9,7 @@ import (
 )
 
 // The format's fixture has the retired server b and the volume v.
-func TestRetiredServersTableMayBeDeleted(t *testing.T) {
+func TestRetiredServersSectionMayBeDeleted(t *testing.T) {
 	stored, err := os.ReadFile("../../../blockrepl/cluster/dirsync/testdata/format1")
 	if err != nil {
 		t.Fatal(err)

@@ -159,10 +159,10 @@ func (c *Config) Parse(text string) error {
 		return term.Usagef("%s: %w", where, err)
 	}
 	c.FixedTimeout = c.FixedTimeout || meta.IsDefined("peer_timeout")
-	var tables map[string]any
-	_, _ = toml.Decode(text, &tables) // it was decoded above
-	for key := range tables {
-		if _, labels := tables[key].(map[string]any); !labels && strings.EqualFold(key, "place") { // the library ignores such a value
+	var sections map[string]any
+	_, _ = toml.Decode(text, &sections) // it was decoded above
+	for key := range sections {
+		if _, labels := sections[key].(map[string]any); !labels && strings.EqualFold(key, "place") { // the library ignores such a value
 			return term.Usagef(`%s: key "place": want labels, as { zone = "north", rack = "r7" }`, where)
 		}
 	}
@@ -172,7 +172,7 @@ func (c *Config) Parse(text string) error {
 		}
 	}
 	var problems []error
-	for _, pair := range clashes(spelled{value: tables}) {
+	for _, pair := range clashes(spelled{value: sections}) {
 		problems = append(problems, fmt.Errorf("%s:%d: %q and %q are the same key, and only one of them would count: spell it in lower case everywhere",
 			where, lineOf(text, pair[0]), pair[0].String(), pair[1].String()))
 	}
@@ -232,27 +232,27 @@ func knownKeys(t reflect.Type, path toml.Key) []string {
 }
 
 var (
-	tableLine = regexp.MustCompile(`^\s*\[\[?\s*([^\[\]]+?)\s*\]\]?\s*(?:#.*)?$`)
-	unquoted  = regexp.MustCompile(`=\s*[0-9.]+\s*[A-Za-z]+\s*(?:#.*)?$`)
-	otherType = regexp.MustCompile(`^toml: line (\d+) \(last key "(.+)"\): incompatible types: .* destination has type (\S+)$`)
-	keyLine   = regexp.MustCompile(`^\s*([A-Za-z0-9_."'-]+)\s*=`)
+	sectionLine = regexp.MustCompile(`^\s*\[\[?\s*([^\[\]]+?)\s*\]\]?\s*(?:#.*)?$`)
+	unquoted    = regexp.MustCompile(`=\s*[0-9.]+\s*[A-Za-z]+\s*(?:#.*)?$`)
+	otherType   = regexp.MustCompile(`^toml: line (\d+) \(last key "(.+)"\): incompatible types: .* destination has type (\S+)$`)
+	keyLine     = regexp.MustCompile(`^\s*([A-Za-z0-9_."'-]+)\s*=`)
 )
 
 // lineOf returns a key's 1-based line, which the decoder does not report, or 0 if it is not found. Keys in
 // inline tables are matched by name alone.
 func lineOf(text string, key toml.Key) int {
-	table, byName := "", 0
+	section, byName := "", 0
 	last := key[len(key)-1]
 	inline := regexp.MustCompile(`(^|[\s{,])"?` + regexp.QuoteMeta(last) + `"?\s*=`)
 	for i, line := range strings.Split(text, "\n") {
-		if m := tableLine.FindStringSubmatch(line); m != nil {
-			table = strings.ReplaceAll(m[1], `"`, "") + "."
-			if table == key.String()+"." {
+		if m := sectionLine.FindStringSubmatch(line); m != nil {
+			section = strings.ReplaceAll(m[1], `"`, "") + "."
+			if section == key.String()+"." {
 				return i + 1
 			}
 			continue
 		}
-		if m := keyLine.FindStringSubmatch(line); m != nil && table+strings.Trim(m[1], `"'`) == key.String() {
+		if m := keyLine.FindStringSubmatch(line); m != nil && section+strings.Trim(m[1], `"'`) == key.String() {
 			return i + 1
 		}
 		if byName == 0 && inline.MatchString(line) {

@@ -126,7 +126,7 @@ func (c *Config) Check() []error {
 func (c *Config) CheckHost() (wrong []error, outdated []string) {
 	s := &checker{Config: c}
 	defer s.close()
-	outdated = append(s.savedMembers(), slices.Sorted(maps.Values(c.IgnoredTables()))...) // first, because it sets MemberOf
+	outdated = append(s.savedMembers(), slices.Sorted(maps.Values(c.IgnoredSections()))...) // first, because it sets MemberOf
 	wrong = s.find(hostRules, func(*rule) bool { return true })
 	return wrong, slices.Concat(outdated, s.notes, c.slips)
 }

@@ -97,10 +97,10 @@ var breakers = map[string]func(t *testing.T) broken{
 		return broken{top: `loopback = "restricted"`, want: "add AF_NETLINK"}
 	},
 	"server's certificate": func(t *testing.T) broken {
-		return broken{more: peerTable(certs(t, "b", time.Hour), "b"), want: "is that of server b, and this is a"}
+		return broken{more: peerSection(certs(t, "b", time.Hour), "b"), want: "is that of server b, and this is a"}
 	},
 	"certificates' time": func(t *testing.T) broken {
-		return broken{more: peerTable(certs(t, "a", -time.Minute), "a"), want: "no other server accepts it any more"}
+		return broken{more: peerSection(certs(t, "a", -time.Minute), "a"), want: "no other server accepts it any more"}
 	},
 	"permitted volumes": func(t *testing.T) broken {
 		certFile, key, ca := cert.ServerFiles(filepath.Join(certs(t, "a", time.Hour), "server-a"))
@@ -216,7 +216,7 @@ func certs(t *testing.T, id string, valid time.Duration) string {
 	return dir
 }
 
-func peerTable(dir, id string) string {
+func peerSection(dir, id string) string {
 	certFile, key, ca := cert.ServerFiles(filepath.Join(dir, "server-"+id))
 	return fmt.Sprintf("[peer_tls]\ncert = %q\nkey = %q\nca = %q\n", certFile, key, ca)
 }

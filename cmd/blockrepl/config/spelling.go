@@ -24,16 +24,16 @@ type spelled struct {
 func clashes(same ...spelled) (pairs [][2]toml.Key) {
 	inner := map[string][]spelled{}
 	for _, s := range same {
-		table, isTable := s.value.(map[string]any)
+		section, isTable := s.value.(map[string]any)
 		if !isTable && !reflect.DeepEqual(s.value, same[0].value) {
 			return [][2]toml.Key{{same[0].key, s.key}}
 		}
-		for _, name := range slices.Sorted(maps.Keys(table)) {
+		for _, name := range slices.Sorted(maps.Keys(section)) {
 			setting := strings.ToLower(name)
 			if len(s.key) == 1 && strings.EqualFold(s.key[0], "place") {
 				setting = name // labels keep their case
 			}
-			inner[setting] = append(inner[setting], spelled{append(slices.Clip(s.key), name), table[name]})
+			inner[setting] = append(inner[setting], spelled{append(slices.Clip(s.key), name), section[name]})
 		}
 	}
 	for _, setting := range slices.Sorted(maps.Keys(inner)) {
@@ -48,9 +48,9 @@ func clashes(same ...spelled) (pairs [][2]toml.Key) {
 // items returns the elements of an array, or of an array of tables.
 func items(value any) []any {
 	list, _ := value.([]any)
-	tables, _ := value.([]map[string]any)
-	for _, table := range tables {
-		list = append(list, table)
+	sections, _ := value.([]map[string]any)
+	for _, section := range sections {
+		list = append(list, section)
 	}
 	return list
 }

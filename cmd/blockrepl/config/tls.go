@@ -29,10 +29,10 @@ func (c *PeerTLS) Load() (*cert.Keys, error) {
 	return loadKeys("peer_tls", c.Cert, c.Key, c.CA)
 }
 
-func loadKeys(table, certFile, keyFile, caFile string) (*cert.Keys, error) {
+func loadKeys(section, certFile, keyFile, caFile string) (*cert.Keys, error) {
 	k, err := cert.LoadKeys(certFile, keyFile, caFile)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", table, err)
+		return nil, fmt.Errorf("%s: %w", section, err)
 	}
 	return k, nil
 }

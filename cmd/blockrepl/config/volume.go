@@ -84,11 +84,11 @@ func (c *Config) addVolume(in *volumeInput) {
 func (c *Config) Slips() []string { return c.slips }
 
 // readVolumes reads the decoded [[volume]] tables of a file with that text.
-func (c *Config) readVolumes(text string, tables []map[string]any) (p problems) {
-	for i, table := range tables {
+func (c *Config) readVolumes(text string, sections []map[string]any) (p problems) {
+	for i, section := range sections {
 		var in volumeInput
-		for _, key := range slices.Sorted(maps.Keys(table)) {
-			err := in.add(key, textOf(table[key]))
+		for _, key := range slices.Sorted(maps.Keys(section)) {
+			err := in.add(key, textOf(section[key]))
 			if errors.Is(err, errUnknownKey) {
 				err = fmt.Errorf("%w %q%s", err, "volume."+key, term.DidYouMean(key, volumeKeys()))
 			}
@@ -123,7 +123,7 @@ func textOf(value any) string {
 func fromVolume(text string, index int) string {
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
-		if m := tableLine.FindStringSubmatch(line); m == nil || !strings.EqualFold(m[1], "volume") {
+		if m := sectionLine.FindStringSubmatch(line); m == nil || !strings.EqualFold(m[1], "volume") {
 			continue
 		}
 		if index == 0 {

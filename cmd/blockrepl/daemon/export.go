@@ -266,7 +266,7 @@ func (e *exports) place(ctx context.Context, t *target, stale bool) (err error) 
 	}
 	t.here = v != nil && v.State().HasCopy && !e.server.Lifecycle().IsStale(v)
 	if t.here {
-		usable := v.State().Serves && (t.Export.Stale || !v.State().Stranded && e.ready(ctx, v))
+		usable := v.State().Serves && (t.Export.Stale || !v.State().ExcludedForDisk && e.ready(ctx, v))
 		status, err := v.StatusSoon(ctx)
 		t.layout, t.holder = layoutOf(&status), status.Holder
 		t.layout.ID = cmp.Or(v.UUID(), t.ID)

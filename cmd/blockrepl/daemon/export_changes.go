@@ -21,7 +21,7 @@ const dirtyBitmap = "qemu:dirty-bitmap:"
 var (
 	_ nbd.MetaLister = (*exports)(nil)
 	_ nbd.MetaReader = (*disk)(nil)
-	_ nbd.MetaReader = (*pastDisk)(nil)
+	_ nbd.MetaReader = (*snapshotDisk)(nil)
 )
 
 // ListMeta implements nbd.MetaLister.
@@ -39,7 +39,7 @@ func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]s
 
 // dirtyBitmaps returns the names of a volume's contexts.
 func dirtyBitmaps(ctx context.Context, v *volume.Volume) []string {
-	list := v.Timeline().AllSnapshots(ctx)
+	list := v.PointInTime().AllSnapshots(ctx)
 	var names []string
 	for _, b := range list.Bookmarks {
 		if !b.Automatic { // automatic snapshots are numerous and short-lived
@@ -58,7 +58,7 @@ func (d *disk) ReadMeta(ctx context.Context, name string, off, n int64, limit in
 }
 
 // ReadMeta implements nbd.MetaReader.
-func (d *pastDisk) ReadMeta(ctx context.Context, name string, off, n int64, limit int) ([]nbd.Mark, error) {
+func (d *snapshotDisk) ReadMeta(ctx context.Context, name string, off, n int64, limit int) ([]nbd.Mark, error) {
 	return d.dirty.marks(ctx, name, off, n, limit)
 }
 
@@ -77,7 +77,7 @@ func (d *dirty) marks(ctx context.Context, name string, off, n int64, limit int)
 	d.mu.Unlock()
 	if c == nil {
 		var err error
-		if c, err = d.volume.Timeline().Changes(ctx, strings.TrimPrefix(name, dirtyBitmap), d.at); err != nil {
+		if c, err = d.volume.PointInTime().Changes(ctx, strings.TrimPrefix(name, dirtyBitmap), d.at); err != nil {
 			return nil, clientError(err)
 		}
 	}

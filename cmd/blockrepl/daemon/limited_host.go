@@ -57,7 +57,7 @@ func (h limitedHost) Await(ctx context.Context, c *x509.Certificate) error {
 }
 
 func (h limitedHost) Distrusted() (d limited.Distrusted) {
-	t := h.d.server.Directory().Table()
+	t := h.d.server.Directory().Metadata()
 	for _, s := range t.Servers() {
 		if s.State == directory.Retired {
 			d.Retired = append(d.Retired, s.ID)
@@ -84,7 +84,7 @@ func (h limitedHost) Names(id record.VolumeID) (names []string) {
 	if v := h.d.server.VolumeByID(id); v != nil {
 		names = append(names, v.Name())
 	}
-	if e, ok := h.d.server.Directory().Table().Volume(id); ok && e.Name != "" {
+	if e, ok := h.d.server.Directory().Metadata().Volume(id); ok && e.Name != "" {
 		names = append(names, e.Name)
 	}
 	return names
@@ -101,8 +101,8 @@ func (h limitedHost) Gone(ctx context.Context, name string, id record.VolumeID) 
 
 func (h limitedHost) Exports(ctx context.Context) []string { return h.d.server.ClusterExports(ctx) }
 
-func (h limitedHost) Survey(ctx context.Context, detail string) client.ClusterStatus {
-	return h.d.api.Survey(ctx, detail)
+func (h limitedHost) PollStatus(ctx context.Context, detail string) client.ClusterStatus {
+	return h.d.api.PollStatus(ctx, detail)
 }
 
 func (h limitedHost) Serve(ctx context.Context, conn net.Conn, from record.ServerID, restrict func(door.Backend) door.Backend) {

@@ -22,7 +22,7 @@ import (
 )
 
 // Comes from: a client of this server or of another server's door. Does: applies this server's permissions, and
-// connects the client to the local copy. Goes to: disk.go and export_past.go.
+// connects the client to the local copy. Goes to: disk.go and export_snapshot.go.
 
 // backend serves this server's own copies.
 type backend struct {
@@ -79,7 +79,7 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 	case q != door.AskInfo:
 		err = fmt.Errorf("unknown question %q", q)
 	case r.Export.At != "":
-		a.Info, err = m.describePast(ctx, r.Export.At, v)
+		a.Info, err = m.describeSnapshot(ctx, r.Export.At, v)
 	default:
 		var readOnly bool
 		readOnly, _, err = v.Offers(ctx, info)
@@ -91,7 +91,7 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 // Connect implements door.Member.
 func (m *backend) Connect(ctx context.Context, r *door.Request, c door.Client) (link door.Upstream, opened door.Opened, err error) {
 	if r.Export.At != "" {
-		link, opened, err = m.openPast(ctx, r)
+		link, opened, err = m.openSnapshot(ctx, r)
 	} else {
 		var d *disk
 		if d, opened.Info, err = m.open(ctx, r, c); err == nil {

@@ -226,7 +226,7 @@ func (r *reloader) changeVolumes(now, next *config.Config) (changed []string) {
 	o := next.ServerOptions(nil, r.log)
 	ctx, cancel := context.WithTimeout(context.Background(), volumeStatusWait)
 	defer cancel()
-	added, problems := r.server.UseTables(ctx, o.Volumes, o.Unlisted)
+	added, problems := r.server.UseSections(ctx, o.Volumes, o.Unlisted)
 	for _, err := range problems {
 		r.log.Warn("a volume of the configuration cannot be added", "err", err)
 	}

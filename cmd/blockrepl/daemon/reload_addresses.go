@@ -94,7 +94,7 @@ func (r *reloader) movePeers(ctx context.Context, now, next *config.Config) (cha
 		changed = append(changed, "peers")
 	}
 	if list := newServers(now, next); len(list) > 0 && !r.limited {
-		if err := r.server.Membership().AddTables(ctx, config.ServerAddrs(list)); err != nil {
+		if err := r.server.Membership().AddSections(ctx, config.ServerAddrs(list)); err != nil {
 			if next.Peers != now.Peers {
 				err = errors.Join(err, r.server.Host().Links.Listen(ctx, string(now.Peers)))
 			}

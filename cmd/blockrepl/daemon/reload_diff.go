@@ -99,7 +99,7 @@ func findUnapplied(ctx context.Context, running, next *config.Config, has volume
 		l.restart = append(l.restart, "peer_tls")
 	}
 	was, will := running.LocalVolumes(), next.LocalVolumes()
-	ignored := next.IgnoredTables()
+	ignored := next.IgnoredSections()
 	for _, v := range will {
 		if text := ignored[v.Name]; text != "" {
 			if has(ctx, v.Name) != nil {

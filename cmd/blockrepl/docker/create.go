@@ -73,7 +73,7 @@ func (p *plugin) Create(ctx context.Context, r *volume.CreateRequest) error {
 		for _, warning := range w.Warnings { // Docker's protocol has no place for them
 			p.Log.Warn("an option may be mistyped", "volume", Prefix+r.Name, "warning", warning)
 		}
-		return p.inTurn(ctx, r.Name, func(*slot) error { return p.createMissing(ctx, r.Name, &w) })
+		return p.withLock(ctx, r.Name, func(*slot) error { return p.createMissing(ctx, r.Name, &w) })
 	})
 }
 

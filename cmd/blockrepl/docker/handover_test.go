@@ -38,7 +38,7 @@ func TestSlowReleaseDelaysTheNextHostInsteadOfUnmount(t *testing.T) {
 			var holds sync.WaitGroup
 			holds.Add(1)
 			first.tasks.Go(func() {
-				_ = first.inTurn(busy, "data", func(*slot) error { holds.Done(); <-busy.Done(); return nil })
+				_ = first.withLock(busy, "data", func(*slot) error { holds.Done(); <-busy.Done(); return nil })
 			})
 			holds.Wait()
 

@@ -26,7 +26,7 @@ func (p *plugin) Mount(ctx context.Context, r *volume.MountRequest) (*volume.Mou
 	err := p.request(ctx, "mount", r.Name, mountWait, func(ctx context.Context) error {
 		var away error // the last such error, which says more than a timeout
 		for {
-			err := p.inTurn(ctx, r.Name, func(s *slot) error { return p.addUser(ctx, s, r.Name, r.ID) })
+			err := p.withLock(ctx, r.Name, func(s *slot) error { return p.addUser(ctx, s, r.Name, r.ID) })
 			switch {
 			case err != nil && away != nil && ctx.Err() != nil:
 				return away
@@ -194,7 +194,7 @@ func (p *plugin) runSweeps() {
 			p.tasks.Go(func() {
 				turn, cancel := context.WithTimeout(p.ctx, sweepEvery)
 				defer cancel()
-				_ = p.inTurn(turn, name, func(s *slot) error { return p.note(s, name, p.sweep(s, name)) })
+				_ = p.withLock(turn, name, func(s *slot) error { return p.note(s, name, p.sweep(s, name)) })
 			})
 		}
 	}

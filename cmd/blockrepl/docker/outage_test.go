@@ -107,7 +107,7 @@ func TestOutageNeverLooksLikeARemoval(t *testing.T) {
 		t.Errorf("after the outage: got the owner %q, %v, want none", by, err)
 	}
 	must(t, stranger.Remove(t.Context(), remove))
-	eventually(t, func() error { return p.survey(t.Context()) })
+	eventually(t, func() error { return p.poll(t.Context()) })
 	wantKnown(t, "another host has removed it", restarted(t, p), false)
 }
 
@@ -116,7 +116,7 @@ func TestRenamedVolumeIsForgottenUnderItsOldName(t *testing.T) {
 	newTarget(t, p, "data")
 	_, err := p.Admin.Rename(t.Context(), "docker.data", client.RenameRequest{To: "docker.other"})
 	must(t, err)
-	must(t, p.survey(t.Context()))
+	must(t, p.poll(t.Context()))
 	wantKnown(t, "it was renamed", p, false)
 }
 
@@ -183,7 +183,7 @@ func TestUnmountSucceedsWhileAnotherRequestHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newHost(t, withoutServer(t))
 		must(t, p.state.save("data", &record{Users: map[string]int{"db": 1}}))
-		go p.inTurn(t.Context(), "data", func(*slot) error { <-t.Context().Done(); return nil })
+		go p.withLock(t.Context(), "data", func(*slot) error { <-t.Context().Done(); return nil })
 		synctest.Wait()
 		began := time.Now()
 		must(t, p.Unmount(t.Context(), &volume.UnmountRequest{Name: "data", ID: "db"}))

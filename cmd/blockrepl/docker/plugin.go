@@ -37,9 +37,9 @@ const (
 	// as a mount on another host waits for it.
 	unmountWait = 3 * time.Second
 	releaseWait = mountWait
-	// surveyEvery is the interval at which the plugin lists the volumes. It asks about surveyWidth missing ones at once.
-	surveyEvery = time.Minute
-	surveyWidth = 8
+	// pollEvery is the interval at which the plugin lists the volumes. It asks about pollWidth missing ones at once.
+	pollEvery = time.Minute
+	pollWidth = 8
 	// briefWait and briefPause bound the retries while the servers still count a client that has just left.
 	briefWait  = 3 * time.Second
 	briefPause = 50 * time.Millisecond
@@ -71,7 +71,7 @@ type plugin struct {
 
 // slot serializes the changes to one volume. It exists while it has users or an attacher.
 type slot struct {
-	turn  chan struct{} // full while a change runs, which then owns the fields below users
+	lock  chan struct{} // full while a change runs, which then owns the fields below users
 	users int           // holders of the turn and waiters; guarded by plugin.mu
 
 	attacher    *attacher
@@ -104,7 +104,7 @@ func Serve(ctx context.Context, o Options) error {
 	defer stop()
 	context.AfterFunc(ctx, func() { ln.Close() })
 	p.tasks.Go(p.runSweeps)
-	p.tasks.Go(p.runSurveys)
+	p.tasks.Go(p.runPolls)
 	o.Log.Info("serving", "socket", o.Socket, "client", p.host, "nbd", o.NBD)
 	_, _ = systemd.SdNotify(false, systemd.SdNotifyReady) // an error only means that systemd is not listening
 	if err := (&http.Server{Handler: p.routes(), ReadHeaderTimeout: queryWait}).Serve(ln); ctx.Err() == nil {
@@ -158,12 +158,12 @@ func (p *plugin) request(ctx context.Context, verb, name string, wait time.Durat
 	return nil
 }
 
-// inTurn calls change once the volume's earlier changes have ended, unless ctx ends first.
-func (p *plugin) inTurn(ctx context.Context, name string, change func(*slot) error) error {
+// withLock calls change once the volume's earlier changes have ended, unless ctx ends first.
+func (p *plugin) withLock(ctx context.Context, name string, change func(*slot) error) error {
 	p.mu.Lock()
 	s := p.slots[name]
 	if s == nil {
-		s = &slot{turn: make(chan struct{}, 1)}
+		s = &slot{lock: make(chan struct{}, 1)}
 		p.slots[name] = s
 	}
 	s.users++
@@ -176,10 +176,10 @@ func (p *plugin) inTurn(ctx context.Context, name string, change func(*slot) err
 			delete(p.slots, name)
 		}
 	}()
-	if clock.Take(ctx, s.turn) != nil {
+	if clock.Take(ctx, s.lock) != nil {
 		return fmt.Errorf("an earlier request still waits for the volume; see: blockrepl status %s", Prefix+name)
 	}
-	defer func() { <-s.turn }()
+	defer func() { <-s.lock }()
 	return change(s)
 }
 

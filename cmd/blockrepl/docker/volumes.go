@@ -168,14 +168,14 @@ func renamed(list []client.VolumeLine, name, uuid string) bool {
 	})
 }
 
-// survey brings the set of seen volumes up to date, as far as the cluster answers.
-func (p *plugin) survey(ctx context.Context) error {
+// poll brings the set of seen volumes up to date, as far as the cluster answers.
+func (p *plugin) poll(ctx context.Context) error {
 	list, err := p.learn(ctx)
 	if err != nil {
 		return err
 	}
 	var all errgroup.Group
-	all.SetLimit(surveyWidth)
+	all.SetLimit(pollWidth)
 	for name, uuid := range p.seen.all() {
 		if _, err := named(list, name, uuid); errors.Is(err, errNoVolume) {
 			all.Go(func() error { return p.whyMissing(ctx, list, name, uuid) })
@@ -185,12 +185,12 @@ func (p *plugin) survey(ctx context.Context) error {
 	return nil
 }
 
-// runSurveys learns of the volumes that other hosts create and remove, even if Docker never asks.
-func (p *plugin) runSurveys() {
+// runPolls learns of the volumes that other hosts create and remove, even if Docker never asks.
+func (p *plugin) runPolls() {
 	for {
-		pause := surveyEvery
+		pause := pollEvery
 		ctx, cancel := context.WithTimeout(p.ctx, queryWait)
-		if p.survey(ctx) != nil {
+		if p.poll(ctx) != nil {
 			pause = sweepEvery
 		}
 		cancel()
@@ -204,7 +204,7 @@ func (p *plugin) runSurveys() {
 func (p *plugin) List(ctx context.Context, _ *struct{}) (*volume.ListResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience(len(p.seen.all()) > 0))
 	defer cancel()
-	err := p.survey(ctx)
+	err := p.poll(ctx)
 	r := &volume.ListResponse{Volumes: []*volume.Volume{}}
 	for _, name := range slices.Sorted(maps.Keys(p.seen.all())) {
 		r.Volumes = append(r.Volumes, &volume.Volume{Name: name, Mountpoint: p.path(name)})
@@ -258,7 +258,7 @@ func (p *plugin) path(name string) string {
 // Remove succeeds only if the volume is gone afterwards. It can be restored for seven days.
 func (p *plugin) Remove(ctx context.Context, r *volume.RemoveRequest) error {
 	return p.request(ctx, "remove", r.Name, changeWait, func(ctx context.Context) error {
-		return p.inTurn(ctx, r.Name, func(s *slot) error { return p.remove(ctx, s, r.Name) })
+		return p.withLock(ctx, r.Name, func(s *slot) error { return p.remove(ctx, s, r.Name) })
 	})
 }
 

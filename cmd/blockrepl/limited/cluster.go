@@ -57,10 +57,10 @@ type Options struct {
 
 // Cluster is the cluster as a limited door reaches it. It is safe for concurrent use.
 type Cluster struct {
-	o       Options
-	started time.Time
-	greeter *jobs.Job
-	saved   []byte // the content of serversFile; owned by greeter
+	o        Options
+	started  time.Time
+	helloJob *jobs.Job
+	saved    []byte // the content of serversFile; owned by greeter
 
 	mu      sync.Mutex // never held while blocking
 	learned Addresses
@@ -94,19 +94,19 @@ func (c *Cluster) servers() Addresses {
 
 // Start adds the job that greets all servers. They list this door meanwhile, and it learns of new ones.
 func (c *Cluster) Start(runner *jobs.Runner) {
-	c.greeter = runner.Add(jobs.Kind{Name: "greet servers", Routine: true, Warn: "no server answers this door"}, c.learn)
-	c.greeter.Wake()
+	c.helloJob = runner.Add(jobs.Kind{Name: "greet servers", Routine: true, Warn: "no server answers this door"}, c.learn)
+	c.helloJob.Wake()
 }
 
 func (c *Cluster) learn(ctx context.Context) error {
-	named, err := c.greet(ctx)
+	named, err := c.sendHello(ctx)
 	c.mu.Lock()
 	c.current = err == nil
 	if c.current {
 		c.learned = maps.Clone(named)
 	}
 	c.mu.Unlock()
-	c.greeter.Pause(greetingInterval(len(c.servers())))
+	c.helloJob.Pause(helloInterval(len(c.servers())))
 	text, _ := json.Marshal(named) // ids and strings only
 	if err == nil && !slices.Equal(text, c.saved) && atomicfile.Write(atomicfile.Host{}, filepath.Join(c.o.Data, serversFile), text) == nil {
 		c.saved = text // otherwise the next greeting tries again
@@ -114,8 +114,8 @@ func (c *Cluster) learn(ctx context.Context) error {
 	return err
 }
 
-// greet returns the servers that any server names.
-func (c *Cluster) greet(ctx context.Context) (Addresses, error) {
+// sendHello returns the servers that any server names.
+func (c *Cluster) sendHello(ctx context.Context) (Addresses, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialWait)
 	defer cancel()
 	q := &question{Ask: askServers, Addr: c.o.Addr(), Version: c.o.Version, UpSeconds: int64(time.Since(c.started).Seconds())}

@@ -49,7 +49,7 @@ type Server interface {
 	Find(ctx context.Context, name string, id record.VolumeID) (string, door.Layout, error)
 	Gone(ctx context.Context, name string, id record.VolumeID) bool
 	Exports(ctx context.Context) []string
-	Survey(ctx context.Context, detail string) client.ClusterStatus
+	PollStatus(ctx context.Context, detail string) client.ClusterStatus
 	// Serve serves a tunnel from the server's copies, which it passes through restrict.
 	Serve(ctx context.Context, conn net.Conn, from record.ServerID, restrict func(door.Backend) door.Backend)
 }
@@ -67,15 +67,15 @@ type Host struct {
 
 // visitor is a door that has connected since the start. There is at most one for each certificate of the CA.
 type visitor struct {
-	turns    chan struct{} // one token per question
+	slots    chan struct{} // one token per question
 	restarts *restarts
 
 	// Guarded by Host.mu.
-	conns    int
-	cert     *x509.Certificate // of the last greeting; nil before the first
-	greeting question
-	greeted  time.Time
-	moved    time.Time // when its address last changed
+	conns   int
+	cert    *x509.Certificate // of the last greeting; nil before the first
+	hello   question
+	helloAt time.Time
+	moved   time.Time // when its address last changed
 }
 
 // Serve serves a connection of cert.DoorProtocol until it or ctx ends, and closes it.
@@ -106,13 +106,13 @@ func (h *Host) Serve(ctx context.Context, t *tls.Conn) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, askWait)
 	defer cancel()
-	if clock.Take(ctx, v.turns) != nil {
+	if clock.Take(ctx, v.slots) != nil {
 		return
 	}
-	defer func() { <-v.turns }()
+	defer func() { <-v.slots }()
 	a := h.answer(ctx, g, &q)
 	if q.Ask == askServers && a.Refused == "" {
-		h.greeted(v, leaf, &q)
+		h.onHello(v, leaf, &q)
 		h.follow(id, v, q.Addr)
 	}
 	_ = send(conn, a) // the door asks another server
@@ -127,7 +127,7 @@ func (h *Host) enter(id record.ServerID) *visitor {
 	}
 	v := h.doors[id]
 	if v == nil {
-		v = &visitor{turns: make(chan struct{}, questionsMax), restarts: newRestarts()}
+		v = &visitor{slots: make(chan struct{}, questionsMax), restarts: newRestarts()}
 		h.doors[id] = v
 	}
 	if v.conns >= h.ConnsMax {
@@ -161,7 +161,7 @@ func (h *Host) answer(ctx context.Context, g *guard, q *question) (a answer) {
 	case askExports:
 		a.Exports = slices.DeleteFunc(h.Server.Exports(ctx), func(name string) bool { return !g.limit.Allows(name) })
 	case askStatus:
-		a.Status = visible(h.Server.Survey(ctx, q.Volume), g.limit)
+		a.Status = visible(h.Server.PollStatus(ctx, q.Volume), g.limit)
 	default:
 		a.Failed = "the server's version does not know this question"
 	}
@@ -183,7 +183,7 @@ func (h *Host) locate(ctx context.Context, g *guard, q *question) answer {
 	return a
 }
 
-func (h *Host) greeted(v *visitor, c *x509.Certificate, q *question) {
+func (h *Host) onHello(v *visitor, c *x509.Certificate, q *question) {
 	// The operator's terminal shows the version.
 	q.Version = strings.Map(func(r rune) rune {
 		if r > unicode.MaxASCII || !unicode.IsGraphic(r) {
@@ -193,7 +193,7 @@ func (h *Host) greeted(v *visitor, c *x509.Certificate, q *question) {
 	}, q.Version[:min(len(q.Version), 32)])
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	v.cert, v.greeting, v.greeted = c, *q, time.Now()
+	v.cert, v.hello, v.helloAt = c, *q, time.Now()
 }
 
 // plainAddr matches an address that is safe to store, and to show on the operator's terminal.
@@ -206,7 +206,7 @@ func (h *Host) follow(id record.ServerID, v *visitor, addr client.Addr) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if time.Since(v.moved) >= greetEvery && h.Server.MoveDoor(id, addr) {
+	if time.Since(v.moved) >= helloEvery && h.Server.MoveDoor(id, addr) {
 		v.moved = time.Now()
 	}
 }
@@ -217,14 +217,14 @@ func (h *Host) Doors() (list []client.ServerStatus) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for id, v := range h.doors {
-		since := time.Since(v.greeted)
-		if v.cert == nil || since > missedMax*greetingInterval(len(servers)) || servers[id] != nil || h.Server.Admits(v.cert) != nil {
+		since := time.Since(v.helloAt)
+		if v.cert == nil || since > missedMax*helloInterval(len(servers)) || servers[id] != nil || h.Server.Admits(v.cert) != nil {
 			continue
 		}
 		limit, _ := cert.LimitOf(v.cert)
 		c := client.CertificateStatus{Name: id.String(), Uses: []string{"peers"}, Begins: v.cert.NotBefore, Ends: v.cert.NotAfter}
 		c.State = c.StateAt(time.Now())
-		list = append(list, doorStatus(id.String(), v.greeting.Version, v.greeting.UpSeconds+int64(since.Seconds()), limit, c))
+		list = append(list, doorStatus(id.String(), v.hello.Version, v.hello.UpSeconds+int64(since.Seconds()), limit, c))
 	}
 	slices.SortFunc(list, func(a, b client.ServerStatus) int { return cmp.Compare(a.Server, b.Server) })
 	return list

@@ -47,7 +47,7 @@ func (f *fake) Find(_ context.Context, _ string, id record.VolumeID) (string, do
 	return f.names[id][0], door.Layout{ID: id, Master: record.MustServerID("payroll")}, nil
 }
 
-func (f *fake) Survey(context.Context, string) client.ClusterStatus {
+func (f *fake) PollStatus(context.Context, string) client.ClusterStatus {
 	on := func(id string) []client.MemberStatus { return []client.MemberStatus{{Server: id}} }
 	return client.ClusterStatus{Status: client.Status{Volumes: []client.VolumeStatus{{Name: "payroll"}}},
 		Servers:        []client.ServerStatus{{Server: "a", Reason: "payroll fills its disk"}, {Server: "payroll"}},

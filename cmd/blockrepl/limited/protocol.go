@@ -24,13 +24,13 @@ const (
 	answerMax   = 32 << 20 // bytes; a status of some thousand volumes
 	// askWait bounds a question, from the dial to the answer.
 	askWait = 15 * time.Second
-	// greetEvery is the interval at which a door greets each server, if there are few; see greetingInterval.
-	greetEvery = 5 * time.Second
+	// helloEvery is the interval at which a door greets each server, if there are few; see helloInterval.
+	helloEvery = 5 * time.Second
 )
 
-// greetingInterval keeps a door from greeting more than four servers a second.
-func greetingInterval(servers int) time.Duration {
-	return max(greetEvery, time.Duration(servers)*time.Second/4)
+// helloInterval keeps a door from greeting more than four servers a second.
+func helloInterval(servers int) time.Duration {
+	return max(helloEvery, time.Duration(servers)*time.Second/4)
 }
 
 type ask string

@@ -94,8 +94,8 @@ func (a *agent) follow(ctx context.Context) {
 	}
 	if a.state.ID != "" { // the node's pods are waiting for their volumes
 		soon, cancel := context.WithTimeout(ctx, startWait)
-		_, _ = a.join(soon) // the first round reports it
-		_ = a.endTurn(soon) // otherwise it runs out
+		_, _ = a.join(soon)            // the first round reports it
+		_ = a.releaseUpgradeLock(soon) // otherwise it runs out
 		cancel()
 		a.report("cannot run the server", a.serve(ctx))
 	}
@@ -129,7 +129,7 @@ func (a *agent) prepareStop(stops <-chan os.Signal) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		a.awaitTurn(ctx)
+		a.awaitUpgradeLock(ctx)
 	}()
 	select {
 	case <-done:

@@ -15,7 +15,7 @@ import (
 )
 
 // Comes from: the pod's service account. Does: reads four kinds of objects, and updates two.
-// Goes to: join.go, retire.go and turn.go.
+// Goes to: join.go, retire.go and upgrade_lock.go.
 
 // The objects that the chart creates. The agents may touch no others, and can create none.
 const (
@@ -49,8 +49,8 @@ var (
 	// errDismissed means that the chart is uninstalled, or that this pod's grace period has been over for a minute. Its token
 	// is refused then, which is the only sign of a grace period that was shortened: kubelet sends no second signal.
 	errDismissed = errors.New("this pod is no longer wanted")
-	// errTokenEnded means that the token has reached its own end. Kubelet renews none for a pod that is terminating.
-	errTokenEnded = errors.New("this pod's token has ended")
+	// errTokenExpired means that the token has reached its own end. Kubelet renews none for a pod that is terminating.
+	errTokenExpired = errors.New("this pod's token has ended")
 )
 
 // daemonSet is the part of the chart's DaemonSet that the agent reads.
@@ -77,16 +77,16 @@ func (k *kube) daemonSet(ctx context.Context) (set daemonSet, err error) {
 	err = k.Get(ctx, "/apis/apps/v1/namespaces/"+k.Namespace+"/daemonsets/"+daemonSetName, &set)
 	refused := kubeapi.HasCode(err, http.StatusUnauthorized)
 	switch {
-	case refused && k.tokenEnded():
-		return set, errTokenEnded
+	case refused && k.tokenExpired():
+		return set, errTokenExpired
 	case refused, kubeapi.HasCode(err, http.StatusNotFound), kubeapi.HasCode(err, http.StatusForbidden), set.Metadata.DeletionTimestamp != "":
 		return set, errDismissed
 	}
 	return set, err
 }
 
-// tokenEnded reports whether the token's own end has come, by a clock that may be a minute late.
-func (k *kube) tokenEnded() bool {
+// tokenExpired reports whether the token's own end has come, by a clock that may be a minute late.
+func (k *kube) tokenExpired() bool {
 	token, _ := os.ReadFile(k.TokenFile) // Get has just read it
 	parts := strings.Split(string(token), ".")
 	if len(parts) != 3 {

@@ -11,7 +11,7 @@ import (
 )
 
 // Comes from: a rolling update of the DaemonSet, which replaces a pod when all others are ready. Does: reports a new pod
-// as ready once it has caught up, and judges whether its volumes can do without an old pod's server. Goes to: turn.go.
+// as ready once it has caught up, and judges whether its volumes can do without an old pod's server. Goes to: upgrade_lock.go.
 //
 // Readiness cannot simply follow the volumes' health. The restart of one server would make all other pods unready, and
 // Kubernetes replaces unready pods at once, all together.

@@ -17,7 +17,7 @@ type Side struct {
 }
 
 // SideOf returns the Side described by the greeting of server id.
-func SideOf(id record.ServerID, g *wire.Greeting) *Side {
+func SideOf(id record.ServerID, g *wire.StatusMessage) *Side {
 	return &Side{roster.Server{ID: id, Incarnation: g.Incarnation}, &g.State, g.Following, Journal{g.Epochs, g.Last.Seq}, g.Committed}
 }
 

@@ -62,7 +62,7 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 		in, lost, promote := roster.IDs(f.Newest.InSync), Reason{Why: WhyAllLost}, promoteHighest
 		if len(in) == 1 {
 			lost.Why = WhyOnlyInSync
-			promote.Highest = slices.ContainsFunc(f.Peers, func(p Peer) bool { return p.Greeting != nil && p.Greeting.Last.Seq > f.Last })
+			promote.Highest = slices.ContainsFunc(f.Peers, func(p Peer) bool { return p.StatusMessage != nil && p.StatusMessage.Last.Seq > f.Last })
 		}
 		return Diverged, []Reason{notBelieved, lost}, []Advice{{Do: DoRestore, Servers: in}, promote}
 	case f.DistrustReason != "" && !f.resyncs() && f.State.Master() == f.Self.ID:
@@ -140,7 +140,7 @@ func (f *Facts) nobodyElse() bool {
 	st := f.Newest // our own may be an old copy
 	for _, m := range st.InSync {
 		p := f.Peer(m.ID)
-		if m.ID != f.Self.ID && (p == nil || p.Greeting == nil || !p.Greeting.Distrusted && !p.Greeting.Resyncing && !f.replaced(st, m.ID)) {
+		if m.ID != f.Self.ID && (p == nil || p.StatusMessage == nil || !p.StatusMessage.Distrusted && !p.StatusMessage.Resyncing && !f.replaced(st, m.ID)) {
 			return false
 		}
 	}

@@ -49,7 +49,7 @@ func factsAt(t *testing.T, self, text string) *Facts {
 		case "distrusted":
 			f.DistrustReason = "its journal is older"
 		case "blank":
-			p.Greeting, p.Emptied = &wire.Greeting{Incarnation: p.Incarnation}, true
+			p.StatusMessage, p.Emptied = &wire.StatusMessage{Incarnation: p.Incarnation}, true
 		case "unjoined":
 			f.Slave.Joined = false
 		default:

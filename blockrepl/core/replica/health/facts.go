@@ -85,10 +85,10 @@ type Candidate struct {
 
 // Slave holds the facts of the slave role.
 type Slave struct {
-	Master record.ServerID
-	Joined bool
-	Line   record.Seq // the master's last number when it joined
-	Ahead  record.Seq // the master's last number, when this server is far behind; else 0
+	Master        record.ServerID
+	Joined        bool
+	ForwardCutoff record.Seq // the master's last number when it joined
+	Ahead         record.Seq // the master's last number, when this server is far behind; else 0
 }
 
 // Space is a server's spare space in bytes, and its disk usage.
@@ -103,19 +103,19 @@ func (m *Space) short(least int64) bool { return m.Known && m.Spare < least }
 // Peer holds the facts about another server. The progress and probation fields are set only on the master.
 type Peer struct {
 	roster.Server
-	Role        roster.Role
-	State       PeerState
-	Reason      Reason // explains State; may be zero
-	Linked      bool
-	Heard       time.Duration  // time since its last message; 0: there was none
-	Silent      bool           // for peer_timeout
-	Greeting    *wire.Greeting // its newest greeting over this link; nil: none
-	Asked       bool           // a newer greeting is requested and outstanding
-	GreetingOld bool           // Greeting is older than peer_timeout
-	Differs     Reason         // how its configuration differs, before the volume exists
-	Failed      bool           // it has said that its journal or image has failed
-	Foreign     bool           // it holds a different volume
-	Emptied     bool           // it was in sync, and has since said that it is blank
+	Role             roster.Role
+	State            PeerState
+	Reason           Reason // explains State; may be zero
+	Linked           bool
+	Heard            time.Duration       // time since its last message; 0: there was none
+	Silent           bool                // for peer_timeout
+	StatusMessage    *wire.StatusMessage // its newest greeting over this link; nil: none
+	Asked            bool                // a newer greeting is requested and outstanding
+	StatusMessageOld bool                // Greeting is older than peer_timeout
+	Differs          Reason              // how its configuration differs, before the volume exists
+	Failed           bool                // it has said that its journal or image has failed
+	Foreign          bool                // it holds a different volume
+	Emptied          bool                // it was in sync, and has since said that it is blank
 	// Newcomer: it is blank, and nothing suggests that it ever had the volume.
 	Newcomer  bool
 	Promised  bool // to this candidate
@@ -157,11 +157,11 @@ func (s PeerState) String() string {
 }
 
 // Answer returns the peer's greeting, or nil while a query is outstanding.
-func (p *Peer) Answer() *wire.Greeting {
+func (p *Peer) Answer() *wire.StatusMessage {
 	if p.Asked {
 		return nil
 	}
-	return p.Greeting
+	return p.StatusMessage
 }
 
 // Peer returns the peer with this ID, or nil.
@@ -187,7 +187,7 @@ func (f *Facts) members() []roster.Member {
 func (f *Facts) Votes(ro *roster.Roster) (have, need int) {
 	list := []roster.Server{f.Self}
 	for i := range f.Peers {
-		if p := &f.Peers[i]; p.Linked && p.State != Down && (p.State != Probe || p.Greeting != nil) {
+		if p := &f.Peers[i]; p.Linked && p.State != Down && (p.State != Probe || p.StatusMessage != nil) {
 			list = append(list, p.Server)
 		}
 	}
@@ -202,7 +202,7 @@ func (f *Facts) dropped(id record.ServerID) bool { return !f.State.HasInSync(id)
 func (f *Facts) Keeper() (id record.ServerID) {
 	for i := range f.Peers {
 		p := &f.Peers[i]
-		if p.Greeting == nil || p.Greeting.UUID.IsZero() {
+		if p.StatusMessage == nil || p.StatusMessage.UUID.IsZero() {
 			continue
 		}
 		id = p.ID
@@ -215,7 +215,7 @@ func (f *Facts) Keeper() (id record.ServerID) {
 
 // isWitness reports whether the peer's own roster makes it a witness.
 func (p *Peer) isWitness() bool {
-	m, _ := p.Greeting.State.Member(p.ID)
+	m, _ := p.StatusMessage.State.Member(p.ID)
 	return m.Role == roster.Witness
 }
 

@@ -62,20 +62,20 @@ const (
 
 // Why a master's writes are blocked.
 const (
-	WhyLacksRecord Why = "lacks-record" // Servers[0] lacks Seq, which nobody can send
-	WhyMending     Why = "mending"      // likewise, and the others are asked for it
-	WhyHeir        Why = "heir"         // Servers[0] may take over: this server is stopping
-	WhyBecoming    Why = "becoming"     // this server is becoming the master
-	WhyAwaits      Why = "awaits"       // the new master waits for Servers
-	WhyAwaitsDisk  Why = "awaits-disk"  // the new master waits for its own disk
-	WhyCutOff      Why = "cut-off"      // from Servers
-	WhyWaitsFor    Why = "waits-for"    // Servers[0], which is Peer; Text
-	WhyNoRoster    Why = "no-roster"    // Servers[0] has not accepted the newest roster, For
-	WhyNoProgress  Why = "no-progress"  // Servers[0] acknowledged nothing above Seq, For
-	WhyNotJoined   Why = "not-joined"   // Servers[0] is linked and has not joined, For
-	WhyNoMajority  Why = "no-majority"  // accepts the newest roster
-	WhyNoSpace     Why = "no-space"     // on Servers[0]; Disk, where it is known
-	WhyImageHangs  Why = "image-hangs"  // that of Servers[0], at Seq, For
+	WhyLacksRecord    Why = "lacks-record" // Servers[0] lacks Seq, which nobody can send
+	WhyMending        Why = "mending"      // likewise, and the others are asked for it
+	WhyHandoverTarget Why = "heir"         // Servers[0] may take over: this server is stopping
+	WhyBecoming       Why = "becoming"     // this server is becoming the master
+	WhyAwaits         Why = "awaits"       // the new master waits for Servers
+	WhyAwaitsDisk     Why = "awaits-disk"  // the new master waits for its own disk
+	WhyCutOff         Why = "cut-off"      // from Servers
+	WhyWaitsFor       Why = "waits-for"    // Servers[0], which is Peer; Text
+	WhyNoRoster       Why = "no-roster"    // Servers[0] has not accepted the newest roster, For
+	WhyNoProgress     Why = "no-progress"  // Servers[0] acknowledged nothing above Seq, For
+	WhyNotJoined      Why = "not-joined"   // Servers[0] is linked and has not joined, For
+	WhyNoMajority     Why = "no-majority"  // accepts the newest roster
+	WhyNoSpace        Why = "no-space"     // on Servers[0]; Disk, where it is known
+	WhyImageHangs     Why = "image-hangs"  // that of Servers[0], at Seq, For
 )
 
 // Why a candidate does not lead yet.

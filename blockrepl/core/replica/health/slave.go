@@ -40,8 +40,8 @@ func (f *Facts) slaveCondition() (Condition, []Reason, []Advice) {
 	case !in:
 		return CatchingUp, []Reason{notYet}, nil
 	}
-	if f.Last < f.Slave.Line {
-		return CatchingUp, []Reason{{Why: WhyBehind, Seq: f.Last, Of: f.Slave.Line}}, nil
+	if f.Last < f.Slave.ForwardCutoff {
+		return CatchingUp, []Reason{{Why: WhyBehind, Seq: f.Last, Of: f.Slave.ForwardCutoff}}, nil
 	}
 	if out := f.State.OutOfSync(); len(out) > 0 {
 		return Degraded, []Reason{{Why: WhyOutOfSync, Servers: out}}, nil
@@ -80,7 +80,7 @@ func (f *Facts) resyncCondition() (Condition, []Reason, []Advice) {
 func (f *Facts) replaced(st *wire.State, id record.ServerID) bool {
 	p := f.Peer(id)
 	m, ok := st.Synced(id)
-	return ok && p != nil && p.Greeting != nil && (p.Greeting.Incarnation != m.Incarnation || p.Emptied)
+	return ok && p != nil && p.StatusMessage != nil && (p.StatusMessage.Incarnation != m.Incarnation || p.Emptied)
 }
 
 // masterless returns the condition of a slave without a master. If a peer holds a different volume it advises
@@ -117,7 +117,7 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 	}
 	look := []Advice{{Do: DoStatus, At: one(p.ID)}} // it is running, and may be waiting for a peer
 	help, promote := look, Advice{Do: DoPromote, Off: off}
-	switch lost := f.replaced(st, p.ID) || p.Greeting != nil && p.Greeting.Distrusted; {
+	switch lost := f.replaced(st, p.ID) || p.StatusMessage != nil && p.StatusMessage.Distrusted; {
 	case !p.Linked, lost && len(f.unheard()) > 0:
 		help = []Advice{f.startMore(one(p.ID))}
 	case lost: // it has lost data and needs a server like this one to lead
@@ -179,7 +179,7 @@ func leaderless(p *Peer) Reason {
 		why.Why = WhyNoLink
 	case p.State == Down:
 		why.Why = WhySilent
-	case p.Greeting != nil && p.Greeting.Role == wire.RoleMaster:
+	case p.StatusMessage != nil && p.StatusMessage.Role == wire.RoleMaster:
 		why.Why = WhyNotTaken
 	}
 	if p.Reason.Why != WhyNoLinkYet {

@@ -21,7 +21,7 @@ func (f *Facts) nonEmpty() ([]Reason, []Advice) {
 	var away []record.ServerID
 	for i := range f.Peers {
 		p := &f.Peers[i]
-		if p.Greeting == nil || p.GreetingOld { // it may have created the volume since that greeting
+		if p.StatusMessage == nil || p.StatusMessageOld { // it may have created the volume since that greeting
 			away = append(away, p.ID)
 		}
 	}
@@ -44,7 +44,7 @@ func (f *Facts) uncreated() (Reason, []Advice) {
 	var missing, nonEmpty []record.ServerID
 	for i := range f.Peers {
 		p := &f.Peers[i]
-		switch g := p.Greeting; {
+		switch g := p.StatusMessage; {
 		case g == nil:
 			missing = append(missing, p.ID)
 		case p.Differs.Why != "":
@@ -90,9 +90,9 @@ func (f *Facts) onlyWitnessed(keeper record.ServerID) (Reason, []Advice) {
 	if !p.isWitness() {
 		return Reason{}, nil
 	}
-	in := roster.IDs(p.Greeting.State.InSync)
+	in := roster.IDs(p.StatusMessage.State.InSync)
 	for _, id := range in {
-		if q := f.Peer(id); id != f.Self.ID && (q == nil || q.Greeting == nil) {
+		if q := f.Peer(id); id != f.Self.ID && (q == nil || q.StatusMessage == nil) {
 			return Reason{}, nil
 		}
 	}

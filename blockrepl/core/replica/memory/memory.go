@@ -84,7 +84,7 @@ func (l *List) ToSend(r *roster.Roster) []wire.Memory {
 
 // Amnesia returns how greeting g contradicts known, or the zero Reason. in is the peer's entry in the in-sync
 // set, or zero if it has none.
-func Amnesia(known *wire.Memory, in roster.Server, g *wire.Greeting) health.Reason {
+func Amnesia(known *wire.Memory, in roster.Server, g *wire.StatusMessage) health.Reason {
 	switch {
 	case g.Distrusted:
 		return health.Fact(health.WhyHighWater)
@@ -113,7 +113,7 @@ type Own struct {
 }
 
 // Lost returns the evidence in a peer's greeting that this server has lost data, or the zero Reason.
-func (o *Own) Lost(by record.ServerID, g *wire.Greeting) health.Reason {
+func (o *Own) Lost(by record.ServerID, g *wire.StatusMessage) health.Reason {
 	for _, m := range g.Memory {
 		switch {
 		case m.Server != o.Server.ID || m.Incarnation != o.Server.Incarnation || m.Epoch.Less(o.Following):
@@ -142,7 +142,7 @@ func (o *Own) Lost(by record.ServerID, g *wire.Greeting) health.Reason {
 
 // lacks reports whether the peer knows of commits that this server must have acknowledged and does not
 // hold: both count it in sync, and no loss that the operator accepted lies between.
-func (o *Own) lacks(g *wire.Greeting) bool {
+func (o *Own) lacks(g *wire.StatusMessage) bool {
 	if g.Committed <= o.Journal.Last || o.Resyncing || !g.State.HasInSync(o.Server.ID) {
 		return false
 	}

@@ -18,15 +18,15 @@ func TestLossIsDetectedFromAPeersMemory(t *testing.T) {
 		return wire.State{Roster: roster.Roster{Epoch: epoch(n), Number: 1, InSync: sync}}
 	}
 	ours := state(2, a, b)
-	knows := func(e record.Epoch, last record.Seq, who roster.Server) *wire.Greeting {
-		return &wire.Greeting{State: ours, Following: epoch(2), Memory: []wire.Memory{{Server: a.ID, Incarnation: who.Incarnation, Epoch: e, Durable: record.Pos{Seq: last}}}}
+	knows := func(e record.Epoch, last record.Seq, who roster.Server) *wire.StatusMessage {
+		return &wire.StatusMessage{State: ours, Following: epoch(2), Memory: []wire.Memory{{Server: a.ID, Incarnation: who.Incarnation, Epoch: e, Durable: record.Pos{Seq: last}}}}
 	}
-	accepted := func(number uint64) *wire.Greeting {
-		return &wire.Greeting{State: ours, Following: epoch(2), Memory: []wire.Memory{{Server: a.ID, Incarnation: a.Incarnation, Epoch: epoch(2), Durable: record.Pos{Sum: number}}}}
+	accepted := func(number uint64) *wire.StatusMessage {
+		return &wire.StatusMessage{State: ours, Following: epoch(2), Memory: []wire.Memory{{Server: a.ID, Incarnation: a.Incarnation, Epoch: epoch(2), Durable: record.Pos{Sum: number}}}}
 	}
 	for _, c := range []struct {
 		name string
-		g    *wire.Greeting
+		g    *wire.StatusMessage
 		loss bool // accepted since
 		want health.Why
 	}{
@@ -37,9 +37,9 @@ func TestLossIsDetectedFromAPeersMemory(t *testing.T) {
 		{"it remembers the data directory before", knows(epoch(2), 11, b), false, ""},
 		{"it remembers a newer roster of a witness", accepted(2), false, health.WhyAcceptedLater},
 		{"it remembers the same roster of a witness", accepted(1), false, ""},
-		{"it has this one in sync in an epoch that was not promised", &wire.Greeting{State: state(4, a, b)}, false, health.WhyNeverPromised},
-		{"more is committed", &wire.Greeting{State: ours, Following: epoch(1), Committed: 11}, false, health.WhyCommittedThere},
-		{"more was committed, and given up", &wire.Greeting{State: ours, Following: epoch(1), Committed: 11}, true, ""},
+		{"it has this one in sync in an epoch that was not promised", &wire.StatusMessage{State: state(4, a, b)}, false, health.WhyNeverPromised},
+		{"more is committed", &wire.StatusMessage{State: ours, Following: epoch(1), Committed: 11}, false, health.WhyCommittedThere},
+		{"more was committed, and given up", &wire.StatusMessage{State: ours, Following: epoch(1), Committed: 11}, true, ""},
 	} {
 		starts := []wire.EpochStart{{Epoch: epoch(1), First: record.Pos{Seq: 1}}, {Epoch: epoch(2), First: record.Pos{Seq: 12}, Loss: c.loss}}
 		own := Own{Side: &epochs.Side{State: &ours, Following: epoch(2), Journal: epochs.Journal{Epochs: starts, Last: 10}}, Server: a, Promised: epoch(3)}

@@ -11,7 +11,7 @@ import (
 )
 
 // Bug: after a volume had been on more than 16 other servers, its greeting could not be encoded, which closes the link.
-func TestGreetingHoldsTheMembersHoweverOftenTheVolumeHasMoved(t *testing.T) {
+func TestStatusMessageHoldsTheMembersHoweverOftenTheVolumeHasMoved(t *testing.T) {
 	var l List
 	for i := range 40 {
 		l.Note(wire.Memory{Server: record.MustServerID(fmt.Sprint("s", i))})

@@ -66,7 +66,7 @@ type serverWaits struct {
 
 // waitsPart is one part of the last minute.
 type waitsPart struct {
-	turn    int64 // which one: time / (spanTime / spanParts)
+	period  int64 // which one: time / (spanTime / spanParts)
 	n       uint64
 	sum     time.Duration
 	buckets [waitBuckets]uint64
@@ -188,13 +188,13 @@ func (k *Meter) outlier(servers []record.ServerID, parts int64, now time.Duratio
 	return out, true
 }
 
-func waitsTurn(now time.Duration) int64 { return int64(now) / int64(spanTime/spanParts) }
+func waitsPeriod(now time.Duration) int64 { return int64(now) / int64(spanTime/spanParts) }
 
 func (s *serverWaits) add(now time.Duration, wait time.Duration, n uint64) {
-	turn := waitsTurn(now)
-	p := &s.parts[turn%spanParts]
-	if p.turn != turn {
-		*p = waitsPart{turn: turn}
+	period := waitsPeriod(now)
+	p := &s.parts[period%spanParts]
+	if p.period != period {
+		*p = waitsPart{period: period}
 	}
 	p.n += n
 	p.sum += wait * time.Duration(n)
@@ -206,7 +206,7 @@ func (s *serverWaits) last(parts int64, now time.Duration) Waits {
 	var all waitsPart
 	for i := range s.parts {
 		p := &s.parts[i]
-		if p.n == 0 || p.turn <= waitsTurn(now)-parts {
+		if p.n == 0 || p.period <= waitsPeriod(now)-parts {
 			continue
 		}
 		all.n += p.n

@@ -31,12 +31,12 @@ const (
 	// bestParts: clients always get 1/bestParts of the server's best rate, even if network latency looks like
 	// a backlog.
 	bestParts = 4
-	// turnLeast is the minimum interval between refills of the throttle. turnMost bounds the burst that idle
+	// refillIntervalLeast is the minimum interval between refills of the throttle. burstTimeMost bounds the burst that idle
 	// clients can save up.
-	turnLeast = 2 * time.Millisecond
-	turnMost  = 50 * time.Millisecond
-	// turnWait bounds how long the next change waits for its turn after a large one.
-	turnWait = 4 * time.Second
+	refillIntervalLeast = 2 * time.Millisecond
+	burstTimeMost       = 50 * time.Millisecond
+	// changeWaitMost bounds how long the next change waits for its turn after a large one.
+	changeWaitMost = 4 * time.Second
 )
 
 // Backlog is a server's position and backlog at one moment.
@@ -116,15 +116,15 @@ func (t *Throttle) Change(rate int64, slow record.ServerID, now time.Duration) {
 func (t *Throttle) Open() bool { return t.Rate == 0 || t.begun && t.left > 0 }
 
 // Spend charges n bytes to the bucket.
-func (t *Throttle) Spend(n int64) { t.left = max(t.left-n, -t.in(turnWait)) }
+func (t *Throttle) Spend(n int64) { t.left = max(t.left-n, -t.in(changeWaitMost)) }
 
 // in returns how many bytes may be numbered in d.
 func (t *Throttle) in(d time.Duration) int64 { return int64(float64(t.Rate) * d.Seconds()) }
 
 // Begin refills the bucket and opens it to queued changes until End.
 func (t *Throttle) Begin(now time.Duration) {
-	if t.Rate > 0 && now-t.at >= turnLeast {
-		t.left, t.at = min(t.left+t.in(now-t.at), 1+t.in(turnMost)), now
+	if t.Rate > 0 && now-t.at >= refillIntervalLeast {
+		t.left, t.at = min(t.left+t.in(now-t.at), 1+t.in(burstTimeMost)), now
 	}
 	t.begun = true
 }
@@ -135,5 +135,5 @@ func (t *Throttle) End() time.Duration {
 	if t.Rate == 0 || t.left > 0 {
 		return 0
 	}
-	return t.at + turnLeast + time.Duration(float64(-t.left)/float64(t.Rate)*float64(time.Second))
+	return t.at + refillIntervalLeast + time.Duration(float64(-t.left)/float64(t.Rate)*float64(time.Second))
 }

@@ -65,11 +65,11 @@ type Case struct {
 
 // Tally summarizes the replies to a survey.
 type Tally struct {
-	Base       wire.State      // the newest state
-	Have, Need int             // votes under Base
-	silent     bool            // an in-sync server of Base did not reply
-	master     *wire.Greeting  // the reply of Base's master, if it still leads
-	other      record.ServerID // a peer that replied from the other side of a split brain
+	Base       wire.State          // the newest state
+	Have, Need int                 // votes under Base
+	silent     bool                // an in-sync server of Base did not reply
+	master     *wire.StatusMessage // the reply of Base's master, if it still leads
+	other      record.ServerID     // a peer that replied from the other side of a split brain
 }
 
 // Elect reports whether the servers that replied can elect id, so that no fork is needed.
@@ -85,7 +85,7 @@ func (c *Case) Tally() *Tally {
 		if g := p.Answer(); g != nil && !g.UUID.IsZero() {
 			voters = append(voters, p.Server)
 		}
-		g := p.Greeting // an earlier greeting still proves that its roster exists
+		g := p.StatusMessage // an earlier greeting still proves that its roster exists
 		if g == nil {
 			continue
 		}

@@ -14,15 +14,15 @@ import (
 
 // Start is the state loaded at startup. The zero value describes a server that never had the volume.
 type Start struct {
-	Hard   Hard
-	First  record.Seq // lowest number kept; Last.Seq+1 when none is
-	Last   record.Pos // the journal's end
-	Table  writers.Table
-	Memory []wire.Memory
-	// Marks are the kept records above Table.AsOf that change the table: kinds
+	Hard      Hard
+	First     record.Seq // lowest number kept; Last.Seq+1 when none is
+	Last      record.Pos // the journal's end
+	ClientMap writers.ClientMap
+	Memory    []wire.Memory
+	// Marks are the kept records above ClientMap.AsOf that change the table: kinds
 	// mark and resize, ascending.
 	Marks []*record.Record
-	// Missed lists the unreadable records above Table.AsOf, ascending. Their effect on the table is reported
+	// Missed lists the unreadable records above ClientMap.AsOf, ascending. Their effect on the table is reported
 	// when they are applied.
 	Missed []record.Seq
 	// Sums are the header sums of the last records, the newest last: Sums[len-1]
@@ -44,12 +44,12 @@ type Start struct {
 // Store is one atomic journal batch: first Cut, then Reset, then the Records, with
 // the metadata that is not nil.
 type Store struct {
-	ID      uint64 // ascending by one
-	Cut     *record.Pos
-	Reset   *record.Pos // drop all records and restart the journal after this position
-	Records []*record.Record
-	Hard    *Hard
-	Table   *writers.Table
+	ID        uint64 // ascending by one
+	Cut       *record.Pos
+	Reset     *record.Pos // drop all records and restart the journal after this position
+	Records   []*record.Record
+	Hard      *Hard
+	ClientMap *writers.ClientMap
 	// Memory is the whole list when it changed enough to be written.
 	Memory []wire.Memory
 	// Accepts is set if the operator has declared a distrusted image to be the volume, whatever it holds.

@@ -197,9 +197,9 @@ func endsEveryFill(c *Change) bool {
 //
 // FillAt searches backwards, and reads few records: no fill begins or ends while one attachment keeps writing, so the
 // search goes from a write straight to the attach mark of its writer.
-func FillAt(seq, whole record.Seq, get func(record.Seq) (*record.Record, error)) (f Fill, sure bool, err error) {
+func FillAt(seq, consistent record.Seq, get func(record.Seq) (*record.Record, error)) (f Fill, sure bool, err error) {
 	var marks []Change
-	for sure = true; seq > whole; {
+	for sure = true; seq > consistent; {
 		r, err := get(seq)
 		if err != nil {
 			return f, false, err
@@ -268,7 +268,7 @@ func (fs *Fills) Spoil(seq record.Seq) (by Span, spoiled bool) {
 }
 
 // noteFill applies a change to t.Fills.
-func (t *Table) noteFill(c *Change) {
+func (t *ClientMap) noteFill(c *Change) {
 	was := t.Fills.Now()
 	now := was.after(c)
 	// An init of 0.4.0 may have lost its detach too. The table must not spoil every later snapshot for that.

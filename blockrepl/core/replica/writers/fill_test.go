@@ -13,14 +13,14 @@ import (
 func script(t *testing.T, words []string) (recs []*record.Record) {
 	var last record.Pos
 	var gen record.Seq
-	var table Table
+	var clientMap ClientMap
 	command := func(b Snapshot, s *Standby) *record.Record {
 		return MarkPayload{Detach: true, Snapshot: &b, Standby: s}.Record()
 	}
 	phase := func(p Phase) *Standby {
 		s := Standby{}
-		if table.Standby != nil {
-			s = *table.Standby
+		if clientMap.Standby != nil {
+			s = *clientMap.Standby
 		}
 		s.Phase = p
 		return &s
@@ -69,7 +69,7 @@ func script(t *testing.T, words []string) (recs []*record.Record) {
 		r.Seal(record.Epoch{Counter: 1, Server: record.MustServerID("a")}, last, 1)
 		last, recs = r.Pos(), append(recs, r)
 		if c, ok := ChangeOf(r); ok {
-			table.Apply(&c, false)
+			clientMap.Apply(&c, false)
 		}
 	}
 	return recs
@@ -99,14 +99,14 @@ func TestNumbersBetweenTheMarksAreNoMoments(t *testing.T) {
 	} {
 		words := strings.Fields(text)
 		recs := script(t, words)
-		var table Table
+		var clientMap ClientMap
 		for i, r := range recs {
 			if c, ok := ChangeOf(r); ok {
-				table.Apply(&c, false)
+				clientMap.Apply(&c, false)
 			}
 			found, sure, err := FillAt(r.Seq, 0, func(seq record.Seq) (*record.Record, error) { return recs[seq-1], nil })
 			want := strings.HasSuffix(words[i], "*")
-			if now := table.Fills.Now(); found.Hides(r.Seq) != want || found.Span != now.Span || found.Unseen || !sure || err != nil {
+			if now := clientMap.Fills.Now(); found.Hides(r.Seq) != want || found.Span != now.Span || found.Unseen || !sure || err != nil {
 				t.Errorf("%s, after %d (%s): the search finds %+v (%v, %v), and the table has %+v", name, r.Seq, words[i], found, sure, err, now)
 			}
 		}
@@ -129,25 +129,25 @@ func TestSearchReadsFewRecordsAndAdmitsALostStart(t *testing.T) {
 	}
 }
 
-func TestTableKeepsOnlyTheNewestFills(t *testing.T) {
-	var table Table
+func TestClientMapKeepsOnlyTheNewestFills(t *testing.T) {
+	var clientMap ClientMap
 	for _, r := range script(t, strings.Fields(strings.Repeat("back:u done:u ", 2*endedMax))) {
 		c, _ := ChangeOf(r)
-		table.Apply(&c, false)
+		clientMap.Apply(&c, false)
 	}
-	if list := table.Fills.Spans(); len(list) != endedMax || list[endedMax-1].Ended != 4*endedMax {
+	if list := clientMap.Fills.Spans(); len(list) != endedMax || list[endedMax-1].Ended != 4*endedMax {
 		t.Errorf("got %+v", list)
 	}
 }
 
 func TestSnapshotAfterAnImportWhoseDetachWasLostStaysWhole(t *testing.T) {
-	var table Table
+	var clientMap ClientMap
 	for _, r := range script(t, strings.Fields("own:import snapshot:s snapshot:t client:vm")) {
 		c, _ := ChangeOf(r)
-		table.Apply(&c, false)
+		clientMap.Apply(&c, false)
 	}
 	for _, seq := range []record.Seq{2, 3} {
-		if by, spoiled := table.Fills.Spoil(seq); spoiled {
+		if by, spoiled := clientMap.Fills.Spoil(seq); spoiled {
 			t.Errorf("the snapshot at %d is spoiled by %+v", seq, by)
 		}
 	}
@@ -160,8 +160,8 @@ func TestStoredFillsStayReadable(t *testing.T) {
 		`{"detach":true,"bookmark":{"name":"","done":true,"load":{"writer":7}}}`: new(MarkPayload),
 		`{"open":{"kind":"standby","began":9,"began_at":5,"unseen":true,"rollback":"u","standby":true,"marked":true,"writer":11},` +
 			`"ended":[{"kind":"load","began":2,"began_at":1,"ended":8,"ended_at":4}]}`: new(Fills),
-		`{"rollback":"u","fill":{"kind":"rollback","began":9,"began_at":5,"rollback":"u"}}`: new(Stretch),
-		`{"fill":{"kind":"load","began":9,"began_at":5,"writer":9,"import":true}}`:          new(Stretch),
+		`{"rollback":"u","fill":{"kind":"rollback","began":9,"began_at":5,"rollback":"u"}}`: new(DirtyInterval),
+		`{"fill":{"kind":"load","began":9,"began_at":5,"writer":9,"import":true}}`:          new(DirtyInterval),
 	} {
 		err := json.Unmarshal([]byte(text), into)
 		if again, _ := json.Marshal(into); err != nil || string(again) != text {
@@ -172,11 +172,11 @@ func TestStoredFillsStayReadable(t *testing.T) {
 
 // Bug: a client called rollback was overlooked by a command that no client may meet.
 func TestClientCalledRollbackCountsAsAttached(t *testing.T) {
-	table := Table{Entries: []Entry{{Identity: RollbackIdentity, Gen: 5}}}
-	if table.AttachedAfter(4) == "" {
+	clientMap := ClientMap{Entries: []Entry{{Identity: RollbackIdentity, Gen: 5}}}
+	if clientMap.AttachedAfter(4) == "" {
 		t.Error("the client is overlooked")
 	}
-	if table.Rollback = new(Rollback); table.AttachedAfter(4) != "" {
+	if clientMap.Rollback = new(Rollback); clientMap.AttachedAfter(4) != "" {
 		t.Error("the running rollback counts as a client")
 	}
 }

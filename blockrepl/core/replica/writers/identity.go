@@ -8,7 +8,7 @@ const ImportIdentity = "blockrepl import"
 
 // ClientIdentity returns the identity of the client with that name. It is never one of a server's own.
 func ClientIdentity(name string) string {
-	if name == RollbackIdentity || name == FollowerIdentity || name == ImportIdentity || IsRefill(name) {
+	if name == RollbackIdentity || name == FollowerIdentity || name == ImportIdentity || IsPopulating(name) {
 		return "client/" + name
 	}
 	return name
@@ -17,5 +17,5 @@ func ClientIdentity(name string) string {
 // IsOwn reports whether an attached identity is a server's own work. A server of 0.4.0 admits a client under
 // RollbackIdentity, but no client is attached during a rollback.
 func IsOwn(identity string, rollsBack bool) bool {
-	return identity == RollbackIdentity && rollsBack || identity == FollowerIdentity || IsRefill(identity)
+	return identity == RollbackIdentity && rollsBack || identity == FollowerIdentity || IsPopulating(identity)
 }

@@ -17,8 +17,8 @@ import (
 // InitIdentity is the identity under which a server writes the content of an init, a clone or a restore.
 const InitIdentity = "blockrepl init"
 
-// IsRefill reports whether an identity is InitIdentity or a stored job, of any version.
-func IsRefill(identity string) bool { return strings.HasPrefix(identity, InitIdentity) }
+// IsPopulating reports whether an identity is InitIdentity or a stored job, of any version.
+func IsPopulating(identity string) bool { return strings.HasPrefix(identity, InitIdentity) }
 
 // The kinds of jobs.
 const (

@@ -5,7 +5,7 @@ import "github.com/blockrepl/blockrepl/journal/record"
 // WroteThere reports whether a client last wrote on the other side of a split brain, and would miss its own
 // writes on ours. The two tables agree through number common. theirs is nil if it has not been received.
 // there reports whether a server is on the other side.
-func WroteThere(identity string, ours, theirs *Table, common record.Seq, there func(record.ServerID) bool) bool {
+func WroteThere(identity string, ours, theirs *ClientMap, common record.Seq, there func(record.ServerID) bool) bool {
 	a := ours.entry(identity)
 	if theirs == nil { // a client that wrote through one of those servers may have continued there
 		return a != nil && a.Gen <= common && there(a.Server)
@@ -29,7 +29,7 @@ func WroteThere(identity string, ours, theirs *Table, common record.Seq, there f
 
 // Since merges an earlier table from the same side. A client attached in it stays marked as attached, because
 // it has been on that side since the split.
-func (t *Table) Since(was *Table) {
+func (t *ClientMap) Since(was *ClientMap) {
 	for i := range was.Entries {
 		a := &was.Entries[i]
 		if b := t.entry(a.Identity); a.Attached && b != nil && b.Gen == a.Gen {
@@ -39,7 +39,7 @@ func (t *Table) Since(was *Table) {
 }
 
 // entry returns an identity's entry, or nil.
-func (t *Table) entry(identity string) *Entry {
+func (t *ClientMap) entry(identity string) *Entry {
 	if i, ok := t.find(identity); ok {
 		return &t.Entries[i]
 	}

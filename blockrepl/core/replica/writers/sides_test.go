@@ -33,17 +33,17 @@ func TestClientStaysOnTheSideWhereItWroteLast(t *testing.T) {
 		{"the other side sent no table, and it came here since", at(12, a, 0, true), nil, false, false},
 		{"the other side sent no table, and it was here", at(3, a, 0, true), nil, false, false},
 	} {
-		table := func(e *Entry) *Table {
+		clientMap := func(e *Entry) *ClientMap {
 			if e == nil {
-				return &Table{}
+				return &ClientMap{}
 			}
-			return &Table{Entries: []Entry{*e}}
+			return &ClientMap{Entries: []Entry{*e}}
 		}
-		theirs := table(c.theirs)
+		theirs := clientMap(c.theirs)
 		if !c.received {
 			theirs = nil
 		}
-		got := WroteThere("db", table(c.ours), theirs, 10, func(id record.ServerID) bool { return id == b })
+		got := WroteThere("db", clientMap(c.ours), theirs, 10, func(id record.ServerID) bool { return id == b })
 		if got != c.want {
 			t.Errorf("%s: it is kept off: %v, want %v", c.name, got, c.want)
 		}
@@ -53,9 +53,9 @@ func TestClientStaysOnTheSideWhereItWroteLast(t *testing.T) {
 // Regression: a client that wrote on the other side and detached was admitted here, without its last writes.
 func TestSplitBrainRemembersDetachedWriter(t *testing.T) {
 	b := record.MustServerID("b")
-	ours := &Table{Entries: []Entry{{Identity: "db", Gen: 3, Server: b}}}
-	was := &Table{Entries: []Entry{{Identity: "db", Gen: 3, Server: b, Attached: true}}}
-	now := &Table{Entries: []Entry{{Identity: "db", Gen: 3, Server: b}}}
+	ours := &ClientMap{Entries: []Entry{{Identity: "db", Gen: 3, Server: b}}}
+	was := &ClientMap{Entries: []Entry{{Identity: "db", Gen: 3, Server: b, Attached: true}}}
+	now := &ClientMap{Entries: []Entry{{Identity: "db", Gen: 3, Server: b}}}
 	now.Since(was)
 	if !WroteThere("db", ours, now, 10, func(id record.ServerID) bool { return id == b }) {
 		t.Error("it is let in, though it was attached on the other side since the two parted")

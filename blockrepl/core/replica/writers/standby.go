@@ -13,8 +13,8 @@ import (
 const (
 	// FollowerIdentity is the identity under which a master writes to a standby.
 	FollowerIdentity = "blockrepl standby"
-	// WholeSnapshot holds a standby's last whole state during a Stretch.
-	WholeSnapshot = "standby-whole"
+	// ConsistentSnapshot holds a standby's last whole state during a DirtyInterval.
+	ConsistentSnapshot = "standby-whole"
 )
 
 // Phase says who may write to a volume.
@@ -24,7 +24,7 @@ type Phase string
 const (
 	Active     Phase = ""           // clients
 	Following  Phase = "following"  // only the follower
-	Activating Phase = "activating" // only the rollback to WholeSnapshot
+	Activating Phase = "activating" // only the rollback to ConsistentSnapshot
 	Superseded Phase = "superseded" // only the clients in Successor.Spared; package volume keeps the others out
 )
 
@@ -44,10 +44,10 @@ type Standby struct {
 	// Yielded is when the volume last became a standby after it had been in force, in ns since 1970, or 0.
 	Yielded int64 `json:"yielded,omitempty"`
 
-	Source    Source     `json:"source,omitzero"`
-	Has       Moment     `json:"has,omitzero"` // the last whole state; zero before the first
-	Stretch   *Stretch   `json:"stretch,omitempty"`
-	Successor *Successor `json:"successor,omitempty"` // set while Superseded
+	Source        Source         `json:"source,omitzero"`
+	Has           Moment         `json:"has,omitzero"` // the last whole state; zero before the first
+	DirtyInterval *DirtyInterval `json:"stretch,omitempty"`
+	Successor     *Successor     `json:"successor,omitempty"` // set while Superseded
 }
 
 // Source is the volume that a standby follows, as last seen.
@@ -75,8 +75,8 @@ type Moment struct {
 // Pos returns the position of the moment's record.
 func (m Moment) Pos() record.Pos { return record.Pos{Seq: m.Seq, Sum: m.Sum} }
 
-// Stretch says that the content is on its way between two states of the source, and may be neither.
-type Stretch struct {
+// DirtyInterval says that the content is on its way between two states of the source, and may be neither.
+type DirtyInterval struct {
 	// Replaying the records (From, Upto] on the present content yields the source at Upto. Both are zero if nothing
 	// is known of the content.
 	From Moment `json:"from,omitzero"`
@@ -88,7 +88,7 @@ type Stretch struct {
 }
 
 // Filling returns the fill that was open in the source at From.
-func (x Stretch) Filling() Fill {
+func (x DirtyInterval) Filling() Fill {
 	if x.Rollback != "" && !x.Fill.IsOpen() {
 		return Fill{Span: Span{Kind: FillRollback, Began: x.From.Seq}, Unseen: true, Rollback: x.Rollback}
 	}
@@ -96,7 +96,7 @@ func (x Stretch) Filling() Fill {
 }
 
 // SetFilling is the inverse of Filling.
-func (x *Stretch) SetFilling(f Fill) { x.Fill, x.Rollback = f, f.Rollback }
+func (x *DirtyInterval) SetFilling(f Fill) { x.Fill, x.Rollback = f, f.Rollback }
 
 // Successor is the activated standby of a volume, in another cluster.
 type Successor struct {
@@ -120,11 +120,11 @@ func (s *Standby) IsStandby() bool {
 }
 
 // Moves reports whether the content may be a state that the source never had.
-func (s *Standby) Moves() bool { return s.IsStandby() && (s.Stretch != nil || s.Has == Moment{}) }
+func (s *Standby) Moves() bool { return s.IsStandby() && (s.DirtyInterval != nil || s.Has == Moment{}) }
 
 // Vouches reports whether replacing s by next makes a claim about what the follower has written.
 func (s *Standby) Vouches(next *Standby) bool {
-	return s != nil && s.Stretch != nil && next.Phase == Following && (next.Stretch == nil || next.Stretch.From != Moment{})
+	return s != nil && s.DirtyInterval != nil && next.Phase == Following && (next.DirtyInterval == nil || next.DirtyInterval.From != Moment{})
 }
 
 // Birth returns s as the value of roster.KeyStandby.
@@ -147,7 +147,7 @@ func Born(value string) *Standby {
 }
 
 // setStandby applies the state in the mark with number seq.
-func (t *Table) setStandby(next Standby, seq record.Seq, at int64) {
+func (t *ClientMap) setStandby(next Standby, seq record.Seq, at int64) {
 	// The table of a new standby has no state yet, but may have a follower.
 	was := t.Standby.IsStandby() || t.Rival(FollowerIdentity, true).Attached
 	if next.IsStandby() != was {

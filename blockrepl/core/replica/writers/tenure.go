@@ -24,13 +24,13 @@ func (c Tenure) owns(e Entry) bool {
 
 // Guarded reports whether the table can tell that the client has lost the volume. Without Since it can only if the
 // client repeats a token with which it has attached before.
-func (t *Table) Guarded(c Tenure) bool {
+func (t *ClientMap) Guarded(c Tenure) bool {
 	return c.Since != 0 || c.Token != 0 && c.Token == t.Token(c.Identity)
 }
 
 // TakenFrom returns the attachment to which a client has lost the volume. The loss is permanent, since the client
 // can never become the newest attachment again.
-func (t *Table) TakenFrom(c Tenure, shared bool) (by Entry, lost bool) {
+func (t *ClientMap) TakenFrom(c Tenure, shared bool) (by Entry, lost bool) {
 	by = t.Rival(c.Identity, shared)
 	// Once the client has attached, any other newest attachment came later. That holds even if Since is too high,
 	// because the client never learned it or records were discarded.
@@ -39,7 +39,7 @@ func (t *Table) TakenFrom(c Tenure, shared bool) (by Entry, lost bool) {
 }
 
 // Start returns the Since of a client that begins now.
-func (t *Table) Start(c Tenure, shared bool) record.Seq {
+func (t *ClientMap) Start(c Tenure, shared bool) record.Seq {
 	newest := t.Rival(c.Identity, shared)
 	if newest.Gen != 0 && c.owns(newest) {
 		return newest.Gen // TakenFrom must notice if a rollback changes this entry's token
@@ -48,7 +48,7 @@ func (t *Table) Start(c Tenure, shared bool) record.Seq {
 }
 
 // HasAttached reports whether the newest attachment of the client's name is the client's own.
-func (t *Table) HasAttached(c Tenure) bool {
+func (t *ClientMap) HasAttached(c Tenure) bool {
 	e := t.entry(c.Identity)
 	return e != nil && c.owns(*e)
 }

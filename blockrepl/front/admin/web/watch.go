@@ -28,7 +28,7 @@ type watch struct {
 	source   Source
 	events   *client.EventReader
 	outdated atomic.Bool   // a command has changed the cluster since the last poll began
-	turn     chan struct{} // a cancellable lock that guards the fields below
+	lock     chan struct{} // a cancellable lock that guards the fields below
 	now      sample
 	recent   []client.StateChange // the newest last
 	shown    []client.StateChange // the events on the page
@@ -56,7 +56,7 @@ type point struct {
 }
 
 func newWatch(s Source) *watch {
-	w := &watch{source: s, turn: make(chan struct{}, 1)}
+	w := &watch{source: s, lock: make(chan struct{}, 1)}
 	w.events = client.NewEventReader(s.Events, client.EventQuery{Since: time.Now().Add(-eventsSince)})
 	return w
 }
@@ -66,10 +66,10 @@ func (w *watch) look(ctx context.Context, last time.Time) (sample, error) {
 	if d := time.Until(last.Add(pollEvery)); d > 0 && !clock.Sleep(ctx, d) {
 		return sample{}, ctx.Err()
 	}
-	if err := clock.Take(ctx, w.turn); err != nil {
+	if err := clock.Take(ctx, w.lock); err != nil {
 		return sample{}, err
 	}
-	defer func() { <-w.turn }()
+	defer func() { <-w.lock }()
 	if time.Since(w.now.at) < pollEvery && w.now.at.After(last) && !w.outdated.Load() {
 		return w.now, nil
 	}
@@ -80,7 +80,7 @@ func (w *watch) look(ctx context.Context, last time.Time) (sample, error) {
 // poll takes a new sample of the cluster.
 func (w *watch) poll(ctx context.Context) {
 	outdated := w.outdated.Swap(false)
-	status := w.source.Survey(ctx, "")
+	status := w.source.PollStatus(ctx, "")
 	list, _, err := w.events.Next(ctx)
 	if err == nil && len(list) > 0 { // after an error the next poll fetches them
 		w.recent = append(w.recent, list...)

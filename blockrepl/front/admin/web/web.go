@@ -43,7 +43,7 @@ import (
 // Source is a server's admin API. Survey and Events bypass JSON, because their results are large.
 type Source interface {
 	http.Handler
-	Survey(ctx context.Context, detail string) client.ClusterStatus
+	PollStatus(ctx context.Context, detail string) client.ClusterStatus
 	Events(ctx context.Context, q client.EventQuery) (client.EventLog, error)
 }
 

@@ -36,7 +36,7 @@ func (f *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	json.NewEncoder(w).Encode(response)
 }
 
-func (f *fakeCluster) Survey(context.Context, string) client.ClusterStatus {
+func (f *fakeCluster) PollStatus(context.Context, string) client.ClusterStatus {
 	f.looks++
 	s := f.status
 	s.ClusterVolumes = slices.Clone(s.ClusterVolumes)
@@ -126,7 +126,7 @@ func TestPageServesItsFilesAndNothingElse(t *testing.T) {
 }
 
 // All browsers share one poll, and without browsers there is none.
-func TestWatchersShareOneSurvey(t *testing.T) {
+func TestWatchersShareOnePoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := unhealthy()
 		w := newWatch(f)

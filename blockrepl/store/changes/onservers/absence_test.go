@@ -316,7 +316,7 @@ func TestEveryCopyRecordsAnOutvotedBlock(t *testing.T) {
 		lost := wrong.content[100*block:][:block]
 		clear(lost)
 		l.Must(nil, l.Vol(2).Image.Repair(100*block, lost))
-		l.Must(l.Vol(0).Scrubber.Verify(t.Context(), scrub.Order{Reach: func(int64) {}}))
+		l.Must(l.Vol(0).Scrubber.Verify(t.Context(), scrub.VerifyOptions{Reach: func(int64) {}}))
 		l.settle(0, 1, 2)
 		for i := range 3 {
 			if !l.vouches(i, wrong) {

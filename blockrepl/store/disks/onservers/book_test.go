@@ -17,26 +17,26 @@ import (
 func TestRebuildAndOtherWorkNeverGetTheSameSpace(t *testing.T) {
 	inLab(t, func(t *testing.T, l *lab) {
 		hit, other := l.two(20 * time.Second)
-		b := l.Servers[0].Healer().Book
-		l.Must(b.Take("move", reservation.Claim{On: other, Request: placement.Request{Bytes: driveBytes}}))
+		b := l.Servers[0].Healer().Reservations
+		l.Must(b.Take("move", reservation.SpaceRequest{On: other, Request: placement.Request{Bytes: driveBytes}}))
 		l.drives[hit].Fail()
 		l.await("the rebuild lacks space", func() bool { return strings.Contains(l.status(0, "hit").Reason, "too little space") })
 		o := volume.Options{Name: "new", Size: 1 << 20, Servers: []record.ServerID{l.Addrs[0].ID}}
 		if _, err := l.Servers[0].CreateVolume(t.Context(), o, false); err == nil || !strings.Contains(err.Error(), "lacks") {
 			t.Errorf("create: got %v, want a lack of space", err)
 		}
-		id, booked := l.Servers[0].Volume("hit").UUID(), make(chan string, 1)
+		id, reserved := l.Servers[0].Volume("hit").UUID(), make(chan string, 1)
 		l.opened.Store(new(func() {
 			l.opened.Store(nil)
-			disk := b.Bookings()[id].Disk
-			booked <- disk
+			disk := b.ReservedByVolume()[id].Disk
+			reserved <- disk
 		}))
 		b.Return("move")
 		l.holds("hit", "hit")
-		if got := <-booked; got != other {
+		if got := <-reserved; got != other {
 			t.Errorf("the rebuild has booked space on %q, want %s", got, other)
 		}
-		if disk := b.Bookings()[id].Disk; disk != "" {
+		if disk := b.ReservedByVolume()[id].Disk; disk != "" {
 			t.Errorf("the finished rebuild still holds space on %s", disk)
 		}
 	})

@@ -40,7 +40,7 @@ func TestLastCopyOfASnapshotOutlastsTheAbsenceOfItsDisk(t *testing.T) {
 				time.Sleep(time.Minute)
 				l.Servers[0].Intercept(func(_ context.Context, _ relay.Call, serve func() error) error { return serve() })
 				l.repair(disk)
-				l.await("b has the snapshot", func() bool { return len(l.Servers[1].Volume("v").Timeline().Snapshots()) == 1 })
+				l.await("b has the snapshot", func() bool { return len(l.Servers[1].Volume("v").PointInTime().Snapshots()) == 1 })
 			})
 		})
 	}

@@ -1,0 +1,31 @@
+package creation
+
+import (
+	"context"
+	"errors"
+
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+// Comes from: a [[volume]] table that leaves the choice of servers to the cluster. Does: creates the volume as the
+// command would, unless the directory has ever had its name (rule N8).
+
+var errUnheard = errors.New("a majority of the servers has not answered yet, and one of those servers may already have the volume")
+
+// CreateOnce returns nil once the directory has a volume of that name, or has had one. Every server with the table
+// calls it, and the claim to the name lets only one succeed.
+func (c *Creator) CreateOnce(ctx context.Context, o volume.Options) error {
+	d := c.Lifecycle.Directory
+	if !d.AwaitPeers(ctx) || !d.Merged() {
+		return errUnheard
+	}
+	if _, had := d.Metadata().Former(o.Name); had || len(d.Metadata().Holders(o.Name)) > 0 {
+		return nil
+	}
+	_, err := c.CreateVolume(ctx, o, false)
+	if errors.Is(err, lifecycle.ErrExists) {
+		return nil
+	}
+	return err
+}

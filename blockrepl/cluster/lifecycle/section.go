@@ -1,0 +1,84 @@
+package lifecycle
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the [[volume]] tables of the configuration. Does: decides whether a table may create its volume, which
+// is all that it does (rule N8). Goes to: the server, which starts that volume.
+//
+// Such a volume needs no entry in the catalog until this server has a fact of its own to store: the journal has it
+// by name.
+
+var errSectionOfRemoved = errors.New("it was removed by command: take its [[volume]] table out; `blockrepl volume create` makes another of that name")
+
+func errSectionOfRenamed(now string) error {
+	return fmt.Errorf("it was renamed by command: call it %q in its [[volume]] table", now)
+}
+
+// CheckSection returns an error if a table of that name must not start a volume on this server. If the volume exists,
+// one that the table starts waits for the members to send it.
+func (l *Volumes) CheckSection(name string) error {
+	t := l.Directory.Metadata()
+	for _, d := range t.Holders(name) {
+		switch {
+		case !d.Opens(name) || d.Name != name:
+		case d.Has(l.ID) && !l.Has(d.ID):
+			return nil
+		case slices.Contains(d.Evicted, l.ID):
+			return fmt.Errorf("server %s is no longer one of its servers: take its [[volume]] table out", l.ID)
+		}
+	}
+	if d, had := t.Former(name); had && d.State == directory.Living {
+		return errSectionOfRenamed(d.Name)
+	} else if had {
+		return errSectionOfRemoved
+	}
+	// The directory lacks a volume that was removed before its creation or under 0.2.0, and all names but the first.
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, e := range l.entries.byID {
+		switch {
+		case !slices.Contains(e.Names(), name):
+		case e.IsRemoved():
+			return errSectionOfRemoved
+		case e.Name != name:
+			return errSectionOfRenamed(e.Name)
+		}
+	}
+	return nil
+}
+
+// AddSection calls add to create a table's volume, if CheckSection allows that and the name is free.
+func (l *Volumes) AddSection(ctx context.Context, name string, add func() error) error {
+	return l.Locked(ctx, name, func() error {
+		if err := cmp.Or(l.CheckSection(name), l.Free(name, record.VolumeID{})); err != nil {
+			return err
+		}
+		return add()
+	})
+}
+
+// noteImage stores the path that a table has given a volume's image, so that the table can be taken out.
+func (l *Volumes) noteImage(ctx context.Context, id record.VolumeID) error {
+	v := l.Server.ByID(id)
+	if v == nil {
+		return nil
+	}
+	return l.Locked(ctx, v.Name(), func() error {
+		if l.Has(id) || l.Server.ByID(id) == nil { // a command came first
+			return nil
+		}
+		e := v.Entry()
+		e.State = datadir.EntryLiving
+		return l.Keep(e)
+	})
+}

@@ -1,0 +1,141 @@
+package storage
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reservation"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package reservation, and the placement of a copy. Does: shows them this server's disks and copies. Goes to: all
+// code that puts something on a disk.
+
+// ledgerServer implements reservation.Server.
+type ledgerServer struct{ s *Storage }
+
+func (h ledgerServer) Disks(id record.VolumeID) (list []reservation.Disk, serverTags []string) {
+	s := h.s
+	former, full := "", s.host.FullDisks()
+	if e, ok := s.Lifecycle.Entry(id); ok {
+		if at := s.host.Disks.Locate(s.handleOf(&e)); at.Err == nil {
+			former = at.Disk
+		}
+	}
+	found, _ := s.headStart(id)
+	for _, d := range s.host.Disks.List() {
+		fit := placement.Disk{Name: d.Name, Tags: d.Tags, TotalBytes: d.TotalBytes, FreeBytes: max(0, d.FreeBytes-space.ImageReserve(d.TotalBytes)),
+			Unfit: d.Unfit(), Draining: d.Draining, Overcommit: s.overcommitOf(&d)}
+		if fit.Unfit == "" && slices.ContainsFunc(full, func(f wire.Disk) bool { return f.Path == d.Place() && d.Name != disks.Data && d.FreeBytes < f.Need }) {
+			fit.Unfit = "full disk"
+		}
+		if d.Name == former {
+			fit.FreeBytes += h.s.formerCopy(id)
+		}
+		if d.Name == found.Disk && former == "" {
+			fit.FreeBytes += found.UsedBytes
+		}
+		list = append(list, reservation.Disk{Disk: fit, UsedBytes: d.TotalBytes - d.FreeBytes, FileSystem: d.FileSystem})
+	}
+	journal, _ := space.Below(s.host.JournalHome()) // on error it shares its space with no disk
+	return append(list, reservation.Disk{Disk: placement.Disk{Name: reservation.Journal}, FileSystem: journal.ID}), s.ownTags()
+}
+
+func (h ledgerServer) Copies() (list []reservation.Copy) {
+	for _, v := range h.s.host.All() {
+		list = append(list, h.copyOf(v))
+	}
+	return list
+}
+
+// copyByID implements reservation.Ledger.CopyOf.
+func (h ledgerServer) copyByID(id record.VolumeID) (reservation.Copy, bool) {
+	v := h.s.host.ByID(id)
+	if v == nil {
+		return reservation.Copy{}, false
+	}
+	return h.copyOf(v), true
+}
+
+func (h ledgerServer) copyOf(v *volume.Volume) reservation.Copy {
+	c, now := v.Copy(), v.State()
+	m, _ := now.Roster.Member(h.s.host.ID)
+	whole := now.Consistent && (now.Roster.HasInSync(h.s.host.ID) || m.Role == roster.Async)
+	return reservation.Copy{Volume: c.Volume, Disk: c.Disk, SizeBytes: c.SizeBytes, UsedBytes: c.UsedBytes, Complete: whole}
+}
+
+// ownTags returns the server's tags, without those of its disks.
+func (s *Storage) ownTags() []string {
+	if s.Healer == nil { // the volumes are opened first
+		return s.fleet.Tags
+	}
+	return s.Healer.Profile(s.host.ID).Tags
+}
+
+// overcommitOf returns the limit of a disk.
+func (s *Storage) overcommitOf(d *disks.Disk) float64 {
+	switch {
+	case d.Overcommit != nil:
+		return *d.Overcommit
+	case s.Healer == nil:
+		return s.fleet.Overcommit
+	}
+	return s.Healer.Overcommit()
+}
+
+// Load returns the server's load by its book and, if it can take no further volume, the reason. If id is not zero, the
+// space of that volume's former copy or found image counts as free, and Load.Kept is set.
+func (s *Storage) Load(id record.VolumeID) (load placement.Load, unfit string) {
+	dir := s.host.ImageDir()
+	free, err := s.host.Files.Free(dir)
+	if err != nil {
+		return load, "unreadable disk"
+	}
+	if !s.host.Pool.IsZero() && !s.host.Disks.Several() {
+		imageFree, _, err := s.host.LVM.Space(s.host.Pool)
+		if err != nil {
+			unfit = "unusable thin pool"
+		}
+		free = min(free, imageFree)
+	}
+	load.Disks = s.host.Reservations.Forecast(id).Disks()
+	for _, d := range load.Disks { // placement ranks the servers by their disks with the most space
+		if len(load.Disks) == 1 && d.Name == disks.Data || d.Unfit == "" && !d.Draining && d.FreeBytes >= load.FreeBytes {
+			load.TotalBytes, load.FreeBytes, load.SizeBytes = d.TotalBytes, d.FreeBytes, d.SizeBytes
+		}
+	}
+	load.Volumes = len(s.host.All())
+	load.Masters = s.host.Leading()
+	switch {
+	case s.host.CheckCount() != nil:
+		unfit = "too many volumes"
+	case slices.ContainsFunc(s.host.FullDisks(), func(d wire.Disk) bool {
+		_, separate := s.host.Disks.At(d.Path) // then only that disk is unfit
+		return !separate && free < d.Need || s.journalIsFull(d)
+	}):
+		unfit, load.Full = "full disk", true
+	}
+	load.HeadStart = s.HasHeadStart(id)
+	if !id.IsZero() {
+		if load.Full {
+			id = record.VolumeID{} // reusing its former copy is no way out
+		}
+		load.Kept = s.largestKept(id)
+	}
+	return load, unfit
+}
+
+// journalIsFull reports whether d is the journal's disk and still full. Only running volumes update d, and all of
+// them may have moved away since.
+func (s *Storage) journalIsFull(d wire.Disk) bool {
+	if d.Path != s.host.JournalHome() {
+		return false
+	}
+	free, err := s.host.Files.Free(d.Path)
+	return err != nil || free < d.Need
+}

@@ -1,0 +1,280 @@
+package directory
+
+import (
+	"bytes"
+	"cmp"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/zeebo/xxh3"
+)
+
+const (
+	// Buckets is the number of parts that two servers compare. With 10,000 volumes a bucket has 40 entries.
+	Buckets = 256
+	// EntriesMax bounds a table. Beyond it, Merge ignores new keys.
+	EntriesMax = 1 << 22
+	// CreationsMax is the size of a table at which no further volume is created. The rest stays free for servers and
+	// revocations, and a bucket still fits into one answer to a peer.
+	CreationsMax = EntriesMax / 2
+)
+
+// Metadata is an immutable directory. The zero value is empty. A change copies only the buckets that it touches.
+type Metadata struct {
+	buckets [Buckets]map[Key]row
+	sums    Sums
+	holders index             // by the names that the volumes hold
+	named   index             // by Volume.Name and Volume.SectionName, in any state
+	servers []record.ServerID // ascending
+	follows []string          // ascending
+	len     int
+	trust   uint64 // see TrustChanges
+}
+
+// index lists the volumes under each name, ascending.
+type index [Buckets]map[string][]record.VolumeID
+
+type row struct {
+	Entry
+	sum uint64
+}
+
+// Sums holds the digest of each bucket.
+type Sums [Buckets]uint64
+
+func bucketOf[S ~string](s S) int { return int(xxh3.HashString(string(s)) % Buckets) }
+
+// Merge returns the table with the entries merged in, and the rows that this changed. It returns t itself if there
+// are none. The entries must have passed Check.
+func (t *Metadata) Merge(entries ...Entry) (next *Metadata, changed []Entry) {
+	next = t
+	var own struct{ buckets, holders, named [Buckets]bool } // the maps that next no longer shares with t
+	for _, e := range entries {
+		key := e.Key()
+		b := bucketOf(key)
+		was, known := next.buckets[b][key]
+		if known {
+			e = was.Merge(e)
+		}
+		sum := xxh3.Hash(encode(e))
+		if known && sum == was.sum || !known && next.len >= EntriesMax {
+			continue
+		}
+		if next == t {
+			next = new(*t)
+		}
+		unshare(&next.buckets[b], &own.buckets[b])[key] = row{e, sum}
+		next.sums[b] += sum - was.sum
+		changed = append(changed, e)
+		if !known {
+			next.len++
+		}
+		if e.Server != nil || e.Revoked != nil {
+			next.trust++
+		}
+		if e.Volume != nil {
+			before := cmp.Or(was.Volume, new(Volume))
+			next.holders.move(e.Volume.ID, before.Names(), e.Volume.Names(), &own.holders)
+			next.named.move(e.Volume.ID, before.recordedNames(), e.Volume.recordedNames(), &own.named)
+		} else if e.Server != nil && !known {
+			next.servers = slices.SortedFunc(slices.Values(append(slices.Clone(next.servers), e.Server.ID)), record.ServerID.Compare)
+		} else if e.Follow != nil && !known {
+			next.addFollow(e.Follow.ID)
+		}
+	}
+	return next, changed
+}
+
+// unshare replaces *m by a copy, unless it is one already.
+func unshare[K comparable, V any](m *map[K]V, own *bool) map[K]V {
+	if !*own {
+		*m, *own = maps.Clone(*m), true
+		if *m == nil {
+			*m = map[K]V{}
+		}
+	}
+	return *m
+}
+
+// recordedNames returns the keys of a volume in Metadata.named.
+func (v *Volume) recordedNames() []string {
+	return slices.DeleteFunc([]string{v.Name, v.SectionName}, func(name string) bool { return name == "" })
+}
+
+// move lists a volume under the names in now, in place of those in was.
+func (x *index) move(id record.VolumeID, was, now []string, own *[Buckets]bool) {
+	if slices.Equal(was, now) {
+		return
+	}
+	for _, name := range slices.Concat(now, was) {
+		b := bucketOf(name)
+		m := unshare(&x[b], &own[b])
+		at, listed := slices.BinarySearchFunc(m[name], id, func(a, b record.VolumeID) int { return bytes.Compare(a[:], b[:]) })
+		switch wanted := slices.Contains(now, name); {
+		case wanted == listed:
+		case wanted:
+			m[name] = slices.Concat(m[name][:at], []record.VolumeID{id}, m[name][at:])
+		case len(m[name]) == 1:
+			delete(m, name)
+		default:
+			m[name] = slices.Concat(m[name][:at], m[name][at+1:])
+		}
+	}
+}
+
+// ChangedSince yields the entries that an earlier state of the table lacked, or had with another content. It looks only
+// into the buckets that differ.
+func (t *Metadata) ChangedSince(earlier *Metadata) iter.Seq[Entry] {
+	return func(yield func(Entry) bool) {
+		for b := range t.buckets {
+			if t.sums[b] == earlier.sums[b] {
+				continue
+			}
+			for key, r := range t.buckets[b] {
+				if r.sum != earlier.buckets[b][key].sum && !yield(r.Entry) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Len returns the number of entries.
+func (t *Metadata) Len() int { return t.len }
+
+// Get returns the entry with a key.
+func (t *Metadata) Get(key Key) (Entry, bool) {
+	r, ok := t.buckets[bucketOf(key)][key]
+	return r.Entry, ok
+}
+
+// All yields the entries in no particular order.
+func (t *Metadata) All() iter.Seq[Entry] {
+	return func(yield func(Entry) bool) {
+		for b := range t.buckets {
+			for _, r := range t.buckets[b] {
+				if !yield(r.Entry) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Volume returns a volume's entry.
+func (t *Metadata) Volume(id record.VolumeID) (Volume, bool) {
+	if e, ok := t.Get(VolumeKey(id)); ok {
+		return *e.Volume, true
+	}
+	return Volume{}, false
+}
+
+// Volumes returns the volumes in a state, by name and id.
+func (t *Metadata) Volumes(state VolumeState) []Volume {
+	return t.VolumesWhere(func(v *Volume) bool { return v.State == state })
+}
+
+// VolumesWhere returns the volumes that pass a test, by name and id. The test must not modify them.
+func (t *Metadata) VolumesWhere(test func(*Volume) bool) (list []Volume) {
+	for e := range t.All() {
+		if e.Volume != nil && test(e.Volume) {
+			list = append(list, *e.Volume)
+		}
+	}
+	slices.SortFunc(list, func(a, b Volume) int { return cmp.Or(cmp.Compare(a.Name, b.Name), bytes.Compare(a.ID[:], b.ID[:])) })
+	return list
+}
+
+// Holders returns the volumes that hold a name, as their present or a former one, by id.
+func (t *Metadata) Holders(name string) (list []Volume) {
+	for _, id := range t.holders[bucketOf(name)][name] {
+		v, _ := t.Volume(id)
+		list = append(list, v)
+	}
+	return list
+}
+
+// Former returns a volume that had a name and has given it up, by a removal or a rename. A living one comes first.
+func (t *Metadata) Former(name string) (former Volume, found bool) {
+	for _, id := range t.named[bucketOf(name)][name] {
+		v, _ := t.Volume(id)
+		if v.Change == 0 || v.State == New || v.State == Living && v.Name == name {
+			continue
+		}
+		if former.State != Living {
+			former, found = v, true
+		}
+	}
+	return former, found
+}
+
+// Removals returns the volumes that were removed under a name, deleted ones included, the highest Removal first.
+func (t *Metadata) Removals(name string) (list []Volume) {
+	for _, id := range t.named[bucketOf(name)][name] {
+		if v, _ := t.Volume(id); v.Name == name && (v.State == Removed || v.State == Gone) {
+			list = append(list, v)
+		}
+	}
+	slices.SortFunc(list, func(a, b Volume) int {
+		return cmp.Or(cmp.Compare(b.Removal, a.Removal), bytes.Compare(a.ID[:], b.ID[:]))
+	})
+	return list
+}
+
+// Server returns a server's entry.
+func (t *Metadata) Server(id record.ServerID) (Server, bool) {
+	if e, ok := t.Get(ServerKey(id)); ok {
+		return *e.Server, true
+	}
+	return Server{}, false
+}
+
+// Servers returns the servers by id, retired ones included.
+func (t *Metadata) Servers() (list []Server) {
+	for _, id := range t.servers {
+		s, _ := t.Server(id)
+		list = append(list, s)
+	}
+	return list
+}
+
+// TrustChanges counts the changes of servers and revocations. Only they can make Revokes or Retires cover another
+// certificate.
+func (t *Metadata) TrustChanges() uint64 { return t.trust }
+
+// Revocations returns the revocations by their keys.
+func (t *Metadata) Revocations() (list []Revocation) {
+	for e := range t.All() {
+		if e.Revoked != nil {
+			list = append(list, *e.Revoked)
+		}
+	}
+	slices.SortFunc(list, func(a, b Revocation) int { return cmp.Compare(a.key(), b.key()) })
+	return list
+}
+
+// Digest returns the digest of the whole table. Equal tables have equal digests.
+func (t *Metadata) Digest() (sum uint64) {
+	for _, s := range t.sums {
+		sum += s
+	}
+	return sum
+}
+
+// Sums returns the digests of the buckets.
+func (t *Metadata) Sums() Sums { return t.sums }
+
+// Differing returns the entries of the buckets whose digests are not those in theirs, beginning with bucket from.
+// It stops before bucket next once it has limit entries; next is Buckets at the end.
+func (t *Metadata) Differing(theirs *Sums, from, limit int) (list []Entry, next int) {
+	for next = from; next < Buckets && len(list) < limit; next++ {
+		if t.sums[next] != theirs[next] {
+			for _, r := range t.buckets[next] {
+				list = append(list, r.Entry)
+			}
+		}
+	}
+	return list, next
+}

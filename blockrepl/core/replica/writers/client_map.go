@@ -1,0 +1,392 @@
+// Package writers tracks which clients may write to a volume. The table of attachments is a function of the
+// log, so all servers have the same table at the same number. An attachment's generation is the number of the
+// record that created it.
+package writers
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Bounds.
+const (
+	// entriesMax bounds the table. Beyond it the oldest detached identities are evicted and their in-flight
+	// changes discarded.
+	entriesMax = 4096
+	// bytesMax bounds the table's JSON size in the same way, so that it fits in one journal value. It allows
+	// 4096 names of 128 letters.
+	bytesMax = 1<<20 - 64
+	// entryBytes bounds the encoded size of an entry without its identity, and escapeBytes that of one
+	// identity byte.
+	entryBytes  = 120
+	escapeBytes = 6
+	// identityMax bounds an identity's length in bytes; longer ones are cut.
+	identityMax = 256
+)
+
+// ClientMap holds the attachments and the volume's size as of one number.
+type ClientMap struct {
+	AsOf     record.Seq
+	Size     int64     // bytes
+	Entries  []Entry   // ascending by Identity
+	Rollback *Rollback `json:"Back,omitempty"` // nil: no rollback is in progress
+	Standby  *Standby  `json:",omitempty"`     // nil unless a mark has set it
+	Fills    *Fills    `json:",omitempty"`
+	bytes    int       // size of Entries; 0: not counted yet
+}
+
+// Rollback describes a rollback in progress, during which the volume is inconsistent and unavailable to clients.
+// It is immutable.
+type Rollback struct {
+	Name string     // the snapshot taken at the start of the rollback
+	To   record.Seq // the number whose state is being restored
+	// Mixed: an earlier rollback, a load or a DirtyInterval was unfinished, so the snapshot is inconsistent too.
+	Mixed      bool `json:",omitempty"`
+	AcceptLoss bool `json:",omitempty"` // as in Snapshot
+}
+
+// Undo returns the snapshot that undoes the rollback, or "" if it is inconsistent.
+func (b *Rollback) Undo() string {
+	if b.Mixed {
+		return ""
+	}
+	return b.Name
+}
+
+// End returns the Snapshot that ends the rollback. It removes an inconsistent snapshot.
+func (b *Rollback) End() Snapshot { return Snapshot{Name: b.Name, Done: !b.Mixed, Remove: b.Mixed} }
+
+// Entry is one client identity's newest attachment.
+type Entry struct {
+	Identity string
+	Gen      record.Seq      // number of the attach record
+	Server   record.ServerID // through which it writes
+	Token    uint64          // the highest seen
+	Attached bool            // false: ended, or taken over
+	// Route is the mark's. An encoded table has no space for it (entryBytes), so 0 also means unknown.
+	Route uint64 `json:"-"`
+}
+
+// MarkPayload is the payload of a KindMark record.
+type MarkPayload struct {
+	Detach   bool   `json:"detach,omitempty"` // ends the record's attachment
+	Identity string `json:"identity,omitempty"`
+	Token    uint64 `json:"token,omitempty"`
+	Takeover bool   `json:"takeover,omitempty"`
+	// Fence, if not 0, makes the attachment conditional: the master rejects it if a rival (ClientMap.Rival) has this
+	// generation or a later one. A delayed request therefore cannot displace its successor.
+	Fence record.Seq `json:"fence,omitempty"`
+	// Route identifies a door's attach, so that the door recognizes it after losing the answer.
+	Route uint64 `json:"route,omitempty"`
+	// Snapshot is sent with Detach set and no attachment, so that servers without snapshot support treat the
+	// mark as a no-op.
+	Snapshot *Snapshot `json:"bookmark,omitempty"`
+	// Precondition, if not nil, makes Snapshot conditional. A master of 0.3.0 ignores it.
+	Precondition *Precondition `json:"basis,omitempty"`
+	// Standby replaces that of the table in the same step as Snapshot, which is NoSnapshot if there is none.
+	Standby *Standby `json:"standby,omitempty"`
+}
+
+// Displaces reports whether m, sent through a server, takes the volume from another client than its sender. Clients
+// may share a name, as unnamed ones on one host do. Then only the request for a takeover tells a rival from a reconnect.
+func (m *MarkPayload) Displaces(holder *Entry, through record.ServerID) bool {
+	switch {
+	case m.Detach:
+		return false
+	case m.Identity != holder.Identity:
+		return true
+	case m.Route != 0 && holder.Route != 0:
+		return m.Takeover && m.Route != holder.Route
+	}
+	return m.Takeover && (through != holder.Server || m.Token != holder.Token)
+}
+
+// Snapshot names the number of its record, or removes a name.
+type Snapshot struct {
+	Name   string        `json:"name"`
+	Keep   time.Duration `json:"keep,omitempty"` // 0: until it is removed
+	Remove bool          `json:"remove,omitempty"`
+	// UnlessHeld makes Remove spare a held snapshot. Servers before 0.4.0 ignore it.
+	UnlessHeld bool `json:"unless_held,omitempty"`
+	// RollbackTo starts a rollback to that number. The volume is inconsistent until a record with the same name
+	// sets Done or Remove.
+	RollbackTo record.Seq `json:"back,omitempty"`
+	Done       bool       `json:"done,omitempty"`
+	// AcceptLoss lets the rollback write zeroes in place of old content that no server can read. A master of 0.3.0
+	// ignores it, and stalls there.
+	AcceptLoss bool `json:"accept_loss,omitempty"`
+	// Hold protects the snapshot from everything but a removal by its name.
+	Hold bool `json:"hold,omitempty"`
+	// Existing names a snapshot that gets Hold; see ChangeHold.
+	Existing string `json:"existing,omitempty"`
+	// Source and Taken are the number and the time, in ns since 1970, of the snapshot that a standby's copy stands for.
+	Source record.Seq `json:"source,omitempty"`
+	Taken  int64      `json:"taken,omitempty"`
+	// Load makes the record the first or the last mark of an init; see BeginLoad.
+	Load *Load `json:"load,omitempty"`
+}
+
+// NoSnapshot changes no snapshot, on a server of any version.
+var NoSnapshot = Snapshot{Done: true}
+
+// ChangeHold returns the Snapshot that holds or releases an existing one. It has no Name and is Done, so a
+// server that knows no holds does nothing.
+func ChangeHold(name string, hold bool) Snapshot {
+	return Snapshot{Existing: name, Hold: hold, Done: true}
+}
+
+// SnapshotOf returns the snapshot in a record, or nil.
+func SnapshotOf(r *record.Record) *Snapshot {
+	if r.Kind != record.KindMark || r.Attachment != 0 {
+		return nil
+	}
+	m, err := ReadMark(r)
+	if err != nil || !m.Detach {
+		return nil
+	}
+	return m.Snapshot
+}
+
+// Record encodes the mark as an unsealed record.
+func (m MarkPayload) Record() *record.Record { return record.NewState(record.KindMark, encode(m)) }
+
+// ReadMark is the inverse of MarkPayload.Record.
+func ReadMark(r *record.Record) (MarkPayload, error) {
+	var m MarkPayload
+	b, err := r.Payload(nil)
+	if err == nil {
+		err = json.Unmarshal(b, &m)
+	}
+	if err != nil {
+		return m, fmt.Errorf("mark record %d: %w", r.Seq, err)
+	}
+	if len(m.Identity) > identityMax {
+		m.Identity = strings.ToValidUTF8(m.Identity[:identityMax], "") // invalid UTF-8 would not survive a JSON round trip
+	}
+	return m, nil
+}
+
+// Identity truncates a client's name to its stored length.
+func Identity(name string) string { return name[:min(len(name), identityMax)] }
+
+// Change is a sealed record's effect on the table.
+type Change struct {
+	Seq        record.Seq
+	at         int64 // its time, ns since 1970
+	size       int64 // of a resize, else 0
+	origin     record.ServerID
+	attachment uint64
+	mark       *MarkPayload // nil if it does not parse; every server must then ignore it alike
+}
+
+// ChangeOf returns a record's Change, or false if it does not affect the table.
+func ChangeOf(r *record.Record) (Change, bool) {
+	c := Change{Seq: r.Seq, at: r.Time, origin: r.Origin, attachment: r.Attachment}
+	switch r.Kind {
+	case record.KindResize:
+		c.size = r.Length
+	case record.KindMark:
+		if m, err := ReadMark(r); err == nil {
+			c.mark = &m
+		}
+	default:
+		return c, false
+	}
+	return c, true
+}
+
+// Clone returns an independent copy of the table.
+func (t *ClientMap) Clone() ClientMap {
+	c := *t
+	c.Entries = slices.Clone(t.Entries)
+	return c
+}
+
+func (t *ClientMap) find(identity string) (int, bool) {
+	return slices.BinarySearchFunc(t.Entries, identity, func(e Entry, id string) int { return cmp.Compare(e.Identity, id) })
+}
+
+// Token returns the highest token that an identity has attached with, or 0.
+func (t *ClientMap) Token(identity string) uint64 {
+	if i, ok := t.find(identity); ok {
+		return t.Entries[i].Token
+	}
+	return 0
+}
+
+// Rival returns the newest attachment, ended or not, that would supersede an earlier one of identity: its own on
+// a shared volume, and any client's otherwise. It returns the zero Entry if there is none.
+func (t *ClientMap) Rival(identity string, shared bool) (newest Entry) {
+	for _, e := range t.Entries {
+		if e.Gen > newest.Gen && (!shared || e.Identity == identity) {
+			newest = e
+		}
+	}
+	return newest
+}
+
+// Live reports whether gen is the current generation of its identity.
+func (t *ClientMap) Live(gen uint64) bool {
+	for i := range t.Entries {
+		if t.Entries[i].Attached && uint64(t.Entries[i].Gen) == gen {
+			return true
+		}
+	}
+	return false
+}
+
+// Holder returns the attached entry of an unshared volume, or nil.
+func (t *ClientMap) Holder() *Entry {
+	for i := range t.Entries {
+		if t.Entries[i].Attached {
+			return &t.Entries[i]
+		}
+	}
+	return nil
+}
+
+// Apply applies a change, unless it is at or below AsOf.
+func (t *ClientMap) Apply(c *Change, shared bool) {
+	if c.Seq <= t.AsOf {
+		return
+	}
+	t.AsOf = c.Seq
+	defer t.noteFill(c) // last, because the start of a rollback depends on the fill before it
+	m := c.mark
+	switch {
+	case m == nil:
+		t.Size = cmp.Or(c.size, t.Size)
+		return
+	case m.Detach:
+		if m.Snapshot != nil && c.attachment == 0 {
+			t.snapshot(m.Snapshot, c.at)
+			if m.Standby != nil {
+				t.setStandby(*m.Standby, c.Seq, c.at)
+			}
+		}
+		for i := range t.Entries {
+			if uint64(t.Entries[i].Gen) == c.attachment {
+				t.Entries[i].Attached = false
+			}
+		}
+		return
+	case !shared:
+		for i := range t.Entries {
+			t.Entries[i].Attached = false
+		}
+	}
+	e := Entry{Identity: m.Identity, Gen: c.Seq, Server: c.origin, Token: m.Token, Attached: true, Route: m.Route}
+	i, found := t.find(m.Identity)
+	if found {
+		e.Token = max(e.Token, t.Entries[i].Token)
+		t.Entries[i] = e
+		return
+	}
+	t.bytes = t.size() - entryBytes + e.size()
+	t.Entries = slices.Insert(t.Entries, i, e)
+	for !t.Fits() {
+		t.forgetOldest()
+	}
+}
+
+// snapshot records the start or end of a rollback.
+func (t *ClientMap) snapshot(b *Snapshot, at int64) {
+	switch {
+	case b.RollbackTo != 0:
+		t.endAll(uint64(max(0, at)))
+		t.Rollback = &Rollback{Name: b.Name, To: b.RollbackTo, Mixed: t.Rollback != nil || t.Standby.Moves() || t.Fills.Now().Marked, AcceptLoss: b.AcceptLoss}
+	case t.Rollback != nil && t.Rollback.Name == b.Name && (b.Done || b.Remove):
+		t.Rollback = nil
+	}
+}
+
+// endAll ends all attachments for good, so that a disconnected client cannot resume with a cache of the old
+// content. It raises each token, which rejects a client that reconnects with its last one. Tokens that look
+// like nanosecond timestamps are raised to at; others can only be incremented.
+func (t *ClientMap) endAll(at uint64) {
+	for i := range t.Entries {
+		e := &t.Entries[i]
+		e.Attached = false
+		if e.Token == 0 {
+			continue
+		}
+		e.Token++
+		if e.Token > at/2 {
+			e.Token = max(e.Token, at)
+		}
+	}
+}
+
+// Fits reports whether the table is within its bounds.
+func (t *ClientMap) Fits() bool { return len(t.Entries) <= entriesMax && t.size() <= bytesMax }
+
+// size returns an upper bound of the table's JSON size. It does not use the encoder, because all servers must
+// evict the same identities whichever Go version built them.
+func (t *ClientMap) size() int {
+	if t.bytes == 0 {
+		for i := range t.Entries {
+			t.bytes += t.Entries[i].size()
+		}
+	}
+	return entryBytes + t.bytes
+}
+
+func (e *Entry) size() int {
+	n := entryBytes
+	for _, c := range []byte(e.Identity) {
+		if c < ' ' || c > '~' || c == '"' || c == '\\' || c == '<' || c == '>' || c == '&' {
+			n += escapeBytes
+		} else {
+			n++
+		}
+	}
+	return n
+}
+
+// forgetOldest drops the detached identity with the lowest generation, or the
+// attached one when all are.
+func (t *ClientMap) forgetOldest() {
+	oldest := 0
+	for i, e := range t.Entries {
+		o := t.Entries[oldest]
+		if e.Attached != o.Attached {
+			if o.Attached {
+				oldest = i
+			}
+		} else if e.Gen < o.Gen {
+			oldest = i
+		}
+	}
+	t.bytes = t.size() - entryBytes - t.Entries[oldest].size()
+	t.Entries = slices.Delete(t.Entries, oldest, oldest+1)
+}
+
+// Encode serializes the table for another server.
+func (t *ClientMap) Encode() []byte { return encode(t) }
+
+// Decode is the inverse of Encode.
+func Decode(b []byte) (ClientMap, error) {
+	var t ClientMap
+	if err := json.Unmarshal(b, &t); err != nil {
+		return t, fmt.Errorf("attachment table: %w", err)
+	}
+	if !t.Fits() || t.Size < 0 {
+		return t, fmt.Errorf("attachment table of %d entries in %d bytes, size %d", len(t.Entries), t.size(), t.Size)
+	}
+	slices.SortFunc(t.Entries, func(a, b Entry) int { return cmp.Compare(a.Identity, b.Identity) })
+	return t, nil
+}
+
+func encode(v any) []byte {
+	b, err := json.Marshal(v)
+	if err != nil {
+		panic(fmt.Sprintf("blockrepl: bug: encode %T: %v", v, err))
+	}
+	return b
+}

@@ -1,0 +1,280 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: GET /v1/status?cluster, on any server. Does: fetches the peers' reports in parallel over the
+// links, with a short timeout. Goes to: package overview, which merges them.
+
+// status serves the local status of one or all volumes or, with the parameter "cluster", a survey.
+func (d *API) status(w http.ResponseWriter, r *http.Request) {
+	q := r.URL.Query()
+	switch {
+	case q.Has("cluster") && q.Has(client.OnlyParameter):
+		keys, err := parseKeys(q)
+		if err != nil {
+			refuse(w, err)
+			return
+		}
+		answer(w, d.pollNamed(r.Context(), client.StatusQuery{Volumes: keys, Detail: q.Get("detail"), AllServers: q.Has(client.AllServersParameter)}))
+	case q.Has("cluster"):
+		answer(w, withDoors{d}.PollStatus(r.Context(), q.Get("detail")))
+	case q.Has("volume"):
+		answer(w, d.statusOf(r.Context(), volume.StatusQuery{Volume: q.Get("volume"), Space: relay.Flag(q.Has("space"))}))
+	default:
+		answer(w, d.Status(r.Context()))
+	}
+}
+
+// statusOf returns the local status of one volume.
+func (d *API) statusOf(ctx context.Context, q volume.StatusQuery) client.Status {
+	st := d.about()
+	if v, ok := d.Volume(ctx, q.Volume); ok {
+		if local := d.server.Volume(v.Name); local != nil && bool(q.Space) && v.State != client.StateFailed { // its disk may hang
+			v.Space = local.Space()
+		}
+		st.Volumes = append(st.Volumes, v)
+	}
+	return st
+}
+
+// scope is the extent of a survey.
+type scope struct {
+	reportQuery
+	peers  []record.ServerID
+	detail string // the name of the volume that gets its full status
+	// silent has the peers that have not answered in time, with their errors. A survey adds to it, and does not wait
+	// for those that it finds there.
+	silent map[record.ServerID]error
+}
+
+// wholeCluster returns the scope of all servers and volumes.
+func (d *API) wholeCluster(detail string) *scope {
+	return &scope{peers: d.server.Others(), detail: detail, silent: map[record.ServerID]error{}}
+}
+
+// pollNamed asks the members of some volumes. It asks all servers about these volumes if the members leave a doubt,
+// because then another server may have a copy, or an image that it has found.
+func (d *API) pollNamed(ctx context.Context, q client.StatusQuery) (st client.ClusterStatus) {
+	wanted, members, known := selectNamed(d.server.Directory().Metadata(), q.Volumes)
+	all := d.wholeCluster(q.Detail)
+	all.Volumes = wanted
+	settled := false
+	if known && !q.AllServers {
+		st, _ = d.poll(ctx, &scope{reportQuery{Volumes: wanted, Brief: true}, d.othersAmong(members), q.Detail, all.silent})
+		settled = overview.AccountsFor(&st, q.Volumes)
+	}
+	if !settled {
+		st = withDoors{d}.pollAllServers(ctx, all)
+	}
+	unwanted := func(name, uuid string) bool {
+		return !slices.Contains(q.Volumes, name) && !slices.Contains(q.Volumes, uuid)
+	}
+	st.Volumes = slices.DeleteFunc(st.Volumes, func(v client.VolumeStatus) bool { return unwanted(v.Name, v.UUID) })
+	st.ClusterVolumes = slices.DeleteFunc(st.ClusterVolumes, func(v client.ClusterVolume) bool { return unwanted(v.Name, v.UUID) })
+	return st
+}
+
+// withDoors is the API as the status and the page show it: its survey also lists the limited doors and wrong clocks.
+type withDoors struct{ *API }
+
+func (d withDoors) PollStatus(ctx context.Context, detail string) client.ClusterStatus {
+	return d.pollAllServers(ctx, d.wholeCluster(detail))
+}
+
+func (d withDoors) pollAllServers(ctx context.Context, of *scope) client.ClusterStatus {
+	var clocks map[record.ServerID]trust.Offset
+	var compared sync.WaitGroup
+	compared.Go(func() { clocks = d.server.Clocks().Offsets(ctx) })
+	var few *directory.NoMajorityError
+	compared.Go(func() { few = d.server.Directory().Doubt(ctx) })
+	st, _ := d.poll(ctx, of)
+	compared.Wait()
+	if few != nil && slices.ContainsFunc(st.Servers, func(s client.ServerStatus) bool { return !s.Runs() }) {
+		st.Incomplete = few.Reason() + "; " + few.Next()
+	}
+	for i := range st.Servers {
+		id, _ := record.ParseServerID(st.Servers[i].Server)
+		if off, wrong := clocks[id]; wrong {
+			noteClock(&st.Servers[i], off)
+		}
+	}
+	if d.opt.LimitedDoors != nil {
+		st.Servers = append(st.Servers, d.opt.LimitedDoors()...)
+	}
+	return st
+}
+
+// noteClock adds a wrong clock to a server's reason.
+func noteClock(s *client.ServerStatus, off trust.Offset) {
+	next := fmt.Sprintf("synchronize the clock of server %s, for example with NTP", s.Server)
+	if !off.Of.IsZero() {
+		next = fmt.Sprintf("either may be wrong: synchronize the clocks of servers %s and %s, for example with NTP", off.Of, s.Server)
+	}
+	s.ClockAheadSeconds = off.Ahead.Round(time.Second).Seconds()
+	addTrouble(s, "its clock is "+off.String(), next)
+}
+
+// PollStatus collects the status of all servers and volumes. Unresponsive servers are listed as such. The volume
+// named detail also gets the full status from its authoritative server.
+func (d *API) PollStatus(ctx context.Context, detail string) client.ClusterStatus {
+	out, _ := d.poll(ctx, d.wholeCluster(detail))
+	return out
+}
+
+// poll is PollStatus within a scope. It also returns the reports from which the survey was made.
+func (d *API) poll(ctx context.Context, of *scope) (client.ClusterStatus, []overview.Report) {
+	whole := of.Volumes.isAll()
+	if whole && clock.Take(ctx, d.pollSlots) == nil {
+		defer func() { <-d.pollSlots }()
+	}
+	soon, cancel := context.WithTimeout(ctx, pollWait)
+	defer cancel()
+	before := d.server.Directory().Metadata()
+	own, reports, away := d.ask(soon, of)
+	list := append([]overview.Report{}, reports...)
+	out := client.ClusterStatus{Status: own, Servers: overview.Servers(list, away), ClusterVolumes: overview.Volumes(own.Server, list)}
+	d.addAbsences(&out, before, &of.reportQuery)
+	d.addCordons(out.Servers)
+	for i := range out.Servers {
+		s := &out.Servers[i]
+		if s.InMaintenance() && s.Next == relay.NoLinkAdvice {
+			explainMaintenance(s)
+		} else if id, err := record.ParseServerID(s.Server); err == nil && !s.Runs() && s.Next != "" && !d.server.Passes(id) {
+			if whole || overview.IsMissed(&out, s.Server) { // otherwise the advice depends on volumes that the survey lacks
+				s.Next += "; " + overview.IfGone(&out, s.Server)
+			}
+		}
+	}
+	d.markConflicts(&out)
+	if !of.Brief {
+		out.Capacity = capacity.Of(&out)
+		if !whole {
+			out.Capacity.Loss = nil // it needs all copies
+		}
+	}
+	if v := out.ClusterVolume(of.detail); v != nil {
+		v.Detail = d.detail(ctx, &own, v)
+	}
+	return out, reports
+}
+
+// ask collects the reports of this server and the others. away lists the servers that sent none.
+func (d *API) ask(ctx context.Context, of *scope) (own client.Status, reports []overview.Report, away []client.ServerStatus) {
+	var replies relay.Replies[overview.Report]
+	var asking sync.WaitGroup
+	asking.Go(func() {
+		replies = relay.AskAll(ctx, of.peers, func(ctx context.Context, to record.ServerID) (overview.Report, error) {
+			return d.askReport(ctx, to, of)
+		})
+	})
+	own, report := d.report(ctx, &of.reportQuery)
+	asking.Wait()
+	reports = append(reports, report)
+	for _, r := range replies {
+		if r.Err == nil {
+			reports = append(reports, r.Answer)
+		}
+	}
+	direct := reports
+	for _, r := range replies {
+		if r.Err == nil {
+			continue
+		}
+		if errors.Is(r.Err, context.DeadlineExceeded) {
+			of.silent[r.From] = r.Err
+		} else if by, ok := linked(direct, r.From); ok {
+			if far, err := farReportRoute.On(r.From.String(), record.VolumeID{}).Call(ctx, d.server.Relay, by, relay.None{}); err == nil {
+				reports = append(reports, far)
+				continue
+			}
+		}
+		away = append(away, d.absent(r.From, r.Err))
+	}
+	for i := range reports {
+		reports[i].Volumes = slices.DeleteFunc(reports[i].Volumes, func(w overview.Word) bool { return !of.Volumes.has(w.Name, w.UUID) })
+	}
+	return own, reports, away
+}
+
+// askReport returns a peer's report. A server of 0.4.0 can only report on all its volumes.
+func (d *API) askReport(ctx context.Context, to record.ServerID, of *scope) (overview.Report, error) {
+	if err := of.silent[to]; err != nil {
+		return overview.Report{}, err
+	}
+	if !of.Volumes.isAll() {
+		report, err := selectedReportRoute.Call(ctx, d.server.Relay, to, of.reportQuery)
+		if !isType[*relay.UnsupportedError](err) {
+			return report, err
+		}
+	}
+	return reportRoute.Call(ctx, d.server.Relay, to, relay.None{})
+}
+
+// linked finds another server that has a link to id, where this one has none.
+func linked(reports []overview.Report, id record.ServerID) (by record.ServerID, ok bool) {
+	for _, r := range reports[1:] {
+		if r.Reaches(id.String()) {
+			by, err := record.ParseServerID(r.Server.Server)
+			return by, err == nil
+		}
+	}
+	return by, false
+}
+
+// absent explains why a server did not report.
+func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
+	last := d.server.Membership().Entry(id)
+	st := client.ServerStatus{Server: id.String(), Reason: err.Error(), Place: last.Place, Tags: last.Tags, Draining: last.Draining, Door: last.Door,
+		Listed: !d.server.Membership().MayHideVolumes(id)}
+	if self := d.server.ID(); d.server.Membership().Entry(self).State == directory.Retired {
+		st.Reason = fmt.Sprintf("it no longer admits server %s, which is retired: stop blockrepl on this host", self)
+	} else if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
+		st.Reason, st.Next, st.Linked = e.Why, e.Next, e.Linked
+		if trouble, _ := d.server.Host().Links.Status(id); trouble != "" {
+			st.Reason, st.Next = trouble, cmp.Or(d.server.Host().Links.Advice(id), st.Next)
+		}
+	} else if errors.Is(err, context.DeadlineExceeded) {
+		st.Reason, st.Next = fmt.Sprintf("server %s has a link, but did not answer within %v", id, pollWait), "see whether its host is overloaded, or a disk there hangs"
+	} else if e, ok := errors.AsType[*client.CommandError](err); ok {
+		st.Reason, st.Next = e.Text, e.Next // it runs, but is busy or still starting
+	} else if e, ok := errors.AsType[*relay.UnknownError](err); ok {
+		st.Reason, st.Next = e.Text, e.Next
+	}
+	d.server.Trust().Explain(&st, id)
+	return st
+}
+
+// detail fetches a volume's full status from its authoritative server, or returns nil if that fails.
+func (d *API) detail(ctx context.Context, own *client.Status, v *client.ClusterVolume) *client.VolumeStatus {
+	if v.Server == own.Server {
+		return own.Volume(v.Name)
+	}
+	id, err := record.ParseServerID(v.Server)
+	if err != nil {
+		return nil
+	}
+	st, err := volume.StatusRoute.Within(pollWait).Call(ctx, d.server.Relay, id, volume.StatusQuery{Volume: v.Name})
+	if err != nil {
+		return nil
+	}
+	return st.Volume(v.Name)
+}

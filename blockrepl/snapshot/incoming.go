@@ -1,0 +1,268 @@
+package snapshot
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package transfer, with a missing or damaged snapshot and its blocks from another server. Does: stores
+// them as a layer over a newer snapshot, or over the present. Goes to: the list of snapshots, once all are durable.
+
+// ErrNoSpace means that a snapshot does not fit in the space that old contents may use. Nothing is evicted for it.
+var ErrNoSpace = errors.New("too little free space for old contents")
+
+// layersMax bounds the layers, so that the state fits in a meta value. Those of removed snapshots count while an
+// older one rests on them.
+const layersMax = 2 * snapshotsMax
+
+// Incoming is the progress of the one snapshot that is being fetched.
+type Incoming struct {
+	layer
+	After record.Seq `json:"after"` // Snapshot.After, once it is complete
+	// BaseTime is the time of snapshot Through, or 0 if the arrival rests on the present of that number.
+	BaseTime int64 `json:"base_time,omitempty"`
+	Next     int64 `json:"next,omitempty"`    // all blocks below this offset are durable
+	Damaged  bool  `json:"damaged,omitempty"` // it will be incomplete
+	Local    bool  `json:"local,omitempty"`   // a compaction, not a fetch
+}
+
+// Incoming returns the snapshot in progress, which may be that of an earlier run.
+func (p *Store) Incoming() (Incoming, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.snapshots.Incoming == nil || p.snapshots.Incoming.Local {
+		return Incoming{}, false
+	}
+	return *p.snapshots.Incoming, true
+}
+
+// Begin starts to fetch a missing or damaged snapshot, and abandons any other. If no newer snapshot is here, it
+// starts to save old contents and calls present. That must return a number above which the image has no change, or
+// false if the image is inconsistent. With flawed it may rest on a damaged snapshot, and is then damaged too.
+func (p *Store) Begin(b Snapshot, damaged bool, present func() (record.Seq, bool)) (Incoming, error) {
+	p.changeLock <- struct{}{}
+	defer p.leave()
+	return p.begin(b, func(o Snapshot) bool { return damaged || !o.Damaged }, present)
+}
+
+func (p *Store) begin(b Snapshot, mayRestOn func(Snapshot) bool, present func() (record.Seq, bool)) (Incoming, error) {
+	if err := p.abandon(); err != nil {
+		return Incoming{}, err
+	}
+	missing := slices.ContainsFunc(p.snapshots.Missing, b.Same)
+	switch {
+	case !missing && !slices.ContainsFunc(p.snapshots.List, b.Same):
+		return Incoming{}, fmt.Errorf("%w: %s", ErrGone, b.Name)
+	case len(p.snapshots.Layers) >= layersMax, missing && len(p.snapshots.List) >= snapshotsMax && !p.snapshots.List[p.snapshots.least()].Automatic():
+		return Incoming{}, fmt.Errorf("this server has too many snapshots of the volume: the limit is %d", snapshotsMax)
+	}
+	if err := p.makeFetched(); err != nil {
+		return Incoming{}, err
+	}
+	a := Incoming{layer: layer{Seq: b.Seq}}
+	if i := slices.IndexFunc(p.snapshots.List, func(o Snapshot) bool { return o.Seq > b.Seq && mayRestOn(o) }); i >= 0 {
+		base := p.snapshots.List[i]
+		a.Through, a.BaseTime, a.Base, a.After, a.Damaged = base.Seq, base.Time, base.Layer, base.After, base.Damaged
+	} else {
+		p.idle.Store(false) // a batch that has passed Keep is then covered by present
+		p.setSince(blocks{})
+		ok := false
+		a.Through, ok = present()
+		if !ok || a.Through < b.Seq {
+			return Incoming{}, errors.New("the image here is not up to date yet")
+		}
+		a.After = p.log.Load().Last().Seq
+	}
+	p.change(func() { p.snapshots.begin(b, missing, new(a)) })
+	p.unstored = true
+	return a, nil
+}
+
+// begin registers an arrival. A missing snapshot gets a hidden entry, which makes Keep save what it needs.
+func (s *snapshots) begin(b Snapshot, missing bool, a *Incoming) {
+	s.Incoming = a
+	if !missing {
+		return
+	}
+	if len(s.List) >= snapshotsMax {
+		i := s.least()
+		s.List = slices.Delete(slices.Clone(s.List), i, i+1)
+	}
+	s.List = insert(s.List, Snapshot{Name: b.Name, Seq: b.Seq, Time: b.Time, Size: b.Size, After: a.After, Layer: a.Base, Partial: true})
+}
+
+// makeFetched opens the log of fetched contents, and makes it begin at fetchedBase.
+func (p *Store) makeFetched() error {
+	if p.fetched.Load() == nil {
+		if err := p.loadFetched(); err != nil {
+			return err
+		}
+	}
+	log := p.fetched.Load()
+	if log.Last().Seq >= fetchedBase {
+		return nil
+	}
+	w, err := log.Write(journal.Batch{Reset: &record.Pos{Seq: fetchedBase}, Meta: []journal.MetaOp{{Key: MetaKey, Value: []byte("fetched")}}})
+	if err != nil {
+		return fmt.Errorf("make the log of fetched contents: %w", err)
+	}
+	p.pending = append(p.pending, w)
+	return nil
+}
+
+// Abandon gives up the arrival, if there is one, and frees its space.
+func (p *Store) Abandon() error {
+	p.changeLock <- struct{}{}
+	defer p.leave()
+	if a := p.snapshots.Incoming; a != nil && a.Local {
+		return nil
+	}
+	return p.abandon()
+}
+
+func (p *Store) abandon() error {
+	if p.snapshots.Incoming == nil {
+		return nil
+	}
+	p.change(func() { p.snapshots.Incoming = nil })
+	if err := p.storeAndForget(); err != nil {
+		return err
+	}
+	return p.settle()
+}
+
+// Put stores the arrival's blocks between a.Next and next, and returns once they are durable. recs are ascending
+// and unnumbered; a trim stands for content that no server can read. If next is the snapshot's size, the snapshot is
+// complete. Put returns ErrGone if a is no longer the arrival. Only one goroutine may call Begin and Put.
+func (p *Store) Put(a Incoming, recs []*record.Record, next int64, compared bool) (Incoming, error) {
+	to, w, err := p.putRecords(a, recs, next)
+	if err == nil && w != nil {
+		err = w.Wait() // without the turn, which client writes need
+	}
+	if err != nil {
+		return a, err
+	}
+	p.changeLock <- struct{}{}
+	defer p.leave()
+	b, err := p.snapshots.incomingEntry(a)
+	if err != nil {
+		return a, err
+	}
+	to.Compared, to.Damaged = to.Compared || compared, to.Damaged || p.snapshots.Incoming.Damaged
+	p.unstored = true
+	if next < b.Size {
+		p.change(func() { *p.snapshots.Incoming = to })
+		return to, nil
+	}
+	p.unsynced.Store(true)
+	p.change(func() { p.snapshots.complete(&to) })
+	if b.Partial {
+		return to, nil
+	}
+	for _, v := range p.watchers() {
+		if v.below.Seq == b.Seq && !a.Local {
+			v.end("snapshot " + b.Name + " was fetched again")
+		}
+	}
+	return to, p.storeAndForget()
+}
+
+// putRecords hands recs and their list to the journal, and returns the arrival as it is once they are durable.
+func (p *Store) putRecords(a Incoming, recs []*record.Record, next int64) (Incoming, *journal.Pending, error) {
+	p.changeLock <- struct{}{}
+	defer p.leave()
+	b, err := p.snapshots.incomingEntry(a)
+	if err != nil {
+		return a, nil, err
+	}
+	log := p.fetched.Load()
+	last, bytes := log.Last(), int64(0)
+	list := make([]content, len(recs))
+	for i, rec := range recs {
+		if !rec.Kind.ChangesImage() || rec.Offset < a.Next || rec.Kind != record.KindZero && rec.Length > pieceBytes {
+			return a, nil, fmt.Errorf("%w: %v of %d bytes at %d, after byte %d of a snapshot", record.ErrCorrupt, rec.Kind, rec.Length, rec.Offset, a.Next)
+		}
+		a.Next, a.Damaged = rec.Offset+rec.Length, a.Damaged || rec.Kind == record.KindTrim
+		list[i], bytes = content{piece{rec.Extent(), last.Seq + 1 + record.Seq(i)}, a.Through}, bytes+int64(len(rec.Raw))
+	}
+	switch {
+	case next < a.Next || next > b.Size || len(recs) >= record.MaxState/contentBytes:
+		return a, nil, fmt.Errorf("%w: %d blocks up to byte %d end at %d, in a snapshot of %d", record.ErrCorrupt, len(recs), next, a.Next, b.Size)
+	case a.Local && bytes > compactSpace(p.o.Space.Disk()), !a.Local && bytes > p.FreeSpace():
+		return a, nil, ErrNoSpace
+	}
+	a.Next = next
+	if len(recs) == 0 && a.First != 0 {
+		return a, nil, nil
+	}
+	recs = append(recs, record.NewState(record.KindMembers, encodeList(a.Last, list)))
+	p.sealIn(log, recs)
+	w, err := log.Write(journal.Batch{Records: recs, Pack: true})
+	if errors.Is(err, journal.ErrNoSpace) {
+		err = ErrNoSpace
+	}
+	a.Last = log.Last().Seq
+	a.First = cmp.Or(a.First, last.Seq+1)
+	return a, w, err
+}
+
+// incomingEntry returns the entry of the snapshot that a fetches.
+func (s *snapshots) incomingEntry(a Incoming) (Snapshot, error) {
+	i := slices.IndexFunc(s.List, func(b Snapshot) bool { return b.Seq == a.Seq })
+	if now := s.Incoming; i < 0 || now == nil || now.layer != a.layer || now.Next != a.Next || now.Local != a.Local {
+		return Snapshot{}, fmt.Errorf("%w: number %d", ErrGone, a.Seq)
+	}
+	return s.List[i], nil
+}
+
+// complete makes the arrival's snapshot readable.
+func (s *snapshots) complete(a *Incoming) {
+	s.List, s.Layers, s.Incoming = slices.Clone(s.List), append(slices.Clone(s.Layers), a.layer), nil
+	b := &s.List[slices.IndexFunc(s.List, func(b Snapshot) bool { return b.Seq == a.Seq })]
+	if i := slices.IndexFunc(s.Missing, b.Same); i >= 0 {
+		*b = s.Missing[i].bare() // with its present retention and hold
+		s.Missing = slices.Delete(s.Missing, i, i+1)
+	}
+	b.After, b.Layer, b.Damaged = a.After, a.First, a.Damaged
+}
+
+// Sync returns once every snapshot that Inventory has shown is durable. Put leaves that to Sync and Tidy, because
+// the state of a thousand snapshots is too large to be written for each.
+func (p *Store) Sync() error {
+	return p.SyncWithin(context.Background())
+}
+
+// SyncWithin is Sync, but waits for other users of the disk only until ctx ends.
+func (p *Store) SyncWithin(ctx context.Context) error {
+	if !p.unsynced.Load() {
+		return nil
+	}
+	if err := clock.Take(ctx, p.changeLock); err != nil {
+		return fmt.Errorf("store the list of snapshots: %w", err)
+	}
+	defer p.leave()
+	p.owed = p.owed || p.unstored
+	err := p.settle()
+	p.unsynced.Store(err != nil)
+	return err
+}
+
+// LookBelow opens the state that the arrival rests on. The checkpoint must have reached a.Through: a redo would
+// pass through other states.
+func (p *Store) LookBelow(a Incoming) (*View, error) {
+	p.mu.Lock()
+	b, err := p.snapshots.incomingEntry(a)
+	p.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	b.After, b.Layer = a.After, a.Base
+	return p.lookAlone(b, nil)
+}

@@ -1,0 +1,178 @@
+// Package pointintime gives access to a volume's earlier states, on whichever of its servers has them. Package
+// past stores those states on one server.
+//
+//	snapshots.go  collects the snapshots of all servers
+//	lacked.go     adds those that are missing or damaged
+//	moments.go    resolves a time or a number to a state that a server can read
+//	fills.go      keeps both away from the middle of a rollback or a load
+//	times.go      finds the number that a time means
+//	read.go       LookBack: reads such a state, here or from a peer
+//	diff.go       Changes: lists the extents that differ between two states
+//	history.go    takes the automatic snapshots
+//	schedule.go   takes and removes the scheduled ones
+//
+// The package sees the running volume through Volume. Sweep starts its jobs.
+package pointintime
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Volume is the running volume on this server.
+type Volume interface {
+	Name() string
+	UUID() record.VolumeID
+	// State returns the state machine's position without blocking.
+	State() State
+	// Journal returns the volume's records, or nil before the volume is created.
+	Journal() *journal.Log
+	StatusSoon(context.Context) (replica.Status, error)
+	Command(context.Context, func(id uint64) replica.Event) (replica.Result, error)
+	// Describe adds this server's clients, uptime and verify finding to a list.
+	Describe(*client.BookmarkList)
+	// Present waits, as a read does, until this server has every write that completed before.
+	Present(context.Context) (client.Bookmark, error)
+	// Pause waits briefly before a read is repeated. Its error ends the read.
+	Pause(context.Context) error
+	// Closed returns the reason why the volume has no image here.
+	Closed() error
+
+	Standby() *writers.Standby
+	PendingRollback() *writers.Rollback
+	CheckNoRollback() error
+	// Filling returns the kind of the rollback or load that is unfinished, or "".
+	Filling() writers.FillKind
+	// Spoiled returns the kind of the fill in the middle of which a snapshot was taken, or "".
+	Spoiled(name string, seq record.Seq) writers.FillKind
+	// DriveRollback makes one attempt at the pending rollback, if there is one.
+	DriveRollback()
+}
+
+// State is a volume's position on this server.
+type State struct {
+	Committed record.Seq
+	Mixed     record.Seq // Replica.Mixed
+	Size      int64      // in bytes
+	Leads     bool       // this server is the master and holds the lease
+	Witness   bool       // it gets no records; as a former copy, it may still have a Store
+}
+
+// Options configures a Service.
+type Options struct {
+	Self    record.ServerID
+	Relay   *relay.Relay
+	Store   *snapshot.Store // nil on a witness, or if the volume could not be opened
+	Image   *image.Image    // not nil if Store is set
+	Applier *apply.Applier
+	Space   *reclaim.Reclaimer // of the disk that holds the old contents
+	Jobs    *jobs.Runner       // of the volume
+	// InitialHistory is the length of the history until SetHistory changes it.
+	InitialHistory time.Duration
+	Clock          func() replica.Time
+	Wall           func() time.Time
+	Logger         *slog.Logger
+}
+
+// Service is the past of one volume, as seen from this server. It is safe for concurrent use, except for
+// Sweep and NoteInSync, which have one caller each.
+type Service struct {
+	v     Volume
+	o     Options
+	views viewCache
+
+	scheduler    scheduler
+	tidying      job
+	compacting   *jobs.Job
+	taking       job             // takes an automatic snapshot
+	spaceSince   replica.Time    // since when a dropped history could restart, or 0; owned by Sweep
+	seenInSync   []roster.Server // owned by NoteInSync
+	hasNewInSync atomic.Bool     // one of them is new and unaware of the history
+
+	firstHistory atomic.Int64 // a time.Duration; see roster.KeyHistory
+}
+
+// job is one whose steps Sweep offers.
+type job struct {
+	*jobs.Job
+	at replica.Time // when the last step began; owned by Sweep
+}
+
+// start begins a step, unless one is running; it reports which.
+func (j *job) start(now replica.Time, step jobs.Step) bool {
+	started := j.Offer(0, step)
+	if started {
+		j.at = now
+	}
+	return started
+}
+
+// New returns the timeline of v, and adds its jobs.
+func New(v Volume, o Options) *Service {
+	add := func(name, warn string) *jobs.Job {
+		return o.Jobs.Add(jobs.Kind{Name: name, Routine: true, Offered: true, Warn: warn}, nil)
+	}
+	t := &Service{v: v, o: o, compacting: add("compact snapshots", "")}
+	t.tidying.Job, t.taking.Job = add("tend snapshots", ""), add("extend history", "")
+	t.scheduler.Job = add("schedule snapshots", "the schedule of snapshots is delayed")
+	return t
+}
+
+// Sweep takes and ages snapshots, closes idle views and drives a pending rollback. The volume's sweep calls
+// it. It never blocks on a disk.
+func (t *Service) Sweep() {
+	t.autoSnapshot()
+	t.sweepSchedule()
+	now := t.o.Clock()
+	t.views.release(now)
+	passed := now.Sub(t.tidying.at)
+	if t.o.Store == nil || t.o.Store.Idle() && t.v.PendingRollback() == nil || t.tidying.at == 0 {
+		t.tidying.at = now
+		return
+	}
+	if t.o.Store.Thinned() {
+		t.compacting.Offer(0, t.compact)
+	}
+	t.tidying.start(now, func(context.Context) error {
+		t.o.Store.Tidy(passed)
+		t.v.DriveRollback()
+		return nil
+	})
+}
+
+// compact frees the space of snapshots that have gone. The pause after it is long enough to keep its cost small.
+func (t *Service) compact(ctx context.Context) error {
+	began := t.o.Clock()
+	freed, err := t.o.Store.Compact(ctx)
+	took, pause := t.o.Clock().Sub(began), compactEvery
+	if freed > 0 {
+		t.o.Logger.Info("the space of removed snapshots is freed", "bytes", freed)
+	} else {
+		t.o.Logger.Debug("the space of removed snapshots is not freed yet", "err", err)
+		pause = max(pause, compactShare*took)
+	}
+	t.compacting.Pause(pause - took)
+	return nil
+}
+
+const (
+	// compactEvery is the least time between two compactions.
+	compactEvery = 2 * time.Second
+	// compactShare is how many times longer the pause is than an attempt that freed nothing.
+	compactShare = 20
+)

@@ -1,0 +1,476 @@
+package snapshot
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the applier, with pending changes and snapshots; the volume, when its image is discarded. Does:
+// maintains the list of snapshots and the log of old contents. Goes to: the journal and the views.
+
+// MetaKey is the meta key that marks a journal log as a past.
+const MetaKey = "past"
+
+// keyMarked is a meta key of that log. It shows that Options.Reached has been called for this very log. 0.3.0 can
+// delete a log and begin another without updating the caller's mark.
+const keyMarked = "marked"
+
+// Options configures a Store.
+type Options struct {
+	Image *image.Image
+	Self  record.ServerID
+	Log   func() (*journal.Log, error) // opens the past's own log, or makes it
+	// Fetched does the same for the contents that come from other servers.
+	Fetched func() (*journal.Log, error)
+	// Reached, if not nil, is called with the durable end of the past's own log. It must not block.
+	Reached func(record.Pos)
+	// Records returns the volume's own log, or nil until it exists.
+	Records func() *journal.Log
+	// Trim asks the volume to trim that log again, as far as Store.Trim allows. It must not block.
+	Trim func()
+	Wall func() time.Time
+	// Space frees the journal's disk. The Store is one of its sources until Close.
+	Space *reclaim.Reclaimer
+	// FileSystem is the journal's; see image.SpaceNeed.
+	FileSystem uint64
+	// Mixed returns the number through which the image is inconsistent, as during a resync, or 0.
+	Mixed func() record.Seq
+	// Scratch creates a temporary file for views on the journal's disk. If it is nil, views use none.
+	Scratch func() (Scratch, error)
+	// Pacer paces compactions and the building of layouts. It may be nil.
+	Pacer  *pacer.Server
+	Logger *slog.Logger
+	// Gone is called with the reason when a snapshot is dropped without a command. It must not block.
+	Gone func(b *Snapshot, why string)
+	// Removed, if not nil, is called when a record has removed a snapshot. It must not block.
+	Removed func(b *Snapshot)
+}
+
+// Store holds one volume's snapshots and old contents on one server. Only the applier may call Keep, Take and
+// Remove; the other methods are safe from any goroutine.
+type Store struct {
+	o    Options
+	idle atomic.Bool                 // no snapshots, and no writes awaiting durability
+	log  atomic.Pointer[journal.Log] // set under turn; nil until the log exists
+	// fetched is the log of the layers. It is set under turn, before there is one.
+	fetched atomic.Pointer[journal.Log]
+	// unsynced is set under turn from the arrival of a snapshot until Sync.
+	unsynced atomic.Bool
+	// thinned is set when Compact may have work, and compacting while it copies.
+	thinned, compacting atomic.Bool
+	pinned              atomic.Bool // a view reads contents that a compaction has replaced
+	// putOff is the estimate of a compaction that waits for space or for a better gain, or nil.
+	putOff      atomic.Pointer[waste]
+	pausesUntil atomic.Pointer[time.Time] // after a compaction; see waste.worthwhile
+	// freeingUntil is the time by which the disk shows the space of the last trim.
+	freeingUntil atomic.Pointer[time.Time]
+
+	// changeLock is the lock for changing the snapshots or the log, and guards the fields below. It is held across
+	// disk I/O. It is a channel because synctest time does not advance while a goroutine waits for a mutex.
+	changeLock chan struct{}
+	pending    []*journal.Pending
+	owed       bool // the stored snapshots are stale, because the update found the disk full
+	// unstored is set by changes of the snapshots that may wait for the next Tidy.
+	unstored bool
+	stored   []Snapshot    // the list at the last call of store
+	warned   bool          // the early loss of an automatic snapshot was reported
+	spent    time.Duration // not stored yet
+	batch    []*record.Record
+	bytes    int64 // of batch
+	habit    record.Habit
+	// Limits that tests lower; see the constants of the same names.
+	listMax     int
+	spillPieces int
+	layLeast    int64
+	laySlow     time.Duration
+	layStep     int
+
+	// since holds the blocks that were saved since the newest snapshot. Its writers hold both turn and sinceMu.
+	since   blocks
+	sinceMu sync.Mutex // never held during I/O
+
+	mu        sync.Mutex // guards the fields below, whose writers also hold turn; never held during I/O
+	snapshots snapshots
+	tail      []content // contents after the newest list
+	tailBytes int64     // bytes of their records
+	usage     usage
+	views     map[*View]struct{}
+	edits     uint64       // Inventory.Edits; changed without turn
+	damage    []record.Seq // records that readers found damaged; changed without turn
+	// closed prevents new layouts.
+	closed bool
+	// In the volume's own log, only the past needs the records through spared, and those through trimmedTo
+	// may be gone.
+	spared, trimmedTo record.Seq
+	// exact is the automatic snapshot above which records are retained for history, or 0.
+	exact record.Seq
+	auto  struct { // the newest automatic snapshot seen
+		seq record.Seq
+		at  time.Time
+	}
+
+	layouts sync.WaitGroup // their goroutines
+	laying  chan struct{}  // a lock: one layout is built at a time
+}
+
+// spentMax bounds the elapsed retention that is not stored yet, and so how much a crash can extend it.
+const spentMax = 10 * time.Minute
+
+// New makes a past without snapshots.
+func New(o Options) *Store {
+	p := &Store{o: o, changeLock: make(chan struct{}, 1), laying: make(chan struct{}, 1), views: map[*View]struct{}{}, listMax: listMax, spillPieces: spillPieces, layLeast: layLeast, laySlow: laySlow, layStep: layStep}
+	p.idle.Store(true)
+	o.Space.Add(p)
+	return p
+}
+
+// Load restores the last run's state, and must precede any apply. A non-empty broken explains that the image
+// changed without saving old contents, possibly for all records through last; Load then drops the snapshots.
+// It also drops them if log ends below reached, the last end that was passed to Options.Reached. The image may be
+// ahead of such a log, and the redo would save new contents as old ones.
+func (p *Store) Load(log *journal.Log, last, reached record.Seq, broken string) error {
+	value, ok, err := log.Meta(MetaKey)
+	if err != nil || !ok && reached == 0 {
+		return err
+	}
+	_, marked, err := log.Meta(keyMarked)
+	if err != nil {
+		return err
+	}
+	if !ok || marked && log.Last().Seq < reached {
+		broken = cmp.Or(broken, "the journal has lost old contents that it had stored")
+	}
+	p.changeLock <- struct{}{}
+	defer p.leave()
+	p.log.Store(log)
+	if ok {
+		err = p.snapshots.decode(value)
+		p.stored = slices.Clone(p.snapshots.List)
+	}
+	if err == nil && len(p.snapshots.List) > 0 && broken == "" {
+		err = p.loadTail()
+	}
+	if err != nil {
+		broken = err.Error()
+	}
+	if err := p.loadFetched(); err != nil {
+		return err
+	}
+	if broken != "" {
+		return p.drop(broken, snapshots{Passed: last, History: p.snapshots.History, Missing: p.snapshots.Missing, Ended: p.snapshots.Ended})
+	}
+	if a := p.snapshots.Incoming; a != nil && a.Local {
+		p.change(func() { p.snapshots.Incoming = nil }) // the next compaction starts over
+		p.report(p.store(nil))
+	}
+	p.change(p.loadHistory)
+	p.markDamageOfStart()
+	p.freeFetched()
+	p.thinned.Store(true)
+	return nil
+}
+
+// leave releases turn.
+func (p *Store) leave() {
+	p.idle.Store(len(p.snapshots.List)+len(p.snapshots.Missing) == 0 && len(p.pending) == 0 && !p.owed)
+	<-p.changeLock
+}
+
+// Snapshots returns the snapshots available on this server, oldest first.
+func (p *Store) Snapshots() []Snapshot {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.DeleteFunc(append([]Snapshot(nil), p.snapshots.List...), isPartial)
+}
+
+// Bytes returns the size of the old contents in the journal.
+func (p *Store) Bytes() (n int64) {
+	for _, log := range []*journal.Log{p.log.Load(), p.fetched.Load()} {
+		if log != nil {
+			n += log.Bytes()
+		}
+	}
+	return n
+}
+
+// Take creates a snapshot at b.Seq, which must be the last applied record, and returns once it is durable. It
+// sets Size and After itself.
+func (p *Store) Take(b Snapshot) error {
+	p.changeLock <- struct{}{}
+	defer p.leave()
+	p.change(func() { p.noteAutomatic(&b) })
+	if err := p.makeLog(); err != nil {
+		return err
+	}
+	b.Size, b.After = p.o.Image.Size(), p.log.Load().Last().Seq
+	if b.Seq <= p.o.Mixed() {
+		return p.takeMixed(b)
+	}
+	var gone []Snapshot
+	taken := false
+	p.change(func() {
+		p.snapshots.setRetention(&b)
+		gone, taken = p.snapshots.take(b)
+		if taken && p.exact == 0 && b.Automatic() {
+			p.exact = b.Seq
+		}
+	})
+	p.setSince(blocks{}) // also on a replay, when the bitmap may wrongly show blocks as saved
+	if taken {
+		if p.FreeSpace() < 0 && b.Back == 0 && !p.snapshots.holds(b.Name) {
+			p.change(func() { p.snapshots.remove(b.Name, b.Seq+1) })
+			p.reportGone([]Snapshot{b}, noSpace)
+		}
+		p.reportGone(gone, tooMany)
+		if err := p.storeAndForget(); err != nil {
+			return err
+		}
+	}
+	return p.settle()
+}
+
+// makeLog opens the log of old contents unless it is open.
+func (p *Store) makeLog() error {
+	if p.log.Load() != nil {
+		return nil
+	}
+	log, err := p.o.Log()
+	if err != nil {
+		return fmt.Errorf("open the log of old contents: %w", err)
+	}
+	p.log.Store(log)
+	return nil
+}
+
+// Back returns the snapshot at which a running rollback started, or false if there is none.
+func (p *Store) Back() (Snapshot, bool) {
+	if p.idle.Load() {
+		return Snapshot{}, false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.snapshots.back()
+}
+
+// Arrived marks the rollback from the named snapshot as finished by record seq.
+func (p *Store) Arrived(name string, seq record.Seq) error {
+	return p.update(func() bool { return p.snapshots.arrived(name, seq) })
+}
+
+func (p *Store) update(do func() (changed bool)) error {
+	p.change(func() { p.edits++ })
+	if p.idle.Load() {
+		return nil
+	}
+	p.changeLock <- struct{}{}
+	defer p.leave()
+	return p.edit(do)
+}
+
+// edit runs do under mu, and returns once its change of the snapshots is durable. The caller has the turn.
+func (p *Store) edit(do func() (changed bool)) error {
+	changed := false
+	p.change(func() { changed = do() })
+	if changed {
+		if err := p.storeAndForget(); err != nil {
+			return err
+		}
+	}
+	return p.settle()
+}
+
+// Drop removes all snapshots, before the journal is reset and the image is changed other than by records. It
+// does not wait for the disk, because later journal writes become durable only after it.
+func (p *Store) Drop(why string) {
+	p.change(func() { p.spared, p.trimmedTo, p.edits = 0, 0, p.edits+1 })
+	if p.log.Load() == nil {
+		return
+	}
+	p.changeLock <- struct{}{}
+	defer p.leave()
+	p.tellGone(p.snapshots.List, why)
+	p.change(func() { p.snapshots.List = nil }) // none is missing: the records that this server skips may remove it
+	p.report(p.drop(why, snapshots{}))
+}
+
+// drop replaces the state with now, and reports the old snapshots as gone.
+func (p *Store) drop(why string, now snapshots) error {
+	gone := p.snapshots.List
+	now.Lists = p.snapshots.Lists
+	p.change(func() { p.snapshots = now })
+	p.reportGone(gone, why)
+	return p.storeAndForget()
+}
+
+// Idle reports whether there is nothing to tidy.
+func (p *Store) Idle() bool { return p.idle.Load() }
+
+// Tidy expires snapshots and measures the others. It is called periodically and may block on the disk.
+func (p *Store) Tidy(passed time.Duration) {
+	p.changeLock <- struct{}{}
+	defer p.leave()
+	var over []Snapshot
+	p.change(func() { over = p.snapshots.spend(passed) })
+	p.reportGone(over, timeOver)
+	p.markDamaged()
+	p.spent += passed
+	if len(over) > 0 || p.spent >= spentMax || p.unstored {
+		p.report(p.store(nil))
+	}
+	if len(over) > 0 || p.pinned.Load() {
+		p.forget()
+	}
+	p.report(p.settle())
+	p.measure()
+}
+
+func (p *Store) report(err error) {
+	if err != nil && !errors.Is(err, journal.ErrClosed) {
+		p.o.Logger.Warn("the list of snapshots is not stored yet", "err", err)
+	}
+}
+
+// Close ends all views and waits for pending writes. The applier must have stopped.
+func (p *Store) Close() {
+	p.o.Space.Remove(p)
+	p.changeLock <- struct{}{}
+	defer p.leave()
+	p.owed = p.owed || p.unstored
+	if err := p.settle(); err != nil {
+		p.o.Logger.Debug("past not closed gracefully", "err", err)
+	}
+	p.change(func() { p.closed = true })
+	for _, v := range p.watchers() {
+		v.end("the server stops")
+	}
+	p.layouts.Wait()
+}
+
+// change runs f under mu.
+func (p *Store) change(f func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f()
+}
+
+// Reasons for dropping a snapshot without a command.
+const (
+	noSpace  = "the journal's disk has too little free space for old contents"
+	timeOver = "its time is over"
+	tooMany  = "a volume has at most 1024 snapshots"
+)
+
+// storeAndForget stores the snapshots, and then calls forget. The contents stay until the list is stored.
+func (p *Store) storeAndForget() error {
+	if err := p.store(nil); err != nil {
+		return err
+	}
+	p.forget()
+	return nil
+}
+
+// forget trims the contents that no snapshot needs, and ends the views of dropped snapshots.
+func (p *Store) forget() {
+	there := map[record.Seq]bool{}
+	for _, b := range p.snapshots.List {
+		there[b.Seq] = true
+	}
+	log := p.log.Load()
+	upto := p.snapshots.needs(log.Last().Seq)
+	pinned := false
+	for _, v := range p.watchers() {
+		if !there[v.below.Seq] {
+			v.end("snapshot " + v.below.Name + " is gone")
+		} else if !v.Gone() && !slices.ContainsFunc(p.snapshots.List, v.below.storedAs) {
+			upto, pinned = min(upto, v.below.After), true
+		}
+	}
+	p.change(p.advanceExact)
+	p.release()
+	p.pinned.Store(pinned)
+	if !pinned {
+		p.freeFetched()
+	}
+	p.thinned.Store(true)
+	before := log.Bytes()
+	if err := log.Trim(upto); err != nil {
+		p.o.Logger.Warn("unused old contents of snapshots are not freed yet", "err", err)
+		return
+	}
+	p.o.Space.Freed(before - log.Bytes())
+	p.change(func() {
+		for len(p.tail) > 0 && p.tail[0].Seq <= upto {
+			p.tailBytes -= p.tail[0].weight()
+			p.tail = p.tail[1:]
+		}
+		if p.snapshots.Lists <= upto {
+			p.snapshots.Lists = 0
+		}
+	})
+}
+
+func (p *Store) watchers() []*View {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Collect(maps.Keys(p.views))
+}
+
+// store writes recs to the journal or, if recs is nil, the snapshots. Call settle to make them durable.
+func (p *Store) store(recs []*record.Record) error {
+	b := journal.Batch{Records: recs, Pack: true, Urgent: true} // the changes are committed, and reads wait for them
+	if recs == nil {
+		p.change(func() {
+			p.snapshots.prune()
+			p.snapshots.noteRemovals(p.stored)
+		})
+		p.stored = append(p.stored[:0], p.snapshots.List...)
+		b.Meta = []journal.MetaOp{{Key: MetaKey, Value: p.snapshots.encode()}, {Key: keyMarked, Value: []byte{1}}}
+		p.owed = true
+	}
+	w, err := p.log.Load().Write(b)
+	if err != nil {
+		return fmt.Errorf("keep old contents: %w", err)
+	}
+	if recs == nil {
+		p.owed, p.unstored, p.spent = false, false, 0
+	}
+	p.pending = append(p.pending, w)
+	return nil
+}
+
+// settle waits until all that was handed to the journal is durable.
+func (p *Store) settle() error {
+	if p.owed {
+		if err := p.store(nil); errors.Is(err, journal.ErrNoSpace) {
+			return fmt.Errorf("%w: %w", image.ErrNoSpace, err) // the image must wait
+		} else if err != nil {
+			return err
+		}
+	}
+	wrote := len(p.pending) > 0
+	for len(p.pending) > 0 {
+		w := p.pending[0]
+		p.pending = p.pending[1:]
+		if err := w.Wait(); err != nil {
+			return fmt.Errorf("keep old contents: %w", err)
+		}
+	}
+	p.pending = nil
+	if log := p.log.Load(); wrote && log != nil && p.o.Reached != nil {
+		p.o.Reached(log.Last())
+	}
+	return nil
+}

@@ -1,0 +1,79 @@
+package apply
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the applier. Does: passes on each snapshot, and each change before it reaches the image. Goes
+// to: package snapshot, which makes the old contents durable before it returns.
+
+// keep saves the old contents that a.changes will overwrite. from is the first record of the batch.
+func (a *Applier) keep(from record.Seq) *failure {
+	if a.snapshotStore == nil || len(a.changes) == 0 {
+		return nil
+	}
+	return snapshotStoreFailed(a.snapshotStore.Keep(from, a.changes))
+}
+
+// snapshot takes, updates or removes a snapshot if rec is a snapshot record.
+func (a *Applier) snapshot(rec *record.Record) *failure {
+	b := writers.SnapshotOf(rec)
+	switch {
+	case b == nil || a.snapshotStore == nil:
+		return nil
+	case b.Remove && b.Name == snapshot.NoHistory:
+		return snapshotStoreFailed(a.snapshotStore.Forgo(rec.Seq))
+	case b.Remove && b.UnlessHeld:
+		return snapshotStoreFailed(a.snapshotStore.RemoveUnlessHeld(b.Name, rec.Seq))
+	case b.Remove:
+		return snapshotStoreFailed(a.snapshotStore.Remove(b.Name, rec.Seq))
+	case b.Existing != "":
+		return snapshotStoreFailed(a.snapshotStore.SetHold(b.Existing, b.Hold, rec.Seq))
+	case b.Done:
+		return snapshotStoreFailed(a.snapshotStore.Arrived(b.Name, rec.Seq))
+	}
+	defer a.prefetch.again(rec.Seq)
+	return snapshotStoreFailed(a.snapshotStore.Take(snapshot.Snapshot{Name: b.Name, Seq: rec.Seq, Time: cmp.Or(b.Taken, rec.Time), Left: b.Keep, Back: b.RollbackTo, Hold: b.Hold, Source: b.Source}))
+}
+
+// removeAhead carries out the removals and releases of snapshots among the committed records from..to. A change
+// that waits for the space of a held snapshot would otherwise block the very command that frees it. Applying these
+// records again in their turn changes nothing.
+func (a *Applier) removeAhead(from, to record.Seq) {
+	var marks []record.Seq
+	err := a.log().Headers(max(from, a.ahead+1), to, func(h *record.Header) error {
+		if h.Kind == record.KindMark {
+			marks = append(marks, h.Seq)
+		}
+		return nil
+	})
+	for _, seq := range marks {
+		rec, unreadable := a.log().Get(seq)
+		if unreadable != nil {
+			return
+		}
+		if b := writers.SnapshotOf(rec); b != nil && (b.Remove && b.Name != snapshot.NoHistory || b.Existing != "") && a.snapshot(rec) != nil {
+			return
+		}
+	}
+	if err == nil {
+		a.ahead = to
+	}
+}
+
+func snapshotStoreFailed(err error) *failure {
+	if err == nil {
+		return nil
+	}
+	if e := (*image.Error)(nil); errors.As(err, &e) || errors.Is(err, image.ErrNoSpace) {
+		return &failure{"image", err}
+	}
+	return &failure{"journal", fmt.Errorf("snapshots: %w", err)}
+}

@@ -1,0 +1,33 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+)
+
+// Comes from: an archive whose head is lost or damaged. Does: rebuilds the head from the bases and parts.
+// Goes to: the head's readers. The next sender stores a new one.
+
+// manifestOrRebuilt reads the volume's head. If it has to rebuild the head, lost is the reason.
+func (a *Archive) manifestOrRebuilt(ctx context.Context) (h *Manifest, lost, err error) {
+	h, err = a.Manifest(ctx)
+	if !errors.Is(err, ErrMissing) && !errors.Is(err, ErrCorrupt) {
+		return h, nil, err
+	}
+	bases, listed := a.Bases(ctx)
+	if listed != nil {
+		return nil, nil, listed
+	}
+	for _, name := range slices.Backward(bases) {
+		b, unread := a.Base(ctx, name)
+		if unread != nil && !IsDamage(unread) {
+			return nil, nil, unread
+		}
+		if unread == nil {
+			return &Manifest{Version: manifestVersion, Volume: a.Volume, Name: b.Name, Size: b.Size, Written: time.Unix(0, b.Time).UTC()}, err, nil
+		}
+	}
+	return nil, nil, err // without a base nothing can be restored
+}

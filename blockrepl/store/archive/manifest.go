@@ -1,0 +1,195 @@
+package archive
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Manifest lists the records of an archived volume. Servers replace it by
+// compare-and-swap, and it may lag behind the stored records (see inventory.go).
+type Manifest struct {
+	Version int             `json:"version"`
+	Volume  record.VolumeID `json:"volume"`
+	Cluster string          `json:"cluster"`
+	Name    string          `json:"name"`
+	Size    int64           `json:"size_bytes"` // at the end of the newest line
+	Server  string          `json:"server"`     // the writer
+	Written time.Time       `json:"written"`    // by its clock
+	// Timelines are the gapless runs of records, ascending. Invariant: 1 <= len(Timelines) <= timelinesMax.
+	Timelines []Timeline `json:"lines"`
+	// Epochs lists the masterships that the cluster remembers. It determines which stored records still
+	// belong to the volume's history.
+	Epochs []Epoch `json:"epochs"`
+	// Fills lists the numbers that are no moments, ascending. It serves only the list, because a server of 0.4.0 drops it.
+	Fills []writers.Span `json:"fills,omitempty"`
+}
+
+// Epoch marks the start of a mastership.
+type Epoch struct {
+	Epoch record.Epoch `json:"epoch"`
+	First record.Seq   `json:"first"` // its first record
+	Sum   uint64       `json:"sum,string"`
+}
+
+// InHistory reports whether r belongs to the volume's history: its epoch is known, and it precedes the next
+// one.
+func (h *Manifest) InHistory(r *record.Record) bool {
+	i := slices.IndexFunc(h.Epochs, func(e Epoch) bool { return e.Epoch == r.Epoch })
+	return i >= 0 && (i == len(h.Epochs)-1 || r.Seq < h.Epochs[i+1].First)
+}
+
+// Timeline is the gapless run of records (From, To].
+type Timeline struct {
+	From TimedPos `json:"from"`
+	To   TimedPos `json:"to"`
+	// hole is set if the stored head does not record the gap before this line, which means that the store
+	// lost records.
+	hole bool
+}
+
+// Contains reports whether b lies on l, as far as its name shows.
+func (l Timeline) Contains(b BaseName) bool {
+	return b.From.Seq >= l.From.Seq && b.At.Seq <= l.To.Seq && (b.At.Seq < l.To.Seq || b.At == l.To.Pos)
+}
+
+// TimedPos is a position in the volume's history together with its time.
+type TimedPos struct {
+	record.Pos
+	Time int64 // the record's time, in Unix nanoseconds
+}
+
+type timedPosJSON struct {
+	Number record.Seq `json:"number"`
+	Sum    string     `json:"sum"`
+	Time   time.Time  `json:"time"`
+}
+
+// MarshalJSON encodes the sum as 16 hexadecimal digits, because JSON numbers cannot hold 64 bits.
+func (p TimedPos) MarshalJSON() ([]byte, error) {
+	return json.Marshal(timedPosJSON{p.Seq, hex16(p.Sum), time.Unix(0, p.Time).UTC()})
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (p *TimedPos) UnmarshalJSON(b []byte) error {
+	var j timedPosJSON
+	if err := json.Unmarshal(b, &j); err != nil {
+		return err
+	}
+	sum, err := strconv.ParseUint(j.Sum, 16, 64)
+	if err != nil {
+		return fmt.Errorf("header sum %q: %w", j.Sum, err)
+	}
+	*p = TimedPos{record.Pos{Seq: j.Number, Sum: sum}, j.Time.UnixNano()}
+	return nil
+}
+
+const (
+	manifestVersion = 1
+	// timelinesMax bounds the lines of a head. Beyond it the oldest line is dropped and can no longer be
+	// restored.
+	timelinesMax = 1024
+	// manifestBytes bounds the size of a head.
+	manifestBytes = 4 << 20
+)
+
+// End returns the end of the newest line.
+func (h *Manifest) End() TimedPos { return h.Timelines[len(h.Timelines)-1].To }
+
+// Begin starts a new line at a place, unless the newest line ends there.
+func (h *Manifest) Begin(at TimedPos) {
+	if n := len(h.Timelines); n > 0 && h.End() == at {
+		return
+	}
+	h.Timelines = append(h.Timelines, Timeline{From: at, To: at})
+	if n := len(h.Timelines) - timelinesMax; n > 0 {
+		h.Timelines = slices.Clone(h.Timelines[n:])
+	}
+}
+
+func (h *Manifest) clone() *Manifest {
+	c := *h
+	c.Timelines, c.Epochs = slices.Clone(h.Timelines), slices.Clone(h.Epochs)
+	c.Fills = slices.Clone(h.Fills)
+	return &c
+}
+
+// Archive is the archive of one volume. It is safe for concurrent use.
+type Archive struct {
+	Store  Store
+	Key    Key
+	Volume record.VolumeID
+	Gate   *pacer.Gate // paces the copying of bases; may be nil
+
+	decoding *pacer.Gate // paces the opening of objects; may be nil
+	near     *nearMoment // set by Near
+}
+
+const (
+	manifestsDir = "heads"
+	volumesDir   = "volumes"
+)
+
+func (a *Archive) manifestName() string { return join(manifestsDir, a.Volume.String()) }
+
+// Manifest reads the volume's head. It returns ErrMissing if there is none.
+func (a *Archive) Manifest(ctx context.Context) (*Manifest, error) {
+	b, err := a.Store.Get(ctx, a.manifestName(), manifestBytes+1024)
+	if err != nil {
+		return nil, err
+	}
+	return a.openManifest(b)
+}
+
+func (a *Archive) openManifest(b []byte) (*Manifest, error) {
+	h, name := new(Manifest), a.manifestName()
+	if err := openJSON(a.Key, kindManifest, name, b, h); err != nil {
+		return nil, err
+	}
+	if h.Version != manifestVersion || len(h.Timelines) == 0 || h.Volume != a.Volume {
+		return nil, fmt.Errorf("%s: %w: version %d, volume %s, %d lines", name, ErrCorrupt, h.Version, h.Volume, len(h.Timelines))
+	}
+	return h, nil
+}
+
+func openJSON(k Key, is kind, name string, b []byte, into any) error {
+	content, err := k.open(is, name, b, manifestBytes)
+	if err != nil {
+		return err
+	}
+	if err := decodeJSON(content, into); err != nil {
+		return fmt.Errorf("%s: %w: %w", name, ErrCorrupt, err)
+	}
+	return nil
+}
+
+// sealManifest encodes h as an object.
+func (a *Archive) sealManifest(h *Manifest) ([]byte, error) {
+	h.Version, h.Volume = manifestVersion, a.Volume
+	return a.sealJSON(kindManifest, a.manifestName(), h)
+}
+
+func (a *Archive) sealJSON(is kind, name string, what any) ([]byte, error) {
+	b, err := json.Marshal(what)
+	if err != nil {
+		return nil, fmt.Errorf("encode %s: %w", name, err)
+	}
+	return a.Key.seal(is, name, record.CodecNone, b, len(b)), nil
+}
+
+// dir returns the path of one of the volume's directories.
+func (a *Archive) dir(what string) string { return join(volumesDir, a.Volume.String(), what) }
+
+const (
+	segmentsDir = "records"
+	basesDir    = "bases"
+	chunksDir   = "chunks"
+	locksDir    = "locks"
+)

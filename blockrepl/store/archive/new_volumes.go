@@ -1,0 +1,97 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a server that is about to describe a volume for the first time. Does: names the volume in an object that
+// readers find without a listing. Goes to: the catalog, from which a lagging listing would hide the volume.
+//
+// The object is never encrypted: clusters with different keys share it, and the store sees the UUIDs anyway.
+
+// newVolumes holds the volumes that were first described on one day.
+type newVolumes struct {
+	Version int               `json:"version"`
+	Volumes []record.VolumeID `json:"volumes"` // oldest first
+}
+
+const (
+	newVolumesDir     = "arrivals"
+	newVolumesVersion = 1
+	// newVolumesPeriod is how long new volumes share one object. A listing that lags by more goes unnoticed.
+	newVolumesPeriod = 24 * time.Hour
+	// newVolumesMax bounds the volumes of one object. Beyond it the oldest are dropped.
+	newVolumesMax   = 1 << 14
+	newVolumesBytes = 1 << 20
+)
+
+func newVolumesName(at time.Time) string {
+	return join(newVolumesDir, hex16(uint64(at.Truncate(newVolumesPeriod).Unix())))
+}
+
+// loadNewVolumes returns the tag even if the object is damaged, so that it can be replaced.
+func loadNewVolumes(ctx context.Context, s Store, name string) (list []record.VolumeID, tag string, err error) {
+	var day newVolumes
+	b, tag, err := s.Load(ctx, name, newVolumesBytes)
+	if err == nil {
+		err = openJSON(nil, kindNewVolumes, name, b, &day)
+	}
+	return day.Volumes, tag, err
+}
+
+// Announce adds volumes to the arrivals of a day. It must precede their first description.
+func Announce(ctx context.Context, s Store, now time.Time, volumes []record.VolumeID) error {
+	name := newVolumesName(now)
+	for range manifestTries {
+		list, tag, err := loadNewVolumes(ctx, s, name)
+		if errors.Is(err, ErrCorrupt) && tag == "" { // it is too large to be swapped
+			err = s.Delete(ctx, name)
+		}
+		if err != nil && !IsDamage(err) {
+			return err
+		}
+		added := slices.DeleteFunc(slices.Clone(volumes), func(id record.VolumeID) bool { return slices.Contains(list, id) })
+		if len(added) == 0 {
+			return nil
+		}
+		list = append(list, added...)
+		object, err := new(Archive).sealJSON(kindNewVolumes, name, newVolumes{newVolumesVersion, list[max(0, len(list)-newVolumesMax):]})
+		if err == nil {
+			_, err = s.Swap(ctx, name, object, tag)
+		}
+		if !errors.Is(err, ErrExists) {
+			return err
+		}
+	}
+	return fmt.Errorf("store %s: other servers keep replacing it", name)
+}
+
+// unlisted returns the UUIDs of the recent arrivals that have a description, but are not in listed. It takes three
+// reads, and one for each arrival that listed lacks.
+func unlisted(ctx context.Context, s Store, now time.Time, listed map[string]bool) (hidden []string, _ error) {
+	for _, days := range []time.Duration{-1, 0, 1} { // the writer's clock may be ahead
+		list, _, err := loadNewVolumes(ctx, s, newVolumesName(now.Add(days*newVolumesPeriod)))
+		if err != nil && !IsDamage(err) { // the listings show its volumes sooner or later
+			return nil, err
+		}
+		for _, id := range list {
+			if listed[id.String()] {
+				continue
+			}
+			switch _, err := s.Get(ctx, join(descriptionsDir, id.String()), descriptionBytes+1024); {
+			case errors.Is(err, ErrMissing): // it is still to come, or was deleted
+			case err == nil, IsDamage(err):
+				hidden = append(hidden, id.String())
+			default:
+				return nil, err
+			}
+		}
+	}
+	return hidden, nil
+}

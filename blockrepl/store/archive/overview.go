@@ -1,0 +1,359 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the operator. Does: reports which moments are restorable and whether their objects are intact.
+// Goes to: the list and verify commands.
+
+// Span is a range in which the volume can be restored to any record.
+type Span struct {
+	First, Last TimedPos
+	Bases       []BaseName // ascending
+}
+
+// Overview summarizes a volume's archive.
+type Overview struct {
+	Manifest *Manifest
+	Spans    []Span // the newest last
+	// Missing describes objects that should exist but do not.
+	Missing []string
+
+	segments []LogSegment // the chains of all spans
+	cold     map[LogSegment]bool
+	own      []BaseName // of snapshots
+}
+
+// Overview works from the head and the listings, and rarely reads other objects.
+func (a *Archive) Overview(ctx context.Context) (*Overview, error) {
+	inv, err := a.Inventory(ctx)
+	if err != nil {
+		return nil, err
+	}
+	bases, chains := inv.Bases, index(inv.Segments)
+	s := &Overview{Manifest: inv.Manifest, cold: inv.cold}
+	if s.own, err = a.ownBases(ctx); err != nil {
+		return nil, err
+	}
+	if inv.Lost != nil {
+		s.Missing = append(s.Missing, fmt.Sprintf("the head (%v); the servers write a new head with the next records", inv.Lost))
+	}
+	for i, timeline := range inv.Manifest.Timelines {
+		if timeline.hole && i > 0 {
+			s.Missing = append(s.Missing, fmt.Sprintf("records from number %d up to %d", inv.Manifest.Timelines[i-1].To.Seq+1, timeline.From.Seq))
+		}
+		chain := chains.to(timeline.To.Pos, timeline.From.Seq)
+		span := Span{Last: timeline.To}
+		for _, b := range bases {
+			ok, err := a.onChain(ctx, chain, timeline, b)
+			if err != nil {
+				return nil, err
+			}
+			if ok {
+				span.Bases = append(span.Bases, b)
+			}
+		}
+		if reached := chainStart(chain, timeline); hasBaseBelow(bases, timeline, reached) {
+			s.Missing = append(s.Missing, fmt.Sprintf("records up to number %d, which number %d follows", reached, reached+1))
+		}
+		if len(span.Bases) > 0 {
+			span.First = TimedPos{span.Bases[0].At, span.Bases[0].Time}
+			s.Spans = append(s.Spans, span)
+			for _, p := range chain {
+				if p.To.Seq > span.Bases[0].From.Seq {
+					s.segments = append(s.segments, p)
+				}
+			}
+		}
+	}
+	return s, nil
+}
+
+// Lacking returns the snapshots of list that have no base of their own, and that no span includes.
+func (s *Overview) Lacking(list []Snapshot) []Snapshot {
+	return slices.DeleteFunc(slices.Clone(list), func(x Snapshot) bool {
+		return slices.Contains(s.own, x.baseName()) || s.includes(x.Number)
+	})
+}
+
+func (s *Overview) includes(number record.Seq) bool {
+	return slices.ContainsFunc(s.Spans, func(x Span) bool { return x.First.Seq <= number && number <= x.Last.Seq })
+}
+
+// chainStart returns the number after which a line's chain starts.
+func chainStart(chain []LogSegment, timeline Timeline) record.Seq {
+	if len(chain) == 0 {
+		return timeline.To.Seq
+	}
+	return chain[0].From.Seq
+}
+
+// hasBaseBelow reports whether the line has a base before the start of its chain. That distinguishes lost
+// parts from pruned ones, which precede all bases.
+func hasBaseBelow(bases []BaseName, timeline Timeline, reached record.Seq) bool {
+	return slices.ContainsFunc(bases, func(b BaseName) bool { return b.From.Seq >= timeline.From.Seq && b.From.Seq < reached })
+}
+
+// Audit checks that the store lists everything needed to restore the place end from a base. An error for which
+// IsDamage is true describes the first missing or cold object, and any other is a failure of the store.
+func (a *Archive) Audit(ctx context.Context, name BaseName, end TimedPos) error {
+	segments, cold, err := a.listSegments(ctx, name.From.Seq)
+	if err != nil {
+		return err
+	}
+	chain := index(segments).to(end.Pos, name.From.Seq)
+	if i := slices.IndexFunc(chain, func(p LogSegment) bool { return cold[p] }); i >= 0 {
+		return coldAsLost(fmt.Errorf("records %d to %d: %w", chain[i].From.Seq+1, chain[i].To.Seq, ErrCold))
+	}
+	if ok, err := a.onChain(ctx, chain, Timeline{To: end}, name); err != nil {
+		return err
+	} else if !ok {
+		return fmt.Errorf("records between numbers %d and %d: %w", name.From.Seq+1, end.Seq, ErrMissing)
+	}
+	base, err := a.Base(ctx, name)
+	if err != nil {
+		return coldAsLost(err)
+	}
+	present, err := a.stored(ctx)
+	if err != nil {
+		return err
+	}
+	return coldAsLost(present.missing(ctx, a, base))
+}
+
+// Checked is the result of Verify.
+type Checked struct {
+	Segments, Bases, Chunks int
+	Snapshots               int      // those that can be restored
+	Bytes                   int64    // bytes read
+	Damage                  []string // at most damageMax entries; empty if the archive is intact
+}
+
+// damageMax bounds the findings of Verify.
+const damageMax = 100
+
+// Verify checks that every object needed by a span or a named snapshot exists, and is not cold. If data is set, it also reads them all
+// and reports its progress in objects.
+func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, total int)) (*Checked, error) {
+	e, err := a.Entry(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c, s := new(Checked), new(Overview)
+	if e.Damage != nil {
+		c.damaged(e.Damage)
+	}
+	if e.Unwritten {
+		c.Snapshots = len(e.Snapshots)
+		return c, nil
+	}
+	if e.Manifest != nil {
+		if s, err = a.Overview(ctx); err != nil {
+			return nil, err
+		}
+	}
+	c.Segments = len(s.segments)
+	c.Damage = append(c.Damage, s.Missing...)
+	if len(s.Spans) == 0 && len(s.Missing) == 0 {
+		c.Damage = append(c.Damage, "there is no base yet: nothing can be restored before the first full backup")
+	}
+	present := map[Sum]Object{}
+	err = a.Store.List(ctx, a.dir(chunksDir), "", func(o Object) error {
+		if sum, ok := parseSum(o.Name); ok {
+			present[sum] = o
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	bases := &baseCheck{a: a, c: c, present: present, needed: map[Sum]int{}, layers: map[Sum]bool{}}
+	needed := bases.needed
+	check := func(name BaseName, what string) bool { return bases.isComplete(ctx, name, what) }
+	for _, span := range s.Spans {
+		for _, name := range span.Bases {
+			check(name, fmt.Sprintf("base of number %d", name.At.Seq))
+		}
+	}
+	for _, x := range e.Snapshots {
+		switch own := slices.Contains(s.own, x.baseName()); {
+		case own && check(x.baseName(), "snapshot "+x.Name) || s.includes(x.Number):
+			c.Snapshots++
+		case !own && len(s.Spans) > 0 && x.Number < s.Spans[len(s.Spans)-1].Last.Seq: // the records of a later one are on their way
+			c.damaged(fmt.Errorf("snapshot %s has no base, and the records up to its number, %d, are missing; the servers store a base (full backup) while they have the snapshot", x.Name, x.Number))
+		}
+	}
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	c.Chunks = len(needed)
+	if !data {
+		return c, a.judgeListed(ctx, c, s, needed, present)
+	}
+	if err := a.verifyIndexes(ctx, c, s.segments); err != nil {
+		return c, err
+	}
+	return c, a.readAll(ctx, c, s.segments, needed, present, progress)
+}
+
+// baseCheck collects the objects that bases need, and reports those that are missing.
+type baseCheck struct {
+	a       *Archive
+	c       *Checked
+	present map[Sum]Object
+	needed  map[Sum]int  // with the bound of each one's length
+	layers  map[Sum]bool // whether each is whole, by layer.Objects
+}
+
+// isComplete checks a base, which what names for the operator.
+func (k *baseCheck) isComplete(ctx context.Context, name BaseName, what string) bool {
+	b, err := k.a.Base(ctx, name)
+	if err != nil {
+		k.c.damaged(fmt.Errorf("%s: %w", what, err))
+		return false
+	}
+	k.c.Bases++
+	whole := true
+	need := func(sum Sum, lengthMax int) bool {
+		_, listed := k.present[sum]
+		if !listed && (whole || k.needed[sum] == 0) {
+			k.c.damaged(fmt.Errorf("%s: %w: chunk %s", what, ErrMissing, sum))
+		}
+		k.needed[sum] = max(k.needed[sum], lengthMax)
+		whole = whole && listed
+		return listed
+	}
+	for _, c := range b.chunks {
+		need(c.sum, ChunkBytes)
+	}
+	for _, l := range b.Layers {
+		intact, known := k.layers[l.Objects]
+		if !known {
+			intact = k.checkLayer(ctx, l, what, need)
+			k.layers[l.Objects] = intact
+		}
+		if known && !intact && whole {
+			k.c.damaged(fmt.Errorf("%s: it needs the blocks that were stored at number %d, which are incomplete", what, l.Number))
+		}
+		whole = whole && intact
+	}
+	return whole
+}
+
+// checkLayer passes the objects of a layer to need, and reports whether all of them are there.
+func (k *baseCheck) checkLayer(ctx context.Context, l layer, what string, need func(Sum, int) bool) bool {
+	if !need(l.Objects, baseBytes) {
+		return false
+	}
+	sums, err := k.a.objectsOf(ctx, l)
+	if errors.Is(err, ErrCold) && k.present[l.Objects].Cold {
+		return true // one finding counts the list with the other cold objects
+	}
+	if err != nil {
+		k.c.damaged(fmt.Errorf("%s: %w", what, err))
+		return false
+	}
+	intact := need(l.Directory, baseBytes)
+	for _, sum := range sums {
+		intact = need(sum, ChunkBytes) && intact
+	}
+	return intact
+}
+
+// judgeListed reports the needed objects that exist, but are known to be of no use without reading them.
+func (a *Archive) judgeListed(ctx context.Context, c *Checked, s *Overview, needed map[Sum]int, present map[Sum]Object) error {
+	noted, err := listParsed(ctx, a, damagedDir, parseSum)
+	slices.SortFunc(noted, compareSums)
+	cold := 0
+	for _, p := range s.segments {
+		if s.cold[p] {
+			cold++
+		}
+	}
+	for _, sum := range slices.SortedFunc(maps.Keys(needed), compareSums) {
+		switch o, listed := present[sum]; {
+		case !listed:
+		case o.Bytes < chunkMin || contains(noted, sum):
+			c.damaged(fmt.Errorf("chunk %s: %w", sum, ErrCorrupt))
+		case o.Cold:
+			cold++
+		}
+	}
+	c.cold(cold)
+	return err
+}
+
+// cold makes one finding of all cold objects, because a lifecycle rule moves thousands.
+func (c *Checked) cold(objects int) {
+	if objects > 0 {
+		c.damaged(fmt.Errorf("%d of the chunks and objects of records cannot be read; for each, %w", objects, ErrCold))
+	}
+}
+
+func (c *Checked) damaged(err error) {
+	if len(c.Damage) < damageMax {
+		c.Damage = append(c.Damage, err.Error())
+	}
+}
+
+// readAll reads and checks the needed parts and chunks.
+func (a *Archive) readAll(ctx context.Context, c *Checked, segments []LogSegment, needed map[Sum]int, present map[Sum]Object, progress func(done, total int)) error {
+	var sums []Sum
+	for sum := range needed {
+		if _, ok := present[sum]; ok {
+			sums = append(sums, sum)
+		}
+	}
+	done, cold := 0, 0
+	defer func() { c.cold(cold) }()
+	visit := func(n int64, err error) error {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		switch {
+		case errors.Is(err, ErrCold):
+			cold++
+		case IsDamage(err):
+			c.damaged(err)
+		case err != nil:
+			return err // the store failed, not the object
+		}
+		c.Bytes += n
+		done++
+		progress(done, len(sums)+len(segments))
+		return nil
+	}
+	type read struct {
+		n   int64
+		err error
+	}
+	err := prefetch(ctx, segments, func(ctx context.Context, p LogSegment) (r read, _ error) {
+		recs, err := a.records(ctx, p)
+		for _, rec := range recs {
+			r.n += int64(len(rec.Raw))
+		}
+		r.err = err
+		return r, nil
+	}, func(_ LogSegment, r read) error { return visit(r.n, r.err) })
+	if err != nil {
+		return err
+	}
+	return prefetch(ctx, sums, func(ctx context.Context, s Sum) (read, error) {
+		b, err := a.chunk(ctx, s, needed[s])
+		return read{int64(len(b)), err}, nil
+	}, func(sum Sum, r read) error {
+		if errors.Is(r.err, ErrCorrupt) {
+			if err := a.noteDamage(ctx, sum); err != nil {
+				r.err = fmt.Errorf("%w; the next base will not repair it: %w", r.err, err)
+			}
+		}
+		return visit(r.n, r.err)
+	})
+}

@@ -1,0 +1,174 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the journal's committed records. Does: stores a run of them as one object, a part, and finds
+// the chain of parts between two positions. Goes to: the restore.
+
+// segmentBytes bounds a part's content, allowing for one oversized record.
+const segmentBytes = record.HeaderSize + record.MaxPayload + SegmentBytes
+
+// SegmentBytes is the target size of a part. A single record may exceed it.
+const SegmentBytes = 8 << 20
+
+// PutRecords stores one or more consecutive records that follow from.
+func (a *Archive) PutRecords(ctx context.Context, from record.Pos, recs []*record.Record) (LogSegment, error) {
+	last := recs[len(recs)-1]
+	p := LogSegment{From: from, To: last.Pos(), Time: last.Time}
+	n := 0
+	for _, r := range recs {
+		n += len(r.Raw)
+	}
+	b := make([]byte, 0, n)
+	for _, r := range recs {
+		if r.Prev != from.Sum || r.Seq != from.Seq+1 {
+			return p, fmt.Errorf("archive: bug: record %v does not follow %v", r.Pos(), from)
+		}
+		from = r.Pos()
+		b = append(b, r.Raw...)
+	}
+	name := a.segmentName(p)
+	err := a.Store.Put(ctx, name, a.Key.seal(kindRecords, name, record.CodecNone, b, len(b)), true)
+	if errors.Is(err, ErrExists) { // another server stored the same part
+		err = nil
+	}
+	return p, err
+}
+
+func (a *Archive) segmentName(p LogSegment) string { return join(a.dir(segmentsDir), p.name()) }
+
+// records returns the records of a part, which the caller must not change.
+func (a *Archive) records(ctx context.Context, p LogSegment) ([]*record.Record, error) {
+	if a.near != nil {
+		return a.near.records(ctx, p, a.readSegment)
+	}
+	return a.readSegment(ctx, p)
+}
+
+// readSegment reads a part, and verifies each record and its link to the previous one.
+func (a *Archive) readSegment(ctx context.Context, p LogSegment) (recs []*record.Record, err error) {
+	name := a.segmentName(p)
+	b, err := a.read(ctx, kindRecords, name, segmentBytes)
+	if err != nil {
+		return nil, err
+	}
+	at := p.From
+	for len(b) > 0 {
+		var r *record.Record
+		if r, b, err = record.DecodeNext(b); err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		if r.Seq != at.Seq+1 || r.Prev != at.Sum {
+			return nil, fmt.Errorf("%s: %w: record %v does not follow %v", name, ErrCorrupt, r.Pos(), at)
+		}
+		at = r.Pos()
+		recs = append(recs, r)
+	}
+	if at != p.To {
+		return nil, fmt.Errorf("%s: %w: it ends at %v", name, ErrCorrupt, at)
+	}
+	return recs, nil
+}
+
+// segments lists the parts that end above a number, in ascending order.
+func (a *Archive) segments(ctx context.Context, above record.Seq) ([]LogSegment, error) {
+	list, _, err := a.listSegments(ctx, above)
+	return list, err
+}
+
+// listSegments is like parts, and also returns which of them are cold.
+func (a *Archive) listSegments(ctx context.Context, above record.Seq) (list []LogSegment, cold map[LogSegment]bool, err error) {
+	return a.listSegmentsIn(ctx, above, math.MaxUint64)
+}
+
+// listSegmentsIn is like listSegments for the parts that end in (above, upto].
+func (a *Archive) listSegmentsIn(ctx context.Context, above, upto record.Seq) (list []LogSegment, cold map[LogSegment]bool, err error) {
+	cold = map[LogSegment]bool{}
+	after := ""
+	if above > 0 {
+		after = hex16(uint64(above)) + "~" // "~" sorts after all names with this prefix
+	}
+	err = a.Store.List(ctx, a.dir(segmentsDir), after, func(o Object) error {
+		p, ok := parseSegment(o.Name)
+		if ok && p.To.Seq > upto {
+			return errEnough
+		}
+		if ok && p.To.Seq > above { // some stores ignore the start of a listing
+			list = append(list, p)
+			if o.Cold {
+				cold[p] = true
+			}
+		}
+		return nil
+	})
+	if errors.Is(err, errEnough) {
+		err = nil
+	}
+	slices.SortFunc(list, func(a, b LogSegment) int { return cmp.Compare(a.To.Seq, b.To.Seq) })
+	return list, cold, err
+}
+
+// chains maps a position to the part that ends there.
+type chains map[record.Pos]chainEnd
+
+type chainEnd struct {
+	segment LogSegment
+	since   record.Seq // where the chain through part starts
+}
+
+// index links ascending parts into chains. If concurrent senders left several chains to a position, the
+// longest wins.
+func index(segments []LogSegment) chains {
+	w := chains{}
+	for _, p := range segments {
+		since := p.From.Seq
+		if before, ok := w[p.From]; ok { // final, because parts ascend
+			since = before.since
+		}
+		if there, ok := w[p.To]; !ok || since < there.since {
+			w[p.To] = chainEnd{p, since}
+		}
+	}
+	return w
+}
+
+// to returns the ascending chain that ends at a position. It starts at or before from, unless a part is
+// missing.
+func (w chains) to(to record.Pos, from record.Seq) (chain []LogSegment) {
+	for to.Seq > from {
+		e, ok := w[to]
+		if !ok {
+			break
+		}
+		chain = append(chain, e.segment)
+		to = e.segment.From
+	}
+	slices.Reverse(chain)
+	return chain
+}
+
+// passes reports whether a chain contains a position. It reads a part if the position lies inside it.
+func (a *Archive) passes(ctx context.Context, chain []LogSegment, at record.Pos) (bool, error) {
+	i := slices.IndexFunc(chain, func(p LogSegment) bool { return at.Seq <= p.To.Seq })
+	if i < 0 || at.Seq < chain[i].From.Seq {
+		return false, nil
+	}
+	p := chain[i]
+	if at.Seq == p.To.Seq || at.Seq == p.From.Seq {
+		return at == p.To || at == p.From, nil
+	}
+	recs, err := a.records(ctx, p)
+	if err != nil {
+		return false, err
+	}
+	return recs[at.Seq-p.From.Seq-1].Sum == at.Sum, nil
+}

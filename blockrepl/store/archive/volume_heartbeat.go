@@ -1,0 +1,100 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the servers of release 0.4.0, and later ones while standbys of 0.4.0 may follow them. Does: stores a sign
+// of life for a single volume. Goes to: standbys. Heartbeats have taken its place.
+
+// VolumeHeartbeat says that the volume existed at Time, and that Number was its last committed record.
+type VolumeHeartbeat struct {
+	Time   time.Time  `json:"time"` // by the server's clock
+	Number record.Seq `json:"number"`
+	Server string     `json:"server"`
+	// Until is when the server will stop storing pulses. Release 0.4.0 leaves it out.
+	Until time.Time `json:"until,omitzero"`
+}
+
+const (
+	// VolumeHeartbeatEvery is the interval between the pulses of an idle volume. A new record brings one within seconds.
+	VolumeHeartbeatEvery = time.Minute
+
+	volumeHeartbeatsDir = "pulses"
+	// volumeHeartbeatPeriod is how long pulses replace each other under one name. Some stores allow only 10,000 versions of an
+	// object.
+	volumeHeartbeatPeriod = 12 * time.Hour
+	volumeHeartbeatBytes  = 1024
+)
+
+func volumeHeartbeatName(at time.Time) string {
+	return hex16(uint64(at.Truncate(volumeHeartbeatPeriod).Unix()))
+}
+
+// PutVolumeHeartbeat stores p. previous is the time of this server's last pulse, or zero. When the name changes, it deletes the
+// old pulses but for the preceding one, which a lagging listing may still name.
+func (a *Archive) PutVolumeHeartbeat(ctx context.Context, p VolumeHeartbeat, previous time.Time) error {
+	keep := []string{volumeHeartbeatName(p.Time), volumeHeartbeatName(p.Time.Add(-volumeHeartbeatPeriod))}
+	name := join(a.dir(volumeHeartbeatsDir), keep[0])
+	object, err := a.sealJSON(kindVolumeHeartbeat, name, p)
+	if err == nil {
+		err = a.Store.Put(ctx, name, object, false)
+	}
+	if err != nil || volumeHeartbeatName(previous) == keep[0] {
+		return err
+	}
+	old, err := listParsed(ctx, a, volumeHeartbeatsDir, func(name string) (string, bool) { return name, !slices.Contains(keep, name) })
+	for _, name := range old {
+		err = errors.Join(err, a.Store.Delete(ctx, join(a.dir(volumeHeartbeatsDir), name)))
+	}
+	return err
+}
+
+// VolumeHeartbeat reads the last pulse, with one listing and one read. It returns ErrMissing if there is none.
+func (a *Archive) VolumeHeartbeat(ctx context.Context) (p VolumeHeartbeat, err error) {
+	var last Object
+	err = a.Store.List(ctx, a.dir(volumeHeartbeatsDir), "", func(o Object) error {
+		if !o.Time.Before(last.Time) { // a wrong clock may have chosen the name
+			last = o
+		}
+		return nil
+	})
+	if err != nil {
+		return p, err
+	}
+	if now := time.Now(); last.Name < volumeHeartbeatName(now) { // the listing may lag
+		if p, err = a.VolumeHeartbeatAt(ctx, now); !errors.Is(err, ErrMissing) || last.Name == "" {
+			return p, err
+		}
+	}
+	return a.readVolumeHeartbeat(ctx, last.Name)
+}
+
+// VolumeHeartbeatAt is like VolumeHeartbeat, but needs no listing. It finds only a pulse from the same half of the day as now.
+func (a *Archive) VolumeHeartbeatAt(ctx context.Context, now time.Time) (VolumeHeartbeat, error) {
+	return a.readVolumeHeartbeat(ctx, volumeHeartbeatName(now))
+}
+
+func (a *Archive) readVolumeHeartbeat(ctx context.Context, name string) (p VolumeHeartbeat, err error) {
+	name = join(a.dir(volumeHeartbeatsDir), name)
+	b, err := a.Store.Get(ctx, name, volumeHeartbeatBytes)
+	if err != nil {
+		return p, err
+	}
+	err = openJSON(a.Key, kindVolumeHeartbeat, name, b, &p)
+	return p, err
+}
+
+// pulsed returns the time of the last pulse, or zero if none can be read.
+func (a *Archive) pulsed(ctx context.Context) (time.Time, error) {
+	p, err := a.VolumeHeartbeat(ctx)
+	if IsDamage(coldAsLost(err)) { // only an old pulse is cold
+		return time.Time{}, nil
+	}
+	return p.Time, err
+}

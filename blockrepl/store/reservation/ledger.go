@@ -1,0 +1,268 @@
+// Package reservation is a server's one account of the disk space that it has promised.
+//
+// Whatever will put an image or old contents on a disk gets the disk and the bytes in one call, Ledger.Take, and
+// returns them when it ends. So no two pieces of work count on the same bytes. A plan makes the same call on a Forecast.
+//
+//	work                                   takes                               ends by
+//	create, clone, resize, restore         the size                            Keep, or Return if it fails
+//	member add, rebuild                    the size, and the master's data     the same
+//	heal, drain, balance                   the same                            Return
+//	any other resync                       the master's data, by Expect        itself
+//	the draft of a clone                   the source's data, unless shared    Return
+//	the fetch of a snapshot                its old contents, on Journal        Return
+//
+// The book is not stored. After a restart, the work that continues takes its space again.
+//
+// It does not book the writes of clients, since volumes are thin. Package space makes those wait when a disk is full.
+package reservation
+
+import (
+	"errors"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+const (
+	// Journal names the journal's file system, for SpaceRequest.On. No disk can have that name.
+	Journal = "~journal"
+	// keptTime is how long a kept entry waits for its copy to appear on the disk, or to grow.
+	keptTime = 2 * time.Minute
+	// entriesMax bounds the entries. Further claims get ErrTooMany.
+	entriesMax = 4096
+)
+
+// ErrTooMany is returned if the book is full.
+var ErrTooMany = errors.New("disk space is reserved for too many commands and moves; try again")
+
+// Server is the server whose disks a Ledger accounts for.
+type Server interface {
+	// Disks measures the disks, and lists Journal too. A former copy of the given volume counts as free space.
+	Disks(volume record.VolumeID) (disks []Disk, serverTags []string)
+	// Copies returns the volumes that run here. It does not block.
+	Copies() []Copy
+}
+
+// Disk is a disk as measured. Its SizeBytes is ignored.
+type Disk struct {
+	placement.Disk
+	UsedBytes  int64
+	FileSystem uint64 // equal for disks that share their space; 0: unknown
+}
+
+// Copy is a volume that runs on the server.
+type Copy struct {
+	Volume               record.VolumeID // zero while a [[volume]] table is creating the volume
+	Disk                 string          // "" for a witness, and for an image that the operator has placed
+	SizeBytes, UsedBytes int64           // UsedBytes may lag by seconds
+	Complete             bool            // it has all the volume's data
+}
+
+// Ledger holds the space that one server has granted. It is safe for concurrent use.
+type Ledger struct {
+	// CopyOf returns the copy of one volume, or false if that does not run here. It does not block. If it is set, the
+	// server must call Changed, and the book then does not read all copies for each claim.
+	CopyOf func(record.VolumeID) (Copy, bool)
+
+	server Server
+	clock  func() time.Duration
+
+	mu      sync.Mutex // guards entries, their fields and tally; never held while blocking
+	entries map[string]*entry
+	tally   *tally // nil before the first claim
+
+	changes changes
+}
+
+type entry struct {
+	SpaceRequest
+	disk  string
+	until time.Duration // 0: it has no lease
+	kept  bool
+}
+
+// New returns an empty Ledger. clock is monotonic.
+func New(server Server, clock func() time.Duration) *Ledger {
+	return &Ledger{server: server, clock: clock, entries: map[string]*entry{}}
+}
+
+// Forecast returns the disks as a claim for the volume would find them. The volume may be zero.
+func (b *Ledger) Forecast(volume record.VolumeID) *Forecast {
+	m := b.measure(volume)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.forecastLocked(m, volume)
+}
+
+// Take chooses a disk for a claim, and books the space under key until Return or Keep. It replaces an earlier entry
+// of that key.
+func (b *Ledger) Take(key string, c SpaceRequest) (Grant, error) {
+	m := b.measure(c.Volume)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.entries, key)
+	grant, err := b.forecastLocked(m, c.Volume).Take(c)
+	switch {
+	case err != nil:
+		return grant, err
+	case len(b.entries) >= entriesMax:
+		return Grant{}, ErrTooMany
+	}
+	e := &entry{SpaceRequest: c, disk: grant.Name}
+	if c.Lease != 0 {
+		e.until = b.clock() + c.Lease
+	}
+	b.entries[key] = e
+	return grant, nil
+}
+
+// Return ends an entry, if there is one.
+func (b *Ledger) Return(key string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if e := b.entries[key]; e != nil && !e.Volume.IsZero() {
+		b.Changed(e.Volume) // the work may have moved its copy to another disk
+	}
+	delete(b.entries, key)
+}
+
+// Keep is Return for work whose copy has yet to grow or fill. The entry then ends by itself, once the copy has its
+// size and its data, or is gone. The volume must run here by now.
+func (b *Ledger) Keep(key string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if e := b.entries[key]; e != nil {
+		e.kept, e.until = true, b.clock()+keptTime
+	}
+}
+
+// Expect books the data of a resync that runs already, and so cannot be refused. The entry ends like a kept one.
+func (b *Ledger) Expect(volume record.VolumeID, disk string, bytes int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if c := (SpaceRequest{Volume: volume, Request: placement.Request{Bytes: max(bytes, 1)}}); len(b.entries) < entriesMax {
+		b.entries[Key("resync", volume)] = &entry{SpaceRequest: c, disk: disk, until: b.clock() + keptTime, kept: true}
+	}
+}
+
+// Reserved is the space that is booked for a volume.
+type Reserved struct {
+	Disk string
+	Data bool // data is expected, beside the promise of a size
+}
+
+// ReservedByVolume returns the volumes for which space is booked.
+func (b *Ledger) ReservedByVolume() map[record.VolumeID]Reserved {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.entries) == 0 {
+		return nil
+	}
+	b.tidyLocked(b.tallyLocked(record.VolumeID{}).copies)
+	all := map[record.VolumeID]Reserved{}
+	for _, e := range b.entries {
+		if !e.Volume.IsZero() {
+			all[e.Volume] = Reserved{e.disk, all[e.Volume].Data || e.Bytes > 0}
+		}
+	}
+	return all
+}
+
+// measurement is the part of a sheet that takes I/O.
+type measurement struct {
+	disks      []Disk
+	serverTags []string
+	arrived    map[*entry]int64
+}
+
+// measure reads the progress before the free space. Bytes that arrive in between then count twice, rather than not at all.
+func (b *Ledger) measure(volume record.VolumeID) (m measurement) {
+	m.arrived = map[*entry]int64{}
+	b.mu.Lock()
+	for _, e := range b.entries {
+		if e.Arrived != nil {
+			m.arrived[e] = 0
+		}
+	}
+	b.mu.Unlock()
+	for e := range m.arrived { // its claim never changes
+		m.arrived[e] = e.Arrived()
+	}
+	m.disks, m.serverTags = b.server.Disks(volume)
+	return m
+}
+
+// tidyLocked drops the entries that have ended.
+func (b *Ledger) tidyLocked(copies map[record.VolumeID]Copy) {
+	now := b.clock()
+	maps.DeleteFunc(b.entries, func(_ string, e *entry) bool {
+		c, runs := copies[e.Volume]
+		if e.kept && e.fills(c) {
+			return false // for as long as its resync takes
+		}
+		return e.until != 0 && now > e.until || e.kept && (!runs || c.Disk == e.disk && c.SizeBytes >= e.SizeBytes)
+	})
+}
+
+// fills reports whether the entry books data for the copy c, which has yet to receive it.
+func (e *entry) fills(c Copy) bool { return e.Bytes > 0 && c.Disk == e.disk && !c.Complete }
+
+// missing returns how many of the entry's bytes have yet to arrive. c is its volume's copy.
+func (e *entry) missing(c Copy, arrived int64) int64 {
+	switch {
+	case e.Arrived != nil || c.Disk != e.disk:
+		return max(0, e.Bytes-arrived)
+	case c.Complete: // it may take less space than its source
+		return 0
+	}
+	return max(0, e.Bytes-c.UsedBytes)
+}
+
+// forecastLocked charges a sheet with all copies and entries but those of the given volume. It reads the copies under the
+// lock, so that a volume that is being created counts exactly once.
+func (b *Ledger) forecastLocked(m measurement, volume record.VolumeID) *Forecast {
+	tally := b.tallyLocked(volume)
+	copies := tally.copies
+	b.tidyLocked(copies)
+	own := func(id record.VolumeID) bool { return id == volume && !id.IsZero() }
+	type place struct {
+		volume record.VolumeID
+		disk   string
+	}
+	sizes := map[place]int64{} // the largest of a volume's entries
+	sizeAt := func(at place) int64 {
+		if c := copies[at.volume]; c.Disk == at.disk {
+			return max(sizes[at], c.SizeBytes)
+		}
+		return sizes[at]
+	}
+	s := &Forecast{serverTags: m.serverTags}
+	for _, d := range m.disks {
+		r, others := row{Grant{Disk: d.Disk}, d.FileSystem}, tally.disks[d.Name]
+		if c := copies[volume]; c.Disk == d.Name {
+			others = others.without(c)
+		}
+		r.PromisedBytes = others.promisedBytes
+		r.SizeBytes = r.PromisedBytes
+		if d.UsedBytes > 0 && d.Overcommit == 0 { // the disk counts blocks that clones share once, but a limit does not
+			r.SizeBytes = min(r.SizeBytes, d.UsedBytes+others.unwrittenBytes)
+		}
+		s.rows = append(s.rows, r)
+	}
+	for _, e := range b.entries {
+		at := place{e.Volume, e.disk}
+		growth := max(0, e.SizeBytes-sizeAt(at))
+		sizes[at] = max(sizes[at], e.SizeBytes)
+		missing := e.missing(copies[e.Volume], m.arrived[e])
+		if r := s.find(e.disk); r != nil && !own(e.Volume) {
+			s.charge(r, growth, missing)
+		}
+	}
+	for i := 0; i < len(s.rows) && !volume.IsZero(); i++ {
+		s.rows[i].OwnBytes = sizeAt(place{volume, s.rows[i].Name})
+	}
+	return s
+}

@@ -1,0 +1,107 @@
+package volume
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"golang.org/x/sys/unix"
+)
+
+// Comes from: the opening of a volume. Does: loads its snapshots, and invalidates their old contents if the image is
+// distrusted. Goes to: package snapshot, which stores them.
+
+// openSnapshotStore loads the snapshots of the previous run.
+func (v *Volume) openSnapshotStore(start *saved.Start) error {
+	on, _ := space.Below(v.host.JournalHome()) // if it is unknown, no image counts as sharing it
+	v.SnapshotStore = snapshot.New(snapshot.Options{
+		Image: v.Image, Self: v.host.ID, Records: v.log.Load, Wall: v.host.Wall, Logger: v.logr,
+		Log:     func() (*journal.Log, error) { return v.snapshotLog(datadir.SnapshotLogID) },
+		Fetched: func() (*journal.Log, error) { return v.snapshotLog(datadir.FetchedID) },
+		Reached: func(end record.Pos) { v.host.Data.HighWater.SetSnapshotLog(*v.published.uuid.Load(), end) },
+		Space:   v.host.Reclaim, FileSystem: on.ID,
+		Trim:    func() { v.in.call(func() { v.Trim(v.SnapshotStore.Spared()) }) },
+		Mixed:   func() record.Seq { return record.Seq(v.published.mixedSeq.Load()) },
+		Scratch: v.scratch, Pacer: v.host.Pacer,
+		Gone: func(b *snapshot.Snapshot, why string) {
+			v.PostNote(&replica.Note{Text: replica.NoteSnapshotGone, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
+		},
+		Removed: v.emitSnapshotRemoved,
+	})
+	if v.published.uuid.Load() == nil {
+		return nil
+	}
+	log, err := v.snapshotLog(datadir.SnapshotLogID)
+	if err != nil {
+		return err
+	}
+	broken := cmp.Or(start.DistrustReason, start.ImageMismatch)
+	if sealed, err := datadir.Sealed(v.log.Load()); err != nil {
+		return err
+	} else if !sealed {
+		broken = cmp.Or(broken, "an older version of the program has changed the image since")
+	}
+	if start.Hard.Resync != nil {
+		broken = cmp.Or(broken, "the image is being copied from another server")
+	}
+	reached := v.host.Data.HighWater.SnapshotLog(*v.published.uuid.Load())
+	if err := v.SnapshotStore.Load(log, start.Last.Seq, reached, broken); err != nil && !errors.Is(err, journal.ErrNoSpace) { // retried later
+		return fmt.Errorf("take up snapshots: %w", err)
+	}
+	return nil
+}
+
+// emitSnapshotRemoved is called on every copy. The fact lets a reader show the event once.
+func (v *Volume) emitSnapshotRemoved(b *snapshot.Snapshot) {
+	if b.Name == writers.ConsistentSnapshot { // it comes and goes every few seconds
+		return
+	}
+	e := client.StateChange{Kind: client.EventBookmarkRemoved, Text: "snapshot " + b.Name + " was removed", Heard: !v.published.hasLease(),
+		Args: map[string]string{"bookmark": b.Name, "held": strconv.FormatBool(b.Held())},
+		Fact: fmt.Sprintf("%v snapshot %d=removed", v.UUID(), b.Seq)}
+	if b.Held() {
+		e.Text, e.Warn = "the held "+e.Text, true
+	}
+	v.emit(e)
+}
+
+// snapshotLog opens a log of old contents. It discards a log whose end is damaged.
+func (v *Volume) snapshotLog(idOf func(record.VolumeID) record.VolumeID) (*journal.Log, error) {
+	id := idOf(*v.published.uuid.Load())
+	log, err := v.host.Journal.Log(id)
+	if _, corrupt := errors.AsType[*journal.CorruptError](err); !corrupt {
+		return log, err
+	}
+	v.logr.Warn("old contents are damaged in the journal: the volume's snapshots are gone from this server", "err", err)
+	if err := v.host.Journal.DropVolume(id); err != nil {
+		return nil, err
+	}
+	return v.host.Journal.Log(id)
+}
+
+// scratch creates an unnamed file on the journal's disk. Not every file system supports that.
+func (v *Volume) scratch() (snapshot.Scratch, error) {
+	dir := v.host.RecordsDir()
+	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("make a file without a name in %s: %w", dir, err)
+	}
+	return scratchFile{os.NewFile(uintptr(fd), dir)}, nil
+}
+
+type scratchFile struct{ *os.File }
+
+func (f scratchFile) Ahead(off, n int64) {
+	_ = unix.Fadvise(int(f.Fd()), off, n, unix.FADV_WILLNEED) // it is a hint
+}
