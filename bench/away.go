@@ -17,7 +17,8 @@ const ofBareCopy = "of the rate of dd with fsync"
 //	a dies, b is promoted → first write                             failover
 func (b *bench) away() {
 	const passes = 4
-	c, size := b.newCluster(3), sizeBytes()
+	c := b.newCluster(3)
+	size := sizeBytes()
 	defer c.remove()
 	// The best of three copies without a server, because a disturbed one would flatter the servers.
 	copies := subdir(b.dir)
@@ -25,7 +26,8 @@ func (b *bench) away() {
 	bareRate := float64(size) / min(timed(dd), timed(dd), timed(dd))
 	check(os.RemoveAll(copies))
 	c.up(volume{onDegraded: "continue", keepBytes: 3 * passes * size})
-	master, away := c[0], c[2]
+	master := c[0]
+	away := c[2]
 	lose := func() {
 		c[2:].kill()
 		master.await("without "+away.id, func(v client.VolumeStatus) bool { return !slices.Contains(v.InSync, away.id) })
@@ -60,7 +62,8 @@ func (b *bench) crashStart(c cluster) {
 		c.start()
 		c[0].probe("vol0", func(c conn) { c.read(0) })
 	})
-	step, kept := "start after a crash", must(c[0].api.Status(b.brief())).Volumes[0].JournalBytes
+	step := "start after a crash"
+	kept := must(c[0].api.Status(b.brief())).Volumes[0].JournalBytes
 	if kept >= 4<<30 {
 		step += " with 4 GiB" // only this one has a target
 	}

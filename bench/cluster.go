@@ -103,7 +103,8 @@ func (c cluster) up(volumes ...volume) {
 
 func (c cluster) start() {
 	for _, s := range c {
-		s.proc, s.killed = s.b.spawn(s.id, slices.Concat(s.wrapper, []string{cmp.Or(s.program, *binary), "serve", "--config", s.config})...), false
+		s.proc = s.b.spawn(s.id, slices.Concat(s.wrapper, []string{cmp.Or(s.program, *binary), "serve", "--config", s.config})...)
+		s.killed = false
 	}
 }
 
@@ -202,7 +203,8 @@ func (c conn) read(block int) []byte        { return c.do(nbdtest.Request{Cmd: 0
 func (c conn) write(block int, data []byte) { c.do(nbdtest.Request{Cmd: 1, Data: data}, block) }
 
 func (c conn) do(r nbdtest.Request, block int) []byte {
-	r.Off, r.Length = uint64(block)*blockSize, blockSize
+	r.Off = uint64(block) * blockSize
+	r.Length = blockSize
 	check(c.Conn.SetDeadline(time.Now().Add(waitMax)))
 	reply, err := c.Do(r)
 	if err != nil || reply.Errno != 0 {

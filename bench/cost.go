@@ -21,7 +21,9 @@ const (
 // withCost runs a load, and adds to its figures what it cost all the peer's servers, including the work that they
 // do after the last reply.
 func (b *bench) withCost(p *peer, load func() figures) figures {
-	disk, sent, cpu := b.diskBytes(), b.peerBytes(p), cpuSeconds(p.procs...)
+	disk := b.diskBytes()
+	sent := b.peerBytes(p)
+	cpu := cpuSeconds(p.procs...)
 	f := load()
 	p.cluster.settle()
 	cpu = cpuSeconds(p.procs...) - cpu

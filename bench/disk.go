@@ -35,7 +35,8 @@ func checkOnDisk() {
 func (b *bench) disk() {
 	s := b.diskSite()
 	b.use(onDisk())
-	master, path := s.servers[0], b.dir+"/bare"
+	master := s.servers[0]
+	path := b.dir + "/bare"
 	defer os.Remove(path)
 	file := []string{"--ioengine=libaio", "--direct=1", "--filename=" + path, fmt.Sprint("--size=", diskTimes*sizeBytes())}
 	b.fill(file)

@@ -87,7 +87,8 @@ func parseFio(text []byte, jobs int) (all []figures) {
 // figures adds reads and writes, and takes the latency of the more frequent kind. fio reports fsyncs separately, so
 // their percentiles are added. That is exact at the median for similar loads and slightly high in the tail.
 func (j *fioJob) figures() figures {
-	io, other := j.Read, j.Write
+	io := j.Read
+	other := j.Write
 	if io.Requests < other.Requests {
 		io, other = other, io
 	}

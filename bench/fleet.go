@@ -64,11 +64,13 @@ func (b *bench) runFleet(size int) {
 // add gives each server its own loopback address. The ports lie below the ephemeral range, which thousands of
 // links draw from.
 func (f *fleet) add(i int) {
-	host, zone := fmt.Sprintf("127.77.%d.%d", i/200, 1+i%200), i%fleetZones
+	host := fmt.Sprintf("127.77.%d.%d", i/200, 1+i%200)
+	zone := i % fleetZones
 	s := f.newServer(fmt.Sprint("s", i), host+":10809", host+":10810", host+":10811")
 	s.keys = fmt.Sprintf("peer_timeout = %q\ndoor = %t\nplace = {zone = \"z%d\"}\nmoves_per_cluster = %d\nmoves_per_server = %d",
 		*fleetTimeout, i == 0, zone, fleetMoves, fleetMovesEach)
-	f.servers, f.byID[s.id] = append(f.servers, s), s
+	f.servers = append(f.servers, s)
+	f.byID[s.id] = s
 	if i == 0 {
 		f.door = s
 		return
@@ -120,7 +122,9 @@ func (f *fleet) atRest() {
 // majority.
 func (f *fleet) faults() {
 	twentieth := max(1, f.size/20)
-	one, few, zone := f.zones[0][:1], f.zones[1][:twentieth], f.zones[2]
+	one := f.zones[0][:1]
+	few := f.zones[1][:twentieth]
+	zone := f.zones[2]
 	drained := slices.Concat(f.zones[3][:twentieth], f.zones[4][:twentieth])
 	finish := f.startWriters(slices.Concat(one, few, zone, drained))
 	defer finish()

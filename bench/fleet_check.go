@@ -34,15 +34,18 @@ func (f *fleet) settle() client.ClusterStatus {
 	gone := func(id string) bool { return f.byID[id].killed || f.drained[id] }
 	for began, looks := time.Now(), 1; ; looks++ {
 		st := f.look()
-		left, example := max(0, f.volumes-len(st.ClusterVolumes)), "some are not listed"
+		left := max(0, f.volumes-len(st.ClusterVolumes))
+		example := "some are not listed"
 		for _, v := range st.ClusterVolumes {
 			if v.State != client.StateHealthy || len(v.Roster) != 3 || slices.ContainsFunc(v.InSync, gone) {
-				left, example = left+1, fmt.Sprintf("%s is %s on %v: %s", v.Name, v.State, v.InSync, v.Reason)
+				left++
+				example = fmt.Sprintf("%s is %s on %v: %s", v.Name, v.State, v.InSync, v.Reason)
 			}
 		}
 		for _, s := range st.Servers {
 			if !f.byID[s.Server].killed && (s.Reason != "" || f.drained[s.Server] && s.Volumes > 0) {
-				left, example = left+1, fmt.Sprintf("%s has %d volumes: %.200s", s.Server, s.Volumes, s.Reason)
+				left++
+				example = fmt.Sprintf("%s has %d volumes: %.200s", s.Server, s.Volumes, s.Reason)
 			}
 		}
 		switch {
@@ -67,7 +70,8 @@ func (f *fleet) look() client.ClusterStatus {
 	}
 	st, _ := f.door.api.ClusterStatus(f.brief(), "") // empty while the door starts
 	for _, v := range st.ClusterVolumes {
-		voters, alive := 0, 0
+		voters := 0
+		alive := 0
 		for _, m := range v.Roster {
 			if m.Votes {
 				voters++
@@ -90,7 +94,8 @@ func (f *fleet) look() client.ClusterStatus {
 // were certainly under way together.
 func (f *fleet) checkMoves(st *client.ClusterStatus) {
 	again, _ := f.door.api.CopyMoves(f.brief(), "")
-	moves, incoming := 0, map[string]int{}
+	moves := 0
+	incoming := map[string]int{}
 	for _, m := range again.Moves {
 		if v := st.ClusterVolume(m.Volume); v == nil || !moving(*v) || m.State != client.MoveRunning || m.To != v.Move.To {
 			continue
@@ -123,7 +128,8 @@ func (f *fleet) wantNoHealing() {
 // Each appends blocks and reads earlier ones back. finish stops them, and returns the last acknowledged block of
 // every volume.
 func (f *fleet) startWriters(doomed cluster) (finish func() []int) {
-	st, last := f.settle(), make([]int, f.volumes)
+	st := f.settle()
+	last := make([]int, f.volumes)
 	var volumes []int
 	for _, s := range doomed {
 		best := -1
@@ -165,7 +171,8 @@ func (f *fleet) startWriters(doomed cluster) (finish func() []int) {
 // verifyCopies reads every acknowledged block from every copy.
 func (f *fleet) verifyCopies(last []int) {
 	time.Sleep(fleetLook) // a copy applies a write shortly after its acknowledgement
-	st, blocks := f.settle(), new(atomic.Int64)
+	st := f.settle()
+	blocks := new(atomic.Int64)
 	f.each(f.volumes, func(i int) {
 		for _, id := range st.ClusterVolume(volumeName(i)).InSync {
 			f.problem(catch(func() {

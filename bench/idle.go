@@ -55,7 +55,8 @@ func (s *site) idleCost() (cpu, packets float64) {
 	}
 	rest := time.Duration(20 * *seconds * float64(time.Second))
 	time.Sleep(rest)
-	cpu, packets = cpuSeconds(procs...), s.packets()
+	cpu = cpuSeconds(procs...)
+	packets = s.packets()
 	time.Sleep(rest)
 	return max(cpuSeconds(procs...)-cpu, 0.01), max(s.packets()-packets, 1) // at least one tick of each counter
 }

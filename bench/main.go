@@ -115,7 +115,9 @@ func choose(list string) (chosen []part) {
 }
 
 func main() {
-	partNames, jobNames, peerNames := "", "", ""
+	partNames := ""
+	jobNames := ""
+	peerNames := ""
 	for _, p := range parts {
 		partNames += " " + p.name
 	}

@@ -11,7 +11,8 @@ func (b *bench) memory() {
 	b.fio(engine, "--rw=randread --bs=1m --iodepth=32 --numjobs=2")
 	b.record("1 TiB volume", figures{peakMemory: mib(large[0].proc.memory().VmHWM)})
 
-	many, volumes := b.newCluster(1), make([]volume, 200)
+	many := b.newCluster(1)
+	volumes := make([]volume, 200)
 	defer many.remove()
 	for i := range volumes {
 		volumes[i] = volume{name: volumeName(i), sizeBytes: 1 << 30, keepBytes: 64 << 20}

@@ -25,9 +25,11 @@ func (b *bench) pairs(feature string, n int, load func(had, with bool) figures) 
 	for i := range n {
 		got := map[bool]figures{}
 		for _, with := range []bool{i%2 == 0, i%2 != 0} {
-			got[with], had = load(had, with), with
+			got[with] = load(had, with)
+			had = with
 		}
-		with, without := got[true], got[false]
+		with := got[true]
+		without := got[false]
 		b.record(feature, figures{rateRatio: with[iops] / without[iops], latencyRatio: with[p50] / without[p50], "µs longer": with[p50] - without[p50]})
 	}
 }
@@ -42,7 +44,8 @@ func (b *bench) far() {
 	defer c.remove()
 	pinClient, unpin := b.splitCPUs(c)
 	defer unpin()
-	master, far := c[0], c[3]
+	master := c[0]
+	far := c[3]
 	far.guest, far.async, far.dir = true, true, subdir(b.tmp) // on another file system
 	for _, s := range c[:3] {
 		s.routes[far.id], far.routes[s.id] = relay(far.peer, roundTrip/2), relay(s.peer, roundTrip/2)
@@ -89,7 +92,8 @@ func forward(from, to net.Conn, delay time.Duration) {
 	defer close(queue)
 	data := make([]byte, 64<<10)
 	for n, err := from.Read(data); err == nil; n, err = from.Read(data) {
-		due, chunk := time.Now().Add(delay), slices.Clone(data[:n])
+		due := time.Now().Add(delay)
+		chunk := slices.Clone(data[:n])
 		queue <- func() {
 			time.Sleep(time.Until(due))
 			_, _ = to.Write(chunk) // the other direction notices a failure
@@ -120,11 +124,13 @@ func (b *bench) past(servers int) {
 // splitCPUs reserves half of the CPUs for the last server, as if it had its own host, and for this
 // program, which runs the relays. It returns fio's option for the other half.
 func (b *bench) splitCPUs(c cluster) (option string, undo func()) {
-	n, self := runtime.NumCPU(), fmt.Sprint(os.Getpid())
+	n := runtime.NumCPU()
+	self := fmt.Sprint(os.Getpid())
 	if n < 2 || len(c) < 2 {
 		return "", func() {}
 	}
-	near, far := fmt.Sprintf("0-%d", n/2-1), fmt.Sprintf("%d-%d", n/2, n-1)
+	near := fmt.Sprintf("0-%d", n/2-1)
+	far := fmt.Sprintf("%d-%d", n/2, n-1)
 	for _, s := range c[:len(c)-1] {
 		s.wrapper = []string{"taskset", "-c", near}
 	}

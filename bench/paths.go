@@ -22,7 +22,8 @@ var pathLoads = []load{writeLone, writeDeep, writeLarge, mixedLone, mixedDeep, r
 // paths measures a client at each place where it can sit, beside the floor.
 func (b *bench) paths() {
 	s := b.sharedSite(inMemory, sizeBytes())
-	master, slave := s.servers[0], s.servers[1]
+	master := s.servers[0]
+	slave := s.servers[1]
 	ways := []way{s.through(atMaster, master, "vol0", master), s.through(atSlave, slave, "vol0", master), s.through(atDoor, s.door, "vol0", master)}
 	var later undo
 	defer later.run()

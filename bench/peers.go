@@ -45,7 +45,8 @@ func (p *peer) remove() {
 
 // preload points p at an NBD server, copies the common content to it, and warms its journals.
 func (b *bench) preload(p *peer, uri string) {
-	p.uri, p.engine = uri, nbdEngine(uri)
+	p.uri = uri
+	p.engine = nbdEngine(uri)
 	b.exec("nbdcopy", "--allocated", b.content, uri)
 	// Half of the content compresses away, and only small requests go into the journal's log.
 	for done := int64(0); p.cluster != nil && done < *warmMiB; done += max(1, *sizeMiB/2) {
@@ -74,7 +75,8 @@ const (
 
 // serve starts a process that serves a new image, and returns its address.
 func (b *bench) serve(p *peer, role, commandLine string, size int64) string {
-	addr, file := freeAddrs(1)[0], filepath.Join(p.dir, role+".img")
+	addr := freeAddrs(1)[0]
+	file := filepath.Join(p.dir, role+".img")
 	b.exec("truncate", "-s", fmt.Sprint(size), file)
 	args := strings.Fields(commandLine)
 	for i := range args {
@@ -152,7 +154,8 @@ func (b *bench) unpackCeph() string {
 
 // startCeph starts one monitor and three OSDs on files, and imports the common content as an image.
 func startCeph(b *bench, p *peer) {
-	usr, conf := b.unpackCeph(), p.dir+"/ceph.conf"
+	usr := b.unpackCeph()
+	conf := p.dir + "/ceph.conf"
 	lib := filepath.Dir(must(filepath.Glob(usr + "/lib/*/rados-classes"))[0])
 	check(os.WriteFile(conf, fmt.Appendf(nil, cephConfig, p.dir, freeAddrs(1)[0], lib, max(1<<30, 4*sizeBytes())), 0o644))
 	check(os.Setenv("CEPH_CONF", conf)) // for fio too

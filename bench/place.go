@@ -25,8 +25,10 @@ func placed(run func(*bench)) func(*bench) {
 // withPlace runs f with b.dir set. BENCH_DIR measures a disk. Otherwise root gets ext4 on a loop device on tmpfs,
 // which measures the software; tmpfs alone has no journal, fsync or block layer.
 func (b *bench) withPlace(f func()) {
-	given, place := os.Getenv("BENCH_DIR"), "data in a plain directory"
-	b.dir, b.res.OnDisk = subdir(cmp.Or(given, b.tmp)), given != ""
+	given := os.Getenv("BENCH_DIR")
+	place := "data in a plain directory"
+	b.dir = subdir(cmp.Or(given, b.tmp))
+	b.res.OnDisk = given != ""
 	defer os.RemoveAll(b.dir)
 	if given == "" && os.Geteuid() == 0 && *fleetSize == 0 { // the journals' ballast of a fleet does not fit in memory
 		ram := subdir(b.tmp)
@@ -42,7 +44,9 @@ func (b *bench) withPlace(f func()) {
 		place = "data on ext4 on a loop device in memory"
 	}
 	if given := os.Getenv("BENCH_JOURNAL"); given != "" {
-		b.journals, b.res.OnDisk, place = subdir(given), true, place+", journals on a disk of their own"
+		b.journals = subdir(given)
+		b.res.OnDisk = true
+		place += ", journals on a disk of their own"
 		defer os.RemoveAll(b.journals)
 	}
 	b.res.About = append(b.res.About, b.part+": "+place)
@@ -57,7 +61,8 @@ func (b *bench) makeContent() {
 	b.content = b.tmp + "/content"
 	f := must(os.Create(b.content))
 	defer f.Close()
-	random, block := rand.NewChaCha8([32]byte{1}), make([]byte, blockSize)
+	random := rand.NewChaCha8([32]byte{1})
+	block := make([]byte, blockSize)
 	for range sizeBytes() / blockSize {
 		must(random.Read(block[:blockSize/2]))
 		must(f.Write(block))

@@ -24,7 +24,9 @@ func (b *bench) postgres() {
 	if len(found) == 0 || os.Geteuid() != 0 {
 		failf("this part needs root and PostgreSQL: apt-get install postgresql")
 	}
-	s, size := b.diskSite(), max(512<<20, 8*sizeBytes()) // the file systems also hold the database's log
+	// the file systems also hold the database's log
+	s := b.diskSite()
+	size := max(512<<20, 8*sizeBytes())
 	b.use(onDisk())
 	check(os.Chmod(b.dir, 0o755)) // for the user postgres
 	var later undo

@@ -62,7 +62,9 @@ func (b *bench) spawn(role string, args ...string) *process {
 	log := must(os.CreateTemp(b.logs, role+"-*.log"))
 	defer log.Close()
 	cmd := exec.Command(args[0], args[1:]...)
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, &syscall.SysProcAttr{Setpgid: true}
+	cmd.Stdout = log
+	cmd.Stderr = log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	check(cmd.Start())
 	p := &process{cmd.Process, role, log.Name(), make(chan struct{})}
 	go func() {

@@ -24,19 +24,23 @@ var (
 // publish replaces the published figures of the parts that have run without a failure, under the repository's root.
 // If figures from another machine remain, the new runs name their own.
 func (r *result) publish(root string) {
-	old, all := readResult(filepath.Join(root, publishedFile)), &result{Version: resultVersion, Machine: r.Machine, Runs: map[string]string{}}
+	old := readResult(filepath.Join(root, publishedFile))
+	all := &result{Version: resultVersion, Machine: r.Machine, Runs: map[string]string{}}
 	if slices.ContainsFunc(parts, func(p part) bool { return r.Runs[p.name] == "" && old.Runs[p.name] != "" }) {
 		all.Machine = old.Machine
 	}
 	for _, p := range parts {
-		from, run := r, r.Runs[p.name]
+		from := r
+		run := r.Runs[p.name]
 		if run == "" {
-			from, run = old, old.Runs[p.name]
+			from = old
+			run = old.Runs[p.name]
 		} else if all.Machine != r.Machine {
 			run += ", on another machine: " + r.Machine
 		}
 		if p.tables != nil && run != "" {
-			all.Samples, all.Runs[p.name] = append(all.Samples, from.of(p.name).Samples...), run
+			all.Samples = append(all.Samples, from.of(p.name).Samples...)
+			all.Runs[p.name] = run
 		}
 	}
 	all.write(filepath.Join(root, publishedFile))

@@ -26,7 +26,8 @@ const (
 func (b *bench) recovery() {
 	b.recoverAt(inMemory, sizeBytes(), func(r *recoverySite) {
 		for range *rounds {
-			plain, rate := r.nbdcopy(), r.fio(r.servers[0].engine("small"), writeLone.plain()+lasting(2))[iops]
+			plain := r.nbdcopy()
+			rate := r.fio(r.servers[0].engine("small"), writeLone.plain()+lasting(2))[iops]
 			for _, a := range r.acts() {
 				alone, _ := r.timeBeside(a, "")
 				light, _ := r.timeBeside(a, writeLone.plain()+"--rate_iops=100")
@@ -54,7 +55,8 @@ type recoverySite struct {
 func (b *bench) recoverAt(parent string, size int64, measure func(*recoverySite)) {
 	b.use(parent)
 	defer os.RemoveAll(b.dir)
-	s, archive := b.newSite(4, false), subdir(b.dir)
+	s := b.newSite(4, false)
+	archive := subdir(b.dir)
 	defer s.all().remove()
 	for _, server := range s.servers {
 		server.keys += fmt.Sprintf("\narchive = {url = %q}", "file://"+archive)
@@ -89,7 +91,8 @@ type act struct {
 }
 
 func (r *recoverySite) acts() []act {
-	master, spare := r.servers[0], r.spare.id
+	master := r.servers[0]
+	spare := r.spare.id
 	return []act{{newCopy, func() {
 		r.command("volume", "member", "add", "vol0", spare)
 		for end := time.Now().Add(time.Hour); !slices.Contains(r.status("vol0").InSync, spare); time.Sleep(20 * time.Millisecond) {

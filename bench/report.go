@@ -34,7 +34,8 @@ func (r *result) report(dir string) {
 
 // jobTable has a row for each job and a column for each peer. Without a unit it shows each job's own figure.
 func (r *result) jobTable(title, unit string, durable bool) string {
-	head, rows := []string{title}, [][]string{}
+	head := []string{title}
+	rows := [][]string{}
 	for _, k := range kinds {
 		if slices.ContainsFunc(r.Samples, func(s sample) bool { return s.Peer == k.name && s.Part == "others" }) {
 			head = append(head, k.name)
@@ -78,7 +79,8 @@ func (r *result) scenarioTable() string {
 
 // targetTable lists the targets for which the run has all figures.
 func (r *result) targetTable() string {
-	all, rows := targets, [][]string{}
+	all := targets
+	rows := [][]string{}
 	if r.OnDisk {
 		all = append(all, diskTargets...)
 	}
@@ -114,7 +116,8 @@ func (r *result) verdicts(aims []aim) string {
 
 // neighbourVerdicts has a column for each busy load. It omits the figures, which the part's own table shows.
 func (r *result) neighbourVerdicts() string {
-	head, rows := []string{"aim beside a busy volume", "goal"}, [][]string{}
+	head := []string{"aim beside a busy volume", "goal"}
+	rows := [][]string{}
 	for _, busy := range busyLoads {
 		head = append(head, busy.name)
 	}
@@ -135,13 +138,15 @@ func (r *result) neighbourVerdicts() string {
 
 // judge returns the cells of a target's row. The verdict is empty if a figure is missing.
 func (r *result) judge(t target) (goal, measured, verdict string) {
-	got, goal := median(r.values(t.job, t.peer, t.unit)), fmt.Sprint(t.rule, " ", t.goal)
+	got := median(r.values(t.job, t.peer, t.unit))
+	goal = fmt.Sprint(t.rule, " ", t.goal)
 	if t.times != "" {
 		best := 0.0
 		for peer := range strings.SplitSeq(t.times, " or ") {
 			best = max(best, median(r.values(t.job, peer, t.unit)))
 		}
-		got, goal = got/best, goal+" × "+t.times
+		got = got / best
+		goal = goal + " × " + t.times
 	}
 	switch {
 	case math.IsNaN(got):

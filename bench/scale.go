@@ -46,7 +46,8 @@ func (b *bench) scale() {
 		s := b.newSite(1, false)
 		later.add(s.servers.remove)
 		server := s.servers[0]
-		server.wrapper, widest = []string{"env", limit}, server
+		server.wrapper = []string{"env", limit}
+		widest = server
 		s.start()
 		for i := range most {
 			s.create(volumeName(i), max(1<<20, sizeBytes()/int64(most)))
@@ -68,7 +69,8 @@ func (s *server) writeTo(n int, options string) figures {
 	var rate, done float64
 	before := cpuSeconds(s.proc)
 	for _, f := range s.b.fioAll(loads...) {
-		rate, done = rate+f[iops], done+f[requests]
+		rate += f[iops]
+		done += f[requests]
 	}
 	cluster{s}.settle()
 	return figures{iops: rate, cores: (cpuSeconds(s.proc) - before) * rate / done}
@@ -112,7 +114,8 @@ func lockWaits(profile string) map[string]float64 {
 		case isRate:
 			perSecond = must(strconv.ParseFloat(rate, 64))
 		case len(words) > 2 && words[2] == "@":
-			cycles, locked = must(strconv.ParseFloat(words[0], 64)), false
+			cycles = must(strconv.ParseFloat(words[0], 64))
+			locked = false
 		case len(words) > 2 && words[0] == "#" && cycles > 0:
 			function, _, _ := strings.Cut(words[2], "+")
 			if strings.Contains(function, "Mutex).") || strings.HasPrefix(function, "runtime.unlock") {

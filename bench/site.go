@@ -40,7 +40,8 @@ type site struct {
 // newSite returns a site of that many copies under b.dir, without starting it.
 func (b *bench) newSite(copies int, door bool) *site {
 	s := &site{bench: b, servers: b.newCluster(copies + 1)}
-	s.servers, s.door = s.servers[:copies], s.servers[copies]
+	s.door = s.servers[copies]
+	s.servers = s.servers[:copies]
 	s.door.keys = "door = true"
 	if !door {
 		s.door = nil

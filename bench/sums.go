@@ -15,19 +15,22 @@ func (b *bench) sums() {
 
 func (b *bench) sumsOf(name string, size int64, programs map[bool]string) {
 	const small = "--bs=4k --iodepth=32 "
-	full, pairs := size <= 1<<30, 2**rounds
+	full := size <= 1<<30
+	pairs := 2 * *rounds
 	servers := map[bool]cluster{}
 	for with, program := range programs {
 		c := b.newCluster(1)
 		defer c.remove()
-		servers[with], c[0].program = c, program
+		servers[with] = c
+		c[0].program = program
 		c.up(volume{sizeBytes: size})
 		if full {
 			b.fio(nbdEngine(c[0].uri()), "--rw=write --bs=1m --iodepth=4 --time_based=0 --runtime=0")
 		}
 	}
 	load := func(what string, options func(turn int) string) (last map[bool]figures) {
-		step, turns := "checksums, "+name+": "+what, map[bool]int{}
+		step := "checksums, " + name + ": " + what
+		turns := map[bool]int{}
 		last = map[bool]figures{}
 		b.pairs(step, pairs, func(_, with bool) figures {
 			for _, c := range servers {

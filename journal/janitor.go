@@ -68,7 +68,8 @@ func (g *garbage) take(j *Journal, needed bool) []span {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	flushes := j.janitor.flushes.Load()
-	ripe, old := len(g.list), 0
+	ripe := len(g.list)
+	old := 0
 	for old < len(g.list) && flushes >= g.list[old].born+leftoversMax {
 		old++
 	}
@@ -154,7 +155,8 @@ func (w *janitor) init() {
 
 func (w *janitor) start(j *Journal) {
 	ctx, cancel := context.WithCancel(context.Background())
-	w.cancel, w.done = cancel, make(chan struct{})
+	w.cancel = cancel
+	w.done = make(chan struct{})
 	go w.run(ctx, j)
 }
 

@@ -197,7 +197,8 @@ func (s *state) segmentOf(seq record.Seq) uint32 {
 func (s *state) ranges(first, last record.Seq) []keyRange {
 	var out []keyRange
 	for i, g := range s.segments {
-		lo, hi := max(first, g.First), last
+		lo := max(first, g.First)
+		hi := last
 		if i+1 < len(s.segments) {
 			hi = min(hi, s.segments[i+1].First-1)
 		}

@@ -53,7 +53,8 @@ func (s *step) putLarge(b *Batch) error {
 		if s.spots == nil {
 			s.spots = make([]spot, len(b.Records))
 		}
-		s.spots[i], s.format = at, max(s.format, at.format())
+		s.spots[i] = at
+		s.format = max(s.format, at.format())
 	}
 	return nil
 }
@@ -70,7 +71,8 @@ func (g *largeRecords) fileFor(p *payloads, e fileEntry, n int64) *payloadFile {
 	} else if end := f.used() + n; end > f.size.Load() && !f.grow(min(p.size, end+g.streak)) {
 		return nil
 	}
-	g.streak, g.recent = min(p.size, g.streak+n), g.recent+n
+	g.streak = min(p.size, g.streak+n)
+	g.recent += n
 	return f
 }
 

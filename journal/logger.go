@@ -40,7 +40,8 @@ func (l *logger) Errorf(format string, args ...any) {
 		return
 	}
 	n := l.suppressed
-	l.last, l.suppressed = now, 0
+	l.last = now
+	l.suppressed = 0
 	l.mu.Unlock()
 	l.log.Error("pebble", "err", fmt.Sprintf(format, args...), "suppressed", n)
 }

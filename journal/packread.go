@@ -113,7 +113,8 @@ func (r *packReader) index(first, last record.Seq) ([]indexed, error) {
 
 // records appends the records of consecutive entries to recs. It reads them with one call.
 func (r *packReader) records(recs []*record.Record, list []indexed) ([]*record.Record, error) {
-	first, last := &list[0], &list[len(list)-1]
+	first := &list[0]
+	last := &list[len(list)-1]
 	all := record.AllocRaw(int(last.at + last.size() - first.at))
 	if len(list) > 1 {
 		defer record.Free(all[record.HeaderSize:])
@@ -122,7 +123,8 @@ func (r *packReader) records(recs []*record.Record, list []indexed) ([]*record.R
 		return recs, r.failed(first.Seq, err)
 	}
 	for i := range list {
-		e, raw := &list[i], all
+		e := &list[i]
+		raw := all
 		if len(list) > 1 {
 			raw = record.AllocRaw(int(e.size()))
 			copy(raw, all[e.at-first.at:])

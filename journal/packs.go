@@ -177,7 +177,8 @@ func (l *Log) releaseTrimmedLocked() {
 	if !l.hasTrimmedPacks() {
 		return
 	}
-	begin, p := l.state.begin.Seq, &l.j.packs
+	begin := l.state.begin.Seq
+	p := &l.j.packs
 	gone := l.packsThrough(begin)
 	for _, f := range l.packs[:gone] {
 		p.release(release{number: f.number})

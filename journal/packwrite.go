@@ -69,7 +69,8 @@ func (s *step) cutPacks(seq record.Seq) error {
 
 // pack stores the records in packed files, durably. After an error the files are as before.
 func (s *step) pack(recs []*record.Record) error {
-	c, p := s.changePacks(), &s.l.j.packs
+	c := s.changePacks()
+	p := &s.l.j.packs
 	var undo []release
 	for len(recs) > 0 {
 		f := s.fileToFill()
@@ -89,7 +90,8 @@ func (s *step) pack(recs []*record.Record) error {
 
 // fileToFill returns a copy of the log's last file if that takes more records, or else a file that does not exist yet.
 func (s *step) fileToFill() *packFile {
-	c, p := s.packs, &s.l.j.packs
+	c := s.packs
+	p := &s.l.j.packs
 	if len(c.files) == 0 && c.kept > 0 && p.mayGrow(s.l.packs[c.kept-1], s.state.beginOffset) {
 		c.kept--
 		return s.l.packs[c.kept].clone()

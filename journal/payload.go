@@ -90,7 +90,8 @@ func (r *payloadReader) open(number uint32) error {
 	r.close()
 	f, err := r.p.fs.Open(r.p.path(number))
 	if err == nil {
-		r.number, r.file = number, f
+		r.number = number
+		r.file = f
 	}
 	return err
 }

@@ -76,16 +76,22 @@ type payloadFile struct {
 }
 
 func (p *payloads) init(j *Journal) {
-	p.fs, p.plain, p.dir, p.log = j.fs, j.o.FS, j.o.Dir, j.o.Logger
+	p.fs = j.fs
+	p.plain = j.o.FS
+	p.dir = j.o.Dir
+	p.log = j.o.Logger
 	p.size = int64(j.o.MemTableBytes)
 	p.files, p.tight, p.spent = map[uint32]*payloadFile{}, j.space.short.Load, j.space.spent
 	switch n := j.o.LargeBytes; {
 	case n == 0:
-		p.least, p.lends = largeBytes, LendBytes
+		p.least = largeBytes
+		p.lends = LendBytes
 	case n < 0:
-		p.least, p.lends = math.MaxInt64, math.MaxInt64
+		p.least = math.MaxInt64
+		p.lends = math.MaxInt64
 	default:
-		p.least, p.lends = max(n, payloadLeast), n
+		p.least = max(n, payloadLeast)
+		p.lends = n
 	}
 }
 
@@ -107,11 +113,13 @@ func (j *Journal) findPayloads() error {
 		f.saved = f.fileEntry
 		f.written.Store(uint64(f.last))
 		f.synced.Store(uint64(f.whole))
-		p.files[f.number], p.last = f, max(p.last, f.number)
+		p.files[f.number] = f
+		p.last = max(p.last, f.number)
 		return nil
 	})
 	if pebble.IsCorruptionError(err) {
-		damage, err = errors.Join(damage, err), nil
+		damage = errors.Join(damage, err)
+		err = nil
 	}
 	p.hidden = damage != nil
 	if p.hidden {
@@ -168,7 +176,9 @@ func (p *payloads) begin(e fileEntry, size int64, reuse bool) *payloadFile {
 	var n uint32
 	reuse = reuse && len(p.spare) > 0
 	if reuse {
-		n, p.spare, size = p.spare[0], p.spare[1:], p.size
+		n = p.spare[0]
+		p.spare = p.spare[1:]
+		size = p.size
 	} else if p.mayAllocateLocked() {
 		p.last++
 		n = p.last

@@ -135,7 +135,8 @@ func (l *Log) shrinkFiles(short bool) (busy bool) {
 	if l.hasTrimmedPacks() && !l.removed.Load() && l.j.space.canFree() { // a full disk or a crash has kept Trim from it
 		_ = l.deleteTrimmed() // an error fails the journal
 	}
-	g, least := &l.large, l.j.payloads.busyBytes()
+	g := &l.large
+	least := l.j.payloads.busyBytes()
 	recent := g.recent
 	g.recent = 0
 	if recent >= least && !short {

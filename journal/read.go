@@ -50,7 +50,8 @@ func (l *Log) Read(from, to record.Seq, maxBytes int, fn func(*record.Record) er
 		return from, err
 	}
 	l.mu.RLock()
-	last, begin := l.last, l.state.begin
+	last := l.last
+	begin := l.state.begin
 	ranges := l.state.ranges(from, min(to, last.Seq))
 	l.mu.RUnlock()
 	c := cursor{l: l, next: from, left: min(maxBytes, readBytesMax), fn: fn}
@@ -288,9 +289,11 @@ func locationOf(v record.VolumeID, seq record.Seq, value []byte) (location, erro
 // if this one is unreadable.
 func (l *Log) positionOrNext(seq record.Seq) (record.Pos, uint64, error) {
 	l.mu.RLock()
-	pos, offset := l.last, l.offset
+	pos := l.last
+	offset := l.offset
 	if seq == l.state.begin.Seq {
-		pos, offset = l.state.begin, l.state.beginOffset
+		pos = l.state.begin
+		offset = l.state.beginOffset
 	}
 	l.mu.RUnlock()
 	if seq == pos.Seq {
@@ -388,10 +391,14 @@ func (c *cursor) give(rec *record.Record) error {
 	if c.prev != nil && rec.Prev != c.prev.Sum {
 		return &CorruptError{c.l.v, rec.Seq, fmt.Errorf("%w: prev is %016x, record %d has sum %016x", record.ErrCorrupt, rec.Prev, c.prev.Seq, c.prev.Sum)}
 	}
-	pos, n := rec.Pos(), len(rec.Raw) // before fn, which may free it
+	// before fn, which may free it
+	pos := rec.Pos()
+	n := len(rec.Raw)
 	if err := c.fn(rec); err != nil {
 		return err
 	}
-	c.prev, c.next, c.left = &pos, pos.Seq+1, c.left-n
+	c.prev = &pos
+	c.next = pos.Seq + 1
+	c.left -= n
 	return nil
 }

@@ -35,7 +35,8 @@ func (r *readers) leave() {
 func (r *readers) close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.closed, r.empty.L = true, &r.mu
+	r.closed = true
+	r.empty.L = &r.mu
 	for r.inside > 0 {
 		r.empty.Wait()
 	}

@@ -63,7 +63,8 @@ func (b *rebuilt) take(l *Log, r keyRange) error {
 
 func (b *rebuilt) leave(r keyRange) {
 	if r.First <= r.Last {
-		b.aside, b.end = append(b.aside, r), max(b.end, r.Last)
+		b.aside = append(b.aside, r)
+		b.end = max(b.end, r.Last)
 	}
 }
 

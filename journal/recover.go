@@ -75,7 +75,8 @@ func (l *Log) readState() error {
 // findEnd looks for the last key in the last segment. If that segment is empty, the log ends exactly where the
 // segment begins.
 func (l *Log) findEnd() error {
-	l.deleted, l.deletedOffset = l.state.begin.Seq, l.state.beginOffset
+	l.deleted = l.state.begin.Seq
+	l.deletedOffset = l.state.beginOffset
 	l.last, l.offset = l.state.begin, l.state.beginOffset
 	g := l.state.segments[len(l.state.segments)-1]
 	_, seq, err := l.j.lastKey(segmentKey(l.v, g.ID))
@@ -109,7 +110,8 @@ func (l *Log) findEnd() error {
 	if err != nil {
 		return err
 	}
-	l.last, l.offset = r.Pos(), offset
+	l.last = r.Pos()
+	l.offset = offset
 	return nil
 }
 
@@ -164,7 +166,8 @@ func (l *Log) checkEnds() error {
 	if l.last.Seq == l.state.begin.Seq {
 		return nil
 	}
-	prev, seq := l.last, l.last.Seq
+	prev := l.last
+	seq := l.last.Seq
 	bytes := 0
 	for n := 0; n < tailRecords && bytes < tailBytes && seq > l.state.begin.Seq; n++ {
 		next, err := l.checkOne(seq, &prev)

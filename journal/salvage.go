@@ -48,10 +48,18 @@ func (l *Log) salvageLocked(c *Cut, meta []MetaOp) (record.Pos, error) {
 		return record.Pos{}, err
 	}
 	l.mu.Lock()
-	l.state, l.last, l.offset, l.bad = s.state, b.last, b.offset, nil
+	l.state = s.state
+	l.last = b.last
+	l.offset = b.offset
+	l.bad = nil
 	l.mu.Unlock()
-	l.deleted, l.deletedOffset = s.state.begin.Seq, s.state.beginOffset
-	l.unowned, l.dirty, l.exists, l.known, l.hidden = nil, false, true, true, false
+	l.deleted = s.state.begin.Seq
+	l.deletedOffset = s.state.beginOffset
+	l.unowned = nil
+	l.dirty = false
+	l.exists = true
+	l.known = true
+	l.hidden = false
 	if err := l.checkEnds(); err != nil {
 		return record.Pos{}, err
 	}
@@ -68,7 +76,8 @@ func (l *Log) remains() (b rebuilt, err error) {
 	if b.last, b.offset, err = l.lastWhole(bad); err != nil {
 		return b, err
 	}
-	b.aside, b.end = l.state.ranges(b.last.Seq+1, bad), bad
+	b.aside = l.state.ranges(b.last.Seq+1, bad)
+	b.end = bad
 	if r := &b.aside[len(b.aside)-1]; l.hidden && r.Segment == l.state.segmentOf(math.MaxUint64) {
 		r.Last = math.MaxUint64 - 1 // nothing else uses the last segment
 	}

@@ -68,7 +68,10 @@ func (s *space) lookLocked() (int64, error) {
 		if err != nil {
 			return 0, fmt.Errorf("ask for free space: %w", err)
 		}
-		s.known, s.at, s.written, s.disk = min(free, boundless), now, 0, false
+		s.known = min(free, boundless)
+		s.at = now
+		s.written = 0
+		s.disk = false
 		s.short.Store(s.reserve > 0 && free < s.reserve+max(s.reserve, cleanBelow))
 		if (s.short.Load() || s.ballast.lacks()) && now.Sub(s.worked) >= cleanEvery {
 			s.worked = now
@@ -101,7 +104,9 @@ func (s *space) take(n need) error {
 	if free-n.bytes < keep && !(n.urgent && n.state) {
 		return fmt.Errorf("%w: %d bytes are free, %d are kept in reserve", ErrNoSpace, free, keep)
 	}
-	logged, ballast, least := s.logged(), s.ballast.bytes(), min(s.reserve/8, slackBytes)
+	logged := s.logged()
+	ballast := s.ballast.bytes()
+	least := min(s.reserve/8, slackBytes)
 	if n.state { // without a new epoch not even reads are served
 		least = min(least, freeingBytes)
 	}

@@ -37,7 +37,8 @@ func (l *Log) trimLocked(upto record.Seq) error {
 		return err
 	}
 	l.mu.Lock()
-	l.state.begin, l.state.beginOffset = begin, offset
+	l.state.begin = begin
+	l.state.beginOffset = offset
 	l.mu.Unlock()
 	l.dirty = true
 	l.j.janitor.noteTables()
@@ -88,7 +89,10 @@ func (l *Log) deleteTrimmed() error {
 	l.mu.Unlock()
 	l.dropped(drop, size, !flushed)
 	l.deletedAt = l.j.janitor.flushes.Load()
-	l.deleted, l.deletedOffset, l.dirty, l.exists = l.state.begin.Seq, l.state.beginOffset, false, true
+	l.deleted = l.state.begin.Seq
+	l.deletedOffset = l.state.beginOffset
+	l.dirty = false
+	l.exists = true
 	l.leaveFiles()
 	return nil
 }
@@ -115,7 +119,10 @@ func (l *Log) BytesThrough(seq record.Seq) (int64, error) {
 // there is none.
 func (l *Log) TrimPoint(keep int64) (record.Seq, error) {
 	l.mu.RLock()
-	lo, hi, end, all := l.state.begin.Seq, l.last.Seq, l.offset, int64(l.offset-l.state.beginOffset)
+	lo := l.state.begin.Seq
+	hi := l.last.Seq
+	end := l.offset
+	all := int64(l.offset - l.state.beginOffset)
 	l.mu.RUnlock()
 	if all <= keep {
 		return lo, nil

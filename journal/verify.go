@@ -42,7 +42,8 @@ func (l *Log) Verify(ctx context.Context, progress func(record.Seq)) (Report, er
 	if err := l.j.usable(); err != nil {
 		return Report{}, err
 	}
-	begin, last := l.Begin(), l.Last()
+	begin := l.Begin()
+	last := l.Last()
 	rep := Report{First: begin.Seq + 1, Last: last.Seq}
 	if err := l.broken(); err != nil {
 		return rep, err
@@ -136,7 +137,8 @@ func (l *Log) replaceLocked(rec *record.Record) error {
 		if err != nil {
 			return fmt.Errorf("the record after it is needed as the proof: %w", err)
 		}
-		want, before = next.Prev, next.offset-next.size-uint64(len(rec.Raw))
+		want = next.Prev
+		before = next.offset - next.size - uint64(len(rec.Raw))
 	}
 	if whole.Volume != l.v || whole.Sum != want {
 		return fmt.Errorf("%w: sum is %016x, the chain expects %016x", ErrProof, whole.Sum, want)

@@ -145,7 +145,8 @@ func (l *Log) writeLocked(b *Batch) (*Pending, error) {
 	l.mu.Lock()
 	l.state, l.last, l.offset = s.state, s.last, s.offset
 	if b.Reset != nil {
-		l.bad, l.damage = nil, nil
+		l.bad = nil
+		l.damage = nil
 		l.released = 0
 	}
 	if b.Cut != nil {
@@ -155,7 +156,10 @@ func (l *Log) writeLocked(b *Batch) (*Pending, error) {
 		s.packs.publishLocked(l)
 	}
 	l.mu.Unlock()
-	l.deleted, l.deletedOffset, l.dirty, l.exists = s.deleted, s.deletedOffset, false, true
+	l.deleted = s.deleted
+	l.deletedOffset = s.deletedOffset
+	l.dirty = false
+	l.exists = true
 	l.dropped(s.drop, s.dropBytes, true)
 	l.large.settle()
 	if b.Cut != nil || b.Reset != nil {
@@ -280,7 +284,8 @@ func (s *step) cut(c *Cut) error {
 	}
 	tail := s.state.ranges(c.After.Seq+1, s.last.Seq)
 	if c.Quarantine == "" {
-		s.drop, s.dropBytes = spans(s.l.v, tail), s.offset-offset
+		s.drop = spans(s.l.v, tail)
+		s.dropBytes = s.offset - offset
 	} else {
 		s.quarantine, err = s.l.newQuarantine(c, s.last, tail, int64(s.offset-offset))
 		if err != nil {
@@ -288,7 +293,9 @@ func (s *step) cut(c *Cut) error {
 		}
 	}
 	s.state.cut(c.After.Seq)
-	s.last, s.offset, s.dirty = c.After, offset, true
+	s.last = c.After
+	s.offset = offset
+	s.dirty = true
 	return nil
 }
 
@@ -452,7 +459,8 @@ func (j *Journal) commit(pb *pebble.Batch, sync bool) (p *Pending, err error) {
 			// held. It must not be called again.
 			j.abandoned = true
 			j.fail(fmt.Errorf("pebble: %v", r))
-			p, err = nil, j.Err()
+			err = j.Err()
+			p = nil
 			j.logger.die(fmt.Sprint(r))
 		}
 	}()

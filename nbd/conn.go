@@ -91,7 +91,8 @@ func newConn(s *Server, sock net.Conn, listener string) *conn {
 		Listener: listener, Since: time.Now(), conn: c,
 	}
 	c.log = s.log.With("client", c.client.ID, "addr", c.client.Addr)
-	c.in.conn, c.in.buf = sock, make([]byte, inputBytes)
+	c.in.conn = sock
+	c.in.buf = make([]byte, inputBytes)
 	c.suspension.ended = make(chan struct{})
 	c.ctx, c.cancel = context.WithCancelCause(s.ctx)
 	return c
@@ -111,7 +112,8 @@ func (c *conn) serve() {
 	defer c.cancel(net.ErrClosed)
 	begin := c.negotiate
 	if c.suspension.from != nil {
-		begin, c.attached = c.resume, true
+		begin = c.resume
+		c.attached = true
 	}
 	if err := begin(); err != nil {
 		c.logEnd("nbd negotiation ended", err)
@@ -126,7 +128,8 @@ func (c *conn) serve() {
 	}
 
 	if c.client.TLS {
-		c.out.conn, c.out.raw = c.in.conn, nil
+		c.out.conn = c.in.conn
+		c.out.raw = nil
 	}
 	c.work = make(chan *request, c.server.limits.MaxRequests)
 	c.wg.Go(c.out.runWriter)
@@ -160,14 +163,16 @@ func (c *conn) finish() {
 
 // logEnd logs the end of a connection, as a warning if it was abnormal.
 func (c *conn) logEnd(msg string, err error) {
-	level, limit := slog.LevelInfo, &c.server.comings
+	level := slog.LevelInfo
+	limit := &c.server.comings
 	switch {
 	case errors.Is(err, errDisconnect), errors.Is(err, errDraining), errors.Is(err, io.EOF), errors.Is(err, ErrServerClosed):
 		if !c.attached {
 			level = slog.LevelDebug
 		}
 	default:
-		level, limit = slog.LevelWarn, &c.server.logLimit
+		level = slog.LevelWarn
+		limit = &c.server.logLimit
 	}
 	if !c.log.Enabled(context.Background(), level) { // a disabled line must not use up the limit
 		return

@@ -39,7 +39,8 @@ func (in *input) buffered() int { return in.w - in.r }
 // fill reads until n bytes are buffered, n <= len(buf). io.EOF means that the stream ended between two messages.
 func (in *input) fill(n int) error {
 	if in.r == in.w {
-		in.r, in.w = 0, 0
+		in.r = 0
+		in.w = 0
 	} else if in.r+n > len(in.buf) {
 		in.w = copy(in.buf, in.buf[in.r:in.w])
 		in.r = 0
@@ -58,7 +59,8 @@ func (in *input) fill(n int) error {
 // left to the next fill.
 func (in *input) poll(raw syscall.RawConn) bool {
 	if in.r == in.w {
-		in.r, in.w = 0, 0
+		in.r = 0
+		in.w = 0
 	}
 	if in.w == len(in.buf) {
 		return false
@@ -104,7 +106,8 @@ func (in *input) discard(n int64) error {
 	k := min(n, int64(in.buffered()))
 	in.r += int(k)
 	for n -= k; n > 0; n -= k {
-		in.r, in.w = 0, 0
+		in.r = 0
+		in.w = 0
 		got, err := in.readPayload(in.buf[:min(n, int64(len(in.buf)))])
 		k = int64(got)
 		if err != nil && k < n {

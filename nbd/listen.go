@@ -80,7 +80,8 @@ const firstActivated = 3
 // sd_listen_fds(3)); none if it was started otherwise. Only the first call finds them: the environment is
 // cleared so that children do not.
 func ActivatedListeners() ([]net.Listener, error) {
-	pid, fds := os.Getenv("LISTEN_PID"), os.Getenv("LISTEN_FDS")
+	pid := os.Getenv("LISTEN_PID")
+	fds := os.Getenv("LISTEN_FDS")
 	for _, name := range []string{"LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"} {
 		_ = os.Unsetenv(name) // fails for malformed names only
 	}

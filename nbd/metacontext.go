@@ -100,7 +100,8 @@ func (c *conn) optMetaContext(opt uint32, data []byte) error {
 	for _, name := range names {
 		id := uint32(0)
 		if set {
-			c.metaSet, c.metaExport = append(c.metaSet, name), m.name
+			c.metaSet = append(c.metaSet, name)
+			c.metaExport = m.name
 			id = uint32(len(c.metaSet))
 		}
 		c.appendReply(opt, proto.RepMetaContext, string(binary.BigEndian.AppendUint32(nil, id)), name)
@@ -191,7 +192,10 @@ func appendStatus(b []byte, h *header, id uint32, last bool, marks []Mark) []byt
 	head := len(b)
 	b = appendChunk(b, flags, proto.ChunkBlockStatus, h.cookie, 0)
 	b = binary.BigEndian.AppendUint32(b, id)
-	left, count, run, state := int64(h.length), 0, int64(0), uint32(0)
+	left := int64(h.length)
+	count := 0
+	run := int64(0)
+	state := uint32(0)
 	put := func() {
 		b = binary.BigEndian.AppendUint32(b, uint32(run))
 		b = binary.BigEndian.AppendUint32(b, state)
@@ -209,7 +213,9 @@ func appendStatus(b []byte, h *header, id uint32, last bool, marks []Mark) []byt
 			put()
 			run = 0
 		}
-		run, state, left = run+n, m.Flags, left-n
+		run += n
+		state = m.Flags
+		left -= n
 	}
 	if run == 0 { // a disk that does not know: data is always a true answer
 		run = int64(h.length)

@@ -171,7 +171,8 @@ func (c *conn) open(name string) error {
 
 // use sets the disk and its optional interfaces.
 func (c *conn) use(d Disk) {
-	c.disk, c.suspension.disk = d, nil
+	c.disk = d
+	c.suspension.disk = nil
 	c.now, _ = d.(NowReader)
 	c.starter, _ = d.(ReadStarter)
 	c.grower, _ = d.(Grower)
@@ -207,16 +208,20 @@ func (c *conn) refuseOption(opt uint32, name string, err error) error {
 		return err
 	}
 	c.reply = c.reply[:0]
-	typ, text := proto.RepErrUnknown, "the export is not available"
+	typ := proto.RepErrUnknown
+	text := "the export is not available"
 	switch {
 	case errors.Is(err, ErrNotPermitted):
-		typ, text = proto.RepErrPolicy, err.Error()
+		typ = proto.RepErrPolicy
+		text = err.Error()
 	case errors.Is(err, ErrTLSRequired) && !c.client.TLS:
-		typ, text = proto.RepErrTLSReqd, "the export requires TLS"
+		typ = proto.RepErrTLSReqd
+		text = "the export requires TLS"
 	case errors.Is(err, ErrUnknownExport):
 		text = err.Error()
 	case errors.Is(err, ErrLimit):
-		typ, text = proto.RepErrPolicy, "too many clients"
+		typ = proto.RepErrPolicy
+		text = "too many clients"
 	}
 	if skipped, ok := c.server.logLimit.allow(); ok {
 		c.log.Warn("nbd export refused", "export", name, "option", opt, "err", err, "unlogged", skipped)

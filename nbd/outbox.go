@@ -56,8 +56,12 @@ type piece struct {
 }
 
 func (o *outbox) init(conn net.Conn, raw syscall.RawConn, q *quota, fail func(error)) {
-	o.conn, o.raw, o.quota, o.fail = conn, raw, q, fail
-	o.wake, o.stop = make(chan struct{}, 1), make(chan struct{})
+	o.conn = conn
+	o.raw = raw
+	o.quota = q
+	o.fail = fail
+	o.wake = make(chan struct{}, 1)
+	o.stop = make(chan struct{})
 	o.sysFn = o.sysWrite
 }
 
@@ -169,7 +173,8 @@ func (o *outbox) runWriter() {
 		o.mu.Lock()
 		mine := o.handoff || !o.writing
 		if mine {
-			o.writing, o.handoff = true, false
+			o.writing = true
+			o.handoff = false
 		}
 		o.mu.Unlock()
 		if mine {
@@ -224,11 +229,14 @@ func (o *outbox) write() (done bool, err error) {
 			o.iov = append(o.iov, unix.Iovec{Base: &b[0]})
 			o.iov[i].SetLen(len(b))
 		}
-		o.n, o.err = 0, nil
+		o.n = 0
+		o.err = nil
 		if err := o.raw.Write(o.sysFn); err != nil {
 			return false, err
 		}
-		n, err, done = o.n, o.err, o.n > 0
+		n = o.n
+		err = o.err
+		done = o.n > 0
 		clear(o.iov)
 	} else {
 		n, err = o.conn.Write(o.gather())
@@ -310,7 +318,8 @@ func (o *outbox) kill() {
 	o.mu.Lock()
 	o.dead = true
 	dropped := o.queue
-	o.queue, o.tail = nil, false
+	o.queue = nil
+	o.tail = false
 	o.mu.Unlock()
 	o.giveBack(dropped)
 	o.signal() // a handed-on token: the writer drops cur

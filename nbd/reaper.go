@@ -59,7 +59,9 @@ func (s *Server) examine(c *conn, st *connState, now time.Time) error {
 		st.sample.since = time.Time{} // negotiating has a deadline of its own
 		return nil
 	}
-	in, out, reqs := c.in.total.Load(), c.out.total.Load(), c.stats.requests.Load()
+	in := c.in.total.Load()
+	out := c.out.total.Load()
+	reqs := c.stats.requests.Load()
 	last := st.sample
 	if last.since.IsZero() || in-last.in >= stallBytes || out-last.out >= stallBytes || reqs != last.reqs {
 		st.sample = sample{since: now, in: in, out: out, reqs: reqs}

@@ -26,7 +26,8 @@ func Refuse(sock io.ReadWriter, reason string) error {
 		if _, err := io.ReadFull(sock, b[:]); err != nil {
 			return fmt.Errorf("read option: %w", err)
 		}
-		opt, length := binary.BigEndian.Uint32(b[8:]), binary.BigEndian.Uint32(b[12:])
+		opt := binary.BigEndian.Uint32(b[8:])
+		length := binary.BigEndian.Uint32(b[12:])
 		if binary.BigEndian.Uint64(b[:]) != proto.MagicOption || length > maxOptionBytes {
 			return fmt.Errorf("read option: %w", ErrProtocol)
 		}

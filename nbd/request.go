@@ -184,12 +184,16 @@ func newRequest(c *conn, h *header, cost int64) *request {
 		r = &request{}
 		r.w.Done = r.done // bound once, so that a write allocates nothing
 	}
-	r.header, r.conn, r.cost = *h, c, cost
+	r.header = *h
+	r.conn = c
+	r.cost = cost
 	return r
 }
 
 // free returns the request to the pool; its last user calls it.
 func (r *request) free() {
-	r.conn, r.w.Data, r.buf = nil, nil, nil
+	r.conn = nil
+	r.w.Data = nil
+	r.buf = nil
 	requests.Put(r)
 }

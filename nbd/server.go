@@ -83,7 +83,8 @@ func NewServer(o Options) (*Server, error) {
 	}
 	s.tls.Store(setup)
 	s.budget.free = l.MaxBytes
-	s.logLimit.tokens, s.comings.tokens = logBurst, logBurst
+	s.logLimit.tokens = logBurst
+	s.comings.tokens = logBurst
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	return s, nil
 }

@@ -35,7 +35,8 @@ func sparseRun(data []byte, off uint64) (n int, zero bool) {
 		if n > 0 && z != zero {
 			break
 		}
-		n, zero = end, z
+		n = end
+		zero = z
 	}
 	return n, zero
 }
@@ -46,7 +47,8 @@ func (c *conn) sparsePieces(h *header, buf *buffer, cost int64) []piece {
 	data := buf.b[:h.length]
 	const headMax = proto.ChunkLen + 12
 	heads := getBuffer((len(data)/holeBlock + 2) * headMax)
-	b, from := heads.b[:0], 0
+	b := heads.b[:0]
+	from := 0
 	var ps []piece
 	lastData := 0
 	for at := 0; at < len(data); {
@@ -60,7 +62,8 @@ func (c *conn) sparsePieces(h *header, buf *buffer, cost int64) []piece {
 		} else {
 			b = appendData(b, flags, h.cookie, h.off+uint64(at), n)
 			ps = append(ps, piece{b: b[from:]}, piece{b: data[at : at+n]})
-			from, lastData = len(b), len(ps)-1
+			from = len(b)
+			lastData = len(ps) - 1
 		}
 		at += n
 	}
@@ -70,7 +73,9 @@ func (c *conn) sparsePieces(h *header, buf *buffer, cost int64) []piece {
 		lastHead = len(ps) - 1
 	}
 	// Each buffer is given back with the last piece that lies in it, the request with the last of all.
-	ps[lastData].buf, ps[lastHead].buf = buf, heads
-	ps[len(ps)-1].reqs, ps[len(ps)-1].cost = 1, cost
+	ps[lastData].buf = buf
+	ps[lastHead].buf = heads
+	ps[len(ps)-1].reqs = 1
+	ps[len(ps)-1].cost = cost
 	return ps
 }

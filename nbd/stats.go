@@ -61,13 +61,15 @@ func (l *logLimit) allow() (skipped uint64, ok bool) {
 	defer l.mu.Unlock()
 	now := time.Now()
 	if gain := int(now.Sub(l.last) / logEvery); gain > 0 {
-		l.tokens, l.last = min(logBurst, l.tokens+gain), now
+		l.tokens = min(logBurst, l.tokens+gain)
+		l.last = now
 	}
 	if l.tokens == 0 {
 		l.missed++
 		return 0, false
 	}
 	l.tokens--
-	skipped, l.missed = l.missed, 0
+	skipped = l.missed
+	l.missed = 0
 	return skipped, true
 }

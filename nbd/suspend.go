@@ -114,7 +114,8 @@ func (c *conn) suspend() {
 	if !c.in.finishes.Load() || c.suspension.disk == nil || c.ctx.Err() != nil {
 		return
 	}
-	fd, err := -1, error(nil)
+	fd := -1
+	err := error(nil)
 	if e := c.raw.Control(func(own uintptr) { fd, err = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }); e != nil || err != nil {
 		c.log.Warn("nbd connection cannot be suspended", "err", errors.Join(e, err))
 		return

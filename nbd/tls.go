@@ -124,11 +124,14 @@ func (c *conn) optStartTLS(data []byte) error {
 	if err := t.HandshakeContext(c.ctx); err != nil {
 		return fmt.Errorf("starttls: %w", err)
 	}
-	c.structured, c.metaSet, c.metaExport = false, nil, ""
+	c.structured = false
+	c.metaSet = nil
+	c.metaExport = ""
 	c.in.conn = t
 	c.client.TLS = true
 	if certs := t.ConnectionState().PeerCertificates; setup.verifies && len(certs) > 0 {
-		c.client.TLSName, c.client.TLSCert = certName(certs), certs[0]
+		c.client.TLSName = certName(certs)
+		c.client.TLSCert = certs[0]
 	}
 	if c.client.TLSName != "" {
 		c.log = c.log.With("name", c.client.TLSName)

@@ -199,7 +199,8 @@ func (c *conn) batchFor(n int) *piece {
 
 // readSmall reads directly after the reply's header in the batch.
 func (c *conn) readSmall(h *header, cost int64) bool {
-	n, head := int(h.length), c.readHeadLen()
+	n := int(h.length)
+	head := c.readHeadLen()
 	p := c.batchFor(head + n)
 	at := len(p.b)
 	data := p.b[at+head : at+head+n]
@@ -279,8 +280,14 @@ func (c *conn) change(h *header, op Op) error {
 // submit passes a change to the disk. That may block, so it first sends the replies that are ready.
 func (c *conn) submit(h *header, op Op, data []byte) {
 	r := newRequest(c, h, int64(len(data)))
-	r.w.Op, r.w.Off, r.w.Len, r.w.Data, r.w.Cookie = op, int64(h.off), int64(h.length), data, h.cookie
-	r.w.FUA, r.w.NoHole, r.w.FastZero = h.flags&proto.CmdFlagFUA != 0, h.flags&proto.CmdFlagNoHole != 0, h.flags&proto.CmdFlagFastZero != 0
+	r.w.Op = op
+	r.w.Off = int64(h.off)
+	r.w.Len = int64(h.length)
+	r.w.Data = data
+	r.w.Cookie = h.cookie
+	r.w.FUA = h.flags&proto.CmdFlagFUA != 0
+	r.w.NoHole = h.flags&proto.CmdFlagNoHole != 0
+	r.w.FastZero = h.flags&proto.CmdFlagFastZero != 0
 	c.stats.writes.Add(1)
 	c.stats.writeBytes.Add(uint64(len(data)))
 	if c.batch.buf != nil {
@@ -408,7 +415,8 @@ func (c *conn) pushBatch() {
 		fit := getBuffer(len(p.b))
 		copy(fit.b, p.b)
 		p.buf.put()
-		p.b, p.buf = fit.b[:len(p.b)], fit
+		p.b = fit.b[:len(p.b)]
+		p.buf = fit
 	}
 	c.out.push(p)
 }

@@ -52,7 +52,8 @@ func run(in io.Reader, out io.Writer) {
 		}
 	}()
 	r := report{w: out, output: map[id][]string{}, running: map[string]bool{}, skipped: map[string][]string{}}
-	began, tick := time.Now(), time.Tick(progressEvery)
+	began := time.Now()
+	tick := time.Tick(progressEvery)
 	for {
 		select {
 		case <-tick:

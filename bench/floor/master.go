@@ -63,7 +63,9 @@ func (m *master) serve(conn net.Conn) {
 	m.mu.Lock()
 	m.client = conn
 	m.mu.Unlock()
-	head, batch, reads := make(request, requestBytes), make([]byte, 0, bufferBytes), make([]byte, 0, bufferBytes)
+	head := make(request, requestBytes)
+	batch := make([]byte, 0, bufferBytes)
+	reads := make([]byte, 0, bufferBytes)
 	var cookies []uint64
 	for {
 		if _, err := io.ReadFull(in, head); err != nil || head.command() > commandWrite || head.length() > bufferBytes/2 {
@@ -74,7 +76,8 @@ func (m *master) serve(conn net.Conn) {
 			must(io.ReadFull(in, r.payload()))
 			m.seq++
 			r.seal(m.seq, head.offset())
-			batch, cookies = batch[:len(batch)+len(r)], append(cookies, head.cookie())
+			batch = batch[:len(batch)+len(r)]
+			cookies = append(cookies, head.cookie())
 		} else {
 			reads = appendReply(reads, head.cookie())
 			must(m.image.ReadAt(reads[len(reads):len(reads)+n], int64(head.offset())))
@@ -82,7 +85,9 @@ func (m *master) serve(conn net.Conn) {
 		}
 		if in.Buffered() == 0 || len(batch)+len(reads) >= gatherBytes {
 			m.send(batch, cookies, reads)
-			batch, cookies, reads = batch[:0], cookies[:0], reads[:0]
+			batch = batch[:0]
+			cookies = cookies[:0]
+			reads = reads[:0]
 		}
 	}
 }
@@ -90,7 +95,8 @@ func (m *master) serve(conn net.Conn) {
 // send answers the reads, and passes the writes to the slaves and the log.
 func (m *master) send(batch []byte, cookies []uint64, reads []byte) {
 	m.mu.Lock()
-	m.toLog, m.cookies = append(m.toLog, batch...), append(m.cookies, cookies...)
+	m.toLog = append(m.toLog, batch...)
+	m.cookies = append(m.cookies, cookies...)
 	m.replyLocked(reads)
 	m.mu.Unlock()
 	if len(batch) == 0 {
@@ -118,7 +124,8 @@ func (m *master) runLog() {
 }
 
 func (m *master) runAcks(server int, conn net.Conn) {
-	in, ack := bufio.NewReader(conn), make([]byte, 8)
+	in := bufio.NewReader(conn)
+	ack := make([]byte, 8)
 	for {
 		must(io.ReadFull(in, ack))
 		if in.Buffered() < len(ack) { // only the newest counts
@@ -131,9 +138,11 @@ func (m *master) runAcks(server int, conn net.Conn) {
 func (m *master) stored(server int, seq uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.durable[server], m.replies = seq, m.replies[:0]
+	m.durable[server] = seq
+	m.replies = m.replies[:0]
 	for commit := slices.Min(m.durable); m.answered < commit; m.answered++ {
-		m.replies, m.cookies = appendReply(m.replies, m.cookies[0]), m.cookies[1:]
+		m.replies = appendReply(m.replies, m.cookies[0])
+		m.cookies = m.cookies[1:]
 	}
 	m.replyLocked(m.replies)
 }

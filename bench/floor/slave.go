@@ -8,7 +8,8 @@ import (
 // runSlave logs all the records that have arrived, and acknowledges them with the last number.
 func runSlave(s *store, addr string) {
 	conn := must(must(net.Listen("tcp", addr)).Accept())
-	buf, have := make([]byte, bufferBytes), 0
+	buf := make([]byte, bufferBytes)
+	have := 0
 	for {
 		have += must(conn.Read(buf[have:]))
 		whole := 0

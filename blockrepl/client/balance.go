@@ -45,7 +45,8 @@ func (s *ClusterStatus) Moves() []Move {
 		v := &s.ClusterVolumes[i]
 		if _, answers := b.leads[v.Master]; answers && v.State == StateHealthy && v.MasterStays == "" {
 			b.volumes = append(b.volumes, v.Name)
-			b.master[v.Name], b.able[v.Name] = v.Master, b.mayLead(v)
+			b.master[v.Name] = v.Master
+			b.able[v.Name] = b.mayLead(v)
 		}
 	}
 	slices.Sort(b.volumes)
@@ -112,7 +113,8 @@ func (b *balance) chain(from string) (best []Move) {
 				}
 				chains[to] = append(slices.Clone(chains[next[0]]), Move{Volume: v, From: next[0], To: to})
 				if b.leads[to] < least {
-					best, least = chains[to], b.leads[to]
+					best = chains[to]
+					least = b.leads[to]
 				}
 				next = append(next, to)
 			}

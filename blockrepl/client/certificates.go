@@ -162,11 +162,15 @@ func endText(state CertificateState, ca string, servers []string, first time.Tim
 	if more := len(servers) - shown; more > 0 {
 		of += fmt.Sprintf(" and %d more", more)
 	}
-	subject, ends, on := "the certificate of "+of, "ends", " on "
+	subject := "the certificate of " + of
+	ends := "ends"
+	on := " on "
 	if ca != "" {
 		subject = fmt.Sprintf("the certificate of the CA %q at %s", ca, of)
 	} else if len(servers) > 1 {
-		subject, ends, on = "the certificates of "+of, "end", ", the first on "
+		subject = "the certificates of " + of
+		ends = "end"
+		on = ", the first on "
 	}
 	on += first.UTC().Format("2006-01-02 15:04 MST")
 	if state == CertificateEnded {

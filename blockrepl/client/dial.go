@@ -81,7 +81,8 @@ func markPermanent(err error) error {
 // attach opens the volume over a new connection, with a new token.
 func (s *session) attach(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 	s.mu.Lock()
-	first, size := !s.failover.open, s.size
+	first := !s.failover.open
+	size := s.size
 	s.mu.Unlock()
 	if first && !s.as.Backup {
 		s.known.Ask(h, s.volume)

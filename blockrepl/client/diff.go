@@ -36,7 +36,9 @@ func (c *Client) Diff(ctx context.Context, volume string, q DiffRequest) (all Di
 			return all, err
 		}
 		if off > 0 {
-			part.From, part.To, part.Bytes = all.From, all.To, part.Bytes+all.Bytes
+			part.From = all.From
+			part.To = all.To
+			part.Bytes += all.Bytes
 			part.Extents = append(all.Extents, part.Extents...)
 		}
 		all = part
@@ -46,6 +48,7 @@ func (c *Client) Diff(ctx context.Context, volume string, q DiffRequest) (all Di
 		if all.Next <= off {
 			return all, fmt.Errorf("diff of volume %s: the server goes back from byte %d to %d", volume, off, all.Next)
 		}
-		off, all.Next = all.Next, 0
+		off = all.Next
+		all.Next = 0
 	}
 }

@@ -99,5 +99,6 @@ func (l *ServerList) learn(d Directory) {
 			learned = append(learned, a)
 		}
 	}
-	l.id, l.learned = d.ID, learned
+	l.id = d.ID
+	l.learned = learned
 }

@@ -165,7 +165,8 @@ func (d *Disk) transfer(cmd nbdclient.Cmd, p []byte, off, n int64) (done int64, 
 			if err := d.s.submit(d.ctx, r); err != nil {
 				return done, err
 			}
-			inFlight, submitted = append(inFlight, r), submitted+r.Len
+			inFlight = append(inFlight, r)
+			submitted += r.Len
 			continue
 		}
 		r := inFlight[0]
@@ -175,7 +176,8 @@ func (d *Disk) transfer(cmd nbdclient.Cmd, p []byte, off, n int64) (done int64, 
 		if cmd == nbdclient.Read {
 			copy(p[done:], r.Data)
 		}
-		inFlight, done = inFlight[1:], done+r.Len
+		inFlight = inFlight[1:]
+		done += r.Len
 	}
 	return done, nil
 }

@@ -70,7 +70,9 @@ func (c *failover) use(servers []Addr) {
 			why[i] = c.why[old]
 		}
 	}
-	c.servers, c.why, c.at = servers, why, slices.Index(servers, current)
+	c.servers = servers
+	c.why = why
+	c.at = slices.Index(servers, current)
 }
 
 // server returns the server in use, or the next to try.
@@ -85,7 +87,10 @@ func grown(patience time.Duration, times int) time.Duration { return patience <<
 
 // attached records that the current server accepted the disk.
 func (c *failover) attached() {
-	c.open, c.serving, c.silent, c.refused = true, true, 0, time.Time{}
+	c.open = true
+	c.serving = true
+	c.silent = 0
+	c.refused = time.Time{}
 }
 
 // answered records a reply to a request.
@@ -97,12 +102,14 @@ func (c *failover) lost(now time.Time, why error, jitter float64) (pause time.Du
 	if errors.Is(why, errSilent) && !c.serving {
 		c.silent++
 	}
-	c.serving, c.why[c.at] = false, fmt.Errorf("%s: %w", c.server(), why)
+	c.why[c.at] = fmt.Errorf("%s: %w", c.server(), why)
+	c.serving = false
 	if errors.Is(why, ErrLost) || errors.Is(why, ErrReplaced) {
 		return 0, c.why[c.at]
 	}
 	if i := slices.Index(c.servers, c.prefer); i >= 0 {
-		c.at, c.prefer = i, ""
+		c.at = i
+		c.prefer = ""
 	} else {
 		c.at = (c.at + 1) % len(c.servers)
 	}

@@ -59,7 +59,8 @@ func overlap(a, b *request) bool { return a.Off < b.Off+b.Len && b.Off < a.Off+a
 
 // answered removes a request that got its reply.
 func (f *flight) answered(r *request) {
-	f.out, f.late = remove(f.out, r), 0
+	f.out = remove(f.out, r)
+	f.late = 0
 	f.served++
 	if f.ahead.IsZero() || r.sent.Before(f.ahead) {
 		f.ahead = r.sent
@@ -85,14 +86,16 @@ func (f *flight) cut() (dropped []*request) {
 			again = append(again, r)
 		}
 	}
-	f.out, f.unsent = nil, append(again, f.unsent...)
+	f.out = nil
+	f.unsent = append(again, f.unsent...)
 	return dropped
 }
 
 // end removes and returns all requests.
 func (f *flight) end() []*request {
 	all := append(f.out, f.unsent...)
-	f.out, f.unsent = nil, nil
+	f.out = nil
+	f.unsent = nil
 	return all
 }
 
@@ -108,10 +111,12 @@ func (f *flight) overdue(now time.Time, silence time.Duration) (overdue bool) {
 		}
 		if min(now.Sub(r.sent), now.Sub(r.turn)) >= grown(silence, r.late) {
 			r.late++
-			f.late, overdue = max(f.late, r.late), true
+			f.late = max(f.late, r.late)
+			overdue = true
 		}
 	}
-	f.ahead, f.looked = time.Time{}, now
+	f.ahead = time.Time{}
+	f.looked = now
 	return overdue
 }
 

@@ -76,13 +76,16 @@ func (g *Gathering) ends(e, last *StateChange) bool {
 // Add appends an event or merges it into an earlier one.
 func (g *Gathering) Add(e *StateChange) {
 	if g.newest == nil {
-		g.newest, g.last = map[string]int{}, map[string]eventIndexes{}
+		g.newest = map[string]int{}
+		g.last = map[string]eventIndexes{}
 	}
 	if e.Volume == "" {
 		g.list, g.until = append(g.list, *e), append(g.until, e.Time)
 		return
 	}
-	why, joins, before := reason(e), g.Joins(e), g.placeOf(e)
+	why := reason(e)
+	joins := g.Joins(e)
+	before := g.placeOf(e)
 	if p, ok := g.last[e.Volume]; ok && p != before {
 		over := &g.list[p.last]
 		over.Volumes = slices.DeleteFunc(over.Volumes, func(v string) bool { return v == e.Volume })
@@ -95,9 +98,11 @@ func (g *Gathering) Add(e *StateChange) {
 	i := g.newest[why]
 	g.until[i] = e.Time
 	if first := &g.list[i]; first.Heard && !e.Heard { // the server that acted knows the reason
-		at, volumes := first.Time, first.Volumes
+		at := first.Time
+		volumes := first.Volumes
 		*first = *e
-		first.Time, first.Volumes = at, append([]string{e.Volume}, volumes...)
+		first.Time = at
+		first.Volumes = append([]string{e.Volume}, volumes...)
 	} else {
 		first.Volumes = append(first.Volumes, e.Volume)
 	}

@@ -66,8 +66,10 @@ func (s *ClusterStatus) Groups(idleLast bool) (groups []VolumeGroup) {
 
 // explain sets the group's Reason and Next.
 func (g *VolumeGroup) explain() {
-	v, n := g.Volumes[0], len(g.Volumes)
-	g.Reason, g.Next = v.Reason, v.Next
+	v := g.Volumes[0]
+	n := len(g.Volumes)
+	g.Reason = v.Reason
+	g.Next = v.Next
 	if n == 1 {
 		return
 	}
@@ -87,19 +89,23 @@ func (g *VolumeGroup) explain() {
 func ByNumber(a, b string) int {
 	digits := func(s string) int { return len(s) - len(strings.TrimLeft(s, "0123456789")) }
 	for a != "" && b != "" {
-		m, n := digits(a), digits(b)
+		m := digits(a)
+		n := digits(b)
 		if m > 0 && n > 0 {
-			x, y := strings.TrimLeft(a[:m], "0"), strings.TrimLeft(b[:n], "0")
+			x := strings.TrimLeft(a[:m], "0")
+			y := strings.TrimLeft(b[:n], "0")
 			if c := cmp.Or(cmp.Compare(len(x), len(y)), strings.Compare(x, y)); c != 0 {
 				return c
 			}
-			a, b = a[m:], b[n:]
+			a = a[m:]
+			b = b[n:]
 			continue
 		}
 		if a[0] != b[0] {
 			return cmp.Compare(a[0], b[0])
 		}
-		a, b = a[1:], b[1:]
+		a = a[1:]
+		b = b[1:]
 	}
 	return cmp.Compare(len(a), len(b))
 }

@@ -20,7 +20,8 @@ var ErrNoJobs = errors.New("it runs an older version, which cannot list jobs; up
 // Add appends the jobs of a server, or notes why they are missing.
 func (l *JobList) Add(server string, jobs []Job, err error) {
 	if l.Jobs == nil {
-		l.Jobs, l.Unlisted = []Job{}, map[string]string{}
+		l.Jobs = []Job{}
+		l.Unlisted = map[string]string{}
 	}
 	if err != nil {
 		l.Unlisted[server] = err.Error()

@@ -73,7 +73,8 @@ func NewRemote(addr Addr, dir string) (*Client, error) {
 	case time.Now().Before(leaf.NotBefore):
 		return nil, fmt.Errorf("certificate %q in %s is valid from %s: correct this host's clock", leaf.Subject.CommonName, dir, leaf.NotBefore.UTC().Format("2006-01-02 15:04 MST"))
 	}
-	conf.MinVersion, conf.NextProtos = tls.VersionTLS13, []string{AdminProtocol}
+	conf.MinVersion = tls.VersionTLS13
+	conf.NextProtos = []string{AdminProtocol}
 	// Any server of the cluster will do, so verify its role and cluster instead of its host name.
 	conf.InsecureSkipVerify = true
 	conf.VerifyConnection = func(s tls.ConnectionState) error {

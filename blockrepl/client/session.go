@@ -158,7 +158,8 @@ func (s *session) run() {
 	logged := ""
 	for {
 		s.mu.Lock()
-		server, patience := s.failover.server(), s.failover.patience()
+		server := s.failover.server()
+		patience := s.failover.patience()
 		s.mu.Unlock()
 		why := s.serveAt(server, patience)
 		if s.ctx.Err() != nil {
@@ -221,7 +222,8 @@ func (s *session) serveAt(server Addr, patience time.Duration) error {
 	}
 	defer s.known.Close()
 
-	quit, ends := make(chan struct{}), make(chan error, 2)
+	quit := make(chan struct{})
+	ends := make(chan error, 2)
 	var both sync.WaitGroup
 	both.Go(func() { ends <- s.send(conn, quit) })
 	both.Go(func() { ends <- s.receive(conn) })
@@ -259,7 +261,9 @@ func (s *session) watch(server Addr, ends <-chan error) error {
 		case now = <-tick.C:
 		}
 		s.mu.Lock()
-		silent, waits, served := s.flight.overdue(now, s.as.Silence), len(s.flight.out) > 0, s.flight.served
+		silent := s.flight.overdue(now, s.as.Silence)
+		waits := len(s.flight.out) > 0
+		served := s.flight.served
 		s.mu.Unlock()
 		if silent {
 			return fmt.Errorf("%w to a request", errSilent)

@@ -53,7 +53,9 @@ func (s *silence) look(now time.Time, wait, answered bool) (ask bool) {
 		if s.asked > 0 && s.served {
 			s.slowUntil = now.Add(silenceMost)
 		}
-		s.ask, s.asked, s.served = time.Time{}, 0, true
+		s.ask = time.Time{}
+		s.asked = 0
+		s.served = true
 	case s.ask.IsZero() && now.Before(s.slowUntil):
 		s.ask = now.Add(silenceSlow)
 	case s.ask.IsZero():
@@ -117,7 +119,8 @@ func (l *Lookout) Answered() <-chan struct{} { return l.answered }
 // this client while at does not even greet new connections.
 func (l *Lookout) Look(now time.Time, at Addr, waits bool, answers int64) (next Addr) {
 	if at != l.at {
-		l.at, l.silence = at, silence{}
+		l.at = at
+		l.silence = silence{}
 	}
 	answered := answers != l.answers
 	l.answers = answers
@@ -129,13 +132,20 @@ func (l *Lookout) Look(now time.Time, at Addr, waits bool, answers int64) (next 
 	select {
 	case next = <-l.found:
 		l.stop()
-		l.stop, l.found, l.answered = nil, nil, nil
+		l.stop = nil
+		l.found = nil
+		l.answered = nil
 	default:
 		if ask && l.found == nil {
 			var ctx context.Context
 			ctx, l.stop = context.WithCancel(context.Background())
-			found, answered, as, token, servers := make(chan Addr, 1), make(chan struct{}), l.As, l.Token, l.Servers
-			l.found, l.answered = found, answered
+			found := make(chan Addr, 1)
+			answered := make(chan struct{})
+			as := l.As
+			token := l.Token
+			servers := l.Servers
+			l.found = found
+			l.answered = answered
 			go func() {
 				defer close(answered)
 				found <- as.serving(ctx, l.Volume, at, servers, token)
@@ -152,7 +162,9 @@ func (l *Lookout) Close() {
 	}
 	l.stop()
 	<-l.found
-	l.stop, l.found, l.answered = nil, nil, nil
+	l.stop = nil
+	l.found = nil
+	l.answered = nil
 }
 
 // serving probes the server at with a small read on a new connection. It returns at if it answers, another
@@ -178,7 +190,8 @@ func (o *Opener) serving(ctx context.Context, volume string, at Addr, servers []
 			}
 		})
 	}
-	h, began := probeResults{at: at}, time.Now()
+	h := probeResults{at: at}
+	began := time.Now()
 	ask(at, 0, func(err error) bool { return !unanswered(err) })
 	patience := time.NewTimer(silenceHere)
 	defer patience.Stop()
@@ -189,7 +202,8 @@ func (o *Opener) serving(ctx context.Context, volume string, at Addr, servers []
 			if server == at {
 				h.here = true
 			} else if h.elsewhere == "" {
-				h.elsewhere, answered = server, time.Now()
+				h.elsewhere = server
+				answered = time.Now()
 				patience.Reset(silenceGrace)
 			}
 		case <-patience.C:

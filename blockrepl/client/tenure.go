@@ -69,10 +69,13 @@ func InheritTenure(saved string) *Tenure {
 	t := NewTenure(false)
 	t.inherited = true
 	if _, err := fmt.Sscanf(saved, tenureFormat, &t.token, &t.since); err != nil {
-		t.token, t.since, t.untagged = 0, 0, true
+		t.token = 0
+		t.since = 0
+		t.untagged = true
 		return t
 	}
-	t.tag, t.good = t.token%tokenStep, t.token
+	t.tag = t.token % tokenStep
+	t.good = t.token
 	return t
 }
 
@@ -158,7 +161,9 @@ func (t *Tenure) names(name ExportName, oldServer bool) (probe string, _ ExportN
 // Sibling returns the export for a further connection with the same token, given the name and the answer of the first.
 func Sibling(name ExportName, first nbdclient.Export) ExportName {
 	if since := sinceOf(first); since != 0 {
-		name.Begin, name.Takeover, name.Since = false, false, since
+		name.Begin = false
+		name.Takeover = false
+		name.Since = since
 	}
 	return name
 }
@@ -174,7 +179,8 @@ func (t *Tenure) admitted(name ExportName, export nbdclient.Export) {
 	if t.takeover && !t.begun() && t.since == 0 {
 		t.warn("the server runs an older version, so the volume is taken over only by the first write of this client, and the other client may take the volume back; upgrade the servers")
 	}
-	t.good, t.connected = t.token, true
+	t.good = t.token
+	t.connected = true
 }
 
 // raise jumps above the token that a server has called newer, and reports whether it has. A new client may, as the
@@ -187,7 +193,8 @@ func (t *Tenure) raise(refusal error, now time.Time) bool {
 	case !ok:
 		return false
 	case t.inherited && !taken && old.Newest%tokenStep == t.tag: // the earlier process's connection may still write
-		token, t.good = old.Newest, old.Newest
+		token = old.Newest
+		t.good = old.Newest
 	case t.connected, t.inherited && (taken || !t.untagged):
 		return false
 	case old.Newest < uint64(now.Add(clockSlack).UnixNano()):

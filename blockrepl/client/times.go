@@ -24,9 +24,11 @@ var ErrUnclearTime = errors.New("unclear time")
 // ParseTime parses a date and time such as 2026-01-31T15:04 or "2026-01-31 15:04:05+01:00". Without an offset it is a
 // time in zone, and may be followed by UTC or by one of zone's abbreviations.
 func ParseTime(text string, zone *time.Location) (time.Time, error) {
-	date, clock := text, ""
+	date := text
+	clock := ""
 	if i := strings.IndexAny(text, "T "); i >= 0 {
-		date, clock = text[:i], text[i+1:]
+		date = text[:i]
+		clock = text[i+1:]
 	}
 	for _, form := range []string{"15:04:05", "15:04"} {
 		for _, offset := range []string{"Z07:00", "Z0700", "Z07", " Z07:00", " Z0700", " Z07"} {

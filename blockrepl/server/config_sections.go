@@ -133,7 +133,8 @@ func (s *Server) placeImage(list []datadir.Entry, o *volume.Options, path string
 	case path == o.Image || usual && !gone:
 		return nil
 	case !s.hasImage(list, o.UUID, path) && (!usual && (gone || o.FromSection && list[i].Change == 0) || s.lifecycle.IsThere(path) && s.isIn(o, path)):
-		o.Image, list[i].Image = path, path
+		o.Image = path
+		list[i].Image = path
 		return s.lifecycle.Keep(list[i])
 	case !usual:
 		s.opt.Logger.Warn("the volume keeps its image, although its [[volume]] table names another path; correct the table", "volume", o.Name, "image", o.Image, "table", path)
@@ -209,7 +210,8 @@ func (t *sections) all() []volume.Options { return slices.Concat(t.own, t.unlist
 // UseSections applies the [[volume]] tables of a reloaded configuration; unlisted are those that do not list
 // this server. It returns the names of the volumes it added, and an error for each that it could not add.
 func (s *Server) UseSections(ctx context.Context, volumes, unlisted []volume.Options) (added []string, problems []error) {
-	volumes, unlisted = s.opt.withDefaults(volumes), s.opt.withDefaults(unlisted)
+	volumes = s.opt.withDefaults(volumes)
+	unlisted = s.opt.withDefaults(unlisted)
 	now := &sections{volumes, unlisted}
 	for _, was := range s.sections.Swap(now).own {
 		if slices.ContainsFunc(now.all(), func(o volume.Options) bool { return o.Name == was.Name }) {

@@ -19,7 +19,8 @@ func (s *Server) Emit(e client.StateChange) { s.host.Emit(e) }
 func (s *Server) emitStart() {
 	e := client.StateChange{Kind: client.EventStarted, Text: "the server started", Args: map[string]string{"version": s.opt.Version}}
 	if !s.host.Events.Stopped() {
-		e.Warn, e.Text = true, "the server started; before, it had not stopped gracefully"
+		e.Warn = true
+		e.Text = "the server started; before, it had not stopped gracefully"
 	}
 	s.host.Emit(e)
 }

@@ -34,7 +34,8 @@ func (s *Server) Exports() (names []string) {
 
 // ClusterExports returns Exports, followed by the other volumes that peers report within the peer timeout.
 func (s *Server) ClusterExports(ctx context.Context) []string {
-	own, others := s.Exports(), []string(nil)
+	own := s.Exports()
+	others := []string(nil)
 	for _, names := range exportsRoute.Within(s.opt.PeerTimeout).Each(ctx, s.Relay, s.Linked(), relay.None{}) {
 		others = append(others, names...)
 	}

@@ -151,7 +151,8 @@ func (o *Options) setDefaults() {
 	if o.DiskHost == nil {
 		o.DiskHost = disks.OS{Files: o.Files, Image: o.OpenImage}
 	}
-	o.Volumes, o.Unlisted = o.withDefaults(o.Volumes), o.withDefaults(o.Unlisted)
+	o.Volumes = o.withDefaults(o.Volumes)
+	o.Unlisted = o.withDefaults(o.Unlisted)
 }
 
 func (o *Options) withDefaults(list []volume.Options) []volume.Options {
@@ -195,7 +196,9 @@ func (o *Options) Check() error {
 	for _, id := range o.Untabled {
 		known[id] = true
 	}
-	names, images, tags := map[string]bool{}, map[string]string{}, map[uint64]string{}
+	names := map[string]bool{}
+	images := map[string]string{}
+	tags := map[uint64]string{}
 	for i := range o.Volumes {
 		v := &o.Volumes[i]
 		if err := v.CheckNew(known); err != nil {

@@ -110,7 +110,8 @@ func (s *Server) Start(ctx context.Context) error {
 	if s.started || s.ended {
 		return errors.New("start server: it was started or stopped before")
 	}
-	s.started, s.host.Began = true, s.opt.Clock()
+	s.host.Began = s.opt.Clock()
+	s.started = true
 	if err := s.start(ctx); err != nil {
 		s.closeAll(false)
 		s.ended = true

@@ -26,7 +26,8 @@ func (s *Server) openCatalog() error {
 		ID: s.opt.ID, Server: lifecycleServer{s.host, s.storage}, Relay: s.Relay, Jobs: s.host.Jobs, Data: s.opt.DataDir, Catalog: s.host.Data.Catalog, Files: s.opt.Files, Images: s.host.Disks, PeerTimeout: s.opt.PeerTimeout,
 		Wall: s.opt.Wall, Logger: s.opt.Logger, Emit: s.host.Emit, Directory: s.directory,
 	}, list)
-	s.host.Catalog, s.storage.Lifecycle = s.lifecycle, s.lifecycle
+	s.host.Catalog = s.lifecycle
+	s.storage.Lifecycle = s.lifecycle
 	if err := s.renameDuplicates(list); err != nil {
 		return err
 	}
@@ -133,7 +134,8 @@ func (s *Server) separateWitnesses(list []datadir.Entry) error {
 		}
 		e := &list[at]
 		users[o.Image]--
-		e.Image, e.OwnImage = filepath.Base(e.Aside(o.Image)), true
+		e.Image = filepath.Base(e.Aside(o.Image))
+		e.OwnImage = true
 		o.Image = e.Path(s.opt.DataDir)
 		if err := s.lifecycle.Keep(*e); err != nil {
 			return err

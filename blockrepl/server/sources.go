@@ -15,7 +15,8 @@ import (
 // OpenArchive opens the archive at p. The URL and the key default to the configured ones.
 func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key archive.Key, err error) {
 	if o := s.host.Archiving.Options(); o != nil {
-		store, key = o.Store, o.Key
+		store = o.Store
+		key = o.Key
 	}
 	if p.URL != "" {
 		if store, err = archive.Open(p.URL); err != nil {

@@ -31,7 +31,8 @@ func (s *Server) Links() []client.LinkStatus {
 		l := client.LinkStatus{Server: id.String(), Next: s.host.Links.Advice(id)}
 		l.Reason, _ = s.host.Links.Status(id)
 		if up := s.host.Links.To(id); up != nil {
-			l.Up, l.UpSeconds = true, int64(s.opt.Clock().Sub(up.Since()).Seconds())
+			l.Up = true
+			l.UpSeconds = int64(s.opt.Clock().Sub(up.Since()).Seconds())
 		}
 		list = append(list, l)
 	}

@@ -31,7 +31,8 @@ var readers = sync.Pool{New: func() any { return bufio.NewReaderSize(nil, 256<<1
 
 // carry returns msg as it arrives, usually unchanged.
 func (s *Sim) carry(n *node, msg wire.Message) wire.Message {
-	r, p := s.dice.bits, &s.prof
+	r := s.dice.bits
+	p := &s.prof
 	flip := chance(r, p.corrupt) && !s.calm
 	if !flip && !chance(r, p.encode) {
 		return msg

@@ -132,7 +132,8 @@ func (o *operator) obey(s *Sim, n *node, v *replica.Status) {
 		if n == nil {
 			return
 		}
-		o.promote, o.node = o.next, n
+		o.promote = o.next
+		o.node = n
 		// If all servers that knew n to be in sync have lost their data, only --accept-loss remains, although
 		// the oracle knows that nothing is lost.
 		o.tried[n.i]++
@@ -155,7 +156,8 @@ func (o *operator) retryForced(s *Sim, n *node, r *replica.Result) {
 		return
 	}
 	o.next++
-	o.asked.ID, o.asked.Force = o.next, true
+	o.asked.ID = o.next
+	o.asked.Force = true
 	n.post(o.asked)
 }
 
@@ -169,7 +171,8 @@ func (s *Sim) where(n *node, a *health.Advice, turn int) *node {
 				continue
 			}
 			if v := m.rep.Status(m.now()); v.Last > last {
-				n, last = m, v.Last
+				n = m
+				last = v.Last
 			}
 		}
 		return n
@@ -214,8 +217,11 @@ func (o *operator) instead(s *Sim, n *node) bool {
 		}
 		s.crash(n, false)
 		o.next++
-		n.held, n.failed = true, 0
-		o.promote, o.node, o.dead = o.next, m, n
+		n.held = true
+		n.failed = 0
+		o.promote = o.next
+		o.node = m
+		o.dead = n
 		if s.prof.careless {
 			o.wildly(o.barring(s, m, "calm"))
 		}

@@ -86,7 +86,8 @@ func (s *Sim) addClient(i int) {
 
 // act performs the client's next action.
 func (c *client) act() {
-	s, r := c.s, c.s.dice.client
+	s := c.s
+	r := c.s.dice.client
 	if s.calm && s.now > s.calmAt+int64(s.prof.wind) && len(c.pending) == 0 {
 		return // quiet at the end
 	}
@@ -143,11 +144,13 @@ func (c *client) connect() {
 
 // leave closes the connection; the server learns of it later.
 func (c *client) leave(why string) {
-	s, k := c.s, c.conn
+	s := c.s
+	k := c.conn
 	if k == nil {
 		return
 	}
-	c.conn, k.closed = nil, true
+	c.conn = nil
+	k.closed = true
 	s.logf(k.node, "client %d leaves connection %d: %s, %d unanswered", c.i, k.id, why, len(c.pending))
 	s.at(exp(s.dice.client, s.prof.fin), event{what: evGone, n: k.node, run: k.run, a: k.id})
 	s.hit(fMove, s.nodes[k.node])
@@ -155,7 +158,8 @@ func (c *client) leave(why string) {
 
 // request issues a new request.
 func (c *client) request() {
-	s, r := c.s, c.s.dice.client
+	s := c.s
+	r := c.s.dice.client
 	q := &request{id: uint64(len(s.reqs)), client: c.i, inv: s.now, res: math.MaxInt64}
 	s.reqs = append(s.reqs, q)
 	size := s.truth.top().size
@@ -187,7 +191,8 @@ func (c *client) send(q *request) {
 }
 
 func (s *Sim) connArrives(ev *event) {
-	k, n := s.conns[ev.a], s.nodes[ev.n]
+	k := s.conns[ev.a]
+	n := s.nodes[ev.n]
 	if k.gone {
 		return
 	}
@@ -199,7 +204,9 @@ func (s *Sim) connArrives(ev *event) {
 
 // opArrives delivers a request to its server.
 func (s *Sim) opArrives(ev *event) {
-	k, q, n := s.conns[ev.b], s.reqs[ev.a], s.nodes[ev.n]
+	k := s.conns[ev.b]
+	q := s.reqs[ev.a]
+	n := s.nodes[ev.n]
 	if k.gone {
 		return
 	}
@@ -291,7 +298,8 @@ func (n *node) complete(done *replica.Completion) {
 	if done.Op.Conn == 0 {
 		return
 	}
-	q, k := s.reqs[done.Op.Rec.Time], s.conns[done.Op.Conn]
+	q := s.reqs[done.Op.Rec.Time]
+	k := s.conns[done.Op.Conn]
 	switch {
 	case done.Err != nil:
 	case done.After != 0:
@@ -315,11 +323,14 @@ func (n *node) complete(done *replica.Completion) {
 
 // reply reaches the client, if it still has the connection.
 func (s *Sim) reply(ev *event) {
-	q, c, k := s.reqs[ev.a], s.clients[ev.p], s.conns[ev.b>>1]
+	q := s.reqs[ev.a]
+	c := s.clients[ev.p]
+	k := s.conns[ev.b>>1]
 	if c.conn != k || k.closed || q.res != math.MaxInt64 {
 		return
 	}
-	q.res, q.failed = s.now, ev.b&1 != 0
+	q.res = s.now
+	q.failed = ev.b&1 != 0
 	c.pending = slices.DeleteFunc(c.pending, func(p *request) bool { return p == q })
 	s.truth.answered(q)
 }
@@ -338,7 +349,8 @@ func (n *node) abort(id uint64) {
 
 // connGone notifies the server of a closed connection.
 func (s *Sim) connGone(ev *event) {
-	k, n := s.conns[ev.a], s.nodes[ev.n]
+	k := s.conns[ev.a]
+	n := s.nodes[ev.n]
 	if k.gone {
 		return
 	}

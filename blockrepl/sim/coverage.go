@@ -120,11 +120,15 @@ var must = func() (list [faults][states]bool) {
 			list[f][st] = true
 		}
 	}
-	list[fWildForget][stServing], list[fWildForget][stSuspended] = true, true
-	list[fHungDisk][stFollowing], list[fHungDisk][stWriting] = true, true
-	list[fSet][stServing], list[fSet][stWriting] = true, true
+	list[fWildForget][stServing] = true
+	list[fWildForget][stSuspended] = true
+	list[fHungDisk][stFollowing] = true
+	list[fHungDisk][stWriting] = true
+	list[fSet][stServing] = true
+	list[fSet][stWriting] = true
 	list[fUneven][stDown] = true
-	list[fTwo][stLost], list[fTwo][stFollowing] = true, true
+	list[fTwo][stLost] = true
+	list[fTwo][stFollowing] = true
 	for _, st := range []state{stFollowing, stServing, stWriting, stLost, stCatchUp} {
 		list[fRot][st] = true
 	}
@@ -137,7 +141,8 @@ var must = func() (list [faults][states]bool) {
 	for _, st := range []state{stFollowing, stServing, stWriting, stLost, stSuspended} {
 		list[fFullDisk][st] = true
 	}
-	list[fResolve][stLost], list[fResolve][stServing] = true, true
+	list[fResolve][stLost] = true
+	list[fResolve][stServing] = true
 	return list
 }()
 

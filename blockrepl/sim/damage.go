@@ -80,7 +80,8 @@ func (s *Sim) loseData(f fault, n *node) {
 
 // noting reports whether n is storing a roster, so that a power cut could change the in-sync set.
 func (n *node) noting() bool {
-	os, durable := &n.journal.os.hard, &n.journal.durable.hard
+	os := &n.journal.os.hard
+	durable := &n.journal.durable.hard
 	return os.State.Epoch != durable.State.Epoch || os.State.Number != durable.State.Number
 }
 
@@ -130,7 +131,9 @@ func (n *node) backup() *backup {
 }
 
 func (n *node) restore(b *backup) {
-	n.journal, n.highWater, n.highWaterFile = b.journal, b.highWater, b.highWater
+	n.journal = b.journal
+	n.highWater = b.highWater
+	n.highWaterFile = b.highWater
 	n.image.init(b.size)
 	n.image.val, n.image.durable, n.image.disk = b.image, b.image, b.disk
 	n.aside = nil // it may be that disk, as it was later

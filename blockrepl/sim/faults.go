@@ -125,7 +125,8 @@ func (s *Sim) inflict(f fault, n *node) {
 		s.at(pick(r, short, long), event{what: evStart, n: n.i})
 	case fPause:
 		s.hit(f, n)
-		n.paused, n.pausedTo = true, max(n.pausedTo, s.now+pick(r, short, long))
+		n.pausedTo = max(n.pausedTo, s.now+pick(r, short, long))
+		n.paused = true
 		s.logf(n.i, "is paused for %v", time.Duration(n.pausedTo-s.now))
 		n.kick()
 	case fCut:
@@ -258,7 +259,11 @@ func (s *Sim) crash(n *node, power bool) {
 	}
 	s.logf(n.i, "crashes (power %v), journal durable %v of %v", power, n.journal.durable.last.Seq, n.journal.os.last.Seq)
 	n.crashImage(power)
-	n.up, n.sickDisk, n.dead, n.ill, n.downAt = false, false, false, false, s.now
+	n.up = false
+	n.sickDisk = false
+	n.dead = false
+	n.ill = false
+	n.downAt = s.now
 	if n.sick == sickSync || n.sick == sickWrite {
 		n.sick = sickNone
 	}
@@ -272,7 +277,8 @@ func (s *Sim) crash(n *node, power bool) {
 // becalm ends the faults. All servers run and can connect, but disks may still hang, and the rest is up to
 // the operator. A master asserted to be dead stays down until that command returns, as the flag requires.
 func (s *Sim) becalm() {
-	s.calm, s.calmAt = true, s.now
+	s.calm = true
+	s.calmAt = s.now
 	s.logf(-1, "the faults stop; last committed is %d", s.truth.last())
 	for i := range s.nodes {
 		for j := range s.nodes {
@@ -288,7 +294,8 @@ func (s *Sim) becalm() {
 		} else {
 			n.hungTo = 0
 		}
-		n.slowTo, n.sickDisk = 0, false
+		n.slowTo = 0
+		n.sickDisk = false
 		n.recover()
 		n.journal.heal(func(p *spot) bool { return p.hard && p.Seq > n.journal.durable.hard.Checkpoint })
 		if n.paused {

@@ -39,7 +39,8 @@ func (s *Sim) settle(ev *event) {
 	if s.calm {
 		return // which has ended it
 	}
-	n, m := ev.n, ev.p
+	n := ev.n
+	m := ev.p
 	if fault(ev.a) == fChoke {
 		s.choked[n][m] = false
 		return
@@ -70,7 +71,8 @@ func (s *Sim) stopping(n *node, v *replica.Status) {
 		return
 	}
 	if a.since == 0 || a.commit != v.Committed {
-		a.since, a.commit = s.now, v.Committed
+		a.since = s.now
+		a.commit = v.Committed
 	}
 	if d := time.Duration(s.now - a.since); d > n.timeout*5/4+10*s.prof.latency {
 		s.fail("a server out of sync blocks no write", "%v has number %d durable on all that are in sync, and has not committed it for %v", n.id, v.Committed+1, d)
@@ -97,7 +99,8 @@ func (s *Sim) departs(n *node) {
 	for _, m := range s.nodes {
 		m.stopped.lefts[n.i] = 0 // a graceful stop clears the penalty
 	}
-	v, h := n.rep.Status(n.now()), &n.journal.durable.hard
+	v := n.rep.Status(n.now())
+	h := &n.journal.durable.hard
 	follows := v.State == health.Healthy || v.State == health.Degraded || v.State == health.CatchingUp
 	if v.Role != wire.RoleSlave || !follows || v.Config.OnDegraded == roster.Majority || h.State.OnDegraded == roster.Majority {
 		return

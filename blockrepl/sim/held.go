@@ -44,7 +44,8 @@ func (s *Sim) left(n *node) string {
 	}
 	h := n.rep.InFlight()
 	if s.prof.lose > 0 || s.prof.overtake > 0 {
-		h.Pending, h.Sent = 0, 0
+		h.Pending = 0
+		h.Sent = 0
 	}
 	if h.Window+h.Early+h.Lookups+h.Marks+h.Found+h.Pending+h.Sent > 0 {
 		return fmt.Sprintf("%+v", h)

@@ -56,7 +56,8 @@ func (m *image) apply(rec *record.Record, part int) {
 	if !rec.Kind.ChangesImage() {
 		return
 	}
-	lo, k := int(rec.Offset/sectorBytes), int(rec.Length/sectorBytes)
+	lo := int(rec.Offset / sectorBytes)
+	k := int(rec.Length / sectorBytes)
 	if part >= 0 {
 		k = min(k, part)
 	}
@@ -92,7 +93,8 @@ func (m *image) powerCut(r *rand.Rand) {
 				v = m.since[i][j]
 			}
 		}
-		m.val[i], m.durable[i] = v, v
+		m.val[i] = v
+		m.durable[i] = v
 		m.since[i] = m.since[i][:0]
 	}
 }
@@ -163,7 +165,8 @@ func (n *node) applyBatch(from, to record.Seq) {
 			return
 		}
 		n.image.apply(rec, -1)
-		n.image.seq, n.image.sum = q, rec.Sum
+		n.image.seq = q
+		n.image.sum = rec.Sum
 	}
 	n.app.torn = false
 }
@@ -188,7 +191,8 @@ func (n *node) applyEnd(gen uint64) {
 			n.in.missed = append(n.in.missed, n.journal.os.get(q))
 		}
 	}
-	a.busy, a.applied = false, a.to
+	a.busy = false
+	a.applied = a.to
 	n.in.applied = max(n.in.applied, a.to)
 	n.kick()
 	if y := &n.sync; !y.armed {

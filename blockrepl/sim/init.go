@@ -99,7 +99,8 @@ func (s *Sim) beingCreated() bool {
 
 // stepInit writes the next sectors of an init.
 func (n *node) stepInit() {
-	f, r := n.initRun, n.s.dice.bits
+	f := n.initRun
+	r := n.s.dice.bits
 	if f == nil || n.ill {
 		return
 	}
@@ -127,7 +128,8 @@ func (n *node) stepInit() {
 		return
 	}
 	n.s.oper.next++
-	f.id, f.written = n.s.oper.next, true
+	f.id = n.s.oper.next
+	f.written = true
 	n.post(replica.Init{ID: f.id})
 }
 
@@ -159,6 +161,9 @@ func (s *Sim) initialized(n *node, err error) {
 		}
 		l.vers[i] = []version{{0, v}}
 		q := s.reqs[v]
-		q.kind, q.inv, q.res, q.copies = reqWrite, -1, -1, 1
+		q.kind = reqWrite
+		q.inv = -1
+		q.res = -1
+		q.copies = 1
 	}
 }

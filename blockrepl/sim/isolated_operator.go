@@ -83,7 +83,8 @@ func (h *isolatedOperator) look(s *Sim) {
 
 // obey performs one locally possible action, a different one on each call.
 func (h *isolatedOperator) obey(s *Sim, v *replica.Status) {
-	n, o := h.n, &s.oper
+	n := h.n
+	o := &s.oper
 	list := Here(v.Next)
 	h.turn++
 	if k := h.turn % (len(list) + 1); k == len(list) {

@@ -69,7 +69,8 @@ func (j *journal) lookUp(q record.Seq) uint64 {
 
 func (c *content) cut(to record.Pos) {
 	if to.Seq+1 < c.first {
-		c.recs, c.first = c.recs[:0], to.Seq+1
+		c.recs = c.recs[:0]
+		c.first = to.Seq + 1
 	} else if to.Seq < c.last.Seq {
 		c.recs = c.recs[:to.Seq+1-c.first]
 	}
@@ -154,7 +155,9 @@ func (j *journal) crash(r *rand.Rand) {
 			j.durableThrough(j.pending[k-1].ID)
 		}
 	}
-	j.pending, j.trims, j.syncing = nil, nil, false
+	j.pending = nil
+	j.trims = nil
+	j.syncing = false
 	j.os = j.durable.clone()
 }
 
@@ -192,7 +195,9 @@ func (j *journal) saved() saved.Start {
 			if hole {
 				s.Sums = s.Sums[:0]
 			}
-			s.Sums, hole = append(s.Sums, 0), true // the next record's Prev supplies it
+			// the next record's Prev supplies it
+			s.Sums = append(s.Sums, 0)
+			hole = true
 			if q > c.clientMap.AsOf {
 				s.Missed = append(s.Missed, q)
 			}
@@ -202,7 +207,8 @@ func (j *journal) saved() saved.Start {
 			s.Sums = append(s.Sums, rec.Prev)
 		}
 		if hole {
-			s.Sums[len(s.Sums)-1], hole = rec.Prev, false
+			s.Sums[len(s.Sums)-1] = rec.Prev
+			hole = false
 		}
 		s.Sums = append(s.Sums, rec.Sum)
 		if q > c.clientMap.AsOf && (rec.Kind == record.KindMark || rec.Kind == record.KindResize) {

@@ -11,7 +11,8 @@ import (
 
 // drawMembers makes those choices from its own random stream.
 func (s *Sim) drawMembers(opt Options) {
-	r, p := s.dice.member, &s.prof
+	r := s.dice.member
+	p := &s.prof
 	p.witness = p.nodes > 2 && !p.init && chance(r, 0.2) && !opt.off(fWitness)
 	if p.nodes > 1 && !p.careless && chance(r, 0.15) && !opt.off(fMember) {
 		p.weight[fMember] = 4

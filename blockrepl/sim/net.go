@@ -78,7 +78,9 @@ func (s *Sim) connect(n, m *node) {
 	}
 	s.session++
 	l := &link{session: s.session, ends: [2]int8{n.i, m.i}, runs: [2]uint32{n.run, m.run}}
-	s.links, s.opening[n.i][m.i], s.opening[m.i][n.i] = append(s.links, l), l, l
+	s.links = append(s.links, l)
+	s.opening[n.i][m.i] = l
+	s.opening[m.i][n.i] = l
 	for _, e := range []*node{n, m} {
 		e.after(s.latency(), event{what: evLinkUp, a: l.session})
 	}
@@ -97,7 +99,8 @@ func (s *Sim) linkUp(n *node, ev *event) {
 	if old := s.linkOf[n.i][m.i]; old != nil {
 		s.closeSession(n, old.session)
 	}
-	l.up[k], l.received[k] = true, s.now
+	l.up[k] = true
+	l.received[k] = s.now
 	s.linkOf[n.i][m.i] = l
 	n.post(replica.LinkUp{Peer: m.id, Session: l.session, Incarnation: m.incarnation})
 	if !s.blocked[m.i][n.i] {
@@ -124,7 +127,8 @@ func (s *Sim) closeSession(n *node, session uint64) {
 	if l.closed[k] {
 		return
 	}
-	l.closed[k], l.up[k] = true, false
+	l.closed[k] = true
+	l.up[k] = false
 	m := s.nodes[l.ends[1-k]]
 	if s.linkOf[n.i][m.i] == l {
 		s.linkOf[n.i][m.i] = nil
@@ -154,7 +158,8 @@ func (s *Sim) cutLinks(n *node, silent bool) {
 			continue
 		}
 		k := l.end(n.i)
-		l.closed[k], l.up[k] = true, false
+		l.closed[k] = true
+		l.up[k] = false
 		s.linkOf[n.i][j] = nil
 		if !silent && !s.blocked[n.i][j] {
 			s.at(s.latency(), event{what: evLinkDown, n: int8(j), run: l.runs[1-k], a: l.session})
@@ -198,7 +203,8 @@ func (s *Sim) send(n *node, session uint64, msg wire.Message) {
 	msg = s.carry(n, msg)
 	m := s.nodes[l.ends[1-k]]
 	ev := event{what: evFrame, n: m.i, p: n.i, run: l.runs[1-k], a: session, msg: msg}
-	r, p := s.dice.net, &s.prof
+	r := s.dice.net
+	p := &s.prof
 	d := s.latency()
 	if safe(msg) && !s.calm {
 		switch {

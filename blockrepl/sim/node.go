@@ -139,14 +139,16 @@ func (n *node) newData() {
 	n.image.init(n.s.prof.sectors)
 	n.s.disks++
 	n.image.disk = n.s.disks
-	n.highWater, n.highWaterFile = highWaterMark{}, highWaterMark{}
+	n.highWater = highWaterMark{}
+	n.highWaterFile = highWaterMark{}
 }
 
 func (n *node) now() replica.Time { return n.clock.at(n.s.now) }
 
 // after schedules an event of this run.
 func (n *node) after(d int64, ev event) {
-	ev.n, ev.run = n.i, n.run
+	ev.n = n.i
+	ev.run = n.run
 	n.s.at(d, ev)
 }
 
@@ -157,17 +159,33 @@ func (n *node) start() {
 	}
 	n.drawTimeout()
 	n.run++
-	n.up, n.paused, n.dead, n.scheduled, n.queued, n.tidy, n.ends = true, false, false, false, false, false, false
-	n.in, n.app, n.sync, n.copying, n.cursors = inbox{}, applier{}, syncing{}, copying{}, [nodesMax]cursor{}
-	n.rash, n.initRun, n.mends, n.opened = 0, nil, nil, 0
+	n.up = true
+	n.paused = false
+	n.dead = false
+	n.scheduled = false
+	n.queued = false
+	n.tidy = false
+	n.ends = false
+	n.in = inbox{}
+	n.app = applier{}
+	n.sync = syncing{}
+	n.copying = copying{}
+	n.cursors = [nodesMax]cursor{}
+	n.rash = 0
+	n.initRun = nil
+	n.mends = nil
+	n.opened = 0
 	n.stopped = stops{}
 	n.stall = stall{}
 	n.aware = aware{at: n.s.now, awake: n.s.now}
 	n.ring = n.journal.os.last.Seq + 1
-	n.rounds, n.stops = map[uint64][]uint64{}, map[uint64]bool{}
+	n.rounds = map[uint64][]uint64{}
+	n.stops = map[uint64]bool{}
 	n.eff = replica.Effects{}
 	n.highWater = n.highWaterFile
-	n.busyUntil, n.tickAt, n.nextTick = 0, 0, n.now()
+	n.nextTick = n.now()
+	n.busyUntil = 0
+	n.tickAt = 0
 	saved := n.journal.saved()
 	saved.Free = cmp.Or(n.full, n.s.prof.free)
 	saved.DistrustReason = n.highWaterFile.forgot(&saved, &n.journal)
@@ -190,8 +208,10 @@ func (n *node) start() {
 	if m := saved.Hard.Resync; m != nil {
 		at = max(at, m.Base)
 	}
-	n.app.target, n.app.applied = at, at
-	n.image.seq, n.image.sum = at, n.journal.os.sumAt(at)
+	n.app.target = at
+	n.app.applied = at
+	n.image.sum = n.journal.os.sumAt(at)
+	n.image.seq = at
 	n.timeline = n.s.truth.timelineOf(n)
 	n.seen = saved.Hard.Checkpoint
 	n.s.logf(n.i, "starts: journal %v..%v, checkpoint %v, forgot %q", saved.First, saved.Last.Seq, at, saved.DistrustReason)
@@ -236,7 +256,8 @@ func (n *node) round() {
 		return
 	}
 	if n.paused {
-		n.paused, n.aware.awake = false, n.s.now
+		n.paused = false
+		n.aware.awake = n.s.now
 		n.s.logf(n.i, "wakes")
 	}
 	in := n.in
@@ -320,7 +341,8 @@ func (n *node) step(now replica.Time, ev replica.Event) {
 // publish exposes the volume's position to readers and senders.
 func (n *node) publish() {
 	n.commit, n.lease, n.floor = n.rep.Commit(), n.rep.Lease(), n.rep.Floor()
-	n.stale, n.epoch = n.rep.StaleReadable(), n.rep.Epoch()
+	n.stale = n.rep.StaleReadable()
+	n.epoch = n.rep.Epoch()
 }
 
 // finish publishes and carries out.
@@ -403,7 +425,8 @@ func (n *node) carryOut(e *replica.Effects) {
 func (n *node) looked(seq record.Seq) {
 	ev := replica.Looked{Seq: seq}
 	if sum := n.journal.lookUp(seq); sum != 0 {
-		ev.Pos, ev.OK = record.Pos{Seq: seq, Sum: sum}, true
+		ev.Pos = record.Pos{Seq: seq, Sum: sum}
+		ev.OK = true
 	}
 	n.post(ev)
 }
@@ -423,8 +446,11 @@ func (n *node) store(st *saved.Store) {
 	if st.Reset != nil {
 		n.ring = st.Reset.Seq + 1
 		n.app.reset(st.Reset.Seq)
-		n.image.seq, n.image.sum = st.Reset.Seq, st.Reset.Sum
-		n.in.applied, n.in.missed, n.in.synced = 0, nil, 0
+		n.image.seq = st.Reset.Seq
+		n.image.sum = st.Reset.Sum
+		n.in.applied = 0
+		n.in.missed = nil
+		n.in.synced = 0
 		n.sync.gen++
 		n.mixed++
 	}
@@ -459,7 +485,8 @@ func (n *node) fsynced(store uint64) {
 	}
 	j.syncing = false
 	if n.sickDisk {
-		n.sickDisk, n.dead = false, true
+		n.sickDisk = false
+		n.dead = true
 		n.s.logf(n.i, "journal fsync fails")
 		n.post(replica.Failed{What: "journal", Err: errDisk})
 		return

@@ -61,7 +61,8 @@ func (o *operator) issueCommand(s *Sim, f fault, n *node) {
 			return
 		}
 		s.hit(f, n)
-		o.promote, o.node = o.next, n
+		o.promote = o.next
+		o.node = n
 		s.logf(n.i, "promote")
 		n.post(replica.Promote{ID: o.next, DryRun: chance(r, 0.1)})
 	case fOldDead:
@@ -111,7 +112,8 @@ func (o *operator) set(s *Sim, n *node) {
 	if s.prof.policy == roster.Majority {
 		other = roster.Majority
 	}
-	policy, keep := pick(r, roster.Suspend, other), pick[int64](r, 0, 1<<10, 8<<10, 1<<30)
+	policy := pick(r, roster.Suspend, other)
+	keep := pick[int64](r, 0, 1<<10, 8<<10, 1<<30)
 	s.hit(fSet, n)
 	s.logf(n.i, "set on_degraded %v, keep %d", policy, keep)
 	n.post(replica.SetOptions{ID: o.next, OnDegraded: policy, Keep: keep})
@@ -275,7 +277,8 @@ func (o *operator) usurped(s *Sim, n *node) {
 	if n.warned && s.prof.careless {
 		o.wildly("barred")
 	}
-	o.promote, o.node = o.next, n
+	o.promote = o.next
+	o.node = n
 	s.logf(n.i, "promote, behind the master's back")
 	n.post(replica.Promote{ID: o.next})
 	if m := s.nodes[s.dice.oper.IntN(len(s.nodes))]; m != n && s.dice.oper.IntN(2) == 0 {
@@ -300,7 +303,9 @@ func (o *operator) oldDead(s *Sim, n *node) {
 		return
 	}
 	s.hit(fOldDead, n)
-	o.promote, o.node, o.dead = o.next, n, m
+	o.promote = o.next
+	o.node = n
+	o.dead = m
 	m.held = true
 	if s.now < o.rash {
 		o.wildly("two at once")
@@ -428,13 +433,15 @@ func (o *operator) leftOut(s *Sim, n *node, r *replica.Result) {
 	forced := len(st.Voters()) == 1 || st.Epoch != rep.Epoch // it may follow another one already
 	for _, m := range s.nodes {
 		if forced && len(r.Why) > 0 && out(m.id) {
-			m.warned, m.leftBy = true, rep.Epoch
+			m.warned = true
+			m.leftBy = rep.Epoch
 		}
 	}
 }
 
 func (o *operator) ended(s *Sim) {
-	o.promote, o.node = 0, nil
+	o.promote = 0
+	o.node = nil
 	if o.dead != nil {
 		o.dead.held = false
 		s.at(0, event{what: evStart, n: o.dead.i})

@@ -33,10 +33,14 @@ type truth struct {
 func stack() string { return string(debug.Stack()) }
 
 func (t *truth) init(s *Sim) {
-	t.s, t.wild, t.alone, t.of = s, map[record.Epoch]string{}, map[record.Epoch]bool{}, map[record.Epoch]*timeline{}
+	t.s = s
+	t.wild = map[record.Epoch]string{}
+	t.alone = map[record.Epoch]bool{}
+	t.of = map[record.Epoch]*timeline{}
 	t.timelines = []*timeline{{ops: map[opKey]record.Seq{}, size: s.prof.sectors}}
 	for i := range t.newest {
-		t.newest[i], t.zeroed[i] = -1, -1
+		t.newest[i] = -1
+		t.zeroed[i] = -1
 	}
 }
 
@@ -126,7 +130,8 @@ func (t *truth) commit(n *node, from, c record.Seq) {
 		}
 		if e := n.rep.Epoch(); l.led != e && (t.wild[e] != "" || len(t.alone) > 0) {
 			l = t.part(l, q-1) // others may not know of it
-			l.led, n.timeline = e, l
+			l.led = e
+			n.timeline = l
 		}
 		l.add(s, rec)
 		t.durable(n, rec)
@@ -222,7 +227,8 @@ func (s *Sim) storing(n *node, st *saved.Store) {
 	}
 	for _, rec := range st.Records {
 		if rec.Kind == record.KindEpoch && rec.Epoch.Server == n.id && n.rash != 0 {
-			s.truth.wild[rec.Epoch], n.rash = "forget", 0
+			s.truth.wild[rec.Epoch] = "forget"
+			n.rash = 0
 		}
 		if rec.Kind == record.KindEpoch && rec.Epoch.Server == n.id {
 			s.inherits(n, rec.Epoch)
@@ -279,7 +285,8 @@ func (s *Sim) goesOver(n *node, next *wire.State) {
 		return // its roster is older than the one in which the forced server was in sync again
 	}
 	forced := fork.Server
-	l, to := s.truth.of[own.Epoch], s.nodes[index(next.Master())]
+	l := s.truth.of[own.Epoch]
+	to := s.nodes[index(next.Master())]
 	if l == nil || l.epoch != own.Epoch || own.HasInSync(n.id) || own.HasInSync(forced.ID) || s.common(to, l) >= l.last() {
 		return
 	}
@@ -325,7 +332,8 @@ func (t *truth) completed(n *node, q *request) {
 // idle checks a no-op trim ordered after number p. The extent must be zero at p, and p must be a number that
 // a read could have seen.
 func (t *truth) idle(n *node, q *request, p record.Seq) {
-	s, l := t.s, t.shown(n)
+	s := t.s
+	l := t.shown(n)
 	s.coverage.note(ntIdle)
 	if floor := q.floor(l); p < floor || p > l.last() {
 		s.fail("a change without a number has its place", "%v completes request %d after %d; %d was answered before it began, committed is %d", n.id, q.id, p, floor, l.last())
@@ -337,7 +345,8 @@ func (t *truth) idle(n *node, q *request, p record.Seq) {
 			return
 		}
 	}
-	q.timeline, q.afterSeq = l, p
+	q.timeline = l
+	q.afterSeq = p
 }
 
 // place returns a completed change's number, or for a no-op the number it follows.
@@ -388,7 +397,8 @@ func (t *truth) answered(q *request) {
 // saw checks the result of a read from n's image.
 func (t *truth) saw(n *node, q *request) {
 	s := t.s
-	p, l := n.image.seq, t.shown(n)
+	p := n.image.seq
+	l := t.shown(n)
 	if floor := q.floor(l); q.kind == reqRead && p < floor {
 		s.fail("reads see completed writes", "%v read %d at %v shows the state after %d; %d was answered before it began", q.kind, q.id, n.id, p, floor)
 		return

@@ -209,7 +209,8 @@ func (p *profile) drawFlaps(r *rand.Rand, opt Options) {
 		}
 	}
 	if opt.Length == 0 {
-		p.length, p.every = 40*peerTimeout, max(p.every, 2*peerTimeout)
+		p.length = 40 * peerTimeout
+		p.every = max(p.every, 2*peerTimeout)
 	}
 }
 

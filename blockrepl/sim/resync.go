@@ -58,7 +58,9 @@ func (n *node) copyStep(ev *event) {
 	}
 	if c.offset >= c.task.Size || c.since >= 3 {
 		c.done = c.offset >= c.task.Size
-		c.saving, c.synced, c.since = true, false, 0
+		c.saving = true
+		c.synced = false
+		c.since = 0
 		n.copySync()
 		return
 	}
@@ -133,7 +135,8 @@ func (n *node) copied(session uint64, d *wire.ExtentData) {
 // resync with a known state copies only those that the master's history has changed since. A swapped image is for the
 // shell to detect.
 func (n *node) checkKnown(sector int) {
-	known, l := n.copying.task.Known, n.s.truth.of[n.copying.task.Epoch]
+	known := n.copying.task.Known
+	l := n.s.truth.of[n.copying.task.Epoch]
 	if known == nil || l == nil || n.s.prof.swap != 0 {
 		return
 	}
@@ -152,7 +155,8 @@ func (n *node) copySync() {
 	if y.busy {
 		return // copySaved begins it when the one under way ends
 	}
-	y.busy, n.copying.synced = true, true
+	y.busy = true
+	n.copying.synced = true
 	n.image.beginSync()
 	n.after(n.diskTime(), event{what: evImgSync, a: uint64(n.app.applied), b: y.gen})
 }

@@ -74,7 +74,8 @@ func (n *node) recover() {
 	if n.sick == sickFull && n.up {
 		n.post(replica.Space{Free: n.s.prof.free})
 	}
-	n.sick, n.image.bad = sickNone, 0
+	n.sick = sickNone
+	n.image.bad = 0
 }
 
 // imageSpace returns the image space that the shell reports for a full file system.
@@ -105,7 +106,8 @@ func (n *node) refuses(needsSpace bool) bool {
 func (n *node) writeFails() {
 	if n.sick == sickFull {
 		n.s.coverage.note(ntImageFull)
-		n.app.torn, n.app.early = true, false
+		n.app.torn = true
+		n.app.early = false
 		return
 	}
 	n.sick = sickNone

@@ -14,7 +14,8 @@ func (s *Sim) drawQuiescing(opt Options) {
 	if !opt.Quiescing {
 		return
 	}
-	p, r := &s.prof, s.dice.quiesce
+	p := &s.prof
+	r := s.dice.quiesce
 	p.quiesceAfter = pick(r, peerTimeout/8, peerTimeout/2, 2*peerTimeout)
 	p.silence = pick(r, peerTimeout/4, peerTimeout/4, peerTimeout)
 	p.alarms = pick(r, 0, 0, 0.002)

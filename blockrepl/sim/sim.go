@@ -144,7 +144,9 @@ type trace struct {
 func (s *Sim) logf(n int8, format string, args ...any) {
 	t := &s.trace[s.traced%traceMax]
 	s.traced++
-	t.at, t.n, t.format = s.now, n, format
+	t.at = s.now
+	t.n = n
+	t.format = format
 	t.used = copy(t.args[:], args)
 	if s.Log != nil {
 		s.Log(t.String())
@@ -274,7 +276,8 @@ func (s *Sim) Events() int { return s.events }
 // at schedules ev after d.
 func (s *Sim) at(d int64, ev event) {
 	s.ord++
-	ev.at, ev.ord = s.now+max(d, 0), s.ord
+	ev.at = s.now + max(d, 0)
+	ev.ord = s.ord
 	s.heap = append(s.heap, ev)
 	h := s.heap
 	i := len(h) - 1
@@ -300,7 +303,8 @@ func (s *Sim) pop() event {
 	s.heap = h
 	i := 0
 	for {
-		least, c := i, 4*i+1
+		least := i
+		c := 4*i + 1
 		for end := min(c+4, last); c < end; c++ {
 			if before(&h[c], &h[least]) {
 				least = c

@@ -40,7 +40,8 @@ func (s *Sim) checkStatus(n *node) {
 		return
 	}
 	if gap > 2*int64(statusEvery) || v.Committed != a.commit || v.Committed == v.Last || v.State != health.Healthy {
-		a.commit, a.at = v.Committed, s.now
+		a.commit = v.Committed
+		a.at = s.now
 	}
 	if v.State != health.Healthy || gap > 2*int64(statusEvery) {
 		s.unwellAt = max(s.unwellAt, s.now)

@@ -86,7 +86,8 @@ func (l *timeline) add(s *Sim, rec *record.Record) {
 		return
 	}
 	l.ops[key] = rec.Seq
-	lo, k := int(rec.Offset/sectorBytes), int(rec.Length/sectorBytes)
+	lo := int(rec.Offset / sectorBytes)
+	k := int(rec.Length / sectorBytes)
 	for i := range k {
 		l.vers[lo+i] = append(l.vers[lo+i], version{rec.Seq, value(rec, i)})
 	}
@@ -172,7 +173,9 @@ func (t *truth) last() record.Seq { return t.top().last() }
 // operator never accepted that loss.
 func (t *truth) forked(n *node, rec *record.Record, c record.Seq) *timeline {
 	// Find where they diverge.
-	from, p, prev := n.timeline, rec.Seq-1, rec.Prev
+	from := n.timeline
+	p := rec.Seq - 1
+	prev := rec.Prev
 	for !from.holds(p, prev) {
 		if l := t.holding(n, p, prev); l != nil {
 			from = l
@@ -182,7 +185,8 @@ func (t *truth) forked(n *node, rec *record.Record, c record.Seq) *timeline {
 		if r == nil {
 			return nil
 		}
-		p, prev = p-1, r.Prev
+		p--
+		prev = r.Prev
 	}
 	allowed := t.givenUp(from.recs[p:])
 	b := t.part(from, p)

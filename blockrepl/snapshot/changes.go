@@ -62,7 +62,8 @@ func (v *View) ChangedWithin(x record.Extent) iter.Seq2[record.Extent, error] {
 			if err == nil && e.Lo >= x.Hi {
 				break
 			}
-			e.Lo, e.Hi = max(e.Lo, x.Lo), min(e.Hi, x.Hi)
+			e.Lo = max(e.Lo, x.Lo)
+			e.Hi = min(e.Hi, x.Hi)
 			switch {
 			case err != nil:
 				yield(run, v.goneOr(err))

@@ -31,7 +31,8 @@ func (p *Store) Check(from record.Seq) (next record.Seq, err error) {
 		return nil
 	})
 	if seq := p.firstNeeded(blanks); seq != 0 {
-		next, err = seq, ErrLost
+		next = seq
+		err = ErrLost
 	}
 	switch {
 	case isDamage(err):

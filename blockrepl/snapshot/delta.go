@@ -106,7 +106,8 @@ func (d *Delta) Read(off, limit int64) (recs []*record.Record, next int64, err e
 			next = min(e.Lo, v.Size)
 			break
 		}
-		x, last := record.Extent{Lo: e.Lo, Hi: min(e.Hi, v.Size)}, len(runs)-1
+		x := record.Extent{Lo: e.Lo, Hi: min(e.Hi, v.Size)}
+		last := len(runs) - 1
 		limit -= min(x.Len(), pieceBytes)
 		if last >= 0 && runs[last].Hi == x.Lo && x.Hi-runs[last].Lo <= pieceBytes {
 			runs[last].Hi = x.Hi
@@ -153,7 +154,8 @@ func (v *View) records(recs []*record.Record, x record.Extent, step int64) (_ []
 // snapshot, and must not read others.
 func (p *Store) lookAlone(b Snapshot, until *Snapshot) (*View, error) {
 	v := p.newView(b, b.Seq)
-	v.alone, v.until = true, until
+	v.alone = true
+	v.until = until
 	p.change(func() { p.views[v] = struct{}{} })
 	if err := v.open(); err != nil {
 		v.Close()

@@ -32,7 +32,8 @@ func (p *Store) Tight(erasing []image.Change) bool {
 		if !p.o.Image.CanFree(c.Kind, p.o.FileSystem) {
 			return false
 		}
-		extents, bytes = append(extents, record.Extent{Lo: c.Off, Hi: c.Off + c.Len}), bytes+c.Len
+		extents = append(extents, record.Extent{Lo: c.Off, Hi: c.Off + c.Len})
+		bytes += c.Len
 	}
 	spare := p.spareSpace()
 	if bytes <= spare {

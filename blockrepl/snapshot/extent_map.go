@@ -204,8 +204,11 @@ func (a *extentMap) move() error {
 		a.mu.Unlock()
 		return nil
 	}
-	moving, files := a.newest, a.files
-	a.busy, a.moving, a.newest = true, moving, pieces{}
+	moving := a.newest
+	files := a.files
+	a.busy = true
+	a.moving = moving
+	a.newest = pieces{}
 	a.mu.Unlock()
 
 	x, err := a.file(inMemory{moving})
@@ -223,7 +226,8 @@ func (a *extentMap) move() error {
 		for e := range ascending(inMemory{a.newest}, 0) {
 			a.moving.add(e)
 		}
-		a.newest, a.most = a.moving, 2*a.most
+		a.newest = a.moving
+		a.most = 2 * a.most
 	} else {
 		a.files = files
 	}
@@ -290,7 +294,11 @@ func (a *extentMap) keeps(f Scratch) bool {
 func (a *extentMap) close() {
 	a.mu.Lock()
 	opened := a.opened
-	a.closed, a.newest, a.moving, a.files, a.opened = true, pieces{}, pieces{}, nil, nil
+	a.closed = true
+	a.newest = pieces{}
+	a.moving = pieces{}
+	a.files = nil
+	a.opened = nil
 	a.mu.Unlock()
 	for _, f := range opened {
 		_ = f.Close() // scratch data

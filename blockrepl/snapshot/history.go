@@ -59,7 +59,8 @@ func (s *snapshots) disableHistory(seq record.Seq) bool {
 	if seq <= s.Passed {
 		return false
 	}
-	s.Passed, s.History = seq, -1
+	s.Passed = seq
+	s.History = -1
 	s.List = slices.DeleteFunc(slices.Clone(s.List), Snapshot.Automatic)
 	return true
 }
@@ -113,14 +114,16 @@ func (p *Store) noteAutomatic(b *Snapshot) {
 	if !b.Automatic() || b.Seq <= p.auto.seq {
 		return
 	}
-	p.auto.seq, p.auto.at = b.Seq, time.Now()
+	p.auto.seq = b.Seq
+	p.auto.at = time.Now()
 }
 
 // loadHistory restores the history state from the snapshots and records of the last run. The caller holds mu.
 func (p *Store) loadHistory() {
 	for _, b := range p.snapshots.List {
 		if b.Automatic() {
-			p.auto.seq, p.auto.at = b.Seq, time.Now().Add(min(0, b.Left-p.snapshots.History))
+			p.auto.seq = b.Seq
+			p.auto.at = time.Now().Add(min(0, b.Left-p.snapshots.History))
 		}
 	}
 	if log := p.o.Records(); log != nil {
@@ -143,7 +146,8 @@ func (p *Store) advanceExact() {
 func (p *Store) shorten() bool {
 	log := p.o.Records()
 	p.mu.Lock()
-	from, upto := p.retained(), p.spared
+	from := p.retained()
+	upto := p.spared
 	_, goes := p.snapshots.back()
 	next, more := p.snapshots.automatic(from + 1)
 	p.mu.Unlock()

@@ -79,7 +79,8 @@ func (s *snapshots) setHold(hold bool, seq record.Seq, matches func(Snapshot) bo
 	for _, list := range []*[]Snapshot{&s.List, &s.Missing} {
 		if i := slices.IndexFunc(*list, func(b Snapshot) bool { return !b.Partial && matches(b) }); i >= 0 {
 			*list = slices.Clone(*list)
-			(*list)[i].Hold, (*list)[i].HoldSeq = hold, seq
+			(*list)[i].Hold = hold
+			(*list)[i].HoldSeq = seq
 			return true
 		}
 	}

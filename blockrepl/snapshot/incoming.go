@@ -69,7 +69,11 @@ func (p *Store) begin(b Snapshot, mayRestOn func(Snapshot) bool, present func() 
 	a := Incoming{layer: layer{Seq: b.Seq}}
 	if i := slices.IndexFunc(p.snapshots.List, func(o Snapshot) bool { return o.Seq > b.Seq && mayRestOn(o) }); i >= 0 {
 		base := p.snapshots.List[i]
-		a.Through, a.BaseTime, a.Base, a.After, a.Damaged = base.Seq, base.Time, base.Layer, base.After, base.Damaged
+		a.Through = base.Seq
+		a.BaseTime = base.Time
+		a.Base = base.Layer
+		a.After = base.After
+		a.Damaged = base.Damaged
 	} else {
 		p.idle.Store(false) // a batch that has passed Keep is then covered by present
 		p.setSince(blocks{})
@@ -155,7 +159,8 @@ func (p *Store) Put(a Incoming, recs []*record.Record, next int64, compared bool
 	if err != nil {
 		return a, err
 	}
-	to.Compared, to.Damaged = to.Compared || compared, to.Damaged || p.snapshots.Incoming.Damaged
+	to.Compared = to.Compared || compared
+	to.Damaged = to.Damaged || p.snapshots.Incoming.Damaged
 	p.unstored = true
 	if next < b.Size {
 		p.change(func() { *p.snapshots.Incoming = to })
@@ -183,14 +188,17 @@ func (p *Store) putRecords(a Incoming, recs []*record.Record, next int64) (Incom
 		return a, nil, err
 	}
 	log := p.fetched.Load()
-	last, bytes := log.Last(), int64(0)
+	last := log.Last()
+	bytes := int64(0)
 	list := make([]content, len(recs))
 	for i, rec := range recs {
 		if !rec.Kind.ChangesImage() || rec.Offset < a.Next || rec.Kind != record.KindZero && rec.Length > pieceBytes {
 			return a, nil, fmt.Errorf("%w: %v of %d bytes at %d, after byte %d of a snapshot", record.ErrCorrupt, rec.Kind, rec.Length, rec.Offset, a.Next)
 		}
-		a.Next, a.Damaged = rec.Offset+rec.Length, a.Damaged || rec.Kind == record.KindTrim
-		list[i], bytes = content{piece{rec.Extent(), last.Seq + 1 + record.Seq(i)}, a.Through}, bytes+int64(len(rec.Raw))
+		a.Next = rec.Offset + rec.Length
+		a.Damaged = a.Damaged || rec.Kind == record.KindTrim
+		list[i] = content{piece{rec.Extent(), last.Seq + 1 + record.Seq(i)}, a.Through}
+		bytes += int64(len(rec.Raw))
 	}
 	switch {
 	case next < a.Next || next > b.Size || len(recs) >= record.MaxState/contentBytes:
@@ -224,13 +232,17 @@ func (s *snapshots) incomingEntry(a Incoming) (Snapshot, error) {
 
 // complete makes the arrival's snapshot readable.
 func (s *snapshots) complete(a *Incoming) {
-	s.List, s.Layers, s.Incoming = slices.Clone(s.List), append(slices.Clone(s.Layers), a.layer), nil
+	s.List = slices.Clone(s.List)
+	s.Layers = append(slices.Clone(s.Layers), a.layer)
+	s.Incoming = nil
 	b := &s.List[slices.IndexFunc(s.List, func(b Snapshot) bool { return b.Seq == a.Seq })]
 	if i := slices.IndexFunc(s.Missing, b.Same); i >= 0 {
 		*b = s.Missing[i].bare() // with its present retention and hold
 		s.Missing = slices.Delete(s.Missing, i, i+1)
 	}
-	b.After, b.Layer, b.Damaged = a.After, a.First, a.Damaged
+	b.After = a.After
+	b.Layer = a.First
+	b.Damaged = a.Damaged
 }
 
 // Sync returns once every snapshot that Inventory has shown is durable. Put leaves that to Sync and Tidy, because
@@ -263,6 +275,7 @@ func (p *Store) LookBelow(a Incoming) (*View, error) {
 	if err != nil {
 		return nil, err
 	}
-	b.After, b.Layer = a.After, a.Base
+	b.After = a.After
+	b.Layer = a.Base
 	return p.lookAlone(b, nil)
 }

@@ -48,7 +48,8 @@ func (p *Store) Keep(from record.Seq, changes []image.Change) error {
 	p.changeLock <- struct{}{}
 	defer p.leave()
 	err := p.keep(from, changes)
-	p.batch, p.bytes = nil, 0
+	p.batch = nil
+	p.bytes = 0
 	if err != nil {
 		p.setSince(blocks{}) // saving a block twice is harmless
 	}
@@ -133,7 +134,8 @@ func (p *Store) fresh(changes []image.Change) (list []record.Extent) {
 	defer p.sinceMu.Unlock()
 	for i := range changes {
 		c := &changes[i]
-		lo, hi := c.Off/blockBytes, (c.Off+c.Len+blockBytes-1)/blockBytes
+		lo := c.Off / blockBytes
+		hi := (c.Off + c.Len + blockBytes - 1) / blockBytes
 		for {
 			lo = p.since.next(lo, hi, false)
 			if lo == hi {
@@ -189,7 +191,8 @@ func (p *Store) dataIn(x record.Extent) (n int64, err error) {
 // read calls fn with records that hold the image's content in x.
 func (p *Store) read(x record.Extent, fn func(*record.Record) error) error {
 	for x.Lo < x.Hi {
-		to, hole := x.Hi, false
+		to := x.Hi
+		hole := false
 		if x.Len() > pieceBytes {
 			var err error
 			if to, hole, err = p.o.Image.SegmentBefore(x.Lo, x.Hi); err != nil {
@@ -256,7 +259,8 @@ func (p *Store) add(rec *record.Record, from record.Seq) error {
 // are dropped, and the batch with the last of them.
 func (p *Store) flush() error {
 	recs := p.batch
-	p.batch, p.bytes = nil, 0
+	p.batch = nil
+	p.bytes = 0
 	if len(recs) == 0 || len(p.snapshots.List) == 0 {
 		return nil
 	}
@@ -280,9 +284,11 @@ func (p *Store) flush() error {
 
 // sealIn makes the records the next ones of a log.
 func (p *Store) sealIn(log *journal.Log, recs []*record.Record) {
-	last, now := log.Last(), p.o.Wall().UnixNano()
+	last := log.Last()
+	now := p.o.Wall().UnixNano()
 	for _, rec := range recs {
-		rec.Volume, rec.Origin = log.Volume(), p.o.Self
+		rec.Volume = log.Volume()
+		rec.Origin = p.o.Self
 		rec.Seal(record.Epoch{Counter: 1, Server: p.o.Self}, last, now)
 		last = rec.Pos()
 	}
@@ -349,7 +355,8 @@ func decodeList(b []byte) (before record.Seq, list []content, err error) {
 	le := binary.LittleEndian
 	before = record.Seq(le.Uint64(b))
 	for b = b[8:]; len(b) > 0; b = b[contentBytes:] {
-		lo, n := int64(le.Uint64(b[8:])), int64(le.Uint64(b[16:]))
+		lo := int64(le.Uint64(b[8:]))
+		n := int64(le.Uint64(b[16:]))
 		if lo < 0 || n <= 0 || n > record.MaxSize || lo > record.MaxSize-n {
 			return 0, nil, fmt.Errorf("%w: old content of %d bytes at %d", record.ErrCorrupt, n, lo)
 		}

@@ -56,7 +56,8 @@ func (s *snapshots) chainBefore(first, until record.Seq) (list []layer) {
 		if !ok || s.Layers[i].Base >= first || s.Layers[i].Seq >= until {
 			break
 		}
-		list, first = append(list, s.Layers[i]), s.Layers[i].Base
+		list = append(list, s.Layers[i])
+		first = s.Layers[i].Base
 	}
 	return list
 }
@@ -93,10 +94,12 @@ func isPartial(b Snapshot) bool { return b.Partial }
 // fetchedRange returns the first and the last record that the layers and the arrival need, or zeroes.
 func (s *snapshots) fetchedRange() (first, last record.Seq) {
 	if n := len(s.Layers); n > 0 {
-		first, last = s.Layers[0].First, s.Layers[n-1].Last
+		first = s.Layers[0].First
+		last = s.Layers[n-1].Last
 	}
 	if a := s.Incoming; a != nil && a.First != 0 {
-		first, last = cmp.Or(first, a.First), a.Last
+		first = cmp.Or(first, a.First)
+		last = a.Last
 	}
 	return first, last
 }
@@ -130,7 +133,10 @@ func (p *Store) loadFetched() error {
 			kept = append(kept, b)
 		}
 	}
-	p.change(func() { p.snapshots.List, p.snapshots.Incoming = kept, nil })
+	p.change(func() {
+		p.snapshots.List = kept
+		p.snapshots.Incoming = nil
+	})
 	p.reportGone(gone, "its old contents are damaged")
 	return p.store(nil)
 }
@@ -253,11 +259,13 @@ func (s *snapshots) damage(seq record.Seq) (changed bool) {
 	s.List = slices.Clone(s.List)
 	for i := range s.List {
 		if b := &s.List[i]; !b.Damaged && needs(b.After, b.Layer) {
-			b.Damaged, changed = true, true
+			b.Damaged = true
+			changed = true
 		}
 	}
 	if a := s.Incoming; a != nil && !a.Damaged && needs(a.After, a.Base) {
-		a.Damaged, changed = true, true
+		a.Damaged = true
+		changed = true
 	}
 	return changed
 }

@@ -84,7 +84,8 @@ func (l *layout) read(parts []part) (rest []part) {
 	l.locate(parts, through)
 	rest = parts[:0]
 	for len(parts) > 0 {
-		n, at := 1, parts[0].at
+		n := 1
+		at := parts[0].at
 		for end := at + int64(len(parts[0].b)); n < len(parts) && parts[n].at == end; n++ {
 			end += int64(len(parts[n].b))
 			if end-at > layJoined {
@@ -119,7 +120,8 @@ func (l *layout) locate(parts []part, through record.Seq) {
 }
 
 func (l *layout) readJoined(parts []part, at int64) error {
-	first, last := parts[0], parts[len(parts)-1]
+	first := parts[0]
+	last := parts[len(parts)-1]
 	size := 0
 	for _, p := range parts {
 		size += len(p.b)

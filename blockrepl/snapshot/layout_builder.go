@@ -112,8 +112,11 @@ func (f *layoutBuilder) plan() (err error) {
 		}
 		f.l.files = append(f.l.files, file)
 	}
-	f.l.file, f.l.index = f.l.files[0], &index{file: f.l.files[1]}
-	size, last := int64(0), int64(-1) // the file's size, and the image block at its end
+	f.l.file = f.l.files[0]
+	f.l.index = &index{file: f.l.files[1]}
+	// the file's size, and the image block at its end
+	size := int64(0)
+	last := int64(-1)
 	for e, err := range ascending(f.v.extentMap(f.own), 0) {
 		if err != nil {
 			return f.v.goneOr(err)
@@ -189,7 +192,8 @@ func (f *layoutBuilder) write(s writeBatch) error {
 	}
 	slices.SortFunc(f.batch, func(a, b placed) int { return cmp.Compare(a.at, b.at) })
 	for batch := f.batch; len(batch) > 0; {
-		n, end := 1, batch[0].at+int64(len(batch[0].data))
+		n := 1
+		end := batch[0].at + int64(len(batch[0].data))
 		for n < len(batch) && batch[n].at == end && end-batch[0].at < layJoined {
 			end += int64(len(batch[n].data))
 			n++

@@ -29,7 +29,12 @@ func (b Snapshot) Same(o Snapshot) bool {
 
 // bare returns b without the fields that concern only the server that has it.
 func (b Snapshot) bare() Snapshot {
-	b.After, b.Layer, b.Back, b.Partial, b.Damaged, b.Lost = 0, 0, 0, false, false, false
+	b.After = 0
+	b.Layer = 0
+	b.Back = 0
+	b.Partial = false
+	b.Damaged = false
+	b.Lost = false
 	return b
 }
 
@@ -97,14 +102,19 @@ func (p *Store) NoteLost(b Snapshot, lost bool) (changed bool) {
 	if i < 0 || p.snapshots.Missing[i].Lost == lost {
 		return false
 	}
-	p.change(func() { p.snapshots.Missing[i].Lost, p.unstored = lost, true })
+	p.change(func() {
+		p.snapshots.Missing[i].Lost = lost
+		p.unstored = true
+	})
 	return true
 }
 
 // news returns the snapshots of another server that are unknown here, and the known ones that have ended there.
 // A hold outranks an end: a server may have expired the snapshot before it applied the hold, or may run 0.3.0.
 func (s *snapshots) news(named []Snapshot, ended []record.Seq) (news, over []Snapshot) {
-	names, theirs, ours := map[string]bool{}, setOf(ended), setOf(s.Ended)
+	names := map[string]bool{}
+	theirs := setOf(ended)
+	ours := setOf(s.Ended)
 	_, goesBack := s.back()
 	for _, b := range slices.Concat(s.List, s.Missing) {
 		names[b.Name] = true
@@ -114,7 +124,8 @@ func (s *snapshots) news(named []Snapshot, ended []record.Seq) (news, over []Sna
 	}
 	for _, b := range named {
 		if !names[b.Name] && (!ours[b.Seq] || b.Held()) && !b.Automatic() {
-			names[b.Name], news = true, append(news, b)
+			names[b.Name] = true
+			news = append(news, b)
 		}
 	}
 	return news, over

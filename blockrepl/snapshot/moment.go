@@ -91,7 +91,8 @@ func (v *View) findWritten() error {
 			return err
 		}
 		if size != 0 && !grown {
-			v.Size, grown = size, true
+			v.Size = size
+			grown = true
 		}
 		slices.Reverse(step)
 		if v.written.add(step...) {

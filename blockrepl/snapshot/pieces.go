@@ -28,7 +28,8 @@ func (p *pieces) find(x record.Extent) (first piece, ok bool) {
 	for _, run := range p.runs {
 		i, _ := slices.BinarySearchFunc(run, x.Lo, func(e piece, lo int64) int { return cmp.Compare(e.Hi, lo+1) })
 		if i < len(run) && run[i].Overlaps(x) && (!ok || run[i].Lo < first.Lo) {
-			first, ok = run[i], true
+			first = run[i]
+			ok = true
 		}
 	}
 	return first, ok
@@ -36,7 +37,8 @@ func (p *pieces) find(x record.Extent) (first piece, ok bool) {
 
 // within appends the pieces that overlap x to list, in ascending order.
 func (p *pieces) within(list []piece, x record.Extent) []piece {
-	runs, from := 0, len(list)
+	runs := 0
+	from := len(list)
 	for _, run := range p.runs {
 		i, _ := slices.BinarySearchFunc(run, x.Lo, func(e piece, lo int64) int { return cmp.Compare(e.Hi, lo+1) })
 		if i < len(run) && run[i].Lo < x.Hi {
@@ -60,7 +62,8 @@ func (p *pieces) add(e piece) {
 		if !ok {
 			e.Lo = e.Hi
 		} else {
-			gap.Hi, e.Lo = covered.Lo, covered.Hi
+			gap.Hi = covered.Lo
+			e.Lo = covered.Hi
 		}
 		if gap.Lo < gap.Hi {
 			p.insert(gap)
@@ -89,9 +92,11 @@ func merge(a, b []piece) []piece {
 	out := make([]piece, 0, len(a)+len(b))
 	for len(a) > 0 && len(b) > 0 {
 		if a[0].Lo < b[0].Lo {
-			out, a = append(out, a[0]), a[1:]
+			out = append(out, a[0])
+			a = a[1:]
 		} else {
-			out, b = append(out, b[0]), b[1:]
+			out = append(out, b[0])
+			b = b[1:]
 		}
 	}
 	return append(append(out, a...), b...)

@@ -55,7 +55,8 @@ func (v *View) ReadAt(b []byte, off int64) error {
 		return v.goneOr(err)
 	}
 	for _, e := range written {
-		e.Lo, e.Hi = max(e.Lo, off), min(e.Hi, x.Hi)
+		e.Lo = max(e.Lo, off)
+		e.Hi = min(e.Hi, x.Hi)
 		if err := v.readBelow(b[at-off:max(e.Lo, at)-off], at, &old); err != nil {
 			return err
 		}
@@ -106,7 +107,8 @@ func (v *View) readBelow(b []byte, off int64, parts *[]part) error {
 		}
 	}
 	for _, e := range list {
-		lo, hi := max(e.Lo, off), min(e.Hi, x.Hi)
+		lo := max(e.Lo, off)
+		hi := min(e.Hi, x.Hi)
 		if e.Len() > pieceBytes { // only a hole is kept in one piece of that length
 			clear(b[lo-off : hi-off])
 		} else {
@@ -128,11 +130,13 @@ func (v *View) fromImage(b []byte, off int64) error {
 // apart.
 func (v *View) readImage(b []byte, off int64, list []piece, gap int64) error {
 	var run record.Extent
-	at, end := off, off+int64(len(b))
+	at := off
+	end := off + int64(len(b))
 	for i := 0; i <= len(list); i++ {
 		next := record.Extent{Lo: at, Hi: end}
 		if i < len(list) {
-			next.Hi, at = list[i].Lo, list[i].Hi
+			next.Hi = list[i].Lo
+			at = list[i].Hi
 		}
 		switch {
 		case next.Lo >= next.Hi:
@@ -178,12 +182,14 @@ func (v *View) readParts(parts []part) error {
 // runs splits sorted parts into runs that are each read in one call.
 func runs(parts []part) (list [][]part) {
 	for len(parts) > 0 {
-		n, size := 1, len(parts[0].b)
+		n := 1
+		size := len(parts[0].b)
 		for n < len(parts) && size < runBytes && parts[n].from == parts[0].from && parts[n].seq <= parts[n-1].seq+1 {
 			size += len(parts[n].b)
 			n++
 		}
-		list, parts = append(list, parts[:n]), parts[n:]
+		list = append(list, parts[:n])
+		parts = parts[n:]
 	}
 	return list
 }
@@ -214,7 +220,9 @@ func atOnce(runs [][]part, read func([]part) error) error {
 }
 
 func (v *View) readRun(parts []part) error {
-	from, next, last := parts[0].from, parts[0].seq, parts[len(parts)-1].seq
+	from := parts[0].from
+	next := parts[0].seq
+	last := parts[len(parts)-1].seq
 	var err error
 	for next < last && err == nil {
 		next, err = from.Read(next, last, 2*runBytes, func(rec *record.Record) (err error) {
@@ -245,7 +253,8 @@ func (v *View) take(parts []part, rec *record.Record) (rest []part, err error) {
 	for n < len(parts) && parts[n].seq == rec.Seq {
 		n++
 	}
-	mine, rest := parts[:n], parts[n:]
+	mine := parts[:n]
+	rest = parts[n:]
 	switch {
 	case n == 0:
 	case rec.Kind == record.KindTrim:

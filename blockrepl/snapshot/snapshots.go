@@ -133,7 +133,8 @@ func (s *snapshots) arrived(name string, seq record.Seq) bool {
 	list := slices.Clone(s.List)
 	for i := range list {
 		if b := &list[i]; b.Name == name && b.Seq < seq && b.Back != 0 {
-			b.Back, s.List = 0, list
+			b.Back = 0
+			s.List = list
 			return true
 		}
 	}

@@ -172,7 +172,8 @@ func (p *Store) dropForSpace(gone []Snapshot) bool {
 // historyBytes returns the size of the volume's records that only history and views retain.
 func (p *Store) historyBytes() int64 {
 	p.mu.Lock()
-	from, upto := p.retained(), p.spared
+	from := p.retained()
+	upto := p.spared
 	_, goes := p.snapshots.back()
 	p.mu.Unlock()
 	log := p.o.Records()

@@ -295,7 +295,11 @@ func (p *Store) edit(do func() (changed bool)) error {
 // Drop removes all snapshots, before the journal is reset and the image is changed other than by records. It
 // does not wait for the disk, because later journal writes become durable only after it.
 func (p *Store) Drop(why string) {
-	p.change(func() { p.spared, p.trimmedTo, p.edits = 0, 0, p.edits+1 })
+	p.change(func() {
+		p.spared = 0
+		p.trimmedTo = 0
+		p.edits++
+	})
 	if p.log.Load() == nil {
 		return
 	}
@@ -395,7 +399,8 @@ func (p *Store) forget() {
 		if !there[v.below.Seq] {
 			v.end("snapshot " + v.below.Name + " is gone")
 		} else if !v.Gone() && !slices.ContainsFunc(p.snapshots.List, v.below.storedAs) {
-			upto, pinned = min(upto, v.below.After), true
+			upto = min(upto, v.below.After)
+			pinned = true
 		}
 	}
 	p.change(p.advanceExact)
@@ -445,7 +450,9 @@ func (p *Store) store(recs []*record.Record) error {
 		return fmt.Errorf("keep old contents: %w", err)
 	}
 	if recs == nil {
-		p.owed, p.unstored, p.spent = false, false, 0
+		p.owed = false
+		p.unstored = false
+		p.spent = 0
 	}
 	p.pending = append(p.pending, w)
 	return nil

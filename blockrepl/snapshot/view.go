@@ -73,8 +73,10 @@ func (p *Store) join(b Snapshot, seq record.Seq) (v *View, found bool) {
 func (p *Store) newView(b Snapshot, seq record.Seq) *View {
 	v := &View{Snapshot: b, below: b, p: p, users: 1, opened: make(chan struct{})}
 	v.wanted, v.drop = context.WithCancel(context.Background())
-	v.where.scratch, v.where.most = p.o.Scratch, p.spillPieces
-	v.written.scratch, v.written.most = p.o.Scratch, p.spillPieces
+	v.where.scratch = p.o.Scratch
+	v.where.most = p.spillPieces
+	v.written.scratch = p.o.Scratch
+	v.written.most = p.spillPieces
 	for i := range v.laid {
 		v.laid[i].lock = make(chan struct{}, 1)
 	}
@@ -86,7 +88,8 @@ func (p *Store) newView(b Snapshot, seq record.Seq) *View {
 
 // open indexes the contents saved since the base snapshot.
 func (v *View) open() error {
-	p, b := v.p, v.below
+	p := v.p
+	b := v.below
 	p.mu.Lock()
 	// A snapshot that was fetched again has other contents than the caller's copy of it names.
 	there := slices.ContainsFunc(p.snapshots.List, b.storedAs)
@@ -102,7 +105,8 @@ func (v *View) open() error {
 	switch {
 	case err != nil:
 	case v.until != nil:
-		tail, err = nil, v.addSaved()
+		tail = nil
+		err = v.addSaved()
 	default:
 		err = v.addLists(newest)
 	}
@@ -113,7 +117,8 @@ func (v *View) open() error {
 	defer v.mu.Unlock()
 	v.add(tail)
 	v.add(v.queued)
-	v.queued, v.built = nil, true
+	v.queued = nil
+	v.built = true
 	return nil
 }
 

@@ -73,7 +73,8 @@ func compactSpace(d reclaim.Disk) int64 {
 // estimate measures a result of compactable. It leaves the newest snapshot as it is if copying that one gains too little
 // or does not fit, and returns the list that remains. It stops early if no compaction can be worthwhile.
 func (p *Store) estimate(ctx context.Context, list []Snapshot, d reclaim.Disk) (_ []Snapshot, w waste, err error) {
-	log, last := p.log.Load(), len(list)-1
+	log := p.log.Load()
+	last := len(list) - 1
 	var newest waste
 	if list[last] == present {
 		last--
@@ -93,7 +94,8 @@ func (p *Store) estimate(ctx context.Context, list []Snapshot, d reclaim.Disk) (
 		if err != nil || ctx.Err() != nil {
 			return nil, waste{}, cmp.Or(err, ctx.Err())
 		}
-		w.needed, w.most = w.needed+one.needed, w.most+one.most
+		w.needed += one.needed
+		w.most += one.most
 	}
 	all := w.plus(newest)
 	if list[last].Layer != 0 || newest.gains(d, partsMost) && all.gains(d, partsMost) && (all.fits(d) || !w.gains(d, partsMost)) {

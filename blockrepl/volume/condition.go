@@ -46,7 +46,8 @@ func (h *Host) serveCondition(ctx context.Context, q StatusQuery) (c client.Volu
 		// A finding must stop a move even while the loop hangs.
 		return client.VolumeStatus{State: client.StateFailed, Verify: v.Scrubber.Finding(), Scrub: v.Scrubber.Status()}, nil
 	}
-	here, r := v.Local(), &status.Config.Roster
+	here := v.Local()
+	r := &status.Config.Roster
 	c = client.VolumeStatus{UUID: status.Config.UUID.String(), State: here.worsen(client.VolumeState(status.State), status.Role == wire.RoleMaster), SizeBytes: status.Size,
 		Roster: Members(r), Verify: here.Verify, Scrub: here.Scrub, Bookmarks: here.Snapshots, Resync: v.Resyncing(),
 		Placement: &client.Placement{Tags: placement.Split(r.Tags), HealAfterSeconds: int64(r.HealAfter.Seconds())}}

@@ -194,7 +194,8 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 		}
 	}
 	o := &op{conn: c, done: w.Done, kind: w.Kind, cost: opCost + int64(len(w.Data)), at: c.arrival()}
-	o.ZeroAt, o.imageGen = zeroAt, imageGen
+	o.ZeroAt = zeroAt
+	o.imageGen = imageGen
 	if c.firstWrite.Load() == 0 {
 		c.firstWrite.CompareAndSwap(0, int64(o.at))
 	}
@@ -203,7 +204,9 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 		return
 	}
 	o.Conn, o.Rec = c.id, c.recordOf(w)
-	w.encoded, w.codec, w.stored = true, o.Rec.Codec, o.Rec.StoredPayload()
+	w.encoded = true
+	w.codec = o.Rec.Codec
+	w.stored = o.Rec.StoredPayload()
 	c.enqueue(o)
 }
 
@@ -301,7 +304,8 @@ func (c *Conn) abandon(err error) {
 	}
 	c.dead = true
 	list := c.head
-	c.head, c.tail = nil, nil
+	c.head = nil
+	c.tail = nil
 	for o := list; o != nil; o = o.next {
 		o.finished = true
 	}
@@ -361,7 +365,8 @@ func (c *Conn) pull(o *op) bool {
 	} else {
 		o.next.prev = o.prev
 	}
-	o.prev, o.next = nil, nil
+	o.prev = nil
+	o.next = nil
 	return true
 }
 

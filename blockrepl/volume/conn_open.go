@@ -126,7 +126,8 @@ func (c *Conn) settle(ctx context.Context, held bool) error {
 		return nil
 	}
 	v := c.v
-	began, patience := v.host.Clock(), v.host.PeerTimeout
+	began := v.host.Clock()
+	patience := v.host.PeerTimeout
 	for {
 		if c.info.Token != 0 && !held && !c.info.Begin {
 			masterless, err := askLoop(ctx, v, func() bool {

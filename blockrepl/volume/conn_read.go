@@ -248,7 +248,8 @@ func (c *Conn) readAfterRound(ctx context.Context, see func() error) (bool, erro
 // enterGate waits until fewer than readsMax reads are under way, at most for the io
 // timeout; false when the read must not be answered.
 func (c *Conn) enterGate(ctx context.Context) bool {
-	gate, timeout := c.v.clients.gate, c.v.host.IOTimeout
+	gate := c.v.clients.gate
+	timeout := c.v.host.IOTimeout
 	if gate.TryAcquire(1) {
 		return true
 	}

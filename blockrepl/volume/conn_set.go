@@ -39,7 +39,8 @@ type clients struct {
 
 func (cs *clients) init(v *Volume) {
 	cs.v = v
-	cs.conns, cs.cutOff = map[uint64]*Conn{}, map[caller]time.Time{}
+	cs.conns = map[uint64]*Conn{}
+	cs.cutOff = map[caller]time.Time{}
 	cs.rounds = map[uint64][]*readWait{}
 	cs.budget = semaphore.NewWeighted(opsBytesMax)
 	cs.gate = semaphore.NewWeighted(readsMax)

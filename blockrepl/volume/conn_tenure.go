@@ -76,8 +76,10 @@ func (v *Volume) checkTenure(ctx context.Context, info ClientInfo) error {
 
 // begin sets the results of Since and Claims.
 func (c *Conn) begin(ctx context.Context) error {
-	v, info := c.v, &c.info
-	c.tenureSince, c.claims = info.Since, info.Takeover && !info.Resumed
+	v := c.v
+	info := &c.info
+	c.tenureSince = info.Since
+	c.claims = info.Takeover && !info.Resumed
 	if !info.Begin {
 		return nil
 	}
@@ -103,7 +105,8 @@ func (c *Conn) begin(ctx context.Context) error {
 	if err == nil && got.since == 0 {
 		err = ErrAborted
 	}
-	c.tenureSince, c.claims = got.since, c.claims || got.namesake
+	c.tenureSince = got.since
+	c.claims = c.claims || got.namesake
 	return err
 }
 

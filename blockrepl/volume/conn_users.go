@@ -66,7 +66,8 @@ func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err erro
 			return u, nil
 		}
 		if v.host.Clock().Sub(began) >= reconnectGrace {
-			u.awaited, u.gone = nil, u.awaited
+			u.gone = u.awaited
+			u.awaited = nil
 			return u, nil
 		}
 		if !clock.Sleep(ctx, reconnectPoll) {

@@ -72,7 +72,9 @@ func (v *Volume) describe(ctx context.Context) error {
 	d, err := askLoop(ctx, v, func() disks.Description {
 		st := v.rep.Status(v.host.Clock())
 		d := Described(&st.Config.Roster, st.Config.Shared, history)
-		d.Volume, d.Size, d.Standing = st.Config.UUID, st.Size, wholeness(v.rep)
+		d.Volume = st.Config.UUID
+		d.Size = st.Size
+		d.Standing = wholeness(v.rep)
 		if d.Standing == client.StandingBehind && st.Config.HasInSync(v.host.ID) {
 			d.Standing = client.StandingInSync
 			d.Ahead = slices.ContainsFunc(st.Config.Members, func(m roster.Member) bool { return m.Role != roster.Witness && !st.Config.HasInSync(m.ID) })
@@ -139,7 +141,8 @@ func (v opener) idIn(start *saved.Start) record.VolumeID {
 // returns an error if the image has become that of another volume.
 func (v opener) usedElsewhere(start *saved.Start) (why string, err error) {
 	d, foreign, _ := v.host.Disks.Foreign(v.opt.Image) // without a description the samples decide
-	id, resync := v.idIn(start), start.Hard.Resync
+	id := v.idIn(start)
+	resync := start.Hard.Resync
 	switch {
 	case !foreign || id.IsZero() || d.RecoveredAs == id:
 		return "", nil

@@ -53,7 +53,8 @@ func (h *Host) PlaceAndOpen(o image.Options, c reservation.SpaceRequest) (*image
 	}
 	d, err := h.Reservations.Forecast(c.Volume).Take(c) // from now on the book sees the copy itself
 	if _, empty := h.Disks.Vacant(o.Path); err == nil && o.OnCreate != nil && d.Name != disks.Data {
-		err, o.OnCreate = o.OnCreate(empty), func(bool) error { return nil }
+		err = o.OnCreate(empty)
+		o.OnCreate = func(bool) error { return nil }
 	}
 	if err == nil {
 		err = h.Disks.Place(o.Path, d.Name)
@@ -199,9 +200,11 @@ func (v *Volume) Space() *client.SpaceStatus {
 		free, _ := v.host.FreeAt(v.imagePlace()) // a pool that cannot be measured accepts no write
 		return &client.SpaceStatus{UsedBytes: used, FreeBytes: free}
 	}
-	used, dir := size, v.host.DataDir
+	used := size
+	dir := v.host.DataDir
 	if st, err := os.Stat(v.opt.Image); err == nil && st.Mode().IsRegular() {
-		used, dir = max(0, size-image.SpaceNeedOf(v.opt.Image, size).Left), filepath.Dir(v.opt.Image)
+		used = max(0, size-image.SpaceNeedOf(v.opt.Image, size).Left)
+		dir = filepath.Dir(v.opt.Image)
 	}
 	free, err := v.host.Files.Free(dir)
 	if err != nil {
@@ -225,7 +228,8 @@ func (v *Volume) Copy() usage.Copy {
 	if m, member := r.Member(v.host.ID); member && m.Role == roster.Witness || !member && v.witness || !v.InDataDir() {
 		return c
 	}
-	c.Disk, c.SizeBytes = v.host.DiskOf(v.opt.Image), max(v.published.size.Load(), v.opt.Size)
+	c.Disk = v.host.DiskOf(v.opt.Image)
+	c.SizeBytes = max(v.published.size.Load(), v.opt.Size)
 	if v.FreeSpace != nil {
 		c.UsedBytes = max(0, c.SizeBytes-v.FreeSpace.Left(c.SizeBytes))
 	}
@@ -235,10 +239,12 @@ func (v *Volume) Copy() usage.Copy {
 // explainClosed completes the reason why an image is not open with the present state of its disk. next is "" if
 // that disk works.
 func (v *Volume) explainClosed(reason string) (why, next string, fault *DiskFault) {
-	at, obstacle := v.host.Disks.Locate(v.opt.Image), v.host.Rescuer.Obstacle(v.opt.Image)
+	at := v.host.Disks.Locate(v.opt.Image)
+	obstacle := v.host.Rescuer.Obstacle(v.opt.Image)
 	e, ok := errors.AsType[*disks.Error](at.Err)
 	if ok {
-		reason, next = e.Error(), e.Next
+		reason = e.Error()
+		next = e.Next
 		fault = &DiskFault{Disk: at.Disk, Why: reason}
 	}
 	switch {

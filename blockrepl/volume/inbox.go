@@ -189,7 +189,8 @@ func (in *inbox) applied(resets uint64, seq record.Seq, missed []*record.Record)
 func (in *inbox) synced(resets uint64, seq record.Seq, image []saved.Sample) {
 	in.mu.Lock()
 	if resets == in.resets && seq >= in.now.synced {
-		in.now.synced, in.now.image = seq, image
+		in.now.synced = seq
+		in.now.image = image
 	}
 	in.mu.Unlock()
 	clock.Signal(in.wake)
@@ -206,7 +207,10 @@ func (in *inbox) journalResets() uint64 {
 func (in *inbox) reset() {
 	in.mu.Lock()
 	in.resets++
-	in.now.applied, in.now.missed, in.now.synced, in.now.image = 0, nil, 0, nil
+	in.now.applied = 0
+	in.now.missed = nil
+	in.now.synced = 0
+	in.now.image = nil
 	in.mu.Unlock()
 }
 

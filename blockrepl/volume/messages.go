@@ -54,7 +54,8 @@ func (l peerAdapter) Leaving() *wire.Leaving {
 
 // Receive queues a peer's message for the loop, unless it is not for the state machine.
 func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
-	v, size := l.v, 0
+	v := l.v
+	size := 0
 	if v.transfers.receive(from, msg) {
 		return
 	}
@@ -120,7 +121,8 @@ func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to re
 		v.transfers.mender.Begin(from, fmt.Errorf("read records from %d to send them: %w", from, err))
 		return nil, false, nil // the repair resumes the stream, or the state machine ends it
 	}
-	commit, floor := v.published.committed(), record.Seq(v.published.floor.Load())
+	commit := v.published.committed()
+	floor := record.Seq(v.published.floor.Load())
 	// The loop publishes a new epoch before its commit number and before it touches
 	// the journal: as long as the epoch is the stream's, so are commit and records.
 	if *v.published.epoch.Load() != epoch {

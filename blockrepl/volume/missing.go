@@ -137,12 +137,14 @@ func (v *Volume) astray() (why string) {
 // findImage returns the path that the image should have, and how it stands there. linked is false if the handle
 // should be a link to that path, and is not.
 func (v *Volume) findImage() (path string, linked bool, standing image.Standing) {
-	handle, set := v.opt.Image, v.host.Disks
+	handle := v.opt.Image
+	set := v.host.Disks
 	if thin := v.thin.Load(); thin != nil {
 		vacant, _ := set.Vacant(handle)
 		return "/dev/" + thin.lv.String(), !vacant, image.InPlace
 	}
-	path, linked = handle, true
+	path = handle
+	linked = true
 	if name := v.Image.FileName(); v.InDataDir() && disks.IsImagePath(name) {
 		var works bool
 		path, works = set.PathOf(name)
@@ -236,7 +238,8 @@ func (v *Volume) imageMissing(why, next string) {
 func (v *Volume) imageSaved(path, format, aside string) {
 	e := client.StateChange{Kind: client.EventFileSaved, Text: fmt.Sprintf(format, path), Warn: true, Args: map[string]string{"path": path}}
 	if aside != "" {
-		e.Text, e.Args["aside"] = e.Text+"; the file that was there is now "+aside, aside
+		e.Text = e.Text + "; the file that was there is now " + aside
+		e.Args["aside"] = aside
 	}
 	v.logr.Warn("the image is at its path again", "what", e.Text)
 	v.emit(e)

@@ -74,7 +74,8 @@ func (v *Volume) checkIdentity(ctx context.Context, from record.ServerID, h *hel
 	same := v.askIdentity(ctx, from, h, self)
 	v.identityChecks.mu.Lock()
 	defer v.identityChecks.mu.Unlock()
-	h.same, h.other = same, !same
+	h.same = same
+	h.other = !same
 	for _, m := range h.messages {
 		if same {
 			v.in.receive(m, 0)

@@ -155,7 +155,8 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	if err != nil {
 		return err
 	}
-	v.Image, v.sampler = img, apply.NewSampler(img, v.logr)
+	v.Image = img
+	v.sampler = apply.NewSampler(img, v.logr)
 	v.usePool(pool)
 	v.openSums(start)
 	switch {

@@ -35,7 +35,8 @@ func volumesFor(files int) int {
 
 // CheckCount returns an error if the server can have no further volume.
 func (h *Host) CheckCount() error {
-	count, files := len(h.All()), openFilesLimit()
+	count := len(h.All())
+	files := openFilesLimit()
 	switch {
 	case count >= datadir.VolumesMax:
 		return fmt.Errorf("server %s has %d volumes, and can have no more", h.ID, count)

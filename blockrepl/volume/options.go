@@ -245,6 +245,8 @@ func (v *Volume) Name() string { return v.names.Load().now }
 // Options returns the options that the volume was opened with, but with its current names.
 func (v *Volume) Options() *Options {
 	o, n := v.opt, v.names.Load()
-	o.Name, o.Former, o.Also = n.now, n.former, n.also
+	o.Name = n.now
+	o.Former = n.former
+	o.Also = n.also
 	return &o
 }

@@ -20,11 +20,14 @@ func (v *Options) Use(given option.Values) error {
 	}
 	var q client.CreateRequest
 	option.Fill(&q, given)
-	v.Copies, v.Image, v.Follow = cmp.Or(q.Copies, v.Copies), cmp.Or(q.Image, v.Image), cmp.Or(roster.Follow(q.Follow), v.Follow)
+	v.Copies = cmp.Or(q.Copies, v.Copies)
+	v.Image = cmp.Or(q.Image, v.Image)
+	v.Follow = cmp.Or(roster.Follow(q.Follow), v.Follow)
 	if given[option.Shared] != "" {
 		v.Shared = q.Shared
 	}
-	s, p := given.Stored(), &v.Placement
+	s := given.Stored()
+	p := &v.Placement
 	v.OnDegraded, v.Keep, v.History = cmp.Or(s.OnDegraded, v.OnDegraded), cmp.Or(s.Keep, v.Keep), *cmp.Or(s.History, &v.History)
 	v.Template.Settings = v.Template.Settings.Apply(s.Settings)
 	p.Tags, p.Apart = *cmp.Or(s.Tags, &p.Tags), *cmp.Or(s.Apart, &p.Apart)

@@ -48,7 +48,8 @@ func (a applyAdapter) Fail(what string, err error) { a.v.fail(what, err) }
 
 // newPipeline creates the journal writer, the applier and the checkpointer.
 func (v *Volume) newPipeline(start *saved.Start) {
-	o, t := v.host, v.times
+	o := v.host
+	t := v.times
 	at := start.Hard.Checkpoint
 	if m := start.Hard.Resync; m != nil {
 		at = max(at, m.Base)

@@ -47,7 +47,8 @@ func (h *Host) retryOpen(v *Volume, wantsImage bool) {
 // openAgain replaces a volume without an image. It does not repeat the first attempt's log lines.
 func (h *Host) openAgain(ctx context.Context, v *Volume, o opener, logs *datadir.FoundLogs) error {
 	again := v.successor()
-	o.Volume, o.retried = again, true
+	o.Volume = again
+	o.retried = true
 	saved, broken := o.open(logs)
 	if broken != nil {
 		v.fault.openFailed(broken)

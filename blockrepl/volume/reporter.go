@@ -167,7 +167,8 @@ func (r *reporter) emitStall() {
 		if w.reported {
 			v.emit(waitEvent(&status, client.EventWaitOver, "go", "writes continue", nil))
 		}
-		w.since, w.reported = 0, false
+		w.since = 0
+		w.reported = false
 		return
 	}
 	w.recheck.Store(true)

@@ -71,7 +71,8 @@ func (v *Volume) emitSnapshotRemoved(b *snapshot.Snapshot) {
 		Args: map[string]string{"bookmark": b.Name, "held": strconv.FormatBool(b.Held())},
 		Fact: fmt.Sprintf("%v snapshot %d=removed", v.UUID(), b.Seq)}
 	if b.Held() {
-		e.Text, e.Warn = "the held "+e.Text, true
+		e.Text = "the held " + e.Text
+		e.Warn = true
 	}
 	v.emit(e)
 }

@@ -18,7 +18,8 @@ import (
 // Standby returns the state at the journal's end, without blocking. It is nil for a volume that was never a standby
 // or superseded. A witness knows only the state that the volume was created with.
 func (v *Volume) Standby() *writers.Standby {
-	s, r := v.published.standby.Load(), v.published.roster.Load()
+	s := v.published.standby.Load()
+	r := v.published.roster.Load()
 	if s != nil || r == nil {
 		return s
 	}

@@ -43,13 +43,15 @@ type State struct {
 func (v *Volume) State() State {
 	p := &v.published
 	leased := v.host.Clock() < replica.Time(p.lease.Load()) // before the roster
-	now, failed := p.standing.Load(), v.fault.reason.Load() != nil
+	now := p.standing.Load()
+	failed := v.fault.reason.Load() != nil
 	st := State{
 		Roster: now.Roster, Accepted: p.roster.Load(), Epoch: *p.epoch.Load(), Committed: p.committed(), Size: p.size.Load(),
 		Serving: now.Serving && !failed,
 		Witness: v.witness, HasCopy: p.hasCopy.Load(), Consistent: p.consistent.Load(), ExcludedForDisk: p.excludedForDisk.Load(),
 	}
-	st.Leads, st.Leased = st.Epoch.Server == v.host.ID, st.Serving && leased
+	st.Leads = st.Epoch.Server == v.host.ID
+	st.Leased = st.Serving && leased
 	st.Serves = st.HasCopy && !failed && !clock.IsClosed(v.loopDone)
 	if v.opt.FromSection || v.opt.UUID.IsZero() {
 		st.SectionName = v.names.Load().first

@@ -106,7 +106,8 @@ func (v *Volume) Local() Local {
 	if v.scanning.Load() {
 		l.Unseen = unseen(v.opt.Image)
 	}
-	l.GoesBack, l.RollbackStall = v.PendingRollback() != nil, v.rollbackStall.Load()
+	l.GoesBack = v.PendingRollback() != nil
+	l.RollbackStall = v.rollbackStall.Load()
 	if l.JournalFull || l.ImageFull { // otherwise a status would read all removed volumes once for each living one
 		l.Kept = v.host.LargestRemoved()
 	}

@@ -102,7 +102,8 @@ func (r resyncAdapter) Leads(epoch record.Epoch) bool {
 }
 
 func (r resyncAdapter) Helps(epoch record.Epoch) bool {
-	p, self := &r.v.published, r.v.host.ID
+	p := &r.v.published
+	self := r.v.host.ID
 	return r.v.Image != nil && epoch.Server != self && *p.epoch.Load() == epoch && p.consistent.Load() &&
 		p.roster.Load().HasInSync(self) && r.v.Scrubber.Finding() == nil
 }

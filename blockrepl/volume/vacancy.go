@@ -72,13 +72,16 @@ func (v *Volume) vacantElsewhere(x record.Extent) bool {
 
 // askVacancy asks the other copies about the volume from an offset on. Nothing counts as vacant unless all answer.
 func (v *Volume) askVacancy(ctx context.Context, from int64) {
-	began, state := v.host.Clock(), v.State()
+	began := v.host.Clock()
+	state := v.State()
 	rest := record.Extent{Lo: from, Hi: v.published.size.Load()}
-	vacant, cut := repair.Set{rest}, rest.Hi
+	vacant := repair.Set{rest}
+	cut := rest.Hi
 	others := roster.Without(state.Roster.Copies(), v.host.ID)
 	for _, a := range allocatedRoute.On(v.Name(), v.UUID()).Within(vacancyKept).All(ctx, v.host.Relay, others, rest) {
 		if a.Err != nil {
-			vacant, cut = nil, rest.Hi
+			vacant = nil
+			cut = rest.Hi
 			break
 		}
 		vacant = vacant.Without(a.Answer...)
@@ -89,8 +92,11 @@ func (v *Volume) askVacancy(ctx context.Context, from int64) {
 	s := &v.vacancy
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.asking, s.until = false, began.Add(vacancyKept)
-	s.from, s.cut, s.vacant = from, cut, vacant
+	s.asking = false
+	s.until = began.Add(vacancyKept)
+	s.from = from
+	s.cut = cut
+	s.vacant = vacant
 }
 
 // mayNeedNoRecord reports whether w is worth a call of changesNothing.

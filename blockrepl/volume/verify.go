@@ -51,7 +51,8 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (report cli
 	if report, err = v.Scrubber.Verify(ctx, scrub.VerifyOptions{Choice: choice, Reach: work.Reach}); err != nil {
 		return report, fmt.Errorf("verify volume %q: %w", v.Name(), err)
 	}
-	report.Volume, report.AcceptedBytes = v.Name(), accepted
+	report.Volume = v.Name()
+	report.AcceptedBytes = accepted
 	v.doubtAstray(ctx, report.Copies)
 	return report, nil
 }
@@ -95,7 +96,8 @@ func (v *Volume) planVerify(status *replica.Status) client.VerifyReport {
 
 // choiceOf returns the copy that the operator has chosen as the right one, if any.
 func choiceOf(q client.VerifyRequest, status *replica.Status) (repair.Choice, error) {
-	copies, name := status.Config.Copies(), cmp.Or(q.Accept, q.From)
+	copies := status.Config.Copies()
+	name := cmp.Or(q.Accept, q.From)
 	i := slices.IndexFunc(copies, func(id record.ServerID) bool { return id.String() == name })
 	switch {
 	case q.Accept != "" && q.From != "":

@@ -155,7 +155,8 @@ func bareVolume(h *Host, opt Options) *Volume {
 		host: h, tag: opt.Tag(), opt: opt, in: newInbox(), began: time.Now(), loopDone: make(chan struct{}), created: make(chan struct{}),
 		fault: fault{happened: make(chan struct{})}, woken: make(chan struct{}, 1),
 	}
-	v.times, v.throttle = timing.New(), v.newThrottle()
+	v.times = timing.New()
+	v.throttle = v.newThrottle()
 	v.Share = h.Pacer.NewVolume(v.reportQuiet)
 	v.activity.catchUp = v.Share.NewCatchUp()
 	v.names.Store(namesOf(&opt))
@@ -168,7 +169,8 @@ func bareVolume(h *Host, opt Options) *Volume {
 
 // assemble builds the state machine and its helpers from the saved state.
 func (v *Volume) assemble(saved saved.Start) {
-	h, opt := v.host, &v.opt
+	h := v.host
+	opt := &v.opt
 	v.ring.Budget = h.Ring
 	h.Data.HighWater.Drop(datadir.NameID(v.names.Load().first)) // written by versions before 0.2.0; the file has one slot per volume
 	saved.Image.At = saved.Hard.Checkpoint
@@ -183,7 +185,8 @@ func (v *Volume) assemble(saved saved.Start) {
 	v.archiver = v.newArchiver()
 	v.watchSpace()
 	now := v.FreeSpace.Now()
-	saved.Free, saved.Image.Bytes = now.Free, now.Image.Bytes
+	saved.Free = now.Free
+	saved.Image.Bytes = now.Image.Bytes
 	cfg := replica.Config{
 		Self: h.ID, Incarnation: h.Data.Identity.Incarnation, PeerTimeout: h.PeerTimeout,
 		First: opt.Servers[0], Absent: opt.Absent, Staged: opt.Staged, OpBase: h.Rand() >> 16, Linger: applyLinger, QuiesceAfter: quiesceTimeouts * h.PeerTimeout, Imageless: v.witness, KeepsSnapshots: true, Say: explain.Detail,

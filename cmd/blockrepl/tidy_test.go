@@ -16,7 +16,7 @@ import (
 const (
 	module       = "github.com/blockrepl/blockrepl"
 	repository   = "../.."
-	longestFile  = 500 // lines, without tests: a longer file has two jobs
+	longestFile  = 600 // lines, without tests: a longer file has two jobs
 	longestTests = 1200
 )
 

@@ -59,7 +59,8 @@ func printActivations(w io.Writer, r *client.ActivateReport, dryRun bool) {
 
 // activationFailure returns an error unless every selected volume is active. It is a refusal only if nothing has changed.
 func activationFailure(r *client.ActivateReport, dryRun bool) error {
-	failed, code := 0, client.CodeRefused
+	failed := 0
+	code := client.CodeRefused
 	for _, v := range r.Volumes {
 		if v.Failure != "" {
 			failed++

@@ -42,10 +42,12 @@ func (c *controller) startChores(ctx context.Context, o options, running *sync.W
 func repeat(ctx context.Context, round func(context.Context) error, every time.Duration, news <-chan struct{}, log *slog.Logger, message string) {
 	for failures, said := 0, ""; ; {
 		bounded, cancel := context.WithTimeout(ctx, callTimeout)
-		pause, err := every, round(bounded)
+		pause := every
+		err := round(bounded)
 		cancel()
 		if err == nil {
-			failures, said = 0, ""
+			failures = 0
+			said = ""
 		} else if ctx.Err() == nil {
 			failures++
 			pause = backoff.Between(choreGap, every).After(failures)

@@ -156,7 +156,8 @@ func rpcError(err error, refused codes.Code) error {
 	if err == nil {
 		return nil
 	}
-	code, text := codes.Unavailable, withoutFlags(err.Error())
+	code := codes.Unavailable
+	text := withoutFlags(err.Error())
 	if text != err.Error() {
 		text += "; see `blockrepl status`"
 	}

@@ -155,7 +155,8 @@ func (c *controller) ControllerModifyVolume(ctx context.Context, q *csi.Controll
 
 // change sets the options of a volume, and logs what that deletes. CSI has no way to ask first.
 func (c *controller) change(ctx context.Context, v *client.ClusterVolume, p *parameters) error {
-	admin, loss := c.admin.ByID(v.UUID), ""
+	admin := c.admin.ByID(v.UUID)
+	loss := ""
 	if p.options.MayDelete() {
 		list, err := admin.Bookmarks(ctx, v.Name)
 		if err != nil {

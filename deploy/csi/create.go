@@ -98,12 +98,14 @@ func (c *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, 
 	if err := c.finish(ctx, s, v); err != nil {
 		return nil, err
 	}
-	volume, claim := describe(s, v), claimLabel(c.request.GetParameters())
+	volume := describe(s, v)
+	claim := claimLabel(c.request.GetParameters())
 	if c.settings.Label != nil { // finish has set that instead
 		claim = ""
 	}
 	c.note(ctx, c.log, v, claim, c.origin)
-	volume.ContentSource, volume.VolumeContext = source, map[string]string{}
+	volume.ContentSource = source
+	volume.VolumeContext = map[string]string{}
 	if c.encrypted {
 		volume.VolumeContext[encryptionKey] = luks
 	}
@@ -128,10 +130,13 @@ func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string
 	var q client.CreateRequest
 	_, first := c.options.Split(setLast)
 	option.Fill(&q, first)
-	q.SizeBytes, q.Shared, q.HistorySeconds = size, c.shared, *cmp.Or(history, new(int64))
+	q.Shared = c.shared
+	q.HistorySeconds = *cmp.Or(history, new(int64))
+	q.SizeBytes = size
 	q.CloneOf = on.cloneOf
 	if q.Servers == nil {
-		q.Copies, q.HealAfterSeconds = c.copies, cmp.Or(q.HealAfterSeconds, new(int64(healAfterDefault.Seconds())))
+		q.Copies = c.copies
+		q.HealAfterSeconds = cmp.Or(q.HealAfterSeconds, new(int64(healAfterDefault.Seconds())))
 		if on.servers == nil {
 			on.servers, on.witnesses = c.membersNearPod(ctx, s, name, q)
 		}
@@ -153,8 +158,13 @@ func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string
 // onMembers returns q for members that the driver has chosen. The volume still gets the class's tags and apart, and
 // the default for follow of one that the servers place.
 func (c *creation) onMembers(q client.CreateRequest, on members) client.CreateRequest {
-	q.Servers, q.Witnesses, q.Copies = on.servers, on.witnesses, 0
-	q.Chosen, q.Tags, q.Apart, q.Follow = true, c.tags(), c.apart(), cmp.Or(q.Follow, "master")
+	q.Servers = on.servers
+	q.Witnesses = on.witnesses
+	q.Copies = 0
+	q.Chosen = true
+	q.Tags = c.tags()
+	q.Apart = c.apart()
+	q.Follow = cmp.Or(q.Follow, "master")
 	return q
 }
 
@@ -230,7 +240,8 @@ func (c *creation) clone(ctx context.Context, s *clusterState) (*client.ClusterV
 	}
 	q := client.CloneRequest{At: at.Name, To: c.name, HistorySeconds: cmp.Or(c.settings.HistorySeconds, new(int64))}
 	r, err := c.admin.ByID(source.UUID).Clone(ctx, source.Name, q, func(w client.WorkStatus) { c.progress(100 * w.DoneBytes / max(1, w.TotalBytes)) })
-	partial.Name, partial.UUID = c.name, cmp.Or(r.UUID, partial.UUID)
+	partial.Name = c.name
+	partial.UUID = cmp.Or(r.UUID, partial.UUID)
 	return partial, rpcError(err, codes.Unavailable)
 }
 
@@ -266,7 +277,8 @@ func (c *creation) dropCloneSnapshot(ctx context.Context, s *clusterState) {
 
 // finish checks that v matches the request, and takes the steps that follow its creation.
 func (c *creation) finish(ctx context.Context, s *clusterState, v *client.ClusterVolume) error {
-	r, cloned := c.request.GetCapacityRange(), c.request.GetVolumeContentSource() != nil
+	r := c.request.GetCapacityRange()
+	cloned := c.request.GetVolumeContentSource() != nil
 	switch {
 	case v.Shared != c.shared:
 		return status.Errorf(codes.AlreadyExists, "volume %s exists with other access modes", v.Name)

@@ -119,7 +119,8 @@ func (d *device) usable() bool { return d.attached() && !clock.IsClosed(d.done) 
 func (ds *devices) attach(ctx context.Context, e client.ExportName, staging string) (*device, error) {
 	m := backendID{Node: ds.node, ID: e.ID, Volume: e.Volume, Client: e.Client, Token: e.Token, ReadOnly: e.ReadOnly, Staging: staging}
 	l := ds.local(m, "")
-	patient, began := l.Locate, time.Now()
+	patient := l.Locate
+	began := time.Now()
 	l.Locate = func(ctx context.Context) (string, error) { return ds.locate(ctx, m.ID, began) }
 	next := deviceFirst
 	err := l.Connect(ctx, func() (string, error) { return freeDevice(&next) })

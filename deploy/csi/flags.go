@@ -58,7 +58,8 @@ func parseCommand(name string, words []string) (*commandFlags, error) {
 		}
 		words = set.Args()
 		if len(words) > 0 {
-			f.args, words = append(f.args, words[0]), words[1:]
+			f.args = append(f.args, words[0])
+			words = words[1:]
 		}
 	}
 	if err := f.readOptions(typed); err != nil {

@@ -73,7 +73,8 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, q *csi.Control
 	out := &csi.ControllerPublishVolumeResponse{}
 	return out, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, s *clusterState) (err error) {
 		server, node, _ := strings.Cut(q.GetNodeId(), "/")
-		writer, token := ownWriter(node), uint64(0)
+		writer := ownWriter(node)
+		token := uint64(0)
 		switch {
 		case node == "" || s.server(server).Server == "" && !c.knows(ctx, server):
 			return status.Errorf(codes.NotFound, "node %q has no server in cluster %s", q.GetNodeId(), s.Cluster)

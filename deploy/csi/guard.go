@@ -82,7 +82,8 @@ func planGuards(s *clusterState, hosts []host, ledger map[string]string) guardPl
 			plan.wanted[h.earlyGuard()] = &h
 		case !h.leaving:
 		case why == "":
-			gone[h.server], entry = true, serverReleased
+			gone[h.server] = true
+			entry = serverReleased
 		default:
 			plan.wanted[cmp.Or(h.guard, h.lateGuard())], plan.held[h.node] = &h, why
 			entry = cmp.Or(ledger[h.server], entry) // the other controller may still be about to delete the guard
@@ -103,7 +104,9 @@ func whyNeeded(s *clusterState, server string, gone map[string]bool) (why string
 			return fmt.Sprintf("it may have the last copy of volume %s", v.Name), true
 		}
 		var own *client.MemberStatus
-		copies, votes, voters := 0, 0, 0
+		copies := 0
+		votes := 0
+		voters := 0
 		for j, m := range v.Roster {
 			stays := m.Server != server && !gone[m.Server] && s.server(m.Server).Answers
 			if m.Server == server {
@@ -177,7 +180,8 @@ func (g *guards) round(ctx context.Context) error {
 	}
 	for name, h := range missing {
 		if failed := g.create(ctx, name, h); failed != nil {
-			err, warnings[h.node] = cmp.Or(err, failed), fmt.Sprintf("a drain would not wait for this node's volumes: cannot create a pod in %s: %v", g.namespace, failed)
+			err = cmp.Or(err, failed)
+			warnings[h.node] = fmt.Sprintf("a drain would not wait for this node's volumes: cannot create a pod in %s: %v", g.namespace, failed)
 		}
 	}
 	for _, p := range pods {
@@ -254,7 +258,9 @@ func (g *guards) hosts(ctx context.Context, pods []guardPod) (hosts []host, err 
 		h.server, _, _ = strings.Cut(ids[driverName], "/")
 		for _, p := range pods {
 			if p.Spec.NodeName == h.node && h.guard != h.earlyGuard() {
-				h.guard, h.running, h.server = p.Metadata.Name, p.Status.Phase == "Running", cmp.Or(h.server, p.Metadata.Annotations[guardServer])
+				h.guard = p.Metadata.Name
+				h.running = p.Status.Phase == "Running"
+				h.server = cmp.Or(h.server, p.Metadata.Annotations[guardServer])
 			}
 		}
 		if h.server != "" {

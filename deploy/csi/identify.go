@@ -32,7 +32,8 @@ const (
 
 // claimLabel returns NAMESPACE/NAME, or "" if the parameters name no claim. A long name ends in a hash.
 func claimLabel(parameters map[string]string) string {
-	namespace, name := parameters[claimNamespaceKey], parameters[claimNameKey]
+	namespace := parameters[claimNamespaceKey]
+	name := parameters[claimNameKey]
 	text := namespace + "/" + name
 	switch {
 	case namespace == "" || name == "":
@@ -84,7 +85,8 @@ func (p *parameters) contradicts(v *client.VolumeStatus) bool {
 			copies++
 		}
 	}
-	placement, settings := cmp.Or(v.Placement, &client.Placement{}), cmp.Or(v.Settings, &client.Settings{})
+	placement := cmp.Or(v.Placement, &client.Placement{})
+	settings := cmp.Or(v.Settings, &client.Settings{})
 	sorted := func(tags []string) []string { return slices.Compact(slices.Sorted(slices.Values(tags))) }
 	return p.copies != 0 && p.copies != copies && v.Move == nil ||
 		len(placement.Tags) > 0 && !slices.Equal(sorted(placement.Tags), sorted(p.tags())) ||

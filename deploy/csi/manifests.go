@@ -30,7 +30,8 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 	if s.Incomplete != "" {
 		problems = append(problems, errors.New(s.Incomplete))
 	}
-	holders, unmatched := map[string][]string{}, slices.Clone(patterns)
+	holders := map[string][]string{}
+	unmatched := slices.Clone(patterns)
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
 		r, err := parseRecord(notes[v.UUID], finalName(v))
@@ -179,7 +180,8 @@ func quantity(bytes int64) string {
 		if bytes == 0 || bytes%1024 != 0 {
 			break
 		}
-		bytes, unit = bytes/1024, larger
+		bytes = bytes / 1024
+		unit = larger
 	}
 	return strconv.FormatInt(bytes, 10) + unit
 }

@@ -63,7 +63,8 @@ func parseParameters(fixed, mutable map[string]string) (p parameters, err error)
 				return p, invalid("parameter %v", err)
 			}
 		}
-		p.options, p.warnings = p.options.With(in.Values), append(p.warnings, in.Warnings...)
+		p.options = p.options.With(in.Values)
+		p.warnings = append(p.warnings, in.Warnings...)
 	}
 	if err := p.options.CheckMembers(); err != nil {
 		return p, invalid("parameters: %v", err)
@@ -172,7 +173,8 @@ var errSharedLUKS = invalid("encryption does not work with ReadWriteMany, becaus
 
 // chooseSize returns a size within r of at least minBytes, in whole MiB if the limit allows.
 func chooseSize(r *csi.CapacityRange, minBytes int64) (int64, error) {
-	want, limit := r.GetRequiredBytes(), min(cmp.Or(r.GetLimitBytes(), sizeMax), sizeMax)
+	want := r.GetRequiredBytes()
+	limit := min(cmp.Or(r.GetLimitBytes(), sizeMax), sizeMax)
 	if want < 0 || limit < 0 {
 		return 0, invalid("capacity_range is negative")
 	}

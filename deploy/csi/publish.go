@@ -53,7 +53,8 @@ func (n *node) publish(d *device, staging, target string, a access) error {
 		return status.Errorf(codes.FailedPrecondition, "the volume is not staged at %s with this capability", staging)
 	}
 	// A raw device has one write protection for all its pods; a file system has one for each mount.
-	readOnly, protected := a.readOnly || !a.block && isReadOnly(source), false
+	readOnly := a.readOnly || !a.block && isReadOnly(source)
+	protected := false
 	if a.block {
 		ro, err := attribute(d.top(), "ro")
 		protected = ro != 0

@@ -55,7 +55,8 @@ func (r *recorder) round(ctx context.Context) error {
 			refused = errCut
 		}
 		if refused != nil {
-			failed, err = append(failed, v.Name), cmp.Or(err, refused)
+			failed = append(failed, v.Name)
+			err = cmp.Or(err, refused)
 		}
 	}
 	if err != nil {
@@ -81,7 +82,8 @@ func (r *recorder) outdated(ctx context.Context) ([]client.VolumeLine, error) {
 
 // changedRecords is the decision of outdated. Of several PersistentVolumes of one volume, the first with a claim counts.
 func changedRecords(volumes []client.VolumeLine, pvs []persistentVolume, claims []volumeClaim) (changed []client.VolumeLine) {
-	claimOf, pvOf := map[string]*volumeClaim{}, map[string]*persistentVolume{}
+	claimOf := map[string]*volumeClaim{}
+	pvOf := map[string]*persistentVolume{}
 	for i := range claims {
 		claimOf[claims[i].Metadata.UID] = &claims[i]
 	}

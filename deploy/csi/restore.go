@@ -101,10 +101,16 @@ func (c *command) restoreOne(ctx context.Context) error {
 	if r.Cut {
 		return fmt.Errorf("%s: %w; use `blockrepl backup restore`, and write its objects as in existing.yaml", source, errCut)
 	}
-	r.PV, r.Volume, r.Released, r.Ephemeral, r.Request = pv, "", false, false, ""
+	r.PV = pv
+	r.Volume = ""
+	r.Released = false
+	r.Ephemeral = false
+	r.Request = ""
 	r.Namespace, r.Claim, _ = strings.Cut(claim, "/")
 	label := claimLabel(map[string]string{claimNamespaceKey: r.Namespace, claimNameKey: r.Claim})
-	q.Volume, q.SourceUUID, q.Options = name, from, option.Values{option.Label: label}.With(q.Options)
+	q.Volume = name
+	q.SourceUUID = from
+	q.Options = option.Values{option.Label: label}.With(q.Options)
 	if err := c.runJob(ctx, q); err != nil || c.dryRun {
 		return err
 	}
@@ -172,7 +178,8 @@ func archivedRecord(list []client.ArchiveVolume, uuid string) (*record, error) {
 // volumes have had a claim, so it names them. A record says that a claim was released, but not when. So a released
 // volume yields to a bound one, except at a time when the bound one did not exist.
 func questionsFor(list []client.ArchiveVolume, source, at, target string) []client.ResolveBackupRequest {
-	all, bound := client.ResolveBackupRequest{At: at}, client.ResolveBackupRequest{At: at}
+	all := client.ResolveBackupRequest{At: at}
+	bound := client.ResolveBackupRequest{At: at}
 	for _, v := range list {
 		r, _ := parseRecord(v.Claim, v.Volume)
 		if r != nil && r.claimName() == source || r == nil && v.Label == source && v.Volume != target {

@@ -27,7 +27,8 @@ func serve(ctx context.Context, o options, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	admin, failed := cluster{newAdmin(o.admin)}, make(chan error, 2)
+	admin := cluster{newAdmin(o.admin)}
+	failed := make(chan error, 2)
 	if o.probes != "" {
 		at, err := net.Listen("tcp", o.probes)
 		if err != nil {
@@ -95,7 +96,8 @@ func intercept(log *slog.Logger) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
-		began, method := time.Now(), path.Base(info.FullMethod)
+		began := time.Now()
+		method := path.Base(info.FullMethod)
 		response, err := handle(ctx, request)
 		keys := append(subject(request), "method", method, "took", time.Since(began).Round(time.Millisecond))
 		switch {

@@ -167,7 +167,8 @@ func (c *controller) ListSnapshots(ctx context.Context, q *csi.ListSnapshotsRequ
 
 // pageOfSnapshots returns the snapshots that q asks for, and the next token.
 func (c cluster) pageOfSnapshots(ctx context.Context, q *csi.ListSnapshotsRequest) ([]*csi.Snapshot, string, error) {
-	volume, id := q.GetSourceVolumeId(), q.GetSnapshotId()
+	volume := q.GetSourceVolumeId()
+	id := q.GetSnapshotId()
 	if volume == "" && id == "" {
 		entries := func(s *clusterState) ([]*csi.Snapshot, error) { return c.snapshots(ctx, s, "", "") }
 		return listPage(ctx, c, entries, (*csi.Snapshot).GetSnapshotId, q.GetStartingToken(), q.GetMaxEntries())

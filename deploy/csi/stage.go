@@ -32,7 +32,8 @@ func (t mounts) withoutStagedNodes() mounts {
 
 // publishedFrom returns those mounts of a device that depend on its mount in a staging directory.
 func (t mounts) publishedFrom(staging string) mounts {
-	m, others := t.staged(staging), t.except(staging, stagedNode(staging))
+	m := t.staged(staging)
+	others := t.except(staging, stagedNode(staging))
 	if m == nil || len(others.withoutStagedNodes()) < len(others) { // the mounts of a node all look alike
 		return nil
 	}

@@ -95,7 +95,8 @@ func moveNear(plan *client.CreateReport, s *clusterState, p *parameters, place m
 		return n
 	}
 	closest := slices.MaxFunc(plan.Servers, func(a, b string) int { return cmp.Compare(closeness(a), closeness(b)) })
-	at, witnesses := slices.Index(plan.Servers, closest), slices.Clone(plan.Witnesses)
+	at := slices.Index(plan.Servers, closest)
+	witnesses = slices.Clone(plan.Witnesses)
 	if w := slices.IndexFunc(witnesses, func(id string) bool { return id == best.Server || closeness(id) > closeness(closest) }); w >= 0 {
 		at = len(plan.Servers) - 1
 		witnesses[w] = plan.Servers[at]

@@ -74,7 +74,8 @@ func guess(data []byte, least saving) outlook {
 	}
 	const piece = sampleSize / samples
 	step := (len(data) - piece) / (samples - 1) / cell * cell // aligned with packSparse's cells
-	sum, rest := 0, 0
+	sum := 0
+	rest := 0
 	for i := range samples {
 		p := data[i*step:][:piece]
 		_, _, left := zeroCells(make([]uint64, 0, piece/cell/64+1), p)

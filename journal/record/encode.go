@@ -115,7 +115,10 @@ func (r *Record) Seal(e Epoch, prev Pos, now int64) {
 	if r.Seq != 0 || len(r.Raw) != HeaderSize+int(r.Stored) {
 		panic(fmt.Sprintf("record: bug: seal of record %d", r.Seq))
 	}
-	r.Epoch, r.Seq, r.Prev, r.Time = e, prev.Seq+1, prev.Sum, now
+	r.Epoch = e
+	r.Seq = prev.Seq + 1
+	r.Prev = prev.Sum
+	r.Time = now
 	if err := r.validate(); err != nil {
 		panic(fmt.Sprintf("record: bug: seal of record %d: %v", r.Seq, err))
 	}

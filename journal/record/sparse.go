@@ -33,14 +33,18 @@ func packSparse(data []byte, least saving) []byte {
 	done := 0
 	for at := nextCell(zero, 0, 0); at < len(zero)*64; {
 		end := nextCell(zero, at, ^uint64(0))
-		lo, hi := at*cell, end*cell
+		lo := at * cell
+		hi := end * cell
 		b = appendLiteral(b, data[done:lo+1]) // with the first zero, which is copied
 		lo++
 		if done == 0 {
-			b, lo = append(b, tagCopy, 1), lo+4 // 4 bytes at distance 1, which all later copies repeat
+			// 4 bytes at distance 1, which all later copies repeat
+			b = append(b, tagCopy, 1)
+			lo += 4
 		}
 		b = appendRepeat(b, hi-lo)
-		done, at = hi, nextCell(zero, end, 0)
+		done = hi
+		at = nextCell(zero, end, 0)
 	}
 	if done < len(data) {
 		b = appendLiteral(b, data[done:])

@@ -96,7 +96,9 @@ func (c *Conn) Send(r *Request) error {
 	if r.Off < 0 || r.Len < 0 || r.Len > MaxLen || (r.Cmd == Read || r.Cmd == Write) && int64(len(r.Data)) != r.Len {
 		return fmt.Errorf("send request %d: %d bytes at %d, with %d of data", r.Cmd, r.Len, r.Off, len(r.Data))
 	}
-	r.Err, r.Extents, r.got = nil, nil, 0
+	r.Err = nil
+	r.Extents = nil
+	r.got = 0
 	c.cookie++
 	c.mu.Lock()
 	c.pending[c.cookie] = r
@@ -258,7 +260,8 @@ func (c *Conn) content(r *Request, kind uint16, n int64) error {
 			return fmt.Errorf("read error reply: %w", err)
 		}
 		text := b[6:]
-		errno, long := binary.BigEndian.Uint32(b), int(binary.BigEndian.Uint16(b[4:]))
+		errno := binary.BigEndian.Uint32(b)
+		long := int(binary.BigEndian.Uint16(b[4:]))
 		if errno == 0 || long > len(text) {
 			return fmt.Errorf("%w: error reply % x", ErrProtocol, b)
 		}

@@ -114,7 +114,8 @@ func (h *Handshake) StartTLS(ctx context.Context, conf *tls.Config) error {
 	if err := secure.HandshakeContext(ctx); err != nil {
 		return fmt.Errorf("start TLS: %w", err)
 	}
-	h.conn, h.in = secure, bufio.NewReaderSize(secure, bufferBytes)
+	h.in = bufio.NewReaderSize(secure, bufferBytes)
+	h.conn = secure
 	return nil
 }
 
@@ -177,7 +178,9 @@ func (h *Handshake) export(option uint32, name string) (e Export, err error) {
 			if size == 0 || size > math.MaxInt64 {
 				return fmt.Errorf("%w: the export has %d bytes", ErrProtocol, size)
 			}
-			sized, e.Size, e.Flags = true, int64(size), binary.BigEndian.Uint16(data[10:])
+			sized = true
+			e.Size = int64(size)
+			e.Flags = binary.BigEndian.Uint16(data[10:])
 		}
 		return nil
 	})
@@ -198,7 +201,8 @@ func (e *Export) setBlockSizes(data []byte) error {
 	if least == 0 || least&(least-1) != 0 || least > min(most, largestMinimum) {
 		return fmt.Errorf("%w: blocks of %d to %d bytes", ErrProtocol, least, most)
 	}
-	e.BlockBytesMin, e.BlockBytesMax = least, most
+	e.BlockBytesMin = least
+	e.BlockBytesMax = most
 	return nil
 }
 

@@ -55,7 +55,8 @@ func (c *Conn) extents(r *Request, n int64) error {
 		if e.Len == 0 {
 			return fmt.Errorf("%w: an extent is empty, or outside the request", ErrProtocol)
 		}
-		r.Extents, left = append(r.Extents, e), left-e.Len
+		r.Extents = append(r.Extents, e)
+		left -= e.Len
 	}
 	return nil
 }

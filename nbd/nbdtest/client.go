@@ -172,7 +172,10 @@ func (c *Client) StartTLS(conf *tls.Config) error {
 	if err := t.Handshake(); err != nil {
 		return fmt.Errorf("starttls: %w", err)
 	}
-	c.Conn, c.r, c.Structured, c.ContextID = t, bufio.NewReaderSize(t, 64<<10), false, 0
+	c.r = bufio.NewReaderSize(t, 64<<10)
+	c.Conn = t
+	c.Structured = false
+	c.ContextID = 0
 	return nil
 }
 
@@ -184,7 +187,8 @@ func (c *Client) MetaContext(opt uint32, name string, queries ...string) ([]stri
 		b = appendString(b, q)
 	}
 	reps, err := c.Option(opt, b)
-	c.ContextID, c.Contexts = 0, map[uint32]string{}
+	c.ContextID = 0
+	c.Contexts = map[uint32]string{}
 	var names []string
 	for _, r := range reps {
 		if r.Type != proto.RepMetaContext || len(r.Data) < 5 {
@@ -192,7 +196,8 @@ func (c *Client) MetaContext(opt uint32, name string, queries ...string) ([]stri
 		}
 		names = append(names, string(r.Data[4:]))
 		if opt == proto.OptSetMetaContext && err == nil {
-			id, name := binary.BigEndian.Uint32(r.Data), string(r.Data[4:])
+			id := binary.BigEndian.Uint32(r.Data)
+			name := string(r.Data[4:])
 			if id == 0 || id == c.ContextID || c.Contexts[id] != "" {
 				return nil, fmt.Errorf("metadata context: id %d for %q", id, name)
 			}
@@ -241,20 +246,24 @@ func parseInfos(reps []OptReply) (e Export, err error) {
 		if r.Type != proto.RepInfo || len(r.Data) < 2 {
 			return e, fmt.Errorf("information: malformed reply %d of %d bytes", r.Type, len(r.Data))
 		}
-		typ, d := binary.BigEndian.Uint16(r.Data), r.Data[2:]
+		typ := binary.BigEndian.Uint16(r.Data)
+		d := r.Data[2:]
 		if seen[typ] {
 			return e, fmt.Errorf("information %d was sent twice", typ)
 		}
 		seen[typ] = true
 		switch {
 		case typ == proto.InfoExport && len(d) == 10:
-			e.Size, e.Flags = binary.BigEndian.Uint64(d), binary.BigEndian.Uint16(d[8:])
+			e.Size = binary.BigEndian.Uint64(d)
+			e.Flags = binary.BigEndian.Uint16(d[8:])
 		case typ == proto.InfoName:
 			e.Name = string(d)
 		case typ == proto.InfoDescription:
 			e.Description = string(d)
 		case typ == proto.InfoBlockSize && len(d) == 12:
-			e.MinBlock, e.Preferred, e.Maximum = binary.BigEndian.Uint32(d), binary.BigEndian.Uint32(d[4:]), binary.BigEndian.Uint32(d[8:])
+			e.MinBlock = binary.BigEndian.Uint32(d)
+			e.Preferred = binary.BigEndian.Uint32(d[4:])
+			e.Maximum = binary.BigEndian.Uint32(d[8:])
 		default:
 			return e, fmt.Errorf("information %d of %d bytes", typ, len(d))
 		}

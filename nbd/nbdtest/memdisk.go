@@ -96,7 +96,8 @@ func (d *MemDisk) ReadAt(ctx context.Context, p []byte, off int64) error {
 		} else {
 			clear(p[:n])
 		}
-		p, off = p[n:], off+n
+		p = p[n:]
+		off += n
 	}
 	return nil
 }

@@ -156,7 +156,10 @@ func (c *Client) recvChunk(rep *Reply) (*Reply, bool, error) {
 	if _, err := io.ReadFull(c.r, b); err != nil {
 		return rep, false, fmt.Errorf("read chunk: %w", err)
 	}
-	flags, typ, cookie, n := binary.BigEndian.Uint16(b), binary.BigEndian.Uint16(b[2:]), binary.BigEndian.Uint64(b[4:]), binary.BigEndian.Uint32(b[12:])
+	flags := binary.BigEndian.Uint16(b)
+	typ := binary.BigEndian.Uint16(b[2:])
+	cookie := binary.BigEndian.Uint64(b[4:])
+	n := binary.BigEndian.Uint32(b[12:])
 	if rep == nil {
 		req, ok := c.pending[cookie]
 		if !ok {
@@ -252,7 +255,8 @@ func (c *Client) status(rep *Reply, p []byte) error {
 	if rep.Meta[name] != nil || !other && rep.Extents != nil {
 		return fmt.Errorf("block status for context %d twice", id)
 	}
-	sum, list := uint64(0), []Descriptor(nil)
+	sum := uint64(0)
+	list := []Descriptor(nil)
 	for p = p[4:]; len(p) > 0; p = p[8:] {
 		d := Descriptor{binary.BigEndian.Uint32(p), binary.BigEndian.Uint32(p[4:])}
 		if d.Length == 0 || !other && d.Flags&^(proto.StateHole|proto.StateZero) != 0 {
@@ -293,7 +297,8 @@ func (rep *Reply) failed(typ uint16, p []byte) error {
 	}
 	rep.Message = string(p[6 : 6+n])
 	if typ == proto.ChunkErrorOffset {
-		rep.ErrOff, rep.Located = binary.BigEndian.Uint64(p[6+n:]), true
+		rep.ErrOff = binary.BigEndian.Uint64(p[6+n:])
+		rep.Located = true
 		if off := rep.ErrOff; off < rep.Request.Off || off-rep.Request.Off >= uint64(rep.Request.Length) {
 			return fmt.Errorf("error at %d outside the request of %d at %d", off, rep.Request.Length, rep.Request.Off)
 		}

@@ -54,13 +54,15 @@ func New() *Clock {
 // cannot be read from user space. There the wall and the monotonic clock cost a system call each, and the
 // boot-time clock only one.
 func (c *Clock) choose() {
-	cached, direct := int64(math.MaxInt64), int64(math.MaxInt64)
+	cached := int64(math.MaxInt64)
+	direct := int64(math.MaxInt64)
 	for range 8 { // the minimum ignores preemptions
 		_, t0 := c.now()
 		_, t1 := c.now()
 		c.boot()
 		_, t2 := c.now()
-		cached, direct = min(cached, t1-t0), min(direct, t2-t1)
+		cached = min(cached, t1-t0)
+		direct = min(direct, t2-t1)
 	}
 	c.direct = direct-cached < cached
 }

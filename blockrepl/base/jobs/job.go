@@ -183,7 +183,8 @@ func (j *Job) unplanLocked() {
 	if j.timer != nil {
 		j.timer.Stop()
 	}
-	j.at, j.queued = time.Time{}, false
+	j.at = time.Time{}
+	j.queued = false
 }
 
 // advanceLocked puts the job in its line if its time has come, and otherwise sets the timer.
@@ -194,7 +195,8 @@ func (j *Job) advanceLocked() {
 	switch wait := max(time.Until(j.at), time.Until(j.gapEnd)); {
 	case wait <= 0:
 		j.unplanLocked()
-		j.queued, j.line.waiting = true, append(j.line.waiting, j)
+		j.line.waiting = append(j.line.waiting, j)
+		j.queued = true
 		j.line.admitLocked()
 	case j.timer == nil:
 		j.timer = time.AfterFunc(wait, j.advance)
@@ -211,7 +213,10 @@ func (j *Job) advance() {
 
 func (j *Job) startLocked() {
 	step := j.step
-	j.queued, j.running, j.began, j.pause = false, true, time.Now(), 0
+	j.queued = false
+	j.running = true
+	j.began = time.Now()
+	j.pause = 0
 	j.r.active.Go(func() {
 		err := step(j.r.ctx)
 		if j.r.ctx.Err() != nil {
@@ -230,8 +235,11 @@ func (j *Job) startLocked() {
 func (j *Job) finish(err error) int {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
-	j.running, j.err, j.progress = false, err, progress{}
-	pause, now := j.pause, time.Now()
+	j.running = false
+	j.err = err
+	j.progress = progress{}
+	pause := j.pause
+	now := time.Now()
 	if err == nil {
 		j.failures = 0
 	} else {

@@ -30,7 +30,9 @@ func (r *Runner) Begin(kind string, total int64) *Job {
 	j := r.Add(Kind{Name: kind}, nil)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	j.running, j.began, j.progress = true, time.Now(), progress{total: total, since: time.Now()}
+	j.running = true
+	j.began = time.Now()
+	j.progress = progress{total: total, since: time.Now()}
 	return j
 }
 
@@ -38,7 +40,8 @@ func (r *Runner) Begin(kind string, total int64) *Job {
 func (j *Job) About(volume, detail string) {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
-	j.volume, j.detail = volume, detail
+	j.volume = volume
+	j.detail = detail
 }
 
 // Measure notes the progress of the running step. The time left is estimated from its rate since the first call.
@@ -46,9 +49,11 @@ func (j *Job) Measure(done, total int64) {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
 	if total != j.total || done < j.done {
-		j.first, j.since = done, time.Now()
+		j.first = done
+		j.since = time.Now()
 	}
-	j.done, j.total = min(done, total), total
+	j.done = min(done, total)
+	j.total = total
 }
 
 // Reach is Measure with an unchanged total.
@@ -82,16 +87,19 @@ func (j *Job) reportLocked() client.Job {
 	}
 	switch {
 	case j.running:
-		l.State, l.RunningSeconds = client.JobRunning, time.Since(j.began).Seconds()
+		l.State = client.JobRunning
+		l.RunningSeconds = time.Since(j.began).Seconds()
 		if j.done > j.first {
 			l.LeftSeconds = time.Since(j.since).Seconds() * float64(j.total-j.done) / float64(j.done-j.first)
 		}
 	case j.queued:
 		l.State = client.JobQueued
 	case !j.at.IsZero():
-		l.State, l.NextTrySeconds = client.JobWaiting, max(0, time.Until(j.at), time.Until(j.gapEnd)).Seconds()
+		l.State = client.JobWaiting
+		l.NextTrySeconds = max(0, time.Until(j.at), time.Until(j.gapEnd)).Seconds()
 	case time.Now().Before(j.retryAt) && (j.err != nil || j.gapEnd.Before(j.retryAt)):
-		l.State, l.NextTrySeconds = client.JobWaiting, time.Until(j.retryAt).Seconds()
+		l.State = client.JobWaiting
+		l.NextTrySeconds = time.Until(j.retryAt).Seconds()
 	}
 	return l
 }

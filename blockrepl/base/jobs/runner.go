@@ -75,7 +75,8 @@ func (s *shared) Part(volume func() string, log *slog.Logger) *Runner {
 func (r *Runner) Start() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.started, r.runners = true, append(r.runners, r)
+	r.runners = append(r.runners, r)
+	r.started = true
 	for _, j := range r.jobs {
 		j.advanceLocked()
 	}

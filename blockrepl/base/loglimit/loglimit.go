@@ -69,11 +69,15 @@ func (l *Lines) pass(now replica.Time, name string, write func(left int)) (left 
 	}
 	k.seen = now
 	if k.passed >= l.burst() && now.Sub(k.written) < l.every() {
-		k.left, k.last = k.left+1, write
+		k.left++
+		k.last = write
 		return 0, false
 	}
 	left = k.left
-	k.passed, k.written, k.left, k.last = k.passed+1, now, 0, nil
+	k.passed++
+	k.written = now
+	k.left = 0
+	k.last = nil
 	return left, true
 }
 
@@ -90,9 +94,12 @@ func (l *Lines) Due(now replica.Time, all bool) []func() {
 	for name, k := range l.kinds {
 		switch {
 		case k.last != nil && (all || now.Sub(k.written) >= l.every()):
-			write, left := k.last, k.left-1
+			write := k.last
+			left := k.left - 1
 			lates = append(lates, late{k.seen, func() { write(left) }})
-			k.written, k.left, k.last = now, 0, nil
+			k.written = now
+			k.left = 0
+			k.last = nil
 		case k.left == 0 && now.Sub(k.seen) >= l.every():
 			delete(l.kinds, name)
 		}

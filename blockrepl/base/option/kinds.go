@@ -172,7 +172,8 @@ func (rate) parse(text string) (any, string, error) {
 	}
 	divisor := int64(1)
 	if m := inBits.FindStringSubmatch(amount); m != nil {
-		amount, divisor = m[1]+"B", 8
+		amount = m[1] + "B"
+		divisor = 8
 	}
 	n, err := units.ParseSize(strings.TrimSuffix(amount, "ps"))
 	n /= divisor

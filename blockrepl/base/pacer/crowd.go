@@ -78,7 +78,8 @@ func (c *crowd) read(now time.Duration, n int64) {
 	if since := now - c.readsAt; since > period {
 		n = int64(float64(n) * float64(period) / float64(since))
 	}
-	c.reads, c.readsAt = c.reads.at(now), now
+	c.reads = c.reads.at(now)
+	c.readsAt = now
 	c.reads.now += n
 }
 
@@ -91,7 +92,8 @@ func (c *crowd) logged(now time.Duration, l *load, inFlight int64) (busy bool) {
 
 // saw notes that the clients l have started work and have inFlight under way. It reports whether they are busy.
 func (c *crowd) saw(now time.Duration, l *load, inFlight int64) (busy bool) {
-	c.quiet, l.quiet = c.quiet.at(now), l.quiet.at(now)
+	c.quiet = c.quiet.at(now)
+	l.quiet = l.quiet.at(now)
 	if inFlight <= quietMax {
 		if now < l.busyUntil {
 			return true
@@ -104,14 +106,16 @@ func (c *crowd) saw(now time.Duration, l *load, inFlight int64) (busy bool) {
 	// Every burst begins like a quiet write. If that counted, two busy volumes would rest for each other.
 	c.quiet.now -= l.quiet.now
 	c.quiet.before -= l.quiet.before
-	l.quiet.now, l.quiet.before = 0, 0
+	l.quiet.now = 0
+	l.quiet.before = 0
 	c.works(now, l, 0)
 	return true
 }
 
 // works notes that l is busy, and will be again after that rest.
 func (c *crowd) works(now time.Duration, l *load, pause time.Duration) {
-	l.seenAt, l.busyUntil = now, max(l.busyUntil, now+pause+busyFor)
+	l.seenAt = now
+	l.busyUntil = max(l.busyUntil, now+pause+busyFor)
 	if pause >= pauseMin {
 		l.pauseUntil = max(l.pauseUntil, now+pause)
 	}
@@ -122,17 +126,20 @@ func (c *crowd) works(now time.Duration, l *load, pause time.Duration) {
 		o.listed = now < o.busyUntil
 		return !o.listed
 	})
-	c.busy, l.listed = append(c.busy, l), true
+	c.busy = append(c.busy, l)
+	l.listed = true
 }
 
 // beside describes all loads but l.
 func (c *crowd) beside(now time.Duration, l *load) (n Neighbours) {
-	all, own := c.quiet.at(now), l.quiet.at(now)
+	all := c.quiet.at(now)
+	own := l.quiet.at(now)
 	n.Writes = tally{now: all.now - own.now, before: all.before - own.before}.perSecond(now)
 	if now-c.quietAt >= pausedAfter {
 		n.Writes = min(n.Writes, 1)
 	}
-	n.batches, n.reads = c.batches.at(now).perSecond(now), c.reads.at(now).perSecond(now)
+	n.batches = c.batches.at(now).perSecond(now)
+	n.reads = c.reads.at(now).perSecond(now)
 	var below uint8 // a bit for each rank
 	for _, o := range c.busy {
 		switch {
@@ -150,6 +157,7 @@ func (c *crowd) beside(now time.Duration, l *load) (n Neighbours) {
 		n.Busy++
 		n.busyAt = max(n.busyAt, o.seenAt)
 	}
-	n.ranksBelow, n.pauseUntil = bits.OnesCount8(below), l.pauseUntil
+	n.ranksBelow = bits.OnesCount8(below)
+	n.pauseUntil = l.pauseUntil
 	return n
 }

@@ -40,12 +40,15 @@ func (d *duty) limit(n Neighbours) int64 {
 // end of a step is a reason to ask earlier.
 func (d *duty) admit(now time.Duration, cost int64, n Neighbours) (again time.Duration) {
 	if d.inFlight == 0 {
-		d.owed, d.at = max(0, d.owed-(now-d.at)), now
+		d.owed = max(0, d.owed-(now-d.at))
+		d.at = now
 	}
 	limit := d.limit(n)
 	switch {
 	case limit == 0:
-		d.owed, d.window, d.settled = 0, window{}, false
+		d.owed = 0
+		d.window = window{}
+		d.settled = false
 	case now < n.pauseUntil:
 		return n.pauseUntil
 	case d.inFlight == 0 && d.owed >= pauseMin:
@@ -69,8 +72,10 @@ func (d *duty) start(now time.Duration, cost int64, n Neighbours) ticket {
 
 // done ends a step.
 func (d *duty) done(now time.Duration, k ticket, n Neighbours) {
-	worked, took := now-d.at, now-k.began
-	d.inFlight, d.at = d.inFlight-k.cost, now
+	worked := now - d.at
+	took := now - k.began
+	d.inFlight -= k.cost
+	d.at = now
 	limit := d.limit(n)
 	if limit == 0 || worked >= stalledAfter { // a rest would only prolong the pause of a failover
 		return

@@ -57,8 +57,11 @@ type heard struct {
 // It may be nil.
 func (s *Server) NewVolume(report func(Neighbours)) *Volume {
 	v := &Volume{s: s, report: report, heard: map[record.ServerID]heard{}}
-	v.Clients.v, v.Clients.load = v, new(load)
-	v.Populate.v, v.Populate.load, v.Populate.duty = v, &load{rank: Restore}, new(duty)
+	v.Clients.v = v
+	v.Clients.load = new(load)
+	v.Populate.v = v
+	v.Populate.load = &load{rank: Restore}
+	v.Populate.duty = new(duty)
 	return v
 }
 
@@ -80,7 +83,8 @@ func (v *Volume) Logged(recs []*record.Record, committed record.Seq, populate bo
 			cost += r.Length
 		}
 		if r.Kind.ChangesImage() {
-			cost, n = cost+requestCost, n+1
+			cost += requestCost
+			n++
 		}
 	}
 	switch {
@@ -144,7 +148,8 @@ func (v *Volume) neighbours(l *load) (now time.Duration, n Neighbours) {
 	n = s.crowd.beside(now, l)
 	for id, h := range v.heard {
 		if now < h.until {
-			n.Writes, n.Busy = max(n.Writes, h.Writes), max(n.Busy, h.Busy)
+			n.Writes = max(n.Writes, h.Writes)
+			n.Busy = max(n.Busy, h.Busy)
 		} else {
 			delete(v.heard, id)
 		}

@@ -51,7 +51,9 @@ func (t *timeSlices) unhindered(cost int64) bool {
 // end of a turn is a reason to ask earlier.
 func (t *timeSlices) admit(now time.Duration, cost int64, n Neighbours) (again time.Duration) {
 	if n.Writes == 0 {
-		t.spent, t.pauseUntil, t.window = 0, 0, window{}
+		t.spent = 0
+		t.pauseUntil = 0
+		t.window = window{}
 		return 0
 	}
 	if t.pauseUntil != 0 {
@@ -65,7 +67,9 @@ func (t *timeSlices) admit(now time.Duration, cost int64, n Neighbours) (again t
 		return 0
 	}
 	if t.spent == 0 {
-		t.spent, t.began, t.moved = t.inFlight, now, now
+		t.spent = t.inFlight
+		t.began = now
+		t.moved = now
 	}
 	switch {
 	case t.inFlight == 0 || t.spent+cost <= t.window.size():
@@ -92,7 +96,8 @@ func (t *timeSlices) done(now time.Duration, k ticket, n Neighbours) {
 	if t.took < stalledAfter { // otherwise a rest would only prolong the pause of a failover or a freeze
 		t.window.learn(t.spent, t.took, timeSliceGoal)
 		d := pauseAfterSlice(t.took, n)
-		t.pauseUntil, t.latest = now+d, now+d+min(max(d, t.took), pauseMax)
+		t.pauseUntil = now + d
+		t.latest = now + d + min(max(d, t.took), pauseMax)
 	}
 	t.spent = 0
 }

@@ -96,7 +96,8 @@ func (a *Answers[T]) DeliverAll(answer T) {
 func (a *Answers[T]) Close(answer T) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.closed, a.end = true, answer
+	a.closed = true
+	a.end = answer
 	a.deliverAllLocked(answer)
 }
 

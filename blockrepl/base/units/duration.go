@@ -29,7 +29,8 @@ var timePart = regexp.MustCompile(`^(\d*\.?\d+) *([a-z]+) *`)
 // ParseDuration parses a time as people type it: 90m, 7D, 1w, 1d12h, "1.5 days". Case does not matter, so m and M
 // both mean minutes. Every number needs a unit.
 func ParseDuration(text string) (time.Duration, bool) {
-	rest, sum := strings.TrimPrefix(strings.ToLower(strings.TrimSpace(text)), "+"), 0.0
+	rest := strings.TrimPrefix(strings.ToLower(strings.TrimSpace(text)), "+")
+	sum := 0.0
 	for {
 		m := timePart.FindStringSubmatch(rest)
 		if m == nil {
@@ -40,7 +41,8 @@ func ParseDuration(text string) (time.Duration, bool) {
 			unit, known = timeUnits[strings.TrimSuffix(m[2], "s")]
 		}
 		n, err := strconv.ParseFloat(m[1], 64)
-		sum, rest = sum+n*float64(unit), rest[len(m[0]):]
+		sum += n * float64(unit)
+		rest = rest[len(m[0]):]
 		if !known || err != nil || sum >= math.MaxInt64 {
 			return 0, false
 		}

@@ -38,10 +38,12 @@ var sizeNumber = regexp.MustCompile(`^[0-9]{0,19}(\.[0-9]{1,19})?$`)
 // are powers of 1000. Sizes of 1 MiB or more are rounded up to whole sectors, which 0.1T and 100MB are not. A
 // number without a unit is an exact byte count.
 func ParseSize(s string) (int64, error) {
-	number, unit := strings.TrimSpace(s), int64(0)
+	number := strings.TrimSpace(s)
+	unit := int64(0)
 	for _, u := range sizeUnits {
 		if n := len(number) - len(u.name); n > 0 && strings.EqualFold(number[n:], u.name) {
-			number, unit = strings.TrimSpace(number[:n]), u.bytes
+			number = strings.TrimSpace(number[:n])
+			unit = u.bytes
 			break
 		}
 	}

@@ -138,7 +138,8 @@ func (p *schedule) now(now time.Time, well bool) bool {
 	case p.well.IsZero():
 		p.well = now
 	case p.due && now.Sub(p.well) >= p.wait:
-		p.due, p.last = false, now
+		p.due = false
+		p.last = now
 		return true
 	}
 	return false

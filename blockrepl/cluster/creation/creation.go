@@ -85,11 +85,14 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 	}
 	o = o.WithDefaults(c.Host.DataDir)
 	e := c.Host.EntryOf(&o)
-	e.Placement, e.Absent, e.Template = o.Placement, o.Absent, o.Template
+	e.Placement = o.Placement
+	e.Absent = o.Absent
+	e.Template = o.Template
 	if err := c.Lifecycle.ChooseInitialMembers(ctx, &e); err != nil {
 		return o, err
 	}
-	o.Servers, o.Absent = e.Servers, e.Absent
+	o.Servers = e.Servers
+	o.Absent = e.Absent
 	if o.History > 0 { // the master starts the history, even if this server dies first
 		e.Template.Settings = e.Template.Settings.With(roster.KeyHistory, o.History.String())
 	}
@@ -139,7 +142,8 @@ func (c *Creator) place(ctx context.Context, o *volume.Options, e datadir.Entry,
 		return nil
 	}
 	servers := c.Healer.PollLoads(ctx)
-	e.Placement, e.Template = o.Placement, o.Template
+	e.Placement = o.Placement
+	e.Template = o.Template
 	var err error
 	if rng := drawFor(o.Name); o.Near {
 		err = c.Lifecycle.PlaceNear(ctx, &e, force, servers, rng)
@@ -149,7 +153,8 @@ func (c *Creator) place(ctx context.Context, o *volume.Options, e datadir.Entry,
 	if err != nil {
 		return err
 	}
-	o.Servers, o.Witnesses = e.Servers, e.Witnesses
+	o.Servers = e.Servers
+	o.Witnesses = e.Witnesses
 	if byDefault && !filepath.IsAbs(o.Image) {
 		o.Placement.HealAfter = heal.DefaultAfter
 	}

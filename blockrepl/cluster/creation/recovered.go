@@ -15,7 +15,8 @@ func (c *Creator) CreateRecovered(ctx context.Context, o volume.Options, noMajor
 	o.OnDegraded = cmp.Or(o.OnDegraded, policyFor(&o))
 	o = o.WithDefaults(c.Host.DataDir)
 	e := c.Host.EntryOf(&o)
-	e.Placement, e.Template = o.Placement, o.Template
+	e.Placement = o.Placement
+	e.Template = o.Template
 	e.Template.Recovered = true
 	if o.History > 0 {
 		e.Template.Settings = e.Template.Settings.With(roster.KeyHistory, o.History.String())

@@ -104,7 +104,8 @@ func (d *Directory) RefreshRemoved(ctx context.Context, name string) error {
 func (d *Directory) Doubt(ctx context.Context) *directory.NoMajorityError {
 	ctx, cancel := context.WithTimeout(ctx, d.opt.PeerTimeout/2)
 	defer cancel()
-	voters, counts := d.Voters(), map[record.ServerID]bool{}
+	voters := d.Voters()
+	counts := map[record.ServerID]bool{}
 	var unmerged []record.ServerID
 	doubt := func() *directory.NoMajorityError {
 		few := directory.Majority(voters, func(id record.ServerID) bool { return counts[id] })
@@ -132,7 +133,8 @@ func (d *Directory) Claim(ctx context.Context, force bool, c directory.Claim) (r
 	if err := d.CheckMajority(); err != nil && !force {
 		return nil, err
 	}
-	q, voters := &Request{Claims: []directory.Claim{c}, Lasting: true}, d.Voters()
+	q := &Request{Claims: []directory.Claim{c}, Lasting: true}
+	voters := d.Voters()
 	if taken := d.apply(d.opt.ID, q); taken != nil {
 		return nil, taken
 	}
@@ -199,7 +201,8 @@ func (d *Directory) Tell(ctx context.Context, servers []record.ServerID, entries
 func (d *Directory) askMajority(parent context.Context, voters []record.ServerID, q *Request) error {
 	ctx, cancel := context.WithTimeout(parent, answerTimeouts*d.opt.PeerTimeout)
 	defer cancel()
-	agreed, unmerged := map[record.ServerID]bool{}, map[record.ServerID]bool{}
+	agreed := map[record.ServerID]bool{}
+	unmerged := map[record.ServerID]bool{}
 	agrees := func(id record.ServerID) bool { return agreed[id] }
 	lacking := func() int {
 		few := directory.Majority(voters, agrees)
@@ -229,7 +232,8 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 			case a.Answer.Counts:
 				agreed[a.From] = true
 			default:
-				again, unmerged[a.From] = append(again, a.From), true
+				again = append(again, a.From)
+				unmerged[a.From] = true
 			}
 			if lacking() == 0 && !q.Lasting {
 				return nil

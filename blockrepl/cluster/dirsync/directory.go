@@ -73,7 +73,8 @@ func Open(o Options) (*Directory, error) {
 		return nil, err
 	}
 	if own, _ := metadata.Server(o.ID); own.Door && !o.Door { // no majority included it, so it joins the voters like a new server
-		d.file.size, d.file.merged = 0, false
+		d.file.size = 0
+		d.file.merged = false
 	}
 	d.metadata.Store(metadata)
 	d.merged.Store(d.file.merged)

@@ -70,7 +70,8 @@ func (f *file) load(log *slog.Logger) (*directory.Metadata, error) {
 		return nil, fmt.Errorf("%s has version %d, this program knows %d", f.path, later, format)
 	}
 	if err != nil {
-		f.size, f.merged = 0, false
+		f.size = 0
+		f.merged = false
 		if !errors.Is(err, fs.ErrNotExist) {
 			log.Warn("the file of the cluster's directory (its list of volumes and servers) is damaged; the other servers will refill it", "path", f.path, "err", err)
 		}
@@ -95,7 +96,8 @@ func (f *file) scan(each func(line)) (damage error) {
 		case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, bufio.ErrBufferFull):
 			return err
 		}
-		f.size, f.lines = f.size+int64(len(b)), f.lines+1
+		f.size += int64(len(b))
+		f.lines++
 		if l, ok := parseLine(b); ok {
 			each(l)
 		} else if damage == nil {
@@ -128,8 +130,11 @@ func (f *file) write(t *directory.Metadata, keys map[directory.Key]bool, merged 
 	var entries []directory.Entry
 	whole := f.size == 0 || f.lines > 2*t.Len()+outdatedMin
 	if whole {
-		f.size, f.lines, f.merged = 0, 0, false
-		b, entries = appendLine(b, line{Format: format}), slices.Collect(t.All())
+		f.size = 0
+		f.lines = 0
+		f.merged = false
+		b = appendLine(b, line{Format: format})
+		entries = slices.Collect(t.All())
 	} else {
 		for key := range keys {
 			e, _ := t.Get(key)
@@ -147,7 +152,9 @@ func (f *file) write(t *directory.Metadata, keys map[directory.Key]bool, merged 
 	} else if len(b) > 0 {
 		err = f.append(b)
 	}
-	f.size, f.lines, f.merged = f.size+int64(len(b)), f.lines+len(entries), merged
+	f.size += int64(len(b))
+	f.lines += len(entries)
+	f.merged = merged
 	if err != nil {
 		f.size = 0 // after a failed fsync, a later one proves nothing about these pages
 	}
@@ -171,8 +178,12 @@ func (f *file) append(b []byte) error {
 // save writes the changes to the file. Those that arrive during one write share the next.
 func (d *Directory) save(context.Context) error {
 	d.mu.Lock()
-	metadata, merged, keys, flushed := d.Metadata(), d.Merged(), d.unwritten, d.flushed
-	d.unwritten, d.flushed = map[directory.Key]bool{}, nil
+	metadata := d.Metadata()
+	merged := d.Merged()
+	keys := d.unwritten
+	flushed := d.flushed
+	d.unwritten = map[directory.Key]bool{}
+	d.flushed = nil
 	d.mu.Unlock()
 	err := d.file.write(metadata, keys, merged)
 	for _, done := range flushed {

@@ -55,7 +55,10 @@ func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request)
 	if err := check(q.Entries); err != nil {
 		return r, err
 	}
-	r.Counts, r.Door, r.Cordons = d.Merged(), d.opt.Door, true // before the table is consulted
+	// before the table is consulted
+	r.Counts = d.Merged()
+	r.Door = d.opt.Door
+	r.Cordons = true
 	r.Taken = d.apply(from, q)
 	if r.Taken == nil && q.Durable {
 		if err := d.Flush(ctx); err != nil {

@@ -40,7 +40,8 @@ func (d *Directory) pushLocked(entries []directory.Entry, skip map[record.Server
 		}
 		if len(p.unsent) > unsentMax {
 			clear(p.unsent)
-			p.fetch, p.offer = true, true
+			p.fetch = true
+			p.offer = true
 		}
 	}
 	d.spreader.Wake()
@@ -81,10 +82,12 @@ func (d *Directory) spread(context.Context) error {
 	ids := slices.SortedFunc(maps.Keys(d.peers), record.ServerID.Compare)
 	if now >= d.compareAt {
 		d.pause = backoff.Between(d.opt.PeerTimeout, pauseTimeoutsMax*d.opt.PeerTimeout).Next(d.pause)
-		d.compareAt, d.turn = now+d.pause, d.turn+1
+		d.compareAt = now + d.pause
+		d.turn++
 		if len(ids) > 0 {
 			p := d.peers[ids[d.turn%uint64(len(ids))]]
-			p.fetch, p.offer = true, true
+			p.fetch = true
+			p.offer = true
 		}
 	}
 	for _, id := range ids {
@@ -128,7 +131,9 @@ func (d *Directory) sourceLocked(id record.ServerID) directory.Source {
 
 // startExchangeLocked starts an exchange with a peer, if one is due and none is under way.
 func (d *Directory) startExchangeLocked(id record.ServerID, p *peer) {
-	keys, fetch, offer := p.unsent, p.fetch && d.comparing < comparesMax, p.offer
+	keys := p.unsent
+	fetch := p.fetch && d.comparing < comparesMax
+	offer := p.offer
 	if !fetch && len(keys) == 0 {
 		return
 	}
@@ -137,7 +142,8 @@ func (d *Directory) startExchangeLocked(id record.ServerID, p *peer) {
 	}
 	p.unsent = map[directory.Key]bool{}
 	if fetch {
-		p.fetch, p.offer = false, false
+		p.fetch = false
+		p.offer = false
 		d.comparing++
 	}
 }
@@ -149,7 +155,8 @@ func (d *Directory) exchange(ctx context.Context, to record.ServerID, p *peer, k
 		e, _ := d.Metadata().Get(key)
 		entries = append(entries, e)
 	}
-	intact, err := false, d.send(ctx, to, entries)
+	intact := false
+	err := d.send(ctx, to, entries)
 	if err == nil && fetch {
 		intact, err = d.compare(ctx, to, offer)
 	}
@@ -157,10 +164,12 @@ func (d *Directory) exchange(ctx context.Context, to record.ServerID, p *peer, k
 	defer d.mu.Unlock()
 	if fetch {
 		d.comparing--
-		p.fetched, p.intact = p.fetched || err == nil, p.intact || intact && err == nil
+		p.fetched = p.fetched || err == nil
+		p.intact = p.intact || intact && err == nil
 	}
 	if err != nil {
-		p.fetch, p.offer = true, true
+		p.fetch = true
+		p.offer = true
 	} else if len(keys) > 0 {
 		p.job.Pause(pushPause)
 	}

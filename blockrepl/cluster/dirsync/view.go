@@ -12,7 +12,8 @@ import (
 
 // View returns the cluster's servers as this one sees them now. It does not block.
 func (d *Directory) View() directory.View {
-	t, ids := d.Metadata(), append(slices.Clone(d.opt.Host.Others()), d.opt.ID)
+	t := d.Metadata()
+	ids := append(slices.Clone(d.opt.Host.Others()), d.opt.ID)
 	for _, s := range t.Servers() { // the links may not know the newest yet
 		if s.State != directory.Retired {
 			ids = append(ids, s.ID)

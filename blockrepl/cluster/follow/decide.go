@@ -104,7 +104,8 @@ func (b *retry) holds(id record.ServerID, now time.Duration) bool {
 // decide returns the next step, and updates m.
 func (m *memory) decide(f *facts) step {
 	m.watch(f)
-	r, w := &f.status.Config.Roster, m.writer
+	r := &f.status.Config.Roster
+	w := m.writer
 	p := promotionIn(r.Settings)
 	if s := m.review(f, p); s.action != idle {
 		return s
@@ -136,7 +137,8 @@ func (m *memory) watch(f *facts) {
 		if !m.handedTo.IsZero() && f.now-m.handedAt < lastsAtLeast && f.lapsed(m.handedTo, m.handedAdmissions) {
 			m.handovers.extend(m.handedTo, f.now, "it failed soon after it had become the master")
 		}
-		m.stay, m.handedTo = stay{epoch: f.status.Epoch}, record.ServerID{}
+		m.stay = stay{epoch: f.status.Epoch}
+		m.handedTo = record.ServerID{}
 	}
 	var only writer
 	if len(f.writers) == 1 && f.mute.IsZero() {
@@ -188,7 +190,9 @@ func (m *memory) lead(f *facts, id record.ServerID, wanted time.Duration, why st
 	if obstacle != "" {
 		m.candidate = record.ServerID{}
 	} else if id != m.candidate || p.Admissions != m.admissions {
-		m.candidate, m.admissions, m.fitSince = id, p.Admissions, f.now
+		m.candidate = id
+		m.admissions = p.Admissions
+		m.fitSince = f.now
 	}
 	obstacle = cmp.Or(obstacle, f.unrest())
 	if obstacle == "" && m.handovers.holds(id, f.now) {
@@ -227,7 +231,8 @@ func (f *facts) unfitness(p *replica.PeerStatus) string {
 // The only slave is never slow. Its wait includes the network and the master's does not, so distance alone would bar it,
 // and writes wait for both disks whichever leads.
 func (f *facts) slow(p *replica.PeerStatus) bool {
-	others, alone := f.status.Waits.Mean, true
+	others := f.status.Waits.Mean
+	alone := true
 	for i := range f.status.Peers {
 		if o := &f.status.Peers[i]; o != p && o.Role == roster.Copy {
 			alone = false
@@ -264,7 +269,8 @@ func (f *facts) unrest() string {
 
 // copy decides on moving a copy to the writer's host.
 func (m *memory) copy(f *facts, p promotion) step {
-	r, host := &f.status.Config.Roster, m.writer.host()
+	r := &f.status.Config.Roster
+	host := m.writer.host()
 	member, _ := r.Member(host)
 	if r.Settings.Follow() != roster.FollowCopy || host.IsZero() || member.Role == roster.Copy || member.Role == roster.Async {
 		m.requested = record.ServerID{}
@@ -300,7 +306,9 @@ func (m *memory) copy(f *facts, p promotion) step {
 func (m *memory) took(s *step, now time.Duration, err error) {
 	switch {
 	case s.action == handOver && err == nil:
-		m.handedTo, m.handedAt, m.handedAdmissions = s.server, now, m.admissions
+		m.handedTo = s.server
+		m.handedAt = now
+		m.handedAdmissions = m.admissions
 	case s.action == handOver:
 		m.handovers.extend(s.server, now, "the last attempt failed: "+err.Error())
 	case s.action == fetch && err == nil: // the order is repeated, since package heal gives it up after some failures

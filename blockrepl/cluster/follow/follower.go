@@ -64,7 +64,8 @@ func (f *Follower) round(ctx context.Context) error {
 	defer cancel()
 	var all sync.WaitGroup
 	defer all.Wait()
-	reasons, slots := map[record.VolumeID]string{}, make(chan struct{}, stepsMax)
+	reasons := map[record.VolumeID]string{}
+	slots := make(chan struct{}, stepsMax)
 	for _, l := range list {
 		f.complete(l, replies)
 		requested := l.requested
@@ -94,7 +95,8 @@ func (f *Follower) round(ctx context.Context) error {
 func (f *Follower) look(ctx context.Context) (list []*looked) {
 	kept := map[record.VolumeID]*followed{}
 	for _, v := range f.host.All() {
-		id, now := v.ID(), v.State()
+		id := v.ID()
+		now := v.State()
 		settings := now.Accepted.Settings
 		state, follows := f.volumes[id], settings.Follow() != roster.FollowOff
 		switch {

@@ -53,7 +53,8 @@ func (h *Healer) watchAbsencesLocked(now time.Duration, volumes []observed) {
 	for i := range volumes {
 		o := &volumes[i]
 		h.heals = h.heals || o.status.Config.HealAfter != 0
-		absent, stay := map[record.ServerID]absence{}, max(min(o.status.Config.HealAfter, patienceMax), minGraceTimeouts*h.PeerTimeout)
+		absent := map[record.ServerID]absence{}
+		stay := max(min(o.status.Config.HealAfter, patienceMax), minGraceTimeouts*h.PeerTimeout)
 		for j := range o.status.Peers {
 			p := &o.status.Peers[j]
 			a, was := h.absent[o.ID()][p.Server]
@@ -119,14 +120,16 @@ func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
 		h.leavingLocked(&m, l.ID(), server.leaving)
 		if a, ok := absent[p.Server]; ok {
 			// A member that makes progress is spared, however long it has been absent.
-			m.For, m.Stalled = now-a.since, now-h.advancedLocked(now, l, p, server, f.patience(m))
+			m.Stalled = now - h.advancedLocked(now, l, p, server, f.patience(m))
+			m.For = now - a.since
 			if m.Trouble == "" && m.Stalled >= f.MinGrace {
 				m.Trouble = Behind
 			}
 			m.Slow = m.Trouble == "" && p.Role != roster.Witness && now-max(a.since, server.since) >= slowAfter
 		}
 		if m.Trouble != "" && server.Session == 0 {
-			m.Outage, m.Command = server.outage, h.stored.Commands[p.Server]
+			m.Outage = server.outage
+			m.Command = h.stored.Commands[p.Server]
 			if server.inOutage != 0 {
 				m.GraceLeft = min(outageWindow, f.Roster.HealAfter) - (now - server.inOutage)
 			}
@@ -200,7 +203,8 @@ func (h *Healer) adoptLocked(now time.Duration, all Absences) {
 			if !ok {
 				own.since = now
 			}
-			own.since, own.relapses = min(own.since, now-theirs.For), max(own.relapses, theirs.Relapses)
+			own.since = min(own.since, now-theirs.For)
+			own.relapses = max(own.relapses, theirs.Relapses)
 			put(&members, id, own)
 		}
 		h.absent[volume] = members

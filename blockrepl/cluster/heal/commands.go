@@ -35,9 +35,12 @@ func (h *Healer) server(name string) (id record.ServerID, link directory.Seen, e
 // collect merges the reports of all servers. masters has the server that reported each volume.
 func (h *Healer) collect(ctx context.Context, q Query) (all Report, masters map[record.VolumeID]record.ServerID, silent []string) {
 	asked := askAll(ctx, h, reportRoute, h.reachable(), q)
-	replies, silent := asked.Answers(), asked.Failed()
-	all.Volumes, all.Orphans = replies[q.Member].Volumes, replies[q.Member].Orphans
-	all.Copying, masters = map[string]int64{}, map[record.VolumeID]record.ServerID{}
+	replies := asked.Answers()
+	silent = asked.Failed()
+	all.Volumes = replies[q.Member].Volumes
+	all.Orphans = replies[q.Member].Orphans
+	all.Copying = map[string]int64{}
+	masters = map[record.VolumeID]record.ServerID{}
 	for id, r := range replies {
 		maps.Copy(all.Copying, r.Copying)
 		all.Local = append(all.Local, r.Local...)
@@ -49,7 +52,8 @@ func (h *Healer) collect(ctx context.Context, q Query) (all Report, masters map[
 						v.Disks[member] = replies[id].Disks[v.ID]
 					}
 				}
-				all.Led, masters[v.ID] = append(all.Led, v), id
+				all.Led = append(all.Led, v)
+				masters[v.ID] = id
 			}
 		}
 	}
@@ -88,7 +92,8 @@ func (r *Report) ledMoves(member record.ServerID, draining bool) (list []client.
 	for _, v := range r.Led {
 		m := *cmp.Or(v.Move, copyMove(v.Name, roster.Move{From: member, Cause: roster.Drain}, client.MoveWaiting))
 		if v.Move == nil && !draining {
-			m.State, m.Reason = client.MoveBlocked, member.String()+" is not being drained"
+			m.State = client.MoveBlocked
+			m.Reason = member.String() + " is not being drained"
 		}
 		m.DataBytes = v.BytesOn(m.From)
 		if m.State == client.MoveRunning {
@@ -105,10 +110,13 @@ func (r *Report) unled(server string) []client.CopyMove {
 	for _, name := range slices.Sorted(maps.Keys(r.Volumes)) {
 		m := client.CopyMove{Volume: name, From: server, Cause: roster.Drain.String(), State: client.MoveWaiting, Reason: "the old copy is being set aside"}
 		if !r.Volumes[name] {
-			m.State, m.Reason, m.Next = client.MoveBlocked, "its master does not answer", "blockrepl status "+name
+			m.State = client.MoveBlocked
+			m.Reason = "its master does not answer"
+			m.Next = "blockrepl status " + name
 		}
 		if slices.Contains(r.Orphans, name) {
-			m.State, m.Reason = client.MoveBlocked, "it has moved, but no server leads it now"
+			m.State = client.MoveBlocked
+			m.Reason = "it has moved, but no server leads it now"
 			m.Next = fmt.Sprintf("start its servers; if you have removed the volume: blockrepl volume remove %s --copy %s", name, server)
 		}
 		if !slices.ContainsFunc(r.Led, func(v Led) bool { return v.Name == name }) {
@@ -154,7 +162,8 @@ func planned(plan []placement.Move, cause roster.Cause) []client.CopyMove {
 	for i, m := range plan {
 		list[i] = client.CopyMove{Volume: m.Volume.Name, From: m.From, To: m.To, FromDisk: m.FromDisk, ToDisk: m.ToDisk, Cause: cause.String(), State: client.MovePlanned, DataBytes: m.Volume.BytesOn(m.From)}
 		if m.Err != nil {
-			list[i].State, list[i].Reason = client.MoveBlocked, m.Err.Error()
+			list[i].Reason = m.Err.Error()
+			list[i].State = client.MoveBlocked
 		}
 	}
 	return list
@@ -162,7 +171,8 @@ func planned(plan []placement.Move, cause roster.Cause) []client.CopyMove {
 
 // Heal serves client.Client.Heal.
 func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.HealReport, err error) {
-	command, commands := CommandHealing, map[record.ServerID]Command{}
+	command := CommandHealing
+	commands := map[record.ServerID]Command{}
 	if q.AllVolumes {
 		command = CommandAll
 	}
@@ -179,7 +189,8 @@ func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.Hea
 	out.Servers = []string{}
 	for _, s := range h.Servers.View() {
 		if commands[s.ID] != 0 || len(q.Servers) == 0 && !s.Linked() && !s.Door && h.Profile(s.ID).Maintenance == 0 {
-			commands[s.ID], out.Servers = command, append(out.Servers, s.ID.String())
+			out.Servers = append(out.Servers, s.ID.String())
+			commands[s.ID] = command
 		}
 	}
 	if q.DryRun {
@@ -195,7 +206,8 @@ func (h *Healer) planHeal(ctx context.Context, commands map[record.ServerID]Comm
 	for _, id := range slices.SortedFunc(maps.Keys(commands), record.ServerID.Compare) {
 		all, _, unheard := h.collect(ctx, Query{Member: id, Plan: true})
 		plan := h.planLeaving(ctx, id.String(), roster.Heal, all.Led, func(v Led) bool { return !v.Spared || commands[id] == CommandAll })
-		moves, silent = append(moves, plan...), unheard
+		moves = append(moves, plan...)
+		silent = unheard
 	}
 	return moves, silent
 }
@@ -226,12 +238,14 @@ func (h *Healer) Level(ctx context.Context, q client.LevelRequest, attached func
 			}
 		}
 		v.Fixed = fixed
-		volumes, ids[v.Name] = append(volumes, v.Volume), v.ID
+		volumes = append(volumes, v.Volume)
+		ids[v.Name] = v.ID
 	}
 	out := client.MoveReport{Moves: planned(placement.Level(h.PollLoads(ctx), volumes), roster.Balance), Silent: silent}
 	for i := 0; i < len(out.Moves) && !q.DryRun; i++ {
 		m := &out.Moves[i]
-		id, move := ids[m.Volume], roster.Move{From: record.MustServerID(m.From), To: record.MustServerID(m.To), Cause: roster.Balance}
+		id := ids[m.Volume]
+		move := roster.Move{From: record.MustServerID(m.From), To: record.MustServerID(m.To), Cause: roster.Balance}
 		var err error
 		if m.From == m.To {
 			_, err = ask(ctx, h, relocateRoute, move.From, DiskRequest{Name: m.ToDisk, Volume: id})

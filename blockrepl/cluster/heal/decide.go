@@ -115,14 +115,16 @@ type Decision struct {
 
 // Decide returns the master's next step for the volume's members.
 func Decide(f *Facts) Decision {
-	d, master := f.mostUrgent(), f.Roster.Master()
+	d := f.mostUrgent()
+	master := f.Roster.Master()
 	if f.Roster.Move.Cause != 0 {
 		d = f.supervise(&d)
 	}
 	to, _ := f.Roster.Member(d.Move.To)
 	replaced := d.Action == Continue && d.Move.From == master && to.Votes
 	if next := f.successors(replaced); len(next) > 0 && (replaced || f.Members[master].sheds()) {
-		d.Action, d.Successors = HandOver, next
+		d.Action = HandOver
+		d.Successors = next
 	}
 	return d
 }
@@ -150,9 +152,12 @@ func (f *Facts) mostUrgent() (best Decision) {
 		if d.Action == Start {
 			d.Leaver = f.leaver(d.Move)
 			if why, next := f.obstacle(m); why != "" {
-				d.Action, d.Why, d.Next = Block, why, next
+				d.Action = Block
+				d.Why = why
+				d.Next = next
 			} else if err := f.noServer(d.Leaver); err != nil {
-				d.Action, d.Why = Block, err.Error()
+				d.Action = Block
+				d.Why = err.Error()
 			}
 		}
 		if cmp.Or(cmp.Compare(d.Action, best.Action), cmp.Compare(d.Rank, best.Rank), cmp.Compare(best.Left, d.Left)) > 0 {
@@ -192,7 +197,8 @@ func (f *Facts) due(m roster.Member) Decision {
 	case f.Members[m.ID].Leaving: // also a witness, which keeps its image if it was a copy
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Drain}, Rank: RankPlanned, Why: "the disk of " + m.ID.String() + " is being drained"}
 		if f.Members[m.ID].Trouble == Failed && !f.Roster.HasInSync(m.ID) {
-			d.Move.Cause, d.Rank = roster.Heal, RankDegraded
+			d.Move.Cause = roster.Heal
+			d.Rank = RankDegraded
 		}
 	case d.Action == Idle && f.Roster.HealAfter != 0 && m.Role == roster.Copy && slices.Contains(f.Rotting, m.ID) && f.Members[m.ID].Maintenance == 0:
 		// A drain keeps it in sync until the new copy is complete, because it may have blocks that the others have lost.
@@ -205,7 +211,8 @@ func (f *Facts) due(m roster.Member) Decision {
 
 // lost returns whether m should be replaced because of its trouble.
 func (f *Facts) lost(m roster.Member) Decision {
-	c, after := f.Members[m.ID], f.Roster.HealAfter
+	c := f.Members[m.ID]
+	after := f.Roster.HealAfter
 	expected := m.Incarnation.IsZero() && !m.Votes // the operator added it ahead of its first start
 	if c.Slow && m.Role == roster.Copy && after != 0 && c.For >= after {
 		why := fmt.Sprintf("%s is still catching up, and is kept while it makes progress", m.ID)
@@ -225,9 +232,12 @@ func (f *Facts) lost(m roster.Member) Decision {
 	case c.Command != 0:
 		d.Why = fmt.Sprintf("%s is away, and the operator ordered its replacement", m.ID)
 	case c.Outage != "" && c.Maintenance == 0:
-		d.Action, d.Why, d.Next = Block, c.Outage, "restore their network or power; if they are gone for good: blockrepl server heal"
+		d.Action = Block
+		d.Why = c.Outage
+		d.Next = "restore their network or power; if they are gone for good: blockrepl server heal"
 	case left > 0:
-		d.Action, d.Left = Wait, left
+		d.Action = Wait
+		d.Left = left
 	}
 	return d
 }
@@ -273,12 +283,16 @@ func (f *Facts) absentVoter(from record.ServerID) (why, next string) {
 // supervise decides on the move in progress. other is the most urgent need of the remaining members.
 func (f *Facts) supervise(other *Decision) Decision {
 	move := f.Roster.Move
-	from, to := f.Members[move.From], f.Members[move.To]
+	from := f.Members[move.From]
+	to := f.Members[move.To]
 	target, _ := f.Roster.Member(move.To)
 	d := Decision{Action: Cancel, Move: move}
 	switch {
 	case f.Roster.HasInSync(move.To) || target.Role == roster.Witness && target.Votes && to.Trouble == "":
-		d.Action, d.Why, d.Next = Continue, f.Awaited, f.AwaitedNext // only the removal is left
+		// only the removal is left
+		d.Action = Continue
+		d.Why = f.Awaited
+		d.Next = f.AwaitedNext
 	case to.Trouble != "" && (target.Votes || to.Command != 0 || to.Stalled >= f.patience(to)):
 		d.Why = f.stall(move.To)
 	case f.Suspect && move.Cause != roster.Heal:
@@ -297,7 +311,8 @@ func (f *Facts) supervise(other *Decision) Decision {
 		d.Action = Continue
 		d.Why, d.Next = f.absentVoter(move.From)
 		if to.Trouble != "" {
-			d.Why, d.Next = f.stall(move.To), ""
+			d.Why = f.stall(move.To)
+			d.Next = ""
 		} else if to.Slow && d.Why == "" {
 			d.Why = fmt.Sprintf("%s has been copying for %v", move.To, to.For.Round(time.Minute))
 		}
@@ -319,7 +334,8 @@ func (f *Facts) stall(id record.ServerID) string {
 // is full, failed or away is not slow, and a better server may have become available. A connected member
 // gets the time to pass its probation; otherwise it and an excluded witness would swap roles for good.
 func (f *Facts) patience(m MemberCondition) time.Duration {
-	maybeSlow, least := m.Trouble == "" || m.Trouble == Behind, f.MinGrace
+	maybeSlow := m.Trouble == "" || m.Trouble == Behind
+	least := f.MinGrace
 	if maybeSlow {
 		least += m.Probation
 	}

@@ -51,7 +51,8 @@ func (h *Healer) DrainDisk(ctx context.Context, q client.DiskDrainRequest) (out 
 			return slices.ContainsFunc(disk.Copies, func(c relocate.Status) bool { return c.ID == v.ID && c.Obstacle != "" })
 		})
 	}
-	out.Moves, out.Removed = disk.moves(id, &all, plan), disk.Kept
+	out.Moves = disk.moves(id, &all, plan)
+	out.Removed = disk.Kept
 	for i := range out.Moves {
 		if m := &out.Moves[i]; m.State != client.MoveBlocked {
 			m.State = client.MovePlanned
@@ -73,10 +74,13 @@ func (h *Healer) diskMoves(ctx context.Context, server, name string) (out client
 	if disk.leaves() {
 		all, _, out.Silent = h.collect(ctx, Query{Member: id})
 	}
-	out.Moves, out.Removed = disk.moves(id, &all, all.ledMoves(id, true)), disk.Kept
+	out.Moves = disk.moves(id, &all, all.ledMoves(id, true))
+	out.Removed = disk.Kept
 	for i := 0; i < len(out.Moves) && !disk.Draining; i++ {
 		m := &out.Moves[i]
-		m.State, m.Reason, m.Next = client.MoveBlocked, "the disk is not being drained", "blockrepl disk drain "+server+"/"+name
+		m.State = client.MoveBlocked
+		m.Reason = "the disk is not being drained"
+		m.Next = "blockrepl disk drain " + server + "/" + name
 	}
 	return out, nil
 }
@@ -95,7 +99,8 @@ func (r *DiskReport) moves(server record.ServerID, all *Report, elsewhere []clie
 		switch i := slices.IndexFunc(elsewhere, func(o client.CopyMove) bool { return o.Volume == c.Volume }); {
 		case c.Obstacle == "":
 		case i < 0 && all.Volumes != nil:
-			m.Reason, m.Next = "it is a former copy; "+m.Reason, fmt.Sprintf("blockrepl volume remove %s --copy %s", c.Volume, server)
+			m.Reason = "it is a former copy; " + m.Reason
+			m.Next = fmt.Sprintf("blockrepl volume remove %s --copy %s", c.Volume, server)
 		case i >= 0:
 			m = elsewhere[i]
 			if m.From == server.String() {
@@ -119,12 +124,18 @@ func (r *DiskReport) moves(server record.ServerID, all *Report, elsewhere []clie
 // localMove describes a move between two disks of a server.
 func localMove(server record.ServerID, st relocate.Status) client.CopyMove {
 	m := copyMove(st.Volume, roster.Move{From: server, To: server, Cause: roster.Drain}, client.MoveWaiting)
-	m.FromDisk, m.ToDisk, m.DataBytes, m.LeftSeconds = st.From, st.To, st.DataBytes, st.LeftSeconds
+	m.FromDisk = st.From
+	m.ToDisk = st.To
+	m.DataBytes = st.DataBytes
+	m.LeftSeconds = st.LeftSeconds
 	if st.Requested {
 		m.Cause = roster.Balance.String()
 	}
 	if st.Obstacle != "" {
-		m.State, m.Reason, m.To, m.ToDisk = client.MoveBlocked, st.Obstacle, "", ""
+		m.State = client.MoveBlocked
+		m.Reason = st.Obstacle
+		m.To = ""
+		m.ToDisk = ""
 	} else if st.Running {
 		m.State = client.MoveRunning
 	}

@@ -81,7 +81,8 @@ func (h *Healer) moveLocally(ctx context.Context) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.leaving == nil || !slices.Equal(h.leaving, leaving) || !slices.Equal(h.diskTags, tags) {
-		h.leaving, h.diskTags = leaving, tags
+		h.leaving = leaving
+		h.diskTags = tags
 		h.reannounceLocked()
 	}
 	return nil
@@ -132,7 +133,10 @@ func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []rel
 		c, ok := known[im.ID]
 		c.Beside = beside[im.Disk]
 		c.Family = families[im.ID]
-		c.ID, c.Name, c.Disk, c.Silent = im.ID, im.Name, im.Disk, !ok
+		c.ID = im.ID
+		c.Name = im.Name
+		c.Disk = im.Disk
+		c.Silent = !ok
 		list = append(list, c)
 	}
 	return list
@@ -158,7 +162,8 @@ func (h *Healer) serveDrainDisk(_ context.Context, q DiskRequest) (DiskReport, e
 	}
 	e := client.StateChange{Kind: client.EventDiskDraining, Text: "disk " + q.Name + " is being drained", Args: map[string]string{"disk": q.Name}}
 	if !q.On {
-		e.Kind, e.Text = client.EventDiskUndrained, "disk "+q.Name+" accepts copies again"
+		e.Kind = client.EventDiskUndrained
+		e.Text = "disk " + q.Name + " accepts copies again"
 	}
 	h.Emit(e)
 	return r, nil
@@ -179,7 +184,8 @@ func (h *Healer) relocateTo(ctx context.Context, q DiskRequest) (DiskReport, err
 
 // listDisk returns the contents of a disk.
 func (h *Healer) listDisk(ctx context.Context, q DiskRequest) (DiskReport, error) {
-	forecast, moves := h.Reservations.Forecast(record.VolumeID{}), h.mover.Moves()
+	forecast := h.Reservations.Forecast(record.VolumeID{})
+	moves := h.mover.Moves()
 	r, err := h.findDisk(q.Name)
 	if err != nil {
 		return r, err
@@ -212,7 +218,9 @@ func (h moverHost) Ended(st relocate.Status, err error) {
 	e := client.StateChange{Volume: st.Volume, Kind: client.EventRelocated, Text: fmt.Sprintf("the copy has moved from disk %s to %s", st.From, st.To),
 		Args: map[string]string{"from": st.From, "to": st.To}}
 	if err != nil {
-		e.Kind, e.Text, e.Warn = client.EventNotRelocated, fmt.Sprintf("the copy stays on disk %s, and has not moved to %s: %v", st.From, st.To, err), !errors.Is(err, relocate.ErrCanceled)
+		e.Kind = client.EventNotRelocated
+		e.Text = fmt.Sprintf("the copy stays on disk %s, and has not moved to %s: %v", st.From, st.To, err)
+		e.Warn = !errors.Is(err, relocate.ErrCanceled)
 		e.Args["reason"] = err.Error()
 	}
 	h.Emit(e)

@@ -206,7 +206,8 @@ func (h *Healer) look(ctx context.Context) error {
 	leads := h.countLeads()
 	if h.beginRound() || leads != h.leads || h.untilRound() <= 0 {
 		h.roundPause = h.round(ctx)
-		h.roundEnded, h.leads = h.Monotonic(), leads
+		h.roundEnded = h.Monotonic()
+		h.leads = leads
 	}
 	h.looker.WakeIn(h.untilRound())
 	return nil
@@ -285,7 +286,8 @@ func (h *Healer) round(ctx context.Context) time.Duration {
 	h.watchEvictionsLocked(now, volumes)
 	events := append(h.watchMaintenanceLocked(now), h.decideLocked(now, volumes)...)
 	h.poller.Wake()
-	request, pause := h.slotRequestLocked(), h.pauseLocked(volumes)
+	request := h.slotRequestLocked()
+	pause := h.pauseLocked(volumes)
 	h.mu.Unlock()
 	for _, e := range events {
 		h.Emit(e)

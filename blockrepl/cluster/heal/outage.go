@@ -20,7 +20,8 @@ type presence struct {
 // quarter of the servers, or a whole zone, leaving within outageWindow points to a switch or a power line, and
 // their data is likely to return before it could be copied. A single server is never a mass outage.
 func outages(servers []presence) map[record.ServerID]string {
-	found, zoneSize := map[record.ServerID]string{}, map[string]int{}
+	found := map[record.ServerID]string{}
+	zoneSize := map[string]int{}
 	for _, s := range servers {
 		zoneSize[s.zone]++
 	}
@@ -42,9 +43,11 @@ func outages(servers []presence) map[record.ServerID]string {
 			switch {
 			case n <= max(1, largest[s.id]):
 			case s.zone != "" && inZone[s.zone] > 1 && inZone[s.zone] == zoneSize[s.zone]:
-				found[s.id], largest[s.id] = fmt.Sprintf("all servers of zone %s went away together", s.zone), n
+				found[s.id] = fmt.Sprintf("all servers of zone %s went away together", s.zone)
+				largest[s.id] = n
 			case 4*n > len(servers):
-				found[s.id], largest[s.id] = fmt.Sprintf("%d of %d servers went away together", n, len(servers)), n
+				found[s.id] = fmt.Sprintf("%d of %d servers went away together", n, len(servers))
+				largest[s.id] = n
 			}
 		}
 	}
@@ -65,7 +68,8 @@ func (h *Healer) watchOutagesLocked(now time.Duration) {
 	}
 	// Stragglers get extra time only after an outage that has lasted. Otherwise each restart of another server
 	// would put off the healing of a dead one.
-	found, lasting := awayFor(0), awayFor(minGraceTimeouts*h.PeerTimeout)
+	found := awayFor(0)
+	lasting := awayFor(minGraceTimeouts * h.PeerTimeout)
 	for id, p := range h.peers {
 		p.outage = found[id]
 		if lasting[id] != "" {

@@ -100,14 +100,18 @@ func (h *Healer) Profile(id record.ServerID) Profile {
 func (h *Healer) profileLocked(id record.ServerID) Profile {
 	p := h.listed(id)
 	if id == h.ID {
-		p.Place, p.Tags, p.Door, p.Draining = h.settings.Place, h.settings.Tags, h.Door, h.stored.Draining
+		p.Place = h.settings.Place
+		p.Tags = h.settings.Tags
+		p.Door = h.Door
+		p.Draining = h.stored.Draining
 	}
 	return p
 }
 
 // Configure replaces the settings of a running Healer.
 func (h *Healer) Configure(s Settings) {
-	s.MovesPerServer, s.MovesPerCluster = cmp.Or(s.MovesPerServer, DefaultMovesPerServer), cmp.Or(s.MovesPerCluster, DefaultMovesPerCluster)
+	s.MovesPerServer = cmp.Or(s.MovesPerServer, DefaultMovesPerServer)
+	s.MovesPerCluster = cmp.Or(s.MovesPerCluster, DefaultMovesPerCluster)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !reflect.DeepEqual(h.settings, s) {
@@ -145,12 +149,15 @@ func (h *Healer) ProfilesChanged() {
 func (h *Healer) watchLinks() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	view, now := h.Servers.View(), h.Monotonic()
+	view := h.Servers.View()
+	now := h.Monotonic()
 	for _, s := range view {
 		if s.Self {
 			continue
 		}
-		id, l, p := s.ID, directory.Link{Session: s.Session, Plain: s.Plain}, h.peers[s.ID]
+		id := s.ID
+		l := directory.Link{Session: s.Session, Plain: s.Plain}
+		p := h.peers[s.ID]
 		if p == nil {
 			p = &peer{since: now}
 			h.peers[id] = p
@@ -192,7 +199,9 @@ func (h *Healer) keepFile(context.Context) error {
 		absences = h.absencesLocked(now)
 	}
 	if !absences.sameAs(h.stored.Absences) || now >= h.saveAt && !absences.sameAs(Absences{}) {
-		h.stored.Absences, h.unsaved, h.saveAt = absences, true, now+min((now-h.started)/8, saveEveryMax)
+		h.stored.Absences = absences
+		h.unsaved = true
+		h.saveAt = now + min((now-h.started)/8, saveEveryMax)
 	}
 	h.mu.Unlock()
 	return h.save()
@@ -213,7 +222,8 @@ func (h *Healer) dueAnnouncements() (due []jobs.Due) {
 
 func (h *Healer) announce(ctx context.Context, id record.ServerID, p *peer) error {
 	h.mu.Lock()
-	session, revision := p.Session, h.revision
+	session := p.Session
+	revision := h.revision
 	q := announcement{DiskTags: h.diskTags, Leaving: h.leaving}
 	if h.heals {
 		q.Absences = h.absencesLocked(h.Monotonic())
@@ -252,7 +262,8 @@ func (h *Healer) save() error {
 func (h *Healer) setDraining(on bool) {
 	h.mu.Lock()
 	was := h.stored.Draining
-	h.stored.Draining, h.unsaved = on, true
+	h.stored.Draining = on
+	h.unsaved = true
 	h.reannounceLocked()
 	h.mu.Unlock()
 	_ = h.save() // keepFile retries and logs
@@ -309,8 +320,12 @@ func (h *Healer) pollLoadsFor(ctx context.Context, volume record.VolumeID) []pla
 		r, ok := replies[id]
 		if ok { // its announcement may still be on its way
 			known := h.listed(id)
-			r.Profile.Cordoned, r.Profile.Maintenance = known.Cordoned, known.Maintenance
-			s.Place, s.Tags, s.Load, s.Unfit = r.Profile.Place, r.Profile.Tags, r.Load, cmp.Or(r.Profile.unfit(), r.Unfit)
+			r.Profile.Cordoned = known.Cordoned
+			r.Profile.Maintenance = known.Maintenance
+			s.Place = r.Profile.Place
+			s.Tags = r.Profile.Tags
+			s.Load = r.Load
+			s.Unfit = cmp.Or(r.Profile.unfit(), r.Unfit)
 		} else {
 			s.Away = h.profileLocked(id).unfit() == "" && h.peers[id] != nil && !h.peers[id].Plain
 			s.Unfit = cmp.Or(s.Unfit, "no answer on its link")

@@ -33,7 +33,8 @@ type Resyncs struct {
 
 // advancedLocked updates the progress of an absent member, and returns when it last advanced.
 func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.PeerStatus, server *peer, patience time.Duration) time.Duration {
-	a, incoming := h.absent[l.ID()][p.Server], l.status.Config.Move.To == p.Server
+	a := h.absent[l.ID()][p.Server]
+	incoming := l.status.Config.Move.To == p.Server
 	looping := a.looping() && (p.Role == roster.Witness || !h.outlivesLoop(now, server))
 	g := l.progress[p.Server]
 	if g == nil {
@@ -47,16 +48,20 @@ func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.Peer
 			g.at = max(g.at, now-patience+first)
 		}
 	}
-	closer, further, least := false, false, int64(-1)
+	closer := false
+	further := false
+	least := int64(-1)
 	switch p.State {
 	case health.CatchUp: // a member that advances more slowly than the clients write never arrives
 		least = max(0, 2*int64(l.status.Last)-int64(p.Durable+p.Applied))
 		if g.leastLag >= 0 {
-			closer, least = least < g.leastLag, min(least, g.leastLag)
+			closer = least < g.leastLag
+			least = min(least, g.leastLag)
 		}
 	case health.Resync:
 		if offset, ok := server.resyncs.Offsets[l.ID()]; ok {
-			further, g.copied = g.copied >= 0 && offset > g.copied, max(g.copied, offset)
+			further = g.copied >= 0 && offset > g.copied
+			g.copied = max(g.copied, offset)
 		}
 	}
 	switch member, _ := l.status.Config.Member(p.Server); {
@@ -125,7 +130,8 @@ func (h *Healer) poll(ctx context.Context, id record.ServerID, p *peer) error {
 	if p.polled && reply.Resyncs.Work != p.resyncs.Work {
 		p.worked = h.Monotonic()
 	}
-	p.resyncs, p.polled = *reply.Resyncs, true
+	p.resyncs = *reply.Resyncs
+	p.polled = true
 	return nil
 }
 

@@ -55,7 +55,8 @@ type Led struct {
 func (h *Healer) Status(status *replica.Status) *client.CopyMove {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	id, running := status.Config.UUID, status.Config.Move
+	id := status.Config.UUID
+	running := status.Config.Move
 	l := h.led[id]
 	switch {
 	case running.Cause != 0 && (l == nil || l.decision.Move != running): // the decision may be a round behind
@@ -85,9 +86,12 @@ func (l *ledVolume) report() *client.CopyMove {
 	m := copyMove(l.Name(), d.Move, client.MoveWaiting)
 	switch {
 	case d.Action == Block || d.Action == Continue && (d.Next != "" || d.Why != "" && l.status.State == health.Suspended):
-		m.State, m.Reason, m.Next = client.MoveBlocked, d.Why, d.Next
+		m.State = client.MoveBlocked
+		m.Reason = d.Why
+		m.Next = d.Next
 	case l.failing():
-		m.State, m.Reason = client.MoveBlocked, l.failure.Error()
+		m.Reason = l.failure.Error()
+		m.State = client.MoveBlocked
 		switch none, _ := errors.AsType[*placement.NoServerError](l.failure); {
 		case none == nil:
 		case none.Removed != "":
@@ -98,9 +102,11 @@ func (l *ledVolume) report() *client.CopyMove {
 	case errors.Is(l.failure, errVetting):
 		m.Reason = l.failure.Error()
 	case d.Action == Wait:
-		m.Reason, m.LeftSeconds = d.Why, int64(math.Ceil(d.Left.Seconds()))
+		m.Reason = d.Why
+		m.LeftSeconds = int64(math.Ceil(d.Left.Seconds()))
 	case !d.Move.To.IsZero():
-		m.State, m.Reason = client.MoveRunning, d.Why
+		m.State = client.MoveRunning
+		m.Reason = d.Why
 	}
 	return m
 }
@@ -114,13 +120,18 @@ func (h *Healer) describeJob(l *ledVolume, j *client.Job) {
 		j.Volume = l.Name()
 		return
 	}
-	j.Volume, j.Detail, j.Obstacle = m.Volume, fmt.Sprintf("from %s (%s)", m.From, m.Cause), cmp.Or(m.Reason, j.Obstacle)
+	j.Volume = m.Volume
+	j.Detail = fmt.Sprintf("from %s (%s)", m.From, m.Cause)
+	j.Obstacle = cmp.Or(m.Reason, j.Obstacle)
 	if m.To != "" {
 		j.Detail = fmt.Sprintf("from %s to %s (%s)", m.From, m.To, m.Cause)
 	}
 	switch to := h.peers[l.decision.Move.To]; {
 	case m.State == client.MoveRunning:
-		j.State, j.Obstacle, j.NextTrySeconds, j.TotalBytes = client.JobRunning, m.Reason, 0, l.status.Size
+		j.State = client.JobRunning
+		j.Obstacle = m.Reason
+		j.NextTrySeconds = 0
+		j.TotalBytes = l.status.Size
 		if l.caughtUp(l.decision.Move.To) {
 			j.DoneBytes = l.status.Size
 		} else if to != nil {
@@ -128,9 +139,11 @@ func (h *Healer) describeJob(l *ledVolume, j *client.Job) {
 		}
 	case j.State == client.JobRunning:
 	case j.Obstacle != "":
-		j.State, j.NextTrySeconds = client.JobWaiting, max(j.NextTrySeconds, float64(m.LeftSeconds))
+		j.State = client.JobWaiting
+		j.NextTrySeconds = max(j.NextTrySeconds, float64(m.LeftSeconds))
 	default:
-		j.State, j.NextTrySeconds = client.JobQueued, 0
+		j.State = client.JobQueued
+		j.NextTrySeconds = 0
 	}
 }
 
@@ -192,7 +205,8 @@ func (o *observed) fixed(ctx context.Context) map[string]string {
 	for i := range o.status.Peers {
 		f.Members[o.status.Peers[i].Server] = MemberCondition{Trouble: troubleOf(&o.status.Peers[i])}
 	}
-	fixed, unsettled := map[string]string{}, o.unsettled(ctx)
+	fixed := map[string]string{}
+	unsettled := o.unsettled(ctx)
 	for _, m := range f.Roster.Members {
 		why, _ := f.obstacle(m)
 		why = cmp.Or(why, unsettled)

@@ -90,7 +90,8 @@ func (h *Healer) hear(ctx context.Context, q announcement) (none relay.None, err
 func (h *Healer) storeCommandsLocked(commands map[record.ServerID]Command) {
 	for id := range h.peers {
 		if command := commands[id]; command != 0 {
-			h.stored.Commands[id], h.unsaved = command, true
+			h.stored.Commands[id] = command
+			h.unsaved = true
 		}
 	}
 	h.changedLocked()

@@ -97,12 +97,14 @@ func (h *Healer) completeLocked(r *offer, volume record.VolumeID) {
 	if h.receiveSlots[volume] != nil {
 		receiveSlots--
 	}
-	r.Profile, r.Load.Busy = h.profileLocked(h.ID), receiveSlots >= h.settings.MovesPerServer
+	r.Profile = h.profileLocked(h.ID)
+	r.Load.Busy = receiveSlots >= h.settings.MovesPerServer
 	if c := h.diskCheck; c != nil && c.ended == 0 && h.Monotonic()-c.began > askTimeouts*h.PeerTimeout {
 		r.Unfit = errDiskHangs.Error()
 	}
 	if why := r.Profile.unfit(); why != "" {
-		r.Unfit, r.Load.Full = why, false
+		r.Unfit = why
+		r.Load.Full = false
 	}
 }
 
@@ -188,7 +190,8 @@ func (h *Healer) find(ids ...record.VolumeID) []Volume {
 func (h *Healer) watchReceiveSlotsLocked(now time.Duration, volumes []observed) {
 	for i := range volumes {
 		o := &volumes[i]
-		r, held := &o.status.Config.Roster, h.receiveSlots[o.ID()]
+		r := &o.status.Config.Roster
+		held := h.receiveSlots[o.ID()]
 		switch arriving := r.Move.To == h.ID || held != nil && held.Witness && slices.Contains(r.OutOfSync(), h.ID); {
 		case arriving && (o.status.Resync == nil || o.mayBeReplaced()):
 		case arriving && held == nil: // this server has restarted
@@ -210,7 +213,8 @@ func (h *Healer) watchReceiveSlotsLocked(now time.Duration, volumes []observed) 
 // and those of members that were absent. Only their masters know how much it is.
 func (h *Healer) reserveResyncsLocked(volumes []observed) {
 	var masters []record.ServerID
-	unbooked, reserved := map[record.VolumeID]bool{}, sync.OnceValue(h.Reservations.ReservedByVolume)
+	unbooked := map[record.VolumeID]bool{}
+	reserved := sync.OnceValue(h.Reservations.ReservedByVolume)
 	for _, o := range volumes {
 		master := o.status.Config.Master()
 		if p := h.peers[master]; o.status.Resync == nil || o.pinned != "" || p == nil || !p.reachable() {
@@ -282,7 +286,8 @@ func (h *Healer) checkDisksLocked() *diskCheck {
 		}
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		c.ended, c.err = max(h.Monotonic(), 1), err
+		c.ended = max(h.Monotonic(), 1)
+		c.err = err
 		close(c.done)
 	})
 	return c

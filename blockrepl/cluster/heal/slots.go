@@ -50,7 +50,8 @@ type standingRequest struct {
 // request records c and returns the volumes of c.Wanted that may start.
 func (s *slots) request(now time.Duration, from record.ServerID, c SlotRequest, limit int) (granted []record.VolumeID) {
 	if s.requests == nil || now > s.lasts {
-		s.requests, s.opens = map[record.ServerID]standingRequest{}, now+s.warmUp
+		s.requests = map[record.ServerID]standingRequest{}
+		s.opens = now + s.warmUp
 		if s.first && now < s.started+s.lease {
 			s.opens = s.started + s.warmUp
 		}

@@ -47,7 +47,8 @@ func (h *Healer) slotRequestLocked() (c SlotRequest) {
 	})
 	for _, l := range ready {
 		if rank := l.decision.Rank; rank >= c.Rank && len(c.Running)+len(c.Wanted) < h.settings.MovesPerServer {
-			c.Wanted, c.Lowest = append(c.Wanted, l.ID()), min(rank, cmp.Or(c.Lowest, rank))
+			c.Wanted = append(c.Wanted, l.ID())
+			c.Lowest = min(rank, cmp.Or(c.Lowest, rank))
 		}
 	}
 	return c
@@ -89,7 +90,9 @@ func (h *Healer) renewJobLocked(l *ledVolume) {
 	}
 	l.job = h.Jobs.Add(jobs.Kind{Name: "move", Offered: true, Then: h.looker, Retry: backoff.Between(h.PeerTimeout/2, retryTimeouts*h.PeerTimeout),
 		Describe: func(j *client.Job) { h.describeJob(l, j) }}, nil)
-	l.tasks, l.failure, l.busyPause = jobs.State{}, nil, 0
+	l.tasks = jobs.State{}
+	l.failure = nil
+	l.busyPause = 0
 }
 
 // goLocked runs a task for l. The task may read l's status and decision, which stay unchanged meanwhile.
@@ -148,7 +151,8 @@ func (h *Healer) start(ctx context.Context, l *ledVolume) error {
 			placement.Find(servers, step.To).Busy = true
 		default:
 			s := placement.Find(servers, step.To)
-			s.Unfit, s.Full = err.Error(), false
+			s.Unfit = err.Error()
+			s.Full = false
 		}
 	}
 	return err
@@ -163,7 +167,8 @@ func (h *Healer) candidates(ctx context.Context, l *ledVolume) []placement.Serve
 	for i := range servers {
 		s := &servers[i]
 		if l.decision.Move.Cause == roster.Balance && record.MustServerID(s.ID) != planned {
-			s.Unfit, s.Full = "not planned", false
+			s.Unfit = "not planned"
+			s.Full = false
 		}
 	}
 	return servers
@@ -175,7 +180,10 @@ func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, want R
 	r := &l.status.Config
 	from, _ := r.Member(m.From)
 	_, witness := r.Member(m.To)
-	want.Volume, want.Epoch, want.Number, want.Witness = l.ID(), r.Epoch, r.Number, witness
+	want.Volume = l.ID()
+	want.Epoch = r.Epoch
+	want.Number = r.Number
+	want.Witness = witness
 	reply, err := ask(ctx, h, reserveRoute, m.To, want)
 	switch {
 	case err != nil:
@@ -216,7 +224,8 @@ func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move, warni
 		h.release(ctx, l, m.To)
 		return err
 	}
-	text, why := fmt.Sprintf("server %s is replacing %s", m.To, m.From), l.decision.Why
+	text := fmt.Sprintf("server %s is replacing %s", m.To, m.From)
+	why := l.decision.Why
 	if _, witness := l.status.Config.Member(m.To); witness {
 		text = fmt.Sprintf("the witness %s becomes a copy, and %s the witness", m.To, m.From)
 		h.mu.Lock()
@@ -266,7 +275,8 @@ func (h *Healer) cancel(ctx context.Context, l *ledVolume) error {
 func (h *Healer) handOver(ctx context.Context, l *ledVolume) error {
 	servers := l.decision.Successors
 	var refusal error
-	first, last := h.rng().IntN(len(servers)), l.RepairedLately(ctx, servers)
+	first := h.rng().IntN(len(servers))
+	last := l.RepairedLately(ctx, servers)
 	order := slices.DeleteFunc(slices.Concat(servers[first:], servers[:first]), func(id record.ServerID) bool { return slices.Contains(last, id) })
 	for _, to := range append(order, last...) {
 		report, err := volume.PromoteRoute.On(l.Name(), l.ID()).Command(ctx, h.Relay, to, client.PromoteRequest{})

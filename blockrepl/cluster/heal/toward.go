@@ -37,7 +37,8 @@ func (h *Healer) RequestMove(volume record.VolumeID, m roster.Move, why string) 
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if l := h.led[volume]; l != nil && (l.requestedFor != "" || h.balancing[volume].Cause == 0) {
-		h.balancing[volume], l.requestedFor = m, why
+		h.balancing[volume] = m
+		l.requestedFor = why
 		h.changedLocked()
 	}
 }

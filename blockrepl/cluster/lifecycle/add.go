@@ -36,7 +36,10 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	if kept, ok := l.Entry(e.UUID); ok && kept.State == datadir.EntryRemoved && kept.Left > nothingKept {
 		return l.reuseCopy(&kept, &e)
 	}
-	file, absent, template, born := e.Image, e.Absent, e.Template, again && e.State == datadir.EntryLiving
+	file := e.Image
+	absent := e.Absent
+	template := e.Template
+	born := again && e.State == datadir.EntryLiving
 	e = asCreated(&e)
 	if again || !e.FromSection {
 		e.Image = file // the creator may have chosen a file name
@@ -94,8 +97,13 @@ func (l *Volumes) vetFormerCopy(ctx context.Context, id record.VolumeID) error {
 // the writes it missed. That reads no image, so a scrub follows. It finds damage before the replaced copy expires.
 func (l *Volumes) reuseCopy(kept, e *datadir.Entry) error {
 	kept.Rename(e.Name) // the image keeps its path
-	kept.Also, kept.Former, kept.Change = e.Also, e.Former, e.Change
-	kept.Servers, kept.Witnesses, kept.Async = e.Servers, e.Witnesses, e.Async // a former witness may return as a copy
+	kept.Also = e.Also
+	kept.Former = e.Former
+	kept.Change = e.Change
+	// a former witness may return as a copy
+	kept.Servers = e.Servers
+	kept.Witnesses = e.Witnesses
+	kept.Async = e.Async
 	if err := l.restoreHere(kept); err != nil {
 		return err
 	}

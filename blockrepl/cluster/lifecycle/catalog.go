@@ -134,7 +134,10 @@ func (l *Volumes) imageOwner(path string) string {
 // Keep writes an entry.
 func (l *Volumes) Keep(e datadir.Entry) error {
 	if e.State != datadir.EntryNew {
-		e.Placement, e.Absent, e.Template = roster.Placement{}, nil, datadir.Template{} // the roster has them now
+		// the roster has them now
+		e.Placement = roster.Placement{}
+		e.Absent = nil
+		e.Template = datadir.Template{}
 	}
 	if err := l.Catalog.Put(e); err != nil {
 		return err

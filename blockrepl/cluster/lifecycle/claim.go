@@ -136,7 +136,8 @@ func (l *Volumes) takeName(ctx context.Context, change string, c directory.Claim
 func reverted(n directory.Naming) directory.Naming {
 	n.Change++
 	if last := len(n.Also) - 1; last >= 0 {
-		n.Name, n.Also = n.Also[last], n.Also[:last]
+		n.Name = n.Also[last]
+		n.Also = n.Also[:last]
 	} else {
 		n.State = directory.Removed
 	}

@@ -39,7 +39,9 @@ func (l *Volumes) purge(e *datadir.Entry) (err error) {
 		return l.forget(e)
 	}
 	if e.State == datadir.EntryNew && e.OwnImage { // or the next start would create it after all; Expire tries again
-		e.State, e.Removed, e.Left = datadir.EntryRemoved, l.Wall().UTC(), nothingKept
+		e.Removed = l.Wall().UTC()
+		e.State = datadir.EntryRemoved
+		e.Left = nothingKept
 		err = errors.Join(err, l.Keep(*e))
 	}
 	return err

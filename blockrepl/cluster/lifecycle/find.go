@@ -93,7 +93,8 @@ func (l *Volumes) Locate(ctx context.Context, name string, id record.VolumeID) (
 func (l *Volumes) WhyMissing(ctx context.Context, name string, id record.VolumeID) error {
 	d, listed := l.listing(id)
 	if holders := l.Directory.Metadata().Holders(name); id.IsZero() && len(holders) > 0 {
-		d, listed = holders[0], true
+		d = holders[0]
+		listed = true
 	}
 	switch {
 	case !listed || d.State != directory.Living: // a removed volume may have been undeleted
@@ -170,7 +171,9 @@ func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Locatio
 		ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout/4)
 		defer cancel()
 		if life, err := v.Life(ctx); err == nil {
-			at.Members, at.Master, at.Usable = life.Members, life.Master, life.Usable
+			at.Members = life.Members
+			at.Master = life.Master
+			at.Usable = life.Usable
 		}
 	}
 	return at
@@ -195,7 +198,8 @@ func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeI
 		v = l.Server.ByID(id)
 	}
 	if v != nil {
-		a.Location, id = l.locationHere(ctx, v, true), v.ID()
+		a.Location = l.locationHere(ctx, v, true)
+		id = v.ID()
 	}
 	t := l.Directory.Metadata() // after the lease was checked
 	if d, ok := t.Volume(id); ok {
@@ -209,7 +213,8 @@ func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeI
 	last, removed := l.whole(name)
 	a.Removed = removed || isAside(name) && l.Keeps(name)
 	if removed {
-		a.Entry, a.Kept = &last, l.keptUnder(name)
+		a.Entry = &last
+		a.Kept = l.keptUnder(name)
 	}
 	a.Stopped, a.Deleted = l.fateOf(id)
 	return a
@@ -232,7 +237,8 @@ func (l *Volumes) Holder(ctx context.Context, name string, removed bool) (id rec
 			return from, true
 		}
 		if a.Removed { // it has only a former copy
-			id, ok = from, true
+			id = from
+			ok = true
 		}
 	}
 	return id, ok

@@ -36,7 +36,8 @@ func (l *Volumes) follow(ctx context.Context, id record.VolumeID, heard bool) er
 	}
 	e := datadir.Entry{Name: d.Name, UUID: id, Change: d.Change, Also: d.Also, State: datadir.EntryLiving, Members: d.MemberIDs()}
 	if d.State != directory.Living {
-		e.State, e.Also = datadir.EntryRemoved, nil
+		e.State = datadir.EntryRemoved
+		e.Also = nil
 	}
 	if !d.Has(l.ID) && v != nil { // it has joined since the entry was written
 		e.Members = append(e.Members, l.ID)
@@ -211,7 +212,9 @@ func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry, heard bool,
 	}
 	next := own
 	next.Rename(e.Name)
-	next.Also, next.Change, next.Members = e.Also, e.Change, e.Members
+	next.Also = e.Also
+	next.Change = e.Change
+	next.Members = e.Members
 	v := l.Server.ByID(e.UUID)
 	switch {
 	case e.IsRemoved() && own.IsRemoved():
@@ -240,13 +243,17 @@ func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry, heard bool,
 
 // emitChange emits the removal, restoration or renaming of a volume. heard is set if a peer reported it.
 func (l *Volumes) emitChange(was, e *datadir.Entry, heard bool) {
-	kind, text := client.EventRestored, "the volume was restored"
+	kind := client.EventRestored
+	text := "the volume was restored"
 	var args map[string]string
 	switch {
 	case e.IsRemoved():
-		kind, text = client.EventRemoved, "the volume was removed"
+		kind = client.EventRemoved
+		text = "the volume was removed"
 	case !was.IsRemoved():
-		kind, text, args = client.EventRenamed, was.Name+" is called "+e.Name+" now", map[string]string{"from": was.Name, "to": e.Name}
+		kind = client.EventRenamed
+		text = was.Name + " is called " + e.Name + " now"
+		args = map[string]string{"from": was.Name, "to": e.Name}
 	}
 	change := fmt.Sprintf("%012d", e.Change)
 	l.Emit(client.StateChange{Volume: e.Name, Kind: kind, Text: text, Args: args, Heard: heard, Order: change, Fact: e.UUID.String() + " there=" + change})

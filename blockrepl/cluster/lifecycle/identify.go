@@ -192,7 +192,8 @@ func (l *Volumes) refresh(ctx context.Context, name string, ids ...record.Volume
 		first := len(asked) == 0
 		for _, id := range append(ids, record.VolumeID{}) {
 			if !asked[id] {
-				asked[id], keys = true, append(keys, directory.VolumeKey(id))
+				keys = append(keys, directory.VolumeKey(id))
+				asked[id] = true
 			}
 		}
 		if !first && len(keys) == 0 {
@@ -242,7 +243,8 @@ func (l *Volumes) Presence(ctx context.Context, name string, id record.VolumeID)
 	fresh := l.refresh(ctx, name, id)
 	d, listed := l.listing(id)
 	if holders := l.Directory.Metadata().Holders(name); id.IsZero() && len(holders) > 0 {
-		d, listed = holders[0], true
+		d = holders[0]
+		listed = true
 	}
 	if !listed {
 		return l.presenceOfUnlisted(ctx, name, id, fresh)

@@ -44,7 +44,9 @@ func (l *Volumes) latest(id record.VolumeID) directory.Volume {
 	d, listed := l.listing(id)
 	own, known := l.own(id)
 	if known && (!listed || own.Change > d.Change && !own.IsFormerCopy()) {
-		d.ID, d.Naming, d.Size = id, namingOf(&own), max(d.Size, own.Size)
+		d.ID = id
+		d.Naming = namingOf(&own)
+		d.Size = max(d.Size, own.Size)
 	}
 	if v := l.Server.ByID(id); v != nil {
 		if r := v.State().Roster; d.CompareRoster(r.Epoch, r.Number) < 0 && (!listed || d.Epoch.IsZero()) {

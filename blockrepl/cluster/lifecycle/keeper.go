@@ -43,7 +43,8 @@ func (l *Volumes) publish(v Volume, st *volume.State) {
 	}
 	d := was
 	if !known && st.Serving || known && l.isAhead(&own, &d) {
-		d.ID, d.Naming = id, namingOf(&own)
+		d.ID = id
+		d.Naming = namingOf(&own)
 	}
 	if st.Serving && d.State != directory.New {
 		if n, ok := directory.NamingIn(&st.Roster); ok && n.Change > d.Change {
@@ -55,7 +56,8 @@ func (l *Volumes) publish(v Volume, st *volume.State) {
 		if d.Overruled.Less(st.Roster.Overruled) {
 			d.Overruled = st.Roster.Overruled
 		}
-		d.Size, d.SectionName = max(d.Size, st.Size), cmp.Or(d.SectionName, st.SectionName)
+		d.Size = max(d.Size, st.Size)
+		d.SectionName = cmp.Or(d.SectionName, st.SectionName)
 	}
 	if d.Change != was.Change || d.State != was.State || d.Size != was.Size || d.SectionName != was.SectionName || d.Overruled != was.Overruled ||
 		d.CompareRoster(was.Epoch, was.Number) != 0 {

@@ -64,7 +64,8 @@ type founding struct {
 }
 
 func (q founding) volume() *datadir.Entry {
-	q.Entry.Absent, q.Entry.Template = q.Absent, q.Template
+	q.Entry.Absent = q.Absent
+	q.Entry.Template = q.Template
 	return &q.Entry
 }
 

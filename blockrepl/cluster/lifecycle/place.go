@@ -31,7 +31,8 @@ func (l *Volumes) PlaceNear(ctx context.Context, e *datadir.Entry, force bool, s
 }
 
 func (l *Volumes) place(ctx context.Context, e *datadir.Entry, q placement.Request, copies, witnesses int, force bool, servers []placement.Server, rng *rand.Rand) error {
-	q.Tags, q.Apart = placement.Split(e.Placement.Tags), e.Placement.Apart
+	q.Tags = placement.Split(e.Placement.Tags)
+	q.Apart = e.Placement.Apart
 	if !filepath.IsAbs(e.Image) { // an image that the operator has placed lies on none of the disks
 		q.SizeBytes = e.Size
 	}
@@ -48,7 +49,8 @@ func (l *Volumes) place(ctx context.Context, e *datadir.Entry, q placement.Reque
 			ids = append(ids, record.MustServerID(name))
 		}
 		n := min(copies, len(ids)) // if they are too few, they are still asked, so that the refusal counts only those that agree
-		e.Servers, e.Witnesses = ids[:n:n], ids[n:]
+		e.Servers = ids[:n:n]
+		e.Witnesses = ids[n:]
 		errs := l.checkEach(ctx, *e, force, func(i int) bool { return placement.Find(servers, names[i]).Away })
 		switch {
 		case cmp.Or(errs...) != nil:
@@ -61,14 +63,16 @@ func (l *Volumes) place(ctx context.Context, e *datadir.Entry, q placement.Reque
 		}
 		for i, err := range errs {
 			if s := placement.Find(servers, names[i]); err != nil && ids[i] != l.ID && !l.answers(ids[i]) {
-				s.Unfit, s.Away = "no link", true
+				s.Unfit = "no link"
+				s.Away = true
 			} else if err != nil && i < copies && witnesses > 0 && !s.NoCopy {
 				s.NoCopy = true // it may only lack space, and still serve as the witness
 			} else if err != nil {
 				s.Unfit = "refused"
 			}
 			if err != nil && (refusal == nil || names[i] < refuser) {
-				refusal, refuser = err, names[i]
+				refusal = err
+				refuser = names[i]
 			}
 		}
 	}
@@ -107,7 +111,9 @@ func setMembers(e *datadir.Entry, r *roster.Roster) {
 	if r.IsZero() {
 		return
 	}
-	e.Servers, e.Witnesses, e.Async = []record.ServerID{r.Master()}, nil, nil
+	e.Servers = []record.ServerID{r.Master()}
+	e.Witnesses = nil
+	e.Async = nil
 	for _, m := range r.Members {
 		if !slices.Contains(e.Servers, m.ID) {
 			addServer(e, m.ID, m.Role)

@@ -48,7 +48,8 @@ func MembershipOf(h *volume.Host, tag uint64, g *wire.StatusMessage) Membership 
 	if was := h.LastRoster(g.UUID); was != nil {
 		_, member := was.Member(h.ID)
 		older := was.Compare(&g.State.Roster) < 0
-		m.Joined, m.Missed = older && !member, older && member
+		m.Joined = older && !member
+		m.Missed = older && member
 	} else if !m.FromSection {
 		m.Newcomer = self.Incarnation == h.Data.Identity.Incarnation || self.Incarnation.IsZero() && !self.Votes
 	}
@@ -149,7 +150,8 @@ func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
 		}
 		if d, listed := l.listing(m.ID); listed && !d.Pending && d.Change > e.Change { // the peer lags, and its name may be another volume's
 			e.Rename(d.Name)
-			e.Also, e.Change = d.Also, d.Change
+			e.Also = d.Also
+			e.Change = d.Change
 		}
 		l.noteInvitation(m.ID)
 		return l.add(ctx, e, true)

@@ -78,7 +78,8 @@ func (l *Volumes) RemoveWith(ctx context.Context, r Removal) (kept bool, err err
 		return l.removeUncreated(ctx, v, &r)
 	}
 	if r.DryRun {
-		at, d := l.locateForCommand(ctx, r.ID.String(), r.ID), l.latest(r.ID)
+		at := l.locateForCommand(ctx, r.ID.String(), r.ID)
+		d := l.latest(r.ID)
 		err = l.mayRemove(ctx, r.ID, &d, &at, r.Skip)
 		return err == nil, err
 	}
@@ -142,7 +143,9 @@ func (l *Volumes) remove(ctx context.Context, q command) (kept bool, err error) 
 	if err := l.numberRemoval(ctx, &d); err != nil && !skip.Majority {
 		return false, err
 	}
-	d.Change, d.State, d.Pending = d.Change+1, directory.Removed, true
+	d.Change++
+	d.State = directory.Removed
+	d.Pending = true
 	if skip.Majority && !at.Leased {
 		d.Change += directory.GiveUpStep
 	}
@@ -181,7 +184,8 @@ func (l *Volumes) finishRemoval(ctx context.Context, id record.VolumeID, force b
 	case !force && !d.Blocks(func(id record.ServerID) bool { return slices.Contains(stopped, id) }):
 		return fmt.Errorf("volume %s is removed on %s, but keeps its name until more of its servers know that: start %s", d.Name, roster.Listed(stopped), roster.Listed(roster.Without(d.MemberIDs(), stopped...)))
 	}
-	d.Pending, d.Also = false, nil
+	d.Pending = false
+	d.Also = nil
 	return l.Directory.Commit(ctx, force, d.Entry())
 }
 
@@ -251,7 +255,8 @@ func (l *Volumes) removeOwn(ctx context.Context, v Volume, members []record.Serv
 		e = v.Entry()
 	}
 	was := e
-	e.Change, e.Members = e.Change+1, members
+	e.Change++
+	e.Members = members
 	d := l.latest(e.UUID)
 	if err = l.removeHere(v, &e); err == nil {
 		l.emitChange(&was, &e, false)
@@ -280,7 +285,8 @@ func (l *Volumes) removeHere(v Volume, e *datadir.Entry) error {
 	e.Shadows = e.FromSection && len(e.Members) > 0 // a former member may be added again
 	switch {
 	case blank && !e.OwnImage:
-		e.State, e.Left = datadir.EntryGone, 0
+		e.State = datadir.EntryGone
+		e.Left = 0
 	case blank:
 		e.Left = nothingKept
 	}
@@ -291,7 +297,9 @@ func (l *Volumes) removeHere(v Volume, e *datadir.Entry) error {
 	err = nil
 	l.Server.End(e.UUID, func(life volume.Life) { // if End does not run, the next start finishes the removal
 		if blank && !life.Blank { // the creation went ahead meanwhile
-			blank, e.State, e.Left = false, datadir.EntryRemoved, RemovedKept
+			blank = false
+			e.State = datadir.EntryRemoved
+			e.Left = RemovedKept
 			if err = l.Keep(*e); err != nil {
 				return
 			}
@@ -317,7 +325,10 @@ func (l *Volumes) removeBegun(v Volume, e *datadir.Entry) error {
 	if l.Server.Volume(e.Name) == v {
 		return fmt.Errorf("volume %s has just changed; try again", e.Name)
 	}
-	e.State, e.Removed, e.Left, e.Shadows = datadir.EntryGone, l.Wall().UTC(), 0, true
+	e.Removed = l.Wall().UTC()
+	e.State = datadir.EntryGone
+	e.Left = 0
+	e.Shadows = true
 	if err := l.Keep(*e); err != nil {
 		return err
 	}
@@ -331,9 +342,11 @@ func (l *Volumes) mayRemove(ctx context.Context, id record.VolumeID, d *director
 	if d.ID.IsZero() || d.State != directory.Living && !d.Pending {
 		return l.errNoLonger(id)
 	}
-	master, members := at.Master, at.Members
+	master := at.Master
+	members := at.Members
 	if at.rank() < fromMember {
-		master, members = d.Master(), d.MemberIDs()
+		master = d.Master()
+		members = d.MemberIDs()
 	}
 	if err := l.checkAnswering(d, at, master, members); err != nil && !skip.Majority {
 		return err

@@ -35,7 +35,8 @@ func (l *Volumes) Rename(ctx context.Context, name string, id record.VolumeID, r
 	}
 	q := command{subject: named(id.String(), id), To: r.To, Force: r.Force}
 	if r.DryRun {
-		at, d := l.locateForCommand(ctx, id.String(), id), l.latest(id)
+		at := l.locateForCommand(ctx, id.String(), id)
+		d := l.latest(id)
 		if err = l.mayRename(ctx, &d, &at, &q); err == nil && !slices.Contains(d.Also, q.To) {
 			err = l.Available(ctx, q.To)
 		}
@@ -80,7 +81,9 @@ func (l *Volumes) rename(ctx context.Context, q command) error {
 		return err
 	}
 	d.Also = append(slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return name == q.To }), d.Name)
-	d.Change, d.Name, d.SectionName = d.Change+1, q.To, cmp.Or(d.SectionName, d.Name)
+	d.Change++
+	d.SectionName = cmp.Or(d.SectionName, d.Name)
+	d.Name = q.To
 	if err := l.takeName(ctx, "rename", directory.Claim{Name: q.To, Volume: id}, d, q.Force); err != nil {
 		return err
 	}
@@ -199,7 +202,8 @@ func (l *Volumes) freeNames(ctx context.Context, id record.VolumeID, users *oldN
 		awaited = awaited || time.Since((*users)[id]) < volume.OldNameKept
 	}
 	next := d
-	next.Change, next.Also = d.Change+1, slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return !slices.Contains(used, name) })
+	next.Change = d.Change + 1
+	next.Also = slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return !slices.Contains(used, name) })
 	if len(next.Also) == len(d.Also) || awaited {
 		return nil
 	}

@@ -146,7 +146,10 @@ func (l *Volumes) restoreHere(e *datadir.Entry) error {
 	}
 	removed, _ := l.Entry(e.UUID)
 	e.Image = image
-	e.State, e.Removed, e.Left, e.Shadows = datadir.EntryLiving, time.Time{}, 0, false
+	e.State = datadir.EntryLiving
+	e.Removed = time.Time{}
+	e.Left = 0
+	e.Shadows = false
 	if err := l.Keep(*e); err != nil {
 		return err
 	}
@@ -173,7 +176,8 @@ func (l *Volumes) awaitsRestore(e *datadir.Entry) bool {
 // placeOfRestored returns the Image and the path that a removed volume gets back.
 func (l *Volumes) placeOfRestored(e datadir.Entry) (image, path string, err error) {
 	path = e.Path(l.Data)
-	aside, other := e.Aside(path), l.imageOwner(path)
+	aside := e.Aside(path)
+	other := l.imageOwner(path)
 	switch taken := l.IsThere(path) && l.IsThere(aside); {
 	case !filepath.IsAbs(e.Image) && (taken || other != ""): // keep the image under its set-aside name
 		return filepath.Base(aside), aside, nil
@@ -218,10 +222,12 @@ func (l *Volumes) whole(name string) (e datadir.Entry, ok bool) {
 // server had left ranks below all others.
 func (l *Volumes) lastRemoved(name string) (last datadir.Entry, ok bool) {
 	for _, e := range l.removedAs(name) {
-		whole, before := slices.Contains(e.Members, l.ID), slices.Contains(last.Members, l.ID)
+		whole := slices.Contains(e.Members, l.ID)
+		before := slices.Contains(last.Members, l.ID)
 		later := whole == before && !e.Removed.Before(last.Removed)
 		if !ok || later || whole && !before {
-			last, ok = e, true
+			last = e
+			ok = true
 		}
 	}
 	return last, ok

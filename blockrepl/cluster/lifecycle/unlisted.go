@@ -43,7 +43,8 @@ func (l *Volumes) presenceOfUnlisted(ctx context.Context, name string, id record
 		s, _ := l.Directory.Metadata().Server(id)
 		return s.Door || fresh && s.Version > 0 && !s.Older
 	})
-	exists, removed := false, false
+	exists := false
+	removed := false
 	note := func(a finding) { // a former member's copy proves nothing: the volume may have moved, or been removed later
 		if id.IsZero() {
 			exists = exists || a.Has && !l.isListed(a.Location.ID)

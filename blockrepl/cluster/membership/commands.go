@@ -34,7 +34,8 @@ func (s *Servers) Join(ctx context.Context, id record.ServerID, addr string, for
 // CheckJoin returns an error if the server cannot join the cluster. force goes past a missing majority, for which
 // the error is a *directory.NoMajorityError.
 func (s *Servers) CheckJoin(id record.ServerID, addr string, force bool) error {
-	own, servers := s.OwnAddr(), s.Addresses()
+	own := s.OwnAddr()
+	servers := s.Addresses()
 	known := len(s.opt.Links.Others()) + 1
 	taken := slices.IndexFunc(servers, func(a peer.ServerAddr) bool { return a.Addr == addr && a.ID != id })
 	switch {

@@ -34,7 +34,9 @@ func cordoned(c directory.Cordon, q *client.CordonRequest, now time.Time) direct
 	c.Version++
 	switch {
 	case q.Undo:
-		c.Lasting, c.Until = c.Lasting && q.All, time.Time{} // a far server stays cordoned after the cluster's maintenance
+		// a far server stays cordoned after the cluster's maintenance
+		c.Lasting = c.Lasting && q.All
+		c.Until = time.Time{}
 	case q.MaintenanceSeconds > 0:
 		c.Until = now.Truncate(time.Second).Add(time.Duration(q.MaintenanceSeconds) * time.Second).UTC()
 	default:

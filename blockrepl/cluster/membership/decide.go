@@ -42,7 +42,8 @@ func announcement(e directory.Server, own directory.Profile, moved, merged bool)
 	if e.State == directory.Retired || e.Awaited() && !merged {
 		return own, false
 	}
-	own.Term, own.Version = e.Term, e.Version
+	own.Term = e.Term
+	own.Version = e.Version
 	if e.Version > 0 && reflect.DeepEqual(own, e.Profile) {
 		return own, false
 	}
@@ -57,17 +58,25 @@ func announcement(e directory.Server, own directory.Profile, moved, merged bool)
 // and place until it announces its own.
 func joined(e directory.Server, id record.ServerID, addr string) directory.Server {
 	if e.ID.IsZero() || e.State == directory.Retired {
-		e.State, e.Profile = directory.Invited, directory.Profile{Term: e.Term}
+		e.State = directory.Invited
+		e.Profile = directory.Profile{Term: e.Term}
 	} else if !e.Awaited() {
 		e.State = directory.Active
 	}
-	e.ID, e.Change = id, e.Change+1
-	e.Term, e.Version, e.Addr, e.Incarnation, e.Draining = e.Term+1, 0, addr, record.Incarnation{}, false
+	e.ID = id
+	e.Change++
+	e.Term++
+	e.Version = 0
+	e.Addr = addr
+	e.Incarnation = record.Incarnation{}
+	e.Draining = false
 	return e
 }
 
 func retired(e directory.Server) directory.Server {
-	e.Change, e.Term, e.State = e.Change+1, e.Term+1, directory.Retired
+	e.Change++
+	e.Term++
+	e.State = directory.Retired
 	if e.Cordon.Version > 0 { // the id may go to another machine
 		e.Cordon = directory.Cordon{Version: e.Cordon.Version + 1}
 	}

@@ -26,7 +26,8 @@ func withRow(e directory.Server, j datadir.Joined) (directory.Server, bool) {
 		return e, false
 	}
 	if j.Left != own.Left {
-		e.Change, e.State = e.Change+1, directory.Active
+		e.Change++
+		e.State = directory.Active
 		if j.Left {
 			e.State = directory.Retired
 		}
@@ -34,7 +35,9 @@ func withRow(e directory.Server, j datadir.Joined) (directory.Server, bool) {
 	if j.Change == e.Term {
 		e.Version++
 	}
-	e.ID, e.Term, e.Addr = j.ID, j.Change, j.Addr
+	e.ID = j.ID
+	e.Term = j.Change
+	e.Addr = j.Addr
 	return e, true
 }
 
@@ -55,7 +58,8 @@ func (s *Servers) inheritList() {
 // Remembered enters a peer's profile from DATA/fleet, unless the directory has a better one.
 func (s *Servers) Remembered(id record.ServerID, p directory.Profile) {
 	if e := s.Entry(id); !e.ID.IsZero() && e.Version == 0 {
-		p.Term, p.Addr = e.Term, e.Addr
+		p.Term = e.Term
+		p.Addr = e.Addr
 		s.put(directory.Server{ID: id, Profile: p})
 	}
 }

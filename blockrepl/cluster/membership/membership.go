@@ -152,8 +152,10 @@ func (s *Servers) followLocked() (settled bool, err error) {
 	if now == s.followed { // most changes concern volumes
 		return settled, nil
 	}
-	entries, sections := metadata.Servers(), *now.sections
-	list, seek := addresses(entries, sections), s.Entry(s.opt.ID).Term > 0
+	entries := metadata.Servers()
+	sections := *now.sections
+	list := addresses(entries, sections)
+	seek := s.Entry(s.opt.ID).Term > 0
 	same := reflect.DeepEqual(entries, s.seen)
 	if !slices.Equal(list, s.used) || !same && seek {
 		if err := s.use(list, seek); err != nil {
@@ -190,7 +192,8 @@ func (s *Servers) announceLocked() bool {
 		if reflect.DeepEqual(own, s.said) && time.Since(s.saidAt) < s.opt.PeerTimeout {
 			return false
 		}
-		s.said, s.saidAt = own, time.Now()
+		s.said = own
+		s.saidAt = time.Now()
 	}
 	s.put(directory.Server{ID: s.opt.ID, Profile: next})
 	s.moved = false
@@ -218,7 +221,8 @@ func (s *Servers) noticeLossLocked() {
 func (s *Servers) logChangesLocked(entries []directory.Server, sections []peer.ServerAddr) {
 	for _, e := range entries {
 		i := slices.IndexFunc(s.seen, func(o directory.Server) bool { return o.ID == e.ID })
-		log, section := s.opt.Logger.With("peer", e.ID.String()), addrIn(sections, e.ID)
+		log := s.opt.Logger.With("peer", e.ID.String())
+		section := addrIn(sections, e.ID)
 		switch {
 		case e.Term == 0 || i >= 0 && s.seen[i].Term == e.Term:
 		case e.State == directory.Retired && e.ID == s.opt.ID:

@@ -125,7 +125,11 @@ func (g *Guard) answer(p *Promise, take func(reservation.SpaceRequest) (reservat
 	if !needsDisk {
 		return verdict{}
 	}
-	c.Volume, c.SizeBytes, c.Bytes, c.Insist, c.Lease = p.Volume, p.SizeBytes, p.DataBytes, true, reservationTime
+	c.Volume = p.Volume
+	c.SizeBytes = p.SizeBytes
+	c.Bytes = p.DataBytes
+	c.Insist = true
+	c.Lease = reservationTime
 	c.Accept = func(d reservation.Grant) error { return judge(g.ID, p, d) }
 	d, err := take(c)
 	if _, none := errors.AsType[*placement.NoDiskError](err); none {

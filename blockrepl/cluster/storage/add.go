@@ -182,7 +182,8 @@ func (s *Storage) checkFits(e *datadir.Entry, place string, need, free int64) er
 	if missing <= 0 {
 		return nil
 	}
-	what, advice := "to take all of it", "add --ignore-space if it will have space"
+	what := "to take all of it"
+	advice := "add --ignore-space if it will have space"
 	if e.Template.DataBytes > 0 {
 		what = "for the volume's data"
 	}

@@ -15,8 +15,12 @@ import (
 func (s *Storage) emitDiskChange(d disks.Disk) {
 	e := client.StateChange{Kind: client.EventDiskBack, Text: "disk " + d.Name + " works", Args: map[string]string{"disk": d.Name}}
 	if err := d.Err(); err != nil {
-		e.Kind, e.Text, e.Warn = client.EventDiskFailed, err.Error(), true
-		e.Args["state"], e.Args["reason"], e.Args["next"] = string(d.State), d.Why, d.Next
+		e.Kind = client.EventDiskFailed
+		e.Text = err.Error()
+		e.Warn = true
+		e.Args["state"] = string(d.State)
+		e.Args["reason"] = d.Why
+		e.Args["next"] = d.Next
 		s.host.Logger.Error("a disk cannot be used", "disk", d.Name, "state", string(d.State), "reason", d.Why, "next", d.Next)
 	} else {
 		s.host.Logger.Info("a disk works again", "disk", d.Name)

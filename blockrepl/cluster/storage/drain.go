@@ -84,7 +84,8 @@ func (t *spareImage) Relatives() (images []*image.Image) {
 
 // Commit cannot race with a removal, which closes the image before it renames the handle.
 func (t *spareImage) Commit() (moved bool, err error) {
-	set, handle := t.s.host.Disks, t.v.Path()
+	set := t.s.host.Disks
+	handle := t.v.Path()
 	err = set.Switch(handle, t.handle)
 	t.switched = err == nil
 	return set.Of(handle) == t.disk, err

@@ -63,7 +63,8 @@ func lendsBlocks(v *volume.Volume) bool {
 // relativesOf returns the copies here of a volume's family, including its own. The closest come first, and among those the
 // ones with the fewest writes.
 func (s *Storage) relativesOf(id record.VolumeID) (list []*volume.Volume) {
-	family, origin := s.familyOf(id), s.originOf(id)
+	family := s.familyOf(id)
+	origin := s.originOf(id)
 	type rank struct {
 		distance int
 		applied  record.Seq
@@ -154,7 +155,8 @@ func (s *Storage) Families(ids []record.VolumeID) map[record.VolumeID]relocate.F
 	homes := map[record.VolumeID][]string{}
 	found := map[record.VolumeID]relocate.Family{}
 	for _, id := range ids {
-		v, family := s.host.ByID(id), s.familyOf(id)
+		v := s.host.ByID(id)
+		family := s.familyOf(id)
 		if v == nil || v.Image == nil || len(members[family]) < 2 || len(reflinking()) == 0 {
 			continue
 		}

@@ -37,7 +37,8 @@ func (s *Storage) Found() (list []Found) {
 	for _, on := range s.host.Disks.Found() {
 		f := Found{FoundImage: client.FoundImage{Server: s.host.ID.String(), Disk: on.Disk, Path: on.Path, UsedBytes: on.UsedBytes}, Description: on.Description, on: on}
 		if on.Undescribed != nil {
-			f.Undescribed, f.Description.Size = on.Undescribed.Error(), on.Length
+			f.Undescribed = on.Undescribed.Error()
+			f.Description.Size = on.Length
 			list = append(list, f)
 			continue
 		}
@@ -47,12 +48,18 @@ func (s *Storage) Found() (list []Found) {
 		listed, _ := s.Directory.Metadata().Volume(on.Volume)
 		f.Owner = on.Volume
 		if recoveredAs, _ := s.Directory.Metadata().Volume(on.RecoveredAs); recoveredAs.State == directory.Living {
-			f.Owner, listed = on.RecoveredAs, recoveredAs
+			f.Owner = on.RecoveredAs
+			listed = recoveredAs
 		} else if on.Cluster != s.host.Cluster {
-			f.Cluster, listed = on.Cluster, directory.Volume{}
+			f.Cluster = on.Cluster
+			listed = directory.Volume{}
 		}
-		f.Volume, f.UUID, f.SizeBytes = cmp.Or(listed.Name, on.Name), f.Owner.String(), f.Description.Size
-		f.Standing, f.Since, f.Fate = on.Standing, on.Since, fateOf(&listed, &on.Description)
+		f.Volume = cmp.Or(listed.Name, on.Name)
+		f.UUID = f.Owner.String()
+		f.SizeBytes = f.Description.Size
+		f.Standing = on.Standing
+		f.Since = on.Since
+		f.Fate = fateOf(&listed, &on.Description)
 		list = append(list, f)
 	}
 	return list
@@ -83,7 +90,8 @@ func (s *Storage) headStart(id record.VolumeID) (best disks.Found, ok bool) {
 			return f.on, true
 		case spared || f.Fate == client.FateOverruled:
 		case f.Owner == id && f.Cluster == "" && f.on.RecoveredAs.IsZero() && (!ok || f.UsedBytes > best.UsedBytes):
-			best, ok = f.on, true
+			best = f.on
+			ok = true
 		}
 	}
 	return best, ok
@@ -221,7 +229,8 @@ func (s *Storage) describeKept(context.Context) (err error) {
 		described[k] = s.described[k]
 		if !described[k] && s.host.Disks.Outlives(k.handle) && s.host.Disks.Locate(k.handle).Err == nil {
 			failure := s.describeEntry(&e, k.handle)
-			described[k], err = failure == nil, errors.Join(err, failure)
+			described[k] = failure == nil
+			err = errors.Join(err, failure)
 		}
 	}
 	s.described = described
@@ -236,11 +245,14 @@ func (s *Storage) describeEntry(e *datadir.Entry, handle string) error {
 	if d.Volume.IsZero() { // 0.3.0 has made it
 		d = volume.Described(cmp.Or(s.host.LastRoster(e.UUID), new(roster.Roster)), e.Shared, 0)
 		listed, _ := s.Directory.Metadata().Volume(e.UUID)
-		d.Volume, d.Size, d.Standing = e.UUID, max(e.Size, listed.Size), client.StandingBehind
+		d.Volume = e.UUID
+		d.Size = max(e.Size, listed.Size)
+		d.Standing = client.StandingBehind
 	}
 	if e.IsFormerCopy() && d.Standing == client.StandingInSync {
 		d.Standing = client.StandingBehind
 	}
-	d.Name, d.Removed = e.Name, !e.IsFormerCopy()
+	d.Name = e.Name
+	d.Removed = !e.IsFormerCopy()
 	return s.host.Disks.Describe(handle, d)
 }

@@ -89,7 +89,8 @@ func (s *Storage) largestKept(except record.VolumeID) (name string) {
 	var most int64
 	for _, e := range s.Lifecycle.Removed() {
 		if bytes := s.imageBytes(&e); bytes > most && e.UUID != except {
-			name, most = e.Aside(e.Name), bytes
+			name = e.Aside(e.Name)
+			most = bytes
 		}
 	}
 	return name

@@ -21,7 +21,8 @@ type ledgerServer struct{ s *Storage }
 
 func (h ledgerServer) Disks(id record.VolumeID) (list []reservation.Disk, serverTags []string) {
 	s := h.s
-	former, full := "", s.host.FullDisks()
+	former := ""
+	full := s.host.FullDisks()
 	if e, ok := s.Lifecycle.Entry(id); ok {
 		if at := s.host.Disks.Locate(s.handleOf(&e)); at.Err == nil {
 			former = at.Disk
@@ -63,7 +64,8 @@ func (h ledgerServer) copyByID(id record.VolumeID) (reservation.Copy, bool) {
 }
 
 func (h ledgerServer) copyOf(v *volume.Volume) reservation.Copy {
-	c, now := v.Copy(), v.State()
+	c := v.Copy()
+	now := v.State()
 	m, _ := now.Roster.Member(h.s.host.ID)
 	whole := now.Consistent && (now.Roster.HasInSync(h.s.host.ID) || m.Role == roster.Async)
 	return reservation.Copy{Volume: c.Volume, Disk: c.Disk, SizeBytes: c.SizeBytes, UsedBytes: c.UsedBytes, Complete: whole}
@@ -106,7 +108,9 @@ func (s *Storage) Load(id record.VolumeID) (load placement.Load, unfit string) {
 	load.Disks = s.host.Reservations.Forecast(id).Disks()
 	for _, d := range load.Disks { // placement ranks the servers by their disks with the most space
 		if len(load.Disks) == 1 && d.Name == disks.Data || d.Unfit == "" && !d.Draining && d.FreeBytes >= load.FreeBytes {
-			load.TotalBytes, load.FreeBytes, load.SizeBytes = d.TotalBytes, d.FreeBytes, d.SizeBytes
+			load.TotalBytes = d.TotalBytes
+			load.FreeBytes = d.FreeBytes
+			load.SizeBytes = d.SizeBytes
 		}
 	}
 	load.Volumes = len(s.host.All())
@@ -118,7 +122,8 @@ func (s *Storage) Load(id record.VolumeID) (load placement.Load, unfit string) {
 		_, separate := s.host.Disks.At(d.Path) // then only that disk is unfit
 		return !separate && free < d.Need || s.journalIsFull(d)
 	}):
-		unfit, load.Full = "full disk", true
+		unfit = "full disk"
+		load.Full = true
 	}
 	load.HeadStart = s.HasHeadStart(id)
 	if !id.IsZero() {

@@ -47,10 +47,12 @@ func (s *Storage) MayDiscard(ctx context.Context, id record.VolumeID, early bool
 func (s *Storage) caseOf(ctx context.Context, kind leftover.Kind, id record.VolumeID) leftover.Case {
 	c := leftover.Case{Kind: kind, Holder: s.host.ID.String()}
 	listed, _ := s.Directory.Metadata().Volume(id)
-	name, members := listed.Name, listed.MemberIDs()
+	name := listed.Name
+	members := listed.MemberIDs()
 	if v := s.host.ByID(id); v != nil {
 		standing := v.State()
-		name, members = cmp.Or(name, v.Name()), slices.Concat(members, standing.Roster.MemberIDs())
+		name = cmp.Or(name, v.Name())
+		members = slices.Concat(members, standing.Roster.MemberIDs())
 	} else {
 		c.Fate = s.fateOf(id, &listed)
 		if c.Fate != leftover.Living {
@@ -61,7 +63,8 @@ func (s *Storage) caseOf(ctx context.Context, kind leftover.Kind, id record.Volu
 	members = slices.Compact(members)
 	q := volume.StatusQuery{Volume: name}
 	if kind == leftover.FailedCopy { // a rebuild needs the size of the data
-		q.Space, members = true, slices.DeleteFunc(members, func(m record.ServerID) bool { return m == s.host.ID })
+		q.Space = true
+		members = slices.DeleteFunc(members, func(m record.ServerID) bool { return m == s.host.ID })
 	}
 	for _, r := range s.host.Conditions(ctx, members, q, 2*s.host.PeerTimeout) { // any failure counts as silence
 		report := leftover.Report{Server: r.From.String()}

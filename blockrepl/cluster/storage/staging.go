@@ -233,7 +233,8 @@ func (h stagingServer) Open(path string, partial record.VolumeID, size int64, fr
 }
 
 func (h stagingServer) OpenEmpty(path string, partial record.VolumeID, size, dataBytes int64) (img *image.Image, err error) {
-	s, v := h.s, h.s.host.ByID(partial)
+	s := h.s
+	v := h.s.host.ByID(partial)
 	if v == nil {
 		return nil, fmt.Errorf("%w: server %s has no copy of the partial volume", lifecycle.ErrNotFound, s.host.ID)
 	}
@@ -251,9 +252,13 @@ func (h stagingServer) OpenEmpty(path string, partial record.VolumeID, size, dat
 // of the clone's tags or would pass its overcommit limit. Otherwise it goes where its partial volume is, and books the
 // data that it will copy, if that fits. partial may be nil.
 func (s *Storage) placeStagingImage(path string, size int64, source, partial *volume.Volume) error {
-	like, near, id := source, "", record.VolumeID{}
+	like := source
+	near := ""
+	id := record.VolumeID{}
 	if partial != nil {
-		like, near, id = partial, s.host.Disks.Of(partial.Path()), partial.ID()
+		like = partial
+		near = s.host.Disks.Of(partial.Path())
+		id = partial.ID()
 	}
 	c := s.host.SpaceRequestOf(id, size, cmp.Or(like.State().Roster.Tags, like.Options().Placement.Tags), record.VolumeID{})
 	switch sharing := placement.FindDisk(s.host.Reservations.Forecast(id).Disks(), s.sharingDisk(source)); {
@@ -273,7 +278,9 @@ func (s *Storage) reserveStagingImage(path string, c reservation.SpaceRequest, n
 	case slices.ContainsFunc(s.host.Reservations.Forecast(c.Volume).Disks(), func(d placement.Disk) bool { return d.Overcommit > 0 }):
 		c.ReservedDisk = near // the new volume takes over the promise to its partial volume
 	}
-	c.NearDisk, c.Bytes, c.Arrived = near, dataBytes, func() int64 { return s.allocatedAt(path, c.SizeBytes) }
+	c.NearDisk = near
+	c.Bytes = dataBytes
+	c.Arrived = func() int64 { return s.allocatedAt(path, c.SizeBytes) }
 	c.Accept = func(g reservation.Grant) error {
 		if g.Cramped(c.Bytes) {
 			return fmt.Errorf("%w: disk %s lacks %d MiB", image.ErrNoSpace, g.Name, (c.Bytes-g.FreeBytes)>>20+1)

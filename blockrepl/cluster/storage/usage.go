@@ -60,11 +60,14 @@ func (h usageServer) Disks() (list []client.DiskStatus) {
 		st := client.DiskStatus{Name: d.Name, Path: d.Place(), Tags: d.Tags, State: client.DiskOK, Overcommit: h.s.overcommitOf(&d)}
 		switch {
 		case d.Err() != nil:
-			st.State, st.Reason, st.Next = client.DiskFailed, d.Err().Error(), d.Next
+			st.State = client.DiskFailed
+			st.Reason = d.Err().Error()
+			st.Next = d.Next
 		case d.Draining || draining:
 			st.State = client.DiskDraining
 		case d.Closed != "":
-			st.State, st.Reason = client.DiskClosed, "disk "+d.Name+" takes no new copies: "+d.Closed
+			st.State = client.DiskClosed
+			st.Reason = "disk " + d.Name + " takes no new copies: " + d.Closed
 		}
 		list = append(list, st)
 	}
@@ -81,7 +84,8 @@ func (h usageServer) Copies() (list []usage.Copy) {
 func (h usageServer) Measure(st client.DiskStatus) (r usage.Reading, err error) {
 	if st.State == client.DiskJournal {
 		r.Free, err = h.s.host.Files.Free(st.Path)
-		r.Store, r.Snapshots = usage.FileSystemOf(st.Path), h.s.SnapshotSpace().All
+		r.Store = usage.FileSystemOf(st.Path)
+		r.Snapshots = h.s.SnapshotSpace().All
 		r.Journal = h.s.host.Journal.DiskBytes() - r.Snapshots
 		return r, err
 	}
@@ -93,7 +97,9 @@ func (h usageServer) Measure(st client.DiskStatus) (r usage.Reading, err error) 
 	if d.Pool.IsZero() {
 		r.Store = usage.FileSystemOf(st.Path)
 	}
-	r.Free, r.Total, r.Reserve = d.FreeBytes, d.TotalBytes, space.ImageReserve(d.TotalBytes)
+	r.Free = d.FreeBytes
+	r.Total = d.TotalBytes
+	r.Reserve = space.ImageReserve(d.TotalBytes)
 	for _, e := range h.s.Lifecycle.Removed() {
 		if h.s.host.DiskOf(h.s.handleOf(&e)) == st.Name {
 			r.Removed += h.s.imageBytes(&e)

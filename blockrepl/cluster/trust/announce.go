@@ -55,7 +55,8 @@ func (g *Guard) announce() {
 	var entries []directory.Entry
 	if o != nil && describe(o.cert).Name == g.opt.ID.String() {
 		c := g.credential(g.opt.ID, g.opt.Incarnation, o.cert)
-		c.Begins, c.Ends = o.cert.NotBefore, o.cert.NotAfter
+		c.Begins = o.cert.NotBefore
+		c.Ends = o.cert.NotAfter
 		entries = append(entries, t.Announce(c, o.renewed)...)
 	}
 	if err := g.opt.Directory.Put(entries...); err != nil {
@@ -89,7 +90,8 @@ func (g *Guard) Explain(st *client.ServerStatus, id record.ServerID) {
 	}
 	if g.ShutsOut(id) {
 		e := &RefusedError{Role: client.HolderServer, Name: id.String(), Why: "is revoked"}
-		st.Reason, st.Next = e.Error(), e.Next()
+		st.Reason = e.Error()
+		st.Next = e.Next()
 	} else if t.Revokes(c.Certificate()) == nil && !c.Ends.IsZero() {
 		last := client.CertificateStatus{Name: id.String(), Uses: []string{"peers"}, Begins: c.Begins, Ends: c.Ends}
 		last.State = last.StateAt(g.opt.Wall())

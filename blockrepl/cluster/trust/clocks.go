@@ -81,7 +81,8 @@ func NewClocks(o ClockOptions) *Clocks {
 // Now returns the cluster's time without blocking. That is this host's time, unless the other servers contradict it.
 // A jump of this host's clock counts only after they were asked.
 func (c *Clocks) Now() time.Time {
-	own, last := c.opt.Wall(), c.last.Load()
+	own := c.opt.Wall()
+	last := c.last.Load()
 	if last == nil {
 		return own
 	}
@@ -108,9 +109,11 @@ type Offset struct {
 // Offsets compares the clocks now, and returns those that are off.
 func (c *Clocks) Offsets(ctx context.Context) map[record.ServerID]Offset {
 	r := c.compare(ctx)
-	right, of := r.now, record.ServerID{}
+	right := r.now
+	of := record.ServerID{}
 	if !r.majority {
-		right, of = r.own, c.opt.ID
+		right = r.own
+		of = c.opt.ID
 	}
 	all := maps.Clone(r.others)
 	all[c.opt.ID] = r.own
@@ -127,7 +130,8 @@ func (c *Clocks) Offsets(ctx context.Context) map[record.ServerID]Offset {
 func (o Offset) String() string {
 	const day = 24 * time.Hour
 	d := o.Ahead.Abs().Round(time.Second)
-	amount, side := d.String(), "ahead of"
+	amount := d.String()
+	side := "ahead of"
 	if d >= 2*day {
 		amount = fmt.Sprintf("%d days", d.Round(day)/day)
 	}
@@ -197,7 +201,8 @@ func (r *comparison) decide(last *comparison) {
 	others := slices.Collect(maps.Values(r.others))
 	r.now, r.majority = agreedTime(r.own, others, clockTolerance)
 	r.majority = r.majority && len(others) > 0
-	r.confirmed, r.until = r.majority, r.at+clocksValid
+	r.confirmed = r.majority
+	r.until = r.at + clocksValid
 	if r.majority {
 		return
 	}
@@ -211,7 +216,8 @@ func (r *comparison) decide(last *comparison) {
 	carried := last.now.Add(r.at - last.at)
 	supports := func(t time.Time) bool { return agree(t, carried) }
 	if !last.jumped(r.own, r.at) || supports(r.own) || slices.ContainsFunc(others, supports) {
-		r.now, r.confirmed = carried, true
+		r.now = carried
+		r.confirmed = true
 	}
 }
 
@@ -226,7 +232,8 @@ func agree(a, b time.Time) bool { return a.Sub(b).Abs() < clockTolerance }
 // takes the later, which revokes more. agreed is set if most clocks are near the median.
 func agreedTime(own time.Time, others []time.Time, tolerance time.Duration) (now time.Time, agreed bool) {
 	all := slices.SortedFunc(slices.Values(append(slices.Clone(others), own)), time.Time.Compare)
-	now, near := all[len(all)/2], 0
+	now = all[len(all)/2]
+	near := 0
 	for _, t := range all {
 		if t.Sub(now).Abs() < tolerance {
 			near++

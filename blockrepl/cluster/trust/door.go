@@ -52,7 +52,9 @@ func (g *Guard) MoveDoor(id record.ServerID, addr string) (moved bool) {
 	if !g.IsDoor(id) || c.Addr == addr {
 		return false
 	}
-	c.Version, c.Addr = c.Version+1, addr // a renewal at the same time outranks it, and the door repeats its address
+	// a renewal at the same time outranks it, and the door repeats its address
+	c.Version++
+	c.Addr = addr
 	if err := g.opt.Directory.Put(c.Entry()); err != nil {
 		g.opt.Logger.Warn("cannot record a door's address", "door", id.String(), "err", err)
 	}
@@ -62,7 +64,10 @@ func (g *Guard) MoveDoor(id record.ServerID, addr string) (moved bool) {
 func (g *Guard) doorCredential(id record.ServerID, cert *x509.Certificate, addr string) directory.Entry {
 	was, _ := g.opt.Directory.Metadata().Credential(id)
 	c := g.credential(id, record.Incarnation{}, cert)
-	c.Version, c.Begins, c.Ends, c.Addr = max(c.Version, was.Version+1), cert.NotBefore, cert.NotAfter, addr
+	c.Version = max(c.Version, was.Version+1)
+	c.Begins = cert.NotBefore
+	c.Ends = cert.NotAfter
+	c.Addr = addr
 	return c.Entry()
 }
 
@@ -115,7 +120,8 @@ func (g *Guard) IsDoor(id record.ServerID) bool {
 
 // Doors returns the limited doors that have joined and are not revoked, whether or not they run.
 func (g *Guard) Doors() []string {
-	t, ids := g.opt.Directory.Metadata(), []string{}
+	t := g.opt.Directory.Metadata()
+	ids := []string{}
 	for e := range t.All() {
 		if c := e.Credential; c != nil && g.IsDoor(c.Server) && t.Revokes(c.Certificate()) == nil {
 			ids = append(ids, c.Server.String())

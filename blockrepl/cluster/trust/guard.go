@@ -127,7 +127,8 @@ func describe(c *x509.Certificate) directory.Certificate {
 	if h.Role == doorRole {
 		h.Role = directory.ServerRole
 	} else if h.Role == "" {
-		h.Role, h.Name = client.HolderClient, c.Subject.CommonName
+		h.Role = client.HolderClient
+		h.Name = c.Subject.CommonName
 		if h.Name == "" && len(c.DNSNames) > 0 {
 			h.Name = c.DNSNames[0]
 		}
@@ -137,7 +138,8 @@ func describe(c *x509.Certificate) directory.Certificate {
 
 // refusal returns why t refuses c, or nil.
 func refusal(t *directory.Metadata, c directory.Certificate) error {
-	why, former := "is revoked", true
+	why := "is revoked"
+	former := true
 	switch r := t.Revokes(c); {
 	case t.Retires(c):
 		why = "is void, because the server is retired"

@@ -193,7 +193,8 @@ func revocationOf(c directory.Credential) directory.Revocation {
 
 // List returns what this server refuses, by name.
 func (g *Guard) List() []client.Revocation {
-	t, list := g.opt.Directory.Metadata(), []client.Revocation{}
+	t := g.opt.Directory.Metadata()
+	list := []client.Revocation{}
 	for _, r := range t.Revocations() {
 		list = append(list, listed(r))
 	}

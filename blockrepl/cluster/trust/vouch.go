@@ -54,7 +54,9 @@ func (g *Guard) Vouch(ctx context.Context, id record.ServerID, cert *x509.Certif
 	}
 	now := verdict{c.Serial, refusals > 0 && 2*refusals >= answers}
 	g.mu.Lock()
-	was, g.verdicts[id] = g.verdicts[id], now // a concurrent call may have logged it
+	// a concurrent call may have logged it
+	was = g.verdicts[id]
+	g.verdicts[id] = now
 	g.mu.Unlock()
 	if !now.refused {
 		return nil

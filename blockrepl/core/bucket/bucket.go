@@ -88,7 +88,8 @@ func (b *Bucket) SetRate(now time.Duration, rate Amount) {
 		}
 		b.level[k] = rate[k] * Reserve.Seconds()
 		for _, a := range b.accounts {
-			a.credit[k], a.asked[k] = min(a.credit[k], a.firstCost()[k]), 0
+			a.credit[k] = min(a.credit[k], a.firstCost()[k])
+			a.asked[k] = 0
 		}
 	}
 	b.rate = rate
@@ -190,7 +191,8 @@ func (b *Bucket) Needs() (want Amount, low bool, clients int) {
 // continues to earn the rest, like that many clients, and collects it with its next call.
 func (b *Bucket) Lend(now time.Duration, a *Account, want Amount, clients int) (lent Amount) {
 	b.touch(now, a)
-	a.asked, a.clients = want, max(1, clients)
+	a.asked = want
+	a.clients = max(1, clients)
 	b.Advance(now)
 	for k := range kinds {
 		if b.rate[k] > 0 {
@@ -338,6 +340,8 @@ func (a *Account) firstCost() Amount {
 func (a *Account) start(now time.Duration) {
 	r := a.queue[0]
 	a.queue[0] = nil
-	a.queue, a.since, a.seen = a.queue[1:], now, now
+	a.queue = a.queue[1:]
+	a.since = now
+	a.seen = now
 	r.Start()
 }

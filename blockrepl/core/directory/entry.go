@@ -97,8 +97,10 @@ func (e Entry) Merge(o Entry) Entry {
 func (e Entry) Overtakes(o Entry) bool {
 	switch {
 	case e.Volume != nil:
-		a, b := e.Volume.Naming, o.Volume.Naming
-		a.Pending, b.Pending = false, false
+		a := e.Volume.Naming
+		b := o.Volume.Naming
+		a.Pending = false
+		b.Pending = false
 		return a.Compare(b) > 0
 	case e.Follow != nil:
 		return e.Follow.comparePolicies(o.Follow) > 0
@@ -123,7 +125,8 @@ func later[Part any](order int, a, b Part) Part {
 
 // compareEncoded prefers the longer encoding, so that a server which drops a field of a later release loses.
 func compareEncoded(a, b any) int {
-	x, y := encode(a), encode(b)
+	x := encode(a)
+	y := encode(b)
 	return cmp.Or(cmp.Compare(len(x), len(y)), bytes.Compare(x, y))
 }
 

@@ -89,8 +89,10 @@ func (f *Follow) compare(o *Follow) int {
 
 // comparePolicies compares only what the operator has given.
 func (f *Follow) comparePolicies(o *Follow) int {
-	a, b := *f, *o
-	a.Findings, b.Findings = Findings{}, Findings{}
+	a := *f
+	b := *o
+	a.Findings = Findings{}
+	b.Findings = Findings{}
 	return cmp.Or(cmp.Compare(a.Version, b.Version), compareEncoded(a, b))
 }
 

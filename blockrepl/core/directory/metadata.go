@@ -90,7 +90,8 @@ func (t *Metadata) Merge(entries ...Entry) (next *Metadata, changed []Entry) {
 // unshare replaces *m by a copy, unless it is one already.
 func unshare[K comparable, V any](m *map[K]V, own *bool) map[K]V {
 	if !*own {
-		*m, *own = maps.Clone(*m), true
+		*m = maps.Clone(*m)
+		*own = true
 		if *m == nil {
 			*m = map[K]V{}
 		}
@@ -204,7 +205,8 @@ func (t *Metadata) Former(name string) (former Volume, found bool) {
 			continue
 		}
 		if former.State != Living {
-			former, found = v, true
+			former = v
+			found = true
 		}
 	}
 	return former, found

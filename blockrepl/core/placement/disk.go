@@ -89,7 +89,8 @@ func (l *Load) share(extra int64) float64 {
 
 // with returns the disk after it has received a copy.
 func (d Disk) with(sizeBytes, dataBytes int64) *Disk {
-	d.SizeBytes, d.FreeBytes = d.SizeBytes+sizeBytes, d.FreeBytes-dataBytes
+	d.SizeBytes += sizeBytes
+	d.FreeBytes -= dataBytes
 	return &d
 }
 

@@ -67,7 +67,8 @@ func (l *leveler) try(m member, forLoad bool) {
 	if m.server == nil || m.server.Unfit != "" || l.moved[m] {
 		return
 	}
-	q, from := m.Replacing(m.server.ID), m.disk()
+	q := m.Replacing(m.server.ID)
+	from := m.disk()
 	if q.Witness {
 		from = &Disk{}
 	}
@@ -88,15 +89,19 @@ func (l *leveler) try(m member, forLoad bool) {
 	switch {
 	case to != nil && (gain > 0 || q.violation(m.server, staying) != "" || lacksTag && here == nil),
 		to != nil && forLoad && gain == 0 && lowers(there, from.share(0)) && (here == nil || lowers(there, here.share(m.SizeBytes))):
-		move.To, l.replaced[m.Volume] = to.ID, true
+		move.To = to.ID
+		l.replaced[m.Volume] = true
 		move.findDisks(l.servers)
 	case here != nil && (lacksTag || forLoad && lowers(here, from.share(0))):
-		move.To, move.FromDisk, move.ToDisk = move.From, from.Name, here.Name
+		move.To = move.From
+		move.FromDisk = from.Name
+		move.ToDisk = here.Name
 	default:
 		return
 	}
 	move.apply(l.servers)
-	l.plan, l.moved[m] = append(l.plan, move), true
+	l.plan = append(l.plan, move)
+	l.moved[m] = true
 }
 
 // otherServer returns the emptiest of the servers that could replace m, with the disk that it would use, or nil.
@@ -108,7 +113,8 @@ func (l *leveler) otherServer(m member, q *Request) (to *Server, disk *Disk) {
 	for _, s := range best {
 		d, _ := q.diskOf(s)
 		if to == nil || cmp.Or(cmp.Compare(d.share(m.SizeBytes), disk.share(m.SizeBytes)), cmp.Compare(s.Volumes, to.Volumes)) < 0 {
-			to, disk = s, &d
+			to = s
+			disk = &d
 		}
 	}
 	return to, disk

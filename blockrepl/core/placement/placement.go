@@ -165,14 +165,17 @@ func Shape(servers []Server, copies int) (_, witnesses int) {
 // Initial returns the servers for a new volume: the copies, then the witnesses. The first is the running copy
 // with the fewest masters. If too few servers run, a minority of the members may be away.
 func Initial(servers []Server, q Request, copies, witnesses int, rng *rand.Rand) ([]string, error) {
-	servers, q.Members = idle(servers), nil
+	servers = idle(servers)
+	q.Members = nil
 	mayBeAway := (copies + witnesses - 1) / 2
 	for i := range copies + witnesses {
 		q.Witness = i >= copies
 		id, err := chooseNear(servers, q, rng)
 		if err != nil && i > 0 && mayBeAway > 0 {
 			if other, none := chooseNear(returned(servers), q, rng); none == nil {
-				id, err, mayBeAway = other, nil, mayBeAway-1
+				id = other
+				err = nil
+				mayBeAway--
 			}
 		}
 		if err != nil {
@@ -205,7 +208,8 @@ func returned(servers []Server) []Server {
 func idle(servers []Server) []Server {
 	servers = slices.Clone(servers)
 	for i := range servers {
-		servers[i].Busy, servers[i].Disks = false, slices.Clone(servers[i].Disks)
+		servers[i].Disks = slices.Clone(servers[i].Disks)
+		servers[i].Busy = false
 	}
 	return servers
 }
@@ -222,7 +226,8 @@ func Find(servers []Server, id string) *Server {
 
 // candidates returns the eligible servers that are farthest from the remaining members.
 func candidates(servers []Server, q *Request) (best []*Server, err error) {
-	staying, least := q.staying(servers), 0
+	staying := q.staying(servers)
+	least := 0
 	var rejected NoServerError
 	for i := range servers {
 		s := &servers[i]
@@ -238,7 +243,8 @@ func candidates(servers []Server, q *Request) (best []*Server, err error) {
 			n += d.strain(q.SizeBytes)
 		}
 		if len(best) == 0 || n < least {
-			best, least = append(best[:0], s), n
+			best = append(best[:0], s)
+			least = n
 		} else if n == least {
 			best = append(best, s)
 		}
@@ -337,7 +343,8 @@ func (e *NoServerError) reject(q *Request, s *Server, why string, staying []*Ser
 		return
 	}
 	if s.Kept != "" && q.violation(s, staying) == "" && (s.Full || s.Unfit == "" && lack.Kind != LacksFitness) {
-		why, e.Kept = why+" beside former copies or removed volumes", cmp.Or(e.Kept, s.Kept)
+		why += " beside former copies or removed volumes"
+		e.Kept = cmp.Or(e.Kept, s.Kept)
 	}
 	if why == RemovedMember && q.violation(s, staying) == "" {
 		e.Removed = cmp.Or(e.Removed, s.ID)
@@ -359,7 +366,8 @@ func (e *NoServerError) Error() string {
 func (r *rejections) add(why, id string) {
 	i := slices.IndexFunc(*r, func(o rejection) bool { return o.why == why })
 	if i < 0 {
-		i, *r = len(*r), append(*r, rejection{why: why})
+		i = len(*r)
+		*r = append(*r, rejection{why: why})
 	}
 	(*r)[i].ids = append((*r)[i].ids, id)
 }

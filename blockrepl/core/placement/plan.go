@@ -87,9 +87,11 @@ func (m *Move) findDisks(servers []Server) {
 
 // apply updates the loads. The source gains no free space, because it may keep the old copy for some days.
 func (m *Move) apply(servers []Server) {
-	size, data := m.Volume.SizeBytes, m.Volume.DataBytes
+	size := m.Volume.SizeBytes
+	data := m.Volume.DataBytes
 	if slices.Contains(m.Volume.Witnesses, m.From) {
-		size, data = 0, 0
+		size = 0
+		data = 0
 	}
 	if from := Find(servers, m.From); from != nil {
 		from.add(m.FromDisk, -1, -size, 0)
@@ -98,7 +100,9 @@ func (m *Move) apply(servers []Server) {
 }
 
 func (s *Server) add(disk string, volumes int, sizeBytes, dataBytes int64) {
-	s.Volumes, s.SizeBytes, s.FreeBytes = s.Volumes+volumes, s.SizeBytes+sizeBytes, s.FreeBytes-dataBytes
+	s.Volumes += volumes
+	s.SizeBytes += sizeBytes
+	s.FreeBytes -= dataBytes
 	if d := s.disk(disk); d != nil {
 		*d = *d.with(sizeBytes, dataBytes)
 	}

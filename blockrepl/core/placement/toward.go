@@ -40,7 +40,8 @@ func (v *Volume) copyToward(servers []Server, to *Server, master string) (Step, 
 	var obstacle string
 	leads := map[string]int{master: 1}
 	for _, id := range v.Copies {
-		q, from := v.Replacing(id), Find(servers, id)
+		q := v.Replacing(id)
+		from := Find(servers, id)
 		if from == nil {
 			continue
 		}
@@ -59,7 +60,8 @@ func (v *Volume) copyToward(servers []Server, to *Server, master string) (Step, 
 		case v.Fixed[id] != "":
 			obstacle = fmt.Sprintf("the copy on %s must stay: %s", id, v.Fixed[id])
 		case best == nil || cmp.Or(cmp.Compare(gain, bestGain), cmp.Compare(leads[best.ID], leads[id]), cmp.Compare(from.share(0), best.share(0))) > 0:
-			best, bestGain = from, gain
+			best = from
+			bestGain = gain
 		}
 	}
 	if best == nil {

@@ -13,7 +13,8 @@ import (
 // The peer therefore never has to pause or to wait for us.
 func Redo(p []byte, off int64, rec *record.Record) error {
 	x := Touches(rec)
-	lo, hi := max(x.Lo, off), min(x.Hi, off+int64(len(p)))
+	lo := max(x.Lo, off)
+	hi := min(x.Hi, off+int64(len(p)))
 	if lo >= hi {
 		return nil
 	}
@@ -71,7 +72,8 @@ func unanimous(offers []Offer, c Condition) (index, n int) {
 		case n > 0 && !bytes.Equal(o.Data, offers[index].Data):
 			return -1, -1
 		default:
-			index, n = i, n+1
+			index = i
+			n++
 		}
 	}
 	return index, n

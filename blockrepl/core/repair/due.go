@@ -34,7 +34,8 @@ func (s Schedule) Due() bool {
 	if s.Inquiring {
 		return s.Quiet >= inquiryPause
 	}
-	every, pause := s.Every, min(masterPause, s.Every/2)
+	every := s.Every
+	pause := min(masterPause, s.Every/2)
 	if s.Unchecked {
 		every = min(every, uncheckedEvery)
 	}
@@ -47,7 +48,8 @@ func (s Schedule) Due() bool {
 		pause = min(masterPause, s.Every/2)
 	}
 	if s.Doubted {
-		every, pause = 0, min(doubtedPause, 2*s.Every)
+		every = 0
+		pause = min(doubtedPause, 2*s.Every)
 	}
 	return s.Every > 0 && s.Quiet >= pause && (s.Begun || s.Unchecked && !s.Tried || s.Age.Abs() >= every)
 }

@@ -37,8 +37,11 @@ func Vote(ballots []Ballot, choice Choice) (outcome Outcome, winner int) {
 	if chosen >= 0 && choice.Always {
 		return Decided, chosen
 	}
-	first, most, good := -1, -1, -1
-	differ, sumsDiffer := false, false
+	first := -1
+	most := -1
+	good := -1
+	differ := false
+	sumsDiffer := false
 	for i, b := range ballots {
 		if b.Condition.Damaged() {
 			continue
@@ -72,7 +75,8 @@ func Vote(ballots []Ballot, choice Choice) (outcome Outcome, winner int) {
 // unchecked bytes of its origin is left out, unless all its opponents were made from that origin too.
 func hasMajority(ballots []Ballot, hash uint64) bool {
 	agrees := func(b Ballot) bool { return !b.Condition.Damaged() && b.Hash == hash }
-	pro, contra := 0, 0
+	pro := 0
+	contra := 0
 	for _, b := range ballots {
 		if !agrees(b) {
 			contra++

@@ -39,7 +39,8 @@ type Wear struct {
 // After returns the record after a repair. fresh means that no earlier accident explains the damage: the disk has
 // failed a read, or the scrub under way had found the blocks intact.
 func (w Wear) After(now time.Time, repaired Set, fresh bool) Wear {
-	w.Blocks, w.Last = w.Blocks+uint64(repaired.Blocks()), now
+	w.Blocks += uint64(repaired.Blocks())
+	w.Last = now
 	n := len(w.Strikes)
 	switch {
 	case slices.ContainsFunc(repaired, w.Recent.Overlaps):
@@ -72,7 +73,9 @@ func (w Wear) Inquiring(now time.Time) bool { return w.Unproven >= inquiryAfter 
 // excused damage, so another scrub must show whether more has appeared since.
 func (w Wear) Scrubbed(before uint64) (next Wear, again bool) {
 	again = w.Excused
-	w.Cleared, w.Unproven, w.Excused = before, 0, false
+	w.Cleared = before
+	w.Unproven = 0
+	w.Excused = false
 	return w, again
 }
 

@@ -28,7 +28,8 @@ func (r *Replica) awaitsTail(set []roster.Server) bool {
 		longer := g != nil && contains(roster.IDs(set), p.id) && g.Following == r.hard.Following && !g.Resyncing &&
 			g.Last.Seq > max(r.last.Seq, end) && g.First <= r.last.Seq+1
 		if longer {
-			from, end = p, g.Last.Seq
+			from = p
+			end = g.Last.Seq
 		}
 	}
 	if from == nil {
@@ -55,7 +56,8 @@ func (r *Replica) awaitsTail(set []roster.Server) bool {
 			c.tailProgressAt = r.now
 			r.note(NoteFetches, "peer", from.id.String(), "first", uint64(r.last.Seq+1), "last", uint64(end))
 		}
-		c.tailFrom, c.tailRequestAt = from.id, r.now.Add(r.cfg.PeerTimeout/4)
+		c.tailFrom = from.id
+		c.tailRequestAt = r.now.Add(r.cfg.PeerTimeout / 4)
 		r.send(from, &wire.Request{Epoch: c.epoch, From: r.last.Seq + 1, To: end})
 	}
 	r.wake(c.tailRequestAt)
@@ -78,7 +80,8 @@ func (r *Replica) adopt(p *peer, a *wire.Append) bool {
 			return true
 		}
 		r.push(rec)
-		c.tailProgressAt, c.tailRequestAt = r.now, r.now.Add(r.cfg.PeerTimeout/4)
+		c.tailProgressAt = r.now
+		c.tailRequestAt = r.now.Add(r.cfg.PeerTimeout / 4)
 		c.deadline = max(c.deadline, r.now.Add(r.cfg.PeerTimeout))
 	}
 	return true

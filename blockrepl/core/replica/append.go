@@ -105,7 +105,8 @@ func (r *Replica) askMissing(p *peer) {
 		r.wake(r.slave.requestAgainAt)
 		return
 	}
-	r.slave.requested, r.slave.requestAgainAt = first-1, r.now.Add(requestAgain)
+	r.slave.requested = first - 1
+	r.slave.requestAgainAt = r.now.Add(requestAgain)
 	r.count("requests_sent", 1)
 	r.send(p, &wire.Request{Epoch: r.hard.Following, From: r.last.Seq + 1, To: first - 1})
 	r.wake(r.slave.requestAgainAt)
@@ -189,5 +190,6 @@ func (r *Replica) onHeartbeat(p *peer, h *wire.Heartbeat) {
 		r.count("requests_sent", 1)
 		r.send(p, &wire.Request{Epoch: r.hard.Following, From: r.last.Seq + 1, To: h.Last})
 	}
-	r.slave.stalled, r.slave.stalledAt = h.Last > r.last.Seq, r.last.Seq
+	r.slave.stalled = h.Last > r.last.Seq
+	r.slave.stalledAt = r.last.Seq
 }

@@ -122,7 +122,8 @@ func (r *Replica) noteDisplaced(rec *record.Record) {
 
 // attached sets the attachment's generation and routes the changes that waited for it.
 func (r *Replica) attached(a *attachment, gen record.Seq) {
-	a.gen, a.attaching = uint64(gen), false
+	a.gen = uint64(gen)
+	a.attaching = false
 	if a.ended { // while the attach record was in flight
 		a.ended = false
 		r.detach(a)
@@ -171,7 +172,8 @@ func (r *Replica) changeClientMap(c writers.Change) {
 // endAttachment closes an attachment's connections without a reply and drops their queued changes. Changes
 // already forwarded are harmless: the master's table rejects their generation.
 func (r *Replica) endAttachment(a *attachment, why health.Reason) {
-	a.ended, a.pending = true, nil
+	a.ended = true
+	a.pending = nil
 	r.abort(a, why)
 	r.pending = slices.DeleteFunc(r.pending, func(op *Op) bool { return op.att == a })
 }

@@ -127,7 +127,8 @@ func (r *Replica) beginCandidacy(c *candidate) {
 	}
 	r.resetRole(health.Fact(health.WhyNewEpoch))
 	r.candidate = c
-	c.ownPromised, c.retryAt = false, 0
+	c.ownPromised = false
+	c.retryAt = 0
 	if c.why != creating {
 		c.vote = roster.Stand(c.epoch, r.me(), r.hard.State.Roster)
 	}
@@ -158,13 +159,17 @@ func (r *Replica) resetRole(why health.Reason) {
 		}
 	}
 	r.abandonFreeze()
-	r.master, r.candidate = nil, nil
+	r.master = nil
+	r.candidate = nil
 	r.slave = slave{floor: r.slave.floor, link: r.slave.link + 1}
 	r.dropForwards(nil)
 	r.reads.Restart()
 	r.stopResync()
 	for _, p := range r.peers {
-		p.joined, p.joining, p.leaseUntil, p.promise = false, false, 0, nil
+		p.joined = false
+		p.joining = false
+		p.leaseUntil = 0
+		p.promise = nil
 	}
 }
 
@@ -236,7 +241,8 @@ func (r *Replica) onPrepare(p *peer, q *wire.Prepare) {
 // refusal returns the reason to refuse a promise, or the zero Reason. Only the first two cases matter for
 // safety. The others avoid fencing a master for a candidate that cannot win.
 func (r *Replica) refusal(p *peer, q *wire.Prepare) health.Reason {
-	st, creates := &r.hard.State, q.State.Epoch.IsZero()
+	st := &r.hard.State
+	creates := q.State.Epoch.IsZero()
 	differs := r.differs(p.id, creatorFirst(p.id, q.State.MemberIDs()), q.State.Size)
 	switch {
 	case q.Epoch.Server != p.id:
@@ -269,7 +275,9 @@ func (r *Replica) leaveMaster() {
 // onPromise handles the reply to a Prepare.
 func (r *Replica) onPromise(p *peer, m *wire.Promise) {
 	g := m.Greeting
-	p.statusMessage, p.incarnation, p.staleStatusMessage = &g, g.Incarnation, false
+	p.statusMessage = &g
+	p.incarnation = g.Incarnation
+	p.staleStatusMessage = false
 	r.observeEpoch(&g)
 	r.checkOwnHistory(p, &g)
 	c := r.candidate
@@ -280,7 +288,8 @@ func (r *Replica) onPromise(p *peer, m *wire.Promise) {
 		r.refused(p, m)
 		return
 	}
-	p.promise, p.promisedAt = &g, r.now
+	p.promise = &g
+	p.promisedAt = r.now
 	if c.vote != nil {
 		c.vote.Add(p.server(), g.State.Roster)
 	}
@@ -288,7 +297,8 @@ func (r *Replica) onPromise(p *peer, m *wire.Promise) {
 
 // refused handles a refused promise, which may call for a higher epoch or end the candidacy.
 func (r *Replica) refused(p *peer, m *wire.Promise) {
-	c, st := r.candidate, &m.Greeting.State
+	c := r.candidate
+	st := &m.Greeting.State
 	switch {
 	case newer(st, &r.hard.State) && (!inSync(st, r.cfg.Self) || r.supersedes(st)):
 		r.stepDown(health.Fact(health.WhySays, p.id, m.Reason))

@@ -67,7 +67,9 @@ func (r *Replica) propose(next roster.Roster, command uint64, details ...health.
 	for _, p := range r.peers { // a re-added peer stopped following when it learned of its removal
 		_, was := st.Member(p.id)
 		if _, is := ro.Member(p.id); is && !was {
-			p.joined, p.joining, p.staleStatusMessage = false, false, true
+			p.joined = false
+			p.joining = false
+			p.staleStatusMessage = true
 		}
 	}
 	st.Roster = ro
@@ -145,7 +147,8 @@ func (r *Replica) onStateUpdate(p *peer, u *wire.StateUpdate) {
 		return
 	case st.Epoch == r.hard.State.Epoch && st.Number == r.hard.State.Number:
 	default:
-		old, newcomer := r.hard.State, r.blank() && !witness
+		old := r.hard.State
+		newcomer := r.blank() && !witness
 		if err := r.accept(&st, witness); err != nil {
 			if errors.Is(err, roster.ErrOld) && st.Epoch.Less(r.hard.Promised) {
 				r.send(p, r.statusMessage()) // fences the old master
@@ -214,7 +217,8 @@ func (r *Replica) settle() {
 		return
 	}
 	old := m.state
-	m.state.Roster, m.inForce = ro, true
+	m.state.Roster = ro
+	m.inForce = true
 	r.noteState(&old, &m.state)
 	r.recheckSplit() // an admitted server may have come from the other side
 	for _, p := range r.peers {

@@ -40,7 +40,9 @@ func (r *Replica) onAck(p *peer, a *wire.Ack) {
 			r.master.pace.Acknowledged(p.id, p.durable, a.Durable.Seq, time.Duration(r.now))
 		}
 		p.catchUp.Takes(r.backlogOf(a.Durable.Seq), r.keptBytes.Above(p.durable)-r.keptBytes.Above(a.Durable.Seq))
-		p.durable, p.progressAt, p.stalledSince = a.Durable.Seq, r.now, 0
+		p.durable = a.Durable.Seq
+		p.progressAt = r.now
+		p.stalledSince = 0
 		r.remember(p, a.Durable)
 	}
 	r.progressed(p)
@@ -189,7 +191,8 @@ func (r *Replica) imageSynced(seq record.Seq, image []saved.Sample) {
 	if seq > r.applied || seq < r.hard.Checkpoint || same && !ends {
 		return
 	}
-	r.hard.Checkpoint, r.hard.Image = seq, image
+	r.hard.Checkpoint = seq
+	r.hard.Image = image
 	ended := r.endResync()
 	t := r.clientMaps.Applied.Clone()
 	r.store(saved.Store{ClientMap: &t, Hard: r.hard.Clone(), Memory: r.memory.ToStore()}, ended)

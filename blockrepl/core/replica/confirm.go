@@ -62,7 +62,8 @@ func (r *Replica) advanceConfirms() {
 
 // answerConfirm answers c, or returns false if c must wait.
 func (r *Replica) answerConfirm(c *confirm) bool {
-	why, until := r.awaitedBy(c), c.since.Add(c.Wait)
+	why := r.awaitedBy(c)
+	until := c.since.Add(c.Wait)
 	if why.Why == "" {
 		c.heardAt = cmp.Or(c.heardAt, r.now)
 		until = c.heardAt.Add(c.Apply)

@@ -36,7 +36,8 @@ func (r *Replica) depart(command uint64) {
 
 // departed ends a departure once the roster excludes this server or the deadline has passed.
 func (r *Replica) departed() {
-	d, st := r.departure, &r.hard.State
+	d := r.departure
+	st := &r.hard.State
 	out := !inSync(st, r.cfg.Self)
 	if d.command == 0 || !out && r.now < d.until {
 		return
@@ -55,7 +56,8 @@ func (r *Replica) vow(command uint64) {
 		r.result(Result{ID: command})
 		return
 	}
-	epoch, was := r.hard.Following, r.hard.State.Roster
+	epoch := r.hard.Following
+	was := r.hard.State.Roster
 	r.vowCommand = command
 	if in {
 		r.hard.Vow = epoch

@@ -110,7 +110,8 @@ func (r *Replica) unpromised() (list []record.ServerID) {
 
 // promiseCounts reports whether a server has promised and still holds the journal that made it in sync.
 func (r *Replica) promiseCounts(id record.ServerID) bool {
-	p, g := r.peer(id), r.promiseOf(id)
+	p := r.peer(id)
+	g := r.promiseOf(id)
 	if g == nil || contains(r.candidate.tailFailed, id) {
 		return false
 	}
@@ -129,32 +130,39 @@ func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
 		s = r.acceptOwnData()
 	}
 	rec := record.NewState(record.KindEpoch, st.Summary(st.Size, r.hard.KeptOut))
-	rec.Volume, rec.Origin = st.UUID, r.cfg.Self
+	rec.Volume = st.UUID
+	rec.Origin = r.cfg.Self
 	rec.Seal(e, r.last, r.wall)
 	first := rec.Pos()
 	r.hard.Vow = record.Epoch{}
 	r.promise(e)
-	r.hard.State, r.hard.Following = st, e
+	r.hard.State = st
+	r.hard.Following = e
 	r.hard.Match = min(r.hard.Match, first.Seq) // any loss above this was accepted
-	line.Epoch, line.First = e, first
+	line.Epoch = e
+	line.First = first
 	r.hard.Epochs = append(epochs.Reached(r.hard.Epochs, r.last.Seq), line)
-	r.candidate, r.givenUp = nil, nil
+	r.candidate = nil
+	r.givenUp = nil
 	r.master = &master{start: first.Seq, since: r.now, recent: tail.Recent{Since: first.Seq}, lead: roster.Lead(r.me(), st.Roster), state: st, proposedAt: r.now}
 	// After an accepted loss the old commit number may exceed our journal. New records that reuse those
 	// numbers are not committed.
 	r.commit = min(r.commit, first.Seq-1)
 	r.setPeers(st.Members)
 	for _, p := range r.peers {
-		p.vowed, p.staleStatusMessage = false, p.statusMessage != nil && p.promise == nil
+		p.vowed = false
+		p.staleStatusMessage = p.statusMessage != nil && p.promise == nil
 		p.ackEpoch, p.durable = record.Epoch{}, 0
-		p.progressAt, p.stalledSince = r.now, 0
+		p.progressAt = r.now
+		p.stalledSince = 0
 		if contains(r.hard.KeptOut, p.id) && !p.probation.KeptOut {
 			p.probation.KeepOut(time.Duration(r.now), r.cfg.PeerTimeout)
 		}
 	}
 	r.flush()
 	r.push(rec)
-	s.Records, s.Hard = r.batch, r.hard.Clone()
+	s.Records = r.batch
+	s.Hard = r.hard.Clone()
 	r.batch = nil
 	m := r.master
 	r.storeSeq(s, first.Seq, func() {
@@ -235,7 +243,8 @@ func (r *Replica) leadAlone(loss bool, commands ...uint64) {
 // would count as applied and never reach the image.
 func (r *Replica) acceptOwnData() saved.Store {
 	r.trust()
-	r.hard.Epochs, r.hard.Image = epochs.Unlike(r.hard.Epochs), nil
+	r.hard.Epochs = epochs.Unlike(r.hard.Epochs)
+	r.hard.Image = nil
 	at := record.Pos{Seq: max(r.hard.Checkpoint, r.clientMaps.Applied.AsOf)}
 	if at.Seq <= r.last.Seq {
 		return saved.Store{Accepts: true}

@@ -330,4 +330,7 @@ func (InitEnd) take(r *Replica)           { r.initEnd() }
 func (ev Await) take(r *Replica)          { r.onAwait(ev) }
 func (Blank) take(r *Replica)             { r.foundBlank() }
 func (ev Stop) take(r *Replica)           { r.onStop(ev) }
-func (ev Compared) take(r *Replica)       { r.imageDiffers, r.imageRepaired = ev.Differs, ev.Repaired }
+func (ev Compared) take(r *Replica) {
+	r.imageDiffers = ev.Differs
+	r.imageRepaired = ev.Repaired
+}

@@ -106,7 +106,8 @@ func (r *Replica) continueAlone(why []health.Reason) {
 // policy returns the effective policy. A policy that permits exclusions applies only while it is in force and
 // not being revoked, so that every promotable server knows of it.
 func (r *Replica) policy() roster.OnDegraded {
-	in, next := r.state().OnDegraded, r.hard.State.OnDegraded
+	in := r.state().OnDegraded
+	next := r.hard.State.OnDegraded
 	switch {
 	case in == next:
 		return next
@@ -166,7 +167,8 @@ func (r *Replica) peersCanElect() bool {
 	able := false
 	for _, p := range r.peers {
 		if p.statusMessage != nil && !r.silent(p) && !p.hung {
-			list, able = append(list, p.server()), able || inSync(r.state(), p.id) && inSync(&r.hard.State, p.id)
+			list = append(list, p.server())
+			able = able || inSync(r.state(), p.id) && inSync(&r.hard.State, p.id)
 		}
 	}
 	have, need := r.hard.State.Majority(list)
@@ -198,7 +200,8 @@ func (r *Replica) updateVotes() {
 		case m.Votes && m.Server != p.server() && !r.waited(p.id):
 			m.Votes = false
 		case m.Role != roster.Async && !m.Votes && !r.master.lead.Lacks(p.server()):
-			m.Server, m.Votes = p.server(), true
+			m.Server = p.server()
+			m.Votes = true
 		default:
 			continue
 		}

@@ -45,7 +45,8 @@ func (r *Replica) facts() *health.Facts {
 			Tail: c.tailFrom, TailFor: r.overdue(c.tailProgressAt),
 		}
 		if c.vote != nil {
-			f.Candidate.Away, f.Candidate.Newest = r.unpromised(), c.vote.Newest()
+			f.Candidate.Away = r.unpromised()
+			f.Candidate.Newest = c.vote.Newest()
 			f.Candidate.Have, f.Candidate.Need = c.vote.Votes()
 		}
 	case wire.RoleSlave:
@@ -77,7 +78,11 @@ func (r *Replica) factsOf(p *peer) health.Peer {
 	f.Follows, f.Forced = p.ackEpoch == r.epoch(), r.requiresForce(p)
 	f.Matches = f.Follows && p.durable >= r.master.start
 	f.Hole, f.Hangs, f.NoRoster, f.Least, f.Shed = p.failedMatch.hole, r.hangs(p), r.lacksRosterFor(p), r.spaceToRejoin(p), p.recordsShed
-	f.KeptOut, f.Stops, f.Unsteady, f.Probation, f.First = b.KeptOut, b.Stops, b.Unsteady(r.cfg.PeerTimeout), b.Lasts(r.cfg.PeerTimeout).Round(time.Second), b.First()
+	f.KeptOut = b.KeptOut
+	f.Stops = b.Stops
+	f.Unsteady = b.Unsteady(r.cfg.PeerTimeout)
+	f.Probation = b.Lasts(r.cfg.PeerTimeout).Round(time.Second)
+	f.First = b.First()
 	return f
 }
 

@@ -29,7 +29,8 @@ func (r *Replica) Floor() record.Seq {
 		return min(f, r.slave.floor)
 	}
 	keep := r.hard.State.Keep
-	absent, joined := r.keptBytes.Below(keep), r.keptBytes.Below(2*keep)
+	absent := r.keptBytes.Below(keep)
+	joined := r.keptBytes.Below(2 * keep)
 	for _, p := range r.peers {
 		need := r.needs(p)
 		if p.joined {
@@ -65,7 +66,8 @@ func (r *Replica) acknowledged(id record.ServerID) record.Seq {
 
 // advanceTrim trims the journal up to the floor, in batches unless space is short.
 func (r *Replica) advanceTrim() {
-	f, trimmed := r.Floor(), r.first-1
+	f := r.Floor()
+	trimmed := r.first - 1
 	pressed := r.master != nil && r.master.trimNow || f == r.last.Seq
 	if f < trimmed+trimStep && !(f > trimmed && pressed) {
 		return

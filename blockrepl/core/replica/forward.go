@@ -16,7 +16,8 @@ import (
 
 // forward queues a change to be sent to the master at the end of this Step.
 func (r *Replica) forward(op *Op) {
-	op.link, op.Rec.Volume = r.slave.link, r.hard.State.UUID
+	op.link = r.slave.link
+	op.Rec.Volume = r.hard.State.UUID
 	op.Rec.SealDraft()
 	r.underWay[keyOf(op.Rec)] = op
 	r.slave.outbox = append(r.slave.outbox, op)
@@ -60,7 +61,8 @@ func (r *Replica) onForward(p *peer, f *wire.Forward) {
 		r.closeLink(p, health.Fact(health.WhyManyForwards))
 		return
 	}
-	p.forwards, p.hasClients = f.Index, true
+	p.forwards = f.Index
+	p.hasClients = true
 	ops := make([]Op, len(f.Records))
 	for i, rec := range f.Records {
 		if rec.Origin != p.id {
@@ -122,7 +124,8 @@ func (r *Replica) retryForwards() {
 		if op.Conn != 0 && r.attachmentOf(op.Conn) == nil || op.Conn == 0 && op.att != nil && len(op.att.conns) == 0 {
 			continue // its client is gone, or nobody waits for the attachment
 		}
-		op.Rec, op.ZeroAt = unnumberedCopy(op.Rec), 0
+		op.Rec = unnumberedCopy(op.Rec)
+		op.ZeroAt = 0
 		r.count("forwards_again", 1)
 		r.route(op)
 	}
@@ -131,7 +134,11 @@ func (r *Replica) retryForwards() {
 // unnumberedCopy returns a copy of a record without its epoch and number.
 func unnumberedCopy(rec *record.Record) *record.Record {
 	c := &record.Record{Header: rec.Header, Raw: slices.Clone(rec.Raw)}
-	c.Seq, c.Epoch, c.Prev, c.Sum, c.Volume = 0, record.Epoch{}, 0, 0, record.VolumeID{}
+	c.Seq = 0
+	c.Epoch = record.Epoch{}
+	c.Prev = 0
+	c.Sum = 0
+	c.Volume = record.VolumeID{}
 	return c
 }
 

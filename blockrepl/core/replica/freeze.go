@@ -54,7 +54,8 @@ func (r *Replica) thaw(ev Thaw) {
 		return
 	}
 	f := &r.master.freeze
-	f.group, f.result = 0, Result{ID: ev.ID, Frozen: r.now.Sub(f.since)}
+	f.group = 0
+	f.result = Result{ID: ev.ID, Frozen: r.now.Sub(f.since)}
 	switch {
 	case ev.Snapshot == nil:
 		r.result(f.result)

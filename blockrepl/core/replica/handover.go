@@ -62,7 +62,8 @@ func (r *Replica) handOver() {
 // with a position comes from an intact copy, which takes over if no other does.
 func (r *Replica) onHandoverReady(p *peer, m *wire.HandoverReady) {
 	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() && !m.OK {
-		p.declinedAt, p.reluctant = r.now, m.Last.Seq != 0
+		p.declinedAt = r.now
+		p.reluctant = m.Last.Seq != 0
 		if r.yields() {
 			r.yield()
 		}
@@ -85,9 +86,11 @@ func (r *Replica) onHandoverReady(p *peer, m *wire.HandoverReady) {
 // The operator's assertion that it is dead is evidently false, so it only causes the master to be treated as
 // unreachable: a majority must still promise, which fences it, and our lease to it must expire.
 func (r *Replica) notHandedOver() {
-	base, rep := &r.promotion().Tally().Base, r.poll.report
+	base := &r.promotion().Tally().Base
+	rep := r.poll.report
 	if r.poll.ask.OldMasterDead && base.Epoch == r.poll.epoch && base.OnDegraded != roster.Continue && len(base.Members) > 2 && inSync(base, r.cfg.Self) {
-		rep.Graceful, rep.Why = false, []health.Reason{health.Because(health.WhyNoHandover, base.Master())}
+		rep.Graceful = false
+		rep.Why = []health.Reason{health.Because(health.WhyNoHandover, base.Master())}
 		r.warn(NoteNotHandedOver, "master", base.Master().String(), "epoch", r.poll.epoch.String())
 		r.poll.handoverAsked = false
 		r.stand(false)
@@ -132,7 +135,8 @@ func (r *Replica) onStop(ev Stop) {
 // forgetRefusals begins a search for a successor. A slave that declined earlier may have been repaired since.
 func (r *Replica) forgetRefusals() {
 	for _, p := range r.peers {
-		p.declinedAt, p.urged = 0, false
+		p.declinedAt = 0
+		p.urged = false
 	}
 }
 
@@ -170,7 +174,9 @@ func (r *Replica) stop(ev Stop) {
 		}
 		if p := r.nextSuccessor(func(*peer) bool { return true }); p != nil {
 			p.urged = p.declinedAt != 0
-			r.stopID, r.successor, r.master.handoverTarget = ev.ID, p.id, p.id
+			r.stopID = ev.ID
+			r.successor = p.id
+			r.master.handoverTarget = p.id
 			r.send(p, &wire.TakeOver{Epoch: r.epoch()})
 			return
 		}

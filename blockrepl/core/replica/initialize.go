@@ -73,7 +73,9 @@ func (r *Replica) seekAbsent() {
 // initialState returns the volume's state before its first epoch.
 func (r *Replica) initialState() wire.State {
 	base := r.cfg.Create
-	base.Number, base.Epoch, base.InSync = 0, record.Epoch{}, nil
+	base.Number = 0
+	base.Epoch = record.Epoch{}
+	base.InSync = nil
 	return base
 }
 
@@ -146,7 +148,8 @@ func (r *Replica) foundBlank() {
 	if !r.blank() || !r.imageMismatch || r.role() != wire.RoleSlave {
 		return
 	}
-	r.distrustReason, r.imageMismatch = "", false
+	r.distrustReason = ""
+	r.imageMismatch = false
 	for _, p := range r.peers {
 		r.send(p, r.statusMessage())
 	}
@@ -180,28 +183,34 @@ func (r *Replica) initialize(ev Init) {
 // server starts alone, and the others gain their votes when they follow.
 func (r *Replica) firstState() (wire.State, bool) {
 	st := r.initialState()
-	st.Epoch, st.Number, st.Members = r.candidate.epoch, 1, slices.Clone(st.Members)
+	st.Epoch = r.candidate.epoch
+	st.Number = 1
+	st.Members = slices.Clone(st.Members)
 	for i := range st.Members {
 		m := &st.Members[i]
 		if m.ID == r.cfg.Self {
-			m.Server, m.Votes = r.me(), true
+			m.Server = r.me()
+			m.Votes = true
 			st.InSync = append(st.InSync, m.Server)
 			continue
 		}
-		g, p := r.promiseOf(m.ID), r.peer(m.ID)
+		g := r.promiseOf(m.ID)
+		p := r.peer(m.ID)
 		if r.candidate.alone {
 			continue
 		}
 		if s, absent := r.absent(m.ID); absent {
 			// With a vote it can stand in for a founder that dies before it returns. A vote for any incarnation
 			// would also count after the member has voted and lost its disk (rule R9).
-			m.Server, m.Votes = s, m.Role != roster.Async && !s.Incarnation.IsZero()
+			m.Votes = m.Role != roster.Async && !s.Incarnation.IsZero()
+			m.Server = s
 			continue
 		}
 		if g == nil || !g.UUID.IsZero() || g.Distrusted || p.session == 0 || p.statusMessage == nil || p.statusMessage.Distrusted { // an init may have begun there since
 			return st, false
 		}
-		m.Incarnation, m.Votes = g.Incarnation, m.Role != roster.Async
+		m.Votes = m.Role != roster.Async
+		m.Incarnation = g.Incarnation
 		if m.Role == roster.Copy {
 			st.InSync = append(st.InSync, m.Server)
 		}

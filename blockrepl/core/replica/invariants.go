@@ -57,7 +57,8 @@ func (r *Replica) checkNumbers(c *checker) {
 	c.that(known, "the sum of the last durable record is known")
 	c.that(len(r.batch) == 0, "a Step stores the records that it appends")
 	if n := len(r.storing); n > 0 {
-		oldest, newest := &r.storing[0], &r.storing[n-1]
+		oldest := &r.storing[0]
+		newest := &r.storing[n-1]
 		c.that(newest.id == r.storeID && newest.id-oldest.id == uint64(n-1), "the Stores in flight are consecutive, and end at storeID")
 		c.that(max(oldest.seq, newest.seq) <= r.last.Seq, "a Store in flight ends at or below last")
 	}
@@ -143,7 +144,8 @@ func (r *Replica) checkRole(c *checker) {
 }
 
 func (r *Replica) checkMaster(c *checker) {
-	m, e := r.master, r.epoch()
+	m := r.master
+	e := r.epoch()
 	c.include(m.lead.BrokenInvariant())
 	newest := m.lead.Newest()
 	c.that(!r.slave.joined, "only a slave is joined")
@@ -181,7 +183,8 @@ func (r *Replica) checkCandidate(c *checker) {
 }
 
 func (r *Replica) checkSlave(c *checker) {
-	s, p := &r.slave, r.peer(r.slave.master)
+	s := &r.slave
+	p := r.peer(r.slave.master)
 	c.that(s.master == r.epoch().Server && r.takes(r.epoch()), "a joined slave follows the epoch that it has promised")
 	c.that(p != nil && p.session != 0, "a joined slave has a link to its master")
 	c.that(s.acked <= max(r.durable, r.hard.Match), "a slave acknowledges only durable records")

@@ -105,7 +105,8 @@ func (r *Replica) join(p *peer) {
 // joinAt looks up the sum of record at and passes it to join, unless the link or this epoch ends first.
 func (r *Replica) joinAt(p *peer, at record.Seq, join func(pos record.Pos, ok bool)) {
 	p.joining = true
-	m, session := r.master, p.session
+	m := r.master
+	session := p.session
 	r.sumAt(at, true, func(pos record.Pos, ok bool) {
 		if r.master == m && p.session == session && p.joining {
 			p.joining = false
@@ -115,10 +116,13 @@ func (r *Replica) joinAt(p *peer, at record.Seq, join func(pos record.Pos, ok bo
 }
 
 func (r *Replica) sendJoin(p *peer, match record.Pos, resync bool) {
-	p.joining, p.vowed, p.rosterSentAt = true, false, r.now
+	p.joining = true
+	p.vowed = false
+	p.rosterSentAt = r.now
 	// Queued forwards would be numbered above Join.Last, where the slave does not look for them. It resends them.
 	r.dropForwards(p)
-	p.forwards, p.joinRoster = 0, r.stable.State.Number
+	p.forwards = 0
+	p.joinRoster = r.stable.State.Number
 	j := &wire.Join{
 		Epoch: r.epoch(), State: r.stable.State, Epochs: slices.Clone(r.hard.Epochs),
 		Match: match, Resync: resync, Last: r.last.Seq, Commit: r.commit,
@@ -151,7 +155,8 @@ func (r *Replica) onJoin(p *peer, j *wire.Join) {
 		r.notJoined(p, j, true, why)
 		return
 	}
-	session, last := p.session, r.last
+	session := p.session
+	last := r.last
 	r.sumAt(j.Match.Seq, true, func(pos record.Pos, ok bool) {
 		if r.joinOutdated(p, j, session, last) {
 			return
@@ -270,7 +275,8 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 	case j.Resync:
 		t, _ := writers.Decode(j.Table) // checked by onJoin
 		r.beginResync(j.Match, t)
-		s.Cut, s.Reset = aside, &j.Match
+		s.Cut = aside
+		s.Reset = &j.Match
 		t = r.clientMaps.Applied.Clone()
 		s.ClientMap = &t
 	case r.last.Seq > j.Match.Seq:
@@ -314,7 +320,9 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 	p.joining = false
 	switch {
 	case !j.OK:
-		p.refusedAt, p.rosterSentAt = r.now, 0 // send the roster separately: even a server being removed must accept it
+		// send the roster separately: even a server being removed must accept it
+		p.refusedAt = r.now
+		p.rosterSentAt = 0
 		r.setState(p, health.Probe, health.Fact(health.WhyDoesNotJoin, j.Reason))
 		return
 	case j.Resync:
@@ -331,10 +339,16 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 		p.stalledSince = 0
 	}
 	p.joined, p.refusedAt, p.ackEpoch, p.durable, p.probation.At = true, 0, r.epoch(), j.Last.Seq, probation.Behind
-	p.freeBytes, p.imageSpace = p.statusMessage.Free, wire.ImageSpace{} // until its first answer
-	p.fullSince, p.recordsShed = 0, false
+	// until its first answer
+	p.freeBytes = p.statusMessage.Free
+	p.imageSpace = wire.ImageSpace{}
+	p.fullSince = 0
+	p.recordsShed = false
 	p.statusMessage.Promised = r.epoch()
-	p.streamed, p.batchDue, p.commitSent, p.progressAt = r.last.Seq, 0, r.commit, r.now
+	p.streamed = r.last.Seq
+	p.batchDue = 0
+	p.commitSent = r.commit
+	p.progressAt = r.now
 	// This is a guess. The first acknowledgement corrects it before writes can wait for the peer
 	// (probation.Account).
 	p.resyncing = p.state == health.Resync || p.statusMessage.Resyncing

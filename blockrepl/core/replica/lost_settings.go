@@ -7,7 +7,8 @@ import "github.com/blockrepl/blockrepl/blockrepl/core/wire"
 
 // keepSettings takes the settings from a peer that has the same roster.
 func (r *Replica) keepSettings(m wire.Message) {
-	st, own := stateIn(m), &r.hard.State
+	st := stateIn(m)
+	own := &r.hard.State
 	if st != nil && st.UUID == own.UUID && own.Settings == "" && r.master == nil && st.Compare(&own.Roster) == 0 {
 		own.Settings = st.Settings
 	}

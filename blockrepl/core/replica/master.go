@@ -155,7 +155,8 @@ func (r *Replica) heartbeat() {
 
 // cancelHandover resumes the mastership after an unused handover.
 func (r *Replica) cancelHandover() {
-	r.master.handover, r.master.leaseFrom = nil, r.now
+	r.master.handover = nil
+	r.master.leaseFrom = r.now
 	for _, p := range r.peers {
 		p.leaseUntil = 0
 	}
@@ -193,7 +194,8 @@ func (r *Replica) onStatusAsMaster(p *peer, g *wire.StatusMessage) {
 		return
 	}
 	if g.Distrusted && p.joined { // it discovered its data loss after joining
-		p.joined, p.leaseUntil = false, 0
+		p.joined = false
+		p.leaseUntil = 0
 	}
 	// join does nothing while a Join is outstanding: after a second one the slave would retry forwards that
 	// are still waiting here for a number.

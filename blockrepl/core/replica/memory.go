@@ -30,7 +30,8 @@ func (r *Replica) distrust(why health.Reason) {
 	if r.distrustReason != "" && !r.imageMismatch {
 		return
 	}
-	r.distrustReason, r.imageMismatch = r.cfg.Say(why), false
+	r.distrustReason = r.cfg.Say(why)
+	r.imageMismatch = false
 	r.newIncarnation()
 	r.warn(NoteDistrusted, "reason", r.distrustReason)
 	if r.poll.open && r.poll.handoverAsked { // the promotion was approved before the loss was known

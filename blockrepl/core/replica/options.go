@@ -51,7 +51,8 @@ func (r *Replica) setOptions(ev SetOptions) {
 
 // Applied returns next with the options of ev.
 func (ev *SetOptions) Applied(next roster.Roster) roster.Roster {
-	next.OnDegraded, next.Keep = cmp.Or(ev.OnDegraded, next.OnDegraded), cmp.Or(ev.Keep, next.Keep)
+	next.OnDegraded = cmp.Or(ev.OnDegraded, next.OnDegraded)
+	next.Keep = cmp.Or(ev.Keep, next.Keep)
 	next.HealAfter = *cmp.Or(ev.HealAfter, &next.HealAfter)
 	next.Tags, next.Apart = *cmp.Or(ev.Tags, &next.Tags), *cmp.Or(ev.Apart, &next.Apart)
 	next.Settings = next.Settings.Apply(ev.Settings)

@@ -205,7 +205,9 @@ func (r *Replica) linkUp(ev LinkUp) {
 	}
 	p.linkState = linkState{session: ev.Session}
 	p.incarnation, p.lastHeard, p.mutedAt, p.remembered = ev.Incarnation, r.now, 0, r.memory.Of(p.id)
-	p.vowed, p.progressAt, p.probation.Stops = false, r.now, false
+	p.vowed = false
+	p.progressAt = r.now
+	p.probation.Stops = false
 	if r.now.Sub(p.since) > r.cfg.PeerTimeout {
 		p.stalledSince = 0
 	}
@@ -296,9 +298,13 @@ func (r *Replica) onStatusMessage(p *peer, g *wire.StatusMessage) {
 	if p.statusMessage == nil {
 		r.takeover.why = nil // the last attempt was judged without this peer
 	}
-	p.statusMessage, p.statusAt, p.incarnation = g, r.now, g.Incarnation
+	p.statusMessage = g
+	p.statusAt = r.now
+	p.incarnation = g.Incarnation
 	p.emptied = g.UUID.IsZero() && r.hard.State.HasInSync(p.id)
-	p.querying, p.staleStatusMessage, p.needsCopy = false, false, false
+	p.querying = false
+	p.staleStatusMessage = false
+	p.needsCopy = false
 	r.learnMembers(g)
 	r.observeEpoch(g)
 	r.checkOwnHistory(p, g)
@@ -352,8 +358,11 @@ func (r *Replica) onLeaving(p *peer, m *wire.Leaving) {
 	}
 	r.note(NotePeerLeaves, "peer", p.id.String(), "reason", []health.Reason{reason}, "failed", m.Failed)
 	p.vowed = p.vowed || p.joined && r.role() == wire.RoleMaster && m.Vow == r.epoch()
-	p.joined, p.joining, p.leaseUntil = false, false, 0
-	p.statusMessage, p.probation.Stops = nil, m.Restart
+	p.joined = false
+	p.joining = false
+	p.leaseUntil = 0
+	p.statusMessage = nil
+	p.probation.Stops = m.Restart
 	if m.Restart { // a deliberate restart clears its penalty
 		p.probation.Forgive()
 	}

@@ -58,7 +58,8 @@ func (r *Replica) promote(ev Promote) {
 
 // beginPoll begins a survey with every server that has a link.
 func (r *Replica) beginPoll(s poll) {
-	s.open, s.until = true, r.now.Add(r.cfg.PeerTimeout/4)
+	s.open = true
+	s.until = r.now.Add(r.cfg.PeerTimeout / 4)
 	r.poll = s
 	for _, p := range r.peers {
 		if p.session != 0 {
@@ -126,7 +127,8 @@ func (r *Replica) mayTakeOver(rep *promotion.Report) bool {
 	case r.takeover.askedAt == 0 || r.promisedAt >= r.takeover.askedAt:
 		return false
 	case r.poll.masterHeard && r.takeover.exitedAt == 0: // retry soon: the master may have just died, or may exclude us
-		r.takeover.tries, r.takeover.retryAt = r.takeover.tries-1, r.now.Add(r.askAgainIn())
+		r.takeover.tries--
+		r.takeover.retryAt = r.now.Add(r.askAgainIn())
 		r.wakeToRetry()
 		return false
 	case rep.Graceful:
@@ -146,7 +148,8 @@ func (r *Replica) mayTakeOver(rep *promotion.Report) bool {
 // unless it hands over or the operator asserts that it is dead.
 func (r *Replica) stand(asserted bool) {
 	c := &candidate{why: promoting, command: r.poll.ask.ID, oldMasterDead: asserted, handover: r.poll.handoverAsked, report: r.poll.report}
-	c.settings, c.reason = r.poll.ask.Settings, r.poll.ask.Why
+	c.settings = r.poll.ask.Settings
+	c.reason = r.poll.ask.Why
 	if r.promoting() {
 		r.endPoll(ErrRefused, health.Because(health.WhyPromoting))
 		return
@@ -160,7 +163,8 @@ func (r *Replica) stand(asserted bool) {
 
 // force begins an epoch on the operator's assertion, without promises.
 func (r *Replica) force(loss bool) {
-	ask, rep := r.poll.ask, r.poll.report
+	ask := r.poll.ask
+	rep := r.poll.report
 	if r.promoting() {
 		r.endPoll(ErrRefused, health.Because(health.WhyPromoting))
 		return

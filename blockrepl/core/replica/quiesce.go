@@ -131,7 +131,8 @@ func (r *Replica) offerQuiesce() {
 	if r.cfg.QuiesceAfter == 0 || r.now.Sub(max(r.quiescence.busyAt, r.quiescence.offer)) < r.cfg.QuiesceAfter || !r.idle() {
 		return
 	}
-	r.quiescence.offer, r.quiescence.quiescent = r.now, len(r.peers) == 0
+	r.quiescence.offer = r.now
+	r.quiescence.quiescent = len(r.peers) == 0
 	for _, p := range r.peers {
 		r.send(p, &wire.Quiesce{Epoch: r.epoch(), Offer: int64(r.now), Last: r.last.Seq})
 	}

@@ -65,7 +65,8 @@ func (r *Replica) onReadIndex(p *peer, m *wire.ReadIndex) {
 	if r.role() != wire.RoleMaster || !p.joined || m.Epoch != r.epoch() {
 		return
 	}
-	p.hasClients, p.readRound = true, m.ID
+	p.hasClients = true
+	p.readRound = m.ID
 	r.serveReads()
 }
 

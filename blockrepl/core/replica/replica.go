@@ -225,7 +225,11 @@ func (r *Replica) role() wire.Role {
 }
 
 // trust clears the distrust of this server, because its data is being replaced or the operator accepts it.
-func (r *Replica) trust() { r.distrustReason, r.hard.DistrustReason, r.imageMismatch = "", "", false }
+func (r *Replica) trust() {
+	r.distrustReason = ""
+	r.hard.DistrustReason = ""
+	r.imageMismatch = false
+}
 
 // blank reports whether this server has never seen the volume.
 func (r *Replica) blank() bool { return r.hard.State.Epoch.IsZero() }

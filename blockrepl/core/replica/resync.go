@@ -69,16 +69,23 @@ func (r *Replica) beginAfter(base record.Pos, t writers.ClientMap) {
 	for i := range r.storing {
 		r.storing[i].seq = 0
 	}
-	r.last, r.durable, r.first = base, 0, base.Seq+1
-	r.commit, r.applied, r.applyTo = base.Seq, base.Seq, base.Seq
+	r.last = base
+	r.durable = 0
+	r.first = base.Seq + 1
+	r.commit = base.Seq
+	r.applied = base.Seq
+	r.applyTo = base.Seq
 	r.sums = tail.NewSums(base, []uint64{base.Sum})
 	r.keptBytes.Reset(base.Seq)
 	r.plainBytes.Reset(base.Seq)
 	r.clientMaps.Begin(t)
-	r.hard.Checkpoint, r.hard.Image = base.Seq, nil
+	r.hard.Checkpoint = base.Seq
+	r.hard.Image = nil
 	r.redo = redo{}
 	// Earlier effects of this round refer to the dropped journal, whose numbers now name other records.
-	r.out.Apply, r.out.SyncImage, r.out.Trim = 0, 0, 0
+	r.out.Apply = 0
+	r.out.SyncImage = 0
+	r.out.Trim = 0
 	r.forgetForwards()
 }
 
@@ -124,7 +131,8 @@ func (r *Replica) resyncProgress(ev ResyncProgress) {
 	m.Offset = max(m.Offset, ev.Offset)
 	m.High = max(m.High, ev.Applied)
 	if ev.Done {
-		r.resync.running, r.hard.Image = false, ev.Image
+		r.resync.running = false
+		r.hard.Image = ev.Image
 		m.Target = max(m.High, m.Base)
 		if m.Known = m.Known.After(m.Offset); m.Known != nil {
 			m.Known.Image = nil // the saved state has space for one set of samples

@@ -28,9 +28,11 @@ func (ev Silent) take(r *Replica) {
 		return
 	}
 	since := max(1, r.now.Add(-ev.For)) // a resting volume has counted it as heard meanwhile
-	p.mutedAt, p.lastHeard = r.now, min(p.lastHeard, since)
+	p.mutedAt = r.now
+	p.lastHeard = min(p.lastHeard, since)
 	if a := &r.takeover; r.role() != wire.RoleMaster && p.id == r.hard.State.Master() {
-		a.ledAt, a.lastBeat = min(a.ledAt, since), min(a.lastBeat, since)
+		a.ledAt = min(a.ledAt, since)
+		a.lastBeat = min(a.lastBeat, since)
 	}
 	r.wake(r.now)
 }

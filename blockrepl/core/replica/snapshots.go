@@ -54,7 +54,8 @@ func (r *Replica) joinBelowFirst(p *peer, at record.Seq) {
 		return
 	}
 	p.joining = true
-	m, session := r.master, p.session
+	m := r.master
+	session := p.session
 	r.out.Lookups = append(r.out.Lookups, Lookup{Seq: at, Borrow: true})
 	r.lookups = append(r.lookups, lookup{at, func(pos record.Pos, ok bool) {
 		if r.master != m || p.session != session || !p.joining {

@@ -29,9 +29,13 @@ import (
 // p has not reported its space. A server that calls its disk full has less than the reserve, however much is free:
 // a quota may refuse its writes.
 func (r *Replica) spare(p *peer) (bytes int64, known bool) {
-	bytes, known, disk := r.journalSpare(), true, &r.disk
+	bytes = r.journalSpare()
+	known = true
+	disk := &r.disk
 	if p != nil {
-		bytes, known, disk = p.freeBytes-r.unstored(p.durable), p.freeBytes > 0, &p.disk
+		bytes = p.freeBytes - r.unstored(p.durable)
+		known = p.freeBytes > 0
+		disk = &p.disk
 	}
 	if disk.Short() {
 		bytes = min(bytes, SpaceReserve-1)
@@ -152,7 +156,8 @@ func (r *Replica) bytesInFlight(seq record.Seq) int64 {
 // onSpace records this server's free space. If it is low and records are kept only for crash recovery, it
 // requests a checkpoint so that they can be trimmed.
 func (r *Replica) onSpace(ev Space) {
-	r.freeBytes, r.imageSpace = ev.Free, ev.Image
+	r.freeBytes = ev.Free
+	r.imageSpace = ev.Image
 	r.announceDisk(ev.Disk)
 	r.trimPlain()
 	if r.freeBytes < spaceLow && r.hard.Resync == nil && r.applied > r.hard.Checkpoint && r.keptBytes.Above(r.hard.Checkpoint) > r.freeBytes/4 {
@@ -176,7 +181,8 @@ func (r *Replica) resume(master *peer) {
 	if !r.slave.full || r.journalSpare() < SpaceReserve {
 		return
 	}
-	r.slave.full, r.slave.stalled = false, false
+	r.slave.full = false
+	r.slave.stalled = false
 	if h := r.slave.beat; h != nil && h.Last > r.last.Seq {
 		r.count("requests_sent", 1)
 		r.send(master, &wire.Request{Epoch: r.hard.Following, From: r.last.Seq + 1, To: h.Last})
@@ -212,10 +218,12 @@ func (r *Replica) makeSpace() {
 // servers, then for those catching up. They will need a resync. Records for the other side of a split brain
 // stay, since the operator may choose ours.
 func (r *Replica) shed() {
-	least, full := int64(spaceLow), record.ServerID{}
+	least := int64(spaceLow)
+	full := record.ServerID{}
 	for p := range r.linkedInSync() {
 		if n, known := r.spare(p); known && n < least {
-			least, full = n, r.idOf(p)
+			least = n
+			full = r.idOf(p)
 		}
 	}
 	if full.IsZero() {
@@ -237,7 +245,8 @@ func (r *Replica) shed() {
 		if n <= max(0, least/4) { // hardly worth a resync
 			continue
 		}
-		p.recordsShed, r.master.trimNow = true, true
+		p.recordsShed = true
+		r.master.trimNow = true
 		r.warn(NoteShed,
 			"server", p.id.String(), "bytes", n, "full", full.String())
 		if p.joined {

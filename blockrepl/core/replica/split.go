@@ -28,7 +28,8 @@ func (r *Replica) split(p *peer, g *wire.StatusMessage) bool {
 	_, belongs := g.State.Member(p.id) // a removed server is on no side: its roster is ahead of its journal
 	if r.blank() || r.removed() || !belongs || g.UUID.IsZero() || !epochs.Parted(r.side(), epochs.SideOf(p.id, g)) {
 		if p.split {
-			p.split, p.clients = false, nil
+			p.split = false
+			p.clients = nil
 			r.noteSplit()
 			r.note(NoteSplitOver, "peer", p.id.String())
 		}
@@ -40,7 +41,8 @@ func (r *Replica) split(p *peer, g *wire.StatusMessage) bool {
 		r.warn(NoteSplit, "peer", p.id.String(),
 			"ours", r.hard.State.Epoch.String(), "theirs", g.State.Epoch.String(), "next", health.Resolve(r.hard.State.Master(), p.sideMaster))
 	}
-	p.split, p.agreedThrough = true, epochs.Records(r.journal(), epochs.SideOf(p.id, g).Journal)
+	p.agreedThrough = epochs.Records(r.journal(), epochs.SideOf(p.id, g).Journal)
+	p.split = true
 	r.noteSplit()
 	r.setState(p, health.Down, reason)
 	r.sendClientMap()
@@ -113,7 +115,8 @@ func (r *Replica) recheckSplit() {
 		if !p.split || g != nil && p.session != 0 && epochs.Parted(r.side(), epochs.SideOf(p.id, g)) {
 			continue
 		}
-		p.split, p.clients = false, nil
+		p.split = false
+		p.clients = nil
 		if r.role() == wire.RoleSlave && p.session != 0 && g != nil {
 			r.setState(p, health.Live, health.Reason{})
 		}
@@ -161,13 +164,16 @@ func (r *Replica) resolveRefusal() []health.Reason {
 
 // judgeSide ends the survey of a Resolve.
 func (r *Replica) judgeSide() {
-	id, dryRun, silent := r.poll.resolveID, r.poll.resolveDry, r.poll.awaited
+	id := r.poll.resolveID
+	dryRun := r.poll.resolveDry
+	silent := r.poll.awaited
 	r.poll = poll{}
 	if why := r.resolveRefusal(); len(why) > 0 {
 		r.refuse(id, why...)
 		return
 	}
-	st, answered := r.state(), []roster.Server{r.me()}
+	st := r.state()
+	answered := []roster.Server{r.me()}
 	for _, p := range r.peers {
 		if p.session == 0 || p.statusMessage == nil || slices.Contains(silent, p.id) {
 			continue

@@ -41,7 +41,8 @@ func (r *Replica) isConsistentStandby() bool {
 
 // refusedByStandby returns why the volume's phase forbids a command's mark, or the zero Reason.
 func (r *Replica) refusedByStandby(m *writers.MarkPayload, origin record.ServerID) health.Reason {
-	s, b := r.standby(), m.Snapshot
+	s := r.standby()
+	b := m.Snapshot
 	if next := m.Standby; next != nil {
 		follower := r.clientMaps.Numbered.Rival(writers.FollowerIdentity, true)
 		switch {

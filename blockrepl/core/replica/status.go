@@ -182,7 +182,8 @@ func (r *Replica) Status(now Time) Status {
 		w := PeerStatus{Server: p.id, Role: p.role, State: p.state, Reason: p.reason, For: r.now.Sub(p.since),
 			Heard: r.silence(p), InSync: inSync(r.state(), p.id), Admissions: p.admissions, Disk: p.disk, Failed: p.failed && p.state == health.Down}
 		if r.role() == wire.RoleMaster {
-			w.Durable, w.Applied = r.reachedBy(p), p.applied
+			w.Durable = r.reachedBy(p)
+			w.Applied = p.applied
 			if w.InSync {
 				w.Waits = r.master.pace.Of(p.id, time.Duration(r.now))
 			} else if p.probation.Unsteady(r.cfg.PeerTimeout) {
@@ -198,7 +199,8 @@ func (r *Replica) Status(now Time) Status {
 		v.Peers = append(v.Peers, w)
 	}
 	v.State, v.Reasons, v.Next = f.Condition()
-	v.Hangs, v.Suspect = f.DiskHangs > 0, r.imageDiffers
+	v.Hangs = f.DiskHangs > 0
+	v.Suspect = r.imageDiffers
 	return v
 }
 

@@ -13,7 +13,8 @@ import (
 
 // Step handles one event and appends its effects to out.
 func (r *Replica) Step(now Time, ev Event, out *Effects) {
-	r.now, r.out = max(now, r.now), out
+	r.now = max(now, r.now)
+	r.out = out
 	if r.quiescence.quiescent {
 		r.hearThroughLinks()
 	} else if r.steppedAt != 0 && r.now.Sub(r.steppedAt) > r.cfg.PeerTimeout/2 {
@@ -55,7 +56,8 @@ func (r *Replica) received(ev Received) {
 	if p.session != ev.Session {
 		return
 	}
-	p.lastHeard, p.mutedAt = r.now, 0
+	p.lastHeard = r.now
+	p.mutedAt = 0
 	r.keepSettings(ev.Msg)
 	switch m := ev.Msg.(type) {
 	case *wire.Append:
@@ -185,7 +187,8 @@ func (r *Replica) fail(ev Failed) {
 		}
 	}
 	r.abandonFreeze()
-	r.master, r.candidate = nil, nil
+	r.master = nil
+	r.candidate = nil
 	r.result(Result{ID: r.vowCommand})
 	r.result(Result{ID: r.departure.command})
 	r.batch = nil

@@ -131,7 +131,8 @@ func (r *Replica) stored(id uint64) {
 	before := r.durable
 	for len(r.storing) > 0 && r.storing[0].id <= id {
 		s := r.storing[0]
-		r.storing, r.syncedAt = r.storing[1:], r.now
+		r.storing = r.storing[1:]
+		r.syncedAt = r.now
 		r.durable = max(r.durable, s.seq)
 		if s.hard != nil {
 			r.stable = s.hard

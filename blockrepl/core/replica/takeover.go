@@ -66,7 +66,8 @@ func (r *Replica) onPeerExited(id record.ServerID) {
 func (r *Replica) detectStepDown(p *peer, g *wire.StatusMessage) {
 	follows := r.slave.joined && r.slave.master == p.id && r.newest().OnDegraded == roster.Majority
 	if follows && g.Role == wire.RoleSlave && g.Promised == r.hard.Following && r.takeover.exitedAt == 0 {
-		r.takeover.exitedAt, r.takeover.hungMaster = r.now, p.id
+		r.takeover.exitedAt = r.now
+		r.takeover.hungMaster = p.id
 		r.wake(r.now)
 	}
 }
@@ -106,7 +107,8 @@ func (r *Replica) takeOver() {
 	if r.diskHangsFor() > r.cfg.PeerTimeout/2 {
 		return
 	}
-	a.askedAt, a.tries = r.now, min(a.tries+1, triesMost)
+	a.askedAt = r.now
+	a.tries = min(a.tries+1, triesMost)
 	a.retryAt = r.now.Add(backoff.Between(2*r.cfg.PeerTimeout, r.cfg.PeerTimeout<<triesMost).After(a.tries) + delay)
 	r.promote(Promote{automatic: true})
 }
@@ -132,7 +134,8 @@ func (r *Replica) wakeToRetry() {
 // server that believes itself out of sync still tries, but last, because it may have been admitted just
 // before the master died. A server that is full, or whose image is in doubt or was repaired, also goes last.
 func (r *Replica) takeoverRank() int {
-	n, st := 0, &r.hard.State
+	n := 0
+	st := &r.hard.State
 	if r.imageDiffers || r.imageRepaired {
 		return 2 * len(st.InSync) // one turn would let it overtake an intact server on a busy host
 	}

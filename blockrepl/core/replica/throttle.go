@@ -47,7 +47,8 @@ func (r *Replica) adjustThrottle() {
 	var slow record.ServerID
 	for _, p := range r.peers {
 		if n := p.catchUp.Look(r.backlogOf(p.durable), r.catchesUp(p)); n > 0 && (rate == 0 || n < rate) {
-			rate, slow = n, p.id
+			rate = n
+			slow = p.id
 		}
 	}
 	t := &r.master.throttle

@@ -69,7 +69,8 @@ func (r *Replica) tickCandidate() {
 // out first would, with on_degraded = continue, lead alongside its successor.
 func (r *Replica) afterPause() {
 	for _, p := range r.peers {
-		p.lastHeard, p.probation.At = r.now, probation.Behind
+		p.lastHeard = r.now
+		p.probation.At = probation.Behind
 	}
 	r.takeover.hasLed(r.now)
 }

@@ -23,7 +23,8 @@ func (r *Replica) witness(st *wire.State) (roster.Member, bool) {
 func (r *Replica) trustVote() {
 	if r.distrustReason != "" && !r.cfg.Imageless {
 		r.stopResync()
-		r.hard.Resync, r.resync = &saved.Resync{}, resync{task: r.resync.task}
+		r.hard.Resync = &saved.Resync{}
+		r.resync = resync{task: r.resync.task}
 	}
 	r.trust()
 }

@@ -49,7 +49,9 @@ func (r *Replica) dispatch(op *Op) {
 
 // own stamps a local change with the key that identifies it in the log.
 func (r *Replica) own(op *Op, gen uint64) *Op {
-	op.Rec.Origin, op.Rec.Attachment, op.Rec.Operation = r.cfg.Self, gen, r.newID()
+	op.Rec.Origin = r.cfg.Self
+	op.Rec.Attachment = gen
+	op.Rec.Operation = r.newID()
 	return op
 }
 
@@ -252,7 +254,9 @@ func (r *Replica) refuseOp(op *Op, code wire.Code, why health.Reason) {
 	default:
 		ops := []*Op{op}
 		if op.Conn == 0 { // the attach was refused; the next write retries it
-			ops, a.pending, a.attaching = a.pending, nil, false
+			ops = a.pending
+			a.pending = nil
+			a.attaching = false
 		}
 		for _, o := range ops {
 			r.out.Complete = append(r.out.Complete, Completion{Op: o, Err: fmt.Errorf("%w: %s", err, r.cfg.Say(why))})

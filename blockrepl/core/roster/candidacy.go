@@ -75,7 +75,8 @@ func (c *Candidacy) Begin(leased bool) (Roster, error) {
 	if !slices.Contains(r.InSync, c.self) {
 		return Roster{}, ErrNotInSync
 	}
-	r.Epoch, r.Number = c.epoch, 1
+	r.Epoch = c.epoch
+	r.Number = 1
 	r.InSync = slices.DeleteFunc(slices.Clone(r.InSync), func(s Server) bool { return !slices.Contains(c.promised, s) })
 	if !slices.Contains(r.InSync, c.self) {
 		r.InSync = append(slices.Clone(r.InSync), c.self)
@@ -88,8 +89,10 @@ func (c *Candidacy) Begin(leased bool) (Roster, error) {
 // but have no vote until they follow.
 func Force(e record.Epoch, self Server, own Roster, id uint64) Roster {
 	r := own
-	r.Epoch, r.Number = e, 1
-	r.Members, r.InSync = nil, []Server{self}
+	r.Epoch = e
+	r.Number = 1
+	r.Members = nil
+	r.InSync = []Server{self}
 	r.Move = Move{} // the member that was to leave may hold writes that self lacks
 	for _, m := range own.Members {
 		if m.ID == self.ID {

@@ -45,7 +45,9 @@ func (r Roster) Appoint(id record.ServerID, role Role) Roster {
 		return r
 	}
 	m, _ := r.Member(id)
-	m.ID, m.Role, m.Votes = id, role, m.Votes && role != Async
+	m.ID = id
+	m.Role = role
+	m.Votes = m.Votes && role != Async
 	return r.With(m)
 }
 

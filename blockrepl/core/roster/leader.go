@@ -128,7 +128,9 @@ func (l *Leader) Propose(next Roster, has func(Server) bool) (Roster, error) {
 		}
 	}
 	r.Number++
-	r.Members, r.InSync, r.Options = slices.Clone(next.Members), slices.Clone(next.InSync), next.Options
+	r.Members = slices.Clone(next.Members)
+	r.InSync = slices.Clone(next.InSync)
+	r.Options = next.Options
 	r.Healing = next.Healing
 	if !slices.Contains(r.InSync, l.self) {
 		return Roster{}, ErrMaster
@@ -151,7 +153,8 @@ func (l *Leader) Propose(next Roster, has func(Server) bool) (Roster, error) {
 
 // votersChanged counts the servers that vote in only one of two rosters.
 func votersChanged(a, b *Roster) int {
-	x, y := a.Voters(), b.Voters()
+	x := a.Voters()
+	y := b.Voters()
 	return len(minus(x, y)) + len(minus(y, x))
 }
 

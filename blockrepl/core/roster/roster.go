@@ -144,7 +144,9 @@ func Members(role Role, list ...record.ServerID) []Member {
 // CanFound reports whether a volume may be created without some of its members. The others must include a copy,
 // and be a majority of the copies and witnesses.
 func CanFound(members []Member, absent []record.ServerID) bool {
-	voters, present, copies := 0, 0, 0
+	voters := 0
+	present := 0
+	copies := 0
 	for _, m := range members {
 		if m.Role == Async {
 			continue

@@ -71,7 +71,8 @@ func Place(list []Stamp, at, now time.Time, format func(time.Time) string) (Span
 		case s.Time.After(at):
 			after = s
 		default:
-			before, future = s, Stamp{}
+			before = s
+			future = Stamp{}
 			if latest.Seq == 0 || s.Time.After(latest.Time) {
 				latest = s
 			}

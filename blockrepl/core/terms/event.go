@@ -117,7 +117,10 @@ func Merge(logs ...[]Event) []Event {
 	recorded := map[uint64]bool{}
 	for i := range all {
 		e := &all[i]
-		e.Time, e.NamedBy, e.Yielded = e.Time.UTC(), e.NamedBy.UTC(), e.Yielded.UTC() // so that == compares events
+		// so that == compares events
+		e.Time = e.Time.UTC()
+		e.NamedBy = e.NamedBy.UTC()
+		e.Yielded = e.Yielded.UTC()
 		if e.Cause.changesName() && !e.Derived {
 			recorded[e.Change] = true
 		}
@@ -202,7 +205,8 @@ func Complete(log []Event, f Facts) []Event {
 	n.Change = max(n.Change, last.Change+1)
 	next := Event{Cause: causeOf(last, n), Time: f.RemovedAt, Name: n.Name, Change: n.Change, Derived: true}
 	if !f.Removed {
-		next.Time, next.NamedBy = cmp.Or(f.Earlier, f.Written), f.Written
+		next.Time = cmp.Or(f.Earlier, f.Written)
+		next.NamedBy = f.Written
 	}
 	return Merge(log, []Event{next})
 }

@@ -67,7 +67,8 @@ func (t *Term) inDoubt(at time.Time) bool { return t.doubtful && !at.Before(t.do
 func (t *Term) end(at time.Time, by record.VolumeID) {
 	if t.Lasts() || at.Before(t.Until) {
 		earliest := time.Time{}.Add(1) // the zero time would mean that the term lasts
-		t.Until, t.endedBy = later(later(at, t.From), earliest), by
+		t.Until = later(later(at, t.From), earliest)
+		t.endedBy = by
 	}
 }
 
@@ -114,13 +115,15 @@ func New(volumes []Volume, words Words) *History {
 		if v.Absent || len(v.terms) == 0 {
 			continue
 		}
-		h.list, h.volumes[v.ID] = append(h.list, v), v
+		h.list = append(h.list, v)
+		h.volumes[v.ID] = v
 		for _, t := range v.terms {
 			h.named[t.Name] = append(h.named[t.Name], t)
 		}
 	}
 	activations := activationsByFamily(volumes, families)
-	descent, lines := connect(volumes, Cause.continues), map[record.VolumeID][]*volume{}
+	descent := connect(volumes, Cause.continues)
+	lines := map[record.VolumeID][]*volume{}
 	for _, v := range h.list {
 		v.yieldToActivations(activations[v.family])
 		lines[descent(v.ID)] = append(lines[descent(v.ID)], v)
@@ -156,7 +159,8 @@ func (v *volume) inOrder() (list []Event) {
 	} else if first.Cause == Created && !v.Began.IsZero() && v.Began.Before(first.Time) { // a wrong clock may have dated the creation
 		first.Time = v.Began
 	}
-	list, names = []Event{names[0]}, names[1:]
+	list = []Event{names[0]}
+	names = names[1:]
 	for len(names)+len(contents) > 0 {
 		next := &names
 		if len(names) == 0 || len(contents) > 0 && contents[0].Time.Before(names[0].Time) {
@@ -164,43 +168,53 @@ func (v *volume) inOrder() (list []Event) {
 		}
 		e := (*next)[0]
 		e.Time = later(e.Time, list[len(list)-1].Time)
-		list, *next = append(list, e), (*next)[1:]
+		list = append(list, e)
+		*next = (*next)[1:]
 	}
 	return list
 }
 
 // ownTerms returns the terms that the volume's own log shows.
 func (v *volume) ownTerms(isScratch func(string) bool) (list []*Term) {
-	now, exists := Term{Volume: v.ID}, false
+	now := Term{Volume: v.ID}
+	exists := false
 	for i, e := range v.inOrder() {
 		switch {
 		case e.Cause == Removed:
 			if exists {
 				last := list[len(list)-1]
 				last.end(e.Time, record.VolumeID{})
-				last.removed, exists = true, false
+				last.removed = true
+				exists = false
 			}
 			continue
 		case !e.Cause.changesName():
 			if now.Content.Cause == "" && (e.Cause != Activated || cmp.Or(v.Family, v.ID) != v.ID) {
 				list = nil // until now it was empty, or a standby
 			}
-			now.How, now.Content = e.Cause, e
+			now.How = e.Cause
+			now.Content = e
 		case exists && e.Name == now.Name:
 			continue
 		default:
-			now.How, now.Name, now.namedBy, now.scratch = e.Cause, e.Name, e.NamedBy, isScratch(e.Name)
+			now.How = e.Cause
+			now.Name = e.Name
+			now.namedBy = e.NamedBy
+			now.scratch = isScratch(e.Name)
 			if !exists && i > 0 {
 				now.How = Undeleted
 			}
 			if len(list) > 0 && !now.scratch && !slices.ContainsFunc(list, func(t *Term) bool { return !t.scratch }) {
-				now.How, list = cmp.Or(now.Content.Cause, Imported), nil // it is whole from now on
+				// it is whole from now on
+				now.How = cmp.Or(now.Content.Cause, Imported)
+				list = nil
 			}
 		}
 		if len(list) > 0 {
 			list[len(list)-1].end(e.Time, record.VolumeID{})
 		}
-		now.From, exists = e.Time, true
+		now.From = e.Time
+		exists = true
 		list = append(list, new(now))
 	}
 	return list
@@ -263,10 +277,12 @@ func (t *Term) noteMissingVolume(next *activation) {
 	own := next.of.ID == t.Volume
 	switch {
 	case next.of.Absent:
-		t.doubtful, t.doubtFrom = true, next.Time
+		t.doubtful = true
+		t.doubtFrom = next.Time
 	case next.Generation <= t.Content.Generation+1, own && next.Origin.Number == 0: // in the latter case it kept its content
 	case own:
-		t.doubtful, t.doubtFrom = true, next.Yielded
+		t.doubtful = true
+		t.doubtFrom = next.Yielded
 	default:
 		t.doubtful = true
 	}
@@ -283,7 +299,8 @@ func connect(volumes []Volume, counts func(Cause) bool) func(record.VolumeID) re
 		return id
 	}
 	join := func(a, b record.VolumeID) {
-		a, b = root(a), root(b)
+		a = root(a)
+		b = root(b)
 		if a != b && !b.IsZero() {
 			parent[a] = b
 		}

@@ -298,7 +298,8 @@ func (h *History) ownSnapshot(v *volume, is func(Snapshot) bool) (a Answer, ok b
 	a = Answer{Term: *v.last(), Latest: h.latest(v).ID, Cluster: h.latest(v).Cluster}
 	i := slices.IndexFunc(v.Snapshots, is)
 	if i >= 0 {
-		a.Snapshot, a.Number = v.Snapshots[i].Name, v.Snapshots[i].Number
+		a.Snapshot = v.Snapshots[i].Name
+		a.Number = v.Snapshots[i].Number
 	}
 	return a, i >= 0
 }

@@ -55,7 +55,8 @@ func (h *History) refuse(kind error, reason string, candidates []*Term) error {
 }
 
 func (h *History) describe(t *Term) string {
-	v, format := h.volumes[t.Volume], h.words.FormatTime
+	v := h.volumes[t.Volume]
+	format := h.words.FormatTime
 	text := fmt.Sprintf("%.8s, called %s", t.Volume, t.Name)
 	if !t.From.IsZero() && t.namedBy.IsZero() {
 		text += " from " + format(t.From)

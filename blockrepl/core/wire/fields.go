@@ -271,7 +271,8 @@ func (k *Chunk) fields(c *coder) {
 	}
 	c.enum("zero", &kind, 2*uint8(DefectUnchecked)+1)
 	if !c.enc {
-		k.Zero, k.Flaw = kind%2 == 1, Defect(kind/2)
+		k.Zero = kind%2 == 1
+		k.Flaw = Defect(kind / 2)
 	}
 	c.enum("codec", (*uint8)(&k.Codec), uint8(record.CodecZstd))
 	c.part("data", &k.Data)

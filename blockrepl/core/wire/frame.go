@@ -33,7 +33,9 @@ func (h *header) put(b []byte) {
 	le := binary.LittleEndian
 	le.PutUint32(b[0:], frameMagic)
 	b[4] = byte(h.typ)
-	b[5], b[6], b[7] = 0, 0, 0
+	b[5] = 0
+	b[6] = 0
+	b[7] = 0
 	le.PutUint64(b[8:], h.tag)
 	le.PutUint32(b[16:], uint32(h.length))
 	le.PutUint32(b[20:], uint32(h.head))
@@ -51,7 +53,8 @@ func (h *header) parse(b []byte) error {
 	if got, want := crc32.Checksum(b[:28], castagnoli), le.Uint32(b[28:]); got != want {
 		return fmt.Errorf("%w: header sum is %08x, the header says %08x", ErrCorrupt, got, want)
 	}
-	length, head := le.Uint32(b[16:]), le.Uint32(b[20:])
+	length := le.Uint32(b[16:])
+	head := le.Uint32(b[20:])
 	*h = header{Type(b[4]), le.Uint64(b[8:]), int(length), int(head), le.Uint32(b[24:])}
 	switch {
 	case b[5] != 0 || b[6] != 0 || b[7] != 0:

@@ -108,7 +108,8 @@ func (c *coder) encode(m Message) error {
 	if !ok {
 		panic(fmt.Sprintf("wire: bug: %T is no message", m))
 	}
-	start, raws := len(c.b), len(c.raws)
+	start := len(c.b)
+	raws := len(c.raws)
 	c.head = -1
 	k.fields(c)
 	if c.head < 0 {

@@ -95,8 +95,10 @@ func (w *Writer) AppendTo(dst []byte) []byte {
 // Reset forgets all frames and the records in them.
 func (w *Writer) Reset() {
 	clear(w.bufs)
-	w.bufs, w.heads = w.bufs[:0], w.heads[:0]
-	w.done, w.n = 0, 0
+	w.bufs = w.bufs[:0]
+	w.heads = w.heads[:0]
+	w.done = 0
+	w.n = 0
 	if cap(w.heads) > keepHead {
 		record.Free(w.heads)
 		w.heads = nil

@@ -46,7 +46,9 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 	var id record.VolumeID
 	if errors.Is(err, archive.ErrCorrupt) && id.UnmarshalText([]byte(q.Volume)) == nil {
 		if _, err = (&archive.Archive{Store: store, Key: key, Volume: id}).Entry(ctx); errors.Is(err, archive.ErrCorrupt) {
-			e, err = &archive.Entry{Description: archive.Description{Volume: id, Name: q.Volume}}, nil // only its id is left
+			// only its id is left
+			e = &archive.Entry{Description: archive.Description{Volume: id, Name: q.Volume}}
+			err = nil
 		}
 	}
 	if e == nil {

@@ -68,7 +68,8 @@ func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 	last := client.CloneUpdate{CloneReport: report}
 	if failed, ok := errors.AsType[*client.CloneError](err); ok {
 		_, e := classify(failed.Err)
-		last.Copied, last.Failure = failed.Copied, &e
+		last.Copied = failed.Copied
+		last.Failure = &e
 	} else if err != nil {
 		refuse(w, err)
 		return

@@ -24,7 +24,9 @@ func (d *API) markConflicts(s *client.ClusterStatus) {
 		}
 		v, listed := metadata.Volume(id)
 		if !listed {
-			v.ID, v.Name, v.State = id, s.ClusterVolumes[i].Name, directory.Living
+			v.ID = id
+			v.Name = s.ClusterVolumes[i].Name
+			v.State = directory.Living
 		}
 		for _, name := range v.Names() {
 			if !v.Opens(name) {
@@ -42,7 +44,8 @@ func (d *API) markConflicts(s *client.ClusterStatus) {
 		for _, name := range names {
 			if v := &s.ClusterVolumes[i]; len(holders[name]) > 1 {
 				c := lifecycle.ConflictError{Name: name, IDs: holders[name]}
-				v.Reason, v.Next = strings.TrimSuffix(c.Reason()+"; "+v.Reason, "; "), "rename one: blockrepl volume rename "+name+"~"+v.UUID[:8]+" NAME"
+				v.Reason = strings.TrimSuffix(c.Reason()+"; "+v.Reason, "; ")
+				v.Next = "rename one: blockrepl volume rename " + name + "~" + v.UUID[:8] + " NAME"
 				if v.Reasons != nil {
 					v.Reasons = append([]client.Reason{{Text: c.Reason()}}, v.Reasons...)
 				}

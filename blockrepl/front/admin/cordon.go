@@ -52,11 +52,14 @@ func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.Cord
 		e := client.StateChange{Kind: client.EventCordoned, Text: "server " + s.Server + " is " + s.Text(), Args: map[string]string{"server": s.Server}}
 		switch {
 		case q.Undo && q.All:
-			e.Kind, e.Text = client.EventUncordoned, "server "+s.Server+" is no longer in maintenance"
+			e.Kind = client.EventUncordoned
+			e.Text = "server " + s.Server + " is no longer in maintenance"
 		case q.Undo:
-			e.Kind, e.Text = client.EventUncordoned, "server "+s.Server+" is open to new copies again"
+			e.Kind = client.EventUncordoned
+			e.Text = "server " + s.Server + " is open to new copies again"
 		case q.MaintenanceSeconds > 0:
-			e.Kind, e.Args["until"] = client.EventMaintenance, s.MaintenanceUntil.Format(time.RFC3339)
+			e.Kind = client.EventMaintenance
+			e.Args["until"] = s.MaintenanceUntil.Format(time.RFC3339)
 		}
 		d.opt.Logger.Info("command done", "command", string(e.Kind), "peer", s.Server)
 		d.server.Emit(e)

@@ -91,7 +91,8 @@ func classify(err error) (status int, e client.CommandError) {
 		e.Next = "to find out, once they answer: blockrepl status"
 	}
 	if c, ok := errors.AsType[*lifecycle.ConflictError](err); ok {
-		e.Text, e.Next = c.Reason(), c.Next()
+		e.Text = c.Reason()
+		e.Next = c.Next()
 	}
 	if errors.Is(err, replica.ErrNeedsFlag) {
 		e.Needs = "--force"

@@ -101,7 +101,8 @@ func (t *diagnosis) move(m *client.CopyMove) {
 	text := m.From + " is queued for replacement"
 	switch {
 	case m.State == client.MoveBlocked:
-		text, t.Words.Next = m.From+" is not being replaced: "+m.Reason, cmp.Or(m.Next, t.Words.Next)
+		text = m.From + " is not being replaced: " + m.Reason
+		t.Words.Next = cmp.Or(m.Next, t.Words.Next)
 	case m.State == client.MoveRunning:
 		text = m.To + " is replacing " + m.From
 		if t.State == client.StateDegraded && m.Reason == "" {

@@ -30,10 +30,13 @@ func (d *API) keepPromoted(ctx context.Context, v *volume.Volume) (warning strin
 
 // following describes a volume's writers on this server for a cluster survey.
 func (d *API) following(v *volume.Volume, draining bool) overview.Following {
-	p, s := d.server.Follower().PresenceOf(v), v.State().Accepted.Settings
+	p := d.server.Follower().PresenceOf(v)
+	s := v.State().Accepted.Settings
 	f := overview.Following{Setting: string(s.Follow()), Promoted: s.Get(roster.KeyPromoted) != "", Writers: len(p.Writers)}
 	if len(p.Writers) > 0 {
-		f.Tunneled, f.Settled, f.Unfit = !p.Writers[0].Door.IsZero(), p.Writers[0].For >= follow.MasterAfter, p.Unfit != "" || draining
+		f.Tunneled = !p.Writers[0].Door.IsZero()
+		f.Settled = p.Writers[0].For >= follow.MasterAfter
+		f.Unfit = p.Unfit != "" || draining
 	}
 	return f
 }

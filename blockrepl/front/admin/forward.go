@@ -25,7 +25,8 @@ func elsewhere(r *http.Request, err error) record.ServerID {
 
 // seek forwards a request for a volume that only a peer has, and reports whether it did.
 func (d *API) seek(w http.ResponseWriter, r *http.Request, param string, body []byte) bool {
-	t, q := targetOf(r), r.URL.Query()
+	t := targetOf(r)
+	q := r.URL.Query()
 	if d.isLocal(t) || q.Has(relay.Passed) || q.Has(relay.Sought) {
 		return false
 	}

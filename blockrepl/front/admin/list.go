@@ -154,7 +154,8 @@ func volumeLine(ctx context.Context, v *volume.Volume) client.VolumeLine {
 	}
 	c := &status.Config
 	l.UUID, l.State, l.SizeBytes, l.Master, l.Members = c.UUID.String(), client.VolumeState(status.State), status.Size, c.Master().String(), roster.Strings(c.MemberIDs())
-	l.Label, l.Claim = c.Settings.Text(roster.KeyLabel), c.Settings.Get(roster.KeyClaim)
+	l.Label = c.Settings.Text(roster.KeyLabel)
+	l.Claim = c.Settings.Get(roster.KeyClaim)
 	l.InSync = roster.Strings(roster.IDs(c.InSync))
 	return l
 }
@@ -182,7 +183,8 @@ func mergeVolumes(self string, own, theirs []client.VolumeLine) []client.VolumeL
 	for _, v := range theirs {
 		switch i, seen := at[v.UUID]; {
 		case !seen:
-			at[v.UUID], merged = len(merged), append(merged, v)
+			at[v.UUID] = len(merged)
+			merged = append(merged, v)
 		case merged[i].Master == "" && merged[i].State != client.StateFailed && v.Master != "": // a blank copy knows only the options
 			merged[i] = v
 		case merged[i].Standby == "" && !slices.Contains(merged[i].InSync, self) && len(v.InSync) > 0: // a witness knows nothing of standbys

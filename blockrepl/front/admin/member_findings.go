@@ -25,7 +25,8 @@ func checkFindings(ctx context.Context, v *volume.Volume, id record.ServerID, ro
 		return "", err
 	}
 	m, member := status.Config.Member(id)
-	has, gets := member && m.Role != roster.Witness, role != 0 && role != roster.Witness
+	has := member && m.Role != roster.Witness
+	gets := role != 0 && role != roster.Witness
 	live := slices.ContainsFunc(status.Peers, func(p replica.PeerStatus) bool { return p.Server == id && p.State != health.Down })
 	if has && !gets && live {
 		found, _ := v.Findings(ctx, &status.Config.Roster) // a server that hangs must remain removable

@@ -94,7 +94,8 @@ func truth(b bool) float64 {
 func timestamp(t time.Time) float64 { return float64(max(0, t.Unix())) }
 
 func (d *API) exportServer(e exporter, st *client.Status) {
-	use, snapshots := d.server.Usage(), d.server.Storage().SnapshotSpace()
+	use := d.server.Usage()
+	snapshots := d.server.Storage().SnapshotSpace()
 	e.gauge("lost_volumes", float64(len(membership.Lost(d.server.Directory().Metadata())[d.server.ID()])), "Volumes that this server held before it came back empty, and still lacks.")
 	e.gauge("standbys_missing", float64(len(st.MissingStandbys)), "Volumes of the followed archives that have no standby in this cluster.")
 	e.gauge("bookmarks_bytes", float64(snapshots.Named), "Old contents that the named snapshots of all volumes take.")

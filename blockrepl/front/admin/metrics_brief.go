@@ -150,10 +150,12 @@ func (b *brief) addUp(f *dto.MetricFamily, uuids map[string]string) (list []*dto
 		labels := slices.DeleteFunc(slices.Clone(m.Label), func(l *dto.LabelPair) bool { return l.GetName() == "volume" })
 		p := part{total{f.GetName(), fmt.Sprint(labels)}, uuid}
 		now := countsOf(m)
-		b.totals[p.total], b.parts[p] = b.totals[p.total].plusGain(b.parts[p], now), now
+		b.totals[p.total] = b.totals[p.total].plusGain(b.parts[p], now)
+		b.parts[p] = now
 		if shown[p.total] == nil {
 			m.Label = labels
-			shown[p.total], list = m, append(list, m)
+			shown[p.total] = m
+			list = append(list, m)
 		}
 	}
 	for t, m := range shown {

@@ -24,6 +24,7 @@ func (d *API) moves(ctx context.Context, from string) (client.MoveReport, error)
 	if err != nil {
 		r.Silent = []string{server} // the command asks again
 	}
-	r.Stays, r.Next = stays.Why, stays.Next
+	r.Stays = stays.Why
+	r.Next = stays.Next
 	return r, nil
 }

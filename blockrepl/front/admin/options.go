@@ -63,7 +63,8 @@ func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (o
 	changesRoster := change != replica.SetOptions{}
 	if changesRoster || history == nil {
 		res, err := v.Command(ctx, func(id uint64) replica.Event {
-			change.ID, change.DryRun = id, q.DryRun
+			change.ID = id
+			change.DryRun = q.DryRun
 			return change
 		})
 		if len(res.Why) > 0 && res.Why[0].Why == health.WhyFewVoters {
@@ -93,7 +94,8 @@ func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (o
 	if status, err := v.StatusSoon(ctx); err == nil {
 		out = option.Report(new(change.Applied(status.Config.Roster))) // a dry run has changed nothing
 	}
-	out.Volume, out.HistorySeconds = v.Name(), q.HistorySeconds
+	out.Volume = v.Name()
+	out.HistorySeconds = q.HistorySeconds
 	if h := v.PointInTime().History(); h != nil && history == nil {
 		out.HistorySeconds = &h.WantedSeconds
 	}

@@ -248,16 +248,23 @@ func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
 	if self := d.server.ID(); d.server.Membership().Entry(self).State == directory.Retired {
 		st.Reason = fmt.Sprintf("it no longer admits server %s, which is retired: stop blockrepl on this host", self)
 	} else if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
-		st.Reason, st.Next, st.Linked = e.Why, e.Next, e.Linked
+		st.Reason = e.Why
+		st.Next = e.Next
+		st.Linked = e.Linked
 		if trouble, _ := d.server.Host().Links.Status(id); trouble != "" {
-			st.Reason, st.Next = trouble, cmp.Or(d.server.Host().Links.Advice(id), st.Next)
+			st.Next = cmp.Or(d.server.Host().Links.Advice(id), st.Next)
+			st.Reason = trouble
 		}
 	} else if errors.Is(err, context.DeadlineExceeded) {
-		st.Reason, st.Next = fmt.Sprintf("server %s has a link, but did not answer within %v", id, pollWait), "see whether its host is overloaded, or a disk there hangs"
+		st.Reason = fmt.Sprintf("server %s has a link, but did not answer within %v", id, pollWait)
+		st.Next = "see whether its host is overloaded, or a disk there hangs"
 	} else if e, ok := errors.AsType[*client.CommandError](err); ok {
-		st.Reason, st.Next = e.Text, e.Next // it runs, but is busy or still starting
+		// it runs, but is busy or still starting
+		st.Reason = e.Text
+		st.Next = e.Next
 	} else if e, ok := errors.AsType[*relay.UnknownError](err); ok {
-		st.Reason, st.Next = e.Text, e.Next
+		st.Reason = e.Text
+		st.Next = e.Next
 	}
 	d.server.Trust().Explain(&st, id)
 	return st

@@ -124,9 +124,11 @@ func streamJournal(w http.ResponseWriter, r *http.Request, v *volume.Volume) err
 		return err
 	}
 	q := r.URL.Query()
-	first, last := uint64(log.First()), uint64(log.Last().Seq)
+	first := uint64(log.First())
+	last := uint64(log.Last().Seq)
 	if q.Get("quarantine") != "" {
-		first, last = 1, math.MaxUint64
+		first = 1
+		last = math.MaxUint64
 	}
 	from, errFrom := number(q.Get("from"), first)
 	to, errTo := number(q.Get("to"), last)

@@ -45,7 +45,8 @@ func (d *API) removedEntries(s *selection) (list []datadir.Entry) {
 // mergeRemoved returns one entry for each volume in the servers' lists. A former copy is outdated, so it is left
 // out if any server can restore the volume.
 func mergeRemoved(all []client.KeptVolume, living []client.VolumeLine) []client.KeptVolume {
-	merged, at := []client.KeptVolume{}, map[string]int{}
+	merged := []client.KeptVolume{}
+	at := map[string]int{}
 	lives := map[string]bool{}
 	for i := range living {
 		lives[living[i].UUID] = true
@@ -54,7 +55,8 @@ func mergeRemoved(all []client.KeptVolume, living []client.VolumeLine) []client.
 		k.Copy = k.Copy || lives[k.UUID]
 		switch i, seen := at[k.UUID]; {
 		case !seen:
-			at[k.UUID], merged = len(merged), append(merged, k)
+			at[k.UUID] = len(merged)
+			merged = append(merged, k)
 		case merged[i].Copy == k.Copy:
 			merged[i].Keepers = client.KeptOn(slices.Concat(merged[i].Servers, k.Servers)...)
 		case !k.Copy:

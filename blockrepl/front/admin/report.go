@@ -53,7 +53,8 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 	ctx, cancel := context.WithTimeout(ctx, reportWait)
 	defer cancel()
 	volumes := d.selected(&q.Volumes)
-	st, words := d.about(), make([]overview.Words, len(volumes))
+	st := d.about()
+	words := make([]overview.Words, len(volumes))
 	st.Volumes = make([]client.VolumeStatus, len(volumes))
 	var all sync.WaitGroup
 	for i, v := range volumes {
@@ -70,11 +71,16 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 	for i := range r.Volumes {
 		r.Volumes[i].Away = &words[i]
 	}
-	r.Server.Disks, r.Server.Unfit, r.KnowsCordons = disks, unfit, true
+	r.Server.Disks = disks
+	r.Server.Unfit = unfit
+	r.KnowsCordons = true
 	r.CordonAtStart = d.server.Membership().CordonAtStart()
 	profile := d.server.Healer().Profile(d.server.ID())
-	r.Server.Door, r.Server.MaxConnections = profile.Door, d.opt.MaxConnections
-	r.Server.Place, r.Server.Tags, r.Server.Draining = profile.Place, profile.Tags, profile.Draining
+	r.Server.Door = profile.Door
+	r.Server.MaxConnections = d.opt.MaxConnections
+	r.Server.Place = profile.Place
+	r.Server.Tags = profile.Tags
+	r.Server.Draining = profile.Draining
 	if profile.Draining && !q.Brief {
 		r.Server.Removed = len((&client.VolumeList{Removed: d.removedHere(&selection{})}).RemovedOn(st.Server))
 	}
@@ -85,7 +91,8 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 	} else if !q.Volumes.isAll() {
 		r.Server.Leads = d.server.Host().Leading()
 	}
-	r.Server.UpSeconds, r.Server.FreeBytes = int64(use.Up.Seconds()), use.DataFree
+	r.Server.UpSeconds = int64(use.Up.Seconds())
+	r.Server.FreeBytes = use.DataFree
 	r.SetLinks(d.server.Links())
 	r.Server.Reason, r.Server.Next = d.fullDisks(d.server.Host().All())
 	if why, next := d.server.Disks().Troubles(); len(why) > 0 {
@@ -114,7 +121,8 @@ func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overvi
 
 // addTrouble appends a reason and its advice to those of a server.
 func addTrouble(s *client.ServerStatus, why, next string) {
-	s.Reason, s.Next = strings.TrimPrefix(s.Reason+"; "+why, "; "), strings.TrimPrefix(s.Next+"; "+next, "; ")
+	s.Reason = strings.TrimPrefix(s.Reason+"; "+why, "; ")
+	s.Next = strings.TrimPrefix(s.Next+"; "+next, "; ")
 }
 
 // fullDisks describes this server's full disks and what to do about them, worded for a reader on another
@@ -124,7 +132,8 @@ func (d *API) fullDisks(volumes []*volume.Volume) (why, next string) {
 	if len(full) == 0 || len(volumes) == 0 {
 		return "", ""
 	}
-	here, whys := volumes[0].Local(), make([]string, len(full))
+	here := volumes[0].Local()
+	whys := make([]string, len(full))
 	here.Kept = d.server.Host().LargestRemoved()
 	for i, f := range full {
 		whys[i] = fmt.Sprintf("the disk of %s is full: %s are free, and writes need %s", f.Path, units.BytesInText(f.Free), units.BytesInText(f.Need))
@@ -182,7 +191,8 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 		Work: here.Work, Disk: v.CopyDisk()}
 	status, err := v.StatusSoon(ctx)
 	if err != nil {
-		why, next := "{at}"+strings.ReplaceAll(err.Error(), "%", "%%"), "look at this server's log and disk"
+		why := "{at}" + strings.ReplaceAll(err.Error(), "%", "%%")
+		next := "look at this server's log and disk"
 		if errors.Is(err, context.DeadlineExceeded) {
 			why = "the volume does not answer: it waits for a disk, or this server is overloaded"
 		}
@@ -209,12 +219,16 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 	if status.Resync != nil {
 		st.Resync = v.Resyncing()
 	}
-	st.Archive, st.Bookmarks = v.Archived(), here.Snapshots
+	st.Archive = v.Archived()
+	st.Bookmarks = here.Snapshots
 	options := option.Report(&status.Config.Roster)
-	st.Settings, st.Limits = options.Settings, v.Throttle().Status()
-	st.Label, st.Origin = options.Label, status.Config.Settings.Text(roster.KeyOrigin)
+	st.Limits = v.Throttle().Status()
+	st.Settings = options.Settings
+	st.Origin = status.Config.Settings.Text(roster.KeyOrigin)
+	st.Label = options.Label
 	st.NotFollowing = d.server.Follower().Reason(status.Config.UUID)
-	st.Placement, st.Move = options.Placement, d.server.Healer().Status(&status)
+	st.Move = d.server.Healer().Status(&status)
+	st.Placement = options.Placement
 	there := st
 	words := diagnose(&there, &here, &status, away)
 	diagnose(&st, &here, &status, say)
@@ -237,18 +251,23 @@ func copyStatus(st *client.VolumeStatus, status *replica.Status) {
 	st.SizeBytes = status.Size
 	st.Role = roleName(status.Role)
 	st.Epoch = status.Epoch.String()
-	st.Last, st.Durable = uint64(status.Last), uint64(status.Durable)
-	st.Committed, st.Applied = uint64(status.Committed), uint64(status.Applied)
-	st.Checkpoint, st.FirstKept = uint64(status.Checkpoint), uint64(status.First)
+	st.Last = uint64(status.Last)
+	st.Durable = uint64(status.Durable)
+	st.Committed = uint64(status.Committed)
+	st.Applied = uint64(status.Applied)
+	st.Checkpoint = uint64(status.Checkpoint)
+	st.FirstKept = uint64(status.First)
 	st.InSync, st.Members = roster.Strings(roster.IDs(c.InSync)), roster.Strings(c.MemberIDs())
 	st.Roster = volume.Members(&c.Roster)
 	st.Votes = client.VoteStatus{Answer: status.Votes, Of: len(c.Voters()), Needed: status.Needed}
 	st.Master = c.Master().String()
-	st.OnDegraded, st.KeepBytes = c.OnDegraded.String(), c.Keep
+	st.OnDegraded = c.OnDegraded.String()
+	st.KeepBytes = c.Keep
 	if c.OnDegraded == roster.Majority {
 		st.Authority = "majority"
 	}
-	st.Shared, st.Holder = c.Shared, status.Holder
+	st.Shared = c.Shared
+	st.Holder = status.Holder
 	st.Facts = explain.Facts(status.Reasons...)
 	st.Counters = map[string]uint64{}
 	maps.Copy(st.Counters, status.Counters)
@@ -299,7 +318,8 @@ func (d *API) promoteReport(v *volume.Volume, res *replica.Result) client.Promot
 	out.Graceful, out.Already, out.Allowed, out.Split, out.Reason = r.Graceful, r.Already, r.Allowed, r.Split, say.Reasons(r.Why)
 	next := "; next: "
 	if r.Needs != "" {
-		out.Needs, next = "--"+r.Needs, "; better: "
+		out.Needs = "--" + r.Needs
+		next = "; better: "
 	}
 	if len(r.Next) > 0 {
 		out.Reason += next + say.Advice(r.Next)
@@ -311,10 +331,12 @@ func (d *API) promoteReport(v *volume.Volume, res *replica.Result) client.Promot
 		}
 		out.Servers = append(out.Servers, line)
 	}
-	out.MissingFirst, out.MissingLast = uint64(r.MissingFirst), uint64(r.MissingLast)
+	out.MissingFirst = uint64(r.MissingFirst)
+	out.MissingLast = uint64(r.MissingLast)
 	if r.MissingFirst != 0 || out.Needs == "--accept-loss" {
 		since, bytes := v.Loss(r)
-		out.MissingSeconds, out.MissingBytes = since.Seconds(), bytes
+		out.MissingSeconds = since.Seconds()
+		out.MissingBytes = bytes
 		if since < 0 {
 			out.MissingSeconds = client.UnknownSeconds
 		}
@@ -324,7 +346,8 @@ func (d *API) promoteReport(v *volume.Volume, res *replica.Result) client.Promot
 	}
 	out.InSync = roster.Strings(r.InSync)
 	if r.Already && here.JournalFull {
-		out.Already, out.Allowed = false, false
+		out.Already = false
+		out.Allowed = false
 		out.Reason += ", and the volume is suspended: " + say.Text(journalFull) + "; " + say.Text(makeSpace, here.DataDir)
 	}
 	return out

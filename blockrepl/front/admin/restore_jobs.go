@@ -43,7 +43,9 @@ func (d *API) startRestoreJob(w http.ResponseWriter, r *http.Request) {
 	d.opt.Logger.Warn("command refused", "command", "backup restore --all", "err", err)
 	status, refusal := classify(err)
 	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Error() == err.Error() {
-		refusal.Text, refusal.Next = e.Text, e.Next // keeps the advice apart
+		// keeps the advice apart
+		refusal.Text = e.Text
+		refusal.Next = e.Next
 	}
 	answerError(w, status, refusal)
 }

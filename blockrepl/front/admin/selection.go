@@ -215,7 +215,8 @@ func (d *API) selected(s *selection) (list []*volume.Volume) {
 		return d.server.Volumes()
 	case !s.Only:
 		return slices.DeleteFunc(d.server.Volumes(), func(v *volume.Volume) bool {
-			now, uuid := v.State().Accepted, v.ID().String()
+			now := v.State().Accepted
+			uuid := v.ID().String()
 			return !s.matches(v.Name(), uuid, now.Settings.Text(roster.KeyLabel)) || !now.IsZero() && !s.onPage(uuid)
 		})
 	}

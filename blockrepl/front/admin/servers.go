@@ -51,7 +51,8 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	if id == d.server.ID() {
 		return "", fmt.Errorf("server %s cannot retire itself: type this on the host of another server, or name one with --host", id)
 	}
-	noMajority, acceptLoss := q.Force || q.NoMajority, q.Force || q.AcceptLoss
+	noMajority := q.Force || q.NoMajority
+	acceptLoss := q.Force || q.AcceptLoss
 	if d.server.Trust().IsDoor(id) { // it has nothing but its certificate
 		_, err := d.server.Trust().Revoke(ctx, &client.RevokeRequest{Name: q.Server, Role: client.HolderServer, Force: noMajority, DryRun: q.DryRun})
 		return "", err

@@ -35,8 +35,10 @@ func (d *API) addStandby(v *volume.Volume, st *client.VolumeStatus, away *overvi
 	if len(why) == 0 {
 		return
 	}
-	st.Reason, away.Seen = strings.TrimPrefix(st.Reason+"; "+strings.Join(why, "; "), "; "), append(away.Seen, why...)
+	st.Reason = strings.TrimPrefix(st.Reason+"; "+strings.Join(why, "; "), "; ")
+	away.Seen = append(away.Seen, why...)
 	if st.Next == "" {
-		st.Next, away.Next = next, next
+		st.Next = next
+		away.Next = next
 	}
 }

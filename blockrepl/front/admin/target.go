@@ -56,7 +56,8 @@ var (
 func (d *API) identify(r *http.Request) (*http.Request, error) {
 	rest, ok := strings.CutPrefix(r.URL.Path, "/v1/volumes/")
 	name, what, _ := strings.Cut(rest, "/")
-	ctx, volumes := r.Context(), d.server.Lifecycle()
+	ctx := r.Context()
+	volumes := d.server.Lifecycle()
 	if was := ctx.Value(identified{}); was != nil && was != false { // a step of a command that was bound
 		ctx = context.WithValue(ctx, identified{}, false)
 	}

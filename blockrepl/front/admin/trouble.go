@@ -78,7 +78,9 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 		t.add(say.Text("{at}%s", why), "blockrepl backup status")
 		st.Archive.Late = true
 	}
-	st.Reason, st.Next, st.LocalReason = t.Words.Reason(), t.Words.Next, strings.Join(t.Local, "; ")
+	st.Reason = t.Words.Reason()
+	st.Next = t.Words.Next
+	st.LocalReason = strings.Join(t.Local, "; ")
 	return t.Words
 }
 
@@ -166,12 +168,14 @@ func spaceAdvice(say explain.Speaker, here *volume.Local, path string) string {
 
 // instead replaces the state, all reasons and the advice.
 func (t *diagnosis) instead(state client.VolumeState, why, next string) {
-	t.State, t.Words = state, overview.Words{Local: []string{why}, Next: next}
+	t.State = state
+	t.Words = overview.Words{Local: []string{why}, Next: next}
 }
 
 // add appends a reason, and sets the advice if there is none yet.
 func (t *diagnosis) add(why, next string) {
-	t.Local, t.Words.Next = append(t.Local, why), cmp.Or(t.Words.Next, next)
+	t.Local = append(t.Local, why)
+	t.Words.Next = cmp.Or(t.Words.Next, next)
 }
 
 // others returns the in-sync servers except server.
@@ -222,7 +226,8 @@ func (t *diagnosis) hang(here *volume.Local) {
 	if others := t.others(t.Master); t.leads() && len(others) > 0 {
 		next = fmt.Sprintf("on another server in sync (%s): blockrepl volume promote %s; then %s", strings.Join(others, " "), t.Name, next)
 	}
-	t.State, t.Words.Next = client.StateSuspended, ""
+	t.State = client.StateSuspended
+	t.Words.Next = ""
 	t.add(t.say.Text("this server's image has not answered for %v; reads here wait for it, and in the end writes wait too", here.Hangs), next)
 }
 

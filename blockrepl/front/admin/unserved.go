@@ -25,8 +25,10 @@ func (d *API) unserved(st *client.Status, s *selection) (words []overview.Words)
 		var there overview.Words
 		v.Reason, v.Next = whyUnserved(&u, say)
 		why, next := whyUnserved(&u, away)
-		there.Seen, there.Next = []string{why}, next
-		st.Volumes, words = append(st.Volumes, v), append(words, there)
+		there.Seen = []string{why}
+		there.Next = next
+		st.Volumes = append(st.Volumes, v)
+		words = append(words, there)
 	}
 	return words
 }

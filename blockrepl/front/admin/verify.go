@@ -33,7 +33,8 @@ func (d *API) verify(ctx context.Context, v *volume.Volume, q client.VerifyReque
 	}
 	if x := r.Left; x != nil {
 		t := d.diagnosisForAll(ctx, v)
-		r.Reason, r.Next = verdict(x), t.remedy(x)
+		r.Reason = verdict(x)
+		r.Next = t.remedy(x)
 	}
 	return r, nil
 }
@@ -47,7 +48,8 @@ func (d *API) diagnosisForAll(ctx context.Context, v *volume.Volume) *diagnosis 
 // verifyElsewhere serves a verify that another server must run, because this one has no copy or is not the one to
 // accept, and reports whether it did. A request that names this server is left to fail here.
 func (d *API) verifyElsewhere(w http.ResponseWriter, r *http.Request, body []byte) bool {
-	t, self := targetOf(r), d.server.ID().String()
+	t := targetOf(r)
+	self := d.server.ID().String()
 	var q client.VerifyRequest
 	if r.URL.Query().Has(relay.Passed) || readBody(bytes.NewReader(body), &q) != nil {
 		return false
@@ -118,7 +120,8 @@ func (t *diagnosis) lostAdvice(server string) string {
 
 // scrubbed adds the results of scrubs and repairs to the status.
 func (t *diagnosis) scrubbed(here *volume.Local) {
-	t.Verify, t.Scrub = here.Verify, here.Scrub
+	t.Verify = here.Verify
+	t.Scrub = here.Scrub
 	if t.State != client.StateHealthy && t.State != client.StateDegraded {
 		return
 	}
@@ -141,7 +144,8 @@ func (t *diagnosis) scrubbed(here *volume.Local) {
 func rangesText(list []client.DifferentExtent, total int64) string {
 	var parts []string
 	for _, x := range list[:min(len(list), 3)] {
-		parts, total = append(parts, fmt.Sprintf("%d bytes at %d", x.Length, x.Offset)), total-x.Length
+		parts = append(parts, fmt.Sprintf("%d bytes at %d", x.Length, x.Offset))
+		total -= x.Length
 	}
 	if total > 0 {
 		parts = append(parts, units.Bytes(total)+" elsewhere")
@@ -185,7 +189,9 @@ func (t *diagnosis) remedy(x *client.VerifyFinding) string {
 
 // barPromotion turns the report of a possible promotion into a refusal, because the image is suspect.
 func (d *API) barPromotion(ctx context.Context, v *volume.Volume, r *client.PromoteReport) {
-	r.Allowed, r.Needs, r.Warning = false, "--accept-damage", ""
+	r.Allowed = false
+	r.Needs = "--accept-damage"
+	r.Warning = ""
 	r.Reason = "verify found a difference in its image, and clients and new copies would get the differing bytes"
 	if t := d.diagnosisForAll(ctx, v); t.Verify != nil {
 		r.Reason = fmt.Sprintf("%s: %s; better: %s", found(t.Verify), verdict(t.Verify), t.remedy(t.Verify))

@@ -48,7 +48,8 @@ func parsePin(at string) (p pin, _ error) {
 	number, noNumber := strconv.ParseUint(fields[1], 10, 64)
 	sum, noSum := strconv.ParseUint(fields[2], 10, 64)
 	if client.ValidBookmark(fields[2]) {
-		p.snapshot, noSum = fields[2], nil
+		p.snapshot = fields[2]
+		noSum = nil
 	}
 	if cmp.Or(noID, noNumber, noSum) != nil {
 		return pin{}, bad

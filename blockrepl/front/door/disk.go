@@ -76,7 +76,8 @@ func (d *Door) Open(ctx context.Context, r Request, c Client, o Options) (*Disk,
 		disk.Close()
 		return nil, nbd.Info{}, forNewClient(err)
 	}
-	disk.request.Export.ReadOnly, disk.request.Export.At = l.Info.ReadOnly, l.At
+	disk.request.Export.ReadOnly = l.Info.ReadOnly
+	disk.request.Export.At = l.At
 	disk.start(l)
 	return disk, l.Info, nil
 }
@@ -248,7 +249,10 @@ func (w *write) returned(err error) {
 func (w *write) finish(err error) {
 	reply := w.reply
 	w.disk.finished.Add(1)
-	w.disk, w.upstream, w.reply, w.Data = nil, nil, nil, nil
+	w.disk = nil
+	w.upstream = nil
+	w.reply = nil
+	w.Data = nil
 	writes.Put(w)
 	reply(err)
 }

@@ -109,8 +109,11 @@ func (d *Disk) open(ctx context.Context, r Request, route *route) (*upstream, er
 		}
 		return nil, err
 	}
-	l.Info, l.At, l.layout = opened.Info, opened.At, opened.Layout
-	l.since, l.claims = opened.Since, opened.Claims
+	l.Info = opened.Info
+	l.At = opened.At
+	l.layout = opened.Layout
+	l.since = opened.Since
+	l.claims = opened.Claims
 	l.now, _ = l.Upstream.(nbd.NowReader)
 	return l, nil
 }
@@ -151,7 +154,8 @@ func (d *Disk) begin(l *upstream) error {
 	if export.Begin {
 		export.Since = uint64(l.since)
 	}
-	export.Begin, export.Takeover = false, false
+	export.Begin = false
+	export.Takeover = false
 	if !claims {
 		return nil
 	}
@@ -215,10 +219,14 @@ func (d *Disk) seen() *volume.Trail {
 
 // reroute searches for a member and makes it the group's. The caller holds the group's turn.
 func (d *Disk) reroute(ctx context.Context, resume, here bool) (l *upstream, err error) {
-	g, self, r := d.group, d.door.cfg.Self, d.request
+	g := d.group
+	self := d.door.cfg.Self
+	r := d.request
 	var lost record.ServerID
 	g.mu.Lock()
-	trail, layout, next := g.trail, g.layout, g.next
+	trail := g.trail
+	layout := g.layout
+	next := g.next
 	g.next = record.ServerID{}
 	if g.route != nil {
 		lost = g.route.member
@@ -228,7 +236,8 @@ func (d *Disk) reroute(ctx context.Context, resume, here bool) (l *upstream, err
 	s.try = func(ctx context.Context, id record.ServerID) (*upstream, error) { return d.open(ctx, r, newRoute(id)) }
 	s.prefer = func(first *upstream) record.ServerID { return cmp.Or(next, first.layout.nearest(self)) }
 	if resume || !lost.IsZero() { // a new connection must not hide a rollback from its siblings
-		r.Resume, s.final = &trail, superseded
+		r.Resume = &trail
+		s.final = superseded
 	}
 	if here && r.Resume == nil {
 		l, err = s.try(ctx, self)

@@ -148,7 +148,9 @@ func (g *group) attach(l *upstream) error {
 	defer g.mu.Unlock()
 	switch {
 	case err == nil:
-		g.trail.Gen, g.trail.Lost, g.trail.Unsure = gen, nil, nil
+		g.trail.Gen = gen
+		g.trail.Lost = nil
+		g.trail.Unsure = nil
 	case endsUpstream(err):
 		g.trail.Lost = append(slices.Clone(trail.Lost[max(0, len(trail.Lost)+1-lostMax):]), l.route.id)
 		if l.disk.patient && !slices.Contains(trail.Unsure, l.route.member) {

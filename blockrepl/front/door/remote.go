@@ -92,7 +92,8 @@ func (r *remote) run(ctx context.Context, c Client) {
 	err := fmt.Errorf("%w: tunnel: %v", nbd.ErrHang, context.Cause(ctx))
 	r.mu.Lock()
 	calls := r.calls
-	r.calls, r.err = nil, err
+	r.calls = nil
+	r.err = err
 	r.mu.Unlock()
 	if c != nil {
 		c.Abort(context.Cause(ctx))
@@ -137,10 +138,12 @@ func (r *remote) receiveReply() error {
 func (r *remote) start(f *frame, c call) {
 	r.mu.Lock()
 	// With no other call, the socket has space, so writing cannot block.
-	err, lone := r.err, len(r.calls) == 0 && c.done == nil && len(f.payload) <= loneBytes
+	err := r.err
+	lone := len(r.calls) == 0 && c.done == nil && len(f.payload) <= loneBytes
 	if err == nil {
 		r.lastID++
-		f.id, r.calls[r.lastID] = r.lastID, c
+		f.id = r.lastID
+		r.calls[r.lastID] = c
 		r.push(*f)
 	}
 	r.mu.Unlock()

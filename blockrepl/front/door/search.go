@@ -105,7 +105,8 @@ func (s search[T]) run(ctx context.Context) (value T, err error) {
 			case s.final(a.err):
 				return value, a.err
 			}
-			failed.members, failed.errs = append(failed.members, a.member), append(failed.errs, a.err)
+			failed.members = append(failed.members, a.member)
+			failed.errs = append(failed.errs, a.err)
 		}
 	}
 	return value, failed

@@ -77,7 +77,8 @@ func (t *inbound) serveNext(first bool) error {
 	if first != (h.op == opConnect || h.op == opQuery) || !first && upstream == nil {
 		return fmt.Errorf("%w: request %d is out of order", errProtocol, h.op)
 	}
-	id, cost := h.id, requestCost+int64(h.size)
+	id := h.id
+	cost := requestCost + int64(h.size)
 	if h.op == opRead {
 		cost += h.n
 	}
@@ -157,7 +158,9 @@ func (t *inbound) begin(op op, args *arguments) (any, error) {
 	r := args.Request
 	r.Via = t.from
 	if !t.certified { // any local user could have opened the tunnel
-		r.TLS, r.TLSName, r.Import = false, "", false
+		r.TLS = false
+		r.TLSName = ""
+		r.Import = false
 	}
 	if op == opQuery {
 		return t.member.Query(t.ctx, r, args.Question)
@@ -178,7 +181,8 @@ func (t *inbound) replyFrame(id uint64, cost int64, payload []byte, err error) f
 	f := frame{header: header{op: opReply, id: id}, payload: payload, cost: cost}
 	if err != nil {
 		record.Free(payload)
-		f.status, f.payload = statusOf(err), []byte(err.Error())
+		f.status = statusOf(err)
+		f.payload = []byte(err.Error())
 	} else if l := t.upstream.Load(); l != nil {
 		f.at = (*l).Position()
 	}

@@ -34,7 +34,8 @@ func (d *Disk) Suspendable() bool { return d.patient && d.request.Export.Token =
 // Hurry implements nbd.Hurrier. It uses a new tunnel, because the member may not be reading the client's. An idle
 // Disk asks too: its connection may be in the middle of reading a write.
 func (d *Disk) Hurry(ctx context.Context) {
-	route, r := d.upstream.Load().route, d.request
+	route := d.upstream.Load().route
+	r := d.request
 	r.Route = route.id
 	_, _ = d.door.Query(ctx, &r, Layout{Copies: []record.ServerID{route.member}}, AskHurry) // the requests may end in time anyway
 }

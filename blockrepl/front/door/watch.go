@@ -129,7 +129,8 @@ func (d *Disk) probe(l *upstream, members []record.ServerID) record.ServerID {
 	ctx, cancel := d.door.round(l.ctx)
 	defer cancel()
 	r := d.request
-	r.Export.ReadOnly, r.Resume = true, d.seen()
+	r.Resume = d.seen()
+	r.Export.ReadOnly = true
 	found, err := search[*upstream]{members: members, final: superseded, discard: d.discard,
 		try:    func(ctx context.Context, id record.ServerID) (*upstream, error) { return d.open(ctx, r, newRoute(id)) },
 		prefer: func(*upstream) record.ServerID { return current },

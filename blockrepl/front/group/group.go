@@ -137,7 +137,8 @@ func (r *round) report(outcomes []Outcome) client.GroupBookmarkReport {
 // Remove removes a snapshot from those volumes of a valid request that have it.
 func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
 	report := client.GroupBookmarkReport{Name: q.Name}
-	ids, masters := map[string]record.VolumeID{}, map[string]record.ServerID{}
+	ids := map[string]record.VolumeID{}
+	masters := map[string]record.ServerID{}
 	for _, name := range q.Volumes { // a mistyped volume must not look like one without the snapshot
 		master, err := s.locate(ctx, name, ids)
 		if err != nil {

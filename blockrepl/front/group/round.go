@@ -77,9 +77,11 @@ func (r *round) run(ctx context.Context, do step, wait time.Duration, volumes []
 	if do == stepCheck || do == stepUndo { // freeze and take must reach the same server, and quickly
 		r.findMasters(ctx, volumes, outcomes)
 	}
-	led, index := map[record.ServerID][]string{}, map[string]int{}
+	led := map[record.ServerID][]string{}
+	index := map[string]int{}
 	for i, name := range volumes {
-		outcomes[i].Volume, index[name] = name, i
+		outcomes[i].Volume = name
+		index[name] = i
 		if outcomes[i].Failure == nil {
 			led[r.masters[name]] = append(led[r.masters[name]], name)
 		}

@@ -35,7 +35,8 @@ func (s *Service) watch(a Attempt, failed bool) error {
 	if s.watches[key] != nil || len(s.watches) >= watchesMax {
 		return fmt.Errorf("%w: server %s takes part in %d unfinished group snapshots", replica.ErrRefused, s.server.ID(), len(s.watches))
 	}
-	ended, ids := make(chan struct{}), map[string]record.VolumeID{}
+	ended := make(chan struct{})
+	ids := map[string]record.VolumeID{}
 	maps.Copy(ids, a.IDs) // the watcher adds to it, and the coordinator may be this server
 	a.IDs = ids
 	if !s.server.Host().Jobs.Go(func(ctx context.Context) { s.runWatch(ctx, s.newRound(a), key, ended) }) {
@@ -57,7 +58,8 @@ func (s *Service) unwatch(key watchKey) {
 func (s *Service) runWatch(ctx context.Context, r *round, key watchKey, ended <-chan struct{}) {
 	defer s.unwatch(key)
 	log := s.log.With("bookmark", r.Name, "volumes", strings.Join(r.Volumes, " "))
-	unknown, incomplete := r.Volumes, key.failed
+	unknown := r.Volumes
+	incomplete := key.failed
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	for began := time.Now(); time.Since(began) < watchFor; {

@@ -197,7 +197,9 @@ func (c *clone) createPartial(ctx context.Context, from CloneSource, q client.Cl
 	if err != nil {
 		return c.unreserved(ctx, err)
 	}
-	c.sourceID, c.partialID, c.members = source.ID, partial.ID, partial.Members
+	c.sourceID = source.ID
+	c.partialID = partial.ID
+	c.members = partial.Members
 	return nil
 }
 
@@ -216,7 +218,8 @@ func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
 		refusal, refused := errors.AsType[*client.CommandError](err)
 		switch {
 		case err == nil:
-			c.roster, c.Degraded = r.Members, client.DegradedBy(slices.Compact(slices.Sorted(slices.Values(append(r.Absent, c.Absent...)))))
+			c.Degraded = client.DegradedBy(slices.Compact(slices.Sorted(slices.Values(append(r.Absent, c.Absent...)))))
+			c.roster = r.Members
 			c.job = job.ID
 			if len(r.Servers) > len(c.Servers) || c.roster != nil {
 				c.Servers = r.Servers

@@ -38,7 +38,8 @@ func (c *clone) fill(ctx context.Context, progress func(done int64)) error {
 			i = (i + 1) % len(c.Servers)
 			continue
 		}
-		failures, q.Offset = 0, part.Next
+		failures = 0
+		q.Offset = part.Next
 		progress(q.Offset)
 	}
 	return nil
@@ -114,7 +115,8 @@ func (s *Service) openSource(ctx context.Context, j *Job, q *client.FillRequest)
 
 // fillPart copies from off on for partTime, and returns the offset that it has reached.
 func fillPart(ctx context.Context, conn *volume.Conn, old *pointintime.Reader, off int64) (next int64, err error) {
-	w, size := &writer{conn: conn}, conn.Size()
+	w := &writer{conn: conn}
+	size := conn.Size()
 	for start := time.Now(); err == nil && off < size && time.Since(start) < partTime; {
 		var c copied
 		c, err = w.copyOld(ctx, old, off, size)

@@ -114,13 +114,15 @@ func (c *clone) fromStagingImages(ctx context.Context, force bool, progress func
 
 // create has the first of the founders create the volume from the drafts.
 func (c *clone) create(ctx context.Context, q CreateCloneRequest) error {
-	id, first := cloneID(c.partialID, c.job), ""
+	id := cloneID(c.partialID, c.job)
+	first := ""
 	for _, server := range c.Servers {
 		if slices.Contains(q.InitialMembers, record.MustServerID(server)) {
 			first = cmp.Or(first, server)
 		}
 	}
-	q.Job, q.Name = c.job, c.Volume
+	q.Job = c.job
+	q.Name = c.Volume
 	r, err := call(ctx, c, createCloneStep, first, q)
 	if err != nil {
 		if !c.awaitOutcome(ctx, id) {
@@ -128,8 +130,11 @@ func (c *clone) create(ctx context.Context, q CreateCloneRequest) error {
 		}
 		r.Servers = c.Servers // only the answer was lost
 	}
-	c.UUID, c.Servers, c.Degraded = id.String(), r.Servers, client.DegradedBy(r.Absent)
-	c.Partial, c.partialID = "", id
+	c.UUID = id.String()
+	c.Servers = r.Servers
+	c.Degraded = client.DegradedBy(r.Absent)
+	c.Partial = ""
+	c.partialID = id
 	return nil
 }
 
@@ -169,7 +174,8 @@ func (c *clone) stageAll(ctx context.Context, progress func(done int64)) ([]reco
 	defer all.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	t, news := newTally(c.roster, c.Bookmark.SizeBytes), make(chan stageResult)
+	t := newTally(c.roster, c.Bookmark.SizeBytes)
+	news := make(chan stageResult)
 	fetching := map[record.ServerID]time.Time{} // when each server that still fetches has last advanced
 	for _, m := range c.roster {
 		switch {
@@ -250,7 +256,8 @@ func (c *clone) stageSome(ctx context.Context, id record.ServerID) (client.FillR
 func (c *clone) stageAt(ctx context.Context, id record.ServerID, news chan<- stageResult) {
 	for n := (stageResult{server: id}); n.err == nil && n.done < c.Bookmark.SizeBytes; {
 		r, err := c.stageSome(ctx, id)
-		n.done, n.err = r.Next, err
+		n.done = r.Next
+		n.err = err
 		select {
 		case news <- n:
 		case <-ctx.Done():
@@ -402,7 +409,8 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 	}
 	o.History = time.Duration(q.HistorySeconds) * time.Second
 	o.Template.Settings = o.Template.Settings.Apply(roster.Settings("").With(roster.KeyLabel, st.Settings.Get(roster.KeyLabel)))
-	o.Template.Settings, o.NoMajority = o.Template.Settings.Apply(q.Settings), q.NoMajority
+	o.Template.Settings = o.Template.Settings.Apply(q.Settings)
+	o.NoMajority = q.NoMajority
 	if err := o.Use(q.Options); err != nil {
 		return r, err
 	}

@@ -40,7 +40,10 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 		return r, fmt.Errorf("%w: name %q: %w; while the clone is copied, it is called %q", server.ErrBadRequest, q.To, volume.ErrName, r.Partial)
 	}
 	if q.DryRun {
-		defer func() { r.Partial, r.UUID = "", "" }() // a client would begin to copy into it
+		defer func() {
+			r.Partial = ""
+			r.UUID = ""
+		}() // a client would begin to copy into it
 	}
 	back, err := v.PointInTime().LookBack(ctx, q.At)
 	if err != nil {
@@ -135,7 +138,9 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 	if err := o.Use(given.Only(option.Except(option.History, option.Snapshots))); err != nil { // both would keep what is copied
 		return err
 	}
-	o.Name, o.Size, o.NoMajority = r.Partial, r.Bookmark.SizeBytes, q.Force || q.NoMajority
+	o.Name = r.Partial
+	o.Size = r.Bookmark.SizeBytes
+	o.NoMajority = q.Force || q.NoMajority
 	o.Template.Began = clonedFrom(v.UUID(), r.Bookmark.Seq)
 	if q.Local {
 		o.Template.Source = v.UUID()
@@ -150,7 +155,8 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 	}
 	if !q.Local {
 		// The partial volume becomes the clone, and the rename does not move its file.
-		o.Image, o.Template.Source = filepath.Base(datadir.ImageFile("", q.To)), record.VolumeID{}
+		o.Image = filepath.Base(datadir.ImageFile("", q.To))
+		o.Template.Source = record.VolumeID{}
 	}
 	create := s.server.CreateVolume
 	if q.DryRun {
@@ -202,7 +208,8 @@ func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Ro
 		}
 		var plan volume.Options
 		if plan, err = s.server.PlanVolume(ctx, o, q.Force || q.IgnoreSpace); err == nil {
-			o.Servers, o.Witnesses = plan.Servers, plan.Witnesses
+			o.Servers = plan.Servers
+			o.Witnesses = plan.Witnesses
 		} else if !o.Near || slices.ContainsFunc(slices.Concat(o.Servers, o.Witnesses), closed) {
 			return o, err
 		}

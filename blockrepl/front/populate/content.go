@@ -48,7 +48,8 @@ func (c *Content) Read(ctx context.Context, p []byte, off int64) (zero bool, err
 	if err := c.w.flush(); err != nil {
 		return false, err
 	}
-	conn, n := c.w.conn, int64(len(p))
+	conn := c.w.conn
+	n := int64(len(p))
 	list, err := conn.Extents(ctx, off, n, 1)
 	if err != nil || len(list) > 0 && list[0].Hole && list[0].Hi >= off+n {
 		return true, err

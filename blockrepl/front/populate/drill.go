@@ -85,14 +85,16 @@ func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillReq
 	began := time.Now()
 	err = d.run(ctx)
 	if failure, ok := errors.AsType[drillFailure](err); ok && ctx.Err() == nil {
-		d.report.Failure, err = failure.Error(), nil
+		d.report.Failure = failure.Error()
+		err = nil
 		v.Warn("restore drill failed", "err", failure)
 	}
 	if left := d.cleanUp(ctx, d.scratch, d.report.Number); left != nil {
 		d.report.CleanupError = left.Error()
 		v.Warn("restore drill could not clean up; the next drill retries", "err", left)
 	}
-	d.report.Volume, d.report.Seconds = v.Name(), time.Since(began).Seconds()
+	d.report.Volume = v.Name()
+	d.report.Seconds = time.Since(began).Seconds()
 	return d.report, err
 }
 
@@ -104,7 +106,9 @@ func (d *drill) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.report.Number, d.report.Time, d.report.SizeBytes = snapshot.Seq, snapshot.Time, snapshot.SizeBytes
+	d.report.Number = snapshot.Seq
+	d.report.Time = snapshot.Time
+	d.report.SizeBytes = snapshot.SizeBytes
 	if err := d.v.AwaitArchived(ctx, snapshot.Seq); err != nil {
 		return drillFailure{err}
 	}
@@ -149,7 +153,9 @@ func (d *drill) restore(ctx context.Context, number uint64) (*volume.Volume, err
 	if err != nil {
 		return nil, drillFailure{err}
 	}
-	d.report.Servers, d.report.WrittenBytes, d.report.RestoreSeconds = r.Servers, r.WrittenBytes, time.Since(began).Seconds()
+	d.report.Servers = r.Servers
+	d.report.WrittenBytes = r.WrittenBytes
+	d.report.RestoreSeconds = time.Since(began).Seconds()
 	return scratch, nil
 }
 
@@ -168,7 +174,8 @@ func (d *drill) compare(ctx context.Context, scratch *volume.Volume, snapshot cl
 	size := d.report.SizeBytes
 	work := scratch.BeginWork("compare", size)
 	defer work.End()
-	got, want := make([]byte, chunkBytes), make([]byte, chunkBytes)
+	got := make([]byte, chunkBytes)
+	want := make([]byte, chunkBytes)
 	for off, n := int64(0), int64(0); off < size; off += n {
 		work.Reach(off)
 		if n, err = commonHole(ctx, old, conn, off, size); err != nil {

@@ -347,7 +347,8 @@ func isImage(v *volume.Volume, f *os.File) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	x, y := a.Sys().(*syscall.Stat_t), b.Sys().(*syscall.Stat_t)
+	x := a.Sys().(*syscall.Stat_t)
+	y := b.Sys().(*syscall.Stat_t)
 	device := x.Mode&syscall.S_IFMT == syscall.S_IFBLK && y.Mode&syscall.S_IFMT == syscall.S_IFBLK
 	return os.SameFile(a, b) || device && x.Rdev == y.Rdev, nil
 }

@@ -52,7 +52,8 @@ func readOld(ctx context.Context, old *pointintime.Reader, p []byte, off int64, 
 func findLost(ctx context.Context, v *volume.Volume, old *pointintime.Reader, total int64) (lost lostError, err error) {
 	work := v.BeginWork("rollback check", total)
 	defer work.End()
-	buf, done := make([]byte, chunkBytes), int64(0)
+	buf := make([]byte, chunkBytes)
+	done := int64(0)
 	for x, err := range old.Changed(ctx) {
 		for err == nil && x.Lo < x.Hi {
 			var n int64
@@ -62,7 +63,8 @@ func findLost(ctx context.Context, v *volume.Volume, old *pointintime.Reader, to
 				list, err = old.Salvage(ctx, buf[:n], x.Lo)
 				lost.add(list)
 			}
-			x.Lo, done = x.Lo+n, done+n
+			x.Lo += n
+			done += n
 			work.Reach(done)
 			if err == nil {
 				err = ctx.Err()

@@ -34,7 +34,8 @@ func (s *Service) localNeeds(_ context.Context, q needsRequest) (list []archive.
 		}
 	}
 	for _, v := range s.server.Volumes() {
-		st, standby := v.State(), cmp.Or(v.Standby(), &writers.Standby{})
+		st := v.State()
+		standby := cmp.Or(v.Standby(), &writers.Standby{})
 		o := cmp.Or(v.Succeeds(), archive.ParseOrigin(st.Roster.Settings.Get(roster.KeyContinues)))
 		archived := st.HasCopy && !st.Roster.Settings.NoBackup() && standby.Phase == writers.Active && !s.server.Lifecycle().IsStale(v)
 		if archived && o != nil && o.Volume == q.Source && o.Number > 0 {
@@ -86,9 +87,13 @@ func (c *cachedCatalog) get(ctx context.Context, a *archive.Archive) (*archive.C
 	c.mu.Lock()
 	if c.reader == nil || c.store != a.Store.String() || !slices.Equal(c.key, a.Key) {
 		c.reader = archive.NewCatalogReader(archive.NewHeartbeats(), archive.EntryKept)
-		c.store, c.key, c.read = a.Store.String(), a.Key, time.Time{}
+		c.store = a.Store.String()
+		c.key = a.Key
+		c.read = time.Time{}
 	}
-	catalog, reader, fresh := c.catalog, c.reader, time.Since(c.read) < catalogKept
+	catalog := c.catalog
+	reader := c.reader
+	fresh := time.Since(c.read) < catalogKept
 	c.mu.Unlock()
 	if fresh {
 		return catalog, nil
@@ -100,7 +105,8 @@ func (c *cachedCatalog) get(ctx context.Context, a *archive.Archive) (*archive.C
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.reader == reader {
-		c.catalog, c.read = catalog, time.Now()
+		c.catalog = catalog
+		c.read = time.Now()
 	}
 	return catalog, nil
 }

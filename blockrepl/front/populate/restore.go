@@ -80,7 +80,8 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if err != nil {
 		return r, err
 	}
-	r.Done, r.Seconds = true, time.Since(began).Seconds()
+	r.Done = true
+	r.Seconds = time.Since(began).Seconds()
 	if run.v != nil {
 		run.v.PostNote(&replica.Note{Text: replica.NoteRestored, Args: []any{"archive", r.From, "number", r.Number, "time", r.Time}})
 	}
@@ -145,11 +146,13 @@ func (r *restore) begin(ctx context.Context) (string, error) {
 
 // replay implements content.copy.
 func (r *restore) replay(ctx context.Context, put func(image.Change) error, flush func() error) error {
-	to, notes := r.destination(put), flush != nil && (r.resumes || resumable(r.v))
+	to := r.destination(put)
+	notes := flush != nil && (r.resumes || resumable(r.v))
 	if !notes {
 		to.front = make([]byte, min(frontBytes, r.report.SizeBytes))
 	}
-	began, noted := time.Now(), time.Now()
+	began := time.Now()
+	noted := time.Now()
 	return r.read(ctx, to, func() {
 		if notes && time.Since(noted) >= min(max(time.Since(began)/10, noteEveryMin), noteEveryMax) && flush() == nil {
 			_ = r.note(ctx, r.v, progressNote(&r.job, r.plan.Plan)) // the note before stays true
@@ -160,7 +163,8 @@ func (r *restore) replay(ctx context.Context, put func(image.Change) error, flus
 
 // read carries out the plan, and calls stepped after each of its steps.
 func (r *restore) read(ctx context.Context, to *restored, stepped func()) error {
-	work, from := r.v.BeginWork("restore", r.report.ReadBytes), r.report.From
+	work := r.v.BeginWork("restore", r.report.ReadBytes)
+	from := r.report.From
 	defer work.End()
 	r.plan.Waits = func(err error) {
 		work.Wait(err)
@@ -225,7 +229,8 @@ func (r *restored) writeData(p []byte, off int64) error {
 	r.blankFrom = max(r.blankFrom, off+int64(len(p)))
 	if off < int64(len(r.front)) {
 		n := copy(r.front[off:], p)
-		p, off = p[n:], off+int64(n)
+		p = p[n:]
+		off += int64(n)
 	}
 	if len(p) == 0 {
 		return nil
@@ -237,7 +242,8 @@ func (r *restored) Zero(off, n int64) error {
 	if front := int64(len(r.front)); off < front {
 		m := min(n, front-off)
 		clear(r.front[off : off+m])
-		off, n = off+m, n-m
+		off += m
+		n -= m
 	}
 	if n == 0 || off >= r.blankFrom {
 		return nil

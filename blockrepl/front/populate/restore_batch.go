@@ -57,7 +57,8 @@ func decodeBatch(b []byte) (*staging.Batch, error) {
 		return nil, errBadBatch
 	}
 	le := binary.LittleEndian
-	b, t := b[:len(b)-batchTrailer], b[len(b)-batchTrailer:]
+	t := b[len(b)-batchTrailer:]
+	b = b[:len(b)-batchTrailer]
 	end := len(b) - int(le.Uint16(t[40:]))
 	if end < 0 {
 		return nil, errBadBatch
@@ -68,14 +69,17 @@ func decodeBatch(b []byte) (*staging.Batch, error) {
 		if len(b) < changeHeader || int64(le.Uint32(b[16:])) > int64(len(b)-changeHeader) {
 			return nil, errBadBatch
 		}
-		c, codec := image.Change{Kind: record.KindTrim, Off: int64(le.Uint64(b)), Len: int64(le.Uint64(b[8:]))}, record.Codec(b[20])
+		c := image.Change{Kind: record.KindTrim, Off: int64(le.Uint64(b)), Len: int64(le.Uint64(b[8:]))}
+		codec := record.Codec(b[20])
 		stored := b[changeHeader:][:le.Uint32(b[16:])]
 		b = b[changeHeader+len(stored):]
 		if len(stored) > 0 {
 			if c.Len <= 0 || c.Len > batchDataMax-plain {
 				return nil, errBadBatch
 			}
-			c.Kind, c.Data, plain = record.KindWrite, stored, plain+c.Len
+			c.Kind = record.KindWrite
+			c.Data = stored
+			plain += c.Len
 			if codec != record.CodecNone || int64(len(stored)) != c.Len {
 				var err error
 				if c.Data, err = record.Unpack(nil, codec, stored, int(c.Len)); err != nil {

@@ -95,9 +95,11 @@ func (f *feed) add(c image.Change) error {
 		piece := c
 		if c.Kind == record.KindWrite {
 			piece.Len = min(c.Len, f.room)
-			piece.Data, c.Data = c.Data[:piece.Len], c.Data[piece.Len:]
+			piece.Data = c.Data[:piece.Len]
+			c.Data = c.Data[piece.Len:]
 		}
-		c.Off, c.Len = c.Off+piece.Len, c.Len-piece.Len
+		c.Off += piece.Len
+		c.Len -= piece.Len
 		f.open = appendChange(f.open, piece)
 		f.hull = record.Extent{Lo: min(f.hull.Lo, piece.Off), Hi: max(f.hull.Hi, c.Off)}
 		blocks := max(1, (int64(len(piece.Data))+image.BlockBytes-1)/image.BlockBytes)
@@ -127,7 +129,11 @@ func (f *feed) flush(note string, last bool) error {
 	batch := endBatch(f.open, &staging.Batch{Key: f.spec.Key, Volume: f.spec.Volume, Number: f.number, Note: note, Last: last})
 	sent := sentBatch{f.hull, make(chan struct{})}
 	f.inflight = append(f.inflight, sent)
-	f.number, f.open, f.hull, f.room, f.limit = f.number+1, nil, record.Extent{}, 0, 0
+	f.number++
+	f.open = nil
+	f.hull = record.Extent{}
+	f.room = 0
+	f.limit = 0
 	go func() { // wait awaits it
 		defer close(sent.done)
 		defer endStep()

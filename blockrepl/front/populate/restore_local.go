@@ -135,7 +135,10 @@ func (r *restore) fromStagingImages(ctx context.Context, final *client.FinalVolu
 	if err := c.create(ctx, create); err != nil {
 		return false, err
 	}
-	r.report.Volume, r.report.UUID, r.report.Servers, r.report.State = final.Name, c.UUID, c.Servers, client.StateHealthy
+	r.report.Volume = final.Name
+	r.report.UUID = c.UUID
+	r.report.Servers = c.Servers
+	r.report.State = client.StateHealthy
 	if len(c.Absent) > 0 {
 		r.report.State = client.StateDegraded
 	}
@@ -256,7 +259,9 @@ func (r *restore) feedAll(ctx context.Context, f *feed) ([]record.ServerID, erro
 func restoredFromStagingImages(settings roster.Settings, r *client.Restored) {
 	if o := archive.ParseOrigin(settings.Get(roster.KeyContinues)); o != nil {
 		r.To, _ = url.QueryUnescape(settings.Get(roster.KeyRestoredAt)) // "" if it is malformed
-		r.SourceUUID, r.Number, r.Done = o.Volume.String(), uint64(o.Number), true
+		r.SourceUUID = o.Volume.String()
+		r.Number = uint64(o.Number)
+		r.Done = true
 	}
 }
 

@@ -89,12 +89,15 @@ func Restored(ctx context.Context, v *volume.Volume) (r client.Restored, err err
 	}
 	r.Client = writerGenerations(table).client()
 	if j := writerGenerations(table).owner(); j != nil && j.Kind == kindRestore {
-		r.SourceUUID, r.To, r.Number = j.Source.String(), j.At, j.Seq
+		r.SourceUUID = j.Source.String()
+		r.To = j.At
+		r.Number = j.Seq
 		r.Done = j.Done && (r.Client != "" || v.State().Roster.Settings.Get(roster.KeyContinues) != "")
 	} else if isRestoredFromStagingImages(v, table) {
 		restoredFromStagingImages(v.State().Roster.Settings, &r)
 	}
-	r.Unused, r.Pinned = len(table) == 0 && !wire.Prefilled(v.UUID()), v.Pinned() != ""
+	r.Unused = len(table) == 0 && !wire.Prefilled(v.UUID())
+	r.Pinned = v.Pinned() != ""
 	if !r.Blank() {
 		return r, nil
 	}

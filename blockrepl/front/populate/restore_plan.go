@@ -87,7 +87,8 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 		err = c.History.Confirm(query, &answer, plan.Base.Name)
 	} else if origin, ok := c.History.Fallback(&answer); ok && w.fallsBack(c.Entry(answer.Volume), err) {
 		if plan, err = planOrigin(ctx, a, c, &answer, &origin, err); err == nil {
-			r.Baseless, e = answer.Volume.String(), plan.from
+			r.Baseless = answer.Volume.String()
+			e = plan.from
 		}
 	} else if ok && w.snapshot != "" && errors.Is(err, archive.ErrMissing) {
 		err = fmt.Errorf("%w; the volume that it was activated from has a snapshot of that name: --source %.8s@%s", err, origin.Volume, origin.Snapshot)
@@ -97,8 +98,12 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 	if err != nil {
 		return nil, r, notFound(err)
 	}
-	r.SourceUUID, r.Number, r.Time = plan.Manifest.Volume.String(), uint64(plan.End.Seq), time.Unix(0, plan.End.Time).UTC()
-	r.SizeBytes, r.VolumeBytes, r.ReadBytes = plan.Base.Size, max(plan.size, plan.Base.Size), int64(plan.Steps())*archive.ChunkBytes
+	r.SourceUUID = plan.Manifest.Volume.String()
+	r.Number = uint64(plan.End.Seq)
+	r.Time = time.Unix(0, plan.End.Time).UTC()
+	r.SizeBytes = plan.Base.Size
+	r.VolumeBytes = max(plan.size, plan.Base.Size)
+	r.ReadBytes = int64(plan.Steps()) * archive.ChunkBytes
 	r.Unfinished = plan.Shortfall()
 	for _, snapshot := range e.Snapshots {
 		r.Snapshots = append(r.Snapshots, snapshot.Name)
@@ -200,7 +205,8 @@ func (w *wanted) fallsBack(e *archive.Entry, err error) bool {
 // planOrigin plans origin, the state from which the volume of a and of answer began. noBase is the error of that
 // volume's own plan.
 func planOrigin(ctx context.Context, a *archive.Archive, c *archive.Catalog, answer, origin *terms.Answer, noBase error) (*planned, error) {
-	e, began := c.Entry(answer.Volume), answer.Content.Time
+	e := c.Entry(answer.Volume)
+	began := answer.Content.Time
 	seen, err := a.Seen(ctx)
 	if err != nil {
 		return nil, err
@@ -248,7 +254,8 @@ func (w *wanted) planIn(ctx context.Context, a *archive.Archive, e *archive.Entr
 			plan, err = a.PlanSnapshot(ctx, snapshot)
 		}
 		if err == nil { // the names of the objects may show only an earlier number
-			plan.End.Seq, plan.End.Time = snapshot.Number, snapshot.Time.UnixNano()
+			plan.End.Seq = snapshot.Number
+			plan.End.Time = snapshot.Time.UnixNano()
 		}
 		return &planned{Plan: plan, from: e, size: snapshot.Size, snapshot: w.snapshot}, err
 	case number == 0 && !w.Time.IsZero():

@@ -202,7 +202,8 @@ func shortOf(free map[string]int64, inSync []roster.Server, bytes int64) map[str
 func least(short map[string]int64) (id string, free int64) {
 	for s, n := range short {
 		if id == "" || n < free || n == free && s < id {
-			id, free = s, n
+			id = s
+			free = n
 		}
 	}
 	return id, free

@@ -53,7 +53,9 @@ func (w *writer) submit(ctx context.Context, kind volume.OpKind, off, n int64, d
 		if err := w.start(ctx, kind, off, piece, data); err != nil {
 			return err
 		}
-		off, n, data = off+piece, n-piece, data[piece:]
+		off += piece
+		n -= piece
+		data = data[piece:]
 	}
 	return w.start(ctx, kind, off, n, data)
 }
@@ -93,7 +95,8 @@ func (w *writer) start(ctx context.Context, kind volume.OpKind, off, n int64, da
 		op.Data = w.conn.Alloc(int(n))
 		copy(op.Data, data)
 	}
-	w.inflight, w.bytes = append(w.inflight, next), w.bytes+next.bytes
+	w.inflight = append(w.inflight, next)
+	w.bytes += next.bytes
 	w.conn.Submit(ctx, op)
 	return nil
 }
@@ -101,7 +104,8 @@ func (w *writer) start(ctx context.Context, kind volume.OpKind, off, n int64, da
 // awaitOldest returns at the latest when the connection's context ends.
 func (w *writer) awaitOldest() {
 	oldest := w.inflight[0]
-	w.inflight, w.bytes = w.inflight[1:], w.bytes-oldest.bytes
+	w.inflight = w.inflight[1:]
+	w.bytes -= oldest.bytes
 	w.err = cmp.Or(w.err, <-oldest.done)
 }
 
@@ -130,7 +134,8 @@ func (w *writer) copyOld(ctx context.Context, old *pointintime.Reader, off, end 
 		return copied{bytes: n, hole: true}, w.submit(ctx, volume.OpHole, off, n, nil)
 	}
 	n = min(chunkBytes, end-off)
-	want, have := make([]byte, n), make([]byte, n)
+	want := make([]byte, n)
+	have := make([]byte, n)
 	endStep, err := w.conn.Gate().Step(ctx, n) // equal content costs only these reads
 	if err != nil {
 		return c, err
@@ -165,7 +170,8 @@ func nextRun(want, have []byte) (differs bool, n int64) {
 		if lo > 0 && blockDiffers != differs {
 			break
 		}
-		differs, n = blockDiffers, int64(hi)
+		differs = blockDiffers
+		n = int64(hi)
 	}
 	return differs, n
 }

@@ -137,7 +137,9 @@ func (s *Service) Recover(ctx context.Context, q client.RecoverRequest) (r clien
 
 // recoverHere carries out a plan on the server of its image.
 func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverReport, err error) {
-	h, volumes, q := s.server.Host(), s.server.Lifecycle(), &p.Request
+	h := s.server.Host()
+	volumes := s.server.Lifecycle()
+	q := &p.Request
 	o := volume.Options{Name: q.Volume, Size: p.Image.Description.Size, UUID: volume.NewID(h.Rand)}
 	if err := cmp.Or(o.Use(p.Options), o.Check(h.Known())); err != nil {
 		return r, fmt.Errorf("%w: image %s: %w", lifecycle.ErrBadRequest, p.Image.Path, err)
@@ -180,7 +182,10 @@ func (s *Service) handDown(ctx context.Context, p *plan, o *volume.Options) erro
 	}
 	for _, im := range p.Others { // a server that fails gets a new image, and keeps the old one
 		d := im.Description
-		d.RecoveredAs, d.Epoch, d.Roster, d.Ahead = o.UUID, record.Epoch{}, 0, false
+		d.RecoveredAs = o.UUID
+		d.Epoch = record.Epoch{}
+		d.Roster = 0
+		d.Ahead = false
 		if d.Standing == client.StandingInSync {
 			d.Standing = client.StandingBehind
 		}

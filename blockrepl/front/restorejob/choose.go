@@ -42,7 +42,8 @@ func (ch *choice) choose() (rows []volumeRow, cluster string, err error) {
 	if ch.request.Volume != "" {
 		return ch.chooseOne()
 	}
-	ch.history, ch.unrecorded = ch.withoutEmptyNamesakes(), map[string]bool{}
+	ch.history = ch.withoutEmptyNamesakes()
+	ch.unrecorded = map[string]bool{}
 	history := ch.history
 	holders := ch.selected(history.Names(terms.Query{Time: ch.at}))
 	removed := ch.wantedThoughRemoved(holders)
@@ -230,7 +231,8 @@ func (ch *choice) chooseCluster(holders []terms.Holder) (string, error) {
 
 func (ch *choice) row(name string, id record.VolumeID) volumeRow {
 	row := volumeRow{Source: id.String(), NoBackup: ch.catalog.Entry(id).Options[option.Backup] == "no"}
-	row.Volume, row.SourceUUID = name, id.String()
+	row.Volume = name
+	row.SourceUUID = id.String()
 	return row
 }
 
@@ -238,7 +240,8 @@ func (ch *choice) row(name string, id record.VolumeID) volumeRow {
 func (ch *choice) rowsOf(h *terms.Holder) (rows []volumeRow) {
 	if h.Err == nil {
 		row := ch.row(h.Name, h.Volume)
-		row.Source, row.Notes = ch.sourceOf(h).String(), h.Notes
+		row.Source = ch.sourceOf(h).String()
+		row.Notes = h.Notes
 		// Confirm objects to any other former name if it has doubts. Only the volume's backups show the real one.
 		ch.unrecorded[h.Name] = ch.history.Confirm(terms.Query{Name: h.Name, Time: ch.at}, &h.Answer, "another name") != nil
 		return []volumeRow{row}
@@ -309,8 +312,11 @@ func (ch *choice) leftOut(rows []volumeRow, cluster string) (left []volumeRow) {
 			why = "another volume has its name"
 		}
 		row := volumeRow{}
-		row.Volume, row.SourceUUID = e.Name, e.Volume.String()
-		row.Outcome, row.Reason, row.Next = client.RestoreLeftOut, why, ch.restoreByID(e.Volume)
+		row.Volume = e.Name
+		row.SourceUUID = e.Volume.String()
+		row.Outcome = client.RestoreLeftOut
+		row.Reason = why
+		row.Next = ch.restoreByID(e.Volume)
 		left = append(left, row)
 	}
 	return left

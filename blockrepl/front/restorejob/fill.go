@@ -67,8 +67,12 @@ func (r *run) try(ctx context.Context, at *attempt) error {
 		if err != nil {
 			return err
 		}
-		at.Number, at.Time, at.Resumed, at.State = done.Number, done.Time, done.Resumed, done.State
-		name, at.UUID = cmp.Or(done.Volume, name), cmp.Or(done.UUID, at.UUID)
+		at.Number = done.Number
+		at.Time = done.Time
+		at.Resumed = done.Resumed
+		at.State = done.State
+		name = cmp.Or(done.Volume, name)
+		at.UUID = cmp.Or(done.UUID, at.UUID)
 	}
 	if err := at.history.noteLastChange(at.finish(ctx, name)); err != nil {
 		return err

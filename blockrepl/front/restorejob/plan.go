@@ -23,7 +23,8 @@ import (
 
 // checkRequest validates a request, and turns an age into a time, so that all volumes get the same moment.
 func checkRequest(q *client.RestoreJobRequest, now time.Time) error {
-	options, one := option.Values(q.Options), q.Volume != "" || q.SourceUUID != ""
+	options := option.Values(q.Options)
+	one := q.Volume != "" || q.SourceUUID != ""
 	switch {
 	case one && (!client.ValidName(q.Volume) || new(record.VolumeID).UnmarshalText([]byte(q.SourceUUID)) != nil):
 		return fmt.Errorf("a restore of one volume needs a valid name and the uuid of its source, not %.80q and %.80q", q.Volume, q.SourceUUID)
@@ -217,7 +218,9 @@ func (p *plan) checkReaders(ctx context.Context) (map[string]string, error) {
 		return nil, nil
 	}
 	var mu sync.Mutex
-	blind, probe, holders := map[string]string{}, pending[0], runningHolders(p.status)
+	blind := map[string]string{}
+	probe := pending[0]
+	holders := runningHolders(p.status)
 	each(holders, lookupsMax, func(id string) {
 		if _, err := atServer(p.admin, id, "").PlanRestore(ctx, probe.Volume, probe.q); err != nil {
 			mu.Lock()

@@ -185,14 +185,17 @@ func (at *attempt) prepareExisting(ctx context.Context, there *client.ClusterVol
 		return refusal(err.Error(), fmt.Sprintf("restore it under another name: blockrepl backup restore NEW --source %s%s%s",
 			shortID(at.Source), restores.ArchiveFlags(at.request.ArchivePlace), restores.AtFlag(at.q.To)))
 	}
-	at.into, at.UUID, at.Servers = there.Name, there.UUID, there.InSync
+	at.into = there.Name
+	at.UUID = there.UUID
+	at.Servers = there.InSync
 	switch {
 	case !at.isPlan():
 		at.keep(has)
 		return nil
 	case at.way == wayKeep:
 		at.markPresent(there)
-		at.Servers, at.Snapshots = there.InSync, at.plan.Snapshots
+		at.Servers = there.InSync
+		at.Snapshots = at.plan.Snapshots
 		if has.Number < at.plan.Number {
 			at.Notes = []string{fmt.Sprintf("the volume is in use, and began with number %d of its backup; the archive has reached number %d since", has.Number, at.plan.Number)}
 		}
@@ -226,7 +229,8 @@ func (at *attempt) prepareNew(ctx context.Context, old *client.ClusterVolume) (e
 		at.replaces = []*client.ClusterVolume{old}
 		at.note(fmt.Sprintf("it replaces the volume %s of this cluster, which %s", old.Name, why))
 	}
-	free, given := at.into, option.Values(at.request.Options)
+	free := at.into
+	given := option.Values(at.request.Options)
 	if partial := at.status.ClusterVolume(at.into); partial != nil {
 		if err := at.preparePartial(ctx, partial); err != nil {
 			return err
@@ -237,7 +241,8 @@ func (at *attempt) prepareNew(ctx context.Context, old *client.ClusterVolume) (e
 	if at.lost != nil { // a dry run, and no volume can be created yet
 		return nil
 	}
-	archived, unmet := option.Values(at.plan.Options), []string(nil)
+	archived := option.Values(at.plan.Options)
+	unmet := []string(nil)
 	if at.request.Volume != "" {
 		archived, unmet = ArchivedOptions(&at.plan, at.request.Options)
 	}
@@ -264,10 +269,12 @@ func (at *attempt) preparePartial(ctx context.Context, partial *client.ClusterVo
 		return refusal(err.Error(), "if nobody needs it: blockrepl volume remove "+at.into)
 	}
 	if at.way == wayReplace { // the last attempt stopped before it began to fill
-		at.replaces, at.way = append(at.replaces, partial), wayCreate
+		at.replaces = append(at.replaces, partial)
+		at.way = wayCreate
 		return nil
 	}
-	at.UUID, at.Servers = partial.UUID, partial.InSync
+	at.UUID = partial.UUID
+	at.Servers = partial.InSync
 	at.keep(&has.Restored)
 	return nil
 }

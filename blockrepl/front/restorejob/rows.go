@@ -72,9 +72,14 @@ func (v *volumeRow) isPending() bool { return v.Outcome == "" }
 
 // fail gives the volume the outcome for an error.
 func (v *volumeRow) fail(err error) {
-	v.Outcome, v.Reason, v.Next, v.Code = client.RestoreFailed, err.Error(), "", ""
+	v.Reason = err.Error()
+	v.Outcome = client.RestoreFailed
+	v.Next = ""
+	v.Code = ""
 	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Error() == err.Error() {
-		v.Reason, v.Next, v.Code = e.Text, e.Next, e.Code
+		v.Reason = e.Text
+		v.Next = e.Next
+		v.Code = e.Code
 	}
 	if v.Code == client.CodeTimeout || v.Code == client.CodeIncomplete {
 		v.Code = "" // the error may be that of a query; only the attempt knows whether it has changed anything
@@ -120,7 +125,9 @@ func (o *spec) entry() directory.Entry {
 
 // end returns the order of the job after its end.
 func (o spec) end(canceled bool, now time.Time) *spec {
-	o.Ended, o.Canceled, o.EndedAt = true, canceled, now.UTC()
+	o.Ended = true
+	o.Canceled = canceled
+	o.EndedAt = now.UTC()
 	return &o
 }
 
@@ -130,7 +137,9 @@ func (o *spec) volumeEntry(index int, v volumeRow) directory.Entry {
 	if !v.isPending() {
 		row.Version = hasOutcome
 	}
-	v.Reason, v.Next, v.Notes = clip(v.Reason), clip(v.Next), slices.Clone(v.Notes)
+	v.Reason = clip(v.Reason)
+	v.Next = clip(v.Next)
+	v.Notes = slices.Clone(v.Notes)
 	for i := range v.Notes {
 		v.Notes[i] = clip(v.Notes[i])
 	}

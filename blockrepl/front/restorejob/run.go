@@ -153,7 +153,8 @@ func (r *run) storeOutcome(ctx context.Context, index int, v *volumeRow) error {
 // restore makes attempts at a volume until it has an outcome, or ctx ends.
 func (r *run) restore(ctx context.Context, v *volumeRow) {
 	var history attempts
-	status, pause := r.status, time.Duration(0)
+	status := r.status
+	pause := time.Duration(0)
 	for ctx.Err() == nil {
 		at := &attempt{volumeRow: *v, cluster: cluster{admin: r.admin, request: &r.spec.Request, status: status}, history: &history}
 		err := r.try(ctx, at)
@@ -193,7 +194,8 @@ func (r *run) noteFailure(volume string, err error) (sinceDisturbed time.Duratio
 	r.obstacle = fmt.Errorf("%s: %w", volume, err)
 	sameLink := func(a, b directory.Seen) bool { return a.ID == b.ID && a.Session == b.Session }
 	if !slices.EqualFunc(links, r.links, sameLink) {
-		r.links, r.disturbed = links, time.Now()
+		r.links = links
+		r.disturbed = time.Now()
 	}
 	return time.Since(r.disturbed)
 }
@@ -206,7 +208,8 @@ func (r *run) runMeter(ctx context.Context, total int64) {
 	for clock.Sleep(ctx, measureEvery) {
 		others := r.server.Jobs(ctx, false, false)
 		r.mu.Lock()
-		done, obstacle := r.finished, r.obstacle
+		done := r.finished
+		obstacle := r.obstacle
 		for at, server := range r.fillers {
 			for _, j := range others.Jobs {
 				if j.Server != server || j.Volume != at.into || j.Kind != "restore" {
@@ -241,7 +244,8 @@ func (s *Service) announceEnd(o *spec, volumes []volumeRow) {
 	e := client.StateChange{Kind: client.EventRestoreJobOver, Text: fmt.Sprintf("the restore job %s has ended: %d restored", o.Job, restored),
 		Args: map[string]string{"job": o.Job, "restored": fmt.Sprint(restored), "failed": fmt.Sprint(len(failed))}}
 	if len(failed) > 0 {
-		e.Warn, e.Args["reason"] = true, clip(reason)
+		e.Warn = true
+		e.Args["reason"] = clip(reason)
 		e.Text += ", and NOT restored: " + units.Some(failed, 10)
 	}
 	s.server.Emit(e)

@@ -19,7 +19,8 @@ func (p *plan) noteSpace() {
 	if capacity == nil || len(capacity.Uncounted) > 0 || p.request.IgnoreSpace {
 		return
 	}
-	holders, need := len(runningHolders(p.status)), int64(0)
+	holders := len(runningHolders(p.status))
+	need := int64(0)
 	for _, at := range p.pending() {
 		if !at.isNew || at.way != wayCreate {
 			continue

@@ -78,7 +78,8 @@ func (s *Service) dryRun(ctx context.Context, o *spec) (client.RestoreJob, error
 		return client.RestoreJob{}, err
 	}
 	o.Request.DryRun = false
-	volumes, same := p.rows(), s.sameJob(o)
+	volumes := p.rows()
+	same := s.sameJob(o)
 	failTaken(s.server.Directory().Metadata(), volumes, same)
 	for i := range volumes {
 		if volumes[i].isPending() {
@@ -194,7 +195,10 @@ func (s *Service) store(ctx context.Context, id string, o *spec, volumes []volum
 	if !free {
 		return client.RestoreJob{}, refusal(fmt.Sprintf("%d restore jobs are running already", directory.RestoreSlots), "see blockrepl jobs, and try again when one has ended")
 	}
-	o.Slot, o.Job, o.Server, o.Volumes = slot, id, s.server.ID(), len(volumes)
+	o.Slot = slot
+	o.Job = id
+	o.Server = s.server.ID()
+	o.Volumes = len(volumes)
 	if err := o.entry().Check(); err != nil {
 		return client.RestoreJob{}, fmt.Errorf("%w: the request is too long; use fewer patterns: %w", server.ErrBadRequest, err)
 	}
@@ -377,7 +381,8 @@ func (s *Service) stopAll(ctx context.Context, q stopRequest) (plans []string, a
 	servers := s.server.Directory().View().Where(directory.Seen.Answers)
 	for _, a := range stopRoute.Within(requestWait).All(ctx, s.server.Relay, servers, q) {
 		if a.Err == nil {
-			plans, answered = append(plans, a.Answer...), append(answered, a.From)
+			plans = append(plans, a.Answer...)
+			answered = append(answered, a.From)
 		}
 	}
 	return plans, answered

@@ -34,7 +34,8 @@ func (s *Service) sees(_ context.Context, id record.ServerID) (bool, error) {
 }
 
 func (s *Service) startTending() {
-	runner, retry := s.server.Host().Jobs, backoff.Between(time.Second, retryPauseMax)
+	runner := s.server.Host().Jobs
+	retry := backoff.Between(time.Second, retryPauseMax)
 	s.runs = runner.Queue(jobs.Kind{Name: "find restore jobs", Routine: true, Gap: tendGap},
 		jobs.Kind{Name: client.RestoreJobKind, Retry: retry, Warn: "a restore job cannot continue; retrying"}, s.dueRuns)
 	s.takeovers = runner.Queue(jobs.Kind{Name: "find lost restore jobs", Routine: true, Gap: tendGap},
@@ -111,7 +112,8 @@ func (s *Service) takeOver(ctx context.Context, lost *spec) error {
 	if o == nil || o.Job != lost.Job || o.Takeovers != lost.Takeovers || o.Ended {
 		return nil
 	}
-	o.Takeovers, o.Server = o.Takeovers+1, s.server.ID()
+	o.Takeovers++
+	o.Server = s.server.ID()
 	if err := d.Commit(ctx, false, o.entry()); err != nil {
 		return err
 	}
@@ -126,7 +128,8 @@ func (s *Service) hasMajority(ctx context.Context, id record.ServerID) bool {
 	linked := map[record.ServerID]bool{}
 	for _, a := range seesRoute.Within(s.server.Host().PeerTimeout).All(ctx, s.server.Relay, d.View().Where(directory.Seen.Works), id) {
 		if a.Err == nil && a.Answer {
-			linked[a.From], linked[id] = true, true
+			linked[a.From] = true
+			linked[id] = true
 		}
 	}
 	return directory.Majority(d.Voters(), func(id record.ServerID) bool { return linked[id] }) == nil

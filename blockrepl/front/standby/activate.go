@@ -62,7 +62,8 @@ func activation(name string, id record.VolumeID, s *writers.Standby) activated {
 
 // activateOne runs on the volume's master.
 func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request activateRequest) (r activated, err error) {
-	q, f := request.ActivateRequest, s.followerOf(v)
+	q := request.ActivateRequest
+	f := s.followerOf(v)
 	if !q.DryRun {
 		release, err := f.seize(ctx)
 		if err != nil {
@@ -194,10 +195,16 @@ func (x *session) patience() time.Duration {
 // decide returns the record that activates a volume, or why there is none.
 func (s *Service) decide(ctx context.Context, v *volume.Volume, state *writers.Standby, q *client.ActivateRequest, incomplete string) (next writers.Standby, b writers.Snapshot, err error) {
 	now := s.server.Wall()
-	next, b = *state, writers.NoSnapshot
-	next.Phase, next.Generation, next.Activated, next.DirtyInterval, next.Successor = writers.Active, state.Generation+1, now.UnixNano(), nil, nil
+	next = *state
+	b = writers.NoSnapshot
+	next.Phase = writers.Active
+	next.Generation = state.Generation + 1
+	next.Activated = now.UnixNano()
+	next.DirtyInterval = nil
+	next.Successor = nil
 	if by := state.Successor; by != nil {
-		next.Generation, next.Source = by.Generation+1, writers.Source{Volume: by.Volume}
+		next.Generation = by.Generation + 1
+		next.Source = writers.Source{Volume: by.Volume}
 		next.Has = writers.Moment{Volume: v.UUID(), Seq: v.State().Committed, Time: now.UnixNano()}
 	}
 	if incomplete != "" {
@@ -226,7 +233,8 @@ func (s *Service) decide(ctx context.Context, v *volume.Volume, state *writers.S
 func (s *Service) awaitActivation(ctx context.Context, v *volume.Volume) error {
 	for {
 		err := s.finishActivation(ctx, v)
-		state, stall := v.Standby(), v.Local().RollbackStall
+		state := v.Standby()
+		stall := v.Local().RollbackStall
 		switch {
 		case err == nil && state.Phase != writers.Activating && v.State().Committed >= state.Seq:
 			return nil
@@ -247,7 +255,8 @@ func (s *Service) finishActivation(ctx context.Context, v *volume.Volume) error 
 	if next.Phase != writers.Activating || v.PendingRollback() != nil {
 		return nil
 	}
-	next.Phase, next.Activated = writers.Active, s.server.Wall().UnixNano()
+	next.Phase = writers.Active
+	next.Activated = s.server.Wall().UnixNano()
 	_, err := v.CommitStandby(ctx, next, writers.Snapshot{Name: writers.ConsistentSnapshot, Remove: true}, nil)
 	return err
 }

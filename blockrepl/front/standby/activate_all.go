@@ -185,7 +185,8 @@ func (a *activating) activateSelected(ctx context.Context) {
 			if _, tried := a.results[l.ID]; !tried && isOpen(results[i]) { // the attempt may have taken hours
 				ends[l.ID] = time.Now().Add(masterWait)
 			}
-			a.results[l.ID], waits = results[i], waits || isOpen(results[i])
+			a.results[l.ID] = results[i]
+			waits = waits || isOpen(results[i])
 		}
 		if !waits || !clock.Sleep(ctx, lookAgain) && len(due) > 0 {
 			return
@@ -215,23 +216,27 @@ func (a *activating) activate(ctx context.Context, l *local) activated {
 	x, err := atMaster(ctx, a.Service, activateRoute, l, activateRequest{ActivateRequest: *a.q, Again: again,
 		CheckName: !misnamed && !slices.Contains(a.found.Spare, l.ID) && !slices.ContainsFunc(a.q.Volumes, func(word string) bool { return isIDOf(word, l) })})
 	if err != nil && l.Standby != nil && l.Standby.Phase == writers.Active && !l.Uncommitted {
-		x, err = activation(l.Name, l.ID, l.Standby), nil
+		x = activation(l.Name, l.ID, l.Standby)
+		err = nil
 		x.Already = true
 	}
 	switch {
 	case err == nil && x.Renamed != "":
-		about.Failure, about.Outcome = fmt.Sprintf("its source has just been renamed to %s; repeat the command", x.Renamed), client.OutcomeIncomplete
+		about.Failure = fmt.Sprintf("its source has just been renamed to %s; repeat the command", x.Renamed)
+		about.Outcome = client.OutcomeIncomplete
 		return activated{Activation: about, Renamed: x.Renamed}
 	case err == nil:
 		if again && x.Already {
-			x.Already, x.Incomplete = false, "the master's first answer was lost; `blockrepl events` shows whether the standby got all writes from the archive"
+			x.Already = false
+			x.Incomplete = "the master's first answer was lost; `blockrepl events` shows whether the standby got all writes from the archive"
 		}
 		x.Volume = l.Name
 		return x
 	case again && client.IsRefusal(err): // that says nothing of the earlier request
 		return earlier
 	}
-	about.Failure, about.Outcome = err.Error(), client.OutcomeOf(err)
+	about.Failure = err.Error()
+	about.Outcome = client.OutcomeOf(err)
 	if begun := l.Standby != nil && (l.Standby.Phase == writers.Activating || l.Standby.Phase == writers.Active); begun && client.IsRefusal(err) {
 		about.Outcome = client.OutcomeUnknown // the next master may finish it
 	}
@@ -263,7 +268,8 @@ func (a *activating) report() (r client.ActivateReport) {
 		case w.Standby.IsZero():
 			x.Failure = "it has no standby: " + w.Why
 		default:
-			x.Volume, x.UUID = cmp.Or(name, x.Volume), w.Standby.String()
+			x.Volume = cmp.Or(name, x.Volume)
+			x.UUID = w.Standby.String()
 			x.Failure = fmt.Sprintf("%s; or, to activate it as %s: blockrepl backup activate %.8s", whyMisnamed(w), x.Volume, w.Standby)
 		}
 		r.Volumes = append(r.Volumes, x)

@@ -88,7 +88,8 @@ func (p *pass) look(ctx context.Context) {
 		sources = sourcesOf(p.catalog, p.here.metadata)
 	}
 	if len(sources) == 0 { // an empty mount point or a wiped bucket must not erase the findings
-		p.pairings, p.naming = nil, wishesAsFound(p.policy, p.here, p.renamed)
+		p.naming = wishesAsFound(p.policy, p.here, p.renamed)
+		p.pairings = nil
 		return
 	}
 	p.pairings = pair(p.policy, sources, p.here, p.command != nil)
@@ -134,7 +135,8 @@ func (p *pass) updateNames(report []client.FollowedVolume) {
 
 // storeFindings stores what is wrong in the order, if that has changed, and returns all of it.
 func (p *pass) storeFindings(ctx context.Context) directory.Findings {
-	found, d := p.naming.findings(p.policy, p.layout, p.why), p.server.Directory()
+	found := p.naming.findings(p.policy, p.layout, p.why)
+	d := p.server.Directory()
 	stored, ok := d.Metadata().Follow(p.policy.ID)
 	if !ok || p.dryRun || ctx.Err() != nil { // a survey that was cut short has missed volumes
 		return found
@@ -267,11 +269,13 @@ type arrangement struct {
 func (s *Service) arrange(ctx context.Context, q arrangeRequest) (r arrangement, _ error) {
 	s.discovery.activations.Add(1)
 	defer s.discovery.activations.Add(-1)
-	policies, locals := s.server.Directory().Metadata().Follows(), s.pollVolumes(ctx)
+	policies := s.server.Directory().Metadata().Follows()
+	locals := s.pollVolumes(ctx)
 	policies = slices.DeleteFunc(policies, func(o directory.Follow) bool {
 		return o.Stopped && !slices.ContainsFunc(locals, func(l local) bool { return l.follows(&o) })
 	})
-	catalogs, failures := make([]*catalog, len(policies)), make([]error, len(policies))
+	catalogs := make([]*catalog, len(policies))
+	failures := make([]error, len(policies))
 	if !q.IgnoreArchive {
 		ctx := ctx
 		if !q.Create { // the standbys that are ready must not wait for a large catalog

@@ -47,7 +47,8 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 		return "", err
 	}
 	was := v.Standby()
-	next, b := *cmp.Or(was, &writers.Standby{}), writers.NoSnapshot
+	next := *cmp.Or(was, &writers.Standby{})
+	b := writers.NoSnapshot
 	family, generation := lineage(v.UUID(), was)
 	switch {
 	case q.Unused != nil:
@@ -72,7 +73,10 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 	if next.DirtyInterval != nil {
 		next.DirtyInterval = &writers.DirtyInterval{} // an earlier follower may still be writing
 	}
-	next.Phase, next.Family, next.Generation, next.Successor = writers.Following, q.To.Family, q.To.Generation, nil
+	next.Phase = writers.Following
+	next.Family = q.To.Family
+	next.Generation = q.To.Generation
+	next.Successor = nil
 	next.Source.Archive = q.To.Source.Archive
 	if _, err = v.CommitStandby(ctx, next, b, precondition.For(cmp.Or(b.Name, writers.ConsistentSnapshot))); err == nil {
 		s.server.Logger().Info("volume follows a new source", "volume", v.Name(), "source", next.Source.Volume.String(), "snapshot", b.Name)

@@ -142,7 +142,8 @@ func (s *Service) step(ctx context.Context, v *volume.Volume) error {
 	if err != nil && f.failure == nil {
 		f.failing = s.server.Wall()
 	}
-	f.failure, f.notes = err, notes
+	f.failure = err
+	f.notes = notes
 	return err
 }
 
@@ -191,7 +192,8 @@ func (f *follower) listen(ctx context.Context, x *session) {
 	volumeHeartbeats := x.source.Described
 	if !x.cached && !x.news.Live && time.Since(f.listened) >= listenEvery {
 		if p, err := x.a.VolumeHeartbeat(ctx); err == nil { // otherwise the silence grows
-			f.listened, volumeHeartbeats = time.Now(), true
+			f.listened = time.Now()
+			volumeHeartbeats = true
 			f.hear(x.state, p.Number, p.Time)
 		} else if errors.Is(err, archive.ErrMissing) {
 			f.listened = time.Now()
@@ -199,8 +201,11 @@ func (f *follower) listen(ctx context.Context, x *session) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.archive, f.cluster, f.volumeHeartbeats = x.a.Store.String(), x.source.Cluster, f.volumeHeartbeats || volumeHeartbeats
-	f.unwritten, f.leftOut = x.source.Unwritten, x.source.LeftOut()
+	f.archive = x.a.Store.String()
+	f.cluster = x.source.Cluster
+	f.volumeHeartbeats = f.volumeHeartbeats || volumeHeartbeats
+	f.leftOut = x.source.LeftOut()
+	f.unwritten = x.source.Unwritten
 }
 
 // hear notes that the source had reached a number at some time.
@@ -212,9 +217,11 @@ func (f *follower) hear(state *writers.Standby, number record.Seq, at time.Time)
 	}
 	switch later := at.Sub(f.spoke); {
 	case later > clockSlack: // its number may be lower, if the source has gone back
-		f.number, f.spoke = number, at
+		f.number = number
+		f.spoke = at
 	case later > 0:
-		f.number, f.spoke = max(f.number, number), at
+		f.number = max(f.number, number)
+		f.spoke = at
 	case later > -clockSlack:
 		f.number = max(f.number, number)
 	}
@@ -227,15 +234,22 @@ func (h *heard) has(state *writers.Standby) bool {
 
 // measure completes the status of a standby that follows, and returns why it is late, or "".
 func (h *heard) measure(st *client.StandbyStatus, state *writers.Standby, now time.Time) (late string) {
-	st.Measured, st.Archive, st.SourceCluster, st.Spoke, st.Notes = true, h.archive, h.cluster, h.spoke.UTC(), h.notes
-	silence, lag, copied := max(0, now.Sub(cmp.Or(h.spoke, h.began))), time.Duration(0), state.Has.Volume == h.source
+	st.Measured = true
+	st.Archive = h.archive
+	st.SourceCluster = h.cluster
+	st.Spoke = h.spoke.UTC()
+	st.Notes = h.notes
+	silence := max(0, now.Sub(cmp.Or(h.spoke, h.began)))
+	lag := time.Duration(0)
+	copied := state.Has.Volume == h.source
 	switch {
 	case !copied:
 		lag = now.Sub(h.began)
 	case !h.has(state):
 		lag = min(h.spoke.Sub(timeOf(state.Has.Time)), h.spoke.Sub(h.current))
 	}
-	st.LagSeconds, st.SilentSeconds = max(0, lag.Seconds()), silence.Seconds()
+	st.LagSeconds = max(0, lag.Seconds())
+	st.SilentSeconds = silence.Seconds()
 	cause := ""
 	if h.failure != nil {
 		st.Failure, cause = h.failure.Error(), ": "+h.failure.Error()
@@ -273,10 +287,12 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 	}
 	st = &client.StandbyStatus{State: client.StandbyFollowing, SourceUUID: state.Source.Volume.String(), Removed: state.Source.Removed}
 	if state.Has.Volume != v.UUID() {
-		st.Number, st.Time = uint64(state.Has.Seq), timeOf(state.Has.Time)
+		st.Number = uint64(state.Has.Seq)
+		st.Time = timeOf(state.Has.Time)
 	}
 	if st.Removed {
-		why, next = []string{"the standby's source was removed"}, "if nobody needs it: blockrepl volume remove "+v.Name()
+		why = []string{"the standby's source was removed"}
+		next = "if nobody needs it: blockrepl volume remove " + v.Name()
 	}
 	policy, err := s.policyOf(state)
 	if err == nil && state.Phase == writers.Following && !st.Removed {
@@ -294,7 +310,8 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 		defer f.mu.Unlock()
 		why = append(why, f.notes...)
 		if late := f.measure(st, state, s.server.Wall()); late != "" && !st.Spare { // a replaced source is silent for good
-			st.Late, why = true, append(why, late)
+			st.Late = true
+			why = append(why, late)
 			next = "check the archive and the source's cluster; or, if that cluster is lost: blockrepl backup activate --all"
 			if lacksRoom(f.failure) {
 				next = "free space on its disks, or add a disk; the standby then continues by itself"
@@ -336,7 +353,8 @@ func describeName(st *client.StandbyStatus, v *volume.Volume, policy *directory.
 		return nil, ""
 	}
 	w := policy.Findings.Unmet[i]
-	st.WantedName, st.Late = w.Name, true
+	st.WantedName = w.Name
+	st.Late = true
 	return []string{whyMisnamed(w)}, ""
 }
 

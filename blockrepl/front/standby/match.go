@@ -118,7 +118,8 @@ func sourcesOf(c *catalog, metadata *directory.Metadata) []source {
 	}
 	history := c.History.Without(skipped...)
 	claimants := history.Without(replacedIn(c)...)
-	holds, tied := map[record.VolumeID]bool{}, map[string]bool{}
+	holds := map[record.VolumeID]bool{}
+	tied := map[string]bool{}
 	for _, h := range claimants.Names(terms.Query{}) {
 		if h.Err == nil {
 			holds[h.Volume] = true
@@ -172,7 +173,8 @@ func pair(policy *directory.Follow, sources []source, here *site, command bool) 
 		case kin != nil && paired[kin.ID]:
 		case kin != nil:
 			if p, ok := pairKin(policy, e, here, kin, command); ok {
-				paired[kin.ID], list = true, append(list, p)
+				paired[kin.ID] = true
+				list = append(list, p)
 			}
 		case e.named && !e.LeftOut() && !policy.Stopped && matches(policy.Patterns, e.Name):
 			list = append(list, pairNew(policy, e, here))
@@ -219,7 +221,8 @@ func yields(s *writers.Standby, generation int, to record.VolumeID, theirs int) 
 
 // pairKin pairs an archived volume with one of its family, or returns false if that is not to follow it.
 func pairKin(policy *directory.Follow, e source, here *site, kin *local, command bool) (pairing, bool) {
-	p, s := pairing{source: e, action: client.FollowKeeps, volume: kin}, kin.Standby
+	p := pairing{source: e, action: client.FollowKeeps, volume: kin}
+	s := kin.Standby
 	_, generation := lineage(kin.ID, s)
 	wanted := matches(policy.Patterns, e.Name) || matches(policy.Patterns, kin.Name)
 	switch {
@@ -227,7 +230,8 @@ func pairKin(policy *directory.Follow, e source, here *site, kin *local, command
 		p.action = client.FollowConverts
 		return p, wanted && yields(s, generation, e.Volume, e.Generation())
 	case s.Source.Volume != e.Volume && e.Generation() == generation && e.named && kin.follows(policy):
-		p.action, p.volume = client.FollowCreates, nil
+		p.action = client.FollowCreates
+		p.volume = nil
 		p.wait = fmt.Errorf("two clusters have activated the volume, and the standby %s follows the other cluster; to get a new standby: blockrepl volume remove %[1]s", kin.Name)
 		return p, wanted && !policy.Stopped
 	case s.Source.Volume != e.Volume:

@@ -103,7 +103,8 @@ func (x *session) followRemovals(ctx context.Context) error {
 
 // visitSnapshots copies the snapshots that the standby lacks, oldest first, and returns a note on each that it cannot.
 func (x *session) visitSnapshots(ctx context.Context) (notes []string, err error) {
-	now, visits := x.server.Wall(), x.f.visits
+	now := x.server.Wall()
+	visits := x.f.visits
 	maps.DeleteFunc(visits, func(_ visit, v outcome) bool { return time.Since(v.until) > visitRetry })
 	for _, s := range x.source.Snapshots {
 		key := visit{s.Name, s.Time.UnixNano(), x.state.Began}
@@ -209,7 +210,8 @@ func followedOptions(o *option.Option) bool {
 
 // followOptions sets the options that the source has changed. One that the operator sets here stays until then.
 func (x *session) followOptions(ctx context.Context) (notes []string, err error) {
-	wanted, adopted := option.Values(x.source.Options).Only(followedOptions), option.Values(x.state.Source.Options).With(nil)
+	wanted := option.Values(x.source.Options).Only(followedOptions)
+	adopted := option.Values(x.state.Source.Options).With(nil)
 	if r := x.v.State().Roster; x.source.Options[option.Copies] != strconv.Itoa(r.Count(roster.Copy)) {
 		delete(wanted, option.OnDegraded) // it was chosen for another number of copies
 	}

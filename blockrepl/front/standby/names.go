@@ -29,12 +29,14 @@ type naming struct {
 // wishesOfArchive returns the naming that follows from an archive.
 func wishesOfArchive(policy *directory.Follow, sources []source, pairings []pairing, here *site) naming {
 	var n naming
-	known, paired := map[record.VolumeID]bool{}, map[record.VolumeID]bool{}
+	known := map[record.VolumeID]bool{}
+	paired := map[record.VolumeID]bool{}
 	for _, e := range sources {
 		known[e.Volume] = true
 	}
 	for _, p := range pairings {
-		e, l := p.source, p.volume
+		e := p.source
+		l := p.volume
 		switch {
 		case p.action == client.FollowCreates:
 			w := directory.Wish{Name: e.Name, Source: e.Volume}
@@ -167,7 +169,9 @@ func (y *layout) holder(name string, except record.VolumeID) record.VolumeID {
 func (y *layout) rename(l *local, to string) {
 	from := y.nameOf(l)
 	y.renames = append(y.renames, rename{l.ID, from, to})
-	y.holders[from], y.holders[to], y.names[l.ID] = record.VolumeID{}, l.ID, to
+	y.holders[from] = record.VolumeID{}
+	y.holders[to] = l.ID
+	y.names[l.ID] = to
 }
 
 // moveAside gives a standby a name that no source wants, unless the two candidates are taken.
@@ -193,8 +197,10 @@ func (y *layout) reserve(e source) string {
 // planRenames returns the layout in which each standby has its source's name if that is possible, and no standby has the
 // name of another source. It breaks a cycle by moving one standby aside first.
 func (n *naming) planRenames(policy *directory.Follow, here *site) *layout {
-	y, claims := newLayout(here), n.claims()
-	wanted, pending := map[record.VolumeID]string{}, map[record.VolumeID]bool{}
+	y := newLayout(here)
+	claims := n.claims()
+	wanted := map[record.VolumeID]string{}
+	pending := map[record.VolumeID]bool{}
 	for _, w := range n.wishes {
 		if l := here.byID[w.Standby]; l != nil {
 			wanted[l.ID] = w.Name
@@ -228,13 +234,15 @@ func (n *naming) planRenames(policy *directory.Follow, here *site) *layout {
 
 // findings returns what is wrong in a layout. why holds the failures of renames and creations, by standby or else by source.
 func (n *naming) findings(policy *directory.Follow, y *layout, why map[record.VolumeID]string) directory.Findings {
-	found, claims := directory.Findings{Spare: n.spare, Omitted: n.omitted}, n.claims()
+	found := directory.Findings{Spare: n.spare, Omitted: n.omitted}
+	claims := n.claims()
 	earlier := map[record.VolumeID]string{}
 	for _, w := range policy.Findings.Unmet {
 		earlier[w.Source] = w.Why
 	}
 	for _, w := range n.wishes {
-		l, rivals := y.here.byID[w.Standby], claims[w.Name]
+		l := y.here.byID[w.Standby]
+		rivals := claims[w.Name]
 		holder := y.holder(w.Name, w.Standby)
 		failure := cmp.Or(why[w.Standby], why[w.Source], w.Why)
 		switch {

@@ -68,7 +68,8 @@ func checkPatterns(patterns []string) error {
 }
 
 func (s *Service) setPolicy(ctx context.Context, q client.FollowRequest) (r client.FollowReport, err error) {
-	r.Archives, r.Volumes = []string{}, []client.FollowedVolume{}
+	r.Archives = []string{}
+	r.Volumes = []client.FollowedVolume{}
 	if q.Stop {
 		r.Archives, err = s.stop(ctx, &q)
 		if err == nil && len(r.Archives) == 0 {
@@ -216,7 +217,8 @@ func (s *Service) store(ctx context.Context, policy *directory.Follow, q *client
 		return fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
 	was, _ := d.Metadata().Follow(policy.ID)
-	policy.Version, policy.Findings = was.Version+1, directory.Findings{}
+	policy.Version = was.Version + 1
+	policy.Findings = directory.Findings{}
 	if err := policy.Entry().Check(); err != nil {
 		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}

@@ -45,7 +45,8 @@ func (s *Service) workers() []record.ServerID {
 func (s *Service) pollVolumes(ctx context.Context) []local {
 	seq := func(l local) record.Seq { return cmp.Or(l.Standby, &writers.Standby{}).Seq }
 	replies := localsRoute.Within(answerWait).All(ctx, s.server.Relay, s.workers(), relay.None{})
-	all, metadata := map[record.VolumeID]local{}, s.server.Directory().Metadata()
+	all := map[record.VolumeID]local{}
+	metadata := s.server.Directory().Metadata()
 	for _, r := range replies {
 		for _, l := range r.Answer {
 			v, listed := metadata.Volume(l.ID)
@@ -142,7 +143,8 @@ func (s *Service) readCatalog(ctx context.Context, policy *directory.Follow, how
 	if how.routine { // a command must not wait behind the poll of a follower
 		unheard = p.watch.beats.Poll(listing, p.store, p.key, pollGap)
 	}
-	c, beats := s.discovery.catalogs.newest(policy.ID), p.watch.beats.Digest()
+	c := s.discovery.catalogs.newest(policy.ID)
+	beats := p.watch.beats.Digest()
 	holds := c != nil && c.watch == p.watch && c.version == policy.Version && c.beats == beats && time.Since(c.began) < catalogKept && !how.afresh
 	if holds && how.routine && unheard == nil && c.vouched && time.Since(p.watch.listed) < catalogListEvery {
 		return c, nil
@@ -160,7 +162,9 @@ func (s *Service) readCatalog(ctx context.Context, policy *directory.Follow, how
 		if c, err = p.readCatalog(ctx); err != nil {
 			return nil, err
 		}
-		c.digest, c.version, c.beats = digest, policy.Version, beats
+		c.digest = digest
+		c.version = policy.Version
+		c.beats = beats
 		s.discovery.catalogs.keep(policy.ID, c)
 	}
 	if how.routine {

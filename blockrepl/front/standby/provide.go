@@ -47,7 +47,8 @@ func (p *pass) provide(ctx context.Context) (report []client.FollowedVolume, cha
 		if x.action == client.FollowCreates && report[i].Failure != "" {
 			p.why[x.source.Volume] = report[i].Failure
 		} else if r := &report[i]; r.Action == client.FollowCreates && r.Volume != r.Source && p.dryRun {
-			r.Misnamed, p.why[x.source.Volume] = whyTaken, whyTaken
+			r.Misnamed = whyTaken
+			p.why[x.source.Volume] = whyTaken
 		}
 	}
 	return report, changed
@@ -72,7 +73,8 @@ func (p *pass) carryOut(ctx context.Context, x *pairing, r *client.FollowedVolum
 	if x.volume != nil && p.command != nil { // such as the vol0 of a new cluster
 		conversion.Unused = &unused{SizeBytes: x.source.Size, Shared: x.source.Options[option.Shared] == "yes"}
 		if _, err := atMaster(ctx, p.Service, convertRoute, x.volume, conversion); !client.IsRefusal(err) { // a new one could be the second
-			r.Volume, r.Action = x.volume.Name, client.FollowConverts
+			r.Volume = x.volume.Name
+			r.Action = client.FollowConverts
 			return err
 		}
 	}

@@ -95,10 +95,12 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 		} else if err != nil {
 			return b, err
 		}
-		b.recs, b.changes = recs[:i+1], b.changes || r.Kind.ChangesImage() || r.Kind == record.KindResize
+		b.recs = recs[:i+1]
+		b.changes = b.changes || r.Kind.ChangesImage() || r.Kind == record.KindResize
 		b.after.From = momentOf(s, r)
 		if r.Seq >= b.during.Upto.Seq {
-			b.during.Upto, b.after.Upto = b.after.From, b.after.From
+			b.during.Upto = b.after.From
+			b.after.Upto = b.after.From
 		}
 		b.after.SetFilling(fill)
 		if taken != nil && !taken.Remove && !taken.Done && isFollowed(taken.Name) && b.after.From == b.after.Upto && !fill.Spoils(r.Seq) {

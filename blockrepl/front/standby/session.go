@@ -65,7 +65,9 @@ func (s *Service) newSession(v *volume.Volume, f *follower) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	x.a, x.watch, x.began = p.of(x.state.Source.Volume), p.watch, x.state.Has
+	x.a = p.of(x.state.Source.Volume)
+	x.watch = p.watch
+	x.began = x.state.Has
 	return x, nil
 }
 
@@ -151,7 +153,8 @@ func (x *session) commit(ctx context.Context, b writers.Snapshot, change func(*w
 
 // storeDirtyInterval stores what is known of the content from now on. It must precede each run of writes.
 func (x *session) storeDirtyInterval(ctx context.Context, known writers.DirtyInterval) error {
-	b, begins := writers.NoSnapshot, x.state.DirtyInterval == nil && x.state.Has != writers.Moment{}
+	b := writers.NoSnapshot
+	begins := x.state.DirtyInterval == nil && x.state.Has != writers.Moment{}
 	if begins {
 		b = writers.Snapshot{Name: writers.ConsistentSnapshot, Hold: true}
 	}
@@ -174,15 +177,20 @@ func (x *session) settle(ctx context.Context, reached writers.DirtyInterval) err
 	if x.state.DirtyInterval != nil {
 		b = writers.Snapshot{Name: writers.ConsistentSnapshot, Remove: true}
 	}
-	return x.commit(ctx, b, func(s *writers.Standby) { s.Has, s.DirtyInterval = reached.From, nil })
+	return x.commit(ctx, b, func(s *writers.Standby) {
+		s.Has = reached.From
+		s.DirtyInterval = nil
+	})
 }
 
 // noteSource stores the source's generation, before any state of that generation, and its removal. It stores a new
 // name too, because the archive may be lost before the acting server has seen that.
 func (x *session) noteSource(ctx context.Context) error {
-	next, d := *x.state, x.source
+	next := *x.state
+	d := x.source
 	if o := d.Continues; o != nil && o.Successor && o.Generation >= next.Generation {
-		next.Generation, next.Source.Since = o.Generation, o.Since
+		next.Generation = o.Generation
+		next.Source.Since = o.Since
 	}
 	if d.Described {
 		next.Source.Removed = !d.Removed.IsZero()
@@ -320,7 +328,8 @@ func (x *session) replay(ctx context.Context, t *archive.Tail, upto record.Seq) 
 			return err
 		}
 	}
-	segments, progress := t.Segments(), func(int64) {}
+	segments := t.Segments()
+	progress := func(int64) {}
 	if segments > backlogSegments {
 		work := x.v.BeginWork("standby replay", int64(segments)*archive.SegmentBytes)
 		defer work.End()

@@ -88,7 +88,9 @@ type Service struct {
 func New(srv *server.Server, resize ResizeFunc) *Service {
 	s := &Service{server: srv, resize: resize, replays: make(chan struct{}, replaysMax), patches: make(chan struct{}, patchesMax)}
 	s.discovery.lock = make(chan struct{}, 1)
-	r, runner, retry := srv.Relay, srv.Host().Jobs, backoff.Between(pollEvery, retryMax)
+	r := srv.Relay
+	runner := srv.Host().Jobs
+	retry := backoff.Between(pollEvery, retryMax)
 	localsRoute.Serve(r, s.locals)
 	probeRoute.Serve(r, s.probe)
 	policyRoute.Serve(r, s.setPolicy)

@@ -46,7 +46,8 @@ func (found *successors) update(ctx context.Context, s *Service, p place) {
 	activation, err := archive.LastActivation(ctx, p.store)
 	now := time.Now()
 	if err == nil && activation != found.activation {
-		found.activation, found.changed = activation, now
+		found.activation = activation
+		found.changed = now
 	}
 	if err == nil && now.Sub(found.changed) >= successorsLag && now.Sub(found.listed) < successorsEvery-discoverEvery/2 &&
 		!s.server.Host().Archiving.ServesOldStandbys() {
@@ -66,7 +67,8 @@ func (found *successors) update(ctx context.Context, s *Service, p place) {
 			return
 		}
 	}
-	found.digest, found.listed = digest, now
+	found.digest = digest
+	found.listed = now
 }
 
 func (s *Service) findSuccessors(ctx context.Context) error {
@@ -76,12 +78,15 @@ func (s *Service) findSuccessors(ctx context.Context) error {
 	}
 	found := &s.successors
 	if !slices.Equal(found.key, p.key) { // the new key may open other notes
-		found.key, found.digest, found.listed = p.key, 0, time.Time{}
+		found.key = p.key
+		found.digest = 0
+		found.listed = time.Time{}
 	}
 	found.update(ctx, s, p)
 	var failures []error
 	for _, v := range s.server.Volumes() {
-		by, st := successorOf(v.UUID(), v.Standby(), found.list), v.State()
+		by := successorOf(v.UUID(), v.Standby(), found.list)
+		st := v.State()
 		if by != nil && st.Leads && st.Serving {
 			failures = append(failures, s.supersede(ctx, v, by))
 		} else if state := v.Standby(); by != nil && st.HasCopy && (state == nil || state.Successor == nil) { // a cluster that has just returned is electing its masters
@@ -99,7 +104,8 @@ func successorOf(id record.VolumeID, state *writers.Standby, list []*archive.Des
 	}
 	family, generation := lineage(id, state)
 	if state != nil && state.Successor != nil {
-		by, generation = new(*state.Successor), state.Successor.Generation
+		by = new(*state.Successor)
+		generation = state.Successor.Generation
 	}
 	for _, d := range list {
 		if d.Volume != id && d.Family() == family && (d.Generation() > generation || by == nil && d.Generation() == generation) {
@@ -140,7 +146,8 @@ func (s *Service) supersede(ctx context.Context, v *volume.Volume, by *writers.S
 	if same && slices.Equal(known.Spared, by.Spared) {
 		return nil
 	}
-	next.Phase, next.Successor = writers.Superseded, by
+	next.Phase = writers.Superseded
+	next.Successor = by
 	if _, err = v.CommitStandby(ctx, next, writers.NoSnapshot, nil); err == nil && !same {
 		v.PostNote(&replica.Note{Text: replica.NoteSuperseded, Args: []any{"cluster", by.Cluster, "successor", by.Volume.String()}, Warn: true})
 	}

@@ -108,7 +108,8 @@ func (r *lastRead) holds(o outlook) bool {
 func (f *follower) takeRead() (r lastRead) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	r, f.read = f.read, lastRead{}
+	r = f.read
+	f.read = lastRead{}
 	return r
 }
 

@@ -32,7 +32,8 @@ func (b *batcher) Read(p []byte) (int, error) {
 		}
 		b.in = batches.Get().(*[]byte)
 		n, err := b.Conn.Read((*b.in)[:batchBytes])
-		b.unread, b.flows = (*b.in)[:n], n >= recordBytesTLS
+		b.unread = (*b.in)[:n]
+		b.flows = n >= recordBytesTLS
 		if n == 0 {
 			b.giveBack()
 			return 0, err
@@ -48,7 +49,8 @@ func (b *batcher) Read(p []byte) (int, error) {
 
 func (b *batcher) giveBack() {
 	batches.Put(b.in)
-	b.in, b.unread = nil, nil
+	b.in = nil
+	b.unread = nil
 }
 
 func (b *batcher) Write(p []byte) (int, error) {
@@ -107,7 +109,8 @@ func writePieces(conn net.Conn, pieces [][]byte, flat []byte) ([]byte, error) {
 	flat = flat[:0]
 	t, secure := conn.(*tls.Conn)
 	for len(pieces) > 0 && (!secure || len(pieces[0]) < recordBytesTLS) {
-		flat, pieces = append(flat, pieces[0]...), pieces[1:]
+		flat = append(flat, pieces[0]...)
+		pieces = pieces[1:]
 	}
 	if len(pieces) == 0 {
 		_, err := writeBatched(conn, flat)

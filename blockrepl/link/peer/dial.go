@@ -74,7 +74,8 @@ func (ls *Links) announce(p *server) {
 func (ls *Links) keepLinked(p *server) {
 	wait := backoffMin
 	for p.gone.Err() == nil {
-		began, most := ls.cfg.Clock(), backoffMax
+		began := ls.cfg.Clock()
+		most := backoffMax
 		if l := p.link.Load(); l != nil { // it announced itself
 			select {
 			case <-l.done:

@@ -32,11 +32,14 @@ func (p *heartbeatMonitor) beat(period, timeout time.Duration) (dead string, gap
 		p.quiet += period
 	}
 	if p.heard.Swap(false) {
-		gap, p.empty, p.quiet = max(0, p.quiet-period), 0, 0
+		gap = max(0, p.quiet-period)
+		p.empty = 0
+		p.quiet = 0
 	}
 	p.still += period
 	if n := p.writes.Load(); n != p.seen {
-		p.seen, p.still = n, 0
+		p.seen = n
+		p.still = 0
 	}
 	switch {
 	case p.empty >= deadAfter*timeout:
@@ -78,10 +81,12 @@ func (p *patience) learn(now, gap, every, timeout time.Duration, reported bool) 
 		if now-p.alarm > alarmsForgotten {
 			p.alarms = 0
 		}
-		p.alarms, p.alarm = p.alarms+1, now
+		p.alarms++
+		p.alarm = now
 		hold = backoff.Between(alarmKept, alarmsForgotten).After(p.alarms)
 	}
 	if earned >= p.earned { // smaller gaps must not keep a large one alive
-		p.earned, p.until = earned, max(p.until, now+hold)
+		p.earned = earned
+		p.until = max(p.until, now+hold)
 	}
 }

@@ -121,13 +121,15 @@ type Links struct {
 
 // New returns Links that stay idle until Start.
 func New(cfg Config) *Links {
-	cfg.TLS, cfg.Silence = trusting(cfg.TLS, cfg.Trust), cmp.Or(cfg.Silence, cfg.Timeout)
+	cfg.TLS = trusting(cfg.TLS, cfg.Trust)
+	cfg.Silence = cmp.Or(cfg.Silence, cfg.Timeout)
 	ls := &Links{cfg: cfg, began: cfg.Clock(), expired: loglimit.Lines{Burst: 1, Every: expiredEvery}}
 	binary.LittleEndian.PutUint64(ls.nonce[:8], cfg.Rand())
 	binary.LittleEndian.PutUint64(ls.nonce[8:], cfg.Rand())
 	ls.ctx, ls.cancel = context.WithCancel(context.Background())
 	ls.at = cfg.Listen
-	ls.slots, ls.stalledSlots = newHandshakeSlots(), newHandshakeSlots()
+	ls.slots = newHandshakeSlots()
+	ls.stalledSlots = newHandshakeSlots()
 	servers := map[record.ServerID]*server{}
 	for id, at := range byServer(cfg.Servers) {
 		if id != cfg.Self {

@@ -113,7 +113,8 @@ func (o *outbox) stream(v Volume, st *replica.Stream) {
 			c = &cursor{v: v}
 			o.cursors[v] = c
 		}
-		c.next, c.delay = st.From, nil
+		c.next = st.From
+		c.delay = nil
 	}
 	if c == nil || o.closed {
 		return
@@ -190,7 +191,8 @@ func (o *outbox) take(dst []outgoing) (queue []outgoing, c *cursor, at cursor, o
 	if o.closed && len(o.queue) == 0 {
 		return dst, nil, cursor{}, false
 	}
-	n, bytes := 0, int64(0)
+	n := 0
+	bytes := int64(0)
 	for n < len(o.queue) && (n == 0 || bytes+o.queue[n].bytes <= 4*FrameBytes) {
 		bytes += o.queue[n].bytes
 		n++

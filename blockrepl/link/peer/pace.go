@@ -61,7 +61,8 @@ func (ls *Links) connectInSlot(p *server, addr string) (_ net.Conn, end func(), 
 	if clock.Take(ls.ctx, t) != nil {
 		return nil, nil, errNeedless
 	}
-	end, err = t.occupy(), errNeedless
+	end = t.occupy()
+	err = errNeedless
 	if p.link.Load() == nil && p.gone.Err() == nil {
 		conn, err = ls.connect(addr)
 	}

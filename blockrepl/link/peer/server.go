@@ -145,10 +145,14 @@ func (p *server) install(ls *Links, l *Link) (*Link, error) {
 	if ls.ctx.Err() != nil {
 		return nil, errors.New("this server stops")
 	}
-	l.links, l.server, l.session = ls, p, ls.sessions.Add(1)
+	l.session = ls.sessions.Add(1)
+	l.links = ls
+	l.server = p
 	l.up = now
-	l.done, l.written = make(chan struct{}), make(chan struct{})
-	l.writing, l.repace = make(chan struct{}, 1), make(chan struct{}, 1)
+	l.done = make(chan struct{})
+	l.written = make(chan struct{})
+	l.writing = make(chan struct{}, 1)
+	l.repace = make(chan struct{}, 1)
 	l.heartbeatMonitor.heard.Store(true) // the handshake
 	p.setSilent(false)
 	l.out.init(l.Close)

@@ -60,7 +60,8 @@ func (f *flaps) broke(now replica.Time, lived time.Duration, reason string) (fre
 	}
 	f.total++
 	f.row++
-	f.last, f.reason = now, reason
+	f.last = now
+	f.reason = reason
 	if f.row < flapMany {
 		return 0
 	}
@@ -102,7 +103,8 @@ func (f *flaps) over() (row int) {
 	if f.going {
 		row = f.row
 	}
-	f.row, f.going = 0, false
+	f.row = 0
+	f.going = false
 	f.lines.Reset()
 	return row
 }
@@ -129,7 +131,8 @@ func (p *server) upLevel(now replica.Time) slog.Level {
 // down logs the end of the link.
 func (l *Link) down() {
 	p, now := l.server, l.links.cfg.Clock()
-	level, fresh := slog.LevelInfo, 0
+	level := slog.LevelInfo
+	fresh := 0
 	l.checkStable(now) // watch may not have checked yet
 
 	// A link closed by shutdown is not a flap. A replaced link is: either it broke on the peer's side, or two

@@ -105,7 +105,8 @@ func (ls *Links) divertTunnel(raw, conn net.Conn) (io.ReadWriter, error) {
 	if _, err := io.ReadFull(conn, ids[:]); err != nil {
 		return nil, fmt.Errorf("accept a tunnel: %w", err)
 	}
-	from, to := record.ServerID(ids[:8]), record.ServerID(ids[8:])
+	from := record.ServerID(ids[:8])
+	to := record.ServerID(ids[8:])
 	p := ls.others()[from]
 	switch {
 	case to != ls.cfg.Self || p == nil:

@@ -35,7 +35,9 @@ func (l *Link) openUsers() {
 	u := &l.users
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.open, u.have, u.announced = true, map[uint64]Volume{}, map[uint64]struct{}{}
+	u.open = true
+	u.have = map[uint64]Volume{}
+	u.announced = map[uint64]struct{}{}
 	for _, v := range l.links.cfg.Volumes() {
 		if v.Concerns(l.Peer()) {
 			l.admitLocked(v)
@@ -142,5 +144,6 @@ func (l *Link) closeUsers() {
 	for _, v := range u.have {
 		v.Post(replica.LinkDown{Peer: l.Peer(), Session: l.session, Reason: l.reason})
 	}
-	u.open, u.have = false, nil
+	u.open = false
+	u.have = nil
 }

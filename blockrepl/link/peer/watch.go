@@ -38,7 +38,9 @@ func (l *Link) watch(quit chan struct{}) {
 		l.sendBeat(&sending, period, period != own)
 		own = period
 		if every := time.Duration(l.heartbeatMonitor.every.Load()); every != theirs {
-			theirs, l.heartbeatMonitor.quiet = every, 0 // the gap of a slow period says nothing about the link
+			// the gap of a slow period says nothing about the link
+			theirs = every
+			l.heartbeatMonitor.quiet = 0
 		}
 		if theirs > 0 {
 			period = min(period, max(theirs, beatLeast))
@@ -97,7 +99,8 @@ func (l *Link) onBeat(m *wire.Beat) {
 
 // judgeSilence returns whether the peer is silent, and reports a change. gap is a silence that has just ended.
 func (l *Link) judgeSilence(gap, every time.Duration, was bool) bool {
-	cfg, p := &l.links.cfg, l.server
+	cfg := &l.links.cfg
+	p := l.server
 	now := time.Duration(cfg.Clock())
 	if every == 0 {
 		return false

@@ -75,7 +75,8 @@ func AskAll[Answer any](ctx context.Context, servers []record.ServerID, ask func
 func Gather[Answer any](ctx context.Context, start func(func(context.Context)) bool, servers []record.ServerID,
 	ask func(context.Context, record.ServerID) (Answer, error)) iter.Seq[Reply[Answer]] {
 	return func(yield func(Reply[Answer]) bool) {
-		replies, asked := make(chan Reply[Answer], len(servers)), 0
+		replies := make(chan Reply[Answer], len(servers))
+		asked := 0
 		for _, id := range servers {
 			call := func(ctx context.Context) {
 				a, err := ask(ctx, id)

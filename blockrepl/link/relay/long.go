@@ -62,11 +62,13 @@ func (a caller) answer(m wire.Answer) {
 func (r *Relay) askLong(ctx context.Context, to record.ServerID, q *wire.Ask) (*wire.Answer, error) {
 	name := fmt.Sprintf("%v-%x-%x", r.cfg.Self, r.cfg.Wall().UnixNano(), r.long.started.Add(1))
 	a, err := r.ask(ctx, to, &wire.Ask{Method: q.Method, Path: withParameter(q.Path, longKey+name), Body: q.Body}, access{})
-	begun, lastReply := false, r.cfg.Clock()
+	begun := false
+	lastReply := r.cfg.Clock()
 	for ctx.Err() == nil {
 		switch {
 		case err == nil && a.Status == http.StatusAccepted:
-			begun, lastReply = true, r.cfg.Clock()
+			begun = true
+			lastReply = r.cfg.Clock()
 		case err == nil || !begun || r.cfg.Clock().Sub(lastReply) > orphanTimeout:
 			if begun {
 				r.cancelLong(to, name)
@@ -177,7 +179,8 @@ func serveLong(ctx context.Context, e *longCall, first caller, serve func(contex
 				return
 			}
 			waits.answer(wire.Answer{Status: http.StatusAccepted})
-			waits, long = nil, true
+			waits = nil
+			long = true
 			turn.Reset(orphanTimeout)
 		case <-e.gone:
 			return

@@ -183,7 +183,8 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 	}
 	path, longName := splitName(q.Path)
 	in := newInbound(wire.Ask{Method: q.Method, Path: path, Body: q.Body})
-	h, slots := r.handler(in.calls), r.forwarded
+	h := r.handler(in.calls)
+	slots := r.forwarded
 	var allowed access
 	if h != nil {
 		slots = h.slots

@@ -246,7 +246,8 @@ func (a *comparing) compare(m *wire.HashQuery, out *wire.ExtentData) error {
 
 // piece compares n bytes at off. It reads them once, so it sends exactly the data that it hashed.
 func (a *comparing) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64) error {
-	data, taken := record.Alloc(int(n)), false
+	data := record.Alloc(int(n))
+	taken := false
 	defer func() {
 		if !taken {
 			record.Free(data)
@@ -254,7 +255,8 @@ func (a *comparing) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64)
 	}()
 	hole, err := a.img.ReadUnlessHole(data, off)
 	if damage, ok := errors.AsType[*image.DamageError](err); ok && a.v.Gone(damage.Extents()) {
-		a.lost, err = a.lost.With(damage.Extents()...), nil
+		a.lost = a.lost.With(damage.Extents()...)
+		err = nil
 	}
 	if err != nil {
 		return err
@@ -262,7 +264,8 @@ func (a *comparing) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64)
 	first := len(out.Chunks)
 	for at := int64(0); at < n; at += m.Block {
 		length := min(m.Block, n-at)
-		block, theirs := data[at:at+length], ^zeroHash
+		block := data[at : at+length]
+		theirs := ^zeroHash
 		if m.Hashes != nil {
 			theirs = m.Hashes[(off-m.Offset+at)/m.Block]
 			if matches(block, hole, theirs) {

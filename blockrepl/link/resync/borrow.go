@@ -22,7 +22,8 @@ func (m *Mender) Borrow(ctx context.Context, l Transport, from, to record.Seq, b
 			return nil, fmt.Errorf("record %d of server %s: %w", from, l.Peer(), err)
 		}
 		for _, r := range some {
-			recs, bytes = append(recs, r), bytes+int64(len(r.Raw))
+			recs = append(recs, r)
+			bytes += int64(len(r.Raw))
 		}
 		if err != nil {
 			break

@@ -154,7 +154,8 @@ func (c *copying) recognize(ctx context.Context) error {
 
 // suspects returns the offsets of the samples that differ, and of the probed blocks that fail their sums.
 func (c *copying) suspects() (offsets []int64, err error) {
-	size, p := c.img.Size(), make([]byte, changes.BlockBytes)
+	size := c.img.Size()
+	p := make([]byte, changes.BlockBytes)
 	for _, s := range c.task.Known.Image {
 		if s.Len > int64(len(p)) || c.img.ReadUnchecked(p[:s.Len], s.Off) != nil || image.Hash(p[:s.Len]) != s.Sum {
 			offsets = append(offsets, s.Off)

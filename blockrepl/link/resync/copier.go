@@ -145,7 +145,10 @@ func (s *Copier) Progress() (Progress, bool) {
 // describe implements jobs.Kind.Describe.
 func (s *Copier) describe(j *client.Job) {
 	if p, ok := s.Progress(); ok {
-		j.Detail, j.DoneBytes, j.TotalBytes, j.LeftSeconds = "from "+p.Source.String(), p.Done, p.Total, p.Left.Seconds()
+		j.Detail = "from " + p.Source.String()
+		j.DoneBytes = p.Done
+		j.TotalBytes = p.Total
+		j.LeftSeconds = p.Left.Seconds()
 	} else if j.State == client.JobQueued { // the order was withdrawn
 		j.State = ""
 	}

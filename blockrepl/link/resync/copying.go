@@ -90,7 +90,8 @@ func (c *copying) run() error {
 			return err
 		}
 	}
-	c.slots, c.saves = make(chan struct{}, inFlight), make(chan synced)
+	c.slots = make(chan struct{}, inFlight)
+	c.saves = make(chan synced)
 	c.sources.list = []*supplier{{Helper: Helper{c.task.Ask, c.task.AskBlocks}}}
 	defer c.enlistAll()()
 	g, ctx := errgroup.WithContext(c.ctx)
@@ -320,7 +321,8 @@ func (c *copying) send(w *window, to *supplier) {
 	if w.source != nil {
 		w.source.asked--
 	}
-	w.askedAt, w.source = c.now(), to
+	w.askedAt = c.now()
+	w.source = to
 	to.asked++
 	if len(w.extents) > 1 || w.hashes == nil {
 		to.AskBlocks(&wire.BlockQuery{Epoch: c.task.Epoch, ID: w.id, Extents: w.extents, Hashes: w.hashes})
@@ -366,7 +368,8 @@ func (c *copying) take(m *wire.ExtentData) error {
 	if err := c.copyDefects(defects, record.Extent{Lo: w.off, Hi: w.off + w.len}); err != nil {
 		return err
 	}
-	w.done, w.hashes = true, nil
+	w.done = true
+	w.hashes = nil
 	w.source.asked, w.source.took = w.source.asked-1, c.now().Sub(w.askedAt)
 	w.endStep()
 	c.high = max(c.high, m.Applied)

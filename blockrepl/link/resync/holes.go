@@ -17,7 +17,8 @@ import (
 
 // holesOf returns the parts of x that a walk over x passes over. At holesMax or mapBytes it stops early, at to.
 func holesOf(x record.Extent, walk iter.Seq2[record.Extent, error]) (holes []record.Extent, to int64, err error) {
-	p, data := plan{Extent: record.Extent{Lo: x.Lo, Hi: x.Lo}}, int64(0)
+	p := plan{Extent: record.Extent{Lo: x.Lo, Hi: x.Lo}}
+	data := int64(0)
 	for found, err := range walk {
 		if err != nil {
 			return nil, 0, err

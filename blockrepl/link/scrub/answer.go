@@ -183,7 +183,8 @@ func (s *Scrubber) cast(ctx context.Context, _ record.ServerID, q *query) (*ball
 func (s *Scrubber) ballot(x record.Extent, fromDisk bool) (*ballot, error) {
 	buf := record.Alloc(pieceBytes)
 	defer record.Free(buf)
-	before, r := s.v.Position(), &ballot{Origin: s.now().Origin}
+	before := s.v.Position()
+	r := &ballot{Origin: s.now().Origin}
 	for _, piece := range pieces(x) {
 		p := buf[:piece.Len()]
 		found, err := s.img.Inspect(p, piece.Lo, fromDisk)
@@ -289,7 +290,8 @@ func (s *Scrubber) advance(q *reading, before uint64) error {
 	s.mu.Lock()
 	s.heard = time.Now()
 	st := &s.state
-	follows, stores := q.Skipped <= st.Next, ends || time.Since(s.savedAt) >= saveEvery
+	follows := q.Skipped <= st.Next
+	stores := ends || time.Since(s.savedAt) >= saveEvery
 	if follows && !ends {
 		if st.Next == 0 {
 			st.Before = before
@@ -370,7 +372,8 @@ func (s *Scrubber) settle(ctx context.Context, _ record.ServerID, q *settlement)
 	}
 	next := q.Dispute
 	if len(r.Damaged) > 0 { // the copies still differ
-		next.Undecided, next.Rival = next.Undecided.With(r.Damaged...), q.Take[0].From
+		next.Undecided = next.Undecided.With(r.Damaged...)
+		next.Rival = q.Take[0].From
 	}
 	s.dispute(q.Decided, next)
 	return r, nil
@@ -401,7 +404,8 @@ func (s *Scrubber) adopt(q *settlement, x record.Extent) error {
 
 // dispute removes the decided blocks from the stored dispute, and adds the undecided ones. It returns once a change is durable.
 func (s *Scrubber) dispute(decided repair.Set, next Dispute) {
-	st, found := s.now(), next.extents()
+	st := s.now()
+	found := next.extents()
 	known := st.Dispute.extents()
 	if len(found) == 0 && !slices.ContainsFunc(decided, known.Overlaps) {
 		return

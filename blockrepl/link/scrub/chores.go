@@ -80,7 +80,9 @@ func (s *Scrubber) addJobs() {
 // describe implements jobs.Kind.Describe. An interrupted scrub waits until it is due again.
 func (s *Scrubber) describe(j *client.Job) {
 	if next := s.now().Next; j.State == "" && j.Obstacle != "" && next > 0 {
-		j.State, j.DoneBytes, j.TotalBytes = client.JobWaiting, next, s.img.Size()
+		j.TotalBytes = s.img.Size()
+		j.State = client.JobWaiting
+		j.DoneBytes = next
 	}
 }
 
@@ -94,12 +96,16 @@ func (s *Scrubber) Tick() {
 	now := s.v.Wall()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	st, c := &s.state, &s.chores
+	st := &s.state
+	c := &s.chores
 	if st.Since.IsZero() || st.Since.After(now) || st.Checked.After(now.Add(time.Hour)) { // the clock was set back
-		st.Since, st.Checked, s.dirty = now.UTC(), time.Time{}, true
+		st.Since = now.UTC()
+		st.Checked = time.Time{}
+		s.dirty = true
 	}
 	if len(st.Dispute.extents()) > 0 && len(roster.Without(p.Roster.Copies(), s.self)) == 0 { // no other copy is left to differ
-		st.Dispute, s.dirty = Dispute{}, true
+		st.Dispute = Dispute{}
+		s.dirty = true
 	}
 	s.standLocked(p)
 	s.reportLocked(p, now)
@@ -157,7 +163,8 @@ func (s *Scrubber) reportLocked(p Position, now time.Time) {
 	}
 	c.rotting = rotting
 	if rotting && (time.Since(c.toldAt) >= tellEvery || c.told != p.Epoch) {
-		c.toldAt, c.told = time.Now(), p.Epoch
+		c.toldAt = time.Now()
+		c.told = p.Epoch
 		s.jobs.Go(func(ctx context.Context) { _, _ = rottingRoute.call(ctx, s, p.Epoch.Server, query{}) }) // if it is lost, the next one tells the master
 	}
 }
@@ -171,12 +178,14 @@ func (s *Scrubber) Rotting() []record.ServerID {
 }
 
 func (s *Scrubber) retryDueLocked(p Position) bool {
-	st, c := &s.state, &s.chores
+	st := &s.state
+	c := &s.chores
 	damaged := len(st.Lost)+len(st.Waiting) > 0
 	if !damaged && len(st.Dispute.extents()) == 0 || s.retrying.State().Busy {
 		return false
 	}
-	now, seen := time.Now(), landscape{applied: p.Applied}
+	now := time.Now()
+	seen := landscape{applied: p.Applied}
 	for _, id := range roster.Without(p.Roster.Copies(), s.self) {
 		if s.v.Link(id) != nil {
 			seen.links++
@@ -185,14 +194,16 @@ func (s *Scrubber) retryDueLocked(p Position) bool {
 	if now.Before(c.retryAt) && (!damaged || seen == c.seen && len(st.Waiting) == 0 || now.Before(c.soonAt)) {
 		return false
 	}
-	c.seen, c.retryAt = seen, now.Add(retryEvery)
+	c.seen = seen
+	c.retryAt = now.Add(retryEvery)
 	return true
 }
 
 // retry examines the damaged and the disputed blocks again. Reading a bad sector can take seconds, so it rests
 // ten times as long as it worked.
 func (s *Scrubber) retry(ctx context.Context) error {
-	st, began := s.now(), time.Now()
+	st := s.now()
+	began := time.Now()
 	s.mend(ctx, st.Lost.With(st.Waiting...), forChores)
 	s.mu.Lock()
 	c := &s.chores
@@ -247,7 +258,8 @@ var errOff = errors.New("scrubbing was turned off")
 func (s *Scrubber) scrub(ctx context.Context) error {
 	at := s.v.Position()
 	s.mu.Lock()
-	due, from := s.scheduleLocked(at, s.v.Wall()).Due(), s.state.Next/pieceBytes*pieceBytes
+	due := s.scheduleLocked(at, s.v.Wall()).Due()
+	from := s.state.Next / pieceBytes * pieceBytes
 	s.mu.Unlock()
 	if !due { // another copy has led one meanwhile
 		return nil

@@ -96,7 +96,8 @@ func (s *Scrubber) lacksSums() bool {
 // probe finds out whether the image lacks sums. After the first time it looks at a few places only, which suffices to
 // notice the loss of all of them.
 func (s *Scrubber) probe() {
-	st, size := s.now(), s.img.Size()
+	st := s.now()
+	size := s.img.Size()
 	lacks := st.Unchecked || st.Checked.IsZero() && !st.Probed && s.lacksSums()
 	for i := int64(0); i < probes && !lacks; i++ {
 		list, _ := s.img.Unsummed(size/probes*i, 1, 1) // a failed image is reported elsewhere
@@ -107,7 +108,9 @@ func (s *Scrubber) probe() {
 			if lacks && !st.Unchecked {
 				st.Next = 0 // the part that was scrubbed may have lost its sums too
 			}
-			st.Probed, st.Unchecked, st.Tried = true, st.Unchecked || lacks, st.Tried && st.Unchecked
+			st.Probed = true
+			st.Tried = st.Tried && st.Unchecked
+			st.Unchecked = st.Unchecked || lacks
 		})
 	}
 }
@@ -115,6 +118,9 @@ func (s *Scrubber) probe() {
 // probeAll makes a scrub due if sums were lost while the copy ran.
 func (s *Scrubber) probeAll() {
 	if s.lacksSums() {
-		s.update(func(st *State) { st.Unchecked, st.Tried = true, st.Tried && st.Unchecked })
+		s.update(func(st *State) {
+			st.Tried = st.Tried && st.Unchecked
+			st.Unchecked = true
+		})
 	}
 }

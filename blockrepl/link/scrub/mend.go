@@ -50,16 +50,19 @@ func (s *Scrubber) MendForApplier(damaged repair.Set) bool {
 	if s.forgone.at != at {
 		s.forgone = forgone{at: at}
 	}
-	known, how := s.forgone.blocks, forApplier
+	known := s.forgone.blocks
+	how := forApplier
 	if s.forgone.silent {
 		how.wait = 0
 	}
 	s.mu.Unlock()
-	fresh, began := damaged.Without(known...), time.Now()
+	fresh := damaged.Without(known...)
+	began := time.Now()
 	left := s.mend(s.ctx, fresh, how)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.forgone.blocks, s.forgone.silent = known.With(left...), s.forgone.silent || time.Since(began) >= applierWait
+	s.forgone.blocks = known.With(left...)
+	s.forgone.silent = s.forgone.silent || time.Since(began) >= applierWait
 	return len(left) == 0 && fresh.Bytes() == damaged.Bytes()
 }
 
@@ -70,7 +73,8 @@ func (s *Scrubber) Lost(damaged repair.Set) bool { return len(damaged.Without(s.
 func (s *Scrubber) MendLater(damaged repair.Set) {
 	if st := s.now(); len(damaged.Without(st.Lost...).Without(st.Waiting...)) > 0 {
 		s.update(func(st *State) {
-			st.Waiting, s.chores.retryAt = st.Waiting.With(damaged.Without(st.Lost...)...), time.Time{}
+			st.Waiting = st.Waiting.With(damaged.Without(st.Lost...)...)
+			s.chores.retryAt = time.Time{}
 		})
 	}
 }
@@ -86,7 +90,8 @@ func (s *Scrubber) mend(ctx context.Context, damaged repair.Set, how patience) (
 		}
 		defer func() { <-s.mends }()
 	}
-	until, span := time.Now().Add(how.wait), damaged.Span()
+	until := time.Now().Add(how.wait)
+	span := damaged.Span()
 	for lo := span.Lo; lo < span.Hi; {
 		x := damaged.Within(record.Extent{Lo: lo, Hi: lo + pieceBytes}).Span()
 		if ctx.Err() == nil && (len(left) == 0 || how.wait == 0 || time.Now().Before(until)) {
@@ -169,7 +174,9 @@ func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (
 	if len(left) == 0 {
 		return nil, true, nil // another reader or a write was faster
 	}
-	m.x, m.left, m.unreadable = left.Span(), left, slices.Contains(own.Conditions, repair.Missing)
+	m.x = left.Span()
+	m.left = left
+	m.unreadable = slices.Contains(own.Conditions, repair.Missing)
 	if err := m.restore(part(own.Data, x, m.x), part(own.OldContent, x, m.x)); err != nil {
 		return m.left, false, err
 	}
@@ -269,7 +276,8 @@ func (m *mending) write(ctx context.Context, all bool) error {
 	if !m.before.continues(now) {
 		return errNotConsistent
 	}
-	versions, current := make([][]byte, len(m.sources)), make([]bool, len(m.sources))
+	versions := make([][]byte, len(m.sources))
+	current := make([]bool, len(m.sources))
 	m.heard = nil
 	for i, src := range m.sources {
 		var err error
@@ -288,7 +296,8 @@ func (m *mending) restore(versions ...[]byte) error {
 		var done repair.Set
 		var err error
 		for i := 0; p != nil && err == nil && i < blocksIn(m.x); i++ {
-			ok, b := false, blockOf(m.x, i)
+			ok := false
+			b := blockOf(m.x, i)
 			if m.left.Overlaps(b) {
 				ok, err = m.img.Restore(part(p, m.x, b), b.Lo)
 			}

@@ -74,7 +74,8 @@ func (p *pass) run(ctx context.Context, off int64) error {
 		if err != nil || x.Len() == 0 {
 			return err
 		}
-		skipped, x = x.Hi, nextWindow(x.Hi, p.img.Size(), next)
+		skipped = x.Hi
+		x = nextWindow(x.Hi, p.img.Size(), next)
 		x.Hi = x.Lo + p.gate.Portion(x.Len())
 	}
 }
@@ -119,7 +120,8 @@ func (p *pass) window(ctx context.Context, skipped int64, x record.Extent) (next
 		c.wrong.add(r.Repaired.With(r.Damaged...))
 		c.repaired.add(r.Repaired)
 		c.lost.add(r.Damaged)
-		next, equal = append(next, r.Next), equal && !r.Doubtful && r.Digest == replies[0].Digest
+		next = append(next, r.Next)
+		equal = equal && !r.Doubtful && r.Digest == replies[0].Digest
 	}
 	if equal || x.Len() == 0 {
 		return next, nil

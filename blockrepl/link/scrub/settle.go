@@ -49,14 +49,16 @@ type poll struct {
 // changing returns the bytes that may differ because of writes. It drops the ballots that cannot be compared.
 func (t *poll) changing(ctx context.Context) (written repair.Set) {
 	own := t.ballots[0]
-	low, high := own.Low, own.High
+	low := own.Low
+	high := own.High
 	for i, b := range t.ballots {
 		switch {
 		case b == nil:
 		case b.Epoch.IsZero() || b.Epoch != own.Epoch || b.Low+lagMax/2 < own.Low:
 			t.ballots[i] = nil
 		default:
-			low, high = min(low, b.Low), max(high, b.High)
+			low = min(low, b.Low)
+			high = max(high, b.High)
 		}
 	}
 	t.catchUp(ctx, high)
@@ -113,7 +115,8 @@ func (t *poll) decided(b record.Extent, ballots []repair.Ballot, winner repair.B
 	}
 	ends := 2*agree > len(ballots) || !slices.Contains(t.ballots, nil) || winner.Server == t.choice.Server
 	for j, o := range ballots {
-		settled, right := &t.settlements[j], o.Hash == winner.Hash
+		settled := &t.settlements[j]
+		right := o.Hash == winner.Hash
 		if ends {
 			settled.Decided.Append(b)
 		}
@@ -126,7 +129,8 @@ func (t *poll) decided(b record.Extent, ballots []repair.Ballot, winner repair.B
 		default:
 			k := slices.IndexFunc(settled.Take, func(k take) bool { return k.From == winner.Server })
 			if k < 0 {
-				k, settled.Take = len(settled.Take), append(settled.Take, take{From: winner.Server})
+				k = len(settled.Take)
+				settled.Take = append(settled.Take, take{From: winner.Server})
 			}
 			settled.Take[k].Blocks.Append(b)
 		}
@@ -161,7 +165,8 @@ func (t *poll) carryOut(ctx context.Context) error {
 		if t.ballots[j] == nil {
 			return nil
 		}
-		c, q := t.copies[j], t.settlements[j]
+		c := t.copies[j]
+		q := t.settlements[j]
 		q.Range = t.x
 		q.Altered = altered
 		if len(q.Adopt) > 0 {

@@ -151,7 +151,8 @@ func New(o Options) *Scrubber {
 		mends: make(chan struct{}, mendsMax), fetches: make(chan struct{}, fetchesMax), steps: make(chan struct{}, stepsMax), saving: make(chan struct{}, 1),
 		rotting: map[record.ServerID]time.Time{}}
 	s.altering = o.Altering
-	s.jobs, s.ctx = o.Jobs, o.Jobs.Context()
+	s.jobs = o.Jobs
+	s.ctx = o.Jobs.Context()
 	s.addJobs()
 	s.serveRoutes()
 	return s
@@ -229,8 +230,11 @@ func (s *Scrubber) save() error {
 	s.saving <- struct{}{}
 	defer func() { <-s.saving }()
 	s.mu.Lock()
-	st, dirty, failedBefore := s.state, s.dirty || s.unsaved, s.unsaved
-	s.dirty, s.savedAt = false, time.Now()
+	st := s.state
+	dirty := s.dirty || s.unsaved
+	failedBefore := s.unsaved
+	s.dirty = false
+	s.savedAt = time.Now()
 	s.mu.Unlock()
 	if !dirty {
 		return nil
@@ -257,7 +261,8 @@ func (s *Scrubber) Status() *client.ScrubStatus {
 		return nil
 	}
 	s.mu.Lock()
-	st, verifying := s.state, s.chores.verified
+	st := s.state
+	verifying := s.chores.verified
 	s.mu.Unlock()
 	now := s.v.Wall()
 	return &client.ScrubStatus{Checked: st.Checked, DoneBytes: cmp.Or(verifying, st.Next), Unchecked: st.Unchecked,
@@ -272,7 +277,11 @@ func (s *Scrubber) Doubts(x record.Extent) repair.Set { return s.now().Dispute.U
 // the first try has failed.
 func (s *Scrubber) Copying(source record.ServerID) {
 	if st := s.now(); st.Origin != source || st.Tried || !st.Unchecked {
-		s.update(func(st *State) { st.Origin, st.Unchecked, st.Tried = source, true, false })
+		s.update(func(st *State) {
+			st.Origin = source
+			st.Unchecked = true
+			st.Tried = false
+		})
 		_ = s.save() // it is logged
 	}
 }
@@ -301,7 +310,10 @@ func (s *Scrubber) Copied() {
 	was := s.now()
 	lacks := (was.Unchecked || !was.Owed) && s.lacksSums() // a resync of a few blocks must not read all sums
 	s.update(func(st *State) {
-		st.Dispute, st.Next, st.Unchecked, st.Tried = Dispute{}, 0, lacks, false
+		st.Dispute = Dispute{}
+		st.Next = 0
+		st.Unchecked = lacks
+		st.Tried = false
 		if st.Owed {
 			s.heard = time.Now() // the copy first gets time to catch up
 		}
@@ -311,11 +323,22 @@ func (s *Scrubber) Copied() {
 
 // Forgot records that the image was accepted as it is, and has no sums. It does not block.
 func (s *Scrubber) Forgot() {
-	s.update(func(st *State) { st.Unchecked, st.Tried, st.Next, st.Lost, st.Waiting = true, false, 0, nil, nil })
+	s.update(func(st *State) {
+		st.Unchecked = true
+		st.Tried = false
+		st.Next = 0
+		st.Lost = nil
+		st.Waiting = nil
+	})
 }
 
 // Doubt makes a scrub due: the image was changed while the server was down, or is that of a former copy.
-func (s *Scrubber) Doubt() { s.update(func(st *State) { st.Doubted, st.Next = true, 0 }) }
+func (s *Scrubber) Doubt() {
+	s.update(func(st *State) {
+		st.Doubted = true
+		st.Next = 0
+	})
+}
 
 // Inherit takes over the finding of a verify of 0.2.0, which took no vote. The next scrub decides it.
 func (st *State) Inherit(f *client.VerifyFinding) {

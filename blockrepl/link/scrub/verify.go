@@ -55,9 +55,11 @@ func (p *pass) report() client.VerifyReport {
 			line.Skipped = c.out.Error()
 		}
 		r.Copies, different = append(r.Copies, line), different.With(c.wrong.first...)
-		r.DifferentBytes, r.RepairedBytes = r.DifferentBytes+c.wrong.bytes, r.RepairedBytes+c.repaired.bytes
+		r.DifferentBytes += c.wrong.bytes
+		r.RepairedBytes += c.repaired.bytes
 	}
-	r.Different, r.Repaired = listOf(different), r.DifferentBytes > 0 && r.RepairedBytes == r.DifferentBytes
+	r.Different = listOf(different)
+	r.Repaired = r.DifferentBytes > 0 && r.RepairedBytes == r.DifferentBytes
 	return r
 }
 
@@ -137,7 +139,8 @@ func (s *Scrubber) Accept(ctx context.Context, write func(p []byte, off int64) e
 				return bytes, fmt.Errorf("write %s: %w", b, err)
 			}
 		}
-		off, bytes = x.Hi, bytes+changed.Bytes()
+		off = x.Hi
+		bytes += changed.Bytes()
 	}
 	return bytes, ctx.Err()
 }

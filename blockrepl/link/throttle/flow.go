@@ -80,7 +80,8 @@ func (f *Flow) wait(ctx context.Context, bytes int, maybeProbe bool) error {
 	if f.takeLocked(bytes) {
 		return nil
 	}
-	began, probe := g.now(), maybeProbe && !f.limited
+	began := g.now()
+	probe := maybeProbe && !f.limited
 	f.limited = true
 	if probe || began < g.hurried[f.route] {
 		return nil

@@ -83,11 +83,14 @@ func (g *Gate) Adopt(r *roster.Roster) {
 		g.short = [2]time.Duration{}
 	}
 	if r.Master() != g.master {
-		g.master, g.unanswered, g.unlinked = r.Master(), 0, false
+		g.master = r.Master()
+		g.unanswered = 0
+		g.unlinked = false
 		clear(g.borrowers)
 	}
 	if !g.limited.Load() { // Status has shown no waits
-		g.waits, g.waited = 0, 0
+		g.waits = 0
+		g.waited = 0
 	}
 	g.limited.Store(rate != bucket.Amount{})
 	g.advanceLocked(now)
@@ -132,7 +135,8 @@ func (g *Gate) Receive(from record.ServerID, m *wire.Allowance) {
 	defer g.mu.Unlock()
 	switch now := g.now(); {
 	case m.Granted && from == g.master:
-		g.unanswered, g.unlinked = 0, false
+		g.unanswered = 0
+		g.unlinked = false
 		g.bucket.Deposit(tokens)
 		g.advanceLocked(now)
 	case !m.Granted && g.master == g.opt.Self:
@@ -174,9 +178,13 @@ func (g *Gate) borrowLocked(now time.Duration) {
 		pause = lenderSilence
 	}
 	if (low || g.hasLender() && !g.bucket.Borrows && g.limited.Load()) && now-g.asked >= pause {
-		m, lacks := allowance(want), g.bucket.Lacks()
-		m.Clients, m.LacksRequests, m.LacksBytes = uint16(min(clients, math.MaxUint16)), lacks[bucket.Requests], lacks[bucket.Bytes]
-		g.asked, g.unlinked = now, !g.opt.Send(g.master, m)
+		m := allowance(want)
+		lacks := g.bucket.Lacks()
+		m.Clients = uint16(min(clients, math.MaxUint16))
+		m.LacksRequests = lacks[bucket.Requests]
+		m.LacksBytes = lacks[bucket.Bytes]
+		g.unlinked = !g.opt.Send(g.master, m)
+		g.asked = now
 		if g.unanswered == 0 && !g.unlinked {
 			g.unanswered = now
 		}

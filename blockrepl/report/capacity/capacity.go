@@ -85,7 +85,8 @@ func Sum(disks []client.DiskStatus) (sum client.DiskSpace) {
 		s := byID[d.Store]
 		if s == nil || d.Store == "" {
 			s = &store{DiskSpace: client.DiskSpace{SizeBytes: d.SizeBytes, FreeBytes: d.FreeBytes}}
-			stores, byID[d.Store] = append(stores, s), s
+			stores = append(stores, s)
+			byID[d.Store] = s
 		}
 		addUse(&s.DiskSpace, &d.DiskSpace)
 		s.open = s.open || d.State == client.DiskOK
@@ -93,9 +94,13 @@ func Sum(disks []client.DiskStatus) (sum client.DiskSpace) {
 	for _, s := range stores {
 		space := Balanced(s.DiskSpace)
 		if !s.open {
-			space.SizeBytes, space.FreeBytes, space.OtherBytes = space.UsedBytes()-space.OtherBytes, 0, 0
+			space.SizeBytes = space.UsedBytes() - space.OtherBytes
+			space.FreeBytes = 0
+			space.OtherBytes = 0
 		}
-		sum.SizeBytes, sum.FreeBytes, sum.OtherBytes = sum.SizeBytes+space.SizeBytes, sum.FreeBytes+space.FreeBytes, sum.OtherBytes+space.OtherBytes
+		sum.SizeBytes += space.SizeBytes
+		sum.FreeBytes += space.FreeBytes
+		sum.OtherBytes += space.OtherBytes
 		addUse(&sum, &space)
 	}
 	return sum

@@ -15,12 +15,14 @@ func cramped(s *client.ServerStatus, volumes []client.ClusterVolume) (list []cli
 		if d.State == client.DiskFailed || d.SizeBytes <= 0 || d.Overcommit > 0 {
 			continue
 		}
-		name, most := "", d.FreeBytes
+		name := ""
+		most := d.FreeBytes
 		for i := range volumes {
 			v := &volumes[i]
 			at := slices.IndexFunc(v.Disks, func(c client.CopyDisk) bool { return c.Server == s.Server && c.Disk == d.Name })
 			if at >= 0 && v.SizeBytes-v.Disks[at].UsedBytes > most {
-				name, most = v.Name, v.SizeBytes-v.Disks[at].UsedBytes
+				name = v.Name
+				most = v.SizeBytes - v.Disks[at].UsedBytes
 			}
 		}
 		if name != "" {

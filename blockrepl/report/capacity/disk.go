@@ -96,9 +96,11 @@ func Warnings(s *client.ServerStatus) (list []client.DiskWarning) {
 // Overpromised returns a sentence if d is promised more than its limit, or than PromisedWarn without one, and
 // otherwise "".
 func Overpromised(server string, d placement.Disk) string {
-	limit, above := float64(PromisedWarn), ""
+	limit := float64(PromisedWarn)
+	above := ""
 	if d.Overcommit > 0 {
-		limit, above = d.Overcommit, fmt.Sprintf(", although its overcommit is %g", d.Overcommit)
+		limit = d.Overcommit
+		above = fmt.Sprintf(", although its overcommit is %g", d.Overcommit)
 	}
 	if d.TotalBytes <= 0 || float64(d.SizeBytes) <= limit*float64(d.TotalBytes) {
 		return ""

@@ -19,11 +19,15 @@ func lossOfLargest(st *client.ClusterStatus) *client.ServerLoss {
 	if loss.Server == "" {
 		return nil
 	}
-	servers, volumes, rng := loads(st.Servers, loss.Server), volumesOn(st.ClusterVolumes, loss.Server), fixedDraw()
+	servers := loads(st.Servers, loss.Server)
+	volumes := volumesOn(st.ClusterVolumes, loss.Server)
+	rng := fixedDraw()
 	for i := range volumes {
-		loss.Copies, loss.DataBytes = loss.Copies+1, loss.DataBytes+volumes[i].DataBytes
+		loss.Copies++
+		loss.DataBytes += volumes[i].DataBytes
 		if err := heal(servers, &volumes[i], loss.Server, rng); err != nil {
-			loss.Unplaced, loss.Reason = loss.Unplaced+1, cmp.Or(loss.Reason, volumes[i].Name+": "+err.Error())
+			loss.Reason = cmp.Or(loss.Reason, volumes[i].Name+": "+err.Error())
+			loss.Unplaced++
 		}
 	}
 	loss.Fits = loss.Unplaced == 0
@@ -32,7 +36,8 @@ func lossOfLargest(st *client.ClusterStatus) *client.ServerLoss {
 
 // largestServer returns the server whose copies hold the most data, or else have the greatest size.
 func largestServer(st *client.ClusterStatus) (id string) {
-	data, sizes := map[string]int64{}, map[string]int64{}
+	data := map[string]int64{}
+	sizes := map[string]int64{}
 	for i := range st.ClusterVolumes {
 		v := &st.ClusterVolumes[i]
 		for _, d := range v.Disks {
@@ -93,7 +98,8 @@ func volumesOn(all []client.ClusterVolume, server string) (list []placement.Volu
 func describe(v *client.ClusterVolume) placement.Volume {
 	p := placement.Volume{Name: v.Name, SizeBytes: v.SizeBytes}
 	if v.Placement != nil {
-		p.Tags, p.Apart = v.Placement.Tags, v.Placement.Apart
+		p.Tags = v.Placement.Tags
+		p.Apart = v.Placement.Apart
 	}
 	for _, m := range v.Roster {
 		switch m.Role {
@@ -114,13 +120,15 @@ func heal(servers []placement.Server, v *placement.Volume, lost string, rng *ran
 	if err != nil {
 		return err
 	}
-	q, to := v.Replacing(lost), placement.Find(servers, step.To)
+	q := v.Replacing(lost)
+	to := placement.Find(servers, step.To)
 	q.Heal = true
 	chosen, err := placement.ChooseDisk(to.Disks, to.Tags, q)
 	if err != nil {
 		return err
 	}
 	d := placement.FindDisk(to.Disks, chosen.Name)
-	d.FreeBytes, d.SizeBytes = d.FreeBytes-v.DataBytes, d.SizeBytes+v.SizeBytes
+	d.FreeBytes -= v.DataBytes
+	d.SizeBytes += v.SizeBytes
 	return nil
 }

@@ -91,7 +91,8 @@ func candidate(s *client.ServerStatus) placement.Server {
 	case s.InMaintenance():
 		p.Unfit = placement.InMaintenance
 	case !s.Answers:
-		p.Unfit, p.Away = "no answer", !s.Linked
+		p.Unfit = "no answer"
+		p.Away = !s.Linked
 	}
 	return p
 }
@@ -112,7 +113,8 @@ func available(servers []client.ServerStatus, w Wish) (total int64) {
 		}
 	}
 	// Each of the copies-1 largest domains may be too large to fill. The rest must then hold the other copies.
-	rising, rest := slices.Sorted(maps.Values(domains)), int64(0)
+	rising := slices.Sorted(maps.Values(domains))
+	rest := int64(0)
 	copies := min(w.Copies, len(rising)) // the others are absent
 	for i, free := range rising {
 		rest += free

@@ -22,7 +22,8 @@ func Unhealable(st *client.ClusterStatus) (list []client.Unhealable) {
 		}
 		at := slices.IndexFunc(list, func(u client.Unhealable) bool { return u.Reason == reason })
 		if at < 0 {
-			at, list = len(list), append(list, client.Unhealable{Reason: reason, Next: fmt.Sprintf(next, v.Name)})
+			at = len(list)
+			list = append(list, client.Unhealable{Reason: reason, Next: fmt.Sprintf(next, v.Name)})
 		} else {
 			list[at].Next = fmt.Sprintf(next, "VOLUME")
 		}

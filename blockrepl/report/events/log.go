@@ -92,7 +92,8 @@ func Open(o Options) *Log {
 			l.keep(&entry{e, line})
 		}
 	}
-	l.opened, l.written = l.last, l.last
+	l.opened = l.last
+	l.written = l.last
 	go func() {
 		defer close(l.done)
 		l.run()
@@ -188,7 +189,9 @@ func short(s string) string {
 
 // keep appends an event and evicts old ones. The caller holds mu, except in Open.
 func (l *Log) keep(e *entry) {
-	l.kept, l.last, l.bytes = append(l.kept, e), e.ID, l.bytes+len(e.line)
+	l.kept = append(l.kept, e)
+	l.last = e.ID
+	l.bytes += len(e.line)
 	for l.bytes > keptMax {
 		l.bytes -= len(l.evict((*entry).isEvent).line)
 	}
@@ -199,7 +202,9 @@ func (l *Log) evict(match func(*entry) bool) *entry {
 	i := slices.IndexFunc(l.kept, match)
 	e := l.kept[i]
 	copy(l.kept[1:], l.kept[:i])
-	l.kept[0], l.kept = nil, l.kept[1:] // the slot is freed when the slice grows
+	// the slot is freed when the slice grows
+	l.kept[0] = nil
+	l.kept = l.kept[1:]
 	return e
 }
 
@@ -217,7 +222,8 @@ func (l *Log) Notes() (list []client.StateChange) {
 
 // Read returns the matching events, oldest first, and the newest ID.
 func (l *Log) Read(q *client.EventQuery) (list []client.StateChange, last int64) {
-	after, since := q.After[l.o.Server.String()], q.Since
+	after := q.After[l.o.Server.String()]
+	since := q.Since
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if after > 0 {
@@ -241,7 +247,8 @@ func (l *Log) run() {
 	defer due.Stop()
 	write := time.NewTimer(0)
 	defer write.Stop()
-	pending, failed := false, false
+	pending := false
+	failed := false
 	for {
 		select {
 		case <-l.wake:

@@ -120,7 +120,9 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 		}
 	default:
 		if old.Master() != st.Master() { // a restart of the master has its own event
-			text, reason, planned := "server "+master+" is the master", "", true
+			text := "server " + master + " is the master"
+			reason := ""
+			planned := true
 			if !heard {
 				text, reason, planned = s.whyMaster(st)
 			}
@@ -133,7 +135,9 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 				"heal_after_seconds", strconv.Itoa(int(p.HealAfter.Seconds())), "tags", p.Tags, "apart", p.Apart)
 		}
 		if old.Settings.Chosen() != st.Settings.Chosen() {
-			text, every, plan := settingsText(st.Settings), strconv.Itoa(int(st.Settings.ScrubEvery().Seconds())), st.Settings.Get(roster.KeySnapshots)
+			text := settingsText(st.Settings)
+			every := strconv.Itoa(int(st.Settings.ScrubEvery().Seconds()))
+			plan := st.Settings.Get(roster.KeySnapshots)
 			iops, bandwidth := st.Settings.Limits()
 			if limits := units.Limits(iops, bandwidth); limits != "" {
 				text += ", clients are limited to " + limits
@@ -142,14 +146,16 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 				"iops", strconv.FormatInt(iops, 10), "bandwidth_bytes", strconv.FormatInt(bandwidth, 10))
 		}
 		if old.OnDegraded != st.OnDegraded || old.Keep != st.Keep {
-			policy, keep := st.OnDegraded.String(), strconv.FormatInt(st.Keep, 10)
+			policy := st.OnDegraded.String()
+			keep := strconv.FormatInt(st.Keep, 10)
 			add(client.EventOptions, false, "options", policy+" "+keep, fmt.Sprintf("on_degraded is %s, keep is %s", policy, units.BytesInText(st.Keep)),
 				"on_degraded", policy, "keep_bytes", keep)
 		}
 	}
 	s.reported = *st
 	clear(s.lost)
-	s.takeover, s.planned = "", ""
+	s.takeover = ""
+	s.planned = ""
 	return list
 }
 
@@ -207,7 +213,8 @@ func (s *Story) inSync(old, st *wire.State, heard bool, add adder) {
 
 // whyMaster explains how and why this server became master, and whether that was planned.
 func (s *Story) whyMaster(st *wire.State) (text, reason string, planned bool) {
-	was, self := s.reported.Master(), s.self.String()
+	was := s.reported.Master()
+	self := s.self.String()
 	switch {
 	case s.takeover != "":
 		return "server " + self + " took over as the master", s.takeover, false

@@ -75,9 +75,13 @@ func (s Speaker) advice(a *health.Advice) string {
 		where, flags := s.place(a)
 		text = strings.Join(slices.Concat([]string{before(a, s.list(a.Off, "and"), where) + command}, a.Flags, flags), " ")
 	}
-	first, id, other, path := "", "", "", ""
+	first := ""
+	id := ""
+	other := ""
+	path := ""
 	if len(a.Servers) > 0 {
-		first, id = s.name(a.Servers[0]), a.Servers[0].String()
+		first = s.name(a.Servers[0])
+		id = a.Servers[0].String()
 	}
 	if len(a.Servers) > 1 {
 		other = s.name(a.Servers[1])
@@ -103,7 +107,8 @@ func (s Speaker) start(ids []record.ServerID) string {
 			off = append(off, id)
 		}
 	}
-	start, admit := "start "+s.list(off, "and"), "repair the refused link to "+s.list(refused, "and")+" (`blockrepl status` says how)"
+	start := "start " + s.list(off, "and")
+	admit := "repair the refused link to " + s.list(refused, "and") + " (`blockrepl status` says how)"
 	switch {
 	case refused == nil:
 		return start

@@ -16,13 +16,15 @@ var (
 // server" and "here" with the server's name. Templates with neither start with {at} or {on}, which expand to
 // the name there and to nothing locally. Values substituted later are not rewritten.
 func (s Speaker) template(text string) string {
-	at, on := "", ""
+	at := ""
+	on := ""
 	if s.Away {
 		id := s.Self.String()
 		text = thisServer.ReplaceAllString(text, "server "+id)
 		text = thisCopy.ReplaceAllString(text, "the asynchronous copy "+id)
 		text = here.ReplaceAllString(text, "on "+id)
-		at, on = id+": ", "on "+id+": "
+		at = id + ": "
+		on = "on " + id + ": "
 	}
 	return strings.ReplaceAll(strings.ReplaceAll(text, "{at}", at), "{on}", on)
 }

@@ -171,12 +171,17 @@ func (s Speaker) Reasons(list []health.Reason) string {
 }
 
 func (s Speaker) reason(r *health.Reason) string {
-	first, others, are, they := "", []record.ServerID(nil), "are", "they are"
+	first := ""
+	others := []record.ServerID(nil)
+	are := "are"
+	they := "they are"
 	if len(r.Servers) > 0 {
-		first, others = s.name(r.Servers[0]), r.Servers[1:]
+		first = s.name(r.Servers[0])
+		others = r.Servers[1:]
 	}
 	if len(r.Servers) == 1 {
-		are, they = "is", "it is"
+		are = "is"
+		they = "it is"
 	}
 	if text, ok := details[r.Why]; ok {
 		return s.detail(s.template(text), r)

@@ -51,7 +51,8 @@ func (h *delayed) take(now time.Time) []client.StateChange {
 	if h.events.Len() == 0 || now.Before(h.due) {
 		return nil
 	}
-	list, next := h.events.Take(), map[client.EventKind]lastDelay{}
+	list := h.events.Take()
+	next := map[client.EventKind]lastDelay{}
 	for i := range list {
 		next[list[i].Kind] = lastDelay{h.delay(now, list[i].Kind), now}
 	}

@@ -154,7 +154,8 @@ func (r *Runner) next() (e client.StateChange, o Options, ok bool, due <-chan ti
 		}
 		return e, o, false, due
 	}
-	e, r.queue = r.queue[0], r.queue[1:]
+	e = r.queue[0]
+	r.queue = r.queue[1:]
 	if len(r.out) > 0 && len(r.queue) < queueMax/2 {
 		var kinds []string
 		for _, kind := range slices.Sorted(maps.Keys(r.out)) {
@@ -194,8 +195,11 @@ func runProgram(ctx context.Context, o *Options, e *client.StateChange) error {
 	timeout := cmp.Or(o.Timeout, DefaultTimeout)
 	var output tail
 	cmd := exec.Command(o.Command[0], o.Command[1:]...) // killed below, with its children
-	cmd.Dir, cmd.Env = "/", environment(os.Environ())
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(append(text, '\n')), &output, &output
+	cmd.Env = environment(os.Environ())
+	cmd.Dir = "/"
+	cmd.Stdin = bytes.NewReader(append(text, '\n'))
+	cmd.Stdout = &output
+	cmd.Stderr = &output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.WaitDelay = pipeWait
 	if err := cmd.Start(); err != nil {

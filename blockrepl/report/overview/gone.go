@@ -70,10 +70,15 @@ func Abandon(s *client.ClusterStatus, v *client.ClusterVolume) (steps []string, 
 	var lost, awaited, current, copies []string
 	var votes, votesLeft, votersLeft int
 	for _, m := range v.Roster {
-		gone, inSync := slices.Contains(away, m.Server), slices.Contains(v.InSync, m.Server)
-		lost, awaited = appendIf(lost, gone, m.Server), appendIf(awaited, gone && inSync, m.Server)
-		current, copies = appendIf(current, !gone && inSync, m.Server), appendIf(copies, !gone && m.Role != client.RoleWitness, m.Server)
-		votes, votesLeft, votersLeft = votes+count(m.Votes), votesLeft+count(m.Votes && !gone), votersLeft+count(!gone && m.Role != client.RoleAsync)
+		gone := slices.Contains(away, m.Server)
+		inSync := slices.Contains(v.InSync, m.Server)
+		lost = appendIf(lost, gone, m.Server)
+		awaited = appendIf(awaited, gone && inSync, m.Server)
+		current = appendIf(current, !gone && inSync, m.Server)
+		copies = appendIf(copies, !gone && m.Role != client.RoleWitness, m.Server)
+		votes += count(m.Votes)
+		votesLeft += count(m.Votes && !gone)
+		votersLeft += count(!gone && m.Role != client.RoleAsync)
 	}
 	switch {
 	case len(lost) == 0:

@@ -35,7 +35,8 @@ func Volumes(asked string, reports []Report) []client.ClusterVolume {
 				continue
 			}
 			// A volume that is being renamed has two names for a moment.
-			words[w.UUID], uuids[w.Name] = append(words[w.UUID], s), w.UUID
+			words[w.UUID] = append(words[w.UUID], s)
+			uuids[w.Name] = w.UUID
 		}
 	}
 	for _, s := range without {
@@ -100,7 +101,8 @@ func merge(all []statement) client.ClusterVolume {
 	}
 	if first.Limits != nil {
 		v.Limits = new(*first.Limits)
-		v.Limits.Waits, v.Limits.WaitSeconds = 0, 0
+		v.Limits.Waits = 0
+		v.Limits.WaitSeconds = 0
 	}
 	words := first.words()
 	if other := rival(all); other != nil {
@@ -140,7 +142,8 @@ func merge(all []statement) client.ClusterVolume {
 			add(&v, &words, w)
 		}
 	}
-	v.Reason, v.Next = words.Reason(), words.Next
+	v.Reason = words.Reason()
+	v.Next = words.Next
 	v.Reasons = words.reasons()
 	v.MasterStays, v.Hint = following(&v, all)
 	slices.SortFunc(v.Scrubs, func(a, b client.ServerScrub) int { return strings.Compare(a.Server, b.Server) })
@@ -190,7 +193,8 @@ func add(v *client.ClusterVolume, words *Words, w *statement) {
 	if len(news) == 0 {
 		return
 	}
-	words.Local, words.Next = append(words.Local, news...), cmp.Or(words.Next, own.Next)
+	words.Local = append(words.Local, news...)
+	words.Next = cmp.Or(words.Next, own.Next)
 	for _, text := range news {
 		words.SetParts(text, own.Parts[text]...)
 	}

@@ -18,7 +18,8 @@ type Outage struct {
 // Outages returns the volumes that cannot serve without the running servers among leaving. It counts on no server
 // that is in maintenance, because that may stop at any moment.
 func Outages(s *client.ClusterStatus, leaving []string) (list []Outage) {
-	leaves, stays := map[string]bool{}, map[string]bool{}
+	leaves := map[string]bool{}
+	stays := map[string]bool{}
 	for i := range s.Servers {
 		server := &s.Servers[i]
 		leaves[server.Server] = server.Runs() && slices.Contains(leaving, server.Server)

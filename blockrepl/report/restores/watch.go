@@ -80,7 +80,8 @@ func (w *Watcher) Run(ctx context.Context) (*client.RestoreJob, error) {
 
 // watch updates job until it ends, or ctx does. It returns the last error if the server stops reporting on the job.
 func (w *Watcher) watch(ctx context.Context, job *client.RestoreJob) error {
-	heard, pause := time.Now(), time.Duration(0)
+	heard := time.Now()
+	pause := time.Duration(0)
 	for job.State == client.RestoreJobRunning {
 		pause = backoff.Between(pollMin, pollMax).Next(pause)
 		if !clock.Sleep(ctx, pause) {
@@ -96,7 +97,8 @@ func (w *Watcher) watch(ctx context.Context, job *client.RestoreJob) error {
 			continue
 		}
 		now.Joined = job.Joined
-		*job, heard = now, time.Now()
+		*job = now
+		heard = time.Now()
 		if w.Seen != nil {
 			w.Seen(job)
 		}

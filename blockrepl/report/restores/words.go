@@ -50,11 +50,13 @@ func withOutcome(job *client.RestoreJob, outcomes ...client.RestoreOutcome) []cl
 
 // printStart prints what the job is going to do.
 func (w *Watcher) printStart(job *client.RestoreJob) {
-	pending, bytes := withOutcome(job, "", client.RestorePlanned), int64(0)
+	pending := withOutcome(job, "", client.RestorePlanned)
+	bytes := int64(0)
 	for _, v := range pending {
 		bytes += v.ReadBytes
 	}
-	verb, noun := "restoring", "volumes"
+	verb := "restoring"
+	noun := "volumes"
 	if w.Request.DryRun {
 		verb = "would restore"
 	}

@@ -162,7 +162,8 @@ func (t *Times) acknowledged(server record.ServerID, through record.Seq, now rep
 
 // Committed records the commit latency of the batches through seq.
 func (t *Times) Committed(seq record.Seq, now replica.Time) {
-	list, done := t.batches.list, 0
+	list := t.batches.list
+	done := 0
 	for ; done < len(list) && list[done].last <= seq; done++ {
 		list[done].observe(t.commit(), now)
 	}

@@ -62,7 +62,8 @@ func (m *Meter) FollowGrowth() {
 }
 
 func (m *Meter) sample(ctx context.Context) error {
-	disks, next := m.Disks(ctx), map[string]series{}
+	disks := m.Disks(ctx)
+	next := map[string]series{}
 	if len(disks) == 0 || ctx.Err() != nil {
 		return nil
 	}

@@ -106,7 +106,9 @@ func (m *Meter) Disks(ctx context.Context) []client.DiskStatus {
 	for _, c := range m.Server.Copies() {
 		if i := slices.IndexFunc(disks, func(d client.DiskStatus) bool { return d.Name == c.Disk }); i >= 0 {
 			d := &disks[i]
-			d.Copies, d.PromisedBytes, d.ImageBytes = d.Copies+1, d.PromisedBytes+c.SizeBytes, d.ImageBytes+c.UsedBytes
+			d.Copies++
+			d.PromisedBytes += c.SizeBytes
+			d.ImageBytes += c.UsedBytes
 		}
 	}
 	disks = mergeJournal(disks)
@@ -133,13 +135,15 @@ func journalName(disks []client.DiskStatus) string {
 
 // mergeJournal folds the last entry, the journal's, into a disk on the same file system.
 func mergeJournal(disks []client.DiskStatus) []client.DiskStatus {
-	others, journal := disks[:len(disks)-1], &disks[len(disks)-1]
+	others := disks[:len(disks)-1]
+	journal := &disks[len(disks)-1]
 	if journal.State == client.DiskFailed { // the volumes report that
 		return others
 	}
 	for i := range others {
 		if d := &others[i]; d.State != client.DiskFailed && d.Store == journal.Store {
-			d.JournalBytes, d.BookmarkBytes = journal.JournalBytes, journal.BookmarkBytes
+			d.JournalBytes = journal.JournalBytes
+			d.BookmarkBytes = journal.BookmarkBytes
 			return others
 		}
 	}
@@ -161,15 +165,20 @@ func (m *Meter) measure(ctx context.Context, disks []client.DiskStatus) []Readin
 	defer m.mu.Unlock()
 	readings := make([]Reading, len(disks))
 	for i, g := range gauges {
-		d, r := &disks[i], g.last
+		d := &disks[i]
+		r := g.last
 		switch {
 		case d.State == client.DiskFailed:
 		case g.running != nil && m.Clock()-g.began > hangsAfter:
-			d.State, d.Reason = client.DiskFailed, fmt.Sprintf("disk %s cannot be measured: %v", d.Name, errHangs)
+			d.Reason = fmt.Sprintf("disk %s cannot be measured: %v", d.Name, errHangs)
+			d.State = client.DiskFailed
 		case g.err != nil:
-			d.State, d.Reason = client.DiskFailed, fmt.Sprintf("disk %s cannot be measured: %v", d.Name, g.err)
+			d.Reason = fmt.Sprintf("disk %s cannot be measured: %v", d.Name, g.err)
+			d.State = client.DiskFailed
 		default:
-			readings[i], d.Store, d.ReserveBytes = r, r.ID, r.Reserve
+			readings[i] = r
+			d.Store = r.ID
+			d.ReserveBytes = r.Reserve
 			d.DiskSpace = client.DiskSpace{SizeBytes: max(r.Total, r.Free), FreeBytes: r.Free, RemovedBytes: r.Removed, JournalBytes: r.Journal, BookmarkBytes: r.Snapshots}
 		}
 	}
@@ -180,16 +189,19 @@ func (m *Meter) measure(ctx context.Context, disks []client.DiskStatus) []Readin
 func (m *Meter) start(disks []client.DiskStatus) (gauges []*gauge, pending []chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	now, kept := m.Clock(), map[place]*gauge{}
+	now := m.Clock()
+	kept := map[place]*gauge{}
 	for _, d := range disks {
 		at := place{d.Path, d.State == client.DiskJournal}
 		g := m.gauges[at]
 		if g == nil {
 			g = &gauge{err: errHangs}
 		}
-		gauges, kept[at] = append(gauges, g), g
+		gauges = append(gauges, g)
+		kept[at] = g
 		if g.running == nil && d.State != client.DiskFailed && m.goRead(g, d) {
-			g.began, g.running = now, make(chan struct{})
+			g.began = now
+			g.running = make(chan struct{})
 		}
 		if g.running != nil && now-g.began < measureWait {
 			pending = append(pending, g.running)
@@ -214,5 +226,7 @@ func (m *Meter) read(g *gauge, d client.DiskStatus) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	close(g.running)
-	g.last, g.err, g.running = r, err, nil
+	g.last = r
+	g.err = err
+	g.running = nil
 }

@@ -72,7 +72,8 @@ func run(args []string) error {
 		return err
 	}
 	cmd := exec.Command("go", append([]string{"test", "-vet=off", "-overlay", overlay, filepath.Join(at.module, bubble)}, args...)...)
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	return cmd.Run()
 }
 
@@ -92,7 +93,10 @@ func locate() (places, error) {
 	if len(values) != 4 {
 		return places{}, fmt.Errorf("go env printed %q, not four values", out)
 	}
-	version, root, mod, cache := values[0], values[1], values[2], values[3]
+	version := values[0]
+	root := values[1]
+	mod := values[2]
+	cache := values[3]
 	if strings.HasPrefix(root, cache+string(filepath.Separator)) {
 		return places{}, fmt.Errorf("%s lies in the module cache, where Go allows no overlay: copy %s elsewhere, and put its bin first in PATH", version, root)
 	}

@@ -23,7 +23,8 @@ func inMemory(o *server.Options, fs vfs.FS, n *peertest.Net, seed uint64) {
 	files := datadirtest.Files{FS: fs}
 	r := rand.New(rand.NewPCG(seed, uint64(o.ID[0])))
 	var mu sync.Mutex
-	o.Files, o.Net = files, n
+	o.Files = files
+	o.Net = n
 	o.Clock = virtualClock
 	o.Rand = func() uint64 {
 		mu.Lock()
@@ -31,7 +32,9 @@ func inMemory(o *server.Options, fs vfs.FS, n *peertest.Net, seed uint64) {
 		return r.Uint64()
 	}
 	o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
-		j.FS, j.MemTableBytes, j.ReserveBytes = fs, 1<<20, -1
+		j.FS = fs
+		j.MemTableBytes = 1 << 20
+		j.ReserveBytes = -1
 		return journal.Open(j)
 	}
 	o.OpenImage = func(i image.Options) (*image.Image, error) {
@@ -74,7 +77,10 @@ func NewDiskCluster(t *testing.T, n int, change func(*server.Options)) *Cluster 
 	c := NewMemCluster(t, n, change)
 	c.Dir = t.TempDir()
 	mem := new(peertest.Net)
-	c.memory = func(o *server.Options) { o.Clock, o.Net = virtualClock, mem }
+	c.memory = func(o *server.Options) {
+		o.Clock = virtualClock
+		o.Net = mem
+	}
 	return c
 }
 

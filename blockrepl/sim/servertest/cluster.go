@@ -126,7 +126,8 @@ func (c *Cluster) Options(i int) server.Options {
 		PeerTimeout: time.Second, Version: "test",
 		Logger: slog.New(slog.NewTextHandler(testLog{c.T}, nil)).With("at", c.Addrs[i].ID.String()),
 		OpenJournal: func(o journal.Options) (*journal.Journal, error) {
-			o.MemTableBytes, o.ReserveBytes = 4<<20, -1
+			o.MemTableBytes = 4 << 20
+			o.ReserveBytes = -1
 			return journal.Open(o)
 		},
 	}
@@ -276,7 +277,8 @@ func (tc *Conn) Begin(kind volume.OpKind, off int64, data []byte, n int64) <-cha
 	done := make(chan error, 1)
 	w := &volume.Write{Kind: kind, Off: off, Len: n, Done: func(err error) { done <- err }}
 	if kind == volume.OpWrite {
-		w.Data, w.Len = tc.Alloc(len(data)), int64(len(data))
+		w.Data = tc.Alloc(len(data))
+		w.Len = int64(len(data))
 		copy(w.Data, data)
 	}
 	tc.Submit(context.Background(), w)

@@ -46,7 +46,8 @@ func (t *Service) Changes(ctx context.Context, from, to string) (*Changes, error
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", relay.ErrNotFound, err)
 	}
-	c.From, c.To = below, above
+	c.From = below
+	c.To = above
 	servers := slices.DeleteFunc(slices.Clone(below.Servers), func(id string) bool { return above.Name != "" && !slices.Contains(above.Servers, id) })
 	switch own := t.o.Self; {
 	case len(servers) == 0:
@@ -85,7 +86,8 @@ func (c *Changes) Extents(ctx context.Context, off int64, limit int) (list []rec
 func (c *Changes) until(ctx context.Context, reach uint64, off int64, limit int) (list []record.Extent, next int64, err error) {
 	q := ChangesQuery{Since: c.From.Seq, Until: c.To.Seq, Off: off, Limit: min(limit, changesMax)}
 	if c.To.Name == "" {
-		q.Until, q.Reach = 0, reach
+		q.Until = 0
+		q.Reach = reach
 	}
 	if c.at == c.t.o.Self {
 		return c.t.changesHere(ctx, &q, c.view)

@@ -176,6 +176,7 @@ func HideHistory(log *journal.Log, start *saved.Start) error {
 		return nil
 	}
 	held, err := log.BytesThrough(upto)
-	start.First, start.Bytes = upto+1, start.Bytes-held
+	start.First = upto + 1
+	start.Bytes -= held
 	return err
 }

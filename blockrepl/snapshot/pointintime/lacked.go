@@ -28,12 +28,15 @@ func (t *Service) addLacked(list *client.BookmarkList) {
 // settleLacked reduces all.Missing to the snapshots that no server has, and omits the servers of a damaged one
 // unless no others remain.
 func settleLacked(all *client.BookmarkList) {
-	there, lost, damaged := map[string]bool{}, map[string]bool{}, map[uint64][]string{}
+	there := map[string]bool{}
+	lost := map[string]bool{}
+	damaged := map[uint64][]string{}
 	for _, b := range all.Damaged {
 		damaged[b.Seq] = append(damaged[b.Seq], b.Servers...)
 	}
 	for i, b := range all.Bookmarks {
-		there[b.Name], all.Bookmarks[i].Servers = true, preferIntact(b.Servers, damaged[b.Seq])
+		all.Bookmarks[i].Servers = preferIntact(b.Servers, damaged[b.Seq])
+		there[b.Name] = true
 	}
 	for _, b := range all.Missing {
 		lost[b.Name] = lost[b.Name] || b.Lost || len(all.Silent) == 0
@@ -41,16 +44,19 @@ func settleLacked(all *client.BookmarkList) {
 	var missing []client.Bookmark
 	for _, b := range all.Missing {
 		if !there[b.Name] {
-			there[b.Name], b.Lost = true, lost[b.Name]
+			b.Lost = lost[b.Name]
+			there[b.Name] = true
 			missing = append(missing, b)
 		}
 	}
-	all.Missing, all.Damaged = missing, nil
+	all.Missing = missing
+	all.Damaged = nil
 }
 
 // WithMissing returns the list as the operator sees it: with the missing snapshots among the others.
 func WithMissing(list client.BookmarkList) client.BookmarkList {
-	list.Bookmarks, list.Missing = append(slices.Clip(list.Bookmarks), list.Missing...), nil
+	list.Bookmarks = append(slices.Clip(list.Bookmarks), list.Missing...)
+	list.Missing = nil
 	slices.SortStableFunc(list.Bookmarks, func(a, b client.Bookmark) int { return cmp.Compare(a.Seq, b.Seq) })
 	return list
 }

@@ -87,7 +87,8 @@ func (l *Reader) open(ctx context.Context, openLocal func() error) error {
 	self := l.self
 	err := fmt.Errorf("%w: no server has number %d of %s", relay.ErrBadRequest, l.Seq, l.volumeName())
 	if l.t != nil && slices.Contains(l.Servers, self.String()) {
-		l.from, err = self, openLocal()
+		err = openLocal()
+		l.from = self
 	}
 	for _, name := range l.Servers {
 		if err == nil || ctx.Err() != nil {

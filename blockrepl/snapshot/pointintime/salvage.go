@@ -38,7 +38,8 @@ func (l *Reader) Salvage(ctx context.Context, p []byte, off int64) (lost []recor
 		return nil, err
 	}
 	x := record.Extent{Lo: off, Hi: off + int64(len(p))}
-	first, last := x.Lo/image.BlockBytes, (x.Hi-1)/image.BlockBytes
+	first := x.Lo / image.BlockBytes
+	last := (x.Hi - 1) / image.BlockBytes
 	if first == last {
 		clear(p)
 		return []record.Extent{x}, nil

@@ -159,7 +159,8 @@ func (t *Service) Sweep() {
 func (t *Service) compact(ctx context.Context) error {
 	began := t.o.Clock()
 	freed, err := t.o.Store.Compact(ctx)
-	took, pause := t.o.Clock().Sub(began), compactEvery
+	took := t.o.Clock().Sub(began)
+	pause := compactEvery
 	if freed > 0 {
 		t.o.Logger.Info("the space of removed snapshots is freed", "bytes", freed)
 	} else {

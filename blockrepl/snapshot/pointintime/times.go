@@ -84,7 +84,8 @@ func (s *sample) search(at, now time.Time) (record.Seq, error) {
 	slices.SortFunc(s.list, func(a, b stamps.Stamp) int { return cmp.Compare(a.Seq, b.Seq) })
 	span, err := stamps.Place(s.list, at, now, client.FormatTime)
 	found := record.Seq(span.Before)
-	lo, hi := max(found+1, s.first), min(record.Seq(span.After-1), s.last)
+	lo := max(found+1, s.first)
+	hi := min(record.Seq(span.After-1), s.last)
 	if err != nil || lo > hi {
 		return found, err
 	}
@@ -102,7 +103,8 @@ func (s *sample) search(at, now time.Time) (record.Seq, error) {
 // around returns the last readable snapshot at or before a moment, and the first at or after it. above is unnamed if
 // there is none yet. list must come from SnapshotsAt for that moment.
 func around(list *client.BookmarkList, m client.Moment, now time.Time) (below, above client.Bookmark, err error) {
-	lo, hi := m.Seq, m.Seq
+	lo := m.Seq
+	hi := m.Seq
 	if m.Seq == 0 {
 		if lo, hi, err = placeAmong(list, m.Time, now); err != nil {
 			return below, above, fmt.Errorf("volume %s has no certain moment of %s: %w", list.Volume, client.FormatTime(m.Time), err)

@@ -65,7 +65,8 @@ func Parse(text string) (Plan, error) {
 		case plan[p] != 0:
 			return Plan{}, fmt.Errorf("%s is given twice", name)
 		}
-		plan[p], sum = n, sum+n
+		plan[p] = n
+		sum += n
 	}
 	return plan, nil
 }

@@ -71,7 +71,8 @@ func (s *Schedule) Due(plan Plan, list []Snapshot, now Now) (take, remove []stri
 	names := map[string]bool{}
 	for _, b := range list {
 		if p, ok := periodOf(b.Name); ok {
-			of[p], names[b.Name] = append(of[p], b), true
+			of[p] = append(of[p], b)
+			names[b.Name] = true
 		}
 	}
 	for p := range periods {
@@ -125,7 +126,8 @@ func counted(p Period, list []Snapshot, now time.Time) []bool {
 			continue
 		}
 		gap := !latest.IsZero() && b.Time.Sub(latest) >= 3*p.shortest()
-		counts[i], latest = !gap || i < len(list)-1, b.Time
+		counts[i] = !gap || i < len(list)-1
+		latest = b.Time
 	}
 	return counts
 }
@@ -133,7 +135,9 @@ func counted(p Period, list []Snapshot, now time.Time) []bool {
 // surplus names the snapshots beyond the newest keep that count, oldest first. Held ones stay. One that does not
 // count expires in its turn, and so do all if the clock stays wrong for long.
 func surplus(list []Snapshot, counts []bool, keep int) (names []string) {
-	newer, readable, displacing := 0, 0, 0
+	newer := 0
+	readable := 0
+	displacing := 0
 	for i, b := range slices.Backward(list) {
 		if b.Held {
 			continue

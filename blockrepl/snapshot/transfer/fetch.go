@@ -104,7 +104,8 @@ func (k *Manager) fetchAll(ctx context.Context, wants []want) (failures int, fir
 			*t = tries{fetched: t.fetched + 1, at: time.Now()}
 		case errors.Is(err, snapshot.ErrGone): // removed or dropped meanwhile
 			if now := (&Report{Inventory: k.o.Store.Inventory()}); now.lists(w.Snapshot) {
-				t.fetched, t.at = t.fetched+1, time.Now()
+				t.fetched++
+				t.at = time.Now()
 				return 1, err
 			}
 		case errors.Is(err, errDroppedAgain):
@@ -115,7 +116,8 @@ func (k *Manager) fetchAll(ctx context.Context, wants []want) (failures int, fir
 			if t.failures < skipAfter || ctx.Err() != nil {
 				return t.failures, err
 			}
-			failures, first = max(failures, t.failures), cmp.Or(first, err)
+			failures = max(failures, t.failures)
+			first = cmp.Or(first, err)
 		}
 	}
 	return failures, errors.Join(first, k.o.Store.Sync())
@@ -257,7 +259,10 @@ func (x *fetchAttempt) awaitCheckpoint(ctx context.Context) error {
 // step fetches and stores the next page.
 func (x *fetchAttempt) step(ctx context.Context, from record.ServerID, q Query) (done bool, err error) {
 	w := x.want
-	q.Name, q.Seq, q.Time, q.Off = w.Name, w.Seq, w.Time, x.a.Next
+	q.Name = w.Name
+	q.Seq = w.Seq
+	q.Time = w.Time
+	q.Off = x.a.Next
 	end, err := x.fetchGate.Step(ctx, pageBytes)
 	if err != nil {
 		return false, err

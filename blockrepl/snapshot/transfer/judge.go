@@ -175,7 +175,8 @@ type moveWait struct{ why, next string }
 // moveWait returns the zero value once the new member has every snapshot that another copy has. Those that cannot
 // arrive count only if the old member alone has them.
 func (s *pollResult) moveWait() moveWait {
-	from, to := s.roster.Move.From, s.roster.Move.To
+	from := s.roster.Move.From
+	to := s.roster.Move.To
 	for _, id := range []record.ServerID{to, from} {
 		if r := s.reports[id]; s.roster.HasInSync(id) && (r == nil || !s.current(r)) {
 			return moveWait{why: fmt.Sprintf("%s has not listed its snapshots yet", id)}

@@ -67,7 +67,8 @@ func (k *Manager) ownReport(ctx context.Context) (*Report, replica.Status, error
 // round surveys the other copies if anything is open, acts on the result, and reports whether to repeat that.
 func (k *Manager) round(ctx context.Context) (open bool) {
 	if resets := k.resets.Load(); resets != k.heardAt {
-		k.heard, k.heardAt = map[record.ServerID]bool{}, resets
+		k.heard = map[record.ServerID]bool{}
+		k.heardAt = resets
 	}
 	own, status, err := k.ownReport(ctx)
 	if err != nil {
@@ -92,7 +93,8 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 	if slices.ContainsFunc(s.wants(), func(w want) bool { return len(w.sources) == 0 }) {
 		k.ask(ctx, s, s.formerCopies())
 	}
-	wants, wait := s.wants(), moveWait{}
+	wants := s.wants()
+	wait := moveWait{}
 	if moves {
 		wait = s.moveWait()
 		if wait.why == "" && k.o.Store.SyncWithin(ctx) == nil { // the master may be the new member
@@ -175,7 +177,8 @@ func (k *Manager) spare(s *pollResult) {
 
 // confirmLosses returns the fate of each wanted snapshot. The master reports a loss, once.
 func (k *Manager) confirmLosses(wants []want, master bool) map[record.Seq]fate {
-	fates, unheld := map[record.Seq]fate{}, map[record.Seq]time.Time{}
+	fates := map[record.Seq]fate{}
+	unheld := map[record.Seq]time.Time{}
 	for _, w := range wants {
 		if w.lost {
 			since, ok := k.unheld[w.Seq]

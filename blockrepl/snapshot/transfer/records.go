@@ -58,7 +58,8 @@ func (b *Borrower) Position(at, first record.Seq, done func(record.Pos, error)) 
 			return
 		}
 		b.mu.Lock()
-		b.below, b.loans = first, nil
+		b.below = first
+		b.loans = nil
 		b.mu.Unlock()
 		done(record.Pos{Seq: at, Sum: recs[0].Prev}, nil)
 	})
@@ -100,7 +101,8 @@ func (b *Borrower) startLocked(from, to record.Seq) {
 	b.v.Go(func(ctx context.Context) {
 		recs, err := b.borrow(ctx, from, to)
 		b.mu.Lock()
-		b.busy, b.loans = false, append(b.loans[max(0, len(b.loans)+1-replica.MembersMax):], loan{from, recs, err})
+		b.busy = false
+		b.loans = append(b.loans[max(0, len(b.loans)+1-replica.MembersMax):], loan{from, recs, err})
 		b.mu.Unlock()
 		b.v.Restream()
 	})

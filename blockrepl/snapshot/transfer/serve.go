@@ -51,7 +51,8 @@ func (k *Manager) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
 		return err
 	})
 	if errors.Is(err, snapshot.ErrUnlisted) {
-		p, err = page{unlisted: true}, nil
+		p = page{unlisted: true}
+		err = nil
 	}
 	if err != nil {
 		return nil, err
@@ -150,10 +151,12 @@ func appendDiffering(list []*record.Record, rec *record.Record, q *Query) ([]*re
 	}
 	data, err := rec.Payload(nil)
 	if rec.Kind == record.KindZero {
-		data, err = make([]byte, rec.Length), nil
+		data = make([]byte, rec.Length)
+		err = nil
 	}
 	same := func(at int) bool {
-		block, i := data[at:min(at+blockBytes, len(data))], (rec.Offset+int64(at)-q.Off)/blockBytes*8
+		block := data[at:min(at+blockBytes, len(data))]
+		i := (rec.Offset + int64(at) - q.Off) / blockBytes * 8
 		if len(q.Hashes) == 0 {
 			return record.IsZero(block)
 		}

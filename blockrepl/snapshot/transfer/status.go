@@ -49,7 +49,8 @@ func (k *Manager) obstacle() string {
 func (k *Manager) note(fates map[record.Seq]fate, move moveWait) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.fates, k.move = fates, move
+	k.fates = fates
+	k.move = move
 }
 
 // MoveWaits returns why the move that this master leads has not ended, or "". next is set if the operator must act.
@@ -69,7 +70,8 @@ func (k *Manager) describe(j *client.Job) {
 	case st.Fetching != "":
 		j.Detail = fmt.Sprintf("(%s from %s)", st.Fetching, st.Source)
 	case j.State == "" && len(st.Lost) < st.Missing:
-		j.State, j.Obstacle = client.JobWaiting, found[len(found)-1].Why
+		j.State = client.JobWaiting
+		j.Obstacle = found[len(found)-1].Why
 	}
 }
 
@@ -88,7 +90,8 @@ func (k *Manager) Status() (*client.BookmarkStatus, []Finding) {
 	}
 	own := k.o.Store.Inventory()
 	k.mu.Lock()
-	fates, p := k.fates, k.progress
+	fates := k.fates
+	p := k.progress
 	k.mu.Unlock()
 	return status(k.v.Name(), slices.Concat(own.Missing, slices.DeleteFunc(own.Have, func(b snapshot.Snapshot) bool { return !b.Damaged })), fates, p)
 }

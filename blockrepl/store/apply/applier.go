@@ -97,7 +97,8 @@ type Options struct {
 // New returns a volume's applier and checkpointer. The caller must start both Run methods.
 func New(v Volume, o Options) (*Applier, *Checkpointer) {
 	a := &Applier{v: v, img: o.Image, seen: o.Samples, ring: o.Ring, log: o.Log, snapshotStore: o.SnapshotStore, noted: o.Changes, target: o.Applied, missed: o.Missed}
-	a.calls.now, a.calls.took = o.Clock, o.TookApply
+	a.calls.now = o.Clock
+	a.calls.took = o.TookApply
 	a.wake.L = &a.mu
 	a.prefetch = prefetcher{a: a, next: o.Applied + 1, quit: make(chan struct{})}
 	a.applied.Store(uint64(o.Applied))
@@ -107,7 +108,8 @@ func New(v Volume, o Options) (*Applier, *Checkpointer) {
 		o.Image.BeginRedo()
 	}
 	a.check = &Checkpointer{v: v, img: o.Image, seen: o.Samples, app: a, wake: make(chan struct{}, 1), quit: make(chan struct{})}
-	a.check.calls.now, a.check.calls.took = o.Clock, o.TookSync
+	a.check.calls.now = o.Clock
+	a.check.calls.took = o.TookSync
 	return a, a.check
 }
 
@@ -146,7 +148,9 @@ func (a *Applier) Reset(seq record.Seq) {
 	a.erasure = erasure{}
 	a.prefetch.again(seq)
 	a.redoTo.Store(0)
-	a.target, a.stuck, a.ahead = seq, false, 0
+	a.target = seq
+	a.stuck = false
+	a.ahead = 0
 	a.applied.Store(uint64(seq))
 	a.applying.Store(uint64(seq))
 	a.wake.Broadcast()
@@ -183,7 +187,8 @@ func (a *Applier) next() (from, to record.Seq, ok bool) {
 		return 0, 0, false
 	}
 	a.busy = true
-	from, to = a.Applied()+1, a.target
+	from = a.Applied() + 1
+	to = a.target
 	if end := record.Seq(a.redoTo.Load()); end >= from { // a redo repairs nothing, so later records stay out of it
 		to = min(to, end)
 	}
@@ -198,7 +203,8 @@ func (a *Applier) Run() {
 		if !ok {
 			return
 		}
-		resets, imageResets := a.v.JournalResets(), a.ImageVersion().Resets
+		resets := a.v.JournalResets()
+		imageResets := a.ImageVersion().Resets
 		last, bytes, failed := a.step(from, to)
 		if failed != nil {
 			damage, damaged := errors.AsType[*journal.CorruptError](failed.err)
@@ -274,7 +280,9 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	a.note(recs)
 	a.prefetch.batch(recs)
 	a.applying.Store(uint64(last))
-	a.changes, a.plain, a.found = a.changes[:0], a.plain[:0], nil
+	a.changes = a.changes[:0]
+	a.plain = a.plain[:0]
+	a.found = nil
 	for _, rec := range recs {
 		if slices.Contains(a.missed, rec.Seq) {
 			a.found = append(a.found, rec)
@@ -362,7 +370,8 @@ func (a *Applier) payload(rec *record.Record) ([]byte, error) {
 	}
 	n := len(a.plain)
 	if cap(a.plain)-n < int(rec.Length) {
-		a.plain, n = make([]byte, 0, max(int(rec.Length), BytesMax)), 0
+		a.plain = make([]byte, 0, max(int(rec.Length), BytesMax))
+		n = 0
 	}
 	out, err := rec.AppendPayload(a.plain)
 	if err != nil {

@@ -66,7 +66,8 @@ func (c *Checkpointer) Run() {
 			return
 		case <-c.wake:
 		case <-due:
-			due, late = nil, true
+			due = nil
+			late = true
 		}
 		want := c.want.Load()
 		asked := want != 0 && c.app.applied.Load() >= want

@@ -97,7 +97,8 @@ func (a *Applier) eraseInParts(seq record.Seq, x record.Extent) *failure {
 		if failed := a.keep(seq); failed != nil {
 			return failed
 		}
-		e.again, e.torn = true, part.Len()
+		e.again = true
+		e.torn = part.Len()
 		a.img.Withhold(record.Extent{Lo: x.Lo, Hi: part.Hi})
 		if failed := a.flush(); failed != nil {
 			return failed

@@ -81,7 +81,8 @@ func (r *Ring) Add(recs []*record.Record, applied record.Seq) {
 			r.growLocked()
 		}
 		i := r.slotLocked(r.count)
-		r.slots[i], r.reach[i] = rec, reachOf(rec)
+		r.slots[i] = rec
+		r.reach[i] = reachOf(rec)
 		r.count++
 		r.accountLocked(cost(rec))
 	}
@@ -110,9 +111,12 @@ func (r *Ring) growLocked() {
 	reach := make([]record.Extent, len(grown))
 	for i := range r.count {
 		old := r.slotLocked(i)
-		grown[i], reach[i] = r.slots[old], r.reach[old]
+		grown[i] = r.slots[old]
+		reach[i] = r.reach[old]
 	}
-	r.slots, r.reach, r.head = grown, reach, 0
+	r.slots = grown
+	r.reach = reach
+	r.head = 0
 }
 
 func (r *Ring) dropFirstLocked() {
@@ -127,7 +131,9 @@ func (r *Ring) clearLocked() {
 	for r.count > 0 {
 		r.dropFirstLocked()
 	}
-	r.slots, r.reach, r.head = nil, nil, 0
+	r.slots = nil
+	r.reach = nil
+	r.head = 0
 }
 
 // Clear forgets everything: a reset journal, or a closing volume.

@@ -111,7 +111,8 @@ func (s *Sampler) Begin(samples []saved.Sample) {
 // as a difference, and neither does rot.
 func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 	var differing []int64
-	equal, rot := 0, true
+	equal := 0
+	rot := true
 	for _, x := range samples {
 		if x.Len <= 0 || x.Len > sampleBytes || x.Off < 0 || x.Off > s.img.Size()-x.Len {
 			continue

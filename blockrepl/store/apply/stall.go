@@ -56,7 +56,8 @@ func (w *StallWatch) end() {
 	w.underWay--
 	w.quiet = 0
 	if w.hung {
-		w.hung, w.ticking = false, true
+		w.hung = false
+		w.ticking = true
 		time.AfterFunc(w.limit/stallTicks, w.tick)
 		w.changed(0)
 	}
@@ -72,7 +73,8 @@ func (w *StallWatch) tick() {
 		w.quiet++
 		time.AfterFunc(w.limit/stallTicks, w.tick)
 	default:
-		w.hung, w.ticking = true, false
+		w.hung = true
+		w.ticking = false
 		w.changed(w.limit)
 	}
 }

@@ -77,7 +77,8 @@ func (w *Writer) Dead() bool { return w.dead }
 
 // Fail marks the writer as dead, and returns err with the batch's details.
 func (w *Writer) Fail(s *saved.Store, err error) error {
-	w.dead, w.pending = true, backlog{}
+	w.dead = true
+	w.pending = backlog{}
 	return fmt.Errorf("store batch %d of %d records: %w", s.ID, len(s.Records), err)
 }
 
@@ -240,7 +241,8 @@ func (c *committer) Run() {
 		c.took(c.clock().Sub(s.at))
 		c.at.Durable = s.last
 		if s.hard != nil {
-			c.at.Following, c.at.Promised = s.hard.Following, s.hard.Promised
+			c.at.Following = s.hard.Following
+			c.at.Promised = s.hard.Promised
 			c.lower = s.hard.Resync != nil || s.hard.DistrustReason != ""
 		}
 		c.v.SetHighWater(c.at, c.lower)

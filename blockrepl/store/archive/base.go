@@ -68,7 +68,8 @@ func (a *Archive) chunkName(s Sum) string { return join(a.dir(chunksDir), s.Stri
 // the upload, which is not paced: it has a connection of its own, and mostly waits.
 func (a *Archive) putChunk(ctx context.Context, sum Sum, p []byte, again bool, sealed func()) error {
 	name := a.chunkName(sum)
-	codec, stored := record.CodecNone, p
+	codec := record.CodecNone
+	stored := p
 	if len(p) <= ChunkBytes { // only a list of sums is longer
 		codec, stored = record.Pack(p)
 	}
@@ -158,7 +159,8 @@ func (a *Archive) Bases(ctx context.Context) ([]BaseName, error) {
 
 // Base reads a base.
 func (a *Archive) Base(ctx context.Context, n BaseName) (*Base, error) {
-	b, name := &Base{BaseName: n}, join(a.dir(basesDir), n.name())
+	b := &Base{BaseName: n}
+	name := join(a.dir(basesDir), n.name())
 	list, err := a.readList(ctx, kindBase, name, b)
 	if err != nil {
 		return nil, err

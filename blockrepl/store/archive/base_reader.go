@@ -212,7 +212,8 @@ func (w *layerWalk) firstRun(ctx context.Context, c *cursor, x record.Extent) (*
 		return nil, err
 	}
 	if c.ahead == nil && len(c.pages) > 0 && c.pages[0].Lo < w.end {
-		next, ahead := c.pages[0], make(chan loadedPage, 1)
+		next := c.pages[0]
+		ahead := make(chan loadedPage, 1)
 		c.ahead = ahead
 		w.ahead.Go(func() {
 			runs, err := w.r.page(ctx, next)
@@ -329,7 +330,8 @@ func (j *joiner) add(p []byte, off int64) error {
 }
 
 func (j *joiner) flush() error {
-	p, off := j.buf, j.off
+	p := j.buf
+	off := j.off
 	if len(p) == 0 {
 		return nil
 	}

@@ -14,7 +14,8 @@ import (
 // bridge tries once to close each gap in h.
 func (u *Uploader) bridge(ctx context.Context, h *Manifest) error {
 	for i := 1; i < len(h.Timelines); i++ {
-		before, at := h.Timelines[i-1].To, h.Timelines[i].From.Pos
+		before := h.Timelines[i-1].To
+		at := h.Timelines[i].From.Pos
 		if u.bridged[at] {
 			continue
 		}
@@ -45,7 +46,8 @@ func (u *Uploader) bridge(ctx context.Context, h *Manifest) error {
 
 // backfill uploads the records between lines i-1 and i if any server still has them.
 func (u *Uploader) backfill(ctx context.Context, h *Manifest, i int) error {
-	end, at := h.Timelines[i-1].To, h.Timelines[i].From.Pos
+	end := h.Timelines[i-1].To
+	at := h.Timelines[i].From.Pos
 	for end.Seq < at.Seq {
 		recs, err := u.Journal.Records(end.Seq+1, at.Seq, SegmentBytes)
 		if err != nil {

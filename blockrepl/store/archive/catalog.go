@@ -73,9 +73,11 @@ func (a *Archive) readableEntry(ctx context.Context) (*Entry, error) {
 		return nil, cmp.Or(e.Damage, ErrMissing)
 	}
 	if h != nil { // the head changes first, and alone under release 0.3.0
-		e.Size, e.Unwritten = max(e.Size, h.Size), false
+		e.Size = max(e.Size, h.Size)
+		e.Unwritten = false
 		if h.Written.After(e.Written) && len(h.Timelines) > 0 && e.Removed.IsZero() {
-			e.Name, e.Written = h.Name, h.Written
+			e.Name = h.Name
+			e.Written = h.Written
 		}
 	}
 	return e, nil
@@ -103,7 +105,8 @@ type Catalog struct {
 func (c *Catalog) add(id record.VolumeID, e *Entry, err error) error {
 	switch {
 	case err == nil:
-		c.Entries, err = append(c.Entries, e), e.Damage
+		c.Entries = append(c.Entries, e)
+		err = e.Damage
 	case errors.Is(err, ErrMissing): // deleted, or without a base
 		return nil
 	case !isUnreadable(err):
@@ -111,7 +114,8 @@ func (c *Catalog) add(id record.VolumeID, e *Entry, err error) error {
 	case errors.Is(err, ErrKey):
 		c.locked = cmp.Or(c.locked, err)
 	case !id.IsZero():
-		c.nameless, c.Unreadable[id] = cmp.Or(c.nameless, err), err
+		c.nameless = cmp.Or(c.nameless, err)
+		c.Unreadable[id] = err
 	}
 	if errors.Is(err, ErrVersion) {
 		c.Newer = append(c.Newer, id)

@@ -211,7 +211,9 @@ func (r *CatalogReader) keepOnly(names map[string]bool) {
 // readSuccessors ignores the notes that cannot be read. The descriptions say the same, and Damage has their errors.
 func (r *CatalogReader) readSuccessors(ctx context.Context, s Store, k Key) ([]*Description, error) {
 	r.mu.Lock()
-	list, noted, read := r.successors, r.noted, r.notesRead
+	list := r.successors
+	noted := r.noted
+	read := r.notesRead
 	r.mu.Unlock()
 	digest := uint64(0)
 	if len(list) > 0 { // otherwise the digest would cost as much as the notes
@@ -227,7 +229,9 @@ func (r *CatalogReader) readSuccessors(ctx context.Context, s Store, k Key) ([]*
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.successors, r.noted, r.notesRead = list, digest, time.Now()
+	r.successors = list
+	r.noted = digest
+	r.notesRead = time.Now()
 	return list, nil
 }
 

@@ -156,7 +156,8 @@ func (k *chunker) copyExtent(ctx context.Context, x record.Extent) error {
 // copyInChunk adds the data that x has in one chunk. It stores a chunk whole if all of it is wanted and most of it is
 // data, because equal chunks are then stored only once, in whichever base they appear.
 func (k *chunker) copyInChunk(ctx context.Context, x record.Extent, data []record.Extent) error {
-	whole, bytes := chunkExtent(data[0].Lo/ChunkBytes, k.size), int64(0)
+	whole := chunkExtent(data[0].Lo/ChunkBytes, k.size)
+	bytes := int64(0)
 	for _, d := range data {
 		bytes += d.Len()
 	}

@@ -91,8 +91,10 @@ func (o *Origin) Equal(p *Origin) bool {
 	if o == nil || p == nil {
 		return o == p
 	}
-	a, b := *o, *p
-	a.Time, b.Time = a.Time.UTC(), b.Time.UTC()
+	a := *o
+	b := *p
+	a.Time = a.Time.UTC()
+	b.Time = b.Time.UTC()
 	return a == b
 }
 
@@ -210,7 +212,8 @@ func (a *Archive) loadDescription(ctx context.Context, name string) (d *Descript
 }
 
 func (a *Archive) sealDescription(name string, d Description) ([]byte, error) {
-	d.Version, d.Volume = descriptionVersion, a.Volume
+	d.Version = descriptionVersion
+	d.Volume = a.Volume
 	content, err := json.Marshal(d)
 	if err == nil {
 		err = d.check(a.Volume)
@@ -270,7 +273,9 @@ const successorsDir = "successors"
 // ancestor's archive even if the successor is archived elsewhere.
 func (a *Archive) PutSuccessor(ctx context.Context, d Description) error {
 	name := join(successorsDir, d.Family().String()+"."+a.Volume.String())
-	d.Snapshots, d.Options, d.Terms = nil, nil, nil
+	d.Snapshots = nil
+	d.Options = nil
+	d.Terms = nil
 	object, err := a.sealDescription(name, d)
 	if err != nil {
 		return err
@@ -314,7 +319,8 @@ type succession struct {
 
 func successions(ctx context.Context, s Store) (list []succession, err error) {
 	err = s.List(ctx, successorsDir, "", func(o Object) error {
-		x, half := succession{name: join(successorsDir, o.Name)}, len(o.Name)/2
+		x := succession{name: join(successorsDir, o.Name)}
+		half := len(o.Name) / 2
 		if half > 0 && new(record.VolumeID).UnmarshalText([]byte(o.Name[:half])) == nil && x.successor.UnmarshalText([]byte(o.Name[half+1:])) == nil {
 			list = append(list, x)
 		}

@@ -88,7 +88,8 @@ func (p *Plan) Shortfall() string {
 
 // fillAtEnd returns the fill that is open after the last record that Restore would apply.
 func (p *Plan) fillAtEnd(ctx context.Context) (writers.Fill, error) {
-	get, end := p.recordsOnChain(ctx), p.End.Seq
+	get := p.recordsOnChain(ctx)
+	end := p.End.Seq
 	for p.Reaches(end + 1) {
 		r, err := get(end + 1)
 		if err != nil {
@@ -176,13 +177,15 @@ func (s *Overview) Moments() (list []Span) {
 				list = append(list, Span{First: first, Last: last, Bases: bases})
 			}
 		}
-		first, open := x.First, false
+		first := x.First
+		open := false
 		for _, f := range s.Manifest.Fills {
 			if open || f.Began >= x.Last.Seq || f.Ended != 0 && f.Ended <= first.Seq {
 				continue
 			}
 			add(first, TimedPos{record.Pos{Seq: f.Began}, f.BeganAt})
-			first, open = TimedPos{record.Pos{Seq: f.Ended}, f.EndedAt}, f.Ended == 0
+			first = TimedPos{record.Pos{Seq: f.Ended}, f.EndedAt}
+			open = f.Ended == 0
 		}
 		if !open {
 			add(first, x.Last)

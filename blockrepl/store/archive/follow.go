@@ -57,7 +57,8 @@ func (a *Archive) TailUpTo(ctx context.Context, h *Manifest, from TimedPos, news
 }
 
 func (a *Archive) tailOf(ctx context.Context, h *Manifest, from TimedPos, segments []LogSegment) (*Tail, error) {
-	rest, chains := &Manifest{Epochs: h.Epochs, Timelines: []Timeline{{From: from, To: from}}}, index(segments)
+	rest := &Manifest{Epochs: h.Epochs, Timelines: []Timeline{{From: from, To: from}}}
+	chains := index(segments)
 	if err := a.extendTimelines(ctx, rest, segments, chains, abandoned{}); err != nil {
 		return nil, err
 	}
@@ -79,7 +80,8 @@ func (t *Tail) Next(ctx context.Context) (list []*record.Record, err error) {
 			if r.Seq != t.at.Seq+1 || r.Prev != t.at.Sum {
 				return fmt.Errorf("%w: record %v does not follow %v", ErrCorrupt, r.Pos(), t.at)
 			}
-			list, t.at = append(list, r), r.Pos()
+			list = append(list, r)
+			t.at = r.Pos()
 		}
 		t.segments = t.segments[1:]
 		return nil
@@ -113,7 +115,8 @@ func (a *Archive) PlanNewest(ctx context.Context) (*Plan, error) {
 // CatalogDigest returns a number that changes when a volume appears or gets a new description. It takes two listings
 // and three reads.
 func CatalogDigest(ctx context.Context, s Store) (uint64, error) {
-	h, described := fnv.New64a(), map[string]bool{}
+	h := fnv.New64a()
+	described := map[string]bool{}
 	err := s.List(ctx, manifestsDir, "", func(o Object) error {
 		fmt.Fprintln(h, o.Name)
 		return nil

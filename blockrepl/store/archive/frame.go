@@ -110,7 +110,8 @@ func (k Key) sealAs(version byte, is kind, name string, codec record.Codec, cont
 	b := make([]byte, frameHeader, frameHeader+len(content)+sha256.Size+16)
 	binary.LittleEndian.PutUint32(b, frameMagic)
 	b[3] = version
-	b[4], b[5] = byte(is), byte(codec)
+	b[4] = byte(is)
+	b[5] = byte(codec)
 	binary.LittleEndian.PutUint64(b[8:], uint64(length))
 	if k == nil {
 		b = append(b, content...)
@@ -153,7 +154,8 @@ func (k Key) unseal(is kind, name string, b []byte, lengthMax int, check bool) (
 	if len(b) < frameHeader+sha256.Size {
 		return nil, fmt.Errorf("%s: %w: it has %d bytes", name, ErrCorrupt, len(b))
 	}
-	header, end := b[:frameHeader], len(b)-sha256.Size
+	header := b[:frameHeader]
+	end := len(b) - sha256.Size
 	magic := binary.LittleEndian.Uint32(header)
 	if is == kindBase && header[3] == layeredFrame {
 		magic = magic&0xffffff | frameVersion<<24

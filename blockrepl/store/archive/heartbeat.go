@@ -157,8 +157,10 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Heartbe
 			return err
 		}
 	}
-	name, all := periodic(w.server, now), nextEntries(w.entries, w.time, live)
-	list, age := w.list, time.Since(w.list.made)
+	name := periodic(w.server, now)
+	all := nextEntries(w.entries, w.time, live)
+	list := w.list
+	age := time.Since(w.list.made)
 	if len(differing(all, list.entries)) > inlineMax && age >= listFor || list.name != "" && age >= listAgain {
 		list = entryList{w.server + listMark + hex16(rand.Uint64()), withoutOld(all, now), time.Now()}
 		all = list.entries
@@ -170,13 +172,16 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Heartbe
 	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Entries: differing(all, list.entries)})
 	renamed := name != w.name || list.name != w.list.name
 	if renamed { // even after an error, because the heartbeat may have arrived
-		w.earlier, w.checked = []string{w.name, w.list.name}, time.Time{}
+		w.earlier = []string{w.name, w.list.name}
+		w.checked = time.Time{}
 	}
-	w.name, w.list = name, list
+	w.name = name
+	w.list = list
 	if err != nil {
 		return err
 	}
-	w.entries, w.time = all, now
+	w.entries = all
+	w.time = now
 	if renamed {
 		w.deleteOld(ctx, now)
 	}
@@ -184,7 +189,8 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Heartbe
 }
 
 func (w *HeartbeatWriter) put(ctx context.Context, name string, h heartbeat) error {
-	h.Version, name = heartbeatVersion, join(heartbeatsDir, name)
+	h.Version = heartbeatVersion
+	name = join(heartbeatsDir, name)
 	object, err := (&Archive{Key: w.key}).sealJSON(kindVolumeHeartbeat, name, h)
 	if err != nil {
 		return err
@@ -211,10 +217,14 @@ func (w *HeartbeatWriter) resume(ctx context.Context, now time.Time) error {
 			return err
 		}
 		if err == nil && b.Time.After(last.Time) {
-			last, w.name = b, name
+			last = b
+			w.name = name
 		}
 	}
-	w.entries, w.time, w.list = last.entries, last.Time, entryList{name: last.List} // the list counts as outdated
+	// the list counts as outdated
+	w.entries = last.entries
+	w.time = last.Time
+	w.list = entryList{name: last.List}
 	return nil
 }
 
@@ -231,7 +241,8 @@ func anyLive(heartbeatEntries map[record.VolumeID]HeartbeatEntry) bool {
 func nextEntries(stored map[record.VolumeID]HeartbeatEntry, at time.Time, live []HeartbeatEntry) map[record.VolumeID]HeartbeatEntry {
 	all := make(map[record.VolumeID]HeartbeatEntry, len(stored))
 	for id, n := range stored {
-		n.Ended, n.Segments = cmp.Or(n.Ended, at.UnixNano()), ""
+		n.Ended = cmp.Or(n.Ended, at.UnixNano())
+		n.Segments = ""
 		all[id] = n
 	}
 	for _, n := range live {
@@ -242,7 +253,8 @@ func nextEntries(stored map[record.VolumeID]HeartbeatEntry, at time.Time, live [
 
 // withoutOld returns the notices without those that have ended long ago.
 func withoutOld(all map[record.VolumeID]HeartbeatEntry, now time.Time) map[record.VolumeID]HeartbeatEntry {
-	kept, ended := maps.Clone(all), 0
+	kept := maps.Clone(all)
+	ended := 0
 	newestFirst := func(a, b HeartbeatEntry) int { return cmp.Compare(b.Ended, a.Ended) }
 	for _, n := range slices.SortedFunc(maps.Values(all), newestFirst) {
 		if n.Ended == 0 {
@@ -270,7 +282,8 @@ func differing(all, listed map[record.VolumeID]HeartbeatEntry) (list []Heartbeat
 // deleteOld deletes the server's replaced objects, and the shared ones of past periods. It ignores failures, because
 // a store may forbid deletions.
 func (w *HeartbeatWriter) deleteOld(ctx context.Context, now time.Time) {
-	keep, past := append([]string{w.name, w.list.name}, w.earlier...), periodName(now.Add(-2*volumeHeartbeatPeriod))
+	keep := append([]string{w.name, w.list.name}, w.earlier...)
+	past := periodName(now.Add(-2 * volumeHeartbeatPeriod))
 	var old []string
 	_ = w.store.List(ctx, heartbeatsDir, "", func(o Object) error {
 		stem, period, _ := strings.Cut(o.Name, ".")

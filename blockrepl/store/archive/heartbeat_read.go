@@ -128,14 +128,18 @@ func (h *Heartbeats) Poll(ctx context.Context, s Store, k Key, maxAge time.Durat
 	h.beats = beats
 	h.mu.Unlock()
 	if ctx.Err() == nil { // otherwise the error is only this caller's
-		h.began, h.ended, h.thorough, h.err = began, time.Now(), maxAge == 0, err
+		h.began = began
+		h.ended = time.Now()
+		h.thorough = maxAge == 0
+		h.err = err
 	}
 	return err
 }
 
 // find updates the names.
 func (h *Heartbeats) find(ctx context.Context, s Store) error {
-	now, periods := time.Now(), []time.Duration{0}
+	now := time.Now()
+	periods := []time.Duration{0}
 	relists := now.Sub(h.listed) >= relistEvery
 	if relists {
 		periods = append(periods, -1, 1) // the writer's clock may be ahead
@@ -162,7 +166,8 @@ func (h *Heartbeats) find(ctx context.Context, s Store) error {
 		}
 		named[o.Name] = true
 		if w := h.watch(o.Name); !w.stamp.Equal(o.Time) {
-			w.stamp, w.read = o.Time, time.Time{}
+			w.stamp = o.Time
+			w.read = time.Time{}
 		}
 		return nil
 	})
@@ -227,7 +232,8 @@ func (h *Heartbeats) read(ctx context.Context, s Store, k Key, names []string) (
 			if w.beat == nil && !w.stamp.IsZero() && began.Sub(w.stamp) > listAgain { // its server has long been dead
 				r.beat.arrived = w.stamp
 			}
-			w.beat, w.read = r.beat, began
+			w.beat = r.beat
+			w.read = began
 		case isUnreadable(r.err): // what is known of it ages
 			w.read = began
 		default:
@@ -344,7 +350,8 @@ func (n News) segmentsAfter(at record.Pos) (chain []LogSegment) {
 		if i < 0 {
 			return nil
 		}
-		chain, at = append(chain, n.segments[i]), n.segments[i].To
+		chain = append(chain, n.segments[i])
+		at = n.segments[i].To
 	}
 	return chain
 }

@@ -24,7 +24,9 @@ const TermsMax = 512
 func (o *Origin) Event() terms.Event {
 	e := terms.Event{Cause: terms.Restored, Time: o.Time, Origin: terms.Origin{Volume: o.Volume, Number: o.Number}, SameName: o.SameName}
 	if o.Successor {
-		e.Cause, e.Generation, e.Since = terms.Activated, o.Generation, o.Since
+		e.Cause = terms.Activated
+		e.Generation = o.Generation
+		e.Since = o.Since
 	}
 	return e
 }

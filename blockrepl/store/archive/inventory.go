@@ -107,7 +107,8 @@ func (a *Archive) addLoneBases(ctx context.Context, h *Manifest, bases []BaseNam
 			return err
 		}
 		var last record.Record
-		last.Epoch, last.Seq = b.Epoch, name.At.Seq
+		last.Epoch = b.Epoch
+		last.Seq = name.At.Seq
 		if h.InHistory(&last) || h.newer(&last) {
 			h.Begin(TimedPos{name.At, name.Time})
 		}

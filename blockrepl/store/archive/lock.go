@@ -58,7 +58,8 @@ func (a *Archive) Lock(ctx context.Context, server string) (*Lock, error) {
 }
 
 func (l *Lock) take(ctx context.Context) error {
-	l.name, l.puts = l.server+"."+hex16(rand.Uint64()), 0
+	l.name = l.server + "." + hex16(rand.Uint64())
+	l.puts = 0
 	if err := l.put(ctx); err != nil {
 		return err
 	}
@@ -83,7 +84,8 @@ func (l *Lock) take(ctx context.Context) error {
 			return err
 		}
 	}
-	l.at, l.taken = own, l.renewed
+	l.at = own
+	l.taken = l.renewed
 	return nil
 }
 

@@ -116,7 +116,8 @@ func (h *Manifest) Begin(at TimedPos) {
 
 func (h *Manifest) clone() *Manifest {
 	c := *h
-	c.Timelines, c.Epochs = slices.Clone(h.Timelines), slices.Clone(h.Epochs)
+	c.Timelines = slices.Clone(h.Timelines)
+	c.Epochs = slices.Clone(h.Epochs)
 	c.Fills = slices.Clone(h.Fills)
 	return &c
 }
@@ -149,7 +150,8 @@ func (a *Archive) Manifest(ctx context.Context) (*Manifest, error) {
 }
 
 func (a *Archive) openManifest(b []byte) (*Manifest, error) {
-	h, name := new(Manifest), a.manifestName()
+	h := new(Manifest)
+	name := a.manifestName()
 	if err := openJSON(a.Key, kindManifest, name, b, h); err != nil {
 		return nil, err
 	}
@@ -172,7 +174,8 @@ func openJSON(k Key, is kind, name string, b []byte, into any) error {
 
 // sealManifest encodes h as an object.
 func (a *Archive) sealManifest(h *Manifest) ([]byte, error) {
-	h.Version, h.Volume = manifestVersion, a.Volume
+	h.Version = manifestVersion
+	h.Volume = a.Volume
 	return a.sealJSON(kindManifest, a.manifestName(), h)
 }
 

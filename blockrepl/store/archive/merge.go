@@ -57,7 +57,8 @@ func layersToKeep(layers []layer, bytes int64) int {
 	if len(layers) < layersMax {
 		return len(layers)
 	}
-	keep, best := 0, 0.0
+	keep := 0
+	best := 0.0
 	for i, l := range slices.Backward(layers) {
 		bytes += l.Cost
 		freed := float64(len(layers) - i)
@@ -130,7 +131,8 @@ func (k *chunker) planLayers(ctx context.Context, p *parent, layers []layer) (co
 			return copyPlan{}, err
 		}
 	}
-	data, exact := max(0, p.DataLeast-span)+written, false
+	data := max(0, p.DataLeast-span) + written
+	exact := false
 	for percent := int64(costPercentMax); keep > 0; percent = costPercentMerged {
 		if keep < len(layers) {
 			if err := k.addExtents(ctx, p, layers[keep:]); err != nil {
@@ -199,7 +201,8 @@ func (k *chunker) addExtents(ctx context.Context, p *parent, layers []layer) err
 // convert makes a layer of a parent of version 1, without touching its chunks. A chunk that the store has lost counts
 // as changed.
 func (k *chunker) convert(ctx context.Context, p *parent) ([]layer, error) {
-	w, l := layerWriter{up: k.up}, layer{Number: p.number}
+	w := layerWriter{up: k.up}
+	l := layer{Number: p.number}
 	for _, c := range p.chunks {
 		whole := chunkPack(c, p.Size)
 		if !k.o.present.has(c.sum) {

@@ -37,7 +37,8 @@ func (a *Archive) Overview(ctx context.Context) (*Overview, error) {
 	if err != nil {
 		return nil, err
 	}
-	bases, chains := inv.Bases, index(inv.Segments)
+	bases := inv.Bases
+	chains := index(inv.Segments)
 	s := &Overview{Manifest: inv.Manifest, cold: inv.cold}
 	if s.own, err = a.ownBases(ctx); err != nil {
 		return nil, err
@@ -146,7 +147,8 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 	if err != nil {
 		return nil, err
 	}
-	c, s := new(Checked), new(Overview)
+	c := new(Checked)
+	s := new(Overview)
 	if e.Damage != nil {
 		c.damaged(e.Damage)
 	}
@@ -311,7 +313,8 @@ func (a *Archive) readAll(ctx context.Context, c *Checked, segments []LogSegment
 			sums = append(sums, sum)
 		}
 	}
-	done, cold := 0, 0
+	done := 0
+	cold := 0
 	defer func() { c.cold(cold) }()
 	visit := func(n int64, err error) error {
 		if ctx.Err() != nil {

@@ -63,7 +63,8 @@ func (p *Patcher) Patch(ctx context.Context, plan *Plan, has record.Seq, progres
 	if has == 0 {
 		kin = p.kinshipWith(ctx, base)
 	}
-	r, data := plan.a.openBase(base), dataFinder{to: p.To}
+	r := plan.a.openBase(base)
+	data := dataFinder{to: p.To}
 	zero := func(x record.Extent) error {
 		lo, err := data.firstIn(ctx, x)
 		if err != nil || lo == x.Hi {

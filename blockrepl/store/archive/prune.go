@@ -117,7 +117,8 @@ func (k Keep) spare(old, kept, own []BaseName) (_, _, _ []BaseName) {
 // keepBack moves the newest bases from old to kept, until a number can be restored from kept.
 func keepBack(number record.Seq, old, kept []BaseName) (_, _ []BaseName) {
 	for len(old) > 0 && old[0].At.Seq <= number && number < kept[0].At.Seq {
-		old, kept = old[:len(old)-1], slices.Concat(old[len(old)-1:], kept)
+		kept = slices.Concat(old[len(old)-1:], kept)
+		old = old[:len(old)-1]
 	}
 	return old, kept
 }
@@ -151,11 +152,13 @@ const pruneShare = 4
 func (k Keep) split(bases []BaseName, now time.Time) (old, kept []BaseName) {
 	bases = slices.Clone(bases)
 	slices.SortStableFunc(bases, func(a, b BaseName) int { return cmp.Compare(a.At.Seq, b.At.Seq) })
-	times, latest := make([]int64, len(bases)), int64(math.MinInt64)
+	times := make([]int64, len(bases))
+	latest := int64(math.MinInt64)
 	for i, b := range bases {
 		times[i] = now.UnixNano()
 		if latest <= b.Time && b.Time <= now.UnixNano() {
-			times[i], latest = b.Time, b.Time
+			times[i] = b.Time
+			latest = b.Time
 		}
 	}
 	for i := len(times) - 2; i >= 0; i-- {

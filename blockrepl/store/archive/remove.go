@@ -68,7 +68,8 @@ func (a *Archive) eachObject(ctx context.Context, visit func(name string) error)
 			if err := visit(join(a.dir(dir), o.Name)); err != nil {
 				return u, err
 			}
-			u.Objects, u.Bytes = u.Objects+1, u.Bytes+o.Bytes
+			u.Objects++
+			u.Bytes += o.Bytes
 		}
 	}
 	return u, nil

@@ -75,7 +75,8 @@ func (a *Archive) patient() *Archive {
 }
 
 func (a *Archive) plan(ctx context.Context, inv *Inventory, until Until) (_ *Plan, err error) {
-	manifest, chains := inv.Manifest, index(inv.Segments)
+	manifest := inv.Manifest
+	chains := index(inv.Segments)
 	if inv.present, err = a.restorable(ctx); err != nil {
 		return nil, err
 	}
@@ -92,7 +93,9 @@ func (a *Archive) plan(ctx context.Context, inv *Inventory, until Until) (_ *Pla
 			if i < len(manifest.Timelines)-1 && !until(math.MaxUint64, math.MaxInt64) && until(timeline.To.Seq+1, timeline.To.Time+1) {
 				return nil, a.inGap(ctx, inv, chains, i)
 			}
-			p.Manifest, p.Timeline, p.bases = manifest, i, inv.Bases
+			p.Manifest = manifest
+			p.Timeline = i
+			p.bases = inv.Bases
 			return p, nil
 		}
 		if timeline.hole && i > 0 {
@@ -187,7 +190,8 @@ func lostRecords(h *Manifest, after, through record.Seq) error {
 // inGap returns an ErrGap that names the restorable moments around the gap after line i.
 func (a *Archive) inGap(ctx context.Context, inv *Inventory, chains chains, i int) error {
 	manifest := inv.Manifest
-	before, after := manifest.Timelines[i].To, "moments after the gap can be restored only from the next base (full backup) on"
+	before := manifest.Timelines[i].To
+	after := "moments after the gap can be restored only from the next base (full backup) on"
 	for _, timeline := range manifest.Timelines[i+1:] {
 		chain := chains.to(timeline.To.Pos, timeline.From.Seq)
 		for _, b := range inv.Bases {
@@ -275,7 +279,8 @@ func (p *Plan) baseSteps() int { return int((p.Base.Bytes() + ChunkBytes - 1) / 
 // Restore writes the volume to a sink, which must be zeroed unless Resume has succeeded, and returns the moment
 // restored. progress receives the number of steps done.
 func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (at TimedPos, err error) {
-	p.a.Store, p.a.decoding = WithRetries(p.a.Store, workPatience, p.Waits), p.Gate
+	p.a.Store = WithRetries(p.a.Store, workPatience, p.Waits)
+	p.a.decoding = p.Gate
 	size := max(p.Base.Size, p.reached.size)
 	if err := to.Resize(size); err != nil {
 		return at, err

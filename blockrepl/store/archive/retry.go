@@ -85,7 +85,8 @@ func (p *retrying) retry(ctx context.Context, do func(context.Context) error) er
 func (p *retrying) retryResumable(ctx context.Context, do func(context.Context) (progressed bool, err error)) error {
 	asked := new(atomic.Int64)
 	call := context.WithValue(ctx, pauseKey{}, asked)
-	began, failed := time.Now(), false
+	began := time.Now()
+	failed := false
 	for pause := pauseMin; ; pause = backoff.Between(pauseMin, pauseMax).Next(pause) {
 		asked.Store(0)
 		progressed, err := do(call)
@@ -97,7 +98,8 @@ func (p *retrying) retryResumable(ctx context.Context, do func(context.Context) 
 			return err
 		}
 		if progressed {
-			began, pause = time.Now(), pauseMin
+			began = time.Now()
+			pause = pauseMin
 		}
 		left := p.wait - time.Since(began)
 		if p.wait < workPatience && (errors.Is(err, errUnreached) || errors.Is(err, ErrSilent)) {

@@ -113,7 +113,10 @@ func (s *bucket) Put(ctx context.Context, name string, b []byte, once bool) (err
 func (s *bucket) put(ctx context.Context, name string, b []byte, o minio.PutObjectOptions) (tag string, err error) {
 	ctx, moved, done := guard(ctx)
 	defer done()
-	o.ContentType, o.DisableMultipart, o.SendContentMd5, o.Progress = "application/octet-stream", true, true, uploadProgress(moved)
+	o.ContentType = "application/octet-stream"
+	o.DisableMultipart = true
+	o.SendContentMd5 = true
+	o.Progress = uploadProgress(moved)
 	info, err := s.client.PutObject(ctx, s.name, s.prefix+name, bytes.NewReader(b), int64(len(b)), o)
 	return info.ETag, s.failed(ctx, "store", name, err)
 }

@@ -66,7 +66,8 @@ type bareTagKey struct{}
 
 // putIfAs is putIf with one form of the tag.
 func (s *bucket) putIfAs(ctx context.Context, name string, b []byte, tag string, bare bool) (string, error) {
-	o, request := minio.PutObjectOptions{}, ctx
+	o := minio.PutObjectOptions{}
+	request := ctx
 	switch {
 	case tag == "":
 		o.SetMatchETagExcept("*")

@@ -38,7 +38,8 @@ func (a *Archive) WithOwnBase(ctx context.Context, list []Snapshot) ([]Snapshot,
 // Covers checks that the store lists the objects from which each snapshot is restored, as of the last Refresh. list
 // must ascend.
 func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error) {
-	a, covers := u.Archive, make([]Cover, len(list))
+	a := u.Archive
+	covers := make([]Cover, len(list))
 	own, err := a.WithOwnBase(ctx, list)
 	if err != nil {
 		return nil, err
@@ -146,7 +147,8 @@ func (a *Archive) CopySnapshot(ctx context.Context, c SnapshotCopy) (err error) 
 	if err != nil {
 		return err
 	}
-	base.Name, base.BaseName = c.VolumeName, c.baseName()
+	base.BaseName = c.baseName()
+	base.Name = c.VolumeName
 	base.Epoch = c.History.epochAt(c.Number)
 	return a.PutBase(ctx, base)
 }

@@ -83,7 +83,8 @@ type summary []byte
 
 // summarize returns the summary of the records of a part.
 func summarize(recs []*record.Record) summary {
-	latest, shift := int64(math.MinInt64), shiftMax
+	latest := int64(math.MinInt64)
+	shift := shiftMax
 	for _, r := range recs {
 		latest = max(latest, r.Time)
 		if effectOf(r) != effectNone {
@@ -141,9 +142,11 @@ func (s summary) walk(p LogSegment, onUpdate func(update), onPage func(page)) er
 	if d.shift > shiftMax {
 		return fmt.Errorf("shift %d", d.shift)
 	}
-	seq, off := p.From.Seq, uint64(0)
+	seq := p.From.Seq
+	off := uint64(0)
 	for len(d.rest) > 0 && d.err == nil {
-		count, stored := d.uvarint(), d.uvarint()
+		count := d.uvarint()
+		stored := d.uvarint()
 		if count == 0 || stored > pageBytesMax || count > stored/record.HeaderSize || off+stored > segmentBytes {
 			return fmt.Errorf("a page of %d records in %d bytes at %d", count, stored, off)
 		}
@@ -215,8 +218,11 @@ func (d *summaryDecoder) varint() int64 {
 }
 
 func (d *summaryDecoder) update(seq record.Seq) update {
-	tag, most := d.uvarint(), int64(record.MaxSize)>>d.shift
-	does, length, distance := effect(tag&3), int64(tag>>2), int64(0)
+	tag := d.uvarint()
+	most := int64(record.MaxSize) >> d.shift
+	does := effect(tag & 3)
+	length := int64(tag >> 2)
+	distance := int64(0)
 	ranged := does == effectWrite || does == effectZero
 	if ranged {
 		distance = d.varint()

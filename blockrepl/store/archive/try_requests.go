@@ -32,7 +32,8 @@ var trialContent = []byte("blockrepl check stores this, and deletes it")
 
 // in runs steps in a new subdirectory of parent, up to the first that fails, and then deletes their objects.
 func (t *trial) in(ctx context.Context, parent string, steps ...func(context.Context) error) error {
-	t.dir, t.stored = join(parent, "check-"+rand.Text()), nil
+	t.dir = join(parent, "check-"+rand.Text())
+	t.stored = nil
 	made, err := t.missingDirs(ctx)
 	if err != nil {
 		return err
@@ -163,7 +164,8 @@ func (t *trial) storeOnce(ctx context.Context) error {
 // storeLarge returns a step that stores an object of that size, which a proxy may not let through.
 func (t *trial) storeLarge(size int) func(context.Context) error {
 	return func(ctx context.Context) error {
-		name, content := t.name("large"), make([]byte, size)
+		name := t.name("large")
+		content := make([]byte, size)
 		_, _ = rand.Read(content) // it never fails
 		err := t.store.Put(ctx, name, content, true)
 		if err == nil {

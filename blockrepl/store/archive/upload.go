@@ -100,14 +100,17 @@ func (u *Uploader) Refresh(ctx context.Context) error {
 	h := new(Manifest)
 	switch {
 	case errors.Is(err, ErrMissing):
-		object, tag, err = nil, "", nil
+		object = nil
+		tag = ""
+		err = nil
 		u.stored = nil
 	case err == nil && u.manifest != nil && bytes.Equal(object, u.object):
 		h = u.manifest.clone() // includes the records sent since the head was written
 	case err == nil:
 		h, err = u.Archive.openManifest(object)
 		if errors.Is(err, ErrCorrupt) { // the parts suffice to rebuild it
-			h, err = new(Manifest), nil
+			h = new(Manifest)
+			err = nil
 		}
 		u.stored = h.clone()
 	}
@@ -123,7 +126,8 @@ func (u *Uploader) Refresh(ctx context.Context) error {
 		}
 	}
 	u.emptied = u.manifest != nil && len(u.manifest.Timelines) > 0 && len(h.Timelines) == 0
-	u.object, u.tag = object, tag
+	u.object = object
+	u.tag = tag
 	u.take(h)
 	return nil
 }
@@ -148,7 +152,8 @@ func (u *Uploader) take(h *Manifest) {
 	u.manifest = h
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.seen, u.timeline = true, Timeline{}
+	u.seen = true
+	u.timeline = Timeline{}
 	if len(h.Timelines) > 0 {
 		u.timeline = h.Timelines[len(h.Timelines)-1]
 	}
@@ -181,7 +186,8 @@ func (u *Uploader) Newest(bases []BaseName) (newest BaseName, ok bool) {
 	timeline := u.manifest.Timelines[len(u.manifest.Timelines)-1]
 	for _, b := range bases {
 		if timeline.Contains(b) && b.At.Seq >= newest.At.Seq {
-			newest, ok = b, true
+			newest = b
+			ok = true
 		}
 	}
 	return newest, ok
@@ -224,8 +230,13 @@ func (u *Uploader) send(ctx context.Context) (gap string, err error) {
 
 // write stores h if the stored head is outdated.
 func (u *Uploader) write(ctx context.Context, h *Manifest) error {
-	about, epochs := u.About(), u.Journal.Epochs()
-	h.Cluster, h.Name, h.Size, h.Server, h.Written = about.Cluster, about.Name, about.Size, about.Server, about.Written
+	about := u.About()
+	epochs := u.Journal.Epochs()
+	h.Cluster = about.Cluster
+	h.Name = about.Name
+	h.Size = about.Size
+	h.Server = about.Server
+	h.Written = about.Written
 	if n := len(h.Epochs); n == 0 || len(epochs) > 0 && !epochs[len(epochs)-1].Epoch.Less(h.Epochs[n-1].Epoch) { // otherwise this journal lags behind the head
 		h.Epochs = epochs
 	}
@@ -241,7 +252,9 @@ func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 	if err != nil {
 		return err
 	}
-	u.object, u.tag, u.stored = object, tag, h.clone()
+	u.object = object
+	u.stored = h.clone()
+	u.tag = tag
 	u.take(h.clone())
 	return nil
 }
@@ -249,7 +262,8 @@ func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 // outdated reports whether h must replace the stored head. A new end alone is not urgent, because the names
 // of the parts record it too.
 func (u *Uploader) outdated(h *Manifest) bool {
-	s, last := u.stored, len(h.Timelines)-1
+	s := u.stored
+	last := len(h.Timelines) - 1
 	if s.Cluster != h.Cluster || s.Name != h.Name || s.Size != h.Size || !slices.Equal(s.Fills, h.Fills) ||
 		!slices.Equal(s.Epochs, h.Epochs) || len(s.Timelines) != len(h.Timelines) ||
 		!slices.Equal(s.Timelines[:last], h.Timelines[:last]) || s.Timelines[last].From != h.Timelines[last].From {

@@ -73,9 +73,11 @@ func regionEnd(off int64) int64 { return off - off%regionBytes + regionBytes }
 // latest divides x, which must lie in one region, into ascending pieces. Each has the number and the effect of the last
 // record that changed it, or effectNone if it is as in the base.
 func (m *updateMap) latest(x record.Extent) []update {
-	pieces, wide := []update{{Extent: x}}, m.wide
+	pieces := []update{{Extent: x}}
+	wide := m.wide
 	if r := m.regions[x.Lo/regionBytes]; r != nil {
-		start, seq := x.Lo-x.Lo%regionBytes, record.Seq(0)
+		start := x.Lo - x.Lo%regionBytes
+		seq := record.Seq(0)
 		for d := (summaryDecoder{rest: r.encoded}); len(d.rest) > 0; {
 			seq += record.Seq(d.uvarint())
 			lo := start + int64(d.uvarint())

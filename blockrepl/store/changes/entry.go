@@ -67,7 +67,8 @@ type stream func() Entry
 
 // overlay returns the blocks of both streams. A block that is in both gets the higher number.
 func overlay(a, b stream) stream {
-	x, y := a(), b()
+	x := a()
+	y := b()
 	return func() Entry {
 		var out Entry
 		switch {
@@ -164,7 +165,8 @@ func coarse(list []Entry, n int) []Entry {
 	list = sorted(list)
 	for len(list) > n {
 		for i := 0; i < len(list); i += 2 {
-			first, last := list[i], list[min(i+1, len(list)-1)]
+			first := list[i]
+			last := list[min(i+1, len(list)-1)]
 			list[i/2] = Entry{record.Extent{Lo: first.Lo, Hi: last.Hi}, max(first.Seq, last.Seq)}
 		}
 		list = list[:(len(list)+1)/2]

@@ -128,7 +128,8 @@ func (r *Record) Sync() error {
 // syncLocked appends to the log. It replaces the log if that is full or in doubt, or if the runs have changed.
 func (r *Record) syncLocked(runsChanged bool) error {
 	r.mu.Lock()
-	now, entries := r.span, r.pending
+	now := r.span
+	entries := r.pending
 	r.pending = nil
 	r.mu.Unlock()
 	if len(entries) == 0 && now == r.saved && !r.failed && !runsChanged {

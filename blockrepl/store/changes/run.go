@@ -154,7 +154,8 @@ func (x *openRun) read(list []Entry, first, n int64) ([]Entry, error) {
 		return nil, fmt.Errorf("%s is %w: read page %d: %w", x.name(), errDamaged, first, err)
 	}
 	for i := range n {
-		page, err := b[i*pageBytes:][:pageBytes], errors.New("its checksum does not match")
+		page := b[i*pageBytes:][:pageBytes]
+		err := errors.New("its checksum does not match")
 		if length := int(le.Uint16(page[4:])); le.Uint32(page) == x.pageSum(x.id, first+i, page) && length > 0 && length <= pageBytes-pageHead {
 			list, err = Unpack(list, page[pageHead:][:length])
 		}

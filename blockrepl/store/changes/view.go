@@ -46,7 +46,8 @@ func (r *Record) open(seq record.Seq) (*View, error) {
 	r.filing.Lock()
 	defer r.filing.Unlock()
 	r.mu.Lock()
-	has, pending := r.span, slices.Clone(r.pending)
+	has := r.span
+	pending := slices.Clone(r.pending)
 	r.mu.Unlock()
 	if seq < has.origin || seq > has.through {
 		return nil, fmt.Errorf("%w: it has the numbers from %d to %d, and not %d", ErrUnknown, has.origin, has.through, seq)

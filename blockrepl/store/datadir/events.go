@@ -69,7 +69,8 @@ func eventLines(text []byte) (lines [][]byte, end int64) {
 		sum, text, _ := bytes.Cut(line, []byte(" "))
 		text, whole := bytes.CutSuffix(text, []byte("\n"))
 		if n, err := strconv.ParseUint(string(sum), 16, 32); whole && err == nil && uint32(n) == crc32.Checksum(text, castagnoli) {
-			lines, end = append(lines, text), at
+			lines = append(lines, text)
+			end = at
 		}
 	}
 	return lines, end
@@ -113,9 +114,11 @@ func (f *EventFile) write(b []byte) error {
 	if len(b) == 0 {
 		return nil
 	}
-	open, made := f.files.Open, f.end == 0
+	open := f.files.Open
+	made := f.end == 0
 	if made {
-		open, b = f.files.Create, append([]byte(eventsHeader), b...)
+		open = f.files.Create
+		b = append([]byte(eventsHeader), b...)
 	}
 	if f.file == nil {
 		file, err := open(f.path)

@@ -109,7 +109,8 @@ func openHighWater(o *Options) (*HighWaterFile, error) {
 	for at := 0; at < 2*highWaterSlot && at < len(b); at += highWaterSlot {
 		gen, byVol, ok := decodeHighWater(b[at:min(len(b), at+highWaterSlot)])
 		if ok && gen >= m.gen {
-			m.gen, m.byVol = gen, byVol
+			m.gen = gen
+			m.byVol = byVol
 		}
 		if ok {
 			valid++
@@ -169,7 +170,8 @@ func (m *HighWaterFile) SnapshotLog(v record.VolumeID) record.Seq {
 func (m *HighWaterFile) SetSnapshotLog(v record.VolumeID, end record.Pos) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	id, k := SnapshotLogID(v), HighWaterMark{Durable: end}
+	id := SnapshotLogID(v)
+	k := HighWaterMark{Durable: end}
 	m.used[id] = usedBySnapshotLog
 	if m.byVol[id] != k {
 		m.putLocked(id, k)
@@ -269,7 +271,8 @@ func (m *HighWaterFile) Write() error {
 		// The slot may be torn: the next write goes there again, never to the other, and covers all of it.
 		m.slots[slot] = nil
 		m.mu.Lock()
-		m.gen, m.dirty = gen-1, true
+		m.gen = gen - 1
+		m.dirty = true
 		m.mu.Unlock()
 		return fmt.Errorf("write marks: %w", err)
 	}

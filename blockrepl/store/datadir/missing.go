@@ -30,7 +30,8 @@ func (d *Dir) Missing(o *Options, entries []Entry) (state, sums []string) {
 
 // absent returns the paths that do not exist. It lists each directory once.
 func absent(files Files, paths []string) []string {
-	there, unreadable := map[string]bool{}, map[string]bool{}
+	there := map[string]bool{}
+	unreadable := map[string]bool{}
 	return slices.DeleteFunc(paths, func(path string) bool {
 		dir := filepath.Dir(path)
 		if _, listed := unreadable[dir]; !listed {

@@ -198,7 +198,8 @@ func LoadSaved(l *journal.Log) (s saved.Start, img Image, err error) {
 func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 	img.Samples = slices.Clone(s.Hard.Image)
 	from := max(s.First, min(s.ClientMap.AsOf, s.Hard.Checkpoint)+1)
-	first, hole := true, false
+	first := true
+	hole := false
 	for next := from; next <= s.Last.Seq; {
 		err := ReadRecords(l, next, s.Last.Seq, func(rec *record.Record) error {
 			if first {
@@ -207,7 +208,8 @@ func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 			if hole {
 				s.Sums[len(s.Sums)-1] = rec.Prev
 			}
-			first, hole = false, false
+			first = false
+			hole = false
 			s.Sums = append(s.Sums, rec.Sum)
 			if rec.Seq > s.ClientMap.AsOf && (rec.Kind == record.KindMark || rec.Kind == record.KindResize) {
 				s.Marks = append(s.Marks, rec)
@@ -237,7 +239,8 @@ func loadRecords(l *journal.Log, s *saved.Start) (img Image, err error) {
 			s.Sums = s.Sums[:0]
 		}
 		s.Sums = append(s.Sums, 0) // set from the next record or the journal's end
-		first, hole = false, true
+		first = false
+		hole = true
 		next = c.Seq + 1
 	}
 	if hole {

@@ -100,7 +100,8 @@ func (s *state1) convert() wire.State {
 	for _, id := range s.Members {
 		m := roster.Member{Server: roster.Server{ID: id}, Role: roster.Copy, Votes: !s.Forced}
 		if i := slices.IndexFunc(s.InSync, func(in roster.Server) bool { return in.ID == id }); i >= 0 {
-			m.Server, m.Votes = s.InSync[i], true
+			m.Server = s.InSync[i]
+			m.Votes = true
 		}
 		st.Members = append(st.Members, m)
 	}

@@ -46,7 +46,8 @@ func Check(o Options, list []Config) (problems []error, notes []string) {
 		answers[i] = make(chan inspection, 1)
 		go func() { answers[i] <- s.inspect(d) }() // it is left behind if the disk hangs
 	}
-	end, data := time.Now().Add(checkWait), inspection{}
+	end := time.Now().Add(checkWait)
+	data := inspection{}
 	data.Space, _ = o.Host.Space(o.DataDir) // it may not exist yet
 	on := map[uint64]string{s.fileSystemOf("/"): "the operating system"}
 	on[data.FileSystem] = "the data directory"

@@ -39,7 +39,8 @@ func CheckConfig(list []Config, data Config) (problems []error) {
 	if len(list) > Max {
 		return []error{fmt.Errorf("%d disks, at most %d are allowed", len(list), Max)}
 	}
-	names, places := map[string]bool{}, map[string]string{}
+	names := map[string]bool{}
+	places := map[string]string{}
 	for _, c := range list {
 		err := c.check(data)
 		switch other, taken := places[c.Place()]; {

@@ -150,7 +150,10 @@ func (s *Set) Describe(handle string, d Description) error {
 		return err
 	}
 	was, _ := sh.read() // it is replaced anyway
-	d.Cluster, d.Server, d.Incarnation, d.Since = s.o.Cluster, record.MustServerID(s.o.Server), s.o.Incarnation, was.Since
+	d.Cluster = s.o.Cluster
+	d.Server = record.MustServerID(s.o.Server)
+	d.Incarnation = s.o.Incarnation
+	d.Since = was.Since
 	if !reflect.DeepEqual(d, was) {
 		d.Since = s.o.Wall().UTC().Truncate(time.Second)
 		err = sh.write(&d)

@@ -56,7 +56,9 @@ func candidateAt(host Host, dir string) *Candidate {
 	}
 	c := &Candidate{Path: dir, TotalBytes: space.TotalBytes}
 	if seen, _ := look(host, dir); seen.label != nil { // an unreadable one may still be a mount point
-		c.Cluster, c.Server, c.Name = seen.label.Cluster, seen.label.Server, seen.label.Name
+		c.Cluster = seen.label.Cluster
+		c.Server = seen.label.Server
+		c.Name = seen.label.Name
 		return c
 	}
 	if parent, err := host.Space(filepath.Dir(dir)); err != nil || parent.FileSystem == space.FileSystem {

@@ -139,13 +139,16 @@ func mountOf(table, path string) (kind, source string) {
 	longest := 0
 	for line := range strings.Lines(table) {
 		before, after, _ := strings.Cut(line, " - ")
-		mount, of := strings.Fields(before), strings.Fields(after)
+		mount := strings.Fields(before)
+		of := strings.Fields(after)
 		if len(mount) < 5 || len(of) < 2 {
 			continue
 		}
 		at := strings.TrimSuffix(strings.ReplaceAll(mount[4], `\040`, " "), "/") + "/"
 		if strings.HasPrefix(path+"/", at) && len(at) >= longest { // a later mount hides an earlier one
-			longest, kind, source = len(at), of[0], of[1]
+			longest = len(at)
+			kind = of[0]
+			source = of[1]
 		}
 	}
 	return kind, source

@@ -97,7 +97,8 @@ func (s *Set) listDir(dir string) (stock, error) {
 // another id gets this one.
 func (s *Set) listPool(store *lvm.Store, id string) (stock, error) {
 	list, _, err := store.Images()
-	images, linked := stock{}, s.linkedFiles()
+	images := stock{}
+	linked := s.linkedFiles()
 	for _, im := range list {
 		if im.Disk() != id && !linked[im.LV] && err == nil {
 			im.Name, err = store.Assign(im.Name, id)
@@ -121,13 +122,19 @@ func (s *Set) linkedFiles() map[string]bool {
 // It looks for new ones only once after the disk has begun to work: later, an image without a link may be open, and
 // have lost that to a clean-up.
 func (s *Set) scanFound(d *disk) (err error) {
-	store, id, dir, searched := s.o.LVM, "", "", &s.dataSearched
+	store := s.o.LVM
+	id := ""
+	dir := ""
+	searched := &s.dataSearched
 	if d != nil {
 		now, _ := s.current(d)
 		id = s.idOf(d)
-		store, dir, searched = d.lvm, imageDirOf(now.Path, id), &d.searched
+		store = d.lvm
+		dir = imageDirOf(now.Path, id)
+		searched = &d.searched
 	}
-	links, first := s.foundLinks(id), !searched.Load()
+	links := s.foundLinks(id)
+	first := !searched.Load()
 	if !first && len(links) == 0 {
 		return nil
 	}
@@ -254,11 +261,13 @@ func (s *Set) Bequeath(f Found, d Description) error {
 	if sh == nil {
 		return cmp.Or(err, fmt.Errorf("image %s: %w", f.Path, fs.ErrNotExist))
 	}
-	d.Incarnation, d.Since = Description{}.Incarnation, cmp.Or(d.Since, s.o.Wall().UTC().Truncate(time.Second))
+	d.Since = cmp.Or(d.Since, s.o.Wall().UTC().Truncate(time.Second))
+	d.Incarnation = Description{}.Incarnation
 	if err := sh.write(&d); err != nil {
 		return fmt.Errorf("describe image %s: %w", f.Path, err)
 	}
-	f.Description, f.Undescribed = d, nil
+	f.Description = d
+	f.Undescribed = nil
 	s.noteFound(f)
 	return nil
 }

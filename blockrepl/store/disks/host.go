@@ -59,7 +59,8 @@ func (h OS) Space(dir string) (s Space, err error) {
 	var st unix.Stat_t
 	var on unix.Statfs_t
 	if unix.Stat(dir, &st) == nil && unix.Statfs(dir, &on) == nil {
-		s.TotalBytes, s.FileSystem = int64(on.Blocks)*on.Frsize, st.Dev
+		s.TotalBytes = int64(on.Blocks) * on.Frsize
+		s.FileSystem = st.Dev
 	}
 	s.FreeBytes, err = h.Free(dir)
 	s.TotalBytes = max(s.TotalBytes, s.FreeBytes)

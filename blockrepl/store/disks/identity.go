@@ -134,7 +134,9 @@ func look(files datadir.Files, dir string) (s sight, err error) {
 	}
 	s.label, err = readSealed[label](files, filepath.Join(dir, labelName))
 	if errors.Is(err, errDamaged) || s.label != nil && !validID.MatchString(s.label.ID) {
-		s.label, s.damaged, err = nil, true, nil
+		s.label = nil
+		s.damaged = true
+		err = nil
 	}
 	return s, err
 }
@@ -168,7 +170,8 @@ func judge(want label, dir string, s *sight, others map[string]string) verdict {
 		return verdict{Condition: Condition{state, fmt.Sprintf(format, args...), next}}
 	}
 	mount := fmt.Sprintf("mount disk %s at %s", want.Name, dir)
-	l, replaces := s.label, s.has(markerName)
+	l := s.label
+	replaces := s.has(markerName)
 	switch {
 	case s.absent && want.ID == "":
 		return refuse(Missing, "mount it, or create the directory for the server's user", "%s does not exist", dir)

@@ -247,7 +247,8 @@ func (s *Set) symlink(target, path string) error {
 // replace durably renames from over handle. It first makes a second link to the old image, so that a crash loses
 // track of neither. The old image is kept for the volume with the id keepFor, or deleted if that is "".
 func (s *Set) replace(handle, from, keepFor string) error {
-	old, kept := s.read(handle), ""
+	old := s.read(handle)
+	kept := ""
 	if old.outlives() {
 		kept = filepath.Join(s.dir, deletedPrefix+old.file())
 		if keepFor != "" { // by id, since a removal or a restore renames the handle
@@ -301,7 +302,8 @@ func (s *Set) Open(o image.Options) (*image.Image, lvm.Name, error) {
 		}
 	}
 	// The caller may leave before the disk answers. Its callback must not run then, and the image must be closed.
-	here, onCreate := make(chan bool, 1), o.OnCreate
+	here := make(chan bool, 1)
+	onCreate := o.OnCreate
 	here <- true
 	o.OnCreate = func(empty bool) (err error) {
 		waits := <-here

@@ -127,7 +127,8 @@ func (s *Set) noteMount(d *disk, c *Config, fileSystem uint64) {
 	}
 	s.changing.Lock()
 	defer s.changing.Unlock()
-	was, own := s.readBare(), s.idOf(d)
+	was := s.readBare()
+	own := s.idOf(d)
 	var now []string
 	for _, r := range s.memoryOf(s.disks) {
 		if r.ID == own && bare || r.ID != own && slices.Contains(was, r.ID) {

@@ -37,11 +37,13 @@ func (s *Set) OldImages() (list []OldImage) {
 		}
 		old := OldImage{Handle: filepath.Join(s.dir, name)}
 		if old.Volume.UnmarshalText([]byte(owner)) != nil {
-			old.Volume, old.Of = record.VolumeID{}, filepath.Join(s.dir, owner)
+			old.Volume = record.VolumeID{}
+			old.Of = filepath.Join(s.dir, owner)
 		}
 		l := s.read(old.Handle)
 		at, d, g := s.locate(l)
-		old.Location, old.Path = at, l.target
+		old.Location = at
+		old.Path = l.target
 		if d != nil && d.lvm == nil {
 			path := s.pathOf(d, l)
 			_, err := ask(g.Try, func() (length int64, err error) {

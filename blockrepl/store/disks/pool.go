@@ -83,7 +83,8 @@ func (s *Set) identifyPool(d *disk, pool thinPool) (err error) {
 		return err
 	}
 	want, _ := s.expected(d)
-	p.want, p.knew = want.ID, s.readPools()[want.ID]
+	p.want = want.ID
+	p.knew = s.readPools()[want.ID]
 	if p.uuid != p.knew {
 		if p.inPool, p.inGroup, err = pool.Disks(); err != nil {
 			return err
@@ -123,7 +124,8 @@ func (s *Set) readPools() map[string]string {
 func (s *Set) rememberPool(id, uuid string) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()
-	was, now := s.readPools(), map[string]string{id: uuid}
+	was := s.readPools()
+	now := map[string]string{id: uuid}
 	for _, r := range s.memoryOf(s.disks) {
 		if r.ID != id && was[r.ID] != "" {
 			now[r.ID] = was[r.ID]

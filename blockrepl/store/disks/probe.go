@@ -74,9 +74,11 @@ func (s *Set) awaitProbe(ctx context.Context, d *disk) (finding, bool) {
 			return finding{}, false
 		case <-tick.C:
 		}
-		ticks, quiet = ticks+1, quiet+1
+		ticks++
+		quiet++
 		if g.syncs.Load() != syncs {
-			quiet, syncs = 0, g.syncs.Load()
+			quiet = 0
+			syncs = g.syncs.Load()
 		}
 		if quiet == hangTimeouts || ticks == slowTimeouts {
 			s.note(ctx, d, finding{Condition: Condition{Hung, now.Place() + " does not answer", repair(s.o.Server, &now.Config)}})
@@ -92,7 +94,8 @@ func repair(server string, c *Config) string {
 // still write.
 func (s *Set) note(ctx context.Context, d *disk, f finding) {
 	s.mu.Lock()
-	was, g := d.Condition, d.gate
+	was := d.Condition
+	g := d.gate
 	if ctx.Err() != nil || f.State == OK && was.State != OK && g.running.Load() > 0 {
 		s.mu.Unlock()
 		return
@@ -106,7 +109,8 @@ func (s *Set) note(ctx context.Context, d *disk, f finding) {
 			d.gate = newGate()
 		}
 	}
-	now, reported := d.Disk, d.reported
+	now := d.Disk
+	reported := d.reported
 	d.reported = f.State
 	s.mu.Unlock()
 	if reported != f.State {
@@ -250,7 +254,8 @@ func (s *Set) identify(d *disk, id string) error {
 	r := &all[i]
 	if r.ID != "" {
 		r.Former = append(slices.DeleteFunc(slices.Clone(r.Former), func(old string) bool { return old == id }), r.ID)
-		r.Former, r.Draining = r.Former[max(0, len(r.Former)-formerMax):], false
+		r.Former = r.Former[max(0, len(r.Former)-formerMax):]
+		r.Draining = false
 	}
 	r.ID = id
 	if err := s.write(all); err != nil {
@@ -262,7 +267,9 @@ func (s *Set) identify(d *disk, id string) error {
 		d.gate.giveUp(&Error{d.Name, Condition{State: Missing, Why: "it was replaced"}})
 		d.gate = newGate()
 	}
-	d.id, d.former, d.Draining = id, r.Former, r.Draining
+	d.id = id
+	d.former = r.Former
+	d.Draining = r.Draining
 	d.searched.Store(false)
 	return nil
 }

@@ -128,7 +128,8 @@ func (k *Rescuer) count(c Copy, passed time.Duration) bool {
 	case !failed:
 		t.well += passed
 	default:
-		t.down, t.well = t.down+passed, 0
+		t.down += passed
+		t.well = 0
 	}
 	return failed
 }
@@ -155,8 +156,10 @@ func (k *Rescuer) update(handle string, change func(*trouble)) (now trouble) {
 
 // attempt takes the next step for a failed copy.
 func (k *Rescuer) attempt(ctx context.Context, j *jobs.Job, c Copy) error {
-	handle, retry := c.Handle(), backoff.Between(k.set.o.PeerTimeout/4, retryTimeouts*k.set.o.PeerTimeout)
-	t, at := k.update(handle, func(*trouble) {}), k.set.Locate(handle)
+	handle := c.Handle()
+	retry := backoff.Between(k.set.o.PeerTimeout/4, retryTimeouts*k.set.o.PeerTimeout)
+	t := k.update(handle, func(*trouble) {})
+	at := k.set.Locate(handle)
 	if c.Health().Open {
 		c.Close()
 		j.Pause(retry.After(t.tries + 1))
@@ -217,13 +220,18 @@ func (k *Rescuer) rebuild(ctx context.Context, c Copy, at Location, down time.Du
 		return 2 * timeout, fmt.Errorf("the copy is not rebuilt here: %w", err)
 	}
 	k.reservations.Keep(key)
-	k.update(c.Handle(), func(t *trouble) { t.down, t.tries, t.obstacle = 0, 0, nil })
+	k.update(c.Handle(), func(t *trouble) {
+		t.down = 0
+		t.tries = 0
+		t.obstacle = nil
+	})
 	return 0, nil
 }
 
 // spaceRequestOf asks for the disk of a rebuild: the one that has replaced its own, or else another.
 func spaceRequestOf(volume record.VolumeID, q placement.Request, from Location) reservation.SpaceRequest {
-	q.Heal, q.NearDisk = true, from.Disk
+	q.Heal = true
+	q.NearDisk = from.Disk
 	c := reservation.SpaceRequest{Volume: volume, Request: q, Except: []string{Data}}
 	if !from.Lost {
 		c.Except = append(c.Except, from.Disk)
@@ -258,7 +266,8 @@ func Judge(c leftover.Case, lost bool) (VolumeNeeds, error) {
 		s.Need.Bytes = m.Space.UsedBytes
 	}
 	if p := m.Placement; p != nil {
-		s.HealAfter, s.Need.Tags = time.Duration(p.HealAfterSeconds)*time.Second, p.Tags
+		s.HealAfter = time.Duration(p.HealAfterSeconds) * time.Second
+		s.Need.Tags = p.Tags
 	}
 	return s, nil
 }

@@ -128,7 +128,8 @@ func (s *Set) recall(r remembered) {
 		s.dataDraining = r.Draining
 		return
 	}
-	d, was := s.find(r.Name), r.config()
+	d := s.find(r.Name)
+	was := r.config()
 	holds := len(s.handlesOn(append(r.Former, r.ID)...)) > 0
 	switch {
 	case d != nil && d.Pool == was.Pool:
@@ -136,14 +137,17 @@ func (s *Set) recall(r remembered) {
 		return
 	case d == nil:
 		d = s.newDisk(was)
-		d.Closed, s.disks = closedUnlisted, append(s.disks, d)
+		s.disks = append(s.disks, d)
+		d.Closed = closedUnlisted
 		s.o.Logger.Warn("a disk without a [[disk]] table still holds copies, and stays in use: put its table back, or drain it", "disk", r.Name, "place", r.Place)
 	default:
 		s.o.Logger.Warn("a disk holds copies, and so keeps its place: correct its [[disk]] table, or drain it", "disk", r.Name, "place", r.Place)
 		*d = *s.newDisk(was)
 		d.Closed = closedUnlisted
 	}
-	d.id, d.former, d.Draining = r.ID, r.Former, r.Draining
+	d.id = r.ID
+	d.former = r.Former
+	d.Draining = r.Draining
 }
 
 func (r *remembered) config() Config {
@@ -155,7 +159,8 @@ func (r *remembered) config() Config {
 
 func (s *Set) newDisk(c Config) *disk {
 	d := &disk{probed: make(chan struct{}), wake: make(chan struct{}, 1), sweeps: make(chan chan struct{}, 1), gate: newGate(), reported: OK, allocated: map[string]int64{}}
-	d.Config, d.Condition = c, Condition{Hung, c.Place() + " has not answered yet", "wait, or look for the cause in the kernel's log"}
+	d.Condition = Condition{Hung, c.Place() + " has not answered yet", "wait, or look for the cause in the kernel's log"}
+	d.Config = c
 	d.gate.giveUp(d.Err())
 	if !c.Pool.IsZero() {
 		d.lvm = lvm.New(c.Pool, s.dir, s.o.Cluster, s.o.Server)
@@ -294,7 +299,9 @@ func (s *Set) exchange(list []Config) (added, dropped []*disk, err error) {
 	defer s.mu.Unlock()
 	s.disks = next
 	for i, c := range list {
-		next[i].Path, next[i].Tags, next[i].Closed = c.Path, c.Tags, ""
+		next[i].Path = c.Path
+		next[i].Tags = c.Tags
+		next[i].Closed = ""
 		next[i].Overcommit = c.Overcommit
 		clock.Signal(next[i].wake)
 	}
@@ -409,7 +416,8 @@ func (s *Set) measure(d *disk) Disk {
 	if space, err := ask(g.Try, func() (Space, error) { return s.spaceOf(d, &c) }); err == nil {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		d.Space, now.Space = space, space
+		d.Space = space
+		now.Space = space
 	}
 	return now
 }
@@ -468,7 +476,8 @@ func (s *Set) Troubles() (why, next []string) {
 
 func (s *Set) end(d *disk, why error) {
 	s.mu.Lock()
-	stop, g := d.stop, d.gate
+	stop := d.stop
+	g := d.gate
 	s.mu.Unlock()
 	if stop != nil {
 		stop()

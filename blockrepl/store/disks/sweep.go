@@ -65,7 +65,8 @@ func (s *Set) deleted() map[string]link {
 	if s.o.Host.SyncDir(s.dir) != nil { // after a switch whose fsync has failed, a crash may bring the old handle back
 		return nil
 	}
-	all, list := s.scan(), map[string]link{}
+	all := s.scan()
+	list := map[string]link{}
 	used := map[string]bool{}
 	for path, l := range all {
 		used[l.file()] = used[l.file()] || isHandle(path) || isFound(path)

@@ -34,7 +34,8 @@ func IsImagePath(path string) bool { return parseLink(path).id != "" }
 
 // LeadsTo reports whether handle is a link to the image at target, wherever its disk is mounted.
 func (s *Set) LeadsTo(handle, target string) bool {
-	l, want := s.read(handle), parseLink(target)
+	l := s.read(handle)
+	want := parseLink(target)
 	return l.id == want.id && l.file() == want.file()
 }
 

@@ -60,7 +60,8 @@ func (a *allocation) observe(left, changed int64) {
 	default:
 		a.by.Store(int32(clients))
 	}
-	a.left, a.changed = left, changed
+	a.left = left
+	a.changed = changed
 }
 
 // store updates the attribute. It is not retried, because not every file system has attributes.
@@ -80,11 +81,15 @@ func (d *file) loadAllocation() {
 	if err != nil {
 		return
 	}
-	a, value, by := &d.allocation, make([]byte, 16), nothing
+	a := &d.allocation
+	value := make([]byte, 16)
+	by := nothing
 	if n, err := unix.Fgetxattr(d.fd, allocationAttr, value); err == nil {
 		by = filledBy(max(0, slices.Index(allocationValues[:], string(value[:n]))))
 	}
-	d.fileSystem, a.left, a.changed = need.FileSystem, need.Left, -1
+	d.fileSystem = need.FileSystem
+	a.left = need.Left
+	a.changed = -1
 	a.stored.Store(int32(by))
 	switch {
 	case need.Left > 0:

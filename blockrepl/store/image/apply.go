@@ -46,7 +46,8 @@ func (im *Image) applyLocked(changes []Change) error {
 		}
 	}
 	if im.torn.left > 0 && len(changes) > 0 {
-		f, c := &im.torn.first, &changes[0]
+		f := &im.torn.first
+		c := &changes[0]
 		if f.Len > 0 && (c.Kind != f.Kind || c.Off != f.Off || c.Len != f.Len) {
 			return im.wrap("apply", c.extent(), fmt.Errorf("%w: apply %s first again, of which a part may be done", ErrNoSpace, f.extent()))
 		}
@@ -56,7 +57,8 @@ func (im *Image) applyLocked(changes []Change) error {
 		if err := im.applyGroup(rest[:n]); err != nil {
 			if isNoSpace(err) {
 				im.torn = torn{first: changes[0], left: max(len(changes), im.torn.left)}
-				im.torn.first.Data, im.torn.first.From = nil, nil
+				im.torn.first.Data = nil
+				im.torn.first.From = nil
 			}
 			return err
 		}
@@ -73,7 +75,8 @@ func (im *Image) writeBack(group []Change) {
 	d := im.osFile()
 	for i := 0; d != nil && i < len(group); i++ {
 		if c := &group[i]; c.Kind == record.KindWrite && c.Len >= writeBackLeast {
-			off, n := c.Off, c.Len
+			off := c.Off
+			n := c.Len
 			_ = im.await(func() error { return unix.SyncFileRange(d.fd, off, n, unix.SYNC_FILE_RANGE_WRITE) }) // it only saves time
 		}
 	}

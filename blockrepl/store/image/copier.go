@@ -88,7 +88,8 @@ func (c *Copier) Next(off, end int64) (to int64, err error) {
 	}
 	if c.source != nil && c.sourceOf != c.from.bare() { // the source has moved to another disk
 		c.Close()
-		c.source, c.shares = nil, false
+		c.source = nil
+		c.shares = false
 	}
 	switch {
 	case c.thin:
@@ -124,7 +125,8 @@ func (c *Copier) shareNext(off, end int64) (int64, error) {
 // share reflinks a range that has few extents. It writes the dirty pages first, since the reflink would do that
 // with the source locked.
 func (c *Copier) share(off, end int64) (to int64, err error) {
-	fd, extents := int(c.source.Fd()), c.extents
+	fd := int(c.source.Fd())
+	extents := c.extents
 	to, err = ask(c.from, func() (to int64, err error) {
 		if to, err = extentsEnd(fd, off, end, extents); err == nil {
 			err = writeOut(fd, record.Extent{Lo: off, Hi: to})
@@ -179,7 +181,8 @@ func (c *Copier) copy(list []record.Extent) error {
 	if c.buf == nil {
 		c.buf = make([]byte, readStep)
 	}
-	off, end := list[0].Lo, list[len(list)-1].Hi
+	off := list[0].Lo
+	end := list[len(list)-1].Hi
 	_ = c.from.looking("read", off, 0, func() error { // the reads below meet the same error
 		c.from.request(list)
 		return nil
@@ -250,7 +253,9 @@ const fsIocFiemap = 0xc020660b
 
 // read maps the first n extents of a file between off and end.
 func (m *fiemap) read(fd int, off, end int64, n int) error {
-	m.start, m.length, m.count = uint64(off), uint64(end-off), uint32(n)
+	m.start = uint64(off)
+	m.length = uint64(end - off)
+	m.count = uint32(n)
 	if err := ioctl(fd, fsIocFiemap, unsafe.Pointer(m)); err != nil {
 		return fmt.Errorf("map extents: %w", err)
 	}

@@ -27,7 +27,8 @@ type DamageError struct {
 
 // Error names the first extent.
 func (e *DamageError) Error() string {
-	all, more := e.Extents(), ""
+	all := e.Extents()
+	more := ""
 	if len(all) > 1 {
 		more = fmt.Sprintf(" and in %d more places", len(all)-1)
 	}
@@ -104,7 +105,8 @@ func (im *Image) read(p []byte, off int64) error {
 			copy(p, whole[off-x.Lo:][:n])
 			record.Free(whole)
 		}
-		p, off = p[n:], off+n
+		p = p[n:]
+		off += n
 	}
 	if damage != nil {
 		return cmp.Or(im.failed(), error(damage))
@@ -144,7 +146,8 @@ func (im *Image) compare(p []byte, off int64, wait bool) (wrong *DamageError, ok
 			if !s.Passes(b, p[:n]) {
 				wrong = wrong.with(&DamageError{Wrong: []record.Extent{im.extentOf(b, b+1)}})
 			}
-			p, b = p[n:], b+1
+			p = p[n:]
+			b++
 		}
 	}
 	return wrong, true
@@ -155,7 +158,8 @@ func (im *Image) readNow(p []byte, off int64) (bool, error) {
 	if im.sums == nil || len(p) == 0 {
 		return im.disk.readNow(p, off)
 	}
-	x, whole := im.extentOf(blocksOf(off, int64(len(p)))), p
+	x := im.extentOf(blocksOf(off, int64(len(p))))
+	whole := p
 	if im.bad.near(x) {
 		return false, nil // it would start a readahead over the bad blocks
 	}

@@ -32,16 +32,19 @@ func (s *dirtySet) add(lo, hi int64) {
 		end := min(hi, (r+1)*regionBlocks)
 		switch words, ok := s.regions[r]; {
 		case !ok && end-lo == regionBlocks:
-			s.regions[r], s.blocks = nil, s.blocks+regionBlocks
+			s.regions[r] = nil
+			s.blocks += regionBlocks
 		case !ok:
 			s.regions[r] = new([regionBlocks / 64]uint64)
 			continue
 		case words != nil:
 			for b := lo; b < end; {
 				n := min(end-b, 64-b%64)
-				mask, w := bitsFrom(b, n), &words[b%regionBlocks/64]
+				mask := bitsFrom(b, n)
+				w := &words[b%regionBlocks/64]
 				s.blocks += int64(bits.OnesCount64(mask &^ *w))
-				*w, b = *w|mask, b+n
+				*w = *w | mask
+				b += n
 			}
 		}
 		lo = end
@@ -53,7 +56,8 @@ func (s *dirtySet) add(lo, hi int64) {
 // are added.
 func (s *dirtySet) take() record.Extent {
 	if !s.passing {
-		s.passing, s.order = true, slices.Sorted(maps.Keys(s.regions))
+		s.order = slices.Sorted(maps.Keys(s.regions))
+		s.passing = true
 	}
 	for ; len(s.order) > 0; s.order, s.word = s.order[1:], 0 {
 		r := s.order[0]

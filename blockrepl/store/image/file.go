@@ -57,7 +57,8 @@ func (d *file) readAt(p []byte, off int64) error {
 			// Another program has truncated the file, despite the lock.
 			return io.ErrUnexpectedEOF
 		}
-		p, off = p[n:], off+int64(n)
+		p = p[n:]
+		off += int64(n)
 	}
 	return nil
 }
@@ -158,7 +159,8 @@ func (d *file) write(p []byte, off int64) error {
 		if n == 0 {
 			return io.ErrShortWrite
 		}
-		p, off = p[n:], off+int64(n)
+		p = p[n:]
+		off += int64(n)
 	}
 	return nil
 }

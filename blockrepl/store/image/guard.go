@@ -160,7 +160,8 @@ func (d *guarded) readAt(p []byte, off int64) error {
 		if err := d.im.readAside(p, buf, off, d.bare.readAt); err != nil {
 			return err
 		}
-		p, off = p[len(buf):], off+int64(len(buf))
+		p = p[len(buf):]
+		off += int64(len(buf))
 		record.Free(buf)
 	}
 	return nil

@@ -34,7 +34,8 @@ func loadHoleMap(d *file, patience time.Duration) *holeMap {
 			deadline = time.Now().Add(patience)
 		}
 		if err != nil || !time.Now().Before(deadline) {
-			to, hole = d.size, false
+			to = d.size
+			hole = false
 		}
 		if !hole {
 			m.data.add(off/holeChunk, chunksIn(to))
@@ -74,7 +75,8 @@ func (m *holeMap) record(group []Change, size int64, completed bool) {
 func (m *holeMap) segment(off, end int64) (to int64, hole bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	chunk, known := off/holeChunk, int64(len(m.data))*64
+	chunk := off / holeChunk
+	known := int64(len(m.data)) * 64
 	hole = chunk >= known || m.data[chunk/64]>>(chunk%64)&1 == 0
 	for ; chunk < min(known, chunksIn(end)); chunk += 64 - chunk%64 {
 		other := m.data[chunk/64]

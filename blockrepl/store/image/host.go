@@ -56,7 +56,9 @@ func CheckFileSize(path string, size int64) error {
 	if err := unix.Ftruncate(fd, size); !errors.Is(err, unix.EFBIG) {
 		return nil
 	}
-	least, most := int64(0), size // the largest possible size is in [least, most)
+	// the largest possible size is in [least, most)
+	least := int64(0)
+	most := size
 	for most-least > 1<<28 {
 		half := least + (most-least)/2
 		if unix.Ftruncate(fd, half) == nil {

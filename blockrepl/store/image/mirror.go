@@ -88,7 +88,8 @@ func (im *Image) changed(off, n int64) {
 func (m *Mirror) Throttle(limit int64, patience time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.limit, m.patience = limit, patience
+	m.limit = limit
+	m.patience = patience
 	m.easeLocked()
 }
 
@@ -111,7 +112,8 @@ func (m *Mirror) admit() {
 	if m.eased == nil {
 		m.eased = make(chan struct{})
 	}
-	eased, t := m.eased, time.NewTimer(m.patience)
+	eased := m.eased
+	t := time.NewTimer(m.patience)
 	m.mu.Unlock()
 	defer t.Stop()
 	select {
@@ -164,7 +166,8 @@ func (m *Mirror) Next() (step Step, err error) {
 // only a hint, because the window is mapped again once its changes are tracked.
 func (m *Mirror) nextData() int64 {
 	m.mu.Lock()
-	rest, busy := record.Extent{Lo: m.cursor, Hi: m.from.Size()}, m.run.Len() > 0
+	rest := record.Extent{Lo: m.cursor, Hi: m.from.Size()}
+	busy := m.run.Len() > 0
 	m.mu.Unlock()
 	if busy || rest.Lo >= rest.Hi {
 		return 0
@@ -183,10 +186,12 @@ func (m *Mirror) next(dataAt int64) record.Extent {
 	case m.run.Len() > 0:
 		return m.run
 	case m.cursor < m.from.Size():
-		m.run, m.fresh = record.Extent{Lo: m.cursor, Hi: max(m.cursor, dataAt) + mirrorWindow}, true
+		m.run = record.Extent{Lo: m.cursor, Hi: max(m.cursor, dataAt) + mirrorWindow}
+		m.fresh = true
 		m.cursor = m.run.Hi
 	case m.fresh:
-		m.fresh, m.cursor = false, math.MaxInt64
+		m.fresh = false
+		m.cursor = math.MaxInt64
 	default:
 		m.run = m.dirty.take()
 		m.easeLocked()
@@ -208,7 +213,8 @@ func (m *Mirror) copy(x record.Extent) (Step, error) {
 	if err := m.read(p, window.Lo); err != nil {
 		return Step{}, err
 	}
-	step, changes := Step{Bytes: window.Hi - x.Lo}, Writes(p, window.Lo, !m.fresh)
+	step := Step{Bytes: window.Hi - x.Lo}
+	changes := Writes(p, window.Lo, !m.fresh)
 	for _, c := range changes {
 		step.Written += int64(len(c.Data))
 	}
@@ -274,7 +280,8 @@ func (m *Mirror) Sync() error {
 // the file that the image's path leads to. If it fails with moved set, a restart may find either file. The image then
 // fails, since both must stay valid.
 func (m *Mirror) Switch(commit func() (moved bool, err error)) (done bool, err error) {
-	im, to := m.from, m.to
+	im := m.from
+	to := m.to
 	// The source's fsync reports whether the kernel has lost a write, whose old bytes the passes may have read.
 	if err := errors.Join(to.Sync(), im.Sync()); err != nil {
 		return false, err

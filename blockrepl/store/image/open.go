@@ -88,7 +88,8 @@ func (im *Image) openFile(o *Options) error {
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
-	im.disk, im.blank = d, d.end == 0
+	im.disk = d
+	im.blank = d.end == 0
 	if im.blank && o.SyncDir != nil {
 		if err := o.durable(f, o.SyncDir); err != nil {
 			return errors.Join(err, f.Close())
@@ -231,7 +232,8 @@ func (im *Image) useNew(f *os.File, o *Options) error {
 		d.holes = &holeMap{}
 	}
 	im.use(d)
-	im.created, im.blank = true, true
+	im.created = true
+	im.blank = true
 	return nil
 }
 

@@ -68,7 +68,8 @@ func (p *plan) dropCovered() (overlaps bool) {
 		}
 		overlaps = overlaps || c.Off < end
 		if c.Off+c.Len > end {
-			far, end = c, c.Off+c.Len
+			far = c
+			end = c.Off + c.Len
 		}
 		return false
 	})

@@ -29,7 +29,8 @@ func (u unread) note(changes []Change) {
 		}
 		off := c.Off
 		for block := range slices.Chunk(c.Data, BlockBytes) {
-			u[off], off = Hash(block), off+BlockBytes
+			u[off] = Hash(block)
+			off += BlockBytes
 		}
 	}
 }
@@ -37,7 +38,8 @@ func (u unread) note(changes []Change) {
 // check reads the blocks past the page cache, and forgets them.
 func (u unread) check(im *Image) error {
 	defer clear(u)
-	r, buf := uncached{im: im}, pageAligned(readStep)
+	r := uncached{im: im}
+	buf := pageAligned(readStep)
 	defer r.close()
 	for offs := slices.Sorted(maps.Keys(u)); len(offs) > 0; {
 		n := 1

@@ -67,7 +67,8 @@ func settle(runs []run, outcomes []outcome) (failed *run, err error) {
 		r.written = o.result == r.hi-r.lo
 		errno := unix.Errno(-o.result)
 		if o.result < 0 && errno != unix.EINTR && errno != unix.EAGAIN && (err == nil || isNoSpace(err)) {
-			failed, err = r, errno
+			failed = r
+			err = errno
 		}
 	}
 	return failed, err

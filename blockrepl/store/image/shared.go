@@ -110,7 +110,8 @@ func limitCopyOnWrite(fd int) {
 	if ioctl(fd, fsIocGetXattr, unsafe.Pointer(&attr)) != nil || attr.flags&fsXflagCowExtsize != 0 {
 		return
 	}
-	attr.flags, attr.cowExtentBytes = attr.flags|fsXflagCowExtsize, uint32(on.Bsize)
+	attr.flags = attr.flags | fsXflagCowExtsize
+	attr.cowExtentBytes = uint32(on.Bsize)
 	_ = ioctl(fd, fsIocSetXattr, unsafe.Pointer(&attr))
 }
 

@@ -13,7 +13,8 @@ func stripesOf(off, n int64) stripeSet {
 	if n <= 0 {
 		return 0
 	}
-	first, last := off>>stripeShift, (off+n-1)>>stripeShift
+	first := off >> stripeShift
+	last := (off + n - 1) >> stripeShift
 	count := last - first + 1
 	if count >= stripes {
 		return ^stripeSet(0)

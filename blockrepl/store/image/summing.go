@@ -48,7 +48,10 @@ type edge struct {
 // sumGroup fills summer.updates. It reads without the stripes, since only its caller changes the image.
 func (im *Image) sumGroup(group []Change) {
 	s := &im.summer
-	s.updates, s.values, s.partial, s.used = s.updates[:0], s.values[:0], false, true
+	s.updates = s.updates[:0]
+	s.values = s.values[:0]
+	s.partial = false
+	s.used = true
 	for i := range group {
 		c := &group[i]
 		lo, hi := blocksOf(c.Off, c.Len)
@@ -107,13 +110,15 @@ func (im *Image) sumEdge(block int64, c *Change, earlier []Change) {
 	if !e.right {
 		sum = e.stored
 	}
-	s.updates, s.partial = append(s.updates, sums.Update{Lo: block, Hi: block + 1, Fill: sum}), true
+	s.updates = append(s.updates, sums.Update{Lo: block, Hi: block + 1, Fill: sum})
+	s.partial = true
 }
 
 // overlay applies the part of c that lies in the block.
 func (e *edge) overlay(block int64, c *Change) {
 	start := block * BlockBytes
-	lo, hi := max(c.Off-start, 0), min(c.Off+c.Len-start, BlockBytes)
+	lo := max(c.Off-start, 0)
+	hi := min(c.Off+c.Len-start, BlockBytes)
 	if c.Kind == record.KindWrite {
 		copy(e.bytes[lo:hi], c.Data[start+lo-c.Off:])
 	} else {
@@ -143,7 +148,9 @@ func (im *Image) loadEdge(block int64, earlier []Change) *edge {
 	switch {
 	case e.unreadable != nil:
 		clear(p)
-		e.unread, e.stored, e.damaged = e.stored, sums.Bad, true
+		e.unread = e.stored
+		e.stored = sums.Bad
+		e.damaged = true
 	case e.stored == sums.None:
 	case e.stored == sums.Of(block, e.bytes[:]):
 		e.right = true
@@ -152,7 +159,8 @@ func (im *Image) loadEdge(block int64, earlier []Change) *edge {
 			im.summer.suspects[block] = struct{}{}
 		}
 	default:
-		e.stored, e.damaged = sums.Bad, true
+		e.stored = sums.Bad
+		e.damaged = true
 	}
 	return e
 }
@@ -162,7 +170,8 @@ func (im *Image) readEdge(p []byte, off int64) error {
 	if im.fetch(p, off) == nil {
 		return nil
 	}
-	disk, buf := uncached{im: im}, pageAligned(int64(len(p)))
+	disk := uncached{im: im}
+	buf := pageAligned(int64(len(p)))
 	defer disk.close()
 	if unreadable := disk.fetch(buf, off); unreadable != nil {
 		return unreadable.Cause
@@ -217,7 +226,8 @@ func (im *Image) finishEdges() (err error) {
 		if e.damaged && !e.right {
 			s.note(x, e.unreadable)
 		}
-		e.damaged, e.unreadable = false, nil
+		e.damaged = false
+		e.unreadable = nil
 		if e.right || e.stored != sums.Bad && e.stored != sums.None {
 			delete(s.edges, b)
 		}
@@ -234,7 +244,8 @@ func (s *summer) note(x record.Extent, unreadable error) {
 		s.found = &DamageError{}
 	}
 	if unreadable != nil {
-		s.found.Unreadable, s.found.Cause = append(s.found.Unreadable, x), unreadable
+		s.found.Unreadable = append(s.found.Unreadable, x)
+		s.found.Cause = unreadable
 	} else {
 		s.found.Wrong = append(s.found.Wrong, x)
 	}
@@ -266,7 +277,8 @@ func (im *Image) finishChange() {
 	if im.sums != nil && im.failed() == nil {
 		im.settle()
 		im.sums.Bound()
-		found, im.summer.found = im.summer.found, nil
+		found = im.summer.found
+		im.summer.found = nil
 	}
 	im.changing.Unlock()
 	if found != nil && im.onDamage != nil {

@@ -77,7 +77,9 @@ func (im *Image) useThin(d, direct *file, o *Options) error {
 		return errors.Join(err, direct.close())
 	}
 	t.noteData(0, end)
-	im.disk, im.blank, im.created = t, allocated == 0, o.ThinIsNew
+	im.disk = t
+	im.blank = allocated == 0
+	im.created = o.ThinIsNew
 	return nil
 }
 
@@ -145,7 +147,8 @@ func (t *thin) sync() error {
 	defer t.syncing.Unlock()
 	t.mu.Lock()
 	reserved := t.reserved
-	t.touched, t.reserved = map[int64]struct{}{}, 0
+	t.touched = map[int64]struct{}{}
+	t.reserved = 0
 	t.mu.Unlock()
 	defer t.pool.Release(reserved)
 	if t.failed != nil {

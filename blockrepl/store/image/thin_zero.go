@@ -16,7 +16,8 @@ import (
 
 // zero discards first, because on a full pool the writes may need that space.
 func (t *thin) zero(off, n int64, _ bool) error {
-	lo, hi := (off+t.chunk-1)/t.chunk*t.chunk, (off+n)/t.chunk*t.chunk
+	lo := (off + t.chunk - 1) / t.chunk * t.chunk
+	hi := (off + n) / t.chunk * t.chunk
 	if lo >= hi {
 		return t.overwrite(t.file, off, off+n)
 	}
@@ -80,7 +81,8 @@ func (t *thin) overwrite(from *file, off, end int64) error {
 					return err
 				}
 			}
-			p, off = p[n:], off+n
+			p = p[n:]
+			off += n
 		}
 	}
 	return nil

@@ -112,7 +112,8 @@ func (im *Image) fetch(p []byte, off int64) *DamageError {
 
 // fetchAside is fetch past the page cache. failed means that a read of all of p has just failed.
 func (im *Image) fetchAside(p []byte, off int64, failed bool) *DamageError {
-	u, buf := uncached{im: im}, pageAligned(int64(len(p)))
+	u := uncached{im: im}
+	buf := pageAligned(int64(len(p)))
 	defer u.close()
 	defer copy(p, buf)
 	return u.salvage(buf, off, failed, im.readCached)
@@ -121,7 +122,8 @@ func (im *Image) fetchAside(p []byte, off int64, failed bool) *DamageError {
 // readCached reads a block if the page cache has it, and may thus hold its last good bytes. It looks first, since even
 // a read that does not wait starts a readahead.
 func (im *Image) readCached(p []byte, off int64) bool {
-	d, page := im.osFile(), unix.Getpagesize()
+	d := im.osFile()
+	page := unix.Getpagesize()
 	if d == nil {
 		return false
 	}
@@ -141,7 +143,8 @@ func (im *Image) readCached(p []byte, off int64) bool {
 
 // search returns the unreadable blocks of x. It does not ask the disk for those that are known.
 func (im *Image) search(x record.Extent) (unreadable *DamageError) {
-	u, buf := uncached{im: im}, pageAligned(min(x.Len(), scanBuffer))
+	u := uncached{im: im}
+	buf := pageAligned(min(x.Len(), scanBuffer))
 	defer u.close()
 	for off := x.Lo; off < x.Hi && im.failed() == nil; off += scanBuffer {
 		unreadable = unreadable.with(u.salvage(buf[:min(x.Hi-off, scanBuffer)], off, false, func([]byte, int64) bool { return false }))
@@ -156,18 +159,23 @@ func (u *uncached) fetch(p []byte, off int64) *DamageError { return u.salvage(p,
 // salvage reads the known bad blocks one by one, and each run between them at once. A run that fails is read block by
 // block, and so is all of p if failed is set. instead, unless it is nil, replaces the disk for the known bad blocks.
 func (u *uncached) salvage(p []byte, off int64, failed bool, instead func(b []byte, at int64) bool) (unreadable *DamageError) {
-	x, bad := extentAt(p, off), &u.im.bad
-	known, streak := bad.current(), 0
+	x := extentAt(p, off)
+	bad := &u.im.bad
+	known := bad.current()
+	streak := 0
 	for at := x.Lo; at < x.Hi; {
 		end, isKnown := known.run(at, x.Hi)
 		if !isKnown && !failed && streak < unreadableMax && end-at > BlockBytes && u.readAt(p[at-off:end-off], at) == nil {
-			at, streak = end, 0
+			at = end
+			streak = 0
 			continue
 		}
 		var fresh *DamageError
-		run, asks := record.Extent{Lo: at, Hi: end}, !isKnown || instead == nil
+		run := record.Extent{Lo: at, Hi: end}
+		asks := !isKnown || instead == nil
 		for ; at < end; at += BlockBytes {
-			b, err := p[at-off:min(at+BlockBytes, end)-off], known.cause
+			b := p[at-off : min(at+BlockBytes, end)-off]
+			err := known.cause
 			switch {
 			case !asks && instead(b, at):
 				err = nil
@@ -182,7 +190,8 @@ func (u *uncached) salvage(p []byte, off int64, failed bool, instead func(b []by
 				continue
 			}
 			clear(b)
-			fresh, streak = fresh.with(&DamageError{Unreadable: []record.Extent{extentAt(b, at)}, Cause: err}), streak+1
+			fresh = fresh.with(&DamageError{Unreadable: []record.Extent{extentAt(b, at)}, Cause: err})
+			streak++
 		}
 		if asks {
 			bad.replace(run, fresh)

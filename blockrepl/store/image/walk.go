@@ -73,14 +73,16 @@ func (im *Image) firstExtent(x record.Extent, longest int64, withZeroes bool) (f
 	for run := range im.sumRuns(x) {
 		end := min(run.Hi*BlockBytes, x.Hi)
 		for off := max(run.Lo*BlockBytes, x.Lo); off < end; {
-			to, wanted := end, run.Sum != sums.Zero
+			to := end
+			wanted := run.Sum != sums.Zero
 			if run.Sum == sums.None || run.Sum == sums.Zero && withZeroes {
 				if off >= mapped.Hi {
 					if mapped, err = im.mapBlocks(off, x.Hi); err != nil {
 						return record.Extent{}, err
 					}
 				}
-				to, wanted = min(mapped.Hi, end), !mapped.Hole
+				to = min(mapped.Hi, end)
+				wanted = !mapped.Hole
 			}
 			switch {
 			case wanted && found.Len() == 0:
@@ -199,7 +201,8 @@ func clearBetween(p []byte, off int64, list []record.Extent) {
 func Writes(p []byte, off int64, trims bool) (list []Change) {
 	blockAt := func(at int) []byte { return p[at:min(at+BlockBytes-int((off+int64(at))%BlockBytes), len(p))] }
 	for lo := 0; lo < len(p); {
-		zero, hi := record.IsZero(blockAt(lo)), lo+len(blockAt(lo))
+		zero := record.IsZero(blockAt(lo))
+		hi := lo + len(blockAt(lo))
 		for hi < len(p) && record.IsZero(blockAt(hi)) == zero {
 			hi += len(blockAt(hi))
 		}

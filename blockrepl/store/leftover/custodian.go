@@ -121,7 +121,8 @@ func (k *Manager) Round(ctx context.Context) {
 			l.offered = ""
 		case damage != l.offered || time.Since(l.offeredAt) > offerTimeouts*k.timeout:
 			k.offerAll(ctx, &l.Image, damaged)
-			l.offered, l.offeredAt = damage, time.Now()
+			l.offered = damage
+			l.offeredAt = time.Now()
 		}
 		k.note(&l)
 	}
@@ -175,7 +176,8 @@ func (k *Manager) note(l *look) {
 func damageOf(reports []Report) (servers []string, damage string) {
 	for _, r := range reports {
 		if r.Scrub != nil && r.Scrub.LostBytes > 0 {
-			servers, damage = append(servers, r.Server), damage+fmt.Sprint(r.Server, r.Scrub.LostBytes, r.Scrub.Lost)
+			servers = append(servers, r.Server)
+			damage += fmt.Sprint(r.Server, r.Scrub.LostBytes, r.Scrub.Lost)
 		}
 	}
 	return servers, damage
@@ -206,7 +208,8 @@ func (k *Manager) offer(ctx context.Context, im *Image, server string) error {
 		if w.Offset < o.Offset+int64(len(o.Data)) || w.Offset > record.MaxSize {
 			return fmt.Errorf("it wants the bytes at %d out of order", w.Offset)
 		}
-		o.Offset, o.Data = w.Offset, k.read(im, w.Offset, min(w.Length, OfferMax))
+		o.Data = k.read(im, w.Offset, min(w.Length, OfferMax))
+		o.Offset = w.Offset
 	}
 }
 

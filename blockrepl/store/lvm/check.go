@@ -21,7 +21,8 @@ func (s *Store) Check() (problems []error, notes []string) {
 	}
 	s.commands.Lock()
 	defer s.commands.Unlock()
-	seen, linked := map[string]bool{}, map[Name]bool{}
+	seen := map[string]bool{}
+	linked := map[Name]bool{}
 	report := func(err error) {
 		if err != nil && !seen[err.Error()] {
 			seen[err.Error()], problems = true, append(problems, fmt.Errorf("images: %w", err))

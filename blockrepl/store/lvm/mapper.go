@@ -36,7 +36,9 @@ func askMapper(device string, table bool) (target, error) {
 		unix.DmTargetSpec
 		params [1024]byte
 	}
-	q.Version, q.Data_size, q.Data_start = [3]uint32{unix.DM_VERSION_MAJOR}, uint32(unsafe.Sizeof(q)), unix.SizeofDmIoctl
+	q.Version = [3]uint32{unix.DM_VERSION_MAJOR}
+	q.Data_size = uint32(unsafe.Sizeof(q))
+	q.Data_start = unix.SizeofDmIoctl
 	q.Flags = unix.DM_NOFLUSH_FLAG
 	if table { // a flush would commit the pool's metadata, and may block
 		q.Flags |= unix.DM_STATUS_TABLE_FLAG

@@ -118,7 +118,8 @@ func (p *pool) measureLocked(age time.Duration) (poolSpace, error) {
 	if err != nil {
 		return space, fmt.Errorf("measure thin pool %s: %w", p.name, err)
 	}
-	p.space, p.measured = space, time.Now()
+	p.space = space
+	p.measured = time.Now()
 	return space, nil
 }
 
@@ -153,7 +154,8 @@ func (d *device) Release(n int64) {
 	p := d.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.reserved, p.measured = p.reserved-n, time.Time{}
+	p.reserved -= n
+	p.measured = time.Time{}
 }
 
 func (d *device) Allocation() (bytes, end int64, err error) { return d.s.allocation(d.name) }

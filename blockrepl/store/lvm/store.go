@@ -56,7 +56,8 @@ func (s *Store) Open(o image.Options) (img *image.Image, pool Name, err error) {
 	if err != nil {
 		return nil, pool, &image.Error{Op: "open", Path: o.Path, Err: err}
 	}
-	o.Thin, o.Create = d, false
+	o.Thin = d
+	o.Create = false
 	img, err = s.open(o)
 	return img, d.pool.name, err
 }

@@ -39,7 +39,8 @@ func (c *credit) beyond(free int64, now time.Time) (bytes int64) {
 	c.seen = free
 	for i := range c.grants {
 		paid := min(rise, c.grants[i].bytes)
-		c.grants[i].bytes, rise = c.grants[i].bytes-paid, rise-paid
+		c.grants[i].bytes -= paid
+		rise -= paid
 		bytes += c.grants[i].bytes
 	}
 	return bytes

@@ -22,12 +22,15 @@ func (o *Outlook) Add(volume string, bytes int64, automatic, held bool) {
 		return
 	}
 	if volume != o.volume {
-		o.volume, o.bytes = volume, 0
+		o.volume = volume
+		o.bytes = 0
 	}
-	o.Named, o.Held = o.Named+bytes, o.Held || held
+	o.Named += bytes
+	o.Held = o.Held || held
 	o.bytes += bytes
 	if o.bytes > o.most {
-		o.Largest, o.most = volume, o.bytes
+		o.Largest = volume
+		o.most = o.bytes
 	}
 }
 

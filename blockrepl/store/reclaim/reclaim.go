@@ -119,7 +119,8 @@ func (r *Reclaimer) MakeSpace(bytes int64, last Class) bool {
 	goal := func(d Disk) int64 { return d.Scarce() + bytes }
 	r.lock <- struct{}{}
 	defer func() { <-r.lock }()
-	offers, d := r.collect(), r.Disk()
+	offers := r.collect()
+	d := r.Disk()
 	return d.Free+d.within(offers.list, last) >= goal(d) && r.accept(offers, last, goal)
 }
 
@@ -143,7 +144,8 @@ func (r *Reclaimer) collect() *offers {
 
 func (all *offers) add(s Source) {
 	for _, o := range s.Offers() {
-		all.list, all.from = append(all.list, o), append(all.from, s)
+		all.list = append(all.list, o)
+		all.from = append(all.from, s)
 	}
 }
 

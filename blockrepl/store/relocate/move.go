@@ -75,7 +75,8 @@ func run(ctx context.Context, t Target, gate *pacer.Gate, patience time.Duration
 			if done, err := m.trySwitch(ctx); done || err != nil {
 				return err
 			}
-			m.patience, left = min(2*m.patience, patience), image.NoLimit
+			m.patience = min(2*m.patience, patience)
+			left = image.NoLimit
 			m.throttle(image.NoLimit)
 			clock.Sleep(ctx, m.patience) // the changes that have waited are applied meanwhile
 		case left > before/2:

@@ -196,7 +196,8 @@ func (m *Mover) beginRound(draining []string) (sources []string, known []*transf
 			m.dropLocked(id)
 			continue
 		}
-		sources, known = append(sources, j.Disk), append(known, j)
+		sources = append(sources, j.Disk)
+		known = append(known, j)
 	}
 	slices.Sort(sources)
 	return slices.Compact(sources), known
@@ -208,7 +209,8 @@ func (m *Mover) collectLocked(j *transfer, st jobs.State) {
 		j.failedOn = append(j.failedOn, j.to)
 	}
 	if st.Failures >= triesMax {
-		j.failure, j.failedAt = st.Err, m.Clock()
+		j.failedAt = m.Clock()
+		j.failure = st.Err
 	}
 }
 
@@ -218,7 +220,8 @@ func (j *transfer) givenUp() bool { return j.requestedDisk != "" && j.failure !=
 func (m *Mover) updateLocked(copies []Copy, draining []string, known []*transfer) (waiting []*transfer) {
 	wanted := map[*transfer]bool{}
 	for _, c := range copies {
-		j, drained := m.moves[c.ID], slices.Contains(draining, c.Disk)
+		j := m.moves[c.ID]
+		drained := slices.Contains(draining, c.Disk)
 		if drained && (j == nil || j.attempt == nil && (j.Disk != c.Disk || j.requestedDisk != "")) {
 			j = m.planLocked(c, "")
 		}
@@ -333,7 +336,8 @@ func (m *Mover) Moves() (list []Status) {
 }
 
 func (m *Mover) statusLocked(j *transfer) Status {
-	obstacle, a := j.noDisk, j.attempt
+	obstacle := j.noDisk
+	a := j.attempt
 	switch {
 	case a != nil && a.why != nil && j.job.State().Busy && !errors.Is(a.why, ErrCanceled):
 		obstacle = fmt.Errorf("the move to disk %s is stuck: %w", j.to, a.why)
@@ -357,11 +361,15 @@ func (m *Mover) describe(j *transfer, l *client.Job) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	st := m.statusLocked(j)
-	l.Volume, l.Detail, l.Obstacle = st.Volume, "from disk "+st.From, cmp.Or(st.Obstacle, l.Obstacle)
+	l.Volume = st.Volume
+	l.Detail = "from disk " + st.From
+	l.Obstacle = cmp.Or(st.Obstacle, l.Obstacle)
 	switch {
 	case st.Running:
 		l.Detail += " to " + st.To
-		l.DoneBytes, l.TotalBytes, l.LeftSeconds = min(j.attempt.written.Load(), j.DataBytes), j.DataBytes, float64(st.LeftSeconds)
+		l.DoneBytes = min(j.attempt.written.Load(), j.DataBytes)
+		l.TotalBytes = j.DataBytes
+		l.LeftSeconds = float64(st.LeftSeconds)
 	case l.State == "" && l.Obstacle != "":
 		l.State = client.JobWaiting
 	case l.State == "":

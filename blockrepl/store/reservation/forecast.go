@@ -105,10 +105,12 @@ func (s *Forecast) Take(c SpaceRequest) (Grant, error) {
 
 // charge promises a size on a disk, and deducts the coming bytes from all disks of its file system.
 func (s *Forecast) charge(on *row, sizeBytes, comingBytes int64) {
-	on.SizeBytes, on.PromisedBytes = on.SizeBytes+sizeBytes, on.PromisedBytes+sizeBytes
+	on.SizeBytes += sizeBytes
+	on.PromisedBytes += sizeBytes
 	for i := range s.rows {
 		if r := &s.rows[i]; r == on || r.fileSystem == on.fileSystem && r.fileSystem != 0 {
-			r.FreeBytes, r.ComingBytes = max(0, r.FreeBytes-comingBytes), r.ComingBytes+comingBytes
+			r.FreeBytes = max(0, r.FreeBytes-comingBytes)
+			r.ComingBytes += comingBytes
 		}
 	}
 }
@@ -135,7 +137,8 @@ func without(disks []placement.Disk, names []string) []placement.Disk {
 
 // insist is placement.ChooseDisk for SpaceRequest.Insist. After each refusal it drops one requirement, and tries again.
 func insist(disks []placement.Disk, serverTags []string, q placement.Request) (placement.Disk, error) {
-	q.Bytes, q.Heal = q.SizeBytes, true
+	q.Bytes = q.SizeBytes
+	q.Heal = true
 	for {
 		d, err := placement.ChooseDisk(disks, serverTags, q)
 		none, _ := errors.AsType[*placement.NoDiskError](err)

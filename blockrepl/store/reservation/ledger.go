@@ -135,7 +135,8 @@ func (b *Ledger) Keep(key string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if e := b.entries[key]; e != nil {
-		e.kept, e.until = true, b.clock()+keptTime
+		e.until = b.clock() + keptTime
+		e.kept = true
 	}
 }
 
@@ -241,7 +242,8 @@ func (b *Ledger) forecastLocked(m measurement, volume record.VolumeID) *Forecast
 	}
 	s := &Forecast{serverTags: m.serverTags}
 	for _, d := range m.disks {
-		r, others := row{Grant{Disk: d.Disk}, d.FileSystem}, tally.disks[d.Name]
+		r := row{Grant{Disk: d.Disk}, d.FileSystem}
+		others := tally.disks[d.Name]
 		if c := copies[volume]; c.Disk == d.Name {
 			others = others.without(c)
 		}

@@ -77,7 +77,8 @@ func (w *Watch) Add(v Volume, img Image, dir string) *Account {
 // Moved notes that the image lies in another directory or pool from now on.
 func (r *Account) Moved(dir string) {
 	r.w.mu.Lock()
-	r.dir, r.reported = dir, false
+	r.dir = dir
+	r.reported = false
 	r.w.mu.Unlock()
 	r.refresh()
 }
@@ -129,7 +130,9 @@ func (r *Account) Missing(p Part, err error) {
 	}
 	r.w.mu.Lock()
 	now := r.last
-	r.reported, r.missedAt = false, r.w.checks // the next check must report again
+	// the next check must report again
+	r.reported = false
+	r.missedAt = r.w.checks
 	r.w.mu.Unlock()
 	now.Free = 1
 	r.volume.Space(now)

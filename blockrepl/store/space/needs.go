@@ -28,7 +28,10 @@ type Needs struct {
 }
 
 // Add adds an image's demands.
-func (n *Needs) Add(r image.SpaceNeed) { n.Left, n.Spare = n.Left+r.Left, max(n.Spare, r.Spare) }
+func (n *Needs) Add(r image.SpaceNeed) {
+	n.Left += r.Left
+	n.Spare = max(n.Spare, r.Spare)
+}
 
 // Now returns the free space required for clients to write. The image and journal reserves cover the same
 // writes in flight, so the larger one suffices.

@@ -80,7 +80,8 @@ func (w *Watch) Check() (ample bool) {
 		now, takers := w.freeOf(r, seen)
 		now.Image.At = at[i]
 		if dir := r.refusing(); dir != "" && !now.Disk.Short() { // a quota, or metadata that has run out
-			now.Disk.Free, now.Disk.Path = 0, dir
+			now.Disk.Free = 0
+			now.Disk.Path = dir
 		}
 		if r.shouldReport(&now, takers) {
 			r.volume.Space(now)
@@ -111,7 +112,8 @@ func (r *Account) shouldReport(now *replica.Space, takers int64) bool {
 		!far(now.Disk.Free, old.Disk.Free, 1) { // status shows changes below the reserve too
 		return false
 	}
-	r.last, r.reported = *now, true
+	r.last = *now
+	r.reported = true
 	return true
 }
 
@@ -223,7 +225,8 @@ func (w *Watch) reserve(r *Account, seen *checkCache) (still image.SpaceNeed, ne
 	if !ok {
 		for _, o := range w.accounts {
 			if o.still != nil && o.still.FileSystem == still.FileSystem && (o.still.Left > 0 || o.still.Spare > 0) {
-				all.images, all.left = all.images+1, min(all.left+o.still.Left, boundless)
+				all.images++
+				all.left = min(all.left+o.still.Left, boundless)
 			}
 		}
 		seen.demand[still.FileSystem] = all

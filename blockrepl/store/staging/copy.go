@@ -55,7 +55,8 @@ func (c *copying) ranges(ctx context.Context) error {
 		to, err := c.next(ctx, c.done, blocks)
 		if errors.Is(err, image.ErrRedo) {
 			clock.Sleep(ctx, redoPoll)
-			to, err = c.done, nil
+			to = c.done
+			err = nil
 		} else if err == nil {
 			err = c.putBack(ctx, record.Extent{Lo: c.done, Hi: to})
 		}
@@ -112,7 +113,8 @@ func (c *copying) putBack(ctx context.Context, x record.Extent) error {
 		if err != nil {
 			return err
 		}
-		e.Lo, e.Hi = e.Lo&^(image.BlockBytes-1), (e.Hi+image.BlockBytes-1)&^(image.BlockBytes-1)
+		e.Lo = e.Lo &^ (image.BlockBytes - 1)
+		e.Hi = (e.Hi + image.BlockBytes - 1) &^ (image.BlockBytes - 1)
 		if len(window) > 0 && e.Hi-window[0].Lo > windowBytes {
 			if err := c.restore(ctx, window); err != nil {
 				return err
@@ -132,7 +134,8 @@ func (c *copying) restore(ctx context.Context, list []record.Extent) error {
 	if err := errors.Join(ctx.Err(), c.server.CheckSpace(c.img)); err != nil {
 		return err
 	}
-	lo, hi := list[0].Lo, list[len(list)-1].Hi
+	lo := list[0].Lo
+	hi := list[len(list)-1].Hi
 	if len(list) > 1 {
 		end, err := c.gate.Step(ctx, hi-lo)
 		if err != nil {

@@ -122,7 +122,8 @@ func (f *fetching) correct(ctx context.Context, x record.Extent) error {
 	if err := f.server.CheckSpace(f.img); err != nil {
 		return err
 	}
-	own, theirs := f.own[:x.Len()], f.buf[:x.Len()]
+	own := f.own[:x.Len()]
+	theirs := f.buf[:x.Len()]
 	hole, err := f.img.ReadUnlessHole(own, x.Lo)
 	_, damaged := errors.AsType[*image.DamageError](err)
 	if err != nil && !damaged {

@@ -74,7 +74,8 @@ func (ds *Images) Begin(ctx context.Context, o Spec, s Start) error {
 	if err != nil {
 		return errors.Join(err, ds.drop(o.Key, d))
 	}
-	d.next, d.note = 0, s.Note
+	d.next = 0
+	d.note = s.Note
 	d.wake()
 	return nil
 }
@@ -114,7 +115,8 @@ func (ds *Images) awaitBatch(ctx context.Context, b *Batch) (*stagingImage, erro
 		if d == nil {
 			return nil, errors.Join(err, errNotBegun)
 		}
-		ours, moved := d.img != nil && d.spec.Volume == b.Volume && d.next <= b.Number, d.moved
+		ours := d.img != nil && d.spec.Volume == b.Volume && d.next <= b.Number
+		moved := d.moved
 		if ours && d.next == b.Number {
 			return d, nil
 		}

@@ -225,7 +225,8 @@ func (ds *Images) prepare(d *stagingImage, o Spec, seq record.Seq, size int64, o
 		return nil
 	}
 	ds.mu.Lock()
-	d.volumes, d.complete = [2]record.VolumeID{d.spec.Volume, o.Volume}, false
+	d.volumes = [2]record.VolumeID{d.spec.Volume, o.Volume}
+	d.complete = false
 	ds.mu.Unlock()
 	if ds.server.Has(o.Volume) { // otherwise its Take is still to come, and waits for d
 		return errTooLate
@@ -236,7 +237,9 @@ func (ds *Images) prepare(d *stagingImage, o Spec, seq record.Seq, size int64, o
 		}
 	}
 	if d.img == nil {
-		d.path, d.seq, d.done = filepath.Join(ds.dir, o.Name+".img"+ending(o.Key)), seq, 0
+		d.path = filepath.Join(ds.dir, o.Name+".img"+ending(o.Key))
+		d.seq = seq
+		d.done = 0
 		if err := ds.server.Remove(d.path); err != nil { // Tidy may have failed
 			return err
 		}
@@ -245,8 +248,10 @@ func (ds *Images) prepare(d *stagingImage, o Spec, seq record.Seq, size int64, o
 		}
 	}
 	blocks := (size + image.BlockBytes - 1) / image.BlockBytes
-	was, old := d.spec.Volume, d.table
-	d.spec, d.table = o, ds.sums.Open(sums.Options{ID: o.Volume, Blocks: blocks, Anew: true, Blank: true})
+	was := d.spec.Volume
+	old := d.table
+	d.table = ds.sums.Open(sums.Options{ID: o.Volume, Blocks: blocks, Anew: true, Blank: true})
+	d.spec = o
 	d.img.UseSums(d.table)
 	if old == nil {
 		return nil
@@ -267,8 +272,12 @@ func (ds *Images) discard(d *stagingImage) (err error) {
 	if d.path != "" {
 		err = errors.Join(err, ds.server.Remove(d.path))
 	}
-	d.img, d.table, d.path, d.note = nil, nil, "", ""
-	d.thin, d.fetched = false, false
+	d.img = nil
+	d.table = nil
+	d.path = ""
+	d.note = ""
+	d.thin = false
+	d.fetched = false
 	d.wake()
 	return err
 }
@@ -323,13 +332,15 @@ func (ds *Images) Take(ctx context.Context, volume record.VolumeID, path string)
 		return false, nil
 	}
 	if ds.Complete(volume) {
-		err, d.img = d.img.Close(), nil
+		err = d.img.Close()
+		d.img = nil
 		if err == nil {
 			err = ds.server.Move(d.path, path)
 		}
 		taken = err == nil
 		if taken {
-			d.table, d.path = nil, ""
+			d.table = nil
+			d.path = ""
 		}
 	}
 	return taken, errors.Join(err, ds.drop(key, d))

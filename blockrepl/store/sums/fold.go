@@ -52,7 +52,8 @@ func (t *Table) Bound() {
 
 // logIsLong reports whether the log has cost as many bytes as a fold would.
 func (t *Table) logIsLong() bool {
-	n, shrink := t.files.logBytes.Load(), t.files.store.shrink
+	n := t.files.logBytes.Load()
+	shrink := t.files.store.shrink
 	return n > logMost/shrink || n > logLeast/shrink && n > t.foldBytes()/shrink
 }
 
@@ -202,10 +203,12 @@ func (t *Table) foldRegion(i int64, w *pageWriter) error {
 // takeLeaf fills all with the sums of leaf j of region i, and reports whether it is among the changed ones.
 func (t *Table) takeLeaf(all *[leafBlocks]Sum, i int64, j int, changed *[regionLeaves]*leaf) bool {
 	t.mu.Lock()
-	l, done := changed[j], false
+	l := changed[j]
+	done := false
 	if l != nil {
 		fill(all[:], unchanged)
-		l.folded, done = true, l.complete(all[:], 0)
+		done = l.complete(all[:], 0)
+		l.folded = true
 	}
 	t.mu.Unlock()
 	if l != nil && !done {
@@ -222,7 +225,8 @@ func (t *Table) install(i int64, changed *[regionLeaves]*leaf, at ref, next *cac
 	if r.changed != changed { // it was filled as a whole meanwhile
 		return
 	}
-	before, left := leavesBytes(changed), false
+	before := leavesBytes(changed)
+	left := false
 	for j, l := range changed {
 		if next.leaves[j] == nil && r.cached != nil {
 			next.leaves[j] = r.cached.leaves[j]
@@ -239,7 +243,8 @@ func (t *Table) install(i int64, changed *[regionLeaves]*leaf, at ref, next *cac
 	}
 	t.changedBytes.add(leavesBytes(r.changed) - before)
 	t.cachedBytes.add(next.bytes() - r.cached.bytes())
-	r.ref, r.cached = at, next
+	r.ref = at
+	r.cached = next
 }
 
 // pageWriter writes adjacent pages with one call. It keeps the first error.
@@ -279,7 +284,8 @@ func (t *Table) newLogLocked() error {
 		root = appendRef(root, t.regions[i].ref)
 	}
 	since := t.since
-	t.since, t.pending = nil, nil
+	t.since = nil
+	t.pending = nil
 	t.mu.Unlock()
 	b := head()
 	end := logEnd{off: headBytes, crc: checksum(0, b), stamp: f.end.stamp}
@@ -298,7 +304,8 @@ func (t *Table) newLogLocked() error {
 	if f.log != nil {
 		_ = f.log.Close() // the new log has replaced it
 	}
-	f.log, f.end = file, end
+	f.log = file
+	f.end = end
 	f.synced.Store(uint64(end.stamp))
 	f.logBytes.Store(int64(len(since)))
 	f.failed.Store(false)

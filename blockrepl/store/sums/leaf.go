@@ -89,7 +89,8 @@ func (l *leaf) set(at int, s Sum) {
 		fill(all[:], unchanged)
 		l.complete(all[:], 0)
 		all[at] = s
-		l.few, l.all = nil, all
+		l.few = nil
+		l.all = all
 	}
 }
 
@@ -100,7 +101,8 @@ func (l *leaf) complete(dst []Sum, at int) (done bool) {
 	if l.all != nil {
 		for i, s := range l.all[at : at+len(dst)] {
 			if dst[i] == unchanged {
-				dst[i], done = s, done && s != unchanged
+				dst[i] = s
+				done = done && s != unchanged
 			}
 		}
 		return done
@@ -116,7 +118,8 @@ func (l *leaf) complete(dst []Sum, at int) (done bool) {
 	}
 	for i := range dst {
 		if dst[i] == unchanged {
-			dst[i], done = l.rest, l.rest != unchanged
+			dst[i] = l.rest
+			done = l.rest != unchanged
 		}
 	}
 	return done

@@ -41,7 +41,8 @@ func (e *logEnd) appendFrame(b, payload []byte) []byte {
 	e.stamp++
 	b = binary.LittleEndian.AppendUint32(append(b, 0, 0, 0, 0), uint32(len(payload)))
 	b = append(binary.LittleEndian.AppendUint64(b, uint64(e.stamp)), payload...)
-	e.crc, e.off = checksum(e.crc, b[at+4:]), e.off+int64(len(b)-at)
+	e.crc = checksum(e.crc, b[at+4:])
+	e.off += int64(len(b) - at)
 	binary.LittleEndian.PutUint32(b[at:], e.crc)
 	return b
 }
@@ -64,7 +65,8 @@ func (e *logEnd) readFrame(r io.Reader, buf []byte) ([]byte, bool) {
 			return nil, false
 		}
 	}
-	crc, stamp := checksum(checksum(e.crc, head[4:]), buf), Stamp(binary.LittleEndian.Uint64(head[8:]))
+	crc := checksum(checksum(e.crc, head[4:]), buf)
+	stamp := Stamp(binary.LittleEndian.Uint64(head[8:]))
 	if crc != binary.LittleEndian.Uint32(head[:]) || stamp <= e.stamp {
 		return nil, false
 	}
@@ -94,7 +96,8 @@ func (u *Update) decode(b []byte) (rest []byte, ok bool) {
 		return nil, false
 	}
 	count, m := binary.Uvarint(b[n:])
-	blocks, values := count>>1, count>>1
+	blocks := count >> 1
+	values := count >> 1
 	if count&1 == 1 {
 		values = 1
 	}
@@ -110,7 +113,8 @@ func (u *Update) decode(b []byte) (rest []byte, ok bool) {
 		u.Sums = append(u.Sums, s)
 	}
 	if count&1 == 1 {
-		u.Sums, u.Fill = nil, u.Sums[0]
+		u.Fill = u.Sums[0]
+		u.Sums = nil
 	}
 	return b, true
 }
@@ -118,7 +122,8 @@ func (u *Update) decode(b []byte) (rest []byte, ok bool) {
 // replay loads a log into an empty table. It fails if the log ends before the stamp least.
 func (t *Table) replay(file File, least Stamp) (logEnd, error) {
 	r := bufio.NewReaderSize(io.NewSectionReader(file, 0, math.MaxInt64), 64<<10)
-	want, got := head(), make([]byte, headBytes)
+	want := head()
+	got := make([]byte, headBytes)
 	if _, err := io.ReadFull(r, got); err != nil || string(got) != string(want) {
 		return logEnd{}, errors.New("its start is damaged, or it has another version")
 	}

@@ -99,7 +99,8 @@ var errPage = errors.New("wrong checksum")
 
 // readPage reads page j of region i.
 func (f *files) readPage(page []byte, at ref, i int64, j int) error {
-	n, off := 0, at.offset(i, j)
+	n := 0
+	off := at.offset(i, j)
 	file, err := f.pagesFile(false)
 	if err == nil {
 		n, err = file.ReadAt(page, off)
@@ -116,12 +117,14 @@ func (f *files) readPage(page []byte, at ref, i int64, j int) error {
 // load returns the leaf with that number as of the last fold. The sums of a damaged page are None.
 func (t *Table) load(number int64) *leaf {
 	defer t.files.store.evict()
-	i, j := number/regionLeaves, int(number%regionLeaves)
+	i := number / regionLeaves
+	j := int(number % regionLeaves)
 	var page [pageBytes]byte
 	for { // again only if a fold or an eviction came between, and each takes far longer than a read
 		t.mu.RLock()
 		r := t.regions[i]
-		l, at := r.stored(j), ref{}
+		l := r.stored(j)
+		at := ref{}
 		if r.cached != nil {
 			at = r.cached.refs[j]
 		}
@@ -171,7 +174,8 @@ func decodeLeaf(page []byte) *leaf {
 // loadRegion reads the page of region i and returns its refs. It caches them if at is still the region's ref.
 func (t *Table) loadRegion(i int64, at ref) [regionLeaves]ref {
 	var page [pageBytes]byte
-	c, err := new(cachedRegion), t.files.readPage(page[:], at, i, regionPage)
+	c := new(cachedRegion)
+	err := t.files.readPage(page[:], at, i, regionPage)
 	for j := range c.refs {
 		c.refs[j] = decodeRef(page[j*refBytes:])
 		if err != nil {
@@ -203,6 +207,7 @@ func (t *Table) dropCached(n int64) {
 		r := &t.regions[f.hand]
 		freed := r.cached.bytes()
 		t.cachedBytes.add(-freed)
-		r.cached, n = nil, n-freed
+		r.cached = nil
+		n -= freed
 	}
 }

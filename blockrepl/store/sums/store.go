@@ -115,7 +115,8 @@ func (s *Store) Open(o Options) *Table {
 	f := &files{store: s, logger: o.Logger}
 	f.base.Store(s.baseOf(o.ID))
 	t := &Table{files: f}
-	t.changedBytes.total, t.cachedBytes.total = &s.changedBytes, &s.cachedBytes
+	t.changedBytes.total = &s.changedBytes
+	t.cachedBytes.total = &s.cachedBytes
 	if o.Anew {
 		t.begin(&o)
 	} else if err := t.resume(o.Least); err != nil {
@@ -145,7 +146,8 @@ func (t *Table) resume(least Stamp) error {
 		t.release()
 		return errors.Join(err, file.Close())
 	}
-	f.log, f.end = file, end
+	f.log = file
+	f.end = end
 	f.synced.Store(uint64(least)) // the rest may be only in the page cache
 	f.logBytes.Store(end.off - int64(len(t.regions))*refBytes)
 	return nil
@@ -267,7 +269,8 @@ func (s *Store) largest(of func(*Table) *account) (most *Table) {
 	bytes := int64(0)
 	for _, t := range s.open {
 		if n := of(t).own.Load(); n > bytes {
-			most, bytes = t, n
+			most = t
+			bytes = n
 		}
 	}
 	return most

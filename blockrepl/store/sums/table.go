@@ -56,7 +56,8 @@ type Update struct {
 func (t *Table) Set(updates ...Update) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	before, grown := len(t.pending), int64(0)
+	before := len(t.pending)
+	grown := int64(0)
 	for _, u := range updates {
 		u.Hi = min(u.Hi, blocksMax)
 		if u.Lo >= u.Hi {
@@ -184,14 +185,17 @@ func (t *Table) get(dst []Sum, first int64, wait bool) bool {
 			}
 			t.load(first/leafBlocks).complete(part, int(first%leafBlocks))
 		}
-		dst, first = dst[len(part):], first+int64(len(part))
+		dst = dst[len(part):]
+		first += int64(len(part))
 	}
 	return true
 }
 
 // one is the fast path of fromMemory for a single block. It returns unchanged if it does not find the sum.
 func (t *Table) one(block int64) Sum {
-	i, j, at := block/regionBlocks, int(block/leafBlocks%regionLeaves), int(block%leafBlocks)
+	i := block / regionBlocks
+	j := int(block / leafBlocks % regionLeaves)
+	at := int(block % leafBlocks)
 	s := unchanged
 	t.mu.RLock()
 	if i < int64(len(t.regions)) {
@@ -216,7 +220,9 @@ func (t *Table) fromMemory(dst []Sum, first int64) bool {
 		return true
 	}
 	fill(dst, unchanged)
-	i, j, at := first/regionBlocks, int(first/leafBlocks%regionLeaves), int(first%leafBlocks)
+	i := first / regionBlocks
+	j := int(first / leafBlocks % regionLeaves)
+	at := int(first % leafBlocks)
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if i >= int64(len(t.regions)) {
@@ -261,7 +267,8 @@ func (t *Table) Runs(lo, hi int64) iter.Seq[Run] {
 				if !yield(Run{b, b + int64(n), part[0]}) {
 					return
 				}
-				part, b = part[n:], b+int64(n)
+				part = part[n:]
+				b += int64(n)
 			}
 		}
 	}
@@ -278,7 +285,8 @@ func (t *Table) uniformRun(lo, hi int64) Run {
 	if i >= int64(len(t.regions)) {
 		return Run{lo, min(hi, blocksMax), Zero}
 	}
-	r, end := &t.regions[i], min(hi, (i+1)*regionBlocks)
+	r := &t.regions[i]
+	end := min(hi, (i+1)*regionBlocks)
 	if l := r.ref.leaf(); l != nil && r.changed == nil {
 		for end < hi && i+1 < int64(len(t.regions)) && t.regions[i+1].ref == r.ref && t.regions[i+1].changed == nil {
 			i++
@@ -292,7 +300,8 @@ func (t *Table) uniformRun(lo, hi int64) Run {
 		if !ok || run.Hi > lo && s != run.Sum {
 			break
 		}
-		run.Hi, run.Sum = min(end, (run.Hi/leafBlocks+1)*leafBlocks), s
+		run.Hi = min(end, (run.Hi/leafBlocks+1)*leafBlocks)
+		run.Sum = s
 	}
 	return run
 }

@@ -107,7 +107,8 @@ type Archiver struct {
 
 func newArchiver(v Volume, host Host, from *Options) *Archiver {
 	o := *from
-	o.Every, o.Bases = cmp.Or(o.Every, DefaultEvery), cmp.Or(o.Bases, DefaultBases)
+	o.Every = cmp.Or(o.Every, DefaultEvery)
+	o.Bases = cmp.Or(o.Bases, DefaultBases)
 	a := &Archiver{v: v, host: host, o: o, from: from, jobs: host.Jobs.Part(v.Name, host.Logger), covers: map[snapshotID]archive.Cover{}}
 	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastLoss: a.lastLoss, Activation: a.activation}
 	a.keeps.Store(true) // until the first round decides
@@ -321,7 +322,8 @@ func (a *Archiver) needsStore(ctx context.Context, now time.Time, sender record.
 	behind := end.Seq != records{a}.Committed()
 	if a.rank > 0 && (behind || a.baseDue(now)) && a.followSender(ctx, sender) && !a.isSender(now) {
 		a.setSending(false)
-		a.refreshed, behind = time.Time{}, false
+		a.refreshed = time.Time{}
+		behind = false
 	}
 	return behind || a.auditDue(now)
 }
@@ -388,7 +390,8 @@ func (a *Archiver) send(ctx context.Context, now time.Time) error {
 		a.base.notBefore = now
 		a.mu.Lock()
 		a.status.Gaps++
-		a.status.Gap, a.usable = gap, nil
+		a.status.Gap = gap
+		a.usable = nil
 		a.mu.Unlock()
 		a.v.PostNote(&replica.Note{Text: replica.NoteArchiveGap, Args: []any{"reason", gap}, Warn: true})
 	}

@@ -79,11 +79,14 @@ func (a *Archiver) audit(ctx context.Context, now time.Time) error {
 		a.base.failed = nil // another server may have succeeded
 	}
 	end, _ := a.up.End()
-	a.audited.time, a.audited.end = now, end.Pos
+	a.audited.time = now
+	a.audited.end = end.Pos
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.usable, a.status.Bases, a.status.Oldest = usable, len(bases), time.Time{}
+	a.usable = usable
+	a.status.Bases = len(bases)
+	a.status.Oldest = time.Time{}
 	for _, b := range bases {
 		if at := time.Unix(0, b.Time).UTC(); a.status.Oldest.IsZero() || at.Before(a.status.Oldest) {
 			a.status.Oldest = at

@@ -83,7 +83,8 @@ func (a *Archiver) makeBase(ctx context.Context, now time.Time) error {
 	b.madeAt = now
 	a.host.Logger.Info("the archive has a new base", "seq", uint64(base.At.Seq), "bytes", base.Bytes(), "deleted_objects", deleted)
 	_ = a.endBase(now, nil)
-	a.audited, a.snapshots.checked = auditState{}, time.Time{}
+	a.audited = auditState{}
+	a.snapshots.checked = time.Time{}
 	return errors.Join(err, a.audit(ctx, now))
 }
 
@@ -150,7 +151,9 @@ func (a *Archiver) hasOldReader() bool {
 // endBase cleans up after an attempt, and schedules a retry if it failed.
 func (a *Archiver) endBase(now time.Time, err error) error {
 	a.base.cancel()
-	a.base.copy, a.base.copied, a.base.failed = nil, nil, err
+	a.base.copy = nil
+	a.base.copied = nil
+	a.base.failed = err
 	a.copied(err)
 	if err == nil {
 		a.base.tries = 0
@@ -178,7 +181,8 @@ func (a *Archiver) copying() {
 func (a *Archiver) copied(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.copies, a.waits = false, ""
+	a.copies = false
+	a.waits = ""
 	if err != nil {
 		a.status.Failure = "there is no new base: " + err.Error()
 	}
@@ -206,6 +210,8 @@ func (a *Archiver) dropBase(ctx context.Context) {
 		defer cancel()
 		_ = b.copy.Cancel(ctx)
 		_ = a.endBase(time.Time{}, archive.ErrLocked)
-		b.failed, b.tries = nil, 0 // another server takes over
+		// another server takes over
+		b.failed = nil
+		b.tries = 0
 	}
 }

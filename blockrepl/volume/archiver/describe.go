@@ -44,7 +44,8 @@ type describing struct {
 // own returns the description that this server would store, and false if the volume must not be described now.
 func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	number := a.host.Applier.Applied() // first, so that the rest is at least as new
-	state, r := a.v.State(), a.v.Roster()
+	state := a.v.State()
+	r := a.v.Roster()
 	entry, listed := a.host.Service.metadata().Volume(a.v.UUID())
 	used, err := a.isUsed(ctx)
 	if err != nil || !state.Created || state.Committed == 0 || state.Loading || !state.Consistent || r == nil ||
@@ -73,7 +74,8 @@ func optionsOf(r *roster.Roster, historySeconds int64, shared bool) option.Value
 	}
 	names := map[string]roster.Role{option.Async: roster.Async}
 	if r.Placement.HealAfter == 0 {
-		names[option.Servers], names[option.Witnesses] = roster.Copy, roster.Witness
+		names[option.Servers] = roster.Copy
+		names[option.Witnesses] = roster.Witness
 	}
 	for name, role := range names {
 		if len(ids[role]) > 0 {
@@ -91,7 +93,9 @@ func replacement(stored *archive.Description, own archive.Description) *archive.
 		if stored == nil {
 			return nil
 		}
-		own.Size, own.Snapshots, own.Unwritten = stored.Size, stored.Snapshots, stored.Unwritten && own.Unwritten
+		own.Size = stored.Size
+		own.Snapshots = stored.Snapshots
+		own.Unwritten = stored.Unwritten && own.Unwritten
 	}
 	if stored == nil {
 		return &own
@@ -113,13 +117,15 @@ func replacement(stored *archive.Description, own archive.Description) *archive.
 // its predecessor; a follower that found a head without it would take the volume for a new one.
 func (a *Archiver) awaitsDescription() bool {
 	end, _ := a.up.End()
-	stored, origin := a.stored.Load(), a.v.Succeeds()
+	stored := a.stored.Load()
+	origin := a.v.Succeeds()
 	return end.Seq == 0 && origin != nil && (stored == nil || !stored.Continues.Equal(origin))
 }
 
 // isLater reports whether stored was made from a later state of the volume than own.
 func isLater(stored, own *archive.Description) bool {
-	s, o := stored.StateVersion, own.StateVersion
+	s := stored.StateVersion
+	o := own.StateVersion
 	order := cmp.Or(s.Epoch.Compare(o.Epoch), cmp.Compare(s.Roster, o.Roster))
 	return s.Naming > o.Naming || order > 0 || s.Epoch == o.Epoch && stored.Number > own.Number
 }
@@ -150,7 +156,8 @@ func (a *Archiver) tendDescription(ctx context.Context) (_ *confirmation, err er
 		return a.tendDescription(ctx)
 	}
 	defer func() { a.publishDescribed(ctx, err) }()
-	now, d := time.Now(), &a.describing
+	now := time.Now()
+	d := &a.describing
 	doubted := a.doubted.Swap(false)
 	if doubted || now.Sub(d.read) >= describeAgain || replacement(a.stored.Load(), own) != nil {
 		d.read = time.Time{} // so that a failure is repeated

@@ -49,7 +49,8 @@ func (a *Archiver) confirm(c *confirmation) {
 
 // heartbeatEntry returns what the heartbeat should say about the volume, or false if it must not vouch for it. It does not block.
 func (a *Archiver) heartbeatEntry() (archive.HeartbeatEntry, bool) {
-	c, stored := a.vouching.confirmed.Load(), a.stored.Load()
+	c := a.vouching.confirmed.Load()
+	stored := a.stored.Load()
 	if c == nil || stored == nil || time.Since(c.time) > confirmedFor {
 		return archive.HeartbeatEntry{}, false
 	}
@@ -99,7 +100,8 @@ func (s *Service) addSharedJobs(runner *jobs.Runner) {
 			return nil
 		}
 		if o != options {
-			writer, options = archive.NewHeartbeatWriter(o.Store, o.Key, s.cluster.Incarnation), o
+			writer = archive.NewHeartbeatWriter(o.Store, o.Key, s.cluster.Incarnation)
+			options = o
 		}
 		return s.beat(ctx, writer, o)
 	})
@@ -123,7 +125,8 @@ func (s *Service) beat(ctx context.Context, w *archive.HeartbeatWriter, o *Optio
 	for _, a := range s.using(o) {
 		said[a] = nil
 		if n, vouches := a.heartbeatEntry(); vouches {
-			live, said[a] = append(live, n), &n
+			live = append(live, n)
+			said[a] = &n
 		}
 	}
 	if err := w.Put(ctx, s.cluster.Wall().UTC(), live); err != nil {

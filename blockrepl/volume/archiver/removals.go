@@ -53,7 +53,8 @@ type removalNote struct {
 
 // Follow adds the jobs that the server's volumes share. It must precede NewSwitch.
 func (s *Service) Follow(runner *jobs.Runner, c Cluster) {
-	s.metadata, s.cluster = c.Metadata, c
+	s.metadata = c.Metadata
+	s.cluster = c
 	s.addSharedJobs(runner)
 	r := &removals{Cluster: c, service: s}
 	runner.Add(jobs.Kind{Name: "note removals in the archive", Routine: true, Every: describeEvery, Retry: backoff.Between(describeEvery, describeRetry),
@@ -61,9 +62,14 @@ func (s *Service) Follow(runner *jobs.Runner, c Cluster) {
 }
 
 func (r *removals) step(ctx context.Context) error {
-	o, metadata, now := r.service.Options(), r.Metadata(), time.Now()
+	o := r.service.Options()
+	metadata := r.Metadata()
+	now := time.Now()
 	if o != r.options || now.Sub(r.began) >= removalsAgain {
-		r.options, r.metadata, r.began, r.notes = o, nil, now, map[record.VolumeID]*removalNote{}
+		r.options = o
+		r.metadata = nil
+		r.began = now
+		r.notes = map[record.VolumeID]*removalNote{}
 	}
 	if o == nil || metadata == r.metadata {
 		return nil
@@ -128,13 +134,15 @@ func (r *removals) note(ctx context.Context, a *archive.Archive, v *directory.Vo
 		if d.StateVersion.Naming > v.Change || removed.IsZero() && d.Removed.IsZero() {
 			return nil
 		}
-		was, now := d.Log(), r.Wall().UTC()
+		was := d.Log()
+		now := r.Wall().UTC()
 		log := terms.Complete(terms.Merge(was, v.Terms), terms.Facts{Naming: v.ForTerms(), RemovedAt: removed, Written: now, Earlier: d.Written})
 		log = terms.Newest(log, archive.TermsMax)
 		if removed.Equal(d.Removed) && slices.Equal(log, was) {
 			return nil
 		}
-		d.Removed, d.Terms = removed, log
+		d.Removed = removed
+		d.Terms = log
 		d.Name, d.StateVersion.Naming, d.Server, d.Written = v.Name, v.Change, r.Self.String(), now
 		return &d
 	})

@@ -33,7 +33,8 @@ func (s *Service) Progress(id record.VolumeID) (p Progress) {
 	if !seen || !a.status.Sends {
 		return p
 	}
-	p.Archive, p.Timeline = a.o.Store.String(), timeline
+	p.Archive = a.o.Store.String()
+	p.Timeline = timeline
 	if a.coversLocked(timeline) {
 		p.Base = a.usable.At
 	}
@@ -87,7 +88,8 @@ func (s *Service) takeBaseSlot(a *Archiver) bool {
 		return true
 	}
 	if !a.waitsForBase {
-		a.waitsForBase, t.waiting = true, append(t.waiting, a)
+		t.waiting = append(t.waiting, a)
+		a.waitsForBase = true
 	}
 	return false
 }
@@ -107,6 +109,7 @@ func (s *Service) offerBaseSlot() {
 		return
 	}
 	next := t.waiting[0]
-	next.waitsForBase, t.waiting = false, t.waiting[1:]
+	next.waitsForBase = false
+	t.waiting = t.waiting[1:]
 	next.job.Wake()
 }

@@ -77,11 +77,14 @@ func (a *Archiver) tendSnapshots(ctx context.Context, now time.Time, rank int) e
 		if err := a.checkSnapshots(ctx, selected(list, func(Snapshot) bool { return true }), true); err != nil {
 			return err
 		}
-		w.against, w.checked, w.listed = usable, now, now
+		w.against = usable
+		w.checked = now
+		w.listed = now
 	}
 	wanted := a.wantedSnapshots(list)
 	if len(wanted) == 0 {
-		w.wanted, w.failed = time.Time{}, nil
+		w.wanted = time.Time{}
+		w.failed = nil
 		return nil
 	}
 	if w.wanted.IsZero() {
@@ -98,7 +101,8 @@ func (a *Archiver) tendSnapshots(ctx context.Context, now time.Time, rank int) e
 		}
 		w.listed = now
 		if left := a.wantedSnapshots(list); len(left) < len(wanted) {
-			w.wanted, wanted = now, left
+			w.wanted = now
+			wanted = left
 		}
 	}
 	if starts && len(wanted) > 0 {
@@ -217,17 +221,22 @@ func (a *Archiver) collectSnapshot(now time.Time) {
 	}
 	w.cancel()
 	s := *w.copying
-	w.copying, w.copied, w.failed = nil, nil, nil
+	w.copying = nil
+	w.copied = nil
+	w.failed = nil
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
 	case err == nil:
 		a.covers[idOf(s)], w.tries = archive.ByOwnBase, 0
 	case errors.Is(err, archive.ErrLocked):
-		w.notBefore, a.outdated = now.Add(roundRetry), time.Time{} // another server is making progress
+		// another server is making progress
+		w.notBefore = now.Add(roundRetry)
+		a.outdated = time.Time{}
 	default:
 		w.tries++
-		w.failed, w.notBefore = fmt.Errorf("snapshot %s has no base: %w", s.Name, err), now.Add(backoff.Between(2*a.o.Every, baseRetry).After(w.tries))
+		w.failed = fmt.Errorf("snapshot %s has no base: %w", s.Name, err)
+		w.notBefore = now.Add(backoff.Between(2*a.o.Every, baseRetry).After(w.tries))
 	}
 }
 
@@ -236,7 +245,8 @@ func (a *Archiver) dropSnapshot() {
 	if w := &a.snapshots; w.copying != nil {
 		w.cancel()
 		<-w.copied
-		w.copying, w.copied = nil, nil
+		w.copying = nil
+		w.copied = nil
 	}
 }
 

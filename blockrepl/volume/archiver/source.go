@@ -61,7 +61,8 @@ func (a records) Borrow(ctx context.Context, from, to record.Seq, bytesMax int64
 		}
 		recs, err := a.v.Borrow(ctx, m.ID, from, to, bytesMax)
 		if n := slices.IndexFunc(recs, func(r *record.Record) bool { return !history.InHistory(r) }); n >= 0 {
-			recs, err = recs[:n], resync.ErrNotKept
+			recs = recs[:n]
+			err = resync.ErrNotKept
 		}
 		if len(recs) > 0 {
 			return recs, nil
@@ -220,7 +221,8 @@ func (a *Archiver) limitTrim(upto record.Seq) record.Seq {
 	if free, reserve := a.host.Disk.Space(); free < reserves*reserve {
 		return upto
 	}
-	log, keep := a.v.Journal(), a.keep.Load()
+	log := a.v.Journal()
+	keep := a.keep.Load()
 	if log.Bytes() <= keep {
 		return end.Seq
 	}

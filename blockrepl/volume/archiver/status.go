@@ -35,7 +35,8 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	used, _ := a.isUsed(ctx)
 	silent := a.host.Service.heartbeatFailure()
 	described := a.described(ctx, time.Now())
-	late, last := a.lag(time.Now()), records{a}.Committed()
+	late := a.lag(time.Now())
+	last := records{a}.Committed()
 	if log := a.v.Journal(); log != nil {
 		last = max(last, log.Last().Seq) // a slave learns of a commit later than the client
 	}
@@ -52,13 +53,18 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	if kind := a.v.Filling(); st.Failure == "" && kind != "" && !a.baseless.IsZero() && time.Since(a.baseless) >= baseRetry {
 		st.Failure = "there is no new base while the volume is " + kind.Activity() + "; if that was interrupted, repeat the command"
 	}
-	st.Description, st.Failure = described, cmp.Or(st.Failure, a.undescribed, silent)
-	st.Archive, st.Number, st.Unused, st.Unseen = a.o.Store.String(), uint64(end.Seq), !used, used && !seen
+	st.Description = described
+	st.Failure = cmp.Or(st.Failure, a.undescribed, silent)
+	st.Archive = a.o.Store.String()
+	st.Number = uint64(end.Seq)
+	st.Unused = !used
+	st.Unseen = used && !seen
 	if end.Seq != 0 {
 		st.Newest = time.Unix(0, end.Time).UTC()
 	}
 	if used && last > end.Seq {
-		st.LagRecords, st.LagSeconds = uint64(last-end.Seq), late.Seconds()
+		st.LagRecords = uint64(last - end.Seq)
+		st.LagSeconds = late.Seconds()
 	}
 	if !a.baseless.IsZero() && (!a.copies || a.waits != "") {
 		st.BaselessSeconds = time.Since(a.baseless).Seconds()
@@ -74,7 +80,8 @@ func (a *Archiver) describe(j *client.Job) {
 	defer a.mu.Unlock()
 	j.Obstacle = cmp.Or(j.Obstacle, a.status.Failure, a.waits)
 	if a.status.Sends && committed > timeline.To.Seq {
-		j.Routine, j.Detail = false, fmt.Sprintf("(records %d to %d)", timeline.To.Seq+1, committed)
+		j.Detail = fmt.Sprintf("(records %d to %d)", timeline.To.Seq+1, committed)
+		j.Routine = false
 	}
 }
 
@@ -109,7 +116,9 @@ func (a *Archiver) baselessFor(now time.Time) time.Duration {
 func (a *Archiver) resetLag() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.late, a.baseless, a.outdated = lagTimer{}, time.Time{}, time.Time{}
+	a.late = lagTimer{}
+	a.baseless = time.Time{}
+	a.outdated = time.Time{}
 }
 
 // lagTimer measures how long committed records have been waiting for the archive.
@@ -138,7 +147,9 @@ var ErrIdle = errors.New("the server does not archive the volume")
 // Await waits until the records up to number can be restored from the archive.
 func (s *Switch) Await(ctx context.Context, number uint64) error {
 	for began := time.Now(); ; {
-		a, st, waited := s.now.Load(), s.Status(), time.Since(began).Round(time.Second)
+		a := s.now.Load()
+		st := s.Status()
+		waited := time.Since(began).Round(time.Second)
 		switch {
 		case a == nil || st == nil || st.LeftOut != "":
 			return ErrIdle

@@ -54,7 +54,8 @@ func (a *Archiver) lookForOldVolumeHeartbeat(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	until, latest := p.Until, a.host.Wall().Add(oldStandbysFor)
+	until := p.Until
+	latest := a.host.Wall().Add(oldStandbysFor)
 	if until.IsZero() {
 		until = p.Time.Add(oldStandbysFor)
 	}
@@ -93,7 +94,8 @@ func (a *Archiver) tendVolumeHeartbeat(ctx context.Context, now time.Time, rank 
 
 // tendRareVolumeHeartbeat stores a pulse if the archive has records of the volume, but neither a recent one nor a recent pulse.
 func (a *Archiver) tendRareVolumeHeartbeat(ctx context.Context, rank int) error {
-	w, p := &a.pulsing, a.newVolumeHeartbeat()
+	w := &a.pulsing
+	p := a.newVolumeHeartbeat()
 	isRecent := func(t time.Time) bool {
 		return p.Time.Sub(t).Abs() < rareVolumeHeartbeatEvery+time.Duration(rank)*volumeHeartbeatWait
 	}
@@ -123,7 +125,8 @@ func (a *Archiver) newVolumeHeartbeat() archive.VolumeHeartbeat {
 // volumeHeartbeat stores one if that is this server's task, and otherwise learns the number of the last. A standby reads the number
 // without a listing, and so knows what an activation must reach.
 func (a *Archiver) volumeHeartbeat(ctx context.Context, now time.Time, rank int, beats bool) error {
-	w, p := &a.pulsing, a.newVolumeHeartbeat()
+	w := &a.pulsing
+	p := a.newVolumeHeartbeat()
 	if !beats && p.Time.Sub(w.time).Abs() < volumeHeartbeatGap {
 		return nil
 	}

@@ -30,9 +30,11 @@ func (b *backlog) look(now time.Time, done, open int64, usual time.Duration) (ch
 	was := b.timeout
 	switch span := now.Sub(b.since); {
 	case open == 0:
-		b.since, b.last = time.Time{}, 0
+		b.since = time.Time{}
+		b.last = 0
 	case b.since.IsZero():
-		b.since, b.done = now, done
+		b.since = now
+		b.done = done
 	case span >= backlogSpan && done > b.done:
 		queue := span * time.Duration(open) / time.Duration(done-b.done)
 		steady := min(queue, b.last)
@@ -42,7 +44,9 @@ func (b *backlog) look(now time.Time, done, open int64, usual time.Duration) (ch
 		if 4*steady > b.timeout {
 			b.needed = now
 		}
-		b.since, b.done, b.last = now, done, queue
+		b.since = now
+		b.done = done
+		b.last = queue
 	}
 	if now.Sub(b.needed) >= backlogKept {
 		b.timeout = 0

@@ -44,7 +44,8 @@ func (a *attachment) detachForeign() error {
 	}
 	f := &term.Failure{Code: term.ExitError, Err: fmt.Errorf("detach: %s stays attached: %w", a.device.path, err)}
 	if used, ok := errors.AsType[*inUseError](err); ok {
-		f.Err, f.Next = fmt.Errorf("detach: %s %w, and stays attached", a.device.path, used), "end that use first, as by umount"
+		f.Err = fmt.Errorf("detach: %s %w, and stays attached", a.device.path, used)
+		f.Next = "end that use first, as by umount"
 	} else if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) {
 		f.Next = "run as root"
 	}

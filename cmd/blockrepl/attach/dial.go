@@ -55,7 +55,8 @@ func dialNBD(ctx context.Context, server client.Addr, first, export string, sile
 			conn.resolved = client.Addr(c.RemoteAddr().String())
 		}
 		socket, err := kernelSocket(c, silence)
-		conn.info, conn.sockets = opened.Export, sockets{socket}
+		conn.info = opened.Export
+		conn.sockets = sockets{socket}
 		return err
 	})
 	if err != nil {

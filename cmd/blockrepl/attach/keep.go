@@ -165,8 +165,12 @@ func (a *attachment) keep(conn *nbdConn, spare sockets, taken bool) {
 	}
 	before := a.config()
 	a.sockets.close()
-	a.sockets, a.spare, a.server = conn.sockets, spare, conn.server
-	a.connected, a.leaving, a.hungUpChecks = time.Now(), false, 0
+	a.sockets = conn.sockets
+	a.spare = spare
+	a.server = conn.server
+	a.connected = time.Now()
+	a.leaving = false
+	a.hungUpChecks = 0
 	if c := a.config(); c != before {
 		_ = a.kernel.setTimes(c) // the next check finds the cause of an error
 	}
@@ -180,7 +184,9 @@ func (a *attachment) keep(conn *nbdConn, spare sockets, taken bool) {
 func (a *attachment) closeSockets() {
 	a.standby.close()
 	a.sockets.close()
-	a.sockets, a.spare, a.resendOnly = nil, nil, false
+	a.sockets = nil
+	a.spare = nil
+	a.resendOnly = false
 }
 
 // endedQuietly reports whether a connection has been closed for a full check interval without a kernel

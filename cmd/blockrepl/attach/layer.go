@@ -90,7 +90,8 @@ func (l *layer) ReadAt(ctx context.Context, p []byte, off int64) error {
 		if _, err := from.ReadAt(p[:n], off); err != nil {
 			return err
 		}
-		p, off = p[n:], off+n
+		p = p[n:]
+		off += n
 	}
 	return nil
 }
@@ -196,7 +197,8 @@ func (a *attachment) runLayered(ctx context.Context) error {
 		}
 		open = client.Opener{Client: a.Client, Backup: true, At: a.pin, Silence: backupSilence}
 	}
-	wait, cancel := ctx, context.CancelFunc(func() {})
+	wait := ctx
+	cancel := context.CancelFunc(func() {})
 	if !a.Wait {
 		wait, cancel = context.WithTimeout(ctx, dialWait)
 	}

@@ -113,7 +113,8 @@ func (l *Local) Keep(ctx context.Context) error {
 
 func (l *Local) keep(ctx context.Context, d nbdDevice, k *nbdKernel) error {
 	a := cmp.Or(l.fresh, l.attachment(d, k))
-	a.kernel, l.fresh = k, nil
+	a.kernel = k
+	l.fresh = nil
 	defer a.closeSockets()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -172,7 +173,8 @@ func (l Local) Grow(ctx context.Context) (int64, error) {
 		return 0, err
 	}
 	defer k.close()
-	l.Export.ReadOnly, l.Export.Token = true, 0
+	l.Export.ReadOnly = true
+	l.Export.Token = 0
 	conn, err := l.dial(ctx) // a mere query may report the size from before a resize
 	if err != nil {
 		return 0, err

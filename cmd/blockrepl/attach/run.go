@@ -211,7 +211,8 @@ func (a *attachment) logWait(why string) {
 	if why == a.waitReason || a.waitReason != "" && time.Since(a.waitLogged) < waitLogEvery {
 		return
 	}
-	a.waitReason, a.waitLogged = why, time.Now()
+	a.waitReason = why
+	a.waitLogged = time.Now()
 	a.logf("%s waits: %s", a.device.path, why)
 }
 

@@ -40,7 +40,8 @@ func (a *attachment) preferResponsive(ctx context.Context) {
 // dialAny tries the servers in turn, starting after the last one that worked, until one serves the volume.
 // With once it fails after the first round, so that an interactive user sees the reasons.
 func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
-	warned, pauses := false, backoff.Between(retryMin, retryMax)
+	warned := false
+	pauses := backoff.Between(retryMin, retryMax)
 	if a.Backup {
 		pauses = backoff.Between(retryMin, backupRetry)
 	}
@@ -54,7 +55,8 @@ func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 			a.next++
 			conn, err := a.dial(ctx, server)
 			if err == nil {
-				a.admitted, a.waitReason = true, ""
+				a.admitted = true
+				a.waitReason = ""
 				return conn, nil
 			}
 			if errors.Is(err, client.ErrLost) {
@@ -89,7 +91,8 @@ func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 func refusedOnce(err error, refused bool) error {
 	f := &term.Failure{Code: term.ExitError, Err: err}
 	if refused {
-		f.Code, f.Next = term.ExitRefused, "end the use of the volume by that client (umount), then attach with another --client and --takeover"
+		f.Code = term.ExitRefused
+		f.Next = "end the use of the volume by that client (umount), then attach with another --client and --takeover"
 	}
 	if errors.Is(err, errHeld) {
 		f.Code = term.ExitRefused

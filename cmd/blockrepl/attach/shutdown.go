@@ -54,7 +54,8 @@ func Shutdown(ctx context.Context, paths []string, server int, out io.Writer) er
 		return err
 	}
 	defer k.close()
-	backendIDs, s := BackendIDs(), &stack{numbers: map[string]bool{}, server: server}
+	backendIDs := BackendIDs()
+	s := &stack{numbers: map[string]bool{}, server: server}
 	for _, path := range paths {
 		if s.nbdDevice, err = parseDevice(path); err != nil {
 			return err
@@ -117,7 +118,8 @@ func (s *stack) vacate(ctx context.Context) error {
 	s.unmount() // before the signals, because it propagates to the host's services, which have copies of all mounts
 	warned := map[int]bool{}
 	for began := time.Now(); ; {
-		users, late := s.containers(), time.Since(began) > shutdownGrace
+		users := s.containers()
+		late := time.Since(began) > shutdownGrace
 		for _, pid := range users { // an error means that it has exited
 			if late {
 				_ = unix.Kill(pid, unix.SIGKILL)

@@ -124,7 +124,8 @@ func (a *attachment) leaveSilent(now time.Time) {
 	default:
 		return // the server is only slow
 	}
-	a.next, a.leaving = max(0, slices.Index(a.lookout.Servers, next)), true
+	a.next = max(0, slices.Index(a.lookout.Servers, next))
+	a.leaving = true
 	a.sockets.shutdown()
 }
 

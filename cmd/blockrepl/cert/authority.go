@@ -48,7 +48,8 @@ func IdentityURI(cluster, role, name string) *url.URL {
 
 // OpenOrCreateCA loads the authority in dir, creating it if there is none.
 func OpenOrCreateCA(dir, cluster string, valid time.Duration) (*Authority, error) {
-	certPath, keyPath := filepath.Join(dir, "ca-cert.pem"), filepath.Join(dir, "ca-key.pem")
+	certPath := filepath.Join(dir, "ca-cert.pem")
+	keyPath := filepath.Join(dir, "ca-key.pem")
 	ca, err := OpenCA(certPath, keyPath)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return ca, err

@@ -25,7 +25,8 @@ func (k *Keys) trusts(s signer) bool {
 // LeftBehind reports whether a change of the CA has passed a client by. It connected while the server had the keys
 // then, and showed the certificate c, or nil. A connection outlasts such a change, but the next one may fail.
 func (k *Keys) LeftBehind(then *Keys, c *x509.Certificate) bool {
-	own, theirs := signerOf(k.Chain[0]), signerOf(c)
+	own := signerOf(k.Chain[0])
+	theirs := signerOf(c)
 	switch {
 	case then.trusts(theirs) && !k.trusts(theirs):
 		return true

@@ -79,7 +79,8 @@ func Ends(peers, clients *Keys, now time.Time) (list []client.CertificateStatus)
 	var seen []*x509.Certificate // parallel to list
 	add := func(use, file string, c *x509.Certificate, ca, spare bool) {
 		if i := slices.IndexFunc(seen, c.Equal); i >= 0 {
-			list[i].Uses, list[i].Spare = slices.Compact(append(list[i].Uses, use)), list[i].Spare && spare
+			list[i].Uses = slices.Compact(append(list[i].Uses, use))
+			list[i].Spare = list[i].Spare && spare
 			return
 		}
 		seen = append(seen, c)
@@ -89,7 +90,8 @@ func Ends(peers, clients *Keys, now time.Time) (list []client.CertificateStatus)
 		if k == nil {
 			continue
 		}
-		use, needed := [...]string{"peers", "nbd"}[i], k.neededCA()
+		use := [...]string{"peers", "nbd"}[i]
+		needed := k.neededCA()
 		for j, c := range k.Chain {
 			if j == 0 || !bytes.Equal(c.RawIssuer, c.RawSubject) { // peers ignore a root in the chain
 				add(use, k.CertFile, c, j > 0, false)

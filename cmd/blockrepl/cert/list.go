@@ -47,7 +47,8 @@ func FindIssued(dir string, now time.Time) (list []Listed, errs []error) {
 }
 
 func listed(c *x509.Certificate, path string, now time.Time) Listed {
-	holder, life := client.HolderOf(c), client.CertificateStatus{Begins: c.NotBefore, Ends: c.NotAfter}
+	holder := client.HolderOf(c)
+	life := client.CertificateStatus{Begins: c.NotBefore, Ends: c.NotAfter}
 	if c.IsCA {
 		holder.Role = RoleCA
 	}
@@ -61,7 +62,8 @@ func Complete(list []Listed, servers []client.ServerStatus, revoked []client.Rev
 		known := false
 		for i := range list {
 			if list[i].revokedBy(&r) {
-				list[i].State, known = r.Cause, true
+				list[i].State = r.Cause
+				known = true
 			}
 		}
 		if !known {
@@ -72,7 +74,8 @@ func Complete(list []Listed, servers []client.ServerStatus, revoked []client.Rev
 		for _, c := range s.Certificates {
 			i := slices.IndexFunc(list, func(l Listed) bool { return l.Name == c.Name && l.Ends.Equal(c.Ends) })
 			if i < 0 {
-				i, list = len(list), append(list, Listed{Name: c.Name, Role: client.HolderServer, Ends: c.Ends, State: string(c.State)})
+				i = len(list)
+				list = append(list, Listed{Name: c.Name, Role: client.HolderServer, Ends: c.Ends, State: string(c.State)})
 			}
 			if c.CA {
 				list[i].Role = RoleCA

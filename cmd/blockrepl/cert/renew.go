@@ -121,8 +121,12 @@ func (ca *Authority) Renew(a *Applicant, valid time.Duration) (client.SignedCert
 	if issued := serial.Issued(old); !issued.Before(time.Now()) { // another host's clock was ahead
 		template.SerialNumber = serial.New(issued.Add(1))
 	}
-	template.RawSubject, template.URIs, template.DNSNames, template.IPAddresses = old.RawSubject, old.URIs, old.DNSNames, old.IPAddresses
-	template.KeyUsage, template.ExtKeyUsage = old.KeyUsage, old.ExtKeyUsage
+	template.RawSubject = old.RawSubject
+	template.URIs = old.URIs
+	template.DNSNames = old.DNSNames
+	template.IPAddresses = old.IPAddresses
+	template.KeyUsage = old.KeyUsage
+	template.ExtKeyUsage = old.ExtKeyUsage
 	der, err := x509.CreateCertificate(rand.Reader, template, ca.Cert, a.key, ca.key)
 	if err != nil {
 		return client.SignedCertificate{}, fmt.Errorf("sign its certificate: %w", err)
@@ -137,7 +141,8 @@ func (ca *Authority) Extend(path string, end time.Time) error {
 		return fmt.Errorf("extend the CA %s: another CA signed it, and must sign it again", path)
 	}
 	template := *ca.Cert
-	template.SerialNumber, template.NotAfter = nil, end
+	template.SerialNumber = nil
+	template.NotAfter = end
 	der, err := x509.CreateCertificate(rand.Reader, &template, &template, ca.key.Public(), ca.key)
 	if err == nil {
 		ca.Cert, err = x509.ParseCertificate(der)

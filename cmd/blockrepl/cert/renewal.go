@@ -76,7 +76,8 @@ func (r *Renewal) parse(text []byte) (err error) {
 	if err != nil {
 		return err
 	}
-	r.Cert, r.ca = certs[0], certs[1]
+	r.Cert = certs[0]
+	r.ca = certs[1]
 	r.key, _ = key.(*ecdsa.PrivateKey)
 	if r.key == nil || !r.key.PublicKey.Equal(r.Cert.PublicKey) || len(parts[3]) != sha256.Size {
 		return errors.New("its parts do not belong together")
@@ -112,7 +113,9 @@ func (k *Keys) With(r *Renewal) *Keys {
 		}
 	}
 	if r.replaces == k.configured {
-		out.Chain, out.CertFile, out.Renewed = []*x509.Certificate{r.Cert}, r.path, true
+		out.Chain = []*x509.Certificate{r.Cert}
+		out.CertFile = r.path
+		out.Renewed = true
 		out.pair = tls.Certificate{Certificate: [][]byte{r.Cert.Raw}, PrivateKey: r.key, Leaf: r.Cert}
 	}
 	return &out

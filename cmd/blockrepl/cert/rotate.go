@@ -38,7 +38,8 @@ func (r *Rotating) Roots() *x509.CertPool { return r.cur.Load().RootCAs }
 func (r *Rotating) RenewTLS() *tls.Config {
 	k := r.keys.Load()
 	cfg := k.PeerTLS(r.cluster)
-	cfg.NextProtos, cfg.SessionTicketsDisabled = []string{client.RenewProtocol}, true
+	cfg.NextProtos = []string{client.RenewProtocol}
+	cfg.SessionTicketsDisabled = true
 	cfg.VerifyConnection = func(s tls.ConnectionState) error {
 		_, err := verifyExpired(s.PeerCertificates, k.cas, r.cluster)
 		return err
@@ -77,7 +78,8 @@ func (r *Rotating) Config() *tls.Config {
 // daemon/remote.go and package limited authorize the requests.
 func commandTLS(peers *tls.Config, protocol string) *tls.Config {
 	cfg := peers.Clone()
-	cfg.NextProtos, cfg.SessionTicketsDisabled = []string{protocol}, true
+	cfg.NextProtos = []string{protocol}
+	cfg.SessionTicketsDisabled = true
 	cfg.VerifyConnection = func(s tls.ConnectionState) error { return verifyChain(s.PeerCertificates, cfg.RootCAs, cfg.Time()) }
 	return cfg
 }
@@ -86,8 +88,10 @@ func commandTLS(peers *tls.Config, protocol string) *tls.Config {
 // its invitation. That server knows only the CA's fingerprint, so the chain includes the CA.
 func joinTLS(peers *tls.Config) (*tls.Config, error) {
 	cfg := peers.Clone()
-	cfg.NextProtos, cfg.SessionTicketsDisabled = []string{client.JoinProtocol}, true
-	cfg.ClientAuth, cfg.VerifyConnection = tls.NoClientCert, nil
+	cfg.NextProtos = []string{client.JoinProtocol}
+	cfg.SessionTicketsDisabled = true
+	cfg.ClientAuth = tls.NoClientCert
+	cfg.VerifyConnection = nil
 	chain, err := ParseChain(peers.Certificates[0].Certificate)
 	if err != nil {
 		return nil, err

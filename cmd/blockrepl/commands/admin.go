@@ -189,7 +189,8 @@ func targetOf(c *cli.Context) (w target, err error) {
 	}
 	w.Certificates = cmp.Or(w.Certificates, configured.Certificates)
 	if w.Host == "" {
-		w.Admin, w.Host = configured.Admin, configured.Host
+		w.Admin = configured.Admin
+		w.Host = configured.Host
 	}
 	return w, nil
 }

@@ -107,7 +107,8 @@ func (l *line) wantsJSON() bool { return slices.Contains(l.options, "json") }
 func translate(commands []*cli.Command, words []string) (l line) {
 	help := 0 // the words before the command
 	if len(words) > 0 && term.AsksForHelp(words[0]) {
-		help, l.flags = 1, []string{"--help"}
+		help = 1
+		l.flags = []string{"--help"}
 	} else if len(words) > 0 && words[0] == "--version" {
 		words = slices.Concat([]string{"version"}, words[1:])
 	}
@@ -166,7 +167,8 @@ func (l *line) translateOptions(words []string) {
 		l.options, l.flags = append(l.options, name), append(l.flags, words[i])
 		if l.command != nil && term.TakesValue(l.command.Flags, words[i]) {
 			i++
-			l.flags, l.lacksValue = append(l.flags, words[i:min(i+1, len(words))]...), i == len(words)
+			l.flags = append(l.flags, words[i:min(i+1, len(words))]...)
+			l.lacksValue = i == len(words)
 		}
 	}
 }

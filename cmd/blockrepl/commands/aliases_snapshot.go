@@ -102,7 +102,8 @@ func removeBookmark(c *cli.Context, a *client.Client) error {
 	if err := term.CheckArgs(c, 3, math.MaxInt, "VOLUME and NAME"); err != nil {
 		return err
 	}
-	volumes, name := c.Args().Slice()[1:c.NArg()-1], c.Args().Get(c.NArg()-1)
+	volumes := c.Args().Slice()[1 : c.NArg()-1]
+	name := c.Args().Get(c.NArg() - 1)
 	if term.IsTerminal(c.App.Reader) && !c.Bool("yes") && !c.Bool("dry-run") {
 		ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 		defer cancel()

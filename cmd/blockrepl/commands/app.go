@@ -21,7 +21,9 @@ var version, commit, date = "0.0.0", "", ""
 
 // Main runs the command that the process was started with, and exits. Its arguments are what the linker stamped.
 func Main(stampedVersion, stampedCommit, stampedDate string) {
-	version, commit, date = stampedVersion, stampedCommit, stampedDate
+	version = stampedVersion
+	commit = stampedCommit
+	date = stampedDate
 	if info, ok := debug.ReadBuildInfo(); ok && commit == "" { // built without the Makefile, as by `go install`
 		version, commit, date = builtFrom(info, version)
 	}
@@ -127,7 +129,9 @@ Start here:  blockrepl dev           three servers on this host, to try it
 		},
 	}
 	walk(app.Commands, nil, func(_ []string, c *cli.Command) {
-		c.OnUsageError, c.HideHelp, c.HideHelpCommand = usageError, true, true
+		c.OnUsageError = usageError
+		c.HideHelp = true
+		c.HideHelpCommand = true
 		c.Description = term.Indent(c.Description)
 	})
 	return app

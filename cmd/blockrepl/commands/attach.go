@@ -154,7 +154,9 @@ func attachHere(c *cli.Context, volume string, ids ...string) string {
 		if _, err := toml.Decode(text, &at); err == nil && len(at.NBD) > 0 {
 			host, port, err := net.SplitHostPort(string(at.NBD[0]))
 			if err != nil || at.Door || at.NBD[0].Network() != "tcp" || net.ParseIP(host).IsLoopback() {
-				at.Server, servers = nil, string(at.NBD[0]) // each client uses the server on its own host
+				// each client uses the server on its own host
+				at.Server = nil
+				servers = string(at.NBD[0])
 			}
 			for _, s := range at.Server {
 				if host, _, err := net.SplitHostPort(string(s.Addr)); err == nil && s.Addr.Reachable() && (len(ids) == 0 || slices.Contains(ids, s.ID)) {

@@ -77,7 +77,10 @@ func backupActivate(c *cli.Context, a *client.Client) error {
 // activationFailure returns the failure of an activation that has left a volume out, or nil. It is a refusal only if no
 // volume has become active, none may have, and the cluster lacks none.
 func activationFailure(c *cli.Context, r *client.ActivateReport) error {
-	failed, unknown, changed, lacks := 0, 0, false, false
+	failed := 0
+	unknown := 0
+	changed := false
+	lacks := false
 	for _, v := range r.Volumes {
 		changed = changed || v.Failure+v.Skipped == "" && !v.Already
 		lacks = lacks || v.Outcome == client.OutcomeIncomplete

@@ -80,7 +80,8 @@ func planDrill(c *cli.Context, master *client.Client, v *client.VolumeStatus) er
 	plan := func(ctx context.Context, scratch string, q client.CreateRequest) (client.DrillReport, error) {
 		none := &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup drill: %s has no backup", v.Name), Next: "blockrepl backup status"}
 		if v.State == client.StateSplitBrain {
-			none.Code, none.Next = term.ExitSplitBrain, v.Next
+			none.Code = term.ExitSplitBrain
+			none.Next = v.Next
 		}
 		if v.Archive == nil || v.Archive.Unused {
 			return client.DrillReport{}, none

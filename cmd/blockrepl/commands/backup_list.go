@@ -52,7 +52,8 @@ func printArchives(w io.Writer, list *client.ArchiveList, detailed bool) {
 	mixed := slices.ContainsFunc(list.Volumes, func(v client.ArchiveVolume) bool { return v.Cluster != list.Volumes[0].Cluster })
 	for i := range list.Volumes {
 		v := &list.Volumes[i]
-		size, id := units.Bytes(v.SizeBytes), fmt.Sprintf("in %.8s", v.UUID)
+		size := units.Bytes(v.SizeBytes)
+		id := fmt.Sprintf("in %.8s", v.UUID)
 		switch {
 		case len(v.Spans) > 0:
 		case v.Unwritten:

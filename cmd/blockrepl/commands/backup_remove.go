@@ -46,7 +46,9 @@ func backupRemove(c *cli.Context, a *client.Client) error {
 		if err := confirm(c, fmt.Sprintf("This deletes %s for good. Type the volume's name to continue:", backupsText(&plan)), plan.Volume); err != nil {
 			return err
 		}
-		q.Volume, q.DryRun = plan.UUID, false // the name may pass on while the operator reads
+		// the name may pass on while the operator reads
+		q.Volume = plan.UUID
+		q.DryRun = false
 	}
 	var r client.RemoveBackupReport
 	return clusterCommand(c, a.RemoveBackup, q, &r, func(w io.Writer) { fmt.Fprintln(w, would(c, "deleted", "would delete"), backupsText(&r)) })

@@ -178,7 +178,8 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 		if !q.DryRun {
 			if q.As != nil {
 				a.UUID = cmp.Or(done.UUID, a.UUID)
-				into, done.Volume = done.Volume, volume
+				into = done.Volume
+				done.Volume = volume
 			}
 			err = afterChange(finishRestored(c, atServer(a, "", a.UUID), into, volume, late))
 		}
@@ -283,7 +284,9 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 	if err != nil {
 		return r, nil, err
 	}
-	create, options, name := client.CreateRequest{SizeBytes: r.VolumeBytes, DataBytes: r.DataBytes, IgnoreSpace: c.Bool("ignore-space")}, given, volume
+	create := client.CreateRequest{SizeBytes: r.VolumeBytes, DataBytes: r.DataBytes, IgnoreSpace: c.Bool("ignore-space")}
+	options = given
+	name := volume
 	if r.Direct && given[option.Image] == "" && client.ValidName(volume+client.PartialSuffix) {
 		name += client.PartialSuffix
 	}
@@ -315,7 +318,8 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 	if err != nil {
 		return r, nil, err
 	}
-	a.UUID, r.created = made.UUID, true
+	a.UUID = made.UUID
+	r.created = true
 	fmt.Fprintf(term.Remarks(c.App.ErrWriter), "%s was created with %s on %s\n", name, units.Bytes(made.SizeBytes), strings.Join(made.Servers, " "))
 	warnDegraded(term.Remarks(c.App.ErrWriter), volume, made.Degraded, false)
 	_, err = findVolume(c, a, name)

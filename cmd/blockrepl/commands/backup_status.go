@@ -76,7 +76,8 @@ func backupsOf(ctx context.Context, a client.Client, own *client.Status, cluster
 		}
 	}
 	for _, v := range volumes {
-		b, r := volumeBackup{name: v.Name}, cmp.Or(reportOf(own.Server, v.Name), v.Archive)
+		b := volumeBackup{name: v.Name}
+		r := cmp.Or(reportOf(own.Server, v.Name), v.Archive)
 		for _, server := range v.InSync {
 			if r == nil {
 				r = reportOf(server, v.Name)
@@ -85,9 +86,11 @@ func backupsOf(ctx context.Context, a client.Client, own *client.Status, cluster
 		if r == nil {
 			r = &client.ServerArchive{ArchiveStatus: client.ArchiveStatus{Unseen: true, Failure: "its servers are away, out of sync, or have no [archive]; see blockrepl status " + v.Name}}
 		}
-		b.ArchiveStatus, b.Server = r.ArchiveStatus, r.Server
+		b.ArchiveStatus = r.ArchiveStatus
+		b.Server = r.Server
 		if s := v.Archive; s != nil && s.Sends {
-			b.sender, b.Failure = s.Server, cmp.Or(b.Failure, s.Failure)
+			b.sender = s.Server
+			b.Failure = cmp.Or(b.Failure, s.Failure)
 		}
 		b.Sends = b.Sends && b.Server == own.Server
 		list = append(list, b)
@@ -123,8 +126,10 @@ func confirmBackups(ctx context.Context, a *client.Client, cluster *client.Clust
 			b.Unconfirmed = "its master " + current.Server + " does not archive it"
 		default:
 			failure := cmp.Or(current.Archive.Failure, b.Failure) // the sender's
-			b.ArchiveStatus, b.Server = *current.Archive, current.Server
-			b.Failure, b.Sends = failure, b.Sends && b.Server == cluster.Server
+			b.ArchiveStatus = *current.Archive
+			b.Server = current.Server
+			b.Failure = failure
+			b.Sends = b.Sends && b.Server == cluster.Server
 		}
 	})
 }
@@ -152,11 +157,13 @@ func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBa
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s sends no volume to an archive, nor does any other that answers", cluster.Server),
 			Next: "name one with [archive] url in each server's configuration, and reload; see docs/archive.md"}
 	}
-	found, late := map[string]volumeBackup{}, unknown
+	found := map[string]volumeBackup{}
+	late := unknown
 	t := term.NewTable(c.App.Writer)
 	for _, b := range list {
 		a := &b.ArchiveStatus
-		found[b.name], late = b, late || b.Server == "" || b.Unconfirmed != "" || !isArchived(a)
+		found[b.name] = b
+		late = late || b.Server == "" || b.Unconfirmed != "" || !isArchived(a)
 		switch {
 		case b.Server == "":
 			t.Row(b.name, "no server reports on its backups")

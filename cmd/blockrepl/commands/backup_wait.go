@@ -95,9 +95,11 @@ func waitForAllBackups(ctx context.Context, c *cli.Context, a *client.Client) er
 			refused = errors.Join(refused, errors.New(asFailure(b.err).Error()))
 			err = cmp.Or(err, b.err)
 		case !b.over:
-			lacking, obstacle = append(lacking, b.name), cmp.Or(obstacle, b.obstacle())
+			lacking = append(lacking, b.name)
+			obstacle = cmp.Or(obstacle, b.obstacle())
 		default:
-			report[b.name], lines = b.archive, append(lines, b.outcome())
+			report[b.name] = b.archive
+			lines = append(lines, b.outcome())
 		}
 	}
 	if len(list) == 0 {
@@ -151,7 +153,8 @@ func awaitBackups(ctx context.Context, c *cli.Context, a *client.Client, list []
 		doubts := map[string]string{}
 		for _, b := range list {
 			if b.doubt != "" && !told[b.name] {
-				doubts[b.name], told[b.name] = b.doubt, true
+				doubts[b.name] = b.doubt
+				told[b.name] = true
 			}
 		}
 		for _, name := range slices.Sorted(maps.Keys(doubts)) {
@@ -172,7 +175,8 @@ func (b *awaitedBackup) ask(ctx context.Context, a *client.Client) {
 		b.note(&current)
 	case ctx.Err() != nil:
 	case silent || codeOf(err) == client.CodeBadRequest:
-		b.over, b.err = true, err
+		b.over = true
+		b.err = err
 	case codeOf(err) == client.CodeNotFound:
 		b.doubt = asFailure(err).Err.Error()
 		b.err = b.checkExists(ctx, a)
@@ -184,9 +188,12 @@ func (b *awaitedBackup) ask(ctx context.Context, a *client.Client) {
 
 func (b *awaitedBackup) note(current *client.CurrentBackup) {
 	if !b.confirmed {
-		b.uuid, b.number, b.confirmed = current.UUID, current.Number, true
+		b.uuid = current.UUID
+		b.number = current.Number
+		b.confirmed = true
 	}
-	b.archive, b.doubt = current.Archive, ""
+	b.archive = current.Archive
+	b.doubt = ""
 	if b.archive == nil {
 		b.err = &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, and is not ready to take that task over from another server", current.Server, b.name),
 			Next: "see blockrepl status " + b.name + ", and docs/archive.md"}

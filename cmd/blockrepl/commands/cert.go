@@ -149,7 +149,8 @@ func planCerts(c *cli.Context, dir string, made []string, kept []cert.Existing) 
 // certRequests builds the requests from the flags and --config.
 func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err error) {
 	cluster = c.String("cluster")
-	servers, typed := c.StringSlice("for-server"), len(c.StringSlice("for-server"))
+	servers := c.StringSlice("for-server")
+	typed := len(c.StringSlice("for-server"))
 	if path := c.String("config"); path != "" {
 		cfg := config.Default()
 		if err := cfg.ReadFile(path); err != nil {
@@ -176,7 +177,8 @@ func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err 
 			return "", nil, term.Usagef("cert create: --for-server %q: %w", s, err)
 		}
 		r := cert.ServerRequest(id)
-		r.Dir, r.Listed = "server-"+id, i >= typed
+		r.Dir = "server-" + id
+		r.Listed = i >= typed
 		for _, h := range strings.Split(hosts, ",") {
 			if h == "" {
 				continue
@@ -192,7 +194,8 @@ func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err 
 		requests = append(requests, r)
 	}
 	for _, holder := range [][2]string{{"for-client", client.HolderClient}, {"for-admin", client.HolderAdmin}, {"for-viewer", client.HolderView}} {
-		flag, role := holder[0], holder[1]
+		flag := holder[0]
+		role := holder[1]
 		for _, name := range c.StringSlice(flag) {
 			if !client.ValidName(name) {
 				return "", nil, term.Usagef("cert create: --%s %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", flag, name)

@@ -208,7 +208,8 @@ func (n *renewal) each(ctx context.Context, step func(context.Context, *renewOut
 		defer cancel()
 		if err := step(ctx, o); err != nil {
 			f := asFailure(err)
-			o.Reason, o.Next = f.Err.Error(), cmp.Or(f.Next, "see its log, then type: blockrepl cert renew "+o.Server)
+			o.Reason = f.Err.Error()
+			o.Next = cmp.Or(f.Next, "see its log, then type: blockrepl cert renew "+o.Server)
 		}
 	})
 }
@@ -245,7 +246,8 @@ func (n *renewal) prepareCA() error {
 			Next: "append " + n.caPath() + " to ca-cert.pem on each, reload them, and type this again"}
 	}
 	if now := time.Now(); needed && n.ca.Cert.NotAfter.Before(now.Add(n.valid+caMargin)) {
-		n.report.CAExtended, n.report.CAEnds = true, now.Add(2*max(n.valid, setupValid))
+		n.report.CAExtended = true
+		n.report.CAEnds = now.Add(2 * max(n.valid, setupValid))
 		if n.dryRun {
 			return nil
 		}
@@ -273,7 +275,8 @@ func (n *renewal) install(ctx context.Context, o *renewOutcome) error {
 	if err := n.admin.InstallCertificate(ctx, o.Server, signed); err != nil {
 		return err
 	}
-	o.Renewed, o.Ends = true, made.NotAfter
+	o.Renewed = true
+	o.Ends = made.NotAfter
 	return nil
 }
 
@@ -294,9 +297,11 @@ func (n *renewal) oldClients(ctx context.Context) string {
 }
 
 func (n *renewal) show(w io.Writer) {
-	renewed, refused := "renewed", "is not"
+	renewed := "renewed"
+	refused := "is not"
 	if n.dryRun {
-		renewed, refused = "would renew", "would not be"
+		renewed = "would renew"
+		refused = "would not be"
 	}
 	if n.report.CAExtended && n.dryRun {
 		fmt.Fprintf(w, "would extend the CA until %s\n", n.report.CAEnds.Format(time.DateOnly))
@@ -307,7 +312,8 @@ func (n *renewal) show(w io.Writer) {
 	var ends time.Time
 	for _, o := range n.report.Servers {
 		if o.Reason == "" {
-			done, ends = append(done, o.Server), o.Ends
+			done = append(done, o.Server)
+			ends = o.Ends
 		}
 	}
 	if len(done) > 0 {

@@ -140,7 +140,8 @@ func revokeRequest(c *cli.Context) (q client.RevokeRequest, err error) {
 func revocations(ctx context.Context, a *client.Client) ([]client.Revocation, error) {
 	list, err := a.Revocations(ctx)
 	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == "" {
-		e.Text, e.Next = "this address knows no revocations: "+e.Text, "upgrade the server, or ask another server at its admin address"
+		e.Text = "this address knows no revocations: " + e.Text
+		e.Next = "upgrade the server, or ask another server at its admin address"
 	}
 	return list, err
 }

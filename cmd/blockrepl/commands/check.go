@@ -142,7 +142,8 @@ func check(c *cli.Context) error {
 	if len(configs) == 1 && !reload {
 		list[0].Access = configs[0].AccessNotes()
 	}
-	list[0].Disk, list[0].Notes = disk, notes
+	list[0].Disk = disk
+	list[0].Notes = notes
 	return printChecked(c, list)
 }
 

@@ -80,7 +80,8 @@ func parsedContext(ctx context.Context, app *cli.App, l *line) *cli.Context {
 	}
 	_ = set.Parse(l.flags)
 	c := cli.NewContext(app, set, nil)
-	c.Context, c.Command = ctx, l.command
+	c.Context = ctx
+	c.Command = l.command
 	return c
 }
 

@@ -147,7 +147,9 @@ func devConfigs(dir string, size config.Size, onDegraded string) ([]*config.Conf
 	var configs []*config.Config
 	for i, id := range devIDs {
 		cfg := config.Default()
-		cfg.Cluster, cfg.ID, cfg.Data = "dev", id, filepath.Join(dir, id)
+		cfg.Cluster = "dev"
+		cfg.ID = id
+		cfg.Data = filepath.Join(dir, id)
 		cfg.NBD, cfg.Peers, cfg.Admin = []client.Addr{port(i, 0)}, port(i, 1), port(i, 2)
 		for j, other := range devIDs {
 			cfg.Servers = append(cfg.Servers, config.Server{ID: other, Addr: port(j, 1)})
@@ -196,10 +198,12 @@ func startDevServer(c *cli.Context, cfg *config.Config, dir string) (*devServer,
 		return nil, fmt.Errorf("dev: %w", err)
 	}
 	s.cmd = exec.Command(self, "serve", "--config", cfg.Path)
-	s.cmd.Stdout, s.cmd.Stderr = file, file
+	s.cmd.Stdout = file
+	s.cmd.Stderr = file
 	if c.Bool("logs") {
 		out := io.MultiWriter(file, c.App.ErrWriter)
-		s.cmd.Stdout, s.cmd.Stderr = out, out
+		s.cmd.Stdout = out
+		s.cmd.Stderr = out
 	}
 	s.cmd.Env = withoutOwnEnv(os.Environ())
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}

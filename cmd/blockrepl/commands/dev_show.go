@@ -69,7 +69,9 @@ func showDev(w io.Writer, dir string, servers []*devServer) {
 	t.Flush()
 	// In a reused directory the previous master leads again, and it need not be a.
 	i := max(0, slices.IndexFunc(servers, func(s *devServer) bool { return s.cfg.ID == s.volume.Master }))
-	a, b, c := servers[i], servers[(i+1)%len(servers)], servers[(i+2)%len(servers)]
+	a := servers[i]
+	b := servers[(i+1)%len(servers)]
+	c := servers[(i+2)%len(servers)]
 	program, at, device := typedName(), a.cfg.NBD[0], cmp.Or(attach.FreeDevice(), "DEVICE")
 	mount := filepath.Join(dir, "mnt")
 	next := "another server takes over within seconds"

@@ -49,7 +49,8 @@ func printFound(w io.Writer, list []client.FoundImage) {
 	t := term.NewTable(w)
 	t.Row("DISK", "VOLUME", "WHICH IS", "STANDING", "SINCE", "USED", "IMAGE")
 	for _, f := range list {
-		fate, since := string(f.Fate), "-"
+		fate := string(f.Fate)
+		since := "-"
 		if f.Cluster != "" {
 			fate = "in cluster " + f.Cluster
 		}

@@ -109,7 +109,8 @@ func events(c *cli.Context, a *client.Client) error {
 		if err := p.print(p.gathered(held)); err != nil {
 			return err
 		}
-		held, turns = nil, 0
+		held = nil
+		turns = 0
 	}
 	return p.print(p.gathered(held))
 }
@@ -131,7 +132,8 @@ func (p *eventPrinter) gathered(list []client.StateChange) []client.StateChange 
 
 func (p *eventPrinter) print(list []client.StateChange) error {
 	for i := range list {
-		p.server, p.volume = max(p.server, len(list[i].Server)), max(p.volume, len(list[i].Volume), 1)
+		p.server = max(p.server, len(list[i].Server))
+		p.volume = max(p.volume, len(list[i].Volume), 1)
 	}
 	for i := range list {
 		if err := p.line(p.c.App.Writer, &list[i]); err != nil {
@@ -145,7 +147,8 @@ func (p *eventPrinter) line(w io.Writer, e *client.StateChange) error {
 	if p.c.Bool("json") {
 		return term.PrintJSONLine(w, e)
 	}
-	volume, text := cmp.Or(e.Volume, "-"), strings.Join(strings.Fields(e.Text), " ")
+	volume := cmp.Or(e.Volume, "-")
+	text := strings.Join(strings.Fields(e.Text), " ")
 	if n := e.Args["unlogged"]; n != "" {
 		text += " (" + n + " before it are left out)"
 	}

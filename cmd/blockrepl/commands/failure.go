@@ -54,7 +54,9 @@ func errorReportOf(err error, f *term.Failure) errorReport {
 	if r.Code == client.CodeRefused && f.Code != term.ExitRefused { // a later step was refused, after a change
 		r.Code = client.CodeIncomplete
 	}
-	r.Text, r.Next, r.Code = f.Err.Error(), f.Next, cmp.Or(r.Code, errorCodes[f.Code], "error")
+	r.Text = f.Err.Error()
+	r.Next = f.Next
+	r.Code = cmp.Or(r.Code, errorCodes[f.Code], "error")
 	return r
 }
 

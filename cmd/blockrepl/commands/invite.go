@@ -103,7 +103,8 @@ func invite(ctx context.Context, c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	token, valid := client.NewJoinToken(ca.Cert), c.Duration("valid")
+	token := client.NewJoinToken(ca.Cert)
+	valid := c.Duration("valid")
 	send := a.Invite
 	if c.Bool("dry-run") {
 		send = a.PlanInvite
@@ -145,7 +146,8 @@ func keysFor(dir, cluster, id string, addr client.Addr, limit cert.Limit) (ca *c
 	}
 	own := filepath.Join(temp, "server-"+id)
 	request := cert.ServerRequest(id, host)
-	request.Limit, request.Addr = limit, string(addr)
+	request.Limit = limit
+	request.Addr = string(addr)
 	if err := ca.Issue(own, cluster, request, setupValid); err != nil {
 		return nil, nil, fmt.Errorf("server invite: %w", err)
 	}

@@ -143,9 +143,12 @@ func (p *plan) joined(r *client.JoinReport, door bool) (text string, shared conf
 		return "", shared, err
 	}
 	if shared.Mode == "" { // the other servers accept clients without TLS, so this one must too
-		shared.Mode, shared.CA = "allow", config.SharedCA
+		shared.Mode = "allow"
+		shared.CA = config.SharedCA
 	}
-	p.Cluster, p.OpenNBD, p.Hosts = r.Cluster, !r.LocalNBD, []planHost{{r.Server, host, door}}
+	p.Cluster = r.Cluster
+	p.OpenNBD = !r.LocalNBD
+	p.Hosts = []planHost{{r.Server, host, door}}
 	s := serverPlan{plan: p, Self: p.Hosts[0], Shared: shared}
 	for _, o := range append(r.Servers, client.ServerAddress{Server: r.Server, Addr: r.Addr}) {
 		s.Servers = append(s.Servers, config.Server{ID: o.Server, Addr: o.Addr})
@@ -179,7 +182,8 @@ func prerequisitesOf(s *config.Shared) (p prerequisites) {
 			p.directory = u.Path
 		case u.Scheme == "s3":
 			file := u.Query().Get("credentials")
-			p.files, p.credentials = append(p.files, file), file == ""
+			p.files = append(p.files, file)
+			p.credentials = file == ""
 		}
 	}
 	p.files = slices.DeleteFunc(p.files, func(path string) bool { return path == "" || exists(path) })
@@ -190,7 +194,8 @@ func prerequisitesOf(s *config.Shared) (p prerequisites) {
 // copy from.
 func printPrerequisites(w io.Writer, s *config.Shared, host string, systemd bool) {
 	p := prerequisitesOf(s)
-	mount, grant := p.directory != "" && !exists(p.directory), p.directory != "" && systemd
+	mount := p.directory != "" && !exists(p.directory)
+	grant := p.directory != "" && systemd
 	if len(p.files) == 0 && !mount && !grant && !p.credentials {
 		return
 	}

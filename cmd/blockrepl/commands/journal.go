@@ -153,7 +153,8 @@ func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64)
 	if n[1] < n[0] {
 		return q, term.Usagef("journal: the range %d to %d is empty", n[0], n[1])
 	}
-	q.From, q.To = n[0], n[1]
+	q.From = n[0]
+	q.To = n[1]
 	info, err := s.info(c.Context, q.volume)
 	if q.Quarantine != "" {
 		if f, ok := errors.AsType[*term.Failure](err); ok && f.Code == term.ExitUnhealthy {
@@ -170,7 +171,8 @@ func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64)
 	case info.First > info.Last:
 		return q, fmt.Errorf("journal: no records of volume %s are kept at present; the next one is %d", q.volume, info.First)
 	case q.From == 0:
-		q.From, q.To = max(info.First, info.Last-min(info.Last, last-1)), info.Last
+		q.From = max(info.First, info.Last-min(info.Last, last-1))
+		q.To = info.Last
 	case q.From < info.First || q.From > info.Last:
 		return q, fmt.Errorf("journal: volume %s has no record %d; it keeps %d to %d", q.volume, q.From, info.First, info.Last)
 	}

@@ -136,7 +136,8 @@ func (s *statusResponse) roster() []client.MemberStatus {
 func printMembers(w io.Writer, list []client.MemberStatus) {
 	t := term.NewTable(w)
 	for _, m := range list {
-		votes, sync := "no vote", ""
+		votes := "no vote"
+		sync := ""
 		if m.Votes {
 			votes = "votes"
 		}

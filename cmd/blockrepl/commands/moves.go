@@ -51,7 +51,8 @@ func printPlan(c *cli.Context, r *client.MoveReport) error {
 	for _, m := range r.Moves {
 		fmt.Fprintln(w, moveText(&m))
 		if m.State != client.MoveBlocked {
-			count, bytes = count+1, bytes+m.DataBytes
+			count++
+			bytes += m.DataBytes
 		}
 	}
 	if len(r.Silent) > 0 {
@@ -76,7 +77,8 @@ func hasOpenDestination(m client.CopyMove) bool {
 }
 
 func moveText(m *client.CopyMove) string {
-	from, to := path.Join(m.From, m.FromDisk), path.Join(m.To, m.ToDisk)
+	from := path.Join(m.From, m.FromDisk)
+	to := path.Join(m.To, m.ToDisk)
 	if m.State == client.MoveBlocked || m.To == "" {
 		return fmt.Sprintf("%s: still on %s: %s", m.Volume, from, m.Reason)
 	}
@@ -84,10 +86,12 @@ func moveText(m *client.CopyMove) string {
 }
 
 func blockedError(moves []client.CopyMove) error {
-	n, next := uint64(0), ""
+	n := uint64(0)
+	next := ""
 	for _, m := range moves {
 		if m.State == client.MoveBlocked {
-			n, next = n+1, cmp.Or(next, m.Next)
+			n++
+			next = cmp.Or(next, m.Next)
 		}
 	}
 	if n == 0 {
@@ -145,7 +149,8 @@ func (p *moveProgress) show(moves []client.CopyMove) {
 			work += m.DataBytes + moveOverhead
 		}
 		if m.State == client.MoveRunning {
-			running, left = running+1, max(left, time.Duration(m.LeftSeconds)*time.Second)
+			running++
+			left = max(left, time.Duration(m.LeftSeconds)*time.Second)
 		}
 	}
 	bound := "at least"
@@ -153,7 +158,8 @@ func (p *moveProgress) show(moves []client.CopyMove) {
 	if running == int64(len(moves)) {
 		bound = "about"
 	} else if work < p.most {
-		bound, left = "about", max(left, time.Duration(float64(time.Since(p.began))*float64(work)/float64(p.most-work)))
+		bound = "about"
+		left = max(left, time.Duration(float64(time.Since(p.began))*float64(work)/float64(p.most-work)))
 	}
 	text := fmt.Sprintf("%s to go (%s), %d moving", term.Count(uint64(len(moves)), "volume"), units.Bytes(bytes), running)
 	if left >= time.Second {

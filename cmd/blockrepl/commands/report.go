@@ -250,7 +250,8 @@ func systemdLog(ctx context.Context, timeout time.Duration) (string, error) {
 	defer cancel()
 	var end lastLines
 	cmd := exec.CommandContext(ctx, "journalctl", "--unit=blockrepl*", "--lines="+logLines, "--output=short-iso-precise", "--no-pager")
-	cmd.Stdout, cmd.WaitDelay = &end, time.Second
+	cmd.Stdout = &end
+	cmd.WaitDelay = time.Second
 	if err := cmd.Run(); err != nil {
 		return "", fmt.Errorf("journalctl: %w", err)
 	}

@@ -55,7 +55,8 @@ func resize(c *cli.Context, a *client.Client) error {
 	}
 	var r client.ResizeReport
 	q := client.ResizeRequest{SizeBytes: int64(size), Force: forced(c, "ignore-space", "no-majority"), DryRun: c.Bool("dry-run")}
-	q.IgnoreSpace, q.NoMajority = only(c, "ignore-space", q.Force), only(c, "no-majority", q.Force)
+	q.IgnoreSpace = only(c, "ignore-space", q.Force)
+	q.NoMajority = only(c, "no-majority", q.Force)
 	return command(c, grow, c.Args().First(), q, &r, func(w io.Writer) {
 		defer warnOverpromised(w, r.Overpromised)
 		if c.Bool("dry-run") {

@@ -87,7 +87,8 @@ func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) (err er
 	if err != nil {
 		return err
 	}
-	reports, worst := []client.VerifyReport{}, error(nil)
+	reports := []client.VerifyReport{}
+	worst := error(nil)
 	var bad []string
 	changed := false // a copy was repaired, or may have been
 	defer func() {
@@ -106,7 +107,8 @@ func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) (err er
 		}
 		if err != nil {
 			fmt.Fprintf(c.App.ErrWriter, "%s: not verified: %v\n", v.Name, err)
-			bad, worst = append(bad, v.Name), cmp.Or(worst, err)
+			bad = append(bad, v.Name)
+			worst = cmp.Or(worst, err)
 			continue
 		}
 		reports = append(reports, r)
@@ -114,7 +116,8 @@ func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) (err er
 			showScrub(c.App.Writer, &r, q)
 		}
 		if err := verifyFailure(&r, q); err != nil {
-			bad, worst = append(bad, v.Name), err
+			bad = append(bad, v.Name)
+			worst = err
 		}
 	}
 	if c.Bool("json") {
@@ -142,9 +145,11 @@ func verifyFailure(r *client.VerifyReport, q client.VerifyRequest) error {
 				wrong = append(wrong, c.Server)
 			}
 		}
-		f.Err, f.Next = fmt.Errorf("volume scrub %s: the images differed, and are repaired", r.Volume), "check the disk of "+strings.Join(wrong, " and ")
+		f.Err = fmt.Errorf("volume scrub %s: the images differed, and are repaired", r.Volume)
+		f.Next = "check the disk of " + strings.Join(wrong, " and ")
 	default:
-		f.Err, f.Next = fmt.Errorf("volume scrub %s: %s", r.Volume, cmp.Or(r.Reason, "the images differ")), cmp.Or(r.Next, "blockrepl status "+r.Volume)
+		f.Err = fmt.Errorf("volume scrub %s: %s", r.Volume, cmp.Or(r.Reason, "the images differ"))
+		f.Next = cmp.Or(r.Next, "blockrepl status "+r.Volume)
 	}
 	return f
 }

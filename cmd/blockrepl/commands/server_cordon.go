@@ -177,7 +177,8 @@ func (o *cordonOutcome) findMasters(st *client.ClusterStatus) {
 			return s.Server == id && s.Answers && !s.Draining && !s.InMaintenance()
 		})
 	}
-	o.Leaving, o.Staying = nil, nil
+	o.Leaving = nil
+	o.Staying = nil
 	for _, v := range st.ClusterVolumes {
 		switch {
 		case !selected(v.Master) || v.Server != v.Master:

@@ -103,7 +103,8 @@ func removedText(list []client.KeptVolume) string {
 	var names []string
 	var longest int64
 	for _, k := range list {
-		names, longest = append(names, k.Name), max(longest, k.KeptSeconds)
+		names = append(names, k.Name)
+		longest = max(longest, k.KeptSeconds)
 	}
 	return fmt.Sprintf("removed volumes that can be restored for up to %s: %s", term.Retention(longest), someOf(names))
 }

@@ -67,7 +67,8 @@ func serverList(ctx context.Context, c *cli.Context, a *client.Client) error {
 
 // countMembers counts by the volumes' rosters, which also name the servers that do not answer.
 func countMembers(st *client.ClusterStatus) []serverLine {
-	copies, witnesses := map[string]int{}, map[string]int{}
+	copies := map[string]int{}
+	witnesses := map[string]int{}
 	for i := range st.ClusterVolumes {
 		for _, m := range st.ClusterVolumes[i].Roster {
 			if m.Role == client.RoleWitness {

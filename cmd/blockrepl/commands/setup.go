@@ -201,9 +201,11 @@ func startCommand(config string) string {
 
 // printNextSteps prints a summary and the commands to run next.
 func (p *plan) printNextSteps(w io.Writer, configFile string) {
-	volume, last := "no volume", "create a volume, or restore those of a lost cluster:\n   blockrepl volume create NAME SIZE\n   blockrepl backup restore --all --archive URL --key FILE"
+	volume := "no volume"
+	last := "create a volume, or restore those of a lost cluster:\n   blockrepl volume create NAME SIZE\n   blockrepl backup restore --all --archive URL --key FILE"
 	if p.Volume != "" {
-		volume, last = fmt.Sprintf("volume %s with %s", p.Volume, p.Size), "wait until the volume is healthy:\n   blockrepl status --watch"
+		volume = fmt.Sprintf("volume %s with %s", p.Volume, p.Size)
+		last = "wait until the volume is healthy:\n   blockrepl status --watch"
 	}
 	fmt.Fprintf(w, "wrote %s and the keys beside it: cluster %s, %s\n", configFile, p.Cluster, volume)
 	if cfg := config.Default(); cfg.ReadFile(configFile) == nil {

@@ -148,7 +148,8 @@ func (p *plan) config(self planHost) (string, error) {
 		s.Copies = strings.Join(copies, ", ")
 	}
 	if len(copies) > 2 {
-		s.OnDegraded, s.Meaning = "majority", "the others continue"
+		s.OnDegraded = "majority"
+		s.Meaning = "the others continue"
 	}
 	return s.text()
 }
@@ -323,7 +324,8 @@ func setupFrom(w io.Writer, path, dir string, dryRun bool) error {
 	if at < 0 {
 		return term.Usagef("setup: %s is not a file that `blockrepl setup` made for another host: it has no keys", path)
 	}
-	text, keys := text[:at], text[at:]
+	keys := text[at:]
+	text = text[:at]
 	cfg, err := checkedConfig(text)
 	if err != nil {
 		return err

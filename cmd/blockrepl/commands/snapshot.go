@@ -118,7 +118,8 @@ func snapshotAction(most int, do func(c *cli.Context, a *client.Client, volumes 
 			if name != "" && own != name {
 				return term.Usagef("%s: %s and %s have different names; type one command for each name", commandName(c), args[0], arg)
 			}
-			volumes, name = append(volumes, volume), own
+			volumes = append(volumes, volume)
+			name = own
 		}
 		return do(c, a, volumes, name)
 	})

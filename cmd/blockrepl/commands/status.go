@@ -152,7 +152,8 @@ func (s *statusResponse) narrow() error {
 	for i := range s.ClusterVolumes {
 		names = append(names, s.ClusterVolumes[i].Name)
 	}
-	own, all := s.Status.Volume(s.volume), s.ClusterVolume(s.volume)
+	own := s.Status.Volume(s.volume)
+	all := s.ClusterVolume(s.volume)
 	if own == nil && all == nil {
 		subject := "server " + s.Server
 		if s.isCluster() {

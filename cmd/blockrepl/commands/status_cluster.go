@@ -176,7 +176,8 @@ func (s *statusResponse) summary() string {
 			ill++
 		}
 	}
-	servers, volumes := term.Count(uint64(len(s.Servers)), "server"), term.Count(uint64(len(s.ClusterVolumes)), "volume")
+	servers := term.Count(uint64(len(s.Servers)), "server")
+	volumes := term.Count(uint64(len(s.ClusterVolumes)), "volume")
 	if away > 0 {
 		servers = fmt.Sprintf("%d of %s answer", len(s.Servers)-away, servers)
 	}
@@ -230,11 +231,13 @@ func (s *statusResponse) volumes(p *page) (lines []string) {
 	}
 	rows := t.Lines()
 	if len(rows) > 1 {
-		lines, rows = append(lines, rows[0]), rows[1:]
+		lines = append(lines, rows[0])
+		rows = rows[1:]
 	}
 	for _, g := range groups {
 		n := s.shown(p, &g)
-		lines, rows = append(lines, rows[:n]...), rows[n:]
+		lines = append(lines, rows[:n]...)
+		rows = rows[n:]
 		if n < len(g.Volumes) {
 			lines = append(lines, foldedLine(n, len(g.Volumes), g.Volumes[0].State))
 		}
@@ -305,7 +308,8 @@ func (p *page) titles() []string {
 
 func (p *page) row(v *client.ClusterVolume) []string {
 	state := p.paint(stateText(v.State, v.Standby.StateOrNone()), volumeColour(v.State))
-	master, inSync := cmp.Or(v.Master, "none"), term.OrNone(strings.Join(v.InSync, " "))
+	master := cmp.Or(v.Master, "none")
+	inSync := term.OrNone(strings.Join(v.InSync, " "))
 	slowest := "-"
 	if w := v.Slowest; w != nil {
 		slowest = w.Server + " " + milliText(w.MedianMilli)
@@ -358,8 +362,13 @@ func (s *statusResponse) detail(p *page) []string {
 		}
 	}
 	d := &st.Volumes[0]
-	d.State, d.Reason, d.Next = v.State, v.Reason, v.Next // these also reflect the other servers' reports
-	d.Resync, d.Quarantines, d.Limits = nil, nil, nil
+	// these also reflect the other servers' reports
+	d.State = v.State
+	d.Reason = v.Reason
+	d.Next = v.Next
+	d.Resync = nil
+	d.Quarantines = nil
+	d.Limits = nil
 	if d.Scrub != nil { // a witness shows no settings
 		d.Settings = cmp.Or(d.Settings, &client.Settings{ScrubEverySeconds: int64(roster.DefaultScrubEvery.Seconds())})
 	}

@@ -85,7 +85,9 @@ func (s *statusResponse) standbyTable() []string {
 	t := term.NewTable(nil)
 	t.Row("STANDBY", "STATE", "HAS THE STATE OF", "LAG", "SOURCE SPOKE")
 	for _, v := range shown {
-		has, lag, spoke := "nothing yet", "-", "-"
+		has := "nothing yet"
+		lag := "-"
+		spoke := "-"
 		if !v.Time.IsZero() {
 			has = client.FormatTime(v.Time)
 		}

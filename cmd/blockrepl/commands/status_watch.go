@@ -85,7 +85,8 @@ func (w *watch) update(s *statusResponse, err error, at time.Time) error {
 			w.changes = append([]string{at.Format(time.TimeOnly) + " " + text}, w.changes...)
 		}
 		w.changes = w.changes[:min(len(w.changes), changesKept)]
-		w.now, w.at = s, at
+		w.now = s
+		w.at = at
 	}
 	if w.screen != nil {
 		w.draw()

@@ -146,7 +146,9 @@ func descend(commands []*cli.Command, words []string) (c *cli.Command, path []st
 		if next == nil {
 			break
 		}
-		c, commands, path = next, next.Subcommands, append(path, word)
+		c = next
+		commands = next.Subcommands
+		path = append(path, word)
 	}
 	return c, path
 }

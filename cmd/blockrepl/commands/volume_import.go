@@ -125,10 +125,15 @@ func importOptions(c *cli.Context, a *client.Client) (*importer.Import, error) {
 // line now and then. erase must be called at the end.
 func importProgress(c *cli.Context) (show func(client.WorkStatus), erase func()) {
 	const logEvery = 10 * time.Second
-	w, shown := c.App.ErrWriter, time.Now()
-	every, before, after := logEvery, "", "\n"
+	w := c.App.ErrWriter
+	shown := time.Now()
+	every := logEvery
+	before := ""
+	after := "\n"
 	if term.IsTerminal(w) {
-		every, before, after = progressEvery, eraseLine, ""
+		every = progressEvery
+		before = eraseLine
+		after = ""
 	} else if c.Bool("json") {
 		w = io.Discard
 	}
@@ -147,7 +152,8 @@ func importProgress(c *cli.Context) (show func(client.WorkStatus), erase func())
 }
 
 func showImport(c *cli.Context, w io.Writer, r *importer.Report) {
-	on, size := strings.Join(slices.Concat(r.Servers, r.Async), " "), units.Bytes(r.SizeBytes)
+	on := strings.Join(slices.Concat(r.Servers, r.Async), " ")
+	size := units.Bytes(r.SizeBytes)
 	if r.Restarted {
 		fmt.Fprintf(w, "the unfinished import %s%s %s deleted\n", r.Volume, client.PartialSuffix, would(c, "is", "would be"))
 	}

@@ -76,7 +76,8 @@ func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err 
 	if err != nil {
 		return err
 	}
-	found, done := foundImages(st.Servers), []client.RecoverReport{}
+	found := foundImages(st.Servers)
+	done := []client.RecoverReport{}
 	var last error // of a request
 	for _, v := range st.ClusterVolumes {
 		if !slices.ContainsFunc(found, func(f client.FoundImage) bool { return f.UUID == v.UUID }) || v.State == client.StateHealthy || v.State == client.StateDegraded {

@@ -29,7 +29,8 @@ EXAMPLES:
 ` + volumeExits,
 		Flags: adminFlags(noMajorityFlag(), dryRunFlag()),
 		Action: adminAction(exactly("VOLUME", "NAME"), func(c *cli.Context, a *client.Client) error {
-			name, to := c.Args().First(), c.Args().Get(1)
+			name := c.Args().First()
+			to := c.Args().Get(1)
 			if err := checkNewVolume(to); err != nil {
 				return term.Usagef("volume rename: %w", err)
 			}

@@ -67,7 +67,8 @@ func volumeShow(ctx context.Context, c *cli.Context, a *client.Client) error {
 	v := shownVolume{ClusterVolume: s.ClusterVolumes[0], Snapshots: []client.Bookmark{}, Attached: map[string][]string{}}
 	v.Options = memberOptions(v.Roster, v.Master)
 	if v.Detail != nil {
-		v.Options, v.Backup = v.Options.With(option.OfStatus(v.Detail)), v.Detail.Archive
+		v.Options = v.Options.With(option.OfStatus(v.Detail))
+		v.Backup = v.Detail.Archive
 	}
 	a.Passed = nil
 	list, err := a.ByID(v.UUID).Bookmarks(ctx, v.Name)
@@ -182,7 +183,10 @@ func backupText(a *client.ArchiveStatus) string {
 }
 
 func (v *shownVolume) memberRow(m client.MemberStatus, st *client.ClusterStatus) []string {
-	role, disk, used, scrub := m.Role, "-", "-", "-"
+	role := m.Role
+	disk := "-"
+	used := "-"
+	scrub := "-"
 	var state []string
 	if m.Server == v.Master {
 		role = "master"
@@ -204,7 +208,8 @@ func (v *shownVolume) memberRow(m client.MemberStatus, st *client.ClusterStatus)
 	}
 	for _, d := range v.Disks {
 		if d.Server == m.Server {
-			disk, used = d.Disk, units.Bytes(d.UsedBytes)
+			disk = d.Disk
+			used = units.Bytes(d.UsedBytes)
 		}
 	}
 	for _, s := range v.Scrubs {

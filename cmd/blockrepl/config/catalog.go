@@ -56,7 +56,8 @@ func renamedTo(list []datadir.Entry, old string) string {
 
 // IgnoredSections explains, by name, why the server ignores [[volume]] tables.
 func (c *Config) IgnoredSections() map[string]string {
-	why, d := map[string]string{}, c.directory()
+	why := map[string]string{}
+	d := c.directory()
 	for _, v := range c.Volumes {
 		former, had := d.Former(v.Name)
 		reused := slices.ContainsFunc(d.Holders(v.Name), func(h directory.Volume) bool { return h.Name == v.Name && h.State == directory.Living })

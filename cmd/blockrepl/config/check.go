@@ -110,7 +110,8 @@ func (c *Config) checkServers(p *problems) {
 	if len(c.Servers) > membership.MaxServers {
 		p.addf("%d servers: at most %d are allowed", len(c.Servers), membership.MaxServers)
 	}
-	ids, addrs := map[string]bool{}, map[client.Addr]string{}
+	ids := map[string]bool{}
+	addrs := map[client.Addr]string{}
 	for _, s := range c.Servers {
 		if _, err := record.ParseServerID(s.ID); err != nil {
 			p.add(err)
@@ -180,7 +181,8 @@ func (c *Config) checkVolumes(p *problems) {
 	if n := len(c.LocalVolumes()); n > datadir.VolumesMax {
 		p.addf("%d volumes on this server: at most %d are allowed", n, datadir.VolumesMax)
 	}
-	names, images := map[string]bool{}, map[string]string{}
+	names := map[string]bool{}
+	images := map[string]string{}
 	for _, v := range c.Volumes {
 		if !client.ValidName(v.Name) {
 			p.addf("volume %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed as a name", v.Name)

@@ -104,7 +104,8 @@ func compareVolumes(p *problems, configs []*Config) {
 			if o.Size != v.Size {
 				differ("size", v.Size, o.Size)
 			}
-			has, want := v.Values(), o.Values()
+			has := v.Values()
+			want := o.Values()
 			for _, opt := range option.All {
 				// The other options may differ, since only the first server's count, and an image is local.
 				decides := opt.Change == option.ByMember || opt.Name == option.Shared || opt.Name == option.OnDegraded

@@ -89,7 +89,8 @@ func findRemovedDisks(s *checker, p *problems) {
 
 func findDisks(s *checker, p *problems) {
 	wrong, notes := s.inspectDisks()
-	*p, s.notes = append(*p, wrong...), append(s.notes, notes...)
+	*p = append(*p, wrong...)
+	s.notes = append(s.notes, notes...)
 }
 
 // DiskNotes describes the disks that the server would not use. They do not block a reload, since a failed disk must

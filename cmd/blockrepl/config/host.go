@@ -108,7 +108,8 @@ func CheckDataFree(data string) error {
 
 // OwnerIDs resolves Owner. An id of -1 means unchanged.
 func (s *Socket) OwnerIDs() (uid, gid int, err error) {
-	uid, gid = -1, -1
+	uid = -1
+	gid = -1
 	name, group, _ := strings.Cut(s.Owner, ":")
 	if name != "" {
 		u, err := user.Lookup(name)

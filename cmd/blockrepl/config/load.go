@@ -241,7 +241,8 @@ var (
 // lineOf returns a key's 1-based line, which the decoder does not report, or 0 if it is not found. Keys in
 // inline tables are matched by name alone.
 func lineOf(text string, key toml.Key) int {
-	section, byName := "", 0
+	section := ""
+	byName := 0
 	last := key[len(key)-1]
 	inline := regexp.MustCompile(`(^|[\s{,])"?` + regexp.QuoteMeta(last) + `"?\s*=`)
 	for i, line := range strings.Split(text, "\n") {

@@ -90,7 +90,8 @@ func (c *Config) AccessNotes() (notes []string) {
 // runs as the server's user.
 func (s *Socket) users() string {
 	name, group, _ := strings.Cut(s.Owner, ":")
-	owner, members := "the server's user", "the server's group"
+	owner := "the server's user"
+	members := "the server's group"
 	if name != "" {
 		owner = "the user " + name
 	}

@@ -27,5 +27,6 @@ func (c *Config) checkImages(p *problems) {
 
 func findLogicalVolumes(s *checker, p *problems) {
 	wrong, notes := s.lvm().Check()
-	*p, s.notes = append(*p, wrong...), append(s.notes, notes...)
+	*p = append(*p, wrong...)
+	s.notes = append(s.notes, notes...)
 }

@@ -38,7 +38,9 @@ func (c *Config) Shared() (string, error) {
 		s.Moves = c.MovesPerCluster
 	}
 	if c.NBDTLS.Mode != "off" {
-		s.Mode, s.CA, s.Clients = c.NBDTLS.Mode, c.NBDTLS.CA, c.NBDTLS.Clients
+		s.Mode = c.NBDTLS.Mode
+		s.CA = c.NBDTLS.CA
+		s.Clients = c.NBDTLS.Clients
 		own, err := os.ReadFile(c.PeerTLS.CA)
 		if theirs, err2 := os.ReadFile(c.NBDTLS.CA); err == nil && err2 == nil && bytes.Equal(own, theirs) {
 			s.CA = SharedCA

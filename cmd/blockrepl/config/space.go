@@ -38,7 +38,8 @@ func (c *Config) SpaceWarnings() []string {
 		return byID[fs.ID]
 	}
 	data := at(c.journalHome())
-	data.Journal, data.Ballast = true, journal.BallastBytes(c.recordsDir())
+	data.Ballast = journal.BallastBytes(c.recordsDir())
+	data.Journal = true
 	for _, v := range c.LocalVolumes() {
 		if slices.Contains(v.Witnesses, c.ID) {
 			continue // it holds no data

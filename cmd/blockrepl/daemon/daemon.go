@@ -139,7 +139,8 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 		d.remote = newRemoteListener()
 		options.Guest = d.guest
 	}
-	d.doors, d.serving = d.newLimitedHost(), make(chan struct{})
+	d.doors = d.newLimitedHost()
+	d.serving = make(chan struct{})
 	var outside *limited.Cluster
 	_, d.reloads.limited = d.reloads.keys.now().peers.Limit()
 	if d.reloads.limited {
@@ -148,7 +149,8 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	d.hook = hook.New(d.log)
 	defer d.endHook(0) // for the paths that do not reach stop
 	d.hook.Set(d.cfg.Hook.Options())
-	options.OnEvent, d.reloads.hook = d.hook.Enqueue, d.hook
+	options.OnEvent = d.hook.Enqueue
+	d.reloads.hook = d.hook
 	options.Tunnel = func(ctx context.Context, conn net.Conn, from record.ServerID, certified bool) {
 		d.exports.door.Serve(ctx, conn, from, certified)
 	}
@@ -158,7 +160,8 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	d.exports = newExports(d.server, d.reloads.admission, d.reloads.cfg.Load, d.log)
 	d.exports.keys = d.reloads.keys
 	if outside != nil {
-		d.exports.outside, d.exports.reach = outside, outside
+		d.exports.outside = outside
+		d.exports.reach = outside
 	}
 	if err := d.server.Start(ctx); err != nil {
 		return err
@@ -222,9 +225,11 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 		d.http["remote"] = d.remote.server(d.cfg.Cluster, d.server.Trust(), commands, d.log)
 	}
 	d.failed = make(chan error, 1)
-	d.reloads.server, d.reloads.api = d.server, d.api
+	d.reloads.server = d.server
+	d.reloads.api = d.api
 	d.reloads.invited.open(d.cfg.Data, time.Now(), d.log)
-	d.reloads.open, d.reloads.serve = open, func(ln listener) { d.serve(ctx, ln) }
+	d.reloads.open = open
+	d.reloads.serve = func(ln listener) { d.serve(ctx, ln) }
 	d.resumeClients(ctx, open.kept)
 	for _, service := range services {
 		for _, ln := range open.of(service) {

@@ -93,7 +93,12 @@ func (d *disk) Submit(ctx context.Context, r *nbd.Write) {
 		return
 	}
 	w := newWrite()
-	w.Kind, w.Off, w.Len, w.Data, w.request, w.resends = opKind(r), r.Off, r.Len, r.Data, r, d.resends
+	w.Kind = opKind(r)
+	w.Off = r.Off
+	w.Len = r.Len
+	w.Data = r.Data
+	w.request = r
+	w.resends = d.resends
 	d.conn.Submit(ctx, &w.Write)
 }
 

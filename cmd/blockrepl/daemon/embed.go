@@ -26,7 +26,9 @@ func Embed(server *server.Server, cfg *config.Config, log *slog.Logger) (*Embedd
 	if err != nil {
 		return nil, err
 	}
-	r.server, r.api, r.invited.log = server, admin.New(server, admin.Options{Certificates: r.keys.certificates}), log
+	r.api = admin.New(server, admin.Options{Certificates: r.keys.certificates})
+	r.server = server
+	r.invited.log = log
 	r.keys.attach(nil, server.Trust())
 	(&renewals{keys: r.keys, server: server, offline: true}).register(r.api)
 	e := newExports(server, r.admission, r.cfg.Load, log)

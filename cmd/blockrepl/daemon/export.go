@@ -59,7 +59,8 @@ func newExports(server *server.Server, a *admission, active func() *config.Confi
 	cfg := active()
 	e := &exports{backend: &backend{server: server, admission: a, config: active, about: "cluster " + cfg.Cluster + ", server " + cfg.ID}, reach: server, started: time.Now()}
 	e.backups = browse.New(server, log)
-	e.queues.now, e.queues.sets = clock.New().Now, map[queueKey]*queueSet{}
+	e.queues.now = clock.New().Now
+	e.queues.sets = map[queueKey]*queueSet{}
 	e.door = door.New(door.Config{Self: server.ID(), Backend: e.backend, Peers: e, Logger: log,
 		PeerTimeout: time.Duration(cfg.PeerTimeout), IOTimeout: time.Duration(cfg.IOTimeout), TunnelsMax: cfg.Limits.Capacity().Tunnels,
 		Locate: func(ctx context.Context, id record.VolumeID) (door.Layout, error) { return e.locate(ctx, "", id) },
@@ -268,7 +269,8 @@ func (e *exports) place(ctx context.Context, t *target, stale bool) (err error) 
 	if t.here {
 		usable := v.State().Serves && (t.Export.Stale || !v.State().ExcludedForDisk && e.ready(ctx, v))
 		status, err := v.StatusSoon(ctx)
-		t.layout, t.holder = layoutOf(&status), status.Holder
+		t.layout = layoutOf(&status)
+		t.holder = status.Holder
 		t.layout.ID = cmp.Or(v.UUID(), t.ID)
 		if usable && (t.Export.Stale || err == nil && status.Resync == nil) {
 			return nil
@@ -279,7 +281,8 @@ func (e *exports) place(ctx context.Context, t *target, stale bool) (err error) 
 		layout, err = e.locateElsewhere(ctx, t.Export.Volume, t.layout.ID)
 	}
 	if err == nil {
-		t.layout, t.here = layout, false
+		t.layout = layout
+		t.here = false
 	} else if !t.here {
 		return err
 	}

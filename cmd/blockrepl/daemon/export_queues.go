@@ -199,7 +199,8 @@ func (o *cookieOrder) queues(cookie uint64) (first, second int) {
 }
 
 func queueOf(cookie uint64) (queue int, ok bool) {
-	queue, tag := int(uint16(cookie>>16)), uint16(cookie)
+	queue = int(uint16(cookie >> 16))
+	tag := uint16(cookie)
 	if queue >= client.QueuesMax || tag >= queueTags {
 		return 0, false
 	}

@@ -104,7 +104,8 @@ func (c importer) write(disk nbd.Disk, body io.Reader) (written int64, err error
 			break
 		}
 		cost := max(w.Len, importPieceMin)
-		end, written = w.Off+w.Len, written+w.Len
+		end = w.Off + w.Len
+		written += w.Len
 		w.Done = func(err error) {
 			if err != nil {
 				c.fail(err)

@@ -92,7 +92,8 @@ func (i *invitations) redeem(secret []byte, now time.Time, use func(*client.Invi
 	if err := use(&found.InviteRequest); err != nil {
 		return err
 	}
-	found.Used, found.Keys = now, ""
+	found.Used = now
+	found.Keys = ""
 	if err := i.saveLocked(); err != nil { // the join has already succeeded
 		i.log.Warn("an invitation was used, but its keys could not be deleted from the disk", "peer", found.Server, "err", err)
 	}
@@ -210,7 +211,8 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	out.Shared = shared
 	err = r.invited.redeem(q.Secret, time.Now(), func(i *client.InviteRequest) error {
 		if req.URL.Path == client.PlanJoinPath {
-			out.Server, out.Addr = i.Server, client.Addr(i.Addr)
+			out.Server = i.Server
+			out.Addr = client.Addr(i.Addr)
 			return cmp.Or(r.checkInvite(i), errPlanned)
 		}
 		if isLimited(i) {
@@ -230,7 +232,9 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 		if err == nil && replaces {
 			err = withCertificate(req.Context(), i, r.server.Trust().Replace)
 		}
-		out.Server, out.Addr, out.Keys = i.Server, client.Addr(i.Addr), i.Keys
+		out.Server = i.Server
+		out.Addr = client.Addr(i.Addr)
+		out.Keys = i.Keys
 		return err
 	})
 	if err != nil && !errors.Is(err, errPlanned) {

@@ -20,7 +20,8 @@ import (
 func (i *invitations) open(data string, now time.Time, log *slog.Logger) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.path, i.log = filepath.Join(data, "invitations"), log
+	i.path = filepath.Join(data, "invitations")
+	i.log = log
 	var kept []invitation
 	text, err := os.ReadFile(i.path) // invitationsMax and the size of a request bound it
 	if errors.Is(err, fs.ErrNotExist) {

@@ -91,7 +91,8 @@ func (r *keyring) peerTLS() *tls.Config {
 func (r *keyring) attach(s *nbd.Server, guard *trust.Guard) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.nbd, r.guard = s, guard
+	r.nbd = s
+	r.guard = guard
 	r.useLocked()
 }
 
@@ -162,7 +163,8 @@ func (r *keyring) install(signed *client.SignedCertificate) (*x509.Certificate, 
 	if err := renewal.Save(r.data); err != nil {
 		return nil, err
 	}
-	r.renewal, r.pending = renewal, nil
+	r.renewal = renewal
+	r.pending = nil
 	r.useLocked()
 	return renewal.Cert, nil
 }
@@ -181,7 +183,9 @@ func (r *keyring) certificates() []client.CertificateStatus {
 func (r *keyring) watch(runner *jobs.Runner, emit func(client.StateChange)) {
 	var told map[string]time.Time // when each present note was last emitted
 	r.watcher.Store(runner.Add(jobs.Kind{Name: "watch certificates", Routine: true}, func(context.Context) error {
-		list, now, before := r.certificates(), time.Now(), told
+		list := r.certificates()
+		now := time.Now()
+		before := told
 		told = map[string]time.Time{}
 		for _, n := range client.CertificateNotes([]client.ServerStatus{{Server: r.id, Certificates: list}}) {
 			told[n.Reason] = before[n.Reason]

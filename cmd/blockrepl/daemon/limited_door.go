@@ -26,7 +26,9 @@ func (d *process) limit() cert.Limit {
 
 // becomeLimited takes the other servers out of o, and returns the way to reach them instead.
 func (d *process) becomeLimited(o *server.Options) *limited.Cluster {
-	o.Door, o.Doors, o.Archive = true, nil, nil
+	o.Door = true
+	o.Doors = nil
+	o.Archive = nil
 	o.Servers = slices.DeleteFunc(o.Servers, func(s server.ServerAddr) bool { return s.ID != o.ID })
 	return limited.NewCluster(limited.Options{Self: o.ID, Limit: d.limit, TLS: d.reloads.keys.links.DoorTLS,
 		Data: d.cfg.Data, Version: d.version, Logger: d.log,

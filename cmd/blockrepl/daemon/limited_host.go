@@ -126,9 +126,14 @@ func (r *reloader) joinLimited(ctx context.Context, q *client.InviteRequest, out
 	if err != nil {
 		return err
 	}
-	out.Server, out.Addr, out.Keys = q.Server, client.Addr(q.Addr), q.Keys
+	out.Server = q.Server
+	out.Addr = client.Addr(q.Addr)
+	out.Keys = q.Keys
 	cfg := *r.cfg.Load()
-	cfg.Hook, cfg.Archive, cfg.NBDTLS.Clients = config.Hook{}, config.Archive{}, nil // none of the door's business; the members check permissions
+	// none of the door's business; the members check permissions
+	cfg.Hook = config.Hook{}
+	cfg.Archive = config.Archive{}
+	cfg.NBDTLS.Clients = nil
 	out.Shared, err = cfg.Shared()
 	return err
 }

@@ -40,7 +40,8 @@ func (m *backend) find(r *door.Request) (*volume.Volume, volume.ClientInfo, erro
 	want := &r.Export
 	writes, ok := m.admission.access(r.TLSName, want.Volume)
 	if r.Import {
-		writes, ok = true, true
+		writes = true
+		ok = true
 	}
 	info := volume.ClientInfo{Addr: r.Addr, Export: want.Volume, Identity: r.Identity, Unnamed: r.Unnamed, Token: want.Token,
 		ReadOnly: want.ReadOnly || !writes, StaleOK: want.Stale, Door: r.Via, Route: r.Route, Resumed: r.Resume != nil, Reconnects: want.Reconnects,
@@ -83,7 +84,8 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 	default:
 		var readOnly bool
 		readOnly, _, err = v.Offers(ctx, info)
-		a.Info, err = m.info(v, v.State().Size, readOnly, info.StaleOK), clientError(err)
+		a.Info = m.info(v, v.State().Size, readOnly, info.StaleOK)
+		err = clientError(err)
 	}
 	return a, err
 }
@@ -95,7 +97,9 @@ func (m *backend) Connect(ctx context.Context, r *door.Request, c door.Client) (
 	} else {
 		var d *disk
 		if d, opened.Info, err = m.open(ctx, r, c); err == nil {
-			link, opened.Since, opened.Claims = d, d.conn.Since(), d.conn.Claims()
+			link = d
+			opened.Since = d.conn.Since()
+			opened.Claims = d.conn.Claims()
 		}
 	}
 	if err != nil {
@@ -116,7 +120,8 @@ func (m *backend) open(ctx context.Context, r *door.Request, c door.Client) (*di
 	if err != nil {
 		return nil, nbd.Info{}, err
 	}
-	info.Gone, info.Abort = c.Gone, c.Abort
+	info.Gone = c.Gone
+	info.Abort = c.Abort
 	conn, err := v.Connect(ctx, info)
 	if _, old := errors.AsType[*volume.OldTokenError](err); old && info.Resumed {
 		err = fmt.Errorf("%w: %v", volume.ErrSuperseded, err)

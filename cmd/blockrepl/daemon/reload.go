@@ -183,7 +183,8 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 		if err := r.server.UseDisks(next.DiskConfigs()); err != nil {
 			r.log.Error("the disks stay as they were", "err", err)
 		} else {
-			changed, now.Disks = append(changed, "disk"), next.Disks
+			changed = append(changed, "disk")
+			now.Disks = next.Disks
 		}
 	}
 	changed = append(changed, r.changeVolumes(&now, next.Config)...)
@@ -195,7 +196,10 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 	if !reflect.DeepEqual(next.Fleet(), now.Fleet()) {
 		r.server.Healer().Configure(next.Fleet())
 		changed = append(changed, "placement")
-		now.Place, now.Tags, now.MovesPerServer, now.MovesPerCluster = next.Place, next.Tags, next.MovesPerServer, next.MovesPerCluster
+		now.Place = next.Place
+		now.Tags = next.Tags
+		now.MovesPerServer = next.MovesPerServer
+		now.MovesPerCluster = next.MovesPerCluster
 		now.Overcommit = next.Overcommit
 	}
 	if service := r.server.Host().Archiving; next.archive != service.Options() {
@@ -231,7 +235,8 @@ func (r *reloader) changeVolumes(now, next *config.Config) (changed []string) {
 		r.log.Warn("a volume of the configuration cannot be added", "err", err)
 	}
 	warnOfSlips(r.log, next)
-	now.Volumes, now.MemberOf = slices.Clone(now.Volumes), next.MemberOf
+	now.Volumes = slices.Clone(now.Volumes)
+	now.MemberOf = next.MemberOf
 	for _, v := range next.Volumes {
 		if indexOf(now.Volumes, v.Name) < 0 {
 			now.Volumes = append(now.Volumes, v)

@@ -81,7 +81,10 @@ func (r *reloader) move(ctx context.Context, now, next *config.Config) (changed 
 			changed = append(changed, service)
 		}
 	}
-	now.NBD, now.Admin, now.Metrics, now.Insecure = want.NBD, want.Admin, want.Metrics, want.Insecure
+	now.NBD = want.NBD
+	now.Admin = want.Admin
+	now.Metrics = want.Metrics
+	now.Insecure = want.Insecure
 	return changed, nil
 }
 
@@ -102,6 +105,7 @@ func (r *reloader) movePeers(ctx context.Context, now, next *config.Config) (cha
 		}
 		changed = append(changed, "server")
 	}
-	now.Peers, now.Servers = next.Peers, next.Servers
+	now.Peers = next.Peers
+	now.Servers = next.Servers
 	return changed, nil
 }

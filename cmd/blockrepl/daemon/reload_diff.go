@@ -98,7 +98,8 @@ func findUnapplied(ctx context.Context, running, next *config.Config, has volume
 	if fixedPeers(running, next) {
 		l.restart = append(l.restart, "peer_tls")
 	}
-	was, will := running.LocalVolumes(), next.LocalVolumes()
+	was := running.LocalVolumes()
+	will := next.LocalVolumes()
 	ignored := next.IgnoredSections()
 	for _, v := range will {
 		if text := ignored[v.Name]; text != "" {
@@ -176,7 +177,8 @@ func (l *unapplied) volume(self, data string, was, next config.Volume, has *clie
 	} else if size < has.SizeBytes {
 		l.created = append(l.created, fmt.Sprintf("%s (has %s)", key("size"), config.Size(has.SizeBytes))) // it never shrinks
 	}
-	wanted, now := next.Values(), option.OfStatus(has)
+	wanted := next.Values()
+	now := option.OfStatus(has)
 	if next.Keep.Sectors() == config.Size(has.KeepBytes).Sectors() { // servers before 0.2.0 did not round 100MB to sectors
 		delete(wanted, option.Keep)
 	}

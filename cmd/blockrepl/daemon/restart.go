@@ -21,7 +21,8 @@ const restartPath = "/v1/dependents"
 // serveRestart lists the clients on this host that cannot be kept, and that show neither by a token nor by an
 // option that they reconnect.
 func (a *admission) serveRestart(w http.ResponseWriter, _ *http.Request) {
-	names, slots := []string{}, storeSize()
+	names := []string{}
+	slots := storeSize()
 	for _, s := range a.list() {
 		switch {
 		case !s.Via.IsZero() || !onThisHost(s.Addr) || s.Export.Token != 0:

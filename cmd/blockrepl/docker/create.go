@@ -190,7 +190,8 @@ func makeExt4(ctx context.Context, image *os.File) error {
 
 // copyImage copies a new file system without its holes, and adds the pointer to the owner sector.
 func copyImage(to io.WriterAt, image *os.File) error {
-	buffer, ownerAt := make([]byte, copyBytes), int64(0)
+	buffer := make([]byte, copyBytes)
+	ownerAt := int64(0)
 	for off := int64(0); ; {
 		start, err := image.Seek(off, unix.SEEK_DATA)
 		if errors.Is(err, unix.ENXIO) {

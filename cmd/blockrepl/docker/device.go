@@ -53,7 +53,8 @@ func (s *slot) stopAttacher() {
 		s.attacher.cancel()
 		<-s.attacher.done
 	}
-	s.attacher, s.fittedBytes = nil, 0
+	s.attacher = nil
+	s.fittedBytes = 0
 }
 
 // attachFree attaches the volume to a free device.

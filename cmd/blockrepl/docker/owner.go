@@ -207,7 +207,8 @@ func (t target) connect(ctx context.Context, export client.ExportName, use func(
 	}
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { raw.Close() })()
-	export.Volume, export.ID = t.volume(), t.uuid
+	export.Volume = t.volume()
+	export.ID = t.uuid
 	var c *nbdclient.Conn
 	h, err := nbdclient.Greet(raw)
 	if err == nil {

@@ -54,7 +54,8 @@ func volumes(ctx context.Context, admin *client.Client, keys ...string) (lines [
 // named returns the volume behind a Docker volume, or errNoVolume. Of several with that name it takes the one with
 // the uuid, which this host has seen before, and otherwise none.
 func named(list []client.VolumeLine, name, uuid string) (client.VolumeLine, error) {
-	found, twice := -1, false
+	found := -1
+	twice := false
 	for i, v := range list {
 		switch {
 		case v.Name != Prefix+name:

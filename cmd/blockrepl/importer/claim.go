@@ -21,7 +21,8 @@ func claimedBytes(head []byte) (n int64, by string) {
 	const ext4 = 1024 // the offset of its superblock
 	front := make([]byte, 2*largeSectorBytes)
 	copy(front, head)
-	le, be := binary.LittleEndian, binary.BigEndian
+	le := binary.LittleEndian
+	be := binary.BigEndian
 	product := func(count, unit uint64) int64 { return int64(min(count, math.MaxInt64/max(1, unit)) * unit) }
 	switch {
 	case bytes.HasPrefix(front[512:], []byte("EFI PART")):

@@ -30,14 +30,16 @@ type destination struct {
 // copyTo passes on the blocks that are not zero, and returns the disk's size. Unless pipeBytes is 0, a pipe must
 // deliver exactly that much, and a compressed stream at most. The front of the disk follows only when all else has succeeded.
 func (s *Source) copyTo(to destination, pipeBytes int64) (size int64, err error) {
-	extents, buf := s.extents, make([]byte, chunkBytes)
+	extents := s.extents
+	buf := make([]byte, chunkBytes)
 	if s.SizeBytes == 0 {
 		extents = []extent{{0, units.VolumeMax + 1}}
 		if pipeBytes == 0 {
 			buf = make([]byte, pipeChunkBytes)
 		}
 	}
-	front, read := make([]byte, frontBytes), int64(0)
+	front := make([]byte, frontBytes)
+	read := int64(0)
 	for _, e := range extents {
 		for off, ended := e.lo, false; off < e.hi && !ended; {
 			n, err := s.disk.ReadAt(buf[:min(int64(len(buf)), e.hi-off)], off)

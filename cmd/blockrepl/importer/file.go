@@ -73,7 +73,8 @@ func (s *Source) openFile(ctx context.Context, from From, f *hostFile) error {
 	if !f.regular() {
 		s.sectorBytes, _ = unix.IoctlGetInt(int(f.Fd()), unix.BLKSSZGET) // it only leads to a warning
 	}
-	s.disk, s.SizeBytes = f, f.sizeBytes
+	s.disk = f
+	s.SizeBytes = f.sizeBytes
 	s.findData(f.File)
 	return nil
 }
@@ -153,7 +154,8 @@ func (s *Source) findData(f *os.File) {
 		}
 		hi, holeErr := f.Seek(lo, unix.SEEK_HOLE)
 		if err != nil || holeErr != nil || lo < off || hi <= lo {
-			lo, hi = off, s.SizeBytes
+			lo = off
+			hi = s.SizeBytes
 		}
 		s.addData(lo, min(hi, s.SizeBytes))
 		off = hi

@@ -37,10 +37,13 @@ func (s *Source) openNBD(ctx context.Context, from From) error {
 	if err != nil {
 		return term.Usagef("%w; want nbd://HOST[:PORT]/EXPORT or nbd+unix:///EXPORT?socket=PATH", err)
 	}
-	query, host := u.Query(), cmp.Or(u.Hostname(), "localhost")
-	network, addr := "tcp", net.JoinHostPort(host, cmp.Or(u.Port(), "10809"))
+	query := u.Query()
+	host := cmp.Or(u.Hostname(), "localhost")
+	network := "tcp"
+	addr := net.JoinHostPort(host, cmp.Or(u.Port(), "10809"))
 	if strings.HasSuffix(u.Scheme, "+unix") {
-		network, addr = "unix", query.Get("socket")
+		network = "unix"
+		addr = query.Get("socket")
 	}
 	var secure *tls.Config
 	if strings.HasPrefix(u.Scheme, "nbds") {
@@ -81,7 +84,8 @@ func (s *Source) readExport(ctx context.Context, socket net.Conn, exportName str
 	if err != nil {
 		return err
 	}
-	s.disk, s.SizeBytes = e, e.conn.Export.Size
+	s.disk = e
+	s.SizeBytes = e.conn.Export.Size
 	return e.findData(s, knowsHoles)
 }
 

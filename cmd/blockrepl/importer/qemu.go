@@ -120,7 +120,8 @@ func (s *Source) serveImage(ctx context.Context, spec string) error {
 	running, kill := context.WithCancel(ctx)
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(running, "qemu-nbd", "--read-only", "--socket", socket, spec)
-	cmd.Stderr, cmd.SysProcAttr = &stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
+	cmd.Stderr = &stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	ended := make(chan error, 1)
 	go func() {
 		ended <- cmd.Run()

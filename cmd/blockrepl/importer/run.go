@@ -49,7 +49,8 @@ type Report struct {
 
 // Run imports s, or with Create.DryRun only checks that it could.
 func (im *Import) Run(ctx context.Context, s *Source) (r Report, err error) {
-	began, partial := time.Now(), im.Volume+client.PartialSuffix
+	began := time.Now()
+	partial := im.Volume + client.PartialSuffix
 	r = Report{Source: s.Name, Format: s.Format, Compression: s.Compression, Piped: s.Piped(), SourceBytes: s.SizeBytes}
 	defer func() { r.SourceWarnings = s.Warnings }()
 	create := im.Create
@@ -80,7 +81,8 @@ func (im *Import) Run(ctx context.Context, s *Source) (r Report, err error) {
 			fmt.Sprintf("check them with `blockrepl volume show %s`, then: blockrepl volume rename %[1]s %s", partial, im.Volume))
 	}
 	r.Shortfall = strings.ReplaceAll(r.Shortfall, partial, im.Volume)
-	r.Volume, r.Seconds = im.Volume, time.Since(began).Seconds()
+	r.Volume = im.Volume
+	r.Seconds = time.Since(began).Seconds()
 	return r, nil
 }
 
@@ -161,13 +163,15 @@ func (im *Import) fill(ctx context.Context, s *Source, r *Report) error {
 		}
 		return err
 	}}
-	began, total := time.Now(), s.DataBytes()
+	began := time.Now()
+	total := s.DataBytes()
 	if s.SizeBytes == 0 {
 		total = im.Create.SizeBytes
 	}
 	to.read = func(done int64) {
 		if s.packed != nil {
-			done, total = s.packed.doneBytes.Load(), s.packed.totalBytes
+			done = s.packed.doneBytes.Load()
+			total = s.packed.totalBytes
 		}
 		im.Progress(Work("import", began, done, total))
 	}
@@ -188,7 +192,8 @@ func Work(what string, began time.Time, doneBytes, totalBytes int64) client.Work
 
 // finish sets the remaining options of the filled volume of r, and renames it.
 func (im *Import) finish(ctx context.Context, r *Report) error {
-	partial, late := im.Admin.ByID(r.UUID), im.Late
+	partial := im.Admin.ByID(r.UUID)
+	late := im.Late
 	late.Label = cmp.Or(late.Label, new(""))
 	if _, err := within(ctx, im, partial.Set, r.Volume, late); err != nil {
 		return err

@@ -57,7 +57,8 @@ func Open(ctx context.Context, from From) (*Source, error) {
 	var err error
 	switch {
 	case from.Name == "-":
-		s.Name, from.Name = "standard input", "standard input"
+		s.Name = "standard input"
+		from.Name = "standard input"
 		err = s.openPipe(ctx, from, from.Stdin)
 	case isNBD(from.Name):
 		err = s.openNBD(ctx, from)

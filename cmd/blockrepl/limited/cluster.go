@@ -124,7 +124,8 @@ func (c *Cluster) sendHello(ctx context.Context) (Addresses, error) {
 	for id := range servers {
 		go func() { replies <- c.askOne(ctx, id, q) }() // ends with ctx, and is awaited below
 	}
-	named, failed := Addresses{}, []reply{}
+	named := Addresses{}
+	failed := []reply{}
 	var retired []record.ServerID
 	for range servers {
 		r := <-replies
@@ -228,7 +229,9 @@ func (c *Cluster) ask(ctx context.Context, q *question, final func(*answer) bool
 		var next <-chan time.Time
 		if len(untried) > 0 {
 			id := untried[0]
-			untried, waiting, next = untried[1:], waiting+1, time.After(stagger)
+			untried = untried[1:]
+			waiting++
+			next = time.After(stagger)
 			all.Go(func() { replies <- c.askOne(ctx, id, q) })
 		} else if best != nil {
 			next = time.After(stagger)

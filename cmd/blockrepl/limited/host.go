@@ -80,7 +80,8 @@ type visitor struct {
 
 // Serve serves a connection of cert.DoorProtocol until it or ctx ends, and closes it.
 func (h *Host) Serve(ctx context.Context, t *tls.Conn) {
-	conn, leaf := abrupt{t}, t.ConnectionState().PeerCertificates[0]
+	conn := abrupt{t}
+	leaf := t.ConnectionState().PeerCertificates[0]
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	holder := client.HolderOf(leaf)
@@ -153,7 +154,8 @@ func (h *Host) answer(ctx context.Context, g *guard, q *question) (a answer) {
 	}
 	switch q.Ask {
 	case askServers:
-		a.Servers, a.Distrusted = h.Server.Servers(), h.Server.Distrusted()
+		a.Servers = h.Server.Servers()
+		a.Distrusted = h.Server.Distrusted()
 	case askLocate:
 		return h.locate(ctx, g, q)
 	case askGone:
@@ -176,7 +178,8 @@ func (h *Host) locate(ctx context.Context, g *guard, q *question) answer {
 	case !g.limit.Allows(name):
 		return answer{Refused: g.refusal().Error()}
 	}
-	a, all := answer{Layout: layout, Current: layout.Current, Servers: Addresses{}}, h.Server.Servers()
+	a := answer{Layout: layout, Current: layout.Current, Servers: Addresses{}}
+	all := h.Server.Servers()
 	for _, id := range layout.Copies {
 		a.Servers[id] = all[id]
 	}
@@ -193,7 +196,9 @@ func (h *Host) onHello(v *visitor, c *x509.Certificate, q *question) {
 	}, q.Version[:min(len(q.Version), 32)])
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	v.cert, v.hello, v.helloAt = c, *q, time.Now()
+	v.cert = c
+	v.hello = *q
+	v.helloAt = time.Now()
 }
 
 // plainAddr matches an address that is safe to store, and to show on the operator's terminal.

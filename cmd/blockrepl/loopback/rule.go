@@ -24,7 +24,8 @@ const (
 
 // admits reports whether a user may connect. It calls member only if the group makes a difference.
 func (r Rule) admits(uid int, member func() bool) bool {
-	group, others := r.Mode&groupWrites != 0, r.Mode&othersWrites != 0
+	group := r.Mode&groupWrites != 0
+	others := r.Mode&othersWrites != 0
 	switch {
 	case uid == 0:
 		return true
@@ -38,7 +39,8 @@ func (r Rule) admits(uid int, member func() bool) bool {
 
 // Users describes the users that r admits, such as "root, the user blockrepl and the group disk".
 func (r Rule) Users() string {
-	owner, group := r.UID != 0 && r.Mode&ownerWrites != 0, r.Group()
+	owner := r.UID != 0 && r.Mode&ownerWrites != 0
+	group := r.Group()
 	switch {
 	case r.Mode&othersWrites != 0:
 		return "every local user"

@@ -65,7 +65,8 @@ func known(path string) bool {
 		found := false
 		for f := range t.Fields() {
 			if name, _, _ := strings.Cut(f.Tag.Get("toml"), ","); name == key {
-				t, found = f.Type, true
+				t = f.Type
+				found = true
 				break
 			}
 		}

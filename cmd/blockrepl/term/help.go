@@ -91,7 +91,8 @@ func helpOf(app *cli.App, words []string) (path []*cli.Command, wanted bool) {
 		if c == nil {
 			return nil, false
 		}
-		path, commands = append(path, c), c.Subcommands
+		path = append(path, c)
+		commands = c.Subcommands
 	}
 	return path, wanted
 }

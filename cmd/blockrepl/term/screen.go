@@ -43,12 +43,14 @@ func Wrap(text string, width int) (lines []string) {
 	if width < wrapMin {
 		return []string{text}
 	}
-	line, used := "", 0
+	line := ""
+	used := 0
 	for word := range strings.SplitSeq(text, " ") {
 		n := visible(word)
 		if used > 0 && used+1+n > width {
 			lines = append(lines, strings.TrimRight(line, " "))
-			line, used = "", 0
+			line = ""
+			used = 0
 		}
 		if used > 0 {
 			line += " "
@@ -84,7 +86,8 @@ func clip(line string, width int) string {
 		return line
 	}
 	var b strings.Builder
-	used, coloured := 0, false
+	used := 0
+	coloured := false
 	for rest := line; rest != ""; {
 		if strings.HasPrefix(rest, "\x1b[") {
 			end := strings.IndexByte(rest, 'm') + 1

@@ -16,10 +16,12 @@ func DidYouMean(word string, names []string) string {
 
 // Nearest returns the name closest to word by edit distance, or "" if none is close enough to be a typo.
 func Nearest(word string, names []string) string {
-	best, bestDistance := "", max(2, len(word)/2)+1
+	best := ""
+	bestDistance := max(2, len(word)/2) + 1
 	for _, name := range names {
 		if d := EditDistance(word, name); d < bestDistance && d < max(len(word), len(name)) {
-			best, bestDistance = name, d
+			best = name
+			bestDistance = d
 		}
 	}
 	return best

@@ -151,7 +151,9 @@ func (a *agent) releaseVolumes() {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, a.release[0], a.release[1:]...)
 	cmd.Env = append(os.Environ(), fmt.Sprint("MAINPID=", server.Pid))
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = lossy{a.output}, lossy{a.output}, time.Second
+	cmd.Stdout = lossy{a.output}
+	cmd.Stderr = lossy{a.output}
+	cmd.WaitDelay = time.Second
 	a.report("cannot release the node's volumes", cmd.Run())
 }
 

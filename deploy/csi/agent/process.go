@@ -55,7 +55,8 @@ func startProcess(o *options, output io.Writer, log *slog.Logger) *process {
 // serve runs the server once. It stops when its input is closed, so also if the agent is killed.
 func (p *process) serve(ctx context.Context, o *options, output io.Writer) error {
 	cmd := exec.CommandContext(ctx, o.program, "serve", "--supervised", "--config", o.file("blockrepl.toml"))
-	cmd.Stdout, cmd.Stderr = lossy{output}, lossy{output}
+	cmd.Stdout = lossy{output}
+	cmd.Stderr = lossy{output}
 	if o.user != os.Getuid() { // the agent is privileged, and the server faces the network
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(o.user), Gid: uint32(o.user)}}
 	}
@@ -63,7 +64,8 @@ func (p *process) serve(ctx context.Context, o *options, output io.Writer) error
 	if err != nil {
 		return err
 	}
-	cmd.Cancel, cmd.WaitDelay = input.Close, stopWait
+	cmd.Cancel = input.Close
+	cmd.WaitDelay = stopWait
 	if err := cmd.Start(); err != nil {
 		return err
 	}

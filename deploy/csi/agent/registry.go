@@ -42,7 +42,8 @@ func parseRegistry(data map[string]string) registry {
 
 // changesTo returns the keys to set and to delete so that data becomes r.
 func (r registry) changesTo(data map[string]string) map[string]any {
-	was, changes := parseRegistry(data), map[string]any{}
+	was := parseRegistry(data)
+	changes := map[string]any{}
 	for id := range was {
 		if _, stays := r[id]; !stays {
 			changes[id] = nil

@@ -128,7 +128,8 @@ func (a *agent) takeUpgradeLock(ctx context.Context, d *departure) error {
 // mayFollow returns an error while the server with the turn may be about to stop. Once that is down, mayStop sees it.
 func (d *departure) mayFollow(rival string, s *client.ClusterStatus, now time.Time, lasts time.Duration) error {
 	if rival != d.rival {
-		d.rival, d.since = rival, now
+		d.rival = rival
+		d.since = now
 	}
 	if rival == s.Server || !answers(s, rival) || now.Sub(d.since) >= lasts {
 		return nil

@@ -46,7 +46,8 @@ type Client struct {
 
 // InCluster returns the API as a pod reaches it.
 func InCluster() (*Client, error) {
-	host, port := os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT")
+	host := os.Getenv("KUBERNETES_SERVICE_HOST")
+	port := os.Getenv("KUBERNETES_SERVICE_PORT")
 	accountDir := cmp.Or(os.Getenv(AccountVariable), accountDefault)
 	namespace, err := os.ReadFile(filepath.Join(accountDir, "namespace"))
 	if err != nil || host == "" {

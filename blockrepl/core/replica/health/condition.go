@@ -31,7 +31,8 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 	case f.Role == wire.RoleFailed:
 		return FailedHere, []Reason{{Why: WhyFailed, Text: f.Failure}}, f.afterFailure()
 	case !f.Split.IsZero():
-		why, next := []Reason{{Why: WhySplit, Servers: one(f.Split)}}, Resolve(f.State.Master(), f.SplitFrom)
+		why := []Reason{{Why: WhySplit, Servers: one(f.Split)}}
+		next := Resolve(f.State.Master(), f.SplitFrom)
 		if len(f.RejectedClients) > 0 {
 			why = append(why, Reason{Why: WhyKeptOff, Servers: one(f.Split), Text: strings.Join(f.RejectedClients, ", ")})
 		}
@@ -59,7 +60,9 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 		}
 		return Diverged, []Reason{notBelieved}, []Advice{restore, {Do: DoPromote, Loss: true}}
 	case f.DistrustReason != "" && !f.resyncs() && f.nobodyElse():
-		in, lost, promote := roster.IDs(f.Newest.InSync), Reason{Why: WhyAllLost}, promoteHighest
+		in := roster.IDs(f.Newest.InSync)
+		lost := Reason{Why: WhyAllLost}
+		promote := promoteHighest
 		if len(in) == 1 {
 			lost.Why = WhyOnlyInSync
 			promote.Highest = slices.ContainsFunc(f.Peers, func(p Peer) bool { return p.StatusMessage != nil && p.StatusMessage.Last.Seq > f.Last })
@@ -85,7 +88,8 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 				next = f.bringBack(why)
 			}
 			check[0].Then = next != nil
-			why, next = append(why, slow), append(next, check...)
+			why = append(why, slow)
+			next = append(next, check...)
 		}
 		return state, why, next
 	case wire.RoleCandidate:

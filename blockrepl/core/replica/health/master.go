@@ -179,7 +179,8 @@ func (f *Facts) candidateCondition() ([]Reason, []Advice) {
 	}
 	tail := Reason{Why: WhyTail, Servers: one(c.Tail), Seq: f.Last}
 	if len(c.Away) == 0 && c.Restarts && !c.Tail.IsZero() && c.TailFor > 0 {
-		tail.Why, tail.For = WhyTailLate, c.TailFor
+		tail.Why = WhyTailLate
+		tail.For = c.TailFor
 		return becoming(tail), []Advice{{Do: DoRestart, Servers: one(c.Tail)}, {Do: DoForget, Servers: one(c.Tail), Loss: true}}
 	}
 	if !c.Tail.IsZero() {
@@ -197,7 +198,9 @@ func (f *Facts) candidateCondition() ([]Reason, []Advice) {
 	}
 	forget := Advice{Do: DoForget, Servers: c.Away[:1], Off: c.Away[:1]}
 	if p := f.Peer(c.Away[0]); p != nil && p.Linked && p.Failed { // it runs, and its copy may need this master to be rebuilt
-		forget.Off, forget.Lost = nil, p.ID // it may have led since, and cannot say so
+		// it may have led since, and cannot say so
+		forget.Off = nil
+		forget.Lost = p.ID
 	}
 	return f.cutOff(becoming(Reason{Why: WhyAwaits, Servers: c.Away})...), []Advice{f.startMore(c.Away), forget}
 }

@@ -26,7 +26,8 @@ func (f *Facts) slaveCondition() (Condition, []Reason, []Advice) {
 		why, next := f.masterless()
 		return Suspended, why, next
 	}
-	in, full := f.State.HasInSync(f.Self.ID), f.Space.short(f.Reserve)
+	in := f.State.HasInSync(f.Self.ID)
+	full := f.Space.short(f.Reserve)
 	async := self.Role == roster.Async
 	notYet := Reason{Why: WhyNotYet, Seq: f.Last}
 	switch {
@@ -61,7 +62,8 @@ func (f *Facts) slaveCondition() (Condition, []Reason, []Advice) {
 // resyncCondition describes a copy that is being resynced. Without its master the resync stands still, and this
 // server can neither serve nor lead.
 func (f *Facts) resyncCondition() (Condition, []Reason, []Advice) {
-	resyncing, p := Reason{Why: WhyResyncing}, f.Peer(f.Newest.Master())
+	resyncing := Reason{Why: WhyResyncing}
+	p := f.Peer(f.Newest.Master())
 	if p == nil || f.Slave.Joined && p.State != Down {
 		return Resyncing, []Reason{resyncing}, nil
 	}
@@ -116,7 +118,8 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 		off = one(p.ID)
 	}
 	look := []Advice{{Do: DoStatus, At: one(p.ID)}} // it is running, and may be waiting for a peer
-	help, promote := look, Advice{Do: DoPromote, Off: off}
+	help := look
+	promote := Advice{Do: DoPromote, Off: off}
 	switch lost := f.replaced(st, p.ID) || p.StatusMessage != nil && p.StatusMessage.Distrusted; {
 	case !p.Linked, lost && len(f.unheard()) > 0:
 		help = []Advice{f.startMore(one(p.ID))}
@@ -155,7 +158,8 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 
 // promoteSurvivor is promoteHighest. If a copy is blank, it names the others.
 func (f *Facts) promoteSurvivor(st *wire.State) Advice {
-	promote, blank := promoteHighest, false
+	promote := promoteHighest
+	blank := false
 	for _, m := range st.Members {
 		switch p := f.Peer(m.ID); {
 		case m.Role == roster.Witness:

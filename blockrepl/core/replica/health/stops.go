@@ -64,11 +64,13 @@ func (f *Facts) hangCondition() (Reason, []Advice) {
 // fullCondition names the server whose image blocks writes. The advice is nil if there is none, if the image
 // is making progress, or if the server has been removed.
 func (f *Facts) fullCondition() (Reason, []Advice) {
-	id, d := f.Master.Tight, f.Master.TightFor
+	id := f.Master.Tight
+	d := f.Master.TightFor
 	if id.IsZero() || d == 0 || id != f.Self.ID && f.Peer(id) == nil {
 		return Reason{}, nil
 	}
-	why, repair := Reason{Why: WhyImageHangs, Servers: one(id), Seq: f.Master.TightAt, For: d}, Advice{Do: DoRepairDisk, Servers: one(id)}
+	why := Reason{Why: WhyImageHangs, Servers: one(id), Seq: f.Master.TightAt, For: d}
+	repair := Advice{Do: DoRepairDisk, Servers: one(id)}
 	if id != f.Self.ID {
 		return why, f.orForget(repair, id)
 	}
@@ -81,7 +83,8 @@ func (f *Facts) fullCondition() (Reason, []Advice) {
 
 // diskCondition reports that this server's journal has hung for d.
 func (f *Facts) diskCondition(d time.Duration) ([]Reason, []Advice) {
-	why, repair := []Reason{{Why: WhyDiskHangs, For: d, Seq: f.Durable}}, Advice{Do: DoRepairDisk, Servers: one(f.Self.ID)}
+	why := []Reason{{Why: WhyDiskHangs, For: d, Seq: f.Durable}}
+	repair := Advice{Do: DoRepairDisk, Servers: one(f.Self.ID)}
 	if f.Space.short(f.Reserve) {
 		return append(why, f.noSpace(f.Self.ID, &f.Space, f.Reserve)), []Advice{makeSpaceOn(f.Self.ID, &f.Space)}
 	}
@@ -134,9 +137,11 @@ func (f *Facts) outside(p *Peer) (why []Reason, next []Advice) {
 	case p.Stops:
 		why = []Reason{out, {Why: WhyStopping, Servers: id}}
 	case p.KeptOut:
-		why, next = []Reason{out, {Why: WhyForgotten, Servers: id, For: p.Probation}}, takeBack
+		why = []Reason{out, {Why: WhyForgotten, Servers: id, For: p.Probation}}
+		next = takeBack
 	case p.Unsteady:
-		why, next = []Reason{out, {Why: WhyUnsteady, Servers: id, For: p.Probation}}, takeBack
+		why = []Reason{out, {Why: WhyUnsteady, Servers: id, For: p.Probation}}
+		next = takeBack
 	case p.Durable < p.First:
 		why = []Reason{out, {Why: WhyJournalAt, Servers: id, Seq: p.Durable, Of: p.First}}
 	case p.Applied < p.First:

@@ -68,7 +68,8 @@ func (f *Facts) uncreated() (Reason, []Advice) {
 
 // copyToCome returns the condition of a blank server when keeper already has the volume.
 func (f *Facts) copyToCome(keeper record.ServerID) (Reason, []Advice) {
-	id, members := f.Newest.Master(), f.Newest.MemberIDs()
+	id := f.Newest.Master()
+	members := f.Newest.MemberIDs()
 	master := f.Peer(id)
 	switch {
 	case !slices.Contains(members, f.Self.ID):

@@ -90,7 +90,8 @@ func (k *Meter) Numbered(last, commit record.Seq, now time.Duration) {
 	k.last = last
 	if len(k.stamps) >= stampsMax {
 		end := &k.stamps[len(k.stamps)-1]
-		end.seq, end.n = last, end.n+n
+		end.seq = last
+		end.n += n
 		return
 	}
 	k.stamps = append(k.stamps, stamp{last, n, now})
@@ -145,7 +146,8 @@ func (k *Meter) slowest(servers []record.ServerID, now time.Duration) Slow {
 	case !measured || !recent.atLeast(slowLeast, slowTimes):
 		k.suspect = record.ServerID{}
 	case recent.Server != k.suspect:
-		k.suspect, k.since = recent.Server, now
+		k.suspect = recent.Server
+		k.since = now
 	}
 	s, _ := k.outlier(servers, spanParts, now)
 	switch {
@@ -237,7 +239,8 @@ func waitBucket(wait time.Duration) int {
 
 // quantile returns the upper bound of the bucket that contains quantile q.
 func (p *waitsPart) quantile(q float64) time.Duration {
-	rank, seen := uint64(math.Ceil(q*float64(p.n))), uint64(0)
+	rank := uint64(math.Ceil(q * float64(p.n)))
+	seen := uint64(0)
 	for b, n := range p.buckets {
 		seen += n
 		if seen >= rank {

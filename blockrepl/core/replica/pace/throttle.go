@@ -107,9 +107,11 @@ type Throttle struct {
 // Change sets a new rate.
 func (t *Throttle) Change(rate int64, slow record.ServerID, now time.Duration) {
 	if t.Rate == 0 {
-		t.left, t.at = 0, now
+		t.left = 0
+		t.at = now
 	}
-	t.Rate, t.Slow = rate, slow
+	t.Rate = rate
+	t.Slow = slow
 }
 
 // Open reports whether the next change may be numbered.
@@ -124,7 +126,8 @@ func (t *Throttle) in(d time.Duration) int64 { return int64(float64(t.Rate) * d.
 // Begin refills the bucket and opens it to queued changes until End.
 func (t *Throttle) Begin(now time.Duration) {
 	if t.Rate > 0 && now-t.at >= refillIntervalLeast {
-		t.left, t.at = min(t.left+t.in(now-t.at), 1+t.in(burstTimeMost)), now
+		t.left = min(t.left+t.in(now-t.at), 1+t.in(burstTimeMost))
+		t.at = now
 	}
 	t.begun = true
 }

@@ -98,11 +98,15 @@ func (a *Account) Left(now, timeout time.Duration) {
 // KeepOut records that the operator excluded a responsive server, because it is slow or its disk hangs.
 func (a *Account) KeepOut(now, timeout time.Duration) {
 	a.Left(now, timeout)
-	a.KeptOut, a.term = true, max(a.term, forgotten*timeout)
+	a.KeptOut = true
+	a.term = max(a.term, forgotten*timeout)
 }
 
 // Forgive clears the penalty, so that the server returns as soon as it keeps up.
-func (a *Account) Forgive() { a.KeptOut, a.term = false, 0 }
+func (a *Account) Forgive() {
+	a.KeptOut = false
+	a.term = 0
+}
 
 // Taken records that the server's readmission was proposed. It may leave again before that is in force.
 func (a *Account) Taken(now time.Duration) { a.taken = now }
@@ -125,7 +129,8 @@ func (a *Account) Try(s *Seen, fit bool) (failed bool) {
 		a.timed = 0
 	}
 	if a.timed == 0 && s.Durable < s.Last {
-		a.timed, a.given = s.Last, s.Now
+		a.timed = s.Last
+		a.given = s.Now
 	}
 	most := s.Timeout / Parts
 	if !a.KeptOut && (s.Live > nearFor*s.Timeout || a.At == Awaited && a.term == 0) {
@@ -144,7 +149,11 @@ func (a *Account) Try(s *Seen, fit bool) (failed bool) {
 
 // begin starts or restarts the probation.
 func (a *Account) begin(s *Seen) {
-	a.At, a.since, a.first, a.timed, a.late = OnProbation, s.Now, s.Last, 0, 0
+	a.At = OnProbation
+	a.since = s.Now
+	a.first = s.Last
+	a.timed = 0
+	a.late = 0
 }
 
 // Lags adds the delay of an acknowledgement or heartbeat reply to the server's lateness.

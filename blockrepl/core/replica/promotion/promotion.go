@@ -90,7 +90,8 @@ func (c *Case) Tally() *Tally {
 			continue
 		}
 		if g.State.Compare(&h.Base.Roster) > 0 {
-			h.Base, newest = g.State, epochs.SideOf(p.ID, g)
+			newest = epochs.SideOf(p.ID, g)
+			h.Base = g.State
 		} else if g.Following == h.Base.Epoch && newest.Following != h.Base.Epoch {
 			newest = epochs.SideOf(p.ID, g) // its journal is of that epoch, not only its roster
 		}
@@ -121,25 +122,33 @@ func (c *Case) Tally() *Tally {
 
 // Judge decides whether this server may be promoted.
 func (c *Case) Judge() (*Report, *Tally) {
-	h, self := c.Tally(), c.Side
+	h := c.Tally()
+	self := c.Side
 	rep := &Report{Servers: []Line{{c.Self.ID, true, c.Role, c.Last, self.Following, h.Base.HasInSync(c.Self.ID)}}}
 	known := c.Known
-	same, end := c.Last, record.Seq(0) // the range that peers hold and we lack or hold differently
+	// the range that peers hold and we lack or hold differently
+	same := c.Last
+	end := record.Seq(0)
 	for i := range c.Peers {
 		p := &c.Peers[i]
 		line := Line{Server: p.ID, InSync: h.Base.HasInSync(p.ID)}
 		if g := p.Answer(); g != nil {
-			line.Answers, line.Role, line.Last, line.Epoch = true, g.Role, g.Last.Seq, g.Following
+			line.Answers = true
+			line.Role = g.Role
+			line.Last = g.Last.Seq
+			line.Epoch = g.Following
 			known = max(known, g.Last.Seq)
 			at := epochs.Common(self.Journal, epochs.SideOf(p.ID, g).Journal)
 			switch {
 			case !epochs.Knows(self.Journal.Epochs, g.Following):
 				// The peer follows an epoch unknown here. After the point of divergence, the same numbers
 				// name different records.
-				same, end = min(same, at), max(end, g.Last.Seq, c.Last)
+				same = min(same, at)
+				end = max(end, g.Last.Seq, c.Last)
 			case at < g.Last.Seq:
 				// Our side may have been forced to lead without these records while another server kept them.
-				same, end = min(same, at), max(end, g.Last.Seq)
+				same = min(same, at)
+				end = max(end, g.Last.Seq)
 			}
 		}
 		if p.ID == h.Base.Master() {
@@ -162,21 +171,33 @@ func (c *Case) Judge() (*Report, *Tally) {
 		rep.Shared = min(same, c.Side.Committed)
 	}
 	if end > same {
-		rep.MissingFirst, rep.MissingLast = same+1, end
+		rep.MissingFirst = same + 1
+		rep.MissingLast = end
 	}
 	return rep, h
 }
 
 // verdict sets whether the promotion is allowed, which flag it needs, and why.
 func (c *Case) verdict(rep *Report, h *Tally) {
-	base, master := &h.Base, h.Base.Master()
-	no := func(why ...health.Reason) { rep.Allowed, rep.Why = false, why }
-	ifLost := func(why ...health.Reason) { rep.Allowed, rep.Needs, rep.Why = c.AcceptLoss, "accept-loss", why }
+	base := &h.Base
+	master := h.Base.Master()
+	no := func(why ...health.Reason) {
+		rep.Allowed = false
+		rep.Why = why
+	}
+	ifLost := func(why ...health.Reason) {
+		rep.Allowed = c.AcceptLoss
+		rep.Needs = "accept-loss"
+		rep.Why = why
+	}
 	// Accepting loss does not assert that the master is dead.
 	ifDead := func(why ...health.Reason) {
-		rep.Allowed, rep.Needs, rep.Why = c.OldMasterDead, "old-master-dead", why
+		rep.Allowed = c.OldMasterDead
+		rep.Needs = "old-master-dead"
+		rep.Why = why
 	}
-	votes, gone := health.VotesOf(&base.Roster, h.Have, h.Need), health.Because(health.WhyMasterSilent, master)
+	votes := health.VotesOf(&base.Roster, h.Have, h.Need)
+	gone := health.Because(health.WhyMasterSilent, master)
 	if p := c.Peer(master); p == nil {
 		gone = health.Because(health.WhyWasMaster)
 	} else if p.Answer() != nil {
@@ -187,7 +208,8 @@ func (c *Case) verdict(rep *Report, h *Tally) {
 	switch {
 	case !c.Split.IsZero():
 		no(health.Because(health.WhySplit, c.Split))
-		rep.Split, rep.Next = true, health.Resolve(c.State.Master(), c.SplitFrom)
+		rep.Split = true
+		rep.Next = health.Resolve(c.State.Master(), c.SplitFrom)
 	case c.Led:
 		c.standing(rep, h)
 	case c.Resyncing:
@@ -212,7 +234,8 @@ func (c *Case) verdict(rep *Report, h *Tally) {
 			}
 		}
 	case h.master != nil:
-		rep.Graceful, rep.Why = true, []health.Reason{health.Because(health.WhyStepsDown, master)}
+		rep.Graceful = true
+		rep.Why = []health.Reason{health.Because(health.WhyStepsDown, master)}
 	case !c.Vow.IsZero() && c.Vow == base.Epoch:
 		ifDead(health.Because(health.WhyVowed, master))
 	case base.OnDegraded == roster.Continue && h.silent:
@@ -237,7 +260,8 @@ func (c *Case) standing(rep *Report, h *Tally) {
 	state, why, next := c.Condition()
 	switch {
 	case !c.Master.Serving:
-		rep.Why, rep.Next = why, next
+		rep.Why = why
+		rep.Next = next
 	case !c.HandsTo.IsZero():
 		rep.Why = []health.Reason{health.Because(health.WhyHandsOver, c.HandsTo)}
 	case c.Side.Following.Less(h.Base.Epoch), c.Ends:
@@ -246,7 +270,8 @@ func (c *Case) standing(rep *Report, h *Tally) {
 		rep.Allowed, rep.Already, rep.Epoch, rep.InSync = true, true, c.Side.Following, roster.IDs(c.InForce.InSync)
 		rep.Why = []health.Reason{health.Because(health.WhyLeads)}
 	default:
-		rep.Why, rep.Next = append([]health.Reason{health.Because(health.WhyLeads)}, why...), next
+		rep.Why = append([]health.Reason{health.Because(health.WhyLeads)}, why...)
+		rep.Next = next
 	}
 }
 

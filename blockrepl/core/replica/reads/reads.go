@@ -39,7 +39,9 @@ func (q *Queue) Asked() uint64 {
 // Ask starts a round with all queued reads.
 func (q *Queue) Ask(now time.Duration) (round uint64) {
 	q.round++
-	q.asked, q.next, q.at = q.next, nil, now
+	q.asked = q.next
+	q.next = nil
+	q.at = now
 	return q.round
 }
 

@@ -177,4 +177,8 @@ func (h *Hard) Lost(self record.ServerID, last record.Seq) health.Reason {
 
 // Restart makes the resync compare every extent again; equal extents are only read. A server restart during
 // the copy does this too, because the image may have been swapped, for example by mounting a disk.
-func (m *Resync) Restart() { m.Offset, m.High, m.Target = 0, m.Base, 0 }
+func (m *Resync) Restart() {
+	m.Offset = 0
+	m.High = m.Base
+	m.Target = 0
+}

@@ -46,7 +46,8 @@ func (k *Bytes) Add(seq record.Seq, n int64) {
 	k.n++
 	k.bytes += n
 	if k.n >= step || k.bytes >= stepBytes {
-		k.n, k.bytes = 0, 0
+		k.n = 0
+		k.bytes = 0
 		k.samples = append(k.samples, sample{seq, k.total})
 	}
 }
@@ -90,7 +91,9 @@ func (k *Bytes) Cut(last record.Seq) {
 	if n < len(k.samples) {
 		k.total = k.samples[n].total
 	}
-	k.samples, k.n, k.bytes = k.samples[:n], 0, 0
+	k.samples = k.samples[:n]
+	k.n = 0
+	k.bytes = 0
 	if end := k.samples[n-1]; end.seq >= last {
 		k.total = end.total
 	} else if k.total > end.total {

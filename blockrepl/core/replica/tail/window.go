@@ -28,7 +28,10 @@ type Window struct {
 func (w *Window) Empty() bool { return len(w.early) == 0 }
 
 // Clear drops all records.
-func (w *Window) Clear() { w.early, w.bytes = nil, 0 }
+func (w *Window) Clear() {
+	w.early = nil
+	w.bytes = 0
+}
 
 // Keep keeps an early record.
 func (w *Window) Keep(rec *record.Record) {

@@ -106,7 +106,8 @@ func (f Fill) After(r *record.Record) Fill {
 }
 
 func (f Fill) after(c *Change) Fill {
-	next, m := f, c.mark
+	next := f
+	m := c.mark
 	switch {
 	case m == nil:
 		return f
@@ -139,9 +140,11 @@ func (f *Fill) attach(m *MarkPayload, gen record.Seq) {
 	job, isJob := ParseJob(m.Identity)
 	switch {
 	case isJob:
-		f.Marked, f.Writer = !job.Done, 0
+		f.Marked = !job.Done
+		f.Writer = 0
 	case m.Identity == InitIdentity, m.Identity == ImportIdentity:
-		f.Writer, f.Import = gen, m.Identity == ImportIdentity
+		f.Writer = gen
+		f.Import = m.Identity == ImportIdentity
 	case m.Identity == FollowerIdentity:
 		f.Standby = true
 	case m.Identity == RollbackIdentity && m.Takeover: // a client of 0.4.0 may have that name, but cannot take over with it
@@ -157,22 +160,27 @@ func (f *Fill) command(m *MarkPayload) {
 	b := m.Snapshot
 	switch {
 	case b.RollbackTo != 0: // it replaces what an interrupted load has left
-		f.Rollback, f.Marked, f.Writer = b.Name, false, 0
+		f.Rollback = b.Name
+		f.Marked = false
+		f.Writer = 0
 	case b.Name != "" && (b.Done || b.Remove) && (b.Name == f.Rollback || f.Rollback == unknownRollback):
 		f.Rollback = ""
 	case b.Name != "" && !b.Done && !b.Remove && f.Import && !f.Marked:
 		f.Writer = 0 // a server takes no snapshot during an import, so that has ended, and its detach was lost
 	case b.Load == nil:
 	case b.Load.Writer == 0:
-		f.Marked, f.Writer = true, 0
+		f.Marked = true
+		f.Writer = 0
 	case b.Load.Writer == f.Writer:
-		f.Marked, f.Writer = false, 0
+		f.Marked = false
+		f.Writer = 0
 	}
 	if m.Standby != nil {
 		f.Standby = m.Standby.IsStandby()
 	}
 	if f.Standby { // so does its first copy
-		f.Marked, f.Writer = false, 0
+		f.Marked = false
+		f.Writer = 0
 	}
 }
 
@@ -283,7 +291,8 @@ func (t *ClientMap) noteFill(c *Change) {
 		next.Ended = t.Fills.Ended
 	}
 	if !now.IsOpen() {
-		was.Ended, was.EndedAt = c.Seq, c.at
+		was.Ended = c.Seq
+		was.EndedAt = c.at
 		next.Ended = append(slices.Clip(next.Ended[max(0, len(next.Ended)+1-endedMax):]), was.Span)
 	}
 	t.Fills = &next

@@ -64,7 +64,8 @@ func Owner(gens map[string]record.Seq) (owner *Job) {
 	byGen := func(a, b string) int { return cmp.Compare(gens[a], gens[b]) }
 	for _, identity := range slices.SortedFunc(maps.Keys(gens), byGen) {
 		if j, ok := ParseJob(identity); ok && (owner == nil || j.After == owner.Gen) {
-			j.Gen, owner = gens[identity], &j
+			j.Gen = gens[identity]
+			owner = &j
 		}
 	}
 	return owner

@@ -43,11 +43,13 @@ type recentSnapshot struct {
 // Add notes the record with number seq. running is the rollback in progress before it, or nil.
 func (r *Recent) Add(seq record.Seq, b *Snapshot, running *Rollback) {
 	if b.RollbackTo != 0 || running != nil && running.Name == b.Name {
-		r.list, r.floor = nil, seq
+		r.list = nil
+		r.floor = seq
 		return
 	}
 	if len(r.list) == recentMax {
-		r.list, r.floor = r.list[1:], r.list[0].seq
+		r.floor = r.list[0].seq
+		r.list = r.list[1:]
 	}
 	r.list = append(r.list, recentSnapshot{seq, b.Name + b.Existing}) // only one of the two is set
 }

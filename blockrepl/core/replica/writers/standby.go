@@ -96,7 +96,10 @@ func (x DirtyInterval) Filling() Fill {
 }
 
 // SetFilling is the inverse of Filling.
-func (x *DirtyInterval) SetFilling(f Fill) { x.Fill, x.Rollback = f, f.Rollback }
+func (x *DirtyInterval) SetFilling(f Fill) {
+	x.Fill = f
+	x.Rollback = f.Rollback
+}
 
 // Successor is the activated standby of a volume, in another cluster.
 type Successor struct {
@@ -159,5 +162,6 @@ func (t *ClientMap) setStandby(next Standby, seq record.Seq, at int64) {
 	case next.IsStandby() && (t.Standby == nil || !was || next.Source.Volume != t.Standby.Source.Volume):
 		next.Began = seq
 	}
-	next.Seq, t.Standby = seq, &next
+	next.Seq = seq
+	t.Standby = &next
 }

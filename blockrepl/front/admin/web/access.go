@@ -32,7 +32,8 @@ func authorized(r *http.Request) bool {
 // refusePost returns the reason to reject a form, or "". Unlike http.CrossOriginProtection, it also rejects
 // requests without an Origin: programs use the admin API.
 func refusePost(r *http.Request) string {
-	origin, site := r.Header.Get("Origin"), r.Header.Get("Sec-Fetch-Site")
+	origin := r.Header.Get("Origin")
+	site := r.Header.Get("Sec-Fetch-Site")
 	switch {
 	case !authorized(r):
 		return readOnly

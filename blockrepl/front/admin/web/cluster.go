@@ -58,9 +58,11 @@ func showCluster(r *http.Request, now *sample) *frame {
 	if err != nil {
 		return failure(r, now, http.StatusBadRequest, err.Error())
 	}
-	l.Events, l.Troubles = now.shown, slices.Concat(l.Troubles, missingStandbyTroubles(s.MissingStandbys), unhealableTroubles(s.Capacity))
+	l.Events = now.shown
+	l.Troubles = slices.Concat(l.Troubles, missingStandbyTroubles(s.MissingStandbys), unhealableTroubles(s.Capacity))
 	p := &clusterPage{listing: l, Volumes: len(s.ClusterVolumes), All: s.Servers}
-	unhealthy, up := 0, 0
+	unhealthy := 0
+	up := 0
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
 		p.Connections += v.Clients()
@@ -79,7 +81,8 @@ func showCluster(r *http.Request, now *sample) *frame {
 	}
 	p.Folded = len(p.All) - len(p.Servers)
 	if p.Folded <= foldAbove || l.Table.Query.Get("servers") == "all" {
-		p.Servers, p.Folded = p.All, 0
+		p.Servers = p.All
+		p.Folded = 0
 	}
 	p.Space = clusterSpace(s.Capacity, p.Servers)
 	if s.Capacity != nil {
@@ -165,7 +168,8 @@ func (p *pages) showServer(r *http.Request, now *sample, id string) *frame {
 	}
 	if s.Answers {
 		d := p.removed(r.Context(), now, id)
-		page.Removed, page.Missing = d.removed, d.missing
+		page.Removed = d.removed
+		page.Missing = d.missing
 		page.Jobs = p.jobsWhere(r, now, func(j client.Job) bool { return j.Server == id })
 	}
 	return newFrame(r, now, "server", "Server "+id, page)

@@ -107,9 +107,11 @@ func (p *pages) jobs(ctx context.Context, now *sample) detail {
 
 // removed lists the removed volumes and copies of one server, or of all if server is "".
 func (p *pages) removed(ctx context.Context, now *sample, server string) detail {
-	path, since := "/v1/volumes?here", now.at
+	path := "/v1/volumes?here"
+	since := now.at
 	if server == "" {
-		path, since = "/v1/volumes", now.at.Add(-removedEvery)
+		path = "/v1/volumes"
+		since = now.at.Add(-removedEvery)
 	}
 	return p.details.get(ctx, "removed "+server, since, func(ctx context.Context, d, _ *detail) {
 		var list client.VolumeList
@@ -159,7 +161,8 @@ func (p *pages) volumeDetail(ctx context.Context, now *sample, v *client.Cluster
 		}
 		fetched := func(context.Context, client.EventQuery) (client.EventLog, error) { return log, nil }
 		events, _, _ := client.NewEventReader(fetched, client.EventQuery{}).Next(ctx) // only drops duplicates
-		d.events, d.rates = newest(events), clientRates(last, d)
+		d.events = newest(events)
+		d.rates = clientRates(last, d)
 	})
 }
 
@@ -169,7 +172,8 @@ func clientRates(last, next *detail) map[connection]*client.Rate {
 	if took <= 0 || took > 5*pollEvery { // the rate would average over a gap in polling
 		return nil
 	}
-	before, rates := map[connection]client.ClientStatus{}, map[connection]*client.Rate{}
+	before := map[connection]client.ClientStatus{}
+	rates := map[connection]*client.Rate{}
 	for server, st := range last.members {
 		for _, c := range st.Clients {
 			before[connectionOf(server, &c)] = c

@@ -232,7 +232,8 @@ func showForm(r *http.Request, now *sample, values url.Values, refusal error) *f
 	}
 	page := newFrame(r, now, "form", f.Title, f)
 	if refusal != nil {
-		f.Error, page.status = refusal.Error(), http.StatusUnprocessableEntity
+		f.Error = refusal.Error()
+		page.status = http.StatusUnprocessableEntity
 		return page
 	}
 	for _, o := range f.Action.Overrides {

@@ -68,7 +68,8 @@ func (in *input) checked(name string) bool {
 // overrides reads two check boxes that stand for all checks of a request's Force. Both together are sent as that,
 // since servers of 0.3.0 know only Force.
 func (in *input) overrides(a, b field) (onlyA, onlyB, force bool) {
-	onlyA, onlyB = in.checked(a.Name), in.checked(b.Name)
+	onlyA = in.checked(a.Name)
+	onlyB = in.checked(b.Name)
 	return onlyA && !onlyB, onlyB && !onlyA, onlyA && onlyB
 }
 
@@ -173,6 +174,7 @@ func dryRun[Request, Report any](ctx context.Context, in *input, p *plan, send f
 	*dry = true
 	r, err = send(ctx, volume, *q)
 	*dry = false
-	p.Report, p.run = r, func(ctx context.Context, _ progressFunc) (any, error) { return send(ctx, volume, *q) }
+	p.Report = r
+	p.run = func(ctx context.Context, _ progressFunc) (any, error) { return send(ctx, volume, *q) }
 	return r, err
 }

@@ -16,7 +16,8 @@ func forCluster[Request, Report any](send func(context.Context, Request) (Report
 // planDrain returns the planner for the verb drain or undrain, of a server or of one of its disks.
 func planDrain(verb string) planner {
 	return func(ctx context.Context, in *input, p *plan) (err error) {
-		server, undo := in.text("server"), verb == "undrain"
+		server := in.text("server")
+		undo := verb == "undrain"
 		if !undo {
 			in.flags = append(in.flags, "--no-wait")
 		}

@@ -22,7 +22,8 @@ func planCreate(ctx context.Context, in *input, p *plan) (err error) {
 }
 
 func planGrow(ctx context.Context, in *input, p *plan) error {
-	q, server := client.ResizeRequest{SizeBytes: in.size()}, ""
+	q := client.ResizeRequest{SizeBytes: in.size()}
+	server := ""
 	q.IgnoreSpace, q.NoMajority, q.Force = in.overrides(ignoreSpace, noMajority)
 	if in.Volume.State != client.StateHealthy {
 		server = in.Volume.Master // only the master accepts it while a member is away
@@ -55,7 +56,8 @@ func planOnSnapshot(verb string, q client.BookmarkRequest) planner {
 
 func planRemove(ctx context.Context, in *input, p *plan) error {
 	q := client.RemoveRequest{Disconnect: in.checked(disconnect.Name), NoMajority: in.checked(noMajority.Name)}
-	p.Command, p.Result = in.command("volume remove", in.Volume.Name), "?removed"
+	p.Command = in.command("volume remove", in.Volume.Name)
+	p.Result = "?removed"
 	p.Danger = "This removes the volume and its snapshots from all servers."
 	_, err := dryRun(ctx, in, p, in.bound().Remove, in.Volume.Name, &q, &q.DryRun)
 	return err
@@ -102,7 +104,9 @@ func planClone(ctx context.Context, in *input, p *plan) error {
 		return in.err
 	}
 	r, err := in.bound().Clone(ctx, in.Volume.Name, q, nil)
-	q.At, q.DryRun = r.Bookmark.Name, false // the previewed state, however late the operator confirms
+	// the previewed state, however late the operator confirms
+	q.At = r.Bookmark.Name
+	q.DryRun = false
 	p.Report, p.Command, p.Result = r, in.command("volume clone", in.Volume.Name+"@"+q.At, q.To), link("volume", q.To)
 	p.run = func(ctx context.Context, progress progressFunc) (any, error) {
 		return in.bound().Clone(ctx, in.Volume.Name, q, progress)

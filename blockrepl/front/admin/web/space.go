@@ -112,7 +112,8 @@ func (s *spaceSection) addNote(text string) {
 }
 
 func (s *spaceSection) setWarnings(list []client.DiskWarning) {
-	s.Warnings, s.MoreWarnings = list[:min(len(list), warningsMax)], max(0, len(list)-warningsMax)
+	s.Warnings = list[:min(len(list), warningsMax)]
+	s.MoreWarnings = max(0, len(list)-warningsMax)
 }
 
 // freeOf formats the free space of a server's disks.

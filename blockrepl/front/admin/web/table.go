@@ -165,7 +165,8 @@ func newTable(now *sample, q url.Values) (*table, error) {
 func (t *table) turnTo(page int) {
 	t.Total = len(t.Rows)
 	page = min(page, (t.Total-1)/rowsMax+1)
-	t.First, t.Last = (page-1)*rowsMax+1, min(page*rowsMax, t.Total)
+	t.First = (page-1)*rowsMax + 1
+	t.Last = min(page*rowsMax, t.Total)
 	t.Rows = t.Rows[t.First-1 : t.Last]
 	if page > 1 {
 		t.Previous = t.Link("page", strconv.Itoa(page-1))
@@ -196,9 +197,11 @@ func (t *table) Headings() (list []heading) {
 		switch sort := t.Query.Get("sort"); {
 		case c.Key == "":
 		case sort == c.Key:
-			h.Order, h.Link = "ascending", t.Link("sort", "-"+c.Key)
+			h.Order = "ascending"
+			h.Link = t.Link("sort", "-"+c.Key)
 		case sort == "-"+c.Key:
-			h.Order, h.Link = "descending", t.Link("sort", c.Key)
+			h.Order = "descending"
+			h.Link = t.Link("sort", c.Key)
 		case h.Numeric:
 			h.Link = t.Link("sort", "-"+c.Key)
 		default:

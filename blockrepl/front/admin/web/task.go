@@ -95,7 +95,8 @@ func (s *tasks) start(t *task, now *sample, typed string) (started bool, refusal
 	case s.running == runningMax:
 		return false, fmt.Sprintf("%d commands are running already. Try again when one has ended.", runningMax)
 	}
-	t.Started, t.Running = true, true
+	t.Started = true
+	t.Running = true
 	s.running++
 	return true, ""
 }
@@ -187,7 +188,8 @@ func (p *pages) showTask(r *http.Request, now *sample, refusal string) *frame {
 	f := newFrame(r, now, "task", t.Form.Title, &t)
 	f.Live = t.Running
 	if refusal != "" {
-		t.Error, f.status = refusal+" Nothing was changed.", http.StatusUnprocessableEntity
+		t.Error = refusal + " Nothing was changed."
+		f.status = http.StatusUnprocessableEntity
 	}
 	return f
 }

@@ -46,12 +46,15 @@ func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list 
 	for _, s := range servers {
 		t := &trouble{Of: "server", Names: []string{s.Server}, Kind: client.StateDegraded, What: "needs a look", Why: s.Reason, Next: s.Next}
 		if !s.Runs() {
-			t.Kind, t.What, away = client.StateFailed, "no answer", append(away, t)
+			away = append(away, t)
+			t.Kind = client.StateFailed
+			t.What = "no answer"
 		} else if s.Reason != "" {
 			ailing = append(ailing, t)
 		}
 	}
-	away, ailing = foldServers(away), foldServers(ailing)
+	away = foldServers(away)
+	ailing = foldServers(ailing)
 	var volumes []*trouble
 	for _, g := range groups {
 		first := g.Volumes[0]
@@ -105,7 +108,8 @@ func certificateTroubles(servers []client.ServerStatus) (list []*trouble) {
 		case client.CertificateDue:
 			t.Kind = client.StateDegraded
 		case client.CertificateEnded:
-			t.Kind, t.What = client.StateFailed, "certificate ended"
+			t.Kind = client.StateFailed
+			t.What = "certificate ended"
 		}
 		if n.OldClients {
 			t.What = "clients use the old CA"

@@ -56,7 +56,8 @@ func (p *pages) showVolume(r *http.Request, now *sample, name string) *frame {
 	}
 	jobs := make(chan list[client.Job], 1) // beside the details, so that a server that hangs delays the page only once
 	go func() { jobs <- p.jobsWhere(r, now, func(j client.Job) bool { return j.Volume == name }) }()
-	d, removed := p.volumeDetail(r.Context(), now, v), p.removed(r.Context(), now, "")
+	d := p.volumeDetail(r.Context(), now, v)
+	removed := p.removed(r.Context(), now, "")
 	page := &volumePage{Volume: newRow(now, v), Status: d.members[v.Server], Timeline: newTimeline(&d.snapshots, d.at),
 		Events: d.events, Missing: slices.Concat(d.missing, removed.missing)}
 	page.Jobs = <-jobs
@@ -83,7 +84,8 @@ func (p *volumePage) addMember(b badge, d *detail) {
 		if master == st {
 			m.Waits = st.Waits
 		} else if i := slices.IndexFunc(master.Peers, func(o client.PeerStatus) bool { return o.Server == b.Server }); i >= 0 && b.Class != "witness" {
-			m.Peer, m.Waits = &master.Peers[i], master.Peers[i].Waits
+			m.Peer = &master.Peers[i]
+			m.Waits = master.Peers[i].Waits
 		}
 	}
 	p.Members = append(p.Members, m)
@@ -94,7 +96,8 @@ func (p *volumePage) addMember(b badge, d *detail) {
 		p.Clients = append(p.Clients, attached{c, b.Server, d.rates[connectionOf(b.Server, &c)]})
 	}
 	if st.Archive != nil && (p.Archive == nil || st.Archive.Sends) {
-		p.Archive, p.Archiver = st.Archive, b.Server
+		p.Archive = st.Archive
+		p.Archiver = b.Server
 	}
 	if s := st.Space; s != nil {
 		others := cmp.Or(p.Space, s)

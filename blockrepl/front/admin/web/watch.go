@@ -141,11 +141,15 @@ func measure(at time.Time, s *client.ClusterStatus, rates map[string]client.Rate
 			sum.WrittenBytes += r.WrittenBytes
 			sum.ReadBytes += r.ReadBytes
 		}
-		p.Writes, p.Reads, p.WrittenBytes, p.ReadBytes = &sum.Writes, &sum.Reads, &sum.WrittenBytes, &sum.ReadBytes
+		p.Writes = &sum.Writes
+		p.Reads = &sum.Reads
+		p.WrittenBytes = &sum.WrittenBytes
+		p.ReadBytes = &sum.ReadBytes
 	}
 	for i := range s.ClusterVolumes {
 		if w := s.ClusterVolumes[i].Slowest; w != nil && (p.Wait == nil || w.MedianMilli > *p.Wait) {
-			p.Wait, p.WaitP99 = &w.MedianMilli, &w.P99Milli
+			p.Wait = &w.MedianMilli
+			p.WaitP99 = &w.P99Milli
 		}
 	}
 	return p

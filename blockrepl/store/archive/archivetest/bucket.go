@@ -100,7 +100,11 @@ func (s Store) call(ctx context.Context, write string, op func() error) error {
 	s.mu.Lock()
 	f := s.faults[s.server]
 	hit := func(percent int) bool { return s.Rand.IntN(100) < percent }
-	refuse, noReply, hang, repeat, lands := hit(f.Refuse), hit(f.NoReply), hit(f.Hang), hit(f.Repeat), hit(50)
+	refuse := hit(f.Refuse)
+	noReply := hit(f.NoReply)
+	hang := hit(f.Hang)
+	repeat := hit(f.Repeat)
+	lands := hit(50)
 	latency, delay := time.Duration(s.Rand.Int64N(int64(f.Slow)+1)), time.Duration(s.Rand.Int64N(int64(DelayMax)))
 	s.mu.Unlock()
 	apply := func(delayed bool) error {

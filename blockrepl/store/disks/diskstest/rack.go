@@ -136,7 +136,10 @@ func (d *Drive) Repair() {
 		if d.hung != nil {
 			close(d.hung)
 		}
-		d.failed, d.hung, d.hungData, d.filled = false, nil, false, 0
+		d.failed = false
+		d.hung = nil
+		d.hungData = false
+		d.filled = 0
 	})
 }
 
@@ -154,7 +157,8 @@ func (d *Drive) Files() (f datadirtest.Files) {
 
 // Images returns the lengths of the drive's images, by path.
 func (d *Drive) Images() map[string]int64 {
-	mem, all := d.Files().FS, map[string]int64{}
+	mem := d.Files().FS
+	all := map[string]int64{}
 	dirs, _ := mem.List("/")
 	for _, dir := range dirs {
 		if st, err := mem.Stat("/" + dir); err != nil || !st.IsDir() {
@@ -383,6 +387,8 @@ func (h host) OpenImage(o image.Options) (*image.Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.OpenFile, o.SyncDir, o.Size = func() (image.File, error) { return f, nil }, h.SyncDir, max(o.Size, 512)
+	o.OpenFile = func() (image.File, error) { return f, nil }
+	o.SyncDir = h.SyncDir
+	o.Size = max(o.Size, 512)
 	return image.Open(o)
 }

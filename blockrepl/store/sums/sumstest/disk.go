@@ -42,7 +42,8 @@ type file struct {
 func (d *Disk) Cut(rnd *rand.Rand) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	after, copies := &Disk{Left: d.Left}, map[*file]*file{}
+	after := &Disk{Left: d.Left}
+	copies := map[*file]*file{}
 	for _, names := range survivors(d.names, rnd) {
 		kept := map[string]*file{}
 		for _, name := range slices.Sorted(maps.Keys(names)) {
@@ -172,7 +173,8 @@ func (h handle) ReadAt(p []byte, off int64) (n int, err error) {
 	h.d.mu.Lock()
 	defer h.d.mu.Unlock()
 	if left := max(h.size-off, 0); left < int64(len(p)) {
-		p, err = p[:left], io.EOF
+		p = p[:left]
+		err = io.EOF
 	}
 	for n < len(p) {
 		at := off + int64(n)
@@ -196,7 +198,8 @@ func (h handle) WriteAt(p []byte, off int64) (n int, err error) {
 		if h.sectors[i] == nil {
 			h.sectors[i] = append(h.sectors[i], nil)
 		}
-		h.sectors[i], h.size = append(h.sectors[i], &s), max(h.size, off+int64(n))
+		h.sectors[i] = append(h.sectors[i], &s)
+		h.size = max(h.size, off+int64(n))
 	}
 	return n, err
 }

@@ -31,7 +31,8 @@ func Start(t *testing.T, env []string, words ...string) *Child {
 	c := &Child{Cmd: exec.CommandContext(ctx, words[0], words[1:]...)}
 	inherited := slices.DeleteFunc(os.Environ(), func(e string) bool { return strings.HasPrefix(e, "BLOCKREPL_") })
 	c.Env = append(inherited, env...)
-	c.Stdout, c.Stderr = &c.out, &c.Log
+	c.Stdout = &c.out
+	c.Stderr = &c.Log
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
