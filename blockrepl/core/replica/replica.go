@@ -169,7 +169,8 @@ func New(cfg Config, was saved.Start, now Time) *Replica {
 		again := *m
 		r.hard.Resync = &again
 		again.Restart()
-		if again.Known = m.Known.After(m.Offset); again.Known != nil {
+		again.Known = m.Known.After(m.Offset)
+		if again.Known != nil {
 			again.Known.Reopened = true
 		}
 	}

@@ -134,7 +134,8 @@ func (r *Replica) resyncProgress(ev ResyncProgress) {
 		r.resync.running = false
 		r.hard.Image = ev.Image
 		m.Target = max(m.High, m.Base)
-		if m.Known = m.Known.After(m.Offset); m.Known != nil {
+		m.Known = m.Known.After(m.Offset)
+		if m.Known != nil {
 			m.Known.Image = nil // the saved state has space for one set of samples
 		}
 		r.note(NoteCompared, "from", uint64(m.Base+1), "to", uint64(m.Target))

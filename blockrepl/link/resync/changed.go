@@ -215,7 +215,8 @@ func plansOf(x record.Extent, entries []changes.Entry) (plans []plan) {
 	}
 	short := plan{Extent: record.Extent{Lo: x.Lo, Hi: x.Lo}}
 	endShort := func(at int64) {
-		if short.skipTo(at); short.Len() > 0 {
+		short.skipTo(at)
+		if short.Len() > 0 {
 			plans = append(plans, short)
 		}
 	}
@@ -263,7 +264,8 @@ func (c *copying) takeRecord(ctx context.Context) error {
 					return
 				}
 			}
-			if q.Lo = page.Hi; q.Lo == q.Hi {
+			q.Lo = page.Hi
+			if q.Lo == q.Hi {
 				return
 			}
 			if page, list, err = c.askChanges(ctx, q); err != nil {

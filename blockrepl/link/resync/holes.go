@@ -25,7 +25,8 @@ func holesOf(x record.Extent, walk iter.Seq2[record.Extent, error]) (holes []rec
 		}
 		p.skipTo(found.Lo)
 		p.Hi = found.Hi
-		if data += found.Len(); len(p.skipped) >= holesMax || data >= mapBytes {
+		data += found.Len()
+		if len(p.skipped) >= holesMax || data >= mapBytes {
 			return p.skipped, p.Hi, nil
 		}
 	}

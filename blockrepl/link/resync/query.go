@@ -33,7 +33,8 @@ func ofBlocks(m *wire.BlockQuery) *query {
 	q.Offset = m.Extents[0].Lo
 	hashes := m.Hashes
 	for _, x := range m.Extents {
-		if q.bytes += x.Len(); x.Len() <= 0 || x.Lo < q.Offset+q.Length || q.bytes > queryMax {
+		q.bytes += x.Len()
+		if x.Len() <= 0 || x.Lo < q.Offset+q.Length || q.bytes > queryMax {
 			return q
 		}
 		part := wire.HashQuery{Offset: x.Lo, Block: Block, Length: x.Len()}

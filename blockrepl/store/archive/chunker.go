@@ -88,7 +88,8 @@ func (k *chunker) run(ctx context.Context) (_ *Base, err error) {
 	}
 	resumed := k.done
 	for x := range k.plan.extents(k.size) {
-		if x.Lo = max(x.Lo, resumed); x.Lo >= x.Hi {
+		x.Lo = max(x.Lo, resumed)
+		if x.Lo >= x.Hi {
 			continue
 		}
 		if err := k.copyExtent(ctx, x); err != nil {
