@@ -15,13 +15,14 @@ import (
 
 // Comes from: the tree of commands. Does: the steps with which most commands begin and end. Goes to: the command.
 
-// arguments says that a command takes least to most arguments. An error describes them by names.
+// arguments says how many positional arguments a command takes, from least to most. A usage error quotes names, such as
+// "VOLUME and SIZE".
 type arguments struct {
 	least, most int
 	names       string
 }
 
-// exactly returns one argument for each name.
+// exactly describes a command that takes exactly one argument for each of the names.
 func exactly(names ...string) arguments {
 	return arguments{len(names), len(names), strings.Join(names, " and ")}
 }
@@ -33,7 +34,7 @@ var (
 	anyArguments   = arguments{most: math.MaxInt}
 )
 
-// localAction checks the arguments, and runs do.
+// localAction returns a command's action, which checks the number of arguments and then calls do.
 func localAction(args arguments, do cli.ActionFunc) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if err := term.CheckArgs(c, args.least, args.most, args.names); err != nil {
@@ -43,7 +44,8 @@ func localAction(args arguments, do cli.ActionFunc) cli.ActionFunc {
 	}
 }
 
-// adminAction is localAction for a command that asks a server.
+// adminAction returns the action of a command that talks to a server. The action checks the number of arguments, and
+// calls do with a client of the server's admin API.
 func adminAction(args arguments, do func(*cli.Context, *client.Client) error) cli.ActionFunc {
 	return localAction(args, func(c *cli.Context) error {
 		a, err := newAdmin(c)
@@ -54,7 +56,8 @@ func adminAction(args arguments, do func(*cli.Context, *client.Client) error) cl
 	})
 }
 
-// queryAction is adminAction for a command whose requests share one --timeout.
+// queryAction is like adminAction, but also passes do a context that ends after --timeout, so that all requests of the
+// command share one deadline.
 func queryAction(args arguments, do func(context.Context, *cli.Context, *client.Client) error) cli.ActionFunc {
 	return adminAction(args, func(c *cli.Context, a *client.Client) error {
 		ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
@@ -73,7 +76,7 @@ func untilTimeout(c *cli.Context) (context.Context, context.CancelFunc) {
 	}
 }
 
-// output prints a report as JSON or with show.
+// output prints a command's report: as JSON if --json is set, and otherwise as text by calling show.
 func output(c *cli.Context, report any, show func(io.Writer)) error {
 	if c.Bool("json") {
 		return term.PrintJSON(c.App.Writer, report)
@@ -101,5 +104,5 @@ func inParallel(n, limit int, do func(i int)) {
 			return nil
 		})
 	}
-	_ = all.Wait() // none fails
+	_ = all.Wait() // no call returns an error
 }

@@ -78,7 +78,8 @@ func refusal(e *client.CommandError) *term.Failure {
 	return f
 }
 
-// command is clusterCommand for a method that takes a volume.
+// command sends request q about one volume, stores the report in r and prints it. It is clusterCommand for a client
+// method that takes a volume's name.
 func command[Request, Report any](c *cli.Context, ask func(context.Context, string, Request) (Report, error), volume string, q Request, r *Report, show func(io.Writer)) error {
 	return clusterCommand(c, func(ctx context.Context, q Request) (Report, error) { return ask(ctx, volume, q) }, q, r, show)
 }
@@ -95,8 +96,9 @@ func clusterCommand[Request, Report any](c *cli.Context, ask func(context.Contex
 	return output(c, r, show)
 }
 
-// printOutcome prints the error of a command that may have changed something, if --json is set. Its code tells
-// a script that from a failure without effect, which has the same exit status.
+// printOutcome prints err as JSON on standard output, if --json is set and the failed command may have changed
+// something. A script needs the error's code to recognize this case, because a failure without effect has the same exit
+// status.
 func printOutcome(c *cli.Context, err error) {
 	var out client.CommandError
 	if e, ok := errors.AsType[*client.CommandError](err); ok {
@@ -134,8 +136,8 @@ func asFailure(err error) *term.Failure {
 	return &term.Failure{Code: term.ExitError, Err: err}
 }
 
-// noVolume returns the error for a volume that subject, a server or cluster, lacks. It lists the existing
-// names.
+// noVolume returns the error that subject, a server or cluster, has no such volume. The error lists the names of the
+// volumes that exist.
 func noVolume(subject, volume string, names []string) error {
 	slices.SortFunc(names, client.ByNumber)
 	next := "it has " + cmp.Or(units.Some(slices.Compact(names), 12), "none yet")
@@ -258,7 +260,8 @@ func configuredTarget(path string) (w target, err error) {
 	return w, nil
 }
 
-// atServer returns a client for one volume at one server. Only with the server "" is a command passed on to the master.
+// atServer returns a copy of a that sends its requests to the given server, for the volume with the given uuid. A
+// command is forwarded to the volume's master only if server is "".
 func atServer(a *client.Client, server, uuid string) *client.Client {
 	a = a.ByID(uuid)
 	a.Server = server

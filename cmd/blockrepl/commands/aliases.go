@@ -16,11 +16,13 @@ import (
 
 // alias describes how a command was spelled in 0.3.0.
 type alias struct {
-	old, now string            // the command's words; old is "" if they are unchanged
-	flags    map[string]string // old name to new, for now and the commands below it
-	// force says that the command took --force. That stands for all of its flags that override a check.
+	old, now string            // the command's words in 0.3.0 and today; old is "" if they are the same
+	flags    map[string]string // old flag name to new; also applies to the subcommands
+	// force is set if the command took --force in 0.3.0. --force stands for all of the command's flags that override a
+	// check.
 	force bool
-	// hidden is set if the arguments differ, too. It returns the command that parses the old ones.
+	// hidden is set if the command's arguments have changed too. It returns a hidden command that parses the arguments
+	// of 0.3.0.
 	hidden func() *cli.Command
 }
 
@@ -32,7 +34,7 @@ var aliases = []alias{
 	{now: "docker serve", flags: map[string]string{"state": "state-dir"}},
 	{now: "docker release", force: true},
 
-	{now: "volume create", force: true}, // package option has the old names of its options
+	{now: "volume create", force: true}, // package option translates the old names of a volume's options
 	{now: "volume clone", force: true},
 	{now: "volume rename", force: true},
 	{now: "volume remove", force: true},
@@ -65,7 +67,7 @@ var aliases = []alias{
 	{now: "cert revoke", force: true},
 }
 
-// withAliases adds the hidden commands and flags to the tree.
+// withAliases adds to the tree of commands what only 0.3.0 spelled: the hidden commands, and the hidden --force flags.
 func withAliases(commands []*cli.Command) []*cli.Command {
 	for _, a := range aliases {
 		var spellings []*cli.Command
@@ -85,27 +87,29 @@ func withAliases(commands []*cli.Command) []*cli.Command {
 	return commands
 }
 
-// line is a command line in today's spelling.
+// line is a parsed command line, with the spellings of release 0.3.0 translated to the current ones.
 type line struct {
 	words   []string
-	command *cli.Command // nil if the first word names none
-	path    []string     // of command
-	unknown string       // the word after path, if it should name a command
+	command *cli.Command // nil if the first word is not a command
+	path    []string     // the words that name command, such as "volume", "list"
+	unknown string       // the word after path, if it should be a subcommand but is not
 	// options and arguments are the words after path. An option has neither dashes nor its value.
 	options, arguments []string
-	// flags holds the options as they are typed, with their values. lacksValue is set if the last one needs another word.
+	// flags holds the options as they were typed, with their dashes and values. lacksValue is set if the line ends
+	// before the last option's value.
 	flags      []string
 	lacksValue bool
-	// released is set if the command was typed by its old words.
+	// released is set if the command was typed as release 0.3.0 spelled it. Its output then stays as it was in 0.3.0,
+	// for scripts.
 	released bool
 }
 
-// wantsJSON works even if the line cannot be parsed.
+// wantsJSON reports whether the command line has --json. It works even if the flag parser rejects the line.
 func (l *line) wantsJSON() bool { return slices.Contains(l.options, "json") }
 
-// translate replaces the old words and flags of a command line.
+// translate parses a command line, and replaces the commands and flags of release 0.3.0 with their current spellings.
 func translate(commands []*cli.Command, words []string) (l line) {
-	help := 0 // the words before the command
+	help := 0 // the number of words before the command; 1 if help comes first
 	if len(words) > 0 && term.AsksForHelp(words[0]) {
 		help = 1
 		l.flags = []string{"--help"}
@@ -132,8 +136,9 @@ func translate(commands []*cli.Command, words []string) (l line) {
 	return l
 }
 
-// matches reports whether words begin with the old spelling. "cert" is a noun now, so there they must also name
-// something to create.
+// matches reports whether words begin with the command's old spelling. The old command "cert" (now "cert create") is
+// also the first word of current commands. So "cert" matches only if an option follows and none asks for help, or if it
+// stands alone and BLOCKREPL_CONFIG is set.
 func (a *alias) matches(words []string) bool {
 	old := strings.Fields(a.old)
 	if len(old) == 0 || !hasPrefix(words, old) {
@@ -177,9 +182,9 @@ func (l *line) translateOptions(words []string) {
 // would miss the flag in `blockrepl volume promote vol0 --dry-run`.
 func (l *line) ordered() []string {
 	switch {
-	case l.unknown != "": // alone, so that it is rejected even with --help
+	case l.unknown != "": // drop the flags, so that the unknown word fails even with --help
 		return slices.Concat(l.path, []string{l.unknown})
-	case l.lacksValue || len(l.arguments) == 0: // an argument would be mistaken for the value
+	case l.lacksValue || len(l.arguments) == 0: // an argument would be taken for the last flag's missing value
 		return slices.Concat(l.path, l.flags)
 	case len(l.flags) == 0 && !strings.HasPrefix(l.arguments[0], "-"):
 		return slices.Concat(l.path, l.arguments)
@@ -197,7 +202,8 @@ func renamedFlag(path []string, name string) string {
 	return ""
 }
 
-// asTyped words the advice to add a flag in the spelling of the command, for the scripts that read it.
+// asTyped rewrites advice such as "add --winner" in an error message to the flag's name in 0.3.0, if the command was
+// typed in that release's spelling. Old scripts read those messages.
 func (l *line) asTyped(text string) string {
 	for _, a := range aliases {
 		if !l.released || !hasPrefix(l.path, strings.Fields(a.now)) {

@@ -13,9 +13,10 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// The commands of 0.3.0 that take a volume and a snapshot as two words. They are in the table of aliases.go.
+// This file has the commands of release 0.3.0 that take a volume and a snapshot (then called a bookmark) as two
+// arguments. The list in aliases.go refers to them.
 
-// released returns the command name, whose help refers to the command now.
+// released builds a command as release 0.3.0 spelled it. Its help points to now, the command's current spelling.
 func released(name, synopsis, now string, flags []cli.Flag, action cli.ActionFunc) *cli.Command {
 	return &cli.Command{
 		Name:        name,
@@ -58,7 +59,8 @@ func releasedBookmark() *cli.Command {
 	return released("bookmark", "[remove|hold|release] VOLUME… NAME [options] | list VOLUME [--all]", "snapshot", flags, adminAction(anyArguments, bookmark))
 }
 
-// bookmark has no verb for taking a snapshot, so its first word may be a verb or a volume.
+// bookmark runs the snapshot command of release 0.3.0. That command has no verb for taking a snapshot, so its first
+// argument may be a verb, such as "list", or the name of a volume.
 func bookmark(c *cli.Context, a *client.Client) error {
 	args := c.Args().Slice()
 	switch verb := c.Args().First(); {
@@ -91,13 +93,15 @@ func isVolume(c *cli.Context, a *client.Client, word string) bool {
 	return slices.Contains(volumeNames(ctx, a), word)
 }
 
-// hasSnapshot reports whether a snapshot exists. A line that names it then cannot mean to take it.
+// hasSnapshot reports whether the volume has a snapshot with that name. If so, a command line that names the snapshot
+// cannot be meant to create it.
 func hasSnapshot(c *cli.Context, a *client.Client, volume, name string) bool {
 	list, _ := askOnce(c, a.Bookmarks, volume)
 	return slices.ContainsFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == name })
 }
 
-// removeBookmark also removes a held snapshot, but asks first on a terminal.
+// removeBookmark removes a snapshot (bookmark) as release 0.3.0 did, even if the snapshot is held. On a terminal it
+// asks before it removes a held one.
 func removeBookmark(c *cli.Context, a *client.Client) error {
 	if err := term.CheckArgs(c, 3, math.MaxInt, "VOLUME and NAME"); err != nil {
 		return err

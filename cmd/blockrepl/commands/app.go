@@ -19,7 +19,8 @@ import (
 // version, commit and date describe the program. Only Main sets them.
 var version, commit, date = "0.0.0", "", ""
 
-// Main runs the command that the process was started with, and exits. Its arguments are what the linker stamped.
+// Main runs the command that the process was started with, and exits. Its arguments are the values that the linker set
+// at build time.
 func Main(stampedVersion, stampedCommit, stampedDate string) {
 	version = stampedVersion
 	commit = stampedCommit
@@ -35,7 +36,7 @@ func Main(stampedVersion, stampedCommit, stampedDate string) {
 	os.Exit(Run(context.Background(), os.Args[min(1, len(os.Args)):], Env{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr}))
 }
 
-// Env holds the surroundings of one command.
+// Env holds the standard streams and the network transport that one call of Run uses.
 type Env struct {
 	Stdin          io.Reader // nil: empty
 	Stdout, Stderr io.Writer
@@ -52,7 +53,8 @@ type invocation struct {
 
 type invocationKey struct{}
 
-// invocationOf returns a blank invocation for a context that Run did not make.
+// invocationOf returns the invocation that Run stored in the context, or an empty one if the context does not come from
+// Run.
 func invocationOf(c *cli.Context) *invocation {
 	if in, ok := c.Context.Value(invocationKey{}).(*invocation); ok {
 		return in
@@ -112,7 +114,7 @@ Start here:  blockrepl dev           three servers on this host, to try it
              blockrepl serve -c FILE a server
              blockrepl status        how it is doing`),
 		HideVersion:        true,
-		HideHelp:           true, // term.ShowHelp prints it; the library's flag is a global that each run writes to
+		HideHelp:           true, // term.ShowHelp prints help; cli's own help flag is a global that every run writes
 		HideHelpCommand:    true,
 		Writer:             stdout,
 		ErrWriter:          stderr,

@@ -112,7 +112,7 @@ func runAttach(c *cli.Context) error {
 		Connections: c.Int("connections"), Silence: c.Duration("silence"), GiveUp: c.Duration("give-up"),
 		Wait: os.Getenv("NOTIFY_SOCKET") != "", Out: c.App.Writer,
 	}
-	if o.Connections == 0 { // Options would take zeroes for defaults
+	if o.Connections == 0 { // reject an explicit 0, which Options would take for the default
 		return term.Usagef("attach: --connections 0: want 1 to %d", client.QueuesMax)
 	}
 	if c.IsSet("request-timeout") {
@@ -137,9 +137,9 @@ func toUse(c *cli.Context, volume string, ids ...string) string {
 	return "to use it, on a client: " + attachHere(c, volume, ids...)
 }
 
-// attachHere returns the attach command to run on a client. It picks a device that is free on this host,
-// which may be that client. The servers come from the local configuration and are assumed to share one NBD
-// port, as setup and join arrange. A non-empty ids restricts the servers.
+// attachHere returns the text of a `blockrepl attach` command that the user can run on a client. It names an NBD device
+// that is free on this host, because this host may be the client. The servers come from the local configuration and are
+// assumed to share one NBD port, as setup and join arrange. If ids is not empty, only those servers are named.
 func attachHere(c *cli.Context, volume string, ids ...string) string {
 	if !onThisHost(c) {
 		return "blockrepl attach DEVICE " + volume + " SERVER…"
@@ -154,7 +154,7 @@ func attachHere(c *cli.Context, volume string, ids ...string) string {
 		if _, err := toml.Decode(text, &at); err == nil && len(at.NBD) > 0 {
 			host, port, err := net.SplitHostPort(string(at.NBD[0]))
 			if err != nil || at.Door || at.NBD[0].Network() != "tcp" || net.ParseIP(host).IsLoopback() {
-				// each client uses the server on its own host
+				// Name only the local NBD address, because each client uses the server on its own host.
 				at.Server = nil
 				servers = string(at.NBD[0])
 			}

@@ -29,8 +29,9 @@ func placeOf(c *cli.Context) (p client.ArchivePlace, err error) {
 	return p, nil
 }
 
-// refusedVolumes returns the failure of a command whose report has named n volumes that it could not handle, or nil.
-// changed says whether the rest of the command has an effect, unless it is a dry run.
+// refusedVolumes returns the error for a command that could not handle n of its volumes, or nil if n is 0. done is a
+// participle, such as "activated". If changed is set and this is not a dry run, the command has changed something else,
+// so the error is marked as incomplete.
 func refusedVolumes(c *cli.Context, n int, done string, changed bool) error {
 	f := &term.Failure{Code: term.ExitRefused, Err: errors.New(term.Count(uint64(n), "volume") + " cannot be " + done), Next: "remove the cause, and repeat the command"}
 	switch {

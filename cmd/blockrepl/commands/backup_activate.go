@@ -74,8 +74,9 @@ func backupActivate(c *cli.Context, a *client.Client) error {
 	return activationFailure(c, &r)
 }
 
-// activationFailure returns the failure of an activation that has left a volume out, or nil. It is a refusal only if no
-// volume has become active, none may have, and the cluster lacks none.
+// activationFailure returns the error for a `backup activate` that failed for some volumes, or nil. The error is a
+// refusal, which promises that nothing has changed, only if no volume has or may have become active, and no standby is
+// missing.
 func activationFailure(c *cli.Context, r *client.ActivateReport) error {
 	failed := 0
 	unknown := 0
@@ -102,13 +103,14 @@ func activationFailure(c *cli.Context, r *client.ActivateReport) error {
 	return refusedVolumes(c, failed, "activated", changed)
 }
 
-// catchUpEvery separates two lines of progress of an activation.
+// catchUpEvery is the interval at which `backup activate` prints its progress.
 const catchUpEvery = 10 * time.Second
 
-// showCatchUp prints the progress of the standbys that have much of the archive left, until ctx ends.
+// showCatchUp prints, until ctx ends, the progress of the standby volumes that are still applying writes from the
+// archive.
 func showCatchUp(ctx context.Context, c *cli.Context, a *client.Client) {
 	for clock.Sleep(ctx, catchUpEvery) {
-		list, _ := a.Jobs(ctx, false) // the activation reports a server that fails
+		list, _ := a.Jobs(ctx, false) // ignore errors; the activation request reports a failing server
 		for _, j := range list.Jobs {
 			if j.TotalBytes > 0 && (strings.HasPrefix(j.Kind, "standby") || j.Kind == "rollback") {
 				fmt.Fprintf(c.App.ErrWriter, "%s: %s: %s of %s, %s left\n", j.Volume, j.Kind, units.Bytes(j.DoneBytes), units.Bytes(j.TotalBytes),

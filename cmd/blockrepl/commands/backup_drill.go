@@ -49,7 +49,7 @@ func archiveDrill(c *cli.Context, a *client.Client) error {
 		return err
 	}
 	a.UUID = v.UUID
-	a.Passed = nil // its notice would land in the progress line
+	a.Passed = nil // the message about a forwarded command would break the progress line
 	master := atServer(a, v.Master, v.UUID)
 	if c.Bool("dry-run") {
 		return planDrill(c, master, v)
@@ -74,7 +74,8 @@ func drillRequest(c *cli.Context) client.DrillRequest {
 	return client.DrillRequest{Force: force, IgnoreSpace: only(c, "ignore-space", force), NoMajority: only(c, "no-majority", force)}
 }
 
-// planDrill plans the two steps of a drill at the master: the restore, and the creation of the scratch volume.
+// planDrill is the dry run of `backup drill`. It has the volume's master check both steps: the restore, and the
+// creation of the scratch volume.
 func planDrill(c *cli.Context, master *client.Client, v *client.VolumeStatus) error {
 	master = master.ByID("")
 	plan := func(ctx context.Context, scratch string, q client.CreateRequest) (client.DrillReport, error) {
@@ -136,7 +137,7 @@ func masterStatus(ctx context.Context, a *client.Client, volume string) (*client
 	}
 	i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == volume })
 	if i < 0 {
-		cluster, _ := a.StatusOf(ctx, client.StatusQuery{Volumes: []string{volume}}) // it only improves the error
+		cluster, _ := a.StatusOf(ctx, client.StatusQuery{Volumes: []string{volume}}) // a failure only makes the error below less precise
 		return nil, cmp.Or(cannotKnow(&cluster, volume), noVolume("the cluster", volume, volumeNames(ctx, a)))
 	}
 	s, err := askServer(ctx, atServer(a, list.Volumes[i].Master, a.UUID), volume)

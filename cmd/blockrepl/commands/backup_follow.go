@@ -63,7 +63,7 @@ func backupFollow(c *cli.Context, a *client.Client) error {
 		return err
 	}
 	failed := slices.DeleteFunc(r.Volumes, func(v client.FollowedVolume) bool { return v.Failure == "" })
-	return refusedVolumes(c, len(failed), "followed", true) // the servers keep the order in any case
+	return refusedVolumes(c, len(failed), "followed", true) // even if volumes fail, the servers store the policy to follow the archive
 }
 
 func printFollow(c *cli.Context, w io.Writer, r *client.FollowReport) {

@@ -82,7 +82,7 @@ func printArchives(w io.Writer, list *client.ArchiveList, detailed bool) {
 	}
 }
 
-// archivedFacts returns the lines about a volume's description.
+// archivedFacts returns the lines that `backup list` prints about a volume's label, removal, origin and options.
 func archivedFacts(v *client.ArchiveVolume, detailed bool) (lines []string) {
 	add := func(shown bool, format string, args ...any) {
 		if shown {
@@ -105,10 +105,11 @@ func archivedFacts(v *client.ArchiveVolume, detailed bool) (lines []string) {
 	return lines
 }
 
-// namesListed bounds the former names that the list of all volumes shows for each.
+// namesListed is the most former names that `backup list` prints for a volume when it lists all volumes.
 const namesListed = 6
 
-// archivedTerms returns the lines about the history of a volume's name.
+// archivedTerms returns the lines that `backup list` prints about a volume's names over time. A term is a period in
+// which the volume had one name.
 func archivedTerms(v *client.ArchiveVolume, detailed bool) (lines []string) {
 	var former []string
 	for _, t := range v.Terms {
@@ -136,7 +137,7 @@ func archivedTerms(v *client.ArchiveVolume, detailed bool) (lines []string) {
 	return nil
 }
 
-// snapshotsListed bounds the snapshots that the list of all volumes names for each.
+// snapshotsListed is the most snapshot names that a one-line summary prints for a volume.
 const snapshotsListed = 6
 
 func archivedSnapshots(v *client.ArchiveVolume, detailed bool) (lines []string) {

@@ -46,7 +46,7 @@ func backupRemove(c *cli.Context, a *client.Client) error {
 		if err := confirm(c, fmt.Sprintf("This deletes %s for good. Type the volume's name to continue:", backupsText(&plan)), plan.Volume); err != nil {
 			return err
 		}
-		// the name may pass on while the operator reads
+		// Delete by uuid, because the name may pass to another volume while the operator reads the question.
 		q.Volume = plan.UUID
 		q.DryRun = false
 	}

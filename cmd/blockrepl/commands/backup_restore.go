@@ -126,15 +126,16 @@ func checkRestoredName(c *cli.Context) error {
 	return nil
 }
 
-// restoreReport is the report of one volume.
+// restoreReport is the output of `backup restore` for a single volume.
 type restoreReport struct {
 	client.FromArchiveReport
-	Notes []string `json:"notes,omitempty"` // options that cannot hold, and writes that are missing
+	Notes []string `json:"notes,omitempty"` // archived options that were not applied, and writes that the backup lacks
 
 	created bool // this command has created the volume
 }
 
-// restoreOne restores a volume under its final name.
+// restoreOne restores one volume from the archive, and creates the volume if it does not exist. A new volume may be
+// filled as NAME.partial, and is then renamed.
 func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromArchiveRequest, given option.Values) (err error) {
 	there, err := findRestored(c, a, volume, q.DryRun)
 	if err != nil {
@@ -147,7 +148,7 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 		fmt.Fprintf(c.App.ErrWriter, "warning: %s exists, so these options have no effect now: %v\n", volume, fixed)
 	}
 	var r restoreReport
-	var options option.Values // nil if the volume was there
+	var options option.Values // nil if the volume existed already
 	var notes []string
 	into := volume
 	if !there {
@@ -184,8 +185,8 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 			err = afterChange(finishRestored(c, atServer(a, "", a.UUID), into, volume, late))
 		}
 		if !there {
-			done.Remarks = r.Remarks     // the plan has resolved the name, and the restore got only the id
-			done.DataBytes = r.DataBytes // only a plan estimates it
+			done.Remarks = r.Remarks     // only the plan resolved the source's name; the restore got its uuid
+			done.DataBytes = r.DataBytes // only the plan estimates the amount of data
 		}
 		return restoreReport{FromArchiveReport: done, Notes: append(notes, restorejob.MissingWrites(&done)...)}, err
 	}
@@ -197,8 +198,9 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 	return err
 }
 
-// endAsRestore returns the error of a dry run that has shown its plan, or has failed with err. If lost servers would
-// stop the restore before it reads the archive, the dry run ends with that refusal.
+// endAsRestore returns the final error of a restore's dry run, whose own error so far is err. If lost servers would
+// make the real restore refuse before it reads the archive, endAsRestore returns that refusal, and prints err as a
+// warning.
 func endAsRestore(c *cli.Context, a *client.Client, volume string, err error) error {
 	_, lost := findRestored(c, a, volume, false)
 	if lost != nil && err != nil {
@@ -207,7 +209,8 @@ func endAsRestore(c *cli.Context, a *client.Client, volume string, err error) er
 	return cmp.Or(lost, err)
 }
 
-// finishRestored sets the late options of the whole volume that is called now, and gives it its name.
+// finishRestored sets the late options, which a volume gets only once it is filled. Then it renames the volume from now
+// to name, if they differ.
 func finishRestored(c *cli.Context, a *client.Client, now, name string, late option.Values) error {
 	if err := setLate(c, a, now, late); err != nil || now == name {
 		return err
@@ -233,16 +236,17 @@ func printRestore(c *cli.Context, w io.Writer, r *restoreReport) {
 	}
 	term.PrintLines(w, slices.Concat(r.Remarks, r.Notes))
 	if len(r.Snapshots) > 0 {
-		place, _ := placeOf(c) // restore has checked it
+		place, _ := placeOf(c) // restore has already validated the flags
 		fmt.Fprintln(w, restores.SnapshotsStay(cmp.Or(strings.Split(c.String("source"), "@")[0], r.Source), r.Snapshots, place))
 	}
 }
 
-// findWait bounds the search for a volume.
+// findWait is the timeout for looking up a volume in the cluster, and for renaming a restored one.
 const findWait = 30 * time.Second
 
-// findVolume reports whether the cluster has the volume, and binds a to its uuid unless a is bound already. If the
-// server has no copy, it redirects a to one that does.
+// findVolume reports whether the cluster has the volume, and sets a.UUID to the volume's uuid unless a.UUID is set
+// already. If the contacted server has no copy of the volume, findVolume sets a.Server to a server with an in-sync
+// copy.
 func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 	ctx, cancel := context.WithTimeout(c.Context, findWait)
 	defer cancel()
@@ -256,14 +260,14 @@ func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 	if i < 0 {
 		return false, nil
 	}
-	if id := list.Volumes[i].UUID; id != (record.VolumeID{}).String() { // a table's volume gets its uuid when it is created
+	if id := list.Volumes[i].UUID; id != (record.VolumeID{}).String() { // a volume from a [[volume]] section has no uuid until it is created
 		a.UUID = id
 	}
 	s, err := a.LocalStatusOf(ctx, list.Volumes[i].Name)
 	if err != nil {
 		return false, err
 	}
-	own := s.Volume(list.Volumes[i].Name) // 0 bytes: it is a witness
+	own := s.Volume(list.Volumes[i].Name) // a witness, which holds no data, reports a size of 0
 	if in := list.Volumes[i].InSync; a.Server == "" && len(in) > 0 && (own == nil || own.SizeBytes == 0) {
 		a.Server = in[0]
 		fmt.Fprintf(term.Remarks(c.App.ErrWriter), "server %s has no copy of %s: server %s reads the archive\n", s.Server, volume, a.Server)
@@ -271,9 +275,11 @@ func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 	return true, nil
 }
 
-// createRestored creates a volume of the archived size, provided that the archive has the requested state, and
-// returns the plan and the volume's options. Except in a dry run it binds a to the new volume, and q to the archived one.
-// If it sets q.As, that volume is the partial one, which an earlier run may have left.
+// createRestored creates the volume that a restore will fill, with the archived size, provided that the archive has the
+// requested state. It returns the restore's plan and the new volume's options. Except in a dry run, it points a.UUID at
+// the new volume and q.Volume at the archived one.
+//
+// If it sets q.As, the new volume is NAME.partial, which an interrupted restore may have created already.
 func createRestored(c *cli.Context, a *client.Client, volume string, q *client.FromArchiveRequest, given option.Values) (r restoreReport, options option.Values, err error) {
 	ctx, cancel := untilTimeout(c)
 	defer cancel()
@@ -291,7 +297,7 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 		name += client.PartialSuffix
 	}
 	earlier := name != volume && s.ClusterVolume(name) != nil
-	create.IgnoreSpace = create.IgnoreSpace || earlier // it holds the space
+	create.IgnoreSpace = create.IgnoreSpace || earlier // the earlier partial volume already holds the space
 	if archived, notes := restorejob.ArchivedOptions(&r.FromArchiveReport, given); len(archived) > 0 && restorejob.CheckLosses(&s, volume) == nil {
 		options, r.Notes, err = restorejob.FitOptions(ctx, a, &s, volume, create, archived, given)
 		r.Notes = append(r.Notes, notes...)
@@ -326,8 +332,9 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 	return r, options, afterChange(err)
 }
 
-// checkSameSource refuses to continue in the partial volume of another backup, whose size and options it has. A volume
-// that cannot answer is left to the restore, which names the reason.
+// checkSameSource returns an error if the partial volume was left by a restore of another backup, because it then has
+// that backup's size and options. If the volume does not answer, checkSameSource returns nil, and the restore itself
+// reports why.
 func checkSameSource(ctx context.Context, a *client.Client, partial *client.ClusterVolume, source string) error {
 	has, err := atServer(a, partial.Master, partial.UUID).Restored(ctx, partial.Name)
 	if other := err == nil && has.SourceUUID != "" && has.SourceUUID != source; !other {

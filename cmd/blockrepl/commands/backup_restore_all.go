@@ -40,7 +40,7 @@ func runRestoreAll(c *cli.Context, a *client.Client, q client.FromArchiveRequest
 	return err
 }
 
-// restoreProgress keeps one line of progress below the report of a job.
+// restoreProgress keeps a progress line on the terminal, below the report that a restore job is printing.
 type restoreProgress struct {
 	admin         *client.Client
 	out, terminal io.Writer
@@ -56,7 +56,7 @@ func (p *restoreProgress) note(job *client.RestoreJob) {
 	p.job = client.RestoreJob{ID: job.ID, Server: job.Server}
 }
 
-// Write prints a part of the report in place of the line of progress.
+// Write prints text from the job's report, after erasing the progress line.
 func (p *restoreProgress) Write(text []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -68,7 +68,7 @@ func (p *restoreProgress) Write(text []byte) (int, error) {
 }
 
 func (p *restoreProgress) show(ctx context.Context) {
-	list, _ := atServer(p.admin, "", "").Jobs(ctx, false) // the watcher reports a server that fails
+	list, _ := atServer(p.admin, "", "").Jobs(ctx, false) // ignore errors; restores.Watcher reports a failing server
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	work := restores.Work(&list, &p.job)

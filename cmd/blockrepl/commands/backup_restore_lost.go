@@ -8,8 +8,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// findRestored is findVolume for a restore, which is often typed after servers were lost. A dry run then still says
-// what the archive has, so that the operator can look before giving anything up.
+// findRestored reports whether the volume to restore exists, like findVolume. It fails if lost servers block the
+// restore. A dry run treats the volume as absent instead, so that the operator can see what the archive has before
+// giving those servers up.
 func findRestored(c *cli.Context, a *client.Client, volume string, dryRun bool) (bool, error) {
 	ctx, cancel := context.WithTimeout(c.Context, findWait)
 	defer cancel()

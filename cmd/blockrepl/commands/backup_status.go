@@ -43,25 +43,27 @@ EXAMPLES:
 	}
 }
 
-// volumeBackup is the state of a volume's backups. Sends is set only if the server that was asked is the sender.
+// volumeBackup is the state of a volume's backups. Sends is set only if the contacted server is the sender, which
+// uploads the volume to the archive.
 type volumeBackup struct {
 	client.ArchiveStatus
-	// Server is the one whose report this is, or "" if none reports.
+	// Server is the id of the server that reported ArchiveStatus, or "" if no server did.
 	Server string `json:"server"`
-	// Unconfirmed says why the volume may have newer writes than that server knows of, or is "".
+	// Unconfirmed says why the volume may have newer writes than the reporting server knows of, or is "".
 	Unconfirmed string `json:"unconfirmed,omitempty"`
 
 	name, sender string
 }
 
-// backupsOf takes the report of the server that was asked, or else of the sender, or else of any copy. The overview lacks
-// those of 0.3.0.
+// backupsOf returns the backup state of each volume. It prefers the report of the contacted server, then that of the
+// server that uploads the volume, and then asks the in-sync copies. The last step is needed because the cluster's
+// status lacks the reports of servers that run 0.3.0.
 func backupsOf(ctx context.Context, a client.Client, own *client.Status, cluster *client.ClusterStatus) (list []volumeBackup) {
 	asked := map[string]*client.Status{own.Server: own}
 	reportOf := func(server, volume string) *client.ServerArchive {
 		if asked[server] == nil && slices.ContainsFunc(cluster.Servers, func(s client.ServerStatus) bool { return s.Server == server && s.Answers }) {
 			a.Server = server
-			s, _ := a.Status(ctx) // another copy may report
+			s, _ := a.Status(ctx) // on error, another in-sync copy may still report
 			asked[server] = &s
 		}
 		if v := cmp.Or(asked[server], new(client.Status)).Volume(volume); v != nil && v.Archive != nil {
@@ -99,14 +101,15 @@ func backupsOf(ctx context.Context, a client.Client, own *client.Status, cluster
 }
 
 const (
-	// confirmWait bounds the confirmations of one `backup status` together.
+	// confirmWait is how long `backup status` waits, in total, for masters to confirm the backup states of their
+	// volumes.
 	confirmWait = 10 * time.Second
-	// confirmsMax bounds the confirmations that run at once.
+	// confirmsMax bounds the concurrent requests that ask masters for the backup states of their volumes.
 	confirmsMax = 16
 )
 
-// confirmBackups replaces each report that may be outdated by one that the volume's master has confirmed, or notes why
-// there is none.
+// confirmBackups replaces each backup state in list that may be outdated with one that the volume's master has
+// confirmed. If no master confirms it, Unconfirmed gets the reason.
 func confirmBackups(ctx context.Context, a *client.Client, cluster *client.ClusterStatus, list []volumeBackup) {
 	ctx, cancel := context.WithTimeout(ctx, confirmWait)
 	defer cancel()
@@ -125,7 +128,7 @@ func confirmBackups(ctx context.Context, a *client.Client, cluster *client.Clust
 		case current.Archive == nil:
 			b.Unconfirmed = "its master " + current.Server + " does not archive it"
 		default:
-			failure := cmp.Or(current.Archive.Failure, b.Failure) // the sender's
+			failure := cmp.Or(current.Archive.Failure, b.Failure) // keep an upload error that only the sender reported
 			b.ArchiveStatus = *current.Archive
 			b.Server = current.Server
 			b.Failure = failure
@@ -134,8 +137,9 @@ func confirmBackups(ctx context.Context, a *client.Client, cluster *client.Clust
 	})
 }
 
-// reportIsCurrent reports whether a server must know every write to v. It must if it is in sync, and every server
-// that could have taken the volume over has just answered. This spares resting volumes a confirmation, which wakes them.
+// reportIsCurrent reports whether the server is certain to know every write to v. That holds if the server is in sync,
+// and every server that could have taken the volume over has just answered. The caller then skips the master's
+// confirmation, which would wake a quiescent volume.
 func reportIsCurrent(cluster *client.ClusterStatus, v *client.ClusterVolume, server string) bool {
 	answers := func(id string) bool {
 		return slices.ContainsFunc(cluster.Servers, func(s client.ServerStatus) bool { return s.Server == id && s.Answers })
@@ -145,7 +149,8 @@ func reportIsCurrent(cluster *client.ClusterStatus, v *client.ClusterVolume, ser
 	return serves && !silent && slices.Contains(v.InSync, server)
 }
 
-// archiveTooLate is how long records or a base may be missing before `backup status` fails.
+// archiveTooLate is how long the archive may lack a volume's writes, or its full backup (base), before `backup status`
+// fails.
 const archiveTooLate = time.Minute
 
 func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBackup) error {
@@ -188,7 +193,8 @@ func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBa
 	return err
 }
 
-// isArchived reports whether a recent state of the volume is restorable, or soon will be, or is not meant to be.
+// isArchived reports whether a volume's backup needs no attention: a recent state can be restored, or soon can be, or
+// the volume needs no backup.
 func isArchived(a *client.ArchiveStatus) bool {
 	if a.Description != nil && a.Description.LagSeconds > archiveTooLate.Seconds() {
 		return false

@@ -41,18 +41,19 @@ EXAMPLES:
 	}
 }
 
-// archivePoll is the pause between two questions about a volume.
+// archivePoll is the interval at which `backup wait` polls the backup state of a volume.
 const archivePoll = time.Second
 
-// awaitedBackup is a volume that the command waits for.
+// awaitedBackup tracks one volume that `backup wait` waits for.
 type awaitedBackup struct {
 	name, uuid string
-	// number is the volume's newest record when its master first confirmed that. It counts only if confirmed is set.
+	// number is the sequence number that the archive must reach: that of the volume's newest record when the master
+	// first answered. It is valid only if confirmed is set.
 	number    uint64
 	confirmed bool
-	archive   *client.ArchiveStatus // as last reported
-	doubt     string                // why the last question got no confirmed answer, or ""
-	over      bool                  // the archive has the volume, leaves it out, or err is set
+	archive   *client.ArchiveStatus // the backup state from the last successful poll
+	doubt     string                // why no master answered the last poll, or ""
+	over      bool                  // the wait has ended: the volume is archived or left out, or err is set
 	err       error
 }
 
@@ -78,7 +79,7 @@ func backupWait(c *cli.Context, a *client.Client) error {
 	return output(c, b.archive, func(w io.Writer) { fmt.Fprintln(w, b.outcome()) })
 }
 
-// waitForAllBackups reports the volumes that the archive has, also if it fails for others.
+// waitForAllBackups runs `backup wait --all`. It prints the volumes that are archived, even if it fails for others.
 func waitForAllBackups(ctx context.Context, c *cli.Context, a *client.Client) error {
 	list, err := allBackupsToAwait(ctx, c, a)
 	if err != nil {
@@ -119,7 +120,8 @@ func waitForAllBackups(ctx context.Context, c *cli.Context, a *client.Client) er
 	return nil
 }
 
-// allBackupsToAwait returns the cluster's volumes. It waits while the server may not know all of them.
+// allBackupsToAwait returns the cluster's volumes. It keeps polling while the contacted server says that its list may
+// be incomplete.
 func allBackupsToAwait(ctx context.Context, c *cli.Context, a *client.Client) (list []*awaitedBackup, err error) {
 	for doubt := ""; ; {
 		cluster, err := a.ClusterStatus(ctx, "")
@@ -142,10 +144,10 @@ func allBackupsToAwait(ctx context.Context, c *cli.Context, a *client.Client) (l
 	}
 }
 
-// awaitBackups asks about the volumes until each is over, or ctx ends.
+// awaitBackups polls the volumes' backup states until the wait for each volume has ended, or ctx is done.
 func awaitBackups(ctx context.Context, c *cli.Context, a *client.Client, list []*awaitedBackup) {
 	quiet := *a
-	quiet.Passed = nil // it would print a line for each question
+	quiet.Passed = nil // or every forwarded poll would print a line
 	told := map[string]bool{}
 	for list = slices.Clone(list); ; {
 		inParallel(len(list), confirmsMax, func(i int) { list[i].ask(ctx, &quiet) })
@@ -166,7 +168,7 @@ func awaitBackups(ctx context.Context, c *cli.Context, a *client.Client, list []
 	}
 }
 
-// ask asks once how much of the volume the archive has.
+// ask polls the volume's backup state once, and updates b.
 func (b *awaitedBackup) ask(ctx context.Context, a *client.Client) {
 	current, err := a.ByID(b.uuid).CurrentBackup(ctx, b.name)
 	_, silent := errors.AsType[*client.NoAnswerError](err)
@@ -201,16 +203,17 @@ func (b *awaitedBackup) note(current *client.CurrentBackup) {
 	b.over = b.archive == nil || b.archive.LeftOut != "" || b.archive.HasAll(b.number)
 }
 
-// checkExists returns an error unless the cluster has the volume, which one of its servers has not found.
+// checkExists is called after a server has not found the volume. It returns an error if the cluster's status lacks the
+// volume too.
 func (b *awaitedBackup) checkExists(ctx context.Context, a *client.Client) error {
 	cluster, err := a.StatusOf(ctx, client.StatusQuery{Volumes: []string{cmp.Or(b.uuid, b.name)}})
 	if err != nil || len(cluster.ClusterVolumes) > 0 {
-		return nil // the next question meets the same error, if there is one
+		return nil // if the error persists, the next poll reports it
 	}
 	return cmp.Or(cannotKnow(&cluster, b.name), noVolume("the cluster", b.name, volumeNames(ctx, a)))
 }
 
-// outcome describes a volume that is over, and has no error.
+// outcome returns the line to print for a volume whose wait has ended without an error.
 func (b *awaitedBackup) outcome() string {
 	switch a := b.archive; {
 	case a.LeftOut != "":

@@ -59,7 +59,7 @@ EXIT STATUS:
 	}
 }
 
-// balanceReport is the output of --json.
+// balanceReport is the output of `server balance --json`.
 type balanceReport struct {
 	Moves []doneMove     `json:"moves"`
 	Leads map[string]int `json:"leads"` // volumes led by each server after the moves
@@ -68,7 +68,7 @@ type balanceReport struct {
 type doneMove struct {
 	client.Move
 	Done   bool  `json:"done"`
-	TookMS int64 `json:"took_ms"` // the whole command; clients waited for a part of it
+	TookMS int64 `json:"took_ms"` // duration of the move's request; clients waited for only a part of it
 }
 
 func spreadMasters(c *cli.Context, a *client.Client) error {
@@ -97,7 +97,7 @@ func spreadMasters(c *cli.Context, a *client.Client) error {
 			fmt.Fprintf(c.App.Writer, "%s: %s -> %s\n", m.Volume, m.From, m.To)
 		}
 	}
-	if len(r.Moves) > 0 { // a dry run has no error here
+	if len(r.Moves) > 0 { // some masters have moved; a dry run cannot fail here
 		err = afterMoves(err)
 	}
 	return cmp.Or(output(c, r, func(w io.Writer) { showLeads(w, &st, &r, c.Bool("dry-run")) }), err)
@@ -110,7 +110,7 @@ func showLeads(w io.Writer, st *client.ClusterStatus, r *balanceReport, dryRun b
 			fmt.Fprintf(w, "server %s does not answer, so no volume moves there\n", s.Server)
 		}
 	}
-	staying := map[string][]string{} // by reason
+	staying := map[string][]string{} // volumes whose master does not move, by reason
 	for i := range st.ClusterVolumes {
 		if v := &st.ClusterVolumes[i]; v.State != client.StateHealthy {
 			fmt.Fprintf(w, "%s is %s, so it stays where it is\n", v.Name, v.State)
@@ -142,7 +142,8 @@ func showLeads(w io.Writer, st *client.ClusterStatus, r *balanceReport, dryRun b
 
 func levelCopies(c *cli.Context, a *client.Client) error {
 	plan, err := askOnce(c, a.Level, client.LevelRequest{DryRun: c.Bool("dry-run")})
-	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeIncomplete { // a later move was refused
+	// A move was refused after earlier ones had started.
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeIncomplete {
 		return &term.Failure{Code: term.ExitRefused, Err: &client.CommandError{Text: e.Text, Code: e.Code}, Next: e.Next}
 	}
 	if err != nil {
@@ -154,7 +155,7 @@ func levelCopies(c *cli.Context, a *client.Client) error {
 	return afterMoves(awaitLevel(c, a, &plan))
 }
 
-// awaitLevel follows the moves of a plan that the servers have accepted, and fails if a copy has stayed.
+// awaitLevel waits for the moves that `server balance --move-copies` has started. It fails if a copy has not moved.
 func awaitLevel(c *cli.Context, a *client.Client, plan *client.MoveReport) error {
 	if _, err := followMoves(c, a, "", func(m *client.CopyMove) bool { return m.Cause == "balance" }); err != nil {
 		return err
@@ -163,7 +164,7 @@ func awaitLevel(c *cli.Context, a *client.Client, plan *client.MoveReport) error
 	if err != nil {
 		return err
 	}
-	var again client.MoveReport // a copy that has failed to change its disk is planned again
+	var again client.MoveReport // a new plan lists the moves between disks that have failed
 	if slices.ContainsFunc(plan.Moves, func(m client.CopyMove) bool { return m.From == m.To }) {
 		if again, err = askOnce(c, a.Level, client.LevelRequest{DryRun: true}); err != nil {
 			return err

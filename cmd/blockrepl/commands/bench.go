@@ -58,7 +58,8 @@ EXIT STATUS:
 	}
 }
 
-// placesScratch selects the options of a volume that choose the servers of the scratch volume.
+// placesScratch reports whether o is one of the volume options that choose the servers of the benchmark's scratch
+// volume.
 func placesScratch(o *option.Option) bool {
 	return o.Name == option.Copies || o.Name == option.Servers || o.Name == option.Tags
 }
@@ -70,7 +71,7 @@ type benchReport struct {
 
 	Volume    string   `json:"volume"` // the scratch volume
 	SizeBytes int64    `json:"size_bytes"`
-	Servers   []string `json:"servers"`   // that held a copy of the scratch volume
+	Servers   []string `json:"servers"`   // the servers that held a copy of the scratch volume
 	LoadsAt   string   `json:"loads_at"`  // the server that ran the loads, or ""
 	AtMaster  bool     `json:"at_master"` // LoadsAt was the master of the scratch volume
 	Loads     []loaded `json:"loads"`
@@ -78,7 +79,7 @@ type benchReport struct {
 	Missing []string `json:"missing"`
 }
 
-// loaded is a load on the scratch volume, with its result.
+// loaded is one benchmark workload on the scratch volume, with its result.
 type loaded struct {
 	Name string           `json:"name"`
 	Load client.BenchLoad `json:"load"`
@@ -105,7 +106,7 @@ func benchCluster(c *cli.Context, a *client.Client) error {
 	return nil
 }
 
-// newBenchRun reads the command line.
+// newBenchRun prepares a benchmark run from the command's flags.
 func newBenchRun(c *cli.Context, a *client.Client) (*benchRun, error) {
 	run := &benchRun{admin: a, stderr: c.App.ErrWriter, timeout: c.Duration("timeout"), loadTime: c.Duration("time"), requests: c.Int("requests")}
 	run.report = benchReport{Disks: []client.DiskLatency{}, Links: []client.LinkLatency{}, Loads: []loaded{}, Missing: []string{}}
@@ -132,7 +133,8 @@ func newBenchRun(c *cli.Context, a *client.Client) (*benchRun, error) {
 	run.create.IgnoreSpace = c.Bool("ignore-space")
 	run.create.Label = client.ScratchLabel
 	run.create.Backup = new(false)
-	// The master and the copies must stay where they are, also those of a scratch volume that a killed run has left.
+	// Turn off follow and healing, because the master and the copies must not move. This also holds for a scratch
+	// volume that a killed run leaves behind.
 	run.create.Follow = option.Off
 	run.create.HealAfterSeconds = new(int64(0))
 	return run, nil

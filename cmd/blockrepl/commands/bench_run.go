@@ -67,13 +67,13 @@ func (r *benchRun) run(ctx context.Context) error {
 	return nil
 }
 
-// miss notes that a part of the run has failed.
+// miss adds to the report a line about a step of the benchmark that has failed.
 func (r *benchRun) miss(format string, args ...any) {
 	r.report.Missing = append(r.report.Missing, fmt.Sprintf(format, args...))
 }
 
-// poll returns the status of the servers, and warns of the scratch volumes of other runs. It does not delete them,
-// because it cannot tell a run that was killed from one that is under way on another host.
+// poll returns the status of the servers, and warns about scratch volumes of other benchmark runs. It does not delete
+// those volumes, because it cannot tell a run that was killed from one that is still running on another host.
 func (r *benchRun) poll(ctx context.Context) (client.ClusterStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
@@ -101,7 +101,8 @@ func (r *benchRun) poll(ctx context.Context) (client.ClusterStatus, error) {
 	return status, nil
 }
 
-// createScratch ignores Ctrl-C, because the run must learn the uuid of the new volume in order to delete it.
+// createScratch creates the volume on which the benchmark runs. It ignores Ctrl-C, because the run must learn the new
+// volume's uuid in order to delete it.
 func (r *benchRun) createScratch(ctx context.Context) (client.CreateReport, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.timeout)
 	defer cancel()
@@ -129,7 +130,7 @@ func (r *benchRun) createScratch(ctx context.Context) (client.CreateReport, erro
 func (r *benchRun) deleteScratch(ctx context.Context, scratch *client.CreateReport) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.timeout)
 	defer cancel()
-	// After Ctrl-C the load may still be attached for a moment.
+	// Pass Disconnect, because after Ctrl-C the workload may stay attached to the volume for a moment.
 	removed, err := r.admin.ByID(scratch.UUID).Remove(ctx, scratch.Volume, client.RemoveRequest{Disconnect: true})
 	if err != nil || removed.KeptSeconds == 0 {
 		return err
@@ -138,14 +139,15 @@ func (r *benchRun) deleteScratch(ctx context.Context, scratch *client.CreateRepo
 	return err
 }
 
-// measureServers asks one server after the other, so that servers on one host or switch do not disturb each other.
+// measureServers has each server measure its disks and links. The servers take turns, so that servers on one host or
+// switch do not disturb each other.
 func (r *benchRun) measureServers(ctx context.Context, servers []client.ServerStatus) {
 	for i := range servers {
 		s := &servers[i]
 		switch {
 		case ctx.Err() != nil:
 			return
-		case len(s.OnlyVolumes) > 0: // a limited door accepts no commands
+		case len(s.OnlyVolumes) > 0: // skip a door (gateway) limited to some volumes; it accepts no commands
 		case !s.Answers:
 			r.miss("the disks of server %s, which does not answer: %s", s.Server, s.Reason)
 		default:
@@ -190,7 +192,8 @@ func (r *benchRun) measureServer(ctx context.Context, s *client.ServerStatus, pe
 	}
 }
 
-// runLoads runs the loads at the first copy that can measure. The first copy of a new volume is its master.
+// runLoads runs the workloads on the first of the scratch volume's servers that was able to measure its disks. The
+// first server of a new volume is its master.
 func (r *benchRun) runLoads(ctx context.Context, scratch *client.CreateReport) {
 	present := slices.DeleteFunc(slices.Clone(scratch.Servers), func(server string) bool { return slices.Contains(scratch.Absent, server) })
 	at := slices.IndexFunc(present, func(server string) bool { return slices.Contains(r.measured, server) })

@@ -83,7 +83,7 @@ func runCert(c *cli.Context) error {
 	dir := c.String("dir")
 	var missing, there []cert.Request
 	made := []string{}
-	for _, r := range requests { // check all before writing any
+	for _, r := range requests { // check every directory before writing any certificate
 		path := filepath.Join(dir, r.Dir)
 		_, err := os.Lstat(path)
 		switch {
@@ -117,19 +117,19 @@ func runCert(c *cli.Context) error {
 			return err
 		}
 	}
-	if own, known := ca.Cluster(); known && own != cluster && len(made) > 0 { // no error: two clusters may share a CA
+	if own, known := ca.Cluster(); known && own != cluster && len(made) > 0 { // only warn, because two clusters may share a CA
 		fmt.Fprintf(c.App.ErrWriter, "blockrepl: warning: the CA in %s belongs to cluster %s, not %s; the new certificates work only with servers of %[3]s that trust this CA\n"+
 			"next: delete %s, and repeat the command with --cluster %[2]s, or with the --dir that has the CA of %[3]s\n", dir, own, cluster, strings.Join(made, " and "))
 	}
 	return output(c, certReport(dir, ca.Created, made, kept), func(w io.Writer) { showCerts(w, dir, ca, missing, kept) })
 }
 
-// certReport is the output of --json.
+// certReport returns the output of `cert create --json`.
 func certReport(dir string, caMade bool, made []string, kept []cert.Existing) map[string]any {
 	return map[string]any{"ca": filepath.Join(dir, "ca", "ca-cert.pem"), "ca_made": caMade, "made": made, "kept": keptPaths(kept)}
 }
 
-// planCerts prints what runCert would make.
+// planCerts is the dry run of `cert create`: it prints the certificates that would be made and kept.
 func planCerts(c *cli.Context, dir string, made []string, kept []cert.Existing) error {
 	caPath := filepath.Join(dir, "ca", "ca-cert.pem")
 	newCA := !exists(caPath)
@@ -146,7 +146,7 @@ func planCerts(c *cli.Context, dir string, made []string, kept []cert.Existing) 
 	return err
 }
 
-// certRequests builds the requests from the flags and --config.
+// certRequests returns the cluster's name and the certificates to issue, according to the flags and the --config file.
 func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err error) {
 	cluster = c.String("cluster")
 	servers := c.StringSlice("for-server")

@@ -44,7 +44,7 @@ EXIT STATUS:
 // certificateList is the output of `cert list`.
 type certificateList struct {
 	Certificates []cert.Listed `json:"certificates"`
-	Incomplete   []string      `json:"incomplete,omitempty"` // what could not be found out
+	Incomplete   []string      `json:"incomplete,omitempty"` // reasons why the list may be incomplete
 }
 
 func certList(ctx context.Context, c *cli.Context, a *client.Client) error {

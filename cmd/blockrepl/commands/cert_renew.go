@@ -24,9 +24,10 @@ import (
 // them. Goes to: the servers, through the one that is asked (daemon/renew.go).
 
 const (
-	// renewAtOnce bounds the servers that are asked at one time.
+	// renewAtOnce bounds the servers whose certificates are renewed concurrently.
 	renewAtOnce = 16
-	// caMargin is how long the CA must outlast new certificates, so that it never causes the first warning.
+	// caMargin is how long the CA must outlast new certificates, so that the first expiry warning is never about the
+	// CA.
 	caMargin = 30 * 24 * time.Hour
 )
 
@@ -68,7 +69,7 @@ EXIT STATUS:
 	}
 }
 
-// renewReport is the output of --json.
+// renewReport is the output of `cert renew --json`.
 type renewReport struct {
 	CAEnds     time.Time      `json:"ca_ends"`
 	CAExtended bool           `json:"ca_extended"`
@@ -77,7 +78,7 @@ type renewReport struct {
 	Warning string `json:"warning,omitempty"`
 }
 
-// renewOutcome is the result for one server.
+// renewOutcome is the result of renewing one server's certificate.
 type renewOutcome struct {
 	Server  string    `json:"server"`
 	Renewed bool      `json:"renewed"`
@@ -85,23 +86,24 @@ type renewOutcome struct {
 	Reason  string    `json:"reason,omitempty"`
 	Next    string    `json:"next,omitempty"`
 
-	applicant *cert.Applicant // nil unless its request is genuine
+	applicant *cert.Applicant // nil until the server's signing request has been verified
 }
 
-// renewal is one run of the command.
+// renewal is the state of one run of `cert renew`.
 type renewal struct {
 	admin   *client.Client
 	timeout time.Duration // of each request
 	valid   time.Duration
-	dryRun  bool // the servers are asked for their requests, but nothing is signed
+	dryRun  bool // collect the signing requests, but sign nothing
 	dir     string
 	cluster string
 	ca      *cert.Authority
-	signers []*x509.Certificate // of the present certificates
+	signers []*x509.Certificate // the CAs that may have signed the servers' current certificates
 	report  renewReport
 }
 
-// checkCertOptions refuses --server, which a reader would take for the server whose certificate is meant.
+// checkCertOptions rejects the --server flag, because a user would take it for the server whose certificate is meant,
+// and not for the server to ask.
 func checkCertOptions(c *cli.Context) error {
 	if c.String("server") != "" {
 		return term.Usagef("cert %s: --server cannot be used here; name the server to ask with --host", c.Command.Name)
@@ -163,7 +165,7 @@ func newRenewal(c *cli.Context) (n *renewal, err error) {
 
 func (n *renewal) caPath() string { return filepath.Join(n.dir, "ca-cert.pem") }
 
-// choose lists the named servers in the report, or all.
+// choose adds the servers to renew to the report: the named ones, or all if names is empty.
 func (n *renewal) choose(ctx context.Context, names []string) error {
 	ctx, cancel := context.WithTimeout(ctx, n.timeout)
 	defer cancel()
@@ -197,7 +199,7 @@ func (n *renewal) choose(ctx context.Context, names []string) error {
 	return nil
 }
 
-// each runs a step for every server that has not failed, and notes the failures.
+// each runs step concurrently for every server whose renewal has not failed yet, and records failures in the report.
 func (n *renewal) each(ctx context.Context, step func(context.Context, *renewOutcome) error) {
 	inParallel(len(n.report.Servers), renewAtOnce, func(i int) {
 		o := &n.report.Servers[i]
@@ -227,8 +229,8 @@ func (n *renewal) collect(ctx context.Context, o *renewOutcome) error {
 	return err
 }
 
-// prepareCA checks that all servers trust the CA, or those that are renewed would lose their links to the rest.
-// It then extends the CA if necessary.
+// prepareCA checks that all servers trust the CA, because otherwise the renewed servers would lose their links to the
+// others. It then extends the CA's validity if the new certificates need that.
 func (n *renewal) prepareCA() error {
 	var wary []string
 	needed := false
@@ -280,7 +282,7 @@ func (n *renewal) install(ctx context.Context, o *renewOutcome) error {
 	return nil
 }
 
-// oldClients returns the warning about clients that a change of the CA has left behind, or "".
+// oldClients returns a warning about the connected clients that still use the old CA, or "".
 func (n *renewal) oldClients(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, n.timeout)
 	defer cancel()

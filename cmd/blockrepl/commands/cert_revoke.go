@@ -68,7 +68,7 @@ func certRevoke(ctx context.Context, c *cli.Context, a *client.Client) error {
 	}
 	dir := c.String("dir")
 	issued := issuedHolders(dir)
-	var unknown error // the reason to doubt the name, unless the server knows it
+	var unknown error // the error to return if no server or door has this name either
 	if q.Name != "" && q.Role == "" {
 		st, err := a.ClusterStatus(ctx, "")
 		if err != nil {
@@ -136,7 +136,8 @@ func revokeRequest(c *cli.Context) (q client.RevokeRequest, err error) {
 	return q, nil
 }
 
-// revocations fetches the list, and explains why a server has none.
+// revocations fetches the cluster's list of revoked certificates. If the server does not support the request, the error
+// says what to do.
 func revocations(ctx context.Context, a *client.Client) ([]client.Revocation, error) {
 	list, err := a.Revocations(ctx)
 	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == "" {
@@ -146,8 +147,9 @@ func revocations(ctx context.Context, a *client.Client) ([]client.Revocation, er
 	return list, err
 }
 
-// knownHolders returns the roles of each holder that this host can see. Servers do not know their clients' names, so
-// only the CA's directory can expose a typing error.
+// knownHolders maps the name of each known certificate holder to its roles. It merges the servers, the revocations and
+// the certificates issued on this host. Servers do not know their clients' names, so only the CA's directory can expose
+// a mistyped client name.
 func knownHolders(issued map[string][]string, servers []client.ServerStatus, revoked []client.Revocation) map[string][]string {
 	holders := map[string][]string{}
 	for i := range servers {
@@ -165,7 +167,7 @@ func knownHolders(issued map[string][]string, servers []client.ServerStatus, rev
 // issuedHolders returns the roles of each holder that has a certificate in the CA's directory.
 func issuedHolders(dir string) map[string][]string {
 	holders := map[string][]string{}
-	entries, _ := os.ReadDir(dir) // most hosts lack it
+	entries, _ := os.ReadDir(dir) // most hosts have no CA directory
 	for _, e := range entries {
 		role, holder, ok := strings.Cut(e.Name(), "-")
 		if !ok || !e.IsDir() || !slices.Contains([]string{client.HolderServer, client.HolderClient, client.HolderAdmin, client.HolderView}, role) {
@@ -173,7 +175,7 @@ func issuedHolders(dir string) map[string][]string {
 		}
 		for _, file := range []string{"client-cert.pem", "server-cert.pem"} {
 			if certs, err := cert.LoadCertificates(filepath.Join(dir, e.Name(), file)); err == nil {
-				holder = cmp.Or(client.HolderOf(certs[0]).Name, holder) // client-db1.old is still db1's
+				holder = cmp.Or(client.HolderOf(certs[0]).Name, holder) // prefer the certificate's name: client-db1.old belongs to db1
 			}
 		}
 		holders[holder] = append(holders[holder], role)
@@ -181,7 +183,8 @@ func issuedHolders(dir string) map[string][]string {
 	return holders
 }
 
-// roleOfHolder picks among the known roles of a name. "" leaves the choice to the server.
+// roleOfHolder chooses the role to revoke among the known roles of a certificate holder. It returns "" to leave the
+// choice to the server, and an error if the user must choose.
 func roleOfHolder(name string, known []string) (string, error) {
 	roles := slices.Compact(slices.Sorted(slices.Values(known)))
 	switch {

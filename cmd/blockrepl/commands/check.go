@@ -108,7 +108,7 @@ func check(c *cli.Context) error {
 	}
 	// A running server holds the journal and the disks, so only the rules of a reload can be checked.
 	reload := c.Bool("reload") || c.Bool("online") && config.CheckDataFree(configs[0].Data) != nil
-	var notes, disk []string // only a note asks the operator to act
+	var notes, disk []string // notes ask the operator to act; disk lines only inform
 	if here {
 		problems := []error(nil)
 		if reload {
@@ -147,7 +147,7 @@ func check(c *cli.Context) error {
 	return printChecked(c, list)
 }
 
-// checked describes a good configuration.
+// checked is what `blockrepl check` prints for a valid configuration.
 type checked struct {
 	Source      string   `json:"source"`
 	Cluster     string   `json:"cluster"`
@@ -155,7 +155,7 @@ type checked struct {
 	Servers     int      `json:"servers"`
 	Volumes     int      `json:"volumes"`
 	VolumesHere int      `json:"volumes_here"`
-	Soon        []string `json:"soon,omitempty"` // certificates that end soon
+	Soon        []string `json:"soon,omitempty"` // certificates that expire soon
 	Access      []string `json:"access,omitempty"`
 	Disk        []string `json:"disk,omitempty"`
 	Notes       []string `json:"notes,omitempty"`

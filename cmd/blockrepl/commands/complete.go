@@ -55,7 +55,8 @@ func candidates(ctx context.Context, app *cli.App, l *line) (words []string) {
 	return list(ctx, a)
 }
 
-// placeholder returns the word of the command's synopsis that stands for the next argument, such as VOLUME.
+// placeholder returns the word of the command's usage line, such as VOLUME, that stands for the argument being
+// completed. It returns "" if there is none.
 func placeholder(l *line) string {
 	synopsis, _, _ := strings.Cut(l.command.UsageText, "\n")
 	words := strings.Fields(synopsis)[1+len(l.path):]
@@ -85,7 +86,8 @@ func parsedContext(ctx context.Context, app *cli.App, l *line) *cli.Context {
 	return c
 }
 
-// completers list the values of a placeholder.
+// completers maps a placeholder of a usage line, such as VOLUME, to the function that lists its values for tab
+// completion.
 var completers = map[string]func(context.Context, *client.Client) []string{
 	"VOLUME": volumeNames, "VOLUME@NAME": snapshotNames, "VOLUME@SNAPSHOT": snapshotNames, "SERVER": serverNames, "SERVER/DISK": diskNames,
 }

@@ -69,7 +69,8 @@ _blockrepl() {
 if [[ ${funcstack[1]} == _blockrepl ]]; then _blockrepl "$@"; else compdef _blockrepl blockrepl; fi
 `
 
-// fishPrelude defines the conditions that the line begins with certain words, and that it consists of them.
+// fishPrelude defines two fish functions: __blockrepl_in tests that the command line begins with the given words, and
+// __blockrepl_at that it has exactly those words.
 const fishPrelude = `# fish completion for blockrepl
 function __blockrepl_in
 	set -l words (commandline -opc)

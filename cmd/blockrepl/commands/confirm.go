@@ -7,7 +7,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// confirm asks question, and fails unless the answer is name. Without a terminal only --yes passes.
+// confirm asks the user the question, and fails unless the answer is name. --yes and --dry-run skip the question.
+// Without them, confirm fails if there is no terminal.
 func confirm(c *cli.Context, question, name string) error {
 	if c.Bool("yes") || c.Bool("dry-run") {
 		return nil

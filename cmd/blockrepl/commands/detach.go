@@ -69,14 +69,16 @@ func detachAtShutdown(c *cli.Context) error {
 	return attach.Shutdown(c.Context, devices, server, c.App.Writer)
 }
 
-// shuttingDown tells the shutdown of the host from a stop or restart of the server alone.
+// shuttingDown reports whether the whole host is shutting down, as opposed to a stop or restart of only the server.
 func shuttingDown(ctx context.Context) bool {
-	// In its last phase systemd has become this program, which answers no systemctl. The kernel cuts the name.
+	// In the last phase of a shutdown, process 1 is systemd-shutdown, which does not answer systemctl. The kernel
+	// truncates that name to 15 characters.
 	if name, _ := os.ReadFile("/proc/1/comm"); strings.HasPrefix(string(name), "systemd-shutdow") {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, 4*time.Second)
 	defer cancel()
-	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // it fails in every state but "running"
+	// Systemctl exits with an error in every state but "running".
+	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output()
 	return strings.TrimSpace(string(state)) == "stopping"
 }

@@ -52,27 +52,28 @@ EXIT STATUS:
 	}
 }
 
-// devOnDegraded differs from the configuration's default, which must also work with two servers.
+// devOnDegraded is the on_degraded policy of `blockrepl dev`, which runs three servers. The configuration's default is
+// different, because it must also work with two servers.
 const devOnDegraded = "majority"
 
-// Bounds of dev.
+// Limits of `blockrepl dev`.
 const (
-	devStartWait = 20 * time.Second // three servers creating a volume; longer means broken
-	devStopWait  = 12 * time.Second // a server promises 10 s
+	devStartWait = 20 * time.Second // for three servers to create their volume; longer means a failure
+	devStopWait  = 12 * time.Second // a server promises to stop within 10 s
 	devPoll      = 100 * time.Millisecond
-	devPortMoves = 50 // hundreds above 10809, up to 15709
+	devPortMoves = 50 // base ports to try, from 10809 to 15709 in steps of 100
 )
 
 var devIDs = []string{"a", "b", "c"}
 
-// devServer is one child process. done is closed when it has ended.
+// devServer is a server that `blockrepl dev` runs as a child process. done is closed when the process has exited.
 type devServer struct {
 	cfg    *config.Config
 	cmd    *exec.Cmd
 	admin  *client.Client
 	done   chan struct{}
 	logged string              // path of its log
-	volume client.VolumeStatus // the last status that healthy fetched
+	volume client.VolumeStatus // the volume's status, as method healthy last fetched it
 }
 
 func dev(c *cli.Context) error {
@@ -120,7 +121,8 @@ func dev(c *cli.Context) error {
 	return nil
 }
 
-// devDir returns the directory, and a function that removes it if it is temporary.
+// devDir creates the directory for the servers' data, a temporary one if name is "". cleanup removes only a temporary
+// directory.
 func devDir(name string, w io.Writer) (dir string, cleanup func(), err error) {
 	if name == "" {
 		dir, err = os.MkdirTemp("", "blockrepl-dev-")
@@ -136,8 +138,8 @@ func devDir(name string, w io.Writer) (dir string, cleanup func(), err error) {
 	return dir, func() {}, err
 }
 
-// devConfigs writes a configuration file for each server. Only addresses differ
-// from run to run, and those are not kept in the data.
+// devConfigs writes a configuration file for each server. A directory can be reused, because only the addresses differ
+// from run to run, and the servers do not store those.
 func devConfigs(dir string, size config.Size, onDegraded string) ([]*config.Config, error) {
 	base, err := devPorts()
 	if err != nil {
@@ -160,7 +162,7 @@ func devConfigs(dir string, size config.Size, onDegraded string) ([]*config.Conf
 			return nil, &term.Failure{Code: term.ExitUsage, Err: cfg.JoinErrors(problems)}
 		}
 		cfg.Path = filepath.Join(dir, id+".toml")
-		if err := config.CheckDataFree(cfg.Data); err != nil { // we would mistake its servers for ours and stop them
+		if err := config.CheckDataFree(cfg.Data); err != nil { // refuse, or dev would later stop another run's servers as its own
 			return nil, fmt.Errorf("dev: %s is in use: its servers are running, started by another `blockrepl dev` or by hand", dir)
 		}
 		if err := os.WriteFile(cfg.Path, []byte(devTOML(cfg)), 0o644); err != nil {
@@ -185,8 +187,8 @@ func devTOML(c *config.Config) string {
 	return b.String()
 }
 
-// startDevServer runs this program again as a server. It gets its own process
-// group, so that Ctrl-C reaches dev alone, which then stops all gracefully.
+// startDevServer runs this executable again as a server. The server gets its own process group, so that Ctrl-C reaches
+// only `blockrepl dev`, which then stops all servers gracefully.
 func startDevServer(c *cli.Context, cfg *config.Config, dir string) (*devServer, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -219,7 +221,7 @@ func startDevServer(c *cli.Context, cfg *config.Config, dir string) (*devServer,
 	return s, nil
 }
 
-// withoutOwnEnv drops the BLOCKREPL_ variables, which would override a child's file.
+// withoutOwnEnv drops the BLOCKREPL_ variables, because they would override a child server's configuration file.
 func withoutOwnEnv(environ []string) []string {
 	return slices.DeleteFunc(environ, func(e string) bool { return strings.HasPrefix(e, config.EnvPrefix) })
 }
@@ -294,11 +296,11 @@ func watchServers(ctx context.Context, w io.Writer, servers []*devServer) {
 	}
 }
 
-// stopAll stops the servers at once and waits. SIGINT lets the master keep its
-// mastership: a handover would only chase the others, which stop as well.
+// stopAll stops all servers together, and waits for them. It sends SIGINT, on which the master does not hand over,
+// because the servers that could take over are stopping too.
 func stopAll(w io.Writer, servers []*devServer) {
 	for _, s := range servers {
-		// An error means that it ended already.
+		// Signal fails only if the server has exited already.
 		_ = s.cmd.Process.Signal(os.Interrupt)
 	}
 	deadline := time.NewTimer(devStopWait)
@@ -310,7 +312,7 @@ func stopAll(w io.Writer, servers []*devServer) {
 		case <-deadline.C:
 		}
 		fmt.Fprintf(w, "server %s (pid %d) did not stop within %s and was killed\n", s.cfg.ID, s.cmd.Process.Pid, devStopWait)
-		_ = s.cmd.Process.Kill() // as above
+		_ = s.cmd.Process.Kill() // fails only if the server has exited already
 		<-s.done
 		deadline.Reset(time.Second)
 	}

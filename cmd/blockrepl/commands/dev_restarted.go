@@ -31,7 +31,7 @@ func findRestarted(configs []*config.Config) []*os.Process {
 		}
 		dir, err := os.Readlink(filepath.Join(filepath.Dir(path), "cwd"))
 		if err != nil || !servesOneOf(dir, args, configs) {
-			continue // not one of ours
+			continue // not a server of this `blockrepl dev`
 		}
 		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(path)))
 		if err != nil {
@@ -44,7 +44,8 @@ func findRestarted(configs []*config.Config) []*os.Process {
 	return found
 }
 
-// servesOneOf looks for a configuration's path among args, as typed in dir.
+// servesOneOf reports whether a process's arguments name one of the configuration files. dir is the process's working
+// directory, for relative paths.
 func servesOneOf(dir string, args [][]byte, configs []*config.Config) bool {
 	return slices.ContainsFunc(configs, func(cfg *config.Config) bool {
 		return slices.ContainsFunc(args, func(arg []byte) bool {
@@ -63,7 +64,7 @@ func stopRestarted(w io.Writer, configs []*config.Config) {
 		}
 		late := time.Now().After(deadline)
 		for _, p := range left {
-			switch { // an error means that it ended already
+			switch { // Kill and Signal fail only if the server has exited already
 			case late:
 				fmt.Fprintf(w, "the server with pid %d, started again by hand, did not stop within %s and was killed\n", p.Pid, devStopWait)
 				_ = p.Kill()

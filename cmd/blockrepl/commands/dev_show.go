@@ -67,7 +67,7 @@ func showDev(w io.Writer, dir string, servers []*devServer) {
 		t.Row(s.cfg.ID, fmt.Sprint(s.cmd.Process.Pid), "nbd://"+string(s.cfg.NBD[0])+"/vol0", string(s.cfg.Admin), s.logged)
 	}
 	t.Flush()
-	// In a reused directory the previous master leads again, and it need not be a.
+	// Look up the master. In a reused directory the previous master leads again, and that need not be server a.
 	i := max(0, slices.IndexFunc(servers, func(s *devServer) bool { return s.cfg.ID == s.volume.Master }))
 	a := servers[i]
 	b := servers[(i+1)%len(servers)]

@@ -40,7 +40,8 @@ func foundImages(servers []client.ServerStatus) (list []client.FoundImage) {
 	return list
 }
 
-// printFound prints the table of found images for `disk list`, if there are any.
+// printFound prints, for `disk list`, a table of the images that other data directories have left on the disks, if
+// there are any.
 func printFound(w io.Writer, list []client.FoundImage) {
 	if len(list) == 0 {
 		return

@@ -76,7 +76,8 @@ func drainDisk(c *cli.Context, a *client.Client) error {
 	return conclude(c, r, drainedText(q, &r), err)
 }
 
-// drainedText says whether a disk without copies can be pulled.
+// drainedText returns the last message of `disk drain`, which says whether the emptied disk can be pulled out of the
+// machine.
 func drainedText(q client.DiskDrainRequest, r *client.MoveReport) string {
 	name, kept, restorable := q.Server+"/"+q.Disk, r.Removed, restorableOf(r.Removed)
 	switch {

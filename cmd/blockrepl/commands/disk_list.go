@@ -51,7 +51,8 @@ type diskLine struct {
 	client.DiskStatus
 }
 
-// diskListing is the output of `disk list --json`. Offer is for the options of the command.
+// diskListing is the output of `disk list --json`. Offer is the space for new volumes with the given --copies, --tags
+// and --apart.
 type diskListing struct {
 	Disks    []diskLine       `json:"disks"`
 	Capacity *client.Capacity `json:"capacity"`
@@ -70,7 +71,7 @@ func diskList(ctx context.Context, c *cli.Context, a *client.Client) error {
 		return err
 	}
 	out := diskListing{Disks: []diskLine{}, Capacity: st.Capacity, Offer: capacity.OfferOf(st.Servers, capacity.Wish{Copies: q.Copies, Tags: q.Tags, Apart: q.Apart})}
-	if out.Capacity == nil { // from a limited door
+	if out.Capacity == nil { // a door (gateway) that is limited to some volumes sends no capacity
 		out.Capacity = capacity.Of(&st)
 	}
 	for i := range st.Servers {
@@ -122,7 +123,8 @@ func printDisks(w io.Writer, servers []client.ServerStatus, c *client.Capacity) 
 	term.PrintLines(w, slices.Concat(notes, sharedStores(servers), capacityNotes(c), warningTexts(c.Warnings, len(c.Warnings))))
 }
 
-// sharedStores names the disks that share their space, which explains why the rows do not add up.
+// sharedStores returns a line for each group of disks that share their free space. The lines explain why the rows of
+// `disk list` do not add up to the total.
 func sharedStores(servers []client.ServerStatus) (texts []string) {
 	var order []string
 	names := map[string][]string{}

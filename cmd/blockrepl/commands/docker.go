@@ -107,8 +107,8 @@ func dockerRelease(c *cli.Context) error {
 
 const localNBD = client.Addr("127.0.0.1:10809")
 
-// dockerServer returns the two addresses of this host's server. Of the configured NBD addresses it prefers a unix
-// socket.
+// dockerServer returns an admin client for this host's server, and the server's NBD address. Among the configured NBD
+// addresses it prefers a unix socket.
 func dockerServer(c *cli.Context) (*client.Client, client.Addr, error) {
 	admin, err := newAdmin(c)
 	if err != nil {

@@ -78,7 +78,8 @@ func events(c *cli.Context, a *client.Client) error {
 		return list, err
 	}
 	list, err := next()
-	if err == nil && len(list) == 0 && c.Args().Present() { // only now check that it exists: a removed volume still has events
+	// Check only now that the volume exists, because a removed volume still has events.
+	if err == nil && len(list) == 0 && c.Args().Present() {
 		_, err = askStatus(ctx, c, a, false)
 	}
 	if err != nil {
@@ -159,7 +160,8 @@ func (p *eventPrinter) line(w io.Writer, e *client.StateChange) error {
 	return err
 }
 
-// silent reports the servers whose events are missing, once per reason.
+// silent warns about the servers whose events could not be read. now maps each such server to the reason, which is
+// printed only when it changes.
 func (p *eventPrinter) silent(now map[string]string) {
 	for _, server := range slices.Sorted(maps.Keys(now)) {
 		if p.reported[server] != now[server] {
@@ -186,7 +188,7 @@ func parseSince(text string, now time.Time) (time.Time, error) {
 		if t, err := time.Parse(form, text); err == nil {
 			y, m, d := now.Date()
 			at := time.Date(y, m, d, t.Hour(), t.Minute(), t.Second(), 0, now.Location())
-			if at.After(now) { // it was yesterday
+			if at.After(now) { // a time later than now means yesterday
 				at = at.AddDate(0, 0, -1)
 			}
 			return at, nil

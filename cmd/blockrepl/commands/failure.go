@@ -12,13 +12,14 @@ import (
 // Comes from: the error of a command. Does: words it, as text or as JSON. Goes to: standard error, so that
 // standard output holds nothing but the command's report.
 
-// errorReport is an error under --json. It has the fields of a server's error.
+// errorReport is the JSON that a command prints for an error if --json is set: the fields of a server's error, and the
+// exit status.
 type errorReport struct {
 	client.CommandError
 	ExitStatus int `json:"exit_status"`
 }
 
-// errorCodes names the errors that do not come from a server, by their exit status.
+// errorCodes maps an exit status to the JSON error code, for errors that have no code from a server.
 var errorCodes = map[int]string{
 	term.ExitUsage: client.CodeBadRequest, term.ExitRefused: client.CodeRefused, term.ExitUnhealthy: "unhealthy",
 	term.ExitSplitBrain: client.CodeSplitBrain, term.ExitUnreachable: "no-answer",
@@ -36,14 +37,15 @@ func (in *invocation) report(err error) int {
 	for _, line := range f.Lines() {
 		fmt.Fprintln(in.Stderr, "blockrepl: "+in.asTyped(line))
 	}
-	// Scripts written for 0.3.0 read the message, and take any JSON that comes first for the report.
+	// Print no JSON error for a command in the spelling of 0.3.0. Scripts written for that release read the message,
+	// and would take the first JSON that they see for the report.
 	if in.wantsJSON() && !in.released {
 		_ = term.PrintJSONLine(in.Stderr, errorReportOf(err, f)) // there is nowhere left to report a failure
 	}
 	return f.Code
 }
 
-// errorReportOf describes err, whose text and exit status are those of f.
+// errorReportOf returns the JSON form of err. The text and the exit status come from f, which is err as a Failure.
 func errorReportOf(err error, f *term.Failure) errorReport {
 	r := errorReport{ExitStatus: f.Code}
 	if e, ok := errors.AsType[*client.CommandError](err); ok {
@@ -51,7 +53,7 @@ func errorReportOf(err error, f *term.Failure) errorReport {
 	} else if lacksAnswer(err) {
 		r.Code = client.CodeTimeout
 	}
-	if r.Code == client.CodeRefused && f.Code != term.ExitRefused { // a later step was refused, after a change
+	if r.Code == client.CodeRefused && f.Code != term.ExitRefused { // a step was refused after an earlier step had changed something
 		r.Code = client.CodeIncomplete
 	}
 	r.Text = f.Err.Error()
@@ -66,24 +68,25 @@ func lacksAnswer(err error) bool {
 	return errors.As(err, &e) && e.OutcomeUnknown()
 }
 
-// codeOf returns the code that a script gets for err.
+// codeOf returns the error code that --json would print for err.
 func codeOf(err error) string { return errorReportOf(err, asFailure(err)).Code }
 
-// afterChange marks the failure of a step that follows a change, so that no script takes the command for one without
-// effect. The text stays. It returns nil if err is nil.
+// afterChange gives err the code "incomplete", for a command that failed after it had changed something. A script then
+// does not take the failure for one without effect. The error's text stays the same. afterChange returns nil if err is
+// nil.
 func afterChange(err error) error { return markIncomplete(err, term.ExitError) }
 
-// afterMoves marks a failure like afterChange, but keeps ExitRefused. Scripts expect that status if a volume cannot
-// move, so only the code says that something has changed.
+// afterMoves is like afterChange, but keeps the exit status ExitRefused, because scripts expect that status if a volume
+// cannot move. Only the error code then shows that something has changed.
 func afterMoves(err error) error { return markIncomplete(err, term.ExitRefused) }
 
-// markIncomplete is afterChange with the exit status for a refusal.
+// markIncomplete implements afterChange and afterMoves. refusedStatus is the exit status that a refusal gets.
 func markIncomplete(err error, refusedStatus int) error {
 	if _, quiet := errors.AsType[term.QuietExit](err); quiet || err == nil || codeOf(err) == client.CodeTimeout {
 		return err
 	}
 	f := *asFailure(err)
-	switch f.Code { // these promise that nothing was changed
+	switch f.Code { // these two exit statuses promise that nothing was changed
 	case term.ExitRefused:
 		f.Code = refusedStatus
 	case term.ExitUsage:

@@ -13,7 +13,8 @@ import (
 // Comes from: a word that names no command or option. Does: finds the ones that were probably meant. Goes to: the
 // usage error. A guess is never run.
 
-// habits maps the words of zfs, rbd, docker, kubectl and others to ours, the likeliest first.
+// habits maps the command words of zfs, rbd, docker, kubectl and other tools to blockrepl's commands, the likeliest
+// first.
 var habits = map[string]string{
 	"ls ps": "list", "info inspect describe get stat": "show list", "show": "list", "status": "show list", "health top iostat": "status",
 	"log logs history": "events", "tasks": "jobs",
@@ -68,7 +69,8 @@ func meanings(word string) []string {
 	return names
 }
 
-// nearest returns the last word of the path of which word may be a misspelling.
+// nearest returns the command name of which word is most likely a misspelling. The candidates are the last words of
+// paths.
 func nearest(word string, paths [][]string) []string {
 	var names []string
 	for _, p := range paths {
@@ -77,7 +79,7 @@ func nearest(word string, paths [][]string) []string {
 	return []string{term.Nearest(word, names)}
 }
 
-// suggest words the paths that end in name, or returns "" if none does.
+// suggest returns a "did you mean" hint that lists the command paths that end in name, or "" if none does.
 func suggest(paths [][]string, name string) string {
 	var quoted []string
 	for _, p := range paths {
@@ -91,8 +93,9 @@ func suggest(paths [][]string, name string) string {
 	return " (did you mean " + strings.Join(quoted, " or ") + "?)"
 }
 
-// flagsAsArguments returns the words after a command's path. Where other tools have a flag and this one an argument,
-// it accepts the flag: `volume create db --size 1G`, and `volume set db --iops 2000`.
+// flagsAsArguments turns flags that users know from other tools into the positional arguments that the command takes,
+// as in `volume create db --size 1G` and `volume set db --iops 2000`. words follow the command's path, and are returned
+// rewritten.
 func flagsAsArguments(path, words []string) []string {
 	command := strings.Join(path, " ")
 	var kept, arguments []string

@@ -49,7 +49,7 @@ func healServers(c *cli.Context, a *client.Client) error {
 	case c.Bool("no-wait"):
 		return conclude(c, r, "replacing "+names+"; to watch: blockrepl status", nil)
 	}
-	// Between two moves of one volume, or during a failover, no master reports a move.
+	// Wait several times, because no master reports a move between two moves of one volume, or during a failover.
 	for range healRounds {
 		if _, err = followMoves(c, a, "", func(m *client.CopyMove) bool { return slices.Contains(r.Servers, m.From) }); err != nil {
 			break
@@ -61,7 +61,7 @@ func healServers(c *cli.Context, a *client.Client) error {
 	return conclude(c, r, "no volume depends on "+names+" any more", afterMoves(err))
 }
 
-// healRounds is how often heal looks for further moves before it reports the volumes that are left.
+// healRounds is how many times `server heal` waits for moves before it reports the volumes that have not healed.
 const healRounds = 5
 
 // checkReplaced fails if a volume still has one of the servers as a member.

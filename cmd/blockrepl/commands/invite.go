@@ -65,10 +65,10 @@ EXIT STATUS:
 	}
 }
 
-// inviteReport is the output of --json.
+// inviteReport is the output of `server invite --json`.
 type inviteReport struct {
 	Server string      `json:"server"`
-	Addr   client.Addr `json:"addr"` // of the server that invites
+	Addr   client.Addr `json:"addr"` // of the inviting server, which the new server contacts
 	Token  string      `json:"token"`
 	Ends   time.Time   `json:"ends"`
 }

@@ -43,7 +43,7 @@ func listJobs(c *cli.Context, a *client.Client) error {
 	list, err := askOnce(c, a.Jobs, c.Bool("all"))
 	if err == nil && c.Args().Present() {
 		list.Jobs = slices.DeleteFunc(list.Jobs, func(j client.Job) bool { return j.Volume != c.Args().First() })
-		if len(list.Jobs) == 0 { // only now check that it exists: a clone has a job before it has its volume
+		if len(list.Jobs) == 0 { // check only now that the volume exists, because a clone's job precedes its volume
 			_, err = askStatus(c.Context, c, a, false)
 		}
 	}

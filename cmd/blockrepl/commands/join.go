@@ -160,11 +160,11 @@ func (p *plan) joined(r *client.JoinReport, door bool) (text string, shared conf
 	return text, shared, err
 }
 
-// prerequisites is what the cluster's settings name outside the configuration.
+// prerequisites lists what the cluster's shared settings need on a joining host, apart from the configuration file.
 type prerequisites struct {
-	files       []string // that this host lacks
-	directory   string   // of a file:// archive, or ""
-	credentials bool     // those of the archive are in the environment of the other servers
+	files       []string // files that the settings name and this host lacks
+	directory   string   // the directory of a file:// archive, or ""
+	credentials bool     // the archive's S3 credentials must be set in the environment
 }
 
 func prerequisitesOf(s *config.Shared) (p prerequisites) {

@@ -13,14 +13,15 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 
-// Comes from: join, whose configuration has no [[disk]] table. Does: names the disks of this host, which the server would
-// leave unused. Goes to: the operator, who decides, because a disk may belong to another server or program.
+// Comes from: join, which writes a configuration without [[disk]] sections. Does: names the disks of this host, which
+// the server would leave unused. Goes to: the operator, who decides whether to add them, because a disk may belong to
+// another server or program.
 
 func findDisks() []disks.Candidate {
 	return disks.Discover(disks.OS{Files: datadir.OSFiles{}}, config.DisksDir)
 }
 
-// printDiskSections prints a [[disk]] table for each of the disks.
+// printDiskSections prints, for each found disk, a [[disk]] section that the operator can paste into the configuration.
 func printDiskSections(w io.Writer, found []disks.Candidate, joined *client.JoinReport, configFile string) {
 	if len(found) == 0 {
 		return
@@ -40,7 +41,7 @@ func printDiskSections(w io.Writer, found []disks.Candidate, joined *client.Join
 	}
 }
 
-// formerUse returns a clause about the server that has used a disk, or "".
+// formerUse returns a remark that says which server has used the disk before, or "" if none has.
 func formerUse(d *disks.Candidate, joined *client.JoinReport) string {
 	switch {
 	case d.Server == "":

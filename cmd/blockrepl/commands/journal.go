@@ -112,7 +112,7 @@ func withoutJSON(flags []cli.Flag) []cli.Flag {
 	return slices.DeleteFunc(flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), "json") })
 }
 
-// showLast is how many records show prints when no number is given.
+// showLast is how many of the newest records `journal show` prints when no range is given.
 const showLast = 20
 
 func journalList(c *cli.Context, s journalSource, _ []string) error {
@@ -158,7 +158,7 @@ func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64)
 	info, err := s.info(c.Context, q.volume)
 	if q.Quarantine != "" {
 		if f, ok := errors.AsType[*term.Failure](err); ok && f.Code == term.ExitUnhealthy {
-			return q, nil // a damaged log's quarantines may be intact
+			return q, nil // a damaged log's quarantines (set-aside records) may still be intact
 		}
 		if err == nil {
 			err = checkQuarantined(&info, &q)
@@ -257,7 +257,7 @@ func dumpOutput(c *cli.Context) (w io.Writer, finish func() error, err error) {
 	return c.App.Writer, func() error { return nil }, nil
 }
 
-// recordPrinter prints records as they come: aligned, or JSON, one a line.
+// recordPrinter prints journal records one at a time, as aligned columns or as one JSON object per line.
 type recordPrinter struct {
 	w     io.Writer
 	json  bool
@@ -302,7 +302,7 @@ func printInfos(w io.Writer, list []client.JournalInfo) {
 			t.Row(v.Volume, v.UUID, fmt.Sprint(v.First), fmt.Sprint(v.Last), fmt.Sprint(v.Bytes))
 		}
 		for _, q := range v.Quarantines {
-			of := "" // unknown if the first record is damaged
+			of := "" // the epoch is unknown if the quarantine's first record is damaged
 			if q.Epoch != "" {
 				of = " of epoch " + q.Epoch
 			}

@@ -36,10 +36,10 @@ EXIT STATUS:
 	}
 }
 
-// moveReport describes a journal's new place.
+// moveReport is the output of `journal move --json`.
 type moveReport struct {
-	Journal string `json:"journal"` // the value for the key journal; "" for none
-	Bytes   int64  `json:"bytes"`   // copied
+	Journal string `json:"journal"` // the new value of the configuration key journal; "" to remove the key
+	Bytes   int64  `json:"bytes"`   // bytes copied
 }
 
 func journalMove(c *cli.Context) error {
@@ -74,7 +74,8 @@ func journalMove(c *cli.Context) error {
 	return err
 }
 
-// moveJournal holds the journal open meanwhile. That proves it readable, and keeps other commands out.
+// moveJournal moves a stopped server's journal to the directory to, and returns the bytes copied. It keeps the journal
+// open during the move, which proves that it is readable and locks other commands out.
 func moveJournal(data, to string, dryRun bool) (int64, error) {
 	s, err := openStopped(data)
 	if errors.Is(err, journal.ErrLocked) {

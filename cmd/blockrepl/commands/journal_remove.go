@@ -55,7 +55,7 @@ EXIT STATUS:
 	}
 }
 
-// removeReport describes the log that was removed, or would be in a dry run.
+// removeReport describes the volume's log that `journal remove` has removed, or would remove in a dry run.
 type removeReport struct {
 	client.JournalInfo
 	Image   string `json:"image"` // the image at the default path; "" if there is none
@@ -97,7 +97,7 @@ func (r *removeReport) print(w io.Writer) {
 	switch {
 	case r.Damage != "":
 		what += ", damaged records"
-	case r.First <= r.Last: // a clean shutdown may leave none
+	case r.First <= r.Last: // a log may have no records after a clean shutdown
 		what += fmt.Sprintf(", records %d to %d (%s)", r.First, r.Last, units.Bytes(r.Bytes))
 	}
 	if n := len(r.Quarantines); n > 0 {
@@ -209,8 +209,8 @@ func refuseConfigured(path, data, volume string) error {
 	return nil
 }
 
-// refuseActive returns an error for a volume that was created by command and not removed. No file lists such
-// a volume.
+// refuseActive returns an error if the server's catalog lists the volume as not removed. This protects volumes that
+// were created by command, which no configuration file lists.
 func refuseActive(data string, log *datadir.NamedLog) error {
 	list, _, err := datadir.OpenCatalog(data, datadir.OSFiles{}).Load()
 	if err != nil {

@@ -19,9 +19,10 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// recordQuery selects records. Without a range it selects a whole quarantine.
+// recordQuery selects records of a volume's journal. Without a range it selects all records of a quarantine, where the
+// server has set diverged records aside.
 type recordQuery struct {
-	volume string // name; for a stopped server also the uuid
+	volume string // the volume's name, or on a stopped server also its uuid
 	client.JournalQuery
 }
 
@@ -93,13 +94,13 @@ func openStopped(data string) (*stoppedJournal, error) {
 	return &stoppedJournal{data: data, dir: dir, journal: j}, nil
 }
 
-// close releases the lock. Nothing was written, so nothing can be lost.
+// close closes the journal and releases its lock. It ignores errors, because the journal was only read.
 func (s *stoppedJournal) close() { _ = s.journal.Close() }
 
 // logs returns the volumes' logs sorted by name.
 func (s *stoppedJournal) logs() ([]datadir.NamedLog, error) {
 	logs, err := datadir.NamedLogs(s.journal)
-	if err != nil { // a partial list would look complete
+	if err != nil { // fail, because a partial list would look complete
 		return nil, fmt.Errorf("journal: %w", err)
 	}
 	if _, err := datadir.OpenCatalog(s.data, datadir.OSFiles{}).ResolveNames(logs); err != nil {
@@ -169,7 +170,7 @@ func (s *stoppedJournal) records(_ context.Context, q recordQuery, f func(*clien
 	})
 }
 
-// raw calls f for each selected record.
+// raw calls f for each record that q selects, in its stored form.
 func (s *stoppedJournal) raw(q recordQuery, f func(*record.Record) error) error {
 	named, err := s.log(q.volume)
 	if err != nil {

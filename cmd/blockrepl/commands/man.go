@@ -58,7 +58,8 @@ func manPages(app *cli.App) (map[string]string, error) {
 	return pages, addManPages(pages, app.Name, top, "The examples in /usr/share/doc/blockrepl or /usr/local/share/doc/blockrepl")
 }
 
-// The library's own template drops the descriptions of commands, and with them examples and exit statuses.
+// Replace urfave/cli's Markdown template, because it drops the commands' descriptions, which hold the examples and exit
+// statuses.
 func init() { cli.MarkdownDocTemplate = "{{.App.Description}}" }
 
 // literalASCII stops roff from hyphenating or typesetting text that readers copy into a shell.

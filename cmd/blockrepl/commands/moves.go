@@ -18,10 +18,10 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// The output that drain, heal and balance --move-copies share.
+// This file has the plan and progress output that drain, heal and balance --move-copies share.
 
-// stuckPolls is the number of consecutive polls without any prospect of progress after which a command stops
-// waiting. A failover blocks moves for a few seconds.
+// stuckPolls is how many polls in a row may find no move that can proceed before a command stops waiting. It allows for
+// a failover, which blocks moves for a few seconds.
 const stuckPolls = 10
 
 func noWaitFlag() cli.Flag {
@@ -69,7 +69,8 @@ func printPlan(c *cli.Context, r *client.MoveReport) error {
 	return blockedError(r.Moves)
 }
 
-// hasOpenDestination reports whether the destination of a planned move is only an example.
+// hasOpenDestination reports whether a planned move's destination is tentative, because the master chooses it only when
+// the move begins.
 func hasOpenDestination(m client.CopyMove) bool {
 	from, _, _ := strings.Cut(m.From, "/")
 	to, _, _ := strings.Cut(m.To, "/")
@@ -101,13 +102,14 @@ func blockedError(moves []client.CopyMove) error {
 		Next: cmp.Or(next, "remove the obstacle, then repeat the command")}
 }
 
-// followMoves shows progress on a terminal until the selected moves are done or all are blocked. from is as in
-// client.Client.CopyMoves. It returns the moves that are left.
+// followMoves polls until the selected moves of copies are done or stay blocked, and shows their progress on a
+// terminal. from, unless it is "", names the server or SERVER/DISK that is being emptied. followMoves returns the moves
+// that are left.
 func followMoves(c *cli.Context, a *client.Client, from string, selected func(*client.CopyMove) bool) (r client.MoveReport, err error) {
 	p := moveProgress{w: term.Remarks(c.App.ErrWriter), began: time.Now()}
 	defer p.erase()
 	for stuck := 0; stuck < stuckPolls; {
-		if !clock.Sleep(c.Context, progressEvery) { // the masters need a moment to act on an order
+		if !clock.Sleep(c.Context, progressEvery) { // sleep first, because the masters need a moment to act on the command
 			return r, afterChange(c.Context.Err())
 		}
 		if r, err = askOnce(c, a.CopyMoves, from); err != nil {
@@ -130,14 +132,15 @@ func followMoves(c *cli.Context, a *client.Client, from string, selected func(*c
 	return r, afterMoves(cmp.Or(blockedError(r.Moves), fmt.Errorf("no answer from %s, so moves may be left", strings.Join(r.Silent, " "))))
 }
 
-// moveProgress rewrites one line on a terminal.
+// moveProgress shows the progress of moving copies on one terminal line, which it rewrites.
 type moveProgress struct {
 	w     io.Writer
 	began time.Time
-	most  int64 // the largest amount of work seen
+	most  int64 // the most bytes left at any poll; the baseline for estimating the time left
 }
 
-// moveOverhead is the fixed cost of a move, expressed in bytes of copying.
+// moveOverhead is the fixed cost of moving a copy, for the estimate of the time left. It is given as the bytes that
+// could be copied in that time.
 const moveOverhead = 64 << 20
 
 func (p *moveProgress) show(moves []client.CopyMove) {

@@ -8,8 +8,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: commands that name something new. Does: rejects invalid names, and names that would be parsed
-// as a subcommand. Goes to: the command. Existing volumes keep such names; see aliases_snapshot.go.
+// Comes from: commands that name something new. Does: rejects invalid names, and names that would be parsed as a
+// subcommand. Goes to: the command. A volume that already has such a name keeps it; see aliases_snapshot.go.
 
 func checkNewVolume(name string) error {
 	if !client.ValidName(name) {

@@ -1,6 +1,6 @@
 package commands
 
-// The help of the nouns in tree.go.
+// This file has the help texts of the command groups in tree.go, such as "volume" and "snapshot".
 
 const volumeExits = `
 EXIT STATUS:

@@ -17,7 +17,8 @@ import (
 
 // The commands that create a volume take its options as flags. Package option describes them.
 
-// optionFlags returns a flag for each selected option. defaultOf, if not nil, describes other defaults.
+// optionFlags returns a command-line flag for each selected volume option. defaultOf, if not nil, replaces the default
+// that the help shows.
 func optionFlags(selected option.Filter, defaultOf func(*option.Option) string) (flags []cli.Flag) {
 	for _, o := range option.All {
 		if !selected(o) {
@@ -30,7 +31,7 @@ func optionFlags(selected option.Filter, defaultOf func(*option.Option) string) 
 		switch usage := "`" + o.Arg + "`\t" + o.Help; {
 		case o.Arg == "":
 			flags = append(flags, &yesNoFlag{cli.BoolFlag{Name: o.Flag(), Usage: o.Help}})
-		case o.Name == option.Tags: // it may be repeated
+		case o.Name == option.Tags: // --tags may be repeated
 			flags = append(flags, &cli.StringSliceFlag{Name: o.Flag(), Usage: usage, DefaultText: byDefault})
 		default:
 			flags = append(flags, &cli.StringFlag{Name: o.Flag(), Usage: usage, DefaultText: byDefault})
@@ -39,8 +40,8 @@ func optionFlags(selected option.Filter, defaultOf func(*option.Option) string) 
 	return flags
 }
 
-// yesNoFlag is a switch that also takes a value, as in --shared=yes. Package option parses that value, so the flag
-// accepts the same words as a [[volume]] table.
+// yesNoFlag is a boolean flag that also takes a value, as in --shared=yes. Package option parses that value, so the
+// flag accepts the same words as a [[volume]] section of the configuration.
 type yesNoFlag struct{ cli.BoolFlag }
 
 // Apply adds the flag to set.
@@ -65,7 +66,8 @@ func (t *yesNoText) Set(text string) error {
 	return nil
 }
 
-// optionFlagOf returns the flag of a command for which name is another spelling, such as an option's alias, or "".
+// optionFlagOf resolves name, another spelling of a volume option, to the flag that c has for that option. It returns
+// "" if c has no such flag, or has a flag called name.
 func optionFlagOf(c *cli.Command, name string) string {
 	if o := option.Find(name); c != nil && o != nil && hasFlag(c.Flags, o.Flag()) && !hasFlag(c.Flags, name) {
 		return o.Flag()
@@ -73,8 +75,8 @@ func optionFlagOf(c *cli.Command, name string) string {
 	return ""
 }
 
-// readOptions reads the flags of optionFlags, and warns of likely slips. It does so also if standard error is not a
-// terminal, since the mistake is in the script.
+// readOptions returns the volume options that were given as flags, and warns about values that are probably typos. It
+// warns even if standard error is not a terminal, because the mistake is then in a script.
 func readOptions(c *cli.Context, selected option.Filter) (option.Values, error) {
 	var in option.Input
 	var err error
@@ -94,13 +96,14 @@ func readOptions(c *cli.Context, selected option.Filter) (option.Values, error) 
 	return in.Values, nil
 }
 
-// lateWait bounds setLate, and latePause separates its attempts.
+// lateWait is how long setLate keeps trying to set a volume's options, and latePause is the pause between its attempts.
 const (
 	lateWait  = 30 * time.Second
 	latePause = 200 * time.Millisecond
 )
 
-// setLate sets the options that a volume gets once it is filled. An interrupt does not cancel that.
+// setLate sets the late options, which a volume gets only once it has been filled. It retries for up to lateWait, and
+// Ctrl-C does not cancel it.
 func setLate(c *cli.Context, a *client.Client, volume string, late option.Values) error {
 	if len(late) == 0 {
 		return nil

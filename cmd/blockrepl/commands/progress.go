@@ -20,7 +20,7 @@ const (
 	eraseLine     = "\r\x1b[K"
 )
 
-// withProgress returns ask, a method of a, with a line of progress.
+// withProgress wraps ask, a method of a, so that a progress line is shown while the request runs.
 func withProgress[Request, Report any](c *cli.Context, a *client.Client, ask func(context.Context, string, Request) (Report, error)) func(context.Context, string, Request) (Report, error) {
 	return func(ctx context.Context, volume string, q Request) (Report, error) {
 		defer showProgress(c, a, volume)()
@@ -34,7 +34,8 @@ func showProgress(c *cli.Context, a *client.Client, volume string) (stop func())
 	return pollProgress(c.Context, c.App.ErrWriter, func(ctx context.Context) { printProgress(ctx, c.App.ErrWriter, a, volume) })
 }
 
-// pollProgress calls show again and again until stop, if w is a terminal. Then it erases the line.
+// pollProgress calls show every second until stop is called, and then erases the progress line. It does nothing unless
+// w is a terminal.
 func pollProgress(ctx context.Context, w io.Writer, show func(context.Context)) (stop func()) {
 	if !term.IsTerminal(w) {
 		return func() {}
@@ -62,7 +63,7 @@ func printProgress(ctx context.Context, w io.Writer, a *client.Client, volume st
 	}
 	if v := s.Volume(volume); v != nil && v.Work != nil {
 		fmt.Fprint(w, eraseLine+workText(v.Work))
-	} else if v == nil || v.Scrub == nil { // a server with a copy does the work
+	} else if v == nil || v.Scrub == nil { // this server has no copy, so look for the work in the cluster's status
 		cluster, _ := a.StatusOf(ctx, client.StatusQuery{Volumes: []string{volume}, Detail: volume})
 		if v := cluster.ClusterVolume(volume); v != nil && v.Detail != nil && v.Detail.Work != nil {
 			fmt.Fprint(w, eraseLine+workText(v.Detail.Work))
@@ -73,7 +74,7 @@ func printProgress(ctx context.Context, w io.Writer, a *client.Client, volume st
 func workText(s *client.WorkStatus) string {
 	text := fmt.Sprintf("%s: %s of %s", s.What, units.Bytes(s.DoneBytes), units.Bytes(s.TotalBytes))
 	if s.Waits != "" {
-		return text + ", waits for the archive" // the log says why
+		return text + ", waits for the archive" // the server's log gives the reason
 	}
 	if s.DoneBytes > 0 {
 		text += fmt.Sprintf(", %s left", term.HumanDuration(time.Duration(s.LeftSeconds*float64(time.Second))))

@@ -88,8 +88,8 @@ func promote(c *cli.Context, a *client.Client) error {
 	return &term.Failure{Code: code, Err: fmt.Errorf("promote %s on %s: %s", volume, r.Candidate, r.Reason), Next: retryHint(c, &r)}
 }
 
-// retryHint returns the command with the flags that the server requires, and the condition under which it is
-// safe.
+// retryHint returns the advice after a refused promotion: the promote command with the flags that the server requires,
+// and the condition under which running it is safe.
 func retryHint(c *cli.Context, r *client.PromoteReport) string {
 	if r.Needs == "" {
 		return ""

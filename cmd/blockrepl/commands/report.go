@@ -28,14 +28,14 @@ import (
 )
 
 // Comes from: an operator who has met a bug. Does: collects what this host and its server know, and passes all of it
-// through package redact. Goes to: one archive.
+// through package redact. Goes to: one .tar.gz file.
 
 const (
-	// partMax bounds each file of the archive before redaction, in bytes. Of a log, the end is kept.
+	// partMax bounds each file of the bug report, in bytes before redaction. A longer log loses its beginning.
 	partMax = 8 << 20
 	// logLines bounds the lines that are taken from systemd's journal.
 	logLines = "20000"
-	// logFilesMax bounds --log-file.
+	// logFilesMax is how many times --log-file may be given.
 	logFilesMax = 8
 )
 
@@ -77,7 +77,7 @@ type bugReport struct {
 
 type reportPart struct{ name, text string }
 
-// add adds a part, or notes why it is missing.
+// add adds a file to the bug report. If err is not nil, it records why the file is missing instead.
 func (r *bugReport) add(name, text string, err error) {
 	if err != nil {
 		r.missing = append(r.missing, name+": "+err.Error())
@@ -110,9 +110,9 @@ func writeReport(c *cli.Context) error {
 	return nil
 }
 
-// serverPlaces is the part of a configuration that leads to a server's files.
+// serverPlaces holds the paths of a server's configuration file and data directory.
 type serverPlaces struct {
-	Path string // only in a running server's configuration
+	Path string // the configuration file; only a running server reports it
 	Data string `toml:"data"`
 }
 
@@ -155,21 +155,24 @@ func hostVersions() string {
 		unix.ByteSliceToString(u.Release[:]), runtime.NumCPU(), time.Now().Format(time.RFC3339), release)
 }
 
-// addConfig adds a configuration, unless err says that there is none.
+// addConfig adds a configuration to the bug report, without its secrets, and returns the paths that it names. If err is
+// not nil, it records that the configuration is missing.
 func (r *bugReport) addConfig(name, text string, err error) (p serverPlaces) {
 	if err == nil {
-		_, _ = toml.Decode(text, &p) // Config reports a damaged one
+		_, _ = toml.Decode(text, &p) // secrets.Config reports a syntax error
 		text, err = r.secrets.Config(text)
 	}
 	r.add(name, text, err)
 	return p
 }
 
-// askServer adds the server's answers, within --timeout for all. It returns the server's places if it is on this host.
+// askServer adds the running server's configuration, status, events and metrics to the bug report, all within one
+// --timeout. It returns the server's paths if the server runs on this host.
 func (r *bugReport) askServer(c *cli.Context) (p serverPlaces, err error) {
 	w, err := targetOf(c)
 	if err != nil {
-		return p, errors.New("its address cannot be read from the options and the configuration") // err may quote the file
+		// Omit err, because it may quote the configuration file.
+		return p, errors.New("its address cannot be read from the options and the configuration")
 	}
 	a, err := newAdmin(c)
 	if err != nil {
@@ -207,7 +210,7 @@ func fetch(ctx context.Context, a *client.Client, path string) (string, error) {
 
 // readEnd returns the last lines of a file that fit into partMax.
 func readEnd(path string) (string, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // a pipe must not block
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // opening a named pipe must not block
 	if err != nil {
 		return "", err
 	}
@@ -235,7 +238,8 @@ func (l *lastLines) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// String returns at most partMax bytes. It drops a line that was cut, in which a secret would not be recognized.
+// String returns the last lines written, at most partMax bytes. It drops a partial first line, because redaction might
+// not recognize a truncated secret.
 func (l *lastLines) String() string {
 	if len(l.b) <= partMax {
 		return string(l.b)
@@ -258,7 +262,7 @@ func systemdLog(ctx context.Context, timeout time.Duration) (string, error) {
 	return end.String(), nil
 }
 
-// write writes the redacted parts as a compressed archive of the directory dir.
+// write writes the bug report's files, redacted, to w as a .tar.gz in which they are below dir.
 func (r *bugReport) write(w io.Writer, dir string) error {
 	if len(r.missing) > 0 {
 		r.add("missing.txt", strings.Join(r.missing, "\n")+"\n", nil)

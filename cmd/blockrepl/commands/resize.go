@@ -49,7 +49,7 @@ func resize(c *cli.Context, a *client.Client) error {
 	grow := func(ctx context.Context, volume string, q client.ResizeRequest) (client.ResizeReport, error) {
 		r, err := a.Resize(ctx, volume, q)
 		if err == nil && !q.DryRun {
-			_, _ = a.Reconnect(ctx, client.ReconnectRequest{Volume: volume}) // the volume has grown either way
+			_, _ = a.Reconnect(ctx, client.ReconnectRequest{Volume: volume}) // ignore errors, because the resize has succeeded either way
 		}
 		return r, err
 	}

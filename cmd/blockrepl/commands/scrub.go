@@ -78,8 +78,8 @@ func verify(c *cli.Context, a *client.Client) error {
 	return verifyFailure(&r, q)
 }
 
-// verifyAll continues past a volume that fails. Damage outranks other failures in its exit status. --timeout applies to
-// each volume.
+// verifyAll scrubs every volume, and continues past a volume that fails. Damage takes precedence over other failures in
+// the exit status. --timeout applies to each volume separately.
 func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) (err error) {
 	ctx, stop := interruptible(c)
 	defer stop()
@@ -98,7 +98,8 @@ func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) (err er
 	}()
 	for _, v := range cluster.ClusterVolumes {
 		one, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
-		// On the slave of two copies, Repair would decide a tie for the master. That choice needs a volume's name.
+		// Do not pass Repair on. On the slave of a volume with two copies, it would settle a difference in favor of the
+		// master, and the operator must name the volume to choose that.
 		r, err := withProgress(c, a, a.Verify)(one, v.Name, client.VerifyRequest{DryRun: q.DryRun})
 		cancel()
 		changed = changed || r.RepairedBytes > 0 || err != nil && codeOf(err) == client.CodeTimeout
@@ -131,8 +132,8 @@ func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) (err er
 	return worst
 }
 
-// verifyFailure returns the error that a report calls for, or nil. Without --repair even repaired damage is one, so
-// that a nightly job raises an alarm.
+// verifyFailure returns the error for a scrub's report, or nil if the report is clean. Without --repair even repaired
+// damage is an error, so that a nightly job raises an alarm.
 func verifyFailure(r *client.VerifyReport, q client.VerifyRequest) error {
 	f := &term.Failure{Code: term.ExitUnhealthy}
 	switch {
@@ -154,7 +155,7 @@ func verifyFailure(r *client.VerifyReport, q client.VerifyRequest) error {
 	return f
 }
 
-// uncheckedFailure returns an error if a copy was down, or has failed during the verify.
+// uncheckedFailure returns an error if the scrub skipped a copy, because the copy was down or failed during the scrub.
 func uncheckedFailure(r *client.VerifyReport) error {
 	var unchecked []string
 	for _, c := range r.Copies {

@@ -96,13 +96,14 @@ func cordonRequest(c *cli.Context, undo bool) (client.CordonRequest, error) {
 	return q, nil
 }
 
-// cordonOutcome is the output of cordon and uncordon.
+// cordonOutcome is the output of `server cordon` and `server uncordon`.
 type cordonOutcome struct {
 	client.CordonReport
-	// Leaving lists the volumes whose master has yet to leave a server in maintenance, and Staying those whose master cannot.
+	// Leaving lists the volumes whose master is a server in maintenance that has yet to hand over. Staying lists those
+	// that no other copy can take over.
 	Leaving   []string `json:"leaving,omitempty"`
 	Staying   []string `json:"staying,omitempty"`
-	Undrained []string `json:"undrained,omitempty"` // the servers whose drain has ended too
+	Undrained []string `json:"undrained,omitempty"` // the servers whose drain was ended by uncordon
 }
 
 func cordonServers(c *cli.Context, a *client.Client) error {
@@ -113,7 +114,8 @@ func cordonServers(c *cli.Context, a *client.Client) error {
 	}
 	var out cordonOutcome
 	out.CordonReport, err = askOnce(c, a.Cordon, q)
-	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == "" { // an unknown route has no code
+	// An older server answers the unknown route without an error code.
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == "" {
 		return &client.CommandError{Text: "the server runs an older version, which knows no cordons", Next: "upgrade it, or ask another", Code: client.CodeRefused}
 	}
 	if err != nil {
@@ -152,7 +154,8 @@ func (o *cordonOutcome) undrain(ctx context.Context, a *client.Client, st *clien
 	return nil
 }
 
-// awaitMasters fills in Leaving and Staying. With wait it returns when no master is left to leave.
+// awaitMasters lists the volumes that the servers in maintenance still lead, in Leaving and Staying. If wait is set, it
+// polls until Leaving is empty.
 func (o *cordonOutcome) awaitMasters(ctx context.Context, a *client.Client, st *client.ClusterStatus, wait bool) error {
 	const poll = 200 * time.Millisecond
 	for o.findMasters(st); wait && len(o.Leaving) > 0; o.findMasters(st) {
@@ -167,7 +170,8 @@ func (o *cordonOutcome) awaitMasters(ctx context.Context, a *client.Client, st *
 	return nil
 }
 
-// findMasters sorts the volumes that the selected servers lead into Leaving and Staying.
+// findMasters lists the volumes that the cordoned servers lead: in Leaving if another in-sync copy can take over, and
+// otherwise in Staying.
 func (o *cordonOutcome) findMasters(st *client.ClusterStatus) {
 	selected := func(id string) bool {
 		return slices.ContainsFunc(o.Servers, func(s client.ServerCordon) bool { return s.Server == id })
@@ -227,7 +231,7 @@ func (o *cordonOutcome) shortage(servers []client.ServerStatus) string {
 	for i := range servers {
 		s := &servers[i]
 		if j := slices.IndexFunc(o.Servers, func(c client.ServerCordon) bool { return c.Server == s.Server }); j >= 0 {
-			s.Cordon = o.Servers[j].Cordon // a dry run has not stored it
+			s.Cordon = o.Servers[j].Cordon // apply the new cordon here, because a dry run has not stored it
 		}
 		if capacity.LargestOn(s, capacity.Wish{}) > 0 {
 			open = append(open, s.Server)

@@ -89,8 +89,8 @@ func drainServer(c *cli.Context, a *client.Client) error {
 	return conclude(c, r, text, err)
 }
 
-// removedOn returns the restorable volumes that a server keeps. It asks that server, because the list of any other
-// omits a slow peer.
+// removedOn returns the removed volumes that a server still keeps and that can be undeleted. It asks that server
+// itself, because any other server omits a slow peer from its list.
 func removedOn(c *cli.Context, a *client.Client, server string) ([]client.KeptVolume, error) {
 	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 	defer cancel()
@@ -98,7 +98,7 @@ func removedOn(c *cli.Context, a *client.Client, server string) ([]client.KeptVo
 	return list.RemovedOn(server), err
 }
 
-// removedText describes some of the removed volumes.
+// removedText names the first of the removed volumes, and says for how long they can be undeleted.
 func removedText(list []client.KeptVolume) string {
 	var names []string
 	var longest int64

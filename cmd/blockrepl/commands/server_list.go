@@ -65,7 +65,8 @@ func serverList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	return nil
 }
 
-// countMembers counts by the volumes' rosters, which also name the servers that do not answer.
+// countMembers returns a row for each server, with its numbers of copies and witnesses. It counts them in the volumes'
+// rosters (membership lists), because those also name the servers that do not answer.
 func countMembers(st *client.ClusterStatus) []serverLine {
 	copies := map[string]int{}
 	witnesses := map[string]int{}
@@ -99,7 +100,7 @@ func printServers(w io.Writer, list []serverLine) {
 	}
 	t.Flush()
 	for _, s := range list {
-		if len(s.Keeps) > 0 && (s.Draining || s.Copies == 0) { // it would seem empty
+		if len(s.Keeps) > 0 && (s.Draining || s.Copies == 0) { // such a server would look empty, although it keeps removed volumes
 			fmt.Fprintf(w, "%s keeps %s\n", s.Server, removedText(s.Keeps))
 		}
 	}

@@ -49,7 +49,7 @@ EXIT STATUS:
 	}
 }
 
-// settableHelp describes the keys, in two columns.
+// settableHelp returns the help text on the options that `volume set` can change, in two columns.
 func settableHelp() string {
 	const column, width = 15, 97
 	var b strings.Builder
@@ -91,8 +91,9 @@ func set(c *cli.Context, a *client.Client) error {
 	return err
 }
 
-// confirmDeletion says what the new values delete, and asks before they do. Without a terminal it asks only after a likely
-// slip, because scripts for 0.4.0 cannot pass --yes. If it does not ask, it returns the sentence for the report.
+// confirmDeletion works out which snapshots and history the new option values would delete, and asks the user first.
+// Without a terminal it demands --yes only if the value of history looks like a typo, because scripts written for 0.4.0
+// do not pass --yes. If it does not ask, it returns a note on the deletion for the caller to print.
 func confirmDeletion(c *cli.Context, a *client.Client, in *option.Input) (note string, err error) {
 	if !in.Values.MayDelete() {
 		return "", nil
@@ -112,12 +113,13 @@ func confirmDeletion(c *cli.Context, a *client.Client, in *option.Input) (note s
 	if c.Bool("yes") || c.Bool("dry-run") || !term.IsTerminal(c.App.Reader) && !in.IsSlip(option.History) {
 		return note, nil
 	}
-	cancel() // so that Ctrl-C ends the question
+	cancel() // stop catching Ctrl-C, so that it can interrupt the prompt
 	fmt.Fprint(c.App.ErrWriter, note)
 	return "", confirm(c, "Type the name of the volume to continue:", volume)
 }
 
-// noteWriter returns where the note of confirmDeletion goes. Scripts take anything on standard error for a failure.
+// noteWriter returns the stream for the note on what `volume set` deletes. It avoids standard error where it can,
+// because scripts take any output there for a failure.
 func noteWriter(c *cli.Context) io.Writer {
 	switch {
 	case invocationOf(c).released:
@@ -148,7 +150,7 @@ func warnUnhealable(c *cli.Context, a *client.Client, r *client.SetReport) {
 	if r.Placement == nil || len(r.Placement.Tags) == 0 && r.Placement.Apart == "" {
 		return
 	}
-	st, _ := askOnce(c, a.ClusterStatus, "") // the options are set, and `status` repeats the warning
+	st, _ := askOnce(c, a.ClusterStatus, "") // ignore errors, because the options are set and `status` warns too
 	v := st.ClusterVolume(r.Volume)
 	if v == nil {
 		return
@@ -187,8 +189,8 @@ func parseSet(words []string) (in option.Input, err error) {
 	return in, nil
 }
 
-// notable returns the options of a report that are in use, and the named ones. Only scrubbing is on by default,
-// so only it is listed when it is off.
+// notable returns the options of a report that are worth printing: those named in always, and those that differ from
+// their default and are not off. scrub_every is also listed when it is off, because only scrubbing is on by default.
 func notable(r *client.SetReport, always ...string) option.Values {
 	all := option.OfReport(r)
 	return all.Only(func(o *option.Option) bool {

@@ -69,9 +69,9 @@ EXIT STATUS:
 // plan describes the cluster to set up.
 type plan struct {
 	Cluster, Volume, Size string // Volume is "" for an empty cluster
-	Dir                   string // of the configuration, on each host
+	Dir                   string // the directory of the configuration, on each host
 	Hosts                 []planHost
-	OpenNBD               bool // servers other than doors accept clients from the network
+	OpenNBD               bool // servers, but not doors (gateways), accept NBD clients from other hosts
 	Systemd               bool
 }
 
@@ -83,7 +83,7 @@ type planHost struct {
 // At returns the host's address with a port. It is exported for the template.
 func (h planHost) At(port string) string { return net.JoinHostPort(h.Host, port) }
 
-// certs is where the CA and the keys of all servers are, on the first host.
+// certs returns the directory on the first host that holds the CA and the keys of all servers.
 func (p *plan) certs() string { return filepath.Join(p.Dir, "certs") }
 
 func setup(c *cli.Context) error {
@@ -145,7 +145,8 @@ func setup(c *cli.Context) error {
 // setupServersMax bounds the servers of the first volume. Further servers join later.
 const setupServersMax = 7
 
-// setupHostsMax bounds servers and doors together, whose ids are single letters.
+// setupHostsMax bounds the servers and doors (gateways) of a new cluster together, because setup gives each a single
+// letter as its id.
 const setupHostsMax = 26
 
 // checkSetupHosts validates the addresses of the first volume's servers.

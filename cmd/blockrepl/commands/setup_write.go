@@ -24,7 +24,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// setupValid is how long the certificates of a setup are valid; the CA's twice as long.
+// setupValid is how long the certificates that setup issues are valid. The CA is valid twice as long.
 const setupValid = 5 * 365 * 24 * time.Hour
 
 // setupUser is the user that the systemd unit runs the server as.
@@ -113,12 +113,13 @@ func alignComments(text string) string {
 	})
 }
 
-// bundle is the file that sets another host up: its configuration, then its keys as PEM blocks.
+// bundle returns the path of the file that sets up host h. The file holds the host's configuration, and then its keys
+// as PEM blocks.
 func (p *plan) bundle(h planHost) string {
 	return filepath.Join(p.certs(), "server-"+h.ID+".setup")
 }
 
-// serverPlan is one server of the cluster, for the template.
+// serverPlan is the data from which the template setupConfig renders one server's configuration.
 type serverPlan struct {
 	*plan
 	Self                planHost
@@ -179,7 +180,7 @@ func checkedConfig(text string) (*config.Config, error) {
 // write installs this host's files and writes a bundle for every other host.
 func (p *plan) write(w io.Writer, dryRun bool) error {
 	texts := make([]string, len(p.Hosts))
-	for i, h := range p.Hosts { // validate all before writing any
+	for i, h := range p.Hosts { // validate every configuration before writing any file
 		var err error
 		if texts[i], err = p.config(h); err != nil {
 			return err
@@ -193,7 +194,7 @@ func (p *plan) write(w io.Writer, dryRun bool) error {
 		_, err := fmt.Fprintf(w, "would write the keys of %s below %s, and this %s:\n\n%s", term.Count(uint64(len(p.Hosts)), "server"), p.certs(), config, texts[0])
 		return err
 	}
-	if err := makeReadable(p.Dir); err != nil { // first, or creating the CA would make it private
+	if err := makeReadable(p.Dir); err != nil { // before the CA, whose creation would make this directory private
 		return fmt.Errorf("setup: %w", err)
 	}
 	ca, err := cert.OpenOrCreateCA(filepath.Join(p.certs(), "ca"), p.Cluster, 2*setupValid)
@@ -248,7 +249,7 @@ func absent(path string) error {
 // names missing files.
 func install(dir, config string, keys []byte) error {
 	blocks := map[string]*pem.Block{}
-	for _, name := range setupFiles { // validate all before writing any
+	for _, name := range setupFiles { // check that all keys are present before writing any
 		blocks[name], keys = pem.Decode(keys)
 		if blocks[name] == nil {
 			return term.Usagef("setup: %s is missing among the keys", name)
@@ -279,8 +280,8 @@ func install(dir, config string, keys []byte) error {
 	return errors.Join(os.WriteFile(path, []byte(config), 0o644), os.Chmod(path, 0o644))
 }
 
-// makeReadable makes a directory that the server's user can read, whatever root's umask is. One
-// that is there stays as it is.
+// makeReadable creates dir so that the server's user can read it, whatever root's umask is. It leaves an existing
+// directory unchanged.
 func makeReadable(dir string) error {
 	if exists(dir) {
 		return nil
@@ -288,8 +289,8 @@ func makeReadable(dir string) error {
 	return errors.Join(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755))
 }
 
-// serverIDs returns the ids of the unit's user. Without systemd or root it returns -1, which leaves ownership
-// unchanged.
+// serverIDs returns the uid and gid of the user that the systemd unit runs the server as. Without systemd or root it
+// returns -1, with which chown leaves the owner unchanged.
 func serverIDs() (uid, gid int, err error) {
 	if os.Getuid() != 0 || !underSystemd() {
 		return -1, -1, nil
@@ -348,7 +349,7 @@ func setupFrom(w io.Writer, path, dir string, dryRun bool) error {
 		return err
 	}
 	fmt.Fprintf(w, "wrote %s and the keys beside it: server %s of cluster %s\n", configFile, cfg.ID, cfg.Cluster)
-	if !piped || moved { // otherwise the first host already printed the command
+	if !piped || moved { // otherwise setup on the first host has printed the start command
 		fmt.Fprintf(w, "\nnext, here:\n   %s\n", startCommand(configFile))
 	}
 	return nil
@@ -360,7 +361,8 @@ func withKeysIn(dir, text string, cfg *config.Config) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("setup: --dir: %w", err)
 	}
-	old := strings.TrimSuffix(cfg.PeerTLS.Cert, filepath.Base(cfg.PeerTLS.Cert)) // as it is spelled, unlike filepath.Dir
+	// Keep the file's spelling of the directory, which filepath.Dir would clean.
+	old := strings.TrimSuffix(cfg.PeerTLS.Cert, filepath.Base(cfg.PeerTLS.Cert))
 	for _, name := range setupFiles {
 		text = strings.ReplaceAll(text, `"`+old+name+`"`, strconv.Quote(filepath.Join(pki, name)))
 	}

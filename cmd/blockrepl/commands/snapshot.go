@@ -98,7 +98,8 @@ EXAMPLES:
 	}
 }
 
-// snapshotAction is adminAction for up to most arguments VOLUME@NAME, which must have the same NAME.
+// snapshotAction returns the action of a command that takes 1 to most arguments of the form VOLUME@NAME. All arguments
+// must have the same NAME.
 func snapshotAction(most int, do func(c *cli.Context, a *client.Client, volumes []string, name string) error) cli.ActionFunc {
 	return adminAction(anyArguments, func(c *cli.Context, a *client.Client) error {
 		args := c.Args().Slice()
@@ -136,7 +137,8 @@ func cutSnapshot(c *cli.Context, arg string) (volume, name string, err error) {
 // commandName returns the command's words without the program's name.
 func commandName(c *cli.Context) string { return strings.Join(invocationOf(c).path, " ") }
 
-// snapshotWord returns the word for a snapshot in a command's output. Scripts read that of the released commands.
+// snapshotWord returns what the output calls a snapshot. A command typed as in release 0.3.0 still says "bookmark",
+// because scripts read that output.
 func snapshotWord(c *cli.Context) string {
 	if invocationOf(c).released {
 		return "bookmark"
@@ -155,12 +157,13 @@ func createSnapshot(c *cli.Context, a *client.Client, volumes []string, name, ex
 	return changeSnapshot(c, a, volumes, client.BookmarkRequest{Name: name, KeepSeconds: int64(keep.Seconds()), Hold: c.Bool("hold")})
 }
 
-// holdSnapshot serves hold and release.
+// holdSnapshot runs `snapshot hold` or `snapshot release`, depending on the command's name.
 func holdSnapshot(c *cli.Context, a *client.Client, volumes []string, name string) error {
 	return changeSnapshot(c, a, volumes, client.BookmarkRequest{Name: name, Existing: true, Hold: c.Command.Name == "hold"})
 }
 
-// changeSnapshot sends q for one volume, or for several at once.
+// changeSnapshot sends q, a request to create, remove, hold or release a snapshot, for one volume or for several at
+// once.
 func changeSnapshot(c *cli.Context, a *client.Client, volumes []string, q client.BookmarkRequest) error {
 	q.DryRun = c.Bool("dry-run")
 	if len(volumes) > 1 {
@@ -171,7 +174,7 @@ func changeSnapshot(c *cli.Context, a *client.Client, volumes []string, q client
 		if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Code != client.CodeBadRequest || !q.UnlessHeld {
 			return r, err
 		}
-		if err := refuseHeld(ctx, a, volumes, q.Name); err != nil { // a server of 0.3.0 rejects UnlessHeld
+		if err := refuseHeld(ctx, a, volumes, q.Name); err != nil { // a server of 0.3.0 rejects UnlessHeld, so check for a hold here
 			return r, err
 		}
 		q.UnlessHeld = false

@@ -50,7 +50,8 @@ func snapshotDiff(c *cli.Context, a *client.Client) error {
 	return diff(c, a, volume, from, to)
 }
 
-// diff compares two moments of a volume. An empty to is the present.
+// diff prints the ranges of a volume that were written between from and to, each a snapshot or a time. An empty to
+// means now.
 func diff(c *cli.Context, a *client.Client, volume, from, to string) (err error) {
 	var q client.DiffRequest
 	if q.From, err = localMoment(from); err != nil {

@@ -60,7 +60,8 @@ func listSnapshots(c *cli.Context, a *client.Client, volume string) error {
 	return nil
 }
 
-// listAllSnapshots continues past a volume that does not answer, and fails at the end.
+// listAllSnapshots prints the snapshots of every volume. It continues past a volume that does not answer, and fails at
+// the end.
 func listAllSnapshots(c *cli.Context, a *client.Client) error {
 	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 	defer cancel()
@@ -151,8 +152,9 @@ func holdersText(b *client.Bookmark) string {
 	return "on " + strings.Join(b.Servers, " ")
 }
 
-// localMoment resolves a time of day in this host's time zone, which may differ from the server's. It refuses
-// a time that has two meanings here or none, and leaves all other texts to the server.
+// localMoment converts a date and time to UTC by this host's time zone, which may differ from the server's. It rejects
+// a local time that is ambiguous or does not exist, as when the clocks change. Any other text, such as a snapshot's
+// name, is returned unchanged for the server to resolve.
 func localMoment(at string) (string, error) {
 	switch t, err := client.ParseTime(at, time.Local); {
 	case err == nil:
@@ -177,7 +179,8 @@ func historyText(h *client.HistoryStatus) string {
 	return fmt.Sprintf("back to any moment since %s, to automatic snapshots since %s", stamp(h.ExactSince), stamp(h.Since))
 }
 
-// printHistory prints one line for each group of servers with the same history. word is as from snapshotWord.
+// printHistory prints how far back a volume's history reaches, with one line for each group of servers that agree. word
+// is "snapshot" or "bookmark".
 func printHistory(w io.Writer, list *client.BookmarkList, word string) {
 	on := map[string][]string{}
 	for _, server := range slices.Sorted(maps.Keys(list.History)) {

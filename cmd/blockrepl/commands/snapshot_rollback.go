@@ -96,8 +96,9 @@ func rollback(c *cli.Context, a *client.Client, volume, to string) error {
 	return err
 }
 
-// confirmRollback shows the plan of the dry run q, and binds a and q to its volume and its moment. While the
-// operator reads, the names of both may pass on, and a time such as -15m moves.
+// confirmRollback runs the dry run q, and calls ask with the plan. It then pins a to the volume's uuid and q to the
+// point in time that was shown. That is needed because, while the operator reads, the name of the volume or snapshot
+// may be reused, and a relative time such as -15m moves on.
 func confirmRollback(ctx context.Context, a *client.Client, volume string, q *client.RollbackRequest, ask func(*client.RollbackReport) error) error {
 	shown, err := a.Rollback(ctx, volume, *q)
 	if err != nil {
@@ -108,7 +109,7 @@ func confirmRollback(ctx context.Context, a *client.Client, volume string, q *cl
 	}
 	a.UUID = shown.UUID
 	if len(shown.To.Servers) == 0 {
-		return nil // it gives up a stalled rollback, and reads no old content
+		return nil // this rollback only abandons a stalled one, and reads no old content
 	}
 	q.To = shown.To.Name
 	now, err := a.Rollback(ctx, volume, *q)

@@ -80,19 +80,19 @@ func status(c *cli.Context, a *client.Client) error {
 	return s.exit()
 }
 
-// statusResponse is a status response, for the cluster or for one server.
+// statusResponse is the status of the cluster or of one server, together with the options that select what to print.
 type statusResponse struct {
 	client.ClusterStatus
 	selection
 	volume        string // the requested volume; "" for all
-	ignoreArchive bool   // for the exit status
+	ignoreArchive bool   // --ignore-archive: a late archive does not affect the exit status
 }
 
 // isCluster reports whether s covers the cluster. With --server it covers one server.
 func (s *statusResponse) isCluster() bool { return s.Servers != nil }
 
-// askStatus fetches the status, restricted to the volume argument if there is one. allServers is then as in
-// client.StatusQuery.
+// askStatus fetches the status, restricted to the command's VOLUME argument if there is one. allServers asks for the
+// status of every server even then, and not only of the volume's members.
 func askStatus(ctx context.Context, c *cli.Context, a *client.Client, allServers bool) (s *statusResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
@@ -103,7 +103,7 @@ func askStatus(ctx context.Context, c *cli.Context, a *client.Client, allServers
 	switch {
 	case a.Server != "":
 		s.Status, err = askServer(ctx, a, s.volume)
-	case s.volume != "" && !c.Bool("json"): // scripts also read capacity.loss, which needs all volumes
+	case s.volume != "" && !c.Bool("json"): // --json asks for all volumes, because scripts read capacity.loss
 		err = s.askMembers(ctx, a, allServers)
 	default:
 		s.ClusterStatus, err = a.ClusterStatus(ctx, s.volume)
@@ -128,14 +128,15 @@ func askServer(ctx context.Context, a *client.Client, volume string) (client.Sta
 	return a.Status(ctx)
 }
 
-// askMembers fetches the cluster's status of the requested volume.
+// askMembers fetches the status of the requested volume from its members. It asks the other servers too if allServers
+// is set, or if the output needs them.
 func (s *statusResponse) askMembers(ctx context.Context, a *client.Client, allServers bool) (err error) {
 	q := client.StatusQuery{Volumes: []string{s.volume}, Detail: s.volume, AllServers: allServers}
 	s.ClusterStatus, err = a.StatusOf(ctx, q)
 	switch v := s.ClusterVolume(s.volume); {
 	case err != nil:
 	case v == nil:
-		s.ClusterStatus, err = a.ClusterStatus(ctx, s.volume) // the error names the volumes that there are
+		s.ClusterStatus, err = a.ClusterStatus(ctx, s.volume) // fetch all volumes, so that the error can list their names
 	case s.Capacity == nil && v.Placement != nil && (len(v.Placement.Tags) > 0 || v.Placement.Apart != ""):
 		q.AllServers = true // whether a lost copy can be replaced depends on the tags and places of the other servers
 		s.ClusterStatus, err = a.StatusOf(ctx, q)
@@ -187,11 +188,13 @@ func (s *statusResponse) print(w io.Writer, asJSON bool) error {
 	return term.PrintLines(w, s.lines(&page{width: term.Width(w), colour: term.UseColour(w)}))
 }
 
-// exit returns the exit status for the worst concern.
+// exit returns nil if the status shows no problem, and otherwise an error that only sets the exit status for the worst
+// problem.
 func (s *statusResponse) exit() error {
 	aboutSomeVolumes := s.volume != "" || s.filters()
 	concerns := slices.DeleteFunc(concern.Of(&s.ClusterStatus), func(k concern.Kind) bool {
-		// A certificate that is only due stops no script that waits for its volumes.
+		// Ignore a certificate that is only due for renewal if specific volumes were asked for, because it must not
+		// stop a script that waits for those volumes.
 		return s.ignoreArchive && k.CanWait() || aboutSomeVolumes && k == concern.DueCertificate
 	})
 	switch {

@@ -11,12 +11,14 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// Comes from: the capacity in a status response. Does: words it. Goes to: `status`, `server list` and `disk list`.
+// Comes from: the capacity in a status response. Does: formats it as text. Goes to: `status`, `server list` and `disk
+// list`.
 
 // warningsShown bounds the warnings of each kind in `status` and `server list`.
 const warningsShown = 3
 
-// capacityLines renders the cluster's space. The live screen has only the warnings, to leave its rows to the volumes.
+// capacityLines renders the cluster's disk space. With --watch it renders only the warnings, to leave the screen's rows
+// for the volumes.
 func (s *statusResponse) capacityLines(p *page) (lines []string) {
 	if s.Capacity == nil {
 		return nil
@@ -57,7 +59,8 @@ func capacityNotes(c *client.Capacity) []string {
 	return slices.DeleteFunc([]string{capacity.UncountedText(c.Uncounted), capacity.LossText(c.Loss)}, func(text string) bool { return text == "" })
 }
 
-// warningTexts lists at most limit warnings of each kind, with the advice after the last.
+// warningTexts returns at most limit disk warnings of each kind. Consecutive warnings with the same advice are followed
+// by that advice once.
 func warningTexts(all []client.DiskWarning, limit int) (texts []string) {
 	for _, kind := range []string{client.WarnFull, client.WarnGrowth, client.WarnPromised} {
 		list := slices.DeleteFunc(slices.Clone(all), func(w client.DiskWarning) bool { return w.Kind != kind })
@@ -88,7 +91,8 @@ func unhealableTexts(all []client.Unhealable) (texts []string) {
 
 func usedText(s client.DiskSpace) string { return fmt.Sprintf("%d%%", capacity.Percent(s)) }
 
-// promisedText formats the promised bytes, and their ratio to the size beside its limit.
+// promisedText formats the bytes promised to volumes, and their ratio to the disk's size. It adds the overcommit limit
+// if that is above 0.
 func promisedText(s client.DiskSpace, limit float64) string {
 	ratio := capacity.Times(s.PromisedBytes, s.SizeBytes) + "x"
 	if limit > 0 {
@@ -97,7 +101,7 @@ func promisedText(s client.DiskSpace, limit float64) string {
 	return fmt.Sprintf("%s (%s)", units.Bytes(s.PromisedBytes), ratio)
 }
 
-// spaceCells returns a server's size, use and promises for a table.
+// spaceCells returns the table cells for a server's total, used and promised disk space.
 func spaceCells(v *client.ServerStatus) []string {
 	s := capacity.OfServer(v)
 	if s.SizeBytes == 0 {
@@ -113,7 +117,7 @@ func freeText(v *client.ServerStatus) string {
 	return "-"
 }
 
-// copyTexts names the disk of each copy.
+// copyTexts returns a line for each copy of the volume, with its disk and the space that it uses.
 func copyTexts(v *client.ClusterVolume) (texts []string) {
 	for _, d := range v.Disks {
 		texts = append(texts, fmt.Sprintf("disk %s/%s holds %s of it", d.Server, d.Disk, units.Bytes(d.UsedBytes)))
@@ -121,7 +125,7 @@ func copyTexts(v *client.ClusterVolume) (texts []string) {
 	return texts
 }
 
-// warnOverpromised prints the warning of a command that has promised much more than a disk has.
+// warnOverpromised prints the server's warning, if any, that a command has overcommitted a disk.
 func warnOverpromised(w io.Writer, warning string) {
 	if warning != "" {
 		fmt.Fprintf(w, "warning: %s; see `blockrepl disk list`\n", warning)

@@ -20,11 +20,11 @@ import (
 // Comes from: a status response. Does: formats it with problems first, and groups volumes that share a
 // problem. Goes to: standard output or the live screen.
 
-// page holds the rendering settings.
+// page holds the settings with which the status is rendered.
 type page struct {
 	width  int // of the terminal; 0: lines are not broken
 	colour bool
-	rates  map[string]client.Rate // by volume; nil: it is not a live view
+	rates  map[string]client.Rate // I/O rates by volume name; nil unless --watch is set
 }
 
 func (p *page) paint(text, colour string) string {
@@ -66,7 +66,7 @@ func serverLines(st *client.Status, p *page) []string {
 	return lines
 }
 
-// head renders the summary and the table of servers.
+// head renders the top of the status: the summary line and the table of servers.
 func (s *statusResponse) head(p *page) []string {
 	list := slices.Clone(s.Servers)
 	if len(list) > smallCluster && !s.all {
@@ -100,7 +100,7 @@ func (s *statusResponse) head(p *page) []string {
 	return lines
 }
 
-// affectsText names the first of the volumes that a cause affects, or returns "" if there are none.
+// affectsText names the first ten volumes that a server's problem affects, or returns "" if there are none.
 func affectsText(volumes []string) string {
 	if len(volumes) == 0 {
 		return ""
@@ -111,7 +111,7 @@ func affectsText(volumes []string) string {
 // serverBadness is a sort key that puts the worst state first.
 func serverBadness(v *client.ServerStatus) int { return slices.Index(worstFirst, serverColour(v)) }
 
-// badness is the same for volumes.
+// badness is a sort key that puts the volumes with the worst state first.
 func badness(s client.VolumeState) int { return slices.Index(worstFirst, volumeColour(s)) }
 
 var worstFirst = []string{term.Red, term.Yellow, term.Green}
@@ -128,7 +128,8 @@ func serverState(v *client.ServerStatus) string {
 	return strings.TrimSuffix(runState(v)+", "+v.Cordon.Text(), ", ")
 }
 
-// runState describes a server apart from its cordon.
+// runState returns a server's state for the STATE column, such as "no answer" or "draining", without mentioning a
+// cordon.
 func runState(v *client.ServerStatus) string {
 	switch {
 	case v.Linked:
@@ -147,7 +148,7 @@ func runState(v *client.ServerStatus) string {
 		return "door for " + strings.Join(v.OnlyVolumes, ",") + ", up " + units.Uptime(v.UpSeconds)
 	case v.Door:
 		return "door, up " + units.Uptime(v.UpSeconds)
-	case v.UpSeconds == 0: // it has just started
+	case v.UpSeconds == 0: // the server has just started
 		return "up"
 	}
 	return "up " + units.Uptime(v.UpSeconds)
@@ -202,7 +203,8 @@ func (s *statusResponse) summary() string {
 	return fmt.Sprintf("cluster %s: %s, %s", s.Cluster, servers, volumes)
 }
 
-// labelColumn follows the name and the state, so that a narrow screen cuts off the figures instead.
+// labelColumn is the position of the LABEL column in the table of volumes. It comes right after the name and the state,
+// so that a narrow screen cuts off the figures and not the label.
 const labelColumn = 2
 
 // volumes renders the table of volumes. Volumes with the same problem are grouped above its reason.
@@ -246,7 +248,8 @@ func (s *statusResponse) volumes(p *page) (lines []string) {
 	return lines
 }
 
-// shown returns how many volumes of a group get a row.
+// shown returns how many volumes of a group get their own row in the table. The others are folded into one summary
+// line.
 func (s *statusResponse) shown(p *page, g *client.VolumeGroup) int {
 	n := len(g.Volumes)
 	switch {
@@ -263,7 +266,7 @@ func (s *statusResponse) shown(p *page, g *client.VolumeGroup) int {
 // notesMax bounds the extra notes below a group of volumes.
 const notesMax = 5
 
-// notes renders a group's reason, advice and extra notes.
+// notes renders the lines below a group of volumes: the reason for their state, the advice, and extra notes.
 func (p *page) notes(g *client.VolumeGroup) (lines []string) {
 	lines = append(lines, p.note("  ! ", g.Reason, volumeColour(g.Volumes[0].State))...)
 	lines = append(lines, p.note("    next: ", g.Next, term.Bold)...)
@@ -281,7 +284,8 @@ func (p *page) notes(g *client.VolumeGroup) (lines []string) {
 	return lines
 }
 
-// extras describes limits that take effect, running resyncs and quarantines, and gives hints.
+// extras returns a volume's extra notes: I/O limits that are delaying requests, running resyncs, quarantined records,
+// and a hint.
 func extras(v *client.ClusterVolume) (texts []string) {
 	if text := limitText(v.Limits); text != "" {
 		texts = append(texts, v.Name+": "+text)
@@ -352,7 +356,7 @@ func clientsText(v *client.ClusterVolume) string {
 // detail renders the master's full view of the requested volume.
 func (s *statusResponse) detail(p *page) []string {
 	v := &s.ClusterVolumes[0]
-	if v.Detail == nil { // no server answers for it
+	if v.Detail == nil { // no server has reported details of the volume
 		return slices.Concat(s.head(p), s.volumes(p))
 	}
 	st := client.Status{Cluster: s.Cluster, Server: v.Server, Version: s.Version, Volumes: []client.VolumeStatus{*v.Detail}}
@@ -362,7 +366,7 @@ func (s *statusResponse) detail(p *page) []string {
 		}
 	}
 	d := &st.Volumes[0]
-	// these also reflect the other servers' reports
+	// Take the state from the cluster's view, which also reflects the other servers' reports.
 	d.State = v.State
 	d.Reason = v.Reason
 	d.Next = v.Next
@@ -402,7 +406,8 @@ func incompleteNote(s *client.ClusterStatus) string {
 	return fmt.Sprintf("server %s cannot know all volumes: %s", s.Server, s.Incomplete)
 }
 
-// cannotKnow returns the error for a volume that a status lacks although it may exist, or nil.
+// cannotKnow returns the error for a volume that is not in the status but may exist, because the status is incomplete.
+// It returns nil if the status is complete.
 func cannotKnow(s *client.ClusterStatus, volume string) error {
 	if s.Incomplete == "" {
 		return nil

@@ -14,12 +14,13 @@ import (
 // say the same. Goes to: their tables.
 
 const (
-	// rowsUnfolded is the longest run of healthy volumes that is printed whole.
+	// rowsUnfolded is the most volumes that a table always prints in full. A longer table may be folded into summary
+	// lines.
 	rowsUnfolded = 20
-	// rowsOfAProblem is how many volumes stand for a folded group with the same problem.
+	// rowsOfAProblem is how many rows a folded table prints for a group of volumes with the same problem.
 	rowsOfAProblem = 3
-	// smallCluster is the largest cluster whose servers are all printed. Its status is folded only on a
-	// terminal, because existing scripts read it.
+	// smallCluster is the most servers that `status` always lists in full. The volumes of such a cluster are folded
+	// into summary lines only on a terminal, because existing scripts read the output.
 	smallCluster = replica.MembersMax
 )
 
@@ -60,15 +61,18 @@ func (s selection) checkServer(servers []client.ServerStatus) error {
 	return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("the cluster has no server %q", id), Next: "blockrepl server list"}
 }
 
-// mayFold reports whether a table of volumes is long enough to fold, and the options allow it.
+// mayFold reports whether a table of volumes may be shortened to summary lines: it is long enough, and neither --all
+// nor a filter is given.
 func (s selection) mayFold(volumes int) bool { return !s.all && !s.filters() && volumes > rowsUnfolded }
 
-// foldsVolumes reports whether status folds its table of volumes. width is 0 unless it goes to a terminal.
+// foldsVolumes reports whether `status` shortens its table of volumes to summary lines. width is 0 unless the output
+// goes to a terminal.
 func (s selection) foldsVolumes(volumes, servers, width int) bool {
 	return s.mayFold(volumes) && (width > 0 || servers > smallCluster)
 }
 
-// noVolumes is printed in place of an empty table.
+// noVolumes returns the text to print in place of an empty table of volumes: "no volume matches" if a filter is set,
+// and else otherwise.
 func (s selection) noVolumes(otherwise string) string {
 	if s.filters() {
 		return "no volume matches"
@@ -76,7 +80,7 @@ func (s selection) noVolumes(otherwise string) string {
 	return otherwise
 }
 
-// foldedLine stands for the rows of a run that are not shown.
+// foldedLine returns the summary line that replaces the omitted rows of a group of volumes in the same state.
 func foldedLine(shown, total int, state client.VolumeState) string {
 	if shown == 0 {
 		return term.Count(uint64(total), string(state)+" volume") + "; --all lists them"

@@ -37,7 +37,8 @@ func renderStatus(w io.Writer, s *client.Status, colour bool) {
 	t.Flush()
 }
 
-// withoutRepeats returns v, or a copy that refers to an earlier volume which has failed for the same reason.
+// withoutRepeats returns v, unless an earlier volume has failed for the same reason. It then returns a copy whose
+// Reason refers to that volume, so that the text is printed only once.
 func withoutRepeats(v *client.VolumeStatus, earlier []client.VolumeStatus) *client.VolumeStatus {
 	if v.State != client.StateFailed || v.Reason == "" {
 		return v
@@ -94,7 +95,7 @@ func addNotes(t *term.Table, v *client.VolumeStatus, paint func(text, colour str
 	line("next: ", v.Next, term.Bold)
 }
 
-// limitText says which limits requests are waiting for, or returns "". l may be nil.
+// limitText says which of a volume's I/O limits are delaying requests, or returns "". l may be nil.
 func limitText(l *client.LimitStatus) string {
 	if l == nil || !l.Limited {
 		return ""
@@ -141,7 +142,8 @@ func inSyncText(v *client.VolumeStatus) string {
 	return text
 }
 
-// votesText shows whether enough voters respond to change the roster. It returns "" if all do.
+// votesText says how many of a volume's voting members answer, and how many are needed to change its roster
+// (membership). It returns "" if all answer.
 func votesText(v *client.VoteStatus) string {
 	if v.Answer >= v.Of {
 		return ""
@@ -166,9 +168,9 @@ func lagText(v *client.VolumeStatus, p *client.PeerStatus) string {
 	switch {
 	case v.Role != "master" || p.Role == client.RoleWitness:
 		return ""
-	case p.State == "resync": // its record count does not reflect its image
+	case p.State == "resync": // during a resync, the lag in records says nothing about the peer's image
 		return "gets the image"
-	case p.LagRecords == 0 && (p.State == "down" || p.State == "probe"): // it may have lost data since
+	case p.LagRecords == 0 && (p.State == "down" || p.State == "probe"): // the peer may have lost data since it last answered
 		return "had everything"
 	case p.LagRecords == 0:
 		return "has everything"

@@ -12,10 +12,12 @@ import (
 
 // Comes from: a status response. Does: lists the standbys with their lag. Goes to: the lines of the status.
 
-// standbysShown bounds that list, unless --all is given. The one that lags most comes first.
+// standbysShown bounds the standby volumes that `status` lists, unless --all is given. The standby that lags most comes
+// first.
 const standbysShown = 10
 
-// namedStandby is a standby, or a superseded volume.
+// namedStandby is the name and status of a standby volume, or of a volume that is superseded because its standby was
+// activated.
 type namedStandby struct {
 	name string
 	*client.StandbyStatus
@@ -41,7 +43,8 @@ func stateText(state client.VolumeState, standby client.StandbyState) string {
 	return string(state) + ", " + standby.Role()
 }
 
-// standbyFact returns the line of `volume show` on a standby, or "". A superseded volume has its reason instead.
+// standbyFact returns the line of `volume show` that describes a standby. It returns "" for other volumes, and for a
+// superseded volume, whose reason line explains its state.
 func standbyFact(s *client.StandbyStatus) string {
 	if s == nil || s.State == client.StandbySuperseded {
 		return ""
@@ -98,7 +101,7 @@ func (s *statusResponse) standbyTable() []string {
 			spoke = (time.Duration(v.SilentSeconds) * time.Second).String() + " ago"
 		}
 		t.Row(v.name, string(v.State), has, lag, spoke)
-		if v.Failure != "" && !v.Late { // otherwise the volume's reason has it
+		if v.Failure != "" && !v.Late { // for a late standby, the volume's reason already shows the failure
 			t.Line("  waits: " + v.Failure)
 		}
 	}

@@ -38,7 +38,7 @@ func watchStatus(c *cli.Context, a *client.Client) error {
 		defer signal.Stop(resized)
 	}
 	for {
-		s, err := askStatus(ctx, c, a, true) // or servers would seem to come and go with the trouble of a volume
+		s, err := askStatus(ctx, c, a, true) // ask all servers, or the list of servers would vary with the volume's health
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -58,13 +58,13 @@ func watchStatus(c *cli.Context, a *client.Client) error {
 	}
 }
 
-// changesKept bounds the changes that a live view remembers; it shows those that fit.
+// changesKept bounds the state changes that `status --watch` remembers. It shows as many as fit on the screen.
 const changesKept = 100
 
-// watch is the state of the live view.
+// watch is the state of `status --watch`.
 type watch struct {
 	c       *cli.Context
-	screen  *term.Screen    // nil: lines are printed
+	screen  *term.Screen    // nil if the output is printed line by line
 	now     *statusResponse // the last answer; nil: none yet
 	at      time.Time
 	rates   map[string]client.Rate
@@ -95,7 +95,7 @@ func (w *watch) update(s *statusResponse, err error, at time.Time) error {
 	return w.print(at)
 }
 
-// print writes a block of lines, or a line of JSON.
+// print writes the latest status as a block of lines or as a line of JSON, when there is no screen to redraw.
 func (w *watch) print(at time.Time) error {
 	out := w.c.App.Writer
 	switch {
@@ -131,10 +131,10 @@ func (w *watch) draw() {
 	w.screen.Draw(fit(lines, w.changes, height), width)
 }
 
-// changesMin is the number of changes shown even if other lines must be cut.
+// changesMin is how many recent changes `status --watch` shows even if it must cut status lines to make room.
 const changesMin = 3
 
-// fit puts the newest changes below the lines, and cuts both to a height.
+// fit returns the status lines followed by the newest changes, both cut so that they fit a screen of that height.
 func fit(lines, changes []string, height int) []string {
 	rows := max(changesMin, height-len(lines)-2)
 	changes = changes[:min(len(changes), rows)]
@@ -179,7 +179,7 @@ func changesOf(before, now *client.ClusterStatus) []string {
 	return c.lines()
 }
 
-// changes groups names by the change that affected them.
+// changes groups the names of servers and volumes by the change that affected them, so that each change takes one line.
 type changes struct {
 	order []string
 	names map[string][]string

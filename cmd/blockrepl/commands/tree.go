@@ -8,7 +8,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// tree returns all commands in the order of the help. Their released spellings are in aliases.go.
+// tree returns all commands, in the order in which the help lists them. Their spellings in release 0.3.0 are in
+// aliases.go.
 func tree() []*cli.Command {
 	return []*cli.Command{
 		devCommand(),
@@ -112,7 +113,7 @@ func tree() []*cli.Command {
 	}
 }
 
-// noun returns the command at path, which only groups its verbs.
+// noun returns a command, such as "volume member", that only groups its subcommands (verbs).
 func noun(path, usage, help string, verbs ...*cli.Command) *cli.Command {
 	words := strings.Fields(path)
 	return &cli.Command{
@@ -139,7 +140,8 @@ func walk(commands []*cli.Command, path []string, visit func(path []string, c *c
 	}
 }
 
-// descend follows words down the tree. It returns the last command that they name, or nil, and its path.
+// descend follows words down the tree of commands. It returns the deepest command that they name, or nil, and the words
+// that lead to that command.
 func descend(commands []*cli.Command, words []string) (c *cli.Command, path []string) {
 	for _, word := range words {
 		next := term.FindCommand(commands, word)

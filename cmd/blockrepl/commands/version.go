@@ -12,10 +12,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// pseudoVersion ends with the time and the first digits of a commit that has no tag.
+// pseudoVersion matches the end of a Go pseudo-version, which has the time and the first digits of an untagged commit.
 var pseudoVersion = regexp.MustCompile(`[-.](\d{4})(\d\d)(\d\d)\d{6}-([0-9a-f]{12})(\+dirty)?$`)
 
-// builtFrom extracts version, commit and date from the build info. An untagged build has the version unknown.
+// builtFrom extracts version, commit and date from the build info. For an untagged build it returns the argument
+// unknown as the version.
 func builtFrom(info *debug.BuildInfo, unknown string) (version, commit, date string) {
 	for _, s := range info.Settings {
 		switch s.Key {

@@ -43,7 +43,8 @@ EXAMPLES:
 	}
 }
 
-// ofClone selects the options of a clone. It cannot have an image, since its partial volume may need one too.
+// ofClone selects the volume options that `volume clone` accepts: all except image. A clone cannot name its image,
+// because the NAME.partial volume that stands in for it during the copy may need an image too.
 var ofClone = option.Except(option.Image)
 
 func cloneDefault(o *option.Option) string {

@@ -75,7 +75,7 @@ func volumeCreate(c *cli.Context, a *client.Client) error {
 	})
 }
 
-// warnDegraded names the members that a new volume lacks.
+// warnDegraded warns that a new volume is degraded, and names its absent members. It prints nothing if none is absent.
 func warnDegraded(w io.Writer, volume string, d client.Degraded, dryRun bool) {
 	if len(d.Absent) == 0 {
 		return

@@ -97,7 +97,7 @@ func volumeImport(c *cli.Context, a *client.Client) error {
 	return output(c, r, func(w io.Writer) { showImport(c, w, &r) })
 }
 
-// importOptions reads the command line, apart from the source.
+// importOptions prepares an import from the command's flags and its NAME argument. It does not look at the source.
 func importOptions(c *cli.Context, a *client.Client) (*importer.Import, error) {
 	im := &importer.Import{Admin: a, Volume: c.Args().Get(1), Timeout: c.Duration("timeout")}
 	if !client.ValidName(im.Volume+client.PartialSuffix) || !client.ValidName(im.Volume) || strings.HasSuffix(im.Volume, client.PartialSuffix) {

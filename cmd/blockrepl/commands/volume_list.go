@@ -66,7 +66,7 @@ func volumeList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	} else if len(list.Volumes) == 0 {
 		fmt.Fprintln(w, sel.noVolumes("no volumes; to make one: blockrepl volume create NAME SIZE"))
 	}
-	terminal := term.IsTerminal(w) // a script that looks for a volume needs every line
+	terminal := term.IsTerminal(w) // fold only on a terminal, because a script needs every line
 	printVolumes(w, list.Volumes, terminal && sel.mayFold(len(list.Volumes)))
 	if terminal && sel.mayFold(len(list.Removed)) {
 		fmt.Fprintf(w, "%d removed volumes and former copies; --all lists them\n", len(list.Removed))

@@ -13,7 +13,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// recoverTimeout is the default wait for one volume. It exceeds the time that a creation may take.
+// recoverTimeout is the default --timeout for recovering one volume. It exceeds the time that creating a volume may
+// take.
 const recoverTimeout = time.Minute
 
 func volumeRecoverCommand() *cli.Command {
@@ -70,7 +71,8 @@ func printRecovered(c *cli.Context, w io.Writer, r *client.RecoverReport) {
 	warn(w, r.Warnings...)
 }
 
-// recoverAll returns the first error, after it has tried all volumes.
+// recoverAll recovers every unreachable volume whose image was found on a disk. It continues past failures, and returns
+// the first error.
 func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err error) {
 	st, err := askOnce(c, a.ClusterStatus, "")
 	if err != nil {
@@ -78,7 +80,7 @@ func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err 
 	}
 	found := foundImages(st.Servers)
 	done := []client.RecoverReport{}
-	var last error // of a request
+	var last error // the error of the latest Recover request
 	for _, v := range st.ClusterVolumes {
 		if !slices.ContainsFunc(found, func(f client.FoundImage) bool { return f.UUID == v.UUID }) || v.State == client.StateHealthy || v.State == client.StateDegraded {
 			continue

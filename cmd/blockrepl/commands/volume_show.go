@@ -43,9 +43,9 @@ EXIT STATUS:
 // shownVolume is the output of `volume show`.
 type shownVolume struct {
 	client.ClusterVolume
-	Options   option.Values         `json:"options"` // only the members, if no server answers for the volume
+	Options   option.Values         `json:"options"` // only the member options, if no server answers for the volume
 	Snapshots []client.Bookmark     `json:"snapshots"`
-	Attached  map[string][]string   `json:"clients"` // by the server that they use
+	Attached  map[string][]string   `json:"clients"` // the attached clients, by the server that they use
 	Backup    *client.ArchiveStatus `json:"backup,omitempty"`
 	// SnapshotsUnknown says why Snapshots and Attached are empty, or is "".
 	SnapshotsUnknown string `json:"snapshots_unknown,omitempty"`
@@ -138,7 +138,8 @@ func (v *shownVolume) print(c *cli.Context, st *client.ClusterStatus) {
 	}
 }
 
-// facts returns the first lines, each as a title and a text, which may be empty.
+// facts returns the lines at the top of `volume show`, each as a title and a text. Lines with an empty text are not
+// printed.
 func (v *shownVolume) facts(st *client.ClusterStatus) [][2]string {
 	list := [][2]string{{"volume", v.Name}, {"uuid", v.UUID}, {"size", fmt.Sprintf("%s (%d bytes)", units.Bytes(v.SizeBytes), v.SizeBytes)},
 		{"state", stateText(v.State, v.Standby.StateOrNone())}, {"standby", standbyFact(v.Standby)},

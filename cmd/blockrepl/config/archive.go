@@ -10,17 +10,18 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// Comes from: the [archive] table. Does: validates it. Goes to: package server, which uploads the records.
+// Comes from: the [archive] section of the configuration. Does: validates it. Goes to: package server, which uploads
+// the records.
 
 // Archive configures the archive that receives all volumes' records outside the cluster.
 type Archive struct {
 	URL       string        `toml:"url"`        // "" disables archiving
-	Key       string        `toml:"key"`        // a file; "": nothing is encrypted
+	Key       string        `toml:"key"`        // path of the key file; "": nothing is encrypted
 	Every     term.Duration `toml:"every"`      // interval between uploads of records
-	Bases     term.Duration `toml:"bases"`      // interval between uploads of the full content
-	Keep      term.Duration `toml:"keep"`       // older moments are deleted; 0: none are
-	KeepBases int           `toml:"keep_bases"` // number of bases kept regardless of age
-	// OldStandbys says whether standbys of release 0.4.0 follow the archive; nil leaves it to the servers.
+	Bases     term.Duration `toml:"bases"`      // interval between full backups (bases)
+	Keep      term.Duration `toml:"keep"`       // retention: older states are deleted; 0 keeps all
+	KeepBases int           `toml:"keep_bases"` // number of full backups kept regardless of age
+	// OldStandbys says whether standby volumes on release 0.4.0 follow this archive. If it is nil, the server guesses.
 	OldStandbys *bool `toml:"old_standbys"`
 }
 
@@ -67,10 +68,12 @@ func findArchiveSecrets(s *checker, p *problems) {
 	}
 }
 
-// archiveTryMax bounds Probe, which sends and fetches 32 MiB. A store that does not answer fails it much sooner.
+// archiveTryMax is the timeout of Probe, which uploads and downloads 32 MiB. If the store does not answer at all, Probe
+// fails much sooner.
 const archiveTryMax = 10 * time.Minute
 
-// Probe tries the archive with the server's settings, and returns notes on the result.
+// Probe tests that the archive can store, return, replace, list and delete objects with the server's settings. It
+// returns notes on the result.
 func (a *Archive) Probe(ctx context.Context) (notes []string, err error) {
 	o, err := a.Options()
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
-// Comes from: the data directory's catalog of volumes created or removed by command. Does: compares it with
-// the file, which need not list them. Goes to: check and reload.
+// Comes from: the data directory's catalog of volumes created or removed by command. Does: compares the catalog with
+// the configuration file, which need not list those volumes. Goes to: check and reload.
 
 // Catalog returns the data directory's volume catalog. It is empty if unreadable, which other rules report.
 func (c *Config) Catalog() (list []datadir.Entry, damaged []error) {
@@ -54,7 +54,8 @@ func renamedTo(list []datadir.Entry, old string) string {
 	return ""
 }
 
-// IgnoredSections explains, by name, why the server ignores [[volume]] tables.
+// IgnoredSections returns the reason for each [[volume]] section that the server ignores, by volume name. A section is
+// ignored once a command has renamed or removed its volume.
 func (c *Config) IgnoredSections() map[string]string {
 	why := map[string]string{}
 	d := c.directory()
@@ -72,7 +73,8 @@ func (c *Config) IgnoredSections() map[string]string {
 	return why
 }
 
-// declaredVolumes returns the local volumes whose tables are not ignored.
+// declaredVolumes returns this server's volumes from the configuration, without those that a command has renamed or
+// removed.
 func (c *Config) declaredVolumes() []Volume {
 	ignored := c.IgnoredSections()
 	return slices.DeleteFunc(c.LocalVolumes(), func(v Volume) bool { return ignored[v.Name] != "" })

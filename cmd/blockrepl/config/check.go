@@ -208,7 +208,7 @@ func (c *Config) checkVolumes(p *problems) {
 			p.addf("volume %q: on_degraded = majority needs three servers or more, of which one may be a witness", v.Name)
 		}
 		if v.Image == "" || !slices.Contains(v.copies(), c.ID) {
-			continue // it names no image on this host
+			continue // the section names no image on this host
 		}
 		image := filepath.Clean(v.Image)
 		if other, ok := images[image]; ok {
@@ -288,7 +288,7 @@ func (c *Config) checkOptions(p *problems) {
 	}
 	var peers *tls.Config
 	if c.PeerTLS.Cert != "" {
-		peers = new(tls.Config) // placeholder for the real one
+		peers = new(tls.Config) // an empty stand-in, because this check loads no keys
 	}
 	o := c.ServerOptions(peers, nil)
 	p.add(o.Check())
@@ -303,7 +303,7 @@ func (s Socket) FileMode() (os.FileMode, error) {
 	return os.FileMode(n), nil
 }
 
-// Level converts a validated LogLevel.
+// Level returns LogLevel as a slog.Level. The configuration must be valid.
 func (c *Config) Level() (level slog.Level) {
 	_ = level.UnmarshalText([]byte(c.LogLevel)) // checked by checkRest
 	return level

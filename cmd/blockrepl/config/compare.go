@@ -107,7 +107,8 @@ func compareVolumes(p *problems, configs []*Config) {
 			has := v.Values()
 			want := o.Values()
 			for _, opt := range option.All {
-				// The other options may differ, since only the first server's count, and an image is local.
+				// Compare only the members, shared and on_degraded. The other options may differ between files, because
+				// only the first server's values count, and an image's path is local.
 				decides := opt.Change == option.ByMember || opt.Name == option.Shared || opt.Name == option.OnDegraded
 				if decides && has[opt.Name] != want[opt.Name] {
 					differ(opt.Name, cmp.Or(has[opt.Name], opt.Default), cmp.Or(want[opt.Name], opt.Default))

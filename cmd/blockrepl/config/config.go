@@ -26,7 +26,7 @@ type Config struct {
 	Log      string        `toml:"log"`
 	LogLevel string        `toml:"log_level"`
 	Insecure bool          `toml:"insecure"`
-	Door     bool          `toml:"door"` // hold no volumes, and only serve clients
+	Door     bool          `toml:"door"` // be a gateway: hold no volumes, and only serve clients
 	Pprof    bool          `toml:"pprof"`
 	// WriteOnce allows images to reflink large writes from the journal, where the file system can.
 	WriteOnce bool `toml:"write_once"`
@@ -34,9 +34,10 @@ type Config struct {
 	Host         string `toml:"host"`
 	Certificates string `toml:"certificates"`
 
-	Balance     string        `toml:"balance"` // off, auto: masters are spread after a server has returned
+	Balance     string        `toml:"balance"` // "auto" spreads the masters after a server has returned; or "off"
 	PeerTimeout term.Duration `toml:"peer_timeout"`
-	// FixedTimeout: the operator has set peer_timeout, so a silent host gets all of it too.
+	// FixedTimeout is set if the operator has set peer_timeout. The full timeout then applies even to a peer whose
+	// whole host is silent, which would otherwise count as down sooner.
 	FixedTimeout bool          `toml:"-"`
 	IOTimeout    term.Duration `toml:"io_timeout"`
 
@@ -58,8 +59,8 @@ type Config struct {
 	Volumes   []Volume `toml:"volume"`
 
 	Path string // the source file; "" if there is none
-	// MemberOf marks the volumes of which this server is a member, even if the file omits it. It is nil until
-	// MarkMemberships is called.
+	// MemberOf marks the volumes of which this server is a member, even if the file does not name it as one. It is nil
+	// until MarkMemberships is called.
 	MemberOf map[string]bool
 
 	slips []string
@@ -68,8 +69,9 @@ type Config struct {
 // Server is one server of the cluster.
 type Server struct {
 	ID   string      `toml:"id"`
-	Addr client.Addr `toml:"addr"` // its peers address, as the others reach it
-	// Door says that no majority needs the server, even before its first start.
+	Addr client.Addr `toml:"addr"` // the address at which the other servers reach this one
+	// Door marks the server as a gateway without volumes. It then never counts toward a majority, even before its first
+	// start.
 	Door bool `toml:"door,omitempty"`
 }
 
@@ -106,7 +108,7 @@ type Socket struct {
 // Hook configures a program to run on events.
 type Hook struct {
 	Command Command       `toml:"command"` // empty: none
-	Events  []string      `toml:"events"`  // kinds; empty: all
+	Events  []string      `toml:"events"`  // the kinds of event that run the command; empty: all
 	Timeout term.Duration `toml:"timeout"`
 }
 
@@ -159,7 +161,7 @@ func (c *Config) Complete() {
 		v := &c.Volumes[i]
 		v.Keep = cmp.Or(v.Keep, DefaultKeep)
 		if v.isPlaced() {
-			continue // it has the defaults of `volume create`
+			continue // the cluster chooses its servers; the defaults of `volume create` apply
 		}
 		if len(v.Servers) == 0 { // default: every server without another role
 			for _, s := range c.Servers {

@@ -7,10 +7,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a [[volume]] table that the [[server]] tables no longer fit. Does: looks in the cluster's directory,
-// which the tables only seed. Goes to: check.go, which accepts what commands have outdated.
+// Comes from: a [[volume]] section that no longer fits the [[server]] sections. Does: looks in the cluster's directory
+// (its list of volumes and servers), for which the file gives only the initial entries. Goes to: check.go, which
+// accepts a section that later commands have made outdated.
 
-// directory returns the directory in the data directory. It is empty if unreadable, which the server reports.
+// directory returns this server's stored copy of the cluster's list of volumes and servers. It returns empty metadata
+// if the copy is unreadable, which the server reports.
 func (c *Config) directory() *directory.Metadata {
 	t, err := dirsync.Read(c.Data, datadir.OSFiles{})
 	if err != nil {
@@ -26,5 +28,5 @@ func (c *Config) remembers(server string) bool {
 	return err == nil && ok
 }
 
-// exists reports whether a volume was created already.
+// exists reports whether the cluster has already created a volume with that name.
 func (c *Config) exists(volume string) bool { return len(c.directory().Holders(volume)) > 0 }

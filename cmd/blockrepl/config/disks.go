@@ -12,8 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
 
-// Comes from: the [[disk]] tables. Does: checks them, and converts them for package disks. Goes to: check, startup
-// and reload.
+// Comes from: the [[disk]] sections of the configuration. Does: checks them, and converts them for package disks. Goes
+// to: check, startup and reload.
 
 // Disk is one of this server's disks for images.
 type Disk struct {
@@ -21,7 +21,7 @@ type Disk struct {
 	Path string   `toml:"path,omitempty"` // a directory
 	Pool string   `toml:"pool,omitempty"` // or a thin pool, as GROUP/POOL
 	Tags []string `toml:"tags,omitempty"`
-	// Overcommit replaces the server's key, unless it is nil.
+	// Overcommit, unless it is nil, overrides the server-wide overcommit limit for this disk.
 	Overcommit *float64 `toml:"overcommit,omitempty"`
 }
 
@@ -36,7 +36,7 @@ func (d *Disk) config() (c disks.Config, err error) {
 	return c, err
 }
 
-// DiskConfigs converts validated tables for package disks.
+// DiskConfigs converts the validated [[disk]] sections for package disks.
 func (c *Config) DiskConfigs() (list []disks.Config) {
 	for i := range c.Disks {
 		d, _ := c.Disks[i].config() // checked by checkDisks
@@ -63,8 +63,8 @@ func (c *Config) checkDisks(p *problems) {
 	*p = append(*p, disks.CheckConfig(c.DiskConfigs(), disks.Config{Path: filepath.Dir(datadir.ImageFile(c.Data, "")), Pool: c.pool()})...)
 }
 
-// onDisk reports whether the image at path is on one of the disks, or would be created there. Such a path must not be
-// followed, since the disk may hang.
+// onDisk reports whether the image at path is on one of the configured disks, or would be created there. Callers must
+// not follow the symlink at such a path, because the disk may hang.
 func (c *Config) onDisk(path string) bool {
 	if _, linked := disks.Linked(path); linked {
 		return true
@@ -76,7 +76,7 @@ func (c *Config) onDisk(path string) bool {
 // diskOptions describes the server to the checks of package disks.
 func (c *Config) diskOptions() disks.Options {
 	return disks.Options{Cluster: c.Cluster, Server: c.ID, DataDir: c.Data, Host: disks.OS{Files: datadir.OSFiles{}}, Mounts: disks.HostMounts, NameOf: func(handle string) string {
-		list, _ := c.Catalog() // then the file's name must do
+		list, _ := c.Catalog() // without a catalog, the name comes from the image's file name
 		return disks.NameIn(list, c.Data, handle)
 	}}
 }
@@ -93,8 +93,8 @@ func findDisks(s *checker, p *problems) {
 	s.notes = append(s.notes, notes...)
 }
 
-// DiskNotes describes the disks that the server would not use. They do not block a reload, since a failed disk must
-// not keep other changes out.
+// DiskNotes describes the problems of the configured disks as notes, and not as errors, because a failed disk must not
+// keep a reload from applying other changes.
 func (c *Config) DiskNotes() []string {
 	wrong, notes := c.inspectDisks()
 	for _, err := range wrong {
@@ -113,7 +113,8 @@ func (c *Config) inspectDisks() (wrong []error, notes []string) {
 	}
 	wrong, notes = disks.Check(c.diskOptions(), list)
 	_, err := os.Stat("/run/systemd/system")
-	underSystemd := err == nil && c.Path == DefaultFile && os.Getenv("INVOCATION_ID") == "" // within the unit, the check itself shows it
+	// Inside the unit, disks.Check itself finds an unwritable disk.
+	underSystemd := err == nil && c.Path == DefaultFile && os.Getenv("INVOCATION_ID") == ""
 	for _, d := range list {
 		if below := func(dir string) bool { return strings.HasPrefix(d.Path+"/", dir+"/") }; underSystemd && d.Path != "" && !below(DisksDir) && !below(Default().Data) {
 			notes = append(notes, fmt.Sprintf("disk %s is not below %s, so the unit needs ReadWritePaths=-%s; see `systemctl cat blockrepl`", d.Name, DisksDir, d.Path))

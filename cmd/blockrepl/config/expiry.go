@@ -10,8 +10,8 @@ import (
 
 const certificateTime = "2006-01-02 15:04 MST"
 
-// certificates returns those that a server with this configuration depends on. It skips unreadable files, which
-// CheckHost reports.
+// certificates returns the status of the certificates that a server with this configuration depends on. It skips
+// unreadable files, which CheckHost reports.
 func (c *Config) certificates(now time.Time) []client.CertificateStatus {
 	peers, clients := c.activeKeys()
 	return cert.Ends(peers, clients, now)
@@ -22,7 +22,7 @@ func (c *Config) renewAdvice(of client.CertificateStatus) string {
 	return client.CertificateNotes([]client.ServerStatus{{Server: c.ID, Certificates: []client.CertificateStatus{of}}})[0].Next
 }
 
-// ExpiryWarnings returns a line for each certificate that has ended or will soon.
+// ExpiryWarnings returns a line for each certificate that has expired or will soon.
 func (c *Config) ExpiryWarnings(now time.Time) (out []string) {
 	for _, e := range c.certificates(now) {
 		if e.State != client.CertificateValid {
@@ -32,7 +32,7 @@ func (c *Config) ExpiryWarnings(now time.Time) (out []string) {
 	return out
 }
 
-// InvalidCertificates returns an error for each certificate that has ended or not yet begun.
+// InvalidCertificates returns an error for each certificate that has expired or is not yet valid.
 func (c *Config) InvalidCertificates(now time.Time) (problems []error) {
 	for _, e := range c.certificates(now) {
 		other := map[string]string{"peers": "other server", "nbd": "client"}[e.Uses[0]]
@@ -48,8 +48,8 @@ func (c *Config) InvalidCertificates(now time.Time) (problems []error) {
 	return problems
 }
 
-// findExpired reports certificates that are not currently valid. serve still starts, because the clock may be
-// wrong and a running server can be renewed.
+// findExpired reports certificates that are not currently valid. serve still starts, because the clock may be wrong,
+// and a running server's certificate can be renewed.
 func findExpired(s *checker, p *problems) {
 	*p = append(*p, s.InvalidCertificates(time.Now())...)
 }

@@ -15,9 +15,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: the [hook] table. Does: validates it. Goes to: package hook, which runs the program.
+// Comes from: the [hook] section of the configuration. Does: validates it. Goes to: package hook, which runs the
+// program.
 
-// maxHookTimeout bounds one run, which delays the next event.
+// maxHookTimeout bounds the timeout of the hook program, because the next event waits while the program runs.
 const maxHookTimeout = 10 * time.Minute
 
 // Command is a program's path, or a list of the path and its arguments. No shell reads it.
@@ -25,12 +26,13 @@ type Command []string
 
 var errCommand = errors.New(`want the path of a program, or a list such as ["/usr/local/bin/notify", "--urgent"]`)
 
-// A command that was mistaken for a shell's line may hold a token, so messages quote only a plainPath.
+// plainPath matches a bare path. Error messages quote the hook's command only if it matches, because a command that was
+// written as a shell line may contain a secret token.
 var plainPath = regexp.MustCompile(`^[\w./+-]+$`)
 
 const argumentsAdvice = `arguments go into a list: command = ["/path", "argument"]`
 
-// UnmarshalTOML reads both forms.
+// UnmarshalTOML accepts a string or a list of strings.
 func (c *Command) UnmarshalTOML(v any) error {
 	*c = nil
 	switch v := v.(type) {

@@ -97,7 +97,7 @@ func checkWritableDir(what, path string) error {
 func CheckDataFree(data string) error {
 	f, err := os.Open(datadir.LockFile(data))
 	if err != nil {
-		return nil // not created yet; checkWritableDir reports other errors
+		return nil // no lock file yet; checkWritableDir reports other errors
 	}
 	defer f.Close()
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {

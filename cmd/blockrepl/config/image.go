@@ -14,8 +14,8 @@ import (
 // Comes from: hostRules. Does: checks image files and devices as the server will when it opens them. Goes to:
 // check and reload.
 
-// images returns the volumes whose images need checking: all of them if no server is running.
-// findLogicalVolumes checks those in a thin pool.
+// images returns the volumes whose images need checking. It omits the images that the running server uses, and those on
+// a configured disk or in a thin pool, which other rules check.
 func (s *checker) images() []Volume {
 	if s.usesImage == nil && !s.dataUsable() {
 		return nil // the process that holds the data directory also holds the images
@@ -34,7 +34,8 @@ func findImages(s *checker, p *problems) {
 		own := v.Image != ""
 		v.Image = v.ImagePath(s.Data)
 		_, err := os.Stat(v.Image)
-		if err == nil || own && filepath.Dir(v.Image) != filepath.Join(s.Data, "images") { // otherwise it is created with the data directory
+		// Otherwise the server creates the image along with the data directory.
+		if err == nil || own && filepath.Dir(v.Image) != filepath.Join(s.Data, "images") {
 			p.add(checkImage(v))
 		}
 	}

@@ -19,7 +19,7 @@ import (
 // recordsDir returns the directory with the journal's files.
 func (c *Config) recordsDir() string { return datadir.RecordsDir(c.Data, c.Journal) }
 
-// journalHome returns the configured directory that holds the journal.
+// journalHome returns the journal's own directory if the configuration names one, and otherwise the data directory.
 func (c *Config) journalHome() string {
 	return cmp.Or(datadir.OwnJournalDir(c.Data, c.Journal), c.Data)
 }

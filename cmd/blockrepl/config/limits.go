@@ -6,11 +6,12 @@ import (
 )
 
 const (
-	// filesPerConnection leaves each connection its socket, a door's tunnel and a probe, and the rest of the server
-	// a quarter of the open files.
+	// filesPerConnection divides the limit of open files to give the default number of connections. Each connection may
+	// need three files: its socket, and at a door (gateway) a tunnel and a probe. The remaining quarter is for the rest
+	// of the server.
 	filesPerConnection = 4
-	// connectionsLeast and connectionsMost bound the default. The upper bound limits the buffers of busy
-	// connections, 576 KiB each, to 2.3 GiB.
+	// connectionsLeast and connectionsMost bound the default limit of NBD connections. The upper bound limits the
+	// buffers of busy connections, 576 KiB each, to 2.3 GiB.
 	connectionsLeast = 256
 	connectionsMost  = 4096
 	// tunnelsLeast and tunnelsMost bound the tunnels that a server accepts from the doors of all other hosts.
@@ -25,13 +26,13 @@ type Limits struct {
 	Handshakes  int `toml:"handshakes,omitzero"`  // NBD connections that are still negotiating
 }
 
-// Capacity is the limits in force.
+// Capacity holds the limits on connections that are in force, with the defaults filled in.
 type Capacity struct{ Connections, Handshakes, Tunnels int }
 
-// Capacity fills in the defaults for this process.
+// Capacity returns the limits in force. It derives the defaults from this process's limit of open files.
 func (l Limits) Capacity() Capacity {
 	var files syscall.Rlimit
-	_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) // zero gives the smallest defaults
+	_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) // on error the limit stays 0, which gives the smallest defaults
 	return l.capacity(files.Cur)
 }
 
@@ -40,7 +41,7 @@ func (l Limits) capacity(openFiles uint64) Capacity {
 	connections := min(max(share, connectionsLeast), connectionsMost)
 	return Capacity{
 		Connections: cmp.Or(l.Connections, connections),
-		Handshakes:  cmp.Or(l.Handshakes, connections/4), // a host's VMs all reconnect at once after a crash
+		Handshakes:  cmp.Or(l.Handshakes, connections/4), // generous, because a host's VMs all reconnect at once after a crash
 		Tunnels:     max(share, tunnelsLeast),
 	}
 }

@@ -120,7 +120,7 @@ func ReadText(path string) (string, error) {
 		return "", err
 	}
 	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, MaxBytes+1)) // Stat would not bound a device
+	text, err := io.ReadAll(io.LimitReader(f, MaxBytes+1)) // limit the read, because Stat gives no size for a device
 	if err == nil && len(text) > MaxBytes {
 		err = fmt.Errorf("%s: larger than %d bytes: this is not a configuration", path, MaxBytes)
 	}
@@ -133,7 +133,7 @@ func (c *Config) Parse(text string) error {
 	where := c.Source()
 	file := struct {
 		*Config
-		Volumes []map[string]any `toml:"volume"` // hides that of Config; see readVolumes
+		Volumes []map[string]any `toml:"volume"` // shadows Config.Volumes, so that readVolumes can parse the sections
 	}{Config: c}
 	meta, err := toml.Decode(text, &file)
 	if perr, ok := errors.AsType[toml.ParseError](err); ok {
@@ -160,9 +160,10 @@ func (c *Config) Parse(text string) error {
 	}
 	c.FixedTimeout = c.FixedTimeout || meta.IsDefined("peer_timeout")
 	var sections map[string]any
-	_, _ = toml.Decode(text, &sections) // it was decoded above
+	_, _ = toml.Decode(text, &sections) // cannot fail, because the same text was decoded above
 	for key := range sections {
-		if _, labels := sections[key].(map[string]any); !labels && strings.EqualFold(key, "place") { // the library ignores such a value
+		// The decoder would silently ignore a place that is not a table.
+		if _, labels := sections[key].(map[string]any); !labels && strings.EqualFold(key, "place") {
 			return term.Usagef(`%s: key "place": want labels, as { zone = "north", rack = "r7" }`, where)
 		}
 	}
@@ -185,7 +186,7 @@ func (c *Config) Parse(text string) error {
 			continue
 		}
 		if seen[key.String()] || len(key) > 1 && seen[toml.Key(key[:len(key)-1]).String()] {
-			continue // a whole unknown table is named once
+			continue // report an unknown section once, and not each of its keys
 		}
 		seen[key.String()] = true
 		known := Keys(key[:len(key)-1])

@@ -45,7 +45,8 @@ func (c *Config) checkLoopback(p *problems) {
 	}
 }
 
-// probeOwners is a variable for the tests.
+// probeOwners checks that the kernel can tell which user owns a loopback connection. It is a variable so that tests can
+// replace it.
 var probeOwners = loopback.Probe
 
 func findSocketDiagnostics(s *checker, p *problems) {

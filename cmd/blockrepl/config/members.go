@@ -39,8 +39,9 @@ func (s *checker) savedMembers() (lines []string) {
 	return lines
 }
 
-// MembersWarning explains how to correct the volume's table in server id's file. It returns "" if the table
-// matches members, or if a member joined by command and is unknown to the file.
+// MembersWarning explains how to correct the [[volume]] section in the configuration of server id, given the volume's
+// actual members. It returns "" if the section matches them, or if a member joined by command and is unknown to the
+// file.
 func (v *Volume) MembersWarning(id string, file *Config, members []client.MemberStatus) string {
 	roles := map[string]string{}
 	for _, m := range members {
@@ -62,7 +63,7 @@ func (v *Volume) MembersWarning(id string, file *Config, members []client.Member
 	return fmt.Sprintf("volume %q has other servers than this file names, and keeps them until `blockrepl volume member` changes them; correct the file: %s", v.Name, membersTOML(members))
 }
 
-// membersTOML formats members as the keys of a [[volume]] table.
+// membersTOML formats members as the keys of a [[volume]] section.
 func membersTOML(members []client.MemberStatus) string {
 	var keys []string
 	for _, key := range []struct{ name, role string }{{"servers", client.RoleCopy}, {"witnesses", client.RoleWitness}, {"async", client.RoleAsync}} {

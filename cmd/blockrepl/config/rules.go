@@ -15,7 +15,8 @@ import (
 type rule struct {
 	name     string
 	severity severity
-	// reload marks rules that also apply to a running server. The others inspect resources that it holds.
+	// reload is set if the rule also applies when a running server reloads. The other rules inspect resources that a
+	// running server holds.
 	reload bool
 	find   func(*checker, *problems)
 }
@@ -35,7 +36,7 @@ const (
 	warning
 )
 
-// textRules need nothing but the configuration.
+// textRules are the checks that need only the configuration, and not the host.
 var textRules = []rule{
 	{"identity", fatal, true, (*checker).checkIdentity},
 	{"addresses", fatal, true, (*checker).checkAddresses},
@@ -86,7 +87,7 @@ type checker struct {
 
 	journal *journal.Journal // a stopped server's journal, opened on first use
 	logs    []datadir.NamedLog
-	created map[record.VolumeID]bool // the logs of volumes created by command, including removed ones
+	created map[record.VolumeID]bool // the volumes that were created by command, including removed ones
 	logsErr error
 	loaded  bool
 
@@ -101,7 +102,7 @@ func (s *checker) dataUsable() bool {
 
 func (s *checker) close() {
 	if s.journal != nil {
-		_ = s.journal.Close() // nothing was written
+		_ = s.journal.Close() // the journal was opened read-only
 	}
 }
 
@@ -116,17 +117,18 @@ func (s *checker) find(rules []rule, want func(*rule) bool) []error {
 	return p
 }
 
-// Check returns all problems that do not depend on the host, in file order.
+// Check returns all problems of the configuration that do not depend on the host, in the order of textRules.
 func (c *Config) Check() []error {
 	return (&checker{Config: c}).find(textRules, func(*rule) bool { return true })
 }
 
-// CheckHost returns the problems on this host that would stop the server or one of its volumes, and notes on
-// outdated settings and likely slips.
+// CheckHost returns the problems on this host that would stop the server or one of its volumes, and notes on outdated
+// settings and likely typos.
 func (c *Config) CheckHost() (wrong []error, outdated []string) {
 	s := &checker{Config: c}
 	defer s.close()
-	outdated = append(s.savedMembers(), slices.Sorted(maps.Values(c.IgnoredSections()))...) // first, because it sets MemberOf
+	// Before the rules, because savedMembers sets MemberOf.
+	outdated = append(s.savedMembers(), slices.Sorted(maps.Values(c.IgnoredSections()))...)
 	wrong = s.find(hostRules, func(*rule) bool { return true })
 	return wrong, slices.Concat(outdated, s.notes, c.slips)
 }

@@ -30,7 +30,7 @@ func (s *checker) saved() ([]datadir.NamedLog, error) {
 	} else {
 		s.journal = nil
 	}
-	if errors.Is(s.logsErr, fs.ErrNotExist) { // the first start creates it
+	if errors.Is(s.logsErr, fs.ErrNotExist) { // no journal is fine, because the first start creates it
 		s.logsErr = nil
 	}
 	return s.logs, s.logsErr
@@ -64,7 +64,7 @@ func findRenamed(s *checker, p *problems) {
 			continue // created by command, so the file need not list it
 		}
 		if n.Name == n.Log.Volume().String() {
-			return // a damaged name: it may be any volume's
+			return // this log's name is damaged, so it may belong to any volume
 		}
 		logs[n.Name] = n.Log
 	}
@@ -112,7 +112,7 @@ func (c *Config) checkLogs(logs []datadir.NamedLog) []error {
 			}
 		}
 		if _, linked := lvm.Linked(path); linked || c.onDisk(path) {
-			continue // the server activates and grows it
+			continue // the server itself activates and grows such an image
 		}
 		err := image.Fits(path, cmp.Or(want.Size, int64(v.Size)), want.Grow)
 		if err == nil && want.Size != 0 {
@@ -125,8 +125,9 @@ func (c *Config) checkLogs(logs []datadir.NamedLog) []error {
 	return p
 }
 
-// DamagedLogHint explains how a server treats a log that is damaged as a whole. If the name is lost too, the
-// server cannot record anything in the log, and stops treating volumes without a log as new.
+// DamagedLogHint returns the advice for a volume whose log in the journal is damaged as a whole. nameless means that
+// the volume's name is lost too. The server then cannot record anything in the log, and stops treating volumes without
+// a log as new.
 func DamagedLogHint(nameless bool) string {
 	if nameless {
 		return "the server starts without this volume: put the data directory back; or, if other servers in sync have all its volumes, start with an empty one, which they fill"

@@ -76,7 +76,8 @@ func ParseShared(text string) (s Shared, err error) {
 	return s, nil
 }
 
-// Tables returns the TOML tables to append to the new server's configuration.
+// Tables returns the TOML sections to append to the joining server's configuration: the clients' permissions, [hook]
+// and [archive].
 func (s *Shared) Tables() (string, error) {
 	type nbdTLS struct {
 		Clients []Permission `toml:"client,omitempty"`
@@ -86,5 +87,5 @@ func (s *Shared) Tables() (string, error) {
 		Hook    *Hook    `toml:"hook,omitempty"`
 		Archive *Archive `toml:"archive,omitempty"`
 	}{&nbdTLS{s.Clients}, s.Hook, s.Archive})
-	return strings.TrimSpace(strings.Replace(text, "[nbd_tls]\n", "", 1)), err // the template already opens this table
+	return strings.TrimSpace(strings.Replace(text, "[nbd_tls]\n", "", 1)), err // setup's template has already opened [nbd_tls]
 }

@@ -42,7 +42,7 @@ func (c *Config) SpaceWarnings() []string {
 	data.Journal = true
 	for _, v := range c.LocalVolumes() {
 		if slices.Contains(v.Witnesses, c.ID) {
-			continue // it holds no data
+			continue // a witness holds no data
 		}
 		if path := v.ImagePath(c.Data); !strings.HasPrefix(path, "/dev/") && !c.lvm().Manages(path) && !c.onDisk(path) {
 			at(path).Add(image.SpaceNeedOf(path, int64(v.Size)))

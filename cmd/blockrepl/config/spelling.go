@@ -14,13 +14,14 @@ import (
 // The decoder ignores case, and visits the keys in random order. It merges [hook] with [Hook], but of [[disk]] and
 // [[Disk]], or id and ID, it keeps either one.
 
-// spelled is a value, and its key as the file spells it.
+// spelled is a decoded TOML value, with its key in the upper or lower case that the file uses.
 type spelled struct {
 	key   toml.Key
 	value any
 }
 
-// clashes returns the pairs of keys of which the decoder would drop one. same holds the values of one setting.
+// clashes returns the pairs of TOML keys that differ only in case, and of which the decoder would drop one. same holds
+// all spellings of one key, with their values. clashes also searches the keys nested in those values.
 func clashes(same ...spelled) (pairs [][2]toml.Key) {
 	inner := map[string][]spelled{}
 	for _, s := range same {
@@ -31,7 +32,7 @@ func clashes(same ...spelled) (pairs [][2]toml.Key) {
 		for _, name := range slices.Sorted(maps.Keys(section)) {
 			setting := strings.ToLower(name)
 			if len(s.key) == 1 && strings.EqualFold(s.key[0], "place") {
-				setting = name // labels keep their case
+				setting = name // the labels below place are case-sensitive
 			}
 			inner[setting] = append(inner[setting], spelled{append(slices.Clip(s.key), name), section[name]})
 		}

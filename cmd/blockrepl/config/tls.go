@@ -62,7 +62,7 @@ func findPeerIdentity(s *checker, p *problems) {
 	}
 	switch {
 	case expired(err):
-	case otherCA(err) && s.usesImage != nil: // expected during a CA rotation, so it must not block a reload; startup logs it
+	case otherCA(err) && s.usesImage != nil: // an unknown CA is normal during a CA rotation, so allow a reload; startup logs it
 	case err != nil:
 		p.addf("peer_tls: cert %s: %w; %s", c.CertFile, err, advice)
 	case id != s.ID:
@@ -77,7 +77,7 @@ func otherCA(err error) bool {
 	return is
 }
 
-// expired reports whether a certificate that has ended, or has not yet begun, caused err.
+// expired reports whether err was caused by a certificate that has expired or is not yet valid.
 func expired(err error) bool {
 	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
 	return ok && invalid.Reason == x509.Expired

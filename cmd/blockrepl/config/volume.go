@@ -16,10 +16,11 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// Comes from: a [[volume]] table, or the flag --volume. Does: reads its name and size, and has package option read the
-// rest. Goes to: check.go, and options.go.
+// Comes from: a [[volume]] section, or the flag --volume. Does: reads the volume's name and size, and has package
+// option read the rest. Goes to: check.go, and options.go.
 
-// Volume describes a volume to create. Once it exists, commands change it. The tags serve GET /v1/config.
+// Volume describes a volume that the configuration asks to create. Once the volume exists, only commands change it. The
+// struct tags are used only to encode the answer to GET /v1/config.
 type Volume struct {
 	Name       string   `toml:"name"`
 	Size       Size     `toml:"size"`
@@ -30,16 +31,16 @@ type Volume struct {
 	Keep       Size     `toml:"keep"`
 	Shared     bool     `toml:"shared"`
 	Image      string   `toml:"image"`
-	// History repeats that option, because GET /v1/config has always had this key.
+	// History duplicates the history entry of Options, because readers of GET /v1/config expect this key.
 	History string `toml:"history"`
-	// Options holds the other options.
+	// Options holds the volume's options that have no field above, and history.
 	Options option.Values `toml:"options,omitempty"`
 }
 
-// volumeKeys returns the keys of a [[volume]] table.
+// volumeKeys returns the valid keys of a [[volume]] section.
 func volumeKeys() []string { return append([]string{"name", "size"}, option.Names(option.Any)...) }
 
-// errUnknownKey means that a [[volume]] table cannot have a key.
+// errUnknownKey means that a key is not valid in a [[volume]] section.
 var errUnknownKey = errors.New("unknown key")
 
 // volumeInput collects the keys of one volume.
@@ -57,9 +58,10 @@ func (in *volumeInput) add(key, text string) (err error) {
 		in.size, err = ParseSize(text)
 	case o == nil:
 		err = errUnknownKey
-	case text == "", text == "0" && o.Name == option.Keep: // both select the default
+	case text == "", text == "0" && o.Name == option.Keep: // an empty value and keep = 0 both select the default
 	case strings.EqualFold(text, "unlimited") && (o.Name == option.Snapshots || o.Name == option.Follow):
-		// Commands refuse the word, but 0.4.0 read it as off, and its files must still start a server.
+		// Read "unlimited" as off, with a warning. Commands reject the word here, but 0.4.0 accepted it, and files
+		// written for 0.4.0 must still start a server.
 		err = in.Add(key, option.Off)
 		in.Warnings = append(in.Warnings, fmt.Sprintf("%s=%s is read as off", o.Name, text))
 	default:
@@ -80,10 +82,12 @@ func (c *Config) addVolume(in *volumeInput) {
 	}
 }
 
-// Slips says how each option was read that is valid, but probably not what was meant.
+// Slips returns a warning for each volume option whose value is valid, but is probably a typo. The warning says how the
+// value was read.
 func (c *Config) Slips() []string { return c.slips }
 
-// readVolumes reads the decoded [[volume]] tables of a file with that text.
+// readVolumes adds the decoded [[volume]] sections to c. text is the file's content, which gives errors their line
+// numbers.
 func (c *Config) readVolumes(text string, sections []map[string]any) (p problems) {
 	for i, section := range sections {
 		var in volumeInput
@@ -119,7 +123,8 @@ func textOf(value any) string {
 	return strings.Join(words, ",")
 }
 
-// fromVolume blanks the lines before the [[volume]] table with that index, so that lineOf finds a key of that table.
+// fromVolume returns text with the lines before the index-th [[volume]] section blanked, so that lineOf finds a key of
+// that section.
 func fromVolume(text string, index int) string {
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
