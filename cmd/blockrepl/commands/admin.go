@@ -39,22 +39,22 @@ func adminFlags(more ...cli.Flag) []cli.Flag {
 	}, more...)
 }
 
-// mayStill is the hint for a command that was sent but not answered.
-const mayStill = "the outcome is unknown: it may still be carried out; to find out: blockrepl status, and the server's log"
+// unknownOutcomeHint is the hint for a command that was sent but not answered.
+const unknownOutcomeHint = "the outcome is unknown: it may still be carried out; to find out: blockrepl status, and the server's log"
 
 // noAnswer converts a connection error or timeout into a failure with a hint.
 func noAnswer(e *client.NoAnswerError) *term.Failure {
 	switch {
 	case errors.Is(e.Err, context.DeadlineExceeded) && e.Command:
-		return &term.Failure{Code: term.ExitUnreachable, Err: fmt.Errorf("no answer from %s in time", e.Addr), Next: mayStill + "; --timeout gives a command more time"}
+		return &term.Failure{Code: term.ExitUnreachable, Err: fmt.Errorf("no answer from %s in time", e.Addr), Next: unknownOutcomeHint + "; --timeout gives a command more time"}
 	case errors.Is(e.Err, context.DeadlineExceeded):
 		return &term.Failure{Code: term.ExitUnreachable, Err: fmt.Errorf("no answer from %s in time", e.Addr), Next: "look at the server's log, or give the command more time with --timeout"}
 	case errors.Is(e.Err, context.Canceled) && e.Command:
-		return &term.Failure{Code: term.ExitError, Err: errors.New("interrupted"), Next: mayStill}
+		return &term.Failure{Code: term.ExitError, Err: errors.New("interrupted"), Next: unknownOutcomeHint}
 	case errors.Is(e.Err, context.Canceled):
 		return &term.Failure{Code: term.ExitError, Err: e.Err}
 	case e.OutcomeUnknown():
-		return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: cmp.Or(e.Next, mayStill)}
+		return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: cmp.Or(e.Next, unknownOutcomeHint)}
 	case errors.Is(e.Err, os.ErrPermission):
 		return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: "run as root or as the server's user"}
 	}

@@ -99,9 +99,9 @@ type line struct {
 	// before the last option's value.
 	flags      []string
 	lacksValue bool
-	// released is set if the command was typed as release 0.3.0 spelled it. Its output then stays as it was in 0.3.0,
+	// oldSpelling is set if the command was typed as release 0.3.0 spelled it. Its output then stays as it was in 0.3.0,
 	// for scripts.
-	released bool
+	oldSpelling bool
 }
 
 // wantsJSON reports whether the command line has --json. It works even if the flag parser rejects the line.
@@ -119,7 +119,7 @@ func translate(commands []*cli.Command, words []string) (l line) {
 	rest := words[help:]
 	for _, a := range aliases {
 		if old := strings.Fields(a.old); a.matches(rest) {
-			l.released = true
+			l.oldSpelling = true
 			if a.hidden == nil {
 				rest = slices.Concat(strings.Fields(a.now), rest[len(old):])
 			}
@@ -202,11 +202,11 @@ func renamedFlag(path []string, name string) string {
 	return ""
 }
 
-// asTyped rewrites advice such as "add --winner" in an error message to the flag's name in 0.3.0, if the command was
-// typed in that release's spelling. Old scripts read those messages.
-func (l *line) asTyped(text string) string {
+// inTypedSpelling rewrites advice such as "add --winner" in an error message to the flag's name in 0.3.0, if the
+// command was typed in that release's spelling. Old scripts read those messages.
+func (l *line) inTypedSpelling(text string) string {
 	for _, a := range aliases {
-		if !l.released || !hasPrefix(l.path, strings.Fields(a.now)) {
+		if !l.oldSpelling || !hasPrefix(l.path, strings.Fields(a.now)) {
 			continue
 		}
 		for old, now := range a.flags {

@@ -16,8 +16,8 @@ import (
 // This file has the commands of release 0.3.0 that take a volume and a snapshot (then called a bookmark) as two
 // arguments. The list in aliases.go refers to them.
 
-// released builds a command as release 0.3.0 spelled it. Its help points to now, the command's current spelling.
-func released(name, synopsis, now string, flags []cli.Flag, action cli.ActionFunc) *cli.Command {
+// oldSpelling builds a command as release 0.3.0 spelled it. Its help points to now, the command's current spelling.
+func oldSpelling(name, synopsis, now string, flags []cli.Flag, action cli.ActionFunc) *cli.Command {
 	return &cli.Command{
 		Name:        name,
 		Usage:       "the earlier spelling of " + now,
@@ -30,14 +30,14 @@ func released(name, synopsis, now string, flags []cli.Flag, action cli.ActionFun
 
 func releasedDiff() *cli.Command {
 	args := arguments{2, 3, "VOLUME and one or two snapshots"}
-	return released("diff", "VOLUME NAME [NAME] [options]", "snapshot diff", adminFlags(), adminAction(args, func(c *cli.Context, a *client.Client) error {
+	return oldSpelling("diff", "VOLUME NAME [NAME] [options]", "snapshot diff", adminFlags(), adminAction(args, func(c *cli.Context, a *client.Client) error {
 		return diff(c, a, c.Args().First(), c.Args().Get(1), c.Args().Get(2))
 	}))
 }
 
 func releasedRollback() *cli.Command {
 	flags := append(snapshotRollbackCommand().Flags, &cli.StringFlag{Name: "to", Usage: "go back to the snapshot `NAME`, or to a time"})
-	return released("rollback", "VOLUME --to NAME|TIME [options]", "snapshot rollback", flags, adminAction(oneVolume, func(c *cli.Context, a *client.Client) error {
+	return oldSpelling("rollback", "VOLUME --to NAME|TIME [options]", "snapshot rollback", flags, adminAction(oneVolume, func(c *cli.Context, a *client.Client) error {
 		volume := c.Args().First()
 		switch {
 		case c.String("to") != "":
@@ -56,7 +56,7 @@ func releasedBookmark() *cli.Command {
 		&cli.BoolFlag{Name: "all", Usage: "list automatic ones, too"},
 		yesFlag(), dryRunFlag(),
 	)
-	return released("bookmark", "[remove|hold|release] VOLUME… NAME [options] | list VOLUME [--all]", "snapshot", flags, adminAction(anyArguments, bookmark))
+	return oldSpelling("bookmark", "[remove|hold|release] VOLUME… NAME [options] | list VOLUME [--all]", "snapshot", flags, adminAction(anyArguments, bookmark))
 }
 
 // bookmark runs the snapshot command of release 0.3.0. That command has no verb for taking a snapshot, so its first

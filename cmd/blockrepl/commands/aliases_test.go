@@ -57,7 +57,7 @@ func TestEveryLineOfTheReleasedManualParses(t *testing.T) {
 func TestAdviceUsesTheFlagsOfTheTypedSpelling(t *testing.T) {
 	for typed, want := range map[string]string{"restore db": "add --to 13 for less", "backup restore db": "add --at 13 for less"} {
 		l := translate(newApp(io.Discard, io.Discard).Commands, strings.Fields(typed))
-		if got := l.asTyped("add --at 13 for less"); got != want {
+		if got := l.inTypedSpelling("add --at 13 for less"); got != want {
 			t.Errorf("%s: got %q, want %q", typed, got, want)
 		}
 	}
@@ -109,7 +109,7 @@ func TestTidyMessagesUseTodaysSpelling(t *testing.T) {
 					continue
 				}
 				found++
-				if l.released || strings.Join(l.words, " ") != typed || slices.Contains(l.options, "force") {
+				if l.oldSpelling || strings.Join(l.words, " ") != typed || slices.Contains(l.options, "force") {
 					t.Errorf("%s:%d: an old spelling: blockrepl %s", path, i+1, typed)
 				}
 			}

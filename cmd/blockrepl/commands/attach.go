@@ -132,15 +132,16 @@ func runAttach(c *cli.Context) error {
 	return attach.Run(ctx, o)
 }
 
-// toUse returns a hint on how to attach a volume.
-func toUse(c *cli.Context, volume string, ids ...string) string {
-	return "to use it, on a client: " + attachHere(c, volume, ids...)
+// attachHint returns a hint on how to attach a volume.
+func attachHint(c *cli.Context, volume string, ids ...string) string {
+	return "to use it, on a client: " + attachCommandLine(c, volume, ids...)
 }
 
-// attachHere returns the text of a `blockrepl attach` command that the user can run on a client. It names an NBD device
-// that is free on this host, because this host may be the client. The servers come from the local configuration and are
-// assumed to share one NBD port, as setup and join arrange. If ids is not empty, only those servers are named.
-func attachHere(c *cli.Context, volume string, ids ...string) string {
+// attachCommandLine returns the text of a `blockrepl attach` command that the user can run on a client. It names an
+// NBD device that is free on this host, because this host may be the client. The servers come from the local
+// configuration and are assumed to share one NBD port, as setup and join arrange. If ids is not empty, only those
+// servers are named.
+func attachCommandLine(c *cli.Context, volume string, ids ...string) string {
 	if !onThisHost(c) {
 		return "blockrepl attach DEVICE " + volume + " SERVER…"
 	}

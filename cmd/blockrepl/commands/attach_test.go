@@ -34,7 +34,7 @@ func TestAttachHintIsAValidCommand(t *testing.T) {
 		}
 		set := flag.NewFlagSet("", flag.ContinueOnError)
 		set.String("config", path, "")
-		got := toUse(cli.NewContext(nil, set, nil), "vol1", tt.ids...)
+		got := attachHint(cli.NewContext(nil, set, nil), "vol1", tt.ids...)
 		if !strings.HasSuffix(got, "blockrepl attach "+attach.FreeDevice()+" vol1 "+tt.want) {
 			t.Errorf("%q, %v: %q, want %q", tt.config, tt.ids, got, tt.want)
 		}

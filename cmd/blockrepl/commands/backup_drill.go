@@ -138,7 +138,7 @@ func masterStatus(ctx context.Context, a *client.Client, volume string) (*client
 	i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == volume })
 	if i < 0 {
 		cluster, _ := a.StatusOf(ctx, client.StatusQuery{Volumes: []string{volume}}) // a failure only makes the error below less precise
-		return nil, cmp.Or(cannotKnow(&cluster, volume), noVolume("the cluster", volume, volumeNames(ctx, a)))
+		return nil, cmp.Or(incompleteStatusError(&cluster, volume), noVolume("the cluster", volume, volumeNames(ctx, a)))
 	}
 	s, err := askServer(ctx, atServer(a, list.Volumes[i].Master, a.UUID), volume)
 	if err != nil {

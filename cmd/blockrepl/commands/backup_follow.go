@@ -44,7 +44,7 @@ EXAMPLES:
 }
 
 func backupFollow(c *cli.Context, a *client.Client) error {
-	place, err := placeOf(c)
+	place, err := archiveOf(c)
 	switch {
 	case err != nil:
 		return err

@@ -28,9 +28,9 @@ EXAMPLES:
    blockrepl backup list
    blockrepl backup list vol0 --archive 's3://backups/lab?endpoint=https://10.0.0.9:9000'
 ` + backupExits,
-		Flags: withTimeout(adminFlags(placeFlags()...), 10*time.Minute),
+		Flags: withTimeout(adminFlags(archiveFlags()...), 10*time.Minute),
 		Action: queryAction(optionalVolume, func(ctx context.Context, c *cli.Context, a *client.Client) error {
-			at, err := placeOf(c)
+			at, err := archiveOf(c)
 			if err != nil {
 				return err
 			}

@@ -60,7 +60,7 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error, or --all has not restored every volume   2 wrong usage
    3 refused, the message says why   6 the server does not answer`,
-		Flags: withTimeout(adminFlags(placeFlags(append([]cli.Flag{
+		Flags: withTimeout(adminFlags(archiveFlags(append([]cli.Flag{
 			&cli.BoolFlag{Name: "all", Usage: "restore every volume of the archive, or those that match a PATTERN"},
 			&cli.BoolFlag{Name: "cancel", Usage: "stop the running jobs of --all, or those with the given ids"},
 			&cli.StringFlag{Name: "at", Usage: "as it was at `TIME`, at a snapshot or at a number (default: the newest state)"},
@@ -86,7 +86,7 @@ func restore(c *cli.Context, a *client.Client) error {
 	if c.Bool("cancel") {
 		return cancelRestores(c, a)
 	}
-	at, err := placeOf(c)
+	at, err := archiveOf(c)
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 		return err
 	}
 	if q.DryRun && !there {
-		defer func() { err = endAsRestore(c, a, volume, err) }()
+		defer func() { err = dryRunRestoreError(c, a, volume, err) }()
 	}
 	if _, fixed := given.Split(option.Settable); there && len(fixed) > 0 {
 		fmt.Fprintf(c.App.ErrWriter, "warning: %s exists, so these options have no effect now: %v\n", volume, fixed)
@@ -198,10 +198,10 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 	return err
 }
 
-// endAsRestore returns the final error of a restore's dry run, whose own error so far is err. If lost servers would
-// make the real restore refuse before it reads the archive, endAsRestore returns that refusal, and prints err as a
-// warning.
-func endAsRestore(c *cli.Context, a *client.Client, volume string, err error) error {
+// dryRunRestoreError returns the final error of a restore's dry run, whose own error so far is err. If lost servers
+// would make the real restore refuse before it reads the archive, dryRunRestoreError returns that refusal, and prints
+// err as a warning.
+func dryRunRestoreError(c *cli.Context, a *client.Client, volume string, err error) error {
 	_, lost := findRestored(c, a, volume, false)
 	if lost != nil && err != nil {
 		warn(c.App.ErrWriter, err.Error())
@@ -224,7 +224,7 @@ func finishRestored(c *cli.Context, a *client.Client, now, name string, late opt
 func printRestore(c *cli.Context, w io.Writer, r *restoreReport) {
 	moment := fmt.Sprintf("%s, number %d", client.FormatTime(r.Time), r.Number)
 	if r.Done {
-		fmt.Fprintf(w, "%s holds what it held at %s; %s\n", r.Volume, moment, toUse(c, r.Volume))
+		fmt.Fprintf(w, "%s holds what it held at %s; %s\n", r.Volume, moment, attachHint(c, r.Volume))
 	} else {
 		fmt.Fprintf(w, "%s would hold what it held at %s; at most %s are to be read from %s\n", r.Volume, moment, units.Bytes(r.ReadBytes), r.From)
 	}
@@ -236,7 +236,7 @@ func printRestore(c *cli.Context, w io.Writer, r *restoreReport) {
 	}
 	term.PrintLines(w, slices.Concat(r.Remarks, r.Notes))
 	if len(r.Snapshots) > 0 {
-		place, _ := placeOf(c) // restore has already validated the flags
+		place, _ := archiveOf(c) // restore has already validated the flags
 		fmt.Fprintln(w, restores.SnapshotsStay(cmp.Or(strings.Split(c.String("source"), "@")[0], r.Source), r.Snapshots, place))
 	}
 }

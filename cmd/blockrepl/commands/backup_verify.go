@@ -25,9 +25,9 @@ EXAMPLES:
    blockrepl backup verify vol0
    blockrepl backup verify vol0 --read-data
 ` + backupExits,
-		Flags: withTimeout(adminFlags(placeFlags(&cli.BoolFlag{Name: "read-data", Usage: "read and check everything"})...), 24*time.Hour),
+		Flags: withTimeout(adminFlags(archiveFlags(&cli.BoolFlag{Name: "read-data", Usage: "read and check everything"})...), 24*time.Hour),
 		Action: queryAction(oneVolume, func(ctx context.Context, c *cli.Context, a *client.Client) error {
-			at, err := placeOf(c)
+			at, err := archiveOf(c)
 			if err != nil {
 				return err
 			}

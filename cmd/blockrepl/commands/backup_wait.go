@@ -49,12 +49,12 @@ type awaitedBackup struct {
 	name, uuid string
 	// number is the sequence number that the archive must reach: that of the volume's newest record when the master
 	// first answered. It is valid only if confirmed is set.
-	number    uint64
-	confirmed bool
-	archive   *client.ArchiveStatus // the backup state from the last successful poll
-	doubt     string                // why no master answered the last poll, or ""
-	over      bool                  // the wait has ended: the volume is archived or left out, or err is set
-	err       error
+	number      uint64
+	confirmed   bool
+	archive     *client.ArchiveStatus // the backup state from the last successful poll
+	unconfirmed string                // why no master answered the last poll, or ""
+	over        bool                  // the wait has ended: the volume is archived or left out, or err is set
+	err         error
 }
 
 func backupWait(c *cli.Context, a *client.Client) error {
@@ -72,7 +72,7 @@ func backupWait(c *cli.Context, a *client.Client) error {
 	case b.err != nil:
 		return b.err
 	case !b.over:
-		return stillLacks(b.name, b.obstacle())
+		return notArchivedError(b.name, b.obstacle())
 	case b.archive.LeftOut != "":
 		return &term.Failure{Code: term.ExitRefused, Err: errors.New(b.outcome()), Next: "see blockrepl volume show " + b.name}
 	}
@@ -111,7 +111,7 @@ func waitForAllBackups(ctx context.Context, c *cli.Context, a *client.Client) er
 	}
 	switch {
 	case len(lacking) > 0:
-		f := stillLacks(units.Some(lacking, 10), obstacle)
+		f := notArchivedError(units.Some(lacking, 10), obstacle)
 		f.Err = errors.Join(refused, f.Err)
 		return f
 	case refused != nil:
@@ -123,9 +123,9 @@ func waitForAllBackups(ctx context.Context, c *cli.Context, a *client.Client) er
 // allBackupsToAwait returns the cluster's volumes. It keeps polling while the contacted server says that its list may
 // be incomplete.
 func allBackupsToAwait(ctx context.Context, c *cli.Context, a *client.Client) (list []*awaitedBackup, err error) {
-	for doubt := ""; ; {
+	for unconfirmed := ""; ; {
 		cluster, err := a.ClusterStatus(ctx, "")
-		if err != nil && (ctx.Err() == nil || doubt == "") {
+		if err != nil && (ctx.Err() == nil || unconfirmed == "") {
 			return nil, err
 		}
 		if err == nil && cluster.Incomplete == "" {
@@ -134,12 +134,12 @@ func allBackupsToAwait(ctx context.Context, c *cli.Context, a *client.Client) (l
 			}
 			return list, nil
 		}
-		if doubt == "" {
-			doubt = fmt.Sprintf("server %s cannot know all volumes: %s", cluster.Server, cluster.Incomplete)
-			fmt.Fprintln(term.Remarks(c.App.ErrWriter), "waiting, because "+doubt)
+		if unconfirmed == "" {
+			unconfirmed = fmt.Sprintf("server %s cannot know all volumes: %s", cluster.Server, cluster.Incomplete)
+			fmt.Fprintln(term.Remarks(c.App.ErrWriter), "waiting, because "+unconfirmed)
 		}
 		if !clock.Sleep(ctx, archivePoll) {
-			return nil, stillLacks("the volumes", doubt)
+			return nil, notArchivedError("the volumes", unconfirmed)
 		}
 	}
 }
@@ -154,8 +154,8 @@ func awaitBackups(ctx context.Context, c *cli.Context, a *client.Client, list []
 		list = slices.DeleteFunc(list, func(b *awaitedBackup) bool { return b.over })
 		doubts := map[string]string{}
 		for _, b := range list {
-			if b.doubt != "" && !told[b.name] {
-				doubts[b.name] = b.doubt
+			if b.unconfirmed != "" && !told[b.name] {
+				doubts[b.name] = b.unconfirmed
 				told[b.name] = true
 			}
 		}
@@ -180,11 +180,11 @@ func (b *awaitedBackup) ask(ctx context.Context, a *client.Client) {
 		b.over = true
 		b.err = err
 	case codeOf(err) == client.CodeNotFound:
-		b.doubt = asFailure(err).Err.Error()
+		b.unconfirmed = asFailure(err).Err.Error()
 		b.err = b.checkExists(ctx, a)
 		b.over = b.err != nil
 	default:
-		b.doubt = asFailure(err).Err.Error()
+		b.unconfirmed = asFailure(err).Err.Error()
 	}
 }
 
@@ -195,7 +195,7 @@ func (b *awaitedBackup) note(current *client.CurrentBackup) {
 		b.confirmed = true
 	}
 	b.archive = current.Archive
-	b.doubt = ""
+	b.unconfirmed = ""
 	if b.archive == nil {
 		b.err = &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, and is not ready to take that task over from another server", current.Server, b.name),
 			Next: "see blockrepl status " + b.name + ", and docs/archive.md"}
@@ -210,7 +210,7 @@ func (b *awaitedBackup) checkExists(ctx context.Context, a *client.Client) error
 	if err != nil || len(cluster.ClusterVolumes) > 0 {
 		return nil // if the error persists, the next poll reports it
 	}
-	return cmp.Or(cannotKnow(&cluster, b.name), noVolume("the cluster", b.name, volumeNames(ctx, a)))
+	return cmp.Or(incompleteStatusError(&cluster, b.name), noVolume("the cluster", b.name, volumeNames(ctx, a)))
 }
 
 // outcome returns the line to print for a volume whose wait has ended without an error.
@@ -227,13 +227,13 @@ func (b *awaitedBackup) outcome() string {
 
 // obstacle returns why the wait for the volume is not over, or "" if that is not known.
 func (b *awaitedBackup) obstacle() string {
-	if b.doubt != "" || !b.confirmed {
-		return fmt.Sprintf("the newest state of %s cannot be confirmed: %s", b.name, cmp.Or(b.doubt, "no master has answered in time"))
+	if b.unconfirmed != "" || !b.confirmed {
+		return fmt.Sprintf("the newest state of %s cannot be confirmed: %s", b.name, cmp.Or(b.unconfirmed, "no master has answered in time"))
 	}
 	return b.archive.Failure
 }
 
-func stillLacks(volumes, obstacle string) *term.Failure {
+func notArchivedError(volumes, obstacle string) *term.Failure {
 	if obstacle != "" {
 		obstacle = ": " + obstacle
 	}

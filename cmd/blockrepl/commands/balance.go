@@ -49,7 +49,7 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "move-copies", Usage: "move copies instead of masters"}, noWaitFlag()),
 		Action: adminAction(noArguments, func(c *cli.Context, a *client.Client) error {
 			if c.Bool("move-copies") {
-				return levelCopies(c, a)
+				return balanceCopies(c, a)
 			}
 			if c.Bool("no-wait") {
 				return term.Usagef("server balance: --no-wait needs --move-copies")
@@ -140,7 +140,7 @@ func showLeads(w io.Writer, st *client.ClusterStatus, r *balanceReport, dryRun b
 	fmt.Fprintln(w, text+strings.Join(leads, ", "))
 }
 
-func levelCopies(c *cli.Context, a *client.Client) error {
+func balanceCopies(c *cli.Context, a *client.Client) error {
 	plan, err := askOnce(c, a.Level, client.LevelRequest{DryRun: c.Bool("dry-run")})
 	// A move was refused after earlier ones had started.
 	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeIncomplete {
@@ -152,11 +152,12 @@ func levelCopies(c *cli.Context, a *client.Client) error {
 	if err := printPlan(c, &plan); err != nil || c.Bool("dry-run") || c.Bool("no-wait") || len(plan.Moves) == 0 {
 		return err
 	}
-	return afterMoves(awaitLevel(c, a, &plan))
+	return afterMoves(awaitBalancedCopies(c, a, &plan))
 }
 
-// awaitLevel waits for the moves that `server balance --move-copies` has started. It fails if a copy has not moved.
-func awaitLevel(c *cli.Context, a *client.Client, plan *client.MoveReport) error {
+// awaitBalancedCopies waits for the moves that `server balance --move-copies` has started. It fails if a copy has not
+// moved.
+func awaitBalancedCopies(c *cli.Context, a *client.Client, plan *client.MoveReport) error {
 	if _, err := followMoves(c, a, "", func(m *client.CopyMove) bool { return m.Cause == "balance" }); err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ EXAMPLES:
 EXIT STATUS:
    0 everything was measured   1 an error, or some figures are missing   2 wrong usage
    3 refused, for example for lack of space or of access   6 the server does not answer`,
-		Flags: adminFlags(append(optionFlags(placesScratch, nil),
+		Flags: adminFlags(append(optionFlags(choosesScratchServers, nil),
 			&cli.StringFlag{Name: "size", Value: "1GiB", Usage: "the `SIZE` of the scratch volume"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "time", Value: 5 * time.Second, Usage: "run each of the five loads for `TIME`"}},
 			&cli.IntFlag{Name: "requests", Value: bench.RequestsMax, Usage: "end a load early after `N` requests"},
@@ -58,9 +58,9 @@ EXIT STATUS:
 	}
 }
 
-// placesScratch reports whether o is one of the volume options that choose the servers of the benchmark's scratch
-// volume.
-func placesScratch(o *option.Option) bool {
+// choosesScratchServers reports whether o is one of the volume options that choose the servers of the benchmark's
+// scratch volume.
+func choosesScratchServers(o *option.Option) bool {
 	return o.Name == option.Copies || o.Name == option.Servers || o.Name == option.Tags
 }
 
@@ -69,18 +69,18 @@ type benchReport struct {
 	Disks []client.DiskLatency `json:"disks"`
 	Links []client.LinkLatency `json:"links"`
 
-	Volume    string   `json:"volume"` // the scratch volume
-	SizeBytes int64    `json:"size_bytes"`
-	Servers   []string `json:"servers"`   // the servers that held a copy of the scratch volume
-	LoadsAt   string   `json:"loads_at"`  // the server that ran the loads, or ""
-	AtMaster  bool     `json:"at_master"` // LoadsAt was the master of the scratch volume
-	Loads     []loaded `json:"loads"`
+	Volume    string       `json:"volume"` // the scratch volume
+	SizeBytes int64        `json:"size_bytes"`
+	Servers   []string     `json:"servers"`   // the servers that held a copy of the scratch volume
+	LoadsAt   string       `json:"loads_at"`  // the server that ran the loads, or ""
+	AtMaster  bool         `json:"at_master"` // LoadsAt was the master of the scratch volume
+	Loads     []loadResult `json:"loads"`
 	// Missing says which figures could not be measured, and why.
 	Missing []string `json:"missing"`
 }
 
-// loaded is one benchmark workload on the scratch volume, with its result.
-type loaded struct {
+// loadResult is one benchmark workload on the scratch volume, with its result.
+type loadResult struct {
 	Name string           `json:"name"`
 	Load client.BenchLoad `json:"load"`
 	client.BenchLoadReport
@@ -109,7 +109,7 @@ func benchCluster(c *cli.Context, a *client.Client) error {
 // newBenchRun prepares a benchmark run from the command's flags.
 func newBenchRun(c *cli.Context, a *client.Client) (*benchRun, error) {
 	run := &benchRun{admin: a, stderr: c.App.ErrWriter, timeout: c.Duration("timeout"), loadTime: c.Duration("time"), requests: c.Int("requests")}
-	run.report = benchReport{Disks: []client.DiskLatency{}, Links: []client.LinkLatency{}, Loads: []loaded{}, Missing: []string{}}
+	run.report = benchReport{Disks: []client.DiskLatency{}, Links: []client.LinkLatency{}, Loads: []loadResult{}, Missing: []string{}}
 	run.progress = c.App.ErrWriter
 	if c.Bool("json") {
 		run.progress = term.Remarks(c.App.ErrWriter)
@@ -124,7 +124,7 @@ func newBenchRun(c *cli.Context, a *client.Client) (*benchRun, error) {
 	if run.requests < 1 || run.requests > bench.RequestsMax {
 		return nil, term.Usagef("bench: --requests %d: want 1 to %d", run.requests, bench.RequestsMax)
 	}
-	values, err := readOptions(c, placesScratch)
+	values, err := readOptions(c, choosesScratchServers)
 	if err != nil {
 		return nil, err
 	}

@@ -21,7 +21,7 @@ import (
 
 // benchLoads run in this order. The reads come last, and cover only what the sequential writes have filled, because a
 // read of a hole costs next to nothing.
-var benchLoads = []loaded{
+var benchLoads = []loadResult{
 	{Name: "4 KiB writes, depth 1", Load: client.BenchLoad{Write: true, BlockBytes: 4 << 10, Depth: 1}},
 	{Name: "4 KiB writes, depth 32", Load: client.BenchLoad{Write: true, BlockBytes: 4 << 10, Depth: 32}},
 	{Name: "1 MiB writes, depth 4", Load: client.BenchLoad{Write: true, Sequential: true, BlockBytes: 1 << 20, Depth: 4}},
@@ -222,7 +222,7 @@ func (r *benchRun) runLoads(ctx context.Context, scratch *client.CreateReport) {
 	}
 }
 
-func (r *benchRun) runLoad(ctx context.Context, scratch *client.CreateReport, l *loaded) (err error) {
+func (r *benchRun) runLoad(ctx context.Context, scratch *client.CreateReport, l *loadResult) (err error) {
 	if err := ctx.Err(); err != nil {
 		return err
 	}

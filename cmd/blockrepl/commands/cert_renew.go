@@ -232,7 +232,7 @@ func (n *renewal) collect(ctx context.Context, o *renewOutcome) error {
 // prepareCA checks that all servers trust the CA, because otherwise the renewed servers would lose their links to the
 // others. It then extends the CA's validity if the new certificates need that.
 func (n *renewal) prepareCA() error {
-	var wary []string
+	var distrusting []string
 	needed := false
 	for _, o := range n.report.Servers {
 		if o.applicant == nil {
@@ -240,11 +240,11 @@ func (n *renewal) prepareCA() error {
 		}
 		needed = true
 		if !o.applicant.Trusts(n.ca) {
-			wary = append(wary, o.Server)
+			distrusting = append(distrusting, o.Server)
 		}
 	}
-	if len(wary) > 0 {
-		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("nothing is renewed, because these servers do not trust the CA in %s: %s", n.dir, strings.Join(wary, ", ")),
+	if len(distrusting) > 0 {
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("nothing is renewed, because these servers do not trust the CA in %s: %s", n.dir, strings.Join(distrusting, ", ")),
 			Next: "append " + n.caPath() + " to ca-cert.pem on each, reload them, and type this again"}
 	}
 	if now := time.Now(); needed && n.ca.Cert.NotAfter.Before(now.Add(n.valid+caMargin)) {

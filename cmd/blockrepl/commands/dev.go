@@ -61,7 +61,7 @@ const (
 	devStartWait = 20 * time.Second // for three servers to create their volume; longer means a failure
 	devStopWait  = 12 * time.Second // a server promises to stop within 10 s
 	devPoll      = 100 * time.Millisecond
-	devPortMoves = 50 // base ports to try, from 10809 to 15709 in steps of 100
+	devPortTries = 50 // base ports to try, from 10809 to 15709 in steps of 100
 )
 
 var devIDs = []string{"a", "b", "c"}

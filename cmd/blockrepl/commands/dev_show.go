@@ -18,7 +18,7 @@ import (
 // devPorts returns the lowest base port, from 10809 in steps of 100, at which all servers' ports are free. If
 // a port is taken before a server binds it, that server reports the error.
 func devPorts() (base int, err error) {
-	for move := range devPortMoves {
+	for move := range devPortTries {
 		base = 10809 + 100*move
 		if allFree(base) {
 			return base, nil

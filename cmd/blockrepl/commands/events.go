@@ -50,13 +50,13 @@ EXIT STATUS:
 }
 
 const (
-	// followEvery is the poll interval of --watch.
-	followEvery = time.Second
-	// followShown is the number of past events that --watch starts with.
-	followShown = 10
-	// followHeld bounds how many consecutive non-empty polls are buffered so that events of many volumes can
+	// watchEvery is the poll interval of --watch.
+	watchEvery = time.Second
+	// watchBacklog is the number of past events that --watch starts with.
+	watchBacklog = 10
+	// watchBufferedPolls bounds how many consecutive non-empty polls are buffered so that events of many volumes can
 	// be merged.
-	followHeld = 5
+	watchBufferedPolls = 5
 )
 
 func events(c *cli.Context, a *client.Client) error {
@@ -89,7 +89,7 @@ func events(c *cli.Context, a *client.Client) error {
 	if !c.Bool("watch") {
 		return p.print(list)
 	}
-	if n := len(list) - followShown; n > 0 && since.IsZero() {
+	if n := len(list) - watchBacklog; n > 0 && since.IsZero() {
 		list = list[n:]
 	}
 	if err := p.print(list); err != nil {
@@ -97,14 +97,14 @@ func events(c *cli.Context, a *client.Client) error {
 	}
 	away := false // the last poll failed, and the error was printed
 	var held []client.StateChange
-	for turns := 0; clock.Sleep(ctx, followEvery); turns++ {
+	for turns := 0; clock.Sleep(ctx, watchEvery); turns++ {
 		list, err = next()
 		if err != nil && !away && ctx.Err() == nil {
 			invocationOf(c).report(err)
 		}
 		away = err != nil
 		held = append(held, list...)
-		if len(list) > 0 && turns < followHeld && !c.Bool("json") {
+		if len(list) > 0 && turns < watchBufferedPolls && !c.Bool("json") {
 			continue
 		}
 		if err := p.print(p.gathered(held)); err != nil {

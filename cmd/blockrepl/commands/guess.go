@@ -13,9 +13,9 @@ import (
 // Comes from: a word that names no command or option. Does: finds the ones that were probably meant. Goes to: the
 // usage error. A guess is never run.
 
-// habits maps the command words of zfs, rbd, docker, kubectl and other tools to blockrepl's commands, the likeliest
-// first.
-var habits = map[string]string{
+// foreignWords maps the command words of zfs, rbd, docker, kubectl and other tools to blockrepl's commands, the
+// likeliest first.
+var foreignWords = map[string]string{
 	"ls ps": "list", "info inspect describe get stat": "show list", "show": "list", "status": "show list", "health top iostat": "status",
 	"log logs history": "events", "tasks": "jobs",
 	"rm delete del destroy remove drop prune": "remove retire revoke", "add new make mk take issue create": "create add invite", "start run up": "serve",
@@ -61,7 +61,7 @@ func guess(commands []*cli.Command, path []string, word string) string {
 // meanings returns the names of commands for which word may stand.
 func meanings(word string) []string {
 	names := []string{word, strings.TrimSuffix(word, "s")}
-	for theirs, ours := range habits {
+	for theirs, ours := range foreignWords {
 		if slices.Contains(strings.Fields(theirs), word) {
 			names = append(names, strings.Fields(ours)...)
 		}

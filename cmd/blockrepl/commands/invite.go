@@ -151,6 +151,6 @@ func keysFor(dir, cluster, id string, addr client.Addr, limit cert.Limit) (ca *c
 	if err := ca.Issue(own, cluster, request, setupValid); err != nil {
 		return nil, nil, fmt.Errorf("server invite: %w", err)
 	}
-	keys, err = readAll(own)
+	keys, err = readKeyFiles(own)
 	return ca, keys, err
 }

@@ -95,7 +95,7 @@ func join(c *cli.Context) error {
 		}
 		return err
 	}
-	if _, _, err := serverIDs(); err != nil {
+	if _, _, err := serverUserIDs(); err != nil {
 		return err
 	}
 	if err := makeReadable(p.Dir); err != nil {

@@ -51,15 +51,15 @@ func journalAction(args arguments, do func(c *cli.Context, s journalSource, args
 		return do(c, s, c.Args().Tail())
 	})
 	return func(c *cli.Context) error {
-		if namesData(c.Args().First()) {
+		if isDataDir(c.Args().First()) {
 			return stopped(c)
 		}
 		return running(c)
 	}
 }
 
-// namesData reports whether arg is a data directory rather than a volume name, which cannot contain a slash.
-func namesData(arg string) bool {
+// isDataDir reports whether arg is a data directory rather than a volume name, which cannot contain a slash.
+func isDataDir(arg string) bool {
 	if arg == "" {
 		return false
 	}

@@ -76,8 +76,8 @@ func set(c *cli.Context, a *client.Client) error {
 	request.DryRun = c.Bool("dry-run")
 	var r client.SetReport
 	err = command(c, a.Set, c.Args().First(), request, &r, func(w io.Writer) {
-		text := notable(&r, option.Keep).With(in.Values).String()
-		if invocationOf(c).released {
+		text := notableOptions(&r, option.Keep).With(in.Values).String()
+		if invocationOf(c).oldSpelling {
 			text = releasedSetText(&r, in.Values)
 		}
 		fmt.Fprintf(w, "%s%s %s\n", r.Volume, would(c, ":", " would have:"), text)
@@ -122,7 +122,7 @@ func confirmDeletion(c *cli.Context, a *client.Client, in *option.Input) (note s
 // because scripts take any output there for a failure.
 func noteWriter(c *cli.Context) io.Writer {
 	switch {
-	case invocationOf(c).released:
+	case invocationOf(c).oldSpelling:
 		return term.Remarks(c.App.ErrWriter)
 	case c.Bool("json"):
 		return c.App.ErrWriter
@@ -139,7 +139,7 @@ func releasedSetText(r *client.SetReport, given option.Values) string {
 	if r.Placement != nil {
 		always = append(always, option.HealAfter)
 	}
-	shown := notable(r, always...)
+	shown := notableOptions(r, always...)
 	delete(shown, option.Label)
 	return strings.Replace(shown.With(given).String(), ", snapshots ", ", bookmarks ", 1)
 }
@@ -189,9 +189,10 @@ func parseSet(words []string) (in option.Input, err error) {
 	return in, nil
 }
 
-// notable returns the options of a report that are worth printing: those named in always, and those that differ from
-// their default and are not off. scrub_every is also listed when it is off, because only scrubbing is on by default.
-func notable(r *client.SetReport, always ...string) option.Values {
+// notableOptions returns the options of a report that are worth printing: those named in always, and those that differ
+// from their default and are not off. scrub_every is also listed when it is off, because only scrubbing is on by
+// default.
+func notableOptions(r *client.SetReport, always ...string) option.Values {
 	all := option.OfReport(r)
 	return all.Only(func(o *option.Option) bool {
 		return slices.Contains(always, o.Name) || all[o.Name] != o.Default && (all[o.Name] != option.Off || o.Name == option.ScrubEvery)

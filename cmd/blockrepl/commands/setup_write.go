@@ -206,7 +206,7 @@ func (p *plan) write(w io.Writer, dryRun bool) error {
 		if err := ca.Issue(dir, p.Cluster, cert.ServerRequest(h.ID, h.Host), setupValid); err != nil {
 			return fmt.Errorf("setup: %w", err)
 		}
-		keys, err := readAll(dir)
+		keys, err := readKeyFiles(dir)
 		if err != nil {
 			return fmt.Errorf("setup: %w", err)
 		}
@@ -226,7 +226,7 @@ func (p *plan) write(w io.Writer, dryRun bool) error {
 // setupFiles lists a server's key files in bundle order.
 var setupFiles = []string{"ca-cert.pem", "server-cert.pem", "server-key.pem"}
 
-func readAll(dir string) (all []byte, err error) {
+func readKeyFiles(dir string) (all []byte, err error) {
 	for _, name := range setupFiles {
 		text, err := os.ReadFile(filepath.Join(dir, name))
 		if err != nil {
@@ -255,7 +255,7 @@ func install(dir, config string, keys []byte) error {
 			return term.Usagef("setup: %s is missing among the keys", name)
 		}
 	}
-	uid, gid, err := serverIDs()
+	uid, gid, err := serverUserIDs()
 	if err != nil {
 		return err
 	}
@@ -289,9 +289,9 @@ func makeReadable(dir string) error {
 	return errors.Join(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755))
 }
 
-// serverIDs returns the uid and gid of the user that the systemd unit runs the server as. Without systemd or root it
-// returns -1, with which chown leaves the owner unchanged.
-func serverIDs() (uid, gid int, err error) {
+// serverUserIDs returns the uid and gid of the user that the systemd unit runs the server as. Without systemd or root
+// it returns -1, with which chown leaves the owner unchanged.
+func serverUserIDs() (uid, gid int, err error) {
 	if os.Getuid() != 0 || !underSystemd() {
 		return -1, -1, nil
 	}

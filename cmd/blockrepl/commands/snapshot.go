@@ -140,7 +140,7 @@ func commandName(c *cli.Context) string { return strings.Join(invocationOf(c).pa
 // snapshotWord returns what the output calls a snapshot. A command typed as in release 0.3.0 still says "bookmark",
 // because scripts read that output.
 func snapshotWord(c *cli.Context) string {
-	if invocationOf(c).released {
+	if invocationOf(c).oldSpelling {
 		return "bookmark"
 	}
 	return "snapshot"
@@ -200,7 +200,7 @@ func printChange(c *cli.Context, w io.Writer, volume string, q *client.BookmarkR
 	case q.DryRun:
 		fmt.Fprintln(w, "taken on "+strings.Join(r.Bookmark.Servers, " "))
 	default:
-		fmt.Fprintf(w, "taken; to look at it, on a client: %s --at %s --writable\n", attachHere(c, volume), q.Name)
+		fmt.Fprintf(w, "taken; to look at it, on a client: %s --at %s --writable\n", attachCommandLine(c, volume), q.Name)
 	}
 }
 

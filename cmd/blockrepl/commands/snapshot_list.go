@@ -114,7 +114,7 @@ func printSnapshots(c *cli.Context, lists ...client.BookmarkList) (rows int) {
 				continue
 			}
 			name := list.Volume + "@" + b.Name
-			if invocationOf(c).released {
+			if invocationOf(c).oldSpelling {
 				name = b.Name
 			}
 			t.Row(name, client.FormatTime(b.Time), "number "+strconv.FormatUint(b.Seq, 10), units.Bytes(b.SizeBytes), "takes "+units.Bytes(b.UsedBytes), "kept "+lifetimeText(&b), holdersText(&b))

@@ -160,7 +160,7 @@ func (s *statusResponse) narrow() error {
 		if s.isCluster() {
 			subject = "cluster " + s.Cluster
 		}
-		return cmp.Or(cannotKnow(&s.ClusterStatus, s.volume), noVolume(subject, s.volume, names))
+		return cmp.Or(incompleteStatusError(&s.ClusterStatus, s.volume), noVolume(subject, s.volume, names))
 	}
 	s.MissingStandbys = slices.DeleteFunc(s.MissingStandbys, func(v client.MissingStandby) bool { return v.Name != s.volume })
 	s.Volumes = []client.VolumeStatus{}

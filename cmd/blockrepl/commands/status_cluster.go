@@ -111,8 +111,8 @@ func affectsText(volumes []string) string {
 // serverBadness is a sort key that puts the worst state first.
 func serverBadness(v *client.ServerStatus) int { return slices.Index(worstFirst, serverColour(v)) }
 
-// badness is a sort key that puts the volumes with the worst state first.
-func badness(s client.VolumeState) int { return slices.Index(worstFirst, volumeColour(s)) }
+// volumeBadness is a sort key that puts the volumes with the worst state first.
+func volumeBadness(s client.VolumeState) int { return slices.Index(worstFirst, volumeColour(s)) }
 
 var worstFirst = []string{term.Red, term.Yellow, term.Green}
 
@@ -255,10 +255,10 @@ func (s *statusResponse) shown(p *page, g *client.VolumeGroup) int {
 	switch {
 	case p.rates != nil: // the live view shows each volume's traffic, as far as the screen reaches
 		return n
-	case !s.foldsVolumes(len(s.ClusterVolumes), len(s.Servers), p.width), n <= rowsOfAProblem+1:
+	case !s.foldsVolumes(len(s.ClusterVolumes), len(s.Servers), p.width), n <= rowsPerProblem+1:
 		return n
 	case g.Reason != "" || g.Volumes[0].State != client.StateHealthy:
-		return rowsOfAProblem
+		return rowsPerProblem
 	}
 	return 0
 }
@@ -272,7 +272,7 @@ func (p *page) notes(g *client.VolumeGroup) (lines []string) {
 	lines = append(lines, p.note("    next: ", g.Next, term.Bold)...)
 	var more []string
 	for _, v := range g.Volumes {
-		more = append(more, extras(v)...)
+		more = append(more, extraNotes(v)...)
 	}
 	for i, text := range more {
 		if i == notesMax {
@@ -284,9 +284,9 @@ func (p *page) notes(g *client.VolumeGroup) (lines []string) {
 	return lines
 }
 
-// extras returns a volume's extra notes: I/O limits that are delaying requests, running resyncs, quarantined records,
-// and a hint.
-func extras(v *client.ClusterVolume) (texts []string) {
+// extraNotes returns a volume's extra notes: I/O limits that are delaying requests, running resyncs, quarantined
+// records, and a hint.
+func extraNotes(v *client.ClusterVolume) (texts []string) {
 	if text := limitText(v.Limits); text != "" {
 		texts = append(texts, v.Name+": "+text)
 	}
@@ -377,7 +377,7 @@ func (s *statusResponse) detail(p *page) []string {
 		d.Settings = cmp.Or(d.Settings, &client.Settings{ScrubEverySeconds: int64(roster.DefaultScrubEvery.Seconds())})
 	}
 	lines := serverLines(&st, p)
-	for _, text := range slices.Concat(extras(v), copyTexts(v)) {
+	for _, text := range slices.Concat(extraNotes(v), copyTexts(v)) {
 		lines = append(lines, p.note("  ", text, "")...)
 	}
 	for _, text := range unhealableTexts(capacity.Unhealable(&s.ClusterStatus)) {
@@ -406,9 +406,9 @@ func incompleteNote(s *client.ClusterStatus) string {
 	return fmt.Sprintf("server %s cannot know all volumes: %s", s.Server, s.Incomplete)
 }
 
-// cannotKnow returns the error for a volume that is not in the status but may exist, because the status is incomplete.
-// It returns nil if the status is complete.
-func cannotKnow(s *client.ClusterStatus, volume string) error {
+// incompleteStatusError returns the error for a volume that is not in the status but may exist, because the status is
+// incomplete. It returns nil if the status is complete.
+func incompleteStatusError(s *client.ClusterStatus, volume string) error {
 	if s.Incomplete == "" {
 		return nil
 	}

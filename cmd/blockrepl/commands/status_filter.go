@@ -17,8 +17,8 @@ const (
 	// rowsUnfolded is the most volumes that a table always prints in full. A longer table may be folded into summary
 	// lines.
 	rowsUnfolded = 20
-	// rowsOfAProblem is how many rows a folded table prints for a group of volumes with the same problem.
-	rowsOfAProblem = 3
+	// rowsPerProblem is how many rows a folded table prints for a group of volumes with the same problem.
+	rowsPerProblem = 3
 	// smallCluster is the most servers that `status` always lists in full. The volumes of such a cluster are folded
 	// into summary lines only on a terminal, because existing scripts read the output.
 	smallCluster = replica.MembersMax

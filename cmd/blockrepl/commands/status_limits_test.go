@@ -9,12 +9,12 @@ import (
 
 func TestStatusNamesTheLimitThatIsReached(t *testing.T) {
 	v := client.ClusterVolume{Name: "vol0", Limits: &client.LimitStatus{IOPS: 2000, BandwidthBytes: 100 << 20}}
-	if got := extras(&v); len(got) > 0 {
+	if got := extraNotes(&v); len(got) > 0 {
 		t.Errorf("an idle volume has the notes %q", got)
 	}
 	v.Limits.Limited, v.Limits.AtBandwidth = true, true
 	want := []string{"vol0: limited: requests wait for bandwidth 100MiB/s"}
-	if got := extras(&v); !slices.Equal(got, want) {
+	if got := extraNotes(&v); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -77,10 +77,10 @@ func addNotes(t *term.Table, v *client.VolumeStatus, paint func(text, colour str
 		line("  ", "label: "+v.Label, "")
 	}
 	if v.Placement != nil {
-		line("  ", "placement: "+notable(&client.SetReport{Placement: v.Placement}, option.HealAfter).String(), "")
+		line("  ", "placement: "+notableOptions(&client.SetReport{Placement: v.Placement}, option.HealAfter).String(), "")
 	}
 	if v.Settings != nil {
-		line("  ", "settings: "+notable(&client.SetReport{Settings: v.Settings}, option.Snapshots, option.ScrubEvery, option.Follow).String(), "")
+		line("  ", "settings: "+notableOptions(&client.SetReport{Settings: v.Settings}, option.Snapshots, option.ScrubEvery, option.Follow).String(), "")
 	}
 	line("  ", limitText(v.Limits), "")
 	if v.NotFollowing != "" {

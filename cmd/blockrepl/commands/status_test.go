@@ -249,7 +249,7 @@ func TestInterruptedCommandWarnsThatItMayContinue(t *testing.T) {
 		<-r.Context().Done()
 	})
 	code, _, errs := runHere(t, "resize", "vol0", "2GiB", "--admin", addr)
-	if want := "blockrepl: interrupted; " + mayStill + "\n"; code != term.ExitError || errs != want {
+	if want := "blockrepl: interrupted; " + unknownOutcomeHint + "\n"; code != term.ExitError || errs != want {
 		t.Errorf("exit %d, stderr %q, want %q", code, errs, want)
 	}
 }

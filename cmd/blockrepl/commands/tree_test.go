@@ -103,7 +103,7 @@ func TestWrongGuessesGetASuggestion(t *testing.T) {
 
 func TestEachHabitHasOneRow(t *testing.T) {
 	seen := map[string]bool{}
-	for theirs := range habits {
+	for theirs := range foreignWords {
 		for word := range strings.FieldsSeq(theirs) {
 			if seen[word] {
 				t.Errorf("%s has two rows, whose order is random", word)

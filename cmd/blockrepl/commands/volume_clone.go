@@ -38,14 +38,14 @@ EXAMPLES:
    blockrepl volume clone vol0@monday test --copies 2 --tags ssd
    blockrepl volume clone vol0@-15m test
 ` + volumeExits,
-		Flags:  withTimeout(adminFlags(append(optionFlags(ofClone, cloneDefault), dryRunFlag(), ignoreSpaceFlag(), noMajorityFlag())...), 7*24*time.Hour),
+		Flags:  withTimeout(adminFlags(append(optionFlags(cloneOptions, cloneDefault), dryRunFlag(), ignoreSpaceFlag(), noMajorityFlag())...), 7*24*time.Hour),
 		Action: adminAction(exactly("VOLUME@SNAPSHOT", "NAME"), volumeClone),
 	}
 }
 
-// ofClone selects the volume options that `volume clone` accepts: all except image. A clone cannot name its image,
+// cloneOptions selects the volume options that `volume clone` accepts: all except image. A clone cannot name its image,
 // because the NAME.partial volume that stands in for it during the copy may need an image too.
-var ofClone = option.Except(option.Image)
+var cloneOptions = option.Except(option.Image)
 
 func cloneDefault(o *option.Option) string {
 	if o.Name == option.Snapshots || o.Name == option.Label {
@@ -71,7 +71,7 @@ func volumeClone(c *cli.Context, a *client.Client) error {
 	if err := checkWord(q.To); err != nil {
 		return term.Usagef("volume clone: %w", err)
 	}
-	values, err := readOptions(c, ofClone)
+	values, err := readOptions(c, cloneOptions)
 	if err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func volumeClone(c *cli.Context, a *client.Client) error {
 			return
 		}
 		fmt.Fprintf(w, "%s holds what %s held at %s, with copies on %s; %s\n", r.Volume, r.Source,
-			client.FormatTime(r.Bookmark.Time), strings.Join(r.Servers, " "), toUse(c, r.Volume, r.Servers...))
+			client.FormatTime(r.Bookmark.Time), strings.Join(r.Servers, " "), attachHint(c, r.Volume, r.Servers...))
 	})
 	half, ok := errors.AsType[*client.CloneError](err)
 	if !ok {

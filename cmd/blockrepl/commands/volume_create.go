@@ -71,7 +71,7 @@ func volumeCreate(c *cli.Context, a *client.Client) error {
 			fmt.Fprintf(w, "%s could be created with %s on %s\n", r.Volume, units.Bytes(q.SizeBytes), on)
 			return
 		}
-		fmt.Fprintf(w, "%s is there, with %s on %s; %s\n", r.Volume, units.Bytes(q.SizeBytes), on, toUse(c, r.Volume, r.Servers...))
+		fmt.Fprintf(w, "%s is there, with %s on %s; %s\n", r.Volume, units.Bytes(q.SizeBytes), on, attachHint(c, r.Volume, r.Servers...))
 	})
 }
 

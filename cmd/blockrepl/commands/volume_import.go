@@ -158,7 +158,7 @@ func showImport(c *cli.Context, w io.Writer, r *importer.Report) {
 		fmt.Fprintf(w, "the unfinished import %s%s %s deleted\n", r.Volume, client.PartialSuffix, would(c, "is", "would be"))
 	}
 	if !c.Bool("dry-run") {
-		fmt.Fprintf(w, "%s holds %s (%s, %s, with %s of data) on %s; %s\n", r.Volume, r.Source, r.Format, size, units.Bytes(r.WrittenBytes), on, toUse(c, r.Volume, r.Servers...))
+		fmt.Fprintf(w, "%s holds %s (%s, %s, with %s of data) on %s; %s\n", r.Volume, r.Source, r.Format, size, units.Bytes(r.WrittenBytes), on, attachHint(c, r.Volume, r.Servers...))
 	} else if r.SourceBytes == 0 && !c.IsSet("size") {
 		fmt.Fprintf(w, "%s would hold %s (%s) on %s\n", r.Volume, r.Source, r.Format, on)
 	} else {

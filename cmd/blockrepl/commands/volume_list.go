@@ -90,7 +90,7 @@ func printTroubles(w io.Writer, servers []client.ServerStatus) {
 
 func printVolumes(w io.Writer, list []client.VolumeLine, fold bool) {
 	slices.SortStableFunc(list, func(a, b client.VolumeLine) int {
-		return cmp.Or(cmp.Compare(badness(a.State), badness(b.State)), client.ByNumber(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(volumeBadness(a.State), volumeBadness(b.State)), client.ByNumber(a.Name, b.Name))
 	})
 	t := term.NewTable(w)
 	var folded, foldedStandbys int

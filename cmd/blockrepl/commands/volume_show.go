@@ -171,7 +171,7 @@ func (v *shownVolume) facts(st *client.ClusterStatus) [][2]string {
 	if v.Move != nil {
 		add("move", moveText(v.Move))
 	}
-	add("note", extras(&v.ClusterVolume)...)
+	add("note", extraNotes(&v.ClusterVolume)...)
 	add("note", unhealableTexts(capacity.Unhealable(st))...)
 	return list
 }

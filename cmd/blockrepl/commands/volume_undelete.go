@@ -35,7 +35,7 @@ EXAMPLES:
 					fmt.Fprintf(w, "%s is restored, but clients cannot use it yet: %s\nnext: blockrepl status %[1]s\n", r.Volume, r.Waits)
 					return
 				}
-				fmt.Fprintf(w, "%s is back; %s\n", r.Volume, toUse(c, r.Volume))
+				fmt.Fprintf(w, "%s is back; %s\n", r.Volume, attachHint(c, r.Volume))
 			})
 		}),
 	}

@@ -243,7 +243,7 @@ func (c *Config) checkMembers(p *problems, v Volume) {
 		ids = append(ids, s.ID)
 	}
 	for _, id := range v.all() {
-		if c.Server(id) == nil && !c.remembers(id) {
+		if c.Server(id) == nil && !c.knowsServer(id) {
 			p.addf("volume %q: no server %q%s", v.Name, id, term.DidYouMean(id, ids))
 		}
 		if seen[id] {
@@ -253,7 +253,7 @@ func (c *Config) checkMembers(p *problems, v Volume) {
 	}
 }
 
-func (c *Config) checkRest(p *problems) {
+func (c *Config) checkOtherSettings(p *problems) {
 	if c.Log != "text" && c.Log != "json" {
 		p.addf("log %q: want text or json", c.Log)
 	}
@@ -305,6 +305,6 @@ func (s Socket) FileMode() (os.FileMode, error) {
 
 // Level returns LogLevel as a slog.Level. The configuration must be valid.
 func (c *Config) Level() (level slog.Level) {
-	_ = level.UnmarshalText([]byte(c.LogLevel)) // checked by checkRest
+	_ = level.UnmarshalText([]byte(c.LogLevel)) // checked by checkOtherSettings
 	return level
 }

@@ -21,8 +21,8 @@ func (c *Config) directory() *directory.Metadata {
 	return t
 }
 
-// remembers reports whether a server belongs to the cluster, or once did.
-func (c *Config) remembers(server string) bool {
+// knowsServer reports whether a server belongs to the cluster, or once did.
+func (c *Config) knowsServer(server string) bool {
 	id, err := record.ParseServerID(server)
 	_, ok := c.directory().Server(id)
 	return err == nil && ok

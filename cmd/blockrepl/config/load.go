@@ -173,7 +173,7 @@ func (c *Config) Parse(text string) error {
 		}
 	}
 	var problems []error
-	for _, pair := range clashes(spelled{value: sections}) {
+	for _, pair := range clashes(keyedValue{value: sections}) {
 		problems = append(problems, fmt.Errorf("%s:%d: %q and %q are the same key, and only one of them would count: spell it in lower case everywhere",
 			where, lineOf(text, pair[0]), pair[0].String(), pair[1].String()))
 	}

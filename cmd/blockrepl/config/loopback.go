@@ -99,7 +99,7 @@ func (s *Socket) users() string {
 	if group != "" {
 		members = "the group " + group
 	}
-	switch mode, _ := s.FileMode(); { // checkRest reports an error
+	switch mode, _ := s.FileMode(); { // checkOtherSettings reports an error
 	case mode&0o002 != 0:
 		return "every local user"
 	case mode&0o020 != 0:

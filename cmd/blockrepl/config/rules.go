@@ -44,7 +44,7 @@ var textRules = []rule{
 	{"servers", fatal, true, (*checker).checkServers},
 	{"TLS settings", fatal, true, (*checker).checkTLS},
 	{"volumes", fatal, true, (*checker).checkVolumes},
-	{"other settings", fatal, true, (*checker).checkRest},
+	{"other settings", fatal, true, (*checker).checkOtherSettings},
 	{"images", fatal, true, (*checker).checkImages},
 	{"disks", fatal, true, (*checker).checkDisks},
 	{"hook", fatal, true, (*checker).checkHook},

@@ -97,7 +97,7 @@ func (c *Config) readVolumes(text string, sections []map[string]any) (p problems
 				err = fmt.Errorf("%w %q%s", err, "volume."+key, term.DidYouMean(key, volumeKeys()))
 			}
 			if err != nil {
-				p.addf("%s:%d: %w", c.Source(), lineOf(fromVolume(text, i), toml.Key{"volume", key}), err)
+				p.addf("%s:%d: %w", c.Source(), lineOf(textFromSection(text, i), toml.Key{"volume", key}), err)
 			}
 		}
 		c.addVolume(&in)
@@ -123,9 +123,9 @@ func textOf(value any) string {
 	return strings.Join(words, ",")
 }
 
-// fromVolume returns text with the lines before the index-th [[volume]] section blanked, so that lineOf finds a key of
-// that section.
-func fromVolume(text string, index int) string {
+// textFromSection returns text with the lines before the index-th [[volume]] section blanked, so that lineOf finds a
+// key of that section.
+func textFromSection(text string, index int) string {
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
 		if m := sectionLine.FindStringSubmatch(line); m == nil || !strings.EqualFold(m[1], "volume") {
