@@ -429,6 +429,7 @@ func TestRecordsOfChangesOutlivePowerCutsAndAbsences(t *testing.T) {
 					}
 				}
 			}
+			time.Sleep(5 * time.Minute) // virtual time, in which the master forgets that the server has failed
 		}
 		other := past[0]
 		other.at.Epoch.Counter += 100
