@@ -20,19 +20,19 @@ const ballastName = "BALLAST"
 // it cannot survive a failed write to its log or manifest, and at startup it flushes its logs to tables. The janitor
 // recreates the ballast once there is enough free space. A crash may leave all, part or none of it; each is valid.
 type ballast struct {
-	fs   vfs.FS // below the layer that releases the ballast
+	fs   vfs.FS // the raw file system, without the wrapper that deletes the ballast on ENOSPC
 	dir  string
-	want int64 // bytes; 0: none is kept
+	want int64 // the size that the ballast should have, in bytes; 0 disables it
 	log  *slog.Logger
 
 	mu      sync.Mutex   // held during I/O, so that a writer that needs the space waits for it
-	size    atomic.Int64 // 0: there is none; changed under mu
+	size    atomic.Int64 // the file's present size, or 0 if there is no file; changed under mu
 	useless atomic.Bool  // the file system cannot preallocate
 }
 
 func (b *ballast) path() string { return b.fs.PathJoin(b.dir, ballastName) }
 
-// find picks up the ballast of an earlier run.
+// find notes the size of a ballast file that an earlier run has left.
 func (b *ballast) find() {
 	if i, err := b.fs.Stat(b.path()); err == nil {
 		b.size.Store(i.Size())
@@ -45,7 +45,7 @@ func (b *ballast) bytes() int64 { return b.size.Load() }
 // lacks reports whether the ballast should be created or resized once there is enough free space.
 func (b *ballast) lacks() bool { return b.want > 0 && b.bytes() != b.want && !b.useless.Load() }
 
-// give removes the ballast, if there is one.
+// give deletes the ballast file, if there is one, to free its space on a full disk.
 func (b *ballast) give() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -60,7 +60,8 @@ func (b *ballast) give() {
 	b.log.Warn("the disk is full; the journal deletes its ballast (a file that reserves space) to continue, and makes the ballast again when there is space", "dir", b.dir, "bytes", n)
 }
 
-// removeLocked also syncs the directory, because some file systems free the blocks only then.
+// removeLocked deletes the ballast file. It also syncs the directory, because some file systems free the blocks only
+// then.
 func (b *ballast) removeLocked() error {
 	if err := b.fs.Remove(b.path()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -104,7 +105,7 @@ func allocate(f vfs.File, from, to int64) error {
 	if fd := f.Fd(); fd != vfs.InvalidFd {
 		return unix.Fallocate(int(fd), 0, from, to-from)
 	}
-	_, err := f.WriteAt(make([]byte, to-from), from) // in memory
+	_, err := f.WriteAt(make([]byte, to-from), from) // a file in memory has no descriptor, so write zeroes
 	return err
 }
 

@@ -10,9 +10,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// creatingName is a marker that exists from before pebble's first file until the first Open returns. A power
-// cut in between can leave a database that refers to missing files; the marker proves that it never
-// acknowledged a write.
+// creatingName is the name of a marker file that exists while a journal is being created: from before pebble's first
+// file until the first Open returns. A power cut in that time can leave a database that refers to missing files. The
+// marker proves that such a database never acknowledged a write, so it can be deleted.
 const creatingName = "CREATING"
 
 // makeDir durably creates a directory and any missing parents.
@@ -114,8 +114,8 @@ func (j *Journal) endCreation() error {
 	return syncDir(j.fs, j.o.Dir)
 }
 
-// HoldsData reports whether a copy of a closed journal needs the file of that name. The others only lock or
-// reserve space.
+// HoldsData reports whether a copy of a closed journal needs the file of that name. The lock file, the ballast and old
+// WAL files are not needed.
 func HoldsData(name string) bool {
 	return name != "LOCK" && name != ballastName && !strings.HasPrefix(name, oldPrefix)
 }

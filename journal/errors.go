@@ -33,7 +33,8 @@ var (
 	ErrIncomplete = errors.New("there may be more, hidden by damage")
 	// ErrMissing means that a record between First and Last is not there.
 	ErrMissing = errors.New("record is missing")
-	// ErrProof means that the record passed to Replace does not fit the chain of sums.
+	// ErrProof means that the record passed to Replace, or the position of a Cut, does not have the header checksum
+	// that the log's chain of checksums expects.
 	ErrProof = errors.New("record is not the one that the chain expects")
 )
 
@@ -41,7 +42,7 @@ var (
 // record.ErrVersion or pebble's error.
 type CorruptError struct {
 	Volume record.VolumeID
-	Seq    record.Seq // 0: the log's state itself
+	Seq    record.Seq // the damaged record; 0 if the log's stored state is damaged
 	Err    error
 }
 
@@ -55,11 +56,11 @@ func (e *CorruptError) Error() string {
 // Unwrap returns the cause.
 func (e *CorruptError) Unwrap() error { return e.Err }
 
-// GapError reports that a Batch does not follow the log's end.
+// GapError reports that the records of a Batch do not continue from the log's last record.
 type GapError struct {
 	Volume record.VolumeID
 	Last   record.Pos // the log's end, or the previous record of the batch
-	Got    record.Pos // the rejected record's number and prev
+	Got    record.Pos // the rejected record's number, and the checksum that it expects of its predecessor
 }
 
 func (e *GapError) Error() string {

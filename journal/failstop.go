@@ -13,16 +13,16 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// failStop sits between pebble and the file system. After the first failed mutation, nothing more reaches the
-// disk: the files stay as if the process had been killed at that moment, while pebble sees its calls succeed
-// on files in memory.
+// failStop sits between pebble and the file system. After the first failed mutation, nothing more reaches the disk: the
+// files stay as if the process had been killed at that moment, while pebble sees its calls succeed on files in memory.
 //
-// Pebble must not see the error. It crashes on many (failing to close or create a WAL is an unrecoverable
-// throw) and continues after others, and a crash would take down all volumes and lose the reason. This way
-// the journal sees the failure first, rejects later writes, fails every Wait, and can still close cleanly.
+// Pebble must not see the error. It crashes on many errors (failing to close or create a WAL is an unrecoverable throw)
+// and continues after others, and a crash would take down all volumes and lose the reason. This way the journal sees
+// the failure first, rejects later writes, fails every Wait, and can still close cleanly.
 //
-// One error is passed on: a table that does not fit on a full disk. Pebble keeps the data and retries, while the space
-// check blocks clients' writes. That does not apply during Open, which would hang silently.
+// One error is passed on to pebble: ENOSPC while it writes a table. Pebble keeps the data and retries, while the space
+// check blocks clients' writes. During Open even that error fails the journal, because Open would otherwise hang
+// silently.
 type failStop struct {
 	vfs.FS
 	failed func(error) // called once, before the failing call returns
@@ -38,13 +38,14 @@ func newFailStop(fs vfs.FS, failed func(error)) *failStop {
 // Unwrap is part of vfs.FS.
 func (f *failStop) Unwrap() vfs.FS { return f.FS }
 
-// check takes the result of a mutation and returns the error that pebble may see.
+// check takes the result of a change to a file, and returns the error that pebble may see. Only ENOSPC for a table is
+// returned; any other error fails the journal and is hidden from pebble.
 func (f *failStop) check(op, name string, err error) error {
 	if err == nil {
 		return nil
 	}
 	if strings.HasSuffix(name, ".sst") && errors.Is(err, syscall.ENOSPC) && f.opened.Load() {
-		time.Sleep(fullRetry) // pebble tries again at once
+		time.Sleep(fullRetry) // pause here, because pebble retries at once
 		return err
 	}
 	f.fail(fmt.Errorf("%s %s: %w", op, name, err))
@@ -56,7 +57,7 @@ func (f *failStop) fail(err error) {
 	f.dead.Store(true)
 }
 
-// create runs a call that creates a file. After the failure, it creates the file in memory instead.
+// create calls make to create a file on disk. Once the journal has failed, it creates the file in memory instead.
 func (f *failStop) create(op, name string, make func() (vfs.File, error)) (vfs.File, error) {
 	if !f.dead.Load() {
 		file, err := make()
@@ -77,7 +78,8 @@ func (f *failStop) create(op, name string, make func() (vfs.File, error)) (vfs.F
 	return inMemory{file}, nil
 }
 
-// change runs a call that modifies a directory or syncs a file.
+// change calls fn, which modifies a directory or syncs a file. Once the journal has failed, it skips fn and reports
+// success.
 func (f *failStop) change(op, name string, fn func() error) error {
 	if f.dead.Load() {
 		return nil
@@ -158,7 +160,7 @@ func (f *failStop) Remove(name string) error {
 	if f.dead.Load() {
 		return nil
 	}
-	// A file that cannot be removed only wastes space.
+	// An error here does not fail the journal, because a file that cannot be removed only wastes space.
 	return f.FS.Remove(name)
 }
 
@@ -219,7 +221,8 @@ func (f *failStopFile) Sync() error { return f.fs.change("sync", f.name, f.File.
 // SyncData is part of vfs.File.
 func (f *failStopFile) SyncData() error { return f.fs.change("sync", f.name, f.File.SyncData) }
 
-// SyncTo is part of vfs.File. Its error counts like that of Sync: the kernel reports a lost write only once.
+// SyncTo is part of vfs.File. An error fails the journal, as an error of Sync does, because the kernel reports a lost
+// write only once.
 func (f *failStopFile) SyncTo(n int64) (full bool, err error) {
 	if f.fs.dead.Load() {
 		return true, nil
@@ -237,7 +240,7 @@ func (f *failStopFile) Close() error {
 	return f.fs.check("close", f.name, err)
 }
 
-// inMemory is a file that was made after the failure. It has no file descriptor.
+// inMemory is a file that was created in memory after the journal had failed. It has no file descriptor.
 type inMemory struct{ vfs.File }
 
 // Fd is part of vfs.File.

@@ -2,7 +2,8 @@ package journal
 
 import "github.com/blockrepl/blockrepl/journal/record"
 
-// headersAhead bounds the headers read through one iterator, which pins trimmed data on disk.
+// headersAhead bounds the headers that are read through one pebble iterator, because an open iterator keeps trimmed
+// data on disk.
 const headersAhead = 4096
 
 // Header returns a record's header, even if its payload is damaged. Errors are as for Get.

@@ -16,22 +16,23 @@ import (
 // tables, and keeps the number of tables small. Pebble's own compactions are switched off: they would copy
 // records, which are never rewritten and soon trimmed.
 
-// waste is a deleted run of record keys.
+// waste is a range of record keys that were deleted, but whose space in pebble's tables may not be freed yet.
 type waste struct {
 	span
 	bytes uint64
-	tomb  bool   // deleted by DeleteRange: stays in the memtable for two flushes after born
-	born  uint64 // flushes before it was deleted
+	tomb  bool   // deleted by DeleteRange, whose tombstone may stay in a memtable for two flushes after born
+	born  uint64 // pebble's flush count when the range was deleted
 }
 
 // garbage lists, in order, a log's deleted ranges that may still be in tables.
 type garbage struct {
 	mu    sync.Mutex
 	list  []waste
-	fresh uint64 // bytes added since the janitor was woken
+	fresh uint64 // bytes deleted since this log last woke the janitor
 }
 
-// dropped records deleted spans that total n bytes.
+// dropped adds deleted key spans, which total n bytes, to the log's garbage list. It wakes the janitor once a
+// memtable's worth has accumulated. tomb says that a DeleteRange was written for the spans.
 func (l *Log) dropped(drop []span, n uint64, tomb bool) {
 	w := &l.j.janitor
 	g := &l.garbage
@@ -39,7 +40,7 @@ func (l *Log) dropped(drop []span, n uint64, tomb bool) {
 	g.mu.Lock()
 	for i, d := range drop {
 		if i > 0 {
-			n = 0 // counted with the first
+			n = 0 // the first span has accounted for all n bytes
 		}
 		k := len(g.list) - 1
 		if k >= 0 && g.list[k].tomb == tomb && g.list[k].born == born && bytes.Equal(g.list[k].hi, d.lo) {
@@ -60,10 +61,10 @@ func (l *Log) dropped(drop []span, n uint64, tomb bool) {
 	}
 }
 
-// take removes and returns the spans that are worth excising now. They are if they occupy a memtable's size in tables,
-// if there are enough to slow down reads, or if they are old, since each flush may have added a small table. It skips
-// deletions that may still be in the memtable, because Excise would force a flush, unless they are very large
-// or space is needed now.
+// take removes from the garbage list, and returns, the spans that are worth excising now. They are worth it if they
+// occupy a memtable's size in tables, if there are enough of them to slow down reads, or if they are old, since each
+// flush may have added a small table. take skips deletions that may still be in the memtable, because Excise would
+// force a flush, unless they are very large or space is needed now.
 func (g *garbage) take(j *Journal, needed bool) []span {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -88,7 +89,7 @@ func (g *garbage) take(j *Journal, needed bool) []span {
 		ripe = len(g.list)
 	case ripe >= leftoversMax || j.onDisk(join(g.list[:ripe])) >= j.o.MemTableBytes:
 	case old > 0:
-		ripe = old // the rest may be in the memtable, which Excise would flush
+		ripe = old // only the old spans, because newer ones may be in the memtable, which Excise would flush
 	default:
 		return nil
 	}
@@ -131,7 +132,7 @@ type logSpan struct {
 // janitor frees the space of deleted records. Its goroutine, run, lasts from start to stop.
 type janitor struct {
 	flushes atomic.Uint64 // pebble's flushes since Open
-	asked   atomic.Bool   // by FreeUnused
+	asked   atomic.Bool   // set by FreeUnused: free space even if the disk is not nearly full
 	signal  chan struct{} // capacity 1: a pending wake-up is enough
 	cancel  context.CancelFunc
 	done    chan struct{}
@@ -142,7 +143,7 @@ type janitor struct {
 	mu    sync.Mutex
 	spans []logSpan // to be excised, in addition to the logs' garbage
 
-	compacted uint64    // flushes at the last compaction; owned by run
+	compacted uint64    // pebble's flush count at the last call of Compact; owned by run
 	pressed   time.Time // when space was last freed because it was short; owned by run
 	stuck     bool      // a span could not be freed or merged since the last call of thinTables; owned by run
 }
@@ -187,7 +188,8 @@ func (w *janitor) flushed() {
 	w.wake()
 }
 
-// add hands over a deleted range that the log's garbage may not list.
+// add queues a span of deleted keys for excision, and wakes the janitor. It is for spans that the log's garbage list
+// may not contain.
 func (w *janitor) add(l *Log, s span) {
 	w.mu.Lock()
 	w.spans = append(w.spans, logSpan{s, l})
@@ -202,7 +204,7 @@ func (w *janitor) run(ctx context.Context, j *Journal) {
 	thin := time.NewTimer(thinEvery)
 	defer thin.Stop()
 	var rest tableRest
-	var changed <-chan struct{} // nil while thin runs
+	var changed <-chan struct{} // nil while the timer thin is running
 	for {
 		select {
 		case <-ctx.Done():
@@ -246,8 +248,9 @@ func (j *Journal) FreeUnused() {
 	j.janitor.wake()
 }
 
-// press starts freeing space if it is short, and reports whether it did. It removes old logs and flushes the
-// others to tables, which drops trimmed records. It acts at most once per cleanEvery.
+// press starts to free disk space if space is short or FreeUnused was called, and reports whether it did. It removes
+// old WAL files and spare payload files, and flushes the memtable, which drops trimmed records and frees the current
+// WAL files. It acts at most once per cleanEvery.
 func (w *janitor) press(j *Journal) bool {
 	if !w.asked.Swap(false) && !j.space.short.Load() || time.Since(w.pressed) < cleanEvery || j.Err() != nil {
 		return false
@@ -256,7 +259,8 @@ func (w *janitor) press(j *Journal) bool {
 	j.files.drop()
 	j.payloads.drop()
 	j.shrinkPayloads(true)
-	// With two memtables or more a flush is under way, and one more would wait for it.
+	// Flush only if the WAL holds between half a memtable and two. With two or more a flush is already under way, and
+	// another would wait for it.
 	if n, m := j.files.logged.Load(), int64(j.o.MemTableBytes); n >= m/2 && n < 2*m {
 		if _, err := j.db.AsyncFlush(); err != nil {
 			j.o.Logger.Warn("the journal's write-ahead logs could not be flushed; retrying later", "err", err)
@@ -281,8 +285,8 @@ func (w *janitor) excise(ctx context.Context, j *Journal, needed bool) {
 	if len(all) == 0 || j.Err() != nil {
 		return
 	}
-	// Excise is durable at once. The begin positions that make these ranges garbage must be durable first, or a crash
-	// would leave a log with a hole.
+	// Sync the WAL first, because Excise is durable at once. If a crash undid the trims that made these ranges garbage,
+	// a log would be left with a hole.
 	if err := j.syncAll(); err != nil {
 		return
 	}
@@ -294,7 +298,7 @@ func (w *janitor) excise(ctx context.Context, j *Journal, needed bool) {
 			j.o.Logger.Warn("trimmed records could not be freed; tried again when the journal is opened", "err", err)
 			w.stuck = true
 		}
-		j.freePacks() // because thousands of spans take long, and the space of packed files may be needed now
+		j.freePacks() // also free packed files now, because thousands of spans take long and the space may be needed
 	}
 }
 
@@ -334,7 +338,8 @@ func (j *Journal) free(ctx context.Context, s span) error {
 	return j.db.Excise(ctx, pebble.KeyRange{Start: s.lo, End: s.hi})
 }
 
-// compact merges the tables of the small keys: each flush adds one.
+// compact merges the pebble tables that hold the keys other than records, such as log states and meta values. It does
+// so every compactEvery flushes, because each flush adds one such table.
 func (w *janitor) compact(ctx context.Context, j *Journal) {
 	n := w.flushes.Load()
 	if n < w.compacted+compactEvery || j.Err() != nil {

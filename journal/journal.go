@@ -34,10 +34,10 @@ type Journal struct {
 	inventory *inventory
 	payloads  payloads
 	packs     packs
-	stop      *failStop // the same as fs
+	stop      *failStop // the same object as fs, with its concrete type
 
-	// apply orders the batches in pebble, and keeps callers out after a panic in its commit path, which
-	// leaves pebble's own lock held.
+	// apply serializes the commits to pebble. It also keeps callers out of pebble after a panic in the commit path,
+	// because such a panic leaves pebble's own lock held.
 	apply     sync.Mutex
 	abandoned bool // pebble panicked; guarded by apply
 	failure   atomic.Pointer[error]
@@ -88,7 +88,7 @@ func open(o Options, readOnly bool) (*Journal, error) {
 	j.stop = disk
 	j.payloads.init(j)
 	j.packs.init(j)
-	j.janitor.init() // pebble flushes while it opens
+	j.janitor.init() // before openDB, because pebble flushes while it opens
 	j.space.init(&j.o)
 	j.space.ballast, j.space.logged, j.space.work = j.ballast, j.files.logged.Load, j.janitor.wake
 	if err := j.openDB(); err != nil {
@@ -110,7 +110,7 @@ func open(o Options, readOnly bool) (*Journal, error) {
 	if err != nil {
 		closing := j.closeDB()
 		if err = j.lacksSpace(err); errors.Is(err, ErrNoSpace) {
-			closing = nil // it would repeat err
+			closing = nil // the error from closing would only repeat err
 		}
 		return nil, errors.Join(fmt.Errorf("open journal %s: %w", o.Dir, err), closing)
 	}
@@ -167,7 +167,8 @@ func (j *Journal) openPebble() (err error) {
 	o := j.pebbleOptions()
 	j.db, err = pebble.Open(j.o.Dir, o)
 	if errors.Is(err, chunk.ErrInvalidChunk) || errors.Is(err, chunk.ErrZeroedChunk) {
-		// The data after the damage was acknowledged as durable and is now unreachable.
+		// The WAL is damaged in the middle. The data after the damage was acknowledged as durable, and is now
+		// unreachable.
 		return fmt.Errorf("the newest log in %s is damaged; put the data directory back, or start with an empty one: %w", j.o.Dir, err)
 	}
 	if err != nil {
@@ -176,12 +177,13 @@ func (j *Journal) openPebble() (err error) {
 	return nil
 }
 
-// checkFormat compares the format's name with ours and writes it into an empty database.
+// checkFormat returns ErrFormat unless the database names a format that this program knows. It writes the format's name
+// into an empty database.
 func (j *Journal) checkFormat() error {
 	got, closer, err := j.db.Get([]byte{keyFormat})
 	if pebble.IsCorruptionError(err) {
-		// The name is written once, so it sits among old values in the oldest table. Continue without it: states
-		// and records carry their own versions.
+		// Continue without the format's name, because states and records carry their own versions. The name is written
+		// once, so it sits among old values in the oldest table.
 		j.o.Logger.Error("the name of the journal's format is damaged; replace the disk and resync this server", "dir", j.o.Dir, "err", err)
 		return nil
 	}
@@ -221,7 +223,7 @@ func (j *Journal) events() *pebble.EventListener {
 		FlushEnd: func(pebble.FlushInfo) { j.janitor.flushed() },
 		BackgroundError: func(err error) {
 			if errors.Is(err, pebble.ErrCancelledCompaction) {
-				return // by Excise; pebble tries again
+				return // Excise cancelled the compaction, and pebble tries again
 			}
 			if errors.Is(err, syscall.ENOSPC) {
 				j.space.full()
@@ -290,8 +292,8 @@ func (j *Journal) Has(v record.VolumeID) (has bool, err error) {
 	return has, nil
 }
 
-// volumesByRecords lists volumes by their record keys. It is the fallback when damage stops the iteration over states,
-// which even a damaged obsolete value can do.
+// volumesByRecords lists volumes by their record keys. Volumes falls back on it when damage stops the iteration over
+// the logs' states. Even damage to an obsolete value can stop that iteration.
 func (j *Journal) volumesByRecords() (out []record.VolumeID) {
 	if j.readers.enter() != nil {
 		return nil
@@ -301,14 +303,14 @@ func (j *Journal) volumesByRecords() (out []record.VolumeID) {
 	if err != nil {
 		return nil
 	}
-	defer it.Close() // read-only, and the caller already has an error
+	defer it.Close() // ignore the error: nothing was written, and the caller already has an error to report
 	for ok := it.First(); ok && len(it.Key()) == recordKeyLen; {
 		v := record.VolumeID(it.Key()[1:])
 		_, closer, err := j.db.Get(volumeKey(keyState, v))
 		if err == nil {
 			err = closer.Close()
 		}
-		if !errors.Is(err, pebble.ErrNotFound) { // otherwise these are leftovers of a dropped volume
+		if !errors.Is(err, pebble.ErrNotFound) { // records without a state are leftovers of a dropped volume
 			out = append(out, v)
 		}
 		ok = it.SeekGE(after(volumeKey(keyRecord, v)))
@@ -325,7 +327,7 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 	l := j.logs[v]
 	delete(j.logs, v)
 	j.mu.Unlock()
-	if l != nil { // the janitor may still hold it, and must neither free its files nor write its state again
+	if l != nil { // the janitor may still hold the log, and must neither free its files nor write its state again
 		l.write.Lock()
 		l.large = largeRecords{}
 		l.removed.Store(true)
@@ -351,7 +353,7 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 	j.packs.releaseVolume(v)
 	j.payloads.leave(files)
 	j.recycle()
-	// Do not leave this to the janitor: the volume may be recreated under the same keys.
+	// Free the records now, and not later in the janitor, because the volume may be recreated under the same keys.
 	lo := volumeKey(keyRecord, v)
 	if err := j.free(context.Background(), span{lo, after(lo)}); err != nil {
 		j.o.Logger.Warn("records of a dropped volume could not be freed", "volume", v, "err", err)
@@ -359,8 +361,8 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 	return nil
 }
 
-// Free returns how many bytes ordinary writes may still add: the file system's free space minus the reserve.
-// It is a snapshot, not a reservation.
+// Free returns how many bytes ordinary writes may still add: the file system's free space minus the reserve. It
+// reserves nothing, so the figure may be out of date at once.
 func (j *Journal) Free() int64 { return max(0, j.space.look()-j.space.reserve) }
 
 // Space returns the file system's free bytes, and the reserve that ordinary writes may not use.
@@ -469,7 +471,7 @@ func (j *Journal) scan(prefix []byte, fn func(k, v []byte) error) error {
 	return j.scanInside(prefix, fn)
 }
 
-// scanInside is scan for callers that already keep the database open.
+// scanInside is like scan, but does not register as a reader. The caller must ensure that the database stays open.
 func (j *Journal) scanInside(prefix []byte, fn func(k, v []byte) error) error {
 	it, err := j.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: after(prefix)})
 	if err != nil {

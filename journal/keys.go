@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// First bytes of keys; see the package comment. Records come last, so that the
-// small keys end up in tables of their own.
+// The first byte of a key says what the key holds; see the package comment. Records sort last, so that all other keys
+// (the "small keys") end up in pebble tables of their own.
 const (
 	keyFormat     = 'f'
 	keyPack       = 'k'
@@ -24,12 +24,12 @@ const (
 const (
 	formatName    = "blockrepl journal 1"
 	formatName2   = "blockrepl journal 2" // there may be payload files
-	formatName3   = "blockrepl journal 3" // there may be bare payloads in them
+	formatName3   = "blockrepl journal 3" // payload files may hold payloads without headers, for reflinks
 	formatName4   = "blockrepl journal 4" // there may be packed files
 	packFormat    = 4
 	volumeKeyLen  = 1 + len(record.VolumeID{})
 	recordKeyLen  = volumeKeyLen + 4 + 8
-	offsetLen     = 8 // in front of the record, in a value
+	offsetLen     = 8 // bytes of the log offset that precedes the record in a pebble value
 	stateVersion  = 1
 	packedVersion = 2 // the version of the state while the log has packed files
 	stateFixedLen = 36
@@ -82,14 +82,14 @@ func after(prefix []byte) []byte {
 	return nil // prefix is all 0xff: no key is above
 }
 
-// segment is a run of numbers under one segment id: from First to the number
-// before the next segment's First, or to the log's end.
+// segment is a run of record numbers whose keys share one segment id. It reaches from First to the number before the
+// next segment's First, or to the log's end.
 type segment struct {
 	ID    uint32
 	First record.Seq
 }
 
-// keyRange is a run of numbers First..Last, both included, in one segment.
+// keyRange is the record numbers First..Last, both included, within one segment of a log.
 type keyRange struct {
 	Segment uint32     `json:"segment"`
 	First   record.Seq `json:"first"`
@@ -122,7 +122,7 @@ type state struct {
 	begin       record.Pos
 	beginOffset uint64
 	segments    []segment
-	packed      bool // the log has packed files, and the last of them has its end
+	packed      bool // the log has packed files, and its last record is in the last of them
 }
 
 func newState() state {
@@ -153,7 +153,7 @@ func (s *state) decode(b []byte) error {
 	if len(b) < stateFixedLen+8 {
 		return fmt.Errorf("%w: %d bytes of state", record.ErrCorrupt, len(b))
 	}
-	body := b[:len(b)-8] // in every version
+	body := b[:len(b)-8] // the checksum comes last in every version of the state
 	if got, want := xxh3.Hash(body), le.Uint64(b[len(body):]); got != want {
 		return fmt.Errorf("%w: sum of state is %016x, stored is %016x", record.ErrCorrupt, got, want)
 	}
@@ -184,7 +184,7 @@ func (s *state) decode(b []byte) error {
 	return nil
 }
 
-// segmentOf returns the id of the segment that holds seq > begin.Seq.
+// segmentOf returns the id of the segment that holds record seq, which must be above begin.Seq.
 func (s *state) segmentOf(seq record.Seq) uint32 {
 	i := len(s.segments) - 1
 	for i > 0 && s.segments[i].First > seq {
@@ -193,7 +193,7 @@ func (s *state) segmentOf(seq record.Seq) uint32 {
 	return s.segments[i].ID
 }
 
-// ranges returns the key ranges of the numbers first..last, both included.
+// ranges splits the record numbers first..last, both included, into one key range for each segment.
 func (s *state) ranges(first, last record.Seq) []keyRange {
 	var out []keyRange
 	for i, g := range s.segments {
@@ -209,7 +209,7 @@ func (s *state) ranges(first, last record.Seq) []keyRange {
 	return out
 }
 
-// cut ends the log after seq and opens a new segment there.
+// cut truncates the log after record seq, and starts a new segment for the records that will follow.
 func (s *state) cut(seq record.Seq) {
 	n := 0
 	for n < len(s.segments) && s.segments[n].First <= seq {

@@ -10,30 +10,31 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: Write, with records that follow the log's end. Does: puts the large ones into payload files
-// before pebble gets the batch, and tracks how far they are synced. Goes to: step.commit, which writes their locations;
-// Pending.Wait, which syncs file and WAL concurrently.
+// Comes from: Write, with records that follow the log's end. Does: puts the large ones into payload files before pebble
+// gets the batch, and tracks how far they are synced. Goes to: step.commit, which writes their locations; Pending.Wait,
+// which syncs file and WAL concurrently.
 //
-// A crash may therefore leave a header without its payload. The log then ends before it, as with any torn
-// tail (beforeTorn). Meta, Cut and Reset cannot be undone that way, so they go to pebble only after all
-// earlier payloads are synced.
+// A crash may therefore leave a header without its payload. The log then ends before that record, as with any torn tail
+// (beforeTorn). Meta, Cut and Reset cannot be undone that way, so they go to pebble only after all earlier payloads are
+// synced.
 
 // largeRecords tracks a log's payload files. Guarded by Log.write.
 type largeRecords struct {
 	files   []*payloadFile // oldest first
 	filling *payloadFile   // the current file; if nil, the next record starts a new one
 	open    []*payloadFile // files whose entries in the database may be stale
-	recent  int64          // bytes written since the janitor's last visit
-	streak  int64          // bytes written since the log was last quiet, at most a full file's
+	recent  int64          // bytes written since the janitor last called shrinkFiles
+	streak  int64          // bytes written since the log was last quiet, up to a file's full size; this much is allocated ahead
 }
 
-// synced is a file that a Pending must sync, up to a number.
+// synced tells a Pending to sync a payload file through the record number upto.
 type synced struct {
 	file *payloadFile
 	upto uint64
 }
 
-// putLarge writes the payloads of large records, and records their locations.
+// putLarge writes the batch's large records to payload files, and notes their locations in s.spots. A record for which
+// no file has space is left to pebble.
 func (s *step) putLarge(b *Batch) error {
 	p := &s.l.j.payloads
 	for i, r := range b.Records {
@@ -59,7 +60,8 @@ func (s *step) putLarge(b *Batch) error {
 	return nil
 }
 
-// fileFor returns a file with n allocated bytes at its end, or nil. A new file gets the entry e.
+// fileFor returns a payload file that has n allocated bytes free at its end, or nil if no space can be allocated. If it
+// starts a new file, that file gets the entry e.
 func (g *largeRecords) fileFor(p *payloads, e fileEntry, n int64) *payloadFile {
 	f := g.filling
 	if f == nil || f.segment != e.segment || f.used()+n > p.size {
@@ -108,7 +110,8 @@ func (g *largeRecords) putEntries(pb *pebble.Batch) error {
 	return nil
 }
 
-// settle closes the finished files whose entries are up to date.
+// settle closes the payload files that take no more records, are fully synced, and have an up-to-date entry in the
+// database.
 func (g *largeRecords) settle() {
 	g.open = slices.DeleteFunc(g.open, func(f *payloadFile) bool {
 		done := f != g.filling && f.saved.whole == f.last && f.saved == f.entry()
@@ -125,9 +128,9 @@ func (g *largeRecords) forget(gone []*payloadFile) {
 	g.files, g.open = slices.DeleteFunc(g.files, in), slices.DeleteFunc(g.open, in)
 }
 
-// leaveFiles releases the payload files that hold no live record according to the database. The current file
-// stays until shrinkFiles finishes it, because each record may be trimmed before the next arrives. The caller
-// holds write.
+// leaveFiles releases the payload files that hold no live record according to the database. It keeps the file that is
+// being filled until shrinkFiles finishes that file, because each record may be trimmed before the next arrives. The
+// caller holds l.write.
 func (l *Log) leaveFiles() {
 	if len(l.large.files) == 0 || l.bad != nil {
 		return
@@ -144,7 +147,7 @@ func (l *Log) leaveFiles() {
 	}
 	aside, _, err := l.quarantinedRanges()
 	if err != nil {
-		return // a quarantine might own them
+		return // keep the files, because a quarantine might need them
 	}
 	gone = slices.DeleteFunc(gone, func(f *payloadFile) bool {
 		f.aside = f.within(aside)
@@ -162,8 +165,9 @@ func (f *payloadFile) within(ranges []keyRange) bool {
 	})
 }
 
-// beforeTorn returns the end of a segment's intact records: last, or the number before the first torn
-// payload. It syncs the intact payloads, which after a process crash may be only in the page cache.
+// beforeTorn returns the number of a segment's last intact record: last, or the number before the first payload that a
+// crash left incomplete. It syncs the intact payloads, because after a process crash they may be only in the page
+// cache.
 func (l *Log) beforeTorn(segment uint32, last record.Seq) (record.Seq, error) {
 	for _, f := range l.large.files {
 		if f.segment != segment || f.saved.whole >= f.last {
@@ -193,7 +197,7 @@ func (l *Log) beforeTorn(segment uint32, last record.Seq) (record.Seq, error) {
 	return last, nil
 }
 
-// syncFound syncs the files that an earlier process wrote.
+// syncFound syncs a payload file that an earlier process wrote.
 func (f *payloadFile) syncFound() error {
 	if f.last < f.first {
 		return nil

@@ -6,12 +6,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the applier, with a durable record. Does: finds its bare payload and keeps that from being
-// overwritten. Goes to: the image, which reflinks the blocks, so that they reach the disk only once.
+// Comes from: the applier, with a durable record. Does: finds the record's bare (headerless) payload in a payload file,
+// and keeps it from being overwritten. Goes to: the image, which reflinks the blocks, so that they reach the disk only
+// once.
 //
-// A reflink shares the blocks without reading them, so only payloads that this process wrote and synced are
-// lent. Those of an earlier process may be intact in the page cache alone: a failed writeback leaves its pages
-// clean, and the next fsync succeeds.
+// To lend a payload is to offer it for such a reflink. A reflink shares the blocks without reading them, so only
+// payloads that this process wrote and synced are lent. The payloads of an earlier process may be intact in the page
+// cache alone: a failed writeback leaves its pages clean, and the next fsync succeeds.
 
 // Loan is a record's payload in an open payload file. Its bytes stay as they are until Close, even if the
 // record is trimmed or cut.
@@ -21,14 +22,14 @@ type Loan struct {
 		io.Closer
 		Fd() uintptr
 	}
-	Off int64 // of the payload, in bytes; a multiple of 4 KiB
+	Off int64 // the payload's position in File, in bytes; a multiple of 4 KiB
 }
 
 // Close ends the loan.
-func (n *Loan) Close() { _ = n.File.Close() } // it was only read
+func (n *Loan) Close() { _ = n.File.Close() } // the file was only read, so an error does not matter
 
-// Lends reports whether an uncompressed write of n bytes at off is large enough to be lent, and covers whole
-// blocks.
+// Lends reports whether an uncompressed write of n bytes at off could be lent (reflinked into the image). It must be
+// large enough, and cover whole blocks.
 func (j *Journal) Lends(off, n int64) bool { return j.payloads.fits(off, n) }
 
 func (p *payloads) fits(off, n int64) bool {
@@ -39,9 +40,9 @@ func (p *payloads) lendable(r *record.Record) bool {
 	return r.Kind == record.KindWrite && r.Codec == record.CodecNone && p.fits(r.Offset, r.Length)
 }
 
-// Lend returns the payload of r, if the log holds exactly this record durably and it was written with
-// Batch.Lend since the journal was opened. Otherwise, and after any error, it returns nil: the caller has
-// the bytes in r.
+// Lend returns the place of r's payload in a payload file, so that the caller can reflink it. The log must hold exactly
+// this record durably, written with Batch.Lend since the journal was opened. Otherwise, and after any error, Lend
+// returns nil, and the caller uses the bytes in r.
 func (l *Log) Lend(r *record.Record) *Loan {
 	p := &l.j.payloads
 	if !p.lendable(r) {
@@ -49,7 +50,8 @@ func (l *Log) Lend(r *record.Record) *Loan {
 	}
 	segment := l.segmentOf(r.Seq)
 	at := l.spot(segment, r.Pos())
-	if !at.bare || !p.share(at.file, l.v, segment, r.Seq) || l.j.Err() != nil { // a failed sync also advances synced
+	// Check Err last, because a failed sync also advances the file's synced number.
+	if !at.bare || !p.share(at.file, l.v, segment, r.Seq) || l.j.Err() != nil {
 		return nil
 	}
 	f, err := p.fs.Open(p.path(at.file))
@@ -70,8 +72,9 @@ func (l *Log) spot(segment uint32, pos record.Pos) (found spot) {
 	return found
 }
 
-// share bars a file from reuse, and reports whether it holds record seq durably. The file may have been
-// reused since its number was read; it then belongs to another segment or begins above seq.
+// share reports whether the payload file with that number holds record seq durably. If so, it bars the file from reuse,
+// because an image is about to share its blocks. The file may have been reused since the caller looked up its number;
+// it then belongs to another segment or begins above seq.
 func (p *payloads) share(number uint32, v record.VolumeID, segment uint32, seq record.Seq) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

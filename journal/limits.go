@@ -24,8 +24,8 @@ const (
 	// saves. It also bounds the extents that reflinks leave in an image.
 	LendBytes = 1 << 20
 
-	// segmentsMax bounds the segments of a log and the ranges of a quarantine. Each cut adds one until it is
-	// trimmed. A cut that would exceed the limit is refused.
+	// segmentsMax bounds the segments of a log and the ranges of a quarantine. Each cut (truncation) adds a segment,
+	// which lasts until its records are trimmed. A cut that would exceed the limit is refused.
 	segmentsMax = 4096
 )
 
@@ -42,21 +42,23 @@ const (
 	// added; otherwise it would cache nothing.
 	cacheBytes = 8 << 20
 
-	// largestRecord is the minimum capacity of a pebble batch.
+	// largestRecord is the size of the largest possible record, in bytes. A pebble batch must be able to hold it.
 	largestRecord = record.HeaderSize + record.MaxPayload
 
 	// batchKeptBytes is the largest batch whose memory is reused, in bytes.
 	batchKeptBytes = 4 << 20
 
-	// trimBytes is how much is trimmed between two DeleteRange, in bytes.
+	// trimBytes is how many bytes of records Trim lets accumulate before it deletes them from pebble with one
+	// DeleteRange.
 	trimBytes = 1 << 20
 
-	// leftoversMax bounds a log's deleted but unexcised runs. After this many flushes, trimmed records are also deleted
-	// and freed however few they are, because each flush adds a table per active volume.
+	// leftoversMax bounds the key ranges of a log that are deleted, but not yet excised from pebble's tables. It is
+	// also the number of flushes after which trimmed records are deleted and freed however few they are, because each
+	// flush adds a table per active volume.
 	leftoversMax = 64
 
-	// compactEvery is the number of flushes between two compactions of the small keys, whose tables overlap.
-	// Each costs one early flush.
+	// compactEvery is the number of flushes between two compactions of the keys other than records, whose tables
+	// overlap. Each compaction costs one early flush.
 	compactEvery = 32
 
 	// The janitor frees all tables of trimmed records, whatever their size, once there are unneededLeast of them
@@ -68,15 +70,16 @@ const (
 	// mergeLeast is the number of a log's small tables that are merged into one. A record is merged at most once.
 	mergeLeast = 16
 
-	// The janitor looks at the number of tables at most every thinEvery, and pauses thinRest times as long as that took.
+	// The janitor runs thinTables at most every thinEvery. After each run it pauses thinRest times as long as the run
+	// took.
 	thinEvery = time.Second
 	thinRest  = 2
-	// thinQuiet is how long no flush may come before that pause ends early.
+	// thinQuiet ends the janitor's pause after thinTables early, once pebble has not flushed for this long.
 	thinQuiet = 2 * time.Second
 	// thinRetry is the pause after a table could not be freed or merged, as when it is damaged.
 	thinRetry = time.Minute
 
-	// packWriteBytes is how much goes to a packed file at once, in bytes.
+	// packWriteBytes is the size of the buffer for writes to a packed file, in bytes.
 	packWriteBytes = 256 << 10
 
 	// openTries bounds the attempts to open a packed file while the process has too many open files. They are
@@ -108,13 +111,14 @@ const (
 	// freeingBytes bounds the writes caused by the deletion of a range, in bytes.
 	freeingBytes = 1 << 20
 
-	// logAhead is how far a log is allocated ahead of its end, in bytes. The next range is zero-filled if the previous
-	// one was synced logSyncs times. Writing it twice costs no more than a few commits of the file system's journal.
+	// logAhead is how far a WAL file is allocated ahead of its end, in bytes. The next range is also filled with zeroes
+	// if the previous range was synced at least logSyncs times. Writing a range twice costs no more than a few commits
+	// of the file system's journal.
 	logAhead = 1 << 20
 	logSyncs = 16
 
-	// cleanBelow is the free space beyond the reserve, in bytes, below which garbage is freed eagerly, at
-	// most once per cleanEvery. That happens before records kept for absent servers are dropped.
+	// When less than cleanBelow bytes are free beyond the reserve, the janitor frees garbage eagerly, at most once per
+	// cleanEvery. That happens before the records that are kept for absent servers are dropped.
 	cleanBelow = 192 << 20
 	cleanEvery = time.Second
 
@@ -132,14 +136,14 @@ const (
 	payloadSpares = 3
 	payloadRetry  = 10 * time.Second
 
-	// shrinkEvery is the interval at which unused space in payload files is freed. A log is busy, and keeps
-	// that space, if it fills 1/busyDivisor of a file in that time.
+	// shrinkEvery is the interval at which unused space in payload files is freed. A log that fills 1/busyDivisor of a
+	// file in that time counts as busy, and keeps its unused space.
 	shrinkEvery = 5 * time.Second
 	busyDivisor = 16
 
 	// fullRetry is how long a flush waits after ENOSPC before it retries.
 	fullRetry = 100 * time.Millisecond
 
-	// logEvery is the shortest time between two pebble errors in the log. Those in between are only counted.
+	// logEvery is the shortest time between two logged errors of pebble. The errors in between are only counted.
 	logEvery = time.Second
 )

@@ -19,27 +19,27 @@ type Log struct {
 	// removed is set by DropVolume. The janitor must then leave the keys alone, because a new log may use them.
 	removed atomic.Bool
 
-	// write is held during every change of the log, including the commit to pebble. It guards the fields
-	// below. Changing those under mu requires both locks.
+	// write is held during every change of the log, including the commit to pebble. It guards the fields below.
+	// Changing a field that mu guards requires both locks.
 	write sync.Mutex
-	// deleted is the highest number whose deletion was written. Invariant:
-	// state.segments still names every record above it, trimmed or not.
+	// deleted is the highest record number whose deletion was written to pebble. It lags behind Trim, which defers
+	// small deletions. Invariant: state.segments still names every record above deleted, trimmed or not.
 	deleted       record.Seq
 	deletedOffset uint64
 	deletedAt     uint64     // pebble's flush count at the last deletion by a trim
-	exists        bool       // state is in the database
+	exists        bool       // the database holds a state for this log
 	dirty         bool       // state has changes that are not in any batch yet
 	known         bool       // the state in the database was intact
-	hidden        bool       // the end is in a damaged block: more records may follow
-	unowned       []span     // of a broken log: all keys that no quarantine holds
-	released      record.Seq // the packed records through it were handed to the janitor
+	hidden        bool       // the log's last keys are in a damaged block, so more records may follow
+	unowned       []span     // set if the log's end is unknown: the keys that no quarantine holds, which a Reset deletes
+	released      record.Seq // the packed records through this number were handed to the janitor to be freed
 	garbage       garbage
 	large         largeRecords
 
 	mu     sync.RWMutex // guards the fields below; no I/O under it
 	state  state
 	last   record.Pos
-	offset uint64      // of last
+	offset uint64      // the total of record bytes written to the log, through the record last
 	packs  []*packFile // ascending and without gaps; the last one ends at last
 	bad    *CorruptError
 	damage []*CorruptError
@@ -48,23 +48,22 @@ type Log struct {
 // Volume returns the id of the log's volume.
 func (l *Log) Volume() record.VolumeID { return l.v }
 
-// First is the lowest number kept; Last().Seq+1 when none is.
+// First returns the number of the oldest record in the log, or Last().Seq+1 if the log is empty.
 func (l *Log) First() record.Seq {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.state.begin.Seq + 1
 }
 
-// Begin is the position before First: that of the last trimmed record, or of a
-// Reset, or zero.
+// Begin returns the position just before the log's first record. That is the position of the last trimmed record or of
+// a Reset, or zero.
 func (l *Log) Begin() record.Pos {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.state.begin
 }
 
-// Last is the position of the last record written, durable or not; Begin when none
-// is kept.
+// Last returns the position of the last record written, durable or not. It returns Begin if the log is empty.
 func (l *Log) Last() record.Pos {
 	l.mu.RLock()
 	defer l.mu.RUnlock()

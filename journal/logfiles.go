@@ -11,24 +11,24 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// logFiles manages pebble's WAL files, which would otherwise use more of a small disk than all records. Pebble
-// preallocates 70 MiB for each and keeps four old ones for reuse, because syncing overwritten blocks needs no
-// file system journal commit. Here a log is allocated only slightly ahead of its end, or zero-filled if it is
+// logFiles manages pebble's WAL files ("logs" in this file), which would otherwise use more of a small disk than all
+// records. Pebble preallocates 70 MiB for each and keeps four old ones for reuse, because syncing overwritten blocks
+// needs no file system journal commit. Here a log is allocated only slightly ahead of its end, or zero-filled if it is
 // synced often, and old logs are kept only while there is enough free space.
 type logFiles struct {
 	vfs.FS
 	dir   string
-	tight func() bool // space is short: keep no old logs
+	tight func() bool // reports whether disk space is short; then no old WAL files are kept
 	ahead int64       // Options.logAhead
 
-	logged atomic.Int64 // bytes in the logs that pebble still needs
+	logged atomic.Int64 // bytes in the WAL files that pebble still needs
 
 	mu   sync.Mutex
-	live map[string]*logFile // made since the start, by name
-	old  []string            // kept for reuse
+	live map[string]*logFile // the WAL files created since Open, by name
+	old  []string            // obsolete WAL files that are kept for reuse
 }
 
-// oldPrefix begins the name of an old log.
+// oldPrefix begins the name of an obsolete WAL file that is kept for reuse.
 const oldPrefix = "old."
 
 func newLogFiles(fs vfs.FS, dir string, tight func() bool) *logFiles {
@@ -37,7 +37,7 @@ func newLogFiles(fs vfs.FS, dir string, tight func() bool) *logFiles {
 
 func isLog(name string) bool { return strings.HasSuffix(name, ".log") }
 
-// sweep removes the old logs that a crash left.
+// sweep removes the obsolete WAL files that an earlier run kept for reuse.
 func (l *logFiles) sweep() error {
 	names, err := l.FS.List(l.dir)
 	if err != nil {
@@ -53,7 +53,8 @@ func (l *logFiles) sweep() error {
 	return nil
 }
 
-// Create is part of vfs.FS. Pebble syncs the directory before it writes to a log.
+// Create is part of vfs.FS. For a WAL file it reuses an obsolete one if it can. It need not sync the directory, because
+// pebble does so before it writes to the WAL.
 func (l *logFiles) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	if !isLog(name) {
 		return l.FS.Create(name, c)
@@ -89,7 +90,7 @@ func (l *logFiles) takeOld() string {
 	return old
 }
 
-// Remove is part of vfs.FS. It keeps an obsolete log for reuse, unless space is short.
+// Remove is part of vfs.FS. It keeps an obsolete WAL file for reuse, unless space is short.
 func (l *logFiles) Remove(name string) error {
 	if !isLog(name) {
 		return l.FS.Remove(name)
@@ -115,7 +116,7 @@ func (l *logFiles) Remove(name string) error {
 	return nil
 }
 
-// drop removes the old logs. The next start retries any that fail.
+// drop removes the obsolete WAL files that were kept for reuse. If a removal fails, the next Open tries again.
 func (l *logFiles) drop() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -126,16 +127,16 @@ func (l *logFiles) drop() {
 		_ = l.FS.Remove(name)
 	}
 	l.old = nil
-	_ = syncDir(l.FS, l.dir) // some file systems free the blocks only then
+	_ = syncDir(l.FS, l.dir) // some file systems free the blocks only when the directory is synced
 }
 
-// logFile is one log. A single pebble goroutine writes it sequentially.
+// logFile is one of pebble's WAL files. A single pebble goroutine writes it sequentially.
 type logFile struct {
 	vfs.File
 	all       *logFiles
 	size      atomic.Int64
 	allocated int64
-	syncs     atomic.Int32 // since the last makeAhead
+	syncs     atomic.Int32 // calls of SyncData since the last makeAhead
 }
 
 // Write is part of vfs.File.
@@ -149,12 +150,12 @@ func (f *logFile) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// makeAhead allocates space after end. It is an optimization, so it ignores errors.
+// makeAhead allocates space in the WAL file beyond the position end. It is an optimization, so it ignores errors.
 //
-// Each sync of allocated but unwritten blocks commits the file system's journal. Writing zeroes ahead pays
-// that cost once. Pebble reads them as the end of the log, like the remains in a recycled log.
+// Each sync of allocated but unwritten blocks commits the file system's journal. Writing zeroes ahead pays that cost
+// once. Pebble reads the zeroes as the end of the WAL, like the remains in a recycled WAL file.
 func (f *logFile) makeAhead(end int64) {
-	f.allocated = max(f.allocated, f.size.Load()) // written while space was short
+	f.allocated = max(f.allocated, f.size.Load()) // the file may have grown without allocation while space was short
 	to := end + cmp.Or(f.all.ahead, logAhead)
 	if f.syncs.Swap(0) < logSyncs && f.allocated > 0 {
 		_ = f.File.Preallocate(f.allocated, to-f.allocated)
@@ -172,14 +173,14 @@ func (f *logFile) SyncData() error {
 	return f.File.SyncData()
 }
 
-// logZeroes is never written to.
+// logZeroes is the source of the zeroes that makeAhead writes. It must not be modified.
 var logZeroes = make([]byte, 64<<10)
 
-// Preallocate is part of vfs.File; Write does it.
+// Preallocate is part of vfs.File. It ignores pebble's request, because Write allocates space in smaller steps.
 func (*logFile) Preallocate(int64, int64) error { return nil }
 
-// cleaner removes pebble's obsolete files. It embeds ArchiveCleaner because pebble otherwise recycles old
-// logs itself. T is an internal pebble type that cannot be named here.
+// cleaner removes pebble's obsolete files. It embeds ArchiveCleaner because pebble otherwise recycles old WAL files
+// itself. T is an internal pebble type that cannot be named here.
 type cleaner[T any] struct{ pebble.ArchiveCleaner }
 
 func newCleaner[T any](func(pebble.ArchiveCleaner, vfs.FS, T, string) error) cleaner[T] {

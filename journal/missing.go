@@ -11,13 +11,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// inventory knows which files the journal's directory should have. A file that another program deletes works for as
-// long as it is open, so nothing else notices the loss before the next start.
+// inventory wraps the file system, and tracks which files the journal's directory should have. It is needed because a
+// file that another program deletes keeps working while it is open, so nothing else would notice the loss before the
+// next start.
 type inventory struct {
 	vfs.FS
 
 	mu    sync.Mutex
-	names map[string]bool // without the directory
+	names map[string]bool // the base names of the files that should exist
 }
 
 // Unwrap is part of vfs.FS.
@@ -32,7 +33,7 @@ func (v *inventory) note(path string, exists bool) {
 	}
 }
 
-// take begins with the files that dir has.
+// take initializes the inventory with the files that are now in dir.
 func (v *inventory) take(dir string) {
 	names, _ := v.List(dir) // a new journal has no directory yet
 	v.names = map[string]bool{}
@@ -83,7 +84,7 @@ func (v *inventory) missing(dir string) []string {
 	v.mu.Unlock()
 	there, err := v.List(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil // the journal fails by itself if its disk does
+		return nil // report nothing, because a failing disk makes the journal fail anyway
 	}
 	slices.Sort(there)
 	v.mu.Lock()
@@ -100,8 +101,9 @@ func needed(name string) bool {
 		strings.HasPrefix(name, "MANIFEST-") || strings.HasPrefix(name, "marker.") || strings.HasPrefix(name, payloadPrefix)
 }
 
-// Missing returns the paths of the journal's files that another program has deleted or moved. If pebble's log is among
-// them, Missing starts to write its content to a table, after which the log is no longer needed. It may wait for the disk.
+// Missing returns the paths of the journal's files that another program has deleted or moved. If only WAL files are
+// missing, Missing starts a flush of the memtable to a table, after which those files are no longer needed. It may wait
+// for the disk.
 func (j *Journal) Missing() (paths []string) {
 	if j.readers.enter() != nil {
 		return nil
@@ -110,7 +112,7 @@ func (j *Journal) Missing() (paths []string) {
 	names := j.inventory.missing(j.o.Dir)
 	onlyLogs := len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return !isLog(name) })
 	if onlyLogs && !j.readOnly && j.Err() == nil && !j.space.short.Load() {
-		_, _ = j.db.AsyncFlush() // the log stays missing otherwise
+		_, _ = j.db.AsyncFlush() // the flush makes the missing WAL files obsolete
 	}
 	for _, name := range names {
 		paths = append(paths, j.fs.PathJoin(j.o.Dir, name))

@@ -36,7 +36,7 @@ type Options struct {
 	// value but 0 also replaces LendBytes.
 	LargeBytes int64
 
-	// logAhead overrides the constant of that name, in bytes, and extends it to files in memory. It is for
+	// logAhead overrides the constant logAhead, in bytes, and makes WAL files in memory allocate ahead too. It is for
 	// tests.
 	logAhead int64
 }
@@ -58,8 +58,9 @@ func (j *Journal) pebbleOptions() *pebble.Options {
 		WALBytesPerSync:             1 << 20, // spread the writeback of large bursts
 		BytesPerSync:                1 << 20,
 
-		// Tables of records do not overlap and are freed by Excise; tables of small keys are compacted by the
-		// janitor. Automatic compactions would repeatedly copy the records kept for an absent server.
+		// Automatic compactions are off, because they would repeatedly copy the records kept for an absent server.
+		// Tables of records do not overlap and are freed by Excise, and the janitor compacts the tables of all other
+		// keys.
 		DisableAutomaticCompactions: true,
 		L0CompactionThreshold:       1 << 19,
 		L0CompactionFileThreshold:   1 << 20,
@@ -85,9 +86,9 @@ func (j *Journal) pebbleOptions() *pebble.Options {
 	return o
 }
 
-// tableEnd returns where a table that begins at start must end: after the small keys, and after each volume's
-// records. A table with only one volume's records is freed when they are trimmed; any other key in it would pin
-// the file.
+// tableEnd tells pebble where a table that begins at the key start must end: before the first record key, and after
+// each volume's records. A table with only one volume's records is freed when they are trimmed; any other key in the
+// table would keep the file alive.
 func tableEnd(start []byte) (pebble.SpanPolicy, []byte, error) {
 	if len(start) == 0 || start[0] < keyRecord {
 		return pebble.SpanPolicy{}, []byte{keyRecord}, nil

@@ -33,12 +33,12 @@ type Outline struct {
 
 func outlineOf(h *record.Header) Outline { return Outline{h.Seq, h.Kind, h.Extent(), h.Attachment} }
 
-// indexed is what the index says about one record.
+// indexed is one record's entry in the index of a packed file.
 type indexed struct {
 	Outline
 	sum    uint64 // the header sum
 	stored uint32 // bytes of payload
-	// The index does not store these two, because they follow from the sizes of the earlier records.
+	// The index does not store at and offset, because they follow from the sizes of the earlier records.
 	at     int64  // the position in the file
 	offset uint64 // the log's offset after the record
 }
@@ -79,7 +79,7 @@ func (e *indexed) decode(b []byte) (rest []byte, ok bool) {
 	return b, fields[0] <= record.MaxPayload && fields[1] <= record.MaxSize && fields[2] <= record.MaxSize
 }
 
-// indexPage is the place of an index page in its file, with its sum.
+// indexPage is the position and size of an index page in a packed file. The size includes the page's checksum.
 type indexPage struct{ at, size uint32 }
 
 func (p indexPage) end() int64 { return int64(p.at) + int64(p.size) }
@@ -87,13 +87,14 @@ func (p indexPage) end() int64 { return int64(p.at) + int64(p.size) }
 // packFile describes a packed file. It is immutable once a Log lists it: a write replaces it with a changed copy.
 type packFile struct {
 	number       uint32
-	before       record.Pos // of the record before its first
-	beforeOffset uint64     // the log's offset there
+	before       record.Pos // the position of the record that precedes the file's first record
+	beforeOffset uint64     // the log's offset after that preceding record
 	last         record.Pos
 	lastOffset   uint64
 	pages        []indexPage
-	tail         []byte // the index of the records after the last page
-	// cut bars further appends, because a crash may still undo the cut that has shortened the file. It is not stored.
+	tail         []byte // the encoded index entries of the records after the last index page
+	// cut is set once the file was truncated. It bars further appends, because a crash may still undo the truncation.
+	// It is not stored.
 	cut bool
 }
 
@@ -108,7 +109,8 @@ func (f *packFile) clone() *packFile {
 	return &c
 }
 
-// groupOf returns the index of the group that holds record seq.
+// groupOf returns the group that holds record seq, counted from 0. A group is the groupRecords records that one index
+// page describes.
 func (f *packFile) groupOf(seq record.Seq) int { return int((seq - f.before.Seq - 1) / groupRecords) }
 
 // firstOf returns the number of a group's first record.
@@ -124,7 +126,7 @@ func (f *packFile) pageBytes(group int) (n int64) {
 	return n
 }
 
-// size returns the bytes that the file must have.
+// size returns the length that the packed file must have on disk, in bytes: its records and its index pages.
 func (f *packFile) size() int64 {
 	return int64(f.lastOffset-f.beforeOffset) + f.pageBytes(len(f.pages))
 }
@@ -139,12 +141,13 @@ func (f *packFile) firstBeyond(size int64) record.Seq {
 	return f.firstOf(whole)
 }
 
-// tailRecords returns the number of records in tail. It is negative if the last page has less than a whole group.
+// tailRecords returns the number of records after the last index page. It is negative if the last page describes fewer
+// than groupRecords records.
 func (f *packFile) tailRecords() int {
 	return int(f.last.Seq-f.before.Seq) - len(f.pages)*groupRecords
 }
 
-// full reports whether the next record needs another file, if files hold limit bytes of records.
+// full reports whether the file takes no more records. limit is the most bytes of records that a file should hold.
 func (f *packFile) full(limit int64) bool {
 	inTail := f.tailRecords()
 	return f.cut || inTail < 0 || inTail >= groupRecords || len(f.pages) >= packPagesMax || int64(f.lastOffset-f.beforeOffset) >= limit
@@ -165,12 +168,14 @@ func (f *packFile) add(r *record.Record, limit int64) (page []byte) {
 	return page
 }
 
-// pageSum also covers the volume and the first number, so that the page of another file is refused.
+// pageSum returns the checksum of an index page. The checksum also covers the volume and the page's first record
+// number, so that a page of another file is rejected.
 func pageSum(v record.VolumeID, first record.Seq, index []byte) uint64 {
 	return xxh3.HashSeed(index, xxh3.Hash(v[:])^uint64(first))
 }
 
-// decodeGroup returns the entries of the records first..last from the index of first's group. It ends with that group.
+// decodeGroup decodes index, the entries of the group that holds record first, and returns those of the records
+// first..last. It stops at the end of that group.
 func (f *packFile) decodeGroup(index []byte, first, last record.Seq) ([]indexed, error) {
 	group := f.groupOf(first)
 	last = min(last, f.last.Seq, f.firstOf(group+1)-1)
@@ -197,7 +202,8 @@ func (f *packFile) decodeGroup(index []byte, first, last record.Seq) ([]indexed,
 	return list, nil
 }
 
-// endingWith returns the file as it is after a cut. kept has the entries that remain of its new last group.
+// endingWith returns a copy of f that is truncated after the last record in kept. kept holds the index entries that
+// remain of that record's group.
 func (f *packFile) endingWith(kept []indexed) *packFile {
 	last := kept[len(kept)-1]
 	c := *f

@@ -27,12 +27,13 @@ func (l *Log) packOf(segment uint32, seq record.Seq) *packFile {
 	return l.packs[i]
 }
 
-// packsThrough returns how many packed files end at or below seq. The caller holds write or mu.
+// packsThrough returns how many packed files end at or below record seq. The caller holds l.write or l.mu.
 func (l *Log) packsThrough(seq record.Seq) int {
 	return sort.Search(len(l.packs), func(i int) bool { return l.packs[i].last.Seq > seq })
 }
 
-// lastUnpacked returns the number above which all records are packed.
+// lastUnpacked returns the record number above which all records are in packed files, or MaxUint64 if the log has no
+// packed files.
 func (l *Log) lastUnpacked() record.Seq {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -42,7 +43,7 @@ func (l *Log) lastUnpacked() record.Seq {
 	return l.packs[0].before.Seq
 }
 
-// beforePacked shortens a range that begins with records in pebble and ends with packed ones.
+// beforePacked cuts the packed records off the end of a range that begins with records in pebble.
 func (l *Log) beforePacked(r keyRange) keyRange {
 	if last := l.lastUnpacked(); r.First <= last {
 		r.Last = min(r.Last, last)
@@ -59,7 +60,7 @@ type packReader struct {
 
 func (r *packReader) close() {
 	if r.file != nil {
-		_ = r.file.Close() // it was only read
+		_ = r.file.Close() // the file was only read, so an error does not matter
 	}
 }
 
@@ -90,7 +91,8 @@ func (r *packReader) failed(seq record.Seq, err error) error {
 	return &CorruptError{r.l.v, seq, fmt.Errorf("%w: in %s: %w", errPayload, r.l.j.packs.path(r.f.number), err)}
 }
 
-// index returns the entries of the records first..last, as far as they are in first's group.
+// index returns the index entries of the records first..last. It stops at the end of the index page that describes
+// first.
 func (r *packReader) index(first, last record.Seq) ([]indexed, error) {
 	index := r.f.tail
 	if group := r.f.groupOf(first); group < len(r.f.pages) {
@@ -111,7 +113,8 @@ func (r *packReader) index(first, last record.Seq) ([]indexed, error) {
 	return list, nil
 }
 
-// records appends the records of consecutive entries to recs. It reads them with one call.
+// records reads the consecutive records that list describes, verifies them, and appends them to recs. It makes only one
+// read of the file.
 func (r *packReader) records(recs []*record.Record, list []indexed) ([]*record.Record, error) {
 	first := &list[0]
 	last := &list[len(list)-1]
@@ -149,7 +152,7 @@ func (e *indexed) check(h *record.Header) error {
 	return nil
 }
 
-// packedIndex is packReader.index for a single call.
+// packedIndex returns index entries as packReader.index does, and closes the packed file again.
 func (l *Log) packedIndex(f *packFile, first, last record.Seq) ([]indexed, error) {
 	r := packReader{l: l, f: f}
 	defer r.close()
@@ -173,7 +176,7 @@ func (l *Log) readPacked(recs []*record.Record, f *packFile, first, last record.
 	return recs, list[n-1].offset, err
 }
 
-// placePacked is place for a packed record.
+// placePacked reads the header and location of a record in a packed file; see Log.place.
 func (l *Log) placePacked(f *packFile, seq record.Seq) (location, error) {
 	r := packReader{l: l, f: f}
 	defer r.close()
@@ -195,7 +198,8 @@ func (l *Log) placePacked(f *packFile, seq record.Seq) (location, error) {
 	return location{h, list[0].offset, uint64(list[0].size())}, nil
 }
 
-// positionPacked is positionOrNext for a packed record. It reads only the index.
+// positionPacked returns the position of a record in a packed file, and the log's offset after it. It reads only the
+// index.
 func (l *Log) positionPacked(f *packFile, seq record.Seq) (record.Pos, uint64, error) {
 	if seq == f.last.Seq {
 		return f.last, f.lastOffset, nil

@@ -25,7 +25,7 @@ import (
 
 // packs are the packed files of a journal.
 type packs struct {
-	fs    vfs.FS // an error here does not fail the journal by itself
+	fs    vfs.FS // the raw file system: its errors do not fail the journal by themselves
 	dir   string
 	limit int64  // a file is full once its records have that many bytes
 	wake  func() // wakes the janitor
@@ -33,8 +33,8 @@ type packs struct {
 	mu      sync.Mutex // no I/O under it
 	files   map[uint32]packSpace
 	pending []release
-	last    uint32 // the highest number in use
-	hidden  bool   // damage hides entries, so a file that seems to be an orphan may be in use
+	last    uint32 // the highest file number in use
+	hidden  bool   // some files' entries in pebble are unreadable, so a file without an entry may still be in use
 }
 
 // packSpace is the owner of a packed file, and the part of the file that takes space.
@@ -43,7 +43,7 @@ type packSpace struct {
 	record.Extent
 }
 
-// release frees a file outside of keep. If keep is empty, it removes the file.
+// release is a request to free the bytes of a packed file that lie outside keep. If keep is empty, the file is removed.
 type release struct {
 	number uint32
 	keep   record.Extent
@@ -102,7 +102,7 @@ func (j *Journal) foundPack(number uint32) error {
 	space, known := p.files[number]
 	if !known && !p.hidden {
 		if !j.readOnly {
-			_ = p.fs.Remove(p.path(number)) // the next start retries
+			_ = p.fs.Remove(p.path(number)) // if this fails, the next Open tries again
 		}
 		return nil
 	}
@@ -115,8 +115,8 @@ func (j *Journal) foundPack(number uint32) error {
 	return nil
 }
 
-// openPacks is findEnd and checkEnds for a log with packed files. It opens none of them, unless a crash has left
-// bytes after a file's last record.
+// openPacks loads the list of a log's packed files, and takes the log's end from it. It replaces findEnd and checkEnds
+// for such a log. It opens no packed file, unless a crash has left bytes after a file's last record.
 func (l *Log) openPacks() error {
 	var files []*packFile
 	err := l.j.scanInside(volumeKey(keyPack, l.v), func(k, b []byte) error {
@@ -147,7 +147,8 @@ func (l *Log) openPacks() error {
 	return nil
 }
 
-// checkPackSize frees the bytes after a file's last record. If the file is too short, it notes both ends of the loss.
+// checkPackSize compares a packed file's size with its entry, and frees any bytes after the last record. If the file is
+// too short, it lists the first and the last lost record as damaged.
 func (l *Log) checkPackSize(f *packFile) {
 	p := &l.j.packs
 	p.mu.Lock()
@@ -166,13 +167,14 @@ func (l *Log) checkPackSize(f *packFile) {
 	}
 }
 
-// hasTrimmedPacks reports whether packed records are trimmed, but not yet released. The caller holds write.
+// hasTrimmedPacks reports whether the log has trimmed packed records that the janitor was not yet asked to free. The
+// caller holds l.write.
 func (l *Log) hasTrimmedPacks() bool {
 	return len(l.packs) > 0 && l.packs[0].before.Seq < l.state.begin.Seq && l.released != l.state.begin.Seq
 }
 
-// releaseTrimmedLocked has the janitor free the trimmed packed records. Their deletion must be committed. The caller
-// holds write and mu.
+// releaseTrimmedLocked asks the janitor to free the trimmed packed records. Their deletion must already be committed to
+// pebble. The caller holds l.write and l.mu.
 func (l *Log) releaseTrimmedLocked() {
 	if !l.hasTrimmedPacks() {
 		return
@@ -206,7 +208,8 @@ func (p *packs) grown(v record.VolumeID, f *packFile) {
 	p.files[f.number] = packSpace{v, record.Extent{Lo: p.files[f.number].Lo, Hi: f.size()}}
 }
 
-// release queues r for the janitor. The change of the log that allows r must be committed.
+// release queues r for the janitor, which frees the space. The trim or cut that made the space unused must already be
+// committed to pebble.
 func (p *packs) release(r release) {
 	p.mu.Lock()
 	p.pending = append(p.pending, r)
@@ -239,10 +242,11 @@ func (j *Journal) freePacks() {
 	for _, r := range pending {
 		p.apply(r)
 	}
-	_ = syncDir(p.fs, p.dir) // some file systems free the blocks only then
+	_ = syncDir(p.fs, p.dir) // some file systems free the blocks only when the directory is synced
 }
 
-// apply frees the space at once. A failure costs only that space, until the next start retries.
+// apply carries out a release at once: it removes the packed file, truncates it, or punches a hole at its start. A
+// failure only leaves the space in use until the next start tries again.
 func (p *packs) apply(r release) {
 	if r.keep.Len() == 0 {
 		_ = p.fs.Remove(p.path(r.number))
@@ -251,7 +255,7 @@ func (p *packs) apply(r release) {
 		p.mu.Unlock()
 		return
 	}
-	info, err := p.fs.Stat(p.path(r.number)) // because the next call would create a missing file
+	info, err := p.fs.Stat(p.path(r.number)) // check first, because OpenReadWrite would create a missing file
 	if err != nil {
 		return
 	}

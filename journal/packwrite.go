@@ -14,20 +14,21 @@ import (
 )
 
 // Comes from: Write, with Batch.Pack or for a log that has packed files. Does: appends the records to the log's last
-// packed file, and syncs that. Goes to: step.commit, which writes the file's entry.
+// packed file, and syncs that file. Goes to: step.commit, which writes the file's entry.
 //
-// The file is synced before pebble gets the entry, so an entry never names bytes that a crash can take. A start
+// The file is synced before pebble gets the entry, so an entry never names bytes that a crash can lose. Opening a log
 // therefore reads no record, and a file that is shorter than its entry is known to be damaged, not torn.
 //
 // A file is open only during one append or read, because a server may have thousands of such logs.
 
-// packChange is how a step changes the list of the log's packed files.
+// packChange describes how one Batch changes the list of a log's packed files.
 type packChange struct {
-	kept  int         // that many files stay as they are
-	files []*packFile // these follow them; the first may be a new version of the next file
+	kept  int         // how many of the log's first files stay unchanged
+	files []*packFile // the files that follow the kept ones; the first may be a new version of an existing file
 }
 
-// changePacks returns the step's change, which at first keeps all files.
+// changePacks returns the step's change to the list of packed files. The first call creates a change that keeps all
+// files.
 func (s *step) changePacks() *packChange {
 	if s.packs == nil {
 		s.packs = &packChange{kept: len(s.l.packs)}
@@ -35,7 +36,7 @@ func (s *step) changePacks() *packChange {
 	return s.packs
 }
 
-// hasPacks reports whether the log has packed files after the step so far.
+// hasPacks reports whether the log has packed files, counting the changes that the step has made so far.
 func (s *step) hasPacks() bool {
 	if s.packs == nil {
 		return len(s.l.packs) > 0
@@ -88,7 +89,8 @@ func (s *step) pack(recs []*record.Record) error {
 	return nil
 }
 
-// fileToFill returns a copy of the log's last file if that takes more records, or else a file that does not exist yet.
+// fileToFill returns the packed file for the next records: a copy of the description of the log's last file if that
+// file may still grow, or else the description of a new file.
 func (s *step) fileToFill() *packFile {
 	c := s.packs
 	p := &s.l.j.packs
@@ -104,16 +106,17 @@ func (p *packs) mayGrow(f *packFile, beginOffset uint64) bool {
 	if f.full(p.limit) {
 		return false
 	}
-	// Not every file system can punch holes, so a file that is mostly trimmed must end, and be removed soon.
+	// Stop appending to a file that is mostly trimmed, so that it can be removed soon, because not every file system
+	// can punch holes.
 	trimmed := int64(beginOffset - f.beforeOffset)
 	if trimmed >= p.limit/busyDivisor && trimmed > int64(f.lastOffset-beginOffset) {
 		return false
 	}
 	info, err := p.fs.Stat(p.path(f.number))
-	return err == nil && info.Size() >= f.size() // otherwise another program has damaged the file
+	return err == nil && info.Size() >= f.size() // a missing or shorter file was damaged by another program
 }
 
-// appendTo writes the first records to f until it is full, syncs it, and returns their number.
+// appendTo appends records from recs to f until f is full, syncs the file, and returns how many records it has written.
 func (p *packs) appendTo(f *packFile, recs []*record.Record) (n int, err error) {
 	off := f.size()
 	file, err := p.open(f.number, off == 0)
@@ -160,7 +163,8 @@ func (p *packs) open(number uint32, create bool) (file vfs.File, err error) {
 // errPackSync marks an error of a sync. That error fails the journal even if its cause is a full disk.
 var errPackSync = errors.New("sync")
 
-// packFailed handles the error of an append. A full disk only refuses the batch; all else fails the journal.
+// packFailed handles an error from appending to a packed file. If the disk is full, it undoes the appends and returns
+// ErrNoSpace. Any other error fails the journal.
 func (j *Journal) packFailed(err error, undo []release) error {
 	full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 	if !full || errors.Is(err, errPackSync) {
@@ -174,12 +178,13 @@ func (j *Journal) packFailed(err error, undo []release) error {
 	return fmt.Errorf("%w: %w", ErrNoSpace, err)
 }
 
-// packWriter gathers small records, because a system call for each would cost more CPU than the copy.
+// packWriter buffers the writes to a packed file, because a system call for each small record would cost more CPU than
+// the copy.
 type packWriter struct {
 	file vfs.File
-	off  int64 // of buf
+	off  int64 // the position in the file at which buf will be written
 	buf  []byte
-	err  error // the first; nothing is written after it
+	err  error // the first write error; nothing is written after it
 }
 
 func (w *packWriter) write(b []byte) {
@@ -243,8 +248,8 @@ func deletePackEntries(pb *pebble.Batch, v record.VolumeID, files []*packFile) e
 	return nil
 }
 
-// publishLocked makes a committed change visible to readers, and has the janitor free what it removes. The caller
-// holds write and mu.
+// publishLocked makes a committed change visible to readers, and asks the janitor to free the files and bytes that the
+// change removes. The caller holds l.write and l.mu.
 func (c *packChange) publishLocked(l *Log) {
 	p := &l.j.packs
 	for _, f := range c.dropped(l) {

@@ -17,30 +17,31 @@ import (
 // location. Data that goes through pebble is copied four times (batch, memtable, WAL, table), which costs three
 // times the CPU at 128 KiB and above.
 const (
-	placeLen = 8 // after the header, in the value of a large record
+	placeLen = 8 // bytes of the file number and block that follow the header in a large record's pebble value
 	// payloadBlock is the unit of payload positions, in bytes. It is a page, so that overwriting a reused
 	// file needs no read.
 	payloadBlock  = 4096
 	fileEntryLen  = 56
-	payloadLeast  = 64 // a payload of placeLen bytes must never be a large one
+	payloadLeast  = 64 // the lower bound of LargeBytes; above placeLen, because spotOf takes a payload of that size for a small one
 	payloadPrefix = "payload."
-	bareBit       = 1 << 31 // in a stored block number
+	bareBit       = 1 << 31 // set in a stored block number if the file holds the payload without its header
 )
 
 // errPayload means that a record's header is intact but its payload is not.
 var errPayload = fmt.Errorf("%w: its payload is not whole", record.ErrCorrupt)
 
-// torn reports whether err may be an unsynced payload after a crash rather than a bad disk. After a crash
-// every block is readable.
+// torn reports whether err may come from a payload that a crash left incomplete, rather than from a bad disk. EIO does
+// not count, because a crash leaves every block readable.
 func torn(err error) bool { return errors.Is(err, errPayload) && !errors.Is(err, syscall.EIO) }
 
-// spot is the location of a payload.
+// spot is the location of a large record in the payload files: the file's number, and the block within it.
 type spot struct {
 	file, block uint32
 	bare        bool // the file holds the payload without the header, so that it can be reflinked (lend.go)
 }
 
-// format returns the lowest journal format that can store this spot.
+// format returns the lowest journal format that can store this location, or 0 for a record that is not in a payload
+// file.
 func (at spot) format() int32 {
 	switch {
 	case at.bare:
@@ -51,7 +52,7 @@ func (at spot) format() int32 {
 	return 0
 }
 
-// putLarge encodes the part of a large record's value that follows the offset.
+// putLarge encodes into b what pebble stores of a large record after the log offset: its header, file number and block.
 func (at spot) putLarge(b []byte, r *record.Record) {
 	copy(b, r.Raw[:record.HeaderSize])
 	binary.LittleEndian.PutUint32(b[record.HeaderSize:], at.file)
@@ -61,7 +62,8 @@ func (at spot) putLarge(b []byte, r *record.Record) {
 	binary.LittleEndian.PutUint32(b[record.HeaderSize+4:], at.block)
 }
 
-// spotOf returns a large record's payload position and header. It returns false for other or damaged values.
+// spotOf decodes the pebble value of a large record into its location in the payload files and its header. It returns
+// false for a small record or a damaged value.
 func spotOf(value []byte) (at spot, h record.Header, large bool) {
 	if len(value) != offsetLen+record.HeaderSize+placeLen {
 		return at, h, false
@@ -80,7 +82,7 @@ func spotOf(value []byte) (at spot, h record.Header, large bool) {
 type payloadReader struct {
 	p      *payloads
 	number uint32
-	file   vfs.File // nil: none
+	file   vfs.File // the open payload file, or nil
 }
 
 func (r *payloadReader) open(number uint32) error {
@@ -98,7 +100,7 @@ func (r *payloadReader) open(number uint32) error {
 
 func (r *payloadReader) close() {
 	if r.file != nil {
-		_ = r.file.Close() // it was only read
+		_ = r.file.Close() // the file was only read, so an error does not matter
 		r.file = nil
 	}
 }
@@ -134,9 +136,9 @@ type fileEntry struct {
 	volume  record.VolumeID
 	segment uint32
 	blocks  uint32     // in use, from the file's beginning
-	first   record.Seq // lowest number in it
-	last    record.Seq // highest
-	whole   record.Seq // payloads up to this number were synced when the entry was written
+	first   record.Seq // the lowest record number in the file
+	last    record.Seq // the highest record number in the file
+	whole   record.Seq // the payloads through this record number were synced when the entry was written
 }
 
 func fileKey(number uint32) []byte {

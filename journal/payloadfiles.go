@@ -31,25 +31,25 @@ import (
 
 // payloads are the payload files of a journal.
 type payloads struct {
-	fs    vfs.FS // an error here fails the journal
-	plain vfs.FS // for allocating space, which may fail without harm
+	fs    vfs.FS // the failStop wrapper: a failed write or sync fails the journal
+	plain vfs.FS // the raw file system, for allocating space, which may fail without harm
 	dir   string
-	size  int64       // of a full file, bytes
-	least int64       // stored bytes of the smallest large record
-	lends int64       // bytes of the smallest payload that is lent
-	tight func() bool // space is short: allocate nothing and keep no spares
+	size  int64       // the size of a full payload file, in bytes
+	least int64       // the smallest stored payload that goes to a payload file, in bytes
+	lends int64       // the smallest payload that is lent (reflinked), in bytes
+	tight func() bool // reports whether disk space is short; then nothing is allocated, and no spare files are kept
 	spent func(int64) // reports allocated bytes to the space check
 	log   *slog.Logger
 
-	format atomic.Int32 // the version that the database names; 0 if it is new or the name is damaged
-	naming sync.Mutex   // held over a commit that raises format, so that a lower name cannot overtake it
+	format atomic.Int32 // the journal's format version as stored in pebble; 0 if the database is new or the stored name is damaged
+	naming sync.Mutex   // held over a commit that raises format, so that a commit of a lower format cannot overtake it
 
 	mu     sync.Mutex // no I/O under it
 	files  map[uint32]*payloadFile
-	idle   []*payloadFile // removed from files, but the database may still have their entries
+	idle   []*payloadFile // files without live records, which wait for recycle; the database may still have their entries
 	spare  []uint32
-	last   uint32 // highest number ever used
-	hidden bool   // damage hides entries, so seemingly orphaned files may be in use
+	last   uint32 // the highest file number ever used
+	hidden bool   // some files' entries in pebble are unreadable, so a file without an entry may still be in use
 	retry  time.Time
 }
 
@@ -58,18 +58,18 @@ type payloadFile struct {
 	all    *payloads
 	number uint32
 
-	// Guarded by Log.write. The current value of fileEntry.whole is in synced.
+	// fileEntry is guarded by Log.write. Its field whole is not kept up to date; synced has the current value.
 	fileEntry
 	saved fileEntry // as stored in the database
-	aside bool      // only quarantines need it
+	aside bool      // only quarantined records still need the file
 
 	size atomic.Int64 // bytes on disk
 
-	own    bool // this process started writing it
+	own    bool // this process began to fill the file, so its payloads may be lent
 	shared bool // an image may share some of its blocks; guarded by all.mu
 
 	written atomic.Uint64 // number of the last record written
-	synced  atomic.Uint64 // all up to this number are on disk. Invariant: synced <= written
+	synced  atomic.Uint64 // the records through this number are durable. Invariant: synced <= written
 
 	mu   sync.Mutex // held over a sync; guards the fields below, together with Log.write
 	file vfs.File   // nil: closed and fully synced
@@ -99,7 +99,8 @@ func (p *payloads) path(number uint32) string {
 	return p.fs.PathJoin(p.dir, fmt.Sprintf("%s%06d", payloadPrefix, number))
 }
 
-// findPayloads loads the file entries and frees orphaned files and unused tails.
+// findPayloads loads the payload files' entries from pebble. It removes the files that have no entry, and frees the
+// unused space at the end of the others.
 func (j *Journal) findPayloads() error {
 	p := &j.payloads
 	var damage error
@@ -143,7 +144,7 @@ func (j *Journal) findPayloads() error {
 				f.size.Store(i.Size())
 			}
 			if !j.readOnly && !p.hidden {
-				f.cutTail() // here, because the janitor sees only the logs that are opened
+				f.cutTail() // do this now, because the janitor visits only the logs that get opened
 			}
 		} else if !j.readOnly && !p.hidden {
 			if err := j.fs.Remove(p.path(uint32(n))); err != nil {
@@ -169,8 +170,8 @@ func (p *payloads) of(v record.VolumeID) (out []*payloadFile) {
 	return out
 }
 
-// begin returns a file of at least size bytes to write to; with reuse, a spare if there is one. If it returns
-// nil, the payload goes through pebble.
+// begin starts a payload file of at least size bytes, with the entry e. If reuse is set, it takes a spare file if there
+// is one. It returns nil if it gets no file, and the payload then goes through pebble.
 func (p *payloads) begin(e fileEntry, size int64, reuse bool) *payloadFile {
 	p.mu.Lock()
 	var n uint32
@@ -189,7 +190,7 @@ func (p *payloads) begin(e fileEntry, size int64, reuse bool) *payloadFile {
 	}
 	file, err := p.fs.OpenReadWrite(p.path(n), vfs.WriteCategoryUnspecified)
 	if err != nil {
-		return nil // and the journal has failed
+		return nil // the error has failed the journal
 	}
 	f := &payloadFile{all: p, number: n, fileEntry: e, file: file, own: true}
 	f.size.Store(size)
@@ -209,7 +210,8 @@ func (p *payloads) leave(files []*payloadFile) {
 	p.idle = append(p.idle, files...)
 }
 
-// recycle durably deletes the entries of idle files, and frees them.
+// recycle durably deletes the database entries of the payload files without live records. It then removes those files,
+// or keeps them for reuse.
 func (j *Journal) recycle() {
 	p := &j.payloads
 	p.mu.Lock()
@@ -222,7 +224,7 @@ func (j *Journal) recycle() {
 	b := j.db.NewBatch()
 	for _, f := range idle {
 		if err := b.Delete(fileKey(f.number), nil); err != nil {
-			return // the next start frees them
+			return // the next Open frees the files
 		}
 	}
 	if err := await(j.commit(b, true)); err != nil {
@@ -233,7 +235,7 @@ func (j *Journal) recycle() {
 	}
 }
 
-// free keeps a file as a spare, or removes it.
+// free keeps an unused payload file as a spare for reuse, or removes it.
 func (p *payloads) free(f *payloadFile) {
 	f.close()
 	i, err := p.fs.Stat(p.path(f.number))
@@ -244,18 +246,18 @@ func (p *payloads) free(f *payloadFile) {
 	}
 	p.mu.Unlock()
 	if !keep {
-		_ = p.fs.Remove(p.path(f.number)) // the next start retries
+		_ = p.fs.Remove(p.path(f.number)) // if this fails, the next Open tries again
 	}
 }
 
-// drop removes the spares.
+// drop removes the spare payload files that were kept for reuse.
 func (p *payloads) drop() {
 	p.mu.Lock()
 	spare := p.spare
 	p.spare = nil
 	p.mu.Unlock()
 	for _, n := range spare {
-		_ = p.plain.Remove(p.path(n)) // the next start retries
+		_ = p.plain.Remove(p.path(n)) // if this fails, the next Open tries again
 	}
 }
 
@@ -281,7 +283,7 @@ func inFile(r *record.Record, bare bool) (b []byte, padded int64) {
 	return b, (int64(len(b)) + payloadBlock - 1) / payloadBlock * payloadBlock
 }
 
-// write appends a record, or its bare payload.
+// write appends a record to the file, or only its payload if bare is set, and returns its location.
 func (f *payloadFile) write(r *record.Record, bare bool) (spot, error) {
 	at := spot{f.number, f.blocks, bare}
 	b, n := inFile(r, bare)
@@ -299,7 +301,7 @@ func (f *payloadFile) write(r *record.Record, bare bool) (spot, error) {
 	return at, err
 }
 
-// sync makes the payloads up to a number durable. An error fails the journal.
+// sync makes the file's payloads durable through the record number upto. An error fails the journal.
 func (f *payloadFile) sync(upto uint64) {
 	if f.synced.Load() >= upto {
 		return
@@ -326,7 +328,7 @@ func (f *payloadFile) close() {
 		return
 	}
 	f.syncLocked(f.written.Load())
-	_ = f.file.Close() // an error fails the journal
+	_ = f.file.Close() // failStop turns an error into a failure of the journal
 	f.file = nil
 }
 

@@ -11,9 +11,10 @@ import (
 
 // The disk space of payload files follows the load, because a server may have a thousand volumes.
 //
-// A file is allocated before it is written, so that a full disk diverts the record to pebble instead of
-// failing the journal. The amount allocated ahead equals what its log has written since it was last quiet. Only a
-// busy log gets a spare: an fdatasync of overwritten blocks needs no commit of the file system's journal.
+// A file is allocated before it is written, so that a full disk diverts the record to pebble instead of failing the
+// journal. The amount allocated ahead equals what its log has written since it was last quiet. Only a busy log gets a
+// spare (a used file of full size). A spare is faster, because an fdatasync of overwritten blocks needs no commit of
+// the file system's journal.
 //
 // Every shrinkEvery, the janitor frees the space that quiet logs do not need, and the spares if no log is busy.
 
@@ -33,7 +34,7 @@ func (p *payloads) create(number uint32, size int64) bool {
 		err = syncDir(p.plain, p.dir)
 	}
 	if err != nil {
-		_ = p.plain.Remove(p.path(number)) // the next start retries
+		_ = p.plain.Remove(p.path(number)) // if this fails, the next Open tries again
 		p.backOff(err)
 	}
 	return err == nil
@@ -63,8 +64,8 @@ func (f *payloadFile) grow(size int64) bool {
 	return true
 }
 
-// allocate extends a file from one size to another. On btrfs it leaves a hole: btrfs frees an extent only as a
-// whole, so a single payload that an image still shares would pin all of the allocated range.
+// allocate extends a payload file from one size to another. On btrfs it only leaves a hole, because btrfs frees an
+// extent only as a whole: a single payload that an image still shares would pin all of the allocated range.
 func (p *payloads) allocate(f vfs.File, from, to int64) error {
 	defer p.spent(to - from)
 	var on unix.Statfs_t
@@ -74,7 +75,7 @@ func (p *payloads) allocate(f vfs.File, from, to int64) error {
 	if err := allocate(f, from, to); !errors.Is(err, unix.EOPNOTSUPP) {
 		return err
 	}
-	return nil // the file grows as it is written
+	return nil // the file system cannot preallocate, so the file grows as it is written
 }
 
 // backOff suspends allocations after one has failed.
@@ -111,7 +112,8 @@ func (f *payloadFile) cutTail() {
 	_ = file.Close() // nothing was written
 }
 
-// shrinkPayloads frees the space that the payload files do not need. With short, it treats all logs as quiet.
+// shrinkPayloads frees the space that the payload files do not need. If short is set, because the disk is nearly full,
+// it shrinks the files of busy logs too.
 func (j *Journal) shrinkPayloads(short bool) {
 	if j.Err() != nil {
 		return
@@ -126,13 +128,15 @@ func (j *Journal) shrinkPayloads(short bool) {
 	}
 }
 
-// shrinkFiles frees unused space in the log's payload files, unless the log is busy, which it reports.
+// shrinkFiles frees unused space in the log's payload files. If the log is busy, it leaves that space alone and returns
+// true.
 func (l *Log) shrinkFiles(short bool) (busy bool) {
 	if !l.write.TryLock() {
 		return true // the writer may be waiting for disk space, so the janitor must not wait for the writer
 	}
 	defer l.write.Unlock()
-	if l.hasTrimmedPacks() && !l.removed.Load() && l.j.space.canFree() { // a full disk or a crash has kept Trim from it
+	// Catch up if a full disk or a crash kept Trim from freeing packed records.
+	if l.hasTrimmedPacks() && !l.removed.Load() && l.j.space.canFree() {
 		_ = l.deleteTrimmed() // an error fails the journal
 	}
 	g := &l.large
@@ -148,8 +152,8 @@ func (l *Log) shrinkFiles(short bool) (busy bool) {
 	}
 	kept := l.state.ranges(l.state.begin.Seq+1, l.last.Seq)
 	if f := g.filling; f != nil {
-		// Only a finished file can be freed. But a new one costs two fsyncs, and a file per write would
-		// clutter the directory of a log that keeps its records.
+		// Stop filling the current file only if that pays. Only a finished file can be freed, but a new file costs two
+		// fsyncs, and a file per write would clutter the directory of a log that keeps its records.
 		unneeded := recent == 0 && !f.within(kept)
 		mostlyTrimmed := f.used() >= least && (!f.within(kept) || f.used() > 2*int64(l.offset-l.state.beginOffset))
 		if short || unneeded || mostlyTrimmed {
@@ -159,7 +163,8 @@ func (l *Log) shrinkFiles(short bool) (busy bool) {
 	for _, f := range g.files {
 		f.cutTail()
 	}
-	// Trim defers small deletions, and a file stays until its records are deleted.
+	// Write the deletions that Trim has deferred if that frees a file, because a file stays until its records are
+	// deleted from pebble.
 	trimmed := func(f *payloadFile) bool { return f != g.filling && !f.aside && !f.within(kept) }
 	if l.bad == nil && l.deleted < l.state.begin.Seq && slices.ContainsFunc(g.files, trimmed) && l.j.space.canFree() {
 		_ = l.deleteTrimmed() // an error fails the journal

@@ -11,17 +11,17 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Quarantine is a tail that was cut and set aside.
+// Quarantine describes records that were cut off the end of a log, but are kept under a name for inspection.
 type Quarantine struct {
 	Name   string     `json:"name"`
-	After  record.Pos `json:"after"` // the record before it, at the time of the cut
+	After  record.Pos `json:"after"` // the log's last remaining record at the time of the cut
 	Last   record.Pos `json:"last"`
 	Bytes  int64      `json:"bytes"`
 	Reason string     `json:"reason,omitempty"`
 	Time   int64      `json:"time"` // ns since 1970
 }
 
-// quarantineInfo is the value of a 'q' key.
+// quarantineInfo is what pebble stores for a quarantine, as JSON: its description and the key ranges of its records.
 type quarantineInfo struct {
 	Quarantine
 	Ranges []keyRange `json:"ranges"`
@@ -30,7 +30,7 @@ type quarantineInfo struct {
 // ErrNoQuarantine means that a volume has no quarantine of that name.
 var ErrNoQuarantine = errors.New("no such quarantine")
 
-// ErrQuarantineExists means that a name is in use.
+// ErrQuarantineExists means that the volume already has a quarantine of that name.
 var ErrQuarantineExists = errors.New("a quarantine of this name exists")
 
 func (l *Log) newQuarantine(c *Cut, last record.Pos, tail []keyRange, bytes int64) (*quarantineInfo, error) {

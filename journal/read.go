@@ -87,7 +87,7 @@ func (l *Log) within(seq record.Seq) error {
 	return nil
 }
 
-// gone reports whether err could result from a concurrent deletion of the record or reuse of its payload
+// gone reports whether a read error could result from a concurrent deletion of the record, or from reuse of its payload
 // file.
 func gone(err error) bool { return errors.Is(err, ErrMissing) || errors.Is(err, errPayload) }
 
@@ -109,12 +109,12 @@ func (l *Log) orCut(segment uint32, seq record.Seq, err error) error {
 	return err
 }
 
-// get reads and verifies one record of the log's segments, with its offset.
+// get reads and verifies record seq, and also returns the log's offset after that record.
 func (l *Log) get(seq record.Seq) (*record.Record, uint64, error) {
 	return l.getIn(l.segmentOf(seq), seq)
 }
 
-// getIn is get for a given segment.
+// getIn reads and verifies record seq of the given segment, from a packed file or from pebble.
 func (l *Log) getIn(segment uint32, seq record.Seq) (*record.Record, uint64, error) {
 	f := l.packOf(segment, seq)
 	if f == nil {
@@ -159,8 +159,8 @@ func (j *Journal) withValue(v record.VolumeID, segment uint32, seq record.Seq, f
 	return errors.Join(fn(value), closer.Close())
 }
 
-// eachValue is withValue for the records of a range in order, until fn returns false. It uses one iterator, which pins
-// trimmed data on disk and blocks Close, so fn must not wait.
+// eachValue calls fn with the stored value of each record in r, in order, until fn returns false. The value is valid
+// only during the call. fn must not wait, because the open iterator keeps trimmed data on disk and blocks Close.
 func (l *Log) eachValue(r keyRange, fn func(seq record.Seq, value []byte) (more bool, err error)) (err error) {
 	if err := l.j.readers.enter(); err != nil {
 		return err
@@ -199,7 +199,8 @@ func (l *Log) eachValue(r keyRange, fn func(seq record.Seq, value []byte) (more 
 	return nil
 }
 
-// readError distinguishes table damage, which affects one record, from a failing disk.
+// readError wraps an error from reading record seq. Damage to a table becomes a *CorruptError, which affects one
+// record; any other error, as from a failing disk, does not.
 func readError(v record.VolumeID, seq record.Seq, err error) error {
 	if pebble.IsCorruptionError(err) {
 		return &CorruptError{v, seq, err}
@@ -248,11 +249,11 @@ func decodeRecord(value []byte, from *payloadReader) (*record.Record, error) {
 // location is a record's header and its place among the log's bytes.
 type location struct {
 	record.Header
-	offset uint64 // after the record
+	offset uint64 // the total of record bytes written to the log, through this record
 	size   uint64
 }
 
-// place reads a record's header. It works even if the payload is damaged.
+// place returns a record's header, size and offset in the log. It works even if the payload is damaged.
 func (l *Log) place(seq record.Seq) (at location, err error) {
 	segment := l.segmentOf(seq)
 	if f := l.packOf(segment, seq); f != nil {
@@ -265,7 +266,7 @@ func (l *Log) place(seq record.Seq) (at location, err error) {
 	return at, err
 }
 
-// locationOf reads the value of a record's key.
+// locationOf decodes a record's header, size and log offset from its value in pebble.
 func locationOf(v record.VolumeID, seq record.Seq, value []byte) (location, error) {
 	if len(value) < offsetLen+record.HeaderSize {
 		return location{}, &CorruptError{v, seq, fmt.Errorf("%w: value of %d bytes", record.ErrCorrupt, len(value))}
@@ -285,8 +286,8 @@ func locationOf(v record.VolumeID, seq record.Seq, value []byte) (location, erro
 	return location{h, offset, size}, nil
 }
 
-// positionOrNext returns the position and offset of a number from begin to last, with the next record as a fallback
-// if this one is unreadable.
+// positionOrNext returns the position of record seq and the log's offset after it, for seq from Begin to Last. If the
+// record's header is unreadable, it derives both from the next record's header.
 func (l *Log) positionOrNext(seq record.Seq) (record.Pos, uint64, error) {
 	l.mu.RLock()
 	pos := l.last
@@ -317,12 +318,12 @@ func (l *Log) positionOrNext(seq record.Seq) (record.Pos, uint64, error) {
 type cursor struct {
 	l    *Log
 	next record.Seq
-	prev *record.Pos // of next-1; nil: not known
-	left int         // bytes
+	prev *record.Pos // the position of record next-1, or nil if it is not known
+	left int         // how many more bytes may be passed to fn
 	fn   func(*record.Record) error
 
 	ahead      []*record.Record // read but not yet passed on
-	aheadBytes int              // the last collect's limit
+	aheadBytes int              // the read-ahead limit that collect used last
 }
 
 // run reads one range with an iterator and passes its records to fn. After damage it falls back to a Get per record,
@@ -332,7 +333,7 @@ func (c *cursor) run(r keyRange) error {
 	if _, ok := errors.AsType[*CorruptError](err); !ok {
 		return err
 	}
-	// Damage after r.Last belongs to another range.
+	// Stop at r.Last, even if the iterator failed beyond it, because that damage belongs to another range.
 	for c.next <= r.Last && c.left > 0 {
 		rec, _, err := c.l.getIn(r.Segment, c.next)
 		if err == nil {
@@ -386,12 +387,12 @@ func (c *cursor) collect(r keyRange) (err error) {
 	})
 }
 
-// give checks the chain and hands the record to fn.
+// give checks that rec names the previous record's checksum, passes rec to c.fn, and advances the cursor.
 func (c *cursor) give(rec *record.Record) error {
 	if c.prev != nil && rec.Prev != c.prev.Sum {
 		return &CorruptError{c.l.v, rec.Seq, fmt.Errorf("%w: prev is %016x, record %d has sum %016x", record.ErrCorrupt, rec.Prev, c.prev.Seq, c.prev.Sum)}
 	}
-	// before fn, which may free it
+	// Note the position and size first, because fn may free the record.
 	pos := rec.Pos()
 	n := len(rec.Raw)
 	if err := c.fn(rec); err != nil {

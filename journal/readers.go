@@ -8,10 +8,11 @@ type readers struct {
 	mu     sync.Mutex
 	inside int
 	closed bool
-	empty  sync.Cond // inside is 0; its L is set by the first close
+	empty  sync.Cond // signalled when inside reaches 0 after close, which also sets its L
 }
 
-// enter returns ErrClosed after close. Otherwise the caller must call leave.
+// enter registers a read, which the caller must end with leave. After close it registers nothing, and returns
+// ErrClosed.
 func (r *readers) enter() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

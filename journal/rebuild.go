@@ -13,9 +13,9 @@ import (
 type rebuilt struct {
 	state  state // omits segments without an intact record
 	last   record.Pos
-	offset uint64     // of last
-	aside  []keyRange // records that do not chain to it
-	end    record.Seq // the highest known number among them
+	offset uint64     // the log's offset after the record last
+	aside  []keyRange // the records that are not part of the rebuilt log; Salvage quarantines them
+	end    record.Seq // the highest known record number in aside
 }
 
 // rebuild reconstructs the log from the unquarantined keys. It starts at the last intact record of the
@@ -35,7 +35,8 @@ func (l *Log) rebuild() (b rebuilt, err error) {
 	return b, nil
 }
 
-// take prepends a run's intact records to the log, or sets the whole run aside.
+// take prepends the intact records of the range r to the rebuilt log. If r does not contain the record that precedes
+// the log, take sets all of r aside.
 func (b *rebuilt) take(l *Log, r keyRange) error {
 	first, err := l.wholeOf(r, false)
 	if err != nil || first == nil {
@@ -68,7 +69,7 @@ func (b *rebuilt) leave(r keyRange) {
 	}
 }
 
-// hasRecord reports whether the run has an intact record at pos.
+// hasRecord reports whether the range r holds an intact record with the number and checksum of pos.
 func (l *Log) hasRecord(r keyRange, pos record.Pos) (bool, error) {
 	if pos.Seq < r.First || pos.Seq > r.Last {
 		return false, nil
@@ -80,7 +81,8 @@ func (l *Log) hasRecord(r keyRange, pos record.Pos) (bool, error) {
 	return err == nil && rec.Pos() == pos, err
 }
 
-// wholeOf returns the location of the run's first or last intact record, or nil.
+// wholeOf returns the location of the first intact record in r, or of the last if last is set. It returns nil if r has
+// no intact record.
 func (l *Log) wholeOf(r keyRange, last bool) (*location, error) {
 	for n := range r.Last - r.First + 1 {
 		seq := r.First + n
@@ -109,7 +111,7 @@ func (l *Log) runs() (out []keyRange, err error) {
 			id, first, _ := parseRecordKey(it.Key())
 			next := recordKey(l.v, id+1, 0)
 			if !it.SeekLT(next) {
-				break // another seek would clear the error
+				break // another seek would clear the iterator's error
 			}
 			_, last, _ := parseRecordKey(it.Key())
 			out = append(out, keyRange{id, first, last})

@@ -29,7 +29,7 @@ func (l *Log) open() error {
 	l.large.files = l.j.payloads.of(l.v)
 	err := l.readState()
 	if errors.Is(err, record.ErrVersion) {
-		return fmt.Errorf("open journal of volume %s: %w", l.v, err) // this is not damage, so nothing is swept or salvaged
+		return fmt.Errorf("open journal of volume %s: %w", l.v, err) // a newer version is not damage, so nothing is swept or salvaged
 	}
 	switch {
 	case err != nil:
@@ -42,7 +42,7 @@ func (l *Log) open() error {
 		}
 	}
 	if err2 := l.sweep(err); err2 != nil {
-		if err != nil { // not a *CorruptError: Reset and Salvage would not know which keys they may overwrite
+		if err != nil { // hide the *CorruptError, because Reset and Salvage would not know which keys they may overwrite
 			return fmt.Errorf("open journal of volume %s: %w; %v", l.v, err2, err)
 		}
 		return fmt.Errorf("open journal of volume %s: %w", l.v, err2)
@@ -72,8 +72,8 @@ func (l *Log) readState() error {
 	return nil
 }
 
-// findEnd looks for the last key in the last segment. If that segment is empty, the log ends exactly where the
-// segment begins.
+// findEnd sets the log's last position from the last key in its last segment. If that segment is empty, the log ends
+// exactly where the segment begins.
 func (l *Log) findEnd() error {
 	l.deleted = l.state.begin.Seq
 	l.deletedOffset = l.state.beginOffset
@@ -102,7 +102,7 @@ func (l *Log) findEnd() error {
 		return &CorruptError{l.v, seq, hidden.Err}
 	}
 	r, offset, err := l.get(seq)
-	if errors.Is(err, errPayload) { // checkEnds notes it
+	if errors.Is(err, errPayload) { // only the payload is damaged, so the end is known; checkEnds lists the damage
 		p, err := l.place(seq)
 		l.last, l.offset = p.Pos(), p.offset
 		return err
@@ -130,8 +130,9 @@ func (j *Journal) lastKey(prefix []byte) (segment uint32, seq record.Seq, err er
 	return segment, seq, nil
 }
 
-// probeEnd is lastKey for when the last keys are in a damaged block. A search works because a log has no holes unless
-// records were lost, and because a record that damage hides does not yield ErrMissing.
+// probeEnd finds the last record number of segment g by binary search, when lastKey fails because the last keys are in
+// a damaged block. The search works because a log has no holes unless records were lost, and because a record that
+// damage hides does not yield ErrMissing.
 func (l *Log) probeEnd(g segment) (record.Seq, error) {
 	there := func(seq record.Seq) (bool, error) {
 		_, _, err := l.j.getRecord(l.v, g.ID, seq)
@@ -192,8 +193,9 @@ func (l *Log) checkEnds() error {
 	return nil
 }
 
-// checkOne verifies record seq, whose position must be *want unless want is zero, and moves want to the
-// position before it. A damaged record is noted; the chain then restarts.
+// checkOne verifies record seq during a backward walk through the log. The record's position must be *want, unless
+// *want is zero. checkOne then sets *want to the position of the previous record, or to zero if this record is damaged.
+// It adds any damage to l.damage.
 func (l *Log) checkOne(seq record.Seq, want *record.Pos) (bytes int, err error) {
 	r, _, err := l.get(seq)
 	if c, ok := errors.AsType[*CorruptError](err); ok {
@@ -217,15 +219,17 @@ func (l *Log) note(c *CorruptError) {
 	}
 }
 
-// sweep finds orphaned keys. For a broken log it only computes the spans that a Reset must delete.
+// sweep disposes of the record keys that belong neither to the log nor to a quarantine. It deletes those above the
+// log's end, and hands the others to the janitor. If the log could not be opened (openErr), it only computes the spans
+// that a Reset must delete.
 func (l *Log) sweep(openErr error) error {
 	if l.j.readOnly {
 		return nil
 	}
 	owned, highest, err := l.quarantinedRanges()
 	if openErr == nil && pebble.IsCorruptionError(err) {
-		// Any record might be quarantined, so delete only those above the end. The end lies above every segment that
-		// was cut.
+		// The quarantines are unreadable, so any record might belong to one. Delete only the keys above the log's end,
+		// which lies above every segment that was cut.
 		l.j.o.Logger.Error("quarantines cannot be read, or an old value beside them; their records stay on the disk, and so do the records that were trimmed before this start", "volume", l.v, "err", err)
 		return l.clear(span{l.end(), after(volumeKey(keyRecord, l.v))})
 	}
@@ -234,13 +238,14 @@ func (l *Log) sweep(openErr error) error {
 	}
 	l.state.highest = max(l.state.highest, highest)
 	if openErr != nil {
-		// A damaged block may hide the highest segment, but an intact state records it.
+		// Find the highest segment id in use. A damaged block may hide that segment's keys, which is harmless if the
+		// log's state is intact, because the state records the id.
 		top, _, err := l.j.lastKey(volumeKey(keyRecord, l.v))
 		if err != nil && (!l.known || !pebble.IsCorruptionError(err)) {
 			return err
 		}
 		l.state.highest = max(l.state.highest, top)
-		// Stop at the segment that a Reset will start, whose records must stay.
+		// The spans stop before the new segment that a Reset will start, because that segment's records must stay.
 		l.unowned = l.complement(owned, recordKey(l.v, l.state.highest+1, 0))
 		return nil
 	}
@@ -262,7 +267,8 @@ func (l *Log) end() []byte {
 	return recordKey(l.v, l.state.segments[len(l.state.segments)-1].ID, l.last.Seq+1)
 }
 
-// vacant reports whether s has no keys. An unreadable span is not vacant: damaged garbage is still garbage.
+// vacant reports whether s has no keys. An unreadable span does not count as vacant, because damaged garbage must be
+// freed too.
 func (j *Journal) vacant(s span) bool {
 	it, err := j.db.NewIter(&pebble.IterOptions{LowerBound: s.lo, UpperBound: s.hi})
 	if err != nil {
@@ -272,8 +278,8 @@ func (j *Journal) vacant(s span) bool {
 	return errors.Join(it.Error(), it.Close()) == nil && !found
 }
 
-// clear deletes a span that new records will occupy. The deletion must be ordered before them; the janitor
-// would delete them too.
+// clear deletes a span of keys that new records will occupy. The deletion must reach pebble before those records. It
+// cannot be left to the janitor, which would delete the new records too.
 func (l *Log) clear(s span) error {
 	if l.j.vacant(s) {
 		return nil

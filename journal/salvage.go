@@ -8,10 +8,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Salvage makes a broken log usable. If its end is damaged, it is cut back to the last intact record or its
-// Begin. If its state is damaged, it is rebuilt from its records, and may end up empty. The remaining records
-// go to c's quarantine for inspection. meta is written in the same batch, which is durable on return; the
-// caller must record there that the log has lost data. After a *CorruptError only a Reset helps.
+// Salvage makes a broken log usable. If the log's end is damaged, Salvage cuts the log back to its last intact record
+// or its Begin. If the log's state is damaged, Salvage rebuilds the log from its records, and the log may end up empty.
+// The records that are left over go to c's quarantine for inspection.
+//
+// meta is written in the same batch, which is durable on return. The caller must record in meta that the log has lost
+// data. If Salvage returns a *CorruptError, only a Reset helps.
 func (l *Log) Salvage(c Cut, meta []MetaOp) (record.Pos, error) {
 	l.write.Lock()
 	defer l.write.Unlock()
@@ -79,7 +81,7 @@ func (l *Log) remains() (b rebuilt, err error) {
 	b.aside = l.state.ranges(b.last.Seq+1, bad)
 	b.end = bad
 	if r := &b.aside[len(b.aside)-1]; l.hidden && r.Segment == l.state.segmentOf(math.MaxUint64) {
-		r.Last = math.MaxUint64 - 1 // nothing else uses the last segment
+		r.Last = math.MaxUint64 - 1 // damage hides the true end, so quarantine the rest of the last segment, which nothing else uses
 	}
 	return b, nil
 }

@@ -18,15 +18,15 @@ type space struct {
 	reserve int64
 	ask     func() (int64, error)
 	ballast *ballast
-	logged  func() int64 // bytes that pebble has in logs, and writes into tables later
+	logged  func() int64 // bytes in pebble's WAL files, which need space again when they are flushed to tables
 	work    func()       // wakes the janitor; must not wait
 	short   atomic.Bool  // the last check found less than cleanBelow beyond the reserve
 
 	mu      sync.Mutex
 	known   int64     // free bytes at the last check
-	at      time.Time // of the last check
-	written int64     // since then
-	disk    bool      // pebble has hit ENOSPC since then
+	at      time.Time // the time of the last check
+	written int64     // bytes admitted or allocated since the last check
+	disk    bool      // a write has hit ENOSPC since the last check
 	worked  time.Time // when the janitor was last woken to free space
 }
 
@@ -81,15 +81,15 @@ func (s *space) lookLocked() (int64, error) {
 	return s.known - s.written, nil
 }
 
-// need describes a write's demand for space.
+// need describes how much disk space a write needs, and how far it may use the reserve.
 type need struct {
 	bytes  int64
 	urgent bool // may use half of the reserve
-	state  bool // changes no image: may use all of it, and the ballast
+	state  bool // no record changes the image; with urgent, the write may use the whole reserve and the ballast
 }
 
-// take admits or rejects a write. Every write must leave enough space to flush the logs to tables, or they could
-// never be freed.
+// take admits a write, or rejects it with ErrNoSpace. Every write must leave enough space to flush pebble's WAL to
+// tables, because the WAL files could otherwise never be freed.
 func (s *space) take(n need) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -107,7 +107,7 @@ func (s *space) take(n need) error {
 	logged := s.logged()
 	ballast := s.ballast.bytes()
 	least := min(s.reserve/8, slackBytes)
-	if n.state { // without a new epoch not even reads are served
+	if n.state { // admit state changes for longer, because a volume that cannot store a new epoch serves not even reads
 		least = min(least, freeingBytes)
 	}
 	if s.reserve > 0 && free+ballast-logged-2*n.bytes < least {
@@ -117,7 +117,8 @@ func (s *space) take(n need) error {
 	return nil
 }
 
-// spent records an allocation that take has not seen. A large one makes the next write check the disk again.
+// spent counts n bytes that were allocated without a call of take. After a large allocation, the next write checks the
+// disk's free space again.
 func (s *space) spent(n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -138,7 +139,7 @@ func (s *space) look() int64 {
 // canFree reports whether there is enough space to write a deletion.
 func (s *space) canFree() bool { return s.reserve == 0 || s.look()+s.ballast.bytes() >= freeingBytes }
 
-// full records that pebble has hit ENOSPC.
+// full notes that a write has hit ENOSPC, so that the next write checks the disk's free space again.
 func (s *space) full() {
 	s.mu.Lock()
 	s.disk = true
@@ -150,7 +151,8 @@ func (s *space) hasSpaceForBallast() bool {
 	return s.ballast.lacks() && s.look() >= s.reserve+s.ballast.want+cleanBelow/2-s.ballast.bytes()
 }
 
-// diskFull is called before a write that failed with ENOSPC is retried.
+// diskFull frees space before a write that failed with ENOSPC is retried. It removes old WAL files and spare payload
+// files, and also the ballast if the disk is still full.
 func (j *Journal) diskFull() {
 	j.files.drop()
 	j.payloads.drop()
@@ -160,7 +162,8 @@ func (j *Journal) diskFull() {
 	j.space.full()
 }
 
-// lacksSpace annotates an ENOSPC from Open with the space that is needed to flush the logs to tables.
+// lacksSpace turns an ENOSPC from Open into an ErrNoSpace that says how much space is needed to flush the WAL files to
+// tables. It returns other errors unchanged.
 func (j *Journal) lacksSpace(err error) error {
 	if !errors.Is(err, syscall.ENOSPC) {
 		return err

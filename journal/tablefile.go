@@ -6,7 +6,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// tableWrite is how much goes to a table at once, in bytes.
+// tableWrite is the size of the buffer for writes to a pebble table, in bytes.
 const tableWrite = 256 << 10
 
 // tableFile buffers pebble's writes to a table, because a system call per small block would cost more CPU

@@ -11,17 +11,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: flushes and trims. Does: keeps the number of tables in proportion to the number of volumes. Goes to:
-// pebble.
+// Comes from: flushes and trims. Does: keeps the number of pebble's tables in proportion to the number of volumes. Goes
+// to: pebble.
 //
-// Each flush adds a table for every volume that was written. If many volumes share the load, these tables are too small
-// to be freed or left alone by their size: 200 volumes would have 3,200 for each GiB.
+// Each flush adds a table for every volume that was written. If many volumes share the load, these tables stay below
+// the size at which the janitor frees garbage, and they are too many to leave alone: 200 volumes would have 3,200 for
+// each GiB.
 
-// table is a table with records of one log.
+// table is a pebble table (an SST file) that holds records of one log.
 type table struct {
 	span
 	bytes  uint64
-	merged bool // it is the result of a merge
+	merged bool // the table is the result of a merge, so it is not merged again
 }
 
 // recordTables returns the tables of each log, sorted by their first keys.
@@ -54,7 +55,7 @@ func endOf(largest pebble.InternalKey) []byte {
 	return append(slices.Clip(largest.UserKey), 0)
 }
 
-// sortOut separates the tables that lie within one of the unused spans from the others.
+// sortOut splits tables into the unneeded ones, which lie entirely within one of the unused spans, and the needed ones.
 func sortOut(tables []table, unused []span) (needed, unneeded []table) {
 	for _, t := range tables {
 		if slices.ContainsFunc(unused, func(s span) bool { return bytes.Compare(s.lo, t.lo) <= 0 && bytes.Compare(t.hi, s.hi) <= 0 }) {
@@ -66,7 +67,8 @@ func sortOut(tables []table, unused []span) (needed, unneeded []table) {
 	return needed, unneeded
 }
 
-// mergeable returns the spans of the runs of at least mergeLeast tables that are smaller than small and not yet merged.
+// mergeable returns the key span of each run of tables that is worth merging. Such a run has at least mergeLeast
+// consecutive tables, each below small bytes and not yet merged.
 func mergeable(tables []table, small uint64) (runs []span) {
 	for len(tables) > 0 {
 		n := slices.IndexFunc(tables, func(t table) bool { return t.merged || t.bytes >= small })
@@ -81,13 +83,13 @@ func mergeable(tables []table, small uint64) (runs []span) {
 	return runs
 }
 
-// tableRest is the pause after thinTables. It bounds the CPU that this work takes from clients, so it ends early once
-// the flushes have stopped, unless the work has failed.
+// tableRest is the janitor's pause after thinTables. The pause bounds the CPU that thinTables takes from clients. It
+// therefore ends early once pebble has stopped flushing, unless thinTables has failed.
 type tableRest struct {
 	until     time.Time
 	failed    bool
-	flushes   uint64    // at the last look
-	flushedAt time.Time // when that count last changed
+	flushes   uint64    // pebble's flush count at the last check
+	flushedAt time.Time // when the flush count last changed
 }
 
 func restAfter(began, now time.Time, flushes uint64, failed bool) tableRest {
@@ -98,7 +100,7 @@ func restAfter(began, now time.Time, flushes uint64, failed bool) tableRest {
 	return tableRest{until: now.Add(pause), failed: failed, flushes: flushes, flushedAt: now}
 }
 
-// lasts reports whether the pause goes on.
+// lasts reports whether the janitor must still pause, given pebble's present flush count.
 func (r *tableRest) lasts(now time.Time, flushes uint64) bool {
 	if flushes != r.flushes {
 		r.flushes = flushes
@@ -107,7 +109,8 @@ func (r *tableRest) lasts(now time.Time, flushes uint64) bool {
 	return now.Before(r.until) && (r.failed || now.Sub(r.flushedAt) < thinQuiet)
 }
 
-// thinTables frees the tables that hold only trimmed records if there are many, and merges small ones that stay.
+// thinTables reduces the number of pebble's tables. It frees the tables that hold only trimmed records, if there are
+// many, and merges small tables whose records are still needed.
 func (w *janitor) thinTables(ctx context.Context, j *Journal) {
 	if j.Err() != nil || !j.space.canFree() {
 		return
@@ -152,11 +155,11 @@ func (w *janitor) freeTables(ctx context.Context, j *Journal, logs []*Log, all m
 	w.excise(ctx, j, false)
 }
 
-// unusedSpans returns the keys below the log's end that hold neither its records nor a quarantine. They include
-// tables that a deletion of an earlier run has hidden, which no garbage lists. With commit it first writes a deferred
-// trim, so that the spans may be freed. It returns nil if it cannot tell now.
+// unusedSpans returns the key spans below the log's end that hold neither live nor quarantined records. They also cover
+// the tables whose records an earlier process deleted, which no garbage list contains. If commit is set, unusedSpans
+// first writes any deferred trim, so that the spans may be freed. It returns nil if it cannot tell now.
 func (l *Log) unusedSpans(commit bool) []span {
-	if !l.write.TryLock() { // the writer may be waiting for disk space
+	if !l.write.TryLock() { // do not block, because the writer may be waiting for the janitor to free disk space
 		l.j.janitor.noteTables()
 		return nil
 	}
@@ -166,7 +169,7 @@ func (l *Log) unusedSpans(commit bool) []span {
 	}
 	if commit && l.deleted < l.state.begin.Seq {
 		if err := l.deleteTrimmed(); err != nil {
-			return nil // and the journal has failed
+			return nil // the error has failed the journal
 		}
 	}
 	owned, _, err := l.quarantinedRanges()

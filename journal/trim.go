@@ -49,8 +49,9 @@ func (l *Log) trimLocked(upto record.Seq) error {
 	return nil
 }
 
-// trimTarget returns the position and offset of upto. If the index of its packed file is damaged, it returns those of
-// the record before that file, so that the earlier files are freed.
+// trimTarget returns the position and log offset through which Trim(upto) trims: normally those of record upto. If upto
+// is in a packed file with a damaged index, it returns those of the record before that file, so that at least the
+// earlier files are freed.
 func (l *Log) trimTarget(upto record.Seq) (record.Pos, uint64, error) {
 	pos, offset, err := l.positionOrNext(upto)
 	if !errors.Is(err, errPayload) {
@@ -62,9 +63,9 @@ func (l *Log) trimTarget(upto record.Seq) (record.Pos, uint64, error) {
 	return pos, offset, err
 }
 
-// deleteTrimmed writes the begin position and the deletion below it in one unsynced batch. The sooner the
-// deletion joins the records in the memtable, the fewer reach a table. Records that are already in tables are left to
-// the janitor: a tombstone would only delay its Excise.
+// deleteTrimmed writes the log's new begin position, and the deletion of the trimmed records, in one unsynced batch.
+// The sooner the deletion joins the records in the memtable, the fewer of them reach a table. Records that are already
+// in tables are left to the janitor, because a tombstone would only delay its Excise.
 func (l *Log) deleteTrimmed() error {
 	drop := spans(l.v, l.state.ranges(l.deleted+1, min(l.state.begin.Seq, l.lastUnpacked())))
 	size := l.state.beginOffset - l.deletedOffset
@@ -132,7 +133,7 @@ func (l *Log) TrimPoint(keep int64) (record.Seq, error) {
 		mid := lo + (hi-lo+1)/2
 		_, offset, err := l.positionOrNext(mid)
 		if err != nil && mid < l.First() {
-			lo = mid // trimmed meanwhile
+			lo = mid // record mid was trimmed meanwhile
 			continue
 		}
 		if err != nil {

@@ -69,7 +69,7 @@ func (l *Log) Verify(ctx context.Context, progress func(record.Seq)) (Report, er
 		})
 		var c *CorruptError
 		switch {
-		case errors.Is(err, ErrTrimmed): // meanwhile
+		case errors.Is(err, ErrTrimmed): // the record was trimmed meanwhile
 			next = l.First()
 		case errors.As(err, &c):
 			rep.note(c)

@@ -30,22 +30,22 @@ type Cut struct {
 	Time       int64      // wall clock, ns since 1970; informational
 }
 
-// Batch is one step of a log, atomic: after a crash, either all of it is present or none.
+// Batch is one atomic change of a log: after a crash, either all of it is present or none.
 //
-// There are two exceptions. A Batch above BatchBytes is split, so a crash may leave its Cut or Reset and a
-// prefix of its Records; Meta survives only with all of them. And a Batch with only Records, some of them
-// large, may be reduced to a prefix.
+// There are two exceptions. A Batch above BatchBytes is split, so a crash may leave its Cut or Reset and a prefix of
+// its Records; Meta survives only with all of them. And a Batch with only Records, some of them large, may be reduced
+// to a prefix.
 type Batch struct {
-	// Cut and Reset happen first, Cut before Reset: a tail that is set aside outlives the records that Reset
-	// drops. If the log's end is damaged, it has no tail to set aside, and a Cut that accompanies a Reset does
-	// nothing.
+	// Cut truncates the log. It is applied first, and Reset second, so records that Cut quarantines survive the Reset.
+	// If the log's end is damaged, the log has no tail to set aside, and a Cut that accompanies a Reset does nothing.
 	Cut *Cut
 	// Reset drops all records, but keeps quarantines and meta. The log then begins after this position, to which
 	// a resync has brought the image.
 	Reset *record.Pos
-	// Records are sealed and follow each other and the log's end.
+	// Records are appended to the log. They must be sealed (numbered) and consecutive, and must continue from the log's
+	// end.
 	Records []*record.Record
-	// Meta changes keys in the same step.
+	// Meta sets or deletes the volume's meta values, atomically with the rest of the batch.
 	Meta []MetaOp
 	// Urgent is for changes of state, and for records that this server must keep. Such a batch may use half of the
 	// reserved space, or all of it if no record changes the image.
@@ -62,8 +62,8 @@ type Batch struct {
 type Pending struct {
 	j     *Journal
 	b     *pebble.Batch
-	files *[]synced // hold payloads of this batch or earlier ones; a pointer keeps the type comparable
-	// err is the outcome, once b is nil.
+	files *[]synced // the payload files that Wait must sync; a pointer, so that Pending stays comparable
+	// err is the result of Wait. It is valid once b is nil.
 	err error
 }
 
@@ -76,7 +76,7 @@ func (p *Pending) Wait() error {
 	b := p.b
 	p.b = nil
 	if p.files != nil {
-		for _, s := range *p.files { // while pebble syncs its WAL
+		for _, s := range *p.files { // sync the payload files while pebble syncs its WAL
 			s.file.sync(s.upto)
 		}
 	}
@@ -115,7 +115,7 @@ func (l *Log) writeLocked(b *Batch) (*Pending, error) {
 	if b.Reset == nil && l.bad != nil {
 		return nil, l.bad
 	}
-	// Compute the step on copies, and publish them only after pebble has accepted it.
+	// Work on copies of the log's fields, and publish them only after pebble has accepted the batch.
 	s := step{l: l, state: l.state, last: l.last, offset: l.offset, deleted: l.deleted, deletedOffset: l.deletedOffset}
 	if err := s.begin(b); err != nil {
 		return nil, err
@@ -135,7 +135,7 @@ func (l *Log) writeLocked(b *Batch) (*Pending, error) {
 		l.large.sync()
 	}
 	if s.packs != nil {
-		l.large.sync() // because no start looks for torn payloads before packed records
+		l.large.sync() // sync earlier payloads, because recovery does not check a log with packed files for torn payloads
 		size = 0
 	}
 	p, err := s.commit(b, size)
@@ -168,7 +168,8 @@ func (l *Log) writeLocked(b *Batch) (*Pending, error) {
 	return p, nil
 }
 
-// putInFiles writes those records of b to files that do not go through pebble. Packed records leave the batch.
+// putInFiles writes the batch's records to packed files, or its large records to payload files. It removes packed
+// records from b, because pebble stores nothing for them.
 func (s *step) putInFiles(b *Batch) (err error) {
 	if len(b.Records) > 0 && (b.Pack || s.hasPacks()) {
 		err = s.pack(b.Records)
@@ -183,7 +184,8 @@ func (s *step) putInFiles(b *Batch) (err error) {
 	return err
 }
 
-// recordsOnly reports whether a crash may leave only a prefix of the batch's records.
+// recordsOnly reports whether the batch has no Cut, Reset or Meta. Only such a batch may be reduced to a prefix of its
+// records if a crash tears a payload.
 func recordsOnly(b *Batch) bool { return b.Cut == nil && b.Reset == nil && len(b.Meta) == 0 }
 
 func checkBatch(b *Batch) error {
@@ -202,7 +204,7 @@ func checkBatch(b *Batch) error {
 }
 
 func metaSize(ops []MetaOp) int64 {
-	n := int64(256) // keys, state, headers
+	n := int64(256) // an allowance for keys, the log's state and batch headers
 	for _, m := range ops {
 		n += int64(len(m.Key) + len(m.Value) + recordKeyLen)
 	}
@@ -217,12 +219,12 @@ type step struct {
 	offset        uint64
 	deleted       record.Seq
 	deletedOffset uint64
-	drop          []span // deleted in this step
+	drop          []span // the record keys that this step deletes
 	dropBytes     uint64
 	quarantine    *quarantineInfo
 	dirty         bool
-	spots         []spot      // one per record if any is large; file 0 marks a small one
-	format        int32       // the version that the spots or the packed files need
+	spots         []spot      // by record: its location in a payload file, or file 0 if it is small; nil if no record is large
+	format        int32       // the journal format version that this step's payload files or packed files need
 	packs         *packChange // nil: no packed file changes
 }
 
@@ -364,14 +366,14 @@ func (s *step) commit(b *Batch, size int64) (*Pending, error) {
 		}
 	}
 	if err == nil && pb.Empty() {
-		err = pb.LogData([]byte{0}, nil) // Wait must cover all earlier writes
+		err = pb.LogData([]byte{0}, nil) // write a dummy entry, so that Wait still syncs all earlier writes
 	}
 	if err != nil {
 		return nil, err
 	}
 	p, err := l.commit(pb)
 	if err == nil && !named {
-		all.format.Store(s.format) // not before: another log's batch may overtake this one
+		all.format.Store(s.format) // only after the commit, or another log's batch could reach pebble before the format's name
 	}
 	return p, err
 }
@@ -395,7 +397,7 @@ func (j *Journal) newBatch(size int) *pebble.Batch {
 	return j.db.NewBatchWithSize(1<<bits.Len(uint(size-1)), pebble.WithMaxRetainedSizeBytes(batchKeptBytes))
 }
 
-// putHead adds the changes from Cut, Reset and a moved begin position to pb.
+// putHead adds to pb the log's state if it has changed, the deletions of a Cut, Reset or Trim, and a new quarantine.
 func (s *step) putHead(pb *pebble.Batch) error {
 	if !s.dirty && s.l.exists {
 		return nil
@@ -447,10 +449,10 @@ func (j *Journal) writable() error {
 // commit hands a batch to pebble, in order, and blocks only if pebble does. With sync, the Pending's Wait
 // reports the outcome; without it, a later batch's Wait does.
 func (j *Journal) commit(pb *pebble.Batch, sync bool) (p *Pending, err error) {
-	made := &Pending{j: j, b: pb} // not under the lock, where all volumes would wait for the garbage collector
+	made := &Pending{j: j, b: pb} // allocate before locking, or all volumes might wait for the garbage collector
 	j.apply.Lock()
 	defer j.apply.Unlock()
-	if err := j.Err(); err != nil { // not writable(): Close commits too, and other callers have checked
+	if err := j.Err(); err != nil { // writable() would be too strict: Close commits too, and the other callers have already called it
 		return nil, err
 	}
 	defer func() {
@@ -493,7 +495,7 @@ func (j *Journal) syncAll() error {
 	return await(j.commit(b, true))
 }
 
-// await takes the results of a commit, and returns once it is durable.
+// await takes the two results of a call of commit, and waits until that batch is durable.
 func await(p *Pending, err error) error {
 	if err != nil {
 		return err

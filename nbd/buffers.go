@@ -13,7 +13,7 @@ const (
 	maxClass = 25
 )
 
-// buffer is a pooled piece of memory; b has its full length.
+// buffer is a pooled piece of memory. The slice b always has the full length of its size class.
 type buffer struct {
 	b     []byte
 	class int
@@ -21,7 +21,8 @@ type buffer struct {
 
 var bufferPools [maxClass + 1]sync.Pool
 
-// classOf returns the class of the smallest buffer that holds n bytes, 0 < n <= MaxPayloadDefault.
+// classOf returns the size class (the log2 of the size) of the smallest buffer that holds n bytes, 0 < n <=
+// MaxPayloadDefault.
 func classOf(n int) int {
 	return max(minClass, bits.Len(uint(n-1)))
 }
@@ -44,7 +45,8 @@ func (b *buffer) put() {
 
 var zeroes [4096]byte
 
-// isZero reports whether p is all zeroes. Data nearly always shows itself in its first bytes.
+// isZero reports whether p is all zeroes. It is cheap for real data, which nearly always has a non-zero byte near its
+// start.
 func isZero(p []byte) bool {
 	for len(p) > len(zeroes) {
 		if !bytes.Equal(p[:len(zeroes)], zeroes[:]) {

@@ -15,21 +15,21 @@ import (
 
 // Client identifies the other end of a connection. Its fields do not change once Exports sees it.
 type Client struct {
-	ID         uint64            // of the connection, unique in this server
+	ID         uint64            // identifies the connection; unique in this server
 	Addr       string            // the peer's host without port, or "unix:uid=N"
 	RemoteAddr net.Addr          //
 	TLS        bool              // the connection is encrypted
 	TLSName    string            // common name, else first DNS name, of the verified client certificate; else ""
-	TLSCert    *x509.Certificate // that certificate; else nil
+	TLSCert    *x509.Certificate // the verified client certificate, or nil
 	Listener   string            // network and address of the listener that accepted it; "" for ServeConn
 	Since      time.Time         // when it connected
 
 	conn *conn
 }
 
-// Gone reports whether the peer has closed the connection. It makes one system call, and detects the close
-// even behind unread requests. A program that numbers writes must check before numbering each, because a
-// departed client's writes must not run.
+// Gone reports whether the peer has closed the connection. It makes one system call, and detects the close even behind
+// unread requests. A program that assigns sequence numbers to writes must call Gone before it numbers each write,
+// because a departed client's writes must not run.
 func (c *Client) Gone() bool {
 	if c.conn == nil {
 		return false
@@ -37,37 +37,38 @@ func (c *Client) Gone() bool {
 	return c.conn.ctx.Err() != nil || (c.conn.raw != nil && peerGone(c.conn.raw))
 }
 
-// Abort closes the connection at once: nothing more is read and no reply is sent, not even a queued one. For fencing and
-// for newer attachments. Safe from any goroutine, any number of times; the first reason is logged.
+// Abort closes the connection at once: nothing more is read and no reply is sent, not even a queued one. A program
+// calls it to fence a client, or when a newer connection replaces this one. It may be called from any goroutine, any
+// number of times; the first reason is logged.
 func (c *Client) Abort(reason error) {
 	if c.conn != nil {
 		c.conn.abort(reason)
 	}
 }
 
-// conn is one connection, from accept to the last use of its disk.
+// conn is one NBD connection, from accept to the last use of its disk.
 //
-// Goroutines: the one that serves it (handshake, then reader), a writer, and as many workers as it has had requests
-// waiting at once. All end before serve returns.
+// Its goroutines are the one that runs serve (first the handshake, then the reader of requests), a writer, and as many
+// workers as the connection has had requests waiting at once. All end before serve returns.
 type conn struct {
 	server *Server
 	client *Client
 	log    *slog.Logger
 
-	sock net.Conn        // as accepted
-	raw  syscall.RawConn // of sock; nil for a pipe
+	sock net.Conn        // the socket as accepted, without TLS
+	raw  syscall.RawConn // access to sock's file descriptor; nil for a pipe
 	in   input
 	out  outbox
 
-	ctx    context.Context // the connection's life; its cause is why it ended
+	ctx    context.Context // ends with the connection; its cause says why the connection ended
 	cancel context.CancelCauseFunc
 
 	handshake
 	session // settled by negotiation
 	disk    Disk
-	now     NowReader   // the disk, if it can
-	starter ReadStarter // the disk, if it can
-	grower  Grower      // the disk, if it can
+	now     NowReader   // the disk as a NowReader, or nil
+	starter ReadStarter // the disk as a ReadStarter, or nil
+	grower  Grower      // the disk as a Grower, or nil
 
 	quota quota
 	// batch gathers the replies of the requests that the reader answers by itself, until it runs out of buffered
@@ -75,8 +76,8 @@ type conn struct {
 	batch piece
 
 	work    chan *request
-	pending atomic.Int32 // dispatched and not finished
-	workers int32        // of the reader
+	pending atomic.Int32 // requests that were dispatched to workers and are not finished
+	workers int32        // the number of worker goroutines started; owned by the reader
 	wg      sync.WaitGroup
 
 	draining   atomic.Bool
@@ -136,7 +137,8 @@ func (c *conn) serve() {
 	err := c.transmit()
 	if errors.Is(err, errDisconnect) || errors.Is(err, errDraining) {
 		c.flush()
-		// Everything that was begun is answered; only a server that must not wait any longer cuts this short.
+		// Wait until all requests in flight are answered. Only an abort, as when Shutdown runs out of time, ends this
+		// wait early.
 		if e := c.quota.idle(c.ctx); e == nil && c.client.TLS {
 			_ = c.out.conn.Close() // sends TLS close_notify; the client may already be gone
 		} else if e == nil && errors.Is(err, errDraining) {
@@ -149,10 +151,10 @@ func (c *conn) serve() {
 	c.logEnd("nbd client left", err)
 }
 
-// finish waits until the disk has ended every request and closes it.
+// finish waits until the disk has ended every request, stops the connection's goroutines, and closes the disk.
 func (c *conn) finish() {
-	c.pushBatch()                          // the dead outbox releases its buffer
-	_ = c.quota.idle(context.Background()) // bounded by the disk: Done and ReadAt follow the end of ctx
+	c.pushBatch()                          // the outbox is already dead, so this only frees the batch's buffer
+	_ = c.quota.idle(context.Background()) // needs no timeout, because the disk must end its requests soon after c.ctx ends
 	close(c.work)
 	close(c.out.stop)
 	c.wg.Wait()
@@ -174,7 +176,7 @@ func (c *conn) logEnd(msg string, err error) {
 		level = slog.LevelWarn
 		limit = &c.server.logLimit
 	}
-	if !c.log.Enabled(context.Background(), level) { // a disabled line must not use up the limit
+	if !c.log.Enabled(context.Background(), level) { // a line below the log level must not use up the rate limit
 		return
 	}
 	if skipped, ok := limit.allow(); ok {
@@ -183,7 +185,7 @@ func (c *conn) logEnd(msg string, err error) {
 	}
 }
 
-// logRefused logs the rich error of a request that is answered with an errno.
+// logRefused logs the full error of a failed request, because the client gets only an errno.
 func (c *conn) logRefused(h *header, errno uint32, err error) {
 	if skipped, ok := c.server.logLimit.allow(); ok {
 		c.log.Warn("nbd request refused", "export", c.info.Name, "cmd", cmdName(h.cmd), "flags", h.flags, "off", h.off,
@@ -194,5 +196,6 @@ func (c *conn) logRefused(h *header, errno uint32, err error) {
 // drain stops reading requests; those already read are still answered.
 func (c *conn) drain() {
 	c.draining.Store(true)
-	_ = c.sock.SetReadDeadline(time.Unix(1, 0)) // wakes the reader; an error means it is awake
+	// A past deadline wakes the reader; an error means that the socket is closed, which also wakes it.
+	_ = c.sock.SetReadDeadline(time.Unix(1, 0))
 }

@@ -16,20 +16,21 @@ type OffsetError struct {
 	Err error
 }
 
-// Error is the text of the wrapped error: the offset is for the wire.
+// Error returns the text of the wrapped error. It omits the offset, which only the reply to the client uses.
 func (e *OffsetError) Error() string { return e.Err.Error() }
 
 // Unwrap returns the underlying error.
 func (e *OffsetError) Unwrap() error { return e.Err }
 
-// hangs reports whether an error must not be answered: see ErrHang.
+// hangs reports whether err must close the connection without a reply, instead of being sent to the client; see
+// ErrHang.
 func hangs(err error) bool {
 	return errors.Is(err, ErrHang) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// Errno is the one place where errors become numbers on the wire (specification, "Error values"). The rich error is
-// logged beside it. ENOTSUP passes only when mayRefuse is set, that is for fast zeroes: elsewhere the specification does
-// not allow it. ESHUTDOWN is never sent.
+// Errno converts an error into the errno of an NBD reply (specification, "Error values"). No other place does so, and
+// the callers log the full error. It returns ENOTSUP only if mayRefuse is set, because the specification allows ENOTSUP
+// only for fast zeroes. It never returns ESHUTDOWN.
 func Errno(err error, mayRefuse bool) uint32 {
 	switch {
 	case err == nil:

@@ -17,11 +17,11 @@ type handshake struct {
 	reply    []byte
 
 	metaSet    []string // the metadata contexts that SET_META_CONTEXT selected
-	metaExport string   // for this name
+	metaExport string   // the export name for which metaSet was selected
 }
 
-// negotiate is the handshake phase: greeting, client flags, options until one opens an export. nil means that the
-// connection is in transmission, with c.session and c.disk set.
+// negotiate runs the handshake phase: the greeting, the client's flags, and then options until one opens an export. If
+// it returns nil, the connection is in the transmission phase, with c.session and c.disk set.
 func (c *conn) negotiate() error {
 	if err := c.patience(); err != nil {
 		return err
@@ -49,7 +49,7 @@ func (c *conn) negotiate() error {
 	}
 	if err := c.in.conn.SetDeadline(time.Time{}); err != nil {
 		err = fmt.Errorf("clear handshake deadline: %w", err)
-		_ = c.disk.Close() // nothing was asked of it
+		_ = c.disk.Close() // no request has reached the disk, so an error does not matter
 		c.server.leave(c)
 		return c.ended(err)
 	}
@@ -87,7 +87,7 @@ func (c *conn) greet() error {
 	return nil
 }
 
-// option takes the data of one option and answers it. An error ends the connection.
+// option reads the data of one handshake option, and answers the option. An error ends the connection.
 func (c *conn) option(opt, length uint32) error {
 	if !c.fixed && opt != proto.OptExportName {
 		return fmt.Errorf("option %d from a client without fixed newstyle: %w", opt, ErrProtocol)
@@ -117,7 +117,7 @@ func (c *conn) option(opt, length uint32) error {
 	case proto.OptExportName:
 		return c.optExportName(data)
 	case proto.OptAbort:
-		_ = c.answerOption(opt, proto.RepAck, "") // it may already have closed
+		_ = c.answerOption(opt, proto.RepAck, "") // the client may already have closed the connection
 		return errDisconnect
 	case proto.OptList:
 		return c.optList(data)
@@ -137,7 +137,7 @@ func (c *conn) option(opt, length uint32) error {
 	return c.answerOption(opt, proto.RepErrUnsup, "option not supported")
 }
 
-// skipOption passes over data that is longer than any option needs.
+// skipOption discards the data of an option that is longer than maxOptionBytes, and answers with an error.
 func (c *conn) skipOption(opt, length uint32) error {
 	if length > maxOptionSkip || opt == proto.OptExportName {
 		return fmt.Errorf("option %d of %d bytes: %w", opt, length, ErrLimit)
@@ -150,7 +150,7 @@ func (c *conn) skipOption(opt, length uint32) error {
 		return c.answerOption(opt, proto.RepErrTLSReqd, "this server requires TLS")
 	}
 	if opt == proto.OptSetMetaContext {
-		c.metaSet = nil // a failing SET unselects as well
+		c.metaSet = nil // a SET_META_CONTEXT that fails also clears the earlier selection
 	}
 	return c.answerOption(opt, proto.RepErrTooBig, "option too long")
 }
@@ -190,7 +190,8 @@ func (c *conn) answerOption(opt, typ uint32, text string) error {
 	return nil
 }
 
-// ask calls into the program and extends the handshake deadline by the time that it took.
+// ask runs call, which calls a method of Exports, and extends the handshake deadline by the time that it took. So a
+// slow Exports does not make the client time out.
 func (c *conn) ask(call func() error) error {
 	start := time.Now()
 	err := call()

@@ -12,28 +12,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// input reads a connection through one buffer: a system call brings many requests. Comes from: the socket. Goes to:
-// handshake.go, then transmit.go; both use the same input, so nothing is lost between the phases.
+// input reads a connection through one buffer, so that one system call can fetch many requests. Comes from: the socket.
+// Goes to: handshake.go, then transmit.go; both use the same input, so nothing is lost between the phases.
 //
-// Only the connection's own goroutine uses it; the counters are for the reaper.
+// Only the connection's own goroutine reads through it. The reaper, which finds stalled connections, looks at its
+// counters.
 //
-// Rejected: sleeping until several requests have come (SO_RCVLOWAT), which starves clients with fewer in flight;
-// and socket calls that bypass Go's scheduler, whose 3 % of CPU do not pay for unsafe code.
+// Rejected: sleeping until several requests have come (SO_RCVLOWAT), which starves clients with fewer in flight; and
+// socket calls that bypass Go's scheduler, whose 3 % of CPU do not pay for unsafe code.
 type input struct {
 	conn net.Conn
 	buf  []byte
 	r, w int // Invariant: buf[r:w] is read and not consumed
 
-	reading  atomic.Bool   // inside conn.Read: an end of the stream will be noticed
-	mid      atomic.Bool   // the client owes the rest of a message
+	reading  atomic.Bool   // set during conn.Read, when the reader itself would notice a closed connection
+	mid      atomic.Bool   // set while the reader waits for the rest of a message that the client has begun
 	total    atomic.Uint64 // bytes read
-	finishes atomic.Bool   // a drain waits for the rest of a payload, because the connection will continue
+	finishes atomic.Bool   // set by Suspend: a drain must let a payload be read to its end, because the next process continues the stream
 
-	look   func(fd uintptr) bool // poll's call of the kernel, made once: a closure would be made for each poll
-	looked int                   // its result
+	look   func(fd uintptr) bool // poll's callback for raw.Read; kept here to avoid allocating a closure for each poll
+	looked int                   // the bytes that the callback has read
 }
 
-// buffered is how many bytes are there without a system call.
+// buffered returns the number of unconsumed bytes in the buffer.
 func (in *input) buffered() int { return in.w - in.r }
 
 // fill reads until n bytes are buffered, n <= len(buf). io.EOF means that the stream ended between two messages.
@@ -87,7 +88,8 @@ func (in *input) take(n int) []byte {
 	return p
 }
 
-// readFull fills p, the middle of a message: first from the buffer, then straight from the socket.
+// readFull fills p with the next bytes of a message that has begun: first from the buffer, then straight from the
+// socket.
 func (in *input) readFull(p []byte) error {
 	n := copy(p, in.buf[in.r:in.w])
 	in.r += n
@@ -101,7 +103,7 @@ func (in *input) readFull(p []byte) error {
 	return nil
 }
 
-// discard skips n bytes, the middle of a message.
+// discard skips the next n bytes of a message that has begun.
 func (in *input) discard(n int64) error {
 	k := min(n, int64(in.buffered()))
 	in.r += int(k)
@@ -133,7 +135,7 @@ func (in *input) read(p []byte, mid bool) (int, error) {
 	in.mid.Store(false)
 	in.total.Add(uint64(n))
 	if n > 0 {
-		err = nil // a persistent error comes again
+		err = nil // use the bytes first; the next Read returns a lasting error again
 	} else if err == nil {
 		err = io.ErrNoProgress
 	}

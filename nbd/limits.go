@@ -11,10 +11,11 @@ const (
 	// MaxPayloadDefault is the longest READ or WRITE in bytes, the size every client may rely on (specification, "Size
 	// constraints"). A longer one is refused, its payload skipped.
 	MaxPayloadDefault = 32 << 20
-	// maxOptionBytes bounds the data of one option that is looked at: two strings and some lists. Longer ones are skipped
-	// and answered TOO_BIG.
+	// maxOptionBytes bounds the data of a handshake option that the server parses; it allows for two strings and some
+	// lists. A longer option is skipped and answered with TOO_BIG.
 	maxOptionBytes = 16 << 10
-	// maxOptionSkip bounds the skipped bytes of one option. A client that announces more is cut off.
+	// maxOptionSkip bounds the data of an overlong option that the server reads and discards. A client that announces
+	// more is disconnected.
 	maxOptionSkip = 1 << 20
 	// maxQueries bounds the metadata queries of one option; more are answered TOO_BIG.
 	maxQueries = 64
@@ -24,33 +25,38 @@ const (
 	// clients ask again for the rest.
 	maxExtents = 1024
 
-	// inputBytes is the read buffer of a connection: many requests a system call.
+	// inputBytes is the size of a connection's read buffer, which lets one system call fetch many requests.
 	inputBytes = 64 << 10
-	// batchBytes is the piece in which small replies are gathered: many replies a system call.
+	// batchBytes is the size of the buffer in which the reader gathers small replies, so that one system call sends
+	// many.
 	batchBytes = 256 << 10
-	// gatherBytes is how much of small replies may wait while further requests are looked for.
+	// gatherBytes is how many bytes of replies the reader may hold back while it polls the socket for further requests.
 	gatherBytes = 64 << 10
-	// smallRead is the longest read whose data is copied next to its header into a batch.
+	// smallRead is the longest READ, in bytes, whose data is placed directly after its reply header in the reader's
+	// batch.
 	smallRead = 64 << 10
-	// nowRead is the longest read that ReadNow is asked for: a longer one would keep the requests after it waiting.
+	// nowRead is the longest READ, in bytes, for which the reader tries ReadNow. A longer one would keep the later
+	// requests waiting.
 	nowRead = 1 << 20
-	// holeBlock is the granularity in which zeroes inside a long read become hole chunks.
+	// holeBlock is the granularity, in bytes, at which zeroes inside a long READ are sent as hole chunks.
 	holeBlock = 64 << 10
-	// writevMax is the most pieces of one writev (IOV_MAX is 1024).
+	// writevMax is the most buffers that one writev call sends (IOV_MAX is 1024).
 	writevMax = 64
-	// replyBytes is the size of the pieces that gather the replies of goroutines other than the reader.
+	// replyBytes is the size of the buffers in which the outbox gathers small replies that are not part of the reader's
+	// batch.
 	replyBytes = 4 << 10
 
 	// stallBytes is the progress that a client must make in StallTimeout while a message is under way.
 	stallBytes = 64 << 10
-	// reapEvery is how often stalled and departed clients are looked for.
+	// reapEvery is how often the server looks for stalled and departed clients.
 	reapEvery = time.Second
 	// connReserve is the buffer space that a connection may hold outside the server's budget, so that slow
 	// clients cannot starve it.
 	connReserve = 512 << 10
-	// unixSendBytes is the send buffer asked for on unix sockets: memory of the kernel, at most twice this a connection.
+	// unixSendBytes is the size of the send buffer that the server requests for unix sockets. It costs up to twice this
+	// much kernel memory for each connection.
 	unixSendBytes = 2 << 20
-	// keepAliveProbes go out in the second half of Limits.KeepAlive.
+	// keepAliveProbes is the number of TCP keep-alive probes. They are sent during the second half of Limits.KeepAlive.
 	keepAliveProbes = 3
 	// maxActivated bounds the sockets taken from systemd.
 	maxActivated = 64
@@ -64,22 +70,23 @@ const (
 
 // Limits are the bounds an operator may set. Zero means the default.
 //
-// Memory: MaxBytes + MaxClients × (512 KiB + 64 KiB) + MaxHandshakes × 80 KiB of buffers, with the defaults
-// 256 + 144 + 10 = 410 MiB, and a disk's own buffers for submitted writes. Clients that read no reply can
-// make it twice as much, not more: by the heads of small replies, and by two batches of 256 KiB each.
+// Memory: the server's buffers take MaxBytes + MaxClients × (512 KiB + 64 KiB) + MaxHandshakes × 80 KiB, with the
+// defaults 256 + 144 + 10 = 410 MiB. A disk's own buffers for submitted writes come on top. Clients that read no
+// replies can at most double that amount, through the headers of small replies and two batches of 256 KiB each.
 type Limits struct {
 	// MaxClients is how many connections may have an export open. One more is refused with a policy error. Default 256.
 	MaxClients int
 	// MaxHandshakes is how many connections may be negotiating. Beyond it the oldest is closed, so that
 	// silent connections cannot lock others out. Default 128.
 	MaxHandshakes int
-	// MaxOptions is how many options one connection may send. Default 16384: a client that lists all exports of a server
-	// asks two or three of each.
+	// MaxOptions is how many options one connection may send. The default is 16384, because a client that lists all
+	// exports of a server sends two or three options for each export.
 	MaxOptions int
 	// HandshakeTimeout bounds the greeting and each option, including TLS but not time spent in Exports. It
 	// applies per option because listing many exports takes long: nbdinfo needs 0.2 s for each. Default 10 s.
 	HandshakeTimeout time.Duration
-	// StallTimeout is how long a client may take for 64 KiB in the middle of a message or of reading replies. Default 60 s.
+	// StallTimeout is how long a client may take to transfer 64 KiB, while it is in the middle of a request or has
+	// replies to read. A slower client is disconnected. Default 60 s.
 	StallTimeout time.Duration
 	// KeepAlive is how long a TCP peer that has silently vanished keeps its connection. Default 60 s. A
 	// virtual machine that is suspended for longer than this or StallTimeout finds its connection closed.
@@ -88,12 +95,14 @@ type Limits struct {
 	MaxRequests int
 	// MaxConnBytes is how many bytes of buffers the requests of one connection may hold. Default 64 MiB.
 	MaxConnBytes int64
-	// MaxBytes is how many bytes of buffers all connections may hold beyond 512 KiB each. While several exports are open
-	// those of one may hold at most as much of it as they leave to the others, or one request. Default 256 MiB.
+	// MaxBytes is how many bytes of buffers all connections together may hold, beyond 512 KiB each. While several
+	// exports are open, the connections of one export may hold at most as much as they leave free for the others, or
+	// else a single request. Default 256 MiB.
 	MaxBytes int64
 }
 
-// withDefaults fills the zeroes and checks how the bounds relate.
+// withDefaults replaces each zero limit with its default. It returns an error if a limit is negative, or too small for
+// one payload.
 func (l Limits) withDefaults() (Limits, error) {
 	l.MaxClients = cmp.Or(l.MaxClients, 256)
 	l.MaxHandshakes = cmp.Or(l.MaxHandshakes, 128)

@@ -20,14 +20,14 @@ type UnixSocket struct {
 	GID  int         // group; -1 = this process's
 }
 
-// ListenUnix makes a unix socket with its mode and owner. A socket left over from a server that died is replaced, one that
-// a server answers on is not: two servers must not share an address without knowing.
+// ListenUnix creates a unix socket with the given mode and owner. It replaces a socket that a dead server has left. It
+// fails if another server answers on the socket, because two servers must not share an address without knowing.
 func ListenUnix(u UnixSocket) (net.Listener, error) {
 	if err := clearStale(u.Path); err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", u.Path, err)
 	}
-	// Create it owner-only and relax the mode afterwards, so that no one can connect in between. On Linux,
-	// bind uses the mode of the unbound socket; a umask would affect the whole process.
+	// Create the socket owner-only and relax the mode afterwards, so that no one can connect in between. On Linux, bind
+	// uses the mode of the unbound socket; a umask would affect the whole process.
 	lc := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) (err error) {
 		return errors.Join(raw.Control(func(fd uintptr) { err = syscall.Fchmod(int(fd), 0o600) }), err)
 	}}
@@ -76,9 +76,9 @@ func clearStale(path string) error {
 // firstActivated is the first file descriptor that systemd passes on.
 const firstActivated = 3
 
-// ActivatedListeners returns the sockets that systemd passed to this process (socket activation,
-// sd_listen_fds(3)); none if it was started otherwise. Only the first call finds them: the environment is
-// cleared so that children do not.
+// ActivatedListeners returns the sockets that systemd passed to this process (socket activation, sd_listen_fds(3)), or
+// none if the process was started otherwise. Only the first call finds them, because it clears the environment
+// variables so that child processes do not inherit them.
 func ActivatedListeners() ([]net.Listener, error) {
 	pid := os.Getenv("LISTEN_PID")
 	fds := os.Getenv("LISTEN_FDS")
@@ -97,7 +97,7 @@ func ActivatedListeners() ([]net.Listener, error) {
 		syscall.CloseOnExec(fd)
 		f := os.NewFile(uintptr(fd), "activated-"+strconv.Itoa(fd))
 		ln, err := net.FileListener(f)
-		_ = f.Close() // the listener has its own
+		_ = f.Close() // the listener has its own duplicate of the descriptor
 		if err != nil {
 			for _, ln := range lns {
 				_ = ln.Close()
@@ -105,7 +105,7 @@ func ActivatedListeners() ([]net.Listener, error) {
 			return nil, fmt.Errorf("socket activation: descriptor %d: %w", fd, err)
 		}
 		if u, ok := ln.(*net.UnixListener); ok {
-			u.SetUnlinkOnClose(false) // the path is systemd's
+			u.SetUnlinkOnClose(false) // the socket file belongs to systemd
 		}
 		lns = append(lns, ln)
 	}

@@ -15,9 +15,9 @@ import (
 
 // MetaLister is an optional interface of Exports for metadata contexts other than base:allocation.
 type MetaLister interface {
-	// ListMeta returns the names of an export's own contexts, each with its namespace, as
-	// "qemu:dirty-bitmap:monday". It is asked only when a client looks for others than base:allocation. The
-	// export's Disk must be a MetaReader then.
+	// ListMeta returns the names of an export's own metadata contexts, each with its namespace, as in
+	// "qemu:dirty-bitmap:monday". It is called only when a client looks for contexts other than base:allocation. If it
+	// returns any, the export's Disk must be a MetaReader.
 	ListMeta(ctx context.Context, c *Client, name string) ([]string, error)
 }
 
@@ -63,8 +63,9 @@ func parseMeta(data []byte) (m metaRequest, ok bool) {
 	return m, len(rest) == 0 && validName(name)
 }
 
-// asksFor reports whether the queries ask for a context. Unknown ones are ignored; a beginning that ends with a colon, or
-// no query at all, lists but does not select.
+// asksFor reports whether the client's queries match the metadata context of that name. For LIST_META_CONTEXT, an empty
+// list of queries matches every context, and a query that ends with a colon matches as a prefix. SET_META_CONTEXT needs
+// the exact name.
 func (m *metaRequest) asksFor(opt uint32, name string) bool {
 	list := opt == proto.OptListMetaContext
 	return list && len(m.queries) == 0 || slices.ContainsFunc(m.queries, func(q string) bool {
@@ -72,7 +73,8 @@ func (m *metaRequest) asksFor(opt uint32, name string) bool {
 	})
 }
 
-// beyondBase reports whether they may ask for a context that the specification does not define.
+// beyondBase reports whether the client's queries may match a metadata context outside the specification's namespace
+// "base:".
 func (m *metaRequest) beyondBase(opt uint32) bool {
 	return opt == proto.OptListMetaContext && len(m.queries) == 0 ||
 		slices.ContainsFunc(m.queries, func(q string) bool { return strings.Contains(q, ":") && !strings.HasPrefix(q, "base:") })
@@ -81,7 +83,7 @@ func (m *metaRequest) beyondBase(opt uint32) bool {
 func (c *conn) optMetaContext(opt uint32, data []byte) error {
 	set := opt == proto.OptSetMetaContext
 	if set {
-		c.metaSet = nil // a failing SET unselects as well
+		c.metaSet = nil // a SET_META_CONTEXT that fails also clears the earlier selection
 	}
 	if !c.structured {
 		return c.answerOption(opt, proto.RepErrInvalid, "structured replies were not negotiated")
@@ -128,7 +130,7 @@ func (c *conn) contextsOf(opt uint32, m *metaRequest) ([]string, error) {
 	return slices.DeleteFunc(names, func(name string) bool { return !validName(name) || !m.asksFor(opt, name) }), nil
 }
 
-// statusBytes is the largest BLOCK_STATUS chunk.
+// statusBytes is the size of the largest BLOCK_STATUS chunk, in bytes.
 const statusBytes = proto.ChunkLen + 4 + 8*maxExtents
 
 // serveStatus answers BLOCK_STATUS: with a chunk for each context.
@@ -149,7 +151,7 @@ func (c *conn) serveStatus(r *request) {
 	c.out.kick()
 }
 
-// marks describes the range of a request in one context.
+// marks asks the disk to describe the range of a BLOCK_STATUS request in the named metadata context.
 func (c *conn) marks(r *request, name string) ([]Mark, error) {
 	limit := maxExtents
 	if r.flags&proto.CmdFlagReqOne != 0 {
@@ -178,8 +180,8 @@ func (c *conn) marks(r *request, name string) ([]Mark, error) {
 
 // appendStatus appends the BLOCK_STATUS chunk for one context.
 //
-// The disk's answer is brought into the form that the specification asks for: no empty descriptor, neighbours of one kind
-// joined, the sum not beyond the request, at least one descriptor.
+// It brings the disk's marks into the form that the specification asks for: there is at least one descriptor, none is
+// empty, neighbours with the same flags are joined, and the total length does not exceed the request.
 func appendStatus(b []byte, h *header, id uint32, last bool, marks []Mark) []byte {
 	limit := maxExtents
 	if h.flags&proto.CmdFlagReqOne != 0 {
@@ -217,7 +219,7 @@ func appendStatus(b []byte, h *header, id uint32, last bool, marks []Mark) []byt
 		state = m.Flags
 		left -= n
 	}
-	if run == 0 { // a disk that does not know: data is always a true answer
+	if run == 0 { // the disk has described nothing, so report the range as data, which is always a valid answer
 		run = int64(h.length)
 	}
 	put()

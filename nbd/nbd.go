@@ -11,11 +11,12 @@ import (
 type Exports interface {
 	// List returns the names this client may see.
 	List(ctx context.Context, c *Client) ([]string, error)
-	// Describe answers INFO and the negotiation of metadata contexts. Nothing is opened.
+	// Describe returns an export's Info without opening the export. It is called for NBD_OPT_INFO and for the
+	// negotiation of metadata contexts.
 	Describe(ctx context.Context, c *Client, name string) (Info, error)
-	// Open answers GO and EXPORT_NAME. The Info is sent to the client; after it the connection uses the Disk
-	// until its Close. Errors: ErrUnknownExport, ErrNotPermitted, ErrTLSRequired, ErrHang; any other is
-	// logged and reported to the client as an export that is not available.
+	// Open opens an export for NBD_OPT_GO or NBD_OPT_EXPORT_NAME. The Info is sent to the client, and the connection
+	// then uses the Disk until it calls Close. Open may return ErrUnknownExport, ErrNotPermitted, ErrTLSRequired or
+	// ErrHang. Any other error is logged, and the client is told that the export is not available.
 	Open(ctx context.Context, c *Client, name string) (Disk, Info, error)
 }
 
@@ -50,8 +51,8 @@ type Info struct {
 type Disk interface {
 	// ReadAt fills p. It may block until ctx ends.
 	ReadAt(ctx context.Context, p []byte, off int64) error
-	// Alloc returns a buffer of n bytes for the payload of one write. It belongs to the disk again with
-	// Submit, so that the disk may reserve space before it for its own header and never copy. It must not wait.
+	// Alloc returns a buffer of n bytes for the payload of one write. Submit hands the buffer back to the disk, so the
+	// disk may reserve space in front of it for its own header and avoid a copy. Alloc must not wait.
 	Alloc(n int) []byte
 	// Free releases a buffer from Alloc that is not submitted: the request was refused or the connection cut.
 	Free(p []byte)
@@ -60,8 +61,8 @@ type Disk interface {
 	// ctx is the connection's: when it ends the reply is no longer needed, so Submit must return and Done
 	// follow soon. While Submit waits the connection reads no further request.
 	Submit(ctx context.Context, w *Write)
-	// Flush returns when every write of this server's connections to the export (MultiConn), or of this connection,
-	// whose Done was called before Flush is on stable storage.
+	// Flush makes durable every write whose Done was called before Flush. It covers the writes of this connection and,
+	// with Info.MultiConn, those of all this server's connections to the export.
 	Flush(ctx context.Context) error
 	// Cache is a hint that the range will be read.
 	Cache(ctx context.Context, off, n int64) error
@@ -79,12 +80,13 @@ type NowReader interface {
 	ReadNow(p []byte, off int64) (done bool, err error)
 }
 
-// ReadStarter is an optional interface of Disk for reads that wait for another host. It saves a goroutine for
-// each.
+// ReadStarter is an optional interface of Disk for reads that wait for another host. It saves the server a goroutine
+// for each such read.
 type ReadStarter interface {
 	// Distant reports whether the next read should use StartRead.
 	Distant() bool
-	// StartRead begins to fill p, and does not wait for that. It calls done like Submit calls Write.Done.
+	// StartRead begins to fill p, and returns without waiting. It calls done exactly once when the read has ended,
+	// under the same rules as Write.Done.
 	StartRead(p []byte, off int64, done func(error))
 }
 
@@ -134,7 +136,7 @@ type Write struct {
 	FUA      bool   // Done only when the change is on stable storage
 	NoHole   bool   // OpZero: keep the space allocated
 	FastZero bool   // OpZero: fail with ENOTSUP, changing nothing, unless faster than writing
-	Cookie   uint64 // the client's name for the request, read as big-endian
+	Cookie   uint64 // the client's id for the request, read as big-endian
 	// Done ends the request. nil is success; for errors see Disk. Never blocks.
 	Done func(error)
 }
@@ -148,24 +150,25 @@ type Extent struct {
 
 // Errors that Exports and Disk may return, and errors that end a connection.
 var (
-	// ErrUnknownExport answers a name that this client cannot have.
+	// ErrUnknownExport refuses an export that does not exist, or that this client may not see.
 	ErrUnknownExport = errors.New("no such export")
-	// ErrNotPermitted answers a name the client may know of but not use now. The text of the error that wraps it goes to
-	// the client.
+	// ErrNotPermitted refuses an export that the client may know of, but may not use now. The text of the error that
+	// wraps it is sent to the client.
 	ErrNotPermitted = errors.New("not permitted")
-	// ErrTLSRequired answers a name that is served under TLS only.
+	// ErrTLSRequired refuses an export that is served only under TLS.
 	ErrTLSRequired = errors.New("TLS required")
-	// ErrHang closes the connection without a reply. It is the answer while stopping, fencing and demoting: any error
-	// reply would become an I/O error in the client's file system, an unanswered request is sent again.
+	// ErrHang closes the connection without a reply. A program returns it while it stops, fences a client or is
+	// demoted. Any error reply would become an I/O error in the client's file system, whereas the client resends an
+	// unanswered request.
 	ErrHang = errors.New("close the connection without a reply")
 
 	// ErrPeerClosed ends a connection whose client has gone away.
 	ErrPeerClosed = errors.New("the client closed the connection")
-	// ErrProtocol ends a connection whose client broke the stream.
+	// ErrProtocol ends a connection whose client has violated the NBD protocol.
 	ErrProtocol = errors.New("protocol violation")
 	// ErrStalled ends a connection whose client stopped in the middle of a message, or stopped reading replies.
 	ErrStalled = errors.New("the client stalled")
-	// ErrLimit ends a connection, or refuses one, at a bound of limits.go.
+	// ErrLimit ends or refuses a connection that exceeds one of the server's limits (see limits.go).
 	ErrLimit = errors.New("limit reached")
 	// ErrServerClosed is returned by Serve after Shutdown or Close.
 	ErrServerClosed = errors.New("server closed")

@@ -82,7 +82,7 @@ func parseGo(data []byte) (g goRequest, ok bool) {
 	return g, validName(name)
 }
 
-// optGo answers INFO and GO. GO that ends with ACK begins transmission.
+// optGo answers NBD_OPT_INFO and NBD_OPT_GO. A successful GO opens the export and begins the transmission phase.
 func (c *conn) optGo(opt uint32, data []byte) error {
 	g, ok := parseGo(data)
 	if !ok {
@@ -131,7 +131,7 @@ func (c *conn) appendInfos(opt uint32, g *goRequest, s *session) {
 	}
 }
 
-// describe asks the program about an export.
+// describe gets an export's Info from Exports.Describe, fills in its defaults and validates it.
 func (c *conn) describe(name string) (info Info, err error) {
 	err = c.ask(func() (err error) {
 		info, err = c.server.exports.Describe(c.ctx, c.client, name)
@@ -143,7 +143,7 @@ func (c *conn) describe(name string) (info Info, err error) {
 	return info, err
 }
 
-// open asks the program to open an export and takes the session from it.
+// open calls Exports.Open, and stores the export's disk, Info and selected metadata contexts in the connection.
 func (c *conn) open(name string) error {
 	if err := c.server.enter(c); err != nil {
 		return err
@@ -181,7 +181,8 @@ func (c *conn) use(d Disk) {
 	}
 }
 
-// unopen undoes an open that was not confirmed to the client.
+// unopen closes the disk and gives up the connection's place among the server's clients, after an open that was never
+// confirmed to the client.
 func (c *conn) unopen() {
 	c.server.leave(c)
 	if c.disk == nil {
@@ -201,8 +202,9 @@ func (c *conn) settle(info *Info, name string) error {
 	return nil
 }
 
-// refuseOption replies to an option that the program refused, or closes the connection for ErrHang and the
-// like. It reveals the error's text only if the error is meant for clients.
+// refuseOption sends the error reply to an option that Exports has refused. For an error such as ErrHang it sends
+// nothing, and returns err so that the connection closes. It reveals the error's text only if the error is meant for
+// clients.
 func (c *conn) refuseOption(opt uint32, name string, err error) error {
 	if hangs(err) || errors.Is(err, ErrServerClosed) {
 		return err
@@ -229,7 +231,7 @@ func (c *conn) refuseOption(opt uint32, name string, err error) error {
 	return c.answerOption(opt, typ, strings.ToValidUTF8(text[:min(len(text), 1024)], ""))
 }
 
-// cutString takes a 32 bit length and so many bytes from the front of b.
+// cutString splits a string with a 32-bit length prefix off the front of b.
 func cutString(b []byte) (s string, rest []byte, ok bool) {
 	if len(b) < 4 {
 		return "", nil, false

@@ -17,7 +17,7 @@ import (
 //     token for an attempt that does not wait; everybody else wakes the connection's writer goroutine.
 //  3. Written pieces release their buffers and their quota.
 //
-// The reader never waits for a client to read: it hands any unsent rest to the writer, with the token.
+// The reader never waits for a client to read: it hands the unsent pieces, and the token, to the writer goroutine.
 // sendfile was considered and left out: a page that changes between reply and transmission would tear the
 // read.
 type outbox struct {
@@ -26,18 +26,18 @@ type outbox struct {
 	quota *quota
 	fail  func(error) // called when the socket fails
 
-	wake  chan struct{} // capacity 1: something for the writer goroutine
+	wake  chan struct{} // capacity 1: wakes the writer goroutine
 	stop  chan struct{} // closed when the writer goroutine is to end
 	total atomic.Uint64 // bytes written
 
 	mu      sync.Mutex
 	queue   []piece
-	tail    bool // the last piece of queue may grow (small replies)
-	writing bool // the token is taken
-	handoff bool // the token waits for the writer goroutine
-	dead    bool // everything is dropped
+	tail    bool // further small replies may be appended to the last piece of queue
+	writing bool // a goroutine holds the write token: only that goroutine may write to the socket
+	handoff bool // the reader has passed the write token on, and the writer goroutine has yet to take it
+	dead    bool // the connection is aborted, so all replies are dropped
 
-	// Owned by the holder of the token.
+	// The fields below belong to the goroutine that holds the write token (see writing).
 	cur     []piece
 	iov     []unix.Iovec
 	waits   bool // sysWrite may wait for the socket
@@ -50,7 +50,7 @@ type outbox struct {
 // piece is a run of bytes to send, with the buffer and quota to release afterwards.
 type piece struct {
 	b    []byte
-	buf  *buffer // nil: not the last piece of its buffer
+	buf  *buffer // the buffer to free once b is sent; nil if a later piece still uses that buffer
 	reqs int32
 	cost int64
 }
@@ -65,7 +65,7 @@ func (o *outbox) init(conn net.Conn, raw syscall.RawConn, q *quota, fail func(er
 	o.sysFn = o.sysWrite
 }
 
-// push queues pieces. The caller then kicks or flushes.
+// push queues pieces of replies for sending. The caller must then call kick or flush.
 func (o *outbox) push(ps ...piece) {
 	o.mu.Lock()
 	if o.dead {
@@ -78,7 +78,8 @@ func (o *outbox) push(ps ...piece) {
 	o.mu.Unlock()
 }
 
-// small queues a reply of at most smallMax bytes that add appends, for one request that holds cost, and wakes the writer.
+// small queues a reply of at most smallMax bytes, which the function add appends to a buffer, and wakes the writer.
+// Once the reply is sent, one request and cost bytes of quota are released.
 func (o *outbox) small(add func(b []byte) []byte, cost int64) {
 	o.mu.Lock()
 	if o.dead {
@@ -97,8 +98,8 @@ func (o *outbox) small(add func(b []byte) []byte, cost int64) {
 	}
 }
 
-// headed queues the head that add appends and the payload after it, which accounts for both. The
-// caller then kicks or flushes.
+// headed queues a reply with data: the header that the function add appends, and then payload. The payload piece
+// carries the quota of the whole reply. The caller must then call kick or flush.
 func (o *outbox) headed(add func(b []byte) []byte, payload piece) {
 	o.mu.Lock()
 	if o.dead {
@@ -116,7 +117,8 @@ func (o *outbox) headed(add func(b []byte) []byte, payload piece) {
 // smallMax is the most bytes that one small reply may take.
 const smallMax = 256
 
-// freePieceLocked returns a last piece that has space for one more small reply.
+// freePieceLocked returns the last piece of the queue if another small reply fits in it, and otherwise queues and
+// returns a new piece.
 func (o *outbox) freePieceLocked() *piece {
 	if o.tail {
 		if p := &o.queue[len(o.queue)-1]; cap(p.b)-len(p.b) >= smallMax {
@@ -136,7 +138,7 @@ func (o *outbox) signal() {
 	}
 }
 
-// kick wakes the writer if replies are queued and the token is free.
+// kick wakes the writer goroutine if replies are queued and no goroutine is writing.
 func (o *outbox) kick() {
 	o.mu.Lock()
 	idle := !o.writing && len(o.queue) > 0
@@ -183,17 +185,18 @@ func (o *outbox) runWriter() {
 	}
 }
 
-// run writes until nothing is left; the caller holds the token. Without waiting it may hand the token on.
+// run writes replies until none is left. The caller holds the write token. If wait is false and the socket is full, run
+// hands the token to the writer goroutine and returns.
 func (o *outbox) run(wait bool) {
 	o.waits = wait
 	for {
 		o.mu.Lock()
 		if o.dead || (len(o.cur) == 0 && len(o.queue) == 0) {
-			dropped := o.cur // only when dead
+			dropped := o.cur // empty unless the outbox is dead
 			if len(dropped) > 0 {
 				o.cur = nil
 			}
-			o.writing = false // the next holder of the token may run from here
+			o.writing = false // release the write token; another goroutine may use cur from now on
 			o.mu.Unlock()
 			o.giveBack(dropped)
 			return
@@ -219,7 +222,8 @@ func (o *outbox) run(wait bool) {
 	}
 }
 
-// write sends cur, or its beginning, and releases the sent pieces. done is false when the socket is full.
+// write sends as much of o.cur as one call takes, and releases the pieces that were sent. done is false if the socket
+// is full.
 func (o *outbox) write() (done bool, err error) {
 	n := 0
 	if o.raw != nil {
@@ -247,7 +251,8 @@ func (o *outbox) write() (done bool, err error) {
 	return done, err
 }
 
-// sysWrite is one writev; false asks the poller to wait until the socket is writable.
+// sysWrite is the callback for raw.Write, and makes one writev call. It returns false to make Go's poller wait until
+// the socket is writable.
 func (o *outbox) sysWrite(fd uintptr) bool {
 	for {
 		n, err := writev(fd, o.iov)
@@ -313,7 +318,7 @@ func (o *outbox) giveBack(ps []piece) {
 	}
 }
 
-// kill drops everything queued, and whatever comes later.
+// kill drops all queued replies, and makes the outbox drop all later ones.
 func (o *outbox) kill() {
 	o.mu.Lock()
 	o.dead = true
@@ -322,7 +327,7 @@ func (o *outbox) kill() {
 	o.tail = false
 	o.mu.Unlock()
 	o.giveBack(dropped)
-	o.signal() // a handed-on token: the writer drops cur
+	o.signal() // if the write token was handed to the writer goroutine, that goroutine must drop cur
 }
 
 // busy reports whether something waits to be sent.

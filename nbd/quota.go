@@ -16,7 +16,7 @@ type quota struct {
 	maxReqs  int32
 	maxBytes int64
 	budget   *budget
-	share    *share // of the budget, the export's
+	share    *share // the export's share of the server's budget
 
 	reqs  atomic.Int32 // Invariant: 0 <= reqs <= maxReqs
 	bytes atomic.Int64 // Invariant: 0 <= bytes <= maxBytes
@@ -29,7 +29,7 @@ func newQuota(l Limits, b *budget) quota {
 	return quota{maxReqs: int32(l.MaxRequests), maxBytes: l.MaxConnBytes, budget: b, share: &share{}, wake: make(chan struct{}, 1)}
 }
 
-// beyond is the part of n bytes that exceeds the reserve of a connection.
+// beyond returns how many of n bytes exceed connReserve, and so must come from the server's budget.
 func beyond(n int64) int64 { return max(0, n-connReserve) }
 
 // fits reports whether a request of n bytes may start.
@@ -37,15 +37,15 @@ func (q *quota) fits(n int64) bool {
 	return q.reqs.Load() < q.maxReqs && q.bytes.Load()+n <= q.maxBytes
 }
 
-// tryAcquire takes one request of n bytes if that needs no waiting.
+// tryAcquire reserves quota for one request of n bytes, and reports whether it could do so without waiting.
 func (q *quota) tryAcquire(n int64) bool {
 	if !q.fits(n) {
 		return false
 	}
 	sum := q.bytes.Add(n)
 	if need := beyond(sum) - beyond(sum-n); need > 0 && !q.budget.tryTake(q.share, need) {
-		// Concurrent releases may have repaid part of need, which was never taken. Correct the budget for
-		// that.
+		// Undo the addition. A concurrent release may have returned part of need to the budget, although need was never
+		// taken from it, so correct the budget by that amount.
 		sum = q.bytes.Add(-n)
 		q.budget.give(q.share, beyond(sum+n)-beyond(sum)-need)
 		return false
@@ -54,7 +54,7 @@ func (q *quota) tryAcquire(n int64) bool {
 	return true
 }
 
-// acquire takes one request of n bytes and waits for it until ctx ends.
+// acquire reserves quota for one request of n bytes. It waits until quota is available or ctx ends.
 func (q *quota) acquire(ctx context.Context, n int64) error {
 	if err := q.await(ctx, func() bool { return q.fits(n) }); err != nil {
 		return err
@@ -71,7 +71,7 @@ func (q *quota) acquire(ctx context.Context, n int64) error {
 	return nil
 }
 
-// release releases reqs requests that held n bytes.
+// release returns the quota of reqs requests that held n bytes in total.
 func (q *quota) release(reqs int32, n int64) {
 	if n > 0 {
 		sum := q.bytes.Add(-n)
@@ -90,7 +90,7 @@ func (q *quota) release(reqs int32, n int64) {
 	}
 }
 
-// idle waits until no request is left.
+// idle waits until the connection has no request in flight, or ctx ends.
 func (q *quota) idle(ctx context.Context) error {
 	return q.await(ctx, func() bool { return q.reqs.Load() == 0 })
 }
@@ -108,30 +108,31 @@ func (q *quota) await(ctx context.Context, ready func() bool) error {
 	return nil
 }
 
-// budget is the server's buffer space. It is granted in FIFO order, so that large requests do not starve.
-// While several exports are open, each may hold at most as much as it leaves free, or a single request, so
-// that a hung export does not block the others.
+// budget is the buffer space that all connections of a server share. It is granted in FIFO order, so that large
+// requests do not starve. While several exports are open, each export may hold at most as much as it leaves free, or a
+// single request, so that a hung export does not block the others.
 type budget struct {
 	mu      sync.Mutex
 	free    int64
-	waiters []*budgetWaiter   // at most one a connection
+	waiters []*budgetWaiter   // in FIFO order; at most one for each connection
 	shares  map[string]*share // of the exports that are open, by name
 }
 
 // share is the part of the budget that an export's connections hold. Guarded by budget.mu.
 type share struct {
 	used    int64
-	open    int  // connections
-	waiting bool // scratch of grantLocked: one of its waiters must keep waiting
+	open    int  // the number of connections that have the export open
+	waiting bool // used only within grantLocked: an earlier waiter of this export must keep waiting
 }
 
 type budgetWaiter struct {
 	share *share
 	n     int64
-	ready chan struct{} // closed when the bytes were taken for it
+	ready chan struct{} // closed once the n bytes are granted
 }
 
-// open registers a connection until close, and returns its export's share.
+// open counts one more connection to an export, and returns the export's share of the budget. The caller must call
+// close later.
 func (b *budget) open(export string) *share {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -158,7 +159,8 @@ func (b *budget) close(export string) {
 	b.grantLocked() // a sole remaining export may use the whole budget
 }
 
-// beyondLocked reports whether n more bytes are too many for the share.
+// beyondLocked reports whether n more bytes would give an export more of the budget than it leaves free. That limit
+// applies only while several exports are open, and not to an export that holds nothing.
 func (b *budget) beyondLocked(s *share, n int64) bool {
 	return len(b.shares) > 1 && s.used > 0 && s.used+n > b.free-n
 }
@@ -200,7 +202,7 @@ func (b *budget) take(ctx context.Context, s *share, n int64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	select {
-	case <-w.ready: // granted at the same moment: give it to the next
+	case <-w.ready: // the bytes were granted just as ctx ended, so return them to the budget
 		b.free += n
 		s.used -= n
 	default:

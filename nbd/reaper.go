@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// sample is the reaper's last snapshot of a busy connection.
+// sample holds a connection's byte and request counts from when the reaper last saw it make progress.
 type sample struct {
-	since         time.Time // zero: nothing was under way
+	since         time.Time // when the counts were taken; zero if no transfer was under way
 	in, out, reqs uint64
 }
 
-// runReaper looks once a second for clients that left while their reader was blocked elsewhere, and for those
-// that stopped in the middle of a message or do not take their replies. One goroutine for all: the hot path
-// sets no timers. It ends when the server closes and no connection is left.
+// runReaper aborts dead connections once a second. It looks for clients that left while their reader was blocked
+// elsewhere, and for clients that stopped in the middle of a message or do not read their replies. One goroutine serves
+// all connections, so that requests need no timers. It ends when the server closes, or when no connection is left.
 func (s *Server) runReaper() {
 	t := time.NewTicker(reapEvery)
 	defer t.Stop()
@@ -33,7 +33,7 @@ func (s *Server) runReaper() {
 func (s *Server) reap(now time.Time) bool {
 	s.mu.Lock()
 	if len(s.conns) == 0 {
-		s.reaping = false // the next connection starts another
+		s.reaping = false // the next connection starts a new reaper
 		s.mu.Unlock()
 		return true
 	}
@@ -53,10 +53,10 @@ func (s *Server) reap(now time.Time) bool {
 // examine returns the reason why a connection must end, or nil.
 func (s *Server) examine(c *conn, st *connState, now time.Time) error {
 	if !c.in.reading.Load() && c.client.Gone() {
-		return ErrPeerClosed // the reader waits for something else and would not see it
+		return ErrPeerClosed // the reader is blocked elsewhere, and would not notice the closed socket
 	}
 	if st.waiting != nil || !(c.in.mid.Load() || c.out.busy()) {
-		st.sample.since = time.Time{} // negotiating has a deadline of its own
+		st.sample.since = time.Time{} // not stalled: the connection is idle, or in its handshake, which has its own deadline
 		return nil
 	}
 	in := c.in.total.Load()

@@ -31,13 +31,13 @@ func Refuse(sock io.ReadWriter, reason string) error {
 		if binary.BigEndian.Uint64(b[:]) != proto.MagicOption || length > maxOptionBytes {
 			return fmt.Errorf("read option: %w", ErrProtocol)
 		}
-		if opt == proto.OptExportName || opt == proto.OptAbort { // the first has no error reply
+		if opt == proto.OptExportName || opt == proto.OptAbort { // EXPORT_NAME has no error reply, so just close
 			return nil
 		}
 		if _, err := io.CopyN(io.Discard, sock, int64(length)); err != nil {
 			return fmt.Errorf("read option %d: %w", opt, err)
 		}
-		typ := uint32(proto.RepErrUnsup) // of an extension: clients then continue to a request whose error they show
+		typ := uint32(proto.RepErrUnsup) // call extensions unsupported, so that the client goes on to an option whose error it shows
 		if opt == proto.OptGo || opt == proto.OptInfo || opt == proto.OptList || opt == proto.OptStartTLS {
 			typ = proto.RepErrPolicy
 		}

@@ -46,7 +46,7 @@ func appendHole(b []byte, flags uint16, cookie, off uint64, n int) []byte {
 	return binary.BigEndian.AppendUint32(b, uint32(n))
 }
 
-// appendReadHead appends the header before the n bytes of a read answered in one piece.
+// appendReadHead appends the reply header for a READ whose data follows in one piece.
 func (s *session) appendReadHead(b []byte, h *header) []byte {
 	if s.structured {
 		return appendData(b, proto.ChunkFlagDone, h.cookie, h.off, int(h.length))
@@ -62,8 +62,8 @@ func (s *session) readHeadLen() int {
 	return proto.SimpleLen
 }
 
-// appendError appends an error reply, in the structured form (with why for the client's user) if that was negotiated. Never
-// more than smallMax bytes.
+// appendError appends an error reply of at most smallMax bytes. If structured replies were negotiated, the reply
+// includes r.why as a message for the client's user.
 func (s *session) appendError(b []byte, h *header, r refusal) []byte {
 	if !s.structured {
 		return appendSimple(b, h.cookie, r.errno)

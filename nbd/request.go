@@ -22,7 +22,8 @@ type header struct {
 	length     uint32
 }
 
-// parseHeader decodes a request; false is a broken stream.
+// parseHeader decodes a request's header. It returns false if the magic number is wrong, which means that the stream is
+// broken.
 func parseHeader(b []byte) (header, bool) {
 	_ = b[proto.RequestLen-1]
 	h := header{
@@ -50,16 +51,16 @@ type refusal struct {
 	why   string // sent to clients with structured replies, and logged
 }
 
-// session is the result of the negotiation. In transmission only the size changes, by the reader: see
-// conn.grow.
+// session is the result of the handshake. In the transmission phase only the export's size changes, and only the reader
+// changes it; see conn.grow.
 type session struct {
 	info       Info
 	structured bool
 	contexts   []string // the metadata contexts that were selected; the id of each is its index + 1
 }
 
-// check decides once whether a request is sound; everything after it trusts offset and length. The errnos are those of
-// the specification, "Error values".
+// check validates a request, and returns the zero refusal if it is valid. All later code trusts the request's offset
+// and length. The errnos are those of the specification, "Error values".
 func (s *session) check(h *header) refusal {
 	if h.cmd > proto.CmdBlockStatus {
 		return refusal{proto.EINVAL, "unknown command"}
@@ -115,8 +116,8 @@ func (s *session) beyond(h *header) bool {
 	return h.off > size || uint64(h.length) > size-h.off
 }
 
-// validFlags are the flags a command takes in this session. FUA is valid on every command, although it means something
-// for three only: the specification asks for it because clients set it everywhere.
+// validFlags returns the flags that a command may carry in this session. FUA is valid on every command, although it
+// affects only writes, trims and zeroes. The specification asks for that, because clients set FUA everywhere.
 func (s *session) validFlags(cmd uint16) uint16 {
 	switch cmd {
 	case proto.CmdRead:
@@ -134,7 +135,8 @@ func (s *session) validFlags(cmd uint16) uint16 {
 	return proto.CmdFlagFUA
 }
 
-// transmissionFlags are exactly the features that the tests of this package prove.
+// transmissionFlags returns the flags that advertise the export's features to the client. It includes only features
+// that this package's tests cover.
 func (s *session) transmissionFlags() uint16 {
 	f := proto.FlagHasFlags | proto.FlagSendFlush | proto.FlagSendFUA | proto.FlagSendCache
 	if s.structured {
@@ -167,13 +169,14 @@ func (i *Info) settle() bool {
 		i.PreferredBlock >= max(512, i.MinBlock) && i.MaxPayload >= i.PreferredBlock && i.MaxPayload%i.MinBlock == 0
 }
 
-// request is one request on its way through the disk. Pooled; for changes the disk holds the Write inside it.
+// request is an NBD request that the disk is working on. Requests are pooled. For a write, trim or zero, the disk holds
+// a pointer to the field w.
 type request struct {
 	header
 	conn *conn
-	cost int64 // bytes of quota that it holds
+	cost int64 // the bytes of quota that the request holds
 	w    Write
-	buf  *buffer // of a read that has to wait
+	buf  *buffer // the data buffer of a READ that has to wait; nil for other requests
 }
 
 var requests = sync.Pool{}
@@ -182,7 +185,7 @@ func newRequest(c *conn, h *header, cost int64) *request {
 	r, _ := requests.Get().(*request)
 	if r == nil {
 		r = &request{}
-		r.w.Done = r.done // bound once, so that a write allocates nothing
+		r.w.Done = r.done // bind the method value once, so that a write allocates nothing
 	}
 	r.header = *h
 	r.conn = c

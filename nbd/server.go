@@ -34,15 +34,15 @@ type Server struct {
 	exports  Exports
 	log      *slog.Logger
 	tlsMode  TLSMode
-	tls      atomic.Pointer[tlsSetup] // of handshakes that begin; nil: off
+	tls      atomic.Pointer[tlsSetup] // the TLS configuration for new handshakes; nil if TLS is off
 	limits   Limits
 	budget   budget
-	logLimit logLimit // of refusals
-	comings  logLimit // of attaching and leaving
+	logLimit logLimit // limits the log lines about refusals and abnormal ends
+	comings  logLimit // limits the log lines about clients that attach and leave
 
-	ctx    context.Context // of all connections
+	ctx    context.Context // the parent of all connections' contexts
 	cancel context.CancelCauseFunc
-	wg     sync.WaitGroup // connections
+	wg     sync.WaitGroup // counts the connections' goroutines
 	reaper sync.WaitGroup
 	nextID atomic.Uint64
 
@@ -59,12 +59,13 @@ type Server struct {
 
 // connState is the server's state for a connection. Guarded by Server.mu.
 type connState struct {
-	waiting  *list.Element // in handshakes; nil when opening or attached
-	attached bool          // in transmission
-	sample   sample        // of the reaper
+	waiting  *list.Element // the connection's element in handshakes; nil once it opens or has opened an export
+	attached bool          // the connection is in the transmission phase
+	sample   sample        // the reaper's last counts for the connection
 }
 
-// NewServer checks the options. No goroutine runs before the first connection.
+// NewServer returns a server, or an error if the options are invalid. It starts no goroutine before the first
+// connection.
 func NewServer(o Options) (*Server, error) {
 	if o.Exports == nil {
 		return nil, errors.New("nbd: new server: no exports")
@@ -109,7 +110,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 			pause = 0
 			tune(sock, s.limits.KeepAlive)
 			if c, err := s.register(sock, name); err == nil {
-				go s.runConn(ctx, c) // counted in wg by register
+				go s.runConn(ctx, c) // register has already added the goroutine to s.wg
 			}
 			continue
 		case ctx.Err() != nil:
@@ -140,8 +141,8 @@ func (s *Server) ServeConn(ctx context.Context, sock net.Conn) error {
 	return nil
 }
 
-// register adds a connection, or closes sock. If too many are negotiating, it evicts the oldest, since a real client
-// finishes within milliseconds.
+// register adds a new connection to the server, or closes sock if the server is closing. If too many connections are
+// negotiating, it evicts the oldest, since a real client finishes within milliseconds.
 func (s *Server) register(sock net.Conn, listener string) (*conn, error) {
 	c := newConn(s, sock, listener)
 	c.out.init(sock, c.raw, &c.quota, c.abort)
@@ -172,7 +173,7 @@ func (s *Server) register(sock net.Conn, listener string) (*conn, error) {
 	return c, nil
 }
 
-// runConn owns the connection and ends with it.
+// runConn serves a registered connection until it ends, and then removes it from the server.
 func (s *Server) runConn(ctx context.Context, c *conn) {
 	defer s.wg.Done()
 	stop := context.AfterFunc(ctx, func() { c.abort(context.Cause(ctx)) })
@@ -186,7 +187,8 @@ func (s *Server) runConn(ctx context.Context, c *conn) {
 	delete(s.conns, c)
 }
 
-// enter moves a connection from negotiating to opening an export, which may wait long.
+// enter counts a connection as a client before it opens an export, or returns ErrLimit if there are too many. The
+// connection leaves the list of handshakes, so it is not evicted during a slow open.
 func (s *Server) enter(c *conn) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -195,7 +197,7 @@ func (s *Server) enter(c *conn) error {
 	case s.closing:
 		return ErrServerClosed
 	case st.waiting == nil:
-		return fmt.Errorf("open: %w", ErrLimit) // it has just been chosen for eviction
+		return fmt.Errorf("open: %w", ErrLimit) // register has just evicted this connection
 	case s.clients >= s.limits.MaxClients:
 		s.refused.Add(1)
 		return fmt.Errorf("%d clients have an export open: %w", s.clients, ErrLimit)
@@ -206,7 +208,7 @@ func (s *Server) enter(c *conn) error {
 	return nil
 }
 
-// attach marks a connection as in transmission: Shutdown lets it finish.
+// attach marks a connection as being in the transmission phase, so that Shutdown lets it finish its requests.
 func (s *Server) attach(c *conn) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -217,22 +219,23 @@ func (s *Server) attach(c *conn) error {
 	return nil
 }
 
-// leave undoes enter; the connection may continue negotiating.
+// leave stops counting a connection as a client, and puts it back in the list of handshakes, because it may continue
+// negotiating.
 func (s *Server) leave(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := s.conns[c]
 	if st.waiting != nil {
-		return // it never entered
+		return // the connection is still in its handshake, and was not counted as a client
 	}
 	s.clients--
 	st.attached = false
 	st.waiting = s.handshakes.PushBack(c)
 }
 
-// Shutdown ends the server gracefully: no connection is accepted and no request read any more, requests that were read
-// are answered, then the connections are closed. When ctx ends first, the rest is dropped without a reply and the error is
-// that of ctx; clients resend the unanswered requests.
+// Shutdown ends the server gracefully. It stops accepting connections and reading requests, answers the requests that
+// were read, and then closes the connections. If ctx ends first, Shutdown drops the remaining requests without a reply
+// and returns the error of ctx; clients resend the unanswered requests.
 func (s *Server) Shutdown(ctx context.Context) error {
 	for _, c := range s.stop() {
 		c.drain()
@@ -275,7 +278,7 @@ func (s *Server) stop() []*conn {
 		}
 	}
 	for ln := range s.listeners {
-		_ = ln.Close() // Serve reports it
+		_ = ln.Close() // Serve notices the closed listener, and returns ErrServerClosed
 	}
 	s.mu.Unlock()
 	for _, c := range rest {
@@ -317,7 +320,7 @@ func (s *Server) removeListener(ln net.Listener) {
 	delete(s.listeners, ln)
 }
 
-// Stats returns a snapshot.
+// Stats returns the server's current counters, and those of each connection that has an export open.
 func (s *Server) Stats() Stats {
 	s.mu.Lock()
 	st := Stats{Handshakes: s.handshakes.Len(), Accepted: s.accepted.Load(), Refused: s.refused.Load()}

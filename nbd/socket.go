@@ -31,7 +31,8 @@ func rawConn(conn net.Conn) syscall.RawConn {
 	return raw
 }
 
-// peek asks the kernel about one socket. Pooled, because the closure would be an allocation for every write request.
+// peek holds the state of one poll call that asks whether a socket's peer has gone. Peeks are pooled, because the
+// closure would otherwise be allocated for every write request.
 type peek struct {
 	fn   func(fd uintptr)
 	gone bool
@@ -41,9 +42,9 @@ type peek struct {
 var peeks = sync.Pool{New: func() any {
 	p := &peek{}
 	p.fn = func(fd uintptr) {
-		// RDHUP is set as soon as the peer's FIN is in, even with data before it unread: exactly the case of a server
-		// that was stopped and finds requests of a client that has long moved on. A peer that closes only its sending
-		// side is taken for gone as well: NBD has no half-open connections.
+		// The kernel sets RDHUP as soon as the peer's FIN has arrived, even if unread data precedes it. That is exactly
+		// the case of a server that was paused, and then finds requests of a client that has long moved on. A peer that
+		// closes only its sending side also counts as gone, because NBD has no half-open connections.
 		p.pfd[0] = unix.PollFd{Fd: int32(fd), Events: unix.POLLRDHUP}
 		n, err := unix.Poll(p.pfd[:], 0)
 		p.gone = err == nil && n > 0
@@ -83,7 +84,8 @@ func peerAddr(conn net.Conn, raw syscall.RawConn) string {
 	}
 }
 
-// tune prepares an accepted socket. Errors mean that the connection is already dead, or that it goes a little slower.
+// tune sets the options of an accepted socket. It ignores errors, because they mean only that the connection is already
+// dead, or will be a little slower.
 func tune(conn net.Conn, keepAlive time.Duration) {
 	switch t := conn.(type) {
 	case *net.TCPConn:
@@ -92,8 +94,9 @@ func tune(conn net.Conn, keepAlive time.Duration) {
 		giveUp(t, keepAlive)
 		unpace(t)
 	case *net.UnixConn:
-		// A unix socket's buffer does not grow by itself as TCP's does; with the usual 208 KiB a large reply is a dozen
-		// waits. Beyond net.core.wmem_max it takes a privilege.
+		// Enlarge the send buffer, because a unix socket's buffer does not grow by itself as TCP's does. With the usual
+		// 208 KiB, a large reply would wait a dozen times. SO_SNDBUFFORCE can exceed net.core.wmem_max, but needs a
+		// privilege.
 		control(rawConn(t), func(fd int) {
 			if unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, unixSendBytes) != nil {
 				_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUF, unixSendBytes)
@@ -109,17 +112,17 @@ func control(raw syscall.RawConn, fn func(fd int)) {
 	}
 }
 
-// giveUp bounds how long data or a zero-window probe may stay unacknowledged. The kernel sends no keep-alives
-// meanwhile, and would retry for about 15 minutes.
+// giveUp sets TCP_USER_TIMEOUT, which bounds how long data or a zero-window probe may stay unacknowledged. Without it
+// the kernel would retry for about 15 minutes, and it sends no keep-alives meanwhile.
 func giveUp(t *net.TCPConn, after time.Duration) {
 	control(rawConn(t), func(fd int) {
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(min(after.Milliseconds(), math.MaxInt32)))
 	})
 }
 
-// unpace turns off pacing congestion control, such as BBR, on a connection within this host: there is no
-// bottleneck to find, and its timers and losses cost a third of a large read's time (1 MiB, depth 4: 2.75
-// GB/s with BBR, 3.9 without).
+// unpace turns off pacing congestion control, such as BBR, on a connection within this host. Such a connection has no
+// bottleneck to find, and BBR's timers and losses cost a third of a large read's time (1 MiB, depth 4: 2.75 GB/s with
+// BBR, 3.9 without).
 func unpace(t *net.TCPConn) {
 	local, remote := t.LocalAddr().(*net.TCPAddr), t.RemoteAddr().(*net.TCPAddr)
 	if !remote.IP.IsLoopback() && !remote.IP.Equal(local.IP) {
@@ -134,6 +137,6 @@ func unpace(t *net.TCPConn) {
 // TCP_NODELAY, so a delayed ACK would hold the data back for 40 ms.
 func ackNow(raw syscall.RawConn) {
 	control(raw, func(fd int) {
-		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) // no other socket has it, or needs it
+		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) // fails on other sockets than TCP, which do not need it
 	})
 }

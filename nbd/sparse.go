@@ -10,8 +10,8 @@ func (c *conn) answerWhole(h *header, buf *buffer, cost int64) {
 
 // answerSparse sends the data of a read, with runs of all-zero holeBlock blocks as holes.
 //
-// It inspects the data rather than the disk's extents. A non-zero block shows in its first bytes, so the
-// check is free where it saves nothing, and it avoids a second query about a range that may be changing.
+// It inspects the data rather than the disk's extents. A block of real data is recognized by its first bytes, so the
+// check costs almost nothing where it saves nothing. It also avoids a second query about a range that may be changing.
 func (c *conn) answerSparse(h *header, buf *buffer, cost int64) {
 	data := buf.b[:h.length]
 	n, zero := sparseRun(data, h.off)
@@ -26,8 +26,8 @@ func (c *conn) answerSparse(h *header, buf *buffer, cost int64) {
 	}
 }
 
-// sparseRun returns the length of the first run of blocks of one kind in data, which lies at off, and its
-// kind.
+// sparseRun returns the length of the first run of blocks in data that are all zero or all non-zero, and which of the
+// two they are. off is the offset of data in the export; blocks are aligned to holeBlock.
 func sparseRun(data []byte, off uint64) (n int, zero bool) {
 	for n < len(data) {
 		end := min(len(data), n+holeBlock-int((off+uint64(n))%holeBlock))
@@ -41,8 +41,8 @@ func sparseRun(data []byte, off uint64) (n int, zero bool) {
 	return n, zero
 }
 
-// sparsePieces cuts the data of a read into the chunks of its reply. The heads lie in a buffer of their own; data is sent
-// from where it is.
+// sparsePieces splits the data of a read into the data chunks and hole chunks of its reply. The chunk headers go into a
+// separate buffer, so the data is sent without a copy.
 func (c *conn) sparsePieces(h *header, buf *buffer, cost int64) []piece {
 	data := buf.b[:h.length]
 	const headMax = proto.ChunkLen + 12
@@ -68,11 +68,11 @@ func (c *conn) sparsePieces(h *header, buf *buffer, cost int64) []piece {
 		at += n
 	}
 	lastHead := lastData - 1
-	if from < len(b) { // it ends with a hole
+	if from < len(b) { // the reply ends with a hole chunk
 		ps = append(ps, piece{b: b[from:]})
 		lastHead = len(ps) - 1
 	}
-	// Each buffer is given back with the last piece that lies in it, the request with the last of all.
+	// Free each buffer with the last piece that uses it, and release the request's quota with the very last piece.
 	ps[lastData].buf = buf
 	ps[lastHead].buf = heads
 	ps[len(ps)-1].reqs = 1

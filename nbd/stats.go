@@ -26,16 +26,16 @@ type ConnStats struct {
 	Writes     uint64 // writes, trims and zeroes
 	WriteBytes uint64 // payload
 	InFlight   int    // requests read whose reply is not written yet
-	HeldBytes  int64  // buffers they hold
+	HeldBytes  int64  // bytes of buffers that the requests in flight hold
 }
 
 // Stats is a snapshot of a server.
 type Stats struct {
 	Conns       []ConnStats // in order of ID
 	Handshakes  int         // connections that are negotiating
-	Accepted    uint64      // since the start
-	Refused     uint64      // by MaxClients and MaxHandshakes
-	BudgetBytes int64       // of MaxBytes still free
+	Accepted    uint64      // connections accepted since the server started
+	Refused     uint64      // connections refused or evicted because of MaxClients and MaxHandshakes
+	BudgetBytes int64       // the bytes of Limits.MaxBytes that are still free
 }
 
 func (c *conn) snapshot() ConnStats {

@@ -18,7 +18,7 @@ import (
 
 // Suspender is an optional interface of Disk for a connection that can outlast the process.
 type Suspender interface {
-	// Suspendable reports whether this connection should.
+	// Suspendable reports whether Server.Suspend should save this connection for the next process.
 	Suspendable() bool
 	// State returns the argument for Resumer.Resume. It is called after all suspended disks are closed.
 	State() []byte
@@ -38,8 +38,8 @@ type Resumer interface {
 	Resume(ctx context.Context, c *Client, state []byte) (Disk, error)
 }
 
-// Suspended is a connection with no request in flight. It may be resumed once: the state describes one position
-// in the socket's stream. All but Socket can be stored as JSON.
+// Suspended is a saved connection with no request in flight. It may be resumed only once, because it describes one
+// position in the socket's stream. All fields but Socket can be stored as JSON.
 type Suspended struct {
 	Socket     *os.File `json:"-"`
 	Info       Info     // as negotiated
@@ -49,17 +49,17 @@ type Suspended struct {
 	Disk       []byte // from Suspender.State
 }
 
-// suspension is a connection's part in Suspend and Resume.
+// suspension holds a connection's state for Server.Suspend and Server.Resume.
 type suspension struct {
-	from   *Suspended    // nil unless it was resumed
-	disk   Suspender     // nil if it cannot be suspended
+	from   *Suspended    // the saved connection that this one resumes; nil for a new connection
+	disk   Suspender     // nil if the connection cannot be suspended
 	ended  chan struct{} // closed once the disk is closed
-	result *Suspended    // nil if it had to be cut off
+	result *Suspended    // the saved connection; nil if the connection had to be closed instead
 }
 
-// Suspend stops accepting, and ends the suspendable connections without TLS once their requests are answered. One
-// that is still busy when ctx ends is closed without a reply. Other connections continue until Shutdown or Close.
-// The caller owns the sockets.
+// Suspend stops accepting connections, and saves each suspendable connection without TLS once its requests are
+// answered. A connection that is still busy when ctx ends is closed without a reply. The other attached connections
+// continue until Shutdown or Close. The caller owns the returned sockets.
 func (s *Server) Suspend(ctx context.Context) (list []Suspended) {
 	var conns []*conn
 	var hurried sync.WaitGroup
@@ -89,7 +89,7 @@ func (s *Server) Suspend(ctx context.Context) (list []Suspended) {
 	for _, c := range conns {
 		select {
 		case <-c.suspension.ended:
-		case <-ctx.Done(): // its disk may hang, so it is not awaited
+		case <-ctx.Done(): // stop waiting, because the connection's disk may hang
 		}
 	}
 	for _, c := range conns {
@@ -109,7 +109,8 @@ func (s *Server) Suspend(ctx context.Context) (list []Suspended) {
 	return list
 }
 
-// suspend saves a drained connection. An abort may have dropped replies, so it rules that out.
+// suspend saves a drained connection in c.suspension.result, with a duplicate of its socket. It saves nothing if the
+// connection was aborted, because the abort may have dropped replies.
 func (c *conn) suspend() {
 	if !c.in.finishes.Load() || c.suspension.disk == nil || c.ctx.Err() != nil {
 		return
@@ -132,10 +133,10 @@ func (s *Server) Resume(ctx context.Context, from Suspended) error {
 		_ = from.Socket.Close()
 		return fmt.Errorf("resume a connection to %q: %w", from.Info.Name, err)
 	}
-	if err := s.enter(c); err != nil { // at once, or many would evict each other as slow negotiations
+	if err := s.enter(c); err != nil { // enter at once, or many resumed connections would evict each other from the list of handshakes
 		c.abort(err)
 	}
-	go s.runConn(ctx, c) // counted in wg by register
+	go s.runConn(ctx, c) // register has already added the goroutine to s.wg
 	return nil
 }
 
@@ -162,7 +163,8 @@ func (s *Server) readmit(from *Suspended) (*conn, error) {
 	return c, nil
 }
 
-// resume takes the place of negotiate. If the server is suspended again meanwhile, the connection stays as it was.
+// resume restores a suspended connection's session and reopens its disk, in place of a handshake. If the server is
+// suspended again before that succeeds, the saved connection is passed on unchanged.
 func (c *conn) resume() error {
 	from := c.suspension.from
 	c.session = session{info: from.Info, structured: from.Structured, contexts: from.Contexts}
@@ -177,7 +179,7 @@ func (c *conn) resume() error {
 	if err != nil && c.in.finishes.Load() {
 		c.suspension.result = from
 	} else {
-		_ = from.Socket.Close() // the connection has its own
+		_ = from.Socket.Close() // the connection has its own duplicate of the socket
 	}
 	if err != nil {
 		c.unopen()

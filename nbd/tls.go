@@ -16,14 +16,14 @@ type TLSMode int
 // The modes; the specification calls them NOTLS, SELECTIVETLS and FORCEDTLS.
 const (
 	TLSOff     TLSMode = iota // STARTTLS is refused
-	TLSAllow                  // the client chooses; Exports may ask for it with ErrTLSRequired
+	TLSAllow                  // the client chooses; Exports may demand TLS by returning ErrTLSRequired
 	TLSRequire                // nothing is revealed before STARTTLS, not even which exports there are
 )
 
 // tlsSetup is the TLS configuration that one handshake uses throughout.
 type tlsSetup struct {
 	conf     *tls.Config
-	verifies bool // client certificates are verified: their names are identities
+	verifies bool // client certificates are verified, so their names may identify clients
 }
 
 // serverTLS validates the configuration and defaults MinVersion to TLS 1.2, which the specification requires
@@ -44,8 +44,9 @@ func serverTLS(mode TLSMode, conf *tls.Config) (*tlsSetup, error) {
 	return setup, nil
 }
 
-// SetTLS replaces Options.TLS for the handshakes that begin from now on: certificates and authorities are exchanged while
-// connections continue. The mode stays; with TLSOff there is nothing to replace. When it fails nothing has changed.
+// SetTLS replaces Options.TLS for all later handshakes, so that certificates and CAs can be changed while open
+// connections continue. It does not change the TLSMode, and does nothing with TLSOff. If it fails, the old
+// configuration stays in use.
 func (s *Server) SetTLS(conf *tls.Config) error {
 	setup, err := serverTLS(s.tlsMode, conf)
 	if err != nil {
@@ -55,9 +56,9 @@ func (s *Server) SetTLS(conf *tls.Config) error {
 	return nil
 }
 
-// verifyQuietly verifies client certificates exactly as crypto/tls would, but without sending the list of
-// accepted CAs. Given that list, GnuTLS (libnbd and qemu in Debian 12) mismatches the TLS 1.3 key types and
-// presents no certificate if its key is RSA.
+// verifyQuietly changes conf to verify client certificates exactly as crypto/tls would, but without sending the list of
+// accepted CAs. Given that list, GnuTLS (libnbd and qemu in Debian 12) mismatches the TLS 1.3 key types and presents no
+// certificate if its key is RSA.
 func verifyQuietly(conf *tls.Config) {
 	pool := conf.ClientCAs
 	switch {

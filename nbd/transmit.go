@@ -15,11 +15,11 @@ var errDisconnect = errors.New("the client disconnected")
 // errDraining ends reading because the server shuts down.
 var errDraining = errors.New("the server is shutting down")
 
-// transmit is the reader of a connection: comes from input, goes to the disk and the outbox. It ends with the reason why
-// no more requests are read.
+// transmit is a connection's reader: it reads requests from input, and passes them to the disk and their replies to the
+// outbox. It returns the reason why it has stopped reading.
 //
-// Requests that need no waiting (ReadNow, Info.WriteThrough) are answered here, a batch of them with one system call;
-// writes are submitted from here; everything else waits in a worker.
+// It answers the requests that need no waiting (ReadNow, Info.WriteThrough) itself, a batch of them with one system
+// call. It submits writes to the disk. All other requests wait in a worker.
 func (c *conn) transmit() error {
 	for {
 		if c.in.buffered() < proto.RequestLen {
@@ -52,15 +52,15 @@ func (c *conn) transmit() error {
 		}
 		if err := c.handle(&h); err != nil {
 			if c.draining.Load() && errors.Is(err, os.ErrDeadlineExceeded) {
-				return errDraining // in the middle of a payload; the requests before it are still answered
+				return errDraining // the drain interrupted a write's payload; the earlier requests are still answered
 			}
 			return err
 		}
 	}
 }
 
-// more looks for requests that came meanwhile, before the replies to the last ones go out: larger batches wake the client
-// less often.
+// more polls the socket without waiting, and reports whether another request has arrived. The reader then holds back
+// the replies that it has batched, because larger batches wake the client less often.
 func (c *conn) more() bool {
 	if c.batch.buf == nil || len(c.batch.b) >= gatherBytes || c.out.raw == nil {
 		return false
@@ -105,7 +105,7 @@ func (c *conn) handle(h *header) error {
 // grow refreshes the export's size. A client that learned of a resize elsewhere uses the new space on its
 // existing connection, and refusing that would cause an I/O error in its file system.
 func (c *conn) grow() error {
-	c.flush() // the wait may not end until the client has these replies
+	c.flush() // send the batched replies first, because the wait may not end until the client has them
 	size, err := c.grower.SizeNow(c.ctx)
 	if err != nil {
 		return fmt.Errorf("ask for the size of export %q: %w", c.info.Name, c.ended(err))
@@ -114,12 +114,13 @@ func (c *conn) grow() error {
 	return nil
 }
 
-// admit waits until one more request that holds cost may be in flight.
+// admit reserves quota for one more request, which holds cost bytes of buffers. It waits if the connection or the
+// server is at its limit.
 func (c *conn) admit(cost int64) error {
 	if c.quota.tryAcquire(cost) {
 		return nil
 	}
-	c.flush() // the wait may not end until the client has these replies
+	c.flush() // send the batched replies first, because the wait may not end until the client has them
 	if err := c.quota.acquire(c.ctx, cost); err != nil {
 		return c.ended(err)
 	}
@@ -144,7 +145,8 @@ func (c *conn) refuse(h *header, r refusal) error {
 	return nil
 }
 
-// read answers a read from the reader if the disk has the data at hand, else hands it to a worker.
+// read handles a READ request. It starts an asynchronous read if the disk is distant, and answers at once if the disk
+// has the data at hand. Otherwise it hands the request to a worker.
 func (c *conn) read(h *header) error {
 	n := int(h.length)
 	cost := classBytes(n)
@@ -174,7 +176,7 @@ func (c *conn) read(h *header) error {
 	return nil
 }
 
-// confirm answers a request that leaves nothing to do.
+// confirm adds a success reply to the batch, for a request that needs no work, such as a flush of a write-through disk.
 func (c *conn) confirm(h *header) error {
 	if err := c.admit(0); err != nil {
 		return err
@@ -185,7 +187,7 @@ func (c *conn) confirm(h *header) error {
 	return nil
 }
 
-// batchFor returns the batch, with space for n more bytes.
+// batchFor returns the reader's batch of replies, with space for n more bytes. It sends a full batch first.
 func (c *conn) batchFor(n int) *piece {
 	if c.batch.buf != nil && cap(c.batch.b)-len(c.batch.b) < n {
 		c.flush()
@@ -197,7 +199,8 @@ func (c *conn) batchFor(n int) *piece {
 	return &c.batch
 }
 
-// readSmall reads directly after the reply's header in the batch.
+// readSmall tries to answer a READ with ReadNow, and places the data directly after the reply's header in the batch. It
+// returns false if the disk would have to wait.
 func (c *conn) readSmall(h *header, cost int64) bool {
 	n := int(h.length)
 	head := c.readHeadLen()
@@ -226,7 +229,8 @@ func (c *conn) readSmall(h *header, cost int64) bool {
 	return true
 }
 
-// readLarge reads into a buffer of its own.
+// readLarge tries to answer a READ with ReadNow, using a separate buffer for the data. It returns false if the disk
+// would have to wait.
 func (c *conn) readLarge(h *header, cost int64) bool {
 	buf := getBuffer(int(h.length))
 	done, err := c.now.ReadNow(buf.b[:h.length], int64(h.off))
@@ -236,11 +240,11 @@ func (c *conn) readLarge(h *header, cost int64) bool {
 	}
 	c.pushBatch()
 	c.answerRead(h, buf, cost, err)
-	c.out.flush() // at once, while the data is in this core's cache
+	c.out.flush() // send at once, while the data is in this core's cache
 	return true
 }
 
-// write takes the payload and submits it.
+// write reads the payload of a WRITE request from the socket, and submits the write to the disk.
 func (c *conn) write(h *header) error {
 	n := int(h.length)
 	if err := c.admit(int64(n)); err != nil {
@@ -264,7 +268,7 @@ func (c *conn) write(h *header) error {
 	return nil
 }
 
-// change submits a trim or a zero.
+// change submits a TRIM or WRITE_ZEROES request to the disk.
 func (c *conn) change(h *header, op Op) error {
 	if err := c.admit(0); err != nil {
 		return err
@@ -297,9 +301,9 @@ func (c *conn) submit(h *header, op Op, data []byte) {
 	c.disk.Submit(c.ctx, &r.w)
 }
 
-// stillThere refuses a request that a client sent before it closed the connection: it may have sent the same change
-// to another server meanwhile, and newer ones after it. The kernel is asked each time: a cached answer would be wrong
-// exactly when this process was stopped in between.
+// stillThere returns ErrPeerClosed if the client has closed the connection, so that its buffered writes are not
+// applied. The client may have sent the same write to another server meanwhile, and newer writes after it. stillThere
+// asks the kernel each time, because a cached answer would be wrong exactly when this process was paused in between.
 func (c *conn) stillThere() error {
 	if !c.info.AsksGone && c.client.Gone() {
 		return fmt.Errorf("submit: %w", ErrPeerClosed)
@@ -307,7 +311,7 @@ func (c *conn) stillThere() error {
 	return nil
 }
 
-// done ends a change, or a read that had to wait.
+// done is the disk's completion callback. It queues the reply to a write, trim or zero, or to a read that had to wait.
 func (r *request) done(err error) {
 	c := r.conn
 	if c == nil {
@@ -322,8 +326,8 @@ func (r *request) done(err error) {
 	c.out.kick()
 }
 
-// dispatch passes a request to a worker. There are as many workers as there have been requests at once, so
-// none waits behind another.
+// dispatch passes a request to a worker goroutine. It starts another worker if all are busy, so that no request waits
+// behind another.
 func (c *conn) dispatch(r *request) {
 	if n := c.pending.Add(1); n > c.workers && int(c.workers) < c.server.limits.MaxRequests {
 		c.workers++
@@ -367,13 +371,14 @@ func (c *conn) answer(r *request, err error) {
 		return
 	}
 	errno := Errno(err, r.cmd == proto.CmdWriteZeroes && r.flags&proto.CmdFlagFastZero != 0)
-	if errno != proto.ENOTSUP { // the expected answer to a fast zero
+	if errno != proto.ENOTSUP { // ENOTSUP is the expected answer to a fast zero, so it is not logged
 		c.logRefused(&r.header, errno, err)
 	}
 	c.out.small(func(b []byte) []byte { return c.appendError(b, &r.header, refusal{errno, errnoNames[errno]}) }, r.cost)
 }
 
-// answerRead ends a read whose data is in buf, or that failed. The caller then kicks or flushes the outbox.
+// answerRead queues the reply to a READ: the data in buf, or err. The caller must then call kick or flush on the
+// outbox.
 func (c *conn) answerRead(h *header, buf *buffer, cost int64, err error) {
 	switch {
 	case err != nil && c.hang(err):
@@ -390,7 +395,7 @@ func (c *conn) answerRead(h *header, buf *buffer, cost int64, err error) {
 	}
 }
 
-// hang reports whether err must not be answered, and then closes the connection.
+// hang closes the connection and returns true if err must not be sent to the client; see ErrHang.
 func (c *conn) hang(err error) bool {
 	if !hangs(err) {
 		return false
@@ -399,8 +404,8 @@ func (c *conn) hang(err error) bool {
 	return true
 }
 
-// pushBatch moves the batch to the outbox. One that has to wait there gets a buffer of its size, since its
-// requests were charged for that size.
+// pushBatch moves the reader's batch of replies to the outbox. If the outbox is busy, it first copies the batch into
+// the smallest buffer that fits, because the requests were charged only for that much memory.
 func (c *conn) pushBatch() {
 	if c.batch.buf == nil {
 		return
@@ -421,13 +426,14 @@ func (c *conn) pushBatch() {
 	c.out.push(p)
 }
 
-// flush sends the reader's replies so far.
+// flush sends the replies that the reader has batched, and any others in the outbox, without waiting for the client.
 func (c *conn) flush() {
 	c.pushBatch()
 	c.out.flush()
 }
 
-// ended prefers the reason of an abort over the error that it caused.
+// ended returns the reason for which the connection was aborted, or err if it was not aborted. An I/O error after an
+// abort would only hide that reason.
 func (c *conn) ended(err error) error {
 	if cause := context.Cause(c.ctx); cause != nil {
 		return cause

@@ -23,23 +23,24 @@ import (
 const (
 	guardSize  = 16
 	classBase  = HeaderSize + guardSize + classSpare
-	classSpare = 16 // s2 may end some bytes above its input; keeps powers of two in their class
+	classSpare = 16 // room for s2's worst-case growth, so that a payload of a power of two still fits its size class
 	classMin   = 512
 )
 
 var guardKey = [2]uint64{rand.Uint64() | 1, rand.Uint64() | 1}
 
-// Classes are classMin·2^(i/2), with 3/4 steps between: 512, 768, 1024, 1536 …
+// classes is the number of buffer sizes that are pooled. The sizes are classMin times the powers of two, with one size
+// halfway between: 512, 768, 1024, 1536 …
 const classes = 2*17 + 1
 
-var pools [classes]sync.Pool // hold a pointer to the array's first byte, so that Put does not allocate
+var pools [classes]sync.Pool // one pool for each size class; each holds pointers to first bytes, so that Put does not allocate
 
 func classSize(i int) int {
 	s := classMin << (i / 2)
 	return s + (i%2)*s/2
 }
 
-// classOf is the smallest class that holds n; n <= MaxPayload.
+// classOf returns the smallest size class whose buffers hold n bytes; n <= MaxPayload.
 func classOf(n int) int {
 	if n <= classMin {
 		return 0
@@ -71,9 +72,9 @@ func Alloc(n int) []byte {
 	return p[:n]
 }
 
-// Uncleared is make without zeroing, for a buffer that is about to be overwritten. Each garbage collection
-// empties the pools, and clearing the new buffers cost 6 % of large writes. strings.Builder is the way to get
-// such memory in Go.
+// Uncleared is like make([]byte, n) without zeroing, for a buffer that is about to be overwritten. Each garbage
+// collection empties the pools, and clearing the new buffers cost 6 % of large writes. It uses strings.Builder, which
+// is the way to get such memory in Go.
 func Uncleared(n int) []byte {
 	var b strings.Builder
 	b.Grow(n)
@@ -101,7 +102,7 @@ func Free(p []byte) {
 		return
 	}
 	raw = raw[:cap(raw)]
-	clear(raw[len(raw)-guardSize:]) // a second Free finds no guard
+	clear(raw[len(raw)-guardSize:]) // erase the guard, so that a second Free ignores the buffer
 	pools[classOf(size)].Put(unsafe.SliceData(raw))
 }
 
@@ -114,8 +115,8 @@ func (r *Record) Free() {
 	r.Raw = nil
 }
 
-// withHeadroom extends a slice from Alloc backwards over the header's space. Its capacity reaches to the array's
-// end.
+// withHeadroom extends a slice from Alloc backwards, over the space reserved for a record's header. The result's
+// capacity reaches to the array's end. It returns false for a slice that is not from Alloc.
 func withHeadroom(p []byte) ([]byte, bool) {
 	c := cap(p)
 	if c < classMin+classSpare+guardSize {

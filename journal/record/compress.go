@@ -10,8 +10,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// IsZero reports whether every byte of p is zero. The first bytes decide most payloads. The others are compared
-// with themselves, shifted by one byte.
+// IsZero reports whether every byte of p is zero. For most payloads the first eight bytes give the answer. Otherwise p
+// is compared with itself, shifted by one byte.
 func IsZero(p []byte) bool {
 	if len(p) >= 8 && binary.LittleEndian.Uint64(p) != 0 {
 		return false
@@ -23,7 +23,8 @@ func IsZero(p []byte) bool {
 // does not, and otherwise the stored bytes in a buffer of Alloc, which the caller owns.
 func Pack(data []byte) (Codec, []byte) { return pack(data, minSaving) }
 
-// Compression is kept only if it saves at least 1/saving of the payload.
+// saving is a threshold for compression: a payload is stored compressed only if that saves at least 1/saving of its
+// size.
 type saving int
 
 func pack(data []byte, least saving) (Codec, []byte) {
@@ -36,7 +37,7 @@ func pack(data []byte, least saving) (Codec, []byte) {
 	case dense:
 		return CodecNone, data
 	}
-	scratch := Alloc(len(data)) // its spare bytes hold s2's worst case
+	scratch := Alloc(len(data)) // the buffer's spare capacity holds s2's worst-case output
 	out := s2.Encode(scratch, data)
 	if len(out) > least.mostStored(len(data)) {
 		Free(scratch)
@@ -91,7 +92,8 @@ func guess(data []byte, least saving) outlook {
 	switch {
 	case sum > least.mostStored(sampleSize):
 		return dense
-	case rest >= piece && sum > minSaving.mostStored(rest): // a smaller remainder is too short to judge
+	// Only the zeroes compress; fewer than piece bytes of other data are too few to judge.
+	case rest >= piece && sum > minSaving.mostStored(rest):
 		return sparse
 	}
 	return good
@@ -113,7 +115,7 @@ func Unpack(dst []byte, c Codec, stored []byte, length int) ([]byte, error) {
 			return dst[:n], fmt.Errorf("%w: s2 payload of %d bytes: %w", ErrCorrupt, len(stored), err)
 		}
 		return dst[:n+length], nil
-	default: // CodecZstd, by checkPacked
+	default: // CodecZstd, because checkPacked has rejected all other codecs
 		// Create a decoder for each call. Nothing writes zstd yet, and a cached decoder has channels that
 		// testing/synctest bubbles must not share.
 		d, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1),

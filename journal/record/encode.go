@@ -95,7 +95,8 @@ func checkExtent(offset, length, lengthMax int64) {
 	}
 }
 
-// unnumbered lays out Raw around stored and sums the payload.
+// unnumbered builds a record that has no sequence number yet from h and the stored payload. It computes the payload's
+// checksum, and copies the payload only if its buffer has no room for the header.
 func unnumbered(h Header, stored []byte) *Record {
 	h.Stored = uint32(len(stored))
 	h.PayloadSum = crc32.Checksum(stored, castagnoli)
@@ -125,9 +126,9 @@ func (r *Record) Seal(e Epoch, prev Pos, now int64) {
 	r.Sum = putHeader(r.Raw, &r.Header)
 }
 
-// SealDraft makes Raw valid for DecodeDraft: everything but epoch, number and prev. It may be called again after
-// a change of Origin, Attachment or Operation. The master sends the numbered record back as a separate Record,
-// and that one is applied.
+// SealDraft encodes the header of an unnumbered record into Raw, so that the record can be sent to the master, which
+// calls DecodeDraft. Epoch, Seq and Prev stay zero. SealDraft may be called again after a change of Origin, Attachment
+// or Operation. The master sends the numbered record back as a separate Record, and only that Record is applied.
 func (r *Record) SealDraft() {
 	Free(r.TakePlain())
 	if r.Seq != 0 {

@@ -2,8 +2,9 @@ package record
 
 import "sync/atomic"
 
-// Habit tracks whether one source's small payloads compress. The attempt costs a tenth of a small write, and
-// is wasted on encrypted or compressed data. The zero value is ready to use, and safe for concurrent use.
+// Habit tracks whether the small payloads of one writer compress, so that futile attempts can be skipped. An attempt
+// costs a tenth of a small write, and is wasted on encrypted or compressed data. The zero value is ready to use, and
+// safe for concurrent use.
 type Habit struct {
 	dense atomic.Int64 // payloads since the last one that compressed
 }
@@ -18,7 +19,7 @@ const (
 // NewWrite is like the package's NewWrite, but may store a small payload without trying to compress it.
 func (h *Habit) NewWrite(offset int64, data []byte) *Record {
 	if len(data) > sampleSize {
-		return NewWrite(offset, data) // which samples the data
+		return NewWrite(offset, data) // NewWrite samples a large payload, so a futile attempt costs little
 	}
 	if n := h.dense.Add(1); n > habitAfter && n%habitTry != 0 && !IsZero(data) {
 		checkExtent(offset, int64(len(data)), MaxPayload)

@@ -16,8 +16,9 @@ const (
 	// gain.
 	poolSizeMax = 4 << 20
 
-	// sampleSize is how many bytes of a payload are sampled before all of it is compressed. The sample is split into
-	// pieces (samples of them), spread over the payload. Shorter payloads are compressed without sampling.
+	// sampleSize is how many bytes of a payload are sampled to decide whether to compress it. samples is the number of
+	// pieces into which the sample is split; they are spread over the payload. Shorter payloads are compressed without
+	// sampling.
 	sampleSize = 4 << 10
 	samples    = 4
 

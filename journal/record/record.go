@@ -47,7 +47,7 @@ const (
 	MaxPayload = 32 << 20
 )
 
-// Seq is a record's number within its volume: dense, from 1. Zero is none.
+// Seq is a record's sequence number within its volume. The numbers start at 1 and have no gaps. Zero means no record.
 type Seq uint64
 
 // ServerID names a server: 1 to 8 bytes of [a-z0-9-], NUL padded.
@@ -129,8 +129,8 @@ func (i Incarnation) String() string { return fmt.Sprintf("%x", i[:]) }
 // IsZero reports whether i is unset.
 func (i Incarnation) IsZero() bool { return i == Incarnation{} }
 
-// Epoch is one mastership: a counter and the server that took it. Ordered by
-// counter, then server. The zero value is none and lower than every other.
+// Epoch identifies one period in which a server is a volume's master (primary): a counter, and that server. Epochs are
+// ordered by counter, then by server. The zero value means no epoch, and is lower than every other.
 type Epoch struct {
 	Counter uint64
 	Server  ServerID
@@ -220,7 +220,7 @@ const (
 	KindMembers Kind = 4 // payload: the volume's state after a change of the in-sync set
 	KindEpoch   Kind = 5 // first record of an epoch; payload: the volume's state
 	KindResize  Kind = 6 // Length is the volume's new size; no payload
-	KindMark    Kind = 7 // attachment table: an identity attached or detached; payload says which
+	KindMark    Kind = 7 // a control record, as when a client attaches or detaches; the payload says what happened
 )
 
 // String returns the kind's name, as shown in output and JSON.
@@ -320,8 +320,9 @@ type Record struct {
 	plain []byte
 }
 
-// TakePlain returns, once, the original payload of a write that this process compressed, which saves
-// decompressing it. Otherwise it returns nil. Only the applier may call it, and it may Free the bytes.
+// TakePlain returns the uncompressed payload of a write that this process compressed, which saves decompressing it. It
+// returns nil for any other record, and on a second call. Only the goroutine that applies the record to the image may
+// call it, and it may Free the bytes.
 func (r *Record) TakePlain() []byte {
 	p := r.plain
 	r.plain = nil

@@ -35,10 +35,10 @@ func packSparse(data []byte, least saving) []byte {
 		end := nextCell(zero, at, ^uint64(0))
 		lo := at * cell
 		hi := end * cell
-		b = appendLiteral(b, data[done:lo+1]) // with the first zero, which is copied
+		b = appendLiteral(b, data[done:lo+1]) // the literal includes the run's first zero, which the copy then repeats
 		lo++
 		if done == 0 {
-			// 4 bytes at distance 1, which all later copies repeat
+			// The first run starts with a copy of 4 bytes at distance 1. All later copies reuse that distance.
 			b = append(b, tagCopy, 1)
 			lo += 4
 		}
@@ -52,8 +52,8 @@ func packSparse(data []byte, least saving) []byte {
 	return b
 }
 
-// zeroCells appends a bit for each whole cell of data, set where it is zero, and returns the number of runs
-// and of the bytes that are left.
+// zeroCells appends to the bitmap zero one bit for each whole cell (64 bytes) of data, set if the cell is all zero. It
+// also returns the number of runs of zero cells, and the number of bytes outside those runs.
 func zeroCells(zero []uint64, data []byte) (_ []uint64, runs, left int) {
 	left = len(data)
 	before := uint64(0)
@@ -79,7 +79,8 @@ func isZeroCell(p *[cell]byte) uint64 {
 	return (x|-x)>>63 ^ 1
 }
 
-// nextCell returns the first cell at or after at whose bit does not match like.
+// nextCell returns the first cell at or after at whose bit in the bitmap zero differs from like, which is all zeroes or
+// all ones. It returns the bitmap's length in bits if there is none.
 func nextCell(zero []uint64, at int, like uint64) int {
 	for i := at / 64; i < len(zero); i++ {
 		if w := (zero[i] ^ like) >> (at % 64); w != 0 {
@@ -112,7 +113,7 @@ func appendLiteral(b, p []byte) []byte {
 	return append(b, p...)
 }
 
-// appendRepeat copies n bytes, at least 8, at the same distance as the previous copy.
+// appendRepeat appends to b the s2 codes that copy n bytes, at least 8, at the same distance as the previous copy.
 func appendRepeat(b []byte, n int) []byte {
 	for ; n >= 1<<24; n -= 1 << 23 {
 		m := 1<<23 - 1<<16 - 4

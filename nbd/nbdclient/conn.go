@@ -40,7 +40,7 @@ type Request struct {
 
 	Extents []Extent // the answer to a BlockStatus: at least one, and perhaps less than Len bytes
 
-	got int64 // bytes of a Read that came
+	got int64 // bytes of a Read that have arrived so far
 }
 
 // ReplyError is the error that a server answers a request with.
@@ -60,7 +60,7 @@ func (e *ReplyError) Error() string {
 // Unwrap returns the errno.
 func (e *ReplyError) Unwrap() error { return e.Errno }
 
-// errnos are the numbers on the wire; a host may have others.
+// errnos maps the error numbers of the NBD protocol to this host's errnos, whose values may differ.
 var errnos = map[uint32]syscall.Errno{
 	proto.EPERM: syscall.EPERM, proto.EIO: syscall.EIO, proto.ENOMEM: syscall.ENOMEM, proto.EINVAL: syscall.EINVAL,
 	proto.ENOSPC: syscall.ENOSPC, proto.EOVERFLOW: syscall.EOVERFLOW, proto.ENOTSUP: syscall.ENOTSUP, proto.ESHUTDOWN: syscall.ESHUTDOWN,
@@ -91,7 +91,7 @@ func newConn(h *Handshake, e Export) *Conn {
 // Close closes the connection at once. The server may or may not have executed unanswered requests.
 func (c *Conn) Close() error { return c.raw.Close() } // closing through TLS could block
 
-// Send sends a request, at the latest with the next Flush. After an error the connection is of no use.
+// Send buffers a request, which goes out at the latest with the next Flush. After an error the connection is unusable.
 func (c *Conn) Send(r *Request) error {
 	if r.Off < 0 || r.Len < 0 || r.Len > MaxLen || (r.Cmd == Read || r.Cmd == Write) && int64(len(r.Data)) != r.Len {
 		return fmt.Errorf("send request %d: %d bytes at %d, with %d of data", r.Cmd, r.Len, r.Off, len(r.Data))
@@ -127,8 +127,9 @@ func (c *Conn) Flush() error {
 	return nil
 }
 
-// Do sends requests and waits for their answers. It returns the first error, which is a *ReplyError if the server
-// has answered with it. Later requests may then still be outstanding; no others may be when it is called.
+// Do sends requests and waits for their replies. No other request may be outstanding when it is called. It returns the
+// first error, which is a *ReplyError if it comes from the server. After an error, the remaining requests may still be
+// outstanding.
 func (c *Conn) Do(requests ...*Request) error {
 	for _, r := range requests {
 		if err := c.Send(r); err != nil {
@@ -173,7 +174,8 @@ func (c *Conn) Recv() (*Request, error) {
 	}
 }
 
-// find returns the request of a reply, and forgets it with the reply's last part.
+// find returns the pending request with that cookie. If last is set, because the reply is complete, it removes the
+// request from the pending ones.
 func (c *Conn) find(cookie uint64, last bool) (*Request, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -212,7 +214,8 @@ func (c *Conn) simple() (*Request, error) {
 	return r, nil
 }
 
-// chunk takes one part of a structured reply; nil without an error: more follow.
+// chunk reads one chunk of a structured reply. It returns the request after the last chunk, and nil if more chunks
+// follow.
 func (c *Conn) chunk() (*Request, error) {
 	var b [proto.ChunkLen - 4]byte
 	if _, err := io.ReadFull(c.in, b[:]); err != nil {
@@ -271,7 +274,8 @@ func (c *Conn) content(r *Request, kind uint16, n int64) error {
 	return fmt.Errorf("%w: reply of type %#x and %d bytes to request %d", ErrProtocol, kind, n, r.Cmd)
 }
 
-// place reads where a part of a Read belongs, n bytes of data or, with n < 0, a hole whose length follows.
+// place reads the offset of a chunk that answers a Read, and returns the part of r.Data that the chunk covers. n is the
+// length of a data chunk, or negative for a hole chunk, whose length place reads too.
 func (c *Conn) place(r *Request, n int64) ([]byte, error) {
 	var b [12]byte
 	head := b[:8]

@@ -24,9 +24,10 @@ import (
 )
 
 const (
-	// answerMax bounds one answer to an option, in bytes: the specification's longest string and some.
+	// answerMax bounds one reply to an option, in bytes. It leaves room for the specification's longest string and
+	// more.
 	answerMax = 16 << 10
-	// answersMax bounds the answers to one option: one for each piece of information, and the last.
+	// answersMax bounds the replies to one option. A server sends one for each piece of information, and a final one.
 	answersMax = 64
 	// bufferBytes is how much is read or written in one system call where requests are small.
 	bufferBytes = 64 << 10
@@ -41,7 +42,7 @@ type Refusal struct {
 	Text string
 }
 
-// RefusalKind is why: an error reply of the specification.
+// RefusalKind says why the server has refused an option. Its values are the specification's error reply types.
 type RefusalKind uint32
 
 // The refusals that a program can do something about.
@@ -75,7 +76,7 @@ func (e Export) ReadOnly() bool { return e.Flags&proto.FlagReadOnly != 0 }
 
 // Handshake is a connection on which no export is open yet.
 type Handshake struct {
-	raw, conn  net.Conn // as dialed; that, or TLS over it
+	raw, conn  net.Conn // raw is the connection as dialed; conn is the same, or TLS on top of it
 	in         *bufio.Reader
 	structured bool
 	blockSizes bool // see ObeyBlockSizes
@@ -136,7 +137,7 @@ func (h *Handshake) ObeyBlockSizes() { h.blockSizes = true }
 // Info asks about an export and opens nothing.
 func (h *Handshake) Info(name string) (Export, error) { return h.export(proto.OptInfo, name) }
 
-// Go opens an export. The handshake is over.
+// Go opens an export, which ends the handshake, and returns the connection for requests.
 func (h *Handshake) Go(name string) (*Conn, error) {
 	export, err := h.export(proto.OptGo, name)
 	if err != nil {
@@ -148,7 +149,7 @@ func (h *Handshake) Go(name string) (*Conn, error) {
 func (h *Handshake) export(option uint32, name string) (e Export, err error) {
 	data := binary.BigEndian.AppendUint32(nil, uint32(len(name)))
 	data = append(data, name...)
-	items := []uint16{proto.InfoDescription, proto.InfoName} // requested beside the mandatory one
+	items := []uint16{proto.InfoDescription, proto.InfoName} // the server sends InfoExport unasked
 	if h.blockSizes {
 		items = append(items, proto.InfoBlockSize)
 	}
@@ -190,7 +191,8 @@ func (h *Handshake) export(option uint32, name string) (e Export, err error) {
 	return e, err
 }
 
-// setBlockSizes takes the minimum, the preferred and the maximum size of NBD_INFO_BLOCK_SIZE.
+// setBlockSizes parses the data of NBD_INFO_BLOCK_SIZE, and stores its minimum and maximum. It ignores the preferred
+// size.
 func (e *Export) setBlockSizes(data []byte) error {
 	const largestMinimum = 64 << 10 // by the specification
 	if len(data) != 12 {

@@ -15,7 +15,7 @@ const BlockStatus = Cmd(proto.CmdBlockStatus)
 // extentsMax is the specification's bound for the extents of one reply.
 const extentsMax = 1 << 20
 
-// Extent is a run of an export.
+// Extent is a run of consecutive bytes of an export, as a BlockStatus reply describes it.
 type Extent struct {
 	Len  int64 // bytes, more than 0
 	Zero bool  // it is known to read as zeroes
@@ -24,7 +24,7 @@ type Extent struct {
 // SelectAllocation enables BlockStatus on the export that Go opens next. It must follow StructuredReplies.
 func (h *Handshake) SelectAllocation(name string) error {
 	data := append(binary.BigEndian.AppendUint32(nil, uint32(len(name))), name...)
-	data = binary.BigEndian.AppendUint32(data, 1) // queries
+	data = binary.BigEndian.AppendUint32(data, 1) // the number of queries
 	data = append(binary.BigEndian.AppendUint32(data, uint32(len(proto.ContextAllocation))), proto.ContextAllocation...)
 	selected := false
 	err := h.option(proto.OptSetMetaContext, data, func(kind uint32, data []byte) error {
@@ -50,7 +50,7 @@ func (c *Conn) extents(r *Request, n int64) error {
 		return fmt.Errorf("read block status: %w", err)
 	}
 	left := r.Len
-	for b = b[4:]; len(b) > 0; b = b[8:] { // after the id of the only context
+	for b = b[4:]; len(b) > 0; b = b[8:] { // skip the context id, because only one context is selected
 		e := Extent{Len: min(left, int64(binary.BigEndian.Uint32(b))), Zero: binary.BigEndian.Uint32(b[4:])&proto.StateZero != 0}
 		if e.Len == 0 {
 			return fmt.Errorf("%w: an extent is empty, or outside the request", ErrProtocol)

@@ -16,7 +16,7 @@ import (
 // the same time.
 type Client struct {
 	Conn net.Conn
-	// HandshakeFlags are those of the server.
+	// HandshakeFlags are the flags from the server's greeting.
 	HandshakeFlags uint16
 	// Structured is set once structured replies are negotiated.
 	Structured bool
@@ -83,7 +83,7 @@ func NewClient(conn net.Conn, flags uint32) (*Client, error) {
 // FixedNewstyle are the flags of a modern client: fixed newstyle, no zeroes.
 const FixedNewstyle = uint32(proto.FlagFixedNewstyle | proto.FlagNoZeroes)
 
-// SendOption sends an option whatever its data.
+// SendOption sends a handshake option with the given data, valid or not.
 func (c *Client) SendOption(opt uint32, data []byte) error {
 	b := binary.BigEndian.AppendUint64(nil, proto.MagicOption)
 	b = binary.BigEndian.AppendUint32(b, opt)
@@ -153,7 +153,7 @@ func (c *Client) List() ([]string, error) {
 	return names, err
 }
 
-// StructuredReplies negotiates them.
+// StructuredReplies asks the server for structured replies, and sets c.Structured if it agrees.
 func (c *Client) StructuredReplies() error {
 	_, err := c.Option(proto.OptStructuredReply, nil)
 	c.Structured = c.Structured || err == nil
@@ -211,7 +211,7 @@ func (c *Client) MetaContext(opt uint32, name string, queries ...string) ([]stri
 	return names, err
 }
 
-// GoData is the data of INFO and GO.
+// GoData encodes the data of an NBD_OPT_INFO or NBD_OPT_GO option.
 func GoData(name string, infos ...uint16) []byte {
 	b := appendString(nil, name)
 	b = binary.BigEndian.AppendUint16(b, uint16(len(infos)))
@@ -274,7 +274,8 @@ func parseInfos(reps []OptReply) (e Export, err error) {
 	return e, nil
 }
 
-// ExportName opens an export as old clients do; zeroes says whether 124 of them are due.
+// ExportName opens an export with NBD_OPT_EXPORT_NAME, as old clients do. zeroes says whether the reply must end with
+// 124 bytes of zero padding.
 func (c *Client) ExportName(name string, zeroes bool) error {
 	if err := c.SendOption(proto.OptExportName, []byte(name)); err != nil {
 		return err

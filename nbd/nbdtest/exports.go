@@ -17,7 +17,7 @@ type Informed interface {
 	Info() nbd.Info
 }
 
-// Exports serves disks by name. The empty name means the only one.
+// Exports serves disks by name. If it has only one disk, the empty name selects that disk.
 type Exports map[string]Informed
 
 // List implements nbd.Exports.

@@ -44,7 +44,7 @@ func (d *FileDisk) Info() nbd.Info {
 	return nbd.Info{Size: d.size, MultiConn: true, FastZero: true}
 }
 
-// Shutdown closes the file, after all connections.
+// Shutdown closes the file. Call it after all connections have ended.
 func (d *FileDisk) Shutdown() error { return d.f.Close() }
 
 // ReadAt implements nbd.Disk.
@@ -58,7 +58,7 @@ func (d *FileDisk) ReadAt(_ context.Context, p []byte, off int64) error {
 // ReadNow implements nbd.NowReader by preadv2 with RWF_NOWAIT: the kernel refuses data that is not in the page cache.
 func (d *FileDisk) ReadNow(p []byte, off int64) (bool, error) {
 	n, err := preadNow(d.f, p, off)
-	return err == nil && n == len(p), nil // whatever else it is, ReadAt will meet it
+	return err == nil && n == len(p), nil // after any error the server calls ReadAt, which reports a real one
 }
 
 // Alloc implements nbd.Disk.
@@ -85,7 +85,7 @@ func (d *FileDisk) Submit(_ context.Context, w *nbd.Write) {
 		w.Done(err)
 		return
 	}
-	go func() { w.Done(d.change(w)) }() // ends with Done, before Close
+	go func() { w.Done(d.change(w)) }() // the server waits for Done before it calls Close
 }
 
 func (d *FileDisk) change(w *nbd.Write) error {

@@ -10,11 +10,10 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// MemDisk is a disk in memory that keeps count, fails and waits on command. Holes are pages that were never written, or
-// trimmed. The zero value is not usable; see NewMemDisk.
+// MemDisk is a disk in memory for tests. It counts its calls, and SetFault can make them fail or wait. Holes are pages
+// that were never written, or trimmed. The zero value is not usable; see NewMemDisk.
 //
-// Fault, if set, is asked before every call with the call and its range, from the goroutine of the call. It may wait: a
-// test that holds a channel decides when the call continues. Its error is the answer.
+// The field Fault has no effect; use SetFault.
 type MemDisk struct {
 	Fault     func(ctx context.Context, call Call) error
 	described nbd.Info
@@ -26,7 +25,7 @@ type MemDisk struct {
 
 	writes  atomic.Uint64
 	flushes atomic.Uint64
-	allocs  atomic.Int64 // buffers that are out
+	allocs  atomic.Int64 // buffers from Alloc that are still in use
 	closed  atomic.Int32
 }
 
@@ -39,8 +38,8 @@ type Call struct {
 	Fast   bool
 }
 
-// Fault is asked before every call of a disk, from the goroutine of the call. It may wait: a test that holds a channel
-// decides when the call continues. Its error is the answer.
+// Fault is a hook that MemDisk calls before each operation, in the operation's goroutine. If it returns an error, the
+// operation fails with that error. It may block, so that a test can decide when the operation continues.
 type Fault func(ctx context.Context, call Call) error
 
 const pageBytes = 4096
@@ -62,13 +61,14 @@ func (d *MemDisk) SetFault(f Fault) {
 // Info describes the disk.
 func (d *MemDisk) Info() nbd.Info { return d.described }
 
-// Allocs is how many buffers of Alloc are neither submitted and done nor freed: 0 when all is well and idle.
+// Allocs returns how many buffers from Alloc are still in use. It is 0 for an idle disk, unless the server has leaked a
+// buffer.
 func (d *MemDisk) Allocs() int64 { return d.allocs.Load() }
 
-// Flushes is how many flushes were done, Writes how many changes.
+// Flushes returns how many flushes have succeeded.
 func (d *MemDisk) Flushes() uint64 { return d.flushes.Load() }
 
-// Writes is how many changes were done.
+// Writes returns how many writes, trims and zeroes have succeeded.
 func (d *MemDisk) Writes() uint64 { return d.writes.Load() }
 
 // Closed is how often Close was called.
@@ -111,7 +111,8 @@ func (d *MemDisk) Alloc(n int) []byte {
 // Free implements nbd.Disk.
 func (d *MemDisk) Free([]byte) { d.allocs.Add(-1) }
 
-// Submit implements nbd.Disk: in a goroutine if a Fault may wait, else at once.
+// Submit implements nbd.Disk. It applies the change at once, or in a goroutine if a Fault is set, because a Fault may
+// block.
 func (d *MemDisk) Submit(ctx context.Context, w *nbd.Write) {
 	if d.inject.Load() == nil {
 		w.Done(d.change(ctx, w))

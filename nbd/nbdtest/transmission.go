@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/internal/proto"
 )
 
-// Request is one command. Length is that of Data if there is any and Length is 0.
+// Request is one NBD command. If Length is 0, the length of Data is sent instead.
 type Request struct {
 	Cmd, Flags uint16
 	Off        uint64
@@ -29,9 +29,9 @@ type Reply struct {
 	Located bool   // ErrOff is set
 	Data    []byte // of a read
 	Chunks  int    // content chunks of a structured read
-	Holes   int    // of them holes
+	Holes   int    // how many of those chunks were holes
 	Extents []Descriptor
-	Meta    map[string][]Descriptor // by the other metadata contexts
+	Meta    map[string][]Descriptor // the extents of the contexts other than base:allocation, by context name
 
 	covered []span
 }
@@ -71,7 +71,8 @@ func (c *Client) Send(rs ...Request) ([]uint64, error) {
 	return cookies, nil
 }
 
-// Do sends one request and reads replies up to its own; an error is a broken stream, not an errno.
+// Do sends one request and reads the next reply, which must be for that request. An error means a broken stream; the
+// server's errno is in the Reply.
 func (c *Client) Do(r Request) (*Reply, error) {
 	cookies, err := c.Send(r)
 	if err != nil {
@@ -185,7 +186,7 @@ func (c *Client) recvChunk(rep *Reply) (*Reply, bool, error) {
 	return rep, done, c.content(rep, typ, p, done)
 }
 
-// content takes one chunk into the reply.
+// content checks one chunk of a structured reply, and adds it to rep.
 func (c *Client) content(rep *Reply, typ uint16, p []byte, done bool) error {
 	bad := func() error {
 		return fmt.Errorf("chunk type %#x of %d bytes for command %d", typ, len(p), rep.Request.Cmd)
@@ -221,7 +222,8 @@ func (c *Client) content(rep *Reply, typ uint16, p []byte, done bool) error {
 	return nil
 }
 
-// place puts the bytes of a content chunk where they belong; none may come twice.
+// place copies the data of a chunk into rep.Data. It returns an error if the chunk lies outside the request, or
+// overlaps an earlier chunk.
 func (rep *Reply) place(off uint64, data []byte) error {
 	req := rep.Request
 	if off < req.Off || off+uint64(len(data)) > req.Off+uint64(req.Length) {

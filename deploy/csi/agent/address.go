@@ -8,19 +8,21 @@ import (
 )
 
 // Comes from: the Node and the host's interfaces. Does: finds the addresses on which the server listens, and restarts
-// it when they change. Kubelet restarts no container for that. Goes to: the registry and the configuration.
+// the server when they change, because kubelet restarts no container for a new address. Goes to: the registry and the
+// configuration.
 
 // addresses are where a server listens.
 type addresses struct {
 	node  netip.Addr // for monitoring
-	peers netip.Addr // for the other servers: the same, or one in the storage network
+	peers netip.Addr // for the other servers: the node's address, or an address in the storage network
 }
 
-// address returns the address that replaces was, which is itself while the node has it or lists no other of its family.
+// address returns the IP address that the server should use, given its previous address was. It returns was if the Node
+// still lists it. Otherwise it returns the Node's first internal address of the same family, or was if there is none.
 func (n *node) address(was netip.Addr) netip.Addr {
 	var internal []netip.Addr
 	for _, listed := range n.Status.Addresses {
-		ip, _ := netip.ParseAddr(listed.Address) // a host's name is none
+		ip, _ := netip.ParseAddr(listed.Address) // invalid for an entry that is a host name
 		if ip == was {
 			return was
 		}
@@ -31,7 +33,7 @@ func (n *node) address(was netip.Addr) netip.Addr {
 	return append(internal, was)[0]
 }
 
-// addressIn returns one of the host's addresses in a network. It prefers was.
+// addressIn picks, from the host's addresses own, one that lies in network. It prefers was, the address used so far.
 func addressIn(network netip.Prefix, own []netip.Addr, was netip.Addr) (netip.Addr, error) {
 	if network.Contains(was) && slices.Contains(own, was) {
 		return was, nil
@@ -53,7 +55,8 @@ func hostAddresses() ([]netip.Addr, error) {
 	return own, err
 }
 
-// locate updates the agent's addresses. n is nil if Kubernetes has not answered.
+// locate updates the addresses on which the server should listen, and stops a running server if they have changed. n is
+// nil if Kubernetes has not answered.
 func (a *agent) locate(n *node) error {
 	next := a.at
 	if n != nil {

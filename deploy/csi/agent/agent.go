@@ -19,15 +19,18 @@ import (
 )
 
 const (
-	// askWait bounds the commands of one step to the node's server.
+	// askWait is the timeout for the admin commands that one step of the agent sends to the node's server.
 	askWait = 30 * time.Second
-	// startWait is how long a server that has run before waits for news from Kubernetes.
+	// startWait is how long a starting agent waits for Kubernetes before it starts an already registered server from
+	// the saved state.
 	startWait = 3 * time.Second
-	// releaseWait bounds the release of the node's volumes at a shutdown, which takes at most 40 seconds.
+	// releaseWait is the timeout for unmounting and detaching the node's volumes at a shutdown, which takes at most 40
+	// seconds.
 	releaseWait = 45 * time.Second
-	// probeWait bounds the reading of a probe's request.
+	// probeWait is the timeout for reading the HTTP request of a readiness probe.
 	probeWait = 10 * time.Second
-	// choresEvery is the number of rounds between two steps of a drain or a retirement, which ask all servers.
+	// choresEvery is the number of rounds of the agent's loop between two steps of a drain or a retirement. Those steps
+	// run less often because they query all servers.
 	choresEvery = 3
 )
 
@@ -35,29 +38,30 @@ type agent struct {
 	options
 	api    *kube
 	admin  *client.Client
-	output io.Writer // of the programs that it starts
+	output io.Writer // receives the output of the programs that the agent starts
 	log    *slog.Logger
 
 	server  atomic.Pointer[process]    // nil until it is started
-	ready   atomic.Pointer[os.Process] // the last that has caught up
-	aside   atomic.Bool                // the node has a server of its own, and all is well
+	ready   atomic.Pointer[os.Process] // the last server process that passed the readiness check
+	aside   atomic.Bool                // the host has its own blockrepl server, so the agent starts none and reports ready
 	leaving atomic.Bool                // the pod was told to end, and the chart no longer selects its node
-	said    sync.Map                   // the last error of each kind, as text
+	said    sync.Map                   // by log message: the text of the last error that report has logged
 
-	// Only follow uses the rest.
+	// The fields below belong to the goroutine that runs follow.
 	state   state
 	at      addresses
 	issued  issued
-	stale   bool                 // the server has not read its present files
+	stale   bool                 // the configuration or certificate has changed, and the server has not reloaded it
 	alone   time.Time            // since when the registry is known to be empty
-	deleted map[string]time.Time // by id: since when a server's node is known to be deleted
+	deleted map[string]time.Time // by server id: since when the server's Node is known to be deleted
 }
 
 func newAgent(o options, api *kube, output io.Writer, log *slog.Logger) *agent {
 	return &agent{options: o, at: addresses{node: o.address}, api: api, admin: client.New(client.Addr(o.adminSocket())), output: output, log: log, deleted: map[string]time.Time{}}
 }
 
-// run keeps the node's server running until a signal arrives. A second one ends the wait of an upgrade.
+// run keeps the node's server running until a signal arrives. During an upgrade, run then waits until the server may
+// stop; a second signal ends that wait.
 func (a *agent) run(stops <-chan os.Signal) (err error) {
 	if a.state, err = loadState(a.file("state.json")); err != nil {
 		return err
@@ -68,7 +72,7 @@ func (a *agent) run(stops <-chan os.Signal) (err error) {
 	}
 	probes := &http.Server{Handler: http.HandlerFunc(a.answerProbe), ReadHeaderTimeout: probeWait, IdleTimeout: probeWait}
 	defer probes.Close()
-	go probes.Serve(ln) // if it fails, the pod is not ready
+	go probes.Serve(ln) // if serving fails, Kubernetes sees the pod as not ready
 
 	a.log.Info("starting", "version", version, "node", a.node)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -83,7 +87,8 @@ func (a *agent) run(stops <-chan os.Signal) (err error) {
 	return nil
 }
 
-// follow runs rounds until ctx ends.
+// follow is the agent's main loop. In each round it reads Kubernetes and brings the node's server up to date, until ctx
+// ends.
 func (a *agent) follow(ctx context.Context) {
 	if a.state.ID == "" && a.hostHasServer() {
 		a.log.Info("this node has a blockrepl server of its own, so this pod starts none; servers.enabled=false removes these pods")
@@ -92,10 +97,10 @@ func (a *agent) follow(ctx context.Context) {
 		}
 		return
 	}
-	if a.state.ID != "" { // the node's pods are waiting for their volumes
+	if a.state.ID != "" { // already registered: start the server soon, because the node's pods are waiting for their volumes
 		soon, cancel := context.WithTimeout(ctx, startWait)
-		_, _ = a.join(soon)            // the first round reports it
-		_ = a.releaseUpgradeLock(soon) // otherwise it runs out
+		_, _ = a.join(soon)            // the first round of the loop reports an error
+		_ = a.releaseUpgradeLock(soon) // if this fails, the lock expires by itself
 		cancel()
 		a.report("cannot run the server", a.serve(ctx))
 	}
@@ -122,7 +127,8 @@ func (a *agent) follow(ctx context.Context) {
 	}
 }
 
-// prepareStop does what needs the running server: unmounting at a shutdown, or waiting during an upgrade.
+// prepareStop does the work that must precede a stop of the server. At a node's shutdown it unmounts the volumes, and
+// during an upgrade it waits for the upgrade lock.
 func (a *agent) prepareStop(stops <-chan os.Signal) {
 	a.releaseVolumes()
 	ctx, cancel := context.WithCancelCause(context.Background())
@@ -141,7 +147,8 @@ func (a *agent) prepareStop(stops <-chan os.Signal) {
 	}
 }
 
-// releaseVolumes does nothing unless the node is shutting down.
+// releaseVolumes runs the command that unmounts and detaches the node's volumes. That command does nothing unless the
+// node is shutting down.
 func (a *agent) releaseVolumes() {
 	server := a.server.Load().running()
 	if server == nil {
@@ -157,7 +164,8 @@ func (a *agent) releaseVolumes() {
 	a.report("cannot release the node's volumes", cmd.Run())
 }
 
-// report logs an error, unless the last one with that message was the same.
+// report logs err under message, unless the previous call with that message had the same error. It logs nothing for a
+// nil err.
 func (a *agent) report(message string, err error) {
 	if err == nil {
 		a.said.Delete(message)

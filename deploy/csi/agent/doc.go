@@ -22,5 +22,5 @@
 //	role.go      changing between a door and a server with copies; the cordon
 //	retire.go    the servers of deleted nodes
 //	rollout.go   when a pod is ready, and when its volumes can do without it
-//	upgrade_lock.go      stopping one server at a time
+//	upgrade_lock.go  stopping one server at a time
 package main

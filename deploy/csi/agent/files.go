@@ -15,8 +15,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 )
 
-// Comes from: join.go. Does: keeps what the agent has learned on the node, and renders the server's configuration from
-// it. Goes to: the server, also while Kubernetes does not answer.
+// Comes from: join.go. Does: saves the agent's state on the node's disk, and renders the server's configuration from
+// that state. Goes to: the server, which can therefore start while Kubernetes does not answer.
 //
 //	DIR/kubernetes/state.json       state, version 1
 //	DIR/kubernetes/blockrepl.toml   the configuration
@@ -26,19 +26,22 @@ import (
 
 const stateVersion = 1
 
-// state is what the agent knows. ID is "" until it has registered.
+// state is what the agent saves in state.json about its server and the cluster. ID is "" until the server has
+// registered.
 type state struct {
 	Version int    `json:"version"`
 	ID      string `json:"id"`
-	Node    string `json:"node"` // the name under which it has registered
+	Node    string `json:"node"` // the node name under which the server has registered
 	Door    bool   `json:"door,omitempty"`
-	// Drained is set while a drain of the server is the agent's own, so that it ends no operator's.
+	// Drained is set while the server is being drained at the agent's request. The agent undoes only such a drain,
+	// never an operator's.
 	Drained bool `json:"drained,omitempty"`
-	// Cordoned is the same for its cordon.
+	// Cordoned is set while the server is cordoned at the agent's request. The agent undoes only such a cordon, never
+	// an operator's.
 	Cordoned bool              `json:"cordoned,omitempty"`
 	Place    map[string]string `json:"place"`
 	Tags     []string          `json:"tags,omitempty"`
-	Servers  registry          `json:"servers"` // without the retired ones
+	Servers  registry          `json:"servers"` // the cluster's servers, except the retired ones
 }
 
 func (o *options) file(name string) string  { return filepath.Join(o.dir, "kubernetes", name) }
@@ -74,8 +77,8 @@ func (a *agent) saveState() error {
 	return err
 }
 
-// write replaces one of the agent's files unless it has that content already. The directory stays the agent's, so that
-// the server cannot put links there.
+// write replaces one of the agent's files, unless the file has that content already, and gives it to the user owner.
+// The directory still belongs to the agent, so that the unprivileged server cannot plant links in it.
 func (a *agent) write(name string, content []byte, owner int) (changed bool, err error) {
 	path := a.file(name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o711); err != nil {
@@ -106,7 +109,8 @@ func (a *agent) makeDirs(dirs ...string) error {
 // ownKeys lists the keys of the configuration that the agent sets.
 var ownKeys = []string{"cluster", "id", "data", "door", "nbd", "admin", "peers", "metrics", "place", "peer_tls", "server", "volume"}
 
-// parseSettings reads the operator's part of the configuration. The server checks the rest of it.
+// parseSettings parses the TOML that the operator adds to the server's configuration, and rejects the keys that the
+// agent sets. The server validates everything else.
 func parseSettings(text string) (map[string]any, error) {
 	settings := map[string]any{}
 	if _, err := toml.Decode(text, &settings); err != nil {
@@ -120,7 +124,7 @@ func parseSettings(text string) (map[string]any, error) {
 	return settings, nil
 }
 
-// configuration renders the server's file.
+// configuration renders the server's configuration file, blockrepl.toml.
 func configuration(o *options, at addresses, s *state) ([]byte, error) {
 	servers := registry{}
 	maps.Copy(servers, s.Servers)

@@ -11,10 +11,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: the Node, the registry and the Secret. Does: registers this node's server, and brings its files and its
-// process up to date. Goes to: the other agents, which add it to their servers' files.
+// Comes from: the Node, the registry and the Secret. Does: registers this node's server, and brings the server's files
+// and process up to date. Goes to: the other agents, which add this server to their own servers' configurations.
 
-// join reads Kubernetes into the agent's state, and returns the node.
+// join registers this node's server in the registry (a ConfigMap), updates the saved state and the certificate from
+// Kubernetes, and returns the Node.
 func (a *agent) join(ctx context.Context) (*node, error) {
 	n, err := a.api.node(ctx, a.node)
 	if err != nil {
@@ -30,7 +31,8 @@ func (a *agent) join(ctx context.Context) (*node, error) {
 	servers, err := a.api.editRegistry(ctx, func(r registry) error {
 		next = a.state
 		if id := r.idFor(a.node, next.ID); id != next.ID {
-			// A server that may be a member of volumes becomes a door only after its drain.
+			// A server that may hold copies of volumes does not start as a door (gateway), because it must be drained
+			// first.
 			next = state{ID: id, Door: !n.stores(a.storageNodes) && (r[id].Node == "" || r[id].Door)}
 		}
 		if a.state.ID == "" && len(r.present()) == 0 {
@@ -70,8 +72,9 @@ func (a *agent) join(ctx context.Context) (*node, error) {
 	return n, err
 }
 
-// checkFirst returns an error unless this node may start a cluster. Beside an existing one, its server would tell the driver
-// that all volumes are deleted. So it first gives the other agents time to refill a registry that was lost.
+// checkFirst returns an error unless this node may start a new cluster. If a cluster exists already, a server of a new
+// one would tell the CSI driver that all volumes are deleted. So checkFirst gives the other agents time to register
+// again, in case the registry is empty only because it was lost.
 func (a *agent) checkFirst(ctx context.Context) error {
 	other, err := a.api.ownServerNode(ctx, "")
 	if err != nil {
@@ -91,8 +94,8 @@ func (a *agent) checkFirst(ctx context.Context) error {
 	return nil
 }
 
-// checkOwner returns an error if the server on this disk belongs to another node that still exists. The machine was
-// renamed then, or its disk is a copy.
+// checkOwner returns an error if the server on this disk belongs to another node that still exists. That happens if the
+// machine was renamed, or if its disk is a copy.
 func (a *agent) checkOwner(ctx context.Context, id, owner string) error {
 	if owner == "" || owner == a.node {
 		return nil
@@ -107,7 +110,7 @@ func (a *agent) checkOwner(ctx context.Context, id, owner string) error {
 // serve writes the configuration, and starts or reloads the server.
 func (a *agent) serve(ctx context.Context) error {
 	if _, err := os.Stat(a.file(caFile)); err != nil || a.state.Node != a.node {
-		return nil // join has never succeeded, and has said why
+		return nil // join has never succeeded, and its error is already logged
 	}
 	if err := a.locate(nil); err != nil {
 		return err
@@ -128,7 +131,7 @@ func (a *agent) serve(ctx context.Context) error {
 		a.server.Store(startProcess(&a.options, a.output, a.log))
 		a.stale = false
 	}
-	if a.stale && a.answers(ctx) { // a server that is still starting ignores the signal
+	if a.stale && a.answers(ctx) { // wait until the server answers, because it ignores SIGHUP while it starts
 		a.stale = a.server.Load().reload() != nil
 	}
 	return nil
@@ -143,7 +146,8 @@ func (a *agent) answers(ctx context.Context) bool {
 
 func (a *agent) stopServer() { a.server.Swap(nil).stop() }
 
-// hostHasServer reports whether the node has a server that is not the agent's.
+// hostHasServer reports whether the node has a blockrepl server that the agent does not run, such as one from a
+// package.
 func (a *agent) hostHasServer() bool {
 	if _, err := os.Stat(a.hostConfig); err == nil {
 		return true
@@ -157,8 +161,9 @@ func (a *agent) hostHasServer() bool {
 	return false
 }
 
-// standAside leaves the node to its own server, which the driver then uses. That is an error if the chart runs servers on
-// other nodes, since those are another cluster.
+// standAside handles a node that has its own blockrepl server: the agent starts none, and the CSI driver uses the
+// existing one. It returns an error if the chart runs servers on other nodes, because those servers form a different
+// cluster.
 func (a *agent) standAside(ctx context.Context) error {
 	servers, err := a.api.editRegistry(ctx, func(registry) error { return nil })
 	if err == nil && len(servers.present()) > 0 {

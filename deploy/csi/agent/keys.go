@@ -15,18 +15,19 @@ import (
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
-// Comes from: the Secret, which the first agent fills. Does: issues the server's certificate at each start, when the CA
-// has changed, and long before its end. Goes to: the server's files. The CA's key never reaches a node's disk.
+// Comes from: the Secret with the CA, which the first agent creates. Does: issues the server's certificate at each
+// start, when the CA has changed, and long before the certificate expires. Goes to: the server's files. The CA's key
+// never reaches a node's disk.
 
 const (
 	caFile     = "ca-cert.pem" // also a key of the Secret
 	caKeyFile  = "ca-key.pem"
-	serverFile = "server.pem" // one file, so that a crash cannot part the certificate from its key
+	serverFile = "server.pem" // certificate and key in one file, so that a crash cannot replace only one of them
 
 	year          = 365 * 24 * time.Hour
 	caValid       = 100 * year
 	serverValid   = 5 * year
-	reissueBefore = 4 * year // its end
+	reissueBefore = 4 * year // a certificate is replaced this long before it expires
 )
 
 // issued describes the certificate that this process has issued.
@@ -37,8 +38,11 @@ type issued struct {
 	ends time.Time
 }
 
-// ensureKeys reports whether it has issued a certificate. A new one at each start also admits a disk that returns after
-// its server has run without it, which revoked the certificate on that disk.
+// ensureKeys issues the server's certificate if necessary, and reports whether it did. It creates the CA if the Secret
+// is empty.
+//
+// Each start of the agent issues a new certificate. That also lets a disk return after its server has run without it,
+// which revoked the certificate on that disk.
 func (a *agent) ensureKeys(ctx context.Context) (changed bool, err error) {
 	ca, err := kubeapi.Update(ctx, a.api.Client, a.api.path("secrets", caName), func(data map[string][]byte) (map[string]any, error) {
 		if len(data[caFile]) > 0 || len(data[caKeyFile]) > 0 {
@@ -63,7 +67,8 @@ func (a *agent) ensureKeys(ctx context.Context) (changed bool, err error) {
 	return true, nil
 }
 
-// newCA returns the data of the Secret. Package cert works on files, and the pod's temporary directory is in memory.
+// newCA creates a CA, and returns its certificate and key as the data of the Secret. Package cert needs files, so newCA
+// uses the pod's temporary directory, which is in memory.
 func newCA(cluster string) (map[string]any, error) {
 	dir, err := os.MkdirTemp("", "ca")
 	if err != nil {
@@ -78,7 +83,7 @@ func newCA(cluster string) (map[string]any, error) {
 	return map[string]any{caFile: public, caKeyFile: private}, errors.Join(err, keyErr)
 }
 
-// issue returns a certificate followed by its key.
+// issue has the CA in secret sign a new server certificate, and returns the certificate followed by its private key.
 func issue(secret map[string][]byte, cluster string, r cert.Request) ([]byte, error) {
 	dir, err := os.MkdirTemp("", "ca")
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
-// Comes from: the pod's service account. Does: reads four kinds of objects, and updates two.
-// Goes to: join.go, retire.go and upgrade_lock.go.
+// Comes from: the pod's service account. Does: reads Nodes and the DaemonSet, and reads and updates the registry's
+// ConfigMap and the CA's Secret. Goes to: join.go, retire.go and upgrade_lock.go.
 
 // The objects that the chart creates. The agents may touch no others, and can create none.
 const (
@@ -24,13 +24,14 @@ const (
 	daemonSetName = "blockrepl-server"
 )
 
-// ownServerKey is a key of the registry's ConfigMap, too long for an id. It names one node with a server from a package.
+// ownServerKey is a key in the registry's ConfigMap. Its value names one node that has a server from a package, outside
+// the chart. The key is too long to be mistaken for a server's id.
 const ownServerKey = "node-with-own-server"
 
-// kube adds the agent's calls to the API.
+// kube is a client of the Kubernetes API, with the calls that the agent needs.
 type kube struct{ *kubeapi.Client }
 
-// path returns that of an object in the pod's namespace.
+// path returns the API path of an object in the pod's namespace.
 func (k *kube) path(kind, name string) string {
 	return "/api/v1/namespaces/" + k.Namespace + "/" + kind + "/" + name
 }
@@ -46,10 +47,12 @@ func (k *kube) node(ctx context.Context, name string) (*node, error) {
 }
 
 var (
-	// errDismissed means that the chart is uninstalled, or that this pod's grace period has been over for a minute. Its token
-	// is refused then, which is the only sign of a grace period that was shortened: kubelet sends no second signal.
+	// errDismissed means that the chart is uninstalled, or that this pod's grace period has been over for a minute. In
+	// both cases the API server refuses the pod's token. That refusal is the only sign that somebody has shortened the
+	// grace period, because kubelet sends no second signal.
 	errDismissed = errors.New("this pod is no longer wanted")
-	// errTokenExpired means that the token has reached its own end. Kubelet renews none for a pod that is terminating.
+	// errTokenExpired means that the service account's token has expired. Kubelet does not renew the token of a
+	// terminating pod.
 	errTokenExpired = errors.New("this pod's token has ended")
 )
 
@@ -85,9 +88,10 @@ func (k *kube) daemonSet(ctx context.Context) (set daemonSet, err error) {
 	return set, err
 }
 
-// tokenExpired reports whether the token's own end has come, by a clock that may be a minute late.
+// tokenExpired reports whether the service account's token has expired. It allows for a local clock that is a minute
+// late.
 func (k *kube) tokenExpired() bool {
-	token, _ := os.ReadFile(k.TokenFile) // Get has just read it
+	token, _ := os.ReadFile(k.TokenFile) // ignore an error, because Get has just read this file
 	parts := strings.Split(string(token), ".")
 	if len(parts) != 3 {
 		return false
@@ -108,8 +112,8 @@ func (k *kube) editRegistry(ctx context.Context, edit func(registry) error) (reg
 	return r, err
 }
 
-// ownServerNode returns the node that has recorded a server of its own, or "". It records name first, unless that
-// is "" or the recorded node still exists.
+// ownServerNode returns the node that the registry's ConfigMap names as having its own server, outside the chart. If
+// the ConfigMap names no node that still exists, ownServerNode records name there, unless name is "", and returns name.
 func (k *kube) ownServerNode(ctx context.Context, name string) (string, error) {
 	var found string
 	_, err := kubeapi.Update(ctx, k.Client, k.path("configmaps", registryName), func(data map[string]string) (map[string]any, error) {

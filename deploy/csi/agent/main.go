@@ -64,13 +64,13 @@ type options struct {
 	user         int
 	version      bool
 
-	// Only tests change the rest.
-	dir, runDir string        // for what outlives the pod; for the sockets
-	program     string        // blockrepl
+	// The fields below have no flags. Only tests change them.
+	dir, runDir string        // dir holds the files that outlive the pod, and runDir the sockets
+	program     string        // the path of the blockrepl binary
 	release     []string      // the command that releases the node's volumes if it is shutting down
-	hostConfig  string        // the file of a server from a package
-	hostAdmin   client.Addr   // where such a server may listen
-	poll        time.Duration // between two rounds
+	hostConfig  string        // the configuration file of a server that was installed from a package
+	hostAdmin   client.Addr   // the admin address of a server that was installed from a package
+	poll        time.Duration // the pause between two rounds of the agent's loop
 	foundAfter  time.Duration // how long the first node waits for signs of an existing cluster
 }
 
@@ -87,7 +87,7 @@ func main() {
 		fmt.Println("blockrepl-agent", version)
 		return
 	}
-	// A shutdown sends SIGHUP too, and may end the reader of the log first.
+	// Survive SIGHUP and SIGPIPE, because a node's shutdown also sends SIGHUP, and may end the reader of the log first.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGPIPE)
 	stops := make(chan os.Signal, 2)
 	signal.Notify(stops, syscall.SIGINT, syscall.SIGTERM)
@@ -104,7 +104,8 @@ func main() {
 func parseOptions(args []string) (o options, err error) {
 	o = options{dir: "/var/lib/blockrepl", runDir: "/run/blockrepl", program: "/usr/local/bin/blockrepl", poll: 5 * time.Second,
 		hostConfig: "/proc/1/root/etc/blockrepl/blockrepl.toml", hostAdmin: client.DefaultAddr, foundAfter: 10 * time.Second}
-	// The program is static, so it runs in the host's mounts.
+	// The release command runs this container's blockrepl in the host's mount namespace, which works because the binary
+	// is static.
 	o.release = []string{"nsenter", "--mount=/proc/1/ns/mnt", fmt.Sprintf("/proc/%d/root%s", os.Getpid(), o.program), "detach", "--at-shutdown"}
 	flags := flag.NewFlagSet("", flag.ContinueOnError)
 	flags.SetOutput(io.Discard)

@@ -13,10 +13,10 @@ import (
 const (
 	zoneLabel      = "topology.kubernetes.io/zone"
 	tagsAnnotation = "blockrepl.github.io/tags"
-	wordMax        = 32 // characters in a label of a place
+	wordMax        = 32 // the maximum length of a label in a server's place (its host or zone)
 )
 
-// reserving lists the taints with which the distributions keep workloads off their control planes.
+// reserving lists the taints with which Kubernetes distributions keep workloads off their control plane nodes.
 var reserving = []string{"node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master", "node-role.kubernetes.io/etcd", "CriticalAddonsOnly"}
 
 // node is the part of a Node that the agent reads.
@@ -36,7 +36,8 @@ type taint struct{ Key, Effect string }
 
 type nodeAddress struct{ Type, Address string }
 
-// stores reports whether the node is to hold copies: it has all the labels or, without any, runs workloads.
+// stores reports whether the node should hold copies of volumes. It should if it has all the given labels or, if no
+// labels are given, if no taint reserves it for the control plane.
 func (n *node) stores(labels map[string]string) bool {
 	reserves := func(t taint) bool { return slices.Contains(reserving, t.Key) && t.Effect != "PreferNoSchedule" }
 	return n.hasLabels(labels) && (len(labels) > 0 || !slices.ContainsFunc(n.Spec.Taints, reserves))
@@ -67,7 +68,8 @@ func (n *node) tags() ([]string, error) {
 	return tags, nil
 }
 
-// word shortens a name of Kubernetes to a label of a place. Different names stay different.
+// word shortens a Kubernetes name to at most wordMax characters, for use as a server's host or zone. A hash at the end
+// keeps different names different.
 func word(name string) string {
 	if len(name) <= wordMax {
 		return name

@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// stopWait is how long the server has to stop. It takes at most 10 seconds.
+	// stopWait is how long the server has to stop before it is killed. A stop takes at most 10 seconds.
 	stopWait = 20 * time.Second
 	// The pause between two starts doubles while the server keeps failing.
 	restartMin, restartMax = 250 * time.Millisecond, 30 * time.Second
 )
 
-// process keeps the server running until stop.
+// process runs the server as a child process, and restarts it whenever it exits, until stop is called.
 type process struct {
 	current atomic.Pointer[os.Process] // nil between two starts
 	cancel  context.CancelFunc
@@ -52,12 +52,13 @@ func startProcess(o *options, output io.Writer, log *slog.Logger) *process {
 	return p
 }
 
-// serve runs the server once. It stops when its input is closed, so also if the agent is killed.
+// serve runs the server until it exits. The server stops when its standard input is closed, so it also stops if the
+// agent is killed.
 func (p *process) serve(ctx context.Context, o *options, output io.Writer) error {
 	cmd := exec.CommandContext(ctx, o.program, "serve", "--supervised", "--config", o.file("blockrepl.toml"))
 	cmd.Stdout = lossy{output}
 	cmd.Stderr = lossy{output}
-	if o.user != os.Getuid() { // the agent is privileged, and the server faces the network
+	if o.user != os.Getuid() { // drop privileges, because the server faces the network
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(o.user), Gid: uint32(o.user)}}
 	}
 	input, err := cmd.StdinPipe()
@@ -89,7 +90,7 @@ func (p *process) reload() error {
 	return errors.New("the server does not run")
 }
 
-// stop returns when the server has ended. p may be nil.
+// stop stops the server, and waits until it has exited. p may be nil.
 func (p *process) stop() {
 	if p != nil {
 		p.cancel()

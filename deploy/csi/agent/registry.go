@@ -12,8 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// retiredMax bounds the retired ids that the registry remembers. One that it has forgotten is found out again, at
-// the price of a restart, if a node takes it.
+// retiredMax bounds the retired server ids that the registry remembers. If a node takes a forgotten id, its agent
+// learns from the cluster that the id is retired, and restarts the server under another id.
 const retiredMax = 1000
 
 // registry holds the cluster's servers by id. The ConfigMap has each entry as JSON.
@@ -21,7 +21,7 @@ type registry map[string]entry
 
 type entry struct {
 	Node    string    `json:"node"`
-	Addr    string    `json:"addr,omitempty"` // "" once another node has it
+	Addr    string    `json:"addr,omitempty"` // "" once another server has registered this address
 	Door    bool      `json:"door,omitempty"`
 	Retired time.Time `json:"retired,omitzero"`
 }
@@ -40,7 +40,7 @@ func parseRegistry(data map[string]string) registry {
 	return r
 }
 
-// changesTo returns the keys to set and to delete so that data becomes r.
+// changesTo returns the patch that turns the ConfigMap's data into r. A nil value deletes its key.
 func (r registry) changesTo(data map[string]string) map[string]any {
 	was := parseRegistry(data)
 	changes := map[string]any{}
@@ -51,7 +51,7 @@ func (r registry) changesTo(data map[string]string) map[string]any {
 	}
 	for id, e := range r {
 		if e != was[id] {
-			text, _ := json.Marshal(e) // it cannot fail
+			text, _ := json.Marshal(e) // encoding an entry cannot fail
 			changes[id] = string(text)
 		}
 	}
@@ -65,8 +65,9 @@ func (r registry) present() registry {
 	return out
 }
 
-// idFor returns the id of a node whose disk holds the server saved, or none if that is "". A node that has lost its
-// disk keeps its id, so that the other copies refill it.
+// idFor returns the server id that a node should use. saved is the id on the node's disk, or "" if there is none; it is
+// kept unless it is retired. A node that has lost its disk gets its registered id back, so that its copies are rebuilt
+// from the other servers. Any other node gets an unused id.
 func (r registry) idFor(node, saved string) string {
 	if saved != "" && !r[saved].retired() {
 		return saved
@@ -83,8 +84,9 @@ func (r registry) idFor(node, saved string) string {
 	}
 }
 
-// candidateID derives an id from a node's name alone, so that it is the same after the registry was lost. A short name is its
-// own id. A long one gives its end, which tells nodes apart, and five digits of a hash.
+// candidateID derives a server id from a node's name alone, so that the node gets the same id after the registry was
+// lost. A name that is a valid id is used as it is. Otherwise the id is the last three characters of the host name,
+// which usually tell nodes apart, and five digits of a hash. A higher try gives another id.
 func candidateID(node string, try int) string {
 	if try == 0 && validID(node) {
 		return node
@@ -94,7 +96,7 @@ func candidateID(node string, try int) string {
 	return host[max(0, len(host)-3):] + digest(fmt.Sprint(node, "/", try))[:5]
 }
 
-// register enters a server, and takes its address from any other.
+// register adds or updates a server's entry, and clears the address of any other entry that has the same address.
 func (r registry) register(id string, own entry) {
 	for other, e := range r {
 		if e.Addr == own.Addr {
@@ -105,7 +107,8 @@ func (r registry) register(id string, own entry) {
 	r[id] = own
 }
 
-// markRetired marks those of the ids that the registry has.
+// markRetired marks the entries of ids as retired, and ignores unknown ids. It keeps only the newest retiredMax retired
+// entries.
 func (r registry) markRetired(ids []string, now time.Time) {
 	for _, id := range ids {
 		if e, ok := r[id]; ok && !e.retired() {

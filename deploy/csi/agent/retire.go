@@ -11,16 +11,18 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: a server that is down, and whose Node is deleted. Does: heals its copies at once, and then retires it.
-// It forces nothing, so a server with the only copy of a volume stays. Goes to: the registry, which marks the id.
+// Comes from: a server that is down, and whose Node is deleted. Does: rebuilds that server's copies on other servers
+// (heal), and then retires it. It forces nothing, so a server with the only copy of a volume stays. Goes to: the
+// registry, which marks the id as retired.
 
-// retireDeleted does this on one agent.
+// retireDeleted marks retired servers in the registry, and takes the next step to retire each server whose Node is
+// deleted. All agents call it, but only the leading agent takes those steps.
 func (a *agent) retireDeleted(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, askWait)
 	defer cancel()
 	members, err := a.admin.Membership(ctx)
 	if err != nil {
-		return nil // the server's own log says why
+		return nil // the server's own log says why it does not answer
 	}
 	if slices.ContainsFunc(members.Retired, func(id string) bool { return a.state.Servers[id].Node != "" }) {
 		_, err := a.api.editRegistry(ctx, func(r registry) error { r.markRetired(members.Retired, time.Now()); return nil })
@@ -41,8 +43,9 @@ func (a *agent) retireDeleted(ctx context.Context) error {
 	return errors.Join(problems...)
 }
 
-// leads reports whether this agent has the lowest of the linked ids whose node exists. The server of a deleted node runs
-// until its machine is switched off, but its agent does nothing.
+// leads reports whether this agent is the one that retires servers: its server has the lowest id among the connected
+// servers whose Node exists. A deleted node is skipped because its agent does nothing, although its server runs until
+// the machine is switched off.
 func (a *agent) leads(ctx context.Context, linked []string) bool {
 	for _, id := range linked {
 		if id == a.state.ID {
@@ -57,7 +60,7 @@ func (a *agent) leads(ctx context.Context, linked []string) bool {
 	return false
 }
 
-// retire takes the next step for a server that is down.
+// retire heals and retires the unreachable server id, once its Node name has been deleted for retireAfter.
 func (a *agent) retire(ctx context.Context, id, name string) error {
 	if n, err := a.api.node(ctx, name); err != nil || n != nil {
 		delete(a.deleted, id)

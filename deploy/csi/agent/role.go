@@ -9,10 +9,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: a change of the node's labels, taints or cordon. Does: drains a server before it becomes a door, restarts a
-// door that is to hold copies, and cordons the server with its node. Goes to: the server's configuration.
+// Comes from: a change of the node's labels, taints or cordon. Does: drains a server before it becomes a door (a
+// gateway without copies), restarts a door that is to hold copies, and cordons the server with its node. Goes to: the
+// server's configuration.
 
-// followRole takes one step towards the node's role.
+// followRole takes one step to give the server the role that its node should have: a server with copies if stores is
+// set, and otherwise a door (gateway).
 func (a *agent) followRole(ctx context.Context, stores bool) error {
 	ctx, cancel := context.WithTimeout(ctx, askWait)
 	defer cancel()
@@ -56,16 +58,16 @@ func (a *agent) drain(ctx context.Context) error {
 
 var errKeepsRemoved = errors.New("the server keeps removed volumes until they expire; see `blockrepl volume list`")
 
-// holdsNothing returns an error while a server that is being drained has a part in a volume, or may have.
+// holdsNothing returns nil once a server that is being drained certainly has no volumes left, not even removed ones.
 func holdsNothing(s *client.ClusterStatus) error {
-	if err := caughtUp(s); err != nil { // it may not know its volumes
+	if err := caughtUp(s); err != nil { // a server that has not caught up may not know all its volumes
 		return err
 	}
 	member := func(v client.ClusterVolume) bool { return memberOf(&v, s.Server) != nil }
 	if len(s.Volumes) > 0 || slices.ContainsFunc(s.ClusterVolumes, member) {
 		return fmt.Errorf("the server still has volumes; `blockrepl server drain %s` shows their moves", s.Server)
 	}
-	// Only a server that is being drained counts them.
+	// The status counts a server's removed volumes only while that server is being drained.
 	own := slices.IndexFunc(s.Servers, func(o client.ServerStatus) bool { return o.Server == s.Server && o.Draining })
 	if own < 0 {
 		return errors.New("the drain has not begun")
@@ -95,7 +97,7 @@ func (a *agent) followCordon(ctx context.Context, cordoned bool) error {
 			return err
 		}
 		_, err = a.admin.Cordon(ctx, client.CordonRequest{Servers: []string{s.Server}})
-	case !cordoned && !own.InMaintenance(): // Undo would end that too
+	case !cordoned && !own.InMaintenance(): // wait during maintenance, because Undo would also end the maintenance
 		_, err = a.admin.Cordon(ctx, client.CordonRequest{Servers: []string{s.Server}, Undo: true})
 		a.state.Cordoned = err != nil
 		err = errors.Join(err, a.saveState())
@@ -103,7 +105,7 @@ func (a *agent) followCordon(ctx context.Context, cordoned bool) error {
 	return err
 }
 
-// restartAs stops the server. The same round starts it again.
+// restartAs saves the server's new role and stops the server. The agent's loop starts it again in the same round.
 func (a *agent) restartAs(door bool) error {
 	a.state.Door = door
 	a.stopServer()

@@ -10,13 +10,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: a rolling update of the DaemonSet, which replaces a pod when all others are ready. Does: reports a new pod
-// as ready once it has caught up, and judges whether its volumes can do without an old pod's server. Goes to: upgrade_lock.go.
+// Comes from: a rolling update of the DaemonSet, which replaces a pod when all others are ready. Does: reports a new
+// pod as ready once its server has caught up, and judges whether the volumes can do without an old pod's server. Goes
+// to: upgrade_lock.go.
 //
 // Readiness cannot simply follow the volumes' health. The restart of one server would make all other pods unready, and
 // Kubernetes replaces unready pods at once, all together.
 
-// countVoters counts the servers that are no doors.
+// countVoters counts the servers that vote, which are all except the doors (gateways), and how many of them answer.
 func countVoters(s *client.ClusterStatus) (running, voters int) {
 	for _, o := range s.Servers {
 		if !o.Door {
@@ -29,7 +30,8 @@ func countVoters(s *client.ClusterStatus) (running, voters int) {
 	return running, voters
 }
 
-// caughtUp returns an error until a server that has started does its part again.
+// caughtUp returns nil once a restarted server is back in service: a majority of the voters answers, and each volume
+// with a copy on this server is healthy, or has a master and has this copy in sync.
 func caughtUp(s *client.ClusterStatus) error {
 	if running, voters := countVoters(s); running <= voters/2 {
 		return fmt.Errorf("%d of %d servers for copies answer; a majority is needed", running, voters)
@@ -43,12 +45,14 @@ func caughtUp(s *client.ClusterStatus) error {
 	return nil
 }
 
-// mayStop returns an error while a volume of the server is not healthy, unless that is due to this server alone.
+// mayStop returns nil if the server's volumes can do without it. It returns an error while one of them has another
+// voting member that does not answer, or is unhealthy for any reason other than this server.
 func mayStop(s *client.ClusterStatus) error {
 	sound := func(m client.MemberStatus) bool {
 		return answers(s, m.Server) && (m.InSync || m.Role != client.RoleCopy)
 	}
-	justStopped := func(m client.MemberStatus) bool { return m.Votes && !answers(s, m.Server) } // its master may not know yet
+	// The volume may still look healthy, because its master has not noticed yet.
+	justStopped := func(m client.MemberStatus) bool { return m.Votes && !answers(s, m.Server) }
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
 		own := memberOf(v, s.Server)

@@ -14,28 +14,32 @@ import (
 )
 
 // Comes from: the signal that ends a pod. Does: keeps the server running until its volumes can do without it, and no
-// other server is about to stop. Goes to: the registry, which names the server that has the turn.
+// other server is about to stop. Goes to: the registry, which names the server that holds the upgrade lock.
 //
-// A DaemonSet deletes the pods of all nodes that it no longer selects at once, whatever its maxUnavailable. Each would
-// find its volumes healthy.
+// The lock is needed because a DaemonSet deletes the pods of all nodes that it no longer selects at once, whatever its
+// maxUnavailable. Each of those pods would find its volumes healthy, and all would stop together.
 
 const (
-	// upgradeLockKey is a key of the registry's ConfigMap, too long for an id. It names the last server that took the turn.
+	// upgradeLockKey is a key in the registry's ConfigMap. Its value is the last server that took the upgrade lock. The
+	// key is too long to be mistaken for a server's id.
 	upgradeLockKey = "server-that-stops"
-	// silentMax is how often in a row a server may fail to answer before its pod stops waiting for it.
+	// silentMax is how many status requests in a row the server may fail to answer. After that, its pod stops without
+	// the upgrade lock, unless the chart no longer selects its node.
 	silentMax = 6
-	// upgradeLockPolls is how long a turn lasts, in rounds, if its server keeps running. A stop takes four at most.
+	// upgradeLockPolls is the number of poll intervals after which the upgrade lock expires if its holder keeps
+	// running. Stopping a server takes at most four.
 	upgradeLockPolls = 24
-	// slotPolls is the length of a slot, in rounds; see inSlot.
+	// slotPolls is the length, in poll intervals, of the time slots that replace the upgrade lock while the registry is
+	// unreachable; see inSlot.
 	slotPolls = 6
 )
 
 // departure is the state of a pod that was told to end.
 type departure struct {
-	waits  bool      // it is being replaced or deselected; otherwise it ends at once
+	waits  bool      // the pod is being replaced or deselected, so it waits for the lock; otherwise it ends at once
 	silent int       // calls in a row that the server has not answered
-	rival  string    // the server that has the turn
-	since  time.Time // when this pod first saw that
+	rival  string    // the server that holds the upgrade lock
+	since  time.Time // when this pod first saw that rival holds the lock
 }
 
 // awaitUpgradeLock returns when the server may stop. It returns at once if the pod ends for another reason than an upgrade or
@@ -45,13 +49,14 @@ func (a *agent) awaitUpgradeLock(ctx context.Context) {
 	defer cancel()
 	var d departure
 	began := time.Now()
-	for a.server.Load().running() != nil || a.leaving.Load() { // a server that leaves restarts as a door
+	for a.server.Load().running() != nil || a.leaving.Load() { // a server that leaves is briefly down while it restarts as a door
 		err := a.noteWhy(ctx, &d)
 		if errors.Is(err, errDismissed) {
 			a.log.Info("stopping at once", "why", err)
 			return
 		}
-		if !d.waits && err != nil && time.Since(began) < a.poll && clock.Sleep(ctx, a.poll/5) { // a shutdown must not wait long
+		// Ask Kubernetes again, but only briefly, because the node may be shutting down.
+		if !d.waits && err != nil && time.Since(began) < a.poll && clock.Sleep(ctx, a.poll/5) {
 			continue
 		}
 		if !d.waits {
@@ -59,7 +64,7 @@ func (a *agent) awaitUpgradeLock(ctx context.Context) {
 			return
 		}
 		hint := "delete this pod with --grace-period=20"
-		if errors.Is(err, errTokenExpired) { // so the pod would not notice that
+		if errors.Is(err, errTokenExpired) { // with an expired token the pod would not notice a shorter grace period
 			hint = fmt.Sprintf("type `kill %d` on this node", os.Getpid())
 		}
 		err = a.takeUpgradeLock(ctx, &d)
@@ -74,8 +79,8 @@ func (a *agent) awaitUpgradeLock(ctx context.Context) {
 	}
 }
 
-// noteWhy asks Kubernetes why the pod ends. A reason stays: after a rollback the pod counts as up to date, but its server
-// still restarts.
+// noteWhy asks Kubernetes why the pod is terminating, and sets d.waits if the reason is an upgrade or the nodeSelector.
+// It never clears d.waits, because after a rollback the pod counts as up to date although its server still restarts.
 func (a *agent) noteWhy(ctx context.Context, d *departure) error {
 	set, err := a.api.daemonSet(ctx)
 	if err != nil {
@@ -90,8 +95,8 @@ func (a *agent) noteWhy(ctx context.Context, d *departure) error {
 	return err
 }
 
-// takeUpgradeLock returns nil if the server may stop now. It reads the status between reading and changing the registry, so no
-// other server can have had a turn since that status.
+// takeUpgradeLock tries to take the upgrade lock, and returns nil if the server may stop now. It checks the cluster's
+// status between reading and updating the registry, so no other server can have taken the lock since that check.
 func (a *agent) takeUpgradeLock(ctx context.Context, d *departure) error {
 	var s client.ClusterStatus
 	var obstacle error
@@ -125,7 +130,9 @@ func (a *agent) takeUpgradeLock(ctx context.Context, d *departure) error {
 	return obstacle
 }
 
-// mayFollow returns an error while the server with the turn may be about to stop. Once that is down, mayStop sees it.
+// mayFollow returns an error while rival, the holder of the upgrade lock, is another server that may be about to stop.
+// The lock no longer counts after the time lasts, or once rival is down, because mayStop then sees that rival is
+// missing.
 func (d *departure) mayFollow(rival string, s *client.ClusterStatus, now time.Time, lasts time.Duration) error {
 	if rival != d.rival {
 		d.rival = rival
@@ -137,8 +144,8 @@ func (d *departure) mayFollow(rival string, s *client.ClusterStatus, now time.Ti
 	return fmt.Errorf("server %s stops first", rival)
 }
 
-// inSlot reports whether the clock gives this server the turn. The servers have one slot after another, and begin to
-// stop only in its first third.
+// inSlot reports whether this server may begin to stop now without the upgrade lock. The clock gives the servers one
+// time slot after another, in the order of their ids. A server begins to stop only in the first third of its slot.
 func inSlot(s *client.ClusterStatus, now time.Time, slot time.Duration) bool {
 	ids := []string{s.Server}
 	for _, o := range s.Servers {
@@ -151,16 +158,17 @@ func inSlot(s *client.ClusterStatus, now time.Time, slot time.Duration) bool {
 	return ids[int(at/slot)%len(ids)] == s.Server && at%slot < slot/3
 }
 
-// hasLeft returns an error until a server that will not return has become a door, or keeps only removed volumes.
+// hasLeft is for a server whose node the chart no longer selects. It returns nil once that server can stop for good: it
+// has become a door (gateway), or it keeps only removed volumes and the cluster has a majority without it.
 func hasLeft(s *client.ClusterStatus) error {
 	if slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool { return o.Server == s.Server && o.Door }) {
-		return caughtUp(s) // the others must learn that it has no vote
+		return caughtUp(s) // the other servers must first learn that this server no longer votes
 	}
 	err := holdsNothing(s)
 	switch {
 	case err == nil:
 		return errors.New("the server is about to become a door")
-	case errors.Is(err, errKeepsRemoved): // so it keeps its vote
+	case errors.Is(err, errKeepsRemoved): // the server cannot become a door, so it still counts as a voter
 		if running, voters := countVoters(s); running-1 <= voters/2 {
 			return errors.New("the cluster would lose its majority; retire the servers that are gone: blockrepl server retire ID")
 		}
@@ -169,7 +177,7 @@ func hasLeft(s *client.ClusterStatus) error {
 	return fmt.Errorf("the chart no longer selects this node, so its copies move away first: %w", err)
 }
 
-// releaseUpgradeLock frees a turn that this node's last pod took.
+// releaseUpgradeLock frees the upgrade lock if this node's previous pod took it.
 func (a *agent) releaseUpgradeLock(ctx context.Context) error {
 	_, err := kubeapi.Update(ctx, a.api.Client, a.api.path("configmaps", registryName), func(data map[string]string) (map[string]any, error) {
 		if data[upgradeLockKey] != a.state.ID {

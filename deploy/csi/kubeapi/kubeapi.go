@@ -30,9 +30,9 @@ const (
 	accountDefault = "/var/run/secrets/kubernetes.io/serviceaccount"
 	apiWait        = 10 * time.Second
 	answerMax      = 32 << 20 // bytes; etcd stores objects of at most 1.5 MiB
-	// A list is read in pages of pageItems, and fails after pagesMax.
+	// List reads pages of pageItems objects, and fails after pagesMax pages.
 	pageItems, pagesMax = 500, 1000
-	// updateTries bounds the attempts of an update, which fails when another pod was faster.
+	// updateTries bounds the attempts of Update. An attempt fails if another pod has changed the object first.
 	updateTries = 8
 )
 
@@ -40,11 +40,11 @@ const (
 type Client struct {
 	Base      string // URL
 	Namespace string // of the pod
-	TokenFile string // kubelet replaces its content every hour
+	TokenFile string // the service account's token; kubelet replaces it every hour
 	HTTP      *http.Client
 }
 
-// InCluster returns the API as a pod reaches it.
+// InCluster returns a Client that uses the service account of the pod in which the program runs.
 func InCluster() (*Client, error) {
 	host := os.Getenv("KUBERNETES_SERVICE_HOST")
 	port := os.Getenv("KUBERNETES_SERVICE_PORT")
@@ -116,14 +116,15 @@ func (k *Client) Do(ctx context.Context, method, path string, in, out any) error
 	answer := json.NewDecoder(io.LimitReader(resp.Body, answerMax))
 	if resp.StatusCode/100 != 2 {
 		e := &Error{Code: resp.StatusCode, Message: resp.Status}
-		_ = answer.Decode(e) // a proxy's answer is no JSON, and its status says enough
+		_ = answer.Decode(e) // a proxy's error is not JSON, and then the HTTP status says enough
 		return e
 	}
 	return answer.Decode(out)
 }
 
-// Update reads the data of a ConfigMap or Secret, and stores the changes that edit returns, in which nil deletes a
-// key. It repeats both if somebody else has changed the object meanwhile, and returns the resulting data.
+// Update reads the data of a ConfigMap or Secret, passes it to edit, and stores the changes that edit returns; a nil
+// value deletes a key. It starts again if somebody else has changed the object meanwhile. It returns the resulting
+// data.
 func Update[V string | []byte](ctx context.Context, k *Client, path string, edit func(map[string]V) (map[string]any, error)) (map[string]V, error) {
 	for try := 1; ; try++ {
 		var was, now struct {
