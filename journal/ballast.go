@@ -25,9 +25,9 @@ type ballast struct {
 	want int64 // the size that the ballast should have, in bytes; 0 disables it
 	log  *slog.Logger
 
-	mu      sync.Mutex   // held during I/O, so that a writer that needs the space waits for it
-	size    atomic.Int64 // the file's present size, or 0 if there is no file; changed under mu
-	useless atomic.Bool  // the file system cannot preallocate
+	mu             sync.Mutex   // held during I/O, so that a writer that needs the space waits for it
+	size           atomic.Int64 // the file's present size, or 0 if there is no file; changed under mu
+	cannotAllocate atomic.Bool  // the file system cannot preallocate
 }
 
 func (b *ballast) path() string { return b.fs.PathJoin(b.dir, ballastName) }
@@ -42,11 +42,13 @@ func (b *ballast) find() {
 // bytes returns the ballast's size.
 func (b *ballast) bytes() int64 { return b.size.Load() }
 
-// lacks reports whether the ballast should be created or resized once there is enough free space.
-func (b *ballast) lacks() bool { return b.want > 0 && b.bytes() != b.want && !b.useless.Load() }
+// needsCreating reports whether the ballast should be created or resized once there is enough free space.
+func (b *ballast) needsCreating() bool {
+	return b.want > 0 && b.bytes() != b.want && !b.cannotAllocate.Load()
+}
 
-// give deletes the ballast file, if there is one, to free its space on a full disk.
-func (b *ballast) give() {
+// remove deletes the ballast file, if there is one, to free its space on a full disk.
+func (b *ballast) remove() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	n := b.size.Load()
@@ -74,7 +76,7 @@ func (b *ballast) removeLocked() error {
 func (b *ballast) make() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.lacks() {
+	if !b.needsCreating() {
 		return
 	}
 	err := b.removeLocked()
@@ -85,7 +87,7 @@ func (b *ballast) make() {
 		b.size.Store(b.want)
 		return
 	}
-	b.useless.Store(errors.Is(err, unix.EOPNOTSUPP))
+	b.cannotAllocate.Store(errors.Is(err, unix.EOPNOTSUPP))
 	b.log.Warn("the journal has no ballast (a file that reserves space), so it may not start on a full disk", "dir", b.dir, "bytes", b.want, "err", errors.Join(err, b.removeLocked()))
 }
 

@@ -16,38 +16,38 @@ import (
 // tables, and keeps the number of tables small. Pebble's own compactions are switched off: they would copy
 // records, which are never rewritten and soon trimmed.
 
-// waste is a range of record keys that were deleted, but whose space in pebble's tables may not be freed yet.
-type waste struct {
+// deletedSpan is a range of record keys that were deleted, but whose space in pebble's tables may not be freed yet.
+type deletedSpan struct {
 	span
-	bytes uint64
-	tomb  bool   // deleted by DeleteRange, whose tombstone may stay in a memtable for two flushes after born
-	born  uint64 // pebble's flush count when the range was deleted
+	bytes         uint64
+	hasTombstone  bool   // deleted by DeleteRange, whose tombstone may stay in a memtable for two more flushes
+	flushesBefore uint64 // pebble's flush count when the range was deleted
 }
 
 // garbage lists, in order, a log's deleted ranges that may still be in tables.
 type garbage struct {
 	mu    sync.Mutex
-	list  []waste
+	list  []deletedSpan
 	fresh uint64 // bytes deleted since this log last woke the janitor
 }
 
 // dropped adds deleted key spans, which total n bytes, to the log's garbage list. It wakes the janitor once a
-// memtable's worth has accumulated. tomb says that a DeleteRange was written for the spans.
-func (l *Log) dropped(drop []span, n uint64, tomb bool) {
+// memtable's worth has accumulated. hasTombstone says that a DeleteRange was written for the spans.
+func (l *Log) dropped(drop []span, n uint64, hasTombstone bool) {
 	w := &l.j.janitor
 	g := &l.garbage
-	born := w.flushes.Load()
+	flushesBefore := w.flushes.Load()
 	g.mu.Lock()
 	for i, d := range drop {
 		if i > 0 {
 			n = 0 // the first span has accounted for all n bytes
 		}
 		k := len(g.list) - 1
-		if k >= 0 && g.list[k].tomb == tomb && g.list[k].born == born && bytes.Equal(g.list[k].hi, d.lo) {
+		if k >= 0 && g.list[k].hasTombstone == hasTombstone && g.list[k].flushesBefore == flushesBefore && bytes.Equal(g.list[k].hi, d.lo) {
 			g.list[k].hi = d.hi
 			g.list[k].bytes += n
 		} else {
-			g.list = append(g.list, waste{d, n, tomb, born})
+			g.list = append(g.list, deletedSpan{d, n, hasTombstone, flushesBefore})
 		}
 		g.fresh += n
 	}
@@ -71,11 +71,11 @@ func (g *garbage) take(j *Journal, needed bool) []span {
 	flushes := j.janitor.flushes.Load()
 	ripe := len(g.list)
 	old := 0
-	for old < len(g.list) && flushes >= g.list[old].born+leftoversMax {
+	for old < len(g.list) && flushes >= g.list[old].flushesBefore+leftoversMax {
 		old++
 	}
 	for i, w := range g.list {
-		if w.tomb && flushes < w.born+2 {
+		if w.hasTombstone && flushes < w.flushesBefore+2 {
 			ripe = i
 			break
 		}
@@ -99,7 +99,7 @@ func (g *garbage) take(j *Journal, needed bool) []span {
 }
 
 // join returns the spans of a list, with adjacent ones merged.
-func join(list []waste) []span {
+func join(list []deletedSpan) []span {
 	var out []span
 	for _, w := range list {
 		if k := len(out) - 1; k >= 0 && bytes.Equal(out[k].hi, w.lo) {
@@ -144,7 +144,7 @@ type janitor struct {
 	spans []logSpan // to be excised, in addition to the logs' garbage
 
 	compacted uint64    // pebble's flush count at the last call of Compact; owned by run
-	pressed   time.Time // when space was last freed because it was short; owned by run
+	freedAt   time.Time // when space was last freed because it was short; owned by run
 	stuck     bool      // a span could not be freed or merged since the last call of thinTables; owned by run
 }
 
@@ -203,7 +203,7 @@ func (w *janitor) run(ctx context.Context, j *Journal) {
 	defer shrink.Stop()
 	thin := time.NewTimer(thinEvery)
 	defer thin.Stop()
-	var rest tableRest
+	var rest thinPause
 	var changed <-chan struct{} // nil while the timer thin is running
 	for {
 		select {
@@ -224,13 +224,13 @@ func (w *janitor) run(ctx context.Context, j *Journal) {
 				continue
 			}
 			w.thinTables(ctx, j)
-			rest = restAfter(began, time.Now(), w.flushes.Load(), w.stuck)
+			rest = pauseAfter(began, time.Now(), w.flushes.Load(), w.stuck)
 			w.stuck = false
 			changed = w.tablesChanged
 			continue
 		case <-w.signal:
 		}
-		needed := w.press(j)
+		needed := w.freeIfShort(j)
 		j.recycle()
 		j.freePacks()
 		w.excise(ctx, j, needed)
@@ -248,14 +248,14 @@ func (j *Journal) FreeUnused() {
 	j.janitor.wake()
 }
 
-// press starts to free disk space if space is short or FreeUnused was called, and reports whether it did. It removes
+// freeIfShort starts to free disk space if space is short or FreeUnused was called, and reports whether it did. It removes
 // old WAL files and spare payload files, and flushes the memtable, which drops trimmed records and frees the current
 // WAL files. It acts at most once per cleanEvery.
-func (w *janitor) press(j *Journal) bool {
-	if !w.asked.Swap(false) && !j.space.short.Load() || time.Since(w.pressed) < cleanEvery || j.Err() != nil {
+func (w *janitor) freeIfShort(j *Journal) bool {
+	if !w.asked.Swap(false) && !j.space.short.Load() || time.Since(w.freedAt) < cleanEvery || j.Err() != nil {
 		return false
 	}
-	w.pressed = time.Now()
+	w.freedAt = time.Now()
 	j.files.drop()
 	j.payloads.drop()
 	j.shrinkPayloads(true)

@@ -70,10 +70,10 @@ const (
 	// mergeLeast is the number of a log's small tables that are merged into one. A record is merged at most once.
 	mergeLeast = 16
 
-	// The janitor runs thinTables at most every thinEvery. After each run it pauses thinRest times as long as the run
+	// The janitor runs thinTables at most every thinEvery. After each run it pauses thinPauseFactor times as long as the run
 	// took.
-	thinEvery = time.Second
-	thinRest  = 2
+	thinEvery       = time.Second
+	thinPauseFactor = 2
 	// thinQuiet ends the janitor's pause after thinTables early, once pebble has not flushed for this long.
 	thinQuiet = 2 * time.Second
 	// thinRetry is the pause after a table could not be freed or merged, as when it is damaged.

@@ -371,7 +371,7 @@ func TestRestAfterFreeingTablesEndsWithTheLoad(t *testing.T) {
 		{"it is over", false, 21 * time.Second, 8, false},
 		{"after a failure", true, 30 * time.Second, 7, true},
 	} {
-		rest := restAfter(began, ended, 7, tc.failed)
+		rest := pauseAfter(began, ended, 7, tc.failed)
 		if got := rest.lasts(ended.Add(tc.after), tc.flushes); got != tc.want {
 			t.Errorf("%s: the rest lasts: %v, want %v", tc.name, got, tc.want)
 		}

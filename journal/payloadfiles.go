@@ -41,8 +41,8 @@ type payloads struct {
 	spent func(int64) // reports allocated bytes to the space check
 	log   *slog.Logger
 
-	format atomic.Int32 // the journal's format version as stored in pebble; 0 if the database is new or the stored name is damaged
-	naming sync.Mutex   // held over a commit that raises format, so that a commit of a lower format cannot overtake it
+	format   atomic.Int32 // the journal's format version as stored in pebble; 0 if the database is new or the stored name is damaged
+	formatMu sync.Mutex   // held over a commit that raises format, so that a commit of a lower format cannot overtake it
 
 	mu     sync.Mutex // no I/O under it
 	files  map[uint32]*payloadFile

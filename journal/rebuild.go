@@ -38,14 +38,14 @@ func (l *Log) rebuild() (b rebuilt, err error) {
 // take prepends the intact records of the range r to the rebuilt log. If r does not contain the record that precedes
 // the log, take sets all of r aside.
 func (b *rebuilt) take(l *Log, r keyRange) error {
-	first, err := l.wholeOf(r, false)
+	first, err := l.findIntact(r, false)
 	if err != nil || first == nil {
 		b.leave(r)
 		return err
 	}
 	end := b.state.begin
 	if len(b.state.segments) == 0 {
-		last, err := l.wholeOf(r, true)
+		last, err := l.findIntact(r, true)
 		if err != nil {
 			return err
 		}
@@ -81,9 +81,9 @@ func (l *Log) hasRecord(r keyRange, pos record.Pos) (bool, error) {
 	return err == nil && rec.Pos() == pos, err
 }
 
-// wholeOf returns the location of the first intact record in r, or of the last if last is set. It returns nil if r has
+// findIntact returns the location of the first intact record in r, or of the last if last is set. It returns nil if r has
 // no intact record.
-func (l *Log) wholeOf(r keyRange, last bool) (*location, error) {
+func (l *Log) findIntact(r keyRange, last bool) (*location, error) {
 	for n := range r.Last - r.First + 1 {
 		seq := r.First + n
 		if last {

@@ -75,7 +75,7 @@ func (l *Log) remains() (b rebuilt, err error) {
 		return l.rebuild()
 	}
 	b.state = l.state
-	if b.last, b.offset, err = l.lastWhole(bad); err != nil {
+	if b.last, b.offset, err = l.lastIntact(bad); err != nil {
 		return b, err
 	}
 	b.aside = l.state.ranges(b.last.Seq+1, bad)
@@ -86,8 +86,8 @@ func (l *Log) remains() (b rebuilt, err error) {
 	return b, nil
 }
 
-// lastWhole returns the last intact record before the damaged record bad, or Begin.
-func (l *Log) lastWhole(bad record.Seq) (record.Pos, uint64, error) {
+// lastIntact returns the last intact record before the damaged record bad, or Begin.
+func (l *Log) lastIntact(bad record.Seq) (record.Pos, uint64, error) {
 	for seq := bad - 1; seq > l.state.begin.Seq; seq-- {
 		r, offset, err := l.get(seq)
 		if err == nil {

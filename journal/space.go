@@ -73,7 +73,7 @@ func (s *space) lookLocked() (int64, error) {
 		s.written = 0
 		s.disk = false
 		s.short.Store(s.reserve > 0 && free < s.reserve+max(s.reserve, cleanBelow))
-		if (s.short.Load() || s.ballast.lacks()) && now.Sub(s.worked) >= cleanEvery {
+		if (s.short.Load() || s.ballast.needsCreating()) && now.Sub(s.worked) >= cleanEvery {
 			s.worked = now
 			s.work()
 		}
@@ -148,7 +148,7 @@ func (s *space) full() {
 
 // hasSpaceForBallast reports whether the ballast is missing and can be recreated without starving clients.
 func (s *space) hasSpaceForBallast() bool {
-	return s.ballast.lacks() && s.look() >= s.reserve+s.ballast.want+cleanBelow/2-s.ballast.bytes()
+	return s.ballast.needsCreating() && s.look() >= s.reserve+s.ballast.want+cleanBelow/2-s.ballast.bytes()
 }
 
 // diskFull frees space before a write that failed with ENOSPC is retried. It removes old WAL files and spare payload
@@ -157,7 +157,7 @@ func (j *Journal) diskFull() {
 	j.files.drop()
 	j.payloads.drop()
 	if free, err := j.space.ask(); err != nil || free < slackBytes {
-		j.ballast.give()
+		j.ballast.remove()
 	}
 	j.space.full()
 }

@@ -55,8 +55,8 @@ func endOf(largest pebble.InternalKey) []byte {
 	return append(slices.Clip(largest.UserKey), 0)
 }
 
-// sortOut splits tables into the unneeded ones, which lie entirely within one of the unused spans, and the needed ones.
-func sortOut(tables []table, unused []span) (needed, unneeded []table) {
+// splitUnneeded splits tables into the unneeded ones, which lie entirely within one of the unused spans, and the needed ones.
+func splitUnneeded(tables []table, unused []span) (needed, unneeded []table) {
 	for _, t := range tables {
 		if slices.ContainsFunc(unused, func(s span) bool { return bytes.Compare(s.lo, t.lo) <= 0 && bytes.Compare(t.hi, s.hi) <= 0 }) {
 			unneeded = append(unneeded, t)
@@ -83,25 +83,25 @@ func mergeable(tables []table, small uint64) (runs []span) {
 	return runs
 }
 
-// tableRest is the janitor's pause after thinTables. The pause bounds the CPU that thinTables takes from clients. It
+// thinPause is the janitor's pause after thinTables. The pause bounds the CPU that thinTables takes from clients. It
 // therefore ends early once pebble has stopped flushing, unless thinTables has failed.
-type tableRest struct {
+type thinPause struct {
 	until     time.Time
 	failed    bool
 	flushes   uint64    // pebble's flush count at the last check
 	flushedAt time.Time // when the flush count last changed
 }
 
-func restAfter(began, now time.Time, flushes uint64, failed bool) tableRest {
-	pause := thinRest * now.Sub(began)
+func pauseAfter(began, now time.Time, flushes uint64, failed bool) thinPause {
+	pause := thinPauseFactor * now.Sub(began)
 	if failed {
 		pause = max(pause, thinRetry)
 	}
-	return tableRest{until: now.Add(pause), failed: failed, flushes: flushes, flushedAt: now}
+	return thinPause{until: now.Add(pause), failed: failed, flushes: flushes, flushedAt: now}
 }
 
 // lasts reports whether the janitor must still pause, given pebble's present flush count.
-func (r *tableRest) lasts(now time.Time, flushes uint64) bool {
+func (r *thinPause) lasts(now time.Time, flushes uint64) bool {
 	if flushes != r.flushes {
 		r.flushes = flushes
 		r.flushedAt = now
@@ -127,7 +127,7 @@ func (w *janitor) thinTables(ctx context.Context, j *Journal) {
 		if len(all[l.v]) <= unneededPerLog {
 			continue
 		}
-		needed, unneeded := sortOut(all[l.v], l.unusedSpans(false))
+		needed, unneeded := splitUnneeded(all[l.v], l.unusedSpans(false))
 		runs = append(runs, mergeable(needed, j.o.MemTableBytes/mergeLeast/2)...)
 		for _, t := range unneeded[min(unneededPerLog, len(unneeded)):] {
 			count++
@@ -147,7 +147,7 @@ func (w *janitor) freeTables(ctx context.Context, j *Journal, logs []*Log, all m
 			continue
 		}
 		for _, s := range l.unusedSpans(true) {
-			if _, unneeded := sortOut(all[l.v], []span{s}); len(unneeded) > 0 {
+			if _, unneeded := splitUnneeded(all[l.v], []span{s}); len(unneeded) > 0 {
 				w.add(l, s)
 			}
 		}

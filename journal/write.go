@@ -332,8 +332,8 @@ func (s *step) commit(b *Batch, size int64) (*Pending, error) {
 	}
 	all := &l.j.payloads
 	if s.format > all.format.Load() {
-		all.naming.Lock()
-		defer all.naming.Unlock()
+		all.formatMu.Lock()
+		defer all.formatMu.Unlock()
 	}
 	named := s.format <= all.format.Load()
 	if err == nil && !named {

@@ -123,7 +123,7 @@ func (c *conn) serve() {
 	defer c.server.leave(c)
 	c.quota.share = c.server.budget.open(c.info.Name)
 	defer c.server.budget.close(c.info.Name)
-	if skipped, ok := c.server.comings.allow(); ok {
+	if skipped, ok := c.server.attachLogLimit.allow(); ok {
 		c.log.Info("nbd client attached", "export", c.info.Name, "size", c.info.Size, "readonly", c.info.ReadOnly,
 			"tls", c.client.TLS, "unlogged", skipped)
 	}
@@ -166,7 +166,7 @@ func (c *conn) finish() {
 // logEnd logs the end of a connection, as a warning if it was abnormal.
 func (c *conn) logEnd(msg string, err error) {
 	level := slog.LevelInfo
-	limit := &c.server.comings
+	limit := &c.server.attachLogLimit
 	switch {
 	case errors.Is(err, errDisconnect), errors.Is(err, errDraining), errors.Is(err, io.EOF), errors.Is(err, ErrServerClosed):
 		if !c.attached {

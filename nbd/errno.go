@@ -22,9 +22,9 @@ func (e *OffsetError) Error() string { return e.Err.Error() }
 // Unwrap returns the underlying error.
 func (e *OffsetError) Unwrap() error { return e.Err }
 
-// hangs reports whether err must close the connection without a reply, instead of being sent to the client; see
+// forbidsReply reports whether err must close the connection without a reply, instead of being sent to the client; see
 // ErrHang.
-func hangs(err error) bool {
+func forbidsReply(err error) bool {
 	return errors.Is(err, ErrHang) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 

@@ -23,7 +23,7 @@ type handshake struct {
 // negotiate runs the handshake phase: the greeting, the client's flags, and then options until one opens an export. If
 // it returns nil, the connection is in the transmission phase, with c.session and c.disk set.
 func (c *conn) negotiate() error {
-	if err := c.patience(); err != nil {
+	if err := c.restartDeadline(); err != nil {
 		return err
 	}
 	if err := c.greet(); err != nil {
@@ -33,7 +33,7 @@ func (c *conn) negotiate() error {
 		if n == c.server.limits.MaxOptions {
 			return fmt.Errorf("negotiate: %d options without an end: %w", n, ErrLimit)
 		}
-		if err := c.patience(); err != nil {
+		if err := c.restartDeadline(); err != nil {
 			return err
 		}
 		if err := c.in.fill(proto.OptionLen); err != nil {
@@ -56,8 +56,8 @@ func (c *conn) negotiate() error {
 	return nil
 }
 
-// patience restarts the handshake timeout for the next option.
-func (c *conn) patience() error {
+// restartDeadline restarts the handshake timeout for the next option.
+func (c *conn) restartDeadline() error {
 	c.deadline = time.Now().Add(c.server.limits.HandshakeTimeout)
 	if err := c.in.conn.SetDeadline(c.deadline); err != nil {
 		return fmt.Errorf("set handshake deadline: %w", c.ended(err))

@@ -25,10 +25,10 @@ type input struct {
 	buf  []byte
 	r, w int // Invariant: buf[r:w] is read and not consumed
 
-	reading  atomic.Bool   // set during conn.Read, when the reader itself would notice a closed connection
-	mid      atomic.Bool   // set while the reader waits for the rest of a message that the client has begun
-	total    atomic.Uint64 // bytes read
-	finishes atomic.Bool   // set by Suspend: a drain must let a payload be read to its end, because the next process continues the stream
+	reading    atomic.Bool   // set during conn.Read, when the reader itself would notice a closed connection
+	mid        atomic.Bool   // set while the reader waits for the rest of a message that the client has begun
+	total      atomic.Uint64 // bytes read
+	suspending atomic.Bool   // set by Suspend: a drain must let a payload be read to its end, because the next process continues the stream
 
 	look   func(fd uintptr) bool // poll's callback for raw.Read; kept here to avoid allocating a closure for each poll
 	looked int                   // the bytes that the callback has read
@@ -121,7 +121,7 @@ func (in *input) discard(n int64) error {
 
 func (in *input) readPayload(p []byte) (int, error) {
 	n, err := in.read(p, true)
-	if err != nil && errors.Is(err, os.ErrDeadlineExceeded) && in.finishes.Load() {
+	if err != nil && errors.Is(err, os.ErrDeadlineExceeded) && in.suspending.Load() {
 		return 0, in.conn.SetReadDeadline(time.Time{})
 	}
 	return n, err

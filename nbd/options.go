@@ -206,7 +206,7 @@ func (c *conn) settle(info *Info, name string) error {
 // nothing, and returns err so that the connection closes. It reveals the error's text only if the error is meant for
 // clients.
 func (c *conn) refuseOption(opt uint32, name string, err error) error {
-	if hangs(err) || errors.Is(err, ErrServerClosed) {
+	if forbidsReply(err) || errors.Is(err, ErrServerClosed) {
 		return err
 	}
 	c.reply = c.reply[:0]

@@ -98,9 +98,9 @@ func (o *outbox) small(add func(b []byte) []byte, cost int64) {
 	}
 }
 
-// headed queues a reply with data: the header that the function add appends, and then payload. The payload piece
+// pushWithHeader queues a reply with data: the header that the function add appends, and then payload. The payload piece
 // carries the quota of the whole reply. The caller must then call kick or flush.
-func (o *outbox) headed(add func(b []byte) []byte, payload piece) {
+func (o *outbox) pushWithHeader(add func(b []byte) []byte, payload piece) {
 	o.mu.Lock()
 	if o.dead {
 		o.mu.Unlock()

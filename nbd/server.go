@@ -31,14 +31,14 @@ type Options struct {
 
 // Server serves NBD connections. Close or Shutdown ends its goroutines.
 type Server struct {
-	exports  Exports
-	log      *slog.Logger
-	tlsMode  TLSMode
-	tls      atomic.Pointer[tlsSetup] // the TLS configuration for new handshakes; nil if TLS is off
-	limits   Limits
-	budget   budget
-	logLimit logLimit // limits the log lines about refusals and abnormal ends
-	comings  logLimit // limits the log lines about clients that attach and leave
+	exports        Exports
+	log            *slog.Logger
+	tlsMode        TLSMode
+	tls            atomic.Pointer[tlsSetup] // the TLS configuration for new handshakes; nil if TLS is off
+	limits         Limits
+	budget         budget
+	logLimit       logLimit // limits the log lines about refusals and abnormal ends
+	attachLogLimit logLimit // limits the log lines about clients that attach and leave
 
 	ctx    context.Context // the parent of all connections' contexts
 	cancel context.CancelCauseFunc
@@ -85,7 +85,7 @@ func NewServer(o Options) (*Server, error) {
 	s.tls.Store(setup)
 	s.budget.free = l.MaxBytes
 	s.logLimit.tokens = logBurst
-	s.comings.tokens = logBurst
+	s.attachLogLimit.tokens = logBurst
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	return s, nil
 }

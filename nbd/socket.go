@@ -91,7 +91,7 @@ func tune(conn net.Conn, keepAlive time.Duration) {
 	case *net.TCPConn:
 		_ = t.SetNoDelay(true)
 		_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: keepAlive / 2, Interval: keepAlive / 2 / keepAliveProbes, Count: keepAliveProbes})
-		giveUp(t, keepAlive)
+		setUserTimeout(t, keepAlive)
 		unpace(t)
 	case *net.UnixConn:
 		// Enlarge the send buffer, because a unix socket's buffer does not grow by itself as TCP's does. With the usual
@@ -112,9 +112,9 @@ func control(raw syscall.RawConn, fn func(fd int)) {
 	}
 }
 
-// giveUp sets TCP_USER_TIMEOUT, which bounds how long data or a zero-window probe may stay unacknowledged. Without it
+// setUserTimeout sets TCP_USER_TIMEOUT, which bounds how long data or a zero-window probe may stay unacknowledged. Without it
 // the kernel would retry for about 15 minutes, and it sends no keep-alives meanwhile.
-func giveUp(t *net.TCPConn, after time.Duration) {
+func setUserTimeout(t *net.TCPConn, after time.Duration) {
 	control(rawConn(t), func(fd int) {
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(min(after.Milliseconds(), math.MaxInt32)))
 	})

@@ -4,7 +4,7 @@ import "github.com/blockrepl/blockrepl/nbd/internal/proto"
 
 // answerWhole sends the data of a read in one piece.
 func (c *conn) answerWhole(h *header, buf *buffer, cost int64) {
-	c.out.headed(func(b []byte) []byte { return c.appendReadHead(b, h) },
+	c.out.pushWithHeader(func(b []byte) []byte { return c.appendReadHead(b, h) },
 		piece{b: buf.b[:h.length], buf: buf, reqs: 1, cost: cost})
 }
 

@@ -71,7 +71,7 @@ func (s *Server) Suspend(ctx context.Context) (list []Suspended) {
 	for c, st := range s.conns {
 		if c.suspension.from != nil || st.attached && c.suspension.disk != nil {
 			conns = append(conns, c)
-			c.in.finishes.Store(true)
+			c.in.suspending.Store(true)
 		}
 		if !st.attached {
 			continue
@@ -82,7 +82,7 @@ func (s *Server) Suspend(ctx context.Context) (list []Suspended) {
 	}
 	s.mu.Unlock()
 	for _, c := range s.stop() {
-		if c.in.finishes.Load() {
+		if c.in.suspending.Load() {
 			c.drain()
 		}
 	}
@@ -112,7 +112,7 @@ func (s *Server) Suspend(ctx context.Context) (list []Suspended) {
 // suspend saves a drained connection in c.suspension.result, with a duplicate of its socket. It saves nothing if the
 // connection was aborted, because the abort may have dropped replies.
 func (c *conn) suspend() {
-	if !c.in.finishes.Load() || c.suspension.disk == nil || c.ctx.Err() != nil {
+	if !c.in.suspending.Load() || c.suspension.disk == nil || c.ctx.Err() != nil {
 		return
 	}
 	fd := -1
@@ -176,7 +176,7 @@ func (c *conn) resume() error {
 			err = c.server.attach(c)
 		}
 	}
-	if err != nil && c.in.finishes.Load() {
+	if err != nil && c.in.suspending.Load() {
 		c.suspension.result = from
 	} else {
 		_ = from.Socket.Close() // the connection has its own duplicate of the socket

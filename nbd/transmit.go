@@ -259,7 +259,7 @@ func (c *conn) write(h *header) error {
 		c.quota.release(1, int64(n))
 		return fmt.Errorf("read the payload of a write of %d at %d: %w", n, h.off, err)
 	}
-	if err := c.stillThere(); err != nil {
+	if err := c.checkConnected(); err != nil {
 		c.disk.Free(data)
 		c.quota.release(1, int64(n))
 		return err
@@ -273,7 +273,7 @@ func (c *conn) change(h *header, op Op) error {
 	if err := c.admit(0); err != nil {
 		return err
 	}
-	if err := c.stillThere(); err != nil {
+	if err := c.checkConnected(); err != nil {
 		c.quota.release(1, 0)
 		return err
 	}
@@ -301,10 +301,10 @@ func (c *conn) submit(h *header, op Op, data []byte) {
 	c.disk.Submit(c.ctx, &r.w)
 }
 
-// stillThere returns ErrPeerClosed if the client has closed the connection, so that its buffered writes are not
-// applied. The client may have sent the same write to another server meanwhile, and newer writes after it. stillThere
+// checkConnected returns ErrPeerClosed if the client has closed the connection, so that its buffered writes are not
+// applied. The client may have sent the same write to another server meanwhile, and newer writes after it. checkConnected
 // asks the kernel each time, because a cached answer would be wrong exactly when this process was paused in between.
-func (c *conn) stillThere() error {
+func (c *conn) checkConnected() error {
 	if !c.info.AsksGone && c.client.Gone() {
 		return fmt.Errorf("submit: %w", ErrPeerClosed)
 	}
@@ -397,7 +397,7 @@ func (c *conn) answerRead(h *header, buf *buffer, cost int64, err error) {
 
 // hang closes the connection and returns true if err must not be sent to the client; see ErrHang.
 func (c *conn) hang(err error) bool {
-	if !hangs(err) {
+	if !forbidsReply(err) {
 		return false
 	}
 	c.abort(err)

@@ -54,19 +54,19 @@ func pack(data []byte, least saving) (Codec, []byte) {
 // mostStored returns the largest compressed size of n bytes that is worth storing.
 func (s saving) mostStored(n int) int { return n - n/int(s) }
 
-// outlook is the expected gain from compressing a payload.
-type outlook uint8
+// compressibility is the expected gain from compressing a payload.
+type compressibility uint8
 
 const (
-	good   outlook = iota
-	sparse         // only its zeroes compress
-	dense          // incompressible
+	good   compressibility = iota
+	sparse                 // only its zeroes compress
+	dense                  // incompressible
 )
 
 // guess samples data to estimate whether compressing it is worthwhile. Incompressible data costs s2 about as
 // much as a copy. With zeroes in between it costs much more: for large writes, more than all other work
 // together.
-func guess(data []byte, least saving) outlook {
+func guess(data []byte, least saving) compressibility {
 	if len(data) < 64 {
 		return dense
 	}

@@ -68,7 +68,7 @@ func TestIncompressiblePayloadDropsOnlyItsZeroes(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		data []byte
-		want outlook
+		want compressibility
 		most float64 // stored, of the whole
 	}{
 		{"random", random(1, n), dense, 1},

@@ -29,9 +29,9 @@ const (
 	releaseWait = 45 * time.Second
 	// probeWait is the timeout for reading the HTTP request of a readiness probe.
 	probeWait = 10 * time.Second
-	// choresEvery is the number of rounds of the agent's loop between two steps of a drain or a retirement. Those steps
+	// slowStepsEvery is the number of rounds of the agent's loop between two steps of a drain or a retirement. Those steps
 	// run less often because they query all servers.
-	choresEvery = 3
+	slowStepsEvery = 3
 )
 
 type agent struct {
@@ -41,19 +41,19 @@ type agent struct {
 	output io.Writer // receives the output of the programs that the agent starts
 	log    *slog.Logger
 
-	server  atomic.Pointer[process]    // nil until it is started
-	ready   atomic.Pointer[os.Process] // the last server process that passed the readiness check
-	aside   atomic.Bool                // the host has its own blockrepl server, so the agent starts none and reports ready
-	leaving atomic.Bool                // the pod was told to end, and the chart no longer selects its node
-	said    sync.Map                   // by log message: the text of the last error that report has logged
+	server      atomic.Pointer[process]    // nil until it is started
+	ready       atomic.Pointer[os.Process] // the last server process that passed the readiness check
+	standsAside atomic.Bool                // the host has its own blockrepl server, so the agent starts none and reports ready
+	leaving     atomic.Bool                // the pod was told to end, and the chart no longer selects its node
+	lastLogged  sync.Map                   // by log message: the text of the last error that report has logged
 
 	// The fields below belong to the goroutine that runs follow.
-	state   state
-	at      addresses
-	issued  issued
-	stale   bool                 // the configuration or certificate has changed, and the server has not reloaded it
-	alone   time.Time            // since when the registry is known to be empty
-	deleted map[string]time.Time // by server id: since when the server's Node is known to be deleted
+	state      state
+	at         addresses
+	issued     issued
+	stale      bool                 // the configuration or certificate has changed, and the server has not reloaded it
+	emptySince time.Time            // since when the registry is known to be empty
+	deleted    map[string]time.Time // by server id: since when the server's Node is known to be deleted
 }
 
 func newAgent(o options, api *kube, output io.Writer, log *slog.Logger) *agent {
@@ -111,7 +111,7 @@ func (a *agent) follow(ctx context.Context) {
 		}
 		a.report("cannot follow Kubernetes; a server that has run before continues", err)
 		a.report("cannot run the server", a.serve(ctx))
-		if round%choresEvery == 0 {
+		if round%slowStepsEvery == 0 {
 			if err == nil {
 				a.report("a deleted node is not retired yet", a.retireDeleted(ctx))
 				a.report("cannot follow the node's cordon", a.followCordon(ctx, n.Spec.Unschedulable))
@@ -168,8 +168,8 @@ func (a *agent) releaseVolumes() {
 // nil err.
 func (a *agent) report(message string, err error) {
 	if err == nil {
-		a.said.Delete(message)
-	} else if last, _ := a.said.Swap(message, err.Error()); last != err.Error() {
+		a.lastLogged.Delete(message)
+	} else if last, _ := a.lastLogged.Swap(message, err.Error()); last != err.Error() {
 		a.log.Warn(message, "err", err)
 	}
 }

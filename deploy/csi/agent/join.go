@@ -85,10 +85,10 @@ func (a *agent) checkFirst(ctx context.Context) error {
 			"or remove the server of that node and its /etc/blockrepl, and delete the pod there. If it has no pod, remove the key %s from the ConfigMap %s",
 			other, ownServerKey, registryName)
 	}
-	if a.alone.IsZero() {
-		a.alone = time.Now()
+	if a.emptySince.IsZero() {
+		a.emptySince = time.Now()
 	}
-	if time.Since(a.alone) < a.foundAfter {
+	if time.Since(a.emptySince) < a.foundAfter {
 		return fmt.Errorf("no server is registered; this node starts a new cluster unless one appears within %v", a.foundAfter)
 	}
 	return nil
@@ -173,6 +173,6 @@ func (a *agent) standAside(ctx context.Context) error {
 	if err == nil {
 		_, err = a.api.ownServerNode(ctx, a.node)
 	}
-	a.aside.Store(err == nil)
+	a.standsAside.Store(err == nil)
 	return err
 }

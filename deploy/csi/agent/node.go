@@ -16,8 +16,8 @@ const (
 	wordMax        = 32 // the maximum length of a label in a server's place (its host or zone)
 )
 
-// reserving lists the taints with which Kubernetes distributions keep workloads off their control plane nodes.
-var reserving = []string{"node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master", "node-role.kubernetes.io/etcd", "CriticalAddonsOnly"}
+// controlPlaneTaints lists the taints with which Kubernetes distributions keep workloads off their control plane nodes.
+var controlPlaneTaints = []string{"node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master", "node-role.kubernetes.io/etcd", "CriticalAddonsOnly"}
 
 // node is the part of a Node that the agent reads.
 type node struct {
@@ -39,7 +39,9 @@ type nodeAddress struct{ Type, Address string }
 // stores reports whether the node should hold copies of volumes. It should if it has all the given labels or, if no
 // labels are given, if no taint reserves it for the control plane.
 func (n *node) stores(labels map[string]string) bool {
-	reserves := func(t taint) bool { return slices.Contains(reserving, t.Key) && t.Effect != "PreferNoSchedule" }
+	reserves := func(t taint) bool {
+		return slices.Contains(controlPlaneTaints, t.Key) && t.Effect != "PreferNoSchedule"
+	}
 	return n.hasLabels(labels) && (len(labels) > 0 || !slices.ContainsFunc(n.Spec.Taints, reserves))
 }
 
@@ -53,9 +55,9 @@ func (n *node) hasLabels(labels map[string]string) bool {
 }
 
 func (n *node) place() map[string]string {
-	place := map[string]string{"host": word(n.Metadata.Name)}
+	place := map[string]string{"host": placeLabel(n.Metadata.Name)}
 	if zone := n.Metadata.Labels[zoneLabel]; zone != "" {
-		place["zone"] = word(zone)
+		place["zone"] = placeLabel(zone)
 	}
 	return place
 }
@@ -68,9 +70,9 @@ func (n *node) tags() ([]string, error) {
 	return tags, nil
 }
 
-// word shortens a Kubernetes name to at most wordMax characters, for use as a server's host or zone. A hash at the end
+// placeLabel shortens a Kubernetes name to at most wordMax characters, for use as a server's host or zone. A hash at the end
 // keeps different names different.
-func word(name string) string {
+func placeLabel(name string) string {
 	if len(name) <= wordMax {
 		return name
 	}

@@ -91,7 +91,7 @@ func unhealthy(v *client.ClusterVolume) error {
 func (a *agent) checkReady(ctx context.Context) error {
 	server := a.server.Load().running()
 	switch {
-	case a.aside.Load() || server != nil && a.ready.Load() == server:
+	case a.standsAside.Load() || server != nil && a.ready.Load() == server:
 		return nil
 	case server == nil:
 		return errors.New("the server does not run; see this pod's log")

@@ -36,10 +36,10 @@ const (
 
 // departure is the state of a pod that was told to end.
 type departure struct {
-	waits  bool      // the pod is being replaced or deselected, so it waits for the lock; otherwise it ends at once
-	silent int       // calls in a row that the server has not answered
-	rival  string    // the server that holds the upgrade lock
-	since  time.Time // when this pod first saw that rival holds the lock
+	waits      bool      // the pod is being replaced or deselected, so it waits for the lock; otherwise it ends at once
+	silent     int       // calls in a row that the server has not answered
+	lockHolder string    // the server that holds the upgrade lock
+	since      time.Time // when this pod first saw that lockHolder holds the lock
 }
 
 // awaitUpgradeLock returns when the server may stop. It returns at once if the pod ends for another reason than an upgrade or
@@ -50,7 +50,7 @@ func (a *agent) awaitUpgradeLock(ctx context.Context) {
 	var d departure
 	began := time.Now()
 	for a.server.Load().running() != nil || a.leaving.Load() { // a server that leaves is briefly down while it restarts as a door
-		err := a.noteWhy(ctx, &d)
+		err := a.learnStopReason(ctx, &d)
 		if errors.Is(err, errDismissed) {
 			a.log.Info("stopping at once", "why", err)
 			return
@@ -79,9 +79,9 @@ func (a *agent) awaitUpgradeLock(ctx context.Context) {
 	}
 }
 
-// noteWhy asks Kubernetes why the pod is terminating, and sets d.waits if the reason is an upgrade or the nodeSelector.
+// learnStopReason asks Kubernetes why the pod is terminating, and sets d.waits if the reason is an upgrade or the nodeSelector.
 // It never clears d.waits, because after a rollback the pod counts as up to date although its server still restarts.
-func (a *agent) noteWhy(ctx context.Context, d *departure) error {
+func (a *agent) learnStopReason(ctx context.Context, d *departure) error {
 	set, err := a.api.daemonSet(ctx)
 	if err != nil {
 		return err
@@ -113,7 +113,7 @@ func (a *agent) takeUpgradeLock(ctx context.Context, d *departure) error {
 	_, err := kubeapi.Update(ctx, a.api.Client, a.api.path("configmaps", registryName), func(data map[string]string) (map[string]any, error) {
 		look()
 		if obstacle == nil {
-			obstacle = d.mayFollow(data[upgradeLockKey], &s, time.Now(), upgradeLockPolls*a.poll)
+			obstacle = d.checkLockHolder(data[upgradeLockKey], &s, time.Now(), upgradeLockPolls*a.poll)
 		}
 		if obstacle != nil {
 			return nil, nil
@@ -130,18 +130,18 @@ func (a *agent) takeUpgradeLock(ctx context.Context, d *departure) error {
 	return obstacle
 }
 
-// mayFollow returns an error while rival, the holder of the upgrade lock, is another server that may be about to stop.
-// The lock no longer counts after the time lasts, or once rival is down, because mayStop then sees that rival is
+// checkLockHolder returns an error while lockHolder, the holder of the upgrade lock, is another server that may be about to stop.
+// The lock no longer counts after the time lasts, or once lockHolder is down, because mayStop then sees that lockHolder is
 // missing.
-func (d *departure) mayFollow(rival string, s *client.ClusterStatus, now time.Time, lasts time.Duration) error {
-	if rival != d.rival {
-		d.rival = rival
+func (d *departure) checkLockHolder(lockHolder string, s *client.ClusterStatus, now time.Time, lasts time.Duration) error {
+	if lockHolder != d.lockHolder {
+		d.lockHolder = lockHolder
 		d.since = now
 	}
-	if rival == s.Server || !answers(s, rival) || now.Sub(d.since) >= lasts {
+	if lockHolder == s.Server || !answers(s, lockHolder) || now.Sub(d.since) >= lasts {
 		return nil
 	}
-	return fmt.Errorf("server %s stops first", rival)
+	return fmt.Errorf("server %s stops first", lockHolder)
 }
 
 // inSlot reports whether this server may begin to stop now without the upgrade lock. The clock gives the servers one

@@ -65,11 +65,11 @@ func TestUpgradeLockPassesOnceItsServerIsDownOrHasKeptRunning(t *testing.T) {
 	var d departure
 	s, now := statusOf(client.StateHealthy, "a+ b+ c+?"), time.Now()
 	for _, c := range []struct {
-		rival string
-		after time.Duration
-		may   bool
+		lockHolder string
+		after      time.Duration
+		may        bool
 	}{{"", 0, true}, {"a", 0, true}, {"c", 0, true}, {"b", 0, false}, {"b", time.Second, false}, {"b", time.Minute, true}} {
-		if err := d.mayFollow(c.rival, s, now.Add(c.after), time.Minute); (err == nil) != c.may {
+		if err := d.checkLockHolder(c.lockHolder, s, now.Add(c.after), time.Minute); (err == nil) != c.may {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
