@@ -30,17 +30,17 @@ type Cluster interface {
 // moveWait bounds one move.
 const moveWait = 30 * time.Second
 
-// Balancer rebalances masters. Every server runs one, but only the acting server (directory.View) moves any.
-// Doors hold no volumes, so it does not matter whether they run.
+// Balancer rebalances masters. Every server runs a Balancer, but only the acting server (directory.View.Acting) moves
+// masters. Doors (gateways) hold no volumes, so it does not matter whether they run.
 type Balancer struct {
 	cluster Cluster
 	log     *slog.Logger
 	calm    time.Duration
 	on      atomic.Bool
 
-	// Owned by look.
+	// Only the balancing job uses these fields, so they need no lock.
 	plan     *schedule                  // nil while the Balancer is disabled
-	sessions map[record.ServerID]uint64 // of the links at the last look
+	sessions map[record.ServerID]uint64 // each server's link session at the job's last run; a change means that it reconnected
 }
 
 // New returns a disabled Balancer. calm is how long the cluster must be healthy before it moves anything.
@@ -53,7 +53,8 @@ func New(c Cluster, calm time.Duration, runner *jobs.Runner, log *slog.Logger) *
 // Set enables or disables the Balancer. Enabling it schedules one rebalance.
 func (k *Balancer) Set(on bool) { k.on.Store(on) }
 
-// look moves the masters if that is due.
+// look is the periodic job. It notes whether any server is down or has reconnected, and moves the masters once a
+// rebalance is due.
 func (k *Balancer) look(ctx context.Context) error {
 	now := time.Now()
 	if !k.on.Load() {
@@ -110,12 +111,14 @@ type schedule struct {
 }
 
 const (
-	// If a server fails again within soon times the last wait, the wait doubles, up to waitMax.
+	// If a server fails again shortly after a rebalance, within soon times the last wait, the wait before the next
+	// rebalance doubles, up to waitMax.
 	soon    = 20
 	waitMax = time.Hour
 )
 
-// upset records that a server is down or has just returned.
+// upset records that a server is down or has just returned, which makes a rebalance due once the cluster has stayed
+// healthy.
 func (p *schedule) upset(now time.Time) {
 	p.well = time.Time{}
 	if p.due {

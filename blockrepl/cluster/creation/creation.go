@@ -34,10 +34,11 @@ type Creator struct {
 	Storage   *storage.Storage
 }
 
-// placeTries bounds how often the servers of a new volume are chosen, while other commands take their space.
+// placeTries bounds how often CreateVolume chooses servers for a new volume. It must choose again when a concurrent
+// command takes the free space of a chosen server.
 const placeTries = 4
 
-// lostRace is a refusal of a server that had the space a moment ago.
+// lostRace wraps the error of a server that was chosen for its free space, but then failed to reserve that space.
 type lostRace struct{ error }
 
 func (e lostRace) Unwrap() error { return e.error }
@@ -93,7 +94,7 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 	}
 	o.Servers = e.Servers
 	o.Absent = e.Absent
-	if o.History > 0 { // the master starts the history, even if this server dies first
+	if o.History > 0 { // store it in the settings, so that the master starts the history even if this server dies first
 		e.Template.Settings = e.Template.Settings.With(roster.KeyHistory, o.History.String())
 	}
 	hold, err := c.Storage.ReserveForNew(ctx, &e, dryRun)
@@ -118,8 +119,8 @@ func policyFor(o *volume.Options) roster.OnDegraded {
 }
 
 const (
-	// firstLinksWait is how long after its start a server expects the first link to a peer, unless the peer timeout
-	// is shorter. linkPoll is the interval at which it looks.
+	// firstLinksWait is how long after its start a server waits for its first link to each peer, unless the peer
+	// timeout is shorter. linkPoll is the interval at which it checks the links meanwhile.
 	firstLinksWait = 2 * time.Second
 	linkPoll       = 10 * time.Millisecond
 )
@@ -161,13 +162,14 @@ func (c *Creator) place(ctx context.Context, o *volume.Options, e datadir.Entry,
 	return nil
 }
 
-// drawFor returns the random numbers that place a new volume. They depend on its name alone, so a dry run names the
-// servers that the command then takes, and volumes that are created at the same time still spread out.
+// drawFor returns the random number generator that chooses a new volume's servers. It is seeded with the name alone, so
+// a dry run names the same servers as the real command, and volumes that are created at the same time still spread out.
 func drawFor(name string) *rand.Rand {
 	return rand.New(rand.NewChaCha8(sha256.Sum256([]byte(strings.TrimSuffix(name, client.PartialSuffix)))))
 }
 
-// chooseFollow enters o.Follow or its default in the settings of a new volume.
+// chooseFollow stores in a new volume's settings whether the volume follows its writer: o.Follow, or else the
+// template's value. If the servers were chosen automatically (placed), the default is that the master follows.
 func chooseFollow(o *volume.Options, placed bool) {
 	follow := cmp.Or(o.Follow, o.Template.Settings.Follow())
 	if placed && o.Follow == "" && follow == roster.FollowOff {

@@ -8,8 +8,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// CreateRecovered creates a volume from this server's found image that has o.UUID as its heir. This server must be the
-// first of o.Servers. It founds the volume alone, and the other members get a resync.
+// CreateRecovered creates a volume from a found image, one that another data directory left on a disk of this server.
+// The image must already be marked as recovered under the id o.UUID. This server must be the first of o.Servers. It is
+// the only initial member, and the other members get the data by a resync.
 func (c *Creator) CreateRecovered(ctx context.Context, o volume.Options, noMajority bool) error {
 	chooseFollow(&o, false)
 	o.OnDegraded = cmp.Or(o.OnDegraded, policyFor(&o))
@@ -24,5 +25,5 @@ func (c *Creator) CreateRecovered(ctx context.Context, o volume.Options, noMajor
 	for _, id := range o.All()[1:] {
 		e.Absent = append(e.Absent, roster.Server{ID: id})
 	}
-	return c.Lifecycle.Create(ctx, e, true, noMajority) // the image has its space already
+	return c.Lifecycle.Create(ctx, e, true, noMajority) // skip the free-space check, because the image is already on the disk
 }

@@ -17,13 +17,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a command. Does: asks the servers that are not doors, and counts a majority (rule N2). Goes to:
-// Serve on those servers.
+// Comes from: a command that reads or changes the cluster's directory. Does: sends its request to the voters, which are
+// all servers but doors (gateways), and waits for a majority (rule N2). Goes to: Serve on those servers.
 
 // ErrOvertaken means that another command changed the same entry at the same time, and won.
 var ErrOvertaken = errors.New("another command has just changed it; look at the result, then try again")
 
-// ErrStored marks the failure of a change that this server has applied and passed on.
+// ErrStored wraps the error of a change that failed after this server had applied it and sent it to its peers. Such a
+// change may still take effect.
 var ErrStored error = storedError{}
 
 type storedError struct{}
@@ -48,8 +49,9 @@ func (d *Directory) Commit(ctx context.Context, force bool, entries ...directory
 	return d.CommitNames(ctx, force, nil, entries...)
 }
 
-// CommitNames is like Commit for entries that take names. A server stores them only if it grants the claims;
-// otherwise the error is a *directory.TakenError. Other servers may have the entries then.
+// CommitNames is like Commit for entries that give volumes their names. A server stores the entries only if it grants
+// the claims (locks) on those names; otherwise the error is a *directory.TakenError. Other servers may have stored the
+// entries even then.
 func (d *Directory) CommitNames(ctx context.Context, force bool, claims []directory.Claim, entries ...directory.Entry) error {
 	if err := check(entries); err != nil {
 		return err
@@ -58,7 +60,7 @@ func (d *Directory) CommitNames(ctx context.Context, force bool, claims []direct
 		return err
 	}
 	q := &Request{Claims: claims, Entries: entries, Durable: true}
-	voters := d.Voters() // the entries may change them
+	voters := d.Voters() // read first, because applying the entries may change the voters
 	if taken := d.apply(d.opt.ID, q); taken != nil {
 		return taken
 	}
@@ -87,9 +89,9 @@ func (d *Directory) CommitNames(ctx context.Context, force bool, claims []direct
 	return err
 }
 
-// Refresh merges what half of the voters know of the keys, and of the holders of the names. That includes every
-// change which a majority has stored. It returns a *directory.NoMajorityError if fewer have answered; their entries are
-// merged even so.
+// Refresh fetches the entries with the given keys, and those of the volumes with the given names, from half of the
+// voters, and merges them. Half is enough to see every change that a majority has stored. It returns a
+// *directory.NoMajorityError if fewer have answered; their entries are merged even so.
 func (d *Directory) Refresh(ctx context.Context, keys []directory.Key, names ...string) error {
 	return d.askMajority(ctx, d.Voters(), &Request{Keys: keys, Names: names})
 }
@@ -99,8 +101,9 @@ func (d *Directory) RefreshRemoved(ctx context.Context, name string) error {
 	return d.askMajority(ctx, d.Voters(), &Request{Removed: name})
 }
 
-// Doubt returns nil if half of the voters answer and count. Otherwise the table may lack any change that a majority
-// has stored. It asks each server once, and waits for at most half of the peer timeout.
+// Doubt returns nil if half of the voters answer and count toward a majority. Otherwise it returns an error, because
+// this server's metadata may lack changes that a majority has stored. It asks each server once, and waits for at most
+// half of the peer timeout.
 func (d *Directory) Doubt(ctx context.Context) *directory.NoMajorityError {
 	ctx, cancel := context.WithTimeout(ctx, d.opt.PeerTimeout/2)
 	defer cancel()
@@ -127,8 +130,9 @@ func (d *Directory) Doubt(ctx context.Context) *directory.NoMajorityError {
 	return doubt()
 }
 
-// Claim holds a name at a majority while a command prepares the volume's entry, for at most directory.ClaimKept. The
-// claim ends with release, with the entry, or when this server's links break. Errors are those of CommitNames.
+// Claim locks a volume's name on a majority of the servers while a command prepares the volume's entry, for at most
+// directory.ClaimKept. The claim ends when release is called, when the entry is stored, or when this server's links
+// break. Errors are those of CommitNames.
 func (d *Directory) Claim(ctx context.Context, force bool, c directory.Claim) (release func(), err error) {
 	if err := d.CheckMajority(); err != nil && !force {
 		return nil, err
@@ -141,7 +145,7 @@ func (d *Directory) Claim(ctx context.Context, force bool, c directory.Claim) (r
 	release = func() {
 		q := &Request{Release: q.Claims}
 		d.apply(d.opt.ID, q)
-		d.collect(context.WithoutCancel(ctx), voters, q) // the claim expires where this fails
+		d.collect(context.WithoutCancel(ctx), voters, q) // a server that misses the release lets the claim expire
 	}
 	err = d.askMajority(ctx, voters, q)
 	if _, few := errors.AsType[*directory.NoMajorityError](err); err != nil && !(few && force) {
@@ -151,17 +155,17 @@ func (d *Directory) Claim(ctx context.Context, force bool, c directory.Claim) (r
 	return release, nil
 }
 
-// ClaimRetirement is like Claim, and keeps a server from getting a part in a volume. Afterwards the table has the
-// volumes in which a majority knows it as a member.
+// ClaimRetirement is like Claim, but keeps server id from joining any volume while it is being retired. Afterwards this
+// server's metadata has every volume of which a majority knows id to be a member.
 func (d *Directory) ClaimRetirement(ctx context.Context, force bool, id record.ServerID) (release func(), err error) {
 	var token record.VolumeID
 	binary.LittleEndian.PutUint64(token[:], d.opt.Rand())
 	return d.Claim(ctx, force, directory.Retirement(id, token))
 }
 
-// Admit keeps a server from being retired while this one, a volume's master, makes it a member. It asks no other
-// server, since a volume heals without the cluster's majority; instead a retirement asks all. The error is a
-// *directory.TakenError.
+// Admit keeps server id from being retired while this server, a volume's master, makes id a member. It asks no other
+// server, because a volume must heal without the cluster's majority; instead a retirement asks all servers. The error
+// is a *directory.TakenError.
 func (d *Directory) Admit(volume record.VolumeID, id record.ServerID) (release func(), err error) {
 	claims := []directory.Claim{directory.Admission(volume, id)}
 	if taken := d.apply(d.opt.ID, &Request{Claims: claims, Lasting: true}); taken != nil {
@@ -195,9 +199,10 @@ func (d *Directory) Tell(ctx context.Context, servers []record.ServerID, entries
 	d.collect(ctx, servers, &Request{Entries: entries, Urgent: true})
 }
 
-// askMajority sends q to the voters, and returns as soon as a majority has agreed. It asks again those that have
-// not merged yet, as after a start. Half is enough for a request that only reads. A claim waits a little for the
-// rest, since any of them may have a veto.
+// askMajority sends q to the voters, and returns as soon as a majority has agreed. It repeats the request to voters
+// that do not count yet because they are still fetching the directory, as after a start. Half of the voters are enough
+// for a request that only reads. A lasting claim waits a little for the remaining voters, because any one of them may
+// veto it.
 func (d *Directory) askMajority(parent context.Context, voters []record.ServerID, q *Request) error {
 	ctx, cancel := context.WithTimeout(parent, answerTimeouts*d.opt.PeerTimeout)
 	defer cancel()

@@ -26,7 +26,8 @@ type Options struct {
 	Clock       func() time.Duration // monotonic
 	Rand        func() uint64
 	Logger      *slog.Logger
-	// Unlisted, if not nil, reports whether a volume on this server has a claimed name without being in the table.
+	// Unlisted, if not nil, reports whether the claimed name belongs to a volume on this server that the directory does
+	// not list.
 	Unlisted func(directory.Claim) bool
 }
 
@@ -47,7 +48,7 @@ type Directory struct {
 	merged          atomic.Bool
 	spreader, saver *jobs.Job
 	file            file          // owned by saver
-	heard           chan struct{} // see AwaitPeers
+	heard           chan struct{} // closed when AwaitPeers may return
 	endStart        func()        // closes heard, once
 
 	mu        sync.Mutex // guards the fields below; never held while blocking
@@ -55,10 +56,10 @@ type Directory struct {
 	watchers  []func()
 	peers     map[record.ServerID]*peer
 	comparing int
-	pause     time.Duration // the present pause between comparisons
+	pause     time.Duration // the current interval between periodic comparisons of digests
 	compareAt time.Duration
 	turn      uint64        // selects the peer of the next comparison
-	startEnds time.Duration // when AwaitPeers gives up; 0 before the first step of spreader
+	startEnds time.Duration // when AwaitPeers gives up; 0 until the spreader job has first run
 	unwritten map[directory.Key]bool
 	flushed   []chan error // callers that wait for the next write
 }
@@ -72,7 +73,8 @@ func Open(o Options) (*Directory, error) {
 	if err != nil {
 		return nil, err
 	}
-	if own, _ := metadata.Server(o.ID); own.Door && !o.Door { // no majority included it, so it joins the voters like a new server
+	// A former door was part of no majority, so it must fetch the directory like a new server.
+	if own, _ := metadata.Server(o.ID); own.Door && !o.Door {
 		d.file.size = 0
 		d.file.merged = false
 	}
@@ -92,23 +94,24 @@ func (d *Directory) Close() {
 	}
 }
 
-// Metadata returns the present table.
+// Metadata returns the current content of the directory, which is immutable.
 func (d *Directory) Metadata() *directory.Metadata { return d.metadata.Load() }
 
-// Watch has wake called after each change of Metadata or Merged. It runs under the Directory's lock, and must not block.
+// Watch registers wake to be called after each change of Metadata or Merged. wake runs under the Directory's lock, and
+// must not block.
 func (d *Directory) Watch(wake func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.watchers = append(d.watchers, wake)
 }
 
-// Merged reports whether this server has merged with a majority of the others (directory.MayCount) since its data
-// directory was made or its file was damaged. Until then the table may lack anything, and the server counts
-// toward no majority.
+// Merged reports whether this server has fetched the directory from a majority of the servers (directory.MayCount)
+// since its data directory was made or its file was damaged. Until then its metadata may lack any entry, and the server
+// counts toward no majority.
 func (d *Directory) Merged() bool { return d.merged.Load() }
 
-// AwaitPeers waits until a server that has just started has merged with a majority again, or has waited long enough
-// for their first links. It returns false if ctx ends first.
+// AwaitPeers waits until a server that has just started has fetched the directory from a majority, or has given up
+// waiting for its first links. It returns false if ctx ends first.
 func (d *Directory) AwaitPeers(ctx context.Context) bool {
 	select {
 	case <-d.heard:
@@ -137,7 +140,7 @@ func (d *Directory) Put(entries ...directory.Entry) error {
 	return nil
 }
 
-// Flush waits until the present table is on this server's disk.
+// Flush waits until the current metadata is on this server's disk.
 func (d *Directory) Flush(ctx context.Context) error {
 	done := make(chan error, 1)
 	d.mu.Lock()
@@ -154,7 +157,8 @@ func (d *Directory) Flush(ctx context.Context) error {
 	}
 }
 
-// Merge merges the entries that a peer has sent in reply to a request. They are not pushed.
+// Merge merges the entries that a peer has sent in reply to a request. Unlike Put, it does not send them to the other
+// peers.
 func (d *Directory) Merge(from record.ServerID, entries []directory.Entry) error {
 	if err := check(entries); err != nil {
 		return fmt.Errorf("directory of server %s: %w", from, err)
@@ -165,7 +169,7 @@ func (d *Directory) Merge(from record.ServerID, entries []directory.Entry) error
 	return nil
 }
 
-// mergeLocked merges entries into the table, and returns the rows that changed.
+// mergeLocked merges entries into the metadata, and returns the entries that changed.
 func (d *Directory) mergeLocked(entries []directory.Entry) []directory.Entry {
 	next, changed := d.Metadata().Merge(entries...)
 	if len(changed) == 0 {
@@ -175,7 +179,7 @@ func (d *Directory) mergeLocked(entries []directory.Entry) []directory.Entry {
 	for _, e := range changed {
 		d.unwritten[e.Key()] = true
 		if e.Server != nil {
-			d.saver.Wake() // an emptied server learns from these entries whom it must wait for
+			d.saver.Wake() // save at once: a server that lost its data learns from server entries which peers to wait for
 		}
 	}
 	if d.pause > d.opt.PeerTimeout {
@@ -186,7 +190,8 @@ func (d *Directory) mergeLocked(entries []directory.Entry) []directory.Entry {
 	return changed
 }
 
-// announceLocked wakes the watchers. The peers have the change too, so its save can wait for more.
+// announceLocked tells the watchers of a change, and schedules a save. The save is delayed to batch further changes,
+// which is safe because the peers have the change too.
 func (d *Directory) announceLocked() {
 	for _, wake := range d.watchers {
 		wake()

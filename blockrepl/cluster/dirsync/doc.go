@@ -1,5 +1,6 @@
-// Package dirsync keeps the cluster's directory on every server, doors included: it stores the table of package
-// core/directory, whose comment has the rules, and exchanges it with the peers.
+// Package dirsync keeps the cluster's directory (its list of volumes and servers) on every server, doors (gateways)
+// included. It stores the metadata of package core/directory, whose comment has the rules, and exchanges it with the
+// peers.
 //
 // # Reading
 //
@@ -12,18 +13,18 @@
 //
 //   - [Directory.Put], for what a server announces by itself. It returns at once, and the change spreads.
 //   - [Directory.Commit], for a command. It returns when a majority has the change on disk. Otherwise it returns a
-//     *NoMajorityError of package core/directory, which names the servers to start; force goes past that.
+//     *NoMajorityError of package core/directory, which names the servers to start; force does without the majority.
 //
 // For example, to retire a server:
 //
-//	s, _ := d.Table().Server(id)
-//	s.ID, s.Change, s.State = id, s.Change+1, core.Retired
+//	s, _ := d.Metadata().Server(id)
+//	s.ID, s.Change, s.State = id, s.Change+1, directory.Retired
 //	err := d.Commit(ctx, force, s.Entry())
 //
 // # Spreading
 //
 // The server that makes a change sends it to its linked peers, which do not pass it on. Both ends of a new link
-// compare digests and fetch the buckets that differ. Each server also compares with one peer after another, soon
+// compare digests and fetch the hash buckets that differ. Each server also compares with one peer after another, soon
 // after a change and seldom otherwise, so that a change gets past a broken link or the crash of its author.
 //
 // # Format
@@ -33,7 +34,7 @@
 // server has merged with a majority. A change is appended, and the file is rewritten when most of it is outdated.
 // A damaged line is skipped; the server then counts toward no majority until it has merged with one again.
 //
-//	directory.go  Directory: the table, and changes to it
+//	directory.go  Directory: the metadata, and changes to it
 //	view.go       the servers, as this one sees them
 //	file.go       the file, and the job that writes it
 //	serve.go      requests between servers

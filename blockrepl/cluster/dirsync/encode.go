@@ -6,10 +6,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 )
 
-// Comes from: a Request or a Reply that crosses a link. Does: moves the rows of restore jobs into a field of their own.
-// A server of 0.4.0 ignores that field, but would reject the whole message for an entry that it does not know.
+// Comes from: a Request or a Reply that crosses a link. Does: moves the entries of restore jobs into a JSON field of
+// their own. A server of release 0.4.0 ignores that field, but would reject the whole message for an entry that it does
+// not know.
 
-// sentRequest and sentReply are the forms on the link. The embedded types lack the methods below.
+// sentRequest and sentReply are the JSON forms of Request and Reply. They embed types without the methods below, so
+// that encoding does not recurse.
 type (
 	sentRequest struct {
 		plainRequest

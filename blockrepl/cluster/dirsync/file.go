@@ -20,8 +20,8 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// Comes from: changes to the table. Does: appends them to DATA/directory, whose format is in doc.go. Goes to: the
-// next start.
+// Comes from: changes to the directory's metadata. Does: appends them to the file DATA/directory, whose format is in
+// doc.go. Goes to: Open, at the server's next start.
 
 const (
 	format    = 1
@@ -38,7 +38,7 @@ type line struct {
 	directory.Entry
 }
 
-// file describes what is on disk.
+// file tracks the state of DATA/directory on disk.
 type file struct {
 	files  datadir.Files
 	path   string
@@ -47,12 +47,13 @@ type file struct {
 	merged bool
 }
 
-// Read returns the table in a data directory, for a program whose server does not run. Damaged lines are skipped.
+// Read returns the metadata that a data directory stores, for use while its server is not running. Damaged lines are
+// skipped.
 func Read(data string, files datadir.Files) (*directory.Metadata, error) {
 	return (&file{files: files, path: Path(data)}).load(slog.New(slog.DiscardHandler))
 }
 
-// load returns what is readable of the file.
+// load returns the metadata in the file's intact lines. It fails only if a later release wrote the file.
 func (f *file) load(log *slog.Logger) (*directory.Metadata, error) {
 	var entries []directory.Entry
 	later := 0
@@ -80,13 +81,13 @@ func (f *file) load(log *slog.Logger) (*directory.Metadata, error) {
 	return metadata, nil
 }
 
-// scan calls each for the intact lines, and returns an error if there are others.
+// scan passes every intact line to each, and returns an error if any line is damaged.
 func (f *file) scan(each func(line)) (damage error) {
 	in, err := f.files.Open(f.path)
 	if err != nil {
 		return err
 	}
-	defer in.Close() // nothing was written
+	defer in.Close() // the error does not matter, because nothing was written
 	r := bufio.NewReaderSize(io.NewSectionReader(in, 0, math.MaxInt64), 4*directory.EntryBytesMax)
 	for {
 		b, err := r.ReadSlice('\n')
@@ -156,7 +157,7 @@ func (f *file) write(t *directory.Metadata, keys map[directory.Key]bool, merged 
 	f.lines += len(entries)
 	f.merged = merged
 	if err != nil {
-		f.size = 0 // after a failed fsync, a later one proves nothing about these pages
+		f.size = 0 // rewrite the whole file next time: after a failed fsync, a later fsync may succeed without writing these pages
 	}
 	return err
 }

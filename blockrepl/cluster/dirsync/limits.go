@@ -7,11 +7,14 @@ const (
 	pushPause = 100 * time.Millisecond
 	// firstLinksWait bounds AwaitPeers, unless the peer timeout is shorter.
 	firstLinksWait = 2 * time.Second
-	// batchMax is the number of entries at which a message is full. It keeps a link free for the volumes.
+	// batchMax is the number of entries at which a message is full. Small messages keep the link free for the volumes'
+	// traffic.
 	batchMax = 512
-	// unsentMax bounds the changes that wait for a peer. Beyond it the two compare digests instead.
+	// unsentMax bounds the changes that are queued for one peer. Beyond it the queue is dropped, and the two servers
+	// compare digests instead.
 	unsentMax = 4096
-	// comparesMax bounds the peers from which a server fetches at once, so that an empty one fetches little twice.
+	// comparesMax bounds the peers from which a server fetches entries at once, so that a server with an empty
+	// directory does not fetch the same entries from all of them.
 	comparesMax = 4
 	// pauseTimeoutsMax bounds the pause between comparisons while nothing changes, in peer timeouts.
 	pauseTimeoutsMax = 32

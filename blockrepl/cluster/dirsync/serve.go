@@ -10,36 +10,40 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a peer's Directory, or this one. Does: answers one request. Goes to: the table and the grants.
+// Comes from: a peer's Directory, or this server's own. Does: answers one Request. Goes to: the metadata, and the
+// claims that this server has granted.
 
-// Route leads to Serve on a peer. An operator who runs servers without TLS has declared their network trusted.
+// Route calls Serve on a peer. It also works over links without TLS, because an operator who runs servers without TLS
+// has declared their network trusted.
 var Route = relay.Route[*Request, Reply]{Path: "/peer/directory", Plain: true}
 
 // Request is a message to another Directory. Its parts are optional, and are carried out in this order.
 type Request struct {
 	Release []directory.Claim `json:"release,omitempty"`
-	// Claims must all be granted, or the rest is refused. With Lasting they last until they are released.
+	// Claims must all be granted, or the rest of the request is refused. With Lasting the receiver holds them until
+	// they are released; otherwise it only checks them.
 	Claims  []directory.Claim `json:"claims,omitempty"`
 	Lasting bool              `json:"hold,omitempty"`
 	Entries []directory.Entry `json:"entries,omitempty"` // to merge
-	Durable bool              `json:"durable,omitempty"` // answer when they are on disk, with any that supersede them
-	Urgent  bool              `json:"urgent,omitempty"`  // answer at once, but begin to write them
+	Durable bool              `json:"durable,omitempty"` // reply once Entries are on disk, and return any newer versions of them
+	Urgent  bool              `json:"urgent,omitempty"`  // reply at once, but start writing Entries to disk now
 
 	Keys  []directory.Key `json:"keys,omitempty"`  // send these entries
 	Names []string        `json:"names,omitempty"` // send the volumes that hold these names
 	// Removed asks for the volumes that were removed under this name.
 	Removed string `json:"removed,omitempty"`
-	// Sums asks for the buckets that differ, beginning with bucket From.
+	// Sums holds the sender's checksum of each hash bucket of entries. It asks for the entries of the buckets that
+	// differ, beginning with bucket From.
 	Sums *directory.Sums `json:"sums,omitempty"`
 	From int             `json:"from,omitempty"`
-	// Fetch says that the sender has entries which the receiver lacks.
+	// Fetch asks the receiver to compare digests and fetch from the sender, which has entries that the receiver lacks.
 	Fetch bool `json:"fetch,omitempty"`
 }
 
 // Reply answers a Request.
 type Reply struct {
 	Digest  uint64                `json:"digest"`
-	Counts  bool                  `json:"counts,omitempty"` // the server has merged with a majority
+	Counts  bool                  `json:"counts,omitempty"` // the server counts toward a majority; see Directory.Merged
 	Door    bool                  `json:"door,omitempty"`
 	Cordons bool                  `json:"cordons,omitempty"` // always true, or a server of 0.4.0 warns that cordons are ignored
 	Taken   *directory.TakenError `json:"taken,omitempty"`   // why a claim was refused
@@ -55,7 +59,7 @@ func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request)
 	if err := check(q.Entries); err != nil {
 		return r, err
 	}
-	// before the table is consulted
+	// Read Merged before the metadata, so that Counts never vouches for entries that were read before the merge.
 	r.Counts = d.Merged()
 	r.Door = d.opt.Door
 	r.Cordons = true
@@ -94,8 +98,8 @@ func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request)
 	return r, nil
 }
 
-// wanted returns the volumes that a request needs to see and cannot name, up to batchMax: the latest removals of a
-// name, or the volumes of a server that is to be retired.
+// wanted returns the volumes that a request needs but whose keys the sender cannot know, up to batchMax: those most
+// recently removed under a name, or those of a server that is to be retired.
 func wanted(t *directory.Metadata, q *Request) (list []directory.Volume) {
 	if q.Removed != "" {
 		list = t.Removals(q.Removed)
@@ -135,7 +139,7 @@ func (d *Directory) apply(from record.ServerID, q *Request) *directory.TakenErro
 	}
 	d.mergeLocked(q.Entries)
 	for _, e := range q.Entries {
-		if v := e.Volume; v != nil && v.State != directory.New { // the entry takes the claim's place
+		if v := e.Volume; v != nil && v.State != directory.New { // the stored entry now holds the name, so the claim is no longer needed
 			d.grants.Release(directory.Claim{Name: v.Name, Volume: v.ID})
 		}
 	}

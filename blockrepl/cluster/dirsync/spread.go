@@ -19,10 +19,10 @@ type peer struct {
 	session uint64
 	unsent  map[directory.Key]bool
 	fetch   bool      // digests are to be compared, and the peer's differing buckets fetched
-	offer   bool      // with fetch: the peer is then asked to fetch in turn
-	fetched bool      // that has succeeded on this link
-	intact  bool      // and the peer counted toward a majority when it began
-	job     *jobs.Job // exchanges with it
+	offer   bool      // after the fetch, the peer is asked to fetch from this server too
+	fetched bool      // a fetch has succeeded on this link
+	intact  bool      // a fetch has succeeded, and the peer counted toward a majority when it began
+	job     *jobs.Job // runs the exchanges with this peer
 }
 
 // pushLocked queues entries for the linked peers, except those in skip.
@@ -47,7 +47,7 @@ func (d *Directory) pushLocked(entries []directory.Entry, skip map[record.Server
 	d.spreader.Wake()
 }
 
-// watchLinksLocked brings peers up to date with the links.
+// watchLinksLocked drops the entries of d.peers whose link has ended, and adds one for each new link.
 func (d *Directory) watchLinksLocked() {
 	for id, p := range d.peers {
 		if d.opt.Host.Link(id).Session != p.session {
@@ -64,7 +64,8 @@ func (d *Directory) watchLinksLocked() {
 	}
 }
 
-// spread starts the exchanges that are due.
+// spread is the job that starts the due exchanges with peers: it pushes queued changes, and periodically picks the next
+// peer with which to compare digests.
 func (d *Directory) spread(context.Context) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -97,9 +98,10 @@ func (d *Directory) spread(context.Context) error {
 	return nil
 }
 
-// noteMergedLocked reports whether this server has merged with a majority over its present links, and records that.
+// noteMergedLocked reports whether this server has fetched the directory from a majority over its current links. The
+// first time, it sets Merged.
 func (d *Directory) noteMergedLocked() bool {
-	voters := d.Voters() // under the lock, so that they include those that the fetches have brought
+	voters := d.Voters() // read under the lock, so that it includes the servers that the fetches have added
 	if d.Merged() {
 		return directory.Majority(voters, func(id record.ServerID) bool { return d.sourceLocked(id) >= directory.Forgetful }) == nil
 	}
@@ -112,7 +114,7 @@ func (d *Directory) noteMergedLocked() bool {
 	}
 	d.merged.Store(true)
 	d.announceLocked()
-	d.saver.Wake() // after a crash the servers that it has heard may be away
+	d.saver.Wake() // save at once, because after a crash the peers that it fetched from may be down
 	return true
 }
 
@@ -185,8 +187,9 @@ func (d *Directory) send(ctx context.Context, to record.ServerID, entries []dire
 	return nil
 }
 
-// compare fetches the buckets in which a peer differs. With offer it asks the peer to do likewise, if the two still
-// differ. It reports whether the peer counted toward a majority from the first bucket on.
+// compare fetches the entries of the hash buckets in which a peer's directory differs. With offer it asks the peer to
+// fetch too, if the two still differ. intact reports whether the peer already counted toward a majority when the
+// comparison began.
 func (d *Directory) compare(ctx context.Context, to record.ServerID, offer bool) (intact bool, err error) {
 	r, err := d.ask(ctx, to, &Request{})
 	intact = r.Counts

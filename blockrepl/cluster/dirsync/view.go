@@ -7,14 +7,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the servers' entries, and the links. Does: joins them into the one view of the servers. Goes to: all
-// code that must know who answers, who votes, who is a door, or which server acts.
+// Comes from: the servers' entries in the directory, and the state of the links. Does: joins them into a
+// directory.View. Goes to: all code that must know which servers answer, vote or are doors (gateways), and which is the
+// acting server.
 
 // View returns the cluster's servers as this one sees them now. It does not block.
 func (d *Directory) View() directory.View {
 	t := d.Metadata()
 	ids := append(slices.Clone(d.opt.Host.Others()), d.opt.ID)
-	for _, s := range t.Servers() { // the links may not know the newest yet
+	for _, s := range t.Servers() { // Host.Others may not list a server that has just joined
 		if s.State != directory.Retired {
 			ids = append(ids, s.ID)
 		}

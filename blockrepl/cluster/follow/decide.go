@@ -14,13 +14,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: follower.go, every few seconds. Does: decides on the next step for one volume. This file is pure.
+// Comes from: follower.go, every few seconds. Does: decides whether one volume's master, or a copy, should move to the
+// server of its writer. This file does no I/O.
 
-// writer is an attached client that is connected.
+// writer is a client that is attached to the volume for writing, and is still connected.
 type writer struct {
 	gen    record.Seq
-	member record.ServerID // at which it is attached
-	door   record.ServerID // the other server through which it comes, or zero
+	member record.ServerID // the member at which the client is attached
+	door   record.ServerID // the gateway server through which the client connects, or zero
 }
 
 func (w writer) host() record.ServerID { return cmp.Or(w.door, w.member) }
@@ -30,8 +31,8 @@ type facts struct {
 	name    string
 	status  replica.Status
 	writers []writer
-	mute    record.ServerID // has an attachment and a link, but has not said whether the client is connected; or zero
-	newest  record.Seq      // the generation of the last attachment, even if that has ended
+	mute    record.ServerID // a linked member with an attached client that has not said whether the client is connected; or zero
+	newest  record.Seq      // the generation (record number) of the latest attachment of a client, even if that has ended
 	// unfit says why each server should not lead. A server without an entry has not answered.
 	unfit    map[record.ServerID]string
 	draining func(record.ServerID) bool
@@ -45,9 +46,9 @@ type action uint8
 
 const (
 	idle     action = iota
-	note            // change the settings
-	handOver        // to the server
-	fetch           // a copy to the server, and change the settings first
+	note            // change a note in the volume's settings; see notes.go
+	handOver        // make step.server the master
+	fetch           // apply step.changes, then move a copy to step.server
 )
 
 // step is the outcome of decide.
@@ -55,34 +56,35 @@ type step struct {
 	action  action
 	server  record.ServerID
 	changes roster.Settings
-	keep    []record.ServerID // the members that a fetch must not replace
-	why     string            // the reason for the action, or for resting although the writer is elsewhere
+	keep    []record.ServerID // the members that must keep their copies when a copy moves
+	why     string            // the reason for the action, or for doing nothing although the writer is elsewhere
 }
 
 // memory is what a server remembers of one volume from one decision to the next.
 type memory struct {
 	stay
 	handovers, fetches retry
-	handedTo           record.ServerID // by this server at handedAt, or zero
+	handedTo           record.ServerID // the server that this one made the master at handedAt, or zero
 	handedAt           time.Duration
-	handedAdmissions   int // its replica.PeerStatus.Admissions then
+	handedAdmissions   int // how often handedTo had entered the in-sync set by then
 }
 
-// stay is the part of memory that ends with the master's epoch.
+// stay tracks how long the writer has stayed at one server. It is reset when the volume's epoch changes, as with a new
+// master.
 type stay struct {
 	epoch  record.Epoch
-	writer writer // the only one, or zero
+	writer writer // the volume's only writer; zero if it has none or several
 	newest record.Seq
 	since  time.Duration
 
-	candidate  record.ServerID // has been fit to lead since fitSince, or is zero
+	candidate  record.ServerID // the intended next master, which has been fit to lead since fitSince; or zero
 	admissions int
 	fitSince   time.Duration
 
-	requested record.ServerID // the writer's host while the order of a copy to it is open, or zero
+	requested record.ServerID // the server to which a move of a copy has been requested from package heal, or zero
 }
 
-// retry spaces out the attempts at one server.
+// retry is the backoff between attempts to move the master, or a copy, to one server.
 type retry struct {
 	server    record.ServerID
 	at, pause time.Duration
@@ -131,7 +133,8 @@ func (m *memory) decide(f *facts) step {
 	return s
 }
 
-// watch times the stay of the only writer.
+// watch updates m with the volume's only writer, and restarts the timer of its stay when the writer changes. After a
+// change of epoch, it counts the last handover as failed if the new master soon fell out of sync.
 func (m *memory) watch(f *facts) {
 	if f.status.Epoch != m.epoch {
 		if !m.handedTo.IsZero() && f.now-m.handedAt < lastsAtLeast && f.lapsed(m.handedTo, m.handedAdmissions) {
@@ -149,13 +152,16 @@ func (m *memory) watch(f *facts) {
 	}
 }
 
-// lapsed reports whether a server has been out of sync since it had that many admissions, however briefly.
+// lapsed reports whether a server is out of sync, or has been, however briefly, since its count of admissions to the
+// in-sync set had the given value.
 func (f *facts) lapsed(id record.ServerID, admissions int) bool {
 	readmitted := func(p replica.PeerStatus) bool { return p.Server == id && p.Admissions != admissions }
 	return !f.status.Config.HasInSync(id) || slices.ContainsFunc(f.status.Peers, readmitted)
 }
 
-// review completes the note of the operator's promotion, or removes it once it has ended.
+// review maintains the note that pins the master to the server that the operator promoted. It adds the host of the
+// first writer to the note. It removes the note when the writer has moved, or when that server is being drained or has
+// lost its synchronous copy.
 func (m *memory) review(f *facts, p promotion) step {
 	member, _ := f.status.Config.Member(p.master)
 	end := step{action: note, changes: promotion{}.changes()}
@@ -178,7 +184,8 @@ func (m *memory) review(f *facts, p promotion) step {
 	return end
 }
 
-// lead decides on a handover to a server that has been wanted for the given time. id may be zero.
+// lead decides whether to make server id the master. wanted is how long id has been the preferred master. id may be
+// zero.
 func (m *memory) lead(f *facts, id record.ServerID, wanted time.Duration, why string) step {
 	i := slices.IndexFunc(f.status.Peers, func(p replica.PeerStatus) bool { return p.Server == id })
 	if i < 0 {
@@ -226,10 +233,11 @@ func (f *facts) unfitness(p *replica.PeerStatus) string {
 	return why
 }
 
-// slow also suspects a server that the master has not declared slow yet, because that takes longer than MasterAfter.
+// slow reports whether a slave is too slow to become the master. It also suspects a slave that the master has not
+// declared slow yet, because that verdict takes longer than MasterAfter.
 //
-// The only slave is never slow. Its wait includes the network and the master's does not, so distance alone would bar it,
-// and writes wait for both disks whichever leads.
+// A volume's only slave is never slow. Its latency includes the network and the master's does not, so distance alone
+// would bar it, and writes wait for both disks whichever server leads.
 func (f *facts) slow(p *replica.PeerStatus) bool {
 	others := f.status.Waits.Mean
 	alone := true
@@ -258,7 +266,7 @@ func (f *facts) unrest() string {
 	}
 	for i := range v.Peers {
 		switch p := &v.Peers[i]; {
-		case p.State == health.Resync: // a new master would begin it again
+		case p.State == health.Resync: // a new master would restart the resync
 			return p.Server.String() + " is being resynced"
 		case p.InSync && p.State != health.Live:
 			return p.Server.String() + " does not keep up"
@@ -302,7 +310,7 @@ func (m *memory) copy(f *facts, p promotion) step {
 	return step{why: fmt.Sprintf("no copy moves to %s: %s", host, obstacle)}
 }
 
-// took records the outcome of a step.
+// took records the outcome of a step, and starts the backoff that delays the next attempt.
 func (m *memory) took(s *step, now time.Duration, err error) {
 	switch {
 	case s.action == handOver && err == nil:
@@ -311,7 +319,7 @@ func (m *memory) took(s *step, now time.Duration, err error) {
 		m.handedAdmissions = m.admissions
 	case s.action == handOver:
 		m.handovers.extend(s.server, now, "the last attempt failed: "+err.Error())
-	case s.action == fetch && err == nil: // the order is repeated, since package heal gives it up after some failures
+	case s.action == fetch && err == nil: // repeat the request later, because package heal drops it after some failures
 		m.requested = s.server
 		m.fetches.extend(s.server, now, "the move has not started yet")
 	case s.action == fetch:

@@ -17,7 +17,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Follower is one server's part in following writers. It is safe for concurrent use.
+// Follower moves the masters and copies of the volumes that this server leads toward their writers. It is safe for
+// concurrent use.
 type Follower struct {
 	host    *volume.Host
 	healer  *heal.Healer                  // moves copies
@@ -27,13 +28,13 @@ type Follower struct {
 	reasons map[record.VolumeID]string
 }
 
-// followed is a volume that this server leads, or has led.
+// followed is the state kept between rounds for a volume that this server leads, or has led.
 type followed struct {
 	memory
-	idleAt record.Seq // the commit number at which it had no attachment, or 0
+	idleAt record.Seq // the commit number at which the volume was last seen without attached clients, or 0
 }
 
-// looked is a volume during one round.
+// looked is a volume together with the facts that one round has collected about it.
 type looked struct {
 	*volume.Volume
 	*followed
@@ -56,7 +57,7 @@ func (f *Follower) Reason(id record.VolumeID) string {
 	return f.reasons[id]
 }
 
-// round decides on each volume once, and waits for the steps.
+// round decides the next step for each volume that follows its writer, runs those steps, and waits for them.
 func (f *Follower) round(ctx context.Context) error {
 	list := f.look(ctx)
 	replies := f.poll(ctx, list)
@@ -91,7 +92,8 @@ func (f *Follower) round(ctx context.Context) error {
 	return nil
 }
 
-// look returns the volumes that need a decision. A volume without attachments costs nothing until its next record.
+// look returns the volumes that need a decision, each with its status. It skips a volume without attached clients until
+// the volume commits another record.
 func (f *Follower) look(ctx context.Context) (list []*looked) {
 	kept := map[record.VolumeID]*followed{}
 	for _, v := range f.host.All() {
@@ -133,8 +135,8 @@ func (f *Follower) look(ctx context.Context) (list []*looked) {
 	})
 }
 
-// poll asks the servers that have an attachment, or that the operator promoted. Each gets one request. A writer at
-// the master causes none.
+// poll asks for the Presence of each volume on the servers where its clients are attached, and on the server that the
+// operator promoted. Each server gets one request for all volumes. This server's own reply needs no message.
 func (f *Follower) poll(ctx context.Context, list []*looked) map[record.ServerID]Reply {
 	wanted := map[record.ServerID][]record.VolumeID{}
 	for _, l := range list {
@@ -151,13 +153,13 @@ func (f *Follower) poll(ctx context.Context, list []*looked) map[record.ServerID
 	for _, r := range relay.AskAll(ctx, linked, func(ctx context.Context, id record.ServerID) (Reply, error) {
 		return route.Within(f.host.PeerTimeout).Call(ctx, f.host.Relay, id, Request{Look: wanted[id]})
 	}) {
-		replies[r.From] = r.Answer // after an error it lacks the volumes
+		replies[r.From] = r.Answer // after an error the answer is empty, so the server counts as not answering
 	}
 	return replies
 }
 
-// complete adds the replies to l's facts. An attachment at a server without a link is left over from its crash, or
-// belongs to a client that cannot write.
+// complete adds the servers' replies to l's facts. It ignores an attachment at a server without a link, because that is
+// left over from the server's crash, or belongs to a client that cannot write.
 func (f *Follower) complete(l *looked, replies map[record.ServerID]Reply) {
 	x := &l.facts
 	x.name, x.now, x.wall, x.draining, x.unfit = l.Name(), f.host.Monotonic(), f.host.Wall(), f.draining, map[record.ServerID]string{}
@@ -179,7 +181,7 @@ func (f *Follower) complete(l *looked, replies map[record.ServerID]Reply) {
 	}
 }
 
-// take carries out a step. The new master logs a handover, and package heal a move.
+// take carries out a step. It does not log a successful handover or move, because the new master and package heal do.
 func (f *Follower) take(ctx context.Context, l *looked, s *step) {
 	var err error
 	switch s.action {
@@ -192,7 +194,8 @@ func (f *Follower) take(ctx context.Context, l *looked, s *step) {
 			f.host.Logger.Warn("cannot hand over to the server that should lead; will try again", "volume", l.Name(), "to", s.server.String(), "err", err)
 		}
 	case fetch:
-		if err = f.fetch(ctx, l, s); err != nil && l.fetches.pause < retryMax { // status keeps the reason
+		// Stop logging at the longest backoff; the status still shows the reason.
+		if err = f.fetch(ctx, l, s); err != nil && l.fetches.pause < retryMax {
 			f.host.Logger.Info("no copy moves to the writer's server", "volume", l.Name(), "to", s.server.String(), "reason", err)
 		}
 	}
@@ -210,7 +213,7 @@ func (f *Follower) fetch(ctx context.Context, l *looked, s *step) error {
 	return err
 }
 
-// change changes the settings, unless the operator has changed them since the decision.
+// change applies changes to the volume's settings, unless the operator has changed the settings since the decision.
 func (l *looked) change(ctx context.Context, changes roster.Settings) error {
 	_, err := l.Command(ctx, func(id uint64) replica.Event {
 		return replica.SetOptions{ID: id, Settings: changes, Seen: &l.facts.status.Config.Settings}
@@ -218,7 +221,8 @@ func (l *looked) change(ctx context.Context, changes roster.Settings) error {
 	return err
 }
 
-// serve answers a request.
+// serve answers another Follower's request: it describes the given volumes on this server, or takes over as the master
+// of q.Lead.
 func (f *Follower) serve(ctx context.Context, q Request) (Reply, error) {
 	if q.Lead.IsZero() {
 		return f.presences(q.Look), nil

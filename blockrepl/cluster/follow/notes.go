@@ -11,13 +11,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// The notes are values of roster.Settings. A part that does not parse counts as absent.
+// This package stores two notes in a volume's roster.Settings. A part of a note that does not parse counts as absent.
 //
 //	promoted=b      the operator promoted b, and no writer has been seen since
 //	promoted=b,c    the first writer seen since then was on c
-//	fetched=d@1766750000,e@1766753600    when a copy was ordered to each server, in seconds since 1970
+//	fetched=d@1766750000,e@1766753600    when a copy was requested for each server, in seconds since 1970
 
-// promotion is the operator's choice of a master.
+// promotion holds the server that the operator promoted to master, and the host of the first writer seen since then.
 type promotion struct{ master, host record.ServerID }
 
 func promotionIn(s roster.Settings) (p promotion) {
@@ -32,8 +32,8 @@ func (p promotion) changes() roster.Settings {
 	return roster.Settings("").With(roster.KeyPromoted, strings.TrimSuffix(p.master.String()+","+p.host.String(), ","))
 }
 
-// Promoted returns the changes of s that record the operator's promotion of a server. It returns "" if the volume
-// does not follow its writer, or s has that record.
+// Promoted returns the changes to s that note that the operator promoted master. It returns "" if the volume does not
+// follow its writer, or if s already has that note.
 func Promoted(s roster.Settings, master record.ServerID) roster.Settings {
 	if p := (promotion{master: master}); s.Follow() != roster.FollowOff && promotionIn(s) != p {
 		return p.changes()
@@ -41,7 +41,7 @@ func Promoted(s roster.Settings, master record.ServerID) roster.Settings {
 	return ""
 }
 
-// fetchedIn returns the entries of the note that are younger than fetchedFor.
+// fetchedIn returns the SERVER@TIME entries of the copies that were requested within the last fetchedFor.
 func fetchedIn(s roster.Settings, now time.Time) []string {
 	return slices.DeleteFunc(strings.Split(s.Get(roster.KeyFetched), ","), func(entry string) bool {
 		_, at, _ := strings.Cut(entry, "@")
@@ -54,7 +54,7 @@ func entryOf(id record.ServerID) func(string) bool {
 	return func(entry string) bool { return strings.HasPrefix(entry, id.String()+"@") }
 }
 
-// fetched returns the changes of s that record an order of a copy to a server.
+// fetched returns the changes to s which note that a copy was requested for server to.
 func fetched(s roster.Settings, to record.ServerID, now time.Time) roster.Settings {
 	list := append(slices.DeleteFunc(fetchedIn(s, now), entryOf(to)), fmt.Sprintf("%s@%d", to, now.Unix()))
 	return roster.Settings("").With(roster.KeyFetched, strings.Join(list[max(0, len(list)-fetchedMax):], ","))

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Presence describes a volume on one server.
+// Presence describes a volume on one server: which clients write to it there, and whether the server could lead it.
 type Presence struct {
 	Writers []Client `json:"writers,omitempty"`
 	Unfit   string   `json:"unfit,omitempty"` // why this server should not lead it, or ""
@@ -18,14 +18,14 @@ type Presence struct {
 
 // Client is a connected client that has written.
 type Client struct {
-	Identity string          `json:"identity"`      // as in the table of writers
-	Door     record.ServerID `json:"door,omitzero"` // the other server through which it comes, or zero
+	Identity string          `json:"identity"`      // as in the volume's client map
+	Door     record.ServerID `json:"door,omitzero"` // the gateway server through which the client connects, or zero
 	For      time.Duration   `json:"for"`           // since its first write
 }
 
 // PresenceOf returns the clients that write to v here, and whether this server is fit to lead it. It does not block.
 func (f *Follower) PresenceOf(v *volume.Volume) (p Presence) {
-	for _, c := range slices.Backward(v.Conns()) { // a door's newer tunnel replaces the older
+	for _, c := range slices.Backward(v.Conns()) { // newest first, because a door's newer tunnel replaces its older one
 		since, writes := c.Writing()
 		if !writes {
 			continue
@@ -52,14 +52,14 @@ func (f *Follower) PresenceOf(v *volume.Volume) (p Presence) {
 	return p
 }
 
-// route leads to serve on a server.
+// route calls Follower.serve on a server.
 var route = relay.Route[Request, Reply]{Path: "/v1/follower"}
 
 // Request is a message between Followers.
 type Request struct {
 	// Look asks for the Presence of these volumes.
 	Look []record.VolumeID `json:"look,omitempty"`
-	// Lead is a volume that the receiver is to take over from the sender, for the reason Why.
+	// Lead asks the receiver to become the master of this volume in place of the sender. Why is the reason.
 	Lead record.VolumeID `json:"lead,omitzero"`
 	Why  string          `json:"why,omitempty"`
 }

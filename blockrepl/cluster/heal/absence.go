@@ -20,16 +20,18 @@ import (
 // absence is one member's unbroken time out of service.
 type absence struct {
 	since      time.Duration
-	relapses   int // how often its server has returned and left again meanwhile
-	admissions int // replica.PeerStatus.Admissions at the last look
+	relapses   int // how often its server has reconnected and disconnected again during this absence
+	admissions int // how often it had entered the in-sync set, as of the last round
 }
 
-// looping reports whether the member's returns have ceased to promise anything, as in a crash loop.
+// looping reports whether the member has returned and left so often, as in a crash loop, that another return no longer
+// counts as progress.
 func (a absence) looping() bool { return a.relapses >= relapsesMax }
 
-// Absences is a server's counts, as it saves and announces them.
+// Absences says how long servers and the members of volumes have been absent. A server saves it, and announces it to
+// its peers.
 type Absences struct {
-	Servers map[record.ServerID]time.Duration                     `json:"servers,omitempty"` // without a link
+	Servers map[record.ServerID]time.Duration                     `json:"servers,omitempty"` // how long each server has been without a link
 	Members map[record.VolumeID]map[record.ServerID]MemberAbsence `json:"members,omitempty"`
 }
 
@@ -58,13 +60,13 @@ func (h *Healer) watchAbsencesLocked(now time.Duration, volumes []observed) {
 		for j := range o.status.Peers {
 			p := &o.status.Peers[j]
 			a, was := h.absent[o.ID()][p.Server]
-			// A witness is back the moment it connects, even between two rounds, so it must stay for a while to end
-			// its absence.
+			// A witness counts as back the moment it connects, even between two rounds. So its absence ends only after
+			// it has stayed connected for a while.
 			unsettled := p.Role == roster.Witness && p.For < stay && (was || h.justReconnectedLocked(now, p.Server))
 			if !o.isAbsent(p) && !unsettled {
 				continue
 			}
-			if !was || p.Admissions > a.admissions { // it was in sync between two rounds
+			if !was || p.Admissions > a.admissions { // a new absence, or the member was briefly in sync between two rounds
 				a = absence{since: now}
 			}
 			a.admissions = p.Admissions
@@ -78,7 +80,8 @@ func (h *Healer) watchAbsencesLocked(now time.Duration, volumes []observed) {
 			delete(h.absent, o.ID())
 		}
 	}
-	if len(h.absent) > 0 && !h.justStarted(now) { // at first, a volume may not know its id yet
+	// Forget volumes that no longer run, but not just after a start, when a volume may not know its id yet.
+	if len(h.absent) > 0 && !h.justStarted(now) {
 		running := map[record.VolumeID]bool{}
 		for _, v := range h.volumes() {
 			running[v.ID()] = true
@@ -93,7 +96,8 @@ func (h *Healer) justReconnectedLocked(now time.Duration, id record.ServerID) bo
 	return p != nil && p.lasted != 0 && now-p.since < h.PeerTimeout
 }
 
-// isAbsent reports whether a member is out of service. Only the master judges a copy by its link.
+// isAbsent reports whether a member is out of service: a copy that is out of sync, or a witness that is down or has no
+// vote. Only the master also counts a copy that is in sync but down.
 func (o *observed) isAbsent(p *replica.PeerStatus) bool {
 	switch m, _ := o.status.Config.Member(p.Server); m.Role {
 	case roster.Copy:
@@ -114,7 +118,7 @@ func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
 		m := MemberCondition{Trouble: troubleOf(p), Draining: profile.Draining, Maintenance: profile.Maintenance, Probation: p.Probation}
 		m.Avoided = p.Server == f.Roster.Move.To && h.avoid[p.Server] != 0
 		server := h.peers[p.Server]
-		if server == nil { // it was retired
+		if server == nil { // the server was retired
 			server = &peer{}
 		}
 		h.leavingLocked(&m, l.ID(), server.leaving)
@@ -134,14 +138,15 @@ func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
 				m.GraceLeft = min(outageWindow, f.Roster.HealAfter) - (now - server.inOutage)
 			}
 		}
-		if profile.RanOut { // perhaps while all servers were off, or by a clock that is still wrong after a boot
+		if profile.RanOut { // grant a grace period: the maintenance may have expired while all servers were off, or by a wrong clock after a boot
 			m.GraceLeft = max(m.GraceLeft, min(outageWindow, f.Roster.HealAfter)-(now-l.since))
 		}
 		f.Members[p.Server] = m
 	}
 }
 
-// troubleOf returns the trouble that shows at once. Behind takes time to show.
+// troubleOf returns the trouble that a member's status shows directly, or "". It never returns Behind, which shows only
+// after a time without progress.
 func troubleOf(p *replica.PeerStatus) Trouble {
 	switch {
 	case p.Failed:
@@ -154,7 +159,8 @@ func troubleOf(p *replica.PeerStatus) Trouble {
 	return ""
 }
 
-// relapseLocked notes that a server has lost its link.
+// relapseLocked is called when a server loses its link. It counts a relapse in each volume where that server was
+// already absent.
 func (h *Healer) relapseLocked(id record.ServerID) {
 	for _, members := range h.absent {
 		if a, ok := members[id]; ok && !a.looping() {
@@ -164,7 +170,7 @@ func (h *Healer) relapseLocked(id record.ServerID) {
 	}
 }
 
-// absencesLocked returns the counts, without those of a moment.
+// absencesLocked returns the absences of servers and members that have lasted longer than the peer timeout.
 func (h *Healer) absencesLocked(now time.Duration) (all Absences) {
 	for id, p := range h.peers {
 		if d := now - p.since; p.Session == 0 && d > h.PeerTimeout && !h.listed(id).Door {
@@ -185,8 +191,9 @@ func (h *Healer) absencesLocked(now time.Duration) (all Absences) {
 	return all
 }
 
-// adoptLocked takes over the counts that exceed this server's own. The next round drops those that have ended. A
-// server that has run for a while trusts what it saw: the sender may have been cut off from everybody.
+// adoptLocked takes over saved or announced absences where they are longer than this server's own. The next round drops
+// those that have ended. It does nothing unless this server has just started, because later its own observations are
+// better: the sender may have been cut off from all servers.
 func (h *Healer) adoptLocked(now time.Duration, all Absences) {
 	if !h.justStarted(now) {
 		return

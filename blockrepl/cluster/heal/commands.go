@@ -17,8 +17,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the operator, at any server. Does: plans, and passes the order to the servers that carry it out.
-// Goes to: their Healers. No command waits for a move.
+// Comes from: the operator's drain, heal and balance commands, at any server. Does: plans the moves, and passes the
+// command to the servers that carry it out. Goes to: their Healers. No command waits for a move to finish.
 
 // server resolves an id that the operator typed.
 func (h *Healer) server(name string) (id record.ServerID, link directory.Seen, err error) {
@@ -32,7 +32,8 @@ func (h *Healer) server(name string) (id record.ServerID, link directory.Seen, e
 	return id, link, nil
 }
 
-// collect merges the reports of all servers. masters has the server that reported each volume.
+// collect sends q to all reachable servers and merges their reports. masters maps each volume to the server that
+// reported it, and silent names the servers that did not answer.
 func (h *Healer) collect(ctx context.Context, q Query) (all Report, masters map[record.VolumeID]record.ServerID, silent []string) {
 	asked := askAll(ctx, h, reportRoute, h.reachable(), q)
 	replies := asked.Answers()
@@ -45,7 +46,7 @@ func (h *Healer) collect(ctx context.Context, q Query) (all Report, masters map[
 		maps.Copy(all.Copying, r.Copying)
 		all.Local = append(all.Local, r.Local...)
 		for _, v := range r.Led {
-			if masters[v.ID].IsZero() { // around a handover, two servers may report it
+			if masters[v.ID].IsZero() { // keep the first report, because during a handover two servers may report the volume
 				v.Disks = map[string]string{}
 				for _, member := range v.Members() {
 					if id, err := record.ParseServerID(member); err == nil {
@@ -86,8 +87,8 @@ func (h *Healer) Moves(ctx context.Context, from string) (out client.MoveReport,
 	return out, nil
 }
 
-// ledMoves returns an entry for each volume that a master has reported. One without a move is about to leave member,
-// if that is being drained.
+// ledMoves returns a move for each volume that a master has reported. A volume that has no move yet is shown as waiting
+// to leave member if draining is set, and as blocked otherwise.
 func (r *Report) ledMoves(member record.ServerID, draining bool) (list []client.CopyMove) {
 	for _, v := range r.Led {
 		m := *cmp.Or(v.Move, copyMove(v.Name, roster.Move{From: member, Cause: roster.Drain}, client.MoveWaiting))
@@ -104,7 +105,7 @@ func (r *Report) ledMoves(member record.ServerID, draining bool) (list []client.
 	return list
 }
 
-// unled returns an entry for each volume that the server holds but no master has reported.
+// unled returns a waiting or blocked move for each volume that the server holds but that no master has reported.
 func (r *Report) unled(server string) []client.CopyMove {
 	list := []client.CopyMove{}
 	for _, name := range slices.Sorted(maps.Keys(r.Volumes)) {
@@ -201,7 +202,7 @@ func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.Hea
 	return out, nil
 }
 
-// planHeal returns the moves that the orders would cause.
+// planHeal returns the moves that the heal commands would cause, for a dry run.
 func (h *Healer) planHeal(ctx context.Context, commands map[record.ServerID]Command) (moves []client.CopyMove, silent []string) {
 	for _, id := range slices.SortedFunc(maps.Keys(commands), record.ServerID.Compare) {
 		all, _, unheard := h.collect(ctx, Query{Member: id, Plan: true})

@@ -12,7 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Step 2 of a heal: what should the master do next? This file is pure.
+// Step 2 of a heal: the master decides whether to start, continue or cancel the replacement of a member. This file does
+// no I/O.
 
 // Facts is a master's knowledge of one volume.
 type Facts struct {
@@ -21,15 +22,17 @@ type Facts struct {
 	Members  map[record.ServerID]MemberCondition // a missing entry is a healthy member
 	MinGrace time.Duration                       // the minimum of every grace period
 	Pinned   string                              // why its copies must not move automatically, or ""
-	Suspect  bool                                // a verify has cast doubt on the master's image
-	Split    bool                                // it knows of a split brain
+	Suspect  bool                                // a scrub suggests that the master's image is damaged
+	Split    bool                                // the master knows of a split brain
 	Rotting  []record.ServerID                   // the copies whose disks keep damaging blocks
 	Balance  record.ServerID                     // the member that the operator asked to move, or zero
-	// BalanceWhy is the reason for that move if the operator did not ask for it, or "".
+	// BalanceWhy is the reason for moving the member Balance if package follow requested the move, and "" if the
+	// operator did.
 	BalanceWhy string
 	// Awaited says which snapshots the new member of a move lacks, and AwaitedNext what the operator must do about it.
 	Awaited, AwaitedNext string
-	// NoServer returns why no server could replace a member, whatever the loads, or nil. It may be nil itself.
+	// NoServer returns why no server could replace a member even if all had space, or nil. The function itself may be
+	// nil.
 	NoServer func(placement.Leaver) error
 }
 
@@ -48,22 +51,23 @@ const (
 type MemberCondition struct {
 	Trouble   Trouble
 	For       time.Duration // how long it has been absent; see absence.go
-	Stalled   time.Duration // the part of For since it last made progress
+	Stalled   time.Duration // the time since it last made progress toward being in sync
 	Probation time.Duration // how long it must keep up to return, after an exclusion or if it is unsteady
-	Slow      bool          // it makes progress, but has been catching up for slowAfter
+	Slow      bool          // it makes progress, but has been catching up for longer than slowAfter
 	Avoided   bool          // it is a move's new member, although an earlier move to its server has failed
 	Draining  bool
-	// Maintenance is the time for which it must not be replaced, and should not lead.
+	// Maintenance is the remaining maintenance time of the member's server. Until then the member must not be replaced,
+	// and should not be the master.
 	Maintenance time.Duration
-	// Leaving is set if its disk is being drained, and no other disk of its server can take the copy. MayBeLeaving is
-	// set if the server has not said so yet.
+	// Leaving is set if the member's disk is being drained, and no other disk of its server can take the copy.
+	// MayBeLeaving is set while that is unknown, because the server has not announced it yet.
 	Leaving, MayBeLeaving bool
-	Outage                string        // the mass outage that it is part of, or ""
-	GraceLeft             time.Duration // the rest of its grace period after such an outage, or after a maintenance
+	Outage                string        // describes the outage of many servers that it is part of, or ""
+	GraceLeft             time.Duration // the remaining grace period after a mass outage or a maintenance
 	Command               Command
 }
 
-// sheds reports whether the member should not lead.
+// sheds reports whether the member should not be the master, because its server is draining or in maintenance.
 func (m MemberCondition) sheds() bool { return m.Draining || m.Maintenance > 0 }
 
 // votes reports whether a member with this trouble can take part in a majority.
@@ -72,30 +76,31 @@ func (t Trouble) votes() bool { return t != Away && t != Failed }
 // Command is the operator's instruction to replace a server that is away without further waiting.
 type Command uint8
 
-// The orders. Zero means none.
+// The values of Command. Zero means no command.
 const (
-	CommandHealing Command = 1 // in volumes with heal_after
-	CommandAll     Command = 2 // in all volumes
+	CommandHealing Command = 1 // replace the server only in volumes that have heal_after set
+	CommandAll     Command = 2 // replace the server in all volumes
 )
 
 // Action is a master's next step.
 type Action uint8
 
-// The actions. Of a volume's members, the one with the highest action is served first.
+// The actions, from the least to the most urgent. If several members of a volume need an action, the highest value
+// wins.
 const (
 	Idle     Action = iota
 	Wait            // until heal_after runs out
 	Block           // until the cluster changes or the operator acts
 	Start           // replace Move.From
-	Continue        // the state machine completes the move
+	Continue        // let the state machine complete the running move
 	Cancel
-	HandOver // to one of Successors
+	HandOver // make one of Decision.Successors the master
 )
 
 // Rank orders moves across the cluster, the highest first.
 type Rank uint8
 
-// The ranks.
+// The ranks, from the least to the most urgent.
 const (
 	RankPlanned  Rank = 1 // drain and balance
 	RankDegraded Rank = 2
@@ -106,10 +111,10 @@ const (
 type Decision struct {
 	Action     Action
 	Move       roster.Move      // To is set once the move has started
-	Leaver     placement.Leaver // of a Start
+	Leaver     placement.Leaver // describes the member to replace, if Action is Start
 	Rank       Rank
 	Successors []record.ServerID
-	Left       time.Duration // of a Wait
+	Left       time.Duration // the time left to wait, if Action is Wait
 	Why, Next  string
 }
 
@@ -129,8 +134,8 @@ func Decide(f *Facts) Decision {
 	return d
 }
 
-// successors returns the servers that can take over. Those that are draining or in maintenance qualify only as a
-// last resort.
+// successors returns the copies in sync that can take over as master. Those that are draining or in maintenance qualify
+// only if must is set and there are no others.
 func (f *Facts) successors(must bool) []record.ServerID {
 	able := slices.DeleteFunc(roster.IDs(f.Roster.InSync), func(id record.ServerID) bool {
 		return id == f.Roster.Master() || id == f.Roster.Move.From || f.Members[id].Trouble != ""
@@ -179,7 +184,8 @@ func (f *Facts) leaver(m roster.Move) placement.Leaver {
 	return placement.Leaver{ID: m.From.String(), Lost: m.Cause == roster.Heal && !f.Roster.HasInSync(m.From), Votes: trouble == "" || trouble == Full}
 }
 
-// noServer rules out a hopeless move without any message. A move in progress may occupy the very server that fits.
+// noServer returns an error if no server could ever replace m, without asking any server. It returns nil while a move
+// is in progress, because that move may occupy the one server that fits.
 func (f *Facts) noServer(m placement.Leaver) error {
 	if f.NoServer == nil || f.Roster.Move.Cause != 0 {
 		return nil
@@ -194,14 +200,15 @@ func (f *Facts) due(m roster.Member) Decision {
 	case d.Action == Start:
 	case f.Members[m.ID].Draining:
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Drain}, Rank: RankPlanned, Why: m.ID.String() + " is being drained"}
-	case f.Members[m.ID].Leaving: // also a witness, which keeps its image if it was a copy
+	case f.Members[m.ID].Leaving: // this applies to a witness too, because a witness that was a copy keeps its image
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Drain}, Rank: RankPlanned, Why: "the disk of " + m.ID.String() + " is being drained"}
 		if f.Members[m.ID].Trouble == Failed && !f.Roster.HasInSync(m.ID) {
 			d.Move.Cause = roster.Heal
 			d.Rank = RankDegraded
 		}
 	case d.Action == Idle && f.Roster.HealAfter != 0 && m.Role == roster.Copy && slices.Contains(f.Rotting, m.ID) && f.Members[m.ID].Maintenance == 0:
-		// A drain keeps it in sync until the new copy is complete, because it may have blocks that the others have lost.
+		// Drain the copy instead of healing it, because a drain keeps it in sync until the new copy is complete. It may
+		// have blocks that the other copies have lost.
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Drain}, Rank: RankDegraded, Why: "the disk of " + m.ID.String() + " keeps damaging blocks"}
 	case f.Balance == m.ID:
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Balance}, Rank: RankPlanned, Why: cmp.Or(f.BalanceWhy, "copies are being balanced")}
@@ -209,11 +216,12 @@ func (f *Facts) due(m roster.Member) Decision {
 	return d
 }
 
-// lost returns whether m should be replaced because of its trouble.
+// lost decides whether m must be replaced because it is absent: now (Start), later (Wait), not yet (Block) or not at
+// all.
 func (f *Facts) lost(m roster.Member) Decision {
 	c := f.Members[m.ID]
 	after := f.Roster.HealAfter
-	expected := m.Incarnation.IsZero() && !m.Votes // the operator added it ahead of its first start
+	expected := m.Incarnation.IsZero() && !m.Votes // the operator added this member before its server first started
 	if c.Slow && m.Role == roster.Copy && after != 0 && c.For >= after {
 		why := fmt.Sprintf("%s is still catching up, and is kept while it makes progress", m.ID)
 		return Decision{Action: Block, Move: roster.Move{From: m.ID, Cause: roster.Heal}, Why: why, Next: "wait, or replace it: " + byHand(f.Name, m.ID)}
@@ -246,10 +254,11 @@ func (f *Facts) trouble(id record.ServerID) string {
 	return fmt.Sprintf("%s %s for %v", id, f.Members[id].Trouble, f.Members[id].For.Round(time.Second))
 }
 
-// obstacle returns why m cannot be replaced now, and the way out.
+// obstacle returns why m cannot be replaced now, and what the operator can do about it. why is "" if there is no
+// obstacle.
 func (f *Facts) obstacle(m roster.Member) (why, next string) {
 	switch {
-	case f.Split: // the other side only seems to be away
+	case f.Split: // the members on the other side of the split only seem to be away
 		return "the split brain must be resolved first", ""
 	case m.Role == roster.Async:
 		return "asynchronous copies are placed by the operator", byHand(f.Name, m.ID)
@@ -266,13 +275,15 @@ func byHand(volume string, id record.ServerID) string {
 	return fmt.Sprintf("blockrepl volume member add %s SERVER, then blockrepl volume member remove %[1]s %s", volume, id)
 }
 
-// absentVoter returns why the replacement of from could not complete; see roster.Roster.Advance.
+// absentVoter returns why the replacement of from could not complete because a voting member is away or has failed, or
+// "". See roster.Roster.Advance.
 func (f *Facts) absentVoter(from record.ServerID) (why, next string) {
 	for _, m := range f.Roster.Members {
 		switch {
 		case f.Members[m.ID].Trouble.votes() || !m.Votes:
 		case f.Roster.HasInSync(m.ID):
-			return fmt.Sprintf("writes wait for %s", m.ID), "" // the volume's own advice knows whether the server is off
+			// No advice here: the volume's status gives its own, and knows whether the server is off.
+			return fmt.Sprintf("writes wait for %s", m.ID), ""
 		case f.Members[from].Trouble.votes():
 			return fmt.Sprintf("%s must return or be replaced first", m.ID), fmt.Sprintf("start %s; if it is gone for good: blockrepl server heal %[1]s --all-volumes", m.ID)
 		}
@@ -289,7 +300,7 @@ func (f *Facts) supervise(other *Decision) Decision {
 	d := Decision{Action: Cancel, Move: move}
 	switch {
 	case f.Roster.HasInSync(move.To) || target.Role == roster.Witness && target.Votes && to.Trouble == "":
-		// only the removal is left
+		// The new member is ready, so only the removal of the old member is left.
 		d.Action = Continue
 		d.Why = f.Awaited
 		d.Next = f.AwaitedNext
@@ -329,10 +340,14 @@ func (f *Facts) stall(id record.ServerID) string {
 	return fmt.Sprintf("%s %s for %v", id, m.Trouble, m.Stalled.Round(time.Second))
 }
 
-// patience returns how long an absent member may make no progress. A new member on an avoided server gets the
-// maximum: there is no better one, and a short heal_after must not cancel a slow copy again and again. One that
-// is full, failed or away is not slow, and a better server may have become available. A connected member
-// gets the time to pass its probation; otherwise it and an excluded witness would swap roles for good.
+// patience returns how long an absent member may make no progress before it is given up.
+//
+// A new member on a server to which an earlier move failed gets the maximum, because there is no better server, and a
+// short heal_after must not cancel a slow copy again and again. That does not apply if the member is full, failed or
+// away: it is not merely slow, and a better server may have become available.
+//
+// A connected member also gets the time to pass its probation, the test that it keeps up. Otherwise it and an excluded
+// witness would swap roles forever.
 func (f *Facts) patience(m MemberCondition) time.Duration {
 	maybeSlow := m.Trouble == "" || m.Trouble == Behind
 	least := f.MinGrace

@@ -14,7 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: `disk drain`, at any server. Does: passes the order to the disk's server, and merges that server's
+// Comes from: `disk drain`, at any server. Does: passes the command to the disk's server, and merges that server's
 // report with those of the masters. Goes to: the operator.
 
 // askDisk sends a request about a disk to its server.
@@ -85,7 +85,8 @@ func (h *Healer) diskMoves(ctx context.Context, server, name string) (out client
 	return out, nil
 }
 
-// leaves reports whether a copy must leave the server.
+// leaves reports whether any copy on the disk must move to another server, because no other disk of its server can take
+// it.
 func (r *DiskReport) leaves() bool {
 	return slices.ContainsFunc(r.Copies, func(c relocate.Status) bool { return c.Obstacle != "" })
 }

@@ -14,14 +14,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a disk of this server that is being drained, and the operator's plan to level the disks. Does: has
-// package relocate move the copies between this server's disks. Goes to: the masters, to which it announces the
-// copies that fit on none. They replace those like the copies of a draining server.
+// Comes from: a disk of this server that is being drained, and the operator's plan to balance the disks. Does: moves
+// copies between this server's disks, using package relocate. Goes to: the masters, to which it announces the copies
+// that fit on no other disk. The masters move those copies to other servers, as for a draining server.
 
 // Storage is the disks of a Healer's server.
 type Storage interface {
-	// Load returns the server's load by its book and, if it can take no further volume, the reason. If volume is not
-	// zero, the space of its former copy counts as free, and Load.Kept is set.
+	// Load returns the server's load according to its reservation ledger and, if it can take no further volume, the
+	// reason. If volume is not zero, the space of that volume's former copy counts as free, and Load.Kept is set.
 	Load(volume record.VolumeID) (load placement.Load, unfit string)
 	// UnservedNames names the volumes that are on disk but not running.
 	UnservedNames() []string
@@ -33,9 +33,9 @@ type Storage interface {
 	Drain(disk string, on bool) error
 	// Images lists the images of running and removed volumes.
 	Images() []Image
-	// Strays names the other images on a disk: of volumes that do not run, and of unfinished clones.
+	// Strays names the images on a disk that Images omits: those of volumes that do not run, and of unfinished clones.
 	Strays(disk string) []string
-	// Beside names the other disks on the drive of a disk.
+	// Beside names the other disks that are on the same physical drive as disk.
 	Beside(disk string) []string
 	// Families describes those of the given copies that could share blocks with others on this server.
 	Families(ids []record.VolumeID) map[record.VolumeID]relocate.Family
@@ -66,7 +66,8 @@ type DiskReport struct {
 	Strays   []string            `json:"strays,omitempty"`
 }
 
-// moveLocally drives the moves between this server's disks, and announces the copies that fit on none.
+// moveLocally drives the moves between this server's disks, and announces to the peers which copies fit on no other
+// disk.
 func (h *Healer) moveLocally(ctx context.Context) error {
 	if h.mover.Round(ctx, h.MovesPerServer()) {
 		h.leveler.Pause(h.PeerTimeout / activeParts)
@@ -88,7 +89,8 @@ func (h *Healer) moveLocally(ctx context.Context) error {
 	return nil
 }
 
-// leavingLocked fills in whether a member's copy must leave its server. list is nil until the server has said so.
+// leavingLocked sets in m whether a member's copy of the volume must leave its server. list holds the volumes that the
+// server has announced as leaving, and is nil until it has announced any list.
 func (h *Healer) leavingLocked(m *MemberCondition, volume record.VolumeID, list []record.VolumeID) {
 	m.Leaving, m.MayBeLeaving = slices.Contains(list, volume), list == nil && h.justStarted(h.Monotonic())
 }
@@ -104,7 +106,7 @@ func (h *Healer) diskOfEach() map[record.VolumeID]string {
 	return disks
 }
 
-// copies describes the images that match, apart from those that are only kept.
+// copies describes the images that match for package relocate. It skips removed volumes and former copies.
 func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []relocate.Copy) {
 	images := slices.DeleteFunc(h.Storage.Images(), func(im Image) bool { return im.Kept != nil || !match(im) })
 	var ids []record.VolumeID
@@ -142,9 +144,10 @@ func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []rel
 	return list
 }
 
-// findDisk returns the beginning of a disk's report, or an error if this server has no such disk.
+// findDisk returns a DiskReport with only Name and Draining set, or an error if this server has no such disk.
 func (h *Healer) findDisk(name string) (DiskReport, error) {
-	if placement.FindDisk(h.Reservations.Forecast(record.VolumeID{}).Disks(), name) == nil && name != placement.DefaultDisk { // that one is not listed while it is unused
+	// The default disk is not listed while it is unused.
+	if placement.FindDisk(h.Reservations.Forecast(record.VolumeID{}).Disks(), name) == nil && name != placement.DefaultDisk {
 		return DiskReport{}, fmt.Errorf("%w: server %s has no disk %q; see `blockrepl disk list`", lifecycle.ErrNotFound, h.ID, name)
 	}
 	return DiskReport{Name: name, Draining: slices.Contains(h.Storage.Draining(), name)}, nil
@@ -169,7 +172,7 @@ func (h *Healer) serveDrainDisk(_ context.Context, q DiskRequest) (DiskReport, e
 	return r, nil
 }
 
-// relocateTo orders the move of a volume's copy to a disk.
+// relocateTo requests that this server's copy of q.Volume move to the disk q.Name. It does not wait for the move.
 func (h *Healer) relocateTo(ctx context.Context, q DiskRequest) (DiskReport, error) {
 	r, err := h.findDisk(q.Name)
 	if err != nil {

@@ -9,7 +9,7 @@
 //
 // A Healer only starts and cancels moves, and deletes no data. The roster records a move and the master's state
 // machine completes it, so the safety of a volume does not depend on this package, and a move survives its master.
-// Volumes at rest cause no messages.
+// Volumes that need no move cause no messages.
 //
 // # The walk of a heal
 //
@@ -37,10 +37,10 @@
 //	progress.go   spares a member that is on its way back
 //	slots.go      the arbiter, which grants the slots
 //	outage.go     pauses healing if too many servers left at once
-//	findings.go   pauses moves while a finding of verify stands
-//	peers.go      the other servers: links, and the operator's orders
+//	findings.go   pauses moves while a difference that a scrub found is unrepaired
+//	peers.go      the other servers: links, and the operator's commands
 //	disks.go      moves between this server's disks, and the copies that fit on none
-//	evicted.go   an old member whose copy is not set aside
+//	evicted.go    an old member whose copy is not set aside
 //	requests.go   requests between servers
 //	report.go     moves as status shows them
 //	commands.go   drain, heal, balance, and the list of moves

@@ -10,8 +10,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// After step 8 of a heal, at the old member. Package lifecycle sets its copy aside once the directory confirms the
-// move. The local roster is not enough: one that removes this server may never have come into force.
+// This file watches a copy on a server that a move has replaced (evicted). Package lifecycle sets the copy aside once
+// the cluster's directory confirms the move. The server's own roster (membership) is not proof enough, because a roster
+// that removes this server may never have come into force.
 
 // mayBeReplaced reports whether this server may have been evicted from the volume.
 func (o *observed) mayBeReplaced() bool {
@@ -26,7 +27,8 @@ func (o *observed) mayBeReplaced() bool {
 		slices.ContainsFunc(v.Peers, func(p replica.PeerStatus) bool { return p.Server == v.Config.Master() && p.State == health.Down })
 }
 
-// watchEvictionsLocked notes since when each local roster has called this server evicted.
+// watchEvictionsLocked records, for each volume whose local roster lists this server as evicted, since when it has done
+// so.
 func (h *Healer) watchEvictionsLocked(now time.Duration, volumes []observed) {
 	evicted := map[record.VolumeID]time.Duration{}
 	for _, o := range volumes {

@@ -12,14 +12,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a move that is about to start. Does: checks it against the differences that verify has found. Goes
-// to: start.go and the plans of report.go.
+// Comes from: a move that is about to start. Does: delays it while a scrub (verify) has found differences between the
+// copies. Goes to: start.go and the plans of report.go.
 //
-// Where the copies disagree or have no sums, a move could spread damage, or remove the copy whose vote is
-// needed to repair it.
+// Where the copies disagree or have no checksums, a move could spread damage, or remove the copy whose vote is needed
+// to repair it.
 
-// unsettled returns why no planned move may start, or "". A sole copy cannot be compared again, so its finding
-// does not count.
+// unsettled returns why no drain or balance of the volume may start, or "": a scrub has found a difference, or the
+// findings cannot be read. A finding on a volume with one copy does not count, because no later comparison could clear
+// it.
 func (o *observed) unsettled(ctx context.Context) string {
 	r := &o.status.Config.Roster
 	if r.Count(roster.Copy, roster.Async) < 2 {
@@ -36,7 +37,8 @@ func (o *observed) unsettled(ctx context.Context) string {
 	return ""
 }
 
-// errVetting delays a move until a scrub has compared the blocks without sums, while the leaving copy can still vote.
+// errVetting delays a move until a scrub has compared the blocks that have no checksum, while the leaving copy can
+// still take part in the comparison.
 var errVetting error = vetting{}
 
 type vetting struct{}

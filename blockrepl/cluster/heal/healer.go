@@ -38,8 +38,9 @@ type Options struct {
 type Settings struct {
 	Place map[string]string
 	Tags  []string
-	// MovesPerServer limits the moves that this server sends, and likewise those that it receives.
-	// MovesPerCluster applies while this server is the arbiter. Zero selects the default.
+	// MovesPerServer limits the concurrent moves that this server sends, and likewise those that it receives.
+	// MovesPerCluster limits those of the whole cluster, and applies while this server grants the slots for moves. Zero
+	// selects the default.
 	MovesPerServer, MovesPerCluster int
 	// Overcommit is the limit of each disk that sets none; see placement.Disk.
 	Overcommit float64
@@ -90,21 +91,22 @@ func (o *Options) running() (list []Volume) {
 	return list
 }
 
-// Healer is one server's part in healing. It is safe for concurrent use.
+// Healer replaces members of the volumes that this server leads, and receives copies from other masters. It is safe for
+// concurrent use.
 type Healer struct {
 	Options
 	volumes                                    func() []Volume // Options.running, except in tests
 	looker, announcer, poller, booker, leveler *jobs.Job
 	mover                                      *relocate.Mover
-	saving                                     chan struct{} // held while DATA/fleet is written
+	saving                                     chan struct{} // a lock, held while the file DATA/fleet is written
 	started                                    time.Duration
 	movesMax                                   atomic.Int64  // Settings.MovesPerServer
-	saveAt                                     time.Duration // when running absences are next saved; owned by keepFile
+	saveAt                                     time.Duration // when ongoing absences are next saved; only keepFile uses it
 
-	// Owned by look.
-	requested              bool          // the arbiter holds a SlotRequest of this server
-	roundEnded, roundPause time.Duration // of the last round
-	leads                  int           // volumes at the last round
+	// Only the job that runs the rounds uses these fields, so they need no lock.
+	requested              bool          // the last SlotRequest was not empty, so the arbiter needs another to clear it
+	roundEnded, roundPause time.Duration // when the last round ended, and the pause that it asked for
+	leads                  int           // the result of countLeads at the last round
 
 	mu           sync.Mutex // guards the fields below and all they point to; never held while blocking
 	settings     Settings
@@ -112,21 +114,21 @@ type Healer struct {
 	stored       stored
 	unsaved      bool
 	leaving      []record.VolumeID                               // the copies that must leave this server; nil until that is known
-	diskTags     []string                                        // of this server
-	absent       map[record.VolumeID]map[record.ServerID]absence // of the volumes that run here
-	heals        bool                                            // one of them has heal_after
-	avoid        map[record.ServerID]time.Duration               // servers to which a move has failed, and until when they come last
-	diskCheck    *diskCheck                                      // the latest, or nil
-	changed      bool                                            // links, profiles or orders have changed since the last round
+	diskTags     []string                                        // the tags of this server's disks
+	absent       map[record.VolumeID]map[record.ServerID]absence // the absent members of each volume that runs here
+	heals        bool                                            // some volume that runs here has heal_after set
+	avoid        map[record.ServerID]time.Duration               // servers to which a move has failed, and until when they are chosen last
+	diskCheck    *diskCheck                                      // the latest test write to the disks, or nil
+	changed      bool                                            // links, profiles or commands have changed since the last round
 	peers        map[record.ServerID]*peer
 	led          map[record.VolumeID]*ledVolume
-	balancing    map[record.VolumeID]roster.Move // ordered by the operator, and not started yet
-	acting       int                             // tasks at work on volumes
+	balancing    map[record.VolumeID]roster.Move // balance moves that were requested but have not started yet
+	acting       int                             // how many volumes have a task running
 	receiveSlots map[record.VolumeID]*receiveSlot
-	evicted      map[record.VolumeID]time.Duration // since when; see orphaned
+	evicted      map[record.VolumeID]time.Duration // since when this server has been evicted from each volume; see orphaned
 	slots        slots
 
-	maintenanceEnds map[record.ServerID]time.Duration // as of the last round
+	maintenanceEnds map[record.ServerID]time.Duration // when each server's maintenance ends, as of the last round
 }
 
 // observed is a volume with a recent status.
@@ -140,20 +142,22 @@ type observed struct {
 // ledVolume is the state of a volume that this server leads. None of it is needed to resume a move.
 type ledVolume struct {
 	observed
-	since    time.Duration // when this server began to serve it
+	since    time.Duration // when this server began to lead the volume
 	decision Decision
 	progress map[record.ServerID]*progress // of the absent members
 	filling  record.ServerID               // the witness that this server has turned into a copy, until that is in sync
-	reported string                        // the obstacle of the last event
-	// requestedFor is the reason for its entry in Healer.balancing, or "" if the operator ordered that.
+	reported string                        // the obstacle that was last reported in an event, so that it is not repeated
+	// requestedFor is the reason that RequestMove gave for the volume's entry in Healer.balancing. It is "" if the
+	// operator requested that move.
 	requestedFor string
 
-	// job runs its tasks. tasks is the job's state, which is read only before statuses are taken, so that no decision
-	// rests on a status that predates a task's change.
+	// job runs the volume's tasks: starting or canceling a move, or handing over. tasks is the job's state. A round
+	// reads it before it takes the volume's status, so that no decision rests on a status from before a finished task's
+	// change.
 	job       *jobs.Job
 	tasks     jobs.State
-	failure   error         // of the last task; a busy server is one too, but does not count in tasks
-	busyPause time.Duration // the last pause after a task that was not blocked
+	failure   error         // the last task's error; placement.ErrBusy is stored here too, but is not counted in tasks.Failures
+	busyPause time.Duration // the last backoff after a task that succeeded or found the servers busy
 }
 
 // New returns a Healer with the state that the data directory holds.
@@ -187,7 +191,8 @@ func New(o Options, s Settings) *Healer {
 	return h
 }
 
-// addJobs adds the standing jobs. They are apart, so that a frozen peer or a disk that hangs delays only one of them.
+// addJobs adds the Healer's background jobs. They are separate jobs, so that a frozen peer or a disk that hangs delays
+// only one of them.
 func (h *Healer) addJobs() {
 	timeout := h.PeerTimeout
 	h.looker = h.Jobs.Add(jobs.Kind{Name: "watch members", Routine: true, Every: timeout, Gap: timeout / activeParts / 4}, h.look)
@@ -200,7 +205,7 @@ func (h *Healer) addJobs() {
 	h.Jobs.Add(jobs.Kind{Name: "save absences", Routine: true, Every: timeout, Warn: "cannot save the places and absences of the servers; retrying"}, h.keepFile)
 }
 
-// look runs a round if one is due, or if anything has changed.
+// look runs a round over all volumes if one is due, or if links, tasks or masters have changed.
 func (h *Healer) look(ctx context.Context) error {
 	h.watchLinks()
 	leads := h.countLeads()
@@ -213,7 +218,8 @@ func (h *Healer) look(ctx context.Context) error {
 	return nil
 }
 
-// untilRound returns the time until the next round. A lull lengthens only the pause of a healer with nothing to do.
+// untilRound returns the time until the next round. The job runner's idle factor lengthens the pause only if the Healer
+// has nothing to do.
 func (h *Healer) untilRound() time.Duration {
 	pause := h.roundPause
 	if pause >= idleTimeouts*h.PeerTimeout {
@@ -233,8 +239,9 @@ func (h *Healer) Overcommit() float64 {
 // It takes no lock.
 func (h *Healer) MovesPerServer() int { return int(h.movesMax.Load()) }
 
-// countLeads returns a number that changes when this server gains or loses a master. Among many volumes it omits those
-// that still have their first master, so that a creation causes no round over all the others.
+// countLeads counts the volumes that this server leads, so that a change of master triggers a round. Beyond manyVolumes
+// it omits the volumes that still have their first master, so that creating a volume causes no round over all the
+// others.
 func (h *Healer) countLeads() (leads int) {
 	volumes := h.volumes()
 	for _, v := range volumes {
@@ -352,7 +359,7 @@ func (h *Healer) decideLocked(now time.Duration, volumes []observed) (events []c
 		facts.NoServer = func(m placement.Leaver) error { return o.describe().Replaceable(servers(), m) }
 		d := Decide(facts)
 		if facts.premature(&d) && len(servers()) <= len(facts.Roster.Members) && facts.NoServer(facts.leaver(d.Move)) != nil {
-			d = Decision{} // every server is a member, so a countdown would promise too much
+			d = Decision{} // no other server could take the copy, so show no countdown to a replacement
 		}
 		if facts.Members[l.filling].Stalled >= facts.MinGrace || !slices.Contains(facts.Roster.OutOfSync(), l.filling) {
 			l.filling = record.ServerID{}
@@ -361,7 +368,7 @@ func (h *Healer) decideLocked(now time.Duration, volumes []observed) (events []c
 			h.renewJobLocked(l)
 		}
 		if d.Action != Start || d.Move.Cause != roster.Balance {
-			delete(h.balancing, o.ID()) // it has started, or the plan is out of date
+			delete(h.balancing, o.ID()) // the requested move has started, or is out of date
 			l.requestedFor = ""
 		}
 		l.decision = d
@@ -391,7 +398,7 @@ func (h *Healer) actLocked(now time.Duration, l *ledVolume, f *Facts) {
 	}
 }
 
-// factsLocked combines a volume's status with the directory.
+// factsLocked builds the input of Decide from a volume's status and from what is known of its members' servers.
 func (h *Healer) factsLocked(now time.Duration, l *ledVolume) *Facts {
 	f := &Facts{
 		Name: l.Name(), Roster: l.status.Config.Roster, MinGrace: minGraceTimeouts * h.PeerTimeout, Pinned: l.pinned, Suspect: l.status.Suspect, Balance: h.balancing[l.ID()].From,
@@ -430,7 +437,7 @@ func (o *observed) event(kind client.EventKind, m roster.Move, text, reason stri
 	return client.StateChange{Volume: o.Name(), Kind: kind, Text: text + ": " + reason, Warn: kind == client.EventMoveBlocked, Args: args}
 }
 
-// describe returns the volume for package placement, without DataBytes.
+// describe converts the volume to a placement.Volume. It leaves DataBytes zero.
 func (o *observed) describe() *placement.Volume {
 	r := &o.status.Config
 	v := &placement.Volume{Name: o.Name(), SizeBytes: o.status.Size, Tags: placement.Split(r.Tags), Apart: r.Apart}

@@ -8,8 +8,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// watchMaintenanceLocked returns an event for each maintenance that has run out since the last round. The server in
-// question may be down, so the acting one reports it.
+// watchMaintenanceLocked returns an event for each server whose maintenance has expired since the last round. Only the
+// acting server (directory.View.Acting) reports it, because the server in maintenance may be down.
 func (h *Healer) watchMaintenanceLocked(now time.Duration) (events []client.StateChange) {
 	var ends map[record.ServerID]time.Duration
 	view := h.Servers.View()
@@ -19,7 +19,7 @@ func (h *Healer) watchMaintenanceLocked(now time.Duration) (events []client.Stat
 		switch left := h.listed(id).Maintenance; {
 		case left > 0:
 			put(&ends, id, now+left)
-		case was && view.Acting().Self && now+h.PeerTimeout/2 >= end: // an earlier end is a command's, which has its own event
+		case was && view.Acting().Self && now+h.PeerTimeout/2 >= end: // if it ended early, a command ended it and emitted its own event
 			events = append(events, client.StateChange{Kind: client.EventMaintenanceOver, Args: map[string]string{"server": id.String()},
 				Text: fmt.Sprintf("the maintenance of server %s has run out", id)})
 		}

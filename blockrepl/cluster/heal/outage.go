@@ -54,8 +54,8 @@ func outages(servers []presence) map[record.ServerID]string {
 	return found
 }
 
-// watchOutagesLocked marks the peers that are part of a mass outage. Servers that the operator has given up
-// no longer count, and those in maintenance count as present.
+// watchOutagesLocked marks the peers that are part of a mass outage. It ignores servers whose replacement the operator
+// has requested, and counts those in maintenance as present.
 func (h *Healer) watchOutagesLocked(now time.Duration) {
 	awayFor := func(least time.Duration) map[record.ServerID]string {
 		list := []presence{{id: h.ID, zone: h.settings.Place[placement.Zone]}}
@@ -66,8 +66,8 @@ func (h *Healer) watchOutagesLocked(now time.Duration) {
 		}
 		return outages(list)
 	}
-	// Stragglers get extra time only after an outage that has lasted. Otherwise each restart of another server
-	// would put off the healing of a dead one.
+	// Servers that are still away after an outage get extra time only if the outage has lasted a while. Otherwise each
+	// restart of another server would put off the healing of a dead one.
 	found := awayFor(0)
 	lasting := awayFor(minGraceTimeouts * h.PeerTimeout)
 	for id, p := range h.peers {

@@ -16,8 +16,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the links, and the profiles that peers announce. Does: tracks where each server stands and since
-// when it is away. Goes to: the facts of a decision, and the candidates for placement.
+// Comes from: the links, and the profiles that peers announce. Does: tracks each server's location and tags, and since
+// when it has been away. Goes to: the Facts of a decision, and the candidates for placement.
 
 // Profile describes a server to its peers.
 type Profile struct {
@@ -25,13 +25,13 @@ type Profile struct {
 	Tags     []string          `json:"tags,omitempty"`
 	Door     bool              `json:"door,omitempty"` // it holds no volumes
 	Draining bool              `json:"draining,omitempty"`
-	// The remaining fields always come from this server's directory.
+	// The remaining fields are not sent to peers. Each server reads them from its own copy of the cluster's directory.
 	Cordoned    bool          `json:"-"`
-	Maintenance time.Duration `json:"-"` // the time that is left of it
+	Maintenance time.Duration `json:"-"` // the remaining time of the server's maintenance
 	RanOut      bool          `json:"-"` // its last maintenance ended by the clock, not by a command
 }
 
-// listed returns the profile in a server's entry in the directory.
+// listed returns a server's profile as the cluster's directory records it.
 func (h *Healer) listed(id record.ServerID) Profile {
 	e := h.Servers.Entry(id)
 	p := Profile{Place: e.Place, Tags: e.Tags, Door: e.Door, Draining: e.Draining, Cordoned: e.Cordon.Lasting}
@@ -62,11 +62,11 @@ func (p Profile) unfit() string {
 	return ""
 }
 
-// stored is the content of DATA/fleet.
+// stored is the Healer's durable state, the content of the file fleet in the data directory.
 type stored struct {
 	Draining bool                        `json:"draining,omitempty"`
-	Profiles map[record.ServerID]Profile `json:"profiles,omitempty"` // written by 0.2.0; New passes them on
-	Commands map[record.ServerID]Command `json:"orders,omitempty"`   // each lasts until its server returns
+	Profiles map[record.ServerID]Profile `json:"profiles,omitempty"` // only release 0.2.0 wrote this; New hands it to Servers.Remembered
+	Commands map[record.ServerID]Command `json:"orders,omitempty"`   // the operator's heal commands; each lasts until its server returns
 	Absences Absences                    `json:"absences,omitzero"`
 }
 
@@ -75,14 +75,14 @@ type peer struct {
 	directory.Link
 	since     time.Duration     // when the link last came up or went down, or when this server started
 	lasted    time.Duration     // how long its previous link was up; 0: there was none
-	returned  bool              // this link ended a noticeable absence
-	announced uint64            // the session on which it received this server's current profile
-	outage    string            // the mass outage that it is part of, or ""
-	inOutage  time.Duration     // when it last was part of one; 0: not during this absence
-	diskTags  []string          // as it last announced them
-	leaving   []record.VolumeID // likewise, the copies that must leave it; nil until it has
+	returned  bool              // the current link came up after an absence of more than minGraceTimeouts
+	announced uint64            // the link session over which it received this server's current announcement
+	outage    string            // describes the mass outage that it is part of, or ""
+	inOutage  time.Duration     // when it was last part of a lasting mass outage; 0: not during this absence
+	diskTags  []string          // the tags of its disks, as it last announced them
+	leaving   []record.VolumeID // the volumes whose copies must leave it; nil until it has announced them
 
-	// Its answers to poll.
+	// The peer's progress in its resyncs, from its last answer to poll.
 	resyncs Resyncs
 	polled  bool
 	worked  time.Duration // when Resyncs.Work last changed
@@ -117,7 +117,7 @@ func (h *Healer) Configure(s Settings) {
 	if !reflect.DeepEqual(h.settings, s) {
 		h.settings = s
 		h.movesMax.Store(int64(s.MovesPerServer))
-		h.Jobs.Readmit() // it limits the fetches of snapshots too
+		h.Jobs.Readmit() // MovesPerServer also limits snapshot transfers, so waiting ones may start now
 		h.reannounceLocked()
 	}
 }
@@ -145,7 +145,7 @@ func (h *Healer) ProfilesChanged() {
 	h.changedLocked()
 }
 
-// watchLinks brings the peers up to date with the links.
+// watchLinks updates h.peers from the current state of the links.
 func (h *Healer) watchLinks() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -181,7 +181,7 @@ func (h *Healer) watchLinks() {
 		}
 	}
 	for id := range h.peers {
-		if _, ok := view.Of(id); !ok { // it was retired
+		if _, ok := view.Of(id); !ok { // the server was retired
 			delete(h.peers, id)
 			delete(h.avoid, id)
 			delete(h.stored.Commands, id)
@@ -190,7 +190,7 @@ func (h *Healer) watchLinks() {
 	}
 }
 
-// keepFile brings DATA/fleet up to date.
+// keepFile is the job that saves the Healer's state, including ongoing absences, to the file DATA/fleet.
 func (h *Healer) keepFile(context.Context) error {
 	h.mu.Lock()
 	var absences Absences
@@ -266,7 +266,7 @@ func (h *Healer) setDraining(on bool) {
 	h.unsaved = true
 	h.reannounceLocked()
 	h.mu.Unlock()
-	_ = h.save() // keepFile retries and logs
+	_ = h.save() // on failure, the job that saves this file retries and logs the error
 	switch {
 	case on && !was:
 		h.Emit(client.StateChange{Kind: client.EventDraining, Text: "the server is being drained"})
@@ -275,8 +275,8 @@ func (h *Healer) setDraining(on bool) {
 	}
 }
 
-// reachable returns the servers that can answer calls, by id. Doors lead and hold nothing, so
-// they are left out.
+// reachable returns the servers that can answer calls, sorted by id. It omits doors (gateways), because they hold no
+// volumes.
 func (h *Healer) reachable() []record.ServerID {
 	h.watchLinks()
 	return h.Servers.View().Where(directory.Seen.Works)
@@ -309,7 +309,8 @@ func (h *Healer) PollLoads(ctx context.Context) []placement.Server {
 	return h.pollLoadsFor(ctx, record.VolumeID{})
 }
 
-// pollLoadsFor is PollLoads for a new member of a volume; see Storage.Load.
+// pollLoadsFor is PollLoads for choosing a new member of a volume: the space of that volume's former copies counts as
+// free. See Storage.Load.
 func (h *Healer) pollLoadsFor(ctx context.Context, volume record.VolumeID) []placement.Server {
 	replies := askAll(ctx, h, loadRoute, h.reachable(), loadQuery{For: Reservation{Volume: volume}}).Answers()
 	h.mu.Lock()
@@ -318,7 +319,7 @@ func (h *Healer) pollLoadsFor(ctx context.Context, volume record.VolumeID) []pla
 	for _, s := range h.serversLocked() {
 		id := record.MustServerID(s.ID)
 		r, ok := replies[id]
-		if ok { // its announcement may still be on its way
+		if ok { // prefer the profile in the reply, because the directory may not have the latest yet
 			known := h.listed(id)
 			r.Profile.Cordoned = known.Cordoned
 			r.Profile.Maintenance = known.Maintenance

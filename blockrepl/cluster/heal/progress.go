@@ -13,13 +13,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Beside step 1 of a heal: is an absent member on its way back? The master spares one that makes progress, however long
-// its resync takes. The same test applies to the new member of a move, so no kind of fault can stall a move.
+// This file decides whether an absent member is on its way back, as part of step 1 of a heal. The master does not
+// replace a member that makes progress, however long its resync takes. The same test applies to the new member of a
+// move, so no kind of fault can stall a move forever.
 
-// progress is the master's record of an absent member.
+// progress tracks, on the master, how an absent member advances toward being in sync.
 type progress struct {
 	at       time.Duration // when it last advanced
-	leastLag int64         // in its present catch-up, in records to store plus records to apply; -1: not known yet
+	leastLag int64         // its smallest lag in the current catch-up: records to store plus records to apply; -1: not known yet
 	copied   int64         // the furthest offset of its resync; -1: not known yet
 }
 
@@ -27,7 +28,8 @@ type progress struct {
 type Resyncs struct {
 	Offsets map[record.VolumeID]int64   `json:"offsets,omitempty"`
 	Left    map[record.VolumeID]float64 `json:"left,omitempty"` // seconds
-	// Work changes whenever one of them advances. The others may be waiting for their turn.
+	// Work changes whenever any of the server's resyncs advances. It counts as progress for all of them, because the
+	// others may be queued behind that one.
 	Work int64 `json:"work"`
 }
 
@@ -40,7 +42,8 @@ func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.Peer
 	if g == nil {
 		g = &progress{at: a.since, leastLag: -1, copied: -1}
 		l.progress[p.Server] = g
-		if incoming || server.Session != 0 { // a new master takes a moment to see progress, and restarts a probation
+		// Give it extra time: a new master needs a moment to see progress, and restarts the member's probation.
+		if incoming || server.Session != 0 {
 			first := firstLookTimeouts * h.PeerTimeout
 			if troubleOf(p) == "" {
 				first += p.Probation
@@ -52,7 +55,7 @@ func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.Peer
 	further := false
 	least := int64(-1)
 	switch p.State {
-	case health.CatchUp: // a member that advances more slowly than the clients write never arrives
+	case health.CatchUp: // only a shrinking lag is progress: a member that is slower than the clients' writes never catches up
 		least = max(0, 2*int64(l.status.Last)-int64(p.Durable+p.Applied))
 		if g.leastLag >= 0 {
 			closer = least < g.leastLag
@@ -67,10 +70,10 @@ func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.Peer
 	switch member, _ := l.status.Config.Member(p.Server); {
 	case further, l.unreadableFor == p.Server, incoming && p.State == health.Live && l.moveAwaitsVoter():
 		g.at = now
-	case looping: // it repeats the steps below in each of its lives
+	case looping: // in a crash loop, the signs below recur after each restart and prove nothing
 	case closer, member.Role == roster.Witness && member.Votes && p.State == health.Live:
 		g.at = now
-	case p.State == health.Resync && server.Plain: // it cannot be asked
+	case p.State == health.Resync && server.Plain: // a server without TLS cannot be polled, so assume progress
 		g.at = now
 	case p.State == health.Resync:
 		g.at = max(g.at, server.worked)
@@ -85,8 +88,8 @@ func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.Peer
 	return g.at
 }
 
-// outlivesLoop reports whether a server's link has lasted so long that its crash loop seems to be over. The
-// relapses are not forgotten: a loop with long lives is given up at its next crash.
+// outlivesLoop reports whether a server's link has lasted so long that its crash loop seems to be over. The count of
+// relapses is kept, so a server that crashes again after a long run is given up at once.
 func (h *Healer) outlivesLoop(now time.Duration, server *peer) bool {
 	return server.Session != 0 && now-server.since >= max(min(3*server.lasted, patienceMax), minGraceTimeouts*h.PeerTimeout)
 }
@@ -99,8 +102,8 @@ func (o *observed) moveAwaitsVoter() bool {
 	})
 }
 
-// duePolls returns the members that this server resyncs, to ask how far they are. The master cannot tell by itself: a
-// member that clears its image or waits for its turn sends nothing.
+// duePolls returns a task for each server that this master resyncs, which asks how far the resync is. The master cannot
+// tell by itself, because a member sends nothing while it clears its image or while its resync is queued.
 func (h *Healer) duePolls() (due []jobs.Due) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -135,7 +138,7 @@ func (h *Healer) poll(ctx context.Context, id record.ServerID, p *peer) error {
 	return nil
 }
 
-// resyncs answers a poll.
+// resyncs reports the progress of the resyncs that this server receives, for a master's poll.
 func (h *Healer) resyncs() *Resyncs {
 	var r Resyncs
 	for _, v := range h.volumes() {

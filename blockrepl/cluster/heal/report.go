@@ -21,16 +21,18 @@ import (
 
 // Query selects the volumes of a Report. The zero value selects those with a move.
 type Query struct {
-	Member record.ServerID `json:"member,omitzero"` // only those of this server
-	Plan   bool            `json:"plan,omitempty"`  // with or without a move, and with Led.Fixed
+	Member record.ServerID `json:"member,omitzero"` // if set, only the volumes of which this server is a member
+	Plan   bool            `json:"plan,omitempty"`  // also select volumes without a move, and fill in Led.Fixed
 }
 
 // Report is one server's answer to a Query.
 type Report struct {
 	Led []Led `json:"led,omitempty"`
-	// Volumes lists the server's volumes if it is the query's member. The value is true if it has been evicted.
+	// Volumes lists the reporting server's volumes, if that server is Query.Member. The value is true if the server has
+	// been evicted from the volume.
 	Volumes map[string]bool `json:"held,omitempty"`
-	// Orphans lists the evicted ones among them for which no master confirms that.
+	// Orphans lists the volumes from which the server was evicted, but whose eviction no master has confirmed for a
+	// long time.
 	Orphans []string `json:"orphans,omitempty"`
 	// Copying holds the seconds left for each copy that is arriving.
 	Copying map[string]int64 `json:"copying,omitempty"`
@@ -44,7 +46,7 @@ type Report struct {
 type Led struct {
 	placement.Volume
 	ID record.VolumeID `json:"id"`
-	// Spared is set if heal_after is off.
+	// Spared is set if heal_after is off, so that the volume's members are not replaced automatically.
 	Spared  bool             `json:"spared,omitempty"`
 	Healthy bool             `json:"healthy"`
 	Move    *client.CopyMove `json:"move,omitempty"`
@@ -59,7 +61,8 @@ func (h *Healer) Status(status *replica.Status) *client.CopyMove {
 	running := status.Config.Move
 	l := h.led[id]
 	switch {
-	case running.Cause != 0 && (l == nil || l.decision.Move != running): // the decision may be a round behind
+	// Trust the roster's running move, because the decision may be a round behind.
+	case running.Cause != 0 && (l == nil || l.decision.Move != running):
 		return copyMove(status.Name, running, client.MoveRunning)
 	case (l == nil || l.decision.Action == Idle) && h.balancing[id].Cause != 0:
 		return copyMove(status.Name, h.balancing[id], client.MoveWaiting)
@@ -111,7 +114,8 @@ func (l *ledVolume) report() *client.CopyMove {
 	return m
 }
 
-// describeJob implements jobs.Kind.Describe. A move outlasts its tasks, since the state machine carries it out.
+// describeJob fills in how a volume's move appears in the list of jobs; it implements jobs.Kind.Describe. The job is
+// shown as running even while it has no task, because the state machine carries out the move.
 func (h *Healer) describeJob(l *ledVolume, j *client.Job) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -168,7 +172,7 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 		}
 	}
 	for _, st := range h.mover.Moves() {
-		if st.Requested || st.Obstacle == "" { // the master reports the others
+		if st.Requested || st.Obstacle == "" { // a copy that must go to another server is reported by its master
 			r.Local = append(r.Local, localMove(h.ID, st))
 		}
 	}
@@ -179,7 +183,7 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 		return r
 	}
 	volumes := h.volumes()
-	for _, v := range volumes { // including those that do not answer below
+	for _, v := range volumes { // list every volume first, because observe omits those that do not answer
 		r.Volumes[v.Name()] = false
 	}
 	for _, o := range observe(ctx, volumes) {
@@ -190,7 +194,7 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 				r.Orphans = append(r.Orphans, o.Name())
 			}
 		} else {
-			delete(r.Volumes, o.Name()) // the operator removed it, and decides about the data
+			delete(r.Volumes, o.Name()) // the operator removed this member, and decides what happens to its data
 		}
 	}
 	for _, name := range h.Storage.UnservedNames() {

@@ -15,11 +15,12 @@ import (
 // PathPrefix begins the path of each call between Healers.
 const PathPrefix = "/peer/heal/"
 
-// The calls beside the walk of a heal; slots.go and reserve.go have the others. serveRoutes names the function behind each.
+// The calls between Healers, except those for starting a move, which are in slots.go and reserve.go. serveRoutes names
+// the function behind each.
 var (
 	announceRoute  = route[announcement, relay.None]("announce")
 	reportRoute    = route[Query, Report]("report")
-	drainRoute     = route[Profile, relay.None]("drain") // only Draining counts
+	drainRoute     = route[Profile, relay.None]("drain") // only Profile.Draining is used
 	commandRoute   = route[map[record.ServerID]Command, relay.None]("order")
 	levelRoute     = route[map[record.VolumeID]roster.Move, relay.None]("level")
 	diskRoute      = route[DiskRequest, DiskReport]("disk")
@@ -45,7 +46,7 @@ func (h *Healer) serveRoutes() {
 	relocateRoute.Serve(h.Relay, h.relocateTo)
 }
 
-// locked serves a call that only touches memory.
+// locked returns a handler that runs f under h.mu. f must not block.
 func locked[Request any](h *Healer, f func(Request)) func(context.Context, Request) (relay.None, error) {
 	return func(_ context.Context, q Request) (relay.None, error) {
 		h.mu.Lock()
@@ -62,9 +63,10 @@ type announcement struct {
 	Absences Absences          `json:"absences,omitzero"`
 }
 
-// hear notes a peer's announcement.
+// hear stores a peer's announcement: its disk tags, the copies that must leave it, and the absences that it has
+// counted.
 func (h *Healer) hear(ctx context.Context, q announcement) (none relay.None, err error) {
-	h.watchLinks() // it may just have joined
+	h.watchLinks() // the sender may have just joined, and be missing from h.peers
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	from := relay.CallOf(ctx).From
@@ -86,7 +88,7 @@ func (h *Healer) hear(ctx context.Context, q announcement) (none relay.None, err
 	return none, nil
 }
 
-// storeCommandsLocked stores the operator's orders to heal absent servers now.
+// storeCommandsLocked stores the operator's commands to replace absent servers without further waiting.
 func (h *Healer) storeCommandsLocked(commands map[record.ServerID]Command) {
 	for id := range h.peers {
 		if command := commands[id]; command != 0 {
@@ -97,7 +99,8 @@ func (h *Healer) storeCommandsLocked(commands map[record.ServerID]Command) {
 	h.changedLocked()
 }
 
-// levelLocked accepts the moves of `server balance --move-copies`. The next round drops those that this server does not lead.
+// levelLocked queues the moves of `server balance --move-copies`. The next round drops the moves of volumes that this
+// server does not lead.
 func (h *Healer) levelLocked(moves map[record.VolumeID]roster.Move) {
 	maps.Copy(h.balancing, moves)
 	h.changedLocked()

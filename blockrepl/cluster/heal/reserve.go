@@ -17,8 +17,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Step 5 of a heal, at the chosen server: it checks its disks, and holds space for the new member until that is
-// complete. The server receives only a few copies at a time, and this one counts among them.
+// Step 5 of a heal, at the chosen server: it checks its disks, and reserves space for the new copy until the copy is
+// complete. The copy also takes a receive slot, because a server receives only a few copies at a time.
 
 // The calls of a master to a server that may become a member.
 var (
@@ -27,9 +27,9 @@ var (
 	releaseRoute = route[Reservation, relay.None]("release") // runs endReceiveSlotLocked
 )
 
-// loadQuery asks for an offer.
+// loadQuery asks a server for its load and whether it can take a copy. The answer is an offer.
 type loadQuery struct {
-	For     Reservation `json:"room,omitzero"` // only Volume counts; see Storage.Load
+	For     Reservation `json:"room,omitzero"` // only Volume is used: its former copy counts as free space
 	Resyncs bool        `json:"resyncs,omitempty"`
 }
 
@@ -39,9 +39,10 @@ type offer struct {
 	Load    placement.Load `json:"load,omitzero"`
 	Unfit   string         `json:"unfit,omitempty"`
 	Resyncs *Resyncs       `json:"resyncs,omitempty"`
-	// Overcommitted names the disk of the reservation, if the copy passes its overcommit limit.
+	// Overcommitted names the disk on which space was reserved, if the new copy exceeds that disk's overcommit limit.
 	Overcommitted string `json:"overcommitted,omitempty"`
-	// Cramped names it if it has no limit, and too little free space for the whole volume.
+	// Cramped names the disk on which space was reserved, if that disk has no overcommit limit and too little free
+	// space for the volume's full size.
 	Cramped string `json:"cramped,omitempty"`
 }
 
@@ -60,7 +61,8 @@ type Reservation struct {
 	Heal      bool     `json:"heal,omitempty"`
 }
 
-// receiveSlot is one of the few copies that this server receives at a time. The book holds its space.
+// receiveSlot is the permission for one of the few copies that this server receives at a time. The reservation ledger
+// holds the copy's space.
 type receiveSlot struct {
 	Reservation
 	until time.Duration
@@ -68,7 +70,7 @@ type receiveSlot struct {
 
 func receiveSlotKey(volume record.VolumeID) string { return reservation.Key("heal", volume) }
 
-// endReceiveSlotLocked ends the turn of a volume, if it has one, and returns its space.
+// endReceiveSlotLocked frees a volume's receive slot, if it has one, and releases its reserved space.
 func (h *Healer) endReceiveSlotLocked(volume record.VolumeID) {
 	delete(h.receiveSlots, volume)
 	h.Reservations.Return(receiveSlotKey(volume))
@@ -86,12 +88,13 @@ func (h *Healer) load(_ context.Context, q loadQuery) (r offer, err error) {
 	defer h.mu.Unlock()
 	h.completeLocked(&r, volume)
 	if r.Load.Busy && !volume.IsZero() {
-		h.checkDisksLocked() // the turns of a hung disk never end, and masters must not queue for them
+		h.checkDisksLocked() // a hung disk never frees its receive slots, so detect it before masters queue for them
 	}
 	return r, nil
 }
 
-// completeLocked adds to a reply what the Healer knows. The turn of the given volume does not count.
+// completeLocked adds this server's profile to an offer, and whether the server is busy or unfit. The given volume's
+// own receive slot does not make the server busy.
 func (h *Healer) completeLocked(r *offer, volume record.VolumeID) {
 	receiveSlots := len(h.receiveSlots)
 	if h.receiveSlots[volume] != nil {
@@ -108,7 +111,8 @@ func (h *Healer) completeLocked(r *offer, volume record.VolumeID) {
 	}
 }
 
-// reserve is load, but if the reply is neither unfit nor busy, the volume now has a turn and its space.
+// reserve answers like load. Unless the answer is unfit or busy, it also gives the volume a receive slot and reserves
+// its space.
 func (h *Healer) reserve(ctx context.Context, want *Reservation) (r offer) {
 	refusal := cmp.Or(h.checkDisks(ctx), h.checkNotRunning(ctx, want))
 	r.Load, r.Unfit = h.Storage.Load(want.Volume)
@@ -131,13 +135,15 @@ func (h *Healer) reserve(ctx context.Context, want *Reservation) (r offer) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if now := h.receiveSlots[want.Volume]; now == nil || now == t && err != nil { // the master may have released it meanwhile
+	// The master released the slot meanwhile, or no space could be reserved.
+	if now := h.receiveSlots[want.Volume]; now == nil || now == t && err != nil {
 		h.endReceiveSlotLocked(want.Volume)
 	}
 	return r
 }
 
-// beginReceiveSlot completes the reply. It returns the volume's new turn, or nil if the reply is unfit or busy.
+// beginReceiveSlot completes the offer r and gives the volume a receive slot. It returns nil instead if this server is
+// unfit or busy.
 func (h *Healer) beginReceiveSlot(r *offer, want *Reservation, refusal error) *receiveSlot {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -153,8 +159,9 @@ func (h *Healer) beginReceiveSlot(r *offer, want *Reservation, refusal error) *r
 	return h.receiveSlots[want.Volume]
 }
 
-// checkNotRunning returns an error if a copy of the volume still runs here. One that was replaced is about to be set
-// aside. If the operator removed it from the volume, the operator decides about its data.
+// checkNotRunning returns an error if a copy of the volume with data still runs on this server, because a new copy
+// would overwrite it. A copy that was replaced will soon be set aside. If the operator removed the copy from the
+// volume, the operator decides what happens to its data.
 func (h *Healer) checkNotRunning(ctx context.Context, want *Reservation) error {
 	if want.Witness {
 		return nil
@@ -171,7 +178,7 @@ func (h *Healer) checkNotRunning(ctx context.Context, want *Reservation) error {
 	return nil
 }
 
-// incoming returns the local volumes that have a turn.
+// incoming returns the local volumes that hold a receive slot, because their data is being copied to this server.
 func (h *Healer) incoming() []Volume {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -186,7 +193,8 @@ func (h *Healer) find(ids ...record.VolumeID) []Volume {
 	return slices.DeleteFunc(h.volumes(), func(v Volume) bool { return !slices.Contains(ids, v.ID()) })
 }
 
-// watchReceiveSlotsLocked renews the turns of copies that are arriving, and ends the others.
+// watchReceiveSlotsLocked renews the receive slots of the copies that are still arriving, and frees those of moves that
+// have ended or timed out.
 func (h *Healer) watchReceiveSlotsLocked(now time.Duration, volumes []observed) {
 	for i := range volumes {
 		o := &volumes[i]
@@ -194,7 +202,7 @@ func (h *Healer) watchReceiveSlotsLocked(now time.Duration, volumes []observed) 
 		held := h.receiveSlots[o.ID()]
 		switch arriving := r.Move.To == h.ID || held != nil && held.Witness && slices.Contains(r.OutOfSync(), h.ID); {
 		case arriving && (o.status.Resync == nil || o.mayBeReplaced()):
-		case arriving && held == nil: // this server has restarted
+		case arriving && held == nil: // this server has restarted during the move, and so lost the slot
 			h.receiveSlots[o.ID()] = &receiveSlot{Reservation{Volume: o.ID()}, now + reservationTime}
 		case arriving:
 			held.until = now + reservationTime
@@ -209,8 +217,9 @@ func (h *Healer) watchReceiveSlotsLocked(now time.Duration, volumes []observed) 
 	}
 }
 
-// reserveResyncsLocked books the data of the resyncs for which nobody has: those that began before this server's start,
-// and those of members that were absent. Only their masters know how much it is.
+// reserveResyncsLocked reserves space for the incoming resyncs that have no reservation: those that began before this
+// server started, and those of members that were absent. It asks the volumes' masters, because only they know the
+// amount of data.
 func (h *Healer) reserveResyncsLocked(volumes []observed) {
 	var masters []record.ServerID
 	unbooked := map[record.VolumeID]bool{}
@@ -229,7 +238,8 @@ func (h *Healer) reserveResyncsLocked(volumes []observed) {
 	}
 	slices.SortFunc(masters, record.ServerID.Compare)
 	h.booker.Offer(0, func(ctx context.Context) error {
-		replies := askAll(ctx, h, reportRoute, slices.Compact(masters), Query{Member: h.ID}).Answers() // the next round asks again
+		// Errors are ignored, because the next round asks again.
+		replies := askAll(ctx, h, reportRoute, slices.Compact(masters), Query{Member: h.ID}).Answers()
 		disks := h.diskOfEach()
 		for _, r := range replies {
 			for _, v := range r.Led {
@@ -242,8 +252,8 @@ func (h *Healer) reserveResyncsLocked(volumes []observed) {
 	})
 }
 
-// diskCheck is a test write to the server's disks. A spare writes nothing else, so its disk can hang or fail
-// unnoticed.
+// diskCheck is a test write to the server's disks. A server without volumes writes nothing else, so its disk could hang
+// or fail unnoticed.
 type diskCheck struct {
 	began, ended time.Duration // ended is 0 while it runs
 	err          error
@@ -267,8 +277,8 @@ func (h *Healer) checkDisks(ctx context.Context) error {
 	}
 }
 
-// checkDisksLocked starts a check, unless one is running or has just succeeded. A disk that is merely slow thus
-// passes at the master's next attempt.
+// checkDisksLocked starts a test write and returns it, unless one is running or has just succeeded; then it returns
+// that one. So a disk that is merely slow passes at the master's next attempt.
 func (h *Healer) checkDisksLocked() *diskCheck {
 	now := h.Monotonic()
 	if c := h.diskCheck; c != nil && (c.ended == 0 || c.err == nil && now-c.ended < 2*(c.ended-c.began)) {
@@ -278,7 +288,7 @@ func (h *Healer) checkDisksLocked() *diskCheck {
 	h.diskCheck = c
 	h.Jobs.Go(func(context.Context) {
 		var err error
-		for _, dir := range []string{h.JournalHome(), h.ImageDir()} { // a new member writes to both
+		for _, dir := range []string{h.JournalHome(), h.ImageDir()} { // a new member writes to both the journal's and the images' directory
 			if e := h.writeProbe(filepath.Join(dir, probeFile)); e != nil {
 				h.Logger.Warn("this server cannot take a volume, because a test write failed", "err", e)
 				err = errors.New("unwritable disk")

@@ -10,20 +10,24 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Beside step 3 of a heal: the arbiter grants the slots, so that few copies run at a time and the most urgent go first.
+// Step 3 of a heal, at the arbiter: the one server that grants slots, which are permissions to run a move. So only a
+// few moves run at a time, and the most urgent go first.
 
-// slots limits the moves of the whole cluster. The acting server (directory.View) is the arbiter.
+// slots is the arbiter's state, which limits the concurrent moves of the whole cluster. The acting server
+// (directory.View.Acting) is the arbiter.
 //
-// The arbiter stores nothing: masters repeat their requests while they have moves, and a new arbiter collects
-// those before it grants anything. Each side of a partition has its own arbiter, which costs only bandwidth.
+// The arbiter stores nothing on disk: masters repeat their requests while they have moves, and a new arbiter collects
+// those requests during a warm-up before it grants anything. Each side of a partition has its own arbiter, which costs
+// only bandwidth.
 type slots struct {
 	lease, warmUp time.Duration
 
 	requests     map[record.ServerID]standingRequest
-	opens, lasts time.Duration // grants begin at opens; after lasts without a request, the warm-up starts over
+	opens, lasts time.Duration // no slot is granted before opens; if no request comes until lasts, the warm-up starts over
 
-	// first is set until a server with a lower id connects. Such an arbiter has heard every request since it
-	// started, which counts as its warm-up. Otherwise one that restarts often would never grant anything.
+	// first is set until a server with a lower id connects. Until then this server has been the arbiter since its start
+	// and has heard every request, so its warm-up is counted from its start. Otherwise an arbiter that restarts often
+	// would never grant a slot.
 	first   bool
 	started time.Duration
 }
@@ -35,10 +39,11 @@ var slotsRoute = route[SlotRequest, []record.VolumeID]("claim")
 type SlotRequest struct {
 	Running []record.VolumeID `json:"running,omitempty"`
 	Wanted  []record.VolumeID `json:"wanted,omitempty"` // ready to start
-	// Rank is the highest among its moves that have not started. It holds back lower ranks on all servers,
-	// even while Wanted is empty because a server is at its own limit.
+	// Rank is the highest urgency among the master's moves that have not started. It holds back moves of lower rank on
+	// all servers, even while Wanted is empty because the master is at its own limit.
 	Rank Rank `json:"rank,omitempty"`
-	// Lowest is the lowest rank in Wanted. It exceeds Rank if those moves keep failing.
+	// Lowest is the lowest rank in Wanted. It exceeds Rank if the wanted moves keep failing, because Rank omits failing
+	// moves.
 	Lowest Rank `json:"least,omitempty"`
 }
 
@@ -59,7 +64,7 @@ func (s *slots) request(now time.Duration, from record.ServerID, c SlotRequest, 
 	s.lasts = now + s.lease
 	maps.DeleteFunc(s.requests, func(_ record.ServerID, h standingRequest) bool { return now > h.until })
 	s.requests[from] = standingRequest{c, s.lasts}
-	running := map[record.VolumeID]bool{} // a master and its successor may both report a move
+	running := map[record.VolumeID]bool{} // a set, because a master and its successor may both report the same move
 	for _, h := range s.requests {
 		if h.Rank > max(c.Rank, c.Lowest) || now < s.opens {
 			return nil
@@ -74,7 +79,7 @@ func (s *slots) request(now time.Duration, from record.ServerID, c SlotRequest, 
 	return granted
 }
 
-// grant is the arbiter's side of startGranted.
+// grant runs on the arbiter. It answers a master's SlotRequest with the volumes whose moves may start.
 func (h *Healer) grant(ctx context.Context, c SlotRequest) ([]record.VolumeID, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -21,13 +21,13 @@ import (
 // Steps 3 to 6 of a heal: the master waits for a slot, chooses a server, has it add the volume, and proposes the move.
 // It also cancels moves and hands volumes over here.
 
-// slotRequestLocked returns this server's demand for slots. A move that keeps failing is retried at its rank, but holds
-// back no other.
+// slotRequestLocked returns this server's request for slots, the permissions to run moves. A move that keeps failing is
+// retried at its rank, but does not hold back moves of lower rank.
 func (h *Healer) slotRequestLocked() (c SlotRequest) {
 	var ready []*ledVolume
 	for id, l := range h.led {
 		d := &l.decision
-		// A stalled move copies nothing, and must not keep other volumes from healing.
+		// A stalled move gives up its slot, because it copies nothing and must not keep other volumes from healing.
 		stalled := d.Action == Continue && d.Next != "" && l.caughtUp(d.Move.To)
 		if !d.Move.To.IsZero() && !stalled || d.Action == Start && l.tasks.Busy || !l.filling.IsZero() {
 			c.Running = append(c.Running, id)
@@ -58,8 +58,8 @@ func (o *observed) caughtUp(id record.ServerID) bool {
 	return slices.ContainsFunc(o.status.Peers, func(p replica.PeerStatus) bool { return p.Server == id && p.State == health.Live })
 }
 
-// startGranted sends the request to the arbiter and starts the moves that it grants. If the arbiter does not
-// answer, the next round retries; a frozen one loses its links, and with them its office.
+// startGranted sends the request to the arbiter and starts the moves that it grants. If the arbiter does not answer,
+// the next round retries. A frozen arbiter loses its links, and another server then takes its role.
 func (h *Healer) startGranted(ctx context.Context, c SlotRequest) {
 	granted, err := ask(ctx, h, slotsRoute, h.Servers.View().Acting().ID, c)
 	if err != nil {
@@ -75,7 +75,8 @@ func (h *Healer) startGranted(ctx context.Context, c SlotRequest) {
 	}
 }
 
-// blocked reports whether the last attempt failed for a reason that waiting for a turn does not cure.
+// blocked reports whether the last task failed for a reason other than busy servers, so that waiting alone does not
+// help.
 func (l *ledVolume) blocked() bool {
 	return l.failure != nil && !errors.Is(l.failure, placement.ErrBusy)
 }
@@ -83,7 +84,7 @@ func (l *ledVolume) blocked() bool {
 // failing reports whether the move keeps failing.
 func (l *ledVolume) failing() bool { return l.blocked() && l.tasks.Failures > raceTries }
 
-// renewJobLocked forgets the attempts that belong to an earlier decision.
+// renewJobLocked replaces the volume's job, and so resets the failures and the backoff of an earlier decision.
 func (h *Healer) renewJobLocked(l *ledVolume) {
 	if l.job != nil {
 		l.job.End()
@@ -135,7 +136,7 @@ func (h *Healer) start(ctx context.Context, l *ledVolume) error {
 		}
 		next := roster.Move{From: record.MustServerID(step.From), To: record.MustServerID(step.To), Cause: move.Cause}
 		if next.From != move.From {
-			next.Cause = roster.Balance // the witness is healthy, so any other cause would cancel the move
+			next.Cause = roster.Balance // the witness moves first; it is healthy, so any other cause would cancel the move
 		}
 		var want Reservation
 		if q := v.Replacing(step.From); !q.Witness {
@@ -158,7 +159,7 @@ func (h *Healer) start(ctx context.Context, l *ledVolume) error {
 	return err
 }
 
-// candidates surveys the servers, and marks those that this move must not use.
+// candidates polls the servers for their load. For a balance move, it marks all but the planned target as unfit.
 func (h *Healer) candidates(ctx context.Context, l *ledVolume) []placement.Server {
 	servers := h.pollLoadsFor(ctx, l.ID())
 	h.mu.Lock()
@@ -174,8 +175,9 @@ func (h *Healer) candidates(ctx context.Context, l *ledVolume) []placement.Serve
 	return servers
 }
 
-// invite reserves space on the move's new server, and has it add the volume or, if it is the witness, try out an
-// image. A server that fails to is avoided. The warning is about its disk.
+// invite reserves space on the move's new server, and asks that server to add the volume or, if it is the volume's
+// witness, to test that it can create an image. If that fails, later moves avoid the server. The warning says that its
+// disk is short of space.
 func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, want Reservation) (warning string, err error) {
 	r := &l.status.Config
 	from, _ := r.Member(m.From)
@@ -216,7 +218,7 @@ func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, want R
 }
 
 func (h *Healer) release(ctx context.Context, l *ledVolume, at record.ServerID) {
-	_, _ = ask(ctx, h, releaseRoute, at, Reservation{Volume: l.ID()}) // otherwise it expires
+	_, _ = ask(ctx, h, releaseRoute, at, Reservation{Volume: l.ID()}) // if the call fails, the reservation expires by itself
 }
 
 func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move, warning string) error {
@@ -270,8 +272,9 @@ func (h *Healer) cancel(ctx context.Context, l *ledVolume) error {
 	return nil
 }
 
-// handOver promotes one of the successors. It begins at a random one, so that a server's masterships spread, and
-// skips those that refuse, as one with a suspect image does. Those that were repaired lately go last.
+// handOver makes one of the decision's successors the master. It begins with a random one, so that a server's volumes
+// spread over the others, and skips those that refuse, as a server with a suspect image does. Servers whose images were
+// repaired lately are tried last.
 func (h *Healer) handOver(ctx context.Context, l *ledVolume) error {
 	servers := l.decision.Successors
 	var refusal error

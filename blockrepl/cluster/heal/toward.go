@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package follow, which wants a copy at a volume's writer. Does: plans that move, and orders it like
-// one of `server balance --move-copies`. Goes to: step 2 of a heal.
+// Comes from: package follow, which wants a copy on the server of a volume's writer. Does: plans that move, and
+// requests it like a move of `server balance --move-copies`. Goes to: step 2 of a heal.
 
 // PlanToward returns the next move that brings a copy of a volume to a server. It replaces none of keep.
 func (h *Healer) PlanToward(ctx context.Context, volume record.VolumeID, to record.ServerID, keep []record.ServerID) (roster.Move, error) {
@@ -32,7 +32,8 @@ func (h *Healer) PlanToward(ctx context.Context, volume record.VolumeID, to reco
 	return roster.Move{From: record.MustServerID(step.From), To: record.MustServerID(step.To), Cause: roster.Balance}, nil
 }
 
-// RequestMove starts a planned move in its turn, unless the operator has ordered another. why is for its event.
+// RequestMove queues a move from PlanToward, which starts once it gets a slot. It does nothing if the operator has
+// requested another move of the volume. why is the reason that the move's event gives.
 func (h *Healer) RequestMove(volume record.VolumeID, m roster.Move, why string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -43,7 +44,7 @@ func (h *Healer) RequestMove(volume record.VolumeID, m roster.Move, why string) 
 	}
 }
 
-// WithdrawMove cancels an RequestMove, unless the move has started.
+// WithdrawMove cancels the move that RequestMove queued, unless the move has started.
 func (h *Healer) WithdrawMove(volume record.VolumeID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -17,13 +17,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: create.go, invite.go and rejoin.go. Does: adds a volume to this running server, and removes it again
-// if its creation does not commit. Goes to: the server's volumes, and its catalog: the list of them on its disk.
+// Comes from: create.go, invite.go and rejoin.go. Does: adds a volume to this running server, and removes it again if
+// its creation does not commit. Goes to: the server's volumes, and its catalog: the list of them on its disk.
 //
-// A volume is born when its first record commits. It is young while the request may not have reached all founders.
+// A volume is born when its first record commits. It is young while the request to create it may not have reached all
+// initial members.
 
-// add starts a volume on this server and records it in the catalog. With again, its image may already exist,
-// and an entry that is living is never undone.
+// add starts a volume on this server and records it in the catalog. again means that this server rejoins an existing
+// volume: then its image may already exist, and a volume whose entry is in the state living is never undone.
 func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	if err := l.vetFormerCopy(ctx, e.UUID); err != nil && !again {
 		return err
@@ -48,7 +49,7 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 		return err
 	}
 	e.State, e.Absent, e.Template, e.OwnImage = datadir.EntryNew, absent, template, !l.IsThere(e.Path(l.Data))
-	if e.OwnImage && !again && l.Server.Had(e.UUID) { // the records belong to a lost image, and the new image lacks their data
+	if e.OwnImage && !again && l.Server.Had(e.UUID) { // old journal records belong to a lost image, and do not match the new, empty one
 		if err := l.Server.DropRecords(e.UUID); err != nil {
 			return err
 		}
@@ -72,8 +73,8 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	return nil
 }
 
-// vetFormerCopy deletes a former copy to which the volume must not return: its disk is lost, or is being drained. It
-// returns an error if the copy's disk cannot be used now.
+// vetFormerCopy deletes this server's former (outdated) copy of a volume if its disk is lost or being drained, so that
+// the volume does not reuse it. It returns an error if the copy's disk cannot be used now.
 func (l *Volumes) vetFormerCopy(ctx context.Context, id record.VolumeID) error {
 	kept, ok := l.Entry(id)
 	set, several := l.Images.(*disks.Set)
@@ -87,14 +88,15 @@ func (l *Volumes) vetFormerCopy(ctx context.Context, id record.VolumeID) error {
 		return l.discardHere(ctx, &kept)
 	case at.Err != nil:
 		return fmt.Errorf("%w: its former copy cannot be used, since %w; repair the disk, or type `blockrepl volume remove %s --copy %s`", ErrInUse, at.Err, kept.Aside(kept.Name), l.ID)
-	case disk.Draining && l.mayDiscard(ctx, &kept, true) == nil: // or a witness would go back and forth between two drained disks
+	case disk.Draining && l.mayDiscard(ctx, &kept, true) == nil: // otherwise a witness would move back and forth between two draining disks
 		return l.discardHere(ctx, &kept)
 	}
 	return nil
 }
 
-// reuseCopy reactivates a copy that was removed from this server but is still kept. The copy then needs only
-// the writes it missed. That reads no image, so a scrub follows. It finds damage before the replaced copy expires.
+// reuseCopy reactivates a copy that was removed from this server but is still kept. The copy then needs only the writes
+// that it missed. Catching up does not read the image, so reuseCopy schedules a scrub, which finds any damage before
+// the copy that this one replaces expires.
 func (l *Volumes) reuseCopy(kept, e *datadir.Entry) error {
 	kept.Rename(e.Name) // the image keeps its path
 	kept.Also = e.Also
@@ -113,8 +115,8 @@ func (l *Volumes) reuseCopy(kept, e *datadir.Entry) error {
 	return nil
 }
 
-// clearLeftover removes the remains of an earlier creation under this name, which the peers withdrew while
-// this server was down. awaitCreation would do the same, but later.
+// clearLeftover removes the remains of an earlier creation under this name, which the peers aborted while this server
+// was down. awaitCreation would do the same, but later.
 func (l *Volumes) clearLeftover(ctx context.Context, name string) {
 	v := l.Server.Volume(name)
 	if v == nil {
@@ -147,10 +149,9 @@ func (l *Volumes) mayAdd(e *datadir.Entry, again bool) error {
 	return l.Server.MayAdd(e, again)
 }
 
-// awaitCreation waits until the creation of a volume commits. It removes the volume if the creation can no
-// longer commit, or if it times out before an epoch has begun (after that, the peers may have the volume).
-// For the duration young, the request may still be on its way to the peers, so a peer that lacks the volume
-// proves nothing.
+// awaitCreation waits until the creation of a volume commits. It removes the volume if the creation can no longer
+// commit, or if it times out before any master has begun an epoch (after that, the peers may have the volume). For the
+// duration young, the request may still be on its way to the peers, so a peer that lacks the volume proves nothing.
 func (l *Volumes) awaitCreation(ctx context.Context, e datadir.Entry, young time.Duration) {
 	began := time.Now()
 	defer l.setYoung(e.UUID, false)
@@ -182,7 +183,8 @@ func (l *Volumes) awaitCreation(ctx context.Context, e datadir.Entry, young time
 	}
 }
 
-// keepBorn records at once that a creation has committed, which awaitCreation would do a moment later.
+// keepBorn stores in the catalog at once that a volume's creation has committed. awaitCreation would do so a moment
+// later.
 func (l *Volumes) keepBorn(ctx context.Context, id record.VolumeID) (err error) {
 	if e, ok := l.Entry(id); ok && e.State == datadir.EntryNew {
 		_, err = l.settle(ctx, &e, false)
@@ -190,8 +192,9 @@ func (l *Volumes) keepBorn(ctx context.Context, id record.VolumeID) (err error) 
 	return err
 }
 
-// settle records that a creation has committed, or undoes it. With late, it undoes a blank volume without
-// asking the peers. It returns false if this server cannot decide yet.
+// settle records that a volume's creation has committed, or undoes the creation if it cannot commit. late means that it
+// has timed out; a blank volume is then undone without asking the peers. settle returns false if this server cannot
+// decide yet.
 func (l *Volumes) settle(ctx context.Context, e *datadir.Entry, late bool) (settled bool, err error) {
 	done, err := l.lockNames(ctx, e.Name)
 	if err != nil {
@@ -225,7 +228,8 @@ func (l *Volumes) settle(ctx context.Context, e *datadir.Entry, late bool) (sett
 	return gone, err
 }
 
-// undoCreate stops a new volume and removes it if it is still unborn. Otherwise it restarts the volume.
+// undoCreate stops a new volume, and deletes it if its creation has still not committed. Otherwise it restarts the
+// volume.
 func (l *Volumes) undoCreate(e *datadir.Entry) (gone bool, err error) {
 	ran := l.Server.End(e.UUID, func(life volume.Life) {
 		gone = life.Unborn
@@ -242,8 +246,9 @@ func (l *Volumes) undoCreate(e *datadir.Entry) (gone bool, err error) {
 	return false, l.Server.StartVolume(e)
 }
 
-// orphaned reports whether a creation can no longer commit: it needs all founders, and one has withdrawn. Once
-// an epoch has begun, only the first server's answer counts.
+// orphaned reports whether a creation can no longer commit, because it needs all initial members and one of them no
+// longer has the volume. Once an epoch has begun (blank is false), only the answer of the first server, the master,
+// counts.
 func (l *Volumes) orphaned(ctx context.Context, e *datadir.Entry, blank bool) bool {
 	servers := e.Servers[:1]
 	if blank {
@@ -252,8 +257,8 @@ func (l *Volumes) orphaned(ctx context.Context, e *datadir.Entry, blank bool) bo
 	return l.lacking(ctx, e, servers) > 0
 }
 
-// deserted reports whether the first server has begun an epoch in vain: so many voters lack the volume that the
-// rest cannot have continued without this server.
+// deserted reports whether a creation that this server leads has failed although its epoch has begun: so many voters
+// lack the volume that the others cannot have continued without this server.
 func (l *Volumes) deserted(ctx context.Context, e *datadir.Entry) bool {
 	voters := slices.Concat(e.Servers, e.Witnesses)
 	n := l.lacking(ctx, e, voters)

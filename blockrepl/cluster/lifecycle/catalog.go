@@ -11,19 +11,20 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: every change to this server's part of a volume. Does: stores the volume's entry, and keeps all entries in
-// memory. Goes to: the commands, which find an entry without reading the others.
+// Comes from: every change to a volume on this server. Does: stores the volume's entry in the catalog, the server's own
+// list of volumes, and indexes all entries in memory. Goes to: the commands, which find an entry without reading the
+// others.
 
 // catalog holds the entries of one server. Invariant: the indexes list exactly the entries of byID.
 type catalog struct {
 	data    string // the data directory
 	byID    map[record.VolumeID]datadir.Entry
 	byName  index[string]
-	byPath  index[string] // of the image
+	byPath  index[string] // by the path of the image
 	byState index[datadir.EntryState]
 }
 
-// index holds the volumes that have each key.
+// index maps each key, such as a name, to the set of volumes that have it.
 type index[Key comparable] map[Key]map[record.VolumeID]bool
 
 func (x index[Key]) add(key Key, id record.VolumeID) {
@@ -99,7 +100,8 @@ func (l *Volumes) called(name string) []datadir.Entry {
 	return l.entries.get(l.entries.byName[name])
 }
 
-// IsRestorable reports whether an entry is one of Removed.
+// IsRestorable reports whether e is a removed volume, or a former copy, whose data is still kept. Volumes.Removed lists
+// those.
 func IsRestorable(e *datadir.Entry) bool {
 	return e.State == datadir.EntryRemoved && e.Left > nothingKept
 }
@@ -109,7 +111,8 @@ func (l *Volumes) Removed() []datadir.Entry {
 	return slices.DeleteFunc(l.in(datadir.EntryRemoved), func(e datadir.Entry) bool { return !IsRestorable(&e) })
 }
 
-// removedAs returns those of Removed that have a name, or that it selects as NAME~UUID.
+// removedAs returns the restorable removed volumes that have the given name. A name of the form NAME~UUID selects one
+// of several.
 func (l *Volumes) removedAs(name string) []datadir.Entry {
 	list := l.called(name)
 	if end := strings.LastIndex(name, "~"); end >= 0 {
@@ -131,10 +134,10 @@ func (l *Volumes) imageOwner(path string) string {
 	return l.Server.ImageOf(path)
 }
 
-// Keep writes an entry.
+// Keep durably stores a volume's entry in the catalog, and has the volume compared with the directory again.
 func (l *Volumes) Keep(e datadir.Entry) error {
 	if e.State != datadir.EntryNew {
-		// the roster has them now
+		// After the creation, the volume's roster (membership) holds these options.
 		e.Placement = roster.Placement{}
 		e.Absent = nil
 		e.Template = datadir.Template{}
@@ -154,11 +157,12 @@ func (l *Volumes) keepInMemory(e datadir.Entry) {
 }
 
 // retentionClock decides when the remaining retention of the removed volumes is written to their files. A restart
-// forgets the time since then, and so keeps the volumes that much longer.
+// forgets the time that has passed since the last write, and so keeps the volumes that much longer.
 type retentionClock struct{ uptime, unsaved time.Duration }
 
-// advance reports whether the files are due. The interval is an eighth of the uptime, so that a server that restarts
-// often still expires its volumes, and one that runs for weeks seldom writes thousands of files.
+// advance adds passed to the clock, and reports whether the remaining retentions should be saved now. The interval is
+// an eighth of the uptime, so that a server that restarts often still expires its volumes, and one that runs for weeks
+// seldom writes thousands of files.
 func (c *retentionClock) advance(passed time.Duration) (save bool) {
 	c.uptime += passed
 	c.unsaved += passed

@@ -14,11 +14,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: create, rename and restore. Does: takes a name at a majority of the cluster (rule N2). Goes to: the
-// directory, which the members follow (keeper.go).
+// Comes from: create, rename and restore. Does: reserves a volume's name on a majority of the cluster (rule N2). Goes
+// to: the directory, which the members follow (keeper.go).
 //
-// A claim keeps other commands away while this one prepares. Then a majority stores the volume's entry as pending,
-// and only after that does the name open the volume. If the command dies in between, a member finishes its work.
+// A claim is a lock on the name, which keeps other commands away while this one prepares. Then a majority stores the
+// volume's entry as pending, and only after that can clients open the volume by the name. If the command dies in
+// between, a member finishes its work.
 
 // Available returns an error if this server knows that a volume has the name.
 func (l *Volumes) Available(ctx context.Context, name string) error {
@@ -35,11 +36,11 @@ func (l *Volumes) Available(ctx context.Context, name string) error {
 func (l *Volumes) catchUp(ctx context.Context, name string) {
 	l.refresh(ctx, name)
 	if v := l.Server.Volume(name); v != nil {
-		_ = l.follow(ctx, v.ID(), true) // the name then counts as taken
+		_ = l.follow(ctx, v.ID(), true) // on failure, the caller finds the name still taken
 	}
 }
 
-// claim holds a name across the cluster until release is called, or the volume's entry is stored.
+// claim locks a volume's name across the cluster until release is called, or until the volume's entry is stored.
 func (l *Volumes) claim(ctx context.Context, c directory.Claim, force bool) (release func(), err error) {
 	release, err = l.Directory.Claim(ctx, force, c)
 	if taken, ok := errors.AsType[*directory.TakenError](err); ok && taken.Holder != nil {
@@ -63,15 +64,17 @@ func (l *Volumes) isRetired(id record.ServerID) bool {
 	return s.State == directory.Retired
 }
 
-// HasUnlisted reports whether a volume here has the name although the directory does not list it: it has had no
-// master since the upgrade, or a table has only begun to create it.
+// HasUnlisted reports whether a volume on this server has the claimed name although the directory does not list it.
+// That happens if the volume has had no master since the upgrade from 0.2.0, or if a [[volume]] section has only begun
+// to create it.
 func (l *Volumes) HasUnlisted(c directory.Claim) bool {
 	v := l.Server.Volume(c.Name)
 	if v == nil || v.ID() == c.Volume || l.isListed(v.ID()) {
 		return false
 	}
 	e, _ := l.Entry(v.ID())
-	return e.State != datadir.EntryNew && !(c.Restore && v.ID().IsZero()) // a table's unfinished volume yields to a restored one
+	// A volume that a [[volume]] section has only begun yields its name to a restored one.
+	return e.State != datadir.EntryNew && !(c.Restore && v.ID().IsZero())
 }
 
 // explainTaken words a *directory.TakenError for the operator.
@@ -97,15 +100,15 @@ func explainTaken(err error) error {
 	return fmt.Errorf("%w: %w", ErrExists, err)
 }
 
-// agree has a majority store d, which gives a living volume a name, and then lets that name open it. If the name
-// is taken, it reverts the change.
+// agree stores the entry d, which gives a living volume a name, as pending on a majority. It then clears Pending, so
+// that clients can open the volume by that name. If the name is taken, it reverts the change.
 func (l *Volumes) agree(ctx context.Context, d directory.Volume, force bool) error {
 	d.Pending = true
 	err := l.Directory.CommitNames(ctx, force, []directory.Claim{{Name: d.Name, Volume: d.ID}}, d.Entry())
 	d.Pending = false
 	if _, taken := errors.AsType[*directory.TakenError](err); taken {
 		if now, _ := l.listing(d.ID); now.Naming.Compare(d.Naming) == 0 {
-			return nil // a member has finished the command, and the other volume took the name by force
+			return nil // a member has already finished this command; the other volume then took the name by force
 		}
 		d.Naming = reverted(d.Naming)
 	} else if err != nil {
@@ -116,14 +119,14 @@ func (l *Volumes) agree(ctx context.Context, d directory.Volume, force bool) err
 	return errors.Join(explainTaken(err), l.Directory.Put(d.Entry()))
 }
 
-// takeName claims the name in d, has a majority store d, and makes the members apply it. change is the word for the
-// command in an error.
+// takeName claims the name in d, has a majority store d, and makes the members apply it. change names the command, such
+// as "rename", in errors.
 func (l *Volumes) takeName(ctx context.Context, change string, c directory.Claim, d directory.Volume, force bool) error {
 	release, err := l.claim(ctx, c, force)
 	if err != nil {
 		return err
 	}
-	ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
+	ctx = context.WithoutCancel(ctx) // finish even if the caller leaves; each remaining step has its own timeout
 	if err := l.agree(ctx, d, force); err != nil {
 		release()
 		return err
@@ -132,7 +135,8 @@ func (l *Volumes) takeName(ctx context.Context, change string, c directory.Claim
 	return unfinished(change, err)
 }
 
-// reverted returns the naming that undoes a rename, a restore or a creation. Only a rename leaves an old name.
+// reverted returns the name and state that undo a rename, a restore or a creation. It recognizes a rename by the old
+// name in n.Also; the other two are undone by a removal.
 func reverted(n directory.Naming) directory.Naming {
 	n.Change++
 	if last := len(n.Also) - 1; last >= 0 {
@@ -144,8 +148,8 @@ func reverted(n directory.Naming) directory.Naming {
 	return n
 }
 
-// spread makes the linked members apply a volume's entry at once, this server first. It returns those that have, and
-// this server's error.
+// spread makes the linked members apply a volume's directory entry at once, this server first. It returns the servers
+// that have applied it. An error is this server's own.
 func (l *Volumes) spread(ctx context.Context, id record.VolumeID) (applied []record.ServerID, err error) {
 	if err := l.followFully(ctx, id, false); err != nil {
 		return nil, err
@@ -157,22 +161,24 @@ func (l *Volumes) spread(ctx context.Context, id record.VolumeID) (applied []rec
 	return append(applied, l.ID), nil
 }
 
-// unfinished returns the error of a step that follows the decision of a change, or nil. That is no refusal, because the
-// change stands.
+// unfinished wraps in ErrIncomplete an error that occurred after a change was decided, or returns nil for nil. Such an
+// error must not look like a refusal, because the change stands.
 func unfinished(change string, err error) error {
 	few, short := errors.AsType[*directory.NoMajorityError](err)
-	if err == nil || errors.Is(err, dirsync.ErrOvertaken) || short && few.Stored { // these say so themselves
+	if err == nil || errors.Is(err, dirsync.ErrOvertaken) || short && few.Stored { // these errors already describe the outcome
 		return err
 	}
 	return fmt.Errorf("%w: the %s has begun, and the servers will finish it: %w", ErrIncomplete, change, err)
 }
 
-// command runs one command about a volume at a time on this server. The keeper leaves the volume alone meanwhile.
+// command takes the lock that allows one command per volume at a time on this server, until done is called. The
+// background job of keeper.go leaves the volume alone meanwhile.
 func (l *Volumes) command(ctx context.Context, id record.VolumeID) (done func(), err error) {
-	return l.lockNames(ctx, id.String()+"~") // no volume has that name
+	return l.lockNames(ctx, id.String()+"~") // this key cannot collide with a volume's name
 }
 
-// own returns this server's entry of a volume, also of one that a table made.
+// own returns this server's catalog entry of a volume. For a running volume without one, which a [[volume]] section has
+// created, it builds the entry.
 func (l *Volumes) own(id record.VolumeID) (e datadir.Entry, known bool) {
 	e, known = l.Entry(id)
 	if known {
@@ -184,7 +190,8 @@ func (l *Volumes) own(id record.VolumeID) (e datadir.Entry, known bool) {
 	return e, false
 }
 
-// atMaster finds a volume's master. If that is another server which can decide a command, it passes q on.
+// atMaster finds a volume's master. If that is another server which can be asked, it forwards the command q to that
+// server, and returns its answer with passed set. Otherwise the caller runs the command itself.
 func (l *Volumes) atMaster(ctx context.Context, rt relay.Route[command, decision], q command) (at Location, a decision, passed bool, err error) {
 	at = l.locateForCommand(ctx, q.Entry.Name, q.Entry.UUID)
 	if q.Passed || at.rank() < fromMember || at.Source != at.Master || at.Master == l.ID || l.Directory.Sees(at.Master).Plain {

@@ -23,9 +23,9 @@ func checkDirectorySpace(entries int) error {
 }
 
 // checkCatalogSpace returns an error if this server keeps too many volumes, removed ones included, to create another.
-// Healing does not ask, because the safety of a living volume must not wait for removed ones to expire.
+// Healing skips this check, because the safety of a living volume must not wait for removed ones to expire.
 func (l *Volumes) checkCatalogSpace(e *datadir.Entry) error {
-	if wire.Prefilled(e.UUID) { // it takes the place of its partial volume
+	if wire.Prefilled(e.UUID) { // a finished clone or restore replaces its NAME.partial volume, so the count does not grow
 		return nil
 	}
 	l.mu.Lock()
@@ -35,7 +35,7 @@ func (l *Volumes) checkCatalogSpace(e *datadir.Entry) error {
 		return nil
 	}
 	removed := l.Removed()
-	if len(removed) == 0 { // the files are those of deleted volumes of [[volume]] tables, which no command can remove
+	if len(removed) == 0 { // the other entries mark deleted volumes of [[volume]] sections, and no command can remove them
 		return nil
 	}
 	oldest := removed[0]

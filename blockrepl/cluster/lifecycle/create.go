@@ -15,7 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: volume create, on any server. Does: asks the founders, the members that answer, to check the new volume
+// Comes from: volume create, on any server. Does: asks the initial members, those that answer, to check the new volume
 // and then to add it; if one fails, the others withdraw it. Goes to: add.go, here and on the peers.
 
 // Create reserves the name at a majority of the cluster, creates the volume, and lists it in the directory.
@@ -31,14 +31,15 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, ignoreSpace, noMa
 	if err != nil {
 		return err
 	}
-	l.Directory.Tell(ctx, initialMembers(&e), d.Entry()) // or the master would list it by itself, like a volume from before the directory
+	// Otherwise the master would list the volume by itself, as it does with volumes older than the directory.
+	l.Directory.Tell(ctx, initialMembers(&e), d.Entry())
 	if err = l.createOnInitialMembers(ctx, e, ignoreSpace); err == nil {
 		d.State = directory.Living
-		ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
+		ctx = context.WithoutCancel(ctx) // finish even if the caller leaves; each remaining step has its own timeout
 		switch err = l.agree(ctx, d, noMajority); {
 		case err == nil:
-			l.Directory.Tell(ctx, initialMembers(&e), d.Entry()) // so that it opens even if this server and the cluster's majority die now
-		case !errors.Is(err, ErrExists) && !errors.Is(err, ErrInUse): // agree reverts it only if the name is taken
+			l.Directory.Tell(ctx, initialMembers(&e), d.Entry()) // so that the volume opens even if this server and the cluster's majority die now
+		case !errors.Is(err, ErrExists) && !errors.Is(err, ErrInUse): // the creation stands, because agree reverts it only if the name is taken
 			err = unfinished("creation", err)
 		}
 	}
@@ -51,7 +52,7 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, ignoreSpace, noMa
 // createOnInitialMembers creates a volume on all its servers but e.Absent, and returns once clients can use it. A failed creation
 // leaves nothing behind; an unreachable server cleans up after BirthTimeout.
 func (l *Volumes) createOnInitialMembers(ctx context.Context, e datadir.Entry, force bool) error {
-	if err := l.CheckCreate(ctx, e, force, true); err != nil { // the claim has settled the majority
+	if err := l.CheckCreate(ctx, e, force, true); err != nil { // skip the majority check, because claiming the name has made it
 		return err
 	}
 	q := founding{subject{e}, force, e.Absent, e.Template}
@@ -64,7 +65,7 @@ func (l *Volumes) createOnInitialMembers(ctx context.Context, e datadir.Entry, f
 		return nil
 	}
 	switch born, unasked := l.withdrawAll(e); {
-	case born: // at the last moment
+	case born: // the creation committed before it could be aborted
 		return nil
 	case added && unasked != nil:
 		return fmt.Errorf("%w: server %s may have created the volume; check with `blockrepl volume list`: %w", ErrIncomplete, e.Servers[0], err)
@@ -72,7 +73,7 @@ func (l *Volumes) createOnInitialMembers(ctx context.Context, e datadir.Entry, f
 	return err
 }
 
-// CheckCreate asks the founders of a new volume whether they could add it.
+// CheckCreate asks the initial members of a new volume whether they could add it.
 func (l *Volumes) CheckCreate(ctx context.Context, e datadir.Entry, ignoreSpace, noMajority bool) error {
 	if err := l.checkMajority(noMajority); err != nil {
 		return err
@@ -80,9 +81,9 @@ func (l *Volumes) CheckCreate(ctx context.Context, e datadir.Entry, ignoreSpace,
 	return checkPart.All(ctx, l.Relay, initialMembers(&e), founding{subject: subject{e}, Force: ignoreSpace, Template: e.Template}).Err()
 }
 
-// usable returns the servers that must be serving a new volume when the command returns: the master and the
-// server that received the command. If a member is absent, every copy must know that the creation has committed,
-// since any of them may be the one to tell that member.
+// usable returns the servers that must be serving a new volume when the command returns: the master, and the server
+// that received the command if it has a copy. If a member is absent, it returns all present copies, because any of them
+// may have to tell that member later that the creation has committed.
 func (l *Volumes) usable(e *datadir.Entry) []record.ServerID {
 	list := []record.ServerID{e.Servers[0]}
 	if len(e.Absent) > 0 {
@@ -110,10 +111,10 @@ func (l *Volumes) awaitUse(ctx context.Context, name string) error {
 	}
 }
 
-// withdrawAll aborts a creation. Only the first server can commit it, so that server decides whether it is
-// too late; err means that it has not said so. An unreachable server aborts on its own.
+// withdrawAll aborts a creation on all initial members. Only the first server can commit a creation, so it is asked
+// first; born means that it was too late, and err that it did not answer. An unreachable server aborts on its own.
 func (l *Volumes) withdrawAll(e datadir.Entry) (born bool, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*l.PeerTimeout) // even if the caller has gone
+	ctx, cancel := context.WithTimeout(context.Background(), 2*l.PeerTimeout) // abort the creation even if the command was canceled
 	defer cancel()
 	born, err = withdrawPart.Call(ctx, l.Relay, e.Servers[0], subject{e})
 	if err == nil && born {

@@ -21,7 +21,7 @@ func (l *Volumes) IsThere(path string) bool {
 	}
 	f, err := l.Files.Open(path)
 	if err == nil {
-		f.Close() // nothing was written
+		f.Close() // the error does not matter, because nothing was written
 	}
 	return !errors.Is(err, fs.ErrNotExist)
 }
@@ -38,7 +38,8 @@ func (l *Volumes) purge(e *datadir.Entry) (err error) {
 	if err == nil {
 		return l.forget(e)
 	}
-	if e.State == datadir.EntryNew && e.OwnImage { // or the next start would create it after all; Expire tries again
+	// Mark it removed, or the next start would create the volume after all; Expire retries the deletion.
+	if e.State == datadir.EntryNew && e.OwnImage {
 		e.Removed = l.Wall().UTC()
 		e.State = datadir.EntryRemoved
 		e.Left = nothingKept
@@ -65,7 +66,7 @@ func (l *Volumes) RemoveImage(path string) error {
 	return nil
 }
 
-// errNotDurable marks an error of MoveImage after which the file has its new name.
+// errNotDurable marks an error of MoveImage after which the file has been renamed, but a crash may undo the rename.
 var errNotDurable = errors.New("cannot sync its directory")
 
 // MoveImage durably renames an image file. A missing file is not an error: a witness has none, and a disk may

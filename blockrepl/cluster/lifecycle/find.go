@@ -16,19 +16,19 @@ import (
 // Comes from: a client or a command that has a volume's id. Does: asks the members that the directory lists where
 // the volume is now. Goes to: the caller.
 
-// Location is one server's answer to the question which servers have a volume.
+// Location says which servers hold a volume and which is its master, according to the server Source.
 type Location struct {
 	Name    string            `json:"name"`
 	ID      record.VolumeID   `json:"id,omitzero"` // zero before its creation
 	Members []record.ServerID `json:"members"`     // witnesses included
 	Master  record.ServerID   `json:"master,omitzero"`
 	Epoch   record.Epoch      `json:"epoch,omitzero"`
-	Usable  bool              `json:"usable"`           // clients can write at Source, so its roster is current
-	Leased  bool              `json:"leased,omitempty"` // Source is the master, and no other can exist
+	Usable  bool              `json:"usable"`           // clients can write at Source, so its list of members is current
+	Leased  bool              `json:"leased,omitempty"` // Source is the master and holds a lease, so no other master can exist
 	Source  record.ServerID   `json:"source"`
 }
 
-// How far a Location can be trusted.
+// The ranks of a Location by its source, from the least to the most trustworthy.
 const (
 	fromNobody = iota
 	fromFormerMember
@@ -72,7 +72,8 @@ func (l *Volumes) Locate(ctx context.Context, name string, id record.VolumeID) (
 		at = l.find(ctx, name, id, fromUsableMember)
 	}
 	d, listed := l.listing(id)
-	if at.rank() < fromUsableMember && listed && ctx.Err() == nil { // all its copies may have moved
+	// The directory may be outdated: all of the volume's copies may have moved.
+	if at.rank() < fromUsableMember && listed && ctx.Err() == nil {
 		l.refresh(ctx, "", id)
 		if now, _ := l.listing(id); !slices.Equal(now.MemberIDs(), d.MemberIDs()) {
 			at = l.find(ctx, name, id, fromUsableMember)
@@ -97,7 +98,7 @@ func (l *Volumes) WhyMissing(ctx context.Context, name string, id record.VolumeI
 		listed = true
 	}
 	switch {
-	case !listed || d.State != directory.Living: // a removed volume may have been undeleted
+	case !listed || d.State != directory.Living: // a majority may know better: a removed volume may have been undeleted
 		return l.doubt(ctx, "there is a volume "+name)
 	case !slices.ContainsFunc(d.MemberIDs(), l.answers):
 		return errUnreachable(&d)
@@ -106,7 +107,8 @@ func (l *Volumes) WhyMissing(ctx context.Context, name string, id record.VolumeI
 		fmt.Errorf("%w: volume %s exists, but none of its servers (%s) has answered for it; see `blockrepl status %[2]s`", ErrUnreachable, d.Name, roster.Listed(d.MemberIDs())))
 }
 
-// doubt returns an error if too few servers answer for this one to deny something.
+// doubt returns an error if too few servers answer for this server to be sure that its directory is current. what is
+// the fact in question, for the error's text.
 func (l *Volumes) doubt(ctx context.Context, what string) error {
 	if few := l.Directory.Doubt(ctx); few != nil {
 		return fmt.Errorf("server %s cannot know whether %s: %s; %s", l.ID, what, few.Reason(), few.Next())
@@ -122,8 +124,8 @@ func errNoVolume(name string) error {
 	return fmt.Errorf("%w: no server that answers has a volume %q", ErrNotFound, name)
 }
 
-// find returns the best answer of a volume's members, as soon as one has the rank enough. It takes at most the
-// peer timeout.
+// find asks a volume's members for its Location, and returns the most trustworthy answer. It returns as soon as an
+// answer reaches the rank given as enough, and takes at most the peer timeout.
 func (l *Volumes) find(ctx context.Context, name string, id record.VolumeID, enough int) Location {
 	d, _ := l.listing(id)
 	members := d.MemberIDs()
@@ -136,14 +138,16 @@ func (l *Volumes) find(ctx context.Context, name string, id record.VolumeID, eno
 	return l.improve(ctx, slices.Compact(members), name, id, best, enough)
 }
 
-// improve returns the most trustworthy of best and the servers' answers. It merges their entries.
+// improve asks servers for a volume's Location until an answer reaches the rank given as enough, and returns the most
+// trustworthy of best and the answers. It merges the directory entries that come with the answers.
 func (l *Volumes) improve(ctx context.Context, servers []record.ServerID, name string, id record.VolumeID, best Location, enough int) Location {
 	if best.rank() >= enough {
 		return best
 	}
 	for from, a := range poll(ctx, l, findPart, servers, named(name, id)) {
 		at := a.Location
-		if l.Directory.Merge(from, a.Entries) != nil || id.IsZero() && l.isListed(at.ID) { // only the directory names a volume that it lists
+		// In a search by name, ignore a listed volume: only the directory decides its name.
+		if l.Directory.Merge(from, a.Entries) != nil || id.IsZero() && l.isListed(at.ID) {
 			continue
 		}
 		if at.outranks(&best) {
@@ -156,8 +160,8 @@ func (l *Volumes) improve(ctx context.Context, servers []record.ServerID, name s
 	return best
 }
 
-// locationHere returns this server's knowledge of a running volume. It asks the volume's loop, which may hang,
-// whether it is usable only with life.
+// locationHere returns this server's Location of a running volume. To learn whether the volume is usable, it asks the
+// volume's event loop only if life is set or the members are unknown, because that loop may hang.
 func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Location {
 	v.RenewLease(ctx)
 	st := v.State()
@@ -179,15 +183,15 @@ func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Locatio
 	return at
 }
 
-// finding answers findPart.
+// finding is a server's answer to findPart: all that it knows of a volume's name or id.
 type finding struct {
 	Has      bool              `json:"has,omitempty"` // a running volume has the name
 	Location Location          `json:"location,omitzero"`
-	Entries  []directory.Entry `json:"entries,omitempty"` // of the directory
+	Entries  []directory.Entry `json:"entries,omitempty"` // the directory's entries for the volume and for the name
 	Removed  bool              `json:"removed,omitempty"` // a removed volume or a former copy has the name
-	Entry    *datadir.Entry    `json:"entry,omitempty"`   // the one that can be restored
-	Kept     []record.VolumeID `json:"kept,omitempty"`    // see keptUnder
-	Stopped  bool              `json:"stopped,omitempty"` // see fateOf
+	Entry    *datadir.Entry    `json:"entry,omitempty"`   // the catalog entry of the removed volume that can be restored
+	Kept     []record.VolumeID `json:"kept,omitempty"`    // the restorable volumes of that name, in the order of their removal
+	Stopped  bool              `json:"stopped,omitempty"` // the volume is on this server's disk, but does not run
 	Deleted  bool              `json:"deleted,omitempty"`
 }
 
@@ -201,7 +205,7 @@ func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeI
 		a.Location = l.locationHere(ctx, v, true)
 		id = v.ID()
 	}
-	t := l.Directory.Metadata() // after the lease was checked
+	t := l.Directory.Metadata() // read after the lease was checked, so that the entries are at least as new as the lease
 	if d, ok := t.Volume(id); ok {
 		a.Entries = append(a.Entries, d.Entry())
 	}
@@ -220,8 +224,8 @@ func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeI
 	return a
 }
 
-// Holder finds a peer that has a living volume of that name or, if removed is set, a restorable one. If the name
-// cannot be confirmed, it goes by this server's directory, so the peer must look the name up again.
+// Holder finds a peer that has a living volume of that name or, if removed is set, a restorable one. If the name cannot
+// be confirmed, Holder trusts this server's directory, so the peer must look the name up again.
 func (l *Volumes) Holder(ctx context.Context, name string, removed bool) (id record.ServerID, ok bool) {
 	if !removed {
 		at, err := l.Locate(ctx, name, record.VolumeID{})
@@ -236,7 +240,7 @@ func (l *Volumes) Holder(ctx context.Context, name string, removed bool) (id rec
 		if a.Entry != nil {
 			return from, true
 		}
-		if a.Removed { // it has only a former copy
+		if a.Removed { // this peer has only a former copy; keep looking for a better one
 			id = from
 			ok = true
 		}

@@ -13,10 +13,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a command, or the keeper. Does: renames, removes or restores this server's copy of a volume as the
-// directory has it, or sets a former copy aside. Goes to: the catalog and the running volume.
+// Comes from: a command, or the background job of keeper.go. Does: renames, removes or restores this server's copy of a
+// volume to match the cluster's directory, or sets a former copy aside. Goes to: the catalog and the running volume.
 
-// follow applies the directory's entry of a volume, if this server lags. heard is unset for a command typed here.
+// follow renames, removes or restores this server's copy of a volume, if the copy lags behind the volume's entry in the
+// directory. heard is false if the command was typed at this server; it only affects the event.
 func (l *Volumes) follow(ctx context.Context, id record.VolumeID, heard bool) error {
 	d, listed := l.listing(id)
 	if !listed {
@@ -39,7 +40,7 @@ func (l *Volumes) follow(ctx context.Context, id record.VolumeID, heard bool) er
 		e.State = datadir.EntryRemoved
 		e.Also = nil
 	}
-	if !d.Has(l.ID) && v != nil { // it has joined since the entry was written
+	if !d.Has(l.ID) && v != nil { // this server has become a member since the directory's entry was written
 		e.Members = append(e.Members, l.ID)
 	} else if !d.Has(l.ID) {
 		return l.becomeFormer(ctx, own)
@@ -54,8 +55,8 @@ func (l *Volumes) follow(ctx context.Context, id record.VolumeID, heard bool) er
 	return err
 }
 
-// followFully is follow for a command. The keeper may have begun first, and the catalog changes before the running
-// volume does, so it also waits for the keeper.
+// followFully is like follow, but also waits until a concurrent call of follow by the background job has finished. A
+// command needs that, because follow changes the catalog before it changes the running volume.
 func (l *Volumes) followFully(ctx context.Context, id record.VolumeID, heard bool) error {
 	if err := l.follow(ctx, id, heard); err != nil {
 		return err
@@ -66,7 +67,8 @@ func (l *Volumes) followFully(ctx context.Context, id record.VolumeID, heard boo
 	return nil
 }
 
-// becomeFormer records that a volume which is removed here has continued without this server.
+// becomeFormer marks a volume that is removed on this server as a former copy, because the volume has continued without
+// this server.
 func (l *Volumes) becomeFormer(ctx context.Context, own datadir.Entry) error {
 	return l.Locked(ctx, own.Name, func() error {
 		now, _ := l.Entry(own.UUID)
@@ -78,7 +80,8 @@ func (l *Volumes) becomeFormer(ctx context.Context, own datadir.Entry) error {
 	})
 }
 
-// setFormerAside evicts this server's copy if the directory calls it former (rule N6).
+// setFormerAside stops this server's copy and sets it aside, if the directory says that this server is no longer a
+// member (rule N6).
 func (l *Volumes) setFormerAside(ctx context.Context, id record.VolumeID) error {
 	invited := l.isInvited(id)
 	v := l.Server.ByID(id)
@@ -122,8 +125,9 @@ func (l *Volumes) dismissBlank(ctx context.Context, id record.VolumeID) error {
 	return l.removeHere(v, &e)
 }
 
-// keepBlank treats a question about a blank copy as an invitation: a master that finds the volume here sends no
-// other. It waits for a dismissal that has begun, so that the answer stays true.
+// keepBlank protects a copy without data from dismissBlank when a peer asks about it. The question counts as an
+// invitation, because a master that finds the volume here sends no separate invitation. keepBlank waits for a dismissal
+// that has begun, so that the answer to the peer stays true.
 func (l *Volumes) keepBlank(ctx context.Context, id record.VolumeID) error {
 	d, _ := l.listing(id)
 	own, _ := l.Entry(id)
@@ -147,7 +151,8 @@ func (l *Volumes) noteInvitation(id record.VolumeID) {
 	}
 }
 
-// isInvited reports whether the roster that adds this server may be on its way.
+// isInvited reports whether a master has lately invited this server to the volume, so that the roster (membership) that
+// adds this server may be on its way.
 func (l *Volumes) isInvited(id record.VolumeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -155,7 +160,7 @@ func (l *Volumes) isInvited(id record.VolumeID) bool {
 	return invited
 }
 
-// endInvitations forgets those that have led to a membership, or are too old.
+// endInvitations forgets the invitations that have made this server a member, or are older than BirthTimeout.
 func (l *Volumes) endInvitations() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -166,7 +171,7 @@ func (l *Volumes) endInvitations() {
 	}
 }
 
-// settlePending finishes a command that has left a volume's entry pending or new.
+// settlePending finishes an interrupted command that has left a volume's directory entry pending, or in the state New.
 func (l *Volumes) settlePending(ctx context.Context, id record.VolumeID) error {
 	l.refresh(ctx, "", id)
 	switch d, _ := l.listing(id); {
@@ -185,8 +190,8 @@ type outcome struct {
 	Taken bool           `json:"taken,omitempty"` // another volume here has the name
 }
 
-// applyChange gives this server's copy the name and state of e, if due accepts its present entry. It returns the
-// resulting entry.
+// applyChange gives this server's copy of a volume the name and state of e, if due returns true for the copy's current
+// catalog entry. It returns the resulting entry.
 func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry, heard bool, due func(own *datadir.Entry) bool) (a outcome, err error) {
 	own, here := l.own(e.UUID)
 	if !here {
@@ -199,9 +204,9 @@ func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry, heard bool,
 	defer done()
 	a.Entry = &own
 	now, known := l.Entry(e.UUID)
-	if known { // it may have changed meanwhile
+	if known { // the entry may have changed while this call waited for the lock
 		own = now
-	} else if _, here := l.own(e.UUID); !here { // or have been deleted for good, and must not return as a removed volume
+	} else if _, here := l.own(e.UUID); !here { // it was deleted for good meanwhile, and must not come back as a removed volume
 		return outcome{Entry: e}, nil
 	}
 	if own.IsRemoved() && len(own.Members) == 0 && !e.IsRemoved() {

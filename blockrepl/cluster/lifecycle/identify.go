@@ -17,12 +17,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a client or a command that names a volume. Does: finds the volume that has the name now (rule N3).
-// Goes to: the caller, which continues by id.
+// Comes from: a client or a command that names a volume. Does: finds the volume that has the name now (rule N3). Goes
+// to: the caller, which continues by id.
 //
-// This server's directory only proposes a volume. It is believed once it has merged with that volume's master,
-// under its lease: a name passes to another volume only after every possible master has let go of it. If no master
-// answers, half of the cluster will do, since the other volume would have needed a majority.
+// This server's directory may be outdated, so it only proposes a volume. The proposal is confirmed by merging the
+// entries of that volume's master while the master holds its lease, because a name passes to another volume only after
+// every possible master has released it. If no master answers, half of the cluster is enough, because another volume
+// would have needed a majority to take the name.
 
 // ErrUnconfirmed means that neither the volume's master nor half of the cluster has answered.
 var ErrUnconfirmed = errors.New("cannot confirm which volume has the name")
@@ -49,8 +50,9 @@ func (e *ConflictError) Next() string {
 	return fmt.Sprintf("rename one: blockrepl volume rename %s NAME", aside(e.Name, e.IDs[0]))
 }
 
-// Identify returns the volume that has a name. The id is zero for a volume that awaits its creation. The errors are
-// ErrNotFound, *ConflictError and ErrUnconfirmed. NAME~UUID, as in datadir.Entry.Aside, selects one of a conflict.
+// Identify returns the id of the volume that has a name. The id is zero for a volume that awaits its creation. The
+// errors are ErrNotFound, *ConflictError and ErrUnconfirmed. If several volumes have the name, NAME~UUID selects one;
+// see datadir.Entry.Aside.
 func (l *Volumes) Identify(ctx context.Context, name string) (record.VolumeID, error) {
 	byMaster, fresh := l.confirm(ctx, name)
 	id, err := l.Guess(name)
@@ -71,10 +73,10 @@ func (l *Volumes) Identify(ctx context.Context, name string) (record.VolumeID, e
 	return id, err
 }
 
-// Resolve is Identify for a client. A client that knows the id gets that volume if it has the name, even in a
-// conflict. One that accepts stale data takes the name from this server's directory. Any other waits for as long as
-// ctx lasts until the name is confirmed, just as its requests would wait for a master. Without a copy here, where
-// it could wait, it gets ErrNotFound instead.
+// Resolve is Identify for a client that attaches. A client that knows the id gets that volume if it has the name, even
+// if another volume has it too. A client that accepts stale data gets the volume that this server's directory lists.
+// Any other client waits until the name is confirmed or ctx ends, just as its requests would wait for a master. If this
+// server has no copy of the volume, that client gets ErrNotFound instead of a long wait.
 func (l *Volumes) Resolve(ctx context.Context, name string, id record.VolumeID, stale bool) (record.VolumeID, error) {
 	if !id.IsZero() && l.HasName(id, name) {
 		return id, nil
@@ -82,7 +84,8 @@ func (l *Volumes) Resolve(ctx context.Context, name string, id record.VolumeID, 
 	if found, err := l.Guess(name); err == nil && stale {
 		return found, nil
 	}
-	// A volume that this server leads alone confirms its own name, even if the operator has given it up meanwhile.
+	// After a start, fetch the directory first. Otherwise a volume that this server leads alone would confirm its own
+	// name, even if the operator has removed the volume meanwhile.
 	if !l.Directory.AwaitPeers(ctx) {
 		return record.VolumeID{}, l.errUnconfirmed(name)
 	}
@@ -110,7 +113,8 @@ func (l *Volumes) errUnconfirmed(name string) error {
 	return fmt.Errorf("server %s %w %s: it has no link to %s; start them", l.ID, ErrUnconfirmed, name, roster.Listed(away))
 }
 
-// Guess is like Identify, but asks no other server. It is for what must work without a master.
+// Guess is like Identify, but asks no other server, so its answer may be outdated. It is for operations that must work
+// without a master.
 func (l *Volumes) Guess(name string) (record.VolumeID, error) {
 	v := l.Server.Volume(name)
 	if v != nil {
@@ -141,8 +145,8 @@ func (l *Volumes) Guess(name string) (record.VolumeID, error) {
 	return record.VolumeID{}, errNoVolume(name)
 }
 
-// confirm brings the directory's knowledge of a name up to date. It returns the proposed volume if its master has
-// answered, and otherwise whether half of the cluster has.
+// confirm brings this server's directory up to date about a name. byMaster is the volume that has the name, if that
+// volume's master has confirmed it. Otherwise fresh reports whether half of the cluster has answered.
 func (l *Volumes) confirm(ctx context.Context, name string) (byMaster record.VolumeID, fresh bool) {
 	proposed, err := l.Guess(name)
 	if holders := l.Directory.Metadata().Holders(name); errors.Is(err, ErrUnconfirmed) && len(holders) > 0 {
@@ -175,8 +179,8 @@ func (l *Volumes) confirm(ctx context.Context, name string) (byMaster record.Vol
 	return byMaster, fresh
 }
 
-// refresh merges what half of the cluster knows of a name, of the volumes that have it here, and of ids. It reports
-// whether that many have answered.
+// refresh fetches from half of the cluster the directory entries of a name, of the volumes that this server knows by
+// that name, and of ids. It reports whether half have answered.
 func (l *Volumes) refresh(ctx context.Context, name string, ids ...record.VolumeID) bool {
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()
@@ -184,7 +188,8 @@ func (l *Volumes) refresh(ctx context.Context, name string, ids ...record.Volume
 	if v := l.Server.Volume(name); v != nil {
 		ids = append(ids, v.ID())
 	}
-	for asked := map[record.VolumeID]bool{}; ; ids = nil { // again if a lagging server has named another holder
+	// Repeat if the answers name another holder of the name, whose entry may be outdated too.
+	for asked := map[record.VolumeID]bool{}; ; ids = nil {
 		for _, d := range l.Directory.Metadata().Holders(name) {
 			ids = append(ids, d.ID)
 		}
@@ -205,7 +210,8 @@ func (l *Volumes) refresh(ctx context.Context, name string, ids ...record.Volume
 	}
 }
 
-// listing returns a volume's entry in the directory, and whether it is more than the trace of a creation.
+// listing returns a volume's entry in the directory. listed is false if there is none, or if the volume is still being
+// created.
 func (l *Volumes) listing(id record.VolumeID) (d directory.Volume, listed bool) {
 	d, listed = l.Directory.Metadata().Volume(id)
 	return d, listed && d.State != directory.New
@@ -221,7 +227,8 @@ func (l *Volumes) isNew(id record.VolumeID) bool {
 	return d.State == directory.New
 }
 
-// HasName reports whether a volume answers to a name, as far as this server knows, even beside another volume.
+// HasName reports whether the volume can be opened by a name, as far as this server knows, even if another volume has
+// the same name.
 func (l *Volumes) HasName(id record.VolumeID, name string) bool {
 	if d, listed := l.listing(id); listed {
 		return d.Opens(name)
@@ -237,7 +244,8 @@ type Presence struct {
 	Silent []record.ServerID
 }
 
-// Presence tells a removed volume from one whose servers are away: by id, or by name if id is zero.
+// Presence finds out whether a volume was removed, or whether its servers are only away. It goes by id, or by name if
+// id is zero.
 func (l *Volumes) Presence(ctx context.Context, name string, id record.VolumeID) Presence {
 	name = cmp.Or(name, id.String())
 	fresh := l.refresh(ctx, name, id)
@@ -255,7 +263,8 @@ func (l *Volumes) Presence(ctx context.Context, name string, id record.VolumeID)
 	return Presence{Silent: slices.DeleteFunc(d.MemberIDs(), l.answers)}
 }
 
-// aside is datadir.Entry.Aside.
+// aside returns NAME~UUID, with a shortened uuid, which selects one of several volumes of a name. See
+// datadir.Entry.Aside.
 func aside(name string, id record.VolumeID) string { return name + "~" + id.String()[:8] }
 
 func isAside(name string) bool { return strings.Contains(name, "~") }

@@ -9,37 +9,39 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the keeper, and commands. Does: enters in the directory what only this server's catalog has. Goes to: the
-// directory.
+// Comes from: the background job of keeper.go, and commands. Does: copies to the cluster's directory the changes that
+// only this server's catalog has. Goes to: the directory.
 //
 // Names otherwise flow one way, from the directory to the catalog (follow.go). The directory lacks a name or a change
-// only if a table has just created the volume, if a crash has cost it its last changes, or in the data of 0.2.0.
+// only if a [[volume]] section has just created the volume, if it lost its last changes in a crash, or in data from
+// release 0.2.0.
 
 // isAhead reports whether a member's catalog has a change that the directory lacks.
 func (l *Volumes) isAhead(own *datadir.Entry, d *directory.Volume) bool {
 	return own.Change > d.Change && d.Has(l.ID)
 }
 
-// inheritRemoval lists a removal that the directory lacks.
+// inheritRemoval enters in the directory a removal that only this server's catalog has.
 func (l *Volumes) inheritRemoval(own *datadir.Entry) {
 	if d, known := l.Directory.Metadata().Volume(own.UUID); known && l.isAhead(own, &d) && l.removedAsMember(own, &d) {
-		d.Naming = namingOf(own) // a crash has cost the directory the removal, or a server of 0.2.0 made it
+		d.Naming = namingOf(own) // the directory lost the removal in a crash, or a server of 0.2.0 made it
 		l.put(d)
 	}
 	if _, known := l.Directory.Metadata().Volume(own.UUID); !known && len(own.Unacked) > 0 {
-		l.put(l.latest(own.UUID)) // 0.2.0 has removed it, and a member does not know that yet
+		l.put(l.latest(own.UUID)) // release 0.2.0 removed the volume, and a member does not know that yet
 	}
 }
 
 // removedAsMember reports whether a removal in this server's catalog concerns the volume's present members. With
-// 0.2.0 a former member could remove its copy by a stale roster, and the volume may have come back to it since.
+// release 0.2.0, a former member could remove its copy on the basis of an outdated list of members, and may have become
+// a member again since.
 func (l *Volumes) removedAsMember(own *datadir.Entry, d *directory.Volume) bool {
 	others := roster.Without(own.Members, l.ID)
 	return slices.Contains(own.Members, l.ID) && (len(d.Members) == 1 || slices.ContainsFunc(others, d.Has))
 }
 
-// latest returns a volume's entry as the base of a change. For a volume that the directory does not list yet, it
-// makes one from what this server has.
+// latest returns a volume's directory entry for a command to modify. It fills in from this server's catalog and running
+// volume whatever the directory does not list yet.
 func (l *Volumes) latest(id record.VolumeID) directory.Volume {
 	d, listed := l.listing(id)
 	own, known := l.own(id)

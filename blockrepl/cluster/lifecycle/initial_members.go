@@ -12,11 +12,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: volume create, once the members are chosen. Does: decides which of them found the volume, and which
-// are absent. Goes to: create.go. An absent member learns of the volume from any other when it returns (rejoin.go).
+// Comes from: volume create, once the members are chosen. Does: decides which members take part in the creation, and
+// which are absent. Goes to: create.go. An absent member learns of the volume from any other member when it returns
+// (rejoin.go).
 
-// ChooseInitialMembers adds the members that do not answer to e.Absent, and makes a running copy the first server. It returns
-// an error unless the others may create the volume.
+// ChooseInitialMembers adds the members that do not answer to e.Absent, and moves a copy that answers to the front of
+// e.Servers. It returns an error if the volume cannot be created without the absent members.
 func (l *Volumes) ChooseInitialMembers(ctx context.Context, e *datadir.Entry) error {
 	silent := append(roster.IDs(e.Absent), l.silent(ctx, e)...)
 	if len(silent) == 0 || ctx.Err() != nil {
@@ -27,7 +28,7 @@ func (l *Volumes) ChooseInitialMembers(ctx context.Context, e *datadir.Entry) er
 	switch {
 	case !roster.CanFound(members, silent):
 		why = "a new volume needs a majority of its members"
-	case filepath.IsAbs(e.Image): // it would overwrite whatever it finds there
+	case filepath.IsAbs(e.Image): // an absent member would later overwrite whatever it finds at that path
 		why = "every server must examine the image " + e.Image + " first"
 	}
 	if why != "" {
@@ -42,7 +43,8 @@ func (l *Volumes) ChooseInitialMembers(ctx context.Context, e *datadir.Entry) er
 	return nil
 }
 
-// silent returns the founders of e that have no link, or hang. A refusal is an answer.
+// silent returns the initial members of e that have no link, or do not answer in time. A server that replies with an
+// error is not silent.
 func (l *Volumes) silent(ctx context.Context, e *datadir.Entry) (list []record.ServerID) {
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()

@@ -11,8 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the master, before it makes a server a member, or a witness a copy. Does: has that server add the
-// volume, empty, or try out an image. Goes to: add.go on that server.
+// Comes from: the master, before it makes a server a member, or a witness a copy. Does: asks that server to add the
+// volume, empty, or to test that it can open an image. Goes to: add.go on that server.
 
 // Invite asks a peer to add a volume so that it can become a member. If it never becomes one, it drops the
 // volume again. A witness that is to hold data must be able to open an image.
@@ -22,9 +22,9 @@ func (l *Volumes) Invite(ctx context.Context, v Volume, id record.ServerID, role
 		return err
 	}
 	e := v.Entry()
-	e.Placement.Tags = status.Config.Tags // they select its disk
+	e.Placement.Tags = status.Config.Tags // the new member chooses its disk by these tags
 	if filepath.Dir(e.Path(l.Data)) == filepath.Dir(datadir.ImageFile(l.Data, "")) {
-		e.Image = "" // after a rename, Image is a path in this server's data directory
+		e.Image = "" // omit the path, which after a rename points into this server's data directory
 	}
 	if m, _ := status.Config.Member(id); m.Role == roster.Witness && role != roster.Witness {
 		sized := e
@@ -36,8 +36,8 @@ func (l *Volumes) Invite(ctx context.Context, v Volume, id record.ServerID, role
 	return l.invite(ctx, e, &status.Config.Roster, id, role)
 }
 
-// invite sends the invitation. A server with a [[volume]] table for the volume needs none, and a server that is down
-// adds the volume when it returns (see Rejoin).
+// invite asks server id to add the volume. It skips a server that has a [[volume]] section for the volume, and a server
+// that is down, which adds the volume when it returns (see Rejoin).
 func (l *Volumes) invite(ctx context.Context, e datadir.Entry, now *roster.Roster, id record.ServerID, role roster.Role) error {
 	if !l.answers(id) {
 		return nil
@@ -62,22 +62,22 @@ func (l *Volumes) invite(ctx context.Context, e datadir.Entry, now *roster.Roste
 	return err
 }
 
-// checkWitness returns an error if a witness could not open an image of e's size. The operator may overwrite an
-// existing image, and may choose a witness that cannot be asked.
+// checkWitness returns an error if a witness could not open an image of e's size. With byOperator, an existing image
+// may be overwritten, and a witness that cannot be asked passes.
 func (l *Volumes) checkWitness(ctx context.Context, e datadir.Entry, id record.ServerID, byOperator bool) error {
 	why, err := imagePart.Call(ctx, l.Relay, id, command{subject: subject{e}, Force: byOperator})
 	switch {
 	case why != "":
 		return fmt.Errorf("%w: the witness %s cannot hold a copy: %s", ErrInUse, id, why)
 	case byOperator && !errors.Is(err, context.DeadlineExceeded):
-		return nil // it is down, or its link lacks TLS
+		return nil // the witness is down, or its link lacks TLS
 	}
 	return err
 }
 
-// tryImage is the witness's part in checkWitness.
+// tryImage runs on a witness for checkWitness. It returns why the witness could not open an image, or "".
 func (l *Volumes) tryImage(ctx context.Context, q command) (why string, err error) {
-	done, err := l.lockNames(ctx, "~trial") // no volume has that name
+	done, err := l.lockNames(ctx, "~trial") // run one trial at a time; no volume can have this name
 	if err != nil {
 		return "", err
 	}

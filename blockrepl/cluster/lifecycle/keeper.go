@@ -16,10 +16,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a change of the directory, of a roster or of the catalog. Does: lists the volumes that this server
-// leads, and finds those whose copy here lags behind the directory. Goes to: follow.go.
+// Comes from: a change of the directory, of a roster (membership) or of the catalog. Does: runs the keeper, a
+// background job that lists the volumes that this server leads in the directory, and finds those whose local copy lags
+// behind the directory. Goes to: follow.go.
 
-// Changed makes the keeper look at a volume again. It does not block.
+// Changed makes the background job compare a volume with the directory again. It does not block.
 func (l *Volumes) Changed(id record.VolumeID) {
 	l.mu.Lock()
 	l.changed[id] = true
@@ -27,7 +28,8 @@ func (l *Volumes) Changed(id record.VolumeID) {
 	l.keeper.Wake()
 }
 
-// publish writes to the directory what this server is the authority on.
+// publish updates a running volume's directory entry with the facts that this server is the authority on: its members
+// and size if this server is the master, and any name change that the directory lacks.
 func (l *Volumes) publish(v Volume, st *volume.State) {
 	id := v.ID()
 	if id.IsZero() || st.Roster.IsZero() {
@@ -39,7 +41,7 @@ func (l *Volumes) publish(v Volume, st *volume.State) {
 		own.Name = v.Name()
 	}
 	if own.IsRemoved() {
-		return // perhaps only this copy, which is about to stop
+		return // publish nothing: perhaps only this copy was removed, and it is about to stop
 	}
 	d := was
 	if !known && st.Serving || known && l.isAhead(&own, &d) {
@@ -71,49 +73,55 @@ func (l *Volumes) put(d directory.Volume) {
 	}
 }
 
-// isOutside reports whether the directory knows that this server is no member.
+// isOutside reports whether the directory shows that this server is no longer a member of the volume, and the local
+// roster has no newer word on that.
 func (l *Volumes) isOutside(d *directory.Volume, st *volume.State) bool {
 	_, member := st.Roster.Member(l.ID)
 	return !st.Roster.IsZero() && !d.Epoch.IsZero() && !d.Has(l.ID) && (!member || d.CompareRoster(st.Roster.Epoch, st.Roster.Number) > 0)
 }
 
-// isBlankOutside is isOutside for a copy that has never received a roster. The directory may only lag behind the
-// roster that adds this server. A new entry is left to awaitCreation.
+// isBlankOutside is like isOutside for a copy that has never received a roster (membership). It is no proof, because
+// the directory may only lag behind the roster that adds this server. A volume that is still being created is left to
+// awaitCreation.
 func (l *Volumes) isBlankOutside(d *directory.Volume, own *datadir.Entry, st *volume.State) bool {
 	return own.State == datadir.EntryLiving && st.Roster.IsZero() && !d.Epoch.IsZero() && !d.Has(l.ID)
 }
 
-// isFormer is isOutside for a copy that holds nothing of its own (rule N6).
+// isFormer reports whether this server's copy is that of a former member, and so may be set aside (rule N6). A copy
+// that may be the other side of a split brain is not, because it may hold writes that no member has.
 func (l *Volumes) isFormer(d *directory.Volume, st *volume.State) bool {
 	return l.isOutside(d, st) && !d.ForkedFrom(&st.Roster, l.ID)
 }
 
-// IsStale reports whether the directory calls this server's copy of a volume former or removed. It must not be served.
+// IsStale reports whether the directory says that the volume was removed, or that this server is no longer a member.
+// Such a copy must not be served.
 func (l *Volumes) IsStale(v Volume) bool {
 	d, listed := l.listing(v.ID())
 	return listed && (l.isFormer(&d, new(v.State())) || d.State != directory.Living && !l.isOutside(&d, new(v.State())))
 }
 
-// chore is what the keeper has to do for a volume.
+// chore is a kind of work that reconciles this server's copy of a volume with the cluster's directory.
 type chore uint8
 
 const (
-	choreFollow  chore = iota + 1 // apply the directory's entry
+	choreFollow  chore = iota + 1 // rename, remove or restore the copy as the directory says
 	choreDiscard                  // set aside the copy of a server that the operator removed from the volume
-	choreSettle                   // finish a command that has died
-	choreFree                     // free old names
-	choreDismiss                  // drop a blank copy that the volume has gone on without
-	choreImage                    // store where a table has put the image
+	choreSettle                   // finish a command that was interrupted
+	choreFree                     // free the old names of a renamed volume
+	choreDismiss                  // drop a copy without data that is no longer a member
+	choreImage                    // store in the catalog the image path that a [[volume]] section gives
 )
 
-// choreCause identifies a chore.
+// choreCause identifies one piece of reconciling work for one volume.
 type choreCause struct {
 	chore
 	volume record.VolumeID
-	change uint64 // of the entry that calls for it
+	change uint64 // the version of the directory entry that calls for the work
 }
 
-// choreOf returns a volume's chore, or 0. v is nil unless it runs; own is zero for a volume of a table.
+// choreOf returns the work that reconciles this server's copy of a volume with its directory entry d, or 0 if there is
+// none. v is nil unless the volume runs. own is the catalog entry, which is zero for a volume from a [[volume]]
+// section.
 func (l *Volumes) choreOf(d *directory.Volume, own *datadir.Entry, v Volume, st *volume.State) chore {
 	switch {
 	case d.State == directory.New && st.Serving:
@@ -140,8 +148,9 @@ func (l *Volumes) choreOf(d *directory.Volume, own *datadir.Entry, v Volume, st 
 	return 0
 }
 
-// mustYield reports whether a former copy is set aside at once. A server that has witnessed its own removal by the
-// operator keeps the copy for formerKept, in case that was a mistake or the copy is wanted for something else.
+// mustYield reports whether a former member's copy is set aside at once. A server that saw the operator remove it from
+// the volume instead keeps the copy running for formerKept, in case that was a mistake or the copy is wanted for
+// something else.
 func (l *Volumes) mustYield(d *directory.Volume, own *datadir.Entry, st *volume.State) bool {
 	_, member := st.Roster.Member(l.ID)
 	return member || slices.Contains(d.Evicted, l.ID) || d.State != directory.Living || d.Change > own.Change
@@ -163,8 +172,9 @@ func lags(own *datadir.Entry, d *directory.Volume, v Volume) bool {
 	return d.Change > own.Change || own.IsRemoved() && d.Change > 0 || !own.IsRemoved() && (name != d.Name || !slices.Equal(own.Also, d.Also))
 }
 
-// toLookAt returns the running and the removed volumes that may have a chore: those that have changed here or in the
-// directory, and those that had a chore at the last look. Now and then it returns all, in case a change was not reported.
+// toLookAt returns the running and the removed volumes that may need reconciling: those that have changed here or in
+// the directory, and those that needed work last time. Now and then it returns all volumes, in case a change was not
+// reported.
 func (l *Volumes) toLookAt() (running []Volume, removed []datadir.Entry) {
 	l.mu.Lock()
 	ids := l.changed
@@ -197,7 +207,8 @@ func (l *Volumes) toLookAt() (running []Volume, removed []datadir.Entry) {
 	return running, removed
 }
 
-// dueChores returns the chores of all volumes.
+// dueChores publishes the changed volumes in the directory, and returns a job step for each volume whose local copy
+// must be reconciled with the directory.
 func (l *Volumes) dueChores() (due []jobs.Due) {
 	l.endInvitations()
 	running, removed := l.toLookAt()
@@ -246,7 +257,7 @@ func (l *Volumes) doChore(ctx context.Context, c choreCause, users *oldNameUsers
 	l.mu.Lock()
 	commanded := l.busy[id.String()+"~"] != nil
 	l.mu.Unlock()
-	if commanded { // the command may make the chore needless
+	if commanded { // a command is running on the volume, and may make this work needless
 		return nil
 	}
 	switch c.chore {

@@ -13,13 +13,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: volume remove and volume restore. Does: orders the removed volumes of one name. Goes to: restore.go,
-// on a server that keeps the last one.
+// Comes from: volume remove and volume undelete. Does: finds out which of several removed volumes of one name was
+// removed last. Goes to: restore.go, on a server that keeps that volume.
 //
 // The time in a catalog says only when that server heard of a removal, and by its own clock. So each removal gets a
-// number in the directory, and no two servers' times are compared.
+// sequence number in the directory, and no two servers' times are compared.
 
-// numberRemoval puts d's removal after those of its namesakes. After an error it may have missed some.
+// numberRemoval sets d.Removal higher than that of every volume that was removed earlier under the same name. If it
+// returns an error, it may have missed some of those volumes.
 func (l *Volumes) numberRemoval(ctx context.Context, d *directory.Volume) error {
 	err := l.Directory.RefreshRemoved(ctx, d.Name)
 	if earlier := l.Directory.Metadata().Removals(d.Name); len(earlier) > 0 {
@@ -29,17 +30,17 @@ func (l *Volumes) numberRemoval(ctx context.Context, d *directory.Volume) error 
 	return err
 }
 
-// LastRemoved returns NAME~UUID of the volume that was removed last under a name, among those that a server keeps
-// or may return with. It returns name itself if there is none, or if name selects one already.
+// LastRemoved returns NAME~UUID of the volume that was removed last under a name, among those that a server keeps or
+// that an absent server may keep. It returns name itself if there is none, or if name already has that form.
 func (l *Volumes) LastRemoved(ctx context.Context, name string) (string, error) {
 	if isAside(name) {
 		return name, nil
 	}
-	_ = l.Directory.RefreshRemoved(ctx, name) // the restore needs a majority anyway, unless it is forced
+	_ = l.Directory.RefreshRemoved(ctx, name) // ignore the error: the restore checks for a majority itself, unless it is forced
 	kept := map[record.ServerID][]record.VolumeID{l.ID: l.keptUnder(name)}
 	for from, a := range poll(ctx, l, findPart, l.others(), named(name, record.VolumeID{})) {
 		kept[from] = a.Kept
-		if a.Kept == nil && a.Entry != nil { // a server of 0.3.0 names only its last
+		if a.Kept == nil && a.Entry != nil { // a server of release 0.3.0 reports only the volume that it removed last
 			kept[from] = []record.VolumeID{a.Entry.UUID}
 		}
 	}
@@ -63,9 +64,9 @@ func (l *Volumes) LastRemoved(ctx context.Context, name string) (string, error) 
 	return names[0], nil
 }
 
-// lastOf returns the removed volumes of a name after which no other is known to have been removed. kept has the
-// restorable ones of each server that answered, in the order in which it removed them. That order decides only
-// between removals that lack numbers, or have the same.
+// lastOf returns the volumes that may have been the last to be removed under a name; there are several if their order
+// is unknown. kept has the restorable volumes of each server that answered, in the order in which it removed them. That
+// order decides only between removals whose sequence numbers are missing or equal.
 func lastOf(t *directory.Metadata, name string, kept map[record.ServerID][]record.VolumeID) []record.VolumeID {
 	numbers := map[record.VolumeID]uint64{}
 	for _, list := range kept {

@@ -15,36 +15,37 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the server that coordinates a command. Does: runs one part of it on this server. Goes to: the
-// other files of this package, and the reply.
+// Comes from: the server that coordinates a command. Does: runs one part of the command, a remote call, on this server.
+// Goes to: the other files of this package, and the reply.
 
-// The parts. serveParts names the function behind each.
+// The remote calls (parts) of which commands consist. serveParts names the function behind each.
 var (
 	checkPart    = part[founding, relay.None]("check")     // could the volume be added?
-	addPart      = part[founding, relay.None]("add")       // add it
-	awaitPart    = part[founding, relay.None]("await")     // answer when clients can use it
-	withdrawPart = part[subject, bool]("withdraw")         // abort its creation; true: too late
-	hasPart      = part[subject, having]("has")            // is it there?
+	addPart      = part[founding, relay.None]("add")       // add the new volume
+	awaitPart    = part[founding, relay.None]("await")     // answer when clients can use the new volume
+	withdrawPart = part[subject, bool]("withdraw")         // abort the volume's creation; true: it has already committed
+	hasPart      = part[subject, having]("has")            // does the server have the volume?
 	imagePart    = part[command, string]("image")          // why could the witness not open an image?
 	unusedPart   = part[subject, relay.None]("unused")     // refuse while clients are attached
-	renamePart   = part[command, decision]("rename")       // decide its rename
-	removePart   = part[command, decision]("remove")       // decide its removal
-	followPart   = part[listedEntry, relay.None]("follow") // apply its entry in the directory
+	renamePart   = part[command, decision]("rename")       // run a rename, on the volume's master
+	removePart   = part[command, decision]("remove")       // run a removal, on the volume's master
+	followPart   = part[listedEntry, relay.None]("follow") // apply the volume's directory entry to the local copy
 	namePart     = part[command, relay.None]("name")       // refuse if another volume has the name To
 	usesPart     = part[subject, []string]("uses")         // by which old names are clients attached?
-	discardPart  = part[subject, relay.None]("discard")    // delete a removed one for good
-	findPart     = part[subject, finding]("find")          // is there one of this name, living or removed?
+	discardPart  = part[subject, relay.None]("discard")    // delete a removed volume for good
+	findPart     = part[subject, finding]("find")          // is there a volume of this name or id, living or removed?
 )
 
-// request is the request of any part.
+// request is implemented by the request type of every remote call in this package.
 type request interface{ volume() *datadir.Entry }
 
 func part[Request request, Answer any](name string) relay.Route[Request, Answer] {
-	// The directory confirms a name by asking the volume's master (rule N3), so that works without TLS too.
+	// Only "find" works over links without TLS, because a server needs it to confirm a name with the volume's master
+	// (rule N3).
 	return relay.Route[Request, Answer]{Path: "/peer/lifecycle-" + name, Plain: name == "find"}
 }
 
-// subject is the volume that a part is about.
+// subject identifies the volume that a remote call is about.
 type subject struct {
 	Entry datadir.Entry `json:"entry"`
 }
@@ -55,7 +56,8 @@ func named(name string, id record.VolumeID) subject {
 	return subject{datadir.Entry{Name: name, UUID: id}}
 }
 
-// founding is a step of a creation. Absent and Template replace those of the entry.
+// founding is the request of the remote calls that create a volume. It carries Absent and Template separately, because
+// the entry's JSON omits them.
 type founding struct {
 	subject
 	Force    bool             `json:"force,omitempty"`
@@ -69,13 +71,13 @@ func (q founding) volume() *datadir.Entry {
 	return &q.Entry
 }
 
-// command carries the operator's choices.
+// command is the request of the remote calls that carry the operator's options, as for a rename or a removal.
 type command struct {
 	subject
 	Force  bool   `json:"force,omitempty"`
-	To     string `json:"to,omitempty"`     // another name for the volume
-	Passed bool   `json:"passed,omitempty"` // the sender takes the receiver for the master
-	// Skip is set for a removal that skips only one of the checks that Force does.
+	To     string `json:"to,omitempty"`     // the volume's new name
+	Passed bool   `json:"passed,omitempty"` // the sender has forwarded the command to the master, so it is not forwarded again
+	// Skip names the checks that a removal skips if it does not skip all of them, as Force does.
 	Skip Override `json:"skip,omitzero"`
 }
 
@@ -85,7 +87,7 @@ type listedEntry struct {
 	Listing *directory.Volume `json:"listing,omitempty"`
 }
 
-// having answers hasPart.
+// having is the answer to hasPart: whether the server has the volume, and its catalog entry.
 type having struct {
 	Has   bool           `json:"has,omitempty"`
 	Entry *datadir.Entry `json:"entry,omitempty"`
@@ -94,7 +96,7 @@ type having struct {
 // decision is the master's answer to a rename or a removal.
 type decision struct {
 	Kept    bool              `json:"removed,omitempty"` // the removed volume can be restored
-	Entries []directory.Entry `json:"entries,omitempty"` // of the directory
+	Entries []directory.Entry `json:"entries,omitempty"` // the volume's updated directory entry
 }
 
 func (l *Volumes) serveParts() {
@@ -122,7 +124,8 @@ func (l *Volumes) serveParts() {
 	})
 }
 
-// serve serves a part that needs the volume's uuid. Its errors name this server.
+// serve registers f as the handler of a remote call. It rejects a request without the volume's uuid, and adds this
+// server's id to errors.
 func serve[Request request, Answer any](l *Volumes, rt relay.Route[Request, Answer], f func(context.Context, Request) (Answer, error)) {
 	rt.Serve(l.Relay, func(ctx context.Context, q Request) (a Answer, err error) {
 		if e := q.volume(); e.UUID.IsZero() {
@@ -137,7 +140,7 @@ func serve[Request request, Answer any](l *Volumes, rt relay.Route[Request, Answ
 	})
 }
 
-// silently adapts a part that has no answer.
+// silently adapts a function that returns only an error to the handler of a remote call.
 func silently[Request any](f func(context.Context, Request) error) func(context.Context, Request) (relay.None, error) {
 	return func(ctx context.Context, q Request) (relay.None, error) { return relay.None{}, f(ctx, q) }
 }
@@ -147,7 +150,8 @@ type serverError struct{ error }
 
 func (e serverError) Unwrap() error { return e.error }
 
-// Errorf is fmt.Errorf for a text that names this server, so that a part does not name it again.
+// Errorf is fmt.Errorf for a text that already names this server, so that the handler of a remote call does not add the
+// name again.
 func Errorf(format string, args ...any) error { return serverError{fmt.Errorf(format, args...)} }
 
 // check returns an error if this server could not add the volume.
@@ -165,7 +169,8 @@ func (l *Volumes) check(ctx context.Context, q founding) error {
 	return cmp.Or(l.mayAdd(e, false), err)
 }
 
-// awaitBirth returns once clients can use the volume. If a member is absent, it also stores that.
+// awaitBirth returns once clients can use a new volume. If a member is absent, it also stores in the catalog that the
+// creation has committed.
 func (l *Volumes) awaitBirth(ctx context.Context, q founding) error {
 	if err := l.awaitUse(ctx, q.Entry.Name); err != nil || len(q.Absent) == 0 {
 		return err
@@ -205,8 +210,8 @@ func (l *Volumes) usedNames(_ context.Context, q subject) ([]string, error) {
 	return slices.DeleteFunc(slices.Clone(q.Entry.Also), func(name string) bool { return v == nil || !v.Uses(name) }), nil
 }
 
-// decided returns the outcome of a command that another server has passed on. Its error is worded for the operator
-// already.
+// decided builds the master's reply to a rename or removal that another server has forwarded. It passes err on
+// unchanged, because that is already worded for the operator.
 func (l *Volumes) decided(q command, kept bool, err error) (decision, error) {
 	if err != nil {
 		return decision{}, serverError{err}

@@ -22,8 +22,8 @@ func (l *Volumes) Place(ctx context.Context, e *datadir.Entry, copies int, force
 	return l.place(ctx, e, placement.Request{}, copies, witnesses, force, servers, rng)
 }
 
-// PlaceNear is like Place, but keeps as many of e's servers and witnesses as it can. If the cluster may move e's
-// copies, which healing implies, it also passes over those that are fuller than other servers.
+// PlaceNear is like Place, but keeps as many of e's servers and witnesses as it can. If e has heal_after, which allows
+// the cluster to move its copies, PlaceNear also passes over those of e's servers that are fuller than others.
 func (l *Volumes) PlaceNear(ctx context.Context, e *datadir.Entry, force bool, servers []placement.Server, rng *rand.Rand) error {
 	servers = slices.DeleteFunc(servers, func(s placement.Server) bool { return slices.Contains(e.Async, record.MustServerID(s.ID)) })
 	q := placement.Request{NearCopies: roster.Strings(e.Servers), NearWitnesses: roster.Strings(e.Witnesses), Spread: e.Placement.HealAfter > 0}
@@ -36,19 +36,19 @@ func (l *Volumes) place(ctx context.Context, e *datadir.Entry, q placement.Reque
 	if !filepath.IsAbs(e.Image) { // an image that the operator has placed lies on none of the disks
 		q.SizeBytes = e.Size
 	}
-	var refusal error // of the server with the lowest id; the others are usually alike
+	var refusal error // the refusal of the server with the lowest id; the others are usually alike
 	var refuser string
 	for { // each round rules out at least one server
 		names, err := placement.Initial(servers, q, copies, witnesses, rng)
 		if err != nil && q.SizeBytes != 0 {
-			q.SizeBytes = 0 // if an overcommit limit is the obstacle, its server says best what is missing
+			q.SizeBytes = 0 // retry without the size: if an overcommit limit is the obstacle, that server's own refusal explains it best
 			continue
 		}
 		var ids []record.ServerID
 		for _, name := range names {
 			ids = append(ids, record.MustServerID(name))
 		}
-		n := min(copies, len(ids)) // if they are too few, they are still asked, so that the refusal counts only those that agree
+		n := min(copies, len(ids)) // ask the servers even if they are too few, so that the error counts only those that agree
 		e.Servers = ids[:n:n]
 		e.Witnesses = ids[n:]
 		errs := l.checkEach(ctx, *e, force, func(i int) bool { return placement.Find(servers, names[i]).Away })
@@ -96,7 +96,7 @@ func (l *Volumes) checkEach(ctx context.Context, e datadir.Entry, force bool, aw
 	defer cancel()
 	ids := slices.Concat(e.Servers, e.Witnesses)
 	asked := slices.DeleteFunc(slices.Clone(ids), func(id record.ServerID) bool { return away(slices.Index(ids, id)) })
-	e.Placement = roster.Placement{} // the survey has matched the tags
+	e.Placement = roster.Placement{} // placement has already matched the tags
 	errs := make([]error, len(ids))
 	template := datadir.Template{Source: e.Template.Source, Settings: e.Template.Settings, DataBytes: e.Template.DataBytes}
 	for _, r := range checkPart.All(ctx, l.Relay, asked, founding{subject: subject{e}, Force: force, Template: template}) {
@@ -121,7 +121,7 @@ func setMembers(e *datadir.Entry, r *roster.Roster) {
 	}
 }
 
-// DiscardFormerCopy deletes what Evict has kept, before its time, unless the volume may need it.
+// DiscardFormerCopy deletes a copy that Evict has kept, before its retention ends, unless the volume may need it.
 func (l *Volumes) DiscardFormerCopy(ctx context.Context, id record.VolumeID) error {
 	e, ok := l.Entry(id)
 	if !ok || !e.IsFormerCopy() {
@@ -141,7 +141,8 @@ func (l *Volumes) mayDiscard(ctx context.Context, e *datadir.Entry, early bool) 
 	return l.Server.MayDiscard(ctx, e.UUID, early)
 }
 
-// KeepsNothing reports whether a removed volume was blank. Its image may not have been moved aside.
+// KeepsNothing reports whether a removed volume never had data, so that nothing is kept for a restore. Its image may
+// still be at its original path.
 func KeepsNothing(e *datadir.Entry) bool { return e.Left == nothingKept }
 
 // IsDue reports whether the next expiry would delete a removed volume or a former copy.

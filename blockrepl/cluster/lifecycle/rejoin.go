@@ -25,23 +25,25 @@ type Membership struct {
 	ID      record.VolumeID
 	Members []record.ServerID
 	Role    roster.Role
-	Roster  roster.Roster // the peer's; zero if unknown
-	// FromSection is set if a table in the configuration created the volume.
+	Roster  roster.Roster // the members according to the peer; zero if unknown
+	// FromSection is set if a [[volume]] section of the configuration created the volume.
 	FromSection bool
 	// Joined is set if the membership is new according to this server's stored state: it never had the
 	// volume, or was removed from it and then added again.
 	Joined bool
-	// Missed is set if this server's stored roster is older than the peer's, and still names it. If its copy is
-	// set aside even so, it has missed a removal from the volume.
+	// Missed is set if this server's stored roster (membership) is older than the peer's, and still lists this server.
+	// If its copy is set aside even so, this server was removed from the volume without seeing that roster.
 	Missed bool
-	// Unproven is set if the peer knows of no commit, as after its restart. The creation may be being undone.
+	// Unproven is set if the peer knows of no committed record, as after its restart. The volume may then be a failed
+	// creation that is being undone.
 	Unproven bool
 	// Newcomer is set if this server never had a copy, so that no file here can be the volume's image.
 	Newcomer bool
 }
 
-// MembershipOf interprets a peer's greeting about a volume that does not run on h. One without commits needs further
-// proof, since its creation may be being undone, unless a table defines it: such a greeting comes from a witness.
+// MembershipOf interprets a peer's status message about a volume that does not run on h. A message without a committed
+// record needs further proof, because the volume's creation may be being undone. That does not apply to a volume from a
+// [[volume]] section, for which such a message comes from a witness.
 func MembershipOf(h *volume.Host, tag uint64, g *wire.StatusMessage) Membership {
 	self, _ := g.State.Member(h.ID)
 	m := Membership{Name: g.State.Name, ID: g.UUID, Members: g.State.MemberIDs(), Role: self.Role, Roster: g.State.Roster, FromSection: wire.Tag(g.Name) == tag, Joined: true}
@@ -57,12 +59,12 @@ func MembershipOf(h *volume.Host, tag uint64, g *wire.StatusMessage) Membership 
 	return m
 }
 
-// Rejoin adds the volume of m in the background. It returns whether the volume is expected to appear, and why
-// the last attempt failed, if it did.
+// Rejoin adds the volume of m in the background. It returns whether the volume is expected to appear, and why the last
+// attempt failed, if it did.
 //
-// It does not add a removed volume whose removal has yet to reach the peer. Nor does it add a volume whose
-// table was deleted from this server's configuration, because only that table may locate the image; the
-// operator gets a warning instead.
+// It does not add a removed volume whose removal has yet to reach the peer. Nor does it add a volume whose [[volume]]
+// section was deleted from this server's configuration, because only that section may locate the image; the operator
+// gets a warning instead.
 func (l *Volumes) Rejoin(m Membership) (comes bool, why string) {
 	e, known := l.Entry(m.ID)
 	d, listed := l.listing(m.ID)
@@ -72,7 +74,7 @@ func (l *Volumes) Rejoin(m Membership) (comes bool, why string) {
 		return false, "" // the peer is stale
 	case known && !e.IsRemoved():
 		return true, "" // it is just being added
-	case known && (len(e.Members) > 0 || !m.Joined): // otherwise only this server's copy was removed
+	case known && (len(e.Members) > 0 || !m.Joined): // the whole volume was removed, or this server has not been added to it again
 		return false, ""
 	case !known && l.Has(m.ID):
 		return false, "the volume's file is damaged there"
@@ -98,7 +100,8 @@ func (l *Volumes) isLive(id record.VolumeID) bool {
 	return ok && !e.IsRemoved()
 }
 
-// errNoSection needs the operator's action. The link reports it.
+// errNoSection means that only the operator can bring the volume back on this server. The link reports that, so Rejoin
+// logs nothing.
 var errNoSection = errors.New("its [[volume]] table is missing from the configuration")
 
 var errUndescribed = errors.New("no other server has sent the volume's description")
@@ -119,16 +122,16 @@ func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
 			continue
 		}
 		e := asCreated(a.Entry)
-		e.Placement.Tags = m.Roster.Tags // they select its disk
+		e.Placement.Tags = m.Roster.Tags // this server chooses the disk by these tags
 		if path := e.Path(l.Data); m.Newcomer && e.Image == "" && l.IsThere(path) {
-			e.Image = filepath.Base(e.Aside(path)) // the resync would overwrite that file
+			e.Image = filepath.Base(e.Aside(path)) // use another name, or the resync would overwrite the unrelated file at that path
 		}
 		if e.FromSection && len(e.Former) == 0 && !m.Joined {
 			return errNoSection
 		}
-		// A local table may use the volume's name although the peers do not know the volume by it, because it
-		// was renamed or created by command. A table may also use a former name of a volume that a table
-		// created.
+		// Replace any unfinished volume that a local [[volume]] section has begun under this volume's name, and take
+		// over its image. The peers do not know the volume by that name if it was renamed or created by command. A
+		// section may also use a former name of a volume that a section created.
 		names := []string{e.Name}
 		if e.FromSection {
 			names = e.Names()
@@ -139,16 +142,17 @@ func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
 				l.Server.GiveWay(name)
 			}
 		}
-		if len(m.Roster.Evicted) > 0 { // it has moved since the entry was written
+		if len(m.Roster.Evicted) > 0 { // members have been replaced since the peer's entry was written
 			setMembers(&e, &m.Roster)
 		}
 		if !slices.Contains(serversOf(&e), l.ID) {
 			addServer(&e, l.ID, m.Role)
 		}
 		if self, _ := m.Roster.Member(l.ID); m.Newcomer && self.Votes {
-			e.State = datadir.EntryLiving // it may vote while it is blank, and must not forget that
+			e.State = datadir.EntryLiving // the new copy may vote before it has data, and must not be undone and forget its votes
 		}
-		if d, listed := l.listing(m.ID); listed && !d.Pending && d.Change > e.Change { // the peer lags, and its name may be another volume's
+		// The peer's entry is outdated, and its name may now belong to another volume.
+		if d, listed := l.listing(m.ID); listed && !d.Pending && d.Change > e.Change {
 			e.Rename(d.Name)
 			e.Also = d.Also
 			e.Change = d.Change
@@ -159,10 +163,10 @@ func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
 	return errUndescribed
 }
 
-// Meet reports whether a peer's volume is the one that a local table has begun to create under that name. If
-// the volume has since been renamed, Meet adds it under its current name in place of the unfinished one. A
-// volume that was removed here is not the same; the peer will be notified of the removal. An error leaves the
-// question open; it is ErrNotFound if the peer no longer has the volume.
+// Meet reports whether a peer's volume is the one that a local [[volume]] section has begun to create under that name.
+// If the volume has since been renamed, Meet adds it under its current name in place of the unfinished one. A volume
+// that was removed here is not the same; the peer will be notified of the removal. An error leaves the question open;
+// it is ErrNotFound if the peer no longer has the volume.
 func (l *Volumes) Meet(ctx context.Context, name string, id record.VolumeID, from record.ServerID, role roster.Role) (same bool, err error) {
 	if l.Has(id) {
 		return false, nil
@@ -173,13 +177,14 @@ func (l *Volumes) Meet(ctx context.Context, name string, id record.VolumeID, fro
 	switch {
 	case wait.Err() != nil:
 		return false, fmt.Errorf("ask server %s: %w", from, wait.Err())
-	case err != nil && l.Directory.Sees(from).Plain: // it cannot be asked, so go by the name
+	case err != nil && l.Directory.Sees(from).Plain: // a peer without TLS cannot be asked, so trust the name
 		return true, nil
 	case err != nil:
 		return false, fmt.Errorf("ask server %s: %w", from, err)
 	case !a.Has || a.Entry == nil:
 		return false, fmt.Errorf("%w: server %s is removing it", ErrNotFound, from)
-	case a.Entry.Name == name && !l.Server.HasHeadStart(id): // the table has made an empty image
+	// With a found image to reuse, rejoin instead: the section has made an empty image.
+	case a.Entry.Name == name && !l.Server.HasHeadStart(id):
 		return true, nil
 	}
 	return false, l.rejoin(ctx, &Membership{Name: name, ID: id, Members: []record.ServerID{from}, Role: role, FromSection: true, Joined: true})
@@ -202,8 +207,8 @@ func (l *Volumes) refuse(id record.VolumeID, why error) (news bool) {
 	return was == ""
 }
 
-// asCreated returns the fields of a peer's entry that are valid on every server. It omits a table's image
-// path, which may hold something else on another host.
+// asCreated returns the fields of a peer's entry that are valid on every server. It omits the image path of a
+// [[volume]] section, because that path may hold something else on another host.
 func asCreated(e *datadir.Entry) datadir.Entry {
 	c := datadir.Entry{Name: e.Name, UUID: e.UUID, Size: e.Size, Servers: e.Servers, Witnesses: e.Witnesses, Async: e.Async,
 		OnDegraded: e.OnDegraded, Keep: e.Keep, Shared: e.Shared, FromSection: e.FromSection, Former: e.Former, Also: e.Also, Change: e.Change, Placement: e.Placement}

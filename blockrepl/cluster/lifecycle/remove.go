@@ -26,9 +26,9 @@ import (
 
 // Override names the checks that a removal skips.
 type Override struct {
-	Clients  bool `json:"clients,omitempty"`  // that none is attached
-	Majority bool `json:"majority,omitempty"` // that enough servers answer
-	Loss     bool `json:"-"`                  // that the volume does not need a former copy
+	Clients  bool `json:"clients,omitempty"`  // skip the check that no client is attached
+	Majority bool `json:"majority,omitempty"` // skip the check that enough servers answer
+	Loss     bool `json:"-"`                  // skip the check that the volume does not need the former copy
 }
 
 // Forced skips all checks.
@@ -37,7 +37,7 @@ var Forced = Override{Clients: true, Majority: true, Loss: true}
 // Removal is a command to remove a volume.
 type Removal struct {
 	Name string
-	ID   record.VolumeID // counts in place of Name, unless it is zero
+	ID   record.VolumeID // selects the volume instead of Name, unless it is zero
 	Skip Override
 	// Copy removes only the leftover copy of a volume of which this server is no longer a member.
 	Copy   bool
@@ -49,9 +49,9 @@ func (l *Volumes) Remove(ctx context.Context, name string, skip Override) (kept 
 	return l.RemoveWith(ctx, Removal{Name: name, Skip: skip})
 }
 
-// RemoveWith stops a volume on all its servers. A server that is down follows when it returns. Skip.Majority also gives
-// up a volume whose master does not answer (rule N5). The data can be restored for RemovedKept; kept is false if the
-// volume's creation never committed, or no copy is left.
+// RemoveWith removes a volume on all its servers. A server that is down follows when it returns. Skip.Majority also
+// removes a volume whose master does not answer (rule N5). The data can be restored for RemovedKept; kept is false if
+// the volume's creation never committed, or no copy is left.
 func (l *Volumes) RemoveWith(ctx context.Context, r Removal) (kept bool, err error) {
 	if e, ok := l.lastRemoved(r.Name); ok && isAside(r.Name) && r.ID.IsZero() {
 		return false, l.discardAll(ctx, &e, &r)
@@ -71,7 +71,7 @@ func (l *Volumes) RemoveWith(ctx context.Context, r Removal) (kept bool, err err
 	case r.Copy && !r.ID.IsZero():
 		return false, l.errNoLonger(r.ID)
 	case r.Copy && l.hasFormerCopy(r.Name):
-		return true, nil // the keeper came first
+		return true, nil // the background job has already set the copy aside
 	case v == nil && r.ID.IsZero():
 		return false, fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, r.Name)
 	case v != nil && (r.ID.IsZero() || !l.isListed(r.ID) && v.State().Roster.Number == 0):
@@ -90,11 +90,13 @@ func (l *Volumes) RemoveWith(ctx context.Context, r Removal) (kept bool, err err
 	return l.remove(ctx, q)
 }
 
-// toRemove is Identify for a removal, which also applies to volumes that no client can open.
+// toRemove returns the id of the volume that a removal names. Unlike Identify, it also finds volumes that no client can
+// open, such as those of an interrupted command.
 func (l *Volumes) toRemove(ctx context.Context, name string, force bool) (id record.VolumeID, err error) {
 	v := l.Server.Volume(name)
 	plain, _, _ := strings.Cut(name, "~")
-	if isAside(name) && v == nil && len(l.Directory.Metadata().Holders(plain)) < 2 { // outside a conflict it names a kept copy
+	// Unless living volumes share the name, NAME~UUID means a removed volume or a former copy.
+	if isAside(name) && v == nil && len(l.Directory.Metadata().Holders(plain)) < 2 {
 		return id, fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, name)
 	}
 	id, err = l.Identify(ctx, name)
@@ -110,7 +112,8 @@ func (l *Volumes) toRemove(ctx context.Context, name string, force bool) (id rec
 	if v != nil && l.isNew(v.ID()) {
 		return v.ID(), nil
 	}
-	if holders := l.Directory.Metadata().Holders(name); len(holders) == 1 && (force || l.Directory.CheckMajority() == nil) { // a command has left it pending
+	// An interrupted command has left the volume's entry pending.
+	if holders := l.Directory.Metadata().Holders(name); len(holders) == 1 && (force || l.Directory.CheckMajority() == nil) {
 		return holders[0].ID, nil
 	}
 	if few := l.Directory.CheckMajority(); few != nil && errors.Is(err, ErrUnconfirmed) {
@@ -119,8 +122,8 @@ func (l *Volumes) toRemove(ctx context.Context, name string, force bool) (id rec
 	return id, err
 }
 
-// remove decides a removal, or has the master do so. The entry stays pending, and holds the name, until so many
-// members have stopped that the rest cannot elect a master.
+// remove removes a volume, or forwards the command to the volume's master. The directory entry stays pending, and holds
+// the name, until so many members have stopped that the rest cannot elect a master.
 func (l *Volumes) remove(ctx context.Context, q command) (kept bool, err error) {
 	id := q.Entry.UUID
 	at, a, passed, err := l.atMaster(ctx, removePart, q)
@@ -193,7 +196,8 @@ func (l *Volumes) hasFormerCopy(name string) bool {
 	return slices.ContainsFunc(l.removedAs(name), func(e datadir.Entry) bool { return e.Name == name && e.IsFormerCopy() })
 }
 
-// removeCopy refuses if this server is a member of the volume, or has clients of it.
+// removeCopy removes only this server's copy of a volume. It refuses if this server is still a member, or has clients
+// of the volume.
 func (l *Volumes) removeCopy(ctx context.Context, v Volume, r *Removal) (kept bool, err error) {
 	life, err := v.Life(ctx)
 	if err != nil {
@@ -247,7 +251,7 @@ func (l *Volumes) removeOwn(ctx context.Context, v Volume, members []record.Serv
 	if l.Server.Volume(name) != v || v.Name() != name {
 		done()
 		if e.IsFormerCopy() && len(members) == 0 {
-			return true, nil // the keeper came first
+			return true, nil // the background job has already set the copy aside
 		}
 		return false, fmt.Errorf("volume %s has just changed; try again", name)
 	}
@@ -260,7 +264,7 @@ func (l *Volumes) removeOwn(ctx context.Context, v Volume, members []record.Serv
 	d := l.latest(e.UUID)
 	if err = l.removeHere(v, &e); err == nil {
 		l.emitChange(&was, &e, false)
-	} else if now, _ := l.Entry(e.UUID); now.Change == e.Change { // the next start finishes it
+	} else if now, _ := l.Entry(e.UUID); now.Change == e.Change { // the removal is stored, so the next start finishes it
 		err = unfinished("removal", err)
 	}
 	done()
@@ -268,7 +272,7 @@ func (l *Volumes) removeOwn(ctx context.Context, v Volume, members []record.Serv
 		d.Naming = namingOf(&e)
 		d.Record(l.Wall())
 		l.put(d)
-		_, _ = l.spread(ctx, e.UUID) // the others follow the directory when they return
+		_, _ = l.spread(ctx, e.UUID) // members that miss this follow the directory when they return
 	}
 	return e.State == datadir.EntryRemoved, err
 }
@@ -282,7 +286,8 @@ func (l *Volumes) removeHere(v Volume, e *datadir.Entry) error {
 	life, err := v.Life(context.Background())
 	blank := err == nil && life.Blank
 	e.State, e.Removed, e.Left, e.Also = datadir.EntryRemoved, l.Wall().UTC(), RemovedKept, nil
-	e.Shadows = e.FromSection && len(e.Members) > 0 // a former member may be added again
+	// Only a removal of the whole volume blocks its [[volume]] section, because a former member may be added again.
+	e.Shadows = e.FromSection && len(e.Members) > 0
 	switch {
 	case blank && !e.OwnImage:
 		e.State = datadir.EntryGone
@@ -318,8 +323,8 @@ func (l *Volumes) removeHere(v Volume, e *datadir.Entry) error {
 	return err
 }
 
-// removeBegun is removeHere for a volume that a table has only begun to create. The entry prevents the table
-// from creating another.
+// removeBegun is removeHere for a volume that a [[volume]] section has only begun to create. The entry that it stores
+// prevents the section from creating another.
 func (l *Volumes) removeBegun(v Volume, e *datadir.Entry) error {
 	l.Server.GiveWay(e.Name)
 	if l.Server.Volume(e.Name) == v {
@@ -390,8 +395,9 @@ func inUse(volume string, clients []string) error {
 	return fmt.Errorf("%w: clients are attached to volume %s: %v; unmount and detach there; or, if these clients are gone for good, add --disconnect", ErrInUse, volume, slices.Compact(clients))
 }
 
-// Expire deducts passed from the retention of each removed volume and deletes the expired ones, except former
-// copies that their volumes may need, and undeleted ones. If an entry cannot be written, its retention stays unchanged.
+// Expire deducts passed from the retention of each removed volume, and deletes those that have expired. It spares
+// former copies that their volumes may need, and volumes that were undeleted but are not yet restored here. If an entry
+// cannot be written, its retention stays unchanged.
 func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 	l.mu.Lock()
 	save := l.retention.advance(passed)
@@ -400,7 +406,7 @@ func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 		if passed == 0 && e.Left > nothingKept {
 			continue
 		}
-		held := e.Left <= passed && l.mayDiscard(ctx, &e, false) != nil // before the lock, since it asks the members
+		held := e.Left <= passed && l.mayDiscard(ctx, &e, false) != nil // check before locking the name, because this asks the volume's members
 		done, err := l.lockNames(ctx, e.Name)
 		if err != nil {
 			return
@@ -411,7 +417,7 @@ func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 				now.Left -= max(passed, nothingKept)
 			}
 			if held || now.Left <= nothingKept && undeleted {
-				now.Left = expiryEvery // the next call asks again
+				now.Left = expiryEvery // keep it until the next call of Expire, which checks again
 			}
 			switch {
 			case now.Left <= nothingKept:
@@ -429,9 +435,9 @@ func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 	}
 }
 
-// discardAll permanently deletes a removed volume on all its servers before it expires. An unreachable server
-// keeps it until it expires. A former copy that its volume is known to need stays, because the advice for a full disk
-// names former copies.
+// discardAll permanently deletes a removed volume on all its servers before it expires. An unreachable server keeps it
+// until it expires. discardAll refuses to delete a former copy that its volume is known to need, because the advice for
+// a full disk leads operators to delete former copies.
 func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry, r *Removal) error {
 	if !r.Skip.Loss {
 		if objection, ok := errors.AsType[*leftover.Objection](l.mayDiscard(ctx, e, false)); ok && objection.Needed {
@@ -457,7 +463,7 @@ func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry, r *Removal) 
 	return nil
 }
 
-// discardHere is this server's step of discardAll.
+// discardHere permanently deletes a removed volume or a former copy on this server only.
 func (l *Volumes) discardHere(ctx context.Context, e *datadir.Entry) error {
 	return l.Locked(ctx, e.Name, func() error {
 		if now, _ := l.Entry(e.UUID); now.State == datadir.EntryRemoved {
@@ -489,7 +495,8 @@ func (l *Volumes) discard(e *datadir.Entry) error {
 	return l.Bury(e)
 }
 
-// Bury drops the entry of a deleted volume, unless it must keep a table from creating another.
+// Bury drops the catalog entry of a deleted volume. If a [[volume]] section created the volume, the entry stays as a
+// tombstone, so that the section does not create it again.
 func (l *Volumes) Bury(e *datadir.Entry) error {
 	if !e.Shadows {
 		return l.forget(e)

@@ -93,8 +93,8 @@ func (l *Volumes) rename(ctx context.Context, q command) error {
 	return nil
 }
 
-// mayBeUndone reports whether a volume's creation is not known to have committed. A rename would list it as
-// living, and it would stay so after its members have withdrawn it.
+// mayBeUndone reports whether a volume's creation is not known to have committed. Such a volume must not be renamed,
+// because the directory would list it as living even after its members have undone the creation.
 func (l *Volumes) mayBeUndone(ctx context.Context, id record.VolumeID) bool {
 	own, _ := l.Entry(id)
 	if l.isListed(id) || own.State != datadir.EntryNew {
@@ -108,7 +108,7 @@ func (l *Volumes) mayBeUndone(ctx context.Context, id record.VolumeID) bool {
 	return err != nil || life.Unborn
 }
 
-// adopt applies the outcome of a command that the master has run.
+// adopt applies on this server the outcome of a rename or removal that it has forwarded to the master.
 func (l *Volumes) adopt(ctx context.Context, at *Location, a *decision, err error) error {
 	if err != nil {
 		return serverError{err}
@@ -140,14 +140,14 @@ func (l *Volumes) mayRename(ctx context.Context, d *directory.Volume, at *Locati
 	defer cancel()
 	err := namePart.All(ctx, l.Relay, roster.Without(at.Members, away...), command{subject: named(d.Name, d.ID), To: q.To}).Err()
 	if ctx.Err() != nil {
-		return nil // a member that hangs catches up like one that is down
+		return nil // go ahead: a member that hangs catches up later, like one that is down
 	}
 	return err
 }
 
 // applyNames saves the entry and applies its names to the running volume. The caller has locked the names.
 func (l *Volumes) applyNames(e *datadir.Entry) error {
-	if e.State == "" { // created by a table, so it has no entry yet
+	if e.State == "" { // a [[volume]] section created the volume, so it has no catalog entry yet
 		e.State = datadir.EntryLiving
 	}
 	was := l.Server.ByID(e.UUID)
@@ -208,10 +208,10 @@ func (l *Volumes) freeNames(ctx context.Context, id record.VolumeID, users *oldN
 		return nil
 	}
 	if err := v.SetSettings(ctx, next.Naming.Settings()); err != nil {
-		return nil // the roster cannot change now; the keeper tries again
+		return nil // the roster (membership) cannot change now; the background job tries again
 	}
 	if l.Directory.Commit(ctx, false, next.Entry()) != nil {
-		l.put(next) // freeing a name needs no majority
+		l.put(next) // spread the change anyway, because freeing a name needs no majority
 	}
 	_, err := l.spread(ctx, id)
 	return err

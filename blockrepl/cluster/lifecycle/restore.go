@@ -16,7 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: volume restore, at a server that keeps the removed volume. Does: takes its name again. Goes to:
+// Comes from: volume undelete, at a server that keeps the removed volume. Does: takes the volume's name again. Goes to:
 // claim.go, and follow.go on each member.
 
 // Restore restores a removed volume on all its servers and returns its plain name. A uuid suffix selects one of
@@ -36,11 +36,13 @@ func (l *Volumes) Restore(ctx context.Context, name string, force bool) (plain s
 	return plain, nil
 }
 
-// PlanRestore returns the refusal of Restore, without taking the name or a lock.
+// PlanRestore is the dry run of Restore. It returns the error that Restore would return, without taking the name or a
+// lock.
 func (l *Volumes) PlanRestore(ctx context.Context, name string, force bool) (plain string, err error) {
 	plain, _, _ = strings.Cut(name, "~")
 	e, err := l.toRestore(ctx, name)
-	if v := l.Server.Volume(e.Name); err == nil && (v == nil || !v.ID().IsZero()) { // a table's unfinished volume would give way
+	// Skip this if a [[volume]] section's unfinished volume has the name, because that would give way.
+	if v := l.Server.Volume(e.Name); err == nil && (v == nil || !v.ID().IsZero()) {
 		_, _, misplaced := l.placeOfRestored(e)
 		err = adviseRename(cmp.Or(l.Available(ctx, e.Name), misplaced), e.Name)
 	}
@@ -65,7 +67,8 @@ func (l *Volumes) toRestore(ctx context.Context, name string) (datadir.Entry, er
 // errRenameFirst begins the advice of adviseRename, and marks an error that has it.
 var errRenameFirst = errors.New("to have both, first type")
 
-// adviseRename adds the way out, once, to an error that says that a removed volume's name is taken.
+// adviseRename adds the advice to rename the other volume to an error that says that a removed volume's name is taken.
+// It adds the advice only once.
 func adviseRename(err error, name string) error {
 	if errors.Is(err, ErrExists) && !errors.Is(err, errRenameFirst) {
 		return fmt.Errorf("%w; %w `blockrepl volume rename %s NAME`", err, errRenameFirst, name)
@@ -88,17 +91,19 @@ func (l *Volumes) restore(ctx context.Context, e *datadir.Entry, force bool) err
 	case d.State == directory.Living && !d.Pending: // another server has just restored it
 		return unfinished("restore", l.follow(ctx, e.UUID, true))
 	}
-	if v := l.Server.Volume(e.Name); v == nil || !v.ID().IsZero() { // a table's unfinished volume yields its image too
+	// Skip this if a [[volume]] section's unfinished volume has the name, because that gives up its image too.
+	if v := l.Server.Volume(e.Name); v == nil || !v.ID().IsZero() {
 		if _, _, err := l.placeOfRestored(*e); err != nil {
 			return err
 		}
 	}
-	members := slices.DeleteFunc(d.MemberIDs(), l.isRetired) // healing replaces those
+	members := slices.DeleteFunc(d.MemberIDs(), l.isRetired) // leave out retired servers, which healing will replace
 	d.Naming = directory.Naming{Change: d.Change + 1, Name: e.Name, State: directory.Living}
 	return l.takeName(ctx, "restore", directory.Claim{Name: e.Name, Volume: e.UUID, Restore: true, Members: members}, d, force)
 }
 
-// errFormerCopy refuses to restore a copy that is no member of its volume: it could never lead.
+// errFormerCopy returns the refusal to restore a former copy. This server is no longer a member of the volume, so the
+// copy could never become the master.
 func (l *Volumes) errFormerCopy(e *datadir.Entry) error {
 	next := "start the servers that had the volume last"
 	if path := l.KeptImage(e); path != "" {
@@ -123,7 +128,7 @@ func (l *Volumes) KeptImage(e *datadir.Entry) string {
 // the volume and then removed its copy.
 func (l *Volumes) findLive(ctx context.Context, e *datadir.Entry) (name string, at record.ServerID) {
 	if slices.Contains(e.Members, l.ID) {
-		return "", at // removed everywhere, though some peers may not know yet
+		return "", at // the whole volume was removed, though some peers may not know yet
 	}
 	for from, a := range poll(ctx, l, hasPart, l.others(), subject{*e}) {
 		if a.Has && a.Entry != nil {
@@ -135,7 +140,7 @@ func (l *Volumes) findLive(ctx context.Context, e *datadir.Entry) (name string, 
 
 // restoreHere restores this server's copy. The caller has locked the name.
 func (l *Volumes) restoreHere(e *datadir.Entry) error {
-	l.Server.GiveWay(e.Name) // drop a volume that a table has only begun to create
+	l.Server.GiveWay(e.Name) // drop a volume of that name that a [[volume]] section has only begun to create
 	if err := l.Free(e.Name, record.VolumeID{}); err != nil {
 		return adviseRename(err, e.Name)
 	}
@@ -158,7 +163,7 @@ func (l *Volumes) restoreHere(e *datadir.Entry) error {
 		case errors.Is(err, errNotDurable): // if a crash undoes the rename, the next start repeats it
 			l.Logger.Warn("the directory of a restored image cannot be synced; check its disk", "volume", e.Name, "err", err)
 		case err != nil:
-			return errors.Join(err, l.Keep(removed)) // so that the keeper tries again
+			return errors.Join(err, l.Keep(removed)) // mark it removed again, so that the background job retries
 		}
 	}
 	if err = l.Server.StartVolume(e); err == nil {
@@ -173,13 +178,15 @@ func (l *Volumes) awaitsRestore(e *datadir.Entry) bool {
 	return d.State == directory.Living && d.Has(l.ID) && lags(e, &d, nil) && !e.IsFormerCopy() && !KeepsNothing(e)
 }
 
-// placeOfRestored returns the Image and the path that a removed volume gets back.
+// placeOfRestored returns where a removed volume's image goes when it is restored: the value for Entry.Image, and the
+// full path.
 func (l *Volumes) placeOfRestored(e datadir.Entry) (image, path string, err error) {
 	path = e.Path(l.Data)
 	aside := e.Aside(path)
 	other := l.imageOwner(path)
 	switch taken := l.IsThere(path) && l.IsThere(aside); {
-	case !filepath.IsAbs(e.Image) && (taken || other != ""): // keep the image under its set-aside name
+	// The original path is taken, so keep the image under the name that the removal gave it.
+	case !filepath.IsAbs(e.Image) && (taken || other != ""):
 		return filepath.Base(aside), aside, nil
 	case other == e.Name:
 		err = Errorf("%w: server %s has %s", ErrExists, l.ID, other)
@@ -200,19 +207,21 @@ func (l *Volumes) Restorable(name string) (directory.Volume, bool) {
 	return l.latest(e.UUID), true
 }
 
-// Keeps reports whether a restorable volume has that name.
+// Keeps reports whether this server keeps a removed volume or a former copy of that name.
 func (l *Volumes) Keeps(name string) bool {
 	_, ok := l.lastRemoved(name)
 	return ok
 }
 
-// Restores reports whether this server keeps a removed volume of that name as one of its members.
+// Restores reports whether this server can restore a removed volume of that name: it keeps the volume, and was a member
+// when it was removed.
 func (l *Volumes) Restores(name string) bool {
 	_, ok := l.whole(name)
 	return ok
 }
 
-// whole is like lastRemoved but ignores the leftover copies of a former member.
+// whole returns the most recently removed volume of that name of which this server was a member. Unlike lastRemoved, it
+// ignores former copies.
 func (l *Volumes) whole(name string) (e datadir.Entry, ok bool) {
 	e, ok = l.lastRemoved(name)
 	return e, ok && slices.Contains(e.Members, l.ID)

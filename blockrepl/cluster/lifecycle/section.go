@@ -12,11 +12,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the [[volume]] tables of the configuration. Does: decides whether a table may create its volume, which
-// is all that it does (rule N8). Goes to: the server, which starts that volume.
+// Comes from: the [[volume]] sections of the configuration. Does: decides whether a section may create its volume,
+// which is all that a section does (rule N8). Goes to: the server, which starts that volume.
 //
-// Such a volume needs no entry in the catalog until this server has a fact of its own to store: the journal has it
-// by name.
+// Such a volume needs no entry in the catalog until this server has a fact of its own to store, because the journal
+// finds it by name.
 
 var errSectionOfRemoved = errors.New("it was removed by command: take its [[volume]] table out; `blockrepl volume create` makes another of that name")
 
@@ -24,8 +24,8 @@ func errSectionOfRenamed(now string) error {
 	return fmt.Errorf("it was renamed by command: call it %q in its [[volume]] table", now)
 }
 
-// CheckSection returns an error if a table of that name must not start a volume on this server. If the volume exists,
-// one that the table starts waits for the members to send it.
+// CheckSection returns an error if a [[volume]] section of that name must not start a volume on this server. If the
+// volume already exists in the cluster, the copy that the section starts waits for the members to send the data.
 func (l *Volumes) CheckSection(name string) error {
 	t := l.Directory.Metadata()
 	for _, d := range t.Holders(name) {
@@ -42,7 +42,8 @@ func (l *Volumes) CheckSection(name string) error {
 	} else if had {
 		return errSectionOfRemoved
 	}
-	// The directory lacks a volume that was removed before its creation or under 0.2.0, and all names but the first.
+	// Check the catalog too. The directory lacks a volume that was removed before its creation or under release 0.2.0,
+	// and knows only the first of a volume's former names.
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.entries.byID {
@@ -57,7 +58,7 @@ func (l *Volumes) CheckSection(name string) error {
 	return nil
 }
 
-// AddSection calls add to create a table's volume, if CheckSection allows that and the name is free.
+// AddSection calls add to create the volume of a [[volume]] section, if CheckSection allows that and the name is free.
 func (l *Volumes) AddSection(ctx context.Context, name string, add func() error) error {
 	return l.Locked(ctx, name, func() error {
 		if err := cmp.Or(l.CheckSection(name), l.Free(name, record.VolumeID{})); err != nil {
@@ -67,14 +68,15 @@ func (l *Volumes) AddSection(ctx context.Context, name string, add func() error)
 	})
 }
 
-// noteImage stores the path that a table has given a volume's image, so that the table can be taken out.
+// noteImage stores in the catalog the image path that a [[volume]] section gives, so that the operator can delete the
+// section.
 func (l *Volumes) noteImage(ctx context.Context, id record.VolumeID) error {
 	v := l.Server.ByID(id)
 	if v == nil {
 		return nil
 	}
 	return l.Locked(ctx, v.Name(), func() error {
-		if l.Has(id) || l.Server.ByID(id) == nil { // a command came first
+		if l.Has(id) || l.Server.ByID(id) == nil { // a command has stored an entry or removed the volume meanwhile
 			return nil
 		}
 		e := v.Entry()

@@ -13,7 +13,8 @@ import (
 // yet, or has had no master since its servers ran 0.2.0. Does: asks every server.
 // Goes to: the same file on those servers.
 
-// search improves on best by asking all servers, if the directory knows neither the volume nor its name.
+// search asks all servers for a better Location than best, but only if the directory lists neither the volume nor its
+// name.
 func (l *Volumes) search(ctx context.Context, name string, id record.VolumeID, best Location) Location {
 	if l.isListed(cmp.Or(id, best.ID)) || id.IsZero() && len(l.Directory.Metadata().Holders(name)) > 0 {
 		return best
@@ -24,7 +25,8 @@ func (l *Volumes) search(ctx context.Context, name string, id record.VolumeID, b
 	return l.improve(ctx, l.others(), name, id, best, fromUsableMember)
 }
 
-// fateOf reports whether a volume that does not run here is on the disk, or was removed while this server was a member.
+// fateOf describes a volume that does not run here. stopped means that it is still on this server's disk, and deleted
+// that it was removed while this server was a member.
 func (l *Volumes) fateOf(id record.VolumeID) (stopped, deleted bool) {
 	if id.IsZero() || l.Server.ByID(id) != nil {
 		return false, false
@@ -35,8 +37,9 @@ func (l *Volumes) fateOf(id record.VolumeID) (stopped, deleted bool) {
 	return l.Has(id), false
 }
 
-// presenceOfUnlisted asks every server. The volume is gone if none has it, and either a member has recorded its
-// removal or no silent server can have a volume that the directory lacks.
+// presenceOfUnlisted is Presence for a volume that the directory does not list; it asks every server. The volume is
+// gone if no server has it, and either a member has recorded its removal or no silent server can have a volume that the
+// directory lacks.
 func (l *Volumes) presenceOfUnlisted(ctx context.Context, name string, id record.VolumeID, fresh bool) Presence {
 	others := l.others()
 	silent := slices.DeleteFunc(slices.Clone(others), func(id record.ServerID) bool {

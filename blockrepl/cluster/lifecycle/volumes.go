@@ -43,23 +43,24 @@ var (
 
 // Server is the server that runs the volumes.
 type Server interface {
-	// Incarnation returns a peer's last known incarnation, or zero.
+	// Incarnation returns the last known identity of a peer's data directory, or zero.
 	Incarnation(id record.ServerID) record.Incarnation
 
 	// Volume and ByID return the running volume with that client-visible name or that uuid, or nil.
 	Volume(name string) Volume
 	ByID(id record.VolumeID) Volume
 	Volumes() []Volume
-	// MayAdd returns an error if the volume cannot be added. With again, the image may exist from before the
-	// data directory was lost. MayAdd sets e's image to the one that a local table names, or to another name
-	// if an empty image occupies the default.
+	// MayAdd returns an error if the volume cannot be added. With again, the image may exist from before the data
+	// directory was lost. MayAdd sets e's image to the one that a local [[volume]] section names, or to another name if
+	// an empty image occupies the default.
 	MayAdd(e *datadir.Entry, again bool) error
 	// CheckSpace returns an error if the image's disk has too little free space.
 	CheckSpace(e *datadir.Entry) error
-	// AdmitNew returns an error if a new volume would pass a limit that no flag overrides.
+	// AdmitNew returns an error if a new volume would exceed a limit that no flag overrides, such as a disk's
+	// overcommit limit.
 	AdmitNew(*datadir.Entry) error
-	// MayDiscard returns an error while a volume may need this server's former copy. early means that the copy's time
-	// is not up.
+	// MayDiscard returns an error while a volume may need this server's former copy. early means that the copy's
+	// retention has not ended yet.
 	MayDiscard(ctx context.Context, id record.VolumeID, early bool) error
 	// HasHeadStart reports whether a new copy of the volume would begin with an image that is here already.
 	HasHeadStart(record.VolumeID) bool
@@ -75,7 +76,7 @@ type Server interface {
 	// End stops a volume even if it is in use, and calls then before the server can shut down. It does
 	// nothing and returns false if the server is already stopping.
 	End(id record.VolumeID, then func(volume.Life)) bool
-	// GiveWay stops a volume that a table has only begun to create.
+	// GiveWay stops a volume that a [[volume]] section has only begun to create, to free its name.
 	GiveWay(name string)
 	// Call makes a volume available to clients under the names in e.
 	Call(e *datadir.Entry)
@@ -88,8 +89,8 @@ type Server interface {
 // Volume is a volume that runs on this server.
 type Volume interface {
 	Name() string
-	ID() record.VolumeID // zero before it has one
-	// Entry returns the catalog entry for a volume that a table created.
+	ID() record.VolumeID // zero until the volume has been created
+	// Entry builds a catalog entry from the volume's options, for a volume that a [[volume]] section created.
 	Entry() datadir.Entry
 	Life(ctx context.Context) (volume.Life, error)
 	Clients() []string // names of the attached clients
@@ -100,14 +101,16 @@ type Volume interface {
 	HasWriterAt(ctx context.Context, server record.ServerID) bool
 	// MayLeave returns an error while the members need a snapshot that only this former copy has.
 	MayLeave(ctx context.Context) error
-	// ScrubSoon makes a scrub due.
+	// ScrubSoon schedules a comparison of the volume's copies.
 	ScrubSoon()
-	// State does not block. The server calls Changed when its Roster, Size or Serving changes.
+	// State returns the volume's recent state, and does not block. The server calls Volumes.Changed when its Roster,
+	// Size or Serving changes.
 	State() volume.State
-	// RenewLease ends a rest that has cost the master its lease.
+	// RenewLease has the master get a new lease, if its lease lapsed while the volume was quiescent.
 	RenewLease(ctx context.Context)
 	StatusSoon(context.Context) (replica.Status, error)
-	// SetSettings changes the roster on the master, and returns when that is in force.
+	// SetSettings changes the volume's settings, and returns when the members have accepted the change. It works only
+	// on the master.
 	SetSettings(ctx context.Context, changes roster.Settings) error
 }
 
@@ -128,7 +131,7 @@ type Options struct {
 	Emit        func(client.StateChange) // must not block
 }
 
-// Images knows the images that lie behind links.
+// Images handles the images whose path is a link to another place, such as one of the server's disks.
 type Images interface {
 	// Linked reports whether path is a link to one of the server's disks. It does not touch that disk.
 	Linked(path string) bool
@@ -139,15 +142,15 @@ type Images interface {
 // Volumes manages the volumes of one server that were created, renamed or removed by command.
 type Volumes struct {
 	Options
-	keeper *jobs.Job                    // finds the chores
-	users  map[choreCause]*oldNameUsers // of its chores
-	seen   *directory.Metadata          // at the keeper's last look; nil before the first
-	// nextSweep is when the keeper looks at all volumes again.
+	keeper *jobs.Job                    // the background job that reconciles local copies with the directory
+	users  map[choreCause]*oldNameUsers // the keeper's pending work, each with the members that use a volume's old names
+	seen   *directory.Metadata          // the directory at the keeper's last run; nil before the first
+	// nextSweep is when the keeper next compares all volumes with the directory, not only the changed ones.
 	nextSweep time.Time
 
 	mu      sync.Mutex // guards the fields below; never held while blocking
 	entries catalog
-	changed map[record.VolumeID]bool   // since the keeper's last look
+	changed map[record.VolumeID]bool   // the volumes that have changed since the keeper's last run
 	lost    map[record.VolumeID]Lost   // volumes with a damaged entry
 	busy    map[string]chan struct{}   // names locked by a command; closed on release
 	young   map[record.VolumeID]bool   // new volumes that may not have reached the peers yet
@@ -196,20 +199,20 @@ func (l *Volumes) Start() {
 	}
 }
 
-// Lose records a volume whose entry is damaged, and reserves its name.
+// Lose records a volume whose catalog entry is damaged, and reserves its name.
 func (l *Volumes) Lose(id record.VolumeID, name string, why error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lost[id] = Lost{name, why}
 }
 
-// Lost is a volume whose entry is damaged.
+// Lost is a volume whose catalog entry is damaged.
 type Lost struct {
 	Name string // as found in the journal
 	Err  error
 }
 
-// Lost returns the volumes whose entries are damaged.
+// Lost returns the volumes whose catalog entries are damaged.
 func (l *Volumes) Lost() map[record.VolumeID]Lost {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -22,7 +22,8 @@ const MaxServers = 256
 // ErrNoServer means that the cluster has no such server, or no longer.
 var ErrNoServer = errors.New("no such server")
 
-// Join gives an id to a new machine, which may replace a server. force goes past a missing majority.
+// Join adds a new machine to the cluster under id, which may be that of a server that it replaces. With force it does
+// not need a majority.
 func (s *Servers) Join(ctx context.Context, id record.ServerID, addr string, force bool) error {
 	force = force || replacesOnlyPeer(s.opt.Directory.CheckMajority(), id)
 	if err := s.change(ctx, id, force, func(e directory.Server) (directory.Server, error) { return joined(e, id, addr), nil }); err != nil {
@@ -31,8 +32,8 @@ func (s *Servers) Join(ctx context.Context, id record.ServerID, addr string, for
 	return nil
 }
 
-// CheckJoin returns an error if the server cannot join the cluster. force goes past a missing majority, for which
-// the error is a *directory.NoMajorityError.
+// CheckJoin returns an error if the server cannot join the cluster. If no majority is linked, the error is a
+// *directory.NoMajorityError; force skips that check.
 func (s *Servers) CheckJoin(id record.ServerID, addr string, force bool) error {
 	own := s.OwnAddr()
 	servers := s.Addresses()
@@ -58,8 +59,9 @@ func (s *Servers) CheckJoin(id record.ServerID, addr string, force bool) error {
 	return nil
 }
 
-// replacesOnlyPeer reports whether the majority that err lacks is the other server of two, which id replaces. That
-// one must be off, and the remaining server is part of every majority.
+// replacesOnlyPeer reports whether err lacks a majority only because server id, which is being replaced, is one of two
+// voters. The join may then go ahead, because the old server must be off anyway, and the remaining server is part of
+// every majority.
 func replacesOnlyPeer(err error, id record.ServerID) bool {
 	few, ok := errors.AsType[*directory.NoMajorityError](err)
 	return ok && few.Voters == 2 && slices.Equal(few.Missing, []record.ServerID{id})
@@ -75,7 +77,8 @@ func (s *Servers) Retire(ctx context.Context, id record.ServerID, force bool) er
 	})
 }
 
-// change edits the entry that a majority has, stores it there, and sends it to the other linked servers.
+// change fetches a server's entry from a majority, applies edit, stores the result on a majority, and sends it to the
+// other linked servers.
 func (s *Servers) change(ctx context.Context, id record.ServerID, force bool, edit func(directory.Server) (directory.Server, error)) error {
 	if err := s.lock(ctx); err != nil {
 		return err
@@ -92,7 +95,7 @@ func (s *Servers) change(ctx context.Context, id record.ServerID, force bool, ed
 	if err := s.commit(ctx, e, force); err != nil {
 		return err
 	}
-	var all []record.ServerID // a new server may dial any of them next
+	var all []record.ServerID // send it to all servers, because a new server may dial any of them next
 	for _, o := range d.Metadata().Servers() {
 		all = append(all, o.ID)
 	}
@@ -101,8 +104,9 @@ func (s *Servers) change(ctx context.Context, id record.ServerID, force bool, ed
 	return err
 }
 
-// commit stores an entry on a majority. A server that is being retired goes first: once this server has the
-// entry, that one's certificate is refused, and its answer would be missing from the majority.
+// commit stores a server's entry on a majority. A retirement is sent to the retiring server first, because once this
+// server has the entry it refuses that server's certificate, and that server's answer would be missing from the
+// majority.
 func (s *Servers) commit(ctx context.Context, e directory.Server, force bool) error {
 	d := s.opt.Directory
 	agreed := e.State == directory.Retired && len(d.StoreAt(ctx, []record.ServerID{e.ID}, e.Entry())) > 0
@@ -114,6 +118,6 @@ func (s *Servers) commit(ctx context.Context, e directory.Server, force bool) er
 	if agreed && few.Stored && few.Lacking() == 1 && slices.Contains(few.Missing, e.ID) {
 		return nil
 	}
-	few.Stored = true // the server itself may have the entry, even if its answer was lost, and would spread it
+	few.Stored = true // the retiring server may have the entry even if its answer was lost, and would spread it
 	return err
 }

@@ -13,10 +13,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: `server cordon` and `server uncordon`. Does: changes the cordons of servers on a majority. Goes to:
-// whoever places copies or moves masters, through CordonAt.
+// Comes from: `server cordon` and `server uncordon`. Does: changes, on a majority, the cordons that keep new copies off
+// servers. Goes to: the code that places copies or moves masters, through CordonAt.
 
-// CordonAt returns a server's cordon at a time of the cluster's clock. A maintenance ends without any change of its entry.
+// CordonAt returns a server's cordon at the given time of the cluster's clock. It needs the time because a maintenance
+// expires without any change to the server's entry.
 func CordonAt(e directory.Server, now time.Time) client.Cordon {
 	c := client.Cordon{Cordoned: e.Cordon.Lasting}
 	if now.Before(e.Cordon.Until) {
@@ -25,16 +26,16 @@ func CordonAt(e directory.Server, now time.Time) client.Cordon {
 	return c
 }
 
-// CordonAtStart returns the version that this server's own cordon had when it started. If that is still the version of
-// its maintenance, the server has been away and is back.
+// CordonAtStart returns the version that this server's own cordon had when the server started. If a maintenance still
+// has that version, the server has restarted since the maintenance began.
 func (s *Servers) CordonAtStart() uint64 { return s.cordonAtStart }
 
-// cordoned returns the cordon that a request makes of c.
+// cordoned returns the cordon that results from applying the request q to c.
 func cordoned(c directory.Cordon, q *client.CordonRequest, now time.Time) directory.Cordon {
 	c.Version++
 	switch {
 	case q.Undo:
-		// a far server stays cordoned after the cluster's maintenance
+		// Ending the maintenance of all servers keeps lasting cordons, such as that of a distant server.
 		c.Lasting = c.Lasting && q.All
 		c.Until = time.Time{}
 	case q.MaintenanceSeconds > 0:
@@ -45,12 +46,12 @@ func cordoned(c directory.Cordon, q *client.CordonRequest, now time.Time) direct
 	return c
 }
 
-// Cordon carries out a valid request at a time of the cluster's clock. All its servers change in one step, so that
-// no master moves to a server that is about to follow.
+// Cordon cordons or uncordons the servers that a validated request names; now is the cluster's time. All of them change
+// in one step, so that no master moves to a server that is about to be cordoned too.
 //
 // check, unless it is nil, may refuse the request, judging by the cordons in the directory. It is called before the
-// change, and again once a majority has the change. Of two commands that run at once on different servers, at least
-// one therefore sees the other, and takes its change back.
+// change, and again once a majority has the change. Of two commands that run at once on different servers, at least one
+// therefore sees the other, and takes its change back.
 func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.Time, check func() error) (r client.CordonReport, err error) {
 	if err := s.lock(ctx); err != nil {
 		return r, err
@@ -103,7 +104,7 @@ func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.T
 			return r, fmt.Errorf("%w: the cordon could not be taken back (%v), although %v", dirsync.ErrStored, err, refusal)
 		}
 	}
-	d.StoreAt(ctx, all, entries...) // the next command may be typed at any of them
+	d.StoreAt(ctx, all, entries...) // send the change to all servers, because the next command may be typed at any of them
 	return r, refusal
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// addresses returns where the cluster's servers are dialled. One that has moved appears with its table's address
-// too, since either may be outdated.
+// addresses returns the addresses at which the cluster's servers are dialled. A server that has moved also appears with
+// the address of its [[server]] section, because either may be outdated.
 func addresses(entries []directory.Server, sections []peer.ServerAddr) (list []peer.ServerAddr) {
 	for _, e := range entries {
 		if e.State == directory.Retired {
@@ -36,8 +36,9 @@ func addrIn(list []peer.ServerAddr, id record.ServerID) string {
 	return ""
 }
 
-// announcement returns the profile with which a server corrects its entry, and whether one is due. moved says that
-// its address has just changed. A new server waits until it has merged, because its announcement gives it a vote.
+// announcement returns the profile with which a server corrects its own directory entry e, and whether a correction is
+// due. moved says that its address has just changed. A new server waits until it has fetched the directory from a
+// majority (merged), because its announcement gives it a vote.
 func announcement(e directory.Server, own directory.Profile, moved, merged bool) (directory.Profile, bool) {
 	if e.State == directory.Retired || e.Awaited() && !merged {
 		return own, false
@@ -54,8 +55,8 @@ func announcement(e directory.Server, own directory.Profile, moved, merged bool)
 	return own, true
 }
 
-// joined returns the entry that gives an id to a new machine. One that replaces a server keeps that server's vote
-// and place until it announces its own.
+// joined returns the directory entry that gives id to a new machine. A machine that replaces a server keeps that
+// server's vote and location until it announces its own profile.
 func joined(e directory.Server, id record.ServerID, addr string) directory.Server {
 	if e.ID.IsZero() || e.State == directory.Retired {
 		e.State = directory.Invited
@@ -77,16 +78,16 @@ func retired(e directory.Server) directory.Server {
 	e.Change++
 	e.Term++
 	e.State = directory.Retired
-	if e.Cordon.Version > 0 { // the id may go to another machine
+	if e.Cordon.Version > 0 { // clear the cordon, because the id may go to another machine
 		e.Cordon = directory.Cordon{Version: e.Cordon.Version + 1}
 	}
 	return e
 }
 
-// Lacks reports whether a member has come back with another data directory than the one that had the volume
-// (rule N5). The roster names the new one when that has caught up, except for an asynchronous copy.
+// Lacks reports whether a member has come back with a different data directory, and so lacks the volume's data (rule
+// N5). The volume's roster names the new data directory once its copy has caught up, except for an asynchronous copy.
 func Lacks(m directory.Seat, now record.Incarnation) bool {
-	const fixed = 8 // the other bytes change when a server loses records; see saved.Hard.Incarnation
+	const fixed = 8 // compare only the first bytes; the others change when a server loses records (saved.Hard.Incarnation)
 	return m.Role != roster.Async && !m.Incarnation.IsZero() && !now.IsZero() && [fixed]byte(m.Incarnation[:]) != [fixed]byte(now[:])
 }
 
@@ -110,15 +111,17 @@ func Lost(t *directory.Metadata) map[record.ServerID][]string {
 	return lost
 }
 
-// SectionVerdict is the verdict on a [[volume]] table whose volume this server has never had (rule N8).
+// SectionVerdict says whether a [[volume]] section may create a volume that this server has never had (rule N8).
 type SectionVerdict struct {
-	// Await lists the servers that may have the volume, or know of it. Until there are none, it is not created.
+	// Await lists the servers that may have the volume, or know of it. The section creates the volume only once this
+	// list is empty.
 	Await []record.ServerID
-	// Spent is set if the volume was removed or renamed.
+	// Spent is set if the volume was removed or renamed, so that the section must not create it again.
 	Spent bool
 }
 
-// judgeSection decides on the table of a name. unheard lists the servers whose directories this one needs first.
+// judgeSection decides whether the [[volume]] section of that name may create its volume. unheard lists the servers
+// whose directories this server must fetch first.
 func judgeSection(t *directory.Metadata, name string, self record.ServerID, own record.Incarnation, unheard []record.ServerID) SectionVerdict {
 	if holders := t.Holders(name); len(holders) > 0 {
 		return SectionVerdict{Await: holders[0].MemberIDs()}
@@ -127,7 +130,8 @@ func judgeSection(t *directory.Metadata, name string, self record.ServerID, own 
 	lost := func(m directory.Seat) bool { return m.ID == self && Lacks(m, own) }
 	switch {
 	case had && v.State == directory.Living && len(v.Members) > 1 && slices.ContainsFunc(v.Members, lost):
-		return SectionVerdict{Await: v.MemberIDs()} // it was renamed; they send it, to the table's image
+		// The volume was renamed and this server lost its copy; the members send the data to the section's image.
+		return SectionVerdict{Await: v.MemberIDs()}
 	case had:
 		return SectionVerdict{Await: []record.ServerID{self}, Spent: true}
 	}

@@ -11,7 +11,8 @@ import (
 // DATA/servers, where a row's Change is an entry's Term, and its peers' profiles in DATA/fleet. Does: converts them.
 // Goes to: the servers' entries.
 
-// rowOf returns an entry's row, which is zero if a server of 0.2.0 would have none.
+// rowOf converts a server's entry to its row in release 0.2.0's file DATA/servers. The row is zero if that file would
+// have none.
 func rowOf(e directory.Server) datadir.Joined {
 	if e.Term == 0 {
 		return datadir.Joined{}
@@ -19,7 +20,8 @@ func rowOf(e directory.Server) datadir.Joined {
 	return datadir.Joined{ID: e.ID, Addr: e.Addr, Change: e.Term, Left: e.State == directory.Retired}
 }
 
-// withRow returns the entry that results from a row, and whether the row supersedes e by the rules of 0.2.0.
+// withRow applies a row of release 0.2.0's file DATA/servers to the entry e. It also reports whether the row supersedes
+// e by the rules of that release.
 func withRow(e directory.Server, j datadir.Joined) (directory.Server, bool) {
 	own := rowOf(e)
 	if j.Change < own.Change || j.Change == own.Change && (own.Left && !j.Left || own.Left == j.Left && j.Addr <= own.Addr) {
@@ -41,7 +43,7 @@ func withRow(e directory.Server, j datadir.Joined) (directory.Server, bool) {
 	return e, true
 }
 
-// inheritList merges DATA/servers, and leaves the file as it is.
+// inheritList merges release 0.2.0's list of servers, DATA/servers, into the directory. It does not change the file.
 func (s *Servers) inheritList() {
 	list, err := datadir.LoadJoined(s.opt.DataDir, s.opt.Files)
 	if err != nil && !s.opt.Directory.Merged() {
@@ -55,7 +57,8 @@ func (s *Servers) inheritList() {
 	}
 }
 
-// Remembered enters a peer's profile from DATA/fleet, unless the directory has a better one.
+// Remembered enters in the directory a peer's profile that release 0.2.0 stored in DATA/fleet, unless the peer has
+// announced its own.
 func (s *Servers) Remembered(id record.ServerID, p directory.Profile) {
 	if e := s.Entry(id); !e.ID.IsZero() && e.Version == 0 {
 		p.Term = e.Term
@@ -64,8 +67,8 @@ func (s *Servers) Remembered(id record.ServerID, p directory.Profile) {
 	}
 }
 
-// MayHideVolumes reports whether a server may have volumes that the directory does not know: it is not known to
-// keep the directory itself.
+// MayHideVolumes reports whether a server may have volumes that the directory does not list, because it may still run
+// release 0.2.0, which has no directory.
 func (s *Servers) MayHideVolumes(id record.ServerID) bool {
 	e := s.Entry(id)
 	return !e.Door && !e.Awaited() && (e.Older || e.Version == 0)

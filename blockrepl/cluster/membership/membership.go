@@ -23,14 +23,14 @@ import (
 type Options struct {
 	*volume.Host
 	Incarnation record.Incarnation
-	Sections    []peer.ServerAddr // of the configuration, this server included
-	Doors       []record.ServerID // those whose tables call them doors
+	Sections    []peer.ServerAddr // the [[server]] sections of the configuration, this server's included
+	Doors       []record.ServerID // the servers whose sections declare them doors (gateways)
 	Directory   *dirsync.Directory
 	// Profile returns this server's place, tags, and whether it is a door or draining.
 	Profile func() directory.Profile
 	// ServersChanged is called after a server's entry has changed.
 	ServersChanged func()
-	// GiveWay stops a volume that a table has only begun to create.
+	// GiveWay stops a volume that a [[volume]] section has only begun to create, to free its name.
 	GiveWay func(name string)
 }
 
@@ -42,19 +42,20 @@ type Servers struct {
 
 	cordonAtStart uint64 // see CordonAtStart
 
-	// changing is held while the links are changed, and by a command until a majority has answered: the server
-	// that it retires may be part of that. It guards the fields below.
+	// changing is a lock that guards the fields below. It is held while the links are changed. A command holds it until
+	// a majority has answered, so that the link to a server that it retires stays open for that server's answer.
 	changing chan struct{}
-	seen     []directory.Server // the entries that the links follow
+	seen     []directory.Server // the servers' entries when the links were last updated
 	used     []peer.ServerAddr
-	followed sources           // of seen and used
+	followed sources           // the state from which seen and used were computed
 	moved    bool              // this server's address has changed, and is not announced yet
 	said     directory.Profile // the last announcement, without its version
 	saidAt   time.Time
-	fresh    bool // the data directory is new, and CameBackEmpty may be due
+	fresh    bool // the data directory is new, so EventCameBackEmpty may still have to be emitted
 }
 
-// sources identifies a state of the servers' entries and of the configuration's tables.
+// sources identifies a version of the servers' directory entries and of the configuration's [[server]] sections, so
+// that a change to either is cheap to detect.
 type sources struct {
 	changes  uint64
 	sections *[]peer.ServerAddr
@@ -73,7 +74,7 @@ func New(o Options) *Servers {
 	return s
 }
 
-// seed makes entries for the tables that have none.
+// seed creates a directory entry for each [[server]] section whose server has none.
 func (s *Servers) seed(sections []peer.ServerAddr) {
 	for _, a := range sections {
 		if s.Entry(a.ID).ID.IsZero() {
@@ -106,11 +107,11 @@ func (s *Servers) Addresses() []peer.ServerAddr {
 // OwnAddr returns this server's configured address.
 func (s *Servers) OwnAddr() string { return addrIn(*s.sections.Load(), s.opt.ID) }
 
-// JudgeSection decides whether a [[volume]] table may create its volume.
+// JudgeSection decides whether a [[volume]] section may create its volume.
 func (s *Servers) JudgeSection(name string) SectionVerdict {
 	var unheard []record.ServerID
 	d := s.opt.Directory
-	if !d.Merged() { // asked first: the table is then at least as new
+	if !d.Merged() { // check this before reading the metadata, so that the metadata is at least as new as the answer
 		for _, e := range d.Metadata().Servers() {
 			if e.Votes() && e.ID != s.opt.ID {
 				unheard = append(unheard, e.ID)
@@ -120,10 +121,12 @@ func (s *Servers) JudgeSection(name string) SectionVerdict {
 	return judgeSection(d.Metadata(), name, s.opt.ID, s.opt.Incarnation, unheard)
 }
 
-// Reconsider must be called when Options.Profile has changed, or a table's volume was added. It does not block.
+// Reconsider must be called when Options.Profile has changed, or when a [[volume]] section's volume was added. It does
+// not block.
 func (s *Servers) Reconsider() { s.job.Wake() }
 
-// Follow adds the job that acts on the changes of the directory and of this server's profile. It precedes Reconsider.
+// Follow adds the job that acts on the changes of the directory and of this server's profile. It must be called before
+// Reconsider.
 func (s *Servers) Follow(runner *jobs.Runner) {
 	s.job = runner.Add(jobs.Kind{Name: "follow servers", Routine: true, Retry: jobs.Steady(s.opt.PeerTimeout), Warn: "cannot reach the cluster's servers; retrying"}, s.follow)
 	s.opt.Directory.Watch(s.job.Wake)
@@ -149,7 +152,7 @@ func (s *Servers) followLocked() (settled bool, err error) {
 	s.noticeLossLocked()
 	metadata := s.opt.Directory.Metadata()
 	now := sources{metadata.TrustChanges(), s.sections.Load()}
-	if now == s.followed { // most changes concern volumes
+	if now == s.followed { // nothing about the servers has changed; most changes concern volumes
 		return settled, nil
 	}
 	entries := metadata.Servers()
@@ -172,12 +175,12 @@ func (s *Servers) followLocked() (settled bool, err error) {
 	return settled, nil
 }
 
-// announceLocked corrects this server's entry. It returns false if that must wait: two machines with one id would
-// otherwise correct each other without a pause.
+// announceLocked corrects this server's entry in the directory. It returns false if the correction must wait, because
+// two machines with the same id would otherwise overwrite each other's entry without a pause.
 func (s *Servers) announceLocked() bool {
 	own := s.opt.Profile()
 	own.Incarnation, own.Addr = s.opt.Incarnation, s.OwnAddr()
-	if len(own.Place) == 0 { // as a peer decodes them
+	if len(own.Place) == 0 { // use nil for empty values, as decoding does, so that equal profiles compare equal
 		own.Place = nil
 	}
 	if len(own.Tags) == 0 {
@@ -217,7 +220,8 @@ func (s *Servers) noticeLossLocked() {
 	}
 }
 
-// logChangesLocked logs joins, moves and retirements, and at the start the tables that they have outdated.
+// logChangesLocked logs the servers that have joined, moved or retired. At the start it logs the [[server]] sections
+// that such changes have made outdated.
 func (s *Servers) logChangesLocked(entries []directory.Server, sections []peer.ServerAddr) {
 	for _, e := range entries {
 		i := slices.IndexFunc(s.seen, func(o directory.Server) bool { return o.ID == e.ID })
@@ -241,8 +245,8 @@ func (s *Servers) logChangesLocked(entries []directory.Server, sections []peer.S
 	}
 }
 
-// AddSections applies the new and changed [[server]] tables of a reloaded configuration. If this server's address has
-// changed, it returns when the linked peers know that. On error nothing changes.
+// AddSections applies the new and changed [[server]] sections of a reloaded configuration. If this server's address has
+// changed, it returns when the linked peers know that. If the listener cannot be opened, nothing changes.
 func (s *Servers) AddSections(ctx context.Context, list []peer.ServerAddr) error {
 	if err := s.lock(ctx); err != nil {
 		return err
@@ -250,7 +254,7 @@ func (s *Servers) AddSections(ctx context.Context, list []peer.ServerAddr) error
 	defer s.unlock()
 	before := s.OwnAddr()
 	sections := append(slices.DeleteFunc(slices.Clone(*s.sections.Load()), func(t peer.ServerAddr) bool { return addrIn(list, t.ID) != "" }), list...)
-	if err := s.use(s.used, false); err != nil { // it may have to open the listener
+	if err := s.use(s.used, false); err != nil { // first open the listener if necessary, because that may fail
 		return err
 	}
 	s.sections.Store(&sections)
@@ -264,21 +268,22 @@ func (s *Servers) AddSections(ctx context.Context, list []peer.ServerAddr) error
 	for _, e := range s.seen {
 		all = append(all, e.ID)
 	}
-	s.opt.Directory.StoreAt(ctx, all, s.Entry(s.opt.ID).Entry()) // at once, or after a crash they would dial the old address
+	s.opt.Directory.StoreAt(ctx, all, s.Entry(s.opt.ID).Entry()) // store it at once, or after a crash the peers would dial the old address
 	return nil
 }
 
-// use gives the links the cluster's servers. With seek, peers may know only an earlier address of this one.
+// use tells the links the addresses of the cluster's servers. seek means that peers may know only an earlier address of
+// this server, so it must contact them.
 func (s *Servers) use(list []peer.ServerAddr, seek bool) error {
 	err := s.opt.Links.Use(s.opt.Running, list)
 	if err == nil && seek {
 		s.opt.Links.Seek()
 	}
-	s.opt.Directory.LinkUp() // a majority may be smaller
+	s.opt.Directory.LinkUp() // recheck the majority, because the number of servers may have shrunk
 	return err
 }
 
-// judgeSections holds back or releases the volumes that tables have yet to create (rule N8).
+// judgeSections holds back or releases the volumes that [[volume]] sections have yet to create (rule N8).
 func (s *Servers) judgeSections() {
 	for _, v := range s.opt.Uncreated() {
 		t := s.JudgeSection(v.Name())

@@ -1,7 +1,8 @@
-// Package overcommit keeps commands from promising more on a disk than its limit allows.
+// Package overcommit keeps commands from promising more space on a disk than its overcommit limit allows.
 //
-// A command that adds or enlarges a copy first has each server book the promise (reservation.go). The server checks it and
-// enters it in its book in one step (guard.go), so commands that run at once cannot pass the limit together.
+// A command that adds or enlarges a copy first asks each server to reserve the copy's size (reservation.go). The server
+// checks the limit and enters the size in its reservation ledger in one step (guard.go), so concurrent commands cannot
+// exceed the limit together.
 package overcommit
 
 import (
@@ -20,12 +21,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// reservationTime is how long a booking lasts if its command dies.
+// reservationTime is how long reserved space stays reserved if its command dies.
 const reservationTime = 2 * time.Minute
 
 // Server is the server that a Guard runs on.
 type Server interface {
-	// SpaceRequest describes the image for the promise. needsDisk is false if the image belongs on none of the disks.
+	// SpaceRequest describes the disk space that the promised copy needs. needsDisk is false if its image is on none of
+	// the server's managed disks.
 	SpaceRequest(*Promise) (c reservation.SpaceRequest, needsDisk bool)
 }
 
@@ -40,34 +42,35 @@ type Promise struct {
 	Source record.VolumeID `json:"source,omitzero"`
 }
 
-// request is a step of a command at one server.
+// request is what a command sends to one server to reserve, keep or release space.
 type request struct {
-	// Ticket identifies one command of the sender. It is random, because a booking outlives the sender's restart, after
-	// which a counter would name it again.
+	// Ticket identifies one command of the sender. It is random, because a reservation outlives the sender's restart,
+	// after which a counter would repeat its value.
 	Ticket uint64 `json:"ticket,omitempty"`
 	Promise
 }
 
-// verdict is a server's answer to a promise.
+// verdict is a server's answer to a request for space.
 type verdict struct {
 	Reserved bool   `json:"held,omitempty"`
 	Refusal  string `json:"refusal,omitempty"`
 	Warning  string `json:"warning,omitempty"`
 }
 
-// The steps.
+// The calls with which a command reserves space on a server, and ends the reservation.
 var (
-	tryRoute     = route[verdict]("try")     // answer as for reserveRoute, but book nothing
-	reserveRoute = route[verdict]("hold")    // check the promise, and count it
-	keepRoute    = route[relay.None]("keep") // the command has succeeded, or may have
-	dropRoute    = route[relay.None]("drop") // it was refused
+	tryRoute     = route[verdict]("try")     // answer as for reserveRoute, but reserve nothing
+	reserveRoute = route[verdict]("hold")    // check the limit, and reserve the space
+	keepRoute    = route[relay.None]("keep") // the command has succeeded, or may have: keep the space reserved
+	dropRoute    = route[relay.None]("drop") // the command was refused: release the space
 )
 
 func route[Answer any](name string) relay.Route[request, Answer] {
 	return relay.Route[request, Answer]{Path: "/peer/overcommit/" + name}
 }
 
-// Guard is one server's part in the promises of commands.
+// Guard enforces the overcommit limits of one server's disks, and reserves space on other servers for this server's
+// commands.
 type Guard struct {
 	ID           record.ServerID
 	Server       Server
@@ -76,7 +79,7 @@ type Guard struct {
 	Timeout      time.Duration // for a peer's answer
 }
 
-// Serve makes the Guard answer the steps of commands, those of its own server included.
+// Serve registers the handlers through which commands, including those of this server, reserve space here.
 func (g *Guard) Serve() {
 	key := func(ctx context.Context, q request) string {
 		return reservation.Key("command of "+relay.CallOf(ctx).From.String(), q.Ticket)
@@ -84,7 +87,7 @@ func (g *Guard) Serve() {
 	tryRoute.Serve(g.Relay, func(_ context.Context, q request) (verdict, error) { return g.try(&q.Promise), nil })
 	reserveRoute.Serve(g.Relay, func(ctx context.Context, q request) (verdict, error) { return g.take(key(ctx, q), &q.Promise), nil })
 	keepRoute.Serve(g.Relay, func(ctx context.Context, q request) (relay.None, error) {
-		g.Reservations.Keep(key(ctx, q)) // this copy may learn of its new size later
+		g.Reservations.Keep(key(ctx, q)) // keep the reservation, because this copy may learn of its new size only later
 		return relay.None{}, nil
 	})
 	dropRoute.Serve(g.Relay, func(ctx context.Context, q request) (relay.None, error) {
@@ -110,7 +113,7 @@ func (g *Guard) take(key string, p *Promise) verdict {
 	return v
 }
 
-// Check returns an *Error if this server would refuse the promise.
+// Check returns an *Error if this server would refuse to reserve space for p.
 func (g *Guard) Check(p Promise) error {
 	if a := g.try(&p); a.Refusal != "" {
 		return &Error{a.Refusal}
@@ -118,8 +121,8 @@ func (g *Guard) Check(p Promise) error {
 	return nil
 }
 
-// answer claims the promise by take. Free space for a thin image and tags only guide the choice of its disk: other checks
-// enforce them, and the operator can override those.
+// answer requests the space for p through take, and turns the result into a verdict. Tags and the free space for a thin
+// image only guide the choice of the disk, because other checks enforce them, and the operator can override those.
 func (g *Guard) answer(p *Promise, take func(reservation.SpaceRequest) (reservation.Grant, error)) verdict {
 	c, needsDisk := g.Server.SpaceRequest(p)
 	if !needsDisk {
@@ -141,7 +144,7 @@ func (g *Guard) answer(p *Promise, take func(reservation.SpaceRequest) (reservat
 	return verdict{Warning: warning(g.ID, p, d)}
 }
 
-// judge returns an error if the disk cannot keep the promise.
+// judge returns an error if the copy p would exceed the disk's overcommit limit, or if its data does not fit.
 func judge(id record.ServerID, p *Promise, d reservation.Grant) error {
 	switch {
 	case d.TotalBytes <= 0: // other checks refuse a disk that cannot be measured
@@ -154,7 +157,7 @@ func judge(id record.ServerID, p *Promise, d reservation.Grant) error {
 	return nil
 }
 
-// warning returns a sentence about a disk that has accepted a promise which it may not keep, or "".
+// warning returns a warning if the disk has accepted the copy p but may run out of space as volumes fill, or "".
 func warning(id record.ServerID, p *Promise, d reservation.Grant) string {
 	d.SizeBytes = d.PromisedBytes + max(p.SizeBytes, d.OwnBytes)
 	text := capacity.Overpromised(id.String(), d.Disk)
@@ -164,7 +167,8 @@ func warning(id record.ServerID, p *Promise, d reservation.Grant) string {
 	return text
 }
 
-// refusal words the lack of a disk for a copy that is to grow from one size to another. d omits that copy.
+// refusal returns the error text for a copy that would exceed a disk's overcommit limit by growing from the size from
+// to size. d's figures exclude that copy.
 func refusal(id record.ServerID, d placement.Disk, size, from int64) string {
 	var ways []string
 	if fits := size - d.Excess(size); fits >= from+1<<20 {

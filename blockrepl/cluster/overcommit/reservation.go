@@ -12,15 +12,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: create, clone, resize, restore and member add. Does: has the servers of the copies book the promise.
-// Goes to: their books.
+// Comes from: create, clone, resize, restore and member add. Does: asks the servers of the copies to reserve the space.
+// Goes to: their reservation ledgers.
 
 // Error is a refusal because of a disk's overcommit limit, or its lack of space for a new member's data.
 type Error struct{ Text string }
 
 func (e *Error) Error() string { return e.Text }
 
-// Reservation is a promise that servers have booked for a command. The zero Reservation is empty.
+// Reservation is the space that servers have reserved for one command. The zero Reservation is empty.
 type Reservation struct {
 	// Warning names a disk that is promised much more than its size, or is "".
 	Warning string
@@ -30,8 +30,8 @@ type Reservation struct {
 	at     []record.ServerID
 }
 
-// Promise has each of the servers book the promise, or returns an *Error. With dryRun it only asks. A server that
-// cannot be asked counts as consenting: it is absent, and gets its copy as it would by healing.
+// Promise asks each of the servers to reserve space for p, or returns an *Error. With dryRun it reserves nothing. A
+// server that cannot be asked counts as consenting: it is absent, and gets its copy as it would by healing.
 //
 // All commands ask the servers one by one and in the same order. Otherwise two commands could each take the last space
 // of a different server, and both fail.
@@ -43,7 +43,8 @@ func (g *Guard) Promise(ctx context.Context, p Promise, servers []record.ServerI
 	}
 	for _, id := range slices.SortedFunc(slices.Values(servers), record.ServerID.Compare) {
 		a, err := step.Within(g.Timeout).Call(ctx, g.Relay, id, request{b.ticket, p})
-		if a.Reserved || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) { // it may have booked it without having answered
+		// After a timeout, the server may have reserved the space without answering.
+		if a.Reserved || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 			b.at = append(b.at, id)
 		}
 		if err = ctx.Err(); a.Refusal != "" {
@@ -58,8 +59,8 @@ func (g *Guard) Promise(ctx context.Context, p Promise, servers []record.ServerI
 	return b, nil
 }
 
-// End ends the booking. err is the command's result. Only a refusal frees the space at once, because after any other
-// error the volume may still grow.
+// End ends the reservation. err is the command's result. Only a refusal frees the space at once, because after any
+// other error the volume may still grow.
 func (b Reservation) End(ctx context.Context, err error) {
 	if client.IsRefusal(err) {
 		b.send(ctx, dropRoute)
@@ -69,7 +70,7 @@ func (b Reservation) End(ctx context.Context, err error) {
 }
 
 func (b Reservation) send(ctx context.Context, step relay.Route[request, relay.None]) {
-	if len(b.at) > 0 { // a booking expires where this fails
+	if len(b.at) > 0 { // errors are ignored, because the reservation expires by itself
 		step.Within(b.guard.Timeout).All(context.WithoutCancel(ctx), b.guard.Relay, b.at, request{Ticket: b.ticket})
 	}
 }

@@ -23,7 +23,7 @@ import (
 
 // MayAdd implements lifecycle.Server.
 func (s *Storage) MayAdd(e *datadir.Entry, again bool) error {
-	s.givingWay <- struct{}{} // or the new volume could open an image that is about to be deleted
+	s.givingWay <- struct{}{} // wait for a running GiveWay, or the new volume could open an image that is about to be deleted
 	<-s.givingWay
 	if s.host.Door {
 		return lifecycle.Errorf("%w: server %s is a door, and holds no volumes: choose another, or remove `door = true` from its configuration", replica.ErrRefused, s.host.ID)
@@ -36,7 +36,7 @@ func (s *Storage) MayAdd(e *datadir.Entry, again bool) error {
 	o, err := s.host.OptionsOf(e)
 	if err == nil {
 		known := s.host.Known()
-		for _, o := range s.Directory.Metadata().Servers() { // a roster may still name a retired server
+		for _, o := range s.Directory.Metadata().Servers() { // accept retired servers too, because a volume may still list one as a member
 			known[o.ID] = true
 		}
 		err = o.Check(known)
@@ -64,7 +64,7 @@ func (s *Storage) MayAdd(e *datadir.Entry, again bool) error {
 	return nil
 }
 
-// HasPlace rejects a volume that exceeds the server's limit or uses another volume's image.
+// HasPlace returns an error if this server has too many volumes to add o, or if o's image belongs to another volume.
 func (s *Storage) HasPlace(o *volume.Options) error {
 	if err := s.host.CheckCount(); err != nil {
 		return lifecycle.Errorf("%w", err)
@@ -75,18 +75,18 @@ func (s *Storage) HasPlace(o *volume.Options) error {
 	return nil
 }
 
-// StartVolume starts the volume of an entry, with its draft as the image if there is one.
+// StartVolume starts the volume of a catalog entry. If a staging image was prepared for it, that becomes its image.
 func (s *Storage) StartVolume(e *datadir.Entry) error {
 	o, err := s.host.OptionsOf(e)
 	if err != nil {
 		return err
 	}
-	notTaken := s.takeStagingImage(&o) // the volume then starts without it, so that it can be undone
+	notTaken := s.takeStagingImage(&o) // on failure the volume still starts, without the image, so that its creation can be undone
 	v, err := s.host.Add(o)
 	if v == nil {
 		return err
 	}
-	if e.State == datadir.EntryLiving { // a new one is undone if it fails
+	if e.State == datadir.EntryLiving { // retry only an existing volume; a new volume that fails to start is undone
 		s.host.Retry(v)
 	}
 	if err == nil && e.Template.Recovered {
@@ -95,7 +95,8 @@ func (s *Storage) StartVolume(e *datadir.Entry) error {
 	return cmp.Or(notTaken, err)
 }
 
-// GiveWay stops a volume that has not been created yet, and so has only a name.
+// GiveWay frees a name by stopping the volume that a [[volume]] section has only begun to create. It also deletes that
+// volume's empty image.
 func (s *Storage) GiveWay(name string) {
 	s.givingWay <- struct{}{}
 	defer func() { <-s.givingWay }()
@@ -149,12 +150,13 @@ func (s *Storage) CheckSpace(e *datadir.Entry) error {
 	}
 	free, err := s.host.Files.Free(filepath.Dir(path))
 	if err != nil {
-		free = 0 // assume the worst
+		free = 0 // assume that nothing is free
 	}
 	return s.checkFits(e, "the file system of image "+path, min(need, image.SpaceNeedOf(path, e.Size).Left), free-reserved)
 }
 
-// checkDiskSpace is checkPoolSpace for a server with several disks.
+// checkDiskSpace chooses one of the server's disks for a new image, and returns an error if none can take it or the
+// chosen disk lacks the needed bytes.
 func (s *Storage) checkDiskSpace(e *datadir.Entry, need int64) error {
 	d, err := s.host.Reservations.Forecast(e.UUID).Take(s.host.SpaceRequestOf(e.UUID, e.Size, e.Placement.Tags, e.Template.Source))
 	if err != nil {
@@ -164,7 +166,8 @@ func (s *Storage) checkDiskSpace(e *datadir.Entry, need int64) error {
 	return s.checkFits(e, "disk "+d.Name, need, now.FreeBytes-d.ComingBytes)
 }
 
-// checkPoolSpace returns an error if the pool for new images lacks the needed bytes beside those that are booked.
+// checkPoolSpace returns an error if the thin pool for new images lacks the needed bytes beside those that are
+// reserved.
 func (s *Storage) checkPoolSpace(e *datadir.Entry, need, reserved int64) error {
 	if err := s.host.LVM.Activate(); err != nil {
 		return lifecycle.Errorf("server %s: %w", s.host.ID, err)
@@ -176,7 +179,8 @@ func (s *Storage) checkPoolSpace(e *datadir.Entry, need, reserved int64) error {
 	return s.checkFits(e, "thin pool "+s.host.Pool.String(), need, free-reserved)
 }
 
-// checkFits returns the refusal for a place that has fewer bytes free than needed. Bookings may have made free negative.
+// checkFits returns an error if a disk, pool or file system has fewer bytes free than needed. free may be negative,
+// because reservations are subtracted.
 func (s *Storage) checkFits(e *datadir.Entry, place string, need, free int64) error {
 	missing := need - max(0, free)
 	if missing <= 0 {
@@ -187,20 +191,20 @@ func (s *Storage) checkFits(e *datadir.Entry, place string, need, free int64) er
 	if e.Template.DataBytes > 0 {
 		what = "for the volume's data"
 	}
-	if e.Template.Settings.Get(roster.KeyStandby) != "" { // no command creates it
+	if e.Template.Settings.Get(roster.KeyStandby) != "" { // a standby is not created by a command, so there is no flag to add
 		advice = "see what takes the space: blockrepl disk list"
 	}
 	return lifecycle.Errorf("server %s: %s lacks %d MiB %s; %s", s.host.ID, place, missing>>20+1, what, advice)
 }
 
-// isBlankFile reports whether a file has a size but no data. A table that is removed before its volume is
+// isBlankFile reports whether a file has a size but no data. A [[volume]] section that is deleted before its volume is
 // created leaves such a file.
 func (s *Storage) isBlankFile(path string) bool {
 	img, _, err := s.host.OpenImage(image.Options{Path: path})
 	if err != nil {
 		return false
 	}
-	defer img.Close() // nothing was written
+	defer img.Close() // the error does not matter, because nothing was written
 	return img.Blank()
 }
 
@@ -209,12 +213,12 @@ const trialImage = "~trial.img"
 
 var errNoImageYet = errors.New("the image does not exist yet")
 
-// TryImage opens a witness's image, or creates one beside it if there is none. It leaves nothing behind, so the
-// change of roles need not follow. A master asks for this before it makes the witness a copy: a copy without an
-// image does not vote, which may cost the volume its majority.
+// TryImage tests that a witness could hold a copy: it opens the witness's image, or creates a trial image beside that
+// path if there is none. It leaves nothing behind, so the witness need not become a copy afterwards. A master asks for
+// this first, because a copy without an image does not vote, which may cost the volume its majority.
 func (s *Storage) TryImage(e *datadir.Entry, overwrite bool) error {
 	v := s.host.ByID(e.UUID)
-	if v == nil || !v.State().Witness { // a former copy has its image open
+	if v == nil || !v.State().Witness { // nothing to test: a witness that was a copy still has its image open
 		return nil
 	}
 	s.vetHeadStart(e.UUID, true)
@@ -247,7 +251,7 @@ func (s *Storage) TryImage(e *datadir.Entry, overwrite bool) error {
 }
 
 func (s *Storage) tryNewImage(path string, e *datadir.Entry) error {
-	if err := s.Lifecycle.RemoveImage(path); err != nil { // a crash may have left it
+	if err := s.Lifecycle.RemoveImage(path); err != nil { // a crash may have left an earlier trial image
 		return err
 	}
 	img, _, err := s.host.PlaceAndOpen(image.Options{Path: path, Size: e.Size, Create: true}, s.host.SpaceRequestOf(e.UUID, e.Size, e.Placement.Tags, record.VolumeID{}))

@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: the disks, when one fails or returns. Does: reports that, and shows disks.Rescuer the copies. It also keeps
-// the thin pool active. Goes to: the events; the volumes, which are closed and reopened.
+// Comes from: the disks, when one fails or returns. Does: reports that, and gives disks.Rescuer the list of this
+// server's copies. Goes to: the events; the volumes, which are closed and reopened.
 
 func (s *Storage) emitDiskChange(d disks.Disk) {
 	e := client.StateChange{Kind: client.EventDiskBack, Text: "disk " + d.Name + " works", Args: map[string]string{"disk": d.Name}}

@@ -16,8 +16,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the drain of a disk. Does: prepares the image that a copy moves to, and finds out what else the operator
-// would pull with the drive. Goes to: package relocate; the verdict of `disk drain`.
+// Comes from: the drain of a disk. Does: prepares the image that a copy moves to, and finds out what else is on the
+// physical drive that the operator wants to remove. Goes to: package relocate; the verdict of `disk drain`.
 
 // Draining returns the disks that are being drained.
 func (s *Storage) Draining() []string { return s.host.Disks.Draining() }
@@ -34,7 +34,8 @@ func (s *Storage) Prepare(_ context.Context, id record.VolumeID, disk string) (r
 	if v == nil || v.Image == nil {
 		return nil, volume.ErrStopped
 	}
-	// The id keeps it apart from that of a removed namesake, which a hung disk may hold up.
+	// The name includes the volume's id, so that it differs from the image of a removed volume of the same name, which
+	// a hung disk may keep from being deleted.
 	t := &spareImage{s: s, v: v, disk: disk, handle: disks.Spare(fmt.Sprintf("%s.%.8s", v.Path(), id))}
 	o := image.Options{Path: t.handle, Size: v.Image.Size(), Create: true}
 	if !s.host.WriteTwice {
@@ -47,7 +48,7 @@ func (s *Storage) Prepare(_ context.Context, id record.VolumeID, disk string) (r
 	if err == nil {
 		t.img, t.pool, err = s.host.OpenImage(o)
 	}
-	if err == nil { // the volume describes it after the switch
+	if err == nil { // mark the image as partial; the volume writes the real description after it switches to the image
 		err = s.host.Disks.Describe(t.handle, disks.Description{Volume: id, Name: v.Name(), Size: o.Size, Standing: client.StandingPartial})
 	}
 	if err != nil {
@@ -57,7 +58,7 @@ func (s *Storage) Prepare(_ context.Context, id record.VolumeID, disk string) (r
 	return t, nil
 }
 
-// spareImage implements relocate.Target.
+// spareImage is the new image on another disk to which a copy is being moved. It implements relocate.Target.
 type spareImage struct {
 	s            *Storage
 	v            *volume.Volume
@@ -82,7 +83,8 @@ func (t *spareImage) Relatives() (images []*image.Image) {
 	return images
 }
 
-// Commit cannot race with a removal, which closes the image before it renames the handle.
+// Commit switches the volume's image path to the new image. It cannot race with a removal of the volume, which closes
+// the image before it renames that path.
 func (t *spareImage) Commit() (moved bool, err error) {
 	set := t.s.host.Disks
 	handle := t.v.Path()
@@ -95,31 +97,32 @@ func (t *spareImage) Close() {
 	v := t.v
 	if t.switched {
 		v.MovedTo(t.pool)
-		defer t.s.host.Disks.Sweep() // a logical volume cannot be deleted while it is open
+		defer t.s.host.Disks.Sweep() // delete the old image last, because a logical volume cannot be deleted while it is open
 	}
 	if t.img != nil {
-		_ = t.img.Close() // its content is no longer needed
+		_ = t.img.Close() // the error does not matter, because nothing more is read from this handle
 	}
 	if err := t.s.Lifecycle.RemoveImage(t.handle); err != nil {
 		t.s.host.Logger.Warn("the image of an unfinished move cannot be deleted; the next start tries again", "volume", v.Name(), "err", err)
 	}
 }
 
-// staysRoute answers a disk's name with its DiskStays.
+// staysRoute asks a server why the named disk cannot be removed yet.
 var staysRoute = relay.Route[string, DiskStays]{Path: "/v1/disk-stays"}
 
-// DiskStays says why a disk without copies cannot be pulled. It is zero if it can.
+// DiskStays says why a drained disk's drive cannot be physically removed yet, and what to do next. It is zero if the
+// drive can be removed.
 type DiskStays struct {
 	Why  string `json:"why,omitempty"`
 	Next string `json:"next,omitempty"`
 }
 
-// DiskStays asks a server, possibly this one, about one of its disks.
+// DiskStays asks a server, possibly this one, why one of its drained disks cannot be physically removed yet.
 func (s *Storage) DiskStays(ctx context.Context, server record.ServerID, disk string) (DiskStays, error) {
 	return staysRoute.Call(ctx, s.host.Relay, server, disk)
 }
 
-// Beside names the other disks on the drive of a disk.
+// Beside names the other disks that are on the same physical drive as disk.
 func (s *Storage) Beside(disk string) (names []string) {
 	for _, d := range s.host.Disks.Beside(disk) {
 		names = append(names, d.Name)
@@ -129,7 +132,7 @@ func (s *Storage) Beside(disk string) (names []string) {
 
 func (s *Storage) serveStays(ctx context.Context, disk string) (DiskStays, error) {
 	if disk == disks.Data {
-		return DiskStays{}, nil // it is never pulled
+		return DiskStays{}, nil // the disk of the data directory is never removed
 	}
 	for _, own := range [][2]string{{"data directory", s.host.DataDir}, {"journal", s.host.JournalHome()}} {
 		if s.host.Disks.Carries(disk, own[1]) {
@@ -138,7 +141,7 @@ func (s *Storage) serveStays(ctx context.Context, disk string) (DiskStays, error
 	}
 	for _, d := range s.host.Disks.Beside(disk) {
 		used := slices.ContainsFunc(s.Images(), func(im heal.Image) bool { return im.Disk == d.Name && (im.Kept == nil || !im.Kept.Copy) })
-		if used || len(s.Strays(d.Name)) > 0 || !d.Draining { // an empty one may get a copy at any moment
+		if used || len(s.Strays(d.Name)) > 0 || !d.Draining { // even an empty disk may get a copy at any moment, unless it is draining
 			return DiskStays{fmt.Sprintf("its drive also holds disk %s/%s", s.host.ID, d.Name), fmt.Sprintf("to pull the drive: blockrepl disk drain %s/%s", s.host.ID, d.Name)}, nil
 		}
 	}

@@ -15,17 +15,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a clone on a server that lacks its source, and a move between disks. Does: finds the copies here that descend
-// by cloning from the same volume, its family. Goes to: staging/fetch.go and image/relatives.go, which share blocks with them.
+// Comes from: a clone on a server that lacks its source, and a move between disks. Does: finds the local copies of a
+// volume's family: the volumes that descend by cloning from the same ancestor. Goes to: staging/fetch.go and
+// image/relatives.go, which share blocks with those copies.
 //
-// Both compare the content, so a wrong answer here costs only space.
+// Both compare the content before they share a block, so a wrong answer here costs only space.
 
 const (
-	// generationsMax bounds the search for a family's first volume.
+	// generationsMax bounds how many clone origins familyOf follows to find a volume's oldest ancestor.
 	generationsMax = 64
-	// relativesMax bounds the images with which a move compares each block.
+	// relativesMax bounds the related images with which a move between disks compares each block, in order to share it.
 	relativesMax = 4
-	// sharingKept is how long a measurement of shared blocks outlives its last use.
+	// sharingKept is how long a measurement of a copy's shared blocks stays cached after its last use.
 	sharingKept = 10 * time.Minute
 )
 
@@ -55,13 +56,13 @@ func (s *Storage) familyOf(id record.VolumeID) record.VolumeID {
 	return id
 }
 
-// lendsBlocks reports whether v has a whole image that a relative could share.
+// lendsBlocks reports whether v has a complete image whose blocks a related clone could share by reflink.
 func lendsBlocks(v *volume.Volume) bool {
 	return v.Image != nil && !v.ID().IsZero() && v.State().Consistent && !strings.HasSuffix(v.Name(), client.PartialSuffix)
 }
 
-// relativesOf returns the copies here of a volume's family, including its own. The closest come first, and among those the
-// ones with the fewest writes.
+// relativesOf returns the local copies of the volumes that are related to id by cloning, including id's own. The
+// closest relatives come first, and among those the ones with the fewest writes.
 func (s *Storage) relativesOf(id record.VolumeID) (list []*volume.Volume) {
 	family := s.familyOf(id)
 	origin := s.originOf(id)
@@ -92,10 +93,10 @@ func (s *Storage) relativesOf(id record.VolumeID) (list []*volume.Volume) {
 	return list
 }
 
-// sharingRelative returns the closest copy of source's family whose blocks a new image at path could share, or nil. The
-// image has that size and those tags.
+// sharingRelative returns the local copy most closely related to source by cloning whose blocks a new image at path
+// could share, or nil. size and tags are those of the new image.
 func (s *Storage) sharingRelative(source record.VolumeID, path string, size int64, tags string) *volume.Volume {
-	tried := map[string]bool{} // disks
+	tried := map[string]bool{} // the disks that cannot share with the new image
 	for _, v := range s.relativesOf(source) {
 		if !v.InDataDir() && v.ID() != source || v.Image.Size() < size {
 			continue
@@ -109,8 +110,9 @@ func (s *Storage) sharingRelative(source record.VolumeID, path string, size int6
 	return nil
 }
 
-// sharings remembers how much each copy shared when a move first asked. The last copy of a family shares nothing any
-// more on the disk that the others have left, but will on their new one.
+// sharings caches the fraction of each copy's blocks that was shared with other images when a move first asked. A new
+// measurement would mislead: once related clones have moved off a disk, the last one shares nothing there, but will
+// share again on their new disk.
 type sharings struct {
 	mu sync.Mutex // never held while measuring
 	of map[record.VolumeID]sharing
@@ -141,7 +143,8 @@ func (s *Storage) forgetSharings() {
 	maps.DeleteFunc(s.sharings.of, func(_ record.VolumeID, m sharing) bool { return s.host.Monotonic()-m.usedAt > sharingKept })
 }
 
-// Families describes those of the given copies that have a relative on this server, if any disk has reflinks.
+// Families describes those of the given copies that are related by cloning to another copy on this server. It returns
+// none unless some disk supports reflinks.
 func (s *Storage) Families(ids []record.VolumeID) map[record.VolumeID]relocate.Family {
 	s.forgetSharings()
 	members := map[record.VolumeID][]*volume.Volume{}

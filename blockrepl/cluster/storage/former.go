@@ -21,7 +21,8 @@ import (
 // formerCopyWait bounds the check and the deletion of one former copy.
 const formerCopyWait = 2 * time.Second
 
-// formerCopies implements reclaim.Source.
+// formerCopies offers to delete the copies of volumes of which this server is no longer a member, to free space. It
+// implements reclaim.Source.
 type formerCopies struct{ s *Storage }
 
 func (f formerCopies) Offers() []reclaim.Offer {
@@ -67,7 +68,7 @@ func (f formerCopies) freeDisks(context.Context) error {
 		if !f.nearlyFull(name) {
 			continue
 		}
-		for _, o := range f.offers(byDisk[name], func(int64) {}) { // the journal's disk gains nothing
+		for _, o := range f.offers(byDisk[name], func(int64) {}) { // do not report the freed bytes, because they are not on the journal's disk
 			if f.nearlyFull(name) {
 				o.Give()
 			}

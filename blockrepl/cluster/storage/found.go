@@ -19,20 +19,22 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package disks, which has found the images of another data directory. Does: looks their volumes up in the
-// directory. It also describes the images of removed volumes and former copies, which do not run. Goes to: a new copy,
-// as its head start; package leftover; the status, and `volume recover`.
+// Comes from: package disks, which has found images that another data directory left on a disk. Does: looks their
+// volumes up in the directory. It also writes the descriptions of the images of removed volumes and former copies,
+// which do not run. Goes to: a new copy, which may start from a found image; package leftover; the status, and `volume
+// recover`.
 
-// Found is a found image, with what the cluster knows about it.
+// Found is an image that another data directory left on one of this server's disks, with what the cluster knows about
+// it.
 type Found struct {
 	client.FoundImage
-	Owner       record.VolumeID   `json:"owner,omitzero"` // FoundImage.UUID
+	Owner       record.VolumeID   `json:"owner,omitzero"` // the image's volume; the same id as FoundImage.UUID
 	Description disks.Description `json:"description"`
 
 	on disks.Found
 }
 
-// Found lists this server's found images. It touches no disk.
+// Found lists the images that another data directory left on this server's disks. It does no I/O.
 func (s *Storage) Found() (list []Found) {
 	for _, on := range s.host.Disks.Found() {
 		f := Found{FoundImage: client.FoundImage{Server: s.host.ID.String(), Disk: on.Disk, Path: on.Path, UsedBytes: on.UsedBytes}, Description: on.Description, on: on}
@@ -42,7 +44,7 @@ func (s *Storage) Found() (list []Found) {
 			list = append(list, f)
 			continue
 		}
-		if _, thin := lvm.Target(on.Path); !thin { // a resize may have come too late for the description
+		if _, thin := lvm.Target(on.Path); !thin { // trust the file's length too, because the description may predate a resize
 			f.Description.Size = max(on.Size, on.Length)
 		}
 		listed, _ := s.Directory.Metadata().Volume(on.Volume)
@@ -65,7 +67,8 @@ func (s *Storage) Found() (list []Found) {
 	return list
 }
 
-// fateOf describes the volume of a found image. listed is zero if the directory lacks it.
+// fateOf returns what has become of the volume of a found image. listed is the volume's directory entry, or zero if
+// there is none.
 func fateOf(listed *directory.Volume, d *disks.Description) client.Fate {
 	switch n := len(listed.Forks); {
 	case listed.State == directory.Living && listed.ID == d.Volume && d.Ahead && n > 0 && listed.Forks[n-1] != d.Fork:
@@ -80,7 +83,9 @@ func fateOf(listed *directory.Volume, d *disks.Description) client.Fate {
 	return client.FateUnknown
 }
 
-// headStart implements disks.Options.HeadStart. An image that is meant for the volume comes first, then the largest.
+// headStart returns the found image from which a new copy of the volume should start, so that less must be copied. It
+// implements disks.Options.HeadStart. An image that is being recovered as this volume comes first, then the one with
+// the most data.
 func (s *Storage) headStart(id record.VolumeID) (best disks.Found, ok bool) {
 	for _, f := range s.Found() {
 		_, spared := s.spared.Load(f.on.Handle)
@@ -103,10 +108,11 @@ func (s *Storage) HasHeadStart(id record.VolumeID) bool {
 	return ok
 }
 
-// vetHeadStart keeps a new copy of a volume from overwriting a found image while that may have its lost blocks,
-// or writes that its next master may lack. A witness takes none, unless it is about to become a copy.
+// vetHeadStart keeps a new copy of a volume from reusing, and so overwriting, a found image that may hold blocks which
+// the volume has lost, or writes that its next master may lack. A witness reuses no image, unless it is about to become
+// a copy.
 func (s *Storage) vetHeadStart(id record.VolumeID, becomesCopy bool) {
-	ctx := s.host.Running // each call has a bound
+	ctx := s.host.Running // no timeout is needed, because each call below has its own
 	for _, f := range s.Found() {
 		if f.Owner != id {
 			continue
@@ -134,7 +140,8 @@ func (s *Storage) leftoverOf(f *Found) leftover.Image {
 	return im
 }
 
-// caseOfFound is caseOf for a found image. That of a removed volume goes with the volume, or when its time is up.
+// caseOfFound collects the facts that decide whether a found image may be deleted. The image of a removed volume may go
+// once the volume is deleted for good, or once the image's retention has ended.
 func (s *Storage) caseOfFound(ctx context.Context, im *leftover.Image) leftover.Case {
 	c := leftover.Case{Kind: im.Kind, Fate: leftover.Unknown}
 	list := s.Found()
@@ -143,7 +150,7 @@ func (s *Storage) caseOfFound(ctx context.Context, im *leftover.Image) leftover.
 	case i < 0 || list[i].Cluster != "":
 	case list[i].Fate == client.FateLiving:
 		c = s.caseOf(ctx, im.Kind, im.Volume)
-		if c.Fate != leftover.Living { // it has just been removed
+		if c.Fate != leftover.Living { // the volume has just been removed
 			c.Fate = leftover.Unknown
 		}
 	case list[i].Fate == client.FateRemoved && listed.State != "":
@@ -163,7 +170,8 @@ func (s *Storage) foundAt(path string) (Found, error) {
 	return Found{}, fmt.Errorf("%w: server %s has found no image %s; `blockrepl disk list` names the images", lifecycle.ErrNotFound, s.host.ID, path)
 }
 
-// Bequeath durably gives the found image at path the description d, which names its heir.
+// Bequeath durably stores d as the description of the found image at path. d.RecoveredAs names the new volume that will
+// take over the image.
 func (s *Storage) Bequeath(path string, d disks.Description) error {
 	f, err := s.foundAt(path)
 	if err != nil {
@@ -214,14 +222,16 @@ func (s *Storage) beginRecovered(v *volume.Volume) error {
 	return nil
 }
 
-// keptState is the part of a removed entry that its image's description reflects.
+// keptState is the part of a removed volume's entry that the description of its image depends on. When it changes, the
+// description is rewritten.
 type keptState struct {
 	handle string
 	change uint64
 	former bool
 }
 
-// describeKept describes the images of removed volumes and former copies. Calls must not overlap.
+// describeKept writes the descriptions that are stored beside the images of removed volumes and former copies, where
+// they are out of date. Calls must not overlap.
 func (s *Storage) describeKept(context.Context) (err error) {
 	described := map[keptState]bool{}
 	for _, e := range s.Lifecycle.Removed() {
@@ -242,7 +252,7 @@ func (s *Storage) describeEntry(e *datadir.Entry, handle string) error {
 	if _, adopted := s.host.Disks.Adopted(handle); err != nil || foreign || adopted {
 		return err
 	}
-	if d.Volume.IsZero() { // 0.3.0 has made it
+	if d.Volume.IsZero() { // release 0.3.0 made the image, and wrote no description
 		d = volume.Described(cmp.Or(s.host.LastRoster(e.UUID), new(roster.Roster)), e.Shared, 0)
 		listed, _ := s.Directory.Metadata().Volume(e.UUID)
 		d.Volume = e.UUID

@@ -27,7 +27,7 @@ func (s *Storage) handleOf(e *datadir.Entry) string {
 	return e.Path(s.host.DataDir)
 }
 
-// nameOfImage returns the name by which commands know the volume with that handle.
+// nameOfImage returns the name by which commands know the volume whose image has the path handle.
 func (s *Storage) nameOfImage(handle string) string {
 	return cmp.Or(s.host.ImageOf(handle), disks.NameIn(s.Lifecycle.Removed(), s.host.DataDir, handle))
 }
@@ -51,13 +51,13 @@ func (s *Storage) imageUse(e *datadir.Entry) (own, shared int64) {
 		if bytes, err := s.host.LVM.Allocated(lv); err == nil {
 			return bytes, 0
 		}
-	} else if info, err := os.Stat(path); err == nil { // the entry's size predates any resize
+	} else if info, err := os.Stat(path); err == nil { // use the file's size, because the entry has only the size at creation
 		return split(info.Size()-image.SpaceNeedOf(path, info.Size()).Left, image.SharedOf(path))
 	}
 	return e.Size, 0
 }
 
-// allocatedAt returns the bytes that the image at a handle takes, or 0 if that is unknown.
+// allocatedAt returns the bytes that the image at the path handle takes, or 0 if that is unknown.
 func (s *Storage) allocatedAt(handle string, size int64) (bytes int64) {
 	if s.host.Disks.Linked(handle) {
 		bytes, _ = s.host.Disks.Allocated(handle)
@@ -75,7 +75,7 @@ func (s *Storage) imageBytes(e *datadir.Entry) int64 {
 	return own
 }
 
-// formerCopy returns the bytes of an image of the volume that this server still has.
+// formerCopy returns the bytes that an image of the volume still occupies on this server, or 0.
 func (s *Storage) formerCopy(id record.VolumeID) int64 {
 	e, ok := s.Lifecycle.Entry(id)
 	if !ok {
@@ -115,7 +115,7 @@ func (s *Storage) byHandle() map[string]heal.Image {
 	return images
 }
 
-// Strays names the other images on a disk: of volumes that do not run, and of unfinished clones.
+// Strays names the images on a disk that Images omits: those of volumes that do not run, and of unfinished clones.
 func (s *Storage) Strays(disk string) (names []string) {
 	known := s.byHandle()
 	for _, handle := range s.host.Disks.Handles(disk) {

@@ -13,8 +13,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package reservation, and the placement of a copy. Does: shows them this server's disks and copies. Goes to: all
-// code that puts something on a disk.
+// Comes from: package reservation, and the placement of a copy. Does: describes this server's disks and copies to them.
+// Goes to: all code that puts something on a disk.
 
 // ledgerServer implements reservation.Server.
 type ledgerServer struct{ s *Storage }
@@ -43,7 +43,7 @@ func (h ledgerServer) Disks(id record.VolumeID) (list []reservation.Disk, server
 		}
 		list = append(list, reservation.Disk{Disk: fit, UsedBytes: d.TotalBytes - d.FreeBytes, FileSystem: d.FileSystem})
 	}
-	journal, _ := space.Below(s.host.JournalHome()) // on error it shares its space with no disk
+	journal, _ := space.Below(s.host.JournalHome()) // on error, assume that the journal shares a file system with no disk
 	return append(list, reservation.Disk{Disk: placement.Disk{Name: reservation.Journal}, FileSystem: journal.ID}), s.ownTags()
 }
 
@@ -73,13 +73,13 @@ func (h ledgerServer) copyOf(v *volume.Volume) reservation.Copy {
 
 // ownTags returns the server's tags, without those of its disks.
 func (s *Storage) ownTags() []string {
-	if s.Healer == nil { // the volumes are opened first
+	if s.Healer == nil { // Healer is not set yet while the server opens its volumes at its start
 		return s.fleet.Tags
 	}
 	return s.Healer.Profile(s.host.ID).Tags
 }
 
-// overcommitOf returns the limit of a disk.
+// overcommitOf returns a disk's overcommit limit: its own, or else the server's default.
 func (s *Storage) overcommitOf(d *disks.Disk) float64 {
 	switch {
 	case d.Overcommit != nil:
@@ -90,8 +90,8 @@ func (s *Storage) overcommitOf(d *disks.Disk) float64 {
 	return s.Healer.Overcommit()
 }
 
-// Load returns the server's load by its book and, if it can take no further volume, the reason. If id is not zero, the
-// space of that volume's former copy or found image counts as free, and Load.Kept is set.
+// Load returns the server's load according to its reservation ledger and, if it can take no further volume, the reason.
+// If id is not zero, the space of that volume's former copy or found image counts as free, and Load.Kept is set.
 func (s *Storage) Load(id record.VolumeID) (load placement.Load, unfit string) {
 	dir := s.host.ImageDir()
 	free, err := s.host.Files.Free(dir)
@@ -106,7 +106,7 @@ func (s *Storage) Load(id record.VolumeID) (load placement.Load, unfit string) {
 		free = min(free, imageFree)
 	}
 	load.Disks = s.host.Reservations.Forecast(id).Disks()
-	for _, d := range load.Disks { // placement ranks the servers by their disks with the most space
+	for _, d := range load.Disks { // report the usable disk with the most free space, because placement ranks servers by that disk
 		if len(load.Disks) == 1 && d.Name == disks.Data || d.Unfit == "" && !d.Draining && d.FreeBytes >= load.FreeBytes {
 			load.TotalBytes = d.TotalBytes
 			load.FreeBytes = d.FreeBytes
@@ -119,7 +119,7 @@ func (s *Storage) Load(id record.VolumeID) (load placement.Load, unfit string) {
 	case s.host.CheckCount() != nil:
 		unfit = "too many volumes"
 	case slices.ContainsFunc(s.host.FullDisks(), func(d wire.Disk) bool {
-		_, separate := s.host.Disks.At(d.Path) // then only that disk is unfit
+		_, separate := s.host.Disks.At(d.Path) // a full separate disk makes only that disk unfit, not the server
 		return !separate && free < d.Need || s.journalIsFull(d)
 	}):
 		unfit = "full disk"
@@ -128,15 +128,15 @@ func (s *Storage) Load(id record.VolumeID) (load placement.Load, unfit string) {
 	load.HeadStart = s.HasHeadStart(id)
 	if !id.IsZero() {
 		if load.Full {
-			id = record.VolumeID{} // reusing its former copy is no way out
+			id = record.VolumeID{} // on a full server, also suggest deleting this volume's own former copy, because reusing it does not help
 		}
 		load.Kept = s.largestKept(id)
 	}
 	return load, unfit
 }
 
-// journalIsFull reports whether d is the journal's disk and still full. Only running volumes update d, and all of
-// them may have moved away since.
+// journalIsFull reports whether d is the journal's disk and is still full. It measures again, because only running
+// volumes update d, and all of them may have moved away since.
 func (s *Storage) journalIsFull(d wire.Disk) bool {
 	if d.Path != s.host.JournalHome() {
 		return false

@@ -18,8 +18,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package leftover, and any code that would give up an unused image. Does: lists such images, and asks the
-// servers of their volumes. Goes to: leftover.MayGo; the Scrubber of a copy that has lost blocks.
+// Comes from: package leftover, and any code that would delete an unused image. Does: lists such images, and asks the
+// servers of their volumes whether they are still needed. Goes to: leftover.MayGo; the Scrubber of a copy that has lost
+// blocks.
 
 // offerRoute offers the blocks of an unused image to a copy that has lost them.
 var offerRoute = relay.Route[leftover.Offer, leftover.Wanted]{Path: "/v1/leftover"}
@@ -43,7 +44,8 @@ func (s *Storage) MayDiscard(ctx context.Context, id record.VolumeID, early bool
 	return nil
 }
 
-// caseOf asks all members of a volume at once, since any of them may be the master by now.
+// caseOf collects the facts that decide whether an unused image of a volume may be deleted. It asks all members for
+// their status at once, because any of them may be the master by now.
 func (s *Storage) caseOf(ctx context.Context, kind leftover.Kind, id record.VolumeID) leftover.Case {
 	c := leftover.Case{Kind: kind, Holder: s.host.ID.String()}
 	listed, _ := s.Directory.Metadata().Volume(id)
@@ -66,7 +68,8 @@ func (s *Storage) caseOf(ctx context.Context, kind leftover.Kind, id record.Volu
 		q.Space = true
 		members = slices.DeleteFunc(members, func(m record.ServerID) bool { return m == s.host.ID })
 	}
-	for _, r := range s.host.Conditions(ctx, members, q, 2*s.host.PeerTimeout) { // any failure counts as silence
+	// A member whose call fails gets an empty report, as if it were silent.
+	for _, r := range s.host.Conditions(ctx, members, q, 2*s.host.PeerTimeout) {
 		report := leftover.Report{Server: r.From.String()}
 		if r.Answer.UUID == id.String() {
 			report.VolumeStatus = r.Answer
@@ -88,7 +91,7 @@ func (s *Storage) fateOf(id record.VolumeID, listed *directory.Volume) leftover.
 		return leftover.Living
 	case known && own.State == datadir.EntryRemoved && !own.IsFormerCopy(), listed.State == directory.Removed && slices.ContainsFunc(listed.Members, mayKeep):
 		return leftover.Restorable
-	case known && !own.IsRemoved(): // it is being started
+	case known && !own.IsRemoved(): // the volume is being started
 		return leftover.Living
 	}
 	return leftover.Gone
@@ -137,7 +140,7 @@ func (h leftoverHost) Images() (list []leftover.Image) {
 	return list
 }
 
-// ownerOf returns the volume that has or had a handle, or zero.
+// ownerOf returns the running or removed volume whose image path is handle, or zero.
 func (h leftoverHost) ownerOf(handle string) (id record.VolumeID) {
 	for _, e := range h.s.Lifecycle.Removed() {
 		if e.Path(h.s.host.DataDir) == handle {
@@ -164,15 +167,15 @@ func (h leftoverHost) Read(im *leftover.Image, off, n int64) ([]byte, error) {
 	if !im.Redone || !h.s.host.Had(im.Volume) {
 		return p, err
 	}
-	if err != nil { // a crash may have left the file short
+	if err != nil { // start from zeroes: a crash may have left the file short, and the journal may have the data
 		p = make([]byte, n)
 	}
-	_ = h.redo(im.Volume, p, off) // the receiver checks each block, whatever it holds
+	_ = h.redo(im.Volume, p, off) // ignore the error, because the receiver verifies each block anyway
 	return p, nil
 }
 
-// redo applies to p the records of a former copy that lie above its checkpoint. One that restarts as the witness
-// never applies them itself.
+// redo replays onto p, the image's bytes at off, the journal records that a former copy has after its checkpoint. A
+// copy that restarts as a witness never applies those records itself.
 func (h leftoverHost) redo(id record.VolumeID, p []byte, off int64) error {
 	log, err := h.s.host.Journal.Log(id)
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the commands that create, restore or grow a volume, or add a member. Does: describes the space that they
-// promise. Goes to: package overcommit.
+// Comes from: the commands that create, restore or grow a volume, or add a member. Does: describes the disk space that
+// they must reserve. Goes to: package overcommit.
 
 // guardServer implements overcommit.Server.
 type guardServer struct{ s *Storage }
@@ -28,14 +28,14 @@ func (h guardServer) SpaceRequest(p *overcommit.Promise) (c reservation.SpaceReq
 	c = h.s.host.SpaceRequestOf(p.Volume, p.SizeBytes, strings.Join(p.Tags, ","), p.Source)
 	if v != nil {
 		c.On = v.Copy().Disk
-	} else if e, kept := h.s.Lifecycle.Entry(p.Volume); kept && e.IsRemoved() { // its image comes back where it is
+	} else if e, kept := h.s.Lifecycle.Entry(p.Volume); kept && e.IsRemoved() { // a removed volume is restored on the disk where its image already is
 		c.On = h.s.host.DiskOf(h.s.handleOf(&e))
 	}
 	return c, !h.s.host.Door && (v == nil || v.InDataDir())
 }
 
-// promiseOf returns the promise to a new volume, or false if it needs none: the operator has chosen its image, or it is
-// a clone that takes over the promise to its partial volume.
+// promiseOf returns the space to reserve for a new volume. needed is false if the operator has chosen the image's path,
+// or if the volume is a finished clone, which takes over the space of its NAME.partial volume.
 func promiseOf(e *datadir.Entry) (p overcommit.Promise, needed bool) {
 	p = overcommit.Promise{Volume: e.UUID, SizeBytes: e.Size, Tags: placement.Split(e.Placement.Tags), Source: e.Template.Source}
 	return p, !filepath.IsAbs(e.Image) && !wire.Prefilled(e.UUID)
@@ -51,7 +51,7 @@ func (s *Storage) AdmitNew(e *datadir.Entry) error {
 	return nil
 }
 
-// ReserveForNew books the space of a new volume on its founders.
+// ReserveForNew reserves the space of a new volume on those of its copies' servers that are not absent.
 func (s *Storage) ReserveForNew(ctx context.Context, e *datadir.Entry, dryRun bool) (overcommit.Reservation, error) {
 	p, needed := promiseOf(e)
 	if !needed {
@@ -61,7 +61,7 @@ func (s *Storage) ReserveForNew(ctx context.Context, e *datadir.Entry, dryRun bo
 	return s.guard.Promise(ctx, p, slices.DeleteFunc(slices.Concat(e.Servers, e.Async), absent), dryRun)
 }
 
-// ReserveForRestore books the space of the removed volume of that name, if there is one.
+// ReserveForRestore reserves the space to restore the removed volume of that name, if there is one.
 func (s *Storage) ReserveForRestore(ctx context.Context, name string, dryRun bool) (overcommit.Reservation, error) {
 	d, _ := s.Lifecycle.Restorable(name)
 	var copies []record.ServerID
@@ -75,33 +75,33 @@ func (s *Storage) ReserveForRestore(ctx context.Context, name string, dryRun boo
 	return s.guard.Promise(ctx, overcommit.Promise{Volume: d.ID, SizeBytes: d.Size}, copies, dryRun)
 }
 
-// ReserveForSize books the space for the volume to grow on the given servers.
+// ReserveForSize reserves the space for the volume to grow to size on the given servers.
 func (s *Storage) ReserveForSize(ctx context.Context, v *volume.Volume, size int64, at []record.ServerID, dryRun bool) (overcommit.Reservation, error) {
 	r := v.State().Roster
 	at = slices.DeleteFunc(at, func(id record.ServerID) bool { m, _ := r.Member(id); return m.Role == roster.Witness })
 	return s.guard.Promise(ctx, overcommit.Promise{Volume: v.UUID(), SizeBytes: size}, at, dryRun)
 }
 
-// ReserveForMember books the space for a server to take a role in the volume.
+// ReserveForMember reserves the space that server id needs to take a role in the volume. A witness needs none.
 func (s *Storage) ReserveForMember(ctx context.Context, v *volume.Volume, id record.ServerID, role roster.Role, dryRun bool) (overcommit.Reservation, error) {
 	r := v.State().Roster
 	if m, member := r.Member(id); role == roster.Witness || member && m.Role != roster.Witness || !v.InDataDir() && !v.Entry().FromSection {
 		return overcommit.Reservation{}, nil
 	}
-	d, _ := s.Directory.Metadata().Volume(v.UUID()) // a witness does not know the size
+	d, _ := s.Directory.Metadata().Volume(v.UUID()) // ask the directory too, because a witness does not know the volume's size
 	p := overcommit.Promise{Volume: v.UUID(), SizeBytes: max(v.State().Size, v.Options().Size, d.Size), Tags: placement.Split(r.Placement.Tags), DataBytes: 1}
-	if v.Image != nil && v.State().Consistent { // otherwise the new member asks the master later
+	if v.Image != nil && v.State().Consistent { // without a consistent local copy, the new member asks the master for the amount later
 		p.DataBytes = max(1, v.DataBytes())
 	}
 	return s.guard.Promise(ctx, p, []record.ServerID{id}, dryRun)
 }
 
-// CheckRoom returns an *overcommit.Error if most of the volume's copies in sync lack the space for so much more data.
-// Fewer do not count, because a copy whose disk fills up is left behind as usual.
+// CheckRoom returns an *overcommit.Error if most of the volume's copies in sync lack the space for dataBytes more data.
+// A minority does not count, because the volume continues without a copy whose disk fills up.
 func (s *Storage) CheckRoom(ctx context.Context, v *volume.Volume, dataBytes int64) (refusal error) {
 	state := v.State()
 	copies := slices.DeleteFunc(slices.Clone(state.Roster.Copies()), func(id record.ServerID) bool { return !state.Roster.HasInSync(id) })
-	// A book counts the volume's own image as free space.
+	// Request the existing data too, because the reservation ledger counts the volume's own image as free space.
 	p := overcommit.Promise{Volume: v.UUID(), DataBytes: v.DataBytes() + dataBytes}
 	refusals := 0
 	for _, id := range copies {

@@ -27,13 +27,13 @@ import (
 )
 
 // Comes from: package populate, which clones a volume. Does: gives package staging the source's image and old contents,
-// and makes a draft the image of a new volume. Goes to: package staging, and the volume's opening.
+// and makes the finished staging image the image of the new volume. Goes to: package staging, and the volume's opening.
 
 const (
 	// stagingSweepEvery is the interval at which a server looks for the remains of clones.
 	stagingSweepEvery = time.Second
-	// stagingTimeouts is how long a whole draft outlives its partial volume, in peer timeouts. A master tells a member
-	// that missed the creation within two.
+	// stagingTimeouts is how long a complete staging image is kept after its NAME.partial volume has gone, in peer
+	// timeouts. A member that missed the clone's creation hears of it from the master within two.
 	stagingTimeouts = 5
 	// sourceWait bounds the wait for a copy that lags behind the snapshot.
 	sourceWait = 10 * time.Second
@@ -42,10 +42,12 @@ const (
 // PartialFunc examines a volume whose name is that of a partial clone.
 type PartialFunc func(context.Context, *volume.Volume)
 
-// OnPartial registers the function that the server calls for each such volume, again and again.
+// OnPartial registers the function that the server calls periodically for each unfinished clone, a volume named
+// NAME.partial.
 func (s *Storage) OnPartial(f PartialFunc) { s.onPartial.Store(&f) }
 
-// AdvanceStagingImage is staging.Images.Advance for this server's copy of the source at seq.
+// AdvanceStagingImage continues to fill a clone's staging image from this server's copy of the source, as it was at
+// record seq. See staging.Images.Advance.
 func (s *Storage) AdvanceStagingImage(ctx context.Context, o staging.Spec, seq record.Seq, limit time.Duration) (done int64, err error) {
 	v := s.host.ByID(o.Source)
 	if v == nil || v.Image == nil {
@@ -67,7 +69,8 @@ func (s *Storage) AdvanceStagingImage(ctx context.Context, o staging.Spec, seq r
 	return done, err
 }
 
-// FetchStagingImage is staging.Images.Fetch. The draft shares blocks with a relative of the source, if this server has one.
+// FetchStagingImage continues to fill a clone's staging image from another server; see staging.Images.Fetch. The image
+// shares blocks with a volume related to the source by cloning, if this server has one.
 func (s *Storage) FetchStagingImage(ctx context.Context, o staging.Spec, from *pointintime.Reader, limit time.Duration) (done int64, err error) {
 	source := staging.RemoteSource{Remote: from, Seq: record.Seq(from.Seq), Size: from.SizeBytes}
 	if partial := s.host.ByID(o.Key); partial != nil {
@@ -78,7 +81,7 @@ func (s *Storage) FetchStagingImage(ctx context.Context, o staging.Spec, from *p
 	return s.stagingImages.Fetch(ctx, o, source, limit)
 }
 
-// StagingImages returns the server's drafts.
+// StagingImages returns the server's staging images: the local copies from which clones and restored volumes are made.
 func (s *Storage) StagingImages() *staging.Images { return s.stagingImages }
 
 func (s *Storage) warnOfStagingImage(err error) {
@@ -104,7 +107,8 @@ func (s *Storage) sweepStagingImages(ctx context.Context) error {
 	return nil
 }
 
-// discardPartials deletes the partial volumes that the others deleted for good while this server was away.
+// discardPartials deletes the removed NAME.partial volumes that the other servers deleted for good while this server
+// was away.
 func (s *Storage) discardPartials(ctx context.Context) {
 	for _, e := range s.Lifecycle.Removed() {
 		if !strings.HasSuffix(e.Name, client.PartialSuffix) {
@@ -118,16 +122,19 @@ func (s *Storage) discardPartials(ctx context.Context) {
 	}
 }
 
-// takeStagingImage moves the draft of a new clone to its image's path, if this server has a whole one.
+// takeStagingImage moves the staging image of a new clone to the path of the clone's image, if this server has a
+// complete one.
 func (s *Storage) takeStagingImage(o *volume.Options) (err error) {
 	if wire.Prefilled(o.UUID) && !s.Lifecycle.IsThere(o.Image) {
-		o.Staged, err = s.stagingImages.Take(context.Background(), o.UUID, o.Image) // a call of Advance is short
+		// No timeout: Take waits at most for one call of Advance, which is short.
+		o.Staged, err = s.stagingImages.Take(context.Background(), o.UUID, o.Image)
 	}
 	return err
 }
 
-// needsSpace returns the free space that a new image must find, in bytes. A clone needs none for the blocks that it
-// shares with its source, and a draft has taken its space already. A restore or a standby needs that of its data.
+// needsSpace returns the free space that a new image needs, in bytes. A clone needs none for the blocks that it shares
+// with its source, and a staging image has taken its space already. A restore or a standby needs only the size of its
+// data.
 func (s *Storage) needsSpace(e *datadir.Entry, path string) (bytes int64, err error) {
 	switch source := s.host.ByID(e.Template.Source); {
 	case e.Template.DataBytes > 0:
@@ -248,9 +255,9 @@ func (h stagingServer) OpenEmpty(path string, partial record.VolumeID, size, dat
 	return img, err
 }
 
-// placeStagingImage chooses the disk of a draft. It stays with a source whose blocks it can share, unless that disk lacks one
-// of the clone's tags or would pass its overcommit limit. Otherwise it goes where its partial volume is, and books the
-// data that it will copy, if that fits. partial may be nil.
+// placeStagingImage chooses the disk of a clone's staging image. It prefers the source's disk if the two can share
+// blocks there, unless that disk lacks one of the clone's tags or would exceed its overcommit limit. Otherwise it
+// prefers the disk of the clone's NAME.partial volume, and reserves space for the data to copy. partial may be nil.
 func (s *Storage) placeStagingImage(path string, size int64, source, partial *volume.Volume) error {
 	like := source
 	near := ""
@@ -270,13 +277,14 @@ func (s *Storage) placeStagingImage(path string, size int64, source, partial *vo
 	return s.reserveStagingImage(path, c, near, source.DataBytes())
 }
 
-// reserveStagingImage books the data of a draft, if it fits, preferably on the disk of its partial volume.
+// reserveStagingImage chooses a disk for a staging image, preferably near, and reserves dataBytes on it. It fails if
+// the data does not fit.
 func (s *Storage) reserveStagingImage(path string, c reservation.SpaceRequest, near string, dataBytes int64) error {
 	switch {
 	case !s.host.Disks.Several():
 		c.On = disks.Data
 	case slices.ContainsFunc(s.host.Reservations.Forecast(c.Volume).Disks(), func(d placement.Disk) bool { return d.Overcommit > 0 }):
-		c.ReservedDisk = near // the new volume takes over the promise to its partial volume
+		c.ReservedDisk = near // the new volume takes over the space that its NAME.partial volume has on this disk
 	}
 	c.NearDisk = near
 	c.Bytes = dataBytes
@@ -294,7 +302,8 @@ func (s *Storage) reserveStagingImage(path string, c reservation.SpaceRequest, n
 	return s.host.Disks.Place(path, d.Name)
 }
 
-// CheckSpace leaves the reserve to the volumes that have clients.
+// CheckSpace returns an error if img's disk is down to its reserve of free space, which is kept for the volumes that
+// have clients.
 func (h stagingServer) CheckSpace(img *image.Image) error {
 	if need, ok := img.SpaceNeed(); ok && need.Total > 0 {
 		if u, err := img.Usage(); err == nil && u.Free < space.ImageReserve(need.Total) {

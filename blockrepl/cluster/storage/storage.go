@@ -1,7 +1,7 @@
-// Package storage decides what lies on the disks of one server: whether a new image fits, where the draft of a clone
-// goes, when a former copy or an old image may be deleted, and whether a drained disk can be pulled. Most of that
-// depends on the cluster's directory or on the other members, which the packages in store/ do not know. It feeds them
-// the facts and carries out their verdicts.
+// Package storage decides what lies on the disks of one server: whether a new image fits, where the staging image of a
+// clone goes, when a former copy or an old image may be deleted, and whether a drained disk can be removed. Most of
+// that depends on the cluster's directory or on the other members, which the packages in store/ do not know. This
+// package gives them the facts and carries out their verdicts.
 package storage
 
 import (
@@ -34,29 +34,31 @@ const (
 
 // Storage manages the disks of one server. It is safe for concurrent use.
 type Storage struct {
-	// The server sets these as it starts. It opens its volumes after Lifecycle, but before Healer.
+	// The server sets these fields during its start. It opens its volumes after it has set Lifecycle, but before it
+	// sets Healer.
 	Directory *dirsync.Directory
 	Lifecycle *lifecycle.Volumes
 	Healer    *heal.Healer
-	// ImageInSection returns the image that a [[volume]] table of one of these names gives, or "".
+	// ImageInSection returns the image path in the [[volume]] section that has one of these names, or "".
 	ImageInSection func(names ...string) string
 
-	Leftovers *leftover.Manager // of the unused images
+	Leftovers *leftover.Manager // looks after the images that no volume uses
 
 	host          *volume.Host
-	fleet         heal.Settings // as configured; they apply until Healer is set
+	fleet         heal.Settings // the configured tags and overcommit limit, used until Healer is set
 	stagingImages *staging.Images
 	meter         *usage.Meter
 	guard         *overcommit.Guard
 	onPartial     atomic.Pointer[PartialFunc] // nil until OnPartial
-	// givingWay is a lock, held from before a volume gives up its name until its image is deleted.
+	// givingWay is a lock. GiveWay holds it from before an unfinished volume gives up its name until that volume's
+	// image is deleted.
 	givingWay chan struct{}
 	spared    sync.Map // the handles of the found images that no resync may overwrite
 	sharings  sharings
-	described map[keptState]bool // owned by describeKept
+	described map[keptState]bool // the kept images whose descriptions are current; only describeKept uses it
 }
 
-// Open opens the disks, and sets the fields Disks, Book and Rescuer of h.
+// Open opens the disks, and sets the fields Disks, Reservations and Rescuer of h.
 func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Settings) (s *Storage, err error) {
 	s = &Storage{host: h, givingWay: make(chan struct{}, 1), fleet: fleet}
 	s.sharings.of = map[record.VolumeID]sharing{}
@@ -81,7 +83,7 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 	return s, nil
 }
 
-// Start adds the jobs.
+// Start adds the background jobs that clean up images and free disk space.
 func (s *Storage) Start() {
 	h := s.host
 	h.Jobs.Go(func(context.Context) { s.warnOfStagingImage(s.stagingImages.Tidy()) })
@@ -90,7 +92,7 @@ func (s *Storage) Start() {
 	var leftovers, reclaim *jobs.Job
 	leftovers = h.Jobs.Add(jobs.Kind{Name: "tend unused images", Routine: true, Every: h.PeerTimeout}, func(ctx context.Context) error {
 		s.Leftovers.Round(ctx)
-		if !h.Disks.Several() { // only a second disk gets old images, which cannot wait
+		if !h.Disks.Several() { // run less often with one disk: only a server with several has old images, which need prompt attention
 			leftovers.Pause(idleTimeouts * h.PeerTimeout)
 		}
 		return nil
@@ -104,11 +106,11 @@ func (s *Storage) Start() {
 		return nil
 	})
 	reclaim.Wake()
-	if !h.Pool.IsZero() { // placement cannot measure an inactive pool, and a server without volumes does not activate it
+	if !h.Pool.IsZero() { // keep the thin pool active even without volumes, because placement cannot measure an inactive pool
 		h.Jobs.Add(jobs.Kind{Name: "activate pool", Routine: true, Every: activateEvery,
 			Warn: "the thin pool cannot be used, so this server takes no new copies; it tries again by itself"}, func(context.Context) error { return h.LVM.Activate() }).Wake()
 	}
 }
 
-// Close deletes the drafts. The jobs must have stopped.
+// Close deletes the staging images. The jobs must have stopped.
 func (s *Storage) Close() { s.warnOfStagingImage(s.stagingImages.Close()) }

@@ -17,7 +17,7 @@ type Unserved struct {
 	Why   error      // the file's error
 }
 
-// Unserved returns these volumes, sorted by name.
+// Unserved returns the volumes that do not run because their catalog files are damaged, sorted by name.
 func (s *Storage) Unserved() (list []Unserved) {
 	for id, why := range s.Lifecycle.Lost() {
 		list = append(list, Unserved{Name: why.Name, State: s.host.SavedState(id), Why: why.Err})
@@ -26,7 +26,7 @@ func (s *Storage) Unserved() (list []Unserved) {
 	return list
 }
 
-// UnservedNames returns the names of those volumes.
+// UnservedNames returns the names of the volumes that Unserved returns.
 func (s *Storage) UnservedNames() (names []string) {
 	for _, u := range s.Unserved() {
 		names = append(names, u.Name)

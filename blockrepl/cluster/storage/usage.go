@@ -34,7 +34,7 @@ func (s *Storage) DiskUsage(ctx context.Context) (list []client.DiskStatus, unfi
 	return list, unfit
 }
 
-// SnapshotSpace sums up the named snapshots of all volumes. It does not wait for a disk.
+// SnapshotSpace totals the disk space that the named snapshots of all volumes take. It does not wait for a disk.
 func (s *Storage) SnapshotSpace() reclaim.Outlook {
 	o := reclaim.Outlook{Disk: s.host.Reclaim.Disk()}
 	for _, v := range s.host.All() {
