@@ -46,16 +46,16 @@ type Balancer struct {
 // New returns a disabled Balancer. calm is how long the cluster must be healthy before it moves anything.
 func New(c Cluster, calm time.Duration, runner *jobs.Runner, log *slog.Logger) *Balancer {
 	k := &Balancer{cluster: c, log: log, calm: calm, sessions: map[record.ServerID]uint64{}}
-	runner.Add(jobs.Kind{Name: "balance masters", Routine: true, Every: calm / 8}, k.look)
+	runner.Add(jobs.Kind{Name: "balance masters", Routine: true, Every: calm / 8}, k.rebalanceIfDue)
 	return k
 }
 
 // Set enables or disables the Balancer. Enabling it schedules one rebalance.
 func (k *Balancer) Set(on bool) { k.on.Store(on) }
 
-// look is the periodic job. It notes whether any server is down or has reconnected, and moves the masters once a
+// rebalanceIfDue is the periodic job. It notes whether any server is down or has reconnected, and moves the masters once a
 // rebalance is due.
-func (k *Balancer) look(ctx context.Context) error {
+func (k *Balancer) rebalanceIfDue(ctx context.Context) error {
 	now := time.Now()
 	if !k.on.Load() {
 		k.plan = nil
@@ -63,12 +63,12 @@ func (k *Balancer) look(ctx context.Context) error {
 	}
 	if k.plan == nil {
 		k.plan = &schedule{calm: k.calm}
-		k.plan.upset(now)
+		k.plan.noteDisruption(now)
 	}
 	view := k.cluster.View()
 	for _, s := range view {
 		if !s.Door && (!s.Linked() || s.Session != k.sessions[s.ID]) {
-			k.plan.upset(now)
+			k.plan.noteDisruption(now)
 		}
 		k.sessions[s.ID] = s.Session
 	}
@@ -111,21 +111,21 @@ type schedule struct {
 }
 
 const (
-	// If a server fails again shortly after a rebalance, within soon times the last wait, the wait before the next
+	// If a server fails again shortly after a rebalance, within relapseFactor times the last wait, the wait before the next
 	// rebalance doubles, up to waitMax.
-	soon    = 20
-	waitMax = time.Hour
+	relapseFactor = 20
+	waitMax       = time.Hour
 )
 
-// upset records that a server is down or has just returned, which makes a rebalance due once the cluster has stayed
-// healthy.
-func (p *schedule) upset(now time.Time) {
+// noteDisruption records that a server is down or has just returned, which makes a rebalance due once the cluster has
+// stayed healthy.
+func (p *schedule) noteDisruption(now time.Time) {
 	p.well = time.Time{}
 	if p.due {
 		return
 	}
 	p.due = true
-	if wait := cmp.Or(p.wait, p.calm); !p.last.IsZero() && now.Sub(p.last) < soon*wait {
+	if wait := cmp.Or(p.wait, p.calm); !p.last.IsZero() && now.Sub(p.last) < relapseFactor*wait {
 		p.wait = backoff.Between(p.calm, max(waitMax, p.calm)).Next(wait)
 		return
 	}

@@ -28,11 +28,11 @@ func (w writer) host() record.ServerID { return cmp.Or(w.door, w.member) }
 
 // facts is a master's knowledge of one volume.
 type facts struct {
-	name    string
-	status  replica.Status
-	writers []writer
-	mute    record.ServerID // a linked member with an attached client that has not said whether the client is connected; or zero
-	newest  record.Seq      // the generation (record number) of the latest attachment of a client, even if that has ended
+	name       string
+	status     replica.Status
+	writers    []writer
+	unanswered record.ServerID // a linked member with an attached client that has not said whether the client is connected; or zero
+	newest     record.Seq      // the generation (record number) of the latest attachment of a client, even if that has ended
 	// unfit says why each server should not lead. A server without an entry has not answered.
 	unfit    map[record.ServerID]string
 	draining func(record.ServerID) bool
@@ -40,7 +40,7 @@ type facts struct {
 	wall     time.Time
 }
 
-const muteText = "it does not answer, or has a link without TLS"
+const unansweredText = "it does not answer, or has a link without TLS"
 
 type action uint8
 
@@ -119,8 +119,8 @@ func (m *memory) decide(f *facts) step {
 		m.candidate = record.ServerID{}
 	case !p.master.IsZero():
 		s = m.lead(f, p.master, MasterAfter, "the operator promoted it")
-	case !f.mute.IsZero():
-		s.why = fmt.Sprintf("a writer may be at %s, but %s", f.mute, muteText)
+	case !f.unanswered.IsZero():
+		s.why = fmt.Sprintf("a writer may be at %s, but %s", f.unanswered, unansweredText)
 		m.candidate = record.ServerID{}
 	case w.door.IsZero() || f.status.Config.Shared:
 		s = m.lead(f, w.member, f.now-m.since, "the volume's writer is there")
@@ -144,7 +144,7 @@ func (m *memory) watch(f *facts) {
 		m.handedTo = record.ServerID{}
 	}
 	var only writer
-	if len(f.writers) == 1 && f.mute.IsZero() {
+	if len(f.writers) == 1 && f.unanswered.IsZero() {
 		only = f.writers[0]
 	}
 	if only != m.writer || f.newest != m.newest {
@@ -201,7 +201,7 @@ func (m *memory) lead(f *facts, id record.ServerID, wanted time.Duration, why st
 		m.admissions = p.Admissions
 		m.fitSince = f.now
 	}
-	obstacle = cmp.Or(obstacle, f.unrest())
+	obstacle = cmp.Or(obstacle, f.reasonToKeepMaster())
 	if obstacle == "" && m.handovers.holds(id, f.now) {
 		obstacle = m.handovers.why
 	}
@@ -224,7 +224,7 @@ func (f *facts) unfitness(p *replica.PeerStatus) string {
 	case !p.InSync || p.State != health.Live:
 		return "it is not in sync"
 	case !answered:
-		return muteText
+		return unansweredText
 	case f.draining(p.Server):
 		return "it is being drained"
 	case f.slow(p):
@@ -255,8 +255,8 @@ func (f *facts) slow(p *replica.PeerStatus) bool {
 	return f.status.Slow.Server == p.Server || pace.Slow{Wait: p.Waits.Mean, Others: others}.Severe()
 }
 
-// unrest returns why the volume should keep its master for now, or "".
-func (f *facts) unrest() string {
+// reasonToKeepMaster returns why the volume should keep its master for now, or "".
+func (f *facts) reasonToKeepMaster() string {
 	v := &f.status
 	switch {
 	case v.Changing || v.Config.Move.Cause != 0:
@@ -310,8 +310,8 @@ func (m *memory) copy(f *facts, p promotion) step {
 	return step{why: fmt.Sprintf("no copy moves to %s: %s", host, obstacle)}
 }
 
-// took records the outcome of a step, and starts the backoff that delays the next attempt.
-func (m *memory) took(s *step, now time.Duration, err error) {
+// recordOutcome records the outcome of a step, and starts the backoff that delays the next attempt.
+func (m *memory) recordOutcome(s *step, now time.Duration, err error) {
 	switch {
 	case s.action == handOver && err == nil:
 		m.handedTo = s.server

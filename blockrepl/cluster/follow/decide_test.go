@@ -77,7 +77,7 @@ func TestMasterGoesOnlyToAFitServerWithTheOnlyWriter(t *testing.T) {
 		"at the master":     {func(s *scene) { s.attach(a, record.ServerID{}) }, "rest: "},
 		"no writer":         {func(s *scene) { s.writers = nil }, "rest: "},
 		"two writers":       {func(s *scene) { s.writers = append(s.writers, writer{gen: 9, member: c}) }, "rest: "},
-		"perhaps two":       {func(s *scene) { s.mute = c }, "rest: a writer may be at c, but it does not answer…"},
+		"perhaps two":       {func(s *scene) { s.unanswered = c }, "rest: a writer may be at c, but it does not answer…"},
 		"tunnel":            {func(s *scene) { s.attach(b, d) }, "rest: "},
 		"shared, tunnel":    {func(s *scene) { s.attach(b, d); s.status.Config.Shared = true }, moves},
 		"async":             {func(s *scene) { s.status.Peers[0].Role, s.status.Peers[0].InSync = roster.Async, false }, stays + "its copy is asynchronous"},
@@ -130,7 +130,7 @@ func TestFailedHandoversBackOff(t *testing.T) {
 	s := newScene("follow=master")
 	for _, after := range strings.Fields("30s 1m0s 2m0s 4m0s 8m0s 16m0s 30m0s 30m0s") {
 		next := s.want(t, time.Hour, "master b after "+after)
-		s.memory.took(&next, s.now, errors.New("refused"))
+		s.memory.recordOutcome(&next, s.now, errors.New("refused"))
 	}
 	s.attach(c, record.ServerID{})
 	s.want(t, time.Hour, "master c after 30s")
@@ -140,7 +140,7 @@ func TestServerThatFailsAsTheMasterIsTriedLessOften(t *testing.T) {
 	s := newScene("follow=master")
 	for _, after := range strings.Fields("30s 59s 1m59s") {
 		next := s.want(t, time.Hour, "master b after "+after)
-		s.memory.took(&next, s.now, nil)
+		s.memory.recordOutcome(&next, s.now, nil)
 		all := s.status.Config.InSync
 		s.memory.epoch, s.status.Config.InSync = record.Epoch{}, all[:1] // a has taken over again
 		s.run(0)
@@ -154,12 +154,12 @@ func TestServerInACrashLoopIsTriedLessOften(t *testing.T) {
 		s := newScene(settings)
 		for _, after := range strings.Fields("30s 1m0s 2m0s 4m0s") {
 			next := s.want(t, time.Hour, "master b after "+after)
-			s.memory.took(&next, s.now, nil)
+			s.memory.recordOutcome(&next, s.now, nil)
 			s.memory.epoch = record.Epoch{} // a has taken over again
 			s.status.Peers[0].Admissions++
 		}
 		next := s.want(t, time.Hour, "master b after 8m0s")
-		s.memory.took(&next, s.now, nil)
+		s.memory.recordOutcome(&next, s.now, nil)
 		s.memory.epoch = record.Epoch{} // b has handed back, and stayed in sync
 		s.want(t, time.Hour, "master b after 30s")
 	}
@@ -196,7 +196,7 @@ func TestCopyGoesToTheWritersHostOnceADay(t *testing.T) {
 	s := newScene("follow=copy")
 	s.attach(a, d)
 	next := s.want(t, time.Hour, "copy d after 10m0s")
-	s.memory.took(&next, s.now, nil)
+	s.memory.recordOutcome(&next, s.now, nil)
 	s.status.Config.Evicted = []record.ServerID{d} // long ago
 	s.want(t, time.Hour, "copy d after 1m0s")
 	s.memory = memory{} // the copy has come and gone, and another server leads

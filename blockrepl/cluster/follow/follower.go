@@ -34,8 +34,8 @@ type followed struct {
 	idleAt record.Seq // the commit number at which the volume was last seen without attached clients, or 0
 }
 
-// looked is a volume together with the facts that one round has collected about it.
-type looked struct {
+// roundVolume is a volume together with the facts that one round has collected about it.
+type roundVolume struct {
 	*volume.Volume
 	*followed
 	facts    facts
@@ -46,7 +46,7 @@ type looked struct {
 func New(host *volume.Host, healer *heal.Healer) *Follower {
 	f := &Follower{host: host, healer: healer, volumes: map[record.VolumeID]*followed{}}
 	route.Serve(host.Relay, f.serve)
-	host.Jobs.Add(jobs.Kind{Name: "follow writers", Routine: true, Every: lookEvery}, f.round)
+	host.Jobs.Add(jobs.Kind{Name: "follow writers", Routine: true, Every: roundEvery}, f.round)
 	return f
 }
 
@@ -59,7 +59,7 @@ func (f *Follower) Reason(id record.VolumeID) string {
 
 // round decides the next step for each volume that follows its writer, runs those steps, and waits for them.
 func (f *Follower) round(ctx context.Context) error {
-	list := f.look(ctx)
+	list := f.volumesToDecide(ctx)
 	replies := f.poll(ctx, list)
 	ctx, cancel := context.WithTimeout(ctx, stepsTimeout)
 	defer cancel()
@@ -92,9 +92,9 @@ func (f *Follower) round(ctx context.Context) error {
 	return nil
 }
 
-// look returns the volumes that need a decision, each with its status. It skips a volume without attached clients until
-// the volume commits another record.
-func (f *Follower) look(ctx context.Context) (list []*looked) {
+// volumesToDecide returns the volumes that need a decision, each with its status. It skips a volume without attached
+// clients until the volume commits another record.
+func (f *Follower) volumesToDecide(ctx context.Context) (list []*roundVolume) {
 	kept := map[record.VolumeID]*followed{}
 	for _, v := range f.host.All() {
 		id := v.ID()
@@ -112,7 +112,7 @@ func (f *Follower) look(ctx context.Context) (list []*looked) {
 		}
 		kept[id] = state
 		if now.Leads && (state.idleAt != now.Committed || !promotionIn(settings).master.IsZero()) {
-			list = append(list, &looked{Volume: v, followed: state})
+			list = append(list, &roundVolume{Volume: v, followed: state})
 		}
 	}
 	f.volumes = kept
@@ -130,14 +130,14 @@ func (f *Follower) look(ctx context.Context) (list []*looked) {
 		})
 	}
 	all.Wait()
-	return slices.DeleteFunc(list, func(l *looked) bool {
+	return slices.DeleteFunc(list, func(l *roundVolume) bool {
 		return !l.facts.status.Serving || l.facts.status.Config.Settings.Follow() == roster.FollowOff
 	})
 }
 
 // poll asks for the Presence of each volume on the servers where its clients are attached, and on the server that the
 // operator promoted. Each server gets one request for all volumes. This server's own reply needs no message.
-func (f *Follower) poll(ctx context.Context, list []*looked) map[record.ServerID]Reply {
+func (f *Follower) poll(ctx context.Context, list []*roundVolume) map[record.ServerID]Reply {
 	wanted := map[record.ServerID][]record.VolumeID{}
 	for _, l := range list {
 		servers := map[record.ServerID]bool{promotionIn(l.facts.status.Config.Settings).master: true}
@@ -160,7 +160,7 @@ func (f *Follower) poll(ctx context.Context, list []*looked) map[record.ServerID
 
 // complete adds the servers' replies to l's facts. It ignores an attachment at a server without a link, because that is
 // left over from the server's crash, or belongs to a client that cannot write.
-func (f *Follower) complete(l *looked, replies map[record.ServerID]Reply) {
+func (f *Follower) complete(l *roundVolume, replies map[record.ServerID]Reply) {
 	x := &l.facts
 	x.name, x.now, x.wall, x.draining, x.unfit = l.Name(), f.host.Monotonic(), f.host.Wall(), f.draining, map[record.ServerID]string{}
 	for i := range x.status.Peers {
@@ -173,7 +173,7 @@ func (f *Follower) complete(l *looked, replies map[record.ServerID]Reply) {
 		r, asked := replies[e.Server]
 		p, answered := r.Volumes[l.ID()]
 		if _, member := x.status.Config.Member(e.Server); member && asked && !answered {
-			x.mute = e.Server
+			x.unanswered = e.Server
 		}
 		if i := slices.IndexFunc(p.Writers, func(c Client) bool { return c.Identity == e.Identity }); i >= 0 {
 			x.writers = append(x.writers, writer{gen: e.Gen, member: e.Server, door: p.Writers[i].Door})
@@ -182,7 +182,7 @@ func (f *Follower) complete(l *looked, replies map[record.ServerID]Reply) {
 }
 
 // take carries out a step. It does not log a successful handover or move, because the new master and package heal do.
-func (f *Follower) take(ctx context.Context, l *looked, s *step) {
+func (f *Follower) take(ctx context.Context, l *roundVolume, s *step) {
 	var err error
 	switch s.action {
 	case note:
@@ -199,10 +199,10 @@ func (f *Follower) take(ctx context.Context, l *looked, s *step) {
 			f.host.Logger.Info("no copy moves to the writer's server", "volume", l.Name(), "to", s.server.String(), "reason", err)
 		}
 	}
-	l.took(s, f.host.Monotonic(), err)
+	l.recordOutcome(s, f.host.Monotonic(), err)
 }
 
-func (f *Follower) fetch(ctx context.Context, l *looked, s *step) error {
+func (f *Follower) fetch(ctx context.Context, l *roundVolume, s *step) error {
 	move, err := f.healer.PlanToward(ctx, l.ID(), s.server, s.keep)
 	if err == nil && s.changes != "" {
 		err = l.change(ctx, s.changes)
@@ -214,7 +214,7 @@ func (f *Follower) fetch(ctx context.Context, l *looked, s *step) error {
 }
 
 // change applies changes to the volume's settings, unless the operator has changed the settings since the decision.
-func (l *looked) change(ctx context.Context, changes roster.Settings) error {
+func (l *roundVolume) change(ctx context.Context, changes roster.Settings) error {
 	_, err := l.Command(ctx, func(id uint64) replica.Event {
 		return replica.SetOptions{ID: id, Settings: changes, Seen: &l.facts.status.Config.Settings}
 	})

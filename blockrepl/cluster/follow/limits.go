@@ -9,9 +9,9 @@ const (
 	// CopyAfter is how long the writer must have stayed at a host before a copy moves there.
 	CopyAfter = 10 * time.Minute
 
-	// lookEvery is the pause between rounds. A client that attaches and detaches between two rounds is still noticed,
+	// roundEvery is the pause between rounds. A client that attaches and detaches between two rounds is still noticed,
 	// because each attachment has a new generation number.
-	lookEvery = 2 * time.Second
+	roundEvery = 2 * time.Second
 	// stepsTimeout bounds the time for all steps of one round, and stepsMax the steps that run at once. Steps that have
 	// not begun by the timeout wait for the next round.
 	stepsTimeout = 30 * time.Second

@@ -102,7 +102,7 @@ func (s *stage) run(d, step time.Duration) Decision {
 
 // save runs the saver for one turn.
 func (s *stage) save() {
-	if err := s.h.keepFile(s.t.Context()); err != nil {
+	if err := s.h.saveState(s.t.Context()); err != nil {
 		s.t.Fatal(err)
 	}
 }

@@ -67,8 +67,8 @@ type MemberCondition struct {
 	Command               Command
 }
 
-// sheds reports whether the member should not be the master, because its server is draining or in maintenance.
-func (m MemberCondition) sheds() bool { return m.Draining || m.Maintenance > 0 }
+// shouldNotLead reports whether the member should not be the master, because its server is draining or in maintenance.
+func (m MemberCondition) shouldNotLead() bool { return m.Draining || m.Maintenance > 0 }
 
 // votes reports whether a member with this trouble can take part in a majority.
 func (t Trouble) votes() bool { return t != Away && t != Failed }
@@ -127,7 +127,7 @@ func Decide(f *Facts) Decision {
 	}
 	to, _ := f.Roster.Member(d.Move.To)
 	replaced := d.Action == Continue && d.Move.From == master && to.Votes
-	if next := f.successors(replaced); len(next) > 0 && (replaced || f.Members[master].sheds()) {
+	if next := f.successors(replaced); len(next) > 0 && (replaced || f.Members[master].shouldNotLead()) {
 		d.Action = HandOver
 		d.Successors = next
 	}
@@ -140,7 +140,7 @@ func (f *Facts) successors(must bool) []record.ServerID {
 	able := slices.DeleteFunc(roster.IDs(f.Roster.InSync), func(id record.ServerID) bool {
 		return id == f.Roster.Master() || id == f.Roster.Move.From || f.Members[id].Trouble != ""
 	})
-	staying := slices.DeleteFunc(slices.Clone(able), func(id record.ServerID) bool { return f.Members[id].sheds() })
+	staying := slices.DeleteFunc(slices.Clone(able), func(id record.ServerID) bool { return f.Members[id].shouldNotLead() })
 	if must && len(staying) == 0 {
 		return able
 	}

@@ -70,7 +70,7 @@ type DiskReport struct {
 // disk.
 func (h *Healer) moveLocally(ctx context.Context) error {
 	if h.mover.Round(ctx, h.MovesPerServer()) {
-		h.leveler.Pause(h.PeerTimeout / activeParts)
+		h.diskJob.Pause(h.PeerTimeout / activeParts)
 	}
 	leaving := []record.VolumeID{}
 	for _, m := range h.mover.Moves() {
@@ -159,7 +159,7 @@ func (h *Healer) serveDrainDisk(_ context.Context, q DiskRequest) (DiskReport, e
 	if err != nil {
 		return r, err
 	}
-	defer h.leveler.Wake()
+	defer h.diskJob.Wake()
 	if err := h.Storage.Drain(q.Name, q.On); err != nil || q.On == r.Draining {
 		return r, err
 	}
@@ -178,7 +178,7 @@ func (h *Healer) relocateTo(ctx context.Context, q DiskRequest) (DiskReport, err
 	if err != nil {
 		return r, err
 	}
-	defer h.leveler.Wake()
+	defer h.diskJob.Wake()
 	for _, c := range h.copies(ctx, func(im Image) bool { return im.ID == q.Volume && im.Disk != q.Name }) {
 		h.mover.Request(c, q.Name)
 	}

@@ -95,13 +95,13 @@ func (o *Options) running() (list []Volume) {
 // concurrent use.
 type Healer struct {
 	Options
-	volumes                                    func() []Volume // Options.running, except in tests
-	looker, announcer, poller, booker, leveler *jobs.Job
-	mover                                      *relocate.Mover
-	saving                                     chan struct{} // a lock, held while the file DATA/fleet is written
-	started                                    time.Duration
-	movesMax                                   atomic.Int64  // Settings.MovesPerServer
-	saveAt                                     time.Duration // when ongoing absences are next saved; only keepFile uses it
+	volumes                                          func() []Volume // Options.running, except in tests
+	roundJob, announcer, poller, reserveJob, diskJob *jobs.Job
+	mover                                            *relocate.Mover
+	saving                                           chan struct{} // a lock, held while the file DATA/fleet is written
+	started                                          time.Duration
+	movesMax                                         atomic.Int64  // Settings.MovesPerServer
+	saveAt                                           time.Duration // when ongoing absences are next saved; only saveState uses it
 
 	// Only the job that runs the rounds uses these fields, so they need no lock.
 	requested              bool          // the last SlotRequest was not empty, so the arbiter needs another to clear it
@@ -195,14 +195,14 @@ func New(o Options, s Settings) *Healer {
 // only one of them.
 func (h *Healer) addJobs() {
 	timeout := h.PeerTimeout
-	h.looker = h.Jobs.Add(jobs.Kind{Name: "watch members", Routine: true, Every: timeout, Gap: timeout / activeParts / 4}, h.look)
+	h.roundJob = h.Jobs.Add(jobs.Kind{Name: "watch members", Routine: true, Every: timeout, Gap: timeout / activeParts / 4}, h.look)
 	h.announcer = h.Jobs.Queue(jobs.Kind{Name: "watch links", Routine: true, Every: timeout},
 		jobs.Kind{Name: "announce", Routine: true, Retry: backoff.Between(timeout, retryTimeouts*timeout)}, h.dueAnnouncements)
 	h.poller = h.Jobs.Queue(jobs.Kind{Name: "watch resyncs", Routine: true}, jobs.Kind{Name: "poll resyncs", Routine: true, Gap: timeout / 2}, h.duePolls)
-	h.booker = h.Jobs.Add(jobs.Kind{Name: "book resyncs", Routine: true, Offered: true}, nil)
-	h.leveler = h.Jobs.Add(jobs.Kind{Name: "watch disks", Routine: true, Every: timeout}, h.moveLocally)
-	h.mover = relocate.New(relocate.Options{Host: moverHost{h}, Reservations: h.Reservations, Pacer: h.Pacer, Jobs: h.Jobs, Then: h.leveler, Patience: timeout, Clock: h.Monotonic})
-	h.Jobs.Add(jobs.Kind{Name: "save absences", Routine: true, Every: timeout, Warn: "cannot save the places and absences of the servers; retrying"}, h.keepFile)
+	h.reserveJob = h.Jobs.Add(jobs.Kind{Name: "book resyncs", Routine: true, Offered: true}, nil)
+	h.diskJob = h.Jobs.Add(jobs.Kind{Name: "watch disks", Routine: true, Every: timeout}, h.moveLocally)
+	h.mover = relocate.New(relocate.Options{Host: moverHost{h}, Reservations: h.Reservations, Pacer: h.Pacer, Jobs: h.Jobs, Then: h.diskJob, Patience: timeout, Clock: h.Monotonic})
+	h.Jobs.Add(jobs.Kind{Name: "save absences", Routine: true, Every: timeout, Warn: "cannot save the places and absences of the servers; retrying"}, h.saveState)
 }
 
 // look runs a round over all volumes if one is due, or if links, tasks or masters have changed.
@@ -214,7 +214,7 @@ func (h *Healer) look(ctx context.Context) error {
 		h.roundEnded = h.Monotonic()
 		h.leads = leads
 	}
-	h.looker.WakeIn(h.untilRound())
+	h.roundJob.WakeIn(h.untilRound())
 	return nil
 }
 
@@ -260,7 +260,7 @@ func (h *Healer) leading() []Volume {
 func (h *Healer) beginRound() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	news := h.changed || len(h.receiveSlots) > 0
+	roundDue := h.changed || len(h.receiveSlots) > 0
 	h.acting = 0
 	for id, l := range h.led {
 		if h.changed {
@@ -271,14 +271,14 @@ func (h *Healer) beginRound() bool {
 		if l.tasks.Busy {
 			h.acting++
 		} else if was.Busy {
-			news = true
+			roundDue = true
 			if l.tasks.Failures >= balanceTries {
 				delete(h.balancing, id)
 			}
 		}
 	}
 	h.changed = false
-	return news
+	return roundDue
 }
 
 // round looks at every volume once, and returns the time until the next round.

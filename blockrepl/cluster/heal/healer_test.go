@@ -182,7 +182,7 @@ func resyncReservesItsData(t *testing.T, role roster.Role, unfit string) {
 	h.mu.Lock()
 	h.reserveResyncsLocked([]observed{v})
 	h.mu.Unlock()
-	h.looker.End() // a round would find no such volume
+	h.roundJob.End() // a round would find no such volume
 	h.Jobs.Start()
 	defer h.Jobs.Stop()
 	synctest.Wait()

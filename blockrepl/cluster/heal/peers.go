@@ -135,7 +135,7 @@ func (h *Healer) reannounceLocked() {
 // changedLocked makes the next round look at all volumes again, and retry blocked moves.
 func (h *Healer) changedLocked() {
 	h.changed = true
-	h.looker.Wake()
+	h.roundJob.Wake()
 }
 
 // ProfilesChanged must be called when a server's entry in the directory has changed.
@@ -190,8 +190,8 @@ func (h *Healer) watchLinks() {
 	}
 }
 
-// keepFile is the job that saves the Healer's state, including ongoing absences, to the file DATA/fleet.
-func (h *Healer) keepFile(context.Context) error {
+// saveState is the job that saves the Healer's state, including ongoing absences, to the file DATA/fleet.
+func (h *Healer) saveState(context.Context) error {
 	h.mu.Lock()
 	var absences Absences
 	now := h.Monotonic()

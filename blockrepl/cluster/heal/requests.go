@@ -29,7 +29,7 @@ var (
 )
 
 func (h *Healer) serveRoutes() {
-	announceRoute.Serve(h.Relay, h.hear)
+	announceRoute.Serve(h.Relay, h.receiveAnnouncement)
 	loadRoute.Serve(h.Relay, h.load)
 	reserveRoute.Serve(h.Relay, func(ctx context.Context, want Reservation) (offer, error) { return h.reserve(ctx, &want), nil })
 	slotsRoute.Serve(h.Relay, h.grant)
@@ -63,9 +63,9 @@ type announcement struct {
 	Absences Absences          `json:"absences,omitzero"`
 }
 
-// hear stores a peer's announcement: its disk tags, the copies that must leave it, and the absences that it has
-// counted.
-func (h *Healer) hear(ctx context.Context, q announcement) (none relay.None, err error) {
+// receiveAnnouncement stores a peer's announcement: its disk tags, the copies that must leave it, and the absences that
+// it has counted.
+func (h *Healer) receiveAnnouncement(ctx context.Context, q announcement) (none relay.None, err error) {
 	h.watchLinks() // the sender may have just joined, and be missing from h.peers
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -154,7 +154,7 @@ func (h *Healer) beginReceiveSlot(r *offer, want *Reservation, refusal error) *r
 	}
 	if r.Unfit == "" && !r.Load.Busy {
 		h.receiveSlots[want.Volume] = &receiveSlot{*want, h.Monotonic() + reservationTime}
-		h.looker.Wake()
+		h.roundJob.Wake()
 	}
 	return h.receiveSlots[want.Volume]
 }
@@ -222,7 +222,7 @@ func (h *Healer) watchReceiveSlotsLocked(now time.Duration, volumes []observed) 
 // amount of data.
 func (h *Healer) reserveResyncsLocked(volumes []observed) {
 	var masters []record.ServerID
-	unbooked := map[record.VolumeID]bool{}
+	unreserved := map[record.VolumeID]bool{}
 	reserved := sync.OnceValue(h.Reservations.ReservedByVolume)
 	for _, o := range volumes {
 		master := o.status.Config.Master()
@@ -230,20 +230,20 @@ func (h *Healer) reserveResyncsLocked(volumes []observed) {
 			continue
 		}
 		if self, member := o.status.Config.Member(h.ID); member && self.Role != roster.Witness && !reserved()[o.ID()].Data {
-			unbooked[o.ID()], masters = true, append(masters, master)
+			unreserved[o.ID()], masters = true, append(masters, master)
 		}
 	}
 	if len(masters) == 0 {
 		return
 	}
 	slices.SortFunc(masters, record.ServerID.Compare)
-	h.booker.Offer(0, func(ctx context.Context) error {
+	h.reserveJob.Offer(0, func(ctx context.Context) error {
 		// Errors are ignored, because the next round asks again.
 		replies := askAll(ctx, h, reportRoute, slices.Compact(masters), Query{Member: h.ID}).Answers()
 		disks := h.diskOfEach()
 		for _, r := range replies {
 			for _, v := range r.Led {
-				if unbooked[v.ID] && disks[v.ID] != "" {
+				if unreserved[v.ID] && disks[v.ID] != "" {
 					h.Reservations.Expect(v.ID, disks[v.ID], v.DataBytes)
 				}
 			}

@@ -89,7 +89,7 @@ func (h *Healer) renewJobLocked(l *ledVolume) {
 	if l.job != nil {
 		l.job.End()
 	}
-	l.job = h.Jobs.Add(jobs.Kind{Name: "move", Offered: true, Then: h.looker, Retry: backoff.Between(h.PeerTimeout/2, retryTimeouts*h.PeerTimeout),
+	l.job = h.Jobs.Add(jobs.Kind{Name: "move", Offered: true, Then: h.roundJob, Retry: backoff.Between(h.PeerTimeout/2, retryTimeouts*h.PeerTimeout),
 		Describe: func(j *client.Job) { h.describeJob(l, j) }}, nil)
 	l.tasks = jobs.State{}
 	l.failure = nil

@@ -93,8 +93,8 @@ func (l *Volumes) in(state datadir.EntryState) []datadir.Entry {
 	return l.entries.get(l.entries.byState[state])
 }
 
-// called returns the entries with a name, in any state.
-func (l *Volumes) called(name string) []datadir.Entry {
+// entriesNamed returns the entries with a name, in any state.
+func (l *Volumes) entriesNamed(name string) []datadir.Entry {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.entries.get(l.entries.byName[name])
@@ -114,9 +114,9 @@ func (l *Volumes) Removed() []datadir.Entry {
 // removedAs returns the restorable removed volumes that have the given name. A name of the form NAME~UUID selects one
 // of several.
 func (l *Volumes) removedAs(name string) []datadir.Entry {
-	list := l.called(name)
+	list := l.entriesNamed(name)
 	if end := strings.LastIndex(name, "~"); end >= 0 {
-		list = append(list, l.called(name[:end])...)
+		list = append(list, l.entriesNamed(name[:end])...)
 	}
 	return slices.DeleteFunc(list, func(e datadir.Entry) bool { return !IsRestorable(&e) || e.Name != name && e.Aside(e.Name) != name })
 }
@@ -191,7 +191,7 @@ func (l *Volumes) Free(name string, id record.VolumeID) error {
 		return fmt.Errorf("%w: %s is the old name of %s, which clients may still use; it is free once they have detached", ErrExists, name, v.Name())
 	}
 	taken := v != nil && (v.ID() != id || id.IsZero())
-	for _, e := range l.called(name) {
+	for _, e := range l.entriesNamed(name) {
 		taken = taken || !e.IsRemoved() && e.UUID != id
 	}
 	if taken {

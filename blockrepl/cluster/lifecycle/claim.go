@@ -100,9 +100,9 @@ func explainTaken(err error) error {
 	return fmt.Errorf("%w: %w", ErrExists, err)
 }
 
-// agree stores the entry d, which gives a living volume a name, as pending on a majority. It then clears Pending, so
+// commitName stores the entry d, which gives a living volume a name, as pending on a majority. It then clears Pending, so
 // that clients can open the volume by that name. If the name is taken, it reverts the change.
-func (l *Volumes) agree(ctx context.Context, d directory.Volume, force bool) error {
+func (l *Volumes) commitName(ctx context.Context, d directory.Volume, force bool) error {
 	d.Pending = true
 	err := l.Directory.CommitNames(ctx, force, []directory.Claim{{Name: d.Name, Volume: d.ID}}, d.Entry())
 	d.Pending = false
@@ -127,7 +127,7 @@ func (l *Volumes) takeName(ctx context.Context, change string, c directory.Claim
 		return err
 	}
 	ctx = context.WithoutCancel(ctx) // finish even if the caller leaves; each remaining step has its own timeout
-	if err := l.agree(ctx, d, force); err != nil {
+	if err := l.commitName(ctx, d, force); err != nil {
 		release()
 		return err
 	}

@@ -36,10 +36,10 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, ignoreSpace, noMa
 	if err = l.createOnInitialMembers(ctx, e, ignoreSpace); err == nil {
 		d.State = directory.Living
 		ctx = context.WithoutCancel(ctx) // finish even if the caller leaves; each remaining step has its own timeout
-		switch err = l.agree(ctx, d, noMajority); {
+		switch err = l.commitName(ctx, d, noMajority); {
 		case err == nil:
 			l.Directory.Tell(ctx, initialMembers(&e), d.Entry()) // so that the volume opens even if this server and the cluster's majority die now
-		case !errors.Is(err, ErrExists) && !errors.Is(err, ErrInUse): // the creation stands, because agree reverts it only if the name is taken
+		case !errors.Is(err, ErrExists) && !errors.Is(err, ErrInUse): // the creation stands, because commitName reverts it only if the name is taken
 			err = unfinished("creation", err)
 		}
 	}
@@ -55,7 +55,7 @@ func (l *Volumes) createOnInitialMembers(ctx context.Context, e datadir.Entry, f
 	if err := l.CheckCreate(ctx, e, force, true); err != nil { // skip the majority check, because claiming the name has made it
 		return err
 	}
-	q := founding{subject{e}, force, e.Absent, e.Template}
+	q := createRequest{subject{e}, force, e.Absent, e.Template}
 	err := addPart.All(ctx, l.Relay, initialMembers(&e), q).Err() // each runs Volumes.add
 	added := err == nil
 	if added {
@@ -78,7 +78,7 @@ func (l *Volumes) CheckCreate(ctx context.Context, e datadir.Entry, ignoreSpace,
 	if err := l.checkMajority(noMajority); err != nil {
 		return err
 	}
-	return checkPart.All(ctx, l.Relay, initialMembers(&e), founding{subject: subject{e}, Force: ignoreSpace, Template: e.Template}).Err()
+	return checkPart.All(ctx, l.Relay, initialMembers(&e), createRequest{subject: subject{e}, Force: ignoreSpace, Template: e.Template}).Err()
 }
 
 // usable returns the servers that must be serving a new volume when the command returns: the master, and the server

@@ -183,8 +183,8 @@ func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Locatio
 	return at
 }
 
-// finding is a server's answer to findPart: all that it knows of a volume's name or id.
-type finding struct {
+// findReply is a server's answer to findPart: all that it knows of a volume's name or id.
+type findReply struct {
 	Has      bool              `json:"has,omitempty"` // a running volume has the name
 	Location Location          `json:"location,omitzero"`
 	Entries  []directory.Entry `json:"entries,omitempty"` // the directory's entries for the volume and for the name
@@ -195,7 +195,7 @@ type finding struct {
 	Deleted  bool              `json:"deleted,omitempty"`
 }
 
-func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeID) (a finding) {
+func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeID) (a findReply) {
 	v := l.Server.Volume(name)
 	a.Has = v != nil
 	if !id.IsZero() {
@@ -214,7 +214,7 @@ func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeI
 			a.Entries = append(a.Entries, d.Entry())
 		}
 	}
-	last, removed := l.whole(name)
+	last, removed := l.lastRemovedAsMember(name)
 	a.Removed = removed || isAside(name) && l.Keeps(name)
 	if removed {
 		a.Entry = &last

@@ -30,7 +30,7 @@ func (l *Volumes) follow(ctx context.Context, id record.VolumeID, heard bool) er
 	}
 	own, known := l.own(id)
 	switch {
-	case !known || l.choreOf(&d, &own, v, &st) != choreFollow:
+	case !known || l.taskOf(&d, &own, v, &st) != taskFollow:
 		return nil
 	case l.isFormer(&d, &st):
 		return l.setFormerAside(ctx, id)
@@ -177,7 +177,7 @@ func (l *Volumes) settlePending(ctx context.Context, id record.VolumeID) error {
 	switch d, _ := l.listing(id); {
 	case d.State == directory.New || d.Pending && d.State == directory.Living:
 		d.State = directory.Living
-		return l.agree(ctx, d, false)
+		return l.commitName(ctx, d, false)
 	case d.Pending:
 		return l.finishRemoval(ctx, id, false)
 	}

@@ -24,7 +24,7 @@ func TestHungMemberIsAbsent(t *testing.T) {
 func TestUndoneCreationIsNotRevivedByTheAbsentMember(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		e := datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}
-		q := founding{subject: subject{e}, Absent: []roster.Server{{ID: w.at(2).id}}}
+		q := createRequest{subject: subject{e}, Absent: []roster.Server{{ID: w.at(2).id}}}
 		if _, err := addPart.Call(t.Context(), w.at(1).run.relay, w.at(1).id, q); err != nil {
 			t.Fatal(err)
 		}

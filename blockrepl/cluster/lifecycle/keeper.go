@@ -100,50 +100,50 @@ func (l *Volumes) IsStale(v Volume) bool {
 	return listed && (l.isFormer(&d, new(v.State())) || d.State != directory.Living && !l.isOutside(&d, new(v.State())))
 }
 
-// chore is a kind of work that reconciles this server's copy of a volume with the cluster's directory.
-type chore uint8
+// reconcileTask is a kind of work that reconciles this server's copy of a volume with the cluster's directory.
+type reconcileTask uint8
 
 const (
-	choreFollow  chore = iota + 1 // rename, remove or restore the copy as the directory says
-	choreDiscard                  // set aside the copy of a server that the operator removed from the volume
-	choreSettle                   // finish a command that was interrupted
-	choreFree                     // free the old names of a renamed volume
-	choreDismiss                  // drop a copy without data that is no longer a member
-	choreImage                    // store in the catalog the image path that a [[volume]] section gives
+	taskFollow         reconcileTask = iota + 1 // rename, remove or restore the copy as the directory says
+	taskSetAside                                // set aside the copy of a server that the operator removed from the volume
+	taskFinishCommand                           // finish a command that was interrupted
+	taskFreeNames                               // free the old names of a renamed volume
+	taskDropBlank                               // drop a copy without data that is no longer a member
+	taskStoreImagePath                          // store in the catalog the image path that a [[volume]] section gives
 )
 
-// choreCause identifies one piece of reconciling work for one volume.
-type choreCause struct {
-	chore
+// taskCause identifies one piece of reconciling work for one volume.
+type taskCause struct {
+	reconcileTask
 	volume record.VolumeID
 	change uint64 // the version of the directory entry that calls for the work
 }
 
-// choreOf returns the work that reconciles this server's copy of a volume with its directory entry d, or 0 if there is
+// taskOf returns the work that reconciles this server's copy of a volume with its directory entry d, or 0 if there is
 // none. v is nil unless the volume runs. own is the catalog entry, which is zero for a volume from a [[volume]]
 // section.
-func (l *Volumes) choreOf(d *directory.Volume, own *datadir.Entry, v Volume, st *volume.State) chore {
+func (l *Volumes) taskOf(d *directory.Volume, own *datadir.Entry, v Volume, st *volume.State) reconcileTask {
 	switch {
 	case d.State == directory.New && st.Serving:
-		return choreSettle
+		return taskFinishCommand
 	case d.State == directory.New || own.IsFormerCopy():
 		return 0
 	case l.isFormer(d, st) && !l.mustYield(d, own, st):
-		return choreDiscard
+		return taskSetAside
 	case l.isFormer(d, st):
-		return choreFollow
+		return taskFollow
 	case l.isOutside(d, st):
 		return 0
 	case lags(own, d, v):
-		return choreFollow
+		return taskFollow
 	case l.isBlankOutside(d, own, st):
-		return choreDismiss
+		return taskDropBlank
 	case d.Pending && d.Has(l.ID):
-		return choreSettle
+		return taskFinishCommand
 	case v != nil && len(d.Also) > 0 && st.Serving:
-		return choreFree
+		return taskFreeNames
 	case v != nil && own.UUID.IsZero() && v.Entry().Image != "":
-		return choreImage
+		return taskStoreImagePath
 	}
 	return 0
 }
@@ -172,10 +172,10 @@ func lags(own *datadir.Entry, d *directory.Volume, v Volume) bool {
 	return d.Change > own.Change || own.IsRemoved() && d.Change > 0 || !own.IsRemoved() && (name != d.Name || !slices.Equal(own.Also, d.Also))
 }
 
-// toLookAt returns the running and the removed volumes that may need reconciling: those that have changed here or in
-// the directory, and those that needed work last time. Now and then it returns all volumes, in case a change was not
-// reported.
-func (l *Volumes) toLookAt() (running []Volume, removed []datadir.Entry) {
+// volumesToReconcile returns the running and the removed volumes that may need reconciling: those that have changed
+// here or in the directory, and those that needed work last time. Now and then it returns all volumes, in case a change
+// was not reported.
+func (l *Volumes) volumesToReconcile() (running []Volume, removed []datadir.Entry) {
 	l.mu.Lock()
 	ids := l.changed
 	l.changed = map[record.VolumeID]bool{}
@@ -207,27 +207,27 @@ func (l *Volumes) toLookAt() (running []Volume, removed []datadir.Entry) {
 	return running, removed
 }
 
-// dueChores publishes the changed volumes in the directory, and returns a job step for each volume whose local copy
+// dueTasks publishes the changed volumes in the directory, and returns a job step for each volume whose local copy
 // must be reconciled with the directory.
-func (l *Volumes) dueChores() (due []jobs.Due) {
+func (l *Volumes) dueTasks() (due []jobs.Due) {
 	l.endInvitations()
-	running, removed := l.toLookAt()
+	running, removed := l.volumesToReconcile()
 	known := l.users
-	l.users = map[choreCause]*oldNameUsers{}
+	l.users = map[taskCause]*oldNameUsers{}
 	look := func(id record.VolumeID, own datadir.Entry, v Volume, st volume.State) {
 		d, listed := l.Directory.Metadata().Volume(id)
 		if !listed {
 			return
 		}
-		c := choreCause{l.choreOf(&d, &own, v, &st), id, d.Change}
-		if c.chore == 0 {
+		c := taskCause{l.taskOf(&d, &own, v, &st), id, d.Change}
+		if c.reconcileTask == 0 {
 			return
 		}
 		users := cmp.Or(known[c], new(oldNameUsers))
 		l.users[c] = users
-		wait := map[chore]time.Duration{choreDiscard: formerKept, choreSettle: pendingTimeouts * l.PeerTimeout}[c.chore]
+		wait := map[reconcileTask]time.Duration{taskSetAside: formerKept, taskFinishCommand: pendingTimeouts * l.PeerTimeout}[c.reconcileTask]
 		due = append(due, jobs.Due{Key: id.String(), Volume: d.Name, Cause: c, After: wait, Step: func(ctx context.Context, j *jobs.Job) error {
-			err := l.doChore(ctx, c, users)
+			err := l.runTask(ctx, c, users)
 			if _, few := errors.AsType[*directory.NoMajorityError](err); err != nil && !few && j.State().Failures == 0 && ctx.Err() == nil {
 				l.Logger.Warn("cannot apply a change of the cluster's directory (its list of volumes) to this server's copy of a volume; retrying", "uuid", id.String(), "err", err)
 			}
@@ -252,7 +252,7 @@ func (l *Volumes) dueChores() (due []jobs.Due) {
 	return due
 }
 
-func (l *Volumes) doChore(ctx context.Context, c choreCause, users *oldNameUsers) error {
+func (l *Volumes) runTask(ctx context.Context, c taskCause, users *oldNameUsers) error {
 	id := c.volume
 	l.mu.Lock()
 	commanded := l.busy[id.String()+"~"] != nil
@@ -260,14 +260,14 @@ func (l *Volumes) doChore(ctx context.Context, c choreCause, users *oldNameUsers
 	if commanded { // a command is running on the volume, and may make this work needless
 		return nil
 	}
-	switch c.chore {
-	case choreFollow:
+	switch c.reconcileTask {
+	case taskFollow:
 		return l.follow(ctx, id, true)
-	case choreDiscard:
+	case taskSetAside:
 		return l.setFormerAside(ctx, id)
-	case choreImage:
+	case taskStoreImagePath:
 		return l.noteImage(ctx, id)
-	case choreDismiss:
+	case taskDropBlank:
 		return l.dismissBlank(ctx, id)
 	}
 	done, err := l.command(ctx, id)
@@ -275,7 +275,7 @@ func (l *Volumes) doChore(ctx context.Context, c choreCause, users *oldNameUsers
 		return err
 	}
 	defer done()
-	if c.chore == choreFree {
+	if c.reconcileTask == taskFreeNames {
 		return l.freeNames(ctx, id, users)
 	}
 	return l.settlePending(ctx, id)

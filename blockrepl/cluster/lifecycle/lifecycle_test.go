@@ -359,7 +359,7 @@ func TestRemovedVolumeCanBePurgedByName(t *testing.T) {
 func TestVolumeCreatedDuringRemovalIsKept(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		l, e := w.at(0).manager(), datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}
-		if _, err := addPart.Call(t.Context(), l.Relay, l.ID, founding{subject: subject{e}}); err != nil {
+		if _, err := addPart.Call(t.Context(), l.Relay, l.ID, createRequest{subject: subject{e}}); err != nil {
 			t.Fatal(err)
 		}
 		w.before = func() { w.born[e.UUID] = true }
@@ -377,7 +377,7 @@ func TestVolumeCreatedDuringRemovalIsKept(t *testing.T) {
 func TestLeftoverOfRefusedCreationBlocksNothing(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		e := datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}
-		if _, err := addPart.Call(t.Context(), w.at(2).run.relay, w.at(2).id, founding{subject: subject{e}}); err != nil {
+		if _, err := addPart.Call(t.Context(), w.at(2).run.relay, w.at(2).id, createRequest{subject: subject{e}}); err != nil {
 			t.Fatal(err)
 		}
 		if err := w.create(t.Context(), 0, "vol0"); err == nil || !strings.Contains(err.Error(), "exists") {

@@ -20,20 +20,20 @@ import (
 
 // The remote calls (parts) of which commands consist. serveParts names the function behind each.
 var (
-	checkPart    = part[founding, relay.None]("check")     // could the volume be added?
-	addPart      = part[founding, relay.None]("add")       // add the new volume
-	awaitPart    = part[founding, relay.None]("await")     // answer when clients can use the new volume
-	withdrawPart = part[subject, bool]("withdraw")         // abort the volume's creation; true: it has already committed
-	hasPart      = part[subject, having]("has")            // does the server have the volume?
-	imagePart    = part[command, string]("image")          // why could the witness not open an image?
-	unusedPart   = part[subject, relay.None]("unused")     // refuse while clients are attached
-	renamePart   = part[command, decision]("rename")       // run a rename, on the volume's master
-	removePart   = part[command, decision]("remove")       // run a removal, on the volume's master
-	followPart   = part[listedEntry, relay.None]("follow") // apply the volume's directory entry to the local copy
-	namePart     = part[command, relay.None]("name")       // refuse if another volume has the name To
-	usesPart     = part[subject, []string]("uses")         // by which old names are clients attached?
-	discardPart  = part[subject, relay.None]("discard")    // delete a removed volume for good
-	findPart     = part[subject, finding]("find")          // is there a volume of this name or id, living or removed?
+	checkPart    = part[createRequest, relay.None]("check") // could the volume be added?
+	addPart      = part[createRequest, relay.None]("add")   // add the new volume
+	awaitPart    = part[createRequest, relay.None]("await") // answer when clients can use the new volume
+	withdrawPart = part[subject, bool]("withdraw")          // abort the volume's creation; true: it has already committed
+	hasPart      = part[subject, hasReply]("has")           // does the server have the volume?
+	imagePart    = part[command, string]("image")           // why could the witness not open an image?
+	unusedPart   = part[subject, relay.None]("unused")      // refuse while clients are attached
+	renamePart   = part[command, decision]("rename")        // run a rename, on the volume's master
+	removePart   = part[command, decision]("remove")        // run a removal, on the volume's master
+	followPart   = part[listedEntry, relay.None]("follow")  // apply the volume's directory entry to the local copy
+	namePart     = part[command, relay.None]("name")        // refuse if another volume has the name To
+	usesPart     = part[subject, []string]("uses")          // by which old names are clients attached?
+	discardPart  = part[subject, relay.None]("discard")     // delete a removed volume for good
+	findPart     = part[subject, findReply]("find")         // is there a volume of this name or id, living or removed?
 )
 
 // request is implemented by the request type of every remote call in this package.
@@ -56,16 +56,16 @@ func named(name string, id record.VolumeID) subject {
 	return subject{datadir.Entry{Name: name, UUID: id}}
 }
 
-// founding is the request of the remote calls that create a volume. It carries Absent and Template separately, because
-// the entry's JSON omits them.
-type founding struct {
+// createRequest is the request of the remote calls that create a volume. It carries Absent and Template separately,
+// because the entry's JSON omits them.
+type createRequest struct {
 	subject
 	Force    bool             `json:"force,omitempty"`
 	Absent   []roster.Server  `json:"absent,omitempty"`
 	Template datadir.Template `json:"template,omitzero"`
 }
 
-func (q founding) volume() *datadir.Entry {
+func (q createRequest) volume() *datadir.Entry {
 	q.Entry.Absent = q.Absent
 	q.Entry.Template = q.Template
 	return &q.Entry
@@ -87,8 +87,8 @@ type listedEntry struct {
 	Listing *directory.Volume `json:"listing,omitempty"`
 }
 
-// having is the answer to hasPart: whether the server has the volume, and its catalog entry.
-type having struct {
+// hasReply is the answer to hasPart: whether the server has the volume, and its catalog entry.
+type hasReply struct {
 	Has   bool           `json:"has,omitempty"`
 	Entry *datadir.Entry `json:"entry,omitempty"`
 }
@@ -100,26 +100,26 @@ type decision struct {
 }
 
 func (l *Volumes) serveParts() {
-	serve(l, checkPart, silently(l.check))
-	serve(l, addPart, silently(func(ctx context.Context, q founding) error {
+	serve(l, checkPart, withoutAnswer(l.check))
+	serve(l, addPart, withoutAnswer(func(ctx context.Context, q createRequest) error {
 		l.noteInvitation(q.Entry.UUID)
 		return l.add(ctx, *q.volume(), false)
 	}))
-	serve(l, awaitPart, silently(l.awaitBirth))
+	serve(l, awaitPart, withoutAnswer(l.awaitBirth))
 	serve(l, withdrawPart, func(ctx context.Context, q subject) (bool, error) { return l.withdraw(ctx, &q.Entry) })
 	serve(l, hasPart, l.answerHas)
 	serve(l, imagePart, l.tryImage)
-	serve(l, unusedPart, silently(l.checkUnused))
+	serve(l, unusedPart, withoutAnswer(l.checkUnused))
 	serve(l, renamePart, func(ctx context.Context, q command) (decision, error) { return l.decided(q, false, l.rename(ctx, q)) })
 	serve(l, removePart, func(ctx context.Context, q command) (decision, error) {
 		kept, err := l.remove(ctx, q)
 		return l.decided(q, kept, err)
 	})
-	serve(l, followPart, silently(l.followListing))
-	serve(l, namePart, silently(l.checkName))
+	serve(l, followPart, withoutAnswer(l.followListing))
+	serve(l, namePart, withoutAnswer(l.checkName))
 	serve(l, usesPart, l.usedNames)
-	serve(l, discardPart, silently(func(ctx context.Context, q subject) error { return l.discardHere(ctx, &q.Entry) }))
-	findPart.Serve(l.Relay, func(ctx context.Context, q subject) (finding, error) {
+	serve(l, discardPart, withoutAnswer(func(ctx context.Context, q subject) error { return l.discardHere(ctx, &q.Entry) }))
+	findPart.Serve(l.Relay, func(ctx context.Context, q subject) (findReply, error) {
 		return l.answerFind(ctx, q.Entry.Name, q.Entry.UUID), nil
 	})
 }
@@ -140,8 +140,8 @@ func serve[Request request, Answer any](l *Volumes, rt relay.Route[Request, Answ
 	})
 }
 
-// silently adapts a function that returns only an error to the handler of a remote call.
-func silently[Request any](f func(context.Context, Request) error) func(context.Context, Request) (relay.None, error) {
+// withoutAnswer adapts a function that returns only an error to the handler of a remote call.
+func withoutAnswer[Request any](f func(context.Context, Request) error) func(context.Context, Request) (relay.None, error) {
 	return func(ctx context.Context, q Request) (relay.None, error) { return relay.None{}, f(ctx, q) }
 }
 
@@ -155,7 +155,7 @@ func (e serverError) Unwrap() error { return e.error }
 func Errorf(format string, args ...any) error { return serverError{fmt.Errorf(format, args...)} }
 
 // check returns an error if this server could not add the volume.
-func (l *Volumes) check(ctx context.Context, q founding) error {
+func (l *Volumes) check(ctx context.Context, q createRequest) error {
 	e := q.volume()
 	l.clearLeftover(ctx, e.Name)
 	if l.Server.Volume(e.Name) != nil {
@@ -171,17 +171,17 @@ func (l *Volumes) check(ctx context.Context, q founding) error {
 
 // awaitBirth returns once clients can use a new volume. If a member is absent, it also stores in the catalog that the
 // creation has committed.
-func (l *Volumes) awaitBirth(ctx context.Context, q founding) error {
+func (l *Volumes) awaitBirth(ctx context.Context, q createRequest) error {
 	if err := l.awaitUse(ctx, q.Entry.Name); err != nil || len(q.Absent) == 0 {
 		return err
 	}
 	return l.keepBorn(ctx, q.Entry.UUID)
 }
 
-func (l *Volumes) answerHas(ctx context.Context, q subject) (having, error) {
+func (l *Volumes) answerHas(ctx context.Context, q subject) (hasReply, error) {
 	err := l.keepBlank(ctx, q.Entry.UUID)
 	own, ok := l.own(q.Entry.UUID)
-	return having{ok && !own.IsRemoved(), &own}, err
+	return hasReply{ok && !own.IsRemoved(), &own}, err
 }
 
 func (l *Volumes) checkUnused(_ context.Context, q subject) error {

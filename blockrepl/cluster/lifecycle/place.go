@@ -99,7 +99,7 @@ func (l *Volumes) checkEach(ctx context.Context, e datadir.Entry, force bool, aw
 	e.Placement = roster.Placement{} // placement has already matched the tags
 	errs := make([]error, len(ids))
 	template := datadir.Template{Source: e.Template.Source, Settings: e.Template.Settings, DataBytes: e.Template.DataBytes}
-	for _, r := range checkPart.All(ctx, l.Relay, asked, founding{subject: subject{e}, Force: force, Template: template}) {
+	for _, r := range checkPart.All(ctx, l.Relay, asked, createRequest{subject: subject{e}, Force: force, Template: template}) {
 		errs[slices.Index(ids, r.From)] = r.Err
 	}
 	return errs

@@ -192,7 +192,7 @@ func (l *Volumes) Meet(ctx context.Context, name string, id record.VolumeID, fro
 
 // refuse records why a volume could not be added (nil on success), and reports whether this is its first
 // failure.
-func (l *Volumes) refuse(id record.VolumeID, why error) (news bool) {
+func (l *Volumes) refuse(id record.VolumeID, why error) (firstFailure bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	was := l.refused[id]

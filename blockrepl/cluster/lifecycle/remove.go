@@ -128,7 +128,7 @@ func (l *Volumes) remove(ctx context.Context, q command) (kept bool, err error) 
 	id := q.Entry.UUID
 	at, a, passed, err := l.atMaster(ctx, removePart, q)
 	if passed {
-		return a.Kept, l.adopt(ctx, &at, &a, err)
+		return a.Kept, l.applyMasterDecision(ctx, &at, &a, err)
 	}
 	done, err := l.command(ctx, id)
 	if err != nil {

@@ -61,7 +61,7 @@ func (l *Volumes) rename(ctx context.Context, q command) error {
 	id := q.Entry.UUID
 	at, a, passed, err := l.atMaster(ctx, renamePart, q)
 	if passed {
-		return l.adopt(ctx, &at, &a, err)
+		return l.applyMasterDecision(ctx, &at, &a, err)
 	}
 	done, err := l.command(ctx, id)
 	if err != nil {
@@ -108,8 +108,8 @@ func (l *Volumes) mayBeUndone(ctx context.Context, id record.VolumeID) bool {
 	return err != nil || life.Unborn
 }
 
-// adopt applies on this server the outcome of a rename or removal that it has forwarded to the master.
-func (l *Volumes) adopt(ctx context.Context, at *Location, a *decision, err error) error {
+// applyMasterDecision applies on this server the outcome of a rename or removal that it has forwarded to the master.
+func (l *Volumes) applyMasterDecision(ctx context.Context, at *Location, a *decision, err error) error {
 	if err != nil {
 		return serverError{err}
 	}

@@ -200,7 +200,7 @@ func (l *Volumes) placeOfRestored(e datadir.Entry) (image, path string, err erro
 
 // Restorable returns the directory's entry of the volume that Restore would bring back, or false if there is none.
 func (l *Volumes) Restorable(name string) (directory.Volume, bool) {
-	e, ok := l.whole(name)
+	e, ok := l.lastRemovedAsMember(name)
 	if !ok {
 		return directory.Volume{}, false
 	}
@@ -216,13 +216,13 @@ func (l *Volumes) Keeps(name string) bool {
 // Restores reports whether this server can restore a removed volume of that name: it keeps the volume, and was a member
 // when it was removed.
 func (l *Volumes) Restores(name string) bool {
-	_, ok := l.whole(name)
+	_, ok := l.lastRemovedAsMember(name)
 	return ok
 }
 
-// whole returns the most recently removed volume of that name of which this server was a member. Unlike lastRemoved, it
-// ignores former copies.
-func (l *Volumes) whole(name string) (e datadir.Entry, ok bool) {
+// lastRemovedAsMember returns the most recently removed volume of that name of which this server was a member. Unlike
+// lastRemoved, it ignores former copies.
+func (l *Volumes) lastRemovedAsMember(name string) (e datadir.Entry, ok bool) {
 	e, ok = l.lastRemoved(name)
 	return e, ok && slices.Contains(e.Members, l.ID)
 }

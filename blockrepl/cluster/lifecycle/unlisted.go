@@ -48,7 +48,7 @@ func (l *Volumes) presenceOfUnlisted(ctx context.Context, name string, id record
 	})
 	exists := false
 	removed := false
-	note := func(a finding) { // a former member's copy proves nothing: the volume may have moved, or been removed later
+	note := func(a findReply) { // a former member's copy proves nothing: the volume may have moved, or been removed later
 		if id.IsZero() {
 			exists = exists || a.Has && !l.isListed(a.Location.ID)
 		} else {

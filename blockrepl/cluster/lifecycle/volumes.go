@@ -142,9 +142,9 @@ type Images interface {
 // Volumes manages the volumes of one server that were created, renamed or removed by command.
 type Volumes struct {
 	Options
-	keeper *jobs.Job                    // the background job that reconciles local copies with the directory
-	users  map[choreCause]*oldNameUsers // the keeper's pending work, each with the members that use a volume's old names
-	seen   *directory.Metadata          // the directory at the keeper's last run; nil before the first
+	keeper *jobs.Job                   // the background job that reconciles local copies with the directory
+	users  map[taskCause]*oldNameUsers // the keeper's pending work, each with the members that use a volume's old names
+	seen   *directory.Metadata         // the directory at the keeper's last run; nil before the first
 	// nextSweep is when the keeper next compares all volumes with the directory, not only the changed ones.
 	nextSweep time.Time
 
@@ -179,7 +179,7 @@ func New(o Options, entries []datadir.Entry) *Volumes {
 		l.entries.put(e)
 	}
 	l.keeper = o.Jobs.Queue(jobs.Kind{Name: "watch volumes", Routine: true, Every: o.PeerTimeout, Gap: keeperPause},
-		jobs.Kind{Name: "follow directory", Routine: true, Gap: o.PeerTimeout / 2}, l.dueChores)
+		jobs.Kind{Name: "follow directory", Routine: true, Gap: o.PeerTimeout / 2}, l.dueTasks)
 	l.serveParts()
 	return l
 }

@@ -36,7 +36,7 @@ func (s *Storage) Prepare(_ context.Context, id record.VolumeID, disk string) (r
 	}
 	// The name includes the volume's id, so that it differs from the image of a removed volume of the same name, which
 	// a hung disk may keep from being deleted.
-	t := &spareImage{s: s, v: v, disk: disk, handle: disks.Spare(fmt.Sprintf("%s.%.8s", v.Path(), id))}
+	t := &moveTarget{s: s, v: v, disk: disk, handle: disks.Spare(fmt.Sprintf("%s.%.8s", v.Path(), id))}
 	o := image.Options{Path: t.handle, Size: v.Image.Size(), Create: true}
 	if !s.host.WriteTwice {
 		o.ReflinkFrom = s.host.RecordsDir()
@@ -58,8 +58,8 @@ func (s *Storage) Prepare(_ context.Context, id record.VolumeID, disk string) (r
 	return t, nil
 }
 
-// spareImage is the new image on another disk to which a copy is being moved. It implements relocate.Target.
-type spareImage struct {
+// moveTarget is the new image on another disk to which a copy is being moved. It implements relocate.Target.
+type moveTarget struct {
 	s            *Storage
 	v            *volume.Volume
 	handle, disk string
@@ -68,10 +68,10 @@ type spareImage struct {
 	switched     bool
 }
 
-func (t *spareImage) Images() (from, to *image.Image) { return t.v.Image, t.img }
-func (t *spareImage) CheckSpace() error               { return stagingServer{t.s}.CheckSpace(t.img) }
+func (t *moveTarget) Images() (from, to *image.Image) { return t.v.Image, t.img }
+func (t *moveTarget) CheckSpace() error               { return stagingServer{t.s}.CheckSpace(t.img) }
 
-func (t *spareImage) Relatives() (images []*image.Image) {
+func (t *moveTarget) Relatives() (images []*image.Image) {
 	if !slices.Contains(t.s.host.Disks.Reflinking(), t.disk) {
 		return nil
 	}
@@ -85,7 +85,7 @@ func (t *spareImage) Relatives() (images []*image.Image) {
 
 // Commit switches the volume's image path to the new image. It cannot race with a removal of the volume, which closes
 // the image before it renames that path.
-func (t *spareImage) Commit() (moved bool, err error) {
+func (t *moveTarget) Commit() (moved bool, err error) {
 	set := t.s.host.Disks
 	handle := t.v.Path()
 	err = set.Switch(handle, t.handle)
@@ -93,7 +93,7 @@ func (t *spareImage) Commit() (moved bool, err error) {
 	return set.Of(handle) == t.disk, err
 }
 
-func (t *spareImage) Close() {
+func (t *moveTarget) Close() {
 	v := t.v
 	if t.switched {
 		v.MovedTo(t.pool)

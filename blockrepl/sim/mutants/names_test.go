@@ -39,7 +39,7 @@ var names = area{"blockrepl", []mutation{
 		{"return l.isOutside(d, st) && !d.ForkedFrom(&st.Roster, l.ID)", "return false"},
 	}},
 	{"keep a blank copy that was replaced", test("TestBlankCopyOfANonMemberIsDroppedUnlessItIsInvited"), edits{
-		{"return choreDismiss", "return 0"},
+		{"return taskDropBlank", "return 0"},
 	}},
 	{"take a peer's refusal for the same volume", test("TestRefusalOfAPeerDoesNotConfirmItsVolume"), edits{
 		{"case err != nil && l.Directory.Sees(from).Plain:", "case err != nil:"},
