@@ -20,7 +20,8 @@ func (b *bench) away() {
 	c := b.newCluster(3)
 	size := sizeBytes()
 	defer c.remove()
-	// The best of three copies without a server, because a disturbed one would flatter the servers.
+	// The baseline is the fastest of three plain copies with dd, because a copy that other work has slowed would
+	// flatter the servers.
 	copies := subdir(b.dir)
 	dd := func() { b.exec("dd", "if="+b.content, "of="+subdir(copies)+"/copy", "bs=1M", "conv=fsync") }
 	bareRate := float64(size) / min(timed(dd), timed(dd), timed(dd))
@@ -32,7 +33,8 @@ func (b *bench) away() {
 		c[2:].kill()
 		master.await("without "+away.id, func(v client.VolumeStatus) bool { return !slices.Contains(v.InSync, away.id) })
 	}
-	// The readmission is not timed, because the master delays it more after each absence.
+	// comeBack starts server c and records how fast it catches up. The wait until the master counts c as in sync again
+	// is not timed, because the master lengthens that wait after each absence.
 	comeBack := func(step string, bytes int64) {
 		b.exec("sync", "-f", b.dir) // exclude the writeback of earlier steps
 		rate := float64(bytes) / timed(func() {
@@ -65,7 +67,7 @@ func (b *bench) crashStart(c cluster) {
 	step := "start after a crash"
 	kept := must(c[0].api.Status(b.brief())).Volumes[0].JournalBytes
 	if kept >= 4<<30 {
-		step += " with 4 GiB" // only this one has a target
+		step += " with 4 GiB" // only a start with this much journal has a goal in targets.go
 	}
 	b.record(step, figures{"s": took, "MiB of kept records": float64(kept >> 20)})
 	c.settle()
@@ -74,7 +76,8 @@ func (b *bench) crashStart(c cluster) {
 func (b *bench) failover(c cluster) {
 	for _, s := range c[1:] {
 		s.await("healthy", healthy)
-		// A server that has just started makes no promise, since it may have granted a lease before.
+		// Wait for 3 s before the failover, because a server that has just started supports no new master: it may have
+		// granted the old master a lease before its restart.
 		c[0].awaitPeer(s, "linked for 3 s to", func(p client.PeerStatus) bool { return p.SinceMilli >= 3000 })
 	}
 	c[:1].kill()

@@ -30,6 +30,7 @@ func memoryGroups() (parent, limitFile string) {
 			return "/sys/fs/cgroup/memory" + own, "memory.limit_in_bytes"
 		}
 	}
-	// In version 2, a group with processes, such as our own, can give its children no limits. The root can.
+	// With cgroup version 2, use the root group, because any other group that has processes, such as our own, cannot
+	// give its children limits.
 	return "/sys/fs/cgroup", "memory.max"
 }

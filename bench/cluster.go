@@ -26,13 +26,13 @@ type server struct {
 	proc             *process // nil before the first start
 	killed           bool
 
-	// A scenario may set these before it configures the cluster.
+	// A scenario may set the fields below before it calls cluster.configure.
 	keys    string            // more lines for the top of the configuration
-	routes  map[string]string // other addresses for its peers, by their id
-	wrapper []string          // a command that runs the server
-	program string            // instead of -binary
-	guest   bool              // it is no member of the volumes at first
-	async   bool              // it may become an asynchronous copy
+	routes  map[string]string // by server id, addresses to dial in place of those servers' own
+	wrapper []string          // a command prefix that runs the server, such as taskset
+	program string            // the binary to run; "" means that of the flag -binary
+	guest   bool              // the server starts as a member of no volume
+	async   bool              // the server may become an asynchronous copy
 }
 
 // volume is a volume of the configuration. Zero values have defaults.
@@ -79,7 +79,7 @@ func (c cluster) configure(volumes ...volume) {
 	}
 }
 
-// useTLS gives each server a certificate for its links.
+// useTLS gives each server a certificate, so that the servers connect to each other with TLS.
 func (c cluster) useTLS() {
 	pki := subdir(c[0].b.tmp) + "/pki"
 	for _, s := range c {
@@ -113,7 +113,7 @@ func (c cluster) kill() {
 	for _, s := range c {
 		s.killed = true
 		if s.proc != nil {
-			_ = s.proc.Kill() // fails only if it has exited
+			_ = s.proc.Kill() // fails only if the process has already exited
 			defer s.proc.kill()
 		}
 	}
@@ -169,7 +169,7 @@ func (s *server) await(what string, ok func(client.VolumeStatus) bool) {
 	})
 }
 
-// awaitPeer waits until the server's view of another one satisfies ok.
+// awaitPeer waits until the status that s reports for the server other satisfies ok, in every volume.
 func (s *server) awaitPeer(other *server, what string, ok func(client.PeerStatus) bool) {
 	s.await(what+" "+other.id, func(v client.VolumeStatus) bool {
 		return slices.ContainsFunc(v.Peers, func(p client.PeerStatus) bool { return p.Server == other.id && ok(p) })
@@ -180,7 +180,8 @@ func healthy(v client.VolumeStatus) bool { return v.State == client.StateHealthy
 
 const blockSize = 4096
 
-// conn is a plain NBD connection. client.Open would hide a broken one, and add its back-off to measured times.
+// conn is a plain NBD connection. The benchmark avoids client.Open, because its reconnects would hide a broken
+// connection and add their back-off to the measured times.
 type conn struct {
 	*nbdtest.Client
 	export string
@@ -213,7 +214,7 @@ func (c conn) do(r nbdtest.Request, block int) []byte {
 	return reply.Data
 }
 
-// probe reconnects until the server has answered one request.
+// probe opens export and runs request on the connection. It retries with a new connection until request succeeds.
 func (s *server) probe(export string, request func(conn)) {
 	s.b.retry(s.proc, func() {
 		c := s.open(export)

@@ -11,15 +11,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The units of the servers' figures.
+// The units of the figures that say what a load costs the servers.
 const (
 	cpuPerRequest, cpuPerMiB  = "µs of CPU a request", "ms of CPU a MiB"
 	diskPerByte, slavePerByte = "disk bytes a client byte", "bytes a slave and client byte"
 	resident, peakMemory      = "MiB in the largest server", "MiB at the peak"
 )
 
-// withCost runs a load, and adds to its figures what it cost all the peer's servers, including the work that they
-// do after the last reply.
+// withCost runs load, and adds to its figures the CPU time, memory, disk writes and network traffic that it cost all
+// servers of p. That includes the work that the servers do after the last reply.
 func (b *bench) withCost(p *peer, load func() figures) figures {
 	disk := b.diskBytes()
 	sent := b.peerBytes(p)
@@ -28,7 +28,7 @@ func (b *bench) withCost(p *peer, load func() figures) figures {
 	p.cluster.settle()
 	cpu = cpuSeconds(p.procs...) - cpu
 	f[cpuPerMiB] = cpu * 1e3 / (f[clientBytes] / (1 << 20))
-	if f[requests] > 0 { // the tree job does not count them
+	if f[requests] > 0 { // the job "tree" does not count requests
 		f[cpuPerRequest] = cpu * 1e6 / f[requests]
 	}
 	for _, proc := range p.procs {
@@ -36,7 +36,7 @@ func (b *bench) withCost(p *peer, load func() figures) figures {
 	}
 	f[diskPerByte] = (b.diskBytes() - disk) / f[clientBytes]
 	if len(p.links) > 1 {
-		sent = max(0, b.peerBytes(p)-sent) // a reconnected link counts from 0
+		sent = max(0, b.peerBytes(p)-sent) // the difference can be negative, because a new socket counts from 0
 		f[slavePerByte] = sent / float64(len(p.procs)-1) / f[clientBytes]
 	}
 	return f
@@ -55,7 +55,7 @@ func mib(bytes uint64) float64 { return float64(bytes) / (1 << 20) }
 
 var socketBytes = regexp.MustCompile(`bytes_(?:sent|received):(\d+)`)
 
-// peerBytes returns the traffic between a peer's servers, in both directions. It reads only the accepting
+// peerBytes returns the bytes that the servers of p have exchanged, in both directions. It reads only the accepting
 // sockets, so that each byte counts once.
 func (b *bench) peerBytes(p *peer) (sum float64) {
 	for _, addr := range p.links {
@@ -66,8 +66,8 @@ func (b *bench) peerBytes(p *peer) (sum float64) {
 	return sum
 }
 
-// diskBytes flushes the servers' file system, so that no load pays for the one before, and returns
-// the bytes written to its device.
+// diskBytes returns the bytes written so far to the device of the servers' file system. It flushes the file system
+// first, so that the writes of one load are not charged to the next.
 func (b *bench) diskBytes() float64 {
 	b.exec("sync", "-f", b.dir)
 	return written(stat(b.dir).Dev)

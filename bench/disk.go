@@ -12,12 +12,12 @@ import (
 const (
 	bareDisk, onVolume = "bare disk", "volume"
 
-	diskTimes = 10 // how much larger than -size the volume on a disk is
+	diskTimes = 10 // the volume on a real disk is this many times the flag -size
 )
 
 var diskLoads = []load{writeLone, writeDeep, writeLarge, mixedDeep, readDeep}
 
-// diskSite returns the site on a real disk.
+// diskSite returns the shared benchmark cluster whose data is on a real disk, not in memory.
 func (b *bench) diskSite() *site {
 	checkOnDisk()
 	return b.sharedSite(onDisk(), diskTimes*sizeBytes())
@@ -43,7 +43,7 @@ func (b *bench) disk() {
 	cold := func(engine []string) func(load) figures {
 		return func(l load) figures {
 			s.servers.settle()
-			b.exec("sync", "-f", b.dir) // so that no load pays for the one before
+			b.exec("sync", "-f", b.dir) // so that the previous load's writeback does not slow this load
 			evict(master.dir, diskTimes*sizeBytes())
 			defer s.wantMaster("vol0", master)
 			return b.fio(engine, l.plain()+lasting(1.5))
@@ -53,10 +53,12 @@ func (b *bench) disk() {
 	s.besideBusy()
 }
 
-// evict drops the files of that size from the page cache, so that reads reach the disk.
+// evict drops the volume images under dir from the page cache, so that reads reach the disk. It recognizes an image by
+// its size.
 func evict(dir string, size int64) {
 	found := false
-	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error { // the journal's files come and go
+	// Errors are ignored, because journal files vanish during the walk.
+	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error {
 		if info, err := os.Stat(path); err == nil && info.Size() == size {
 			f := must(os.Open(path))
 			defer f.Close()

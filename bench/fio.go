@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// The units of the client's figures.
+// The units of the figures that fio measures at the client.
 const (
 	iops, mbps            = "IOPS", "MB/s"
 	requests, clientBytes = "requests", "bytes"
@@ -20,7 +20,7 @@ const (
 
 func nbdEngine(uri string) []string { return []string{"--ioengine=nbd", "--uri=" + uri} }
 
-// fioLoad is one of fio's jobs. Its options override the defaults, and those of the engine override both.
+// fioLoad is one job for fio. Its options override the defaults in fioAll, and its engine options override both.
 type fioLoad struct {
 	engine  []string
 	options string
@@ -43,7 +43,7 @@ func (b *bench) fioAll(loads ...fioLoad) []figures {
 			"--buffer_compress_percentage=50",
 		}, strings.Fields(l.options), l.engine)
 		if slices.Contains(job, "--ioengine=psync") && slices.Contains(job, "--fsync=1") {
-			job = append(job, "--fsync=0", "--sync=dsync") // pwrite and fdatasync in one call, so that the latency is that of both
+			job = append(job, "--fsync=0", "--sync=dsync") // write and sync in one call, so that the latency includes both
 		}
 		args = append(args, job...)
 	}
@@ -72,7 +72,8 @@ type fioSection struct {
 
 type fioLatency struct{ Percentile map[string]float64 }
 
-// parseFio reads fio's JSON, which must have that many jobs.
+// parseFio returns the figures of each job in fio's JSON output. It aborts unless the output has the expected number of
+// jobs.
 func parseFio(text []byte, jobs int) (all []figures) {
 	var out struct{ Jobs []fioJob }
 	if err := json.Unmarshal(text, &out); err != nil || len(out.Jobs) != jobs {
@@ -84,8 +85,9 @@ func parseFio(text []byte, jobs int) (all []figures) {
 	return all
 }
 
-// figures adds reads and writes, and takes the latency of the more frequent kind. fio reports fsyncs separately, so
-// their percentiles are added. That is exact at the median for similar loads and slightly high in the tail.
+// figures sums the job's reads and writes, and takes the latency from whichever of the two is more frequent. fio
+// reports fsyncs separately, so each fsync percentile is added to that latency. The sum is exact at the median for
+// similar loads and slightly high in the tail.
 func (j *fioJob) figures() figures {
 	io := j.Read
 	other := j.Write

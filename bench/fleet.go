@@ -12,38 +12,38 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// The fleet run: many servers on this host with ten volumes for each, and a door without copies. It kills and
-// drains servers while fleet_check.go watches the promises. Each server takes 200 MiB of disk for its journal's
-// ballast.
+// The fleet run (flag -fleet) starts many servers on this host, with ten volumes per server, and a door (gateway) that
+// stores no data. It kills and drains servers while fleet_check.go checks that the cluster keeps its guarantees. Each
+// server takes 200 MiB of disk for its journal's ballast (reserved space).
 
 const (
 	fleetZones      = 5
 	fleetVolumeSize = 16 << 20
 	fleetHealAfter  = 15 * time.Second
-	fleetLook       = 2 * time.Second // between two samples of the status
-	fleetWait       = 3 * time.Minute // for the cluster to settle
+	fleetLook       = 2 * time.Second // the interval between two polls of the cluster's status
+	fleetWait       = 3 * time.Minute // the longest wait for the cluster to settle
 	fleetMoves      = 32              // moves_per_cluster
 	fleetMovesEach  = 2               // moves_per_server
-	fleetWorkers    = 4               // that create or verify volumes
-	fleetTyped      = 10              // volumes that are created one by one, by the command
+	fleetWorkers    = 4               // goroutines that create or verify volumes
+	fleetTyped      = 10              // volumes that are created by the CLI, to time it; the API creates the others
 )
 
 type fleet struct {
 	*bench
 	servers       cluster
-	door          *server // the first of servers
+	door          *server // the gateway for all clients; it is also servers[0]
 	zones         [fleetZones]cluster
 	byID          map[string]*server
 	drained       map[string]bool
-	size, volumes int // the door does not count
-	mostMoves     int // seen at once
+	size, volumes int // the number of servers without the door, and of volumes
+	mostMoves     int // the most moves of copies that were seen running at once
 }
 
 func (b *bench) runFleet(size int) {
 	if size < 2*fleetZones {
 		failf("-fleet %d: want at least %d servers", size, 2*fleetZones)
 	}
-	b.logs = must(os.MkdirTemp(*outDir, "logs-")) // they explain a failed check
+	b.logs = must(os.MkdirTemp(*outDir, "logs-")) // keep the servers' logs, because they explain a failed check
 	f := &fleet{bench: b, size: size, byID: map[string]*server{}, drained: map[string]bool{}}
 	for i := range size + 1 {
 		f.add(i)
@@ -61,8 +61,8 @@ func (b *bench) runFleet(size int) {
 	f.faults()
 }
 
-// add gives each server its own loopback address. The ports lie below the ephemeral range, which thousands of
-// links draw from.
+// add adds server number i, with a loopback address of its own. Server 0 is the door. The ports lie below the ephemeral
+// range, because thousands of outgoing connections take their ports from that range.
 func (f *fleet) add(i int) {
 	host := fmt.Sprintf("127.77.%d.%d", i/200, 1+i%200)
 	zone := i % fleetZones
@@ -82,7 +82,7 @@ func (f *fleet) add(i int) {
 
 // create creates the volumes, and writes a block to each.
 func (f *fleet) create() {
-	f.volumes = 10 * f.size // from now on settle waits for them
+	f.volumes = 10 * f.size // from now on, settle waits for this many volumes
 	n := f.volumes - fleetTyped
 	q := client.CreateRequest{SizeBytes: fleetVolumeSize, Apart: "zone", HealAfterSeconds: new(int64(fleetHealAfter.Seconds()))}
 	f.each(n, func(i int) { f.insist(func() { must(f.door.api.Create(f.ctx, volumeName(i), q)) }) })
@@ -101,12 +101,13 @@ func (f *fleet) create() {
 }
 
 func (f *fleet) atRest() {
-	const calm, idle = 6 * time.Second, 8 * time.Second // the start ends with checkpoints
+	const calm, idle = 6 * time.Second, 8 * time.Second // wait for calm first, because checkpoints follow a start
 	time.Sleep(calm)
 	var procs []*process
 	var memory []float64
 	for _, s := range f.servers {
-		procs, memory = append(procs, s.proc), append(memory, mib(s.proc.memory().RssAnon)) // the program's file is shared
+		// Anonymous memory only, because all servers share the program's file.
+		procs, memory = append(procs, s.proc), append(memory, mib(s.proc.memory().RssAnon))
 	}
 	before := cpuSeconds(procs...)
 	time.Sleep(idle)
@@ -118,8 +119,8 @@ func (f *fleet) atRest() {
 	}
 }
 
-// faults kills and drains servers. Those that die together are in one zone, so no fault alone takes a volume's
-// majority.
+// faults kills and drains servers while clients write. The servers that are killed together are in one zone, so no
+// single fault costs a volume its majority.
 func (f *fleet) faults() {
 	twentieth := max(1, f.size/20)
 	one := f.zones[0][:1]
@@ -157,16 +158,16 @@ func (f *fleet) step(name string, act func()) {
 	})})
 }
 
-// cli records the time of a command at the door.
+// cli runs the blockrepl command with args against the door server, and records how long it takes.
 func (f *fleet) cli(name string, args ...string) {
 	args = slices.Concat([]string{*binary}, args, []string{"--admin", f.door.admin})
 	f.insist(func() { f.record(name, figures{"s": timed(func() { f.exec(args...) })}) })
 }
 
-// insist repeats a request that an overloaded host may fail, so that one timeout does not cost the whole run.
+// insist retries request until it succeeds, so that one timeout on an overloaded host does not abort the whole run.
 func (f *fleet) insist(request func()) { f.retry(f.door.proc, request) }
 
-// each calls do for the numbers below n, a few at a time, until one aborts.
+// each calls do(0) to do(n-1), with fleetWorkers calls at a time. It stops when a call aborts.
 func (f *fleet) each(n int, do func(int)) {
 	workers, ctx := errgroup.WithContext(f.ctx)
 	workers.SetLimit(fleetWorkers)

@@ -14,10 +14,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// The checks of the fleet run. Rosters and moves are sampled every fleetLook; the simulators check every step. A
-// broken promise is recorded, and the run continues.
+// This file holds the checks of the fleet run. They sample each volume's roster (membership) and the moves of copies
+// every fleetLook; only the simulators check every step. A failed check is recorded, and the run continues.
 
-// blockOf returns the content of a block, which differs from that of all others.
+// blockOf returns the test data for a block of a volume. No two blocks have the same data.
 func blockOf(volume, block int) []byte {
 	return bytes.Repeat(fmt.Appendf(nil, "%8d%8d", volume, block), blockSize/16)
 }
@@ -28,8 +28,8 @@ func (c conn) verify(volume, block int) {
 	}
 }
 
-// settle waits until every volume is healthy on three servers that are not gone, and those that were drained hold
-// nothing.
+// settle waits until every volume is healthy on three servers that are neither killed nor drained, and until the
+// drained servers hold no volumes. It returns the last status.
 func (f *fleet) settle() client.ClusterStatus {
 	gone := func(id string) bool { return f.byID[id].killed || f.drained[id] }
 	for began, looks := time.Now(), 1; ; looks++ {
@@ -60,7 +60,8 @@ func (f *fleet) settle() client.ClusterStatus {
 	}
 }
 
-// look fetches the cluster's status and checks it.
+// look fetches the cluster's status, and checks that every volume still has three members and a live majority, and that
+// the moves stay within their limits.
 func (f *fleet) look() client.ClusterStatus {
 	check(f.ctx.Err())
 	for _, s := range f.servers {
@@ -68,7 +69,7 @@ func (f *fleet) look() client.ClusterStatus {
 			s.proc.checkRunning()
 		}
 	}
-	st, _ := f.door.api.ClusterStatus(f.brief(), "") // empty while the door starts
+	st, _ := f.door.api.ClusterStatus(f.brief(), "") // an error leaves st empty, as happens while the door starts
 	for _, v := range st.ClusterVolumes {
 		voters := 0
 		alive := 0
@@ -90,8 +91,8 @@ func (f *fleet) look() client.ClusterStatus {
 	return st
 }
 
-// checkMoves checks the limits of moves. A survey is no snapshot, so only the moves that a second one confirms
-// were certainly under way together.
+// checkMoves checks that no more copies are moving at once than the configuration allows. The status st comes from a
+// poll of many servers, which is not atomic. So a move counts only if a second poll still shows it.
 func (f *fleet) checkMoves(st *client.ClusterStatus) {
 	again, _ := f.door.api.CopyMoves(f.brief(), "")
 	moves := 0
@@ -124,9 +125,10 @@ func (f *fleet) wantNoHealing() {
 	}
 }
 
-// startWriters starts a client at the door for one volume of each doomed server, preferably one that it leads.
-// Each appends blocks and reads earlier ones back. finish stops them, and returns the last acknowledged block of
-// every volume.
+// startWriters starts one client for each server in doomed, the servers that will be killed or drained. The client
+// connects through the door to a volume of that server, preferably one of which the server is the master. It appends
+// blocks and reads earlier blocks back. finish stops the clients, and returns the last acknowledged block of every
+// volume.
 func (f *fleet) startWriters(doomed cluster) (finish func() []int) {
 	st := f.settle()
 	last := make([]int, f.volumes)
@@ -176,7 +178,7 @@ func (f *fleet) verifyCopies(last []int) {
 	f.each(f.volumes, func(i int) {
 		for _, id := range st.ClusterVolume(volumeName(i)).InSync {
 			f.problem(catch(func() {
-				c := f.byID[id].open(volumeName(i) + "?stale=ok") // answers from that server's own copy
+				c := f.byID[id].open(volumeName(i) + "?stale=ok") // with stale=ok, the server answers from its own copy
 				defer c.Conn.Close()
 				for block := range last[i] + 1 {
 					c.verify(i, block)

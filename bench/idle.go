@@ -17,7 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// The jobs and units of the part idle.
+// The job names and units in the results of the benchmark part "idle".
 const (
 	oneVolume, manyVolumes, kernelClient = "one idle volume", "many idle volumes", "a file system on attach"
 
@@ -47,7 +47,8 @@ func (b *bench) idle() {
 	b.kernelPause()
 }
 
-// idleCost lets the site come to rest, and returns the CPU seconds and the packets of its servers in a fixed time.
+// idleCost waits for the volumes to quiesce, and then returns the CPU seconds and the packets that the servers use in a
+// fixed period.
 func (s *site) idleCost() (cpu, packets float64) {
 	var procs []*process
 	for _, server := range s.servers {
@@ -58,12 +59,13 @@ func (s *site) idleCost() (cpu, packets float64) {
 	cpu = cpuSeconds(procs...)
 	packets = s.packets()
 	time.Sleep(rest)
-	return max(cpuSeconds(procs...)-cpu, 0.01), max(s.packets()-packets, 1) // at least one tick of each counter
+	return max(cpuSeconds(procs...)-cpu, 0.01), max(s.packets()-packets, 1) // never 0, because the caller divides by these
 }
 
 var socketPackets = regexp.MustCompile(`\bsegs_(?:out|in):(\d+)`)
 
-// packets is like peerBytes.
+// packets returns the TCP segments that the servers have exchanged. It reads only the accepting sockets, so that each
+// segment counts once.
 func (s *site) packets() (sum float64) {
 	for _, server := range s.all() {
 		for _, m := range socketPackets.FindAllStringSubmatch(s.exec("ss", "-tinH", "src", server.peer), -1) {
@@ -73,11 +75,11 @@ func (s *site) packets() (sum float64) {
 	return sum
 }
 
-// falseAlarmMax is the default peer_timeout. A server that is back sooner counts as a false alarm, and gets more
-// patience in the next round.
+// falseAlarmMax is the default peer_timeout. The benchmark keeps the master stopped for that long. If the master
+// returned sooner, the other servers would count a false alarm, and wait longer for it in the next round.
 const falseAlarmMax = 2 * time.Second
 
-// hangs times a write at the door while the master of vol0 is stopped.
+// hangs stops the master of vol0 with SIGSTOP, and records how long the next write through the door (gateway) takes.
 func (s *site) hangs(job string) {
 	for range *rounds {
 		for _, server := range s.servers {
@@ -88,20 +90,21 @@ func (s *site) hangs(job string) {
 		c := s.door.open("vol0?client=bench")
 		c.write(0, slices.Repeat([]byte{1}, blockSize))
 		check(master.proc.Signal(syscall.SIGSTOP))
-		for must(must(procfs.NewProc(master.proc.Pid)).Stat()).State != "T" { // until then it may still answer
+		for must(must(procfs.NewProc(master.proc.Pid)).Stat()).State != "T" { // until its state is T (stopped), the master may still answer
 			master.proc.checkRunning()
 		}
 		s.record(job, figures{pause: timed(func() { c.write(0, slices.Repeat([]byte{2}, blockSize)) })})
 		time.Sleep(falseAlarmMax)
 		check(master.proc.Signal(syscall.SIGCONT))
 		c.Conn.Close()
-		time.Sleep(time.Second) // until it has noticed
+		time.Sleep(time.Second) // give the old master time to notice the failover
 	}
 }
 
 var kernelPauses = regexp.MustCompile(`stop of \w+: (\S+)`)
 
-// kernelPause takes its figures from the test that mounts a volume in a real kernel.
+// kernelPause records how long a mounted file system stalls when its master hangs. It takes the figures from the output
+// of TestKernelClientPauses, which mounts a volume in a real kernel.
 func (b *bench) kernelPause() {
 	root := filepath.Dir(must(output(context.Background(), "go", "env", "GOMOD")))
 	if _, err := os.Stat(root + "/bin/kernel/new"); err != nil {

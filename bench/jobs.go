@@ -9,17 +9,17 @@ import (
 	"strings"
 )
 
-// job is one load that runs on all peers.
+// job is one load that runs on all peers, which are the storage systems under comparison.
 type job struct {
 	name    string
-	unit    string // of the figure by which it is compared
+	unit    string // the unit of the figure by which the peers are compared
 	options string // for fio
-	flushed string // the job that adds a flush to each of its writes
+	flushed string // the name of the same job with a flush after each write, or ""
 }
 
-const treeJob = "tree" // all others use fio
+const treeJob = "tree" // the job that unpacks a source tree; all other jobs use fio
 
-// jobs are in the order of the tables.
+// jobs lists the loads in the order in which the report's tables show them.
 var jobs = []job{
 	{"randwrite-4k-qd32", iops, "--rw=randwrite --bs=4k --iodepth=32", "fsync-4k-qd32"},
 	{"randwrite-4k-qd1", iops, "--rw=randwrite --bs=4k --iodepth=1", "fsync-4k-qd1"},
@@ -34,7 +34,8 @@ var jobs = []job{
 	{treeJob, "s", "", ""},
 }
 
-// durableOn returns the job that makes j's writes durable on a peer. Only blockrepl and Ceph need no flush.
+// durableOn returns the name of the job that does j's writes durably on the named storage system. That is j itself for
+// blockrepl and Ceph, which need no flush, and j.flushed for the others.
 func (j job) durableOn(peer string) string {
 	if j.flushed != "" && (strings.HasPrefix(peer, "blockrepl") || peer == "ceph") {
 		return j.name
@@ -56,7 +57,7 @@ func (b *bench) runJobs() {
 			})
 		}
 	}
-	for _, tree := range []bool{false, true} { // the tree job comes last, because it replaces the common content
+	for _, tree := range []bool{false, true} { // the tree job comes last, because it overwrites the preloaded data
 		for round := range *rounds {
 			for _, j := range chosen {
 				if tree == (j.name == treeJob) {
@@ -101,7 +102,7 @@ func (b *bench) tree(p *peer) figures {
 		file = b.fuse(p.uri, &later)
 	}
 	loop := b.attachLoop(file, &later)
-	defer cleanup("umount", mnt) // after its cost is measured
+	defer cleanup("umount", mnt) // deferred, so that the measured cost excludes the unmount
 	return b.withCost(p, func() figures {
 		device := stat(loop).Rdev
 		before := written(device)
@@ -118,13 +119,14 @@ func (b *bench) tree(p *peer) figures {
 	})
 }
 
-// fuse returns a file with the content of an export.
+// fuse mounts the NBD export at uri with nbdfuse, and returns the path of the file that represents it.
 func (b *bench) fuse(uri string, later *undo) string {
 	file := subdir(b.tmp) + "/nbd"
 	fuse := b.spawn("nbdfuse", "nbdfuse", file, uri)
 	later.add(fuse.kill)
 	b.retry(fuse, func() { must(os.Stat(file)) })
-	later.add(func() { cleanup("fusermount3", "-u", "-z", filepath.Dir(file)) }) // the loop device lets go of it late
+	// Unmount lazily, because the loop device releases the file late.
+	later.add(func() { cleanup("fusermount3", "-u", "-z", filepath.Dir(file)) })
 	return file
 }
 

@@ -62,12 +62,12 @@ func sizeBytes() int64 { return *sizeMiB << 20 }
 type bench struct {
 	ctx      context.Context  // canceled by Ctrl-C
 	dir      string           // for the servers' data
-	journals string           // for their journals; "": with the data
-	logs     string           // for their logs
+	journals string           // for the servers' journals; "" puts them with the data
+	logs     string           // for the servers' logs
 	tmp      string           // for everything else
 	content  string           // the file that is copied to every disk
-	part     string           // the one that runs
-	sites    map[string]*site // that parts share
+	part     string           // the name of the benchmark part that is running
+	sites    map[string]*site // the clusters that several parts share, by directory and size
 	atEnd    undo
 	res      *result
 	mu       sync.Mutex // guards res.Problems
@@ -77,13 +77,13 @@ type bench struct {
 type part struct {
 	name   string
 	run    func(*bench)
-	tables func(*result) string // nil: the manual does not show it, and it runs only on request
+	tables func(*result) string // formats the results for the manual; if nil, the part runs only on request
 }
 
-// parts run in this order.
+// parts lists the measurements in the order in which they run.
 var parts = []part{
 	{"production", (*bench).production, (*result).productionTables},
-	{"recovery", (*bench).recovery, (*result).recoveryTable}, // before the parts whose servers stay
+	{"recovery", (*bench).recovery, (*result).recoveryTable}, // before the parts that leave their shared servers running
 	{"idle", (*bench).idle, (*result).idleTable},
 	{"paths", (*bench).paths, (*result).pathTables},
 	{"neighbours", (*bench).neighbours, (*result).neighbourTable},
@@ -98,7 +98,7 @@ var parts = []part{
 	{"memory", placed((*bench).memory), nil},
 }
 
-// choose returns the parts that a list with commas names. The empty list names those of the manual.
+// choose returns the parts named in a comma-separated list. An empty list selects the parts that the manual shows.
 func choose(list string) (chosen []part) {
 	names := strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
 	for _, name := range names {
@@ -205,7 +205,7 @@ type undo []func()
 
 func (u *undo) add(step func()) { *u = append(*u, step) }
 
-// run takes the steps, the last one first.
+// run runs the cleanup steps in reverse order.
 func (u *undo) run() {
 	for _, step := range *u {
 		defer step()

@@ -1,6 +1,7 @@
 package main
 
-// memory checks that a server's memory grows neither with the size of a volume nor much with their number.
+// memory records a server's peak memory with one huge volume and with many volumes. The memory should not grow with the
+// size of a volume, and should grow little with the number of volumes.
 func (b *bench) memory() {
 	large := b.newCluster(1)
 	defer large.remove()

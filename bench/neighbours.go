@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// The ways of a table of neighbours.
+// The labels of the four measurements: the quiet and the busy volume, each alone and beside the other.
 const quietAlone, quietBeside, busyAlone, busyBeside = "quiet alone", "quiet", "busy alone", "busy"
 
 var busyLoads = []load{
@@ -15,12 +15,13 @@ var busyLoads = []load{
 
 func (b *bench) neighbours() { b.sharedSite(inMemory, sizeBytes()).besideBusy() }
 
-// besideBusy measures a lone writer of vol0 and a busy volume with the same master, each alone and both together.
+// besideBusy measures how much a busy volume slows a writer of vol0 at queue depth 1, and the reverse. Both volumes
+// have the same master. Each load runs alone, and then both run together.
 func (s *site) besideBusy() {
 	master := s.servers[0]
 	s.create("busy", sizeBytes())
 	s.fill(master.engine("busy"))
-	const ramp = "--ramp_time=200ms" // until both jobs run
+	const ramp = "--ramp_time=200ms" // fio measures only after this time, when both jobs are running
 	quiet := fioLoad{master.engine("vol0"), writeLone.plain() + ramp}
 	for range *rounds {
 		s.servers.settle()

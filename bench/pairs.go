@@ -18,8 +18,9 @@ const (
 	pastPairs = 12
 )
 
-// pairs runs a load n times with and without a feature, and records the differences. Other work on the host
-// affects both loads of a pair alike, and their order alternates. had says whether the load before had the feature.
+// pairs runs load n times with a feature and n times without, and records the difference within each pair of runs.
+// Other work on the host affects both runs of a pair alike, and their order alternates. The argument had tells load
+// whether the feature was on in the previous run.
 func (b *bench) pairs(feature string, n int, load func(had, with bool) figures) {
 	had := false
 	for i := range n {
@@ -37,8 +38,8 @@ func (b *bench) pairs(feature string, n int, load func(had, with bool) figures) 
 // far measures the write latency that an asynchronous copy in another city adds.
 func (b *bench) far() {
 	const roundTrip = 40 * time.Millisecond
-	// The rate leaves the CPUs mostly idle. Otherwise the master would delay the other servers, which it cannot do
-	// on separate hosts.
+	// The rate limit leaves the CPUs mostly idle. Otherwise the master would take CPU time from the other servers,
+	// which cannot happen on separate hosts.
 	const options = "--rw=randwrite --bs=4k --iodepth=8 --rate_iops=400 "
 	c := b.newCluster(4)
 	defer c.remove()
@@ -63,8 +64,8 @@ func (b *bench) far() {
 	})
 }
 
-// relay returns an address that forwards connections to another one, with a delay in each direction.
-// It listens until the program ends.
+// relay starts a TCP proxy for the address to, and returns the proxy's address. The proxy adds delay in each direction,
+// and listens until the program ends.
 func relay(to string, delay time.Duration) string {
 	ln := listen()
 	go func() {
@@ -80,7 +81,8 @@ func relay(to string, delay time.Duration) string {
 	return ln.Addr().String()
 }
 
-// forward closes to when from ends. That also ends the other direction.
+// forward copies data from one connection to the other, after a delay. When reading ends, it closes the destination,
+// which also ends the copy in the opposite direction.
 func forward(from, to net.Conn, delay time.Duration) {
 	queue := make(chan func(), 256) // holds more than 40 ms of a gigabit link
 	go func() {
@@ -96,12 +98,13 @@ func forward(from, to net.Conn, delay time.Duration) {
 		chunk := slices.Clone(data[:n])
 		queue <- func() {
 			time.Sleep(time.Until(due))
-			_, _ = to.Write(chunk) // the other direction notices a failure
+			_, _ = to.Write(chunk) // the copy in the opposite direction notices a broken connection
 		}
 	}
 }
 
-// past measures the cost of a fresh snapshot: each block is saved before its first overwrite.
+// past measures how much a fresh snapshot slows writes, because each block's old content must be saved before its first
+// overwrite.
 func (b *bench) past(servers int) {
 	c := b.newCluster(servers)
 	defer c.remove()
@@ -121,8 +124,8 @@ func (b *bench) past(servers int) {
 	})
 }
 
-// splitCPUs reserves half of the CPUs for the last server, as if it had its own host, and for this
-// program, which runs the relays. It returns fio's option for the other half.
+// splitCPUs reserves half of the CPUs for the last server, as if it had its own host, and for this program, which runs
+// the delaying proxies. It returns the option that pins fio to the other half.
 func (b *bench) splitCPUs(c cluster) (option string, undo func()) {
 	n := runtime.NumCPU()
 	self := fmt.Sprint(os.Getpid())
@@ -134,6 +137,6 @@ func (b *bench) splitCPUs(c cluster) (option string, undo func()) {
 	for _, s := range c[:len(c)-1] {
 		s.wrapper = []string{"taskset", "-c", near}
 	}
-	b.exec("taskset", "-acp", far, self) // the last server inherits this
+	b.exec("taskset", "-acp", far, self) // the last server inherits this program's CPU affinity
 	return "--cpus_allowed=" + near, func() { cleanup("taskset", "-acp", fmt.Sprintf("0-%d", n-1), self) }
 }

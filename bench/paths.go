@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// The ways of the part paths.
+// The labels in the results of the benchmark part "paths". Most name the server to which the client connects.
 const (
 	atMaster, atSlave, followed, atDoor = "master", "slave", "master follows", "door"
 	withoutTLS, floor                   = "master without TLS", "floor"
@@ -19,7 +19,8 @@ const (
 
 var pathLoads = []load{writeLone, writeDeep, writeLarge, mixedLone, mixedDeep, readLone, readDeep, readLarge}
 
-// paths measures a client at each place where it can sit, beside the floor.
+// paths measures a client at each kind of server to which it can connect: master, slave and door (gateway). It compares
+// them with bench/floor, a minimal replicator.
 func (b *bench) paths() {
 	s := b.sharedSite(inMemory, sizeBytes())
 	master := s.servers[0]
@@ -28,7 +29,8 @@ func (b *bench) paths() {
 	var later undo
 	defer later.run()
 
-	// The master takes half a minute to follow. Meanwhile the other servers start and become warm.
+	// With follow=master, the master's role moves to the writer's server after half a minute. Start that wait now, and
+	// meanwhile start and warm up the other servers.
 	s.create("followed", sizeBytes())
 	b.fill(slave.engine("followed"))
 	s.command("set", "followed", "follow=master")
@@ -46,7 +48,7 @@ func (b *bench) paths() {
 	direct := plain.through(withoutTLS, plain.servers[0], "vol0", plain.servers[0])
 	ways = append(ways, b.startFloor(&later), way{withoutTLS, func(l load) figures {
 		if !l.writes() {
-			return nil // the master's reads use no link
+			return nil // skip reads, because a read at the master never uses TLS
 		}
 		return direct.measure(l)
 	}})
@@ -59,7 +61,7 @@ func (b *bench) paths() {
 	b.compare(pathLoads, ways)
 }
 
-// attract writes to a volume through a server until that is its master.
+// attract keeps writing to a volume through the server to, until that server has become the volume's master.
 func (s *site) attract(volume string, to *server) {
 	c := to.open(volume + "?client=bench")
 	defer c.Conn.Close()
@@ -70,7 +72,8 @@ func (s *site) attract(volume string, to *server) {
 	})
 }
 
-// startFloor starts the three processes of bench/floor, and warms them.
+// startFloor starts a master and two slaves of bench/floor, the minimal replicator that serves as a baseline, and warms
+// them up.
 func (b *bench) startFloor(later *undo) way {
 	program, socket, addrs := b.build("bench/floor", "floor", ""), subdir(b.tmp)+"/nbd", freeAddrs(2)
 	start := func(args ...string) *process {

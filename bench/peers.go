@@ -9,17 +9,18 @@ import (
 	"strings"
 )
 
-// peer is one running contender.
+// peer is a running storage system under comparison, such as nbdkit, Ceph or blockrepl itself.
 type peer struct {
 	name, dir string
-	engine    []string // fio's options that reach it
-	uri       string   // if it is an NBD server
+	engine    []string // the options with which fio connects to the system
+	uri       string   // its NBD URI; "" if it is not an NBD server
 	procs     []*process
-	links     []string // the addresses on which its servers accept each other
+	links     []string // the addresses on which its servers accept connections from each other
 	cluster   cluster  // empty unless it is blockrepl
 }
 
-// kinds lists the peers in the order of the tables. Each starts with the common content, so that no read finds a hole.
+// kinds lists the storage systems under comparison, in the order of the report's tables. Each is preloaded with the
+// same data, so that no read finds a hole.
 var kinds = []struct {
 	name  string
 	start func(*bench, *peer)
@@ -43,19 +44,21 @@ func (p *peer) remove() {
 	os.RemoveAll(p.dir)
 }
 
-// preload points p at an NBD server, copies the common content to it, and warms its journals.
+// preload points p at the NBD server at uri, and copies the file b.content to that server. For blockrepl, it then keeps
+// writing until the journals are warm.
 func (b *bench) preload(p *peer, uri string) {
 	p.uri = uri
 	p.engine = nbdEngine(uri)
 	b.exec("nbdcopy", "--allocated", b.content, uri)
-	// Half of the content compresses away, and only small requests go into the journal's log.
+	// Write until the journals reuse their files. A pass counts as half the volume's size, because the content
+	// compresses by half. The requests are small, because only small ones go into the journal's log.
 	for done := int64(0); p.cluster != nil && done < *warmMiB; done += max(1, *sizeMiB/2) {
 		b.exec("nbdcopy", "--allocated", "--request-size=65536", b.content, uri)
 	}
 	p.cluster.settle()
 }
 
-// startFile needs no server: fio calls pread and pwrite on a file, always at depth 1.
+// startFile sets up the baseline that has no server: fio calls pread and pwrite on a file, always at queue depth 1.
 func startFile(b *bench, p *peer) {
 	b.exec("cp", "--sparse=never", b.content, p.dir+"/file.img")
 	p.engine = []string{"--ioengine=psync", "--iodepth=1", "--filename=" + p.dir + "/file.img", fmt.Sprint("--size=", sizeBytes())}
@@ -111,8 +114,9 @@ func startBlockrepl(servers int) func(*bench, *peer) {
 	}
 }
 
-// cephConfig takes the directory of the data, the monitor's address, the libraries' directory and the size of an OSD.
-// The cluster has no keys, and listens on loopback only. Its image has no lock, which each short load would have to take.
+// cephConfig is the format string for ceph.conf. Its arguments are the data directory, the monitor's address, the
+// libraries' directory and the size of an OSD. The cluster has no authentication, and listens on loopback only. The RBD
+// image has no exclusive lock, because each short load would have to acquire it.
 const cephConfig = `[global]
 fsid = 0b10c4e9-0000-4000-8000-00000000be9c
 mon_host = v2:%[2]s
@@ -140,7 +144,8 @@ public_addr = 127.0.0.1
 cluster_addr = 127.0.0.1
 `
 
-// unpackCeph unpacks Ceph and the packages that it lacks here, since installing them would start services.
+// unpackCeph unpacks the Debian packages of Ceph and its missing dependencies into bin/ceph, and returns their usr
+// directory. It does not install them, because that would start services.
 func (b *bench) unpackCeph() string {
 	root := filepath.Dir(b.exec("go", "env", "GOMOD"))
 	args := []string{root + "/.ci/unpack", root + "/bin/ceph", "ceph-mon", "ceph-osd", "ceph-base", "ceph-common", "python3-rados", "python3-ceph-argparse"}
@@ -152,13 +157,13 @@ func (b *bench) unpackCeph() string {
 	return root + "/bin/ceph/usr"
 }
 
-// startCeph starts one monitor and three OSDs on files, and imports the common content as an image.
+// startCeph starts one monitor and three OSDs on files, and imports the file b.content as an RBD image.
 func startCeph(b *bench, p *peer) {
 	usr := b.unpackCeph()
 	conf := p.dir + "/ceph.conf"
 	lib := filepath.Dir(must(filepath.Glob(usr + "/lib/*/rados-classes"))[0])
 	check(os.WriteFile(conf, fmt.Appendf(nil, cephConfig, p.dir, freeAddrs(1)[0], lib, max(1<<30, 4*sizeBytes())), 0o644))
-	check(os.Setenv("CEPH_CONF", conf)) // for fio too
+	check(os.Setenv("CEPH_CONF", conf)) // fio inherits this variable too
 	ceph := func(program string, args ...string) []string {
 		return append([]string{"env", "LD_LIBRARY_PATH=" + lib + ":" + lib + "/ceph", "PYTHONPATH=" + usr + "/lib/python3/dist-packages", usr + "/bin/" + program}, args...)
 	}

@@ -14,7 +14,7 @@ func (b *bench) use(parent string) {
 	b.atEnd.add(func() { os.RemoveAll(dir) })
 }
 
-// placed returns a part that runs with a place and the common content.
+// placed wraps run so that it finds the test data in b.content and a fresh data directory in b.dir.
 func placed(run func(*bench)) func(*bench) {
 	return func(b *bench) {
 		b.makeContent()
@@ -22,15 +22,16 @@ func placed(run func(*bench)) func(*bench) {
 	}
 }
 
-// withPlace runs f with b.dir set. BENCH_DIR measures a disk. Otherwise root gets ext4 on a loop device on tmpfs,
-// which measures the software; tmpfs alone has no journal, fsync or block layer.
+// withPlace runs f with b.dir set to a fresh data directory. If BENCH_DIR is set, the directory is there, so the run
+// measures that disk. Otherwise, for root, it is on ext4 on a loop device in memory, so the run measures only the
+// software. Plain tmpfs would not do, because it has no journal, fsync or block layer.
 func (b *bench) withPlace(f func()) {
 	given := os.Getenv("BENCH_DIR")
 	place := "data in a plain directory"
 	b.dir = subdir(cmp.Or(given, b.tmp))
 	b.res.OnDisk = given != ""
 	defer os.RemoveAll(b.dir)
-	if given == "" && os.Geteuid() == 0 && *fleetSize == 0 { // the journals' ballast of a fleet does not fit in memory
+	if given == "" && os.Geteuid() == 0 && *fleetSize == 0 { // a fleet's journals reserve more space than memory has
 		ram := subdir(b.tmp)
 		size := fmt.Sprint(24*sizeBytes() + 12<<30) // enough for all copies and journals; the file is sparse
 		b.exec("mount", "-t", "tmpfs", "-o", "size="+size, "blockrepl-bench", ram)

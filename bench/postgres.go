@@ -24,7 +24,7 @@ func (b *bench) postgres() {
 	if len(found) == 0 || os.Geteuid() != 0 {
 		failf("this part needs root and PostgreSQL: apt-get install postgresql")
 	}
-	// the file systems also hold the database's log
+	// The volume must be large enough for the database's write-ahead log too.
 	s := b.diskSite()
 	size := max(512<<20, 8*sizeBytes())
 	b.use(onDisk())
@@ -64,7 +64,7 @@ func (b *bench) startPostgres(programs, dir string, later *undo) func(load) figu
 	b.exec(as("initdb", "--no-sync", "--auth=peer")...)
 	server := b.spawn("postgres", as("postgres", "-k", sockets, "-c", "listen_addresses=")...)
 	later.add(func() {
-		_ = server.Signal(syscall.SIGQUIT) // it ends its children first, which would keep the file system busy
+		_ = server.Signal(syscall.SIGQUIT) // unlike a kill, this ends the children too, which would block the unmount
 		<-server.done
 	})
 	b.retry(server, func() { b.exec(as("pg_isready")...) })

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-const waitMax = 90 * time.Second // for any state or answer
+const waitMax = 90 * time.Second // the longest wait for any state or answer
 
 // exec runs a program and returns its standard output.
 func (b *bench) exec(args ...string) string { return must(output(b.ctx, args...)) }
@@ -23,7 +23,8 @@ func (b *bench) brief() context.Context {
 	return ctx
 }
 
-// cleanup runs a program even after Ctrl-C. It only prints a failure, so as not to mask an earlier one.
+// cleanup runs a program even after Ctrl-C. If the program fails, cleanup prints the error and does not abort, so that
+// it cannot mask an earlier failure.
 func cleanup(args ...string) {
 	if _, err := output(context.Background(), args...); err != nil {
 		fmt.Fprintln(os.Stderr, "bench: clean up:", err)
@@ -74,9 +75,10 @@ func (b *bench) spawn(role string, args ...string) *process {
 	return p
 }
 
-// kill kills the child and waits for its exit. No server's data is needed afterwards, so none stops gracefully.
+// kill kills the child and waits for its exit. A graceful stop is unnecessary, because no server's data is needed
+// afterwards.
 func (p *process) kill() {
-	_ = p.Kill() // fails only if it has exited
+	_ = p.Kill() // fails only if the process has already exited
 	<-p.done
 }
 
@@ -88,7 +90,7 @@ func (p *process) checkRunning() {
 	}
 }
 
-// retry calls f until it no longer aborts. It gives up after waitMax, or when p exits.
+// retry calls f until f returns without a failed check. It gives up after waitMax, or when the process p exits.
 func (b *bench) retry(p *process, f func()) {
 	began := time.Now()
 	for err := catch(f); err != nil; err = catch(f) {

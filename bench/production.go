@@ -8,11 +8,11 @@ import (
 )
 
 const (
-	// productionTimes is how much larger than -size the volume of the part production is.
+	// productionTimes is the size of the volume in the benchmark part "production", as a multiple of the flag -size.
 	productionTimes = 20
-	// dataPerMemory is how much larger that volume is than the memory of each server.
+	// dataPerMemory is the size of the production volume, as a multiple of each server's memory limit.
 	dataPerMemory = 10
-	// serverMemoryMin is the least memory that a server under full load can live in.
+	// serverMemoryMin is the least memory that a server needs under full load.
 	serverMemoryMin = 512 << 20
 
 	archivePerByte = "archive bytes a client byte"
@@ -23,11 +23,12 @@ var productionLoads = []load{writeLone, writeDeep, writeLarge, mixedDeep, readLo
 // productionSite is a cluster whose volume is archived, has snapshots, and does not fit in the servers' memory.
 type productionSite struct {
 	*site
-	archive   string // the directory
+	archive   string // the directory that receives the backups
 	snapshots int    // how many have been taken
 }
 
-// production measures a volume as people use one, beside a file of the same size that is written synchronously.
+// production measures a volume that is configured as in real use, with backups, snapshots and more data than memory. It
+// compares the volume with a file of the same size that is written synchronously.
 func (b *bench) production() {
 	checkOnDisk()
 	size := productionTimes * sizeBytes()
@@ -52,14 +53,14 @@ func (b *bench) production() {
 	file := []string{"--ioengine=libaio", "--direct=1", "--filename=" + b.dir + "/bare", fmt.Sprint("--size=", size)}
 	b.fill(file)
 	bare := func(l load) figures {
-		b.exec("sync", "-f", b.dir) // so that no load pays for the one before
+		b.exec("sync", "-f", b.dir) // so that the previous load's writeback does not slow this load
 		return b.fio(append(file, "--sync=dsync"), l.plain()+lasting(2))
 	}
 	b.compare(productionLoads, []way{{bareDisk, bare}, {onVolume, s.afterSnapshot}})
 }
 
-// afterSnapshot runs a load in the first seconds after a snapshot. These are the worst of the hour, because nearly
-// every write must first save the old content of its block. The costs include the load's backup.
+// afterSnapshot takes a snapshot and runs a load at once. That is the worst case, because nearly every write must first
+// save the old content of its block. The measured costs include backing up the load's writes.
 func (s *productionSite) afterSnapshot(l load) figures {
 	master := s.servers[0]
 	s.snapshots++
@@ -83,7 +84,8 @@ func (s *productionSite) awaitBackup() { s.command("backup", "wait", "vol0", "--
 
 // treeBytes returns the length of all files below a directory.
 func treeBytes(dir string) (sum float64) {
-	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error { // locks and uploads come and go
+	// Errors are ignored, because lock and upload files vanish during the walk.
+	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error {
 		if info, err := os.Stat(path); err == nil && !info.IsDir() {
 			sum += float64(info.Size())
 		}

@@ -21,8 +21,9 @@ var (
 	marked         = regexp.MustCompile(`(?s)(<!-- bench:(\w+) -->).*?(<!-- /bench -->)`)
 )
 
-// publish replaces the published figures of the parts that have run without a failure, under the repository's root.
-// If figures from another machine remain, the new runs name their own.
+// publish writes the new figures into publishedFile and the manual's pages, in the repository at root. A part that
+// failed or did not run keeps its old figures. If old figures from another machine remain, each new run names the
+// machine on which it ran.
 func (r *result) publish(root string) {
 	old := readResult(filepath.Join(root, publishedFile))
 	all := &result{Version: resultVersion, Machine: r.Machine, Runs: map[string]string{}}
@@ -50,11 +51,11 @@ func (r *result) publish(root string) {
 	}
 }
 
-// fillIn returns a page with its marked blocks replaced.
+// fillIn returns page with the text between each pair of bench markers replaced by the current figures.
 func (r *result) fillIn(page string) string {
 	return marked.ReplaceAllStringFunc(page, func(old string) string {
 		m := marked.FindStringSubmatch(old)
-		if m[2] == "headline" { // within a sentence
+		if m[2] == "headline" { // the headline stands inside a sentence, so it gets no blank lines
 			return m[1] + r.headline() + m[3]
 		}
 		text := r.block(m[2])
@@ -91,7 +92,7 @@ func (r *result) headline() string {
 	return rate
 }
 
-// machineText names the machine, and each run with its parts.
+// machineText returns the sentences that say on which machine, and in which run, each part was measured.
 func (r *result) machineText() string {
 	var runs []string
 	names := map[string][]string{}
@@ -113,7 +114,7 @@ func (r *result) machineText() string {
 	return text + "\n"
 }
 
-// figure returns the median of the rounds for a table, or "" if there is none.
+// figure formats the median of a measurement's rounds for a table cell. It returns "" if there are no samples.
 func (r *result) figure(job, way, unit string) string {
 	v := median(r.values(job, way, unit))
 	switch {
@@ -133,7 +134,8 @@ func significant(v float64, digits int) float64 {
 	return must(strconv.ParseFloat(strconv.FormatFloat(v, 'g', digits, 64), 64))
 }
 
-// ratio returns the ratio of two medians for a table, or "" if one is missing.
+// ratio formats the median of way divided by the median of base, for a table cell. It returns "" if either has no
+// samples.
 func (r *result) ratio(job, way, base, unit string) string {
 	v := median(r.values(job, way, unit)) / median(r.values(job, base, unit))
 	if math.IsNaN(v) {

@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// The jobs and units of the part recovery.
+// The job names and units in the results of the benchmark part "recovery".
 const (
 	newCopy, restoreOfThree = "a new copy", "a restore of three copies"
 	largeOnDisk             = ", ten times the size on a disk"
@@ -22,7 +22,8 @@ const (
 	writerKeeps  = "of the steady writer's rate"
 )
 
-// recovery times a new copy and a restore, beside nbdcopy of the same bytes.
+// recovery measures how long it takes to add a copy to a volume and to restore a backup, compared with nbdcopy of the
+// same bytes.
 func (b *bench) recovery() {
 	b.recoverAt(inMemory, sizeBytes(), func(r *recoverySite) {
 		for range *rounds {
@@ -46,7 +47,8 @@ func (b *bench) recovery() {
 	})
 }
 
-// recoverySite has a full, archived vol0 and a small volume on its servers, and a spare server.
+// recoverySite is a cluster with two volumes: vol0, which is full and backed up, and "small", for a competing load. Its
+// spare server holds no copy at first.
 type recoverySite struct {
 	*site
 	spare *server
@@ -72,8 +74,8 @@ func (b *bench) recoverAt(parent string, size int64, measure func(*recoverySite)
 	measure(r)
 }
 
-// nbdcopy returns the seconds in which vol0 is copied to a file and synced: the better of two, since a disturbed one
-// would flatter the servers.
+// nbdcopy returns the seconds that nbdcopy takes to copy vol0 to a file and sync it. It takes the faster of two runs,
+// because a run that other work has slowed would flatter the servers.
 func (r *recoverySite) nbdcopy() float64 {
 	once := func() float64 {
 		path := subdir(r.dir) + "/plain"
@@ -84,7 +86,7 @@ func (r *recoverySite) nbdcopy() float64 {
 	return min(once(), once())
 }
 
-// act is a recovery, and the steps that remove its result.
+// act is a recovery operation to be timed. do performs it, and undo removes its result for the next round.
 type act struct {
 	name     string
 	do, undo func()
@@ -104,7 +106,8 @@ func (r *recoverySite) acts() []act {
 	}, func() {
 		r.command("volume", "member", "remove", "vol0", spare, "--yes")
 		r.retry(master.proc, func() {
-			_ = catch(func() { r.command("volume", "remove", "vol0", "--copy", spare, "--yes") }) // it may have set it aside by itself
+			// May fail, because the server may have set its copy aside already.
+			_ = catch(func() { r.command("volume", "remove", "vol0", "--copy", spare, "--yes") })
 			r.purge("vol0")
 		})
 	}}, {restoreOfThree, func() {
@@ -115,7 +118,8 @@ func (r *recoverySite) acts() []act {
 	}}}
 }
 
-// purge deletes what is kept of a volume, since a former copy would spare the next round its work.
+// purge deletes the data that a server has set aside from a removed volume or copy. Otherwise the next round could
+// reuse that data, and would have less to copy.
 func (r *recoverySite) purge(name string) {
 	kept := regexp.MustCompile(name + `~\w+`).FindString(r.exec(*binary, "volume", "list", "--all", "--admin", r.servers[0].admin))
 	if kept == "" {
@@ -129,9 +133,10 @@ func (r *recoverySite) status(name string) client.VolumeStatus {
 	return *s.Volume(name)
 }
 
-// timeBeside returns the seconds of an act beside a load of the small volume, and that load's rate meanwhile.
+// timeBeside times a.do while fio runs load on the volume "small"; "" means no load. It returns the seconds, and the
+// load's writes per second during that time.
 func (r *recoverySite) timeBeside(a act, load string) (took, rate float64) {
-	defer time.Sleep(2 * time.Second) // in which the servers free the space
+	defer time.Sleep(2 * time.Second) // give the servers time to free the space
 	defer a.undo()
 	r.exec("sync", "-f", r.dir)
 	if load != "" {

@@ -32,7 +32,8 @@ func (r *result) report(dir string) {
 	fmt.Printf("%sThe full report is %s.\n", summary, path)
 }
 
-// jobTable has a row for each job and a column for each peer. Without a unit it shows each job's own figure.
+// jobTable returns a table with a row for each job and a column for each storage system. If unit is "", each row shows
+// the figure by which its job is compared.
 func (r *result) jobTable(title, unit string, durable bool) string {
 	head := []string{title}
 	rows := [][]string{}
@@ -92,7 +93,7 @@ func (r *result) targetTable() string {
 	return table([]string{"target", "on", "figure", "goal", "measured", ""}, rows)
 }
 
-// aimTable is targetTable for the parts of the manual.
+// aimTable returns the tables of goals and verdicts for the benchmark parts that the manual shows.
 func (r *result) aimTable() string {
 	var rows [][]string
 	for _, a := range pathAims {
@@ -103,7 +104,8 @@ func (r *result) aimTable() string {
 	return table([]string{"aim", "goal", "measured", ""}, rows) + r.of("neighbours").neighbourVerdicts() + r.verdicts(slices.Concat(recoveryAims, idleAims))
 }
 
-// verdicts omits the figures, which the manual shows.
+// verdicts returns a table that says whether each goal in aims was met. It omits the measured figures, because the
+// manual shows them elsewhere.
 func (r *result) verdicts(aims []aim) string {
 	var rows [][]string
 	for _, a := range aims {
@@ -114,7 +116,8 @@ func (r *result) verdicts(aims []aim) string {
 	return table([]string{"aim", "goal", ""}, rows)
 }
 
-// neighbourVerdicts has a column for each busy load. It omits the figures, which the part's own table shows.
+// neighbourVerdicts returns a table that says whether each of neighbourAims was met, with a column for each of
+// busyLoads. It omits the measured figures, because neighbourTable shows them.
 func (r *result) neighbourVerdicts() string {
 	head := []string{"aim beside a busy volume", "goal"}
 	rows := [][]string{}
@@ -136,7 +139,8 @@ func (r *result) neighbourVerdicts() string {
 	return table(head, rows)
 }
 
-// judge returns the cells of a target's row. The verdict is empty if a figure is missing.
+// judge compares the measurement for t with its goal, and returns the cells of a table row. The verdict is "met",
+// "missed", or "" if a figure is missing.
 func (r *result) judge(t target) (goal, measured, verdict string) {
 	got := median(r.values(t.job, t.peer, t.unit))
 	goal = fmt.Sprint(t.rule, " ", t.goal)
@@ -158,7 +162,8 @@ func (r *result) judge(t target) (goal, measured, verdict string) {
 	return goal, compact(got), verdict
 }
 
-// cell returns "median ±spread ×ratio", as far as there are values for each.
+// cell formats samples as "median ±spread ×ratio", where the ratio is to the median of base. It omits the spread of a
+// single sample, and the ratio if base is empty.
 func cell(sorted, base []float64) string {
 	if len(sorted) == 0 {
 		return ""

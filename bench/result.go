@@ -20,22 +20,22 @@ const resultVersion = 3
 type result struct {
 	Version  int               `json:"version"`
 	Machine  string            `json:"machine"`
-	Runs     map[string]string `json:"runs"`    // when and how each part ran; it lacks those with a failure
+	Runs     map[string]string `json:"runs"`    // by part, when and with which flags it ran; failed parts are absent
 	About    []string          `json:"about"`   // the conditions and the versions
 	OnDisk   bool              `json:"on_disk"` // the journals were on a disk
 	Problems []string          `json:"problems"`
 	Samples  []sample          `json:"samples"`
 }
 
-// sample is one run of a job on a peer or a way, or one step of a scenario.
+// sample holds the figures of one measurement: one run of a load on one system or setup, or one step of a scenario.
 type sample struct {
 	Part    string  `json:"part"`
 	Job     string  `json:"job"`
-	Peer    string  `json:"peer,omitempty"` // "" for a scenario
+	Peer    string  `json:"peer,omitempty"` // the system or setup that was measured; "" for a scenario
 	Figures figures `json:"figures"`
 }
 
-// figures are values by their unit, such as "IOPS".
+// figures maps a unit, such as "IOPS", to the value measured in that unit.
 type figures map[string]float64
 
 func (b *bench) newResult() *result {
@@ -59,7 +59,7 @@ func describeRun() string {
 		time.Now().UTC().Format("2006-01-02 15:04"), *rounds, *seconds, *sizeMiB, *warmMiB)
 }
 
-// record adds a scenario's sample.
+// record adds the figures of one step of a scenario to the results.
 func (b *bench) record(step string, f figures) { b.add(step, "", f) }
 
 // add adds a sample unless f is nil, and prints it as progress.
@@ -76,14 +76,14 @@ func (b *bench) add(job, peer string, f figures) {
 	b.res.Samples = append(b.res.Samples, sample{b.part, job, peer, f})
 }
 
-// of returns the samples of one part.
+// of returns a result with only the samples of the named benchmark part.
 func (r *result) of(part string) *result {
 	return &result{Samples: slices.DeleteFunc(slices.Clone(r.Samples), func(s sample) bool { return s.Part != part })}
 }
 
 // problem records and prints err, unless it is nil.
 func (b *bench) problem(err error) {
-	const most = 50 // a fleet repeats its checks every few seconds
+	const most = 50 // a limit, because the fleet run repeats a failing check every few seconds
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err != nil && len(b.res.Problems) < most {
@@ -92,7 +92,7 @@ func (b *bench) problem(err error) {
 	}
 }
 
-// write writes each sample on a line of its own.
+// write saves r as JSON, with each sample on a line of its own.
 func (r *result) write(path string) {
 	text := bytes.ReplaceAll(must(json.Marshal(r)), []byte(`{"part"`), []byte("\n"+`{"part"`))
 	check(os.WriteFile(path, append(text, '\n'), 0o644))

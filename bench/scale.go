@@ -18,12 +18,13 @@ import (
 const (
 	cores      = "cores busy"
 	waiting    = "goroutines waiting"
-	locksShown = 3 // of each profile
+	locksShown = 3 // how many of the most contended locks are reported from each profile
 )
 
 var scaleVolumes = []int{1, 2, 8}
 
-// lockProfiles are Go's profiles of contention, with what their stacks show.
+// lockProfiles names Go's two contention profiles. Beside each is the label for its stacks: where the lock was
+// released, or where it was awaited.
 var lockProfiles = [][2]string{{"mutex", "released in"}, {"block", "awaited in"}}
 
 func volumesText(n int) string { return fmt.Sprint("volumes: ", n) }
@@ -60,7 +61,8 @@ func (b *bench) scale() {
 	b.profileLocks(widest, most)
 }
 
-// writeTo loads the first n volumes at once, and returns their sum.
+// writeTo runs a write load on the first n volumes at once. It returns their total IOPS, and how many cores the server
+// kept busy.
 func (s *server) writeTo(n int, options string) figures {
 	var loads []fioLoad
 	for i := range n {
@@ -76,7 +78,7 @@ func (s *server) writeTo(n int, options string) figures {
 	return figures{iops: rate, cores: (cpuSeconds(s.proc) - before) * rate / done}
 }
 
-// profileLocks records the places with the most contention while n volumes are written.
+// profileLocks records the functions with the most lock contention while n volumes are written.
 func (b *bench) profileLocks(s *server, n int) {
 	length := math.Ceil(2 * *seconds)
 	var profiles errgroup.Group

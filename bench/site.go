@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// The loads of a site, as options of fio.
+// The standard loads, each with its name and its options for fio.
 var (
 	writeLone  = load{"4 KiB write, depth 1", "--rw=randwrite --bs=4k --iodepth=1"}
 	writeDeep  = load{"4 KiB write, depth 32", "--rw=randwrite --bs=4k --iodepth=32"}
@@ -24,7 +24,8 @@ var (
 
 type load struct{ name, options string }
 
-// plain returns the load's options with data that does not compress, and other blocks in each run.
+// plain returns the load's fio options, extended so that the data does not compress and each run picks different
+// blocks.
 func (l load) plain() string { return l.options + " --buffer_compress_percentage=0 --randrepeat=0 " }
 
 func (l load) writes() bool { return !strings.Contains(l.options, "read ") }
@@ -33,11 +34,12 @@ func (l load) writes() bool { return !strings.Contains(l.options, "read ") }
 // volumes that a command creates.
 type site struct {
 	*bench
-	servers cluster // those with copies; the first is the master
-	door    *server // nil if there is none
+	servers cluster // the servers that hold copies; the first is the master
+	door    *server // the gateway, which holds no copies; nil if there is none
 }
 
-// newSite returns a site of that many copies under b.dir, without starting it.
+// newSite returns a cluster under b.dir with one server for each copy, and a gateway if door is set. It does not start
+// the servers.
 func (b *bench) newSite(copies int, door bool) *site {
 	s := &site{bench: b, servers: b.newCluster(copies + 1)}
 	s.door = s.servers[copies]
@@ -64,8 +66,8 @@ func (s *site) start() {
 	s.all().start()
 }
 
-// sharedSite returns three servers and a door with a warm vol0, in a directory under parent. Later parts get the same
-// ones, since warming takes long.
+// sharedSite returns a running cluster of three servers and a door, with a warmed-up vol0, in a directory under parent.
+// Later calls with the same arguments return the same cluster, because warming up takes long.
 func (b *bench) sharedSite(parent string, size int64) *site {
 	key := fmt.Sprint(parent, " ", size)
 	if b.sites[key] == nil {
@@ -85,7 +87,7 @@ func (s *site) command(args ...string) {
 	s.exec(append(append([]string{*binary}, args...), "--admin", s.servers[0].admin)...)
 }
 
-// create creates a volume on all servers but the door. Its master stays on the first.
+// create creates a volume on all servers but the door. It sets follow=off, so that the first server stays the master.
 func (s *site) create(name string, size int64) {
 	var ids []string
 	for _, server := range s.servers {
@@ -98,7 +100,8 @@ func (s *site) create(name string, size int64) {
 	}
 }
 
-// wantMaster aborts unless a volume is healthy and has that master, or the figures would bear the wrong name.
+// wantMaster aborts unless the named volume is healthy and has the given master, because after a failover the figures
+// would describe another setup than their label says.
 func (s *site) wantMaster(name string, master *server) {
 	for _, v := range must(master.api.Status(s.brief())).Volumes {
 		if v.Name == name && v.Master == master.id && v.State == client.StateHealthy {
@@ -108,8 +111,8 @@ func (s *site) wantMaster(name string, master *server) {
 	failf("%s is not healthy with the master %s", name, master.id)
 }
 
-// engine returns fio's options for a volume at this server. All clients have one identity, so that none finds a
-// volume held by the one before.
+// engine returns the options with which fio connects to a volume at this server. All clients use one client id, so that
+// a new client is not refused because the previous one still holds the volume.
 func (s *server) engine(volume string) []string { return nbdEngine(s.export(volume)) }
 
 func (s *server) export(volume string) string {
@@ -123,8 +126,8 @@ const untimed = "--time_based=0 --runtime=0 "
 // fill writes a whole disk once, so that no read finds a hole and no write allocates.
 func (b *bench) fill(engine []string) { b.fio(engine, writeLarge.plain()+untimed) }
 
-// warm fills a disk, and then writes until the journals reuse their files and memory. Large and small writes have
-// different files.
+// warm fills a disk, and then writes until the journals reuse their files and memory. It makes both large and small
+// writes, because a journal stores them in different files.
 func (b *bench) warm(engine []string) {
 	b.fill(engine)
 	amount := fmt.Sprintf("--io_size=%dm ", *warmMiB)
@@ -132,13 +135,13 @@ func (b *bench) warm(engine []string) {
 	b.fio(engine, writeDeep.plain()+untimed+amount+"--bs=16k")
 }
 
-// way is one of the things that a table compares.
+// way is one of the setups that a table compares, such as a bare disk or a client at a slave.
 type way struct {
 	name    string
 	measure func(load) figures // returns nil to skip a load
 }
 
-// compare runs each load on each way, in rounds. A different way goes first in each round.
+// compare measures each load on each setup in ways, once per round. A different setup goes first in each round.
 func (b *bench) compare(loads []load, ways []way) {
 	for round := range *rounds {
 		for _, l := range loads {
@@ -150,7 +153,8 @@ func (b *bench) compare(loads []load, ways []way) {
 	}
 }
 
-// through returns the way to a volume through one server.
+// through returns the setup in which fio reaches volume through server. A measurement fails if the volume's master is
+// no longer master.
 func (s *site) through(name string, server *server, volume string, master *server) way {
 	return way{name, func(l load) figures {
 		defer s.startProfiles(strings.ReplaceAll(s.part+" "+l.name+" "+name, " ", "-"), s.all())()
@@ -161,12 +165,12 @@ func (s *site) through(name string, server *server, volume string, master *serve
 	}}
 }
 
-// lasting returns fio's option for a multiple of -seconds.
+// lasting returns the fio option that makes a load run for times the flag -seconds.
 func lasting(times float64) string {
 	return fmt.Sprint("--runtime=", time.Duration(times**seconds*float64(time.Second)).Milliseconds(), "ms ")
 }
 
-// The parents of the sites' directories.
+// inMemory and onDisk are the directories under which the benchmark clusters keep their data.
 const inMemory = "/dev/shm"
 
 func onDisk() string { return cmp.Or(os.Getenv("BENCH_DIR"), "/var/tmp") }

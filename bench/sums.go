@@ -2,8 +2,8 @@ package main
 
 import "fmt"
 
-// sums measures the cost of checksums, beside the same source linked without them. One server is the worst case,
-// since no replication dilutes the cost.
+// sums measures the cost of block checksums, by comparing with a build that has them switched off. It uses one server,
+// which is the worst case, because no replication dilutes the cost.
 func (b *bench) sums() {
 	programs := map[bool]string{
 		true:  b.build("cmd/blockrepl", "with-sums", ""),
@@ -48,7 +48,7 @@ func (b *bench) sumsOf(name string, size int64, programs map[bool]string) {
 		})
 		return last
 	}
-	// Each turn writes other blocks, so that the sums of the thin volume keep growing.
+	// Each run gets a new seed and writes different blocks, so that the thin volume keeps gaining checksums.
 	wrote := load("4 KiB writes", func(turn int) string {
 		return fmt.Sprint(small, "--rw=randwrite --randseed=", turn)
 	})
@@ -56,7 +56,7 @@ func (b *bench) sumsOf(name string, size int64, programs map[bool]string) {
 		if full {
 			return small + "--rw=randread"
 		}
-		// Random reads would find only holes, so they repeat the offsets of the last writes.
+		// On the thin volume, random reads would find only holes, so the reads repeat the offsets of the last writes.
 		n := int64(min(wrote[true][requests], wrote[false][requests]))
 		return fmt.Sprint(small, "--rw=randread --time_based=0 --loops=1000 --randseed=", pairs, " --io_size=", n*blockSize)
 	})

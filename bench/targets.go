@@ -8,20 +8,22 @@ type target struct {
 	times           string // if set, the goal is a multiple of this peer's figure; "a or b" means the higher one
 }
 
-// aim is a target of a part that the manual shows.
+// aim is a performance target that the manual shows, with the text of its row.
 type aim struct {
 	text string
 	target
 }
 
-// pathAims compare with the floor without TLS, since it has none.
+// pathAims are the goals relative to bench/floor, a minimal replicator. They use the figures without TLS, because
+// bench/floor has no TLS.
 var pathAims = []aim{
 	{"4 KiB writes at depth 1, without TLS", target{writeLone.name, withoutTLS, iops, "≥", 0.93, floor}},
 	{"their p99", target{writeLone.name, withoutTLS, p99, "≤", 1.5, floor}},
 	{"4 KiB writes at depth 32, without TLS", target{writeDeep.name, withoutTLS, iops, "≥", 0.85, floor}},
 }
 
-// neighbourAims have no job, since they apply to each of busyLoads.
+// neighbourAims are the goals for a quiet volume beside a busy one. Their job is empty, because they apply to each of
+// busyLoads.
 var neighbourAims = []aim{
 	{"the quiet one keeps", target{"", quietBeside, iops, "≥", 0.25, quietAlone}},
 	{"its p99, µs", target{"", quietBeside, p99, "≤", 5000, ""}},
@@ -49,7 +51,7 @@ var idleAims = []aim{
 	{"packets, the same", target{manyVolumes, "", packetsOfOne, "≤", 3, ""}},
 }
 
-// targets are those of the other parts.
+// targets are the performance goals of the benchmark parts that the manual does not show.
 var targets = []target{
 	{"randwrite-4k-qd32", "blockrepl-3", iops, "≥", 0.45, "nbdkit"},
 	{"randwrite-4k-qd32", "blockrepl-3", iops, "≥", 8, "quorum"},

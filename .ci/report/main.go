@@ -32,8 +32,8 @@ func (i id) String() string { return strings.TrimSuffix(path.Base(i.pkg)+"."+i.t
 
 type report struct {
 	w       io.Writer
-	output  map[id][]string     // of unfinished tests and packages
-	running map[string]bool     // top-level tests
+	output  map[id][]string     // the output so far of each unfinished test and package
+	running map[string]bool     // the top-level tests that are running now
 	skipped map[string][]string // tests by reason
 	failed  []string
 	passed  int
@@ -103,7 +103,8 @@ func (r *report) add(line []byte) {
 		}
 	case "fail":
 		for open := range r.output {
-			// A panic or a timeout leaves its stack in the output of a test that never finishes.
+			// When a package fails, also print the output of its unfinished tests, because a panic or a timeout leaves
+			// its stack there.
 			if e.Test == "" && open.pkg == e.Package && open != of {
 				fmt.Fprint(r.w, r.finish(open))
 			}

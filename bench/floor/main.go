@@ -22,7 +22,7 @@ import (
 
 const (
 	headerBytes = 96
-	// bufferBytes bounds a batch of records or replies. A request may have half as much.
+	// bufferBytes bounds a batch of records or replies. A single request may be at most half this size.
 	bufferBytes = 8 << 20
 )
 

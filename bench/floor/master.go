@@ -10,24 +10,24 @@ import (
 )
 
 const (
-	// gatherBytes is the size at which a batch is sent although more requests have arrived.
+	// gatherBytes is the size at which a batch is sent even if more requests are waiting to be read.
 	gatherBytes = 1 << 20
 	dialMax     = time.Minute
 )
 
-// master numbers the writes of one client at a time.
+// master gives each write a sequence number and replicates it. It serves one client at a time.
 type master struct {
 	*store
 	slaves []net.Conn
-	wake   chan struct{} // for runLog
-	seq    uint64        // the last number; owned by serve
+	wake   chan struct{} // tells runLog that toLog has records
+	seq    uint64        // the last sequence number given to a write; owned by serve
 
 	mu       sync.Mutex // also held while writing to the client
 	client   net.Conn
 	toLog    []byte
-	durable  []uint64 // here, then on each slave
+	durable  []uint64 // the last durable sequence number of the master, then of each slave
 	answered uint64
-	cookies  []uint64 // of the writes above answered
+	cookies  []uint64 // the NBD cookies of the writes that are not answered yet, in order
 	replies  []byte   // scratch
 }
 
@@ -128,13 +128,14 @@ func (m *master) runAcks(server int, conn net.Conn) {
 	ack := make([]byte, 8)
 	for {
 		must(io.ReadFull(in, ack))
-		if in.Buffered() < len(ack) { // only the newest counts
+		if in.Buffered() < len(ack) { // skip an acknowledgement if a newer one has already arrived
 			m.stored(server, be.Uint64(ack))
 		}
 	}
 }
 
-// stored answers the writes that all servers have.
+// stored notes that a server has made the records up to seq durable, and answers the writes that are now durable on all
+// servers.
 func (m *master) stored(server int, seq uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

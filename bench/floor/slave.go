@@ -5,7 +5,8 @@ import (
 	"net"
 )
 
-// runSlave logs all the records that have arrived, and acknowledges them with the last number.
+// runSlave accepts the master's connection at addr. It logs the records that arrive in batches, and acknowledges each
+// batch with its last sequence number.
 func runSlave(s *store, addr string) {
 	conn := must(must(net.Listen("tcp", addr)).Accept())
 	buf := make([]byte, bufferBytes)

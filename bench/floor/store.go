@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	trimBytes       = 1 << 20  // logged between two trims
-	checkpointBytes = 32 << 20 // applied between two fsyncs of the image
+	trimBytes       = 1 << 20  // the log is trimmed after this many bytes
+	checkpointBytes = 32 << 20 // the image is fsynced after this many bytes
 	applyEvery      = 5 * time.Millisecond
 )
 
@@ -21,7 +21,7 @@ type store struct {
 	db        *pebble.DB
 	image     *os.File
 	size      int64
-	untrimmed int // bytes
+	untrimmed int // bytes logged since the last trim
 
 	mu      sync.Mutex
 	toApply []byte
@@ -35,7 +35,8 @@ func openStore(dir string, size int64) *store {
 	return s
 }
 
-// append returns the last record of the batch once all are durable. Only one goroutine may call it.
+// append logs a batch of records durably, queues them for the image, and returns the last record. Only one goroutine
+// may call it.
 func (s *store) append(batch []byte) (last record) {
 	b := s.db.NewBatchWithSize(len(batch) + 1024)
 	for last = range records(batch) {

@@ -64,7 +64,8 @@ func (a Addr) bracketed() string {
 	switch {
 	case right == string(a):
 		return ""
-	case isIPv6(text) && (err != nil || port < 1000 || !isIPv6(text[:i])): // otherwise the last group is probably a port, such as 8080
+	// A last group of 1000 or more, such as 8080, is more likely a port.
+	case isIPv6(text) && (err != nil || port < 1000 || !isIPv6(text[:i])):
 		return net.JoinHostPort(text, "PORT")
 	case isIPv6(text[:i]) && err == nil:
 		return right

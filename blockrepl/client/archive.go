@@ -6,18 +6,19 @@ import (
 	"time"
 )
 
-// An archive is a backup outside the cluster from which a volume can be restored to any record.
+// An archive is the store of backups outside the cluster. It holds bases (full backups) and the records (writes) after
+// them, so a volume can be restored to any record's sequence number.
 
 // ArchiveStatus is one server's view of a volume's archive.
 type ArchiveStatus struct {
-	Archive string `json:"archive"` // where it is
-	Sends   bool   `json:"sends"`   // this server is the sender, not a standby
-	// Number is the last record that the archive has, and Newest its time.
+	Archive string `json:"archive"` // the archive's location
+	Sends   bool   `json:"sends"`   // this server is the one that uploads; the others stand by
+	// Number is the sequence number of the last record in the archive, and Newest is that record's time.
 	Number     uint64    `json:"number"`
 	Newest     time.Time `json:"newest"`
 	LagRecords uint64    `json:"lag_records"`
-	LagSeconds float64   `json:"lag_seconds"` // how long records have been waiting
-	// Late is set if this server reports the archive in the volume's Reason.
+	LagSeconds float64   `json:"lag_seconds"` // how long records have been waiting for their upload
+	// Late is set if the backup lags or fails badly enough that this server mentions it in the volume's Reason.
 	Late bool `json:"late,omitempty"`
 	// Unused is set if the volume has never been written to, and so needs no archive.
 	Unused bool `json:"unused,omitempty"`
@@ -27,33 +28,36 @@ type ArchiveStatus struct {
 	// Oldest is the earliest restorable moment, or zero if there is none.
 	Oldest time.Time `json:"oldest"`
 	Bases  int       `json:"bases"`
-	// BehindGap is set if the newest records follow a gap or depend on lost objects. They cannot be restored
-	// until the next base is complete.
+	// BehindGap is set if the newest archived records follow a gap or depend on lost objects. They cannot be restored
+	// until the next base (full backup) is complete.
 	BehindGap bool `json:"behind_gap,omitempty"`
-	// BaseElsewhere is set if a base is needed and another server was found to be making it.
+	// BaseElsewhere is set if a full backup is needed and another server was found to be making it.
 	BaseElsewhere bool `json:"base_elsewhere,omitempty"`
-	// BaselessSeconds is how long the newest records have had no usable base. It is 0 while a base is making
-	// progress.
+	// BaselessSeconds is how long the newest records have lacked a full backup from which to restore them. It is 0
+	// while a full backup is making progress.
 	BaselessSeconds float64 `json:"baseless_seconds"`
-	Failure         string  `json:"failure"` // why the last attempt failed; "": it did not
+	Failure         string  `json:"failure"` // why the last attempt to archive failed; "" if it succeeded
 	Failures        uint64  `json:"failures"`
-	// Gaps counts the gaps since this server started, and Gap is the reason for the last one.
+	// Gaps counts the gaps in the archived records since this server started, and Gap is the reason for the last one.
 	Gaps uint64 `json:"gaps"`
 	Gap  string `json:"gap"`
-	// LeftOut says why the volume is not archived, or is "". If it is set, only Archive has a meaning.
+	// LeftOut says why the volume is not backed up, or is "". If it is set, the only other meaningful field is Archive.
 	LeftOut string `json:"left_out,omitempty"`
-	// Description is nil from a server of 0.3.0.
+	// Description says whether the volume's metadata in the archive is current. It is nil if the server runs release
+	// 0.3.0.
 	Description *DescriptionStatus `json:"description,omitempty"`
 }
 
 // DescriptionStatus says whether the archive has a volume's name, size, options and named snapshots.
 type DescriptionStatus struct {
-	// Number is the last record as of which the stored description is right. It is 0 while that is outdated.
+	// Number is the sequence number up to which the archived description is known to be correct. It is 0 while the
+	// description is outdated.
 	Number uint64 `json:"number"`
-	// Snapshots lists the named snapshots that cannot be restored from the archive yet. It omits those that no copy has.
+	// Snapshots lists the named snapshots that cannot be restored from the archive yet. It omits snapshots whose
+	// content no server has.
 	Snapshots []string `json:"snapshots,omitempty"`
-	// LagSeconds is how long the description has been outdated or a snapshot has been lacking. The latter does not count
-	// while a base is making progress.
+	// LagSeconds is how long the description has been outdated, or a snapshot has been missing from the archive. A
+	// missing snapshot does not count while a full backup is making progress.
 	LagSeconds float64 `json:"lag_seconds"`
 }
 
@@ -74,32 +78,33 @@ type ArchiveVolume struct {
 	UUID      string    `json:"uuid"`
 	Cluster   string    `json:"cluster"`
 	SizeBytes int64     `json:"size_bytes"`
-	Written   time.Time `json:"written"` // when the head or the description was last written
-	// Described is false if only servers of 0.3.0 have archived the volume. The fields up to Spans are then unknown.
+	Written   time.Time `json:"written"` // when the volume's manifest or description was last written
+	// Described is false if the archive has no description of the volume, because only servers of release 0.3.0 have
+	// archived it. The fields between here and Spans are then unknown.
 	Described bool `json:"described,omitempty"`
-	// Options holds the volume's options, named and spelled as in docs/options.md. Label repeats one of them.
+	// Options holds the volume's options, named and spelled as in docs/options.md. Label repeats the option "label".
 	Options   map[string]string `json:"options,omitempty"`
 	Label     string            `json:"label,omitempty"`
-	Claim     string            `json:"claim,omitempty"`     // as in VolumeLine
-	Snapshots []ArchiveSnapshot `json:"snapshots,omitempty"` // the named ones, oldest first
-	// Unwritten is set if the volume holds only zeroes. It can then be restored although it has no spans.
+	Claim     string            `json:"claim,omitempty"`     // see VolumeLine.Claim
+	Snapshots []ArchiveSnapshot `json:"snapshots,omitempty"` // the named snapshots, oldest first
+	// Unwritten is set if the volume holds only zeroes. It can then be restored although Spans is empty.
 	Unwritten bool      `json:"unwritten,omitempty"`
 	Created   time.Time `json:"created,omitzero"` // zero if unknown
 	Removed   time.Time `json:"removed,omitzero"` // zero unless the volume was removed
 	Seen      time.Time `json:"seen,omitzero"`    // when its servers last reached the archive
-	// Continues is set if the volume was restored, or is an activated standby. ReplacedBy is the uuid of such a
-	// volume that has taken the place of this one.
+	// Continues is the archived state from which this volume began, if it was restored or is an activated standby.
+	// ReplacedBy is the UUID of a restored volume or activated standby that has replaced this one.
 	Continues  *ArchiveOrigin `json:"continues,omitempty"`
 	ReplacedBy string         `json:"replaced_by,omitempty"`
-	// Terms are the periods in which the volume had a name and was in force, oldest first.
+	// Terms lists the periods in which the volume had one name and no other volume had replaced it, oldest first.
 	Terms []ArchiveTerm `json:"terms,omitempty"`
 	// Began is the start of the oldest run of records that the archive remembers. The volume may be older.
 	Began time.Time `json:"began,omitzero"`
 	// Spans are the restorable ranges, oldest first.
 	Spans []ArchiveSpan `json:"spans"`
-	// Unlisted is set if the store's lists lag, and do not show the volume's objects yet.
+	// Unlisted is set if the object store's listings lag behind, and do not show the volume's objects yet.
 	Unlisted bool `json:"unlisted,omitempty"`
-	// Missing describes records that the store has lost.
+	// Missing describes archived records that the object store has lost.
 	Missing []string `json:"missing,omitempty"`
 }
 
@@ -111,7 +116,8 @@ type ArchiveSnapshot struct {
 	SizeBytes int64     `json:"size_bytes"`
 	Held      bool      `json:"held,omitempty"`
 	Expires   time.Time `json:"expires,omitzero"` // an estimate
-	// Lacking is set if the archive has neither a base of the snapshot nor the records before it.
+	// Lacking is set if the snapshot cannot be restored, because the archive has neither a full backup of it nor the
+	// records that lead to it.
 	Lacking bool `json:"lacking,omitempty"`
 }
 
@@ -120,17 +126,18 @@ type ArchiveOrigin struct {
 	UUID      string    `json:"uuid"`
 	Number    uint64    `json:"number"`
 	Time      time.Time `json:"time,omitzero"`       // of the restore or the activation
-	Successor bool      `json:"successor,omitempty"` // it was an activated standby, not a plain restore
+	Successor bool      `json:"successor,omitempty"` // the volume began as an activated standby, not as a plain restore
 }
 
 // ArchiveTerm is a period in which an archived volume had one name, and no other volume had taken its place.
 type ArchiveTerm struct {
 	Name string `json:"name"`
-	// How is the way it began: created, imported, cloned, renamed, undeleted, restored, activated or recovered.
+	// How says how the period began: the volume was created, imported, cloned, renamed, undeleted, restored, activated
+	// or recovered.
 	How   string    `json:"how"`
 	From  time.Time `json:"from,omitzero"`  // zero if unknown
-	Until time.Time `json:"until,omitzero"` // zero while it lasts
-	// OriginUUID is the volume from which it was cloned, restored, activated or recovered.
+	Until time.Time `json:"until,omitzero"` // zero if the period has not ended
+	// OriginUUID identifies the volume from which this volume was cloned, restored, activated or recovered.
 	OriginUUID string `json:"origin_uuid,omitempty"`
 }
 
@@ -153,7 +160,7 @@ type ArchiveList struct {
 // ArchivePlace identifies an archive. The zero value selects the one in the server's configuration.
 type ArchivePlace struct {
 	URL string `json:"url,omitempty"`
-	Key string `json:"key,omitempty"` // the file with its key, on the server's host
+	Key string `json:"key,omitempty"` // the path of the archive's key file, on the server's host
 }
 
 func (p ArchivePlace) query() url.Values {
@@ -182,7 +189,7 @@ type ArchiveCheck struct {
 	Records   int      `json:"record_objects"`
 	Bases     int      `json:"bases"`
 	Chunks    int      `json:"chunks"`
-	Snapshots int      `json:"snapshots,omitempty"` // the named ones that can be restored
+	Snapshots int      `json:"snapshots,omitempty"` // how many named snapshots can be restored
 	ReadBytes int64    `json:"read_bytes"`
 	Damage    []string `json:"damage"` // the first 100 findings
 }
@@ -201,19 +208,21 @@ func (c *Client) VerifyArchive(ctx context.Context, at ArchivePlace, volume stri
 // volume.
 type FromArchiveRequest struct {
 	ArchivePlace
-	Volume string `json:"volume,omitempty"` // its name there, or its uuid; "": the same
-	// To is a snapshot's name, a number, a time such as 2026-01-31T15:04, or an age such as -15m. Empty selects the
-	// newest state.
+	Volume string `json:"volume,omitempty"` // the source's name or UUID in the archive; "" means the target's name
+	// To is the state to restore: a snapshot's name, a sequence number, a time such as 2026-01-31T15:04, or an age such
+	// as -15m. Empty selects the newest state.
 	To     string `json:"to,omitempty"`
 	DryRun bool   `json:"dry_run,omitempty"`
-	// AcceptLoss restores a volume whose description is damaged, without options. Servers of 0.3.0 reject it.
+	// AcceptLoss restores a volume even if its archived description is damaged; the volume's options are then lost.
+	// Servers of release 0.3.0 reject this field.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
-	// As is for a volume whose name ends in PartialSuffix, and needs FromArchiveReport.Direct. If its servers can, they
-	// fill their images directly, and a new volume with another uuid replaces it; the report then names that volume.
+	// As describes the final volume when the restore goes into a temporary volume, whose name ends in PartialSuffix. It
+	// may be set only if the plan has FromArchiveReport.Direct. If they can, the servers then write their images
+	// directly, and a new volume with another UUID replaces the temporary one. The report then names that new volume.
 	As *FinalVolume `json:"as,omitempty"`
 }
 
-// FinalVolume describes the volume that replaces a partial one at the end of a restore.
+// FinalVolume describes the volume that replaces the temporary volume NAME.partial at the end of a restore.
 type FinalVolume struct {
 	Name string `json:"name"`
 	// Options are added to those of the partial volume: history, snapshots, scrubs, limits and label.
@@ -224,45 +233,49 @@ type FinalVolume struct {
 type FromArchiveReport struct {
 	Volume    string    `json:"volume"`
 	From      string    `json:"from"`       // the archive
-	Number    uint64    `json:"number"`     // the last record that it holds; in a dry run there may be some more
+	Number    uint64    `json:"number"`     // the sequence number of the last record restored; the real restore may get further than a dry run
 	Time      time.Time `json:"time"`       // of record Number
-	SizeBytes int64     `json:"size_bytes"` // of the volume then, at least
+	SizeBytes int64     `json:"size_bytes"` // a lower bound of the volume's size at that time
 	ReadBytes int64     `json:"read_bytes"` // upper bound of the download
-	// Source is the name of the archived volume, and Snapshots are its named snapshots. SourceUUID identifies it, or
-	// the earlier volume that it continues if only that has the moment.
+	// Source is the name of the archived volume, and Snapshots are its named snapshots. SourceUUID identifies that
+	// volume. If the requested moment exists only in an earlier volume that the source continues, SourceUUID identifies
+	// the earlier volume.
 	Source     string   `json:"source,omitempty"`
 	SourceUUID string   `json:"source_uuid,omitempty"`
 	Snapshots  []string `json:"snapshots,omitempty"`
-	// Options is as in ArchiveVolume. The caller gives them to the volume that it creates.
+	// Options holds the archived volume's options, as in ArchiveVolume. The caller sets them on the volume that it
+	// creates.
 	Options map[string]string `json:"options,omitempty"`
-	Claim   string            `json:"claim,omitempty"` // as in VolumeLine; the restore sets it
-	// Lost is set if the archive has newer records after a gap, but no base to restore them from.
+	Claim   string            `json:"claim,omitempty"` // see VolumeLine.Claim; the restore sets it on the new volume
+	// Lost is set if the archive has newer records after a gap, but no full backup to restore them from.
 	Lost bool `json:"lost,omitempty"`
-	// Reached is set if the newest state was requested, and the volume's description knows of this higher number.
+	// Reached is set if the newest state was requested, but the volume's archived description shows that the volume got
+	// further than Number. It is that higher sequence number.
 	Reached uint64 `json:"reached,omitempty"`
-	// Unfinished is set if the volume was being rolled back or filled at the requested moment. It says so in a sentence.
-	// The restore then yields the state before that began.
+	// Unfinished is a sentence for the user if, at the requested moment, the volume was being rolled back or populated,
+	// as by a clone or a restore. The restore then yields the state before that work began.
 	Unfinished string `json:"unfinished,omitempty"`
-	// Baseless is the uuid of the requested volume if that has no base. The restore then yields the state from which it
-	// began, that of SourceUUID, and lacks all that was written to it.
+	// Baseless is the UUID of the requested volume if the archive has no full backup of it. The restore then yields the
+	// state of SourceUUID from which that volume began, and lacks all of that volume's own writes.
 	Baseless string `json:"baseless,omitempty"`
 	// Remarks name other volumes that the request may have meant, such as the other side of an activation.
 	Remarks []string `json:"remarks,omitempty"`
 	Done    bool     `json:"done"`
-	// Direct is set in a plan if all servers that answer accept FromArchiveRequest.As.
+	// Direct is set in the answer to PlanRestore if all responding servers support FromArchiveRequest.As.
 	Direct bool `json:"direct,omitempty"`
 	// VolumeBytes is the size of the target volume, existing or planned.
 	VolumeBytes int64 `json:"volume_bytes,omitempty"`
-	// DataBytes is set in a plan. It estimates the space that each copy takes, for CreateRequest.DataBytes.
+	// DataBytes is set in the answer to PlanRestore. It estimates the space that each copy takes, for
+	// CreateRequest.DataBytes.
 	DataBytes int64 `json:"data_bytes,omitempty"`
 	// The remaining fields are set only if Done is. State is the target's state, and Servers lists its
 	// copies, master first.
 	UUID         string      `json:"uuid,omitempty"`
 	State        VolumeState `json:"state,omitempty"`
 	Servers      []string    `json:"servers,omitempty"`
-	WrittenBytes int64       `json:"written_bytes,omitempty"` // excludes zeroes; counts overwrites
+	WrittenBytes int64       `json:"written_bytes,omitempty"` // omits zeroes; a block that was written twice counts twice
 	Seconds      float64     `json:"seconds,omitempty"`
-	Resumed      bool        `json:"resumed,omitempty"` // it has continued an earlier attempt
+	Resumed      bool        `json:"resumed,omitempty"` // this restore continued an earlier, interrupted attempt
 }
 
 // PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
@@ -277,9 +290,11 @@ func (c *Client) FromArchive(ctx context.Context, volume string, q FromArchiveRe
 
 // DrillRequest is the body of POST /v1/volumes/{name}/drill.
 type DrillRequest struct {
-	// Force creates the scratch volume even if a file system lacks space for its full size, or no majority answers.
+	// Force creates the drill's scratch volume even if a file system lacks space for its full size, or no majority of
+	// servers answers.
 	Force bool `json:"force,omitempty"`
-	// IgnoreSpace and NoMajority each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	// IgnoreSpace skips only the check for space, and NoMajority only the check for a majority; Force skips both.
+	// Servers of release 0.3.0 reject these fields.
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
 	NoMajority  bool `json:"no_majority,omitempty"`
 }
@@ -287,19 +302,20 @@ type DrillRequest struct {
 // DrillReport is the answer to a DrillRequest.
 type DrillReport struct {
 	Volume string `json:"volume"`
-	// Passed is set if the restored volume was identical. Otherwise Failure has the reason.
+	// Passed is set if the restored volume was identical to the original. Otherwise Failure has the reason.
 	Passed  bool   `json:"passed"`
 	Failure string `json:"failure,omitempty"`
 	// Number, Time and SizeBytes describe the moment that was restored.
 	Number       uint64    `json:"number"`
 	Time         time.Time `json:"time"`
 	SizeBytes    int64     `json:"size_bytes"`
-	Servers      []string  `json:"servers,omitempty"` // of the scratch volume
+	Servers      []string  `json:"servers,omitempty"` // the servers of the scratch volume
 	WrittenBytes int64     `json:"written_bytes"`
 	// RestoreSeconds is the duration of the restore alone, and Seconds that of the whole drill.
 	RestoreSeconds float64 `json:"restore_seconds"`
 	Seconds        float64 `json:"seconds"`
-	// CleanupError is set if the scratch volume or the snapshot remains. The next drill removes them.
+	// CleanupError is set if the drill could not remove its scratch volume or its snapshot. The next drill removes
+	// them.
 	CleanupError string `json:"cleanup_error,omitempty"`
 }
 

@@ -6,19 +6,20 @@ import (
 	"fmt"
 )
 
-// CurrentBackup is the answer to GET /v1/volumes/{name}/current-backup. The master gives it only after its
-// peers have confirmed that it still leads. The status of a server that is cut off may lack newer writes; this cannot.
+// CurrentBackup is the answer to GET /v1/volumes/{name}/current-backup. The master answers only after its peers have
+// confirmed that it is still the master. So this answer cannot miss newer writes, as the status of an isolated server
+// can.
 type CurrentBackup struct {
 	Server string `json:"server"` // the master
 	UUID   string `json:"uuid"`
-	// Number covers every write that was acknowledged before the request.
+	// Number is a sequence number at or above that of every write that was acknowledged before the request.
 	Number uint64 `json:"number"`
 	// Archive is nil if neither the master nor the server that was asked archives the volume.
 	Archive *ArchiveStatus `json:"archive,omitempty"`
 }
 
-// CurrentBackup returns a volume's newest number, and how much of the volume its archive has. Any server accepts the
-// request. It fails if no master can confirm the number.
+// CurrentBackup returns a volume's newest sequence number, and how much of the volume its archive has. Any server
+// accepts the request. It fails if no master can confirm that number.
 func (c *Client) CurrentBackup(ctx context.Context, volume string) (CurrentBackup, error) {
 	current, err := get[CurrentBackup](ctx, c, volumePath(volume, "current-backup"))
 	if lacksRoute(err) {
@@ -27,8 +28,9 @@ func (c *Client) CurrentBackup(ctx context.Context, volume string) (CurrentBacku
 	return current, err
 }
 
-// currentBackupOfOlderServer is CurrentBackup for a master of 0.4.0. That server has its peers confirm that it leads
-// before it checks a snapshot. So the status that it reports after the dry run of a snapshot is current.
+// currentBackupOfOlderServer emulates CurrentBackup for a master of release 0.4.0, which lacks the route. It asks for a
+// dry run of a snapshot, because the master then has its peers confirm that it is still the master. The status that the
+// master reports afterwards is therefore current.
 func (c *Client) currentBackupOfOlderServer(ctx context.Context, volume string) (CurrentBackup, error) {
 	list, err := c.VolumesOf(ctx, cmp.Or(c.UUID, volume))
 	if err != nil {
@@ -49,7 +51,8 @@ func (c *Client) currentBackupOfOlderServer(ctx context.Context, volume string) 
 		if v == nil || v.Master != status.Server {
 			continue
 		}
-		if leftOut := v.Archive != nil && v.Archive.LeftOut != ""; unconfirmed != nil && !leftOut { // a standby may refuse snapshots
+		// Ignore the refusal if the volume has no backups, since a standby may refuse snapshots.
+		if leftOut := v.Archive != nil && v.Archive.LeftOut != ""; unconfirmed != nil && !leftOut {
 			return CurrentBackup{}, unconfirmed
 		}
 		return CurrentBackup{Server: status.Server, UUID: line.UUID, Number: v.Last, Archive: v.Archive}, nil

@@ -2,13 +2,14 @@ package client
 
 import "context"
 
-// RemoveBackupPath is where any server accepts a RemoveBackupRequest. Servers of 0.3.0 lack it.
+// RemoveBackupPath is the URL path at which any server accepts a RemoveBackupRequest. Servers of release 0.3.0 lack it.
 const RemoveBackupPath = "/v1/archive/remove"
 
 // RemoveBackupRequest asks to delete all backups of a removed volume from the server's own archive.
 type RemoveBackupRequest struct {
 	Volume string `json:"volume"` // its name in the archive, or its uuid
-	// Cluster is the cluster that made the backups; "" is the server's. The server cannot see the volumes of another.
+	// Cluster is the cluster that made the backups; "" means the server's own. The server cannot check whether another
+	// cluster still has the volume.
 	Cluster string `json:"cluster,omitempty"`
 	DryRun  bool   `json:"dry_run,omitempty"`
 }
@@ -20,11 +21,12 @@ type RemoveBackupReport struct {
 	Archive   string `json:"archive"`
 	Objects   int    `json:"objects"`
 	Bytes     int64  `json:"bytes"`
-	Snapshots int    `json:"snapshots,omitempty"` // the named ones among them
+	Snapshots int    `json:"snapshots,omitempty"` // how many named snapshots the backups include
 	Done      bool   `json:"done"`                // false in a dry run
 }
 
-// RemoveBackup deletes backups for good. It is refused while the cluster has the volume, or may have it.
+// RemoveBackup permanently deletes a volume's backups. The server refuses while the volume still exists in the cluster,
+// or may exist.
 func (c *Client) RemoveBackup(ctx context.Context, q RemoveBackupRequest) (RemoveBackupReport, error) {
 	r, err := post[RemoveBackupReport](ctx, c, RemoveBackupPath, q)
 	return r, explainNoRoute(err, "cannot remove backups")

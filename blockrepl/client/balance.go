@@ -15,7 +15,7 @@ type Move struct {
 	To     string `json:"to"`
 }
 
-// Leads returns the number of volumes that each responding server leads.
+// Leads returns, for each responding server, the number of volumes of which it is the master.
 func (s *ClusterStatus) Leads() map[string]int {
 	leads := map[string]int{}
 	for i := range s.Servers {
@@ -31,13 +31,13 @@ func (s *ClusterStatus) Leads() map[string]int {
 	return leads
 }
 
-// Moves returns a short list of moves after which no server leads two more volumes than a server that could
-// take one over. All volumes weigh the same. Only healthy volumes move, and only to in-sync servers. Those
-// with MasterStays count, but do not move. The result is deterministic.
+// Moves returns a short list of moves that balance the masters. Afterwards no server is the master of two more volumes
+// than another server that could take one of them over. All volumes weigh the same. Only healthy volumes move, and only
+// to in-sync servers. Volumes with MasterStays count, but do not move. The result is deterministic.
 func (s *ClusterStatus) Moves() []Move {
 	b := balance{leads: s.Leads(), master: map[string]string{}, able: map[string][]string{}}
 	for i := range s.Servers {
-		if s.Servers[i].Draining || s.Servers[i].InMaintenance() { // it hands its volumes over by itself, and accepts none
+		if s.Servers[i].Draining || s.Servers[i].InMaintenance() { // such a server hands its volumes over by itself, and accepts none
 			delete(b.leads, s.Servers[i].Server)
 		}
 	}
@@ -67,7 +67,7 @@ type balance struct {
 	leads   map[string]int
 	volumes []string // movable volumes, sorted
 	master  map[string]string
-	able    map[string][]string // the servers that could lead each volume
+	able    map[string][]string // by volume, the servers that could become its master
 }
 
 func (b *balance) mayLead(v *ClusterVolume) (able []string) {
@@ -97,8 +97,8 @@ func (b *balance) improve() bool {
 	return false
 }
 
-// chain returns the shortest chain of moves to the least loaded server that it can reach, or nil if none
-// helps.
+// chain returns the shortest chain of moves that shifts one mastership from the given server to the least loaded server
+// that it can reach. It returns nil if no chain improves the balance.
 func (b *balance) chain(from string) (best []Move) {
 	least := b.leads[from] - 1
 	chains := map[string][]Move{from: nil}
@@ -126,9 +126,9 @@ func (b *balance) chain(from string) (best []Move) {
 // Promoter makes a server the master of a volume.
 type Promoter func(ctx context.Context, server, volume string, q PromoteRequest) (PromoteReport, error)
 
-// Carry performs the move. If a graceful handover is impossible, for example because the master has gone, it
-// changes nothing and returns an error. If that shows only during the move, the error has CodeIncomplete. The
-// volume's clients pause for a few milliseconds.
+// Carry performs the move, by a dry run and then a real call of promote. If a graceful handover is impossible, for
+// example because the master has gone, it changes nothing and returns an error. If the problem appears only during the
+// real call, the error has CodeIncomplete. The volume's clients pause for a few milliseconds.
 func (m Move) Carry(ctx context.Context, promote Promoter) error {
 	for _, dryRun := range []bool{true, false} {
 		r, err := promote(ctx, m.To, m.Volume, PromoteRequest{DryRun: dryRun, Automatic: true})

@@ -2,7 +2,8 @@ package client
 
 import "context"
 
-// The requests of `blockrepl bench`. Servers of 0.4.0 lack them, and refuse them with a CommandError.
+// This file has the requests that `blockrepl bench` sends. Servers of release 0.4.0 do not know them, so the methods
+// then return a CommandError.
 
 // A scratch volume is the only kind of volume that BenchVolume writes to. Its name begins with ScratchPrefix, and its
 // label is ScratchLabel.
@@ -33,8 +34,8 @@ type BenchServerReport struct {
 // DiskLatency is how long a disk takes to write 4 KiB and to sync them.
 type DiskLatency struct {
 	Server string `json:"server"`
-	Holds  string `json:"holds"`          // journal or images
-	Disk   string `json:"disk,omitempty"` // its name in the status; "" for the journal
+	Holds  string `json:"holds"`          // what the disk stores: journal or images
+	Disk   string `json:"disk,omitempty"` // the disk's name in the status; "" for the journal
 	Path   string `json:"path"`
 	Latency
 	// Skipped says why this kind of disk is never measured, and Error why a measurement failed.

@@ -9,11 +9,12 @@ const GroupMax = 64
 type GroupBookmarkRequest struct {
 	Volumes []string `json:"volumes"` // 1 to GroupMax, each once
 	Name    string   `json:"name"`
-	// KeepSeconds is the retention; 0 means until removed.
+	// KeepSeconds is how long the snapshots are kept; 0 means until they are removed.
 	KeepSeconds int64 `json:"keep_seconds,omitempty"`
-	// Hold makes the snapshots Held.
+	// Hold protects the new snapshots from expiring and from being dropped for space; see Bookmark.Held.
 	Hold bool `json:"hold,omitempty"`
-	// Remove removes the snapshot from the volumes that have it. The code is CodeNotFound if none has.
+	// Remove removes the snapshot from the volumes that have it, instead of taking it. The error has CodeNotFound if no
+	// volume has it.
 	Remove bool `json:"remove,omitempty"`
 	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing
 }
@@ -22,15 +23,17 @@ type GroupBookmarkRequest struct {
 type GroupBookmarkReport struct {
 	Name      string           `json:"name"`
 	Bookmarks []BookmarkReport `json:"bookmarks"` // in the order of the request
-	// HeldSeconds is the longest time for which the writes to a volume were held.
+	// HeldSeconds is the longest time for which the writes to any of the volumes were blocked while the snapshots were
+	// taken.
 	HeldSeconds float64 `json:"held_seconds"`
 }
 
-// GroupBookmark takes a snapshot of several volumes at one instant, or of none: no snapshot contains a write
-// that began after the completion of a write that another one lacks. Each is then an ordinary snapshot.
+// GroupBookmark takes a snapshot of several volumes at one instant, on all of them or on none. The snapshots are
+// consistent with each other: if one contains a write, the others contain every write that completed before that write
+// began. Afterwards each is an ordinary snapshot.
 //
-// The snapshots of a group have exactly the same Time. After an unknown outcome, the group is complete if every
-// volume has the snapshot with that Time. The servers remove an incomplete group by themselves.
+// The snapshots of a group have exactly the same Time. After an unknown outcome, the group is complete if every volume
+// has the snapshot with that Time. The servers remove an incomplete group by themselves.
 func (c *Client) GroupBookmark(ctx context.Context, q GroupBookmarkRequest) (GroupBookmarkReport, error) {
 	return post[GroupBookmarkReport](ctx, c, "/v1/bookmarks", q)
 }

@@ -11,40 +11,49 @@ import (
 	"time"
 )
 
-// A snapshot names a past state of a volume, which can be read while the volume is in use. Servers that still
-// have the records after a snapshot can also show every moment that they cover.
+// A snapshot, called a bookmark in this API, names a past state of a volume, which can be read while the volume is in
+// use. A server that still has the records (writes) after a snapshot can also show the volume as of any of those
+// records.
 
-// Bookmark describes a snapshot, or a moment between two, whose name is then its number.
+// Bookmark describes a snapshot, or a point in time between two snapshots. The Name of such a point is its sequence
+// number.
 type Bookmark struct {
 	Name      string    `json:"name"`
-	Seq       uint64    `json:"seq"` // the number of the last record before it
+	Seq       uint64    `json:"seq"` // the sequence number of the last record that the snapshot includes
 	Time      time.Time `json:"time"`
 	SizeBytes int64     `json:"size_bytes"` // the volume's size at that time
-	// LeftSeconds is the minimum remaining retention; 0 means until removed. The snapshot is dropped earlier
-	// if the disk has no space for old contents. That of a held one stops at 1, and it goes once it is released.
+	// LeftSeconds is the minimum remaining retention; 0 means until removed. The snapshot is dropped earlier if the
+	// disk has no space for old contents. For a held snapshot the countdown stops at 1, and the snapshot expires once
+	// it is released.
 	LeftSeconds int64 `json:"left_seconds,omitempty"`
-	// Schedule is the part of the volume's schedule that removes the snapshot in its turn, such as "hourly:24", or "".
+	// Schedule is the rule of the volume's snapshot schedule that will eventually remove this snapshot, such as
+	// "hourly:24", or "".
 	Schedule string `json:"schedule,omitempty"`
-	// Servers lists the servers that answered and have its content. It may be empty.
+	// Servers lists the servers that answered and have the snapshot's content. It may be empty.
 	Servers []string `json:"servers"`
-	// Lost is set if every copy answered, and none has its content. It stays listed until it is removed.
+	// Lost is set if every server with a copy answered, and none has the snapshot's content. The snapshot stays listed
+	// until it is removed.
 	Lost bool `json:"lost,omitempty"`
 	// Automatic is set if the snapshot was taken for the volume's history, not by an operator.
 	Automatic bool `json:"automatic,omitempty"`
-	// Held is set if the snapshot neither expires nor is dropped for space. A server counts as full instead.
+	// Held is set if the snapshot neither expires nor is dropped for space. A server that runs out of space keeps the
+	// snapshot and counts as full.
 	Held bool `json:"held,omitempty"`
-	// Followed is set on a standby's copy of a snapshot of its source. It can be held, released or removed only there.
+	// Followed is set if the volume is a standby, and this snapshot mirrors a snapshot of its source volume. The
+	// snapshot can be held, released or removed only on the source.
 	Followed bool `json:"followed,omitempty"`
-	// HoldIgnoredBy is empty, except from a server of 0.3.0 that has older peers.
+	// HoldIgnoredBy lists the servers that are too old to honour Held. Only a server of release 0.3.0 with older peers
+	// sets it.
 	HoldIgnoredBy []string `json:"hold_ignored_by,omitempty"`
-	// UsedBytes is the size of the old contents that were saved between it and the next snapshot, on the server
-	// where that is largest. Older snapshots may need them too.
+	// UsedBytes is the size of the old contents that were saved between this snapshot and the next, on the server where
+	// that size is largest. Older snapshots may need those contents too.
 	UsedBytes int64 `json:"used_bytes,omitempty"`
-	// BackTo is the target number of a rollback that started at this snapshot; 0 once it has finished.
+	// BackTo is set on the snapshot at which a running rollback started. It is the sequence number to which the volume
+	// is being rolled back, and 0 once the rollback has finished.
 	BackTo uint64 `json:"back_to,omitempty"`
 }
 
-// absent reports whether a list names b although no server that answered has it.
+// absent reports whether b is listed although no responding server has its content.
 func (b *Bookmark) absent() bool { return b.Servers != nil && len(b.Servers) == 0 }
 
 // ValidBookmark reports whether s is a valid snapshot name: a valid volume name that starts with a letter, so
@@ -59,10 +68,10 @@ type BookmarkRequest struct {
 	// KeepSeconds is the retention; 0 means until removed.
 	KeepSeconds int64 `json:"keep_seconds,omitempty"`
 	Remove      bool  `json:"remove,omitempty"` // remove the snapshot instead of taking it
-	// UnlessHeld makes Remove refuse a held snapshot. Servers before 0.4.0 reject it.
+	// UnlessHeld makes Remove refuse a held snapshot. Servers before release 0.4.0 reject this field.
 	UnlessHeld bool `json:"unless_held,omitempty"`
-	// Hold makes the snapshot Held. With Existing, no snapshot is taken: that of this name is held, or released
-	// if Hold is false.
+	// Hold protects the snapshot from expiring; see Bookmark.Held. If Existing is set, no snapshot is taken: the
+	// existing snapshot Name is held, or released if Hold is false.
 	Hold     bool `json:"hold,omitempty"`
 	Existing bool `json:"existing,omitempty"`
 	// DryRun runs the checks and changes nothing.
@@ -75,7 +84,8 @@ type BookmarkReport struct {
 	Bookmark Bookmark `json:"bookmark"`
 }
 
-// Bookmark takes or removes a snapshot. It has the same number on all servers, and clients may keep writing.
+// Bookmark takes or removes a snapshot. The snapshot has the same sequence number on all servers, and clients may keep
+// writing.
 func (c *Client) Bookmark(ctx context.Context, volume string, q BookmarkRequest) (BookmarkReport, error) {
 	return command[BookmarkReport](ctx, c, volume, "bookmark", q)
 }
@@ -88,20 +98,23 @@ type BookmarkList struct {
 	// lacks, or cannot read in full.
 	Missing []Bookmark `json:"missing,omitempty"`
 	Damaged []Bookmark `json:"damaged,omitempty"`
-	// Silent are the servers of the volume that did not answer, and why.
+	// Silent maps each of the volume's servers that did not answer to the reason.
 	Silent map[string]string `json:"silent,omitempty"`
-	// Stale is set if those servers may have taken or removed snapshots without the one that made the list.
+	// Stale is set if the list may be outdated, because the servers in Silent may have taken or removed snapshots
+	// without the server that made the list.
 	Stale bool `json:"stale,omitempty"`
-	// Moment is the moment requested with at=, such as at=-15m, or the latest earlier one that is available.
-	// It is nil if that is a snapshot.
+	// Moment is the point in time that the query parameter at= requested, such as at=-15m, or the latest earlier point
+	// that is available. It is nil if that point is a snapshot.
 	Moment *Bookmark `json:"moment,omitempty"`
-	// Disorder says why the requested time names no moment, or is "": a wrong clock has dated the records around it.
+	// Disorder explains why the requested time cannot be mapped to a record: the records around it were dated by a
+	// wrong clock. It is "" otherwise.
 	Disorder string `json:"disorder,omitempty"`
-	// Unfinished is set if the volume was being filled at the requested moment. Moment is then the state before that.
+	// Unfinished is set if the volume was being rolled back or populated at the requested time. Moment is then the
+	// state before that work began.
 	Unfinished *Unfinished `json:"unfinished,omitempty"`
 	// History is how far back each server's history reaches, if history is enabled.
 	History map[string]HistoryStatus `json:"history,omitempty"`
-	// RoomBytes is how much more old content each server could keep.
+	// RoomBytes is, by server, the space that is left for the old contents that snapshots need.
 	RoomBytes map[string]int64 `json:"room_bytes,omitempty"`
 	// Differing lists the servers, fewer than half, whose image a verify found to differ from the master's. A
 	// snapshot's Servers omits them if another server has the snapshot.
@@ -115,18 +128,20 @@ type BookmarkList struct {
 	UpSeconds map[string]float64 `json:"up_seconds,omitempty"`
 }
 
-// Unfinished describes numbers that are no moments of a volume, because a rollback or a command that fills it was running.
+// Unfinished describes a range of sequence numbers at which a volume's content is not consistent, because a rollback or
+// a command that populates the volume was running.
 type Unfinished struct {
-	After    uint64 `json:"after"`    // the last number before them
-	Through  uint64 `json:"through"`  // the requested one; more may follow
-	Activity string `json:"activity"` // completes "the volume was"
+	After    uint64 `json:"after"`    // the last sequence number before the range
+	Through  uint64 `json:"through"`  // the requested sequence number; the range may extend further
+	Activity string `json:"activity"` // what was running, worded to follow "the volume was"
 }
 
 // BookmarkStatus describes the named snapshots that a server lacks.
 type BookmarkStatus struct {
-	Missing int      `json:"missing"`        // the lost and the damaged ones included
-	Lost    []string `json:"lost,omitempty"` // the names of those that no copy has
-	// Fetching is the one that is arriving from Source. It is complete up to byte DoneBytes of TotalBytes.
+	Missing int      `json:"missing"`        // how many snapshots the server lacks, including lost and damaged ones
+	Lost    []string `json:"lost,omitempty"` // the names of the snapshots that no server has
+	// Fetching names the snapshot that this server is fetching from the server Source. The transfer has reached byte
+	// DoneBytes of TotalBytes.
 	Fetching   string `json:"fetching,omitempty"`
 	Source     string `json:"source,omitempty"`
 	DoneBytes  int64  `json:"done_bytes,omitempty"`
@@ -147,7 +162,7 @@ func (c *Client) Bookmarks(ctx context.Context, volume string) (BookmarkList, er
 	return get[BookmarkList](ctx, c, volumePath(volume, "bookmarks"))
 }
 
-// Moment is a place in a volume's history: a number, or else a time.
+// Moment is a point in a volume's history: the sequence number Seq, or the time Time if Seq is 0.
 type Moment struct {
 	Seq  uint64
 	Time time.Time
@@ -235,9 +250,11 @@ type RollbackRequest struct {
 	To     string `json:"to"` // the name of a snapshot, or a Moment
 	DryRun bool   `json:"dry_run"`
 	Force  bool   `json:"force"` // proceed even if clients are attached
-	// AcceptLoss writes zeroes in place of old content that no server can read. Servers before 0.4.0 reject it.
+	// AcceptLoss writes zeroes in place of old content that no server can read. Servers before release 0.4.0 reject
+	// this field.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
-	// IgnoreSpace and Disconnect each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	// IgnoreSpace skips only the check for space, and Disconnect only the check for attached clients; Force skips both.
+	// Servers of release 0.3.0 reject these fields.
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
 	Disconnect  bool `json:"disconnect,omitempty"`
 }
@@ -247,7 +264,8 @@ type RollbackReport struct {
 	Volume string   `json:"volume"`
 	UUID   string   `json:"uuid,omitempty"` // of the volume
 	To     Bookmark `json:"to"`
-	// Upper bounds on the changes since To: a rewritten extent may hold the same data.
+	// Extents, Bytes and Records measure the changes since the state To. They are upper bounds, because a rewritten
+	// extent may hold the same data.
 	Extents int    `json:"extents"`
 	Bytes   int64  `json:"bytes"`
 	Records uint64 `json:"records"`

@@ -10,7 +10,8 @@ type DiskSpace struct {
 	JournalBytes  int64 `json:"journal_bytes"`
 	RemovedBytes  int64 `json:"removed_bytes"` // removed volumes and former copies
 	OtherBytes    int64 `json:"other_bytes"`   // other programs' files, and the file system's own
-	// PromisedBytes is the sum of the copies' full sizes, written or not.
+	// PromisedBytes is the sum of the full sizes of the volumes' copies on the disk, whether or not they are written
+	// yet.
 	PromisedBytes int64 `json:"promised_bytes"`
 }
 
@@ -23,10 +24,10 @@ type DiskState string
 // The states of a disk.
 const (
 	DiskOK       DiskState = "ok"
-	DiskDraining DiskState = "draining" // the disk or its server is being emptied
-	DiskClosed   DiskState = "closed"   // it keeps its copies, and takes no new ones
-	DiskFailed   DiskState = "failed"   // it is missing, broken or hangs, so its space is unknown
-	DiskJournal  DiskState = "journal"  // it holds the journal, and never an image
+	DiskDraining DiskState = "draining" // the copies are being moved off the disk or its server
+	DiskClosed   DiskState = "closed"   // the disk keeps its copies, and takes no new ones
+	DiskFailed   DiskState = "failed"   // the disk is missing, broken or hangs, so its space is unknown
+	DiskJournal  DiskState = "journal"  // the disk holds the journal, and never a volume's image
 )
 
 // DiskStatus is one disk of a server: a file system or a thin pool.
@@ -35,22 +36,22 @@ type DiskStatus struct {
 	Path   string    `json:"path"`           // a directory, or lvm:GROUP/POOL
 	Tags   []string  `json:"tags,omitempty"` // in addition to those of its server
 	State  DiskState `json:"state"`
-	Reason string    `json:"reason,omitempty"` // why it has failed or is closed
+	Reason string    `json:"reason,omitempty"` // why the disk has failed or is closed
 	Next   string    `json:"next,omitempty"`   // advice for the operator
-	// Store is equal for disks that share a file system or pool, also among the servers of one host. It is "" if
-	// that is unknown.
+	// Store identifies the underlying file system or thin pool. It is equal for disks that share one, even across the
+	// servers of one host. It is "" if unknown.
 	Store string `json:"store,omitempty"`
 	DiskSpace
 	Copies int `json:"copies"`
 	// Overcommit limits PromisedBytes, as a multiple of SizeBytes. Zero means no limit.
 	Overcommit float64 `json:"overcommit,omitempty"`
-	// ReserveBytes is the part of the free space that healing and moves leave alone.
+	// ReserveBytes is the part of the free space that is not used for rebuilt or moved copies.
 	ReserveBytes int64 `json:"reserve_bytes"`
-	// LargestBytes is the size of the largest new volume of which it would take a copy.
+	// LargestBytes is the size of the largest new volume of which the disk would accept a copy.
 	LargestBytes int64 `json:"largest_bytes"`
-	// GrowthBytes is the change of its used space in the last day. It is 0 during the first hours.
+	// GrowthBytes is the change in the disk's used space over the last day. It is 0 during the first hours.
 	GrowthBytes int64 `json:"growth_bytes"`
-	// Found lists the images that other data directories have left on it.
+	// Found lists the volume images on this disk that belong to another data directory.
 	Found []FoundImage `json:"found,omitempty"`
 }
 
@@ -59,28 +60,31 @@ type Capacity struct {
 	DiskSpace
 	Offer
 	Tags []TagCapacity `json:"tags,omitempty"`
-	// Uncounted lists the servers and disks that DiskSpace omits, apart from doors.
+	// Uncounted lists the servers and disks that DiskSpace omits. Doors (gateways) are omitted too, but not listed.
 	Uncounted []Uncounted `json:"uncounted,omitempty"`
 	// Loss is nil if no server holds a copy, or the figures are incomplete.
 	Loss *ServerLoss `json:"loss,omitempty"`
 	// Warnings affect neither the state of a volume nor the exit status of `blockrepl status`.
 	Warnings []DiskWarning `json:"warnings,omitempty"`
-	// Unhealable does not affect them either.
+	// Unhealable lists the volumes that could not replace a lost copy. Like Warnings, it affects no state or exit
+	// status.
 	Unhealable []Unhealable `json:"unhealable,omitempty"`
 }
 
-// Unhealable lists volumes whose tags or apart leave no server to replace a lost copy, for the same reason.
+// Unhealable lists volumes that could not replace a lost copy, because no other server satisfies their options tags and
+// apart. All volumes of one entry have the same Reason.
 type Unhealable struct {
 	Volumes []string `json:"volumes"`
 	Reason  string   `json:"reason"`
 	Next    string   `json:"next"`
 }
 
-// Offer is the space for new volumes of one kind. Unlike DiskSpace, it counts a volume once, not once for each copy.
+// Offer is the space available for new volumes that have the given number of copies. Unlike DiskSpace, it counts a
+// volume once, not once for each copy.
 type Offer struct {
 	Copies         int   `json:"copies"`
-	LargestBytes   int64 `json:"largest_bytes"`   // of one volume
-	AvailableBytes int64 `json:"available_bytes"` // of all together, if they are written in full
+	LargestBytes   int64 `json:"largest_bytes"`   // the size of the largest single volume that fits
+	AvailableBytes int64 `json:"available_bytes"` // the total size of the new volumes that fit, if they are written in full
 }
 
 // TagCapacity is the space of the disks that have a tag, or whose server has it.
@@ -96,13 +100,14 @@ type Uncounted struct {
 	Reason string `json:"reason"`
 }
 
-// ServerLoss says whether healing could replace the copies of the server that holds the most data.
+// ServerLoss says whether the cluster has room to rebuild the copies of the server that holds the most data, if that
+// server were lost.
 type ServerLoss struct {
 	Server    string `json:"server"`
 	Copies    int    `json:"copies"`
 	DataBytes int64  `json:"data_bytes"`
 	Fits      bool   `json:"fits"`
-	// Unplaced counts the copies that would find no server. Reason explains the first.
+	// Unplaced counts the copies for which no other server would be found. Reason explains the first such copy.
 	Unplaced int    `json:"unplaced,omitempty"`
 	Reason   string `json:"reason,omitempty"`
 }
@@ -118,9 +123,9 @@ type DiskWarning struct {
 
 // The kinds of DiskWarning.
 const (
-	WarnFull     = "full"     // it is at least 85% full
-	WarnGrowth   = "growth"   // the last day's growth fills it within a week
-	WarnPromised = "promised" // it is promised more than its overcommit allows, or than twice its size without one
+	WarnFull     = "full"     // the disk is at least 85% full
+	WarnGrowth   = "growth"   // at the last day's rate of growth, the disk is full within a week
+	WarnPromised = "promised" // PromisedBytes exceeds the overcommit limit, or twice the disk's size if there is no limit
 )
 
 // CopyDisk is where a server keeps its copy of a volume.

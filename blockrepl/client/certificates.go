@@ -10,37 +10,39 @@ import (
 	"time"
 )
 
-// CertificateState tells how close a certificate is to its end.
+// CertificateState tells how close a certificate is to its expiry.
 type CertificateState string
 
 // The states, from best to worst.
 const (
 	CertificateValid  CertificateState = "valid"
-	CertificateEnding CertificateState = "ending" // within 30 days
-	// CertificateDue is an ending certificate in the last third of its life. A short-lived one that a program
-	// renews in time is always ending, but never due.
+	CertificateEnding CertificateState = "ending" // expires within 30 days
+	// CertificateDue means that a certificate expires within 30 days and is in the last third of its life. A
+	// short-lived certificate that a program renews in time is always CertificateEnding, but never CertificateDue.
 	CertificateDue   CertificateState = "due"
 	CertificateEnded CertificateState = "ended"
 )
 
 var certificateStates = []CertificateState{CertificateValid, CertificateEnding, CertificateDue, CertificateEnded}
 
-// certificateNotice is enough to renew during working hours, even over holidays.
+// certificateNotice is how long before its expiry a certificate is reported. That is enough to renew it during working
+// hours, even over holidays.
 const certificateNotice = 30 * 24 * time.Hour
 
 // CertificateStatus describes a certificate that a server uses: its own, or that of a CA.
 type CertificateStatus struct {
 	Name   string           `json:"name"`
 	CA     bool             `json:"ca,omitempty"`
-	Uses   []string         `json:"uses"` // peers, nbd
+	Uses   []string         `json:"uses"` // the connections that use the certificate: "peers", "nbd"
 	File   string           `json:"file"` // on the server's host
 	Begins time.Time        `json:"begins"`
 	Ends   time.Time        `json:"ends"`
 	State  CertificateState `json:"state"`
-	// Spare marks a trusted CA that did not sign the server's certificate. It is never due.
+	// Spare marks a trusted CA that did not sign the server's certificate. Its State is never worse than
+	// CertificateEnding.
 	Spare bool `json:"spare,omitempty"`
-	// OldClients names the connected NBD clients that still use a former CA, and so may be unable to reconnect. Only
-	// the certificate that the server shows its clients has it.
+	// OldClients names the connected NBD clients that still use a former CA, and so may be unable to reconnect. It is
+	// set only on the certificate that the server presents to its clients.
 	OldClients []string `json:"old_clients,omitempty"`
 }
 
@@ -59,7 +61,7 @@ func (c *CertificateStatus) StateAt(now time.Time) CertificateState {
 	return CertificateEnding
 }
 
-// FirstEnd returns the earliest end among the certificates with that use, or zero if there is none.
+// FirstEnd returns the earliest expiry among the certificates that have the given use, or zero if there is none.
 func FirstEnd(list []CertificateStatus, use string) (first time.Time) {
 	for _, c := range list {
 		if slices.Contains(c.Uses, use) && (first.IsZero() || c.Ends.Before(first)) {
@@ -69,12 +71,12 @@ func FirstEnd(list []CertificateStatus, use string) (first time.Time) {
 	return first
 }
 
-// CertificateNote describes certificates that end or have ended, and that one action replaces.
+// CertificateNote is a warning about certificates that expire soon or have expired, and that one action replaces.
 type CertificateNote struct {
 	Servers      []string
 	State        CertificateState
 	Reason, Next string
-	OldClients   bool // it is about clients with a former CA instead; its state is CertificateEnding
+	OldClients   bool // the note is about clients that use a former CA; State is then CertificateEnding
 }
 
 // CertificateNotes returns the notes on the servers' certificates, the worst first.
@@ -141,7 +143,8 @@ func oldClientsNote(servers []ServerStatus) []CertificateNote {
 	return []CertificateNote{n}
 }
 
-// advice says how to replace the certificate. `cert renew` replaces only what servers show each other.
+// advice tells the operator how to replace the certificate. It suggests `cert renew` only for the certificates between
+// servers, because that command replaces no others.
 func (c *CertificateStatus) advice() string {
 	switch {
 	case c.Spare:
@@ -152,7 +155,8 @@ func (c *CertificateStatus) advice() string {
 	return "replace " + c.File + " and reload the server; `blockrepl cert create` makes certificates"
 }
 
-// endText says when the certificates of the servers, or that of their CA, end.
+// endText returns a sentence that says when the servers' certificates expire, or their CA's certificate if ca is not
+// "".
 func endText(state CertificateState, ca string, servers []string, first time.Time) string {
 	const shown = 8
 	of := "server " + servers[0]
@@ -179,15 +183,15 @@ func endText(state CertificateState, ca string, servers []string, first time.Tim
 	return subject + " " + ends + on
 }
 
-// RenewProtocol is the ALPN protocol by which one server renews the certificate of another without a link. Both may
-// present certificates that have ended, and no other request is allowed.
+// RenewProtocol is the ALPN protocol by which one server renews the certificate of another server to which it has no
+// regular connection. Both may present expired certificates, and no other request is allowed.
 const RenewProtocol = "blockrepl-renew"
 
-// SigningRequest is a server's request for a new certificate. The key that it is for never leaves the server.
+// SigningRequest is a server's request for a new certificate. The private key never leaves the server.
 type SigningRequest struct {
 	Request []byte   `json:"request"` // PKCS #10, DER
-	Chain   [][]byte `json:"chain"`   // the present certificate first, DER
-	Proof   []byte   `json:"proof"`   // the present key's signature of Request
+	Chain   [][]byte `json:"chain"`   // the server's current certificate chain, leaf first, DER
+	Proof   []byte   `json:"proof"`   // a signature of Request, made with the server's current key
 	Trusted [][]byte `json:"trusted"` // the SHA-256 of the public key of each CA that the server trusts
 }
 
@@ -198,7 +202,8 @@ type SignedCertificate struct {
 	CA []byte `json:"ca"`
 }
 
-// LimitedDoors returns the ids of the doors that may open only some volumes. The status may omit those that are off.
+// LimitedDoors returns the ids of the doors (gateways) that may open only some volumes. The cluster's status is no
+// substitute, because it may omit such doors while they are down.
 func (c *Client) LimitedDoors(ctx context.Context) ([]string, error) {
 	return get[[]string](ctx, c, "/v1/certificates/doors")
 }

@@ -37,8 +37,8 @@ type Client struct {
 	// UUID, if set, selects the volume of each request that names one. Such a request follows a rename, and never
 	// reaches another volume that has taken the name.
 	UUID string
-	// Passed, if set, is called when a command was forwarded to another server and run there. A dry run and a request
-	// that only reads do not count.
+	// Passed, if set, is called with the id of another server when a command was forwarded to that server and run
+	// there. It is not called for a dry run, or for a request that only reads.
 	Passed func(server string)
 }
 
@@ -82,13 +82,13 @@ func (c *Client) Get(ctx context.Context, path string) (io.ReadCloser, error) {
 
 // The codes of a CommandError.
 const (
-	CodeRefused    = "refused"     // the server cannot, or must not, do it now; nothing was changed
-	CodeSplitBrain = "split-brain" // refused until Resolve has chosen a side
+	CodeRefused    = "refused"     // the server cannot, or must not, run the command now; nothing was changed
+	CodeSplitBrain = "split-brain" // refused until Client.Resolve has chosen a side of the split brain
 	CodeNotFound   = "not-found"   // no such volume, record or quarantine
 	CodeBadRequest = "bad-request" // the request is invalid
 	CodeTimeout    = "timeout"     // the outcome is unknown; the command may still complete
 	CodeIncomplete = "incomplete"  // the command failed after it had changed something; the text says what
-	CodeDamaged    = "damaged"     // old content is damaged; repeating the request does not help
+	CodeDamaged    = "damaged"     // the stored old content, as of a snapshot, is damaged; repeating the request does not help
 )
 
 // CommandError is an error returned by a server: the JSON body of every non-2xx response. It need not be a refusal;
@@ -99,13 +99,13 @@ type CommandError struct {
 	Code string `json:"code"`  // CodeRefused, …; "" if the response is not from a blockrepl server
 	// Needs is the flag that would override the refusal, as in PromoteReport.
 	Needs string `json:"needs,omitempty"`
-	// Overcommitted is set if the overcommit limit of a disk is the reason for the refusal.
+	// Overcommitted is set if the request was refused because it would exceed a disk's overcommit limit.
 	Overcommitted bool `json:"overcommitted,omitempty"`
-	// Permanent is set on a refusal that only a change by the operator can end.
+	// Permanent is set if the server will keep refusing the request until the operator changes something.
 	Permanent bool `json:"permanent,omitempty"`
 }
 
-// IsPermanent reports whether err is a refusal that a repetition of the request would meet again.
+// IsPermanent reports whether err is a refusal that retrying the same request cannot overcome.
 func IsPermanent(err error) bool {
 	e, ok := errors.AsType[*CommandError](err)
 	return ok && (e.Permanent || e.Code == CodeBadRequest || e.Code == CodeSplitBrain)
@@ -153,7 +153,8 @@ func (c *Client) open(ctx context.Context, method, path string, in io.Reader) (i
 	if rest, ok := strings.CutPrefix(path, "/v1/"); ok && c.Server != "" {
 		path = "/v1/servers/" + url.PathEscape(c.Server) + "/" + rest
 	}
-	// The server's guard against browsers accepts this host name, which a web page cannot use.
+	// Use the host name "blockrepl", because the server checks the host name to keep browsers out, and a web page
+	// cannot use this name.
 	req, err := http.NewRequestWithContext(ctx, method, "http://blockrepl"+path, in)
 	if err != nil {
 		return nil, fmt.Errorf("make request: %w", err)
@@ -196,7 +197,8 @@ func refusal(resp *http.Response, method string) error {
 			Next: "is that a server's address for commands? the `metrics` address accepts no commands"}
 	}
 	if e.Code == "" && method == http.MethodPost && resp.StatusCode >= http.StatusInternalServerError {
-		// A proxy answers so after it has passed the command on, and a server's answer may have been cut short.
+		// A 5xx response without a code leaves the outcome unknown. It may come from a proxy that has already passed
+		// the command on, or be a server's answer that was cut short.
 		return &CommandError{Text: "the outcome is unknown: " + e.Text, Next: "to find out: blockrepl status", Code: CodeTimeout}
 	}
 	return explainNoField(e)
@@ -241,7 +243,7 @@ func post[Report any](ctx context.Context, c *Client, path string, request any) 
 	}
 	defer body.Close()
 	text, err = io.ReadAll(io.LimitReader(body, answerMax))
-	if err != nil { // the command has run
+	if err != nil { // the command has run, and only its report is lost
 		return report, &NoAnswerError{Addr: c.addr, Command: true, Err: cmp.Or(ctx.Err(), err)}
 	}
 	if err := c.decode(path, bytes.NewReader(text), &report); err != nil {
@@ -264,7 +266,7 @@ func (c *Client) decode(path string, body io.Reader, out any) error {
 	return nil
 }
 
-// volumePath is where one volume's command is served.
+// volumePath returns the URL path of the named command for a volume.
 func volumePath(volume, name string) string {
 	return "/v1/volumes/" + url.PathEscape(volume) + "/" + name
 }

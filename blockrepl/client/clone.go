@@ -24,19 +24,22 @@ type CloneRequest struct {
 	Witnesses []string `json:"witnesses,omitempty"`
 	Async     []string `json:"async,omitempty"`
 	Force     bool     `json:"force,omitempty"` // as in CreateRequest
-	// IgnoreSpace and NoMajority each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	// IgnoreSpace skips only the check for space, and NoMajority only the check for a majority; Force skips both.
+	// Servers of release 0.3.0 reject these fields.
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
 	NoMajority  bool `json:"no_majority,omitempty"`
-	// Copies, Tags and Apart have the servers chosen again, as in CreateRequest. Those left out are the source's.
+	// Copies, Tags and Apart make the cluster choose the clone's servers anew, as in CreateRequest. Any of the three
+	// that is unset takes the source's value.
 	Copies int      `json:"copies,omitempty"`
 	Tags   []string `json:"tags,omitempty"`
 	Apart  string   `json:"apart,omitempty"`
-	// Local is set by the server that runs the clone, if the source's servers may copy it locally.
+	// Local is set by the server that runs the clone, not by callers. It allows each of the source's servers to make
+	// the clone from its own copy.
 	Local bool `json:"local,omitempty"`
 	// HistorySeconds is as in CreateRequest; nil selects the source's.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
 	// Options holds the other options in which the clone differs from its source, named and spelled as in
-	// docs/options.md. Servers of 0.3.0 reject it.
+	// docs/options.md. Servers of release 0.3.0 reject this field.
 	Options map[string]string `json:"options,omitempty"`
 	// DryRun runs the checks and changes nothing.
 	DryRun bool `json:"dry_run,omitempty"`
@@ -47,28 +50,29 @@ type CloneReport struct {
 	Volume   string   `json:"volume"`
 	Source   string   `json:"source"`
 	Bookmark Bookmark `json:"bookmark"`
-	// UUID and SourceUUID identify the two volumes.
+	// UUID identifies the clone, and SourceUUID its source.
 	UUID       string `json:"uuid,omitempty"`
 	SourceUUID string `json:"source_uuid,omitempty"`
 	// Partial is the volume's temporary name, or "" once the clone is complete.
 	Partial string `json:"partial,omitempty"`
-	// Servers are those with a copy.
+	// Servers lists the servers that hold a copy of the clone.
 	Servers []string `json:"servers"`
 	// HistorySeconds is the length of the new volume's history; 0 means off.
 	HistorySeconds int64 `json:"history_seconds,omitempty"`
-	// Warning names a disk that is promised much more than its size, or is "".
+	// Warning names a disk that is heavily overcommitted, or is "".
 	Warning string `json:"warning,omitempty"`
 	Degraded
 }
 
-// FillRequest is the body of POST /v1/volumes/{name}/fill: copies a part of a clone.
+// FillRequest is the body of POST /v1/volumes/{name}/fill, which copies one range of a snapshot into an unfinished
+// clone.
 type FillRequest struct {
 	Source string `json:"source"`
-	Seq    uint64 `json:"seq"` // of the snapshot
-	// Servers can read the source at that number.
+	Seq    uint64 `json:"seq"` // the snapshot's sequence number
+	// Servers lists the servers that can read the source volume as of Seq.
 	Servers []string `json:"servers"`
 	Offset  int64    `json:"offset"`
-	// Job is set by the server that runs the clone. It names the reservation, which then identifies the source.
+	// Job is set by the server that runs the clone. It names the clone's reservation, which then identifies the source.
 	Job string `json:"job,omitempty"`
 }
 
@@ -80,7 +84,7 @@ type FillReport struct {
 // CloneError reports an unfinished clone. Repeat Clone to resume it, or remove the volume Partial to abandon it.
 type CloneError struct {
 	Partial string
-	Copied  bool // only the rename failed
+	Copied  bool // all data was copied, and only the final rename failed
 	Err     error
 }
 
@@ -95,8 +99,8 @@ func (e *CloneError) Error() string {
 // Unwrap returns the reason.
 func (e *CloneError) Unwrap() error { return e.Err }
 
-// CloneUpdate is one line of the answer to POST /v1/volumes/{name}/clone?wait, which runs the whole
-// clone. Every line but the last has Work.
+// CloneUpdate is one line of the streamed answer to POST /v1/volumes/{name}/clone?wait, which runs the whole clone.
+// Every line but the last reports progress in Work.
 type CloneUpdate struct {
 	CloneReport
 	Work    *WorkStatus   `json:"work,omitempty"`
@@ -104,10 +108,10 @@ type CloneUpdate struct {
 	Copied  bool          `json:"copied,omitempty"` // as in CloneError
 }
 
-// Clone creates a volume with the content of a snapshot, and returns when it is ready for use. Until
-// then its name is To plus PartialSuffix. progress, if not nil, is called every few seconds.
-// Canceling ctx stops the copy. Clone is refused while another one to that name runs, or if the partial volume
-// holds other content. The clone need not have the UUID of its partial volume.
+// Clone creates a volume with the content of a snapshot, and returns when the volume is ready for use. Until then its
+// name is q.To plus PartialSuffix. progress, if not nil, is called every few seconds. Canceling ctx stops the copy. The
+// server refuses while another clone to that name is running, or if the partial volume holds other content. The
+// finished clone may have a different UUID from the partial volume.
 func (c *Client) Clone(ctx context.Context, volume string, q CloneRequest, progress func(WorkStatus)) (r CloneReport, err error) {
 	request, err := json.Marshal(q)
 	if err != nil {
@@ -124,12 +128,13 @@ func (c *Client) Clone(ctx context.Context, volume string, q CloneRequest, progr
 		if err := c.decode("clone", bytes.NewReader(lines.Bytes()), &u); err != nil {
 			return r, err
 		}
-		if e := new(CommandError); json.Unmarshal(lines.Bytes(), e) == nil && e.Text != "" { // from a server of 0.3.0
+		// A server of release 0.3.0 reports a failure as a bare CommandError.
+		if e := new(CommandError); json.Unmarshal(lines.Bytes(), e) == nil && e.Text != "" {
 			return r, &CloneError{q.To + PartialSuffix, false, e}
 		}
 		r = u.CloneReport
 		switch {
-		case u.Failure != nil && r.Partial == "": // another volume has that name now
+		case u.Failure != nil && r.Partial == "": // no partial volume to resume, because another volume has its name now
 			return r, u.Failure
 		case u.Failure != nil:
 			return r, &CloneError{r.Partial, u.Copied, u.Failure}

@@ -22,49 +22,53 @@ type ClusterStatus struct {
 	Incomplete string `json:"incomplete,omitempty"`
 }
 
-// ServerStatus is the status of one server. For an unresponsive one, only Server, Reason, Next, Lost, Listed and its
-// last profile, Place to Cordon, are known.
+// ServerStatus is the status of one server. For an unresponsive server, only Server, Reason, Next, Lost and Listed are
+// known, plus the last known values of the fields from Place to Cordon.
 type ServerStatus struct {
 	Server    string       `json:"server"`
 	Answers   bool         `json:"answers"`
-	Linked    bool         `json:"linked"` // it is running, but cannot or may not be queried over its link
-	Reason    string       `json:"reason"` // why it does not answer, which of its disks are full, or which links it lacks
+	Linked    bool         `json:"linked"` // the server is connected, but cannot or may not be queried over that connection
+	Reason    string       `json:"reason"` // why the server does not answer, which of its disks are full, or which links it lacks
 	Next      string       `json:"next"`   // advice for the operator
 	Version   string       `json:"version"`
 	UpSeconds int64        `json:"up_seconds"` // since its start
 	FreeBytes int64        `json:"free_bytes"` // in the file system of its data directory
-	Volumes   int          `json:"volumes"`    // that it takes part in
-	Leads     int          `json:"leads"`      // of which it is the master
+	Volumes   int          `json:"volumes"`    // how many volumes the server is a member of
+	Leads     int          `json:"leads"`      // how many volumes the server is the master of
 	Links     []LinkStatus `json:"links"`
 	// LinksOmitted counts the healthy links, which Links omits in a cluster of more than seven servers.
 	LinksOmitted int `json:"links_omitted,omitempty"`
 	// Place and Tags come from the server's configuration, and guide the placement of volumes.
 	Place    map[string]string `json:"place,omitempty"`
 	Tags     []string          `json:"tags,omitempty"`
-	Draining bool              `json:"draining,omitempty"` // its volumes move away, and it accepts no new ones
-	Door     bool              `json:"door,omitempty"`     // it never holds a copy
+	Draining bool              `json:"draining,omitempty"` // the server's volumes are being moved away, and it accepts no new ones
+	Door     bool              `json:"door,omitempty"`     // the server is a gateway, which never holds a copy
 	Cordon
-	// IgnoresCordons is set for a server of 0.3.0 while any server is cordoned or in maintenance.
+	// IgnoresCordons warns that this server runs release 0.3.0, which does not know cordons. It is set only while some
+	// server is cordoned or in maintenance.
 	IgnoresCordons bool `json:"ignores_cordons,omitempty"`
-	// OnlyVolumes holds the patterns of the volumes that a limited door may open. Such a door is listed while it
-	// runs, and without them if it is silent and its certificate ends soon.
+	// OnlyVolumes holds the name patterns of the volumes that a limited door (a restricted gateway) may open. Such a
+	// door is listed while it runs. If it is silent and its certificate expires soon, it is listed without the
+	// patterns.
 	OnlyVolumes []string `json:"only_volumes,omitempty"`
-	// Removed counts the restorable volumes whose data it keeps. Only a draining server reports it.
+	// Removed counts the removed but restorable volumes whose data this server keeps. Only a draining server reports
+	// the count.
 	Removed int `json:"removed,omitempty"`
-	// Lost names the volumes that it held before it came back with an empty data directory, and still lacks.
+	// Lost names the volumes that this server held before it came back with an empty data directory, and still lacks.
 	Lost []string `json:"lost,omitempty"`
-	// Listed is set for an unresponsive server if the directory lists all its volumes, as it does not for one of 0.2.0.
+	// Listed is set for an unresponsive server if the cluster's directory lists all of that server's volumes. The
+	// directory does not for a server of release 0.2.0.
 	Listed bool `json:"listed,omitempty"`
-	// MaxConnections is how many NBD connections it accepts; 0 if it does not say.
+	// MaxConnections is how many NBD connections the server accepts; 0 if the server does not report it.
 	MaxConnections int `json:"max_connections,omitempty"`
-	// Disks is empty for a door.
+	// Disks lists the server's disks. It is empty for a door (gateway), which stores no volumes.
 	Disks []DiskStatus `json:"disks,omitempty"`
-	// ClockAheadSeconds is set if its clock is off: by how much it is ahead of most servers or, if they do not agree, of
-	// the queried one. It is negative for a clock that is behind.
+	// ClockAheadSeconds is set if the server's clock is wrong. It says how far the clock is ahead of most servers or,
+	// if those disagree, of the queried server. It is negative for a clock that is behind.
 	ClockAheadSeconds float64 `json:"clock_ahead_seconds,omitempty"`
-	// Unfit is why it accepts no new volume although it answers, such as "too many volumes", or "".
+	// Unfit says why the server accepts no new volume although it answers, such as "too many volumes", or is "".
 	Unfit string `json:"unfit,omitempty"`
-	// Certificates lists those that it depends on: its own, and those of its CAs.
+	// Certificates lists the server's own certificates and those of its CAs.
 	Certificates []CertificateStatus `json:"certificates,omitempty"`
 }
 
@@ -93,14 +97,14 @@ type ClusterVolume struct {
 	UUID      string      `json:"uuid"`
 	SizeBytes int64       `json:"size_bytes"`
 	State     VolumeState `json:"state"`
-	// Reason and Next name every server, so they can be read anywhere.
+	// Reason explains State, and Next is the advice. Both call every server by its id, so they make sense on any host.
 	Reason string `json:"reason"`
 	Next   string `json:"next"`
-	// Reasons has the parts of Reason. It is nil if none of them has a kind, and from a server of 0.4.0.
+	// Reasons splits Reason into its parts. It is nil if no part has a ReasonKind, or if the server runs release 0.4.0.
 	Reasons []Reason `json:"reasons,omitempty"`
-	// Server is the source of State: the master, if it responds. It is "" for an unreachable volume.
+	// Server is the server that reported State: the master, if it responds. It is "" for an unreachable volume.
 	Server      string             `json:"server"`
-	Master      string             `json:"master"` // "" when none is known to lead
+	Master      string             `json:"master"` // "" if no master is known
 	Epoch       string             `json:"epoch"`
 	InSync      []string           `json:"in_sync"`
 	Roster      []MemberStatus     `json:"roster"`
@@ -109,23 +113,27 @@ type ClusterVolume struct {
 	Slowest     *ServerWait        `json:"slowest,omitempty"` // nil while nothing is written
 	Lags        []ServerLag        `json:"lags,omitempty"`    // connected servers that lack records
 	Resyncs     []ServerResync     `json:"resyncs,omitempty"`
-	Scrubs      []ServerScrub      `json:"scrubs,omitempty"` // of each copy that answers
+	Scrubs      []ServerScrub      `json:"scrubs,omitempty"` // one for each copy whose server answers
 	Quarantines []ServerQuarantine `json:"quarantines,omitempty"`
-	Served      []ServedStatus     `json:"served"` // by each server that answers and holds a copy
+	Served      []ServedStatus     `json:"served"` // client traffic on each server that answers and holds a copy
 	// Label is as in VolumeStatus. It is unknown for an unreachable volume.
 	Label string `json:"label,omitempty"`
 	// OnDegraded is unknown for an unreachable volume, and if Server runs 0.3.0.
 	OnDegraded string `json:"on_degraded,omitempty"`
-	// ArchiveLate is set if the archive has lacked records or a usable base for minutes. State does not reflect it.
+	// ArchiveLate is set if the volume's backup has lacked recent writes or a usable full backup for minutes. State
+	// does not reflect this.
 	ArchiveLate bool `json:"archive_late,omitempty"`
-	// Archive is the report of the server that sends the volume to the archive. Any copy reports an unused
-	// volume. It is nil if there is no archive, or the sender is silent or runs 0.3.0.
+	// Archive is the report of the server that uploads the volume to the archive. For a volume that was never written,
+	// any server with a copy reports it. It is nil if there is no archive, or if the uploading server is silent or runs
+	// release 0.3.0.
 	Archive *ServerArchive `json:"archive,omitempty"`
-	// Standby is that of Server. It is nil unless the volume is a standby, or is superseded.
+	// Standby is the standby status as Server reports it. It is nil unless the volume is a standby, or was superseded
+	// by its standby in another cluster.
 	Standby *StandbyStatus `json:"standby,omitempty"`
-	// Limits is nil if the volume has none. It covers the clients of all servers that answer.
+	// Limits describes the volume's rate limits, for the clients of all servers that answer. It is nil if the volume
+	// has none.
 	Limits *LimitStatus `json:"limits,omitempty"`
-	// MasterStays says why balancing leaves the master alone although the volume may be healthy, or is "".
+	// MasterStays says why balancing must not move this volume's master even if the volume is healthy, or is "".
 	MasterStays string `json:"master_stays,omitempty"`
 	// Hint suggests a setting that would make the volume faster, or is "". State does not reflect it.
 	Hint string `json:"hint,omitempty"`
@@ -159,7 +167,7 @@ type ServerLag struct {
 	Server  string  `json:"server"`
 	Records uint64  `json:"records"`
 	Bytes   int64   `json:"bytes"`
-	Seconds float64 `json:"seconds"` // age of the oldest record
+	Seconds float64 `json:"seconds"` // age of the oldest record that the server lacks
 }
 
 // ServerResync is the progress of a server's resync.
@@ -168,7 +176,7 @@ type ServerResync struct {
 	ResyncStatus
 }
 
-// ServerQuarantine is a quarantine on a server.
+// ServerQuarantine is a set of diverged records that one server has set aside.
 type ServerQuarantine struct {
 	Server string `json:"server"`
 	QuarantineStatus
@@ -179,7 +187,7 @@ type ServedStatus struct {
 	Server       string `json:"server"`
 	Clients      int    `json:"clients"` // current connections
 	Reads        uint64 `json:"reads"`
-	Writes       uint64 `json:"writes"` // and trims
+	Writes       uint64 `json:"writes"` // includes trims
 	ReadBytes    uint64 `json:"read_bytes"`
 	WrittenBytes uint64 `json:"written_bytes"`
 }

@@ -8,12 +8,12 @@ import "context"
 // PromoteRequest is the body of POST /v1/volumes/{name}/promote, sent to the server that is to become master.
 type PromoteRequest struct {
 	DryRun        bool `json:"dry_run"`
-	OldMasterDead bool `json:"old_master_dead"` // the operator asserts it
+	OldMasterDead bool `json:"old_master_dead"` // the operator asserts that the old master is dead
 	AcceptLoss    bool `json:"accept_loss"`
 	// AcceptDamage promotes a server whose image a verify has found to differ.
 	AcceptDamage bool `json:"accept_damage,omitempty"`
-	// Automatic marks a promotion that a program chose. Any other keeps a volume that follows its writer on that
-	// server, until the writer moves.
+	// Automatic marks a promotion that a program chose. After any other promotion, a master that normally follows the
+	// volume's writer stays on the promoted server until the writer moves.
 	Automatic bool `json:"-"`
 }
 
@@ -46,7 +46,7 @@ type PromoteReport struct {
 	MissingLast    uint64  `json:"missing_last"`
 	MissingBytes   int64   `json:"missing_bytes"`
 	MissingSeconds float64 `json:"missing_seconds"`
-	Epoch          string  `json:"epoch"` // of the candidate's mastership; "" when it has none, as in a dry run elsewhere
+	Epoch          string  `json:"epoch"` // the epoch in which the candidate is master; "" if there is none, as in a dry run on another server
 	// InSync is the in-sync set of the new epoch (the current set if Already), and is empty if Epoch is.
 	// Warning names the servers outside it, which must not be promoted now. It also reports any verify
 	// finding in the candidate's image, even in a dry run.
@@ -81,7 +81,8 @@ func (c *Client) Promote(ctx context.Context, volume string, q PromoteRequest) (
 type ForgetRequest struct {
 	Server string `json:"server"`
 	Force  bool   `json:"force"` // proceed even without a majority of the members
-	// Undo readmits the server as soon as it keeps up, without probation.
+	// Undo returns the server to the in-sync set as soon as it has caught up, without the usual trial period
+	// (probation).
 	Undo   bool `json:"undo,omitempty"`
 	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
 }
@@ -104,8 +105,7 @@ func (c *Client) Forget(ctx context.Context, volume string, q ForgetRequest) (Fo
 // ResolveRequest is the body of POST /v1/volumes/{name}/resolve, handled by the server whose side is kept.
 type ResolveRequest struct {
 	Keep string `json:"keep"`
-	// AcceptLoss accepts losing writes that unreachable servers of the kept side may have made without this
-	// one.
+	// AcceptLoss accepts the loss of writes that only unreachable servers of the kept side may have.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 	// Force proceeds even if clients are attached to the discarded side.
 	Force  bool `json:"force,omitempty"`
@@ -124,7 +124,8 @@ type ResizeRequest struct {
 	Force bool `json:"force"`
 	// DryRun runs the checks and changes nothing.
 	DryRun bool `json:"dry_run,omitempty"`
-	// IgnoreSpace and NoMajority each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	// IgnoreSpace skips only the check for space, and NoMajority only the check that the servers answer; Force skips
+	// both. Servers of release 0.3.0 reject these fields.
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
 	NoMajority  bool `json:"no_majority,omitempty"`
 }
@@ -137,21 +138,25 @@ type SetRequest struct {
 	// HistorySeconds is how long every past moment stays available. 0 disables history; nil leaves it
 	// unchanged.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
-	// Label and Origin are as in VolumeStatus. nil leaves one unchanged; a pointer to "" removes it.
+	// Label and Origin are as in VolumeStatus. nil leaves the value unchanged; a pointer to "" removes it.
 	Label  *string `json:"label,omitempty"`
 	Origin *string `json:"origin,omitempty"`
-	// Claim is as in VolumeLine, and changes like Label. Servers of 0.3.0 reject it.
+	// Claim sets VolumeLine.Claim. nil leaves it unchanged; a pointer to "" removes it. Servers of release 0.3.0 reject
+	// this field.
 	Claim *string `json:"claim,omitempty"`
-	// The options of Placement. nil leaves one unchanged; a pointer to 0, an empty list or "" turns it off.
+	// The next three fields are described in Placement. nil leaves an option unchanged; a pointer to 0, an empty list
+	// or "" turns it off.
 	HealAfterSeconds *int64    `json:"heal_after_seconds,omitempty"`
 	Tags             *[]string `json:"tags,omitzero"`
 	Apart            *string   `json:"apart,omitempty"`
-	// The options of Settings. nil leaves one unchanged; a pointer to 0 or "" turns it off.
+	// The next four fields are described in Settings. nil leaves an option unchanged; a pointer to 0 or "" turns it
+	// off.
 	ScrubEverySeconds *int64  `json:"scrub_every_seconds,omitempty"`
 	Bookmarks         *string `json:"bookmarks,omitempty"`
 	IOPS              *int64  `json:"iops,omitempty"`
 	BandwidthBytes    *int64  `json:"bandwidth_bytes,omitempty"`
-	// Follow is master, copy or off. Any of them also ends the effect of an earlier Promote.
+	// Follow is "master", "copy" or "off"; see Settings.Follow. Setting any value also unpins a master that an earlier
+	// Promote has chosen.
 	Follow string `json:"follow,omitempty"`
 	// Backup, if it points to false, leaves the volume out of the archive. Servers of 0.3.0 reject it.
 	Backup *bool `json:"backup,omitempty"`
@@ -161,7 +166,8 @@ type SetRequest struct {
 
 // Settings holds the options of a volume's periodic work, and the limits of its clients.
 type Settings struct {
-	// ScrubEverySeconds is the time in which each copy reads all its data once; 0 is off. The default is 30 days.
+	// ScrubEverySeconds is the interval in which each copy reads and checks all its data once; 0 is off. The default is
+	// 30 days.
 	ScrubEverySeconds int64 `json:"scrub_every_seconds"`
 	// Bookmarks is the schedule of snapshots, such as "hourly:24,daily:7"; "" is off.
 	Bookmarks string `json:"bookmarks,omitempty"`
@@ -175,7 +181,8 @@ type Settings struct {
 	NoBackup bool `json:"no_backup,omitempty"`
 }
 
-// SetReport holds the options now in force. If reading them timed out, the unchanged ones are zero.
+// SetReport holds a volume's options after a SetRequest. If reading them back timed out, the options that the request
+// did not change are zero.
 type SetReport struct {
 	Volume     string `json:"volume"`
 	OnDegraded string `json:"on_degraded"`
@@ -206,7 +213,7 @@ type MemberRequest struct {
 
 // The roles of a volume's members.
 const (
-	RoleCopy    = "copy"    // in sync, writes wait for it
+	RoleCopy    = "copy"    // a full copy; while it is in sync, writes wait for it
 	RoleWitness = "witness" // votes and holds no data
 	RoleAsync   = "async"   // a copy that does not vote and that writes do not wait for
 )
@@ -233,11 +240,11 @@ type ResizeReport struct {
 	Warning   string `json:"warning"`
 	// State is StateDegraded if a copy is absent, which Warning then names, and otherwise "".
 	State VolumeState `json:"state,omitempty"`
-	// Overpromised names a disk that is promised much more than its size, or is "".
+	// Overpromised names a disk that is heavily overcommitted, or is "".
 	Overpromised string `json:"overpromised,omitempty"`
 }
 
-// Resize changes a volume's size on all its servers. One that is absent follows when it returns.
+// Resize changes a volume's size on all its servers. A server that is down applies the change when it returns.
 func (c *Client) Resize(ctx context.Context, volume string, q ResizeRequest) (ResizeReport, error) {
 	return command[ResizeReport](ctx, c, volume, "resize", q)
 }
@@ -252,11 +259,11 @@ type ReconnectRequest struct {
 
 // ReconnectReport is the response to a ReconnectRequest.
 type ReconnectReport struct {
-	Connections int `json:"connections"` // that were closed
+	Connections int `json:"connections"` // how many connections were closed
 }
 
-// Reconnect closes the connections of the server's own clients that opened the volume with ExportName.Reconnects.
-// NBD has no other way to announce a new size.
+// Reconnect closes the connections of the server's own clients that opened the volume with ExportName.Reconnects. Those
+// clients then reconnect and see the volume's new size, which NBD cannot announce in any other way.
 func (c *Client) Reconnect(ctx context.Context, q ReconnectRequest) (ReconnectReport, error) {
 	return post[ReconnectReport](ctx, c, ReconnectPath, q)
 }
@@ -266,8 +273,8 @@ func (c *Client) Reconnect(ctx context.Context, q ReconnectRequest) (ReconnectRe
 type InitRequest struct {
 	Content string `json:"content"` // InitKeep, InitZero or InitCopy
 	From    string `json:"from"`    // with InitCopy: a path on the server's host
-	// Raw accepts content that looks like a compressed file or a format such as qcow2. A server of 0.3.0 always
-	// does, and refuses the field.
+	// Raw accepts content that looks like a compressed file or a format such as qcow2. A server of release 0.3.0 always
+	// accepts such content, but rejects this field.
 	Raw    bool `json:"raw,omitempty"`
 	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
 }
@@ -295,12 +302,13 @@ func (c *Client) Init(ctx context.Context, volume string, q InitRequest) (InitRe
 // VerifyRequest is the body of POST /v1/volumes/{name}/verify. All copies check their blocks against their checksums
 // and compare them. They repair whatever a checksum or a majority shows to be wrong.
 type VerifyRequest struct {
-	// Repair also overwrites blocks that have no majority: with those of From or, on the slave of a volume with only
-	// two copies, with the master's.
+	// Repair also overwrites the differing blocks on which no majority of the copies agrees. It uses the blocks of the
+	// server From or, on the slave of a volume with only two copies, those of the master.
 	Repair bool `json:"repair"`
-	// From names the copy that is right where the copies cannot decide. It needs Repair.
+	// From names the server whose copy wins where the copies have no majority. It needs Repair.
 	From string `json:"from,omitempty"`
-	// Accept names a server whose image was changed on purpose. The changes are written to the volume.
+	// Accept names a server whose image was changed on purpose. Its changed blocks are written to the volume instead of
+	// being repaired.
 	Accept string `json:"accept,omitempty"`
 	DryRun bool   `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
 }
@@ -308,7 +316,7 @@ type VerifyRequest struct {
 // VerifyReport is the answer to a VerifyRequest.
 type VerifyReport struct {
 	Volume         string `json:"volume"`
-	Server         string `json:"server,omitempty"` // that led the verify
+	Server         string `json:"server,omitempty"` // the server that ran the verify
 	Source         string `json:"source"`           // the master
 	ComparedBytes  int64  `json:"compared_bytes"`
 	DifferentBytes int64  `json:"different_bytes"`
@@ -316,14 +324,14 @@ type VerifyReport struct {
 	// Different lists the first 64 differing extents in ascending order, of all copies.
 	Different     []DifferentExtent `json:"different"`
 	RepairedBytes int64             `json:"repaired_bytes,omitempty"`
-	// Left describes the differences that remain, or is nil. Reason and Next explain it.
+	// Left describes the differences that remain, or is nil. Reason explains them, and Next is the advice.
 	Left   *VerifyFinding `json:"left,omitempty"`
 	Reason string         `json:"reason,omitempty"`
 	Next   string         `json:"next,omitempty"`
 	// Copies holds the result of each copy.
 	Copies []VerifiedCopy `json:"copies,omitempty"`
 	Others []VerifyReport `json:"others,omitempty"`
-	// AcceptedBytes counts the changed bytes that Accept has written to the volume.
+	// AcceptedBytes counts the changed bytes that were written to the volume because of VerifyRequest.Accept.
 	AcceptedBytes int64 `json:"accepted_bytes,omitempty"`
 }
 
@@ -349,7 +357,8 @@ type DropReport struct {
 	Quarantine string `json:"quarantine"`
 }
 
-// DropQuarantine permanently deletes a quarantine.
+// DropQuarantine permanently deletes a quarantine: diverged records that a server has set aside, as after a split
+// brain.
 func (c *Client) DropQuarantine(ctx context.Context, volume string, q DropRequest) (DropReport, error) {
 	return command[DropReport](ctx, c, volume, "drop", q)
 }

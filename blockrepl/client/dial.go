@@ -101,11 +101,12 @@ func (s *session) attach(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 		s.shows = conn.Export.Name
 		return conn, nil
 	}
-	_ = conn.Disconnect() // the caller closes it
+	_ = conn.Disconnect() // the error is ignored, because dial closes the socket anyway
 	return nil, err
 }
 
-// open opens the export. A writer does so under its tenure.
+// open opens the NBD export on a new connection. A writer opens it through Tenure.Connect, which fails if the client
+// has lost the volume meanwhile.
 func (s *session) open(h *nbdclient.Handshake) (conn *nbdclient.Conn, err error) {
 	if s.as.ReadOnly {
 		return h.Go(s.exportName().String())
@@ -126,7 +127,7 @@ func (s *session) open(h *nbdclient.Handshake) (conn *nbdclient.Conn, err error)
 
 // askSize fetches the volume's size from a server. The result reflects every completed resize.
 func (s *session) askSize(ctx context.Context) (int64, error) {
-	if s.as.Backup { // it never grows
+	if s.as.Backup { // a backup never grows, so the cached size is right
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return s.size, s.err

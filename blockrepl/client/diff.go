@@ -17,8 +17,8 @@ type DiffRequest struct {
 // /v1/volumes/{name}/diff?from=…&to=…&off=….
 type DiffReport struct {
 	Volume string   `json:"volume"`
-	From   Bookmark `json:"from"` // the earlier one
-	To     Bookmark `json:"to"`   // without a name: the present
+	From   Bookmark `json:"from"` // the earlier of the two moments
+	To     Bookmark `json:"to"`   // the later moment; if it has no name, the present
 	Bytes  int64    `json:"bytes"`
 	// Extents lists the ranges written in between, in ascending order. Their data may be unchanged.
 	Extents []DifferentExtent `json:"extents"`

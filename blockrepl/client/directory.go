@@ -12,13 +12,14 @@ import (
 )
 
 const (
-	// discoverEvery is how often a client asks where its volume is.
+	// discoverEvery is how often a client asks for the addresses of its volume's servers.
 	discoverEvery = 10 * time.Second
 	// learnedMax bounds the addresses that a client remembers; those not reported for longest are dropped.
 	learnedMax = 16
 )
 
-// Directory is the description, as JSON, of an export with the option "servers".
+// Directory lists the servers of a volume. A server sends it as JSON in the NBD description of an export whose name has
+// the option "servers".
 type Directory struct {
 	ID      string `json:"id"`
 	Servers []Addr `json:"servers"` // the NBD addresses of the copies that answered
@@ -31,7 +32,7 @@ type ServerList struct {
 	id      string
 	learned []Addr // most recently reported first
 
-	stop func() // ends the goroutine of Follow; used only by its caller
+	stop func() // ends the goroutine of Follow; only Follow and Close use it
 }
 
 // With returns the given addresses, followed by the other learned ones.
@@ -41,8 +42,9 @@ func (l *ServerList) With(given []Addr) []Addr {
 	return slices.Concat(given, slices.DeleteFunc(slices.Clone(l.learned), func(a Addr) bool { return slices.Contains(given, a) }))
 }
 
-// ID returns the ExportName.ID to use at a server. A learned address needs one, because from the client's
-// network it may lead to another cluster. A given server may be too old to know the option.
+// ID returns the volume UUID to send as ExportName.ID to a server. A learned address needs the UUID, because from the
+// client's network it may lead to another cluster. For an address in given, ID returns "", because that server may be
+// too old to know the option.
 func (l *ServerList) ID(server Addr, given []Addr) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -52,7 +54,8 @@ func (l *ServerList) ID(server Addr, given []Addr) string {
 	return l.id
 }
 
-// Ask learns the volume's addresses during a negotiation. A failure leaves the list as it is.
+// Ask asks the server for the addresses of the volume's servers during an NBD handshake, and adds them to the list. A
+// failure leaves the list as it is.
 func (l *ServerList) Ask(h *nbdclient.Handshake, volume string) {
 	var d Directory
 	export, err := h.Info(ExportName{Volume: volume, ReadOnly: true, Servers: true}.String())
@@ -61,8 +64,8 @@ func (l *ServerList) Ask(h *nbdclient.Handshake, volume string) {
 	}
 }
 
-// Follow asks a server periodically, until the next Follow or Close. It uses
-// o's TLS. One goroutine at a time may call these two methods.
+// Follow starts a goroutine that asks server for the volume's addresses every discoverEvery, until the next Follow or
+// Close. It uses the TLS settings of o. Only one goroutine at a time may call Follow and Close.
 func (l *ServerList) Follow(o *Opener, volume string, server Addr) {
 	l.Close()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -85,8 +88,8 @@ func (l *ServerList) Close() {
 	}
 }
 
-// learn merges a directory into the list. Earlier addresses stay: a server that is down now may return, and one
-// that has lost its copy still exports the volume.
+// learn adds the addresses in d to the list, unless d describes another volume. Earlier addresses stay, because a
+// server that is down now may return, and a server that has lost its copy still exports the volume.
 func (l *ServerList) learn(d Directory) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

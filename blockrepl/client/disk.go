@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// pieceBytes is the largest read or write in one request. Pieces are copied, so that a cancelled call can
-	// return at once.
+	// pieceBytes is the largest read or write in one NBD request; larger calls are split. Each piece uses a buffer of
+	// its own, not the caller's, so that a cancelled call can return at once.
 	pieceBytes = 512 << 10
-	// pieceRange is the longest range without data in one request: a multiple of every block size.
+	// pieceRange is the longest range of one trim or zero request. It is a multiple of every block size.
 	pieceRange = 1 << 30
 	// piecesMax bounds one call's requests in flight, so that a large call does not starve others.
 	piecesMax = 16

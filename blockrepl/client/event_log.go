@@ -13,22 +13,22 @@ import (
 
 // EventLog is the answer to GET /v1/events/log: the events that each server keeps.
 type EventLog struct {
-	Servers []ServerEvents `json:"servers"` // by server
+	Servers []ServerEvents `json:"servers"` // sorted by server
 }
 
 // ServerEvents holds the events of one server.
 type ServerEvents struct {
 	Server string        `json:"server"`
-	Error  string        `json:"error,omitempty"` // why it was not asked, or has not answered
-	Last   int64         `json:"last"`            // the newest ID in its log
+	Error  string        `json:"error,omitempty"` // why the server was not asked, or has not answered
+	Last   int64         `json:"last"`            // the newest StateChange.ID in the server's log
 	Events []StateChange `json:"events"`          // the oldest first
 }
 
 // EventQuery selects events.
 type EventQuery struct {
-	Volume string    // "": of all volumes, and of the servers
-	Since  time.Time // zero: all that are kept
-	// After selects a server's events after the given ID. It overrides Since.
+	Volume string    // "" selects the events of all volumes and of the servers themselves
+	Since  time.Time // zero selects all events that are kept
+	// After maps a server's id to an event ID, and selects only that server's later events. It overrides Since.
 	After map[string]int64
 }
 
@@ -80,7 +80,7 @@ func (c *Client) EventLog(ctx context.Context, q EventQuery) (EventLog, error) {
 type EventReader struct {
 	ask   func(context.Context, EventQuery) (EventLog, error)
 	query EventQuery
-	seen  map[string]StateChange // the last event of each topic
+	seen  map[string]StateChange // the last event for each TOPIC of StateChange.Fact
 }
 
 // ReadEvents returns an EventReader without sending a request.
@@ -111,11 +111,13 @@ func (r *EventReader) Next(ctx context.Context) (list []StateChange, silent map[
 	return r.once(list), silent, nil
 }
 
-// together is the window in which equal facts without an Order count as one event. A later one is a
-// recurrence: the end of the first may be missing, for example because a server was killed.
+// together is the time within which two reports with the same Fact and no Order count as one event. A later report
+// counts as a recurrence, because the event that ended the first occurrence may be missing, for example if a server was
+// killed.
 const together = time.Minute
 
-// once drops the events that any server has already reported.
+// once removes the duplicates from list: events that another server, or an earlier call, has already reported. It
+// returns the rest in time order.
 func (r *EventReader) once(list []StateChange) []StateChange {
 	slices.SortStableFunc(list, func(a, b StateChange) int {
 		return cmp.Or(cmp.Compare(a.Order, b.Order), cmp.Compare(second(a), second(b)), a.Time.Compare(b.Time))
@@ -126,7 +128,7 @@ func (r *EventReader) once(list []StateChange) []StateChange {
 			return false
 		}
 		last := r.seen[topic]
-		if e.Order < last.Order { // from a server that learned of it late
+		if e.Order < last.Order { // outdated: it comes from a server that learned of the change late
 			return true
 		}
 		r.seen[topic] = e
@@ -136,7 +138,8 @@ func (r *EventReader) once(list []StateChange) []StateChange {
 	return list
 }
 
-// second sorts the acting server's report first, because it has the reason.
+// second is a sort key that puts the report of the server that acted before those of servers that only heard of the
+// event, because the former includes the reason.
 func second(e StateChange) int {
 	if e.Heard {
 		return 1

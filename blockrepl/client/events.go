@@ -8,11 +8,11 @@ import (
 // StateChange is an event of a server or of one of its volumes.
 type StateChange struct {
 	Time   time.Time         `json:"time"`
-	Volume string            `json:"volume"` // "" for the server
+	Volume string            `json:"volume"` // "" for an event of the server itself
 	Text   string            `json:"text"`   // for people
 	Warn   bool              `json:"warn,omitempty"`
 	Args   map[string]string `json:"args,omitempty"`
-	// Kind classifies the event for programs. It is empty for details.
+	// Kind classifies the event for programs. It is empty for minor events that only add detail.
 	Kind EventKind `json:"kind,omitempty"`
 
 	// Volumes lists all volumes with the same event, Volume first. Only Gather sets it.
@@ -20,7 +20,7 @@ type StateChange struct {
 
 	// The remaining fields are set only in the event log.
 
-	// Server is the one whose log has the event.
+	// Server is the server whose log has the event.
 	Server string `json:"server,omitempty"`
 	// ID increases within one server's log, even across restarts.
 	ID int64 `json:"id,omitempty"`
@@ -40,16 +40,16 @@ const (
 	EventStarted    EventKind = "started"     // the server started (version)
 	EventStopped    EventKind = "stopped"     // the server stopped cleanly
 	EventDiskFull   EventKind = "disk-full"   // a disk of the server is full; writes wait, or the others continue without it (path, free_bytes, need_bytes)
-	EventDiskRoom   EventKind = "disk-room"   // it has free space again (path)
+	EventDiskRoom   EventKind = "disk-room"   // the full disk has free space again (path)
 	EventCreated    EventKind = "created"     // the volume was created (master)
-	EventRemoved    EventKind = "removed"     // it was removed
-	EventRestored   EventKind = "restored"    // it was restored
-	EventRenamed    EventKind = "renamed"     // it has another name (from, to)
-	EventResized    EventKind = "resized"     // it has grown (size_bytes)
-	EventOptions    EventKind = "options"     // its options changed (on_degraded, keep_bytes)
+	EventRemoved    EventKind = "removed"     // the volume was removed
+	EventRestored   EventKind = "restored"    // the removed volume was brought back
+	EventRenamed    EventKind = "renamed"     // the volume was renamed (from, to)
+	EventResized    EventKind = "resized"     // the volume has grown (size_bytes)
+	EventOptions    EventKind = "options"     // the volume's options changed (on_degraded, keep_bytes)
 	EventMember     EventKind = "member"      // a member was added, or its role changed (member, role)
 	EventMemberGone EventKind = "member-gone" // a member was removed (member)
-	EventMaster     EventKind = "master"      // a server became its master (master, reason)
+	EventMaster     EventKind = "master"      // a server became the volume's master (master, reason)
 	EventExcluded   EventKind = "excluded"    // a server left the in-sync set, so writes no longer wait for it (member, reason)
 	EventInSync     EventKind = "in-sync"     // a server is in sync, and writes wait for it (member)
 	EventWaiting    EventKind = "waiting"     // writes have waited for some seconds, and still do (reason, next)
@@ -60,15 +60,15 @@ const (
 	EventResync     EventKind = "resync"      // the server's image is being copied from the master's
 	EventResyncOver EventKind = "resync-over" // the resync has ended
 	EventSplit      EventKind = "split-brain" // two masters accepted writes; the operator must choose a side
-	EventSplitOver  EventKind = "split-over"  // a side was chosen
+	EventSplitOver  EventKind = "split-over"  // the operator chose a side, which ends the split brain
 	EventSetAside   EventKind = "set-aside"   // records that the master lacks went into a quarantine
 	EventDistrusted EventKind = "distrusted"  // the server lost records that it had acknowledged
 	EventDiffers    EventKind = "differs"     // the image differs from another copy, and no vote could repair it (bytes, first, repaired)
 	EventRepaired   EventKind = "repaired"    // damaged blocks were fetched from another copy (blocks, bytes, first)
 	EventBlocksLost EventKind = "blocks-lost" // no copy in sync has some damaged blocks (blocks, bytes, first)
-	EventRotting    EventKind = "rotting"     // the server's disk keeps damaging blocks (blocks)
-	EventFailed     EventKind = "failed"      // a disk failed, or cannot be opened yet: the volume takes no part on the server (what, err)
-	EventRecovered  EventKind = "recovered"   // the image opened on a retry
+	EventRotting    EventKind = "rotting"     // the server's disk keeps corrupting blocks (blocks)
+	EventFailed     EventKind = "failed"      // a disk failed, or cannot be opened yet, so this server stops serving its copy (what, err)
+	EventRecovered  EventKind = "recovered"   // the volume's image could be opened on a retry
 	EventTakeover   EventKind = "takeover"    // a client took the volume from another (client, holder, server)
 	EventRolledBack EventKind = "rolled-back" // the volume went back to a snapshot (snapshot, before)
 	// EventBookmarkGone: the server could not keep a snapshot, or its retention has ended (snapshot, reason).
@@ -86,14 +86,14 @@ const (
 	// EventRestoreJobOver: a restore job has ended on the server (job, restored, failed, reason).
 	EventRestoreJobOver EventKind = "restore-job-over"
 
-	// EventCameBackEmpty: the server started with a new data directory, and its former one had volumes (held).
+	// EventCameBackEmpty: the server started with a new, empty data directory, although it held volumes before (held).
 	EventCameBackEmpty EventKind = "came-back-empty"
 
 	EventClockWrong EventKind = "clock-wrong" // the server's clock is off, and it uses the time of the others (ahead_seconds)
-	EventClockRight EventKind = "clock-right" // it uses its own clock again
+	EventClockRight EventKind = "clock-right" // the server uses its own clock again
 
 	EventDiskFailed EventKind = "disk-failed" // one of the server's disks is missing, wrong, failed or hung (disk, state, reason, next)
-	EventDiskBack   EventKind = "disk-back"   // it works again, or was replaced (disk)
+	EventDiskBack   EventKind = "disk-back"   // the failed disk works again, or was replaced (disk)
 	EventRebuild    EventKind = "rebuild"     // the server rebuilds its copy on another of its disks (disk)
 
 	EventFileMissing EventKind = "file-missing" // a file that the server has open was deleted or moved (reason, next)
@@ -105,25 +105,26 @@ const (
 	EventPlacement    EventKind = "placement"     // the volume's placement options changed (heal_after_seconds, tags, apart)
 	EventMove         EventKind = "move"          // a server began to replace a member (from, to, cause, reason)
 	EventMoveCanceled EventKind = "move-canceled" // the replacement was canceled (from, to, cause, reason)
-	EventMoveBlocked  EventKind = "move-blocked"  // a member is due for replacement, but stays (from, cause, reason)
-	EventEvicted      EventKind = "evicted"       // the server set its copy aside, because it was replaced
+	EventMoveBlocked  EventKind = "move-blocked"  // a member should be replaced, but cannot be yet (from, cause, reason)
+	EventEvicted      EventKind = "evicted"       // the server set its copy aside, because another server has replaced it as a member
 	EventDraining     EventKind = "draining"      // the server's volumes begin to move away
-	EventUndrained    EventKind = "undrained"     // it accepts volumes again
+	EventUndrained    EventKind = "undrained"     // the drain was undone, so the server accepts volumes again
 
-	EventCordoned        EventKind = "cordoned"         // a command at the server cordoned a server (server)
-	EventMaintenance     EventKind = "maintenance"      // likewise, it began or extended a maintenance (server, until)
-	EventUncordoned      EventKind = "uncordoned"       // likewise, it ended a cordon or a maintenance (server)
+	EventCordoned        EventKind = "cordoned"         // a command sent to this server cordoned a server (server)
+	EventMaintenance     EventKind = "maintenance"      // a command sent to this server began or extended a server's maintenance (server, until)
+	EventUncordoned      EventKind = "uncordoned"       // a command sent to this server ended a server's cordon or maintenance (server)
 	EventMaintenanceOver EventKind = "maintenance-over" // the maintenance of a server has run out (server)
 
 	EventDiskDraining  EventKind = "disk-draining"  // the copies on a disk begin to move away (disk)
-	EventDiskUndrained EventKind = "disk-undrained" // it accepts copies again (disk)
+	EventDiskUndrained EventKind = "disk-undrained" // the drain was undone, so the disk accepts copies again (disk)
 	EventRelocated     EventKind = "relocated"      // a copy has moved to another disk of its server (from, to)
-	EventNotRelocated  EventKind = "not-relocated"  // such a move failed or was canceled (from, to, reason)
+	EventNotRelocated  EventKind = "not-relocated"  // moving a copy to another disk of its server failed or was canceled (from, to, reason)
 
-	EventCertificateEnding  EventKind = "certificate-ending"  // a certificate of the server ends within 30 days; repeated daily (reason, next)
-	EventCertificateEnded   EventKind = "certificate-ended"   // it has ended; repeated daily (reason, next)
+	// A certificate of the server expires within 30 days; repeated daily (reason, next).
+	EventCertificateEnding  EventKind = "certificate-ending"
+	EventCertificateEnded   EventKind = "certificate-ended"   // a certificate of the server has expired; repeated daily (reason, next)
 	EventCertificateRenewed EventKind = "certificate-renewed" // the server uses a new certificate (ends)
-	EventCertificateRevoked EventKind = "certificate-revoked" // a command at the server revoked certificates (role, name)
+	EventCertificateRevoked EventKind = "certificate-revoked" // a command sent to this server revoked certificates (role, name)
 )
 
 // EventKinds are all kinds.
@@ -141,8 +142,8 @@ var EventKinds = []EventKind{
 	EventCertificateEnding, EventCertificateEnded, EventCertificateRenewed, EventCertificateRevoked,
 }
 
-// Events returns the server's recent notes, oldest first. They include details, but do not survive a restart;
-// see [Client.EventLog] for the persistent log.
+// Events returns the recent events in the server's memory, oldest first. They include minor events, but do not survive
+// a restart; see [Client.EventLog] for the persistent log.
 func (c *Client) Events(ctx context.Context) ([]StateChange, error) {
 	return get[[]StateChange](ctx, c, "/v1/events")
 }

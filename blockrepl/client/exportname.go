@@ -12,30 +12,33 @@ import (
 //
 // The syntax is that of a URL's query, so %-escapes work.
 type ExportName struct {
-	Volume   string // "": the server's only one
+	Volume   string // "" selects the server's only volume
 	Client   string // client=ID: the client's identity (with TLS the certificate's name wins)
-	Token    uint64 // token=N: number of this attachment; a higher one supersedes a lower
+	Token    uint64 // token=N: a fencing token; a higher one supersedes the client's earlier connections
 	Takeover bool   // takeover: take the volume from the identity that holds it
 	ReadOnly bool   // readonly: never write
-	Stale    bool   // stale=ok: read-only, answers at once from this server's own prefix
+	Stale    bool   // stale=ok: read-only, answered at once from this server's copy, which may lag
 	At       string // at=NAME: read-only, the volume's content at a snapshot (BookmarkList.Find)
 	ID       string // id=UUID: refuse if the name belongs to another volume
 	Servers  bool   // servers: NBD_OPT_INFO describes the export with a Directory
-	// queues=N: this is one of N connections of Linux's driver, which share the token. Each write that the driver
-	// resends on a sibling is refused.
+	// Queues (queues=N) says that this is one of N connections of Linux's NBD driver, which share one token. The server
+	// refuses any write that the driver resends on another of these connections.
 	Queues int `json:"-"`
 
-	// Backup (backup) selects a state from the server's archive, read-only: that of At, or else the newest. Volume is then
-	// the name that the archived volume had at that time, or its id. Servers before 0.5.0 refuse it.
+	// Backup (backup) opens a state from the server's archive, read-only: the state At, or else the newest. Volume is
+	// then the name that the archived volume had at that time, or its id. Servers before release 0.5.0 refuse this
+	// option.
 	Backup bool `json:"-"`
 
-	// Reconnects (reconnects) declares that the client survives a closed connection, though it has no token.
+	// Reconnects (reconnects) declares that the client reconnects by itself if the server closes the connection,
+	// although it sends no token.
 	Reconnects bool `json:",omitempty"`
 
-	// Begin (begin) marks the first connection of a Tenure. If the volume's last writer has the same name, the client
-	// replaces it at once.
+	// Begin (begin) marks a writer's first connection to the volume; see Tenure. If the volume's last writer has the
+	// same client name, the new client replaces it at once.
 	Begin bool `json:",omitempty"`
-	// Since (since=N) marks the later ones: refuse if another client has attached with generation N or a later one.
+	// Since (since=N) marks a writer's later connections. The server refuses the connection if another client has
+	// attached in generation N or later. A generation is the sequence number of the record that registered a client.
 	Since uint64 `json:",omitempty"`
 }
 
@@ -50,8 +53,8 @@ func ValidClient(s string) bool {
 	return s != "" && len(s) <= ClientMax && strings.IndexFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f || r == '\uFFFD' }) < 0
 }
 
-// PinOf returns the moment in the name that a server reports for an open backup, or "" for any other name. As At of a
-// backup, the result means the same state for ever, on every server.
+// PinOf returns the exact moment from the export name that a server reports for an open backup, or "" for any other
+// name. Passed as At with Backup, the result selects the same state forever, on every server.
 func PinOf(name string) string {
 	_, pin, _ := strings.Cut(name, "?backup&at=")
 	return pin

@@ -12,13 +12,14 @@ import (
 
 // Limits of the search for a server.
 const (
-	pauseFirst = 50 * time.Millisecond // after each round over all servers; doubles every round
-	pauseMost  = 2 * time.Second       // the longest delay in finding a server that is back
-	// doublings caps timeouts at eight times Opener.Silence, which is still less than a server's own limit
-	// for a request.
+	pauseFirst = 50 * time.Millisecond // the first pause after all servers have failed; it doubles every round
+	pauseMost  = 2 * time.Second       // the longest such pause, and so the longest delay in finding a server that is back
+	// doublings is how often a timeout may double. That caps timeouts at eight times Opener.Silence, which is still
+	// less than a server's own limit for a request.
 	doublings = 3
-	// A refusal must persist this long to be final, because a lagging server may answer from stale state. An
-	// open disk waits longer, since it has writes in flight.
+	// The servers must keep refusing for this long before the client gives up, because a lagging server may answer from
+	// stale state. refusedOpening applies during Open. An open disk waits for the longer refusedOpen, because it has
+	// writes in flight.
 	refusedOpening = 2 * time.Second
 	refusedOpen    = 10 * time.Second
 )
@@ -29,7 +30,7 @@ var errSilent = errors.New("no answer")
 // refusedError is a refusal that a retry will not change.
 type refusedError struct {
 	error
-	opening bool // final only while opening; later it does not justify losing writes
+	opening bool // final only during Open; an open disk keeps retrying, so as not to lose writes
 }
 
 // Unwrap returns the underlying error.
@@ -41,8 +42,8 @@ type failover struct {
 	servers []Addr
 	silence time.Duration
 
-	at      int       // the server in use, or to try next
-	prefer  Addr      // known to be serving, so tried next; "" for round-robin order
+	at      int       // index of the server in use, or of the next to try
+	prefer  Addr      // a server known to serve the volume, to try next; "" for round-robin order
 	why     []error   // the last error of each server
 	serving bool      // the disk is attached to the current server
 	open    bool      // the disk has been attached at least once
@@ -55,7 +56,8 @@ func newFailover(servers []Addr, at int, silence time.Duration) failover {
 	return failover{servers: servers, silence: silence, at: at, why: make([]error, len(servers))}
 }
 
-// use replaces the list of servers. It keeps the current one, and the errors of those that stay.
+// use replaces the list of servers. It keeps the current server even if the new list lacks it, and keeps the last error
+// of each server that stays.
 func (c *failover) use(servers []Addr) {
 	if slices.Equal(servers, c.servers) {
 		return
@@ -93,7 +95,7 @@ func (c *failover) attached() {
 	c.refused = time.Time{}
 }
 
-// answered records a reply to a request.
+// answered records that a request got its reply, which resets the back-off between attempts.
 func (c *failover) answered() { c.tried = 0 }
 
 // lost records why the current server failed and advances to the next. It returns the pause before the next

@@ -5,15 +5,17 @@ import "context"
 // FenceRequest is the body of POST /v1/volumes/{name}/fence, which any server accepts.
 type FenceRequest struct {
 	Client string `json:"client"`
-	// Token becomes the client's highest token, unless that is higher already. With 0 the request changes nothing.
+	// Token raises the client's fencing token to this value, unless the token is higher already. With 0 the request
+	// changes nothing.
 	Token uint64 `json:"token,omitempty"`
 }
 
 // FenceReport is the response to a FenceRequest. It reflects every write and fence that completed before.
 type FenceReport struct {
 	Volume string `json:"volume"`
-	Token  uint64 `json:"token"` // the client's highest; 0 if it has never written
-	// TakenBy names the client that has attached since that token was used. The token then admits nobody.
+	Token  uint64 `json:"token"` // the client's highest token; 0 if it has never written
+	// TakenBy names another client that has attached since Token was last used. No connection is then admitted with
+	// Token.
 	TakenBy string `json:"taken_by,omitempty"`
 }
 

@@ -12,7 +12,7 @@ const Unhealthy = "unhealthy"
 
 // Filter selects volumes for display. An empty field selects all.
 type Filter struct {
-	Server string // a member of the volume
+	Server string // selects the volumes of which this server is a member
 	State  string // a VolumeState, or Unhealthy
 	Name   string // a part of the name or label, or a shell pattern for the whole of either
 }
@@ -34,7 +34,7 @@ func (f Filter) Check() error {
 
 // MatchName reports whether f.Name selects name.
 func (f Filter) MatchName(name string) bool {
-	whole, _ := path.Match(f.Name, name) // Check reports a malformed pattern
+	whole, _ := path.Match(f.Name, name) // the error is ignored, because Check reports a malformed pattern
 	return whole || strings.Contains(name, f.Name)
 }
 

@@ -5,13 +5,14 @@ import (
 	"net/url"
 )
 
-// Placing, healing, draining and leveling. Any server accepts these requests.
+// This file has the requests that place copies, replace lost servers (heal), empty servers and disks (drain), and even
+// out disk use (level). Any server accepts these requests.
 
 // Placement holds a volume's options for choosing and replacing its servers.
 type Placement struct {
 	HealAfterSeconds int64    `json:"heal_after_seconds"` // how long a member may be away or out of sync before it is replaced; 0: off
 	Tags             []string `json:"tags,omitempty"`     // a server needs all of them to receive a copy
-	Apart            string   `json:"apart,omitempty"`    // the label of place in which all members must differ
+	Apart            string   `json:"apart,omitempty"`    // a key of the servers' location, such as zone, in which all members must differ
 }
 
 // CopyMove is the replacement of one member of a volume: planned, waiting or under way.
@@ -25,9 +26,9 @@ type CopyMove struct {
 	ToDisk    string    `json:"to_disk,omitempty"`
 	Cause     string    `json:"cause"` // heal, drain or balance
 	State     MoveState `json:"state"`
-	Reason    string    `json:"reason,omitempty"` // why it waits or is blocked
+	Reason    string    `json:"reason,omitempty"` // why the move is waiting or blocked
 	Next      string    `json:"next,omitempty"`   // advice for the operator
-	DataBytes int64     `json:"data_bytes"`       // to copy; 0 for a witness
+	DataBytes int64     `json:"data_bytes"`       // how much there is to copy; 0 for a witness
 	// LeftSeconds is the time until heal_after runs out or, for a running move in a MoveReport, until its
 	// copying ends. It is 0 if unknown.
 	LeftSeconds int64 `json:"left_seconds,omitempty"`
@@ -38,21 +39,23 @@ type MoveState string
 
 // The states of a move.
 const (
-	MovePlanned MoveState = "planned" // by a dry run
-	MoveWaiting MoveState = "waiting" // for heal_after or for its turn
-	MoveBlocked MoveState = "blocked" // until the cluster changes or the operator acts
+	MovePlanned MoveState = "planned" // only planned, by a dry run
+	MoveWaiting MoveState = "waiting" // waiting for heal_after to pass, or for other moves to finish
+	MoveBlocked MoveState = "blocked" // impossible until the cluster changes or the operator acts
 	MoveRunning MoveState = "running"
 )
 
 // MoveReport lists moves, by volume.
 type MoveReport struct {
 	Moves []CopyMove `json:"moves"`
-	// Silent lists the connected servers that did not answer. The moves of the volumes they lead are missing.
+	// Silent lists the connected servers that did not answer. Moves lacks the volumes of which those servers are the
+	// master.
 	Silent []string `json:"silent,omitempty"`
-	// Removed is set by `server drain`. It lists the restorable volumes that stay on the server. In a report
-	// about a disk it includes former copies.
+	// Removed is set by `server drain`. It lists the removed but restorable volumes whose data stays on the server. In
+	// a report about a disk it also includes outdated copies of former members.
 	Removed []KeptVolume `json:"removed,omitempty"`
-	// Stays says why a disk without copies cannot be pulled, such as another disk on its drive. Next is the advice.
+	// Stays says why a drained disk still cannot be taken out, for example because another disk is on the same drive.
+	// Next is the advice.
 	Stays string `json:"stays,omitempty"`
 	Next  string `json:"next,omitempty"`
 }
@@ -90,20 +93,21 @@ func (c *Client) DrainDisk(ctx context.Context, q DiskDrainRequest) (MoveReport,
 
 // HealRequest is the body of POST /v1/heal.
 type HealRequest struct {
-	Servers    []string `json:"servers,omitempty"`     // empty: all that are away
-	AllVolumes bool     `json:"all_volumes,omitempty"` // including those with heal_after off
+	Servers    []string `json:"servers,omitempty"`     // the servers to replace; empty means all that are away
+	AllVolumes bool     `json:"all_volumes,omitempty"` // also heal the volumes that have heal_after off
 	DryRun     bool     `json:"dry_run,omitempty"`     // run the checks and change nothing; servers of 0.3.0 reject it
 }
 
 // HealReport is the response to a HealRequest.
 type HealReport struct {
-	Servers []string `json:"servers"`          // these are being replaced
-	Silent  []string `json:"silent,omitempty"` // connected servers that did not take the order
+	Servers []string `json:"servers"`          // the servers that are being replaced
+	Silent  []string `json:"silent,omitempty"` // connected servers that did not accept the command
 	// Moves holds the plan of a dry run.
 	Moves []CopyMove `json:"moves,omitempty"`
 }
 
-// Heal replaces servers that are away at once, even after a mass outage. It returns without waiting.
+// Heal starts replacing absent servers immediately, even after a mass outage. It returns without waiting for the new
+// copies.
 func (c *Client) Heal(ctx context.Context, q HealRequest) (HealReport, error) {
 	return post[HealReport](ctx, c, "/v1/heal", q)
 }

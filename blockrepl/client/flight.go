@@ -7,13 +7,13 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
-// request is a piece of a caller's read or change.
+// request is one NBD request: a piece of a caller's read, write, trim or zero, or a flush.
 type request struct {
 	nbdclient.Request
-	sent   time.Time     // on the current connection
-	turn   time.Time     // when the server last answered a request that was ahead of it; zero if none
-	before int64         // flight.served when it was sent
-	late   int           // how often it was overdue
+	sent   time.Time     // when the request was sent on the current connection
+	turn   time.Time     // when the server last answered an earlier request, which restarts the timeout; zero if it has not
+	before int64         // the value of flight.served when the request was sent
+	late   int           // how often the request has timed out; each time doubles its timeout
 	left   bool          // abandoned by its caller
 	done   chan struct{} // closed with the answer
 }
@@ -32,9 +32,9 @@ type flight struct {
 	unsent []*request // the oldest first
 	out    []*request // sent and not answered, the oldest first
 	served int64      // requests that were answered
-	late   int        // timeouts since the last reply; they suggest that the volume is blocked
-	ahead  time.Time  // the earliest sent of the requests answered since looked; zero if none
-	looked time.Time  // the last call of overdue
+	late   int        // timeouts since the last reply; new requests inherit the count, since the volume may be blocked
+	ahead  time.Time  // the earliest send time among the requests answered since the last call of overdue; zero if none
+	looked time.Time  // when overdue was last called
 }
 
 // next returns the next request to send and marks it as sent, or returns nil.
@@ -50,7 +50,7 @@ func (f *flight) next(now time.Time) *request {
 	return nil
 }
 
-// follows reports whether r is a change that overlaps one of the earlier changes.
+// follows reports whether r must wait, because it changes a range that one of the earlier requests changes too.
 func (r *request) follows(earlier []*request) bool {
 	return r.changes() && slices.ContainsFunc(earlier, func(e *request) bool { return e.changes() && overlap(e, r) })
 }
@@ -99,11 +99,12 @@ func (f *flight) end() []*request {
 	return all
 }
 
-// overdue reports whether a request has timed out. That request gets more time on the next server, since it
-// may be slow everywhere even while others complete.
+// overdue reports whether any sent request has timed out. That request gets more time on the next server, because it
+// may be slow everywhere even while other requests complete.
 //
-// A request's time starts again whenever one ahead of it is answered, because a volume with limits works through
-// a deep queue slowly. Requests that were sent at about the same time may be answered in any order.
+// A request's timeout restarts whenever an earlier request is answered, because a volume with rate limits works through
+// a deep queue slowly. Requests that were sent at about the same time count as earlier, because they may be answered in
+// any order.
 func (f *flight) overdue(now time.Time, silence time.Duration) (overdue bool) {
 	for _, r := range f.out {
 		if r.before < f.served && !f.ahead.IsZero() && f.ahead.Sub(r.sent) < silence/8 {

@@ -5,32 +5,33 @@ import (
 	"time"
 )
 
-// Standing says how complete a copy was when its server last described its image.
+// Standing says how up to date a found image was when its former server last described it on the disk.
 type Standing string
 
 // The standings.
 const (
 	StandingInSync  Standing = "in-sync"
-	StandingBehind  Standing = "behind"  // the volume continued without it, or did not wait for it
-	StandingPartial Standing = "partial" // it was being filled, and mixes several moments
+	StandingBehind  Standing = "behind"  // the volume continued without this copy, or did not wait for it
+	StandingPartial Standing = "partial" // the copy was still being written, and mixes several points in time
 )
 
-// FoundImage is an image on a server's disk that the server's data directory did not make: the server was
-// reinstalled, or the disk comes from another one.
+// FoundImage is a volume image on a server's disk that belongs to another data directory. That happens if the server
+// was reinstalled, or the disk comes from another server.
 type FoundImage struct {
 	Server    string `json:"server"`
 	Disk      string `json:"disk"`
 	Path      string `json:"path"`
 	UsedBytes int64  `json:"used_bytes"`
-	// Undescribed is why the disk does not say what the image is, or "". The following fields are then zero.
+	// Undescribed says why the disk has no usable description of the image, or is "". If it is set, the following
+	// fields are zero.
 	Undescribed string `json:"undescribed,omitempty"`
 
-	Cluster   string    `json:"cluster,omitempty"` // only if it is another one
+	Cluster   string    `json:"cluster,omitempty"` // set only if the image comes from another cluster
 	Volume    string    `json:"volume,omitempty"`  // the volume's present name, if the cluster knows it
 	UUID      string    `json:"uuid,omitempty"`
 	SizeBytes int64     `json:"size_bytes,omitempty"`
 	Standing  Standing  `json:"standing,omitempty"`
-	Since     time.Time `json:"since,omitzero"` // when it was described
+	Since     time.Time `json:"since,omitzero"` // when the image's description was written
 	Fate      Fate      `json:"fate,omitempty"`
 }
 
@@ -45,14 +46,15 @@ func (s *ServerStatus) Found() (list []FoundImage) {
 // Fate says what the cluster knows about the volume of a FoundImage.
 type Fate string
 
-// The fates.
+// The values of Fate.
 const (
 	FateLiving  Fate = "living"
-	FateRemoved Fate = "removed"  // while a master served it
-	FateGivenUp Fate = "given-up" // it was removed without a master, so the image may be its last
-	// FateOverruled means that the volume lives, but the operator has forced a copy to lead that may have been older.
+	FateRemoved Fate = "removed"  // the volume was removed while it had a master
+	FateGivenUp Fate = "given-up" // the volume was removed without a master, so this image may be its last
+	// FateOverruled means that the volume still exists, but the operator has forced a copy to become master that may
+	// have been older than this image.
 	FateOverruled Fate = "overruled"
-	FateUnknown   Fate = "unknown" // the cluster has no record of it
+	FateUnknown   Fate = "unknown" // the cluster has no record of the volume
 )
 
 // RecoverRequest is the body of POST /v1/recover.
@@ -61,7 +63,7 @@ type RecoverRequest struct {
 	// From is the FoundImage.Path of the image to use. By default it is the newest one of the volume.
 	From       string `json:"from,omitempty"`
 	NoMajority bool   `json:"no_majority,omitempty"` // proceed although servers do not answer
-	// AcceptLoss allows a partial image, and gives up a copy that still has its journal.
+	// AcceptLoss allows an image with StandingPartial, and gives up any copy of the volume that still has its journal.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 	DryRun     bool `json:"dry_run,omitempty"`
 }
@@ -72,7 +74,8 @@ type RecoverReport struct {
 	UUID    string     `json:"uuid,omitempty"` // the volume's new id; "" in a dry run
 	Image   FoundImage `json:"image"`
 	Members []string   `json:"members"`
-	// Warnings name the writes, servers and options that the volume lacks, beyond those of the lost journal.
+	// Warnings name the writes, servers and options that the recovered volume lacks, beyond the writes in the lost
+	// journal.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
@@ -84,7 +87,7 @@ func (c *Client) Recover(ctx context.Context, q RecoverRequest) (RecoverReport, 
 // DiscardRequest is the body of POST /v1/discard-image.
 type DiscardRequest struct {
 	Path       string `json:"path"`                  // FoundImage.Path
-	AcceptLoss bool   `json:"accept_loss,omitempty"` // even if it may be the last image of its volume
+	AcceptLoss bool   `json:"accept_loss,omitempty"` // delete the image even if it may be the last one of its volume
 	DryRun     bool   `json:"dry_run,omitempty"`
 }
 

@@ -13,9 +13,9 @@ const (
 	// to the last.
 	gatherGap  = 3 * time.Second
 	gatherSpan = time.Minute
-	// gatherOver is how soon an exclusion must follow a silence event to replace it.
+	// gatherOver is how soon an EventExcluded must follow an EventSilent about the same server to replace it.
 	gatherOver = time.Second
-	// gatherNamed bounds the volumes that the text of an event names; its Volumes has all.
+	// gatherNamed bounds the volumes that the text of a merged event names. StateChange.Volumes lists all of them.
 	gatherNamed = 100
 )
 
@@ -36,10 +36,10 @@ type Gathering struct {
 	// Gap is the longest gap between two merged events; 0 means three seconds.
 	Gap time.Duration
 
-	list   []StateChange           // each Text still describes one volume
-	until  []time.Time             // time of the last event merged into each
-	newest map[string]int          // by reason: the last event in list
-	last   map[string]eventIndexes // by volume
+	list   []StateChange           // the merged events; until Take, each Text describes only one volume
+	until  []time.Time             // for each entry of list, the time of the last event merged into it
+	newest map[string]int          // by the key from reason, the index in list of the newest such event
+	last   map[string]eventIndexes // by volume, the indexes in list of its last two events
 }
 
 // eventIndexes holds the list indexes of a volume's last two events, or -1.
@@ -51,12 +51,14 @@ func (g *Gathering) Len() int { return len(g.list) }
 // Joins reports whether Add would merge e into an existing event.
 func (g *Gathering) Joins(e *StateChange) bool {
 	i, ok := g.newest[reason(e)]
-	// Merging across a later event of the same volume, or with a repeat, would break its order.
+	// Do not merge into an event at or before the volume's own last event, because that would reorder the volume's
+	// events or swallow a repeat.
 	return ok && e.Volume != "" && e.Time.Sub(g.list[i].Time) <= gatherSpan && e.Time.Sub(g.until[i]) <= cmp.Or(g.Gap, gatherGap) &&
 		g.placeOf(e).last < i
 }
 
-// placeOf returns the place of the volume's last event, skipping one that e replaces.
+// placeOf returns the indexes in g.list of the last events of e's volume. If e replaces the very last one, placeOf
+// skips that event.
 func (g *Gathering) placeOf(e *StateChange) eventIndexes {
 	p, ok := g.last[e.Volume]
 	switch {
@@ -68,7 +70,8 @@ func (g *Gathering) placeOf(e *StateChange) eventIndexes {
 	return p
 }
 
-// ends reports whether e excludes a server that last has just reported silent, and so replaces last.
+// ends reports whether e replaces the event last: last says that a server is silent, and e, shortly afterwards, that
+// the same server was excluded.
 func (g *Gathering) ends(e, last *StateChange) bool {
 	return e.Kind == EventExcluded && last.Kind == EventSilent && e.Args["member"] == last.Args["member"] && e.Time.Sub(last.Time) < gatherOver
 }
@@ -97,7 +100,7 @@ func (g *Gathering) Add(e *StateChange) {
 	}
 	i := g.newest[why]
 	g.until[i] = e.Time
-	if first := &g.list[i]; first.Heard && !e.Heard { // the server that acted knows the reason
+	if first := &g.list[i]; first.Heard && !e.Heard { // prefer the report of the server that acted, because it has the reason
 		at := first.Time
 		volumes := first.Volumes
 		*first = *e
@@ -138,8 +141,8 @@ func someNames(volumes []string) string {
 	return text
 }
 
-// reason returns a key that is equal for events with the same cause. It ignores numbers and volume names,
-// also in paths. For an exclusion it ignores the whole text, which differs from master to master.
+// reason returns a key that is equal for events with the same cause. It ignores numbers and volume names, also in
+// paths. For an EventExcluded it ignores the whole text, because each master words it differently.
 func reason(e *StateChange) string {
 	what := ""
 	if e.Kind != EventExcluded {
@@ -149,7 +152,7 @@ func reason(e *StateChange) string {
 		}
 	}
 	server := e.Server
-	if e.Order != "" { // the volume's servers agree on it, so the reporter is irrelevant
+	if e.Order != "" { // all of the volume's servers report this event, so ignore which one did
 		server = ""
 	}
 	return strings.Join([]string{string(e.Kind), server, e.Args["member"], e.Args["master"], what}, "\x00")

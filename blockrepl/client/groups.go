@@ -13,7 +13,7 @@ import (
 
 // VolumeGroup is a set of volumes with the same state and the same problem, if any.
 type VolumeGroup struct {
-	Volumes []*ClusterVolume // by name, disk2 before disk10
+	Volumes []*ClusterVolume // in natural order of their names: disk2 before disk10
 	// Reason and Next apply to the whole group. If it has several volumes, commands show VOLUME instead of a
 	// name.
 	Reason, Next string

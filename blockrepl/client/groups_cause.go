@@ -11,8 +11,8 @@ import (
 // Reason is one reason for the state of a volume.
 type Reason struct {
 	Kind   ReasonKind `json:"kind,omitempty"`   // "" for a reason that has only its text
-	Server string     `json:"server,omitempty"` // whose copy it is about
-	Disk   string     `json:"disk,omitempty"`   // of that server
+	Server string     `json:"server,omitempty"` // the server whose copy the reason is about
+	Disk   string     `json:"disk,omitempty"`   // the disk of that server
 	Text   string     `json:"text"`
 	Next   string     `json:"next,omitempty"` // the advice for this reason alone
 }
@@ -26,7 +26,7 @@ const (
 	ReasonOutOfSync ReasonKind = "out-of-sync" // the master says that the copy is not in sync
 )
 
-// failedDisk is a disk that its server's entry explains.
+// failedDisk is a failed disk whose error is already shown in its server's status.
 type failedDisk struct {
 	server string
 	*DiskStatus
@@ -44,7 +44,7 @@ func (s *ClusterStatus) failedDisks() (list []failedDisk) {
 	return list
 }
 
-// causes reports whether the reason is this disk.
+// causes reports whether r blames this disk.
 func (d failedDisk) causes(r Reason) bool {
 	return r.Kind == ReasonDisk && r.Server == d.server && r.Disk == d.Name
 }
@@ -52,7 +52,8 @@ func (d failedDisk) causes(r Reason) bool {
 // affects reports whether the disk is a reason for the state of v.
 func (d failedDisk) affects(v *ClusterVolume) bool { return slices.ContainsFunc(v.Reasons, d.causes) }
 
-// brief returns v, or a copy that only refers to the disks that affect it, and the server of one of those.
+// brief shortens the reasons of v: for each failed disk that affects v, a short reference replaces the disk's full
+// error. It returns a modified copy and the server of one such disk, or v itself if none affects it.
 func brief(v *ClusterVolume, disks []failedDisk) (_ *ClusterVolume, cause string) {
 	for _, d := range disks {
 		if !d.affects(v) {
@@ -64,10 +65,10 @@ func brief(v *ClusterVolume, disks []failedDisk) (_ *ClusterVolume, cause string
 		for _, r := range v.Reasons {
 			switch {
 			case d.causes(r):
-				if v.State == StateDegraded && v.Next == r.Next { // the volume needs nothing but the disk's repair
+				if v.State == StateDegraded && v.Next == r.Next { // drop advice that only repeats the advice for the disk
 					v.Next = ""
 				}
-			case r.Kind == ReasonOutOfSync && r.Server == d.server: // the master repeats the error, with the path of each image
+			case r.Kind == ReasonOutOfSync && r.Server == d.server: // drop this reason, because it repeats the disk's error with the image's path
 			default:
 				reasons = append(reasons, r)
 			}
@@ -82,7 +83,7 @@ func brief(v *ClusterVolume, disks []failedDisk) (_ *ClusterVolume, cause string
 	return v, cause
 }
 
-// HurtByDisks returns the names of the volumes that the failed disks of each server affect, in natural order.
+// HurtByDisks returns, by server, the names of the volumes that the server's failed disks affect, in natural order.
 func (s *ClusterStatus) HurtByDisks() map[string][]string {
 	names := map[string][]string{}
 	for _, d := range s.failedDisks() {

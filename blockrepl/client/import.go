@@ -21,23 +21,23 @@ import (
 const ImportPath = "/v1/import"
 
 const (
-	// ImportHeaderBytes is the length of a piece without its data.
+	// ImportHeaderBytes is the length of the offset and length fields that precede each piece of an import's body.
 	ImportHeaderBytes = 12
-	// ImportPieceMax bounds the data of a piece, in bytes.
+	// ImportPieceMax bounds the data in one piece of an import's body, in bytes.
 	ImportPieceMax = 1 << 20
 	// ImportMediaType is the content type of the body.
 	ImportMediaType = "application/octet-stream"
 )
 
-// ImportReport says that all pieces are durable.
+// ImportReport is the response to an import. The server sends it once all the data is durable.
 type ImportReport struct {
 	WrittenBytes int64 `json:"written_bytes"`
 }
 
-// pieces is a request's body of the type ImportMediaType.
+// pieces marks a request body as import data, so that Client.open sends it as ImportMediaType and not as JSON.
 type pieces struct{ io.ReadCloser }
 
-// CheckImport returns an error if the server cannot serve Import, as one of 0.3.0 cannot.
+// CheckImport returns an error if the server does not support Import, as servers of release 0.3.0 do not.
 func (c *Client) CheckImport(ctx context.Context) error {
 	direct := *c
 	direct.Server = ""
@@ -48,15 +48,16 @@ func (c *Client) CheckImport(ctx context.Context) error {
 	return err
 }
 
-// Import writes to the volume with that uuid, whose name must end in PartialSuffix, whatever fill passes to put. The
-// server need not have a copy. Unlike a Disk, it needs no access to an NBD address.
+// Import calls fill, and writes all the data that fill passes to put into the volume with the given uuid. The volume's
+// name must end in PartialSuffix. The server need not have a copy of the volume. Unlike a Disk, Import needs no access
+// to an NBD address.
 func (c *Client) Import(ctx context.Context, volume, uuid string, fill func(put func(off int64, data []byte) error) error) (r ImportReport, err error) {
 	body, w := io.Pipe()
 	defer context.AfterFunc(ctx, func() { w.CloseWithError(ctx.Err()) })()
 	answered := make(chan error, 1)
 	go func() {
 		direct := *c
-		direct.Server = "" // a forwarded request must fit in memory
+		direct.Server = "" // never forward this stream, because a forwarded request must fit in memory
 		answer, err := direct.open(ctx, http.MethodPost, ImportPath+"?"+url.Values{"volume": {volume}, UUIDParameter: {uuid}}.Encode(), pieces{body})
 		if err == nil {
 			err = c.decode(ImportPath, answer, &r)
@@ -66,11 +67,11 @@ func (c *Client) Import(ctx context.Context, volume, uuid string, fill func(put 
 		answered <- err
 	}()
 	out := bufio.NewWriterSize(w, 64<<10)
-	var lost error // the request has ended, and its answer says why
+	var lost error // set if the request ended early; its answer then says why
 	err = fill(func(off int64, data []byte) error {
 		for part := range slices.Chunk(data, ImportPieceMax) {
 			header := binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint64(nil, uint64(off)), uint32(len(part)))
-			_, _ = out.Write(header) // the next call returns its error too
+			_, _ = out.Write(header) // a bufio.Writer repeats the error at the next Write
 			_, lost = out.Write(part)
 			off += int64(len(part))
 		}

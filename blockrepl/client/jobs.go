@@ -9,12 +9,12 @@ import (
 
 // JobList is the answer to GET /v1/jobs, and the output of `blockrepl jobs --json`.
 type JobList struct {
-	Jobs []Job `json:"jobs"` // by server, kind and volume
+	Jobs []Job `json:"jobs"` // sorted by server, kind and volume
 	// Unlisted holds the reason for each server whose jobs are missing.
 	Unlisted map[string]string `json:"unlisted"`
 }
 
-// ErrNoJobs is the reason why a server of 0.3.0 is unlisted.
+// ErrNoJobs is the entry in JobList.Unlisted for a server of release 0.3.0, which cannot list its jobs.
 var ErrNoJobs = errors.New("it runs an older version, which cannot list jobs; upgrade it")
 
 // Add appends the jobs of a server, or notes why they are missing.
@@ -43,12 +43,12 @@ type Job struct {
 	Routine bool `json:"routine,omitempty"`
 
 	DoneBytes      int64   `json:"done_bytes,omitempty"`
-	TotalBytes     int64   `json:"total_bytes,omitempty"` // 0: it has no measure
+	TotalBytes     int64   `json:"total_bytes,omitempty"` // 0 if the job does not report progress
 	RunningSeconds float64 `json:"running_seconds,omitempty"`
 	LeftSeconds    float64 `json:"left_seconds,omitempty"` // 0: not known
 
-	Obstacle       string  `json:"obstacle,omitempty"` // why it is stalled, or why its last attempt failed
-	Failures       int     `json:"failures,omitempty"` // in a row
+	Obstacle       string  `json:"obstacle,omitempty"` // why the job is stalled, or why its last attempt failed
+	Failures       int     `json:"failures,omitempty"` // consecutive failed attempts
 	NextTrySeconds float64 `json:"next_try_seconds,omitempty"`
 }
 
@@ -58,11 +58,11 @@ type JobState string
 // The states of a job.
 const (
 	JobRunning JobState = "running"
-	JobQueued  JobState = "queued"  // it starts when others of its kind have ended
-	JobWaiting JobState = "waiting" // for its next try, or until its obstacle is gone
+	JobQueued  JobState = "queued"  // the job starts when others of its kind have ended
+	JobWaiting JobState = "waiting" // the job waits for its next try, or until its obstacle is gone
 )
 
-// Progress words how far the job is, such as "37 %". It is "" for a job without a measure.
+// Progress formats how far the job is, such as "37 %". It returns "" for a job that does not report progress.
 func (j *Job) Progress() string {
 	if j.TotalBytes <= 0 {
 		return ""
@@ -70,7 +70,8 @@ func (j *Job) Progress() string {
 	return fmt.Sprintf("%d %%", int(100*float64(j.DoneBytes)/float64(j.TotalBytes)))
 }
 
-// Jobs returns the jobs of all servers, or only those of c.Server. With all it includes the routines that work.
+// Jobs returns the jobs of all servers, or only those of c.Server. If all is set, it includes the housekeeping jobs
+// that neither fail nor hang.
 func (c *Client) Jobs(ctx context.Context, all bool) (JobList, error) {
 	path := "/v1/jobs"
 	if all {
@@ -80,7 +81,8 @@ func (c *Client) Jobs(ctx context.Context, all bool) (JobList, error) {
 	if !lacksRoute(err) {
 		return list, err
 	}
-	// A server of 0.3.0 still names the others, and passes a request on to each.
+	// This server runs release 0.3.0 and cannot list jobs. Its event log still names the other servers, and it can
+	// forward the request to each.
 	log, err := c.EventLog(ctx, EventQuery{Since: time.Now()})
 	for _, s := range log.Servers {
 		there := *c

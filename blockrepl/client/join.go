@@ -74,7 +74,7 @@ func ParseJoinToken(text string) (t JoinToken, err error) {
 	return JoinToken{[16]byte(b[1:17]), [16]byte(b[17:33])}, nil
 }
 
-// Proof returns the hash that the inviting server stores. It is not enough to join.
+// Proof returns the hash of the token's secret, which the inviting server stores. The hash alone is not enough to join.
 func (t JoinToken) Proof() []byte {
 	sum := sha256.Sum256(t.secret[:])
 	return sum[:]
@@ -84,7 +84,8 @@ func (t JoinToken) Proof() []byte {
 type InviteRequest struct {
 	Server string `json:"server"` // the new server's id
 	Addr   string `json:"addr"`   // its peer address, host:port
-	// Keys are the CA's certificate, the server's and its key, as PEM blocks. They are kept in memory only.
+	// Keys holds the CA's certificate, the new server's certificate and its private key, as PEM blocks. The inviting
+	// server keeps them in memory only.
 	Keys         string `json:"keys"`
 	Proof        []byte `json:"proof"`
 	ValidSeconds int64  `json:"valid_seconds"`
@@ -102,7 +103,8 @@ func (c *Client) Invite(ctx context.Context, q InviteRequest) (InviteReport, err
 	return post[InviteReport](ctx, c, "/v1/invite", q)
 }
 
-// PlanInvite is the dry run of Invite. It has a route of its own, because servers of 0.3.0 would ignore a field.
+// PlanInvite is the dry run of Invite. It has a route of its own, because a server of release 0.3.0 would ignore a
+// dry_run field and issue the invitation.
 func (c *Client) PlanInvite(ctx context.Context, q InviteRequest) (InviteReport, error) {
 	r, err := post[InviteReport](ctx, c, PlanInvitePath, q)
 	return r, explainNoRoute(err, "has no dry run for this command")
@@ -130,7 +132,7 @@ type JoinReport struct {
 	Servers       []ServerAddress `json:"servers"` // the peers to list in its configuration
 	Keys          string          `json:"keys"`    // as in InviteRequest
 	PeerTimeoutMS int64           `json:"peer_timeout_ms"`
-	// FixedTimeout: that time is configured, even if it equals the default.
+	// FixedTimeout is set if the operator has configured peer_timeout explicitly, even to its default value.
 	FixedTimeout bool `json:"fixed_timeout,omitempty"`
 	// Shared holds the other cluster-wide settings as TOML, which the blockrepl command writes and reads. It
 	// has file names but no secrets.
@@ -193,10 +195,11 @@ func (t JoinToken) verify(chain []*x509.Certificate) error {
 // RetireRequest is the body of POST /v1/retire.
 type RetireRequest struct {
 	Server string `json:"server"`
-	// Force proceeds even if no majority of the servers answers, or if this one is a member of an unreachable
-	// volume or has the last copy of a removed one.
+	// Force proceeds even if no majority of the servers answers, or if the server to retire is a member of an
+	// unreachable volume or has the last copy of a removed volume.
 	Force bool `json:"force,omitempty"`
-	// NoMajority and AcceptLoss each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	// NoMajority skips only the check for a majority, and AcceptLoss only the checks for lost data; Force skips all.
+	// Servers of release 0.3.0 reject these fields.
 	NoMajority bool `json:"no_majority,omitempty"`
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 	DryRun     bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
@@ -205,13 +208,13 @@ type RetireRequest struct {
 // RetireReport confirms that the server has left the cluster.
 type RetireReport struct {
 	Server  string `json:"server"`
-	Warning string `json:"warning,omitempty"` // what it still holds, and which servers have yet to learn of it
+	Warning string `json:"warning,omitempty"` // what the retired server still holds, and which servers have yet to learn of its retirement
 }
 
-// Membership is the response to GET /v1/membership: the ids of the cluster's servers, sorted, as one of them knows
-// them without asking another.
+// Membership is the response to GET /v1/membership: the sorted ids of the cluster's servers, as the queried server
+// knows them without asking any other.
 type Membership struct {
-	Linked   []string `json:"linked"` // including the server that answers, unless it is retired
+	Linked   []string `json:"linked"` // the servers connected to the queried one, and that server itself unless it is retired
 	Unlinked []string `json:"unlinked"`
 	Retired  []string `json:"retired"`
 }

@@ -29,25 +29,25 @@ type JournalRecord struct {
 	Attachment  uint64    `json:"attachment,omitempty"`
 	Operation   uint64    `json:"operation,omitempty"`
 	PayloadSum  string    `json:"payload_sum"` // CRC-32C, hex
-	Prev        string    `json:"prev"`        // header sum of the record before, hex
-	Sum         string    `json:"sum"`         // header sum, hex
+	Prev        string    `json:"prev"`        // header checksum of the previous record, hex
+	Sum         string    `json:"sum"`         // header checksum, hex
 	Data        []byte    `json:"data,omitempty"`
 }
 
-// JournalInfo is GET /v1/volumes/{name}/journal/info.
+// JournalInfo is the response to GET /v1/volumes/{name}/journal/info.
 type JournalInfo struct {
 	Volume      string             `json:"volume"`
 	UUID        string             `json:"uuid"`
 	First       uint64             `json:"first"`
 	Last        uint64             `json:"last"`
-	Sum         string             `json:"sum"` // of the last record, hex
+	Sum         string             `json:"sum"` // checksum of the last record, hex
 	Bytes       int64              `json:"bytes"`
 	Quarantines []QuarantineStatus `json:"quarantines"`
-	Damage      string             `json:"damage,omitempty"` // then no records are known
+	Damage      string             `json:"damage,omitempty"` // set if the journal is damaged; no records are known then
 }
 
-// JournalVerify is GET /v1/volumes/{name}/journal/verify: every kept record is
-// read and its sums are checked, while the server continues.
+// JournalVerify is the response to GET /v1/volumes/{name}/journal/verify. The server reads every record in the journal
+// and verifies its checksums, while it keeps serving.
 type JournalVerify struct {
 	Volume      string   `json:"volume"`
 	First       uint64   `json:"first"`
@@ -65,7 +65,7 @@ const recordLineMax = 64 << 20
 
 // JournalQuery selects records of a volume's journal.
 type JournalQuery struct {
-	// From and To are the first and the last number. Both 0: all that are kept.
+	// From and To are the first and the last sequence number. If both are 0, all records in the journal are selected.
 	From, To   uint64
 	Data       bool   // include the payload
 	Quarantine string // id of a quarantine to read instead of the journal

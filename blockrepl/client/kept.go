@@ -9,25 +9,27 @@ import (
 	"weak"
 )
 
-// KeptVolume is a removed volume that can be restored. Equal answers give values that are equal under ==.
+// KeptVolume is a removed volume that can be restored. Two values decoded from equal responses compare equal with ==.
 type KeptVolume struct {
-	Name        string `json:"name"` // with a part of its uuid, as Restore takes it
+	Name        string `json:"name"` // the name with a part of the UUID, as Client.Restore accepts it
 	UUID        string `json:"uuid"`
 	SizeBytes   int64  `json:"size_bytes"`
 	KeptSeconds int64  `json:"kept_seconds"` // remaining retention
 	// Copy marks a former member's leftover copy. It is outdated, and cannot be restored.
 	Copy bool `json:"copy,omitempty"`
-	// Keepers provides the field Servers. It is never nil in an answer.
+	// Keepers provides the field Servers. The pointer is never nil in a server's response.
 	*Keepers
 }
 
-// Keepers holds the servers of a KeptVolume. A slice in KeptVolume itself would forbid ==.
+// Keepers holds the servers that keep a KeptVolume's data. It is a separate type behind a pointer, because a slice in
+// KeptVolume itself would make that type incomparable with ==.
 type Keepers struct {
 	// Servers keep the volume's data. Equal lists share the slice, so do not modify it.
 	Servers []string `json:"servers,omitempty"`
 }
 
-// keepersInUse maps a list of servers to its only Keepers, for as long as a program refers to it.
+// keepersInUse interns the Keepers values: it maps a list of servers to the one Keepers for that list, for as long as
+// the program refers to it.
 var keepersInUse sync.Map // string → weak.Pointer[Keepers]
 
 // KeptOn returns the Keepers for a list of servers: the same pointer for the same list.
@@ -43,13 +45,13 @@ func KeptOn(servers ...string) *Keepers {
 		if k := entry.(weak.Pointer[Keepers]).Value(); k != nil {
 			return k
 		}
-		keepersInUse.CompareAndDelete(key, entry) // collected, and its cleanup has yet to run
+		keepersInUse.CompareAndDelete(key, entry) // the value was garbage collected, but its cleanup has not run yet
 	}
 }
 
 // UnmarshalJSON decodes a server's answer.
 func (v *KeptVolume) UnmarshalJSON(data []byte) error {
-	type fields KeptVolume // without this method
+	type fields KeptVolume // a type without UnmarshalJSON, to avoid recursion
 	decoded := fields{Keepers: &Keepers{}}
 	if err := json.Unmarshal(data, &decoded); err != nil {
 		return err

@@ -11,7 +11,8 @@ import (
 // CreateRequest is the body of POST /v1/volumes/{name}/create.
 type CreateRequest struct {
 	SizeBytes int64 `json:"size_bytes"`
-	// Servers each hold a copy, and the first is the initial master. If empty, the server chooses.
+	// Servers lists the servers that get a copy; the first is the initial master. If it is empty, the cluster chooses
+	// them.
 	Servers   []string `json:"servers,omitempty"`
 	Witnesses []string `json:"witnesses,omitempty"`
 	Async     []string `json:"async,omitempty"`
@@ -30,8 +31,8 @@ type CreateRequest struct {
 	Copies int      `json:"copies,omitempty"`
 	Tags   []string `json:"tags,omitempty"`
 	Apart  string   `json:"apart,omitempty"`
-	// Chosen says that the caller has chosen Servers by Tags and Apart. The volume keeps both, and its copies go onto
-	// disks with the tags.
+	// Chosen says that the caller has already chosen Servers according to Tags and Apart. The volume then keeps those
+	// two options, and its copies go onto disks that have the tags.
 	Chosen bool `json:"chosen,omitempty"`
 	// HealAfterSeconds is as in Placement. The default is an hour if Servers and Image are empty, and otherwise off.
 	HealAfterSeconds *int64 `json:"heal_after_seconds,omitempty"`
@@ -48,12 +49,13 @@ type CreateRequest struct {
 	// CloneOf is the source's uuid if this is the partial volume of a clone. Its name must then end in PartialSuffix,
 	// and blocks that it can share with the source need no free space.
 	CloneOf string `json:"clone_of,omitempty"`
-	// DataBytes, unless it is 0, is the free space that each copy must find, instead of SizeBytes. It is for a thin
-	// volume whose data is known; see FromArchiveReport. Servers of 0.4.0 reject it.
+	// DataBytes, unless it is 0, is the free space that each copy needs, instead of SizeBytes. It is for a thin volume
+	// whose amount of data is known; see FromArchiveReport.DataBytes. Servers of release 0.4.0 reject this field.
 	DataBytes int64 `json:"data_bytes,omitempty"`
 	// DryRun runs the checks and changes nothing.
 	DryRun bool `json:"dry_run,omitempty"`
-	// IgnoreSpace and NoMajority each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	// IgnoreSpace skips only the check for space, and NoMajority only the check for a majority; Force skips both.
+	// Servers of release 0.3.0 reject these fields.
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
 	NoMajority  bool `json:"no_majority,omitempty"`
 }
@@ -69,9 +71,10 @@ type CreateReport struct {
 	OnDegraded string   `json:"on_degraded"`
 
 	Placement *Placement `json:"placement,omitempty"` // nil if none of its options is set
-	// Warning names a disk that is promised much more than its size, or is "".
+	// Warning names a disk that is heavily overcommitted, or is "".
 	Warning string `json:"warning,omitempty"`
-	// Shortfall is set if cordons leave the volume with only two members. It says what follows, and what to type.
+	// Shortfall is a warning that the volume got only two members because other servers are cordoned, or "". It states
+	// the consequence and the command to type.
 	Shortfall string `json:"shortfall,omitempty"`
 	Degraded
 }
@@ -79,7 +82,8 @@ type CreateReport struct {
 // Degraded describes a new volume that lacks some of its members. It is zero if all have the volume.
 type Degraded struct {
 	State VolumeState `json:"state,omitempty"` // StateDegraded
-	// Absent lists the members that did not answer, or could not copy a clone locally. Each catches up, or is healed.
+	// Absent lists the members that did not answer, or could not make the clone from their own copy. Each catches up
+	// later, or is replaced.
 	Absent []string `json:"absent,omitempty"`
 }
 
@@ -107,7 +111,7 @@ type RenameRequest struct {
 // RenameReport is the response to a RenameRequest.
 type RenameReport struct {
 	Volume string `json:"volume"`
-	// OldNames stay valid until the clients that use them have detached.
+	// OldNames lists the volume's former names, which stay valid until the clients that use them have detached.
 	OldNames []string `json:"old_names"`
 }
 
@@ -124,7 +128,8 @@ type RemoveRequest struct {
 	// Copy removes only the server's leftover copy of a volume that it has left. It is refused while the
 	// server is a member.
 	Copy bool `json:"copy,omitempty"`
-	// Disconnect, NoMajority and AcceptLoss each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	// Disconnect, NoMajority and AcceptLoss each allow one of the three things that Force allows, in that order.
+	// Servers of release 0.3.0 reject these fields.
 	Disconnect bool `json:"disconnect,omitempty"`
 	NoMajority bool `json:"no_majority,omitempty"`
 	AcceptLoss bool `json:"accept_loss,omitempty"`
@@ -153,7 +158,7 @@ type RestoreRequest struct {
 type RestoreReport struct {
 	Volume string `json:"volume"`
 	Waits  string `json:"waits,omitempty"` // why clients cannot use the volume yet, or ""
-	// Warning names a disk that is promised much more than its size, or is "".
+	// Warning names a disk that is heavily overcommitted, or is "".
 	Warning string `json:"warning,omitempty"`
 }
 
@@ -164,8 +169,8 @@ func (c *Client) Restore(ctx context.Context, volume string, q RestoreRequest) (
 
 // VolumeList is the answer to GET /v1/volumes.
 type VolumeList struct {
-	Volumes []VolumeLine `json:"volumes"` // by name
-	Removed []KeptVolume `json:"removed"` // restorable volumes
+	Volumes []VolumeLine `json:"volumes"` // sorted by name
+	Removed []KeptVolume `json:"removed"` // removed volumes that can still be restored
 	// Incomplete says why the server cannot know all volumes, as in ClusterStatus, or is "".
 	Incomplete string `json:"incomplete,omitempty"`
 	// Next is set on every page but the last. It is the ListQuery.After of the next page.
@@ -182,8 +187,9 @@ type VolumeLine struct {
 	InSync    []string    `json:"in_sync"`
 	Members   []string    `json:"members"`
 	Label     string      `json:"label,omitempty"` // as in VolumeStatus
-	// Claim is a note from which an orchestrator's driver rebuilds its objects: at most 512 bytes of printable ASCII
-	// without spaces. Restored volumes and standbys inherit it, and clones do not.
+	// Claim is a note from which an orchestrator's driver, such as the CSI driver, rebuilds its objects for the volume:
+	// at most 512 bytes of printable ASCII without spaces. Restored volumes and standbys inherit the note, and clones
+	// do not.
 	Claim string `json:"claim,omitempty"`
 	// Standby is "" unless the volume is a standby, or is superseded. Servers before 0.5.0 leave it out.
 	Standby StandbyState `json:"standby,omitempty"`
@@ -191,13 +197,13 @@ type VolumeLine struct {
 
 // Presence is the answer to GET /v1/volumes/{name}/presence?uuid=.
 type Presence struct {
-	// Gone is set if the volume was removed, or if every server says that it does not have it.
+	// Gone is set if the volume was removed, or if every server says that it does not have the volume.
 	Gone   bool     `json:"gone"`
 	Silent []string `json:"silent"` // servers that may hold volumes and did not answer
 }
 
-// Presence tells a removed volume from one whose servers are away. It asks about the volume
-// with that uuid, or about any volume of that name if uuid is "".
+// Presence reports whether a volume is really gone, or only missing because its servers are down. It asks about the
+// volume with the given uuid, or about any volume of the given name if uuid is "".
 func (c *Client) Presence(ctx context.Context, name, uuid string) (Presence, error) {
 	return get[Presence](ctx, c, "/v1/volumes/"+url.PathEscape(name)+"/presence?uuid="+url.QueryEscape(uuid))
 }

@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// This file has the requests that cost the same in a cluster of any size: those about named volumes, and pages of the
-// list. A server of 0.4.0 ignores their parameters and answers about all volumes, so the client drops the others.
+// This file has the requests whose cost does not grow with the cluster: those about named volumes, and those for one
+// page of the volume list. A server of release 0.4.0 ignores their parameters and answers about all volumes, so the
+// client filters the answer too.
 
 // The parameters of GET /v1/status?cluster and GET /v1/volumes that narrow the answer.
 const (
@@ -20,14 +21,15 @@ const (
 	LimitParameter      = "limit"       // ListQuery.Limit
 )
 
-// PageMax bounds ListQuery.Limit, and the volumes that a request may name. The latter must also fit into 60 KiB.
+// PageMax bounds ListQuery.Limit, and the number of volumes that one request may name. The names must also fit into 60
+// KiB.
 const PageMax = 1000
 
 // StatusQuery narrows the status of the cluster.
 type StatusQuery struct {
 	// Volumes has the names or UUIDs of the volumes to report. It may be empty.
 	Volumes []string
-	// Detail is the name of one of them, whose entry then includes ClusterVolume.Detail.
+	// Detail names one of Volumes, whose entry then includes ClusterVolume.Detail.
 	Detail string
 	// AllServers asks for every server, with the figures of its disks, and for Capacity without its Loss. Otherwise
 	// Servers may list only the queried server and the members of the volumes, and may lack their Disks and Leads.
@@ -61,12 +63,12 @@ func isNamed(keys []string, name, uuid string) bool {
 
 // ListQuery selects a page of the list of volumes.
 type ListQuery struct {
-	// Name selects as Filter.Name does; "" selects all.
+	// Name selects volumes by name or label, as Filter.Name does; "" selects all.
 	Name string
 	// After is VolumeList.Next of the previous page, or "" for the first page. A UUID is valid too.
 	After string
-	// Limit is the size of the page, removed volumes included; 0 means PageMax. Volumes that are being created may
-	// come on top. A server of 0.4.0 sends all volumes in one page.
+	// Limit is the size of the page, removed volumes included; 0 means PageMax. Volumes that are being created may be
+	// listed in addition. A server of release 0.4.0 sends all volumes in one page.
 	Limit int
 }
 

@@ -31,8 +31,9 @@ type Opener struct {
 	Stale bool
 	// At implies ReadOnly, and selects the volume's content at a snapshot or another Moment.
 	At string
-	// Backup implies ReadOnly, and opens the volume in the server's archive: at At, or else its newest state. A reconnect
-	// gets the same state. The disk uses only the servers that it was given. Raise Silence if the archive is slow.
+	// Backup implies ReadOnly, and opens the volume's backup in the server's archive: the state At, or else the newest
+	// state. A reconnect gets the same state. The disk uses only the servers that it was given. Raise Silence if the
+	// archive is slow.
 	Backup bool
 	// TLS is used if it is set; see LoadTLS.
 	TLS *tls.Config
@@ -44,7 +45,8 @@ type Opener struct {
 	Log *slog.Logger
 }
 
-// defaultSilence is longer than a majority needs to replace a master, with the servers' defaults.
+// defaultSilence is the default of Opener.Silence. It is longer than the servers need to replace a failed master, with
+// their default settings.
 const defaultSilence = 5 * time.Second
 
 // Errors of Open and of a Disk wrap these.
@@ -129,13 +131,15 @@ func identity() string {
 
 func start(name string) string { return strings.ToValidUTF8(name[:min(len(name), 50)], "") }
 
-// exportName returns the export name for a new connection, without the options of the tenure.
+// exportName returns the export name for a new connection. Tenure.Connect adds a writer's token and related options
+// later.
 func (s *session) exportName() ExportName {
-	id := s.known.ID(s.failover.server(), s.given) // only run, the caller, changes the server
+	id := s.known.ID(s.failover.server(), s.given) // no lock is needed, because only session.run, the caller, changes the server
 	return ExportName{Volume: s.volume, Client: s.as.Client, ReadOnly: s.as.ReadOnly, Stale: s.as.Stale, Backup: s.as.Backup, At: s.moment(), ID: id}
 }
 
-// moment returns the moment to ask a server for. Only run may call it.
+// moment returns the value of ExportName.At for a new connection. For an open backup it is the exact moment that the
+// first server chose, so that a reconnect gets the same state. Only session.run may call it.
 func (s *session) moment() string {
 	if pin := PinOf(s.shows); pin != "" {
 		return pin

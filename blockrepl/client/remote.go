@@ -25,7 +25,7 @@ const AdminProtocol = "blockrepl-admin"
 
 // The roles of certificate holders.
 const (
-	HolderServer = "server" // of the cluster
+	HolderServer = "server" // a server of the cluster
 	HolderClient = "client" // may open volumes but not send commands
 	HolderAdmin  = "admin"  // may send commands
 	HolderView   = "view"   // may read everything that an admin can, except volume data
@@ -122,7 +122,7 @@ func dialRemote(ctx context.Context, addr Addr, conf *tls.Config) (net.Conn, err
 		return conn, nil
 	}
 	raw.Close()
-	var known *remoteError // of VerifyConnection
+	var known *remoteError // the error that VerifyConnection returns
 	switch {
 	case err == nil:
 		return nil, &remoteError{err: errors.New("the server's version takes no commands from other hosts"), next: "upgrade it"}

@@ -9,7 +9,7 @@ import (
 // A restore job brings volumes back from an archive. The servers run it, so it outlives the program that has started
 // it. If its server restarts or is lost, the job continues.
 
-// The paths of restore jobs. Any server accepts them, but one of 0.4.0.
+// The URL paths for restore jobs. Any server accepts them, except servers of release 0.4.0.
 const (
 	RestoreJobsPath       = "/v1/archive/restores"
 	CancelRestoreJobsPath = "/v1/archive/restores/cancel"
@@ -21,7 +21,7 @@ const RestoreJobKind = "backup restore"
 
 // RestoreJobRequest starts a restore job.
 type RestoreJobRequest struct {
-	ArchivePlace // every server must be able to read it
+	ArchivePlace // every server must be able to read this archive
 	// Patterns select volumes by name or label, as path.Match does, or by 8 or more digits of the id. Without any, all
 	// volumes are restored.
 	Patterns []string `json:"patterns,omitempty"`
@@ -29,8 +29,8 @@ type RestoreJobRequest struct {
 	Cluster string `json:"cluster,omitempty"`
 	// At is a time, an age such as -15m, or a snapshot's name. "" selects the newest state.
 	At string `json:"at,omitempty"`
-	// SourceUUID and Volume take the place of Patterns and Cluster: the job restores that one archived volume under the
-	// name Volume. At may then be a number too.
+	// SourceUUID and Volume are an alternative to Patterns and Cluster: the job restores that one archived volume under
+	// the name Volume. At may then also be a sequence number.
 	SourceUUID string `json:"source_uuid,omitempty"`
 	Volume     string `json:"volume,omitempty"`
 	// Options replace those of the backups. They are spelled as in ArchiveVolume.
@@ -38,7 +38,7 @@ type RestoreJobRequest struct {
 	// AcceptLoss restores a volume whose description is damaged, without its options.
 	AcceptLoss  bool `json:"accept_loss,omitempty"`
 	IgnoreSpace bool `json:"ignore_space,omitempty"`
-	// NoMajority replaces the volumes of the same names that are unreachable when the job starts.
+	// NoMajority lets the job replace existing volumes of the same names that are unreachable when the job starts.
 	NoMajority bool `json:"no_majority,omitempty"`
 	DryRun     bool `json:"dry_run,omitempty"`
 }
@@ -46,16 +46,17 @@ type RestoreJobRequest struct {
 // RestoreJob is the state of a restore job, and the output of `blockrepl backup restore --all --json`.
 type RestoreJob struct {
 	Archive string             `json:"archive"`
-	Cluster string             `json:"cluster"`      // that wrote the backups
-	At      string             `json:"at,omitempty"` // the moment, in a form that means the same later
+	Cluster string             `json:"cluster"`      // the cluster that wrote the backups
+	At      string             `json:"at,omitempty"` // the requested moment, in a form that does not depend on the current time
 	Volumes []RestoreJobVolume `json:"volumes"`
 	Damaged string             `json:"damaged,omitempty"` // errors of volumes whose names cannot be read
 
 	// ID is "" after a dry run, and if there was nothing to do.
 	ID     string          `json:"job,omitempty"`
 	State  RestoreJobState `json:"state"`
-	Server string          `json:"server,omitempty"` // that runs the job, or ran it last
-	// Joined is set if a job for the same request was running already, so that the request has started none.
+	Server string          `json:"server,omitempty"` // the server that runs the job, or ran it last
+	// Joined is set if a job for the same request was already running. This is then that job, and no new one was
+	// started.
 	Joined   bool     `json:"joined,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
 	// Refusal is set in a dry run if lost servers would keep the job from starting.
@@ -72,17 +73,18 @@ const (
 	RestoreJobCanceled RestoreJobState = "canceled"
 )
 
-// RestoreOutcome says what has become of an archived volume. It is "" while a job is still to restore the volume.
+// RestoreOutcome says what a restore job has done with one archived volume. It is "" while the job has yet to restore
+// the volume.
 type RestoreOutcome string
 
 // The outcomes of a volume.
 const (
 	RestoreRestored   RestoreOutcome = "restored"
-	RestorePlanned    RestoreOutcome = "planned"    // a dry run would restore it
-	RestorePresent    RestoreOutcome = "present"    // the cluster has it, or an earlier job has restored it
-	RestoreLeftOut    RestoreOutcome = "left-out"   // the request is not meant for it
-	RestoreFailed     RestoreOutcome = "failed"     // it is missing, or incomplete
-	RestoreUnfinished RestoreOutcome = "unfinished" // the job was canceled, or its watcher has stopped waiting
+	RestorePlanned    RestoreOutcome = "planned"    // dry run: the job would restore the volume
+	RestorePresent    RestoreOutcome = "present"    // the cluster has the volume, or an earlier job has restored it
+	RestoreLeftOut    RestoreOutcome = "left-out"   // the request does not apply to the volume
+	RestoreFailed     RestoreOutcome = "failed"     // the volume was not restored, or only in part
+	RestoreUnfinished RestoreOutcome = "unfinished" // the job was canceled, or the command that watched it has stopped waiting
 )
 
 // RestoreJobVolume is one archived volume in a RestoreJob.
@@ -97,13 +99,13 @@ type RestoreJobVolume struct {
 	Time       time.Time      `json:"time,omitzero"`
 	Servers    []string       `json:"servers,omitempty"`
 	Resumed    bool           `json:"resumed,omitempty"`
-	Snapshots  []string       `json:"snapshots,omitempty"` // these stay in the archive
-	Notes      []string       `json:"notes,omitempty"`     // options that cannot hold, and writes that are missing
-	// State is that of a restored volume when it became whole.
+	Snapshots  []string       `json:"snapshots,omitempty"` // named snapshots that stay in the archive and are not restored
+	Notes      []string       `json:"notes,omitempty"`     // options that this cluster cannot satisfy, and writes that are missing
+	// State is the restored volume's state at the time when the restore completed.
 	State     VolumeState `json:"state,omitempty"`
 	ReadBytes int64       `json:"read_bytes,omitempty"` // upper bound of the download
-	// Code belongs to a failure, as in CommandError. It is CodeIncomplete if the job has changed the cluster for this
-	// volume, and CodeTimeout if a request without an answer may have completed the volume.
+	// Code classifies a failure, as in CommandError. It is CodeIncomplete if the job has changed the cluster for this
+	// volume, and CodeTimeout if an unanswered request may have completed the volume.
 	Code string `json:"code,omitempty"`
 }
 
@@ -120,38 +122,39 @@ func (c *Client) StartRestoreJob(ctx context.Context, q RestoreJobRequest) (Rest
 	return job, err
 }
 
-// RestoreJob returns the state of a job. That of an ended job is kept until a later job takes its place.
+// RestoreJob returns the state of a restore job. A finished job's state is kept until a later job replaces it.
 func (c *Client) RestoreJob(ctx context.Context, id string) (RestoreJob, error) {
 	job, err := get[RestoreJob](ctx, c, RestoreJobsPath+"/"+url.PathEscape(id))
 	return job, explainNoRoute(err, lacksRestoreJobs)
 }
 
-// CancelRestoreJobsRequest stops restore jobs. Whole volumes stay, and so do partial ones, which a later job resumes.
+// CancelRestoreJobsRequest stops restore jobs. Completely restored volumes stay. Partly restored volumes stay too, and
+// a later job resumes them.
 type CancelRestoreJobsRequest struct {
-	IDs        []string `json:"jobs,omitempty"` // none: every running job
+	IDs        []string `json:"jobs,omitempty"` // empty means every running job
 	NoMajority bool     `json:"no_majority,omitempty"`
 	DryRun     bool     `json:"dry_run,omitempty"`
 }
 
 // CancelRestoreJobsReport answers a CancelRestoreJobsRequest.
 type CancelRestoreJobsReport struct {
-	Jobs []RestoreJob `json:"jobs"` // those that were running
+	Jobs []RestoreJob `json:"jobs"` // the jobs that were running
 	// Planning has the ids of the jobs that were still being planned, and so had changed nothing.
 	Planning []string `json:"planning,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// CancelRestoreJobs returns when the jobs have stopped.
+// CancelRestoreJobs cancels restore jobs, and returns when they have stopped.
 func (c *Client) CancelRestoreJobs(ctx context.Context, q CancelRestoreJobsRequest) (CancelRestoreJobsReport, error) {
 	r, err := post[CancelRestoreJobsReport](ctx, c, CancelRestoreJobsPath, q)
 	return r, explainNoRoute(err, lacksRestoreJobs)
 }
 
-// ResolveBackupRequest asks which archived volume a name meant at a moment.
+// ResolveBackupRequest asks which archived volume had a given name at a given time.
 type ResolveBackupRequest struct {
 	ArchivePlace
-	// Name is a volume's name, or 8 or more digits of its id. Among takes its place, and has the uuids of volumes that
-	// have stood for one thing, such as one claim in Kubernetes.
+	// Name is a volume's name, or 8 or more digits of its id. Among is an alternative to Name: it lists the UUIDs of
+	// volumes that have served the same purpose, such as one PersistentVolumeClaim in Kubernetes.
 	Name  string   `json:"name,omitempty"`
 	Among []string `json:"among,omitempty"`
 	At    string   `json:"at,omitempty"` // as in FromArchiveRequest.To
@@ -160,7 +163,7 @@ type ResolveBackupRequest struct {
 // ResolvedBackup answers a ResolveBackupRequest.
 type ResolvedBackup struct {
 	UUID string `json:"uuid"`
-	// LatestUUID is the volume that has taken its place by now, or UUID.
+	// LatestUUID identifies the volume that has since replaced the volume UUID. It equals UUID if none has.
 	LatestUUID string   `json:"latest_uuid"`
 	Notes      []string `json:"notes,omitempty"` // for the operator
 }

@@ -4,8 +4,8 @@ import "context"
 
 // Restored is the answer to GET /v1/volumes/{name}/restored. It tells a restore what it would overwrite.
 type Restored struct {
-	// Unused is set if nothing was ever written to the volume. Pinned is set if the operator has named its image,
-	// which is then not examined.
+	// Unused is set if nothing was ever written to the volume. Pinned is set if the operator chose the path of the
+	// volume's image; the image's content is then not examined.
 	Unused bool `json:"unused,omitempty"`
 	Pinned bool `json:"pinned,omitempty"`
 	// Client is a client that has written to the volume, or "".
@@ -17,10 +17,11 @@ type Restored struct {
 	Done       bool   `json:"done,omitempty"`
 }
 
-// Blank reports whether nothing would be lost with the volume.
+// Blank reports whether the volume is certain to hold no data, so that overwriting it loses nothing.
 func (r *Restored) Blank() bool { return r.Unused && !r.Pinned }
 
-// Restored asks a server with a copy of the volume. Servers of 0.3.0 lack the route.
+// Restored returns whether a volume holds data, and what was last restored into it. The server must have a copy of the
+// volume. Servers of release 0.3.0 lack the route.
 func (c *Client) Restored(ctx context.Context, volume string) (Restored, error) {
 	return get[Restored](ctx, c, volumePath(volume, "restored"))
 }

@@ -8,17 +8,19 @@ import (
 // RevocationsPath lists the revocations on GET, and takes a RevokeRequest on POST.
 const RevocationsPath = "/v1/revocations"
 
-// RevokeRequest asks to revoke all that a holder has been issued so far, or a single certificate.
+// RevokeRequest asks to revoke all certificates that a holder has been issued so far, or a single certificate.
 type RevokeRequest struct {
 	Name string `json:"name,omitempty"`
-	// Role is the holder's, such as HolderClient. "" means the server of that name or, if there is none, every other role.
+	// Role is the holder's role, such as HolderClient. "" means the server called Name or, if there is no such server,
+	// that name in every other role.
 	Role        string    `json:"role,omitempty"`
 	OnlyServer  bool      `json:"only_server,omitempty"` // fail with CodeNotFound unless Name is a server or door
-	Older       bool      `json:"older,omitempty"`       // spare the certificate that the server uses
+	Older       bool      `json:"older,omitempty"`       // revoke only the certificates older than the one that the server uses
 	Certificate []byte    `json:"certificate,omitempty"` // DER; in place of the fields above
-	Now         time.Time `json:"now,omitzero"`          // by the caller's clock
+	Now         time.Time `json:"now,omitzero"`          // the current time by the caller's clock
 	Force       bool      `json:"force,omitempty"`       // proceed without a majority
-	// NoMajority and IgnoreClocks each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	// NoMajority skips only the check for a majority, and IgnoreClocks only the check of the clocks; Force skips both.
+	// Servers of release 0.3.0 reject these fields.
 	NoMajority   bool `json:"no_majority,omitempty"`
 	IgnoreClocks bool `json:"ignore_clocks,omitempty"`
 	DryRun       bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
@@ -27,10 +29,10 @@ type RevokeRequest struct {
 // RevokeReport confirms a revocation.
 type RevokeReport struct {
 	Revocation Revocation `json:"revocation"`
-	Away       []string   `json:"away,omitempty"`     // servers that learn of it when they return
-	Ignoring   []string   `json:"ignoring,omitempty"` // empty, except from a server of 0.3.0 that has older peers
-	// Unseen is set if the server knows no certificate of that holder. The name may be wrong, but it may also be
-	// that of a client which is not connected to this server.
+	Away       []string   `json:"away,omitempty"`     // absent servers, which learn of the revocation when they return
+	Ignoring   []string   `json:"ignoring,omitempty"` // servers too old to enforce it; only a server of release 0.3.0 with older peers sets this
+	// Unseen is set if the server knows no certificate of that holder. The name may be mistyped, but it may also belong
+	// to a client that is not connected to this server.
 	Unseen bool `json:"unseen,omitempty"`
 }
 
@@ -41,12 +43,13 @@ const (
 	CauseReplaced = "replaced" // another machine has the server's id
 )
 
-// Revocation describes certificates that the cluster refuses. Without Serial and Until it covers all of the holder's.
+// Revocation describes certificates that the cluster refuses. If Serial and Until are both unset, it covers all of the
+// holder's certificates.
 type Revocation struct {
 	Name   string    `json:"name"`
-	Role   string    `json:"role"`             // "": any but a server
+	Role   string    `json:"role"`             // "" means every role except server
 	Serial string    `json:"serial,omitempty"` // of a single certificate, in hexadecimal
-	Until  time.Time `json:"until,omitzero"`   // the last time of issue that is covered
+	Until  time.Time `json:"until,omitzero"`   // certificates issued up to this time are revoked
 	Cause  string    `json:"cause"`
 }
 
@@ -65,12 +68,12 @@ func (r *Revocation) Text() string {
 	return "all certificates of " + holder + " issued until " + r.Until.UTC().Format("2006-01-02 15:04:05 MST")
 }
 
-// Revoke makes every server refuse certificates, and close the connections that they have opened.
+// Revoke makes every server refuse the selected certificates, and close the connections that were opened with them.
 func (c *Client) Revoke(ctx context.Context, q RevokeRequest) (RevokeReport, error) {
 	return post[RevokeReport](ctx, c, RevocationsPath, q)
 }
 
-// Revocations returns what the server refuses.
+// Revocations returns the certificate revocations that the server knows.
 func (c *Client) Revocations(ctx context.Context) ([]Revocation, error) {
 	return get[[]Revocation](ctx, c, RevocationsPath)
 }

@@ -4,16 +4,17 @@ import "time"
 
 // ScrubStatus is the result of checking and repairing one copy of a volume.
 type ScrubStatus struct {
-	// Checked is when the copy's last scrub ended, or zero. DoneBytes is the position of one that is under way.
+	// Checked is when the copy's last scrub ended, or zero. DoneBytes is how far a running scrub has got.
 	Checked   time.Time `json:"checked,omitzero"`
 	DoneBytes int64     `json:"done_bytes,omitempty"`
 	// Unchecked means that some blocks have no checksum yet. A scrub gives them one.
 	Unchecked bool `json:"unchecked,omitempty"`
-	// RepairedBlocks counts the blocks of 4 KiB that were fetched from other copies, the last one at Repaired. It
-	// survives a restart.
+	// RepairedBlocks counts the damaged blocks of 4 KiB that were fetched from other copies. Repaired is the time of
+	// the last repair. The count survives a restart.
 	RepairedBlocks uint64    `json:"repaired_blocks"`
 	Repaired       time.Time `json:"repaired,omitzero"`
-	// RepairedLately makes the copy the last choice as a master, for a day or until a scrub finds it intact.
+	// RepairedLately is set for a day after a repair, or until a scrub finds the copy intact. Meanwhile the copy is the
+	// last choice as a master.
 	RepairedLately bool `json:"repaired_lately,omitempty"`
 	// Rotting means that the disk keeps damaging blocks. Healing replaces such a copy.
 	Rotting bool `json:"rotting,omitempty"`

@@ -6,19 +6,22 @@ import (
 	"strings"
 )
 
-// These answers can be recognized only by their text, so servers must keep the wording. NBD has no field for a
-// reason (see also OldTokenText), and no error code stands for an unknown field.
+// This file has the server responses that a client can recognize only by their text, so servers must keep the wording.
+// NBD has no field for a reason (see also OldTokenText), and the admin API has no error code for an unknown field.
 
-// DescriptionPrefix begins the NBD description of every export, and tells a volume from another server's disk.
+// DescriptionPrefix begins the NBD description of every export. It lets a client tell a blockrepl volume from the
+// export of another NBD server.
 const DescriptionPrefix = "blockrepl volume "
 
-// SinceText ends the description of a writable export with the option begin or since. The number for ExportName.Since follows.
+// SinceText is appended to the NBD description of a writable export that was opened with the option begin or since. It
+// is followed by the value that the client must send as ExportName.Since.
 const SinceText = ", since="
 
 // UnknownOptionText is how a server's refusal of an export name announces an option that it does not know.
 const UnknownOptionText = "unknown option"
 
-// IsUnknownOption reports whether the text of an NBD refusal is about such an option.
+// IsUnknownOption reports whether the text of an NBD refusal says that the server does not know an option of the export
+// name.
 func IsUnknownOption(text string) bool { return strings.Contains(text, UnknownOptionText) }
 
 // lacksField reports whether a server has refused a command because it predates a field of the request.
@@ -26,7 +29,8 @@ func (e *CommandError) lacksField(name string) bool {
 	return e.Code == CodeBadRequest && strings.Contains(e.Text, `unknown field "`+name+`"`)
 }
 
-// explainNoField explains the answer of an older server to a field that it lacks. It returns any other e as it is.
+// explainNoField turns an older server's complaint about an unknown request field into advice to upgrade. It returns
+// any other e unchanged.
 func explainNoField(e *CommandError) error {
 	older := func(lack, next string) error {
 		return &CommandError{Text: "a server runs an older version, which " + lack + "; nothing was changed", Next: next, Code: CodeRefused}
@@ -45,14 +49,15 @@ func explainNoField(e *CommandError) error {
 	return e
 }
 
-// lacksRoute reports whether the HTTP router has refused a request, which no handler has seen.
+// lacksRoute reports whether err means that the server does not know the request's URL path. Such a refusal comes from
+// the HTTP router, and so has no Code.
 func lacksRoute(err error) bool {
 	e, refused := errors.AsType[*CommandError](err)
 	return refused && e.Code == ""
 }
 
-// explainNoRoute explains the answer of an older server to a route that it lacks, which has no code. lack says
-// what such a server cannot do.
+// explainNoRoute turns an older server's refusal of an unknown URL path into advice to upgrade, and returns any other
+// err unchanged. lack says what such a server cannot do.
 func explainNoRoute(err error, lack string) error {
 	if lacksRoute(err) {
 		return &CommandError{Text: "the server runs an older version, which " + lack + "; nothing was changed", Next: "upgrade it first", Code: CodeRefused}

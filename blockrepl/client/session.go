@@ -38,7 +38,7 @@ type session struct {
 	given  []Addr
 	known  ServerList
 
-	ctx    context.Context // ends with close
+	ctx    context.Context // canceled by close
 	stop   context.CancelFunc
 	opened chan struct{} // closed after the first attach
 	ended  chan struct{} // closed when run has returned and err is set
@@ -53,7 +53,7 @@ type session struct {
 	flight   flight
 	failover failover
 	size     int64 // the largest size that a server has reported
-	err      error // final
+	err      error // the error that ended the session; never cleared
 }
 
 func newSession(o Opener, volume string, addrs []Addr) *session {
@@ -179,7 +179,7 @@ func (s *session) run() {
 		case served:
 			logged = ""
 			s.as.Log.Info("connection lost; trying the next server", "addr", server, "reason", why)
-		case wait > 0 && reason != logged: // every server has been tried
+		case wait > 0 && reason != logged: // all servers have failed in this round; log each new reason once
 			logged = reason
 			s.as.Log.Warn("no server serves the volume yet", "reason", reason)
 		}
@@ -229,7 +229,7 @@ func (s *session) serveAt(server Addr, patience time.Duration) error {
 	both.Go(func() { ends <- s.receive(conn) })
 	err = s.watch(server, ends)
 	close(quit)
-	if s.ctx.Err() != nil { // wait for the server to finish its requests and close
+	if s.ctx.Err() != nil { // the disk is closing: wait briefly for the server to finish its requests and hang up
 		cutOff := time.AfterFunc(disconnectTimeout, func() { conn.Close() })
 		both.Wait()
 		cutOff.Stop()
@@ -341,7 +341,7 @@ func (s *session) answer(answer *nbdclient.Request) {
 			s.flight.answered(r)
 			s.settle(r)
 			if len(s.flight.unsent) > 0 {
-				s.awake() // an overlapping change may be waiting
+				s.awake() // a write that overlaps the answered one may be waiting to be sent
 			}
 			return
 		}

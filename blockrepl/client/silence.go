@@ -22,10 +22,10 @@ const (
 	silenceFirst = 250 * time.Millisecond
 	silenceAgain = 2 * time.Second
 	silenceMost  = 30 * time.Second
-	// silenceSlow replaces silenceFirst for silenceMost after a needless probe, or a slow server would be probed for
-	// each request.
+	// silenceSlow is the longer wait before a first probe that applies for silenceMost after a probe turned out to be
+	// needless. Without it, a slow server would be probed for each request.
 	silenceSlow = time.Second
-	// silenceHere is how long a probe may go unanswered before the other servers are probed.
+	// silenceHere is how long the current server may leave a probe unanswered before the other servers are probed.
 	silenceHere = 500 * time.Millisecond
 	// silenceGrace is the extra time that the current server gets after another has answered. When a missing
 	// master returns, all servers answer at almost the same moment.
@@ -41,12 +41,12 @@ const (
 type silence struct {
 	ask       time.Time // time of the next probe; zero if no request is pending
 	asked     int       // probes since the last reply to a request
-	served    bool      // the first wait is over; it may have been for the kernel to resend
+	served    bool      // the first wait is over; it does not mark the server as slow, since it may have been for the kernel to resend
 	slowUntil time.Time // until when the server counts as slow
 }
 
-// look reports whether to probe now, given whether requests are pending and whether any was answered since
-// the last call.
+// look reports whether to probe the server now. wait says whether requests are pending, and answered whether any
+// request was answered since the last call.
 func (s *silence) look(now time.Time, wait, answered bool) (ask bool) {
 	switch {
 	case !wait || answered:
@@ -71,14 +71,14 @@ func (s *silence) look(now time.Time, wait, answered bool) (ask bool) {
 // probeResults holds the servers' answers to a round of probes.
 type probeResults struct {
 	at         Addr          // the server in use
-	unanswered time.Duration // time since it was probed
-	here       bool          // it has answered
+	unanswered time.Duration // time since the server in use was probed
+	here       bool          // the server in use has answered its probe
 	elsewhere  Addr          // the first other server that accepts this client, or ""
-	since      time.Duration // time since that server answered
+	since      time.Duration // time since the server elsewhere answered
 }
 
-// verdict returns the server to use, or "" if undecided, and whether to probe the other servers. They are
-// left alone while the current server may merely be slow.
+// verdict returns the server to use, or "" if undecided, and whether to probe the other servers. The others are not
+// probed while the current server may merely be slow.
 func (h probeResults) verdict() (next Addr, others bool) {
 	switch {
 	case h.here:
@@ -94,14 +94,14 @@ func (h probeResults) verdict() (next Addr, others bool) {
 // Lookout probes whether a server that answers no requests still serves the volume. It is not safe for
 // concurrent use. An idle or healthy connection causes no probes.
 type Lookout struct {
-	As      Opener // its Client and TLS
+	As      Opener // supplies the client's name and the TLS settings for the probes
 	Volume  string
 	Servers []Addr
-	// Token is the current connection's token, or 0 if it is read-only. With a token, another server accepts
-	// the client before a new master is elected, which follows soon if the current server hangs.
+	// Token is the current connection's fencing token, or 0 if the connection is read-only. With a token, a probe of
+	// another server succeeds even before a new master is elected, which follows soon if the current server hangs.
 	Token uint64
 
-	at      Addr // the server that silence concerns
+	at      Addr // the server that the field silence is tracking
 	silence silence
 	answers int64
 	// State of the running probe; nil if there is none.
@@ -110,13 +110,16 @@ type Lookout struct {
 	stop     context.CancelFunc
 }
 
-// Answered returns a channel that is closed when Look should be called early.
+// Answered returns a channel that is closed when the running probe has a result. The caller should then call Look at
+// once.
 func (l *Lookout) Answered() <-chan struct{} { return l.answered }
 
-// Look must be called a few times a second with the current server, whether requests are pending, and the
-// total number of replies. It returns "" if there is nothing to do, or at if that server is merely slow. It
-// returns another server to switch to if that server serves the volume while at does not, or if it accepts
-// this client while at does not even greet new connections.
+// Look starts probes when requests stay unanswered, and returns their result. Call it a few times a second with the
+// current server at, whether requests are pending, and the total number of replies.
+//
+// It returns "" if there is nothing to do, and at if the current server is merely slow. It returns another server to
+// switch to if that server serves the volume while the current one does not. It also does so if the other server
+// accepts this client while the current one does not even send the NBD greeting.
 func (l *Lookout) Look(now time.Time, at Addr, waits bool, answers int64) (next Addr) {
 	if at != l.at {
 		l.at = at
@@ -167,17 +170,17 @@ func (l *Lookout) Close() {
 	l.answered = nil
 }
 
-// serving probes the server at with a small read on a new connection. It returns at if it answers, another
-// server if that answers while at stays silent, or "" if ctx ends first. It does not leave a server that
-// still greets for another that has no master either, or the client would cycle among them until a master is
-// back.
+// serving finds a server that serves the volume, by probing with a small read on a new connection. It returns the
+// current server, at, if that answers; another server if that answers while the current one stays silent; or "" if ctx
+// ends first. If the current server still sends the NBD greeting, serving does not switch to a server that has no
+// master either, because the client would cycle among the servers until a master is back.
 func (o *Opener) serving(ctx context.Context, volume string, at Addr, servers []Addr, token uint64) Addr {
 	ctx, cancel := context.WithCancel(ctx)
 	var all sync.WaitGroup
 	defer all.Wait()
 	defer cancel()
 	replies := make(chan Addr, 1+len(servers))
-	var alive atomic.Bool // at has sent a greeting
+	var alive atomic.Bool // the current server has sent the NBD greeting
 	ask := func(server Addr, token uint64, enough func(error) bool) {
 		all.Go(func() {
 			for ctx.Err() == nil {
@@ -230,8 +233,8 @@ func (o *Opener) serving(ctx context.Context, volume string, at Addr, servers []
 	}
 }
 
-// turnsAway reports whether a server has answered a probe with a token as it would a client that has lost the volume.
-// The client must go there to be told, or it would wait at its silent server forever.
+// turnsAway reports whether a server has refused a probe because this client has lost the volume. The client must then
+// connect to that server to get the error, or it would wait at its silent server forever.
 func turnsAway(err error) bool {
 	no, refused := errors.AsType[*nbdclient.Refusal](err)
 	return errors.Is(err, ErrHeld) || refused && ReadOldToken(no.Text) != nil
@@ -255,7 +258,7 @@ func (o *Opener) serves(ctx context.Context, volume string, server Addr, token u
 		return err
 	}
 	defer conn.Close()
-	if o.Backup { // a read would test the store, which all servers share
+	if o.Backup { // skip the read, because it would test only the archive, which all servers share
 		return conn.Disconnect()
 	}
 	if token != 0 {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A standby is a volume that follows the archive of a volume in another cluster, its source. Once it is activated it
-// is the successor of the source, which is then superseded.
+// A standby is a volume that stays up to date by reading the backups of a volume in another cluster, its source. Once a
+// standby is activated, it is the successor of the source, and the source is superseded.
 
 // StandbyState says why a volume takes no new writers.
 type StandbyState string
@@ -15,8 +15,8 @@ type StandbyState string
 const (
 	StandbyFollowing  StandbyState = "following"
 	StandbyStopped    StandbyState = "stopped"    // a standby whose archive is no longer followed
-	StandbyActivating StandbyState = "activating" // it is going back to its last whole state
-	StandbySuperseded StandbyState = "superseded" // not a standby: another cluster has activated one of this volume
+	StandbyActivating StandbyState = "activating" // the standby is rolling back to its last consistent state
+	StandbySuperseded StandbyState = "superseded" // not a standby: another cluster has activated a standby of this volume
 )
 
 // Role returns the word that stands beside the volume's state: "standby", "superseded", or "" for an ordinary volume.
@@ -27,7 +27,7 @@ func (s StandbyState) Role() string {
 	return "standby"
 }
 
-// StateOrNone returns s.State, or "" if s is nil, as that of an ordinary volume is.
+// StateOrNone returns s.State, or "" if s is nil, as it is for an ordinary volume.
 func (s *StandbyStatus) StateOrNone() StandbyState {
 	if s == nil {
 		return ""
@@ -39,43 +39,50 @@ func (s *StandbyStatus) StateOrNone() StandbyState {
 type StandbyStatus struct {
 	State   StandbyState `json:"state"`
 	Archive string       `json:"archive,omitempty"`
-	// SourceUUID is the volume that is followed, or the successor of a superseded one. SourceCluster may be "".
+	// SourceUUID identifies the volume that the standby follows. On a superseded volume it identifies the successor.
+	// SourceCluster may be "".
 	SourceUUID    string `json:"source_uuid"`
 	SourceCluster string `json:"source_cluster,omitempty"`
-	// Number and Time are the source's moment that an activation without the archive would get. They are zero until the
-	// first copy is complete. On a superseded volume, Time is that of the successor's activation.
+	// Number and Time identify the state of the source that the standby would have if it were activated without reading
+	// the archive again. They are zero until the first full copy is complete. On a superseded volume, Time is when the
+	// successor was activated.
 	Number  uint64    `json:"number"`
 	Time    time.Time `json:"time,omitzero"`
 	Removed bool      `json:"removed,omitempty"` // the source was removed; the standby stays
 	// Spare is set if the source was replaced by another volume, or has another standby. The standby stays.
 	Spare bool `json:"spare,omitempty"`
-	// WantedName is the source's name while the standby cannot have it, or another source has it too. Late is set then.
+	// WantedName is the source's name, and is set while the standby cannot take that name, or another source has the
+	// same name. Late is then set too.
 	WantedName string `json:"wanted_name,omitempty"`
-	// Late is set if the volume's Reason says that it needs attention. A superseded volume always does.
+	// Late is set if the volume needs attention, and its Reason says why. A superseded volume always needs attention.
 	Late bool `json:"late,omitempty"`
 
-	// Measured is set on the master of a volume that follows. Only it has the fields below.
+	// Measured is set if this status comes from the master of a following standby. Only that server fills in the fields
+	// below.
 	Measured bool `json:"measured,omitempty"`
-	// LagSeconds is how far the standby is behind the source's last word. It is 0 if it has all of that.
+	// LagSeconds is how far the standby is behind the newest state that the source has announced in the archive. It is
+	// 0 if the standby has that state.
 	LagSeconds float64 `json:"lag_seconds"`
-	// Spoke is the time of that word, or zero if none was read yet. An idle source speaks every minute, so a growing
-	// SilentSeconds means that the source or the archive is dead.
+	// Spoke is the time of the source's newest heartbeat or backup in the archive, or zero if none was read yet. Even
+	// an idle source writes a heartbeat every minute, so a growing SilentSeconds means that the source or the archive
+	// is dead.
 	Spoke         time.Time `json:"spoke,omitzero"`
 	SilentSeconds float64   `json:"silent_seconds"`
 	Failure       string    `json:"failure,omitempty"` // why the last attempt to follow failed
-	// Notes name what could not be followed, such as a snapshot or the source's name.
+	// Notes name what the standby could not take over from its source, such as a snapshot or the source's name.
 	Notes []string `json:"notes,omitempty"`
 }
 
 // MissingStandby is a volume of a followed archive that should have a standby, and has none.
 type MissingStandby struct {
-	// Name is the beginning of SourceUUID if the name cannot be read. Both are "" in a last entry that stands for many.
+	// Name is the source's name, or the beginning of SourceUUID if the name cannot be read. Both are "" in a final
+	// entry that summarizes many further volumes.
 	Name       string `json:"name"`
 	SourceUUID string `json:"source_uuid"`
 	Reason     string `json:"reason"`
 }
 
-// The paths of the commands. Any server accepts them, but one of 0.3.0.
+// The URL paths of the standby commands. Any server accepts them, except servers of release 0.3.0.
 const (
 	FollowPath   = "/v1/archive/follow"
 	ActivatePath = "/v1/archive/activate"
@@ -84,10 +91,10 @@ const (
 // FollowRequest makes the cluster follow an archive. It replaces an earlier request for the same archive.
 type FollowRequest struct {
 	URL string `json:"url"`           // "" with Stop means every archive
-	Key string `json:"key,omitempty"` // the file with its key, on every server; "": the server's own key
+	Key string `json:"key,omitempty"` // the path of the archive's key file on every server; "" means the server's own key
 	// Patterns select volumes by name, as path.Match does. Without any, all are followed.
 	Patterns []string `json:"patterns,omitempty"`
-	Copies   int      `json:"copies,omitempty"` // of new standbys; 0: as many as the source has
+	Copies   int      `json:"copies,omitempty"` // how many copies a new standby gets; 0 means as many as its source has
 	Stop     bool     `json:"stop,omitempty"`
 	// Disconnect cuts off the clients of a superseded volume that is to become a standby.
 	Disconnect bool `json:"disconnect,omitempty"`
@@ -97,7 +104,7 @@ type FollowRequest struct {
 
 // FollowReport answers a FollowRequest.
 type FollowReport struct {
-	Archives []string         `json:"archives"` // one, unless the request stops all
+	Archives []string         `json:"archives"` // the archive of the request, or all archives if the request stops all
 	Volumes  []FollowedVolume `json:"volumes"`
 	Warnings []string         `json:"warnings,omitempty"`
 }
@@ -107,27 +114,27 @@ type FollowAction string
 
 // The actions.
 const (
-	FollowCreates  FollowAction = "create"   // it gets a new standby
-	FollowConverts FollowAction = "convert"  // a superseded or unused volume becomes its standby
-	FollowKeeps    FollowAction = "continue" // it has a standby
+	FollowCreates  FollowAction = "create"   // the archived volume gets a new standby
+	FollowConverts FollowAction = "convert"  // a superseded or unused volume becomes the standby
+	FollowKeeps    FollowAction = "continue" // the archived volume already has a standby
 )
 
 // FollowedVolume is one line of a FollowReport.
 type FollowedVolume struct {
-	Volume        string       `json:"volume"` // in this cluster
-	Source        string       `json:"source"` // its name in the archive
+	Volume        string       `json:"volume"` // the standby's name in this cluster
+	Source        string       `json:"source"` // the source's name in the archive
 	SourceUUID    string       `json:"source_uuid"`
 	SourceCluster string       `json:"source_cluster"`
 	SizeBytes     int64        `json:"size_bytes"`
 	Action        FollowAction `json:"action"`
-	Snapshot      string       `json:"snapshot,omitempty"` // holds what a superseded volume had
-	Unmet         []string     `json:"unmet,omitempty"`    // the source's options that cannot hold here
+	Snapshot      string       `json:"snapshot,omitempty"` // the snapshot that keeps the content of a converted superseded volume
+	Unmet         []string     `json:"unmet,omitempty"`    // the source's options that this cluster cannot satisfy
 	Misnamed      string       `json:"misnamed,omitempty"` // why the standby cannot be activated under the name Source
 	Failure       string       `json:"failure,omitempty"`
 	Outcome       Outcome      `json:"outcome,omitempty"` // set with Failure
 }
 
-// Follow starts, changes or stops the following of an archive. It does not wait for the content.
+// Follow starts, changes or stops the following of an archive. It does not wait for the standbys to copy their content.
 func (c *Client) Follow(ctx context.Context, q FollowRequest) (FollowReport, error) {
 	r, err := post[FollowReport](ctx, c, FollowPath, q)
 	return r, explainNoRoute(err, "cannot follow an archive")
@@ -139,9 +146,11 @@ type ActivateRequest struct {
 	// removed or replaced, and stops following.
 	Volumes []string `json:"volumes,omitempty"`
 	All     bool     `json:"all,omitempty"`
-	// IgnoreArchive activates what the standby has, without reading the rest of the archive.
+	// IgnoreArchive activates the standby with the content that it already has, without reading the newer backups in
+	// the archive.
 	IgnoreArchive bool `json:"ignore_archive,omitempty"`
-	// AcceptLoss keeps a superseded volume's own content, and so supersedes its successor.
+	// AcceptLoss reactivates a superseded volume with its own content. Its successor in the other cluster is then
+	// superseded in turn.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 	DryRun     bool `json:"dry_run,omitempty"`
 }
@@ -156,21 +165,24 @@ type ActivateReport struct {
 type Activation struct {
 	Volume string `json:"volume"`
 	UUID   string `json:"uuid"`
-	// SourceUUID, Number and Time are the moment that the volume got. SourceUUID is UUID if it kept its own content.
+	// SourceUUID, Number and Time identify the state that the activated volume has. SourceUUID equals UUID if the
+	// volume kept its own content.
 	SourceUUID string    `json:"source_uuid,omitempty"`
 	Number     uint64    `json:"number"`
 	Time       time.Time `json:"time,omitzero"`
-	Already    bool      `json:"already,omitempty"` // an earlier command has activated it
-	// Incomplete says why the source may have had a later state, or is "" if this is the last one in the archive.
+	Already    bool      `json:"already,omitempty"` // an earlier command has activated the volume
+	// Incomplete says why the source may have had newer writes than the activated volume has. It is "" if the volume
+	// has the last state in the archive.
 	Incomplete string `json:"incomplete,omitempty"`
-	Skipped    string `json:"skipped,omitempty"` // why All has left it out
-	Failure    string `json:"failure,omitempty"` // why it is not active, or may not be
-	// Outcome is set with Failure. After OutcomeUnknown the volume may be active. OutcomeIncomplete also stands for a
-	// volume that has no standby, or none under its name; UUID is "" in the first case.
+	Skipped    string `json:"skipped,omitempty"` // why ActivateRequest.All has left the volume out
+	Failure    string `json:"failure,omitempty"` // why the volume is not active, or may not be
+	// Outcome is set with Failure. After OutcomeUnknown the volume may be active. OutcomeIncomplete is also reported
+	// for a source that has no standby, in which case UUID is "", and for a source whose standby has another name.
 	Outcome Outcome `json:"outcome,omitempty"`
 }
 
-// Activate returns when the volumes take writers. After an interruption the same request finishes the rest.
+// Activate turns standbys into ordinary volumes, and returns when they accept writers. After an interruption, repeating
+// the request finishes the rest.
 func (c *Client) Activate(ctx context.Context, q ActivateRequest) (ActivateReport, error) {
 	r, err := post[ActivateReport](ctx, c, ActivatePath, q)
 	return r, explainNoRoute(err, "cannot activate standbys")

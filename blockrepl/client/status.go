@@ -12,9 +12,9 @@ type Status struct {
 	Server  string         `json:"server"`
 	Version string         `json:"version"`
 	Volumes []VolumeStatus `json:"volumes"`
-	// Certificates lists those that the server depends on: its own, and those of its CAs.
+	// Certificates lists the server's own certificates and those of its CAs.
 	Certificates []CertificateStatus `json:"certificates,omitempty"`
-	// MissingStandbys concerns the whole cluster. Every server knows it.
+	// MissingStandbys lists the standbys that the whole cluster lacks. Every server reports the same list.
 	MissingStandbys []MissingStandby `json:"missing_standbys,omitempty"`
 }
 
@@ -46,7 +46,8 @@ const (
 	StateDiverged   VolumeState = "diverged"    // this server's history differs from the one its peers remember
 	StateSplitBrain VolumeState = "split-brain" // two masters continued independently; needs resolve
 	StateFailed     VolumeState = "failed"      // disk or journal failed here
-	// StateUnreachable is known only to the cluster as a whole: no server that answers has the volume.
+	// StateUnreachable means that no responding server has the volume. It appears only in the status of the whole
+	// cluster.
 	StateUnreachable VolumeState = "unreachable"
 )
 
@@ -76,19 +77,21 @@ type VolumeStatus struct {
 	Roster       []MemberStatus `json:"roster"`
 	Votes        VoteStatus     `json:"votes"`
 	Master       string         `json:"master"`
-	Authority    string         `json:"authority"` // operator, or majority: of the servers
+	Authority    string         `json:"authority"` // who may replace the master: "operator", or a "majority" of the servers
 	OnDegraded   string         `json:"on_degraded"`
 	KeepBytes    int64          `json:"keep_bytes"` // limit on the records kept for absent servers
 	Shared       bool           `json:"shared"`
 	Holder       string         `json:"holder"`
 	JournalBytes int64          `json:"journal_bytes"`
-	// Label says what the volume is for, such as NAMESPACE/CLAIM: printable text of at most 128 bytes. Origin is a note of
-	// at most 32, by which the program that created the volume recognizes its request. A clone inherits neither.
+	// Label says what the volume is for, such as NAMESPACE/CLAIM: printable text of at most 128 bytes. Origin is a note
+	// of at most 32 bytes, by which the program that created the volume recognizes its own request. A clone inherits
+	// neither.
 	Label  string `json:"label,omitempty"`
 	Origin string `json:"origin,omitempty"`
 	// LogicalVolume is this server's image as GROUP/NAME, if the server created it in a thin pool.
 	LogicalVolume string `json:"logical_volume,omitempty"`
-	// Disk is the disk of this server's copy, or nil if there is none, or its image lies on none of the disks.
+	// Disk is the disk that holds this server's copy. It is nil if the server has no copy, or the image lies outside
+	// the server's configured disks.
 	Disk *CopyDisk `json:"disk,omitempty"`
 	// Space is set only for GET /v1/status?volume=NAME&space, and only on a server with a copy.
 	Space *SpaceStatus `json:"space,omitempty"`
@@ -101,15 +104,15 @@ type VolumeStatus struct {
 	Waits *WaitStatus `json:"waits,omitempty"`
 	// Resync is nil unless State is resyncing.
 	Resync *ResyncStatus `json:"resync,omitempty"`
-	// Work is nil unless a verify, an init, or the zeroing of a device's new part is
-	// under way here.
+	// Work is nil unless this server is running a verify, an init, or the zeroing of a device's new part.
 	Work *WorkStatus `json:"work,omitempty"`
 	// Scrub is nil on a server without a copy.
 	Scrub *ScrubStatus `json:"scrub,omitempty"`
-	// Verify is set while this image differs from another copy and no scrub could repair that. It survives a restart.
+	// Verify is set while this image differs from another copy and no scrub could repair the difference. The finding
+	// survives a restart.
 	Verify      *VerifyFinding     `json:"verify,omitempty"`
 	Quarantines []QuarantineStatus `json:"quarantines,omitempty"`
-	// Archive is nil unless this server archives the volume or is a standby for that.
+	// Archive is nil unless this server uploads the volume to the archive, or stands by to take over the upload.
 	Archive  *ArchiveStatus    `json:"archive,omitempty"`
 	Counters map[string]uint64 `json:"counters"` // requests_sent, requests_served, records_early, records_duplicate, forwards, resync_bytes, …
 	Clients  []ClientStatus    `json:"clients"`
@@ -118,12 +121,13 @@ type VolumeStatus struct {
 	// Standby is nil unless the volume is a standby, or is superseded.
 	Standby *StandbyStatus `json:"standby,omitempty"`
 
-	// NotFollowing says why the master or a copy does not follow the writer, or is "". Only the master knows it.
+	// NotFollowing says why the option follow has not moved the master or a copy to the writer's server, or is "". Only
+	// the master sets it.
 	NotFollowing string `json:"not_following,omitempty"`
 
 	Placement *Placement   `json:"placement,omitempty"` // nil if none of its options is set
 	Settings  *Settings    `json:"settings,omitempty"`  // nil if all have their defaults
-	Limits    *LimitStatus `json:"limits,omitempty"`    // nil if the volume has none
+	Limits    *LimitStatus `json:"limits,omitempty"`    // the volume's rate limits; nil if it has none
 	Move      *CopyMove    `json:"move,omitempty"`      // the replacement of a member that is due or under way
 }
 
@@ -166,15 +170,15 @@ type PeerStatus struct {
 	Reason     string  `json:"reason"`
 	Facts      string  `json:"facts,omitempty"` // as VolumeStatus.Facts
 	Link       string  `json:"link"`            // why the link is down or unstable, as seen from this server, or ""
-	SinceMilli int64   `json:"since_ms"`        // how long it has been in this state
+	SinceMilli int64   `json:"since_ms"`        // how long the peer has been in this state
 	InSync     bool    `json:"in_sync"`
 	Role       string  `json:"role"` // copy, witness, async
 	Durable    uint64  `json:"durable"`
 	Applied    uint64  `json:"applied"`
 	LagRecords uint64  `json:"lag_records"`
 	LagBytes   int64   `json:"lag_bytes"`
-	LagSeconds float64 `json:"lag_seconds"` // age of the oldest record that it lacks
-	LinkFlaps  uint64  `json:"link_flaps"`  // links to it that broke soon after they were up, since this server's start
+	LagSeconds float64 `json:"lag_seconds"` // age of the oldest record that the peer lacks
+	LinkFlaps  uint64  `json:"link_flaps"`  // connections to the peer that broke soon after they were made, since this server's start
 	// Waits is how long writes waited for the peer's acknowledgement. It is nil unless the reporting server
 	// is the master, the peer is in sync, and there were writes in the last minute.
 	Waits *WaitStatus `json:"waits,omitempty"`
@@ -199,24 +203,24 @@ type ResyncStatus struct {
 
 // WorkStatus is the progress of a command that reads or writes a large part of an image.
 type WorkStatus struct {
-	What        string  `json:"what"` // verify, init, resize, archive, restore; look: whether a new image is blank
+	What        string  `json:"what"` // verify, init, resize, archive or restore; or look, which checks whether a new image is blank
 	DoneBytes   int64   `json:"done_bytes"`
 	TotalBytes  int64   `json:"total_bytes"`
 	LeftSeconds float64 `json:"left_seconds"`
-	Waits       string  `json:"waits,omitempty"` // why it is stalled, such as an unresponsive archive
+	Waits       string  `json:"waits,omitempty"` // why the work is stalled, such as an unresponsive archive
 }
 
 // VerifyFinding describes the differences that a verify found between this server's image and that of Source.
 type VerifyFinding struct {
-	Source         string            `json:"source"` // normally the master then
-	Number         uint64            `json:"number"` // of the last record applied when it ended
+	Source         string            `json:"source"` // normally the master at the time of the verify
+	Number         uint64            `json:"number"` // the sequence number of the last record applied when the verify ended
 	Time           time.Time         `json:"time"`
 	DifferentBytes int64             `json:"different_bytes"`
 	Different      []DifferentExtent `json:"different"` // as in VerifyReport
 
-	// The vote of the copies.
-	SourceDamagedBytes int64 `json:"source_damaged_bytes,omitempty"` // Source is outvoted, but was not repaired
-	UndecidedBytes     int64 `json:"undecided_bytes,omitempty"`      // there is no majority
+	// The remaining fields give the result of the vote among the copies.
+	SourceDamagedBytes int64 `json:"source_damaged_bytes,omitempty"` // bytes in which Source was outvoted, but not repaired
+	UndecidedBytes     int64 `json:"undecided_bytes,omitempty"`      // bytes on which no majority of the copies agrees
 	// Absent lists the copies that did not vote.
 	Absent []string `json:"absent,omitempty"`
 }
@@ -226,7 +230,7 @@ func (f *VerifyFinding) Suspect() bool {
 	return f != nil && (f.UndecidedBytes > 0 || f.SourceDamagedBytes == 0)
 }
 
-// QuarantineStatus is a diverged tail that was set aside.
+// QuarantineStatus describes a quarantine: diverged records from the end of a server's journal that were set aside.
 type QuarantineStatus struct {
 	ID    string `json:"id"`
 	First uint64 `json:"first"`

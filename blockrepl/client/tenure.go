@@ -13,43 +13,49 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
-// Comes from: a Disk, or `blockrepl attach`, that needs a connection. Does: chooses the token and the options of the
-// export, and judges the server's answer. It does no I/O. Goes to: the caller's function, which negotiates.
+// Comes from: a Disk, or `blockrepl attach`, that needs a connection. Does: chooses the fencing token and the options of
+// the export, and judges the server's answer. It does no I/O. Goes to: the caller's function, which negotiates.
 //
-// A client resends its unanswered writes on each new connection, so it must never get one after it has lost the volume:
+// A tenure is one writer's use of a volume, over all its connections. A client resends its unanswered writes on each
+// new connection, so it must never get a new connection after it has lost the volume:
 //
-//   - Only the first connection asks for a takeover. The server commits that before it answers.
-//   - That answer names the generation at which the client begins, and each later connection repeats it. A server
-//     refuses such a connection, or its first write, if another client has attached since.
-//   - All tokens of one tenure end in the same random bits, by which a server tells the client from a namesake.
+//   - Only the first connection asks for a takeover. The server commits the takeover before it answers.
+//   - That answer names the generation (a sequence number) at which the client begins, and each later connection
+//     repeats it. A server refuses such a connection, or its first write, if another client has attached since.
+//   - All tokens of one tenure end in the same random bits, by which a server tells the client from another client
+//     with the same name.
 //
-// A server of 0.4.0 knows only tokens. There the client first asks whether its last token is still the newest. Its
-// tokens also grow more slowly than the clock, so that they stay below those of a later namesake.
+// A server of release 0.4.0 knows only tokens. There the client first asks whether its last token is still the newest.
+// Its tokens also grow more slowly than the clock, so that they stay below those of a later client with the same name.
 
-// tokenStep is the distance between the tokens of a tenure. The bits below it are the tenure's tag; package writers
-// compares the same bits.
+// tokenStep is the distance between successive fencing tokens of one Tenure. The bits below tokenStep are a random tag
+// that identifies the Tenure; package writers compares the same bits.
 const tokenStep = 1 << 24
 
-// sinceUnknown stands in for a generation that no server has named. It fences the client from its first write on.
+// sinceUnknown is sent as ExportName.Since if no server has told the client its generation. With this value the client
+// is fenced only from its first write on.
 const sinceUnknown = math.MaxInt64
 
-// clockSlack is how far a token may be ahead of the clock without a clock being wrong, since tokens are rounded up.
+// clockSlack is how far a token, which is a timestamp, may be ahead of the clock before the client warns of a wrong
+// clock. Some slack is needed because tokens are rounded up.
 const clockSlack = time.Second
 
 // Tenure is one writer's use of a volume, over all its connections. It is not safe for concurrent use.
 type Tenure struct {
-	// Warn, if set, is told of a wrong clock, and of a takeover that a server cannot commit at once.
+	// Warn, if set, is called with a warning when a clock was wrong, or when a server is too old to commit a takeover
+	// at once.
 	Warn func(text string)
 
 	takeover  bool
 	tag       uint64
-	token     uint64 // of the last attempt
-	good      uint64 // the highest that a server is known to have accepted, or 0
-	since     uint64 // ExportName.Since; 0 unless the first connection has named it
+	token     uint64 // the token of the last attempt to connect
+	good      uint64 // the highest token that a server is known to have accepted, or 0
+	since     uint64 // the value for ExportName.Since; 0 unless the server named it on the first connection
 	connected bool   // a server has accepted this process as a writer
-	// inherited: an earlier process began the tenure. untagged: it left no state, so its tokens are unknown.
+	// inherited is set if an earlier process began the tenure. untagged is set if that process saved no state, so that
+	// its tokens are unknown.
 	inherited, untagged bool
-	lost                error // final
+	lost                error // set once the client has lost the volume; Connect then always returns it
 }
 
 // NewTenure returns the tenure of a client that has not opened the volume yet.
@@ -57,10 +63,11 @@ func NewTenure(takeover bool) *Tenure {
 	return &Tenure{takeover: takeover, tag: rand.Uint64N(tokenStep)}
 }
 
-// tenureFormat is the saved form of a Tenure. The 1 is its version.
+// tenureFormat is the text form in which Save stores a Tenure. The 1 is the format's version.
 const tenureFormat = "tenure 1 token %d since %d"
 
-// Save returns the text from which InheritTenure continues t. Later connections do not outdate it.
+// Save returns a text from which InheritTenure can continue t in another process. The text stays valid after later
+// connections.
 func (t *Tenure) Save() string { return fmt.Sprintf(tenureFormat, t.token, t.since) }
 
 // InheritTenure continues the tenure of an earlier process, whose unanswered writes are still to be resent. It never
@@ -82,7 +89,7 @@ func InheritTenure(saved string) *Tenure {
 // Token returns the token of the last attempt to connect.
 func (t *Tenure) Token() uint64 { return t.token }
 
-// begun reports whether the client may have writes to resend.
+// begun reports whether this or an earlier process has been admitted as a writer, and so may have writes to resend.
 func (t *Tenure) begun() bool { return t.connected || t.inherited }
 
 // above returns the tenure's lowest token that is higher than n.
@@ -94,14 +101,14 @@ func (t *Tenure) above(n uint64) uint64 {
 	return token
 }
 
-// Connect makes one attempt to connect to a server, for which it may call open up to three times. open must first
-// query the export probe, unless that is "", and then open name. It returns the server's refusal of either.
-// An error of Connect that wraps ErrLost is final.
+// Connect makes one attempt to connect to a server, for which it may call open up to three times. open must first query
+// the export named probe, unless probe is "", and then open the export name. It must return the server's refusal of
+// either step. An error of Connect that wraps ErrLost is final.
 func (t *Tenure) Connect(name ExportName, now time.Time, open func(probe string, name ExportName) (nbdclient.Export, error)) error {
 	if t.lost != nil {
 		return t.lost
 	}
-	if !t.begun() { // an earlier attempt may have attached unnoticed, and lost the volume since
+	if !t.begun() { // take a new tag, because an earlier attempt may have attached unnoticed, and lost the volume since
 		t.tag = rand.Uint64N(tokenStep)
 	}
 	t.token = t.above(t.token)
@@ -137,7 +144,8 @@ func (t *Tenure) Connect(name ExportName, now time.Time, open func(probe string,
 	}
 }
 
-// names returns the exports to query and to open.
+// names returns name with the tenure's token and options. If the server cannot check ExportName.Since, names also
+// returns a probe: an export name to query first, which tests whether the last accepted token is still the newest.
 func (t *Tenure) names(name ExportName, oldServer bool) (probe string, _ ExportName) {
 	if name.ReadOnly {
 		name.Token = t.token
@@ -158,7 +166,8 @@ func (t *Tenure) names(name ExportName, oldServer bool) (probe string, _ ExportN
 	return probe, name
 }
 
-// Sibling returns the export for a further connection with the same token, given the name and the answer of the first.
+// Sibling returns the export name for an additional connection that shares the token of the first. name and first are
+// the export name of the first connection and the server's answer to it.
 func Sibling(name ExportName, first nbdclient.Export) ExportName {
 	if since := sinceOf(first); since != 0 {
 		name.Begin = false
@@ -168,7 +177,8 @@ func Sibling(name ExportName, first nbdclient.Export) ExportName {
 	return name
 }
 
-// admitted notes a server's answer. A writer that is offered the volume read-only has not got it.
+// admitted records that a server has accepted the connection and its token. It records nothing for a read-only
+// connection, because a writer that is offered the volume read-only has not acquired it.
 func (t *Tenure) admitted(name ExportName, export nbdclient.Export) {
 	if name.ReadOnly || export.ReadOnly() {
 		return
@@ -183,8 +193,9 @@ func (t *Tenure) admitted(name ExportName, export nbdclient.Export) {
 	t.connected = true
 }
 
-// raise jumps above the token that a server has called newer, and reports whether it has. A new client may, as the
-// newest of its name. A process that continues a tenure may only pass that tenure's own tokens.
+// raise moves t.token above the newer token that a server has reported in a refusal, and reports whether it did. A
+// client that has not connected yet may do so, because it is the newest client of its name. A process that continues a
+// tenure may only exceed that tenure's own tokens.
 func (t *Tenure) raise(refusal error, now time.Time) bool {
 	old, _ := errors.AsType[*OldTokenError](refusal)
 	_, taken := errors.AsType[*TakenError](refusal)
@@ -192,7 +203,8 @@ func (t *Tenure) raise(refusal error, now time.Time) bool {
 	switch {
 	case !ok:
 		return false
-	case t.inherited && !taken && old.Newest%tokenStep == t.tag: // the earlier process's connection may still write
+	// The newer token is this tenure's own: the earlier process's connection may still be writing.
+	case t.inherited && !taken && old.Newest%tokenStep == t.tag:
 		token = old.Newest
 		t.good = old.Newest
 	case t.connected, t.inherited && (taken || !t.untagged):
@@ -226,7 +238,7 @@ func sinceOf(export nbdclient.Export) uint64 {
 	return since
 }
 
-// lostError is the refusal that has ended a tenure.
+// lostError is the error with which a writer permanently loses its volume. It wraps the server's refusal.
 type lostError struct{ refusal error }
 
 // Error names the client that has the volume now, or had it meanwhile.

@@ -12,7 +12,7 @@ import (
 // daylight saving ends. ParseTime reads the result on any host.
 func FormatTime(t time.Time) string {
 	t = t.Local()
-	if _, offset := t.Zone(); offset%60 != 0 { // an offset is printed without seconds
+	if _, offset := t.Zone(); offset%60 != 0 { // use UTC if the zone's offset has seconds, because the format cannot show them
 		t = t.UTC()
 	}
 	return t.Format("2006-01-02 15:04:05-07:00")
@@ -49,8 +49,8 @@ func ParseTime(text string, zone *time.Location) (time.Time, error) {
 	return time.Time{}, fmt.Errorf("%q: want a time such as 2026-01-31T15:04", text)
 }
 
-// inZone returns the one moment at which the clocks of zone show what shown shows in UTC. name, if not empty, is the
-// zone's abbreviation at that moment.
+// inZone interprets the date and time of day in shown, which is given in UTC, as local time in zone. It fails if that
+// local time occurs twice or never. name, if not empty, must be the zone's abbreviation at that moment.
 func inZone(text string, shown time.Time, zone *time.Location, name string) (time.Time, error) {
 	var found []time.Time
 	for _, near := range []time.Duration{-offsetMax, 0, offsetMax} {

@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// Tokens order a client's connections, and the volume remembers the highest forever. Tokens come from the
-// clock, so a clock that was once ahead would lock the client out until that time arrives.
+// Fencing tokens order a client's connections, and the volume remembers the highest token forever. Tokens come from the
+// clock. So a clock that was once ahead would lock the client out until that time arrives, unless the client raises its
+// token.
 
 // OldTokenText is the format of the message in which a server rejects an old token and reports the newest.
 // NBD has no field for that, so server and client share this format.
@@ -33,13 +34,14 @@ func ReadOldToken(text string) *OldTokenError {
 	return nil
 }
 
-// TakenText follows OldTokenText if the client has lost the volume. It names the client that has attached since, or
-// "" for a namesake.
+// TakenText follows OldTokenText in a server's refusal if the client has lost the volume. It names the client that has
+// attached since, or "" if that client has the same name.
 const TakenText = ", because the volume was taken by %q"
 
-// TakenError is the parsed form of TakenText. It wraps the OldTokenError, as which clients of 0.4.0 read the refusal.
+// TakenError is the parsed form of TakenText. It wraps an OldTokenError, which is all that clients of release 0.4.0 see
+// in the refusal.
 type TakenError struct {
-	By  string // "" for a namesake
+	By  string // the other client's name; "" if it has the same name as this client
 	old *OldTokenError
 }
 
@@ -75,8 +77,8 @@ const tokenRaiseMax = math.MaxInt64
 // NextToken returns a token above last and, if the clock is right, above those of all earlier programs.
 func NextToken(last uint64, now time.Time) uint64 { return max(last+1, uint64(now.UnixNano())) }
 
-// Raised returns a token above the newest, if there is one. Only a program that has just started may use it,
-// because it makes the program the newest client of its name.
+// Raised returns a token above e.Newest, and reports whether such a token may be used. Only a program that has just
+// started may use it, because it makes the program the newest client of its name.
 func (e *OldTokenError) Raised(now time.Time) (token uint64, ok bool) {
 	// Add the current milliseconds rather than one. If two programs saw the same Newest, the later one then
 	// outranks all connections of the earlier.

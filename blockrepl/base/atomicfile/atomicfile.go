@@ -10,7 +10,8 @@ import (
 	"path/filepath"
 )
 
-// TempSuffix ends the name of a file that is being written. A crash may leave one; the next Write reuses it.
+// TempSuffix ends the name of the temporary file that Write renames into place. A crash may leave that file behind; the
+// next Write reuses it.
 const TempSuffix = ".new"
 
 // File is a file that is open for writing.
@@ -44,8 +45,8 @@ func Write[F File](files FS[F], path string, content []byte) error {
 	return nil
 }
 
-// WriteOpen is like Write, but returns the file still open, so that the caller can append to it. It does not wrap
-// the errors of files.
+// WriteOpen is like Write, but returns the file still open, so that the caller can append to it. Unlike Write, it adds
+// no context to the file system's errors.
 func WriteOpen[F File](files FS[F], path string, content []byte) (none F, err error) {
 	f, err := files.Create(path + TempSuffix)
 	if err != nil {
@@ -67,7 +68,7 @@ func install[F File](files FS[F], f F, path string, content []byte) error {
 		err = files.Rename(path+TempSuffix, path)
 	}
 	if err != nil {
-		_ = files.Remove(path + TempSuffix) // it may hold secrets; the caller needs the first error
+		_ = files.Remove(path + TempSuffix) // the temporary file may hold secrets; the caller needs the first error, not this one
 		return err
 	}
 	return files.SyncDir(filepath.Dir(path))

@@ -12,18 +12,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Clock reads the boot-time clock, which leases need because it keeps running during a suspend. To avoid a
-// system call, it adds a cached offset to the monotonic clock. Only a suspend changes that offset, and it
-// shifts the wall clock against the monotonic clock at the same moment. So the offset is read again only
-// after such a shift, which setting the wall clock also causes.
+// Clock reads the boot-time clock, which leases need because it keeps running during a suspend. To avoid a system call,
+// it adds a cached offset to the monotonic clock. Only a suspend changes that offset, and a suspend also shifts the
+// wall clock against the monotonic clock. So Clock reads the offset again only when it sees such a shift. Setting the
+// wall clock causes a shift too.
 //
-// Every read checks the lease, and the system call cost 3 % of a 4 KiB read.
+// The cache matters because every read of a volume checks the lease, and the system call costs 3 % of a 4 KiB read.
 type Clock struct {
-	now  func() (wall, mono int64) // ns
-	boot func() int64              // ns
+	now  func() (wall, mono int64) // reads the wall clock and the monotonic clock, in ns
+	boot func() int64              // reads the boot-time clock, in ns
 	last atomic.Pointer[reading]
 
-	direct bool // the system call is the cheaper way
+	direct bool // skip the cache, because on this host the system call is cheaper
 }
 
 // reading holds the offsets between the clocks, in ns.
@@ -32,8 +32,8 @@ type reading struct {
 	boot int64 // boot-time clock minus monotonic clock
 }
 
-// leastStep is the smallest shift that counts, in ns: far below any lease, but above the usual delay between
-// reading two clocks.
+// leastStep is the smallest shift between the wall clock and the monotonic clock that invalidates the cached offset, in
+// ns. It is far below any lease, but above the usual delay between reading two clocks.
 const leastStep = int64(time.Millisecond)
 
 // New returns a Clock for this host.
@@ -56,7 +56,7 @@ func New() *Clock {
 func (c *Clock) choose() {
 	cached := int64(math.MaxInt64)
 	direct := int64(math.MaxInt64)
-	for range 8 { // the minimum ignores preemptions
+	for range 8 { // take the fastest of several tries, because a try may be preempted
 		_, t0 := c.now()
 		_, t1 := c.now()
 		c.boot()
@@ -67,7 +67,7 @@ func (c *Clock) choose() {
 	c.direct = direct-cached < cached
 }
 
-// bootTime asks the kernel.
+// bootTime reads CLOCK_BOOTTIME with a system call, and returns it in ns.
 func bootTime() int64 {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {

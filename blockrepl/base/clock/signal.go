@@ -10,7 +10,7 @@ func Signal(c chan<- struct{}) {
 	}
 }
 
-// IsClosed reports whether c is closed. Nothing may be sent on it.
+// IsClosed reports whether c is closed, without blocking. It works only for a channel on which no value is ever sent.
 func IsClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:
@@ -20,7 +20,8 @@ func IsClosed(c <-chan struct{}) bool {
 	}
 }
 
-// Take waits for one of the turns that the capacity of a channel stands for, until ctx ends. A receive returns the turn.
+// Take acquires a slot of a semaphore, which is a channel with one element of capacity per slot. It waits until a slot
+// is free or ctx ends. The caller releases the slot by receiving from the channel.
 func Take(ctx context.Context, turns chan<- struct{}) error {
 	select {
 	case turns <- struct{}{}:

@@ -1,17 +1,17 @@
-// Package container recognizes a file that only contains a disk, such as a qcow2 image or an archive. No client could
-// boot or mount its bytes from a volume.
+// Package container recognizes files that wrap a disk in another format, such as a qcow2 image or a zip archive. If
+// such a file were copied into a volume as it is, no client could boot or mount the volume.
 package container
 
 import "strings"
 
-// HeadBytes is how much of a file the signatures cover.
+// HeadBytes is how many bytes from the start of a file Recognize needs.
 const HeadBytes = 512
 
-// Container describes such a file.
+// Container describes a file that is not a raw disk, and says how to get the raw disk.
 type Container struct {
 	Is    string // such as "a qcow2 image"
 	Next  string // how to get the raw disk out of it
-	Image bool   // qemu-img reads it
+	Image bool   // the file is a disk image that qemu-img can read
 	// Compression names the program that has compressed the file, such as "xz", or is "".
 	Compression string
 }
@@ -24,7 +24,8 @@ const (
 
 func unpackWith(program string) string { return "unpack it with `" + program + " -dc FILE >FILE.raw`" }
 
-// signatures has none for a VHD of fixed size, which is the disk itself and a footer.
+// signatures lists the magic bytes of each format. It omits the VHD of fixed size, because that format is the raw disk
+// followed by a footer.
 var signatures = []struct {
 	off             int
 	magic, is, next string
@@ -61,7 +62,8 @@ const byteOrderMark = "\ufeff"
 // webPages are the beginnings, in lower case, of what a web server sends in place of a disk.
 var webPages = []string{"<!doctype html", "<html", "<?xml ", "version https://git-lfs."}
 
-// Recognize reports whether head, the start of the file at path, is that of a container.
+// Recognize reports whether head, the first bytes of the file at path, shows a known format other than a raw disk, and
+// describes that format.
 func Recognize(path string, head []byte) (Container, bool) {
 	for _, s := range signatures {
 		if strings.HasPrefix(string(head[min(s.off, len(head)):]), s.magic) {

@@ -5,13 +5,15 @@ import (
 	"time"
 )
 
-// A lull is a time in which all volumes of a server rest. Jobs that look at each volume then run less often, so that an
-// idle server costs about the same with any number of volumes.
+// A server is idle while all its volumes are quiescent (unused, with their timers stopped). Jobs that look at each
+// volume then run less often, by the idle factor, so that an idle server costs about the same with any number of
+// volumes.
 
-// IdlePauseMax bounds a pause that a lull has lengthened.
+// IdlePauseMax is the longest pause to which the idle factor lengthens a job's interval.
 const IdlePauseMax = 30 * time.Second
 
-// SetIdleFactor lengthens pauses by factor from now on. A factor of 1 ends the lull, and wakes the jobs that doze.
+// SetIdleFactor sets the factor by which idle jobs lengthen their pauses from now on. A factor of 1 means that the
+// server is no longer idle, and wakes the jobs that have called MarkIdle.
 func (s *shared) SetIdleFactor(factor int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -25,7 +27,8 @@ func (s *shared) SetIdleFactor(factor int) {
 	s.idleJobs = nil
 }
 
-// IdlePause returns d, lengthened if a lull is in effect.
+// IdlePause returns d multiplied by the current idle factor, up to IdlePauseMax. It returns d unless the server is
+// idle.
 func (s *shared) IdlePause(d time.Duration) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -37,8 +40,8 @@ func Lengthen(d time.Duration, factor int) time.Duration {
 	return max(d, min(d*time.Duration(factor), IdlePauseMax))
 }
 
-// MarkIdle is called by a step of a standing job that has found nothing to do. In a lull the next step comes later than
-// Kind.Every says, or when the lull ends.
+// MarkIdle is called by a step of a periodic job that has found nothing to do. If the server is idle, the next step
+// comes after Kind.Every times the idle factor, or as soon as the server is no longer idle.
 func (j *Job) MarkIdle() {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()

@@ -10,29 +10,30 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Kind says when the steps of a job run.
+// Kind names a job and says when its steps run. A step is one run of the job's function.
 type Kind struct {
-	Name string // as the operator reads it
+	Name string // shown to the operator in the list of jobs
 	// Routine marks housekeeping, which the operator normally sees only while it fails or hangs.
 	Routine bool
-	// Every is the interval between steps; 0 means that the job rests until it is woken. Steps fall on its multiples,
-	// so that an idle server wakes once for many jobs.
+	// Every is the interval between steps; 0 means that the job runs only when it is woken. Steps start at multiples of
+	// Every, so that an idle server wakes once for many jobs.
 	Every time.Duration
-	// Gap is the least time between two steps, so that a burst of wake-ups costs one.
+	// Gap is the least time between two steps, so that a burst of wake-ups causes only one step.
 	Gap time.Duration
-	// Retry is the pause after a failure. Without it, a failure changes nothing about the next step.
+	// Retry sets the pause after a failed step. If it is zero, the next step is scheduled as after a success.
 	Retry backoff.Policy
-	// Warn is logged at the first of several failures, unless it is "".
+	// Warn is the warning that is logged for the first failure in a row of failures. "" logs nothing.
 	Warn string
-	// Limit bounds the steps of this Name that the server runs at a time, unless it is nil. It must take no lock. If it
-	// grows, the owner calls Runner.Readmit.
+	// Limit returns how many jobs with this Name the server may run at once; nil means no limit. It must take no lock.
+	// When the limit grows, the job's owner must call Runner.Readmit.
 	Limit func() int
-	// Offered means that only Offer starts a step, because the owner must check first that it is still due.
+	// Offered means that only Job.Offer starts a step, never a timer or Wake, because the job's owner must first check
+	// that the work is still needed.
 	Offered bool
-	// Then is the job that makes the offers, or nil. It is woken after each step, and when a pause ends that has
-	// refused an offer.
+	// Then is the job that calls Offer on this job, or nil. It is woken after each step of this job. If this job
+	// refuses an offer during a pause, Then is also woken when the pause ends.
 	Then *Job
-	// Describe completes the job's line in the list, unless it is nil. It must not wait for a disk or a peer.
+	// Describe adds details to the job's entry in Runner.List; it may be nil. It must not wait for a disk or a peer.
 	Describe func(*client.Job)
 }
 
@@ -54,17 +55,17 @@ type Job struct {
 	step    Step
 	urgency int
 	timer   *time.Timer
-	at      time.Time // of the next step; zero if none is planned
+	at      time.Time // when the next step is planned; zero if none is
 	gapEnd  time.Time
-	retryAt time.Time     // the end of the pause after the last step
-	pause   time.Duration // as Pause has set it during this step
-	queued  bool          // it waits in its line
+	retryAt time.Time     // when the pause after the last step ends
+	pause   time.Duration // the next pause, if the running step has called Pause or MarkIdle
+	queued  bool          // the job is in line.waiting
 	running bool
 	ended   bool // End was called
 	began   time.Time
 
-	failures int   // in a row
-	err      error // of the last step
+	failures int   // consecutive failed steps
+	err      error // the result of the last step
 	shown
 }
 
@@ -85,10 +86,11 @@ func (r *Runner) Add(k Kind, step Step) *Job {
 
 func (j *Job) untilBeat() time.Duration { return j.kind.Every - time.Since(j.r.began)%j.kind.Every }
 
-// Wake asks for a step at once, or after the one that is running. It cuts a pause short, but not the Gap.
+// Wake asks for a step at once, or after the running step returns. It ends a pause early, but still respects Kind.Gap.
 func (j *Job) Wake() { j.WakeIn(0) }
 
-// WakeIn asks for a step after d at the latest. For an Offered job it only shortens the pause.
+// WakeIn asks for a step after d at the latest. If Kind.Offered is set, it starts no step, and only shortens the pause
+// during which Offer is refused.
 func (j *Job) WakeIn(d time.Duration) {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
@@ -104,9 +106,11 @@ func (j *Job) wakeLocked(at time.Time) {
 	}
 }
 
-// Offer starts a step, unless one is under way or the job pauses; it reports which. step replaces the job's, also one
-// that waits for its turn, unless it is nil.
-// Under a Limit the highest urgency goes first, and among equals the earliest offer.
+// Offer asks for a step now, and reports whether the job accepted. The job refuses while a step is running or queued,
+// and during the pause after a step. A non-nil step replaces the job's function, even for a queued step, unless a step
+// is running.
+//
+// Under a Kind.Limit the highest urgency goes first, and among equals the earliest offer.
 func (j *Job) Offer(urgency int, step Step) (taken bool) {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
@@ -127,7 +131,8 @@ func (j *Job) Offer(urgency int, step Step) (taken bool) {
 	return true
 }
 
-// Pause is called by a step. It sets the time until the next one, in the place of Every and Retry.
+// Pause is called by a running step to set the time until the next step. It overrides Kind.Every and Kind.Retry for
+// this once.
 func (j *Job) Pause(d time.Duration) {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
@@ -140,7 +145,7 @@ func (j *Job) End() {
 	defer j.r.mu.Unlock()
 	j.ended = true
 	j.unplanLocked()
-	j.running = j.running && j.step != nil // the work of Begin has no step to wait for
+	j.running = j.running && j.step != nil // a job from Runner.Begin has no step to wait for
 	if !j.running {
 		j.removeLocked()
 	}
@@ -148,10 +153,10 @@ func (j *Job) End() {
 
 // State describes the steps of a job.
 type State struct {
-	Busy     bool      // a step runs, or waits for its turn
-	Next     time.Time // from when on Offer can start a step; zero before the first
-	Failures int       // in a row
-	Err      error     // of the last step
+	Busy     bool      // a step is running, or is queued behind Kind.Limit
+	Next     time.Time // the earliest time at which Offer can start a step; zero before the first step
+	Failures int       // consecutive failed steps
+	Err      error     // the result of the last step
 }
 
 // Pausing reports whether the pause after the last step has not ended yet.
@@ -168,7 +173,7 @@ func (j *Job) removeLocked() {
 	j.r.jobs = slices.DeleteFunc(j.r.jobs, func(o *Job) bool { return o == j })
 }
 
-// planLocked plans a step, unless an earlier one is planned.
+// planLocked schedules the next step for the time at, unless an earlier step is already scheduled.
 func (j *Job) planLocked(at time.Time) {
 	if j.at.IsZero() || at.Before(j.at) {
 		j.at = at
@@ -187,7 +192,7 @@ func (j *Job) unplanLocked() {
 	j.queued = false
 }
 
-// advanceLocked puts the job in its line if its time has come, and otherwise sets the timer.
+// advanceLocked queues the job to run if its next step is due, and otherwise sets the timer for that step.
 func (j *Job) advanceLocked() {
 	if j.at.IsZero() || j.running || j.queued || j.ended || !j.r.started || j.r.ctx.Err() != nil {
 		return
@@ -231,7 +236,7 @@ func (j *Job) startLocked() {
 	})
 }
 
-// finish notes the outcome of a step, and plans the next. It returns the failures in a row.
+// finish records the outcome of a step, and schedules the next step. It returns the number of consecutive failures.
 func (j *Job) finish(err error) int {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
@@ -257,6 +262,6 @@ func (j *Job) finish(err error) int {
 	} else if pause > 0 && !j.kind.Offered {
 		j.planLocked(j.retryAt)
 	}
-	j.advanceLocked() // it may have been woken meanwhile
+	j.advanceLocked() // the job may have been woken during the step
 	return j.failures
 }

@@ -8,10 +8,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// hangsAfter is how long the step of a routine may take before the list shows it.
+// hangsAfter is how long a step of a Kind.Routine job may run before List shows the job to the operator.
 const hangsAfter = 10 * time.Second
 
-// shown is the part of a Job that only the list uses.
+// shown holds the fields of a Job that serve only to describe it in Runner.List.
 type shown struct {
 	volume, detail string
 	progress
@@ -20,12 +20,13 @@ type shown struct {
 // progress describes the running step.
 type progress struct {
 	done, total int64 // bytes
-	first       int64 // done at since
+	first       int64 // the value of done at the time since; the rate is measured from there
 	since       time.Time
 	stalled     error
 }
 
-// Begin lists work on total bytes that the caller does in its own goroutine, until End.
+// Begin adds an entry to the list of jobs for work that the caller does in its own goroutine. total is the size of the
+// work in bytes. The caller removes the entry with Job.End.
 func (r *Runner) Begin(kind string, total int64) *Job {
 	j := r.Add(Kind{Name: kind}, nil)
 	r.mu.Lock()
@@ -36,7 +37,8 @@ func (r *Runner) Begin(kind string, total int64) *Job {
 	return j
 }
 
-// About names the job's volume, unless that is its Runner's, and says what it does.
+// About sets the volume and the detail that the list of jobs shows for j. If j's Runner belongs to a volume, the list
+// shows that volume instead.
 func (j *Job) About(volume, detail string) {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
@@ -44,7 +46,8 @@ func (j *Job) About(volume, detail string) {
 	j.detail = detail
 }
 
-// Measure notes the progress of the running step. The time left is estimated from its rate since the first call.
+// Measure records that the running step has processed done of total bytes. The time left is estimated from the rate
+// since the first call.
 func (j *Job) Measure(done, total int64) {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
@@ -56,21 +59,22 @@ func (j *Job) Measure(done, total int64) {
 	j.total = total
 }
 
-// Reach is Measure with an unchanged total.
+// Reach records that the running step has processed done bytes. Unlike Measure, it keeps the total.
 func (j *Job) Reach(done int64) {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
 	j.done = min(done, j.total)
 }
 
-// Wait notes why the running step makes no progress; nil clears that.
+// Wait records why the running step makes no progress, for the list of jobs; nil clears the reason. It does not block.
 func (j *Job) Wait(why error) {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
 	j.stalled = why
 }
 
-// Report returns the job's line in the list, without Kind.Describe. Its State is "" if nothing is planned.
+// Report returns the job's entry in the list of jobs, without the additions of Kind.Describe. The entry's State is ""
+// if no step is running or planned.
 func (j *Job) Report() client.Job {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
@@ -104,8 +108,8 @@ func (j *Job) reportLocked() client.Job {
 	return l
 }
 
-// List returns the jobs of the whole server that are running or planned, by kind and volume. It omits the routines that
-// work, unless all is set.
+// List returns the jobs of the whole server that are running or planned, sorted by kind and volume. Unless all is set,
+// it omits the Kind.Routine jobs that neither fail nor hang.
 func (r *Runner) List(all bool) (list []client.Job) {
 	var jobs []*Job
 	r.mu.Lock()

@@ -6,17 +6,18 @@ import (
 	"time"
 )
 
-// Due is a job that a Queue should have.
+// Due describes one piece of work for which Runner.Queue should keep a job.
 type Due struct {
-	Key            string // identifies the subject, which has one step at a time; of equal keys the last counts
-	Volume, Detail string // for the list
-	// Cause is any comparable value. When it changes, the job begins anew, without its failures.
+	Key            string // identifies the job; if several have the same key, the last one counts
+	Volume, Detail string // shown in the list of jobs
+	// Cause is any comparable value that says why the work is due. When it changes, a new job replaces the old one, so
+	// the back-off starts again.
 	Cause any
-	After time.Duration // how long it must be due before its first step
+	After time.Duration // how long the work must stay due before its first step
 	Step  func(context.Context, *Job) error
 }
 
-// queue is the state of Runner.Queue. It belongs to the steps of kind.Then.
+// queue is the state of Runner.Queue. It needs no lock, because only the steps of the job kind.Then use it.
 type queue struct {
 	r     *Runner
 	kind  Kind
@@ -28,8 +29,9 @@ type item struct {
 	cause any
 }
 
-// Queue keeps a job of kind k for each subject that due returns, and returns the job that calls due. That runs as
-// look says, after each step, and when a pause ends. So a step starts only if it has just been found due.
+// Queue keeps one job of kind k for each piece of work that due returns. It returns the polling job, of kind look, that
+// calls due. The polling job also runs after each step of the other jobs, and when one of their pauses ends. So a step
+// starts only if due has just returned its work.
 func (r *Runner) Queue(look, k Kind, due func() []Due) *Job {
 	q := &queue{r: r, kind: k, items: map[string]item{}}
 	q.kind.Offered = true
@@ -40,7 +42,8 @@ func (r *Runner) Queue(look, k Kind, due func() []Due) *Job {
 	return q.kind.Then
 }
 
-// keep offers the jobs that are due, and ends the others once their steps have returned.
+// keep offers a step to the job of each entry in list, and creates the jobs that are missing. It removes the jobs that
+// are no longer in list, once their steps have returned.
 func (q *queue) keep(list []Due) {
 	wanted := map[string]*Due{}
 	for i := range list {
@@ -71,7 +74,7 @@ func (j *Job) delay(d time.Duration) {
 	j.retryAt = time.Now().Add(d)
 }
 
-// endIfIdle is End unless a step is running; it reports which.
+// endIfIdle removes the job unless a step is running, and reports whether it did.
 func (j *Job) endIfIdle() bool {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()

@@ -1,20 +1,20 @@
 // Package jobs runs the background work of a server, and lists it.
 //
-// A job is a step that the runner repeats. The runner owns what every loop would otherwise write for itself: the timer,
-// the wake-up, the back-off, the limit and order within a kind, the progress and the last obstacle. The idea is that of
-// CockroachDB's baseQueue.
+// A job is a function that the runner calls repeatedly; each call is a step. The runner provides what every loop would
+// otherwise write for itself: the timer, the wake-up, the back-off, the limit and order within a kind, the progress and
+// the last error. The idea is that of CockroachDB's baseQueue.
 //
 //	Runner.Add     a standing job: it runs at intervals, when it is woken, and again after a failure
-//	Runner.Queue   one job for each subject that a function finds due
+//	Runner.Queue   one job for each piece of work that a function finds due
 //	Runner.Begin   work that a command does in its own goroutine; it is only listed
 //
-// Each step has its own goroutine, so one that hangs delays only the jobs that share its Limit. A job at rest has no
-// goroutine, and no timer unless a step is planned. Steps start in an order that depends on no map.
+// Each step has its own goroutine, so a step that hangs delays only the jobs that share its Limit. Between steps a job
+// has no goroutine, and no timer unless a step is planned. The order in which steps start never depends on map iteration.
 //
 //	runner.go  Runner: the lifetime of jobs, and the limits
 //	job.go     Kind and Job: when a step runs
 //	queue.go   Queue
-//	idle.go    longer pauses while all volumes rest
+//	idle.go    longer pauses while all volumes are quiescent
 //	list.go    progress, and the list for the operator
 package jobs
 
@@ -31,7 +31,7 @@ import (
 // Runner holds jobs that start and stop together. It is safe for concurrent use, and only Stop blocks.
 type Runner struct {
 	*shared
-	volume func() string // nil unless all jobs concern one volume
+	volume func() string // names the volume to which all the jobs belong; nil if there is none
 	log    *slog.Logger
 	ctx    context.Context
 	cancel context.CancelFunc // called under mu, so that no goroutine starts while Stop waits
@@ -48,11 +48,11 @@ type shared struct {
 	mu         sync.Mutex // guards the fields below, and the mutable ones of all Runners and Jobs
 	runners    []*Runner
 	lines      map[string]*line // by Kind.Name
-	idleFactor int              // the factor of the present lull; at most 1 if there is none
+	idleFactor int              // multiplies the pauses of idle jobs; at most 1 unless the server is idle
 	idleJobs   []*Job
 }
 
-// line holds the jobs of one kind that run, or wait for their turn.
+// line counts the running jobs of one kind, and queues those that wait because of Kind.Limit.
 type line struct {
 	running int
 	waiting []*Job // oldest first
@@ -63,15 +63,16 @@ func New(log *slog.Logger) *Runner {
 	return (&shared{began: time.Now(), lines: map[string]*line{}}).Part(nil, log)
 }
 
-// Part returns another Runner of the same server. It shares the limits and the list, but starts and stops by itself.
-// volume, unless it is nil, names the volume of all its jobs, and must not block.
+// Part returns another Runner of the same server. The new Runner shares the limits and the list of jobs, but starts and
+// stops by itself. If volume is not nil, it returns the name of the volume to which all the Runner's jobs belong, and
+// must not block.
 func (s *shared) Part(volume func() string, log *slog.Logger) *Runner {
 	r := &Runner{shared: s, volume: volume, log: log}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r
 }
 
-// Start begins to run and list the jobs. They may be added and woken before.
+// Start begins to run and list the jobs. Jobs may be added and woken before Start.
 func (r *Runner) Start() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -82,7 +83,7 @@ func (r *Runner) Start() {
 	}
 }
 
-// Context ends with Cancel.
+// Context returns the context that the steps get. Cancel and Stop cancel it.
 func (r *Runner) Context() context.Context { return r.ctx }
 
 // Go runs f in a goroutine that Stop waits for. It is for short work that is neither repeated nor listed. It returns
@@ -107,7 +108,7 @@ func (r *Runner) Cancel() {
 	}
 }
 
-// Stop is Cancel, and waits for the steps. Those that hang stay in the list.
+// Stop calls Cancel, and waits for the running steps to return. While it waits, List still shows those steps.
 func (r *Runner) Stop() {
 	r.Cancel()
 	r.active.Wait()
@@ -125,10 +126,11 @@ func (r *Runner) Readmit() {
 	}
 }
 
-// admitLocked starts the most urgent jobs that the limit allows.
+// admitLocked starts waiting jobs, the most urgent first, until Kind.Limit is reached.
 func (l *line) admitLocked() {
 	for len(l.waiting) > 0 {
-		j := slices.MaxFunc(l.waiting, func(a, b *Job) int { return cmp.Compare(a.urgency, b.urgency) }) // the first among equals
+		// MaxFunc returns the oldest of equally urgent jobs.
+		j := slices.MaxFunc(l.waiting, func(a, b *Job) int { return cmp.Compare(a.urgency, b.urgency) })
 		if j.kind.Limit != nil && l.running >= j.kind.Limit() {
 			return
 		}

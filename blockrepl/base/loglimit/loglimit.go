@@ -16,9 +16,9 @@ import (
 //
 // The zero value is ready. Safe for concurrent use.
 type Lines struct {
-	Burst int           // 0: 12
-	Every time.Duration // 0: a minute
-	Kinds int           // kinds tracked separately; the rest share one limit. 0: 256
+	Burst int           // 0 means 12
+	Every time.Duration // 0 means a minute
+	Kinds int           // how many kinds are tracked separately; further kinds share one limit. 0 means 256
 
 	mu    sync.Mutex // never held while logging
 	kinds map[string]*kind
@@ -30,22 +30,24 @@ const Forever = time.Duration(math.MaxInt64)
 // kind is the state of one recently logged kind.
 type kind struct {
 	passed  int
-	seen    replica.Time   // the last line
-	written replica.Time   // the last one that passed
-	left    int            // lines suppressed since written
+	seen    replica.Time   // when the last line of this kind arrived
+	written replica.Time   // when the last line of this kind was let through
+	left    int            // lines suppressed since the last one was let through
 	last    func(left int) // writes the newest suppressed line
 }
 
 func (l *Lines) burst() int           { return cmp.Or(l.Burst, 12) }
 func (l *Lines) every() time.Duration { return cmp.Or(l.Every, time.Minute) }
 
-// Pass reports whether a line may be written now, and how many of its kind were suppressed before it.
+// Pass reports whether a log line of the kind name may be written now. If so, left is how many lines of that kind were
+// suppressed before it.
 func (l *Lines) Pass(now replica.Time, name string) (left int, ok bool) {
 	return l.pass(now, name, nil)
 }
 
-// Write calls write now if the limit allows. Otherwise Due returns it later, unless a newer line replaces it,
-// so that the log ends with the current state. left is the number of lines suppressed before it.
+// Write calls write now if the limit for the kind name allows it. Otherwise Due returns the call later, unless a newer
+// line replaces it, so that the log ends with the current state. The argument left is the number of lines suppressed
+// before this one.
 func (l *Lines) Write(now replica.Time, name string, write func(left int)) {
 	if left, ok := l.pass(now, name, write); ok {
 		write(left)
@@ -57,7 +59,7 @@ func (l *Lines) pass(now replica.Time, name string, write func(left int)) (left 
 	defer l.mu.Unlock()
 	k := l.kinds[name]
 	if k == nil && len(l.kinds) >= cmp.Or(l.Kinds, 256)-1 {
-		name = "" // the overflow kind
+		name = "" // too many kinds: all further ones share the name ""
 		k = l.kinds[name]
 	}
 	if k == nil || k.left == 0 && now.Sub(k.seen) >= l.every() {
@@ -81,8 +83,8 @@ func (l *Lines) pass(now replica.Time, name string, write func(left int)) (left 
 	return left, true
 }
 
-// Due returns, in order, the deferred writes that are due, or all of them if all is set. The caller runs
-// them. Due also forgets idle kinds.
+// Due returns the calls that Write has deferred and that the limit now allows, oldest first. If all is set, it returns
+// every deferred call. The caller runs them. Due also forgets idle kinds.
 func (l *Lines) Due(now replica.Time, all bool) []func() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

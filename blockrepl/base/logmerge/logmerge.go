@@ -1,5 +1,5 @@
-// Package logmerge merges a warning that many volumes log together, as when a server dies. The first is
-// written immediately, the rest as one line a second later.
+// Package logmerge merges a warning that many volumes log together, as when a server dies. The first volume's warning
+// is written immediately. Those of the other volumes are written as one line a second later.
 package logmerge
 
 import (
@@ -14,25 +14,25 @@ import (
 )
 
 const (
-	// mergeWait is how long warnings are gathered after the first.
+	// mergeWait is how long after the first volume's warning the same warning from other volumes is collected.
 	mergeWait = time.Second
 	// mergeMax bounds the distinct warnings being merged. Further ones are written immediately.
 	mergeMax = 256
 )
 
-// Merger gathers the warnings. The zero value is ready.
+// Merger combines equal warnings from many volumes into one log line. The zero value is ready.
 type Merger struct {
-	mu    sync.Mutex // nothing is written under it
+	mu    sync.Mutex // never held while a log line is written
 	lines map[string]*mergedLine
 	ended bool
 	late  sync.WaitGroup // lines that are being written
 }
 
-// mergedLine is a warning that was written for the first volume.
+// mergedLine collects the volumes that repeat a warning after it was written for the first volume.
 type mergedLine struct {
 	first  string
 	others []string
-	newest slog.Record  // of the others
+	newest slog.Record  // the latest warning from one of the volumes in others
 	log    slog.Handler // the handler for newest
 }
 
@@ -63,7 +63,8 @@ func (h handler) WithGroup(name string) slog.Handler {
 	return handler{h.Handler.WithGroup(name), h.merger, h.volume}
 }
 
-// gathers keeps a volume's warning for the line of the others, and reports whether it did.
+// gathers reports whether it has held back a volume's warning, to be written later in one line with those of other
+// volumes. If it returns false, the caller writes the warning now.
 func (a *Merger) gathers(key string, log slog.Handler, volume string, r *slog.Record) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -85,7 +86,7 @@ func (a *Merger) gathers(key string, log slog.Handler, volume string, r *slog.Re
 	return true
 }
 
-// write writes the line of the others, if there are any.
+// write writes one log line for all the volumes whose warning was held back under key, if there are any.
 func (a *Merger) write(key string) {
 	a.mu.Lock()
 	l := a.lines[key]
@@ -109,7 +110,7 @@ func (a *Merger) write(key string) {
 		}
 		return true
 	})
-	_ = l.log.Handle(context.Background(), r) // as slog does
+	_ = l.log.Handle(context.Background(), r) // the error is ignored, as slog.Logger ignores it
 }
 
 // End flushes pending lines. Later warnings are written immediately.
@@ -137,7 +138,8 @@ func mergeKey(volume string, r *slog.Record) string {
 	return b.String()
 }
 
-// counts reports whether a value is a number or a time, which differ between volumes.
+// counts reports whether an attribute is a number, a duration or a time. Merging ignores such attributes, because they
+// differ between volumes.
 func counts(at slog.Attr) bool {
 	switch at.Value.Kind() {
 	case slog.KindInt64, slog.KindUint64, slog.KindFloat64, slog.KindDuration, slog.KindTime:

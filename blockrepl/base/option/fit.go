@@ -9,10 +9,10 @@ import (
 	"strings"
 )
 
-// Fit returns the options for a volume that is made from its description in an archive: the given ones, and those of
-// the archived ones that can hold in this cluster. unmet has a sentence for each of the others. servers lists the
-// cluster's servers that may hold copies, and try is a dry run of the creation. Fit returns the error of try if no
-// archived option is its cause.
+// Fit chooses the options for a volume that is restored from an archive. The result has the given options, plus each
+// archived option that this cluster can satisfy. unmet has a sentence for each archived option that was dropped or
+// changed. servers lists the cluster's servers that may hold copies, and try is a dry run of the volume's creation. Fit
+// returns the error of try only if no archived option causes it.
 func Fit(archived, given Values, servers []string, try func(Values) error) (fit Values, unmet []string, err error) {
 	f := fitting{v: archived.Only(Any).With(nil)}
 	if err := f.v.Check(); err != nil {
@@ -59,13 +59,15 @@ func among(names []string) Filter {
 	return func(o *Option) bool { return slices.Contains(names, o.Name) }
 }
 
-// fitting holds the archived options that are left so far.
+// fitting is the working state of Fit: the archived options that are still kept, and the reasons why others were
+// dropped.
 type fitting struct {
 	v     Values
 	unmet []string
 }
 
-// leaveOut removes options. It names those that were on, unless why is "".
+// leaveOut drops the named options. Unless why is "", it adds a sentence to f.unmet that lists the dropped options that
+// were not off.
 func (f *fitting) leaveOut(why string, names ...string) {
 	on := f.v.Only(func(o *Option) bool { return slices.Contains(names, o.Name) && f.v.isOn(o.Name) })
 	if len(on) > 0 && why != "" {
@@ -74,7 +76,7 @@ func (f *fitting) leaveOut(why string, names ...string) {
 	maps.DeleteFunc(f.v, func(name, _ string) bool { return slices.Contains(names, name) })
 }
 
-// counted returns the options with the number of copies, also if they name the servers.
+// counted returns the options with "copies" set to the length of the list "servers", if that list is given.
 func (f *fitting) counted() Values {
 	if !f.v.isOn(Servers) {
 		return f.v
@@ -82,7 +84,8 @@ func (f *fitting) counted() Values {
 	return f.v.With(Values{Copies: strconv.Itoa(len(splitList(f.v[Servers])))})
 }
 
-// fitMembers leaves either names or a number of copies, and only those that the cluster has.
+// fitMembers reduces the archived options to either a list of servers or a number of copies. It drops lists that name a
+// server that this cluster lacks, and lowers the number of copies to the number of servers.
 func (f *fitting) fitMembers(given Values, servers []string) {
 	lacks := func(names ...string) string {
 		for _, name := range names {
@@ -109,7 +112,8 @@ func (f *fitting) fitMembers(given Values, servers []string) {
 	if why := lacks(Async); why != "" {
 		f.leaveOut(why, Async)
 	}
-	if n, _ := strconv.Atoi(f.v[Copies]); n > len(servers) && given[Copies] == "" { // Check has parsed it
+	// No error is possible, because Values.Check has parsed the value.
+	if n, _ := strconv.Atoi(f.v[Copies]); n > len(servers) && given[Copies] == "" {
 		f.v[Copies] = strconv.Itoa(cmp.Or(len(servers), 1))
 		f.unmet = append(f.unmet, fmt.Sprintf("copies=%d becomes %s: this cluster has no more servers", n, f.v[Copies]))
 	}

@@ -19,27 +19,31 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/schedule"
 )
 
-// A kind reads and writes one type of value: an int64, a string, a []string or a bool, as a request carries it.
+// A kind parses and formats the values of one type of option. A value is an int64, a string, a []string or a bool, as
+// in the admin API's requests.
 type kind interface {
-	// parse returns the value of a text. For a likely slip, warning completes the sentence "TEXT is read as ...".
+	// parse converts what a user typed to a value. If the text is valid but probably a mistake, warning completes the
+	// sentence "TEXT is read as ...".
 	parse(text string) (value any, warning string, err error)
-	// format returns the standard spelling of a value. If the value is invalid, parse rejects that.
+	// format returns the standard spelling of a value. It does not validate: parse rejects the spelling of an invalid
+	// value.
 	format(value any) string
 }
 
-// meansOff recognizes the ways to turn off a number, a time or a schedule. A name or a label could be any of these
-// words, so only "off" turns those off.
+// meansOff reports whether text is one of the words that turn off a numeric, time or schedule option. Options that take
+// a name or a label accept only "off", because the other words could be real names.
 func meansOff(text string) bool {
 	return slices.Contains([]string{Off, "0", "no", "none", "false", "never", "disabled"}, strings.ToLower(text))
 }
 
-// meansEndless recognizes the ways to ask for no bound. That turns a limit or an interval off, but is the opposite of off
-// for a retention.
+// meansEndless reports whether text asks for no bound, as "unlimited" does. Such a word turns a limit or an interval
+// off, but for a retention it means the longest time.
 func meansEndless(text string) bool {
 	return slices.Contains([]string{"unlimited", "infinite", "forever"}, strings.ToLower(text))
 }
 
-// nameWarning returns the warning for a name that looks like a way to lift a restriction, and would impose one.
+// nameWarning returns a warning if the user gave a tag or label such as "none" or "unlimited", and otherwise "". The
+// user probably meant to lift the restriction, but the word would become a name that the servers must have.
 func nameWarning(what, text string) string {
 	if meansOff(text) || meansEndless(text) {
 		return "the name of a " + what + " that the servers must have; for no restriction type off"
@@ -64,13 +68,13 @@ func (copies) parse(text string) (any, string, error) {
 
 func (copies) format(value any) string { return fmt.Sprint(value) }
 
-// period is a time in seconds. 0 is off.
+// period is the kind of option whose value is a duration in seconds. 0 is off.
 type period struct {
 	least, most  time.Duration
 	example      string
 	monthsLikely bool // a few minutes make no sense, so "1m" probably means a month
-	zeroMisleads bool // 0 could be taken for "at once"
-	retention    bool // it says how long something is kept, so an endless one is the longest
+	zeroMisleads bool // warn about 0, which means never but could be taken for "at once"
+	retention    bool // the option says how long data is kept, so "forever" means most, not off
 }
 
 var inMinutes = regexp.MustCompile(`^(\d+) *([mM])$`)
@@ -106,7 +110,7 @@ func (period) format(value any) string {
 	return units.Period(time.Duration(max(-most, min(value.(int64), most))) * time.Second)
 }
 
-// size is a number of bytes.
+// size is the kind of option whose value is a number of bytes.
 type size struct{}
 
 func (size) parse(text string) (any, string, error) {
@@ -119,12 +123,13 @@ func (size) parse(text string) (any, string, error) {
 
 func (size) format(value any) string { return units.Exact(value.(int64)) }
 
-// requests is a limit of requests per second. 0 is off.
+// requests is the kind of option whose value is a limit of requests per second. 0 is off.
 type requests struct{}
 
 var (
 	grouped = regexp.MustCompile(`^\d{1,3}([,_ ']\d{3})+$`)
-	// A fraction needs a suffix, because 20.000 is twenty thousand in many countries.
+	// scaled matches a whole number, or a number with the suffix k or m. A fraction needs a suffix, because 20.000 is
+	// twenty thousand in many countries.
 	scaled = regexp.MustCompile(`^\+?(?:(\d+)|(\d*\.?\d+) *([km]))$`)
 )
 
@@ -138,7 +143,7 @@ func (requests) parse(text string) (any, string, error) {
 	}
 	var n float64
 	if m := scaled.FindStringSubmatch(number); m != nil {
-		n, _ = strconv.ParseFloat(m[1]+m[2], 64) // the pattern has checked it
+		n, _ = strconv.ParseFloat(m[1]+m[2], 64) // no error is possible, because the pattern matched
 		n *= map[string]float64{"": 1, "k": 1e3, "m": 1e6}[m[3]]
 	}
 	if n < iopsMin || n > iopsMax {
@@ -154,7 +159,7 @@ func (requests) format(value any) string {
 	return fmt.Sprint(value)
 }
 
-// rate is a limit of bytes per second. 0 is off.
+// rate is the kind of option whose value is a limit of bytes per second. 0 is off.
 type rate struct{}
 
 var (
@@ -193,10 +198,10 @@ func (rate) format(value any) string {
 	return units.Exact(value.(int64)) + "/s"
 }
 
-// plan is a schedule of snapshots. "" is off.
+// plan is the kind of option whose value is a snapshot schedule, such as hourly:24,daily:7. "" is off.
 type plan struct{}
 
-// beforeCount matches the text between a period and its number, as in "daily = 7".
+// beforeCount matches the separator between a schedule's period and its count, such as the " = " in "daily = 7".
 var beforeCount = regexp.MustCompile(`\s*[:=]\s*`)
 
 func (plan) parse(text string) (any, string, error) {
@@ -216,7 +221,7 @@ func (plan) parse(text string) (any, string, error) {
 
 func (plan) format(value any) string { return cmp.Or(value.(string), Off) }
 
-// choice is one of some words.
+// choice is the kind of option whose value is one of the listed words.
 type choice []string
 
 func (c choice) parse(text string) (any, string, error) {
@@ -246,7 +251,8 @@ func (yesNo) parse(text string) (any, string, error) {
 
 func (yesNo) format(value any) string { return map[bool]string{true: "yes", false: "no"}[value.(bool)] }
 
-// servers is a list of ids, whose order matters. The server checks them, since only it knows the cluster.
+// servers is the kind of option whose value is an ordered list of server ids. parse does not check the ids, because
+// only the server knows the cluster's members.
 type servers struct{}
 
 func (servers) parse(text string) (any, string, error) {
@@ -259,7 +265,7 @@ func (servers) parse(text string) (any, string, error) {
 
 func (servers) format(value any) string { return strings.Join(value.([]string), ",") }
 
-// tags is a set of words. An empty one is off.
+// tags is the kind of option whose value is a set of tags. The empty set is off.
 type tags struct{}
 
 func (tags) parse(text string) (any, string, error) {
@@ -275,7 +281,7 @@ func (tags) parse(text string) (any, string, error) {
 
 func (tags) format(value any) string { return cmp.Or(strings.Join(value.([]string), ","), Off) }
 
-// placeLabel is a label of a server's place. "" is off.
+// placeLabel is the kind of option whose value is a key of the servers' location, such as zone or rack. "" is off.
 type placeLabel struct{}
 
 func (placeLabel) parse(text string) (any, string, error) {
@@ -290,7 +296,7 @@ func (placeLabel) parse(text string) (any, string, error) {
 
 func (placeLabel) format(value any) string { return cmp.Or(value.(string), Off) }
 
-// label is free text. "" is off.
+// label is the kind of option whose value is free text. "" is off.
 type label struct{}
 
 func (label) parse(text string) (any, string, error) {

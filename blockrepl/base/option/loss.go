@@ -11,14 +11,15 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot/schedule"
 )
 
-// lossNamesMax bounds the snapshots that Loss names.
+// lossNamesMax is the most snapshots that the text of Values.Loss lists by name.
 const lossNamesMax = 3
 
-// MayDelete reports whether giving a volume these values could delete something. Loss then says what.
+// MayDelete reports whether setting these options on a volume could delete history or snapshots. Loss says what would
+// be deleted.
 func (v Values) MayDelete() bool { return v[History] != "" || v.isOn(Snapshots) }
 
-// Loss describes what giving a volume these values deletes at once, as the object of a sentence, or returns "". list
-// holds the volume's snapshots.
+// Loss describes the history and the snapshots that setting these options on a volume would delete at once. The text is
+// a noun phrase for a warning, or "" if nothing would be deleted. list holds the volume's snapshots.
 func (v Values) Loss(list *client.BookmarkList, now time.Time) string {
 	q := v.Set()
 	var parts []string
@@ -31,7 +32,8 @@ func (v Values) Loss(list *client.BookmarkList, now time.Time) string {
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), ", and ")
 }
 
-// historyLoss describes the part of the servers' histories that is older than length.
+// historyLoss describes the point-in-time history that the servers would delete if its retention were shortened to
+// length, or returns "".
 func historyLoss(length time.Duration, histories map[string]client.HistoryStatus, now time.Time) string {
 	var oldest time.Time
 	for _, h := range histories {
@@ -50,9 +52,10 @@ func historyLoss(length time.Duration, histories map[string]client.HistoryStatus
 	return ""
 }
 
-// scheduleLoss names the snapshots that a schedule removes, with those that the snapshots due now displace.
+// scheduleLoss describes the snapshots that the new schedule text would remove, or returns "". It includes those that
+// must make way for the snapshots that the schedule takes at once.
 func scheduleLoss(text string, snapshots []client.Bookmark, now time.Time) string {
-	wanted, _ := schedule.Parse(text) // Set has left out an invalid one
+	wanted, _ := schedule.Parse(text) // the text is valid, because Values.Set skips invalid values
 	var list []schedule.Snapshot
 	for _, b := range snapshots {
 		list = append(list, schedule.Snapshot{Name: b.Name, Seq: b.Seq, Time: b.Time, Held: b.Held, Lost: b.Lost})

@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
-// Request is a request that carries options. An option has the same JSON name in each.
+// Request is any request of the admin API that carries volume options. An option has the same JSON name in all of them.
 type Request interface {
 	client.CreateRequest | client.SetRequest | client.CloneRequest
 }
@@ -32,7 +32,8 @@ func fields[R Request](q *R) iter.Seq2[*Option, reflect.Value] {
 	}
 }
 
-// Fill copies values to a request, and returns those for which it has no field. It skips an invalid value; see Check.
+// Fill copies the options in v into the request q, and returns the options for which q has no field. It skips invalid
+// values; see Values.Check.
 func Fill[R Request](q *R, v Values) (rest Values) {
 	var filled []string
 	for o, field := range fields(q) {
@@ -51,7 +52,7 @@ func Fill[R Request](q *R, v Values) (rest Values) {
 	return v.Only(Except(filled...))
 }
 
-// Of returns the options that a request gives. They may be invalid; see Check.
+// Of returns the options that are set in the request q. They may be invalid; see Values.Check.
 func Of[R Request](q *R) Values {
 	v := Values{}
 	for o, field := range fields(q) {
@@ -68,20 +69,23 @@ func Of[R Request](q *R) Values {
 	return v
 }
 
-// Set returns the request that sets those of the values that can change.
+// Set returns the request of `volume set` for these options. It omits the options that cannot change after a volume's
+// creation.
 func (v Values) Set() (q client.SetRequest) {
 	Fill(&q, v)
 	return q
 }
 
-// OfStatus returns the present value of every option that `volume set` changes, and of shared.
+// OfStatus returns, from a volume's status, the current value of every option that `volume set` changes, and of the
+// option "shared".
 func OfStatus(st *client.VolumeStatus) Values {
 	v := OfReport(&client.SetReport{OnDegraded: st.OnDegraded, KeepBytes: st.KeepBytes, Label: st.Label, Placement: st.Placement, Settings: st.Settings,
 		HistorySeconds: &cmp.Or(st.History, &client.HistoryStatus{}).WantedSeconds})
 	return v.With(Values{Shared: yesNo{}.format(st.Shared)})
 }
 
-// OfReport returns the options in a report. It omits on_degraded, keep and history if the report does.
+// OfReport returns the options in the response to `volume set`. It omits on_degraded, keep and history if the response
+// lacks them.
 func OfReport(r *client.SetReport) Values {
 	p := cmp.Or(r.Placement, &client.Placement{})
 	s := cmp.Or(r.Settings, &client.Settings{ScrubEverySeconds: int64(roster.DefaultScrubEvery.Seconds())})
@@ -91,7 +95,8 @@ func OfReport(r *client.SetReport) Values {
 		Backup: new(!s.NoBackup)})
 }
 
-// Report returns the options that a roster holds. The history is not among them.
+// Report returns the options that are stored in a volume's roster (membership record). The option "history" is not
+// stored there, so the report lacks it.
 func Report(r *roster.Roster) client.SetReport {
 	out := client.SetReport{OnDegraded: r.OnDegraded.String(), KeepBytes: r.Keep, Label: r.Settings.Text(roster.KeyLabel), Placement: PlacementOf(r.Placement)}
 	if s := r.Settings; s.Chosen() != "" {
@@ -110,21 +115,22 @@ func PlacementOf(p roster.Placement) *client.Placement {
 	return &client.Placement{HealAfterSeconds: int64(p.HealAfter.Seconds()), Tags: placement.Split(p.Tags), Apart: p.Apart}
 }
 
-// Stored holds values in the form of a roster. Zero and nil fields were not given.
+// Stored holds volume options in the types that the roster uses. A zero or nil field means that the option was not
+// given.
 type Stored struct {
 	OnDegraded  roster.OnDegraded
 	Keep        int64
 	HealAfter   *time.Duration
 	Tags, Apart *string
 	Settings    roster.Settings // the changes, for Settings.Apply
-	History     *time.Duration  // the volume's log holds it, not the roster
+	History     *time.Duration  // stored in the volume's log, not in the roster
 }
 
-// Stored converts the values that can change. They must be valid.
+// Stored converts the options that `volume set` can change to the roster's types. The values must be valid.
 func (v Values) Stored() Stored {
 	q := v.Set()
 	s := Stored{Keep: q.KeepBytes, Apart: q.Apart, HealAfter: duration(q.HealAfterSeconds), History: duration(q.HistorySeconds)}
-	s.OnDegraded, _ = roster.ParseOnDegraded(q.OnDegraded) // 0 if it was not given
+	s.OnDegraded, _ = roster.ParseOnDegraded(q.OnDegraded) // fails, and yields 0, only if the option was not given
 	if q.Tags != nil {
 		s.Tags = new(strings.Join(*q.Tags, ","))
 	}
@@ -134,10 +140,10 @@ func (v Values) Stored() Stored {
 	if q.Bookmarks != nil {
 		s.Settings = s.Settings.With(roster.KeySnapshots, *q.Bookmarks)
 	}
-	if q.Follow != "" { // the choice also ends the effect of an earlier promotion
+	if q.Follow != "" { // setting follow also ends the effect of an earlier promotion
 		s.Settings = s.Settings.With(roster.KeyFollow, roster.Follow(q.Follow).Stored()).With(roster.KeyPromoted, "").With(roster.KeyFetched, "")
 	}
-	// A default is stored by leaving its key out.
+	// store sets a key of the settings. For a default value it removes the key.
 	store := func(key, text string, isDefault bool) {
 		if isDefault {
 			text = ""

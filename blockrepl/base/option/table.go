@@ -1,5 +1,5 @@
-// Package option describes the options of a volume, once. The flags of the commands, `volume set`, [[volume]] tables,
-// storage classes, Docker's options, the page's forms, the archive and docs/options.md all come from [All].
+// Package option describes the options of a volume, once. The flags of the commands, `volume set`, [[volume]] sections,
+// storage classes, Docker's options, the web page's forms, the archive and docs/options.md all come from [All].
 //
 //	table.go    the options
 //	values.go   Input reads what a person typed; Values holds the result
@@ -23,13 +23,13 @@ import (
 type Option struct {
 	Name    string
 	Aliases []string // spellings of earlier releases
-	Arg     string   // stands for the value in help texts; "" for a switch
-	Help    string   // sentences, with an example
+	Arg     string   // the value's placeholder in help texts, such as SIZE; "" for a switch
+	Help    string   // the help text, in full sentences
 	Default string   // a value, or a description if it depends on other options
 	Change  Change
 
-	// Late options are set only when a clone, import or restore has filled the volume. Most would keep or slow down
-	// the filling, and none is needed for it.
+	// Late marks an option that a clone, import or restore sets only after it has written the volume's content. Most
+	// such options would retain or slow down those writes, and the writes need none of them.
 	Late bool
 
 	field string // its JSON name in the requests of package client
@@ -52,8 +52,9 @@ const Off = "off"
 // The bounds of the options.
 const (
 	CopiesMax = 7
-	KeepMin   = 64 << 20 // bytes; two of the largest records
-	// Below the lowest limits, a single request could wait until its client gives the server up.
+	KeepMin   = 64 << 20 // the least value of the option keep, in bytes: room for two of the largest records
+	// The rate limits have a minimum, because under a lower limit one request could wait so long that its client would
+	// take the server for dead.
 	iopsMin, iopsMax           = 10, 100_000_000
 	bandwidthMin, bandwidthMax = 1 << 20, 1 << 40 // bytes per second
 	historyMin                 = 10 * time.Minute
@@ -174,10 +175,11 @@ func Any(*Option) bool { return true }
 // Settable selects the options that `volume set` changes.
 func Settable(o *Option) bool { return o.Change == BySet }
 
-// IsLate selects the options that are set after a volume has been filled.
+// IsLate selects the options that a clone, import or restore sets only after it has written the volume's content.
 func IsLate(o *Option) bool { return o.Late }
 
-// IsEarly selects the options that a volume needs before it is filled. Servers of 0.3.0 take all of them at its creation.
+// IsEarly selects the options that a clone, import or restore sets before it writes the volume's content. Servers of
+// release 0.3.0 accept all of them when a volume is created.
 func IsEarly(o *Option) bool { return !o.Late }
 
 // Except selects all options but the named ones.

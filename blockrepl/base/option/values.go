@@ -17,11 +17,12 @@ type Values map[string]string
 // Input collects the options that a person typed. The zero value is ready for use.
 type Input struct {
 	Values Values
-	// Warnings says how each value was read that is valid, but probably not what was meant.
+	// Warnings has an entry for each value that is valid but probably a mistake. The entry says how the value was
+	// understood.
 	Warnings []string
 }
 
-// Add reads one option. The error names it.
+// Add parses text as the value of the named option, and adds it to in.Values. An error includes the option's name.
 func (in *Input) Add(name, text string) error {
 	o := Find(name)
 	if o == nil {
@@ -32,7 +33,7 @@ func (in *Input) Add(name, text string) error {
 	}
 	text = strings.TrimSpace(text)
 	value, warning, err := o.kind.parse(text)
-	if o.Name == Keep && err == nil && value.(int64) < KeepMin { // the admin API accepts less
+	if o.Name == Keep && err == nil && value.(int64) < KeepMin { // checked here and not in parse, because the admin API accepts less
 		err = fmt.Errorf("want at least %s", units.Exact(KeepMin))
 	}
 	if err != nil {
@@ -45,7 +46,8 @@ func (in *Input) Add(name, text string) error {
 	return nil
 }
 
-// IsSlip reports whether Warnings has an entry about the option.
+// IsSlip reports whether the value typed for the named option is probably a mistake, that is, whether Warnings mentions
+// it.
 func (in *Input) IsSlip(name string) bool {
 	return slices.ContainsFunc(in.Warnings, func(warning string) bool { return strings.HasPrefix(warning, name+"=") })
 }
@@ -87,7 +89,8 @@ func (v Values) CheckMembers() error {
 	return nil
 }
 
-// ChoosesServers reports whether v says how the servers of a new volume are to be chosen.
+// ChoosesServers reports whether v has an option that asks the cluster to choose a new volume's servers: copies, tags
+// or apart.
 func (v Values) ChoosesServers() bool { return v.isOn(Copies) || v.isOn(Tags) || v.isOn(Apart) }
 
 func (v Values) isOn(name string) bool { return v[name] != "" && v[name] != Off }
@@ -100,8 +103,8 @@ func (v Values) With(other Values) Values {
 	return both
 }
 
-// Split returns the values of the selected options, and the others. It drops names that this version does not know.
-// A part without values is nil.
+// Split divides v into the options that selected accepts and the others. It drops names that this version does not
+// know. An empty result is nil.
 func (v Values) Split(selected Filter) (chosen, rest Values) {
 	for _, o := range All {
 		switch text, given := v[o.Name]; {
@@ -136,7 +139,7 @@ func (v Values) Words() (words []string) {
 	return words
 }
 
-// Command returns the command line that gives a volume these values.
+// Command returns the `blockrepl volume set` command line that sets these options on volume.
 func (v Values) Command(volume string) string {
 	words := v.Words()
 	for i, word := range words {

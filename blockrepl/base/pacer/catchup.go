@@ -8,16 +8,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// CatchUp paces the kept records that a master sends to peers that are behind. A link cannot wait at a gate, because
-// it carries other volumes too, so it asks for a delay. A frame is in flight until the peer acknowledges it.
+// CatchUp paces the journal records that a master sends to peers that are behind. The sender cannot block at a Gate,
+// because its link carries other volumes too, so it calls Delay instead. A frame (a batch of records) is in flight
+// until the peer acknowledges it.
 //
-// A peer that does not gain on the clients never catches up. So each byte that they write lets two pass unpaced.
+// A peer catches up only if it receives faster than the clients write. So each byte that the clients write lets two
+// bytes pass unpaced.
 type CatchUp struct {
 	v        *Volume
-	credit   atomic.Int64 // bytes that pass unpaced; at most about creditMax
-	inFlight atomic.Int64 // frames; spares most acknowledgements the lock
+	credit   atomic.Int64 // bytes that may still be sent unpaced; at most about creditMax
+	inFlight atomic.Int64 // frames in flight to all peers; at 0, Acknowledged skips the lock
 
-	mu      sync.Mutex // taken before a Gate's
+	mu      sync.Mutex // lock order: before Gate.mu
 	streams map[record.ServerID]*stream
 }
 
@@ -37,15 +39,16 @@ func (v *Volume) NewCatchUp() *CatchUp {
 	return &CatchUp{v: v, streams: map[record.ServerID]*stream{}}
 }
 
-// Wrote notes that n bytes were written to the volume. It belongs to one goroutine.
+// Wrote notes that n bytes were written to the volume, which lets twice as many bytes of catch-up pass unpaced. Only
+// one goroutine may call it.
 func (c *CatchUp) Wrote(n int64) {
 	if room := creditMax - c.credit.Load(); room > 0 {
 		c.credit.Add(min(2*n, room))
 	}
 }
 
-// Delay returns 0 if a frame of n bytes that begins with the record first may be sent now. Otherwise it returns the
-// time after which to ask again.
+// Delay returns 0 if a frame of n bytes may be sent to the peer now, and otherwise how long to wait before asking
+// again. first is the sequence number of the frame's first record.
 func (c *CatchUp) Delay(to record.ServerID, rank Rank, first record.Seq, n int64) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -58,7 +61,8 @@ func (c *CatchUp) Delay(to record.ServerID, rank Rank, first record.Seq, n int64
 		s = &stream{gate: c.v.NewGate(rank)}
 		c.streams[to] = s
 	}
-	for len(s.frames) == framesMax || len(s.frames) > 0 && s.frames[len(s.frames)-1].first >= first { // the latter: it starts over
+	// Forget the oldest frames if there are too many, or if the sender has started over.
+	for len(s.frames) == framesMax || len(s.frames) > 0 && s.frames[len(s.frames)-1].first >= first {
 		c.endOldestLocked(s)
 	}
 	s.gate.SetRank(rank)

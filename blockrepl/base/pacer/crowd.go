@@ -6,42 +6,45 @@ import (
 	"time"
 )
 
-// Neighbours describes the other work on a server, as one load sees it.
+// Neighbours describes the other work on a server, from the view of one load: one volume's clients, or one copier
+// (background copy).
 type Neighbours struct {
-	Writes uint32 // of quiet volumes, per second; 0: no volume is quiet
-	Busy   uint32 // the number of other busy loads, except for copiers below a copier's rank
-	// Own marks a report of a copier beside no quiet volume but its own. A member that logs the volume's
-	// writes sees those by itself. It must not hear the report, or the volume's next burst would rest for nobody.
+	Writes uint32 // writes per second of quiet (lightly loaded) volumes; 0 if there are none
+	Busy   uint32 // the number of other busy loads; a copier does not count copiers of lower rank
+	// Own is set in a report to peers if the only quiet volume is the volume on which the reported copier works. A
+	// server that journals that volume's writes sees them by itself, and must ignore the report. Otherwise the volume's
+	// next burst of writes would pause for a quiet neighbour that does not exist.
 	Own bool
 
 	busyAt time.Duration // when a busy load was last seen on this server
 
-	// The rest is for copiers, and concerns this server only.
-	batches, reads uint32 // of all clients, per second
+	// The remaining fields are used only by copiers, and describe only this server.
+	batches, reads uint32 // write batches and reads per second, of all clients
 	outranked      bool   // a copier of a higher rank is at work
 	equals         int    // the other copiers of the same rank
-	ranksBelow     int    // the lower ranks that are at work
+	ranksBelow     int    // how many lower ranks have a copier at work
 
-	pauseUntil time.Duration // the end of this copier's own rest
+	pauseUntil time.Duration // when the pause of the copier that asks ends
 }
 
-// load is the recent past of one volume's clients, or of one copier.
+// load is the recent activity of one volume's clients, or of one copier.
 type load struct {
 	rank       Rank
 	quiet      tally
 	seenAt     time.Duration
 	busyUntil  time.Duration
-	pauseUntil time.Duration // all stages of a copier rest together, or its clients would always meet one of them
-	listed     bool          // Invariant: set exactly if it is in crowd.busy
+	pauseUntil time.Duration // shared by all stages of a copier, so that they pause together and clients get the server alone
+	listed     bool          // Invariant: set exactly if this load is in crowd.busy
 }
 
-// crowd is the recent past of all loads of a server. It is the server's one measure of how busy it is.
+// crowd is the recent activity of all clients and copiers of a server. It is the server's only measure of how busy it
+// is.
 type crowd struct {
-	quiet   tally // Invariant: the sum of the loads' tallies
+	quiet   tally // writes of quiet volumes. Invariant: the sum of load.quiet over all loads
 	quietAt time.Duration
 	busy    []*load
 
-	batches tally // of clients' writes, quiet or not
+	batches tally // journal batches of clients' writes, from quiet and busy volumes
 	reads   tally
 	readsAt time.Duration // the last call of read
 }
@@ -52,7 +55,7 @@ type tally struct {
 	now, before int64
 }
 
-// at returns the tally as it stands at a later time.
+// at returns the tally advanced to the time now, without the counts of periods that have become too old.
 func (t tally) at(now time.Duration) tally {
 	switch p := int64(now / period); {
 	case p <= t.period:
@@ -64,7 +67,8 @@ func (t tally) at(now time.Duration) tally {
 	}
 }
 
-// perSecond returns the rate of a tally that stands at now. It is 0 only if the tally is empty.
+// perSecond returns the events per second. The tally must already be advanced to now. The result is 0 only if the tally
+// is empty.
 func (t tally) perSecond(now time.Duration) uint32 {
 	n := t.now + t.before
 	if n <= 0 {
@@ -73,7 +77,8 @@ func (t tally) perSecond(now time.Duration) uint32 {
 	return uint32(max(1, time.Duration(n)*time.Second/(period+now%period)))
 }
 
-// read counts the reads since its last call. If that was long ago, it takes them to be evenly spread.
+// read adds the n client reads that have happened since its last call. If that call was more than a period ago, it
+// assumes that the reads were evenly spread, and adds only one period's share.
 func (c *crowd) read(now time.Duration, n int64) {
 	if since := now - c.readsAt; since > period {
 		n = int64(float64(n) * float64(period) / float64(since))
@@ -83,14 +88,15 @@ func (c *crowd) read(now time.Duration, n int64) {
 	c.reads.now += n
 }
 
-// logged is saw for a batch of clients' writes.
+// logged counts a batch of clients' writes that goes to the journal, and reports whether their volume is busy; see saw.
 func (c *crowd) logged(now time.Duration, l *load, inFlight int64) (busy bool) {
 	c.batches = c.batches.at(now)
 	c.batches.now++
 	return c.saw(now, l, inFlight)
 }
 
-// saw notes that the clients l have started work and have inFlight under way. It reports whether they are busy.
+// saw notes that the clients of the load l have started a write, and have work of cost inFlight under way. It reports
+// whether their volume counts as busy; otherwise it counts the write as quiet.
 func (c *crowd) saw(now time.Duration, l *load, inFlight int64) (busy bool) {
 	c.quiet = c.quiet.at(now)
 	l.quiet = l.quiet.at(now)
@@ -103,7 +109,8 @@ func (c *crowd) saw(now time.Duration, l *load, inFlight int64) (busy bool) {
 		c.quietAt = now
 		return false
 	}
-	// Every burst begins like a quiet write. If that counted, two busy volumes would rest for each other.
+	// The volume is busy, so take back its recent quiet writes. Every burst begins like a quiet write, and if those
+	// counted, two busy volumes would pause for each other.
 	c.quiet.now -= l.quiet.now
 	c.quiet.before -= l.quiet.before
 	l.quiet.now = 0
@@ -112,7 +119,7 @@ func (c *crowd) saw(now time.Duration, l *load, inFlight int64) (busy bool) {
 	return true
 }
 
-// works notes that l is busy, and will be again after that rest.
+// works marks l as busy now, and until busyFor after the given pause.
 func (c *crowd) works(now time.Duration, l *load, pause time.Duration) {
 	l.seenAt = now
 	l.busyUntil = max(l.busyUntil, now+pause+busyFor)
@@ -130,7 +137,7 @@ func (c *crowd) works(now time.Duration, l *load, pause time.Duration) {
 	l.listed = true
 }
 
-// beside describes all loads but l.
+// beside sums up the recent activity of all the server's loads except l.
 func (c *crowd) beside(now time.Duration, l *load) (n Neighbours) {
 	all := c.quiet.at(now)
 	own := l.quiet.at(now)
@@ -140,7 +147,7 @@ func (c *crowd) beside(now time.Duration, l *load) (n Neighbours) {
 	}
 	n.batches = c.batches.at(now).perSecond(now)
 	n.reads = c.reads.at(now).perSecond(now)
-	var below uint8 // a bit for each rank
+	var below uint8 // a bit for each lower rank that has a copier at work
 	for _, o := range c.busy {
 		switch {
 		case o == l || now >= o.busyUntil:

@@ -2,30 +2,33 @@ package pacer
 
 import "time"
 
-// Rank orders the copiers of a server. The zero Rank is that of clients.
+// Rank is the priority of a copier (background copy); a higher rank gets more of the server's time. The zero Rank
+// stands for clients.
 type Rank uint8
 
 // The ranks, from the lowest.
 const (
-	Scrub    Rank = iota + 1 // and compaction
-	Drain                    // and other work that endangers no data by waiting: a verify, a base, an asynchronous copy
-	Restore                  // and other work that somebody waits for: a clone, a rollback, the fetch of a snapshot
-	Heal                     // a volume lacks a copy
-	LastCopy                 // a volume has only one
+	Scrub    Rank = iota + 1 // scrubs and compaction
+	Drain                    // drains, and other work whose delay endangers no data: a verify, a full backup, an asynchronous copy
+	Restore                  // restores, and other work that a user waits for: a clone, a rollback, a snapshot transfer
+	Heal                     // rebuilding a copy that a volume lacks
+	LastCopy                 // rebuilding for a volume that has only one copy left
 )
 
-// duty decides when the steps of one copier may start. Time with a step in flight earns a rest, and all other time
-// counts as rest. Steps overlap until enough rest is owed, so a copier that owes little keeps its pipeline full.
+// duty controls the duty cycle of one copier: it decides when the copier's steps may start. Time with a step in flight
+// adds to the pause that the copier owes, and all other time pays that debt off. Steps may overlap until the debt
+// reaches pauseMin, so a copier that owes little keeps its pipeline full.
 type duty struct {
 	inFlight int64
 	owed     time.Duration
-	at       time.Duration // the time up to which owed is counted
+	at       time.Duration // when owed was last updated
 	window   window
-	// settled is set once the window has shrunk. It then stays small until it is learned anew.
+	// settled is set once the window has shrunk. The window then does not grow again until it is reset and learned
+	// anew.
 	settled bool
 }
 
-// limit returns the cost that may be in flight beside n, or 0 for any.
+// limit returns how much work the copier may have in flight, given the server's other work n. 0 means no limit.
 func (d *duty) limit(n Neighbours) int64 {
 	switch {
 	case n.Writes > 0 || n.reads > 0:
@@ -36,8 +39,8 @@ func (d *duty) limit(n Neighbours) int64 {
 	return 0
 }
 
-// admit returns 0 if a step may start, which it then must. Otherwise it returns the time at which to ask again. The
-// end of a step is a reason to ask earlier.
+// admit returns 0 if a step of the copier may start now; the caller must then start it. Otherwise admit returns the
+// time at which to ask again. The caller should also ask again when a step ends.
 func (d *duty) admit(now time.Duration, cost int64, n Neighbours) (again time.Duration) {
 	if d.inFlight == 0 {
 		d.owed = max(0, d.owed-(now-d.at))
@@ -70,36 +73,39 @@ func (d *duty) start(now time.Duration, cost int64, n Neighbours) ticket {
 	return k
 }
 
-// done ends a step.
+// done ends the step of ticket k. It adapts the window, and adds to the pause that the copier owes.
 func (d *duty) done(now time.Duration, k ticket, n Neighbours) {
 	worked := now - d.at
 	took := now - k.began
 	d.inFlight -= k.cost
 	d.at = now
 	limit := d.limit(n)
-	if limit == 0 || worked >= stalledAfter { // a rest would only prolong the pause of a failover
+	if limit == 0 || worked >= stalledAfter { // no pause is owed without a limit, or after a stall: it would only prolong a failover
 		return
 	}
-	// A step far above the limit is slow because of its size, which the window would mistake for a long round trip.
+	// Do not learn from a slow step that is far above the limit. Its size made it slow, but the window would mistake
+	// that for a long round trip.
 	if goal := stepGoal(n); k.cost < 2*limit || took <= goal/2 {
 		d.learn(k.filled, took, goal)
 	}
-	if k.cost > limit { // it had many reads and writes, and a client waited for only some of them
+	if k.cost > limit { // scale an oversized step down, because a client waited for only some of its I/O
 		took = time.Duration(float64(took) * float64(limit) / float64(k.cost))
 	}
 	d.owed = min(d.owed+time.Duration(float64(worked)*pauseRatio(took, n)), owedMax)
 }
 
-// stepGoal returns how long a step should take: as long as it earns no rest, within bounds.
+// stepGoal returns how long a copier's step should take: the longest duration that owes no pause at the clients'
+// request rate, bounded by timeSliceGoal and lightGoal.
 func stepGoal(n Neighbours) time.Duration {
 	free := time.Duration(lightPerStep * float64(time.Second) / max(1, n.requests()))
 	return min(max(free, timeSliceGoal), lightGoal)
 }
 
-// requests returns those of all clients, per second.
+// requests returns the requests per second of all clients.
 func (n *Neighbours) requests() float64 { return float64(max(n.Writes, n.batches+n.reads)) }
 
-// learn adapts the window to a step.
+// learn adapts the copier's window to the duration of a finished step. Once the window has shrunk, learn keeps it from
+// growing until it is reset.
 func (d *duty) learn(filled int64, took, goal time.Duration) {
 	was := d.window.doublings
 	d.window.learn(filled, took, goal)
@@ -113,11 +119,12 @@ func (d *duty) learn(filled int64, took, goal time.Duration) {
 	}
 }
 
-// pauseRatio returns how long a copier rests for each unit of work, if its steps take that long.
+// pauseRatio returns how long a copier must pause per unit of working time, if each of its steps lasts for took.
 //
-// A client's request waits in the same queues as a step, and no longer. Clients that make one request in two steps
-// thus lose at most half of their time, and need no rest. A client that loses more makes more requests, and more again
-// in each rest. Its rests therefore grow until it has half of its own rate, on any hardware.
+// A client's request waits in the same queues as a step, so it waits no longer than a step takes. Clients that make one
+// request per two steps thus lose at most half of their time, and need no pause. A client that loses more makes more
+// requests per step, and still more during each pause. The pauses therefore grow until the client reaches half of its
+// undisturbed rate, on any hardware.
 func pauseRatio(took time.Duration, n Neighbours) float64 {
 	use := min(1, max(0, n.requests()*took.Seconds()-lightPerStep)/(steadyPerStep-lightPerStep))
 	equals := float64(1 + n.equals)
@@ -125,7 +132,7 @@ func pauseRatio(took time.Duration, n Neighbours) float64 {
 		return outrankedParts*equals*(1+use) - 1
 	}
 	rivals := float64(n.equals)
-	if n.Writes > 0 { // otherwise the busy volumes are the clients
+	if n.Writes > 0 { // without quiet volumes, the busy ones are the clients to protect, not rivals
 		rivals = max(rivals, float64(n.Busy))
 	}
 	rivals += float64(n.ranksBelow) / outrankedParts

@@ -7,26 +7,26 @@ import (
 	"time"
 )
 
-// Gate admits the requests of one volume's clients, or the steps of one copier, in the order of their arrival. A
-// nil Gate admits everything at once.
+// Gate admits the requests of one volume's clients, or the steps of one copier (background copy), in the order of their
+// arrival. A nil Gate admits everything at once.
 type Gate struct {
 	v    *Volume
-	load *load // shared by the stages of one copier
+	load *load // the recent activity at this gate; all stages of one copier share it
 
 	mu         sync.Mutex
-	timeSlices timeSlices      // decides for clients
-	duty       *duty           // decides for a copier; nil for clients
+	timeSlices timeSlices      // decides when clients' requests may start
+	duty       *duty           // decides when a copier's steps may start; nil in a gate for clients
 	waiting    []chan struct{} // one for each blocked request; only the first asks for admission
 }
 
-// Pass is a request in flight.
+// Pass stands for a request that a Gate has admitted. The request is in flight until Leave is called.
 type Pass struct {
 	g *Gate
 	ticket
 }
 
-// Stage returns a gate for another stage of the same copier. It has its own window, but the two rest together, and do
-// not count each other as rivals.
+// Stage returns a gate for another pipeline stage of the same copier. The new gate has its own limit on work in flight.
+// The two gates pause together, and do not count each other as rivals.
 func (g *Gate) Stage() *Gate { return &Gate{v: g.v, load: g.load, duty: new(duty)} }
 
 // SetRank changes the rank of a copier.
@@ -97,7 +97,7 @@ func (g *Gate) tryLocked(cost int64) (p Pass, wait time.Duration) {
 	if again := t.admit(now, cost, n); again != 0 {
 		return Pass{}, again - now
 	}
-	if between && t.spent != 0 { // other gates need to know now, before the journal shows it
+	if between && t.spent != 0 { // a time slice has begun: tell the other gates now, before its writes reach the journal
 		g.v.s.mu.Lock()
 		g.v.s.crowd.saw(g.v.s.clock(), g.load, windowMin)
 		g.v.s.mu.Unlock()
@@ -138,8 +138,8 @@ func (g *Gate) wakeLocked() {
 	}
 }
 
-// Step waits until a copier may work on n bytes. The step lasts until end is called, or ctx ends. It should cover the
-// work that clients would feel, and no wait for anything else. end may be called more than once.
+// Step waits until a copier may work on n bytes. The step lasts until end is called, or ctx ends. It should cover only
+// the work that would slow clients, and no waiting for anything else. end may be called more than once.
 func (g *Gate) Step(ctx context.Context, n int64) (end func(), err error) {
 	p, err := g.enter(ctx, max(1, n))
 	if err != nil {
@@ -153,7 +153,7 @@ func (g *Gate) Step(ctx context.Context, n int64) (end func(), err error) {
 	}, nil
 }
 
-// Do runs work as one Step.
+// Do waits until the copier may work on n bytes, and then runs work as one step.
 func (g *Gate) Do(ctx context.Context, n int64, work func() error) error {
 	p, err := g.enter(ctx, max(1, n))
 	if err != nil {
@@ -163,8 +163,8 @@ func (g *Gate) Do(ctx context.Context, n int64, work func() error) error {
 	return work()
 }
 
-// Serve is Do for this server's part of a step that a peer drives. Beside quiet volumes it does not wait: they are
-// reported to the peer, which rests for them.
+// Serve runs work as this server's part of a copy step that a peer drives. Normally it waits as Do does. If quiet
+// volumes are writing, it does not wait, because the peer is told about those volumes and pauses for them itself.
 func (g *Gate) Serve(ctx context.Context, n int64, work func() error) error {
 	if !g.Crowded() {
 		return g.Do(ctx, n, work)
@@ -173,19 +173,22 @@ func (g *Gate) Serve(ctx context.Context, n int64, work func() error) error {
 	return work()
 }
 
-// Served notes this server's part of a step that a peer drives and that must not wait, since later ones may wait for it.
+// Served records, without waiting, that this server has done its part of a copy step that a peer drives. It is for work
+// that must not be delayed, because later steps may be waiting for it.
 func (g *Gate) Served() { g.v.works(g.load, 0) }
 
 // Pause waits until the next step could start, or ctx ends.
 func (g *Gate) Pause(ctx context.Context) {
-	p, _ := g.enter(ctx, 1) // the caller's next step sees the error
+	p, _ := g.enter(ctx, 1) // the error is ignored, because the caller's next step gets it too
 	p.Leave()
 }
 
-// Portion returns how many of n bytes the next step should take: all of them, or a whole number of MiB.
+// Portion returns how many of n bytes a copier's next step should process: all of them, or the whole number of MiB that
+// the copier may have in flight.
 func (g *Gate) Portion(n int64) int64 { return g.part(n, 1) }
 
-// Piece is Portion for a copier that has several steps in flight. It returns n, or a multiple of 256 KiB.
+// Piece is like Portion, for a copier that keeps several steps in flight, each with a share of the limit. It returns n,
+// or a multiple of 256 KiB.
 func (g *Gate) Piece(n int64) int64 { return g.part(n, pieces) }
 
 func (g *Gate) part(n, parts int64) int64 {
@@ -201,7 +204,7 @@ func (g *Gate) part(n, parts int64) int64 {
 	return n
 }
 
-// Crowded reports whether the gate has quiet neighbours.
+// Crowded reports whether quiet (lightly loaded) volumes are writing, for which the gate's work must make room.
 func (g *Gate) Crowded() bool {
 	if g == nil {
 		return false

@@ -6,54 +6,62 @@ import "time"
 const (
 	// requestCost is the number of bytes that take as long to replicate as the fixed work of a request.
 	requestCost = 12 << 10
-	// quietMax is the most that a quiet volume has in flight: 16 writes of 4 KiB.
+	// quietMax is the most cost that a volume may have in flight and still count as quiet: 16 writes of 4 KiB.
 	quietMax = 256 << 10
-	// busyFor is how long a volume counts as busy after it exceeded quietMax. It outlasts a rest.
+	// busyFor is how long a volume counts as busy after it exceeded quietMax. It is longer than pauseMax, so that a
+	// volume stays busy during its pause.
 	busyFor = 150 * time.Millisecond
-	// period is the unit in which quiet writes are counted. They count for this period and the next.
+	// period is the interval in which the writes of quiet volumes are counted. A write counts during its own period and
+	// the next.
 	period = 500 * time.Millisecond
-	// pausedAfter is the time without a quiet write after which the rests end. The windows remain.
+	// pausedAfter is how long the quiet volumes must have stopped writing before busy volumes stop pausing for them.
+	// The limits on work in flight still apply.
 	pausedAfter = 100 * time.Millisecond
 
-	// windowMin and windowMax bound the cost of one turn.
+	// windowMin and windowMax bound the window: the cost that a busy volume may start in one time slice.
 	windowMin = 1 << 20
 	windowMax = 64 << 20
-	// timeSliceGoal is how long a turn should take at most, since a quiet write may wait for all of it.
+	// timeSliceGoal is how long a busy volume's time slice should take at most, because a quiet volume's write may have
+	// to wait for the whole slice.
 	timeSliceGoal = 2500 * time.Microsecond
-	// farAway is the duration of the fastest turn above which distance or a slow fsync may be the cause.
+	// farAway is a threshold for the fastest time slice seen. If even that slice took this long, the cause is probably
+	// a distant peer or a slow fsync, and not the window's size.
 	farAway = 6 * time.Millisecond
-	// relearnAfter is the number of turns after which the window starts again at windowMin.
+	// relearnAfter is the number of time slices after which the window starts again at windowMin.
 	relearnAfter = 128
-	// pauseMax bounds a rest, unless the turn itself took longer.
+	// pauseMax bounds the pause after a time slice. If the slice itself took longer, its duration is the bound.
 	pauseMax = 100 * time.Millisecond
-	// stalledAfter is how long a turn may go without a completion. Then all requests pass, because one of them may
-	// be the cure, such as a trim on a full disk.
+	// stalledAfter is how long a time slice may go without a completed request. After that the gate admits all
+	// requests, because one of them may end the stall, such as a trim on a full disk.
 	stalledAfter = time.Second
 
-	// A copier's rests follow the number of requests that clients make in the time of one step. There are none up
-	// to lightPerStep, and they take half of the time from steadyPerStep on; see pauseRatio.
+	// A copier's pauses depend on how many requests the clients make during one of its steps. Up to lightPerStep
+	// requests, the copier does not pause. From steadyPerStep on, it pauses for half of the time; see pauseRatio.
 	lightPerStep, steadyPerStep = 0.5, 2.5
-	// lightGoal is how long a step should take at most beside clients whose requests are rare.
+	// lightGoal is how long a copier's step should take at most when clients make few requests.
 	lightGoal = 10 * time.Millisecond
-	// outrankedParts: beside a higher rank, a rank gets one of that many parts of the time that clients leave.
+	// outrankedParts slows the copiers of a rank while a higher rank is at work: they get 1/outrankedParts of the time
+	// that clients leave.
 	outrankedParts = 8
-	// pauseMin is a copier's shortest rest; it works on until it owes that much. Each rest empties its pipeline,
-	// so several steps must fit between two. owedMax is its longest.
+	// pauseMin is a copier's shortest pause; the copier keeps working until it owes that much. Each pause empties its
+	// pipeline, so several steps must fit between two pauses. owedMax is its longest pause.
 	pauseMin = 12 * timeSliceGoal
 	owedMax  = time.Second
-	// wideWindows is how many windows a copier has in flight if no neighbour is quiet. Busy ones have several too.
+	// wideWindows is how many windows of work a copier may have in flight when no quiet volume writes and no client
+	// reads. Busy volumes have several windows in flight too.
 	wideWindows = 4
-	// pieces is the number of steps that share a window, so that the stages of a copier overlap.
+	// pieces is the number of steps into which Gate.Piece splits a window, so that the stages of a copier overlap.
 	pieces = 4
 
-	// creditMax bounds the bytes of a catch-up that pass unpaced at once.
+	// creditMax bounds the bytes that a catch-up may save up to send without pacing.
 	creditMax = 8 << 20
-	// framesMax bounds the frames of a catch-up that are tracked. Beyond it the oldest counts as acknowledged.
+	// framesMax bounds the unacknowledged frames that a catch-up tracks per peer. Beyond that limit, the oldest frame
+	// counts as acknowledged.
 	framesMax = 256
-	// ackPoll is the interval at which a catch-up with a full window asks again.
+	// ackPoll is how often a catch-up asks again for permission to send while it waits for acknowledgements.
 	ackPoll = time.Millisecond
 
-	// A server reports its quiet volumes every reportEvery, and its peers believe that for reportedFor.
+	// A server reports its quiet volumes to its peers every reportEvery. A peer uses such a report for reportedFor.
 	reportEvery = 100 * time.Millisecond
 	reportedFor = 500 * time.Millisecond
 )

@@ -11,9 +11,9 @@ import (
 // Server is the pacer of one server. It is safe for concurrent use.
 type Server struct {
 	clock func() time.Duration
-	reads atomic.Int64 // not yet in crowd
+	reads atomic.Int64 // client reads that are not yet counted in crowd
 
-	mu    sync.Mutex // also guards the gates' loads and the volumes' reports; it is taken after a Gate's
+	mu    sync.Mutex // guards crowd, Gate.load, and each Volume's reportAt and heard; lock order: after Gate.mu
 	crowd crowd
 }
 
@@ -34,27 +34,27 @@ func (s *Server) NewGate(rank Rank) *Gate {
 	return (&Volume{s: s}).NewGate(rank)
 }
 
-// Volume is one volume's share of a server. It is safe for concurrent use.
+// Volume holds the pacer's gates and state for one volume on one server. It is safe for concurrent use.
 type Volume struct {
 	// Clients admits the writes that enter the volume at this server.
 	Clients Gate
-	// Populate admits those that the server makes itself, for a restore, a clone or a rollback.
+	// Populate admits the writes that the server makes itself, for a restore, a clone or a rollback.
 	Populate Gate
 
 	s        *Server
 	report   func(Neighbours)
-	reportAt time.Duration // no report is due before
+	reportAt time.Duration // the earliest time for the next report to the peers
 	heard    map[record.ServerID]heard
 }
 
-// heard is a peer's report.
+// heard is a peer's report about its quiet volumes, with the time at which the report expires.
 type heard struct {
 	Neighbours
 	until time.Duration
 }
 
-// NewVolume returns a volume's share. report must pass its argument to Hear on the other members, without blocking.
-// It may be nil.
+// NewVolume returns the pacer's state for a volume. report must deliver its argument to Volume.Hear on the volume's
+// other servers, without blocking. report may be nil.
 func (s *Server) NewVolume(report func(Neighbours)) *Volume {
 	v := &Volume{s: s, report: report, heard: map[record.ServerID]heard{}}
 	v.Clients.v = v
@@ -65,8 +65,8 @@ func (s *Server) NewVolume(report func(Neighbours)) *Volume {
 	return v
 }
 
-// NewGate returns the gate of a copier whose work involves other members. It yields to the quiet volumes of all of
-// them. A nil Volume returns a nil Gate.
+// NewGate returns the gate of a copier whose work involves the volume's other servers. The gate yields to the quiet
+// volumes on all of those servers. A nil Volume returns a nil Gate.
 func (v *Volume) NewGate(rank Rank) *Gate {
 	if v == nil {
 		return nil
@@ -74,8 +74,8 @@ func (v *Volume) NewGate(rank Rank) *Gate {
 	return &Gate{v: v, load: &load{rank: rank}, duty: new(duty)}
 }
 
-// Logged notes a batch for the journal, on a master or a slave. committed is the volume's commit number. refill is
-// set if the batch has passed a Populate gate, on any server.
+// Logged tells the pacer about a batch of records that goes to the journal, on a master or a slave. committed is the
+// volume's last committed sequence number. populate is set if the batch has passed a Populate gate, on any server.
 func (v *Volume) Logged(recs []*record.Record, committed record.Seq, populate bool) {
 	var cost, n int64
 	for _, r := range recs {
@@ -92,7 +92,7 @@ func (v *Volume) Logged(recs []*record.Record, committed record.Seq, populate bo
 	case populate:
 		v.works(v.Populate.load, 0)
 	default:
-		// The earlier records that are in flight probably resemble these.
+		// Estimate the cost of all uncommitted records, assuming that the earlier ones resemble this batch.
 		if last := recs[len(recs)-1].Seq; last > committed {
 			cost = max(cost, cost/n*int64(min(last-committed, quietMax)))
 		}
@@ -100,7 +100,7 @@ func (v *Volume) Logged(recs []*record.Record, committed record.Seq, populate bo
 	}
 }
 
-// works notes that a copier is at work, and will continue after that rest.
+// works records that the copier with the load l is at work, and will continue after the given pause.
 func (v *Volume) works(l *load, pause time.Duration) {
 	v.note(l, func(now time.Duration) bool {
 		v.s.crowd.works(now, l, pause)
@@ -108,8 +108,9 @@ func (v *Volume) works(l *load, pause time.Duration) {
 	})
 }
 
-// note updates the crowd. If l is then busy and disturbs quiet volumes, it reports them to the members, since any of
-// those may be the source of the work.
+// note runs update, which records activity of l, under the server's lock. If l is then busy while quiet volumes are
+// writing, note reports those volumes to this volume's other servers, because any of them may be the source of the
+// work.
 func (v *Volume) note(l *load, update func(now time.Duration) (busy bool)) {
 	s := v.s
 	var n Neighbours
@@ -129,14 +130,15 @@ func (v *Volume) note(l *load, update func(now time.Duration) (busy bool)) {
 	}
 }
 
-// Hear notes a peer's report.
+// Hear stores a peer's report about its quiet volumes, so that this volume's gates yield to those volumes too.
 func (v *Volume) Hear(from record.ServerID, n Neighbours) {
 	v.s.mu.Lock()
 	defer v.s.mu.Unlock()
 	v.heard[from] = heard{n, v.s.clock() + reportedFor}
 }
 
-// neighbours returns the time, and the neighbours of l on all members.
+// neighbours returns the current time, and the work that competes with l on this server and, from their reports, on the
+// volume's other servers.
 func (v *Volume) neighbours(l *load) (now time.Duration, n Neighbours) {
 	s := v.s
 	s.mu.Lock()

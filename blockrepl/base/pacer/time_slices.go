@@ -7,30 +7,30 @@ type timeSlices struct {
 	inFlight int64
 	window   window
 
-	// A stall writes off the requests in flight, and all further ones until any request is done. Otherwise a single
-	// one that hangs would keep every later turn from ending.
+	// After a stall, the requests in flight no longer count in inFlight, and neither do new ones until any request
+	// completes. Otherwise a single hung request would keep every later time slice from ending.
 	stalls  uint64
 	stalled bool
 
-	// The current turn, if spent is not 0.
-	spent int64 // the cost that it has admitted
+	// These fields describe the current time slice. There is none if spent is 0.
+	spent int64 // the cost admitted in this time slice
 	began time.Duration
-	moved time.Duration // its last completion
+	moved time.Duration // when the slice began or a request last completed
 
-	// The rest after the previous turn, if pauseUntil is not 0.
+	// These fields describe the pause after the previous time slice. There is none if pauseUntil is 0.
 	took       time.Duration
 	pauseUntil time.Duration
-	latest     time.Duration // other busy loads cannot extend the rest beyond this
+	latest     time.Duration // other busy loads cannot extend the pause beyond this time
 }
 
-// ticket is an admitted request.
+// ticket holds what a gate must remember about an admitted request until the request is done.
 type ticket struct {
-	cost   int64 // 0 if it was written off from the start
+	cost   int64 // 0 if the request started during a stall
 	stalls uint64
 
-	// For a copier's step.
+	// These fields are set only for a copier's step.
 	began  time.Duration
-	filled int64 // the part of the window that was in flight with it; 0 if there was no limit
+	filled int64 // how much of the window was in use when the step started; 0 if there was no limit
 }
 
 // start counts a request as in flight.
@@ -42,13 +42,14 @@ func (t *timeSlices) start(cost int64) ticket {
 	return ticket{cost: cost, stalls: t.stalls}
 }
 
-// unhindered reports whether a request passes whatever the time and the neighbours.
+// unhindered reports whether a request may start at once, whatever the other volumes do. That holds during a stall, and
+// while the volume stays within quietMax outside a time slice or pause.
 func (t *timeSlices) unhindered(cost int64) bool {
 	return t.stalled || t.spent == 0 && t.pauseUntil == 0 && t.inFlight+cost <= quietMax
 }
 
-// admit returns 0 if a request may start, which it then must. Otherwise it returns the time at which to ask again. The
-// end of a turn is a reason to ask earlier.
+// admit returns 0 if a client's request may start now; the caller must then start it. Otherwise admit returns the time
+// at which to ask again. The caller should also ask again when a time slice ends.
 func (t *timeSlices) admit(now time.Duration, cost int64, n Neighbours) (again time.Duration) {
 	if n.Writes == 0 {
 		t.spent = 0
@@ -57,7 +58,8 @@ func (t *timeSlices) admit(now time.Duration, cost int64, n Neighbours) (again t
 		return 0
 	}
 	if t.pauseUntil != 0 {
-		// A turn that starts during another load's turn would double the wait of a quiet write.
+		// Extend the pause while another load is in its time slice, because overlapping slices would double the wait of
+		// a quiet volume's write.
 		if until := max(t.pauseUntil, min(n.busyAt+t.took, t.latest)); now < until {
 			return until
 		}
@@ -82,7 +84,8 @@ func (t *timeSlices) admit(now time.Duration, cost int64, n Neighbours) (again t
 	return 0
 }
 
-// done ends a request, and with the last one the turn. It uses now and n only during a turn.
+// done ends a request. When the last request of a time slice ends, done starts the pause. It uses now and n only during
+// a time slice.
 func (t *timeSlices) done(now time.Duration, k ticket, n Neighbours) {
 	t.stalled = false
 	if k.stalls == t.stalls {
@@ -93,7 +96,7 @@ func (t *timeSlices) done(now time.Duration, k ticket, n Neighbours) {
 		return
 	}
 	t.took = now - t.began
-	if t.took < stalledAfter { // otherwise a rest would only prolong the pause of a failover or a freeze
+	if t.took < stalledAfter { // no pause after a stall, because it would only prolong a failover or a freeze
 		t.window.learn(t.spent, t.took, timeSliceGoal)
 		d := pauseAfterSlice(t.took, n)
 		t.pauseUntil = now + d
@@ -102,15 +105,15 @@ func (t *timeSlices) done(now time.Duration, k ticket, n Neighbours) {
 	t.spent = 0
 }
 
-// pauseAfterSlice returns the pause after a turn. All busy loads together get half of the time, or more if the quiet volumes
-// write too seldom to use their half.
+// pauseAfterSlice returns how long a busy volume pauses after a time slice that lasted for took. All busy loads
+// together get half of the time, or more if the quiet volumes write too seldom to use their half.
 func pauseAfterSlice(took time.Duration, n Neighbours) time.Duration {
 	use := min(1, float64(n.Writes)*2*took.Seconds())
 	return time.Duration(min(float64(took)*(2*float64(n.Busy)+1)*use, float64(max(pauseMax, took))))
 }
 
-// window is the size of a turn. It grows while that costs the neighbours nothing: on fast servers, and where a turn
-// mostly waits for a distant peer.
+// window is how much work one time slice may admit. It grows as long as that does not delay the other volumes: on fast
+// servers, and where a time slice mostly waits for a distant peer.
 type window struct {
 	doublings  int
 	fastest    time.Duration
@@ -119,7 +122,8 @@ type window struct {
 
 func (w *window) size() int64 { return windowMin << w.doublings }
 
-// learn adapts the window to a turn, which should take no longer than goal.
+// learn doubles or halves the window after a time slice that admitted the cost spent and lasted for took. A slice
+// should take no longer than goal.
 func (w *window) learn(spent int64, took, goal time.Duration) {
 	if spent <= w.size()/2 {
 		return

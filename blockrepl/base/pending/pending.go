@@ -39,7 +39,8 @@ func (a *Answers[T]) AskInto(answers chan T) (id uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.last == 0 {
-		// A volume that is opened again keeps its links, on which responses to its predecessor may still arrive.
+		// Start at a random id, because a reopened volume keeps its connections, and late responses to the ids of its
+		// previous instance may still arrive on them.
 		a.last = rand.Uint64() >> 1
 	}
 	a.last++
@@ -111,6 +112,6 @@ func (a *Answers[T]) deliverAllLocked(answer T) {
 func trySend[T any](ch chan T, answer T) {
 	select {
 	case ch <- answer:
-	default: // see AskInto
+	default: // the channel is full, so the response is lost; see AskInto
 	}
 }

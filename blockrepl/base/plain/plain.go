@@ -81,7 +81,8 @@ func clean(v reflect.Value) {
 	}
 }
 
-// cleanCopy is for the values in maps and interfaces, which cannot be changed in place.
+// cleanCopy returns a copy of v with its strings escaped. Values in maps and interfaces need a copy, because reflection
+// cannot change them in place.
 func cleanCopy(v reflect.Value) reflect.Value {
 	c := reflect.New(v.Type()).Elem()
 	c.Set(v)

@@ -1,7 +1,7 @@
 // Package serial makes serial numbers that order certificates by their time of issue.
 //
-// A revocation covers a holder's certificates up to some moment. The start of validity cannot tell which those are:
-// it is backdated, and counts whole seconds.
+// A revocation covers all certificates that a holder was issued up to some moment. NotBefore cannot tell which those
+// are, because it is backdated and counts whole seconds. So the serial number holds the exact time:
 //
 //	"BR" | version 1 | nanoseconds since 1970 (8, big-endian) | random (8)
 package serial

@@ -23,7 +23,7 @@ var timeUnits = map[string]time.Duration{
 	"y": 365 * Day, "yr": 365 * Day, "year": 365 * Day,
 }
 
-// timePart is a number with its unit, at the start of a text.
+// timePart matches a number with its unit, such as "12h", at the start of a text.
 var timePart = regexp.MustCompile(`^(\d*\.?\d+) *([a-z]+) *`)
 
 // ParseDuration parses a time as people type it: 90m, 7D, 1w, 1d12h, "1.5 days". Case does not matter, so m and M
@@ -52,7 +52,7 @@ func ParseDuration(text string) (time.Duration, bool) {
 	}
 }
 
-// ParseDays is ParseDuration for a time of at least a second. It returns 0 for "".
+// ParseDays is like ParseDuration, but rejects a duration below one second, and accepts "" as 0.
 func ParseDays(text string) (time.Duration, bool) {
 	if d, ok := ParseDuration(text); ok && d >= time.Second {
 		return d, true
@@ -60,7 +60,7 @@ func ParseDays(text string) (time.Duration, bool) {
 	return 0, text == ""
 }
 
-// Period formats a time for ParseDuration: "10m", "24h", "7d". Zero is "off".
+// Period formats a duration as a user would type it: "10m", "24h", "7d". Zero is "off".
 func Period(d time.Duration) string {
 	switch {
 	case d == 0:

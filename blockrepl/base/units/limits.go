@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Limits formats the limits that are not 0: "iops 2000, bandwidth 100MiB/s".
+// Limits formats a volume's rate limits, omitting those that are 0: "iops 2000, bandwidth 100MiB/s".
 func Limits(iops, bandwidthBytes int64) string {
 	var parts []string
 	if iops != 0 {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Some lists the first names, and counts the rest: "a, b and 3 more".
+// Some joins at most shown names, and counts the rest: "a, b and 3 more".
 func Some(names []string, shown int) string {
 	if more := len(names) - shown; more > 0 {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), more)

@@ -31,7 +31,7 @@ var sizeUnits = []struct {
 	{"T", 1 << 40}, {"G", 1 << 30}, {"M", 1 << 20}, {"K", 1 << 10}, {"B", 1},
 }
 
-// sizeNumber is the number before the unit; its digits are bounded.
+// sizeNumber matches the number in front of a size's unit, with at most 19 digits on each side of the point.
 var sizeNumber = regexp.MustCompile(`^[0-9]{0,19}(\.[0-9]{1,19})?$`)
 
 // ParseSize parses a size such as 100GiB, 100g or 1.5TB. K to T and KiB to TiB are powers of 1024; kB to TB
@@ -47,7 +47,7 @@ func ParseSize(s string) (int64, error) {
 			break
 		}
 	}
-	if strings.HasPrefix(number, "+") { // lvextend's syntax
+	if strings.HasPrefix(number, "+") { // to lvextend, "+" means grow by this much; we refuse it
 		return 0, fmt.Errorf("size %q: type the whole size, not what is to be added", s)
 	}
 	whole, fraction, _ := strings.Cut(number, ".")
@@ -80,7 +80,7 @@ func Exact(s int64) string {
 // Bytes rounds n for display: "512 B", "1.5 MiB".
 func Bytes(n int64) string { return rounded(n, "B", math.RoundToEven) }
 
-// BytesInText is Bytes as events word it: "512 bytes", and halves are rounded up.
+// BytesInText is like Bytes, for the text of events: it writes "512 bytes" for "512 B", and rounds halves up.
 func BytesInText(n int64) string { return rounded(n, "bytes", math.Round) }
 
 // rounded formats n in the largest binary unit that it fills, with at most one decimal.
