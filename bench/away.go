@@ -65,7 +65,7 @@ func (b *bench) crashStart(c cluster) {
 		c[0].probe("vol0", func(c conn) { c.read(0) })
 	})
 	step := "start after a crash"
-	kept := must(c[0].api.Status(b.brief())).Volumes[0].JournalBytes
+	kept := must(c[0].api.Status(b.requestContext())).Volumes[0].JournalBytes
 	if kept >= 4<<30 {
 		step += " with 4 GiB" // only a start with this much journal has a goal in targets.go
 	}
@@ -82,7 +82,7 @@ func (b *bench) failover(c cluster) {
 	}
 	c[:1].kill()
 	b.record("failover", figures{"s": timed(func() {
-		must(c[1].api.Promote(b.brief(), "vol0", client.PromoteRequest{OldMasterDead: true}))
+		must(c[1].api.Promote(b.requestContext(), "vol0", client.PromoteRequest{OldMasterDead: true}))
 		c[1].probe("vol0", writeBlock)
 	})})
 }

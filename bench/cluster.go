@@ -140,7 +140,7 @@ func (s *server) uri() string { return "nbd://" + s.nbd + "/vol0" }
 // few percent, so the figures of such a run are not comparable.
 func (b *bench) startProfiles(name string, c cluster) (wait func()) {
 	save := func(s *server) {
-		body := must(s.api.Get(b.brief(), fmt.Sprint("/debug/pprof/profile?seconds=", min(max(1, int(*seconds)), 60))))
+		body := must(s.api.Get(b.requestContext(), fmt.Sprint("/debug/pprof/profile?seconds=", min(max(1, int(*seconds)), 60))))
 		defer body.Close()
 		check(os.MkdirAll(*profileDir, 0o755))
 		check(os.WriteFile(fmt.Sprintf("%s/%s-%s.pprof", *profileDir, name, s.id), must(io.ReadAll(body)), 0o644))
@@ -157,7 +157,7 @@ func (b *bench) startProfiles(name string, c cluster) (wait func()) {
 // await waits until the server has volumes and all of them satisfy ok.
 func (s *server) await(what string, ok func(client.VolumeStatus) bool) {
 	s.b.retry(s.proc, func() {
-		volumes := must(s.api.Status(s.b.brief())).Volumes
+		volumes := must(s.api.Status(s.b.requestContext())).Volumes
 		if len(volumes) == 0 {
 			failf("no volume is open")
 		}

@@ -20,12 +20,12 @@ const (
 	fleetZones      = 5
 	fleetVolumeSize = 16 << 20
 	fleetHealAfter  = 15 * time.Second
-	fleetLook       = 2 * time.Second // the interval between two polls of the cluster's status
+	fleetPollEvery  = 2 * time.Second // the interval between two polls of the cluster's status
 	fleetWait       = 3 * time.Minute // the longest wait for the cluster to settle
 	fleetMoves      = 32              // moves_per_cluster
 	fleetMovesEach  = 2               // moves_per_server
 	fleetWorkers    = 4               // goroutines that create or verify volumes
-	fleetTyped      = 10              // volumes that are created by the CLI, to time it; the API creates the others
+	fleetByCommand  = 10              // volumes that are created by the CLI, to time it; the API creates the others
 )
 
 type fleet struct {
@@ -57,7 +57,7 @@ func (b *bench) runFleet(size int) {
 	f.create()
 	f.servers.kill()
 	f.step("start after kill -9 of all", f.servers.start)
-	f.atRest()
+	f.measureIdle()
 	f.faults()
 }
 
@@ -83,9 +83,9 @@ func (f *fleet) add(i int) {
 // create creates the volumes, and writes a block to each.
 func (f *fleet) create() {
 	f.volumes = 10 * f.size // from now on, settle waits for this many volumes
-	n := f.volumes - fleetTyped
+	n := f.volumes - fleetByCommand
 	q := client.CreateRequest{SizeBytes: fleetVolumeSize, Apart: "zone", HealAfterSeconds: new(int64(fleetHealAfter.Seconds()))}
-	f.each(n, func(i int) { f.insist(func() { must(f.door.api.Create(f.ctx, volumeName(i), q)) }) })
+	f.each(n, func(i int) { f.retryRequest(func() { must(f.door.api.Create(f.ctx, volumeName(i), q)) }) })
 	for i := n; i < f.volumes; i++ {
 		f.cli("volume create", "volume", "create", volumeName(i), fmt.Sprint(fleetVolumeSize), "--apart", "zone", "--heal-after", fleetHealAfter.String())
 	}
@@ -100,7 +100,7 @@ func (f *fleet) create() {
 	f.record("copies on a server", figures{"at least": slices.Min(copies), "at most": slices.Max(copies)})
 }
 
-func (f *fleet) atRest() {
+func (f *fleet) measureIdle() {
 	const calm, idle = 6 * time.Second, 8 * time.Second // wait for calm first, because checkpoints follow a start
 	time.Sleep(calm)
 	var procs []*process
@@ -134,7 +134,7 @@ func (f *fleet) faults() {
 	zone.kill()
 	f.wantNoHealing()
 	f.step(fmt.Sprintf("heal a zone of %d, on command", len(zone)), func() {
-		f.insist(func() {
+		f.retryRequest(func() {
 			if r := must(f.door.api.Heal(f.ctx, client.HealRequest{})); len(r.Silent) > 0 {
 				failf("heal: no answer from %v", r.Silent)
 			}
@@ -142,7 +142,7 @@ func (f *fleet) faults() {
 	})
 	f.step(fmt.Sprintf("drain %d servers", len(drained)), func() {
 		for _, s := range drained {
-			f.insist(func() { must(f.door.api.Drain(f.ctx, client.DrainRequest{Server: s.id})) })
+			f.retryRequest(func() { must(f.door.api.Drain(f.ctx, client.DrainRequest{Server: s.id})) })
 			f.drained[s.id] = true
 		}
 	})
@@ -161,11 +161,11 @@ func (f *fleet) step(name string, act func()) {
 // cli runs the blockrepl command with args against the door server, and records how long it takes.
 func (f *fleet) cli(name string, args ...string) {
 	args = slices.Concat([]string{*binary}, args, []string{"--admin", f.door.admin})
-	f.insist(func() { f.record(name, figures{"s": timed(func() { f.exec(args...) })}) })
+	f.retryRequest(func() { f.record(name, figures{"s": timed(func() { f.exec(args...) })}) })
 }
 
-// insist retries request until it succeeds, so that one timeout on an overloaded host does not abort the whole run.
-func (f *fleet) insist(request func()) { f.retry(f.door.proc, request) }
+// retryRequest retries request until it succeeds, so that one timeout on an overloaded host does not abort the whole run.
+func (f *fleet) retryRequest(request func()) { f.retry(f.door.proc, request) }
 
 // each calls do(0) to do(n-1), with fleetWorkers calls at a time. It stops when a call aborts.
 func (f *fleet) each(n int, do func(int)) {

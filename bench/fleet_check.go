@@ -15,7 +15,7 @@ import (
 )
 
 // This file holds the checks of the fleet run. They sample each volume's roster (membership) and the moves of copies
-// every fleetLook; only the simulators check every step. A failed check is recorded, and the run continues.
+// every fleetPollEvery; only the simulators check every step. A failed check is recorded, and the run continues.
 
 // blockOf returns the test data for a block of a volume. No two blocks have the same data.
 func blockOf(volume, block int) []byte {
@@ -33,7 +33,7 @@ func (c conn) verify(volume, block int) {
 func (f *fleet) settle() client.ClusterStatus {
 	gone := func(id string) bool { return f.byID[id].killed || f.drained[id] }
 	for began, looks := time.Now(), 1; ; looks++ {
-		st := f.look()
+		st := f.pollStatus()
 		left := max(0, f.volumes-len(st.ClusterVolumes))
 		example := "some are not listed"
 		for _, v := range st.ClusterVolumes {
@@ -56,20 +56,20 @@ func (f *fleet) settle() client.ClusterStatus {
 		case looks%8 == 0:
 			fmt.Fprintf(os.Stderr, "    %d left; %s\n", left, example)
 		}
-		time.Sleep(fleetLook)
+		time.Sleep(fleetPollEvery)
 	}
 }
 
-// look fetches the cluster's status, and checks that every volume still has three members and a live majority, and that
+// pollStatus fetches the cluster's status, and checks that every volume still has three members and a live majority, and that
 // the moves stay within their limits.
-func (f *fleet) look() client.ClusterStatus {
+func (f *fleet) pollStatus() client.ClusterStatus {
 	check(f.ctx.Err())
 	for _, s := range f.servers {
 		if !s.killed {
 			s.proc.checkRunning()
 		}
 	}
-	st, _ := f.door.api.ClusterStatus(f.brief(), "") // an error leaves st empty, as happens while the door starts
+	st, _ := f.door.api.ClusterStatus(f.requestContext(), "") // an error leaves st empty, as happens while the door starts
 	for _, v := range st.ClusterVolumes {
 		voters := 0
 		alive := 0
@@ -94,7 +94,7 @@ func (f *fleet) look() client.ClusterStatus {
 // checkMoves checks that no more copies are moving at once than the configuration allows. The status st comes from a
 // poll of many servers, which is not atomic. So a move counts only if a second poll still shows it.
 func (f *fleet) checkMoves(st *client.ClusterStatus) {
-	again, _ := f.door.api.CopyMoves(f.brief(), "")
+	again, _ := f.door.api.CopyMoves(f.requestContext(), "")
 	moves := 0
 	incoming := map[string]int{}
 	for _, m := range again.Moves {
@@ -117,8 +117,8 @@ func moving(v client.ClusterVolume) bool { return v.Move != nil && v.Move.State 
 
 // wantNoHealing checks that the loss of a zone starts no move.
 func (f *fleet) wantNoHealing() {
-	time.Sleep(fleetHealAfter + 2*fleetLook)
-	for _, v := range f.look().ClusterVolumes {
+	time.Sleep(fleetHealAfter + 2*fleetPollEvery)
+	for _, v := range f.pollStatus().ClusterVolumes {
 		if moving(v) {
 			f.problem(fmt.Errorf("%s heals by itself after the loss of a zone", v.Name))
 		}
@@ -172,7 +172,7 @@ func (f *fleet) startWriters(doomed cluster) (finish func() []int) {
 
 // verifyCopies reads every acknowledged block from every copy.
 func (f *fleet) verifyCopies(last []int) {
-	time.Sleep(fleetLook) // a copy applies a write shortly after its acknowledgement
+	time.Sleep(fleetPollEvery) // a copy applies a write shortly after its acknowledgement
 	st := f.settle()
 	blocks := new(atomic.Int64)
 	f.each(f.volumes, func(i int) {

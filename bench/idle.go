@@ -37,7 +37,7 @@ func (b *bench) idle() {
 	cpu, packets := s.idleCost()
 	s.hangs(oneVolume)
 	for i := 1; i < *idleVolumes; i++ {
-		must(s.servers[0].api.Create(b.brief(), volumeName(i), client.CreateRequest{SizeBytes: 16 << 20, Servers: []string{"a", "b", "c"}, IgnoreSpace: true}))
+		must(s.servers[0].api.Create(b.requestContext(), volumeName(i), client.CreateRequest{SizeBytes: 16 << 20, Servers: []string{"a", "b", "c"}, IgnoreSpace: true}))
 		s.servers[0].probe(volumeName(i), func(c conn) { c.write(0, slices.Repeat([]byte{1}, blockSize)) })
 	}
 	moreCPU, morePackets := s.idleCost()
@@ -85,7 +85,7 @@ func (s *site) hangs(job string) {
 		for _, server := range s.servers {
 			server.await("healthy", healthy)
 		}
-		status := must(s.servers[0].api.Status(s.brief()))
+		status := must(s.servers[0].api.Status(s.requestContext()))
 		master := s.servers[slices.IndexFunc(s.servers, func(m *server) bool { return m.id == status.Volume("vol0").Master })]
 		c := s.door.open("vol0?client=bench")
 		c.write(0, slices.Repeat([]byte{1}, blockSize))

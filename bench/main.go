@@ -90,12 +90,12 @@ var parts = []part{
 	{"scale", (*bench).scale, (*result).scaleTables},
 	{"disk", (*bench).disk, (*result).diskTables},
 	{"postgres", (*bench).postgres, (*result).postgresTable},
-	{"others", placed((*bench).runJobs), nil},
-	{"away", placed((*bench).away), nil},
-	{"far", placed((*bench).far), nil},
-	{"past", placed(func(b *bench) { b.past(1); b.past(2) }), nil},
-	{"sums", placed((*bench).sums), nil},
-	{"memory", placed((*bench).memory), nil},
+	{"others", withTestData((*bench).runJobs), nil},
+	{"away", withTestData((*bench).away), nil},
+	{"far", withTestData((*bench).far), nil},
+	{"past", withTestData(func(b *bench) { b.past(1); b.past(2) }), nil},
+	{"sums", withTestData((*bench).sums), nil},
+	{"memory", withTestData((*bench).memory), nil},
 }
 
 // choose returns the parts named in a comma-separated list. An empty list selects the parts that the manual shows.

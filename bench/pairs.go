@@ -55,9 +55,9 @@ func (b *bench) far() {
 	b.pairs("far copy", farPairs, func(had, with bool) figures {
 		switch {
 		case had && !with:
-			must(master.api.Member(b.brief(), "vol0", client.MemberRequest{Server: far.id}))
+			must(master.api.Member(b.requestContext(), "vol0", client.MemberRequest{Server: far.id}))
 		case with && !had:
-			must(master.api.Member(b.brief(), "vol0", client.MemberRequest{Server: far.id, Role: client.RoleAsync}))
+			must(master.api.Member(b.requestContext(), "vol0", client.MemberRequest{Server: far.id, Role: client.RoleAsync}))
 			master.awaitPeer(far, "joined by", func(p client.PeerStatus) bool { return p.State == "live" && p.LagRecords == 0 })
 		}
 		return b.fio(nbdEngine(master.uri()), options+pinClient)
@@ -114,10 +114,10 @@ func (b *bench) past(servers int) {
 	b.preload(&peer{cluster: c}, c[0].uri())
 	b.pairs(fmt.Sprint("fresh snapshot, servers: ", servers), pastPairs, func(had, with bool) figures {
 		if had {
-			must(c[0].api.Bookmark(b.brief(), "vol0", client.BookmarkRequest{Name: "past", Remove: true}))
+			must(c[0].api.Bookmark(b.requestContext(), "vol0", client.BookmarkRequest{Name: "past", Remove: true}))
 		}
 		if with {
-			must(c[0].api.Bookmark(b.brief(), "vol0", client.BookmarkRequest{Name: "past"}))
+			must(c[0].api.Bookmark(b.requestContext(), "vol0", client.BookmarkRequest{Name: "past"}))
 		}
 		c.settle()
 		return b.fio(nbdEngine(c[0].uri()), "--rw=randwrite --bs=4k --iodepth=32 "+pinClient)

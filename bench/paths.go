@@ -36,7 +36,7 @@ func (b *bench) paths() {
 	s.command("set", "followed", "follow=master")
 	var writer errgroup.Group
 	var took float64
-	writer.Go(func() error { return catch(func() { took = timed(func() { s.attract("followed", slave) }) }) })
+	writer.Go(func() error { return catch(func() { took = timed(func() { s.attractMaster("followed", slave) }) }) })
 	defer writer.Wait()
 
 	b.use(inMemory)
@@ -61,8 +61,8 @@ func (b *bench) paths() {
 	b.compare(pathLoads, ways)
 }
 
-// attract keeps writing to a volume through the server to, until that server has become the volume's master.
-func (s *site) attract(volume string, to *server) {
+// attractMaster keeps writing to a volume through the server to, until that server has become the volume's master.
+func (s *site) attractMaster(volume string, to *server) {
 	c := to.open(volume + "?client=bench")
 	defer c.Conn.Close()
 	s.retry(to.proc, func() {

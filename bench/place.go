@@ -14,8 +14,8 @@ func (b *bench) use(parent string) {
 	b.atEnd.add(func() { os.RemoveAll(dir) })
 }
 
-// placed wraps run so that it finds the test data in b.content and a fresh data directory in b.dir.
-func placed(run func(*bench)) func(*bench) {
+// withTestData wraps run so that it finds the test data in b.content and a fresh data directory in b.dir.
+func withTestData(run func(*bench)) func(*bench) {
 	return func(b *bench) {
 		b.makeContent()
 		b.withPlace(func() { run(b) })

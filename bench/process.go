@@ -16,8 +16,8 @@ const waitMax = 90 * time.Second // the longest wait for any state or answer
 // exec runs a program and returns its standard output.
 func (b *bench) exec(args ...string) string { return must(output(b.ctx, args...)) }
 
-// brief returns a context for one request, which ends after waitMax.
-func (b *bench) brief() context.Context {
+// requestContext returns a context for one request, which ends after waitMax.
+func (b *bench) requestContext() context.Context {
 	ctx, cancel := context.WithCancel(b.ctx)
 	time.AfterFunc(waitMax, cancel)
 	return ctx

@@ -129,7 +129,7 @@ func (r *recoverySite) purge(name string) {
 }
 
 func (r *recoverySite) status(name string) client.VolumeStatus {
-	s := must(r.servers[0].api.Status(r.brief()))
+	s := must(r.servers[0].api.Status(r.requestContext()))
 	return *s.Volume(name)
 }
 

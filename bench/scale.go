@@ -86,7 +86,7 @@ func (b *bench) profileLocks(s *server, n int) {
 	for i, p := range lockProfiles {
 		profiles.Go(func() error {
 			return catch(func() {
-				body := must(s.api.Get(b.brief(), fmt.Sprintf("/debug/pprof/%s?debug=1&seconds=%g", p[0], length)))
+				body := must(s.api.Get(b.requestContext(), fmt.Sprintf("/debug/pprof/%s?debug=1&seconds=%g", p[0], length)))
 				defer body.Close()
 				texts[i] = string(must(io.ReadAll(body)))
 			})

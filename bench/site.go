@@ -103,7 +103,7 @@ func (s *site) create(name string, size int64) {
 // wantMaster aborts unless the named volume is healthy and has the given master, because after a failover the figures
 // would describe another setup than their label says.
 func (s *site) wantMaster(name string, master *server) {
-	for _, v := range must(master.api.Status(s.brief())).Volumes {
+	for _, v := range must(master.api.Status(s.requestContext())).Volumes {
 		if v.Name == name && v.Master == master.id && v.State == client.StateHealthy {
 			return
 		}

@@ -95,10 +95,10 @@ func (s *session) attach(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 		err = ErrHeld
 	case conn.Export.Size < size:
 		err = fmt.Errorf("has %d bytes of the volume, which had %d: is it another volume?", conn.Export.Size, size)
-	case (s.as.At != "" || s.as.Backup) && !first && conn.Export.Name != s.shows:
-		err = refusedError{fmt.Errorf("shows %s, and not %s any more", conn.Export.Name, s.shows), false}
+	case (s.as.At != "" || s.as.Backup) && !first && conn.Export.Name != s.resolvedName:
+		err = refusedError{fmt.Errorf("shows %s, and not %s any more", conn.Export.Name, s.resolvedName), false}
 	default:
-		s.shows = conn.Export.Name
+		s.resolvedName = conn.Export.Name
 		return conn, nil
 	}
 	_ = conn.Disconnect() // the error is ignored, because dial closes the socket anyway

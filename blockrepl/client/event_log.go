@@ -108,19 +108,19 @@ func (r *EventReader) Next(ctx context.Context) (list []StateChange, silent map[
 		r.query.After[s.Server] = s.Last
 		list = append(list, s.Events...)
 	}
-	return r.once(list), silent, nil
+	return r.dropDuplicates(list), silent, nil
 }
 
-// together is the time within which two reports with the same Fact and no Order count as one event. A later report
+// sameEventWindow is the time within which two reports with the same Fact and no Order count as one event. A later report
 // counts as a recurrence, because the event that ended the first occurrence may be missing, for example if a server was
 // killed.
-const together = time.Minute
+const sameEventWindow = time.Minute
 
-// once removes the duplicates from list: events that another server, or an earlier call, has already reported. It
+// dropDuplicates removes the duplicates from list: events that another server, or an earlier call, has already reported. It
 // returns the rest in time order.
-func (r *EventReader) once(list []StateChange) []StateChange {
+func (r *EventReader) dropDuplicates(list []StateChange) []StateChange {
 	slices.SortStableFunc(list, func(a, b StateChange) int {
-		return cmp.Or(cmp.Compare(a.Order, b.Order), cmp.Compare(second(a), second(b)), a.Time.Compare(b.Time))
+		return cmp.Or(cmp.Compare(a.Order, b.Order), cmp.Compare(heardLast(a), heardLast(b)), a.Time.Compare(b.Time))
 	})
 	list = slices.DeleteFunc(list, func(e StateChange) bool {
 		topic, _, ok := strings.Cut(e.Fact, "=")
@@ -132,15 +132,15 @@ func (r *EventReader) once(list []StateChange) []StateChange {
 			return true
 		}
 		r.seen[topic] = e
-		return last.Fact == e.Fact && (e.Order != "" || e.Time.Sub(last.Time).Abs() < together)
+		return last.Fact == e.Fact && (e.Order != "" || e.Time.Sub(last.Time).Abs() < sameEventWindow)
 	})
 	slices.SortStableFunc(list, func(a, b StateChange) int { return a.Time.Compare(b.Time) })
 	return list
 }
 
-// second is a sort key that puts the report of the server that acted before those of servers that only heard of the
+// heardLast is a sort key that puts the report of the server that acted before those of servers that only heard of the
 // event, because the former includes the reason.
-func second(e StateChange) int {
+func heardLast(e StateChange) int {
 	if e.Heard {
 		return 1
 	}

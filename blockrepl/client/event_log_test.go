@@ -32,7 +32,7 @@ func TestEventFromSeveralServersIsReportedOnce(t *testing.T) {
 		{[]StateChange{start}, "[a started]"}, // a server's own is never the same
 	} {
 		got := []string{}
-		for _, e := range r.once(c.list) {
+		for _, e := range r.dropDuplicates(c.list) {
 			got = append(got, e.Text)
 		}
 		if fmt.Sprint(got) != c.want {
@@ -45,7 +45,7 @@ func TestRecurringEventIsReportedAgain(t *testing.T) {
 	full := func(server string, second int) StateChange {
 		return StateChange{Server: server, Time: at(second), Fact: "u writes=wait"}
 	}
-	got := (&Client{}).ReadEvents(EventQuery{}).once([]StateChange{full("a", 1), full("b", 2), full("a", 300)})
+	got := (&Client{}).ReadEvents(EventQuery{}).dropDuplicates([]StateChange{full("a", 1), full("b", 2), full("a", 300)})
 	if len(got) != 2 || !got[1].Time.Equal(at(300)) {
 		t.Errorf("got %+v", got)
 	}
@@ -55,7 +55,7 @@ func TestServerWithAReasonTakesPrecedence(t *testing.T) {
 	fact := func(server string, second int, heard bool) StateChange {
 		return StateChange{Server: server, Time: at(second), Heard: heard, Order: "1", Fact: "u master=2.b"}
 	}
-	got := (&Client{}).ReadEvents(EventQuery{}).once([]StateChange{fact("a", 1, true), fact("b", 2, false), fact("c", 1, true)})
+	got := (&Client{}).ReadEvents(EventQuery{}).dropDuplicates([]StateChange{fact("a", 1, true), fact("b", 2, false), fact("c", 1, true)})
 	if len(got) != 1 || got[0].Server != "b" {
 		t.Errorf("got %+v", got)
 	}

@@ -14,9 +14,9 @@ import (
 const (
 	pauseFirst = 50 * time.Millisecond // the first pause after all servers have failed; it doubles every round
 	pauseMost  = 2 * time.Second       // the longest such pause, and so the longest delay in finding a server that is back
-	// doublings is how often a timeout may double. That caps timeouts at eight times Opener.Silence, which is still
+	// doublingsMax is how often a timeout may double. That caps timeouts at eight times Opener.Silence, which is still
 	// less than a server's own limit for a request.
-	doublings = 3
+	doublingsMax = 3
 	// The servers must keep refusing for this long before the client gives up, because a lagging server may answer from
 	// stale state. refusedOpening applies during Open. An open disk waits for the longer refusedOpen, because it has
 	// writes in flight.
@@ -82,10 +82,12 @@ func (c *failover) server() Addr { return c.servers[c.at] }
 
 // patience returns the timeout for attaching. It grows while all servers time out, because then the network
 // is slow and starting over does not help.
-func (c *failover) patience() time.Duration { return grown(c.silence, c.silent) }
+func (c *failover) patience() time.Duration { return doubledTimeout(c.silence, c.silent) }
 
-// grown doubles a timeout for each time it has expired.
-func grown(patience time.Duration, times int) time.Duration { return patience << min(times, doublings) }
+// doubledTimeout doubles a timeout for each time it has expired.
+func doubledTimeout(patience time.Duration, times int) time.Duration {
+	return patience << min(times, doublingsMax)
+}
 
 // attached records that the current server accepted the disk.
 func (c *failover) attached() {

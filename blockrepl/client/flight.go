@@ -10,12 +10,12 @@ import (
 // request is one NBD request: a piece of a caller's read, write, trim or zero, or a flush.
 type request struct {
 	nbdclient.Request
-	sent   time.Time     // when the request was sent on the current connection
-	turn   time.Time     // when the server last answered an earlier request, which restarts the timeout; zero if it has not
-	before int64         // the value of flight.served when the request was sent
-	late   int           // how often the request has timed out; each time doubles its timeout
-	left   bool          // abandoned by its caller
-	done   chan struct{} // closed with the answer
+	sent        time.Time     // when the request was sent on the current connection
+	restartedAt time.Time     // when the server last answered an earlier request, which restarts the timeout; zero if it has not
+	before      int64         // the value of flight.served when the request was sent
+	late        int           // how often the request has timed out; each time doubles its timeout
+	left        bool          // abandoned by its caller
+	done        chan struct{} // closed with the answer
 }
 
 // changes reports whether the request changes the disk.
@@ -29,18 +29,18 @@ func (r *request) changes() bool { return r.Cmd != nbdclient.Read && r.Cmd != nb
 // waits for earlier overlapping changes, even abandoned ones, because NBD does not order them and a change
 // whose reply was lost runs twice.
 type flight struct {
-	unsent []*request // the oldest first
-	out    []*request // sent and not answered, the oldest first
-	served int64      // requests that were answered
-	late   int        // timeouts since the last reply; new requests inherit the count, since the volume may be blocked
-	ahead  time.Time  // the earliest send time among the requests answered since the last call of overdue; zero if none
-	looked time.Time  // when overdue was last called
+	unsent    []*request // the oldest first
+	out       []*request // sent and not answered, the oldest first
+	served    int64      // requests that were answered
+	late      int        // timeouts since the last reply; new requests inherit the count, since the volume may be blocked
+	ahead     time.Time  // the earliest send time among the requests answered since the last call of overdue; zero if none
+	checkedAt time.Time  // when overdue was last called
 }
 
 // next returns the next request to send and marks it as sent, or returns nil.
 func (f *flight) next(now time.Time) *request {
 	for i, r := range f.unsent {
-		if !r.follows(f.out) && !r.follows(f.unsent[:i]) {
+		if !r.overlapsEarlier(f.out) && !r.overlapsEarlier(f.unsent[:i]) {
 			f.unsent = slices.Delete(f.unsent, i, i+1)
 			f.out = append(f.out, r)
 			r.sent, r.before, r.late = now, f.served, max(r.late, f.late)
@@ -50,8 +50,8 @@ func (f *flight) next(now time.Time) *request {
 	return nil
 }
 
-// follows reports whether r must wait, because it changes a range that one of the earlier requests changes too.
-func (r *request) follows(earlier []*request) bool {
+// overlapsEarlier reports whether r must wait, because it changes a range that one of the earlier requests changes too.
+func (r *request) overlapsEarlier(earlier []*request) bool {
 	return r.changes() && slices.ContainsFunc(earlier, func(e *request) bool { return e.changes() && overlap(e, r) })
 }
 
@@ -108,16 +108,16 @@ func (f *flight) end() []*request {
 func (f *flight) overdue(now time.Time, silence time.Duration) (overdue bool) {
 	for _, r := range f.out {
 		if r.before < f.served && !f.ahead.IsZero() && f.ahead.Sub(r.sent) < silence/8 {
-			r.turn = f.looked
+			r.restartedAt = f.checkedAt
 		}
-		if min(now.Sub(r.sent), now.Sub(r.turn)) >= grown(silence, r.late) {
+		if min(now.Sub(r.sent), now.Sub(r.restartedAt)) >= doubledTimeout(silence, r.late) {
 			r.late++
 			f.late = max(f.late, r.late)
 			overdue = true
 		}
 	}
 	f.ahead = time.Time{}
-	f.looked = now
+	f.checkedAt = now
 	return overdue
 }
 

@@ -13,8 +13,8 @@ const (
 	// to the last.
 	gatherGap  = 3 * time.Second
 	gatherSpan = time.Minute
-	// gatherOver is how soon an EventExcluded must follow an EventSilent about the same server to replace it.
-	gatherOver = time.Second
+	// gatherReplaceWithin is how soon an EventExcluded must follow an EventSilent about the same server to replace it.
+	gatherReplaceWithin = time.Second
 	// gatherNamed bounds the volumes that the text of a merged event names. StateChange.Volumes lists all of them.
 	gatherNamed = 100
 )
@@ -54,12 +54,12 @@ func (g *Gathering) Joins(e *StateChange) bool {
 	// Do not merge into an event at or before the volume's own last event, because that would reorder the volume's
 	// events or swallow a repeat.
 	return ok && e.Volume != "" && e.Time.Sub(g.list[i].Time) <= gatherSpan && e.Time.Sub(g.until[i]) <= cmp.Or(g.Gap, gatherGap) &&
-		g.placeOf(e).last < i
+		g.lastIndexes(e).last < i
 }
 
-// placeOf returns the indexes in g.list of the last events of e's volume. If e replaces the very last one, placeOf
+// lastIndexes returns the indexes in g.list of the last events of e's volume. If e replaces the very last one, lastIndexes
 // skips that event.
-func (g *Gathering) placeOf(e *StateChange) eventIndexes {
+func (g *Gathering) lastIndexes(e *StateChange) eventIndexes {
 	p, ok := g.last[e.Volume]
 	switch {
 	case !ok:
@@ -73,7 +73,7 @@ func (g *Gathering) placeOf(e *StateChange) eventIndexes {
 // ends reports whether e replaces the event last: last says that a server is silent, and e, shortly afterwards, that
 // the same server was excluded.
 func (g *Gathering) ends(e, last *StateChange) bool {
-	return e.Kind == EventExcluded && last.Kind == EventSilent && e.Args["member"] == last.Args["member"] && e.Time.Sub(last.Time) < gatherOver
+	return e.Kind == EventExcluded && last.Kind == EventSilent && e.Args["member"] == last.Args["member"] && e.Time.Sub(last.Time) < gatherReplaceWithin
 }
 
 // Add appends an event or merges it into an earlier one.
@@ -88,7 +88,7 @@ func (g *Gathering) Add(e *StateChange) {
 	}
 	why := reason(e)
 	joins := g.Joins(e)
-	before := g.placeOf(e)
+	before := g.lastIndexes(e)
 	if p, ok := g.last[e.Volume]; ok && p != before {
 		over := &g.list[p.last]
 		over.Volumes = slices.DeleteFunc(over.Volumes, func(v string) bool { return v == e.Volume })

@@ -22,8 +22,8 @@ type VolumeGroup struct {
 	Cause string
 }
 
-// badness orders the states, the worst first.
-var badness = []VolumeState{StateSplitBrain, StateUnreachable, StateFailed, StateSuspended, StateDiverged,
+// statesWorstFirst orders the states, the worst first.
+var statesWorstFirst = []VolumeState{StateSplitBrain, StateUnreachable, StateFailed, StateSuspended, StateDiverged,
 	StateDegraded, StateResyncing, StateCatchingUp, StateHealthy}
 
 // Groups returns all volumes in groups, worst first. With idleLast, volumes without clients come last in
@@ -31,16 +31,16 @@ var badness = []VolumeState{StateSplitBrain, StateUnreachable, StateFailed, Stat
 func (s *ClusterStatus) Groups(idleLast bool) (groups []VolumeGroup) {
 	type entry struct {
 		*ClusterVolume
-		rank  int
-		alike string
-		idle  int
-		cause string
+		rank       int
+		problemKey string
+		idle       int
+		cause      string
 	}
 	list := make([]entry, len(s.ClusterVolumes))
 	disks := s.failedDisks()
 	for i := range s.ClusterVolumes {
-		v, cause := brief(&s.ClusterVolumes[i], disks)
-		list[i] = entry{ClusterVolume: v, rank: 2 * slices.Index(badness, v.State), alike: alike(v), cause: cause}
+		v, cause := shortenDiskReasons(&s.ClusterVolumes[i], disks)
+		list[i] = entry{ClusterVolume: v, rank: 2 * slices.Index(statesWorstFirst, v.State), problemKey: problemKey(v), cause: cause}
 		if v.Reason == "" {
 			list[i].rank++
 		}
@@ -49,10 +49,10 @@ func (s *ClusterStatus) Groups(idleLast bool) (groups []VolumeGroup) {
 		}
 	}
 	slices.SortStableFunc(list, func(a, b entry) int {
-		return cmp.Or(cmp.Compare(a.rank, b.rank), strings.Compare(a.alike, b.alike), cmp.Compare(a.idle, b.idle), ByNumber(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(a.rank, b.rank), strings.Compare(a.problemKey, b.problemKey), cmp.Compare(a.idle, b.idle), ByNumber(a.Name, b.Name))
 	})
 	for i, e := range list {
-		if i == 0 || list[i-1].rank != e.rank || list[i-1].alike != e.alike {
+		if i == 0 || list[i-1].rank != e.rank || list[i-1].problemKey != e.problemKey {
 			groups = append(groups, VolumeGroup{Cause: e.cause})
 		}
 		g := &groups[len(groups)-1]
@@ -73,7 +73,7 @@ func (g *VolumeGroup) explain() {
 	if n == 1 {
 		return
 	}
-	g.Next = general(v)
+	g.Next = generalAdvice(v)
 	switch {
 	case slices.ContainsFunc(g.Volumes, func(o *ClusterVolume) bool { return o.Reason != v.Reason }):
 		g.Reason = fmt.Sprintf("%s, and the other %d likewise: %s", v.Name, n-1, v.Reason)
@@ -112,9 +112,9 @@ func ByNumber(a, b string) int {
 
 var figure = regexp.MustCompile(`\b([0-9]+(\.[0-9]+)*(ms|µs|[smhd]|\b))+`)
 
-// alike returns a key that is equal for volumes with the same problem. It ignores volume names and numbers,
+// problemKey returns a key that is equal for volumes with the same problem. It ignores volume names and numbers,
 // but not which servers are missing.
-func alike(v *ClusterVolume) string {
+func problemKey(v *ClusterVolume) string {
 	if v.Reason == "" {
 		return ""
 	}
@@ -124,11 +124,11 @@ func alike(v *ClusterVolume) string {
 			missing = append(missing, m.Server)
 		}
 	}
-	return fmt.Sprint(missing, figure.ReplaceAllString(v.Reason+"\n"+general(v), "#"))
+	return fmt.Sprint(missing, figure.ReplaceAllString(v.Reason+"\n"+generalAdvice(v), "#"))
 }
 
-// general returns v.Next with the volume's name in commands replaced by VOLUME.
-func general(v *ClusterVolume) string {
+// generalAdvice returns v.Next with the volume's name in commands replaced by VOLUME.
+func generalAdvice(v *ClusterVolume) string {
 	command := regexp.MustCompile(`(blockrepl [a-z]+(?: [a-z]+){0,2}) ` + regexp.QuoteMeta(v.Name) + `\b`)
 	return command.ReplaceAllString(v.Next, "$1 VOLUME")
 }

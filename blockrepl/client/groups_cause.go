@@ -52,9 +52,9 @@ func (d failedDisk) causes(r Reason) bool {
 // affects reports whether the disk is a reason for the state of v.
 func (d failedDisk) affects(v *ClusterVolume) bool { return slices.ContainsFunc(v.Reasons, d.causes) }
 
-// brief shortens the reasons of v: for each failed disk that affects v, a short reference replaces the disk's full
+// shortenDiskReasons shortens the reasons of v: for each failed disk that affects v, a short reference replaces the disk's full
 // error. It returns a modified copy and the server of one such disk, or v itself if none affects it.
-func brief(v *ClusterVolume, disks []failedDisk) (_ *ClusterVolume, cause string) {
+func shortenDiskReasons(v *ClusterVolume, disks []failedDisk) (_ *ClusterVolume, cause string) {
 	for _, d := range disks {
 		if !d.affects(v) {
 			continue

@@ -141,7 +141,7 @@ func (s *session) exportName() ExportName {
 // moment returns the value of ExportName.At for a new connection. For an open backup it is the exact moment that the
 // first server chose, so that a reconnect gets the same state. Only session.run may call it.
 func (s *session) moment() string {
-	if pin := PinOf(s.shows); pin != "" {
+	if pin := PinOf(s.resolvedName); pin != "" {
 		return pin
 	}
 	return s.as.At

@@ -226,16 +226,16 @@ func (o *Opener) serving(ctx context.Context, volume string, at Addr, servers []
 		}
 		for _, server := range servers {
 			if others && !asked && server != at {
-				ask(server, token, func(err error) bool { return err == nil || token != 0 && turnsAway(err) })
+				ask(server, token, func(err error) bool { return err == nil || token != 0 && saysVolumeLost(err) })
 			}
 		}
 		asked = asked || others
 	}
 }
 
-// turnsAway reports whether a server has refused a probe because this client has lost the volume. The client must then
+// saysVolumeLost reports whether a server has refused a probe because this client has lost the volume. The client must then
 // connect to that server to get the error, or it would wait at its silent server forever.
-func turnsAway(err error) bool {
+func saysVolumeLost(err error) bool {
 	no, refused := errors.AsType[*nbdclient.Refusal](err)
 	return errors.Is(err, ErrHeld) || refused && ReadOldToken(no.Text) != nil
 }

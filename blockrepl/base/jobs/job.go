@@ -48,9 +48,9 @@ type Step func(context.Context) error
 
 // Job is one piece of background work. Its methods are safe for concurrent use, and do not block.
 type Job struct {
-	r    *Runner
-	kind Kind
-	line *line
+	r        *Runner
+	kind     Kind
+	runQueue *runQueue
 
 	step    Step
 	urgency int
@@ -59,24 +59,24 @@ type Job struct {
 	gapEnd  time.Time
 	retryAt time.Time     // when the pause after the last step ends
 	pause   time.Duration // the next pause, if the running step has called Pause or MarkIdle
-	queued  bool          // the job is in line.waiting
+	queued  bool          // the job is in runQueue.waiting
 	running bool
 	ended   bool // End was called
 	began   time.Time
 
 	failures int   // consecutive failed steps
 	err      error // the result of the last step
-	shown
+	listing
 }
 
 // Add returns a new job. Its first step runs when it is woken, or after k.Every.
 func (r *Runner) Add(k Kind, step Step) *Job {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.lines[k.Name] == nil {
-		r.lines[k.Name] = new(line)
+	if r.runQueues[k.Name] == nil {
+		r.runQueues[k.Name] = new(runQueue)
 	}
-	j := &Job{r: r, kind: k, line: r.lines[k.Name], step: step}
+	j := &Job{r: r, kind: k, runQueue: r.runQueues[k.Name], step: step}
 	r.jobs = append(r.jobs, j)
 	if k.Every > 0 {
 		j.planLocked(time.Now().Add(j.untilBeat()))
@@ -183,7 +183,7 @@ func (j *Job) planLocked(at time.Time) {
 
 func (j *Job) unplanLocked() {
 	if j.queued {
-		j.line.waiting = slices.DeleteFunc(j.line.waiting, func(o *Job) bool { return o == j })
+		j.runQueue.waiting = slices.DeleteFunc(j.runQueue.waiting, func(o *Job) bool { return o == j })
 	}
 	if j.timer != nil {
 		j.timer.Stop()
@@ -200,9 +200,9 @@ func (j *Job) advanceLocked() {
 	switch wait := max(time.Until(j.at), time.Until(j.gapEnd)); {
 	case wait <= 0:
 		j.unplanLocked()
-		j.line.waiting = append(j.line.waiting, j)
+		j.runQueue.waiting = append(j.runQueue.waiting, j)
 		j.queued = true
-		j.line.admitLocked()
+		j.runQueue.admitLocked()
 	case j.timer == nil:
 		j.timer = time.AfterFunc(wait, j.advance)
 	default:
@@ -255,8 +255,8 @@ func (j *Job) finish(err error) int {
 		pause = j.untilBeat()
 	}
 	j.gapEnd, j.retryAt = now.Add(j.kind.Gap), now.Add(max(pause, j.kind.Gap))
-	j.line.running--
-	j.line.admitLocked()
+	j.runQueue.running--
+	j.runQueue.admitLocked()
 	if j.ended {
 		j.removeLocked()
 	} else if pause > 0 && !j.kind.Offered {

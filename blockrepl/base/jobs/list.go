@@ -11,8 +11,8 @@ import (
 // hangsAfter is how long a step of a Kind.Routine job may run before List shows the job to the operator.
 const hangsAfter = 10 * time.Second
 
-// shown holds the fields of a Job that serve only to describe it in Runner.List.
-type shown struct {
+// listing holds the fields of a Job that serve only to describe it in Runner.List.
+type listing struct {
 	volume, detail string
 	progress
 }

@@ -47,20 +47,20 @@ type shared struct {
 
 	mu         sync.Mutex // guards the fields below, and the mutable ones of all Runners and Jobs
 	runners    []*Runner
-	lines      map[string]*line // by Kind.Name
-	idleFactor int              // multiplies the pauses of idle jobs; at most 1 unless the server is idle
+	runQueues  map[string]*runQueue // by Kind.Name
+	idleFactor int                  // multiplies the pauses of idle jobs; at most 1 unless the server is idle
 	idleJobs   []*Job
 }
 
-// line counts the running jobs of one kind, and queues those that wait because of Kind.Limit.
-type line struct {
+// runQueue counts the running jobs of one kind, and queues those that wait because of Kind.Limit.
+type runQueue struct {
 	running int
 	waiting []*Job // oldest first
 }
 
 // New returns the first Runner of a server.
 func New(log *slog.Logger) *Runner {
-	return (&shared{began: time.Now(), lines: map[string]*line{}}).Part(nil, log)
+	return (&shared{began: time.Now(), runQueues: map[string]*runQueue{}}).Part(nil, log)
 }
 
 // Part returns another Runner of the same server. The new Runner shares the limits and the list of jobs, but starts and
@@ -121,13 +121,13 @@ func (r *Runner) Stop() {
 func (r *Runner) Readmit() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, name := range slices.Sorted(maps.Keys(r.lines)) {
-		r.lines[name].admitLocked()
+	for _, name := range slices.Sorted(maps.Keys(r.runQueues)) {
+		r.runQueues[name].admitLocked()
 	}
 }
 
 // admitLocked starts waiting jobs, the most urgent first, until Kind.Limit is reached.
-func (l *line) admitLocked() {
+func (l *runQueue) admitLocked() {
 	for len(l.waiting) > 0 {
 		// MaxFunc returns the oldest of equally urgent jobs.
 		j := slices.MaxFunc(l.waiting, func(a, b *Job) int { return cmp.Compare(a.urgency, b.urgency) })

@@ -49,7 +49,7 @@ type handler struct {
 
 func (h handler) Handle(ctx context.Context, r slog.Record) error {
 	volume := h.volume()
-	if r.Level >= slog.LevelWarn && h.merger.gathers(mergeKey(volume, &r), h.Handler, volume, &r) {
+	if r.Level >= slog.LevelWarn && h.merger.holdBack(mergeKey(volume, &r), h.Handler, volume, &r) {
 		return nil
 	}
 	return h.Handler.WithAttrs([]slog.Attr{slog.String("volume", volume)}).Handle(ctx, r)
@@ -63,9 +63,9 @@ func (h handler) WithGroup(name string) slog.Handler {
 	return handler{h.Handler.WithGroup(name), h.merger, h.volume}
 }
 
-// gathers reports whether it has held back a volume's warning, to be written later in one line with those of other
+// holdBack reports whether it has held back a volume's warning, to be written later in one line with those of other
 // volumes. If it returns false, the caller writes the warning now.
-func (a *Merger) gathers(key string, log slog.Handler, volume string, r *slog.Record) bool {
+func (a *Merger) holdBack(key string, log slog.Handler, volume string, r *slog.Record) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	l := a.lines[key]
@@ -105,7 +105,7 @@ func (a *Merger) write(key string) {
 		r.Add("volumes", strings.Join(l.others, " "))
 	}
 	l.newest.Attrs(func(at slog.Attr) bool {
-		if len(l.others) == 1 || !counts(at) {
+		if len(l.others) == 1 || !isNumeric(at) {
 			r.AddAttrs(at)
 		}
 		return true
@@ -130,7 +130,7 @@ func mergeKey(volume string, r *slog.Record) string {
 	var b strings.Builder
 	b.WriteString(r.Message)
 	r.Attrs(func(at slog.Attr) bool {
-		if !counts(at) {
+		if !isNumeric(at) {
 			fmt.Fprintf(&b, "\x00%s=%s", at.Key, strings.ReplaceAll(at.Value.String(), volume, ""))
 		}
 		return true
@@ -138,9 +138,9 @@ func mergeKey(volume string, r *slog.Record) string {
 	return b.String()
 }
 
-// counts reports whether an attribute is a number, a duration or a time. Merging ignores such attributes, because they
+// isNumeric reports whether an attribute is a number, a duration or a time. Merging ignores such attributes, because they
 // differ between volumes.
-func counts(at slog.Attr) bool {
+func isNumeric(at slog.Attr) bool {
 	switch at.Value.Kind() {
 	case slog.KindInt64, slog.KindUint64, slog.KindFloat64, slog.KindDuration, slog.KindTime:
 		return true

@@ -30,7 +30,7 @@ func Fit(archived, given Values, servers []string, try func(Values) error) (fit 
 		return f.v.With(given), f.unmet, nil
 	}
 	doubtful := [][]string{{Servers, Witnesses}, {Async}, {Tags}, {Apart}, {OnDegraded}}
-	fit = f.counted().Only(Except(slices.Concat(doubtful...)...)).With(given)
+	fit = f.withCopyCount().Only(Except(slices.Concat(doubtful...)...)).With(given)
 	if given.isOn(Servers) {
 		delete(fit, Copies)
 	}
@@ -76,8 +76,8 @@ func (f *fitting) leaveOut(why string, names ...string) {
 	maps.DeleteFunc(f.v, func(name, _ string) bool { return slices.Contains(names, name) })
 }
 
-// counted returns the options with "copies" set to the length of the list "servers", if that list is given.
-func (f *fitting) counted() Values {
+// withCopyCount returns the options with "copies" set to the length of the list "servers", if that list is given.
+func (f *fitting) withCopyCount() Values {
 	if !f.v.isOn(Servers) {
 		return f.v
 	}
@@ -97,7 +97,7 @@ func (f *fitting) fitMembers(given Values, servers []string) {
 		}
 		return ""
 	}
-	f.v = f.counted()
+	f.v = f.withCopyCount()
 	switch why := lacks(Servers, Witnesses); {
 	case given.isOn(Servers):
 		f.leaveOut("", Copies, Servers, Witnesses, Async)

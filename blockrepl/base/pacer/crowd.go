@@ -88,16 +88,16 @@ func (c *crowd) read(now time.Duration, n int64) {
 	c.reads.now += n
 }
 
-// logged counts a batch of clients' writes that goes to the journal, and reports whether their volume is busy; see saw.
+// logged counts a batch of clients' writes that goes to the journal, and reports whether their volume is busy; see recordWrite.
 func (c *crowd) logged(now time.Duration, l *load, inFlight int64) (busy bool) {
 	c.batches = c.batches.at(now)
 	c.batches.now++
-	return c.saw(now, l, inFlight)
+	return c.recordWrite(now, l, inFlight)
 }
 
-// saw notes that the clients of the load l have started a write, and have work of cost inFlight under way. It reports
+// recordWrite notes that the clients of the load l have started a write, and have work of cost inFlight under way. It reports
 // whether their volume counts as busy; otherwise it counts the write as quiet.
-func (c *crowd) saw(now time.Duration, l *load, inFlight int64) (busy bool) {
+func (c *crowd) recordWrite(now time.Duration, l *load, inFlight int64) (busy bool) {
 	c.quiet = c.quiet.at(now)
 	l.quiet = l.quiet.at(now)
 	if inFlight <= quietMax {
@@ -115,12 +115,12 @@ func (c *crowd) saw(now time.Duration, l *load, inFlight int64) (busy bool) {
 	c.quiet.before -= l.quiet.before
 	l.quiet.now = 0
 	l.quiet.before = 0
-	c.works(now, l, 0)
+	c.markBusy(now, l, 0)
 	return true
 }
 
-// works marks l as busy now, and until busyFor after the given pause.
-func (c *crowd) works(now time.Duration, l *load, pause time.Duration) {
+// markBusy marks l as busy now, and until busyFor after the given pause.
+func (c *crowd) markBusy(now time.Duration, l *load, pause time.Duration) {
 	l.seenAt = now
 	l.busyUntil = max(l.busyUntil, now+pause+busyFor)
 	if pause >= pauseMin {
@@ -142,7 +142,7 @@ func (c *crowd) beside(now time.Duration, l *load) (n Neighbours) {
 	all := c.quiet.at(now)
 	own := l.quiet.at(now)
 	n.Writes = tally{now: all.now - own.now, before: all.before - own.before}.perSecond(now)
-	if now-c.quietAt >= pausedAfter {
+	if now-c.quietAt >= quietIdleAfter {
 		n.Writes = min(n.Writes, 1)
 	}
 	n.batches = c.batches.at(now).perSecond(now)

@@ -82,7 +82,7 @@ func (g *Gate) enter(ctx context.Context, cost int64) (Pass, error) {
 // tryLocked starts a request, or returns how long it must wait.
 func (g *Gate) tryLocked(cost int64) (p Pass, wait time.Duration) {
 	t := &g.timeSlices
-	if g.duty == nil && t.unhindered(cost) {
+	if g.duty == nil && t.passesAtOnce(cost) {
 		return Pass{g, t.start(cost)}, 0
 	}
 	now, n := g.v.neighbours(g.load)
@@ -90,7 +90,7 @@ func (g *Gate) tryLocked(cost int64) (p Pass, wait time.Duration) {
 		if again := g.duty.admit(now, cost, n); again != 0 {
 			return Pass{}, again - now
 		}
-		g.v.works(g.load, 0)
+		g.v.markBusy(g.load, 0)
 		return Pass{g, g.duty.start(now, cost, n)}, 0
 	}
 	between := t.spent == 0
@@ -99,7 +99,7 @@ func (g *Gate) tryLocked(cost int64) (p Pass, wait time.Duration) {
 	}
 	if between && t.spent != 0 { // a time slice has begun: tell the other gates now, before its writes reach the journal
 		g.v.s.mu.Lock()
-		g.v.s.crowd.saw(g.v.s.clock(), g.load, windowMin)
+		g.v.s.crowd.recordWrite(g.v.s.clock(), g.load, windowMin)
 		g.v.s.mu.Unlock()
 	}
 	return Pass{g, t.start(cost)}, 0
@@ -122,7 +122,7 @@ func (p Pass) Leave() {
 		g.timeSlices.done(now, p.ticket, n)
 	} else {
 		g.duty.done(now, p.ticket, n)
-		g.v.works(g.load, g.duty.owed)
+		g.v.markBusy(g.load, g.duty.owed)
 	}
 	if g.timeSlices.spent == 0 {
 		g.wakeLocked()
@@ -169,13 +169,13 @@ func (g *Gate) Serve(ctx context.Context, n int64, work func() error) error {
 	if !g.Crowded() {
 		return g.Do(ctx, n, work)
 	}
-	g.v.works(g.load, 0)
+	g.v.markBusy(g.load, 0)
 	return work()
 }
 
 // Served records, without waiting, that this server has done its part of a copy step that a peer drives. It is for work
 // that must not be delayed, because later steps may be waiting for it.
-func (g *Gate) Served() { g.v.works(g.load, 0) }
+func (g *Gate) Served() { g.v.markBusy(g.load, 0) }
 
 // Pause waits until the next step could start, or ctx ends.
 func (g *Gate) Pause(ctx context.Context) {

@@ -14,9 +14,9 @@ const (
 	// period is the interval in which the writes of quiet volumes are counted. A write counts during its own period and
 	// the next.
 	period = 500 * time.Millisecond
-	// pausedAfter is how long the quiet volumes must have stopped writing before busy volumes stop pausing for them.
+	// quietIdleAfter is how long the quiet volumes must have stopped writing before busy volumes stop pausing for them.
 	// The limits on work in flight still apply.
-	pausedAfter = 100 * time.Millisecond
+	quietIdleAfter = 100 * time.Millisecond
 
 	// windowMin and windowMax bound the window: the cost that a busy volume may start in one time slice.
 	windowMin = 1 << 20
@@ -24,9 +24,9 @@ const (
 	// timeSliceGoal is how long a busy volume's time slice should take at most, because a quiet volume's write may have
 	// to wait for the whole slice.
 	timeSliceGoal = 2500 * time.Microsecond
-	// farAway is a threshold for the fastest time slice seen. If even that slice took this long, the cause is probably
+	// slowRoundTrip is a threshold for the fastest time slice seen. If even that slice took this long, the cause is probably
 	// a distant peer or a slow fsync, and not the window's size.
-	farAway = 6 * time.Millisecond
+	slowRoundTrip = 6 * time.Millisecond
 	// relearnAfter is the number of time slices after which the window starts again at windowMin.
 	relearnAfter = 128
 	// pauseMax bounds the pause after a time slice. If the slice itself took longer, its duration is the bound.

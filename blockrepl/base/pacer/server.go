@@ -90,7 +90,7 @@ func (v *Volume) Logged(recs []*record.Record, committed record.Seq, populate bo
 	switch {
 	case n == 0:
 	case populate:
-		v.works(v.Populate.load, 0)
+		v.markBusy(v.Populate.load, 0)
 	default:
 		// Estimate the cost of all uncommitted records, assuming that the earlier ones resemble this batch.
 		if last := recs[len(recs)-1].Seq; last > committed {
@@ -100,10 +100,10 @@ func (v *Volume) Logged(recs []*record.Record, committed record.Seq, populate bo
 	}
 }
 
-// works records that the copier with the load l is at work, and will continue after the given pause.
-func (v *Volume) works(l *load, pause time.Duration) {
+// markBusy records that the copier with the load l is at work, and will continue after the given pause.
+func (v *Volume) markBusy(l *load, pause time.Duration) {
 	v.note(l, func(now time.Duration) bool {
-		v.s.crowd.works(now, l, pause)
+		v.s.crowd.markBusy(now, l, pause)
 		return true
 	})
 }

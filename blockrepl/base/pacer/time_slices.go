@@ -13,9 +13,9 @@ type timeSlices struct {
 	stalled bool
 
 	// These fields describe the current time slice. There is none if spent is 0.
-	spent int64 // the cost admitted in this time slice
-	began time.Duration
-	moved time.Duration // when the slice began or a request last completed
+	spent      int64 // the cost admitted in this time slice
+	began      time.Duration
+	progressAt time.Duration // when the slice began or a request last completed
 
 	// These fields describe the pause after the previous time slice. There is none if pauseUntil is 0.
 	took       time.Duration
@@ -42,9 +42,9 @@ func (t *timeSlices) start(cost int64) ticket {
 	return ticket{cost: cost, stalls: t.stalls}
 }
 
-// unhindered reports whether a request may start at once, whatever the other volumes do. That holds during a stall, and
+// passesAtOnce reports whether a request may start at once, whatever the other volumes do. That holds during a stall, and
 // while the volume stays within quietMax outside a time slice or pause.
-func (t *timeSlices) unhindered(cost int64) bool {
+func (t *timeSlices) passesAtOnce(cost int64) bool {
 	return t.stalled || t.spent == 0 && t.pauseUntil == 0 && t.inFlight+cost <= quietMax
 }
 
@@ -65,19 +65,19 @@ func (t *timeSlices) admit(now time.Duration, cost int64, n Neighbours) (again t
 		}
 		t.pauseUntil = 0
 	}
-	if t.unhindered(cost) {
+	if t.passesAtOnce(cost) {
 		return 0
 	}
 	if t.spent == 0 {
 		t.spent = t.inFlight
 		t.began = now
-		t.moved = now
+		t.progressAt = now
 	}
 	switch {
 	case t.inFlight == 0 || t.spent+cost <= t.window.size():
 		t.spent += cost
-	case now < t.moved+stalledAfter:
-		return t.moved + stalledAfter
+	case now < t.progressAt+stalledAfter:
+		return t.progressAt + stalledAfter
 	default:
 		*t = timeSlices{stalls: t.stalls + 1, stalled: true}
 	}
@@ -91,7 +91,7 @@ func (t *timeSlices) done(now time.Duration, k ticket, n Neighbours) {
 	if k.stalls == t.stalls {
 		t.inFlight -= k.cost
 	}
-	t.moved = now
+	t.progressAt = now
 	if t.inFlight > 0 || t.spent == 0 {
 		return
 	}
@@ -132,7 +132,7 @@ func (w *window) learn(spent int64, took, goal time.Duration) {
 	if w.timeSlices == 1 || took < w.fastest {
 		w.fastest = took
 	}
-	far := w.fastest >= farAway
+	far := w.fastest >= slowRoundTrip
 	switch {
 	case w.timeSlices == relearnAfter:
 		*w = window{}

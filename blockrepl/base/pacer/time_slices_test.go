@@ -130,16 +130,16 @@ func TestOnlyVolumesThatStayLightCountAsQuiet(t *testing.T) {
 	var c crowd
 	var a, b load
 	for range 100 {
-		c.saw(ms, &a, small)
+		c.recordWrite(ms, &a, small)
 	}
 	if own, other := c.beside(ms, &a), c.beside(ms, &b); own.Writes != 0 || other.Writes < 100 || other.Busy != 0 {
 		t.Errorf("a quiet volume sees %+v, and its neighbour %+v", own, other)
 	}
-	if paused, gone := c.beside(ms+pausedAfter, &b), c.beside(2*period, &b); paused.Writes != 1 || gone.Writes != 0 {
+	if paused, gone := c.beside(ms+quietIdleAfter, &b), c.beside(2*period, &b); paused.Writes != 1 || gone.Writes != 0 {
 		t.Errorf("after it stops or stalls, its neighbour sees %+v and then %+v", paused, gone)
 	}
-	c.saw(2*ms, &a, quietMax+1)
-	c.saw(3*ms, &a, small) // the start of its next turn
+	c.recordWrite(2*ms, &a, quietMax+1)
+	c.recordWrite(3*ms, &a, small) // the start of its next turn
 	if n := c.beside(3*ms, &b); n.Writes != 0 || n.Busy != 1 {
 		t.Errorf("the neighbour of a busy volume sees %+v", n)
 	}
