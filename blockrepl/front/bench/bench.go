@@ -30,8 +30,8 @@ func New(s *server.Server) *Service {
 	return &Service{server: s, running: make(chan struct{}, 1)}
 }
 
-// begin refuses a second measurement on this server, because the two would distort each other's figures.
-// The caller must call end unless begin fails.
+// begin reserves this server for one measurement. It refuses a second measurement, because the two would distort each
+// other's figures. The caller must call end unless begin fails.
 func (b *Service) begin() error {
 	select {
 	case b.running <- struct{}{}:

@@ -110,8 +110,8 @@ func (l *load) run(ctx context.Context) (client.BenchLoadReport, error) {
 	return report, nil
 }
 
-// runWorker makes one request after the other, and returns their latencies. The deadline counts only after a request,
-// so even the shortest load has a result.
+// runWorker makes one request after the other, and returns their latencies. It checks the deadline only after a
+// request, so even the shortest load has a result.
 func (l *load) runWorker(ctx context.Context, deadline time.Time) ([]time.Duration, error) {
 	var samples []time.Duration
 	var buffer []byte
@@ -168,7 +168,7 @@ func (l *load) write(ctx context.Context, offset int64) error {
 	return nil
 }
 
-// read first tries the path that needs no waiting, as the NBD server does.
+// read reads one block. Like the NBD server, it first tries ReadNow, which never waits.
 func (l *load) read(ctx context.Context, buffer []byte, offset int64) error {
 	done, err := l.conn.ReadNow(buffer, offset)
 	if err == nil && !done {

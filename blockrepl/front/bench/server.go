@@ -51,8 +51,8 @@ func (b *Service) Server(ctx context.Context, q client.BenchServerRequest) (clie
 	if err := b.begin(); err != nil {
 		return client.BenchServerReport{}, err
 	}
-	// The work has a goroutine of its own, because a call to a disk that hangs cannot be cancelled. The goroutine
-	// keeps the token of begin, so a hung disk blocks one goroutine at most.
+	// The measurement runs in its own goroutine, because a call to a hung disk cannot be cancelled. That goroutine
+	// calls b.end only when it finishes, so a hung disk blocks one goroutine at most.
 	done := make(chan client.BenchServerReport, 1)
 	go func() {
 		report := client.BenchServerReport{Disks: b.measureDisks(ctx)}
@@ -70,7 +70,8 @@ func (b *Service) Server(ctx context.Context, q client.BenchServerRequest) (clie
 	}
 }
 
-// measureDisks measures the disk of the journal, and each disk for images. A door has neither.
+// measureDisks measures the disk of the journal, and each disk for images. A door (gateway) stores no data, so it has
+// neither.
 func (b *Service) measureDisks(ctx context.Context) []client.DiskLatency {
 	host := b.server.Host()
 	if host.Door {
@@ -101,13 +102,13 @@ func timeSyncedWrites(ctx context.Context, files datadir.Files, dir string) (lat
 	if err != nil {
 		return client.Latency{}, err.Error()
 	}
-	defer file.Close() // its content is of no use
+	defer file.Close() // the error is ignored, because the file's content is of no use
 	// The file is unlinked while it is open, so that a crash leaves nothing behind.
 	if err := files.Remove(path); err != nil {
 		return client.Latency{}, err.Error()
 	}
 	block := make([]byte, probeBytes)
-	rand.Read(block) // a file system that compresses would not write zeroes
+	rand.Read(block) // random data, because a compressing file system would not write zeroes
 	var offset int64
 	return sample(ctx, func() error {
 		if _, err := file.WriteAt(block, offset); err != nil {

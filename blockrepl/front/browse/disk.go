@@ -11,19 +11,20 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: the requests of one NBD connection. Does: answers them from the moment's view. Goes to: package nbd, which
-// logs each error with its cause.
+// Comes from: the requests of one NBD connection. Does: answers them from the archive.View of the open backup. Goes to:
+// package nbd, which logs each error with its cause.
 
 // statusBytesMax bounds the range that one request for block status examines. The client asks again for the rest.
 const statusBytesMax = 4 << 30
 
 // Disk is one connection to a backup.
 type Disk struct {
-	// Pin opens the same state again, on any server that has the archive.
+	// Pin is the permanent name of this state of the volume. It opens the same state again on any server that has the
+	// archive.
 	Pin    string
-	Size   int64 // in bytes, at that moment
+	Size   int64 // of the volume in this backup, in bytes
 	Number record.Seq
-	Time   time.Time // of the record with that number
+	Time   time.Time // when the record with sequence number Number was written
 	// Remarks are what a restore would tell the operator about the choice of this state.
 	Remarks []string
 
@@ -33,7 +34,8 @@ type Disk struct {
 
 var _ nbd.Disk = (*Disk)(nil)
 
-// withView calls use with the moment's view, and once more if a lost object can be avoided.
+// withView calls use with the view of the open backup. If use meets a lost or damaged object, withView plans the backup
+// anew to avoid that object, and calls use once more.
 func (d *Disk) withView(ctx context.Context, use func(*archive.View) error) error {
 	view := d.moment.view.Load()
 	err := use(view)
@@ -45,7 +47,8 @@ func (d *Disk) withView(ctx context.Context, use func(*archive.View) error) erro
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	// Not wrapped, or a store's timeout would close the connection, and its lack of permission would pass for the client's.
+	// Only the text of err is kept. If err were wrapped, a timeout of the archive's store would close the NBD
+	// connection, and the store's permission error would look like the client's.
 	return fmt.Errorf("read the archive: %s: %w", err.Error(), syscall.EIO)
 }
 

@@ -15,26 +15,28 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 )
 
-// Comes from: an NBD client that asks for a backup. Does: resolves the request to a pin, and opens each pin once. Goes
-// to: disk.go.
+// Comes from: an NBD client that asks for a backup. Does: resolves the request to a pin, the permanent name of one
+// archived state, and opens each pin once. Goes to: disk.go.
 
 const (
-	// OpenMax bounds the moments that are open on one server. A further one is refused.
+	// OpenMax bounds the backups that are open on one server. A request for a further backup is refused.
 	OpenMax = 8
-	// cacheBytes bounds the downloaded records and blocks that the open moments keep.
+	// cacheBytes bounds the downloaded records and blocks that all open backups keep together.
 	cacheBytes = 128 << 20
-	// mapBytes bounds the maps of the open moments. One record after the base takes about 16 bytes, and twice as much
-	// while its moment is being opened.
+	// mapBytes bounds the memory for the block maps of all open backups. Each record after the base (full backup) takes
+	// about 16 bytes, and twice as much while the backup is being opened.
 	mapBytes = 1 << 30
-	// plansMax bounds the requests that read the catalog and the listings at the same time. Further ones wait.
+	// plansMax bounds the requests that read the archive's catalog and listings at the same time. Further requests
+	// wait.
 	plansMax = 2
-	// lingerFor is how long a moment stays open without a connection.
+	// lingerFor is how long a backup stays open after its last connection has closed.
 	lingerFor = time.Minute
-	// replanEvery is how often a moment looks for another way around a lost object. That takes all listings of the volume.
+	// replanEvery is the least time between two attempts to plan an open backup anew, to avoid a lost object. Each
+	// attempt needs all listings of the volume in the archive.
 	replanEvery = 10 * time.Minute
 )
 
-// ErrBusy means that OpenMax other moments are in use.
+// ErrBusy means that a backup cannot be opened, because OpenMax other backups are in use.
 var ErrBusy = fmt.Errorf("this server has %d backups open, which is its limit; close one, or use another server", OpenMax)
 
 var errNoArchive = errors.New("this server's configuration has no archive")
@@ -44,22 +46,22 @@ type Library struct {
 	server *server.Server
 	log    *slog.Logger
 	cache  *archive.ViewCache
-	plans  chan struct{} // semaphore
+	plans  chan struct{} // a semaphore with plansMax slots
 
-	mu      sync.Mutex // guards moments, and the users and idle of each; no I/O under it
+	mu      sync.Mutex // guards moments, and the fields users and idle of each; never held during I/O
 	moments map[pin]*moment
 }
 
-// moment is one pin that is open or being opened.
+// moment is one archived state of a volume that is open or being opened. All connections to that state share it.
 type moment struct {
 	pin    pin
-	cancel context.CancelFunc // ends the opening
+	cancel context.CancelFunc // aborts the opening of the view
 	ready  chan struct{}      // closed once view or err is set
 	view   atomic.Pointer[archive.View]
 	err    error
 
-	users int         // the disks that are open, and the calls of Open that wait
-	idle  *time.Timer // closes the moment; nil while it has users
+	users int         // counts the open Disks, and the calls of Open that wait
+	idle  *time.Timer // closes the moment after lingerFor; nil while it has users
 
 	replanning chan struct{} // held while view is replaced; guards replanned
 	replanned  time.Time
@@ -97,7 +99,7 @@ func (l *Library) Open(ctx context.Context, name, at string) (*Disk, error) {
 	return &Disk{library: l, moment: m, Pin: m.pin.String(), Size: view.Size(), Number: m.pin.at.Seq, Time: time.Unix(0, view.At().Time), Remarks: remarks}, nil
 }
 
-// find returns the moment of a request with one more user, and begins to open it if necessary.
+// find resolves a request to a moment, and adds one user to that moment. It begins to open the moment if necessary.
 func (l *Library) find(ctx context.Context, name, at string) (_ *moment, remarks []string, _ error) {
 	if !isPin(at) {
 		plan, p, err := l.plan(ctx, name, at, populate.PlanReading)
@@ -150,7 +152,8 @@ func (l *Library) planPin(ctx context.Context, want pin, how planner) (*populate
 	return plan, err
 }
 
-// use adds a user to the moment of a pin. If that is not open, use opens it by plan, or returns nil if plan is nil.
+// use adds a user to the moment of pin p. If that moment is not open, use opens it according to plan, or returns nil if
+// plan is nil.
 func (l *Library) use(p pin, plan *populate.Reading) (*moment, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -214,7 +217,8 @@ func (l *Library) open(ctx context.Context, m *moment, plan *populate.Reading) {
 	l.installLocked(m, view)
 }
 
-// installLocked makes view that of m, unless m has been dropped.
+// installLocked makes view the current view of m, and closes the previous one. If m has been dropped meanwhile, it
+// closes view instead.
 func (l *Library) installLocked(m *moment, view *archive.View) {
 	if l.moments[m.pin] != m {
 		view.Close()
@@ -223,7 +227,7 @@ func (l *Library) installLocked(m *moment, view *archive.View) {
 	}
 }
 
-// release undoes use.
+// release removes one user from m. After the last user, m stays open for lingerFor.
 func (l *Library) release(m *moment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -255,8 +259,8 @@ func (l *Library) dropLocked(m *moment) {
 	}
 }
 
-// replan replaces the view of m after it has met a lost object, because another base may lead to the same state. It
-// returns the view to try next, which is failed if there is no other.
+// replan replaces the view of m after a read has met a lost object, because another base (full backup) may lead to the
+// same state. It returns the view to try next, or the argument failed if there is no other view.
 func (l *Library) replan(ctx context.Context, m *moment, failed *archive.View) *archive.View {
 	if err := clock.Take(ctx, m.replanning); err != nil {
 		return failed

@@ -12,11 +12,12 @@ import (
 
 // pin identifies one state of one archived volume. Its text is UUID~NUMBER~SUM or UUID~NUMBER~SNAPSHOT.
 //
-// A number alone would not do, because a volume that has abandoned records uses their numbers again. A snapshot is
-// pinned by its name instead of the sum, because the archive may lack its records.
+// The record's sequence number alone would not do, because a volume that has abandoned records uses their numbers
+// again. A snapshot is pinned by its name instead of the checksum SUM, because the archive may lack the snapshot's
+// records.
 type pin struct {
 	volume   record.VolumeID
-	at       record.Pos // the sum is zero for a snapshot
+	at       record.Pos // at.Sum is zero for a snapshot
 	snapshot string
 }
 
@@ -24,11 +25,11 @@ type pin struct {
 const pinSeparator = "~"
 
 func (p pin) String() string {
-	last := cmp.Or(p.snapshot, strconv.FormatUint(p.at.Sum, 10)) // no snapshot's name begins with a digit
+	last := cmp.Or(p.snapshot, strconv.FormatUint(p.at.Sum, 10)) // unambiguous, because no snapshot's name begins with a digit
 	return strings.Join([]string{p.volume.String(), strconv.FormatUint(uint64(p.at.Seq), 10), last}, pinSeparator)
 }
 
-// moment returns what a restore of p.volume takes as its moment.
+// moment returns the snapshot name or record number with which a restore of p.volume selects the pinned state.
 func (p pin) moment() string {
 	if p.snapshot != "" || p.at.Seq == 0 { // only a volume that was never written has number 0
 		return p.snapshot

@@ -18,7 +18,8 @@ import (
 // Comes from: an NBD connection. Does: passes each request to the current upstream, and keeps it for the next upstream
 // if that one ends. Goes to: the Backend, or remote.go.
 
-// Disk is one connection's view of a volume, across upstreams. Two goroutines, run and watch, end with it.
+// Disk is one NBD connection's view of a volume. It outlives its upstreams, the successive connections to the volume's
+// members. Its two goroutines, run and watch, end with it.
 type Disk struct {
 	door    *Door
 	request Request // fixed once Open returns
@@ -30,14 +31,15 @@ type Disk struct {
 	ctx    context.Context // the connection's lifetime
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup
-	wake   chan struct{} // signals run that writes are parked
+	wake   chan struct{} // tells run that writes are waiting in parked
 
-	started, finished atomic.Uint64 // requests
+	started, finished atomic.Uint64 // count the client's requests
 	upstream          atomic.Pointer[upstream]
-	calm              atomic.Pointer[moment] // the latest at which no write was waiting in this door
+	calm              atomic.Pointer[moment] // the latest time at which no write was waiting in this door (rule D4)
 
 	mu sync.Mutex // never held while blocking
-	// parked are the writes that wait for an attached upstream, oldest first. Package nbd bounds them.
+	// parked holds the writes that wait until the door has attached on an upstream, oldest first. Package nbd bounds
+	// their number.
 	parked []*write
 	ended  bool // run has exited, so nothing may be parked
 }
@@ -54,14 +56,15 @@ var (
 // Options describes how a client is served.
 type Options struct {
 	Layout Layout
-	// Here starts the client at this server's own copy, however long that takes to admit it.
+	// Here makes the client start at this server's own copy of the volume, however long that copy takes to admit the
+	// client.
 	Here bool
 	// Patient keeps the connection open for as long as the volume exists, because the client cannot go elsewhere.
 	// Other clients are disconnected after the io timeout, or when no member can be reached.
 	Patient bool
 }
 
-// Open connects a client to a volume; ctx is its connection's. Errors are those of nbd.Exports.
+// Open connects a client to a volume. ctx is the context of the client's connection. Errors are those of nbd.Exports.
 func (d *Door) Open(ctx context.Context, r Request, c Client, o Options) (*Disk, nbd.Info, error) {
 	r.ID = o.Layout.ID
 	r.Export.ReadOnly = r.Export.ReadOnly || r.Export.Stale || r.Export.At != ""
@@ -100,13 +103,14 @@ func (d *Disk) start(l *upstream) {
 // busy reports whether any request is unanswered.
 func (d *Disk) busy() bool { return d.finished.Load() != d.started.Load() }
 
-// retry calls f on one upstream after another until it has a result for the client.
+// retry counts a new request, and calls f with the current upstream. Whenever f fails because its upstream has ended,
+// retry waits for the next upstream and calls f again.
 func (d *Disk) retry(f func(*upstream) error) error {
 	d.started.Add(1)
 	return d.repeat(f)
 }
 
-// repeat is retry for a request that counts as started already.
+// repeat is like retry, for a request that is already counted in d.started.
 func (d *Disk) repeat(f func(*upstream) error) error {
 	defer d.finished.Add(1)
 	for {
@@ -191,7 +195,7 @@ func (d *Disk) SizeNow(context.Context) (size int64, err error) {
 // Flush implements nbd.Disk. Every completed write is already durable.
 func (d *Disk) Flush(context.Context) error { return d.ctx.Err() }
 
-// Cache implements nbd.Disk. The hint is left to the member's read-ahead.
+// Cache implements nbd.Disk. It ignores the hint, and relies on the member's own read-ahead.
 func (d *Disk) Cache(context.Context, int64, int64) error { return nil }
 
 // Alloc implements nbd.Disk.
@@ -200,11 +204,12 @@ func (d *Disk) Alloc(n int) []byte { return record.Alloc(n) }
 // Free implements nbd.Disk.
 func (d *Disk) Free(p []byte) { record.Free(p) }
 
-// write is a client's change, across upstreams. It is pooled, so that the steady state allocates nothing.
+// write is a client's write, trim or zero request, which may be sent to one upstream after another. It is pooled, so
+// that the steady state allocates nothing.
 type write struct {
 	nbd.Write
 	disk     *Disk
-	upstream *upstream   // where it was submitted last
+	upstream *upstream   // the upstream that the write was last sent to
 	reply    func(error) // the NBD request's Done
 }
 
@@ -233,10 +238,12 @@ func (w *write) submit(l *upstream) {
 	l.Submit(l.ctx, &w.Write)
 }
 
-// returned receives an upstream's result. It never blocks.
+// returned receives an upstream's result for the write. It replies to the client, or queues the write for the next
+// upstream if this one has ended. It never blocks.
 func (w *write) returned(err error) {
 	if endsUpstream(err) {
-		// The write may still be under way, so no connection of the client may keep this generation.
+		// The write may still be on its way to the member. End the whole route, so that all of the client's connections
+		// attach again with a new generation, which fences the old write.
 		w.upstream.route.end(err)
 		w.upstream.cancel(err)
 		w.disk.park(w)

@@ -25,15 +25,16 @@ type Request struct {
 	Unnamed  bool   // Identity is derived from the address
 	TLS      bool   // the client's connection is encrypted
 	TLSName  string // from the client's verified certificate
-	// Import marks an admin's `volume import`. The rules for NBD clients do not apply, and it opens only a partial volume.
+	// Import is set for an admin's `volume import`. The rules for NBD clients do not apply to an import, and it may
+	// open only a partial volume (NAME.partial).
 	Import bool `json:",omitempty"`
 
-	Via    record.ServerID `json:"-"` // the door, set by the member's end of a tunnel
-	Route  uint64          // see volume.ClientInfo
-	Resume *volume.Trail   // nil for a new client
+	Via    record.ServerID `json:"-"` // the door (gateway) that the client comes through; set by the member's end of a tunnel
+	Route  uint64          // the id of the door's route; only connections with the same Route share an attachment
+	Resume *volume.Trail   // the client's progress on earlier connections; nil for a new client
 }
 
-// Client is a member's handle on the connection that a Request came by.
+// Client lets a member of the volume check or close the connection on which a Request arrived.
 type Client interface {
 	Gone() bool  // reports whether the client has disconnected
 	Abort(error) // closes the connection without a reply; never blocks
@@ -48,8 +49,8 @@ type Backend interface {
 	Query(ctx context.Context, r *Request, q Question) (Answer, error)
 }
 
-// Upstream is an open export at one member. An error that wraps nbd.ErrHang or a context's error ends the upstream; a
-// write that ends so has its Data back.
+// Upstream is an open export at one member of the volume. An error that wraps nbd.ErrHang or a context's error ends the
+// upstream. A write that fails with such an error still owns its Data, so it can be sent again.
 type Upstream interface {
 	// ReadAt, Submit, Extents and Close are those of nbd.Disk. Payloads come from record.Alloc.
 	ReadAt(ctx context.Context, p []byte, off int64) error
@@ -59,11 +60,13 @@ type Upstream interface {
 	nbd.Grower
 	nbd.MetaReader
 	nbd.Leaver
-	// Attach obtains the generation for the upstream's writes; see volume.Conn.Attach.
+	// Attach registers the client as a writer of the volume, and returns the generation that its writes on this
+	// upstream carry; see volume.Conn.Attach.
 	Attach(ctx context.Context, t volume.Trail) (record.Seq, error)
-	// Position covers every attach request and write that has completed on the upstream. It never blocks.
+	// Position returns a journal position at or after every attach request and write that has completed on the
+	// upstream. It never blocks.
 	Position() epochs.Point
-	// Layout returns where the volume is now.
+	// Layout returns the volume's current master and the servers with its copies.
 	Layout(ctx context.Context) (Layout, error)
 }
 
@@ -72,12 +75,13 @@ type Opened struct {
 	Info   nbd.Info
 	At     string // the snapshot or number that Export.At resolved to
 	Layout Layout
-	// Since and Claims are those of volume.Conn. A member of 0.4.0 sets neither.
+	// Since and Claims are the results of volume.Conn.Since and volume.Conn.Claims: the record number from which the
+	// client's tenure counts, and whether the client displaces another. A member of release 0.4.0 sets neither.
 	Since  record.Seq `json:",omitempty"`
 	Claims bool       `json:",omitempty"`
 }
 
-// Layout describes where a volume is.
+// Layout describes which servers hold a volume, and which of them is its master.
 type Layout struct {
 	ID     record.VolumeID   `json:",omitzero"`
 	Master record.ServerID   `json:",omitzero"` // zero if unknown
@@ -96,7 +100,8 @@ const (
 	AskInfo      Question = "info"
 	AskContexts  Question = "contexts"
 	AskAddresses Question = "addresses"
-	// AskHurry fills none. It frees the requests of Request.Route from the volume's limits for a moment.
+	// AskHurry fills no field of Answer. It briefly exempts the requests of Request.Route from the volume's rate
+	// limits.
 	AskHurry Question = "hurry"
 )
 
@@ -126,18 +131,19 @@ type Config struct {
 	Gone func(ctx context.Context, name string, id record.VolumeID) bool
 
 	PeerTimeout, IOTimeout time.Duration
-	TunnelsMax             int // that this server serves; a further one is closed. 0: 4096
+	TunnelsMax             int // bounds the tunnels that this server serves; a further one is closed. 0 means 4096
 	Logger                 *slog.Logger
 }
 
-// Door serves both ends: clients of this server, and tunnels from other doors. It is safe for concurrent use.
+// Door is a server's gateway to the volumes of the cluster. It serves this server's clients, and the tunnels from the
+// doors of other servers. It is safe for concurrent use.
 type Door struct {
 	cfg     Config
-	tunnels atomic.Int32 // being served
+	tunnels atomic.Int32 // counts the tunnels being served
 
 	mu     sync.Mutex // guards groups and their disks; never held while blocking
 	groups map[groupKey]*group
 }
 
-// New returns a Door. Its goroutines belong to Disks and to calls of Serve.
+// New returns a Door. It starts no goroutines: those belong to each Disk and to each call of Serve.
 func New(cfg Config) *Door { return &Door{cfg: cfg, groups: map[groupKey]*group{}} }

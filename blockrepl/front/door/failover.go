@@ -18,16 +18,17 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: a Disk that has no upstream. Does: finds a member, attaches there, and resends the parked
-// writes. Goes to: search.go and group.go.
+// Comes from: a Disk that has no upstream. Does: finds a member of the volume, attaches there, and resends the writes
+// that have waited. Goes to: search.go and group.go.
 
-// upstream is an Upstream in use. It is also the Client that its member sees.
+// upstream is a Disk's connection to one member of the volume. It also implements Client, so that the member can check
+// or abort the connection.
 type upstream struct {
 	Upstream
 	Info   nbd.Info
 	At     string
-	layout Layout     // when the upstream was opened
-	since  record.Seq // see Opened
+	layout Layout     // as of the opening of the upstream
+	since  record.Seq // from Opened.Since
 	claims bool
 	now    nbd.NowReader // nil if every read may block
 	disk   *Disk
@@ -35,10 +36,10 @@ type upstream struct {
 
 	ctx      context.Context // ends with the disk or the route
 	cancel   context.CancelCauseFunc
-	writable atomic.Bool   // attached, and all parked writes are sent
-	replaced chan struct{} // closed once Disk.upstream is its successor
-	calls    atomic.Int64  // the blocking calls in progress. No mutex, since waiting for one stops a simulator's clock
-	idle     chan struct{} // wakes close after the last of them
+	writable atomic.Bool   // the door has attached here, and has sent all waiting writes
+	replaced chan struct{} // closed once Disk.upstream holds the next upstream
+	calls    atomic.Int64  // counts blocking calls in progress. Not a mutex, because waiting for a mutex stops a simulator's clock
+	idle     chan struct{} // wakes close when the last blocking call has returned
 }
 
 func (l *upstream) Gone() bool { return l.ctx.Err() != nil || l.disk.client.Gone() }
@@ -48,7 +49,7 @@ func (l *upstream) Abort(err error) { l.cancel(err) }
 
 // use calls f unless the upstream has ended.
 func (l *upstream) use(f func(*upstream) error) error {
-	l.calls.Add(1) // first, so that close either waits for this call or has ended ctx
+	l.calls.Add(1) // count before checking ctx, so that close either waits for this call or has already ended ctx
 	defer l.endCall()
 	if l.ctx.Err() != nil {
 		return context.Canceled
@@ -65,7 +66,8 @@ func (l *upstream) endCall() {
 	}
 }
 
-// close waits for the upstream's calls, which a hung disk may block indefinitely.
+// close ends the upstream, waits for its calls in progress, and closes it. A hung disk may block those calls
+// indefinitely.
 func (l *upstream) close() {
 	l.cancel(net.ErrClosed)
 	for l.calls.Load() > 0 {
@@ -74,8 +76,9 @@ func (l *upstream) close() {
 	l.Close()
 }
 
-// retire closes a used upstream in the background. A read that is stuck in the local disk cannot be repeated
-// elsewhere, since it owns the client's buffer, so the client is disconnected after the I/O timeout.
+// retire closes a used upstream in the background. A read that is stuck in the local disk cannot be repeated elsewhere,
+// because that read still owns the client's buffer. So retire disconnects the client if the upstream has not closed
+// within the I/O timeout.
 func (d *Disk) retire(l *upstream) {
 	d.wg.Go(func() {
 		stuck := time.AfterFunc(d.door.cfg.IOTimeout, func() { d.cancel(errSilent) })
@@ -92,7 +95,7 @@ func (d *Disk) discard(l *upstream) {
 	})
 }
 
-// open opens an upstream on a route. ctx bounds only the opening.
+// open opens an upstream to the member of route. ctx bounds only the opening.
 func (d *Disk) open(ctx context.Context, r Request, route *route) (*upstream, error) {
 	l := &upstream{disk: d, route: route, replaced: make(chan struct{}), idle: make(chan struct{}, 1)}
 	l.ctx, l.cancel = context.WithCancelCause(d.ctx)
@@ -146,8 +149,8 @@ func (d *Disk) connectFirst(here bool) (*upstream, error) {
 	return d.connect(ctx, false, false)
 }
 
-// begin commits a new client's takeover on its first upstream (rule D5). Later upstreams only continue what the
-// client has then.
+// begin attaches a new client on its first upstream if the client takes the volume over from another (rule D5). It also
+// clears the takeover from the request, so that later upstreams only resume the client and never repeat the takeover.
 func (d *Disk) begin(l *upstream) error {
 	export := &d.request.Export
 	claims := !l.Info.ReadOnly && (l.claims || export.Takeover)
@@ -159,7 +162,7 @@ func (d *Disk) begin(l *upstream) error {
 	if !claims {
 		return nil
 	}
-	err := nbd.ErrPeerClosed // a request that its client has given up must not displace a later one
+	err := nbd.ErrPeerClosed // a client that has disconnected must not take the volume from a later client
 	if !d.client.Gone() {
 		err = d.group.attach(l)
 	}
@@ -174,13 +177,14 @@ func (d *Disk) begin(l *upstream) error {
 // TakeoverError converts the failure of a takeover into an error of nbd.Exports. Package nbd would report an error
 // that it does not know as an unknown export.
 func TakeoverError(err error) error {
-	if endsUpstream(err) { // the takeover may have been committed, so this is no refusal
+	if endsUpstream(err) { // the takeover may have been committed, so do not report a refusal
 		return fmt.Errorf("take the volume over: %w", err)
 	}
 	return fmt.Errorf("%w: take the volume over: %w", nbd.ErrNotPermitted, err)
 }
 
-// connect joins the group's route, or searches once for a new one.
+// connect opens an upstream to the member that the client's other connections use. If the group has no live route,
+// connect searches once for a new member.
 func (d *Disk) connect(ctx context.Context, resume, here bool) (*upstream, error) {
 	g := d.group
 	for ctx.Err() == nil {
@@ -211,13 +215,15 @@ func (d *Disk) connect(ctx context.Context, resume, here bool) (*upstream, error
 	return nil, ctx.Err()
 }
 
-// seen returns the trail without its generation, which is stable only during the group's turn.
+// seen returns a Trail with only the newest position that the client has seen. It omits the generation, because that is
+// stable only while the group's lock is held.
 func (d *Disk) seen() *volume.Trail {
 	trail, _ := d.group.current()
 	return &volume.Trail{Seen: trail.Seen}
 }
 
-// reroute searches for a member and makes it the group's. The caller holds the group's turn.
+// reroute searches for a member that serves the client, and makes it the route of all connections in the group. The
+// caller holds the group's lock.
 func (d *Disk) reroute(ctx context.Context, resume, here bool) (l *upstream, err error) {
 	g := d.group
 	self := d.door.cfg.Self
@@ -235,7 +241,8 @@ func (d *Disk) reroute(ctx context.Context, resume, here bool) (l *upstream, err
 	s := search[*upstream]{members: layout.order(cmp.Or(next, layout.nearest(self)), lost), final: denied, discard: d.discard}
 	s.try = func(ctx context.Context, id record.ServerID) (*upstream, error) { return d.open(ctx, r, newRoute(id)) }
 	s.prefer = func(first *upstream) record.ServerID { return cmp.Or(next, first.layout.nearest(self)) }
-	if resume || !lost.IsZero() { // a new connection must not hide a rollback from its siblings
+	// A new connection resumes the group's trail too, or it would hide a rollback from the client's other connections.
+	if resume || !lost.IsZero() {
 		r.Resume = &trail
 		s.final = superseded
 	}
@@ -277,7 +284,7 @@ func (d *Disk) run() {
 		if lost.Sub(began) > pauseMax {
 			pause = 0
 		}
-		clock.Sleep(d.ctx, pause) // a member may accept every upstream and end it at once
+		clock.Sleep(d.ctx, pause) // back off, because a member may accept every upstream and end it at once
 		pause = backoff.Between(pauseMin, pauseMax).Next(pause)
 		next, err := d.reconnect()
 		if err != nil {
@@ -293,14 +300,15 @@ func (d *Disk) run() {
 	}
 }
 
-// stayAttached attaches on a new upstream if the client has written, even though it is idle now.
+// stayAttached makes run attach on a new upstream if the client has written before, even though no write is waiting
+// now.
 func (d *Disk) stayAttached() {
 	if trail, _ := d.group.current(); trail.Gen != 0 && !d.request.Export.ReadOnly {
 		clock.Signal(d.wake)
 	}
 }
 
-// serve sends parked writes over l until it ends, and returns the cause.
+// serve attaches on upstream l when writes are waiting, and sends those writes. It returns the cause when l ends.
 func (d *Disk) serve(l *upstream) error {
 	for {
 		select {
@@ -320,17 +328,18 @@ func (d *Disk) serve(l *upstream) error {
 			continue
 		case err != nil:
 			l.cancel(err)
-		case d.client.Gone(): // rule D2
+		case d.client.Gone(): // rule D2: after attaching, check that the client is still connected
 			l.cancel(nbd.ErrPeerClosed)
 		}
 		if !d.resend(l) {
-			clock.Signal(d.wake) // for the next upstream
+			clock.Signal(d.wake) // so that the next upstream sends the waiting writes
 			return context.Cause(l.ctx)
 		}
 	}
 }
 
-// resend submits the parked writes, and then opens l to new ones. It returns false if l has ended.
+// resend submits the waiting writes to upstream l, and then lets new writes go to l directly. It returns false if l has
+// ended.
 func (d *Disk) resend(l *upstream) bool {
 	for l.ctx.Err() == nil {
 		list := d.unpark()
@@ -348,7 +357,7 @@ func (d *Disk) resend(l *upstream) bool {
 // reconnect searches until a member serves the client. An error means that the client must be disconnected.
 func (d *Disk) reconnect() (*upstream, error) {
 	var logged time.Time
-	var refused time.Time // when the present run of hopeless searches began
+	var refused time.Time // since when every search has found the volume gone or the client rejected
 	for pause := pauseMin; ; pause = backoff.Between(pauseMin, pauseMax).Next(pause) {
 		l, err := d.connect(d.ctx, true, false)
 		failed, ok := errors.AsType[*searchError](err)
@@ -376,8 +385,8 @@ func (d *Disk) reconnect() (*upstream, error) {
 	}
 }
 
-// hopeless asks the cluster why a search has failed, and updates the layout. It reports whether the volume is gone,
-// or its members reject the client.
+// hopeless reports whether a search has failed because the volume is gone, or because its members reject the client. It
+// asks the cluster where the volume is, and updates the group's layout.
 func (d *Disk) hopeless(failed *searchError) bool {
 	round, cancel := d.door.round(d.ctx)
 	defer cancel()

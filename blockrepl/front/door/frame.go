@@ -35,7 +35,7 @@ const (
 
 type op uint8
 
-// Numbers are never reused.
+// The operations of a frame. Their numbers are sent between servers, so a number is never reused.
 const (
 	opPing op = iota + 1 // has no reply
 	opReply
@@ -62,7 +62,7 @@ type header struct {
 	at            epochs.Point
 }
 
-// arguments is the payload of requests other than reads and changes.
+// arguments is the JSON payload of all requests except read, write, trim and zero.
 type arguments struct {
 	Request  *Request     `json:",omitempty"`
 	Question Question     `json:",omitempty"`
@@ -94,7 +94,8 @@ func parseHeader(b []byte) (header, error) {
 	return h, nil
 }
 
-// statuses maps a reply's status to the error that it stands for. New ones are appended.
+// statuses maps a reply's status byte to the error that it stands for. Add new errors only at the end, because the
+// index is sent between servers.
 var statuses = []error{nil, volume.ErrSuperseded, volume.ErrDiverged, nbd.ErrHang, nbd.ErrUnknownExport, nbd.ErrNotPermitted,
 	nbd.ErrTLSRequired, syscall.EPERM, syscall.ENOSPC, syscall.EINVAL, syscall.EIO}
 
@@ -118,7 +119,8 @@ type memberError struct {
 
 func (e *memberError) Error() string { return e.text }
 
-// Unwrap treats a status from a newer version as a reason to try elsewhere.
+// Unwrap returns the error that the status stands for. An unknown status, from a newer version, becomes nbd.ErrHang, so
+// that the door tries another member.
 func (e *memberError) Unwrap() error {
 	if int(e.status) >= len(statuses) {
 		return nbd.ErrHang
@@ -126,7 +128,8 @@ func (e *memberError) Unwrap() error {
 	return statuses[e.status]
 }
 
-// endsUpstream reports whether err must be retried on another upstream and not returned to the client.
+// endsUpstream reports whether err means that the upstream has ended. The request must then be retried on another
+// upstream, and the client must not see err.
 func endsUpstream(err error) bool {
 	return err != nil && (errors.Is(err, nbd.ErrHang) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded))
 }
@@ -134,7 +137,7 @@ func endsUpstream(err error) bool {
 type frame struct {
 	header
 	payload []byte
-	cost    int64 // the member's charge for the request that this frame answers
+	cost    int64 // in a reply: the bytes that the request holds of the member's tunnelBytes budget
 }
 
 // stream is one end of a tunnel. One goroutine receives, one runs runSender, and any may send.
@@ -143,11 +146,11 @@ type stream struct {
 	ctx    context.Context // the tunnel's lifetime
 	cancel context.CancelCauseFunc
 	in     *bufio.Reader
-	head   [headerBytes]byte // the receiver's scratch
+	head   [headerBytes]byte // the receiving goroutine's buffer for a header
 	wake   chan struct{}
 
-	check func([]frame) error // sees each batch before it is written; may be nil
-	sent  func(*frame)        // sees each frame afterwards; may be nil
+	check func([]frame) error // called before each batch is written; an error ends the stream; may be nil
+	sent  func(*frame)        // called after each frame is written; may be nil
 
 	writing sync.Mutex // guards out and batch; held while payloads are in use
 	out     *bufio.Writer
@@ -157,7 +160,7 @@ type stream struct {
 	queue []frame // bounded by the requests in flight
 }
 
-// newStream returns a stream that closes conn when it or ctx ends.
+// newStream returns a stream on conn. conn is closed when the stream is cancelled or ctx ends.
 func newStream(ctx context.Context, conn net.Conn) *stream {
 	s := &stream{conn: conn, in: bufio.NewReaderSize(&timedReader{conn: conn}, bufferBytes), out: bufio.NewWriterSize(conn, bufferBytes), wake: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancelCause(ctx)
@@ -165,8 +168,8 @@ func newStream(ctx context.Context, conn net.Conn) *stream {
 	return s
 }
 
-// timedReader fails after silenceMax without data, or up to a second earlier: TLS returns only 16 KiB a call, and
-// moving the deadline each time is costly.
+// timedReader is a reader that fails after silenceMax without data, or up to a second earlier. It moves the read
+// deadline at most once a second, because that is costly and TLS returns only 16 KiB per call.
 type timedReader struct {
 	conn  net.Conn
 	moved time.Time
@@ -202,7 +205,7 @@ func (s *stream) push(f frame) {
 	s.mu.Unlock()
 }
 
-// send queues a frame for the sender. It never blocks.
+// send queues a frame, and wakes runSender to write it. It never blocks.
 func (s *stream) send(f frame) {
 	s.push(f)
 	clock.Signal(s.wake)
@@ -226,17 +229,18 @@ func (s *stream) runSender() {
 	}
 }
 
-// flushNow writes the queued frames itself unless the sender is at work. That saves a lone small request a
-// change of thread.
+// flushNow writes the queued frames in the caller's goroutine, unless another goroutine is already writing. That saves
+// a single small request the switch to the sender's thread.
 func (s *stream) flushNow() {
 	if !s.writing.TryLock() {
 		clock.Signal(s.wake)
 		return
 	}
 	defer s.writing.Unlock()
-	_ = s.conn.SetWriteDeadline(time.Now().Add(silenceMax)) // the caller may be the one that watches for silence
+	// Bound the write, because the caller may be the goroutine that detects a silent peer.
+	_ = s.conn.SetWriteDeadline(time.Now().Add(silenceMax))
 	s.flushLocked()
-	_ = s.conn.SetWriteDeadline(time.Time{}) // both fail only if the connection is closed
+	_ = s.conn.SetWriteDeadline(time.Time{}) // setting a deadline fails only if the connection is closed
 }
 
 // flushLocked writes the queued frames in one batch. A failure ends the stream.
@@ -251,7 +255,7 @@ func (s *stream) flushLocked() {
 		}
 	}
 	if s.ctx.Err() != nil {
-		return // the payloads may have other owners by now
+		return // write nothing, because the payload buffers may have been reused by now
 	}
 	for i := range s.batch {
 		f := &s.batch[i]

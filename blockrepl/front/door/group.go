@@ -14,18 +14,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// group is the writable connections of one client to this door. They must share a member and a generation, or
-// each would supersede the others. A read-only connection has a group of its own.
+// group holds the writable connections of one client to this door. They must use the same member and the same
+// generation (attachment), or each connection would fence the others. A read-only connection has a group of its own.
 type group struct {
 	key   groupKey
 	disks []*Disk       // guarded by Door.mu
-	lock  chan struct{} // held during a search, and while attaching
+	lock  chan struct{} // a cancellable lock, held while searching for a member and while attaching
 
 	mu     sync.Mutex // never held while blocking
 	route  *route     // nil before the first upstream
 	trail  volume.Trail
 	layout Layout
-	next   record.ServerID // has passed a probe, so the next search prefers it
+	next   record.ServerID // a member that has passed a probe, so the next search prefers it
 }
 
 type groupKey struct {
@@ -34,7 +34,8 @@ type groupKey struct {
 	token    uint64
 }
 
-// route is one attachment at one member. Ending it ends all its upstreams.
+// route is the member that a client's connections currently use, with the one attachment that they share there. Ending
+// a route ends all its upstreams.
 type route struct {
 	id     uint64
 	member record.ServerID
@@ -63,7 +64,8 @@ func (d *Door) join(disk *Disk, layout Layout, trail volume.Trail) {
 	// A client whose connections have all ended starts afresh, even if their disks are not closed yet.
 	if g := d.groups[key]; g != nil && slices.ContainsFunc(g.disks, func(o *Disk) bool { return !o.client.Gone() }) {
 		disk.group = g
-		// The new connection may repeat writes that are still on their way. They need an older generation.
+		// The new connection may repeat writes of a closed connection that are still on their way. End the route, so
+		// that those old writes have an older generation than the repeated ones.
 		if route := g.liveRoute(); route != nil && slices.ContainsFunc(g.disks, func(o *Disk) bool { return o.client.Gone() && o.busy() }) {
 			route.end(errAbandoned)
 		}
@@ -83,7 +85,7 @@ func (d *Door) leave(disk *Disk) {
 	}
 }
 
-// release returns the group's turn.
+// release unlocks g.lock.
 func (g *group) release() { <-g.lock }
 
 // liveRoute returns the current route, or nil if it has ended.
@@ -102,7 +104,8 @@ func (g *group) current() (volume.Trail, Layout) {
 	return g.trail, g.layout
 }
 
-// advance records a position that every later member must include.
+// advance records a journal position that the client has seen. The client may later continue only at a member whose
+// journal includes that position.
 func (g *group) advance(at epochs.Point) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -119,20 +122,21 @@ func (g *group) setLayout(l Layout) {
 	}
 }
 
-// attach obtains a generation on l (rules D1 and D3).
+// attach registers the client as a writer on upstream l, and stores the new generation in the group's trail (rules D1
+// and D3).
 func (g *group) attach(l *upstream) error {
 	if err := clock.Take(l.ctx, g.lock); err != nil {
 		return err
 	}
 	defer g.release()
-	if err := l.route.ctx.Err(); err != nil { // a sibling may have attached elsewhere already
+	if err := l.route.ctx.Err(); err != nil { // another connection of the client may already have attached elsewhere
 		return err
 	}
-	if _, err := l.SizeNow(l.ctx); err != nil { // brings the position up to date
+	if _, err := l.SizeNow(l.ctx); err != nil { // only for its side effect: the reply updates l.Position
 		g.pin(l.disk)
 		return err
 	}
-	asOf := l.Position().Seq // first, so that it covers a stall after the check
+	asOf := l.Position().Seq // read before the check for a stall, so that asOf covers a stall after that check
 	if at := l.disk.calm.Load(); time.Since(at.time) > calmFor {
 		g.pin(l.disk)
 	}
@@ -160,8 +164,8 @@ func (g *group) attach(l *upstream) error {
 	return err
 }
 
-// pin is called when a first write has stalled (rule D4). Any attachment since its arrival then
-// supersedes the client.
+// pin is called when a client's first write has stalled (rule D4). It sets the client's generation to the volume's
+// position from before that write arrived, so that any attachment since then supersedes the client.
 func (g *group) pin(d *Disk) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

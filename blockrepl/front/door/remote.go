@@ -20,13 +20,14 @@ import (
 // Comes from: a Disk whose member is another server. Does: sends its calls through a tunnel, without copying
 // payloads. Goes to: serve.go on that server.
 
-// remote is an Upstream through a tunnel. A receiver and a sender run until the tunnel fails or is closed.
+// remote is an Upstream on another server, reached through a tunnel. A receiving and a sending goroutine run until the
+// tunnel fails or is closed.
 type remote struct {
 	*stream
 	ended chan struct{} // closed when both goroutines have exited and all calls have ended
 
 	mu     sync.Mutex
-	calls  map[uint64]call // unanswered; nil once the tunnel has ended
+	calls  map[uint64]call // the unanswered requests by id; nil once the tunnel has ended
 	lastID uint64
 	at     epochs.Point
 	err    error // why the tunnel ended
@@ -59,7 +60,8 @@ func (c call) finish(payload []byte, err error) {
 	}
 }
 
-// dial opens a tunnel that ends with ctx. c, if not nil, is aborted when it ends.
+// dial opens a tunnel to another server. The tunnel ends with ctx. The client c, if not nil, is aborted when the tunnel
+// ends.
 func (d *Door) dial(ctx context.Context, to record.ServerID, c Client) (*remote, error) {
 	if err := d.cfg.Peers.CheckTunnel(to); err != nil {
 		return nil, err
@@ -134,10 +136,11 @@ func (r *remote) receiveReply() error {
 	return nil
 }
 
-// start sends a request. c is finished exactly once.
+// start sends the request f. c.finish is called exactly once, with the reply or an error.
 func (r *remote) start(f *frame, c call) {
 	r.mu.Lock()
-	// With no other call, the socket has space, so writing cannot block.
+	// A small request may be written directly if no other call is pending, because the socket's buffer then has space,
+	// and the write cannot block.
 	err := r.err
 	lone := len(r.calls) == 0 && c.done == nil && len(f.payload) <= loneBytes
 	if err == nil {
@@ -176,7 +179,8 @@ func ask[T any](ctx context.Context, r *remote, h header, args *arguments) (answ
 	}
 }
 
-// ReadAt returns only with the reply or the tunnel's end, because the receiver writes to p.
+// ReadAt ignores its context, and returns only when the reply arrives or the tunnel ends, because until then the
+// receiving goroutine may write to p.
 func (r *remote) ReadAt(_ context.Context, p []byte, off int64) error {
 	done := make(chan error, 1)
 	r.startRead(p, off, func(err error) { done <- err })
@@ -224,11 +228,12 @@ func (r *remote) Position() epochs.Point {
 	return r.at
 }
 
-// Leave waits up to leaveTimeout, so that closing the tunnel does not discard the message.
+// Leave tells the member that the client is disconnecting cleanly. It waits up to leaveTimeout for the reply, so that
+// closing the tunnel does not discard the message.
 func (r *remote) Leave() {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
-	_, _ = ask[any](ctx, r, header{op: opLeave}, nil) // without it the member expects the client back for a while
+	_, _ = ask[any](ctx, r, header{op: opLeave}, nil) // if this fails, the member merely expects the client back for a while
 }
 
 func (r *remote) Close() error {

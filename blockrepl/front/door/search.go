@@ -19,7 +19,8 @@ import (
 // Comes from: a client that needs a member. Does: tries the members with staggered starts, so that a frozen one
 // costs little time. Goes to: failover.go and watch.go.
 
-// nearest returns the member with the shortest path from server self: its own copy, or else the master.
+// nearest returns the member that a client of server self should use: self if it has a copy in sync, or else the
+// master.
 func (l *Layout) nearest(self record.ServerID) record.ServerID {
 	if slices.Contains(l.InSync, self) {
 		return self
@@ -27,7 +28,8 @@ func (l *Layout) nearest(self record.ServerID) record.ServerID {
 	return l.Master
 }
 
-// order returns the copies in the order in which to try them. first and last may be zero.
+// order returns the servers with a copy in the order in which to try them: first, the master, those in sync, the
+// others, and last. first and last may be zero.
 func (l *Layout) order(first, last record.ServerID) []record.ServerID {
 	rank := func(id record.ServerID) int {
 		switch {
@@ -45,12 +47,13 @@ func (l *Layout) order(first, last record.ServerID) []record.ServerID {
 	return slices.SortedStableFunc(slices.Values(l.Copies), func(a, b record.ServerID) int { return rank(a) - rank(b) })
 }
 
-// search is one attempt at each of several members.
+// search tries each of a volume's members once, with staggered starts, until one of them succeeds.
 type search[T any] struct {
 	members []record.ServerID
 	try     func(context.Context, record.ServerID) (T, error)
 	final   func(error) bool // reports whether one member's error ends the search
-	// prefer names the member that may still win within grace, given the first answer. Nil: none.
+	// prefer is called with the first successful answer. It returns the member whose answer wins instead if it arrives
+	// within grace. If prefer is nil, the first answer wins.
 	prefer  func(first T) record.ServerID
 	discard func(T) // releases an answer that did not win; may be nil
 }
@@ -163,8 +166,8 @@ func (e *searchError) refusal() (err error) {
 	return err
 }
 
-// rejects reports whether the members in a fresh layout have all rejected the client. "Unknown export" also comes
-// from a server that the volume has left, so it counts only if the layout is current.
+// rejects reports whether all members in the layout fresh have rejected the client. If they have all answered "unknown
+// export", that counts only if the layout is current, because a server that the volume has left gives the same answer.
 func (e *searchError) rejects(fresh *Layout) bool {
 	untried := slices.ContainsFunc(fresh.Copies, func(id record.ServerID) bool { return !slices.Contains(e.members, id) })
 	knows := slices.ContainsFunc(e.errs, func(err error) bool { return !unknown(err) })
@@ -192,12 +195,12 @@ func forNewClient(err error) error {
 	return fmt.Errorf("%w: %v", nbd.ErrNotPermitted, err)
 }
 
-// round returns the context for one search.
+// round returns a context with the timeout for one search over all members.
 func (d *Door) round(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, roundTimeout+d.cfg.PeerTimeout)
 }
 
-// Query returns the first answer that one of the volume's copies has to q.
+// Query asks the servers with a copy of the volume the question q, and returns the first answer.
 func (d *Door) Query(ctx context.Context, r *Request, l Layout, q Question) (Answer, error) {
 	ctx, cancel := d.round(ctx)
 	defer cancel()

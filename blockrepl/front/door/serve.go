@@ -17,10 +17,10 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// Comes from: remote.go on another server, authenticated by package peer. Does: carries out the requests of
-// that door's client. Goes to: this server's Backend.
+// Comes from: remote.go on another server, authenticated by package peer. Does: carries out the requests that the door
+// (gateway) on that server forwards for its client. Goes to: this server's Backend.
 
-// inbound is the member's end of a tunnel.
+// inbound is the end of a tunnel at the server that holds the volume.
 type inbound struct {
 	*stream
 	member    Backend
@@ -28,7 +28,7 @@ type inbound struct {
 	certified bool
 
 	budget   *semaphore.Weighted
-	wg       sync.WaitGroup           // the sender, and requests that may block
+	wg       sync.WaitGroup           // waits for the sender, and for requests that may block
 	upstream atomic.Pointer[Upstream] // nil until opConnect has succeeded
 }
 
@@ -115,7 +115,8 @@ func (t *inbound) serveNext(first bool) error {
 	return nil
 }
 
-// read answers from the receiving goroutine if that needs no waiting.
+// read serves a read request. It answers in the receiving goroutine if the data is available without waiting, and
+// starts a goroutine otherwise.
 func (t *inbound) read(upstream Upstream, id uint64, cost int64, p []byte, off int64) {
 	if now, ok := upstream.(nbd.NowReader); ok {
 		if done, err := now.ReadNow(p, off); done || err != nil {
@@ -157,7 +158,7 @@ func (t *inbound) answer(h header, args *arguments) (any, error) {
 func (t *inbound) begin(op op, args *arguments) (any, error) {
 	r := args.Request
 	r.Via = t.from
-	if !t.certified { // any local user could have opened the tunnel
+	if !t.certified { // without a certificate any local user could have opened the tunnel, so distrust these fields
 		r.TLS = false
 		r.TLSName = ""
 		r.Import = false

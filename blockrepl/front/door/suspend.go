@@ -10,12 +10,12 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: a server that restarts. Does: saves a Disk, and reopens it in the next process. That is a failover
-// like any other, so the rules of the package hold across it. Goes to: failover.go.
+// Comes from: a server that restarts. Does: saves a Disk, and reopens it in the next process. That is a failover like
+// any other, so the package's rules D1 to D5 hold across the restart. Goes to: failover.go.
 
 const stateVersion = 1
 
-// State is a suspended Disk.
+// State is what the next process needs to reopen a Disk after a restart of this server.
 type State struct {
 	Version int
 	Request Request
@@ -31,13 +31,15 @@ var (
 // Suspendable implements nbd.Suspender. Only a client that cannot fail over by itself is suspended.
 func (d *Disk) Suspendable() bool { return d.patient && d.request.Export.Token == 0 }
 
-// Hurry implements nbd.Hurrier. It uses a new tunnel, because the member may not be reading the client's. An idle
-// Disk asks too: its connection may be in the middle of reading a write.
+// Hurry implements nbd.Hurrier. It asks the member to exempt this client's requests from the volume's rate limits. It
+// uses a new tunnel, because the member may not be reading from the client's tunnel. An idle Disk asks too, because its
+// connection may be in the middle of reading a write.
 func (d *Disk) Hurry(ctx context.Context) {
 	route := d.upstream.Load().route
 	r := d.request
 	r.Route = route.id
-	_, _ = d.door.Query(ctx, &r, Layout{Copies: []record.ServerID{route.member}}, AskHurry) // the requests may end in time anyway
+	// The error is ignored, because the requests may end in time anyway.
+	_, _ = d.door.Query(ctx, &r, Layout{Copies: []record.ServerID{route.member}}, AskHurry)
 }
 
 // State implements nbd.Suspender.

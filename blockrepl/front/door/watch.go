@@ -10,10 +10,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a ticker for each Disk, and a link that falls silent. Does: notices a member that is frozen, cut off or being resynced, none of
-// which closes an upstream, and a volume that has moved. Goes to: failover.go, by ending the route.
+// Comes from: a ticker for each Disk, and a link that falls silent. Does: notices a member that is frozen, cut off or
+// being resynced, because none of those closes an upstream. It also notices a volume that has moved. Goes to:
+// failover.go, by ending the route.
 
-// progress decides when unanswered requests justify a probe. It has no clock and no I/O.
+// progress decides when a client's requests have stalled long enough to probe the volume's members. It has no clock and
+// no I/O.
 type progress struct {
 	finished uint64
 	since    time.Time     // when a request was last answered, or none was pending
@@ -39,14 +41,14 @@ type moment struct {
 	seq  record.Seq
 }
 
-// follows reports whether the process has run for about one tick between last and m. Only then has it surely read
-// a write that was in the client's socket at the moment last.
+// follows reports whether m is about one tick after last, so that the process was not frozen in between. Only then has
+// the process surely read a write that was in the client's socket at the time of last.
 func (m *moment) follows(last *moment) bool {
 	return (m.time.Sub(last.time) - watchEvery).Abs() <= watchEvery/2
 }
 
-// better returns the member that a healthy client of server self should use in place of current, which may be
-// current itself. Writers of a shared volume stay, because a move can apply a write twice.
+// better returns the member that a healthy client of server self should use in place of current, which may be current
+// itself. Clients of a shared volume stay at their member, because a move can apply a write twice.
 func (l *Layout) better(self, current record.ServerID) record.ServerID {
 	if slices.Contains(l.Copies, current) && (current == self || l.Shared) || l.Master.IsZero() {
 		return current
@@ -54,7 +56,8 @@ func (l *Layout) better(self, current record.ServerID) record.ServerID {
 	return l.nearest(self)
 }
 
-// watch runs until the Disk ends.
+// watch moves the client to another member when its requests stall, or when a nearer member is available. It runs until
+// the Disk ends.
 func (d *Disk) watch() {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
@@ -89,7 +92,8 @@ func (d *Disk) watch() {
 	}
 }
 
-// noteCalm advances Disk.calm at a tick, and returns the tick's moment.
+// noteCalm runs at each tick. It sets Disk.calm to the previous tick, last, if no write is waiting and the process has
+// run since then. It returns the current time and position.
 func (d *Disk) noteCalm(last *moment) *moment {
 	now := &moment{time.Now(), d.upstream.Load().Position().Seq}
 	if now.follows(last) && !d.hasParked() {
@@ -98,7 +102,8 @@ func (d *Disk) noteCalm(last *moment) *moment {
 	return now
 }
 
-// alternatives returns the members to probe when l stalls. Its own comes first, unless the whole host is silent.
+// alternatives returns the members to probe when upstream l stalls. The member of l comes first. If mute is set, that
+// member's whole host is silent, so it is left out unless it is the only member.
 func (d *Disk) alternatives(l *upstream, mute bool) []record.ServerID {
 	_, layout := d.group.current()
 	members := layout.order(l.route.member, record.ServerID{})
@@ -108,7 +113,7 @@ func (d *Disk) alternatives(l *upstream, mute bool) []record.ServerID {
 	return members
 }
 
-// refresh updates the list of members, and moves the client to a nearer one.
+// refresh updates the list of the volume's members, and moves the client to a nearer member if there is one.
 func (d *Disk) refresh(l *upstream) {
 	ctx, cancel := context.WithTimeout(l.ctx, stallMin)
 	defer cancel()
@@ -122,8 +127,8 @@ func (d *Disk) refresh(l *upstream) {
 	}
 }
 
-// probe returns one of the members that can serve reads. It favours l's member, which may merely be slow, and
-// also returns it if none can.
+// probe returns one of the given members that can serve reads. It favours the member of upstream l, which may merely be
+// slow. It also returns that member if no member can serve reads.
 func (d *Disk) probe(l *upstream, members []record.ServerID) record.ServerID {
 	current := l.route.member
 	ctx, cancel := d.door.round(l.ctx)
@@ -151,7 +156,7 @@ func (d *Disk) probe(l *upstream, members []record.ServerID) record.ServerID {
 	return current
 }
 
-// move ends l's route in favour of another member.
+// move ends the route of upstream l, so that the client's connections fail over, preferably to the member to.
 func (d *Disk) move(l *upstream, to record.ServerID, why string) {
 	if to == l.route.member || l.ctx.Err() != nil {
 		return

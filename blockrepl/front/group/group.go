@@ -21,7 +21,7 @@ import (
 )
 
 // Comes from: the snapshot command with several volumes. Does: runs attempts until one succeeds, and undoes the
-// others. Goes to: round.go.
+// attempts that fail. Goes to: round.go.
 
 // Service is one server's part in group snapshots, as coordinator and as master. It is safe for concurrent use.
 type Service struct {
@@ -29,7 +29,7 @@ type Service struct {
 	log    *slog.Logger
 
 	mu      sync.Mutex                 // guards watches
-	watches map[watchKey]chan struct{} // closed by the step end
+	watches map[watchKey]chan struct{} // each channel is closed when its watch ends, as at the step "end"
 }
 
 // New returns the Service of a server.
@@ -37,18 +37,18 @@ func New(server *server.Server, log *slog.Logger) *Service {
 	return &Service{server: server, log: log, watches: map[watchKey]chan struct{}{}}
 }
 
-// Attempt is one try to take a group's snapshots.
+// Attempt is one try to snapshot a group of volumes at the same instant.
 type Attempt struct {
-	Time        int64    `json:"time"` // of its snapshots, in ns since 1970; identifies the attempt
+	Time        int64    `json:"time"` // the time of all its snapshots, in ns since 1970; identifies the attempt
 	Name        string   `json:"name"`
 	KeepSeconds int64    `json:"keep_seconds,omitempty"`
 	Volumes     []string `json:"volumes"`
-	// IDs holds the volumes that the names meant when the command began.
+	// IDs maps each volume's name to the id that the name had when the command began.
 	IDs  map[string]record.VolumeID `json:"ids,omitempty"`
 	Hold bool                       `json:"hold,omitempty"`
 }
 
-// took reports whether b belongs to the attempt.
+// took reports whether this attempt took snapshot b. b may be nil.
 func (a *Attempt) took(b *client.Bookmark) bool { return b != nil && b.Time.UnixNano() == a.Time }
 
 // CheckVolumes validates the list of a group's volumes.
@@ -67,25 +67,27 @@ func CheckVolumes(volumes []string) error {
 	return nil
 }
 
-// Take takes the snapshots of a valid request, or none. It cleans up even after ctx has ended.
+// Take snapshots all volumes of a valid request at one instant, or none of them. It removes the snapshots of a failed
+// attempt even after ctx has ended.
 func (s *Service) Take(ctx context.Context, q *client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
-	ids := map[string]record.VolumeID{} // the first attempt fills it
+	ids := map[string]record.VolumeID{} // the first attempt resolves the names to these ids
 	for began, pause := time.Now(), pauseMin; ; pause = backoff.Between(pauseMin, pauseMax).Next(pause) {
-		// The random part separates commands that read the same time.
+		// The time identifies the attempt. A random offset keeps apart two commands that read the same time from the
+		// clock.
 		at := s.server.Wall().Add(-rand.N(100 * time.Microsecond))
 		report, err := s.try(ctx, s.newRound(Attempt{at.UnixNano(), q.Name, q.KeepSeconds, q.Volumes, ids, q.Hold}), q.DryRun)
 		f, failed := errors.AsType[*failure](err)
 		if !failed {
 			return report, err
 		}
-		vanished := f.Code == client.CodeNotFound && pause > pauseMin // the first attempt found it, so links are down
+		vanished := f.Code == client.CodeNotFound && pause > pauseMin // the first attempt found the volume, so links must be down; try again
 		if !f.Transient && !vanished || time.Since(began) >= tryFor || !clock.Sleep(ctx, pause/2+rand.N(pause/2)) {
 			return report, f.refusal()
 		}
 	}
 }
 
-// try runs one attempt. After a *failure no volume has a snapshot of it.
+// try runs one attempt. If it returns a *failure, no volume has a snapshot from this attempt.
 func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.GroupBookmarkReport, err error) {
 	checked := r.run(ctx, stepCheck, stepWait, r.Volumes)
 	for i, o := range checked {
@@ -103,7 +105,8 @@ func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.G
 		return r.report(checked), nil
 	}
 
-	// From here on masters wait for the next step, so it is sent even if the operator has left.
+	// From here on the masters hold writes until the next step arrives, so that step is sent even if the operator has
+	// cancelled.
 	detached := context.WithoutCancel(ctx)
 	if f := worst(r.run(ctx, stepFreeze, freezeWait, r.Volumes)); f != nil {
 		r.end(detached)
@@ -115,8 +118,8 @@ func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.G
 		r.end(detached)
 		return r.report(taken), nil
 	}
-	if left := r.undo(detached, undoFor); len(left) > 0 { // the step end is not sent, so the masters keep trying
-		_ = s.watch(r.Attempt, true) // if it cannot, the hint remains
+	if left := r.undo(detached, undoFor); len(left) > 0 { // do not send the step "end", so that the masters keep trying to undo
+		_ = s.watch(r.Attempt, true) // if the watch cannot start, the error below still says what to do
 		return none, &client.CommandError{Code: client.CodeTimeout,
 			Text: fmt.Sprintf("the group is incomplete: %s; snapshot %s may remain on %s", f.Text, r.Name, strings.Join(left, " ")),
 			Next: fmt.Sprintf("the servers remove it when they can; if it stays: blockrepl snapshot remove %s@%s", strings.Join(r.Volumes, "@"+r.Name+" "), r.Name)}
@@ -139,7 +142,7 @@ func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (c
 	report := client.GroupBookmarkReport{Name: q.Name}
 	ids := map[string]record.VolumeID{}
 	masters := map[string]record.ServerID{}
-	for _, name := range q.Volumes { // a mistyped volume must not look like one without the snapshot
+	for _, name := range q.Volumes { // locate all volumes first, so that a mistyped name does not pass for a volume without the snapshot
 		master, err := s.locate(ctx, name, ids)
 		if err != nil {
 			return report, err

@@ -24,7 +24,7 @@ import (
 type failure struct {
 	Text      string `json:"text"`
 	Next      string `json:"next,omitempty"`
-	Code      string `json:"code,omitempty"` // of client.CommandError; "": refused
+	Code      string `json:"code,omitempty"` // a client.CommandError.Code; "" means client.CodeRefused
 	Transient bool   `json:"transient,omitempty"`
 }
 
@@ -59,11 +59,11 @@ func failedVolumes(outcomes []Outcome) (volumes []string) {
 	return volumes
 }
 
-// round sends the steps of one attempt. It is not safe for concurrent use.
+// round sends the steps of one attempt at a group snapshot to the volumes' masters. It is not safe for concurrent use.
 type round struct {
 	Attempt
 	s       *Service
-	masters map[string]record.ServerID // by volume, as of the last check or undo
+	masters map[string]record.ServerID // by volume name, as found for the last step "check" or "undo"
 	froze   map[record.ServerID][]string
 }
 
@@ -71,10 +71,10 @@ func (s *Service) newRound(a Attempt) *round {
 	return &round{Attempt: a, s: s, masters: map[string]record.ServerID{}}
 }
 
-// run sends a step for some volumes, and returns their outcomes in the same order.
+// run sends a step to the masters of some volumes, and returns the volumes' outcomes in the same order.
 func (r *round) run(ctx context.Context, do step, wait time.Duration, volumes []string) []Outcome {
 	outcomes := make([]Outcome, len(volumes))
-	if do == stepCheck || do == stepUndo { // freeze and take must reach the same server, and quickly
+	if do == stepCheck || do == stepUndo { // not for freeze and take, which must reach the same server, and quickly
 		r.findMasters(ctx, volumes, outcomes)
 	}
 	led := map[record.ServerID][]string{}
@@ -112,8 +112,8 @@ func (r *round) findMasters(ctx context.Context, volumes []string, outcomes []Ou
 	}
 }
 
-// locate returns a volume's master or, if that is unknown, a server that has the volume. It goes by the id in ids,
-// and adds the id if it is missing.
+// locate returns a volume's master or, if that is unknown, a server that has the volume. It looks the volume up by
+// ids[name] if that is set, and otherwise by name. It stores the id that it finds in ids.
 func (s *Service) locate(ctx context.Context, name string, ids map[string]record.VolumeID) (record.ServerID, error) {
 	at, err := s.server.Lifecycle().Locate(ctx, name, ids[name])
 	if !at.ID.IsZero() {
@@ -134,7 +134,8 @@ func (r *round) send(ctx context.Context, do step, wait time.Duration, led map[r
 	})
 }
 
-// outcomesIn returns an outcome for each of the volumes that a reply is about.
+// outcomesIn returns one outcome per volume from a master's reply. If the request has failed, every volume gets that
+// failure.
 func outcomesIn(reply relay.Reply[[]Outcome], volumes []string) []Outcome {
 	err := reply.Err
 	if err == nil {
@@ -151,7 +152,8 @@ func outcomesIn(reply relay.Reply[[]Outcome], volumes []string) []Outcome {
 	return outcomes
 }
 
-// end releases the servers that were asked to freeze. One that misses the step finishes by itself.
+// end sends the step "end" to the servers that were asked to freeze. A server that misses the step resumes writes and
+// finishes by itself.
 func (r *round) end(ctx context.Context) { r.send(ctx, stepEnd, endWait, r.froze) }
 
 // undo removes the attempt's snapshots, retrying for the given time. It returns the volumes that may still have one.

@@ -22,20 +22,20 @@ import (
 // Comes from: round.go, on this server or a peer. Does: carries out one step for the volumes that this server
 // leads. Goes to: replica/freeze.go.
 
-// StepPrefix begins the path of each step.
+// StepPrefix is the start of the URL path of each step of a group snapshot.
 const StepPrefix = "/peer/snapshot-group/"
 
-// The steps; see the package's documentation.
+// The steps of a group snapshot; see the package's documentation.
 var stepCheck, stepFreeze, stepTake, stepUndo, stepEnd = route("check"), route("freeze"), route("take"), route("undo"), route("end")
 
-// step is the route of one step. It returns an outcome for each of Step.Here.
+// step is the route of one step of a group snapshot. It returns an outcome for each volume in Step.Here.
 type step = *relay.Route[Step, []Outcome]
 
 func route(name string) step {
 	return &relay.Route[Step, []Outcome]{Path: StepPrefix + name}
 }
 
-// Step is the request of a step.
+// Step is the request with which the coordinator asks a master to carry out one step of a group snapshot.
 type Step struct {
 	Attempt
 	Here []string `json:"here"` // the volumes that the receiver is believed to lead
@@ -45,19 +45,20 @@ type Step struct {
 type Outcome struct {
 	Volume   string           `json:"-"`
 	Failure  *failure         `json:"failure,omitempty"`
-	Snapshot *client.Bookmark `json:"bookmark,omitempty"` // check: an existing one of that name; take: the new one
-	Plan     *client.Bookmark `json:"plan,omitempty"`     // check: the one that would be taken now
-	Frozen   time.Duration    `json:"frozen,omitempty"`   // take: how long writes waited
+	Snapshot *client.Bookmark `json:"bookmark,omitempty"` // after check: an existing snapshot of that name; after take: the new snapshot
+	Plan     *client.Bookmark `json:"plan,omitempty"`     // after check: the snapshot that would be taken now
+	Frozen   time.Duration    `json:"frozen,omitempty"`   // after take: how long writes waited
 }
 
-// answeredBy reports whether a peer's answer has everything that the step promises.
+// answeredBy reports whether a peer's answer is complete: it has one outcome per volume, and each successful outcome
+// has the result that step do requires.
 func (q *Step) answeredBy(do step, outcomes []Outcome) bool {
 	return len(outcomes) == len(q.Here) && !slices.ContainsFunc(outcomes, func(o Outcome) bool {
 		return o.Failure == nil && (do == stepCheck && o.Plan == nil || do == stepTake && !q.took(o.Snapshot))
 	})
 }
 
-// Serve makes the Service carry out the steps. check validates an attempt's name and retention.
+// Serve registers the handlers for the steps of a group snapshot. check validates an attempt's name and retention.
 func (s *Service) Serve(check func(Attempt) error) {
 	for do, each := range map[step]action{
 		stepCheck: (*Attempt).check, stepFreeze: (*Attempt).freeze, stepTake: (*Attempt).take, stepUndo: (*Attempt).undo, stepEnd: (*Attempt).end,
@@ -71,7 +72,7 @@ func (s *Service) Serve(check func(Attempt) error) {
 	}
 }
 
-// action is a step for one volume.
+// action carries out one step of a group snapshot for one volume.
 type action func(*Attempt, context.Context, *volume.Volume) (Outcome, error)
 
 func (s *Service) carryOut(ctx context.Context, do step, each action, q *Step) ([]Outcome, error) {
@@ -89,7 +90,7 @@ func (s *Service) carryOut(ctx context.Context, do step, each action, q *Step) (
 	case stepEnd:
 		s.unwatch(watchKey{attempt: q.Time})
 	}
-	ctx, cancel := context.WithTimeout(ctx, takeWait) // the sender's deadline does not cross the link
+	ctx, cancel := context.WithTimeout(ctx, takeWait) // the coordinator's deadline is not sent over the link
 	defer cancel()
 	outcomes := make([]Outcome, len(q.Here))
 	var all sync.WaitGroup
@@ -139,14 +140,16 @@ func (a *Attempt) check(ctx context.Context, v *volume.Volume) (Outcome, error) 
 	return Outcome{Snapshot: a.find(pointintime.WithMissing(list)), Plan: plan}, err
 }
 
-// settled succeeds if this server leads the volume, and has applied every snapshot that an earlier freeze led to.
+// settled succeeds if this server is the volume's master, and has applied every snapshot that was taken during an
+// earlier freeze.
 func settled(ctx context.Context, v *volume.Volume) error {
 	v.RenewLease(ctx)
 	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Freeze{ID: id, DryRun: true} })
 	return err
 }
 
-// find returns the newest snapshot with the attempt's name, or nil. A lagging server may list an older one too.
+// find returns the newest snapshot with the attempt's name, or nil. The list may have an older snapshot of that name
+// too, from a lagging server.
 func (a *Attempt) find(list client.BookmarkList) *client.Bookmark {
 	for _, b := range slices.Backward(list.Bookmarks) {
 		if b.Name == a.Name {
@@ -161,7 +164,8 @@ func (a *Attempt) freeze(ctx context.Context, v *volume.Volume) (Outcome, error)
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Freeze{ID: id, Group: a.Time} }); err != nil {
 		return Outcome{}, err
 	}
-	// Another command may have taken the name since the check, and take would replace its snapshot.
+	// Another command may have taken a snapshot of this name since the step "check". Fail then, because the step "take"
+	// would replace that snapshot.
 	for _, b := range v.PointInTime().Snapshots() {
 		if b.Name == a.Name {
 			return Outcome{}, transient(v.Name(), fmt.Errorf("another command has just taken snapshot %s", a.Name))
@@ -174,7 +178,7 @@ func (a *Attempt) take(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	order := &writers.Snapshot{Name: a.Name, Keep: time.Duration(a.KeepSeconds) * time.Second, Hold: a.Hold}
 	res, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Thaw{ID: id, Group: a.Time, Snapshot: order} })
 	if err == nil {
-		err = checkConsistent(v) // one may have begun since the check
+		err = checkConsistent(v) // a rollback or a load may have begun since the step "check"
 	}
 	if err != nil {
 		return Outcome{}, err
@@ -186,7 +190,8 @@ func (a *Attempt) take(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	return Outcome{}, &failure{Text: fmt.Sprintf("volume %s: no server could keep snapshot %s", v.Name(), a.Name), Next: "see `blockrepl events " + v.Name() + "`"}
 }
 
-// undo thaws first, so that a delayed take cannot follow it.
+// undo removes the attempt's snapshot from v. It ends the freeze first, so that a delayed step "take" cannot create the
+// snapshot afterwards.
 func (a *Attempt) undo(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	if _, err := a.end(ctx, v); err != nil {
 		return Outcome{}, err

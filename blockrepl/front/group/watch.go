@@ -13,21 +13,23 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the step freeze, or a failed undo. Does: waits for the step end and, if the coordinator stays silent, undoes an
-// incomplete attempt in its place. Goes to: round.go.
+// Comes from: the step "freeze", or a failed undo. Does: waits for the step "end" and, if the coordinator stays silent,
+// undoes an incomplete attempt in its place. Goes to: round.go.
 //
-// A watcher cannot spoil an attempt that succeeds. It starts after its own freeze is over: either that led to
-// a snapshot, so all masters had frozen, or the attempt has failed. And a master answers check only when its
-// freeze is over and its snapshot applied, so a snapshot that is missing then will never appear.
+// A watcher cannot spoil an attempt that succeeds. It starts to check only after its own freeze is over. Either that
+// freeze led to a snapshot, so all masters had frozen, or the attempt has failed. And a master answers the step "check"
+// only when its freeze is over and its snapshot is applied, so a snapshot that is missing then will never appear.
 
-// watchKey identifies a watch. The coordinator watches an attempt that it could not undo. A master would miss that,
-// because it never checks a volume again once it has seen the snapshot there.
+// watchKey identifies the watch of one attempt. failed is set in the separate watch that the coordinator starts when it
+// cannot undo an attempt. A master's watch would not notice that failure, because it never checks a volume again once
+// it has seen the volume's snapshot.
 type watchKey struct {
 	attempt int64
 	failed  bool
 }
 
-// watch starts a goroutine for an attempt. It ends with unwatch, when the attempt is settled, or with the server.
+// watch starts a goroutine that undoes attempt a if some volume lacks its snapshot, or if failed is set. The goroutine
+// ends with unwatch, when the attempt is complete or undone, or when the server stops.
 func (s *Service) watch(a Attempt, failed bool) error {
 	key := watchKey{a.Time, failed}
 	s.mu.Lock()
@@ -37,7 +39,7 @@ func (s *Service) watch(a Attempt, failed bool) error {
 	}
 	ended := make(chan struct{})
 	ids := map[string]record.VolumeID{}
-	maps.Copy(ids, a.IDs) // the watcher adds to it, and the coordinator may be this server
+	maps.Copy(ids, a.IDs) // copied, because the watcher adds ids, and a coordinator on this server shares the map
 	a.IDs = ids
 	if !s.server.Host().Jobs.Go(func(ctx context.Context) { s.runWatch(ctx, s.newRound(a), key, ended) }) {
 		return volume.ErrStopped
@@ -84,7 +86,8 @@ func (s *Service) runWatch(ctx context.Context, r *round, key watchKey, ended <-
 	log.Warn("an interrupted group snapshot may be incomplete; remove it with `blockrepl snapshot remove`")
 }
 
-// poll checks some volumes. It returns those that did not answer, and whether any lacks the attempt's snapshot.
+// poll sends the step "check" for some volumes. It returns the volumes that did not answer, and whether any other
+// volume lacks the attempt's snapshot.
 func (r *round) poll(ctx context.Context, volumes []string) (unknown []string, incomplete bool) {
 	outcomes := r.run(ctx, stepCheck, stepWait, volumes)
 	return failedVolumes(outcomes), slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.Failure == nil && !r.took(o.Snapshot) })

@@ -27,14 +27,15 @@ import (
 // Only the first step goes by name. After any interruption the same command resumes the clone, and removing the
 // partial volume abandons it.
 
-// retryDelay is the pause before the next server takes over the copy.
+// retryDelay is the pause before another server continues a clone's failed copy.
 const retryDelay = time.Second
 
-// partTime is how long one call of Stage or Fill works. It sets the interval of progress reports and the work repeated after a
-// failure.
+// partTime is how long one call of Stage or Fill copies data. It thus sets the interval of progress reports, and how
+// much work is repeated after a failure.
 const partTime = 2 * time.Second
 
-// The steps, each on a server that has the volume. The first is about the source, the others about the partial volume.
+// The steps of a clone, each sent to a server that has the volume. createPartialStep addresses the source volume, and
+// the others the partial volume NAME.partial. In the routes, "draft" means a staging image.
 var (
 	createPartialStep     = step[client.CloneRequest, client.CloneReport]("clone")
 	reserveStep           = step[ReserveRequest, ReserveReport]("reserve")
@@ -48,7 +49,8 @@ func step[Request, Report any](name string) relay.Route[Request, Report] {
 	return relay.Route[Request, Report]{Path: "/v1/volumes/{name}/" + name, Long: true}
 }
 
-// Serve makes the Service run the steps of clones and restores, those that its own server requests included.
+// Serve registers the handlers for the steps of clones and restores. They also run the steps that this server sends to
+// itself.
 func (s *Service) Serve() {
 	serveStep(s, createPartialStep, s.CreatePartial)
 	serveStep(s, reserveStep, s.Reserve)
@@ -77,7 +79,7 @@ func serveStep[Request, Report any](s *Service, rt relay.Route[Request, Report],
 	})
 }
 
-// call runs a step for the partial volume of c at a server.
+// call runs a step of clone c on the given server, addressed to the clone's partial volume.
 func call[Request, Report any](ctx context.Context, c *clone, rt relay.Route[Request, Report], server string, q Request) (none Report, err error) {
 	to, err := record.ParseServerID(server)
 	if err != nil {
@@ -86,12 +88,12 @@ func call[Request, Report any](ctx context.Context, c *clone, rt relay.Route[Req
 	return rt.On(cmp.Or(c.Partial, c.Volume), c.partialID).Command(ctx, c.s.server.Relay, to, q)
 }
 
-// holder returns a server that has a volume, preferably this one. It also returns this one if none is found.
+// holder returns a server that has a volume, preferably this server. It also returns this server if it finds none.
 func (s *Service) holder(ctx context.Context, name string, id record.VolumeID) record.ServerID {
 	if v := s.server.VolumeByID(id); !id.IsZero() && v != nil && !s.server.Lifecycle().IsStale(v) {
 		return s.server.ID()
 	}
-	at, _ := s.server.Lifecycle().Locate(ctx, name, id) // the step then says why
+	at, _ := s.server.Lifecycle().Locate(ctx, name, id) // on an error, the step sent to this server reports why the volume is missing
 	return cmp.Or(at.Source, s.server.ID())
 }
 
@@ -99,8 +101,9 @@ func (s *Service) holder(ctx context.Context, name string, id record.VolumeID) r
 type CloneSource struct {
 	Name   string
 	ID     record.VolumeID // zero: go by the name
-	Server string          // creates the partial volume; "": any
-	// Replace is set if the caller does not expect the clone to have the uuid of an existing partial volume.
+	Server string          // the server that creates the partial volume; "" means any
+	// Replace is set if the clone may replace an existing partial volume, because the caller does not expect the clone
+	// to keep that volume's uuid.
 	Replace bool
 }
 
@@ -109,11 +112,11 @@ type clone struct {
 	client.CloneReport
 	s                   *Service
 	sourceID, partialID record.VolumeID
-	members             []record.ServerID // of the partial volume
-	roster              []roster.Member   // the same with their roles; nil if its servers cannot draft
-	job                 string            // its id
+	members             []record.ServerID // the members of the partial volume
+	roster              []roster.Member   // the members with their roles; nil if the servers cannot make staging images
+	job                 string            // id of the Job that owns the partial volume
 
-	noMajority bool // as the request says
+	noMajority bool // the request allows the clone without a majority of the servers
 }
 
 // Clone runs a whole clone, and stops when ctx ends. This server need not have either volume. It calls progress
@@ -127,7 +130,8 @@ func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneReq
 	}
 	for try := 1; ; try++ {
 		r, err := c.run(ctx, &q, progress)
-		if _, typed := errors.AsType[*client.CloneError](err); err != nil && !typed && try > 1 { // progress has been called
+		// The first try has called progress, so the error must be a CloneError.
+		if _, typed := errors.AsType[*client.CloneError](err); err != nil && !typed && try > 1 {
 			return r, &client.CloneError{Partial: c.Partial, Err: err}
 		}
 		if _, again := errors.AsType[notCreated](err); !again || try == createTries || ctx.Err() != nil || c.Partial == "" || s.exists(ctx, c.Volume) {
@@ -136,7 +140,8 @@ func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneReq
 	}
 }
 
-// run reserves the partial volume for a new job, and carries that out.
+// run makes one attempt at the clone: it reserves the partial volume for a new job, copies the snapshot, and gives the
+// clone its name.
 func (c *clone) run(ctx context.Context, q *client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
 	c.noMajority = q.Force || q.NoMajority
 	job, end := c.s.startJob(ctx, kindClone, c.sourceID, c.Bookmark.Seq, q.At)
@@ -177,7 +182,7 @@ func (c *clone) run(ctx context.Context, q *client.CloneRequest, progress func(c
 	return c.CloneReport, nil
 }
 
-// createPartial runs the first step, and learns the ids of both volumes.
+// createPartial creates or finds the partial volume, and stores the ids of the source and of the partial volume in c.
 func (c *clone) createPartial(ctx context.Context, from CloneSource, q client.CloneRequest) (err error) {
 	to := c.s.holder(ctx, from.Name, from.ID)
 	if from.Server != "" {
@@ -203,7 +208,8 @@ func (c *clone) createPartial(ctx context.Context, from CloneSource, q client.Cl
 	return nil
 }
 
-// reserve makes job the owner of the partial volume, at the first server that can.
+// reserve makes job the owner of the partial volume. It asks the volume's servers in turn until one succeeds. copied is
+// set if an earlier run has copied everything.
 func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
 	servers := slices.Clone(c.Servers)
 	for _, id := range c.members {
@@ -237,8 +243,8 @@ func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
 	return false, c.unreserved(ctx, cmp.Or(absence, fmt.Errorf("no server has a copy of %s yet", c.Partial)))
 }
 
-// unreserved returns the error of a clone that cannot reach its partial volume. If a rival has replaced that, nothing of
-// this clone is left.
+// unreserved returns the error for a clone that cannot reach its partial volume. It wraps err in a *client.CloneError,
+// unless the partial volume is gone: if a rival command has replaced it, nothing of this clone is left to resume.
 func (c *clone) unreserved(ctx context.Context, err error) error {
 	if _, lost := c.s.locate(ctx, c.Partial, c.UUID); errors.Is(lost, lifecycle.ErrNotFound) && !errors.Is(lost, lifecycle.ErrUnreachable) {
 		return err
@@ -246,15 +252,16 @@ func (c *clone) unreserved(ctx context.Context, err error) error {
 	return &client.CloneError{Partial: c.Partial, Err: err}
 }
 
-// forgetLostName clears Partial if another volume has that name, so that nobody is advised to remove that one.
+// forgetLostName clears c.Partial if another volume has that name by now, so that the error does not advise the
+// operator to remove the wrong volume.
 func (c *clone) forgetLostName(ctx context.Context) {
 	if at, err := c.s.locate(ctx, c.Partial, ""); err == nil && at.ID != c.partialID {
 		c.Partial = ""
 	}
 }
 
-// setOptions sets the options after the copy. A history or a schedule would otherwise keep what is copied, and the
-// partial volume may stem from a run with other options.
+// setOptions sets the clone's options. It runs after the copy, because a history or a snapshot schedule would otherwise
+// retain the copy's writes, and because the partial volume may stem from a run with other options.
 func (c *clone) setOptions(ctx context.Context, q *client.CloneRequest) error {
 	values := option.Values(q.Options).Only(option.Settable)
 	if c.HistorySeconds > 0 {
@@ -267,9 +274,11 @@ func (c *clone) setOptions(ctx context.Context, q *client.CloneRequest) error {
 	return c.s.server.Finish(ctx, cmp.Or(c.Partial, c.Volume), c.partialID, servers.Servers, values)
 }
 
-// finishStaged sets the options of a clone that is complete and has its name.
+// finishStaged sets the options of a clone that was created from staging images, and so is complete and has its final
+// name.
 func (c *clone) finishStaged(ctx context.Context, q *client.CloneRequest) error {
-	if err := c.setOptions(context.WithoutCancel(ctx), q); err != nil { // repeating the command would not set them
+	// Even if ctx has ended, because repeating the command would not set the options.
+	if err := c.setOptions(context.WithoutCancel(ctx), q); err != nil {
 		return &client.CloneError{Err: err}
 	}
 	return nil

@@ -14,11 +14,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: clone.go, if too few servers can make a draft. Does: writes its content to the partial
+// Comes from: clone.go, if too few servers can make a staging image. Does: writes the snapshot's content to the partial
 // volume, as a client would. Goes to: writer.go.
 
-// fill requests one part after another. When a server fails, the next one continues; the copy fails when all
-// have failed in a row.
+// fill has a server copy the snapshot into the partial volume, one range after another. When a server fails, the next
+// server continues. The copy fails when all servers have failed in a row.
 func (c *clone) fill(ctx context.Context, progress func(done int64)) error {
 	total := c.Bookmark.SizeBytes
 	q := client.FillRequest{Source: c.Source, Seq: c.Bookmark.Seq, Servers: c.Bookmark.Servers, Job: c.job}
@@ -28,7 +28,7 @@ func (c *clone) fill(ctx context.Context, progress func(done int64)) error {
 			err = fmt.Errorf("server %s copied from byte %d to %d of %d", c.Servers[i], q.Offset, part.Next, total)
 		}
 		if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeDamaged {
-			return err // every server that has the snapshot was asked
+			return err // no retry, because every server that has the snapshot was asked
 		}
 		if err != nil {
 			failures++
@@ -60,7 +60,7 @@ func (s *Service) Fill(ctx context.Context, v *volume.Volume, q client.FillReque
 		return r, fmt.Errorf("%w: offset %d of %d bytes", server.ErrBadRequest, q.Offset, size)
 	}
 	job, err := s.jobOf(ctx, v, table, &q)
-	if err != nil || job.Done { // the answer to the last part was lost
+	if err != nil || job.Done { // a job that is Done is asked again if the reply to its last request was lost
 		return client.FillReport{Next: size}, err
 	}
 	old, err := s.openSource(ctx, job, &q)
@@ -88,8 +88,8 @@ func (s *Service) Fill(ctx context.Context, v *volume.Volume, q client.FillReque
 	return r, err
 }
 
-// jobOf returns the job of a request, provided that it may write to v. A program that requests the steps itself
-// sends none, and names the source instead.
+// jobOf returns the clone job that a fill request belongs to, provided that this job may write to v. An external
+// program that requests the steps itself sends no job id, and names the source volume instead.
 func (s *Service) jobOf(ctx context.Context, v *volume.Volume, table writerGenerations, q *client.FillRequest) (*Job, error) {
 	if q.Job != "" {
 		return ownedBy(v, table, q.Job)
@@ -102,7 +102,7 @@ func (s *Service) jobOf(ctx context.Context, v *volume.Volume, table writerGener
 	return &j, s.admit(ctx, v, table, &j)
 }
 
-// openSource opens the state that a job copies.
+// openSource opens the state of the source volume that job j copies.
 func (s *Service) openSource(ctx context.Context, j *Job, q *client.FillRequest) (*pointintime.Reader, error) {
 	source, err := s.server.Lifecycle().Locate(ctx, q.Source, j.Source)
 	if errors.Is(err, server.ErrNotFound) {
@@ -113,7 +113,7 @@ func (s *Service) openSource(ctx context.Context, j *Job, q *client.FillRequest)
 	return s.server.BorrowSnapshot(ctx, source.Name, j.Source, client.Bookmark{Seq: j.Seq, Servers: q.Servers})
 }
 
-// fillPart copies from off on for partTime, and returns the offset that it has reached.
+// fillPart copies old content to conn for partTime, starting at offset off. It returns the offset that it has reached.
 func fillPart(ctx context.Context, conn *volume.Conn, old *pointintime.Reader, off int64) (next int64, err error) {
 	w := &writer{conn: conn}
 	size := conn.Size()

@@ -25,72 +25,74 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: clone.go, once NAME.partial is reserved. Does: has each member draft its image from its own copy of
-// the source, or else from a server that has the snapshot. Once a majority has one, it creates NAME on those drafts, and deletes NAME.partial. Goes to: package
-// draft, and package lifecycle.
+// Comes from: clone.go, once NAME.partial is reserved. Does: has each member make a staging image from its own copy of
+// the source, or else from a server that has the snapshot. Once a majority has a staging image, it creates NAME from
+// those images, and deletes NAME.partial. Goes to: package staging, and package lifecycle.
 //
-// The partial volume stays empty. It only holds the name, the members and the job. NAME is a new volume whose first
-// record already finds it whole, so no image ever changes without a record.
+// The partial volume stays empty. It only holds the name, the members and the job. NAME is a new volume that is
+// complete before its first record, so no volume's image ever changes without a record.
 
 const (
-	// stragglerWait is the least time for which the slower servers may continue once a majority is done. They
-	// get as long as the majority took: a resync would cost them more, and share no blocks.
+	// stragglerWait is the least time for which the slower servers may continue once a majority has complete staging
+	// images. If the majority took longer, they get that long again, because a resync would cost them more, and would
+	// share no blocks with the source.
 	stragglerWait = 2 * time.Second
-	// fetchWait is the least time for which they may continue after a server that fetches the snapshot has advanced.
-	// That takes longer than a local copy, and a resync would be no faster.
+	// fetchWait is the least time for which the slower servers may continue after a server that fetches the snapshot
+	// over the network has made progress. Fetching takes longer than a local copy, and a resync would be no faster.
 	fetchWait = 5 * partTime
 	// createTimeout bounds the creation of the clone and the removal of its partial volume.
 	createTimeout = 2 * lifecycle.BirthTimeout
-	// createTries bounds the attempts at that creation, each with a job of its own.
+	// createTries bounds the attempts to create the clone from staging images. Each attempt has a job of its own.
 	createTries = 3
 )
 
 // StageRequest is the request of stageStep.
 type StageRequest struct {
 	Job  string `json:"job"`
-	Name string `json:"name"`           // of the clone
-	Drop bool   `json:"drop,omitempty"` // delete the draft instead
+	Name string `json:"name"`           // the clone's name
+	Drop bool   `json:"drop,omitempty"` // delete the staging image instead of advancing it
 }
 
-// FetchStagingImageRequest is the request of fetchStagingImageStep. It is a step of its own, because a server of 0.4.0 would ignore a
-// new field of StageRequest, and copy a state of its own.
+// FetchStagingImageRequest is the request of fetchStagingImageStep. Fetching is a separate step, because a server of
+// release 0.4.0 would ignore a new field of StageRequest, and would copy its own state of the source instead.
 type FetchStagingImageRequest struct {
 	Job     string   `json:"job"`
-	Name    string   `json:"name"`    // of the clone
-	Source  string   `json:"source"`  // its name
-	Servers []string `json:"servers"` // those that have the snapshot
+	Name    string   `json:"name"`    // the clone's name
+	Source  string   `json:"source"`  // the source volume's name
+	Servers []string `json:"servers"` // the servers that have the snapshot
 }
 
 // CreateCloneRequest is the request of createCloneStep.
 type CreateCloneRequest struct {
 	Job            string            `json:"job"`
-	Name           string            `json:"name"`     // of the clone
-	InitialMembers []record.ServerID `json:"founders"` // the members that have a whole draft, or need none
+	Name           string            `json:"name"`     // the clone's name
+	InitialMembers []record.ServerID `json:"founders"` // the members that have a complete staging image, or need none
 
 	HistorySeconds int64 `json:"history_seconds,omitempty"`
 	NoMajority     bool  `json:"no_majority,omitempty"`
 
-	// Settings and Options are those of a restore.
+	// Settings and Options are set only by a restore, which creates its volume the same way as a clone.
 	Settings roster.Settings `json:"settings,omitempty"`
 	Options  option.Values   `json:"options,omitempty"`
 }
 
 // CreateCloneReport is the answer to a CreateCloneRequest.
 type CreateCloneReport struct {
-	Servers []string `json:"servers"` // those that have or get a copy, master first
+	Servers []string `json:"servers"` // the servers that have or will get a copy, master first
 	Absent  []string `json:"absent"`
 }
 
-// cloneID returns the uuid of the volume that a job makes from drafts. A job tries that once, so the uuid is
-// fresh (rule M1). Some of its bits say that the volume is prefilled: it has content before its first record.
+// cloneID returns the uuid of the volume that a job creates from staging images. A job tries the creation only once, so
+// the uuid is never reused (rule M1). Some bits of the uuid say that the volume is prefilled: it has content before its
+// first record.
 func cloneID(partial record.VolumeID, job string) record.VolumeID {
 	sum := sha256.Sum256(append(partial[:], job...))
 	return wire.AsPrefilled(record.VolumeID(sum[:16]))
 }
 
-// fromStagingImages makes the clone from local copies. It returns false and no error if too few members can, and the
-// partial volume must be filled instead. If they lack space, that takes force: it would fill their disks, and so stop
-// their other volumes.
+// fromStagingImages makes the clone from a staging image on each member. It returns false and no error if too few
+// members can make one, and the partial volume must be filled instead. If the members lack space, it returns an error
+// unless force is set, because filling the partial volume would use up their disks, and so stop their other volumes.
 func (c *clone) fromStagingImages(ctx context.Context, force bool, progress func(done int64)) (made bool, err error) {
 	initialMembers, err := c.stageAll(ctx, progress)
 	if ctx.Err() != nil {
@@ -112,7 +114,7 @@ func (c *clone) fromStagingImages(ctx context.Context, force bool, progress func
 	return err == nil, err
 }
 
-// create has the first of the founders create the volume from the drafts.
+// create asks the first of q.InitialMembers, in the order of c.Servers, to create the volume from the staging images.
 func (c *clone) create(ctx context.Context, q CreateCloneRequest) error {
 	id := cloneID(c.partialID, c.job)
 	first := ""
@@ -128,7 +130,7 @@ func (c *clone) create(ctx context.Context, q CreateCloneRequest) error {
 		if !c.awaitOutcome(ctx, id) {
 			return notCreated{err}
 		}
-		r.Servers = c.Servers // only the answer was lost
+		r.Servers = c.Servers // the volume was created, and only the reply was lost
 	}
 	c.UUID = id.String()
 	c.Servers = r.Servers
@@ -138,18 +140,20 @@ func (c *clone) create(ctx context.Context, q CreateCloneRequest) error {
 	return nil
 }
 
-// lacksSpace reports whether stageStep has failed for lack of space, which is its only refusal that a flag overrides.
+// lacksSpace reports whether stageStep has failed for lack of space. That is the step's only refusal that a flag can
+// override, so any refusal that names a flag counts.
 func lacksSpace(err error) bool {
 	refusal, ok := errors.AsType[*client.CommandError](err)
 	return ok && refusal.Needs != ""
 }
 
-// notCreated is the error of a creation from drafts. Another job may try again.
+// notCreated wraps the error of a failed attempt to create a volume from staging images. A new job may try again.
 type notCreated struct{ error }
 
 func (e notCreated) Unwrap() error { return e.error }
 
-// awaitOutcome waits until a creation whose server gave no answer has committed, or is undone.
+// awaitOutcome is called after a request to create volume id has failed or got no reply. It waits until the creation
+// has committed or is undone, and reports which.
 func (c *clone) awaitOutcome(ctx context.Context, id record.VolumeID) (committed bool) {
 	ctx, cancel := context.WithTimeout(ctx, createTimeout)
 	defer cancel()
@@ -161,14 +165,15 @@ func (c *clone) awaitOutcome(ctx context.Context, id record.VolumeID) (committed
 	return false
 }
 
-// stageResult is one server's progress.
+// stageResult is one server's progress with its staging image.
 type stageResult struct {
 	server record.ServerID
 	done   int64
 	err    error
 }
 
-// stageAll has every member with a copy make a draft, and returns the founders.
+// stageAll has every member with a copy make a staging image. It returns the clone's initial members: those whose
+// staging image is complete, and the witnesses.
 func (c *clone) stageAll(ctx context.Context, progress func(done int64)) ([]record.ServerID, error) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -176,13 +181,13 @@ func (c *clone) stageAll(ctx context.Context, progress func(done int64)) ([]reco
 	defer cancel()
 	t := newTally(c.roster, c.Bookmark.SizeBytes)
 	news := make(chan stageResult)
-	fetching := map[record.ServerID]time.Time{} // when each server that still fetches has last advanced
+	fetching := map[record.ServerID]time.Time{} // when each server that is still fetching the snapshot last made progress
 	for _, m := range c.roster {
 		switch {
 		case m.ID != c.s.server.ID() && !slices.Contains(c.s.server.Linked(), m.ID):
 			t.note(stageResult{server: m.ID, err: fmt.Errorf("no link to server %s", m.ID)})
 		case m.Role == roster.Witness:
-		case m.Role == roster.Async && c.fetches(m.ID): // nothing waits for its link
+		case m.Role == roster.Async && c.fetches(m.ID): // skipped, because nothing may wait for the link of an asynchronous copy
 			t.note(stageResult{server: m.ID, err: fmt.Errorf("server %s lacks the snapshot", m.ID)})
 		default:
 			all.Go(func() { c.stageAt(ctx, m.ID, news) })
@@ -223,14 +228,15 @@ func (c *clone) stageAll(ctx context.Context, progress func(done int64)) ([]reco
 	return t.initialMembers(), nil
 }
 
-// fetches reports whether a server lacks the snapshot. Its copy of the source, if it has one, may differ, or have that
-// number on another side of a fork.
+// fetches reports whether a server lacks the snapshot, and so must fetch it from another server. That server's own copy
+// of the source is of no use: it may differ, or have the snapshot's record number on the other side of a split brain.
 func (c *clone) fetches(id record.ServerID) bool {
 	return !slices.Contains(c.Bookmark.Servers, id.String())
 }
 
-// needsStagingImageOf reports whether the other drafts are useless without that of a server that fetches. Only a server with a
-// draft can be the first master, and the operator may have chosen that one.
+// needsStagingImageOf reports whether the clone must wait for the staging image of server id, because id is to be the
+// first master and has to fetch the snapshot. Only a server with a staging image can be the first master, and the
+// operator may have chosen this server.
 func (c *clone) needsStagingImageOf(id record.ServerID) bool {
 	return id.String() == c.Servers[0] && c.fetches(id)
 }
@@ -244,7 +250,7 @@ func anyAdvances(advancedAt map[record.ServerID]time.Time) bool {
 	return false
 }
 
-// stageSome has a server work on its draft for partTime.
+// stageSome has a server work on its staging image for partTime.
 func (c *clone) stageSome(ctx context.Context, id record.ServerID) (client.FillReport, error) {
 	if c.fetches(id) {
 		return call(ctx, c, fetchStagingImageStep, id.String(), FetchStagingImageRequest{Job: c.job, Name: c.Volume, Source: c.Source, Servers: c.Bookmark.Servers})
@@ -252,7 +258,8 @@ func (c *clone) stageSome(ctx context.Context, id record.ServerID) (client.FillR
 	return call(ctx, c, stageStep, id.String(), StageRequest{Job: c.job, Name: c.Volume})
 }
 
-// stageAt advances one server's draft until it is whole or has failed.
+// stageAt advances the staging image of server id until it is complete or has failed, and reports the progress after
+// each call.
 func (c *clone) stageAt(ctx context.Context, id record.ServerID, news chan<- stageResult) {
 	for n := (stageResult{server: id}); n.err == nil && n.done < c.Bookmark.SizeBytes; {
 		r, err := c.stageSome(ctx, id)
@@ -266,7 +273,8 @@ func (c *clone) stageAt(ctx context.Context, id record.ServerID, news chan<- sta
 	}
 }
 
-// dropStagingImages frees the space of the drafts. One that it misses goes when the partial volume is renamed.
+// dropStagingImages deletes the staging images on all members, to free their space. An image that it misses is deleted
+// when the partial volume is renamed.
 func (c *clone) dropStagingImages(ctx context.Context) {
 	var servers []record.ServerID
 	for _, m := range c.roster {
@@ -275,12 +283,13 @@ func (c *clone) dropStagingImages(ctx context.Context) {
 	stageStep.On(c.Partial, c.partialID).Within(runningWait).All(ctx, c.s.server.Relay, servers, StageRequest{Job: c.job, Name: c.Volume, Drop: true})
 }
 
-// tally decides, without I/O, when enough drafts are whole.
+// tally tracks the members' progress, and decides without I/O when enough staging images are complete to create the
+// clone.
 type tally struct {
 	members []roster.Member
 	size    int64
-	done    map[record.ServerID]int64 // bytes; a member that has failed is missing
-	failure error                     // a lack of space, or else the first
+	done    map[record.ServerID]int64 // bytes staged by each member; a member that has failed has no entry
+	failure error                     // a lack of space if any member had one, or else the first error
 }
 
 func newTally(members []roster.Member, size int64) *tally {
@@ -304,7 +313,7 @@ func (t *tally) note(n stageResult) {
 	}
 }
 
-// reach reports whether the members that have come so far could found the clone.
+// reach reports whether enough members to create the clone have staged at least that many bytes.
 func (t *tally) reach(bytes int64) bool {
 	var behind []record.ServerID
 	for _, m := range t.members {
@@ -319,7 +328,7 @@ func (t *tally) possible() bool { return t.reach(0) }
 
 func (t *tally) working() bool { return len(t.initialMembers()) < len(t.done) }
 
-// progress returns how far a majority has come.
+// progress returns the number of bytes that a majority of the members has staged.
 func (t *tally) progress() (bytes int64) {
 	for _, done := range t.done {
 		if t.reach(done) {
@@ -350,7 +359,8 @@ func owningJob(ctx context.Context, v *volume.Volume, id, name string) (*Job, er
 	return ownedBy(v, table, id)
 }
 
-// Stage advances this server's draft for the partial volume v, for partTime.
+// Stage copies the snapshot into this server's staging image for the partial volume v. It returns after partTime, with
+// the offset that it has reached.
 func (s *Service) Stage(ctx context.Context, v *volume.Volume, q StageRequest) (r client.FillReport, err error) {
 	job, err := owningJob(ctx, v, q.Job, q.Name)
 	if err != nil {
@@ -363,7 +373,7 @@ func (s *Service) Stage(ctx context.Context, v *volume.Volume, q StageRequest) (
 	return r, s.explainSpace(err)
 }
 
-// FetchStagingImage is Stage for a server that lacks the snapshot.
+// FetchStagingImage is like Stage, for a server that lacks the snapshot and reads it from another server.
 func (s *Service) FetchStagingImage(ctx context.Context, v *volume.Volume, q FetchStagingImageRequest) (r client.FillReport, err error) {
 	job, err := owningJob(ctx, v, q.Job, q.Name)
 	if err != nil {
@@ -379,7 +389,7 @@ func (s *Service) FetchStagingImage(ctx context.Context, v *volume.Volume, q Fet
 	return r, s.explainSpace(err)
 }
 
-// explainSpace adds the way out to a draft's lack of space.
+// explainSpace adds advice for the operator to an error that says that a staging image does not fit.
 func (s *Service) explainSpace(err error) error {
 	if !errors.Is(err, image.ErrNoSpace) {
 		return err
@@ -388,8 +398,8 @@ func (s *Service) explainSpace(err error) error {
 		replica.ErrNeedsFlag, s.server.ID(), err)
 }
 
-// CreateClone creates the clone from the drafts, with the members and options of the partial volume v, and deletes v.
-// It continues if the caller goes away.
+// CreateClone creates the clone from the staging images, with the members and options of the partial volume v, and
+// deletes v. It continues if the caller goes away.
 func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateCloneRequest) (r CreateCloneReport, err error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), createTimeout)
 	defer cancel()
@@ -404,7 +414,7 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 	st := &status.Config
 	o := volume.Options{Name: q.Name, UUID: cloneID(v.UUID(), job.ID), Size: status.Size, OnDegraded: st.OnDegraded, Keep: st.Keep,
 		Shared: st.Shared, Placement: st.Placement, Template: datadir.Template{Source: job.Source, Settings: st.Settings.Chosen()}}
-	if job.Kind == kindClone { // the settings of a restored volume have its origin
+	if job.Kind == kindClone { // a restored volume has its origin in q.Settings instead
 		o.Template.Began = clonedFrom(job.Source, job.Seq)
 	}
 	o.History = time.Duration(q.HistorySeconds) * time.Second
@@ -447,7 +457,7 @@ func (s *Service) deletePartial(ctx context.Context, v *volume.Volume) {
 func (s *Service) sweepPartial(ctx context.Context, v *volume.Volume) {
 	ctx, cancel := context.WithTimeout(ctx, createTimeout)
 	defer cancel()
-	table, _ := v.Writers(ctx) // without it there is no owner
+	table, _ := v.Writers(ctx) // after an error the map is empty, so no owner is found below
 	job := writerGenerations(table).owner()
 	if job == nil || writerGenerations(table).client() != "" {
 		return

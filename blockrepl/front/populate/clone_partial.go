@@ -26,7 +26,8 @@ import (
 // Comes from: clone.go, on this server or a peer. Does: creates NAME.partial with the options of the source, and makes
 // a job, one run of the command, its owner. Goes to: package lifecycle, and reserve.go, which stores the job.
 
-// placingWait bounds the wait for other clones to be placed. After it, their masters may be less well spread.
+// placingWait bounds the wait until other clones have chosen their servers. A clone that stops waiting may choose the
+// same master as those.
 const placingWait = 3 * time.Second
 
 // CreatePartial creates the partial volume for a clone of v, or finds the one from an earlier run.
@@ -43,7 +44,7 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 		defer func() {
 			r.Partial = ""
 			r.UUID = ""
-		}() // a client would begin to copy into it
+		}() // a client that saw these would begin to copy into the partial volume
 	}
 	back, err := v.PointInTime().LookBack(ctx, q.At)
 	if err != nil {
@@ -65,8 +66,8 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 	return r, s.newPartial(ctx, v, &q, given, &r)
 }
 
-// findPartial adds the existing partial volume to r. A server with a copy of it also predicts whether Reserve will
-// admit job, for dry runs.
+// findPartial adds the existing partial volume to the report r. If this server has a copy of that volume, findPartial
+// also returns the error with which Reserve would refuse job, so that a dry run shows it.
 func (s *Service) findPartial(ctx context.Context, at *lifecycle.Location, job *Job, r *client.CloneReport) error {
 	r.UUID, r.Servers = at.ID.String(), []string{cmp.Or(at.Master, at.Source).String()}
 	p := s.server.VolumeByID(at.ID)
@@ -135,7 +136,8 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 		return err
 	}
 	o := inherited(&status.Config, placesAnew(q))
-	if err := o.Use(given.Only(option.Except(option.History, option.Snapshots))); err != nil { // both would keep what is copied
+	// History and snapshots are set later, or they would retain the copy's writes.
+	if err := o.Use(given.Only(option.Except(option.History, option.Snapshots))); err != nil {
 		return err
 	}
 	o.Name = r.Partial
@@ -145,7 +147,7 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 	if q.Local {
 		o.Template.Source = v.UUID()
 	}
-	select { // clones that start together would all choose the same master
+	select { // place one clone at a time, or clones that start together would all choose the same master
 	case s.placing <- struct{}{}:
 		defer func() { <-s.placing }()
 	case <-time.After(placingWait):
@@ -154,7 +156,8 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 		return err
 	}
 	if !q.Local {
-		// The partial volume becomes the clone, and the rename does not move its file.
+		// The partial volume itself becomes the clone. Its image file gets the clone's name now, because the rename
+		// does not move the file.
 		o.Image = filepath.Base(datadir.ImageFile("", q.To))
 		o.Template.Source = record.VolumeID{}
 	}
@@ -172,7 +175,8 @@ func clonedFrom(source record.VolumeID, number uint64) terms.Event {
 	return terms.Event{Cause: terms.Cloned, Origin: terms.Origin{Volume: source, Number: record.Seq(number)}}
 }
 
-// inherited returns the options that a clone takes from its source: all but its names and its schedule of snapshots.
+// inherited returns the options that a clone takes from its source: all but the source's names and its schedule of
+// snapshots.
 func inherited(source *wire.State, placedAnew bool) volume.Options {
 	o := volume.Options{OnDegraded: source.OnDegraded, Keep: source.Keep, Shared: source.Shared, Placement: source.Placement}
 	o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, volume.NoHealing)
@@ -191,8 +195,9 @@ func placesAnew(q *client.CloneRequest) bool {
 	return q.Copies != 0 || len(q.Tags) > 0 || q.Apart != ""
 }
 
-// place returns o with its servers. Unless q says otherwise, they are those of the source, but for any that is
-// draining, cordoned, full or down and can be replaced, and any that placement finds fuller than others.
+// place chooses the clone's servers, and returns o with them. Unless q says otherwise, they are the source's servers. A
+// source server is replaced, where possible, if it is draining, cordoned, full or down, or if placement finds it fuller
+// than others.
 func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Roster, q *client.CloneRequest) (volume.Options, error) {
 	draining := func(id record.ServerID) bool { return s.server.Healer().Profile(id).Draining }
 	closed := func(id record.ServerID) bool {
@@ -225,15 +230,16 @@ func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Ro
 // ReserveRequest is the request of reserveStep.
 type ReserveRequest struct {
 	Job       Job    `json:"job"`
-	Name      string `json:"name"`       // of the partial volume
-	SizeBytes int64  `json:"size_bytes"` // of the snapshot
+	Name      string `json:"name"`       // the partial volume's name
+	SizeBytes int64  `json:"size_bytes"` // the size of the snapshot
 }
 
 // ReserveReport is the answer to a ReserveRequest.
 type ReserveReport struct {
-	Servers []string `json:"servers"` // those with a copy, master first
+	Servers []string `json:"servers"` // the servers with a copy, master first
 	Copied  bool     `json:"copied"`  // an earlier run has copied everything
-	// Members and Absent, those out of sync, are omitted by servers that cannot draft.
+	// Members lists the partial volume's members, and Absent those that are out of sync. A server that cannot make
+	// staging images omits both.
 	Members []roster.Member `json:"members,omitempty"`
 	Absent  []string        `json:"absent,omitempty"`
 }

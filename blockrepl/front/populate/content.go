@@ -11,23 +11,25 @@ import (
 // Comes from: package standby. Does: presents a connection as the content that an archive.Patcher changes. Goes to:
 // writer.go.
 
-// Content implements archive.Content, but for Resize. It is not safe for concurrent use.
+// Content implements archive.Content on a connection to a volume, except for the method Resize. It is not safe for
+// concurrent use.
 type Content struct {
-	ctx context.Context // that of the connection
+	ctx context.Context // the connection's context
 	w   writer
 }
 
-// NewContent returns the content behind conn, which lasts as long as ctx.
+// NewContent returns a Content that reads and writes the volume through conn. ctx is the lifetime of conn.
 func NewContent(ctx context.Context, conn *volume.Conn) *Content {
 	return &Content{ctx, writer{conn: conn}}
 }
 
-// Write starts a write, whose blocks of zeroes become holes. Its error may be that of an earlier change.
+// Write starts to write p at off, and does not wait for the result. Blocks of zeroes become holes. The error may be
+// that of an earlier change.
 func (c *Content) Write(p []byte, off int64) error {
 	return c.w.write(c.ctx, p, off)
 }
 
-// Zero is like Write.
+// Zero starts to punch a hole of n bytes at off. As with Write, the error may be that of an earlier change.
 func (c *Content) Zero(off, n int64) error {
 	return c.w.submit(c.ctx, volume.OpHole, off, n, nil)
 }
@@ -35,7 +37,7 @@ func (c *Content) Zero(off, n int64) error {
 // Flush waits until all changes are committed.
 func (c *Content) Flush() error { return c.w.flush() }
 
-// Data yields the extents within a range that may hold data. It sees the changes before the call.
+// Data waits for all earlier changes, and then yields the extents within a range that may hold data.
 func (c *Content) Data(ctx context.Context, within record.Extent) iter.Seq2[record.Extent, error] {
 	if err := c.w.flush(); err != nil {
 		return func(yield func(record.Extent, error) bool) { yield(record.Extent{}, err) }
@@ -43,7 +45,8 @@ func (c *Content) Data(ctx context.Context, within record.Extent) iter.Seq2[reco
 	return c.w.conn.Data(ctx, within)
 }
 
-// Read sees all earlier changes.
+// Read waits for all earlier changes, and then reads p at off. If the whole range is a hole, it returns zero as true
+// and leaves p unchanged.
 func (c *Content) Read(ctx context.Context, p []byte, off int64) (zero bool, err error) {
 	if err := c.w.flush(); err != nil {
 		return false, err

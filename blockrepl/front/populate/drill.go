@@ -26,7 +26,8 @@ import (
 // a crashed server left behind.
 
 const (
-	// drillSnapshotKeep expires the snapshot if the server crashes and no further drill runs.
+	// drillSnapshotKeep is the time after which the snapshot of a drill expires, in case the server crashes and no
+	// later drill removes the snapshot.
 	drillSnapshotKeep = 7 * 24 * time.Hour
 	// drillCleanupTimeout bounds the cleanup, which outlives a canceled request.
 	drillCleanupTimeout = time.Minute
@@ -41,7 +42,7 @@ type drill struct {
 	v       *volume.Volume
 	name    string            // of both the snapshot and the scratch volume
 	servers []record.ServerID // of the scratch volume, this one first
-	scratch record.VolumeID   // zero until it is created
+	scratch record.VolumeID   // zero until the scratch volume is created
 	request client.DrillRequest
 	report  client.DrillReport
 }
@@ -73,7 +74,7 @@ func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillReq
 	if !running {
 		defer s.running.Delete(d.name)
 	}
-	// A former master may still be running one.
+	// Ask the other members too, because a former master may still be running a drill.
 	runsThere := func(id record.ServerID) bool { return id != status.Self && s.runsAt(ctx, id, d.name) }
 	if running || slices.ContainsFunc(status.Config.MemberIDs(), runsThere) {
 		return r, fmt.Errorf("%w: a drill of %s is already running", replica.ErrRefused, v.Name())
@@ -123,14 +124,16 @@ func (d *drill) run(ctx context.Context) error {
 	return nil
 }
 
-// snapshot looks for the master each time, because that may change during the drill.
+// snapshot sends a snapshot request to the volume's master. It locates the master each time, because the master may
+// change during the drill.
 func (d *drill) snapshot(ctx context.Context, q client.BookmarkRequest) (client.Bookmark, error) {
-	at, _ := d.server.Lifecycle().Locate(ctx, d.v.Name(), d.v.UUID()) // this server then says why
+	at, _ := d.server.Lifecycle().Locate(ctx, d.v.Name(), d.v.UUID()) // on an error the request goes to this server, which reports the reason
 	r, err := server.SnapshotRoute.On(d.v.Name(), d.v.UUID()).Command(ctx, d.server.Relay, cmp.Or(at.Master, d.server.ID()), q)
 	return r.Bookmark, err
 }
 
-// restore takes the steps of a restore into an existing volume, which is the slower kind.
+// restore creates the scratch volume, and restores the archived state with that record number into it. It thus takes
+// the steps of a restore into an existing volume, which is slower than one into a new volume.
 func (d *drill) restore(ctx context.Context, number uint64) (*volume.Volume, error) {
 	began := time.Now()
 	q := client.FromArchiveRequest{Volume: d.v.UUID().String(), To: strconv.FormatUint(number, 10)}
@@ -200,7 +203,8 @@ func (d *drill) compare(ctx context.Context, scratch *volume.Volume, snapshot cl
 	return nil
 }
 
-// commonHole returns the length of the range at off that is unallocated on both sides.
+// commonHole returns the length of the range at off that is unallocated in both the snapshot old and the volume behind
+// conn.
 func commonHole(ctx context.Context, old *pointintime.Reader, conn *volume.Conn, off, end int64) (int64, error) {
 	n, err := old.Zeroes(ctx, off, end)
 	if n == 0 || err != nil {
@@ -215,7 +219,7 @@ func commonHole(ctx context.Context, old *pointintime.Reader, conn *volume.Conn,
 
 // removeLeftovers deletes the scratch volume and the snapshot of a drill whose server crashed.
 func (d *drill) removeLeftovers(ctx context.Context) error {
-	at, _ := d.locate(ctx, d.name, "") // the id stays zero if there is none
+	at, _ := d.locate(ctx, d.name, "") // at.ID stays zero if no scratch volume is left
 	if v := d.server.Volume(d.name); v != nil {
 		if table, err := v.Writers(ctx); err == nil && writerGenerations(table).client() != "" {
 			return fmt.Errorf("%w; rename it, or if nobody needs it: blockrepl volume remove %s", writerGenerations(table).checkUnused(d.name), d.name)
@@ -224,8 +228,8 @@ func (d *drill) removeLeftovers(ctx context.Context) error {
 	return d.cleanUp(ctx, at.ID, 0)
 }
 
-// cleanUp deletes a scratch volume and the snapshot if they exist, even after ctx has ended. Unless number is 0,
-// the snapshot must have that number.
+// cleanUp deletes a scratch volume and the drill's snapshot if they exist, even after ctx has ended. If number is not
+// 0, it deletes the snapshot only if the snapshot has that record number.
 func (d *drill) cleanUp(ctx context.Context, scratch record.VolumeID, number uint64) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drillCleanupTimeout)
 	defer cancel()
@@ -240,7 +244,7 @@ func (d *drill) cleanUp(ctx context.Context, scratch record.VolumeID, number uin
 		remove(d.name, scratch)
 	}
 	for _, e := range d.server.Lifecycle().Removed() {
-		if e.UUID == scratch || number == 0 && e.Name == d.name { // a removed volume would otherwise occupy its space for a week
+		if e.UUID == scratch || number == 0 && e.Name == d.name { // delete it for good, or the removed volume would occupy its space for a week
 			remove(e.Aside(e.Name), record.VolumeID{})
 		}
 	}

@@ -50,7 +50,7 @@ func Init(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.I
 	}})
 }
 
-// planInit makes the checks of Init, and those of its loader.
+// planInit is the dry run of Init. It makes the checks of Init and of its loader, and changes nothing.
 func planInit(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.InitReport, error) {
 	r, err := v.PlanInit(ctx, q.Content)
 	if err != nil || q.Content != client.InitCopy {
@@ -71,7 +71,7 @@ func planInit(ctx context.Context, v *volume.Volume, q client.InitRequest) (clie
 	return r, checkNoJob(v, table)
 }
 
-// checkNoJob refuses an init of a volume that a clone or a restore fills.
+// checkNoJob refuses an init of a volume that holds a clone or an unfinished restore.
 func checkNoJob(v *volume.Volume, table writerGenerations) error {
 	if owner := table.owner(); isClone(v, table) || owner != nil && (owner.Kind != kindRestore || !owner.Done) {
 		return refuseOverwrite("it holds a clone or an unfinished restore")
@@ -81,17 +81,17 @@ func checkNoJob(v *volume.Volume, table writerGenerations) error {
 
 // content is an open file or archive to load.
 type content struct {
-	from string // for messages
+	from string // names the source in messages
 	// copy calls put with the non-zero data. Later changes overwrite earlier ones. put must not retain the
 	// data. flush makes the changes so far durable; it is nil where an interrupted load cannot be resumed.
 	copy    func(ctx context.Context, put func(image.Change) error, flush func() error) error
 	close   func() error // may be nil
-	resumes bool         // copy adds to the content of an earlier attempt; loader.reserve may set it
+	resumes bool         // copy continues an earlier attempt instead of starting from an empty volume; loader.reserve may set it
 }
 
 func (c *content) end() {
 	if c.close != nil {
-		_ = c.close() // it was read only
+		_ = c.close() // the source was only read, so the error does not matter
 	}
 }
 
@@ -117,7 +117,8 @@ func (l loader) LoadImage(ctx context.Context, img *image.Image) error {
 	}, nil))
 }
 
-// incomplete wraps an error that struck after the first write, unless it is nil.
+// incomplete wraps an error that occurred after the first write, to warn that the volume holds only a part of the
+// content. It returns nil for nil.
 func (l loader) incomplete(err error) error {
 	if err == nil {
 		return nil
@@ -166,7 +167,8 @@ func (l loader) LoadVolume(ctx context.Context) error {
 	return err
 }
 
-// attach takes the volume over, unless it has data to lose. job is "" for an init.
+// attach connects to the volume as its writer, unless the volume holds data that would be lost. job is the id of the
+// restore's job, or "" for an init.
 func (l loader) attach(ctx context.Context) (conn *volume.Conn, job string, err error) {
 	table, err := checkOverwrite(ctx, l.v)
 	if err != nil {
@@ -196,8 +198,9 @@ func (l loader) attach(ctx context.Context) (conn *volume.Conn, job string, err 
 	return conn, job, err
 }
 
-// beginLoad commits the first mark of an init. The master refuses it if anybody has attached since table was read,
-// because the mark would then declare that client's writes unfinished.
+// beginLoad commits the mark (control record) that declares the volume's content unfinished until endLoad. The mark is
+// refused if anybody has attached since the caller read table, because it would then declare that client's writes
+// unfinished.
 func beginLoad(ctx context.Context, v *volume.Volume, table writerGenerations) error {
 	precondition, err := v.Confirm(ctx)
 	if err != nil {
@@ -214,7 +217,8 @@ func beginLoad(ctx context.Context, v *volume.Volume, table writerGenerations) e
 	return v.CommitChecked(ctx, writers.BeginLoad(), &precondition)
 }
 
-// endLoad commits the last mark of the init that has written through conn.
+// endLoad commits the mark (control record) that declares the volume's content complete, after an init has written it
+// through conn.
 func endLoad(ctx context.Context, v *volume.Volume, conn *volume.Conn) error {
 	gen, err := conn.Generation(ctx)
 	if err == nil && gen == 0 {
@@ -226,8 +230,9 @@ func endLoad(ctx context.Context, v *volume.Volume, conn *volume.Conn) error {
 	return v.PointInTime().CommitSnapshot(ctx, writers.EndLoad(gen))
 }
 
-// checkOverwrite rejects a volume with a client's data, and returns its writers otherwise. An earlier init does not
-// count: it may have been interrupted or used the wrong file.
+// checkOverwrite rejects a volume that holds a client's data. Otherwise it returns the identities that have attached to
+// the volume. The data of an earlier init may be overwritten, because that init may have been interrupted or used the
+// wrong file.
 func checkOverwrite(ctx context.Context, v *volume.Volume) (table writerGenerations, err error) {
 	conn, err := v.ConnectSelf(ctx, volume.InitIdentity)
 	if err != nil {
@@ -254,7 +259,8 @@ func refuseOverwrite(why string) error {
 	return fmt.Errorf("%w: the volume exists, and %s; give the file a volume of its own", replica.ErrRefused, why)
 }
 
-// openSource opens the file or device to copy, and returns its size in bytes. raw accepts a container.
+// openSource opens the file or device to copy, and returns its size in bytes. Unless raw is set, it refuses a container
+// format such as qcow2.
 func openSource(v *volume.Volume, path string, raw bool) (src *os.File, size int64, err error) {
 	limit, err := v.ImageSize()
 	if err != nil {
@@ -319,8 +325,9 @@ func copySource(ctx context.Context, v *volume.Volume, src *os.File, size int64,
 	return nil
 }
 
-// nextData returns the first range of src from off on that is no hole, or an empty one. Where the system cannot tell,
-// the rest counts as data. So does the last sector, whose read fails if the file has shrunk meanwhile.
+// nextData returns the first range of src at or after off that is not a hole, or an empty range. If the system cannot
+// find holes, the rest of the file counts as data. The last sector always counts as data, so that reading it fails if
+// the file has shrunk meanwhile.
 func nextData(src *os.File, off, size int64) record.Extent {
 	const sector = 512
 	lo, err := src.Seek(off, unix.SEEK_DATA)

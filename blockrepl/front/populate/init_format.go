@@ -12,10 +12,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: init.go. Does: recognizes a file that only contains a disk, which no client could boot or mount from
-// a volume. Goes to: a refusal that names the conversion.
+// Comes from: init.go. Does: recognizes a file in a container format such as qcow2, which no client could boot or mount
+// if it were copied to a volume as it is. Goes to: a refusal that names the conversion.
 
-// checkRaw refuses a file that is a container.
+// checkRaw refuses a file that is in a container format, such as qcow2, instead of being a raw disk image.
 func checkRaw(f *os.File) error {
 	head := make([]byte, container.HeadBytes)
 	n, err := f.ReadAt(head, 0)
@@ -29,10 +29,10 @@ func checkRaw(f *os.File) error {
 	return nil
 }
 
-// checkRawImage is checkRaw for an image that is to become the volume as it is.
+// checkRawImage applies checkRaw to the volume's own image file, for an init that keeps the file's content.
 func checkRawImage(ctx context.Context, v *volume.Volume) error {
 	status, err := v.StatusSoon(ctx)
-	if err != nil || !status.Blank || v.Local().Late != "" { // Volume.Init refuses one that exists or has no open image
+	if err != nil || !status.Blank || v.Local().Late != "" { // Volume.Init refuses a volume that exists or has no open image
 		return err
 	}
 	f, err := os.Open(v.Local().Image)

@@ -11,8 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a volume's table of writers. Does: decides, without I/O, which clone or restore owns the volume,
-// and whether another may follow it. Goes to: reserve.go.
+// Comes from: a volume's client map. Does: decides, without I/O, which clone or restore owns the volume, and whether
+// another may follow it. Goes to: reserve.go.
 
 // The kinds of jobs.
 const (
@@ -20,25 +20,29 @@ const (
 	kindRestore = writers.JobRestore
 )
 
-// Job is one run of a command that fills a volume. Package writers has its stored form.
+// Job is one run of a clone or restore command that fills a volume. It is stored as a client identity in the volume's
+// client map; package writers defines that form.
 type Job writers.Job
 
 const (
-	// atMax bounds Job.At, in bytes. It admits any snapshot's name.
+	// atMax bounds Job.At, in bytes. Every snapshot name fits.
 	atMax = 64
-	// jobBytesMax bounds a new job's stored form. With the digits of a generation it still fits in an identity.
+	// jobBytesMax bounds the stored form of a new job, in bytes. The job then still fits in a client identity after the
+	// digits of a generation are added.
 	jobBytesMax = 230
 )
 
 func (j *Job) identity() string { return (*writers.Job)(j).Identity() }
 
-// writerGenerations maps each identity that has attached to a volume to its newest generation.
+// writerGenerations maps each client identity that has attached to a volume to its newest generation, the number of the
+// record that registered the attachment.
 type writerGenerations map[string]record.Seq
 
-// owner returns the volume's newest job, or nil.
+// owner returns the newest clone or restore job that has attached to the volume, or nil.
 func (t writerGenerations) owner() *Job { return (*Job)(writers.Owner(t)) }
 
-// fence returns the lowest generation that the table has not seen.
+// fence returns the lowest generation above all those in t. Passed to AttachSelf, it makes the attachment fail if
+// anybody has attached since t was read.
 func (t writerGenerations) fence() (gen record.Seq) {
 	for _, g := range t {
 		gen = max(gen, g)
@@ -46,7 +50,8 @@ func (t writerGenerations) fence() (gen record.Seq) {
 	return gen + 1
 }
 
-// client returns a real client that has written to the volume, or "".
+// client returns the identity of a client that has written to the volume, or "". Clones, restores and inits do not
+// count as clients.
 func (t writerGenerations) client() string {
 	for _, identity := range slices.Sorted(maps.Keys(t)) {
 		if _, isJob := writers.ParseJob(identity); !isJob && identity != volume.InitIdentity {
@@ -70,10 +75,11 @@ func (j *Job) mayFollow(earlier *Job) bool {
 	case j.Kind != earlier.Kind:
 		return false
 	case j.Kind == kindRestore:
-		return true // it begins by discarding everything, and operators try one moment after the other
+		return true // a restore begins by discarding everything, and operators try one point in time after another
 	case j.Source != earlier.Source:
 		return false
 	}
-	// A complete clone never changes: the earlier job may be cut off, and still about to rename it.
+	// A complete clone must not be overwritten with another state, because the earlier job may only be cut off, and
+	// still about to rename it.
 	return j.Seq == earlier.Seq || !earlier.Done && j.At == earlier.At
 }

@@ -17,8 +17,8 @@ const lostListed = 64
 
 // lostError means that blocks of old content are damaged on every server that answers and has the snapshot.
 type lostError struct {
-	list  []record.Extent // the first lostListed, ascending
-	bytes int64           // of all that were found
+	list  []record.Extent // the first lostListed lost ranges, ascending
+	bytes int64           // total size of all lost ranges, listed or not
 }
 
 func (e *lostError) Error() string {
@@ -37,7 +37,8 @@ func (e *lostError) add(lost []record.Extent) {
 	}
 }
 
-// readOld reads old content. Lost blocks read as zeroes if acceptLoss is set, and are a *lostError otherwise.
+// readOld reads a snapshot's content into p. Blocks that no server can read become zeroes if acceptLoss is set, and
+// cause a *lostError otherwise.
 func readOld(ctx context.Context, old *pointintime.Reader, p []byte, off int64, acceptLoss bool) error {
 	list, err := old.Salvage(ctx, p, off)
 	if err != nil || len(list) == 0 || acceptLoss {

@@ -16,11 +16,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the command backup remove, and the archiver before it prunes. Does: adds to the needs that the archive shows
-// those that only the servers know: running restores, and restored volumes that are not described yet (rule H4). Goes
-// to: the caller.
+// Comes from: the command backup remove, and the archiver before it prunes. Does: lists the reasons to keep a volume's
+// backups. To those that the archive shows, it adds those that only the servers know: running restores, and restored
+// volumes that the archive does not describe yet (rule H4). Goes to: the caller.
 
-// needsRoute returns the states of an archived volume that a server's restores read, or that its volumes began from.
+// needsRoute asks a server which states of an archived volume it still needs: those that its running restores read, and
+// those from which its volumes began.
 var needsRoute = relay.Route[needsRequest, []archive.Need]{Path: "/peer/archive/needs"}
 
 type needsRequest struct {
@@ -47,14 +48,15 @@ func (s *Service) localNeeds(_ context.Context, q needsRequest) (list []archive.
 	return list, nil
 }
 
-// isRecoveredFrom reports whether the directory says that a volume began with an image of source.
+// isRecoveredFrom reports whether the cluster's directory says that volume id was recovered from an image of volume
+// source.
 func (s *Service) isRecoveredFrom(id, source record.VolumeID) bool {
 	entry, _ := s.server.Directory().Metadata().Volume(id)
 	return slices.ContainsFunc(entry.Terms, func(e terms.Event) bool { return e.Cause == terms.Recovered && e.Origin.Volume == source })
 }
 
-// Needs returns the reasons to keep states of a's volume. c is the catalog of a's store. A server that does not
-// answer runs no restore, and its volumes count as far as the archive describes them.
+// Needs returns the reasons to keep archived states of the volume of archive a. c is the catalog of a's store. A server
+// that does not answer is assumed to run no restore, and its volumes count only as far as the archive describes them.
 func (s *Service) Needs(ctx context.Context, c *archive.Catalog, a *archive.Archive) ([]archive.Need, error) {
 	var known []archive.Need
 	servers := s.server.Directory().View().Where(func(o directory.Seen) bool { return !o.Door })
@@ -69,15 +71,15 @@ func (s *Service) Needs(ctx context.Context, c *archive.Catalog, a *archive.Arch
 	return slices.Concat(ours, described), cmp.Or(err, ctx.Err())
 }
 
-// catalogKept is how long one reading of the catalog serves the prunings of all volumes. The next reading lists
-// the volumes again, and reads only those that have changed.
+// catalogKept is how long the archive's catalog is cached for pruning the backups of all volumes. The next reading
+// lists the volumes again, and reads only those that have changed.
 const catalogKept = 10 * time.Minute
 
 // cachedCatalog is the catalog of the server's own archive.
 type cachedCatalog struct {
 	mu      sync.Mutex // guards the other fields
 	catalog *archive.Catalog
-	reader  *archive.CatalogReader // for store and key
+	reader  *archive.CatalogReader // valid for the store and key below
 	store   string
 	key     archive.Key
 	read    time.Time

@@ -19,10 +19,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
-// Service runs these commands on one server. It is safe for concurrent use.
+// Service runs clones, rollbacks, restores and drills on one server. It is safe for concurrent use.
 type Service struct {
 	server  *server.Server
-	placing chan struct{} // held while a clone is placed
+	placing chan struct{} // a lock, held while a clone chooses its servers
 	running sync.Map      // id of a job, or name of a drill → its context.Context
 	reading sync.Map      // the *planned of each running restore → the name of the volume that it fills
 	catalog cachedCatalog

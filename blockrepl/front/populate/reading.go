@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package browse. Does: plans a restore that will only be read, so that both mean the same bytes. Goes to:
-// archive.Plan.Open.
+// Comes from: package browse. Does: plans the reading of a backup with the code that plans a restore, so that both give
+// the same bytes. Goes to: archive.Plan.Open.
 
 // Reading is the plan of a backup that is opened instead of restored.
 type Reading struct {
@@ -22,19 +22,20 @@ type Reading struct {
 	Remarks []string
 }
 
-// PlanReading plans the state that a restore of the archived volume name would give at a moment, or the newest state if at
-// is "". It avoids the long listings, so the plan may lack objects that a restore would have found missing.
+// PlanReading plans the state that a restore of the archived volume name would give at the moment at, or the newest
+// state if at is "". It avoids the long listings of the archive, so unlike a restore it may not notice that objects are
+// missing.
 func PlanReading(ctx context.Context, s *server.Server, name, at string) (*Reading, error) {
 	return planReading(ctx, s, name, at, true)
 }
 
-// PlanReadingChecked is like PlanReading, but passes over an incomplete base, as a restore does.
+// PlanReadingChecked is like PlanReading, but skips a base (full backup) that lacks objects, as a restore does.
 func PlanReadingChecked(ctx context.Context, s *server.Server, name, at string) (*Reading, error) {
 	return planReading(ctx, s, name, at, false)
 }
 
 func planReading(ctx context.Context, s *server.Server, name, at string, near bool) (*Reading, error) {
-	q := &client.FromArchiveRequest{To: at, AcceptLoss: true} // a reader needs no options
+	q := &client.FromArchiveRequest{To: at, AcceptLoss: true} // AcceptLoss ignores unusable volume options, which a reader does not need
 	plan, report, err := planRequest(ctx, s, name, record.VolumeID{}, q, near)
 	if err != nil {
 		return nil, err

@@ -15,17 +15,17 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: clone and restore. Does: reserves a volume for one job, connects that job to it, and records when
-// the content is complete. Goes to: the volume's table of writers (job.go).
+// Comes from: clone and restore. Does: reserves a volume for one job, connects that job to the volume, and records when
+// the content is complete. Goes to: the volume's client map (job.go).
 //
-// Safety does not depend on knowing whether an earlier job still runs. Each job writes with a higher token than
-// the one before, so the master discards the earlier job's writes.
+// Safety does not depend on knowing whether an earlier job still runs. Each job writes with a higher token than the one
+// before, so the master discards the earlier job's writes.
 
 // runsRoute asks a server whether it is running the job with the id {name}.
 var runsRoute = relay.Route[relay.None, bool]{Path: "GET /v1/jobs/{name}"}
 
 const (
-	// runningWait bounds that question. A server that takes longer counts as stopped.
+	// runningWait bounds a call of runsRoute. If a server takes longer to answer, its job counts as stopped.
 	runningWait = 3 * time.Second
 	// recordTries bounds the attempts to record a job while others attach to the volume, and recordPause
 	// separates them.
@@ -33,7 +33,7 @@ const (
 	recordPause = 100 * time.Millisecond
 )
 
-// startJob returns a job that counts as running until ctx ends or end is called.
+// startJob returns a new job with a random id. The job counts as running until ctx ends or end is called.
 func (s *Service) startJob(ctx context.Context, kind string, source record.VolumeID, seq uint64, at string) (j Job, end func()) {
 	j = s.describeJob(kind, source, seq, at)
 	j.ID = fmt.Sprintf("%016x", rand.Uint64())
@@ -41,7 +41,7 @@ func (s *Service) startJob(ctx context.Context, kind string, source record.Volum
 	return j, func() { s.running.Delete(j.ID) }
 }
 
-// describeJob returns a job without an id, which is enough for admit.
+// describeJob returns a Job without an id, and does not register it as running. That is enough for the checks of admit.
 func (s *Service) describeJob(kind string, source record.VolumeID, seq uint64, at string) Job {
 	return Job{Kind: kind, Source: source, Seq: seq, At: at[:min(len(at), atMax)], Server: s.server.ID()}
 }
@@ -52,13 +52,14 @@ func (s *Service) Runs(id string) bool {
 	return ok && ctx.(context.Context).Err() == nil
 }
 
-// runsAt is like Runs, for any server.
+// runsAt reports whether server at is running the job or drill with that id. It returns false if the server does not
+// answer.
 func (s *Service) runsAt(ctx context.Context, at record.ServerID, id string) bool {
 	runs, err := runsRoute.On(id, record.VolumeID{}).Within(runningWait).Call(ctx, s.server.Relay, at, relay.None{})
 	return err == nil && runs
 }
 
-// admit returns why j may not take v over, or nil.
+// admit returns the reason why job j may not become the owner of volume v, or nil if it may.
 func (s *Service) admit(ctx context.Context, v *volume.Volume, table writerGenerations, j *Job) error {
 	switch owner := table.owner(); {
 	case table.client() == "" && (isClone(v, table) || j.Kind == kindClone && wire.Prefilled(v.UUID())):
@@ -92,7 +93,8 @@ func (s *Service) describe(j *Job) string {
 	return fmt.Sprintf("%s of %s (number %d)", j.Kind, source, j.Seq)
 }
 
-// reserve makes the clone j the owner of v. complete is set if an earlier run of the same clone has copied everything.
+// reserve makes the clone job j the owner of volume v. complete is set if an earlier run of the same clone has copied
+// everything.
 func (s *Service) reserve(ctx context.Context, v *volume.Volume, j Job) (complete bool, err error) {
 	err = recordJob(ctx, v, func(table writerGenerations) (*Job, error) {
 		owner := table.owner()
@@ -122,7 +124,8 @@ func ownedBy(v *volume.Volume, table writerGenerations, id string) (*Job, error)
 	return owner, table.checkUnused(v.Name())
 }
 
-// recordJob stores the job that decide returns. It calls decide again if the table has changed meanwhile.
+// recordJob stores the job that decide returns as the owner of v. It calls decide again if the volume's client map has
+// changed meanwhile.
 func recordJob(ctx context.Context, v *volume.Volume, decide func(writerGenerations) (*Job, error)) error {
 	for try := 1; ; try++ {
 		table, err := v.CurrentWriters(ctx)
@@ -142,7 +145,8 @@ func recordJob(ctx context.Context, v *volume.Volume, decide func(writerGenerati
 	}
 }
 
-// storeJob replaces the owner in table with j. It returns volume.ErrAborted if another entry came first.
+// storeJob makes j the owner of v, by attaching to v with j as the client identity. It returns volume.ErrAborted if
+// anybody else has attached since table was read.
 func storeJob(ctx context.Context, v *volume.Volume, table writerGenerations, j Job) error {
 	j.After = 0
 	if owner := table.owner(); owner != nil {
@@ -156,7 +160,7 @@ func storeJob(ctx context.Context, v *volume.Volume, table writerGenerations, j 
 		return err
 	}
 	v.AwaitRelease(ctx)
-	// On a shared volume the master's fence ignores other identities.
+	// Check that j has become the owner, because on a shared volume the master's fence ignores other identities.
 	if table, err = v.Writers(ctx); err == nil && table.owner().identity() != j.identity() {
 		return volume.ErrAborted
 	}

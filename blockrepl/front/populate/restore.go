@@ -19,20 +19,21 @@ import (
 )
 
 // Comes from: the restore command, with a plan from restore_plan.go. Does: replays an archive into an unused volume.
-// Goes to: restore_local.go if a new volume may replace that; otherwise the loader of init.go, and restore_note.go.
+// Goes to: restore_local.go if a new volume may replace the unused one; otherwise the loader of init.go, and
+// restore_note.go.
 
 // restore is one run of FromArchive.
 type restore struct {
 	*Service
 	content
-	v      *volume.Volume // after a restore from drafts the new volume, or nil if this server has yet to add it
+	v      *volume.Volume // the destination; after a restore from staging images the new volume, or nil if this server has yet to add it
 	plan   *planned
 	job    Job
 	report *client.FromArchiveReport
 }
 
-// FromArchive restores an archived state into v. If the store becomes unreachable, it waits and resumes where
-// it stopped. Into a partial volume it also resumes an earlier run of the same request.
+// FromArchive restores an archived state into v. If the archive's store becomes unreachable, it waits and resumes where
+// it stopped. If v is a partial volume (NAME.partial), it also resumes an earlier run of the same request.
 func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.FromArchiveRequest) (r client.FromArchiveReport, err error) {
 	size, err := v.ImageSize()
 	if err != nil {
@@ -88,7 +89,8 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	return r, nil
 }
 
-// throughJournal writes the content to the volume as a client.
+// throughJournal restores by writing the content to the volume as a client would, so that every write passes through
+// the journal.
 func (r *restore) throughJournal(ctx context.Context) error {
 	v := r.v
 	r.content = content{from: r.report.From, copy: r.replay}
@@ -98,29 +100,31 @@ func (r *restore) throughJournal(ctx context.Context) error {
 	if err := r.mustNote(ctx, v, r.finalNote(v.Name())); err != nil {
 		return fmt.Errorf("%w: volume %s has its content, but no record of its origin; type the command again: %w", replica.ErrIncomplete, v.Name(), err)
 	}
-	if status, err := v.StatusSoon(ctx); err == nil { // the restore has succeeded either way
+	if status, err := v.StatusSoon(ctx); err == nil { // an error is ignored, because the restore has already succeeded
 		r.report.UUID, r.report.State, r.report.Servers = status.Config.UUID.String(), client.VolumeState(status.State), copiesOf(&status)
 	}
 	return nil
 }
 
-// finalNote returns the settings that a whole volume of that name gets.
+// finalNote returns the roster settings for a completely restored volume of that name. They record which archived
+// volume it continues, and clear the restore's progress.
 func (r *restore) finalNote(name string) roster.Settings {
 	origin := archive.Origin{Volume: r.job.Source, Number: record.Seq(r.report.Number), Time: r.server.Wall(), SameName: isNamedAfter(name, r.plan.from.Name)}
-	// A lost volume is also replaced under the name that it had at the restored time. One that lives here has given that name up.
+	// A restore also replaces a lost source if it uses the name that the source had at the restored time. That does not
+	// apply to a source that still lives in this cluster, because such a source has given the name up.
 	if source, _ := r.server.Directory().Metadata().Volume(r.job.Source); source.State != directory.Living && isNamedAfter(name, r.plan.called) {
 		origin.SameName = true
 	}
 	return roster.Settings("").With(roster.KeyContinues, origin.String()).With(roster.KeyRestoring, "").WithClaim(r.report.Claim)
 }
 
-// isNamedAfter reports whether a volume has the name of its source, or will when it is no longer partial.
+// isNamedAfter reports whether name equals the source's name, apart from a suffix ".partial".
 func isNamedAfter(name, source string) bool {
 	return strings.TrimSuffix(name, client.PartialSuffix) == source
 }
 
-// reserveFor makes the job the owner of the volume, and returns the one before. The journal may follow the drafts, so it
-// may be called twice.
+// reserveFor makes the restore's job the owner of the volume, and returns the previous owner. It may be called twice,
+// because a restore falls back from staging images to writing through the journal.
 func (r *restore) reserveFor(ctx context.Context) (earlier *Job, err error) {
 	err = recordJob(ctx, r.v, func(table writerGenerations) (*Job, error) {
 		earlier = table.owner()
@@ -129,7 +133,8 @@ func (r *restore) reserveFor(ctx context.Context) (earlier *Job, err error) {
 	return earlier, err
 }
 
-// begin reserves the volume, decides whether to resume the job before, and returns the id of this one.
+// begin reserves the volume for this restore, and decides whether to resume the previous job's work. It returns the id
+// of this restore's job.
 func (r *restore) begin(ctx context.Context) (string, error) {
 	earlier, err := r.reserveFor(ctx)
 	if err != nil {
@@ -155,13 +160,13 @@ func (r *restore) replay(ctx context.Context, put func(image.Change) error, flus
 	noted := time.Now()
 	return r.read(ctx, to, func() {
 		if notes && time.Since(noted) >= min(max(time.Since(began)/10, noteEveryMin), noteEveryMax) && flush() == nil {
-			_ = r.note(ctx, r.v, progressNote(&r.job, r.plan.Plan)) // the note before stays true
+			_ = r.note(ctx, r.v, progressNote(&r.job, r.plan.Plan)) // if this fails, the previous note of progress is still valid
 			noted = time.Now()
 		}
 	})
 }
 
-// read carries out the plan, and calls stepped after each of its steps.
+// read replays the archive into to, according to the plan. It calls stepped after each step of the plan.
 func (r *restore) read(ctx context.Context, to *restored, stepped func()) error {
 	work := r.v.BeginWork("restore", r.report.ReadBytes)
 	from := r.report.From
@@ -185,22 +190,24 @@ func (r *restore) read(ctx context.Context, to *restored, stepped func()) error 
 	return err
 }
 
-// frontBytes is the size of the volume's start, which is written last. An interrupted restore thus shows no
-// partition table or file system, and cannot be mistaken for a complete one. A partial volume has its name for that.
+// frontBytes is how much of the volume's start a restore writes last. An interrupted restore thus shows no partition
+// table or file system, and cannot be mistaken for a complete one. A partial volume does not need this, because its
+// name shows that it is incomplete.
 const frontBytes = 1 << 20
 
-// restored is the destination of an archive.Plan.
+// restored receives the content that an archive.Plan restores, and passes it on to put.
 type restored struct {
 	put   func(image.Change) error
-	size  int64 // of the destination
+	size  int64 // size of the destination volume
 	had   int64 // size of the archived volume
-	wrote int64 // bytes, excluding zeroes
+	wrote int64 // bytes written, excluding zeroes
 	front []byte
-	// blankFrom is the offset from which on the destination holds only zeroes, so that none need to be put there.
+	// blankFrom is the offset beyond which the destination holds only zeroes, so that Zero can skip that range.
 	blankFrom int64
 }
 
-// destination returns the destination of this run, which is blank unless the run continues another.
+// destination returns the receiver for the content of this restore. It assumes that the volume holds only zeroes,
+// unless the restore resumes an earlier run.
 func (r *restore) destination(put func(image.Change) error) *restored {
 	to := &restored{put: put, size: r.report.VolumeBytes}
 	if r.report.Resumed {
@@ -260,7 +267,7 @@ func (r *restored) Resize(size int64) error {
 }
 
 func (r *restored) end() error {
-	for _, c := range slices.Backward(image.Writes(r.front, 0, false)) { // the first sector comes last
+	for _, c := range slices.Backward(image.Writes(r.front, 0, false)) { // backwards, so that the volume's first sector is written last
 		if err := r.put(c); err != nil {
 			return err
 		}

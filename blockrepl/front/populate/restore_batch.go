@@ -21,7 +21,7 @@ import (
 const (
 	changeHeader = 21
 	batchTrailer = 43
-	batchDataMax = 4 << 20 // when unpacked
+	batchDataMax = 4 << 20 // bounds the data of a batch after decompression
 )
 
 var errBadBatch = errors.New("malformed batch of a restore")
@@ -38,7 +38,7 @@ func appendChange(b []byte, c image.Change) []byte {
 	return b
 }
 
-// endBatch appends all of h but its changes.
+// endBatch appends the note and the trailer of h to the changes already encoded in b.
 func endBatch(b []byte, h *staging.Batch) []byte {
 	le := binary.LittleEndian
 	b = append(append(append(b, h.Note...), h.Key[:]...), h.Volume[:]...)

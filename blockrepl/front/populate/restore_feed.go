@@ -15,43 +15,47 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the replay of an archive. Does: gathers its changes into numbered batches, and sends each to all
-// members that still have a draft, a few at a time. Goes to: restore_batch.go, and package staging on each member.
+// Comes from: the replay of an archive. Does: gathers its changes into numbered batches, and sends each batch to all
+// members that still have a staging image, a few batches at a time. Goes to: restore_batch.go, and package staging on
+// each member.
 
 const (
 	// batchBytes bounds the data of a batch. Each change counts as image.BlockBytes at least. A link pools
 	// its buffer for writes of up to 4 MiB, and one batch fits in that.
 	batchBytes = 2 << 20
-	// batchesMax bounds the batches in flight; at it the replay waits.
+	// batchesMax bounds the batches in flight. At that bound the replay of the archive waits.
 	batchesMax = 12
-	// compareMin is the length of the shortest write that is compared with the draft first.
+	// compareMin is the length from which a write is first compared with the staging image, and skipped if the image
+	// has the same data.
 	compareMin = 64 << 10
 )
 
 var errTooFew = errors.New("too few of the volume's servers answer")
 
-// feed sends the content of one run. Its methods belong to the goroutine of the replay.
+// feed sends the content of one restore to the staging images on the members. Only the goroutine that replays the
+// archive may call its methods.
 type feed struct {
-	ctx  context.Context // of the run
+	ctx  context.Context // the restore's context
 	spec staging.Spec
 	gate *pacer.Gate
 	send func(ctx context.Context, to record.ServerID, batch []byte) error
-	// enough reports whether these servers can found the volume.
+	// enough reports whether staging images on these servers suffice to create the volume.
 	enough func(servers []record.ServerID) bool
-	// holds reports whether the draft of self has p at off. It is nil unless all drafts began empty.
+	// holds reports whether this server's staging image already has the data p at off. It is nil unless all staging
+	// images began empty.
 	holds func(p []byte, off int64) bool
 	self  record.ServerID
 
 	number   uint64
-	open     []byte        // the changes of the next batch
-	hull     record.Extent // covers them
-	room     int64         // left in that batch; 0 if it is not begun
-	limit    int64         // its room at the beginning
+	open     []byte        // the encoded changes of the next batch
+	hull     record.Extent // the smallest range that covers the changes in open
+	room     int64         // bytes left in the next batch; 0 if it is not begun
+	limit    int64         // the capacity of the next batch, in bytes
 	inflight []sentBatch   // oldest first
 
 	mu      sync.Mutex
-	servers []record.ServerID // have applied every batch that has ended
-	failure error             // of the first that has dropped out
+	servers []record.ServerID // the servers that have applied every finished batch
+	failure error             // the error of the first server that has dropped out
 }
 
 type sentBatch struct {
@@ -59,7 +63,8 @@ type sentBatch struct {
 	done chan struct{}
 }
 
-// put implements content.copy's put.
+// put adds a change to the next batch, unless the staging images already have its data. It serves as the argument put
+// of content.copy.
 func (f *feed) put(c image.Change) error {
 	if c.Kind == record.KindWrite && f.isKnown(c) {
 		return nil
@@ -67,8 +72,8 @@ func (f *feed) put(c image.Change) error {
 	return f.add(c)
 }
 
-// isKnown reports whether the drafts have a write already. A base holds most of the records that were written while it
-// was made, and all of them are replayed.
+// isKnown reports whether the staging images already have the data of write c. That is common, because a base (full
+// backup) contains most of the records that were written while it was made, and yet all those records are replayed.
 func (f *feed) isKnown(c image.Change) (known bool) {
 	if f.holds == nil || c.Len < compareMin {
 		return false
@@ -84,7 +89,7 @@ func (f *feed) isKnown(c image.Change) (known bool) {
 	return slices.Contains(servers, f.self) && f.holds(c.Data, c.Off)
 }
 
-// add appends a change, in pieces if it must, and sends the batches that fill up.
+// add appends a change to the next batch, and sends each batch that fills up. It splits a write that does not fit.
 func (f *feed) add(c image.Change) error {
 	for c.Len > 0 {
 		if f.room == 0 {
@@ -113,7 +118,8 @@ func (f *feed) add(c image.Change) error {
 	return nil
 }
 
-// flush sends the open batch, with a note that covers all changes so far.
+// flush sends the current batch to the remaining servers. note describes the restore's progress after all changes so
+// far, and last marks the final batch.
 func (f *feed) flush(note string, last bool) error {
 	for len(f.inflight) >= batchesMax {
 		f.awaitOldest()
@@ -134,7 +140,7 @@ func (f *feed) flush(note string, last bool) error {
 	f.hull = record.Extent{}
 	f.room = 0
 	f.limit = 0
-	go func() { // wait awaits it
+	go func() { // feed.wait waits for this goroutine
 		defer close(sent.done)
 		defer endStep()
 		var all sync.WaitGroup
@@ -146,7 +152,7 @@ func (f *feed) flush(note string, last bool) error {
 	return nil
 }
 
-// note drops a server that has missed a batch.
+// note drops server id from the restore if err is not nil, because that server has then missed a batch.
 func (f *feed) note(id record.ServerID, err error) {
 	if err == nil {
 		return
@@ -157,7 +163,7 @@ func (f *feed) note(id record.ServerID, err error) {
 	f.failure = cmp.Or(f.failure, fmt.Errorf("server %s: %w", id, err))
 }
 
-// left returns the servers that have missed nothing so far, and an error if they are too few.
+// left returns the servers that have missed no batch so far, or an error if they are too few to create the volume.
 func (f *feed) left() ([]record.ServerID, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -167,13 +173,14 @@ func (f *feed) left() ([]record.ServerID, error) {
 	return f.servers, nil
 }
 
-// awaitOldest returns at the latest when the calls time out.
+// awaitOldest waits for the oldest batch in flight. It returns at the latest when that batch's calls time out.
 func (f *feed) awaitOldest() {
 	<-f.inflight[0].done
 	f.inflight = f.inflight[1:]
 }
 
-// wait waits for all batches, and then is like left.
+// wait waits for all batches in flight. It returns the servers that have missed no batch, or an error if they are too
+// few.
 func (f *feed) wait() ([]record.ServerID, error) {
 	for len(f.inflight) > 0 {
 		f.awaitOldest()

@@ -25,27 +25,27 @@ import (
 )
 
 // Comes from: restore.go, for a partial volume that is to become NAME. Does: reads the archive once, on this server,
-// into a draft on each member, and creates NAME on those as a clone is created. Goes to: restore_feed.go, and
-// CreateClone.
+// into a staging image on each member, and creates NAME from those images as a clone is created. Goes to:
+// restore_feed.go, and CreateClone.
 //
 // The partial volume stays empty, and NAME has its content before its first record. So no journal holds that content,
-// and the archive gets it as a base only. A member that drops out gets a resync once NAME exists.
+// and the archive gets it only as a base (full backup). A member that drops out gets a resync once NAME exists.
 //
-// Each draft notes how far it has come. A later run, at any member, continues on the drafts that suit its plan, if they
-// are enough to found the volume. A server that restarts has lost its draft.
+// Each staging image notes how far it has come. A later run, at any member, continues on the staging images that suit
+// its plan, if they are enough to create the volume. A server that restarts has lost its staging image.
 
-// batchTimeouts bounds a member's answer to a batch, in peer timeouts. The last batch waits for an fsync of the whole
-// draft, and has only the limit of any call.
+// batchTimeouts bounds the wait for a member's answer to a batch, as a multiple of the peer timeout. The last batch has
+// only the general limit of a call, because it waits for an fsync of the whole staging image.
 const batchTimeouts = 10
 
 // beginRequest is the request of beginStep.
 type beginRequest struct {
 	Job  string `json:"job"`
-	Name string `json:"name"` // of the restored volume
+	Name string `json:"name"` // the restored volume's final name
 	staging.Start
 }
 
-// The steps, each on a member of the partial volume.
+// The steps of a restore into staging images. Each is sent to a member of the partial volume.
 var (
 	progressStep = relay.Route[relay.None, staging.Progress]{Path: "/v1/volumes/{name}/restore-progress"}
 	beginStep    = relay.Route[beginRequest, relay.None]{Path: "/v1/volumes/{name}/restore-begin"}
@@ -79,12 +79,12 @@ func specOf(partial *volume.Volume, j *Job, name string) staging.Spec {
 	return staging.Spec{Key: partial.UUID(), Volume: cloneID(partial.UUID(), j.ID), Name: name, Source: j.Source}
 }
 
-// allStage reports whether every linked server can take part in a restore from drafts, which needs TLS.
+// allStage reports whether every linked server can take part in a restore into staging images, which needs TLS.
 func (s *Service) allStage() bool {
 	return !slices.ContainsFunc(s.server.Host().Links.Up(), func(l *peer.Link) bool { return !l.Private() })
 }
 
-// checkFinal validates the part of a request that concerns the volume which replaces v.
+// checkFinal validates the name and options of the final volume, which is to replace the partial volume v.
 func (s *Service) checkFinal(ctx context.Context, v *volume.Volume, final *client.FinalVolume) error {
 	if !client.ValidName(final.Name) || !resumable(v) {
 		return fmt.Errorf("%w: %q cannot replace %s: that needs a valid name, and a volume whose name ends in %s", server.ErrBadRequest, final.Name, v.Name(), client.PartialSuffix)
@@ -95,15 +95,18 @@ func (s *Service) checkFinal(ctx context.Context, v *volume.Volume, final *clien
 	return s.server.Lifecycle().Available(ctx, final.Name)
 }
 
-// mayStage reports whether the partial volume can be replaced: it holds nothing, and not the image of its successor.
+// mayStage reports whether the restore may use staging images, and replace the partial volume with a new volume called
+// name. The partial volume must be empty, must not be pinned to its server, and must not use the image file that the
+// new volume will need.
 func (r *restore) mayStage(table writerGenerations, name string) bool {
 	_, written := table[volume.InitIdentity]
 	return r.allStage() && !written && !wire.Prefilled(r.v.UUID()) && r.v.Pinned() == "" &&
 		filepath.Base(r.v.Local().Image) != filepath.Base(datadir.ImageFile("", name))
 }
 
-// fromStagingImages restores into drafts, and creates the final volume. It returns false and no error if too few members can
-// begin one, and the partial volume must be filled instead.
+// fromStagingImages restores into a staging image on each member, and creates the final volume from those images. It
+// returns false and no error if too few members can begin a staging image, and the partial volume must be filled
+// instead.
 func (r *restore) fromStagingImages(ctx context.Context, final *client.FinalVolume) (made bool, err error) {
 	if _, err := checkOverwrite(ctx, r.v); err != nil {
 		return false, err
@@ -146,7 +149,8 @@ func (r *restore) fromStagingImages(ctx context.Context, final *client.FinalVolu
 	return true, nil
 }
 
-// withWitnesses returns the founders, given the members that have a draft. A witness needs only a link.
+// withWitnesses returns the new volume's initial members: those in staged, which have a staging image, and the
+// witnesses that this server has a link to.
 func (c *clone) withWitnesses(staged []record.ServerID) (initialMembers []record.ServerID) {
 	for _, m := range c.roster {
 		if slices.Contains(staged, m.ID) || m.Role == roster.Witness && slices.Contains(c.s.server.Linked(), m.ID) {
@@ -156,7 +160,8 @@ func (c *clone) withWitnesses(staged []record.ServerID) (initialMembers []record
 	return initialMembers
 }
 
-// newFeed returns a feed for the copies of c. Asynchronous ones would slow it down, and get a resync instead.
+// newFeed returns a feed that sends the restored content to the members of c that hold a copy. Asynchronous copies are
+// left out and get a resync later, because they would slow the restore down.
 func (r *restore) newFeed(ctx context.Context, c *clone) *feed {
 	f := &feed{ctx: ctx, spec: specOf(r.v, &r.job, c.Volume), gate: &r.v.Share.Populate, self: r.server.ID()}
 	var all []record.ServerID
@@ -180,7 +185,8 @@ func (r *restore) newFeed(ctx context.Context, c *clone) *feed {
 	return f
 }
 
-// beginStagingImages readies the drafts of f's servers, and drops the servers that have none then.
+// beginStagingImages has each server of f begin a staging image, or continue one from an earlier run. It drops the
+// servers that fail from f.
 func (r *restore) beginStagingImages(ctx context.Context, c *clone, f *feed) error {
 	found := map[record.ServerID]staging.Progress{}
 	for _, a := range progressStep.On(c.Partial, c.partialID).Within(runningWait).All(ctx, r.server.Relay, f.servers, relay.None{}) {
@@ -189,7 +195,7 @@ func (r *restore) beginStagingImages(ctx context.Context, c *clone, f *feed) err
 	kept, mark := r.job.resumption(f.servers, found, r.plan.StepsOf)
 	dataBytes, err := r.plan.BaseBytes(ctx)
 	if err != nil {
-		dataBytes = r.plan.Base.Bytes() // the replay waits for the store, or reports its error
+		dataBytes = r.plan.Base.Bytes() // use an estimate; the replay waits for the store, or reports its error
 	}
 	start := staging.Start{SizeBytes: r.report.VolumeBytes, DataBytes: min(r.report.VolumeBytes, dataBytes)}
 	r.report.Resumed = f.enough(kept) && r.plan.Resume(mark)
@@ -210,7 +216,8 @@ func (r *restore) beginStagingImages(ctx context.Context, c *clone, f *feed) err
 	return err
 }
 
-// stagingNote is what a draft remembers of its run.
+// stagingNote is stored with a staging image. It says which state is being restored and how far the restore has come,
+// so that a later run can resume.
 type stagingNote struct {
 	At   string `json:"at"`
 	Seq  uint64 `json:"seq"`
@@ -218,12 +225,12 @@ type stagingNote struct {
 }
 
 func (r *restore) stagingNote() string {
-	text, _ := json.Marshal(stagingNote{r.job.At, r.job.Seq, r.plan.Mark()}) // strings and a number
+	text, _ := json.Marshal(stagingNote{r.job.At, r.job.Seq, r.plan.Mark()}) // cannot fail for strings and a number
 	return string(text)
 }
 
-// resumption returns the servers whose drafts j can continue, and the mark of the one that lags most. stepsOf is
-// archive.Plan.StepsOf.
+// resumption returns the servers whose staging images job j can continue, and the progress mark of the image that lags
+// most. stepsOf is archive.Plan.StepsOf.
 func (j *Job) resumption(servers []record.ServerID, found map[record.ServerID]staging.Progress, stepsOf func(string) int) (kept []record.ServerID, mark string) {
 	for _, id := range servers {
 		var n stagingNote
@@ -238,13 +245,13 @@ func (j *Job) resumption(servers []record.ServerID, found map[record.ServerID]st
 	return kept, mark
 }
 
-// feedAll replays the archive, and returns the servers whose drafts are whole then.
+// feedAll replays the archive into the staging images, and returns the servers whose images are complete afterwards.
 func (r *restore) feedAll(ctx context.Context, f *feed) ([]record.ServerID, error) {
 	r.plan.Gate = r.v.Share.Populate.Stage()
 	noted := time.Now()
 	err := r.read(ctx, r.destination(f.put), func() {
 		if time.Since(noted) >= noteEveryMin {
-			_ = f.flush(r.stagingNote(), false) // the next batch meets the same error
+			_ = f.flush(r.stagingNote(), false) // an error is ignored here, because the next batch fails with the same error
 			noted = time.Now()
 		}
 	})
@@ -255,7 +262,7 @@ func (r *restore) feedAll(ctx context.Context, f *feed) ([]record.ServerID, erro
 	return servers, cmp.Or(err, last)
 }
 
-// restoredFromStagingImages fills in what the settings of such a volume say about its restore.
+// restoredFromStagingImages fills in r from the roster settings of a volume that was restored from staging images.
 func restoredFromStagingImages(settings roster.Settings, r *client.Restored) {
 	if o := archive.ParseOrigin(settings.Get(roster.KeyContinues)); o != nil {
 		r.To, _ = url.QueryUnescape(settings.Get(roster.KeyRestoredAt)) // "" if it is malformed
@@ -265,12 +272,13 @@ func restoredFromStagingImages(settings roster.Settings, r *client.Restored) {
 	}
 }
 
-// isRestoredFromStagingImages reports whether a restore has made v, and no job has filled it since.
+// isRestoredFromStagingImages reports whether a restore has created v from staging images, and no job has filled v
+// since.
 func isRestoredFromStagingImages(v *volume.Volume, table writerGenerations) bool {
 	return wire.Prefilled(v.UUID()) && table.owner() == nil && v.State().Roster.Settings.Get(roster.KeyContinues) != ""
 }
 
-// isClone reports whether a clone has made v from drafts. Such a volume takes no job.
+// isClone reports whether a clone has created v from staging images. No later job may overwrite such a volume.
 func isClone(v *volume.Volume, table writerGenerations) bool {
 	return wire.Prefilled(v.UUID()) && table.owner() == nil && !isRestoredFromStagingImages(v, table)
 }

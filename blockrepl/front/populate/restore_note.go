@@ -16,19 +16,21 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: restore.go. Does: notes in a volume's roster how far its restore has come, and at the end what the
-// volume continues. Goes to: the next run of the command, at any member.
+// Comes from: restore.go. Does: notes in a volume's roster how far its restore has come, and at the end which archived
+// volume it continues. Goes to: the next run of the command, at any member.
 //
-// A note of progress names its job, and counts only for the job that directly follows that one. So a late note of a
-// job that was cut off costs time, but never content.
+// A note of progress names its job, and counts only for the job that directly follows that one. So a late note from a
+// job that was cut off can make the restore start over, but can never corrupt the content.
 
 // noteStep changes settings of a volume, at its master.
 var noteStep = step[roster.Settings, relay.None]("note-restore")
 
 const (
-	// The pause between two notes of progress is a tenth of the time so far, within these bounds.
+	// The interval between two notes of a restore's progress is a tenth of the restore's time so far, within these
+	// bounds.
 	noteEveryMin, noteEveryMax = time.Second, time.Minute
-	// noteTimeouts bounds the attempts at a note that must not be lost, in peer timeouts. It outlasts a takeover.
+	// noteTimeouts bounds how long mustNote retries, as a multiple of the peer timeout. That is long enough for a new
+	// master to take over.
 	noteTimeouts = 10
 )
 
@@ -44,7 +46,7 @@ func (s *Service) note(ctx context.Context, v *volume.Volume, changes roster.Set
 	return err
 }
 
-// mustNote repeats note until it succeeds.
+// mustNote changes settings in the roster of v like note, and retries for up to noteTimeouts peer timeouts.
 func (s *Service) mustNote(ctx context.Context, v *volume.Volume, changes roster.Settings) error {
 	ctx, cancel := context.WithTimeout(ctx, noteTimeouts*s.server.Host().PeerTimeout)
 	defer cancel()
@@ -59,14 +61,15 @@ func (s *Service) mustNote(ctx context.Context, v *volume.Volume, changes roster
 	}
 }
 
-// resumable reports whether a restore into v can be resumed. Any other restore keeps the volume's start in memory.
+// resumable reports whether a restore into v can be resumed, which is so only for a partial volume. A restore into any
+// other volume keeps the volume's first frontBytes in memory until the end, and an interruption loses them.
 func resumable(v *volume.Volume) bool { return strings.HasSuffix(v.Name(), client.PartialSuffix) }
 
 func progressNote(j *Job, plan *archive.Plan) roster.Settings {
 	return roster.Settings("").With(roster.KeyRestoring, j.ID+","+plan.Mark())
 }
 
-// markOf returns the mark from which j may continue the earlier job, or "".
+// markOf returns the progress mark in settings if restore job j may resume the earlier job from there, or else "".
 func (j *Job) markOf(earlier *Job, settings roster.Settings) string {
 	id, mark, _ := strings.Cut(settings.Get(roster.KeyRestoring), ",")
 	if earlier == nil || earlier.ID != id || earlier.At != j.At || earlier.Seq > j.Seq {

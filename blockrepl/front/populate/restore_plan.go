@@ -19,18 +19,19 @@ import (
 )
 
 // Comes from: the restore command. Does: asks package terms which archived volume a request means, and plans the
-// restore of that moment. While the volume has no base, it plans the state from which the volume began. Goes to:
-// restore.go.
+// restore of that moment. While the volume has no base (full backup), it plans the state from which the volume began.
+// Goes to: restore.go.
 
-// baselessMax is the longest life of a volume for which its origin stands in. An older one may have lost its bases.
+// baselessMax is the greatest age at which a volume without a base (full backup) is restored from the state from which
+// it began. An older volume may have had bases and lost them.
 const baselessMax = 24 * time.Hour
 
-// planned is a plan, and the archived volume that it reads.
+// planned is the plan of a restore, and the archived volume that the plan reads.
 type planned struct {
 	*archive.Plan
 	from     *archive.Entry
-	called   string // the name that from had at the wanted time, if the request has one
-	size     int64  // that a restored volume gets
+	called   string // the archived volume's name at the requested time, if the request has a time
+	size     int64  // the size that the restored volume gets, in bytes
 	snapshot string // the snapshot that the plan reads, if any
 }
 
@@ -51,7 +52,8 @@ func (s *Service) planRestore(ctx context.Context, name string, own record.Volum
 	return planRequest(ctx, s.server, name, own, q, false)
 }
 
-// planRequest is planRestore. near is as in wanted.
+// planRequest does the work of planRestore, without a Service. If near is set, it first tries to plan with short
+// listings; see archive.Archive.Near.
 func planRequest(ctx context.Context, s *server.Server, name string, own record.VolumeID, q *client.FromArchiveRequest, near bool) (_ *planned, r client.FromArchiveReport, err error) {
 	store, key, err := s.OpenArchive(q.ArchivePlace)
 	if err != nil {
@@ -117,8 +119,9 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 	return plan, r, nil
 }
 
-// readCatalog reads as much of the catalog as is needed to resolve a name, without the volume own. A full id needs
-// little, which spares a restore of many volumes the reading of the whole catalog for each.
+// readCatalog reads as much of the archive's catalog as is needed to resolve name. It leaves out the destination volume
+// own. If name is a full id, it reads only that volume's lineage, so that a restore of many volumes does not read the
+// whole catalog for each.
 func readCatalog(ctx context.Context, store archive.Store, key archive.Key, name string, own record.VolumeID) (*archive.Catalog, error) {
 	var id record.VolumeID
 	if id.UnmarshalText([]byte(name)) == nil && id != own {
@@ -133,8 +136,8 @@ func readCatalog(ctx context.Context, store archive.Store, key archive.Key, name
 	return c.Without(own), nil
 }
 
-// describing returns the entry whose options a restored volume gets. If the answer is a past state of the disk that has
-// the name now, that is the present volume, because its description is the newer one.
+// describing returns the catalog entry whose options the restored volume gets. If answer is an earlier state of the
+// disk that has the requested name now, it returns the entry of the present volume, because that description is newer.
 func describing(c *archive.Catalog, q terms.Query, answer *terms.Answer) *archive.Entry {
 	if now, err := c.Resolve(terms.Query{Name: q.Name}); err == nil && (q.Snapshot != "" || now.Latest == answer.Latest) {
 		return c.Entry(now.Volume)
@@ -149,12 +152,13 @@ func checkDescription(e *archive.Entry) error {
 	return option.Values(e.Options).Only(option.Any).Check()
 }
 
-// wanted is the moment that a request names. It is the newest state if Moment and snapshot are zero.
+// wanted is the point in time or snapshot that a restore requests. If Moment and snapshot are zero, it is the newest
+// state.
 type wanted struct {
 	client.Moment
 	snapshot string
 	now      time.Time
-	near     bool // try with archive.Near first
+	near     bool // first try to plan with the short listings of archive.Archive.Near
 }
 
 func parseWanted(to string, now time.Time) (w wanted, err error) {
@@ -173,8 +177,8 @@ func parseWanted(to string, now time.Time) (w wanted, err error) {
 	return w, fmt.Errorf("an archive has no %q: want a snapshot's name, a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m", to)
 }
 
-// planInTerm plans the wanted moment of a's volume, which e describes. A state from before the volume's activation is
-// no answer, because another volume was in force then.
+// planInTerm plans the wanted moment of the volume of archive a, which e describes. It does not accept a state from
+// before the volume was activated as a standby, because another volume was in use then.
 func (w *wanted) planInTerm(ctx context.Context, a *archive.Archive, e *archive.Entry, answer *terms.Answer) (*planned, error) {
 	plan, err := w.plan(ctx, a, e)
 	if err != nil || w.Seq != 0 || w.snapshot != "" {
@@ -202,8 +206,8 @@ func (w *wanted) fallsBack(e *archive.Entry, err error) bool {
 	return errors.Is(err, archive.ErrNoBase) && !e.Unlisted && w.Seq == 0 && w.snapshot == ""
 }
 
-// planOrigin plans origin, the state from which the volume of a and of answer began. noBase is the error of that
-// volume's own plan.
+// planOrigin plans the restore of origin, the state from which the volume of archive a began. answer describes that
+// volume, and noBase is the error of its own plan.
 func planOrigin(ctx context.Context, a *archive.Archive, c *archive.Catalog, answer, origin *terms.Answer, noBase error) (*planned, error) {
 	e := c.Entry(answer.Volume)
 	began := answer.Content.Time
@@ -224,7 +228,7 @@ func planOrigin(ctx context.Context, a *archive.Archive, c *archive.Catalog, ans
 	return plan, nil
 }
 
-// plan returns the plan for the volume of a, which e describes.
+// plan plans the restore of the wanted moment from archive a, whose volume e describes.
 func (w *wanted) plan(ctx context.Context, a *archive.Archive, e *archive.Entry) (*planned, error) {
 	if w.near {
 		number := record.Seq(w.Seq)
@@ -253,7 +257,7 @@ func (w *wanted) planIn(ctx context.Context, a *archive.Archive, e *archive.Entr
 		if err == nil {
 			plan, err = a.PlanSnapshot(ctx, snapshot)
 		}
-		if err == nil { // the names of the objects may show only an earlier number
+		if err == nil { // use the snapshot's own number and time, because the names of the archive's objects may show only an earlier number
 			plan.End.Seq = snapshot.Number
 			plan.End.Time = snapshot.Time.UnixNano()
 		}

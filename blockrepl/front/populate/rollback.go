@@ -21,8 +21,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the rollback command. Does: commits an undo snapshot whose record names the target;
-// from then on all servers keep clients out. Goes to: rollback_run.go, which writes the old content.
+// Comes from: the rollback command. Does: commits a snapshot of the current state, for undoing the rollback. That
+// snapshot's record names the target state, and from then on all servers keep clients out. Goes to: rollback_run.go,
+// which writes the old content.
 
 // rollbackPoll is the interval at which the command checks for completion.
 const rollbackPoll = 100 * time.Millisecond
@@ -55,7 +56,8 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		return r, fmt.Errorf("%w: volume %s has no number %d yet; its last one is %d", server.ErrBadRequest, v.Name(), m.Seq, uint64(v.State().Committed))
 	}
 	earlier := v.PendingRollback()
-	if earlier != nil && (q.Force || q.AcceptLoss) && q.To != "" && isNow(q.To, s.server.Wall()) { // the way out if neither state is readable
+	// A forced rollback to "now" ends the pending one; it is the way out if neither state is readable.
+	if earlier != nil && (q.Force || q.AcceptLoss) && q.To != "" && isNow(q.To, s.server.Wall()) {
 		r.Done = !q.DryRun
 		if r.Done {
 			err = v.CommitChecked(ctx, earlier.End(), &precondition)
@@ -69,7 +71,8 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	}
 	defer back.Close()
 	r.To, r.Records = back.Bookmark, uint64(v.State().Committed)-back.Seq
-	if earlier != nil && uint64(earlier.To) == r.To.Seq && (earlier.AcceptLoss || !q.AcceptLoss) { // a retry, perhaps after a lost reply
+	// The same rollback is already pending: a retry, perhaps after a lost reply.
+	if earlier != nil && uint64(earlier.To) == r.To.Seq && (earlier.AcceptLoss || !q.AcceptLoss) {
 		r.Undo = earlier.Undo()
 		if !q.DryRun {
 			err = awaitRollback(ctx, v, earlier.Name, &r)
@@ -87,7 +90,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	if err := checkReadable(ctx, v, back, &q, &r, slices.Sorted(maps.Keys(all.Silent))); err != nil {
 		return r, err
 	}
-	if err := pointintime.CheckRoom(all); err != nil && earlier == nil { // none can be removed while a rollback runs
+	if err := pointintime.CheckRoom(all); err != nil && earlier == nil { // not while a rollback runs, because no snapshot can be removed then
 		return refuse("the rollback needs a snapshot to undo it, but %w", err)
 	}
 	r.Short = shortOf(all.RoomBytes, status.Config.InSync, r.Bytes)
@@ -122,9 +125,11 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		if r.Undo == r.To.Name {
 			r.Undo = ""
 		}
-		// Versions before 0.2.0 would otherwise run both rollbacks in turn.
+		// End the earlier rollback explicitly, because versions before 0.2.0 would otherwise run both rollbacks in
+		// turn.
 		if err := v.PointInTime().CommitSnapshot(ctx, earlier.End()); err != nil {
-			v.Warn("an earlier rollback, which a new rollback has replaced, could not be marked as ended", "bookmark", earlier.Name, "err", err) // the new one has begun
+			// Only a warning, because the new rollback has begun.
+			v.Warn("an earlier rollback, which a new rollback has replaced, could not be marked as ended", "bookmark", earlier.Name, "err", err)
 		}
 	}
 	return r, awaitRollback(ctx, v, order.Name, &r)
@@ -169,7 +174,7 @@ func awaitRollback(ctx context.Context, v *volume.Volume, name string, r *client
 		}
 		r.Done = b == nil
 		if stall := v.Local().RollbackStall; !r.Done && stall != nil && stall.Name == name && stall.Repeated {
-			break // the status shows the reason
+			break // stop waiting; the volume's status shows why the rollback stalls
 		}
 	}
 	return nil

@@ -33,7 +33,7 @@ func runRollback(ctx context.Context, v *volume.Volume, b *writers.Rollback) (*v
 	case err == nil, errors.Is(err, errSuperseded):
 		return nil, nil
 	case errors.Is(err, volume.ErrAborted), errors.Is(err, replica.ErrRefused), errors.Is(err, replica.ErrUnknown), ctx.Err() != nil:
-		return nil, err // the volume's own state explains these
+		return nil, err // no stall to report, because the volume's own state explains these errors
 	case damaged:
 		stall.Lost = lost.list[0]
 	default:
@@ -42,7 +42,8 @@ func runRollback(ctx context.Context, v *volume.Volume, b *writers.Rollback) (*v
 	return stall, err
 }
 
-// findTarget looks up the rollback's target state. It also returns the ways out, in case the rollback stalls.
+// findTarget looks up the rollback's target state. It also prepares the report for a stall, which says what other
+// snapshots the operator could roll back to.
 func findTarget(ctx context.Context, v *volume.Volume, b *writers.Rollback) (target client.Bookmark, stall *volume.RollbackStall, found bool) {
 	to := client.Moment{Seq: uint64(b.To)}
 	list := v.PointInTime().SnapshotsAt(ctx, to)
@@ -71,7 +72,8 @@ func writeBack(ctx context.Context, v *volume.Volume, b *writers.Rollback, targe
 		return err
 	}
 	defer old.Close()
-	// Otherwise each attempt would compare all that lies before the damage.
+	// If the last attempt stalled at a lost range, read that range first. Otherwise each attempt would compare
+	// everything before the damage, only to fail again.
 	if was := v.Local().RollbackStall; was != nil && was.Name == b.Name && was.Lost.Len() > 0 {
 		if err := readOld(ctx, old, make([]byte, was.Lost.Len()), was.Lost.Lo, false); err != nil {
 			return err
@@ -82,10 +84,12 @@ func writeBack(ctx context.Context, v *volume.Volume, b *writers.Rollback, targe
 	if err != nil {
 		return err
 	}
-	// The first write takes the volume from its holder. The next pass finds whatever the holder
-	// wrote until then. Holes are punched in every pass, so only those of the first one count.
+	// The rollback's first write takes the volume over from the client that holds it. So passes repeat until one finds
+	// no difference, which catches whatever that client wrote until then. Holes are punched in every pass without a
+	// comparison, so only those of the first pass cause another pass.
 	w := &writer{conn: conn, acceptLoss: b.AcceptLoss}
-	if added := conn.Size() - old.SizeBytes; added > 0 && v.Standby().IsStandby() { // the source had nothing there yet
+	// A standby has grown since the target state, when its source had no data in the added range.
+	if added := conn.Size() - old.SizeBytes; added > 0 && v.Standby().IsStandby() {
 		err = cmp.Or(w.submit(ctx, volume.OpHole, old.SizeBytes, added, nil), w.flush())
 	}
 	for first, again := true, true; again && err == nil; first = false {
@@ -104,7 +108,7 @@ func writeBack(ctx context.Context, v *volume.Volume, b *writers.Rollback, targe
 	return nil
 }
 
-// rollbackPass copies the old content over every extent that has changed since.
+// rollbackPass copies the old content over every extent that has changed since the target state.
 func rollbackPass(ctx context.Context, v *volume.Volume, b *writers.Rollback, w *writer, old *pointintime.Reader) (sum copied, err error) {
 	var total int64
 	for x, err := range old.Changed(ctx) {

@@ -17,7 +17,8 @@ import (
 // content that the volume already holds. Goes to: a client connection to the volume.
 
 const (
-	// inflightMax and inflightBytesMax bound a writer's unacknowledged changes; at either it waits.
+	// inflightMax and inflightBytesMax bound a writer's unacknowledged changes. The writer waits when it reaches either
+	// bound.
 	inflightMax      = 64
 	inflightBytesMax = 16 << 20
 	// chunkBytes is how much old content is read at a time; blockBytes is the unit of comparison.
@@ -30,7 +31,7 @@ const (
 type writer struct {
 	conn     *volume.Conn
 	inflight []inflight // oldest first
-	bytes    int64      // of their payloads
+	bytes    int64      // total size of the payloads in flight
 	err      error      // the first failure; nothing is submitted after it
 
 	acceptLoss bool // old content that no server can read is written as zeroes
@@ -42,8 +43,8 @@ type inflight struct {
 	done   chan error
 }
 
-// submit starts a change, with a copy of data as the payload of an OpWrite. Beside clients it writes in pieces. It
-// returns the error of an earlier change, if one has failed.
+// submit starts a change, with a copy of data as the payload of an OpWrite. While clients are busy, the pacer splits a
+// large write into pieces. submit returns the error of an earlier change, if one has failed.
 func (w *writer) submit(ctx context.Context, kind volume.OpKind, off, n int64, data []byte) error {
 	for kind == volume.OpWrite {
 		piece := w.conn.Gate().Piece(n)
@@ -101,7 +102,8 @@ func (w *writer) start(ctx context.Context, kind volume.OpKind, off, n int64, da
 	return nil
 }
 
-// awaitOldest returns at the latest when the connection's context ends.
+// awaitOldest waits for the oldest change in flight, and records its error. It returns at the latest when the
+// connection's context ends.
 func (w *writer) awaitOldest() {
 	oldest := w.inflight[0]
 	w.inflight = w.inflight[1:]
@@ -117,14 +119,15 @@ func (w *writer) flush() error {
 	return w.err
 }
 
-// copied describes one call of copyOld.
+// copied is the result of one call of copyOld.
 type copied struct {
 	bytes    int64
 	hole     bool // a long run of zeroes, punched without being read or compared
 	differed bool // the comparison found a difference
 }
 
-// copyOld makes a prefix of [off, end) equal to the old content: one chunk, or one long run of zeroes.
+// copyOld makes the start of the volume's range [off, end) equal to the old content. One call handles one chunk, or one
+// long run of zeroes.
 func (w *writer) copyOld(ctx context.Context, old *pointintime.Reader, off, end int64) (c copied, err error) {
 	n, err := old.Zeroes(ctx, off, end)
 	if err != nil {
@@ -136,7 +139,7 @@ func (w *writer) copyOld(ctx context.Context, old *pointintime.Reader, off, end 
 	n = min(chunkBytes, end-off)
 	want := make([]byte, n)
 	have := make([]byte, n)
-	endStep, err := w.conn.Gate().Step(ctx, n) // equal content costs only these reads
+	endStep, err := w.conn.Gate().Step(ctx, n) // pace the reads, because they are the only cost if the content is equal
 	if err != nil {
 		return c, err
 	}
@@ -146,7 +149,8 @@ func (w *writer) copyOld(ctx context.Context, old *pointintime.Reader, off, end 
 	}
 	err = w.conn.ReadSparse(ctx, have, off)
 	endStep()
-	if _, lost := errors.AsType[*image.DamageError](err); lost && !errors.Is(err, volume.ErrAborted) { // the write heals it
+	// The current content is damaged, and overwriting it repairs it.
+	if _, lost := errors.AsType[*image.DamageError](err); lost && !errors.Is(err, volume.ErrAborted) {
 		return copied{bytes: n, differed: true}, w.submit(ctx, volume.OpWrite, off, n, want)
 	} else if err != nil {
 		return c, err

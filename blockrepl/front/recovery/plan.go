@@ -16,27 +16,28 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the servers' answers. Does: chooses the image and the members, or refuses. This file is pure.
+// Comes from: the servers' answers. Does: chooses the image to recover and the members of the new volume, or refuses.
+// This file does no I/O.
 
 // facts is what the cluster knows about one volume.
 type facts struct {
 	images []storage.Found
-	listed directory.Volume // zero if the directory lacks it
-	// Among the servers that may hold volumes:
+	listed directory.Volume // the volume's entry in the cluster's directory; zero if it has none
+	// The servers that may hold volumes, by whether they have answered.
 	answering, silent []record.ServerID
-	journals          []record.ServerID // those with a copy that has its journal
-	serving           bool              // one of them is its master
+	journals          []record.ServerID // the servers that have a copy of the volume with its journal
+	serving           bool              // one of the servers is the volume's running master
 }
 
-// plan is a recovery that may begin.
+// plan describes a recovery that has passed its checks: the chosen image, and the options of the new volume.
 type plan struct {
 	Request client.RecoverRequest `json:"request"`
 	Image   storage.Found         `json:"image"`
-	// Others are the images that are no newer, and so may be overwritten.
+	// Others are the volume's images on other servers that are no newer than Image, and so may be overwritten.
 	Others []storage.Found `json:"others,omitempty"`
-	// GiveUp is the volume that has the name now, or zero.
+	// GiveUp is the volume that has the requested name now, and that the recovery removes. It is zero if there is none.
 	GiveUp   record.VolumeID `json:"give_up,omitzero"`
-	Options  option.Values   `json:"options"` // with the members; the image's server is the first
+	Options  option.Values   `json:"options"` // includes the members; the server with Image is the first
 	Warnings []string        `json:"warnings,omitempty"`
 }
 
@@ -44,8 +45,8 @@ func refuse(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", lifecycle.ErrInUse, fmt.Sprintf(format, args...))
 }
 
-// identify returns an image of the volume that q means, among those that match its name or path. A volume that has the
-// name now comes first, and a removed one last.
+// identify returns one image of the volume that q means, among the images that match q's name or path. If they belong
+// to several volumes, it prefers a volume that has the name now, and takes a removed volume last.
 func identify(q *client.RecoverRequest, matches []storage.Found) (storage.Found, error) {
 	all := matches
 	matches = slices.DeleteFunc(slices.Clone(all), func(f storage.Found) bool {
@@ -74,12 +75,13 @@ func listed(images []storage.Found) string {
 	return strings.Join(parts, ", ")
 }
 
-// compareRosters orders two images by the last roster that their copies knew.
+// compareRosters orders two images by the last roster (membership) that their servers knew, the older first.
 func compareRosters(a, b *storage.Found) int {
 	return cmp.Or(a.Description.Epoch.Compare(b.Description.Epoch), cmp.Compare(a.Description.Roster, b.Description.Roster))
 }
 
-// compareImages orders images by how much of the volume they can be expected to have. A master applies a write first.
+// compareImages orders images by how many of the volume's writes they can be expected to have. Among otherwise equal
+// images the master's ranks highest, because a master applies a write first.
 func compareImages(a, b storage.Found) int {
 	standings := []client.Standing{client.StandingPartial, client.StandingBehind, client.StandingInSync}
 	led := func(f *storage.Found) int {
@@ -123,7 +125,7 @@ func decide(q *client.RecoverRequest, f *facts) (p plan, err error) {
 	return p, nil
 }
 
-// doubts says which writes the image may lack, beyond those in the journal.
+// doubts returns warnings about writes that the image may lack, beyond those that were only in the lost journal.
 func (f *facts) doubts(im *storage.Found) []string {
 	since := im.Since.Format("2006-01-02 15:04:05 MST")
 	switch {
@@ -140,11 +142,11 @@ func (f *facts) doubts(im *storage.Found) []string {
 	return nil
 }
 
-// options returns the members of the new volume: the former ones as far as the cluster has them, and in the place of a
-// server the one that has its disk now.
+// options returns the members of the new volume. They are the former members that the cluster still has. If a member's
+// disk is now in another server, that server takes the member's place.
 func (f *facts) options(chosen *storage.Found) (o volume.Options, warnings []string) {
 	var was volume.Options
-	_ = was.Use(option.Values(chosen.Description.Options).Only(isMember)) // a damaged description is never read
+	_ = was.Use(option.Values(chosen.Description.Options).Only(isMember)) // the error is ignored, because a damaged description is never read
 	roles := map[roster.Role]*[]record.ServerID{roster.Copy: &o.Servers, roster.Witness: &o.Witnesses, roster.Async: &o.Async}
 	members := slices.Concat(roster.Members(roster.Copy, was.Servers...), roster.Members(roster.Witness, was.Witnesses...), roster.Members(roster.Async, was.Async...))
 	holder := record.MustServerID(chosen.Server)
@@ -172,7 +174,8 @@ func (f *facts) options(chosen *storage.Found) (o volume.Options, warnings []str
 
 func isMember(o *option.Option) bool { return o.Change == option.ByMember }
 
-// valuesOf returns the described options with the members of o. Fewer than three servers cannot fail over.
+// valuesOf returns the options from an image's description, with the members of o. It drops the option on_degraded if
+// there are fewer than three servers, because so few cannot fail over.
 func valuesOf(o *volume.Options, described option.Values) option.Values {
 	values := described.Only(func(o *option.Option) bool { return !isMember(o) && o.Name != option.Image })
 	if len(o.Servers)+len(o.Witnesses) < 3 {

@@ -8,7 +8,7 @@
 // be newer than the chosen one is changed at all. After a crash at any step the command can be repeated.
 //
 //	any server      asks all for their found images, and chooses one                      plan.go
-//	image's server  gives the predecessor up; notes the new id, as heir, beside each image;
+//	image's server  gives the predecessor up; notes the new id (RecoveredAs) beside each image;
 //	                creates the volume alone, like `volume init --as-is`
 //	other members   learn of it as if they had missed its creation, and begin with their own images
 //
@@ -41,28 +41,29 @@ var (
 	discardRoute  = relay.Route[client.DiscardRequest, client.FoundImage]{Path: "/v1/found/discard"}
 )
 
-// query selects found images by one of its fields.
+// query selects found images, which another data directory has left on a disk, by name, path or volume id.
 type query struct {
 	Name   string          `json:"name,omitempty"`
 	Path   string          `json:"path,omitempty"`
 	Volume record.VolumeID `json:"volume,omitzero"`
 }
 
-// inventory is a server's answer to a query. The flags describe its copy of query.Volume.
+// inventory is a server's answer to a query. Journal and Serving describe that server's copy of query.Volume.
 type inventory struct {
 	Images  []storage.Found `json:"images,omitempty"`
 	Journal bool            `json:"journal,omitempty"`
 	Serving bool            `json:"serving,omitempty"`
 }
 
-// bequest prepares a server for the new volume. Path is "" if it has no image to give.
+// bequest asks a server to free Name for the recovered volume, and to store Description beside the found image at Path.
+// Path is "" if the server has no image for the new volume.
 type bequest struct {
 	Name        string            `json:"name"`
 	Path        string            `json:"path,omitempty"`
 	Description disks.Description `json:"description,omitzero"`
 }
 
-// Service serves the commands on one server.
+// Service runs the commands that recover or discard found images, on one server.
 type Service struct{ server *server.Server }
 
 // New returns the Service of a server, which need not be started yet.
@@ -88,7 +89,7 @@ func (s *Service) look(_ context.Context, q query) (h inventory, err error) {
 	return h, nil
 }
 
-// ask collects the inventories of all servers that may have disks.
+// ask sends a query for found images to all servers that may have disks, and combines their answers.
 func (s *Service) ask(ctx context.Context, q query) (f facts) {
 	servers := s.server.Directory().View().Where(func(o directory.Seen) bool { return !o.Door })
 	for _, r := range lookRoute.Within(2*s.server.Host().PeerTimeout).All(ctx, s.server.Relay, servers, q) {
@@ -97,7 +98,7 @@ func (s *Service) ask(ctx context.Context, q query) (f facts) {
 			continue
 		}
 		for i := range r.Answer.Images {
-			r.Answer.Images[i].Server = r.From.String() // it is parsed again
+			r.Answer.Images[i].Server = r.From.String() // not the peer's own text, because the name is parsed as a server id later
 		}
 		f.answering, f.images, f.serving = append(f.answering, r.From), append(f.images, r.Answer.Images...), f.serving || r.Answer.Serving
 		if r.Answer.Journal {
@@ -107,7 +108,7 @@ func (s *Service) ask(ctx context.Context, q query) (f facts) {
 	return f
 }
 
-// Recover makes a found image the volume q.Volume.
+// Recover creates the volume q.Volume from a found image, one that has outlived its data directory.
 func (s *Service) Recover(ctx context.Context, q client.RecoverRequest) (r client.RecoverReport, err error) {
 	if !client.ValidName(q.Volume) {
 		return r, fmt.Errorf("%w: volume %q: %w", lifecycle.ErrBadRequest, q.Volume, volume.ErrName)
@@ -170,7 +171,8 @@ func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverRepo
 	return r, nil
 }
 
-// handDown names the new volume beside the images. The others then rank below every image that it describes itself.
+// handDown records the new volume's id in the description beside each image. It also downgrades the descriptions of
+// p.Others, so that those images rank below every image that the new volume describes itself.
 func (s *Service) handDown(ctx context.Context, p *plan, o *volume.Options) error {
 	d := p.Image.Description
 	if p.Image.Undescribed != "" {
@@ -180,7 +182,7 @@ func (s *Service) handDown(ctx context.Context, p *plan, o *volume.Options) erro
 	if _, err := s.bequeath(ctx, bequest{o.Name, p.Image.Path, d}); err != nil {
 		return err
 	}
-	for _, im := range p.Others { // a server that fails gets a new image, and keeps the old one
+	for _, im := range p.Others { // errors are ignored: a server that fails gets a new image, and keeps the old one
 		d := im.Description
 		d.RecoveredAs = o.UUID
 		d.Epoch = record.Epoch{}
@@ -197,7 +199,8 @@ func (s *Service) handDown(ctx context.Context, p *plan, o *volume.Options) erro
 	return nil
 }
 
-// bequeath also frees the name of a [[volume]] table's unfinished volume, and of an earlier attempt.
+// bequeath stores the new description beside a found image on this server. It also frees the volume's name if an
+// earlier attempt at the recovery holds it, or an unfinished volume from a [[volume]] section of the configuration.
 func (s *Service) bequeath(ctx context.Context, q bequest) (_ relay.None, err error) {
 	if v := s.server.Volume(q.Name); v != nil && v.Options().Servers[0] == s.server.ID() {
 		if f, ok := s.server.Disks().Adopted(v.Path()); ok && f.RecoveredAs == v.ID() && v.State().Roster.Number == 0 {

@@ -17,27 +17,28 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: plan.go. Does: applies a request's patterns and cluster to the names of an archive, without I/O. Package
-// terms alone says which volume has a name (rule H3). Goes to: prepare.go, for each row without an outcome.
+// Comes from: plan.go. Does: selects the archived volumes that match a request's patterns and cluster, without I/O.
+// Package terms alone says which volume has a name (rule H3). Goes to: prepare.go, for each row without an outcome.
 
-// idDigitsMin is the length from which a pattern may be the beginning of an id.
+// idDigitsMin is the least length at which a pattern also matches the beginning of a volume's id.
 const idDigitsMin = 8
 
-// choice selects volumes of an archive.
+// choice selects the volumes of an archive that a restore job is to restore.
 type choice struct {
 	request  *client.RestoreJobRequest
 	at       time.Time // the requested time, or zero
 	catalog  *archive.Catalog
 	own      *client.ClusterStatus
-	contents map[string]content // by the uuids of the own volumes
+	contents map[string]content // what each volume of this cluster holds, by uuid
 
-	history *terms.History // the catalog's, without the own volumes that yield their names
-	// unrecorded has the names whose volumes at that time rest on descriptions of 0.4.0, which have only the last name.
+	history *terms.History // the catalog's history, without this cluster's empty volumes whose names other volumes have too
+	// unrecorded holds the names that cannot be resolved for certain at the requested time, because the archive's
+	// descriptions were written by release 0.4.0, which records only a volume's last name.
 	unrecorded map[string]bool
 }
 
-// choose returns a row for each volume that the request selects, by name, and the cluster that is restored. The rows
-// without an outcome are to be restored.
+// choose returns a row for each volume that the request selects, sorted by name, and the name of the cluster whose
+// volumes are restored. The rows without an outcome are to be restored.
 func (ch *choice) choose() (rows []volumeRow, cluster string, err error) {
 	if ch.request.Volume != "" {
 		return ch.chooseOne()
@@ -51,7 +52,7 @@ func (ch *choice) choose() (rows []volumeRow, cluster string, err error) {
 		return nil, "", err
 	}
 	chosen := ch.selected(history.Names(terms.Query{Time: ch.at, Cluster: cluster}))
-	for _, h := range holders { // the volumes of this cluster are here already, whatever it is called
+	for _, h := range holders { // also list the volumes that are in this cluster already, whatever the cluster is called
 		if h.Err == nil && ch.isOwn(h.Latest) && !hasName(chosen, h.Name) {
 			chosen = append(chosen, h)
 		}
@@ -70,8 +71,9 @@ func (ch *choice) choose() (rows []volumeRow, cluster string, err error) {
 	return rows, cluster, ch.checkPatterns(slices.Concat(holders, removed))
 }
 
-// withoutEmptyNamesakes returns the history without the volumes of this cluster that were never written, and whose names
-// other volumes have too. The cluster knows better than the archive which those are.
+// withoutEmptyNamesakes returns the archive's history of names, without the volumes of this cluster that were never
+// written and whose names other volumes have too. It uses ch.contents, because the cluster knows better than the
+// archive which volumes were never written.
 func (ch *choice) withoutEmptyNamesakes() *terms.History {
 	var empty []record.VolumeID
 	for _, e := range ch.catalog.Entries {
@@ -86,7 +88,7 @@ func (ch *choice) withoutEmptyNamesakes() *terms.History {
 // chooseOne returns the row of a request for one volume.
 func (ch *choice) chooseOne() ([]volumeRow, string, error) {
 	var id record.VolumeID
-	_ = id.UnmarshalText([]byte(ch.request.SourceUUID)) // checkRequest has done that
+	_ = id.UnmarshalText([]byte(ch.request.SourceUUID)) // checkRequest has validated the uuid
 	e := ch.catalog.Entry(id)
 	if e == nil {
 		return nil, "", &client.CommandError{Code: client.CodeNotFound, Text: fmt.Sprintf("the archive has no volume %s", id), Next: "see " + ch.listCommand()}
@@ -104,7 +106,8 @@ func hasName(holders []terms.Holder, name string) bool {
 	return slices.ContainsFunc(holders, func(h terms.Holder) bool { return h.Name == name })
 }
 
-// volumesOf returns the volumes that a holder stands for: those of its answer, or its candidates.
+// volumesOf returns the ids of the volumes that may hold the name of h: the resolved volume and its latest successor,
+// or all candidates if the name could not be resolved.
 func volumesOf(h *terms.Holder) (ids []record.VolumeID) {
 	if h.Err == nil {
 		return []record.VolumeID{h.Volume, h.Latest}
@@ -140,7 +143,8 @@ func (ch *choice) selects(name string, ids ...record.VolumeID) bool {
 	return len(patterns) == 0 || slices.ContainsFunc(patterns, func(p string) bool { return ch.matches(p, name, ids...) })
 }
 
-// selected returns the holders that the patterns select. The id of one of several namesakes decides between them.
+// selected returns the holders of names that the request's patterns select. If several volumes have the same name, a
+// pattern with the id of one of them chooses that volume.
 func (ch *choice) selected(all []terms.Holder) (list []terms.Holder) {
 	for _, h := range all {
 		ids := volumesOf(&h)
@@ -160,7 +164,7 @@ func (ch *choice) spellsID(id record.VolumeID) bool {
 	return slices.ContainsFunc(ch.request.Patterns, func(p string) bool { return startsID(p, id) })
 }
 
-// checkPatterns returns an error for a pattern that matches neither a holder nor any other volume.
+// checkPatterns returns an error for a pattern that matches neither one of holders nor any other volume of the archive.
 func (ch *choice) checkPatterns(holders []terms.Holder) error {
 	for _, pattern := range ch.request.Patterns {
 		if !slices.ContainsFunc(holders, func(h terms.Holder) bool { return ch.matches(pattern, h.Name, volumesOf(&h)...) }) &&
@@ -171,8 +175,9 @@ func (ch *choice) checkPatterns(holders []terms.Holder) error {
 	return nil
 }
 
-// wantedThoughRemoved returns the removed volumes that are restored even so: a pattern spells out the id, or the name
-// while no other volume has that; or an earlier job has given the volume up, and has begun to restore it.
+// wantedThoughRemoved returns the removed volumes that are restored even so. That is the case if a pattern spells out
+// the volume's id. If no other volume has the name, it is also the case if a pattern spells out the name, or if an
+// earlier job has removed the volume and has begun to restore it.
 func (ch *choice) wantedThoughRemoved(holders []terms.Holder) (list []terms.Holder) {
 	history := ch.catalog.History
 	for _, e := range ch.catalog.Entries {
@@ -202,7 +207,8 @@ func (ch *choice) wantedThoughRemoved(holders []terms.Holder) (list []terms.Hold
 	return list
 }
 
-// chooseCluster returns the one of the holders' clusters that is restored.
+// chooseCluster returns the name of the cluster whose volumes are restored, among the clusters that the holders belong
+// to.
 func (ch *choice) chooseCluster(holders []terms.Holder) (string, error) {
 	var clusters []string
 	for _, h := range holders {
@@ -236,13 +242,15 @@ func (ch *choice) row(name string, id record.VolumeID) volumeRow {
 	return row
 }
 
-// rowsOf returns the row of a holder, or one for each candidate if the name has no answer.
+// rowsOf returns the job's row for the volume that holds a name. If the name cannot be resolved, it returns a row for
+// each candidate volume.
 func (ch *choice) rowsOf(h *terms.Holder) (rows []volumeRow) {
 	if h.Err == nil {
 		row := ch.row(h.Name, h.Volume)
 		row.Source = ch.sourceOf(h).String()
 		row.Notes = h.Notes
-		// Confirm objects to any other former name if it has doubts. Only the volume's backups show the real one.
+		// Test whether the volume's name at that time is uncertain: Confirm then rejects an arbitrary other name. In
+		// that case only the volume's backups show the real name, and plan.prepare checks them.
 		ch.unrecorded[h.Name] = ch.history.Confirm(terms.Query{Name: h.Name, Time: ch.at}, &h.Answer, "another name") != nil
 		return []volumeRow{row}
 	}
@@ -260,9 +268,10 @@ func (ch *choice) restoreByID(id record.VolumeID) string {
 	return fmt.Sprintf("blockrepl backup restore NEW --source %s%s", shortID(id.String()), restores.ArchiveFlags(ch.request.ArchivePlace))
 }
 
-// sourceOf returns the archived volume to read for a holder. The holder may be a volume of this cluster that an earlier
-// job has restored, and that is archived by now. Its predecessor then decides, because the archive may have more of
-// that by now. This ends when a client writes, unless the request is for a snapshot.
+// sourceOf returns the archived volume to read for the name of h. The name's holder may be a volume of this cluster
+// that an earlier job has restored, and that is archived by now. sourceOf then returns the holder's predecessor,
+// because the archive may have received more of the predecessor's writes since. Once a client has written to the
+// holder, it returns the holder itself, unless the request is for a snapshot.
 func (ch *choice) sourceOf(h *terms.Holder) record.VolumeID {
 	has := ch.contents[h.Volume.String()]
 	if !ch.at.IsZero() || !ch.isOwn(h.Volume) || has.SourceUUID == "" || has.Client != "" && ch.request.At == "" {
@@ -274,7 +283,8 @@ func (ch *choice) sourceOf(h *terms.Holder) record.VolumeID {
 	return h.Volume
 }
 
-// failNamesakes fails the rows that would get the same name. That takes a pattern with the id of a removed volume.
+// failNamesakes fails the rows whose volumes would be restored under the same name. That happens only if a pattern has
+// the id of a removed volume.
 func (ch *choice) failNamesakes(rows []volumeRow) {
 	byName := map[string][]string{}
 	for _, row := range rows {
@@ -289,7 +299,8 @@ func (ch *choice) failNamesakes(rows []volumeRow) {
 	}
 }
 
-// leftOut returns a row for each selected volume that has none.
+// leftOut returns a row with the outcome "left out", and the reason, for each archived volume that the patterns select
+// but that is not in rows.
 func (ch *choice) leftOut(rows []volumeRow, cluster string) (left []volumeRow) {
 	listed := map[string]bool{}
 	for _, row := range rows {
@@ -324,6 +335,6 @@ func (ch *choice) leftOut(rows []volumeRow, cluster string) (left []volumeRow) {
 
 // nameAt returns the name that a volume had at the requested time.
 func (ch *choice) nameAt(e *archive.Entry) string {
-	a, _ := ch.catalog.History.Resolve(terms.Query{Name: e.Volume.String(), Time: ch.at}) // without an answer, its present name stands
+	a, _ := ch.catalog.History.Resolve(terms.Query{Name: e.Volume.String(), Time: ch.at}) // after an error the volume's present name is used
 	return cmp.Or(a.Name, e.Name)
 }

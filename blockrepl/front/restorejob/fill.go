@@ -12,14 +12,15 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: run.go, for each attempt at a volume. Does: creates NAME.partial, has one of its members fill it, sets its
-// options and renames it, unless that member has replaced it by NAME. Goes to: the admin API, and from there to refill.
+// Comes from: run.go, for each attempt at a volume. Does: creates NAME.partial, has one of its members fill it, sets
+// its options and renames it, unless that member has replaced it by NAME. Goes to: the admin API, and from there to
+// package populate.
 
-// attempts is what the earlier attempts at one volume have left for the next.
+// attempts records what the earlier attempts to restore one volume have done, for the next attempt.
 type attempts struct {
 	failures int
 	failedAt string // the member whose restore failed last, or ""
-	changed  bool   // one of them has changed the cluster, or may have
+	changed  bool   // an attempt has changed the cluster, or may have
 	unsure   bool   // a request without an answer may have completed the volume
 }
 
@@ -29,7 +30,8 @@ func (h *attempts) noteChange(err error) error {
 	return err
 }
 
-// noteLastChange is noteChange for a request that may complete the volume.
+// noteLastChange is like noteChange, for a request that may complete the volume's restore. It also notes whether the
+// request's outcome is unknown.
 func (h *attempts) noteLastChange(err error) error {
 	h.unsure = client.OutcomeOf(err) == client.OutcomeUnknown
 	return h.noteChange(err)
@@ -46,7 +48,7 @@ func (h *attempts) code() string {
 	return ""
 }
 
-// try makes one attempt. It gives the volume its outcome, or returns an error.
+// try makes one attempt to restore a volume. It sets the volume's outcome, or returns an error.
 func (r *run) try(ctx context.Context, at *attempt) error {
 	if at.status == nil {
 		status, err := r.admin.ClusterStatus(ctx, "")
@@ -81,14 +83,15 @@ func (r *run) try(ctx context.Context, at *attempt) error {
 	return nil
 }
 
-// finish gives the whole volume, which is called name now, its late options and then its own name.
+// finish completes a volume that has all its content, and is called name now. It sets the options that had to wait for
+// the content, and then renames the volume to its final name.
 func (at *attempt) finish(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestWait)
 	defer cancel()
 	a := atServer(at.admin, "", at.UUID)
 	var late option.Values
 	switch {
-	case at.isNew && name != at.Volume: // otherwise the member has made the volume with its name and its options
+	case at.isNew && name != at.Volume: // otherwise the member has already created the volume with its final name and options
 		late = at.options.Only(option.IsLate).Changed()
 	case !at.isNew && at.Existed:
 		var unmet []string
@@ -125,7 +128,7 @@ func (r *run) create(ctx context.Context, at *attempt) error {
 	option.Fill(&q, at.options.Only(option.IsEarly))
 	q.Image = at.request.Options[option.Image]
 	if q.Image == "" && !at.plan.Direct {
-		q.Image = at.Volume + ".img" // the rename does not move the file
+		q.Image = at.Volume + ".img" // name the image file after the final volume, because the rename does not move the file
 	}
 	made, err := r.admin.Create(ctx, at.into, q)
 	at.UUID, at.Servers = made.UUID, slices.DeleteFunc(made.Servers, func(id string) bool { return slices.Contains(made.Absent, id) })
@@ -135,7 +138,8 @@ func (r *run) create(ctx context.Context, at *attempt) error {
 	return at.history.noteChange(err)
 }
 
-// remove removes a volume that is still blank, or still unreachable. The attempt's status may be hours old.
+// remove removes a volume that is in the way of the restore. It first checks that the volume is still blank, or still
+// unreachable, because the attempt's cluster status may be hours old.
 func (at *attempt) remove(ctx context.Context, v *client.ClusterVolume) error {
 	var unchanged bool
 	lost := v.State == client.StateUnreachable
@@ -169,7 +173,8 @@ func (r *run) fill(ctx context.Context, at *attempt) (client.FromArchiveReport, 
 	if len(members) > 1 {
 		members = slices.DeleteFunc(members, func(id string) bool { return id == at.history.failedAt })
 	}
-	if at.plan.Direct && at.isNew && at.request.Options[option.Image] == "" { // a given image stays where it is
+	// Not if the operator has chosen an image, which must stay where it is.
+	if at.plan.Direct && at.isNew && at.request.Options[option.Image] == "" {
 		at.q.As = &client.FinalVolume{Name: at.Volume, Options: at.options.Only(option.IsLate).Changed()}
 	}
 	server, release := r.assign(at, members)
@@ -177,12 +182,13 @@ func (r *run) fill(ctx context.Context, at *attempt) (client.FromArchiveReport, 
 	done, err := atServer(r.admin, server, at.UUID).FromArchive(ctx, at.into, at.q)
 	if err != nil {
 		at.history.failedAt = server
-		at.history.changed = at.history.changed || codeOf(err) != client.CodeRefused // any other error may come halfway
+		at.history.changed = at.history.changed || codeOf(err) != client.CodeRefused // any error but a refusal may come after a part was written
 	}
 	return done, at.history.noteLastChange(err)
 }
 
-// assign makes the least busy of members the filler of a volume, until release.
+// assign chooses the member that is filling the fewest volumes, and records that it fills the volume of at. release
+// removes that record.
 func (r *run) assign(at *attempt, members []string) (server string, release func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

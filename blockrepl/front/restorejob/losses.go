@@ -12,8 +12,9 @@ import (
 // Comes from: plan.go, and the command that restores one volume. Does: decides, without I/O, whether lost servers stand
 // in the way of a restore. Goes to: the refusal.
 
-// CheckLosses returns an error if lost servers still hold the volume's name, or the majority that would create it.
-// The error lists the commands that clear the way, in an order in which none is refused.
+// CheckLosses returns an error if lost servers block a restore: they hold a volume of that name, or the cluster lacks
+// the majority to create a volume. The error lists the commands that clear the way, in an order in which none is
+// refused.
 func CheckLosses(s *client.ClusterStatus, volume string) error {
 	v := s.ClusterVolume(volume)
 	if v != nil && v.State != client.StateUnreachable {
@@ -39,13 +40,13 @@ func CheckLosses(s *client.ClusterStatus, volume string) error {
 	return refusal("backup restore: "+strings.Join(why, "; "), next+strings.Join(steps, "; ")+"; then repeat this command")
 }
 
-// stepsMax is the number of commands from which on a hint takes no further volume.
+// stepsMax limits the advice for lost servers: once it has this many commands, it adds none for further volumes.
 const stepsMax = 12
 
-// retirements returns the commands that retire the servers that are away, or the first of them if there are many. The
-// volume removed is gone by then.
+// retirements returns the commands that retire the servers in away, or only the first commands if there are many. It
+// assumes that the volume named removed is removed before those commands run.
 func retirements(s *client.ClusterStatus, away []string, removed string) (steps []string) {
-	var removals, restores []string // of the volumes without a copy, which --all leaves out once they are removed
+	var removals, restores []string // commands for the volumes that lose every copy; restore --all leaves those out once they are removed
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
 		switch more, survives := overview.Abandon(s, v); {

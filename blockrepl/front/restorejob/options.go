@@ -9,11 +9,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: a job, and the command that restores one volume. Does: decides which options of the description a volume
-// gets, and words what stays behind. Goes to: the requests that create and change the volume, and the report.
+// Comes from: a job, and the command that restores one volume. Does: decides which of its archived options a restored
+// volume gets, and explains those that are left out. Goes to: the requests that create and change the volume, and the
+// report.
 
-// ArchivedOptions returns the options of the backup. Under another name the label stays behind, and unmet says so:
-// it tells people and programs which volume this is.
+// ArchivedOptions returns the volume options that the backup has recorded. If the volume is restored under another
+// name, the label is left out and unmet says so, because the label tells people and programs which volume this is.
 func ArchivedOptions(r *client.FromArchiveReport, given option.Values) (archived option.Values, unmet []string) {
 	archived = option.Values(r.Options).With(nil)
 	if label := archived.Only(func(o *option.Option) bool { return o.Name == option.Label }).Changed(); len(label) > 0 && r.Source != r.Volume && given[option.Label] == "" {
@@ -23,7 +24,8 @@ func ArchivedOptions(r *client.FromArchiveReport, given option.Values) (archived
 	return archived, unmet
 }
 
-// FitOptions is option.Fit for a volume that create is to make. name must be free.
+// FitOptions returns the archived and given options that a new volume can have in this cluster; see option.Fit. It
+// tests them with dry runs of the request create, so no volume may have the name yet.
 func FitOptions(ctx context.Context, a *client.Client, s *client.ClusterStatus, name string, create client.CreateRequest, archived, given option.Values) (option.Values, []string, error) {
 	var servers []string
 	for i := range s.Servers {
@@ -40,8 +42,9 @@ func FitOptions(ctx context.Context, a *client.Client, s *client.ClusterStatus, 
 	})
 }
 
-// OptionsOfExisting returns the options to set on a volume that the restore has not created: the given ones, and the
-// archived ones for which it has no value of its own. unmet names the others, apart from its servers.
+// OptionsOfExisting returns the options to set on a volume that existed before the restore: the given options, and the
+// archived options for which the volume has no value of its own. unmet names the other archived options, apart from the
+// volume's servers.
 func OptionsOfExisting(ctx context.Context, a *client.Client, volume string, archived, given option.Values) (set option.Values, unmet []string) {
 	given = given.Only(option.Settable)
 	if len(archived) == 0 {

@@ -21,7 +21,8 @@ import (
 // Comes from: start.go. Does: checks the request, the archive and the cluster, and plans every volume before anything
 // is changed (J1). Goes to: choose.go and prepare.go; start.go stores the result.
 
-// checkRequest validates a request, and turns an age into a time, so that all volumes get the same moment.
+// checkRequest validates a request. It also turns a relative time such as -15m into an absolute one, so that all
+// volumes are restored to the same moment.
 func checkRequest(q *client.RestoreJobRequest, now time.Time) error {
 	options := option.Values(q.Options)
 	one := q.Volume != "" || q.SourceUUID != ""
@@ -33,7 +34,8 @@ func checkRequest(q *client.RestoreJobRequest, now time.Time) error {
 	case !one && options[option.Image]+options[option.Label] != "":
 		return errors.New("backup restore: --label and --image are about one volume, and do not go with --all")
 	case q.Key != "" && !path.IsAbs(q.Key):
-		return errors.New("--key: want the absolute path of a file on the server's host") // the text may be the key itself, and is logged
+		// Omits the value, because it may be the key itself, and errors are logged.
+		return errors.New("--key: want the absolute path of a file on the server's host")
 	}
 	for _, pattern := range q.Patterns {
 		if _, err := path.Match(pattern, ""); err != nil {
@@ -41,7 +43,7 @@ func checkRequest(q *client.RestoreJobRequest, now time.Time) error {
 		}
 	}
 	switch m, err := client.ParseMoment(q.At, now); {
-	case err != nil: // the newest state, or a snapshot
+	case err != nil: // not a time or number: the request is for the newest state, or a snapshot
 	case m.Seq != 0 && !one:
 		return errors.New("backup restore: each volume has numbers of its own; with --all, --at takes a time or a snapshot's name")
 	case strings.HasPrefix(q.At, "-"):
@@ -50,7 +52,7 @@ func checkRequest(q *client.RestoreJobRequest, now time.Time) error {
 	return cmp.Or(options.Check(), options.CheckMembers())
 }
 
-// plan is a job that is not stored yet.
+// plan is a restore job that is planned, but not yet stored in the cluster's directory.
 type plan struct {
 	cluster
 	catalog *archive.Catalog
@@ -68,7 +70,7 @@ func (p *plan) pending() []*attempt {
 	return slices.DeleteFunc(slices.Clone(p.volumes), func(at *attempt) bool { return !at.isPending() })
 }
 
-// plan plans the request of an order, and completes the order.
+// plan plans every volume that the request in o selects, and fills in the fields of o that the planning determines.
 func (s *Service) plan(ctx context.Context, o *spec) (*plan, error) {
 	status, err := s.admin.ClusterStatus(ctx, "")
 	if err != nil {
@@ -115,7 +117,7 @@ func (s *Service) readCatalog(ctx context.Context, place client.ArchivePlace) (*
 	case errors.Is(err, archive.ErrKey):
 		return nil, "", err
 	case err != nil:
-		return nil, "", refusal(err.Error(), "") // also after a timeout, which has changed nothing
+		return nil, "", refusal(err.Error(), "") // a timeout is a refusal too, because nothing was changed
 	case len(catalog.Entries) == 0 && catalog.Damage != nil:
 		first, _, _ := strings.Cut(catalog.Damage.Error(), "\n")
 		return nil, "", &client.CommandError{Code: client.CodeDamaged, Text: fmt.Sprintf("backup restore: no volume of %s can be read: %s", store, first)}
@@ -137,7 +139,8 @@ func namelessDamage(c *archive.Catalog) string {
 	return strings.Join(slices.DeleteFunc(strings.Split(c.Damage.Error(), "\n"), listed), "\n")
 }
 
-// examine asks every volume of the cluster what it holds. A request for one volume needs only two, and asks later.
+// examine asks every volume of the cluster what it holds, and stores the answers in p.contents. It skips that for a
+// request for one volume, which needs only two answers and asks for them later.
 func (p *plan) examine(ctx context.Context) {
 	if p.request.Volume != "" {
 		return
@@ -170,7 +173,7 @@ func (p *plan) checkCluster(archived string) error {
 	for _, v := range p.status.ClusterVolumes {
 		has := p.contents[v.UUID]
 		if p.entry(has.SourceUUID) != nil {
-			return nil // it has begun to restore this archive
+			return nil // this cluster has already begun to restore from this archive
 		}
 		if !has.Unused {
 			used = cmp.Or(used, v.Name)
@@ -192,8 +195,8 @@ func (p *plan) entry(uuid string) *archive.Entry {
 	return p.catalog.Entry(id)
 }
 
-// prepare plans one volume. An error fails only that volume. With confirm, a restore by the volume's name must be
-// possible too, because only that checks the name against the backups.
+// prepare plans the restore of one volume. An error fails only that volume. If confirm is set, prepare also plans a
+// restore by the volume's name instead of its id, because only that checks the name against the backups.
 func (p *plan) prepare(ctx context.Context, at *attempt, confirm bool) {
 	err := at.prepare(ctx)
 	if err == nil && at.isPending() && confirm {
@@ -210,8 +213,8 @@ func (p *plan) prepare(ctx context.Context, at *attempt, confirm bool) {
 	}
 }
 
-// checkReaders returns the reason for each server that cannot read the archive. It refuses if a volume might lie only
-// on such servers.
+// checkReaders finds the servers that cannot read the archive, and returns the reason for each. It refuses the job if
+// all copies of a volume might be placed on such servers.
 func (p *plan) checkReaders(ctx context.Context) (map[string]string, error) {
 	pending := p.pending()
 	if len(pending) == 0 {
@@ -239,7 +242,8 @@ func (p *plan) checkReaders(ctx context.Context) (map[string]string, error) {
 	return blind, nil
 }
 
-// cannotRead returns the error for servers of which one must read the archive.
+// cannotRead returns the error for a volume none of whose servers can read the archive. blind has the reason for each
+// server.
 func cannotRead(servers []string, blind map[string]string) error {
 	var lines []string
 	for _, id := range servers {

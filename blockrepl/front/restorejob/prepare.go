@@ -11,24 +11,25 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/restores"
 )
 
-// Comes from: plan.go, once for each volume, and run.go, before each attempt. Does: finds the way of one volume from what
-// the cluster has now, and changes nothing. Goes to: the report, or fill.go.
+// Comes from: plan.go, once for each volume, and run.go, before each attempt. Does: decides how to restore one volume,
+// given what the cluster has now, and changes nothing. Goes to: the report, or fill.go.
 
 // nameBytesMax is the longest name of a volume.
 const nameBytesMax = 64
 
-// way says how a volume gets its content.
+// way is the method by which a volume is restored.
 type way int
 
 const (
 	wayCreate  way = iota // a new partial volume is filled and renamed
-	wayReplace            // the same, after the removal of a blank volume
+	wayReplace            // like wayCreate, after removing a blank volume of that name
 	wayFill               // an existing volume is filled
 	wayKeep               // an existing volume has the content already
 )
 
-// wayInto decides for an existing volume, which holds has. The request for the moment at reads the archived volume
-// source, up to number at least.
+// wayInto decides how to restore into the existing volume name, whose content has describes. It returns an error if the
+// volume holds data that must not be overwritten. The restore is of the moment at, and reads the archived volume source
+// at least up to the record number.
 func wayInto(name string, has *client.Restored, source, at string, number uint64) (way, error) {
 	same := has.SourceUUID == source
 	whole := same && has.Done && has.To == at
@@ -51,13 +52,13 @@ type content struct {
 	err error
 }
 
-// cluster is the cluster as a job has seen it.
+// cluster holds a restore job's request, and the state of the cluster as the job last saw it.
 type cluster struct {
 	admin    *client.Client
 	request  *client.RestoreJobRequest
 	status   *client.ClusterStatus
-	contents map[string]content // by uuid; only a plan has them, and an attempt asks anew
-	lost     error              // why no volume can be created; only a dry run continues
+	contents map[string]content // what each volume holds, by uuid; set only while planning, because an attempt asks anew
+	lost     error              // set if lost servers prevent the creation of volumes; only a dry run continues then
 }
 
 func (c *cluster) contentOf(ctx context.Context, v *client.ClusterVolume) content {
@@ -67,7 +68,7 @@ func (c *cluster) contentOf(ctx context.Context, v *client.ClusterVolume) conten
 	return c.ask(ctx, v)
 }
 
-// ask asks a copy of v what it holds.
+// ask asks a server with a copy of v whether v is blank, restored, or written by a client.
 func (c *cluster) ask(ctx context.Context, v *client.ClusterVolume) (has content) {
 	serving := []client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp, client.StateResyncing}
 	switch {
@@ -84,24 +85,26 @@ func (c *cluster) ask(ctx context.Context, v *client.ClusterVolume) (has content
 	return has
 }
 
-// attempt is one attempt at a volume. The plan of a job is an attempt that is only prepared.
+// attempt is one attempt to restore one volume. While a job is planned, each volume gets an attempt that is prepared
+// but not carried out.
 type attempt struct {
 	volumeRow
 	cluster
-	history *attempts // nil in a plan
+	history *attempts // the earlier attempts; nil while the job is planned
 
 	q        client.FromArchiveRequest
 	plan     client.FromArchiveReport
-	isNew    bool // the volume is made from a partial one, with options
+	isNew    bool // the restore creates the volume by way of NAME.partial, with the options below
 	options  option.Values
 	way      way
 	into     string                  // the volume that is filled: Volume, or its partial volume
-	replaces []*client.ClusterVolume // blank or unreachable, and in the way
+	replaces []*client.ClusterVolume // volumes to remove first, because they are blank or unreachable and have a needed name
 }
 
 func (at *attempt) isPlan() bool { return at.history == nil }
 
-// partialName returns the name of a volume while it is filled from the archived volume with that uuid.
+// partialName returns the temporary name NAME.partial that a volume has while it is restored. If that would be too
+// long, it shortens NAME and adds the start of uuid, the archived volume's id.
 func partialName(volume, uuid string) string {
 	if over := len(volume+client.PartialSuffix) - nameBytesMax; over > 0 {
 		id := "-" + shortID(uuid)
@@ -110,7 +113,8 @@ func partialName(volume, uuid string) string {
 	return volume + client.PartialSuffix
 }
 
-// givesUp reports whether v is unreachable, and is to be removed. Only the plan may decide that (J5).
+// givesUp reports whether v is unreachable, and the job may remove it. Only the planning at the job's start may decide
+// that (rule J5).
 func (at *attempt) givesUp(v *client.ClusterVolume) bool {
 	if v.State != client.StateUnreachable {
 		return false
@@ -125,7 +129,7 @@ func (at *attempt) givesUp(v *client.ClusterVolume) bool {
 func (at *attempt) prepare(ctx context.Context) (err error) {
 	at.q = client.FromArchiveRequest{ArchivePlace: at.request.ArchivePlace, Volume: at.Source, To: at.request.At, AcceptLoss: at.request.AcceptLoss}
 	at.into = partialName(at.Volume, at.SourceUUID)
-	var own *client.ClusterVolume // the archived volume itself
+	var own *client.ClusterVolume // the archived volume itself, if this cluster still has it
 	if at.request.Volume == "" {
 		own = at.status.VolumeByID(at.SourceUUID)
 	}
@@ -146,7 +150,7 @@ func (at *attempt) prepare(ctx context.Context) (err error) {
 	}
 	at.plan, err = at.admin.PlanRestore(ctx, at.Volume, at.q)
 	if own != nil && at.Source != at.SourceUUID && (err != nil || at.plan.SourceUUID != has.SourceUUID) {
-		at.markPresent(own) // it was restored from something else, and is the newest volume of its name
+		at.markPresent(own) // own was restored from another source, and is the newest volume of its name
 		return nil
 	}
 	if err != nil {
@@ -166,7 +170,7 @@ func (at *attempt) prepare(ctx context.Context) (err error) {
 	return at.prepareExisting(ctx, there, &has.Restored)
 }
 
-// note adds notes, unless the plan or an earlier step has them.
+// note adds remarks to the volume's row in the report, and skips those that the row has already.
 func (at *attempt) note(notes ...string) {
 	for _, note := range notes {
 		if !slices.Contains(at.Notes, clip(note)) {
@@ -179,7 +183,8 @@ func (at *attempt) markPresent(v *client.ClusterVolume) {
 	at.RestoreJobVolume = client.RestoreJobVolume{Volume: at.Volume, SourceUUID: at.SourceUUID, Outcome: client.RestorePresent, UUID: v.UUID}
 }
 
-// prepareExisting prepares the way into a volume that has the name already.
+// prepareExisting prepares a restore into an existing volume that has the wanted name. has describes that volume's
+// content.
 func (at *attempt) prepareExisting(ctx context.Context, there *client.ClusterVolume, has *client.Restored) (err error) {
 	if at.way, err = wayInto(there.Name, has, at.plan.SourceUUID, at.q.To, at.Number); err != nil {
 		return refusal(err.Error(), fmt.Sprintf("restore it under another name: blockrepl backup restore NEW --source %s%s%s",
@@ -208,7 +213,8 @@ func (at *attempt) prepareExisting(ctx context.Context, there *client.ClusterVol
 	return err
 }
 
-// keep notes the moment of a volume that an earlier attempt has filled, if the way is to keep that content.
+// keep notes the record number and time of the content that an earlier attempt has restored, if this attempt keeps that
+// content.
 func (at *attempt) keep(has *client.Restored) {
 	if at.way == wayKeep && has.Number == at.plan.Number {
 		at.Time = at.plan.Time
@@ -218,7 +224,8 @@ func (at *attempt) keep(has *client.Restored) {
 	}
 }
 
-// prepareNew prepares the way through a partial volume. old, if not nil, is a blank or unreachable volume that it replaces.
+// prepareNew prepares a restore into a new partial volume. old, if not nil, is a blank or unreachable volume that the
+// restored volume replaces.
 func (at *attempt) prepareNew(ctx context.Context, old *client.ClusterVolume) (err error) {
 	at.isNew = true
 	if old != nil {
@@ -236,7 +243,7 @@ func (at *attempt) prepareNew(ctx context.Context, old *client.ClusterVolume) (e
 			return err
 		}
 		free = shortID(partial.UUID) + client.PartialSuffix
-		given = given.Only(option.Except(option.Image)) // the partial volume is using it
+		given = given.Only(option.Except(option.Image)) // the existing partial volume is already using that image
 	}
 	if at.lost != nil { // a dry run, and no volume can be created yet
 		return nil
@@ -247,16 +254,17 @@ func (at *attempt) prepareNew(ctx context.Context, old *client.ClusterVolume) (e
 		archived, unmet = ArchivedOptions(&at.plan, at.request.Options)
 	}
 	create := at.createRequest()
-	create.IgnoreSpace = create.IgnoreSpace || at.way != wayCreate || len(at.replaces) > 0 // these volumes hold the space now
+	// Skip the check, because the partial or replaced volumes already hold the space.
+	create.IgnoreSpace = create.IgnoreSpace || at.way != wayCreate || len(at.replaces) > 0
 	options, unfit, err := FitOptions(ctx, at.admin, at.status, free, create, archived, given)
 	at.options = options
-	if at.way == wayCreate || at.isPlan() { // otherwise the partial volume has its options, whatever would fit now
+	if at.way == wayCreate || at.isPlan() { // otherwise the existing partial volume keeps its options, so these notes do not apply
 		at.note(append(unfit, unmet...)...)
 	}
 	return err
 }
 
-// preparePartial prepares the way through a partial volume that an earlier attempt has left.
+// preparePartial decides whether to fill, keep or replace a partial volume that an earlier attempt has left.
 func (at *attempt) preparePartial(ctx context.Context, partial *client.ClusterVolume) (err error) {
 	has := content{Restored: client.Restored{Unused: true}}
 	if !at.givesUp(partial) {

@@ -15,53 +15,57 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the directory. Does: converts between a job and its rows, and chooses the slot of a new job, without I/O.
-// Goes to: the directory, and the report.
+// Comes from: the cluster's directory. Does: converts between a restore job and its rows in the directory, and chooses
+// the slot of a new job, without I/O. Goes to: the directory, and the report.
 //
-// The bodies of the rows are the JSON of specBody and of volumeRow. Unknown fields are ignored, and a job whose order
+// The bodies of the rows are the JSON of specBody and of volumeRow. Unknown fields are ignored, and a job whose spec
 // has another format is left alone.
 
 const (
 	rowFormat = 1
-	// hasOutcome is the Version of a volume's row once that is no longer pending.
+	// hasOutcome is the Version of a volume's row once the volume has an outcome, such as restored or failed.
 	hasOutcome = 1
-	// endedKept is how long the report of an ended job is safe from the next job, if there is another slot.
+	// endedKept is how long after a job's end a new job leaves its slot, and so its report, untouched, provided that
+	// another slot is available.
 	endedKept = 10 * time.Minute
-	// textMax bounds a stored reason, piece of advice or note, in bytes, so that a row fits into an entry.
+	// textMax bounds a stored reason, piece of advice or note, in bytes, so that a row fits into one entry of the
+	// directory.
 	textMax = 1000
 )
 
-// spec is row 0 of a job.
+// spec describes a restore job as a whole. It is stored as row 0 of the job's slot in the directory; the further rows
+// are the job's volumes.
 type spec struct {
-	directory.Restore // its Body is outdated
+	directory.Restore // Body is not kept up to date; entry encodes specBody anew
 	specBody
 }
 
 type specBody struct {
 	Format int `json:"format"`
-	// Request has the moment in a form that means the same later, and TypedAt is its spelling in the command.
+	// Request is the operator's request, with a relative time turned into an absolute one. TypedAt is the moment as the
+	// operator typed it.
 	Request client.RestoreJobRequest `json:"request"`
 	TypedAt string                   `json:"typed_at,omitempty"`
-	Archive string                   `json:"archive"` // for people
+	Archive string                   `json:"archive"` // the archive's name, for display
 	Cluster string                   `json:"cluster"`
 	Damaged string                   `json:"damaged,omitempty"`
 	// Blind has the reason for each server that could not read the archive at the start.
 	Blind    map[string]string `json:"blind,omitempty"`
-	Volumes  int               `json:"volumes"` // the number of further rows
-	Server   record.ServerID   `json:"server"`  // that runs the job
+	Volumes  int               `json:"volumes"` // the number of volume rows that follow row 0
+	Server   record.ServerID   `json:"server"`  // the server that runs the job
 	Canceled bool              `json:"canceled,omitempty"`
 	EndedAt  time.Time         `json:"ended_at,omitzero"`
 }
 
-// volumeRow is one archived volume in a job.
+// volumeRow is the stored state of one archived volume in a restore job.
 type volumeRow struct {
 	client.RestoreJobVolume
 	// Source is the archived volume that is requested. It differs from SourceUUID if an earlier job has restored the
 	// volume, and the archive has that new volume by now.
 	Source string `json:"source,omitempty"`
-	// Reads is the archived volume whose objects the plan reads: Source, or one that it continues.
+	// Reads is the archived volume whose objects the restore reads: Source, or an earlier volume that Source continues.
 	Reads string `json:"reads,omitempty"`
-	// Existed is set if the job fills a volume that has its name already.
+	// Existed is set if the job restores into a volume that existed under that name before.
 	Existed bool `json:"existed,omitempty"`
 	// GivesUp has the uuids of the unreachable volumes that the job may remove (J5).
 	GivesUp  []string `json:"gives_up,omitempty"`
@@ -70,7 +74,7 @@ type volumeRow struct {
 
 func (v *volumeRow) isPending() bool { return v.Outcome == "" }
 
-// fail gives the volume the outcome for an error.
+// fail sets the volume's outcome to failed, with the reason and the advice from err.
 func (v *volumeRow) fail(err error) {
 	v.Reason = err.Error()
 	v.Outcome = client.RestoreFailed
@@ -82,11 +86,11 @@ func (v *volumeRow) fail(err error) {
 		v.Code = e.Code
 	}
 	if v.Code == client.CodeTimeout || v.Code == client.CodeIncomplete {
-		v.Code = "" // the error may be that of a query; only the attempt knows whether it has changed anything
+		v.Code = "" // cleared, because err may come from a mere query; only the attempt knows whether it has changed anything
 	}
 }
 
-// specsIn returns the jobs of a table by slot, ended ones included.
+// specsIn returns the restore jobs in the directory's metadata, ordered by slot, including those that have ended.
 func specsIn(t *directory.Metadata) (list []*spec) {
 	for slot := range directory.RestoreSlots {
 		if o := specAt(t, slot); o != nil {
@@ -119,11 +123,11 @@ func specKeys() (keys []directory.Key) {
 
 func (o *spec) entry() directory.Entry {
 	row := o.Restore
-	row.Body, _ = json.Marshal(o.specBody) // strings, numbers and a time
+	row.Body, _ = json.Marshal(o.specBody) // cannot fail for strings, numbers and a time
 	return row.Entry()
 }
 
-// end returns the order of the job after its end.
+// end returns a copy of the spec that marks the job as ended.
 func (o spec) end(canceled bool, now time.Time) *spec {
 	o.Ended = true
 	o.Canceled = canceled
@@ -131,7 +135,8 @@ func (o spec) end(canceled bool, now time.Time) *spec {
 	return &o
 }
 
-// volumeEntry returns the row of the volume with an index. It shortens what would not fit.
+// volumeEntry returns the directory entry for the job's volume with that index. It shortens texts and lists that would
+// not fit in an entry.
 func (o *spec) volumeEntry(index int, v volumeRow) directory.Entry {
 	row := directory.Restore{Slot: o.Slot, Row: index + 1, Run: o.Run, Job: o.Job, Takeovers: o.Takeovers}
 	if !v.isPending() {
@@ -144,16 +149,16 @@ func (o *spec) volumeEntry(index int, v volumeRow) directory.Entry {
 		v.Notes[i] = clip(v.Notes[i])
 	}
 	for {
-		row.Body, _ = json.Marshal(v) // as above
+		row.Body, _ = json.Marshal(v) // cannot fail for strings, numbers and times
 		switch {
 		case row.Entry().Check() == nil:
 			return row.Entry()
 		case len(v.Snapshots) > 1:
-			v.Snapshots = v.Snapshots[len(v.Snapshots)/2:] // the newer half
+			v.Snapshots = v.Snapshots[len(v.Snapshots)/2:] // keep the newer half
 		case len(v.Notes) > 0:
 			v.Notes = v.Notes[:len(v.Notes)-1]
 		default:
-			return row.Entry() // the directory refuses it, and says why
+			return row.Entry() // still too large; the directory refuses the entry, and says why
 		}
 	}
 }
@@ -165,7 +170,7 @@ func clip(text string) string {
 	return strings.ToValidUTF8(text[:textMax], "") + "…"
 }
 
-// volumesIn returns the job's volumes, and the keys of the rows that the table lacks.
+// volumesIn returns the job's volumes as stored in the metadata t, and the keys of the rows that t lacks.
 func (o *spec) volumesIn(t *directory.Metadata) (list []volumeRow, missing []directory.Key) {
 	for i := range o.Volumes {
 		var v volumeRow
@@ -188,12 +193,12 @@ func (o *spec) countPending(t *directory.Metadata) (n int) {
 	return n
 }
 
-// serves reports whether the job was started by the same request as q, which has its moment as it was typed.
+// serves reports whether the job was started by the same request as q. q.At must be as the operator typed it.
 func (o *spec) serves(q client.RestoreJobRequest) bool {
 	if q.At == o.TypedAt {
 		q.At = o.Request.At
 	}
-	theirs, _ := json.Marshal(o.Request) // as above; the keys of a map are sorted
+	theirs, _ := json.Marshal(o.Request) // cannot fail; comparable, because Marshal sorts the keys of maps
 	ours, _ := json.Marshal(q)
 	return string(ours) == string(theirs)
 }
@@ -209,7 +214,7 @@ func (o *spec) report(volumes []volumeRow) client.RestoreJob {
 	case o.Canceled:
 		job.State = client.RestoreJobCanceled
 	case !slices.ContainsFunc(volumes, func(v volumeRow) bool { return v.isPending() }) && (o.Ended || o.Job == ""):
-		job.State = client.RestoreJobEnded // the order may arrive before the last outcome
+		job.State = client.RestoreJobEnded // o.Ended alone is not enough, because the ended spec may arrive before the last volume's outcome
 	}
 	for _, v := range volumes {
 		if o.Canceled && v.isPending() {
@@ -223,8 +228,8 @@ func (o *spec) report(volumes []volumeRow) client.RestoreJob {
 	return job
 }
 
-// chooseSlot returns the slot for a new job, and false if every slot has a running one. It prefers a slot whose job
-// ended long ago to an unused one, so that the table stays small.
+// chooseSlot returns the directory slot for a new job, and false if every slot has a running job. It prefers a slot
+// whose job ended long ago to an unused slot, so that the metadata stays small.
 func chooseSlot(t *directory.Metadata, now time.Time) (slot int, ok bool) {
 	ended := slices.DeleteFunc(specsIn(t), func(o *spec) bool { return !o.Ended })
 	if i := slices.IndexFunc(ended, func(o *spec) bool { return now.Sub(o.EndedAt) > endedKept }); i >= 0 {
@@ -241,8 +246,8 @@ func chooseSlot(t *directory.Metadata, now time.Time) (slot int, ok bool) {
 	return slices.MinFunc(ended, func(a, b *spec) int { return a.EndedAt.Compare(b.EndedAt) }).Slot, true
 }
 
-// nextRun returns a Run above that of every row which a new job with that many volumes overwrites. A start that failed
-// halfway has left rows without an order.
+// nextRun returns a Run number above that of every row which a new job with that many volumes overwrites in slot. It
+// checks the volumes' rows too, because a start that failed halfway has left such rows without a spec.
 func nextRun(t *directory.Metadata, slot, volumes int) (run uint64) {
 	for i := range volumes + 1 {
 		row, _ := t.Restore(slot, i)

@@ -18,20 +18,21 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 )
 
-// Comes from: tend.go, on the server that the order names. Does: restores the job's pending volumes side by side,
+// Comes from: tend.go, on the server that the job's spec names. Does: restores the job's pending volumes in parallel,
 // repeats the attempts that fail (J6), stores each outcome (J4), and measures the progress. Goes to: prepare.go and
 // fill.go for each attempt.
 
 const (
-	// triesMin is the number of attempts after which a volume fails in a calm cluster. triesMax bounds them in any
-	// cluster. Attempts without a majority do not count.
+	// triesMin is the number of attempts after which a volume's restore fails if no server has come or gone for
+	// calmAfter. triesMax bounds the attempts in any case. Attempts while the cluster has no majority do not count.
 	triesMin, triesMax = 3, 100
-	// calmAfter is how long after a server came or went the cluster counts as calm. By then the volumes have new
-	// masters, and a member has given up the request of a job's lost server, which takes it 80 s.
+	// calmAfter is how long after a server came or went the cluster counts as calm, so that a failure may be final. By
+	// then the volumes have new masters, and a member has abandoned any restore that a lost server had requested, which
+	// takes 80 s.
 	calmAfter = 2 * time.Minute
 	// retryPauseMin and retryPauseMax bound the pause between two attempts.
 	retryPauseMin, retryPauseMax = 2 * time.Second, 10 * time.Second
-	// measureEvery separates two measurements of the progress.
+	// measureEvery is the interval at which the job's progress is measured.
 	measureEvery = time.Second
 )
 
@@ -40,18 +41,19 @@ type run struct {
 	*Service
 	spec     *spec
 	listed   *jobs.Job
-	status   *client.ClusterStatus // at the beginning
-	creating chan struct{}         // a lock: volumes that are placed at once would all choose the same servers
+	status   *client.ClusterStatus // the cluster's status when this run began
+	creating chan struct{}         // a lock around creating a volume, because volumes that are placed at once would all choose the same servers
 
 	mu        sync.Mutex          // guards the fields below
 	fillers   map[*attempt]string // the server that is filling each volume
-	finished  int64               // bytes that the volumes with an outcome were to read
-	obstacle  error               // of the last attempt that failed
-	links     directory.View      // as last seen
-	disturbed time.Time           // when that view last changed, or the job was resumed
+	finished  int64               // the planned bytes of the volumes that have an outcome
+	obstacle  error               // the error of the last attempt that failed
+	links     directory.View      // the links to the other servers, as last seen
+	disturbed time.Time           // when links last changed, or the job was resumed
 }
 
-// run is the step of a job. After an error the runner repeats it, with the volumes that are still pending.
+// run works on a restore job, as the step function that package jobs calls. After an error that package calls run
+// again, which continues with the volumes that are still pending.
 func (s *Service) run(parent context.Context, listed *jobs.Job, due *spec) error {
 	ctx, end := s.begin(parent, due.Job, false)
 	defer end()
@@ -60,7 +62,7 @@ func (s *Service) run(parent context.Context, listed *jobs.Job, due *spec) error
 		return nil // the job was canceled or taken over, or the server stops
 	}
 	if few, ok := errors.AsType[*directory.NoMajorityError](err); ok {
-		return errors.New("it waits for a majority: " + few.Reason()) // without the advice, which is for a command
+		return errors.New("it waits for a majority: " + few.Reason()) // omits the error's advice, which suits only an interactive command
 	}
 	return err
 }
@@ -94,7 +96,8 @@ func (s *Service) runUntilStopped(ctx context.Context, listed *jobs.Job, due *sp
 	if err := r.restoreAll(ctx, volumes); err != nil {
 		return err
 	}
-	err = d.Commit(context.WithoutCancel(ctx), false, o.end(false, s.server.Wall()).entry()) // the end of the order cancels ctx
+	// Without ctx, because storing the ended spec cancels ctx.
+	err = d.Commit(context.WithoutCancel(ctx), false, o.end(false, s.server.Wall()).entry())
 	if now := specAt(d.Metadata(), o.Slot); now != nil && now.Job == o.Job && now.Ended {
 		s.announceEnd(o, volumes)
 	}
@@ -144,13 +147,13 @@ func (r *run) storeOutcome(ctx context.Context, index int, v *volumeRow) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestWait)
 	defer cancel()
 	err := r.server.Directory().Commit(ctx, false, r.spec.volumeEntry(index, *v))
-	if errors.Is(err, dirsync.ErrOvertaken) { // by the server that has taken the job over
+	if errors.Is(err, dirsync.ErrOvertaken) { // the server that has taken the job over has stored a newer row
 		return nil
 	}
 	return err
 }
 
-// restore makes attempts at a volume until it has an outcome, or ctx ends.
+// restore tries to restore one volume until the volume has an outcome, or ctx ends.
 func (r *run) restore(ctx context.Context, v *volumeRow) {
 	var history attempts
 	status := r.status
@@ -186,7 +189,8 @@ func isFinal(err error, failures int, sinceDisturbed time.Duration) bool {
 	return failures >= triesMax || sinceDisturbed >= calmAfter && (hopeless || failures >= triesMin)
 }
 
-// noteFailure shows the error of an attempt as the job's obstacle. It returns how long the cluster has been calm.
+// noteFailure shows the error of an attempt as the job's obstacle in the list of jobs. It returns the time since a
+// server last came or went.
 func (r *run) noteFailure(volume string, err error) (sinceDisturbed time.Duration) {
 	links := r.server.Directory().View()
 	r.mu.Lock()

@@ -8,10 +8,10 @@
 // # Rules
 //
 //   - J1. The choice is made once. The server that is asked plans every volume, and only then has a majority store the
-//     order and one row for each volume in the directory. A refusal stores nothing.
-//   - J2. The directory holds no secret. The order has the archive's URL, which cannot contain one, and the paths of the
+//     job's spec and one row for each volume in the directory. A refusal stores nothing.
+//   - J2. The directory holds no secret. The spec has the archive's URL, which cannot contain one, and the paths of the
 //     files with the key and the credentials.
-//   - J3. The order names the server that runs the job. If a majority has lost that server, another one that can read
+//   - J3. The spec names the server that runs the job. If a majority has lost that server, another one that can read
 //     the archive takes over. No safety rests on this: package populate keeps two restores of one volume apart.
 //   - J4. A volume's outcome is stored on a majority. Progress within a volume lies in that volume, so an attempt
 //     begins by looking at what is there. It fills NAME.partial, because a client could format a half-filled NAME.
@@ -24,10 +24,10 @@
 //
 //	start.go    the start of a job, its report, and its cancellation
 //	plan.go     reads the archive and the cluster; choose.go selects the volumes, and is pure
-//	rows.go     the order and the volumes in the directory; pure
+//	rows.go     the spec and the volumes in the directory; pure
 //	tend.go     starts, stops and takes over the jobs that the directory lists
 //	run.go      runs one job: its volumes side by side, their retries, and the progress
-//	prepare.go  finds the way of one volume from what the cluster has now
+//	prepare.go  decides how to restore one volume, given what the cluster has now
 //	fill.go     carries that out
 //	options.go  the options that a restored volume gets
 //	losses.go   what to type first if servers are lost; pure
@@ -61,8 +61,9 @@ const (
 // Service is one server's part in restore jobs. It is safe for concurrent use.
 type Service struct {
 	server *server.Server
-	admin  *client.Client // of this server
-	// runs and takeovers call dueRuns and dueTakeovers.
+	admin  *client.Client // calls this server's own admin API
+	// runs is the background queue that runs the jobs from dueRuns, and takeovers the queue for those from
+	// dueTakeovers.
 	runs, takeovers *jobs.Job
 	watch           sync.Once
 
@@ -71,7 +72,7 @@ type Service struct {
 	fresh  map[string]bool    // the jobs that this server has stored, and not yet begun to run
 }
 
-// active is work on one job.
+// active is the planning or running of one restore job on this server.
 type active struct {
 	planning bool
 	cancel   context.CancelFunc
@@ -88,7 +89,8 @@ func New(srv *server.Server) *Service {
 	return s
 }
 
-// begin notes work on a job. The context ends when the job is stopped, and the work calls end when it is over.
+// begin registers that this server is planning or running the job with that id. The returned context ends when the job
+// is stopped. The caller must call end when its work is over.
 func (s *Service) begin(parent context.Context, id string, planning bool) (_ context.Context, end func()) {
 	ctx, cancel := context.WithCancel(parent)
 	work := &active{planning: planning, cancel: cancel, done: make(chan struct{})}
@@ -128,7 +130,8 @@ func (api ownAPI) RoundTrip(r *http.Request) (_ *http.Response, err error) {
 	return &http.Response{StatusCode: status, Status: http.StatusText(status), Body: io.NopCloser(bytes.NewReader(answer))}, nil
 }
 
-// atServer returns a client for one volume at one server. Only with the server "" is a command passed on to the master.
+// atServer returns a client that addresses the volume with that uuid at one server. A command is forwarded to the
+// volume's master only if server is "".
 func atServer(a *client.Client, server, uuid string) *client.Client {
 	a = a.ByID(uuid)
 	a.Server = server
@@ -145,7 +148,7 @@ func each[T any](list []T, limit int, do func(T)) {
 			return nil
 		})
 	}
-	_ = all.Wait() // none fails
+	_ = all.Wait() // no goroutine returns an error
 }
 
 func shortID(uuid string) string { return uuid[:min(8, len(uuid))] }

@@ -12,8 +12,8 @@ import (
 // Comes from: plan.go, which has checked the space for each volume by itself. Does: adds the volumes up. Goes to: the
 // notes of the report.
 
-// noteSpace gives a note to each new volume for which the earlier ones leave too little space. It refuses none, because
-// the estimates may be too high, and each volume is checked again when it is created.
+// noteSpace adds a warning to each new volume that may not fit in the space that the volumes before it leave. It
+// refuses no volume, because the estimates may be too high, and each volume is checked again when it is created.
 func (p *plan) noteSpace() {
 	capacity := p.status.Capacity
 	if capacity == nil || len(capacity.Uncounted) > 0 || p.request.IgnoreSpace {
@@ -33,7 +33,7 @@ func (p *plan) noteSpace() {
 	}
 }
 
-// copies returns how many copies the volume gets, if so many servers can hold one.
+// copies returns how many copies the restored volume gets. holders is the number of servers that can hold a copy.
 func (at *attempt) copies(holders int) int {
 	var q client.CreateRequest
 	option.Fill(&q, at.options)

@@ -27,9 +27,9 @@ const (
 	planWait = time.Hour
 	// plansMax bounds the jobs that one server plans at a time.
 	plansMax = directory.RestoreSlots
-	// rowsAtOnce bounds the rows in one message. A row has at most 16 KiB.
+	// rowsAtOnce bounds the rows of a job that one message to the directory carries. A row has at most 16 KiB.
 	rowsAtOnce = 256
-	// claimPause is the mean pause between two attempts to become the one command that starts a job.
+	// claimPause is the mean pause between two attempts to get the cluster-wide lock (claim) for starting a job.
 	claimPause = 200 * time.Millisecond
 )
 
@@ -37,15 +37,15 @@ const (
 var stopRoute = relay.Route[stopRequest, []string]{Path: "/peer/restore-job/stop"}
 
 type stopRequest struct {
-	Ended []directory.Entry `json:"ended,omitempty"` // the orders of the canceled jobs
-	// Plans has the ids of the jobs that are not to start. AllPlans means every one.
+	Ended []directory.Entry `json:"ended,omitempty"` // the specs of the canceled jobs
+	// Plans has the ids of jobs that are still being planned, and must not start. AllPlans selects all such jobs.
 	Plans    []string `json:"plans,omitempty"`
 	AllPlans bool     `json:"all_plans,omitempty"`
 	DryRun   bool     `json:"dry_run,omitempty"`
 }
 
-// Start plans a job and stores it, or returns the running job of the same request. Unless the request is a dry run,
-// the work continues if ctx ends, so that a job starts whenever its terminal is closed.
+// Start plans a job and stores it, or returns the running job of the same request. Unless the request is a dry run, the
+// work continues if ctx ends, so that the job starts even if the operator closes the terminal.
 func (s *Service) Start(ctx context.Context, q client.RestoreJobRequest) (client.RestoreJob, error) {
 	typedAt := q.At
 	if err := checkRequest(&q, s.server.Wall()); err != nil {
@@ -107,8 +107,8 @@ func (s *Service) start(ctx context.Context, o *spec) (client.RestoreJob, error)
 	defer listed.End()
 	listed.About("", "job "+id+": planning")
 
-	if s.server.Directory().CheckMajority() == nil { // without one, the plan fails and says what to type
-		_ = s.server.Directory().Refresh(ctx, specKeys()) // store insists on it
+	if s.server.Directory().CheckMajority() == nil { // without a majority the planning below fails, and says what to type
+		_ = s.server.Directory().Refresh(ctx, specKeys()) // the error is ignored, because s.store refreshes again and fails then
 		if same := s.sameJob(o); same != nil {
 			return s.join(ctx, same)
 		}
@@ -134,7 +134,7 @@ func (s *Service) countPlans() (n int) {
 	return n
 }
 
-// sameJob returns the running job that has the request of a new order, or nil.
+// sameJob returns the running job that has the same request as the new spec o, or nil.
 func (s *Service) sameJob(o *spec) *spec {
 	typed := o.Request
 	typed.At = o.TypedAt
@@ -153,7 +153,8 @@ func (s *Service) join(ctx context.Context, o *spec) (client.RestoreJob, error) 
 	return job, err
 }
 
-// failTaken fails the pending volumes that a running job is restoring, unless that job is except.
+// failTaken fails each pending volume that a running job is already restoring. It ignores the job except, which may be
+// nil.
 func failTaken(t *directory.Metadata, volumes []volumeRow, except *spec) {
 	taken := map[string]string{}
 	pendingIn(t, func(o *spec, v *volumeRow) {
@@ -168,8 +169,8 @@ func failTaken(t *directory.Metadata, volumes []volumeRow, except *spec) {
 	}
 }
 
-// store has a majority store a planned job under an id, unless there is nothing to do. The order goes last, so that
-// whoever finds it can get its rows.
+// store has a majority store a planned job under an id, unless there is nothing to restore. The spec is stored last, so
+// that any server that finds the spec can also get the volumes' rows.
 func (s *Service) store(ctx context.Context, id string, o *spec, volumes []volumeRow) (client.RestoreJob, error) {
 	hasWork := func() bool { return slices.ContainsFunc(volumes, func(v volumeRow) bool { return v.isPending() }) }
 	if !hasWork() {
@@ -211,7 +212,8 @@ func (s *Service) store(ctx context.Context, id string, o *spec, volumes []volum
 	return o.report(volumes), d.Commit(ctx, false, o.entry())
 }
 
-// notStarted returns the refusal for an error that precedes the storing of the order. Rows without an order do nothing.
+// notStarted turns an error that occurred before the job's spec was stored into a refusal. Volume rows that were stored
+// by then have no effect without the spec.
 func notStarted(err error) error {
 	return refusal("the restore job cannot be stored: "+err.Error(), "")
 }
@@ -229,7 +231,7 @@ func (s *Service) claimStart(ctx context.Context) (release func(), err error) {
 	}
 }
 
-// storeVolumes gives the order its Run, and stores the rows of its volumes.
+// storeVolumes chooses o.Run, and stores the rows of the job's volumes in the directory.
 func (s *Service) storeVolumes(ctx context.Context, o *spec, volumes []volumeRow) error {
 	if err := s.refresh(ctx, o.volumeKeys()); err != nil {
 		return err
@@ -254,7 +256,7 @@ func (o *spec) volumeKeys() (keys []directory.Key) {
 	return keys
 }
 
-// refresh brings the rows with these keys up to what a majority has stored.
+// refresh updates this server's copy of the directory rows with these keys to what a majority has stored.
 func (s *Service) refresh(ctx context.Context, keys []directory.Key) error {
 	for batch := range slices.Chunk(keys, rowsAtOnce) {
 		if err := s.server.Directory().Refresh(ctx, batch); err != nil {
@@ -264,7 +266,8 @@ func (s *Service) refresh(ctx context.Context, keys []directory.Key) error {
 	return nil
 }
 
-// refreshRunning refreshes the orders, and fetches the rows of the running jobs that this server lacks.
+// refreshRunning updates the specs of all jobs from a majority, and fetches the running jobs' volume rows that this
+// server lacks.
 func (s *Service) refreshRunning(ctx context.Context) error {
 	if err := s.refresh(ctx, specKeys()); err != nil {
 		return err
@@ -321,7 +324,8 @@ func (s *Service) Job(ctx context.Context, id string) (client.RestoreJob, error)
 func (s *Service) CheckUnread(ctx context.Context, name string, id record.VolumeID) error {
 	if err := s.refreshRunning(ctx); err != nil {
 		why := err.Error()
-		if few, ok := errors.AsType[*directory.NoMajorityError](err); ok { // its own text advises a flag that a removal lacks
+		// Reworded, because the error's own text advises a flag that backup remove lacks.
+		if few, ok := errors.AsType[*directory.NoMajorityError](err); ok {
 			why = few.Reason() + "; " + few.Next()
 		}
 		return fmt.Errorf("%w: server %s cannot know whether a restore is reading the backups of %s: %s", replica.ErrRefused, s.server.ID(), name, why)
@@ -339,11 +343,11 @@ func (s *Service) Cancel(ctx context.Context, q client.CancelRestoreJobsRequest)
 	if err := s.refresh(ctx, specKeys()); err != nil && !q.NoMajority {
 		return r, refusal(err.Error(), "to cancel the jobs that this server knows of, add --no-majority")
 	}
-	// The plans stop first, so that none of them becomes a job after the jobs are listed.
+	// Stop the jobs that are being planned first, so that none of them starts after the running jobs are listed below.
 	r.Planning, _ = s.stopAll(ctx, stopRequest{Plans: q.IDs, AllPlans: len(q.IDs) == 0, DryRun: q.DryRun})
 	var ended []*spec
 	var entries []directory.Entry
-	_ = s.refresh(ctx, specKeys()) // it has just succeeded, or is not needed
+	_ = s.refresh(ctx, specKeys()) // the error is ignored: a refresh has just succeeded, or q.NoMajority is set
 	for _, o := range runningIn(d.Metadata()) {
 		if len(q.IDs) == 0 || slices.Contains(q.IDs, o.Job) {
 			o = o.end(true, s.server.Wall())
@@ -376,7 +380,8 @@ func (s *Service) Cancel(ctx context.Context, q client.CancelRestoreJobsRequest)
 	return r, nil
 }
 
-// stopAll calls stopRoute on the servers that answer. It returns the plans that they name, and those servers.
+// stopAll calls stopRoute on all reachable servers. It returns the ids of the selected jobs that were still being
+// planned, and the servers that answered.
 func (s *Service) stopAll(ctx context.Context, q stopRequest) (plans []string, answered []record.ServerID) {
 	servers := s.server.Directory().View().Where(directory.Seen.Answers)
 	for _, a := range stopRoute.Within(requestWait).All(ctx, s.server.Relay, servers, q) {

@@ -15,14 +15,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: changes of the directory. Does: runs the jobs whose order names this server, stops the others, and takes
+// Comes from: changes of the directory. Does: runs the jobs whose spec names this server, stops the others, and takes
 // over a job whose server is lost (J3). Goes to: run.go.
 
 const (
-	// tendGap is the least time between two looks at the directory, and tendEvery the most while a job runs.
+	// tendGap is the shortest interval between two checks of the directory for restore jobs. tendEvery is the longest
+	// while a job runs.
 	tendGap, tendEvery = 50 * time.Millisecond, time.Second
-	// takeoverAfter is how long the first server waits for a job's own one, which may only be restarting. Each further
-	// server waits takeoverStagger longer, so that they do not compete.
+	// takeoverAfter is how long the first candidate waits before it takes a job over, because the job's server may only
+	// be restarting. Each further candidate waits takeoverStagger longer, so that they do not compete.
 	takeoverAfter, takeoverStagger = 10 * time.Second, 5 * time.Second
 )
 
@@ -45,7 +46,7 @@ func (s *Service) startTending() {
 
 // dueRuns returns the jobs that this server is to run, and stops its work on all others.
 func (s *Service) dueRuns() (due []jobs.Due) {
-	s.watch.Do(func() { s.server.Directory().Watch(s.runs.Wake) }) // there is no directory before the server starts
+	s.watch.Do(func() { s.server.Directory().Watch(s.runs.Wake) }) // not in New, because there is no directory before the server starts
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	own := map[string]bool{}
@@ -72,11 +73,11 @@ func (o *spec) detail(t *directory.Metadata) string {
 	return fmt.Sprintf("job %s: %d of %d volumes left", o.Job, o.countPending(t), o.Volumes)
 }
 
-// dueTakeovers returns the jobs whose server this one has lost.
+// dueTakeovers returns the running jobs that this server may take over, because it has lost its link to their server.
 func (s *Service) dueTakeovers() (due []jobs.Due) {
 	d := s.server.Directory()
 	for _, o := range runningIn(d.Metadata()) {
-		s.takeovers.WakeIn(tendEvery) // the loss of a link changes nothing in the directory
+		s.takeovers.WakeIn(tendEvery) // poll, because the loss of a link changes nothing in the directory
 		if after, ok := takeoverDelay(d.View(), o.Server); ok {
 			due = append(due, jobs.Due{Key: o.Job, Cause: o.Takeovers, After: after, Detail: fmt.Sprintf("job %s: to be taken over from %s", o.Job, o.Server),
 				Step: func(ctx context.Context, _ *jobs.Job) error { return s.takeOver(ctx, o) }})
@@ -85,8 +86,9 @@ func (s *Service) dueTakeovers() (due []jobs.Due) {
 	return due
 }
 
-// takeoverDelay returns how long the server of a view waits before it takes a job over from runner. It returns false
-// if it must not: it has a link to the runner, or is a door.
+// takeoverDelay returns how long this server, whose view of the cluster is given, waits before it takes a job over from
+// the server runner. It returns false if this server must not take over: it has a link to runner, or is a door
+// (gateway).
 func takeoverDelay(view directory.View, runner record.ServerID) (time.Duration, bool) {
 	if seen, member := view.Of(runner); member && seen.Linked() {
 		return 0, false
@@ -121,8 +123,8 @@ func (s *Service) takeOver(ctx context.Context, lost *spec) error {
 	return nil
 }
 
-// hasMajority reports whether another server still has links to a majority. Without this check, two servers that
-// only lack the link between them would take a job from each other for ever.
+// hasMajority reports whether server id still has links to a majority. Without this check, two servers that only lack
+// the link between them would take a job from each other for ever.
 func (s *Service) hasMajority(ctx context.Context, id record.ServerID) bool {
 	d := s.server.Directory()
 	linked := map[record.ServerID]bool{}

@@ -23,14 +23,16 @@ func Authorize(r *http.Request) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), operatorKey{}, true))
 }
 
-// authorized is stricter about Host than the admin API: a search domain may resolve the name "blockrepl".
+// authorized reports whether a request may run commands: it has passed through Authorize, and its Host is localhost or
+// an IP address. Unlike the admin API it rejects the host name "blockrepl", because a DNS search domain may resolve
+// that name.
 func authorized(r *http.Request) bool {
 	host := (&url.URL{Host: r.Host}).Hostname()
 	return r.Context().Value(operatorKey{}) != nil && (host == "localhost" || net.ParseIP(host) != nil)
 }
 
-// refusePost returns the reason to reject a form, or "". Unlike http.CrossOriginProtection, it also rejects
-// requests without an Origin: programs use the admin API.
+// refusePost returns the reason to reject a form, or "". Unlike http.CrossOriginProtection, it also rejects requests
+// without an Origin, because programs use the admin API instead of the forms.
 func refusePost(r *http.Request) string {
 	origin := r.Header.Get("Origin")
 	site := r.Header.Get("Sec-Fetch-Site")
@@ -43,8 +45,8 @@ func refusePost(r *http.Request) string {
 	return ""
 }
 
-// adminAddr returns the value of --admin that reaches this server from its own host, or "" if it is unknown.
-// The Host header would name the near end of a tunnel.
+// adminAddr returns the value of --admin that reaches this server from its own host, or "" if it is unknown. It uses
+// the listener's address, because behind a tunnel the Host header names the browser's end of that tunnel.
 func adminAddr(r *http.Request) string {
 	switch addr := r.Context().Value(http.LocalAddrContextKey).(type) {
 	case *net.UnixAddr:

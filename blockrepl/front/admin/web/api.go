@@ -44,7 +44,7 @@ func (a api) RoundTrip(r *http.Request) (*http.Response, error) {
 	go func() {
 		defer stop()
 		defer out.Close()
-		defer func() { // as in net/http, a handler's panic must not stop the volumes
+		defer func() { // as in net/http, a handler's panic must not crash the server and its volumes
 			if v := recover(); v != nil {
 				http.Error(w, fmt.Sprint("panic: ", v), http.StatusInternalServerError)
 			}

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/concern"
 )
 
-// listing is the part that the front page and the page of a server share.
+// listing holds the sections that the front page and the page of a server have in common.
 type listing struct {
 	Troubles     []*trouble
 	MoreTroubles int
@@ -19,7 +19,8 @@ type listing struct {
 	Space        spaceSection
 }
 
-// newListing describes servers and the volumes that the query selects.
+// newListing builds the table of the volumes that the request's query selects, and lists the problems of those volumes
+// and of the given servers.
 func newListing(r *http.Request, now *sample, servers []client.ServerStatus) (l listing, err error) {
 	if l.Table, err = newTable(now, r.URL.Query()); err != nil {
 		return l, err
@@ -35,20 +36,23 @@ func newListing(r *http.Request, now *sample, servers []client.ServerStatus) (l 
 	return l, nil
 }
 
-// Alarming is false if there are only notes on healthy volumes, such as a slow server.
+// Alarming reports whether the page lists a real problem. Mere notes on healthy volumes, such as a slow server, do not
+// count.
 func (l *listing) Alarming() bool {
 	return slices.ContainsFunc(l.Troubles, func(t *trouble) bool { return t.Kind != client.StateHealthy })
 }
 
-// clusterPage is the front page. Its totals ignore the filter.
+// clusterPage is the data of the front page. Its totals cover the whole cluster, even if a filter narrows the table of
+// volumes.
 type clusterPage struct {
 	listing
-	// NeedsYou is set exactly if `blockrepl status` does not end with 0. Well also requires that no server is in trouble.
+	// NeedsYou is set exactly if `blockrepl status` would exit with a code other than 0. Well is set if NeedsYou is
+	// not, and no server is in trouble either.
 	NeedsYou, Well       bool
 	Summary              string
 	Volumes, Connections int
 	SizeBytes, FreeBytes int64
-	All, Servers         []client.ServerStatus // Servers omits the folded ones
+	All, Servers         []client.ServerStatus // Servers omits the healthy ones if the page only counts those
 	Folded               int
 }
 
@@ -114,7 +118,7 @@ type serverPage struct {
 	listing
 	Status      *client.ServerStatus
 	Connections int
-	SizeBytes   int64 // of its copies
+	SizeBytes   int64 // total size of the volumes that have a copy on this server
 	Links       int
 	LinksUp     int
 	BadLinks    []client.LinkStatus
@@ -124,7 +128,7 @@ type serverPage struct {
 	Missing     []string
 }
 
-// quarantine is a row of the table of quarantines.
+// quarantine is a row of the table of quarantines, in which servers set aside writes that a volume did not keep.
 type quarantine struct {
 	Volume string
 	client.ServerQuarantine

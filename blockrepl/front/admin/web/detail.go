@@ -13,21 +13,21 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the page of a volume or server. Does: asks the servers concerned for the facts that a survey
-// omits, once per poll for all browsers. Goes to: volume.go and cluster.go.
+// Comes from: the page of a volume or server. Does: asks the servers concerned for the facts that the poll of the whole
+// cluster omits, once per poll for all browsers. Goes to: volume.go and cluster.go.
 
 const (
-	// detailWait bounds the wait for the servers. The page names those that are slower.
+	// detailWait bounds the wait for the servers' details. The page names the servers that have not answered by then.
 	detailWait = 3 * time.Second
 	// detailsMax bounds the cache. The least recently used entry is dropped.
 	detailsMax = 2 * watchersMax
 	// removedEvery is how often the removed copies are listed, which involves every server.
 	removedEvery = 30 * time.Second
-	// jobsEvery is how often the jobs are listed, which does too.
+	// jobsEvery is how often the jobs are listed, which also involves every server.
 	jobsEvery = 3 * time.Second
 )
 
-// detail holds the servers' responses. It is shared, and never changed.
+// detail holds the servers' responses for one page. Browsers share a detail, so it is never changed.
 type detail struct {
 	at        time.Time
 	members   map[string]*client.VolumeStatus
@@ -49,7 +49,7 @@ func connectionOf(server string, c *client.ClientStatus) connection {
 	return connection{server, c.Addr, c.Since.UnixNano()}
 }
 
-// details is a cache. The zero value is ready to use.
+// details caches the servers' responses by page, for all browsers. The zero value is ready to use.
 type details struct {
 	mu   sync.Mutex
 	list []*cached // the most recently used last
@@ -61,7 +61,8 @@ type cached struct {
 	last detail
 }
 
-// get returns the detail for key, and calls fetch unless it has one that was begun at or after since.
+// get returns the cached detail for key. It first calls fetch to replace the detail if that was requested before the
+// time since.
 func (d *details) get(ctx context.Context, key string, since time.Time, fetch func(ctx context.Context, next, last *detail)) detail {
 	d.mu.Lock()
 	c := &cached{key: key}
@@ -75,7 +76,8 @@ func (d *details) get(ctx context.Context, key string, since time.Time, fetch fu
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.last.at.Before(since) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), detailWait) // other browsers share the result
+		// Not canceled with this request, because other browsers share the result.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), detailWait)
 		defer cancel()
 		next := detail{at: time.Now()}
 		fetch(ctx, &next, &c.last)
@@ -122,7 +124,8 @@ func (p *pages) removed(ctx context.Context, now *sample, server string) detail 
 	})
 }
 
-// volumeDetail asks the members of v, so this server needs no copy.
+// volumeDetail fetches the status, events and snapshots of volume v from its members, so this server needs no copy of
+// v.
 func (p *pages) volumeDetail(ctx context.Context, now *sample, v *client.ClusterVolume) detail {
 	return p.details.get(ctx, "volume "+v.Name, now.at, func(ctx context.Context, d, last *detail) {
 		var snapshots sync.WaitGroup
@@ -160,13 +163,14 @@ func (p *pages) volumeDetail(ctx context.Context, now *sample, v *client.Cluster
 			log.Servers = append(log.Servers, r.Answer.log.Servers...)
 		}
 		fetched := func(context.Context, client.EventQuery) (client.EventLog, error) { return log, nil }
-		events, _, _ := client.NewEventReader(fetched, client.EventQuery{}).Next(ctx) // only drops duplicates
+		events, _, _ := client.NewEventReader(fetched, client.EventQuery{}).Next(ctx) // Next only drops duplicate events here, and cannot fail
 		d.events = newest(events)
 		d.rates = clientRates(last, d)
 	})
 }
 
-// clientRates returns the requests per second of each connection that both details have.
+// clientRates returns the requests per second of each client connection that appears in both the last poll and the
+// next.
 func clientRates(last, next *detail) map[connection]*client.Rate {
 	took := next.at.Sub(last.at)
 	if took <= 0 || took > 5*pollEvery { // the rate would average over a gap in polling

@@ -14,14 +14,14 @@ import (
 
 // action is a command that has a form.
 type action struct {
-	Verb      string // on its button
+	Verb      string // the label of the command's button
 	About     string
-	Subjects  []string // the parameters that name what it acts on; the last one has a page
+	Subjects  []string // the URL parameters that name what the command acts on; the form links back to the last one's page
 	Fields    []field
-	More      []field // folded away, since few volumes need them
+	More      []field // fields that are hidden at first, because few volumes need them
 	Overrides []field // check boxes that disable a safeguard
 	plan      planner
-	timeout   time.Duration // of the confirmed command; 0: commandWait
+	timeout   time.Duration // bounds the confirmed command; 0 means commandWait
 }
 
 // field is an input of a form. Its name is that of the option or flag, if there is one.
@@ -30,7 +30,7 @@ type field struct {
 	Required          bool
 }
 
-// commonOptions are those that the form for a new volume shows at once.
+// commonOptions are the volume options that the form for a new volume shows without being expanded.
 var commonOptions = []string{option.Copies, option.Tags, option.Apart, option.Servers, option.History, option.Snapshots}
 
 func isCommon(o *option.Option) bool { return slices.Contains(commonOptions, o.Name) }
@@ -52,7 +52,8 @@ func optionFields(selected option.Filter, withDefaults bool) (fields []field) {
 	return fields
 }
 
-// commandWait bounds dry runs and short commands. All timeouts are the command line's defaults.
+// commandWait bounds dry runs and short commands. Like the other timeouts of the forms, it equals the command line's
+// default.
 const commandWait = 30 * time.Second
 
 var (
@@ -62,7 +63,7 @@ var (
 	disconnect  = field{Name: "disconnect", Label: "Cut off attached clients for good"}
 )
 
-// actions holds the commands by the value of the parameter "do".
+// actions holds the commands that have a form, keyed by the value of the URL parameter "do".
 var actions = map[string]*action{
 	"create": {
 		Verb: "Create", About: "Clients can attach the volume as soon as it is created.",
@@ -177,15 +178,15 @@ var actions = map[string]*action{
 type form struct {
 	Action      *action
 	Values      url.Values
-	Volume      *client.ClusterVolume // nil if the action has none
+	Volume      *client.ClusterVolume // the volume that the command acts on, or nil
 	Title, Back string
 	Error       string
-	draining    bool // its server is being drained
+	draining    bool // the server that the command acts on is being drained
 }
 
-// newForm returns an error page if the action or its subject does not exist.
+// newForm returns the form that values describe, or an error page if its command, volume or server does not exist.
 func newForm(r *http.Request, now *sample, values url.Values) (*form, *frame) {
-	if values.Get("do") == "bookmark" { // a link of 0.3.0
+	if values.Get("do") == "bookmark" { // links of release 0.3.0 use this old name for a snapshot
 		values.Set("do", "snapshot")
 		values.Set("expire", values.Get("keep"))
 	}
@@ -196,7 +197,7 @@ func newForm(r *http.Request, now *sample, values url.Values) (*form, *frame) {
 	f := &form{Action: a, Values: values, Title: a.Verb + " a volume", Back: "./"}
 	for i, kind := range a.Subjects {
 		name := values.Get(kind)
-		switch kind { // the dry run checks the other kinds
+		switch kind { // the dry run checks that other subjects, such as a disk, exist
 		case "volume":
 			f.Volume = now.status.ClusterVolume(name)
 			if f.Volume == nil {
@@ -242,10 +243,10 @@ func showForm(r *http.Request, now *sample, values url.Values, refusal error) *f
 	return page
 }
 
-// UsesMore reports whether one of the folded fields has a value.
+// UsesMore reports whether one of the initially hidden fields (action.More) has a value.
 func (f *form) UsesMore() bool {
 	return slices.ContainsFunc(f.Action.More, func(m field) bool { return f.Values.Get(m.Name) != "" })
 }
 
-// Edit returns the address of the form with its values.
+// Edit returns a link that reopens the form with the values entered so far.
 func (f *form) Edit() string { return "?" + f.Values.Encode() }

@@ -10,10 +10,11 @@ import (
 
 // Comes from: the links Jobs, Backups and Removed. Does: lists one aspect of the whole cluster. Goes to: lists.html.
 
-// listMax bounds the rows of such a list. The command line has all.
+// listMax bounds the rows in a list of jobs, backups or removed volumes. The command line shows all rows.
 const listMax = 500
 
-// list is a table, with the number of rows that it omits and the reasons for gaps.
+// list is a table of at most listMax rows. More counts the omitted rows, and Missing explains each request for rows
+// that failed.
 type list[Row any] struct {
 	Rows    []Row
 	More    int
@@ -24,7 +25,7 @@ func newList[Row any](rows []Row, missing []string) list[Row] {
 	return list[Row]{rows[:min(len(rows), listMax)], max(0, len(rows)-listMax), missing}
 }
 
-// jobsWhere returns the jobs that a page is about. Those with an obstacle come first.
+// jobsWhere returns the background jobs for which wanted is true. Jobs that are stuck on an obstacle come first.
 func (p *pages) jobsWhere(r *http.Request, now *sample, wanted func(client.Job) bool) list[client.Job] {
 	d := p.jobs(r.Context(), now)
 	var stuck, others []client.Job
@@ -53,11 +54,12 @@ func (p *pages) showRemoved(r *http.Request, now *sample) *frame {
 type backupRow struct {
 	Volume                string
 	State                 backupState
-	Standby               *client.StandbyStatus // nil unless the volume is one, or is superseded
-	*client.ServerArchive                       // nil unless a sender has reported
+	Standby               *client.StandbyStatus // nil unless the volume is a standby, or was superseded by its standby
+	*client.ServerArchive                       // nil unless a server that sends the backups has reported
 }
 
-// backupState sums up a volume's backups. The worst has the lowest value.
+// backupState sums up the condition of a volume's backups. The worst state has the lowest value, so that it sorts
+// first.
 type backupState int
 
 const (
@@ -104,7 +106,8 @@ func backupStateOf(v *client.ClusterVolume) backupState {
 	return backupCurrent
 }
 
-// showBackups lists all volumes, the worst first, unless none has an archive.
+// showBackups returns the page that lists every volume's backup state, the worst first. The list is empty if no volume
+// reports an archive.
 func showBackups(r *http.Request, now *sample) *frame {
 	var rows []backupRow
 	for i := range now.status.ClusterVolumes {

@@ -19,26 +19,27 @@ import (
 
 // plan is a command after its dry run.
 type plan struct {
-	Report   any      // of the dry run
-	Refusal  string   // why the report rules the command out, or ""
-	Danger   string   // the data that it destroys; if set, the operator must type the volume's name
-	Warnings []string // how values were read that are probably slips
+	Report   any      // the result of the dry run
+	Refusal  string   // why the dry run shows that the command cannot run, or ""
+	Danger   string   // describes the data that the command destroys; if set, the operator must type the volume's name
+	Warnings []string // about entered values that are probably slips, and how they were read
 	Command  string
 	Result   string // link to the page that shows the effect
 	run      func(context.Context, progressFunc) (report any, err error)
 }
 
-// planner runs the dry run of a form, and completes p.
+// planner runs the dry run of a form's command, and fills in the plan p.
 type planner func(ctx context.Context, in *input, p *plan) error
 
 type progressFunc = func(client.WorkStatus)
 
-// input reads a form. It collects the flags of the command line, and keeps the first error.
+// input reads the values of a submitted form. It collects the flags of the equivalent command line, and keeps the first
+// error.
 type input struct {
 	*form
 	api   api
 	self  string // this server's id
-	admin string // and its admin address
+	admin string // this server's admin address
 	flags []string
 	err   error
 }
@@ -47,7 +48,7 @@ func (in *input) fail(err error) { in.err = cmp.Or(in.err, err) }
 
 func (in *input) text(name string) string { return strings.TrimSpace(in.Values.Get(name)) }
 
-// flag adds a flag unless its value is empty, and returns the value.
+// flag adds --name value to the equivalent command line unless value is empty, and returns value.
 func (in *input) flag(name, value string) string {
 	if value != "" {
 		in.flags = append(in.flags, "--"+name, value)
@@ -65,15 +66,15 @@ func (in *input) checked(name string) bool {
 	return on
 }
 
-// overrides reads two check boxes that stand for all checks of a request's Force. Both together are sent as that,
-// since servers of 0.3.0 know only Force.
+// overrides reads two check boxes that each disable one safeguard. If both are checked, it returns force instead of
+// onlyA and onlyB, because the request's Force field means the same, and servers of release 0.3.0 know only Force.
 func (in *input) overrides(a, b field) (onlyA, onlyB, force bool) {
 	onlyA = in.checked(a.Name)
 	onlyB = in.checked(b.Name)
 	return onlyA && !onlyB, onlyB && !onlyA, onlyA && onlyB
 }
 
-// options reads the selected options of a volume. Links may use their aliases.
+// options reads the selected volume options from the form. It also accepts an option's alias, which a link may use.
 func (in *input) options(selected option.Filter, p *plan) option.Values {
 	var typed option.Input
 	for _, name := range slices.Sorted(maps.Keys(in.Values)) {
@@ -85,7 +86,7 @@ func (in *input) options(selected option.Filter, p *plan) option.Values {
 	return typed.Values
 }
 
-// newOptions is like options for a new volume, and adds their flags.
+// newOptions reads the selected options for a new volume, and adds their flags to the equivalent command line.
 func (in *input) newOptions(selected option.Filter, p *plan) option.Values {
 	values := in.options(selected, p)
 	in.fail(values.CheckMembers())
@@ -129,8 +130,8 @@ func (in *input) newName() string {
 	return name
 }
 
-// moment reads a time without a zone as UTC, which the page shows when it has no script. The script sends the
-// zone.
+// moment returns the snapshot name or point in time in the form's field "at". A time without a zone is read as UTC,
+// because the page shows UTC when JavaScript is off. With JavaScript the browser sends the zone.
 func (in *input) moment() string {
 	at := in.text("at")
 	if client.ValidBookmark(at) {
@@ -149,14 +150,15 @@ func (in *input) at(server string) *client.Client {
 	return in.api.at(in.flag("server", server))
 }
 
-// bound returns a client for the form's volume, even if its name passes to another one before the operator confirms.
+// bound returns a client that addresses the form's volume by UUID. The command thus reaches that volume even if another
+// volume takes its name before the operator confirms.
 func (in *input) bound() *client.Client {
 	c := in.at("")
 	c.UUID = in.Volume.UUID
 	return c
 }
 
-// command returns the command line.
+// command returns the blockrepl command line that is equivalent to the form, with the flags collected so far.
 func (in *input) command(name string, args ...string) string {
 	in.flag("admin", in.admin)
 	words := slices.Concat(args, in.flags)
@@ -166,7 +168,8 @@ func (in *input) command(name string, args ...string) string {
 	return "blockrepl " + name + " " + shellJoin(words)
 }
 
-// dryRun sends *q with *dry set, which is a field of it. It arranges for p.run to send *q without.
+// dryRun sends the request *q as a dry run, and sets p.run to send the same request for real. dry points to the DryRun
+// field of *q.
 func dryRun[Request, Report any](ctx context.Context, in *input, p *plan, send func(context.Context, string, Request) (Report, error), volume string, q *Request, dry *bool) (r Report, err error) {
 	if in.err != nil {
 		return r, in.err

@@ -8,7 +8,7 @@ import (
 
 // This file has the planners of the commands for a server or a disk.
 
-// forCluster adapts a command that names no volume to dryRun.
+// forCluster wraps a command that takes no volume, so that it has the signature that dryRun expects.
 func forCluster[Request, Report any](send func(context.Context, Request) (Report, error)) func(context.Context, string, Request) (Report, error) {
 	return func(ctx context.Context, _ string, q Request) (Report, error) { return send(ctx, q) }
 }
@@ -44,7 +44,7 @@ func planCordon(verb string) planner {
 		p.Command = in.command("server "+verb, q.Servers...)
 		cordon := func(ctx context.Context, _ string, q client.CordonRequest) (client.CordonReport, error) {
 			r, err := in.at("").Cordon(ctx, q)
-			if err == nil && q.Undo && !q.DryRun && in.draining { // as the command does
+			if err == nil && q.Undo && !q.DryRun && in.draining { // uncordon also ends a drain, as on the command line
 				_, err = in.at("").Drain(ctx, client.DrainRequest{Server: q.Servers[0], Undo: true})
 			}
 			return r, err

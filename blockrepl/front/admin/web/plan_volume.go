@@ -26,7 +26,7 @@ func planGrow(ctx context.Context, in *input, p *plan) error {
 	server := ""
 	q.IgnoreSpace, q.NoMajority, q.Force = in.overrides(ignoreSpace, noMajority)
 	if in.Volume.State != client.StateHealthy {
-		server = in.Volume.Master // only the master accepts it while a member is away
+		server = in.Volume.Master // only the master accepts a resize while a member is away
 	}
 	_, err := dryRun(ctx, in, p, in.at(server).Resize, in.Volume.Name, &q, &q.DryRun)
 	p.Command = in.command("volume resize", in.Volume.Name, in.text("size"))
@@ -43,7 +43,7 @@ func planSnapshot(ctx context.Context, in *input, p *plan) error {
 // planOnSnapshot returns the plan for `snapshot VERB`, which sends q for an existing snapshot.
 func planOnSnapshot(verb string, q client.BookmarkRequest) planner {
 	return func(ctx context.Context, in *input, p *plan) error {
-		q := q // each form has its own
+		q := q // copy the request, because all forms share this planner
 		q.Name = in.text("snapshot")
 		p.Command = in.command("snapshot "+verb, in.Volume.Name+"@"+q.Name)
 		if q.Remove {
@@ -71,7 +71,8 @@ func planUndelete(ctx context.Context, in *input, p *plan) error {
 	return err
 }
 
-// planSet needs no dry run: the list of snapshots shows what the change would remove.
+// planSet plans a change of a volume's options. It needs no dry run, because the volume's list of snapshots shows what
+// the change would delete.
 func planSet(ctx context.Context, in *input, p *plan) error {
 	values := in.options(option.Settable, p)
 	if len(values) == 0 {
@@ -104,7 +105,8 @@ func planClone(ctx context.Context, in *input, p *plan) error {
 		return in.err
 	}
 	r, err := in.bound().Clone(ctx, in.Volume.Name, q, nil)
-	// the previewed state, however late the operator confirms
+	// Clone the state that the dry run resolved, because a relative time would mean another state when the operator
+	// confirms.
 	q.At = r.Bookmark.Name
 	q.DryRun = false
 	p.Report, p.Command, p.Result = r, in.command("volume clone", in.Volume.Name+"@"+q.At, q.To), link("volume", q.To)
@@ -118,8 +120,8 @@ func planRollback(ctx context.Context, in *input, p *plan) error {
 	q := client.RollbackRequest{To: in.moment()}
 	q.Disconnect, q.IgnoreSpace, q.Force = in.overrides(disconnect, ignoreSpace)
 	r, err := dryRun(ctx, in, p, in.bound().Rollback, in.Volume.Name, &q, &q.DryRun)
-	q.To = r.To.Name                                                     // as for a clone
-	p.Command = in.command("snapshot rollback", in.Volume.Name+"@"+q.To) // without --yes, so that it asks for the name too
+	q.To = r.To.Name                                                     // roll back to the previewed state, however late the operator confirms
+	p.Command = in.command("snapshot rollback", in.Volume.Name+"@"+q.To) // without --yes, so that the command also asks for the volume's name
 	p.Danger = "This discards everything written since then. The current state is kept as a snapshot while the disks have space."
 	if len(r.Attached) > 0 && !q.Disconnect && !q.Force {
 		p.Refusal = "Clients are attached. Unmount and detach them first."

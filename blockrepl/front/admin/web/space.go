@@ -12,7 +12,7 @@ import (
 // warningsMax bounds the warnings about disks on one page.
 const warningsMax = 6
 
-// spaceSection is the section "Space" of the front page, or of a server's.
+// spaceSection is the section "Space" on the front page or on a server's page.
 type spaceSection struct {
 	Rows         []spaceRow
 	Notes        []string
@@ -20,7 +20,7 @@ type spaceSection struct {
 	MoreWarnings int
 }
 
-// spaceRow is the space of the cluster, a tag or a disk.
+// spaceRow shows the disk space of the whole cluster, of one tag, or of one disk.
 type spaceRow struct {
 	Name, Server string // Server is set for a disk
 	State        client.DiskState
@@ -29,13 +29,13 @@ type spaceRow struct {
 	Largest    string
 }
 
-// segment is a part of a bar. Its position and width are percentages.
+// segment is one coloured part of a disk usage bar. Its position and width are percentages.
 type segment struct {
 	Class, Title string
 	X, Width     string
 }
 
-// Segments returns the parts of the bar that are not free.
+// Segments returns the parts of the disk usage bar that stand for used space.
 func (r spaceRow) Segments() (list []segment) {
 	var x int64
 	for _, part := range []struct {
@@ -50,7 +50,7 @@ func (r spaceRow) Segments() (list []segment) {
 	return list
 }
 
-// Summary is the bar in words.
+// Summary describes the disk usage bar in words.
 func (r spaceRow) Summary() string {
 	var parts []string
 	for _, s := range r.Segments() {
@@ -59,10 +59,11 @@ func (r spaceRow) Summary() string {
 	return strings.Join(append(parts, "free: "+units.Bytes(r.FreeBytes)), ", ")
 }
 
-// Used returns how full it is, in percent.
+// Used returns the percentage of the row's space that is in use.
 func (r spaceRow) Used() int { return capacity.Percent(r.DiskSpace) }
 
-// Ratio returns the promised bytes as a multiple of the size, with the limit.
+// Ratio formats the bytes promised to volumes as a multiple of the disk size, followed by the overcommit limit if there
+// is one.
 func (r spaceRow) Ratio() string {
 	text := capacity.Times(r.PromisedBytes, r.SizeBytes) + "×"
 	if r.Overcommit > 0 {
@@ -99,7 +100,7 @@ func (s *spaceSection) addDisks(server *client.ServerStatus) {
 	for _, d := range server.Disks {
 		name := server.Server + "/" + d.Name
 		s.Rows = append(s.Rows, spaceRow{name, server.Server, d.State, d.DiskSpace, d.Overcommit, capacity.AtMost(d.LargestBytes)})
-		if !strings.Contains(server.Reason, d.Reason) { // otherwise the top of the page shows it
+		if !strings.Contains(server.Reason, d.Reason) { // skip a disk's problem that the top of the page shows already
 			s.addNote("server " + server.Server + ": " + d.Reason)
 		}
 	}

@@ -25,7 +25,7 @@ type row struct {
 	*client.ClusterVolume
 	Rate *client.Rate // nil: not known yet
 	now  *sample
-	rank int // the worst volume has 0
+	rank int // position when sorted by state; the worst volume has 0
 }
 
 func newRow(now *sample, v *client.ClusterVolume) *row {
@@ -39,7 +39,7 @@ func newRow(now *sample, v *client.ClusterVolume) *row {
 // Role is "standby", "superseded" or "".
 func (r *row) Role() string { return r.Standby.StateOrNone().Role() }
 
-// IsStandby reports whether the volume refuses the commands that would change its content or size.
+// IsStandby reports whether the volume is a standby, and so refuses the commands that would change its content or size.
 func (r *row) IsStandby() bool {
 	return r.Standby != nil && r.Standby.State != client.StandbySuperseded
 }
@@ -50,10 +50,10 @@ func (r *row) Tone() client.VolumeState {
 	return tone
 }
 
-// badge describes a member with a CSS class and a label.
+// badge shows the state of one member of a volume, as a CSS class and a label.
 type badge struct{ Server, Class, Words string }
 
-// Badges returns the members in natural order.
+// Badges returns a badge for each member of the volume, sorted naturally by server name.
 func (r *row) Badges() (list []badge) {
 	for _, m := range r.Roster {
 		class, words := r.standing(m)
@@ -63,7 +63,8 @@ func (r *row) Badges() (list []badge) {
 	return list
 }
 
-// standing counts an asynchronous copy as healthy although it is never in sync.
+// standing returns the CSS class and the label of a member's badge. An asynchronous copy is shown as healthy although
+// it is never in sync.
 func (r *row) standing(m client.MemberStatus) (class, words string) {
 	lag := ""
 	for _, l := range r.Lags {
@@ -75,7 +76,7 @@ func (r *row) standing(m client.MemberStatus) (class, words string) {
 	case r.now.away(m.Server):
 		return "out", "no answer"
 	case r.State == client.StateSplitBrain && m.Role != client.RoleWitness:
-		return "split", "split" // the roster is one side's, and "in sync" would suggest keeping that side
+		return "split", "split" // not "in sync": the roster is only one side's view, and that label would suggest keeping that side
 	case m.Server == r.Master:
 		return "master", "master"
 	case m.InSync:
@@ -91,7 +92,7 @@ func (r *row) standing(m client.MemberStatus) (class, words string) {
 // column is a column of the table.
 type column struct {
 	Key, Label string               // Key is the value of the parameter sort; "" if the column cannot be sorted
-	Number     func(r *row) float64 // nil for text
+	Number     func(r *row) float64 // the column's value in a row; nil for a text column
 }
 
 var columns = []column{
@@ -117,13 +118,14 @@ func (c *column) compare(a, b *row) int {
 type table struct {
 	Query              url.Values
 	Rows               []*row
-	First, Last, Total int    // Rows are numbers First to Last of Total
-	Folded             int    // healthy volumes that Total omits
-	Previous, Next     string // links
+	First, Last, Total int    // this page shows rows First to Last of Total, counted from 1
+	Folded             int    // healthy volumes that are only counted, and not included in Total
+	Previous, Next     string // links to the neighbouring pages, or ""
 	groups             []client.VolumeGroup
 }
 
-// newTable applies the parameters on (or server), state, name, sort and page.
+// newTable builds the table of volumes. The URL parameters "on" (or "server"), "state" and "name" filter it, "sort"
+// orders it, and "page" selects a page.
 func newTable(now *sample, q url.Values) (*table, error) {
 	filter := client.Filter{Server: cmp.Or(q.Get("server"), q.Get("on")), State: q.Get("state"), Name: strings.TrimSpace(q.Get("name"))}
 	if err := filter.Check(); err != nil {
@@ -161,7 +163,8 @@ func newTable(now *sample, q url.Values) (*table, error) {
 	return t, nil
 }
 
-// turnTo keeps the rows of one page, or of the last if the table has shrunk since the link was made.
+// turnTo keeps only the rows of the given page. It uses the last page instead if the table has shrunk since the link
+// was made.
 func (t *table) turnTo(page int) {
 	t.Total = len(t.Rows)
 	page = min(page, (t.Total-1)/rowsMax+1)
@@ -190,7 +193,8 @@ type heading struct {
 	Numeric            bool
 }
 
-// Headings returns the headers. A first click sorts numbers downwards, and a second reverses the order.
+// Headings returns the column headers with their sort links. The first click on a numeric column sorts in descending
+// order, and a second click reverses the order.
 func (t *table) Headings() (list []heading) {
 	for _, c := range columns {
 		h := heading{Label: c.Label, Numeric: c.Number != nil}

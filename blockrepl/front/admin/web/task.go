@@ -23,21 +23,21 @@ const (
 	tasksMax = 64
 	// runningMax bounds the running tasks. Further confirmations are rejected.
 	runningMax = 16
-	// previewLife is how long a preview can be confirmed.
+	// previewLife is how long after the preview of a command the operator can still confirm it.
 	previewLife = 10 * time.Minute
 	// resultWait is how long a confirmation waits for the result before it shows the progress instead.
 	resultWait = 2 * time.Second
 )
 
-// task is a previewed command.
+// task is a command that the operator has previewed, and may confirm.
 type task struct {
 	ID   string
 	Form *form
 	Plan *plan
 	made time.Time
-	done chan struct{} // closed when it has ended
+	done chan struct{} // closed when the command has ended
 
-	// tasks.mu guards the rest.
+	// tasks.mu guards the fields below.
 	Started, Running bool
 	Work             *client.WorkStatus
 	Report           any
@@ -55,7 +55,7 @@ func (s *tasks) add(f *form, p *plan) (id string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.list) == tasksMax {
-		i := slices.IndexFunc(s.list, func(t *task) bool { return !t.Running }) // runningMax < tasksMax
+		i := slices.IndexFunc(s.list, func(t *task) bool { return !t.Running }) // always finds one, because runningMax < tasksMax
 		s.list = slices.Delete(s.list, i, i+1)
 	}
 	t := &task{ID: rand.Text(), Form: f, Plan: p, made: time.Now(), done: make(chan struct{})}
@@ -63,7 +63,7 @@ func (s *tasks) add(f *form, p *plan) (id string) {
 	return t.ID
 }
 
-// find returns a task, or nil, and a copy that can be read without the lock.
+// find returns the task with that id, or nil. It also returns a copy of the task that can be read without the lock.
 func (s *tasks) find(id string) (*task, task) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -101,7 +101,7 @@ func (s *tasks) start(t *task, now *sample, typed string) (started bool, refusal
 	return true, ""
 }
 
-// runTask ends with the command, at the latest after the action's timeout.
+// runTask runs a confirmed command and stores its result in t. It returns at the latest after the action's timeout.
 func (p *pages) runTask(t *task) {
 	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(t.Form.Action.timeout, commandWait))
 	defer cancel()
@@ -141,7 +141,7 @@ func (p *pages) preview(r *http.Request, now *sample) (string, *frame) {
 		return "", missing
 	}
 	if f.Volume != nil {
-		f.Volume = new(*f.Volume) // the task must not keep the whole survey in memory
+		f.Volume = new(*f.Volume) // copy it, or the task would keep the whole cluster status in memory
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), commandWait)
 	defer cancel()

@@ -11,28 +11,30 @@ import (
 )
 
 const (
-	// serversApart is the number of servers with the same kind of problem that get separate entries.
+	// serversApart is the largest number of servers with the same kind of problem that get separate entries. More are
+	// merged into one entry.
 	serversApart = 3
-	// troublesMax bounds the entries for volumes, and the parts of one entry. The worst come first.
+	// troublesMax bounds the volumes' entries in the list of problems, and the Parts of one entry. The worst come
+	// first.
 	troublesMax = 12
-	// namesMax bounds the names in one entry.
+	// namesMax bounds the names of servers or volumes that one problem shows.
 	namesMax = 5
 )
 
 // trouble is a problem that needs the operator's attention.
 type trouble struct {
-	Of        string // volume or server
+	Of        string // what Names are: "volume" or "server"
 	Names     []string
-	Kind      client.VolumeState // for its colour
+	Kind      client.VolumeState // selects the entry's colour
 	What      string
 	Why, Next string
-	// Degraded counts the volumes that these servers leave degraded. Parts has their entries, and those of
-	// folded servers or volumes.
+	// Degraded counts the volumes that the servers in Names leave degraded. Parts holds the entries of those volumes,
+	// and of the single servers or volumes that were merged into this entry.
 	Degraded int
 	Parts    []*trouble
 }
 
-// Shown returns the first names.
+// Shown returns the first namesMax names of the affected servers or volumes.
 func (t *trouble) Shown() []string { return t.Names[:min(len(t.Names), namesMax)] }
 
 // More returns the number of names that Shown omits.
@@ -75,7 +77,7 @@ func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list 
 			}
 		case len(volumes) < troublesMax:
 			volumes = append(volumes, t)
-			if t.Next != first.Next { // it has a placeholder for the name
+			if t.Next != first.Next { // the group's advice has a placeholder instead of a volume's name
 				t.Parts = eachVolume(g.Volumes)
 			}
 		default:
@@ -99,8 +101,8 @@ func toneOf(v *client.ClusterVolume) (tone client.VolumeState, what string) {
 	return client.StateDegraded, "standby needs a look"
 }
 
-// certificateTroubles returns the entries for certificates that end. They come first: an ended one keeps servers
-// from answering.
+// certificateTroubles returns the entries for certificates that expire soon or have expired. They come first on the
+// page, because an expired certificate keeps servers from answering.
 func certificateTroubles(servers []client.ServerStatus) (list []*trouble) {
 	for _, n := range client.CertificateNotes(servers) {
 		t := &trouble{Of: "server", Names: n.Servers, Kind: client.StateHealthy, What: "certificate ends", Why: n.Reason, Next: n.Next}
@@ -119,7 +121,8 @@ func certificateTroubles(servers []client.ServerStatus) (list []*trouble) {
 	return list
 }
 
-// missingStandbyTroubles returns the entries for volumes of a followed archive that have no standby. They have no page.
+// missingStandbyTroubles returns the entries for volumes of a followed archive that have no standby in this cluster.
+// Such a volume has no page to link to.
 func missingStandbyTroubles(missing []client.MissingStandby) (list []*trouble) {
 	for _, v := range missing[:min(len(missing), troublesMax)] {
 		list = append(list, &trouble{Of: "followed volume " + v.Name, Kind: client.StateDegraded, What: "no standby", Why: v.Reason})
@@ -127,7 +130,8 @@ func missingStandbyTroubles(missing []client.MissingStandby) (list []*trouble) {
 	return list
 }
 
-// unhealableTroubles returns the entries for volumes whose options leave no spare server. c may be nil.
+// unhealableTroubles returns the entries for volumes whose options leave no spare server to replace a lost member. c
+// may be nil.
 func unhealableTroubles(c *client.Capacity) (list []*trouble) {
 	if c == nil {
 		return nil
@@ -138,7 +142,8 @@ func unhealableTroubles(c *client.Capacity) (list []*trouble) {
 	return list
 }
 
-// eachVolume returns separate entries, whose commands can be pasted.
+// eachVolume returns a separate entry for each volume, so that the suggested commands have the volume's name and can be
+// pasted.
 func eachVolume(volumes []*client.ClusterVolume) (list []*trouble) {
 	for _, v := range volumes[:min(len(volumes), troublesMax)] {
 		tone, what := toneOf(v)
@@ -147,7 +152,7 @@ func eachVolume(volumes []*client.ClusterVolume) (list []*trouble) {
 	return list
 }
 
-// foldServers merges many entries into one, as when a rack fails.
+// foldServers merges the entries of more than serversApart servers into one entry, as when a rack fails.
 func foldServers(list []*trouble) []*trouble {
 	if len(list) <= serversApart {
 		return list
@@ -161,7 +166,7 @@ func foldServers(list []*trouble) []*trouble {
 	return []*trouble{all}
 }
 
-// causeOf returns the entry of the server whose absence or failed disk leaves a group degraded, or nil.
+// causeOf returns the entry of the server whose absence or failed disk leaves a group of volumes degraded, or nil.
 func causeOf(g *client.VolumeGroup, away, ailing []*trouble) *trouble {
 	v := g.Volumes[0]
 	for _, t := range away {
@@ -178,7 +183,7 @@ func causeOf(g *client.VolumeGroup, away, ailing []*trouble) *trouble {
 	return nil
 }
 
-// piece is a part of the advice: plain text, or a command to copy.
+// piece is a part of the advice for a problem: plain text, or a command to copy.
 type piece struct{ Text, Command string }
 
 var placeholder = regexp.MustCompile(` [A-Z]{2,}( |$)`)

@@ -14,7 +14,7 @@ import (
 type volumePage struct {
 	Volume      *row
 	Status      *client.VolumeStatus // of the authoritative server; nil if it did not answer
-	Space       *client.SpaceStatus  // the most that a copy uses, and the least that one has free
+	Space       *client.SpaceStatus  // the most space that any copy uses, and the least that any copy has free
 	Members     []memberRow
 	Clients     []attached
 	Timeline    *timeline
@@ -32,8 +32,8 @@ type volumePage struct {
 // memberRow is a row of the table of members. Unknown parts are nil.
 type memberRow struct {
 	Badge      badge
-	Status     *client.VolumeStatus // its own view
-	Peer       *client.PeerStatus   // the master's view
+	Status     *client.VolumeStatus // as the member itself reports it
+	Peer       *client.PeerStatus   // the member as the master sees it
 	Waits      *client.WaitStatus
 	Promotable bool
 }
@@ -54,7 +54,7 @@ func (p *pages) showVolume(r *http.Request, now *sample, name string) *frame {
 	if v == nil {
 		return noVolume(r, now, name)
 	}
-	jobs := make(chan list[client.Job], 1) // beside the details, so that a server that hangs delays the page only once
+	jobs := make(chan list[client.Job], 1) // fetched in parallel with the details, so that a hung server delays the page only once
 	go func() { jobs <- p.jobsWhere(r, now, func(j client.Job) bool { return j.Volume == name }) }()
 	d := p.volumeDetail(r.Context(), now, v)
 	removed := p.removed(r.Context(), now, "")
@@ -105,14 +105,14 @@ func (p *volumePage) addMember(b badge, d *detail) {
 	}
 }
 
-// timeline places a volume's snapshots and history between the oldest of them and now.
+// timeline is the time axis drawn on a volume's page. It runs from the oldest snapshot to now.
 type timeline struct {
 	From, To  time.Time
-	Exact     time.Time // some server has every moment since then; may be zero
+	Exact     time.Time // every moment since this time can be opened on some server; may be zero
 	Snapshots []client.Bookmark
 }
 
-// newTimeline returns nil if there is no past to show.
+// newTimeline returns the timeline of a volume's snapshots, or nil if there are none.
 func newTimeline(list *client.BookmarkList, now time.Time) *timeline {
 	if len(list.Bookmarks) == 0 {
 		return nil
@@ -126,11 +126,13 @@ func newTimeline(list *client.BookmarkList, now time.Time) *timeline {
 	return t
 }
 
-// X returns the position of a time. It clamps, because the servers' clocks may differ.
+// X returns the position of a time on the timeline, as a percentage. It clamps the result, because the servers' clocks
+// may differ.
 func (t *timeline) X(at time.Time) string {
 	whole := t.To.Sub(t.From)
 	return percent(int64(max(0, min(at.Sub(t.From), whole))), int64(whole))
 }
 
-// Min returns the first whole second that can be opened, as Unix time.
+// Min returns the first whole second after the oldest snapshot, as Unix time. It is the earliest second that the
+// operator can choose.
 func (t *timeline) Min() int64 { return t.From.Unix() + 1 }

@@ -16,8 +16,8 @@ const (
 	// pointsMax bounds the chart history to a quarter of an hour. The history is kept after a browser
 	// disconnects.
 	pointsMax = 450
-	// eventsMax bounds the events on the page, eventsRead the per-volume events that they are merged from,
-	// and eventsSince their age.
+	// eventsMax bounds the events on the page. eventsRead bounds the per-volume events that are merged into those, and
+	// eventsSince bounds the age of the events.
 	eventsMax   = 30
 	eventsRead  = 3000
 	eventsSince = 7 * 24 * time.Hour
@@ -30,7 +30,7 @@ type watch struct {
 	outdated atomic.Bool   // a command has changed the cluster since the last poll began
 	lock     chan struct{} // a cancellable lock that guards the fields below
 	now      sample
-	recent   []client.StateChange // the newest last
+	recent   []client.StateChange // the events of single volumes, the newest last
 	shown    []client.StateChange // the events on the page
 }
 
@@ -40,8 +40,8 @@ type sample struct {
 	status        client.ClusterStatus
 	rates         map[string]client.Rate
 	servers       map[string]*client.ServerStatus
-	recent, shown []client.StateChange // as in watch
-	points        []point              // the newest last; never changed, only replaced
+	recent, shown []client.StateChange // the same as watch.recent and watch.shown
+	points        []point              // the chart history, the newest last; never changed, only replaced
 }
 
 // point is one sample of the charts. Unknown values are null.
@@ -61,7 +61,8 @@ func newWatch(s Source) *watch {
 	return w
 }
 
-// look returns a sample newer than last, waiting until one is due.
+// look returns a sample of the cluster that is newer than the time last. It waits until the next poll is due, and polls
+// unless another browser has just done so.
 func (w *watch) look(ctx context.Context, last time.Time) (sample, error) {
 	if d := time.Until(last.Add(pollEvery)); d > 0 && !clock.Sleep(ctx, d) {
 		return sample{}, ctx.Err()
@@ -82,14 +83,14 @@ func (w *watch) poll(ctx context.Context) {
 	outdated := w.outdated.Swap(false)
 	status := w.source.PollStatus(ctx, "")
 	list, _, err := w.events.Next(ctx)
-	if err == nil && len(list) > 0 { // after an error the next poll fetches them
+	if err == nil && len(list) > 0 { // after an error the next poll fetches the same events again
 		w.recent = append(w.recent, list...)
 		w.recent = slices.Clone(w.recent[max(0, len(w.recent)-eventsRead):])
 		w.shown = newest(w.recent)
 	}
 	if ctx.Err() != nil {
 		w.outdated.CompareAndSwap(false, outdated)
-		return // a cancelled survey is incomplete
+		return // discard the status, because a cancelled poll is incomplete
 	}
 	status.Servers = slices.SortedFunc(slices.Values(status.Servers), func(a, b client.ServerStatus) int { return client.ByNumber(a.Server, b.Server) })
 	at := time.Now()
@@ -98,7 +99,7 @@ func (w *watch) poll(ctx context.Context) {
 		rates = status.RatesSince(&w.now.status, took)
 	}
 	points := w.now.points
-	if at.Unix() != w.now.at.Unix() { // a command causes an early poll
+	if at.Unix() != w.now.at.Unix() { // at most one point per second, although a command causes an early poll
 		points = append(slices.Clone(points), measure(at, &status, rates))
 	}
 	points = points[max(0, len(points)-pointsMax):]
@@ -114,14 +115,15 @@ func (v *sample) away(server string) bool {
 	return s != nil && !s.Runs()
 }
 
-// newest returns the events to show, newest first.
+// newest merges the events that report the same thing for several volumes, and returns the last eventsMax, newest
+// first.
 func newest(list []client.StateChange) []client.StateChange {
 	list = client.Gather(list)
 	slices.Reverse(list)
 	return list[:min(len(list), eventsMax)]
 }
 
-// since returns the points after at.
+// since returns the chart points that are later than at.
 func (v *sample) since(at time.Time) []point {
 	i := slices.IndexFunc(v.points, func(p point) bool { return p.At > at.Unix() })
 	if i < 0 {
@@ -130,7 +132,7 @@ func (v *sample) since(at time.Time) []point {
 	return v.points[i:]
 }
 
-// measure sums the traffic of all volumes.
+// measure returns one chart point: the total traffic of all volumes, and the longest median write latency among them.
 func measure(at time.Time, s *client.ClusterStatus, rates map[string]client.Rate) point {
 	p := point{At: at.Unix()}
 	if len(rates) > 0 {

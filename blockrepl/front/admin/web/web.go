@@ -40,7 +40,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Source is a server's admin API. Survey and Events bypass JSON, because their results are large.
+// Source is a server's admin API. PollStatus and Events are direct calls that bypass JSON, because their results are
+// large.
 type Source interface {
 	http.Handler
 	PollStatus(ctx context.Context, detail string) client.ClusterStatus
@@ -56,7 +57,8 @@ const (
 	writeWait = 10 * time.Second
 )
 
-// headers keep a browser from running, loading or showing anything that is not ours.
+// headers are the security headers of every response. They keep a browser from running, loading or showing anything
+// from another site.
 var headers = map[string]string{
 	"Content-Security-Policy":      "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
 	"X-Content-Type-Options":       "nosniff",
@@ -69,7 +71,7 @@ var headers = map[string]string{
 //go:embed assets
 var assets embed.FS
 
-// templates are parsed on first use, which spares every command of the program that time.
+// templates are parsed on first use, so that the parsing does not delay the start of every blockrepl command.
 var templates = sync.OnceValue(func() *template.Template {
 	return template.Must(template.New("").Funcs(funcs).ParseFS(assets, "assets/*.html"))
 })
@@ -106,8 +108,8 @@ type frame struct {
 	Title           string
 	Cluster, Server string
 	Operator        bool   // the page offers commands
-	Live            bool   // the script keeps it up to date
-	Template        string // of the main part
+	Live            bool   // the browser's script keeps the page up to date
+	Template        string // name of the template for the page's main part
 	Page            any    // data of the main part
 	status          int
 }
@@ -124,7 +126,7 @@ func failure(r *http.Request, now *sample, status int, text string) *frame {
 	return f
 }
 
-// Main renders the part of the page that updates replace.
+// Main renders the main part of the page, which each live update replaces.
 func (f *frame) Main() (template.HTML, error) {
 	var b strings.Builder
 	err := templates().ExecuteTemplate(&b, f.Template, f)
@@ -202,18 +204,19 @@ func (p *pages) post(w http.ResponseWriter, r *http.Request) {
 		refusal.send(w)
 		return
 	}
-	w.Header().Set("Location", "?job="+id) // http.Redirect would make it absolute
+	w.Header().Set("Location", "?job="+id) // not http.Redirect, which would make the URL absolute
 	w.WriteHeader(http.StatusSeeOther)
 }
 
 // update is one server-sent event.
 type update struct {
-	HTML   string  `json:"html"`   // of the page's main part
-	Title  string  `json:"title"`  // of the page
-	Points []point `json:"points"` // new ones; at first all that are kept
+	HTML   string  `json:"html"`   // the page's main part
+	Title  string  `json:"title"`  // the page's title
+	Points []point `json:"points"` // new chart points; the first update has the whole history
 }
 
-// news streams the page that the query selects after each poll, until the browser disconnects.
+// news streams server-sent events to a browser until it disconnects. After each poll it sends the page that the query
+// selects.
 func (p *pages) news(w http.ResponseWriter, r *http.Request) {
 	select {
 	case p.watchers <- struct{}{}:
@@ -251,7 +254,7 @@ func (p *pages) news(w http.ResponseWriter, r *http.Request) {
 func file(name string) http.Handler {
 	text, err := assets.ReadFile("assets/" + name)
 	if err != nil {
-		panic(err) // it is compiled in
+		panic(err) // cannot happen: the assets are compiled in
 	}
 	sum := sha256.Sum256(text)
 	tag := `"` + hex.EncodeToString(sum[:8]) + `"`
