@@ -35,7 +35,7 @@ type Disk struct {
 
 	started, finished atomic.Uint64 // count the client's requests
 	upstream          atomic.Pointer[upstream]
-	calm              atomic.Pointer[moment] // the latest time at which no write was waiting in this door (rule D4)
+	lastNoWait        atomic.Pointer[moment] // the latest time at which no write was waiting in this door (rule D4)
 
 	mu sync.Mutex // never held while blocking
 	// parked holds the writes that wait until the door has attached on an upstream, oldest first. Package nbd bounds
@@ -72,7 +72,7 @@ func (d *Door) Open(ctx context.Context, r Request, c Client, o Options) (*Disk,
 	d.join(disk, o.Layout, volume.Trail{})
 	l, err := disk.connectFirst(o.Here)
 	if err == nil {
-		disk.calm.Store(&moment{time.Now(), l.Position().Seq})
+		disk.lastNoWait.Store(&moment{time.Now(), l.Position().Seq})
 		err = disk.begin(l)
 	}
 	if err != nil {
@@ -95,7 +95,7 @@ func (d *Door) newDisk(ctx context.Context, r Request, c Client, patient bool) *
 // start serves the client on its first upstream.
 func (d *Disk) start(l *upstream) {
 	d.upstream.Store(l)
-	d.calm.Store(&moment{time.Now(), l.Position().Seq})
+	d.lastNoWait.Store(&moment{time.Now(), l.Position().Seq})
 	d.wg.Go(d.run)
 	d.wg.Go(d.watch)
 }

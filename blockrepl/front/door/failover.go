@@ -202,7 +202,7 @@ func (d *Disk) connect(ctx context.Context, resume, here bool) (*upstream, error
 		}
 		r := d.request
 		if resume {
-			r.Resume = d.seen()
+			r.Resume = d.seenTrail()
 		}
 		round, cancel := d.door.round(ctx)
 		l, err := d.open(round, r, route)
@@ -215,9 +215,9 @@ func (d *Disk) connect(ctx context.Context, resume, here bool) (*upstream, error
 	return nil, ctx.Err()
 }
 
-// seen returns a Trail with only the newest position that the client has seen. It omits the generation, because that is
-// stable only while the group's lock is held.
-func (d *Disk) seen() *volume.Trail {
+// seenTrail returns a Trail with only the newest position that the client has seen. It omits the generation, because
+// that is stable only while the group's lock is held.
+func (d *Disk) seenTrail() *volume.Trail {
 	trail, _ := d.group.current()
 	return &volume.Trail{Seen: trail.Seen}
 }
@@ -365,7 +365,7 @@ func (d *Disk) reconnect() (*upstream, error) {
 			return l, err
 		}
 		switch {
-		case !d.hopeless(failed):
+		case !d.isGoneOrRejected(failed):
 			refused = time.Time{}
 		case refused.IsZero():
 			refused = time.Now()
@@ -385,9 +385,9 @@ func (d *Disk) reconnect() (*upstream, error) {
 	}
 }
 
-// hopeless reports whether a search has failed because the volume is gone, or because its members reject the client. It
-// asks the cluster where the volume is, and updates the group's layout.
-func (d *Disk) hopeless(failed *searchError) bool {
+// isGoneOrRejected reports whether a search has failed because the volume is gone, or because its members reject the
+// client. It asks the cluster where the volume is, and updates the group's layout.
+func (d *Disk) isGoneOrRejected(failed *searchError) bool {
 	round, cancel := d.door.round(d.ctx)
 	defer cancel()
 	layout, _ := d.door.cfg.Locate(round, d.request.ID) // empty after an error

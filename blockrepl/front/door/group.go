@@ -133,12 +133,12 @@ func (g *group) attach(l *upstream) error {
 		return err
 	}
 	if _, err := l.SizeNow(l.ctx); err != nil { // only for its side effect: the reply updates l.Position
-		g.pin(l.disk)
+		g.fenceStalledWrite(l.disk)
 		return err
 	}
 	asOf := l.Position().Seq // read before the check for a stall, so that asOf covers a stall after that check
-	if at := l.disk.calm.Load(); time.Since(at.time) > calmFor {
-		g.pin(l.disk)
+	if at := l.disk.lastNoWait.Load(); time.Since(at.time) > firstWriteStall {
+		g.fenceStalledWrite(l.disk)
 	}
 	trail, _ := g.current()
 	trail.AsOf = asOf
@@ -146,7 +146,7 @@ func (g *group) attach(l *upstream) error {
 	if err == nil {
 		g.advance(l.Position())
 	} else if endsUpstream(err) {
-		g.pin(l.disk)
+		g.fenceStalledWrite(l.disk)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -164,12 +164,12 @@ func (g *group) attach(l *upstream) error {
 	return err
 }
 
-// pin is called when a client's first write has stalled (rule D4). It sets the client's generation to the volume's
-// position from before that write arrived, so that any attachment since then supersedes the client.
-func (g *group) pin(d *Disk) {
+// fenceStalledWrite is called when a client's first write has stalled (rule D4). It sets the client's generation to the
+// volume's position from before that write arrived, so that any attachment since then supersedes the client.
+func (g *group) fenceStalledWrite(d *Disk) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !d.patient && g.trail.Gen == 0 {
-		g.trail.Gen = d.calm.Load().seq
+		g.trail.Gen = d.lastNoWait.Load().seq
 	}
 }

@@ -32,9 +32,9 @@ const (
 	// up to stallMax while the current member passes the probe.
 	stallMin = 750 * time.Millisecond
 	stallMax = 8 * time.Second
-	// calmFor is the age of Disk.calm beyond which a client's first write counts as stalled (rule D4). Disk.calm is one
-	// to two ticks of watchEvery old when the write arrives, so a stall of 750 ms always counts.
-	calmFor = 4 * watchEvery
+	// firstWriteStall is the age of Disk.lastNoWait beyond which a client's first write counts as stalled (rule D4).
+	// Disk.lastNoWait is one to two ticks of watchEvery old when the write arrives, so a stall of 750 ms always counts.
+	firstWriteStall = 4 * watchEvery
 	// refreshEvery is the interval at which a Disk refreshes the list of members and looks for a nearer one.
 	refreshEvery = 5 * time.Second
 

@@ -72,7 +72,7 @@ func (d *Door) dial(ctx context.Context, to record.ServerID, c Client) (*remote,
 	}
 	r := &remote{stream: newStream(ctx, conn), ended: make(chan struct{}), calls: map[uint64]call{}}
 	r.check = func(batch []frame) error {
-		if slices.ContainsFunc(batch, func(f frame) bool { return changes[f.op] != 0 }) && c.Gone() {
+		if slices.ContainsFunc(batch, func(f frame) bool { return writeOps[f.op] != 0 }) && c.Gone() {
 			return nbd.ErrPeerClosed
 		}
 		return nil
@@ -191,11 +191,11 @@ func (r *remote) startRead(p []byte, off int64, done func(error)) {
 	r.start(&frame{header: header{op: opRead, off: off, n: int64(len(p))}}, call{into: p, read: done})
 }
 
-// changes maps the requests that change the volume to their NBD operations.
-var changes = [256]nbd.Op{opWrite: nbd.OpWrite, opTrim: nbd.OpTrim, opZero: nbd.OpZero}
+// writeOps maps the requests that change the volume to their NBD operations.
+var writeOps = [256]nbd.Op{opWrite: nbd.OpWrite, opTrim: nbd.OpTrim, opZero: nbd.OpZero}
 
 func (r *remote) Submit(_ context.Context, w *nbd.Write) {
-	f := frame{header: header{op: op(slices.Index(changes[:], w.Op)), off: w.Off, n: w.Len}, payload: w.Data}
+	f := frame{header: header{op: op(slices.Index(writeOps[:], w.Op)), off: w.Off, n: w.Len}, payload: w.Data}
 	if w.NoHole {
 		f.flags = flagNoHole
 	}

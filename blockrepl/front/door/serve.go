@@ -95,8 +95,8 @@ func (t *inbound) serveNext(first bool) error {
 	switch {
 	case h.op == opRead:
 		t.read(*upstream, id, cost, record.Alloc(int(h.n)), h.off)
-	case changes[h.op] != 0:
-		(*upstream).Submit(t.ctx, &nbd.Write{Op: changes[h.op], Off: h.off, Len: h.n, Data: payload, NoHole: h.flags&flagNoHole != 0,
+	case writeOps[h.op] != 0:
+		(*upstream).Submit(t.ctx, &nbd.Write{Op: writeOps[h.op], Off: h.off, Len: h.n, Data: payload, NoHole: h.flags&flagNoHole != 0,
 			Done: func(err error) { t.reply(id, cost, nil, err) }})
 	default:
 		var args arguments

@@ -47,9 +47,9 @@ func (m *moment) follows(last *moment) bool {
 	return (m.time.Sub(last.time) - watchEvery).Abs() <= watchEvery/2
 }
 
-// better returns the member that a healthy client of server self should use in place of current, which may be current
-// itself. Clients of a shared volume stay at their member, because a move can apply a write twice.
-func (l *Layout) better(self, current record.ServerID) record.ServerID {
+// betterMember returns the member that a healthy client of server self should use in place of current, which may be
+// current itself. Clients of a shared volume stay at their member, because a move can apply a write twice.
+func (l *Layout) betterMember(self, current record.ServerID) record.ServerID {
 	if slices.Contains(l.Copies, current) && (current == self || l.Shared) || l.Master.IsZero() {
 		return current
 	}
@@ -62,27 +62,27 @@ func (d *Disk) watch() {
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	var p progress
-	last := d.calm.Load()
+	last := d.lastNoWait.Load()
 	for refreshed := time.Now(); ; {
-		falls := d.door.cfg.Peers.Silent(d.upstream.Load().route.member)
-		if clock.IsClosed(falls) {
-			falls = nil
+		fallsSilent := d.door.cfg.Peers.Silent(d.upstream.Load().route.member)
+		if clock.IsClosed(fallsSilent) {
+			fallsSilent = nil
 		}
 		select {
 		case <-d.ctx.Done():
 			return
-		case <-falls:
+		case <-fallsSilent:
 		case <-tick.C:
-			last = d.noteCalm(last)
+			last = d.updateLastNoWait(last)
 		}
 		l := d.upstream.Load()
-		mute := clock.IsClosed(d.door.cfg.Peers.Silent(l.route.member))
+		hostSilent := clock.IsClosed(d.door.cfg.Peers.Silent(l.route.member))
 		switch stalled, probe := p.observe(time.Now(), d.finished.Load(), d.busy()); {
 		case stalled > d.door.cfg.IOTimeout && !d.patient:
 			d.cancel(fmt.Errorf("a request has waited for %v", stalled.Round(time.Second)))
 		case l.ctx.Err() != nil:
-		case probe || mute && stalled > 0:
-			if to := d.probe(l, d.alternatives(l, mute)); d.finished.Load() == p.finished {
+		case probe || hostSilent && stalled > 0:
+			if to := d.probe(l, d.alternatives(l, hostSilent)); d.finished.Load() == p.finished {
 				d.move(l, to, "does not answer")
 			}
 		case time.Since(refreshed) >= refreshEvery:
@@ -92,22 +92,22 @@ func (d *Disk) watch() {
 	}
 }
 
-// noteCalm runs at each tick. It sets Disk.calm to the previous tick, last, if no write is waiting and the process has
-// run since then. It returns the current time and position.
-func (d *Disk) noteCalm(last *moment) *moment {
+// updateLastNoWait runs at each tick. It sets Disk.lastNoWait to the previous tick, last, if no write is waiting and
+// the process has run since then. It returns the current time and position.
+func (d *Disk) updateLastNoWait(last *moment) *moment {
 	now := &moment{time.Now(), d.upstream.Load().Position().Seq}
 	if now.follows(last) && !d.hasParked() {
-		d.calm.Store(last)
+		d.lastNoWait.Store(last)
 	}
 	return now
 }
 
-// alternatives returns the members to probe when upstream l stalls. The member of l comes first. If mute is set, that
-// member's whole host is silent, so it is left out unless it is the only member.
-func (d *Disk) alternatives(l *upstream, mute bool) []record.ServerID {
+// alternatives returns the members to probe when upstream l stalls. The member of l comes first. If hostSilent is set,
+// that member's whole host is silent, so it is left out unless it is the only member.
+func (d *Disk) alternatives(l *upstream, hostSilent bool) []record.ServerID {
 	_, layout := d.group.current()
 	members := layout.order(l.route.member, record.ServerID{})
-	if mute && len(members) > 1 {
+	if hostSilent && len(members) > 1 {
 		return slices.DeleteFunc(members, func(id record.ServerID) bool { return id == l.route.member })
 	}
 	return members
@@ -122,7 +122,7 @@ func (d *Disk) refresh(l *upstream) {
 		return
 	}
 	d.group.setLayout(layout)
-	if to := layout.better(d.door.cfg.Self, l.route.member); to != l.route.member {
+	if to := layout.betterMember(d.door.cfg.Self, l.route.member); to != l.route.member {
 		d.move(l, d.probe(l, []record.ServerID{to}), "is not the nearest copy")
 	}
 }
@@ -134,7 +134,7 @@ func (d *Disk) probe(l *upstream, members []record.ServerID) record.ServerID {
 	ctx, cancel := d.door.round(l.ctx)
 	defer cancel()
 	r := d.request
-	r.Resume = d.seen()
+	r.Resume = d.seenTrail()
 	r.Export.ReadOnly = true
 	found, err := search[*upstream]{members: members, final: superseded, discard: d.discard,
 		try:    func(ctx context.Context, id record.ServerID) (*upstream, error) { return d.open(ctx, r, newRoute(id)) },

@@ -95,7 +95,7 @@ func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.G
 			checked[i].Failure = exists(o.Volume, o.Snapshot)
 		}
 	}
-	if f := worst(checked); f != nil {
+	if f := worstFailure(checked); f != nil {
 		return none, f
 	}
 	if dryRun {
@@ -108,12 +108,12 @@ func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.G
 	// From here on the masters hold writes until the next step arrives, so that step is sent even if the operator has
 	// cancelled.
 	detached := context.WithoutCancel(ctx)
-	if f := worst(r.run(ctx, stepFreeze, freezeWait, r.Volumes)); f != nil {
+	if f := worstFailure(r.run(ctx, stepFreeze, freezeWait, r.Volumes)); f != nil {
 		r.end(detached)
 		return none, f
 	}
 	taken := r.run(detached, stepTake, takeWait, r.Volumes)
-	f := worst(taken)
+	f := worstFailure(taken)
 	if f == nil {
 		r.end(detached)
 		return r.report(taken), nil

@@ -39,8 +39,8 @@ func transient(volume string, err error) *failure {
 	return &failure{Text: fmt.Sprintf("volume %s: %v", volume, err), Next: "see `blockrepl status " + volume + "`, then try again", Transient: true}
 }
 
-// worst returns the first permanent failure, or else the first transient one, or nil.
-func worst(outcomes []Outcome) (f *failure) {
+// worstFailure returns the first permanent failure, or else the first transient one, or nil.
+func worstFailure(outcomes []Outcome) (f *failure) {
 	for _, o := range outcomes {
 		if o.Failure != nil && !o.Failure.Transient {
 			return o.Failure

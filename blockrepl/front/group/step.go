@@ -127,7 +127,7 @@ func (a *Attempt) check(ctx context.Context, v *volume.Volume) (Outcome, error) 
 	if err := checkConsistent(v); err != nil {
 		return Outcome{}, err
 	}
-	if err := settled(ctx, v); err != nil {
+	if err := checkSettled(ctx, v); err != nil {
 		return Outcome{}, err
 	}
 	list := v.PointInTime().AllSnapshots(ctx)
@@ -140,9 +140,9 @@ func (a *Attempt) check(ctx context.Context, v *volume.Volume) (Outcome, error) 
 	return Outcome{Snapshot: a.find(pointintime.WithMissing(list)), Plan: plan}, err
 }
 
-// settled succeeds if this server is the volume's master, and has applied every snapshot that was taken during an
+// checkSettled succeeds if this server is the volume's master, and has applied every snapshot that was taken during an
 // earlier freeze.
-func settled(ctx context.Context, v *volume.Volume) error {
+func checkSettled(ctx context.Context, v *volume.Volume) error {
 	v.RenewLease(ctx)
 	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Freeze{ID: id, DryRun: true} })
 	return err
@@ -196,7 +196,7 @@ func (a *Attempt) undo(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	if _, err := a.end(ctx, v); err != nil {
 		return Outcome{}, err
 	}
-	if err := settled(ctx, v); err != nil {
+	if err := checkSettled(ctx, v); err != nil {
 		return Outcome{}, err
 	}
 	if list := v.PointInTime().AllSnapshots(ctx); !a.took(a.find(pointintime.WithMissing(list))) {

@@ -200,7 +200,7 @@ func (c *clone) createPartial(ctx context.Context, from CloneSource, q client.Cl
 	}
 	partial, err := c.s.locate(ctx, c.Partial, c.UUID)
 	if err != nil {
-		return c.unreserved(ctx, err)
+		return c.unreachableError(ctx, err)
 	}
 	c.sourceID = source.ID
 	c.partialID = partial.ID
@@ -240,12 +240,13 @@ func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
 	if failure != nil {
 		return false, failure
 	}
-	return false, c.unreserved(ctx, cmp.Or(absence, fmt.Errorf("no server has a copy of %s yet", c.Partial)))
+	return false, c.unreachableError(ctx, cmp.Or(absence, fmt.Errorf("no server has a copy of %s yet", c.Partial)))
 }
 
-// unreserved returns the error for a clone that cannot reach its partial volume. It wraps err in a *client.CloneError,
-// unless the partial volume is gone: if a rival command has replaced it, nothing of this clone is left to resume.
-func (c *clone) unreserved(ctx context.Context, err error) error {
+// unreachableError returns the error for a clone that cannot reach its partial volume. It wraps err in a
+// *client.CloneError, unless the partial volume is gone: if a rival command has replaced it, nothing of this clone is
+// left to resume.
+func (c *clone) unreachableError(ctx context.Context, err error) error {
 	if _, lost := c.s.locate(ctx, c.Partial, c.UUID); errors.Is(lost, lifecycle.ErrNotFound) && !errors.Is(lost, lifecycle.ErrUnreachable) {
 		return err
 	}

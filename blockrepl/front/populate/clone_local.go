@@ -180,7 +180,7 @@ func (c *clone) stageAll(ctx context.Context, progress func(done int64)) ([]reco
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	t := newTally(c.roster, c.Bookmark.SizeBytes)
-	news := make(chan stageResult)
+	updates := make(chan stageResult)
 	fetching := map[record.ServerID]time.Time{} // when each server that is still fetching the snapshot last made progress
 	for _, m := range c.roster {
 		switch {
@@ -190,7 +190,7 @@ func (c *clone) stageAll(ctx context.Context, progress func(done int64)) ([]reco
 		case m.Role == roster.Async && c.fetches(m.ID): // skipped, because nothing may wait for the link of an asynchronous copy
 			t.note(stageResult{server: m.ID, err: fmt.Errorf("server %s lacks the snapshot", m.ID)})
 		default:
-			all.Go(func() { c.stageAt(ctx, m.ID, news) })
+			all.Go(func() { c.stageAt(ctx, m.ID, updates) })
 			if c.fetches(m.ID) {
 				fetching[m.ID] = time.Now()
 			}
@@ -199,7 +199,7 @@ func (c *clone) stageAll(ctx context.Context, progress func(done int64)) ([]reco
 	var late <-chan time.Time
 	for began := time.Now(); t.possible() && t.working(); {
 		select {
-		case n := <-news:
+		case n := <-updates:
 			if n.err != nil && c.needsStagingImageOf(n.server) {
 				return nil, n.err
 			}
@@ -260,13 +260,13 @@ func (c *clone) stageSome(ctx context.Context, id record.ServerID) (client.FillR
 
 // stageAt advances the staging image of server id until it is complete or has failed, and reports the progress after
 // each call.
-func (c *clone) stageAt(ctx context.Context, id record.ServerID, news chan<- stageResult) {
+func (c *clone) stageAt(ctx context.Context, id record.ServerID, updates chan<- stageResult) {
 	for n := (stageResult{server: id}); n.err == nil && n.done < c.Bookmark.SizeBytes; {
 		r, err := c.stageSome(ctx, id)
 		n.done = r.Next
 		n.err = err
 		select {
-		case news <- n:
+		case updates <- n:
 		case <-ctx.Done():
 			return
 		}
@@ -313,8 +313,8 @@ func (t *tally) note(n stageResult) {
 	}
 }
 
-// reach reports whether enough members to create the clone have staged at least that many bytes.
-func (t *tally) reach(bytes int64) bool {
+// enoughReached reports whether enough members to create the clone have staged at least that many bytes.
+func (t *tally) enoughReached(bytes int64) bool {
 	var behind []record.ServerID
 	for _, m := range t.members {
 		if done, ok := t.done[m.ID]; !ok || done < bytes {
@@ -324,14 +324,14 @@ func (t *tally) reach(bytes int64) bool {
 	return roster.CanFound(t.members, behind)
 }
 
-func (t *tally) possible() bool { return t.reach(0) }
+func (t *tally) possible() bool { return t.enoughReached(0) }
 
 func (t *tally) working() bool { return len(t.initialMembers()) < len(t.done) }
 
 // progress returns the number of bytes that a majority of the members has staged.
 func (t *tally) progress() (bytes int64) {
 	for _, done := range t.done {
-		if t.reach(done) {
+		if t.enoughReached(done) {
 			bytes = max(bytes, done)
 		}
 	}

@@ -167,7 +167,7 @@ func (r *restore) replay(ctx context.Context, put func(image.Change) error, flus
 }
 
 // read replays the archive into to, according to the plan. It calls stepped after each step of the plan.
-func (r *restore) read(ctx context.Context, to *restored, stepped func()) error {
+func (r *restore) read(ctx context.Context, to *restoreSink, stepped func()) error {
 	work := r.v.BeginWork("restore", r.report.ReadBytes)
 	from := r.report.From
 	defer work.End()
@@ -195,8 +195,8 @@ func (r *restore) read(ctx context.Context, to *restored, stepped func()) error 
 // name shows that it is incomplete.
 const frontBytes = 1 << 20
 
-// restored receives the content that an archive.Plan restores, and passes it on to put.
-type restored struct {
+// restoreSink receives the content that an archive.Plan restores, and passes it on to put.
+type restoreSink struct {
 	put   func(image.Change) error
 	size  int64 // size of the destination volume
 	had   int64 // size of the archived volume
@@ -208,8 +208,8 @@ type restored struct {
 
 // destination returns the receiver for the content of this restore. It assumes that the volume holds only zeroes,
 // unless the restore resumes an earlier run.
-func (r *restore) destination(put func(image.Change) error) *restored {
-	to := &restored{put: put, size: r.report.VolumeBytes}
+func (r *restore) destination(put func(image.Change) error) *restoreSink {
+	to := &restoreSink{put: put, size: r.report.VolumeBytes}
 	if r.report.Resumed {
 		to.blankFrom = to.size
 	}
@@ -217,7 +217,7 @@ func (r *restore) destination(put func(image.Change) error) *restored {
 }
 
 // Write turns blocks of zeroes into holes, so that a thin volume stays thin.
-func (r *restored) Write(p []byte, off int64) (err error) {
+func (r *restoreSink) Write(p []byte, off int64) (err error) {
 	for _, c := range image.Writes(p, off, true) {
 		if c.Kind == record.KindWrite {
 			err = r.writeData(c.Data, c.Off)
@@ -231,7 +231,7 @@ func (r *restored) Write(p []byte, off int64) (err error) {
 	return nil
 }
 
-func (r *restored) writeData(p []byte, off int64) error {
+func (r *restoreSink) writeData(p []byte, off int64) error {
 	r.wrote += int64(len(p))
 	r.blankFrom = max(r.blankFrom, off+int64(len(p)))
 	if off < int64(len(r.front)) {
@@ -245,7 +245,7 @@ func (r *restored) writeData(p []byte, off int64) error {
 	return r.put(image.Change{Kind: record.KindWrite, Off: off, Len: int64(len(p)), Data: p})
 }
 
-func (r *restored) Zero(off, n int64) error {
+func (r *restoreSink) Zero(off, n int64) error {
 	if front := int64(len(r.front)); off < front {
 		m := min(n, front-off)
 		clear(r.front[off : off+m])
@@ -258,7 +258,7 @@ func (r *restored) Zero(off, n int64) error {
 	return r.put(image.Change{Kind: record.KindTrim, Off: off, Len: n})
 }
 
-func (r *restored) Resize(size int64) error {
+func (r *restoreSink) Resize(size int64) error {
 	if size > r.size {
 		return fmt.Errorf("%w: the volume has %d bytes, but the archived volume grew to %d: enlarge it first", replica.ErrRefused, r.size, size)
 	}
@@ -266,7 +266,7 @@ func (r *restored) Resize(size int64) error {
 	return nil
 }
 
-func (r *restored) end() error {
+func (r *restoreSink) end() error {
 	for _, c := range slices.Backward(image.Writes(r.front, 0, false)) { // backwards, so that the volume's first sector is written last
 		if err := r.put(c); err != nil {
 			return err

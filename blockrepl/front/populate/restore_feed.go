@@ -48,7 +48,7 @@ type feed struct {
 
 	number   uint64
 	open     []byte        // the encoded changes of the next batch
-	hull     record.Extent // the smallest range that covers the changes in open
+	covered  record.Extent // the smallest range that covers the changes in open
 	room     int64         // bytes left in the next batch; 0 if it is not begun
 	limit    int64         // the capacity of the next batch, in bytes
 	inflight []sentBatch   // oldest first
@@ -59,8 +59,8 @@ type feed struct {
 }
 
 type sentBatch struct {
-	hull record.Extent
-	done chan struct{}
+	covered record.Extent
+	done    chan struct{}
 }
 
 // put adds a change to the next batch, unless the staging images already have its data. It serves as the argument put
@@ -82,7 +82,7 @@ func (f *feed) isKnown(c image.Change) (known bool) {
 	for len(f.inflight) > 0 && clock.IsClosed(f.inflight[0].done) {
 		f.inflight = f.inflight[1:]
 	}
-	if f.hull.Overlaps(x) || slices.ContainsFunc(f.inflight, func(b sentBatch) bool { return b.hull.Overlaps(x) }) {
+	if f.covered.Overlaps(x) || slices.ContainsFunc(f.inflight, func(b sentBatch) bool { return b.covered.Overlaps(x) }) {
 		return false
 	}
 	servers, _ := f.left()
@@ -95,7 +95,7 @@ func (f *feed) add(c image.Change) error {
 		if f.room == 0 {
 			f.limit = f.gate.Piece(batchBytes)
 			f.room, f.open = f.limit, record.Uncleared(int(f.limit) + image.BlockBytes)[:0]
-			f.hull = record.Extent{Lo: c.Off, Hi: c.Off}
+			f.covered = record.Extent{Lo: c.Off, Hi: c.Off}
 		}
 		piece := c
 		if c.Kind == record.KindWrite {
@@ -106,7 +106,7 @@ func (f *feed) add(c image.Change) error {
 		c.Off += piece.Len
 		c.Len -= piece.Len
 		f.open = appendChange(f.open, piece)
-		f.hull = record.Extent{Lo: min(f.hull.Lo, piece.Off), Hi: max(f.hull.Hi, c.Off)}
+		f.covered = record.Extent{Lo: min(f.covered.Lo, piece.Off), Hi: max(f.covered.Hi, c.Off)}
 		blocks := max(1, (int64(len(piece.Data))+image.BlockBytes-1)/image.BlockBytes)
 		f.room -= blocks * image.BlockBytes
 		if f.room == 0 {
@@ -133,11 +133,11 @@ func (f *feed) flush(note string, last bool) error {
 		return err
 	}
 	batch := endBatch(f.open, &staging.Batch{Key: f.spec.Key, Volume: f.spec.Volume, Number: f.number, Note: note, Last: last})
-	sent := sentBatch{f.hull, make(chan struct{})}
+	sent := sentBatch{f.covered, make(chan struct{})}
 	f.inflight = append(f.inflight, sent)
 	f.number++
 	f.open = nil
-	f.hull = record.Extent{}
+	f.covered = record.Extent{}
 	f.room = 0
 	f.limit = 0
 	go func() { // feed.wait waits for this goroutine

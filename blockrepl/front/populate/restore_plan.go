@@ -73,7 +73,7 @@ func planRequest(ctx context.Context, s *server.Server, name string, own record.
 	if err != nil {
 		return nil, r, notFound(err)
 	}
-	e := describing(c, query, &answer)
+	e := entryWithOptions(c, query, &answer)
 	r = client.FromArchiveReport{Volume: name, From: store.String(), Source: e.Name, Options: e.Options, Claim: e.Claim, Remarks: answer.Notes}
 	if isNamedAfter(name, answer.Name) {
 		r.Source = answer.Name
@@ -136,9 +136,10 @@ func readCatalog(ctx context.Context, store archive.Store, key archive.Key, name
 	return c.Without(own), nil
 }
 
-// describing returns the catalog entry whose options the restored volume gets. If answer is an earlier state of the
-// disk that has the requested name now, it returns the entry of the present volume, because that description is newer.
-func describing(c *archive.Catalog, q terms.Query, answer *terms.Answer) *archive.Entry {
+// entryWithOptions returns the catalog entry whose options the restored volume gets. If answer is an earlier state of
+// the disk that has the requested name now, it returns the entry of the present volume, because that description is
+// newer.
+func entryWithOptions(c *archive.Catalog, q terms.Query, answer *terms.Answer) *archive.Entry {
 	if now, err := c.Resolve(terms.Query{Name: q.Name}); err == nil && (q.Snapshot != "" || now.Latest == answer.Latest) {
 		return c.Entry(now.Volume)
 	}

@@ -121,12 +121,12 @@ func decide(q *client.RecoverRequest, f *facts) (p plan, err error) {
 			return im.Server == p.Image.Server || slices.ContainsFunc(later, func(l storage.Found) bool { return l.Path == im.Path })
 		})
 	}
-	p.Options, p.Warnings = valuesOf(&o, p.Image.Description.Options), append(f.doubts(&p.Image), warnings...)
+	p.Options, p.Warnings = valuesOf(&o, p.Image.Description.Options), append(f.lossWarnings(&p.Image), warnings...)
 	return p, nil
 }
 
-// doubts returns warnings about writes that the image may lack, beyond those that were only in the lost journal.
-func (f *facts) doubts(im *storage.Found) []string {
+// lossWarnings returns warnings about writes that the image may lack, beyond those that were only in the lost journal.
+func (f *facts) lossWarnings(im *storage.Found) []string {
 	since := im.Since.Format("2006-01-02 15:04:05 MST")
 	switch {
 	case im.Undescribed != "":

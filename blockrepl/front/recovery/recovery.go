@@ -35,10 +35,10 @@ import (
 )
 
 var (
-	lookRoute     = relay.Route[query, inventory]{Path: "/v1/found"}
-	recoverRoute  = relay.Route[plan, client.RecoverReport]{Path: "/v1/found/recover", Long: true}
-	bequeathRoute = relay.Route[bequest, relay.None]{Path: "/v1/found/bequeath"}
-	discardRoute  = relay.Route[client.DiscardRequest, client.FoundImage]{Path: "/v1/found/discard"}
+	listImagesRoute  = relay.Route[query, inventory]{Path: "/v1/found"}
+	recoverRoute     = relay.Route[plan, client.RecoverReport]{Path: "/v1/found/recover", Long: true}
+	assignImageRoute = relay.Route[assignRequest, relay.None]{Path: "/v1/found/bequeath"}
+	discardRoute     = relay.Route[client.DiscardRequest, client.FoundImage]{Path: "/v1/found/discard"}
 )
 
 // query selects found images, which another data directory has left on a disk, by name, path or volume id.
@@ -55,9 +55,9 @@ type inventory struct {
 	Serving bool            `json:"serving,omitempty"`
 }
 
-// bequest asks a server to free Name for the recovered volume, and to store Description beside the found image at Path.
-// Path is "" if the server has no image for the new volume.
-type bequest struct {
+// assignRequest asks a server to free Name for the recovered volume, and to store Description beside the found image at
+// Path. Path is "" if the server has no image for the new volume.
+type assignRequest struct {
 	Name        string            `json:"name"`
 	Path        string            `json:"path,omitempty"`
 	Description disks.Description `json:"description,omitzero"`
@@ -69,16 +69,16 @@ type Service struct{ server *server.Server }
 // New returns the Service of a server, which need not be started yet.
 func New(srv *server.Server) *Service {
 	s := &Service{srv}
-	lookRoute.Serve(srv.Relay, s.look)
+	listImagesRoute.Serve(srv.Relay, s.listImages)
 	recoverRoute.Serve(srv.Relay, s.recoverHere)
-	bequeathRoute.Serve(srv.Relay, s.bequeath)
+	assignImageRoute.Serve(srv.Relay, s.assignImage)
 	discardRoute.Serve(srv.Relay, func(ctx context.Context, q client.DiscardRequest) (client.FoundImage, error) {
 		return srv.Storage().DiscardFound(ctx, q)
 	})
 	return s
 }
 
-func (s *Service) look(_ context.Context, q query) (h inventory, err error) {
+func (s *Service) listImages(_ context.Context, q query) (h inventory, err error) {
 	h.Images = slices.DeleteFunc(s.server.Storage().Found(), func(f storage.Found) bool {
 		return f.Path != q.Path && (q.Name == "" || f.Volume != q.Name || f.Cluster != "") && (q.Volume.IsZero() || f.Owner != q.Volume)
 	})
@@ -92,7 +92,7 @@ func (s *Service) look(_ context.Context, q query) (h inventory, err error) {
 // ask sends a query for found images to all servers that may have disks, and combines their answers.
 func (s *Service) ask(ctx context.Context, q query) (f facts) {
 	servers := s.server.Directory().View().Where(func(o directory.Seen) bool { return !o.Door })
-	for _, r := range lookRoute.Within(2*s.server.Host().PeerTimeout).All(ctx, s.server.Relay, servers, q) {
+	for _, r := range listImagesRoute.Within(2*s.server.Host().PeerTimeout).All(ctx, s.server.Relay, servers, q) {
 		if r.Err != nil {
 			f.silent = append(f.silent, r.From)
 			continue
@@ -159,7 +159,7 @@ func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverRepo
 			return r, fmt.Errorf("give up the former %s: %w", q.Volume, err)
 		}
 	}
-	if err := s.handDown(ctx, &p, &o); err != nil {
+	if err := s.assignImages(ctx, &p, &o); err != nil {
 		return r, err
 	}
 	if err := s.server.CreateRecovered(ctx, o, q.NoMajority); err != nil {
@@ -171,15 +171,15 @@ func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverRepo
 	return r, nil
 }
 
-// handDown records the new volume's id in the description beside each image. It also downgrades the descriptions of
+// assignImages records the new volume's id in the description beside each image. It also downgrades the descriptions of
 // p.Others, so that those images rank below every image that the new volume describes itself.
-func (s *Service) handDown(ctx context.Context, p *plan, o *volume.Options) error {
+func (s *Service) assignImages(ctx context.Context, p *plan, o *volume.Options) error {
 	d := p.Image.Description
 	if p.Image.Undescribed != "" {
 		d = disks.Description{Cluster: s.server.Cluster(), Server: s.server.ID(), Volume: o.UUID, Name: o.Name, Size: o.Size, Standing: client.StandingBehind}
 	}
 	d.RecoveredAs = o.UUID
-	if _, err := s.bequeath(ctx, bequest{o.Name, p.Image.Path, d}); err != nil {
+	if _, err := s.assignImage(ctx, assignRequest{o.Name, p.Image.Path, d}); err != nil {
 		return err
 	}
 	for _, im := range p.Others { // errors are ignored: a server that fails gets a new image, and keeps the old one
@@ -192,16 +192,16 @@ func (s *Service) handDown(ctx context.Context, p *plan, o *volume.Options) erro
 			d.Standing = client.StandingBehind
 		}
 		if to, err := record.ParseServerID(im.Server); err == nil {
-			_, _ = bequeathRoute.Call(ctx, s.server.Relay, to, bequest{o.Name, im.Path, d})
+			_, _ = assignImageRoute.Call(ctx, s.server.Relay, to, assignRequest{o.Name, im.Path, d})
 		}
 	}
-	bequeathRoute.All(ctx, s.server.Relay, s.server.Linked(), bequest{Name: o.Name})
+	assignImageRoute.All(ctx, s.server.Relay, s.server.Linked(), assignRequest{Name: o.Name})
 	return nil
 }
 
-// bequeath stores the new description beside a found image on this server. It also frees the volume's name if an
+// assignImage stores the new description beside a found image on this server. It also frees the volume's name if an
 // earlier attempt at the recovery holds it, or an unfinished volume from a [[volume]] section of the configuration.
-func (s *Service) bequeath(ctx context.Context, q bequest) (_ relay.None, err error) {
+func (s *Service) assignImage(ctx context.Context, q assignRequest) (_ relay.None, err error) {
 	if v := s.server.Volume(q.Name); v != nil && v.Options().Servers[0] == s.server.ID() {
 		if f, ok := s.server.Disks().Adopted(v.Path()); ok && f.RecoveredAs == v.ID() && v.State().Roster.Number == 0 {
 			_, err = s.server.Lifecycle().RemoveWith(ctx, lifecycle.Removal{ID: v.ID(), Skip: lifecycle.Forced})

@@ -80,7 +80,7 @@ func (s *Service) plan(ctx context.Context, o *spec) (*plan, error) {
 	if p.catalog, o.Archive, err = s.readCatalog(ctx, o.Request.ArchivePlace); err != nil {
 		return nil, err
 	}
-	p.examine(ctx)
+	p.askContents(ctx)
 	moment, _ := client.ParseMoment(o.Request.At, s.server.Wall().Local()) // zero for the newest state and for a snapshot
 	ch := choice{request: &o.Request, at: moment.Time, catalog: p.catalog, own: &status, contents: p.contents}
 	rows, cluster, err := ch.choose()
@@ -139,9 +139,9 @@ func namelessDamage(c *archive.Catalog) string {
 	return strings.Join(slices.DeleteFunc(strings.Split(c.Damage.Error(), "\n"), listed), "\n")
 }
 
-// examine asks every volume of the cluster what it holds, and stores the answers in p.contents. It skips that for a
+// askContents asks every volume of the cluster what it holds, and stores the answers in p.contents. It skips that for a
 // request for one volume, which needs only two answers and asks for them later.
-func (p *plan) examine(ctx context.Context) {
+func (p *plan) askContents(ctx context.Context) {
 	if p.request.Volume != "" {
 		return
 	}

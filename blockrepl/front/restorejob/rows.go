@@ -193,8 +193,8 @@ func (o *spec) countPending(t *directory.Metadata) (n int) {
 	return n
 }
 
-// serves reports whether the job was started by the same request as q. q.At must be as the operator typed it.
-func (o *spec) serves(q client.RestoreJobRequest) bool {
+// hasRequest reports whether the job was started by the same request as q. q.At must be as the operator typed it.
+func (o *spec) hasRequest(q client.RestoreJobRequest) bool {
 	if q.At == o.TypedAt {
 		q.At = o.Request.At
 	}

@@ -46,7 +46,7 @@ func TestJobOfFormat1StaysReadable(t *testing.T) {
 	}
 	for at, want := range map[string]bool{"-1h": true, o.Request.At: true, "-2h": false, "": false} {
 		q := o.Request
-		if q.At = at; o.serves(q) != want {
+		if q.At = at; o.hasRequest(q) != want {
 			t.Errorf("the same request at %q: got %t", at, !want)
 		}
 	}

@@ -84,7 +84,7 @@ func New(srv *server.Server) *Service {
 	s := &Service{server: srv, active: map[string]*active{}, fresh: map[string]bool{}}
 	s.admin = client.NewWithTransport(client.Addr("server "+srv.ID().String()), ownAPI{srv})
 	stopRoute.Serve(srv.Relay, s.stop)
-	seesRoute.Serve(srv.Relay, s.sees)
+	hasLinkRoute.Serve(srv.Relay, s.hasLinkTo)
 	s.startTending()
 	return s
 }

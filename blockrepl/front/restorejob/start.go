@@ -139,7 +139,7 @@ func (s *Service) sameJob(o *spec) *spec {
 	typed := o.Request
 	typed.At = o.TypedAt
 	for _, running := range runningIn(s.server.Directory().Metadata()) {
-		if running.serves(typed) {
+		if running.hasRequest(typed) {
 			return running
 		}
 	}

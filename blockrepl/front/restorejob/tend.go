@@ -27,10 +27,10 @@ const (
 	takeoverAfter, takeoverStagger = 10 * time.Second, 5 * time.Second
 )
 
-// seesRoute asks a server whether it has a link to another one.
-var seesRoute = relay.Route[record.ServerID, bool]{Path: "/peer/restore-job/sees"}
+// hasLinkRoute asks a server whether it has a link to another one.
+var hasLinkRoute = relay.Route[record.ServerID, bool]{Path: "/peer/restore-job/sees"}
 
-func (s *Service) sees(_ context.Context, id record.ServerID) (bool, error) {
+func (s *Service) hasLinkTo(_ context.Context, id record.ServerID) (bool, error) {
 	return s.server.Directory().Sees(id).Linked(), nil
 }
 
@@ -128,7 +128,7 @@ func (s *Service) takeOver(ctx context.Context, lost *spec) error {
 func (s *Service) hasMajority(ctx context.Context, id record.ServerID) bool {
 	d := s.server.Directory()
 	linked := map[record.ServerID]bool{}
-	for _, a := range seesRoute.Within(s.server.Host().PeerTimeout).All(ctx, s.server.Relay, d.View().Where(directory.Seen.Works), id) {
+	for _, a := range hasLinkRoute.Within(s.server.Host().PeerTimeout).All(ctx, s.server.Relay, d.View().Where(directory.Seen.Works), id) {
 		if a.Err == nil && a.Answer {
 			linked[a.From] = true
 			linked[id] = true

@@ -37,7 +37,7 @@ var copying = area{"blockrepl", []mutation{
 		{"case s.Keep.IsZero():\n\t\terr = ds.discard(d)", "case s.Keep.IsZero():"},
 	}},
 	{"skip a write that an earlier one is about to replace", test("TestFeedSkipsOnlyWritesThatNoOtherPrecedes"), edits{
-		{"return b.hull.Overlaps(x) })", "return false })"},
+		{"return b.covered.Overlaps(x) })", "return false })"},
 	}},
 	{"resume a restore beyond a draft that lags", test("TestRestoreResumesAtTheStagingImageThatLagsMost"), edits{
 		{"stepsOf(n.Mark) < stepsOf(mark)", "stepsOf(n.Mark) > stepsOf(mark)"},

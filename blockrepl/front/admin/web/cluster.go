@@ -147,7 +147,7 @@ func (p *pages) showServer(r *http.Request, now *sample, id string) *frame {
 	if err != nil {
 		return failure(r, now, http.StatusBadRequest, err.Error())
 	}
-	l.Events = newest(slices.DeleteFunc(slices.Clone(now.recent), func(e client.StateChange) bool {
+	l.Events = newestEvents(slices.DeleteFunc(slices.Clone(now.recent), func(e client.StateChange) bool {
 		return e.Server != id && e.Args["member"] != id && e.Args["master"] != id
 	}))
 	l.Space = serverSpace(s)

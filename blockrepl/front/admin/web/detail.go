@@ -164,7 +164,7 @@ func (p *pages) volumeDetail(ctx context.Context, now *sample, v *client.Cluster
 		}
 		fetched := func(context.Context, client.EventQuery) (client.EventLog, error) { return log, nil }
 		events, _, _ := client.NewEventReader(fetched, client.EventQuery{}).Next(ctx) // Next only drops duplicate events here, and cannot fail
-		d.events = newest(events)
+		d.events = newestEvents(events)
 		d.rates = clientRates(last, d)
 	})
 }

@@ -150,9 +150,9 @@ func (in *input) at(server string) *client.Client {
 	return in.api.at(in.flag("server", server))
 }
 
-// bound returns a client that addresses the form's volume by UUID. The command thus reaches that volume even if another
-// volume takes its name before the operator confirms.
-func (in *input) bound() *client.Client {
+// byUUID returns a client that addresses the form's volume by UUID. The command thus reaches that volume even if
+// another volume takes its name before the operator confirms.
+func (in *input) byUUID() *client.Client {
 	c := in.at("")
 	c.UUID = in.Volume.UUID
 	return c

@@ -36,7 +36,7 @@ func planGrow(ctx context.Context, in *input, p *plan) error {
 func planSnapshot(ctx context.Context, in *input, p *plan) error {
 	q := client.BookmarkRequest{Name: in.newName(), KeepSeconds: in.seconds("expire")}
 	p.Command = in.command("snapshot create", in.Volume.Name+"@"+q.Name)
-	_, err := dryRun(ctx, in, p, in.bound().Bookmark, in.Volume.Name, &q, &q.DryRun)
+	_, err := dryRun(ctx, in, p, in.byUUID().Bookmark, in.Volume.Name, &q, &q.DryRun)
 	return err
 }
 
@@ -49,7 +49,7 @@ func planOnSnapshot(verb string, q client.BookmarkRequest) planner {
 		if q.Remove {
 			p.Danger = "This cannot be undone: the volume can no longer go back to " + q.Name + "."
 		}
-		_, err := dryRun(ctx, in, p, in.bound().Bookmark, in.Volume.Name, &q, &q.DryRun)
+		_, err := dryRun(ctx, in, p, in.byUUID().Bookmark, in.Volume.Name, &q, &q.DryRun)
 		return err
 	}
 }
@@ -59,7 +59,7 @@ func planRemove(ctx context.Context, in *input, p *plan) error {
 	p.Command = in.command("volume remove", in.Volume.Name)
 	p.Result = "?removed"
 	p.Danger = "This removes the volume and its snapshots from all servers."
-	_, err := dryRun(ctx, in, p, in.bound().Remove, in.Volume.Name, &q, &q.DryRun)
+	_, err := dryRun(ctx, in, p, in.byUUID().Remove, in.Volume.Name, &q, &q.DryRun)
 	return err
 }
 
@@ -84,13 +84,13 @@ func planSet(ctx context.Context, in *input, p *plan) error {
 	q := values.Set()
 	p.Report, p.Command = values, in.command("volume set", append([]string{in.Volume.Name}, values.Words()...)...)
 	p.run = func(ctx context.Context, _ progressFunc) (any, error) {
-		_, err := in.bound().Set(ctx, in.Volume.Name, q)
+		_, err := in.byUUID().Set(ctx, in.Volume.Name, q)
 		return values, err
 	}
 	if !values.MayDelete() {
 		return nil
 	}
-	list, err := in.bound().Bookmarks(ctx, in.Volume.Name)
+	list, err := in.byUUID().Bookmarks(ctx, in.Volume.Name)
 	if loss := values.Loss(&list, time.Now()); loss != "" {
 		p.Danger = "This deletes " + loss + "."
 	}
@@ -104,14 +104,14 @@ func planClone(ctx context.Context, in *input, p *plan) error {
 	if in.err != nil {
 		return in.err
 	}
-	r, err := in.bound().Clone(ctx, in.Volume.Name, q, nil)
+	r, err := in.byUUID().Clone(ctx, in.Volume.Name, q, nil)
 	// Clone the state that the dry run resolved, because a relative time would mean another state when the operator
 	// confirms.
 	q.At = r.Bookmark.Name
 	q.DryRun = false
 	p.Report, p.Command, p.Result = r, in.command("volume clone", in.Volume.Name+"@"+q.At, q.To), link("volume", q.To)
 	p.run = func(ctx context.Context, progress progressFunc) (any, error) {
-		return in.bound().Clone(ctx, in.Volume.Name, q, progress)
+		return in.byUUID().Clone(ctx, in.Volume.Name, q, progress)
 	}
 	return err
 }
@@ -119,7 +119,7 @@ func planClone(ctx context.Context, in *input, p *plan) error {
 func planRollback(ctx context.Context, in *input, p *plan) error {
 	q := client.RollbackRequest{To: in.moment()}
 	q.Disconnect, q.IgnoreSpace, q.Force = in.overrides(disconnect, ignoreSpace)
-	r, err := dryRun(ctx, in, p, in.bound().Rollback, in.Volume.Name, &q, &q.DryRun)
+	r, err := dryRun(ctx, in, p, in.byUUID().Rollback, in.Volume.Name, &q, &q.DryRun)
 	q.To = r.To.Name                                                     // roll back to the previewed state, however late the operator confirms
 	p.Command = in.command("snapshot rollback", in.Volume.Name+"@"+q.To) // without --yes, so that the command also asks for the volume's name
 	p.Danger = "This discards everything written since then. The current state is kept as a snapshot while the disks have space."

@@ -56,16 +56,16 @@ type badge struct{ Server, Class, Words string }
 // Badges returns a badge for each member of the volume, sorted naturally by server name.
 func (r *row) Badges() (list []badge) {
 	for _, m := range r.Roster {
-		class, words := r.standing(m)
+		class, words := r.badgeStyle(m)
 		list = append(list, badge{m.Server, class, words})
 	}
 	slices.SortFunc(list, func(a, b badge) int { return client.ByNumber(a.Server, b.Server) })
 	return list
 }
 
-// standing returns the CSS class and the label of a member's badge. An asynchronous copy is shown as healthy although
+// badgeStyle returns the CSS class and the label of a member's badge. An asynchronous copy is shown as healthy although
 // it is never in sync.
-func (r *row) standing(m client.MemberStatus) (class, words string) {
+func (r *row) badgeStyle(m client.MemberStatus) (class, words string) {
 	lag := ""
 	for _, l := range r.Lags {
 		if l.Server == m.Server {
@@ -159,13 +159,13 @@ func newTable(now *sample, q url.Values) (*table, error) {
 		}
 		return columns[by].compare(a, b)
 	})
-	t.turnTo(page)
+	t.selectPage(page)
 	return t, nil
 }
 
-// turnTo keeps only the rows of the given page. It uses the last page instead if the table has shrunk since the link
-// was made.
-func (t *table) turnTo(page int) {
+// selectPage keeps only the rows of the given page. It uses the last page instead if the table has shrunk since the
+// link was made.
+func (t *table) selectPage(page int) {
 	t.Total = len(t.Rows)
 	page = min(page, (t.Total-1)/rowsMax+1)
 	t.First = (page-1)*rowsMax + 1

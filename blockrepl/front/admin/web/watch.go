@@ -61,9 +61,9 @@ func newWatch(s Source) *watch {
 	return w
 }
 
-// look returns a sample of the cluster that is newer than the time last. It waits until the next poll is due, and polls
-// unless another browser has just done so.
-func (w *watch) look(ctx context.Context, last time.Time) (sample, error) {
+// nextSample returns a sample of the cluster that is newer than the time last. It waits until the next poll is due, and
+// polls unless another browser has just done so.
+func (w *watch) nextSample(ctx context.Context, last time.Time) (sample, error) {
 	if d := time.Until(last.Add(pollEvery)); d > 0 && !clock.Sleep(ctx, d) {
 		return sample{}, ctx.Err()
 	}
@@ -86,7 +86,7 @@ func (w *watch) poll(ctx context.Context) {
 	if err == nil && len(list) > 0 { // after an error the next poll fetches the same events again
 		w.recent = append(w.recent, list...)
 		w.recent = slices.Clone(w.recent[max(0, len(w.recent)-eventsRead):])
-		w.shown = newest(w.recent)
+		w.shown = newestEvents(w.recent)
 	}
 	if ctx.Err() != nil {
 		w.outdated.CompareAndSwap(false, outdated)
@@ -115,9 +115,9 @@ func (v *sample) away(server string) bool {
 	return s != nil && !s.Runs()
 }
 
-// newest merges the events that report the same thing for several volumes, and returns the last eventsMax, newest
+// newestEvents merges the events that report the same thing for several volumes, and returns the last eventsMax, newest
 // first.
-func newest(list []client.StateChange) []client.StateChange {
+func newestEvents(list []client.StateChange) []client.StateChange {
 	list = client.Gather(list)
 	slices.Reverse(list)
 	return list[:min(len(list), eventsMax)]

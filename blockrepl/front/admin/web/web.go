@@ -83,7 +83,7 @@ func New(s Source) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", p.page)
 	mux.HandleFunc("POST /{$}", p.post)
-	mux.HandleFunc("GET "+Path+"news", p.news)
+	mux.HandleFunc("GET "+Path+"news", p.streamUpdates)
 	for _, name := range []string{"page.css", "page.js", "uplot.css", "uplot.js"} {
 		mux.Handle("GET "+Path+name, file(name))
 	}
@@ -146,7 +146,7 @@ func (f *frame) send(w http.ResponseWriter) {
 
 // page renders the current state in full, so that it works without scripts.
 func (p *pages) page(w http.ResponseWriter, r *http.Request) {
-	if now, err := p.watch.look(r.Context(), time.Time{}); err == nil {
+	if now, err := p.watch.nextSample(r.Context(), time.Time{}); err == nil {
 		p.show(r, &now).send(w)
 	}
 }
@@ -191,7 +191,7 @@ func (p *pages) post(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "read the form: "+err.Error(), http.StatusBadRequest)
 		return
 	}
-	now, err := p.watch.look(r.Context(), time.Time{})
+	now, err := p.watch.nextSample(r.Context(), time.Time{})
 	if err != nil {
 		return // the browser has gone
 	}
@@ -215,9 +215,9 @@ type update struct {
 	Points []point `json:"points"` // new chart points; the first update has the whole history
 }
 
-// news streams server-sent events to a browser until it disconnects. After each poll it sends the page that the query
-// selects.
-func (p *pages) news(w http.ResponseWriter, r *http.Request) {
+// streamUpdates streams server-sent events to a browser until it disconnects. After each poll it sends the page that
+// the query selects.
+func (p *pages) streamUpdates(w http.ResponseWriter, r *http.Request) {
 	select {
 	case p.watchers <- struct{}{}:
 		defer func() { <-p.watchers }()
@@ -228,7 +228,7 @@ func (p *pages) news(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	out := http.NewResponseController(w)
 	for last := (time.Time{}); ; {
-		now, err := p.watch.look(r.Context(), last)
+		now, err := p.watch.nextSample(r.Context(), last)
 		if err != nil {
 			return
 		}

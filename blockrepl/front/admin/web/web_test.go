@@ -134,7 +134,7 @@ func TestWatchersShareOnePoll(t *testing.T) {
 		for i := range views {
 			go func() {
 				for last := (time.Time{}); len(views[i]) < 3; {
-					v, err := w.look(t.Context(), last)
+					v, err := w.nextSample(t.Context(), last)
 					if err != nil {
 						t.Error(err)
 						return
@@ -161,7 +161,7 @@ func TestWatchersShareOnePoll(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Hour)
-		v, err := w.look(t.Context(), time.Time{})
+		v, err := w.nextSample(t.Context(), time.Time{})
 		if err != nil || f.looks != 4 || v.points[3].Writes != nil {
 			t.Errorf("after an hour in which nobody watched: %v, %d looks, %+v", err, f.looks, v.points[len(v.points)-1])
 		}
@@ -190,7 +190,7 @@ func TestBrowserOverTheLimitIsRefused(t *testing.T) {
 	p := &pages{watch: newWatch(unhealthy()), watchers: make(chan struct{}, 1)}
 	p.watchers <- struct{}{}
 	w := httptest.NewRecorder()
-	p.news(w, httptest.NewRequest(http.MethodGet, Path+"news", nil))
+	p.streamUpdates(w, httptest.NewRequest(http.MethodGet, Path+"news", nil))
 	if w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), "close one") {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
