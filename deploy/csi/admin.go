@@ -13,7 +13,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// adminDefault lists the socket that `blockrepl setup` configures, and the default of a server without that key.
+// adminDefault lists the admin addresses that the driver tries by default: the socket that `blockrepl setup`
+// configures, and then the address of a server whose configuration sets none.
 const adminDefault = "unix:/run/blockrepl/admin.sock," + string(client.DefaultAddr)
 
 // parseAddrs reads addresses that are separated by commas.
@@ -24,8 +25,9 @@ func parseAddrs(text string) (addrs []client.Addr, err error) {
 	return addrs, err
 }
 
-// newAdmin returns a client for the first address that accepts a connection. Once one has, the later ones are no longer
-// tried: while the host's server is down, a server of another cluster would report all volumes as deleted.
+// newAdmin returns an admin client that dials the first of addrs that accepts a connection. Once an address has
+// accepted one, the addresses after it are never tried again, because a server of another cluster might answer there
+// while the host's server is down, and would report all volumes as deleted.
 func newAdmin(addrs []client.Addr) *client.Client {
 	accepted := make([]atomic.Bool, len(addrs))
 	dial := func(ctx context.Context, _, _ string) (c net.Conn, err error) {
@@ -58,8 +60,8 @@ func (c cluster) ping(ctx context.Context) error {
 	return body.Close()
 }
 
-// probes answers the probes of kubelet. The chart points those of the controller's sidecars at /readyz, so that they
-// give up their leadership while the host's server is down.
+// probes returns the HTTP server for kubelet's liveness and readiness probes. The Helm chart points the probes of the
+// controller's sidecars at /readyz, so that the sidecars give up their leadership while the host's server is down.
 func (c cluster) probes(log *slog.Logger) *http.Server {
 	var down atomic.Bool
 	mux := http.NewServeMux()

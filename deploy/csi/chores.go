@@ -12,8 +12,9 @@ import (
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
-// startChores starts the work that needs Kubernetes' API, which ends with ctx. Both controllers do it: each round reads
-// the state anew, and corrects what differs.
+// startChores starts the background loops that need the Kubernetes API, the recorder of claims and the drain guards.
+// They end with ctx. Both replicas of the controller run them, which is safe because each round reads the state anew
+// and corrects what differs.
 func (c *controller) startChores(ctx context.Context, o options, running *sync.WaitGroup) error {
 	if !o.record && o.guards == "" {
 		return nil
@@ -38,7 +39,8 @@ func (c *controller) startChores(ctx context.Context, o options, running *sync.W
 	return nil
 }
 
-// repeat runs rounds until ctx ends, sooner after news or an error. It logs each new error with a message.
+// repeat calls round at the interval every until ctx ends, and sooner after an error or a signal on news. It logs
+// message with each error that differs from the previous one.
 func repeat(ctx context.Context, round func(context.Context) error, every time.Duration, news <-chan struct{}, log *slog.Logger, message string) {
 	for failures, said := 0, ""; ; {
 		bounded, cancel := context.WithTimeout(ctx, callTimeout)

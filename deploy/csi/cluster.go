@@ -14,7 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// cluster is the servers, reached through the one on this host. Its methods return gRPC errors.
+// cluster gives access to the blockrepl servers, through the admin API of the server on this host. Its methods return
+// gRPC errors.
 type cluster struct{ admin *client.Client }
 
 // clusterState is the state of servers and volumes at one time.
@@ -44,8 +45,8 @@ func (c cluster) readPart(ctx context.Context, q client.StatusQuery) (*clusterSt
 	return &clusterState{s, began}, rpcError(err, codes.Unavailable)
 }
 
-// readVolumes returns the state of the volumes behind some ids of volumes or snapshots. It may list only their members
-// as servers.
+// readVolumes returns the state of the volumes to which the given volume ids or snapshot ids refer. The result's list
+// of servers may be limited to the members of those volumes.
 func (c cluster) readVolumes(ctx context.Context, ids ...string) (*clusterState, error) {
 	return c.readPart(ctx, client.StatusQuery{Volumes: volumesBehind(ids...)})
 }
@@ -55,7 +56,8 @@ func (c cluster) readServers(ctx context.Context) (*clusterState, error) {
 	return c.readPart(ctx, client.StatusQuery{AllServers: true})
 }
 
-// volumesBehind returns the uuids in ids of volumes or snapshots. It skips malformed ones, which lookUp reports.
+// volumesBehind returns the volume uuids that the given volume ids or snapshot ids contain. It skips malformed ids,
+// which lookUp reports.
 func volumesBehind(ids ...string) (uuids []string) {
 	for _, id := range ids {
 		if uuid, _, _ := strings.Cut(id, "@"); volumeID.MatchString(uuid) {
@@ -83,7 +85,7 @@ func (s *clusterState) absent() (ids []string) {
 	return ids
 }
 
-// find reads the state of one volume, and looks it up.
+// find returns the volume with an id, and the state from which it was read. Its errors are those of lookUp.
 func (c cluster) find(ctx context.Context, id string) (*client.ClusterVolume, *clusterState, error) {
 	s, err := c.readVolumes(ctx, id)
 	if err != nil {
@@ -147,8 +149,9 @@ func (c cluster) removed(ctx context.Context, id string) (string, error) {
 	return "", rpcError(err, codes.Unavailable)
 }
 
-// rpcError translates a server's error, or nil. A refusal gets the code refused. "Not found" means "try again":
-// requests name only a volume that the cluster's state has just shown, and the next attempt finds out whether it is gone.
+// rpcError translates a server's error into a gRPC error, and nil into nil. If the server refused the command, the code
+// is refused. A server's "not found" becomes Unavailable, so that the caller retries: the driver names only volumes
+// that the cluster's state has just shown, and the next attempt finds out whether the volume is gone.
 func rpcError(err error, refused codes.Code) error {
 	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Overcommitted {
 		refused = codes.ResourceExhausted
@@ -180,8 +183,8 @@ var (
 	alternative = regexp.MustCompile(`^(or|then)\b`)
 )
 
-// withoutFlags removes the advice that names a flag from a server's text. The text ends up in the events of a claim,
-// whose reader has typed no command to which a flag could be added.
+// withoutFlags removes from a server's error text the advice that names a command-line flag. The text ends up in the
+// Kubernetes events of a claim, whose reader has typed no command to which a flag could be added.
 func withoutFlags(text string) string {
 	var kept []string
 	dropped := false
@@ -191,7 +194,7 @@ func withoutFlags(text string) string {
 		switch {
 		case !dropped:
 			kept = append(kept, clause)
-		case i == 0: // it also states the problem
+		case i == 0: // the first clause also states the problem, so keep its part before the flag
 			clause = clause[:at[0]]
 			if end := max(strings.LastIndex(clause, ": "), strings.LastIndex(clause, ", ")); end > 0 {
 				clause = clause[:end]

@@ -15,8 +15,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: an operator, usually through `kubectl exec`. Does: runs restore.go or activate.go, and prints the objects
-// of the volumes. Goes to: `kubectl apply`, so that nothing else may reach the standard output.
+// Comes from: an operator, usually through `kubectl exec`. Does: runs restore.go or activate.go, and prints the
+// Kubernetes objects of the volumes. Goes to: `kubectl apply`, which is why nothing else may be printed to standard
+// output.
 
 const commandsUsage = `These commands bring claims back from the archive. They print PersistentVolumes, claims and
 namespaces, for: kubectl apply --server-side --field-manager blockrepl -f -
@@ -92,7 +93,8 @@ func runCommand(ctx context.Context, name string, args []string, out, remarks io
 	return exitStatus(err)
 }
 
-// serversError is the failure of a restore or an activation. Its exit status is the one that blockrepl has for it.
+// serversError marks an error with which the servers failed a restore or an activation. exitStatus gives it the exit
+// status that the blockrepl command would.
 type serversError struct{ error }
 
 func (e serversError) Unwrap() error { return e.error }
@@ -140,7 +142,7 @@ func (c *command) connect(ctx context.Context, list string) error {
 	return err
 }
 
-// text returns the writer for a report in words.
+// text returns the writer for the human-readable report: standard error, or io.Discard with --json.
 func (c *command) text() io.Writer {
 	if c.json {
 		return io.Discard
@@ -158,8 +160,8 @@ func (c *command) printJSON(report any) error {
 	return encoder.Encode(report)
 }
 
-// printAfter prints the objects after a restore or an activation that has ended with err. It does so also if some
-// volumes have failed, so that the others can be used.
+// printAfter prints the Kubernetes objects of the volumes after a restore or an activation that has ended with err. It
+// prints them even if some volumes have failed, so that the others can be used.
 func (c *command) printAfter(ctx context.Context, err error) error {
 	if c.dryRun || ctx.Err() != nil || err != nil && exitStatus(err) == 2 {
 		return err
@@ -169,7 +171,8 @@ func (c *command) printAfter(ctx context.Context, err error) error {
 
 func (c *command) claims(ctx context.Context) error { return c.print(ctx, c.args...) }
 
-// readNotes returns the cluster's state, and the volumes' records by uuid.
+// readNotes returns the cluster's state and, by volume uuid, the encoded record of each volume's Kubernetes claim (its
+// note).
 func (c *command) readNotes(ctx context.Context) (*clusterState, map[string]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, stateWait)
 	defer cancel()
@@ -188,18 +191,20 @@ func (c *command) readNotes(ctx context.Context) (*clusterState, map[string]stri
 	state := &clusterState{ClusterStatus: s}
 	archived := sync.OnceValue(func() []client.ArchiveVolume {
 		var list client.ArchiveList
-		list, c.archiveErr = c.admin.Archives(ctx, c.archive, "") // there may be none; chooseClaims reports what stays unknown
+		list, c.archiveErr = c.admin.Archives(ctx, c.archive, "") // there may be no archive; chooseClaims reports the records that stay unknown
 		return list.Volumes
 	})
 	addArchivedNotes(state, notes, archived, func(name string) string {
-		found, _ := c.admin.ResolveBackup(ctx, client.ResolveBackupRequest{ArchivePlace: c.archive, Name: name}) // as above
+		// After an error the record stays unknown, which chooseClaims reports.
+		found, _ := c.admin.ResolveBackup(ctx, client.ResolveBackupRequest{ArchivePlace: c.archive, Name: name})
 		return found.UUID
 	})
 	return state, notes, nil
 }
 
-// addArchivedNotes adds the records of volumes that cannot show theirs: they are unreachable, or are still being
-// restored. resolve returns the uuid of the archived volume that a name means, or "".
+// addArchivedNotes adds claim records from the archive to notes, for the volumes that cannot report their own because
+// they are unreachable or still being restored. resolve returns the uuid of the archived volume with a given name, or
+// "".
 func addArchivedNotes(s *clusterState, notes map[string]string, archived func() []client.ArchiveVolume, resolve func(name string) string) {
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
@@ -216,7 +221,8 @@ func addArchivedNotes(s *clusterState, notes map[string]string, archived func() 
 	}
 }
 
-// print prints the objects of the volumes that the patterns select, or of all.
+// print prints the Kubernetes objects of the volumes that the patterns select, or of all volumes if there is no
+// pattern.
 func (c *command) print(ctx context.Context, patterns ...string) error {
 	s, notes, err := c.readNotes(ctx)
 	if err != nil {

@@ -9,15 +9,15 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// CSI 1.13 has replaced VolumeCondition with the calls of health.go, but Kubernetes 1.34 and its health monitor know only
-// the former. The generated code lacks it, so this file encodes it as in CSI 1.12. csi-sanity rejects its capabilities,
-// which is why the driver announces them only with --volume-condition.
+// CSI 1.13 has replaced the message VolumeCondition with the calls in health.go, but Kubernetes 1.34 and its health
+// monitor know only VolumeCondition. The generated code lacks that message, so this file encodes it by hand as in CSI
+// 1.12. The driver announces the matching capabilities only with --volume-condition, because csi-sanity rejects them.
 
 const (
 	controllerCondition csi.ControllerServiceCapability_RPC_Type = 11
 	nodeCondition       csi.NodeServiceCapability_RPC_Type       = 4
 
-	conditionField = 2 // in both kinds of VolumeStatus, and in NodeGetVolumeStatsResponse
+	conditionField = 2 // the protobuf field number in both kinds of VolumeStatus, and in NodeGetVolumeStatsResponse
 	abnormalField  = 1
 	messageField   = 2
 )

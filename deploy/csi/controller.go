@@ -21,9 +21,9 @@ type controller struct {
 	csi.UnimplementedGroupControllerServer
 	cluster
 	log       *slog.Logger
-	copies    int // of a class that names none; 0: the servers' default
+	copies    int // the number of copies if the storage class names none; 0 for the servers' default
 	purge     bool
-	condition bool // see condition.go
+	condition bool // set by --volume-condition; see condition.go
 	jobs      *jobs
 	recorder  *recorder // nil without --record-claims
 	locks     locks     // by volume id, and by the name of a new snapshot
@@ -76,7 +76,7 @@ func (c *controller) withVolume(ctx context.Context, id string, do func(*client.
 	return do(v, s)
 }
 
-// DeleteVolume refuses while the volume has snapshots, since they would go with it.
+// DeleteVolume removes a volume. It refuses while the volume has CSI snapshots, because they would be deleted with it.
 func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
 	err := unlessGone(c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *clusterState) error {
 		list, err := c.admin.ByID(v.UUID).Bookmarks(ctx, v.Name)
@@ -101,7 +101,7 @@ func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeReques
 	return &csi.DeleteVolumeResponse{}, err
 }
 
-// lacksServers reports whether a server may be away.
+// lacksServers reports whether a server that may hold copies does not answer, or the servers' state cannot be read.
 func (c cluster) lacksServers(ctx context.Context) bool {
 	s, err := c.readServers(ctx)
 	return err != nil || len(s.absent()) > 0
@@ -153,7 +153,8 @@ func (c *controller) ControllerModifyVolume(ctx context.Context, q *csi.Controll
 	})
 }
 
-// change sets the options of a volume, and logs what that deletes. CSI has no way to ask first.
+// change sets the options of a volume. If the new options delete snapshots or history, it only logs a warning, because
+// CSI has no way to ask the user first.
 func (c *controller) change(ctx context.Context, v *client.ClusterVolume, p *parameters) error {
 	admin := c.admin.ByID(v.UUID)
 	loss := ""
@@ -164,7 +165,7 @@ func (c *controller) change(ctx context.Context, v *client.ClusterVolume, p *par
 		}
 		loss = p.options.Loss(&list, time.Now())
 	}
-	if loss != "" { // before the change, because a retry after a lost answer would find nothing to report
+	if loss != "" { // log before the change, because a retry after a lost answer would find nothing to report
 		c.log.Warn("the new options of a volume delete a part of its history or snapshots", "volume", v.Name, "deletes", loss)
 	}
 	_, err := admin.Set(ctx, v.Name, p.settings)
@@ -197,7 +198,8 @@ func notShared(v *client.ClusterVolume) error {
 	return invalid("volume %s was not created as shared, so only one node can write to it; clone it into a ReadWriteMany claim", v.Name)
 }
 
-// ListVolumes lists the volumes that the driver has created. The health monitor also needs those that an operator has made.
+// ListVolumes lists the volumes that the driver has created. With --volume-condition it also lists those that an
+// operator has created, because the health monitor needs them.
 func (c *controller) ListVolumes(ctx context.Context, q *csi.ListVolumesRequest) (*csi.ListVolumesResponse, error) {
 	entries := func(s *clusterState) (list []*csi.ListVolumesResponse_Entry, _ error) {
 		for i := range s.ClusterVolumes {

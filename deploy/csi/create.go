@@ -25,11 +25,13 @@ import (
 //
 // A pod then gets the volume through grant.go, stage.go and publish.go.
 
-// healAfterDefault is the servers' default for volumes that they place, but not for those with named servers.
+// healAfterDefault is how long a member may stay away before it is replaced. The servers use this default only for
+// volumes that they place themselves, so the driver sets it explicitly, since it often names the servers.
 const healAfterDefault = time.Hour
 
-// setLast selects the options that finish sets. A clone would not inherit them from its partial volume, or servers of
-// 0.3.0 reject them at a creation. The history of an interrupted clone would begin only after the pod's first writes.
+// setLast selects the options that finish sets after the volume is created, because a clone would not inherit them from
+// NAME.partial, or because servers of 0.3.0 reject them at creation. History is among them, because that of an
+// interrupted clone would otherwise begin only after the pod's first writes.
 func setLast(o *option.Option) bool {
 	return o.Name == option.Snapshots || o.Name == option.Label || o.Name == option.ScrubEvery || o.Name == option.History
 }
@@ -100,7 +102,7 @@ func (c *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, 
 	}
 	volume := describe(s, v)
 	claim := claimLabel(c.request.GetParameters())
-	if c.settings.Label != nil { // finish has set that instead
+	if c.settings.Label != nil { // the class sets its own label, which finish has stored, so do not label with the claim
 		claim = ""
 	}
 	c.note(ctx, c.log, v, claim, c.origin)
@@ -115,8 +117,8 @@ func (c *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, 
 	return volume, nil
 }
 
-// workingVolume returns the volume of a name, or nil if there is none. One without a working master yields an error: its
-// creation may have been interrupted, and the servers may be about to remove it.
+// workingVolume returns the volume with a name, or nil if there is none. It returns Unavailable for a volume without a
+// working master, because its creation may have been interrupted, and the servers may be about to remove it.
 func workingVolume(s *clusterState, name string) (*client.ClusterVolume, error) {
 	v := s.ClusterVolume(name)
 	if v != nil && (v.Master == "" || v.State != client.StateHealthy && v.State != client.StateDegraded) {
@@ -125,7 +127,8 @@ func workingVolume(s *clusterState, name string) (*client.ClusterVolume, error) 
 	return v, nil
 }
 
-// createEmpty makes an empty volume on the given members. Without any, its master is at the preferred place if possible.
+// createEmpty creates an empty volume on the members in on. If on names none, it puts the master near the pod if
+// possible, and otherwise lets the servers choose.
 func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string, size int64, history *int64, on members) (*client.ClusterVolume, error) {
 	var q client.CreateRequest
 	_, first := c.options.Split(setLast)
@@ -155,8 +158,9 @@ func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string
 	return &client.ClusterVolume{Name: name, UUID: r.UUID, SizeBytes: r.SizeBytes, Shared: c.shared}, rpcError(err, refused)
 }
 
-// onMembers returns q for members that the driver has chosen. The volume still gets the class's tags and apart, and
-// the default for follow of one that the servers place.
+// onMembers returns the request q changed to create the volume on the servers that the driver has chosen. The volume
+// still gets the storage class's options tags and apart, and the same default for the option follow as a volume that
+// the servers place.
 func (c *creation) onMembers(q client.CreateRequest, on members) client.CreateRequest {
 	q.Servers = on.servers
 	q.Witnesses = on.witnesses
@@ -171,11 +175,12 @@ func (c *creation) onMembers(q client.CreateRequest, on members) client.CreateRe
 // members are the servers that the driver has chosen: near a pod, or those of a clone's source.
 type members struct {
 	servers, witnesses []string
-	cloneOf            string // the uuid of a clone's source, whose blocks it may share
+	cloneOf            string // the uuid of a clone's source, whose blocks the clone may share
 }
 
-// membersOfSource returns the members of source if they can have its clone of this class and are no fuller than other
-// servers, or none. Only they can copy it without the network.
+// membersOfSource returns the members of the volume source as those for its clone, because only they can copy it
+// without using the network. It returns no members unless they suit the clone's storage class and are no fuller than
+// other servers.
 func (c *creation) membersOfSource(ctx context.Context, s *clusterState, source *client.ClusterVolume, at *client.Bookmark) members {
 	var on members
 	on.servers, on.witnesses = stayWith(source, s, &c.parameters, preferredPlace(s.Cluster, c.request.GetAccessibilityRequirements()))
@@ -210,8 +215,9 @@ func (c *creation) membersNearPod(ctx context.Context, s *clusterState, name str
 	return servers, witnesses
 }
 
-// clone copies the source into a new volume. It creates the partial volume itself. The servers would give it the
-// source's members and settings, but it needs those of its own storage class, on servers that are up.
+// clone copies the source into a new volume. It first creates NAME.partial, the unfinished clone, itself: the servers
+// would give that volume the source's members and settings, but it needs those of its own storage class, on servers
+// that are up.
 func (c *creation) clone(ctx context.Context, s *clusterState) (*client.ClusterVolume, error) {
 	partial, err := workingVolume(s, c.name+client.PartialSuffix)
 	if err != nil {
@@ -245,7 +251,8 @@ func (c *creation) clone(ctx context.Context, s *clusterState) (*client.ClusterV
 	return partial, rpcError(err, codes.Unavailable)
 }
 
-// sourceSnapshot returns the volume and snapshot to copy. For a volume it takes a snapshot, or finds that of an earlier attempt.
+// sourceSnapshot returns the volume and the snapshot to clone from. If the request's source is a volume, it takes a
+// temporary snapshot, or finds the one that an earlier attempt took.
 func (c *creation) sourceSnapshot(ctx context.Context, s *clusterState) (*client.ClusterVolume, client.Bookmark, error) {
 	source := c.request.GetVolumeContentSource()
 	if snapshot := source.GetSnapshot(); snapshot != nil {
@@ -267,7 +274,8 @@ func (c *creation) sourceSnapshot(ctx context.Context, s *clusterState) (*client
 	return v, b, err
 }
 
-// dropCloneSnapshot removes the snapshot that sourceSnapshot took. If that fails, it expires.
+// dropCloneSnapshot removes the temporary snapshot that sourceSnapshot took. It ignores errors, because the snapshot
+// expires by itself.
 func (c *creation) dropCloneSnapshot(ctx context.Context, s *clusterState) {
 	id := c.request.GetVolumeContentSource().GetVolume().GetVolumeId()
 	if v := s.VolumeByID(id); v != nil && id != "" {
@@ -275,7 +283,8 @@ func (c *creation) dropCloneSnapshot(ctx context.Context, s *clusterState) {
 	}
 }
 
-// finish checks that v matches the request, and takes the steps that follow its creation.
+// finish checks that v matches the request, grows a clone to the requested size, removes the clone's temporary
+// snapshot, and sets the options that setLast selects.
 func (c *creation) finish(ctx context.Context, s *clusterState, v *client.ClusterVolume) error {
 	r := c.request.GetCapacityRange()
 	cloned := c.request.GetVolumeContentSource() != nil

@@ -26,8 +26,8 @@ import (
 // The kernel holds a device's socket, so I/O continues while the driver is down. Only a reconnect, after a restart
 // of the host's server, needs the driver; until then requests wait.
 
-// backendPrefix starts the backend identifier that the kernel stores with a device. A backendID in JSON follows. Its
-// number is the version of that format.
+// backendPrefix starts the backend identifier that the kernel stores with an NBD device. A backendID in JSON follows.
+// The "1" in the prefix is the version of that format.
 const backendPrefix = attach.BackendCSI + "1:"
 
 // backendID is all that a restarted driver needs to reconnect a device.
@@ -38,7 +38,8 @@ type backendID struct {
 	Client   string `json:"client"`
 	Token    uint64 `json:"token"`
 	ReadOnly bool   `json:"read_only"`
-	// Staging is the hash of a staging path if the device serves only that one. It is "" for a volume's first device.
+	// Staging is the hash of a staging path if the device serves only that path. It is "" for a volume's first device
+	// on a node.
 	Staging string `json:"staging,omitempty"`
 }
 
@@ -50,7 +51,7 @@ func (m backendID) key() deviceKey { return deviceKey{m.ID, m.Staging} }
 func stagingHash(path string) string { return digest(path, digestLength) }
 
 func (m backendID) String() string {
-	text, _ := json.Marshal(m) // it has only strings and numbers
+	text, _ := json.Marshal(m) // cannot fail: m has only strings, numbers and a bool
 	return backendPrefix + string(text)
 }
 
@@ -62,13 +63,13 @@ func parseBackendID(text string) (m backendID, ok bool) {
 // devices are the kernel devices of one node.
 type devices struct {
 	cluster
-	ctx  context.Context // ends the goroutines that keep them connected
+	ctx  context.Context // its end stops the goroutines that keep the devices connected
 	node string
 	nbd  client.Addr
 	log  *slog.Logger
 	wg   sync.WaitGroup
 
-	recent atomic.Pointer[clusterState] // shared by all devices that wait
+	recent atomic.Pointer[clusterState] // the last state that locate has read; shared by all devices that wait for their volume
 
 	mu    sync.Mutex
 	byKey map[deviceKey]*device
@@ -79,10 +80,10 @@ type device struct {
 	backendID
 	path string // "/dev/nbd128"
 	stop context.CancelFunc
-	done chan struct{} // closed when it is no longer kept connected
+	done chan struct{} // closed when the goroutine that reconnects the device has ended
 }
 
-// adopt takes care of the devices that an earlier process attached.
+// adopt finds the devices that an earlier driver process attached on this node, and keeps them connected from now on.
 func (ds *devices) adopt() {
 	for path, text := range attach.BackendIDs() {
 		if m, ok := parseBackendID(text); ok && m.Node == ds.node {
@@ -107,7 +108,8 @@ func (ds *devices) all(id string) []*device {
 	return slices.DeleteFunc(slices.Collect(maps.Values(ds.byKey)), func(d *device) bool { return d.ID != id })
 }
 
-// attached reports whether the kernel still has the device. Once it has not, its path may belong to another volume.
+// attached reports whether the kernel's device at d.path is still this attachment. After a detach, the path may belong
+// to another volume.
 func (d *device) attached() bool {
 	return d != nil && attach.BackendIDs()[d.path] == d.backendID.String()
 }
@@ -115,7 +117,7 @@ func (d *device) attached() bool {
 // usable reports whether the device is attached and has not lost its volume.
 func (d *device) usable() bool { return d.attached() && !clock.IsClosed(d.done) }
 
-// attach connects a new device. staging is as in backendID.
+// attach connects a new kernel device to the export e. staging becomes the device's backendID.Staging.
 func (ds *devices) attach(ctx context.Context, e client.ExportName, staging string) (*device, error) {
 	m := backendID{Node: ds.node, ID: e.ID, Volume: e.Volume, Client: e.Client, Token: e.Token, ReadOnly: e.ReadOnly, Staging: staging}
 	l := ds.local(m, "")
@@ -136,8 +138,8 @@ func (ds *devices) attach(ctx context.Context, e client.ExportName, staging stri
 	return ds.keep(m, l), nil
 }
 
-// freeDevice returns the first candidate from number *next on, and advances next. It skips a device that is still
-// bound to a pod's path, because that pod would reach the new volume.
+// freeDevice returns the first unused /dev/nbdN from number *next on, and advances next. It skips a device that is
+// still bind-mounted at a pod's path, because that pod would reach the new volume.
 func freeDevice(next *int) (string, error) {
 	table, err := readMounts()
 	if err != nil {
@@ -196,7 +198,7 @@ func (ds *devices) detach(d *device) error {
 }
 
 func (ds *devices) local(m backendID, path string) *attach.Local {
-	var missing, last time.Time // the first and the latest of the searches in a row that found no volume
+	var missing, last time.Time // the times of the first and the latest of the consecutive searches that found the volume gone
 	return &attach.Local{Device: path, BackendID: m.String(), Server: ds.nbd, Log: ds.log,
 		Export: client.ExportName{Volume: m.Volume, ID: m.ID, Client: m.Client, Token: m.Token, ReadOnly: m.ReadOnly},
 		Locate: func(ctx context.Context) (string, error) {
@@ -209,15 +211,15 @@ func (ds *devices) local(m backendID, path string) *attach.Local {
 				missing = time.Now()
 			}
 			last = time.Now()
-			if last.Sub(missing) < goneAfter { // failing its requests cannot be undone
+			if last.Sub(missing) < goneAfter { // wait before reporting it as gone, because failing the device's requests cannot be undone
 				return "", nil
 			}
 			return "", err
 		}}
 }
 
-// locate returns a volume's current name, "" if that is unknown now, or an error if the volume is gone. The volume
-// must have existed at the time since.
+// locate returns a volume's current name, "" if that is unknown now, or an error if the volume is gone. It may use a
+// cached state of the cluster, but none from before since, a time at which the volume must have existed.
 func (ds *devices) locate(ctx context.Context, id string, since time.Time) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, locateWait)
 	defer cancel()

@@ -15,8 +15,8 @@ import (
 // span is the bytes [lo, hi) of a volume.
 type span struct{ lo, hi int64 }
 
-// findAllocated calls found for the pieces of within that the server does not know to be zero, until it returns
-// true. A piece has at most pieceBytes.
+// findAllocated calls found for each piece of the range within that the server does not know to be zero. It stops and
+// reports true as soon as found returns true. A piece has at most pieceBytes.
 func findAllocated(ctx context.Context, server client.Addr, export client.ExportName, within span, found func(span) (bool, error)) (bool, error) {
 	raw, err := (&net.Dialer{Timeout: extentsWait}).DialContext(ctx, server.Network(), server.Target())
 	if err != nil {
@@ -44,7 +44,7 @@ func findAllocated(ctx context.Context, server client.Addr, export client.Export
 			off += e.Len
 		}
 	}
-	_ = conn.Disconnect() // only a courtesy
+	_ = conn.Disconnect() // only a courtesy to the server; the connection is closed anyway
 	return false, nil
 }
 
@@ -65,7 +65,7 @@ func openForExtents(raw net.Conn, export string) (*nbdclient.Conn, error) {
 	return h.Go(export)
 }
 
-// askExtents returns at least one extent from the start of s on.
+// askExtents asks the NBD server for the allocation of the range s, and returns at least one extent, beginning at s.lo.
 func askExtents(raw net.Conn, conn *nbdclient.Conn, s span) ([]nbdclient.Extent, error) {
 	q := &nbdclient.Request{Cmd: nbdclient.BlockStatus, Off: s.lo, Len: s.hi - s.lo}
 	err := raw.SetDeadline(time.Now().Add(extentsWait))

@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: the words of restore, activate or claims. Does: reads their flags. Goes to: commands.go.
+// Comes from: the command line of restore, activate or claims. Does: parses their flags. Goes to: commands.go.
 
 // commandTimeout is the default of --timeout.
 const commandTimeout = 7 * 24 * time.Hour
@@ -26,9 +26,9 @@ type commandFlags struct {
 	json, dryRun      bool
 
 	all, acceptLoss bool
-	ignoreArchive   bool // of activate
+	ignoreArchive   bool // only for activate
 
-	// The others are those of restore.
+	// The remaining flags belong to restore.
 	archive                 client.ArchivePlace
 	at, source, ofCluster   string
 	cancel                  bool
@@ -84,7 +84,8 @@ func (f *commandFlags) defineCommon(set *flag.FlagSet) {
 	})
 }
 
-// defineRestore defines the flags of restore. The texts of a volume's options go to typed.
+// defineRestore defines the flags of restore. The values of the flags that are volume options are collected in typed,
+// by option name.
 func (f *commandFlags) defineRestore(set *flag.FlagSet, typed map[string][]string) {
 	for text, spellings := range map[*string][]string{&f.archive.URL: {"archive", "from"}, &f.archive.Key: {"key"}, &f.at: {"at", "to"},
 		&f.source: {"source"}, &f.ofCluster: {"cluster"}} {
@@ -97,7 +98,7 @@ func (f *commandFlags) defineRestore(set *flag.FlagSet, typed map[string][]strin
 	set.BoolVar(&f.noMajority, "no-majority", false, "")
 	for _, o := range option.All {
 		note := func(text string) error {
-			if o.Name != option.Tags { // only that may be repeated
+			if o.Name != option.Tags { // tags accumulate; for any other option the last value wins
 				typed[o.Name] = nil
 			}
 			typed[o.Name] = append(typed[o.Name], text)
@@ -126,7 +127,8 @@ func (f *commandFlags) readOptions(typed map[string][]string) error {
 	return f.options.Values.CheckMembers()
 }
 
-// moment returns a moment as the servers need it. A time without a zone is in this host's.
+// moment converts the value of --at for the servers: a time becomes UTC, and anything else, such as a snapshot's name,
+// stays as it is. A time without a zone is read in this host's zone.
 func moment(at string) (string, error) {
 	switch t, err := client.ParseTime(at, time.Local); {
 	case err == nil:
@@ -137,7 +139,8 @@ func moment(at string) (string, error) {
 	return at, nil
 }
 
-// isTime reports whether a moment is a time or an age, and not the newest state, a snapshot or a number.
+// isTime reports whether the value of --at is a time or an age, and not the newest state, a snapshot or a record
+// number.
 func isTime(at string) bool {
 	m, _ := client.ParseMoment(at, time.Now()) // zero after an error
 	return !m.Time.IsZero()

@@ -21,14 +21,17 @@ import (
 // device, where those programs write nothing, and erases it before the first use.
 
 const (
-	// flagText starts the flag's block. It never changes, because other nodes may run other versions.
+	// flagText starts the block that flags a device as being formatted. The text must never change, because other nodes
+	// may run other versions.
 	flagText = "blockrepl-csi: formatting has begun, and has not finished\n"
-	// flagFromEnd is the flag's distance from the end, in bytes. mkfs wipes the last 128 KiB.
+	// flagFromEnd is the distance of the formatting flag from the device's end, in bytes. The flag must lie before the
+	// last 128 KiB, which mkfs wipes.
 	flagFromEnd = 512 << 10
 	flagBytes   = 4096
 
 	luksFormat = "crypto_LUKS" // as blkid calls it
-	// xfsInProgress is the offset of sb_inprogress, with which an XFS cannot be mounted.
+	// xfsInProgress is the offset of sb_inprogress in the XFS superblock. The field is set until mkfs has finished, and
+	// such an XFS cannot be mounted.
 	xfsInProgress = 126
 )
 
@@ -72,7 +75,8 @@ func (k disk) writeFlagBlock(block []byte) error {
 	return internal(errors.Join(err, f.Close()))
 }
 
-// eraseFlag erases the flag if it is there. mkfs may have used its block after all.
+// eraseFlag zeroes the block that flags the device as being formatted, but only if the block still holds the flag,
+// because mkfs may have used it after all.
 func (k disk) eraseFlag() error {
 	if flagged, err := k.flagged(); !flagged || err != nil {
 		return err
@@ -80,8 +84,8 @@ func (k disk) eraseFlag() error {
 	return k.writeFlagBlock(make([]byte, flagBytes))
 }
 
-// formatOnce returns the kind of content at the top of d, as blkid names it. If there is none, it calls format, which
-// must make content of the kind want.
+// formatOnce returns the kind of content on the device that pods use (d.top), as blkid names it. If the device is blank
+// or its formatting was interrupted, formatOnce first calls format, which must create content of the kind want.
 func (n *node) formatOnce(d *device, want string, format func(path string) error) (kind string, err error) {
 	top, err := diskAt(d.top())
 	if err != nil {
@@ -107,7 +111,8 @@ func (n *node) formatOnce(d *device, want string, format func(path string) error
 	return kind, top.eraseFlag()
 }
 
-// content returns the kind of content on top, or "" if formatting destroys nothing.
+// content returns the kind of content on the device top, as blkid names it, or "" if formatting would destroy nothing.
+// It returns an error for data that blkid does not recognize.
 func (n *node) content(d *device, top disk) (string, error) {
 	kind, err := n.mounter.GetDiskFormat(top.path)
 	if err != nil {
@@ -115,7 +120,8 @@ func (n *node) content(d *device, top disk) (string, error) {
 	}
 	flagged, err := top.flagged()
 	unfinished := false
-	// The flag alone never condemns recognized content: a driver that does not know the flag may have used that.
+	// Recognized content counts as unfinished only with evidence beyond the formatting flag, because a driver that does
+	// not know the flag may have used the content without erasing the flag.
 	switch {
 	case err != nil:
 	case kind == "" && !flagged:
@@ -129,7 +135,7 @@ func (n *node) content(d *device, top disk) (string, error) {
 		var superblock []byte
 		superblock, err = top.read(span{0, sectorBytes})
 		unfinished = superblock[xfsInProgress] != 0
-	case kind == luksFormat && flagged: // its header may have no key yet
+	case kind == luksFormat && flagged: // luksFormat may have been interrupted before the header got a key
 		var used bool
 		used, err = n.holdsData(d, top, sizeLUKS)
 		unfinished = !used
@@ -140,15 +146,15 @@ func (n *node) content(d *device, top disk) (string, error) {
 	return kind, nil
 }
 
-// holdsData reports whether top holds anything from the offset from on. It outlasts the request, because an image that
-// has no holes may take longer to read than a caller waits.
+// holdsData reports whether the device top holds any data at or after the offset from. It uses the driver's context and
+// not the request's, because an image that has no holes may take longer to read than a caller waits.
 func (n *node) holdsData(d *device, top disk, from int64) (bool, error) {
 	base, err := diskAt(d.path)
 	if err != nil {
 		return false, err
 	}
 	ctx := n.devices.ctx
-	name, _ := n.devices.locate(ctx, d.ID, time.Time{}) // if it is gone, so is the export
+	name, _ := n.devices.locate(ctx, d.ID, time.Time{}) // if the volume is gone, opening the export below fails too
 	export := client.ExportName{Volume: cmp.Or(name, d.Volume), ID: d.ID, Client: d.Client, ReadOnly: true}
 	used, err := findAllocated(ctx, n.devices.nbd, export, span{base.size - top.size + from, base.size}, func(s span) (bool, error) {
 		return pieceHoldsData(top, base, s)
@@ -159,8 +165,9 @@ func (n *node) holdsData(d *device, top disk, from int64) (bool, error) {
 	return used, nil
 }
 
-// pieceHoldsData reports whether a piece of base holds anything but zeroes and the flag. top is base, or decrypts its
-// end. A sector that was never written then reads as noise in top, and is zero in base.
+// pieceHoldsData reports whether the range s of base holds anything but zeroes and the formatting flag. top is either
+// base itself or the decrypted view of base after its LUKS header. A sector counts as data only if it is non-zero in
+// both, because a sector that was never written is zero in base and decrypts to noise.
 func pieceHoldsData(top, base disk, s span) (bool, error) {
 	stored, err := base.read(s)
 	if err != nil || bytes.Count(stored, []byte{0}) == len(stored) {
@@ -182,7 +189,8 @@ func pieceHoldsData(top, base disk, s span) (bool, error) {
 	return false, nil
 }
 
-// mkfsOptions overwrite an unfinished file system, and keep mkfs from discarding the flag.
+// mkfsOptions holds the mkfs arguments for each supported file system. They let mkfs overwrite an unfinished file
+// system, and keep it from discarding blocks, which would erase the formatting flag.
 var mkfsOptions = map[string][]string{"ext4": {"-F", "-m0", "-E", "nodiscard"}, "xfs": {"-f", "-K"}}
 
 func mkfs(kind, path string) error {

@@ -42,15 +42,16 @@ const (
 func ownWriter(node string) string { return "csi/" + node }
 func owner(node string) string     { return "csi-lease/" + node }
 
-// tokens is the state of one node's grant.
+// tokens holds the two fencing tokens that show whether a node has the grant to write to a volume.
 type tokens struct {
 	writer, owner uint64
-	taken         bool // a client was attached by hand since, so the servers refuse the writer's token
+	taken         bool // a client has been attached by hand since the grant, so the servers refuse the writer's token
 }
 
 func (t tokens) granted() bool { return t.owner != 0 && t.writer == t.owner+1 }
 
-// next returns the token for a new grant. It follows the clock like that of any client, but does not depend on it.
+// next returns the token for a new grant. Like any client's token it follows the clock, but it exceeds both current
+// tokens even if the clock is wrong.
 func (t tokens) next(now time.Time) uint64 { return client.NextToken(max(t.writer, t.owner)+1, now) }
 
 // activeHolder returns the client that holds the volume, or "" if it has lost its connection.
@@ -69,7 +70,7 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, q *csi.Control
 	if err != nil {
 		return nil, err
 	}
-	c.recorder.wake() // the claim is bound now, and its data is about to matter
+	c.recorder.wake() // record the claim now, because it is bound and its volume is about to get data
 	out := &csi.ControllerPublishVolumeResponse{}
 	return out, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, s *clusterState) (err error) {
 		server, node, _ := strings.Cut(q.GetNodeId(), "/")
@@ -95,16 +96,16 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, q *csi.Control
 	})
 }
 
-// knows reports whether a server is in the cluster, or was once. A node that returns gets a new server, but the orchestrator
-// keeps the node's id until its driver restarts.
+// knows reports whether a server is in the cluster, or was once. Former servers count because a node that returns gets
+// a new server, while the orchestrator keeps the node's old id until the node's driver restarts.
 func (c cluster) knows(ctx context.Context, server string) bool {
-	members, _ := c.admin.Membership(ctx) // the orchestrator repeats the call
+	members, _ := c.admin.Membership(ctx) // after an error the server counts as unknown, and the orchestrator repeats the call
 	return slices.Contains(slices.Concat(members.Linked, members.Unlinked, members.Retired), server)
 }
 
-// grant returns the token of the node's grant, and first makes one if it has none. It refuses while another node is connected
-// and writing. A node that is merely on record loses its grant, so a forgotten ControllerUnpublishVolume does not
-// block the volume forever.
+// grant returns the fencing token with which the node may write to v, and first makes a grant if the node has none. It
+// refuses while another node is connected and writing. A node that has the grant but is not connected loses it, so that
+// a forgotten ControllerUnpublishVolume does not block the volume forever.
 func (c cluster) grant(ctx context.Context, v *client.ClusterVolume, writer, node string) (uint64, error) {
 	t, err := c.tokens(ctx, v, writer, node)
 	switch holder := activeHolder(v); {
@@ -145,13 +146,14 @@ func (c *controller) ControllerUnpublishVolume(ctx context.Context, q *csi.Contr
 	}))
 }
 
-// revoke ends the writer's grant if the node has it or, with all, whichever node has it.
+// revoke ends the grant to write under the client name writer, by raising that name's token. It does so only if node
+// has the grant or, if all is set, whichever node has it.
 func (c cluster) revoke(ctx context.Context, v *client.ClusterVolume, writer, node string, all bool) error {
 	t, err := c.tokens(ctx, v, writer, node)
 	switch holder := activeHolder(v); {
 	case err != nil || !t.granted() && !all:
 		return err
-	case holder != "" && holder != writer: // the fence would disconnect it
+	case holder != "" && holder != writer: // the fence would disconnect a client that was attached by hand
 		return heldByHand(v)
 	}
 	return c.fence(ctx, v, writer, t.writer+1)

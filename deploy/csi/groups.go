@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A group snapshot is one name on several volumes, taken at one instant.
+// A group snapshot consists of snapshots of several volumes that have the same name and are taken at the same instant.
 
 func (*controller) GroupControllerGetCapabilities(context.Context, *csi.GroupControllerGetCapabilitiesRequest) (*csi.GroupControllerGetCapabilitiesResponse, error) {
 	rpc := &csi.GroupControllerServiceCapability_RPC{Type: csi.GroupControllerServiceCapability_RPC_CREATE_DELETE_GET_VOLUME_GROUP_SNAPSHOT}
@@ -57,8 +57,9 @@ func (c *controller) CreateVolumeGroupSnapshot(ctx context.Context, q *csi.Creat
 	return &csi.CreateVolumeGroupSnapshotResponse{GroupSnapshot: groupOf(name, snapshots)}, nil
 }
 
-// ensureGroup returns the group's snapshots, and takes them unless every volume has the name. The servers give
-// the name only once the instant is proven for all, so a complete set is consistent.
+// ensureGroup returns the snapshots of a group, and takes them unless every volume already has a snapshot with that
+// name. A complete set is consistent, because the servers name the snapshots only after they have proven that all show
+// the same instant.
 func (c cluster) ensureGroup(ctx context.Context, volumes []*client.ClusterVolume, name string) (snapshots []*csi.Snapshot, err error) {
 	q := client.GroupBookmarkRequest{Name: name}
 	for _, v := range volumes {

@@ -29,14 +29,17 @@ import (
 // deleted Node, whose server may still answer until its machine is switched off.
 
 const (
-	guardName = "blockrepl-guard" // of the budget and the ledger, and the start of each pod's name
-	// latePrefix starts the name of a guard whose node was leaving when it was made. That node's drain may be over.
+	guardName = "blockrepl-guard" // the name of the PodDisruptionBudget and the ConfigMap, and the start of each guard pod's name
+	// latePrefix starts the name of a guard pod that was created after its node was cordoned. Such a pod may have come
+	// too late to hold up the node's drain.
 	latePrefix = guardName + "-late-"
-	// guardServer is a guard's annotation with its node's server, and nodeIDs that of a node with its drivers' ids. Kubelet
-	// removes an id while its driver restarts.
+	// guardServer is the annotation of a guard pod that names the server on its node. nodeIDs is the annotation of a
+	// Node that holds the node's id for each CSI driver. A guard needs its own annotation because kubelet removes an id
+	// while the driver restarts.
 	guardServer = topologyPrefix + "server"
 	nodeIDs     = "csi.volume.kubernetes.io/nodeid"
-	// The values in the ledger.
+	// The values of a server's key in the ledger, the guards' ConfigMap: released means that its node's drain may
+	// proceed.
 	serverKept, serverReleased = "kept", "released"
 )
 
@@ -47,28 +50,29 @@ var leavingTaints = []string{"ToBeDeletedByClusterAutoscaler", "karpenter.sh/dis
 type host struct {
 	node, server string
 	leaving      bool
-	guard        string // the name of its pod, or ""
-	running      bool   // that pod; in any other phase it can be evicted
+	guard        string // the name of the node's guard pod, or ""
+	running      bool   // the guard pod is Running; in any other phase it can be evicted
 }
 
 func (h *host) earlyGuard() string { return guardName + "-" + digest(h.node, membersLength) }
 func (h *host) lateGuard() string  { return latePrefix + digest(h.node, membersLength) }
 
-// guardPlan is the decision of a round.
+// guardPlan is the result of planGuards: which guard pods should exist, and what changes in their ConfigMap.
 type guardPlan struct {
 	wanted map[string]*host  // the guards that should exist, by name
 	held   map[string]string // why a leaving node must wait, by node
-	ledger map[string]any    // the changes; nil deletes a key
+	ledger map[string]any    // the changes to the guards' ConfigMap, by server; nil deletes a key
 }
 
-// planGuards decides which nodes may go. Of nodes that leave together, the first by name goes first.
+// planGuards decides which nodes need a guard pod, and which cordoned nodes may be drained. If several nodes are
+// leaving together, it releases them in the order of their names.
 func planGuards(s *clusterState, hosts []host, ledger map[string]string) guardPlan {
 	plan := guardPlan{map[string]*host{}, map[string]string{}, map[string]any{}}
 	gone := map[string]bool{} // servers that may stop at any moment
 	for server := range ledger {
-		gone[server] = true // unless it still has a node
+		gone[server] = true // the loop over hosts corrects this for a server that still has a node
 		if s.server(server).Server == "" {
-			plan.ledger[server] = nil // retired
+			plan.ledger[server] = nil // the server was retired, so delete its key
 		}
 	}
 	for _, h := range hosts {
@@ -95,12 +99,13 @@ func planGuards(s *clusterState, hosts []host, ledger map[string]string) guardPl
 	return plan
 }
 
-// whyNeeded returns why a volume cannot do without a server as well as those that are gone, or "". member reports whether
-// the server has a part in any volume.
+// whyNeeded returns why some volume needs the server, given that the servers in gone may stop at any moment, or "" if
+// none does. member reports whether the server is a member of any volume.
 func whyNeeded(s *clusterState, server string, gone map[string]bool) (why string, member bool) {
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
-		if v.State == client.StateUnreachable && !s.server(server).Answers { // its roster is unknown
+		// The volume's members are unknown, and this silent server may be one.
+		if v.State == client.StateUnreachable && !s.server(server).Answers {
 			return fmt.Sprintf("it may have the last copy of volume %s", v.Name), true
 		}
 		var own *client.MemberStatus
@@ -127,14 +132,16 @@ func whyNeeded(s *clusterState, server string, gone map[string]bool) (why string
 		case own == nil:
 		case own.InSync && own.Role == client.RoleCopy && copies == 0:
 			return fmt.Sprintf("it has the last copy in sync of volume %s", v.Name), true
-		case own.Votes && s.server(server).Answers && voters >= 3 && votes <= voters/2: // it could not even heal then
+		// Without a majority the volume could not even replace the member.
+		case own.Votes && s.server(server).Answers && voters >= 3 && votes <= voters/2:
 			return fmt.Sprintf("volume %s would lose its majority", v.Name), true
 		}
 	}
 	return "", member
 }
 
-// guards keeps the pods in a namespace of their own, where the right to create pods is harmless.
+// guards creates and deletes the guard pods, which hold up the drain of a node that volumes need. The pods have a
+// namespace of their own, where the driver's right to create pods is harmless.
 type guards struct {
 	cluster
 	api              *kubeapi.Client
@@ -162,7 +169,8 @@ func (g *guards) path(kind string) string { return "/api/v1/namespaces/" + g.nam
 func (g *guards) round(ctx context.Context) error {
 	var pods []guardPod
 	var plan guardPlan
-	// Everything is read after the ledger, so no release is newer than what this decision has seen.
+	// Read the pods, nodes and volumes after the ledger (the ConfigMap), so that the ledger holds no release of a node
+	// that is newer than the state on which this decision rests.
 	_, err := kubeapi.Update(ctx, g.api, g.path("configmaps/"+guardName), func(ledger map[string]string) (_ map[string]any, err error) {
 		pods, plan, err = g.decide(ctx, ledger)
 		return plan.ledger, err
@@ -185,7 +193,8 @@ func (g *guards) round(ctx context.Context) error {
 		}
 	}
 	for _, p := range pods {
-		// One that has ended, as at a shutdown, holds nothing up. The next round replaces it.
+		// Also delete a guard pod that has terminated, as at a node's shutdown, because it holds up no drain. The next
+		// round replaces it.
 		if plan.wanted[p.Metadata.Name] == nil || p.Status.Phase == "Failed" || p.Status.Phase == "Succeeded" {
 			err = cmp.Or(err, g.delete(ctx, &p))
 		} else if p.Status.Phase == "Pending" && time.Since(p.Metadata.CreationTimestamp) > guardStart {
@@ -218,12 +227,12 @@ func (g *guards) warn(ctx context.Context, warnings map[string]string) (err erro
 	for node, text := range warnings {
 		if g.warned[node] != text {
 			g.log.Warn("drain guard", "node", node, "warning", text)
-			// `kubectl describe node` looks for the name as the uid.
+			// The event's uid is the node's name, because `kubectl describe node` searches for that.
 			event := object{"metadata": object{"generateName": guardName + "-"}, "involvedObject": object{"kind": "Node", "name": node, "uid": node},
 				"type": "Warning", "reason": "DrainGuard", "message": text, "source": object{"component": driverName}, "firstTimestamp": time.Now().UTC().Format(time.RFC3339)}
 			if failed := g.api.Do(ctx, http.MethodPost, "/api/v1/namespaces/default/events", event, new(struct{})); failed != nil {
 				err = cmp.Or(err, failed)
-				delete(warnings, node) // the next round repeats it
+				delete(warnings, node) // so that the next round sends the warning again
 			}
 		}
 	}
@@ -231,7 +240,7 @@ func (g *guards) warn(ctx context.Context, warnings map[string]string) (err erro
 	return err
 }
 
-// delete spares a newer pod of the same name.
+// delete deletes a guard pod. It names the pod's uid, so that a newer pod of the same name is spared.
 func (g *guards) delete(ctx context.Context, p *guardPod) error {
 	err := g.api.Do(ctx, http.MethodDelete, g.path("pods/"+p.Metadata.Name), object{"preconditions": object{"uid": p.Metadata.UID}}, new(struct{}))
 	if kubeapi.HasCode(err, http.StatusNotFound) || kubeapi.HasCode(err, http.StatusConflict) {
@@ -240,7 +249,8 @@ func (g *guards) delete(ctx context.Context, p *guardPod) error {
 	return err
 }
 
-// hosts lists the nodes whose server is known: by the id that the node's driver has registered, or by its guard.
+// hosts lists the Kubernetes nodes whose server is known, either from the node id that the driver has registered or
+// from the annotation of the node's guard pod.
 func (g *guards) hosts(ctx context.Context, pods []guardPod) (hosts []host, err error) {
 	type taint struct{ Key string }
 	nodes, err := kubeapi.List[struct {
@@ -254,7 +264,7 @@ func (g *guards) hosts(ctx context.Context, pods []guardPod) (hosts []host, err 
 		h := host{node: n.Metadata.Name}
 		h.leaving = n.Spec.Unschedulable || slices.ContainsFunc(n.Spec.Taints, func(t taint) bool { return slices.Contains(leavingTaints, t.Key) })
 		var ids map[string]string
-		_ = json.Unmarshal([]byte(n.Metadata.Annotations[nodeIDs]), &ids) // it is absent until a driver has registered
+		_ = json.Unmarshal([]byte(n.Metadata.Annotations[nodeIDs]), &ids) // the annotation is absent until a driver has registered
 		h.server, _, _ = strings.Cut(ids[driverName], "/")
 		for _, p := range pods {
 			if p.Spec.NodeName == h.node && h.guard != h.earlyGuard() {
@@ -270,7 +280,8 @@ func (g *guards) hosts(ctx context.Context, pods []guardPod) (hosts []host, err 
 	return hosts, err
 }
 
-// guardCommand idles until SIGTERM. A bare sleep ignores that as process 1, and would hold up a node's shutdown.
+// guardCommand is the command of a guard pod, which idles until SIGTERM. A bare sleep would ignore SIGTERM as process
+// 1, and hold up the node's shutdown.
 var guardCommand = []string{"sh", "-c", "trap exit TERM; sleep infinity & wait"}
 
 func (g *guards) create(ctx context.Context, name string, h *host) error {
@@ -279,7 +290,8 @@ func (g *guards) create(ctx context.Context, name string, h *host) error {
 		return err
 	}
 	pod := object{
-		// A drain fails at once, in place of waiting, at a pod without a controller.
+		// The pod names the PodDisruptionBudget as its controller, because a drain fails at once, instead of waiting,
+		// at a pod without a controller.
 		"metadata": object{"name": name, "labels": object{"app.kubernetes.io/name": guardName}, "annotations": object{guardServer: h.server}, "ownerReferences": []object{
 			{"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "name": guardName, "uid": budget.Metadata.UID, "controller": true}}},
 		"spec": object{"nodeName": h.node, "tolerations": []object{{"operator": "Exists"}}, "terminationGracePeriodSeconds": 0,
@@ -288,7 +300,8 @@ func (g *guards) create(ctx context.Context, name string, h *host) error {
 			"containers": []object{{"name": "guard", "image": g.image, "imagePullPolicy": "IfNotPresent", "command": guardCommand,
 				"securityContext": object{"allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": object{"drop": []string{"ALL"}}}}}},
 	}
-	if err := g.api.Do(ctx, http.MethodPost, g.path("pods"), pod, new(struct{})); !kubeapi.HasCode(err, http.StatusConflict) { // the other controller was faster
+	// A conflict means that the other controller has just created the pod.
+	if err := g.api.Do(ctx, http.MethodPost, g.path("pods"), pod, new(struct{})); !kubeapi.HasCode(err, http.StatusConflict) {
 		return err
 	}
 	return nil

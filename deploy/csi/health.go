@@ -77,7 +77,8 @@ func (c *controller) ControllerListVolumeHealth(ctx context.Context, q *csi.Cont
 	return &csi.ControllerListVolumeHealthResponse{Entries: list, NextToken: next}, err
 }
 
-// claimable reports whether an orchestrator may know the volume.
+// claimable reports whether a PersistentVolume may refer to the volume: it has a uuid, and is not an unfinished clone,
+// restore or import.
 func claimable(v *client.ClusterVolume) bool {
 	return volumeID.MatchString(v.UUID) && !strings.HasSuffix(v.Name, client.PartialSuffix)
 }
@@ -90,7 +91,8 @@ func (n *node) NodeGetVolumeHealth(ctx context.Context, q *csi.NodeGetVolumeHeal
 	return &csi.NodeGetVolumeHealthResponse{VolumeHealth: &csi.VolumeHealth{VolumeId: q.GetVolumeId(), HealthStatuses: list}}, err
 }
 
-// ailments touches no file system, because that may hang.
+// ailments returns the problems with this node's access to a volume. It reads the mount table instead of touching the
+// volume's file system, which may hang.
 func (n *node) ailments(ctx context.Context, id string) (ailments, error) {
 	table, err := readMounts()
 	if err != nil {

@@ -18,8 +18,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A volume carries two notes of the driver. Its label names its claim. Its origin is a hash of the request that created
-// it, because the servers know neither its encryption nor its snapshot, and its options may have changed since.
+// The driver stores two values in each volume. The label names the volume's Kubernetes claim. The origin is a hash of
+// the request that created the volume, by which a repeated request is recognized. The hash is needed because the
+// servers know neither the volume's encryption nor its source snapshot, and its options may have changed since.
 
 const (
 	// The sidecars add these parameters when they run with --extra-create-metadata or --extra-modify-metadata.
@@ -27,7 +28,7 @@ const (
 	claimNameKey      = kubernetesPrefix + "pvc/name"
 	// labelKey carries the label in a volume's context.
 	labelKey      = "label"
-	claimLabelMax = 128 // bytes; see client.VolumeStatus
+	claimLabelMax = 128 // the longest label of a volume, in bytes; see client.VolumeStatus
 )
 
 // claimLabel returns NAMESPACE/NAME, or "" if the parameters name no claim. A long name ends in a hash.
@@ -44,8 +45,8 @@ func claimLabel(parameters map[string]string) string {
 	return text
 }
 
-// originOf returns the hash of a request's parameters and source. It omits the parameters that are off, so it stays the
-// same when the driver learns a new one.
+// originOf returns the hash of a CreateVolume request's parameters and source. It omits the parameters that are unset
+// or off, so the hash stays the same when a later driver adds a parameter.
 func originOf(p parameters, source *csi.VolumeContentSource) string {
 	p.settings.HealAfterSeconds = cmp.Or(p.settings.HealAfterSeconds, new(int64(healAfterDefault.Seconds())))
 	p.settings.Tags = new(slices.Sorted(slices.Values(p.tags())))
@@ -61,8 +62,9 @@ func originOf(p parameters, source *csi.VolumeContentSource) string {
 	return digest(string(text), digestLength)
 }
 
-// checkExisting returns AlreadyExists if v was created for another request. A volume without an origin, as after an
-// interruption or from an earlier driver, is compared by its options.
+// checkExisting returns AlreadyExists if v was created for another request, according to the request's hash that the
+// volume stores as its origin. A volume without an origin, as after an interruption or from an earlier driver, is
+// compared by its options.
 func (c *creation) checkExisting(v *client.ClusterVolume) error {
 	if v.Detail == nil {
 		return status.Errorf(codes.Unavailable, "volume %s exists, but its master does not answer", v.Name)
@@ -77,7 +79,8 @@ func (c *creation) checkExisting(v *client.ClusterVolume) error {
 	return nil
 }
 
-// contradicts reports whether v has an option other than that of p. An option that finish has yet to set is no contradiction.
+// contradicts reports whether the existing volume v has an option that differs from the parameters p. An option that
+// creation.finish has yet to set does not count.
 func (p *parameters) contradicts(v *client.VolumeStatus) bool {
 	copies := 0
 	for _, m := range v.Roster {
@@ -94,7 +97,8 @@ func (p *parameters) contradicts(v *client.VolumeStatus) bool {
 		settings.Bookmarks != "" && settings.Bookmarks != *cmp.Or(p.settings.Bookmarks, new(string))
 }
 
-// note stores a label and an origin, unless they are "". The volume works without them, so a failure is only logged.
+// note stores a label and an origin (the hash of the creating request) in a volume, unless they are "". The volume
+// works without them, so a failure is only logged.
 func (c cluster) note(ctx context.Context, log *slog.Logger, v *client.ClusterVolume, label, origin string) {
 	var q client.SetRequest
 	if label != "" && label != v.Label {
@@ -111,13 +115,15 @@ func (c cluster) note(ctx context.Context, log *slog.Logger, v *client.ClusterVo
 	}
 }
 
-// setSoon changes a volume, and repeats that for a moment while it is refused. id may be "".
+// setSoon changes a volume's settings, and retries for up to noteWait while the servers refuse the change. id may be
+// "".
 func (c cluster) setSoon(ctx context.Context, id, name string, q client.SetRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, noteWait)
 	defer cancel()
 	for {
 		_, err := c.admin.ByID(id).Set(ctx, name, q)
-		if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Code != client.CodeRefused || !clock.Sleep(ctx, notePause) { // its roster may be changing
+		// A refusal may pass, because the volume's membership may be changing.
+		if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Code != client.CodeRefused || !clock.Sleep(ctx, notePause) {
 			return err
 		}
 	}

@@ -85,7 +85,7 @@ func (js *jobs) start(q *csi.CreateVolumeRequest, do jobFunc) (*job, error) {
 		defer close(j.done)
 		j.volume, j.err = do(ctx, j.percent.Store)
 		if j.err == nil {
-			js.forget(j) // the next request finds the volume itself
+			js.forget(j) // a later request finds the finished volume on the servers
 			js.log.Info("volume ready", "name", q.GetName(), "volume", j.volume.GetVolumeId())
 			return
 		}
@@ -124,7 +124,8 @@ func (js *jobs) countLocked(match func(*job) bool) (n int) {
 
 func (j *job) running() bool { return !clock.IsClosed(j.done) }
 
-// sameVolume reports whether two requests ask for the same. It ignores the topology, whose order may vary.
+// sameVolume reports whether two CreateVolume requests ask for the same volume. It ignores their topology, whose order
+// may vary.
 func sameVolume(a, b *csi.CreateVolumeRequest) bool {
 	essence := func(q *csi.CreateVolumeRequest) proto.Message {
 		return &csi.CreateVolumeRequest{CapacityRange: q.CapacityRange, VolumeCapabilities: q.VolumeCapabilities, VolumeContentSource: q.VolumeContentSource}

@@ -8,9 +8,9 @@ const (
 	// Sizes of volumes, in bytes.
 	sizeDefault = 1 << 30
 	sizeMin     = mib
-	sizeMinExt4 = 8 * mib   // a smaller one gets no journal
+	sizeMinExt4 = 8 * mib   // a smaller ext4 gets no journal
 	sizeMinXFS  = 300 * mib // mkfs.xfs refuses less
-	sizeLUKS    = 16 * mib  // of the header
+	sizeLUKS    = 16 * mib  // the size of the LUKS header
 	sizeMax     = 64 << 40
 	sectorBytes = 512
 
@@ -24,7 +24,7 @@ const (
 	jobsMax = 64
 	// jobTimeout ends a creation that hangs. The next request resumes it.
 	jobTimeout = 48 * time.Hour
-	// jobErrorKept is how long the error of a job waits for the caller's next request.
+	// jobErrorKept is how long the error of a failed CreateVolume job is kept for the caller's next request.
 	jobErrorKept = 10 * time.Minute
 	// answerEarly is how long before its deadline a caller receives the progress of an unfinished job.
 	answerEarly = 500 * time.Millisecond
@@ -40,29 +40,33 @@ const (
 	// noteWait bounds the attempts to store a volume's label, and notePause separates them.
 	noteWait  = 5 * time.Second
 	notePause = 200 * time.Millisecond
-	// The claims are recorded every recordEvery, and when a volume is published. The guards are checked every guardEvery.
-	// At least choreGap separates two rounds of either.
+	// recordEvery is the interval at which the Kubernetes claims are recorded in their volumes, which also happens when
+	// a volume is published. guardEvery is the interval at which the guard pods are checked. choreGap is the shortest
+	// pause between two rounds of either loop.
 	recordEvery = time.Minute
 	guardEvery  = 15 * time.Second
 	choreGap    = 5 * time.Second
-	// guardStart is how long a guard may be pending before its node gets a warning.
+	// guardStart is how long a guard pod may be Pending before its node gets a warning event.
 	guardStart = time.Minute
 	// infoWait is how long a registering node waits for its server. Kubelet gives up after two minutes.
 	infoWait = 100 * time.Second
 
-	// overlayBytesMax bounds the blocks that the replay of a journal may change; beyond it the mount fails. They are
-	// copied in chunks of overlayChunkBytes.
+	// overlayBytesMax bounds the bytes that replaying a file system's journal may change in the overlay of a read-only
+	// volume; beyond it the mount fails. The overlay copies data in chunks of overlayChunkBytes.
 	overlayBytesMax   = 64 << 30
 	overlayChunkBytes = 16 << 10
-	// loopTries bounds the loop devices that are tried while other programs take them first.
+	// loopTries bounds the attempts to set up a loop device, each of which fails if another program takes the free
+	// device first.
 	loopTries = 32
 
 	// scanParallel bounds concurrent requests for the snapshots of all volumes.
 	scanParallel = 16
-	// scanWait and scannedMax bound the search for a snapshot's name in other volumes; those not reached are skipped.
+	// scanWait bounds the time, and scannedMax the number of other volumes, in the search for a snapshot that already
+	// has a new snapshot's name. Volumes that are not reached are skipped.
 	scanWait   = 3 * time.Second
 	scannedMax = 32
-	// pageVolumesMin is the least number of volumes that a list reads at once, because many may have no entry in it.
+	// pageVolumesMin is the least number of volumes that a List call reads from the servers at once, because many
+	// volumes may contribute no entry to the list.
 	pageVolumesMin = 100
 
 	// Before formatting, the driver asks for the extents of extentsBytes at a time, waits extentsWait for each answer,
@@ -74,7 +78,8 @@ const (
 	// Devices are numbered from deviceFirst, which leaves /dev/nbd0 and its neighbours to the host.
 	deviceFirst = 128
 	devicesMax  = 4096
-	// spareConnections of the node's server are not offered to Kubernetes.
+	// spareConnections is how many of the server's NBD connections are left out of a node's volume limit, for
+	// reconnects and for the controller.
 	spareConnections = 16
 	// keepRetry is the pause after an unexpected error in reconnecting a device.
 	keepRetry = time.Second

@@ -15,16 +15,17 @@ import (
 // passphraseKey names the passphrase in the secrets of NodeStageVolume.
 const passphraseKey = "passphrase"
 
-// withoutUdev is in the environment of the device mapper's tools. In a container, the host's udev never answers.
+// withoutUdev is the environment variable that keeps dmsetup and cryptsetup from waiting for udev, because the host's
+// udev never answers in a container.
 const withoutUdev = "DM_DISABLE_UDEV=1"
 
 // mapping returns the name of the decrypted device on top of d.
 func (d *device) mapping() string { return "blockrepl-" + filepath.Base(d.path) + "-" + d.ID }
 
-// decrypted returns the path of that device, or "" if it is not open.
+// decrypted returns the path of the LUKS mapping on top of d, or "" if it is not open.
 func (d *device) decrypted() string { return holder(d.path, d.mapping()) }
 
-// holder returns the path of the mapping with a name on top of a device, or "".
+// holder returns the path of the device-mapper device with that name on top of device, or "".
 func holder(device, name string) string {
 	holders, _ := filepath.Glob(filepath.Join("/sys/block", filepath.Base(device), "holders/dm-*")) // the pattern is valid
 	for _, holder := range holders {
@@ -47,7 +48,8 @@ func (n *node) openLUKS(d *device, passphrase string) error {
 		return nil
 	}
 	kind, err := n.formatOnce(d, luksFormat, func(path string) error {
-		// By default cryptsetup takes up to 1 GiB of memory and two seconds for each volume that it opens.
+		// Use cheap key derivation, because by default cryptsetup takes up to 1 GiB of memory and two seconds for each
+		// volume that it opens.
 		return cryptsetup(passphrase, "luksFormat", "--batch-mode", "--type=luks2", "--key-file=-",
 			"--pbkdf=argon2id", "--pbkdf-memory=32768", "--pbkdf-force-iterations=4", path)
 	})
@@ -57,7 +59,7 @@ func (n *node) openLUKS(d *device, passphrase string) error {
 	if kind != luksFormat {
 		return status.Errorf(codes.FailedPrecondition, "volume %s is not encrypted; use a storage class without encryption for it", d.Volume)
 	}
-	// With the key in the kernel's keyring, resizing would need the passphrase again.
+	// Pass --disable-keyring, because with the key in the kernel's keyring, resizing would need the passphrase again.
 	args := []string{"open", "--key-file=-", "--disable-keyring", "--allow-discards", d.path, d.mapping()}
 	if d.ReadOnly {
 		args = append(args, "--readonly")

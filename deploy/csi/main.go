@@ -56,16 +56,16 @@ EXIT STATUS:
 `
 
 type options struct {
-	socket     string // path
-	node       string // "": no node service
+	socket     string // the path of the gRPC socket
+	node       string // this host's name; "" to run without the node service
 	admin      []client.Addr
 	nbd        client.Addr
-	probes     string // "": none
-	condition  bool   // see condition.go
+	probes     string // the HTTP address for probes; "" for none
+	condition  bool   // set by --volume-condition; see condition.go
 	copies     int    // 0: the servers' default
 	purge      bool
 	record     bool
-	guards     string // a namespace; "": none
+	guards     string // the namespace of the guard pods; "" for none
 	guardImage string
 	version    bool
 }
@@ -89,7 +89,7 @@ func main() {
 		return
 	}
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
-	klog.SetSlogLogger(log) // of mount-utils
+	klog.SetSlogLogger(log) // the library mount-utils logs through klog
 	if err := serve(ctx, o, log); err != nil {
 		fmt.Fprintln(os.Stderr, "blockrepl-csi:", err)
 		os.Exit(1)

@@ -14,17 +14,18 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: the records of a cluster's volumes. Does: decides, without I/O, which of them become objects again, and
-// renders those. Goes to: kubectl, through commands.go.
+// Comes from: the records of Kubernetes claims that a cluster's volumes carry. Does: decides, without I/O, which of
+// them become Kubernetes objects again, and renders those. Goes to: kubectl, through commands.go.
 
-// rebuilt is a volume whose objects are printed.
+// rebuilt is a volume, with the record of its claim, for which Kubernetes objects are printed.
 type rebuilt struct {
 	*record
 	volume *client.ClusterVolume
 }
 
-// chooseClaims returns the volumes to print: all, or those whose name or claim matches a pattern. notes holds the
-// volumes' records by uuid. remarks names the volumes that need no objects, and err those that lack theirs.
+// chooseClaims returns the volumes whose Kubernetes objects are to be printed: all, or those whose name or claim
+// matches a pattern. notes holds the volumes' encoded claim records by uuid. remarks names the volumes that need no
+// objects, and err those whose objects cannot be printed.
 func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (chosen []rebuilt, remarks []string, err error) {
 	var problems []error
 	if s.Incomplete != "" {
@@ -48,7 +49,7 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 			continue
 		}
 		unmatched = slices.DeleteFunc(unmatched, matches)
-		if r != nil && r.bound() && v.Standby == nil { // even if it cannot be printed, it may be the one with the data
+		if r != nil && r.bound() && v.Standby == nil { // count even a volume that cannot be printed, because it may hold the claim's data
 			holders[r.claimName()] = append(holders[r.claimName()], v.Name)
 		}
 		switch {
@@ -94,7 +95,7 @@ func matchesName(pattern, name string) bool {
 	return ok
 }
 
-// needs returns what the operator must know or create before a pod can use x.
+// needs returns remarks on what the operator must know or create before a pod can use the volume.
 func (x rebuilt) needs() (remarks []string) {
 	if x.Released {
 		remarks = append(remarks, fmt.Sprintf("volume %s gets only a released PersistentVolume: its claim %s was deleted", x.volume.Name, x.claimName()))
@@ -105,8 +106,9 @@ func (x rebuilt) needs() (remarks []string) {
 	return remarks
 }
 
-// objects renders a volume's objects. Each names the other, so the claim cannot get an empty volume, and no other claim this
-// one. The uid of a deleted claim keeps a PersistentVolume released.
+// objects is the template for a volume's PersistentVolume, namespace and claim. The PersistentVolume and the claim name
+// each other, so that the claim cannot get a new, empty volume, and no other claim can get this volume. If the claim
+// was deleted, a placeholder uid in claimRef keeps the PersistentVolume released.
 var objects = template.Must(template.New("").Funcs(template.FuncMap{
 	"quote": func(value any) (string, error) {
 		text, err := json.Marshal(value)
@@ -173,7 +175,8 @@ spec:
   volumeMode: {{if .R.Block}}Block{{else}}Filesystem{{end}}
 {{- end}}`))
 
-// quantity spells a size as Kubernetes does. Another spelling would conflict with a living object's.
+// quantity formats a size as Kubernetes does, such as "10Gi". Another spelling of the same size would conflict with an
+// existing object when it is applied.
 func quantity(bytes int64) string {
 	unit := ""
 	for _, larger := range []string{"Ki", "Mi", "Gi", "Ti", "Pi"} {
@@ -191,7 +194,8 @@ func printObjects(w io.Writer, cluster string, list []rebuilt) error {
 	printed := map[string]bool{}
 	for _, x := range list {
 		size := quantity(x.volume.SizeBytes)
-		// Kubernetes would delete a released volume at once.
+		// A released PersistentVolume always gets the policy Retain, because with Delete Kubernetes would delete its
+		// volume at once.
 		err := objects.Execute(w, map[string]any{"R": x.record, "UUID": x.volume.UUID, "Size": size, "Cluster": label(cluster),
 			"Bound": x.bound(), "Deletes": x.Deletes && !x.Released, "NewNamespace": !printed[x.Namespace]})
 		if err != nil {

@@ -49,10 +49,11 @@ func (t mounts) at(path string) *mount.MountInfo {
 	return nil
 }
 
-// of returns the mounts of the file system on a device, and the bind mounts of its node.
+// of returns the mounts of the file system on a device, and the bind mounts of its device node.
 func (t mounts) of(device string) (list mounts) {
 	name := filepath.Base(device)
-	number, _ := os.ReadFile(filepath.Join("/sys/block", name, "dev")) // the kernel creates devices on demand
+	// The file may be missing, because the kernel creates devices on demand.
+	number, _ := os.ReadFile(filepath.Join("/sys/block", name, "dev"))
 	for _, m := range t {
 		if isNode(&m) && m.Root == "/"+name || fmt.Sprintf("%d:%d", m.Major, m.Minor) == strings.TrimSpace(string(number)) {
 			list = append(list, m)
@@ -84,7 +85,8 @@ func withDevice(path string, use func(*os.File) error) error {
 	return nil
 }
 
-// protect sets or clears a device's write protection. A read-only bind mount of its node would not prevent writes.
+// protect sets or clears a device's write protection in the kernel, because a read-only bind mount of the device node
+// would not prevent writes.
 func protect(path string, on bool) error {
 	value := 0
 	if on {

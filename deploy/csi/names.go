@@ -24,7 +24,7 @@ import (
 const (
 	ownPrefix   = "csi-" // keeps a claim from adopting a volume that an operator made
 	groupPrefix = "csig-"
-	clonePrefix = "csiclone-" // a snapshot from which a volume is being cloned
+	clonePrefix = "csiclone-" // starts the name of the temporary snapshot from which a volume is cloned
 
 	nameMax       = 64 // see client.ValidName
 	digestLength  = 24
@@ -37,7 +37,7 @@ var (
 )
 
 // fit maps any name to one of at most limit characters that the servers accept. The names that Kubernetes generates
-// stay as they are. Others end in "_" and a hash, so they collide neither with those nor with each other.
+// stay as they are. Any other name is changed to end in "_" and a hash, so that no two names map to the same result.
 func fit(name string, limit int) string {
 	plain := unusual.ReplaceAllString(name, "-")
 	if plain == name && len(name) <= limit {
@@ -62,25 +62,26 @@ func ownVolume(name string) bool {
 
 func snapshotName(name string) string { return ownPrefix + fit(name, nameMax-len(ownPrefix)) }
 
-// ownSnapshot reports whether the driver has taken the snapshot of a name.
+// ownSnapshot reports whether name is that of a snapshot or group snapshot that was taken through CSI.
 func ownSnapshot(name string) bool {
 	return strings.HasPrefix(name, ownPrefix) || strings.HasPrefix(name, groupPrefix)
 }
 
 func cloneSnapshot(volume string) string { return clonePrefix + digest(volume, digestLength) }
 
-// groupStem returns the start that all group snapshots of this name share, whatever their volumes.
+// groupStem returns the prefix of the snapshot names of a group snapshot with this CSI name. The prefix does not depend
+// on the group's volumes.
 func groupStem(name string) string {
 	return groupPrefix + fit(name, nameMax-len(groupPrefix)-1-membersLength) + "."
 }
 
-// groupMembers returns the end of the name of a group snapshot of these volumes.
+// groupMembers returns the hash of the volumes' ids with which the name of their group snapshot ends.
 func groupMembers(volumes []string) string {
 	return digest(strings.Join(slices.Sorted(slices.Values(volumes)), ","), membersLength)
 }
 
-// snapshotID identifies a snapshot. The number distinguishes it from a later one of the same name; an id that an
-// operator writes may omit it.
+// snapshotID identifies a snapshot. seq, the snapshot's record number, distinguishes it from a later snapshot of the
+// same name. It is 0 in an id that an operator wrote without a number.
 type snapshotID struct {
 	volume, name string
 	seq          uint64
@@ -109,7 +110,7 @@ func parseSnapshotID(text string) (s snapshotID, err error) {
 // nodeID returns the id of a node, in which the controller can find the node's server.
 func nodeID(server, node string) string { return server + "/" + fit(node, nameMax) }
 
-// tokenPrefix begins each token of page.
+// tokenPrefix begins each pagination token that the function page returns.
 const tokenPrefix = "after:"
 
 // page returns at most limit items (0: all) that follow a token, in the order of their ids, and the next token. A

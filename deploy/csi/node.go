@@ -19,7 +19,7 @@ type node struct {
 	csi.UnimplementedNodeServer
 	cluster
 	name      string
-	condition bool // see condition.go
+	condition bool // set by --volume-condition; see condition.go
 	devices   *devices
 	mounter   *mount.SafeFormatAndMount
 	locks     locks // by volume id
@@ -49,7 +49,8 @@ func (n *node) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesRequ
 	return &csi.NodeGetCapabilitiesResponse{Capabilities: list}, nil
 }
 
-// NodeGetInfo waits for a server that is still starting, because the registrar exits after an error.
+// NodeGetInfo returns the node's id and topology. It waits for a server that is still starting, because the
+// node-driver-registrar exits after an error.
 func (n *node) NodeGetInfo(ctx context.Context, _ *csi.NodeGetInfoRequest) (*csi.NodeGetInfoResponse, error) {
 	limit := infoWait
 	if deadline, ok := ctx.Deadline(); ok {
@@ -119,7 +120,7 @@ func (n *node) NodeGetVolumeStats(ctx context.Context, q *csi.NodeGetVolumeStats
 		return out, err
 	}
 	list, failed := n.ailments(ctx, d.ID)
-	if err != nil { // kubelet ignores the condition of a response without usage
+	if err != nil { // send an empty usage, because kubelet ignores the condition of a response without one
 		out = &csi.NodeGetVolumeStatsResponse{Usage: []*csi.VolumeUsage{{Unit: csi.VolumeUsage_BYTES}}}
 		if len(list) == 0 {
 			return nil, err

@@ -8,9 +8,10 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// listPage answers a call that lists volumes or snapshots. It reads the cluster's volumes page by page, and only until
-// it has the entries that the caller wants. entries returns those of the volumes in a state, and their ids must begin
-// with the uuid of their volume. The other arguments and the results are those of page.
+// listPage answers a CSI call that lists volumes or snapshots. It reads the cluster's volumes page by page, and only
+// until it has the entries that the caller wants. The function entries returns the list entries for the volumes in a
+// state; the id of each entry must begin with the uuid of its volume. The other arguments and the results are those of
+// the function page.
 func listPage[T any](ctx context.Context, c cluster, entries func(*clusterState) ([]T, error), id func(T) string, token string, limit int32) ([]T, string, error) {
 	if _, _, err := page(nil, id, token, limit); err != nil {
 		return nil, "", err
@@ -19,7 +20,7 @@ func listPage[T any](ctx context.Context, c cluster, entries func(*clusterState)
 	if limit > 0 {
 		q.Limit = min(max(int(limit)+1, pageVolumesMin), q.Limit)
 	}
-	ids := volumesBehind(strings.TrimPrefix(token, tokenPrefix)) // the last volume may have further snapshots
+	ids := volumesBehind(strings.TrimPrefix(token, tokenPrefix)) // read the token's own volume again, because it may have further snapshots
 	if len(ids) > 0 {
 		q.After = ids[0]
 	}

@@ -19,7 +19,8 @@ import (
 const (
 	// kubernetesPrefix starts the parameters that the sidecars of Kubernetes add.
 	kubernetesPrefix = "csi.storage.k8s.io/"
-	// encryptionKey is a parameter, and reaches the node in the volume's context.
+	// encryptionKey names the storage class's parameter for encryption. The node receives its value under the same key
+	// in the volume's context.
 	encryptionKey = "encryption"
 	luks          = "luks"
 )
@@ -44,14 +45,14 @@ type parameters struct {
 	encrypted bool
 	options   option.Values
 	settings  client.SetRequest // the mutable options; nil fields are unset
-	warnings  []string          // about likely slips
+	warnings  []string          // about values that may be mistyped
 }
 
 func (p *parameters) tags() []string { return *cmp.Or(p.settings.Tags, new([]string)) }
 func (p *parameters) apart() string  { return *cmp.Or(p.settings.Apart, new(string)) }
 
-// parseParameters rejects unknown keys, because a misspelt "encryption" must not yield a plain volume. Mutable
-// parameters override fixed ones.
+// parseParameters parses the parameters of a storage class (fixed) and of a VolumeAttributesClass (mutable), which
+// override them. It rejects unknown keys, because a misspelt "encryption" must not yield an unencrypted volume.
 func parseParameters(fixed, mutable map[string]string) (p parameters, err error) {
 	for i, given := range []map[string]string{fixed, mutable} {
 		var in option.Input
@@ -89,14 +90,15 @@ func (p *parameters) add(in *option.Input, key, value string) error {
 		return errors.New("shared does not apply; a claim with ReadWriteMany and volumeMode Block gets a shared volume")
 	case o.Name == option.Image:
 		return errors.New("image does not apply, because all volumes of the class would have the same file")
-	case value == option.Off && o.Change == option.ByMember && o.Name != option.Copies: // no servers are named
+	// "off" for an option that names servers means that none are named.
+	case value == option.Off && o.Change == option.ByMember && o.Name != option.Copies:
 	default:
 		return in.Add(key, value)
 	}
 	return nil
 }
 
-// warn logs how likely slips were read. CSI has no place for a warning in an answer.
+// warn logs the warnings about parameters that may be mistyped, because a CSI response has no place for a warning.
 func (p *parameters) warn(log *slog.Logger, volume string) {
 	for _, warning := range p.warnings {
 		log.Warn("a parameter may be mistyped", "volume", volume, "warning", warning)
@@ -106,7 +108,7 @@ func (p *parameters) warn(log *slog.Logger, volume string) {
 // access is a supported volume capability.
 type access struct {
 	block     bool
-	fs        string   // "": the one on the volume, or ext4
+	fs        string   // "" accepts the file system on the volume, and formats a blank volume with ext4
 	flags     []string // for mount; may be secret
 	readOnly  bool
 	shared    bool // several nodes write

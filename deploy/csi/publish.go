@@ -52,7 +52,8 @@ func (n *node) publish(d *device, staging, target string, a access) error {
 	if source == nil || isNode(source) != a.block {
 		return status.Errorf(codes.FailedPrecondition, "the volume is not staged at %s with this capability", staging)
 	}
-	// A raw device has one write protection for all its pods; a file system has one for each mount.
+	// A raw device has one write protection for all its pods, whereas each mount of a file system is read-only or
+	// writable by itself.
 	readOnly := a.readOnly || !a.block && isReadOnly(source)
 	protected := false
 	if a.block {
@@ -97,9 +98,10 @@ func (n *node) bind(source, target string, file, readOnly bool) (err error) {
 	if readOnly {
 		options = append(options, "ro")
 	}
-	// mount would replace /dev/dm-0 with its node in /dev/mapper, which mounts.of does not recognize.
+	// Pass --no-canonicalize, or mount would replace /dev/dm-0 with its name in /dev/mapper, which mounts.of does not
+	// recognize.
 	if err := n.mounter.MountSensitiveWithoutSystemdWithMountFlags(source, target, "", options, nil, []string{"--no-canonicalize"}); err != nil {
-		_ = mount.CleanupMountPoint(target, n.mounter, true) // it may be bound but still writable
+		_ = mount.CleanupMountPoint(target, n.mounter, true) // the target may be bound already, but not yet read-only
 		return internal(err)
 	}
 	return nil

@@ -21,26 +21,29 @@ import (
 
 const recordVersion = "1"
 
-// record is what Kubernetes knows about a volume, and the servers do not.
+// record holds what Kubernetes knows about a volume and the servers do not: the fields of its PersistentVolume and its
+// claim.
 type record struct {
 	PV string
-	// Volume is the volume's name, or "" if that follows from PV. A copy under another name inherits the note, but not the claim.
+	// Volume is the volume's name, or "" if the name follows from PV. It shows whose record this is, because a copy of
+	// the volume under another name inherits the record but must not get the claim.
 	Volume           string
 	Namespace, Claim string // "" if the PersistentVolume was never claimed
-	// Released is set if that claim is gone.
+	// Released is set if the claim has been deleted.
 	Released bool
 	// Ephemeral is set if the claim was made for a pod, and ends with it.
 	Ephemeral bool
-	// Cut is set if the record did not fit into a note. Only PV and Volume are kept then, and the claim's name if it fits.
+	// Cut is set if the encoded record would exceed roster.ClaimMax. Only PV and Volume are kept then, and the claim's
+	// name if it fits.
 	Cut                         bool
 	Class, AttributesClass      string
-	Request                     string // the claim's size, as its owner spells it
-	Modes                       string // separated by commas, like MountOptions
-	ClaimModes                  string // "": the same as Modes
+	Request                     string // the size that the claim requests, spelled as in the claim
+	Modes                       string // the PersistentVolume's access modes, separated by commas like MountOptions
+	ClaimModes                  string // the claim's access modes; "" if they equal Modes
 	Block, ReadOnly             bool
 	FS, MountOptions            string
 	Encryption                  string
-	SecretNamespace, SecretName string // of the passphrase
+	SecretNamespace, SecretName string // the Secret that holds the LUKS passphrase
 	// Deletes is set if the volume is deleted with its claim.
 	Deletes bool
 }
@@ -51,7 +54,7 @@ func (r *record) fields() (texts map[string]*string, flags map[string]*bool) {
 	return texts, map[string]*bool{"released": &r.Released, "pod": &r.Ephemeral, "cut": &r.Cut, "block": &r.Block, "ro": &r.ReadOnly, "delete": &r.Deletes}
 }
 
-// String returns the note.
+// String encodes the record as the URL query that is stored in the volume, its note.
 func (r *record) String() string {
 	q := url.Values{"v": {recordVersion}}
 	texts, flags := r.fields()
@@ -65,7 +68,8 @@ func (r *record) String() string {
 	return q.Encode()
 }
 
-// fitted returns r, or a record that says that r is too long. The older note must not stay, since it may name another claim.
+// fitted returns r if its encoding fits into roster.ClaimMax, and otherwise a shortened record with Cut set. Even a
+// shortened record must be stored, because the volume's older record may name another claim.
 func (r *record) fitted() *record {
 	for _, shorter := range []*record{r, {Cut: true, PV: r.PV, Volume: r.Volume, Namespace: r.Namespace, Claim: r.Claim, Released: r.Released, Ephemeral: r.Ephemeral}} {
 		if len(shorter.String()) <= roster.ClaimMax {
@@ -79,7 +83,8 @@ var errCut = fmt.Errorf("the record of its claim would exceed %d bytes, because 
 
 var errNoRecord = errors.New("it has no record of a claim")
 
-// parseRecord reads the note of the volume with a name. It returns errNoRecord if there is none, or only another volume's.
+// parseRecord decodes the claim record in note, which is stored in the named volume. It returns errNoRecord if note is
+// empty, or was inherited from another volume.
 func parseRecord(note, volume string) (*record, error) {
 	q, err := url.ParseQuery(note)
 	switch {
@@ -93,7 +98,7 @@ func parseRecord(note, volume string) (*record, error) {
 	r := new(record)
 	texts, flags := r.fields()
 	for key, text := range texts {
-		*text = plain.Text(q.Get(key)) // the note may come from a foreign archive
+		*text = plain.Text(q.Get(key)) // escape control characters, because the note may come from a foreign archive
 	}
 	for key, flag := range flags {
 		*flag = q.Has(key)
@@ -146,7 +151,8 @@ type (
 	reference struct{ Kind, Namespace, Name, UID string }
 )
 
-// recordOf returns the record of the volume with a name. claim is nil if none has the uid in pv's claimRef.
+// recordOf builds the record for the named volume from its PersistentVolume and claim. claim is nil if no claim has the
+// uid in pv's claimRef.
 func recordOf(volume string, pv *persistentVolume, claim *volumeClaim) *record {
 	s := &pv.Spec
 	r := &record{PV: pv.Metadata.Name, Namespace: s.ClaimRef.Namespace, Claim: s.ClaimRef.Name, Released: s.ClaimRef.UID != "" && claim == nil,
@@ -158,10 +164,13 @@ func recordOf(volume string, pv *persistentVolume, claim *volumeClaim) *record {
 		r.Volume = volume
 	}
 	if claim != nil {
-		// A StatefulSet also makes a pod the owner, while it scales down. Its claims' names end with the pod's.
+		// An ephemeral claim is owned by a pod, and its name begins with the pod's name. The owner alone is no proof,
+		// because a StatefulSet also makes a pod the owner while it scales down; the names of its claims end with the
+		// pod's name.
 		r.Ephemeral = slices.ContainsFunc(claim.Metadata.OwnerReferences, func(o reference) bool { return o.Kind == "Pod" && strings.HasPrefix(r.Claim, o.Name+"-") })
 		r.Request = claim.Spec.Resources.Requests.Storage
-		if !slices.Equal(claim.Spec.AccessModes, s.AccessModes) { // a claim's modes cannot change, so its manifest must find them again
+		// A claim's access modes are immutable, so the printed claim must repeat them exactly.
+		if !slices.Equal(claim.Spec.AccessModes, s.AccessModes) {
 			r.ClaimModes = strings.Join(claim.Spec.AccessModes, ",")
 		}
 	}

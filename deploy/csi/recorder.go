@@ -23,14 +23,14 @@ type recorder struct {
 	news chan struct{} // holds at most one request for an early round
 }
 
-// wake asks for a round soon. r may be nil.
+// wake asks the recorder to store the claims' records soon, ahead of its interval. r may be nil.
 func (r *recorder) wake() {
 	if r != nil {
 		clock.Signal(r.news)
 	}
 }
 
-// round stores the records that have changed. One that fails stops no other.
+// round stores the claim records that have changed in their volumes. A failure for one volume does not stop the others.
 func (r *recorder) round(ctx context.Context) error {
 	changed, err := r.outdated(ctx)
 	if err != nil || len(changed) == 0 {
@@ -65,9 +65,11 @@ func (r *recorder) round(ctx context.Context) error {
 	return nil
 }
 
-// outdated returns the volumes whose record differs from Kubernetes, each with its new one.
+// outdated returns the volumes whose stored claim record differs from the state in Kubernetes, each with its new record
+// in Claim.
 func (r *recorder) outdated(ctx context.Context) ([]client.VolumeLine, error) {
-	// The claims come second: a claim is older than a reference to it, so one that is missing then was deleted.
+	// List the PersistentVolumes before the claims. A claim exists before a PersistentVolume refers to it, so a claim
+	// that is then missing from the list was really deleted.
 	pvs, err := kubeapi.List[persistentVolume](ctx, r.api, "/api/v1/persistentvolumes")
 	if err != nil {
 		return nil, err
@@ -80,7 +82,8 @@ func (r *recorder) outdated(ctx context.Context) ([]client.VolumeLine, error) {
 	return changedRecords(list.Volumes, pvs, claims), err
 }
 
-// changedRecords is the decision of outdated. Of several PersistentVolumes of one volume, the first with a claim counts.
+// changedRecords returns the volumes whose stored claim record differs from pvs and claims, each with its new record in
+// Claim. If several PersistentVolumes name one volume, the first that has a claim counts.
 func changedRecords(volumes []client.VolumeLine, pvs []persistentVolume, claims []volumeClaim) (changed []client.VolumeLine) {
 	claimOf := map[string]*volumeClaim{}
 	pvOf := map[string]*persistentVolume{}

@@ -20,21 +20,24 @@ import (
 // Rejected: replaying on the volume, which needs a writer's grant while other nodes read; and norecovery, which hides
 // the files that are only in the journal.
 
-// overlayName returns the name of the overlay on top of d.
+// overlayName returns the device-mapper name of d's overlay, the writable snapshot on which a read-only volume's
+// journal is replayed.
 func (d *device) overlayName() string {
 	return "blockrepl-replay-" + filepath.Base(d.path) + "-" + d.ID
 }
 
-// overlay returns the path of that device, or "" if there is none.
+// overlay returns the path of the device-mapper snapshot on top of d, or "" if there is none.
 func (d *device) overlay() string { return holder(d.plain(), d.overlayName()) }
 
-// addOverlay puts the overlay on top of d, and its file in dir.
+// addOverlay puts a writable device-mapper snapshot on top of d, so that a mount can replay the file system's journal
+// without changing the volume. Its writes go to a nameless file in dir.
 func (d *device) addOverlay(dir string) error {
 	origin, err := diskAt(d.plain())
 	if err != nil {
 		return err
 	}
-	// The kernel usually loads them on demand. If both ways fail, the next steps report it.
+	// Ignore a failure of modprobe, because the kernel usually loads these modules on demand. If that fails too, the
+	// next steps report it.
 	_ = exec.Command("modprobe", "-a", "loop", "dm-snapshot").Run()
 	changes, err := d.overlayFile(dir)
 	if err != nil {
@@ -49,12 +52,13 @@ func (d *device) addOverlay(dir string) error {
 		return status.Errorf(codes.Internal, "set up a loop device: %v", err)
 	}
 	defer loop.Close()
-	_ = dmsetup("remove", d.overlayName()) // an interrupted attempt may have left the name
+	_ = dmsetup("remove", d.overlayName()) // an interrupted attempt may have left a device with this name
 	return dmsetup("create", d.overlayName(), "--table",
 		fmt.Sprintf("0 %d snapshot %s %s N %d", origin.size/sectorBytes, origin.path, loop.Name(), overlayChunkBytes/sectorBytes))
 }
 
-// overlayFile returns a nameless file. That of an encrypted volume is in memory, because it holds plain text.
+// overlayFile returns a nameless file for the writes to d's overlay. For an encrypted volume the file is in memory,
+// because it will hold plain text.
 func (d *device) overlayFile(dir string) (*os.File, error) {
 	if d.decrypted() != "" {
 		fd, err := unix.MemfdCreate("blockrepl-replay", unix.MFD_CLOEXEC)

@@ -39,7 +39,7 @@ func (c *command) restore(ctx context.Context) error {
 	return c.printAfter(ctx, c.runJob(ctx, q))
 }
 
-// request returns the request of a job for a moment, with the flags that apply to any restore.
+// request returns the request for a restore job to the point in time at, with the flags that apply to any restore.
 func (c *command) request(at string) (client.RestoreJobRequest, error) {
 	at, err := moment(at)
 	return client.RestoreJobRequest{ArchivePlace: c.archive, At: at, Cluster: c.ofCluster, Options: c.options.Values.With(nil),
@@ -64,8 +64,8 @@ func (c *command) runJob(ctx context.Context, q client.RestoreJobRequest) error 
 // claimPattern matches NAMESPACE/NAME as Kubernetes allows them.
 var claimPattern = regexp.MustCompile(`^([a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?)/([a-z0-9](?:[-.a-z0-9]{0,251}[a-z0-9])?)$`)
 
-// restoreOne makes a new volume and claim from a backup. The volume's name follows from the request, so that a repeated
-// command finds its volume, and one for another moment changes none that is in use.
+// restoreOne makes a new volume and claim from a backup. The volume's name is a hash of the request, so that a repeated
+// command finds the same volume, and a command for another point in time changes no volume that is in use.
 func (c *command) restoreOne(ctx context.Context) error {
 	if len(c.args) != 1 || !claimPattern.MatchString(c.args[0]) {
 		return fmt.Errorf("%w: restore needs --all, or the new claim as NAMESPACE/NAME; see blockrepl-csi restore --help", errUsage)
@@ -85,7 +85,7 @@ func (c *command) restoreOne(ctx context.Context) error {
 	switch holders, err := c.holdersOf(ctx, claim, name+client.PartialSuffix); {
 	case err != nil:
 		return err
-	case slices.Contains(holders, name): // a pod may use it by now
+	case slices.Contains(holders, name): // already restored; do not restore again, because a pod may use the volume by now
 		return c.print(ctx, name)
 	case len(holders) > 0 && strings.HasSuffix(holders[0], client.PartialSuffix):
 		return fmt.Errorf("claim %s is being restored into the volume %s; finish that restore, or remove the volume", claim, holders[0])
@@ -120,7 +120,8 @@ func (c *command) restoreOne(ctx context.Context) error {
 	return c.print(ctx, name)
 }
 
-// holdersOf returns the volumes, except one, that are recorded as bound to a claim.
+// holdersOf returns the names of the volumes whose record says that they are bound to the claim, leaving out the volume
+// except.
 func (c *command) holdersOf(ctx context.Context, claim, except string) (names []string, _ error) {
 	s, notes, err := c.readNotes(ctx)
 	if err != nil {
@@ -135,8 +136,9 @@ func (c *command) holdersOf(ctx context.Context, claim, except string) (names []
 	return names, nil
 }
 
-// findSource returns the uuid and the record of the archived volume that had a claim, a name or an id at a moment. The
-// servers decide which that is. target is the volume that the command makes.
+// findSource returns the uuid and the claim record of the archived volume that source meant at the point in time at.
+// source is a claim, a volume's name or a volume's id, and the servers decide which volume matches. target is the
+// volume that the command creates.
 func (c *command) findSource(ctx context.Context, source, at, target string) (string, *record, error) {
 	list, err := c.admin.Archives(ctx, c.archive, "")
 	if err != nil {
@@ -156,7 +158,7 @@ func (c *command) findSource(ctx context.Context, source, at, target string) (st
 		fmt.Fprintln(c.remarks, note)
 	}
 	r, err := archivedRecord(list.Volumes, found.UUID)
-	if errors.Is(err, errNoRecord) { // it was recorded only after that volume was replaced
+	if errors.Is(err, errNoRecord) { // the claim may have been recorded only in the volume that later replaced this one
 		r, err = archivedRecord(list.Volumes, found.LatestUUID)
 	}
 	if err != nil {
@@ -174,9 +176,10 @@ func archivedRecord(list []client.ArchiveVolume, uuid string) (*record, error) {
 	return parseRecord(list[i].Claim, list[i].Volume)
 }
 
-// questionsFor returns what to ask the servers about a source; the first answer counts. Only the driver can read which
-// volumes have had a claim, so it names them. A record says that a claim was released, but not when. So a released
-// volume yields to a bound one, except at a time when the bound one did not exist.
+// questionsFor returns the requests with which to ask the servers which archived volume source means; the first that
+// succeeds counts. If source is a claim, the requests list the volumes that have had it, because only the driver can
+// read claim records. A record says that a claim was released, but not when. So a bound volume is preferred to a
+// released one, except for a time at which the bound volume did not exist.
 func questionsFor(list []client.ArchiveVolume, source, at, target string) []client.ResolveBackupRequest {
 	all := client.ResolveBackupRequest{At: at}
 	bound := client.ResolveBackupRequest{At: at}

@@ -65,7 +65,7 @@ func serve(ctx context.Context, o options, log *slog.Logger) error {
 	case <-ctx.Done():
 	}
 	stopped := make(chan struct{})
-	go func() { // a call that hangs in a mount keeps it running until the process exits
+	go func() { // if a call hangs in a mount, this goroutine runs until the process exits
 		server.GracefulStop()
 		close(stopped)
 	}()
@@ -76,7 +76,8 @@ func serve(ctx context.Context, o options, log *slog.Logger) error {
 	return nil
 }
 
-// listen replaces the socket of an earlier process, and no other kind of file.
+// listen listens on a unix socket. It replaces the socket that an earlier process has left at that path, but no other
+// kind of file.
 func listen(socket string) (net.Listener, error) {
 	if info, err := os.Lstat(socket); err == nil && info.Mode().Type() == fs.ModeSocket {
 		if err := os.Remove(socket); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -87,7 +88,7 @@ func listen(socket string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--endpoint: %w", err)
 	}
-	ln.SetUnlinkOnClose(false) // by then it may be the socket of a successor
+	ln.SetUnlinkOnClose(false) // at Close the path may already be the socket of the next driver process
 	return ln, nil
 }
 

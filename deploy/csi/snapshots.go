@@ -13,7 +13,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// A snapshot of the driver never expires. A lost one stays listed, not ready, until it is deleted.
+// A snapshot that the driver takes never expires. If its content is lost, it stays listed as not ready until it is
+// deleted.
 
 func snapshotOf(v *client.ClusterVolume, b client.Bookmark) *csi.Snapshot {
 	s := &csi.Snapshot{SnapshotId: snapshotID{v.UUID, b.Name, b.Seq}.String(), SourceVolumeId: v.UUID,
@@ -57,9 +58,9 @@ func noParameters(parameters map[string]string) error {
 	return nil
 }
 
-// checkFree returns AlreadyExists if any snapshot conflicts with a new one. It skips volumes that do not answer
-// in time: a duplicate name harms nothing, whereas one sick volume must not block the snapshots of all others. For the
-// same reason it looks only at the volumes of s and at scannedMax others.
+// checkFree returns AlreadyExists if an existing snapshot conflicts with the name of a new one. It checks only the
+// volumes of s and scannedMax others, and skips volumes that do not answer in time. A missed duplicate name harms
+// nothing, whereas one sick volume must not block the snapshots of all others.
 func (c cluster) checkFree(ctx context.Context, s *clusterState, conflicts func(v *client.ClusterVolume, name string) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, scanWait)
 	defer cancel()
@@ -105,7 +106,8 @@ func (c cluster) ensureSnapshot(ctx context.Context, v *client.ClusterVolume, q 
 	return r.Bookmark, rpcError(err, codes.Unavailable)
 }
 
-// existing returns a volume's snapshot of a name. If there is none, it checks that one more displaces no other.
+// existing returns the volume's snapshot with that name. If there is none, it returns an error if the volume already
+// has snapshotsMax named snapshots, because the servers would soon drop the oldest.
 func (c cluster) existing(ctx context.Context, v *client.ClusterVolume, name string) (_ client.Bookmark, ok bool, _ error) {
 	list, err := c.admin.ByID(v.UUID).Bookmarks(ctx, v.Name)
 	named := 0
@@ -184,7 +186,8 @@ func (c cluster) pageOfSnapshots(ctx context.Context, q *csi.ListSnapshotsReques
 	return page(list, (*csi.Snapshot).GetSnapshotId, q.GetStartingToken(), q.GetMaxEntries())
 }
 
-// snapshots returns the driver's snapshots, of one volume if that is set. An id may also name one of an operator.
+// snapshots lists the snapshots that the driver has taken, of one volume if volume is set. If id is set, it returns
+// only that snapshot, even if an operator took it.
 func (c cluster) snapshots(ctx context.Context, s *clusterState, volume, id string) (list []*csi.Snapshot, err error) {
 	if id != "" {
 		v, b, err := c.lookUpSnapshot(ctx, s, id)
@@ -192,7 +195,7 @@ func (c cluster) snapshots(ctx context.Context, s *clusterState, volume, id stri
 			return nil, err
 		}
 		snapshot := snapshotOf(v, b)
-		snapshot.SnapshotId = id // it may lack the number
+		snapshot.SnapshotId = id // repeat the caller's id, which may lack the record number
 		return []*csi.Snapshot{snapshot}, nil
 	}
 	volumes := s.ClusterVolumes

@@ -25,23 +25,25 @@ const stagedName = "device"
 
 func stagedNode(staging string) string { return filepath.Join(staging, stagedName) }
 
-// withoutStagedNodes returns the mounts other than the staged nodes of raw volumes.
+// withoutStagedNodes returns the mounts except the bind mounts of raw volumes' device nodes in staging directories.
 func (t mounts) withoutStagedNodes() mounts {
 	return slices.DeleteFunc(slices.Clone(t), func(m mount.MountInfo) bool { return isNode(&m) && filepath.Base(m.MountPoint) == stagedName })
 }
 
-// publishedFrom returns those mounts of a device that depend on its mount in a staging directory.
+// publishedFrom returns the pods' mounts that were bound from the mount in a staging directory. t must hold the mounts
+// of one device.
 func (t mounts) publishedFrom(staging string) mounts {
 	m := t.staged(staging)
 	others := t.except(staging, stagedNode(staging))
-	if m == nil || len(others.withoutStagedNodes()) < len(others) { // the mounts of a node all look alike
+	// The device node is also staged elsewhere, and its bind mounts cannot be told apart.
+	if m == nil || len(others.withoutStagedNodes()) < len(others) {
 		return nil
 	}
 	return slices.DeleteFunc(others, func(o mount.MountInfo) bool { return o.Source != m.Source })
 }
 
-// unusedSource returns a spelling of a device's path that none of its mounts has as its source. Bind mounts inherit
-// that, which tells a restarted driver from which staging directory each pod's mount comes.
+// unusedSource returns a spelling of a device's path, such as /dev/./nbd128, that none of its mounts has as its source.
+// Bind mounts inherit the source, so a restarted driver can tell from which staging directory each pod's mount comes.
 func (t mounts) unusedSource(path string) string {
 	for slices.ContainsFunc(t, func(m mount.MountInfo) bool { return m.Source == path }) {
 		path = strings.Replace(path, "/dev/", "/dev/./", 1)
@@ -49,7 +51,7 @@ func (t mounts) unusedSource(path string) string {
 	return path
 }
 
-// staged returns the mount of either kind in a staging directory, or nil.
+// staged returns the mount in a staging directory, of a file system or of a raw volume's device node, or nil.
 func (t mounts) staged(staging string) *mount.MountInfo {
 	return cmp.Or(t.at(staging), t.at(stagedNode(staging)))
 }
@@ -116,14 +118,16 @@ func (n *node) stage(ctx context.Context, export client.ExportName, staging stri
 		err = n.growFileSystem(d) // the volume may be larger than its snapshot, or was expanded while unused
 	}
 	if err != nil {
-		// The orchestrator does not unstage after a final error. If this fails too, the next call continues.
+		// Clean up here, because the orchestrator does not unstage after a final error. If the cleanup fails too, the
+		// next call continues it.
 		_ = n.unstage(d, staging)
 	}
 	return err
 }
 
-// deviceFor returns the device with this grant, and attaches it if necessary. A device with an earlier grant is never
-// reused: another node may have written since, which makes its caches wrong.
+// deviceFor returns the kernel device that is attached with export's grant (its fencing token), and attaches one if
+// necessary. A device with an earlier grant is never reused, because another node may have written since, which makes
+// the device's caches wrong.
 func (n *node) deviceFor(ctx context.Context, export client.ExportName, staging string, a access) (*device, error) {
 	table, err := readMounts()
 	if err != nil {
@@ -155,7 +159,7 @@ func (n *node) deviceFor(ctx context.Context, export client.ExportName, staging 
 	return n.devices.attach(ctx, export, "")
 }
 
-// mountAgain stages a device that has the mounts own at another path.
+// mountAgain stages a device at a further path. own holds the device's existing mounts.
 func (n *node) mountAgain(d *device, own mounts, staging string, a access) error {
 	first := &own[0]
 	if isNode(first) != a.block || a.fs != "" && a.fs != first.FsType {
@@ -171,7 +175,7 @@ func (n *node) mountAgain(d *device, own mounts, staging string, a access) error
 }
 
 func (n *node) mountStaging(d *device, staging string, a access, passphrase string) error {
-	if err := protect(d.path, false); err != nil { // the setting outlives the device's previous volume
+	if err := protect(d.path, false); err != nil { // write protection may be left over from the device's previous volume
 		return err
 	}
 	if passphrase != "" {
@@ -191,7 +195,7 @@ func (n *node) mountStaging(d *device, staging string, a access, passphrase stri
 func (n *node) bindRaw(d *device, staging string) error {
 	top, err := diskAt(d.top())
 	if err == nil && !d.ReadOnly {
-		err = top.eraseFlag() // it would mark the pod's data as the remains of a mkfs
+		err = top.eraseFlag() // a leftover formatting flag would mark the pod's data as an unfinished mkfs
 	}
 	if err != nil {
 		return err
@@ -199,7 +203,8 @@ func (n *node) bindRaw(d *device, staging string) error {
 	return n.bind(top.path, stagedNode(staging), true, false)
 }
 
-// mountFileSystem does not use the library's FormatAndMount, which would format on blkid's word alone.
+// mountFileSystem formats the device if it is blank, and mounts it on the staging directory. It does not use
+// FormatAndMount of mount-utils, which would format any device on which blkid recognizes nothing.
 func (n *node) mountFileSystem(d *device, staging string, a access) error {
 	want := cmp.Or(a.fs, "ext4")
 	fsType, err := n.formatOnce(d, want, func(path string) error { return mkfs(want, path) })
@@ -228,7 +233,7 @@ func (n *node) mountFileSystem(d *device, staging string, a access) error {
 func (n *node) mount(source, staging, fsType string, a access) error {
 	var options []string
 	if fsType == "xfs" {
-		options = append(options, "nouuid") // a clone has the UUID of its source
+		options = append(options, "nouuid") // a clone's XFS has the same UUID as its source's
 	}
 	if a.readOnly {
 		options = append(options, "ro")

@@ -38,13 +38,13 @@ func topologyOf(cluster string, place map[string]string) *csi.Topology {
 	return &csi.Topology{Segments: segments}
 }
 
-// within reports whether t may lie in the cluster.
+// within reports whether the topology t names this cluster, or names none.
 func within(cluster string, t *csi.Topology) bool {
 	name, ok := t.GetSegments()[clusterKey]
 	return !ok || name == label(cluster)
 }
 
-// reachable reports whether a volume of the cluster meets the requirement.
+// reachable reports whether a volume in this cluster meets the topology requirement r.
 func reachable(cluster string, r *csi.TopologyRequirement) bool {
 	return len(r.GetRequisite()) == 0 || slices.ContainsFunc(r.GetRequisite(), func(t *csi.Topology) bool { return within(cluster, t) })
 }
@@ -65,9 +65,10 @@ func (p *parameters) wish() figures.Wish {
 	return figures.Wish{Copies: p.copies, Tags: p.tags(), Apart: p.apart()}
 }
 
-// moveNear changes the servers' plan so that the first copy, the master, is at a place. If no planned copy is there,
-// the emptiest server there replaces the copy that is closest to it, which keeps the spread. If a witness is closer,
-// the last copy's server becomes that witness. moveNear returns no servers if none at the place can take a copy.
+// moveNear changes the servers' planned placement of a new volume so that the first copy, the master, is at place. If
+// no planned copy is there, the emptiest server at place replaces the planned copy that is closest to it, which keeps
+// the copies spread out. If a witness is closer than any copy, the server of the last copy gives up its copy and
+// replaces that witness. moveNear returns no servers if no server at place can take a copy.
 func moveNear(plan *client.CreateReport, s *clusterState, p *parameters, place map[string]string) (servers, witnesses []string) {
 	var best *client.ServerStatus
 	for i := range s.Servers {
@@ -86,7 +87,7 @@ func moveNear(plan *client.CreateReport, s *clusterState, p *parameters, place m
 		return nil, nil
 	}
 	closeness := func(id string) (n int) {
-		for _, key := range []string{p.apart(), "zone", "rack"} { // by falling weight
+		for _, key := range []string{p.apart(), "zone", "rack"} { // from the most significant place key to the least
 			n *= 2
 			if key != "" && s.server(id).Place[key] == best.Place[key] {
 				n++
@@ -104,8 +105,9 @@ func moveNear(plan *client.CreateReport, s *clusterState, p *parameters, place m
 	return replace(plan.Servers, at, best.Server), witnesses
 }
 
-// stayWith returns the members of source for a clone, or nil unless all of them suit the class. If a place is preferred, a
-// copy must be there, and leads. Otherwise the copy that leads the fewest volumes does.
+// stayWith returns the members of source as the members for its clone, or nil unless all of them suit the storage
+// class. The first server becomes the master. If a place is preferred, a copy must be there, and comes first. Otherwise
+// the server that is master of the fewest volumes comes first.
 func stayWith(source *client.ClusterVolume, s *clusterState, p *parameters, place map[string]string) (servers, witnesses []string) {
 	var labels []string
 	for _, m := range source.Roster {
@@ -134,7 +136,8 @@ func stayWith(source *client.ClusterVolume, s *clusterState, p *parameters, plac
 		}
 		return s.server(id).Leads
 	}
-	rand.Shuffle(len(servers), func(i, j int) { servers[i], servers[j] = servers[j], servers[i] }) // claims come in bursts
+	// Break ties at random, because claims come in bursts and would all get the same master.
+	rand.Shuffle(len(servers), func(i, j int) { servers[i], servers[j] = servers[j], servers[i] })
 	slices.SortStableFunc(servers, func(a, b string) int { return cmp.Compare(rank(a), rank(b)) })
 	if place != nil && rank(servers[0]) >= 0 {
 		return nil, nil

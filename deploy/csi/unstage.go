@@ -26,7 +26,8 @@ func (n *node) NodeUnstageVolume(ctx context.Context, q *csi.NodeUnstageVolumeRe
 	return &csi.NodeUnstageVolumeResponse{}, n.unstage(n.devices.get(q.GetVolumeId(), staging), staging)
 }
 
-// unstage undoes any part of stage. d may be nil. It stays attached while it is staged at another path.
+// unstage undoes whatever stage has done at a staging path. d may be nil. The device stays attached while it is staged
+// at another path.
 func (n *node) unstage(d *device, staging string) error {
 	table, err := readMounts()
 	if err != nil {
@@ -38,11 +39,11 @@ func (n *node) unstage(d *device, staging string) error {
 	}
 	switch m := table.staged(staging); {
 	case m == nil:
-		// The file is left if the host restarted.
+		// Nothing is mounted, but a raw volume's file for the bind mount remains if the host restarted.
 		if err = os.Remove(stagedNode(staging)); errors.Is(err, fs.ErrNotExist) {
 			err = nil
 		}
-	case own.staged(staging) == nil && !orphaned(m): // another volume's
+	case own.staged(staging) == nil && !orphaned(m): // the mount belongs to another volume, so leave it
 	case isNode(m):
 		err = mount.CleanupMountPoint(m.MountPoint, n.mounter, true)
 	default:
@@ -71,8 +72,9 @@ func stillMounted(d *device, at mounts) error {
 	return status.Errorf(codes.FailedPrecondition, "volume %s is still mounted at %s", d.Volume, at[0].MountPoint)
 }
 
-// unpin replaces an empty directory with a new one. A container that mounts the node's / has a copy of every mount of its
-// start, which keeps the device in use. The kernel unmounts those copies when their directory is removed.
+// unpin replaces an empty directory with a new one, to free the device that was mounted on it. A container that mounts
+// the node's / holds a copy of every mount that existed at its start, and such a copy keeps the device in use. The
+// kernel unmounts those copies when their directory is removed.
 func unpin(dir string) error {
 	var st syscall.Stat_t
 	if syscall.Lstat(dir, &st) != nil || syscall.Rmdir(dir) != nil { // it is gone, or not ours to remove
@@ -84,8 +86,8 @@ func unpin(dir string) error {
 	return os.Chown(dir, int(st.Uid), int(st.Gid))
 }
 
-// orphaned reports whether m binds the node of a detached device. A raw device that loses its volume while no process
-// has it open is detached at once.
+// orphaned reports whether m is the bind mount of a device node whose device has been detached. That happens because a
+// raw device that loses its volume while no process has it open is detached at once.
 func orphaned(m *mount.MountInfo) bool {
 	sectors, err := attribute(m.Root, "size")
 	return isNode(m) && (err != nil || sectors == 0)

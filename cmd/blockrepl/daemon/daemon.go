@@ -28,11 +28,11 @@ import (
 	"github.com/lmittmann/tint"
 )
 
-// The budget for the 10 seconds of a shutdown.
+// These limits divide the 10 seconds that a shutdown may take.
 const (
-	stopWait  = 8500 * time.Millisecond // handover, apply, checkpoint
-	drainWait = 3 * time.Second         // concurrently: in-flight requests; then connections close without a reply
-	adminWait = time.Second             // after both: pending admin requests and the hook
+	stopWait  = 8500 * time.Millisecond // for handing over mastership, applying records and the last checkpoint
+	drainWait = 3 * time.Second         // for NBD requests in flight, during stopWait; then connections close without a reply
+	adminWait = time.Second             // for pending admin requests and the hook, after the two waits above
 )
 
 // Options configures Run.
@@ -41,7 +41,8 @@ type Options struct {
 	Log      io.Writer
 	Version  string // reported in the status and the log
 	Handover bool   // hand mastership to a slave on SIGTERM
-	// Supervisor, if not nil, takes the place of SIGTERM: the server stops when it reaches its end.
+	// Supervisor, if not nil, takes the place of SIGTERM: the server ignores that signal, and stops when reading from
+	// Supervisor ends.
 	Supervisor io.Reader
 }
 
@@ -55,7 +56,7 @@ func Run(ctx context.Context, o Options) error {
 		return err
 	}
 	stops, warnings := cfg.CheckStart()
-	if len(stops) > 0 { // a restart may succeed
+	if len(stops) > 0 { // ExitError, so that systemd restarts the server: the problem may pass
 		return &term.Failure{Code: term.ExitError, Err: cfg.JoinErrors(stops)}
 	}
 	level := new(slog.LevelVar)
@@ -78,12 +79,13 @@ func Run(ctx context.Context, o Options) error {
 	return d.run(ctx, signals)
 }
 
-// supervised drops SIGTERM from signals, and delivers one when the supervisor ends. At a shutdown systemd signals all
-// processes of a container at once, but the server must outlast the unmounting of its volumes.
+// supervised returns signals without SIGTERM, and delivers a SIGTERM of its own when reading from supervisor ends. At a
+// host's shutdown systemd signals all processes of a container at once, but the server must keep running until its
+// volumes are unmounted.
 func supervised(signals <-chan os.Signal, supervisor io.Reader) <-chan os.Signal {
 	stop := make(chan os.Signal, 2)
-	go func() { // both end with the process
-		_, _ = io.Copy(io.Discard, supervisor) // an error is an end too
+	go func() { // both goroutines may run until the process exits
+		_, _ = io.Copy(io.Discard, supervisor) // a read error counts as the supervisor's exit too
 		stop <- syscall.SIGTERM
 	}()
 	go func() {
@@ -119,8 +121,8 @@ type process struct {
 	serving chan struct{} // closed once api is set
 	hook    *hook.Runner
 	http    map[string]*http.Server // by service: admin, metrics and, with peer TLS, remote
-	wg      sync.WaitGroup          // one per listener
-	failed  chan error              // the first listener that failed; capacity 1
+	wg      sync.WaitGroup          // counts the goroutines that serve the listeners
+	failed  chan error              // receives the error of the first listener that fails; capacity 1
 }
 
 func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
@@ -147,7 +149,7 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 		outside = d.becomeLimited(&options)
 	}
 	d.hook = hook.New(d.log)
-	defer d.endHook(0) // for the paths that do not reach stop
+	defer d.endHook(0) // closes the hook if run returns without calling stop
 	d.hook.Set(d.cfg.Hook.Options())
 	options.OnEvent = d.hook.Enqueue
 	d.reloads.hook = d.hook
@@ -260,7 +262,7 @@ func (d *process) serve(ctx context.Context, ln listener) {
 		}
 		select {
 		case d.failed <- err:
-		default: // an earlier failure is pending
+		default: // another listener's error is already in the channel
 		}
 	})
 }
@@ -276,7 +278,7 @@ func (d *process) warnOpen(ln listener) {
 func (d *process) stop(handover bool) error {
 	d.server.Host().AwaitSaves()
 	began := time.Now()
-	d.keepClients() // first, while their requests can still be answered
+	d.keepClients() // first, while the local clients' requests can still be answered
 	drained := make(chan struct{})
 	go func() { // ends within drainWait
 		defer close(drained)
@@ -297,7 +299,7 @@ func (d *process) stop(handover bool) error {
 	for _, srv := range d.http {
 		ctx, cancel := context.WithTimeout(context.Background(), adminWait)
 		if srv.Shutdown(ctx) != nil {
-			srv.Close() // a watcher that does not hang up
+			srv.Close() // cuts off a client that keeps its request open, as one that watches events
 		}
 		cancel()
 	}

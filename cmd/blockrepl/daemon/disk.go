@@ -20,7 +20,7 @@ type disk struct {
 	conn    *volume.Conn
 	volume  *volume.Volume
 	flow    *throttle.Flow
-	resends bool // the caller resends aborted writes, and needs their data back
+	resends bool // the caller is this server's door (gateway), which needs the data of an aborted write to resend it
 	dirty   dirty
 }
 
@@ -86,10 +86,11 @@ func (w *write) finish(err error) {
 	r.Done(clientError(err))
 }
 
-// Submit implements nbd.Disk. It blocks while the change waits for a limit, so that further ones stay with the client.
+// Submit implements nbd.Disk. It blocks while the volume's rate limits delay the request, so that further requests
+// queue up in the client and not in this server.
 func (d *disk) Submit(ctx context.Context, r *nbd.Write) {
 	if err := d.flow.Change(ctx, len(r.Data)); err != nil {
-		r.Done(err) // with its Data, which a door may send elsewhere
+		r.Done(err) // r keeps its Data, because a door may resend the write to another server
 		return
 	}
 	w := newWrite()
@@ -102,8 +103,8 @@ func (d *disk) Submit(ctx context.Context, r *nbd.Write) {
 	d.conn.Submit(ctx, &w.Write)
 }
 
-// holeMin is the length, in bytes, from which zeroes become a hole where the client
-// allows it. Shorter ones are cheaper to write, and a file of many holes slow to read.
+// holeMin is the shortest request to write zeroes, in bytes, that punches a hole if the client allows that. Shorter
+// runs of zeroes are cheaper to write, and a file with many holes is slow to read.
 const holeMin = 64 << 10
 
 // opKind maps an NBD request to an operation. Zeroes that need not stay allocated become a hole, because an

@@ -11,13 +11,13 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Embedded is the daemon around a server that runs without Run, as in the simulator. It neither listens nor dials, and
-// keeps its invitations in memory.
+// Embedded holds the daemon's NBD exports and HTTP handlers for a server that runs without Run, as in the simulator. It
+// neither listens nor dials, and keeps its invitations in memory.
 type Embedded struct {
 	Exports  nbd.Exports
-	Door     *door.Door // must serve the server's tunnels
+	Door     *door.Door // the caller must pass the server's incoming tunnels to this door (gateway)
 	API      *admin.API
-	Commands http.Handler // API, and the daemon's own routes
+	Commands http.Handler // serves API and the daemon's own routes
 }
 
 // Embed returns the daemon for a server that has started.

@@ -29,7 +29,8 @@ import (
 // the volume's place in the cluster. Goes to: package door, or straight to member.go.
 
 const (
-	// linksWait is how long after its start a server keeps looking for a volume, because its links may not be up.
+	// linksWait is how long after its start a server retries the search for a volume that it cannot find, because its
+	// links to the other servers may not be up yet.
 	linksWait = 3 * time.Second
 	linksPoll = 50 * time.Millisecond
 )
@@ -38,7 +39,7 @@ const (
 type exports struct {
 	*backend
 	reach
-	outside   *limited.Cluster // nil unless this is a limited door; then it is also reach
+	outside   *limited.Cluster // set only on a limited door (a gateway for some volumes), where reach holds the same value
 	door      *door.Door
 	queues    queueSets
 	backups   *browse.Library
@@ -47,7 +48,7 @@ type exports struct {
 	keys      *keyring // may be nil
 }
 
-// reach leads to the volumes of other servers.
+// reach opens tunnels to the other servers, and lists the volumes of the whole cluster.
 type reach interface {
 	door.Peers
 	ClusterExports(ctx context.Context) []string
@@ -121,7 +122,8 @@ func (e *exports) query(ctx context.Context, t *target, q door.Question) (door.A
 	return e.door.Query(ctx, &t.Request, t.layout, q)
 }
 
-// Open connects the client. At a copy it waits until the volume has been created.
+// Open connects an NBD client to an export. If this server's own copy serves the client, Open waits until the volume
+// has been created.
 func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.Disk, info nbd.Info, err error) {
 	if asksForBackup(name) {
 		return e.openBackup(ctx, c, name)
@@ -131,7 +133,7 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 		return nil, info, err
 	}
 	var d volumeDisk
-	if t.here && t.Export.Token != 0 && t.Export.At == "" { // such a client fails over by itself
+	if t.here && t.Export.Token != 0 && t.Export.At == "" { // a client with a token fails over by itself, and needs no door
 		d, info, err = e.openDirect(ctx, &t.Request, c)
 	} else {
 		d, info, err = e.openDoor(ctx, t, c)
@@ -148,8 +150,8 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 	return d, info, nil
 }
 
-// register notes an open export until ctx ends, so that its connection is closed if the client loses its permission or
-// its certificate.
+// register tracks an open export until ctx ends, so that its connection is closed if the client loses its permission or
+// its certificate is revoked.
 func (e *exports) register(ctx context.Context, c *nbd.Client, r *door.Request, writes bool) error {
 	s := &session{Request: r, client: c, writes: writes}
 	if c.TLS && e.keys != nil {
@@ -163,7 +165,7 @@ func (e *exports) register(ctx context.Context, c *nbd.Client, r *door.Request, 
 }
 
 func (e *exports) openDoor(ctx context.Context, t *target, c *nbd.Client) (*door.Disk, nbd.Info, error) {
-	if t.ID.IsZero() { // the door needs the id, which the volume has once it admits a client
+	if t.ID.IsZero() { // the door needs the volume's id, so open the volume once, which waits for its creation
 		first, _, err := e.open(ctx, &t.Request, c)
 		if err != nil {
 			return nil, nbd.Info{}, err
@@ -185,13 +187,13 @@ func onThisHost(addr string) bool {
 type target struct {
 	door.Request
 	layout door.Layout
-	here   bool   // this server's own copy serves it
-	holder string // of the volume, if this server has a copy
+	here   bool   // this server's own copy serves the export
+	holder string // the client that holds the volume for writing; set only if this server has a copy
 }
 
-// resolve parses the export name, checks the client's permission, and finds the volume. A forbidden volume is
-// reported as unknown. With describe it does not wait until the name is confirmed, unless the client would learn
-// the volume's id.
+// resolve parses the export name, checks the client's permission, and finds the volume. A forbidden volume is reported
+// as unknown. If describe is set, resolve does not wait for the cluster to confirm which volume has the name, unless
+// the client asks for the volume's servers and id.
 func (e *exports) resolve(ctx context.Context, c *nbd.Client, name string, describe bool) (*target, error) {
 	if err := e.admit(ctx, c); err != nil {
 		return nil, err
@@ -224,20 +226,21 @@ func (e *exports) resolve(ctx context.Context, c *nbd.Client, name string, descr
 	if want.ID != "" && want.ID != t.ID.String() {
 		return nil, fmt.Errorf("%w: %q has another id than %s", nbd.ErrUnknownExport, want.Volume, want.ID)
 	}
-	// Every host has a loopback address and a uid 0, so these need the server's id to identify a client. A holder
-	// that attached before the upgrade to 0.2.0 keeps its name.
+	// Append this server's id to the identity of an unnamed local client, because every host has a loopback address and
+	// a uid 0. The exception is a client that has held the volume since before the upgrade to 0.2.0, which keeps its
+	// identity.
 	if t.Unnamed && onThisHost(c.Addr) && !ownAddr(e.config()).Local() && t.holder != t.Identity {
 		t.Identity += "@" + e.server.ID().String()
 	}
 	return t, nil
 }
 
-// identify returns the volume that an export means, or zero if it awaits its creation.
+// identify returns the id of the volume that an export name refers to, or zero if the volume has not been created yet.
 func (e *exports) identify(ctx context.Context, want *client.ExportName, stale bool) (id record.VolumeID, err error) {
 	if e.outside != nil {
-		return id, nil // the server that a limited door asks confirms the name
+		return id, nil // a limited door leaves that to the server that it asks for the volume
 	}
-	_ = id.UnmarshalText([]byte(want.ID)) // fails if there is none
+	_ = id.UnmarshalText([]byte(want.ID)) // id stays zero if the export name has no id
 	for {
 		found, err := e.server.Lifecycle().Resolve(ctx, want.Volume, id, stale)
 		_, conflict := errors.AsType[*lifecycle.ConflictError](err)
@@ -254,8 +257,9 @@ func (e *exports) identify(ctx context.Context, want *client.ExportName, stale b
 	}
 }
 
-// place identifies the volume, and decides between this server's copy and the others. A copy that cannot serve now is
-// used only if no other member can be reached. With stale the volume's name need not be confirmed.
+// place identifies the volume, and records in t whether this server's copy or another server serves the client. A local
+// copy that cannot serve now is used only if no other member can be reached. If stale is set, the cluster need not
+// confirm which volume has the name.
 func (e *exports) place(ctx context.Context, t *target, stale bool) (err error) {
 	if t.ID, err = e.identify(ctx, &t.Export, stale); err != nil {
 		return err
@@ -289,7 +293,8 @@ func (e *exports) place(ctx context.Context, t *target, stale bool) (err error) 
 	return nil
 }
 
-// ready waits up to the peer timeout for a copy that is starting.
+// ready reports whether v is ready for clients. It waits up to the peer timeout, because the copy may still be
+// starting.
 func (e *exports) ready(ctx context.Context, v *volume.Volume) bool {
 	select {
 	case <-v.Ready():
@@ -318,7 +323,8 @@ func (e *exports) locateElsewhere(ctx context.Context, name string, id record.Vo
 	return l, fmt.Errorf("%w: this server has no copy of %q, and reaches none (%s)", nbd.ErrUnknownExport, name, why)
 }
 
-// locate asks the cluster for a volume. The result counts witnesses as copies; they refuse a client at once.
+// locate asks the cluster which servers hold a volume. The result's Copies include witnesses, which hold no data; that
+// is harmless, because they refuse a client at once.
 func (e *exports) locate(ctx context.Context, name string, id record.VolumeID) (door.Layout, error) {
 	if e.outside != nil {
 		return e.outside.Locate(ctx, name, id)

@@ -32,24 +32,25 @@ type admission struct {
 
 // session is one open export of one connection.
 type session struct {
-	*door.Request // the rules refer to the name in Export, even after a rename
+	*door.Request // permissions are checked against the volume name in Export, even after a rename
 	client        door.Client
 	writes        bool
-	met           *cert.Keys // the keys that this server had when the client connected to it over TLS; otherwise nil
+	met           *cert.Keys // the server's TLS keys at the time when the client connected; nil without TLS
 }
 
 func newAdmission(rules permissions) *admission {
 	return &admission{rules: rules, sessions: map[*session]bool{}}
 }
 
-// access checks the current rules.
+// access reports whether the current permissions let the client with that certificate name open the volume, and write
+// to it.
 func (a *admission) access(tlsName, volume string) (writes, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.rules.access(tlsName, volume)
 }
 
-// readsAll checks the current rules.
+// readsAll reports whether the current permissions let the client with that certificate name read every volume.
 func (a *admission) readsAll(tlsName string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -78,7 +79,8 @@ func (a *admission) list() []*session {
 	return slices.Collect(maps.Keys(a.sessions))
 }
 
-// leftBehind names the clients that may fail to reconnect to a server with the keys now, as after a change of the CA.
+// leftBehind names the connected clients that may fail to reconnect once the server uses the TLS keys in now, as after
+// a change of the CA.
 func (a *admission) leftBehind(now *cert.Keys) (names []string) {
 	for _, s := range a.list() {
 		if c, own := s.client.(*nbd.Client); own && s.met != nil && now.LeftBehind(s.met, c.TLSCert) {

@@ -14,7 +14,8 @@ import (
 )
 
 // Comes from: export.go, for a client that asked for VOLUME?backup. Does: checks that the client may read backups, and
-// gives all options of one negotiation the same moment. Goes to: package browse. No other server takes part.
+// opens the backup once per NBD negotiation, so that all its options see the same point in time. Goes to: package
+// browse. No other server takes part.
 
 // remarksMax bounds the remarks in an export's description, in bytes, because NBD bounds the description.
 const remarksMax = 2048
@@ -25,11 +26,11 @@ func asksForBackup(name string) bool {
 	return err == nil && want.Backup
 }
 
-// described holds the backup that each negotiating client has last asked about. Without it, the newest moment could move
-// between NBD_OPT_INFO and NBD_OPT_GO, and each option would read the listings again.
+// described caches the open backup that each negotiating NBD client has last asked about. Without the cache, the newest
+// backup could change between NBD_OPT_INFO and NBD_OPT_GO, and each option would list the archive again.
 type described struct {
 	mu       sync.Mutex                       // no I/O under it
-	byClient map[*nbd.Client]*describedBackup // nil after take; an entry goes when its connection ends
+	byClient map[*nbd.Client]*describedBackup // take sets a value to nil; the key is deleted when the client's connection ends
 }
 
 type describedBackup struct {
@@ -37,7 +38,7 @@ type describedBackup struct {
 	disk *browse.Disk
 }
 
-// keep holds a disk until the client's next take, or the end of ctx, which is the connection's.
+// keep caches an open backup until take is called for the client, or until ctx, the connection's context, ends.
 func (d *described) keep(ctx context.Context, c *nbd.Client, name string, disk *browse.Disk) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -50,7 +51,8 @@ func (d *described) keep(ctx context.Context, c *nbd.Client, name string, disk *
 	d.byClient[c] = &describedBackup{name, disk}
 }
 
-// take returns the client's kept disk if that is for the same export, and otherwise closes it and returns nil.
+// take removes the client's open backup from the cache, and returns it if it belongs to the export name. Otherwise take
+// closes the cached backup, if any, and returns nil.
 func (d *described) take(c *nbd.Client, name string) *browse.Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -75,7 +77,8 @@ func (d *described) forget(c *nbd.Client) {
 	delete(d.byClient, c)
 }
 
-// describeBackup implements Describe. It opens the backup, because only the records say what size the volume had.
+// describeBackup implements Describe for the export of a backup. It opens the backup, because only the archived records
+// show what size the volume had.
 func (e *exports) describeBackup(ctx context.Context, c *nbd.Client, name string) (nbd.Info, error) {
 	disk, want, err := e.findBackup(ctx, c, name)
 	if err != nil {
@@ -85,7 +88,7 @@ func (e *exports) describeBackup(ctx context.Context, c *nbd.Client, name string
 	return e.backupInfo(&want, disk), nil
 }
 
-// openBackup implements Open.
+// openBackup implements Open for the export of a backup.
 func (e *exports) openBackup(ctx context.Context, c *nbd.Client, name string) (nbd.Disk, nbd.Info, error) {
 	disk, want, err := e.findBackup(ctx, c, name)
 	if err != nil {
@@ -112,7 +115,7 @@ func (e *exports) findBackup(ctx context.Context, c *nbd.Client, name string) (_
 	if err != nil && (ctx.Err() != nil || e.server.Host().Jobs.Context().Err() != nil) {
 		return nil, want, fmt.Errorf("%w: %w", nbd.ErrHang, err)
 	}
-	if err != nil { // not wrapped, or a store's timeout would close the connection without a reason
+	if err != nil { // err is not wrapped, because package nbd would answer the archive's timeout by hanging up without a reason
 		return nil, want, fmt.Errorf("%w: open the backup of %s: %s", nbd.ErrNotPermitted, want.Volume, err.Error())
 	}
 	return disk, want, nil
@@ -143,6 +146,6 @@ func (e *exports) backupInfo(want *exportName, disk *browse.Disk) nbd.Info {
 		Description: client.DescriptionPrefix + about,
 		Size:        disk.Size,
 		ReadOnly:    true,
-		MultiConn:   want.At == disk.Pin, // any other name may mean another state on the next connection
+		MultiConn:   want.At == disk.Pin, // unless the name pins the point in time, the next connection may get another state
 	}
 }

@@ -15,7 +15,8 @@ import (
 // Comes from: an NBD client that makes an incremental copy. Does: exposes each snapshot as a QEMU
 // dirty-bitmap metadata context, which backup tools understand. Goes to: pointintime.Changes.
 
-// dirtyBitmap is the prefix of the context names. Their only flag marks a written range.
+// dirtyBitmap begins the name of each NBD metadata context; a snapshot's name follows. The only flag of such a context
+// marks a range that was written after the snapshot.
 const dirtyBitmap = "qemu:dirty-bitmap:"
 
 var (
@@ -26,7 +27,7 @@ var (
 
 // ListMeta implements nbd.MetaLister.
 func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]string, error) {
-	if asksForBackup(name) { // it has no snapshots to compare with
+	if asksForBackup(name) { // a backup's export has no snapshots to compare with
 		return nil, nil
 	}
 	t, err := e.resolve(ctx, c, name, false)
@@ -37,7 +38,7 @@ func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]s
 	return a.Contexts, err
 }
 
-// dirtyBitmaps returns the names of a volume's contexts.
+// dirtyBitmaps returns the names of a volume's NBD metadata contexts, one for each snapshot that is not automatic.
 func dirtyBitmaps(ctx context.Context, v *volume.Volume) []string {
 	list := v.PointInTime().AllSnapshots(ctx)
 	var names []string
@@ -51,7 +52,7 @@ func dirtyBitmaps(ctx context.Context, v *volume.Volume) []string {
 
 // ReadMeta implements nbd.MetaReader.
 func (d *disk) ReadMeta(ctx context.Context, name string, off, n int64, limit int) ([]nbd.Mark, error) {
-	if _, err := d.conn.SizeNow(ctx); err != nil { // waits until this server has applied all that a read would see
+	if _, err := d.conn.SizeNow(ctx); err != nil { // SizeNow waits until this server has applied every write that a read would see
 		return nil, clientError(err)
 	}
 	return d.dirty.marks(ctx, name, off, n, limit)
@@ -62,10 +63,10 @@ func (d *snapshotDisk) ReadMeta(ctx context.Context, name string, off, n int64, 
 	return d.dirty.marks(ctx, name, off, n, limit)
 }
 
-// dirty caches, per connection, the changes since each snapshot.
+// dirty caches, for one connection, which ranges of the volume have been written since each snapshot.
 type dirty struct {
 	volume *volume.Volume
-	at     string // the snapshot that is exported; "": the present
+	at     string // the snapshot that is exported; "" for the volume's current content
 
 	mu    sync.Mutex // no I/O under it
 	since map[string]*pointintime.Changes
@@ -85,7 +86,7 @@ func (d *dirty) marks(ctx context.Context, name string, off, n int64, limit int)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err != nil {
-		delete(d.since, name) // a retry may find another server that has it
+		delete(d.since, name) // so that a retry may find another server that has the snapshot
 		return nil, clientError(err)
 	}
 	if d.since == nil {

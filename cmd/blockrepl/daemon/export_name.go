@@ -113,7 +113,7 @@ func (n *exportName) set(key, value string, hasValue bool) (err error) {
 		}
 	case "reconnects":
 		n.Reconnects, err = switchOption(key, value, hasValue)
-	case "grows": // `blockrepl attach` of 0.3.0 asks whether the server knows it
+	case "grows": // `blockrepl attach` of 0.3.0 tests whether the server accepts this option
 		_, err = switchOption(key, value, hasValue)
 	default:
 		return fmt.Errorf("%s %q%s", client.UnknownOptionText, key, term.DidYouMean(key, []string{"client", "token", "takeover", "readonly", "stale", "at", "backup"}))

@@ -26,9 +26,12 @@ import (
 // when nothing can have been resent yet, and once the writes from that time have completed.
 
 const (
-	// queuesGrace counts from the opening of the last connection. The driver's shortest timeout is a second.
+	// queuesGrace is how long a queue of the driver may still write on any connection, counted from the opening of the
+	// client's last connection. It is below the driver's shortest timeout, a second, so the driver has resent nothing
+	// yet.
 	queuesGrace = 750 * time.Millisecond
-	// queueTags is above the depth of the driver's queues, which is 128.
+	// queueTags bounds the tag in a valid request cookie. It is above the depth of the Linux driver's queues, which is
+	// 128.
 	queueTags = 1 << 12
 )
 
@@ -37,7 +40,7 @@ var (
 	errIncomplete = errors.New("the client's connections do not all lead to this server; attach it with one connection, or without a load balancer")
 )
 
-// queueSets holds the queueSet of each attachment that has an open connection.
+// queueSets holds a queueSet for each client that has an open connection with the export option queues=N.
 type queueSets struct {
 	now func() replica.Time
 
@@ -50,7 +53,7 @@ type queueKey struct {
 	token            uint64
 }
 
-// queueSet is the connections of one attachment.
+// queueSet tracks the NBD connections of one client, and which of them owns each of the Linux driver's hardware queues.
 type queueSet struct {
 	users int
 
@@ -59,9 +62,9 @@ type queueSet struct {
 	whole   replica.Time
 	order   cookieOrder
 	owners  [client.QueuesMax]*queueDisk
-	early   int           // unanswered writes from the grace period
+	early   int           // counts the unanswered writes that arrived within queuesGrace
 	settled chan struct{} // closed when early drops to 0; nil unless a write waits for that
-	lost    bool          // an early write was aborted, and may still be under way
+	lost    bool          // a write from within queuesGrace has failed, but may still take effect
 }
 
 // volumeDisk is a writable export, direct or through the door.
@@ -81,7 +84,7 @@ type queueDisk struct {
 	set  *queueSet
 }
 
-// join adds d to the n connections of an attachment.
+// join adds the connection d to the queueSet of its client, which opens n connections in all.
 func (q *queueSets) join(key queueKey, n int, d volumeDisk) *queueDisk {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -138,8 +141,9 @@ func (d *queueDisk) Submit(ctx context.Context, w *nbd.Write) {
 	}
 }
 
-// admit judges a write that d has received. An early one must be reported to finishEarly. If settled is not nil,
-// the caller must wait for it and ask again.
+// admit decides whether a write that arrived on d may proceed, and makes d the owner of the write's queue. early means
+// that the write arrived within queuesGrace, and the caller must report its result to finishEarly. If settled is not
+// nil, the caller must wait until it is closed and call admit again.
 func (s *queueSet) admit(d *queueDisk, cookie uint64) (early bool, settled <-chan struct{}, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -147,7 +151,8 @@ func (s *queueSet) admit(d *queueDisk, cookie uint64) (early bool, settled <-cha
 	switch {
 	case s.missing > 0:
 		return false, nil, errIncomplete
-	case s.settled == nil && d.sets.now().Sub(s.whole) < queuesGrace: // read under mu, so that no early write follows a later one
+	// The clock is read under mu, so that no write counts as early after one that did not.
+	case s.settled == nil && d.sets.now().Sub(s.whole) < queuesGrace:
 		s.early++
 		return true, nil, nil
 	case s.early > 0:
@@ -177,12 +182,13 @@ func (s *queueSet) finishEarly(err error) {
 	}
 }
 
-// cookieOrder is the byte order of a driver's cookies, once one of them has shown it. A cookie is a counter of 32
-// bits, the queue and a tag of 16 each. Linux sends it big-endian since 6.5, and in the host's order before.
+// cookieOrder records the byte order of the Linux driver's request cookies, once a cookie was valid in only one order.
+// A cookie consists of a 32-bit counter, a 16-bit queue index and a 16-bit tag. Linux sends it big-endian since 6.5,
+// and in the host's order before.
 type cookieOrder struct{ big, little bool }
 
-// queues returns the queue that a cookie names twice, or both candidates if it fits either order. Cookies of an
-// unknown layout all count as queue 0, which is safe.
+// queues returns the index of the driver's queue in a request cookie, in both results. While the byte order is unknown,
+// it returns one candidate for each order. Cookies of an unknown layout all count as queue 0, which is safe.
 func (o *cookieOrder) queues(cookie uint64) (first, second int) {
 	big, isBig := queueOf(cookie)
 	little, isLittle := queueOf(bits.ReverseBytes64(cookie))

@@ -45,7 +45,8 @@ func (d *snapshotDisk) Extents(_ context.Context, off, n int64, limit int) ([]nb
 	return extentsOf(d.Reader.Extents(off, n, limit))
 }
 
-// Position implements door.Link. It pins the state, because a snapshot's name may be reused.
+// Position implements door.Link. It returns the record number of the exported state, so that a resumed connection can
+// detect that the snapshot's name has been reused for another state.
 func (d *snapshotDisk) Position() epochs.Point { return epochs.Point{Seq: record.Seq(d.Seq)} }
 
 func (d *snapshotDisk) Layout(ctx context.Context) (door.Layout, error) {
@@ -64,7 +65,7 @@ func (d *snapshotDisk) Close() error {
 	return nil
 }
 
-// openSnapshot connects a client to the volume as it was.
+// openSnapshot connects a client to the snapshot or earlier state of the volume that the export option at= names.
 func (m *backend) openSnapshot(ctx context.Context, r *door.Request) (*snapshotDisk, door.Opened, error) {
 	v, _, err := m.find(r)
 	if err != nil {

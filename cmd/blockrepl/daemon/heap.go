@@ -22,7 +22,8 @@ import (
 const (
 	heapFloor = 320 << 20 // bytes
 	heapEvery = time.Second
-	// heapBusy is the live heap from which a server gets huge pages, in bytes. An idle one has a fraction of it.
+	// heapBusy is the size of the live heap, in bytes, from which a server counts as busy and asks for huge pages. An
+	// idle server's heap is a fraction of that.
 	heapBusy = 32 << 20
 )
 
@@ -33,13 +34,14 @@ func heapLimit(live, stacks uint64) int64 {
 	return max(heapFloor, int64(live+live/8+24<<20)) + int64(stacks)
 }
 
-// hugePages is the part of the heap that a busy server grows into. Touching it in pages of 4 KiB takes up to a quarter
-// of the CPU in the first seconds of load. Many kernels give huge pages only on request, and Go makes none. An idle
-// server does without them, since they round its memory up.
+// hugePages asks the kernel for huge pages in the part of the heap that a busy server grows into, because faulting that
+// memory in by pages of 4 KiB takes up to a quarter of the CPU in the first seconds of load. Many kernels give huge
+// pages only on request, and Go does not request them. An idle server does without huge pages, because they round its
+// memory up.
 //
-// Rejected: touching the heap ahead of its use. That costs the same CPU, and memory that a door never needs.
+// Rejected: touching the heap ahead of its use. That costs the same CPU, and memory that a door (gateway) never needs.
 type hugePages struct {
-	start uintptr // of heapFloor bytes; 0 until the server is first busy
+	start uintptr // the address of the heapFloor bytes for madvise; 0 until the server is first busy
 	on    bool
 }
 
@@ -51,7 +53,7 @@ func (h *hugePages) follow(live uint64) {
 	}
 	if h.start == 0 {
 		h.start = growHeap()
-		debug.FreeOSMemory() // or the untouched bytes would count against the limit
+		debug.FreeOSMemory() // or the untouched bytes that growHeap mapped would count against the memory limit
 	}
 	advice := uintptr(unix.MADV_NOHUGEPAGE)
 	h.on = busy
@@ -61,15 +63,16 @@ func (h *hugePages) follow(live uint64) {
 	_, _, _ = unix.Syscall(unix.SYS_MADVISE, h.start, heapFloor, advice) // a kernel may have no huge pages
 }
 
-// growHeap makes Go map heapFloor more bytes without touching them, and returns their address. Advice for
-// addresses that Go has only reserved would be lost. Go never unmaps its heap, and fills it from the bottom.
+// growHeap makes Go map heapFloor more bytes without touching them, and returns their address. They must be mapped
+// before madvise, because advice for addresses that Go has only reserved would be lost. Go never unmaps its heap, and
+// fills it from the bottom.
 func growHeap() uintptr {
 	page := uintptr(os.Getpagesize())
 	return uintptr(unsafe.Pointer(unsafe.SliceData(record.Uncleared(heapFloor)))) &^ (page - 1)
 }
 
-// boundHeap adjusts the limit and the size of pages until stop is called. It does nothing if the operator set
-// GOMEMLIMIT.
+// boundHeap starts a goroutine that adjusts Go's soft memory limit and the use of huge pages to the live heap, until
+// stop is called. It does nothing if the operator set GOMEMLIMIT.
 func boundHeap() (stop func()) {
 	if os.Getenv("GOMEMLIMIT") != "" || debug.SetMemoryLimit(-1) != math.MaxInt64 {
 		return func() {}

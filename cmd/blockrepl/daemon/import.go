@@ -17,16 +17,17 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// Comes from: `volume import`, at an address for commands. Does: writes the request's pieces to a partial volume, as a
-// client of this server's door would. Goes to: package door.
+// Comes from: `volume import`, over the admin API. Does: writes the pieces of data in the request's body to
+// NAME.partial, the unfinished volume, as a client of this server's door (gateway) would. Goes to: package door.
 
 const (
-	// importBytesMax bounds the pieces in flight. Each counts as importPieceMin at least.
+	// importBytesMax bounds the bytes of an import's writes in flight. Each write counts as importPieceMin bytes at
+	// least.
 	importBytesMax = 16 << 20
 	importPieceMin = 64 << 10
 )
 
-// importer is the client that an import is to the door.
+// importer implements door.Client for one import request, so that the import can write as an NBD client does.
 type importer struct {
 	ctx  context.Context
 	fail context.CancelCauseFunc
@@ -75,11 +76,12 @@ func (e *exports) openPartial(c importer, want client.ExportName) (disk *door.Di
 	return disk, err
 }
 
-// write returns when every piece of body is durable, or has failed.
+// write reads the pieces of an import from body and writes them to disk. It returns when every submitted write is
+// durable, or has failed.
 func (c importer) write(disk nbd.Disk, body io.Reader) (written int64, err error) {
 	flight := semaphore.NewWeighted(importBytesMax)
 	await := func() {
-		_ = flight.Acquire(context.Background(), importBytesMax) // every write ends with c.ctx
+		_ = flight.Acquire(context.Background(), importBytesMax) // cannot hang, because every write completes once c.ctx ends
 		flight.Release(importBytesMax)
 	}
 	for end, size := int64(0), int64(0); !c.Gone(); {
@@ -87,7 +89,7 @@ func (c importer) write(disk nbd.Disk, body io.Reader) (written int64, err error
 		if err == io.EOF {
 			break
 		}
-		if err == nil && w.Off > size-w.Len { // the volume of a pipe grows meanwhile
+		if err == nil && w.Off > size-w.Len { // an import from a pipe enlarges the volume as it goes
 			size, err = disk.(nbd.Grower).SizeNow(c.ctx)
 		}
 		if err == nil && (w.Off < 0 || w.Off > size-w.Len) {
@@ -118,7 +120,8 @@ func (c importer) write(disk nbd.Disk, body io.Reader) (written int64, err error
 	return written, context.Cause(c.ctx)
 }
 
-// readPiece returns io.EOF only between two pieces.
+// readPiece reads one piece of an import, a header and its data, and returns it as a write. It returns io.EOF itself
+// only if body ends between two pieces.
 func readPiece(disk nbd.Disk, body io.Reader) (*nbd.Write, error) {
 	var header [client.ImportHeaderBytes]byte
 	if _, err := io.ReadFull(body, header[:]); err != nil {

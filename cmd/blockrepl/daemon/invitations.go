@@ -27,10 +27,10 @@ import (
 // it out once. Goes to: the new server, and the cluster's server list.
 
 const (
-	// invitationsMax bounds the stored invitations, including used ones. A further one replaces the oldest that is
-	// used or has expired, or else the oldest.
+	// invitationsMax bounds the stored invitations, including used ones. When the list is full, a new invitation
+	// replaces the oldest used or expired one, or else the oldest of all.
 	invitationsMax = 32
-	// inviteMin and inviteMax bound how long one is valid.
+	// inviteMin and inviteMax bound how long an invitation is valid.
 	inviteMin, inviteMax = time.Minute, 7 * 24 * time.Hour
 )
 
@@ -114,7 +114,7 @@ func (r *reloader) invite(w http.ResponseWriter, req *http.Request) {
 		reply(w, client.InviteReport{})
 		return
 	}
-	if err == nil && !isLimited(&q) { // a limited door keeps its old certificate until the new one is taken up
+	if err == nil && !isLimited(&q) { // a limited door (gateway) keeps its old certificate until the invitation is used
 		err = withCertificate(req.Context(), &q, r.server.Trust().Invite)
 	}
 	if err == nil {
@@ -155,7 +155,7 @@ func (r *reloader) checkInvite(q *client.InviteRequest) error {
 	} else if of != q.Server {
 		return fmt.Errorf("the new server's certificate is that of server %s", of)
 	}
-	if !r.keys.now().peers.HasCA(ca) { // the token names the very certificate
+	if !r.keys.now().peers.HasCA(ca) { // the join token identifies this exact certificate of the CA
 		return fmt.Errorf("server %s has another certificate of this CA, as after an extension: type `blockrepl cert renew` first", cfg.ID)
 	}
 	if isLimited(q) {
@@ -223,7 +223,7 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 		if err == nil {
 			err = r.server.Membership().CheckJoin(id, i.Addr, i.Force)
 		}
-		if err == nil { // again, since the invitation may have been revoked
+		if err == nil { // repeated from invite, because the certificate may have been revoked since
 			err = withCertificate(req.Context(), i, r.server.Trust().Invite)
 		}
 		if err == nil {
@@ -246,8 +246,8 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	reply(w, out)
 }
 
-// serversFor returns the tables for a new server's file: each other server that has run, once. A file must not
-// name one address twice.
+// serversFor returns the [[server]] sections for the configuration file of the new server self: one for each other
+// server that has run. It skips duplicates, because a file must not name one address twice.
 func (r *reloader) serversFor(self string) (list []client.ServerAddress) {
 	members := r.server.Membership()
 	for _, s := range members.Addresses() {

@@ -23,7 +23,7 @@ func (i *invitations) open(data string, now time.Time, log *slog.Logger) {
 	i.path = filepath.Join(data, "invitations")
 	i.log = log
 	var kept []invitation
-	text, err := os.ReadFile(i.path) // invitationsMax and the size of a request bound it
+	text, err := os.ReadFile(i.path) // the file is small: at most invitationsMax requests of bounded size
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
@@ -35,7 +35,7 @@ func (i *invitations) open(data string, now time.Time, log *slog.Logger) {
 		return
 	}
 	for _, k := range kept {
-		if k.Ends.After(now.Add(inviteMax)) { // a clock was wrong
+		if k.Ends.After(now.Add(inviteMax)) { // no invitation is valid that long, so a clock was wrong: let it expire now
 			k.Ends = now
 		}
 		i.list = append(i.list, &k)

@@ -18,25 +18,28 @@ import (
 )
 
 // Comes from: a stop under systemd. Does: leaves the sockets of local clients in the unit's file descriptor store
-// (sd_notify(3), FDSTORE=1), and takes them back at the next start. systemd closes them if none follows. Goes to:
+// (sd_notify(3), FDSTORE=1), and takes them back at the next start. systemd closes them if no start follows. Goes to:
 // nbd.Server.Resume.
 //
-// Beside the sockets lies one file in memory, with a JSON object of nbd.Suspended by the inode of the socket.
+// The store also holds one memfd with the clients' state: a JSON object that maps each socket's inode to its
+// nbd.Suspended.
 
-// The names in the store.
+// The names of our entries in systemd's file descriptor store.
 const (
 	keptSocket = "kept-client"
 	keptState  = "kept-state"
 )
 
 const (
-	// suspendWait bounds the requests in flight at a stop. A client that is still waiting is cut off.
+	// suspendWait bounds how long a stopping server waits for the requests in flight of the clients that it wants to
+	// keep connected. A client that is still waiting for a reply then is disconnected.
 	suspendWait = 2 * time.Second
 	// storeWait bounds each message to systemd.
 	storeWait = time.Second
 )
 
-// storeSize returns how many clients can be kept. systemd sets FDSTORE since version 254, and our unit before.
+// storeSize returns how many client sockets fit into systemd's file descriptor store, beside the file with their state.
+// systemd sets the variable FDSTORE since version 254; for older versions our unit file sets it.
 func storeSize() int {
 	n, err := strconv.Atoi(os.Getenv("FDSTORE"))
 	if err != nil || os.Getenv("NOTIFY_SOCKET") == "" {
@@ -45,7 +48,8 @@ func storeSize() int {
 	return max(0, n-1)
 }
 
-// keepClients suspends the local clients and stores them.
+// keepClients suspends the connections of local NBD clients and passes their sockets to systemd, so that the clients
+// stay connected across a restart.
 func (d *process) keepClients() {
 	if d.nbd == nil || storeSize() == 0 {
 		return
@@ -98,7 +102,7 @@ func inode(f *os.File) uint64 {
 	return st.Ino
 }
 
-// notifyWith sends systemd a message with a file.
+// notifyWith sends systemd an sd_notify message with the file descriptor of f attached.
 func notifyWith(text string, f *os.File) error {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err == nil {
@@ -114,7 +118,8 @@ func notifyWith(text string, f *os.File) error {
 	return nil
 }
 
-// awaitSystemd waits until systemd has read all messages. It ignores those of a process that has ended.
+// awaitSystemd waits until systemd has read all messages sent so far, because systemd ignores the messages of a process
+// that has exited.
 func awaitSystemd() error {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -130,8 +135,8 @@ func awaitSystemd() error {
 	return nil
 }
 
-// resumeClients continues the connections that the last process kept. Until it is called they stay in the store,
-// so they survive a start that fails.
+// resumeClients resumes the NBD connections that the previous process left in systemd's file descriptor store. The
+// sockets stay in the store until resumeClients is called, so they survive a start that fails.
 func (d *process) resumeClients(ctx context.Context, files []*os.File) {
 	if len(files) == 0 {
 		return
@@ -146,7 +151,7 @@ func (d *process) resumeClients(ctx context.Context, files []*os.File) {
 		}
 	}
 	d.notify("FDSTOREREMOVE=1\nFDNAME=" + keptState)
-	d.notify("FDSTOREREMOVE=1\nFDNAME=" + keptSocket) // or a client would not see its connection close
+	d.notify("FDSTOREREMOVE=1\nFDNAME=" + keptSocket) // or systemd's copy of a socket would keep it open after this server closes it
 	for _, f := range files {
 		s, ok := states[inode(f)]
 		s.Socket = f
@@ -161,8 +166,9 @@ func (d *process) resumeClients(ctx context.Context, files []*os.File) {
 	}
 }
 
-// takeState reads a file of states and empties it. If this process crashed before systemd had dropped the file,
-// the next one would otherwise continue in the middle of a request.
+// takeState adds the suspended connections in the file f to states, and empties the file. If this process crashed
+// before systemd had dropped the file, the next process would otherwise resume from outdated state, in the middle of a
+// request.
 func takeState(f *os.File, states map[uint64]nbd.Suspended) error {
 	var read map[uint64]nbd.Suspended
 	if err := errors.Join(json.NewDecoder(io.NewSectionReader(f, 0, math.MaxInt64)).Decode(&read), f.Truncate(0)); err != nil {

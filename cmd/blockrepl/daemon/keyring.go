@@ -23,13 +23,14 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: the configured key files, reloads and renewals. Does: holds the keys in use, and watches their ends.
-// Goes to: new TLS connections, the status and the events.
+// Comes from: the configured key files, reloads and renewals. Does: holds the TLS keys in use, and watches for the
+// expiry of their certificates. Goes to: new TLS connections, the status and the events.
 
 const (
-	// endsCheckEvery bounds the time between two looks at the certificates' ends, since the clock may be set.
+	// endsCheckEvery is the longest interval between two checks for expiring certificates. One long timer would not do,
+	// because the clock may be set.
 	endsCheckEvery = time.Minute
-	// endsRemindEvery is the interval at which the event about an ending certificate is repeated.
+	// endsRemindEvery is the interval at which the event about an expiring certificate is repeated.
 	endsRemindEvery = 24 * time.Hour
 )
 
@@ -47,7 +48,7 @@ func loadKeys(cfg *config.Config) (k keys, err error) {
 	return k, err
 }
 
-// keyring holds the keys in use: the configured ones, or the renewal that replaces them.
+// keyring holds the TLS keys in use: the configured ones, or the renewed certificate and key that replace them.
 type keyring struct {
 	cluster, id, data string
 	log               *slog.Logger
@@ -56,12 +57,12 @@ type keyring struct {
 	watcher           atomic.Pointer[jobs.Job] // nil before watch
 	clients           *admission
 
-	mu         sync.Mutex // one change at a time, until it is on disk and in use; no reader takes it
+	mu         sync.Mutex // held during a change of the keys, until it is on disk and in use; readers use active instead
 	configured keys
 	renewal    *cert.Renewal
-	pending    *ecdsa.PrivateKey // of the open signing request, which concurrent commands share
+	pending    *ecdsa.PrivateKey // the key of the unanswered signing request, which concurrent renewals share
 	nbd        *nbd.Server       // nil until attach
-	guard      *trust.Guard      // likewise
+	guard      *trust.Guard      // nil until attach
 }
 
 func newKeyring(cfg *config.Config, k keys, clients *admission, log *slog.Logger) *keyring {
@@ -87,7 +88,7 @@ func (r *keyring) peerTLS() *tls.Config {
 	return r.links.Config()
 }
 
-// attach makes s and guard follow the keys.
+// attach passes the current keys to the NBD server s and to guard, and does so again after each change of the keys.
 func (r *keyring) attach(s *nbd.Server, guard *trust.Guard) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -96,7 +97,8 @@ func (r *keyring) attach(s *nbd.Server, guard *trust.Guard) {
 	r.useLocked()
 }
 
-// configure replaces the configured keys that next has, and returns the keys of the configuration that changed.
+// configure replaces the configured TLS keys by those of next that are not nil. It returns the names of the settings
+// that changed, such as "nbd_tls.cert".
 func (r *keyring) configure(next keys) (changed []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -106,7 +108,8 @@ func (r *keyring) configure(next keys) (changed []string) {
 	return append(changedKeys("nbd_tls", was.clients, next.clients), changedKeys("peer_tls", was.peers, next.peers)...)
 }
 
-// changedKeys returns the keys of table that differ. It compares contents, because new files keep their paths.
+// changedKeys returns the names of the settings in a TLS section (table) whose certificates differ between was and is.
+// It compares the certificates and not their paths, because new files usually replace the old ones in place.
 func changedKeys(table string, was, is *cert.Keys) (changed []string) {
 	if is == nil {
 		return nil
@@ -127,7 +130,8 @@ func (r *keyring) useLocked() {
 		r.links.Set(k.peers)
 	}
 	if r.nbd != nil {
-		if err := r.nbd.SetTLS(k.clients.NBDTLS()); err != nil { // a reload keeps the mode, and so the keys that it needs
+		// Cannot fail: a reload never changes the TLS mode or drops the keys that it needs.
+		if err := r.nbd.SetTLS(k.clients.NBDTLS()); err != nil {
 			panic("blockrepl: bug: " + err.Error())
 		}
 	}
@@ -152,7 +156,8 @@ func (r *keyring) request() (q client.SigningRequest, err error) {
 	return r.now().peers.Request(r.pending)
 }
 
-// install stores the answer to request, and then uses it.
+// install checks the certificate that the CA has signed in answer to request, saves it on disk, and then starts using
+// it.
 func (r *keyring) install(signed *client.SignedCertificate) (*x509.Certificate, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -169,7 +174,7 @@ func (r *keyring) install(signed *client.SignedCertificate) (*x509.Certificate, 
 	return renewal.Cert, nil
 }
 
-// certificates lists those in use.
+// certificates returns the status of the TLS certificates in use.
 func (r *keyring) certificates() []client.CertificateStatus {
 	k := r.now()
 	list := cert.Ends(k.peers, k.clients, time.Now())
@@ -179,9 +184,10 @@ func (r *keyring) certificates() []client.CertificateStatus {
 	return list
 }
 
-// watch adds the job that emits an event when a certificate nears its end or passes it, and daily from then on.
+// watch adds the job that emits an event when a certificate is about to expire or has expired, and repeats the event
+// daily.
 func (r *keyring) watch(runner *jobs.Runner, emit func(client.StateChange)) {
-	var told map[string]time.Time // when each present note was last emitted
+	var told map[string]time.Time // when each current warning about a certificate was last emitted
 	r.watcher.Store(runner.Add(jobs.Kind{Name: "watch certificates", Routine: true}, func(context.Context) error {
 		list := r.certificates()
 		now := time.Now()

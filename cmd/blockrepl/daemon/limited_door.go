@@ -15,16 +15,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a certificate with a limit. Does: runs this server without peers, and sends its clients through package
-// limited. Nothing here protects the cluster; the other servers do that. Goes to: the exports, and the admin address.
+// Comes from: a server certificate that is limited to some volumes. Does: runs this server as a limited door (gateway)
+// without peers, and sends its clients through package limited. Nothing here protects the cluster; the other servers do
+// that. Goes to: the exports, and the admin address.
 
-// limit returns the limit in this server's certificate.
+// limit returns the volumes to which this server's certificate limits it.
 func (d *process) limit() cert.Limit {
 	l, _ := d.reloads.keys.now().peers.Limit()
 	return l
 }
 
-// becomeLimited takes the other servers out of o, and returns the way to reach them instead.
+// becomeLimited removes the other servers and the archive from o, so that this server starts as a door without links.
+// It returns the limited.Cluster through which the door reaches the servers instead.
 func (d *process) becomeLimited(o *server.Options) *limited.Cluster {
 	o.Door = true
 	o.Doors = nil
@@ -34,7 +36,7 @@ func (d *process) becomeLimited(o *server.Options) *limited.Cluster {
 		Data: d.cfg.Data, Version: d.version, Logger: d.log,
 		Addr:   func() client.Addr { return ownAddr(d.reloads.cfg.Load()) },
 		Check:  func(c *x509.Certificate) error { return d.server.Trust().Check(c) },
-		Revoke: func(r directory.Revocation) { _ = d.server.Directory().Put(r.Entry()) }, // it ignores an invalid one
+		Revoke: func(r directory.Revocation) { _ = d.server.Directory().Put(r.Entry()) }, // Put ignores an invalid revocation
 		Seeds: func() limited.Addresses {
 			all := limited.Addresses{}
 			for _, s := range d.reloads.cfg.Load().Servers {
@@ -44,10 +46,12 @@ func (d *process) becomeLimited(o *server.Options) *limited.Cluster {
 		}})
 }
 
-// ownPaths lists the requests that concern only the door itself.
+// ownPaths lists the admin routes that a limited door serves, because they concern only the door itself.
 var ownPaths = []string{"/v1/status", "/v1/events", "/v1/events/log", "/v1/moves", "/v1/jobs", "/metrics", configPath, restartPath, client.ReconnectPath, requestPath, installPath}
 
-// limitedCommands answers with the status of the door's volumes, and explains why it gives no commands.
+// limitedCommands wraps the admin handler of a limited door. It answers a request for the cluster's status with the
+// status of the door's volumes, passes the routes in ownPaths to next, and refuses all other requests with an
+// explanation.
 func (d *process) limitedCommands(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch q := r.URL.Query(); {

@@ -15,10 +15,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a limited door on another host. Does: adapts this server to package limited. Goes to: the exports and
-// the survey.
+// Comes from: a limited door (a gateway for some volumes) on another host. Does: adapts this server to package limited.
+// Goes to: the exports and the poll of the servers' status.
 
-// doorShare is the part of a server's tunnels that one limited door may take, as a divisor.
+// doorShare limits one limited door to 1/doorShare of the tunnels that this server accepts.
 const doorShare = 4
 
 // limitedHost implements limited.Server.
@@ -33,7 +33,9 @@ func (d *process) limitedDoors() []client.ServerStatus {
 	return d.server.Trust().AddSilentDoors(d.doors.Doors())
 }
 
-// guest implements server.Options.Guest. It runs in a goroutine of the links, which a stop waits for.
+// guest implements server.Options.Guest. It takes a connection to the peer address that is not from a peer, and passes
+// it to the host of limited doors or to the remote admin listener. It must not block, because a stop waits for the
+// calling goroutine.
 func (d *process) guest(conn net.Conn) {
 	t, ok := conn.(*tls.Conn)
 	if !ok || t.ConnectionState().NegotiatedProtocol != cert.DoorProtocol {
@@ -45,7 +47,7 @@ func (d *process) guest(conn net.Conn) {
 		if d.server.Host().Jobs.Go(func(ctx context.Context) { d.doors.Serve(ctx, t) }) {
 			return
 		}
-	default: // the door asks another server
+	default: // this server is still starting, so the door has to ask another one
 	}
 	t.NetConn().Close()
 }
@@ -115,7 +117,8 @@ func isLimited(q *client.InviteRequest) bool {
 	return is
 }
 
-// joinLimited completes the report for a limited door, which does not become one of the cluster's servers.
+// joinLimited records the certificate of a limited door that joins, and fills in the answer out. Such a door does not
+// become one of the cluster's servers.
 func (r *reloader) joinLimited(ctx context.Context, q *client.InviteRequest, out *client.JoinReport) error {
 	id, err := record.ParseServerID(q.Server)
 	if err == nil {
@@ -130,7 +133,8 @@ func (r *reloader) joinLimited(ctx context.Context, q *client.InviteRequest, out
 	out.Addr = client.Addr(q.Addr)
 	out.Keys = q.Keys
 	cfg := *r.cfg.Load()
-	// none of the door's business; the members check permissions
+	// Withhold these settings from the door, which does not need them: the volumes' members check the clients'
+	// permissions.
 	cfg.Hook = config.Hook{}
 	cfg.Archive = config.Archive{}
 	cfg.NBDTLS.Clients = nil

@@ -29,7 +29,7 @@ type listeners struct {
 	mu   sync.Mutex
 	list []listener
 
-	kept []*os.File // by the last process, for resumeClients
+	kept []*os.File // the client sockets and state that the previous process left with systemd, for resumeClients
 }
 
 // openListeners opens all addresses or none. Sockets from systemd with FileDescriptorName "admin" or
@@ -51,7 +51,8 @@ func openListeners(ctx context.Context, cfg *config.Config) (*listeners, error) 
 	return l, nil
 }
 
-// take adds a file that systemd has passed.
+// take adds a file descriptor that systemd has passed: a listening socket, or a file that the previous process left for
+// resumeClients.
 func (l *listeners) take(f *os.File) error {
 	service := f.Name()
 	switch service {
@@ -65,8 +66,8 @@ func (l *listeners) take(f *os.File) error {
 	default:
 		service = "nbd"
 	}
-	defer f.Close()                                 // the listener has its own
-	if ln, err := net.FileListener(f); err == nil { // others, such as datagram sockets, are ignored
+	defer f.Close()                                 // net.FileListener duplicates the descriptor
+	if ln, err := net.FileListener(f); err == nil { // files that are not listeners, such as datagram sockets, are ignored
 		l.list = append(l.list, listener{ln, service, ""})
 	}
 	return nil

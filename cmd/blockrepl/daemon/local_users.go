@@ -28,9 +28,9 @@ import (
 // refusedRequestMax bounds the bytes that are read of a refused request.
 const refusedRequestMax = 64 << 10
 
-// localUsers holds the rules of the ports on loopback.
+// localUsers decides which users of this host may connect to the server's TCP ports on loopback.
 type localUsers struct {
-	rules map[string]loopback.Rule // by service; one without a rule is open to all
+	rules map[string]loopback.Rule // by service; a service without a rule is open to all users
 	log   *slog.Logger
 	now   func() replica.Time
 	lines loglimit.Lines
@@ -66,7 +66,8 @@ func (u *localUsers) guard(ln listener) net.Listener {
 	})
 }
 
-// checkKept applies the rule to a client that the last process kept, perhaps under another configuration.
+// checkKept returns an error if the user behind an NBD socket that the previous process left open may not connect. The
+// check is repeated because the configuration may have changed.
 func (u *localUsers) checkKept(ctx context.Context, socket *os.File) error {
 	rule, ok := u.rules["nbd"]
 	if !ok {
@@ -103,7 +104,7 @@ func refuseRequest(conn net.Conn, e *client.CommandError) {
 		return
 	}
 	_, _ = io.Copy(io.Discard, q.Body) // unread data would reset the connection ahead of the answer
-	body, _ := json.Marshal(e)         // strings only
+	body, _ := json.Marshal(e)         // cannot fail: e holds only strings
 	r := http.Response{StatusCode: http.StatusForbidden, ProtoMajor: 1, ProtoMinor: 1, Close: true,
 		Header: http.Header{"Content-Type": {"application/json"}}, ContentLength: int64(len(body)), Body: io.NopCloser(bytes.NewReader(body))}
 	_ = r.Write(conn) // fails only if the client has left

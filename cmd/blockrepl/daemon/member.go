@@ -24,11 +24,11 @@ import (
 // Comes from: a client of this server or of another server's door. Does: applies this server's permissions, and
 // connects the client to the local copy. Goes to: disk.go and export_snapshot.go.
 
-// backend serves this server's own copies.
+// backend connects clients to the copies of volumes that this server holds.
 type backend struct {
 	server    *server.Server
 	admission *admission
-	config    func() *config.Config // the active one
+	config    func() *config.Config // returns the active configuration
 	about     string                // "cluster lab, server a"
 }
 
@@ -106,7 +106,7 @@ func (m *backend) Connect(ctx context.Context, r *door.Request, c door.Client) (
 		return nil, opened, err
 	}
 	opened.Layout, _ = link.Layout(ctx) // if the volume's loop hangs, the door keeps the layout that it has
-	if !r.Via.IsZero() {                // exports registers this server's own clients
+	if !r.Via.IsZero() {                // a client of this server's own door is already registered, by exports.register
 		if err := m.admission.enter(ctx, &session{Request: r, client: c, writes: !opened.Info.ReadOnly}); err != nil {
 			return nil, opened, errors.Join(err, link.Close())
 		}
@@ -143,7 +143,8 @@ func (m *backend) open(ctx context.Context, r *door.Request, c door.Client) (*di
 	return d, about, nil
 }
 
-// openDirect is open for a client that passes no door. It commits a takeover, which a door does itself.
+// openDirect is like open, for a client that connects without a door (gateway). If the client takes the volume over
+// from another client, openDirect commits that takeover, as a door otherwise would.
 func (m *backend) openDirect(ctx context.Context, r *door.Request, c door.Client) (*disk, nbd.Info, error) {
 	d, info, err := m.open(ctx, r, c)
 	if err != nil || !d.conn.Claims() {
@@ -155,13 +156,14 @@ func (m *backend) openDirect(ctx context.Context, r *door.Request, c door.Client
 	return d, info, nil
 }
 
-// flowOf returns a new connection's way through the volume's limits. A backup may have the identity of the machine
-// whose disk it reads, so the kind of export also tells clients apart.
+// flowOf returns the throttle.Flow through which a new connection is subject to the volume's rate limits. The flow's
+// name includes the kind of export, because a backup program may have the same identity as the machine whose disk it
+// reads.
 func flowOf(v *volume.Volume, r *door.Request) *throttle.Flow {
 	return v.Throttle().NewFlow(r.Route, fmt.Sprintf("%s past=%t stale=%t read-only=%t", r.Identity, r.Export.At != "", r.Export.Stale, r.Export.ReadOnly))
 }
 
-// currentLayout returns where the volume is according to this server.
+// currentLayout returns the volume's master and copies, as far as this server knows them.
 func currentLayout(ctx context.Context, v *volume.Volume) (door.Layout, error) {
 	status, err := v.StatusSoon(ctx)
 	return layoutOf(&status), clientError(err)
@@ -214,15 +216,16 @@ func (m *backend) info(v *volume.Volume, size int64, readOnly, stale bool) nbd.I
 		// all. Only a stale=ok connection may read older data.
 		MultiConn:    !stale,
 		WriteThrough: true,
-		// A zero is a record without payload, so its speed depends only on the local image.
+		// A request to write zeroes becomes a record without payload, so its speed depends only on the local image.
 		FastZero: v.FastZero(),
-		AsksGone: true, // the volume checks liveness once per batch
+		AsksGone: true, // the volume itself checks, once per batch of writes, that the client is still connected
 	}
 }
 
 // clientError translates errors of package server into those of package nbd.
 func clientError(err error) error {
-	// The past may come from a peer, whose loss is no error of the client's.
+	// Hang up instead of failing the request if a peer is lost, because a snapshot's blocks may be read from a peer and
+	// its loss is not the client's fault.
 	_, unreachable := errors.AsType[*relay.UnreachableError](err)
 	_, silent := errors.AsType[*relay.NoReplyError](err)
 	if unreachable || silent || errors.Is(err, volume.ErrAborted) || errors.Is(err, volume.ErrStopped) {

@@ -30,7 +30,7 @@ import (
 // One goroutine, launched by start, runs reloads sequentially. It changes nothing after its context is
 // cancelled.
 type reloader struct {
-	load   func() (*config.Config, error) // the same file, flags and environment, checked
+	load   func() (*config.Config, error) // reads and validates the configuration from the same file, flags and environment as at startup
 	notify func(state string)             // notifies systemd
 	log    *slog.Logger
 	level  *slog.LevelVar
@@ -38,7 +38,7 @@ type reloader struct {
 	admission *admission
 	limited   bool // this is a limited door, which must not add the configured servers as peers
 	keys      *keyring
-	// Set before start.
+	// The fields from server to serve must be set before start is called.
 	server *server.Server
 	api    *admin.API
 	hook   *hook.Runner
@@ -46,8 +46,9 @@ type reloader struct {
 	serve  func(listener) // starts accepting on a new listener
 
 	invited invitations
-	cfg     atomic.Pointer[config.Config] // settings that need a restart keep their initial values; only the goroutine writes it
-	done    chan struct{}                 // closed when the goroutine has ended
+	// The active configuration, with the initial values of settings that need a restart; only reloads write it.
+	cfg  atomic.Pointer[config.Config]
+	done chan struct{} // closed when the goroutine has ended
 }
 
 // newReloader returns a reloader with cfg active.
@@ -67,7 +68,7 @@ func newReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, loa
 
 // start reloads on each signal until ctx is cancelled. hups buffers one signal that arrives during a reload.
 func (r *reloader) start(ctx context.Context, hups <-chan os.Signal) {
-	go func() { // ends with ctx; wait waits for it
+	go func() { // ends with ctx; the method wait waits for this goroutine
 		defer close(r.done)
 		for {
 			select {
@@ -93,7 +94,8 @@ func (r *reloader) wait() {
 	}
 }
 
-// reload reads everything before it changes anything.
+// reload reads and validates the configuration and its key files, and only then applies it, so that an error changes
+// nothing.
 func (r *reloader) reload(ctx context.Context) {
 	r.notify(systemd.SdNotifyReloading + "\n" + systemd.SdNotifyMonotonicUsec())
 	next, err := r.read(ctx)
@@ -151,7 +153,7 @@ func (r *reloader) usesImage(image string) bool {
 			return true
 		}
 		if _, onDisk := disks.Linked(path); onDisk {
-			continue // its disk may hang
+			continue // do not stat an image on a separate disk, which may hang
 		}
 		if own, err := os.Stat(path); err == nil && statErr == nil && os.SameFile(st, own) {
 			return true
@@ -164,7 +166,7 @@ func (r *reloader) usesImage(image string) bool {
 // changed.
 func (r *reloader) apply(ctx context.Context, next *candidate) error {
 	now := *r.cfg.Load()
-	changed, err := r.move(ctx, &now, next.Config) // first: an address may be in use
+	changed, err := r.move(ctx, &now, next.Config) // first, because it can still fail: an address may be in use
 	if err != nil {
 		return err
 	}
@@ -225,7 +227,8 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 	return nil
 }
 
-// changeVolumes creates the volumes of new tables and returns their keys.
+// changeVolumes creates the volumes of the new [[volume]] sections in next, and returns their configuration keys, such
+// as "volume.db".
 func (r *reloader) changeVolumes(now, next *config.Config) (changed []string) {
 	o := next.ServerOptions(nil, r.log)
 	ctx, cancel := context.WithTimeout(context.Background(), volumeStatusWait)

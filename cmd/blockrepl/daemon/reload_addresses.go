@@ -88,7 +88,7 @@ func (r *reloader) move(ctx context.Context, now, next *config.Config) (changed 
 	return changed, nil
 }
 
-// movePeers is move for the peer addresses.
+// movePeers is the part of move that handles this server's peer address and the addresses of the other servers.
 func (r *reloader) movePeers(ctx context.Context, now, next *config.Config) (changed []string, err error) {
 	if next.Peers != now.Peers {
 		if err := r.server.Host().Links.Listen(ctx, string(next.Peers)); err != nil {

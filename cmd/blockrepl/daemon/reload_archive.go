@@ -15,10 +15,12 @@ import (
 // Comes from: a reload. Does: opens the archive of the new configuration, and refuses a wrong key. Goes to: package
 // archiver.
 
-// keyCheckWait bounds the check of a key. A store that does not answer must not prevent a reload.
+// keyCheckWait bounds how long a reload reads the archive to check its encryption key, because an archive that does not
+// answer must not prevent a reload.
 const keyCheckWait = 15 * time.Second
 
-// readArchive returns the settings in force if neither the table nor the key has changed.
+// readArchive returns the archive options of next, or an error if the key does not fit the archive. It returns the
+// options already in use if neither the [archive] section nor the key has changed.
 func (r *reloader) readArchive(ctx context.Context, next *config.Config) (*archiver.Options, error) {
 	o, err := next.Archive.Options()
 	if err != nil || o == nil || r.limited {

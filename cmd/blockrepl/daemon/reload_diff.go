@@ -21,8 +21,8 @@ type unapplied struct {
 	command []string // volume settings, each with the command that changes it
 	created []string // volume settings that cannot be changed to the file's value
 	members []string // messages about volumes whose members differ from the file
-	ignored []string // messages about the tables of removed or renamed volumes, which changeVolumes logs at a reload
-	deletes string   // what a reload would delete, or ""
+	ignored []string // messages about the sections of removed or renamed volumes, which changeVolumes logs at a reload
+	deletes string   // a warning about the backups that a reload would delete, or ""
 
 	file *config.Config // the newly read configuration
 }
@@ -70,7 +70,8 @@ func (l *unapplied) lines() (lines []string) {
 	return slices.Concat(lines, l.members, l.ignored)
 }
 
-// backupsDeletedBy describes the backups that go if the settings of an archive change from was to next, or returns "".
+// backupsDeletedBy describes the backups that are deleted if the archive's retention changes from was to next, or
+// returns "".
 func backupsDeletedBy(was, next *config.Archive) string {
 	keepsLess := was.Keep == 0 || next.Keep < was.Keep || next.KeepBases < was.KeepBases
 	if next.URL == "" || next.URL != was.URL || next.Keep == 0 || !keepsLess {
@@ -89,7 +90,8 @@ func findUnapplied(ctx context.Context, running, next *config.Config, has volume
 	l := unapplied{file: next, deletes: backupsDeletedBy(&running.Archive, &next.Archive)}
 	l.restart = differing("", reflect.ValueOf(*running), reflect.ValueOf(*next))
 	if running.FixedTimeout != next.FixedTimeout && running.PeerTimeout == next.PeerTimeout && next.PeerTimeout == config.Default().PeerTimeout {
-		l.restart = append(l.restart, "peer_timeout") // writing the default into the file changes the wait for a silent host
+		// Adding or removing the key changes the wait for a silent host, even with the default value.
+		l.restart = append(l.restart, "peer_timeout")
 	}
 	l.restart = append(l.restart, fixedAddresses(running, next)...)
 	if running.NBDTLS.Mode != next.NBDTLS.Mode {
@@ -112,7 +114,7 @@ func findUnapplied(ctx context.Context, running, next *config.Config, has volume
 		}
 		if i := indexOf(was, v.Name); i >= 0 {
 			l.volume(running.ID, running.Data, was[i], v, created(has(ctx, v.Name)))
-		} else if st := created(has(ctx, v.Name)); st != nil { // created by command
+		} else if st := created(has(ctx, v.Name)); st != nil { // the volume is new in the file, but a command has already created it
 			l.volume(running.ID, running.Data, v, v, st)
 		} // otherwise the reload creates it
 	}
@@ -123,7 +125,8 @@ func findUnapplied(ctx context.Context, running, next *config.Config, has volume
 var comparedElsewhere = []string{"nbd", "admin", "metrics", "peers", "insecure", "nbd_tls", "peer_tls", "server", "volume", "disk", "log_level", "host",
 	"certificates", "hook", "balance", "place", "tags", "moves_per_server", "moves_per_cluster", "overcommit", "archive"}
 
-// differing returns the keys whose values differ between two tables.
+// differing returns the TOML keys whose values differ between two configuration structs, except those in
+// comparedElsewhere.
 func differing(prefix string, a, b reflect.Value) (keys []string) {
 	for i := range a.NumField() {
 		key, _, _ := strings.Cut(a.Type().Field(i).Tag.Get("toml"), ",")
@@ -161,7 +164,8 @@ func created(st *client.VolumeStatus) *client.VolumeStatus {
 	return st
 }
 
-// volume compares a volume that is in both configurations.
+// volume adds to l the settings in next, a volume's section of the new file, that a reload would not apply. was is the
+// section in the running configuration, and has is the volume's status or nil.
 func (l *unapplied) volume(self, data string, was, next config.Volume, has *client.VolumeStatus) {
 	key := func(name string) string { return "volume." + next.Name + "." + name }
 	if has == nil { // not created yet; creation will use the configuration from startup
@@ -171,18 +175,18 @@ func (l *unapplied) volume(self, data string, was, next config.Volume, has *clie
 	if was.ImagePath(data) != next.ImagePath(data) {
 		l.restart = append(l.restart, key("image"))
 	}
-	if size := int64(next.Size); has.SizeBytes == 0 { // a witness does not know
+	if size := int64(next.Size); has.SizeBytes == 0 { // a witness holds no data, and does not know the size
 	} else if size > has.SizeBytes {
 		l.command = append(l.command, fmt.Sprintf("%s: blockrepl volume resize %s %s", key("size"), next.Name, next.Size))
 	} else if size < has.SizeBytes {
-		l.created = append(l.created, fmt.Sprintf("%s (has %s)", key("size"), config.Size(has.SizeBytes))) // it never shrinks
+		l.created = append(l.created, fmt.Sprintf("%s (has %s)", key("size"), config.Size(has.SizeBytes))) // a volume never shrinks
 	}
 	wanted := next.Values()
 	now := option.OfStatus(has)
 	if next.Keep.Sectors() == config.Size(has.KeepBytes).Sectors() { // servers before 0.2.0 did not round 100MB to sectors
 		delete(wanted, option.Keep)
 	}
-	if wanted[option.History] == option.Off { // the example file has always had that line
+	if wanted[option.History] == option.Off { // not worth a warning: the example file has always turned history off
 		delete(wanted, option.History)
 	}
 	for _, name := range option.Names(option.Settable) {

@@ -18,8 +18,8 @@ import (
 
 const configPath = "/v1/config"
 
-// fixedTimeoutNote begins the configuration of a server whose operator has set peer_timeout. The keys cannot show
-// that, because they include the defaults.
+// fixedTimeoutNote is the first line of the configuration that a server reports if its operator has set peer_timeout.
+// The TOML itself cannot show that, because it also lists the keys that have their default value.
 const fixedTimeoutNote = "# peer_timeout is set\n"
 
 // handler adds the configuration, invite and join endpoints to next. The configuration contains no secrets,
@@ -42,7 +42,7 @@ func (r *reloader) handler(next http.Handler) http.Handler {
 	return mux
 }
 
-// encodeRunning writes what decodeRunning reads.
+// encodeRunning writes the running server's configuration as TOML, for decodeRunning.
 func encodeRunning(w io.Writer, c *config.Config) error {
 	if c.FixedTimeout {
 		if _, err := io.WriteString(w, fixedTimeoutNote); err != nil {

@@ -108,7 +108,7 @@ func permitted(cluster string, guard *trust.Guard, next http.Handler, log *slog.
 			admin.Refuse(w, e.Error(), e.Next())
 			return
 		}
-		if r.URL.Path != client.RevocationsPath { // admins may revoke their own, and need the answer
+		if r.URL.Path != client.RevocationsPath { // an admin who revokes their own certificate must still get the answer
 			defer guard.Track(conn.cert, func(error) { conn.abort() })()
 		}
 		if r.URL.Path == client.JoinPath || r.URL.Path == client.PlanJoinPath { // authenticated by token instead
@@ -128,7 +128,7 @@ func permitted(cluster string, guard *trust.Guard, next http.Handler, log *slog.
 	})
 }
 
-// abort closes the connection without a TLS goodbye, which could block.
+// abort closes the connection without sending the TLS close_notify alert, which could block.
 func (c remoteConn) abort() { _ = c.Conn.(*tls.Conn).NetConn().Close() }
 
 // authorize returns the reason for rejecting the request and advice, or empty strings if holder may make it.
@@ -155,7 +155,8 @@ func authorize(cluster string, holder client.Holder, r *http.Request) (why, way 
 var (
 	views       = []string{"status", "report", "events", "events/log", "volumes", "exports", "moves", "config", "dependents", "archive", "archive/verify", "revocations"}
 	volumeViews = []string{"journal", "journal/info", "journal/verify", "bookmarks", "diff", "presence"}
-	// These parameters return what clients have written, or make the server open a place or key of the caller's choice.
+	// adminParameters are the query parameters that a viewer may not use, because they return the data that clients
+	// have written, or make the server open an archive or key file of the caller's choice.
 	adminParameters = []string{"data", "raw", "url", "key"}
 )
 

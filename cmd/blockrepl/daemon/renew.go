@@ -22,27 +22,29 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: `blockrepl cert renew`. Does: carries each step to its server: over the link or, since an ended
-// certificate opens none, over a connection for this purpose only. Goes to: that server's keyring.
+// Comes from: `blockrepl cert renew`. Does: forwards each step of a renewal to the server that is renewed: over the
+// peer link or, because an expired certificate opens no link, over a connection for this purpose only. Goes to: that
+// server's keyring.
 
-// The steps, at the server that is renewed. Neither has an effect without the CA's key.
+// The routes of a renewal's two steps, at the server that is renewed: fetch a signing request, then install the signed
+// certificate. Neither has an effect unless the caller has the CA's key.
 const (
 	requestPath = "/v1/certificate/request"
 	installPath = "/v1/certificate/install"
 )
 
 const (
-	// renewWait bounds one step at one server.
+	// renewWait bounds one step of a certificate's renewal at one server.
 	renewWait = 10 * time.Second
-	// renewBytesMax bounds a step's request and its answer.
+	// renewBytesMax bounds the body of a renewal's HTTP request and of its answer.
 	renewBytesMax = 1 << 16
 )
 
-// renewals serves the steps of renewals.
+// renewals serves the admin routes for renewing the certificates of servers.
 type renewals struct {
 	keys    *keyring
 	server  *server.Server
-	offline bool // it dials no server that has no link
+	offline bool // if set, a server to which there is no link is not dialled; for Embed
 }
 
 func (n *renewals) register(api *admin.API) {
@@ -53,7 +55,8 @@ func (n *renewals) register(api *admin.API) {
 	api.Handle("POST /v1/certificates/{server}/install", n.step(n.carry(installPath)))
 }
 
-// step adapts a function to HTTP.
+// step returns the HTTP handler for one step of a renewal. The handler passes the request's body to do, and replies
+// with the result as JSON or with a refusal.
 func (n *renewals) step(do func(*http.Request, []byte) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if n.keys.links == nil {
@@ -94,7 +97,7 @@ func (n *renewals) install(r *http.Request, body []byte) (any, error) {
 	return struct{}{}, nil
 }
 
-// carry returns the step that passes a request on to path at the server that it names.
+// carry returns a step of a renewal that forwards the request to path at the server named in the request's URL.
 func (n *renewals) carry(path string) func(*http.Request, []byte) (any, error) {
 	return func(r *http.Request, body []byte) (any, error) {
 		to, err := record.ParseServerID(r.PathValue("server"))
@@ -123,7 +126,8 @@ func (n *renewals) carry(path string) func(*http.Request, []byte) (any, error) {
 	}
 }
 
-// checkApplicant refuses a signing request with a revoked certificate, whose holder a renewal would let back in.
+// checkApplicant refuses a signing request from a server whose certificate is revoked, because a renewal would let that
+// server back into the cluster.
 func (n *renewals) checkApplicant(ctx context.Context, request []byte) error {
 	var q client.SigningRequest
 	if err := json.Unmarshal(request, &q); err != nil {
@@ -136,7 +140,8 @@ func (n *renewals) checkApplicant(ctx context.Context, request []byte) error {
 	return n.server.Trust().Admit(ctx, chain[0])
 }
 
-// recordDoor tells the cluster which certificate a limited door has installed, since that cannot announce it.
+// recordDoor tells the cluster which certificate a limited door (gateway) has installed, because such a door has no
+// links over which to announce it.
 func (n *renewals) recordDoor(ctx context.Context, id record.ServerID, answer []byte) error {
 	var signed client.SignedCertificate
 	if err := json.Unmarshal(answer, &signed); err != nil {
@@ -152,7 +157,7 @@ func (n *renewals) recordDoor(ctx context.Context, id record.ServerID, answer []
 // limitedDoor returns the address of the limited door with that id, or "".
 func (n *renewals) limitedDoor(id record.ServerID) string { return n.server.Trust().DoorAddr(id) }
 
-// post sends a step to a server to which there is no link.
+// post sends a step of a renewal to a server to which there is no link, over a new TLS connection.
 func (n *renewals) post(ctx context.Context, to record.ServerID, path string, body []byte) (answer json.RawMessage, err error) {
 	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return n.dial(ctx, to) }}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://blockrepl"+path, bytes.NewReader(body))
@@ -161,7 +166,8 @@ func (n *renewals) post(ctx context.Context, to record.ServerID, path string, bo
 	}
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := transport.RoundTrip(req)
-	if _, refused := errors.AsType[*trust.RefusedError](err); err != nil && !refused && n.limitedDoor(to) != "" { // the usual advice would give it a certificate without its limit
+	// The advice of unreached would give a limited door an unlimited certificate.
+	if _, refused := errors.AsType[*trust.RefusedError](err); err != nil && !refused && n.limitedDoor(to) != "" {
 		return nil, &client.CommandError{Text: "the door does not answer: " + err.Error(), Next: trust.DoorAdvice(to.String())}
 	}
 	if err != nil {
@@ -174,7 +180,7 @@ func (n *renewals) post(ctx context.Context, to record.ServerID, path string, bo
 		return answer, err
 	}
 	refusal := &client.CommandError{Text: "it answered " + resp.Status}
-	_ = text.Decode(refusal) // the status says enough
+	_ = text.Decode(refusal) // if the body is no refusal, the HTTP status says enough
 	return nil, refusal
 }
 
@@ -190,7 +196,7 @@ func unreached(to record.ServerID, err error) error {
 		Next: fmt.Sprintf("make its certificate with `blockrepl cert create --for-server %s=HOST`, install that on its host, and reload it", to)}
 }
 
-// dial tries each address of a server.
+// dial opens a TLS connection for a renewal to the first address at which the server answers with a valid certificate.
 func (n *renewals) dial(ctx context.Context, to record.ServerID) (conn net.Conn, err error) {
 	err = fmt.Errorf("server %s has no address", to)
 	addrs := n.server.Host().Links.Addresses(to)

@@ -18,8 +18,8 @@ import (
 
 const restartPath = "/v1/dependents"
 
-// serveRestart lists the clients on this host that cannot be kept, and that show neither by a token nor by an
-// option that they reconnect.
+// serveRestart lists the clients on this host that a restart may disconnect for good: systemd cannot keep their sockets
+// open, and they have neither a token nor the export option "reconnects" to show that they reconnect.
 func (a *admission) serveRestart(w http.ResponseWriter, _ *http.Request) {
 	names := []string{}
 	slots := storeSize()

@@ -26,15 +26,16 @@ import (
 const (
 	// sizeMin leaves space for ext4's journal.
 	sizeMin = 16 << 20
-	// copyBytes is the largest write of a new file system.
+	// copyBytes is the largest write with which a new file system is copied to its volume.
 	copyBytes  = 4 << 20
 	blockBytes = 4096
 )
 
-// allowed selects the options that fit a volume with ext4, of which the plugin makes many.
+// allowed selects the volume options that the plugin accepts. It excludes shared, because one host mounts ext4 at a
+// time, and image.
 var allowed = option.Except(option.Shared, option.Image)
 
-// wish is what `docker volume create` asks for.
+// wish holds the size and the options that `docker volume create` asks for.
 type wish struct {
 	sizeBytes int64 // 0 if no size is given
 	option.Input
@@ -70,7 +71,7 @@ func (p *plugin) Create(ctx context.Context, r *volume.CreateRequest) error {
 		if err != nil {
 			return err
 		}
-		for _, warning := range w.Warnings { // Docker's protocol has no place for them
+		for _, warning := range w.Warnings { // only logged, because Docker's protocol cannot return warnings
 			p.Log.Warn("an option may be mistyped", "volume", Prefix+r.Name, "warning", warning)
 		}
 		return p.withLock(ctx, r.Name, func(*slot) error { return p.createMissing(ctx, r.Name, &w) })
@@ -78,7 +79,8 @@ func (p *plugin) Create(ctx context.Context, r *volume.CreateRequest) error {
 }
 
 func (p *plugin) createMissing(ctx context.Context, name string, w *wish) error {
-	// Low limits could make the formatting outlast the request, and a snapshot of an empty volume is of no use.
+	// Set some options only after formatting, because low rate limits could make the formatting outlast the request,
+	// and a snapshot of an empty volume is of no use.
 	now, later := w.Values.Split(option.IsEarly)
 	q := client.CreateRequest{SizeBytes: w.sizeBytes}
 	option.Fill(&q, now)
@@ -98,12 +100,12 @@ func (p *plugin) createMissing(ctx context.Context, name string, w *wish) error 
 		return err
 	}
 	p.seen.change(func(uuids map[string]string) { uuids[name] = "" })
-	_, _ = p.learnOf(ctx, name, "") // or the next survey finds the uuid
+	_, _ = p.learnOf(ctx, name, "") // if this fails, the next poll finds the volume's uuid
 	return nil
 }
 
-// create formats a volume under a name that only this host uses, and then renames it. No host ever sees it half made.
-// The cluster refuses the name if another volume has it, even an unreachable one.
+// create formats a volume under a scratch name that only this host uses, and then renames it, so that no host ever sees
+// a half-made volume. The cluster refuses the final name if another volume has it, even an unreachable one.
 func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest, later option.Values) error {
 	scratch := "docker-" + p.state.id + "." + name
 	if err := p.discard(ctx, scratch); err != nil { // left by a crash
@@ -118,7 +120,8 @@ func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest
 		_, err = p.Admin.ByID(made.UUID).Set(ctx, scratch, later.Set())
 	}
 	if err == nil {
-		// The name is refused while another host is taking it, and that host may yet fail.
+		// Retry the rename while no volume has the name, because the cluster also refuses a name that another host is
+		// just taking, and that host may yet fail.
 		err = retryBriefly(ctx, func() (again bool, err error) {
 			if _, err = p.Admin.ByID(made.UUID).Rename(ctx, scratch, client.RenameRequest{To: Prefix + name}); err == nil {
 				return false, nil
@@ -142,7 +145,8 @@ func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest
 // discard removes a scratch volume, if it exists.
 func (p *plugin) discard(ctx context.Context, scratch string) error {
 	list, err := p.Admin.VolumesOf(ctx, scratch)
-	// A renamed volume answers to its old name for a while, so only the list is proof of a scratch volume.
+	// Remove the volume only if the list shows it under the scratch name, because a renamed volume still answers to its
+	// old name for a while.
 	if i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == scratch }); err == nil && i >= 0 {
 		_, err = p.Admin.ByID(list.Volumes[i].UUID).Remove(ctx, scratch, client.RemoveRequest{Force: true})
 	}
@@ -171,7 +175,7 @@ func (p *plugin) format(ctx context.Context, scratch string, sizeBytes int64) er
 	return copyImage(disk.WithContext(ctx), image)
 }
 
-// makeExt4 makes a file system that holds the file for the owner sector.
+// makeExt4 formats image as ext4, with ownerFile in its root. That file will name the host that has the volume mounted.
 func makeExt4(ctx context.Context, image *os.File) error {
 	root, err := os.MkdirTemp("", "blockrepl-docker-")
 	if err != nil {

@@ -44,7 +44,8 @@ func (p *plugin) keep(device, name string, rec *record) *attacher {
 	return k
 }
 
-// lost reports whether the servers have barred the ended attacher's client.
+// lost reports whether the attacher ended because the servers refuse its client name. Call it only after done is
+// closed.
 func (k *attacher) lost() bool { return k.err != nil && term.AsFailure(k.err).Code == term.ExitRefused }
 
 // stopAttacher ends the attacher, if any, and waits for it.
@@ -78,7 +79,8 @@ func (p *plugin) attachFree(ctx context.Context, s *slot, name string, rec *reco
 		if err == nil {
 			return false, fmt.Errorf("attach %s: %w", device, context.Cause(ctx))
 		}
-		// Another program may have taken the device, or another host may be finding out that the volume has an owner.
+		// Retry if another program has taken the device first, or if the volume refused this client: another host may
+		// be connected briefly, only to find out that the volume has an owner.
 		return errors.Is(err, unix.EBUSY) || term.AsFailure(err).Code == term.ExitRefused, err
 	})
 }

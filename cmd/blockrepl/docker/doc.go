@@ -2,7 +2,7 @@
 //
 // The Docker volume "data" is the volume "docker.data". It holds ext4, whose directory "data" the containers see.
 //
-//	plugin.go  the socket, and each volume's turn; routes.go the protocol
+//	plugin.go  the socket, and each volume's lock; routes.go the protocol
 //	volumes.go finds, lists and removes volumes; seen.go remembers them
 //	create.go  options, and the new file system
 //	owner.go   the sector, in the volume, that names the host that has it mounted

@@ -11,16 +11,16 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
-// A release lasts as long as the kernel writes out the file system, which can be longer than Unmount may take. So the
-// next host waits instead. It tells a release from a mount in use by a read-only connection that the releasing host
-// holds open, and that ends if that host dies. A mark in the owner sector would not do: writing it takes the volume
-// from the device, which is still writing.
+// Releasing a volume lasts as long as the kernel writes out the file system, which can be longer than Unmount may take.
+// So Unmount returns early, and the next host that mounts the volume waits. That host can tell a release from a mount
+// in use because the releasing host holds a read-only connection open, which ends if the releasing host dies. A flag in
+// the owner sector would not do, because writing it would take the volume from the device, which is still writing.
 
-// releasingClient is the client name of that connection.
+// releasingClient is the client name of the read-only connection that a host holds open while it releases a volume.
 const releasingClient = "docker-releasing"
 
-// startRelease releases a volume that has no users, and closes the returned channel after the attempt. The sweep
-// finishes what is left.
+// startRelease releases a volume that has no users in the background, and closes the returned channel after the
+// attempt. If the attempt fails, the periodic sweep finishes the release.
 func (p *plugin) startRelease(t target) <-chan struct{} {
 	done := make(chan struct{})
 	p.tasks.Go(func() {
@@ -33,12 +33,14 @@ func (p *plugin) startRelease(t target) <-chan struct{} {
 	return done
 }
 
-// announceRelease connects as releasingClient until end is called or ctx ends. It does not delay the release.
+// announceRelease shows other hosts that this host is releasing the volume, by staying connected as releasingClient
+// until end is called or ctx ends. It connects in the background, so it does not delay the release.
 func (t target) announceRelease(ctx context.Context) (end func()) {
 	releasing, stop := context.WithCancel(ctx)
 	var connection sync.WaitGroup
 	connection.Go(func() {
-		// After a failure other hosts are refused until the release has ended, which is safe.
+		// The error is ignored: without this connection other hosts fail to mount instead of waiting for the release,
+		// which is safe.
 		_ = t.connect(ctx, client.ExportName{Client: releasingClient, ReadOnly: true}, func(*nbdclient.Conn) error {
 			<-releasing.Done()
 			return nil
@@ -56,7 +58,7 @@ func (p *plugin) afterRelease(ctx context.Context, t target, try func() error) e
 		if !ok {
 			return err
 		}
-		// Without the connection one more try is due, because the release may have ended since the last.
+		// Even if no host announces a release, try once more, because a release may have ended since the last try.
 		releasing, _ := t.hasClient(ctx, p.Admin, releasingClient)
 		if releasing {
 			if !waited {

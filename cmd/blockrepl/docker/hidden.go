@@ -8,14 +8,15 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// The cluster's directory lacks the volumes of servers that have never written to it: those that have been down since
-// they ran 0.2.0.
+// A volume can exist without being listed in the cluster's directory: a server that has been down since it ran 0.2.0
+// has never entered its volumes there.
 
-// copiesDefault is the servers' choice in a cluster of three or more.
+// copiesDefault is the number of copies that a new volume gets by default in a cluster of three or more servers.
 const copiesDefault = 3
 
-// checkNotHidden returns an error if all copies of a volume could be on such servers that do not answer. Containers
-// would otherwise start on an empty volume of the same name.
+// checkNotHidden returns an error if a volume with that many copies could exist unseen, because as many servers neither
+// answer nor have listed their volumes in the directory. Containers would otherwise start on a new, empty volume of the
+// same name.
 func (p *plugin) checkNotHidden(ctx context.Context, copies int) error {
 	status, err := p.Admin.StatusOf(ctx, client.StatusQuery{AllServers: true})
 	var silent []string

@@ -12,19 +12,20 @@ import (
 	"github.com/docker/go-plugins-helpers/volume"
 )
 
-// A mount goes up in this order, and down in the reverse: record, owner, device, file system. Every step can be
-// repeated, and the kernel is asked for the last two, so the sweep can finish whatever a crash has interrupted.
+// Mounting a volume has four steps: save its record in the state directory, become its owner, attach the device, mount
+// the file system. A release undoes them in reverse order. Every step can be repeated, and the state of the last two is
+// read from the kernel, so the sweep can finish whatever a crash has interrupted.
 
 // sweepEvery is the interval at which the plugin reconnects devices, grows file systems and retries releases.
 const sweepEvery = 2 * time.Second
 
 var errLost = errors.New("it was released or rolled back while this host had it mounted; restart this host")
 
-// Mount waits for servers that are away and for a host that is releasing the volume, until the caller hangs up or
-// mountWait has passed.
+// Mount mounts a volume for a container. It waits for unreachable servers and for a host that is releasing the volume,
+// until the caller hangs up or mountWait has passed.
 func (p *plugin) Mount(ctx context.Context, r *volume.MountRequest) (*volume.MountResponse, error) {
 	err := p.request(ctx, "mount", r.Name, mountWait, func(ctx context.Context) error {
-		var away error // the last such error, which says more than a timeout
+		var away error // the last awayError, which tells the user more than a timeout would
 		for {
 			err := p.withLock(ctx, r.Name, func(s *slot) error { return p.addUser(ctx, s, r.Name, r.ID) })
 			switch {
@@ -47,7 +48,7 @@ func (p *plugin) Mount(ctx context.Context, r *volume.MountRequest) (*volume.Mou
 	return &volume.MountResponse{Mountpoint: p.state.dataDir(r.Name)}, nil
 }
 
-// addUser makes one attempt to mount a volume for Docker's id.
+// addUser makes one attempt to mount a volume, and then counts Docker's mount id as a user of the volume.
 func (p *plugin) addUser(ctx context.Context, s *slot, name, id string) error {
 	rec, err := p.state.load(name)
 	if err != nil {
@@ -55,7 +56,8 @@ func (p *plugin) addUser(ctx context.Context, s *slot, name, id string) error {
 	}
 	if rec, err = p.own(ctx, s, name, rec); err == nil {
 		if err = p.mount(ctx, s, name, rec); err != nil {
-			if _, lost := (target{p.NBD, name, rec.UUID}).owner(ctx); isAway(lost) { // the server has just left
+			// The mount failed because the server has just become unreachable.
+			if _, lost := (target{p.NBD, name, rec.UUID}).owner(ctx); isAway(lost) {
 				err = lost
 			}
 		}
@@ -72,7 +74,8 @@ func (p *plugin) addUser(ctx context.Context, s *slot, name, id string) error {
 	return err
 }
 
-// own makes sure that this host owns the volume.
+// own makes this host the owner of the volume, the only host that may mount it, and returns the volume's record. If the
+// device is already attached, own only checks that this host is still the owner.
 func (p *plugin) own(ctx context.Context, s *slot, name string, rec *record) (*record, error) {
 	if rec != nil && attach.DeviceOf(Prefix+name, rec.Client) != "" {
 		by, err := target{p.NBD, name, rec.UUID}.owner(ctx)
@@ -104,7 +107,7 @@ func (p *plugin) own(ctx context.Context, s *slot, name string, rec *record) (*r
 	return rec, p.state.save(name, rec)
 }
 
-// mount attaches the device and mounts its file system, as far as they are missing.
+// mount attaches the device and mounts its file system. It skips a step that is already done.
 func (p *plugin) mount(ctx context.Context, s *slot, name string, rec *record) error {
 	device := attach.DeviceOf(Prefix+name, rec.Client)
 	if device == "" {
@@ -122,8 +125,9 @@ func (p *plugin) mount(ctx context.Context, s *slot, name string, rec *record) e
 	return os.MkdirAll(p.state.dataDir(name), 0o755)
 }
 
-// Unmount succeeds once the user is off the record, because Podman never mounts a volume again after an error. It
-// waits only briefly for the release, and ignores an ID that it does not know.
+// Unmount succeeds as soon as the mount's ID is removed from the volume's record, even if the release fails, because
+// Podman never mounts a volume again after an error. It waits only briefly for the release, and ignores an ID that it
+// does not know.
 func (p *plugin) Unmount(ctx context.Context, r *volume.UnmountRequest) error {
 	return p.request(ctx, "unmount", r.Name, unmountWait, func(ctx context.Context) error {
 		var unused *record
@@ -160,8 +164,8 @@ func (p *plugin) release(ctx context.Context, s *slot, name string, rec *record)
 	if err := unmount(p.state.mountPoint(name)); err != nil {
 		return err
 	}
-	// A container that mounts the host's / has a copy of the mount, which goes with the directory. If that stays, Detach
-	// reports the copy.
+	// Remove and recreate the mount point. A container that mounts the host's / has a copy of the mount, and removing
+	// the directory detaches that copy. If the removal fails, Detach reports the copy.
 	if dir := p.state.mountPoint(name); os.Remove(dir) == nil {
 		_ = os.Mkdir(dir, 0o700) // if this fails, the next mount creates it
 	}
@@ -172,7 +176,7 @@ func (p *plugin) release(ctx context.Context, s *slot, name string, rec *record)
 	}
 	s.stopAttacher()
 	err := target{p.NBD, name, rec.UUID}.free(ctx, p.host)
-	if isAway(err) { // the record must outlast an outage, or the volume would keep its owner for good
+	if isAway(err) { // keep the record unless the volume is gone, or this host would stay its owner for good
 		if list, listErr := p.learnOf(ctx, name, rec.UUID); listErr == nil && errors.Is(p.whyMissing(ctx, list, name, rec.UUID), errNoVolume) {
 			err = nil
 		}
@@ -200,7 +204,7 @@ func (p *plugin) runSweeps() {
 	}
 }
 
-// note logs the sweep's error if it is new.
+// note logs an error of a volume's sweep or release unless it repeats the previous one, and returns err.
 func (p *plugin) note(s *slot, name string, err error) error {
 	was := s.trouble
 	s.trouble = ""
@@ -237,7 +241,8 @@ func (p *plugin) sweep(s *slot, name string) error {
 	return s.growFileSystem(p.ctx, device)
 }
 
-// adopt starts an attacher for a device that has none, unless its mount has lost the volume.
+// adopt starts an attacher to keep an existing device connected. If this host no longer owns the volume, adopt marks
+// the record as Lost instead.
 func (p *plugin) adopt(ctx context.Context, s *slot, name, device string, rec *record) error {
 	if s.attacher == nil || !s.attacher.lost() {
 		by, err := target{p.NBD, name, rec.UUID}.owner(ctx)

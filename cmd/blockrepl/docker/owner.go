@@ -15,9 +15,10 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
-// The owner sector is the only sector of a file in the file system's root, which containers do not see. It is read and
-// written past the file system. ext4 leaves the volume's second sector to boot loaders, so that points to it. Both
-// are text, padded with zeroes:
+// The owner sector names the host that has the volume mounted. It is the only sector of a file in the file system's
+// root, which containers do not see. The plugin reads and writes it directly over NBD, not through the file system.
+// The volume's second sector, which ext4 leaves to boot loaders, holds a pointer to the owner sector. Both sectors are
+// text, padded with zeroes:
 //
 //	the pointer                            the owner sector
 //	blockrepl-docker 1\n   the version     blockrepl-docker claim\n   absent if the file was deleted
@@ -35,10 +36,12 @@ const (
 )
 
 const (
-	// fenceToken is above every clock, and no client raises its token beyond it. A name that has written with it is
-	// barred for good.
+	// fenceToken is the fencing token with which Release takes a volume from a dead host. Ordinary tokens come from the
+	// clock and stay below it, and no client raises its token beyond it. So a client name that has written with
+	// fenceToken is barred from the volume for good.
 	fenceToken = 1 << 63
-	// namesMax bounds how often one host may be fenced from one volume.
+	// namesMax bounds the client names that one host tries for one volume. The host needs a new name each time it has
+	// been fenced.
 	namesMax = 1000
 )
 
@@ -71,7 +74,8 @@ func decodePointer(sector []byte, sizeBytes int64) (ownerAt int64, err error) {
 	return ownerAt, nil
 }
 
-// encodeOwner returns the sector that names an owner, or a free one if by is "".
+// encodeOwner returns the content of an owner sector that names the client by as the owner, or that marks the volume as
+// free if by is "".
 func encodeOwner(uuid, by string) []byte {
 	if by == "" {
 		return encodeSector(ownerHeading)
@@ -102,10 +106,10 @@ func clientName(host string, n int) string {
 
 func belongsTo(name, host string) bool { return name == host || strings.HasPrefix(name, host+"+") }
 
-// target is one volume at the NBD address of this host's server.
+// target identifies one volume, and the NBD address of this host's server through which to open it.
 type target struct {
 	addr client.Addr
-	name string // in Docker
+	name string // the volume's name in Docker, without Prefix
 	uuid string
 }
 
@@ -120,7 +124,7 @@ func (t target) owner(ctx context.Context) (by string, err error) {
 	return by, err
 }
 
-// take makes a host the owner, and returns the client name under which the host may attach it.
+// take records host as the volume's owner, and returns the client name under which the host may attach the volume.
 func (t target) take(ctx context.Context, host string) (string, error) {
 	for n := 1; n <= namesMax; n++ {
 		name := clientName(host, n)
@@ -132,7 +136,7 @@ func (t target) take(ctx context.Context, host string) (string, error) {
 	return "", fmt.Errorf("it was taken from this host %d times; clone it", namesMax)
 }
 
-// free gives the volume up if the host owns it.
+// free clears the volume's owner sector if host is the owner.
 func (t target) free(ctx context.Context, host string) error {
 	by, err := t.owner(ctx)
 	if errors.Is(err, errForeign) || err == nil && !belongsTo(by, host) {
@@ -143,13 +147,14 @@ func (t target) free(ctx context.Context, host string) error {
 	return t.swap(ctx, by, client.NextToken(0, time.Now()), "", func(now string) bool { return now == by })
 }
 
-// fence takes the volume from a client, and bars its name from writing.
+// fence clears the volume's owner sector if the client name is the owner, and bars that name from writing ever again.
 func (t target) fence(ctx context.Context, name string) error {
 	return t.swap(ctx, name, fenceToken, "", func(by string) bool { return by == name })
 }
 
-// swap replaces the owner if it is replaceable, and otherwise returns a ownedError. It raises the token if
-// necessary, but never to fenceToken.
+// swap connects under the client name as, and writes next into the owner sector if replaceable accepts the current
+// owner. Otherwise it returns an ownedError. If the servers refuse token as too old, swap retries with their newest
+// one, but never raises an ordinary token to fenceToken.
 func (t target) swap(ctx context.Context, as string, token uint64, next string, replaceable func(by string) bool) error {
 	check := func(c *nbdclient.Conn) (ownerAt int64, err error) {
 		ownerAt, by, err := t.readOwner(c)
@@ -158,8 +163,8 @@ func (t target) swap(ctx context.Context, as string, token uint64, next string, 
 		}
 		return ownerAt, err
 	}
-	// The first write makes this connection the volume's only writer, and changes nothing. Any later writer ends the
-	// connection, which is never resumed. So the second check and the second write are one atomic step.
+	// The first write rewrites the pointer unchanged, only to make this connection the volume's sole writer. Any later
+	// writer ends the connection, which is never resumed. So the second check and the second write are one atomic step.
 	use := func(c *nbdclient.Conn) error {
 		ownerAt, err := check(c)
 		if err != nil {
@@ -173,7 +178,7 @@ func (t target) swap(ctx context.Context, as string, token uint64, next string, 
 		}
 		return transfer(c, nbdclient.Write, ownerAt, encodeOwner(t.uuid, next))
 	}
-	// The servers learn a moment later that the previous writer has left.
+	// Retry, because the servers learn only after a moment that the previous writer has left.
 	return retryBriefly(ctx, func() (again bool, err error) {
 		err = t.connect(ctx, client.ExportName{Client: as, Token: token}, use)
 		if old, ok := errors.AsType[*client.OldTokenError](err); ok && (old.Newest < fenceToken || token >= fenceToken) {
@@ -199,7 +204,8 @@ func (t target) readOwner(c *nbdclient.Conn) (ownerAt int64, by string, err erro
 	return ownerAt, by, err
 }
 
-// connect opens the volume on one connection, which ends with use or ctx.
+// connect opens one NBD connection to the volume and passes it to use. The connection is closed when use returns or ctx
+// ends.
 func (t target) connect(ctx context.Context, export client.ExportName, use func(*nbdclient.Conn) error) error {
 	raw, err := new(net.Dialer).DialContext(ctx, t.addr.Network(), t.addr.Target())
 	if err != nil {
@@ -218,7 +224,7 @@ func (t target) connect(ctx context.Context, export client.ExportName, use func(
 		err = noAnswer(t.name, err)
 	} else {
 		err = use(c)
-		_ = c.Disconnect() // without it the server waits for the client's return, which is harmless
+		_ = c.Disconnect() // if this fails, the server waits for the client to reconnect, which is harmless
 	}
 	no, refused := errors.AsType[*nbdclient.Refusal](err)
 	switch {

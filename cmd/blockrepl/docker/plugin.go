@@ -31,13 +31,15 @@ const (
 	mountPause = 500 * time.Millisecond
 	changeWait = 50 * time.Second
 	queryWait  = 20 * time.Second
-	// recallWait bounds a query that the plugin can answer from memory. Podman waits five seconds by default.
+	// recallWait bounds how long a query waits for the server if the plugin can also answer it from its list of seen
+	// volumes. Podman waits five seconds by default.
 	recallWait = 3 * time.Second
-	// unmountWait bounds an unmount for the same reason. The release continues for at most releaseWait, which is as long
-	// as a mount on another host waits for it.
+	// unmountWait bounds an unmount, because Podman waits only five seconds by default. The release continues in the
+	// background for at most releaseWait, which is as long as a mount on another host waits for it.
 	unmountWait = 3 * time.Second
 	releaseWait = mountWait
-	// pollEvery is the interval at which the plugin lists the volumes. It asks about pollWidth missing ones at once.
+	// pollEvery is the interval at which the plugin lists the cluster's volumes. pollWidth bounds the concurrent
+	// requests that ask whether a volume missing from the list is gone.
 	pollEvery = time.Minute
 	pollWidth = 8
 	// briefWait and briefPause bound the retries while the servers still count a client that has just left.
@@ -49,8 +51,8 @@ const (
 type Options struct {
 	Socket   string         // where Docker finds the plugin
 	StateDir string         // holds the plugin's state and its mount points
-	Admin    *client.Client // of this host's server
-	NBD      client.Addr    // of the same server
+	Admin    *client.Client // the admin API of this host's server
+	NBD      client.Addr    // the NBD address of this host's server
 	Log      *slog.Logger
 }
 
@@ -69,10 +71,11 @@ type plugin struct {
 	slots map[string]*slot
 }
 
-// slot serializes the changes to one volume. It exists while it has users or an attacher.
+// slot holds the lock that serializes the changes to one volume, and the volume's state in memory. It exists while it
+// has users, an attacher or a logged error.
 type slot struct {
-	lock  chan struct{} // full while a change runs, which then owns the fields below users
-	users int           // holders of the turn and waiters; guarded by plugin.mu
+	lock  chan struct{} // full while a change runs; guards attacher, fittedBytes and trouble
+	users int           // counts the goroutines that hold or wait for lock; guarded by plugin.mu
 
 	attacher    *attacher
 	fittedBytes int64  // the device size to which the file system was last grown
@@ -158,7 +161,7 @@ func (p *plugin) request(ctx context.Context, verb, name string, wait time.Durat
 	return nil
 }
 
-// withLock calls change once the volume's earlier changes have ended, unless ctx ends first.
+// withLock calls change while it holds the volume's lock. It returns an error if ctx ends before the lock is free.
 func (p *plugin) withLock(ctx context.Context, name string, change func(*slot) error) error {
 	p.mu.Lock()
 	s := p.slots[name]
@@ -183,7 +186,7 @@ func (p *plugin) withLock(ctx context.Context, name string, change func(*slot) e
 	return change(s)
 }
 
-// retryBriefly repeats try while it asks for that, for at most briefWait.
+// retryBriefly repeats try as long as try returns again, for at most briefWait, and returns the last error.
 func retryBriefly(ctx context.Context, try func() (again bool, err error)) error {
 	for end := time.Now().Add(briefWait); ; {
 		again, err := try()

@@ -13,8 +13,9 @@ import (
 // bodyMax bounds a request, in bytes.
 const bodyMax = 1 << 20
 
-// routes returns the handler of Docker's volume protocol. The one in package volume hides that the caller has hung
-// up, and a mount that completes after that would never be unmounted.
+// routes returns the handler of Docker's volume protocol. The plugin does not use the handler of Docker's package
+// volume, because that one hides that the caller has hung up, and a mount that completes after a hang-up would never be
+// unmounted.
 func (p *plugin) routes() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/Plugin.Activate", constant(map[string][]string{"Implements": {"VolumeDriver"}}))

@@ -22,7 +22,7 @@ type seen struct {
 	log  *slog.Logger
 
 	mu      sync.Mutex        // held over the file's write, so that an older set cannot replace a newer one
-	uuids   map[string]string // by Docker's name; "" if the uuid is not known yet
+	uuids   map[string]string // maps a Docker volume's name to its uuid; "" if the uuid is not known yet
 	unsaved bool
 }
 
@@ -32,8 +32,8 @@ type seenFile struct {
 	UUIDs   map[string]string `json:"uuids"`
 }
 
-// openSeen reads the set, and adds the volumes that have a record. A damaged file does not stop the plugin, which
-// has mounts to reconnect; the next list of volumes replaces it.
+// openSeen reads the set of seen volumes from seen.json, and adds the volumes that have a record in st. A damaged file
+// does not stop the plugin, because it has mounts to reconnect; the next list of volumes replaces the file.
 func openSeen(st *state, log *slog.Logger) (*seen, error) {
 	s := &seen{file: filepath.Join(st.dir, "seen.json"), log: log, uuids: map[string]string{}}
 	var stored seenFile
@@ -75,7 +75,7 @@ func (s *seen) uuid(name string) (uuid string, ok bool) {
 	return uuid, ok
 }
 
-// forget drops a name, unless it has passed to another volume.
+// forget removes a name from the seen volumes, unless the name now belongs to a volume with another uuid.
 func (s *seen) forget(name, uuid string) {
 	s.change(func(uuids map[string]string) {
 		if uuids[name] == uuid {
@@ -84,7 +84,8 @@ func (s *seen) forget(name, uuid string) {
 	})
 }
 
-// change edits the set and saves it. A failed write must not fail Docker's request, so the next call repeats it.
+// change edits the set of seen volumes and saves it. A failed write is only logged, because it must not fail Docker's
+// request; the next call repeats the write.
 func (s *seen) change(edit func(uuids map[string]string)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -27,15 +27,16 @@ const (
 	recordVersion = 1
 )
 
-// record is this host's use of a volume. Invariant: it exists for as long as the host may own the volume.
+// record is the saved state of this host's mount of one volume. Invariant: it exists for as long as the host may own
+// the volume.
 type record struct {
 	Version int    `json:"version"`
 	UUID    string `json:"uuid"`
 	Client  string `json:"client"` // the name under which the device is attached; "" until the host owns the volume
 	// Users counts the mounts for each of Docker's IDs. `docker cp` repeats the ID of a running container.
 	Users map[string]int `json:"users"`
-	// Lost is set when the volume was taken from this mount, or rolled back below it. The device must then never be
-	// reconnected.
+	// Lost is set when the volume was taken from this host, or was rolled back while mounted. The device must then
+	// never be reconnected.
 	Lost bool `json:"lost,omitempty"`
 }
 
@@ -44,7 +45,8 @@ type state struct {
 	dir  string
 	id   string
 	lock *os.File
-	// writing is held while a record changes. Unmount removes users outside the volume's turn.
+	// writing is held while a record file changes. The volume's own lock is not enough, because Unmount removes users
+	// without taking it.
 	writing sync.Mutex
 }
 
@@ -86,7 +88,8 @@ func readID(path string) (string, error) {
 
 func (s *state) mountPoint(name string) string { return filepath.Join(s.dir, "mounts", name) }
 
-// dataDir is below the file system's root, because programs such as PostgreSQL refuse a directory with lost+found.
+// dataDir returns the directory that containers see. It is a subdirectory of the file system's root, because programs
+// such as PostgreSQL refuse a directory that contains lost+found.
 func (s *state) dataDir(name string) string { return filepath.Join(s.mountPoint(name), "data") }
 
 func (s *state) file(name string) string { return filepath.Join(s.dir, "volumes", name+".json") }

@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Docker takes any error of Get for "no such volume". It then deletes its own record, and gives the next container
-// an empty local volume of that name. So a volume that this host has seen exists until the cluster says that it is
-// gone.
+// Docker takes any error of Get for "no such volume". It then deletes its own record, and gives the next container an
+// empty local volume of that name. So the plugin reports a volume that this host has seen as existing until the cluster
+// says that it is gone.
 
 var errNoVolume = errors.New("no running server has the volume")
 
@@ -51,8 +51,8 @@ func volumes(ctx context.Context, admin *client.Client, keys ...string) (lines [
 	return list.Volumes, err
 }
 
-// named returns the volume behind a Docker volume, or errNoVolume. Of several with that name it takes the one with
-// the uuid, which this host has seen before, and otherwise none.
+// named returns the entry of list for the Docker volume name, or errNoVolume. If several volumes have that name, it
+// returns the one with the given uuid, which this host has seen before, and otherwise an error.
 func named(list []client.VolumeLine, name, uuid string) (client.VolumeLine, error) {
 	found := -1
 	twice := false
@@ -76,7 +76,8 @@ func named(list []client.VolumeLine, name, uuid string) (client.VolumeLine, erro
 	return list[found], nil
 }
 
-// lookUp asks the servers that answer for a volume. Its errNoVolume does not prove that the volume is gone.
+// lookUp asks the reachable servers for a Docker volume. Its errNoVolume does not prove that the volume is gone,
+// because an unreachable server may have it.
 func lookUp(ctx context.Context, admin *client.Client, name string) (client.VolumeLine, error) {
 	list, err := volumes(ctx, admin, Prefix+name)
 	if err != nil {
@@ -85,7 +86,8 @@ func lookUp(ctx context.Context, admin *client.Client, name string) (client.Volu
 	return named(list, name, "")
 }
 
-// learnOf is learn for one Docker volume. It also finds the volume that had the name, if that was renamed.
+// learnOf calls learn for one Docker volume. It asks by name and by uuid, so that it also finds the volume after a
+// rename.
 func (p *plugin) learnOf(ctx context.Context, name, uuid string) ([]client.VolumeLine, error) {
 	if uuid == "" {
 		return p.learn(ctx, Prefix+name)
@@ -93,7 +95,8 @@ func (p *plugin) learnOf(ctx context.Context, name, uuid string) ([]client.Volum
 	return p.learn(ctx, Prefix+name, uuid)
 }
 
-// learn is like volumes, and remembers those that are the plugin's.
+// learn lists volumes as the function volumes does, and adds those that belong to the plugin to the set of seen
+// volumes.
 func (p *plugin) learn(ctx context.Context, keys ...string) ([]client.VolumeLine, error) {
 	list, err := volumes(ctx, p.Admin, keys...)
 	p.seen.change(func(uuids map[string]string) {
@@ -112,7 +115,7 @@ func (p *plugin) learn(ctx context.Context, keys ...string) ([]client.VolumeLine
 	return list, err
 }
 
-// find is lookUp, but returns an awayError for a volume that this host has seen and that may still exist.
+// find is like lookUp, but returns an awayError for a missing volume that this host has seen and that may still exist.
 func (p *plugin) find(ctx context.Context, name string) (client.VolumeLine, error) {
 	before, _ := p.seen.uuid(name)
 	list, err := p.learnOf(ctx, name, before)
@@ -127,7 +130,8 @@ func (p *plugin) find(ctx context.Context, name string) (client.VolumeLine, erro
 	return v, err
 }
 
-// reach is find for a request that acts on the volume. It returns errNoVolume only if the volume is gone.
+// reach is like find, for a request that acts on the volume: it returns an awayError unless a copy is reachable. It
+// returns errNoVolume only if the volume is certainly gone.
 func (p *plugin) reach(ctx context.Context, name string) (client.VolumeLine, error) {
 	_, known := p.seen.uuid(name)
 	v, err := p.find(ctx, name)
@@ -162,7 +166,8 @@ func (p *plugin) whyMissing(ctx context.Context, list []client.VolumeLine, name,
 	return errNoVolume
 }
 
-// renamed reports whether a volume has another name. A server that does not serve it may have missed a rename.
+// renamed reports whether list shows the volume with that uuid under another name. Only a healthy or degraded volume
+// counts, because a server that does not serve the volume may have missed a rename.
 func renamed(list []client.VolumeLine, name, uuid string) bool {
 	return slices.ContainsFunc(list, func(v client.VolumeLine) bool {
 		return v.UUID == uuid && v.Name != Prefix+name && (v.State == client.StateHealthy || v.State == client.StateDegraded)
@@ -182,7 +187,7 @@ func (p *plugin) poll(ctx context.Context) error {
 			all.Go(func() error { return p.whyMissing(ctx, list, name, uuid) })
 		}
 	}
-	_ = all.Wait() // every missing volume has an error
+	_ = all.Wait() // whyMissing always returns an error, so there is nothing to report
 	return nil
 }
 
@@ -216,7 +221,8 @@ func (p *plugin) List(ctx context.Context, _ *struct{}) (*volume.ListResponse, e
 	return r, nil
 }
 
-// Get describes a volume. It succeeds for one that is mounted here, or that this host has seen and is not gone.
+// Get describes a volume. Even if no server answers, it succeeds for a volume that is mounted here, or that this host
+// has seen and that is not known to be gone.
 func (p *plugin) Get(ctx context.Context, r *volume.GetRequest) (*volume.GetResponse, error) {
 	_, known := p.seen.uuid(r.Name)
 	ctx, cancel := context.WithTimeout(ctx, patience(known))
@@ -235,7 +241,8 @@ func (p *plugin) Get(ctx context.Context, r *volume.GetRequest) (*volume.GetResp
 	return &volume.GetResponse{Volume: found}, nil
 }
 
-// patience returns how long a query waits for the server.
+// patience returns how long a query waits for the server: only briefly if the plugin remembers an answer to fall back
+// on.
 func patience(remembered bool) time.Duration {
 	if remembered {
 		return recallWait
@@ -243,7 +250,7 @@ func patience(remembered bool) time.Duration {
 	return queryWait
 }
 
-// Path needs no server.
+// Path returns the directory at which a volume is mounted on this host, or "". It asks no server.
 func (p *plugin) Path(_ context.Context, r *volume.PathRequest) (*volume.PathResponse, error) {
 	return &volume.PathResponse{Mountpoint: p.path(r.Name)}, nil
 }
@@ -256,7 +263,8 @@ func (p *plugin) path(name string) string {
 	return p.state.dataDir(name)
 }
 
-// Remove succeeds only if the volume is gone afterwards. It can be restored for seven days.
+// Remove removes a volume from the cluster, and succeeds only if the volume is gone afterwards. A removed volume can be
+// restored for seven days.
 func (p *plugin) Remove(ctx context.Context, r *volume.RemoveRequest) error {
 	return p.request(ctx, "remove", r.Name, changeWait, func(ctx context.Context) error {
 		return p.withLock(ctx, r.Name, func(s *slot) error { return p.remove(ctx, s, r.Name) })
@@ -270,7 +278,7 @@ func (p *plugin) remove(ctx context.Context, s *slot, name string) error {
 	} else if err != nil {
 		return err
 	}
-	if err := p.releaseUnused(ctx, s, name); err != nil { // an Unmount may have left that to the sweep
+	if err := p.releaseUnused(ctx, s, name); err != nil { // an earlier Unmount may not have finished the release
 		return err
 	}
 	t := target{p.NBD, name, v.UUID}

@@ -3,7 +3,7 @@
 // networks. It holds tests only.
 //
 // Every run ends with all servers stopped, all images equal
-// byte by byte, all journals equal record by record and found whole by `blockrepl
+// byte by byte, all journals equal record by record and found intact by `blockrepl
 // journal verify`. Every completed write is read back, from each server.
 //
 // The shapes: a cluster is a set of servers with their files below one temporary

@@ -6,7 +6,7 @@ import (
 	"math"
 )
 
-// largeSectorBytes is the sector of a 4Kn disk.
+// largeSectorBytes is the sector size of a 4Kn (4K native) disk.
 const largeSectorBytes = 4096
 
 // countsLargeSectors reports whether a disk has a GPT that counts in sectors of largeSectorBytes.
@@ -15,8 +15,8 @@ func countsLargeSectors(head []byte) bool {
 	return gptAt(largeSectorBytes) && !gptAt(sectorBytes)
 }
 
-// claimedBytes returns how large a disk must be according to the partition table or the file system in its front, and
-// names that. It returns 0 if it recognizes none.
+// claimedBytes returns how large a disk must be according to the partition table or the file system in head, the disk's
+// first bytes. by says which of the two it found. n is 0 if it recognizes neither.
 func claimedBytes(head []byte) (n int64, by string) {
 	const ext4 = 1024 // the offset of its superblock
 	front := make([]byte, 2*largeSectorBytes)
@@ -26,7 +26,7 @@ func claimedBytes(head []byte) (n int64, by string) {
 	product := func(count, unit uint64) int64 { return int64(min(count, math.MaxInt64/max(1, unit)) * unit) }
 	switch {
 	case bytes.HasPrefix(front[512:], []byte("EFI PART")):
-		return product(le.Uint64(front[512+32:])+1, 512), "partition table" // up to the second copy of its header
+		return product(le.Uint64(front[512+32:])+1, 512), "partition table" // the disk ends with the backup GPT header
 	case bytes.HasPrefix(front[4096:], []byte("EFI PART")):
 		return product(le.Uint64(front[4096+32:])+1, 4096), "partition table"
 	case bytes.HasPrefix(front, []byte("XFSB")):
@@ -43,7 +43,7 @@ func claimedBytes(head []byte) (n int64, by string) {
 	const protective = 0xee             // the entry that stands for a GPT; its length may be any large number
 	for at := 446; at < 510; at += 16 { // the four entries of an MBR
 		entry := front[at:]
-		if entry[0]&0x7f != 0 { // boot code, not a table
+		if entry[0]&0x7f != 0 { // an invalid status byte: this is boot code, not a partition table
 			return 0, ""
 		}
 		if used := entry[4] != 0 && entry[4] != protective; used {

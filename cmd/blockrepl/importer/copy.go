@@ -11,24 +11,28 @@ import (
 const (
 	// blockBytes is the smallest run of zeroes that is left out.
 	blockBytes = 4 << 10
-	// frontBytes is the start of the disk, which is written last.
+	// frontBytes is the length of the start of the disk that is written last, so that an unfinished import has no
+	// partition table.
 	frontBytes = 1 << 20
-	// chunkBytes is read at a time. A pipe's chunks are larger, since each may cost a resize.
+	// chunkBytes is how much of the source is read at a time. A pipe of unknown size is read in larger chunks, because
+	// each chunk may cost a resize of the volume.
 	chunkBytes     = 8 << 20
 	pipeChunkBytes = 64 << 20
 )
 
 // destination receives a disk.
 type destination struct {
-	// reserve is called before bytes below end are put, and with the disk's size at the end.
+	// reserve makes the destination at least end bytes large. It is called before bytes below end are put, and finally
+	// with the disk's size.
 	reserve func(end int64) error
 	put     func(off int64, data []byte) error
-	// read is called with the bytes of the source that have been read so far.
+	// read reports progress. It is called with the number of bytes read from the source so far.
 	read func(bytes int64)
 }
 
-// copyTo passes on the blocks that are not zero, and returns the disk's size. Unless pipeBytes is 0, a pipe must
-// deliver exactly that much, and a compressed stream at most. The front of the disk follows only when all else has succeeded.
+// copyTo puts the source's blocks that are not zero into to, and returns the disk's size. If pipeBytes is not 0, a pipe
+// must deliver exactly that many bytes, and a compressed stream at most that many. The first frontBytes of the disk are
+// put last, once everything else has succeeded.
 func (s *Source) copyTo(to destination, pipeBytes int64) (size int64, err error) {
 	extents := s.extents
 	buf := make([]byte, chunkBytes)
@@ -68,12 +72,14 @@ func (s *Source) copyTo(to destination, pipeBytes int64) (size int64, err error)
 	return size, to.putData(0, front[:min(size, frontBytes)])
 }
 
-// checkEnd returns the size of a source that has been read to its end, unless its copy cannot be whole.
+// checkEnd returns the size of a source that has been read to its end. It returns an error if the source has changed
+// during the copy, or has ended too early.
 func (s *Source) checkEnd(front []byte, read, pipeBytes int64) (size int64, err error) {
 	if err := s.checkUnchanged(); err != nil {
 		return 0, err
 	}
-	// The death of a pipe's writer looks like the end, and so does a cut between two frames of a compressed file.
+	// Compare the length of a stream with the expected size, because the death of a pipe's writer looks like a normal
+	// end, and so does a compressed file that is truncated between two frames.
 	switch claimed, by := claimedBytes(front); {
 	case s.SizeBytes > 0:
 		return s.SizeBytes, nil

@@ -44,8 +44,8 @@ func (s *Source) openPath(ctx context.Context, from From) error {
 	return s.openFile(ctx, from, f)
 }
 
-// mayGuess reports whether the content of the source may decide how it is read. A guest controls the content of a
-// device and of a file called .raw.
+// mayGuess reports whether the source's format may be guessed from its content. That is not allowed for a device or a
+// file called .raw, because a virtual machine's guest controls their content and could fake an image header.
 func (from *From) mayGuess(regular bool) bool {
 	return regular && from.Format != Raw && !strings.HasSuffix(from.Name, ".raw")
 }
@@ -71,7 +71,8 @@ func (s *Source) openFile(ctx context.Context, from From, f *hostFile) error {
 		s.Warnings = append(s.Warnings, s.Name+" is "+c.Is+", and --format raw stores it without unpacking it")
 	}
 	if !f.regular() {
-		s.sectorBytes, _ = unix.IoctlGetInt(int(f.Fd()), unix.BLKSSZGET) // it only leads to a warning
+		// The error is ignored, because the sector size serves only for a warning.
+		s.sectorBytes, _ = unix.IoctlGetInt(int(f.Fd()), unix.BLKSSZGET)
 	}
 	s.disk = f
 	s.SizeBytes = f.sizeBytes
@@ -113,7 +114,8 @@ func (from *From) isImage(head, tail []byte, regular bool) (bool, error) {
 	return false, checkNotText(from.Name, head)
 }
 
-// imageEndings and compressedEndings are the endings of names that promise something else than a raw disk.
+// imageEndings and compressedEndings are the file name extensions of disk images and of compressed files. A file with
+// such a name should not be a raw disk.
 var (
 	imageEndings      = []string{".qcow2", ".qcow", ".qed", ".vmdk", ".vhd", ".vhdx", ".avhd", ".avhdx", ".vdi", ".hds", ".dmg", ".ova"}
 	compressedEndings = []string{".gz", ".xz", ".zst", ".zstd", ".bz2"}
@@ -136,7 +138,7 @@ func namedKind(name string) string {
 // checkNotText refuses a short text, such as the "404: Not Found" of a failed download, and markup of any length.
 func checkNotText(name string, head []byte) error {
 	isControl := func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) }
-	wholeSectors := len(head)%sectorBytes == 0 // true of every head that is only the start of its file
+	wholeSectors := len(head)%sectorBytes == 0 // also true of every file that is longer than head
 	short := !wholeSectors && utf8.Valid(head)
 	markup := bytes.HasPrefix(bytes.TrimSpace(head), []byte("<")) && bytes.Contains(head, []byte("</"))
 	if !short && !markup || bytes.ContainsFunc(head, isControl) {
@@ -145,7 +147,8 @@ func checkNotText(name string, head []byte) error {
 	return refused("if a download has failed, repeat it; "+asTheyAre, "%s is no disk, but a text that begins with %.60q", name, head)
 }
 
-// findData lists the parts of f that are no holes. Where the system cannot tell, the rest counts as data.
+// findData records the ranges of f that are not holes as the source's extents. If the system cannot tell, the rest of
+// the file counts as data.
 func (s *Source) findData(f *os.File) {
 	for off := int64(0); off < s.SizeBytes; {
 		lo, err := f.Seek(off, unix.SEEK_DATA)

@@ -58,7 +58,7 @@ func (s *Source) useFile(ctx context.Context, name string) (*hostFile, error) {
 	}
 	flags := os.O_RDONLY
 	if info.Mode().Type() == fs.ModeDevice {
-		flags |= os.O_EXCL // fails while it is mounted
+		flags |= os.O_EXCL // with O_EXCL, opening a mounted device fails
 	}
 	file, err := os.OpenFile(name, flags, 0)
 	if errors.Is(err, unix.EBUSY) {
@@ -91,7 +91,8 @@ func (f *hostFile) writer(ctx context.Context) string {
 	if loop := f.writableLoop(); loop != "" {
 		return "it is attached to the loop device " + loop
 	}
-	// A process that is just exiting or starting another program may hold a descriptor for a moment longer.
+	// Check several times, because a process that is just exiting or starting another program may hold a descriptor for
+	// a moment longer.
 	const attempts, pause = 5, 50 * time.Millisecond
 	for range attempts {
 		if !f.openForWriting() || !clock.Sleep(ctx, pause) {
@@ -123,8 +124,9 @@ func (f *hostFile) writableLoop() string {
 	return ""
 }
 
-// openForWriting reports whether any process has f open for writing, because the kernel then refuses a read lease.
-// Only root and the file's owner can ask. A network file system refuses leases for other reasons too.
+// openForWriting reports whether any process has f open for writing. It finds out by requesting a read lease, which the
+// kernel refuses in that case. Only root and the file's owner can request one. On a network file system it returns
+// false, because those refuse leases for other reasons too.
 func (f *hostFile) openForWriting() bool {
 	var system unix.Statfs_t
 	if unix.Fstatfs(int(f.Fd()), &system) != nil {

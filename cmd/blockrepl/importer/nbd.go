@@ -19,10 +19,11 @@ import (
 const (
 	// answerWait bounds the wait for each answer of an NBD server.
 	answerWait = 2 * time.Minute
-	// readBytes is the length of one read, and statusBytes that of one question about holes.
+	// readBytes is the length of one NBD read, and statusBytes the length of the range in one block status request.
 	readBytes   = 1 << 20
 	statusBytes = 1 << 30
-	// readsInFlight is so small that the requests fit into the socket while nobody reads the replies.
+	// readsInFlight bounds the NBD reads that are sent together. It is so small that the requests fit into the socket's
+	// buffer while nobody reads the replies.
 	readsInFlight = 64
 )
 
@@ -130,7 +131,8 @@ func (e *export) findData(s *Source, knowsHoles bool) error {
 	return nil
 }
 
-// ReadAt widens the range to whole blocks of the server, which may refuse any other read.
+// ReadAt implements io.ReaderAt. It widens the range to multiples of the server's minimum block size, because the
+// server may refuse an unaligned read.
 func (e *export) ReadAt(p []byte, off int64) (int, error) {
 	block := max(1, e.conn.Export.BlockBytesMin)
 	lo := off / block * block
@@ -145,7 +147,8 @@ func (e *export) ReadAt(p []byte, off int64) (int, error) {
 	return copy(p, blocks[off-lo:]), nil
 }
 
-// readBlocks has up to readsInFlight requests in flight, none of them longer than the server allows.
+// readBlocks reads an aligned range. It splits the range into requests no longer than the server allows, and sends up
+// to readsInFlight of them at a time.
 func (e *export) readBlocks(p []byte, off int64) (int, error) {
 	length := int64(readBytes)
 	if limits := e.conn.Export; limits.BlockBytesMax > 0 {
@@ -166,6 +169,6 @@ func (e *export) readBlocks(p []byte, off int64) (int, error) {
 
 // do sends requests and waits for their answers. After an error the export is of no use.
 func (e *export) do(requests ...*nbdclient.Request) error {
-	_ = e.socket.SetDeadline(time.Now().Add(answerWait)) // as above
+	_ = e.socket.SetDeadline(time.Now().Add(answerWait)) // if the socket is closed, Do says so
 	return e.conn.Do(requests...)
 }

@@ -59,7 +59,8 @@ func errExternal(name, other string) error {
 		"%s looks like an image that takes data from %s", name, other)
 }
 
-// openImage checks an image, and serves it as a raw disk.
+// openImage checks that a disk image and its backing files are complete, and then opens it through qemu-nbd as a raw
+// disk.
 func (s *Source) openImage(ctx context.Context, from From, f *hostFile) error {
 	args := []string{"info", f.path}
 	if from.Format != "" {
@@ -86,7 +87,7 @@ func (s *Source) openImage(ctx context.Context, from From, f *hostFile) error {
 	return s.serveImage(ctx, top.spec())
 }
 
-// spec returns the name under which QEMU opens the image with its format and its true size.
+// spec returns the "json:" file name that makes QEMU open the image with its format and its true size.
 func (i *imageInfo) spec() string {
 	options := map[string]any{"driver": i.Format, "file": map[string]string{"driver": "file", "filename": i.File}}
 	if info, err := os.Stat(i.File); err == nil && !info.Mode().IsRegular() {

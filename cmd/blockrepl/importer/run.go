@@ -14,22 +14,23 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// unfinished is the label of a partial volume. It tells the remains of an import from those of a clone.
+// unfinished is the label that an import gives its volume NAME.partial. The label distinguishes the remains of an
+// import from those of a clone.
 const unfinished = "unfinished import"
 
 // sectorBytes is the unit of a volume's size.
 const sectorBytes = 512
 
-// Import is the order for one import.
+// Import holds the parameters of one import.
 type Import struct {
 	Admin  *client.Client
 	Volume string
-	// Create has the options of the new volume. Its SizeBytes may exceed the source's; 0 selects that.
+	// Create has the options of the new volume. Its SizeBytes may exceed the source's size; 0 means the source's size.
 	Create client.CreateRequest
 	// Late has the options that are set once the volume is filled.
 	Late     client.SetRequest
-	Timeout  time.Duration           // of each request but the copy
-	Progress func(client.WorkStatus) // its TotalBytes is 0 if unknown
+	Timeout  time.Duration           // bounds each admin request except the one that copies the data
+	Progress func(client.WorkStatus) // is called during the copy; TotalBytes is 0 if unknown
 }
 
 // Report describes an import.
@@ -42,7 +43,7 @@ type Report struct {
 	SourceBytes  int64   `json:"source_bytes"`    // the disk's size; 0 in the dry run for a pipe or a compressed raw disk
 	WrittenBytes int64   `json:"written_bytes"`   // without zeroes
 	Seconds      float64 `json:"seconds"`
-	Restarted    bool    `json:"restarted,omitempty"` // the remains of an earlier import are deleted
+	Restarted    bool    `json:"restarted,omitempty"` // the import deletes the remains of an earlier, unfinished one
 	// SourceWarnings describe the source, such as sectors that clients of the volume do not expect.
 	SourceWarnings []string `json:"source_warnings,omitempty"`
 }
@@ -69,7 +70,7 @@ func (im *Import) Run(ctx context.Context, s *Source) (r Report, err error) {
 		r.CreateReport, err = within(ctx, im, im.Admin.Create, im.Volume, create)
 		return r, err
 	}
-	create.Image = cmp.Or(create.Image, im.Volume+".img") // the rename does not move the file
+	create.Image = cmp.Or(create.Image, im.Volume+".img") // name the image file after the final volume, because a rename does not move it
 	if r.CreateReport, err = within(ctx, im, im.Admin.Create, partial, create); err != nil {
 		return r, err
 	}
@@ -91,7 +92,7 @@ func volumeSize(n int64) int64 {
 	return max(units.VolumeMin, (min(n, units.VolumeMax+1)+sectorBytes-1)/sectorBytes*sectorBytes)
 }
 
-// within sends one command with the time limit.
+// within calls ask, a command of the admin API, with the import's Timeout.
 func within[Request, Answer any](ctx context.Context, im *Import, ask func(context.Context, string, Request) (Answer, error), volume string, q Request) (Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, im.Timeout)
 	defer cancel()
@@ -106,8 +107,8 @@ func incomplete(ctx context.Context, err error, what, next string) error {
 	return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("%s: %w", what, &client.CommandError{Text: err.Error(), Code: client.CodeIncomplete}), Next: next}
 }
 
-// prepare checks that the server can import and that both names are free. It deletes the remains of an earlier
-// import, except in a dry run, and reports whether there were any.
+// prepare checks that the server can import, and that neither the volume's name nor partial is taken. It deletes the
+// remains of an earlier import, except in a dry run, and reports whether there were any.
 func (im *Import) prepare(ctx context.Context, partial string) (remains bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, im.Timeout)
 	defer cancel()
@@ -133,7 +134,8 @@ func (im *Import) prepare(ctx context.Context, partial string) (remains bool, er
 	case im.Create.DryRun:
 		return true, nil
 	}
-	// The request goes by name: by its uuid it could reach an import that has just finished.
+	// Remove the partial volume by name and not by uuid, because the uuid could also reach an import that has just
+	// finished and renamed its volume.
 	_, err = im.Admin.Remove(ctx, partial, client.RemoveRequest{})
 	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeRefused {
 		return false, refused("wait for that import, or choose another name; if none runs: blockrepl volume remove "+partial,
@@ -143,7 +145,7 @@ func (im *Import) prepare(ctx context.Context, partial string) (remains bool, er
 		return false, err
 	}
 	uuid := list.Volumes[at].UUID
-	list, _ = im.Admin.VolumesOf(ctx, uuid) // after an error here or below, it expires like any removed volume
+	list, _ = im.Admin.VolumesOf(ctx, uuid) // delete the removed volume for good; after an error it expires like any other
 	for _, kept := range list.Removed {
 		if kept.UUID == uuid {
 			_, _ = im.Admin.Remove(ctx, kept.Name, client.RemoveRequest{})

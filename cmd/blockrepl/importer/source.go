@@ -19,8 +19,8 @@ const headBytes = 64 << 10
 // From says what to read.
 type From struct {
 	Name          string // a path, an NBD address, or "-" for Stdin
-	Format        string // as qemu-img calls it, or "vhd", in any letter case; "": find out
-	ExternalFiles bool   // an image may name other files
+	Format        string // as qemu-img calls it, or "vhd", in any letter case; "" to detect it
+	ExternalFiles bool   // allows an image to read other files of this host, such as a backing file
 	// AcceptIncomplete imports a source that is cut short, or whose completeness cannot be checked.
 	AcceptIncomplete bool
 	Stdin            io.Reader
@@ -36,10 +36,10 @@ type Source struct {
 	Warnings     []string
 
 	disk             io.ReaderAt
-	extents          []extent    // may hold data, ascending; the rest is zero
+	extents          []extent    // the ranges that may hold data, ascending; the rest of the disk is zero
 	files            []*hostFile // the files that the disk consists of; they must not change during the copy
 	packed           *countingReader
-	sectorBytes      int // of a device; 0 if unknown
+	sectorBytes      int // the sector size of a device; 0 if unknown
 	acceptIncomplete bool
 	cleanups         []func()
 }
@@ -75,7 +75,8 @@ func Open(ctx context.Context, from From) (*Source, error) {
 	return s, nil
 }
 
-// inspectDisk compares a disk of known size with its own partition table or file system.
+// inspectDisk refuses a disk of known size that is smaller than its own partition table or file system requires. It
+// also warns of 4 KiB sectors.
 func (s *Source) inspectDisk() error {
 	head, err := readHead(s.disk, s.SizeBytes)
 	if err != nil {
@@ -114,10 +115,11 @@ func (s *Source) Close() {
 	s.cleanups = nil
 }
 
-// Piped reports whether nothing but the end of the input says where the disk ends.
+// Piped reports whether the source is an uncompressed stream, so that only the end of the input shows where the disk
+// ends.
 func (s *Source) Piped() bool { return s.SizeBytes == 0 && s.Compression == "" }
 
-// DataBytes returns how much of a source with a size must be read.
+// DataBytes returns how many bytes of the source must be read, which excludes its holes. It is 0 for a stream.
 func (s *Source) DataBytes() (n int64) {
 	for _, e := range s.extents {
 		n += e.hi - e.lo
@@ -125,7 +127,8 @@ func (s *Source) DataBytes() (n int64) {
 	return n
 }
 
-// addData notes that [lo, hi) may hold data. It joins close neighbours, which bounds the list.
+// addData notes that [lo, hi) may hold data. It merges extents that are close together, which bounds the length of
+// s.extents.
 func (s *Source) addData(lo, hi int64) {
 	const gapBytes, extentsMax = 64 << 10, 1 << 20
 	if last := len(s.extents) - 1; last >= 0 && lo-s.extents[last].hi <= max(gapBytes, s.SizeBytes/extentsMax) {
@@ -139,7 +142,8 @@ func refused(next, format string, args ...any) error {
 	return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf(format, args...), Next: next}
 }
 
-// incomplete refuses a source that is not known to be whole. If the operator accepts that, it only adds a warning.
+// incomplete returns the refusal of a source that may be incomplete. With --accept-incomplete it adds a warning and
+// returns nil instead.
 func (s *Source) incomplete(next, format string, args ...any) error {
 	if s.acceptIncomplete {
 		s.Warnings = append(s.Warnings, fmt.Sprintf(format, args...))
@@ -150,7 +154,7 @@ func (s *Source) incomplete(next, format string, args ...any) error {
 
 func errEmpty(name string) error { return errors.New(name + " is empty") }
 
-// Parts of advice.
+// Phrases that several refusals use in their advice to the operator.
 const (
 	asTheyAre = "to store these bytes as they are, add --format raw"
 	copyAgain = "copy or download it again; or, "

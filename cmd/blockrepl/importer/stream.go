@@ -29,8 +29,9 @@ func (s *Source) openPipe(ctx context.Context, from From, in io.Reader) error {
 	return s.checkRawStream(from, head)
 }
 
-// openStream makes in the source's disk, and returns its head. A goroutine reads in, so that ctx can end a wait for
-// data. Nothing interrupts a read of standard input, so that goroutine may outlast ctx. It ends when that read returns.
+// openStream sets the source's disk to the stream in, and returns the stream's first bytes. A separate goroutine reads
+// the stream, so that ctx can end a wait for data. That goroutine may outlast ctx, because nothing interrupts a read of
+// standard input; it ends when the read returns.
 func (s *Source) openStream(ctx context.Context, in io.Reader) (head []byte, err error) {
 	r, w := io.Pipe()
 	go func() {
@@ -51,7 +52,8 @@ func (s *Source) openStream(ctx context.Context, in io.Reader) (head []byte, err
 	return head, nil
 }
 
-// checkRawStream refuses a container in a source that qemu-img cannot read.
+// checkRawStream refuses a pipe or NBD export that holds a disk image or another container instead of a raw disk,
+// because the import converts only files.
 func (s *Source) checkRawStream(from From, head []byte) error {
 	const viaFile = "save it in a file, and import that"
 	switch c, contained := container.Recognize(from.Name, head); {
@@ -79,7 +81,8 @@ func (p pipe) ReadAt(b []byte, _ int64) (n int, err error) {
 	return n, err
 }
 
-// fifo opens a named pipe at its first read, since that waits for a writer. It closes the pipe at its end.
+// fifo reads a named pipe. It opens the pipe only at the first read, because opening blocks until there is a writer,
+// and closes it at the end of the data.
 type fifo struct {
 	path string
 	file *os.File

@@ -26,8 +26,9 @@ func (s *Source) checkTablesEnd(image *imageInfo, f *hostFile) error {
 	return nil
 }
 
-// qcow2TablesFit reads the L1 table, which names the L2 tables (docs/interop/qcow2.txt of QEMU). Each of those fills
-// a cluster. QEMU has opened the image, so the numbers in its header are within bounds.
+// qcow2TablesFit reports whether the L1 table of a qcow2 image, and every L2 table that it points to, lie within the
+// file (docs/interop/qcow2.txt of QEMU). Each L2 table fills a cluster. QEMU has already opened the image, so the
+// numbers in its header are within bounds.
 func qcow2TablesFit(f *hostFile) (bool, error) {
 	const clusterBitsAt, entriesAt, tableAt, offsetMask = 20, 36, 40, 0x00ff_ffff_ffff_fe00
 	var header [tableAt + 8]byte
@@ -50,7 +51,8 @@ func qcow2TablesFit(f *hostFile) (bool, error) {
 	return true, nil
 }
 
-// parallelsTableFits checks the one table, which follows the header (docs/interop/parallels.txt of QEMU).
+// parallelsTableFits reports whether the allocation table of a Parallels image, which follows the header, lies within
+// the file (docs/interop/parallels.txt of QEMU).
 func parallelsTableFits(f *hostFile) (bool, error) {
 	const entriesAt, entryBytes = 32, 4
 	var header [64]byte

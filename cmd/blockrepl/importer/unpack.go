@@ -35,7 +35,8 @@ var unpackers = map[string]func(io.Reader) (io.Reader, error){
 	},
 }
 
-// xzReader adds a check for the stream's footer, because the library takes a cut between two blocks for the end.
+// xzReader decodes xz, and also checks that the input ends with the stream's footer, because the library takes a file
+// that is truncated between two blocks for complete.
 type xzReader struct {
 	decoder io.Reader
 	input   io.Reader
@@ -82,7 +83,7 @@ func (c *countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// unpack makes the unpacked content of in the source's disk, and returns its head.
+// unpack sets the source's disk to the decompressed content of in, and returns the first bytes of that content.
 func (s *Source) unpack(ctx context.Context, in io.Reader, compression string) (head []byte, err error) {
 	s.Compression = compression
 	explain := func(err error) error {
@@ -101,8 +102,8 @@ func (s *Source) unpack(ctx context.Context, in io.Reader, compression string) (
 	}))
 }
 
-// openCompressedFile reads a compressed raw disk as a stream. An image is unpacked into a temporary file first,
-// because QEMU reads an image in any order.
+// openCompressedFile opens a compressed file. A raw disk is read as a stream. A disk image is unpacked into a temporary
+// file first, because QEMU needs random access to it.
 func (s *Source) openCompressedFile(ctx context.Context, from From, f *hostFile, compression string) error {
 	s.packed = &countingReader{Reader: io.NewSectionReader(f, 0, f.sizeBytes), totalBytes: f.sizeBytes}
 	head, err := s.unpack(ctx, bufio.NewReaderSize(s.packed, 1<<20), compression)

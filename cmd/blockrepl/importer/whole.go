@@ -19,7 +19,7 @@ import (
 // missing, because QEMU reads zeroes beyond the end of a file and reports no error. Goes to: a refusal, or the copy.
 
 const (
-	vhdFormat = "vpc" // QEMU's name for it
+	vhdFormat = "vpc" // QEMU's name for the VHD format
 	vhdMagic  = "conectix"
 )
 
@@ -30,13 +30,14 @@ var (
 	selfCheckingFormats = []string{vhdFormat, "dmg", "cloop"}
 )
 
-// part is a file that holds the data of an image up to the disk's byte end.
+// part is one of the files that hold an image's data. It covers the virtual disk from the end of the previous part up
+// to the offset end.
 type part struct {
 	file *hostFile
 	end  int64
 }
 
-// checkChain refuses an image unless it and all its backing files are whole, and nobody writes to them.
+// checkChain refuses an image unless it and all its backing files are complete, and nobody writes to them.
 func (s *Source) checkChain(ctx context.Context, chain []imageInfo) error {
 	parts := make([][]part, len(chain))
 	for depth := range chain {
@@ -117,8 +118,9 @@ func (s *Source) checkTables(ctx context.Context, image *imageInfo, f *hostFile)
 	return s.incomplete(copyAgain, "%s is damaged or incomplete, according to `qemu-img check`", s.nameOf(f))
 }
 
-// checkRawBacking judges a raw backing file. If it is smaller than the image above it, either that image was grown
-// or the file is cut short. Only the disk's own partition table or file system can tell which.
+// checkRawBacking refuses a raw backing file that may be cut short. If the file is smaller than the overlay image on
+// top of it, either the overlay was grown or the file is cut short. Only the disk's own partition table or file system
+// can tell which.
 func (s *Source) checkRawBacking(f *hostFile, overlayBytes int64) error {
 	if f.sizeBytes > overlayBytes-sectorBytes {
 		return nil
@@ -134,8 +136,8 @@ func (s *Source) checkRawBacking(f *hostFile, overlayBytes int64) error {
 		s.nameOf(f), f.sizeBytes, overlayBytes)
 }
 
-// checkVHD reads the footer (Microsoft's Virtual Hard Disk Image Format Specification). A file that is not of fixed
-// size begins with a copy of it.
+// checkVHD refuses a VHD that, according to its footer, is cut short or is a differencing disk (Microsoft's Virtual
+// Hard Disk Image Format Specification). A VHD that is not of fixed size begins with a copy of the footer.
 func (s *Source) checkVHD(f *hostFile) error {
 	const sizeAt, typeAt, fixed, differencing = 48, 60, 2, 4
 	footer, err := readHead(f, min(f.sizeBytes, sectorBytes))
@@ -162,7 +164,8 @@ func (s *Source) checkVHD(f *hostFile) error {
 // extentLine matches a line of a vmdk's descriptor that names an extent, and captures its sectors.
 var extentLine = regexp.MustCompile(`(?m)^\s*(?:RW|RDONLY|NOACCESS)\s+(\d+)\s`)
 
-// checkVMDK finds the parts of a vmdk image that QEMU leaves out without an error.
+// checkVMDK refuses a vmdk image of which QEMU would leave out data without an error: one that lacks its parent, or
+// whose extents are unread or cut short.
 func (s *Source) checkVMDK(image *imageInfo, f *hostFile, parts []part) error {
 	const noParent = math.MaxUint32
 	if parent := image.Specific.Data.ParentCID; parent != nil && *parent != noParent && image.Backing == "" {
@@ -190,8 +193,9 @@ func (s *Source) checkVMDK(image *imageInfo, f *hostFile, parts []part) error {
 	return nil
 }
 
-// checkESXiExtent compares a sparse extent of ESXi with the length in its header. Its tables lie among the data, so a
-// cut can remove a table together with all blocks that the table names.
+// checkESXiExtent refuses a sparse extent file of ESXi that is shorter than its header says. The file's tables lie
+// among the data, so truncation can remove a table together with all blocks that it points to, and leave no other
+// trace.
 func (s *Source) checkESXiExtent(f *hostFile) error {
 	const freeSectorAt = 28
 	head, err := readHead(f, min(f.sizeBytes, sectorBytes))

@@ -27,24 +27,25 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: the clients of a limited door. Does: asks any server that answers, and keeps the list of servers
-// current. Goes to: host.go on that server.
+// Comes from: the clients of a limited door (gateway). Does: asks any server that answers, and keeps the list of
+// servers current. Goes to: host.go on that server.
 
 const (
 	dialWait = 5 * time.Second
-	// stagger is how long a question waits for one server before it also goes to the next.
+	// stagger is how long the door waits for one server's answer before it also asks the next server.
 	stagger = 500 * time.Millisecond
-	// opinionsMax bounds the servers that are asked although they answer. One that is cut off finds no volume.
+	// opinionsMax is how many inconclusive answers the door collects before it stops asking further servers. One answer
+	// is not enough, because a server that is cut off from the others finds no volume.
 	opinionsMax = 3
-	// serversFile keeps the learned addresses as JSON, since all configured servers may be replaced in time. It is
-	// only a cache.
+	// serversFile is the file in the data directory that holds the learned addresses of the servers as JSON, because
+	// all configured servers may be replaced in time. It is only a cache.
 	serversFile = "door-servers.json"
 )
 
 // Options configures a Cluster.
 type Options struct {
 	Self    record.ServerID
-	Addr    func() client.Addr // by which the servers reach this door
+	Addr    func() client.Addr // returns the address by which the servers reach this door
 	Limit   func() cert.Limit
 	TLS     func() *tls.Config            // see cert.Rotating.DoorTLS
 	Seeds   func() Addresses              // the configured servers
@@ -60,12 +61,12 @@ type Cluster struct {
 	o        Options
 	started  time.Time
 	helloJob *jobs.Job
-	saved    []byte // the content of serversFile; owned by greeter
+	saved    []byte // the content of serversFile; only helloJob uses it
 
 	mu      sync.Mutex // never held while blocking
 	learned Addresses
-	current bool            // the last greeting was answered, so a server that is only configured has left
-	last    record.ServerID // the one that answered last
+	current bool            // the last hello was answered, so a configured server that is not in learned has left the cluster
+	last    record.ServerID // the server that gave the last final answer; it is asked first
 }
 
 // NewCluster returns a Cluster that starts no goroutine.
@@ -92,7 +93,8 @@ func (c *Cluster) servers() Addresses {
 	return all
 }
 
-// Start adds the job that greets all servers. They list this door meanwhile, and it learns of new ones.
+// Start adds the job that regularly sends a hello to all servers. The servers list this door as long as its hellos
+// arrive, and the door learns of new servers from their answers.
 func (c *Cluster) Start(runner *jobs.Runner) {
 	c.helloJob = runner.Add(jobs.Kind{Name: "greet servers", Routine: true, Warn: "no server answers this door"}, c.learn)
 	c.helloJob.Wake()
@@ -107,14 +109,15 @@ func (c *Cluster) learn(ctx context.Context) error {
 	}
 	c.mu.Unlock()
 	c.helloJob.Pause(helloInterval(len(c.servers())))
-	text, _ := json.Marshal(named) // ids and strings only
+	text, _ := json.Marshal(named) // cannot fail: the map holds only ids and strings
 	if err == nil && !slices.Equal(text, c.saved) && atomicfile.Write(atomicfile.Host{}, filepath.Join(c.o.Data, serversFile), text) == nil {
-		c.saved = text // otherwise the next greeting tries again
+		c.saved = text // after a failed write, the next hello tries again
 	}
 	return err
 }
 
-// sendHello returns the servers that any server names.
+// sendHello sends a hello to every known server, stores the revocations in the answers, and returns the addresses of
+// all servers that the answers name, except retired ones.
 func (c *Cluster) sendHello(ctx context.Context) (Addresses, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialWait)
 	defer cancel()
@@ -140,7 +143,7 @@ func (c *Cluster) sendHello(ctx context.Context) (Addresses, error) {
 			named[id] = slices.Compact(slices.Sorted(slices.Values(append(named[id], addrs...))))
 		}
 	}
-	for _, id := range retired { // it may still run, and name itself
+	for _, id := range retired { // a retired server may still run, and name itself in its answer
 		delete(named, id)
 	}
 	if len(named) == 0 {
@@ -149,7 +152,8 @@ func (c *Cluster) sendHello(ctx context.Context) (Addresses, error) {
 	return named, nil
 }
 
-// CheckTunnel implements door.Peers. Without links, only a dial shows whether a server runs.
+// CheckTunnel implements door.Peers. It only checks that the server's address is known, because a limited door has no
+// links that would show whether the server runs.
 func (c *Cluster) CheckTunnel(to record.ServerID) error {
 	if c.servers()[to] == nil {
 		return errors.New("its address is unknown")
@@ -157,7 +161,8 @@ func (c *Cluster) CheckTunnel(to record.ServerID) error {
 	return nil
 }
 
-// Silent implements door.Peers. Without links, only a stalled request shows that a server is silent.
+// Silent implements door.Peers. It returns a nil channel, because a limited door has no links with heartbeats; only a
+// stalled request shows that a server is silent.
 func (c *Cluster) Silent(record.ServerID) <-chan struct{} { return nil }
 
 // DialTunnel implements door.Peers.
@@ -183,7 +188,7 @@ func (c *Cluster) dial(ctx context.Context, to record.ServerID, q *question) (ne
 			err = errors.New("its version serves no limited doors: upgrade it")
 		default:
 			if err = c.o.Check(s.PeerCertificates[0]); err == nil {
-				err = send(conn, q) // it fits into the socket's buffer
+				err = send(conn, q) // does not block, because q fits into the socket's buffer
 			}
 			if err == nil {
 				return conn, nil
@@ -215,7 +220,8 @@ func (c *Cluster) askOne(ctx context.Context, to record.ServerID, q *question) r
 	return r
 }
 
-// ask returns the first answer that is final, or else the best of a few.
+// ask sends q to one server after another, and returns the first answer that final accepts or that is a refusal. If
+// there is none among opinionsMax answers, it returns the first of them, preferring one that is not a failure.
 func (c *Cluster) ask(ctx context.Context, q *question, final func(*answer) bool) (answer, error) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -238,7 +244,7 @@ func (c *Cluster) ask(ctx context.Context, q *question, final func(*answer) bool
 		}
 		select {
 		case <-next:
-			if len(untried) == 0 && best != nil { // the others hang
+			if len(untried) == 0 && best != nil { // stop waiting for the remaining servers, which hang
 				return *best, nil
 			}
 		case r := <-replies:
@@ -265,9 +271,9 @@ func (c *Cluster) ask(ctx context.Context, q *question, final func(*answer) bool
 	return *best, nil
 }
 
-// inTurn returns the servers, beginning with the one that answered last.
+// inTurn returns the servers in the order in which to ask them, beginning with the one that answered last.
 func (c *Cluster) inTurn() []record.ServerID {
-	ids := slices.Collect(maps.Keys(c.servers())) // in random order, which spreads the doors
+	ids := slices.Collect(maps.Keys(c.servers())) // the map's random order spreads the doors over the servers
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if i := slices.Index(ids, c.last); i > 0 {
@@ -309,17 +315,19 @@ func (c *Cluster) Locate(ctx context.Context, name string, id record.VolumeID) (
 
 // Gone reports whether a volume has ceased to exist.
 func (c *Cluster) Gone(ctx context.Context, name string, id record.VolumeID) bool {
-	a, _ := c.ask(ctx, &question{Ask: askGone, Volume: name, ID: id}, func(a *answer) bool { return a.Gone }) // silence proves nothing
+	// Without an answer, the volume does not count as gone.
+	a, _ := c.ask(ctx, &question{Ask: askGone, Volume: name, ID: id}, func(a *answer) bool { return a.Gone })
 	return a.Gone
 }
 
 // ClusterExports returns the volumes that this door may open.
 func (c *Cluster) ClusterExports(ctx context.Context) []string {
-	a, _ := c.ask(ctx, &question{Ask: askExports}, func(a *answer) bool { return len(a.Exports) > 0 }) // a failure counts as none
+	a, _ := c.ask(ctx, &question{Ask: askExports}, func(a *answer) bool { return len(a.Exports) > 0 }) // after an error the list is empty
 	return a.Exports
 }
 
-// Status returns the status of this door's volumes and their servers. own is the door's; detail may name a volume.
+// Status returns the status of this door's volumes and their servers. own is the status of the door itself; detail may
+// name a volume.
 func (c *Cluster) Status(ctx context.Context, own client.Status, detail string) (*client.ClusterStatus, error) {
 	a, err := c.ask(ctx, &question{Ask: askStatus, Volume: detail}, func(a *answer) bool {
 		return a.Status != nil && len(a.Status.ClusterVolumes) > 0 && !slices.ContainsFunc(a.Status.Servers, func(s client.ServerStatus) bool { return !s.Runs() })

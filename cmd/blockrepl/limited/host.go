@@ -22,35 +22,37 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the peer address, after TLS has verified that the cluster's CA signed the certificate. Does: answers
-// within that certificate's limit. Goes to: the door, or tunnel.go.
+// Comes from: a limited door's (gateway's) connection to the peer address, after TLS has verified that the cluster's CA
+// signed the certificate. Does: answers about the volumes that the certificate allows. Goes to: the door, or tunnel.go.
 
 const (
-	// questionsMax bounds the questions of one door that a server works on. Further ones wait for their turn.
+	// questionsMax bounds the questions of one door that a server works on at a time. Further questions wait.
 	questionsMax = 4
-	// missedMax is how many greetings a door may miss before the server no longer lists it.
+	// missedMax is how many of its periodic hellos a door may miss before the server no longer lists the door.
 	missedMax = 4
 )
 
 // Server is the server on which a Host runs.
 type Server interface {
-	// Admits returns why a verified certificate opens nothing any more, or nil.
+	// Admits returns an error if a certificate that TLS has verified is no longer accepted, as after its revocation.
 	Admits(c *x509.Certificate) error
-	// Await is like Admits, but a server that has just started first asks its peers.
+	// Await is like Admits, but a server that has just started first asks its peers for their revocations.
 	Await(ctx context.Context, c *x509.Certificate) error
 	Distrusted() Distrusted
-	// MoveDoor records where a door accepts a renewal, and reports whether that is new. It does not block.
+	// MoveDoor records the address at which a door accepts the renewal of its certificate, and reports whether the
+	// address is new. It does not block.
 	MoveDoor(id record.ServerID, addr client.Addr) bool
 	// Servers returns the cluster's servers, this one included.
 	Servers() Addresses
-	// Names returns what this server's copy and its directory call a volume. It does not block.
+	// Names returns the names that a volume has in this server's copy and in the cluster's directory. It does not
+	// block.
 	Names(id record.VolumeID) []string
 	// Find asks the cluster for a volume, by id unless that is zero, and also returns its present name.
 	Find(ctx context.Context, name string, id record.VolumeID) (string, door.Layout, error)
 	Gone(ctx context.Context, name string, id record.VolumeID) bool
 	Exports(ctx context.Context) []string
 	PollStatus(ctx context.Context, detail string) client.ClusterStatus
-	// Serve serves a tunnel from the server's copies, which it passes through restrict.
+	// Serve serves a door's tunnel from this server's copies of volumes. It wraps its door.Backend with restrict.
 	Serve(ctx context.Context, conn net.Conn, from record.ServerID, restrict func(door.Backend) door.Backend)
 }
 
@@ -58,24 +60,25 @@ type Server interface {
 type Host struct {
 	Server   Server
 	Cluster  string
-	ConnsMax int // of one door; further ones are closed
+	ConnsMax int // bounds the connections of one door; further ones are closed
 	Logger   *slog.Logger
 
 	mu    sync.Mutex // never held while blocking
 	doors map[record.ServerID]*visitor
 }
 
-// visitor is a door that has connected since the start. There is at most one for each certificate of the CA.
+// visitor is the state of one limited door that has connected since this server started. There is at most one visitor
+// for each certificate that the CA has signed.
 type visitor struct {
-	slots    chan struct{} // one token per question
+	slots    chan struct{} // a semaphore with one token per question in progress
 	restarts *restarts
 
-	// Guarded by Host.mu.
+	// Host.mu guards conns and the fields after it.
 	conns   int
-	cert    *x509.Certificate // of the last greeting; nil before the first
+	cert    *x509.Certificate // the certificate of the door's last hello; nil before the first
 	hello   question
 	helloAt time.Time
-	moved   time.Time // when its address last changed
+	moved   time.Time // when the door's address last changed
 }
 
 // Serve serves a connection of cert.DoorProtocol until it or ctx ends, and closes it.
@@ -99,7 +102,7 @@ func (h *Host) Serve(ctx context.Context, t *tls.Conn) {
 	if conn.SetDeadline(time.Now().Add(askWait)) != nil || receive(conn, &q, questionMax) != nil {
 		return
 	}
-	_ = h.Server.Await(ctx, leaf) // each path checks again, and explains a refusal
+	_ = h.Server.Await(ctx, leaf) // only waits; tunnel and answer check the certificate again, and explain a refusal
 	g := &guard{server: h.Server, door: id, cert: leaf, limit: limit, restarts: v.restarts}
 	if q.Ask == askTunnel {
 		h.tunnel(ctx, conn, g)
@@ -116,10 +119,11 @@ func (h *Host) Serve(ctx context.Context, t *tls.Conn) {
 		h.onHello(v, leaf, &q)
 		h.follow(id, v, q.Addr)
 	}
-	_ = send(conn, a) // the door asks another server
+	_ = send(conn, a) // if this fails, the door asks another server
 }
 
-// enter counts a connection of a door. It returns nil if that has too many.
+// enter counts a new connection of a door, and returns the door's state. It returns nil if the door already has
+// ConnsMax connections.
 func (h *Host) enter(id record.ServerID) *visitor {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -187,7 +191,8 @@ func (h *Host) locate(ctx context.Context, g *guard, q *question) answer {
 }
 
 func (h *Host) onHello(v *visitor, c *x509.Certificate, q *question) {
-	// The operator's terminal shows the version.
+	// Shorten the untrusted version string and strip it to printable ASCII, because the operator's terminal will show
+	// it.
 	q.Version = strings.Map(func(r rune) rune {
 		if r > unicode.MaxASCII || !unicode.IsGraphic(r) {
 			return -1
@@ -204,7 +209,8 @@ func (h *Host) onHello(v *visitor, c *x509.Certificate, q *question) {
 // plainAddr matches an address that is safe to store, and to show on the operator's terminal.
 var plainAddr = regexp.MustCompile(`^[\w.:%\[\]-]{1,260}$`)
 
-// follow records the address in a door's greeting. A new one goes to all servers, so it may change only so often.
+// follow records the address that a door has announced in its hello. It accepts at most one change per helloEvery,
+// because each new address is sent to all servers.
 func (h *Host) follow(id record.ServerID, v *visitor, addr client.Addr) {
 	if !plainAddr.MatchString(string(addr)) || addr.Check() != nil || !addr.Reachable() {
 		return
@@ -216,7 +222,7 @@ func (h *Host) follow(id record.ServerID, v *visitor, addr client.Addr) {
 	}
 }
 
-// Doors describes the doors that run, by id.
+// Doors returns the status of the limited doors that have recently sent a hello, sorted by id.
 func (h *Host) Doors() (list []client.ServerStatus) {
 	servers := h.Server.Servers()
 	h.mu.Lock()
@@ -244,7 +250,8 @@ type guard struct {
 	restarts *restarts
 }
 
-// refusal names no volume: the door may not learn the name of one that it has asked for by id.
+// refusal returns the error for a volume that the door may not open. The error does not name that volume, because a
+// door that asked by id must not learn the name.
 func (g *guard) refusal() error {
 	return fmt.Errorf("door %s may open only the volumes %s", g.door, g.limit)
 }

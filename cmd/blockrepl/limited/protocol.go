@@ -24,11 +24,13 @@ const (
 	answerMax   = 32 << 20 // bytes; a status of some thousand volumes
 	// askWait bounds a question, from the dial to the answer.
 	askWait = 15 * time.Second
-	// helloEvery is the interval at which a door greets each server, if there are few; see helloInterval.
+	// helloEvery is the interval at which a door (gateway) sends its hello to each server, if there are few servers;
+	// see helloInterval.
 	helloEvery = 5 * time.Second
 )
 
-// helloInterval keeps a door from greeting more than four servers a second.
+// helloInterval returns the interval between a door's rounds of hellos. It grows with the number of servers, so that a
+// door sends at most four hellos a second on average.
 func helloInterval(servers int) time.Duration {
 	return max(helloEvery, time.Duration(servers)*time.Second/4)
 }
@@ -36,7 +38,7 @@ func helloInterval(servers int) time.Duration {
 type ask string
 
 const (
-	askServers ask = "servers" // the greeting
+	askServers ask = "servers" // the door's periodic hello, answered with the list of servers
 	askLocate  ask = "locate"
 	askGone    ask = "gone"
 	askExports ask = "exports"
@@ -49,10 +51,10 @@ type question struct {
 	Volume string          `json:"volume,omitempty"`
 	ID     record.VolumeID `json:"id,omitzero"`
 
-	// A greeting describes the door.
+	// Version, UpSeconds and Addr describe the door, and are set only in a hello (askServers).
 	Version   string      `json:"version,omitempty"`
 	UpSeconds int64       `json:"up_seconds,omitempty"`
-	Addr      client.Addr `json:"addr,omitempty"` // where it accepts a renewal; a door of 0.3.0 does not say
+	Addr      client.Addr `json:"addr,omitempty"` // where the door accepts its certificate's renewal; not sent by 0.3.0
 }
 
 // Addresses says where servers listen for their peers.
@@ -65,12 +67,12 @@ type Distrusted struct {
 }
 
 type answer struct {
-	Distrusted // after a greeting
+	Distrusted // set only in the answer to a hello
 
 	Refused string `json:"refused,omitempty"` // why the door may not ask this
 	Failed  string `json:"failed,omitempty"`  // why the server has no answer; another may have one
 
-	Servers Addresses             `json:"servers,omitempty"` // all after a greeting; otherwise those in Layout
+	Servers Addresses             `json:"servers,omitempty"` // all servers in the answer to a hello; otherwise those in Layout
 	Layout  door.Layout           `json:"layout,omitzero"`
 	Current bool                  `json:"current,omitempty"` // see door.Layout
 	Gone    bool                  `json:"gone,omitempty"`
@@ -101,7 +103,8 @@ func receive(r io.Reader, v any, limit uint32) error {
 	return json.Unmarshal(text, v)
 }
 
-// abrupt closes without a TLS goodbye, which would block while the other end hangs.
+// abrupt is a TLS connection that closes without sending the close_notify alert, which would block while the other end
+// hangs.
 type abrupt struct{ *tls.Conn }
 
 var _ net.Conn = abrupt{}

@@ -7,8 +7,8 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 )
 
-// visible returns the part of a survey that a door may see: its volumes, and whether their servers run. It copies
-// a server's fields one by one, so that new ones stay hidden.
+// visible returns the part of the cluster's status that a limited door (gateway) may see: its volumes, and whether
+// their servers run. It copies a server's fields one by one, so that fields added later stay hidden.
 func visible(all client.ClusterStatus, limit cert.Limit) *client.ClusterStatus {
 	out := &client.ClusterStatus{Servers: []client.ServerStatus{}, ClusterVolumes: []client.ClusterVolume{}}
 	for _, v := range all.ClusterVolumes {

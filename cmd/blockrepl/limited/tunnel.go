@@ -18,11 +18,13 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: host.go. Does: stands between a door's tunnel and this server's copies. It also makes the checks that a
-// trusted door's NBD server would have made. Goes to: the server's door.Backend.
+// Comes from: host.go. Does: checks the requests in the tunnel of a limited door (gateway) before they reach this
+// server's copies. That includes the checks that a trusted door's NBD server would have made. Goes to: the server's
+// door.Backend.
 
 const (
-	// recheckEvery bounds how long a tunnel outlives a rename or a revocation.
+	// recheckEvery is the interval at which an open tunnel's rights are checked again. It bounds how long the tunnel
+	// stays open after a rename of its volume or the revocation of the door's certificate.
 	recheckEvery = time.Second
 	// textMax bounds a door's description of its client, which reaches the log and the status; bytes.
 	textMax = 2 * client.ClientMax
@@ -52,14 +54,15 @@ func (h *Host) tunnel(ctx context.Context, conn abrupt, g *guard) {
 	})
 }
 
-// backend offers one tunnel the volumes within its limit.
+// backend is the door.Backend of one tunnel. It offers only the volumes that the door's certificate allows.
 type backend struct {
 	*guard
 	all    door.Backend
 	volume atomic.Pointer[record.VolumeID] // nil before the first request
 }
 
-// watch returns why the tunnel must end, or nil when ctx ends.
+// watch calls recheck periodically and returns its first error, which must end the tunnel. It returns nil when ctx
+// ends.
 func (b *backend) watch(ctx context.Context) error {
 	for clock.Sleep(ctx, recheckEvery) {
 		if err := b.recheck(); err != nil {
@@ -69,8 +72,9 @@ func (b *backend) watch(ctx context.Context) error {
 	return nil
 }
 
-// recheck goes by the names that the volume has now. All must be allowed, since either the copy or the directory may
-// have missed a rename.
+// recheck returns an error if the door's certificate is no longer accepted, or does not allow the volume's current
+// name. The name in this server's copy and the name in the directory must both be allowed, because either may have
+// missed a rename.
 func (b *backend) recheck() error {
 	if err := b.server.Admits(b.cert); err != nil {
 		return err
@@ -85,7 +89,8 @@ func (b *backend) recheck() error {
 	return nil
 }
 
-// admit checks a tunnel's first request. It demands the id, so that the checked volume is the one that is opened.
+// admit checks a tunnel's first request. The request must carry the volume's id, so that the checked volume is the one
+// that is opened.
 func (b *backend) admit(r *door.Request) error {
 	if r.Import || r.ID.IsZero() || len(b.server.Names(r.ID)) == 0 {
 		return fmt.Errorf("%w: %.64q", nbd.ErrUnknownExport, r.Export.Volume)
@@ -94,7 +99,7 @@ func (b *backend) admit(r *door.Request) error {
 	b.volume.Store(&id)
 	err := b.recheck()
 	if err == nil {
-		err = b.checkName(r.Export.Volume) // the permissions of clients go by this name
+		err = b.checkName(r.Export.Volume) // the requested name too, because the clients' permissions are looked up by it
 	}
 	for _, text := range []string{r.Addr, r.Identity, r.TLSName} {
 		if err == nil && !printable(text) {
@@ -142,11 +147,12 @@ func (b *backend) Connect(ctx context.Context, r *door.Request, c door.Client) (
 	return u, opened, nil
 }
 
-// bounded refuses requests that are empty or reach beyond the export. The volume checks its writes by itself.
+// bounded wraps a limited door's connection to a volume, and refuses reads and extent queries that are empty or reach
+// beyond the export. The volume itself checks the range of writes.
 type bounded struct {
 	door.Upstream
 	now  nbd.NowReader // nil if every read may block
-	size atomic.Int64  // a size that the export has had
+	size atomic.Int64  // the export's last known size; it may have grown since
 }
 
 func (u *bounded) within(off, n int64) bool { return n > 0 && off >= 0 && off <= u.size.Load()-n }

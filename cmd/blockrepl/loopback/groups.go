@@ -13,10 +13,10 @@ import (
 	"time"
 )
 
-// The kernel records no groups for a TCP socket. The process that holds it has them, but only a server that runs
-// as root can see that process, so the host's list of users counts too.
+// The kernel records no groups for a TCP socket. The process that holds the socket has groups, but only a server that
+// runs as root can inspect that process. So the groups in the host's user database count too.
 
-// nameServiceWait bounds a question to a directory service.
+// nameServiceWait bounds the lookup of a user's groups in a directory service such as LDAP.
 const nameServiceWait = 2 * time.Second
 
 // listed reports whether /etc/passwd or /etc/group puts the user into the group.
@@ -29,7 +29,8 @@ func listed(uid, gid int) bool {
 	return slices.Contains(groups, strconv.Itoa(gid))
 }
 
-// inNameService is listed for a user from LDAP or the like, whom a program without cgo cannot look up by itself.
+// inNameService reports whether a user from LDAP or a similar service is in the group. It runs `id -G`, because a
+// program without cgo cannot look such a user up by itself.
 func inNameService(ctx context.Context, uid, gid int) bool {
 	if _, err := user.LookupId(strconv.Itoa(uid)); err == nil {
 		return false
@@ -40,7 +41,7 @@ func inNameService(ctx context.Context, uid, gid int) bool {
 	return err == nil && slices.Contains(strings.Fields(string(groups)), strconv.Itoa(gid))
 }
 
-// hasGroup reports whether a process of the socket's owner has both the socket and the group.
+// hasGroup reports whether a process of the socket's owner holds the socket open and runs with the group gid.
 func hasGroup(o owner, gid int) bool {
 	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	socket := fmt.Sprintf("socket:[%d]", o.inode)
@@ -49,7 +50,7 @@ func hasGroup(o owner, gid int) bool {
 		if !runsAs(string(status), o.uid, gid) {
 			return false
 		}
-		files, _ := os.ReadDir(dir + "/fd") // likewise
+		files, _ := os.ReadDir(dir + "/fd") // empty if the process has ended
 		return slices.ContainsFunc(files, func(f os.DirEntry) bool {
 			target, _ := os.Readlink(dir + "/fd/" + f.Name())
 			return target == socket

@@ -12,17 +12,19 @@ import (
 // Accept, or a refusal.
 
 const (
-	// asideMax bounds the connections that are being examined or refused, and asidePerUser those of one user.
-	// Further ones are closed without an explanation. Users that glance admits never count.
+	// asideMax bounds the connections that are set aside for a slow check or a refusal, and asidePerUser those of one
+	// user. Further ones are closed without an explanation. Connections that the quick check, Rule.glance, admits never
+	// count.
 	asideMax     = 128
 	asidePerUser = 32
-	// refusalWait bounds the explanation.
+	// refusalWait bounds the time for telling a refused client why it is refused.
 	refusalWait = 2 * time.Second
-	// unknownUser stands for the owner of all connections that have none.
+	// unknownUser is the uid under which connections are counted whose owner cannot be determined.
 	unknownUser = -1
 )
 
-// listener has one goroutine that accepts, and one for each connection that is set aside. All end with Close.
+// listener filters the connections of a net.Listener by their user. It has one goroutine that accepts, and one for each
+// connection that is set aside for a slow check or a refusal. All end with Close.
 type listener struct {
 	net.Listener
 	rule   Rule
@@ -34,7 +36,7 @@ type listener struct {
 	admitted chan accepted
 
 	mu    sync.Mutex
-	aside map[int]int // connections, by user
+	aside map[int]int // counts the connections that are set aside, by uid
 	total int
 }
 
@@ -43,8 +45,8 @@ type accepted struct {
 	err  error
 }
 
-// Listen returns a listener that yields only the connections of ln that rule admits, unwrapped. refuse explains
-// the error of Rule.Check to any other; it runs in a goroutine of its own and under a deadline.
+// Listen returns a listener that yields only the connections of ln that rule admits, without wrapping them. It calls
+// refuse with every other connection and the error of Rule.Check, in a goroutine of its own and under a deadline.
 func Listen(ln net.Listener, rule Rule, refuse func(net.Conn, error)) net.Listener {
 	l := &listener{Listener: ln, rule: rule, refuse: refuse, admitted: make(chan accepted), aside: map[int]int{}}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
@@ -74,7 +76,8 @@ func (l *listener) runAccept() {
 	}
 }
 
-// runAside examines a connection, unless err already refuses it.
+// runAside runs the slow check of a connection's user, unless err already refuses the connection. It then passes the
+// connection to Accept, or refuses it.
 func (l *listener) runAside(conn net.Conn, o owner, err error) {
 	defer l.count(o.uid, -1)
 	if err == nil {
@@ -91,7 +94,8 @@ func (l *listener) runAside(conn net.Conn, o owner, err error) {
 	}
 }
 
-// count adds n to a user's connections, and reports false if that would exceed a bound.
+// count adds n to the number of a user's connections that are set aside. If that would exceed asideMax or asidePerUser,
+// it changes nothing and reports false.
 func (l *listener) count(uid, n int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -43,7 +43,7 @@ type (
 )
 
 const (
-	loopbackIndex = 1 // of lo, in every network namespace; it also finds sockets that are bound to that device
+	loopbackIndex = 1 // the interface index of lo in every network namespace; a query with it also finds sockets bound to lo
 	noCookie      = ^uint32(0)
 )
 
@@ -60,17 +60,19 @@ func ownerOf(conn *net.TCPConn) (owner, error) {
 	if err != nil {
 		return owner{}, err
 	}
-	// A closed socket lingers without an inode, and the kernel then reports root as its owner. In the absence of a
-	// connection, the kernel answers with a listener on the same port.
+	// Accept only a connected socket with an inode. A closed socket lingers without an inode, and the kernel then
+	// reports root as its owner. If there is no such connection, the kernel describes a listener on the same port
+	// instead.
 	connected := []uint8{unix.BPF_TCP_ESTABLISHED, unix.BPF_TCP_FIN_WAIT1, unix.BPF_TCP_FIN_WAIT2}
-	// After a reset, the data that was sent can still be read, but the addresses may belong to a new connection.
+	// Also check that conn is still connected: after a reset its data can still be read, but its addresses may belong
+	// to another user's new connection.
 	if a.Inode == 0 || !slices.Contains(connected, a.State) || !alive(conn) {
 		return owner{}, errClosed
 	}
 	return owner{int(a.UID), a.Inode}, nil
 }
 
-// alive reports whether conn still holds its pair of addresses.
+// alive reports whether conn is still connected, so that no other connection can have its pair of addresses.
 func alive(conn *net.TCPConn) (ok bool) {
 	raw, err := conn.SyscallConn()
 	return err == nil && raw.Control(func(fd uintptr) {
@@ -79,8 +81,8 @@ func alive(conn *net.TCPConn) (ok bool) {
 	}) == nil && ok
 }
 
-// lookUp describes the socket at from that is connected to to. A query for IPv4 also finds IPv6 sockets with mapped
-// addresses.
+// lookUp asks the kernel for the TCP socket with the local address from and the remote address to. A query for IPv4
+// also finds IPv6 sockets with mapped addresses.
 func lookUp(from, to netip.AddrPort) (a diagAnswer, err error) {
 	q := diagRequest{Family: unix.AF_INET6, Protocol: unix.IPPROTO_TCP, States: ^uint32(0),
 		ID: socketID{Interface: loopbackIndex, Cookie: [2]uint32{noCookie, noCookie}}}
@@ -143,7 +145,7 @@ func Probe() error {
 	defer ln.Close()
 	conn, err := net.Dial("tcp", ln.Addr().String())
 	if err != nil {
-		return nil // likewise
+		return nil // without a working loopback there is nothing to check
 	}
 	defer conn.Close()
 	_, err = lookUp(conn.LocalAddr().(*net.TCPAddr).AddrPort(), ln.Addr().(*net.TCPAddr).AddrPort())

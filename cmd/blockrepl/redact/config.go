@@ -14,8 +14,9 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 
-// Config learns the secrets of a configuration, and returns it without them and without comments. It accepts one
-// that no server would, since that may be the subject of the report. The error quotes nothing of the text.
+// Config adds the secrets in a configuration's text to those that r removes, and returns the configuration without
+// secrets and comments. It accepts a configuration that a server would reject, because that may be the subject of the
+// bug report. The error quotes nothing of the text.
 func (r *Redactor) Config(text string) (string, error) {
 	var tables map[string]any
 	if _, err := toml.Decode(text, &tables); err != nil {
@@ -28,7 +29,7 @@ func (r *Redactor) Config(text string) (string, error) {
 	walk(tables, "", func(path string, v any) any {
 		value, isText := v.(string)
 		path = strings.ToLower(path)
-		switch { // the decoder ignores case
+		switch { // path is in lower case because the TOML decoder ignores the case of keys
 		case isText && value == "":
 			return v
 		case path == "archive.url":
@@ -49,7 +50,7 @@ func (r *Redactor) Config(text string) (string, error) {
 	return b.String(), nil
 }
 
-// known reports whether a configuration has the key with that dotted path.
+// known reports whether the dotted path, such as "archive.url", is a valid configuration key.
 func known(path string) bool {
 	if key, ofVolume := strings.CutPrefix(path, "volume."); ofVolume && option.Find(key) != nil {
 		return true
@@ -77,7 +78,7 @@ func known(path string) bool {
 	return true
 }
 
-// learnArchive learns the parts of an archive's address, and returns the address with only its kind.
+// learnArchive records the parts of an archive's URL as secrets, and returns the URL with all but its scheme withheld.
 func (r *Redactor) learnArchive(address string) string {
 	r.learn(address)
 	u, err := url.Parse(address)
@@ -92,7 +93,7 @@ func (r *Redactor) learnArchive(address string) string {
 			r.learn(value)
 			if at, err := url.Parse(value); err == nil && key == "endpoint" {
 				r.learn(at.Host)
-				if !strings.HasPrefix(at.Host, "127.") { // servers may have that address too
+				if !strings.HasPrefix(at.Host, "127.") { // a loopback address is no secret, and servers may have it too
 					r.learn(at.Hostname())
 				}
 			} else if key == "credentials" {
@@ -103,12 +104,12 @@ func (r *Redactor) learnArchive(address string) string {
 	return u.Scheme + "://" + Placeholder
 }
 
-// learnFile learns the lines of a key file, and the values of a file with credentials.
+// learnFile records as secrets the lines of a key file, and the values in a file with credentials.
 func (r *Redactor) learnFile(path string) {
 	if st, err := os.Stat(path); err != nil || !st.Mode().IsRegular() {
 		return
 	}
-	text, _ := config.ReadText(path) // a server that cannot read it cannot have logged it either
+	text, _ := config.ReadText(path) // a server that cannot read the file cannot have logged its content either
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
 		if strings.HasPrefix(line, "-----") || strings.HasPrefix(line, "[") {
@@ -119,7 +120,7 @@ func (r *Redactor) learnFile(path string) {
 	}
 }
 
-// learnWords learns a command line or an address, whole and in parts.
+// learnWords records a command line or an address as a secret, and each of its words too.
 func (r *Redactor) learnWords(text string) {
 	r.learn(text)
 	if filepath.IsAbs(text) && !strings.Contains(text, " ") { // the parts of a path are common words
@@ -128,7 +129,8 @@ func (r *Redactor) learnWords(text string) {
 	r.learn(strings.FieldsFunc(text, func(c rune) bool { return strings.ContainsRune(" \t\n\"'=:/?&@", c) })...)
 }
 
-// learnQuoted learns the strings of a damaged configuration, except on the lines of keys that hold no secret.
+// learnQuoted records as secrets the quoted strings in a configuration that is not valid TOML. It skips the lines of
+// known keys that hold no secret.
 func (r *Redactor) learnQuoted(text string) {
 	for line := range strings.Lines(text) {
 		key, value, _ := strings.Cut(line, "=")

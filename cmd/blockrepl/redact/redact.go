@@ -18,16 +18,17 @@ import (
 // Placeholder replaces a secret.
 const Placeholder = "(withheld)"
 
-// secretMin is the length of the shortest text that is searched for. Shorter ones occur by chance.
+// secretMin is the length of the shortest secret that is searched for in a report. Shorter strings would match by
+// chance.
 const secretMin = 6
 
 // Redactor remembers secrets. The zero value knows none.
 type Redactor struct {
 	secrets  map[string]bool
-	replacer *strings.Replacer // nil: to be built
+	replacer *strings.Replacer // replaces the secrets; nil until Text builds it, and again after learn
 }
 
-// learn adds secrets, also as logs quote them.
+// learn adds secrets to those that r removes, both as they are and with the escapes that text and JSON logs add.
 func (r *Redactor) learn(secrets ...string) {
 	if r.secrets == nil {
 		r.secrets = map[string]bool{}
@@ -55,15 +56,17 @@ func (r *Redactor) LearnEnvironment(environ []string) {
 	}
 }
 
-// forms lists the secrets that need not be known. The first group of each stays.
+// forms lists the patterns of secrets that are recognized by their form, without having been learned. The text of each
+// pattern's first group stays, and the rest of the match is withheld.
 var forms = []*regexp.Regexp{
 	regexp.MustCompile(`(?s)()-----BEGIN [^\n]*?-----.*?(?:-----END [^\n]*?-----|\z)`),
 	regexp.MustCompile(`(?m)^()[A-Za-z0-9+/]{60,}=*$`), // the rest of a key whose beginning was cut off
 	regexp.MustCompile(`(://)[^\s"'\\]+`),
-	regexp.MustCompile(`()\b[a-z2-7]{56}\b`), // an invitation
+	regexp.MustCompile(`()\b[a-z2-7]{56}\b`), // the token of an invitation to join the cluster
 	regexp.MustCompile(`()\bA[KS]IA[A-Z0-9]{16}\b`),
-	regexp.MustCompile(`(hook failed).*`), // the line quotes the program's output
-	// The log may quote a setting that was refused and has been corrected since, so that it cannot be learned.
+	regexp.MustCompile(`(hook failed).*`), // this log line quotes the output of the hook's program
+	// The next patterns match errors about the configuration. An old log line may quote a refused setting that has been
+	// corrected since, so its secret cannot be learned from the current file.
 	regexp.MustCompile(`(\bhook: ).*`),
 	regexp.MustCompile(`(\b(?:key|credentials) of the archive: ).*`),
 	regexp.MustCompile(`(\barchive: (?:endpoint |unknown option )?)\\?".*`),
@@ -71,7 +74,8 @@ var forms = []*regexp.Regexp{
 	regexp.MustCompile(`(\b(?:nbd|peer)_tls: open )[^/].*`),
 	regexp.MustCompile(`(?i)(\bkey \\?"(?:hook|archive|\w+_tls)\b[\w.]*\\?": ).*`),
 	regexp.MustCompile(`(?i)(\b(?:bearer|basic) )[\w+/=.~-]{8,}`),
-	// A client's token is a number, and no secret.
+	// This pattern withholds the value after a name such as "password" or "token", unless the value is a number,
+	// because a client's fencing token is no secret.
 	regexp.MustCompile(`(?i)((?:secret|password|passphrase|token|signature|credential|(?:access|api)[_-]?key)\w*\\?"?(?:=|":| = ) ?\\?"?)\d*[^\s\d"\\&,}][^\s"\\]*`),
 }
 

@@ -63,7 +63,7 @@ func (f *DurationFlag) Apply(set *flag.FlagSet) error {
 	return nil
 }
 
-// durationValue is the library's value with our error.
+// durationValue wraps the flag.Value of a duration, and replaces its parse error with errDuration.
 type durationValue struct{ flag.Value }
 
 // Set implements flag.Value.

@@ -173,8 +173,8 @@ func OptionTexts(flags []cli.Flag) (list []OptionText) {
 	return list
 }
 
-// flagValue extracts the back-quoted placeholder from an option's usage. One that is followed by a tab is no part of
-// the text.
+// flagValue returns the back-quoted placeholder in an option's usage, and the usage without the back quotes. A
+// placeholder that is followed by a tab is left out of the returned text.
 func flagValue(usage string) (value, text string) {
 	before, rest, ok := strings.Cut(usage, "`")
 	value, after, closed := strings.Cut(rest, "`")

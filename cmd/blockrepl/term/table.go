@@ -23,7 +23,7 @@ func (t *Table) Row(cells ...string) { t.rows = append(t.rows, cells) }
 // Line adds a line that does not affect the columns.
 func (t *Table) Line(text string) { t.Row(text) }
 
-// A row of one cell is a line.
+// isLine reports whether a row has a single cell. Such a row is printed as it is, and does not affect the columns.
 func isLine(r []string) bool { return len(r) == 1 }
 
 // Flush prints the rows.

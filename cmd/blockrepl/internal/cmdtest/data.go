@@ -70,8 +70,8 @@ func CorruptKey(t *testing.T, data, uuid string, prefix byte, name string) {
 	}
 }
 
-// TruncateTable leaves one byte of a volume's table, which a server writes with its first
-// checkpoint.
+// TruncateTable damages a volume's stored client map (the journal's metadata key "table") by replacing it with a single
+// byte. A server writes that key with its first checkpoint.
 func TruncateTable(t *testing.T, data, uuid string) {
 	t.Helper()
 	db, key := openAt(t, data, uuid, 'm', "table")
