@@ -12,10 +12,10 @@ import (
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
-// startChores starts the background loops that need the Kubernetes API, the recorder of claims and the drain guards.
+// startLoops starts the background loops that need the Kubernetes API, the recorder of claims and the drain guards.
 // They end with ctx. Both replicas of the controller run them, which is safe because each round reads the state anew
 // and corrects what differs.
-func (c *controller) startChores(ctx context.Context, o options, running *sync.WaitGroup) error {
+func (c *controller) startLoops(ctx context.Context, o options, running *sync.WaitGroup) error {
 	if !o.record && o.guards == "" {
 		return nil
 	}
@@ -24,10 +24,10 @@ func (c *controller) startChores(ctx context.Context, o options, running *sync.W
 		return fmt.Errorf("--record-claims and --guards need Kubernetes: %w", err)
 	}
 	if o.record {
-		r := &recorder{cluster: c.cluster, api: api, news: make(chan struct{}, 1)}
+		r := &recorder{cluster: c.cluster, api: api, wakeups: make(chan struct{}, 1)}
 		c.recorder = r
 		running.Go(func() {
-			repeat(ctx, r.round, recordEvery, r.news, c.log, "claims are not recorded, so a restore would not bring them back")
+			repeat(ctx, r.round, recordEvery, r.wakeups, c.log, "claims are not recorded, so a restore would not bring them back")
 		})
 	}
 	if o.guards != "" {
@@ -39,9 +39,9 @@ func (c *controller) startChores(ctx context.Context, o options, running *sync.W
 	return nil
 }
 
-// repeat calls round at the interval every until ctx ends, and sooner after an error or a signal on news. It logs
+// repeat calls round at the interval every until ctx ends, and sooner after an error or a signal on wakeups. It logs
 // message with each error that differs from the previous one.
-func repeat(ctx context.Context, round func(context.Context) error, every time.Duration, news <-chan struct{}, log *slog.Logger, message string) {
+func repeat(ctx context.Context, round func(context.Context) error, every time.Duration, wakeups <-chan struct{}, log *slog.Logger, message string) {
 	for failures, said := 0, ""; ; {
 		bounded, cancel := context.WithTimeout(ctx, callTimeout)
 		pause := every
@@ -52,20 +52,20 @@ func repeat(ctx context.Context, round func(context.Context) error, every time.D
 			said = ""
 		} else if ctx.Err() == nil {
 			failures++
-			pause = backoff.Between(choreGap, every).After(failures)
+			pause = backoff.Between(roundGap, every).After(failures)
 			if said != err.Error() {
 				log.Warn(message, "err", err)
 			}
 			said = err.Error()
 		}
-		if !clock.Sleep(ctx, choreGap) {
+		if !clock.Sleep(ctx, roundGap) {
 			return
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-news:
-		case <-time.After(pause - choreGap):
+		case <-wakeups:
+		case <-time.After(pause - roundGap):
 		}
 	}
 }

@@ -48,7 +48,7 @@ func (c cluster) readPart(ctx context.Context, q client.StatusQuery) (*clusterSt
 // readVolumes returns the state of the volumes to which the given volume ids or snapshot ids refer. The result's list
 // of servers may be limited to the members of those volumes.
 func (c cluster) readVolumes(ctx context.Context, ids ...string) (*clusterState, error) {
-	return c.readPart(ctx, client.StatusQuery{Volumes: volumesBehind(ids...)})
+	return c.readPart(ctx, client.StatusQuery{Volumes: volumeUUIDs(ids...)})
 }
 
 // readServers returns the state of all servers, without any volume.
@@ -56,9 +56,9 @@ func (c cluster) readServers(ctx context.Context) (*clusterState, error) {
 	return c.readPart(ctx, client.StatusQuery{AllServers: true})
 }
 
-// volumesBehind returns the volume uuids that the given volume ids or snapshot ids contain. It skips malformed ids,
+// volumeUUIDs returns the volume uuids that the given volume ids or snapshot ids contain. It skips malformed ids,
 // which lookUp reports.
-func volumesBehind(ids ...string) (uuids []string) {
+func volumeUUIDs(ids ...string) (uuids []string) {
 	for _, id := range ids {
 		if uuid, _, _ := strings.Cut(id, "@"); volumeID.MatchString(uuid) {
 			uuids = append(uuids, uuid)
@@ -140,7 +140,7 @@ func (c cluster) lookUpSnapshot(ctx context.Context, s *clusterState, text strin
 
 // removed returns the name under which a removed volume is kept, or "".
 func (c cluster) removed(ctx context.Context, id string) (string, error) {
-	list, err := c.admin.VolumesOf(ctx, volumesBehind(id)...)
+	list, err := c.admin.VolumesOf(ctx, volumeUUIDs(id)...)
 	for _, v := range list.Removed {
 		if v.UUID == id && !v.Copy {
 			return v.Name, nil

@@ -23,7 +23,7 @@ const (
 )
 
 // withCondition adds a VolumeCondition to m.
-func withCondition[M proto.Message](m M, list ailments) M {
+func withCondition[M proto.Message](m M, list healthProblems) M {
 	var texts []string
 	for _, a := range list {
 		texts = append(texts, a.GetMessage())
@@ -42,5 +42,5 @@ func (c *controller) ControllerGetVolume(ctx context.Context, q *csi.ControllerG
 	if err != nil {
 		return nil, err
 	}
-	return &csi.ControllerGetVolumeResponse{Volume: describe(s, v), Status: withCondition(&csi.ControllerGetVolumeResponse_VolumeStatus{}, ailmentsOf(v))}, nil
+	return &csi.ControllerGetVolumeResponse{Volume: describe(s, v), Status: withCondition(&csi.ControllerGetVolumeResponse_VolumeStatus{}, healthProblemsOf(v))}, nil
 }

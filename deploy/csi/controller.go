@@ -205,7 +205,7 @@ func (c *controller) ListVolumes(ctx context.Context, q *csi.ListVolumesRequest)
 		for i := range s.ClusterVolumes {
 			if v := &s.ClusterVolumes[i]; ownVolume(v.Name) || c.condition && claimable(v) {
 				list = append(list, &csi.ListVolumesResponse_Entry{Volume: describe(s, v),
-					Status: withCondition(&csi.ListVolumesResponse_VolumeStatus{}, ailmentsOf(v))})
+					Status: withCondition(&csi.ListVolumesResponse_VolumeStatus{}, healthProblemsOf(v))})
 			}
 		}
 		return list, nil

@@ -76,7 +76,7 @@ func (c *controller) CreateVolume(ctx context.Context, q *csi.CreateVolumeReques
 func (c *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, error) {
 	c.progress = progress
 	source := c.request.GetVolumeContentSource()
-	volumes := append(volumesBehind(source.GetSnapshot().GetSnapshotId(), source.GetVolume().GetVolumeId()), c.name, c.name+client.PartialSuffix)
+	volumes := append(volumeUUIDs(source.GetSnapshot().GetSnapshotId(), source.GetVolume().GetVolumeId()), c.name, c.name+client.PartialSuffix)
 	s, err := c.readPart(ctx, client.StatusQuery{Volumes: volumes, Detail: c.name, AllServers: true})
 	if err != nil {
 		return nil, err
@@ -183,7 +183,7 @@ type members struct {
 // other servers.
 func (c *creation) membersOfSource(ctx context.Context, s *clusterState, source *client.ClusterVolume, at *client.Bookmark) members {
 	var on members
-	on.servers, on.witnesses = stayWith(source, s, &c.parameters, preferredPlace(s.Cluster, c.request.GetAccessibilityRequirements()))
+	on.servers, on.witnesses = cloneMembers(source, s, &c.parameters, preferredPlace(s.Cluster, c.request.GetAccessibilityRequirements()))
 	if on.servers == nil || c.options[option.Servers] != "" || !figures.CloneStays(s.Servers, on.servers, c.wish(), at.SizeBytes) {
 		return members{}
 	}

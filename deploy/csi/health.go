@@ -13,24 +13,24 @@ import (
 
 // The controller reports a volume's state on the servers. A node reports only its own access to it.
 
-// ailments lists what is wrong with a volume, the worst first.
-type ailments = []*csi.VolumeHealth_VolumeHealthEntry
+// healthProblems lists what is wrong with a volume, the worst first.
+type healthProblems = []*csi.VolumeHealth_VolumeHealthEntry
 
-func ailment(kind csi.VolumeHealthErrorType, reason, format string, args ...any) *csi.VolumeHealth_VolumeHealthEntry {
+func healthProblem(kind csi.VolumeHealthErrorType, reason, format string, args ...any) *csi.VolumeHealth_VolumeHealthEntry {
 	return &csi.VolumeHealth_VolumeHealthEntry{Status: kind, Reason: reason, Message: fmt.Sprintf(format, args...)}
 }
 
-func ailmentsOf(v *client.ClusterVolume) (list ailments) {
+func healthProblemsOf(v *client.ClusterVolume) (list healthProblems) {
 	if slices.ContainsFunc(v.Scrubs, func(s client.ServerScrub) bool { return s.LostBytes > 0 }) {
-		list = append(list, ailment(csi.VolumeHealthErrorType_DATA_LOSS, "BlocksLost", "volume %s has damaged blocks that no copy can replace", v.Name))
+		list = append(list, healthProblem(csi.VolumeHealthErrorType_DATA_LOSS, "BlocksLost", "volume %s has damaged blocks that no copy can replace", v.Name))
 	}
 	switch v.State {
 	case client.StateHealthy:
 		return list
 	case client.StateDegraded, client.StateCatchingUp, client.StateResyncing:
-		return append(list, ailment(csi.VolumeHealthErrorType_DEGRADED, "Degraded", "%s", stateText(v)))
+		return append(list, healthProblem(csi.VolumeHealthErrorType_DEGRADED, "Degraded", "%s", stateText(v)))
 	}
-	return append(list, ailment(csi.VolumeHealthErrorType_INACCESSIBLE, "NotServing", "%s", stateText(v)))
+	return append(list, healthProblem(csi.VolumeHealthErrorType_INACCESSIBLE, "NotServing", "%s", stateText(v)))
 }
 
 // stateText describes a volume that is not healthy.
@@ -59,7 +59,7 @@ func (c *controller) ControllerGetVolumeHealth(ctx context.Context, q *csi.Contr
 	if err != nil {
 		return nil, err
 	}
-	return &csi.ControllerGetVolumeHealthResponse{VolumeHealth: &csi.VolumeHealth{VolumeId: v.UUID, HealthStatuses: ailmentsOf(v)}}, nil
+	return &csi.ControllerGetVolumeHealthResponse{VolumeHealth: &csi.VolumeHealth{VolumeId: v.UUID, HealthStatuses: healthProblemsOf(v)}}, nil
 }
 
 // ControllerListVolumeHealth includes the volumes that an operator has made, since a PersistentVolume may name one.
@@ -67,7 +67,7 @@ func (c *controller) ControllerListVolumeHealth(ctx context.Context, q *csi.Cont
 	entries := func(s *clusterState) (ailing []*csi.VolumeHealth, _ error) {
 		for i := range s.ClusterVolumes {
 			v := &s.ClusterVolumes[i]
-			if list := ailmentsOf(v); len(list) > 0 && claimable(v) {
+			if list := healthProblemsOf(v); len(list) > 0 && claimable(v) {
 				ailing = append(ailing, &csi.VolumeHealth{VolumeId: v.UUID, HealthStatuses: list})
 			}
 		}
@@ -87,13 +87,13 @@ func (n *node) NodeGetVolumeHealth(ctx context.Context, q *csi.NodeGetVolumeHeal
 	if err := required("volume_id", q.GetVolumeId()); err != nil {
 		return nil, err
 	}
-	list, err := n.ailments(ctx, q.GetVolumeId())
+	list, err := n.healthProblems(ctx, q.GetVolumeId())
 	return &csi.NodeGetVolumeHealthResponse{VolumeHealth: &csi.VolumeHealth{VolumeId: q.GetVolumeId(), HealthStatuses: list}}, err
 }
 
-// ailments returns the problems with this node's access to a volume. It reads the mount table instead of touching the
+// healthProblems returns the problems with this node's access to a volume. It reads the mount table instead of touching the
 // volume's file system, which may hang.
-func (n *node) ailments(ctx context.Context, id string) (ailments, error) {
+func (n *node) healthProblems(ctx context.Context, id string) (healthProblems, error) {
 	table, err := readMounts()
 	if err != nil {
 		return nil, err
@@ -104,14 +104,14 @@ func (n *node) ailments(ctx context.Context, id string) (ailments, error) {
 	for _, d := range n.devices.all(id) {
 		switch {
 		case !d.usable():
-			return ailments{ailment(csi.VolumeHealthErrorType_INACCESSIBLE, "Lost", lostText, d.Volume)}, nil
+			return healthProblems{healthProblem(csi.VolumeHealthErrorType_INACCESSIBLE, "Lost", lostText, d.Volume)}, nil
 		case slices.ContainsFunc(mountsOf(d, table), aborted):
-			return ailments{ailment(csi.VolumeHealthErrorType_DEGRADED, "ReadOnly",
+			return healthProblems{healthProblem(csi.VolumeHealthErrorType_DEGRADED, "ReadOnly",
 				"the file system of volume %s has become read-only; see dmesg on this node, and delete the pods that use it", d.Volume)}, nil
 		}
 	}
 	if err := n.ping(ctx); err != nil {
-		return ailments{ailment(csi.VolumeHealthErrorType_INACCESSIBLE, "ServerDown", "requests wait: %v", err)}, nil
+		return healthProblems{healthProblem(csi.VolumeHealthErrorType_INACCESSIBLE, "ServerDown", "requests wait: %v", err)}, nil
 	}
 	return nil, nil
 }

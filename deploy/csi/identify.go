@@ -110,14 +110,14 @@ func (c cluster) note(ctx context.Context, log *slog.Logger, v *client.ClusterVo
 	if q == (client.SetRequest{}) {
 		return
 	}
-	if err := c.setSoon(ctx, v.UUID, v.Name, q); err != nil {
+	if err := c.setWithRetry(ctx, v.UUID, v.Name, q); err != nil {
 		log.Warn("label not stored", "volume", v.Name, "label", label, "err", err)
 	}
 }
 
-// setSoon changes a volume's settings, and retries for up to noteWait while the servers refuse the change. id may be
+// setWithRetry changes a volume's settings, and retries for up to noteWait while the servers refuse the change. id may be
 // "".
-func (c cluster) setSoon(ctx context.Context, id, name string, q client.SetRequest) error {
+func (c cluster) setWithRetry(ctx context.Context, id, name string, q client.SetRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, noteWait)
 	defer cancel()
 	for {

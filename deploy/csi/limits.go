@@ -41,11 +41,11 @@ const (
 	noteWait  = 5 * time.Second
 	notePause = 200 * time.Millisecond
 	// recordEvery is the interval at which the Kubernetes claims are recorded in their volumes, which also happens when
-	// a volume is published. guardEvery is the interval at which the guard pods are checked. choreGap is the shortest
+	// a volume is published. guardEvery is the interval at which the guard pods are checked. roundGap is the shortest
 	// pause between two rounds of either loop.
 	recordEvery = time.Minute
 	guardEvery  = 15 * time.Second
-	choreGap    = 5 * time.Second
+	roundGap    = 5 * time.Second
 	// guardStart is how long a guard pod may be Pending before its node gets a warning event.
 	guardStart = time.Minute
 	// infoWait is how long a registering node waits for its server. Kubelet gives up after two minutes.

@@ -17,8 +17,8 @@ import (
 // Comes from: the records of Kubernetes claims that a cluster's volumes carry. Does: decides, without I/O, which of
 // them become Kubernetes objects again, and renders those. Goes to: kubectl, through commands.go.
 
-// rebuilt is a volume, with the record of its claim, for which Kubernetes objects are printed.
-type rebuilt struct {
+// recordedVolume is a volume, with the record of its claim, for which Kubernetes objects are printed.
+type recordedVolume struct {
 	*record
 	volume *client.ClusterVolume
 }
@@ -26,7 +26,7 @@ type rebuilt struct {
 // chooseClaims returns the volumes whose Kubernetes objects are to be printed: all, or those whose name or claim
 // matches a pattern. notes holds the volumes' encoded claim records by uuid. remarks names the volumes that need no
 // objects, and err those whose objects cannot be printed.
-func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (chosen []rebuilt, remarks []string, err error) {
+func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (chosen []recordedVolume, remarks []string, err error) {
 	var problems []error
 	if s.Incomplete != "" {
 		problems = append(problems, errors.New(s.Incomplete))
@@ -66,14 +66,14 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 		case err != nil:
 			problems = append(problems, fmt.Errorf("volume %s with the label %q is left out: %w; write its objects as in existing.yaml, with volumeHandle %s", v.Name, v.Label, err, v.UUID))
 		default:
-			chosen = append(chosen, rebuilt{r, v})
+			chosen = append(chosen, recordedVolume{r, v})
 		}
 	}
 	for _, pattern := range unmatched {
 		problems = append(problems, fmt.Errorf("%q matches no volume and no claim; see `blockrepl volume list`", pattern))
 	}
 	reported := map[string]bool{}
-	chosen = slices.DeleteFunc(chosen, func(x rebuilt) bool {
+	chosen = slices.DeleteFunc(chosen, func(x recordedVolume) bool {
 		rivals := holders[x.claimName()]
 		contested := x.bound() && len(rivals) > 1
 		if contested && !reported[x.claimName()] {
@@ -96,7 +96,7 @@ func matchesName(pattern, name string) bool {
 }
 
 // needs returns remarks on what the operator must know or create before a pod can use the volume.
-func (x rebuilt) needs() (remarks []string) {
+func (x recordedVolume) needs() (remarks []string) {
 	if x.Released {
 		remarks = append(remarks, fmt.Sprintf("volume %s gets only a released PersistentVolume: its claim %s was deleted", x.volume.Name, x.claimName()))
 	}
@@ -190,7 +190,7 @@ func quantity(bytes int64) string {
 }
 
 // printObjects writes the PersistentVolumes, namespaces and claims as YAML.
-func printObjects(w io.Writer, cluster string, list []rebuilt) error {
+func printObjects(w io.Writer, cluster string, list []recordedVolume) error {
 	printed := map[string]bool{}
 	for _, x := range list {
 		size := quantity(x.volume.SizeBytes)

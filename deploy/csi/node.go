@@ -119,7 +119,7 @@ func (n *node) NodeGetVolumeStats(ctx context.Context, q *csi.NodeGetVolumeStats
 	if d == nil || !n.condition {
 		return out, err
 	}
-	list, failed := n.ailments(ctx, d.ID)
+	list, failed := n.healthProblems(ctx, d.ID)
 	if err != nil { // send an empty usage, because kubelet ignores the condition of a response without one
 		out = &csi.NodeGetVolumeStatsResponse{Usage: []*csi.VolumeUsage{{Unit: csi.VolumeUsage_BYTES}}}
 		if len(list) == 0 {

@@ -20,7 +20,7 @@ func listPage[T any](ctx context.Context, c cluster, entries func(*clusterState)
 	if limit > 0 {
 		q.Limit = min(max(int(limit)+1, pageVolumesMin), q.Limit)
 	}
-	ids := volumesBehind(strings.TrimPrefix(token, tokenPrefix)) // read the token's own volume again, because it may have further snapshots
+	ids := volumeUUIDs(strings.TrimPrefix(token, tokenPrefix)) // read the token's own volume again, because it may have further snapshots
 	if len(ids) > 0 {
 		q.After = ids[0]
 	}

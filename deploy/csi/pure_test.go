@@ -187,7 +187,7 @@ func TestCloneStaysWithItsSourceIfTheClassAllowsIt(t *testing.T) {
 		if test.zone != "" {
 			place = map[string]string{topologyPrefix + "zone": test.zone}
 		}
-		if got, _ := stayWith(source, s, &test.p, place); strings.Join(got, " ") != test.want {
+		if got, _ := cloneMembers(source, s, &test.p, place); strings.Join(got, " ") != test.want {
 			t.Errorf("%+v: got %v", test, got)
 		}
 	}

@@ -19,14 +19,14 @@ import (
 
 type recorder struct {
 	cluster
-	api  *kubeapi.Client
-	news chan struct{} // holds at most one request for an early round
+	api     *kubeapi.Client
+	wakeups chan struct{} // holds at most one request for an early round
 }
 
 // wake asks the recorder to store the claims' records soon, ahead of its interval. r may be nil.
 func (r *recorder) wake() {
 	if r != nil {
-		clock.Signal(r.news)
+		clock.Signal(r.wakeups)
 	}
 }
 

@@ -114,7 +114,7 @@ func (c *command) restoreOne(ctx context.Context) error {
 	if err := c.runJob(ctx, q); err != nil || c.dryRun {
 		return err
 	}
-	if err := c.setSoon(ctx, "", name, client.SetRequest{Claim: new(r.fitted().String())}); err != nil {
+	if err := c.setWithRetry(ctx, "", name, client.SetRequest{Claim: new(r.fitted().String())}); err != nil {
 		return fmt.Errorf("volume %s is restored, but has no record of its claim; repeat the command: %w", name, err)
 	}
 	return c.print(ctx, name)
@@ -145,7 +145,7 @@ func (c *command) findSource(ctx context.Context, source, at, target string) (st
 		return "", nil, err
 	}
 	var found client.ResolvedBackup
-	for _, q := range questionsFor(list.Volumes, source, at, target) {
+	for _, q := range resolveRequests(list.Volumes, source, at, target) {
 		q.ArchivePlace = c.archive
 		if found, err = c.admin.ResolveBackup(ctx, q); err == nil {
 			break
@@ -176,11 +176,11 @@ func archivedRecord(list []client.ArchiveVolume, uuid string) (*record, error) {
 	return parseRecord(list[i].Claim, list[i].Volume)
 }
 
-// questionsFor returns the requests with which to ask the servers which archived volume source means; the first that
+// resolveRequests returns the requests with which to ask the servers which archived volume source means; the first that
 // succeeds counts. If source is a claim, the requests list the volumes that have had it, because only the driver can
 // read claim records. A record says that a claim was released, but not when. So a bound volume is preferred to a
 // released one, except for a time at which the bound volume did not exist.
-func questionsFor(list []client.ArchiveVolume, source, at, target string) []client.ResolveBackupRequest {
+func resolveRequests(list []client.ArchiveVolume, source, at, target string) []client.ResolveBackupRequest {
 	all := client.ResolveBackupRequest{At: at}
 	bound := client.ResolveBackupRequest{At: at}
 	for _, v := range list {

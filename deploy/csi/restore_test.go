@@ -445,7 +445,7 @@ func TestServersAreAskedAboutTheVolumesOfAClaim(t *testing.T) {
 		{"csi-old", "", "csi-old[]"},
 	} {
 		got := ""
-		for _, q := range questionsFor(list, c.source, c.at, "target") {
+		for _, q := range resolveRequests(list, c.source, c.at, "target") {
 			got += q.Name + fmt.Sprint(q.Among)
 		}
 		if got != c.want {

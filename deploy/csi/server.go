@@ -49,11 +49,11 @@ func serve(ctx context.Context, o options, log *slog.Logger) error {
 		defer n.devices.wait()
 		csi.RegisterNodeServer(server, n)
 	}
-	var chores sync.WaitGroup
-	defer chores.Wait()
+	var loops sync.WaitGroup
+	defer loops.Wait()
 	defer c.jobs.wait()
 	defer cancel()
-	if err := c.startChores(ctx, o, &chores); err != nil {
+	if err := c.startLoops(ctx, o, &loops); err != nil {
 		return err
 	}
 

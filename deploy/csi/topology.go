@@ -105,10 +105,10 @@ func moveNear(plan *client.CreateReport, s *clusterState, p *parameters, place m
 	return replace(plan.Servers, at, best.Server), witnesses
 }
 
-// stayWith returns the members of source as the members for its clone, or nil unless all of them suit the storage
+// cloneMembers returns the members of source as the members for its clone, or nil unless all of them suit the storage
 // class. The first server becomes the master. If a place is preferred, a copy must be there, and comes first. Otherwise
 // the server that is master of the fewest volumes comes first.
-func stayWith(source *client.ClusterVolume, s *clusterState, p *parameters, place map[string]string) (servers, witnesses []string) {
+func cloneMembers(source *client.ClusterVolume, s *clusterState, p *parameters, place map[string]string) (servers, witnesses []string) {
 	var labels []string
 	for _, m := range source.Roster {
 		server := s.server(m.Server)

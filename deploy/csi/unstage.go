@@ -52,7 +52,7 @@ func (n *node) unstage(d *device, staging string) error {
 	if err != nil || d == nil {
 		return internal(err)
 	}
-	if err := unpin(staging); err != nil || len(own.except(staging, stagedNode(staging))) > 0 {
+	if err := recreateDir(staging); err != nil || len(own.except(staging, stagedNode(staging))) > 0 {
 		return internal(err)
 	}
 	if d.attached() && d.overlay() != "" {
@@ -72,10 +72,10 @@ func stillMounted(d *device, at mounts) error {
 	return status.Errorf(codes.FailedPrecondition, "volume %s is still mounted at %s", d.Volume, at[0].MountPoint)
 }
 
-// unpin replaces an empty directory with a new one, to free the device that was mounted on it. A container that mounts
+// recreateDir replaces an empty directory with a new one, to free the device that was mounted on it. A container that mounts
 // the node's / holds a copy of every mount that existed at its start, and such a copy keeps the device in use. The
 // kernel unmounts those copies when their directory is removed.
-func unpin(dir string) error {
+func recreateDir(dir string) error {
 	var st syscall.Stat_t
 	if syscall.Lstat(dir, &st) != nil || syscall.Rmdir(dir) != nil { // it is gone, or not ours to remove
 		return nil

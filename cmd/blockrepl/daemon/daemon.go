@@ -65,7 +65,7 @@ func Run(ctx context.Context, o Options) error {
 	for _, err := range warnings {
 		d.log.Error("the server starts despite this", "err", err)
 	}
-	warnOfSlips(d.log, cfg)
+	warnOfTypos(d.log, cfg)
 	d.reloads, err = newReloader(cfg, d.log, level, o.Load, d.notify)
 	if err != nil {
 		return err

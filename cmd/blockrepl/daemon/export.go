@@ -155,7 +155,7 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 func (e *exports) register(ctx context.Context, c *nbd.Client, r *door.Request, writes bool) error {
 	s := &session{Request: r, client: c, writes: writes}
 	if c.TLS && e.keys != nil {
-		s.met = e.keys.now().clients
+		s.keysAtConnect = e.keys.now().clients
 	}
 	if err := e.admission.enter(ctx, s); err != nil {
 		return err

@@ -35,7 +35,7 @@ type session struct {
 	*door.Request // permissions are checked against the volume name in Export, even after a rename
 	client        door.Client
 	writes        bool
-	met           *cert.Keys // the server's TLS keys at the time when the client connected; nil without TLS
+	keysAtConnect *cert.Keys // the server's TLS keys at the time when the client connected; nil without TLS
 }
 
 func newAdmission(rules permissions) *admission {
@@ -83,7 +83,7 @@ func (a *admission) list() []*session {
 // a change of the CA.
 func (a *admission) leftBehind(now *cert.Keys) (names []string) {
 	for _, s := range a.list() {
-		if c, own := s.client.(*nbd.Client); own && s.met != nil && now.LeftBehind(s.met, c.TLSCert) {
+		if c, own := s.client.(*nbd.Client); own && s.keysAtConnect != nil && now.LeftBehind(s.keysAtConnect, c.TLSCert) {
 			names = append(names, cmp.Or(c.TLSName, c.Addr))
 		}
 	}

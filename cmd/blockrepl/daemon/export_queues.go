@@ -57,14 +57,14 @@ type queueKey struct {
 type queueSet struct {
 	users int
 
-	mu      sync.Mutex // never held while blocking
-	missing int        // connections that have yet to open
-	whole   replica.Time
-	order   cookieOrder
-	owners  [client.QueuesMax]*queueDisk
-	early   int           // counts the unanswered writes that arrived within queuesGrace
-	settled chan struct{} // closed when early drops to 0; nil unless a write waits for that
-	lost    bool          // a write from within queuesGrace has failed, but may still take effect
+	mu        sync.Mutex // never held while blocking
+	missing   int        // connections that have yet to open
+	allOpenAt replica.Time
+	order     cookieOrder
+	owners    [client.QueuesMax]*queueDisk
+	early     int           // counts the unanswered writes that arrived within queuesGrace
+	settled   chan struct{} // closed when early drops to 0; nil unless a write waits for that
+	lost      bool          // a write from within queuesGrace has failed, but may still take effect
 }
 
 // volumeDisk is a writable export, direct or through the door.
@@ -98,7 +98,7 @@ func (q *queueSets) join(key queueKey, n int, d volumeDisk) *queueDisk {
 	defer s.mu.Unlock()
 	s.missing--
 	if s.missing == 0 {
-		s.whole = q.now()
+		s.allOpenAt = q.now()
 	}
 	return &queueDisk{d, q, key, s}
 }
@@ -152,7 +152,7 @@ func (s *queueSet) admit(d *queueDisk, cookie uint64) (early bool, settled <-cha
 	case s.missing > 0:
 		return false, nil, errIncomplete
 	// The clock is read under mu, so that no write counts as early after one that did not.
-	case s.settled == nil && d.sets.now().Sub(s.whole) < queuesGrace:
+	case s.settled == nil && d.sets.now().Sub(s.allOpenAt) < queuesGrace:
 		s.early++
 		return true, nil, nil
 	case s.early > 0:

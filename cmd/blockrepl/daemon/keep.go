@@ -38,9 +38,9 @@ const (
 	storeWait = time.Second
 )
 
-// storeSize returns how many client sockets fit into systemd's file descriptor store, beside the file with their state.
+// fdStoreSize returns how many client sockets fit into systemd's file descriptor store, beside the file with their state.
 // systemd sets the variable FDSTORE since version 254; for older versions our unit file sets it.
-func storeSize() int {
+func fdStoreSize() int {
 	n, err := strconv.Atoi(os.Getenv("FDSTORE"))
 	if err != nil || os.Getenv("NOTIFY_SOCKET") == "" {
 		return 0
@@ -51,7 +51,7 @@ func storeSize() int {
 // keepClients suspends the connections of local NBD clients and passes their sockets to systemd, so that the clients
 // stay connected across a restart.
 func (d *process) keepClients() {
-	if d.nbd == nil || storeSize() == 0 {
+	if d.nbd == nil || fdStoreSize() == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), suspendWait)
@@ -60,7 +60,7 @@ func (d *process) keepClients() {
 	if len(list) == 0 {
 		return
 	}
-	kept := list[:min(len(list), storeSize())]
+	kept := list[:min(len(list), fdStoreSize())]
 	if err := store(kept); err != nil {
 		d.log.Warn("clients on this host cannot be kept for the next start, and are disconnected", "err", err)
 	} else {

@@ -27,11 +27,11 @@ import (
 // expiry of their certificates. Goes to: new TLS connections, the status and the events.
 
 const (
-	// endsCheckEvery is the longest interval between two checks for expiring certificates. One long timer would not do,
+	// expiryCheckEvery is the longest interval between two checks for expiring certificates. One long timer would not do,
 	// because the clock may be set.
-	endsCheckEvery = time.Minute
-	// endsRemindEvery is the interval at which the event about an expiring certificate is repeated.
-	endsRemindEvery = 24 * time.Hour
+	expiryCheckEvery = time.Minute
+	// expiryRemindEvery is the interval at which the event about an expiring certificate is repeated.
+	expiryRemindEvery = 24 * time.Hour
 )
 
 // keys are a server's keys for clients and for peers; nil means no TLS. They are loaded once, so that the validated
@@ -187,20 +187,20 @@ func (r *keyring) certificates() []client.CertificateStatus {
 // watch adds the job that emits an event when a certificate is about to expire or has expired, and repeats the event
 // daily.
 func (r *keyring) watch(runner *jobs.Runner, emit func(client.StateChange)) {
-	var told map[string]time.Time // when each current warning about a certificate was last emitted
+	var emittedAt map[string]time.Time // when each current warning about a certificate was last emitted
 	r.watcher.Store(runner.Add(jobs.Kind{Name: "watch certificates", Routine: true}, func(context.Context) error {
 		list := r.certificates()
 		now := time.Now()
-		before := told
-		told = map[string]time.Time{}
+		before := emittedAt
+		emittedAt = map[string]time.Time{}
 		for _, n := range client.CertificateNotes([]client.ServerStatus{{Server: r.id, Certificates: list}}) {
-			told[n.Reason] = before[n.Reason]
-			if now.Sub(told[n.Reason]) >= endsRemindEvery {
-				told[n.Reason] = now
-				emit(endEvent(&n))
+			emittedAt[n.Reason] = before[n.Reason]
+			if now.Sub(emittedAt[n.Reason]) >= expiryRemindEvery {
+				emittedAt[n.Reason] = now
+				emit(expiryEvent(&n))
 			}
 		}
-		wait := endsCheckEvery
+		wait := expiryCheckEvery
 		for _, c := range list {
 			if c.State != client.CertificateEnded {
 				wait = min(wait, c.Ends.Sub(now)+time.Millisecond)
@@ -212,7 +212,7 @@ func (r *keyring) watch(runner *jobs.Runner, emit func(client.StateChange)) {
 	r.watcher.Load().Wake()
 }
 
-func endEvent(n *client.CertificateNote) client.StateChange {
+func expiryEvent(n *client.CertificateNote) client.StateChange {
 	e := client.StateChange{Kind: client.EventCertificateEnding, Warn: true, Text: n.Reason + "; " + n.Next, Args: map[string]string{"reason": n.Reason, "next": n.Next}}
 	if n.State == client.CertificateEnded {
 		e.Kind = client.EventCertificateEnded

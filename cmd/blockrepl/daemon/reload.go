@@ -237,7 +237,7 @@ func (r *reloader) changeVolumes(now, next *config.Config) (changed []string) {
 	for _, err := range problems {
 		r.log.Warn("a volume of the configuration cannot be added", "err", err)
 	}
-	warnOfSlips(r.log, next)
+	warnOfTypos(r.log, next)
 	now.Volumes = slices.Clone(now.Volumes)
 	now.MemberOf = next.MemberOf
 	for _, v := range next.Volumes {
@@ -266,7 +266,7 @@ func (r *reloader) changeClients(next *candidate) (changed []string) {
 	return []string{"nbd_tls.client"}
 }
 
-func warnOfSlips(log *slog.Logger, cfg *config.Config) {
+func warnOfTypos(log *slog.Logger, cfg *config.Config) {
 	for _, slip := range cfg.Slips() {
 		log.Warn("an option may be mistyped", "warning", slip)
 	}

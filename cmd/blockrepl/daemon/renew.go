@@ -51,8 +51,8 @@ func (n *renewals) register(api *admin.API) {
 	api.Handle("POST "+requestPath, n.step(func(*http.Request, []byte) (any, error) { return n.keys.request() }))
 	api.Handle("GET /v1/certificates/doors", func(w http.ResponseWriter, _ *http.Request) { reply(w, n.server.Trust().Doors()) })
 	api.Handle("POST "+installPath, n.step(n.install))
-	api.Handle("POST /v1/certificates/{server}/request", n.step(n.carry(requestPath)))
-	api.Handle("POST /v1/certificates/{server}/install", n.step(n.carry(installPath)))
+	api.Handle("POST /v1/certificates/{server}/request", n.step(n.forwardStep(requestPath)))
+	api.Handle("POST /v1/certificates/{server}/install", n.step(n.forwardStep(installPath)))
 }
 
 // step returns the HTTP handler for one step of a renewal. The handler passes the request's body to do, and replies
@@ -97,8 +97,8 @@ func (n *renewals) install(r *http.Request, body []byte) (any, error) {
 	return struct{}{}, nil
 }
 
-// carry returns a step of a renewal that forwards the request to path at the server named in the request's URL.
-func (n *renewals) carry(path string) func(*http.Request, []byte) (any, error) {
+// forwardStep returns a step of a renewal that forwards the request to path at the server named in the request's URL.
+func (n *renewals) forwardStep(path string) func(*http.Request, []byte) (any, error) {
 	return func(r *http.Request, body []byte) (any, error) {
 		to, err := record.ParseServerID(r.PathValue("server"))
 		if err != nil {

@@ -22,7 +22,7 @@ const restartPath = "/v1/dependents"
 // open, and they have neither a token nor the export option "reconnects" to show that they reconnect.
 func (a *admission) serveRestart(w http.ResponseWriter, _ *http.Request) {
 	names := []string{}
-	slots := storeSize()
+	slots := fdStoreSize()
 	for _, s := range a.list() {
 		switch {
 		case !s.Via.IsZero() || !onThisHost(s.Addr) || s.Export.Token != 0:

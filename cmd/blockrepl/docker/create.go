@@ -35,13 +35,13 @@ const (
 // time, and image.
 var allowed = option.Except(option.Shared, option.Image)
 
-// wish holds the size and the options that `docker volume create` asks for.
-type wish struct {
+// createOptions holds the size and the options that `docker volume create` asks for.
+type createOptions struct {
 	sizeBytes int64 // 0 if no size is given
 	option.Input
 }
 
-func parseOptions(options map[string]string) (w wish, err error) {
+func parseOptions(options map[string]string) (w createOptions, err error) {
 	for _, key := range slices.Sorted(maps.Keys(options)) {
 		switch o, value := option.Find(key), options[key]; {
 		case strings.EqualFold(key, "size"):
@@ -78,7 +78,7 @@ func (p *plugin) Create(ctx context.Context, r *volume.CreateRequest) error {
 	})
 }
 
-func (p *plugin) createMissing(ctx context.Context, name string, w *wish) error {
+func (p *plugin) createMissing(ctx context.Context, name string, w *createOptions) error {
 	// Set some options only after formatting, because low rate limits could make the formatting outlast the request,
 	// and a snapshot of an empty volume is of no use.
 	now, later := w.Values.Split(option.IsEarly)

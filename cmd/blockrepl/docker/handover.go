@@ -28,7 +28,7 @@ func (p *plugin) startRelease(t target) <-chan struct{} {
 		ctx, cancel := context.WithTimeout(p.ctx, releaseWait)
 		defer cancel()
 		defer t.announceRelease(ctx)()
-		_ = p.withLock(ctx, t.name, func(s *slot) error { return p.note(s, t.name, p.releaseUnused(ctx, s, t.name)) })
+		_ = p.withLock(ctx, t.name, func(s *slot) error { return p.logNewError(s, t.name, p.releaseUnused(ctx, s, t.name)) })
 	})
 	return done
 }

@@ -198,20 +198,20 @@ func (p *plugin) runSweeps() {
 			p.tasks.Go(func() {
 				turn, cancel := context.WithTimeout(p.ctx, sweepEvery)
 				defer cancel()
-				_ = p.withLock(turn, name, func(s *slot) error { return p.note(s, name, p.sweep(s, name)) })
+				_ = p.withLock(turn, name, func(s *slot) error { return p.logNewError(s, name, p.sweep(s, name)) })
 			})
 		}
 	}
 }
 
-// note logs an error of a volume's sweep or release unless it repeats the previous one, and returns err.
-func (p *plugin) note(s *slot, name string, err error) error {
-	was := s.trouble
-	s.trouble = ""
+// logNewError logs an error of a volume's sweep or release unless it repeats the previous one, and returns err.
+func (p *plugin) logNewError(s *slot, name string, err error) error {
+	was := s.loggedError
+	s.loggedError = ""
 	if err != nil && p.ctx.Err() == nil {
-		s.trouble = err.Error()
+		s.loggedError = err.Error()
 	}
-	if s.trouble != "" && s.trouble != was {
+	if s.loggedError != "" && s.loggedError != was {
 		p.Log.Warn("volume needs attention", "volume", Prefix+name, "err", err)
 	}
 	return err

@@ -74,12 +74,12 @@ type plugin struct {
 // slot holds the lock that serializes the changes to one volume, and the volume's state in memory. It exists while it
 // has users, an attacher or a logged error.
 type slot struct {
-	lock  chan struct{} // full while a change runs; guards attacher, fittedBytes and trouble
+	lock  chan struct{} // full while a change runs; guards attacher, fittedBytes and loggedError
 	users int           // counts the goroutines that hold or wait for lock; guarded by plugin.mu
 
 	attacher    *attacher
 	fittedBytes int64  // the device size to which the file system was last grown
-	trouble     string // the sweep's last error, which is logged once
+	loggedError string // the sweep's last error, which is logged once
 }
 
 // Serve answers Docker's requests until ctx ends. It leaves the mounts in place, and the next call adopts them.
@@ -175,7 +175,7 @@ func (p *plugin) withLock(ctx context.Context, name string, change func(*slot) e
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		s.users--
-		if s.users == 0 && s.attacher == nil && s.trouble == "" {
+		if s.users == 0 && s.attacher == nil && s.loggedError == "" {
 			delete(p.slots, name)
 		}
 	}()

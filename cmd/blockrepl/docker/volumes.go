@@ -208,7 +208,7 @@ func (p *plugin) runPolls() {
 
 // List returns the volumes that this host has seen. It fails only if there are none and the server does not answer.
 func (p *plugin) List(ctx context.Context, _ *struct{}) (*volume.ListResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience(len(p.seen.all()) > 0))
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout(len(p.seen.all()) > 0))
 	defer cancel()
 	err := p.poll(ctx)
 	r := &volume.ListResponse{Volumes: []*volume.Volume{}}
@@ -225,7 +225,7 @@ func (p *plugin) List(ctx context.Context, _ *struct{}) (*volume.ListResponse, e
 // has seen and that is not known to be gone.
 func (p *plugin) Get(ctx context.Context, r *volume.GetRequest) (*volume.GetResponse, error) {
 	_, known := p.seen.uuid(r.Name)
-	ctx, cancel := context.WithTimeout(ctx, patience(known))
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout(known))
 	defer cancel()
 	found := &volume.Volume{Name: r.Name, Mountpoint: p.path(r.Name)}
 	v, err := p.find(ctx, r.Name)
@@ -241,9 +241,9 @@ func (p *plugin) Get(ctx context.Context, r *volume.GetRequest) (*volume.GetResp
 	return &volume.GetResponse{Volume: found}, nil
 }
 
-// patience returns how long a query waits for the server: only briefly if the plugin remembers an answer to fall back
+// queryTimeout returns how long a query waits for the server: only briefly if the plugin remembers an answer to fall back
 // on.
-func patience(remembered bool) time.Duration {
+func queryTimeout(remembered bool) time.Duration {
 	if remembered {
 		return recallWait
 	}

@@ -34,9 +34,9 @@ const (
 	dialWait = 5 * time.Second
 	// stagger is how long the door waits for one server's answer before it also asks the next server.
 	stagger = 500 * time.Millisecond
-	// opinionsMax is how many inconclusive answers the door collects before it stops asking further servers. One answer
+	// inconclusiveMax is how many inconclusive answers the door collects before it stops asking further servers. One answer
 	// is not enough, because a server that is cut off from the others finds no volume.
-	opinionsMax = 3
+	inconclusiveMax = 3
 	// serversFile is the file in the data directory that holds the learned addresses of the servers as JSON, because
 	// all configured servers may be replaced in time. It is only a cache.
 	serversFile = "door-servers.json"
@@ -180,7 +180,7 @@ func (c *Cluster) dial(ctx context.Context, to record.ServerID, q *question) (ne
 		if opened, err = dialer.DialContext(ctx, "tcp", addr); err != nil {
 			continue
 		}
-		conn := abrupt{opened.(*tls.Conn)}
+		conn := abruptConn{opened.(*tls.Conn)}
 		switch s := conn.ConnectionState(); {
 		case client.HolderOf(s.PeerCertificates[0]).Name != to.String():
 			err = fmt.Errorf("another server answers at %s", addr)
@@ -221,17 +221,17 @@ func (c *Cluster) askOne(ctx context.Context, to record.ServerID, q *question) r
 }
 
 // ask sends q to one server after another, and returns the first answer that final accepts or that is a refusal. If
-// there is none among opinionsMax answers, it returns the first of them, preferring one that is not a failure.
+// there is none among inconclusiveMax answers, it returns the first of them, preferring one that is not a failure.
 func (c *Cluster) ask(ctx context.Context, q *question, final func(*answer) bool) (answer, error) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	ctx, cancel := context.WithTimeout(ctx, askWait)
 	defer cancel()
-	untried := c.inTurn()
+	untried := c.askOrder()
 	replies := make(chan reply, len(untried))
 	var best *answer
 	var failed []reply
-	for waiting, opinions := 0, 0; opinions < opinionsMax && waiting+len(untried) > 0; {
+	for waiting, inconclusive := 0, 0; inconclusive < inconclusiveMax && waiting+len(untried) > 0; {
 		var next <-chan time.Time
 		if len(untried) > 0 {
 			id := untried[0]
@@ -259,7 +259,7 @@ func (c *Cluster) ask(ctx context.Context, q *question, final func(*answer) bool
 				c.mu.Unlock()
 				return r.answer, nil
 			}
-			opinions++
+			inconclusive++
 			if best == nil || best.Failed != "" {
 				best = &r.answer
 			}
@@ -271,8 +271,8 @@ func (c *Cluster) ask(ctx context.Context, q *question, final func(*answer) bool
 	return *best, nil
 }
 
-// inTurn returns the servers in the order in which to ask them, beginning with the one that answered last.
-func (c *Cluster) inTurn() []record.ServerID {
+// askOrder returns the servers in the order in which to ask them, beginning with the one that answered last.
+func (c *Cluster) askOrder() []record.ServerID {
 	ids := slices.Collect(maps.Keys(c.servers())) // the map's random order spreads the doors over the servers
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -64,12 +64,12 @@ type Host struct {
 	Logger   *slog.Logger
 
 	mu    sync.Mutex // never held while blocking
-	doors map[record.ServerID]*visitor
+	doors map[record.ServerID]*doorState
 }
 
-// visitor is the state of one limited door that has connected since this server started. There is at most one visitor
+// doorState is the state of one limited door that has connected since this server started. There is at most one
 // for each certificate that the CA has signed.
-type visitor struct {
+type doorState struct {
 	slots    chan struct{} // a semaphore with one token per question in progress
 	restarts *restarts
 
@@ -83,7 +83,7 @@ type visitor struct {
 
 // Serve serves a connection of cert.DoorProtocol until it or ctx ends, and closes it.
 func (h *Host) Serve(ctx context.Context, t *tls.Conn) {
-	conn := abrupt{t}
+	conn := abruptConn{t}
 	leaf := t.ConnectionState().PeerCertificates[0]
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
@@ -124,15 +124,15 @@ func (h *Host) Serve(ctx context.Context, t *tls.Conn) {
 
 // enter counts a new connection of a door, and returns the door's state. It returns nil if the door already has
 // ConnsMax connections.
-func (h *Host) enter(id record.ServerID) *visitor {
+func (h *Host) enter(id record.ServerID) *doorState {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.doors == nil {
-		h.doors = map[record.ServerID]*visitor{}
+		h.doors = map[record.ServerID]*doorState{}
 	}
 	v := h.doors[id]
 	if v == nil {
-		v = &visitor{slots: make(chan struct{}, questionsMax), restarts: newRestarts()}
+		v = &doorState{slots: make(chan struct{}, questionsMax), restarts: newRestarts()}
 		h.doors[id] = v
 	}
 	if v.conns >= h.ConnsMax {
@@ -142,7 +142,7 @@ func (h *Host) enter(id record.ServerID) *visitor {
 	return v
 }
 
-func (h *Host) leave(v *visitor) {
+func (h *Host) leave(v *doorState) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	v.conns--
@@ -190,7 +190,7 @@ func (h *Host) locate(ctx context.Context, g *guard, q *question) answer {
 	return a
 }
 
-func (h *Host) onHello(v *visitor, c *x509.Certificate, q *question) {
+func (h *Host) onHello(v *doorState, c *x509.Certificate, q *question) {
 	// Shorten the untrusted version string and strip it to printable ASCII, because the operator's terminal will show
 	// it.
 	q.Version = strings.Map(func(r rune) rune {
@@ -211,7 +211,7 @@ var plainAddr = regexp.MustCompile(`^[\w.:%\[\]-]{1,260}$`)
 
 // follow records the address that a door has announced in its hello. It accepts at most one change per helloEvery,
 // because each new address is sent to all servers.
-func (h *Host) follow(id record.ServerID, v *visitor, addr client.Addr) {
+func (h *Host) follow(id record.ServerID, v *doorState, addr client.Addr) {
 	if !plainAddr.MatchString(string(addr)) || addr.Check() != nil || !addr.Reachable() {
 		return
 	}

@@ -125,7 +125,7 @@ func TestDoorCannotLiftTheLimitsForLong(t *testing.T) {
 					t.Fatalf("restart %d was refused", restart)
 				}
 			}
-			time.Sleep(restartTakes)
+			time.Sleep(restartWindow)
 		}
 		if hurries() {
 			t.Error("the door may lift the limits again and again")

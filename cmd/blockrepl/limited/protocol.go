@@ -103,10 +103,10 @@ func receive(r io.Reader, v any, limit uint32) error {
 	return json.Unmarshal(text, v)
 }
 
-// abrupt is a TLS connection that closes without sending the close_notify alert, which would block while the other end
+// abruptConn is a TLS connection that closes without sending the close_notify alert, which would block while the other end
 // hangs.
-type abrupt struct{ *tls.Conn }
+type abruptConn struct{ *tls.Conn }
 
-var _ net.Conn = abrupt{}
+var _ net.Conn = abruptConn{}
 
-func (c abrupt) Close() error { return c.NetConn().Close() }
+func (c abruptConn) Close() error { return c.NetConn().Close() }

@@ -12,9 +12,9 @@ import (
 // A limited door is not trusted, so the servers bound how often it may ask.
 
 const (
-	// restartTakes is the period in which all of a door's door.AskHurry requests, one per client, count as a single
+	// restartWindow is the period in which all of a door's door.AskHurry requests, one per client, count as a single
 	// restart.
-	restartTakes = 2 * time.Second
+	restartWindow = 2 * time.Second
 	// A door may have the rate limits lifted for restartsMax restarts in a row, and then once per restartEvery.
 	restartsMax  = 5
 	restartEvery = 10 * time.Minute
@@ -41,7 +41,7 @@ func (r *restarts) allow() bool {
 	defer r.mu.Unlock()
 	now := time.Now()
 	if !now.Before(r.until) && r.left.AllowN(now, 1) {
-		r.until = now.Add(restartTakes)
+		r.until = now.Add(restartWindow)
 	}
 	return now.Before(r.until)
 }

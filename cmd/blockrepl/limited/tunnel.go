@@ -33,7 +33,7 @@ const (
 )
 
 // tunnel serves conn until it ends, or the door loses its right to the volume.
-func (h *Host) tunnel(ctx context.Context, conn abrupt, g *guard) {
+func (h *Host) tunnel(ctx context.Context, conn abruptConn, g *guard) {
 	if conn.SetDeadline(time.Time{}) != nil {
 		return
 	}

@@ -13,8 +13,7 @@ import (
 
 const (
 	// asideMax bounds the connections that are set aside for a slow check or a refusal, and asidePerUser those of one
-	// user. Further ones are closed without an explanation. Connections that the quick check, Rule.glance, admits never
-	// count.
+	// user. Further ones are closed without an explanation. Connections that Rule.quickCheck admits never count.
 	asideMax     = 128
 	asidePerUser = 32
 	// refusalWait bounds the time for telling a refused client why it is refused.
@@ -61,7 +60,7 @@ func (l *listener) runAccept() {
 			l.deliver(accepted{err: err}) // the caller of Accept paces the retries
 			continue
 		}
-		o, admitted, err := l.rule.glance(conn)
+		o, admitted, err := l.rule.quickCheck(conn)
 		if err != nil {
 			o.uid = unknownUser
 		}
@@ -81,7 +80,7 @@ func (l *listener) runAccept() {
 func (l *listener) runAside(conn net.Conn, o owner, err error) {
 	defer l.count(o.uid, -1)
 	if err == nil {
-		err = l.rule.examine(l.ctx, o)
+		err = l.rule.slowCheck(l.ctx, o)
 	}
 	if err == nil {
 		l.deliver(accepted{conn: conn})

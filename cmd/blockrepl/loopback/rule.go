@@ -84,16 +84,16 @@ func (e *DeniedError) Error() string {
 
 // Check returns nil if conn may be served, a *DeniedError, or the reason why its owner is unknown.
 func (r Rule) Check(ctx context.Context, conn net.Conn) error {
-	o, admitted, err := r.glance(conn)
+	o, admitted, err := r.quickCheck(conn)
 	if admitted || err != nil {
 		return err
 	}
-	return r.examine(ctx, o)
+	return r.slowCheck(ctx, o)
 }
 
-// glance is the quick part of Check. It admits conn if that needs no slow search for the user's groups. If it neither
-// admits conn nor fails, the caller must pass the owner o to examine.
-func (r Rule) glance(conn net.Conn) (o owner, admitted bool, err error) {
+// quickCheck is the quick part of Check. It admits conn if that needs no slow search for the user's groups. If it neither
+// admits conn nor fails, the caller must pass the owner o to slowCheck.
+func (r Rule) quickCheck(conn net.Conn) (o owner, admitted bool, err error) {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok || r.Mode&0o222 == 0o222 {
 		return o, true, nil
@@ -104,13 +104,13 @@ func (r Rule) glance(conn net.Conn) (o owner, admitted bool, err error) {
 	if o, err = ownerOf(tcp); err != nil {
 		return o, false, fmt.Errorf("the server cannot tell which user has connected: %w", err)
 	}
-	excludes := r.Mode&groupWrites == 0 // the group is denied, so assume membership until examine has ruled it out
+	excludes := r.Mode&groupWrites == 0 // the group is denied, so assume membership until slowCheck has ruled it out
 	return o, r.admits(o.uid, func() bool { return excludes || listed(o.uid, r.GID) }), nil
 }
 
-// examine is the slow part of Check. It looks for the user's groups in /etc/group, in /proc and in the name service,
+// slowCheck is the slow part of Check. It looks for the user's groups in /etc/group, in /proc and in the name service,
 // and returns a *DeniedError unless r admits the user.
-func (r Rule) examine(ctx context.Context, o owner) error {
+func (r Rule) slowCheck(ctx context.Context, o owner) error {
 	if r.admits(o.uid, func() bool { return listed(o.uid, r.GID) || hasGroup(o, r.GID) || inNameService(ctx, o.uid, r.GID) }) {
 		return nil
 	}
