@@ -12,8 +12,7 @@ import (
 )
 
 // Client is a small strict client: it sends exactly the requests that it is given, valid or not, and refuses
-// every answer that violates the specification. One goroutine uses it, except that Send and Recv may run at
-// the same time.
+// every answer that violates the specification. It is not safe for concurrent use.
 type Client struct {
 	Conn net.Conn
 	// HandshakeFlags are the flags from the server's greeting.

@@ -35,6 +35,7 @@ var unplayed = map[string]string{
 	"serve":           "it opens real sockets; a fleet starts its servers itself",
 	"setup":           "it installs files and units on the host",
 	"join":            "it dials a real socket, and installs files and units on the host",
+	"bench":           "it measures real time, and otherwise only creates, writes and removes a volume",
 	"check":           "it examines the host's configuration, ports and disks",
 	"report":          "it collects the host's logs and devices",
 	"attach":          "it needs the kernel; the clients with tokens run its client.Tenure",
