@@ -24,9 +24,9 @@ func (e *MajorityError) Error() string {
 	return fmt.Sprintf("%d of the voters answer, %d are needed", e.Have, e.Need)
 }
 
-// Candidacy gathers the promises of an epoch.
+// Candidacy gathers the promises (votes) that a candidate receives for its epoch.
 type Candidacy struct {
-	epoch record.Epoch // Invariant: its server is self.
+	epoch record.Epoch // Invariant: epoch.Server is self.
 	self  Server
 	// newest is the newest roster among the promises.
 	// Invariant: newest.Epoch <= epoch.
@@ -93,7 +93,7 @@ func Force(e record.Epoch, self Server, own Roster, id uint64) Roster {
 	r.Number = 1
 	r.Members = nil
 	r.InSync = []Server{self}
-	r.Move = Move{} // the member that was to leave may hold writes that self lacks
+	r.Move = Move{} // cancel any move, because the member that was to leave may hold writes that self lacks
 	for _, m := range own.Members {
 		if m.ID == self.ID {
 			m = Member{self, Copy, true}
@@ -103,11 +103,12 @@ func Force(e record.Epoch, self Server, own Roster, id uint64) Roster {
 		r.Members = append(r.Members, m)
 	}
 	r.Forks = append(slices.Clone(own.Forks), Fork{id, self, own.Epoch, own.Number})
-	if len(r.Forks) > ForksMax { // a server that needs the dropped fork reports a split brain
+	if len(r.Forks) > ForksMax { // Drop a fork from the middle. A server that needs the dropped fork reports a split brain.
 		r.Forks = slices.Delete(r.Forks, ForksMax/2, ForksMax/2+1)
 	}
 	return r
 }
 
-// ForksMax bounds the forks of a roster. Most are pruned once all members have accepted the same roster.
+// ForksMax bounds the forks (forced promotions) that a roster lists. Most forks are pruned once all members have
+// accepted the same roster.
 const ForksMax = 256

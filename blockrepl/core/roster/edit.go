@@ -33,8 +33,8 @@ func (r Roster) Admit(s Server) Roster {
 	return r.With(Member{Server: s, Role: Copy, Votes: true})
 }
 
-// Appoint sets a server's role, or removes the server if role is 0. A new copy starts out of sync.
-// A move that involves the server ends without further steps.
+// Appoint sets a server's role, or removes the server if role is 0. A new copy starts out of sync. If the server is
+// part of a move (a replacement of a member), the move ends without further steps.
 func (r Roster) Appoint(id record.ServerID, role Role) Roster {
 	r.Healing = r.release(id)
 	if role != Copy {

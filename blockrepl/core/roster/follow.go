@@ -8,8 +8,8 @@ type Follow string
 // The values of Follow.
 const (
 	FollowOff    Follow = "off"
-	FollowMaster Follow = "master" // the master, if that server has a copy
-	FollowCopy   Follow = "copy"   // a copy too, if it has none
+	FollowMaster Follow = "master" // the master role moves, if the writer's server has a copy
+	FollowCopy   Follow = "copy"   // a copy moves too, if the writer's server has none
 )
 
 // ParseFollow validates a value that the operator gave.
@@ -29,7 +29,7 @@ func (f Follow) Stored() string {
 	return string(f)
 }
 
-// Follow returns the volume's choice. A value that only a later version knows counts as FollowOff.
+// Follow returns the volume's setting KeyFollow. A value that only a later version knows counts as FollowOff.
 func (s Settings) Follow() Follow {
 	if f, err := ParseFollow(s.Get(KeyFollow)); err == nil {
 		return f

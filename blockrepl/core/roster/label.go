@@ -11,7 +11,7 @@ import (
 // The keys of Settings that describe one volume. They change nothing in its behaviour, and a clone does not
 // inherit them. Their values are percent-encoded.
 const (
-	KeyLabel  = "label"  // what the volume is for, such as the namespace and name of a claim
+	KeyLabel  = "label"  // what the volume is for, such as the namespace and name of a Kubernetes claim
 	KeyOrigin = "origin" // a note by which the program that created the volume recognizes its request
 )
 
@@ -19,7 +19,7 @@ const (
 // not interpret it. It reaches the archive, restored volumes and standbys, but no clone.
 const KeyClaim = "claim"
 
-// ClaimMax bounds that note, in bytes.
+// ClaimMax bounds the value of KeyClaim, in bytes.
 const ClaimMax = 512
 
 // ValidClaim reports whether text can be the value of KeyClaim. It is stored as it is, so it must be one word of

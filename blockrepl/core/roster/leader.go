@@ -32,12 +32,12 @@ type Leader struct {
 	// Invariant: self is the master of each, and in sync in each.
 	// Invariant: each differs from the first in at most one voter (rule R7).
 	proposals []proposal
-	gone      []Server // incarnations that have ended. Invariant: each appears once.
+	gone      []Server // servers whose incarnation has ended; see Gone. Invariant: each appears once.
 }
 
 type proposal struct {
 	Roster
-	accepted []Server // Invariant: each appears once.
+	accepted []Server // the servers that have accepted the roster. Invariant: each appears once.
 }
 
 // Lead returns a Leader for the epoch's first roster. The master must accept that roster like any other
@@ -59,8 +59,8 @@ func (l *Leader) inForce(p *proposal) bool {
 	return (p.hasMajority(p.accepted) || l.unanimous(p)) && within(p.InSync, p.accepted)
 }
 
-// unanimous reports whether every remaining voter of every roster that may be in force has accepted p. That
-// replaces a majority: a rival would need a promise from one of them.
+// unanimous reports whether all voters that are not gone have accepted p, in every roster that may be in force. That is
+// as safe as a majority, because a rival candidate would need a promise from one of those voters.
 func (l *Leader) unanimous(p *proposal) bool {
 	return len(l.gone) > 0 && l.hasAllRemaining(p.accepted)
 }
@@ -105,7 +105,7 @@ func (l *Leader) Accepted(by Server, number uint64) {
 	l.settle()
 }
 
-// settle forgets the rosters before the newest one in force.
+// settle drops the proposals that are older than the newest roster in force.
 func (l *Leader) settle() {
 	for i := len(l.proposals) - 1; i > 0; i-- {
 		if l.inForce(&l.proposals[i]) {
@@ -158,8 +158,8 @@ func votersChanged(a, b *Roster) int {
 	return len(minus(x, y)) + len(minus(y, x))
 }
 
-// forksKept is how many forks survive pruning. One would be enough for the current members, but a server that
-// was removed and is added again looks for the first fork it lacks.
+// forksKept is how many forks (forced promotions) a roster keeps when its list is pruned. One would be enough for the
+// current members, but a server that was removed and is added again looks for the first fork that it lacks.
 const forksKept = 16
 
 // agreed reports whether every member has accepted the roster in force. If so, no two members can disagree
@@ -188,7 +188,8 @@ func (l *Leader) WaitsFor() []Server {
 	return all
 }
 
-// awaited yields the servers of WaitsFor, some repeatedly. It allocates nothing: Durable runs for every event.
+// awaited yields the servers of WaitsFor, some repeatedly. It allocates nothing, because Durable calls it for every
+// event.
 func (l *Leader) awaited(yield func(Server) bool) {
 	for i := range l.proposals {
 		for _, s := range l.proposals[i].InSync {

@@ -43,7 +43,7 @@ func (h Healing) IsZero() bool {
 type Placement struct {
 	HealAfter time.Duration // how long a member may be away or out of sync before it is replaced; 0: indefinitely
 	Tags      string        // comma-separated; a server needs all of them to receive a copy
-	Apart     string        // the label in which the places of all members must differ, or ""
+	Apart     string        // the location label in which all members must differ, or ""
 }
 
 // HealAfterMax bounds Placement.HealAfter.
@@ -67,7 +67,7 @@ type Cause uint8
 const (
 	Heal    Cause = 1 // it has been away or out of sync for too long
 	Drain   Cause = 2 // its server is being drained
-	Balance Cause = 3 // the operator is leveling the servers
+	Balance Cause = 3 // the operator is evening out the servers' copies
 )
 
 func (c Cause) String() string {
@@ -100,7 +100,8 @@ func (r Roster) Advance(to Server, up []Server) (Roster, bool) {
 	fromUp := slices.ContainsFunc(up, from.is)
 	have, _ := r.Majority(up)
 	switch allUp := have == len(r.Voters()); {
-	case !slices.Contains(up, to), !fromUp && r.HasInSync(from.ID): // excluding a silent server is up to OnDegraded
+	// Wait while the new member is down, or the old one is down but in sync: the policy OnDegraded excludes it.
+	case !slices.Contains(up, to), !fromUp && r.HasInSync(from.ID):
 		return r, false
 	case target.Votes:
 		whole := target.Server == to && (target.Role == Witness || r.HasInSync(to.ID))
@@ -113,7 +114,8 @@ func (r Roster) Advance(to Server, up []Server) (Roster, bool) {
 	return r.With(Member{to, target.Role, false}).evict(from.ID), !fromUp
 }
 
-// Cancel removes the new member again. It returns false once that member is in sync.
+// Cancel returns the roster without the move's new member. It returns false if there is no move, or if the new member
+// is already in sync.
 func (r Roster) Cancel() (Roster, bool) {
 	return r.evict(r.Move.To), r.Move.Cause != 0 && !r.HasInSync(r.Move.To)
 }
@@ -125,7 +127,8 @@ func (r Roster) evict(id record.ServerID) Roster {
 	return r
 }
 
-// release exempts a server from moves and eviction.
+// release returns h without any mention of server id: it ends a move that involves the server, and removes the server
+// from Evicted.
 func (h Healing) release(id record.ServerID) Healing {
 	if id == h.Move.From || id == h.Move.To {
 		h.Move = Move{}
@@ -136,7 +139,7 @@ func (h Healing) release(id record.ServerID) Healing {
 	return h
 }
 
-// Lasting returns the number of copies and witnesses once a move in progress has ended.
+// Lasting returns how many copies and witnesses the volume will have after the move in progress, if there is one.
 func (r *Roster) Lasting() int {
 	if r.Move.Cause != 0 {
 		return r.Count(Copy, Witness) - 1

@@ -7,9 +7,9 @@ type OnDegraded uint8
 
 // The policies. Zero is invalid.
 const (
-	Suspend  OnDegraded = 1 // writes block until it returns or the operator excludes it
-	Continue OnDegraded = 2 // the master excludes it, even without a majority
-	Majority OnDegraded = 3 // a majority excludes it, or replaces it if it is the master
+	Suspend  OnDegraded = 1 // writes block until the silent server returns or the operator excludes it
+	Continue OnDegraded = 2 // the master excludes the silent server, even without a majority
+	Majority OnDegraded = 3 // a majority excludes the silent server, or replaces it if it is the master
 )
 
 func (d OnDegraded) String() string {

@@ -14,8 +14,8 @@ import (
 var (
 	// ErrOld: a newer epoch is promised, or a newer roster accepted.
 	ErrOld = errors.New("a newer epoch or roster is known")
-	// ErrSplit: the roster belongs to the other side of a fork, and following it could drop records that this
-	// side committed. The operator must choose a side.
+	// ErrSplit means a split brain: the roster comes from the other side of a fork (a forced promotion), and following
+	// it could drop records that this side committed. The operator must choose a side.
 	ErrSplit = errors.New("the other side of a fork")
 )
 
@@ -83,8 +83,8 @@ func Follows(self Server, own, next *Roster, whole bool) bool {
 	return slices.Contains(own.InSync, f.Server) || own.Compare(&base) <= 0
 }
 
-// aligned drops the leading forks of one list that the other has pruned (Leader.Propose). Every member had
-// agreed on those.
+// aligned makes two lists of forks start at the same fork, by dropping from each the leading forks that the other has
+// pruned (see Leader.Propose). Forks are pruned only after every member has agreed on them.
 func aligned(a, b []Fork) (_, _ []Fork) {
 	from := func(long, short []Fork) []Fork {
 		if len(short) == 0 {

@@ -90,8 +90,8 @@ type Fork struct {
 // Roster is the value of the register. Its slices are never modified in place, so copying the struct copies
 // the roster. The zero value means that no roster is known.
 type Roster struct {
-	Epoch record.Epoch // the mastership that wrote it
-	// Number counts its changes within the epoch, from 1.
+	Epoch record.Epoch // the epoch of the master that wrote this roster
+	// Number counts the rosters within the epoch, from 1.
 	// Invariant: it is 0 exactly if Epoch is zero.
 	Number uint64
 	// Members lists the volume's servers.

@@ -17,19 +17,19 @@ const SettingsMax = 2048
 
 // The keys of Settings.
 const (
-	KeyScrubEvery = "scrub_every"   // a time.Duration; 0s is off
-	KeySnapshots  = "bookmarks"     // a schedule.Plan
+	KeyScrubEvery = "scrub_every"   // a time.Duration: the interval between scrubs; 0s is off
+	KeySnapshots  = "bookmarks"     // a schedule.Plan for automatic snapshots; the stored key says bookmarks
 	KeyIOPS       = "iops"          // requests per second, in decimal
 	KeyBandwidth  = "bandwidth"     // bytes per second, in decimal
-	KeyHistory    = "first_history" // a time.Duration: the history that a new volume is to start; its log holds any later one
-	KeyNames      = "names"         // the names that a renamed volume has kept; see package directory
+	KeyHistory    = "first_history" // a time.Duration: a new volume's initial history length; later values are in its log
+	KeyNames      = "names"         // the old names that a renamed volume has kept; see package directory
 	KeyFollow     = "follow"        // a Follow other than FollowOff
 	KeyPromoted   = "promoted"      // the master that the operator chose; see package follow
-	KeyFetched    = "fetched"       // the servers that got a copy for their writer lately; see package follow
+	KeyFetched    = "fetched"       // the servers that recently got a copy because the writer is there; see package follow
 	KeyBackup     = "backup"        // "no" leaves the volume out of the archive
 	KeyContinues  = "continues"     // the archive.Origin of a restored volume
 	KeyRestoring  = "restoring"     // how far a restore has come; see package populate
-	KeyRestoredAt = "restored_at"   // the moment as its request spelled it, escaped, if the volume was made from drafts
+	KeyRestoredAt = "restored_at"   // a restore's point in time as requested, escaped; set if the volume was made from staging images
 )
 
 // DefaultScrubEvery applies to a volume without the key scrub_every.
@@ -53,8 +53,8 @@ func (s Settings) With(key, value string) Settings {
 	return Settings(strings.Join(words, " "))
 }
 
-// Apply returns s with the keys of changes set, and without those whose value is "". It drops KeyClaim if there
-// is no room for it, since a longer roster could not be sent.
+// Apply returns s with the keys of changes set, and without the keys whose value is "". It drops KeyClaim if the result
+// would exceed SettingsMax, because a longer roster could not be sent.
 func (s Settings) Apply(changes Settings) Settings {
 	for word := range strings.FieldsSeq(string(changes)) {
 		key, value, _ := strings.Cut(word, "=")
@@ -67,14 +67,15 @@ func (s Settings) Apply(changes Settings) Settings {
 	return Settings(strings.Join(words, " "))
 }
 
-// Chosen returns the settings that the operator chooses.
+// Chosen returns only the options that the operator chooses. It omits the keys that the servers maintain, and those
+// that only describe the volume.
 func (s Settings) Chosen() Settings {
 	return s.Apply(KeyNames + "= " + KeyHistory + "= " + KeyStandby + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "= " + KeyClaim + "= " + KeyContinues + "= " + KeyRestoring + "= " + KeyRestoredAt + "=")
 }
 
 // Limits returns the requests and the bytes per second that all clients may use together. 0 is no limit.
 func (s Settings) Limits() (iops, bandwidthBytes int64) {
-	iops, _ = strconv.ParseInt(s.Get(KeyIOPS), 10, 64) // 0 if there is none
+	iops, _ = strconv.ParseInt(s.Get(KeyIOPS), 10, 64) // a missing key parses as 0
 	bandwidthBytes, _ = strconv.ParseInt(s.Get(KeyBandwidth), 10, 64)
 	return max(0, iops), max(0, bandwidthBytes)
 }

@@ -9,8 +9,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Summary returns the payload of an epoch or members record, as `journal show` displays it. Only keptOut is
-// ever read back: all other decisions use the roster itself.
+// Summary returns the payload of an epoch or members record, as `journal show` displays it. keptOut lists the
+// responsive servers that the operator excluded. Only that list is ever read back, because all other decisions use the
+// roster itself.
 func (r *Roster) Summary(size int64, keptOut []record.ServerID) []byte {
 	b := fmt.Appendf(nil, `{"number":%d,"epoch":%q,"master":%q,"in_sync":%q,"members":%q,"size":%d,"forced":%t`,
 		r.Number, r.Epoch, r.Master(), Names(IDs(r.InSync)), Names(r.MemberIDs()), size, len(r.Forks) > 0)

@@ -1,5 +1,5 @@
-// Package sizes formats a number of bytes. Package units builds on it, and so do the errors of package placement,
-// which cannot import from the floor above it.
+// Package sizes formats a number of bytes. Package units builds on it. So do the errors of package placement, which may
+// not import units because that is in a higher layer.
 package sizes
 
 import "strconv"
@@ -20,8 +20,8 @@ var names = [...]string{KiB: "KiB", MiB: "MiB", GiB: "GiB", TiB: "TiB", PiB: "Pi
 
 func (u Unit) bytes() int64 { return 1 << (10 * u) }
 
-// Format returns bytes in the largest unit up to most that they fill, or else in least. round, such as math.Ceil,
-// leaves at most one decimal.
+// Format formats bytes in the largest unit between least and most in which the value is at least 1, or else in least.
+// The function round, such as math.Ceil, rounds the value to one decimal.
 func Format(bytes int64, least, most Unit, round func(float64) float64) string {
 	u := most
 	for u > least && bytes < u.bytes() {

@@ -11,7 +11,7 @@ import (
 // Comes from: the directory, which records names, and the volume, which knows its origin. Does: keeps one log of both.
 // Goes to: the volume's description in the archive, and from there to history.go.
 
-// Cause says how a term began, or that it ended.
+// Cause says how a term (a period in which a volume had one name) began, or that it ended.
 type Cause string
 
 // The causes that change a volume's name or existence.
@@ -35,13 +35,14 @@ func (c Cause) changesName() bool {
 	return c == Created || c == Renamed || c == Removed || c == Undeleted
 }
 
-// continues reports whether a volume with this cause carries on the disk of its origin. A clone is another disk.
+// continues reports whether users see a volume with this cause as the same disk as its origin. A clone is a different
+// disk.
 func (c Cause) continues() bool { return c == Restored || c == Activated || c == Recovered }
 
 // Origin is the state from which a volume's content came.
 type Origin struct {
 	Volume record.VolumeID `json:"volume"`
-	// Number is in that volume's numbering. It is 0 if the content is no archived state of that volume.
+	// Number is a record number of the origin volume. It is 0 if the content is not an archived state of that volume.
 	Number record.Seq `json:"number,omitempty"`
 }
 
@@ -54,16 +55,17 @@ type Event struct {
 	// directory. It orders these events, because the servers' clocks may differ.
 	Name   string `json:"name,omitempty"`
 	Change uint64 `json:"change,omitempty"`
-	// Derived is set if Complete has made the event. If NamedBy is set too, the volume may have had other names
-	// between Time and NamedBy.
+	// Derived is set if the event was not recorded, but inferred by Complete. If NamedBy is set too, the volume had
+	// Name by that time, and may have had other names between Time and NamedBy.
 	Derived bool      `json:"derived,omitempty"`
 	NamedBy time.Time `json:"named_by,omitzero"`
 
 	Origin Origin `json:"origin,omitzero"`
 	// SameName is set if the volume was made to take its origin's name.
 	SameName bool `json:"same_name,omitempty"`
-	// The other fields describe an activation. Generation counts the activations in the volume's family, and Since is
-	// the volume's own number at this one. Yielded is when the volume had become a standby, if it was in force before.
+	// The remaining fields describe the activation of a standby. Generation counts the activations in the volume's
+	// family, and Since is the volume's own record number at this activation. Yielded is when the volume became a
+	// standby, if it was active before.
 	Generation int        `json:"generation,omitempty"`
 	Since      record.Seq `json:"since,omitempty"`
 	Yielded    time.Time  `json:"yielded,omitzero"`
@@ -80,7 +82,8 @@ func (n Naming) agreesWith(e Event) bool {
 	return n.Name == e.Name && n.Removed == (e.Cause == Removed)
 }
 
-// Record returns the log with an event that leads to n, unless the log leads there already.
+// Record returns the log with an added event that gives the volume the name and existence in n. It returns the log
+// unchanged if its last naming event already agrees with n.
 func Record(log []Event, n Naming, now time.Time) []Event {
 	last, known := lastNaming(log)
 	if known && n.agreesWith(last) {
@@ -117,7 +120,7 @@ func Merge(logs ...[]Event) []Event {
 	recorded := map[uint64]bool{}
 	for i := range all {
 		e := &all[i]
-		// so that == compares events
+		// Convert the times to UTC, so that == can compare events.
 		e.Time = e.Time.UTC()
 		e.NamedBy = e.NamedBy.UTC()
 		e.Yielded = e.Yielded.UTC()
@@ -134,7 +137,8 @@ func Merge(logs ...[]Event) []Event {
 	})
 }
 
-// identity returns the fields on which two records of the same event agree.
+// identity returns e reduced to the fields that identify the event, so that Merge recognizes the same event in
+// different logs.
 func (e Event) identity() Event {
 	switch {
 	case e.Cause == Removed:
@@ -147,7 +151,8 @@ func (e Event) identity() Event {
 	return Event{Cause: e.Cause, Time: e.Time, Origin: e.Origin}
 }
 
-// compareEvents puts the changes of the name first. Of two records of one event, the more precise comes first.
+// compareEvents orders the events that change the name before all others. Of two entries for the same event, the more
+// precise one comes first.
 func compareEvents(a, b Event) int {
 	return cmp.Or(compareFlags(b.Cause.changesName(), a.Cause.changesName()), cmp.Compare(a.Change, b.Change), cmp.Compare(a.Generation, b.Generation),
 		a.Time.Compare(b.Time), b.Yielded.Compare(a.Yielded), cmp.Compare(b.Since, a.Since), a.NamedBy.Compare(b.NamedBy),
@@ -166,7 +171,8 @@ func compareFlags(a, b bool) int {
 	return -1
 }
 
-// Newest returns a merged log without its oldest events: at most limit changes of the name, and as many other events.
+// Newest returns a merged log without its oldest events. It keeps at most limit events that change the name, and at
+// most limit other events.
 func Newest(log []Event, limit int) []Event {
 	names := slices.IndexFunc(log, func(e Event) bool { return !e.Cause.changesName() })
 	if names < 0 {
@@ -175,12 +181,13 @@ func Newest(log []Event, limit int) []Event {
 	return slices.Concat(log[max(0, names-limit):names], log[max(names, len(log)-limit):])
 }
 
-// Facts is what a description says about a volume apart from its log.
+// Facts is what a volume's description in the archive says, apart from its log of events.
 type Facts struct {
 	Naming
 	Created   time.Time // zero if unknown
 	RemovedAt time.Time
-	// Written is when the volume was seen with this Naming. Earlier is when it was seen before that, or zero.
+	// Written is when the volume was seen with this Naming. Earlier is the previous time that the volume was seen, or
+	// zero.
 	Written, Earlier time.Time
 	// Uncounted is set if Change is unknown, so that it does not show whether the volume was ever renamed.
 	Uncounted bool

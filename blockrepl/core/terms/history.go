@@ -14,14 +14,14 @@ import (
 // Volume is what an archive knows of one volume.
 type Volume struct {
 	ID      record.VolumeID
-	Family  record.VolumeID // the first volume of a line of activations; zero or ID for an original
+	Family  record.VolumeID // the original from which the volume descends through standbys; zero or ID for an original
 	Cluster string
-	Events  []Event // as Complete returns them
-	// Snapshots are the named ones, oldest first.
+	Events  []Event // the volume's log of events, as Complete returns it
+	// Snapshots lists the volume's named snapshots, oldest first.
 	Snapshots []Snapshot
-	Began     time.Time // of its oldest archived record, or zero
-	Seen      time.Time // its last sign of life
-	Unwritten bool      // it holds only zeroes
+	Began     time.Time // the time of the volume's oldest archived record, or zero
+	Seen      time.Time // the volume's last sign of life in the archive
+	Unwritten bool      // the volume holds only zeroes
 	// Absent is set if the archive has only a note of the volume's activation, and none of its content.
 	Absent bool
 }
@@ -32,7 +32,8 @@ type Snapshot struct {
 	Number record.Seq
 }
 
-// Term is a period in which one volume had one name and was in force.
+// Term is a period in which one volume had one name and was in force, which means that it existed and no other volume
+// had taken its place.
 type Term struct {
 	Volume record.VolumeID
 	Name   string
@@ -44,12 +45,12 @@ type Term struct {
 	Content Event
 
 	namedBy time.Time // see Event.NamedBy
-	scratch bool      // see Words.IsScratch
-	removed bool      // a removal has ended it
+	scratch bool      // the name marks an unfinished volume, or that of a drill; see Words.IsScratch
+	removed bool      // the term ended because the volume was removed
 	// doubtful is set if a volume that the history lacks may have been in force from doubtFrom on.
 	doubtful  bool
 	doubtFrom time.Time
-	endedBy   record.VolumeID // the other volume that has ended it, or zero
+	endedBy   record.VolumeID // the volume that ended this term by taking the volume's place, or zero
 }
 
 // Lasts reports whether the term has not ended.
@@ -79,7 +80,7 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// Words connects the history with the program's conventions.
+// Words holds the program's conventions that a History needs: how times are printed, and which names are temporary.
 type Words struct {
 	FormatTime func(time.Time) string
 	// IsScratch reports whether a name marks a volume that is unfinished, or that only a drill uses.
@@ -90,7 +91,7 @@ type Words struct {
 type History struct {
 	words   Words
 	given   []Volume
-	list    []*volume // those that are not Absent, in the order given
+	list    []*volume // the given volumes that are not Absent, in the order given
 	volumes map[record.VolumeID]*volume
 	named   map[string][]*Term
 }
@@ -100,7 +101,7 @@ type volume struct {
 	terms      []*Term         // oldest first. Invariant: there is at least one.
 	family     record.VolumeID // the same for all volumes that activations connect
 	replacedBy record.VolumeID
-	elsewhere  *activation // the Absent successor, if no other has taken its place
+	elsewhere  *activation // the activation of the volume's Absent successor, unless a present volume has replaced it
 }
 
 func (v *volume) last() *Term { return v.terms[len(v.terms)-1] }
@@ -154,9 +155,10 @@ func (v *volume) inOrder() (list []Event) {
 	if len(names) == 0 {
 		return nil
 	}
-	if first := &names[0]; first.Cause == Removed { // the earlier events were never archived
+	// The log begins with a removal, because the earlier events were never archived. Assume a creation.
+	if first := &names[0]; first.Cause == Removed {
 		names = slices.Insert(names, 0, Event{Cause: Created, Name: first.Name, NamedBy: first.Time})
-	} else if first.Cause == Created && !v.Began.IsZero() && v.Began.Before(first.Time) { // a wrong clock may have dated the creation
+	} else if first.Cause == Created && !v.Began.IsZero() && v.Began.Before(first.Time) { // A creation cannot be later than the first record, so a wrong clock has probably dated it.
 		first.Time = v.Began
 	}
 	list = []Event{names[0]}
@@ -190,7 +192,7 @@ func (v *volume) ownTerms(isScratch func(string) bool) (list []*Term) {
 			continue
 		case !e.Cause.changesName():
 			if now.Content.Cause == "" && (e.Cause != Activated || cmp.Or(v.Family, v.ID) != v.ID) {
-				list = nil // until now it was empty, or a standby
+				list = nil // drop the earlier terms, because until now the volume was empty or a standby
 			}
 			now.How = e.Cause
 			now.Content = e
@@ -205,7 +207,7 @@ func (v *volume) ownTerms(isScratch func(string) bool) (list []*Term) {
 				now.How = Undeleted
 			}
 			if len(list) > 0 && !now.scratch && !slices.ContainsFunc(list, func(t *Term) bool { return !t.scratch }) {
-				// it is whole from now on
+				// The volume has its first real name, so it is complete now. Drop the terms of its scratch names.
 				now.How = cmp.Or(now.Content.Cause, Imported)
 				list = nil
 			}
@@ -226,7 +228,8 @@ type activation struct {
 	of *Volume
 }
 
-// compare orders the activations of a family. Two standbys of one source have the same generation.
+// compare orders the activations of a family by generation. Time and id break ties, because two standbys of one source
+// have the same generation.
 func (a *activation) compare(b *activation) int {
 	return cmp.Or(cmp.Compare(a.Generation, b.Generation), a.Time.Compare(b.Time), slices.Compare(a.of.ID[:], b.of.ID[:]))
 }
@@ -271,15 +274,17 @@ func (v *volume) yieldToActivations(all []*activation) {
 	}
 }
 
-// noteMissingVolume marks the term as doubtful if the next known activation shows that the volume which followed it is
-// not in the history: it is archived elsewhere, or a description of 0.4.0 has only its last activation.
+// noteMissingVolume marks the term as doubtful if the next known activation shows that the history lacks the volume
+// which followed the term. That volume is archived elsewhere, or a description from release 0.4.0 records only the last
+// activation.
 func (t *Term) noteMissingVolume(next *activation) {
 	own := next.of.ID == t.Volume
 	switch {
 	case next.of.Absent:
 		t.doubtful = true
 		t.doubtFrom = next.Time
-	case next.Generation <= t.Content.Generation+1, own && next.Origin.Number == 0: // in the latter case it kept its content
+	// No volume is missing: no generation was skipped, or the volume was activated again with its own content.
+	case next.Generation <= t.Content.Generation+1, own && next.Origin.Number == 0:
 	case own:
 		t.doubtful = true
 		t.doubtFrom = next.Yielded
@@ -288,8 +293,8 @@ func (t *Term) noteMissingVolume(next *activation) {
 	}
 }
 
-// connect groups the volumes that their families, or origins with certain causes, connect. It returns a function that
-// gives the same id for all volumes of a group.
+// connect groups the volumes that belong to one family, or of which one is the origin of another by a cause that counts
+// accepts. It returns a function that gives the same id for all volumes of a group.
 func connect(volumes []Volume, counts func(Cause) bool) func(record.VolumeID) record.VolumeID {
 	parent := map[record.VolumeID]record.VolumeID{}
 	root := func(id record.VolumeID) record.VolumeID {
@@ -316,7 +321,8 @@ func connect(volumes []Volume, counts func(Cause) bool) func(record.VolumeID) re
 	return root
 }
 
-// yieldToReplacements finds the first restored or recovered volume among kin that took v's name after v was removed or fell silent.
+// yieldToReplacements ends the last term of v if another volume has replaced v. The replacement is the first restored
+// or recovered volume among kin that took v's name after v was removed or fell silent.
 func (v *volume) yieldToReplacements(kin []*volume) {
 	last := v.last()
 	if !v.replacedBy.IsZero() {
@@ -369,7 +375,8 @@ func (h *History) ReplacedBy(id record.VolumeID) (by record.VolumeID, replaced b
 	return by, !by.IsZero()
 }
 
-// latest follows ReplacedBy to its end. Wrong clocks could make it a circle.
+// latest follows ReplacedBy from v to the newest replacement. The loop is bounded, because wrong clocks could make the
+// replacements form a cycle.
 func (h *History) latest(v *volume) *volume {
 	for range h.list {
 		if v.replacedBy.IsZero() {

@@ -18,8 +18,8 @@ type Holder struct {
 	Err error
 }
 
-// Names returns the names that were in force at q.Time, or that are now if that is zero, in order. It uses only q.Time
-// and q.Cluster, and omits unfinished volumes and those of drills.
+// Names returns, sorted, the volume names that were in use at q.Time, each with the volume that had it. A zero q.Time
+// means now. Names uses only q.Time and q.Cluster, and omits unfinished volumes and those of drills.
 func (h *History) Names(q Query) (list []Holder) {
 	for _, name := range slices.Sorted(maps.Keys(h.named)) {
 		one := Query{Name: name, Time: q.Time, Cluster: q.Cluster}
@@ -39,7 +39,7 @@ func (h *History) Names(q Query) (list []Holder) {
 	return list
 }
 
-// holds reports whether the term covers a time, of which zero means now.
+// holds reports whether the term covers the time at. The zero time means now.
 func (t *Term) holds(at time.Time) bool {
 	if at.IsZero() {
 		return t.Lasts()
@@ -47,15 +47,16 @@ func (t *Term) holds(at time.Time) bool {
 	return t.covers(at)
 }
 
-// continuesAbsent reports whether a time lies before the volume of t, and so perhaps with an origin that the history lacks.
+// continuesAbsent reports whether the time at precedes the first term t of a restored, activated or recovered volume
+// whose origin the history lacks. The missing origin may have had the name at that time.
 func (h *History) continuesAbsent(t *Term, at time.Time) bool {
 	v := h.volumes[t.Volume]
 	return !at.IsZero() && t == v.terms[0] && at.Before(t.From) && h.latest(v).last().Lasts() &&
 		t.Content.Cause.continues() && h.volumes[t.Content.Origin.Volume] == nil
 }
 
-// WhyNot returns why Names omits a volume at a time, of which zero means now. It returns "" if the volume has its name,
-// or competes for it.
+// WhyNot explains why Names omits a volume at the time at, where the zero time means now. It returns "" if the volume
+// holds its name then, or competes for the name with other volumes.
 func (h *History) WhyNot(id record.VolumeID, at time.Time) string {
 	v := h.volumes[id]
 	if v == nil {
@@ -79,7 +80,7 @@ func (h *History) WhyNot(id record.VolumeID, at time.Time) string {
 }
 
 // Only returns the one volume that a name or an id can mean, for a command that deletes. Unlike Resolve it does not
-// choose among namesakes, unless all others are empty and still exist.
+// choose among volumes of the same name, unless all but one are empty and still exist.
 func (h *History) Only(name string) (record.VolumeID, error) {
 	q := Query{Name: name}
 	found := lastTerms(h.withID(q))
@@ -96,12 +97,14 @@ func (h *History) Only(name string) (record.VolumeID, error) {
 	return record.VolumeID{}, h.several(q, found)
 }
 
-// Dependent is a state of a living volume, with the state that a restore reads while that volume has no backup of it.
+// Dependent is a state of a living volume that depends on another volume's backups. A restore reads Fallback as long as
+// the living volume has no backup of State.
 type Dependent struct{ State, Fallback Answer }
 
-// Dependents returns the newest states and the snapshots of the volumes in force whose Fallback lies with a volume.
-// It includes the newest state of a volume that was recovered from that volume's image. The image is no archived state,
-// so the Fallback has no number, but those backups are all that is left if the image is lost too.
+// Dependents returns the newest states and the snapshots of living volumes whose Fallback is in the backups of volume
+// id. It includes the newest state of a volume that was recovered from the image of volume id. That image is not an
+// archived state, so the Fallback has no record number, but the backups of id are all that is left if the image is lost
+// too.
 func (h *History) Dependents(id record.VolumeID) (list []Dependent) {
 	for _, v := range h.list {
 		if t := v.last(); v.ID == id || !t.Lasts() || t.Content.Origin.Volume != id {

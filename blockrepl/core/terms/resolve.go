@@ -15,7 +15,8 @@ import (
 type Query struct {
 	// Name is a volume's name, or at least the first idDigitsMin digits of its id.
 	Name string
-	// Among replaces Name by another thing that volumes hand on, such as a claim. It lists the volumes that have it.
+	// Among lists the candidate volumes when the query is not for a name, but for something else that passes from
+	// volume to volume, such as a Kubernetes claim.
 	Among    []record.VolumeID
 	Time     time.Time
 	Snapshot string
@@ -28,20 +29,22 @@ const idDigitsMin = 8
 // Answer is the state that a query means.
 type Answer struct {
 	Term
-	// Number is set for a snapshot and for an origin. Otherwise the state lies at the query's time, or at the end,
-	// among the records of Volume.
+	// Number is the state's record number. It is set for a snapshot and for an origin (see Fallback). Otherwise the
+	// caller finds the state among the records of Volume, at the query's time or at the end.
 	Number   record.Seq
 	Snapshot string // the snapshot with that number, if any
-	// Least is the first number of the term. Earlier numbers are no answer: they are from before an activation.
+	// Least is the term's first record number. Earlier records are not valid answers, because they were written before
+	// the standby was activated.
 	Least record.Seq
-	// Latest is the volume that has taken the place of Volume by now, or Volume. Cluster is that of Latest.
+	// Latest is the volume that has taken the place of Volume by now, or else Volume itself. Cluster is the cluster of
+	// Latest.
 	Latest  record.VolumeID
 	Cluster string
 	// Others are the terms of volumes that the user may have meant instead, and Notes say so in English.
 	Others []Term
 	Notes  []string
 
-	rivals []*Term // see Confirm
+	rivals []*Term // terms of volumes that may have had the name instead; see Confirm
 	early  bool    // the query's time precedes the term
 }
 
@@ -66,7 +69,8 @@ func (h *History) Resolve(q Query) (a Answer, err error) {
 	return h.snapshot(a, q.Snapshot)
 }
 
-// withID returns the volumes whose ids begin with q.Name. A name goes before the beginning of an id.
+// withID returns the volumes whose ids begin with q.Name. If q.Name is also a volume's name, only a complete id
+// matches.
 func (h *History) withID(q Query) (list []*volume) {
 	if len(q.Name) < idDigitsMin {
 		return nil
@@ -86,7 +90,7 @@ func lastTerms(volumes []*volume) (list []*Term) {
 	return list
 }
 
-// candidates returns all terms that a query's name has had.
+// candidates returns all terms with the query's name, and all terms of the volumes in q.Among.
 func (h *History) candidates(q Query) []*Term {
 	list := slices.Clone(h.named[q.Name])
 	for _, id := range q.Among {
@@ -119,7 +123,8 @@ func (h *History) newest(all []*Term, q Query) (Answer, error) {
 		handedOn := slices.ContainsFunc(all, func(o *Term) bool { return o.Volume == v.replacedBy })
 		return t == v.last() && !t.Lasts() && !handedOn
 	})
-	// An empty volume yields to a removed one with data, because it is usually made to receive the restore.
+	// A removed volume with data is preferred to an existing empty one, because the empty one was usually made to
+	// receive the restore.
 	if len(lasting) > 0 && (slices.ContainsFunc(lasting, h.hasData) || !slices.ContainsFunc(ended, h.hasData)) {
 		return h.choose(lasting, q)
 	}
@@ -147,7 +152,8 @@ func (h *History) at(all []*Term, q Query) (Answer, error) {
 	if holders := where(all, func(t *Term) bool { return t.covers(q.Time) }); len(holders) > 0 {
 		return h.choose(holders, q)
 	}
-	// Nobody had the name then. If it has only ever meant one disk, and still does, it means that disk's past too.
+	// No volume had the name at q.Time. If the name has only ever meant one disk, and still does, answer with that
+	// disk's state at q.Time.
 	now, err := h.newest(all, Query{Name: q.Name})
 	otherDisk := func(t *Term) bool { return h.latest(h.volumes[t.Volume]).ID != now.Latest }
 	if err != nil || slices.ContainsFunc(all, otherDisk) {
@@ -168,11 +174,12 @@ func (h *History) at(all []*Term, q Query) (Answer, error) {
 
 // choose picks one of the terms that cover the same moment, or that all last.
 func (h *History) choose(holders []*Term, q Query) (Answer, error) {
-	best := prefer(holders, h.hasData) // a rebuilt cluster describes its own empty vol0
+	best := prefer(holders, h.hasData) // prefer volumes with data, because a rebuilt cluster archives its own empty vol0
 	if at := q.Time; !at.IsZero() {
 		best = prefer(best, func(t *Term) bool { return !t.From.IsZero() || !h.volumes[t.Volume].Began.After(at) })
 		sure := where(best, func(t *Term) bool { return !at.Before(t.namedBy) })
-		best = where(best, func(t *Term) bool { // a cluster gives a name to one volume at a time
+		// Drop a term whose name is uncertain if another volume of its cluster certainly had the name then.
+		best = where(best, func(t *Term) bool {
 			return slices.Contains(sure, t) || !slices.ContainsFunc(sure, func(o *Term) bool { return h.sameCluster(o, t) })
 		})
 	}
@@ -206,9 +213,9 @@ func (h *History) unnamedAt(at time.Time, t *Term) (list []*Term) {
 	return list
 }
 
-// Confirm checks an answer that rests on a description of 0.4.0 or older, which has only the volume's last name. then
-// is the name that the volume's backups show shortly before the query's time. If that is another name, some other
-// renamed volume may have had the wanted one.
+// Confirm checks an answer that rests on a description from release 0.4.0 or older, which has only the volume's last
+// name. The parameter then is the name that the volume's backups show shortly before the query's time. If that is not
+// the wanted name, Confirm refuses, because some other renamed volume may have had the wanted name.
 func (h *History) Confirm(q Query, a *Answer, then string) error {
 	if len(a.rivals) == 0 || then == "" || then == a.Name {
 		return nil
@@ -216,8 +223,8 @@ func (h *History) Confirm(q Query, a *Answer, then string) error {
 	return h.unrecorded(q, &a.Term, then, a.rivals)
 }
 
-// ofVolume answers a query for one volume. A time when the volume did not exist yet, or was a standby, lies with the
-// volume that it continues. depth bounds that search, because the line of descent may be a circle.
+// ofVolume answers a query for one volume. If the volume did not exist yet at the query's time, or was a standby, the
+// answer comes from its origin. depth bounds that search, because the origins may form a cycle.
 func (h *History) ofVolume(v *volume, q Query, depth int) (Answer, error) {
 	if q.Time.IsZero() {
 		return h.answer(v.last(), q), nil
@@ -246,7 +253,8 @@ func (h *History) ofVolume(v *volume, q Query, depth int) (Answer, error) {
 	return h.answer(own, q), nil
 }
 
-// answer returns the answer for a term, with notes about the other side of an activation.
+// answer returns the answer for a term. It adds notes about volumes that the user may have meant instead, such as a
+// replacement, or a source that kept running after its standby was activated.
 func (h *History) answer(t *Term, q Query) Answer {
 	v := h.volumes[t.Volume]
 	a := Answer{Term: *t, Latest: h.latest(v).ID, Cluster: h.latest(v).Cluster}
@@ -278,7 +286,8 @@ func (a *Answer) mention(t *Term, note string) {
 	a.Others, a.Notes = append(a.Others, *t), append(a.Notes, note)
 }
 
-// snapshot finds a snapshot of a's volume, or else of the nearest volume that it continues.
+// snapshot finds the named snapshot in a's volume, or else in the nearest volume from which a's volume was restored,
+// activated or recovered.
 func (h *History) snapshot(a Answer, name string) (Answer, error) {
 	for line, i := []*volume{h.volumes[a.Volume]}, 0; i < len(line); i++ {
 		v := line[i]
@@ -316,7 +325,8 @@ func (h *History) Fallback(a *Answer) (Answer, bool) {
 		mirrored := content.Cause == Activated && a.Number <= content.Since
 		return h.ownSnapshot(origin, func(s Snapshot) bool { return mirrored && s.Name == a.Snapshot && s.Number <= content.Origin.Number })
 	}
-	from, _ := h.ownSnapshot(origin, func(s Snapshot) bool { return s.Number == content.Origin.Number }) // its records may be gone
+	// Name a snapshot at that record if there is one, because the origin's records may be gone from the archive.
+	from, _ := h.ownSnapshot(origin, func(s Snapshot) bool { return s.Number == content.Origin.Number })
 	from.Number = content.Origin.Number
 	return from, true
 }

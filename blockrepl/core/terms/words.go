@@ -34,7 +34,8 @@ func (r *Refusal) Is(target error) bool { return target == r.kind }
 // listedMax bounds the candidates or snapshots that a message names.
 const listedMax = 20
 
-// Some lists the last of names for a message.
+// Some joins the last listedMax names for a message, and says how many it has left out. It returns "none" for an empty
+// list.
 func Some(names []string, separator string) string {
 	if n := len(names) - listedMax; n > 0 {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[n:], separator), n)
@@ -88,7 +89,8 @@ func (h *History) none(q Query, candidates []*Term) error {
 	return h.refuse(ErrNone, fmt.Sprintf("the archive has %s as of %s, only at other times", what, h.words.FormatTime(q.Time)), candidates)
 }
 
-// doubt refuses a time at which t's volume may not have been in force.
+// doubt returns the refusal for a query's time at which a standby at another site may have been serving in place of t's
+// volume.
 func (h *History) doubt(q Query, t *Term) error {
 	candidates := []*Term{t}
 	for _, v := range h.list {

@@ -26,9 +26,9 @@ type coder struct {
 	off int    // decoding: bytes taken so far
 	err error
 
-	// head is where the fields end and the records begin.
+	// head is the offset in the body at which the fields end and the records begin.
 	head int
-	// raws are the records' bytes, encoded: they follow b and are not copied.
+	// raws collects the bytes of the records while encoding. They follow b on the wire, and are not copied into b.
 	raws [][]byte
 
 	// trace is called for each encoded field. Tests use it to annotate the bytes.
@@ -61,7 +61,7 @@ func (c *coder) take(name string, n int) []byte {
 	return p
 }
 
-// fixed codes the bytes of v, whose length both sides know.
+// fixed encodes or decodes the bytes of v without a length, because both sides know the length.
 func (c *coder) fixed(name string, v []byte) {
 	switch {
 	case c.err != nil:
@@ -90,7 +90,7 @@ func (c *coder) u16(name string, v *uint16) { number(c, name, v, 2) }
 func (c *coder) u32(name string, v *uint32) { number(c, name, v, 4) }
 func (c *coder) u64(name string, v *uint64) { number(c, name, v, 8) }
 
-// enum is a u8 that may be 0 (unset) up to last.
+// enum encodes or decodes a u8 between 0 (unset) and last.
 func (c *coder) enum(name string, v *uint8, last uint8) {
 	c.u8(name, v)
 	if *v > last {
@@ -104,15 +104,15 @@ func (c *coder) flag(name string, v *bool) {
 		b = 1
 	}
 	c.enum(name, &b, 1)
-	if !c.enc { // a message may be written to several links at once
+	if !c.enc { // Encoding must not write to *v, because a message may be encoded for several links at once.
 		*v = b == 1
 	}
 }
 
-// clock is an i64 of any value.
+// clock encodes or decodes an i64 of any value.
 func (c *coder) clock(name string, v *int64) { number(c, name, v, 8) }
 
-// size is an i64 in 0..record.MaxSize: a number of bytes or an offset.
+// size encodes or decodes a number of bytes or an offset, as an i64 in 0..record.MaxSize.
 func (c *coder) size(name string, v *int64) {
 	c.clock(name, v)
 	if *v < 0 || *v > record.MaxSize {
@@ -145,7 +145,7 @@ func (c *coder) pos(name string, v *record.Pos) {
 	c.u64(name, &v.Sum)
 }
 
-// text is a u16 length and that many bytes of UTF-8.
+// text encodes or decodes a string as a u16 length and that many bytes of UTF-8.
 func (c *coder) text(name string, v *string, lenMax int) {
 	n := uint16(min(len(*v), 1<<16-1))
 	c.u16(name, &n)
@@ -180,11 +180,11 @@ func (c *coder) reason(name string, v *string) {
 	c.text(name, &s, MaxReason)
 }
 
-// blob is a u32 length and that many bytes.
+// blob encodes or decodes a byte slice as a u32 length and that many bytes.
 func (c *coder) blob(name string, v *[]byte) {
 	c.part(name, v)
 	if !c.enc {
-		*v = bytes.Clone(*v) // the frame's buffer is used again
+		*v = bytes.Clone(*v) // copy, because the frame's buffer is reused
 	}
 }
 

@@ -5,11 +5,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// The fields of every message in the order of their bytes. Both encoder and
-// decoder run these lists. A new field of messages.go gets a line here and a word
-// in the package comment; the tests fail until it has both. Before the first
-// release `go test -rewrite` then brings the goldens up to date; after it, a
-// new protocol version does.
+// The fields methods list each message's fields in their order on the wire. Both the encoder and the decoder run them.
+// A new field in messages.go needs a line here and a word in the package comment; the tests fail until it has both.
+// Before the first release, `go test -rewrite` then updates the golden files. After a release, the change needs a new
+// protocol version.
 
 func server(c *coder, s *roster.Server) {
 	c.server("id", &s.ID)
@@ -62,7 +61,7 @@ func (s *State) fields(c *coder) {
 	}
 }
 
-// The bits of the byte "shared".
+// The bits of the last flag byte of an encoded State, which errors and golden files call "shared".
 const (
 	stateShared   = 1
 	stateHealing  = 2 // a roster.Healing follows

@@ -24,7 +24,7 @@ type header struct {
 	typ    Type
 	tag    uint64
 	length int // bytes of body
-	head   int // bytes of body that sum covers; Invariant: head <= length
+	head   int // how many leading bytes of the body the checksum sum covers. Invariant: head <= length
 	sum    uint32
 }
 

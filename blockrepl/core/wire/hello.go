@@ -18,7 +18,7 @@ type Nonce [16]byte
 
 // Hello is the first message of each side.
 type Hello struct {
-	VersionMin, VersionMax uint16 // the versions that it speaks
+	VersionMin, VersionMax uint16 // the range of protocol versions that the sender speaks
 	Server                 record.ServerID
 	Incarnation            record.Incarnation
 	Nonce                  Nonce
@@ -53,7 +53,7 @@ var ErrNoPeer = errors.New("not a blockrepl server")
 
 // RefusedError reports that one side refused the other. Both sides get one.
 type RefusedError struct {
-	Peer   record.ServerID // the other side, as it calls itself
+	Peer   record.ServerID // the id that the other side gave in its Hello
 	ByPeer bool            // false: this side refused
 	Cause  Cause
 	Reason string
@@ -70,9 +70,9 @@ func (e *RefusedError) Error() string {
 // Side is one side of a handshake: its Hello and the peers that it accepts.
 type Side struct {
 	Hello
-	// Known are the servers of the configuration.
+	// Known lists the servers that this side accepts as peers.
 	Known []record.ServerID
-	// Expect is the server that was dialled; zero when accepting: any known one.
+	// Expect is the server that was dialled. It is zero on the listening side, which accepts any server in Known.
 	Expect record.ServerID
 	// Admit, if set, can reject an otherwise valid peer with a RefusedError, which the peer receives in the
 	// verdict.
@@ -240,14 +240,15 @@ func readVerdict(r io.Reader, peer *Hello, version uint16) error {
 		return fmt.Errorf("receive verdict of server %s: %w", peer.Server, c.err)
 	case v.Cause != CauseNone:
 		return &RefusedError{Peer: peer.Server, ByPeer: true, Cause: v.Cause, Reason: v.Reason}
-	case v.Version != version && version != 0: // zero: this side refuses anyway
+	case v.Version != version && version != 0: // A version of 0 means that this side refuses the peer anyway.
 		return fmt.Errorf("receive verdict of server %s: %w: it chose version %d, the common one is %d",
 			peer.Server, ErrCorrupt, v.Version, version)
 	}
 	return nil
 }
 
-// sendHandshake sends magic, length, c's fields and the sum of all that.
+// sendHandshake sends a Hello or a Verdict: the magic, the length, the fields that c has encoded, and a checksum of all
+// these.
 func sendHandshake(w io.Writer, magic [8]byte, c *coder) error {
 	if c.err == nil && len(c.b) > maxHello {
 		c.fail("greeting", "%d bytes, at most %d are allowed", len(c.b), maxHello)
@@ -262,7 +263,8 @@ func sendHandshake(w io.Writer, magic [8]byte, c *coder) error {
 	return err
 }
 
-// receiveHandshake returns the bytes between length and sum. Callers ignore trailing fields of later versions.
+// receiveHandshake reads and verifies a Hello or a Verdict, and returns the bytes of its fields. Callers ignore
+// trailing fields that later versions add.
 func receiveHandshake(r io.Reader, magic [8]byte) ([]byte, error) {
 	b := make([]byte, 12, 128)
 	if n, err := io.ReadFull(r, b); err != nil {

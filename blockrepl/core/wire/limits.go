@@ -9,8 +9,8 @@ const (
 	// with its header and the message's fields, must fit.
 	MaxBody = record.MaxPayload + 1<<20
 
-	// MaxRecords bounds the records of one Append or Forward: their headers
-	// decoded stay below 4 MiB. A sender with more makes a second frame.
+	// MaxRecords bounds the records in one Append or Forward, so that their decoded headers take less than 4 MiB. A
+	// sender with more records makes a second frame.
 	MaxRecords = 8192
 
 	// MaxServers bounds the lists of servers (InSync, Members, Memory). A volume has at most seven; the rest
@@ -38,13 +38,13 @@ const (
 	// are read before the peer's version is known.
 	maxHello = 4096
 
-	// readBuffer is the size of the Reader's buffer, enough for dozens of small frames. If passBuffer bytes
-	// or more of a body are still missing, they bypass it.
+	// readBuffer is the size of the Reader's buffer, enough for dozens of small frames. If at least passBuffer bytes of
+	// a frame's body are still missing, the Reader reads them directly from the link.
 	readBuffer = 64 << 10
 	passBuffer = 16 << 10
 
-	// keepHead is how much of its head buffer a Writer keeps between batches, in
-	// bytes; a rare large message must not pin its size for ever.
+	// keepHead is the largest buffer for headers and fields, in bytes, that a Writer keeps between batches. A larger
+	// one is freed, so that a rare large message does not pin memory for ever.
 	keepHead = 64 << 10
 
 	// keepBuffers is how many slice headers a Writer keeps between batches.

@@ -79,9 +79,8 @@ func (t Type) String() string {
 	return "type " + strconv.Itoa(int(t))
 }
 
-// Encode appends m's body to dst, records included; a Writer does it without
-// copying them. ErrTooLarge if a bound of this package is exceeded; then dst is
-// returned as it was.
+// Encode appends m's body to dst, including its records. Use a Writer to avoid copying the records. If m exceeds a
+// bound of this package, Encode returns ErrTooLarge and the unchanged dst.
 func Encode(dst []byte, m Message) ([]byte, error) {
 	c := coder{enc: true, b: dst}
 	if err := c.encode(m); err != nil {
@@ -101,8 +100,8 @@ func Decode(t Type, b []byte) (Message, error) {
 	return m, err
 }
 
-// encode appends the fields to c.b and collects the records in c.raws. The whole
-// body, counted from where c.b ended before, is bounded.
+// encode appends the fields of m to c.b, and collects its records in c.raws. It fails if fields and records together
+// exceed MaxBody.
 func (c *coder) encode(m Message) error {
 	k, ok := m.(coded)
 	if !ok {
@@ -128,7 +127,7 @@ func (c *coder) encode(m Message) error {
 	return nil
 }
 
-// decode also returns the length of the head, the part before the records.
+// decode is like Decode, but also returns the length of the head, the part of the body before the records.
 func decode(t Type, b []byte) (Message, int, error) {
 	m := newMessage(t)
 	if m == nil {

@@ -14,26 +14,27 @@ type State struct {
 	roster.Roster
 	UUID   record.VolumeID
 	Name   string
-	Size   int64 // bytes, at creation
+	Size   int64 // the volume's size at its creation, in bytes
 	Shared bool
 }
 
-// EpochStart is one entry of the epoch list. Package replica prunes old ones.
+// EpochStart is one entry of the epoch list: it says where an epoch (one mastership) begins in the journal. Package
+// replica prunes old entries.
 type EpochStart struct {
 	Epoch record.Epoch
-	First record.Pos // of the epoch record
+	First record.Pos // the position of the record that begins the epoch
 	// Forced means that the operator forced the server to lead alone; Loss, that the operator also accepted
 	// losing committed writes.
 	Forced, Loss bool
 }
 
-// Memory is one server's record of another: the highest durable position that the other acknowledged or
-// announced, and in which epoch.
+// Memory is what one server remembers of a peer: the highest durable position that the peer acknowledged or announced,
+// and in which epoch. It reveals a peer that returns with less data.
 type Memory struct {
 	Server      record.ServerID
 	Incarnation record.Incarnation
 	Epoch       record.Epoch
-	Durable     record.Pos // of a witness: see Accepted
+	Durable     record.Pos // for a witness this holds a roster number instead; see Accepted
 }
 
 // Accepted returns the number of the last roster that a witness accepted. A witness has no journal, so its
@@ -53,39 +54,40 @@ const (
 	RoleSlave     Role = 1
 	RoleCandidate Role = 2
 	RoleMaster    Role = 3
-	RoleFailed    Role = 4 // its disk or journal failed; acknowledges nothing
+	RoleFailed    Role = 4 // the server's disk or journal has failed, so it acknowledges nothing
 )
 
 // StatusMessage describes a server's copy of a volume. It is the first message on a link and is sent again after
 // relevant changes.
 type StatusMessage struct {
 	Name        string
-	UUID        record.VolumeID // zero: blank
+	UUID        record.VolumeID // zero if the sender is blank: it has never had the volume
 	Incarnation record.Incarnation
 	State       State
 	Promised    record.Epoch
 	Following   record.Epoch // the epoch that wrote the journal's tail
 	Epochs      []EpochStart
 	Last        record.Pos
-	First       record.Seq // lowest number kept; Last+1 when none is
+	First       record.Seq // the oldest record that the journal keeps; Last+1 if it keeps none
 	Checkpoint  record.Seq
 	Applied     record.Seq
 	Committed   record.Seq
 	Role        Role
 	Resyncing   bool
-	Distrusted  bool // its high-water mark shows that it has lost records
+	Distrusted  bool // the sender's high-water mark shows that it has lost records
 	SplitBrain  bool
-	Size        int64 // bytes, from the configuration; for creation
+	Size        int64 // the size in the sender's configuration, in bytes; used to create the volume
 	Memory      []Memory
 	Free        int64 // journal bytes that may still be reserved
 	// Servers lists the configured servers, the volume's creator first. It is used for creation.
 	Servers []record.ServerID
 }
 
-// Prepare asks for a promise: nothing of an older epoch will be accepted.
+// Prepare is a candidate's request for a vote: the receiver is to promise that it will accept nothing from an epoch
+// older than Epoch.
 type Prepare struct {
 	Epoch record.Epoch
-	State State // the newest the candidate knows
+	State State // the newest state that the candidate knows
 }
 
 // Promise answers Prepare, after the promise is durable.
@@ -103,10 +105,13 @@ type Join struct {
 	State  State
 	Epochs []EpochStart
 	Match  record.Pos // last common record; the stream starts after it
-	Resync bool       // drop the journal, begin after Match, copy the extents
-	Last   record.Seq // rule M8: forwards from older links are numbered up to here or never
+	Resync bool       // the slave must drop its journal, restart it after Match, and copy the image
+	// Last is the master's last record number. A write forwarded over an older link is numbered at or below Last, or
+	// never (rule M8).
+	Last   record.Seq
 	Commit record.Seq
-	// Table is set with Resync. It holds the attachments and the size at Match, encoded by package replica.
+	// Table is set only with Resync. It holds the client map (the attachments and the volume's size) as of Match,
+	// encoded by package replica.
 	Table []byte
 }
 
@@ -116,14 +121,14 @@ type Joined struct {
 	OK     bool
 	Reason string
 	Last   record.Pos
-	Resync bool // requests a resync, because its image may contain truncated records
+	Resync bool // the slave requests a resync, because its image may contain truncated records
 }
 
 // Append carries consecutive encoded records. Without records it only advances the commit number.
 type Append struct {
 	Epoch   record.Epoch
 	Commit  record.Seq
-	Floor   record.Seq // records below may be trimmed by the slave, up to its checkpoint
+	Floor   record.Seq // the slave may trim the records below Floor, but not beyond its checkpoint
 	Records []*record.Record
 }
 
@@ -161,13 +166,13 @@ type Heartbeat struct {
 	Floor  record.Seq
 }
 
-// HeartbeatAck answers Heartbeat. With OK the slave will not be promoted for Lease from
-// now: its own peer_timeout, which need not be the master's.
+// HeartbeatAck answers Heartbeat. If OK is set, the slave promises not to be promoted for the duration Lease from now.
+// Lease is the slave's own peer_timeout, which need not equal the master's.
 type HeartbeatAck struct {
 	Ack
 	SentAt int64
 	OK     bool
-	Lease  int64 // ns
+	Lease  int64 // in nanoseconds
 }
 
 // ReadIndex asks the master for its commit number, for one round of reads.
@@ -198,10 +203,10 @@ type Code uint8
 const (
 	CodeOldGeneration Code = 1 // this identity has a newer attachment: close without a reply
 	CodeHeld          Code = 2 // another identity holds the volume
-	CodeRange         Code = 4 // outside the volume
+	CodeRange         Code = 4 // the operation's range lies outside the volume
 )
 
-// Refuse answers one forwarded operation that will never be numbered.
+// Refuse tells a slave that the master has rejected one forwarded operation, which will never become a record.
 type Refuse struct {
 	Epoch      record.Epoch
 	Attachment uint64
@@ -210,16 +215,16 @@ type Refuse struct {
 	Reason     string
 }
 
-// Zeroes precedes a Forward and lists the trims whose extents read as zeroes in the sender's image at number
-// At. If nothing was written there since, they need no record.
+// Zeroes precedes a Forward, and lists those of its trims whose extents read as zeroes in the sender's image as of
+// record At. Such a trim needs no record if nothing has been written to its extent since.
 type Zeroes struct {
 	Epoch      record.Epoch
 	At         record.Seq
-	Operations []uint64 // ascending
+	Operations []uint64 // the operation ids of the trims, in ascending order
 }
 
-// Idle completes a forwarded operation that changes nothing. The operation gets no number and is ordered
-// after the number After.
+// Idle tells a slave that a forwarded operation is complete without a record, because it changes nothing. The operation
+// is ordered after record After.
 type Idle struct {
 	Epoch      record.Epoch
 	Attachment uint64
@@ -237,13 +242,13 @@ type StateAck struct {
 	Number uint64
 }
 
-// Handover asks the master to stop numbering and to let Epoch.Server take over.
+// Handover asks the master to stop accepting writes, and to let Epoch.Server take over.
 type Handover struct{ Epoch record.Epoch }
 
 // HandoverReady answers Handover: everything through Last is committed and
 // nothing above will ever be numbered in this epoch.
 type HandoverReady struct {
-	Epoch  record.Epoch // of the master that steps down
+	Epoch  record.Epoch // the epoch of the master that steps down
 	OK     bool
 	Reason string
 	Last   record.Pos
@@ -254,7 +259,7 @@ type HandoverReady struct {
 // asks the master to continue without it.
 type TakeOver struct{ Epoch record.Epoch }
 
-// Query asks for a Greeting (promotion, status).
+// Query asks a peer for its StatusMessage, for a promotion or for the status.
 type Query struct{ ID uint64 }
 
 // HashQuery asks the master to compare its image with these hashes of
@@ -268,8 +273,8 @@ type HashQuery struct {
 	Epoch  record.Epoch
 	ID     uint64
 	Offset int64
-	Block  int64 // bytes
-	Length int64 // bytes covered
+	Block  int64 // the size of each hashed block, in bytes
+	Length int64 // the length of the queried range, in bytes
 	Hashes []uint64
 }
 
@@ -283,24 +288,25 @@ type BlockQuery struct {
 	Hashes  []uint64
 }
 
-// Chunk is one differing extent.
+// Chunk is one extent in which the resync's source differs from the asker's image, with the source's content.
 type Chunk struct {
 	Offset int64
 	Length int64        // bytes
 	Zero   bool         // reads as zeroes; Data is empty
-	Codec  record.Codec // of Data
+	Codec  record.Codec // how Data is compressed
 	Data   []byte
-	// Flaw makes the chunk a remark on an extent instead of its content. Such chunks come last.
+	// Flaw, if not zero, means that the chunk reports a defect of the extent instead of carrying its content. Such
+	// chunks come last.
 	Flaw Defect
 }
 
 // Defect is the reason why the source of a resync cannot vouch for an extent.
 type Defect uint8
 
-// The flaws. Zero means none.
+// The defects. Zero means none.
 const (
 	DefectLost      Defect = 1 // no copy has the content
-	DefectUnchecked Defect = 2 // the content has no sums, or the copies disagree on it
+	DefectUnchecked Defect = 2 // the content has no checksums, or the copies disagree on it
 )
 
 // ExtentData answers HashQuery with the extents that differ. Each byte is at least as new as the query, and
@@ -323,7 +329,7 @@ func (m *ExtentData) maxBytes() int {
 	return n
 }
 
-// Free releases the data. Only the creator or the sender of the message may call it.
+// Free releases the buffers of the chunks' data. Only the creator or the sender of the message may call it.
 func (m *ExtentData) Free() {
 	for i := range m.Chunks {
 		record.Free(m.Chunks[i].Data)
@@ -351,16 +357,16 @@ type SizeQuery struct {
 type SizeAnswer struct {
 	ID     uint64
 	OK     bool
-	Force  bool // not OK, but the operator may override
+	Force  bool // the answer is not OK, but the operator may override it
 	Reason string
 }
 
 // Disk describes the fuller of a server's two disks, the journal's and the image's. It is only displayed;
 // flow control uses Ack.
 type Disk struct {
-	Free int64  // bytes
+	Free int64  // free space, in bytes
 	Need int64  // bytes that must be free to accept writes; 0: unknown
-	Path string // of the directory on that server
+	Path string // the directory on that disk, as a path on the sender
 }
 
 // Short reports whether less is free than is needed.
@@ -370,7 +376,7 @@ func (m *Disk) Short() bool { return m.Free < m.Need }
 type Leaving struct {
 	Reason  string
 	Failed  bool // disk or journal failed
-	Restart bool // a graceful stop; it will be back
+	Restart bool // the server is stopping gracefully, and will be back
 	// Vow, if not zero, grants the master of this epoch an unlimited lease. The sender has durably promised
 	// not to be promoted until it follows that master or a newer one, unless the operator declares the master
 	// dead.
@@ -381,21 +387,21 @@ type Leaving struct {
 // is 0.
 type Ask struct {
 	ID     uint64
-	Method string // of HTTP
-	Path   string // with its query
+	Method string // the HTTP method
+	Path   string // the URL's path, with its query
 	Body   []byte // JSON
 }
 
 // Answer is the reply to Ask.
 type Answer struct {
 	ID     uint64
-	Status uint16 // of HTTP
+	Status uint16 // the HTTP status code
 	Body   []byte
 }
 
 // Clients lists the writers on the sender's side of a split brain, so that the other side can reject them.
 type Clients struct {
-	Table []byte // as in Join
+	Table []byte // the sender's encoded client map, as in Join.Table
 }
 
 // Scrub is a request of package scrub to another copy, or the reply to the request with the same ID. Unlike Ask it
@@ -406,34 +412,37 @@ type Scrub struct {
 	Body  []byte // JSON
 }
 
-// Allowance asks the master for tokens of a limited volume, or grants some; see package throttle.
+// Allowance carries tokens for a volume with rate limits. A slave asks the master for tokens with it, and the master
+// grants them with Granted set. See package throttle.
 type Allowance struct {
 	Granted      bool
-	RequestParts uint64 // 1024 make one request
+	RequestParts uint64 // tokens for requests; 1024 parts make one request
 	Bytes        uint64
-	// The asker's active connections, and the tokens that their requests wait for.
+	// Clients counts the asking server's active connections. LacksRequests and LacksBytes say for which kind of token
+	// their requests are waiting.
 	Clients                   uint16
 	LacksRequests, LacksBytes bool
 }
 
-// Quiet tells the members of a busy volume that it shares the sender with quiet volumes. It is advice for package pacer.
+// Quiet tells the members of a busy volume that the sender also holds quiet (lightly used) volumes, which the busy one
+// may delay. It is advice for package pacer.
 type Quiet struct {
-	Writes uint32 // of the quiet volumes, per second
+	Writes uint32 // writes per second to the sender's quiet volumes
 	Busy   uint32 // the number of other busy volumes
 }
 
 // Beat is the heartbeat of a link, which belongs to no volume.
 type Beat struct {
-	Every int64 // ns until the next one
+	Every int64 // nanoseconds until the sender's next Beat
 }
 
-// Hung says that the sender's journal hangs, or answers again. Like Beat, it belongs to no volume.
+// Hung says that the sender's journal hangs, or that it works again. Like Beat, it belongs to no volume.
 type Hung struct {
 	For int64 // how long the journal had completed no batch, in nanoseconds; 0: it works
 }
 
-// Quiesce suspends an idle volume's own heartbeats. The master offers it, and a member agrees by returning the message.
-// The zero Quiesce, from any member, ends it.
+// Quiesce suspends an idle volume's own heartbeats. The master offers that, and a member agrees by sending the message
+// back. A zero Quiesce from any member resumes the heartbeats.
 type Quiesce struct {
 	Epoch record.Epoch
 	Offer int64      // identifies the offer

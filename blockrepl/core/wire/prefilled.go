@@ -2,10 +2,10 @@ package wire
 
 import "github.com/blockrepl/blockrepl/journal/record"
 
-// A prefilled volume has content before its first record: its founders have cloned or restored it. A server
-// without that content cannot catch up from record 1. The suffix is in the uuid, because that is the only field
-// which every version stores and passes on, and which no command changes. An older uuid that has the suffix by chance
-// costs at most a needless resync.
+// prefilledSuffix ends the uuid of a prefilled volume. Such a volume has content before its first record, because its
+// initial members have cloned or restored it. A server without that content cannot catch up from record 1. The suffix
+// is in the uuid, because that is the only field which every version stores and passes on, and which no command
+// changes. An older uuid that has the suffix by chance costs at most a needless resync.
 
 var prefilledSuffix = [4]byte{0xc1, 0x04, 0xed, 0x01}
 

@@ -20,7 +20,7 @@ type Frame struct {
 // use.
 type Reader struct {
 	link io.Reader
-	r    *bufio.Reader // of link
+	r    *bufio.Reader // buffers link
 	err  error
 }
 
@@ -85,7 +85,8 @@ func (r *Reader) next() (Frame, error) {
 	return Frame{h.tag, m}, err
 }
 
-// readBody drains the buffer into body. A long remainder bypasses the buffer, which saves a copy.
+// readBody fills body, first from the read buffer. It reads a long remainder directly from the link, which saves a
+// copy.
 func (r *Reader) readBody(body []byte) (n int, err error) {
 	n = min(len(body), r.r.Buffered())
 	if _, err := io.ReadFull(r.r, body[:n]); err != nil {
@@ -117,7 +118,7 @@ func (h *header) decode(body []byte) (Message, error) {
 	return m, err
 }
 
-// unexpected turns the end of a stream into one in the middle of a frame.
+// unexpected turns io.EOF into io.ErrUnexpectedEOF, for a stream that has ended in the middle of a frame.
 func unexpected(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF

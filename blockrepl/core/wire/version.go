@@ -18,7 +18,8 @@ type Capability uint16
 // CanReadLayers means that the server reads those bases of an archive that store only the changed blocks.
 const CanReadLayers Capability = 7
 
-// CanListChanges: the server keeps a record of changes, lists it for a resync, and answers a BlockQuery.
+// CanListChanges means that the server tracks which blocks have changed, lists them for a resync, and answers a
+// BlockQuery.
 const CanListChanges Capability = 7
 
 // In reports whether a peer that speaks this protocol version has the capability.
@@ -27,5 +28,6 @@ func (c Capability) In(version uint16) bool { return version >= uint16(c) }
 // CanHearOfHang is the capability to receive Hung.
 const CanHearOfHang Capability = 7
 
-// CanCallByPath means that the server serves each call at a path of its own, those of a scrub included.
+// CanCallByPath means that the server serves each remote call from a peer at a URL path of its own, including the calls
+// of a scrub.
 const CanCallByPath Capability = 7

@@ -22,16 +22,15 @@ type Writer struct {
 	done  int
 	bufs  [][]byte
 	n     int
-	c     coder // of the current Add; kept for its list of records
+	c     coder // the coder of the current Add; kept to reuse its slice of records
 }
 
-// Add appends m as a frame about the volume named by tag. ErrTooLarge if it
-// exceeds a bound; then nothing of it was added. The records' bytes must stay
-// unchanged until Reset.
+// Add appends m as a frame about the volume named by tag. If m exceeds a bound, Add returns ErrTooLarge and adds
+// nothing. The records' bytes must stay unchanged until Reset.
 func (w *Writer) Add(tag uint64, m Message) error {
 	start := len(w.heads)
 	c := &w.c
-	switch m := m.(type) { // avoids repeated doubling
+	switch m := m.(type) { // Reserve the space for a large message at once, so that the buffer is not doubled repeatedly.
 	case *ExtentData:
 		w.grow(HeaderSize + m.maxBytes())
 	case *Ask:
@@ -66,7 +65,8 @@ func (w *Writer) grow(n int) {
 	}
 }
 
-// cut appends the new part of heads to bufs. If heads is reallocated later, that slice keeps the old array.
+// cut appends to bufs the bytes of heads that are not in bufs yet. If heads is reallocated later, the appended slice
+// keeps the old array, and so stays valid.
 func (w *Writer) cut() {
 	if n := len(w.heads); n > w.done {
 		w.bufs = append(w.bufs, w.heads[w.done:n:n])

@@ -30,12 +30,12 @@ import (
 // Options configures an API.
 type Options struct {
 	Logger *slog.Logger // logs commands; may be nil
-	// LimitedDoors lists the doors that are no members of the cluster, for the status. It may be nil.
+	// LimitedDoors returns, for the status, the doors (gateways) that are not members of the cluster. It may be nil.
 	LimitedDoors func() []client.ServerStatus
-	Pprof        bool // /debug/pprof
+	Pprof        bool // serve Go's profiles at /debug/pprof
 	// MaxConnections is the server's limit of NBD connections, for the status.
 	MaxConnections int
-	// Certificates returns those that the server depends on, for the status and the metrics. It may be nil.
+	// Certificates returns the certificates that the server depends on, for the status and the metrics. It may be nil.
 	Certificates func() []client.CertificateStatus
 }
 
@@ -50,8 +50,8 @@ type API struct {
 	mux      *http.ServeMux
 	// epochs caches the epoch of each quarantine's first record. Quarantines never change, and each read of a
 	// damaged block costs pebble about 50 ms.
-	epochs sync.Map // quarantine → string
-	// pollSlots is a semaphore that bounds concurrent cluster surveys.
+	epochs sync.Map // maps a quarantineKey to the epoch as a string
+	// pollSlots is a semaphore that bounds how many polls of the whole cluster run at once.
 	pollSlots chan struct{}
 }
 
@@ -131,14 +131,15 @@ func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	d.mux.ServeHTTP(w, r)
 }
 
-// Handle adds a route of the program's own, which peers can reach too.
+// Handle adds a route that the calling program serves itself. Peers can reach the route too.
 func (d *API) Handle(pattern string, h http.HandlerFunc) { d.mux.Handle(pattern, h) }
 
-// anywhere lists the commands and queries that any server accepts, even without the volume. The others act on the server
-// that receives them.
+// anywhere lists the commands and queries that a server without the volume forwards to a server that has it. All other
+// requests act on the server that receives them.
 var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback", "drill", "fence", "bookmarks", "diff", "current-backup"}
 
-// repeatable lists the commands that a peer runs instead if this server's copy is removed under them, as in a drain.
+// repeatable lists the commands that are forwarded to a peer if this server's copy is removed before they take effect,
+// as happens in a drain.
 var repeatable = []string{"resize", "set", "bookmark"}
 
 // command registers do as the handler of POST /v1/volumes/{name}/{what}.
@@ -248,5 +249,5 @@ func answer(w http.ResponseWriter, v any) {
 func answerError(w http.ResponseWriter, status int, e client.CommandError) {
 	w.Header().Set("Content-Type", mediaType)
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(e) // as above
+	_ = json.NewEncoder(w).Encode(e) // an error means that the client has gone
 }

@@ -79,7 +79,7 @@ func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *h
 		list.Volumes = append(list.Volumes, v)
 	}
 	if name != "" && len(list.Volumes) == 0 {
-		_, err := all.Only(name) // its error lists the archived volumes
+		_, err := all.Only(name) // called for its error, which lists the archived volumes
 		return list, err
 	}
 	return list, nil
@@ -88,7 +88,8 @@ func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *h
 func archivedVolume(e *archive.Entry, history *terms.History) client.ArchiveVolume {
 	v := client.ArchiveVolume{Volume: e.Name, UUID: e.Volume.String(), Cluster: e.Cluster, SizeBytes: e.Size, Written: e.Written, Spans: []client.ArchiveSpan{},
 		Described: e.Described, Options: e.Options, Claim: e.Claim, Unwritten: e.Unwritten, Created: e.Created, Removed: e.Removed, Unlisted: e.Unlisted}
-	if label := e.Options[option.Label]; label != option.Off && roster.CheckText(roster.KeyLabel, label) == nil { // terminals display it
+	// Check the label from the archive, because terminals will display it.
+	if label := e.Options[option.Label]; label != option.Off && roster.CheckText(roster.KeyLabel, label) == nil {
 		v.Label = label
 	}
 	for _, s := range e.Snapshots {
@@ -105,7 +106,7 @@ func archivedVolume(e *archive.Entry, history *terms.History) client.ArchiveVolu
 		if origin := t.Content.Origin.Volume; t.How == t.Content.Cause && !origin.IsZero() {
 			term.OriginUUID = origin.String()
 		}
-		if t.Lasts() || t.Until.After(t.From) { // otherwise it got the name after another had taken its place
+		if t.Lasts() || t.Until.After(t.From) { // Skip an empty term, in which the volume got the name after another volume had taken its place.
 			v.Terms = append(v.Terms, term)
 		}
 	}
@@ -115,10 +116,11 @@ func archivedVolume(e *archive.Entry, history *terms.History) client.ArchiveVolu
 	return v
 }
 
-// addOverview adds to v what can be restored.
+// addOverview adds to v the volume's last sign of life, the periods that can be restored, and what the archive lacks.
 func addOverview(ctx context.Context, all *archive.Catalog, a *archive.Archive, e *archive.Entry, v *client.ArchiveVolume) (err error) {
 	v.Seen, err = all.Seen(ctx, a)
-	if e.Described && v.Seen.Before(e.Written) { // the heartbeats forget a volume a week after its end
+	// The servers' heartbeats drop a volume a week after its end, so fall back on the time of its description.
+	if e.Described && v.Seen.Before(e.Written) {
 		v.Seen = e.Written
 	}
 	if err != nil || e.Unwritten {
@@ -141,11 +143,13 @@ func addOverview(ctx context.Context, all *archive.Catalog, a *archive.Archive, 
 	return nil
 }
 
-// findArchived prefers the cluster's current volume to its namesakes. An empty one yields to a single namesake with
-// data, which a rebuilt cluster is about to restore.
+// findArchived returns the archive's entry for a volume name. It prefers the volume that has the name in this cluster
+// now. If that volume is empty, findArchived prefers a single other volume of that name with data, because a rebuilt
+// cluster is about to restore that one.
 func (d *API) findArchived(ctx context.Context, store archive.Store, key archive.Key, name string) (*archive.Entry, error) {
 	var own *archive.Entry
-	for _, v := range d.server.Directory().Metadata().Holders(name) { // this server may have no copy
+	// Use the directory, because this server may have no copy of the volume.
+	for _, v := range d.server.Directory().Metadata().Holders(name) {
 		if !v.Opens(name) {
 			continue
 		}

@@ -15,7 +15,7 @@ import (
 // Comes from: backup wait and backup status. Does: has the volume's master confirm that it still leads, and only then
 // reads the newest number and the state of the archive. Goes to: JSON.
 
-// currentBackupRoute is served by a volume's master.
+// currentBackupRoute asks a volume's master for its newest record number and the state of the volume's backup.
 var currentBackupRoute = relay.Route[relay.None, client.CurrentBackup]{Path: "GET /peer/volumes/{name}/current-backup"}
 
 func (d *API) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
@@ -23,13 +23,14 @@ func (d *API) serveCurrentBackup(w http.ResponseWriter, r *http.Request, v *volu
 	master := cmp.Or(roster.Master(), d.server.ID())
 	current, err := currentBackupRoute.On(v.Name(), v.UUID()).Call(r.Context(), d.server.Relay, master, relay.None{})
 	if isType[*relay.UnsupportedError](err) {
-		http.NotFound(w, r) // as the master of 0.4.0 would answer, so that the client asks it in another way
+		http.NotFound(w, r) // Answer as a master of release 0.4.0 would, so that the client falls back on another request.
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	if current.Archive == nil && v.Archived() != nil { // for example because the master's image is suspect
+	// The master reports no archive, for example because its image is suspect. Use this server's view of the archive.
+	if current.Archive == nil && v.Archived() != nil {
 		if _, err := v.Confirm(r.Context()); err != nil {
 			return err
 		}

@@ -46,7 +46,7 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 	var id record.VolumeID
 	if errors.Is(err, archive.ErrCorrupt) && id.UnmarshalText([]byte(q.Volume)) == nil {
 		if _, err = (&archive.Archive{Store: store, Key: key, Volume: id}).Entry(ctx); errors.Is(err, archive.ErrCorrupt) {
-			// only its id is left
+			// The volume's entry in the archive is damaged, so only its id is known.
 			e = &archive.Entry{Description: archive.Description{Volume: id, Name: q.Volume}}
 			err = nil
 		}
@@ -108,11 +108,13 @@ func (d *API) checkUnneeded(ctx context.Context, all *archive.Catalog, a *archiv
 	}
 }
 
-// lastSign returns when the volume's servers last reached the archive. Those of 0.3.0 store no pulse.
+// lastSign returns when the volume's servers last reached the archive. It also looks at the description and the newest
+// record, because servers of release 0.3.0 store no heartbeat.
 func (d *API) lastSign(ctx context.Context, a *archive.Archive, e *archive.Entry) (time.Time, error) {
 	seen, err := a.Seen(ctx)
 	_, ours := d.server.Directory().Metadata().Volume(e.Volume)
-	if archive.IsRefusal(err) && (ours || !e.Removed.IsZero()) { // checkGone needs no sign of life then
+	// checkGone needs no sign of life for a volume of this cluster or a removed one, so ignore the refusal.
+	if archive.IsRefusal(err) && (ours || !e.Removed.IsZero()) {
 		err = nil
 	}
 	signs := []time.Time{seen, e.Written}
@@ -146,7 +148,7 @@ func (d *API) checkGone(ctx context.Context, e *archive.Entry, cluster string) e
 		return fmt.Errorf("%w: volume %s may still exist, since no answer came from %s; start those servers", replica.ErrRefused, e.Name, roster.Names(p.Silent))
 	case !p.Gone:
 		return fmt.Errorf("%w: volume %s still exists, and keeps its backups; keep in [archive] says for how long they are kept", replica.ErrRefused, e.Name)
-	case e.Cluster != cluster && e.Cluster != "": // a rebuilt head may name none
+	case e.Cluster != cluster && e.Cluster != "": // a rebuilt manifest may name no cluster
 		return fmt.Errorf("%w: the backups of %s were made by cluster %s; if that cluster no longer has the volume, add --cluster %[3]s", replica.ErrRefused, e.Name, e.Cluster)
 	}
 	return nil

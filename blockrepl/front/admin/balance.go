@@ -11,7 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package balance. Does: shows it the cluster, and carries out its handovers.
+// Comes from: package balance. Does: gives the balancer a view of the cluster, and carries out the handovers of masters
+// that it decides on.
 
 // balanceCalm is how long the cluster must be healthy before masters move, in multiples of peer_timeout: 30
 // seconds by default.

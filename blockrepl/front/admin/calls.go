@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: a server's call, which passes no HTTP router. Does: finds its volume. Goes to: the functions that also
-// serve the operator.
+// Comes from: a peer's call through package relay, which bypasses the HTTP router. Does: finds the call's volume. Goes
+// to: the functions that also serve the operator.
 
 // The queries between the APIs of two servers.
 var (
@@ -20,14 +20,15 @@ var (
 	farReportRoute = relay.Route[relay.None, overview.Report]{Path: "GET /v1/servers/{name}/report"}
 	listRoute      = relay.Route[listQuery, client.VolumeList]{Path: "GET /v1/volumes"}
 
-	// Servers of 0.4.0 lack these routes, and are asked for everything instead.
+	// These routes ask for a part of a report or list. A server of release 0.4.0 lacks them, and is asked for
+	// everything instead.
 	selectedReportRoute = relay.Route[reportQuery, overview.Report]{Path: "/peer/selected-report"}
 	selectedListRoute   = relay.Route[selection, client.VolumeList]{Path: "/peer/selected-volumes"}
 	removedRoute        = relay.Route[relay.None, client.VolumeList]{Path: "/peer/removed-volumes"}
 )
 
 type listQuery struct {
-	Here relay.Flag `json:"here,omitzero"` // only the receiver's volumes
+	Here relay.Flag `json:"here,omitzero"` // list only the receiver's volumes, and not the whole cluster's
 }
 
 func (d *API) serveRoutes() {
@@ -66,7 +67,7 @@ func (d *API) serveRoutes() {
 	}))
 }
 
-// serveCommand serves a command that a server sends by itself, and logs a refusal.
+// serveCommand serves a command that a peer sends on its own initiative, and logs the command's failure.
 func serveCommand[Request, Report any](d *API, rt relay.Route[Request, Report], what string, do func(context.Context, target, Request) (Report, error)) {
 	rt.Serve(d.server.Relay, func(ctx context.Context, q Request) (Report, error) {
 		about := relay.CallOf(ctx).Volume
@@ -78,7 +79,8 @@ func serveCommand[Request, Report any](d *API, rt relay.Route[Request, Report], 
 	})
 }
 
-// onLocal adapts a command that needs this server's part of the volume.
+// onLocal adapts a command that needs the *volume.Volume on this server. The adapted command fails if this server lacks
+// the volume.
 func onLocal[Request, Report any](d *API, do func(context.Context, *volume.Volume, Request) (Report, error)) func(context.Context, target, Request) (Report, error) {
 	return func(ctx context.Context, t target, q Request) (none Report, err error) {
 		v, err := d.mustBeLocal(t)

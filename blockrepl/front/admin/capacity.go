@@ -7,13 +7,15 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 )
 
-// Comes from: this server's disks, and a survey of the cluster. Does: names their figures. Goes to: the metrics.
+// Comes from: this server's disks, and a poll of the cluster. Does: gives their figures metric names. Goes to: the
+// metrics.
 
-// capacityExporters is the number of servers that export the cluster's figures. Each scrape costs such a server a
-// survey, so a large cluster cannot afford one on every server.
+// capacityExporters is the number of servers that export the cluster's figures. Such a server polls all other servers
+// for each scrape, which a large cluster cannot afford on every server.
 const capacityExporters = 3
 
-// space exports s under names with a prefix. of describes it in their help.
+// space exports the figures in s as metrics whose names begin with prefix. The parameter of names the disks in the help
+// texts.
 func (e exporter) space(prefix, of string, s client.DiskSpace) {
 	e.gauge(prefix+"_size_bytes", float64(s.SizeBytes), "The size of "+of+".")
 	e.gauge(prefix+"_free_bytes", float64(s.FreeBytes), "The free space of "+of+".")
@@ -24,7 +26,8 @@ func (e exporter) space(prefix, of string, s client.DiskSpace) {
 	}
 }
 
-// exportCapacity exports the figures of this server's disks and, if it is its turn, of the cluster.
+// exportCapacity exports the figures of this server's disks. If this server is one of the capacityExporters, it exports
+// the cluster's figures too.
 func (d *API) exportCapacity(ctx context.Context, e exporter) {
 	disks, _ := d.server.Storage().DiskUsage(ctx)
 	for _, disk := range disks {
@@ -55,7 +58,8 @@ func (d *API) exportCapacity(ctx context.Context, e exporter) {
 	}
 }
 
-// exportsCluster reports whether this server is among the first running ones that are no doors.
+// exportsCluster reports whether this server exports the cluster's figures. The capacityExporters running servers with
+// the lowest ids do, not counting doors (gateways).
 func (d *API) exportsCluster() bool {
 	before := d.server.Directory().View().Where(func(s directory.Seen) bool { return s.Linked() && !s.Door && s.ID.Compare(d.server.ID()) < 0 })
 	return len(before) < capacityExporters

@@ -21,7 +21,8 @@ import (
 func (d *API) cloneCommands() {
 	createPartial := stepHandler(d, "clone", d.populate.CreatePartial)
 	d.mux.HandleFunc("POST /v1/volumes/{name}/clone", func(w http.ResponseWriter, r *http.Request) {
-		// A forwarded answer is buffered, and could show no progress.
+		// Stream the progress only if the request was not forwarded, because the answer to a forwarded request is
+		// buffered.
 		if q := r.URL.Query(); q.Has("wait") && !q.Has(relay.Passed) {
 			d.clone(w, r)
 		} else {
@@ -40,7 +41,8 @@ func (d *API) cloneCommands() {
 	d.mux.HandleFunc("POST /v1/volumes/{name}/fill", stepHandler(d, "fill", d.populate.Fill))
 }
 
-// stepHandler runs a step here, or forwards it to a server with the volume.
+// stepHandler returns the handler for one step of a clone. The handler runs the step on this server, or forwards it to
+// a server that has the volume.
 func stepHandler[Request, Report any](d *API, what string, do func(context.Context, *volume.Volume, Request) (Report, error)) http.HandlerFunc {
 	return clusterHandler(d, what, func(ctx context.Context, t target, q Request) (none Report, err error) {
 		v, err := d.mustBeLocal(t)

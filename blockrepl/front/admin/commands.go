@@ -24,7 +24,8 @@ import (
 // Comes from: api.go, as a decoded request. Does: sends the command to the volume's loop, or starts its disk
 // work. Goes to: the command's report. There is one method per command.
 
-// promote returns a refusal in the report rather than as an error, to include the findings.
+// promote makes this server the volume's master. It returns a refusal in the report rather than as an error, so that
+// the operator also sees the state of each server.
 func (d *API) promote(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
 	barred := v.Local().Verify.Suspect() && !q.AcceptDamage
 	res, err := v.Command(ctx, func(id uint64) replica.Event {
@@ -110,7 +111,7 @@ func (d *API) member(ctx context.Context, v *volume.Volume, q client.MemberReque
 		return out, err
 	}
 	loss, err := checkSnapshots(ctx, v, id, role, q.Yes)
-	needsYes := q.DryRun && err != nil // a dry run goes on, to show what --yes would accept
+	needsYes := q.DryRun && err != nil // needsYes lets a dry run go on, so that it shows what --yes would accept.
 	if needsYes {
 		loss, err = checkSnapshots(ctx, v, id, role, true)
 	}
@@ -135,7 +136,7 @@ func (d *API) member(ctx context.Context, v *volume.Volume, q client.MemberReque
 			return out, err
 		}
 		if !q.DryRun {
-			if _, err := change(true); err != nil { // a refused command must not leave an empty copy on the new server
+			if _, err := change(true); err != nil { // Try a dry run first, because a refused command must not leave an empty copy on the new server.
 				return out, err
 			}
 			release, err := d.server.Directory().Admit(v.UUID(), id)
@@ -186,8 +187,8 @@ func (d *API) resize(ctx context.Context, v *volume.Volume, q client.ResizeReque
 	return out, err
 }
 
-// mayResize asks all servers and fails if one cannot grow to size. If that is only in doubt, a flag turns the
-// error into a warning. An absent member is only a warning. The caller ends the booking.
+// mayResize asks all servers and fails if one cannot grow to q.SizeBytes. If a server's answer is only doubtful, a flag
+// in q turns the error into a warning. An absent member is only a warning. The caller must end the reservation.
 func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRequest) (out client.ResizeReport, reservation overcommit.Reservation, err error) {
 	size := q.SizeBytes
 	out = client.ResizeReport{Volume: v.Name(), SizeBytes: size}
@@ -199,7 +200,7 @@ func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRe
 		return out, reservation, err
 	}
 	var never, perhaps, absent []string
-	var flags []string // that q lacks to override the doubts
+	var flags []string // the flags that q would need to override the doubtful answers
 	var present []record.ServerID
 	for _, a := range answers {
 		if !a.Absent {

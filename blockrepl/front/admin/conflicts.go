@@ -10,9 +10,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a survey of the cluster. Does: marks the volumes that share a name (rule N4). Goes to: the status.
+// Comes from: a poll of the cluster. Does: marks the volumes that share a name (rule N4). Goes to: the status.
 
-// markConflicts goes by the directory, and by the reports for the volumes that it does not list.
+// markConflicts adds a reason and advice to each volume in s that shares a name with another volume. It takes the names
+// from the directory, or from the servers' reports for a volume that the directory does not list.
 func (d *API) markConflicts(s *client.ClusterStatus) {
 	metadata := d.server.Directory().Metadata()
 	holders := map[string][]record.VolumeID{}
@@ -33,7 +34,8 @@ func (d *API) markConflicts(s *client.ClusterStatus) {
 				continue
 			}
 			namesOf[i] = append(namesOf[i], name)
-			for _, h := range append(metadata.Holders(name), v) { // the survey lacks the volumes behind links without TLS
+			// Include the directory's volumes, because the poll misses the volumes behind links without TLS.
+			for _, h := range append(metadata.Holders(name), v) {
 				if h.Opens(name) && !slices.Contains(holders[name], h.ID) {
 					holders[name] = append(holders[name], h.ID)
 				}

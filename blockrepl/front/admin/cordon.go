@@ -67,11 +67,12 @@ func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.Cord
 	return r, nil
 }
 
-// dropFinishedMaintenances ends, in servers only, the maintenance of each server that has restarted since it was announced.
-// A script that takes the servers down in turn need not uncordon one before it goes on to the next.
+// dropFinishedMaintenances clears the maintenance of each server that has restarted since its maintenance was
+// announced. It changes only the slice servers, and not the directory. So a script that takes the servers down one by
+// one need not uncordon each before it goes on to the next.
 func (d *API) dropFinishedMaintenances(servers []client.ServerStatus, reports []overview.Report) {
 	for i := range servers {
-		id, _ := record.ParseServerID(servers[i].Server) // zero has no entry
+		id, _ := record.ParseServerID(servers[i].Server) // an invalid name yields the zero id, which has no entry
 		version := d.server.Membership().Entry(id).Cordon.Version
 		isBack := func(r overview.Report) bool {
 			return r.Server.Server == servers[i].Server && r.CordonAtStart == version
@@ -89,7 +90,8 @@ func namesOfOutages(outages []overview.Outage) (names []string) {
 	return names
 }
 
-// refuseOutages explains the first outage, and how to avoid it.
+// refuseOutages returns the error for a maintenance that would stop volumes. The error explains the first outage, and
+// how to avoid it.
 func refuseOutages(poll *client.ClusterStatus, leaving []string, outages []overview.Outage) error {
 	first := outages[0]
 	text := fmt.Sprintf("volume %s would stop without %s, because %s", first.Volume, strings.Join(leaving, " and "), first.Why)
@@ -114,22 +116,24 @@ func refuseOutages(poll *client.ClusterStatus, leaving []string, outages []overv
 	return fmt.Errorf("%s; if its clients can wait, add --accept-outage", text)
 }
 
-// explainMaintenance replaces the advice for a server that has stopped during its maintenance, as was announced.
+// explainMaintenance rewrites the reason and the advice for a server that is down during its announced maintenance.
 func explainMaintenance(s *client.ServerStatus) {
 	s.Reason = "it is away for its maintenance: " + s.Reason
 	s.Next = fmt.Sprintf("start it when the work is done, then: blockrepl server uncordon %s", s.Server)
 }
 
-// addCordons completes a survey from this server's directory, which also knows the servers that are down.
+// addCordons adds each server's cordon to the result of a poll. It reads this server's directory, which also knows the
+// servers that are down.
 func (d *API) addCordons(servers []client.ServerStatus) {
 	now := d.server.Wall()
 	for i := range servers {
-		id, _ := record.ParseServerID(servers[i].Server) // zero has no entry
+		id, _ := record.ParseServerID(servers[i].Server) // an invalid name yields the zero id, which has no entry
 		servers[i].Cordon = membership.CordonAt(d.server.Membership().Entry(id), now)
 	}
 }
 
-// shortfall returns the warning for a new volume with that many members, if only cordons keep it from having three.
+// shortfall returns a warning if a new volume has got only two members because a server is cordoned. Otherwise it
+// returns "".
 func (d *API) shortfall(name string, q *client.CreateRequest, members int) string {
 	for _, e := range d.server.Directory().Metadata().Servers() {
 		if members == 2 && len(q.Servers) == 0 && e.Cordon.Lasting && !e.Door {

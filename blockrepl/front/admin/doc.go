@@ -9,7 +9,7 @@
 //	volume_commands.go  commands that concern several servers, or a volume that is not there yet
 //	forward.go          passes a request on to the server that must answer it
 //	report.go           the status of a volume, and the report of a promotion
-//	poll.go           the status of the whole cluster
+//	poll.go             the status of the whole cluster
 //	list.go             the list of volumes
 //	selection.go        which volumes a request for either means, and which servers it needs
 //	trouble.go          adds the problems of this server's disks and clients to the status

@@ -31,9 +31,11 @@ func (d *API) servingStatus(ctx context.Context, v *volume.Volume) (replica.Stat
 	_, noImage := v.ImageSize()
 	switch master := status.Config.Master(); {
 	case err != nil:
-	case noImage != nil && !master.IsZero() && master != d.server.ID(): // a witness does not know the size
+	// This server has no image, as on a witness, so it does not know the size. Redirect to the master.
+	case noImage != nil && !master.IsZero() && master != d.server.ID():
 		err = &replica.ElsewhereError{Server: master}
-	case status.State == health.SplitBrain: // each side that has a master still commits records
+	// Do not refuse outright, because each side of a split brain that has a master still commits records.
+	case status.State == health.SplitBrain:
 		_, err = v.Confirm(ctx)
 	case status.State == health.Suspended, status.State == health.FailedHere:
 		err = fmt.Errorf("%w: volume %s accepts no changes now: its state is %s", replica.ErrRefused, v.Name(), status.State)
@@ -49,6 +51,6 @@ func (d *API) planResize(ctx context.Context, v *volume.Volume, q client.ResizeR
 	if q.SizeBytes < status.Size {
 		return out, fmt.Errorf("%w: the volume has %d bytes; shrinking would cut off data", replica.ErrRefused, status.Size)
 	}
-	out, _, err = d.mayResize(ctx, v, q) // a dry run holds nothing
+	out, _, err = d.mayResize(ctx, v, q) // a dry run reserves no space, so there is no reservation to end
 	return out, err
 }

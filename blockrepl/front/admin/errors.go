@@ -48,7 +48,7 @@ var errorCodes = []struct {
 	{isType[*archiveError], client.CodeRefused, http.StatusBadGateway},
 }
 
-// permanentError marks a refusal as client.CommandError.Permanent.
+// permanentError wraps a refusal that a retry cannot overcome. classify sets client.CommandError.Permanent for it.
 type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
@@ -80,11 +80,12 @@ func stoppedBeforeEffect(err error) bool {
 	return e.Code == client.CodeRefused
 }
 
-// classify returns the answer for an error. Another server's refusal keeps its code.
+// classify returns the HTTP status and the response body for an error. A refusal relayed from another server keeps its
+// code.
 func classify(err error) (status int, e client.CommandError) {
 	e.Text = err.Error()
 	for _, kind := range []error{server.ErrBadRequest, server.ErrNotFound} {
-		e.Text = strings.TrimPrefix(e.Text, kind.Error()+": ") // the code conveys it
+		e.Text = strings.TrimPrefix(e.Text, kind.Error()+": ") // drop the prefix, because e.Code says the same
 	}
 	if isStored(err) {
 		e.Text = replica.ErrUnknown.Error() + ": " + strings.TrimPrefix(e.Text, replica.ErrRefused.Error()+": ")
@@ -135,7 +136,7 @@ func refuse(w http.ResponseWriter, err error) {
 // refuseWithAdvice is like refuse, and adds the advice for the volume's state where that may be the cause.
 func (d *API) refuseWithAdvice(ctx context.Context, w http.ResponseWriter, v *volume.Volume, err error) {
 	httpStatus, e := classify(err)
-	// If a flag is needed, the advice would suggest the same command without the flag.
+	// Add no advice if a flag is needed, because the advice would suggest the same command without the flag.
 	if e.Needs == "" && e.Code != client.CodeBadRequest && e.Code != client.CodeNotFound {
 		// Advice for a healthy volume, such as about a slow server, is unrelated to the refusal.
 		if status, err := v.StatusSoon(ctx); err == nil && status.State != health.Healthy {

@@ -50,7 +50,8 @@ func fleetCommand[Request, Report any](d *API, what string, do func(*heal.Healer
 	}))
 }
 
-// commandHere returns the handler of a command that any server runs by itself. It logs a refusal.
+// commandHere returns the handler of a command that the receiving server runs itself, without forwarding it. The
+// handler logs a failure.
 func commandHere[Request, Report any](d *API, what string, do func(context.Context, Request) (Report, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var q Request
@@ -74,7 +75,8 @@ func answerOrRefuse(w http.ResponseWriter, report any, err error) {
 	answer(w, report)
 }
 
-// checkNewMember returns an error if a server that is not yet a member could not stay one.
+// checkNewMember refuses to add server id to the volume if that server is being drained. It accepts a server that is
+// already a member.
 func (d *API) checkNewMember(ctx context.Context, v *volume.Volume, id record.ServerID) error {
 	status, err := v.StatusSoon(ctx)
 	if _, member := status.Config.Member(id); member || err != nil {
@@ -92,8 +94,8 @@ func (d *API) checkNotDraining(ids ...record.ServerID) error {
 	return nil
 }
 
-// move adds the replacement of a member to the explanation. The text omits exact times, so that status can
-// fold volumes with the same trouble.
+// move adds to the volume's status that a member is being replaced, or will be. The text omits exact times, so that the
+// status command can group the volumes that have the same problem.
 func (t *diagnosis) move(m *client.CopyMove) {
 	if m == nil {
 		return

@@ -11,10 +11,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: promote and status. Does: converts. Goes to: package follow.
+// Comes from: promote and status. Does: records an operator's choice of master, and describes the writers that a master
+// may follow. Goes to: package follow.
 
-// keepPromoted records the operator's promotion of this server if the new roster does not: the server was the
-// master already, or was forced. It returns a warning if that fails.
+// keepPromoted stores in the volume's settings that the operator chose this server as the master, so that the master
+// does not move to the writer again. The promotion's own roster lacks that note if the server was already the master,
+// or was forced. keepPromoted returns a warning if it fails.
 func (d *API) keepPromoted(ctx context.Context, v *volume.Volume) (warning string) {
 	changes := follow.Promoted(v.State().Accepted.Settings, d.server.ID())
 	if changes == "" {
@@ -28,7 +30,7 @@ func (d *API) keepPromoted(ctx context.Context, v *volume.Volume) (warning strin
 	return ""
 }
 
-// following describes a volume's writers on this server for a cluster survey.
+// following describes the volume's writers on this server, and its setting follow, for a poll of the cluster.
 func (d *API) following(v *volume.Volume, draining bool) overview.Following {
 	p := d.server.Follower().PresenceOf(v)
 	s := v.State().Accepted.Settings

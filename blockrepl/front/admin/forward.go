@@ -23,7 +23,8 @@ func elsewhere(r *http.Request, err error) record.ServerID {
 	return record.ServerID{}
 }
 
-// seek forwards a request for a volume that only a peer has, and reports whether it did.
+// seek forwards the request to a peer that has the volume, if this server lacks the volume. It reports whether it has
+// forwarded the request. param is relay.Passed, or relay.Sought if the peer may forward the request once more.
 func (d *API) seek(w http.ResponseWriter, r *http.Request, param string, body []byte) bool {
 	t := targetOf(r)
 	q := r.URL.Query()
@@ -41,7 +42,8 @@ func (d *API) seek(w http.ResponseWriter, r *http.Request, param string, body []
 	return ok
 }
 
-// pass forwards a request and copies the answer. why prefixes the error if the server is unreachable.
+// pass forwards a request to server to, and copies that server's answer to w. why prefixes the error if the server is
+// unreachable.
 func (d *API) pass(w http.ResponseWriter, r *http.Request, to record.ServerID, path string, body []byte, why string) {
 	status, text, err := d.server.Forward(r.Context(), to, r.Method, path, body)
 	if _, lost := errors.AsType[*relay.NoReplyError](err); lost && r.Method != http.MethodGet {
@@ -75,6 +77,6 @@ func (d *API) named(w http.ResponseWriter, r *http.Request) {
 	}
 	q := r.URL.Query()
 	q.Set(relay.Passed, d.server.ID().String())
-	there := url.URL{Path: "/v1/" + r.PathValue("path"), RawQuery: q.Encode()} // escapes a question mark in the path
+	there := url.URL{Path: "/v1/" + r.PathValue("path"), RawQuery: q.Encode()} // url.URL escapes a question mark in the path.
 	d.pass(w, r, to, there.RequestURI(), body, "")
 }

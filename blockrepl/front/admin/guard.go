@@ -31,7 +31,8 @@ func NewServer(h http.Handler) *http.Server {
 		case r.Method != http.MethodGet && r.Header.Get("Origin") != "":
 			refused(http.StatusForbidden, "commands from web pages are not accepted", "use the blockrepl command")
 		case r.URL.Path == client.ImportPath && r.Header.Get("Content-Type") == client.ImportMediaType:
-			h.ServeHTTP(w, r) // the body is a whole disk, and no form can have that type
+			// Apply no size limit, because the body is a whole disk. No web form can send this content type.
+			h.ServeHTTP(w, r)
 		case r.Method == http.MethodPost && !strings.HasPrefix(r.Header.Get("Content-Type"), mediaType):
 			refused(http.StatusUnsupportedMediaType, "want Content-Type: "+mediaType, "")
 		case r.URL.Path == "/healthz":

@@ -17,7 +17,7 @@ const (
 	pollWait   = 1500 * time.Millisecond
 	// namesListedMax bounds the volumes that an error names. A client reads only 64 KiB of an error.
 	namesListedMax = 20
-	// pollsMax bounds the surveys of the cluster that are under way at once; more wait.
+	// pollsMax bounds the polls of the whole cluster that run at once. Further polls wait.
 	pollsMax = 4
 )
 

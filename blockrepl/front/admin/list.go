@@ -55,7 +55,8 @@ func (d *API) listPage(ctx context.Context, q *pageQuery) client.VolumeList {
 	return list
 }
 
-// listNamed asks the members of the volumes. If those do not account for every volume, it asks all servers.
+// listNamed lists the volumes with the names or uuids in keys. It asks only the members of those volumes, and asks all
+// servers only if the members' answers leave a volume out.
 func (d *API) listNamed(ctx context.Context, keys []string) (list client.VolumeList) {
 	s, members, known := selectNamed(d.server.Directory().Metadata(), keys)
 	var silent []record.ServerID
@@ -72,7 +73,8 @@ func (d *API) listNamed(ctx context.Context, keys []string) (list client.VolumeL
 	return list
 }
 
-// listsAll reports whether each name or uuid has a volume with a master in the list, or a removed volume.
+// listsAll reports whether the list accounts for every name or uuid in keys, either by a volume that has a master or by
+// a removed volume.
 func listsAll(list *client.VolumeList, keys []string) bool {
 	found := map[string]bool{}
 	for _, v := range list.Volumes {
@@ -87,7 +89,8 @@ func listsAll(list *client.VolumeList, keys []string) bool {
 	return !slices.ContainsFunc(keys, func(key string) bool { return !found[key] })
 }
 
-// listFrom merges the lines of this server and of the peers. silent lists the peers that have not answered in time.
+// listFrom lists the selected volumes of this server and of the given peers, with one entry for each volume. silent
+// lists the peers that have not answered in time.
 func (d *API) listFrom(ctx context.Context, s *selection, peers []record.ServerID) (list client.VolumeList, silent []record.ServerID) {
 	dir := d.server.Directory()
 	before := dir.Metadata()
@@ -104,7 +107,8 @@ func (d *API) listFrom(ctx context.Context, s *selection, peers []record.ServerI
 	list.Volumes = mergeVolumes(d.server.ID().String(), slices.DeleteFunc(list.Volumes, unwanted), slices.DeleteFunc(theirs, unwanted))
 	list.Removed = mergeRemoved(slices.DeleteFunc(list.Removed, func(k client.KeptVolume) bool { return !s.has(k.Name, k.UUID) }), list.Volumes)
 	d.addUnreachable(&list, before, s)
-	if dir.CheckMajority() != nil { // with a majority linked, the peers' lists complete this one
+	// Warn that the list may be incomplete only without a majority, because a majority's lists cover all volumes.
+	if dir.CheckMajority() != nil {
 		if few := dir.Doubt(ctx); few != nil {
 			list.Incomplete = few.Reason() + "; " + few.Next()
 		}
@@ -112,7 +116,8 @@ func (d *API) listFrom(ctx context.Context, s *selection, peers []record.ServerI
 	return list, silent
 }
 
-// askList returns a peer's own lines. A server of 0.4.0 can only send all of them.
+// askList asks a peer for the selected ones of its own volumes. A server of release 0.4.0 can only list all its
+// volumes.
 func (d *API) askList(ctx context.Context, to record.ServerID, s *selection) (client.VolumeList, error) {
 	ctx, cancel := context.WithTimeout(ctx, othersWait)
 	defer cancel()
@@ -172,7 +177,8 @@ func mergeVolumes(self string, own, theirs []client.VolumeLine) []client.VolumeL
 	for _, v := range theirs {
 		sizes[v.UUID] = max(sizes[v.UUID], v.SizeBytes)
 	}
-	merged := slices.DeleteFunc(own, func(v client.VolumeLine) bool { // this server is no longer a member, so prefer a peer's line
+	// Drop this server's entry for a volume of which it is no longer a member, if a peer has an entry.
+	merged := slices.DeleteFunc(own, func(v client.VolumeLine) bool {
 		_, elsewhere := sizes[v.UUID]
 		return elsewhere && len(v.Members) > 0 && !slices.Contains(v.Members, self)
 	})
@@ -185,9 +191,11 @@ func mergeVolumes(self string, own, theirs []client.VolumeLine) []client.VolumeL
 		case !seen:
 			at[v.UUID] = len(merged)
 			merged = append(merged, v)
-		case merged[i].Master == "" && merged[i].State != client.StateFailed && v.Master != "": // a blank copy knows only the options
+		// Prefer the peer's entry, because a copy that has never had the volume knows only its options.
+		case merged[i].Master == "" && merged[i].State != client.StateFailed && v.Master != "":
 			merged[i] = v
-		case merged[i].Standby == "" && !slices.Contains(merged[i].InSync, self) && len(v.InSync) > 0: // a witness knows nothing of standbys
+		// Take the standby state from the peer, because a witness knows nothing of standbys.
+		case merged[i].Standby == "" && !slices.Contains(merged[i].InSync, self) && len(v.InSync) > 0:
 			merged[i].Standby = v.Standby
 		}
 	}

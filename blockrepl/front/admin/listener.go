@@ -17,7 +17,7 @@ type boundedListener struct {
 	max int
 
 	mu   sync.Mutex
-	open []*boundedConn // the oldest first
+	open []*boundedConn // the open connections, oldest first
 }
 
 // boundedConn is a connection of a boundedListener.
@@ -41,7 +41,7 @@ func (l *boundedListener) Accept() (net.Conn, error) {
 	l.open = append(l.open, c)
 	l.mu.Unlock()
 	if oldest != nil {
-		_ = oldest.Close() // it may be closed already
+		_ = oldest.Close() // an error only means that the connection is closed already
 	}
 	return c, nil
 }

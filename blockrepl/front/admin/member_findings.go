@@ -17,8 +17,8 @@ import (
 // Comes from: member add and member remove. Does: checks the change against the differences that verify has found.
 // Goes to: a refusal, or a warning in the report.
 
-// checkFindings refuses a change that may lose the only intact copy. With accept it returns a warning
-// instead. Role 0 removes the server.
+// checkFindings refuses a change of members that may lose the only intact copy, according to the differences that
+// scrubs have found. With accept it returns a warning instead. Role 0 removes the server.
 func checkFindings(ctx context.Context, v *volume.Volume, id record.ServerID, role roster.Role, accept bool) (warning string, err error) {
 	status, err := v.StatusSoon(ctx)
 	if err != nil || !status.Serving { // only the master changes members
@@ -29,7 +29,7 @@ func checkFindings(ctx context.Context, v *volume.Volume, id record.ServerID, ro
 	gets := role != 0 && role != roster.Witness
 	live := slices.ContainsFunc(status.Peers, func(p replica.PeerStatus) bool { return p.Server == id && p.State != health.Down })
 	if has && !gets && live {
-		found, _ := v.Findings(ctx, &status.Config.Roster) // a server that hangs must remain removable
+		found, _ := v.Findings(ctx, &status.Config.Roster) // Ignore the error, because a server that hangs must remain removable.
 		if at := outlasting(found, id); len(at) > 0 {
 			warning = fmt.Sprintf("verify found a difference on %s, whose repair may need the copy on %s", roster.Names(at), id)
 		}
@@ -40,7 +40,8 @@ func checkFindings(ctx context.Context, v *volume.Volume, id record.ServerID, ro
 	return warning, nil
 }
 
-// outlasting returns the servers whose findings do not put all the damage on leaver.
+// outlasting returns the servers whose scrub findings would still matter after leaver has left. It omits a finding that
+// blames only the copy on leaver.
 func outlasting(found map[record.ServerID]*client.VerifyFinding, leaver record.ServerID) []record.ServerID {
 	return slices.DeleteFunc(slices.SortedFunc(maps.Keys(found), record.ServerID.Compare), func(id record.ServerID) bool {
 		x := found[id]

@@ -16,7 +16,8 @@ import (
 
 func (d *API) metrics() http.Handler {
 	reg := prometheus.NewRegistry()
-	// One Prometheus watches several clusters, whose volumes may have the same names.
+	// Label every metric with the cluster, because one Prometheus may watch several clusters whose volumes have the
+	// same names.
 	prometheus.WrapRegistererWith(prometheus.Labels{"cluster": d.server.Cluster()}, reg).MustRegister(metrics{d},
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	full := promhttp.HandlerFor(reg, promhttp.HandlerOpts{})
@@ -58,7 +59,7 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 // exporter sends the samples of one scrape, with its labels.
 type exporter struct {
 	ch             chan<- prometheus.Metric
-	descs          map[string]*prometheus.Desc // by name
+	descs          map[string]*prometheus.Desc // the metrics' descriptors, by name
 	labels, values []string
 }
 
@@ -117,7 +118,7 @@ func (d *API) exportVolumes(e exporter, st *client.Status) {
 	unreachable := d.outOfReach()
 	for i := range st.Volumes {
 		v := &st.Volumes[i]
-		if unreachable[v.Name] { // a namesake, such as a table that awaits the volume
+		if unreachable[v.Name] { // The local volume only has the unreachable volume's name, as a configured volume that awaits creation does.
 			v.State = client.StateUnreachable
 			delete(unreachable, v.Name)
 		}
@@ -238,7 +239,7 @@ func (e exporter) waits(w *client.WaitStatus) {
 	e.gauge("server_wait_mean_seconds", w.MeanMilli/1000, "The same, on average.")
 }
 
-// standby exports the state of a standby or a superseded volume. s is nil for any other.
+// standby exports the state of a standby or a superseded volume. s is nil for any other volume.
 func (e exporter) standby(s *client.StandbyStatus) {
 	if s == nil {
 		return

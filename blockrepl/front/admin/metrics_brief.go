@@ -14,7 +14,8 @@ import (
 // Comes from: the full metrics, some 250 series a volume. Does: keeps at most 30 of them, and adds up the histograms
 // and events of all volumes. Goes to: GET /metrics?brief, on which the alerts and the dashboard work.
 
-// briefSeries selects among one volume's series of a metric. A volume's other metrics are left out.
+// briefSeries lists the per-volume metrics of the brief form, each with a function that chooses which of a volume's
+// series to keep. A volume's other metrics are left out.
 var briefSeries = map[string]func([]*dto.Metric) []*dto.Metric{
 	"blockrepl_volume_state":                    largest,
 	"blockrepl_volume_info":                     largest,
@@ -67,17 +68,18 @@ func labelOf(m *dto.Metric, name string) string {
 	return ""
 }
 
-// brief is a prometheus.Gatherer of the brief form.
+// brief is a prometheus.Gatherer that reduces the full metrics to few series for each volume, and adds up histograms
+// and events over all volumes.
 //
 // A plain sum would fall when a volume leaves, and Prometheus would read that as a restart and a burst. So each total
 // grows by what its parts have gained since the last scrape.
 type brief struct {
 	full  prometheus.Gatherer
-	uuids func() map[string]string // by the volume's name, which may change
+	uuids func() map[string]string // returns each volume's uuid by its name; only the uuid survives a rename
 
 	mu     sync.Mutex // held for a whole scrape, so that no older values follow newer ones
 	totals map[total]counts
-	parts  map[part]counts // at the last scrape
+	parts  map[part]counts // each volume's values at the last scrape
 }
 
 // total is a series without the label "volume", and part is one volume's share of it.
@@ -139,12 +141,12 @@ func selectSeries(f *dto.MetricFamily) (kept []*dto.Metric) {
 	return kept
 }
 
-// addUp returns the totals of a metric.
+// addUp returns the series of a metric, summed over all volumes and without the label "volume".
 func (b *brief) addUp(f *dto.MetricFamily, uuids map[string]string) (list []*dto.Metric) {
 	shown := map[total]*dto.Metric{}
 	for _, m := range f.Metric {
 		uuid, ok := uuids[labelOf(m, "volume")]
-		if !ok { // it was just removed or renamed
+		if !ok { // the volume was just removed or renamed
 			continue
 		}
 		labels := slices.DeleteFunc(slices.Clone(m.Label), func(l *dto.LabelPair) bool { return l.GetName() == "volume" })
@@ -179,7 +181,7 @@ func countsOf(m *dto.Metric) counts {
 	return c
 }
 
-// store replaces the values of m.
+// store writes the values in c into the counter or histogram m.
 func (c counts) store(m *dto.Metric) {
 	if m.Histogram == nil {
 		m.Counter = &dto.Counter{Value: new(c[0])}
@@ -192,7 +194,8 @@ func (c counts) store(m *dto.Metric) {
 	m.Histogram = h
 }
 
-// plusGain returns c plus what a series has gained since before, which may be nil. A series that fell has restarted.
+// plusGain returns c plus the increase of a series from before to now. before may be nil. If the series fell, it has
+// restarted from zero, and all of now is added.
 func (c counts) plusGain(before, now counts) counts {
 	sum := slices.Clone(now)
 	for i := range c {

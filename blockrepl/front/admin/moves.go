@@ -22,7 +22,7 @@ func (d *API) moves(ctx context.Context, from string) (client.MoveReport, error)
 	}
 	stays, err := d.server.Storage().DiskStays(ctx, id, disk)
 	if err != nil {
-		r.Silent = []string{server} // the command asks again
+		r.Silent = []string{server} // report the server as silent, so that `disk drain` asks again
 	}
 	r.Stays = stays.Why
 	r.Next = stays.Next

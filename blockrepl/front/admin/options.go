@@ -22,7 +22,8 @@ import (
 // newOptions returns the options of the volume that q asks for.
 func newOptions(name string, q *client.CreateRequest) (o volume.Options, err error) {
 	o = volume.Options{Name: name, Size: q.SizeBytes, Image: q.Image}
-	given := option.Of(q).Only(option.Except(option.Image)) // a request may name a file in the data directory
+	// Leave the image out of the options, because a request may name a file in the data directory.
+	given := option.Of(q).Only(option.Except(option.Image))
 	if err := given.CheckMembers(); err != nil && (!q.Chosen || q.Copies != 0) {
 		return o, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
@@ -36,7 +37,8 @@ func newOptions(name string, q *client.CreateRequest) (o volume.Options, err err
 	return o, o.Use(given)
 }
 
-// changeOf validates a request, and converts it. history is nil if that stays as it is.
+// changeOf validates a request to set options, and converts it into an event for the state machine. history is the new
+// length of the volume's history, or nil if the length stays the same.
 func changeOf(q *client.SetRequest) (change replica.SetOptions, history *time.Duration, err error) {
 	given := option.Of(q)
 	if err := cmp.Or(given.Check(), roster.CheckText(roster.KeyOrigin, *cmp.Or(q.Origin, new(string)))); err != nil {
@@ -92,7 +94,8 @@ func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (o
 	}
 	out = client.SetReport{OnDegraded: q.OnDegraded, KeepBytes: q.KeepBytes} // fallback if the status times out
 	if status, err := v.StatusSoon(ctx); err == nil {
-		out = option.Report(new(change.Applied(status.Config.Roster))) // a dry run has changed nothing
+		// Apply the change to a copy of the roster, because a dry run has changed nothing.
+		out = option.Report(new(change.Applied(status.Config.Roster)))
 	}
 	out.Volume = v.Name()
 	out.HistorySeconds = q.HistorySeconds
@@ -102,13 +105,15 @@ func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (o
 	return out, nil
 }
 
-// setHistory sets the history's length. The one that the volume was created with then no longer counts.
+// setHistory sets how far back the volume's history reaches. It also clears the initial length that the volume was
+// created with.
 func setHistory(ctx context.Context, v *volume.Volume, length time.Duration) error {
 	if err := v.PointInTime().SetHistory(ctx, length); err != nil {
 		return err
 	}
 	if st := v.State(); st.Roster.Settings.Get(roster.KeyHistory) != "" {
-		_ = v.SetSettings(ctx, roster.KeyHistory+"=") // if it stays, it counts only on a master that has forgotten the history
+		// Ignore an error, because the initial length counts only on a master that has forgotten the history.
+		_ = v.SetSettings(ctx, roster.KeyHistory+"=")
 	}
 	return nil
 }

@@ -24,7 +24,8 @@ import (
 // Comes from: GET /v1/status?cluster, on any server. Does: fetches the peers' reports in parallel over the
 // links, with a short timeout. Goes to: package overview, which merges them.
 
-// status serves the local status of one or all volumes or, with the parameter "cluster", a survey.
+// status serves the local status of one or all volumes. With the parameter "cluster" it polls the other servers, and
+// serves the cluster's status.
 func (d *API) status(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	switch {
@@ -48,7 +49,8 @@ func (d *API) status(w http.ResponseWriter, r *http.Request) {
 func (d *API) statusOf(ctx context.Context, q volume.StatusQuery) client.Status {
 	st := d.about()
 	if v, ok := d.Volume(ctx, q.Volume); ok {
-		if local := d.server.Volume(v.Name); local != nil && bool(q.Space) && v.State != client.StateFailed { // its disk may hang
+		// Skip the space of a failed volume, because its disk may hang.
+		if local := d.server.Volume(v.Name); local != nil && bool(q.Space) && v.State != client.StateFailed {
 			v.Space = local.Space()
 		}
 		st.Volumes = append(st.Volumes, v)
@@ -56,13 +58,13 @@ func (d *API) statusOf(ctx context.Context, q volume.StatusQuery) client.Status 
 	return st
 }
 
-// scope is the extent of a survey.
+// scope says which servers a poll asks, and about which volumes.
 type scope struct {
 	reportQuery
 	peers  []record.ServerID
 	detail string // the name of the volume that gets its full status
-	// silent has the peers that have not answered in time, with their errors. A survey adds to it, and does not wait
-	// for those that it finds there.
+	// silent holds the peers that have not answered in time, with their errors. A poll adds to the map, and does not
+	// ask the peers that are already in it.
 	silent map[record.ServerID]error
 }
 
@@ -71,8 +73,8 @@ func (d *API) wholeCluster(detail string) *scope {
 	return &scope{peers: d.server.Others(), detail: detail, silent: map[record.ServerID]error{}}
 }
 
-// pollNamed asks the members of some volumes. It asks all servers about these volumes if the members leave a doubt,
-// because then another server may have a copy, or an image that it has found.
+// pollNamed returns the status of the volumes that q names, by asking their members. If the members' answers do not
+// account for every volume, it asks all servers, because another server may have a copy, or an image that it has found.
 func (d *API) pollNamed(ctx context.Context, q client.StatusQuery) (st client.ClusterStatus) {
 	wanted, members, known := selectNamed(d.server.Directory().Metadata(), q.Volumes)
 	all := d.wholeCluster(q.Detail)
@@ -93,7 +95,8 @@ func (d *API) pollNamed(ctx context.Context, q client.StatusQuery) (st client.Cl
 	return st
 }
 
-// withDoors is the API as the status and the page show it: its survey also lists the limited doors and wrong clocks.
+// withDoors wraps the API for the status command and the web page. Its PollStatus also lists the limited doors
+// (gateways that are not members), and reports wrong clocks.
 type withDoors struct{ *API }
 
 func (d withDoors) PollStatus(ctx context.Context, detail string) client.ClusterStatus {
@@ -123,7 +126,7 @@ func (d withDoors) pollAllServers(ctx context.Context, of *scope) client.Cluster
 	return st
 }
 
-// noteClock adds a wrong clock to a server's reason.
+// noteClock adds to a server's status that its clock is wrong, and advises synchronizing it.
 func noteClock(s *client.ServerStatus, off trust.Offset) {
 	next := fmt.Sprintf("synchronize the clock of server %s, for example with NTP", s.Server)
 	if !off.Of.IsZero() {
@@ -140,7 +143,8 @@ func (d *API) PollStatus(ctx context.Context, detail string) client.ClusterStatu
 	return out
 }
 
-// poll is PollStatus within a scope. It also returns the reports from which the survey was made.
+// poll is like PollStatus, but asks only about the servers and volumes in the scope. It also returns the servers'
+// reports from which it built the status.
 func (d *API) poll(ctx context.Context, of *scope) (client.ClusterStatus, []overview.Report) {
 	whole := of.Volumes.isAll()
 	if whole && clock.Take(ctx, d.pollSlots) == nil {
@@ -159,7 +163,9 @@ func (d *API) poll(ctx context.Context, of *scope) (client.ClusterStatus, []over
 		if s.InMaintenance() && s.Next == relay.NoLinkAdvice {
 			explainMaintenance(s)
 		} else if id, err := record.ParseServerID(s.Server); err == nil && !s.Runs() && s.Next != "" && !d.server.Passes(id) {
-			if whole || overview.IsMissed(&out, s.Server) { // otherwise the advice depends on volumes that the survey lacks
+			// A partial poll adds this advice only if a volume is unreachable without the server, because
+			// otherwise the advice depends on volumes that were not polled.
+			if whole || overview.IsMissed(&out, s.Server) {
 				s.Next += "; " + overview.IfGone(&out, s.Server)
 			}
 		}
@@ -168,7 +174,7 @@ func (d *API) poll(ctx context.Context, of *scope) (client.ClusterStatus, []over
 	if !of.Brief {
 		out.Capacity = capacity.Of(&out)
 		if !whole {
-			out.Capacity.Loss = nil // it needs all copies
+			out.Capacity.Loss = nil // the forecast for a lost server needs the copies of all volumes
 		}
 	}
 	if v := out.ClusterVolume(of.detail); v != nil {
@@ -229,7 +235,8 @@ func (d *API) askReport(ctx context.Context, to record.ServerID, of *scope) (ove
 	return reportRoute.Call(ctx, d.server.Relay, to, relay.None{})
 }
 
-// linked finds another server that has a link to id, where this one has none.
+// linked finds among the reports a peer that has a link to server id, so that this server can reach id through that
+// peer.
 func linked(reports []overview.Report, id record.ServerID) (by record.ServerID, ok bool) {
 	for _, r := range reports[1:] {
 		if r.Reaches(id.String()) {
@@ -259,7 +266,7 @@ func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
 		st.Reason = fmt.Sprintf("server %s has a link, but did not answer within %v", id, pollWait)
 		st.Next = "see whether its host is overloaded, or a disk there hangs"
 	} else if e, ok := errors.AsType[*client.CommandError](err); ok {
-		// it runs, but is busy or still starting
+		// The server answered with an error, so it runs, but is busy or still starting.
 		st.Reason = e.Text
 		st.Next = e.Next
 	} else if e, ok := errors.AsType[*relay.UnknownError](err); ok {

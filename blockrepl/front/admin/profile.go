@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
-// The length of a profile of contention, unless the request has seconds=N, and its bound.
+// A mutex or block profile collects for contentionDefault, unless the request has seconds=N. contentionMax bounds N.
 const contentionDefault, contentionMax = 10 * time.Second, 10 * time.Minute
 
 // profileRoutes serves Go's profiles.
@@ -24,8 +24,8 @@ func (d *API) profileRoutes() {
 	d.mux.HandleFunc("/debug/pprof/block", contention("block", runtime.SetBlockProfileRate))
 }
 
-// contention serves a profile that slows the server, and so collects only while a request waits. The answer
-// includes the samples of earlier requests.
+// contention returns the handler of the mutex or block profile. Collecting these slows the server, so the handler
+// collects only while a request waits. The answer includes the samples of earlier requests.
 func contention(name string, setRate func(int)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		length := contentionDefault
@@ -35,7 +35,7 @@ func contention(name string, setRate func(int)) http.HandlerFunc {
 		setRate(1)
 		clock.Sleep(r.Context(), length)
 		setRate(0)
-		r.Form.Del("seconds") // or pprof would wait again
+		r.Form.Del("seconds") // otherwise pprof would wait that long a second time
 		pprof.Handler(name).ServeHTTP(w, r)
 	}
 }

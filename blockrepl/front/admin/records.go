@@ -24,7 +24,7 @@ import (
 // errEnough stops an iteration over records early.
 var errEnough = errors.New("enough")
 
-// RecordOf describes a record; with data, its payload too.
+// RecordOf converts a record into its JSON form. If data is set, the result includes the record's payload.
 func RecordOf(rec *record.Record, data bool) (client.JournalRecord, error) {
 	j := client.JournalRecord{
 		Seq: uint64(rec.Seq), Epoch: rec.Epoch.String(), Kind: rec.Kind.String(), Offset: rec.Offset, Length: rec.Length,
@@ -40,7 +40,8 @@ func RecordOf(rec *record.Record, data bool) (client.JournalRecord, error) {
 	return j, err
 }
 
-// InfoOf describes the journal of a stopped server's volume. The records of a damaged one are not known.
+// InfoOf describes the journal of a stopped server's volume. For a damaged journal it reports only the quarantines and
+// the damage, because the range of records is unknown.
 func InfoOf(n *datadir.NamedLog) (client.JournalInfo, error) {
 	if n.Err == nil {
 		return infoOf(n.Name, n.Log, firstEpoch)
@@ -138,7 +139,7 @@ func streamJournal(w http.ResponseWriter, r *http.Request, v *volume.Volume) err
 	}
 	data := q.Get("data") != "" && q.Get("data") != "0"
 	raw := q.Get("raw") != "" && q.Get("raw") != "0"
-	w.Header().Set("Content-Type", "application/x-ndjson") // a refusal replaces it
+	w.Header().Set("Content-Type", "application/x-ndjson") // an error response replaces this type
 	if raw {
 		w.Header().Set("Content-Type", "application/octet-stream")
 		limit = math.MaxUint64

@@ -15,13 +15,13 @@ import (
 // Comes from: the removed volumes and former copies of each server. Does: finds the servers that a restore needs.
 // Goes to: the list of volumes, the status of a drained server, and retire.
 
-// removedHere lists the selected ones of this server's removed volumes and former copies.
+// removedHere lists the removed volumes and former copies that this server keeps and that s selects.
 func (d *API) removedHere(s *selection) []client.KeptVolume {
 	list := []client.KeptVolume{}
 	for _, e := range d.removedEntries(s) {
 		k := client.KeptVolume{Name: e.Aside(e.Name), UUID: e.UUID.String(), SizeBytes: e.Size, KeptSeconds: int64(e.Left.Seconds()),
 			Copy: e.IsFormerCopy(), Keepers: client.KeptOn()}
-		if d.server.Lifecycle().KeptImage(&e) != "" { // a witness has none
+		if d.server.Lifecycle().KeptImage(&e) != "" { // a witness keeps no image
 			k.Keepers = client.KeptOn(d.server.ID().String())
 		}
 		list = append(list, k)
@@ -66,8 +66,8 @@ func mergeRemoved(all []client.KeptVolume, living []client.VolumeLine) []client.
 	return merged
 }
 
-// keptHere is the list of the cluster, reduced to the removed volumes whose data this server keeps. The whole list of a
-// large cluster would not fit into one answer on a link.
+// keptHere lists the cluster's volumes, and returns only the removed volumes whose data this server keeps. The whole
+// list of a large cluster would not fit into one answer on a link.
 func (d *API) keptHere(ctx context.Context) client.VolumeList {
 	list := d.list(ctx, false)
 	return client.VolumeList{Removed: list.RemovedOn(d.server.ID().String())}
@@ -77,7 +77,7 @@ func (d *API) keptHere(ctx context.Context) client.VolumeList {
 // server is the last one to keep any of them.
 func (d *API) checkRemoved(ctx context.Context, id record.ServerID, force bool) ([]client.KeptVolume, error) {
 	if !d.server.Passes(id) {
-		return nil, nil // nothing can be restored from it anyway
+		return nil, nil // the server cannot be asked, so nothing can be restored from it anyway
 	}
 	list, err := removedRoute.Call(ctx, d.server.Relay, id, relay.None{})
 	if isType[*relay.UnsupportedError](err) {

@@ -48,7 +48,7 @@ type reportQuery struct {
 	Brief bool `json:"brief,omitempty"`
 }
 
-// report returns this server's status, and the report derived from it for a cluster survey.
+// report returns this server's status, and the report derived from it for a poll of the cluster.
 func (d *API) report(ctx context.Context, q *reportQuery) (client.Status, overview.Report) {
 	ctx, cancel := context.WithTimeout(ctx, reportWait)
 	defer cancel()
@@ -125,8 +125,8 @@ func addTrouble(s *client.ServerStatus, why, next string) {
 	s.Next = strings.TrimPrefix(s.Next+"; "+next, "; ")
 }
 
-// fullDisks describes this server's full disks and what to do about them, worded for a reader on another
-// server. It is the cause that all local volumes share.
+// fullDisks describes this server's full disks and what to do about them, worded for a reader on another server. A full
+// disk is reported for the server, because it affects all local volumes.
 func (d *API) fullDisks(volumes []*volume.Volume) (why, next string) {
 	full := d.server.Host().FullDisks()
 	if len(full) == 0 || len(volumes) == 0 {
@@ -154,7 +154,7 @@ func snapshotRisk(o reclaim.Outlook) (why, next string) {
 		"add space, or remove the oldest snapshots; see `blockrepl snapshot list " + o.Largest + "`"
 }
 
-// about returns a status without volumes.
+// about returns this server's status without its volumes.
 func (d *API) about() client.Status {
 	st := client.Status{Cluster: d.server.Cluster(), Server: d.server.ID().String(), Version: d.server.Version(), Volumes: []client.VolumeStatus{}}
 	st.MissingStandbys = d.standby.Missing()

@@ -43,7 +43,7 @@ func (d *API) startRestoreJob(w http.ResponseWriter, r *http.Request) {
 	d.opt.Logger.Warn("command refused", "command", "backup restore --all", "err", err)
 	status, refusal := classify(err)
 	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Error() == err.Error() {
-		// keeps the advice apart
+		// Keep the advice in its own field, instead of as part of the text.
 		refusal.Text = e.Text
 		refusal.Next = e.Next
 	}
@@ -62,7 +62,8 @@ func (d *API) resolveBackup(ctx context.Context, q client.ResolveBackupRequest) 
 	if (q.Name == "") == (len(q.Among) == 0) {
 		return r, fmt.Errorf("%w: want a name, or a list of volumes", server.ErrBadRequest)
 	}
-	moment, _ := client.ParseMoment(q.At, d.server.Wall().Local()) // the restore finds a snapshot or a number, or refuses it
+	// Only a time matters here. The restore itself looks up a snapshot or a record number, and refuses an invalid one.
+	moment, _ := client.ParseMoment(q.At, d.server.Wall().Local())
 	query.Time = moment.Time
 	store, key, err := d.server.OpenArchive(q.ArchivePlace)
 	if err != nil {

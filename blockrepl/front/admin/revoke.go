@@ -13,7 +13,8 @@ import (
 
 // Comes from: `cert revoke` and `cert revoked`. Does: checks the request. Goes to: package trust.
 
-// holderNameMax bounds a name in a certificate. That of another CA's client need not be a valid name of ours.
+// holderNameMax bounds the length of the name in a certificate. Only the length is checked, because a certificate from
+// another CA may have a name that blockrepl would not accept.
 const holderNameMax = 253
 
 func (d *API) revokeCommands() {
@@ -22,7 +23,7 @@ func (d *API) revokeCommands() {
 }
 
 func (d *API) revoke(ctx context.Context, q client.RevokeRequest) (none client.RevokeReport, err error) {
-	id, _ := record.ParseServerID(q.Name) // zero is no server's
+	id, _ := record.ParseServerID(q.Name) // an invalid name yields the zero id, which no server has
 	switch {
 	case (q.Name == "") == (q.Certificate == nil) || len(q.Name) > holderNameMax:
 		return none, fmt.Errorf("%w: name a holder or a certificate", server.ErrBadRequest)

@@ -38,7 +38,7 @@ func (s *selection) hasKey(key string) bool {
 	return found
 }
 
-// matches reports whether a volume is selected, on whichever page.
+// matches reports whether s selects a volume by its name, uuid or label. It ignores the page's bounds.
 func (s *selection) matches(name, uuid, label string) bool {
 	if s.hasKey(name) || s.hasKey(uuid) {
 		return true
@@ -54,8 +54,8 @@ func (s *selection) onPage(uuid string) bool {
 // has reports whether a volume without a label is selected, and is on the page.
 func (s *selection) has(name, uuid string) bool { return s.onPage(uuid) && s.matches(name, uuid, "") }
 
-// hasLine is has for a server's line. A copy that has failed or is blank may not know its uuid, so it goes on the page of
-// the volume that has its name.
+// hasLine reports whether s selects a volume that a server has listed, and whether the volume is on the page. A copy
+// that has failed or is blank may not know its uuid, so it goes on the page of the volume that has its name.
 func (s *selection) hasLine(t *directory.Metadata, l *client.VolumeLine) bool {
 	uuid := l.UUID
 	if l.Master == "" {
@@ -75,7 +75,7 @@ func parseUUID(text string) (id record.VolumeID) {
 	return id
 }
 
-// entriesOf returns the directory's volumes with a name or a uuid.
+// entriesOf returns the directory's volumes whose name or uuid is key.
 func entriesOf(t *directory.Metadata, key string) []directory.Volume {
 	list := t.Holders(key)
 	if v, listed := t.Volume(parseUUID(key)); listed {
@@ -84,10 +84,10 @@ func entriesOf(t *directory.Metadata, key string) []directory.Volume {
 	return list
 }
 
-// living returns the selected volumes that the directory calls living.
+// living returns the selected volumes whose state in the directory is Living.
 func (s *selection) living(t *directory.Metadata) (list []directory.Volume) {
 	if s.Only {
-		for _, key := range s.Keys { // they include the uuids of the volumes that have the names
+		for _, key := range s.Keys { // Looking up the uuids is enough, because selectNamed has added the uuid of every named volume to the keys.
 			if v, _ := t.Volume(parseUUID(key)); v.State == directory.Living && key == v.ID.String() {
 				list = append(list, v)
 			}
@@ -139,7 +139,8 @@ type pageQuery struct {
 	silent []record.ServerID
 }
 
-// parsePage reads the parameters of client.ListQuery. "after" is a uuid, followed by the silent servers, with commas.
+// parsePage reads the parameters of client.ListQuery. The value of "after" is a comma-separated list: a uuid, and then
+// the servers that did not answer for earlier pages.
 func parsePage(parameters url.Values) (q pageQuery, err error) {
 	q = pageQuery{name: parameters.Get(client.NameParameter), limit: client.PageMax}
 	if err := (client.Filter{Name: q.name}).Check(); err != nil {
@@ -200,7 +201,7 @@ func selectPage(t *directory.Metadata, q *pageQuery) selection {
 		ids = ids[:q.limit]
 		s.Until = ids[q.limit-1].String()
 	}
-	if q.name != "" { // a member that has missed a rename would not find the volume by its name
+	if q.name != "" { // Select the volumes by uuid too, because a member that has missed a rename would not find a volume by its name.
 		for _, id := range ids {
 			s.Keys = append(s.Keys, id.String())
 		}
@@ -208,7 +209,8 @@ func selectPage(t *directory.Metadata, q *pageQuery) selection {
 	return s
 }
 
-// selected returns this server's volumes that s may select. It includes those whose page only the asking server knows.
+// selected returns this server's volumes that s may select. It includes a volume that does not know its uuid yet,
+// because only the asking server can tell on which page that volume belongs.
 func (d *API) selected(s *selection) (list []*volume.Volume) {
 	switch {
 	case s.isAll():
@@ -236,7 +238,7 @@ func (d *API) selected(s *selection) (list []*volume.Volume) {
 	return list
 }
 
-// othersAmong returns those of the servers that are this one's peers, each once.
+// othersAmong returns the given servers that are peers of this server, each once.
 func (d *API) othersAmong(servers []record.ServerID) []record.ServerID {
 	return slices.DeleteFunc(slices.Clone(d.server.Others()), func(id record.ServerID) bool { return !slices.Contains(servers, id) })
 }

@@ -53,11 +53,12 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	}
 	noMajority := q.Force || q.NoMajority
 	acceptLoss := q.Force || q.AcceptLoss
-	if d.server.Trust().IsDoor(id) { // it has nothing but its certificate
+	if d.server.Trust().IsDoor(id) { // A door (gateway) that is not a member has only a certificate, so retiring it means revoking that.
 		_, err := d.server.Trust().Revoke(ctx, &client.RevokeRequest{Name: q.Server, Role: client.HolderServer, Force: noMajority, DryRun: q.DryRun})
 		return "", err
 	}
-	release, err := d.server.Directory().ClaimRetirement(ctx, noMajority, id) // before the survey, which must stay true
+	// Take the claim (a cluster-wide lock) before the poll, so that the poll's result stays true.
+	release, err := d.server.Directory().ClaimRetirement(ctx, noMajority, id)
 	if err != nil {
 		return "", err
 	}
@@ -94,12 +95,13 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	return strings.Join(warnings, "; "), err
 }
 
-// mayHide reports whether a survey may lack the volumes of a server that has not answered it.
+// mayHide reports whether server id may have volumes that a poll misses if the server does not answer.
 func (d *API) mayHide(id record.ServerID) bool {
 	return d.server.Membership().MayHideVolumes(id) || d.server.Directory().Sees(id).Plain
 }
 
-// needed returns an error if a volume needs the server. With acceptLoss an unreachable volume does not, and is returned.
+// needed returns an error if server id is still a member of any volume. With acceptLoss, unreachable volumes cause no
+// error, and needed returns their names instead.
 func needed(s *client.ClusterStatus, id record.ServerID, acceptLoss bool) (unreachable []string, err error) {
 	for i := range s.ClusterVolumes {
 		switch v := &s.ClusterVolumes[i]; {

@@ -22,11 +22,11 @@ import (
 // Comes from: api.go. Does: takes, removes and lists snapshots. Goes to:
 // the command's report.
 
-// snapshotTries bounds the masters to which one command offers its record.
+// snapshotTries bounds how often a snapshot command is tried while the master keeps changing.
 const snapshotTries = 3
 
-// snapshot starts over if the master changes between its checks and its record. Masters move by themselves, and a
-// scheduled snapshot has nobody to repeat it.
+// snapshot takes, removes, holds or releases a snapshot. It starts over if the master changes between the checks and
+// the commit, because masters move automatically, and no operator would repeat a scheduled snapshot.
 func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkRequest) (out client.BookmarkReport, err error) {
 	if err := checkSnapshot(q); err != nil {
 		return out, err
@@ -44,10 +44,11 @@ func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkR
 	}
 }
 
-// snapshotOn checks q against the state at basis, and commits its record.
+// snapshotOn checks q against the volume's state, and commits the snapshot's record on the condition that precondition
+// still holds.
 func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.BookmarkRequest, precondition writers.Precondition) (out client.BookmarkReport, err error) {
 	if err := v.CheckNoRollback(); err != nil {
-		return out, err // the content is inconsistent, and any snapshot may be needed to recover
+		return out, err // during a rollback the content is inconsistent, and any snapshot may be needed to recover
 	}
 	if err := v.CheckConsistent(); err != nil && !q.Remove && !q.Existing {
 		return out, err
@@ -65,7 +66,8 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 		return changeHold(ctx, v, q, list.Bookmarks[there], precondition)
 	case q.UnlessHeld && list.Bookmarks[there].Held:
 		return out, heldError(v, q.Name)
-	case !q.Remove && there >= 0 && (mirrored || list.Bookmarks[there].Held): // its removal would be refused
+	// Do not advise removing the existing snapshot, because its removal would be refused.
+	case !q.Remove && there >= 0 && (mirrored || list.Bookmarks[there].Held):
 		return out, fmt.Errorf("%w: there is a snapshot %q of %s; take another name", replica.ErrRefused, q.Name, client.FormatTime(list.Bookmarks[there].Time))
 	case !q.Remove && there >= 0:
 		return out, fmt.Errorf("%w: there is a snapshot %q of %s; take another name; or, if nobody needs that snapshot, remove it first: blockrepl snapshot remove %s@%s",
@@ -90,7 +92,7 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 	out.Volume = v.Name()
 	if q.Remove {
 		out.Bookmark = list.Bookmarks[there]
-		if q.UnlessHeld && isHeld(ctx, v, out.Bookmark) { // it was held after the check
+		if q.UnlessHeld && isHeld(ctx, v, out.Bookmark) { // Someone put a hold on the snapshot after the check above, so it was not removed.
 			return out, heldError(v, q.Name)
 		}
 		return out, nil
@@ -111,7 +113,7 @@ func (d *API) snapshotOn(ctx context.Context, v *volume.Volume, q client.Bookmar
 	return out, fmt.Errorf("%w: no server could keep snapshot %q: see `blockrepl events %s`", replica.ErrRefused, q.Name, v.Name())
 }
 
-// isHeld reports whether a server lists b as held.
+// isHeld reports whether any server lists the snapshot b as held, that is, protected from deletion.
 func isHeld(ctx context.Context, v *volume.Volume, b client.Bookmark) bool {
 	list := v.PointInTime().AllSnapshots(ctx)
 	return slices.ContainsFunc(pointintime.WithMissing(list).Bookmarks, func(o client.Bookmark) bool { return o.Seq == b.Seq && o.Held })
@@ -124,7 +126,7 @@ func heldError(v *volume.Volume, name string) error {
 	return fmt.Errorf("%w: snapshot %s of %s is held; if nobody needs it, release it first: blockrepl snapshot release %[3]s@%[2]s", replica.ErrRefused, name, v.Name())
 }
 
-// changeHold holds or releases b.
+// changeHold puts a hold on the snapshot b if q.Hold is set, and releases the hold otherwise.
 func changeHold(ctx context.Context, v *volume.Volume, q client.BookmarkRequest, b client.Bookmark, precondition writers.Precondition) (out client.BookmarkReport, err error) {
 	if !q.Hold && snapshot.AlwaysHeld(b.Name) {
 		return out, heldError(v, b.Name)

@@ -17,8 +17,8 @@ func (d *API) standbyCommands() {
 	d.mux.HandleFunc("POST "+client.ActivatePath, commandHere(d, "backup activate", d.standby.Activate))
 }
 
-// unlessStandby refuses an operator's command for a standby. A witness never learns of an activation, so it passes the
-// command on, or refuses it, as for any volume.
+// unlessStandby wraps an operator's command so that it is refused if the volume is a standby. A witness skips the
+// check, because it never learns of an activation. It forwards or refuses the command as for any other volume.
 func unlessStandby[Request, Report any](do func(context.Context, *volume.Volume, Request) (Report, error)) func(context.Context, *volume.Volume, Request) (Report, error) {
 	return func(ctx context.Context, v *volume.Volume, q Request) (none Report, err error) {
 		if err := v.CheckNoStandby(); err != nil && v.State().HasCopy {
@@ -28,7 +28,8 @@ func unlessStandby[Request, Report any](do func(context.Context, *volume.Volume,
 	}
 }
 
-// addStandby completes a volume's status, and its words for other servers.
+// addStandby adds the standby's state and problems to a volume's status st, and to away, the explanation that is worded
+// for other servers.
 func (d *API) addStandby(v *volume.Volume, st *client.VolumeStatus, away *overview.Words) {
 	status, why, next := d.standby.Status(v)
 	st.Standby = status

@@ -20,12 +20,12 @@ import (
 // Comes from: any request below /v1/volumes/{name}/. Does: finds the volume that it means, here or on a peer.
 // Goes to: the request's handler, or forward.go.
 
-// target is the volume that a request means. Later steps of a command carry the uuid, because the name may have
-// passed to another volume since the first.
+// target is the volume that a request means. Later steps of a command carry the uuid, because the name may have passed
+// to another volume since the first step.
 type target struct {
 	name  string
-	id    record.VolumeID // zero: go by the name
-	named bool            // the request had no uuid, and id is the volume that has its name
+	id    record.VolumeID // the volume's uuid; zero: look the volume up by name
+	named bool            // the request had no uuid, and identify found id by the name
 }
 
 // targetOf returns the target of a request that has passed checkUUID.
@@ -33,32 +33,36 @@ func targetOf(r *http.Request) target {
 	t := target{name: r.PathValue("name")}
 	t.id, t.named = r.Context().Value(identified{}).(record.VolumeID)
 	if !t.named {
-		_ = t.id.UnmarshalText([]byte(r.URL.Query().Get(client.UUIDParameter))) // fails if there is none
+		_ = t.id.UnmarshalText([]byte(r.URL.Query().Get(client.UUIDParameter))) // fails, and leaves id zero, if the request has no uuid
 	}
 	return t
 }
 
-// identified is the context key of the volume that has the name in a request.
+// identified is the context key under which identify stores the uuid of the volume that a request names.
 type identified struct{}
 
 var (
-	// unnamed lists the requests whose name is not that of a living volume, or that look it up themselves.
+	// unnamed lists the requests for which identify does not look up the name, because the name is not that of a living
+	// volume, or because the handler looks it up itself.
 	unnamed = []string{"create", "remove", "restore", "plan-restore", "presence"}
-	// masterless lists the commands that take the name from this server's directory, since they are for a volume
-	// that has no master.
+	// masterless lists the commands for which identify trusts this server's directory without asking other servers,
+	// because they are meant for a volume that has no master.
 	masterless = []string{"promote", "resolve", "forget", "drop"}
-	// waiting lists the commands that use the local copy without the master's consent, or wait for a master. Other
-	// commands fail by themselves while nobody can confirm the name, and say better why.
+	// waiting lists the commands that identify refuses while no server can confirm which volume has the name. They
+	// would use the local copy without the master's consent, or wait for a master. Other commands fail by themselves in
+	// that case, with a better explanation.
 	waiting = []string{"clone", "rollback", "init", "from-archive", "drill", "rename", "current-backup"}
 )
 
-// identify binds a request that only names a volume to the volume that has the name (rule N3).
+// identify looks up which volume has the name in a request without a uuid, and stores that volume's uuid in the
+// request's context (rule N3).
 func (d *API) identify(r *http.Request) (*http.Request, error) {
 	rest, ok := strings.CutPrefix(r.URL.Path, "/v1/volumes/")
 	name, what, _ := strings.Cut(rest, "/")
 	ctx := r.Context()
 	volumes := d.server.Lifecycle()
-	if was := ctx.Value(identified{}); was != nil && was != false { // a step of a command that was bound
+	// This request is a step of another command. Clear the uuid that its context has inherited from that command.
+	if was := ctx.Value(identified{}); was != nil && was != false {
 		ctx = context.WithValue(ctx, identified{}, false)
 	}
 	if !ok || what == "" || volumes == nil || slices.Contains(unnamed, what) || r.URL.Query().Get(client.UUIDParameter) != "" {
@@ -66,9 +70,10 @@ func (d *API) identify(r *http.Request) (*http.Request, error) {
 	}
 	id, err := volumes.Guess(name)
 	if v := d.server.Volume(name); slices.Contains(masterless, what) && err == nil && v != nil && v.UUID() == id {
-		return r.WithContext(ctx), nil // a server that it is passed to looks the name up again
+		return r.WithContext(ctx), nil // if the request is forwarded, the other server looks the name up again
 	}
-	uncreated := err == nil && id.IsZero() // so it holds nothing of an earlier volume
+	// A volume that has not been created yet holds nothing of an earlier volume, so its name needs no confirmation.
+	uncreated := err == nil && id.IsZero()
 	id, err = volumes.Identify(ctx, name)
 	switch unconfirmed := errors.Is(err, lifecycle.ErrUnconfirmed); {
 	case isType[*lifecycle.ConflictError](err) || unconfirmed && !uncreated && slices.Contains(waiting, what):
@@ -89,7 +94,8 @@ func checkUUID(r *http.Request) error {
 	return nil
 }
 
-// local returns this server's part of the volume, or nil. A name never means a stale copy (rule N6).
+// local returns the target volume on this server, or nil. It returns a stale copy only to a request that gave its uuid
+// (rule N6).
 func (d *API) local(t target) *volume.Volume {
 	v := d.server.Volume(t.name)
 	if !t.id.IsZero() {
@@ -114,7 +120,8 @@ func (d *API) mustBeLocal(t target) (*volume.Volume, error) {
 	return nil, fmt.Errorf("%w: server %s no longer has the volume that was called %s (uuid %s)", server.ErrNotFound, d.server.ID(), t.name, t.id)
 }
 
-// holder finds a peer that has the volume. If removed is set, it looks for a restorable one of that name.
+// holder finds a peer that has the volume. If removed is set, it looks for a removed volume of that name that can be
+// restored.
 func (d *API) holder(ctx context.Context, t target, removed bool) (record.ServerID, bool) {
 	if t.id.IsZero() {
 		return d.server.Lifecycle().Holder(ctx, t.name, removed)

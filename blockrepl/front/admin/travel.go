@@ -15,8 +15,8 @@ import (
 // Comes from: the status, and member remove. Does: asks package transfer about the snapshots.
 // Goes to: their answers.
 
-// snapshots reports the named snapshots that this server lacks. Those of a server that is being resynced are on
-// their way, like its image.
+// snapshots adds to the status the named snapshots that this server lacks. It adds nothing unless the volume is healthy
+// or degraded. During a resync, for example, the snapshots are still being copied, like the image.
 func (t *diagnosis) snapshots(found []transfer.Finding) {
 	if t.State != client.StateHealthy && t.State != client.StateDegraded {
 		return
@@ -30,9 +30,9 @@ func (t *diagnosis) snapshots(found []transfer.Finding) {
 	}
 }
 
-// checkSnapshots refuses to take away the last copy that has a snapshot. With accept, or if that copy does not answer,
-// it returns a warning instead. accept does not cover a held snapshot, which only a command that names it removes.
-// Role 0 removes the server.
+// checkSnapshots refuses to remove the last copy that has a snapshot's content. With accept, or if that copy does not
+// answer, it returns a warning instead. accept does not cover a held snapshot, because only a command that names a held
+// snapshot may remove it. Role 0 removes the server.
 func checkSnapshots(ctx context.Context, v *volume.Volume, id record.ServerID, role roster.Role, accept bool) (warning string, err error) {
 	status, err := v.StatusSoon(ctx)
 	m, member := status.Config.Member(id)

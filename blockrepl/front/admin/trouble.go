@@ -45,14 +45,17 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 		t.SetParts(t.Seen[0], typedReasons(say, status.Reasons)...)
 	}
 	if slices.ContainsFunc(status.Reasons, func(r health.Reason) bool { return r.Why == health.WhyRemoved }) {
-		t.Words.Next = fmt.Sprintf("blockrepl volume remove %s --copy %s", t.Name, say.Self) // the volume need not come from a table in the configuration
+		// Replace the advice to edit the configuration, because the volume need not come from a [[volume]] section.
+		t.Words.Next = fmt.Sprintf("blockrepl volume remove %s --copy %s", t.Name, say.Self)
 	}
 	t.move(st.Move)
-	fine := st.State == client.StateHealthy || st.State == client.StateDegraded || st.State == client.StateResyncing // other states already carry advice
+	// Local problems override only these states, because the other states already carry advice.
+	fine := st.State == client.StateHealthy || st.State == client.StateDegraded || st.State == client.StateResyncing
 	if fine && here.JournalFull {
 		t.instead(client.StateSuspended, say.Text(journalFull), spaceAdvice(say, here, here.DataDir))
 	}
-	// A new master reports only that it is waiting for its disk.
+	// A new master whose image is full reports only that it waits for its disk, so the full image is reported for that
+	// reason too.
 	waits := slices.ContainsFunc(status.Reasons, func(r health.Reason) bool { return r.Why == health.WhyAwaitsDisk })
 	switch {
 	case !here.ImageFull || !fine && !waits:
@@ -84,7 +87,7 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 	return t.Words
 }
 
-// typedReasons returns the state machine's reasons one by one.
+// typedReasons converts each of the state machine's reasons into a client.Reason of its own.
 func typedReasons(say explain.Speaker, reasons []health.Reason) (parts []client.Reason) {
 	for i, r := range reasons {
 		part := client.Reason{Text: say.Reasons(reasons[i : i+1])}
@@ -97,8 +100,8 @@ func typedReasons(say explain.Speaker, reasons []health.Reason) (parts []client.
 	return parts
 }
 
-// archiveTrouble returns why an archive needs attention, or "". Among the servers that can reach the archive,
-// only the sender reports it.
+// archiveTrouble returns why a volume's archive needs attention, or "". Among the servers that can reach the archive,
+// only the one that sends the backups reports a problem.
 func archiveTrouble(a *client.ArchiveStatus) string {
 	if a == nil || !a.Sends && !a.Unseen && !a.Unused && a.Failure == "" {
 		return ""
@@ -154,7 +157,8 @@ func (t *diagnosis) rollback(lost *volume.RollbackStall) {
 	t.instead(client.StateSuspended, fmt.Sprintf("no client is let in: the volume is going back to what it held at number %d, which %s", lost.To, why), strings.Join(next, "; "))
 }
 
-// spaceAdvice returns advice on freeing space at path. A removed volume occupies its space for days.
+// spaceAdvice returns advice on freeing space at path. It also suggests deleting a removed volume for good, because
+// such a volume keeps its space for days.
 func spaceAdvice(say explain.Speaker, here *volume.Local, path string) string {
 	next := say.Text(makeSpace, path)
 	if pool, ok := strings.CutPrefix(path, lvm.Prefix); ok {
@@ -166,7 +170,7 @@ func spaceAdvice(say explain.Speaker, here *volume.Local, path string) string {
 	return next
 }
 
-// instead replaces the state, all reasons and the advice.
+// instead replaces the volume's state, all its reasons and its advice with the given ones.
 func (t *diagnosis) instead(state client.VolumeState, why, next string) {
 	t.State = state
 	t.Words = overview.Words{Local: []string{why}, Next: next}
@@ -186,7 +190,7 @@ func (t *diagnosis) others(server string) []string {
 // leads reports whether this server is the master.
 func (t *diagnosis) leads() bool { return t.Master == t.say.Self.String() }
 
-// late reports why the last attempt to open the image failed.
+// late reports an image that is not open yet: why the last attempt to open it failed, and what to do.
 func (t *diagnosis) late(here *volume.Local) {
 	if here.Late == "" {
 		return
@@ -209,7 +213,8 @@ func (t *diagnosis) late(here *volume.Local) {
 	}
 }
 
-// unseen replaces the statement that the image has content while the check for a blank image is still running.
+// unseen reports that the server is still scanning its image to see whether it is blank. That replaces the state
+// machine's reason, which distrusts the image until the scan ends.
 func (t *diagnosis) unseen(here *volume.Local, reasons []health.Reason) {
 	if here.Unseen != "" && slices.ContainsFunc(reasons, func(r health.Reason) bool { return r.Why == health.WhyNotBelieved && r.Text == here.Unseen }) {
 		t.instead(client.StateSuspended, t.say.Text("this server reads its image %s to see whether it is blank; then the volume comes into being by itself", here.Image), "")
@@ -231,7 +236,8 @@ func (t *diagnosis) hang(here *volume.Local) {
 	t.add(t.say.Text("this server's image has not answered for %v; reads here wait for it, and in the end writes wait too", here.Hangs), next)
 }
 
-// missing reports files that the next start would lack. Their advice comes first, since any other may include a restart.
+// missing reports the files that this server would lack at its next start. Their advice replaces any other, because
+// other advice may include a restart.
 func (t *diagnosis) missing(list []volume.Missing) {
 	for _, m := range slices.Backward(list) {
 		if t.State == client.StateHealthy {

@@ -14,8 +14,8 @@ import (
 // Comes from: the directory. Does: adds what no server can report: volumes whose servers are all away, and servers
 // that came back empty (rule N5). Goes to: the cluster's status, the list of volumes, and the metrics.
 
-// living returns the selected volumes that have been living since the directory was before. One that was created or removed
-// meanwhile may rightly be missing from the servers' answers.
+// living returns the selected volumes that are living both in the directory's earlier version before and in its current
+// version. A volume that was created or removed meanwhile may rightly be missing from the servers' answers.
 func (d *API) living(before *directory.Metadata, s *selection) (list []overview.Known) {
 	for _, v := range s.living(d.server.Directory().Metadata()) {
 		if was, _ := before.Volume(v.ID); was.State != directory.Living {
@@ -33,7 +33,8 @@ func (d *API) living(before *directory.Metadata, s *selection) (list []overview.
 	return list
 }
 
-// addAbsences completes a survey that began when the directory was before.
+// addAbsences adds to the result of a poll the unreachable volumes, the servers that came back empty, and the found
+// images. before is the directory's version from when the poll began.
 func (d *API) addAbsences(s *client.ClusterStatus, before *directory.Metadata, q *reportQuery) {
 	overview.AddUnreachable(s, d.living(before, &q.Volumes))
 	if q.Brief {
@@ -48,7 +49,8 @@ func (d *API) addAbsences(s *client.ClusterStatus, before *directory.Metadata, q
 	overview.AddFound(s)
 }
 
-// addUnreachable is the same for a list of volumes.
+// addUnreachable adds to a list of volumes the living volumes that no server has reported. before is the directory's
+// version from when the listing began.
 func (d *API) addUnreachable(list *client.VolumeList, before *directory.Metadata, s *selection) {
 	listed := map[string]bool{}
 	for _, v := range list.Volumes {
@@ -64,7 +66,8 @@ func (d *API) addUnreachable(list *client.VolumeList, before *directory.Metadata
 		switch i := slices.IndexFunc(list.Volumes, neverLed); {
 		case i < 0:
 			list.Volumes = append(list.Volumes, k.Line())
-		case list.Volumes[i].State != client.StateFailed: // it only awaits its creation
+		// The listed volume of that name only awaits its creation, so show the unreachable volume instead.
+		case list.Volumes[i].State != client.StateFailed:
 			list.Volumes[i] = k.Line()
 		}
 	}
@@ -76,7 +79,8 @@ func (d *API) notAsked(m client.MemberStatus) bool {
 	return d.server.Directory().Sees(record.MustServerID(m.Server)).Plain
 }
 
-// outOfReach returns the names of the volumes that neither this server nor a linked one has. It asks nobody.
+// outOfReach returns the names of the volumes that neither this server nor a linked server has. It uses only the local
+// directory, and asks no peer.
 func (d *API) outOfReach() map[string]bool {
 	t := d.server.Directory().Metadata()
 	has := func(m directory.Seat) bool {

@@ -10,7 +10,8 @@ import (
 // Comes from: volumes that are on this server's disks but not served. Does: reports each as failed here. Goes
 // to: the status, so that the operator does not create an empty volume in its place.
 
-// unserved adds the selected ones of these volumes to st, and returns their explanations worded for other servers.
+// unserved adds to st, as failed, the selected volumes that are on this server's disks but are not served. It returns
+// their explanations, worded for other servers.
 func (d *API) unserved(st *client.Status, s *selection) (words []overview.Words) {
 	for _, u := range d.server.Storage().Unserved() {
 		if !s.has(u.Name, u.State.UUID.String()) {

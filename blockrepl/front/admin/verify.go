@@ -45,8 +45,9 @@ func (d *API) diagnosisForAll(ctx context.Context, v *volume.Volume) *diagnosis 
 	return &diagnosis{VolumeStatus: &st, say: explain.Speaker{Volume: v.Name(), Self: d.server.ID(), Passes: d.server.Passes, Away: true}}
 }
 
-// verifyElsewhere serves a verify that another server must run, because this one has no copy or is not the one to
-// accept, and reports whether it did. A request that names this server is left to fail here.
+// verifyElsewhere has another server run a verify (scrub) request, and reports whether it did. That is needed if this
+// server has no copy, or if the request accepts another server's image. A request that is addressed to this server is
+// not forwarded, and fails here.
 func (d *API) verifyElsewhere(w http.ResponseWriter, r *http.Request, body []byte) bool {
 	t := targetOf(r)
 	self := d.server.ID().String()
@@ -67,7 +68,8 @@ func (d *API) verifyElsewhere(w http.ResponseWriter, r *http.Request, body []byt
 	return true
 }
 
-// verifyAtCopy has the first able copy lead the verify, normally the master.
+// verifyAtCopy sends a verify request to the volume's copies one after another, the master first, until one succeeds. A
+// request that accepts an image goes only to the server with that image.
 func (d *API) verifyAtCopy(ctx context.Context, v *client.ClusterVolume, q client.VerifyRequest) (out client.VerifyReport, err error) {
 	order := copies(v.Roster)
 	for _, first := range []string{v.Master, q.Accept} {
@@ -80,7 +82,7 @@ func (d *API) verifyAtCopy(ctx context.Context, v *client.ClusterVolume, q clien
 	}
 	var failure error
 	t := target{name: v.Name}
-	_ = t.id.UnmarshalText([]byte(v.UUID)) // without one, the name must do
+	_ = t.id.UnmarshalText([]byte(v.UUID)) // without a valid uuid, the request goes by the name
 	for _, name := range order {
 		var r client.VerifyReport
 		id, err := record.ParseServerID(name)
@@ -91,7 +93,8 @@ func (d *API) verifyAtCopy(ctx context.Context, v *client.ClusterVolume, q clien
 			r.Server = name
 			return r, nil
 		}
-		if failure == nil || client.IsRefusal(failure) && !client.IsRefusal(err) { // that server may have repaired blocks
+		// Prefer an error that is not a refusal, because that server may have repaired blocks before it failed.
+		if failure == nil || client.IsRefusal(failure) && !client.IsRefusal(err) {
 			failure = err
 		}
 	}
@@ -168,7 +171,7 @@ func verdict(x *client.VerifyFinding) string {
 	return "no majority shows which image is damaged"
 }
 
-// remedy returns the next step for a finding of this server.
+// remedy returns the operator's next step for a difference that a scrub on this server found and could not repair.
 func (t *diagnosis) remedy(x *client.VerifyFinding) string {
 	again := "blockrepl volume scrub " + t.Name
 	byHand := fmt.Sprintf("check the files through %s and through %s, since each serves its own copy; then name the intact one: %s --repair --winner SERVER", t.say.Self, x.Source, again)

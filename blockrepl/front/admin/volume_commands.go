@@ -75,7 +75,7 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 	} else if err == nil {
 		o, err = d.server.CreateVolume(ctx, o, q.Force || q.IgnoreSpace)
 	}
-	if err == nil && !q.DryRun && o.History > 0 { // so that the history has begun when the command returns
+	if err == nil && !q.DryRun && o.History > 0 { // Set the history now, so that it has begun when the command returns.
 		err = d.server.Finish(context.WithoutCancel(ctx), name, o.UUID, o.Servers, option.Values{option.History: units.Period(o.History)})
 	}
 	if err != nil {
@@ -89,7 +89,8 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 	}, nil
 }
 
-// removesHere reports whether this server takes a removal, which package lifecycle may still pass to the master.
+// removesHere reports whether this server handles a request to remove a volume instead of forwarding it. Package
+// lifecycle may still pass the removal to the master.
 func (d *API) removesHere(t target) bool {
 	return d.server.Volume(t.name) != nil && t.id.IsZero() || d.isLocal(t) || strings.Contains(t.name, "~") && d.server.Lifecycle().Keeps(t.name)
 }
@@ -107,7 +108,8 @@ func (d *API) remove(ctx context.Context, t target, q client.RemoveRequest) (out
 	return out, nil
 }
 
-// renameForOperator is rename, but spares standbys. The servers rename those through server.RenameRoute.
+// renameForOperator is like rename, but first checks whether the operator may rename the volume if it is a standby. The
+// servers themselves rename standbys through server.RenameRoute, without that check.
 func (d *API) renameForOperator(ctx context.Context, t target, q client.RenameRequest) (out client.RenameReport, err error) {
 	if v := d.local(t); v != nil {
 		if err := d.standby.CheckRename(v, q.To); err != nil {
@@ -122,7 +124,8 @@ func (d *API) rename(ctx context.Context, t target, q client.RenameRequest) (out
 	return client.RenameReport{Volume: q.To, OldNames: append([]string{}, also...)}, err
 }
 
-// lastRemoved binds a request to the volume that was removed last under its name, before a server is chosen for it.
+// lastRemoved wraps next so that the name in a request means the volume that was most recently removed under that name.
+// It runs before the request is forwarded to a server that keeps the volume.
 func (d *API) lastRemoved(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		name, err := d.server.Lifecycle().LastRemoved(r.Context(), r.PathValue("name"))

@@ -16,13 +16,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Journal describes a journal by its epochs, ascending, and its last number.
+// Journal describes a journal by its epoch list, in ascending order, and the number of its last record.
 type Journal struct {
 	Epochs []wire.EpochStart
 	Last   record.Seq
 }
 
-// Common returns the last number at which two journals and their images are known to agree.
+// Common returns the last record number up to which two journals and their images are known to agree, or 0.
 func Common(a, b Journal) record.Seq {
 	x, y := aligned(a.Epochs, b.Epochs)
 	n := parting(x, y)
@@ -42,7 +42,7 @@ func Records(a, b Journal) record.Seq {
 	return Common(Journal{x, a.Last}, Journal{y, b.Last})
 }
 
-// Lacked returns the entries of theirs from the point where it diverges from ours.
+// Lacked returns the entries of the epoch list theirs that follow its common prefix with the epoch list ours.
 func Lacked(ours, theirs []wire.EpochStart) []wire.EpochStart {
 	ours, theirs = aligned(ours, theirs)
 	return theirs[parting(ours, theirs):]
@@ -53,7 +53,8 @@ func Knows(h []wire.EpochStart, e record.Epoch) bool {
 	return e.IsZero() || BeforeAll(h, e) || slices.ContainsFunc(h, func(l wire.EpochStart) bool { return l.Epoch == e })
 }
 
-// Point names one record, on any side of a split brain.
+// Point identifies one record by its epoch and number. The number alone is ambiguous, because both sides of a split
+// brain use it.
 type Point struct {
 	Epoch record.Epoch `json:",omitzero"` // zero if unknown
 	Seq   record.Seq
@@ -69,23 +70,24 @@ func At(h []wire.EpochStart, seq record.Seq) Point {
 	return Point{Seq: seq}
 }
 
-// Includes reports whether the journal continues from p. A point in a pruned epoch is judged by its number.
+// Includes reports whether record p is part of the journal's history. If the epoch of p is unknown or has been pruned,
+// Includes compares only the record number.
 func (j Journal) Includes(p Point) bool {
 	own := At(j.Epochs, p.Seq)
 	return p.Seq <= j.Last && (own == p || own.Epoch.IsZero() || p.Epoch.IsZero())
 }
 
-// BeforeAll reports whether h has been pruned and e is older than all remaining entries.
+// BeforeAll reports whether the epoch list h has been pruned and epoch e is older than all its remaining entries.
 func BeforeAll(h []wire.EpochStart, e record.Epoch) bool { return shortened(h) && e.Less(h[0].Epoch) }
 
-// Reached returns h without the epochs that begin after last: they were joined, but their records never
-// arrived.
+// Reached returns the epoch list h without the epochs that begin after record last. The server joined those epochs, but
+// their records never arrived.
 func Reached(h []wire.EpochStart, last record.Seq) []wire.EpochStart {
 	return slices.DeleteFunc(slices.Clone(h), func(l wire.EpochStart) bool { return l.First.Seq > last })
 }
 
-// Unlike returns h altered for an image that matches none of its numbers. Common then finds nothing in common
-// with the original list, while Records is unaffected.
+// Unlike returns an altered copy of the epoch list h, for a server whose image does not match its journal at any
+// record. Common then finds nothing in common with the original list, while Records is unaffected.
 func Unlike(h []wire.EpochStart) []wire.EpochStart {
 	h = slices.Clone(h)
 	if len(h) > 0 {
@@ -94,10 +96,11 @@ func Unlike(h []wire.EpochStart) []wire.EpochStart {
 	return h
 }
 
-// shortened reports whether h has been pruned. A volume's first epoch begins with record 1.
+// shortened reports whether old entries have been pruned from the epoch list h. An unpruned list begins with record 1.
 func shortened(h []wire.EpochStart) bool { return len(h) > 0 && h[0].First.Seq > 1 }
 
-// aligned drops the leading entries of one list that the other has pruned. Both agree on those.
+// aligned makes two epoch lists start at the same epoch, by dropping from each the leading entries that the other has
+// pruned. Entries are pruned only when all members agree on them.
 func aligned(a, b []wire.EpochStart) (_, _ []wire.EpochStart) {
 	from := func(long, short []wire.EpochStart) []wire.EpochStart {
 		if !shortened(short) {
@@ -118,23 +121,24 @@ func parting(a, b []wire.EpochStart) int {
 	return n
 }
 
-// end returns the last number of the i-th epoch of h.
+// end returns the number of the last record in the i-th epoch of h, for a journal that ends at record last.
 func end(h []wire.EpochStart, i int, last record.Seq) record.Seq {
 	if i+1 < len(h) {
-		return min(h[i+1].First.Seq-1, last) // an epoch may be known before its record came
+		return min(h[i+1].First.Seq-1, last) // the list may name an epoch whose first record has not arrived yet
 	}
 	return last
 }
 
-// Continues reports whether the image that the epoch list h describes has come from the state at p by records alone.
-// Unlike Includes it is false if that is not certain: for a point in a pruned epoch, and for one before an accepted
-// loss, since the operator may then have accepted an image with any content.
+// Continues reports whether the image that the epoch list h describes was derived from the state at p only by applying
+// records. In contrast to Includes, it returns false if that is uncertain: if p lies in a pruned epoch, or if the
+// operator has accepted a loss after p, and may thereby have accepted an image with any content.
 func Continues(h []wire.EpochStart, p Point) bool {
 	return !p.Epoch.IsZero() && At(h, p.Seq) == p && !slices.ContainsFunc(h, func(s wire.EpochStart) bool { return s.Loss && s.First.Seq > p.Seq })
 }
 
 // Extends reports whether the epoch list theirs continues ours without giving up a committed record. An elected master
-// has all of them. So has one that was forced to lead alone after its own epoch, unless the operator accepted a loss.
+// has all committed records. So has a master that was forced to lead alone right after its own epoch, unless the
+// operator accepted a loss.
 func Extends(ours, theirs []wire.EpochStart) bool {
 	ours, theirs = aligned(ours, theirs)
 	if len(ours) == 0 || parting(ours, theirs) < len(ours) {

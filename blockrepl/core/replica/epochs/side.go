@@ -6,24 +6,24 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Side is the state that two servers compare to detect a split brain: the accepted roster, the journal's
-// list and the known commit number.
+// Side is the state that two servers compare to detect a split brain: the accepted roster (membership), the journal's
+// epoch list and the highest record number known to be committed.
 type Side struct {
 	Server    roster.Server
 	State     *wire.State
-	Following record.Epoch // of its journal, which may be behind the roster's
+	Following record.Epoch // the epoch of the journal's tail, which may be older than the roster's epoch
 	Journal   Journal
 	Committed record.Seq
 }
 
-// SideOf returns the Side described by the greeting of server id.
+// SideOf returns the Side described by the status message of server id.
 func SideOf(id record.ServerID, g *wire.StatusMessage) *Side {
 	return &Side{roster.Server{ID: id, Incarnation: g.Incarnation}, &g.State, g.Following, Journal{g.Epochs, g.Last.Seq}, g.Committed}
 }
 
-// Parted reports a split brain (rule R8): the server with the older roster cannot safely follow the other. It
-// never discards records it knows to be committed. The rules alone would not ask it to, but a server restored
-// from an old copy may have been elected.
+// Parted reports whether a and b are in a split brain (rule R8), which means that the server with the older roster
+// cannot safely follow the other. A server never discards records that it knows to be committed. The rules alone would
+// not ask it to, but a server restored from an old copy may have been elected.
 func Parted(a, b *Side) bool {
 	if b.State.Epoch.Less(a.State.Epoch) {
 		a, b = b, a
@@ -43,7 +43,9 @@ func Parted(a, b *Side) bool {
 	if at == b.Journal.Last {
 		return false // b holds no record of its own side yet, or is a witness
 	}
-	gaveUp := !b.State.Overruled.Less(a.Following) // the operator overruled a's journal, and a learned of that before it could follow
-	behind := b.Following.Less(a.Following)        // b accepted its side's roster; its journal shows nothing of that side yet
+	// gaveUp means that the operator overruled a's journal, and that a learned of this before it could follow b.
+	gaveUp := !b.State.Overruled.Less(a.Following)
+	// Behind means that b has accepted its side's roster, but its journal shows nothing of that side yet.
+	behind := b.Following.Less(a.Following)
 	return at < a.Committed && !gaveUp && !behind || !roster.Follows(a.Server, &a.State.Roster, &b.State.Roster, false)
 }

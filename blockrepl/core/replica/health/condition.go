@@ -36,7 +36,7 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 		if len(f.RejectedClients) > 0 {
 			why = append(why, Reason{Why: WhyKeptOff, Servers: one(f.Split), Text: strings.Join(f.RejectedClients, ", ")})
 		}
-		if d := f.DiskHangs; d > 0 { // no command takes effect while it lasts
+		if d := f.DiskHangs; d > 0 { // The disk must be repaired first, because no command takes effect while it hangs.
 			why = append(why, Reason{Why: WhyDiskHangs, For: d, Seq: f.Durable})
 			next[0].Then = true
 			next = append([]Advice{{Do: DoRepairDisk, Servers: one(f.Self.ID)}}, next...)
@@ -47,7 +47,8 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 		return Suspended, why, next
 	case f.DistrustReason != "" && f.Blank:
 		if id := f.Keeper(); !id.IsZero() {
-			if why, next := f.copyToCome(id); next != nil { // the loss is irrelevant in that case
+			// The distrust does not matter if a peer has the volume, so report what this server waits for.
+			if why, next := f.copyToCome(id); next != nil {
 				return Suspended, []Reason{why}, next
 			}
 		}
@@ -84,7 +85,7 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 		state, why, next := f.masterCondition()
 		if id := f.Master.Slow.Server; (state == Healthy || state == Degraded) && !id.IsZero() && !f.dropped(id) {
 			slow, check := f.slow()
-			if state == Degraded && next == nil { // otherwise the advice would cover only the slow server
+			if state == Degraded && next == nil { // without this, the advice would cover only the slow server
 				next = f.bringBack(why)
 			}
 			check[0].Then = next != nil
@@ -138,10 +139,10 @@ func (f *Facts) forgetHere() Advice {
 	return Advice{Do: DoForget, At: one(f.State.Master()), Servers: one(f.Self.ID)}
 }
 
-// nobodyElse reports whether this server is in sync and the greetings of all other in-sync servers rule out
-// their promotion.
+// nobodyElse reports whether this server is in sync and no other in-sync server can be promoted: the status message of
+// each shows that it is distrusted, is resyncing or has lost the volume.
 func (f *Facts) nobodyElse() bool {
-	st := f.Newest // our own may be an old copy
+	st := f.Newest // this server's own state may come from an old copy of its disk
 	for _, m := range st.InSync {
 		p := f.Peer(m.ID)
 		if m.ID != f.Self.ID && (p == nil || p.StatusMessage == nil || !p.StatusMessage.Distrusted && !p.StatusMessage.Resyncing && !f.replaced(st, m.ID)) {
@@ -151,5 +152,6 @@ func (f *Facts) nobodyElse() bool {
 	return st.HasInSync(f.Self.ID)
 }
 
-// resyncs reports whether a resync is under way. A witness never continues the one that it began as a copy.
+// resyncs reports whether this server is being resynced. A witness is not, even if it began a resync while it was a
+// copy.
 func (f *Facts) resyncs() bool { return f.Resyncing && !f.isWitness() }

@@ -18,53 +18,54 @@ type Facts struct {
 	Self roster.Server
 	Role wire.Role
 
-	Config  *wire.State // from this server's configuration
+	Config  *wire.State // the volume as this server's configuration describes it
 	First   record.ServerID
-	State   *wire.State // holds the accepted roster
+	State   *wire.State // holds the roster (membership) that this server has accepted
 	InForce *wire.State // on a master, holds the roster in force; elsewhere equals State
-	Newest  *wire.State // the newest known here or to a connected peer
+	Newest  *wire.State // the newest state known to this server or to a connected peer
 	Blank   bool        // this server has never had the volume
 	Peers   []Peer
 	Unasked []record.ServerID // non-members that may already hold the volume to be created
 
-	Failure         string          // of the journal or the image; the role is RoleFailed then
-	Hole            record.Seq      // a record that can never be applied here; 0: none
-	Split           record.ServerID // the other side of a split brain; zero: there is none
-	SplitFrom       record.ServerID // that side's master
-	RejectedClients []string        // clients rejected because they wrote on that side
+	Failure         string          // the error of the journal or the image; if set, Role is RoleFailed
+	Hole            record.Seq      // the number of a record that this server can never apply; 0: none
+	Split           record.ServerID // a peer on the other side of a split brain; zero: no split brain
+	SplitFrom       record.ServerID // the master of the other side of the split brain
+	RejectedClients []string        // clients rejected because they wrote on the other side of the split brain
 	DistrustReason  string          // why this server is distrusted; "": it is trusted
-	ImageMismatch   bool            // the cause is an image that does not belong to the journal
+	ImageMismatch   bool            // this server is distrusted because its image does not belong to its journal
 	Resyncing       bool
 	EpochCount      record.Seq // length of the epoch list if it is nearly full, else 0
 
-	Last, Durable, Applied record.Seq // of this server's journal and image
+	Last, Durable, Applied record.Seq // record numbers: the journal's last, the last fsynced, the last in the image
 
 	DiskHangs time.Duration // how long a journal fsync has been pending; 0: not overdue
 	Space     Space
 	Reserve   int64 // spare bytes that every server must have
 	Needed    int64 // spare bytes required by the largest queued change
 
-	// Promised is the newest epoch that this server promised. Unused is true if that was long ago.
+	// Promised is the newest epoch that this server has promised to follow. Unused is true if that promise is at least
+	// twice peer_timeout old.
 	Promised record.Epoch
 	Unused   bool
 	Takeover []Reason // why the last automatic takeover was refused, or nil
 
-	Master    Master    // set in that role
-	Candidate Candidate // set in that role
-	Slave     Slave     // set in that role
+	Master    Master    // set only while this server is the master
+	Candidate Candidate // set only while this server is a candidate
+	Slave     Slave     // set only while this server is a slave
 }
 
 // Master holds the facts of the master role.
 type Master struct {
 	Serving bool
 	Stuck   bool       // too few servers can accept the newest roster
-	Hole    record.Seq // a record that no server can send; 0: none
-	Mending record.Seq // a record being fetched from peers; 0: none
+	Hole    record.Seq // the number of a record that no server can send; 0: none
+	Mending record.Seq // the number of a record that the master is fetching from its peers; 0: none
 	Slow    pace.Slow
 	Slowed  record.ServerID // the server for which clients are throttled
 
-	// Tight is the server whose image may lack space for the numbered records. The image has been at number
-	// TightAt for TightFor.
+	// Tight is the server whose image may lack space for the records that the master has already numbered. That image
+	// has been stuck at record TightAt for the duration TightFor.
 	Tight    record.ServerID
 	TightAt  record.Seq
 	TightFor time.Duration
@@ -72,22 +73,22 @@ type Master struct {
 
 // Candidate holds the facts of the candidate role.
 type Candidate struct {
-	Asks       bool // it has begun to request promises
-	Restarts   bool // it was the previous master
-	Promotes   bool // by command or takeover
-	Waits      bool // for a lease to expire, or for greetings
+	Asks       bool // the candidate has begun to request promises (votes)
+	Restarts   bool // the candidate was the previous master
+	Promotes   bool // an operator's promotion or an automatic takeover started the candidacy
+	Waits      bool // the candidate waits for a lease to expire, or for the peers' status messages
 	Away       []record.ServerID
-	Tail       record.ServerID // the server whose records it is fetching
-	TailFor    time.Duration   // how long that fetch has stalled; 0: not overdue
+	Tail       record.ServerID // the server from which the candidate fetches the records that it lacks
+	TailFor    time.Duration   // how long the fetch from Tail has stalled; 0: not overdue
 	Newest     *roster.Roster
-	Have, Need int // promises, counted under Newest
+	Have, Need int // promises received and needed, counted among the voters of Newest
 }
 
 // Slave holds the facts of the slave role.
 type Slave struct {
 	Master        record.ServerID
 	Joined        bool
-	ForwardCutoff record.Seq // the master's last number when it joined
+	ForwardCutoff record.Seq // the master's last record number when this slave joined
 	Ahead         record.Seq // the master's last number, when this server is far behind; else 0
 }
 
@@ -107,37 +108,38 @@ type Peer struct {
 	State            PeerState
 	Reason           Reason // explains State; may be zero
 	Linked           bool
-	Heard            time.Duration       // time since its last message; 0: there was none
-	Silent           bool                // for peer_timeout
-	StatusMessage    *wire.StatusMessage // its newest greeting over this link; nil: none
-	Asked            bool                // a newer greeting is requested and outstanding
-	StatusMessageOld bool                // Greeting is older than peer_timeout
-	Differs          Reason              // how its configuration differs, before the volume exists
-	Failed           bool                // it has said that its journal or image has failed
-	Foreign          bool                // it holds a different volume
-	Emptied          bool                // it was in sync, and has since said that it is blank
-	// Newcomer: it is blank, and nothing suggests that it ever had the volume.
+	Heard            time.Duration       // time since the peer's last message; 0: there was none
+	Silent           bool                // the peer has sent nothing for peer_timeout
+	StatusMessage    *wire.StatusMessage // the peer's newest status message on this link; nil: none
+	Asked            bool                // this server has asked for a newer status message, and still awaits it
+	StatusMessageOld bool                // StatusMessage is older than peer_timeout
+	Differs          Reason              // how the peer's configuration differs from ours, before the volume exists
+	Failed           bool                // the peer has reported that its journal or image has failed
+	Foreign          bool                // the peer holds a different volume of this name
+	Emptied          bool                // the peer was in sync, and has since reported that it is blank (has no volume)
+	// Newcomer is set if the peer is blank, and nothing suggests that it ever had the volume.
 	Newcomer  bool
-	Promised  bool // to this candidate
+	Promised  bool // the peer has given its promise (vote) to this candidate
 	Joined    bool
-	Waited    bool // writes wait for it
-	Matches   bool // it holds this epoch's first record
-	Follows   bool // it has joined this epoch
-	NeedsCopy bool // it has lost data
-	Forced    bool // excluding it requires --force
+	Waited    bool // writes wait for the peer's acknowledgement
+	Matches   bool // the peer holds this epoch's first record
+	Follows   bool // the peer has joined this epoch
+	NeedsCopy bool // the peer has lost data
+	Forced    bool // excluding the peer requires --force
 
 	Durable, Applied record.Seq
-	Hole             record.Seq    // a record that it needs to join and no server can send
-	Hangs            time.Duration // it makes nothing durable, or has not joined
-	NoRoster         time.Duration // it has not accepted the newest roster
+	Hole             record.Seq    // a record that the peer needs in order to join, and that no server can send
+	Hangs            time.Duration // how long the peer has fsynced no record, or has failed to join
+	NoRoster         time.Duration // how long the peer has failed to accept the newest roster
 	Space            Space
-	Least            int64 // spare bytes that it needs to be readmitted
-	Shed             bool  // records that it lacks were dropped to free space
+	Least            int64 // spare bytes that the peer needs to be readmitted to the in-sync set
+	Shed             bool  // records that the peer lacks were dropped to free space
 
-	// Its probation.
+	// The following fields describe the peer's probation, the test that it keeps up before it is in sync again. See
+	// probation.Account.
 	KeptOut, Stops, Unsteady bool
-	Probation                time.Duration // how long it must keep up
-	First                    record.Seq    // the number it must reach; 0: probation has not begun
+	Probation                time.Duration // how long the peer must keep up before it is readmitted
+	First                    record.Seq    // the record number that the peer must reach; 0: probation has not begun
 }
 
 // PeerState is a peer's stage of replication.
@@ -147,16 +149,16 @@ type PeerState uint8
 const (
 	Down    PeerState = 1 // no link, or silent for peer_timeout
 	Probe   PeerState = 2 // connected; the last common record is being determined
-	CatchUp PeerState = 3 // receives kept records
-	Live    PeerState = 4 // receives records as they are numbered
-	Resync  PeerState = 5 // its image is being copied
+	CatchUp PeerState = 3 // the peer receives older records from the journal
+	Live    PeerState = 4 // the peer receives each record as soon as it is numbered
+	Resync  PeerState = 5 // the peer's image is being overwritten with a current copy
 )
 
 func (s PeerState) String() string {
 	return [...]string{"", "down", "probe", "catch-up", "live", "resync"}[s]
 }
 
-// Answer returns the peer's greeting, or nil while a query is outstanding.
+// Answer returns the peer's status message, or nil while a request for a newer one is outstanding.
 func (p *Peer) Answer() *wire.StatusMessage {
 	if p.Asked {
 		return nil
@@ -194,8 +196,8 @@ func (f *Facts) Votes(ro *roster.Roster) (have, need int) {
 	return ro.Majority(list)
 }
 
-// dropped reports whether the newest roster excludes id. Writes may still wait for id until that roster is in
-// force.
+// dropped reports whether the newest roster excludes server id from the in-sync set. Writes may still wait for that
+// server until the roster is in force.
 func (f *Facts) dropped(id record.ServerID) bool { return !f.State.HasInSync(id) }
 
 // Keeper returns a peer that has the volume, or zero. It returns a witness only if it finds no copy.
@@ -229,8 +231,8 @@ func (f *Facts) foreign() record.ServerID {
 	return record.ServerID{}
 }
 
-// unheard returns the unreachable servers if this server lacks a majority, so that they may have elected a
-// master. With two voters it returns nil: the other cannot win an election alone.
+// unheard returns the unreachable servers if this server lacks a majority, because those servers may have elected a
+// master. With two voters it returns nil, because the other voter cannot win an election alone.
 func (f *Facts) unheard() []record.ServerID {
 	if have, need := f.Votes(&f.State.Roster); len(f.State.Voters()) < 3 || have >= need {
 		return nil

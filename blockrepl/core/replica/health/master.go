@@ -14,7 +14,7 @@ func (f *Facts) masterCondition() (Condition, []Reason, []Advice) {
 	if why, next := f.holeCondition(); next != nil {
 		return Suspended, []Reason{why}, next
 	}
-	if d := f.DiskHangs; d > 0 { // before the rest: no command takes effect while it lasts
+	if d := f.DiskHangs; d > 0 { // A hung disk goes before the other reasons, because no command takes effect while it hangs.
 		why, next := f.diskCondition(d)
 		if !f.Master.Serving {
 			why = append([]Reason{{Why: WhyBecoming}}, why...)
@@ -49,7 +49,7 @@ func (f *Facts) masterCondition() (Condition, []Reason, []Advice) {
 			return Degraded, []Reason{{Why: WhyWitnessDown, Servers: one(p.ID), Cause: &p.Reason}}, nil
 		case p.Role == roster.Async && p.State == Down:
 			return Degraded, []Reason{{Why: WhyAsyncDown, Servers: one(p.ID), Cause: &p.Reason}}, nil
-		case p.Role == roster.Copy && f.dropped(p.ID): // or is out already
+		case p.Role == roster.Copy && f.dropped(p.ID): // the copy is being excluded, or is already out of sync
 			why, next := f.outside(p)
 			return Degraded, why, next
 		}
@@ -61,7 +61,7 @@ func (f *Facts) masterCondition() (Condition, []Reason, []Advice) {
 func (f *Facts) beginningCondition() (Condition, []Reason, []Advice) {
 	next := f.stuck()
 	for i := range f.Peers {
-		p := &f.Peers[i] // in the set, even when only a pending change waits for it
+		p := &f.Peers[i] // Advise on the first in-sync server that is down, even if only a pending change waits for it.
 		if p.Waited && p.State == Down && !f.dropped(p.ID) {
 			next = f.backOrForget(p.ID)
 			break
@@ -87,7 +87,8 @@ func (f *Facts) stuck() []Advice {
 	return []Advice{f.startMore(nil)}
 }
 
-// cutOff replaces why with the root cause if this server is cut off from the majority.
+// cutOff returns the reasons in why, unless this server is cut off from the majority. Then it returns only WhyCutOff,
+// which is the root cause.
 func (f *Facts) cutOff(why ...Reason) []Reason {
 	if away := f.unheard(); len(away) > 0 {
 		return []Reason{{Why: WhyCutOff, Servers: away}}
@@ -95,8 +96,8 @@ func (f *Facts) cutOff(why ...Reason) []Reason {
 	return why
 }
 
-// startMore advises starting the given absent or stuck servers, or any further servers if ids is nil. A
-// server that is cut off cannot know whether the others run or which one leads, so it advises checking there.
+// startMore advises starting the given absent or stuck servers, or any further servers if ids is nil. If this server is
+// cut off, it cannot know whether the others run or which one leads, so startMore advises checking those servers first.
 func (f *Facts) startMore(ids []record.ServerID) Advice {
 	if away := f.unheard(); len(away) > 0 {
 		return Advice{Do: DoReach, Servers: away}
@@ -105,13 +106,13 @@ func (f *Facts) startMore(ids []record.ServerID) Advice {
 		return Advice{Do: DoStartMore}
 	}
 	off := slices.DeleteFunc(slices.Clone(ids), func(id record.ServerID) bool { p := f.Peer(id); return p != nil && p.Linked })
-	if len(off) == 0 { // they run
+	if len(off) == 0 { // all the servers are linked, so they are running but stuck
 		return Advice{Do: DoRestart, Servers: ids[:1]}
 	}
 	return Advice{Do: DoStart, Servers: off}
 }
 
-// backOrForget returns the advice for a server that blocks writes.
+// backOrForget returns the advice for a server that blocks writes: bring the server back, or exclude (forget) it.
 func (f *Facts) backOrForget(id record.ServerID) []Advice {
 	switch p := f.Peer(id); {
 	case p.Foreign:
@@ -122,11 +123,11 @@ func (f *Facts) backOrForget(id record.ServerID) []Advice {
 	return f.orForget(f.startMore(one(id)), id)
 }
 
-// orForget returns help, plus the alternative of excluding the server where that works too. It never offers
-// that while this server lacks a record that the peer may hold.
+// orForget returns help, plus the alternative of excluding (forgetting) server id where that works too. It never offers
+// the exclusion while this server lacks a record that the peer may hold.
 //
-// The advice never includes --force; the command's refusal asks for it. The flag asserts a fact that this
-// server cannot verify, and an operator who copied it blindly could create a second master.
+// The advice never includes --force; the command's refusal asks for it. The flag asserts a fact that this server cannot
+// verify, and an operator who copied it blindly could create a second master.
 func (f *Facts) orForget(help Advice, id record.ServerID) []Advice {
 	p := f.Peer(id)
 	if f.Role == wire.RoleMaster && max(f.Master.Hole, f.Master.Mending, p.Hole) > f.Applied {
@@ -161,7 +162,9 @@ func (f *Facts) candidateCondition() ([]Reason, []Advice) {
 	if !c.Asks {
 		return becoming(), nil // no promise has been requested yet
 	}
-	if id := f.foreign(); !id.IsZero() && len(c.Away) > 0 { // excluding any of them would create a second master
+	// A peer has a different volume. Do not advise excluding an absent server, because that would create a second
+	// master.
+	if id := f.foreign(); !id.IsZero() && len(c.Away) > 0 {
 		next := []Advice{{Do: DoFindSwapped, Servers: []record.ServerID{id, f.Self.ID}}}
 		if !slices.Contains(c.Away, id) {
 			next = append([]Advice{f.startMore(c.Away)}, next...)
@@ -171,7 +174,7 @@ func (f *Facts) candidateCondition() ([]Reason, []Advice) {
 	for _, id := range c.Away {
 		if p := f.Peer(id); p != nil && p.Promised {
 			forget := Advice{Do: DoForget, Servers: one(id), Resync: true}
-			if c.Have < c.Need { // it may have led on its earlier data, and no majority rules that out
+			if c.Have < c.Need { // Without a majority, nothing rules out that the peer was the master before it lost its data.
 				forget.Lost = id
 			}
 			return becoming(Because(WhyLostData, id)), []Advice{forget}
@@ -197,8 +200,9 @@ func (f *Facts) candidateCondition() ([]Reason, []Advice) {
 			[]Advice{f.startMore(nil), {Do: DoPromote, Off: f.down()}}
 	}
 	forget := Advice{Do: DoForget, Servers: c.Away[:1], Off: c.Away[:1]}
-	if p := f.Peer(c.Away[0]); p != nil && p.Linked && p.Failed { // it runs, and its copy may need this master to be rebuilt
-		// it may have led since, and cannot say so
+	// The peer runs but has failed, and its copy may need this master to be rebuilt. So it need not be powered off.
+	if p := f.Peer(c.Away[0]); p != nil && p.Linked && p.Failed {
+		// The failed peer may have been the master meanwhile and cannot report that, so its data must be gone for good.
 		forget.Off = nil
 		forget.Lost = p.ID
 	}

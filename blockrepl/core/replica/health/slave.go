@@ -52,7 +52,7 @@ func (f *Facts) slaveCondition() (Condition, []Reason, []Advice) {
 		if !p.Linked && p.Role != roster.Copy {
 			return Degraded, []Reason{{Why: WhyNoLink, Servers: one(p.ID)}}, nil
 		}
-		if !p.Linked { // the master probably has no link to it either
+		if !p.Linked { // The master probably has no link to this copy either, so writes may be blocked.
 			return Degraded, []Reason{{Why: WhyNoLink, Servers: one(p.ID)}, {Why: WhyMayBlock, Servers: one(f.Slave.Master)}}, []Advice{{Do: DoStatus, At: one(f.Slave.Master)}}
 		}
 	}
@@ -85,8 +85,9 @@ func (f *Facts) replaced(st *wire.State, id record.ServerID) bool {
 	return ok && p != nil && p.StatusMessage != nil && (p.StatusMessage.Incarnation != m.Incarnation || p.Emptied)
 }
 
-// masterless returns the condition of a slave without a master. If a peer holds a different volume it advises
-// no command: ours may be the wrong one, and clients would then be served its data.
+// masterless returns the reasons and advice for a slave without a master. If a peer holds a different volume,
+// masterless advises no command, because this server's volume may be the wrong one, and clients would then be served
+// its data.
 func (f *Facts) masterless() ([]Reason, []Advice) {
 	why, next := f.withoutMaster()
 	if id := f.foreign(); !id.IsZero() {
@@ -96,7 +97,8 @@ func (f *Facts) masterless() ([]Reason, []Advice) {
 	return why, next
 }
 
-// withoutMaster uses the newest state known to any connected server, because ours may predate our exclusion.
+// withoutMaster explains why this slave has no master, and advises the operator. It uses the newest state known to any
+// connected server, because this server may have been excluded without learning of it.
 func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 	st := f.Newest
 	p := f.Peer(st.Master())
@@ -117,15 +119,15 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 	} else if !p.Linked && (len(st.Voters()) < 3 || st.OnDegraded == roster.Continue) {
 		off = one(p.ID)
 	}
-	look := []Advice{{Do: DoStatus, At: one(p.ID)}} // it is running, and may be waiting for a peer
+	look := []Advice{{Do: DoStatus, At: one(p.ID)}} // A linked p is running, and its status may show that it waits for a peer.
 	help := look
 	promote := Advice{Do: DoPromote, Off: off}
 	switch lost := f.replaced(st, p.ID) || p.StatusMessage != nil && p.StatusMessage.Distrusted; {
 	case !p.Linked, lost && len(f.unheard()) > 0:
 		help = []Advice{f.startMore(one(p.ID))}
-	case lost: // it has lost data and needs a server like this one to lead
+	case lost: // p has lost data, so only a server like this one can lead
 		help = nil
-		if len(st.Voters()) < 3 { // its vote is lost too, so no majority shows that it has not continued alone
+		if len(st.Voters()) < 3 { // The vote of p is lost too, so no majority shows that p has not continued alone.
 			promote.Lost = p.ID
 		}
 	}
@@ -136,7 +138,7 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 	default:
 		why = append(why, Reason{Why: WhyTakeover})
 	}
-	if st.HasInSync(f.Self.ID) { // promote asks whether they are off
+	if st.HasInSync(f.Self.ID) { // The promote command itself asks the operator whether the absent servers are powered off.
 		return why, append(help, promote)
 	}
 	why = append(why, Reason{Why: WhyNotInSync})
@@ -156,7 +158,8 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 	return why, []Advice{{Do: DoStart, Servers: one(st.Master())}, highest}
 }
 
-// promoteSurvivor is promoteHighest. If a copy is blank, it names the others.
+// promoteSurvivor returns the advice promoteHighest. If a copy has been emptied, the advice names the remaining copies
+// as the candidates.
 func (f *Facts) promoteSurvivor(st *wire.State) Advice {
 	promote := promoteHighest
 	blank := false
@@ -175,7 +178,8 @@ func (f *Facts) promoteSurvivor(st *wire.State) Advice {
 	return promote
 }
 
-// leaderless explains why p does not lead this server. An unreachable p may still lead others.
+// leaderless explains why the expected master p does not lead this server. An unreachable p may still lead other
+// servers.
 func leaderless(p *Peer) Reason {
 	why := Because(WhyNotLeading, p.ID)
 	switch {

@@ -16,7 +16,7 @@ import (
 func (f *Facts) holeCondition() (Reason, []Advice) {
 	for i := range f.Peers {
 		p := &f.Peers[i]
-		hole := p.Hole // it cannot join
+		hole := p.Hole // a record without which p cannot join
 		if p.Follows && p.Durable < f.Master.Hole {
 			hole = f.Master.Hole
 		}
@@ -25,15 +25,15 @@ func (f *Facts) holeCondition() (Reason, []Advice) {
 		case hole > f.Applied:
 			return Reason{Why: WhyLacksRecord, Servers: one(p.ID), Seq: hole}, f.stopAndPromote(f.othersInSync(f.InForce))
 		case p.State != Down && f.Master.Mending > max(f.Applied, p.Durable):
-			// No peer may have the record. Excluding p would leave only this server, which can no longer
-			// apply records.
+			// It may be that no peer has the record. Advise waiting, because excluding p would leave only this server,
+			// which can no longer apply records.
 			return Reason{Why: WhyMending, Servers: one(p.ID), Seq: f.Master.Mending}, []Advice{{Do: DoWait}}
 		}
 	}
 	return Reason{}, nil
 }
 
-// stopAndPromote advises replacing this master.
+// stopAndPromote advises stopping this master, and then promoting one of others.
 func (f *Facts) stopAndPromote(others []record.ServerID) []Advice {
 	promote := PromoteAt(others...)
 	promote.Then = true
@@ -127,7 +127,7 @@ func (f *Facts) outside(p *Peer) (why []Reason, next []Advice) {
 	out := Reason{Why: WhyOutOfSync, Servers: id, Peer: p.State, Cause: &p.Reason}
 	takeBack := []Advice{{Do: DoTakeBack, Servers: id}}
 	switch {
-	case p.Space.Disk.Short(): // it may not even be able to join
+	case p.Space.Disk.Short(): // a full disk may even keep the peer from joining
 		out.Cause = nil
 		why = []Reason{out, f.noSpace(p.ID, &p.Space, p.Least)}
 	case !p.Joined, p.Reason.Why != "":

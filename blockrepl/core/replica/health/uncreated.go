@@ -9,8 +9,8 @@ import (
 
 // Conditions of a server that has never had the volume.
 
-// nonEmpty returns the advice for a blank server whose image holds data. It does not advise init while a peer
-// that may have the volume is away, since that would create a second one.
+// nonEmpty returns the advice for a blank server (one that never had the volume) whose image holds data. It does not
+// advise init while a peer that may have the volume is away, because init would then create a second volume.
 func (f *Facts) nonEmpty() ([]Reason, []Advice) {
 	if id := f.Keeper(); !id.IsZero() {
 		if why, next := f.onlyWitnessed(id); next != nil {
@@ -21,7 +21,7 @@ func (f *Facts) nonEmpty() ([]Reason, []Advice) {
 	var away []record.ServerID
 	for i := range f.Peers {
 		p := &f.Peers[i]
-		if p.StatusMessage == nil || p.StatusMessageOld { // it may have created the volume since that greeting
+		if p.StatusMessage == nil || p.StatusMessageOld { // The peer may have created the volume since its last status message.
 			away = append(away, p.ID)
 		}
 	}
@@ -66,7 +66,7 @@ func (f *Facts) uncreated() (Reason, []Advice) {
 	return Because(WhyAwaitsCreation, f.First), nil
 }
 
-// copyToCome returns the condition of a blank server when keeper already has the volume.
+// copyToCome returns the reason and advice for a server that never had the volume, when the peer keeper already has it.
 func (f *Facts) copyToCome(keeper record.ServerID) (Reason, []Advice) {
 	id := f.Newest.Master()
 	members := f.Newest.MemberIDs()

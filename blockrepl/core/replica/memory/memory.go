@@ -1,5 +1,5 @@
-// Package memory detects servers that return with less data than they once held (rule M10). Each server
-// remembers how far every peer's journal reached and includes that in its greetings. The package is pure.
+// Package memory detects servers that return with less data than they once held (rule M10). Each server remembers how
+// far every peer's journal reached and includes that in its status messages. The package is pure.
 package memory
 
 import (
@@ -13,11 +13,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// List holds the remembered positions of other servers. It is usually stored along with other batches.
+// List remembers how far the journal of each other server has reached. The list is usually stored as part of a journal
+// batch that is written anyway.
 type List struct {
 	Servers []wire.Memory // ascending by Server
-	dirty   int           // changes since it was last stored
-	at      time.Duration // when it was last stored in a batch of its own
+	dirty   int           // the number of changes since the list was last stored
+	at      time.Duration // when the list was last stored in a journal batch of its own
 }
 
 // ManyChanges is the number of changes after which the list is stored with the next batch.
@@ -48,7 +49,8 @@ func (l *List) Note(m wire.Memory) {
 // Changed reports whether at least n changes are unsaved.
 func (l *List) Changed(n int) bool { return l.dirty >= n }
 
-// Due reports, at most once per interval, that the list needs a batch of its own.
+// Due reports whether the list has unsaved changes that should get a journal batch of their own. It returns true at
+// most once in the interval every.
 func (l *List) Due(now, every time.Duration) bool {
 	if l.dirty == 0 || now-l.at < every {
 		return false
@@ -60,14 +62,14 @@ func (l *List) Due(now, every time.Duration) bool {
 // Dirty reports whether the list has changed since ToStore.
 func (l *List) Dirty() bool { return l.dirty != 0 }
 
-// ToStore copies the list for a Store.
+// ToStore returns a copy of the list for a journal batch (saved.Store), and marks the list as saved.
 func (l *List) ToStore() []wire.Memory {
 	l.dirty = 0
 	return slices.Clone(l.Servers)
 }
 
-// ToSend copies the list for a greeting. A volume that has moved often remembers more servers than a greeting can hold,
-// so the greeting then omits some that are no longer members.
+// ToSend copies the list for a status message. A volume that has moved often remembers more servers than the message
+// can hold, so ToSend then omits some servers that are no longer members.
 func (l *List) ToSend(r *roster.Roster) []wire.Memory {
 	excess := len(l.Servers) - wire.MaxServers
 	return slices.DeleteFunc(slices.Clone(l.Servers), func(m wire.Memory) bool {
@@ -82,8 +84,9 @@ func (l *List) ToSend(r *roster.Roster) []wire.Memory {
 	})
 }
 
-// Amnesia returns how greeting g contradicts known, or the zero Reason. in is the peer's entry in the in-sync
-// set, or zero if it has none.
+// Amnesia returns the evidence that a peer has lost data, or the zero Reason. It compares the peer's status message g
+// with known, which is what this server remembers of the peer. in is the peer's entry in the in-sync set, or zero if it
+// has none.
 func Amnesia(known *wire.Memory, in roster.Server, g *wire.StatusMessage) health.Reason {
 	switch {
 	case g.Distrusted:
@@ -112,7 +115,7 @@ type Own struct {
 	Resyncing bool
 }
 
-// Lost returns the evidence in a peer's greeting that this server has lost data, or the zero Reason.
+// Lost returns the evidence in the status message of peer by that this server has lost data, or the zero Reason.
 func (o *Own) Lost(by record.ServerID, g *wire.StatusMessage) health.Reason {
 	for _, m := range g.Memory {
 		switch {
@@ -125,12 +128,14 @@ func (o *Own) Lost(by record.ServerID, g *wire.StatusMessage) health.Reason {
 			return health.Fact(health.WhyAcceptedLater, by, m.Accepted(), m.Epoch, o.State.Number)
 		}
 	}
-	// We store each epoch that we lead before any peer learns of it. Promised proves nothing here: a
-	// candidate may be taking the epoch a second time.
+	// This server stores each epoch that it leads before any peer learns of it. So if a peer knows a later epoch of
+	// this server, data was lost here. Promised proves nothing, because a candidate may be taking the epoch a second
+	// time.
 	if own := g.State.Epoch; own.Server == o.Server.ID && o.Following.Less(own) {
 		return health.Fact(health.WhyLedLater, by, own, o.Following)
 	}
-	// Every in-sync server has promised or joined the roster's epoch.
+	// Every in-sync server has promised or joined the roster's epoch. If this server is in sync without such a promise,
+	// it has lost the promise.
 	if m, ok := g.State.Synced(o.Server.ID); ok && m == o.Server && o.Promised.Less(g.State.Epoch) {
 		return health.Fact(health.WhyNeverPromised, by, g.State.Epoch)
 	}
@@ -140,8 +145,9 @@ func (o *Own) Lost(by record.ServerID, g *wire.StatusMessage) health.Reason {
 	return health.Reason{}
 }
 
-// lacks reports whether the peer knows of commits that this server must have acknowledged and does not
-// hold: both count it in sync, and no loss that the operator accepted lies between.
+// lacks reports whether the peer knows of committed records that this server must have acknowledged, but does not hold.
+// That requires that both servers count this one as in sync, and that the operator has accepted no loss since the
+// peer's epoch.
 func (o *Own) lacks(g *wire.StatusMessage) bool {
 	if g.Committed <= o.Journal.Last || o.Resyncing || !g.State.HasInSync(o.Server.ID) {
 		return false
@@ -153,7 +159,8 @@ func (o *Own) lacks(g *wire.StatusMessage) bool {
 		return false // the peer is an old copy, and any losses accepted since are pruned from the epoch list
 	}
 	for i := range o.Journal.Epochs {
-		// If another server began an epoch without those records, that is not our loss.
+		// If another server began an epoch without the records that the peer calls committed, this server has not lost
+		// them.
 		h := &o.Journal.Epochs[i]
 		given := h.Loss || h.First.Seq <= g.Committed && h.Epoch.Server != o.Server.ID
 		if given && g.Following.Less(h.Epoch) {

@@ -16,8 +16,8 @@ const (
 	spanParts = 12
 	// recentParts is how many parts, including the current one, decide whether a server has become slow.
 	recentParts = 2
-	// stampsMax bounds the stamps for uncommitted records. Beyond it the last stamp absorbs new records, which
-	// slightly overstates their latency.
+	// stampsMax bounds the timestamps that a Meter keeps for uncommitted records. Beyond that bound new records share
+	// the last timestamp, which slightly overstates their latency.
 	stampsMax = 1024
 	// A server is slow once its mean latency has been at least slowLeast, and slowTimes that of the next
 	// slowest server, for all of slowFor. That rules out warm-up and single stalls. It stays slow until the
@@ -30,7 +30,7 @@ const (
 
 // Waits summarizes how long writes waited for one server in the last minute.
 type Waits struct {
-	Writes            uint64 // how many were measured
+	Writes            uint64 // the number of writes that were measured
 	Mean, Median, P99 time.Duration
 }
 
@@ -43,20 +43,20 @@ type Slow struct {
 
 // Meter measures write latency per server. The zero value is ready to use.
 type Meter struct {
-	stamps  []stamp    // for uncommitted records, ascending
+	stamps  []stamp    // when the uncommitted records were numbered, in ascending order
 	last    record.Seq // the last number covered by a stamp
 	servers []*serverWaits
 	looked  time.Duration
-	suspect record.ServerID // holds writes up; zero: none does
-	since   time.Duration   // when that was first seen
+	suspect record.ServerID // the server that currently delays writes; zero: none does
+	since   time.Duration   // when suspect was first seen to delay writes
 	Slow    Slow            // the last result of Look
 }
 
-// stamp timestamps the records after the previous stamp.
+// stamp is the time at which the master numbered a run of records: those after the previous stamp, through seq.
 type stamp struct {
 	seq record.Seq
-	n   uint64        // how many
-	at  time.Duration // when they were numbered
+	n   uint64        // the number of records in the run
+	at  time.Duration // when the records were numbered
 }
 
 type serverWaits struct {
@@ -64,9 +64,9 @@ type serverWaits struct {
 	parts [spanParts]waitsPart
 }
 
-// waitsPart is one part of the last minute.
+// waitsPart is a histogram of one server's write latencies during one part of the last minute.
 type waitsPart struct {
-	period  int64 // which one: time / (spanTime / spanParts)
+	period  int64 // the index of the period covered: time / (spanTime / spanParts)
 	n       uint64
 	sum     time.Duration
 	buckets [waitBuckets]uint64
@@ -85,7 +85,7 @@ func (k *Meter) Numbered(last, commit record.Seq, now time.Duration) {
 	}
 	n := uint64(last - k.last)
 	if k.last == 0 {
-		n = 1 // the epoch's first record
+		n = 1 // on the first call, count only the epoch's first record
 	}
 	k.last = last
 	if len(k.stamps) >= stampsMax {
@@ -103,7 +103,8 @@ func (k *Meter) find(seq record.Seq) (int, bool) {
 	})
 }
 
-// Acknowledged notes that an awaited server has made from+1..to durable.
+// Acknowledged adds the latencies of the records from+1..to to the statistics of server id, which has just fsynced
+// them. It is for servers that writes wait for.
 func (k *Meter) Acknowledged(id record.ServerID, from, to record.Seq, now time.Duration) {
 	i, _ := k.find(from + 1)
 	for ; i < len(k.stamps) && k.stamps[i].seq <= to; i++ {
@@ -159,10 +160,11 @@ func (k *Meter) slowest(servers []record.ServerID, now time.Duration) Slow {
 	return Slow{}
 }
 
-// Severe reports whether s makes a server slow if it lasts.
+// Severe reports whether the latency in s is high enough that the server will count as slow if it stays that high.
 func (s Slow) Severe() bool { return s.atLeast(slowLeast, slowTimes) }
 
-// atLeast reports whether s reaches both the absolute and the relative threshold.
+// atLeast reports whether the server's latency is at least wait, and exceeds that of the next slowest server by at
+// least the factor times.
 func (s Slow) atLeast(wait time.Duration, times float64) bool {
 	return s.Wait >= wait && float64(s.Wait) >= times*float64(s.Others)
 }
@@ -203,7 +205,7 @@ func (s *serverWaits) add(now time.Duration, wait time.Duration, n uint64) {
 	p.buckets[waitBucket(wait)] += n
 }
 
-// last summarizes the newest parts.
+// last summarizes the server's latencies in the given number of newest parts of the minute.
 func (s *serverWaits) last(parts int64, now time.Duration) Waits {
 	var all waitsPart
 	for i := range s.parts {

@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Standing is an out-of-sync server's stage on its way back.
+// Standing is the stage that an out-of-sync server has reached on its way back into the in-sync set.
 type Standing uint8
 
 // The standings.
@@ -25,53 +25,56 @@ const (
 // Account is the master's probation record of one peer. The zero value describes a peer that never left.
 type Account struct {
 	At      Standing
-	KeptOut bool // the operator excluded it while it was responsive
-	Stops   bool // it is stopping gracefully and is not readmitted on this link
+	KeptOut bool // the operator excluded the server while it was responsive
+	Stops   bool // the server is stopping gracefully, and is not readmitted on this link
 
 	since time.Duration // start of the probation
-	first record.Seq    // the master's last number at that time, which it must reach
-	timed record.Seq    // the record being timed; 0: it lacks none
-	given time.Duration // when timed was the last number
+	first record.Seq    // the master's last record when the probation began; the server must reach it
+	timed record.Seq    // the record whose acknowledgement is being timed; 0: the server lacks none
+	given time.Duration // when the timing of record timed began
 	late  time.Duration // total lateness during this probation
 
-	term  time.Duration // length of its next probation; 0: the minimum
-	taken time.Duration // when it was last readmitted; 0: never
+	term  time.Duration // length of the server's next probation; 0: the minimum
+	taken time.Duration // when the server was last readmitted to the in-sync set; 0: never
 }
 
 // Probation times, as fractions and multiples of peer_timeout.
 const (
-	// Parts: a server that lacks a record for longer than peer_timeout/Parts starts over, which bounds
-	// the delay that a readmission adds to writes.
+	// Parts limits how late a server on probation may be: if it lacks a record for longer than peer_timeout/Parts, its
+	// probation starts over. That bounds the delay that a readmission adds to writes.
 	Parts = 4
-	// nearFor: a server that has stayed near the end for this many timeouts, because clients write as fast as
-	// its disk, may lack a record for most of peer_timeout. Otherwise the volume would be a copy short for as
-	// long as the load lasts.
+	// nearFor relaxes the limit of Parts. A server that has stayed near the end of the journal for
+	// nearFor*peer_timeout, because clients write as fast as its disk, may lack a record for most of peer_timeout.
+	// Otherwise the volume would be a copy short for as long as the load lasts.
 	nearFor = 8
-	// Most bounds the length of a probation. Staying in sync for as long clears the penalty.
+	// Most bounds the length of a probation to Most*peer_timeout. A server that stays in sync for that long loses its
+	// penalty, the longer probation that it got for flapping.
 	Most = 64
-	// forgotten is the probation of a responsive server that the operator excluded.
+	// forgotten is the length of the probation, in multiples of peer_timeout, of a responsive server that the operator
+	// excluded.
 	forgotten = 32
 	// Any delay beyond peer_timeout/lateParts counts as lateness. A server excluded for being slow may be
 	// late for 1/lateShare of its probation.
 	lateParts, lateShare = 20, 64
 )
 
-// Seen is the master's current view of the server.
+// Seen is the master's current view of an out-of-sync server.
 type Seen struct {
 	Now, Timeout     time.Duration
-	Live             time.Duration // for how long it has been near the end
-	Answered         time.Duration // send time of the newest heartbeat it has answered
+	Live             time.Duration // how long the server has been near the end of the master's journal
+	Answered         time.Duration // send time of the newest heartbeat that the server has answered
 	Durable, Applied record.Seq
-	Last, Committed  record.Seq // of the master
+	Last, Committed  record.Seq // the master's last and last committed record numbers
 }
 
-// Lasts returns the waiting period of the next probation.
+// Lasts returns how long the server's next probation lasts.
 func (a *Account) Lasts(timeout time.Duration) time.Duration { return max(a.term, timeout/Parts) }
 
-// AwaitsBeat reports whether the probation needs a heartbeat that is later than the one sent at beat.
+// AwaitsBeat reports whether the master must send another heartbeat for the probation, because the one sent at the time
+// beat is no later than the probation's start.
 func (a *Account) AwaitsBeat(beat time.Duration) bool { return a.At == OnProbation && beat <= a.since }
 
-// First returns the number that the server must reach, or 0 before probation begins.
+// First returns the record number that the server must reach to pass its probation, or 0 before the probation begins.
 func (a *Account) First() record.Seq {
 	if a.At == Behind {
 		return 0
@@ -82,7 +85,8 @@ func (a *Account) First() record.Seq {
 // Unsteady reports whether the server has been flapping.
 func (a *Account) Unsteady(timeout time.Duration) bool { return a.term >= timeout }
 
-// Left records that the server left the in-sync set or failed while writes waited for it.
+// Left records that the server left the in-sync set, or failed while writes waited for it. If the server was readmitted
+// only recently, its next probation is four times as long.
 func (a *Account) Left(now, timeout time.Duration) {
 	a.At = Behind
 	if a.Stops {
@@ -102,16 +106,17 @@ func (a *Account) KeepOut(now, timeout time.Duration) {
 	a.term = max(a.term, forgotten*timeout)
 }
 
-// Forgive clears the penalty, so that the server returns as soon as it keeps up.
+// Forgive resets the server's probation to the minimum, so that the server is readmitted as soon as it keeps up.
 func (a *Account) Forgive() {
 	a.KeptOut = false
 	a.term = 0
 }
 
-// Taken records that the server's readmission was proposed. It may leave again before that is in force.
+// Taken records that the master has proposed to readmit the server to the in-sync set. The server may leave again
+// before that roster is in force.
 func (a *Account) Taken(now time.Duration) { a.taken = now }
 
-// Returned records that the server is in sync.
+// Returned records that the server is in sync again. It clears the account, but keeps the length of the next probation.
 func (a *Account) Returned(now time.Duration) { *a = Account{taken: now, term: a.term} }
 
 // Try starts, restarts or ends the probation of an out-of-sync server. fit means that it has a live link and
@@ -134,7 +139,7 @@ func (a *Account) Try(s *Seen, fit bool) (failed bool) {
 	}
 	most := s.Timeout / Parts
 	if !a.KeptOut && (s.Live > nearFor*s.Timeout || a.At == Awaited && a.term == 0) {
-		most = s.Timeout - most // a write waits for it no longer than for one in sync
+		most = s.Timeout - most // a write still waits no longer for this server than for one in sync
 	}
 	if a.timed != 0 && s.Now-a.given > most || a.KeptOut && a.late > a.term/lateShare {
 		failed = a.At == Awaited
@@ -156,7 +161,8 @@ func (a *Account) begin(s *Seen) {
 	a.late = 0
 }
 
-// Lags adds the delay of an acknowledgement or heartbeat reply to the server's lateness.
+// Lags adds to the server's total lateness the part of d that exceeds timeout/lateParts. d is the delay of an
+// acknowledgement or of a heartbeat's reply.
 func (a *Account) Lags(d, timeout time.Duration) { a.late += max(0, d-timeout/lateParts) }
 
 // Passed reports whether writes may wait for a server on probation. It must have answered a heartbeat sent

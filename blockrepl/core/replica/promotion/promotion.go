@@ -13,23 +13,23 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Report is the verdict shown to the operator.
+// Report tells the operator whether a promotion is allowed, why, and which records it puts at risk.
 type Report struct {
 	Graceful bool
 	Already  bool // this server was already the master; nothing changes
 	Allowed  bool
-	Split    bool   // refused: a side of a split brain is to be chosen first
-	Needs    string // the flag without which it is refused
+	Split    bool   // the promotion is refused until the operator chooses a side of a split brain
+	Needs    string // the flag without which the promotion is refused
 	Why      []health.Reason
 	Next     []health.Advice // alternatives for the operator
 	Servers  []Line
 	// MissingFirst..MissingLast are the records known to be at risk, or zero.
 	MissingFirst, MissingLast record.Seq
-	// Shared is the newest record that every side has. All writes at risk are newer. It is zero if this server cannot
-	// vouch for any record.
+	// Shared is the newest record that this server and all others have in common. All writes at risk are newer. Shared
+	// is zero if this server cannot vouch for any record.
 	Shared record.Seq
 	// SilentFor is how long the old master has been silent.
-	SilentFor int64 // ns
+	SilentFor int64 // in nanoseconds
 	// Epoch and InSync describe the new mastership, or the existing one if Already is set. Otherwise they are
 	// zero.
 	Epoch  record.Epoch
@@ -51,28 +51,29 @@ type Case struct {
 	*health.Facts
 	OldMasterDead, AcceptLoss bool // the operator's assertions
 
-	Side  *epochs.Side // this server's
-	Known record.Seq   // the highest number it has seen
-	Vow   record.Epoch // the epoch to whose master it has vowed not to be promoted
+	Side  *epochs.Side // this server's roster, epoch list and commit number
+	Known record.Seq   // the highest record number that this server has seen
+	Vow   record.Epoch // the epoch whose master has this server's vow (promise) not to be promoted
 	Leads bool         // a peer still receives the master's heartbeats, even if this server does not
 
-	// Led: this server was the master when the survey began. HandsTo is its successor in a handover, and Ends
-	// means that its epoch is fenced.
+	// Led is set if this server was the master when it began to poll its peers. HandsTo is its successor in a handover,
+	// and Ends means that its epoch is fenced.
 	Led     bool
 	HandsTo record.ServerID
 	Ends    bool
 }
 
-// Tally summarizes the replies to a survey.
+// Tally summarizes the peers' replies to the poll that precedes a promotion.
 type Tally struct {
-	Base       wire.State          // the newest state
-	Have, Need int                 // votes under Base
+	Base       wire.State          // the newest state that this server or any peer has
+	Have, Need int                 // votes available and needed, counted among the voters of Base
 	silent     bool                // an in-sync server of Base did not reply
 	master     *wire.StatusMessage // the reply of Base's master, if it still leads
 	other      record.ServerID     // a peer that replied from the other side of a split brain
 }
 
-// Elect reports whether the servers that replied can elect id, so that no fork is needed.
+// Elect reports whether the servers that replied can elect server id, so that it need not be forced to lead alone (a
+// fork).
 func (h *Tally) Elect(id record.ServerID) bool { return h.Have >= h.Need && h.Base.HasInSync(id) }
 
 // Tally combines this server's state with the peers' replies.
@@ -85,7 +86,7 @@ func (c *Case) Tally() *Tally {
 		if g := p.Answer(); g != nil && !g.UUID.IsZero() {
 			voters = append(voters, p.Server)
 		}
-		g := p.StatusMessage // an earlier greeting still proves that its roster exists
+		g := p.StatusMessage // even an outdated status message proves that its roster exists
 		if g == nil {
 			continue
 		}
@@ -93,10 +94,10 @@ func (c *Case) Tally() *Tally {
 			newest = epochs.SideOf(p.ID, g)
 			h.Base = g.State
 		} else if g.Following == h.Base.Epoch && newest.Following != h.Base.Epoch {
-			newest = epochs.SideOf(p.ID, g) // its journal is of that epoch, not only its roster
+			newest = epochs.SideOf(p.ID, g) // prefer a peer whose journal has reached that epoch, and not only its roster
 		}
 	}
-	for i := range c.Peers { // a member that missed the creation votes before it has the volume (rule M1)
+	for i := range c.Peers { // A member that missed the volume's creation votes even before it has the volume (rule M1).
 		p := &c.Peers[i]
 		if p.Answer() != nil && p.Newcomer && !h.Base.HasInSync(p.ID) && slices.Contains(h.Base.Voters(), p.Server) {
 			voters = append(voters, p.Server)
@@ -126,7 +127,7 @@ func (c *Case) Judge() (*Report, *Tally) {
 	self := c.Side
 	rep := &Report{Servers: []Line{{c.Self.ID, true, c.Role, c.Last, self.Following, h.Base.HasInSync(c.Self.ID)}}}
 	known := c.Known
-	// the range that peers hold and we lack or hold differently
+	// The records same+1..end are at risk: peers hold them, and this server lacks them or holds different ones.
 	same := c.Last
 	end := record.Seq(0)
 	for i := range c.Peers {
@@ -158,7 +159,7 @@ func (c *Case) Judge() (*Report, *Tally) {
 	}
 	c.verdict(rep, h)
 	if c.Led {
-		return rep, h // it loses nothing by continuing
+		return rep, h // a master loses no record by continuing to lead
 	}
 	if rep.Needs == "" {
 		same, end = c.Last, 0 // the rules guarantee that the diverged records were never committed
@@ -167,7 +168,8 @@ func (c *Case) Judge() (*Report, *Tally) {
 		end = max(end, known)
 	}
 	if c.DistrustReason == "" {
-		// A master that was cut off has gone on numbering records, so the uncommitted ones may be newer than the loss.
+		// Shared stops at the commit number, because a master that was cut off has gone on numbering records. Its
+		// uncommitted records may be newer than the writes that are lost.
 		rep.Shared = min(same, c.Side.Committed)
 	}
 	if end > same {
@@ -190,7 +192,7 @@ func (c *Case) verdict(rep *Report, h *Tally) {
 		rep.Needs = "accept-loss"
 		rep.Why = why
 	}
-	// Accepting loss does not assert that the master is dead.
+	// --accept-loss does not replace --old-master-dead, because it does not assert that the master is dead.
 	ifDead := func(why ...health.Reason) {
 		rep.Allowed = c.OldMasterDead
 		rep.Needs = "old-master-dead"
@@ -214,16 +216,19 @@ func (c *Case) verdict(rep *Report, h *Tally) {
 		c.standing(rep, h)
 	case c.Resyncing:
 		no(health.Because(health.WhyResyncing))
-	case c.DistrustReason != "" && c.Hole > c.Applied: // it would lead, and never serve
+	// Refuse, because this server would become the master but could never apply the missing record and serve.
+	case c.DistrustReason != "" && c.Hole > c.Applied:
 		no(health.Reason{Why: health.WhyNotApplied, Seq: c.Hole})
 	case c.DistrustReason != "":
 		ifLost(health.Reason{Why: health.WhyNotBelieved, Text: c.DistrustReason})
 	case !h.other.IsZero() && (h.master == nil || !base.HasInSync(c.Self.ID)):
-		// This server may have seen neither side's epoch, and so know of no split itself.
+		// The peers are in a split brain. This server may have seen neither side's epoch, and so may not have noticed
+		// the split itself.
 		ifLost(health.Because(health.WhyParted, base.Epoch.Server, h.other))
 		rep.Next = health.Resolve(base.Master(), h.other)
 	case !base.HasInSync(c.Self.ID) && leads:
-		// Accepting loss does not remove the live master, and this server would become a second one.
+		// Refuse even with --accept-loss, because the live master would remain, and this server would become a second
+		// master.
 		no(health.Because(health.WhyNotInSync), health.Because(health.WhyStopFirst, master))
 	case !base.HasInSync(c.Self.ID):
 		ifLost(health.Because(health.WhyNotInSync), health.Because(health.WhyInSync, roster.IDs(base.InSync)...))
@@ -249,8 +254,8 @@ func (c *Case) verdict(rep *Report, h *Tally) {
 	}
 }
 
-// standing judges a Promote on the current master. It succeeds only if the master serves, will remain the
-// master and has no blocked writes. Otherwise success would hide a problem that needs action.
+// standing judges a promotion of the server that is already the master. The promotion succeeds only if the master
+// serves, will remain the master and has no blocked writes. Otherwise success would hide a problem that needs action.
 func (c *Case) standing(rep *Report, h *Tally) {
 	rep.Allowed = false
 	if c.Role != wire.RoleMaster {

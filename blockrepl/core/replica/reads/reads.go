@@ -8,13 +8,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Queue holds reads by their ids. Its zero value is empty.
+// Queue holds the ids of waiting reads. A slave asks the master for its commit number once for a batch of reads, called
+// a round. The zero value is an empty queue.
 type Queue struct {
-	round   uint64   // the newest
+	round   uint64   // the id of the newest round
 	asked   []uint64 // reads of the round that was sent to the master
 	at      time.Duration
 	next    []uint64 // reads that wait for the next round
-	granted []grant  // ascending by commit: may read when it is applied
+	granted []grant  // reads that have a commit number and wait until it is applied; ascending
 }
 
 type grant struct {
@@ -25,10 +26,10 @@ type grant struct {
 // Add queues a read for the next round.
 func (q *Queue) Add(id uint64) { q.next = append(q.next, id) }
 
-// Wait reports whether reads wait for the next round.
+// Wait reports whether any read is waiting for the next request to the master.
 func (q *Queue) Wait() bool { return len(q.next) > 0 }
 
-// Asked returns the outstanding round, or 0.
+// Asked returns the id of the round that the master has not answered yet, or 0.
 func (q *Queue) Asked() uint64 {
 	if len(q.asked) == 0 {
 		return 0
@@ -36,7 +37,8 @@ func (q *Queue) Asked() uint64 {
 	return q.round
 }
 
-// Ask starts a round with all queued reads.
+// Ask moves all queued reads into a new round, for which the caller asks the master for its commit number. It returns
+// the round's id.
 func (q *Queue) Ask(now time.Duration) (round uint64) {
 	q.round++
 	q.asked = q.next
@@ -45,19 +47,21 @@ func (q *Queue) Ask(now time.Duration) (round uint64) {
 	return q.round
 }
 
-// Answer makes the outstanding round's reads wait for commit to be applied.
+// Answer records the master's answer to the outstanding round. The round's reads then wait until the image has reached
+// record commit.
 func (q *Queue) Answer(commit record.Seq) {
 	q.granted = append(q.granted, grant{commit, q.asked})
 	q.asked = nil
 }
 
-// Grant makes all queued reads wait for commit to be applied. A master uses it instead of a round.
+// Grant makes all queued reads wait until the image has reached record commit. A master calls it instead of Ask,
+// because it knows the commit number itself.
 func (q *Queue) Grant(commit record.Seq) {
 	q.granted = append(q.granted, grant{commit, q.next})
 	q.next = nil
 }
 
-// Apply removes and returns the reads that may proceed.
+// Apply removes and returns the reads that may proceed now that the image has reached record applied.
 func (q *Queue) Apply(applied record.Seq) (list []uint64) {
 	for len(q.granted) > 0 && q.granted[0].commit <= applied {
 		list = append(list, q.granted[0].reads...)
@@ -66,22 +70,22 @@ func (q *Queue) Apply(applied record.Seq) (list []uint64) {
 	return list
 }
 
-// Lost requeues the reads of the outstanding round.
+// Lost gives up on the master's answer to the outstanding round, and queues the round's reads for the next one.
 func (q *Queue) Lost() {
 	q.next = append(q.asked, q.next...)
 	q.asked = nil
 	q.round++
 }
 
-// Late calls Lost if the round has been outstanding for most or longer.
+// Late requeues the outstanding round's reads if the master has not answered within the duration most.
 func (q *Queue) Late(now, most time.Duration) {
 	if len(q.asked) > 0 && now-q.at >= most {
 		q.Lost()
 	}
 }
 
-// Restart requeues all reads, including granted ones. The next master may abandon their commit number, and
-// they would block all later reads.
+// Restart requeues all reads, even those that already have a commit number. The next master may never reach that
+// number, and those reads would then block all later ones.
 func (q *Queue) Restart() {
 	for _, g := range q.granted {
 		q.next = append(q.next, g.reads...)

@@ -15,18 +15,18 @@ import (
 // Start is the state loaded at startup. The zero value describes a server that never had the volume.
 type Start struct {
 	Hard      Hard
-	First     record.Seq // lowest number kept; Last.Seq+1 when none is
+	First     record.Seq // the oldest record that the journal keeps; Last.Seq+1 if it keeps none
 	Last      record.Pos // the journal's end
 	ClientMap writers.ClientMap
 	Memory    []wire.Memory
-	// Marks are the kept records above ClientMap.AsOf that change the table: kinds
-	// mark and resize, ascending.
+	// Marks are the journal's records above ClientMap.AsOf that change the client map, in ascending order. They are
+	// marks (control records) and resizes.
 	Marks []*record.Record
-	// Missed lists the unreadable records above ClientMap.AsOf, ascending. Their effect on the table is reported
-	// when they are applied.
+	// Missed lists the unreadable records above ClientMap.AsOf, in ascending order. Their effect on the client map is
+	// reported when they are applied.
 	Missed []record.Seq
-	// Sums are the header sums of the last records, the newest last: Sums[len-1]
-	// is Last.Sum. At least those above Hard.Checkpoint, as far as kept.
+	// Sums are the header checksums of the last records, and end with Last.Sum. They cover at least the records above
+	// Hard.Checkpoint that the journal still keeps.
 	Sums []uint64
 	// DistrustReason is the evidence from this server's high-water file that its journal once held more, or "".
 	DistrustReason string
@@ -41,16 +41,17 @@ type Start struct {
 	Image wire.ImageSpace
 }
 
-// Store is one atomic journal batch: first Cut, then Reset, then the Records, with
-// the metadata that is not nil.
+// Store is one atomic journal batch. The journal first truncates to Cut, then performs Reset, then appends Records, and
+// writes those of the other fields that are not nil.
 type Store struct {
-	ID        uint64 // ascending by one
+	ID        uint64 // each batch has the previous batch's ID plus one
 	Cut       *record.Pos
 	Reset     *record.Pos // drop all records and restart the journal after this position
 	Records   []*record.Record
 	Hard      *Hard
 	ClientMap *writers.ClientMap
-	// Memory is the whole list when it changed enough to be written.
+	// Memory is the complete list of the peers' remembered positions. It is set only if the list has changed enough to
+	// be written.
 	Memory []wire.Memory
 	// Accepts is set if the operator has declared a distrusted image to be the volume, whatever it holds.
 	Accepts bool
@@ -71,12 +72,12 @@ type Hard struct {
 	// Life is a random value drawn when this server finds that it lost acknowledged records or promises. It
 	// changes the server's Incarnation.
 	Life uint64 `json:",omitempty"`
-	// Checkpoint: the image is fsynced with everything through this.
-	// Invariant: Checkpoint <= applied <= committed.
+	// Checkpoint is the record number through which the image is fsynced. Invariant: Checkpoint <= applied <=
+	// committed.
 	Checkpoint record.Seq
 	Resync     *Resync
-	// Match is the last number shared with the master when this server joined. The journal held at least that
-	// much.
+	// Match is the last record that this server had in common with the master when it joined. The journal reached at
+	// least that far.
 	Match record.Seq
 	// Vow is the epoch in which this server stopped gracefully, or zero. That epoch's master may serve reads
 	// without this server's lease (Leaving.Vow).
@@ -85,18 +86,18 @@ type Hard struct {
 	// Lease bounds the length of any unexpired lease that this server has granted; 0: none. After a restart
 	// it waits this long before a promotion.
 	Lease time.Duration `json:",omitempty"`
-	// Image holds samples of the image at Checkpoint. The shell compares them at startup to detect a swapped
-	// image.
+	// Image holds checksums of some image blocks as of Checkpoint. Package volume compares them at startup to detect a
+	// swapped image.
 	Image []Sample
 	// DistrustReason explains why this server is distrusted, or is "". It is persisted so that a second restart does
 	// not hide the loss.
 	DistrustReason string `json:"Forgot"`
 	// KeptOut lists the responsive servers that the operator excluded, from the newest members record, so
 	// that the next master does not readmit them at once.
-	KeptOut []record.ServerID `json:"Held,omitempty"` // the key predates the field name
+	KeptOut []record.ServerID `json:"Held,omitempty"` // the JSON key is the field's older name
 }
 
-// Sample is the checksum of one image block, computed and compared by the shell.
+// Sample is the checksum of one image block. Package volume computes and compares the samples.
 type Sample struct {
 	Off, Len int64 // bytes
 	Sum      uint64
@@ -104,11 +105,11 @@ type Sample struct {
 	Stamp uint64 `json:",omitempty"`
 }
 
-// Resync marks the image as inconsistent until everything through Target is applied.
+// Resync is the saved progress of a resync. The image is inconsistent until all records through Target are applied.
 type Resync struct {
-	Base   record.Seq // S0: the journal starts after it; 0 if the resync is only due
-	Target record.Seq // S1; zero until the last extent was read
-	Offset int64      // extents below are copied and fsynced
+	Base   record.Seq // S0: the journal restarts after this record; 0 if the resync has not begun
+	Target record.Seq // S1: the record that makes the image consistent; 0 until the last extent was read
+	Offset int64      // the image is copied and fsynced below this byte offset
 	// High is the highest number applied at the master when any extent so far was read.
 	// Invariant: Base <= High, and Target is 0 or High.
 	High record.Seq
@@ -116,21 +117,23 @@ type Resync struct {
 	Known *Known `json:",omitempty"`
 }
 
-// Known says that the image differs from the master's only in the blocks that have changed after record Seq. It is
-// never modified.
+// Known is the known state of a returning copy: its image differs from the master's only in the blocks that have
+// changed after record Seq. A Known is never modified.
 type Known struct {
 	Seq record.Seq
 	// Last is the last record that the old journal shared with the master according to their epochs, or zero.
 	Last record.Pos
-	// Image holds the samples at Seq, until the copy is complete.
+	// Image holds the image's sample checksums as of record Seq, until the copy is complete.
 	Image []Sample `json:",omitempty"`
-	// Copied is how far an earlier attempt has come. Most blocks below it are right already.
+	// Copied is the byte offset that an earlier attempt at the resync has reached. Most blocks below it are right
+	// already.
 	Copied int64 `json:",omitempty"`
-	// Reopened means that the server has started during the copy, when it could not check the samples.
+	// Reopened means that the server was restarted during the copy, and could not check the image's samples then.
 	Reopened bool `json:",omitempty"`
 }
 
-// After returns a copy of k for the attempt after one that has come to offset. k may be nil.
+// After returns a copy of k for the next attempt at a resync, given that the last attempt reached offset. It returns
+// nil if k is nil.
 func (k *Known) After(offset int64) *Known {
 	if k == nil {
 		return nil
@@ -151,7 +154,7 @@ func (h *Hard) Clone() *Hard {
 	return &c
 }
 
-// Incarnation combines the data directory's incarnation i with Life.
+// Incarnation returns the server's incarnation for this volume: the data directory's incarnation i, mixed with Life.
 func (h *Hard) Incarnation(i record.Incarnation) record.Incarnation {
 	for k := range 8 {
 		i[8+k] ^= byte(h.Life >> (8 * k))

@@ -7,18 +7,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Bytes estimates the size of the records above a number, to within step records or stepBytes. It never
-// underestimates, except below its first sample.
+// Bytes estimates the total size of the records above a given record number, to within step records or stepBytes. It
+// never underestimates, except below its first sample.
 type Bytes struct {
 	total   int64
 	samples []sample // ascending by seq
 	n       int      // records since the last sample
-	bytes   int64    // and their bytes
+	bytes   int64    // the size of the records since the last sample
 }
 
 type sample struct {
 	seq   record.Seq
-	total int64 // bytes through seq
+	total int64 // the total size of the records through seq
 }
 
 // A sample is taken after step records or stepBytes bytes, whichever comes first.
@@ -32,7 +32,8 @@ func (k *Bytes) Reset(seq record.Seq) {
 	*k = Bytes{samples: []sample{{seq: seq}}}
 }
 
-// Found adds the records found at startup as a single sample.
+// Found counts the records that the journal held at startup, which end at last and take bytes in all, as a single
+// sample.
 func (k *Bytes) Found(last record.Seq, bytes int64) {
 	if bytes > 0 {
 		k.total = bytes
@@ -61,10 +62,12 @@ func (k *Bytes) at(seq record.Seq) int {
 	return max(i, 0)
 }
 
-// Above returns the bytes above seq, overestimating by at most one step.
+// Above returns the size of the records above seq, in bytes. It overestimates by at most the distance between two
+// samples.
 func (k *Bytes) Above(seq record.Seq) int64 { return k.total - k.samples[k.at(seq)].total }
 
-// Below returns the highest sampled number with at least budget bytes above it, or zero if there is none.
+// Below returns the highest sampled record number above which the records take at least budget bytes, or zero if there
+// is none.
 func (k *Bytes) Below(budget int64) record.Seq {
 	i, found := slices.BinarySearchFunc(k.samples, k.total-budget, func(s sample, q int64) int { return cmp.Compare(s.total, q) })
 	if !found {
@@ -79,10 +82,11 @@ func (k *Bytes) Below(budget int64) record.Seq {
 // First returns the number above which sizes are known.
 func (k *Bytes) First() record.Seq { return k.samples[0].seq }
 
-// Trim drops the samples below seq. It does not copy, since there may be millions.
+// Trim drops the samples below record seq. It reslices instead of copying, because there may be millions of samples.
 func (k *Bytes) Trim(seq record.Seq) { k.samples = k.samples[k.at(seq):] }
 
-// Cut drops the records above last. A step that is cut in the middle still counts in full.
+// Cut forgets the records above last, after the journal was truncated there. If last lies between two samples, all
+// bytes up to the later sample still count.
 func (k *Bytes) Cut(last record.Seq) {
 	n := len(k.samples)
 	for n > 1 && k.samples[n-1].seq > last {

@@ -2,13 +2,13 @@ package tail
 
 import "github.com/blockrepl/blockrepl/journal/record"
 
-// RecentMax is the minimum number of recent extents that a master remembers. A trim whose zero check is older
-// than those gets a record.
+// RecentMax is the minimum number of recently changed extents that a master remembers. A trim of a range that already
+// reads as zeroes needs no record, but it gets one if the range was checked before the oldest remembered change.
 const RecentMax = 256
 
 // Recent holds the extents of the newest records that change the image.
 type Recent struct {
-	Since record.Seq // every such record above it is known
+	Since record.Seq // list has every record above this number that changes the image
 	list  []changed  // ascending by seq, at most 2*RecentMax
 }
 
@@ -29,7 +29,7 @@ func (c *Recent) Add(rec *record.Record) {
 	c.list = append(c.list, changed{rec.Seq, rec.Extent()})
 }
 
-// Spare reports whether x is certainly untouched by the records above seq.
+// Spare reports whether it is certain that no record above seq has changed extent x.
 func (c *Recent) Spare(x record.Extent, seq record.Seq) bool {
 	for i := len(c.list) - 1; i >= 0 && c.list[i].seq > seq; i-- {
 		if c.list[i].Overlaps(x) {

@@ -5,8 +5,8 @@ package tail
 import "github.com/blockrepl/blockrepl/journal/record"
 
 const (
-	// SumsMax is how many header sums of recent records are kept in memory (512 KiB), for
-	// positions of acknowledgements under way; older ones are looked up in the journal.
+	// SumsMax is how many header checksums of recent records are kept in memory (512 KiB), to check the positions in
+	// acknowledgements that are under way. Older checksums are looked up in the journal.
 	SumsMax = 1 << 16
 	// sumsMin is the ring's initial size.
 	sumsMin = 1 << 10
@@ -39,7 +39,8 @@ func NewSums(last record.Pos, newest []uint64) Sums {
 	return s
 }
 
-// Push adds the next record's sum. Sums from number need onward are never evicted.
+// Push adds the next record's checksum. The ring grows rather than evict the checksum of record need or of a later
+// record.
 func (s *Sums) Push(sum uint64, need record.Seq) {
 	if s.count == len(s.ring) && (s.count < SumsMax || s.first >= need) {
 		s.grow()
@@ -52,7 +53,7 @@ func (s *Sums) Push(sum uint64, need record.Seq) {
 	s.count++
 }
 
-// grow doubles the ring: most volumes need only a little of it.
+// grow doubles the size of the ring. The ring starts small, because most volumes need only a few entries.
 func (s *Sums) grow() {
 	bigger := make([]uint64, max(sumsMin, 2*len(s.ring)))
 	for i := range s.count {
@@ -73,7 +74,7 @@ func (s *Sums) At(seq record.Seq) (uint64, bool) {
 	return s.ring[uint64(seq)%uint64(len(s.ring))], true
 }
 
-// Cut forgets the numbers above last.
+// Cut forgets the checksums of the records above last.
 func (s *Sums) Cut(last record.Pos) {
 	if last.Seq < s.first {
 		*s = NewSums(last, nil)

@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	// recordsMax bounds the early records that are held back; further ones are
-	// dropped and come again by a Request.
+	// recordsMax bounds the out-of-order records that a Window holds. Further records are dropped, and the slave
+	// requests them again.
 	recordsMax = 4096
-	// bytesMax bounds their bytes, likewise.
+	// bytesMax bounds the total size of the records that a Window holds. Further records are dropped too.
 	bytesMax = 64 << 20
 )
 
@@ -33,7 +33,8 @@ func (w *Window) Clear() {
 	w.bytes = 0
 }
 
-// Keep keeps an early record.
+// Keep stores a record that has arrived before its predecessors. If the window is then too large, Keep drops the
+// records with the highest numbers.
 func (w *Window) Keep(rec *record.Record) {
 	i, found := slices.BinarySearchFunc(w.early, rec.Seq, func(a *record.Record, s record.Seq) int { return cmp.Compare(a.Seq, s) })
 	if found {

@@ -1,6 +1,6 @@
-// Package writers tracks which clients may write to a volume. The table of attachments is a function of the
-// log, so all servers have the same table at the same number. An attachment's generation is the number of the
-// record that created it.
+// Package writers tracks which clients may write to a volume. The client map lists the attachments, each of which is
+// one client's connections to one server. The map is derived from the log, so all servers have the same map at the same
+// record number. An attachment's generation is the number of the record that created it.
 package writers
 
 import (
@@ -14,13 +14,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Bounds.
+// Bounds of the client map.
 const (
-	// entriesMax bounds the table. Beyond it the oldest detached identities are evicted and their in-flight
-	// changes discarded.
+	// entriesMax bounds the entries of the client map. Beyond it the oldest detached identities are evicted and their
+	// in-flight changes discarded.
 	entriesMax = 4096
-	// bytesMax bounds the table's JSON size in the same way, so that it fits in one journal value. It allows
-	// 4096 names of 128 letters.
+	// bytesMax bounds the client map's size as JSON, so that the map fits in one journal value. It is enforced like
+	// entriesMax, and allows 4096 names of 128 letters.
 	bytesMax = 1<<20 - 64
 	// entryBytes bounds the encoded size of an entry without its identity, and escapeBytes that of one
 	// identity byte.
@@ -30,13 +30,13 @@ const (
 	identityMax = 256
 )
 
-// ClientMap holds the attachments and the volume's size as of one number.
+// ClientMap holds a volume's attached clients and its size, as of record number AsOf.
 type ClientMap struct {
 	AsOf     record.Seq
 	Size     int64     // bytes
 	Entries  []Entry   // ascending by Identity
 	Rollback *Rollback `json:"Back,omitempty"` // nil: no rollback is in progress
-	Standby  *Standby  `json:",omitempty"`     // nil unless a mark has set it
+	Standby  *Standby  `json:",omitempty"`     // nil unless a mark (control record) has set a standby state
 	Fills    *Fills    `json:",omitempty"`
 	bytes    int       // size of Entries; 0: not counted yet
 }
@@ -46,12 +46,13 @@ type ClientMap struct {
 type Rollback struct {
 	Name string     // the snapshot taken at the start of the rollback
 	To   record.Seq // the number whose state is being restored
-	// Mixed: an earlier rollback, a load or a DirtyInterval was unfinished, so the snapshot is inconsistent too.
+	// Mixed is set if the snapshot Name is inconsistent too, because the rollback began during an unfinished rollback,
+	// load (see FillLoad) or DirtyInterval.
 	Mixed      bool `json:",omitempty"`
-	AcceptLoss bool `json:",omitempty"` // as in Snapshot
+	AcceptLoss bool `json:",omitempty"` // see Snapshot.AcceptLoss
 }
 
-// Undo returns the snapshot that undoes the rollback, or "" if it is inconsistent.
+// Undo returns the name of the snapshot that undoes the rollback, or "" if that snapshot is inconsistent.
 func (b *Rollback) Undo() string {
 	if b.Mixed {
 		return ""
@@ -59,42 +60,47 @@ func (b *Rollback) Undo() string {
 	return b.Name
 }
 
-// End returns the Snapshot that ends the rollback. It removes an inconsistent snapshot.
+// End returns the payload of the mark that ends the rollback. The mark also removes the snapshot taken at the
+// rollback's start if that is inconsistent.
 func (b *Rollback) End() Snapshot { return Snapshot{Name: b.Name, Done: !b.Mixed, Remove: b.Mixed} }
 
 // Entry is one client identity's newest attachment.
 type Entry struct {
 	Identity string
-	Gen      record.Seq      // number of the attach record
-	Server   record.ServerID // through which it writes
-	Token    uint64          // the highest seen
-	Attached bool            // false: ended, or taken over
-	// Route is the mark's. An encoded table has no space for it (entryBytes), so 0 also means unknown.
+	Gen      record.Seq      // the generation: the number of the attach record
+	Server   record.ServerID // the server through which the client writes
+	Token    uint64          // the highest fencing token that this identity has attached with
+	Attached bool            // false once the client has detached, or another has taken over
+	// Route is copied from MarkPayload.Route. An encoded client map has no space for it (see entryBytes), so 0 also
+	// means unknown.
 	Route uint64 `json:"-"`
 }
 
-// MarkPayload is the payload of a KindMark record.
+// MarkPayload is the payload of a mark, a control record that attaches or detaches a client, or changes a snapshot.
 type MarkPayload struct {
 	Detach   bool   `json:"detach,omitempty"` // ends the record's attachment
 	Identity string `json:"identity,omitempty"`
 	Token    uint64 `json:"token,omitempty"`
 	Takeover bool   `json:"takeover,omitempty"`
-	// Fence, if not 0, makes the attachment conditional: the master rejects it if a rival (ClientMap.Rival) has this
-	// generation or a later one. A delayed request therefore cannot displace its successor.
+	// Fence, if not 0, makes the attachment conditional: the master rejects it if a competing attachment
+	// (ClientMap.Rival) has generation Fence or a later one. A delayed request therefore cannot displace its successor.
 	Fence record.Seq `json:"fence,omitempty"`
-	// Route identifies a door's attach, so that the door recognizes it after losing the answer.
+	// Route identifies an attach request from a door (gateway), so that the door recognizes its attachment after losing
+	// the answer.
 	Route uint64 `json:"route,omitempty"`
 	// Snapshot is sent with Detach set and no attachment, so that servers without snapshot support treat the
 	// mark as a no-op.
 	Snapshot *Snapshot `json:"bookmark,omitempty"`
 	// Precondition, if not nil, makes Snapshot conditional. A master of 0.3.0 ignores it.
 	Precondition *Precondition `json:"basis,omitempty"`
-	// Standby replaces that of the table in the same step as Snapshot, which is NoSnapshot if there is none.
+	// Standby replaces the client map's standby state, atomically with the change in Snapshot. If no snapshot is to
+	// change, Snapshot is NoSnapshot.
 	Standby *Standby `json:"standby,omitempty"`
 }
 
-// Displaces reports whether m, sent through a server, takes the volume from another client than its sender. Clients
-// may share a name, as unnamed ones on one host do. Then only the request for a takeover tells a rival from a reconnect.
+// Displaces reports whether the attach mark m, sent through the given server, takes the volume away from a different
+// client, holder. Clients may share a name, as unnamed ones on one host do. In that case only m.Takeover tells another
+// client from a reconnect.
 func (m *MarkPayload) Displaces(holder *Entry, through record.ServerID) bool {
 	switch {
 	case m.Detach:
@@ -107,10 +113,11 @@ func (m *MarkPayload) Displaces(holder *Entry, through record.ServerID) bool {
 	return m.Takeover && (through != holder.Server || m.Token != holder.Token)
 }
 
-// Snapshot names the number of its record, or removes a name.
+// Snapshot is the part of a mark that takes or removes a snapshot. A new snapshot is the volume's state at the mark's
+// record number.
 type Snapshot struct {
 	Name   string        `json:"name"`
-	Keep   time.Duration `json:"keep,omitempty"` // 0: until it is removed
+	Keep   time.Duration `json:"keep,omitempty"` // how long the snapshot is kept; 0: until it is removed
 	Remove bool          `json:"remove,omitempty"`
 	// UnlessHeld makes Remove spare a held snapshot. Servers before 0.4.0 ignore it.
 	UnlessHeld bool `json:"unless_held,omitempty"`
@@ -118,14 +125,15 @@ type Snapshot struct {
 	// sets Done or Remove.
 	RollbackTo record.Seq `json:"back,omitempty"`
 	Done       bool       `json:"done,omitempty"`
-	// AcceptLoss lets the rollback write zeroes in place of old content that no server can read. A master of 0.3.0
-	// ignores it, and stalls there.
+	// AcceptLoss lets the rollback write zeroes in place of old content that no server can read. A master of release
+	// 0.3.0 ignores the field, and its rollback stalls at such content.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 	// Hold protects the snapshot from everything but a removal by its name.
 	Hold bool `json:"hold,omitempty"`
-	// Existing names a snapshot that gets Hold; see ChangeHold.
+	// Existing names an existing snapshot whose hold is set to the value of Hold; see ChangeHold.
 	Existing string `json:"existing,omitempty"`
-	// Source and Taken are the number and the time, in ns since 1970, of the snapshot that a standby's copy stands for.
+	// Source and Taken are set if a standby copies a snapshot of its source volume. They are the original snapshot's
+	// record number, and its time in ns since 1970.
 	Source record.Seq `json:"source,omitempty"`
 	Taken  int64      `json:"taken,omitempty"`
 	// Load makes the record the first or the last mark of an init; see BeginLoad.
@@ -135,8 +143,8 @@ type Snapshot struct {
 // NoSnapshot changes no snapshot, on a server of any version.
 var NoSnapshot = Snapshot{Done: true}
 
-// ChangeHold returns the Snapshot that holds or releases an existing one. It has no Name and is Done, so a
-// server that knows no holds does nothing.
+// ChangeHold returns the mark payload that holds or releases an existing snapshot. The payload has no Name and has Done
+// set, so that a server of a release without holds does nothing.
 func ChangeHold(name string, hold bool) Snapshot {
 	return Snapshot{Existing: name, Hold: hold, Done: true}
 }
@@ -175,17 +183,17 @@ func ReadMark(r *record.Record) (MarkPayload, error) {
 // Identity truncates a client's name to its stored length.
 func Identity(name string) string { return name[:min(len(name), identityMax)] }
 
-// Change is a sealed record's effect on the table.
+// Change is the effect of a numbered record on the client map.
 type Change struct {
 	Seq        record.Seq
-	at         int64 // its time, ns since 1970
-	size       int64 // of a resize, else 0
+	at         int64 // the record's time, in ns since 1970
+	size       int64 // the volume's new size if the record is a resize, else 0
 	origin     record.ServerID
 	attachment uint64
-	mark       *MarkPayload // nil if it does not parse; every server must then ignore it alike
+	mark       *MarkPayload // nil if the payload does not parse; all servers must then ignore the mark alike
 }
 
-// ChangeOf returns a record's Change, or false if it does not affect the table.
+// ChangeOf returns a record's Change, or false if the record does not affect the client map.
 func ChangeOf(r *record.Record) (Change, bool) {
 	c := Change{Seq: r.Seq, at: r.Time, origin: r.Origin, attachment: r.Attachment}
 	switch r.Kind {
@@ -201,7 +209,7 @@ func ChangeOf(r *record.Record) (Change, bool) {
 	return c, true
 }
 
-// Clone returns an independent copy of the table.
+// Clone returns an independent copy of the client map.
 func (t *ClientMap) Clone() ClientMap {
 	c := *t
 	c.Entries = slices.Clone(t.Entries)
@@ -220,8 +228,8 @@ func (t *ClientMap) Token(identity string) uint64 {
 	return 0
 }
 
-// Rival returns the newest attachment, ended or not, that would supersede an earlier one of identity: its own on
-// a shared volume, and any client's otherwise. It returns the zero Entry if there is none.
+// Rival returns the newest attachment, ended or not, that competes with the client identity. On a shared volume only
+// that identity's own attachment competes; otherwise any client's does. Rival returns the zero Entry if there is none.
 func (t *ClientMap) Rival(identity string, shared bool) (newest Entry) {
 	for _, e := range t.Entries {
 		if e.Gen > newest.Gen && (!shared || e.Identity == identity) {
@@ -231,7 +239,7 @@ func (t *ClientMap) Rival(identity string, shared bool) (newest Entry) {
 	return newest
 }
 
-// Live reports whether gen is the current generation of its identity.
+// Live reports whether the attachment with generation gen is still attached.
 func (t *ClientMap) Live(gen uint64) bool {
 	for i := range t.Entries {
 		if t.Entries[i].Attached && uint64(t.Entries[i].Gen) == gen {
@@ -257,7 +265,7 @@ func (t *ClientMap) Apply(c *Change, shared bool) {
 		return
 	}
 	t.AsOf = c.Seq
-	defer t.noteFill(c) // last, because the start of a rollback depends on the fill before it
+	defer t.noteFill(c) // noteFill runs last, because the start of a rollback must see the fill that was open before it.
 	m := c.mark
 	switch {
 	case m == nil:
@@ -306,9 +314,9 @@ func (t *ClientMap) snapshot(b *Snapshot, at int64) {
 	}
 }
 
-// endAll ends all attachments for good, so that a disconnected client cannot resume with a cache of the old
-// content. It raises each token, which rejects a client that reconnects with its last one. Tokens that look
-// like nanosecond timestamps are raised to at; others can only be incremented.
+// endAll ends all attachments for good, so that a disconnected client cannot resume with a cache of the old content. It
+// raises each token, so that a client that reconnects with its last token is rejected. A token that looks like a
+// nanosecond timestamp is raised to the time at; any other is only incremented.
 func (t *ClientMap) endAll(at uint64) {
 	for i := range t.Entries {
 		e := &t.Entries[i]
@@ -323,10 +331,10 @@ func (t *ClientMap) endAll(at uint64) {
 	}
 }
 
-// Fits reports whether the table is within its bounds.
+// Fits reports whether the client map is within entriesMax and bytesMax.
 func (t *ClientMap) Fits() bool { return len(t.Entries) <= entriesMax && t.size() <= bytesMax }
 
-// size returns an upper bound of the table's JSON size. It does not use the encoder, because all servers must
+// size returns an upper bound of the client map's size as JSON. It does not use the encoder, because all servers must
 // evict the same identities whichever Go version built them.
 func (t *ClientMap) size() int {
 	if t.bytes == 0 {
@@ -349,8 +357,8 @@ func (e *Entry) size() int {
 	return n
 }
 
-// forgetOldest drops the detached identity with the lowest generation, or the
-// attached one when all are.
+// forgetOldest evicts the detached identity with the lowest generation. If all identities are attached, it evicts the
+// oldest attached one.
 func (t *ClientMap) forgetOldest() {
 	oldest := 0
 	for i, e := range t.Entries {
@@ -367,7 +375,7 @@ func (t *ClientMap) forgetOldest() {
 	t.Entries = slices.Delete(t.Entries, oldest, oldest+1)
 }
 
-// Encode serializes the table for another server.
+// Encode serializes the client map for another server.
 func (t *ClientMap) Encode() []byte { return encode(t) }
 
 // Decode is the inverse of Encode.

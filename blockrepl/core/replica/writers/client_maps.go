@@ -7,15 +7,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// ClientMaps holds the table at the applied number and at the journal's end. New changes are validated against
-// the latter.
+// ClientMaps holds two versions of the client map: Applied as of the last applied record, and Numbered as of the
+// journal's end. New changes are validated against Numbered.
 type ClientMaps struct {
 	Applied  ClientMap
 	Numbered ClientMap
-	Between  []Change // ascending
+	Between  []Change // the changes that lead from Applied to Numbered, in ascending order
 }
 
-// Begin resets both tables to applied.
+// Begin resets both client maps to applied.
 func (t *ClientMaps) Begin(applied ClientMap) {
 	*t = ClientMaps{Applied: applied, Numbered: applied.Clone()}
 }
@@ -26,7 +26,8 @@ func (t *ClientMaps) Add(c Change, shared bool) {
 	t.Numbered.Apply(&c, shared)
 }
 
-// Find inserts a previously unreadable change, unless it is already known.
+// Find inserts the change of a record that was unreadable earlier, and rebuilds Numbered. It does nothing if the change
+// is already known.
 func (t *ClientMaps) Find(c Change, shared bool) {
 	i, there := slices.BinarySearchFunc(t.Between, c.Seq, func(c Change, q record.Seq) int { return cmp.Compare(c.Seq, q) })
 	if !there && c.Seq > t.Applied.AsOf {
@@ -35,7 +36,7 @@ func (t *ClientMaps) Find(c Change, shared bool) {
 	}
 }
 
-// Apply advances the applied table to seq.
+// Apply advances the client map Applied through record seq.
 func (t *ClientMaps) Apply(seq record.Seq, shared bool) {
 	for len(t.Between) > 0 && t.Between[0].Seq <= seq {
 		t.Applied.Apply(&t.Between[0], shared)
@@ -52,7 +53,7 @@ func (t *ClientMaps) Cut(last record.Seq, shared bool) {
 	t.renumber(shared)
 }
 
-// renumber rebuilds the numbered table from the applied one.
+// renumber rebuilds the client map Numbered by applying the changes in Between to a copy of Applied.
 func (t *ClientMaps) renumber(shared bool) {
 	t.Numbered = t.Applied.Clone()
 	for i := range t.Between {

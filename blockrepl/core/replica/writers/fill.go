@@ -6,8 +6,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A volume that is being filled has no moments (rule H2). Its content is a mixture that no client has seen, so the
-// numbers between the two marks of a fill are never restored, cloned or activated.
+// A fill is a run of records with which a server itself writes a volume's content. Two marks (control records)
+// enclose it. During a fill the content is a mixture that no client has seen, so the states between the two marks
+// are never restored, cloned or activated (rule H2).
 //
 //	fill               begins with                     ends with
 //	rollback           Snapshot.RollbackTo             Rollback.End
@@ -20,7 +21,7 @@ import (
 // A fill that begins during another one continues it. A client's attach ends every fill, because that client then sees
 // the content as it is.
 
-// FillKind says what has begun a fill.
+// FillKind says which operation has begun a fill, a run of records with which a server rewrites the volume.
 type FillKind string
 
 // The kinds of fills.
@@ -41,7 +42,8 @@ func (k FillKind) Activity() string {
 	return "being filled by an init, a restore, a clone or an import"
 }
 
-// Span is the run of records of one fill. The states after Began and after Ended are whole, and those between are not.
+// Span is the run of records of one fill. The volume is consistent after record Began and after record Ended, but not
+// in between.
 type Span struct {
 	Kind    FillKind   `json:"kind"`
 	Began   record.Seq `json:"began"`
@@ -50,15 +52,15 @@ type Span struct {
 	EndedAt int64      `json:"ended_at,omitempty"`
 }
 
-// Hides reports whether the state after record seq lies between the marks.
+// Hides reports whether the state after record seq lies inside the fill, and is therefore inconsistent.
 func (s Span) Hides(seq record.Seq) bool {
 	return s.Began != 0 && s.Began < seq && (s.Ended == 0 || seq < s.Ended)
 }
 
-// Load is the mark of an init. A server of 0.4.0 ignores it.
+// Load is the payload of the marks that begin and end an init. A server of release 0.4.0 ignores it.
 type Load struct {
-	// Writer is 0 in the first mark. In the last one it is the generation that has written the content, so that a late
-	// mark cannot end the next init.
+	// Writer is 0 in the mark that begins an init. In the mark that ends the init, Writer is the generation of the
+	// attachment that wrote the content, so that a late mark cannot end the next init.
 	Writer record.Seq `json:"writer,omitempty"`
 }
 
@@ -68,18 +70,19 @@ func BeginLoad() Snapshot { return Snapshot{Done: true, Load: &Load{}} }
 // EndLoad returns the mark that follows the last write of an init.
 func EndLoad(writer record.Seq) Snapshot { return Snapshot{Done: true, Load: &Load{Writer: writer}} }
 
-// Fill is the fill that is open at one number. It is zero if none is.
+// Fill describes the fill that is in progress (open) at one record number. It is zero if no fill is.
 type Fill struct {
 	Span
-	// Unseen is set if the fill began at an unknown number before Began.
+	// Unseen is set if the fill's first mark was not seen, so that the fill began at an unknown record before Began.
 	Unseen bool `json:"unseen,omitempty"`
 
 	Rollback string `json:"rollback,omitempty"` // the name of the running rollback, or unknownRollback
 	Standby  bool   `json:"standby,omitempty"`
-	// Marked is set during a load that will end with a mark of its own. Any other load ends when Writer detaches.
+	// Marked is set during a load (an init, restore, clone or import) that will end with a mark of its own. Any other
+	// load ends when Writer detaches.
 	Marked bool       `json:"marked,omitempty"`
-	Writer record.Seq `json:"writer,omitempty"` // the generation that loads
-	Import bool       `json:"import,omitempty"` // Writer is an import
+	Writer record.Seq `json:"writer,omitempty"` // the generation of the attachment that writes the content
+	Import bool       `json:"import,omitempty"` // the attachment Writer belongs to an import
 }
 
 // unknownRollback stands for the name of a rollback whose first mark was not seen. No snapshot has this name.
@@ -90,16 +93,17 @@ func (f Fill) IsOpen() bool { return f.Rollback != "" || f.Standby || f.loads() 
 
 func (f Fill) loads() bool { return f.Marked || f.Writer != 0 }
 
-// AwaitsMark reports whether the fill is open until a command ends it. The detach that ends any other fill is lost if
-// its server dies, although the content may be complete.
+// AwaitsMark reports whether the fill stays open until a command ends it with a mark. Any other fill ends with its
+// writer's detach, which is lost if the writer's server dies, although the content may be complete.
 func (f Fill) AwaitsMark() bool { return f.Rollback != "" || f.Standby || f.Marked }
 
-// Spoils reports whether a snapshot at seq, where f is open, holds a mixture. A standby takes snapshots only of whole states.
+// Spoils reports whether a snapshot at record seq, where the fill f is open, has inconsistent content. A standby's fill
+// does not count, because a standby takes snapshots only of consistent states.
 func (f Fill) Spoils(seq record.Seq) bool {
 	return (f.Rollback != "" || f.loads()) && (f.Began < seq || f.Unseen)
 }
 
-// After returns the fill that is open after the next record.
+// After returns the fill that is open after record r, given that f was open before r.
 func (f Fill) After(r *record.Record) Fill {
 	c, _ := ChangeOf(r)
 	return f.after(&c)
@@ -147,7 +151,8 @@ func (f *Fill) attach(m *MarkPayload, gen record.Seq) {
 		f.Import = m.Identity == ImportIdentity
 	case m.Identity == FollowerIdentity:
 		f.Standby = true
-	case m.Identity == RollbackIdentity && m.Takeover: // a client of 0.4.0 may have that name, but cannot take over with it
+	// A client of release 0.4.0 may call itself RollbackIdentity, but cannot take over under that name.
+	case m.Identity == RollbackIdentity && m.Takeover:
 		if f.Rollback == "" {
 			f.Rollback = unknownRollback
 		}
@@ -159,14 +164,14 @@ func (f *Fill) attach(m *MarkPayload, gen record.Seq) {
 func (f *Fill) command(m *MarkPayload) {
 	b := m.Snapshot
 	switch {
-	case b.RollbackTo != 0: // it replaces what an interrupted load has left
+	case b.RollbackTo != 0: // a rollback overwrites what an interrupted load has left
 		f.Rollback = b.Name
 		f.Marked = false
 		f.Writer = 0
 	case b.Name != "" && (b.Done || b.Remove) && (b.Name == f.Rollback || f.Rollback == unknownRollback):
 		f.Rollback = ""
 	case b.Name != "" && !b.Done && !b.Remove && f.Import && !f.Marked:
-		f.Writer = 0 // a server takes no snapshot during an import, so that has ended, and its detach was lost
+		f.Writer = 0 // A server takes no snapshot during an import, so the import has ended, and its detach was lost.
 	case b.Load == nil:
 	case b.Load.Writer == 0:
 		f.Marked = true
@@ -178,13 +183,14 @@ func (f *Fill) command(m *MarkPayload) {
 	if m.Standby != nil {
 		f.Standby = m.Standby.IsStandby()
 	}
-	if f.Standby { // so does its first copy
+	if f.Standby { // A standby's first copy overwrites what an interrupted load has left.
 		f.Marked = false
 		f.Writer = 0
 	}
 }
 
-// standbySince returns an earlier mark of the same time as a standby, or 0. The first mark has the Began of the time before.
+// standbySince returns the number of an earlier mark from the same period as a standby as m, or 0. It returns 0 for the
+// period's first mark, whose Began still refers to the previous period.
 func standbySince(m *MarkPayload) record.Seq {
 	if s := m.Standby; s.IsStandby() && s.Began > s.Ended {
 		return s.Began
@@ -192,7 +198,7 @@ func standbySince(m *MarkPayload) record.Seq {
 	return 0
 }
 
-// endsEveryFill reports whether the state after a mark is whole, whatever came before.
+// endsEveryFill reports whether the volume is consistent after the mark c, whichever fill was open before it.
 func endsEveryFill(c *Change) bool {
 	if m := c.mark; m.Detach {
 		return m.Standby != nil && m.Standby.Phase == Active
@@ -200,8 +206,9 @@ func endsEveryFill(c *Change) bool {
 	return !Fill{}.after(c).IsOpen()
 }
 
-// FillAt returns the fill that is open after record seq. The state after record whole is known to be whole; 0 claims
-// nothing. get returns a record, or nil if that is gone. sure is false if the search ended at such a record.
+// FillAt returns the fill that is open after record seq. The parameter consistent is a record after which the volume is
+// known to be consistent, or 0. get returns a record, or nil if the record is gone. sure is false if the search ended
+// at a record that is gone.
 //
 // FillAt searches backwards, and reads few records: no fill begins or ends while one attachment keeps writing, so the
 // search goes from a write straight to the attach mark of its writer.
@@ -236,11 +243,11 @@ func FillAt(seq, consistent record.Seq, get func(record.Seq) (*record.Record, er
 	return f, sure, nil
 }
 
-// endedMax bounds Fills.Ended. The records themselves show the older fills.
+// endedMax bounds the length of Fills.Ended. Older fills can still be found in the records.
 const endedMax = 16
 
-// Fills holds a volume's newest fills. It is immutable, and nil if there was none. A table that a server of 0.4.0 has
-// stored or sent lacks it.
+// Fills holds a volume's newest fills. It is immutable, and nil if there was none. A client map that a server of
+// release 0.4.0 has stored or sent has no Fills.
 type Fills struct {
 	Open  Fill   `json:"open,omitzero"`
 	Ended []Span `json:"ended,omitempty"` // ascending
@@ -254,7 +261,7 @@ func (fs *Fills) Now() Fill {
 	return fs.Open
 }
 
-// Spans returns the fills that have ended, and then the open one if it awaits a mark.
+// Spans returns the fills that have ended, followed by the open fill if only a mark can end it (see AwaitsMark).
 func (fs *Fills) Spans() []Span {
 	if fs == nil {
 		return nil
@@ -265,7 +272,8 @@ func (fs *Fills) Spans() []Span {
 	return fs.Ended
 }
 
-// Spoil reports whether a snapshot at seq holds a mixture, and why.
+// Spoil reports whether a snapshot at record seq has inconsistent content, and returns the fill during which it was
+// taken.
 func (fs *Fills) Spoil(seq record.Seq) (by Span, spoiled bool) {
 	for _, s := range fs.Spans() {
 		if s.Hides(seq) && s.Kind != FillStandby {
@@ -279,7 +287,8 @@ func (fs *Fills) Spoil(seq record.Seq) (by Span, spoiled bool) {
 func (t *ClientMap) noteFill(c *Change) {
 	was := t.Fills.Now()
 	now := was.after(c)
-	// An init of 0.4.0 may have lost its detach too. The table must not spoil every later snapshot for that.
+	// A new snapshot ends a fill that would end with a detach. An init of release 0.4.0 may have lost its detach, and
+	// every later snapshot would then count as inconsistent.
 	if m := c.mark; m != nil && m.Snapshot != nil && !m.Snapshot.Done && !m.Snapshot.Remove && !now.AwaitsMark() {
 		now = Fill{}
 	}

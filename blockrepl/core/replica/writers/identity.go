@@ -1,12 +1,13 @@
 package writers
 
-// The table of writers is keyed by identity, and a few identities mean a server's own work. Servers of 0.4.0 expect
-// exactly these, so a client that has chosen one of them gets another identity instead.
+// The client map is keyed by identity, and a few identities are reserved for a server's own work. Servers of release
+// 0.4.0 expect exactly these, so a client that has chosen one of them gets another identity instead.
 
-// ImportIdentity is the client that `volume import` is.
+// ImportIdentity is the identity under which `volume import` attaches as a client.
 const ImportIdentity = "blockrepl import"
 
-// ClientIdentity returns the identity of the client with that name. It is never one of a server's own.
+// ClientIdentity returns the identity of the client with that name. It adds a prefix to a name that is reserved for a
+// server's own work.
 func ClientIdentity(name string) string {
 	if name == RollbackIdentity || name == FollowerIdentity || name == ImportIdentity || IsPopulating(name) {
 		return "client/" + name
@@ -14,8 +15,9 @@ func ClientIdentity(name string) string {
 	return name
 }
 
-// IsOwn reports whether an attached identity is a server's own work. A server of 0.4.0 admits a client under
-// RollbackIdentity, but no client is attached during a rollback.
+// IsOwn reports whether an attached identity stands for a server's own work, and not for a client. RollbackIdentity
+// counts only during a rollback, when no client is attached, because a server of release 0.4.0 admits a client of that
+// name.
 func IsOwn(identity string, rollsBack bool) bool {
 	return identity == RollbackIdentity && rollsBack || identity == FollowerIdentity || IsPopulating(identity)
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A job is stored as the identity of a client that attaches and writes nothing. The table is part of the log, so the
-// job survives crashes, failovers and resyncs. A field of its own would not: release 0.3.0 drops the fields of a table
-// that it does not know, and looks for jobs among the identities. Only this file knows that form.
+// A clone or restore job is stored as the identity of a client that attaches and writes nothing. The client map is part
+// of the log, so the job survives crashes, failovers and resyncs. A new field would not survive, because release 0.3.0
+// drops unknown fields of a client map, and looks for jobs among the identities. Only this file knows the stored form.
 
 // InitIdentity is the identity under which a server writes the content of an init, a clone or a restore.
 const InitIdentity = "blockrepl init"
@@ -26,18 +26,18 @@ const (
 	JobRestore = "restore"
 )
 
-// Job is one run of a command that fills a volume.
+// Job is one run of a clone or restore command, which writes a volume's content.
 type Job struct {
 	Kind   string          `json:"kind"`
 	Source record.VolumeID `json:"source"` // the volume that is copied, live or archived
-	Seq    uint64          `json:"seq"`    // the source's number
-	At     string          `json:"at"`     // the moment as requested; "-15m" means another number in each run
-	Server record.ServerID `json:"server"` // runs the command
+	Seq    uint64          `json:"seq"`    // the source's record number whose state is copied
+	At     string          `json:"at"`     // the point in time as requested; "-15m" means another record in each run
+	Server record.ServerID `json:"server"` // the server that runs the command
 	ID     string          `json:"id"`     // random
 
 	Done  bool       `json:"-"` // the content is complete
-	After record.Seq `json:"-"` // the generation of the entry that this one replaces, or 0
-	Gen   record.Seq `json:"-"` // the generation of its own entry; its writes carry it as their token
+	After record.Seq `json:"-"` // the generation of the job that this job replaces, or 0
+	Gen   record.Seq `json:"-"` // the generation of the job's own entry; the job's writes carry it as their token
 }
 
 // jobFormat is the stored form of a Job. The 1 is its version.
@@ -58,8 +58,8 @@ func ParseJob(identity string) (j Job, ok bool) {
 	return j, err == nil && j.Source.UnmarshalText([]byte(source)) == nil
 }
 
-// Owner returns a volume's newest job, or nil, given each identity's generation. Of two entries that replace the same
-// one, the first counts.
+// Owner returns a volume's newest job, or nil, given the generation of each identity in the client map. If two jobs
+// replace the same job, the earlier of the two wins.
 func Owner(gens map[string]record.Seq) (owner *Job) {
 	byGen := func(a, b string) int { return cmp.Compare(gens[a], gens[b]) }
 	for _, identity := range slices.SortedFunc(maps.Keys(gens), byGen) {

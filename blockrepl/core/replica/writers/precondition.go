@@ -9,7 +9,7 @@ import (
 // RollbackIdentity is the identity under which a master writes the old content of a rollback.
 const RollbackIdentity = "rollback"
 
-// recentMax bounds Recent. A Basis from before its oldest entry counts as outdated.
+// recentMax bounds the entries of Recent. A Precondition from before the oldest entry counts as outdated.
 const recentMax = 1024
 
 // Precondition is the state on which a command made its checks. The command's record carries it, and the master refuses
@@ -17,22 +17,24 @@ const recentMax = 1024
 type Precondition struct {
 	Epoch record.Epoch `json:"epoch"`
 	AsOf  record.Seq   `json:"as_of"` // the checks saw every record through this number
-	// Snapshot, if set, is a name that must still mean the same number, or still be free.
+	// Snapshot, if set, is a snapshot name that must be unchanged since AsOf: it must still name the same snapshot, or
+	// still be free.
 	Snapshot string `json:"bookmark,omitempty"`
-	// Unused demands that no client has attached since.
+	// Unused demands that no client has attached after record AsOf.
 	Unused bool `json:"unused,omitempty"`
 }
 
-// For returns b for a command that relies on the snapshot of that name.
+// For returns a copy of b that also requires the named snapshot to be unchanged.
 func (b Precondition) For(snapshot string) *Precondition {
 	b.Snapshot = snapshot
 	return &b
 }
 
-// Recent lists the snapshot records of one mastership. Its zero value is empty.
+// Recent lists the records that have changed snapshots under the current master, so that the master can check a
+// Precondition. Its zero value is empty.
 type Recent struct {
 	list  []recentSnapshot // ascending
-	floor record.Seq       // every Precondition below this number is outdated
+	floor record.Seq       // every Precondition whose AsOf is below this record number is outdated
 }
 
 type recentSnapshot struct {
@@ -40,7 +42,8 @@ type recentSnapshot struct {
 	name string
 }
 
-// Add notes the record with number seq. running is the rollback in progress before it, or nil.
+// Add notes that record seq makes the snapshot change b. running is the rollback in progress before that record, or
+// nil.
 func (r *Recent) Add(seq record.Seq, b *Snapshot, running *Rollback) {
 	if b.RollbackTo != 0 || running != nil && running.Name == b.Name {
 		r.list = nil
@@ -51,7 +54,7 @@ func (r *Recent) Add(seq record.Seq, b *Snapshot, running *Rollback) {
 		r.floor = r.list[0].seq
 		r.list = r.list[1:]
 	}
-	r.list = append(r.list, recentSnapshot{seq, b.Name + b.Existing}) // only one of the two is set
+	r.list = append(r.list, recentSnapshot{seq, b.Name + b.Existing}) // only one of Name and Existing is set
 }
 
 // Outdates reports whether a snapshot record has changed what b relies on.

@@ -2,12 +2,12 @@ package writers
 
 import "github.com/blockrepl/blockrepl/journal/record"
 
-// WroteThere reports whether a client last wrote on the other side of a split brain, and would miss its own
-// writes on ours. The two tables agree through number common. theirs is nil if it has not been received.
+// WroteThere reports whether a client last wrote on the other side of a split brain, and would miss its own writes on
+// our side. The two client maps agree through record common. theirs is nil if it has not been received. The function
 // there reports whether a server is on the other side.
 func WroteThere(identity string, ours, theirs *ClientMap, common record.Seq, there func(record.ServerID) bool) bool {
 	a := ours.entry(identity)
-	if theirs == nil { // a client that wrote through one of those servers may have continued there
+	if theirs == nil { // A client that attached before the split, to a server now on the other side, may have continued there.
 		return a != nil && a.Gen <= common && there(a.Server)
 	}
 	b := theirs.entry(identity)
@@ -17,18 +17,18 @@ func WroteThere(identity string, ours, theirs *ClientMap, common record.Seq, the
 	case a == nil:
 		return b.Gen > common || b.Attached && there(b.Server)
 	case a.Gen == b.Gen && a.Server == b.Server:
-		// It attached before the split and, if still attached, continued on the same server.
+		// The client attached before the split and, if still attached, continued on the same server.
 		return (a.Attached || b.Attached) && there(a.Server)
 	case b.Gen <= common:
 		return false
 	case a.Gen <= common:
 		return true
 	}
-	return a.Token <= b.Token // it wrote on both sides, and only tokens show which was last
+	return a.Token <= b.Token // the client wrote on both sides, and only its tokens show where it wrote last
 }
 
-// Since merges an earlier table from the same side. A client attached in it stays marked as attached, because
-// it has been on that side since the split.
+// Since merges was, an earlier client map from the same side of a split brain, into t. A client that is attached in was
+// stays marked as attached, because it has been on that side since the split.
 func (t *ClientMap) Since(was *ClientMap) {
 	for i := range was.Entries {
 		a := &was.Entries[i]

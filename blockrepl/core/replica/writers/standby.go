@@ -7,13 +7,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A standby follows a volume of another cluster, its source. Its state is part of the table, so it changes in the
-// order of the writes, and every copy has it together with the content that it describes (rule Y2).
+// A standby follows a volume of another cluster, its source. The standby's state is part of the client map, so it
+// changes in the order of the writes, and every copy has the state together with the content that it describes (rule
+// Y2).
 
 const (
 	// FollowerIdentity is the identity under which a master writes to a standby.
 	FollowerIdentity = "blockrepl standby"
-	// ConsistentSnapshot holds a standby's last whole state during a DirtyInterval.
+	// ConsistentSnapshot is the name of the snapshot that holds a standby's last consistent state during a
+	// DirtyInterval. The stored name uses "whole" for consistent.
 	ConsistentSnapshot = "standby-whole"
 )
 
@@ -22,30 +24,33 @@ type Phase string
 
 // The phases.
 const (
-	Active     Phase = ""           // clients
-	Following  Phase = "following"  // only the follower
-	Activating Phase = "activating" // only the rollback to ConsistentSnapshot
-	Superseded Phase = "superseded" // only the clients in Successor.Spared; package volume keeps the others out
+	Active     Phase = ""           // clients may write
+	Following  Phase = "following"  // only the master writes, as FollowerIdentity
+	Activating Phase = "activating" // only the rollback to ConsistentSnapshot writes
+	Superseded Phase = "superseded" // only the clients in Successor.Spared may write; package volume keeps the others out
 )
 
-// Standby is a volume's place among the volumes that have followed each other. It is immutable.
+// Standby is a volume's state in disaster recovery: which volume it follows or has followed, how far it has come, and
+// which volume has replaced it. It is immutable.
 type Standby struct {
 	// Seq is the number of the record that stored this state, or 0 for the state of a new standby. In a mark it is
 	// the Seq of the state to replace.
 	Seq   record.Seq `json:"seq"`
 	Phase Phase      `json:"phase,omitempty"`
-	// Began and Ended are the records with which the volume began to follow Source, and last stopped being a standby.
+	// Began is the record with which the volume began to follow Source. Ended is the record with which it last stopped
+	// being a standby.
 	Began record.Seq `json:"began,omitempty"`
 	Ended record.Seq `json:"ended,omitempty"`
-	// Family is the first volume of the line, and Generation counts its activations. A standby has its source's.
+	// Family is the original volume from which this one descends through standbys. Generation counts the activations in
+	// that family. A standby has the same values as its source.
 	Family     record.VolumeID `json:"family"`
 	Generation int             `json:"generation,omitempty"`
 	Activated  int64           `json:"activated,omitempty"` // ns since 1970
-	// Yielded is when the volume last became a standby after it had been in force, in ns since 1970, or 0.
+	// Yielded is when the volume last went from active to standby, in ns since 1970, or 0.
 	Yielded int64 `json:"yielded,omitempty"`
 
 	Source        Source         `json:"source,omitzero"`
-	Has           Moment         `json:"has,omitzero"` // the last whole state; zero before the first
+	Has           Moment         `json:"has,omitzero"` // the last consistent state of the source that the standby has reached, or zero
 	DirtyInterval *DirtyInterval `json:"stretch,omitempty"`
 	Successor     *Successor     `json:"successor,omitempty"` // set while Superseded
 }
@@ -54,20 +59,21 @@ type Standby struct {
 type Source struct {
 	Archive string          `json:"archive"` // the id of a directory.Follow
 	Volume  record.VolumeID `json:"volume"`
-	Name    string          `json:"name,omitempty"` // set once the standby has that name too
-	// Renamed is the source's new name until the standby has that too. Servers of 0.4.0 drop it.
+	Name    string          `json:"name,omitempty"` // the source's name; set once the standby has that name too
+	// Renamed is the source's new name until the standby has been renamed too. Servers of release 0.4.0 drop the field.
 	Renamed string `json:"renamed,omitempty"`
-	// Since is the source's own Ended. Its states before that belong to an earlier generation.
+	// Since is the record with which the source itself last stopped being a standby (its Standby.Ended). The source's
+	// earlier states belong to an earlier generation.
 	Since   record.Seq        `json:"since,omitempty"`
 	Removed bool              `json:"removed,omitempty"`
-	Options map[string]string `json:"options,omitempty"` // those that the standby has adopted
+	Options map[string]string `json:"options,omitempty"` // the source's options that the standby has adopted
 }
 
 // Moment is the state of a volume after one record.
 type Moment struct {
 	Volume record.VolumeID `json:"volume"`
 	Seq    record.Seq      `json:"seq"`
-	Sum    uint64          `json:"sum,omitempty"` // of the record's header; 0 if the archive does not show it
+	Sum    uint64          `json:"sum,omitempty"` // the checksum of the record's header; 0 if the archive does not show it
 	Epoch  record.Epoch    `json:"epoch,omitzero"`
 	Time   int64           `json:"time"` // ns since 1970
 }
@@ -75,14 +81,16 @@ type Moment struct {
 // Pos returns the position of the moment's record.
 func (m Moment) Pos() record.Pos { return record.Pos{Seq: m.Seq, Sum: m.Sum} }
 
-// DirtyInterval says that the content is on its way between two states of the source, and may be neither.
+// DirtyInterval describes a standby whose content is being changed from one state of the source to another, and is not
+// consistent meanwhile.
 type DirtyInterval struct {
 	// Replaying the records (From, Upto] on the present content yields the source at Upto. Both are zero if nothing
 	// is known of the content.
 	From Moment `json:"from,omitzero"`
 	Upto Moment `json:"upto,omitzero"`
-	// Fill is the one that was open in the source at From. Its states are not whole until that ends. A server of 0.4.0
-	// reads and stores only Rollback, which repeats Fill.Rollback. Use Filling and SetFilling.
+	// Fill is the fill (such as a rollback) that was open in the source at From. The source's states are not consistent
+	// until that fill ends. A server of release 0.4.0 reads and stores only Rollback, which repeats Fill.Rollback. Use
+	// Filling and SetFilling.
 	Rollback string `json:"rollback,omitempty"`
 	Fill     Fill   `json:"fill,omitzero"`
 }
@@ -107,7 +115,7 @@ type Successor struct {
 	Cluster    string          `json:"cluster"`
 	Generation int             `json:"generation"`
 	Activated  int64           `json:"activated"` // ns since 1970
-	// Spared lists the clients that have been connected since the successor was found.
+	// Spared lists the clients that may keep writing, because they have stayed connected since the successor was found.
 	Spared []string `json:"spared,omitempty"`
 }
 
@@ -117,20 +125,22 @@ func (s *Standby) Copied(seq, source record.Seq) bool {
 	return s.IsStandby() && source != 0 && seq > s.Began
 }
 
-// IsStandby reports whether clients are kept from writing. s may be nil, as that of an ordinary volume is.
+// IsStandby reports whether the volume is a standby, to which clients may not write. s is nil for an ordinary volume.
 func (s *Standby) IsStandby() bool {
 	return s != nil && (s.Phase == Following || s.Phase == Activating)
 }
 
-// Moves reports whether the content may be a state that the source never had.
+// Moves reports whether the standby's content may be inconsistent: it is in a dirty interval, or its first copy is not
+// complete.
 func (s *Standby) Moves() bool { return s.IsStandby() && (s.DirtyInterval != nil || s.Has == Moment{}) }
 
-// Vouches reports whether replacing s by next makes a claim about what the follower has written.
+// Vouches reports whether replacing the state s by next asserts that the follower's writes have arrived. That is so if
+// next ends the dirty interval of s, or says from which state of the source it continues.
 func (s *Standby) Vouches(next *Standby) bool {
 	return s != nil && s.DirtyInterval != nil && next.Phase == Following && (next.DirtyInterval == nil || next.DirtyInterval.From != Moment{})
 }
 
-// Birth returns s as the value of roster.KeyStandby.
+// Birth encodes the initial state of a new standby as the value of the setting roster.KeyStandby.
 func (s *Standby) Birth() string {
 	return fmt.Sprintf("%s,%s,%s,%d", s.Source.Archive, s.Source.Volume, s.Family, s.Generation)
 }
@@ -142,16 +152,19 @@ func Born(value string) *Standby {
 	}
 	s := &Standby{Phase: Following}
 	var source, family string
-	// A value that this version cannot read still keeps clients out.
+	// Parse errors are ignored, so that a value which this version cannot read still yields a standby and keeps clients
+	// out.
 	_, _ = fmt.Sscan(strings.ReplaceAll(value, ",", " "), &s.Source.Archive, &source, &family, &s.Generation)
 	_ = s.Source.Volume.UnmarshalText([]byte(source))
 	_ = s.Family.UnmarshalText([]byte(family))
 	return s
 }
 
-// setStandby applies the state in the mark with number seq.
+// setStandby applies the standby state that the mark with number seq carries. It ends all attachments if the volume
+// becomes a standby, or stops being one.
 func (t *ClientMap) setStandby(next Standby, seq record.Seq, at int64) {
-	// The table of a new standby has no state yet, but may have a follower.
+	// The client map of a new standby has no Standby yet, so an attached follower also shows that the volume is a
+	// standby.
 	was := t.Standby.IsStandby() || t.Rival(FollowerIdentity, true).Attached
 	if next.IsStandby() != was {
 		t.endAll(uint64(max(0, at)))
