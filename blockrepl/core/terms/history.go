@@ -98,10 +98,10 @@ type History struct {
 
 type volume struct {
 	Volume
-	terms      []*Term         // oldest first. Invariant: there is at least one.
-	family     record.VolumeID // the same for all volumes that activations connect
-	replacedBy record.VolumeID
-	elsewhere  *activation // the activation of the volume's Absent successor, unless a present volume has replaced it
+	terms           []*Term         // oldest first. Invariant: there is at least one.
+	family          record.VolumeID // the same for all volumes that activations connect
+	replacedBy      record.VolumeID
+	absentSuccessor *activation // the activation of the volume's Absent successor, unless a present volume has replaced it
 }
 
 func (v *volume) last() *Term { return v.terms[len(v.terms)-1] }
@@ -269,7 +269,7 @@ func (v *volume) yieldToActivations(all []*activation) {
 				v.replacedBy = present[len(present)-1].of.ID
 			}
 		case t == v.last():
-			v.elsewhere = after[len(after)-1]
+			v.absentSuccessor = after[len(after)-1]
 		}
 	}
 }

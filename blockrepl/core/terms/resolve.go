@@ -266,7 +266,7 @@ func (h *History) answer(t *Term, q Query) Answer {
 	if by := h.volumes[t.endedBy]; by != nil && by != v && (newest || !q.Time.Before(t.Until)) {
 		a.mention(by.last(), h.noteReplaced(t, by))
 	}
-	if v.elsewhere != nil && (newest || !q.Time.Before(v.elsewhere.Time)) {
+	if v.absentSuccessor != nil && (newest || !q.Time.Before(v.absentSuccessor.Time)) {
 		a.Notes = append(a.Notes, h.noteElsewhere(v))
 	}
 	if t.Content.Cause != Activated {

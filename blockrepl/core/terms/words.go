@@ -137,7 +137,7 @@ func (h *History) noteReplaced(t *Term, by *volume) string {
 
 func (h *History) noteElsewhere(v *volume) string {
 	return fmt.Sprintf("cluster %s activated a standby of %.8s at %s; the writes to that volume, %.8s, are not in this archive",
-		v.elsewhere.of.Cluster, v.ID, h.words.FormatTime(v.elsewhere.Time), v.elsewhere.of.ID)
+		v.absentSuccessor.of.Cluster, v.ID, h.words.FormatTime(v.absentSuccessor.Time), v.absentSuccessor.of.ID)
 }
 
 func (h *History) noteOtherSide(t *Term) string {

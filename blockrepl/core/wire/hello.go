@@ -97,7 +97,7 @@ func Check(mine *Side, theirs *Hello) (version uint16, err error) {
 	switch {
 	case theirs.VersionMax < min(mine.VersionMin, OldestVersion):
 		return refuse(CauseVersion, "server %s (%s) is too old to run beside server %s (%s): upgrade all servers to %s first, or stop all servers once and upgrade them together",
-			theirs.Server, theirs.Software, mine.Server, mine.Software, bridge)
+			theirs.Server, theirs.Software, mine.Server, mine.Software, bridgeRelease)
 	case version == 0 || version < max(mine.VersionMin, theirs.VersionMin):
 		return refuse(CauseVersion, "server %s (%s) speaks protocol versions %d to %d, server %s (%s) speaks %d to %d; upgrade the older one",
 			mine.Server, mine.Software, mine.VersionMin, mine.VersionMax,

@@ -38,10 +38,10 @@ const (
 	// are read before the peer's version is known.
 	maxHello = 4096
 
-	// readBuffer is the size of the Reader's buffer, enough for dozens of small frames. If at least passBuffer bytes of
-	// a frame's body are still missing, the Reader reads them directly from the link.
-	readBuffer = 64 << 10
-	passBuffer = 16 << 10
+	// readBuffer is the size of the Reader's buffer, enough for dozens of small frames. If at least directReadMin bytes
+	// of a frame's body are still missing, the Reader reads them directly from the link.
+	readBuffer    = 64 << 10
+	directReadMin = 16 << 10
 
 	// keepHead is the largest buffer for headers and fields, in bytes, that a Writer keeps between batches. A larger
 	// one is freed, so that a rare large message does not pin memory for ever.

@@ -93,7 +93,7 @@ func (r *Reader) readBody(body []byte) (n int, err error) {
 		return 0, err
 	}
 	from := io.Reader(r.r)
-	if len(body)-n >= passBuffer {
+	if len(body)-n >= directReadMin {
 		from = r.link
 	}
 	k, err := io.ReadFull(from, body[n:])

@@ -8,8 +8,8 @@ const (
 	OldestVersion = 6
 )
 
-// bridge is the release that speaks OldestVersion and the version before it. An older cluster upgrades to it first.
-const bridge = "0.4.0"
+// bridgeRelease is the release that speaks OldestVersion and the version before it. An older cluster upgrades to it first.
+const bridgeRelease = "0.4.0"
 
 // Capability is something that only newer servers can do. Its value is the first protocol version that has it.
 // When OldestVersion reaches that value, every peer has the capability: delete it, and the code for its absence.

@@ -134,9 +134,9 @@ func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // Handle adds a route that the calling program serves itself. Peers can reach the route too.
 func (d *API) Handle(pattern string, h http.HandlerFunc) { d.mux.Handle(pattern, h) }
 
-// anywhere lists the commands and queries that a server without the volume forwards to a server that has it. All other
-// requests act on the server that receives them.
-var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback", "drill", "fence", "bookmarks", "diff", "current-backup"}
+// forwardable lists the commands and queries that a server without the volume forwards to a server that has it. All
+// other requests act on the server that receives them.
+var forwardable = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback", "drill", "fence", "bookmarks", "diff", "current-backup"}
 
 // repeatable lists the commands that are forwarded to a peer if this server's copy is removed before they take effect,
 // as happens in a drain.
@@ -146,7 +146,7 @@ var repeatable = []string{"resize", "set", "bookmark"}
 func command[Request, Report any](d *API, what string, do func(context.Context, *volume.Volume, Request) (Report, error)) {
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
-		if err == nil && slices.Contains(anywhere, what) && d.seek(w, r, relay.Sought, body) {
+		if err == nil && slices.Contains(forwardable, what) && d.forwardToHolder(w, r, relay.Sought, body) {
 			return
 		}
 		if err == nil && what == "verify" && d.verifyElsewhere(w, r, body) {
@@ -170,10 +170,10 @@ func command[Request, Report any](d *API, what string, do func(context.Context, 
 		}
 		if to := elsewhere(r, err); !to.IsZero() {
 			log.Info("command passed on", "command", what, "server", to.String())
-			d.pass(w, r, to, d.forwardedPath(targetOf(r), what), body, err.Error()+"; ")
+			d.forwardTo(w, r, to, d.forwardedPath(targetOf(r), what), body, err.Error()+"; ")
 			return
 		}
-		if slices.Contains(repeatable, what) && stoppedBeforeEffect(err) && d.seek(w, r, relay.Sought, body) {
+		if slices.Contains(repeatable, what) && stoppedBeforeEffect(err) && d.forwardToHolder(w, r, relay.Sought, body) {
 			return
 		}
 		if err != nil {
@@ -193,7 +193,7 @@ func command[Request, Report any](d *API, what string, do func(context.Context, 
 // query serves GET /v1/volumes/{name}/{what}.
 func (d *API) query(what string, do func(http.ResponseWriter, *http.Request, *volume.Volume) error) {
 	d.mux.HandleFunc("GET /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
-		if slices.Contains(anywhere, what) && d.seek(w, r, relay.Passed, nil) {
+		if slices.Contains(forwardable, what) && d.forwardToHolder(w, r, relay.Passed, nil) {
 			return
 		}
 		v := d.find(w, r)

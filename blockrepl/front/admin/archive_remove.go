@@ -55,7 +55,7 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 		return r, &archiveError{cmp.Or(err, all.Damage)}
 	}
 	a := &archive.Archive{Store: store, Key: key, Volume: e.Volume}
-	if e.Seen, err = d.lastSign(ctx, a, e); err != nil {
+	if e.Seen, err = d.lastSignOfLife(ctx, a, e); err != nil {
 		return r, &archiveError{err}
 	}
 	if err := d.checkGone(ctx, e, cmp.Or(q.Cluster, d.server.Cluster())); err != nil {
@@ -108,9 +108,9 @@ func (d *API) checkUnneeded(ctx context.Context, all *archive.Catalog, a *archiv
 	}
 }
 
-// lastSign returns when the volume's servers last reached the archive. It also looks at the description and the newest
-// record, because servers of release 0.3.0 store no heartbeat.
-func (d *API) lastSign(ctx context.Context, a *archive.Archive, e *archive.Entry) (time.Time, error) {
+// lastSignOfLife returns when the volume's servers last reached the archive. It also looks at the description and the
+// newest record, because servers of release 0.3.0 store no heartbeat.
+func (d *API) lastSignOfLife(ctx context.Context, a *archive.Archive, e *archive.Entry) (time.Time, error) {
 	seen, err := a.Seen(ctx)
 	_, ours := d.server.Directory().Metadata().Volume(e.Volume)
 	// checkGone needs no sign of life for a volume of this cluster or a removed one, so ignore the refusal.

@@ -49,7 +49,7 @@ func (d *API) exportCapacity(ctx context.Context, e exporter) {
 	e.gauge("cluster_largest_volume_bytes", float64(c.LargestBytes), "The largest volume that can be created.")
 	e.gauge("cluster_uncounted", float64(len(c.Uncounted)), "Servers and disks that the cluster's figures omit.")
 	if c.Loss != nil {
-		e.gauge("cluster_largest_server_fits", truth(c.Loss.Fits), "1 if the copies of the server with the most data would fit on the others.")
+		e.gauge("cluster_largest_server_fits", oneIf(c.Loss.Fits), "1 if the copies of the server with the most data would fit on the others.")
 	}
 	for _, t := range c.Tags {
 		e := e.with("tag", t.Tag)

@@ -132,9 +132,9 @@ func (d *API) addCordons(servers []client.ServerStatus) {
 	}
 }
 
-// shortfall returns a warning if a new volume has got only two members because a server is cordoned. Otherwise it
+// cordonWarning returns a warning if a new volume has got only two members because a server is cordoned. Otherwise it
 // returns "".
-func (d *API) shortfall(name string, q *client.CreateRequest, members int) string {
+func (d *API) cordonWarning(name string, q *client.CreateRequest, members int) string {
 	for _, e := range d.server.Directory().Metadata().Servers() {
 		if members == 2 && len(q.Servers) == 0 && e.Cordon.Lasting && !e.Door {
 			return fmt.Sprintf("%s is cordoned, so %s has two copies and no witness, and does not fail over by itself; "+
@@ -150,7 +150,7 @@ func (d *API) exportCordons(out exporter) {
 		c := membership.CordonAt(e, now)
 		if c.Closed() || e.ID == d.server.ID() {
 			out := out.with("server", e.ID.String())
-			out.gauge("server_cordoned", truth(c.Closed()), "1 for each server that is cordoned or in maintenance, even if it is down; otherwise 0, only for the server that reports.")
+			out.gauge("server_cordoned", oneIf(c.Closed()), "1 for each server that is cordoned or in maintenance, even if it is down; otherwise 0, only for the server that reports.")
 			out.gauge("server_maintenance_end_timestamp_seconds", timestamp(c.MaintenanceUntil), "When the maintenance of a cordoned server ends; 0: the server is not in maintenance.")
 		}
 	}

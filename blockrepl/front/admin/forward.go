@@ -23,9 +23,10 @@ func elsewhere(r *http.Request, err error) record.ServerID {
 	return record.ServerID{}
 }
 
-// seek forwards the request to a peer that has the volume, if this server lacks the volume. It reports whether it has
-// forwarded the request. param is relay.Passed, or relay.Sought if the peer may forward the request once more.
-func (d *API) seek(w http.ResponseWriter, r *http.Request, param string, body []byte) bool {
+// forwardToHolder forwards the request to a peer that has the volume, if this server lacks the volume. It reports
+// whether it has forwarded the request. param is relay.Passed, or relay.Sought if the peer may forward the request once
+// more.
+func (d *API) forwardToHolder(w http.ResponseWriter, r *http.Request, param string, body []byte) bool {
 	t := targetOf(r)
 	q := r.URL.Query()
 	if d.isLocal(t) || q.Has(relay.Passed) || q.Has(relay.Sought) {
@@ -37,14 +38,14 @@ func (d *API) seek(w http.ResponseWriter, r *http.Request, param string, body []
 		if t.named {
 			q.Set(client.UUIDParameter, t.id.String())
 		}
-		d.pass(w, r, to, r.URL.EscapedPath()+"?"+q.Encode(), body, "")
+		d.forwardTo(w, r, to, r.URL.EscapedPath()+"?"+q.Encode(), body, "")
 	}
 	return ok
 }
 
-// pass forwards a request to server to, and copies that server's answer to w. why prefixes the error if the server is
+// forwardTo forwards a request to server to, and copies that server's answer to w. why prefixes the error if the server is
 // unreachable.
-func (d *API) pass(w http.ResponseWriter, r *http.Request, to record.ServerID, path string, body []byte, why string) {
+func (d *API) forwardTo(w http.ResponseWriter, r *http.Request, to record.ServerID, path string, body []byte, why string) {
 	status, text, err := d.server.Forward(r.Context(), to, r.Method, path, body)
 	if _, lost := errors.AsType[*relay.NoReplyError](err); lost && r.Method != http.MethodGet {
 		e := client.CommandError{Text: "the outcome is unknown: " + err.Error() + "; the command may still take effect; the status shows whether it did", Code: client.CodeTimeout}
@@ -78,5 +79,5 @@ func (d *API) named(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	q.Set(relay.Passed, d.server.ID().String())
 	there := url.URL{Path: "/v1/" + r.PathValue("path"), RawQuery: q.Encode()} // url.URL escapes a question mark in the path.
-	d.pass(w, r, to, there.RequestURI(), body, "")
+	d.forwardTo(w, r, to, there.RequestURI(), body, "")
 }

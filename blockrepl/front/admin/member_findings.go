@@ -30,7 +30,7 @@ func checkFindings(ctx context.Context, v *volume.Volume, id record.ServerID, ro
 	live := slices.ContainsFunc(status.Peers, func(p replica.PeerStatus) bool { return p.Server == id && p.State != health.Down })
 	if has && !gets && live {
 		found, _ := v.Findings(ctx, &status.Config.Roster) // Ignore the error, because a server that hangs must remain removable.
-		if at := outlasting(found, id); len(at) > 0 {
+		if at := findingsAfterRemoval(found, id); len(at) > 0 {
 			warning = fmt.Sprintf("verify found a difference on %s, whose repair may need the copy on %s", roster.Names(at), id)
 		}
 	}
@@ -40,9 +40,9 @@ func checkFindings(ctx context.Context, v *volume.Volume, id record.ServerID, ro
 	return warning, nil
 }
 
-// outlasting returns the servers whose scrub findings would still matter after leaver has left. It omits a finding that
-// blames only the copy on leaver.
-func outlasting(found map[record.ServerID]*client.VerifyFinding, leaver record.ServerID) []record.ServerID {
+// findingsAfterRemoval returns the servers whose scrub findings would still matter after leaver has left. It omits a
+// finding that blames only the copy on leaver.
+func findingsAfterRemoval(found map[record.ServerID]*client.VerifyFinding, leaver record.ServerID) []record.ServerID {
 	return slices.DeleteFunc(slices.SortedFunc(maps.Keys(found), record.ServerID.Compare), func(id record.ServerID) bool {
 		x := found[id]
 		return x.Source == leaver.String() && !x.Suspect()

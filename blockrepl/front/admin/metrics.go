@@ -84,7 +84,7 @@ func (e exporter) send(kind prometheus.ValueType, name string, value float64, he
 	e.ch <- prometheus.MustNewConstMetric(e.descs[name], kind, value, e.values...)
 }
 
-func truth(b bool) float64 {
+func oneIf(b bool) float64 {
 	if b {
 		return 1
 	}
@@ -100,7 +100,7 @@ func (d *API) exportServer(e exporter, st *client.Status) {
 	e.gauge("lost_volumes", float64(len(membership.Lost(d.server.Directory().Metadata())[d.server.ID()])), "Volumes that this server held before it came back empty, and still lacks.")
 	e.gauge("standbys_missing", float64(len(st.MissingStandbys)), "Volumes of the followed archives that have no standby in this cluster.")
 	e.gauge("bookmarks_bytes", float64(snapshots.Named), "Old contents that the named snapshots of all volumes take.")
-	e.gauge("bookmarks_at_risk", truth(snapshots.AtRisk()), "1 if the journal's disk has little space left for named snapshots.")
+	e.gauge("bookmarks_at_risk", oneIf(snapshots.AtRisk()), "1 if the journal's disk has little space left for named snapshots.")
 	e.gauge("ring_bytes", float64(use.RingBytes), "Memory that holds recent records.")
 	e.gauge("journal_free_bytes", float64(use.JournalFree), "Bytes that the journal can still reserve for new records.")
 	e.gauge("journal_disk_bytes", float64(use.JournalDisk), "Bytes that the journal takes on disk.")
@@ -151,7 +151,7 @@ var volumeStates = []client.VolumeState{client.StateHealthy, client.StateDegrade
 	client.StateSuspended, client.StateDiverged, client.StateSplitBrain, client.StateFailed, client.StateUnreachable}
 
 func (e exporter) state(s client.VolumeState, is bool) {
-	e.with("state", string(s)).gauge("volume_state", truth(is), "1 for the state that the volume is in on this server.")
+	e.with("state", string(s)).gauge("volume_state", oneIf(is), "1 for the state that the volume is in on this server.")
 }
 
 func (e exporter) volume(v *client.VolumeStatus) {
@@ -159,7 +159,7 @@ func (e exporter) volume(v *client.VolumeStatus) {
 		e.state(s, v.State == s)
 	}
 	e.with("label", v.Label).gauge("volume_info", 1, "1, with the volume's label, which may be empty.")
-	e.gauge("volume_master", truth(v.Role == "master"), "1 where this server is the volume's master.")
+	e.gauge("volume_master", oneIf(v.Role == "master"), "1 where this server is the volume's master.")
 	e.gauge("volume_size_bytes", float64(v.SizeBytes), "The volume's size.")
 	for what, n := range map[string]uint64{"last": v.Last, "durable": v.Durable, "committed": v.Committed,
 		"applied": v.Applied, "checkpoint": v.Checkpoint, "first_kept": v.FirstKept} {
@@ -187,7 +187,7 @@ func (e exporter) volume(v *client.VolumeStatus) {
 	if s := v.Scrub; s != nil {
 		e.gauge("volume_scrubbed_timestamp_seconds", timestamp(s.Checked), "When the last scrub of this copy ended; 0: never.")
 		e.gauge("volume_lost_bytes", float64(s.LostBytes), "Damaged bytes that no copy in sync has.")
-		e.gauge("volume_rotting", truth(s.Rotting), "1 while this copy's disk keeps damaging blocks.")
+		e.gauge("volume_rotting", oneIf(s.Rotting), "1 while this copy's disk keeps damaging blocks.")
 		e.counter("volume_repaired_blocks_total", float64(s.RepairedBlocks), "Blocks of this copy that were damaged, and fetched from another.")
 	}
 }
@@ -218,7 +218,7 @@ func (e exporter) peers(v *client.VolumeStatus, self string) {
 	for _, p := range v.Peers {
 		e.with("server", p.Server).waits(p.Waits)
 		e := e.with("peer", p.Server)
-		e.with("state", p.State).gauge("peer_live", truth(p.State == "live"), "1 where the peer is live, as this server sees it.")
+		e.with("state", p.State).gauge("peer_live", oneIf(p.State == "live"), "1 where the peer is live, as this server sees it.")
 		if v.Role != "master" || p.Role == client.RoleWitness { // only the master knows the lag, and a witness gets no records
 			continue
 		}
@@ -245,7 +245,7 @@ func (e exporter) standby(s *client.StandbyStatus) {
 		return
 	}
 	superseded := s.State == client.StandbySuperseded
-	e.gauge("volume_superseded", truth(superseded), "1 if another cluster has activated a standby of the volume; 0 for a standby.")
+	e.gauge("volume_superseded", oneIf(superseded), "1 if another cluster has activated a standby of the volume; 0 for a standby.")
 	if superseded {
 		return
 	}
@@ -253,7 +253,7 @@ func (e exporter) standby(s *client.StandbyStatus) {
 	if s.Measured {
 		e.gauge("standby_lag_seconds", s.LagSeconds, "How far the standby is behind its source's last report in the archive; only the standby's master reports it.")
 		e.gauge("standby_silent_seconds", s.SilentSeconds, "How long ago the standby's source last reported to the archive. An idle source reports once a minute.")
-		e.gauge("standby_late", truth(s.Late), "1 if the standby has been behind, failing or without word from its source for five minutes, or lacks its source's name.")
+		e.gauge("standby_late", oneIf(s.Late), "1 if the standby has been behind, failing or without word from its source for five minutes, or lacks its source's name.")
 	}
 }
 
@@ -277,7 +277,7 @@ func (e exporter) archive(a *client.ArchiveStatus) {
 func (e exporter) limits(l *client.LimitStatus) {
 	e.gauge("volume_limit_iops", float64(l.IOPS), "Requests per second that all clients may make together; 0: no limit.")
 	e.gauge("volume_limit_bandwidth_bytes", float64(l.BandwidthBytes), "Bytes per second that all clients together may read and write; 0: no limit.")
-	e.gauge("volume_limited", truth(l.Limited), "1 while requests wait for a limit; the master reports this for all servers.")
+	e.gauge("volume_limited", oneIf(l.Limited), "1 while requests wait for a limit; the master reports this for all servers.")
 	e.counter("volume_limit_waits_total", float64(l.Waits), "Requests of clients here that have waited for a limit.")
 	e.counter("volume_limit_wait_seconds_total", l.WaitSeconds, "Their time of waiting.")
 }

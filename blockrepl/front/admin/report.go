@@ -311,7 +311,7 @@ func (d *API) promoteReport(v *volume.Volume, res *replica.Result) client.Promot
 	if res.Err == nil {
 		out.Warning = say.Reasons(res.Why)
 	}
-	out.Warning = warnOf(&here, v.Name(), out.Warning)
+	out.Warning = addImageWarning(&here, v.Name(), out.Warning)
 	if r == nil {
 		return out
 	}

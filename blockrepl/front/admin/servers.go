@@ -66,7 +66,7 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	ctx, cancel := context.WithTimeout(ctx, directory.ClaimKept)
 	defer cancel()
 	poll := d.PollStatus(ctx, "")
-	lost, err := needed(&poll, id, acceptLoss)
+	lost, err := checkNotMember(&poll, id, acceptLoss)
 	if err == nil && !noMajority {
 		err = checkNoneHidden(&poll, id, d.mayHide)
 	}
@@ -100,9 +100,9 @@ func (d *API) mayHide(id record.ServerID) bool {
 	return d.server.Membership().MayHideVolumes(id) || d.server.Directory().Sees(id).Plain
 }
 
-// needed returns an error if server id is still a member of any volume. With acceptLoss, unreachable volumes cause no
-// error, and needed returns their names instead.
-func needed(s *client.ClusterStatus, id record.ServerID, acceptLoss bool) (unreachable []string, err error) {
+// checkNotMember returns an error if server id is still a member of any volume. With acceptLoss, unreachable volumes
+// cause no error, and needed returns their names instead.
+func checkNotMember(s *client.ClusterStatus, id record.ServerID, acceptLoss bool) (unreachable []string, err error) {
 	for i := range s.ClusterVolumes {
 		switch v := &s.ClusterVolumes[i]; {
 		case !slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == id.String() }):

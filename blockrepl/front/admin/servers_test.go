@@ -38,7 +38,7 @@ func TestDeadServersCanBeRemoved(t *testing.T) {
 		}
 		s.ClusterVolumes = []client.ClusterVolume{{Name: "vol0", Roster: []client.MemberStatus{{Server: tt.member}}}}
 		got := ""
-		_, err := needed(&s, d, tt.force)
+		_, err := checkNotMember(&s, d, tt.force)
 		if err == nil && !tt.force {
 			err = checkNoneHidden(&s, d, func(id record.ServerID) bool { return id.String() != "e" })
 		}

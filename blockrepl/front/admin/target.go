@@ -42,16 +42,16 @@ func targetOf(r *http.Request) target {
 type identified struct{}
 
 var (
-	// unnamed lists the requests for which identify does not look up the name, because the name is not that of a living
-	// volume, or because the handler looks it up itself.
-	unnamed = []string{"create", "remove", "restore", "plan-restore", "presence"}
+	// skipsNameLookup lists the requests for which identify does not look up the name, because the name is not that of
+	// a living volume, or because the handler looks it up itself.
+	skipsNameLookup = []string{"create", "remove", "restore", "plan-restore", "presence"}
 	// masterless lists the commands for which identify trusts this server's directory without asking other servers,
 	// because they are meant for a volume that has no master.
 	masterless = []string{"promote", "resolve", "forget", "drop"}
-	// waiting lists the commands that identify refuses while no server can confirm which volume has the name. They
-	// would use the local copy without the master's consent, or wait for a master. Other commands fail by themselves in
-	// that case, with a better explanation.
-	waiting = []string{"clone", "rollback", "init", "from-archive", "drill", "rename", "current-backup"}
+	// needsConfirmedName lists the commands that identify refuses while no server can confirm which volume has the
+	// name. They would use the local copy without the master's consent, or wait for a master. Other commands fail by
+	// themselves in that case, with a better explanation.
+	needsConfirmedName = []string{"clone", "rollback", "init", "from-archive", "drill", "rename", "current-backup"}
 )
 
 // identify looks up which volume has the name in a request without a uuid, and stores that volume's uuid in the
@@ -65,7 +65,7 @@ func (d *API) identify(r *http.Request) (*http.Request, error) {
 	if was := ctx.Value(identified{}); was != nil && was != false {
 		ctx = context.WithValue(ctx, identified{}, false)
 	}
-	if !ok || what == "" || volumes == nil || slices.Contains(unnamed, what) || r.URL.Query().Get(client.UUIDParameter) != "" {
+	if !ok || what == "" || volumes == nil || slices.Contains(skipsNameLookup, what) || r.URL.Query().Get(client.UUIDParameter) != "" {
 		return r.WithContext(ctx), nil
 	}
 	id, err := volumes.Guess(name)
@@ -76,7 +76,7 @@ func (d *API) identify(r *http.Request) (*http.Request, error) {
 	uncreated := err == nil && id.IsZero()
 	id, err = volumes.Identify(ctx, name)
 	switch unconfirmed := errors.Is(err, lifecycle.ErrUnconfirmed); {
-	case isType[*lifecycle.ConflictError](err) || unconfirmed && !uncreated && slices.Contains(waiting, what):
+	case isType[*lifecycle.ConflictError](err) || unconfirmed && !uncreated && slices.Contains(needsConfirmedName, what):
 		return r, err
 	case err == nil && !id.IsZero():
 		ctx = context.WithValue(ctx, identified{}, id)

@@ -52,7 +52,7 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 	// Local problems override only these states, because the other states already carry advice.
 	fine := st.State == client.StateHealthy || st.State == client.StateDegraded || st.State == client.StateResyncing
 	if fine && here.JournalFull {
-		t.instead(client.StateSuspended, say.Text(journalFull), spaceAdvice(say, here, here.DataDir))
+		t.replaceStatus(client.StateSuspended, say.Text(journalFull), spaceAdvice(say, here, here.DataDir))
 	}
 	// A new master whose image is full reports only that it waits for its disk, so the full image is reported for that
 	// reason too.
@@ -60,9 +60,9 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 	switch {
 	case !here.ImageFull || !fine && !waits:
 	case here.GoesBack:
-		t.instead(client.StateSuspended, say.Text("{at}the volume is going back to a snapshot, and finds no space to keep its previous content, which is needed to undo the rollback"), spaceAdvice(say, here, here.DataDir))
+		t.replaceStatus(client.StateSuspended, say.Text("{at}the volume is going back to a snapshot, and finds no space to keep its previous content, which is needed to undo the rollback"), spaceAdvice(say, here, here.DataDir))
 	default:
-		t.instead(client.StateSuspended, say.Text("the image finds no space for committed writes; reads on this server wait until there is space"), spaceAdvice(say, here, here.ImagePlace))
+		t.replaceStatus(client.StateSuspended, say.Text("the image finds no space for committed writes; reads on this server wait until there is space"), spaceAdvice(say, here, here.ImagePlace))
 	}
 	if fine && t.leads() && here.GoesBack {
 		t.rollback(here.RollbackStall)
@@ -154,7 +154,7 @@ func (t *diagnosis) rollback(lost *volume.RollbackStall) {
 	case lost.Cause != "":
 		why = "cannot be read: " + lost.Cause
 	}
-	t.instead(client.StateSuspended, fmt.Sprintf("no client is let in: the volume is going back to what it held at number %d, which %s", lost.To, why), strings.Join(next, "; "))
+	t.replaceStatus(client.StateSuspended, fmt.Sprintf("no client is let in: the volume is going back to what it held at number %d, which %s", lost.To, why), strings.Join(next, "; "))
 }
 
 // spaceAdvice returns advice on freeing space at path. It also suggests deleting a removed volume for good, because
@@ -170,8 +170,8 @@ func spaceAdvice(say explain.Speaker, here *volume.Local, path string) string {
 	return next
 }
 
-// instead replaces the volume's state, all its reasons and its advice with the given ones.
-func (t *diagnosis) instead(state client.VolumeState, why, next string) {
+// replaceStatus replaces the volume's state, all its reasons and its advice with the given ones.
+func (t *diagnosis) replaceStatus(state client.VolumeState, why, next string) {
 	t.State = state
 	t.Words = overview.Words{Local: []string{why}, Next: next}
 }
@@ -203,7 +203,7 @@ func (t *diagnosis) late(here *volume.Local) {
 		next += fmt.Sprintf("; or promote another one that is in sync (%s): blockrepl volume promote %s --server %s", strings.Join(others, " "), t.Name, others[0])
 	}
 	why := t.say.Text("{at}%s", here.Late)
-	t.instead(t.State, why, next)
+	t.replaceStatus(t.State, why, next)
 	if fault := here.DiskFault; fault != nil {
 		parts := []client.Reason{{Kind: client.ReasonDisk, Server: t.say.Self.String(), Disk: fault.Disk, Text: t.say.Text("{at}%s", fault.Why), Next: next}}
 		if fault.Obstacle != "" {
@@ -217,7 +217,7 @@ func (t *diagnosis) late(here *volume.Local) {
 // machine's reason, which distrusts the image until the scan ends.
 func (t *diagnosis) unseen(here *volume.Local, reasons []health.Reason) {
 	if here.Unseen != "" && slices.ContainsFunc(reasons, func(r health.Reason) bool { return r.Why == health.WhyNotBelieved && r.Text == here.Unseen }) {
-		t.instead(client.StateSuspended, t.say.Text("this server reads its image %s to see whether it is blank; then the volume comes into being by itself", here.Image), "")
+		t.replaceStatus(client.StateSuspended, t.say.Text("this server reads its image %s to see whether it is blank; then the volume comes into being by itself", here.Image), "")
 	}
 }
 

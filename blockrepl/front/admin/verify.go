@@ -201,9 +201,9 @@ func (d *API) barPromotion(ctx context.Context, v *volume.Volume, r *client.Prom
 	}
 }
 
-// warnOf appends doubts about the local image to the warning of a promotion or its dry run, because this image would
-// become the reference for the others.
-func warnOf(here *volume.Local, volume, warning string) string {
+// addImageWarning appends doubts about the local image to the warning of a promotion or its dry run, because this image
+// would become the reference for the others.
+func addImageWarning(here *volume.Local, volume, warning string) string {
 	var doubt string
 	switch {
 	case here.Verify.Suspect():

@@ -47,7 +47,7 @@ func clusterHandler[Request, Report any](d *API, what string, do func(context.Co
 		}
 		if err == nil && has != nil && !has(t) && !r.URL.Query().Has(relay.Passed) {
 			if to, ok := d.holder(r.Context(), t, what == "restore" || strings.Contains(t.name, "~")); ok {
-				d.pass(w, r, to, d.forwardedPath(t, what), body, "")
+				d.forwardTo(w, r, to, d.forwardedPath(t, what), body, "")
 				return
 			}
 		}
@@ -85,7 +85,7 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 		Volume: name, UUID: o.UUID.String(), SizeBytes: o.Size, OnDegraded: o.OnDegraded.String(),
 		Servers: roster.Strings(o.Servers), Witnesses: roster.Strings(o.Witnesses), Async: roster.Strings(o.Async), Placement: option.PlacementOf(o.Placement),
 		Warning: o.Warning, Degraded: client.DegradedBy(roster.Strings(roster.IDs(o.Absent))),
-		Shortfall: d.shortfall(name, &q, len(o.Servers)+len(o.Witnesses)),
+		Shortfall: d.cordonWarning(name, &q, len(o.Servers)+len(o.Witnesses)),
 	}, nil
 }
 

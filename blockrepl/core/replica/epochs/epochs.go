@@ -25,7 +25,7 @@ type Journal struct {
 // Common returns the last record number up to which two journals and their images are known to agree, or 0.
 func Common(a, b Journal) record.Seq {
 	x, y := aligned(a.Epochs, b.Epochs)
-	n := parting(x, y)
+	n := commonPrefixLen(x, y)
 	if n == 0 {
 		return 0
 	}
@@ -45,7 +45,7 @@ func Records(a, b Journal) record.Seq {
 // Lacked returns the entries of the epoch list theirs that follow its common prefix with the epoch list ours.
 func Lacked(ours, theirs []wire.EpochStart) []wire.EpochStart {
 	ours, theirs = aligned(ours, theirs)
-	return theirs[parting(ours, theirs):]
+	return theirs[commonPrefixLen(ours, theirs):]
 }
 
 // Knows reports whether e is in the epoch list h or predates it.
@@ -78,7 +78,7 @@ func (j Journal) Includes(p Point) bool {
 }
 
 // BeforeAll reports whether the epoch list h has been pruned and epoch e is older than all its remaining entries.
-func BeforeAll(h []wire.EpochStart, e record.Epoch) bool { return shortened(h) && e.Less(h[0].Epoch) }
+func BeforeAll(h []wire.EpochStart, e record.Epoch) bool { return isPruned(h) && e.Less(h[0].Epoch) }
 
 // Reached returns the epoch list h without the epochs that begin after record last. The server joined those epochs, but
 // their records never arrived.
@@ -96,14 +96,14 @@ func Unlike(h []wire.EpochStart) []wire.EpochStart {
 	return h
 }
 
-// shortened reports whether old entries have been pruned from the epoch list h. An unpruned list begins with record 1.
-func shortened(h []wire.EpochStart) bool { return len(h) > 0 && h[0].First.Seq > 1 }
+// isPruned reports whether old entries have been pruned from the epoch list h. An unpruned list begins with record 1.
+func isPruned(h []wire.EpochStart) bool { return len(h) > 0 && h[0].First.Seq > 1 }
 
 // aligned makes two epoch lists start at the same epoch, by dropping from each the leading entries that the other has
 // pruned. Entries are pruned only when all members agree on them.
 func aligned(a, b []wire.EpochStart) (_, _ []wire.EpochStart) {
 	from := func(long, short []wire.EpochStart) []wire.EpochStart {
-		if !shortened(short) {
+		if !isPruned(short) {
 			return long
 		}
 		i := slices.IndexFunc(long, func(h wire.EpochStart) bool { return h.Epoch == short[0].Epoch })
@@ -112,8 +112,8 @@ func aligned(a, b []wire.EpochStart) (_, _ []wire.EpochStart) {
 	return from(a, b), from(b, a)
 }
 
-// parting returns the length of the common prefix of two epoch lists.
-func parting(a, b []wire.EpochStart) int {
+// commonPrefixLen returns the length of the common prefix of two epoch lists.
+func commonPrefixLen(a, b []wire.EpochStart) int {
 	n := 0
 	for n < len(a) && n < len(b) && a[n].Epoch == b[n].Epoch && a[n].First == b[n].First {
 		n++
@@ -141,7 +141,7 @@ func Continues(h []wire.EpochStart, p Point) bool {
 // operator accepted a loss.
 func Extends(ours, theirs []wire.EpochStart) bool {
 	ours, theirs = aligned(ours, theirs)
-	if len(ours) == 0 || parting(ours, theirs) < len(ours) {
+	if len(ours) == 0 || commonPrefixLen(ours, theirs) < len(ours) {
 		return false
 	}
 	for i := len(ours); i < len(theirs); i++ {

@@ -60,7 +60,7 @@ func (f *Facts) Condition() (Condition, []Reason, []Advice) {
 			restore.Do = DoRestoreImage
 		}
 		return Diverged, []Reason{notBelieved}, []Advice{restore, {Do: DoPromote, Loss: true}}
-	case f.DistrustReason != "" && !f.resyncs() && f.nobodyElse():
+	case f.DistrustReason != "" && !f.resyncs() && f.noOtherPromotable():
 		in := roster.IDs(f.Newest.InSync)
 		lost := Reason{Why: WhyAllLost}
 		promote := promoteHighest
@@ -139,9 +139,9 @@ func (f *Facts) forgetHere() Advice {
 	return Advice{Do: DoForget, At: one(f.State.Master()), Servers: one(f.Self.ID)}
 }
 
-// nobodyElse reports whether this server is in sync and no other in-sync server can be promoted: the status message of
-// each shows that it is distrusted, is resyncing or has lost the volume.
-func (f *Facts) nobodyElse() bool {
+// noOtherPromotable reports whether this server is in sync and no other in-sync server can be promoted: the status
+// message of each shows that it is distrusted, is resyncing or has lost the volume.
+func (f *Facts) noOtherPromotable() bool {
 	st := f.Newest // this server's own state may come from an old copy of its disk
 	for _, m := range st.InSync {
 		p := f.Peer(m.ID)

@@ -231,9 +231,9 @@ func (f *Facts) foreign() record.ServerID {
 	return record.ServerID{}
 }
 
-// unheard returns the unreachable servers if this server lacks a majority, because those servers may have elected a
+// cutOffFrom returns the unreachable servers if this server lacks a majority, because those servers may have elected a
 // master. With two voters it returns nil, because the other voter cannot win an election alone.
-func (f *Facts) unheard() []record.ServerID {
+func (f *Facts) cutOffFrom() []record.ServerID {
 	if have, need := f.Votes(&f.State.Roster); len(f.State.Voters()) < 3 || have >= need {
 		return nil
 	}
@@ -250,9 +250,9 @@ func (f *Facts) down() (list []record.ServerID) {
 	return list
 }
 
-// onlyOther reports whether excluding id would leave fewer than two responsive in-sync servers in st.
+// leavesOneCopy reports whether excluding id would leave fewer than two responsive in-sync servers in st.
 // Excluding a repairable server is then bad advice: one more disk failure would lose the data.
-func (f *Facts) onlyOther(st *wire.State, id record.ServerID) bool {
+func (f *Facts) leavesOneCopy(st *wire.State, id record.ServerID) bool {
 	left := 0
 	for _, m := range st.InSync {
 		if p := f.Peer(m.ID); m.ID != id && (m.ID == f.Self.ID || p != nil && p.State != Down) {

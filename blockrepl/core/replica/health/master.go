@@ -27,7 +27,7 @@ func (f *Facts) masterCondition() (Condition, []Reason, []Advice) {
 	for i := range f.Peers {
 		p := &f.Peers[i]
 		if p.Waited && (!p.Joined || p.State == Down) && !f.dropped(p.ID) {
-			return Suspended, f.cutOff(Reason{Why: WhyWaitsFor, Servers: one(p.ID), Peer: p.State, Cause: &p.Reason}), f.backOrForget(p.ID)
+			return Suspended, f.cutOff(Reason{Why: WhyWaitsFor, Servers: one(p.ID), Peer: p.State, Cause: &p.Reason}), f.recoverOrExclude(p.ID)
 		}
 	}
 	if why, next := f.hangCondition(); next != nil {
@@ -50,7 +50,7 @@ func (f *Facts) masterCondition() (Condition, []Reason, []Advice) {
 		case p.Role == roster.Async && p.State == Down:
 			return Degraded, []Reason{{Why: WhyAsyncDown, Servers: one(p.ID), Cause: &p.Reason}}, nil
 		case p.Role == roster.Copy && f.dropped(p.ID): // the copy is being excluded, or is already out of sync
-			why, next := f.outside(p)
+			why, next := f.whyOutOfSync(p)
 			return Degraded, why, next
 		}
 	}
@@ -63,7 +63,7 @@ func (f *Facts) beginningCondition() (Condition, []Reason, []Advice) {
 	for i := range f.Peers {
 		p := &f.Peers[i] // Advise on the first in-sync server that is down, even if only a pending change waits for it.
 		if p.Waited && p.State == Down && !f.dropped(p.ID) {
-			next = f.backOrForget(p.ID)
+			next = f.recoverOrExclude(p.ID)
 			break
 		}
 	}
@@ -81,7 +81,7 @@ func (f *Facts) stuck() []Advice {
 	}
 	for _, m := range f.InForce.InSync {
 		if f.dropped(m.ID) {
-			return f.orForget(f.startMore(nil), m.ID)
+			return f.orExclude(f.startMore(nil), m.ID)
 		}
 	}
 	return []Advice{f.startMore(nil)}
@@ -90,7 +90,7 @@ func (f *Facts) stuck() []Advice {
 // cutOff returns the reasons in why, unless this server is cut off from the majority. Then it returns only WhyCutOff,
 // which is the root cause.
 func (f *Facts) cutOff(why ...Reason) []Reason {
-	if away := f.unheard(); len(away) > 0 {
+	if away := f.cutOffFrom(); len(away) > 0 {
 		return []Reason{{Why: WhyCutOff, Servers: away}}
 	}
 	return why
@@ -99,7 +99,7 @@ func (f *Facts) cutOff(why ...Reason) []Reason {
 // startMore advises starting the given absent or stuck servers, or any further servers if ids is nil. If this server is
 // cut off, it cannot know whether the others run or which one leads, so startMore advises checking those servers first.
 func (f *Facts) startMore(ids []record.ServerID) Advice {
-	if away := f.unheard(); len(away) > 0 {
+	if away := f.cutOffFrom(); len(away) > 0 {
 		return Advice{Do: DoReach, Servers: away}
 	}
 	if ids == nil {
@@ -112,29 +112,29 @@ func (f *Facts) startMore(ids []record.ServerID) Advice {
 	return Advice{Do: DoStart, Servers: off}
 }
 
-// backOrForget returns the advice for a server that blocks writes: bring the server back, or exclude (forget) it.
-func (f *Facts) backOrForget(id record.ServerID) []Advice {
+// recoverOrExclude returns the advice for a server that blocks writes: bring the server back, or exclude (forget) it.
+func (f *Facts) recoverOrExclude(id record.ServerID) []Advice {
 	switch p := f.Peer(id); {
 	case p.Foreign:
-		return f.orForget(Advice{Do: DoSwapBack, Servers: one(id)}, id)
+		return f.orExclude(Advice{Do: DoSwapBack, Servers: one(id)}, id)
 	case p.NeedsCopy:
-		return f.orForget(Advice{Do: DoRestore, Servers: one(id)}, id)
+		return f.orExclude(Advice{Do: DoRestore, Servers: one(id)}, id)
 	}
-	return f.orForget(f.startMore(one(id)), id)
+	return f.orExclude(f.startMore(one(id)), id)
 }
 
-// orForget returns help, plus the alternative of excluding (forgetting) server id where that works too. It never offers
-// the exclusion while this server lacks a record that the peer may hold.
+// orExclude returns help, plus the alternative of excluding (forgetting) server id where that works too. It never
+// offers the exclusion while this server lacks a record that the peer may hold.
 //
 // The advice never includes --force; the command's refusal asks for it. The flag asserts a fact that this server cannot
 // verify, and an operator who copied it blindly could create a second master.
-func (f *Facts) orForget(help Advice, id record.ServerID) []Advice {
+func (f *Facts) orExclude(help Advice, id record.ServerID) []Advice {
 	p := f.Peer(id)
 	if f.Role == wire.RoleMaster && max(f.Master.Hole, f.Master.Mending, p.Hole) > f.Applied {
 		return []Advice{help}
 	}
-	alone := f.onlyOther(f.InForce, id)
-	away := f.unheard()
+	alone := f.leavesOneCopy(f.InForce, id)
+	away := f.cutOffFrom()
 	if alone && p.State != Down && !p.NeedsCopy && !p.Foreign || p.Foreign && len(away) > 0 {
 		return []Advice{help}
 	}

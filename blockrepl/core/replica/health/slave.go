@@ -113,7 +113,7 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 	if p == nil {
 		return []Reason{{Why: WhyNoMaster}}, []Advice{{Do: DoPromote}}
 	}
-	why, off := []Reason{leaderless(p)}, f.unheard()
+	why, off := []Reason{leaderless(p)}, f.cutOffFrom()
 	if len(off) > 0 {
 		why[0] = Reason{Why: WhyMayLead, Servers: off}
 	} else if !p.Linked && (len(st.Voters()) < 3 || st.OnDegraded == roster.Continue) {
@@ -123,7 +123,7 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 	help := look
 	promote := Advice{Do: DoPromote, Off: off}
 	switch lost := f.replaced(st, p.ID) || p.StatusMessage != nil && p.StatusMessage.Distrusted; {
-	case !p.Linked, lost && len(f.unheard()) > 0:
+	case !p.Linked, lost && len(f.cutOffFrom()) > 0:
 		help = []Advice{f.startMore(one(p.ID))}
 	case lost: // p has lost data, so only a server like this one can lead
 		help = nil
@@ -132,7 +132,7 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 		}
 	}
 	switch {
-	case st.OnDegraded != roster.Majority || len(f.unheard()) > 0:
+	case st.OnDegraded != roster.Majority || len(f.cutOffFrom()) > 0:
 	case f.Takeover != nil:
 		why = append(append(why, Reason{Why: WhyNoTakeover}), f.Takeover...)
 	default:
@@ -144,7 +144,7 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 	why = append(why, Reason{Why: WhyNotInSync})
 	others := slices.DeleteFunc(f.othersInSync(st), func(id record.ServerID) bool { return f.replaced(st, id) })
 	switch {
-	case len(others) > 0 && len(f.unheard()) > 0:
+	case len(others) > 0 && len(f.cutOffFrom()) > 0:
 		return why, append(help, PromoteAt(others...))
 	case len(others) > 0:
 		return why, append([]Advice{PromoteAt(others...)}, help...)

@@ -46,7 +46,7 @@ func (f *Facts) hangCondition() (Reason, []Advice) {
 		p := &f.Peers[i]
 		repair := Advice{Do: DoRestart, Servers: one(p.ID)}
 		if d := p.NoRoster; d > 0 && f.State.HasInSync(p.ID) {
-			return Reason{Why: WhyNoRoster, Servers: one(p.ID), For: d}, f.orForget(repair, p.ID)
+			return Reason{Why: WhyNoRoster, Servers: one(p.ID), For: d}, f.orExclude(repair, p.ID)
 		}
 		d := p.Hangs
 		if d == 0 {
@@ -56,7 +56,7 @@ func (f *Facts) hangCondition() (Reason, []Advice) {
 		if !p.Joined {
 			why = Reason{Why: WhyNotJoined, Servers: one(p.ID), For: d}
 		}
-		return why, f.orForget(repair, p.ID)
+		return why, f.orExclude(repair, p.ID)
 	}
 	return Reason{}, nil
 }
@@ -72,7 +72,7 @@ func (f *Facts) fullCondition() (Reason, []Advice) {
 	why := Reason{Why: WhyImageHangs, Servers: one(id), Seq: f.Master.TightAt, For: d}
 	repair := Advice{Do: DoRepairDisk, Servers: one(id)}
 	if id != f.Self.ID {
-		return why, f.orForget(repair, id)
+		return why, f.orExclude(repair, id)
 	}
 	if others := f.othersInSync(f.InForce); len(others) > 0 {
 		repair.Then = true
@@ -92,7 +92,7 @@ func (f *Facts) diskCondition(d time.Duration) ([]Reason, []Advice) {
 	switch {
 	case f.Role == wire.RoleMaster && len(others) > 0:
 		return why, f.stopAndPromote(others)
-	case f.Role == wire.RoleSlave && f.Slave.Joined && f.State.HasInSync(f.Self.ID) && !f.onlyOther(f.State, f.Self.ID):
+	case f.Role == wire.RoleSlave && f.Slave.Joined && f.State.HasInSync(f.Self.ID) && !f.leavesOneCopy(f.State, f.Self.ID):
 		return why, []Advice{f.forgetHere(), repair}
 	}
 	return why, []Advice{repair}
@@ -106,7 +106,7 @@ func (f *Facts) spaceCondition() (Reason, []Advice) {
 	}
 	for i := range f.Peers {
 		if p := &f.Peers[i]; p.Joined && f.InForce.HasInSync(p.ID) && p.Space.short(f.Needed) {
-			return f.noSpace(p.ID, &p.Space, f.Needed), f.orForget(makeSpaceOn(p.ID, &p.Space), p.ID)
+			return f.noSpace(p.ID, &p.Space, f.Needed), f.orExclude(makeSpaceOn(p.ID, &p.Space), p.ID)
 		}
 	}
 	return Reason{}, nil
@@ -121,8 +121,8 @@ func makeSpaceOn(id record.ServerID, m *Space) Advice {
 	return Advice{Do: DoMakeSpace, Servers: one(id), Path: m.Disk.Path}
 }
 
-// outside explains why a server is out of sync.
-func (f *Facts) outside(p *Peer) (why []Reason, next []Advice) {
+// whyOutOfSync explains why a server is out of sync.
+func (f *Facts) whyOutOfSync(p *Peer) (why []Reason, next []Advice) {
 	id := one(p.ID)
 	out := Reason{Why: WhyOutOfSync, Servers: id, Peer: p.State, Cause: &p.Reason}
 	takeBack := []Advice{{Do: DoTakeBack, Servers: id}}

@@ -28,14 +28,14 @@ type Account struct {
 	KeptOut bool // the operator excluded the server while it was responsive
 	Stops   bool // the server is stopping gracefully, and is not readmitted on this link
 
-	since time.Duration // start of the probation
-	first record.Seq    // the master's last record when the probation began; the server must reach it
-	timed record.Seq    // the record whose acknowledgement is being timed; 0: the server lacks none
-	given time.Duration // when the timing of record timed began
-	late  time.Duration // total lateness during this probation
+	since      time.Duration // start of the probation
+	first      record.Seq    // the master's last record when the probation began; the server must reach it
+	timed      record.Seq    // the record whose acknowledgement is being timed; 0: the server lacks none
+	timedSince time.Duration // when the timing of record timed began
+	late       time.Duration // total lateness during this probation
 
-	term  time.Duration // length of the server's next probation; 0: the minimum
-	taken time.Duration // when the server was last readmitted to the in-sync set; 0: never
+	term         time.Duration // length of the server's next probation; 0: the minimum
+	readmittedAt time.Duration // when the server was last readmitted to the in-sync set; 0: never
 }
 
 // Probation times, as fractions and multiples of peer_timeout.
@@ -50,9 +50,9 @@ const (
 	// Most bounds the length of a probation to Most*peer_timeout. A server that stays in sync for that long loses its
 	// penalty, the longer probation that it got for flapping.
 	Most = 64
-	// forgotten is the length of the probation, in multiples of peer_timeout, of a responsive server that the operator
+	// keptOutFor is the length of the probation, in multiples of peer_timeout, of a responsive server that the operator
 	// excluded.
-	forgotten = 32
+	keptOutFor = 32
 	// Any delay beyond peer_timeout/lateParts counts as lateness. A server excluded for being slow may be
 	// late for 1/lateShare of its probation.
 	lateParts, lateShare = 20, 64
@@ -92,7 +92,7 @@ func (a *Account) Left(now, timeout time.Duration) {
 	if a.Stops {
 		return // a graceful stop carries no penalty
 	}
-	if a.taken == 0 || now-a.taken > Most*timeout {
+	if a.readmittedAt == 0 || now-a.readmittedAt > Most*timeout {
 		a.term = 0
 	} else {
 		a.term = min(4*a.Lasts(timeout), Most*timeout)
@@ -103,7 +103,7 @@ func (a *Account) Left(now, timeout time.Duration) {
 func (a *Account) KeepOut(now, timeout time.Duration) {
 	a.Left(now, timeout)
 	a.KeptOut = true
-	a.term = max(a.term, forgotten*timeout)
+	a.term = max(a.term, keptOutFor*timeout)
 }
 
 // Forgive resets the server's probation to the minimum, so that the server is readmitted as soon as it keeps up.
@@ -114,10 +114,10 @@ func (a *Account) Forgive() {
 
 // Taken records that the master has proposed to readmit the server to the in-sync set. The server may leave again
 // before that roster is in force.
-func (a *Account) Taken(now time.Duration) { a.taken = now }
+func (a *Account) Taken(now time.Duration) { a.readmittedAt = now }
 
 // Returned records that the server is in sync again. It clears the account, but keeps the length of the next probation.
-func (a *Account) Returned(now time.Duration) { *a = Account{taken: now, term: a.term} }
+func (a *Account) Returned(now time.Duration) { *a = Account{readmittedAt: now, term: a.term} }
 
 // Try starts, restarts or ends the probation of an out-of-sync server. fit means that it has a live link and
 // enough space. Try returns true if the server fell behind while writes waited for it.
@@ -130,21 +130,21 @@ func (a *Account) Try(s *Seen, fit bool) (failed bool) {
 		a.begin(s)
 	}
 	if a.timed != 0 && s.Durable >= a.timed {
-		a.Lags(s.Now-a.given, s.Timeout)
+		a.Lags(s.Now-a.timedSince, s.Timeout)
 		a.timed = 0
 	}
 	if a.timed == 0 && s.Durable < s.Last {
 		a.timed = s.Last
-		a.given = s.Now
+		a.timedSince = s.Now
 	}
 	most := s.Timeout / Parts
 	if !a.KeptOut && (s.Live > nearFor*s.Timeout || a.At == Awaited && a.term == 0) {
 		most = s.Timeout - most // a write still waits no longer for this server than for one in sync
 	}
-	if a.timed != 0 && s.Now-a.given > most || a.KeptOut && a.late > a.term/lateShare {
+	if a.timed != 0 && s.Now-a.timedSince > most || a.KeptOut && a.late > a.term/lateShare {
 		failed = a.At == Awaited
 		if failed {
-			a.taken = s.Now
+			a.readmittedAt = s.Now
 			a.Left(s.Now, s.Timeout)
 		}
 		a.begin(s)

@@ -48,8 +48,8 @@ func TestProbationGrowsForAFlappingServer(t *testing.T) {
 func TestForgottenServerHasALongProbation(t *testing.T) {
 	var a Account
 	a.KeepOut(time.Hour, timeout)
-	if d := keepUp(t, &a, time.Hour); d < forgotten*timeout {
-		t.Errorf("it passes after %v, want %v", d, forgotten*timeout)
+	if d := keepUp(t, &a, time.Hour); d < keptOutFor*timeout {
+		t.Errorf("it passes after %v, want %v", d, keptOutFor*timeout)
 	}
 	a.Forgive()
 	a.At = Behind

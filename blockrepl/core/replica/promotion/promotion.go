@@ -213,7 +213,7 @@ func (c *Case) verdict(rep *Report, h *Tally) {
 		rep.Split = true
 		rep.Next = health.Resolve(c.State.Master(), c.SplitFrom)
 	case c.Led:
-		c.standing(rep, h)
+		c.judgeCurrentMaster(rep, h)
 	case c.Resyncing:
 		no(health.Because(health.WhyResyncing))
 	// Refuse, because this server would become the master but could never apply the missing record and serve.
@@ -254,9 +254,10 @@ func (c *Case) verdict(rep *Report, h *Tally) {
 	}
 }
 
-// standing judges a promotion of the server that is already the master. The promotion succeeds only if the master
-// serves, will remain the master and has no blocked writes. Otherwise success would hide a problem that needs action.
-func (c *Case) standing(rep *Report, h *Tally) {
+// judgeCurrentMaster judges a promotion of the server that is already the master. The promotion succeeds only if the
+// master serves, will remain the master and has no blocked writes. Otherwise success would hide a problem that needs
+// action.
+func (c *Case) judgeCurrentMaster(rep *Report, h *Tally) {
 	rep.Allowed = false
 	if c.Role != wire.RoleMaster {
 		rep.Why = []health.Reason{health.Because(health.WhyEnding)}
