@@ -17,50 +17,54 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: activate_all.go. Does: on a standby's master, takes the rest of the archive, goes back to the last whole
-// state if need be, and admits writers (rules Y2 and Y4). Goes to: the archiver, which describes the volume as the
-// successor.
+// Comes from: activate_all.go. Does: on a standby's master, applies the rest of the archive, rolls back to the last
+// consistent state if need be, and admits writers (rules Y2 and Y4). Goes to: the archiver, which describes the volume
+// as the successor of its source.
 //
-// One record decides. If it also begins a rollback, any master finishes the activation without the command.
+// A single record in the standby's journal decides the activation. If that record also begins a rollback, any later
+// master can finish the activation without the command.
 
 var activateRoute = relay.Route[activateRequest, activated]{Path: "/peer/standby/{name}/activate", Long: true}
 
-// activateRequest is the command for one volume. Servers of 0.4.0 ignore the fields that it adds.
+// activateRequest asks a master to activate one standby. Servers of release 0.4.0 know only the embedded fields, and
+// ignore the others.
 type activateRequest struct {
 	client.ActivateRequest
 	// CheckName leaves the volume a standby if its source turns out to have another name.
 	CheckName bool `json:"check_name,omitempty"`
-	// Again is set if the outcome of an earlier request is unknown.
+	// Again is set when the request is repeated, because the outcome of an earlier attempt is unknown.
 	Again bool `json:"again,omitempty"`
 }
 
-// activated is the outcome for one volume.
+// activated is the outcome of the activation of one standby.
 type activated struct {
 	client.Activation
-	Lacks []string `json:"lacks,omitempty"` // snapshots of the source
+	Lacks []string `json:"lacks,omitempty"` // the source's snapshots of which the standby has no copy
 	// Renamed is the source's name, if CheckName has prevented the activation.
 	Renamed string `json:"renamed,omitempty"`
 }
 
 const (
-	// restTries bounds the attempts to take the rest of an archive that answers.
+	// restTries bounds the failed attempts to apply the rest of a reachable archive before an activation.
 	restTries = 3
-	// announcedWait is the wait for records of which only a heartbeat speaks. After a disaster they never come. storedWait is
-	// for those that the head shows to be stored.
+	// announcedWait is how long an activation waits for records that only a heartbeat of the source has announced. It
+	// is short, because after a disaster they never reach the archive. storedWait is the wait for records that the
+	// manifest shows to be stored.
 	announcedWait = 5 * time.Second
 	storedWait    = time.Minute
-	// lookAgain separates the looks during these waits.
+	// lookAgain is the pause between two attempts while an activation waits for records or for a master.
 	lookAgain = 500 * time.Millisecond
-	// activationPoll separates those for the end of a rollback.
+	// activationPoll is the pause between two checks whether an activation's rollback has ended.
 	activationPoll = 100 * time.Millisecond
 )
 
-// activation describes the moment that a volume has.
+// activation returns a standby's entry in the report: the record number and the time of the source's state that it
+// holds.
 func activation(name string, id record.VolumeID, s *writers.Standby) activated {
 	return activated{Activation: client.Activation{Volume: name, UUID: id.String(), SourceUUID: s.Has.Volume.String(), Number: uint64(s.Has.Seq), Time: timeOf(s.Has.Time)}}
 }
 
-// activateOne runs on the volume's master.
+// activateOne turns the standby v into a writable volume. It runs on v's master.
 func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request activateRequest) (r activated, err error) {
 	q := request.ActivateRequest
 	f := s.followerOf(v)
@@ -87,7 +91,7 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 		if err := s.awaitActivation(ctx, v); err != nil {
 			return r, err
 		}
-		if request.Again || !r.Already { // the master that began may have died before it told the source
+		if request.Again || !r.Already { // the master that began the activation may have died before it told the source's cluster
 			s.announce(ctx, v)
 		}
 		return r, nil
@@ -126,8 +130,8 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 	return r, nil
 }
 
-// takeRest brings a standby to the end of the archive. It returns the closed session if that answers, and why the source may
-// have had more.
+// takeRest applies the records that the archive still has for a standby. It returns the last session, already closed,
+// or nil if it could not read the archive. incomplete says why the standby may lack writes of its source, or is "".
 func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q *client.ActivateRequest) (answered *session, incomplete string) {
 	if q.IgnoreArchive {
 		return nil, "the archive was not read"
@@ -148,9 +152,9 @@ func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q
 			err = x.catchUp(ctx)
 		}
 		if x.source.Described && !x.state.Source.Removed {
-			_ = x.followRemovals(ctx) // the content matters more
+			_ = x.followRemovals(ctx) // a failure over snapshots must not stop the activation
 		}
-		_, _ = x.mirror(ctx) // likewise
+		_, _ = x.mirror(ctx) // nor must a failure over options or the name
 		x.close()
 		again := time.Since(began) < x.patience()
 		if err != nil && !errors.Is(err, errGap) && !errors.Is(err, errRollsBack) {
@@ -178,7 +182,8 @@ func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q
 	return answered, ""
 }
 
-// patience returns how long an activation waits for records that the source has announced, and that are not listed.
+// patience returns how long an activation waits for records that the source has announced, but that the archive does
+// not list yet.
 func (x *session) patience() time.Duration {
 	x.f.mu.Lock()
 	defer x.f.mu.Unlock()
@@ -192,7 +197,8 @@ func (x *session) patience() time.Duration {
 	return announcedWait
 }
 
-// decide returns the record that activates a volume, or why there is none.
+// decide returns the standby state whose commit activates v, and the rollback that must go with it, if any. It returns
+// an error if v cannot be activated.
 func (s *Service) decide(ctx context.Context, v *volume.Volume, state *writers.Standby, q *client.ActivateRequest, incomplete string) (next writers.Standby, b writers.Snapshot, err error) {
 	now := s.server.Wall()
 	next = *state
@@ -229,7 +235,8 @@ func (s *Service) decide(ctx context.Context, v *volume.Volume, state *writers.S
 	return next, writers.Snapshot{Name: "standby-mixed", RollbackTo: record.Seq(consistent.Seq)}, nil
 }
 
-// awaitActivation waits until an activated volume takes writers.
+// awaitActivation waits until the activation of v is committed and its rollback, if any, has ended, so that v accepts
+// writers.
 func (s *Service) awaitActivation(ctx context.Context, v *volume.Volume) error {
 	for {
 		err := s.finishActivation(ctx, v)
@@ -249,7 +256,7 @@ func (s *Service) awaitActivation(ctx context.Context, v *volume.Volume) error {
 	}
 }
 
-// finishActivation admits writers if the rollback has ended.
+// finishActivation moves v from the phase Activating to Active, which admits writers, once its rollback has ended.
 func (s *Service) finishActivation(ctx context.Context, v *volume.Volume) error {
 	next := *v.Standby()
 	if next.Phase != writers.Activating || v.PendingRollback() != nil {
@@ -261,12 +268,13 @@ func (s *Service) finishActivation(ctx context.Context, v *volume.Volume) error 
 	return err
 }
 
-// announce tells the source's cluster of its successor, if this one may write to that archive. The archiver does the same
-// in this cluster's own archive, which may be another.
+// announce writes a note into the followed archive, if this cluster may write there. The note tells the source's
+// cluster that v has succeeded the source. The archiver writes the same note into this cluster's own archive, which may
+// be a different one.
 func (s *Service) announce(ctx context.Context, v *volume.Volume) {
 	policy, err := s.policyOf(v.Standby())
 	if err != nil {
-		return // it has kept its own content, and never followed an archive
+		return // v has kept its own content and never followed an archive, so there is nobody to tell
 	}
 	ctx, cancel := context.WithTimeout(ctx, answerWait/2)
 	defer cancel()

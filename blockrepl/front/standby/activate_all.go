@@ -19,19 +19,21 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the command backup activate. Does: has the standbys renamed as their sources are, activates those that
-// have the right name, and reports every volume that the cluster then lacks (rule H5). Goes to: activate.go, on each master.
+// Comes from: the command backup activate. Does: has the standbys renamed after their sources, activates those that
+// have the right name, and reports every volume that the cluster then lacks (rule H5). Goes to: activate.go, on each
+// master.
 //
-// A standby under a wrong name stays a standby. Once it was active, nothing would rename it or remember the fault.
+// A standby under a wrong name is not activated, because nothing would rename an active volume or remember that its
+// name is wrong.
 
 const (
 	// masterWait is how long the command waits for a volume that is electing its master.
 	masterWait = 15 * time.Second
-	// idDigitsMin is the length from which on the beginning of a UUID selects a volume.
+	// idDigitsMin is the shortest prefix of a UUID that selects a volume on the command line.
 	idDigitsMin = 8
 )
 
-// activating is one run of the command.
+// activating holds the state of one run of the command backup activate.
 type activating struct {
 	*Service
 	q       *client.ActivateRequest
@@ -39,7 +41,8 @@ type activating struct {
 	results map[record.VolumeID]activated
 }
 
-// Activate activates the standbys that a request selects. The failure of one stops no other, and is in the report.
+// Activate activates the standbys that a request selects. If one standby fails, Activate continues with the others, and
+// lists the failure in the report.
 func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r client.ActivateReport, err error) {
 	if err := checkPatterns(q.Volumes); err != nil || q.All == (len(q.Volumes) > 0) {
 		return r, fmt.Errorf("%w: %w", server.ErrBadRequest, cmp.Or(err, errors.New("name the volumes, or add --all")))
@@ -51,9 +54,9 @@ func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r cli
 	if err := a.checkSelection(a.selection(ctx)); err != nil {
 		return r, err
 	}
-	a.activateSelected(ctx) // first those that are ready, because a creation may take long
+	a.activateSelected(ctx) // the existing standbys go first, because creating the missing ones may take long
 	if again, needed := a.secondArrangement(); needed {
-		if err := a.arrange(ctx, again); err == nil { // otherwise the first findings stand
+		if err := a.arrange(ctx, again); err == nil { // after an error, the report uses the first arrangement
 			maps.DeleteFunc(a.results, func(_ record.VolumeID, x activated) bool { return x.Renamed != "" })
 			a.activateSelected(ctx)
 		}
@@ -71,7 +74,8 @@ func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r cli
 	return r, nil
 }
 
-// arrange has the acting server arrange the standbys. If that fails or runs 0.4.0, this server does it.
+// arrange asks the acting server, which does the cluster-wide jobs, to give the standbys their sources' names. If that
+// server fails or runs release 0.4.0, this server does the work.
 func (a *activating) arrange(ctx context.Context, q arrangeRequest) error {
 	q.DryRun = a.q.DryRun
 	found, err := arrangeRoute.Call(ctx, a.server.Relay, cmp.Or(a.server.Directory().View().Acting().ID, a.server.ID()), q)
@@ -84,7 +88,8 @@ func (a *activating) arrange(ctx context.Context, q arrangeRequest) error {
 	return err
 }
 
-// secondArrangement returns the request that may mend what the first activations have left, if there is any.
+// secondArrangement returns the request for a second call of arrange, which creates missing standbys and applies newly
+// found names. needed is false if the first round of activations has left nothing to do.
 func (a *activating) secondArrangement() (q arrangeRequest, needed bool) {
 	q = arrangeRequest{Create: true, Renamed: map[record.VolumeID]string{}}
 	for id, x := range a.results {
@@ -96,10 +101,10 @@ func (a *activating) secondArrangement() (q arrangeRequest, needed bool) {
 	return q, len(q.Renamed) > 0 || a.found.Slow && a.q.All || slices.ContainsFunc(a.found.Unmet, a.concerns)
 }
 
-// concerns reports whether the request asks for the source of a wish.
+// concerns reports whether the command's patterns select the archived volume that w is about.
 func (a *activating) concerns(w directory.Wish) bool { return matches(a.q.Volumes, nameOf(w)) }
 
-// wishOf returns the unmet wish for a standby, if there is one.
+// wishOf returns the finding that the standby l lacks its source's name, if there is such a finding.
 func (a *activating) wishOf(l *local) (directory.Wish, bool) {
 	if i := slices.IndexFunc(a.found.Unmet, func(w directory.Wish) bool { return w.Standby == l.ID }); i >= 0 {
 		return a.found.Unmet[i], true
@@ -107,7 +112,7 @@ func (a *activating) wishOf(l *local) (directory.Wish, bool) {
 	return directory.Wish{}, false
 }
 
-// isClaimed reports whether a name belongs to a source that has no standby under it.
+// isClaimed reports whether an archived volume has this name and still lacks a standby of the same name.
 func (a *activating) isClaimed(name string) bool {
 	return slices.ContainsFunc(a.found.Unmet, func(w directory.Wish) bool { return w.Name == name })
 }
@@ -116,18 +121,20 @@ func isIDOf(word string, l *local) bool {
 	return len(word) >= idDigitsMin && strings.HasPrefix(l.ID.String(), word)
 }
 
-// selects reports whether a word of the request means a volume, by its name, its source's name or its UUID.
+// selects reports whether an argument of the command selects the volume l, by its name, its source's name or its UUID.
 func (a *activating) selects(word string, l *local) bool {
 	w, misnamed := a.wishOf(l)
 	return matches([]string{word}, l.Name) || misnamed && matches([]string{word}, w.Name) || isIDOf(word, l)
 }
 
-// insists reports whether the request means this very standby, whatever its source is called.
+// insists reports whether the operator has picked exactly this standby, by its UUID or by a name that no archived
+// volume is waiting for. The standby is then activated even if its source has a different name.
 func (a *activating) insists(l *local) bool {
 	return slices.ContainsFunc(a.q.Volumes, func(word string) bool { return isIDOf(word, l) || word == l.Name && !a.isClaimed(word) })
 }
 
-// selection returns the volumes that the request means. It includes those whose servers are silent, which may be standbys.
+// selection returns the standbys that the command selects. It includes volumes whose servers do not answer, because
+// they may be standbys too.
 func (a *activating) selection(ctx context.Context) (list []local) {
 	locals := a.pollVolumes(ctx)
 	here := newSite(a.server.Directory().Metadata(), locals)
@@ -147,7 +154,8 @@ func (a *activating) selection(ctx context.Context) (list []local) {
 	})
 }
 
-// checkSelection refuses a request with a word that means nothing.
+// checkSelection returns an error if an argument of the command matches neither a standby nor an archived volume that
+// should have one.
 func (a *activating) checkSelection(list []local) error {
 	for _, word := range a.q.Volumes {
 		wanted := slices.ContainsFunc(a.found.Unmet, func(w directory.Wish) bool { return matches([]string{word}, nameOf(w)) })
@@ -158,10 +166,10 @@ func (a *activating) checkSelection(list []local) error {
 	return nil
 }
 
-// activateSelected activates the selected volumes that have no result yet. For masterWait it waits for masters, and asks
-// again where an answer was lost.
+// activateSelected activates the selected volumes that have no result yet. For up to masterWait per volume, it waits
+// for a master to be elected, and repeats a request whose answer was lost.
 func (a *activating) activateSelected(ctx context.Context) {
-	ends := map[record.VolumeID]time.Time{} // of the patience with each volume
+	ends := map[record.VolumeID]time.Time{} // by volume, the deadline for waiting and retrying
 	for {
 		var due []local
 		waits := false
@@ -182,7 +190,7 @@ func (a *activating) activateSelected(ctx context.Context) {
 		results := make([]activated, len(due))
 		each(len(due), commandsMax, func(i int) { results[i] = a.activate(ctx, &due[i]) })
 		for i, l := range due {
-			if _, tried := a.results[l.ID]; !tried && isOpen(results[i]) { // the attempt may have taken hours
+			if _, tried := a.results[l.ID]; !tried && isOpen(results[i]) { // restart the deadline, because the attempt may have taken hours
 				ends[l.ID] = time.Now().Add(masterWait)
 			}
 			a.results[l.ID] = results[i]
@@ -194,16 +202,18 @@ func (a *activating) activateSelected(ctx context.Context) {
 	}
 }
 
-// isOpen reports whether a volume may be active, or may become so by itself, although its activation has failed.
+// isOpen reports whether the outcome of a failed activation is unknown: the volume may be active, or may become active
+// by itself.
 func isOpen(x activated) bool { return x.Outcome == client.OutcomeUnknown }
 
-// isHeldBack reports whether a standby must not be activated, because clients would take it for another volume.
+// isHeldBack reports whether a standby must not be activated, because it has the wrong name and clients would mistake
+// it for another volume.
 func (a *activating) isHeldBack(l *local) bool {
 	_, misnamed := a.wishOf(l)
 	return l.Standby != nil && l.Standby.Phase == writers.Following && (misnamed || a.isClaimed(l.Name)) && !a.insists(l)
 }
 
-// activate makes one attempt at a volume.
+// activate asks the master of l once to activate it, and turns the answer into an entry of the report.
 func (a *activating) activate(ctx context.Context, l *local) activated {
 	about := client.Activation{Volume: l.Name, UUID: l.ID.String()}
 	following := l.Standby != nil && l.Standby.Phase == writers.Following
@@ -232,13 +242,13 @@ func (a *activating) activate(ctx context.Context, l *local) activated {
 		}
 		x.Volume = l.Name
 		return x
-	case again && client.IsRefusal(err): // that says nothing of the earlier request
+	case again && client.IsRefusal(err): // a refused retry does not show whether the earlier request took effect
 		return earlier
 	}
 	about.Failure = err.Error()
 	about.Outcome = client.OutcomeOf(err)
 	if begun := l.Standby != nil && (l.Standby.Phase == writers.Activating || l.Standby.Phase == writers.Active); begun && client.IsRefusal(err) {
-		about.Outcome = client.OutcomeUnknown // the next master may finish it
+		about.Outcome = client.OutcomeUnknown // the activation has begun, and the next master may finish it
 	}
 	if a.q.DryRun {
 		about.Outcome = client.OutcomeRefused
@@ -246,7 +256,8 @@ func (a *activating) activate(ctx context.Context, l *local) activated {
 	return activated{Activation: about}
 }
 
-// report lists the results, and the volumes that the request wants and that have no standby under their name.
+// report lists the result of each activation. It adds a failure for each selected archived volume that has no standby
+// under its name.
 func (a *activating) report() (r client.ActivateReport) {
 	results := slices.SortedFunc(maps.Values(a.results), func(x, y activated) int { return cmp.Compare(x.Volume, y.Volume) })
 	for _, x := range results {

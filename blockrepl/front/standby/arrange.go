@@ -19,46 +19,51 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a job on the acting server, the follow command, and an activation. Does: gives each volume of a followed
-// archive a standby under its name, and stores in the order what is still wrong (rule H5). Goes to: provide.go for new
-// standbys; the status and an activation read the findings, also when the archive is gone.
+// Comes from: a job on the acting server (the one that does the cluster-wide jobs), the follow command, and an
+// activation. Does: gives each volume of a followed archive a standby under its name, and stores what is still wrong as
+// the findings of the follow policy (rule H5). Goes to: provide.go for new standbys; the status and an activation read
+// the findings, even when the archive is gone.
 //
-// Two servers may act at once. They choose the same names, which the directory grants to one of them.
+// Two servers may act at once. That is safe, because they choose the same names, and the directory grants each name to
+// only one of them.
 
-// troubleAfter is the number of failed searches in a row after which the status names the failure.
+// troubleAfter is how often in a row the search for new archived volumes must fail before the status shows the error.
 const troubleAfter = 3
 
-// discovery is the state of the search for new volumes and names.
+// discovery is the state of the job that searches the followed archives for new and renamed volumes.
 type discovery struct {
 	job *jobs.Job
-	// lock is held during a pass. The job would otherwise race with a command.
+	// lock is held while a pass creates or renames standbys, because the background job would otherwise race with an
+	// operator's command.
 	lock chan struct{}
-	// activations counts those that wait for turn. The pass that has it leaves its further creations to the next.
+	// activations counts the activate commands that wait for lock or hold it. While there are any, other passes
+	// postpone the creation of standbys.
 	activations atomic.Int32
 	catalogs    catalogs
 }
 
-// pass is one attempt to make the cluster agree with an order.
+// pass is one attempt to create and rename standbys until the cluster matches a follow policy.
 type pass struct {
 	*Service
 	policy  *directory.Follow
 	catalog *catalog              // nil if the archive cannot be read
-	command *client.FollowRequest // nil unless the operator has just given the order
+	command *client.FollowRequest // nil unless the operator's follow command runs this pass
 	dryRun  bool
-	creates bool                       // it creates standbys and gives them other sources; otherwise it only renames them
-	yields  bool                       // it begins no creation while an activation waits
-	renamed map[record.VolumeID]string // see wishesAsFound
+	creates bool                       // the pass creates standbys and changes their sources; if false, it only renames them
+	yields  bool                       // the pass creates no standby while an activation waits
+	renamed map[record.VolumeID]string // by standby, the new name of its source; see wishesAsFound
 
-	// The fields below are as of the last look.
+	// The fields below hold the cluster's volumes and the plan for them. The method look fills them.
 	here     *site
 	pairings []pairing
 	naming   naming
 	layout   *layout
 
-	why map[record.VolumeID]string // see naming.findings
+	why map[record.VolumeID]string // why a rename or a creation has failed, by standby or by source
 }
 
-// run carries out the pass, and returns a line for each pairing if it creates standbys. The caller has the turn.
+// run renames and creates standbys, and stores what is still wrong. If the pass may create standbys, report has an
+// entry for each archived volume that it has dealt with. The caller holds discovery.lock.
 func (p *pass) run(ctx context.Context) (report []client.FollowedVolume, found directory.Findings) {
 	p.why = map[record.VolumeID]string{}
 	p.look(ctx)
@@ -75,9 +80,9 @@ func (p *pass) run(ctx context.Context) (report []client.FollowedVolume, found d
 	return report, p.storeFindings(ctx)
 }
 
-// look surveys the cluster, and decides anew.
+// look polls the servers for their volumes, and recomputes which standby follows which source under which name.
 func (p *pass) look(ctx context.Context) {
-	locals := p.pollVolumes(ctx) // before the table, which then has all that the survey lacks
+	locals := p.pollVolumes(ctx) // poll first, so that the metadata also lists every volume that the poll has missed
 	p.here = newSite(p.server.Directory().Metadata(), locals)
 	p.layout = newLayout(p.here)
 	if stored, ok := p.here.metadata.Follow(p.policy.ID); ok {
@@ -106,7 +111,8 @@ func (p *pass) look(ctx context.Context) {
 	}
 }
 
-// settleNames renames standbys. It stores the wanted names first, so that any server can finish without the archive.
+// settleNames renames standbys after their sources. It first stores the wanted names in the directory, so that any
+// server can finish the renames without the archive.
 func (p *pass) settleNames(ctx context.Context) {
 	planned := p.naming.planRenames(p.policy, p.here)
 	if p.dryRun || len(planned.renames) == 0 {
@@ -123,7 +129,7 @@ func (p *pass) settleNames(ctx context.Context) {
 	p.look(ctx)
 }
 
-// updateNames gives the lines of a report the names that the standbys have now.
+// updateNames replaces the volume names in a report by the names that the standbys have now.
 func (p *pass) updateNames(report []client.FollowedVolume) {
 	for i := range report {
 		var id record.VolumeID
@@ -133,29 +139,32 @@ func (p *pass) updateNames(report []client.FollowedVolume) {
 	}
 }
 
-// storeFindings stores what is wrong in the order, if that has changed, and returns all of it.
+// storeFindings works out which standbys are missing, misnamed or spare, and stores that list with the policy if it has
+// changed. It returns the full list, although the directory may have room for only a part.
 func (p *pass) storeFindings(ctx context.Context) directory.Findings {
 	found := p.naming.findings(p.policy, p.layout, p.why)
 	d := p.server.Directory()
 	stored, ok := d.Metadata().Follow(p.policy.ID)
-	if !ok || p.dryRun || ctx.Err() != nil { // a survey that was cut short has missed volumes
+	if !ok || p.dryRun || ctx.Err() != nil { // a canceled poll has missed volumes, so its findings are not stored
 		return found
 	}
 	if next, changed := stored.WithFindings(found); changed {
-		if err := d.Commit(ctx, true, next.Entry()); err != nil { // the next pass repeats it
+		if err := d.Commit(ctx, true, next.Entry()); err != nil { // the next pass tries again
 			p.server.Logger().Info("cannot store the list of followed volumes that lack a standby; retrying", "err", err)
 		}
 	}
 	return found
 }
 
-// policyError is a failure of the job that the findings do not show.
+// policyError is a failure to follow an archive that the policy's stored findings do not show, such as an unreadable
+// catalog.
 type policyError struct {
 	error
 	policy directory.Follow
 }
 
-// discover is the step of the acting server's job. It turns no existing volume into a standby: only the command does.
+// discover creates and renames standbys for all followed archives. It is a periodic job that works only on the acting
+// server. It never turns an existing volume into a standby: only the follow command does.
 func (s *Service) discover(ctx context.Context) error {
 	if !s.server.Directory().View().Acting().Self {
 		return nil
@@ -187,7 +196,7 @@ func (s *Service) discover(ctx context.Context) error {
 	return cmp.Or(unread, unmet)
 }
 
-// runWithLock waits for the turn, and runs the pass with the order and the catalog as they are then.
+// runWithLock takes discovery.lock, and then runs the pass with the newest policy and catalog.
 func (p *pass) runWithLock(ctx context.Context) (report []client.FollowedVolume, found directory.Findings, _ error) {
 	if err := clock.Take(ctx, p.discovery.lock); err != nil {
 		return nil, found, err
@@ -197,16 +206,18 @@ func (p *pass) runWithLock(ctx context.Context) (report []client.FollowedVolume,
 		p.policy = &now
 	}
 	if p.catalog != nil {
-		p.catalog = p.discovery.catalogs.newest(p.policy.ID) // an older one would undo the renames of another pass
+		p.catalog = p.discovery.catalogs.newest(p.policy.ID) // an older catalog would undo the renames of another pass
 	}
 	report, found = p.run(ctx)
 	return report, found, ctx.Err()
 }
 
-// nameOf returns the name of a wish, or the beginning of its source's id if that cannot be read.
+// nameOf returns the name of the archived volume that w is about, or the beginning of its UUID if the name is
+// unreadable.
 func nameOf(w directory.Wish) string { return cmp.Or(w.Name, fmt.Sprintf("%.8s", w.Source)) }
 
-// Trouble returns why this server cannot tell whether each volume of a followed archive has a standby, or "".
+// Trouble returns why this server cannot tell whether each volume of a followed archive has a standby, and advice for
+// the operator. Both are "" if all is well.
 func (s *Service) Trouble() (why, next string) {
 	st := s.discovery.job.State()
 	if e, ok := errors.AsType[policyError](st.Err); ok && st.Failures >= troubleAfter {
@@ -240,32 +251,35 @@ func whyOmitted(n int) string {
 // catalogWait bounds the reading of the catalogs before the first standbys are activated.
 const catalogWait = 15 * time.Second
 
-// arrangeRoute prepares an activation. It runs on the acting server, which has read the archives before.
+// arrangeRoute renames, and optionally creates, standbys before an activation. It runs on the acting server, because
+// that server has the archives' catalogs cached.
 var arrangeRoute = relay.Route[arrangeRequest, arrangement]{Path: "/peer/standby/arrange", Long: true}
 
 type arrangeRequest struct {
 	IgnoreArchive bool                       `json:"ignore_archive,omitempty"`
 	Create        bool                       `json:"create,omitempty"`
 	DryRun        bool                       `json:"dry_run,omitempty"`
-	Renamed       map[record.VolumeID]string `json:"renamed,omitempty"` // see wishesAsFound
+	Renamed       map[record.VolumeID]string `json:"renamed,omitempty"` // by standby, the new name of its source; see wishesAsFound
 }
 
-// arrangement is the state of the standbys after all that could be done for them.
+// arrangement is the answer of arrangeRoute: the standbys' names, and what is still wrong after the renames and
+// creations.
 type arrangement struct {
 	directory.Findings
-	// Names holds the names that the standbys have got, or would get.
+	// Names holds each standby's name after the renames, or in a dry run the name that it would get.
 	Names map[record.VolumeID]string `json:"names,omitempty"`
 	// Planned lists the sources that would get a standby, in a dry run.
 	Planned []string `json:"planned,omitempty"`
-	// Unread is why the archive of an order that is not stopped could not be read, or "".
+	// Unread is why a followed archive could not be read, or "". Archives of stopped policies do not count.
 	Unread string `json:"unread,omitempty"`
-	// Slow is set if the reason is only that the catalog is large.
+	// Slow is set if reading the archives' catalogs ran out of time, as it does when a catalog is large.
 	Slow bool `json:"slow,omitempty"`
 	// Unlisted names the sources that the store's listings do not show yet.
 	Unlisted []string `json:"unlisted,omitempty"`
 }
 
-// arrange serves arrangeRoute. It includes stopped orders, because an activation still reads their archives.
+// arrange serves arrangeRoute. It includes stopped policies that still have standbys, because an activation reads their
+// archives too.
 func (s *Service) arrange(ctx context.Context, q arrangeRequest) (r arrangement, _ error) {
 	s.discovery.activations.Add(1)
 	defer s.discovery.activations.Add(-1)

@@ -18,17 +18,19 @@ import (
 // Comes from: provide.go. Does: on the master, makes a superseded or unused volume a standby (rule Y6), or gives a
 // standby another source. Goes to: its follower.
 
-// convertRoute returns the snapshot that holds what a superseded volume had, or "".
+// convertRoute makes an existing volume a standby. It answers with the name of the snapshot that preserves a superseded
+// volume's own content, or "".
 var convertRoute = relay.Route[convertRequest, string]{Path: "/peer/standby/{name}/convert", Long: true}
 
 type convertRequest struct {
-	To         writers.Standby `json:"to"` // the family, the generation and the source
+	To         writers.Standby `json:"to"` // only its family, generation and source are used
 	Unused     *unused         `json:"unused,omitempty"`
 	Disconnect bool            `json:"disconnect,omitempty"`
 	DryRun     bool            `json:"dry_run,omitempty"`
 }
 
-// unused describes the source, if the volume is not of its family and so must be empty.
+// unused describes the source when an unrelated volume is to become its standby. That volume must be empty, and must
+// fit this size and this setting of the option shared.
 type unused struct {
 	SizeBytes int64 `json:"size_bytes"`
 	Shared    bool  `json:"shared"`
@@ -71,7 +73,7 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 		next.Source = writers.Source{Volume: q.To.Source.Volume}
 	}
 	if next.DirtyInterval != nil {
-		next.DirtyInterval = &writers.DirtyInterval{} // an earlier follower may still be writing
+		next.DirtyInterval = &writers.DirtyInterval{} // mark the content as unknown, because the follower of the old source may still be writing
 	}
 	next.Phase = writers.Following
 	next.Family = q.To.Family
@@ -84,7 +86,8 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 	return b.Name, err
 }
 
-// checkSuperseded returns why a volume with content cannot become a standby now.
+// checkSuperseded returns an error if the superseded volume v cannot become a standby now: there is no room for a
+// snapshot of its content, or clients use it and disconnect is false.
 func checkSuperseded(ctx context.Context, v *volume.Volume, disconnect bool) error {
 	if err := pointintime.CheckRoom(v.PointInTime().AllSnapshots(ctx)); err != nil {
 		return fmt.Errorf("%w: the volume's content must be kept in a snapshot first, but %w", replica.ErrRefused, err)
@@ -122,13 +125,15 @@ func checkUnused(ctx context.Context, v *volume.Volume, source *unused) error {
 	return err
 }
 
-// changesSince implements archive.Patcher.ChangesSince. The changes include those of an interrupted way back.
+// changesSince implements archive.Patcher.ChangesSince: it lists the extents that this volume has changed since one of
+// its own records. They include the writes of an earlier, interrupted attempt to catch up with its successor.
 func (x *session) changesSince(id record.VolumeID, epoch record.Epoch, seq record.Seq) archive.Changes {
 	if id != x.v.UUID() {
 		return nil
 	}
 	return func(ctx context.Context, visit func(record.Extent)) bool {
-		if x.v.Applier.Reach(ctx, x.state.Seq) != nil { // every earlier write precedes that mark
+		// Wait until the last stored state is applied, because all earlier writes precede its record.
+		if x.v.Applier.Reach(ctx, x.state.Seq) != nil {
 			return false
 		}
 		view, err := x.v.ChangesSince(epochs.Point{Epoch: epoch, Seq: seq})

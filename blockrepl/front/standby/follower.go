@@ -21,52 +21,56 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the server's jobs. Does: runs a round every few seconds for each standby that this server leads, and
-// measures its lag (rule Y3). Goes to: session.go, and the status.
+// Comes from: the server's jobs. Does: every few seconds, runs a round (one catch-up from the archive) for each standby
+// that this server leads, and measures its lag (rule Y3). Goes to: session.go, and the status.
 
 const (
-	// lateAfter is the lag, the silence or the run of failures after which a standby needs attention.
+	// lateAfter is how long a standby may lag, hear nothing from its source, or keep failing before the status calls it
+	// late.
 	lateAfter = 5 * time.Minute
-	// clockSlack is the difference within which the times of two words do not show their order.
+	// clockSlack allows for clock skew: if two progress reports of a source are closer in time than this, their order
+	// is unknown.
 	clockSlack = 20 * time.Second
-	// listenEvery separates two readings of the pulse of a source for which no heartbeat vouches.
+	// listenEvery is the interval at which a follower reads the source's volume heartbeat, when no server heartbeat
+	// covers that source.
 	listenEvery = archive.VolumeHeartbeatEvery / 3
 )
 
-// follower is what a master remembers of a standby between rounds.
+// follower is what a master remembers about a standby from one round of catching up to the next.
 type follower struct {
-	lock chan struct{} // held by a round or a command
+	lock chan struct{} // capacity 1; held by the round or the command that works on the standby
 
-	// Owned by the holder of turn.
+	// The holder of lock owns these three fields.
 	visits    map[visit]outcome
 	unchecked int64 // bytes of records since the last check of the free space
 	listened  time.Time
 
 	mu        sync.Mutex         // guards the fields below
 	interrupt context.CancelFunc // ends the running round; nil if there is none
-	commands  int                // that want the turn, or have it
+	commands  int                // how many commands wait for lock or hold it
 	heard
 }
 
-// heard is what a follower knows of its source.
+// heard is what a follower has learned from the archive about its source's progress.
 type heard struct {
 	source           record.VolumeID
 	archive, cluster string
-	began            time.Time  // when this server began to follow it
-	number           record.Seq // of the source's last word
-	spoke            time.Time  // its time
-	current          time.Time  // that of the last word which the standby had caught up with
-	volumeHeartbeats bool       // the source speaks even while it is idle
-	unwritten        bool       // it holds only zeroes, whatever its number
-	leftOut          bool       // it has backup=no
+	began            time.Time  // when this server began to follow the source
+	number           record.Seq // the record number that the source last reported
+	spoke            time.Time  // when the source last reported its progress
+	current          time.Time  // the time of the newest report of the source that the standby had caught up with
+	volumeHeartbeats bool       // the source writes heartbeats even while it is idle, so silence means trouble
+	unwritten        bool       // the source holds only zeroes, whatever its record number
+	leftOut          bool       // the source has backup=no, so its writes do not reach the archive
 	unheard          error      // why the last round could not read the heartbeats
 	failure          error
-	failing          time.Time // since when
+	failing          time.Time // when the current run of failed rounds began
 	notes            []string
-	read             lastRead // what a round may use in place of the archive
+	read             lastRead // the cached archive entry of the source, for the next round
 }
 
-// followerOf returns the follower of v, and forgets what it has heard of an earlier source.
+// followerOf returns the follower of v, which it creates if necessary. If v has a new source, the follower forgets what
+// it knew about the old one.
 func (s *Service) followerOf(v *volume.Volume) *follower {
 	there, _ := s.followers.LoadOrStore(v.UUID(), &follower{lock: make(chan struct{}, 1), visits: map[visit]outcome{}})
 	f := there.(*follower)
@@ -78,7 +82,8 @@ func (s *Service) followerOf(v *volume.Volume) *follower {
 	return f
 }
 
-// seize interrupts the running round, and keeps others out until release is called.
+// seize locks the standby for a command. It cancels the running round of catching up, and no new round starts until
+// release is called.
 func (f *follower) seize(ctx context.Context) (release func(), err error) {
 	count := func(n int) {
 		f.mu.Lock()
@@ -96,7 +101,8 @@ func (f *follower) seize(ctx context.Context) (release func(), err error) {
 	return func() { count(-1); <-f.lock }, nil
 }
 
-// dueFollowers lists the standbys that this server leads, and forgets the others.
+// dueFollowers returns a job for each standby that this server leads. It also clears the follower state of all other
+// volumes.
 func (s *Service) dueFollowers() (list []jobs.Due) {
 	for _, v := range s.server.Volumes() {
 		if state := v.Standby(); state.IsStandby() && v.State().Serving && v.State().Leads {
@@ -117,7 +123,8 @@ func (s *Service) dueFollowers() (list []jobs.Due) {
 	return list
 }
 
-// step runs a round, unless a command wants the volume.
+// step runs one round of catching up for the standby v, and records the result for the status. It does nothing while a
+// command needs the volume.
 func (s *Service) step(ctx context.Context, v *volume.Volume) error {
 	f := s.followerOf(v)
 	ctx, cancel := context.WithCancel(ctx)
@@ -179,7 +186,8 @@ func (s *Service) round(ctx context.Context, v *volume.Volume, f *follower) (not
 	return append(notes, more...), cmp.Or(stuck, err)
 }
 
-// listen notes what the description, the heartbeats and the pulse say of the source.
+// listen records how far the source has written and when, from its manifest or description, its servers' heartbeats,
+// and its volume heartbeat.
 func (f *follower) listen(ctx context.Context, x *session) {
 	if h := x.source.Manifest; h == nil {
 		f.hear(x.state, x.source.Number, x.source.Written)
@@ -191,7 +199,7 @@ func (f *follower) listen(ctx context.Context, x *session) {
 	}
 	volumeHeartbeats := x.source.Described
 	if !x.cached && !x.news.Live && time.Since(f.listened) >= listenEvery {
-		if p, err := x.a.VolumeHeartbeat(ctx); err == nil { // otherwise the silence grows
+		if p, err := x.a.VolumeHeartbeat(ctx); err == nil { // a failed read only makes the source look silent for longer
 			f.listened = time.Now()
 			volumeHeartbeats = true
 			f.hear(x.state, p.Number, p.Time)
@@ -208,7 +216,7 @@ func (f *follower) listen(ctx context.Context, x *session) {
 	f.unwritten = x.source.Unwritten
 }
 
-// hear notes that the source had reached a number at some time.
+// hear records a report that the source had written up to the record number at the given time.
 func (f *follower) hear(state *writers.Standby, number record.Seq, at time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -216,7 +224,7 @@ func (f *follower) hear(state *writers.Standby, number record.Seq, at time.Time)
 		f.current = f.spoke
 	}
 	switch later := at.Sub(f.spoke); {
-	case later > clockSlack: // its number may be lower, if the source has gone back
+	case later > clockSlack: // a clearly newer report wins even with a lower number, because the source may have gone back
 		f.number = number
 		f.spoke = at
 	case later > 0:
@@ -227,12 +235,13 @@ func (f *follower) hear(state *writers.Standby, number record.Seq, at time.Time)
 	}
 }
 
-// has reports whether the standby has caught up with the source's last word.
+// has reports whether the standby holds every record that the source has reported so far.
 func (h *heard) has(state *writers.Standby) bool {
 	return state.Has.Volume == h.source && (state.Has.Seq >= h.number || state.Has.Sum == 0 && h.unwritten)
 }
 
-// measure completes the status of a standby that follows, and returns why it is late, or "".
+// measure fills in the lag, the source's silence and the last failure in st. It returns why the standby counts as late,
+// or "".
 func (h *heard) measure(st *client.StandbyStatus, state *writers.Standby, now time.Time) (late string) {
 	st.Measured = true
 	st.Archive = h.archive
@@ -273,8 +282,8 @@ func (h *heard) measure(st *client.StandbyStatus, state *writers.Standby, now ti
 	return ""
 }
 
-// Status describes a standby or a superseded volume, and is nil for any other. why and next are for the volume's
-// Reason and Next.
+// Status describes a standby or a superseded volume, and returns nil for any other volume. why and next are the
+// explanation and the advice for the fields Reason and Next of the volume's status.
 func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []string, next string) {
 	state := v.Standby()
 	if state == nil || state.Phase == writers.Active || !v.State().HasCopy {
@@ -309,7 +318,8 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		why = append(why, f.notes...)
-		if late := f.measure(st, state, s.server.Wall()); late != "" && !st.Spare { // a replaced source is silent for good
+		// A spare standby is never late, because its replaced source stays silent.
+		if late := f.measure(st, state, s.server.Wall()); late != "" && !st.Spare {
 			st.Late = true
 			why = append(why, late)
 			next = "check the archive and the source's cluster; or, if that cluster is lost: blockrepl backup activate --all"
@@ -342,7 +352,8 @@ func (s *Service) CheckRename(v *volume.Volume, to string) error {
 		replica.ErrRefused, v.Name())
 }
 
-// describeName completes the status of a standby from its order's findings.
+// describeName adds to st whether the standby is spare or lacks its source's name, as the policy's findings say. It
+// returns the explanation and the advice for the operator.
 func describeName(st *client.StandbyStatus, v *volume.Volume, policy *directory.Follow) (why []string, next string) {
 	if slices.Contains(policy.Findings.Spare, v.UUID()) {
 		st.Spare = true

@@ -15,8 +15,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the archive's catalog and the cluster's volumes. Does: decides, without I/O, which volume is to follow
-// which. Package terms says which archived volumes have a name. Goes to: names.go and provide.go.
+// Comes from: the archive's catalog and the cluster's volumes. Does: decides, without I/O, which local volume is to
+// follow which archived volume. Package terms says which archived volumes currently hold a name. Goes to: names.go and
+// provide.go.
 
 // local is a volume of this cluster, as one of its servers reports it.
 type local struct {
@@ -24,22 +25,22 @@ type local struct {
 	Name    string           `json:"name"`
 	Master  record.ServerID  `json:"master,omitzero"` // zero if none has answered
 	Standby *writers.Standby `json:"standby,omitempty"`
-	// Uncommitted is set if the server does not know the record that stored Standby to be committed.
+	// Uncommitted is set if the reporting server does not know yet whether the state in the field Standby is committed.
 	Uncommitted bool `json:"uncommitted,omitempty"`
 }
 
-// follows reports whether the volume is a standby of an order's archive.
+// follows reports whether the volume is a standby of a source in the policy's archive.
 func (l *local) follows(policy *directory.Follow) bool {
 	return l.Standby.IsStandby() && l.Standby.Source.Archive == policy.ID
 }
 
-// site is this cluster, as the decisions see it.
+// site is a view of this cluster's volumes, indexed for matching them with archived volumes.
 type site struct {
 	metadata *directory.Metadata
-	locals   []local // it lacks the volumes whose servers are silent
+	locals   []local // without the volumes whose servers do not answer
 	byID     map[record.VolumeID]*local
-	// byFamily and bySource hold the volume that stands for a family, and the standby of a source. There may be others,
-	// if a standby was created twice.
+	// byFamily holds the best local volume of each family (a volume and the standbys that descend from it), and
+	// bySource the best standby of each source. There may be further candidates, if a standby was created twice.
 	byFamily, bySource map[record.VolumeID]*local
 }
 
@@ -62,7 +63,8 @@ func newSite(metadata *directory.Metadata, locals []local) *site {
 	return here
 }
 
-// rank orders the volumes of one family. It uses nothing that changes with each round, so that the choice lasts.
+// rank returns the key by which the best of several volumes of one family is chosen; the highest wins. It uses nothing
+// that changes as a standby catches up, so that the choice is stable.
 func rank(l *local) []int {
 	s := cmp.Or(l.Standby, &writers.Standby{})
 	ranks := []int{s.Generation}
@@ -75,7 +77,7 @@ func rank(l *local) []int {
 	return ranks
 }
 
-// isSecond reports whether a standby is one too many, because another volume here stands for its source.
+// isSecond reports whether a standby is a duplicate, because another local volume of the same family ranks higher.
 func (here *site) isSecond(l *local) bool { return here.byFamily[l.Standby.Family] != l }
 
 // isSilent reports whether a volume exists, and none of its servers answers.
@@ -84,7 +86,8 @@ func (here *site) isSilent(id record.VolumeID) bool {
 	return listed && v.State == directory.Living && here.byID[id] == nil
 }
 
-// lineage returns a volume's family and generation.
+// lineage returns a volume's family, which is the id of the original volume that it descends from, and its generation,
+// which counts the activations since.
 func lineage(id record.VolumeID, s *writers.Standby) (family record.VolumeID, generation int) {
 	if s == nil {
 		return id, 0
@@ -92,10 +95,10 @@ func lineage(id record.VolumeID, s *writers.Standby) (family record.VolumeID, ge
 	return s.Family, s.Generation
 }
 
-// matches reports whether one of the patterns selects a name. None selects all.
+// matches reports whether one of the patterns matches a name. An empty list matches every name.
 func matches(patterns []string, name string) bool {
 	return len(patterns) == 0 || slices.ContainsFunc(patterns, func(p string) bool {
-		ok, _ := path.Match(p, name) // the command refuses a malformed one
+		ok, _ := path.Match(p, name) // the command has already refused malformed patterns
 		return ok
 	})
 }
@@ -103,14 +106,15 @@ func matches(patterns []string, name string) bool {
 // source is an archived volume of another cluster.
 type source struct {
 	*archive.Entry
-	// named is set if clients reach it by its name, or may do so because namesakes tie. It is not set for a volume that was
-	// removed or replaced.
+	// named is set if the volume currently holds its name in the source's cluster, or may hold it because several
+	// archived volumes tie for the name. It is not set for a volume that was removed or replaced.
 	named bool
 }
 
-// sourcesOf returns the volumes of an archive that a standby may follow, those with a name first.
+// sourcesOf returns the volumes of an archive that a standby may follow. Those that currently hold their name come
+// first.
 func sourcesOf(c *catalog, metadata *directory.Metadata) []source {
-	skipped := slices.Clone(c.undescribed) // and this cluster's own volumes
+	skipped := slices.Clone(c.undescribed) // the loop adds this cluster's own volumes
 	for _, e := range c.Entries {
 		if _, listed := metadata.Volume(e.Volume); listed {
 			skipped = append(skipped, e.Volume)
@@ -132,7 +136,7 @@ func sourcesOf(c *catalog, metadata *directory.Metadata) []source {
 		by, replaced := history.ReplacedBy(e.Volume)
 		switch {
 		case slices.Contains(skipped, e.Volume), strings.HasSuffix(e.Name, client.PartialSuffix):
-		case replaced && c.Entry(by) != nil && c.Entry(by).Family() == e.Family(): // its standby goes on with the successor
+		case replaced && c.Entry(by) != nil && c.Entry(by).Family() == e.Family(): // skip e, because its standby continues with e's successor
 		case holds[e.Volume], claimants.InForce(e.Volume) && (tied[e.Name] || !e.Unwritten):
 			named = append(named, source{e, true})
 		default:
@@ -142,8 +146,9 @@ func sourcesOf(c *catalog, metadata *directory.Metadata) []source {
 	return append(named, others...)
 }
 
-// replacedIn returns the volumes whose place another has taken, also if that is one of this cluster's own. Of two standbys
-// that were both activated it returns neither, because the operator chooses between them.
+// replacedIn returns the archived volumes that another volume has replaced, even if the replacement belongs to this
+// cluster. If two standbys of one source were both activated, it returns neither, because the operator chooses between
+// them.
 func replacedIn(c *catalog) (ids []record.VolumeID) {
 	for _, e := range c.Entries {
 		id, replaced := c.History.ReplacedBy(e.Volume)
@@ -154,17 +159,18 @@ func replacedIn(c *catalog) (ids []record.VolumeID) {
 	return ids
 }
 
-// pairing says what is to be done about one archived volume.
+// pairing is the plan for one archived volume: create a standby, keep the existing one, or convert a local volume.
 type pairing struct {
 	source source
 	action client.FollowAction
-	volume *local // the existing volume; for FollowCreates, an unused namesake that may serve
+	volume *local // the existing volume; for FollowCreates, an ordinary volume of the same name, which can serve if it is unused
 	// retarget is set if volume is a standby that must change its source or archive.
 	retarget bool
 	wait     error // why nothing can be done now
 }
 
-// pair returns the pairings for an order. Only the operator's command takes standbys from an order that is not stopped.
+// pair returns the plan for each archived volume that the policy covers. command is set for the operator's follow
+// command, which alone may take standbys away from another running policy.
 func pair(policy *directory.Follow, sources []source, here *site, command bool) (list []pairing) {
 	paired := map[record.VolumeID]bool{}
 	for _, e := range sources {
@@ -184,7 +190,8 @@ func pair(policy *directory.Follow, sources []source, here *site, command bool) 
 	return list
 }
 
-// pairNew pairs an archived volume that seems to have no standby. It waits while one may exist unseen.
+// pairNew plans a standby for an archived volume that seems to have none. It sets the field wait if a volume without an
+// answering server or without a master might already be that standby.
 func pairNew(policy *directory.Follow, e source, here *site) pairing {
 	p := pairing{source: e, action: client.FollowCreates}
 	suspects := []record.VolumeID{e.Family()}
@@ -202,7 +209,7 @@ func pairNew(policy *directory.Follow, e source, here *site) pairing {
 			v, _ := here.metadata.Volume(id)
 			p.wait = fmt.Errorf("no server of volume %s answers", v.Name)
 		case l == nil || l.Name != e.Name || l.Standby != nil:
-		case l.Master.IsZero(): // the record that makes it the standby may yet be committed
+		case l.Master.IsZero(): // a record that makes l the standby may still be committed
 			p.wait = errNoMaster(l)
 		default:
 			p.volume = l
@@ -211,7 +218,9 @@ func pairNew(policy *directory.Follow, e source, here *site) pairing {
 	return p
 }
 
-// yields reports whether a volume with that state and generation may become the standby of another of its family.
+// yields reports whether a local volume, with the state s and the given generation, may become a standby of the related
+// volume to, whose generation is theirs. The later generation wins. In a tie, the volume must already follow to, or be
+// superseded by it.
 func yields(s *writers.Standby, generation int, to record.VolumeID, theirs int) bool {
 	if s == nil || theirs != generation {
 		return theirs > generation
@@ -219,7 +228,8 @@ func yields(s *writers.Standby, generation int, to record.VolumeID, theirs int) 
 	return s.IsStandby() && s.Source.Volume == to || s.Successor != nil && s.Successor.Volume == to
 }
 
-// pairKin pairs an archived volume with one of its family, or returns false if that is not to follow it.
+// pairKin returns the plan for an archived volume e and the local volume kin of the same family. It returns false if
+// kin is not to follow e.
 func pairKin(policy *directory.Follow, e source, here *site, kin *local, command bool) (pairing, bool) {
 	p := pairing{source: e, action: client.FollowKeeps, volume: kin}
 	s := kin.Standby
@@ -239,6 +249,6 @@ func pairKin(policy *directory.Follow, e source, here *site, kin *local, command
 		return p, e.Generation() > generation
 	}
 	old, known := here.metadata.Follow(s.Source.Archive)
-	p.retarget = !kin.follows(policy) // the archive has another address now
+	p.retarget = !kin.follows(policy) // the same source under another policy means that the archive has a new address
 	return p, !p.retarget || !policy.Stopped && (known && old.Stopped || command && wanted)
 }

@@ -20,22 +20,24 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the source's description. Does: gives the standby the same named snapshots and options (rule Y1).
-// Goes to: session.go, and the commands that an operator would use.
+// Comes from: the source's description. Does: gives the standby the same named snapshots and options (rule Y1). Goes
+// to: session.go, and the commands that an operator would use.
 //
-// A replay takes the snapshots that it passes. Only the description removes one, since expiry leaves no record. Name
-// and time identify a snapshot across clusters.
+// A replay takes each snapshot whose record it passes. A copied snapshot is removed only when the source's description
+// lacks it, because expiry leaves no record. Name and time identify a snapshot across clusters.
 
 const (
-	// expiryMargin lets the source's snapshot expire before its copy, which keeps its own term for after an activation.
+	// expiryMargin is how much longer the standby keeps a snapshot than the source does, so that the original expires
+	// first. The copy needs an expiry of its own for the time after an activation.
 	expiryMargin = time.Hour
-	// A snapshot that the archive cannot supply is tried again after at most visitRetry. One that was copied and is gone
-	// again for lack of space, or whose copy has met damage, waits for visitAgain.
+	// visitRetry is the longest pause before the standby tries again to copy a snapshot that the archive could not
+	// supply. visitAgain is the pause if the snapshot was copied and then dropped for lack of space, or is damaged in
+	// the archive.
 	visitRetry = 5 * time.Minute
 	visitAgain = 24 * time.Hour
 )
 
-// outlast returns the retention of the copy of a snapshot.
+// outlast returns how long the standby keeps its copy of a snapshot that the source keeps for left. 0 stays 0.
 func outlast(left time.Duration) time.Duration {
 	if left == 0 {
 		return 0
@@ -57,7 +59,8 @@ func (x *session) find(name string) (snapshot.Snapshot, bool) {
 	return snapshot.Snapshot{}, false
 }
 
-// IsCopy reports whether a standby has b from its present source. Any other snapshot is its own, and stays.
+// IsCopy reports whether the snapshot b was copied from the standby's current source. Any other snapshot is the
+// standby's own, and following never removes it.
 func IsCopy(s *writers.Standby, b snapshot.Snapshot) bool {
 	return s.Copied(b.Seq, b.Source)
 }
@@ -66,23 +69,25 @@ func (x *session) changeSnapshots(ctx context.Context, b writers.Snapshot) error
 	return x.commit(ctx, b, func(*writers.Standby) {})
 }
 
-// take takes the copy of a snapshot, whose content the standby has now.
+// take snapshots the standby, whose content now equals that of the source's snapshot b. It does nothing if the name is
+// taken by anything but an older copy, or if the standby has too many snapshots.
 func (x *session) take(ctx context.Context, b writers.Snapshot) error {
 	have, there := x.find(b.Name)
 	switch {
 	case there && (have.Time == b.Taken || !IsCopy(x.state, have) || have.Source > b.Source):
 		return nil
-	case there: // the source has used the name again
+	case there: // the source has reused the name for a newer snapshot
 		if err := x.changeSnapshots(ctx, writers.Snapshot{Name: b.Name, Remove: true}); err != nil {
 			return err
 		}
-	case len(x.named()) >= snapshot.NamedMax-1: // the last place is for ConsistentSnapshot
+	case len(x.named()) >= snapshot.NamedMax-1: // keep the last free slot for ConsistentSnapshot
 		return nil
 	}
 	return x.changeSnapshots(ctx, b)
 }
 
-// followRemovals removes and holds the copies of snapshots as the source has.
+// followRemovals removes each copied snapshot that the source no longer has. It also sets or releases holds to match
+// the source's.
 func (x *session) followRemovals(ctx context.Context) error {
 	for _, have := range x.named() {
 		if !IsCopy(x.state, have) || have.Source > x.source.Number {
@@ -101,7 +106,8 @@ func (x *session) followRemovals(ctx context.Context) error {
 	return nil
 }
 
-// visitSnapshots copies the snapshots that the standby lacks, oldest first, and returns a note on each that it cannot.
+// visitSnapshots copies the source's snapshots that the standby lacks, oldest first. It returns a note for the status
+// about each snapshot that it cannot copy.
 func (x *session) visitSnapshots(ctx context.Context) (notes []string, err error) {
 	now := x.server.Wall()
 	visits := x.f.visits
@@ -122,7 +128,8 @@ func (x *session) visitSnapshots(ctx context.Context) (notes []string, err error
 				continue
 			case errors.Is(err, archive.ErrFilling):
 				visits[key] = outcome{time.Now().Add(visitAgain), 0, "it was taken in the middle of a rollback or an init"}
-			case x.copies > copies && archive.IsDamage(err): // each attempt takes the standby back and forth
+			// Retry rarely, because each attempt rewrites the standby to the snapshot's state and back.
+			case x.copies > copies && archive.IsDamage(err):
 				visits[key] = outcome{time.Now().Add(visitAgain), 0, "it is damaged in the archive"}
 			case archive.IsDamage(err), errors.Is(err, errGap):
 				visits[key] = outcome{time.Now().Add(backoff.Between(pollEvery/2, visitRetry).After(last.failures + 1)), last.failures + 1, "the archive cannot supply it yet"}
@@ -149,12 +156,13 @@ func (x *session) lacking() (names []string) {
 	return names
 }
 
-// visit identifies a snapshot of the source, and outcome is that of the last attempt to copy it.
+// visit identifies a snapshot of the source that the standby tries to copy. outcome says how the last attempt ended,
+// and when to try again.
 type (
 	visit struct {
 		name  string
 		taken int64
-		began record.Seq // the record that began this term as a standby
+		began record.Seq // the record with which the volume began to follow this source
 	}
 	outcome struct {
 		until    time.Time
@@ -163,10 +171,11 @@ type (
 	}
 )
 
-// errNotYet means that a snapshot is described, but its records are still to come.
+// errNotYet means that the source's description lists a snapshot, but the records up to it are not in the archive yet.
 var errNotYet = errors.New("the archive has yet to get the snapshot")
 
-// visit brings the content to a snapshot's state, and takes it.
+// visit copies the source's snapshot s: it brings the standby's content to the state of s, and takes a snapshot under
+// the same name.
 func (x *session) visit(ctx context.Context, s archive.Snapshot) error {
 	t, err := x.tail(ctx)
 	if known := dirtyIntervalOf(x.state); err != nil {
@@ -184,7 +193,7 @@ func (x *session) visit(ctx context.Context, s archive.Snapshot) error {
 		return err
 	}
 	reached, err := x.copyBase(ctx, plan)
-	if err == nil && plan.Base.From.Seq == s.Number { // no record will take it
+	if err == nil && plan.Base.From.Seq == s.Number { // the base is exactly at the snapshot, so no replayed record will take it
 		b := writers.Snapshot{Name: s.Name, Hold: s.Held, Source: s.Number, Taken: s.Time.UnixNano()}
 		if !s.Expires.IsZero() {
 			b.Keep = outlast(max(1, s.Expires.Sub(x.server.Wall())))
@@ -203,17 +212,19 @@ func (x *session) visit(ctx context.Context, s archive.Snapshot) error {
 	return x.replay(ctx, t, s.Number)
 }
 
-// followedOptions selects the options that follow the source's. Placement and backups are the matter of each site.
+// followedOptions reports whether a standby copies the option o from its source. Each cluster sets placement and
+// backups for itself.
 func followedOptions(o *option.Option) bool {
 	return option.Settable(o) && o.Name != option.Tags && o.Name != option.Apart && o.Name != option.Backup
 }
 
-// followOptions sets the options that the source has changed. One that the operator sets here stays until then.
+// followOptions copies the options that have changed on the source to the standby. A value that the operator sets on
+// the standby stays until the source changes that option again.
 func (x *session) followOptions(ctx context.Context) (notes []string, err error) {
 	wanted := option.Values(x.source.Options).Only(followedOptions)
 	adopted := option.Values(x.state.Source.Options).With(nil)
 	if r := x.v.State().Roster; x.source.Options[option.Copies] != strconv.Itoa(r.Count(roster.Copy)) {
-		delete(wanted, option.OnDegraded) // it was chosen for another number of copies
+		delete(wanted, option.OnDegraded) // the source's value was chosen for a different number of copies
 	}
 	changed := wanted.Only(func(o *option.Option) bool { return wanted[o.Name] != adopted[o.Name] })
 	if len(changed) == 0 {
@@ -229,7 +240,7 @@ func (x *session) followOptions(ctx context.Context) (notes []string, err error)
 		}
 		return err
 	}
-	if set(changed) != nil { // find the one that does not fit
+	if set(changed) != nil { // set the options one by one, to find those that are refused
 		for _, name := range slices.Sorted(maps.Keys(changed)) {
 			if err := set(option.Values{name: changed[name]}); err != nil {
 				notes = append(notes, fmt.Sprintf("the source's %s=%.64s is not set: %v", name, changed[name], err))
@@ -242,7 +253,8 @@ func (x *session) followOptions(ctx context.Context) (notes []string, err error)
 	return notes, x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.Source.Options = adopted })
 }
 
-// noteName stores the source's name once the standby has it too. The acting server renames the standby.
+// noteName stores the source's name in the standby's state, once the standby has the same name. The rename itself is
+// done by the acting server (arrange.go).
 func (x *session) noteName(ctx context.Context) error {
 	name := x.source.Name
 	if name == x.state.Source.Name || name != x.v.Name() {
@@ -251,8 +263,8 @@ func (x *session) noteName(ctx context.Context) error {
 	return x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.Source.Name = name })
 }
 
-// isRenamed reports whether the standby should have another name. Under a stopped order it keeps one that the operator
-// has given it.
+// isRenamed reports whether the standby's name differs from its source's and should be changed. If the policy is
+// stopped, the standby keeps a name that the operator has given it.
 func (x *session) isRenamed() bool {
 	policy, err := x.policyOf(x.state)
 	name := x.source.Name
@@ -260,7 +272,8 @@ func (x *session) isRenamed() bool {
 	return name != x.v.Name() && !kept && !x.state.Source.Removed
 }
 
-// followClaim stores the source's claim, if it has one.
+// followClaim copies the source's setting roster.KeyClaim, from which an orchestrator such as Kubernetes rebuilds its
+// objects for the volume.
 func (x *session) followClaim(ctx context.Context) (notes []string) {
 	if claim := x.source.Claim; claim != "" && claim != x.v.State().Roster.Settings.Get(roster.KeyClaim) {
 		if err := x.v.SetSettings(ctx, roster.Settings("").WithClaim(claim)); err != nil {
@@ -270,10 +283,11 @@ func (x *session) followClaim(ctx context.Context) (notes []string) {
 	return nil
 }
 
-// mirror follows all but the content and new snapshots.
+// mirror copies the source's orchestrator claim and options to the standby, and records the source's name. It touches
+// neither content nor snapshots.
 func (x *session) mirror(ctx context.Context) (notes []string, err error) {
 	notes = x.followClaim(ctx)
-	if x.state.Source.Removed || x.state.Moves() { // a history begins with a snapshot
+	if x.state.Source.Removed || x.state.Moves() { // wait for a consistent state, because setting the option history takes a snapshot
 		return notes, nil
 	}
 	more, err := x.followOptions(ctx)

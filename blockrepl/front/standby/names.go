@@ -14,19 +14,21 @@ import (
 // Comes from: the pairings, or the last findings if the archive cannot be read. Does: decides, without I/O, what each
 // standby is to be called, by which renames, and what is still wrong (rule H5). Goes to: arrange.go.
 
-// asideName returns the name for a standby that cannot have its source's.
+// asideName returns the fallback name NAME-ID for a standby that cannot have its source's name.
 func asideName(name string, id record.VolumeID) string { return fmt.Sprintf("%.55s-%.8s", name, id) }
 
-// naming is what one order wants of the cluster.
+// naming lists the standbys that a follow policy requires, and their names.
 type naming struct {
-	wishes []directory.Wish // one for each source that should have a standby, by name
-	// spare holds the standbys that are to have no name of a source, although their source was not removed.
+	wishes []directory.Wish // one for each source that should have a standby, sorted by name
+	// spare holds the standbys that are not entitled to a source's name, although their source was not removed: it was
+	// replaced, or has another standby.
 	spare []record.VolumeID
-	// omitted is the number of unmet wishes that are no longer known, because the findings had no room for them.
+	// omitted counts further missing or misnamed standbys, whose details were dropped because the stored findings had
+	// no room.
 	omitted int
 }
 
-// wishesOfArchive returns the naming that follows from an archive.
+// wishesOfArchive returns the standbys and names that the policy requires, according to the archive's catalog.
 func wishesOfArchive(policy *directory.Follow, sources []source, pairings []pairing, here *site) naming {
 	var n naming
 	known := map[record.VolumeID]bool{}
@@ -45,7 +47,8 @@ func wishesOfArchive(policy *directory.Follow, sources []source, pairings []pair
 			}
 			n.wishes = append(n.wishes, w)
 		case !l.follows(policy):
-		case e.named && policy.Stopped && l.Standby.Source.Name == e.Name: // the operator may have renamed it since
+		// Under a stopped policy, keep a name that the operator may have given the standby.
+		case e.named && policy.Stopped && l.Standby.Source.Name == e.Name:
 			paired[l.ID], n.wishes = true, append(n.wishes, directory.Wish{Name: l.Name, Source: e.Volume, Standby: l.ID})
 		case e.named:
 			paired[l.ID], n.wishes = true, append(n.wishes, directory.Wish{Name: e.Name, Source: e.Volume, Standby: l.ID})
@@ -58,15 +61,16 @@ func wishesOfArchive(policy *directory.Follow, sources []source, pairings []pair
 		case !l.follows(policy) || paired[l.ID]:
 		case known[l.Standby.Source.Volume] || here.isSecond(l):
 			n.spare = append(n.spare, l.ID)
-		default: // its source is deleted or damaged, or the store does not list it
+		default: // the standby's source is deleted or damaged, or the store does not list it
 			n.addAsFound(policy, l, here)
 		}
 	}
 	return n.sorted()
 }
 
-// wishesAsFound returns the naming without the archive: the standbys have their sources' names, except as the order's
-// findings or their followers say. renamed holds newer names of sources, by standby.
+// wishesAsFound returns the required standbys and names when the archive cannot be read. It assumes that each standby
+// has the right name, unless the policy's stored findings or the standby's own state give another. renamed holds newer
+// names of sources, by standby.
 func wishesAsFound(policy *directory.Follow, here *site, renamed map[record.VolumeID]string) naming {
 	var n naming
 	for i := range here.locals {
@@ -84,7 +88,7 @@ func wishesAsFound(policy *directory.Follow, here *site, renamed map[record.Volu
 		switch {
 		case here.isSilent(w.Standby):
 		case here.byID[w.Standby] != nil, slices.ContainsFunc(here.locals, func(l local) bool { return l.Standby != nil && l.Standby.Source.Volume == w.Source }):
-			continue // the source has a standby, or that is active by now
+			continue // the source has a standby, or its standby was activated since
 		default:
 			w.Standby = record.VolumeID{}
 		}
@@ -94,7 +98,8 @@ func wishesAsFound(policy *directory.Follow, here *site, renamed map[record.Volu
 	return n.sorted()
 }
 
-// addAsFound adds what the order's findings say of a standby, or else its own state.
+// addAsFound adds the standby l to n without the archive's help. The wanted name comes from the policy's stored
+// findings, or else from l's own state.
 func (n *naming) addAsFound(policy *directory.Follow, l *local, here *site) {
 	from := l.Standby.Source
 	switch {
@@ -103,7 +108,7 @@ func (n *naming) addAsFound(policy *directory.Follow, l *local, here *site) {
 		n.spare = append(n.spare, l.ID)
 	default:
 		w := directory.Wish{Name: l.Name, Source: from.Volume, Standby: l.ID}
-		if l.Name == from.Name { // otherwise the acting server has renamed it since, and may know a newer name
+		if l.Name == from.Name { // if they differ, the acting server has renamed the standby since, and may know a newer name
 			w.Name = cmp.Or(from.Renamed, l.Name)
 		}
 		if i := slices.IndexFunc(policy.Findings.Unmet, func(u directory.Wish) bool { return u.Standby == l.ID || u.Source == from.Volume }); i >= 0 {
@@ -121,7 +126,8 @@ func (n naming) sorted() naming {
 	return n
 }
 
-// claims returns the wishes by name. Sources that have one name tie, and no standby is renamed to it.
+// claims groups the wishes by the name that they ask for. If several sources have the same name, no standby is renamed
+// to it.
 func (n *naming) claims() map[string][]directory.Wish {
 	all := map[string][]directory.Wish{}
 	for _, w := range n.wishes {
@@ -132,7 +138,7 @@ func (n *naming) claims() map[string][]directory.Wish {
 	return all
 }
 
-// rename is one step towards the wanted names.
+// rename is one planned rename of a standby.
 type rename struct {
 	volume   record.VolumeID
 	from, to string
@@ -141,8 +147,8 @@ type rename struct {
 // layout holds the cluster's names as they will be after some renames and creations.
 type layout struct {
 	here    *site
-	holders map[string]record.VolumeID // where they differ from the table; zero for a name that has become free
-	names   map[record.VolumeID]string // likewise
+	holders map[string]record.VolumeID // by name, the volume that will have it, where the metadata differs; zero if the name becomes free
+	names   map[record.VolumeID]string // the new name of each renamed volume
 	renames []rename
 }
 
@@ -152,7 +158,8 @@ func newLayout(here *site) *layout {
 
 func (y *layout) nameOf(l *local) string { return cmp.Or(y.names[l.ID], l.Name) }
 
-// holder returns a volume other than except that has a name, as its present or a former one. It is zero if there is none.
+// holder returns a volume other than except that occupies name, as its current or a former name. It returns zero if
+// there is none.
 func (y *layout) holder(name string, except record.VolumeID) record.VolumeID {
 	if id, changed := y.holders[name]; changed && id != except {
 		return id
@@ -174,7 +181,8 @@ func (y *layout) rename(l *local, to string) {
 	y.names[l.ID] = to
 }
 
-// moveAside gives a standby a name that no source wants, unless the two candidates are taken.
+// moveAside plans to rename a standby to a fallback name, which frees its current name for another source. It does
+// nothing if both fallback names are taken.
 func (y *layout) moveAside(l *local, name string) {
 	for _, id := range []record.VolumeID{l.Standby.Source.Volume, l.ID} {
 		if to := asideName(name, id); to != y.nameOf(l) && y.holder(to, l.ID).IsZero() {
@@ -184,7 +192,8 @@ func (y *layout) moveAside(l *local, name string) {
 	}
 }
 
-// reserve returns the name for a new standby of a source.
+// reserve picks the name for a new standby of e and marks it as taken. That is the source's name if it is free, and
+// otherwise a fallback name.
 func (y *layout) reserve(e source) string {
 	name := e.Name
 	if !y.holder(name, record.VolumeID{}).IsZero() {
@@ -232,7 +241,8 @@ func (n *naming) planRenames(policy *directory.Follow, here *site) *layout {
 	return y
 }
 
-// findings returns what is wrong in a layout. why holds the failures of renames and creations, by standby or else by source.
+// findings lists the sources that have no standby under their name in the layout y, each with a reason, and the spare
+// standbys. why holds the failures of renames and creations, by standby or else by source.
 func (n *naming) findings(policy *directory.Follow, y *layout, why map[record.VolumeID]string) directory.Findings {
 	found := directory.Findings{Spare: n.spare, Omitted: n.omitted}
 	claims := n.claims()
@@ -267,7 +277,7 @@ const (
 	whyTaken    = "another volume has that name here; rename or remove that one"
 )
 
-// whyHeld explains that another volume has a name.
+// whyHeld returns the message for a standby that cannot take name because the volume holder occupies it.
 func (y *layout) whyHeld(name string, holder record.VolumeID, policy *directory.Follow) string {
 	v, _ := y.here.metadata.Volume(holder)
 	if slices.Contains(v.Also, name) {

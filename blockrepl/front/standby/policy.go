@@ -23,13 +23,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the command backup follow. Does: checks that every server can read the archive, and stores the order in
-// the directory. Goes to: arrange.go, for the first standbys.
+// Comes from: the command backup follow. Does: checks that every server can read the archive, and stores the follow
+// policy in the directory. Goes to: arrange.go, for the first standbys.
 
 var (
-	// policyRoute runs the command on the acting server, since a door may lack the files.
+	// policyRoute runs the follow command on the acting server, because the server that received it may be a door
+	// (gateway) without the archive's files or key.
 	policyRoute = relay.Route[client.FollowRequest, client.FollowReport]{Path: "/peer/standby/follow", Long: true}
-	// probeRoute fails unless a server can read a volume of the archive, or list it if the volume is zero.
+	// probeRoute checks that a server can list the archive and, if the request names a volume, read that volume's
+	// entry.
 	probeRoute = relay.Route[probeRequest, relay.None]{Path: "/peer/standby/probe"}
 )
 
@@ -116,8 +118,9 @@ func (s *Service) setPolicy(ctx context.Context, q client.FollowRequest) (r clie
 	return r, nil
 }
 
-// leaveOldAddresses stops each order that loses all its standbys to a new one, because its archive has moved. The job then
-// finishes what the command cannot. It returns a line on each order that loses a standby.
+// leaveOldAddresses handles an archive that has moved: it stops each older policy whose standbys all move to the new
+// policy. The background job then finishes the moves that the command cannot. It returns a warning about each older
+// policy that is affected.
 func (s *Service) leaveOldAddresses(ctx context.Context, p *pass) (lines []string, _ error) {
 	moves := map[record.VolumeID]bool{}
 	for _, x := range p.pairings {
@@ -127,7 +130,7 @@ func (s *Service) leaveOldAddresses(ctx context.Context, p *pass) (lines []strin
 	}
 	for _, old := range p.here.metadata.Follows() {
 		var moved, staying []string
-		shares := false // the new archive has the source of one of its standbys
+		shares := false // the new archive has the source of one of the old policy's standbys
 		for _, l := range p.here.locals {
 			switch {
 			case !l.follows(&old):
@@ -156,7 +159,7 @@ func (s *Service) leaveOldAddresses(ctx context.Context, p *pass) (lines []strin
 	return lines, nil
 }
 
-// followCommand returns the command that gives an order again.
+// followCommand returns the command line with which the operator would set this policy again.
 func followCommand(policy *directory.Follow) string {
 	words := append([]string{"blockrepl", "backup", "follow", policy.URL}, policy.Patterns...)
 	if policy.KeyFile != "" {
@@ -171,10 +174,11 @@ func followCommand(policy *directory.Follow) string {
 	return strings.Join(words, " ")
 }
 
-// wayBackCommand returns the command that follows this server's own archive, in which it finds successors.
+// wayBackCommand returns the command line that makes this cluster follow its own archive, where it has found the
+// successors of its superseded volumes.
 func (s *Service) wayBackCommand() string {
 	own, _, err := s.server.OpenArchive(client.ArchivePlace{})
-	if err != nil { // the configuration has lost its archive since
+	if err != nil { // the archive was removed from the configuration since
 		return "blockrepl backup follow URL"
 	}
 	return followCommand(&directory.Follow{URL: own.String()})
@@ -210,7 +214,8 @@ func (s *Service) probe(ctx context.Context, q probeRequest) (relay.None, error)
 	return relay.None{}, err
 }
 
-// store gives an order its version, and has a majority store it.
+// store gives a follow policy its next version number, and commits it to the directory on a majority of the servers.
+// The earlier findings are kept.
 func (s *Service) store(ctx context.Context, policy *directory.Follow, q *client.FollowRequest) error {
 	d := s.server.Directory()
 	if err := d.Refresh(ctx, []directory.Key{directory.FollowKey(policy.ID)}); err != nil && !q.NoMajority {
@@ -229,7 +234,7 @@ func (s *Service) store(ctx context.Context, policy *directory.Follow, q *client
 	return d.Commit(ctx, q.NoMajority, policy.Entry())
 }
 
-// stop ends the order that a request names, or all, and returns their archives.
+// stop stops following the archive that q names, or all archives if it names none. It returns their URLs.
 func (s *Service) stop(ctx context.Context, q *client.FollowRequest) (stopped []string, err error) {
 	id := ""
 	if p, err := s.open(&directory.Follow{URL: q.URL}); err == nil {
@@ -252,7 +257,8 @@ func (s *Service) stop(ctx context.Context, q *client.FollowRequest) (stopped []
 	return stopped, nil
 }
 
-// warnings returns what the operator may have expected of an order, and does not get.
+// warnings lists where the follow command may fall short of the operator's expectation: a damaged archive, a pattern
+// without a match, or a volume that stays superseded.
 func (s *Service) warnings(ctx context.Context, policy *directory.Follow, c *archive.Catalog, r *client.FollowReport) (list []string) {
 	if c.Damage != nil {
 		list = append(list, fmt.Sprintf("a part of the archive cannot be read: %v", firstOf(c.Damage)))

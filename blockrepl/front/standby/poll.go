@@ -41,7 +41,8 @@ func (s *Service) workers() []record.ServerID {
 	return s.server.Directory().View().Where(directory.Seen.Works)
 }
 
-// pollVolumes returns the cluster's volumes by name, each as its master reports it, or else in its newest known state.
+// pollVolumes asks all servers for their volumes, and returns them sorted by name. For each volume it prefers the
+// master's report, and otherwise takes the report with the newest standby state.
 func (s *Service) pollVolumes(ctx context.Context) []local {
 	seq := func(l local) record.Seq { return cmp.Or(l.Standby, &writers.Standby{}).Seq }
 	replies := localsRoute.Within(answerWait).All(ctx, s.server.Relay, s.workers(), relay.None{})
@@ -76,22 +77,23 @@ func atMaster[Request, Report any](ctx context.Context, s *Service, rt relay.Rou
 	return rt.On(l.Name, l.ID).Command(ctx, s.server.Relay, l.Master, q)
 }
 
-// catalog is an archive's catalog as of a digest. It is immutable.
+// catalog is a cached list of an archive's volumes, with what is needed to tell whether it is still current. It is
+// immutable.
 type catalog struct {
 	*archive.Catalog
-	// unreadable holds a wish without a name for each volume that is left out because it is damaged.
+	// unreadable holds a finding, without a name, for each archived volume that is too damaged to be listed.
 	unreadable []directory.Wish
 	// undescribed holds the activated standbys whose description is missing, so that they look like new volumes.
 	undescribed     []record.VolumeID
-	digest, version uint64    // of the listings, and of the order
-	began           time.Time // the reading
-	watch           *watch    // through which it was read
-	beats           uint64    // the digest of the heartbeats before that
+	digest, version uint64    // the digest of the store's listings, and the policy's version, when the catalog was read
+	began           time.Time // when the reading began
+	watch           *watch    // the open archive from which the catalog was read
+	beats           uint64    // the digest of the servers' heartbeats just before the reading
 	damaged         bool      // a volume that the key opens cannot be read, or only in part
-	vouched         bool      // the heartbeats would tell of a change of any living volume
+	vouched         bool      // a server heartbeat covers every volume that is not removed, and would show a change
 }
 
-// catalogs holds the newest catalog of each order.
+// catalogs caches the newest catalog of each followed archive, by policy id.
 type catalogs struct {
 	mu       sync.Mutex // guards byPolicy
 	byPolicy map[string]*catalog
@@ -114,21 +116,22 @@ func (all *catalogs) keep(policy string, c *catalog) {
 	}
 }
 
-// catalogKept is how long a catalog is used again while the listings do not change. They may lag, and do not show a name
-// that only a head has.
+// catalogKept is how long a cached catalog is reused while the store's listings do not change. It is limited because
+// listings may lag, and do not show a new name that only a manifest has.
 const catalogKept = 5 * time.Minute
 
-// catalogListEvery separates the job's listings while the heartbeats vouch for all volumes, and show no change.
+// catalogListEvery is the interval at which the background job lists the archive, while the heartbeats cover all
+// volumes and show no change.
 const catalogListEvery = 25 * time.Second
 
-// reading says how a catalog is read.
+// reading holds the options of readCatalog.
 type reading struct {
 	impatient bool // give up as soon as one object takes longer than answerWait
-	afresh    bool // read it even if the listings have not changed
-	routine   bool // the heartbeats may stand in for the listings
+	afresh    bool // read the catalog even if the store's listings have not changed
+	routine   bool // skip the listing if the heartbeats show no change; for the background job
 }
 
-// readCatalog returns the catalog of an order's archive.
+// readCatalog returns the catalog of a policy's archive, from the cache if the archive has not changed.
 func (s *Service) readCatalog(ctx context.Context, policy *directory.Follow, how reading) (*catalog, error) {
 	p, err := s.open(policy)
 	if err != nil {
@@ -140,7 +143,7 @@ func (s *Service) readCatalog(ctx context.Context, policy *directory.Follow, how
 	listing, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()
 	var unheard error
-	if how.routine { // a command must not wait behind the poll of a follower
+	if how.routine { // only the job polls the heartbeats, because a command must not wait behind a follower's poll
 		unheard = p.watch.beats.Poll(listing, p.store, p.key, pollGap)
 	}
 	c := s.discovery.catalogs.newest(policy.ID)
@@ -173,7 +176,8 @@ func (s *Service) readCatalog(ctx context.Context, policy *directory.Follow, how
 	return c, nil
 }
 
-// readCatalog fails if the archive has volumes and none of them can be read, as with a wrong key.
+// readCatalog reads the list of the archive's volumes. It fails if the archive has volumes and none of them can be
+// read, as with a wrong key.
 func (p place) readCatalog(ctx context.Context) (c *catalog, err error) {
 	c = &catalog{began: time.Now(), watch: p.watch, vouched: true}
 	if c.Catalog, err = p.watch.catalogs.Read(ctx, p.store, p.key); err != nil {
@@ -194,7 +198,8 @@ func (p place) readCatalog(ctx context.Context) (c *catalog, err error) {
 	return c, err
 }
 
-// undescribedSuccessors returns catalog.undescribed. The note of an activation precedes all other objects of the successor.
+// undescribedSuccessors returns the activated standbys in c that have no description yet. It recognizes them by their
+// activation notes, which are written before any other object of a successor.
 func (p place) undescribedSuccessors(ctx context.Context, c *archive.Catalog) (list []record.VolumeID, _ error) {
 	if !slices.ContainsFunc(c.Entries, func(e *archive.Entry) bool { return !e.Described }) {
 		return nil, nil
@@ -211,7 +216,7 @@ func (p place) undescribedSuccessors(ctx context.Context, c *archive.Catalog) (l
 	return list, nil
 }
 
-// briefReads is a store in which the read of an object may take answerWait. It suits only small objects.
+// briefReads is a store that gives up the read of an object after answerWait. It suits only small objects.
 type briefReads struct{ archive.Store }
 
 func (b briefReads) Get(ctx context.Context, name string, bytesMax int) ([]byte, error) {

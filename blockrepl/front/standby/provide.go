@@ -19,12 +19,14 @@ import (
 // Comes from: the pairings of a pass. Does: creates the standbys, or has existing volumes converted. Goes to: package
 // creation, and convert.go.
 
-// creationsMax bounds the standbys that are created at a time. More would choose the same servers.
+// creationsMax bounds the standbys that are created at a time, because concurrent creations would all choose the same
+// servers.
 const creationsMax = 2
 
 var errHurried = errors.New("the standby is created after the running activation has finished")
 
-// provide acts on the pairings, and reports whether it may have changed the cluster.
+// provide creates or converts a standby for each archived volume that needs one. changed is true if it may have changed
+// the cluster's volumes.
 func (p *pass) provide(ctx context.Context) (report []client.FollowedVolume, changed bool) {
 	list := slices.DeleteFunc(slices.Clone(p.pairings), func(x pairing) bool { return p.command == nil && x.action == client.FollowConverts })
 	report = make([]client.FollowedVolume, len(list))
@@ -54,7 +56,8 @@ func (p *pass) provide(ctx context.Context) (report []client.FollowedVolume, cha
 	return report, changed
 }
 
-// carryOut acts on a pairing, and completes its line of the report.
+// carryOut creates, converts or redirects the standby of one archived volume, as x plans, and completes its report
+// entry r.
 func (p *pass) carryOut(ctx context.Context, x *pairing, r *client.FollowedVolume) (err error) {
 	if x.action == client.FollowKeeps && !x.retarget {
 		return nil
@@ -70,9 +73,10 @@ func (p *pass) carryOut(ctx context.Context, x *pairing, r *client.FollowedVolum
 		r.Snapshot, err = atMaster(ctx, p.Service, convertRoute, x.volume, conversion)
 		return err
 	}
-	if x.volume != nil && p.command != nil { // such as the vol0 of a new cluster
+	if x.volume != nil && p.command != nil { // try to reuse an empty volume of that name, such as the vol0 of a new cluster
 		conversion.Unused = &unused{SizeBytes: x.source.Size, Shared: x.source.Options[option.Shared] == "yes"}
-		if _, err := atMaster(ctx, p.Service, convertRoute, x.volume, conversion); !client.IsRefusal(err) { // a new one could be the second
+		// Create a standby only after a clear refusal, because otherwise there might be two.
+		if _, err := atMaster(ctx, p.Service, convertRoute, x.volume, conversion); !client.IsRefusal(err) {
 			r.Volume = x.volume.Name
 			r.Action = client.FollowConverts
 			return err
@@ -81,7 +85,8 @@ func (p *pass) carryOut(ctx context.Context, x *pairing, r *client.FollowedVolum
 	if p.yields && p.discovery.activations.Load() > 0 {
 		return errHurried
 	}
-	if p.dryRun && len(p.here.metadata.Holders(r.Volume)) > 0 { // a standby would give up the name first
+	// In a real run a standby would give up the name first, so plan with a free name.
+	if p.dryRun && len(p.here.metadata.Holders(r.Volume)) > 0 {
 		planned := *r
 		planned.Volume = asideName(x.source.Name, x.source.Volume)
 		err = p.create(ctx, p.policy, x.source, &first, q, &planned)
@@ -91,7 +96,8 @@ func (p *pass) carryOut(ctx context.Context, x *pairing, r *client.FollowedVolum
 	return p.create(ctx, p.policy, x.source, &first, q, r)
 }
 
-// create creates a standby. Its first roster already keeps clients out.
+// create creates a standby for the source from. The volume's first roster (membership) already marks it as a standby,
+// so no client can ever attach in between.
 func (s *Service) create(ctx context.Context, policy *directory.Follow, from source, first *writers.Standby, q *client.FollowRequest, r *client.FollowedVolume) error {
 	dataBytes := sync.OnceValue(func() int64 { return s.dataBytesOf(ctx, policy, from) })
 	// plan prefers servers with space for the whole size. Otherwise the source's data must fit.
@@ -106,9 +112,9 @@ func (s *Service) create(ctx context.Context, policy *directory.Follow, from sou
 	options := func(values option.Values) (o volume.Options, err error) {
 		o = volume.Options{Name: r.Volume, Size: from.Size, NoMajority: q.NoMajority}
 		if copies := values[option.Copies]; copies != "" && copies != from.Options[option.Copies] {
-			values = values.Only(option.Except(option.OnDegraded)) // it was chosen for another number of copies
+			values = values.Only(option.Except(option.OnDegraded)) // the source's value was chosen for a different number of copies
 		}
-		err = o.Use(values.Only(option.Except(option.History))) // it begins with the first whole state
+		err = o.Use(values.Only(option.Except(option.History))) // the option history is set later, once the standby has a consistent state
 		o.Template.Settings = o.Template.Settings.With(roster.KeyStandby, first.Birth())
 		if err == nil {
 			err = plan(&o)

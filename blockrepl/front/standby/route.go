@@ -12,7 +12,7 @@ import (
 )
 
 // Comes from: a standby's state and its source's records. Does: decides, without I/O, where a replay may begin, where
-// its batches end, and which states are whole (rule Y2). Goes to: session.go.
+// its batches end, and which states are consistent (rule Y2). Goes to: session.go.
 
 var (
 	errGap           = errors.New("the archive lacks the next records; the standby continues when the source has stored a new base (full backup)")
@@ -20,7 +20,8 @@ var (
 	errSourceFollows = errors.New("the source has become a standby itself; follow the archive of its successor")
 )
 
-// dirtyIntervalOf returns the standby's stretch, or the empty one at which it rests.
+// dirtyIntervalOf returns the two states of the source between which the standby's content lies. For a consistent
+// standby, both are its current state.
 func dirtyIntervalOf(s *writers.Standby) writers.DirtyInterval {
 	if s.DirtyInterval != nil {
 		return *s.DirtyInterval
@@ -28,19 +29,21 @@ func dirtyIntervalOf(s *writers.Standby) writers.DirtyInterval {
 	return writers.DirtyInterval{From: s.Has, Upto: s.Has}
 }
 
-// canReplay reports whether the source's records may continue the standby's content.
+// canReplay reports whether the standby can catch up by replaying the source's records, because its position is known
+// and is part of the source's current history.
 func canReplay(s *writers.Standby, h *archive.Manifest) bool {
 	x := dirtyIntervalOf(s)
 	return h != nil && x.From.Volume == s.Source.Volume && x.From.Sum != 0 && !h.Abandoned(x.From.Epoch, x.From.Seq) && !h.Abandoned(x.Upto.Epoch, x.Upto.Seq)
 }
 
-// isBehind reports whether at precedes the standby's last whole state. A store that has lost its newest objects offers
-// such a state, and the standby may then be the only one that has those writes.
+// isBehind reports whether at is older than the standby's last consistent state. A store that has lost its newest
+// objects offers such a state, and the standby may then hold the only copy of the later writes.
 func isBehind(s *writers.Standby, at writers.Moment) bool {
 	return s.Has.Volume == at.Volume && at.Seq < s.Has.Seq && (s.Has.Epoch.IsZero() || !s.Has.Epoch.Less(at.Epoch))
 }
 
-// isConsistent reports whether the standby may rest, and be activated, at the end of x.
+// isConsistent reports whether content at the position x is a state that the source really had, and no step backwards,
+// so that the standby could be activated there.
 func isConsistent(s *writers.Standby, x writers.DirtyInterval) bool {
 	return x.From.Pos() == x.Upto.Pos() && !x.Filling().IsOpen() && x.From.Seq >= s.Source.Since && !isBehind(s, x.From)
 }
@@ -50,7 +53,8 @@ func momentOf(s *writers.Standby, r *record.Record) writers.Moment {
 	return writers.Moment{Volume: s.Source.Volume, Seq: r.Seq, Sum: r.Sum, Epoch: r.Epoch, Time: r.Time}
 }
 
-// dirtyIntervalOfBase returns the stretch of content that equals a base.
+// dirtyIntervalOfBase returns the standby's position after it has copied the base (full backup) b. If the source wrote
+// while b was taken, the content lies between two states.
 func dirtyIntervalOfBase(s *writers.Standby, b *archive.Base) writers.DirtyInterval {
 	x := writers.DirtyInterval{
 		From: writers.Moment{Volume: s.Source.Volume, Seq: b.From.Seq, Sum: b.From.Sum, Time: b.Time},
@@ -65,22 +69,23 @@ func dirtyIntervalOfBase(s *writers.Standby, b *archive.Base) writers.DirtyInter
 // batch is a run of records after which the standby stores its position.
 type batch struct {
 	recs    []*record.Record
-	changes bool                  // the content or the size
-	during  writers.DirtyInterval // while they are written
+	changes bool                  // some record changes the content or the size
+	during  writers.DirtyInterval // the position to store while the records are being written
 	after   writers.DirtyInterval
-	// snapshot is the one that the last record takes, if the content is exactly that then.
+	// snapshot is set if the last record takes a snapshot that the standby should copy, and the content is consistent
+	// at that record.
 	snapshot *writers.Snapshot
 }
 
-// nextBatch returns the first batch of recs, which follow the From of the standby's stretch. It is not empty unless
-// there is an error.
+// nextBatch returns the first batch of recs, which must begin right after the From of the standby's dirty interval. The
+// batch is empty only if there is an error.
 func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 	b.during = dirtyIntervalOf(s)
 	b.after = b.during
 	for i, r := range recs {
 		var m writers.MarkPayload
 		if r.Kind == record.KindMark {
-			m, _ = writers.ReadMark(r) // the source has ignored an unreadable one too
+			m, _ = writers.ReadMark(r) // ignore an unreadable mark (control record), as the source did
 		}
 		taken := writers.SnapshotOf(r)
 		switch {
@@ -90,7 +95,7 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 			err = errOtherHistory
 		}
 		fill := b.after.Filling().After(r)
-		if i > 0 && (err != nil || fill.Began == r.Seq) { // the state before it is still whole
+		if i > 0 && (err != nil || fill.Began == r.Seq) { // end the batch before r, where the state can still be consistent
 			return b, nil
 		} else if err != nil {
 			return b, err
@@ -111,7 +116,7 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 	return b, nil
 }
 
-// errOtherHistory means that the content may have writes which are not in the source's history.
+// errOtherHistory means that the standby's content may have writes which are not in the source's history.
 var errOtherHistory = fmt.Errorf("the standby may hold writes that are not in its source's history: %w", archive.ErrMissing)
 
 // isFollowed reports whether a standby copies the source's snapshot of that name.

@@ -19,42 +19,44 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a follower's round, or an activation. Does: brings the content to a state of the source, by its records
-// or by the differences to a base. Goes to: the standby's log.
+// Comes from: a follower's round, or an activation. Does: brings the standby's content to a state of the source, by
+// replaying records or by copying the differences to a base (full backup). Goes to: the standby's log.
 //
-// Every write lies between two marks. The first begins or renews a stretch, and the second stores the new position.
-// Each mark replaces exactly the state that this session has read, and the master admits the second only while this
-// session is the writer. So a session on a deposed master can neither write nor vouch for the content.
+// Every write lies between two marks (control records). The first begins or renews a dirty interval, and the second
+// stores the new position. Each mark replaces exactly the state that this session has read, and the master admits the
+// second only while this session is the writer. So a session on a deposed master can neither write nor declare the
+// content consistent.
 
-// newest as a goal means the end of the archive.
+// newest is the target record number that means: replay to the end of the archive.
 const newest = record.Seq(math.MaxUint64)
 
-// backlogSegments is the length of a tail from which on its replay is listed with its progress.
+// backlogSegments is the number of log segments above which a replay appears in the status as work with a progress.
 const backlogSegments = 32
 
-// session is one attachment of the follower. It is useless after an error of the volume.
+// session reads one source from the archive and writes to its standby, for one round or one attempt of an activation.
+// After an error from the volume, the session must not be used again.
 type session struct {
 	*Service
 	f      *follower
 	v      *volume.Volume
 	a      *archive.Archive
 	source *archive.Entry
-	state  *writers.Standby // as last stored
+	state  *writers.Standby // the standby's state as last committed
 
 	watch  *watch
-	news   archive.News // as of before source was read, in a round
-	cached bool         // source is that of an earlier round
-	read   lastRead     // for the next round
+	news   archive.News // what the heartbeats say about the source; a round gets it before it reads source
+	cached bool         // the field source was reused from an earlier round, not read from the archive
+	read   lastRead     // the source's entry, to be cached for the next round
 	opened time.Time
-	began  writers.Moment // state.Has at that time
+	began  writers.Moment // state.Has when the session was opened
 
-	conn    *volume.Conn // nil until the first change
+	conn    *volume.Conn // the writer's connection to the standby; nil until the first change
 	content *populate.Content
 	patcher archive.Patcher
-	copies  int // of bases, begun so far
+	copies  int // how many copies of a base this session has begun
 }
 
-// newSession returns a session that has yet to get its source. The caller has the follower's turn.
+// newSession returns a session for the standby v, without reading the source's entry yet. The caller holds f.lock.
 func (s *Service) newSession(v *volume.Volume, f *follower) (*session, error) {
 	x := &session{Service: s, f: f, v: v, state: v.Standby(), opened: time.Now()}
 	policy, err := s.policyOf(x.state)
@@ -79,9 +81,10 @@ func (x *session) readSource(ctx context.Context) (err error) {
 	return err
 }
 
-// openSession reads all that the archive says of v's source now. The caller has the follower's turn, and closes the session.
+// openSession returns a session with everything that the archive says about v's source now, bypassing the cache. The
+// caller holds f.lock, and closes the session.
 func (s *Service) openSession(ctx context.Context, v *volume.Volume, f *follower) (*session, error) {
-	f.takeRead() // the session may leave work for the next round
+	f.takeRead() // drop the cached entry, because this session may leave work for the next round
 	x, err := s.newSession(v, f)
 	if err == nil {
 		err = x.readSource(ctx)
@@ -89,21 +92,21 @@ func (s *Service) openSession(ctx context.Context, v *volume.Volume, f *follower
 	if err != nil {
 		return nil, err
 	}
-	_ = x.watch.beats.Poll(ctx, x.a.Store, x.a.Key, 0) // otherwise the silence grows
+	_ = x.watch.beats.Poll(ctx, x.a.Store, x.a.Key, 0) // a failed poll only makes the source look silent for longer
 	x.news = x.watch.beats.Of(x.a.Volume)
-	x.news.Live = false // so that the pulse is read too, in which a server of 0.4.0 may have said more
+	x.news.Live = false // makes listen read the volume heartbeat too, where a server of 0.4.0 may have reported later writes
 	f.listen(ctx, x)
 	return x, nil
 }
 
 func (x *session) close() {
 	if x.conn != nil {
-		_ = x.content.Flush() // its error has ended the round
+		_ = x.content.Flush() // a write error has already ended the round
 		_ = x.conn.Close()
 	}
 }
 
-// grown completes populate.Content.
+// grown adds Size and Resize to a populate.Content, so that an archive.Patcher can grow the standby.
 type grown struct {
 	*populate.Content
 	v    *volume.Volume
@@ -114,7 +117,7 @@ func (g grown) Size() int64 { return g.v.State().Size }
 
 func (g grown) Resize(size int64) error { return g.grow(size) }
 
-// attach makes this session the standby's writer, which ends the writes of earlier ones.
+// attach connects this session as the standby's only writer, which stops earlier sessions from writing.
 func (x *session) attach(ctx context.Context) (err error) {
 	if x.conn != nil {
 		return nil
@@ -128,13 +131,14 @@ func (x *session) attach(ctx context.Context) (err error) {
 		if _, err := x.resize(ctx, x.v, client.ResizeRequest{SizeBytes: size, NoMajority: true, IgnoreSpace: true}); err != nil {
 			return fmt.Errorf("grow to %d bytes: %w", size, err)
 		}
-		_, err := x.conn.SizeNow(ctx) // waits until that is applied
+		_, err := x.conn.SizeNow(ctx) // waits until the resize is applied
 		return err
 	}}
 	return nil
 }
 
-// commit stores a changed state, after all writes so far.
+// commit flushes all writes so far, and then commits the standby's state as modified by change, together with the
+// snapshot operation b.
 func (x *session) commit(ctx context.Context, b writers.Snapshot, change func(*writers.Standby)) error {
 	if err := x.attach(ctx); err != nil {
 		return err
@@ -151,7 +155,8 @@ func (x *session) commit(ctx context.Context, b writers.Snapshot, change func(*w
 	return err
 }
 
-// storeDirtyInterval stores what is known of the content from now on. It must precede each run of writes.
+// storeDirtyInterval commits that the standby's content now lies within known, and may be inconsistent. If the content
+// was consistent, it also takes the snapshot that an activation would roll back to. It must precede each run of writes.
 func (x *session) storeDirtyInterval(ctx context.Context, known writers.DirtyInterval) error {
 	b := writers.NoSnapshot
 	begins := x.state.DirtyInterval == nil && x.state.Has != writers.Moment{}
@@ -168,7 +173,8 @@ func (x *session) storeDirtyInterval(ctx context.Context, known writers.DirtyInt
 	return errors.Join(err, x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.DirtyInterval = nil }))
 }
 
-// settle stores the position that the writes have reached, and ends the stretch if that is a whole state.
+// settle stores the position that the writes have reached. If that position is consistent, it ends the dirty interval
+// and removes the snapshot of the previous consistent state.
 func (x *session) settle(ctx context.Context, reached writers.DirtyInterval) error {
 	if !isConsistent(x.state, reached) {
 		return x.storeDirtyInterval(ctx, reached)
@@ -183,8 +189,9 @@ func (x *session) settle(ctx context.Context, reached writers.DirtyInterval) err
 	})
 }
 
-// noteSource stores the source's generation, before any state of that generation, and its removal. It stores a new
-// name too, because the archive may be lost before the acting server has seen that.
+// noteSource copies three facts about the source into the standby's state: its generation, its removal, and a new name.
+// The generation must be stored before any content of that generation. The name is stored because the archive may be
+// lost before the acting server has seen the rename.
 func (x *session) noteSource(ctx context.Context) error {
 	next := *x.state
 	d := x.source
@@ -206,13 +213,14 @@ func (x *session) noteSource(ctx context.Context) error {
 	return x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { *s = next })
 }
 
-// tail returns the records that lead from the content to an exact state, or nil.
+// tail returns the archived records whose replay brings the standby to an exact state of the source, or nil if there
+// are no such records.
 func (x *session) tail(ctx context.Context) (*archive.Tail, error) {
 	if !canReplay(x.state, x.source.Manifest) {
 		return nil, nil
 	}
 	known := dirtyIntervalOf(x.state)
-	var news archive.News // without any, the parts are listed
+	var news archive.News // with empty news, TailUpTo lists the log segments in the store
 	if x.cached {
 		news = x.news
 	}
@@ -234,7 +242,7 @@ func (x *session) catchUp(ctx context.Context) error {
 		return err
 	}
 	if dirtyIntervalOf(x.state).Upto.Seq < x.state.Source.Since {
-		t = nil // the records up to there are those with which the source was a standby
+		t = nil // do not replay, because the source wrote the records up to Since while it was a standby itself
 	}
 	stuck := errGap
 	if t != nil && !t.HasShortcut(ctx, newest) {
@@ -258,19 +266,20 @@ func (x *session) catchUp(ctx context.Context) error {
 	case errors.Is(err, archive.ErrNoPoint) && t == nil:
 		return errors.New("the archive has no base of the source yet (no full backup)")
 	case archive.IsDamage(err), errors.Is(err, archive.ErrNoPoint):
-		return stuck // the plan's error advises a restore
+		return stuck // the error of PlanNewest would advise a restore, which does not apply here
 	}
 	return cmp.Or(err, stuck)
 }
 
-// gains reports whether a plan leads further than the records after the content, which replays says exist.
+// gains reports whether copying the plan's base would advance the standby. replays says that records after the
+// standby's position exist; the base must then lie beyond that position.
 func (x *session) gains(plan *archive.Plan, replays bool) bool {
 	end := writers.Moment{Volume: x.state.Source.Volume, Seq: plan.End.Seq, Epoch: plan.Manifest.EpochAt(plan.End.Seq)}
 	at := plan.Base.At.Seq
 	return at >= x.state.Source.Since && !isBehind(x.state, end) && (!replays || at > dirtyIntervalOf(x.state).Upto.Seq)
 }
 
-// patch makes the content equal to the base of a plan, and stores that.
+// patch makes the standby's content equal to the base (full backup) of a plan, and stores the new position.
 func (x *session) patch(ctx context.Context, plan *archive.Plan) error {
 	reached, err := x.copyBase(ctx, plan)
 	if err != nil {
@@ -279,7 +288,8 @@ func (x *session) patch(ctx context.Context, plan *archive.Plan) error {
 	return x.settle(ctx, reached)
 }
 
-// copyBase is patch without its last step.
+// copyBase makes the standby's content equal to the base of a plan. It returns the position reached, which the caller
+// must store with settle.
 func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached writers.DirtyInterval, err error) {
 	work := x.v.BeginWork("standby copy", plan.Base.Size)
 	defer work.End()
@@ -294,7 +304,7 @@ func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached wri
 	if err != nil {
 		return reached, err
 	}
-	known := record.Seq(0) // the source's number whose state the standby has, if the base continues that
+	known := record.Seq(0) // the source's record number that the standby is at, if the base descends from that state; otherwise 0
 	if has := x.state.Has; x.state.DirtyInterval == nil && has.Volume == x.state.Source.Volume && x.source.Manifest.Precedes(has.Epoch, has.Seq, plan.Base) {
 		known = has.Seq
 	}
@@ -307,7 +317,8 @@ func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached wri
 	return reached, x.patcher.Patch(ctx, plan, known, work.Reach)
 }
 
-// replayAll replays a tail. It returns nil only if the standby then rests at the end of the archive.
+// replayAll replays all records of t. It returns nil only if the standby is then consistent and at the end of the
+// archive.
 func (x *session) replayAll(ctx context.Context, t *archive.Tail) error {
 	err := x.replay(ctx, t, newest)
 	switch known := dirtyIntervalOf(x.state); {
@@ -321,9 +332,10 @@ func (x *session) replayAll(ctx context.Context, t *archive.Tail) error {
 	return nil
 }
 
-// replay applies the records of a tail up to a number.
+// replay applies the archived records of t to the standby, up to the record number upto.
 func (x *session) replay(ctx context.Context, t *archive.Tail, upto record.Seq) error {
-	if known := dirtyIntervalOf(x.state); x.state.DirtyInterval != nil && isConsistent(x.state, known) { // it has waited for the description
+	// The position was reached earlier, but counts as consistent only with the source's new description.
+	if known := dirtyIntervalOf(x.state); x.state.DirtyInterval != nil && isConsistent(x.state, known) {
 		if err := x.settle(ctx, known); err != nil {
 			return err
 		}
@@ -344,7 +356,7 @@ func (x *session) replay(ctx context.Context, t *archive.Tail, upto record.Seq) 
 	return nil
 }
 
-// replayNext applies the next few parts.
+// replayNext applies the records of the next few log segments of t, up to the record number upto.
 func (x *session) replayNext(ctx context.Context, t *archive.Tail, upto record.Seq) error {
 	if err := clock.Take(ctx, x.replays); err != nil {
 		return err
@@ -368,7 +380,8 @@ func (x *session) replayNext(ctx context.Context, t *archive.Tail, upto record.S
 	return unread
 }
 
-// apply writes a batch, and takes its snapshot.
+// apply writes a batch of the source's records to the standby, takes the snapshot that ends the batch, if any, and
+// stores the new position.
 func (x *session) apply(ctx context.Context, b *batch) error {
 	if b.changes {
 		if err := x.checkRoomForRecords(ctx, b.recs); err != nil {
@@ -383,7 +396,7 @@ func (x *session) apply(ctx context.Context, b *batch) error {
 			}
 		}
 	}
-	if b.snapshot != nil { // first, so that a crash repeats the batch
+	if b.snapshot != nil { // take the snapshot before the position is stored, so that a crash cannot skip it
 		if err := x.take(ctx, *b.snapshot); err != nil {
 			return err
 		}

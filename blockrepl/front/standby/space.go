@@ -13,20 +13,21 @@ import (
 )
 
 // Comes from: the creation of a standby, and its session. Does: makes sure that the source's data fits, whatever the
-// volume's size. Goes to: the servers' books of space.
+// volume's size. Goes to: the servers' reservation ledgers.
 //
 // A standby that lacks space stops before it writes. It thus keeps a state that can be activated, and leaves the disk's
 // reserve to the other volumes.
 
 const (
-	// uncheckedMax is how many bytes of records a standby writes between two checks.
+	// uncheckedMax is how many bytes of records a standby writes between two checks of the free space.
 	uncheckedMax = 4 << 20
-	// journalShare is the most of the new data that a check counts twice, in bytes, because the journal holds it too
-	// until a checkpoint.
+	// journalShare is how many bytes of new data a space check counts twice at most, because the journal also holds
+	// them until a checkpoint.
 	journalShare = 64 << 20
 )
 
-// dataBytesOf returns the data in the newest base of a source, and at least 1. The session checks what is unknown now.
+// dataBytesOf returns the bytes of data in the source's newest base (full backup), and at least 1. It returns 1 after
+// an error, because the space is checked again before the standby copies anything.
 func (s *Service) dataBytesOf(ctx context.Context, policy *directory.Follow, from source) int64 {
 	p, err := s.open(policy)
 	if err != nil {
@@ -43,8 +44,8 @@ func (s *Service) dataBytesOf(ctx context.Context, policy *directory.Follow, fro
 	return max(1, bytes)
 }
 
-// checkRoom returns an error if the standby's copies cannot grow by so many bytes. A disk counts as full
-// already at replica.SpaceReserve above the reserve that its book leaves out.
+// checkRoom returns an error if the standby's copies cannot grow by so many bytes. It adds replica.SpaceReserve,
+// because a disk counts as full that much earlier than its reservation ledger assumes.
 func (x *session) checkRoom(ctx context.Context, bytes int64) error {
 	if bytes <= 0 {
 		return nil
@@ -52,7 +53,8 @@ func (x *session) checkRoom(ctx context.Context, bytes int64) error {
 	return x.server.Storage().CheckRoom(ctx, x.v, bytes+min(bytes, journalShare)+uncheckedMax+replica.SpaceReserve)
 }
 
-// checkRoomForBase assumes that a base replaces the data that the standby has.
+// checkRoomForBase returns an error if the standby has no space for the plan's base (full backup). It assumes that the
+// base replaces the standby's current data.
 func (x *session) checkRoomForBase(ctx context.Context, plan *archive.Plan) error {
 	bytes, err := plan.BaseBytes(ctx)
 	if err != nil {
@@ -87,7 +89,8 @@ func (x *session) checkRoomForRecords(ctx context.Context, recs []*record.Record
 			fresh -= data.Len()
 		}
 	}
-	if err := x.checkRoom(ctx, min(fresh, size-x.v.DataBytes())); err != nil { // a device has all its blocks
+	// The volume's size caps the growth, because a block device has all its blocks already.
+	if err := x.checkRoom(ctx, min(fresh, size-x.v.DataBytes())); err != nil {
 		x.f.unchecked = uncheckedMax
 		return err
 	}
@@ -95,7 +98,7 @@ func (x *session) checkRoomForRecords(ctx context.Context, recs []*record.Record
 	return nil
 }
 
-// lacksRoom reports whether a round has failed one of these checks.
+// lacksRoom reports whether err comes from a failed check for free space.
 func lacksRoom(err error) bool {
 	_, refused := errors.AsType[*overcommit.Error](err)
 	return refused

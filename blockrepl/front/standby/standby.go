@@ -1,4 +1,5 @@
-// Package standby makes a cluster follow the archive of another, and activates its standbys when that one is lost.
+// Package standby makes a cluster follow the archive (backup repository) of another cluster, and activates its standbys
+// when the other cluster is lost. The archived volume that a standby follows is its source.
 //
 // # Promise
 //
@@ -9,10 +10,12 @@
 //
 //   - Y1. A standby is an ordinary replicated volume that only the follower, on its master, writes. It follows sizes,
 //     options and named snapshots. New volumes appear by themselves. A removal is shown and never followed.
-//   - Y2. Its position is in its own log (writers.Standby). Between two whole states it is in a stretch, and a held
-//     snapshot keeps the earlier one. An activation during a stretch rolls back to that.
-//   - Y3. Its lag is measured against the source's last word, so an idle source and a dead archive look different.
-//   - Y4. An activation takes the rest of the archive if that answers. The volume is then archived as the successor.
+//   - Y2. Its position is in its own log (writers.Standby). Between two consistent states it is in a dirty interval, and
+//     a held snapshot keeps the earlier state. An activation during a dirty interval rolls back to that snapshot.
+//   - Y3. Its lag is measured against the source's last reported progress, so an idle source and a dead archive look
+//     different.
+//   - Y4. An activation applies the rest of the archive if the archive answers. The volume is then archived as the
+//     successor of its source.
 //   - Y5. A volume whose successor is in the archive admits no new writer. That is a warning, not a fence.
 //   - Y6. A superseded volume can become a standby of its successor. Its own content stays as a held snapshot.
 //   - H5. The standbys' names are a function of their sources' names. While a volume that should have a standby has none,
@@ -20,10 +23,10 @@
 //
 // # Files
 //
-//	policy.go         the follow command, which stores an order in the directory
-//	poll.go        the cluster's volumes, and the archive's
+//	policy.go        the follow command, which stores a policy in the directory
+//	poll.go          the cluster's volumes, and the archive's
 //	arrange.go       the acting server gives each archived volume a standby under its name; match.go and names.go decide
-//	provide.go       it creates a standby
+//	provide.go       the acting server creates a standby
 //	convert.go       an existing volume becomes a standby, or gets another source
 //	follower.go      the job on a standby's master, and its status
 //	watch.go         the heartbeats of the source's servers, which say when a round must read the archive
@@ -54,16 +57,18 @@ import (
 )
 
 const (
-	// pollEvery separates two looks at one source. With the sender's 10 s it bounds the lag of a quiet volume.
+	// pollEvery is the interval at which a standby checks the archive for new records. Together with the 10 s between
+	// the source's uploads, it bounds the lag of a quiet volume.
 	pollEvery = 5 * time.Second
-	// discoverEvery separates two searches for new volumes, and two for successors.
+	// discoverEvery is the interval of two jobs: the search for new archived volumes, and the search for successors of
+	// this cluster's volumes.
 	discoverEvery = 10 * time.Second
 	// retryMax bounds the pause after failures.
 	retryMax = 15 * time.Second
 	// answerWait is how long the store or a server may take to answer before it counts as gone.
 	answerWait = 5 * time.Second
-	// replaysMax and patchesMax bound the standbys of one server that move records, or chunks, at a time. Each holds up
-	// to 64 MiB.
+	// replaysMax bounds the standbys of one server that replay records at a time, and patchesMax those that copy a base
+	// (full backup). Each such standby holds up to 64 MiB of memory.
 	replaysMax = 4
 	patchesMax = 2
 	// commandsMax bounds the volumes for which one command works at a time.
@@ -106,7 +111,8 @@ func New(srv *server.Server, resize ResizeFunc) *Service {
 	return s
 }
 
-// serve serves a route about a volume that this server has.
+// serve registers do as the handler of a route about one volume. The handler first looks up the local volume that the
+// call names.
 func serve[Request, Report any](s *Service, rt relay.Route[Request, Report], do func(context.Context, *volume.Volume, Request) (Report, error)) {
 	rt.Serve(s.server.Relay, func(ctx context.Context, q Request) (none Report, err error) {
 		v, err := s.server.Host().Called(ctx)
@@ -135,20 +141,20 @@ func (p place) id() string {
 	return fmt.Sprintf("%016x", h.Sum64())
 }
 
-// open returns the archive of an order, or the server's own for the zero order. Its calls fail soon, since the jobs
-// repeat them, and an activation must not wait for a store that is gone. The key is read each time, so that the
-// operator can mend its file.
+// open opens the archive of a follow policy, or the server's own archive for the zero policy. Calls to the store give
+// up soon, because the jobs repeat them, and an activation must not wait for a store that is gone. The key is read each
+// time, so that the operator can correct the key file.
 func (s *Service) open(o *directory.Follow) (p place, err error) {
 	at := client.ArchivePlace{URL: o.URL, Key: o.KeyFile}
 	if own, _, err := s.server.OpenArchive(client.ArchivePlace{}); err == nil && own.String() == o.URL {
-		at.URL = "" // as `backup status` spells it, without the credentials
+		at.URL = "" // o.URL is the server's own archive as `backup status` prints it, so use the configured credentials
 	}
 	kept := s.watches.of(o.ID)
 	if kept != nil && kept.url == at.URL && at.URL != "" { // all followers share the store, and with it the connections
 		p.store = kept.store
 		p.key, err = s.keyOf(o)
 	} else {
-		p.store, p.key, err = s.server.OpenArchive(at) // it does not contact the store
+		p.store, p.key, err = s.server.OpenArchive(at) // OpenArchive does not contact the store
 	}
 	if err != nil {
 		return place{}, err
@@ -158,7 +164,7 @@ func (s *Service) open(o *directory.Follow) (p place, err error) {
 	return p, nil
 }
 
-// keyOf returns the key of an order, which defaults to the server's own.
+// keyOf returns the key for a policy's archive, which defaults to the key of the server's own archive.
 func (s *Service) keyOf(o *directory.Follow) (archive.Key, error) {
 	if own := s.server.Host().Archiving.Options(); o.KeyFile == "" && own != nil {
 		return own.Key, nil
@@ -166,7 +172,7 @@ func (s *Service) keyOf(o *directory.Follow) (archive.Key, error) {
 	return archive.ReadKey(o.KeyFile)
 }
 
-// policyOf returns the order that a standby follows.
+// policyOf returns the follow policy that names a standby's archive.
 func (s *Service) policyOf(state *writers.Standby) (*directory.Follow, error) {
 	o, ok := s.server.Directory().Metadata().Follow(state.Source.Archive)
 	if !ok {

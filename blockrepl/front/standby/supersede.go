@@ -22,26 +22,30 @@ import (
 // sparedMax bounds the clients that may reconnect to a superseded volume.
 const sparedMax = 32
 
-// successors is the state of that job.
+// successors is the state of the job that looks in this cluster's archive for standbys which other clusters have
+// activated.
 type successors struct {
 	job    *jobs.Job
 	key    archive.Key
 	digest uint64
-	list   []*archive.Description // as of digest; only those of other clusters
+	list   []*archive.Description // the activated standbys of other clusters, as of the listing with this digest
 
 	activation string    // the last result of archive.LastActivation
-	changed    time.Time // when that changed
+	changed    time.Time // when the field activation last changed
 	listed     time.Time // when the successors were last listed
 }
 
 const (
-	// successorsEvery separates two listings while no activation is announced. Release 0.4.0 announces none.
+	// successorsEvery is the interval at which the archive is listed for activated standbys while none is announced.
+	// The listing is needed because release 0.4.0 does not announce its activations.
 	successorsEvery = 30 * time.Second
-	// successorsLag is how long after an announcement every step lists, because the listing may lag.
+	// successorsLag is how long after an announced activation every run of the job lists the archive, because the
+	// store's listing may lag.
 	successorsLag = time.Minute
 )
 
-// update reads the successors if they may have changed. After a failure, which the archiver reports, list still holds.
+// update reads the list of activated standbys from the archive again, if it may have changed. After a failure the old
+// list stays in use; the archiver reports such failures.
 func (found *successors) update(ctx context.Context, s *Service, p place) {
 	activation, err := archive.LastActivation(ctx, p.store)
 	now := time.Now()
@@ -74,10 +78,10 @@ func (found *successors) update(ctx context.Context, s *Service, p place) {
 func (s *Service) findSuccessors(ctx context.Context) error {
 	p, err := s.open(&directory.Follow{})
 	if err != nil || !slices.ContainsFunc(s.server.Volumes(), func(v *volume.Volume) bool { return v.State().HasCopy && !v.Standby().IsStandby() }) {
-		return nil // there is no archive, or nothing to look for
+		return nil // there is no archive, or no volume that could be superseded
 	}
 	found := &s.successors
-	if !slices.Equal(found.key, p.key) { // the new key may open other notes
+	if !slices.Equal(found.key, p.key) { // read again, because the new key may decrypt other activation notes
 		found.key = p.key
 		found.digest = 0
 		found.listed = time.Time{}
@@ -89,7 +93,7 @@ func (s *Service) findSuccessors(ctx context.Context) error {
 		st := v.State()
 		if by != nil && st.Leads && st.Serving {
 			failures = append(failures, s.supersede(ctx, v, by))
-		} else if state := v.Standby(); by != nil && st.HasCopy && (state == nil || state.Successor == nil) { // a cluster that has just returned is electing its masters
+		} else if state := v.Standby(); by != nil && st.HasCopy && (state == nil || state.Successor == nil) { // look again soon, because a cluster that has just returned is still electing its masters
 			found.job.WakeIn(answerWait / 5)
 		}
 	}
@@ -116,16 +120,19 @@ func successorOf(id record.VolumeID, state *writers.Standby, list []*archive.Des
 	return by
 }
 
-// supersede stores v's successor. The clients that are connected are spared for as long as they stay.
+// supersede marks v as superseded by an activated standby, so that v admits no new writer. Clients that are connected
+// now may continue for as long as they stay.
 func (s *Service) supersede(ctx context.Context, v *volume.Volume, by *writers.Successor) error {
 	was := v.Standby()
 	next := *cmp.Or(was, &writers.Standby{Family: v.UUID()})
 	known := next.Successor
 	same := known != nil && known.Generation == by.Generation
-	if same && len(known.Spared) == 0 || successorOf(v.UUID(), was, s.successors.list) == nil { // the operator has just chosen
+	// Nothing to update, or the operator has just activated v or made it a standby.
+	if same && len(known.Spared) == 0 || successorOf(v.UUID(), was, s.successors.list) == nil {
 		return nil
 	}
-	// A running command goes first: the master would refuse its record if the state changed after it was read.
+	// Wait for a running command, because the master would refuse that command's record if the standby state changed
+	// under it.
 	wait, cancel := context.WithTimeout(ctx, answerWait/5)
 	defer cancel()
 	release, err := s.followerOf(v).seize(wait)
@@ -134,7 +141,7 @@ func (s *Service) supersede(ctx context.Context, v *volume.Volume, by *writers.S
 		return ctx.Err()
 	}
 	defer release()
-	if now := v.Standby(); now != nil && now.Seq != next.Seq { // a command came first
+	if now := v.Standby(); now != nil && now.Seq != next.Seq { // a command has changed the state meanwhile
 		return nil
 	}
 	users, err := v.AwaitUsers(ctx, true)

@@ -11,36 +11,40 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: the heartbeats of the source's servers, which all followers of a server read once. Does: decides whether
-// a round must read its source's head and description, or can use those of an earlier round. Goes to: follower.go.
+// Comes from: the heartbeats of the source's servers, which a server reads once for all its followers. Does: decides
+// whether a round must read its source's manifest and description, or can use those of an earlier round. Goes to:
+// follower.go.
 //
 // The heartbeats only save requests. A round reads the archive whenever they are missing, old or unreadable, or say
 // that the standby is behind.
 
 const (
-	// pollGap is the time within which the rounds share one reading of the heartbeats.
+	// pollGap is how long all standbys of a server share one reading of the source cluster's heartbeats.
 	pollGap = pollEvery * 9 / 10
-	// rereadAfter is when a round repeats a doubted reading.
+	// rereadAfter is the time after which a round reads the source's entry again, if the entry did not match the
+	// heartbeats and may have been stale.
 	rereadAfter = time.Minute
-	// stalledAfter is how long a standby may be behind, and gain nothing, before it lists the records itself.
+	// stalledAfter is how long a standby may be behind without progress before it stops relying on the heartbeats, and
+	// lists the archive itself.
 	stalledAfter = 30 * time.Second
-	// A silent source is read after a silentShare of its silence, and at least every silentMax. A server of 0.4.0 may
-	// have taken it over.
+	// The entry of a source without heartbeats is read again after 1/silentShare of the time that it has been silent,
+	// and at least every silentMax, because a server of 0.4.0 may have become its master.
 	silentShare = 4
 	silentMax   = time.Hour
 )
 
-// watch is what a server keeps of a followed archive.
+// watch holds what a server's standbys share of one followed archive: the open store, the heartbeats and the catalog
+// reader.
 type watch struct {
 	url      string // "" for the server's own archive
 	store    archive.Store
 	key      archive.Key
 	beats    *archive.Heartbeats
 	catalogs *archive.CatalogReader
-	listed   time.Time // when the search for new volumes, which owns this field, last listed them
+	listed   time.Time // when the search for new volumes last listed the archive; only that job uses this field
 }
 
-// watches holds the watch of each order.
+// watches holds the shared state of each followed archive, by policy id.
 type watches struct {
 	mu       sync.Mutex // guards byPolicy
 	byPolicy map[string]*watch
@@ -52,7 +56,8 @@ func (all *watches) of(policy string) *watch {
 	return all.byPolicy[policy]
 }
 
-// keep returns the watch of an order whose archive is open at p. An order that is not stored gets one that is not kept.
+// keep returns the watch for the policy o, whose archive is open at p. It makes a new watch if the address or the key
+// has changed. The watch of a policy that is not stored yet is not cached.
 func (all *watches) keep(o *directory.Follow, url string, p place) *watch {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -71,24 +76,24 @@ func (all *watches) keep(o *directory.Follow, url string, p place) *watch {
 	return w
 }
 
-// lastRead is a source's entry with which the rounds have succeeded so far.
+// lastRead caches a source's archive entry between rounds. A failed round drops it.
 type lastRead struct {
-	watch    *watch // nil if there is none
+	watch    *watch // nil if nothing is cached
 	source   *archive.Entry
-	news     archive.News // as of before the reading
-	time     time.Time    // of the reading
-	doubted  bool         // the reading differs from what a heartbeat has announced
-	advanced time.Time    // when the standby last read the source, gained records, or lacked none
+	news     archive.News // what the heartbeats said just before the entry was read
+	time     time.Time    // when the entry was read
+	doubted  bool         // the entry differs from what a heartbeat announced, so it may be stale
+	advanced time.Time    // when the standby last read the entry, gained records, or was up to date
 }
 
-// outlook is what a round knows before it reads the archive.
+// outlook is what a round knows from the heartbeats when it decides whether to read the archive.
 type outlook struct {
 	now     time.Time
 	news    archive.News
-	silence time.Duration // since the source's last word
+	silence time.Duration // since the source last reported its progress
 }
 
-// holds reports whether a round may use r.source.
+// holds reports whether the cached entry r.source is still fresh enough for a round to use.
 func (r *lastRead) holds(o outlook) bool {
 	age := o.now.Sub(r.time)
 	switch {
@@ -98,13 +103,15 @@ func (r *lastRead) holds(o outlook) bool {
 		return age < archive.EntryKept && o.now.Sub(r.advanced) < stalledAfter
 	case o.news.Suspended:
 		return age < stalledAfter
-	case o.news.Seen.IsZero() && r.source.Removed.IsZero() && !r.source.LeftOut(): // its servers have release 0.4.0
+	// No heartbeat names the source, so its servers run release 0.4.0.
+	case o.news.Seen.IsZero() && r.source.Removed.IsZero() && !r.source.LeftOut():
 		return false
 	}
 	return age < min((o.silence-archive.LiveFor)/silentShare, silentMax)
 }
 
-// takeRead returns the last reading, and forgets it until a round has succeeded with it.
+// takeRead removes the cached entry of the source from f, and returns it. A successful round puts it back with
+// remember.
 func (f *follower) takeRead() (r lastRead) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -113,7 +120,7 @@ func (f *follower) takeRead() (r lastRead) {
 	return r
 }
 
-// openRound is like openSession, but reads the source only if it may have changed.
+// openRound is like openSession, but reuses the source's cached entry unless that may have changed.
 func (s *Service) openRound(ctx context.Context, v *volume.Volume, f *follower) (*session, error) {
 	last := f.takeRead()
 	x, err := s.newSession(v, f)
@@ -141,13 +148,13 @@ func (s *Service) openRound(ctx context.Context, v *volume.Volume, f *follower) 
 	return x, nil
 }
 
-// isCurrent reports whether the heartbeats show that the archive has nothing for the standby.
+// isCurrent reports whether the heartbeats show that the archive has no new records for the standby.
 func (x *session) isCurrent() bool {
 	has := x.state.Has
 	return x.cached && x.state.DirtyInterval == nil && has == x.began && has.Volume == x.state.Source.Volume && has.Seq >= x.news.Stored
 }
 
-// remember keeps the round's reading for the next, unless the round has failed.
+// remember caches the source's entry for the next round, unless this round has failed.
 func (x *session) remember(failure error) {
 	x.f.mu.Lock()
 	defer x.f.mu.Unlock()

@@ -47,7 +47,7 @@ func (ls *Links) accept(ln net.Listener) {
 	}
 }
 
-// handshakes are the connections whose handshake is under way, the oldest first.
+// handshakes lists the incoming connections whose handshake is under way, the oldest first.
 type handshakes struct {
 	mu   sync.Mutex
 	list []net.Conn // at most handshakesMax
@@ -77,8 +77,8 @@ func (h *handshakes) leave(conn net.Conn) {
 	}
 }
 
-// refused logs why a link was not accepted. Port scans are frequent, so unknown callers are logged at debug
-// level. Failures of a known peer go to troubled.
+// refused logs why an incoming link was not accepted. Port scans are frequent, so unknown callers are logged at debug
+// level. The failure of a known peer is recorded for the status by server.troubled.
 func (ls *Links) refused(addr string, err error) {
 	if r, ok := errors.AsType[*wire.RefusedError](err); ok {
 		if p := ls.others()[r.Peer]; p != nil {
@@ -87,7 +87,7 @@ func (ls *Links) refused(addr string, err error) {
 		}
 	}
 	level := slog.LevelDebug
-	if isDistrusted(err) || expired(err) { // the dialler learns only that it was refused
+	if isDistrusted(err) || expired(err) { // warn here, because the dialling side is not told why its certificate was refused
 		if _, ok := ls.expired.Pass(ls.cfg.Clock(), ""); ok {
 			level = slog.LevelWarn
 		}

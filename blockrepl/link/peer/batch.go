@@ -6,19 +6,19 @@ import (
 	"sync"
 )
 
-// batcher lies below TLS, which makes a system call for each record of 16 KiB that it writes, and for every
-// second one that it reads. The batcher moves up to batchBytes with each call. It borrows its buffers only
-// while much data flows, since a server may have hundreds of idle links.
+// batcher is a buffering connection below TLS that saves system calls. TLS alone makes a call for each record of 16 KiB
+// that it writes, and for every second one that it reads. The batcher moves up to batchBytes with each call. It borrows
+// its buffers only while much data flows, since a server may have hundreds of idle links.
 type batcher struct {
 	net.Conn
 
-	// TLS serializes the reads.
-	in     *[]byte // nil: reads pass through
-	unread []byte  // the rest of in
-	flows  bool    // the last read from Conn got at least a full record, so more are likely to follow
+	// The fields for reading need no lock, because TLS serializes its reads.
+	in     *[]byte // the borrowed read buffer; if nil, reads go straight to Conn
+	unread []byte  // the bytes of the buffer that Read has not returned yet
+	flows  bool    // the last read from Conn got at least a full TLS record, so more are likely to follow
 
-	mu  sync.Mutex // TLS may send an alert or a key update from the reading goroutine
-	buf *[]byte    // nil: writes pass through
+	mu  sync.Mutex // guards buf, because TLS may send an alert or a key update from the reading goroutine
+	buf *[]byte    // the borrowed write buffer; if nil, writes go straight to Conn
 }
 
 var batches = sync.Pool{New: func() any { return new(make([]byte, 0, batchBytes+2*recordBytesTLS)) }}
@@ -74,7 +74,7 @@ func (b *batcher) flushLocked() (err error) {
 	return err
 }
 
-// gather runs write, and sends the records that it makes in few system calls.
+// gather buffers the TLS records that write produces, and sends them in few system calls.
 func (b *batcher) gather(write func() error) error {
 	b.mu.Lock()
 	b.buf = batches.Get().(*[]byte)
@@ -90,7 +90,8 @@ func (b *batcher) gather(write func() error) error {
 	return err
 }
 
-// writeBatched is conn.Write in few system calls. Only one goroutine may write to conn.
+// writeBatched is like conn.Write, but sends the TLS records of a large p in few system calls. Only one goroutine may
+// write to conn.
 func writeBatched(conn net.Conn, p []byte) (n int, err error) {
 	t, ok := conn.(*tls.Conn)
 	if !ok || len(p) <= recordBytesTLS {
@@ -103,8 +104,8 @@ func writeBatched(conn net.Conn, p []byte) (n int, err error) {
 	return n, err
 }
 
-// writePieces is writeBatched for a list. It joins short pieces in flat, which it returns for the next call,
-// because each would become a TLS record. TLS takes long ones from where they are.
+// writePieces is like writeBatched for a list of buffers. It joins short pieces in the scratch buffer flat, because
+// each would otherwise become a TLS record of its own. Long pieces go to TLS without a copy. It returns flat for reuse.
 func writePieces(conn net.Conn, pieces [][]byte, flat []byte) ([]byte, error) {
 	flat = flat[:0]
 	t, secure := conn.(*tls.Conn)

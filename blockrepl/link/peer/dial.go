@@ -62,9 +62,9 @@ func (ls *Links) announce(p *server) {
 	var r *wire.RefusedError
 	switch {
 	case errors.As(err, &r) && r.Cause == wire.CauseSameID:
-		p.troubled(ls, err) // the peer dials the other server with this id
+		p.troubled(ls, err) // report it here, because the peer dials only the other server that has this id
 	case isAlert(err), isDistrusted(err):
-		p.troubled(ls, err) // only this handshake shows which certificate is refused
+		p.troubled(ls, err) // report it here, because only this handshake shows which certificate is refused
 	case err != nil:
 		ls.cfg.Logger.Debug("another server was not reached; retrying", "peer", p.id.String(), "err", err)
 	}
@@ -76,7 +76,7 @@ func (ls *Links) keepLinked(p *server) {
 	for p.gone.Err() == nil {
 		began := ls.cfg.Clock()
 		most := backoffMax
-		if l := p.link.Load(); l != nil { // it announced itself
+		if l := p.link.Load(); l != nil { // the peer has dialled this server, so wait until that link ends
 			select {
 			case <-l.done:
 			case <-ls.ctx.Done():
@@ -84,7 +84,7 @@ func (ls *Links) keepLinked(p *server) {
 			}
 		} else if err := ls.dial(p); err != nil {
 			p.troubled(ls, err)
-			if errors.Is(err, syscall.ECONNREFUSED) { // it announces itself when it starts
+			if errors.Is(err, syscall.ECONNREFUSED) { // the peer is stopped, so back off longer; it dials this server when it starts
 				most *= time.Duration(1 + len(ls.others())/backoffServers)
 			}
 		}
@@ -132,7 +132,7 @@ func (ls *Links) dial(p *server) error {
 	p.stalled.Store(timedOut(err))
 	if err != nil {
 		conn.Close()
-		p.tried.Add(1) // another server may have taken over the address
+		p.tried.Add(1) // try the next address, because another server may have taken over this one
 		return fmt.Errorf("open a link to server %s at %s: %w", p.id, addr, withClock(err))
 	}
 	l.run()

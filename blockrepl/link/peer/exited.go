@@ -68,7 +68,7 @@ func (ls *Links) refuses(ctx context.Context, addr string) bool {
 // down a killed process, whose listening sockets may close last. A live server waits for the handshake.
 func closes(ctx context.Context, conn net.Conn) bool {
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })() // on shutdown
+	defer context.AfterFunc(ctx, func() { conn.Close() })() // ends the read on shutdown
 	if err := conn.SetReadDeadline(time.Now().Add(exitedPause)); err != nil {
 		return false
 	}

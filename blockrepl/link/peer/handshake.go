@@ -140,8 +140,8 @@ func certified(conn net.Conn, id record.ServerID) error {
 	return nil
 }
 
-// names checks that c is the certificate of server id. Its host names are not enough, since one may equal another
-// server's id, and revocations go by the holder.
+// names checks that c is the certificate of server id. Its host names are not enough, because a host name may equal
+// another server's id, and revocations go by the holder that the certificate's URI names.
 func names(c *x509.Certificate, id record.ServerID) error {
 	if err := c.VerifyHostname(id.String()); err != nil {
 		return err

@@ -8,11 +8,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
 
-// Comes from: a server whose journal hangs, or answers again. Does: carries that news beside the link's heartbeat, which no
-// disk can delay. Goes to: the peer's volumes, as replica.Hung.
+// Comes from: a server whose journal hangs, or answers again. Does: tells the peers, in a message that goes with the
+// link's heartbeat, so that no disk can delay it. Goes to: the peer's volumes, as replica.Hung.
 
-// AnnounceHang tells all peers, also those that link later, for how long this server's journal has hung. 0 means that it
-// works. It does not block.
+// AnnounceHang tells all peers, including those that link later, for how long this server's journal has hung. 0 means
+// that the journal works. AnnounceHang does not block.
 func (ls *Links) AnnounceHang(d time.Duration) {
 	ls.hangsFor.Store(int64(d))
 	for _, l := range ls.Up() {
@@ -20,8 +20,8 @@ func (ls *Links) AnnounceHang(d time.Duration) {
 	}
 }
 
-// hangNews returns the message for a peer that has not been told the journal's state, or nil. Only the watchdog calls it,
-// and must then send the message.
+// hangNews returns a message that says how long this server's journal has hung, or nil if the peer already knows or
+// cannot understand it. Only the link's watchdog calls hangNews, and it must then send the message.
 func (l *Link) hangNews() *wire.Hung {
 	d := l.links.hangsFor.Load()
 	if d == l.toldHang || !l.Can(wire.CanHearOfHang) {
@@ -31,7 +31,7 @@ func (l *Link) hangNews() *wire.Hung {
 	return &wire.Hung{For: d}
 }
 
-// onHung passes the peer's news on to the volumes.
+// onHung tells the volumes that use the link that the peer's journal hangs, or works again.
 func (l *Link) onHung(m *wire.Hung) {
 	u := &l.users
 	u.mu.Lock()

@@ -8,20 +8,20 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 )
 
-// heartbeatMonitor decides from a link's traffic whether the peer is silent, or the link dead. It adds up the periods of its
-// beats instead of reading a clock. So reads and writes need none, and a pause of this process does not count against
-// the peer.
+// heartbeatMonitor decides from a link's traffic whether the peer is silent, or the link dead. It measures time by
+// adding up the periods passed to beat, not by reading a clock. So reads and writes need no clock, and a pause of this
+// process does not count against the peer.
 type heartbeatMonitor struct {
-	heard   atomic.Bool   // bytes have arrived since the last beat
-	reading atomic.Bool   // the reader waits for bytes; otherwise a slow volume holds it up
+	heard   atomic.Bool   // bytes have arrived since the last call of beat
+	reading atomic.Bool   // the link's reader waits for bytes; if false, a slow local volume holds the reader up
 	writes  atomic.Uint64 // incremented before and after each write, so it is odd during one
 	every   atomic.Int64  // the period of the peer's heartbeats, as a time.Duration; 0: it has sent none
 
 	// Owned by the caller of beat.
-	seen  uint64        // writes at the last beat
-	empty time.Duration // since bytes last arrived
-	quiet time.Duration // the part of it in which the reader waited for them
-	still time.Duration // since writes last changed
+	seen  uint64        // the value of writes at the last call of beat
+	empty time.Duration // the time since bytes last arrived
+	quiet time.Duration // the part of that time in which the reader was waiting for bytes
+	still time.Duration // the time since a write last began or ended
 }
 
 // beat is called at the end of each period. It returns the reason to close the link, if any, and the length of a
@@ -50,12 +50,13 @@ func (p *heartbeatMonitor) beat(period, timeout time.Duration) (dead string, gap
 	return "", gap
 }
 
-// patience is the silence that a peer has earned by the gaps of its links. It has no clock.
+// patience lengthens the silence timeout of a peer whose links have recently had gaps in their traffic. The caller
+// passes the time in.
 type patience struct {
 	earned time.Duration
-	until  time.Duration // when that is forgotten
-	alarms int           // false ones, each within alarmsForgotten of the one before
-	alarm  time.Duration // the time of the last
+	until  time.Duration // when the lengthened timeout expires
+	alarms int           // how often the peer was wrongly reported silent, each time within alarmsForgotten of the one before
+	alarm  time.Duration // when the peer was last wrongly reported silent
 }
 
 // limit returns after how long the peer counts as silent, given the period of its heartbeats.
@@ -66,8 +67,9 @@ func (p *patience) limit(now, every, least time.Duration) time.Duration {
 	return max(least, silentBeats*every)
 }
 
-// learn notes a gap that has ended, and whether it had been reported. One of timeout or longer was a real failure,
-// and changes nothing.
+// learn lengthens the peer's silence timeout for a while, after a gap in its traffic has ended. reported says that the
+// gap was reported as silence, which makes the change last longer. A gap of timeout or more was a real failure, and
+// changes nothing.
 func (p *patience) learn(now, gap, every, timeout time.Duration, reported bool) {
 	earned := min(2*gap+every, timeout)
 	if gap >= timeout || earned <= silentBeats*every {
@@ -85,7 +87,7 @@ func (p *patience) learn(now, gap, every, timeout time.Duration, reported bool) 
 		p.alarm = now
 		hold = backoff.Between(alarmKept, alarmsForgotten).After(p.alarms)
 	}
-	if earned >= p.earned { // smaller gaps must not keep a large one alive
+	if earned >= p.earned { // smaller gaps must not prolong the timeout that a large gap has caused
 		p.earned = earned
 		p.until = max(p.until, now+hold)
 	}

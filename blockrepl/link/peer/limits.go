@@ -12,8 +12,8 @@ const (
 	// link. Beyond either the link is closed: the peer does not read.
 	controlMax      = 1 << 16
 	controlBytesMax = 512 << 20
-	// flatMax is how much scratch a link without writev (TLS) keeps between two writes, in
-	// bytes: most batches fit, a rare large record must not pin its size for ever.
+	// flatMax is the largest scratch buffer, in bytes, that a link without writev (TLS) keeps between two writes. Most
+	// batches fit, and a rare large record must not pin that much memory forever.
 	flatMax = 8 << 20
 	// recordBytesTLS is the largest payload of a TLS record. batchBytes of records go out in one system call.
 	recordBytesTLS = 16 << 10
@@ -24,7 +24,7 @@ const (
 	// dialTimeout and handshakeTimeout bound the opening of a link.
 	dialTimeout      = 5 * time.Second
 	handshakeTimeout = 5 * time.Second
-	// exitedTimeout bounds the probe of a peer whose link has just closed.
+	// exitedTimeout bounds the check whether a peer's process has exited, which runs when its link closes.
 	exitedTimeout = time.Second
 	exitedPause   = 100 * time.Millisecond
 	// handshakesMax bounds concurrent incoming handshakes. Beyond it the oldest is closed. All peers
@@ -39,8 +39,8 @@ const (
 	// to half.
 	backoffMin = 50 * time.Millisecond
 	backoffMax = 500 * time.Millisecond
-	// backoffServers is the number of peers for which the backoff from a stopped server grows by backoffMax.
-	// Otherwise the dials of a large cluster would cost more than all its heartbeats.
+	// backoffServers scales the pause between dials to a stopped server: the longest pause grows by backoffMax for
+	// every backoffServers peers. Otherwise the dials of a large cluster would cost more than all its heartbeats.
 	backoffServers = 16
 	// seekAfter is how long a server with a new address waits to be dialled before it dials the peer itself.
 	// Jitter shortens it by up to half.
@@ -70,23 +70,23 @@ const (
 	// lackedMax bounds the log lines, one per volume, about volumes that a peer expects here but this server
 	// lacks. The peer still gets a reply for each.
 	lackedMax = 64
-	// announcedMax bounds the volumes that a link remembers as greeted by the peer. Beyond it every new volume
-	// greets that peer.
+	// announcedMax bounds the volumes for which a link remembers that the peer has sent a status message. Beyond it,
+	// every newly added volume sends its status to that peer.
 	announcedMax = 4096
 
 	// leaveTimeout bounds how long a stopping server waits for its Leaving messages to be sent.
 	leaveTimeout = 500 * time.Millisecond
 	// aloneEvery is how often a stopping server checks whether any link is left.
 	aloneEvery = 50 * time.Millisecond
-	// deadAfter is the number of silent timeouts after which a link is closed.
+	// deadAfter is how many times Config.Timeout a link may receive nothing before it is closed.
 	deadAfter = 4
-	// silentBeats is the least number of heartbeats that a silent peer has missed. beatLeast and beatMost bound the
-	// period that a peer can announce.
+	// silentBeats is how many heartbeats a peer must miss, at least, to count as silent. beatLeast and beatMost bound
+	// the heartbeat period that a peer can announce.
 	silentBeats = 4
 	beatLeast   = 10 * time.Millisecond
 	beatMost    = time.Hour
-	// A gap lengthens a peer's limit for gapKept. One that was reported as silence does so for alarmKept, which
-	// doubles with each further false alarm up to alarmsForgotten.
+	// A gap in a peer's traffic lengthens its silence timeout for gapKept. A gap that was wrongly reported as silence
+	// does so for alarmKept, which doubles with each further false alarm up to alarmsForgotten.
 	gapKept         = time.Minute
 	alarmKept       = 10 * time.Minute
 	alarmsForgotten = 24 * time.Hour

@@ -38,9 +38,9 @@ type Link struct {
 	written chan struct{} // closed when the writer has ended
 
 	writing chan struct{} // capacity 1; held during a write
-	repace  chan struct{} // capacity 1: the period of the heartbeats, or the state of the journal, may have changed
+	repace  chan struct{} // capacity 1; wakes the watchdog when the heartbeat period or the journal's state may have changed
 
-	toldHang int64 // the last wire.Hung that was sent; owned by the watchdog
+	toldHang int64 // the duration in the last wire.Hung that was sent; owned by the watchdog
 
 	heartbeatMonitor heartbeatMonitor
 	users            users
@@ -65,7 +65,8 @@ func (l *Link) Since() replica.Time { return l.up }
 // steadyTimeouts is how long a link must last, in peer timeouts, for its server not to be in a crash loop.
 const steadyTimeouts = 5
 
-// IsShaky reports whether both this link and the one before it have lasted for less than that.
+// IsShaky reports whether the peer may be in a crash loop: both this link and the one before it have lasted less than
+// steadyTimeouts peer timeouts.
 func (l *Link) IsShaky() bool {
 	limit := steadyTimeouts * l.links.cfg.Timeout
 	before := time.Duration(l.server.lasted.Load())
@@ -94,7 +95,7 @@ func (l *Link) log(level slog.Level, text string, args ...any) {
 	l.links.cfg.Logger.Log(context.Background(), level, text, args...)
 }
 
-// Close ends the link for the given reason; the first one counts.
+// Close ends the link. If it is called several times, the first reason is the one that is reported.
 func (l *Link) Close(reason string) {
 	l.closing.Do(func() {
 		l.reason = reason
@@ -205,14 +206,14 @@ func (l *Link) dispatch(f wire.Frame) {
 		v.Receive(l, f.Message)
 	} else if sendsStatus {
 		l.lacks(f.Tag, g)
-	} // else a keep-alive, or about a volume that this server does not have
+	} // otherwise drop the frame: it is a keep-alive, or is for a volume that this server lacks
 }
 
 // lacks replies to a peer that expects a volume which this server does not have. Without a reply, the peer
 // would consider this server silent.
 func (l *Link) lacks(tag uint64, g *wire.StatusMessage) {
 	members := g.State.MemberIDs()
-	if g.UUID.IsZero() { // a blank peer sends its configured servers
+	if g.UUID.IsZero() { // a peer that has never had the volume sends its configured servers instead of members
 		members = g.Servers
 	}
 	self := l.links.cfg.Self
@@ -231,7 +232,7 @@ func (l *Link) lacks(tag uint64, g *wire.StatusMessage) {
 		l.Send(tag, &wire.Leaving{Reason: fmt.Sprintf("server %s cannot have the volume: %s", self, why)})
 		return
 	}
-	if comes || wire.Tag(g.Name) != tag { // not a table's volume
+	if comes || wire.Tag(g.Name) != tag { // the volume is about to be added, or does not come from a section of the configuration file
 		return
 	}
 	if l.links.cfg.Named(g.Name) {

@@ -45,7 +45,7 @@ type Config struct {
 	Servers     []ServerAddr       // this server may be among them
 
 	Timeout time.Duration // also the period at which unused links are checked
-	Silence time.Duration // the least after which a peer counts as silent; it grows up to Timeout. 0: Timeout
+	Silence time.Duration // the shortest silence after which a peer counts as silent; the limit can grow to Timeout. 0: Timeout
 	TLS     *tls.Config   // nil: plain TCP
 	Trust   Trust         // nil: every certificate that TLS verifies is accepted
 	Net     Net
@@ -97,7 +97,7 @@ type Net interface {
 // Goroutines: one for each server that is dialled, one that accepts, one for each link that is being
 // accepted or was. All end with Stop.
 type Links struct {
-	hangsFor atomic.Int64 // see AnnounceHang
+	hangsFor atomic.Int64 // for how long this server's journal has hung, as a time.Duration; see AnnounceHang
 
 	cfg        Config
 	began      replica.Time
@@ -143,7 +143,7 @@ func New(cfg Config) *Links {
 	return ls
 }
 
-// Start listens and dials, when there are other servers, or guests.
+// Start listens for peers and dials them. It does nothing if there are no other servers and Config.Guest is nil.
 func (ls *Links) Start(ctx context.Context) error {
 	ls.configMu.Lock()
 	defer ls.configMu.Unlock()
@@ -152,7 +152,7 @@ func (ls *Links) Start(ctx context.Context) error {
 		return nil
 	}
 	err := ls.listen(ctx, ls.at)
-	if err != nil && alone { // its volumes do not need it
+	if err != nil && alone { // a single server's volumes work without the listener
 		ls.cfg.Logger.Warn("no commands from other hosts", "err", err)
 		return nil
 	}
@@ -254,7 +254,7 @@ func (ls *Links) To(id record.ServerID) *Link {
 	return nil
 }
 
-// Incarnation returns the data directory that answered last under a server's id, or zero if none has.
+// Incarnation returns the id of the data directory with which a peer last linked, or zero if it has never linked.
 func (ls *Links) Incarnation(id record.ServerID) record.Incarnation {
 	p := ls.others()[id]
 	if p == nil {
@@ -299,7 +299,8 @@ func (ls *Links) Stream(v Volume, st *replica.Stream) {
 	}
 }
 
-// Unstream stops all streams of a volume before its numbers are reused for other records.
+// Unstream stops sending a volume's records to all peers. Call it before the volume's record numbers are reused for
+// other records.
 func (ls *Links) Unstream(v Volume) {
 	for _, l := range ls.Up() {
 		l.out.unstream(v)
@@ -317,7 +318,8 @@ func (ls *Links) Forget(v Volume) {
 	}
 }
 
-// Restream resumes a volume's streams after its Frame returned nil.
+// Restream resumes sending a volume's records to all peers, after Volume.Frame had returned nil because they were
+// unavailable.
 func (ls *Links) Restream(v Volume) {
 	for _, l := range ls.Up() {
 		l.out.restream(v)
@@ -333,7 +335,8 @@ func (ls *Links) Close(v Volume, to record.ServerID, session uint64, reason stri
 	}
 }
 
-// Reconsider posts LinkUp for the links that have come to concern v. It never blocks.
+// Reconsider posts LinkUp to v for each existing link that v now needs (see Volume.Concerns) and does not use yet. It
+// never blocks.
 func (ls *Links) Reconsider(v Volume) {
 	for _, l := range ls.Up() {
 		if v.Concerns(l.Peer()) {
@@ -356,7 +359,7 @@ func (ls *Links) Exchange(f func() Volume) {
 	}
 }
 
-// WhenAlone calls f when there is no link at all; it returns when ctx ends.
+// WhenAlone calls f periodically while this server has no link at all. It returns when ctx ends.
 func (ls *Links) WhenAlone(ctx context.Context, f func()) {
 	for clock.Sleep(ctx, aloneEvery) {
 		if len(ls.Up()) == 0 {

@@ -42,7 +42,7 @@ type outgoing struct {
 type cursor struct {
 	v     Volume
 	epoch record.Epoch
-	next  record.Seq // the first one not sent
+	next  record.Seq // the first record that has not been sent
 	end   record.Seq
 	ready bool        // Invariant: true iff it is in outbox.ready
 	delay *time.Timer // ends a delay of the catch-up; nil if not waiting
@@ -103,7 +103,8 @@ func recordBytes(recs []*record.Record) (n int64) {
 	return n
 }
 
-// stream moves a volume's cursor.
+// stream sets the range of a volume's records to send. If st.From is 0, it keeps the position and only updates the end
+// and the epoch.
 func (o *outbox) stream(v Volume, st *replica.Stream) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -133,7 +134,7 @@ func (o *outbox) queueLocked(c *cursor) {
 	o.wake.Signal()
 }
 
-// unstream drops a volume's cursor before its numbers are reused for other records.
+// unstream stops sending a volume's records, before their numbers are reused for other records.
 func (o *outbox) unstream(v Volume) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -143,8 +144,8 @@ func (o *outbox) unstream(v Volume) {
 	}
 }
 
-// later pauses a cursor for d to pace its catch-up, even if new records arrive. A cursor that has
-// moved since the snapshot at is not paused.
+// later pauses a cursor for d to pace a peer's catch-up, even if new records arrive. at is the copy that take returned;
+// a cursor that has moved since is not paused.
 func (o *outbox) later(c *cursor, at cursor, d time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -164,7 +165,7 @@ func (o *outbox) later(c *cursor, at cursor, d time.Duration) {
 	c.delay = delay
 }
 
-// restream queues a volume's cursor again after missing records have come.
+// restream resumes sending a volume's records, after records that were unavailable have arrived.
 func (o *outbox) restream(v Volume) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

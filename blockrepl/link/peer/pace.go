@@ -11,16 +11,16 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
-// When a large cluster starts, every server dials all others. If all those handshakes ran at once they would
-// time out together and be repeated, and no link would come up. So a server of a large cluster takes turns: it
-// starts a handshake when an earlier one has ended, at whatever rate the processors allow.
+// When a large cluster starts, every server dials all others. If all those handshakes ran at once they would time out
+// together and be repeated, and no link would come up. So a server of a large cluster has only a few handshake slots:
+// it starts a handshake when an earlier one has ended, at whatever rate the processors allow.
 
 // handshakeSlots limits the concurrent handshakes that this server starts.
 type handshakeSlots chan struct{}
 
 func newHandshakeSlots() handshakeSlots { return make(handshakeSlots, handshakeSlotsMax) }
 
-// try takes a turn if one is free.
+// try takes a handshake slot if one is free, and reports whether it did.
 func (t handshakeSlots) try() bool {
 	select {
 	case t <- struct{}{}:
@@ -30,7 +30,7 @@ func (t handshakeSlots) try() bool {
 	}
 }
 
-// occupy keeps a turn until end is called, or for handshakeSlotLife.
+// occupy keeps a slot that was just taken until end is called, or for at most handshakeSlotLife.
 func (t handshakeSlots) occupy() (end func()) {
 	free := sync.OnceFunc(func() { <-t })
 	timer := time.AfterFunc(handshakeSlotLife, free)
@@ -40,24 +40,25 @@ func (t handshakeSlots) occupy() (end func()) {
 	}
 }
 
-// errNeedless means that the peer linked, or left, while this server waited for its turn.
+// errNeedless means that the peer linked, or left the cluster, while this server waited for a handshake slot.
 var errNeedless = errors.New("no dial is needed")
 
-// connectInSlot connects to p when it is this server's turn to start a handshake. The caller calls end after it.
+// connectInSlot connects to p and, in a large cluster, takes a handshake slot. The caller calls end after the handshake
+// to free the slot.
 func (ls *Links) connectInSlot(p *server, addr string) (_ net.Conn, end func(), _ error) {
-	// Connecting comes first, so that hosts that are down take no turns.
+	// Connect before taking a slot, so that hosts that are down occupy none.
 	conn, err := ls.connect(addr)
 	if err != nil || len(ls.others()) <= unpacedPeers {
 		return conn, func() {}, err
 	}
 	t := ls.slots
-	if p.stalled.Load() { // frozen peers wait only for each other
+	if p.stalled.Load() { // peers whose last handshake timed out have separate slots, so that they delay no others
 		t = ls.stalledSlots
 	}
 	if t.try() {
 		return conn, t.occupy(), nil
 	}
-	conn.Close() // the peer would give up on it
+	conn.Close() // the peer would time this connection out during the wait for a slot
 	if clock.Take(ls.ctx, t) != nil {
 		return nil, nil, errNeedless
 	}

@@ -27,20 +27,20 @@ type server struct {
 	lasted  atomic.Int64 // how long its previous link was up, as a time.Duration; 0: there was none
 	stalled atomic.Bool  // the last handshake that this server started timed out
 
-	tunnels  atomic.Int32 // open ones, in either direction
+	tunnels  atomic.Int32 // the number of open tunnels to and from the peer
 	patience patience     // owned by the watchdog of the current link
 
 	installing sync.Mutex // serializes replacing the link
 
 	swaps  loglimit.Lines // limits warnings about a changed data directory: duplicate ids may alternate
-	lacked loglimit.Lines // limits warnings about volumes that the peer expects here in vain
+	lacked loglimit.Lines // limits warnings about volumes that the peer expects here, but this server lacks
 
 	mu       sync.Mutex
 	trouble  trouble
 	flaps    flaps
-	inc      record.Incarnation // the data directory that answered last
+	inc      record.Incarnation // identifies the data directory with which the peer last linked
 	closings map[Volume]closings
-	silent   chan struct{} // see Links.Silent
+	silent   chan struct{} // closed while the peer is silent; see Links.Silent
 }
 
 func newServer(id record.ServerID, at []string) *server {
@@ -78,7 +78,8 @@ type closings struct {
 	at    replica.Time // the last time
 }
 
-// closedBy records that v closed the link.
+// closedBy counts that v has closed the link to p. If v does so repeatedly, holdBack makes it wait before it uses the
+// next link.
 func (p *server) closedBy(v Volume, now replica.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -98,7 +99,7 @@ func (p *server) forget(v Volume) {
 	delete(p.closings, v)
 }
 
-// holdBack returns how long v must wait before it uses a new link.
+// holdBack returns how long v must wait before it uses a new link to p, because it has closed earlier links repeatedly.
 func (p *server) holdBack(v Volume, now replica.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -153,7 +154,7 @@ func (p *server) install(ls *Links, l *Link) (*Link, error) {
 	l.written = make(chan struct{})
 	l.writing = make(chan struct{}, 1)
 	l.repace = make(chan struct{}, 1)
-	l.heartbeatMonitor.heard.Store(true) // the handshake
+	l.heartbeatMonitor.heard.Store(true) // the handshake counts as traffic from the peer
 	p.setSilent(false)
 	l.out.init(l.Close)
 	p.link.Store(l)

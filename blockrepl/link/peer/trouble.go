@@ -16,7 +16,7 @@ import (
 // trouble tracks why links to a peer fail to come up. Each kind of failure is logged once, and again only
 // after a different kind.
 type trouble struct {
-	now   error  // nil when there is a link
+	now   error  // the latest failure to link; nil when there is a link
 	last  string // the kind that was logged last
 	lines loglimit.Lines
 }
@@ -43,8 +43,8 @@ func (t *trouble) end() {
 // repeats as fast as the backoff allows, so the log reports only the start of the flapping, a count once a
 // minute, and the recovery. Status shows it throughout.
 type flaps struct {
-	total  uint64 // since this server started
-	row    int    // since the last stable link
+	total  uint64 // short-lived links since this server started
+	row    int    // short-lived links since the last stable one
 	going  bool   // flapping was logged; ups and downs now log at debug level
 	lines  loglimit.Lines
 	last   replica.Time
@@ -190,7 +190,7 @@ func (p *server) troubled(ls *Links, err error) {
 	case errors.As(err, &r):
 		kind = fmt.Sprintf("server does not agree (cause %d)", r.Cause)
 	case errors.As(err, &dial) && dial.Op == "dial":
-		kind = "server not reached" // a kind of its own: the peer may be starting, then refuse our certificate
+		kind = "server not reached" // logged as a separate kind, so that a refusal by a peer that has just started is still logged
 	}
 	now := ls.cfg.Clock()
 	p.mu.Lock()

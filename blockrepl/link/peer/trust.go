@@ -11,7 +11,8 @@ import (
 type Trust interface {
 	// Check returns why a certificate is refused, or nil.
 	Check(*x509.Certificate) error
-	// Track calls abort when the certificate is refused, until done is called. The certificate may be nil.
+	// Track calls abort if the cluster stops accepting the certificate before done is called. The certificate may be
+	// nil.
 	Track(c *x509.Certificate, abort func(error)) (done func())
 }
 
@@ -25,8 +26,9 @@ func isDistrusted(err error) bool {
 	return ok
 }
 
-// trusting returns the configuration of links and tunnels. It refuses within the handshake, so that the other server
-// never takes the link for established. VerifyConnection also runs for a resumed session.
+// trusting returns a copy of the TLS configuration for links and tunnels that also checks the peer's certificate with
+// trust. It refuses within the handshake, so that the other server never considers the link established.
+// VerifyConnection also runs for a resumed session.
 func trusting(cfg *tls.Config, trust Trust) *tls.Config {
 	if cfg == nil {
 		return cfg
@@ -40,7 +42,7 @@ func trusting(cfg *tls.Config, trust Trust) *tls.Config {
 			}
 		}
 		if trust == nil || len(s.PeerCertificates) == 0 {
-			return nil // certified refuses a peer without one
+			return nil // the function certified later refuses a peer without a certificate
 		}
 		if err := trust.Check(s.PeerCertificates[0]); err != nil {
 			return distrusted{err}
@@ -50,7 +52,7 @@ func trusting(cfg *tls.Config, trust Trust) *tls.Config {
 	return cfg
 }
 
-// track calls abort when the peer's certificate on conn is refused, until done is called.
+// track calls abort if the cluster stops accepting the peer's certificate on conn before done is called.
 func (ls *Links) track(conn net.Conn, abort func(error)) (done func()) {
 	if ls.cfg.Trust == nil {
 		return func() {}
@@ -58,7 +60,7 @@ func (ls *Links) track(conn net.Conn, abort func(error)) (done func()) {
 	return ls.cfg.Trust.Track(certificateOf(conn), abort)
 }
 
-// Certificate returns the one with which the peer opened the link, or nil without TLS.
+// Certificate returns the certificate with which the peer opened the link, or nil without TLS.
 func (l *Link) Certificate() *x509.Certificate { return certificateOf(l.conn) }
 
 func certificateOf(conn net.Conn) *x509.Certificate {

@@ -26,7 +26,8 @@ const tunnelMagic = "BRTU"
 // certificate; otherwise it connected over loopback in a cluster without TLS.
 type TunnelFunc func(ctx context.Context, conn net.Conn, from record.ServerID, certified bool)
 
-// tunnel closes without a TLS goodbye, which would block while the peer hangs.
+// tunnel is a separate connection to a peer for a client's data. It closes without a TLS close_notify, which would
+// block while the peer hangs.
 type tunnel struct {
 	net.Conn
 	raw     net.Conn

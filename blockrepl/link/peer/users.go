@@ -11,26 +11,26 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
 
-// Comes from: a new link, a new volume, a volume's new member, or a peer's message. Does: posts LinkUp only to
-// the volumes that concern the peer, so that a volume neither greets nor remembers the rest of a large cluster.
-// Goes to: Volume.Post.
+// Comes from: a new link, a new volume, a volume's new member, or a peer's message. Does: posts LinkUp only to the
+// volumes that need the peer, so that a volume neither sends its status to the rest of a large cluster nor remembers
+// it. Goes to: Volume.Post.
 //
-// A volume greets on LinkUp, and that greeting admits the peer's volume in turn. So it is enough that one side
-// knows the other as a member.
+// A volume sends its status message on LinkUp, and that message admits the peer's volume to the link in turn. So it is
+// enough that one side knows the other as a member.
 
 // users holds the volumes that use a link.
 type users struct {
 	mu   sync.Mutex        // never held while blocking, so a volume's loop may take it
 	open bool              // between the link's start and LinkDown
-	have map[uint64]Volume // by tag; each has received LinkUp, or is held back
-	// announced holds the tags that the peer has greeted, since their volumes may be added or reopened later.
-	// Beyond announcedMax it is nil, and every tag counts.
+	have map[uint64]Volume // by tag; each has received LinkUp, or gets it after the delay of holdBack
+	// announced holds the tags of the volumes for which the peer has sent a status message, because such a volume may
+	// be added or reopened here later. Beyond announcedMax it is nil, and every tag counts as announced.
 	announced map[uint64]struct{}
-	// hangsFor is the peer's latest wire.Hung.
+	// hangsFor is how long the peer's journal has hung, according to its latest wire.Hung.
 	hangsFor time.Duration
 }
 
-// openUsers admits the volumes that concern the peer.
+// openUsers posts LinkUp for a new link to the volumes that need the peer.
 func (l *Link) openUsers() {
 	u := &l.users
 	u.mu.Lock()
@@ -45,14 +45,15 @@ func (l *Link) openUsers() {
 	}
 }
 
-// admit lets v use the link, unless it does already.
+// admit adds v to the volumes that use the link and posts LinkUp to it, unless v uses the link already.
 func (l *Link) admit(v Volume) {
 	l.users.mu.Lock()
 	defer l.users.mu.Unlock()
 	l.admitLocked(v)
 }
 
-// admitAdded admits a volume that has just started, and asks the peer to repeat the greeting that it missed.
+// admitAdded lets a volume that has just started use the link, if either side needs that. It asks the peer to repeat
+// the status message that the volume has missed.
 func (l *Link) admitAdded(v Volume) {
 	u := &l.users
 	u.mu.Lock()
@@ -73,7 +74,7 @@ func (l *Link) admitLocked(v Volume) {
 		clock.Signal(l.repace)
 	}
 	d := l.server.holdBack(v, cfg.Clock())
-	if d == 0 || len(cfg.Volumes()) == 1 { // the only volume disturbs no other
+	if d == 0 || len(cfg.Volumes()) == 1 { // no delay for a server's only volume, because its closing of links disturbs no other volume
 		l.postUpLocked(v)
 		return
 	}
@@ -122,7 +123,8 @@ func (u *users) any() bool {
 	return len(u.have) > 0
 }
 
-// forget drops a stopped volume. The peer's may be resting, and would take the link's heartbeat for v's.
+// forget removes a stopped volume from the link, and tells the peer. A quiescent volume on the peer would otherwise
+// take the link's heartbeat as proof that v still runs.
 func (l *Link) forget(v Volume) {
 	u := &l.users
 	u.mu.Lock()

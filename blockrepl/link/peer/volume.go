@@ -12,7 +12,7 @@ import (
 // Volume is a link's view of a volume. Values must be comparable, and equal for the same volume. The methods
 // are called concurrently.
 type Volume interface {
-	// Tag marks the volume's frames.
+	// Tag returns the number that identifies the volume in the frames of a link.
 	Tag() uint64
 	// Concerns reports whether the volume needs its link to a server even if that server does not ask for it.
 	// It never blocks. Call Links.Reconsider when it becomes true.
@@ -26,7 +26,8 @@ type Volume interface {
 	// Warn writes a rate-limited line to the volume's log.
 	Warn(text string, args ...any)
 
-	// CatchUpDelay returns 0 if a frame that begins at next may go to a peer now, or else the time after which to ask again.
+	// CatchUpDelay paces a peer's catch-up. It returns 0 if the records from next on may be sent to the peer now, or
+	// else the time after which to ask again.
 	CatchUpDelay(to record.ServerID, next record.Seq) time.Duration
 	// Frame appends an epoch's records from..to to dst: at least one, and otherwise at most FrameRecords and
 	// FrameBytes. It returns nil if they are unavailable; Restream or Stream then resumes. If own is true,

@@ -16,8 +16,8 @@ import (
 //
 // No disk can delay this heartbeat, so its absence means that the host or the network has failed.
 
-// period returns the interval of this server's heartbeats. They are frequent only while a volume or a door depends
-// on the peer.
+// period returns the interval of this server's heartbeats on the link. They are frequent only while a volume or a door
+// (gateway) depends on the peer.
 func (l *Link) period() time.Duration {
 	if l.users.any() || l.server.tunnels.Load() > 0 {
 		return l.links.cfg.Silence / silentBeats
@@ -32,13 +32,14 @@ func (l *Link) watch(quit chan struct{}) {
 	defer sending.Wait()
 	t := time.NewTimer(cfg.Timeout)
 	defer t.Stop()
-	var own, theirs time.Duration // the periods, as last announced
+	var own, theirs time.Duration // the heartbeat periods that this server and the peer last announced
 	for silent := false; ; {
 		period := l.period()
 		l.sendBeat(&sending, period, period != own)
 		own = period
 		if every := time.Duration(l.heartbeatMonitor.every.Load()); every != theirs {
-			// the gap of a slow period says nothing about the link
+			// The peer has changed its heartbeat period. Count its silence from zero, because a gap under a slower
+			// period says nothing about the link.
 			theirs = every
 			l.heartbeatMonitor.quiet = 0
 		}
@@ -63,8 +64,8 @@ func (l *Link) watch(quit chan struct{}) {
 	}
 }
 
-// sendBeat writes a heartbeat. It bypasses the writer, which may be reading a slow journal. During a write none is
-// needed, unless it announces a new period.
+// sendBeat writes a heartbeat. It bypasses the writer goroutine, which may be reading a slow journal. While another
+// write is in progress, the heartbeat is skipped, or queued if news says that it announces a new period.
 func (l *Link) sendBeat(sending *sync.WaitGroup, period time.Duration, news bool) {
 	m := &wire.Beat{Every: int64(period)}
 	select {
@@ -79,7 +80,7 @@ func (l *Link) sendBeat(sending *sync.WaitGroup, period time.Duration, news bool
 	sending.Go(func() {
 		defer func() { <-l.writing }()
 		var w wire.Writer
-		_ = w.Add(0, m) // it exceeds no limit
+		_ = w.Add(0, m) // a heartbeat is too small to exceed a limit
 		if hung != nil {
 			_ = w.Add(0, hung)
 		}
@@ -97,7 +98,8 @@ func (l *Link) onBeat(m *wire.Beat) {
 	}
 }
 
-// judgeSilence returns whether the peer is silent, and reports a change. gap is a silence that has just ended.
+// judgeSilence returns whether the peer counts as silent now, and tells the volumes if that differs from was. gap is
+// the length of a silence that has just ended, and every is the peer's heartbeat period.
 func (l *Link) judgeSilence(gap, every time.Duration, was bool) bool {
 	cfg := &l.links.cfg
 	p := l.server

@@ -33,7 +33,7 @@ func (l *Link) runWriter() {
 				l.links.cfg.Logger.Error("message not sent", "peer", l.server.id.String(), "err", err)
 			}
 			if data, ok := m.msg.(*wire.ExtentData); ok {
-				data.Free() // it was copied
+				data.Free() // w.Add has copied the data
 			}
 		}
 		own = false

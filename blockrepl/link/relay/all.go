@@ -56,7 +56,8 @@ func AskEach[Answer any](ctx context.Context, servers []record.ServerID, ask fun
 	}
 }
 
-// AskAll is Route.All for a caller whose request depends on the server.
+// AskAll calls ask for each server in parallel, and returns the replies in the order of servers. Use it in place of
+// Route.All when the request depends on the server.
 func AskAll[Answer any](ctx context.Context, servers []record.ServerID, ask func(context.Context, record.ServerID) (Answer, error)) Replies[Answer] {
 	replies := make(Replies[Answer], len(servers))
 	var calls sync.WaitGroup
@@ -110,7 +111,7 @@ func (rs Replies[Answer]) Answers() map[record.ServerID]Answer {
 	return answers
 }
 
-// Failed returns the names of the other servers.
+// Failed returns the names of the servers whose call has failed.
 func (rs Replies[Answer]) Failed() (servers []string) {
 	for _, r := range rs {
 		if r.Err != nil {

@@ -36,17 +36,18 @@ func (f *Flag) UnmarshalText([]byte) error {
 	return nil
 }
 
-// The parameters that mark an operator's request which a server has forwarded. Such a request is never a call.
+// These URL parameters mark an operator's request that a server has forwarded. Such a request goes to the admin
+// handler, never to a Route.
 const (
-	Passed = "passed" // it is not forwarded again
-	Sought = "sought" // it went to a server with the volume, which may forward it once more, to the master
+	Passed = "passed" // the receiver must not forward the request again
+	Sought = "sought" // the receiver has the volume, and may forward the request once more, to the master
 )
 
 // splitPath returns the parts of a route's Path.
 func splitPath(declared string) (method, path string, fixed url.Values) {
 	path, query := strings.CutPrefix(declared, "GET ")
 	path, parameters, _ := strings.Cut(path, "?")
-	fixed, _ = url.ParseQuery(parameters) // a constant of the program
+	fixed, _ = url.ParseQuery(parameters) // a route's Path is a constant, so it always parses
 	if query {
 		return http.MethodGet, path, fixed
 	}
@@ -104,7 +105,7 @@ func (rt *Route[Request, Answer]) decodeRequest(in *inbound, q *Request) error {
 	for key := range in.parameters {
 		fields[key] = in.parameters.Get(key)
 	}
-	text, _ := json.Marshal(fields) // strings only
+	text, _ := json.Marshal(fields) // a map of strings always encodes
 	return json.Unmarshal(text, q)
 }
 
@@ -136,11 +137,12 @@ type inbound struct {
 
 func newInbound(q wire.Ask) *inbound {
 	path, query, _ := strings.Cut(q.Path, "?")
-	parameters, _ := url.ParseQuery(query) // it skips the malformed ones
+	parameters, _ := url.ParseQuery(query) // ParseQuery skips malformed parameters
 	return &inbound{Ask: q, path: path, parameters: parameters}
 }
 
-// calls reports whether the request is a call of h.
+// calls reports whether the request matches the method, the path and the fixed parameters of h's route, and is not a
+// forwarded operator's request.
 func (in *inbound) calls(h *handler) bool {
 	if _, ok := in.name(h.path); !ok || in.parameters.Has(Passed) || in.parameters.Has(Sought) {
 		return false

@@ -41,7 +41,8 @@ func (e *UnknownError) Error() string {
 // OutcomeUnknown returns true; see client.OutcomeOf.
 func (*UnknownError) OutcomeUnknown() bool { return true }
 
-// typed returns a server's error as the type that a caller gets.
+// typed returns a peer's error as an *UnknownError if it leaves open whether the request took effect, and otherwise
+// unchanged.
 func typed(e *client.CommandError) error {
 	if client.OutcomeOf(e) == client.OutcomeUnknown {
 		return &UnknownError{e.Text, e.Next}
@@ -69,16 +70,17 @@ func (r *Relay) errNotReady() *client.CommandError {
 // Classifier returns the HTTP status and the code with which an error goes to a peer.
 type Classifier func(error) (status int, e client.CommandError)
 
-// SetClassifier replaces the Classifier of a new Relay, which only tells the outcomes apart.
+// SetClassifier sets how errors are encoded for peers. The default Classifier always uses status 409, with a code that
+// gives only the outcome.
 func (r *Relay) SetClassifier(f Classifier) { r.classify.Store(&f) }
 
-// refuse encodes a refusal.
+// refuse returns the answer that carries the error e to a peer, as JSON with an HTTP status.
 func refuse(status int, e client.CommandError) *wire.Answer {
-	body, _ := json.Marshal(e) // strings only
+	body, _ := json.Marshal(e) // e holds only strings, so it always encodes
 	return &wire.Answer{Status: uint16(min(status, math.MaxUint16)), Body: body}
 }
 
-// refusal decodes an unsuccessful answer. A server refuses in JSON unless it lacks the route.
+// refusal returns the error in a peer's unsuccessful answer. The body is JSON, unless the peer lacks the route.
 func refusal(from record.ServerID, a *wire.Answer) error {
 	e := new(client.CommandError)
 	switch {
@@ -88,7 +90,8 @@ func refusal(from record.ServerID, a *wire.Answer) error {
 	default:
 		e = &client.CommandError{Text: fmt.Sprintf("server %s answered with status %d", from, a.Status)}
 	}
-	if e.Code == "" && a.Status >= http.StatusInternalServerError { // such as an answer that was too large
+	// The request may have run, as when its answer was too large, so report an unknown outcome.
+	if e.Code == "" && a.Status >= http.StatusInternalServerError {
 		e.Code = client.CodeTimeout
 	}
 	return typed(e)

@@ -28,7 +28,8 @@ func (r *Relay) Forward(ctx context.Context, to record.ServerID, method, path st
 	return int(a.Status), a.Body, nil
 }
 
-// Post is Forward for a command whose answer the caller needs decoded. Its errors are those of Route.Call on a peer.
+// Post forwards a command like Forward, but encodes the request and decodes the answer as JSON. It returns the same
+// errors as Route.Call does for a peer.
 func Post[Answer any](ctx context.Context, r *Relay, to record.ServerID, path string, request any) (a Answer, err error) {
 	body, err := json.Marshal(request)
 	if err != nil {
@@ -37,7 +38,7 @@ func Post[Answer any](ctx context.Context, r *Relay, to record.ServerID, path st
 	return forwardDecoded[Answer](ctx, r, to, http.MethodPost, path, body)
 }
 
-// Get is like Post, for a query.
+// Get is like Post, but sends a GET request without a body.
 func Get[Answer any](ctx context.Context, r *Relay, to record.ServerID, path string) (Answer, error) {
 	return forwardDecoded[Answer](ctx, r, to, http.MethodGet, path, nil)
 }

@@ -83,13 +83,14 @@ func (r *Relay) askLong(ctx context.Context, to record.ServerID, q *wire.Ask) (*
 		a, err = r.ask(ctx, to, &wire.Ask{Method: http.MethodGet, Path: longPath + name}, access{})
 	}
 	r.cancelLong(to, name)
-	if begun || err == nil { // the error of a poll that was not sent says nothing about the call
+	if begun || err == nil { // the call was sent, so its outcome is unknown, even if the last poll was not sent
 		err = &NoReplyError{fmt.Errorf("server %s has not answered: %w", to, ctx.Err())}
 	}
 	return nil, err
 }
 
-// cancelLong releases a long call. If the message is lost, the peer times out.
+// cancelLong tells the peer to cancel and forget a long call. If the message is lost, the peer drops the call after
+// orphanTimeout.
 func (r *Relay) cancelLong(to record.ServerID, name string) {
 	if l, err := r.linkTo(to, false); err == nil {
 		l.Send(0, &wire.Ask{Method: http.MethodDelete, Path: longPath + name})
@@ -132,14 +133,15 @@ func (r *Relay) acceptPoll(back caller, q *wire.Ask) {
 	}
 }
 
-// stillWanted reports whether the caller still waits for a command. The request may have lain in a buffer while this
-// server was paused or cut off. A link delivers in order, so any answer follows a cancellation that was sent before.
+// stillWanted reports whether the caller still waits for a command, which may have lain in a buffer while this server
+// was paused or cut off. It makes one round trip to the caller. A link delivers in order, so an earlier cancellation
+// arrives before the answer.
 func (r *Relay) stillWanted(ctx context.Context, l *peer.Link, e *longCall) bool {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	id, reply := r.answers.Ask()
 	defer r.answers.Drop(id)
-	l.Send(0, &wire.Ask{ID: id, Method: http.MethodGet, Path: longPath}) // every version answers that it has no such call
+	l.Send(0, &wire.Ask{ID: id, Method: http.MethodGet, Path: longPath}) // serves as a ping: every release answers that it has no such call
 	select {
 	case <-reply:
 		return len(e.gone) == 0
@@ -167,7 +169,7 @@ func serveLong(ctx context.Context, e *longCall, first caller, serve func(contex
 			if !long {
 				return
 			}
-			turn.Reset(orphanTimeout) // the answer may be lost with its link
+			turn.Reset(orphanTimeout) // keep the answer for another poll, because it may be lost if the link breaks
 		}
 		select {
 		case end = <-done:

@@ -15,12 +15,14 @@ import (
 //
 // Delete this file together with wire.CanCallByPath.
 
-// envelope is the form of a group of routes in 0.4.0.
+// envelope describes how release 0.4.0 encodes a group of routes: they share one path, and the JSON field "do" selects
+// the route.
 type envelope struct {
-	prefix string // of the routes' own paths; the rest of each is its "do"
+	prefix string // the common prefix of the routes' current paths; the rest of each path is the value of "do"
 	shared string // the path in 0.4.0, in which {name} is the name in the request's field "entry"
 	signed bool   // the field "from" names the sender
-	// By "do", the fields that hold the request and the answer. Without one, that is the whole object.
+	// request and answer map a value of "do" to the JSON field that holds the request or the answer. Without an entry,
+	// the whole object is the request or the answer.
 	request, answer map[string]string
 }
 
@@ -35,10 +37,10 @@ var envelopes = []envelope{
 		answer: map[string]string{"report": "report", "disk": "disk", "drain-disk": "disk", "relocate": "disk", "claim": "granted"}},
 }
 
-// capable is a link, which knows what its peer can do.
+// capable is the part of a peer.Link that says which protocol features the peer has.
 type capable interface{ Can(wire.Capability) bool }
 
-// translation turns an answer into the form that its reader expects.
+// translation converts an answer between the current form and that of release 0.4.0.
 type translation func(*wire.Answer) *wire.Answer
 
 func unchanged(a *wire.Answer) *wire.Answer { return a }
@@ -59,12 +61,12 @@ func wrapFor(l capable, self record.ServerID, q *wire.Ask) (*wire.Ask, translati
 		} else if err := json.Unmarshal(q.Body, &fields); err != nil {
 			return nil, nil, err
 		}
-		fields["do"], _ = json.Marshal(do) // a string
+		fields["do"], _ = json.Marshal(do) // a string always encodes
 		if e.signed {
 			fields["from"], _ = json.Marshal(self.String())
 		}
 		var entry struct{ Name string }
-		_ = json.Unmarshal(fields["entry"], &entry) // only the paths with {name} have one
+		_ = json.Unmarshal(fields["entry"], &entry) // only requests to a path with {name} have the field "entry"
 		body, err := json.Marshal(fields)
 		wrapped := &wire.Ask{Method: q.Method, Path: strings.Replace(e.shared, "{name}", url.PathEscape(entry.Name), 1), Body: body}
 		return wrapped, translateAnswer(e.answer[do], takeField), err
@@ -72,7 +74,8 @@ func wrapFor(l capable, self record.ServerID, q *wire.Ask) (*wire.Ask, translati
 	return q, unchanged, nil
 }
 
-// unwrapFrom returns a request of the peer of l in the form that this server serves, and the translation of the answer.
+// unwrapFrom converts a request from a peer of release 0.4.0 to the current form, and returns the translation that
+// converts the answer back. Other requests pass unchanged.
 func unwrapFrom(l capable, q *wire.Ask) (*wire.Ask, translation) {
 	if l.Can(wire.CanCallByPath) || q.Method != http.MethodPost {
 		return q, unchanged

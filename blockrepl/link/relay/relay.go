@@ -51,7 +51,7 @@ type Config struct {
 	Links func() *peer.Links // first called after the server has started
 	Clock func() replica.Time
 	Wall  func() time.Time
-	// Admit, if not nil, may delay or refuse a request to or from a peer. Queries pass without it.
+	// Admit, if not nil, may delay or refuse a request to or from a peer. GET requests skip it.
 	Admit func(ctx context.Context, l *peer.Link, path string) error
 	// Carry, if not nil, replaces the links in a test. It passes the peer's Relay to deliver, or returns an error.
 	Carry func(ctx context.Context, to record.ServerID, deliver func(context.Context, *Relay)) error
@@ -100,7 +100,7 @@ func (r *Relay) ask(ctx context.Context, to record.ServerID, q *wire.Ask, allowe
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	probe := *q
-	if len(q.Body) <= answerMax { // it fits, and is not worth a copy
+	if len(q.Body) <= answerMax { // a body this small always fits, so leave it out of the trial encoding
 		probe.Body = nil
 	}
 	if _, err := wire.Encode(nil, &probe); err != nil { // an unencodable message would close the link
@@ -237,7 +237,8 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 	})
 }
 
-// serve answers a peer's request. h is nil unless that is a call.
+// serve answers a peer's request with the route handler h. If h is nil, the request is an operator's and goes to the
+// admin handler.
 func (r *Relay) serve(ctx context.Context, from record.ServerID, h *handler, in *inbound) *wire.Answer {
 	if h == nil {
 		return r.serveForwarded(ctx, &in.Ask)
@@ -245,7 +246,8 @@ func (r *Relay) serve(ctx context.Context, from record.ServerID, h *handler, in 
 	return r.serveCall(ctx, from, h, in)
 }
 
-// bounded replaces an answer that is too large by an error. The error has no code, because the request has run.
+// bounded replaces an answer that exceeds answerMax by an error. The error has no code, so that the caller does not
+// take it for a refusal: the request has run.
 func (r *Relay) bounded(a *wire.Answer) *wire.Answer {
 	if len(a.Body) <= answerMax {
 		return a

@@ -34,21 +34,22 @@ type Route[Request, Answer any] struct {
 	// SkipsAdmit exempts the call from Config.Admit. It is for calls that, like replication, must work whenever
 	// there is a link.
 	SkipsAdmit bool
-	// Parameter, for a query, names the one parameter that holds the whole request as JSON.
+	// Parameter, for a GET route, names the one URL parameter that holds the whole request as JSON.
 	Parameter string
 
 	volume  Volume
 	timeout time.Duration
 }
 
-// Volume is the volume that a call is about. Unless ID is zero, the call reaches that volume or none, even if the
-// name has passed to another.
+// Volume is the volume that a call is about. If ID is set, the call reaches only that volume, even if another volume
+// has taken its name.
 type Volume struct {
 	Name string
 	ID   record.VolumeID
 }
 
-// On returns the route for a call about a volume. The serving function gets it from CallOf.
+// On returns a copy of the route whose calls are about the given volume. The serving function gets the volume from
+// CallOf.
 func (rt Route[Request, Answer]) On(name string, id record.VolumeID) Route[Request, Answer] {
 	rt.volume = Volume{name, id}
 	return rt
@@ -92,8 +93,8 @@ func (rt Route[Request, Answer]) Call(ctx context.Context, r *Relay, to record.S
 	return rt.decodeReply(to, reply)
 }
 
-// Command is like Call, but this server's errors have the types of a peer's. It is for a caller that
-// branches on their codes.
+// Command is like Call, but converts an error of a local call to the types that a peer's errors have. It is for a
+// caller that branches on error codes.
 func (rt Route[Request, Answer]) Command(ctx context.Context, r *Relay, to record.ServerID, q Request) (Answer, error) {
 	a, err := rt.Call(ctx, r, to, q)
 	if err != nil && to == r.cfg.Self {
@@ -136,7 +137,8 @@ func (rt Route[Request, Answer]) Serve(r *Relay, f func(context.Context, Request
 	r.handlers = append(r.handlers, &handler{rt.Path, rt.access(), make(chan struct{}, routeInboundMax), local, remote})
 }
 
-// access holds a route's Plain and SkipsAdmit. It is zero for an operator's request.
+// access holds a route's flags Plain and SkipsAdmit, which exempt it from TLS and from Config.Admit. It is zero for an
+// operator's request.
 type access struct{ plain, skipsAdmit bool }
 
 func (rt *Route[Request, Answer]) access() access { return access{rt.Plain, rt.SkipsAdmit} }
@@ -144,7 +146,7 @@ func (rt *Route[Request, Answer]) access() access { return access{rt.Plain, rt.S
 // None is the request or the answer of a route that needs none.
 type None struct{}
 
-// Call describes a call to the function that serves it.
+// Call tells a route's function about the call that it is serving; see CallOf.
 type Call struct {
 	From   record.ServerID
 	Volume Volume
@@ -170,7 +172,7 @@ type handler struct {
 	remote func(context.Context, Call, *inbound) ([]byte, error)
 }
 
-// handler returns the first one that matches, or nil.
+// handler returns the first registered route handler that matches, or nil.
 func (r *Relay) handler(matches func(*handler) bool) *handler {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -200,5 +202,6 @@ func (r *Relay) serveCall(ctx context.Context, from record.ServerID, h *handler,
 // or fail calls.
 type Interceptor func(ctx context.Context, c Call, serve func() error) error
 
-// Intercept passes all calls that this server serves through f, its own included. nil ends that.
+// Intercept passes all calls that this server serves through f, including its calls to itself. A nil f removes the
+// interceptor.
 func (r *Relay) Intercept(f Interceptor) { r.intercept.Store(&f) }

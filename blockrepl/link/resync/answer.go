@@ -19,11 +19,12 @@ import (
 type Source interface {
 	// Leads reports whether this server is the master of the epoch, and its image is consistent.
 	Leads(record.Epoch) bool
-	// Helps reports whether this server is a slave in sync in the epoch, and its image is consistent and undisputed.
+	// Helps reports whether this server may serve blocks for a peer's resync: it is a slave in sync in the epoch, and
+	// its image is consistent and not in dispute with other copies.
 	Helps(record.Epoch) bool
 	// AwaitCommitted waits until the image holds all that this server knows to be committed.
 	AwaitCommitted(context.Context) error
-	// Applying returns an upper bound on the number of any data in the image. It is raised before the image
+	// Applying returns the highest record number whose data the image may contain. It is raised before the image
 	// changes.
 	Applying() record.Seq
 	// Gone reports whether no copy in sync has the blocks, so that waiting for their repair is pointless.
@@ -48,19 +49,19 @@ type Answerer struct {
 	queue chan queuedQuery
 	start sync.Once
 	jobs  *jobs.Runner
-	ctx   context.Context // of jobs
+	ctx   context.Context // ends when jobs stops
 	gate  *pacer.Gate
 
-	sent    atomic.Uint64 // bytes that differed
-	dropped atomic.Uint64 // queries beyond answersMax
+	sent    atomic.Uint64 // total bytes that differed from the peers' images and were sent
+	dropped atomic.Uint64 // queries dropped because answersMax were already queued
 
 	mu    sync.Mutex
 	stuck stuck
 }
 
-// stuck is a query that cannot be answered, because the image cannot be read there.
+// stuck describes a peer's resync query that cannot be answered, because the image is unreadable at that offset.
 type stuck struct {
-	peer   record.ServerID // zero: none
+	peer   record.ServerID // zero if no query is stuck
 	offset int64
 	why    string
 }
@@ -133,7 +134,8 @@ func (a *Answerer) answer(l Transport, m *query) error {
 	out := &wire.ExtentData{Epoch: m.Epoch, ID: m.ID, Offset: m.Offset, Length: m.Length}
 	if m.holes {
 		a.listHoles(&m.HashQuery, out)
-		doubts := a.v.Doubts(record.Extent{Lo: out.Offset, Hi: out.Offset + out.Length}) // one keeps the peer from its helpers
+		// Report one disputed range, which is enough to keep the peer from asking other copies.
+		doubts := a.v.Doubts(record.Extent{Lo: out.Offset, Hi: out.Offset + out.Length})
 		a.remark(out, nil, append(extentsOf(out.Chunks), doubts[:min(1, len(doubts))]...)...)
 		out.Applied = a.v.Applying()
 		a.send(l, out)
@@ -142,7 +144,7 @@ func (a *Answerer) answer(l Transport, m *query) error {
 	c := comparing{Answerer: a}
 	err := c.compareAll(m, out)
 	if errors.Is(err, image.ErrNoSpace) || a.ctx.Err() != nil {
-		return nil // the peer retries, and succeeds once the image is whole
+		return nil // the peer retries, and succeeds once this image has space for its unfinished writes
 	}
 	if err != nil {
 		a.stick(stuck{l.Peer(), m.Offset, a.narrow(err).Error()})
@@ -155,15 +157,16 @@ func (a *Answerer) answer(l Transport, m *query) error {
 	return nil
 }
 
-// send sends an answer, unless its epoch is over. The loop publishes that before it touches the image, so the data
-// may then be from another history.
+// send sends an answer only if this server still leads its epoch, because the data might otherwise come from another
+// history of writes. The volume's loop publishes the end of an epoch before it touches the image.
 func (a *Answerer) send(l Transport, out *wire.ExtentData) {
 	if a.v.Leads(out.Epoch) {
 		l.Send(a.tag, out)
 	}
 }
 
-// stick records that a query cannot be answered.
+// stick records that a peer's resync is blocked by an unreadable part of the image, so that Stuck reports it. It logs
+// each new failure once.
 func (a *Answerer) stick(at stuck) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -173,7 +176,7 @@ func (a *Answerer) stick(at stuck) {
 	a.stuck = at
 }
 
-// unstick clears that record once the same query succeeds.
+// unstick clears the failure that Stuck reports, once the peer's query for the same offset has succeeded.
 func (a *Answerer) unstick(peer record.ServerID, off int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -206,16 +209,17 @@ func (a *Answerer) narrow(err error) error {
 	return err // the extent has become readable
 }
 
-// comparing is the answer to one query in the making.
+// comparing holds the state of the comparison that answers one query.
 type comparing struct {
 	*Answerer
-	lost repair.Set // so far
+	lost repair.Set // the damaged blocks found so far that no copy in sync has
 }
 
-// compareAll compares the parts of a query, as one step of the pacer.
+// compareAll adds the differing blocks of all parts of a query to out. The reads count as one step of the pacer, which
+// throttles background I/O.
 func (a *comparing) compareAll(m *query, out *wire.ExtentData) error {
 	return a.gate.Serve(a.ctx, m.bytes, func() error {
-		if len(m.parts) > 1 { // otherwise the disk would get one short read at a time
+		if len(m.parts) > 1 { // prefetch, because the disk would otherwise get one short read at a time
 			for _, x := range m.extents() {
 				a.img.Prefetch(x)
 			}
@@ -244,7 +248,8 @@ func (a *comparing) compare(m *wire.HashQuery, out *wire.ExtentData) error {
 	return nil
 }
 
-// piece compares n bytes at off. It reads them once, so it sends exactly the data that it hashed.
+// piece compares the n bytes at off with the peer's hashes, and adds the differing blocks to out. It reads them once,
+// so it sends exactly the data that it hashed.
 func (a *comparing) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64) error {
 	data := record.Alloc(int(n))
 	taken := false
@@ -277,7 +282,7 @@ func (a *comparing) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64)
 			join(out, 0, off+at, length, true)
 			continue
 		}
-		for _, ch := range image.Writes(block, off+at, theirs != zeroHash) { // a blank block needs no zeroes
+		for _, ch := range image.Writes(block, off+at, theirs != zeroHash) { // leave out the zeroes if the peer's block is all zeroes already
 			a.sent.Add(uint64(ch.Len))
 			join(out, first, ch.Off, ch.Len, ch.Kind == record.KindTrim)
 		}
@@ -318,7 +323,7 @@ func matches(p []byte, hole bool, theirs uint64) bool {
 		clear(p)
 	}
 	if zero := hole || record.IsZero(p); whole && (zero || theirs == zeroHash) {
-		return zero && theirs == zeroHash // no need to hash: a new server's blank disk
+		return zero && theirs == zeroHash // compare without hashing, which is fast for a new server's empty disk
 	}
 	return image.Hash(p) == theirs
 }

@@ -2,7 +2,7 @@ package resync
 
 import "github.com/blockrepl/blockrepl/blockrepl/store/image"
 
-// Blankness is the result of LookBlank.
+// Blankness says whether an image holds only zeroes. It is the result of LookBlank.
 type Blankness int
 
 // Values of Blankness.

@@ -14,36 +14,38 @@ import (
 // Comes from: copying.go. Does: copies only the blocks that the master's record of changes names, if this image is
 // known to be an earlier state of the master's. After any copy it takes that record over. Goes to: copying.go.
 //
-// The record names every block that has changed between the known state and the base S0. The records above S0 are
-// replayed anyway. The known state stays valid while the copy is interrupted, and under another master, because
-// the copy writes only blocks that every later record names too.
+// The record of changes names every block that has changed between the known state and the base S0 (Task.Base). The
+// journal records above S0 are replayed anyway. The known state stays valid while the copy is interrupted, and under
+// another master, because the copy writes only blocks that every later record of changes names too.
 //
-// Every doubt is a changes.ErrUnknown. The state machine then durably forgets the known state, and orders a whole
-// comparison.
+// Whenever this shortcut is in doubt, the copy fails with changes.ErrUnknown. The state machine then durably forgets
+// the known state, and requests a comparison of the whole image.
 
-// ChangeQuery asks the master of an epoch for the entries of its record that overlap the bytes [Lo, Hi).
+// ChangeQuery asks the master of an epoch which blocks within the bytes [Lo, Hi) have changed, according to its record
+// of changes.
 type ChangeQuery struct {
 	Epoch record.Epoch `json:"epoch"`
-	// The entries must cover the records after Since, up to Through at least. With Oldest, the master chooses the
-	// lowest number that it vouches for in place of Since.
+	// The answer must cover the journal records after Since, up to Through at least. With Oldest, the master replaces
+	// Since by the lowest record number from which it knows all changes.
 	Since   record.Seq `json:"since"`
 	Oldest  bool       `json:"oldest,omitempty"`
 	Through record.Seq `json:"through"`
-	// Shared, unless it is zero, is a record that the caller takes for part of the master's history.
+	// Shared, unless it is zero, is a journal record that the caller believes to be in the master's history too.
 	Shared record.Pos `json:"shared,omitzero"`
 	Lo     int64      `json:"lo"`
 	Hi     int64      `json:"hi"`
 }
 
-// ChangePage answers a ChangeQuery for the bytes below Hi, which may be less than was asked.
+// ChangePage lists the changed blocks below the offset Hi, in answer to a ChangeQuery. Hi may be lower than the
+// query's, and the caller then asks again from there.
 type ChangePage struct {
-	Unknown string     `json:"unknown,omitempty"` // why the master cannot vouch; the other fields are then zero
+	Unknown string     `json:"unknown,omitempty"` // why the master cannot tell what has changed; the other fields are then zero
 	Since   record.Seq `json:"since"`
 	Hi      int64      `json:"hi"`
 	Entries []byte     `json:"entries,omitempty"` // see changes.Pack
 }
 
-// PageOf answers a query from the master's record.
+// PageOf answers a query from the master's record of changed blocks.
 func PageOf(r *changes.Record, q ChangeQuery) ChangePage {
 	if q.Oldest {
 		q.Since = r.Origin()
@@ -70,7 +72,7 @@ func PageOf(r *changes.Record, q ChangeQuery) ChangePage {
 	return ChangePage{Since: q.Since, Hi: q.Hi, Entries: changes.Pack(list)}
 }
 
-// doubt returns the error that makes a copy compare the whole image.
+// doubt returns an error that wraps changes.ErrUnknown, which makes the resync start again and compare the whole image.
 func doubt(format string, args ...any) error { return &doubtError{fmt.Sprintf(format, args...)} }
 
 type doubtError struct{ why string }
@@ -78,7 +80,8 @@ type doubtError struct{ why string }
 func (e *doubtError) Error() string { return e.why }
 func (e *doubtError) Unwrap() error { return changes.ErrUnknown }
 
-// changeQuery asks what has changed in x since the known state, or, without one, for all that the master knows.
+// changeQuery returns the query for the blocks of x that have changed since this image's last known state. Without a
+// known state, it asks for all changes that the master knows.
 func (c *copying) changeQuery(x record.Extent) ChangeQuery {
 	q := ChangeQuery{Epoch: c.task.Epoch, Oldest: true, Through: c.task.Base, Lo: x.Lo, Hi: x.Hi}
 	if known := c.task.Known; known != nil {
@@ -89,7 +92,8 @@ func (c *copying) changeQuery(x record.Extent) ChangeQuery {
 	return q
 }
 
-// askChanges returns a page and its entries. It asks until the master answers, or the order is withdrawn.
+// askChanges asks the master for a page of changed blocks, and returns it with its validated entries. It retries until
+// the master answers or the resync is canceled.
 func (c *copying) askChanges(ctx context.Context, q ChangeQuery) (page ChangePage, list []changes.Entry, err error) {
 	if c.task.AskChanges == nil {
 		return page, nil, doubt("the master runs an older version, which keeps no record of changes")
@@ -117,7 +121,7 @@ func (c *copying) askChanges(ctx context.Context, q ChangeQuery) (page ChangePag
 	return page, list, nil
 }
 
-// rely checks that the copy may skip the blocks which the master's record does not name.
+// rely checks that the resync may safely skip the blocks which the master does not list as changed.
 func (c *copying) rely(ctx context.Context) error {
 	if _, _, err := c.askChanges(ctx, c.changeQuery(record.Extent{Hi: changes.BlockBytes})); err != nil {
 		return err
@@ -133,8 +137,9 @@ func (c *copying) rely(ctx context.Context) error {
 	return nil
 }
 
-// recognize checks that the image was not swapped while the server was down in the middle of the copy. The start could
-// not do that, because only the master knows which blocks the copy may have overwritten.
+// recognize checks that the image was not swapped while the server was down in the middle of a resync: every block that
+// looks different must be one that the master lists as changed. The server could not check this at its start, because
+// only the master knows which blocks the resync may have overwritten.
 func (c *copying) recognize(ctx context.Context) error {
 	suspects, err := c.suspects()
 	if err != nil {
@@ -152,7 +157,8 @@ func (c *copying) recognize(ctx context.Context) error {
 	return nil
 }
 
-// suspects returns the offsets of the samples that differ, and of the probed blocks that fail their sums.
+// suspects returns the offsets of blocks that suggest a swapped image: sampled blocks whose hash differs from the saved
+// one, and spot-checked blocks that fail their checksums.
 func (c *copying) suspects() (offsets []int64, err error) {
 	size := c.img.Size()
 	p := make([]byte, changes.BlockBytes)
@@ -179,7 +185,7 @@ func (c *copying) suspects() (offsets []int64, err error) {
 	return offsets, nil
 }
 
-// copyChanged copies the changed blocks of x, a page of the record at a time.
+// copyChanged copies the blocks of x that the master lists as changed, one page of its list at a time.
 func (c *copying) copyChanged(ctx context.Context, x record.Extent) error {
 	for x.Len() > 0 {
 		page, list, err := c.askChanges(ctx, c.changeQuery(x))
@@ -190,7 +196,7 @@ func (c *copying) copyChanged(ctx context.Context, x record.Extent) error {
 			if len(p.skipped) == 0 && p.Len() >= longChange {
 				err = c.copyData(ctx, p.Extent)
 			} else {
-				c.hasDefects = true // only the answer to a hole query would tell that the master has no doubts
+				c.hasDefects = true // ask only the master, because without a hole query it is unknown whether it has defects here
 				err = c.carryOut(ctx, p)
 			}
 			if err != nil {
@@ -202,8 +208,8 @@ func (c *copying) copyChanged(ctx context.Context, x record.Extent) error {
 	return nil
 }
 
-// plansOf divides x into plans that skip what the entries do not name. Each long extent gets a plan of its own, because
-// it may be a trim of terabytes, for which the master's map of holes is cheaper.
+// plansOf divides x into plans that copy only the changed extents in entries. Each long extent gets a plan of its own,
+// because it may be a trim of terabytes, for which the master's map of holes is cheaper.
 func plansOf(x record.Extent, entries []changes.Entry) (plans []plan) {
 	var changed []record.Extent
 	for _, e := range entries {
@@ -234,13 +240,14 @@ func plansOf(x record.Extent, entries []changes.Entry) (plans []plan) {
 	return plans
 }
 
-// inherit makes this copy's record of changes fit its new image, so that the copy can help an absent one in its turn.
+// inherit takes over the master's record of changed blocks after a resync, so that this copy can later tell a returning
+// copy what has changed.
 func (c *copying) inherit(ctx context.Context) error {
 	if c.task.Record == nil {
 		return nil
 	}
 	err := c.takeRecord(ctx)
-	if err != nil && ctx.Err() == nil { // the image is right even so
+	if err != nil && ctx.Err() == nil { // the image is still correct, so start an empty record of changes instead of failing
 		return c.task.Record.Restart(c.task.Base)
 	}
 	return err

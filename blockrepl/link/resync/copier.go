@@ -24,32 +24,36 @@ type Answers = pending.Answers[*wire.ExtentData]
 type Target interface {
 	// Overwriting is called before a copy changes the image.
 	Overwriting(context.Context) error
-	// Rely is called before a copy skips the blocks that have not changed. It durably orders a scrub, or returns why the
-	// whole image must be compared.
+	// Rely is called before a resync skips the blocks that have not changed. It durably schedules a scrub to check them
+	// later, or returns why the whole image must be compared.
 	Rely() error
-	Resize(size int64) error // of the image
-	Wrote(off int64)         // to the image
+	Resize(size int64) error // resizes the image
+	Wrote(off int64)         // is called after each write to the image
 	// Await retries do until the image's file system has space for it, or ctx ends.
 	Await(ctx context.Context, do func() error) error
-	// Unchecked is called before blocks from source are left without sums, and Lost after blocks were marked as bad.
+	// Unchecked is called before blocks from source are stored without sums (checksums), because the source could not
+	// verify them. Lost is called after blocks that the source has lost were marked as bad here.
 	Unchecked(source record.ServerID)
 	Lost(record.Extent)
-	// Copied is called once the copy is complete and durable. It returns the image's new samples.
+	// Copied is called once the resync is complete and durable. It returns new hashes of sampled blocks, by which a
+	// later start recognizes the image.
 	Copied() []saved.Sample
 }
 
-// Task is a resync order with its callbacks, which must not block.
+// Task is the state machine's instruction to start or stop a resync, with the callbacks for it, which must not block.
 type Task struct {
 	replica.ResyncTask
 	Gate   *pacer.Gate           // may be nil
 	Ask    func(*wire.HashQuery) // sends a query to the source
 	Report func(replica.ResyncProgress)
-	// AskBlocks and AskChanges are nil if the source lacks wire.CanListChanges. If it has that, so must the helpers.
+	// AskBlocks and AskChanges are nil if the source lacks the capability wire.CanListChanges. If the source has it,
+	// all Helpers must have it too.
 	AskBlocks  func(*wire.BlockQuery)
 	AskChanges func(context.Context, ChangeQuery) (ChangePage, error)
-	// Record is the local record of changes. It may be nil.
+	// Record is this server's record of changed blocks. It may be nil.
 	Record *changes.Record
-	// Doubted is called in place of Failed if the copy cannot rely on Known.
+	// Doubted is called in place of Failed if the resync cannot be limited to the blocks changed since Known, so that
+	// the whole image must be compared.
 	Doubted func(why error)
 	// Helpers are the other copies in sync.
 	Helpers []Helper
@@ -60,14 +64,14 @@ type Task struct {
 
 // Copier overwrites a volume's image with a peer's. It runs one copy at a time.
 //
-// Comes from: the state machine's resync orders. Does: starts and stops copies. Goes to: copying.go.
+// Comes from: the state machine's resync tasks. Does: starts and stops copies. Goes to: copying.go.
 type Copier struct {
 	destination
 	jobs *jobs.Runner
 	job  *jobs.Job
 
 	mu  sync.Mutex
-	cur *copying // the last that was ordered, or nil
+	cur *copying // the resync of the last submitted task, or nil
 }
 
 // destination is the image to overwrite and the other dependencies of a copy.
@@ -104,7 +108,7 @@ func (s *Copier) Submit(o Task) {
 	s.job.Wake()
 }
 
-// step carries out the last order, unless that is over.
+// step runs the most recently submitted resync, unless it has finished or was canceled.
 func (s *Copier) step(context.Context) error {
 	c := s.current()
 	if c == nil {
@@ -123,7 +127,7 @@ func (s *Copier) step(context.Context) error {
 	return err
 }
 
-// current returns the copy that is running or waits for its turn, or nil.
+// current returns the resync that is running or queued, or nil.
 func (s *Copier) current() *copying {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -149,7 +153,7 @@ func (s *Copier) describe(j *client.Job) {
 		j.DoneBytes = p.Done
 		j.TotalBytes = p.Total
 		j.LeftSeconds = p.Left.Seconds()
-	} else if j.State == client.JobQueued { // the order was withdrawn
+	} else if j.State == client.JobQueued { // the resync was canceled while it was queued
 		j.State = ""
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Comes from: a resync order (copier.go). Does: walks the image in windows, past the holes that it shares with the
+// Comes from: a resync task (copier.go). Does: walks the image in windows, past the holes that it shares with the
 // master's (holes.go) and the blocks that have not changed (changed.go), in three concurrent stages:
 //
 //	hash   reads windows ahead of the answers, and hashes their blocks
@@ -28,7 +28,7 @@ import (
 // Goes to: the loop, as ResyncProgress, so that the copy can resume after a reconnect. The master's side is
 // in answer.go.
 
-// copying is one order being carried out.
+// copying holds the state of one running resync.
 type copying struct {
 	destination
 	task      Task
@@ -37,8 +37,8 @@ type copying struct {
 	cancel    context.CancelFunc
 	responses chan *wire.ExtentData // has capacity for one response per window
 
-	copied atomic.Int64 // everything below is copied
-	sent   atomic.Int64 // bytes that differed
+	copied atomic.Int64 // the offset below which the image is copied
+	sent   atomic.Int64 // bytes that differed and were written
 	effort effort
 
 	sources sources
@@ -48,23 +48,23 @@ type copying struct {
 
 	// Owned by copyAll, which calls walk.
 	windows    []*window  // under way, ascending by offset
-	high       record.Seq // upper bound on the number of any data copied so far
-	unsaved    int64      // bytes copied since the last fsync was ordered
-	hasDefects bool       // the master has remarked on the current plan, and answers all of it
+	high       record.Seq // the highest record number whose data may have been copied so far
+	unsaved    int64      // bytes copied since the last fsync was requested
+	hasDefects bool       // the master may have lost or unverified blocks in the current plan, so no helper is asked
 	plain      []byte     // scratch: the data of one chunk, decompressed
 }
 
-// window is one query under way.
+// window is a part of the image that one query compares with the source.
 type window struct {
 	id       uint64
-	off, len int64 // from the first extent to the last
+	off, len int64 // the span from the start of the first extent to the end of the last
 	extents  []record.Extent
-	bytes    int64    // of the extents
+	bytes    int64    // the total length of the extents
 	hashes   []uint64 // nil if the extents are known to differ
 	done     bool
 	endStep  func()
 	askedAt  replica.Time
-	source   *supplier // that was asked last
+	source   *supplier // the server that was last asked for this window
 }
 
 // synced is the progress that an fsync makes durable.
@@ -74,12 +74,12 @@ type synced struct {
 	done   bool
 }
 
-// run copies from order.From to the end.
+// run copies the image from the offset task.From to its end.
 func (c *copying) run() error {
 	if err := c.v.Overwriting(c.ctx); err != nil {
 		return err
 	}
-	c.img.ForgetTorn() // left by the previous copy; the extent is compared again
+	c.img.ForgetTorn() // a full disk may have left partial writes of the previous resync; their extents are compared again
 	if c.task.Known != nil {
 		if err := c.rely(c.ctx); err != nil {
 			return err
@@ -131,7 +131,7 @@ func (c *copying) copyData(ctx context.Context, x record.Extent) error {
 	return nil
 }
 
-// carryOut copies what a plan does not skip.
+// carryOut compares and copies all ranges of p that the plan does not skip.
 func (c *copying) carryOut(ctx context.Context, p plan) error {
 	c.effort.pause.Store(p.work(c.task.Size))
 	hashed := make(chan *window)
@@ -145,8 +145,9 @@ func (c *copying) carryOut(ctx context.Context, p plan) error {
 	return nil
 }
 
-// plan returns the plan for the start of x. A file gets the master's holes without being read. A device is compared
-// there too, because zeroing it may take longer and allocate it.
+// plan asks the master for its holes from the start of x, and returns a plan that skips the holes of both images. If
+// the image is a file, the master's holes are first punched into it without reading it. A device is compared there
+// instead, because zeroing it may take longer and allocate space.
 func (c *copying) plan(ctx context.Context, x record.Extent) (p plan, err error) {
 	theirs, defects, err := c.askHoles(ctx, x)
 	c.hasDefects = len(defects) > 0
@@ -161,13 +162,14 @@ func (c *copying) plan(ctx context.Context, x record.Extent) (p plan, err error)
 	}
 	if unsummed, _ := c.img.Unsummed(p.Lo, p.Len(), 1); len(unsummed) > 0 {
 		for _, x := range p.skipped {
-			_ = c.img.Adopt(x.Lo, x.Len()) // otherwise the next scrub gives them sums
+			_ = c.img.Adopt(x.Lo, x.Len()) // give the shared holes checksums; if that fails, the next scrub does it
 		}
 	}
 	return p, c.copyDefects(defects, theirs.Extent)
 }
 
-// askHoles returns the master's holes from the start of x on, and their flaws.
+// askHoles returns the master's holes from the start of x on, and the ranges that the master reports as lost or
+// unverified.
 func (c *copying) askHoles(ctx context.Context, x record.Extent) (p plan, defects []wire.Chunk, err error) {
 	id, answer := c.answers.Ask()
 	defer c.answers.Drop(id)
@@ -204,7 +206,7 @@ func (c *copying) clear(ctx context.Context, x record.Extent) error {
 // write applies a difference to the image.
 func (c *copying) write(ch image.Change) error {
 	list := []image.Change{ch}
-	if ch.Kind == record.KindWrite { // a master of 0.4.0 sends the zeroes within a Block
+	if ch.Kind == record.KindWrite { // split off blocks of zeroes, because a master of 0.4.0 sends them as data
 		list = image.Writes(ch.Data, ch.Off, true)
 	}
 	if err := c.v.Await(c.ctx, func() error { return c.img.Apply(list) }); err != nil {
@@ -222,7 +224,8 @@ func (c *copying) hash(ctx context.Context, p plan, hashed chan<- *window) error
 		if err == nil {
 			w.endStep, err = c.task.Gate.Step(ctx, w.bytes)
 		}
-		if known := c.task.Known; err == nil && (known == nil || w.off < known.Copied) { // other changed blocks differ anyway
+		// Changed blocks beyond an earlier attempt's progress differ anyway, so they need no hashes.
+		if known := c.task.Known; err == nil && (known == nil || w.off < known.Copied) {
 			err = c.v.Await(ctx, func() error { return c.hashWindow(w) })
 		}
 		if err != nil {
@@ -245,13 +248,14 @@ func (c *copying) hashWindow(w *window) error {
 		if _, damaged := errors.AsType[*image.DamageError](err); err != nil && !damaged {
 			return err
 		}
-		w.hashes = append(w.hashes, hashes...) // those of damaged blocks match nothing, so the master sends the blocks
+		w.hashes = append(w.hashes, hashes...) // a damaged block's hash matches nothing, so the master sends that block
 	}
 	return nil
 }
 
-// portions yields the windows of p. A window gathers short extents if the source takes a BlockQuery. Beside clients
-// the windows are smaller, since their records queue behind an answer.
+// portions splits p into windows, each for one query. A window gathers several short extents if the source understands
+// BlockQuery. While clients are active the windows are smaller, because the clients' records queue behind an answer on
+// the link.
 func (c *copying) portions(p plan) iter.Seq[*window] {
 	return func(yield func(*window) bool) {
 		var w *window
@@ -282,7 +286,8 @@ func (c *copying) portions(p plan) iter.Seq[*window] {
 	}
 }
 
-// walk asks the sources and writes their answers.
+// walk sends a query for each hashed window to the master or a helper, and writes the blocks that come back to the
+// image.
 func (c *copying) walk(ctx context.Context, hashed <-chan *window) error {
 	defer func() {
 		for _, w := range c.windows {
@@ -331,7 +336,8 @@ func (c *copying) send(w *window, to *supplier) {
 	to.Ask(&wire.HashQuery{Epoch: c.task.Epoch, ID: w.id, Offset: w.off, Block: Block, Length: w.len, Hashes: w.hashes})
 }
 
-// repeat resends overdue queries, since an overloaded master drops them. A helper's go to the master.
+// repeat resends overdue queries, because an overloaded master drops them. A query that a helper has not answered in
+// time goes to the master, and that helper is not asked again.
 func (c *copying) repeat() {
 	now := c.now()
 	for _, w := range c.windows {
@@ -346,7 +352,7 @@ func (c *copying) repeat() {
 func (c *copying) take(m *wire.ExtentData) error {
 	i := slices.IndexFunc(c.windows, func(w *window) bool { return w.id == m.ID })
 	w := c.windows[i]                             // Answers delivers only pending ids, and each once
-	if m.Length == 0 && len(c.task.Helpers) > 0 { // a helper declines
+	if m.Length == 0 && len(c.task.Helpers) > 0 { // an empty answer means that a helper declines the window, so ask the master
 		w.id = c.answers.AskInto(c.responses)
 		c.send(w, c.sources.choose(true))
 		return nil
@@ -411,8 +417,8 @@ func changeOf(k *wire.Chunk, off, n int64, plain []byte) (image.Change, []byte, 
 	return image.Change{Kind: record.KindWrite, Off: k.Offset, Len: k.Length, Data: data}, plain, nil
 }
 
-// handOver asks save for an fsync after syncBytes, or at the end. Before the end, it waits for the previous
-// fsync only once twice that amount is unsaved.
+// handOver asks the save goroutine for an fsync once syncBytes are unsaved, or at the end, when all is set. Before the
+// end, it waits for the previous fsync only once twice that amount is unsaved.
 func (c *copying) handOver(ctx context.Context, all bool) error {
 	p := synced{offset: c.copied.Load(), high: c.high, done: all}
 	switch {

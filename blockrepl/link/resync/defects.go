@@ -9,13 +9,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: an answer of the master. Does: names the blocks that the master has lost or cannot vouch for, and marks
-// them in the new copy. Goes to: the image's sums.
+// Comes from: an answer of the master. Does: names the defects, which are the blocks that the master has lost or cannot
+// verify, and marks them in the new copy. Goes to: the image's sums (checksums).
 //
-// A copy computes sums from the bytes that it receives. Without the flaws, damage would arrive with a valid sum, and
-// then outvote the copies that are right.
+// A copy computes sums from the bytes that it receives. Without the list of defects, damage would arrive with a valid
+// sum, and then outvote the copies that are right.
 
-// remark appends the flaws of the extents to an answer.
+// remark appends the defects within covered to an answer: the blocks that lack checksums or are disputed, and the
+// blocks in lost.
 func (a *Answerer) remark(out *wire.ExtentData, lost repair.Set, covered ...record.Extent) {
 	var unchecked []record.Extent
 	for _, x := range covered {
@@ -44,7 +45,8 @@ func extentsOf(chunks []wire.Chunk) (list []record.Extent) {
 	return list
 }
 
-// splitDefects separates the content of an answer from its flaws.
+// splitDefects separates the content chunks of an answer from the chunks at its end that report lost or unverified
+// ranges.
 func splitDefects(chunks []wire.Chunk) (content, defects []wire.Chunk) {
 	if i := slices.IndexFunc(chunks, func(k wire.Chunk) bool { return k.Flaw != 0 }); i >= 0 {
 		return chunks[:i], chunks[i:]
@@ -52,7 +54,8 @@ func splitDefects(chunks []wire.Chunk) (content, defects []wire.Chunk) {
 	return chunks, nil
 }
 
-// copyDefects applies the flaws of an answer that covers x.
+// copyDefects reproduces the source's defects within x in the local image: unverified blocks lose their checksums, and
+// lost blocks are marked as bad.
 func (c *copying) copyDefects(defects []wire.Chunk, x record.Extent) error {
 	for i := range defects {
 		k := &defects[i]

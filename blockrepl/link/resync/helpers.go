@@ -15,31 +15,31 @@ import (
 // copies in sync, its helpers. Goes to: the same two.
 //
 // After the copy, the records above its base S0 are replayed up to S1. That gives the state at S1 if each byte was
-// copied from a state between the two, in the history of the order's epoch. A helper keeps all three bounds:
+// copied from a state between the two, in the history of the task's epoch. A helper keeps all three bounds:
 //
 //	the history   It answers only while it follows that epoch with a consistent image, before and after it reads.
 //	S1            Like the master it reports Applied, and S1 is the highest of all reports.
 //	S0            A slave may lag. So it gets no window before it has reported a number from S0 on. That number was
 //	              committed, and before each later read it waits until it has applied all that is.
 //
-// Only the master reports flaws. A helper declines a window in which it has any, and is not asked at all while the
-// master reports some. A slave of 0.3.0 ignores the queries, and so never gets a window.
+// Only the master reports defects (lost or unverified blocks). A helper declines a window in which it has any, and is not
+// asked at all while the master reports some. A slave of 0.3.0 ignores the queries, and so never gets a window.
 
-// Helper sends queries to a slave, over one link.
+// Helper sends resync queries to a slave in sync, which shares the master's work of supplying blocks.
 type Helper struct {
 	Ask       func(*wire.HashQuery)
 	AskBlocks func(*wire.BlockQuery)
 }
 
-// supplier is the master or a helper. Its counts belong to copying.walk.
+// supplier is a server that a resync asks for blocks: the master or a helper. Only copying.walk uses asked and took.
 type supplier struct {
 	Helper
 	helps bool
-	asked int           // windows that it has yet to answer
-	took  time.Duration // its last answer
+	asked int           // the number of queries that the server has not answered yet
+	took  time.Duration // how long the server's last answer took
 }
 
-// sources holds the suppliers of a copy.
+// sources lists the servers that a resync may ask for blocks.
 type sources struct {
 	mu   sync.Mutex
 	list []*supplier // the master first
@@ -69,21 +69,22 @@ func (s *sources) add(h Helper) {
 	s.list = append(s.list, &supplier{Helper: h, helps: true})
 }
 
-// dismiss drops a helper. The master stays.
+// dismiss stops using a helper that has answered too slowly. It never removes the master.
 func (s *sources) dismiss(late *supplier) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.list = slices.DeleteFunc(s.list, func(o *supplier) bool { return o == late && o.helps })
 }
 
-// enlistAll adds the order's helpers to the sources as they turn out to be fit, until stop is called.
+// enlistAll probes the task's helpers in the background, and adds each to the sources once its image is new enough.
+// stop ends the probing.
 func (c *copying) enlistAll() (stop func()) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	var all sync.WaitGroup
 	for _, h := range c.task.Helpers {
 		all.Go(func() {
 			for range enlistTries {
-				if c.probe(ctx, h) >= max(1, c.task.High) { // High is S0 or more
+				if c.probe(ctx, h) >= max(1, c.task.High) { // High is at least the base, the record number after which the replay begins
 					c.sources.add(h)
 					return
 				}
@@ -96,7 +97,7 @@ func (c *copying) enlistAll() (stop func()) {
 	return func() { cancel(); all.Wait() }
 }
 
-// probe returns the number that a helper has reached, or 0.
+// probe returns the record number that a helper's image has reached, or 0 if the helper does not answer.
 func (c *copying) probe(ctx context.Context, h Helper) record.Seq {
 	ctx, cancel := context.WithTimeout(ctx, helperWait)
 	defer cancel()
@@ -111,7 +112,8 @@ func (c *copying) probe(ctx context.Context, h Helper) record.Seq {
 	}
 }
 
-// help answers a query as a slave. The answer to a probe, and to a window that it declines, covers no bytes.
+// help answers a resync query on a slave. The answer has length 0 if the query only probes the slave's record number,
+// or if the slave declines because it has defects in the range or cannot read it.
 func (a *Answerer) help(l Transport, m *query) {
 	out := &wire.ExtentData{Epoch: m.Epoch, ID: m.ID, Offset: m.Offset}
 	if !m.holes {

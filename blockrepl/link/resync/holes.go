@@ -15,7 +15,8 @@ import (
 // The master's map is an answer like any other: each hole is at least as new as the query, and no newer than
 // Applied. A later write into a hole reaches this server as a record.
 
-// holesOf returns the parts of x that a walk over x passes over. At holesMax or mapBytes it stops early, at to.
+// holesOf returns the holes of x, which are the gaps between the data extents that walk yields. After holesMax holes or
+// mapBytes of data it stops early; to is the offset that it has reached.
 func holesOf(x record.Extent, walk iter.Seq2[record.Extent, error]) (holes []record.Extent, to int64, err error) {
 	p := plan{Extent: record.Extent{Lo: x.Lo, Hi: x.Lo}}
 	data := int64(0)
@@ -89,7 +90,8 @@ func planOf(q *wire.HashQuery, m *wire.ExtentData) (plan, error) {
 	return p, nil
 }
 
-// shared narrows p to the holes that img has too. It may shorten p, to bound their number.
+// shared returns a plan that skips only those of the master's holes in p that img has too. The plan may end before p
+// does, to bound the number of holes.
 func (p plan) shared(img *image.Image) (plan, error) {
 	both := plan{Extent: p.Extent}
 	for _, x := range p.skipped {

@@ -2,7 +2,8 @@ package resync
 
 import "time"
 
-// Block is the number of bytes per hash. A block that differs is sent without its 4 KiB blocks of zeroes.
+// Block is the number of bytes that one hash covers in a resync. When a block differs, it is sent without any 4 KiB
+// pieces that hold only zeroes.
 const Block = 64 << 10
 
 // The package's limits, each with the behavior when it is reached.
@@ -22,21 +23,24 @@ const (
 	syncBytes = 64 << 20
 	// extentsMax bounds the extents of one BlockQuery, since each may cost the master a seek.
 	extentsMax = 256
-	// holesMax and mapBytes bound the holes and the bytes of data that one plan maps; the next plan continues there.
+	// holesMax bounds the number of holes in one plan of a resync, and mapBytes its bytes of data. The next plan
+	// continues where either limit was reached.
 	holesMax = 1 << 15
 	mapBytes = 4 << 30
 	// pageEntries bounds the entries of a ChangePage; the next query continues there.
 	pageEntries = 1 << 15
-	// longChange is the length from which a changed extent is worth a query for its holes, in bytes.
+	// longChange is the length, in bytes, from which a resync first asks the master for the holes within a changed
+	// extent.
 	longChange = 64 << 20
 	// changesPause is the time before a ChangeQuery is repeated that the master has not answered.
 	changesPause = 200 * time.Millisecond
-	// probes is the number of blocks, spread over the image, whose sums show that it was not swapped during a copy.
+	// probes is the number of blocks, spread over the image, whose checksums are verified to detect an image that was
+	// swapped during a resync.
 	probes = 16
-	// clearStep bounds the bytes that one change turns into a hole, so that a copy can be cancelled.
+	// clearStep bounds the bytes that one operation turns into a hole, so that a resync can be canceled in between.
 	clearStep = 256 << 20
-	// uncheckedMax bounds the unchecked extents of one answer, since each costs the peer an fsync. Beyond it, the gaps
-	// between them count as unchecked too.
+	// uncheckedMax bounds the extents that one answer reports as unverified, because each costs the peer an fsync. If
+	// there are more, neighbors are merged, and the gaps between them count as unverified too.
 	uncheckedMax = 4
 	// narrowBlock is the granularity of reported read errors, in bytes. It is a page, because a smaller write
 	// would have to read the rest.
@@ -50,7 +54,8 @@ const (
 	// answerers is the number of queries that a volume answers at once, so that its disk has several reads queued.
 	answerers = 3
 
-	// helperWait is how long a helper may take for an answer. The master is then asked, and the helper no more.
+	// helperWait is how long a helping slave may take to answer a resync query. After that the query goes to the
+	// master, and the slave is not asked again.
 	helperWait = 2 * time.Second
 	// A helper is asked enlistTries times, enlistPause apart, whether its image is new enough.
 	enlistTries = 10

@@ -19,7 +19,7 @@ import (
 type Journal interface {
 	Log() *journal.Log
 	Record(seq record.Seq) (*record.Record, error) // from the journal, or from memory
-	Links() []Transport                            // that are up
+	Links() []Transport                            // the links to peers that are up
 	Alone() bool                                   // the cluster has no other server
 	Mending(seq record.Seq)                        // a damaged record is being fetched from the peers
 	Mended()                                       // damaged records are readable again
@@ -37,10 +37,10 @@ type Mender struct {
 	tag  uint64
 	log  *slog.Logger
 	jobs *jobs.Runner
-	ctx  context.Context // of jobs
+	ctx  context.Context // ends when jobs stops
 
-	run      chan struct{}                   // a lock: concurrent fetches of runs would interfere
-	answers  pending.Answers[*record.Record] // by number; nil from a server that has no such record
+	run      chan struct{}                   // a lock, held by fetchRun, because concurrent repairs of consecutive records would interfere
+	answers  pending.Answers[*record.Record] // by record number; the answer is nil from a server that has no such record
 	repaired atomic.Uint64
 
 	mu      sync.Mutex
@@ -109,9 +109,10 @@ func (m *Mender) Begin(seq record.Seq, err error) {
 	})
 }
 
-// MendThen repairs, in the background, the damage that hides the sum of record seq, and then calls again
-// regardless of success. Concurrent calls for one number share the first call's again. It returns false, and
-// never calls again, if err is not damage or the Mender has stopped.
+// MendThen repairs, in the background, the journal damage that keeps the checksum of record seq from being read. It
+// then calls the function again, whether or not the repair has succeeded. While a repair of seq is running, further
+// calls do not add their function. MendThen returns false, and does not call the function, if err is not damage or the
+// Mender has stopped.
 func (m *Mender) MendThen(seq record.Seq, err error, again func()) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -124,15 +125,15 @@ func (m *Mender) MendThen(seq record.Seq, err error, again func()) bool {
 	m.looking[seq] = m.jobs.Go(func(context.Context) {
 		m.Mend(err)
 		m.mu.Lock()
-		delete(m.looking, seq) // before again, so that later callers start a new repair
+		delete(m.looking, seq) // before the callback runs, so that later callers start a new repair
 		m.mu.Unlock()
 		again()
 	})
 	return m.looking[seq]
 }
 
-// fetchRun fetches a record and the damaged ones after it from one peer, since a bad table block holds many.
-// It works backwards, because each record verifies its predecessor.
+// fetchRun fetches a record and the damaged records after it from one peer, because one bad block of a pebble table
+// holds many records. It works backwards, because each record verifies its predecessor.
 func (m *Mender) fetchRun(l Transport, seq record.Seq) bool {
 	select {
 	case m.run <- struct{}{}:
@@ -140,7 +141,7 @@ func (m *Mender) fetchRun(l Transport, seq record.Seq) bool {
 		if clock.Take(m.ctx, m.run) != nil {
 			return false
 		}
-		if rec, err := m.v.Log().Get(seq); err == nil { // the previous run repaired it
+		if rec, err := m.v.Log().Get(seq); err == nil { // the repair that held the lock has already fixed this record
 			rec.Free()
 			<-m.run
 			return true

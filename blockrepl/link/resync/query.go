@@ -9,10 +9,10 @@ import (
 
 // query is a request for the holes of a range, or for the blocks that differ in parts of it.
 type query struct {
-	wire.HashQuery // of the whole range
+	wire.HashQuery // spans all parts
 	valid, holes   bool
 	parts          []wire.HashQuery // ascending; in a part without hashes every block differs
-	bytes          int64            // of the parts
+	bytes          int64            // the total length of the parts
 }
 
 func blocksIn(n int64) int { return int((n + Block - 1) / Block) }

@@ -15,8 +15,8 @@ type Progress struct {
 	Left        time.Duration // estimated from the rate so far; 0 if nothing is done yet
 }
 
-// effort counts the bytes that a pass has compared, and those that it expects to. Skipped holes take no time, so
-// they are in neither.
+// effort counts the bytes that a resync has compared, and those that it still expects to compare, to estimate the time
+// left. Skipped holes take no time, so they are in neither count.
 type effort struct{ spent, pause atomic.Int64 }
 
 func (e *effort) spend(n int64) {

@@ -17,7 +17,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: ask.go, on a peer or here. Does: reads, repairs or adopts the local blocks. Goes to: the sender.
+// Comes from: ask.go, on a peer or here. Does: reads or repairs the local blocks, or gives them sums (checksums). Goes
+// to: the sender.
 
 var errNotConsistent = errors.New("its copy is failed, or is not yet following a master")
 
@@ -30,7 +31,8 @@ func (s *Scrubber) serveRoutes() {
 	rottingRoute.serve(s, s.noteRotting)
 }
 
-// Serve makes a server answer its peers. called returns the Scrubber of the volume that a call is about.
+// Serve registers the routes with which a server answers its peers' scrub and repair requests. called returns the
+// Scrubber of the volume that a call is about.
 func Serve(r *relay.Relay, called func(context.Context) (*Scrubber, error)) {
 	fetchRoute.offer(r, called)
 	readRoute.offer(r, called)
@@ -61,7 +63,7 @@ func (rt route[Request, Answer]) offer(r *relay.Relay, called func(context.Conte
 		select {
 		case got := <-done:
 			return got.answer, got.err
-		case <-ctx.Done(): // the links must be able to stop while a disk hangs
+		case <-ctx.Done(): // do not wait for the handler, because the links must be able to stop while a disk hangs
 			return none, ctx.Err()
 		}
 	})
@@ -71,7 +73,7 @@ func (rt route[Request, Answer]) offer(r *relay.Relay, called func(context.Conte
 func (rt route[Request, Answer]) start(s *Scrubber, from record.ServerID, q Request, reply func(Answer, error)) {
 	var none Answer
 	slots := s.steps
-	if rt.name == fetchRoute.name { // steps wait for fetches, so they must not take their slots
+	if rt.name == fetchRoute.name { // fetches have their own slots, because scrub steps wait for fetches and could otherwise starve them
 		slots = s.fetches
 	}
 	select {
@@ -114,7 +116,8 @@ func (s *Scrubber) noteRotting(_ context.Context, from record.ServerID, _ *query
 	return &stamp{}, nil
 }
 
-// prepare precedes a step of a scrub.
+// prepare checks that the image is consistent before a step of a scrub, and waits briefly for it to reach the sender's
+// record number.
 func (s *Scrubber) prepare(ctx context.Context, q *query) error {
 	if !s.v.Position().Consistent {
 		return errNotConsistent
@@ -123,14 +126,16 @@ func (s *Scrubber) prepare(ctx context.Context, q *query) error {
 	return nil
 }
 
-// catchUp waits briefly for the image to reach a number. The reply's numbers show whether it did.
+// catchUp waits up to reachWait for the image to reach the record number seq. It reports no failure, because callers go
+// by the record numbers that the image has afterwards.
 func (s *Scrubber) catchUp(ctx context.Context, seq record.Seq) {
 	ctx, cancel := context.WithTimeout(ctx, reachWait)
 	defer cancel()
 	_ = s.v.Reach(ctx, seq)
 }
 
-// stampSince says which records the bytes include that were read since before.
+// stampSince returns the range of record numbers that a read of the image may reflect, given the position from before
+// the read.
 func (s *Scrubber) stampSince(before Position) stamp {
 	after := s.v.Position()
 	r := stamp{Low: before.Applied, High: max(before.Applied, after.Applying)}
@@ -140,7 +145,8 @@ func (s *Scrubber) stampSince(before Position) stamp {
 	return r
 }
 
-// lend answers a fetch. Even an image in the middle of a resync answers, since the asking copy has the sum.
+// lend returns the bytes of a range and each block's condition to a copy that is repairing itself. Even an image in the
+// middle of a resync answers, because the asking copy can verify the bytes with its own checksums.
 func (s *Scrubber) lend(ctx context.Context, _ record.ServerID, q *fetch) (*fetched, error) {
 	x, data, before := q.Range, make([]byte, q.Range.Len()), s.v.Position()
 	conditions, err := s.inspect(data, x.Lo, false)
@@ -154,8 +160,9 @@ func (s *Scrubber) lend(ctx context.Context, _ record.ServerID, q *fetch) (*fetc
 	}
 	if q.Snapshot != 0 && r.High > q.Number {
 		r.OldContent = make([]byte, x.Len())
-		for _, b := range (repair.Set{x}).Without(found...) { // reading the others would wait for their repair
-			_ = s.v.OldContentAt(ctx, q.Snapshot, part(r.OldContent, x, b), b.Lo) // the sender has the sums
+		for _, b := range (repair.Set{x}).Without(found...) { // skip the damaged blocks, because reading them would wait for their repair
+			// An error does no harm, because the sender verifies the bytes with its checksums.
+			_ = s.v.OldContentAt(ctx, q.Snapshot, part(r.OldContent, x, b), b.Lo)
 		}
 	}
 	return r, nil
@@ -171,7 +178,7 @@ func damagedIn(x record.Extent, conditions []repair.Condition) (found repair.Set
 	return found
 }
 
-// cast answers the request for a ballot.
+// cast answers the request for this copy's ballot: the hash and the condition of each block of a range.
 func (s *Scrubber) cast(ctx context.Context, _ record.ServerID, q *query) (*ballot, error) {
 	if err := s.prepare(ctx, q); err != nil {
 		return nil, err
@@ -179,7 +186,8 @@ func (s *Scrubber) cast(ctx context.Context, _ record.ServerID, q *query) (*ball
 	return s.ballot(q.Range, false)
 }
 
-// ballot hashes each block of x.
+// ballot reads x, and returns the hash and the condition of each block, for a vote between the copies. fromDisk
+// bypasses the page cache.
 func (s *Scrubber) ballot(x record.Extent, fromDisk bool) (*ballot, error) {
 	buf := record.Alloc(pieceBytes)
 	defer record.Free(buf)
@@ -218,7 +226,8 @@ func appendHashes(dst, p []byte, off int64, stored []record.Extent) []byte {
 
 func hashAt(hashes []byte, i int) uint64 { return binary.LittleEndian.Uint64(hashes[i*hashBytes:]) }
 
-// read is this copy's part in one window of a scrub.
+// read does this copy's part in one window of a scrub. It reads the range from the disk, repairs damaged blocks, and
+// returns a digest for comparison with the other copies.
 func (s *Scrubber) read(ctx context.Context, _ record.ServerID, q *reading) (*readout, error) {
 	if err := s.prepare(ctx, &q.query); err != nil {
 		return nil, err
@@ -228,7 +237,7 @@ func (s *Scrubber) read(ctx context.Context, _ record.ServerID, q *reading) (*re
 	if err != nil {
 		return nil, err
 	}
-	if s.isAccepting() { // a repair would undo the changes that Accept has not reached
+	if s.isAccepting() { // a repair would undo changes to the image that a running Accept has not reached yet
 		return nil, errors.New("its image is being written to all copies, by `blockrepl volume scrub --accept`")
 	}
 	r := &readout{}
@@ -256,7 +265,8 @@ func (s *Scrubber) read(ctx context.Context, _ record.ServerID, q *reading) (*re
 	return r, s.advance(q, before)
 }
 
-// readPaced reads the window from the disk. It rests afterwards, so that all copies read the next one at the same time.
+// readPaced reads the window from the disk. It pauses after the read rather than before, so that all copies read the
+// next window at the same time.
 func (s *Scrubber) readPaced(ctx context.Context, q *reading) (b *ballot, err error) {
 	err = s.paced(ctx, q.Hurry, q.Range.Len(), func() (err error) {
 		b, err = s.ballot(q.Range, true)
@@ -265,7 +275,8 @@ func (s *Scrubber) readPaced(ctx context.Context, q *reading) (b *ballot, err er
 	return b, err
 }
 
-// paced runs read as one step of the pacer, and then rests. Scheduled scrubs read one at a time, at a lower rank than a verify.
+// paced runs read as one step of the pacer, which throttles background I/O, and then pauses. Without hurry, a server's
+// scrubs read one at a time, and at a lower priority than an operator's scrub.
 func (s *Scrubber) paced(ctx context.Context, hurry bool, bytes int64, read func() error) error {
 	rank := pacer.Drain
 	if !hurry {
@@ -280,8 +291,8 @@ func (s *Scrubber) paced(ctx context.Context, hurry bool, bytes int64, read func
 	return s.gate.Do(ctx, bytes, read)
 }
 
-// advance moves this copy's position past a window. before is the count of repairs from before the window. The position
-// is stored only after the repairs and sums below it are durable.
+// advance moves this copy's scrub position past a window. before is the number of repaired blocks from before that
+// window. The position is stored only after the repairs and checksums below it are durable.
 func (s *Scrubber) advance(q *reading, before uint64) error {
 	if q.Partial {
 		return nil
@@ -317,9 +328,10 @@ func (s *Scrubber) advance(q *reading, before uint64) error {
 		st.Wear, st.Doubted = st.Wear.Scrubbed(st.Before)
 		st.Owed = false
 		s.resumed = 0
-		st.Dispute.end(repair.Set{{Lo: q.Range.Hi, Hi: record.MaxSize}}) // the volume has shrunk
+		// Drop disputes beyond the end of the image, in case the volume has shrunk.
+		st.Dispute.end(repair.Set{{Lo: q.Range.Hi, Hi: record.MaxSize}})
 		if q.Hurry && st.Wear.Blocks == st.Before {
-			st.Wear.Strikes = nil // the operator has checked the disk
+			st.Wear.Strikes = nil // an operator's scrub without a repair clears the disk's record of damage
 		}
 	})
 	s.save()
@@ -336,19 +348,21 @@ func (s *Scrubber) paused(f func() error) error {
 	return f()
 }
 
-// end removes extents from the dispute.
+// end removes the decided extents from the dispute, because the copies no longer differ there.
 func (d *Dispute) end(decided repair.Set) {
 	d.Undecided, d.Outvoted = d.Undecided.Without(decided...), d.Outvoted.Without(decided...)
 }
 
-// settle carries out this copy's part of a vote.
+// settle carries out the result of a vote on this copy. It overwrites outvoted blocks with the winner's, gives
+// checksums to confirmed blocks, and stores the differences that remain.
 func (s *Scrubber) settle(ctx context.Context, _ record.ServerID, q *settlement) (*outcome, error) {
 	if err := s.prepare(ctx, &q.query); err != nil {
 		return nil, err
 	}
-	// A base may hold the outvoted content, and this copy may be the one that makes the next base.
+	// Mark the blocks as changed even if this copy was right, because a base (full backup) may hold the outvoted
+	// content, and this copy may make the next base.
 	if len(q.Altered) > 0 && s.altering != nil {
-		_ = s.altering(q.Altered.Span()) // it is logged, and each checkpoint tries again
+		_ = s.altering(q.Altered.Span()) // a failure is logged, and each checkpoint tries again
 	}
 	r := &outcome{}
 	for _, t := range q.Take {
@@ -379,7 +393,8 @@ func (s *Scrubber) settle(ctx context.Context, _ record.ServerID, q *settlement)
 	return r, nil
 }
 
-// adopt gives sums to those blocks of x that are unchanged since the ballot.
+// adopt gives checksums to the blocks of x that lack them, if their content is still what this copy reported in the
+// vote.
 func (s *Scrubber) adopt(q *settlement, x record.Extent) error {
 	p := make([]byte, x.Len())
 	conditions, err := s.inspect(p, x.Lo, false)
@@ -402,7 +417,8 @@ func (s *Scrubber) adopt(q *settlement, x record.Extent) error {
 	return nil
 }
 
-// dispute removes the decided blocks from the stored dispute, and adds the undecided ones. It returns once a change is durable.
+// dispute updates the stored differences between the copies: it removes the decided blocks, and adds those of next. It
+// returns once a change is durable.
 func (s *Scrubber) dispute(decided repair.Set, next Dispute) {
 	st := s.now()
 	found := next.extents()

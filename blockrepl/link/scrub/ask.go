@@ -16,7 +16,7 @@ import (
 // Comes from: mend.go and pass.go. Does: sends a request to one copy, which may be this one, and checks the shape
 // of the reply. Goes to: answer.go on that copy.
 
-// route is one kind of request to a copy.
+// route is one kind of scrub or repair request from one copy of a volume to another.
 type route[Request request, Answer answer] struct {
 	name string
 	wait time.Duration // bounds a call
@@ -28,10 +28,11 @@ var (
 	readRoute    = route[reading, readout]{"read", stepWait}
 	ballotRoute  = route[query, ballot]{"ballot", stepWait}
 	settleRoute  = route[settlement, outcome]{"settle", stepWait}
-	rottingRoute = route[query, stamp]{"rotting", fetchWait} // the sender's disk rots
+	rottingRoute = route[query, stamp]{"rotting", fetchWait} // tells the master that the sender's disk keeps damaging blocks
 )
 
-// relayed returns the route between servers. Every link carries it, because a client's read may wait for a repair.
+// relayed returns the relay route that carries this request between servers. It works on every link, even without TLS,
+// because a client's read may wait for a repair.
 func (rt route[Request, Answer]) relayed() relay.Route[Request, Answer] {
 	return relay.Route[Request, Answer]{Path: "/peer/scrub/{name}/" + rt.name, Plain: true, SkipsAdmit: true}
 }
@@ -50,7 +51,8 @@ type answer interface {
 // query is the common part of all requests.
 type query struct {
 	Range record.Extent `json:"range"`
-	// Number is the last in the sender's image. A read waits briefly for it.
+	// Number is the last record applied to the sender's image. In a scrub, the receiver waits briefly to reach it
+	// before reading.
 	Number record.Seq `json:"number,omitempty"`
 }
 
@@ -61,10 +63,10 @@ func (q query) valid() bool {
 	return 0 <= x.Lo && x.Lo <= x.Hi && x.Len() <= windowBytes && (x.Len() == 0 || x.Lo%repair.Block == 0)
 }
 
-// stamp is the common part of all answers.
+// stamp is the common part of all answers. It says which state of the volume the answering copy has read.
 type stamp struct {
-	// The bytes that were read include all records through Low, and none above High. Epoch is zero unless the image
-	// was whole and followed that epoch throughout.
+	// The bytes that were read include all records through Low, and none above High. Epoch is zero unless the image was
+	// consistent and followed that epoch throughout.
 	Epoch record.Epoch `json:"epoch,omitzero"`
 	Low   record.Seq   `json:"low,omitempty"`
 	High  record.Seq   `json:"high,omitempty"`
@@ -72,10 +74,11 @@ type stamp struct {
 
 func (a stamp) fits(record.Extent) bool { return a.Low <= a.High }
 
-// fetch asks for the bytes of a range, and their conditions.
+// fetch asks another copy for the bytes of a range, and whether each block is intact, in order to repair them.
 type fetch struct {
 	query
-	// Snapshot asks for the content at that snapshot too, if the receiver is past Number.
+	// Snapshot, if not 0, also asks for the range's content at that snapshot, in case the receiver has applied records
+	// beyond Number.
 	Snapshot record.Seq `json:"bookmark,omitempty"`
 }
 
@@ -92,13 +95,14 @@ func (a fetched) fits(x record.Extent) bool {
 	return a.stamp.fits(x) && len(a.Conditions) == blocksIn(x) && int64(len(a.Data)) == x.Len() && (a.OldContent == nil || len(a.OldContent) == len(a.Data))
 }
 
-// reading has a copy read and repair a range. An empty one at the image's end completes the scrub.
+// reading asks a copy to read and repair one window of a scrub. An empty range at the image's end completes the scrub.
 type reading struct {
 	query
-	// From Skipped to the start of Range, every copy in the scrub has a hole. Agreed is set if no copy has dropped out.
+	// From the offset Skipped to the start of Range, every copy in the scrub has a hole. Agreed is set if no copy has
+	// dropped out of the scrub.
 	Skipped int64 `json:"skipped,omitempty"`
 	Agreed  bool  `json:"agreed,omitempty"`
-	Partial bool  `json:"partial,omitempty"` // only some extents are examined, so this is no progress
+	Partial bool  `json:"partial,omitempty"` // only some extents are examined, so the scrub position must not advance
 	Hurry   bool  `json:"hurry,omitempty"`
 }
 
@@ -106,12 +110,12 @@ func (q reading) valid() bool { return q.query.valid() && 0 <= q.Skipped && q.Sk
 
 type readout struct {
 	outcome
-	Digest   uint64        `json:"digest,omitempty"`   // of the hashes
-	Doubtful bool          `json:"doubtful,omitempty"` // a block is unchecked, damaged or disputed
-	Next     record.Extent `json:"next,omitzero"`      // the next data
+	Digest   uint64        `json:"digest,omitempty"`   // a hash over the hashes of the window's blocks
+	Doubtful bool          `json:"doubtful,omitempty"` // some block lacks a checksum, is damaged, or is disputed
+	Next     record.Extent `json:"next,omitzero"`      // this copy's next run of data after the window
 }
 
-// ballot has the hash and the condition of each block of a range.
+// ballot is one copy's vote on a range: the hash and the condition of each block.
 type ballot struct {
 	stamp
 	Conditions []repair.Condition `json:"conditions,omitempty"`
@@ -123,15 +127,15 @@ func (a ballot) fits(x record.Extent) bool {
 	return a.stamp.fits(x) && len(a.Conditions) == blocksIn(x) && len(a.Hashes) == blocksIn(x)*hashBytes
 }
 
-// settlement is a copy's part in carrying out the vote on a range.
+// settlement tells one copy what to do after the vote on a range.
 type settlement struct {
 	query
-	Adopt   repair.Set `json:"adopt,omitempty"`  // blocks that get sums, unless they have changed since the ballot
-	Hashes  []byte     `json:"hashes,omitempty"` // the receiver's ballot, which shows whether they have
+	Adopt   repair.Set `json:"adopt,omitempty"`  // blocks that get checksums, unless they have changed since the vote
+	Hashes  []byte     `json:"hashes,omitempty"` // the hashes that the receiver voted with, to detect such a change
 	Take    []take     `json:"take,omitempty"`
-	Decided repair.Set `json:"decided,omitempty"` // earlier disputes end here
+	Decided repair.Set `json:"decided,omitempty"` // blocks that are no longer in dispute
 	Dispute Dispute    `json:"dispute,omitzero"`
-	// Altered lists the blocks that any copy takes. Servers of 0.4.0 ignore it.
+	// Altered lists the blocks that any of the copies must overwrite with the winner's. Servers of 0.4.0 ignore it.
 	Altered repair.Set `json:"altered,omitempty"`
 }
 
@@ -143,7 +147,7 @@ func (q settlement) valid() bool {
 		!slices.ContainsFunc(q.Altered, outside) && !slices.ContainsFunc(q.Take, func(t take) bool { return slices.ContainsFunc(t.Blocks, outside) })
 }
 
-// take orders an outvoted copy to fetch blocks from a winner.
+// take tells an outvoted copy to fetch blocks from a copy that has won the vote.
 type take struct {
 	From   record.ServerID `json:"from"`
 	Blocks repair.Set      `json:"blocks"`
@@ -166,7 +170,7 @@ func blockOf(x record.Extent, i int) record.Extent {
 	return record.Extent{Lo: lo, Hi: min(lo+repair.Block, x.Hi)}
 }
 
-// part returns the bytes of b in p, which holds x.
+// part returns the bytes of the extent b, given a buffer p that holds the enclosing extent x.
 func part(p []byte, x, b record.Extent) []byte { return p[b.Lo-x.Lo : b.Hi-x.Lo] }
 
 // pieces cuts x into extents of at most pieceBytes.

@@ -18,29 +18,30 @@ import (
 // Comes from: the volume's sweep. Does: starts whatever background work is due. Goes to: pass.go, mend.go, the
 // event log and the master.
 
-// chores is the state of the background work.
+// chores is the state of a Scrubber's background work: retries of repairs, and pending events.
 type chores struct {
-	losses   int64 // Image.SumsLosses at the last look
-	verified int64 // the position of a verify that this copy leads
+	losses   int64 // Image.SumsLosses when the image was last probed for missing checksums
+	verified int64 // the offset that an operator's scrub has reached, if this copy leads one
 
 	retryAt, soonAt, revisitAt, toldAt time.Time
-	seen                               landscape // at the last retry
+	seen                               landscape // the conditions at the last retry of a repair
 
 	repaired, lost, differs news
-	told                    record.Epoch // whose master last heard of the rot
-	rotting                 bool         // the event was emitted
+	told                    record.Epoch // the epoch whose master was last told that this disk keeps damaging blocks
+	rotting                 bool         // the event about a disk that keeps damaging blocks has been emitted
 }
 
-// landscape holds the facts on which a repair depends. Once one has changed, a retry of lost blocks may succeed.
+// landscape holds the conditions on which a repair depends: the last applied record, and the number of reachable
+// copies. Once either has changed, a retry of lost blocks may succeed.
 type landscape struct {
 	applied record.Seq
 	links   int
 }
 
-// news gathers blocks for one event.
+// news accumulates repaired, lost or differing blocks, so that one rate-limited event reports them together.
 type news struct {
 	bytes, first int64
-	at           time.Time // of the last event
+	at           time.Time // when the last event was emitted
 }
 
 func (n *news) add(s repair.Set) {
@@ -50,7 +51,8 @@ func (n *news) add(s repair.Set) {
 	n.bytes += s.Bytes()
 }
 
-// due returns the arguments of an event, and starts the next. It returns nil if none is due.
+// due returns the log attributes of the blocks added since the last event, and resets the count. It returns nil if
+// there are none, or if the last event is less than noteEvery old.
 func (n *news) due() []any {
 	if n.bytes == 0 || !n.at.IsZero() && time.Since(n.at) < noteEvery {
 		return nil
@@ -77,7 +79,8 @@ func (s *Scrubber) addJobs() {
 	})
 }
 
-// describe implements jobs.Kind.Describe. An interrupted scrub waits until it is due again.
+// describe implements jobs.Kind.Describe. It shows an interrupted scrub as waiting, with its progress, until the scrub
+// is due again.
 func (s *Scrubber) describe(j *client.Job) {
 	if next := s.now().Next; j.State == "" && j.Obstacle != "" && next > 0 {
 		j.TotalBytes = s.img.Size()
@@ -126,7 +129,7 @@ func (s *Scrubber) Tick() {
 	}
 }
 
-// HasChores reports whether a repair or a save waits for a Tick.
+// HasChores reports whether Tick has pending work: damaged or disputed blocks to examine again, or state to save.
 func (s *Scrubber) HasChores() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -134,8 +137,8 @@ func (s *Scrubber) HasChores() bool {
 	return s.dirty || s.unsaved || len(st.Lost)+len(st.Waiting)+len(st.Dispute.extents()) > 0
 }
 
-// saveAgain repeats a save that has failed. That cannot wait for the end of a resync, which saves the origin of its
-// blocks.
+// saveAgain retries a failed save of the scrub state. It runs even while the image is inconsistent, because a resync
+// must store which server its unverified blocks came from.
 func (s *Scrubber) saveAgain() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -144,7 +147,8 @@ func (s *Scrubber) saveAgain() {
 	}
 }
 
-// reportLocked emits the events that are due, and keeps the master informed of a rotting disk.
+// reportLocked emits the events that are due. While the disk keeps damaging blocks, it also tells the master so
+// periodically.
 func (s *Scrubber) reportLocked(p Position, now time.Time) {
 	c := &s.chores
 	note := func(text string, args []any, more ...any) {
@@ -165,11 +169,13 @@ func (s *Scrubber) reportLocked(p Position, now time.Time) {
 	if rotting && (time.Since(c.toldAt) >= tellEvery || c.told != p.Epoch) {
 		c.toldAt = time.Now()
 		c.told = p.Epoch
-		s.jobs.Go(func(ctx context.Context) { _, _ = rottingRoute.call(ctx, s, p.Epoch.Server, query{}) }) // if it is lost, the next one tells the master
+		// An error is ignored, because the call is repeated every tellEvery.
+		s.jobs.Go(func(ctx context.Context) { _, _ = rottingRoute.call(ctx, s, p.Epoch.Server, query{}) })
 	}
 }
 
-// Rotting returns the copies whose disks keep damaging blocks. Only the master hears of them.
+// Rotting returns the servers that have recently reported that their disks keep damaging blocks. Only the master gets
+// these reports.
 func (s *Scrubber) Rotting() []record.ServerID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -199,8 +205,8 @@ func (s *Scrubber) retryDueLocked(p Position) bool {
 	return true
 }
 
-// retry examines the damaged and the disputed blocks again. Reading a bad sector can take seconds, so it rests
-// ten times as long as it worked.
+// retry tries again to repair the damaged blocks, and to settle the disputed ones. Reading a bad sector can take
+// seconds, so an early next retry must wait ten times as long as this one took.
 func (s *Scrubber) retry(ctx context.Context) error {
 	st := s.now()
 	began := time.Now()
@@ -220,7 +226,7 @@ func (s *Scrubber) retry(ctx context.Context) error {
 	return nil
 }
 
-// checkSnapshots reads the snapshots' old contents, at the rank of a scheduled scrub.
+// checkSnapshots verifies the old contents that the snapshots keep, at the I/O priority of a scheduled scrub.
 func (s *Scrubber) checkSnapshots(ctx context.Context) error {
 	for next, storedAt := s.now().SnapshotsNext, time.Now(); next != 0; {
 		err := s.paced(ctx, false, pieceBytes, func() (err error) {
@@ -261,7 +267,7 @@ func (s *Scrubber) scrub(ctx context.Context) error {
 	due := s.scheduleLocked(at, s.v.Wall()).Due()
 	from := s.state.Next / pieceBytes * pieceBytes
 	s.mu.Unlock()
-	if !due { // another copy has led one meanwhile
+	if !due { // another copy has led a scrub meanwhile
 		return nil
 	}
 	p := s.newPass()

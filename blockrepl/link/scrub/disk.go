@@ -39,11 +39,11 @@ func conditionsIn(inspected record.Extent, found *image.Findings) []repair.Condi
 	return conditions
 }
 
-// examine reads x from the page cache and from the disk, since either may be the damaged one. A block's condition is
-// the worse of the two. r.Data and r.Past hold the two versions.
+// examine reads x both from the page cache and from the disk, because either may be damaged. A block's condition is the
+// worse of the two. r.Data holds the cached version, and r.OldContent the version on disk.
 func (s *Scrubber) examine(x record.Extent) (r *fetched, err error) {
 	r = &fetched{Data: make([]byte, x.Len()), OldContent: make([]byte, x.Len())}
-	onDisk, err := s.inspect(r.OldContent, x.Lo, true) // first, so that the image forgets the failures that have passed
+	onDisk, err := s.inspect(r.OldContent, x.Lo, true) // read the disk first, so that the image forgets read failures that no longer occur
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,8 @@ func (s *Scrubber) examine(x record.Extent) (r *fetched, err error) {
 	return r, nil
 }
 
-// overwrite durably replaces whole blocks. They get sums only if checked is set. The applier must be paused.
+// overwrite durably replaces whole blocks. They get sums (checksums) only if checked is set. The applier must be
+// paused.
 func (s *Scrubber) overwrite(p []byte, off int64, checked bool) error {
 	if err := s.img.Repair(off, p); err != nil || checked {
 		return err
@@ -73,13 +74,13 @@ func (s *Scrubber) adoptHoles(x record.Extent) error {
 	}
 	err := s.img.Adopt(x.Lo, x.Len())
 	if _, damaged := errors.AsType[*image.DamageError](err); damaged {
-		return nil // a client has written there since, and the next read finds it
+		return nil // a client has written there since; the next read finds the damage
 	}
 	return err
 }
 
-// nextData returns the first run at or after off that takes space, or whose sums say that it should. It is empty at the
-// image's end.
+// nextData returns the first extent at or after off that is allocated, or that should hold data according to its
+// checksums. It returns an empty extent if only holes follow.
 func (s *Scrubber) nextData(off int64) (record.Extent, error) {
 	for x, err := range s.img.Stored(record.Extent{Lo: off, Hi: s.img.Size()}, windowBytes) {
 		return x, err
@@ -87,14 +88,15 @@ func (s *Scrubber) nextData(off int64) (record.Extent, error) {
 	return record.Extent{}, nil
 }
 
-// lacksSums looks up all sums of the image, until it finds a block without one.
+// lacksSums reports whether any block of the image has no checksum, or the checksums cannot be read. It may scan all of
+// them.
 func (s *Scrubber) lacksSums() bool {
 	list, err := s.img.Unsummed(0, s.img.Size(), 1)
 	return len(list) > 0 || err != nil
 }
 
-// probe finds out whether the image lacks sums. After the first time it looks at a few places only, which suffices to
-// notice the loss of all of them.
+// probe records in the state whether the image lacks checksums. Only the first call for an image scans them all. Later
+// calls check a few places, which is enough to notice that all checksums were lost.
 func (s *Scrubber) probe() {
 	st := s.now()
 	size := s.img.Size()
@@ -106,7 +108,7 @@ func (s *Scrubber) probe() {
 	if lacks != st.Unchecked || !st.Probed {
 		s.update(func(st *State) {
 			if lacks && !st.Unchecked {
-				st.Next = 0 // the part that was scrubbed may have lost its sums too
+				st.Next = 0 // restart the scrub, because the part already scrubbed may have lost its checksums too
 			}
 			st.Probed = true
 			st.Tried = st.Tried && st.Unchecked
@@ -115,7 +117,7 @@ func (s *Scrubber) probe() {
 	}
 }
 
-// probeAll makes a scrub due if sums were lost while the copy ran.
+// probeAll scans all checksums, and makes a scrub due if some were lost while the server was running.
 func (s *Scrubber) probeAll() {
 	if s.lacksSums() {
 		s.update(func(st *State) {

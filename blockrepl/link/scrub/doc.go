@@ -1,9 +1,9 @@
-// Package scrub keeps the blocks of one copy right, with the help of the other copies.
+// Package scrub finds and repairs the damaged blocks of one copy of a volume, with the help of the other copies.
 //
 //	mend.go    fetches a damaged block from another copy and writes it again, while the reader waits
 //	pass.go    a scrub: every copy reads and repairs a window, then they compare digests
 //	verify.go  a scrub on request, and its report
-//	settle.go  the vote where digests differ or sums are missing
+//	settle.go  the vote where digests differ or sums (checksums) are missing
 //	answer.go  this copy's side of all three
 //	ask.go     the calls between copies; previous.go has their form for servers of 0.4.0
 //	chores.go  starts scrubs when they are due, retries lost blocks, reports repairs
@@ -14,13 +14,13 @@
 //
 // # No copy waits for another
 //
-// A copy answers a fetch at once with the bytes that it has, damaged or not, and the numbers between which it read
+// A copy answers a fetch at once with the bytes that it has, damaged or not, and the record numbers between which it read
 // them. It never repairs or pauses first. The asking copy redoes its own records on those bytes (repair.Redo). Two
 // copies that need each other therefore cannot deadlock, and a block that clients rewrite all the time is repaired
 // like any other.
 //
 // The applier is the exception, because it needs content that a faster peer may have overwritten. That peer has saved
-// the content for the newest snapshot, and answers from there. Only bytes that match our sum count.
+// the content for the newest snapshot, and answers from there. Only bytes that match the local sum count.
 package scrub
 
 import (
@@ -38,23 +38,25 @@ type Volume interface {
 	// Identity, Position and Link do not block.
 	Identity() (name string, id record.VolumeID)
 	Position() Position
-	Link(record.ServerID) Transport // nil if it is down
+	Link(record.ServerID) Transport // returns nil if the link to that server is down
 
-	Pause() // keeps the image as it is until Resume, which must come soon
+	Pause() // stops applying records to the image until Resume, which must come soon
 	Resume()
-	Reach(context.Context, record.Seq) error // waits until the image holds all through a number
+	Reach(context.Context, record.Seq) error // waits until all records through that number are applied to the image
 	// Records returns a non-empty prefix of the records from..to, or an error if they are not kept.
 	Records(from, to record.Seq) ([]*record.Record, error)
 	// Snapshot returns the number of the newest local snapshot, or 0. OldContentAt reads the content at a snapshot.
 	Snapshot() record.Seq
 	OldContentAt(ctx context.Context, seq record.Seq, p []byte, off int64) error
-	// CheckSnapshots reads about pieceBytes of the snapshots' old contents, and has damaged ones replaced. next is 0 at the end.
+	// CheckSnapshots verifies about pieceBytes of the old contents that the snapshots keep, and has damaged ones
+	// replaced. next is where to continue, or 0 at the end.
 	CheckSnapshots(from record.Seq) (next record.Seq, err error)
 
-	// Changed reports bytes that were written outside the log. altered means that readers may have seen others.
+	// Changed reports that a repair has written bytes without a journal record. altered means that the content changes,
+	// so that reads in flight may have seen the old content.
 	Changed(bytes int64, altered bool)
 	Sync() error  // makes the image and its sums durable
-	Failed(error) // a write to the image has failed
+	Failed(error) // reports that a write to the image has failed
 	Save(*State) error
 	Stand(replica.Compared) // tells the state machine how fit this copy is to lead
 	Note(*replica.Note)
@@ -67,11 +69,13 @@ type Position struct {
 	Epoch      record.Epoch // changes before the journal or the image does
 	Consistent bool         // the image is the state after some record
 	Resets     int          // changes whenever the journal is dropped
-	// Applied is the last number in the image. Applying is an upper bound on the number of any data in it.
+	// Applied is the last record that is fully applied to the image. Applying is the highest record number whose data
+	// the image may contain.
 	Applied, Applying record.Seq
 }
 
-// continues reports whether the image went from p to next by records of one epoch alone.
+// continues reports whether the image got from position p to next only by applying records of one epoch, so that the
+// record numbers of both are comparable.
 func (p Position) continues(next Position) bool {
 	return p.Consistent && next.Consistent && p.Epoch == next.Epoch && p.Resets == next.Resets
 }

@@ -16,11 +16,11 @@ import (
 )
 
 // Comes from: any read of the image that meets damage. Does: fetches the blocks from all other copies, brings them to
-// our number, and writes those that repair.Choose accepts. Goes to: the reader, which tries again.
+// this copy's record number, and writes those that repair.Choose accepts. Goes to: the reader, which tries again.
 
 // patience says how long the caller of a repair can wait.
 type patience struct {
-	wait    time.Duration // for copies in sync that do not answer
+	wait    time.Duration // how long to wait for copies in sync that do not answer
 	applier bool          // the caller is the applier, so the image stands still and cannot be paused
 }
 
@@ -35,15 +35,16 @@ func (s *Scrubber) Mend(damaged repair.Set) bool {
 	return len(s.mend(s.ctx, damaged, forReader)) == 0
 }
 
-// forgone holds the blocks that the applier has given up at one number. It reads them again one by one, and must not
-// wait for each.
+// forgone holds the blocks whose repair the applier has given up at one record number. The applier reads them again one
+// by one, and must not wait for a repair each time.
 type forgone struct {
 	at     record.Seq
 	blocks repair.Set
-	silent bool // a copy did not answer
+	silent bool // a copy did not answer, so further repairs at this record number do not wait
 }
 
-// MendForApplier is Mend for the applier, which needs the content at its own number.
+// MendForApplier is like Mend, for the goroutine that applies records to the image. The applier needs the content as of
+// the last record that it has applied.
 func (s *Scrubber) MendForApplier(damaged repair.Set) bool {
 	at := s.v.Position().Applied
 	s.mu.Lock()
@@ -66,7 +67,8 @@ func (s *Scrubber) MendForApplier(damaged repair.Set) bool {
 	return len(left) == 0 && fresh.Bytes() == damaged.Bytes()
 }
 
-// Lost reports whether all the blocks are known to be on no copy in sync. Otherwise a later repair may succeed.
+// Lost reports whether every block in damaged is known to be intact on no copy in sync. If not, a later repair may
+// succeed.
 func (s *Scrubber) Lost(damaged repair.Set) bool { return len(damaged.Without(s.now().Lost...)) == 0 }
 
 // MendLater queues damaged blocks for a repair in the background.
@@ -79,12 +81,12 @@ func (s *Scrubber) MendLater(damaged repair.Set) {
 	}
 }
 
-// mend returns the blocks that are still damaged.
+// mend repairs the damaged blocks from the other copies, a piece at a time, and returns those that are still damaged.
 func (s *Scrubber) mend(ctx context.Context, damaged repair.Set, how patience) (left repair.Set) {
 	if len(damaged) == 0 {
 		return nil
 	}
-	if !how.applier { // readers wait for the applier, so it must not wait for them
+	if !how.applier { // the applier takes no slot, because readers that hold the slots may be waiting for it
 		if clock.Take(ctx, s.mends) != nil {
 			return damaged
 		}
@@ -118,7 +120,7 @@ func (s *Scrubber) mendPiece(ctx context.Context, x record.Extent, how patience,
 			continue
 		}
 		if errors.Is(err, image.ErrFailed) || errors.Is(err, errRelapse) {
-			s.v.Failed(err) // the copy still lends its other blocks, until healing has replaced it
+			s.v.Failed(err) // the failed copy still supplies its other blocks to peers, until healing has replaced it
 			return left
 		} else if err != nil {
 			s.log.Debug("blocks were not repaired", "extent", x.String(), "err", err)
@@ -131,7 +133,8 @@ func (s *Scrubber) mendPiece(ctx context.Context, x record.Extent, how patience,
 	}
 }
 
-// record notes which blocks of x are still damaged, and whether they are lost.
+// record stores that the blocks in left are the only damaged ones within x. They count as lost if lost is set or they
+// were lost before, and otherwise as waiting for a retry.
 func (s *Scrubber) record(x record.Extent, left repair.Set, lost bool) {
 	st := s.now()
 	nowLost := left.Without(left.Without(st.Lost...)...)
@@ -157,7 +160,8 @@ type source struct {
 	*fetched
 }
 
-// attempt asks all other copies once. sure means that every copy in sync has shown what it holds.
+// attempt makes one try to repair the damaged blocks of x, and asks each other copy once. left holds the blocks that
+// are still damaged. sure is true if every copy in sync has answered, so that those blocks are really lost.
 func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (left repair.Set, sure bool, err error) {
 	before := s.v.Position()
 	x.Hi = min(x.Hi, s.img.Size())
@@ -172,7 +176,7 @@ func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (
 	}
 	left = damagedIn(x, own.Conditions)
 	if len(left) == 0 {
-		return nil, true, nil // another reader or a write was faster
+		return nil, true, nil // another reader's repair, or a write, has already replaced the blocks
 	}
 	m.x = left.Span()
 	m.left = left
@@ -180,7 +184,7 @@ func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (
 	if err := m.restore(part(own.Data, x, m.x), part(own.OldContent, x, m.x)); err != nil {
 		return m.left, false, err
 	}
-	if len(m.left) == 0 { // the page cache or the disk still had them
+	if len(m.left) == 0 { // the page cache or the disk still had intact versions of all blocks
 		m.left, _, _ = m.readBack(nil)
 		if len(m.left) == 0 {
 			return nil, true, nil
@@ -194,7 +198,7 @@ func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (
 	waiting := len(others)
 	for a := range relay.AskEach(ctx, others, func(ctx context.Context, id record.ServerID) (*fetched, error) { return fetchRoute.call(ctx, s, id, q) }) {
 		waiting--
-		if a.Err == nil { // any failure counts as silence
+		if a.Err == nil { // a copy that returns an error is treated like one that does not answer
 			m.sources = append(m.sources, source{a.From, a.Answer})
 			if err := m.restore(a.Answer.Data, a.Answer.OldContent); err != nil || len(m.left) == 0 {
 				return m.readBack(err)
@@ -219,13 +223,14 @@ type mending struct {
 	how     patience
 	sources []source
 	left    repair.Set
-	heard   []record.ServerID // the sources whose bytes could be brought to our number
-	counted repair.Set        // repaired by other attempts since this one began; guarded by Scrubber.mu
+	heard   []record.ServerID // the copies whose bytes could be brought to this copy's record number
+	counted repair.Set        // blocks that concurrent attempts have repaired and counted; guarded by Scrubber.mu
 
 	unreadable bool // the disk has failed a read
 }
 
-// beginMending must precede the attempt's first look at the image.
+// beginMending registers a repair attempt, so that concurrent attempts count each repaired block only once. It must
+// precede the attempt's first read of the image.
 func (s *Scrubber) beginMending(before Position, how patience) *mending {
 	m := &mending{Scrubber: s, before: before, how: how}
 	s.mu.Lock()
@@ -242,7 +247,8 @@ func (m *mending) end() {
 
 var errRelapse = errors.New("the disk does not keep the blocks that are written to repair it")
 
-// readBack ends an attempt that has written all blocks, unless it failed with err.
+// readBack reads the repaired blocks again, and returns errRelapse if the disk has not kept them. If err is not nil, it
+// only passes err on.
 func (m *mending) readBack(err error) (left repair.Set, sure bool, _ error) {
 	if err != nil {
 		return m.left, false, err
@@ -258,7 +264,8 @@ func (m *mending) readBack(err error) (left repair.Set, sure bool, _ error) {
 	return left, false, nil
 }
 
-// write repairs what the answers so far allow. Until all are in, only bytes that match our sum count.
+// write repairs as many blocks as the peers' answers so far allow. Until all peers have answered, which all says, it
+// accepts only bytes that match the local checksum.
 func (m *mending) write(ctx context.Context, all bool) error {
 	if !m.before.Consistent || len(m.sources) == 0 {
 		return nil
@@ -290,7 +297,8 @@ func (m *mending) write(ctx context.Context, all bool) error {
 	return m.choose(versions, current)
 }
 
-// restore writes the blocks of which a version matches our sum. It needs no numbers.
+// restore writes each damaged block for which one of the versions matches the local checksum. The checksum proves the
+// content, so record numbers do not matter.
 func (m *mending) restore(versions ...[]byte) error {
 	for _, p := range versions {
 		var done repair.Set
@@ -313,7 +321,7 @@ func (m *mending) restore(versions ...[]byte) error {
 	return nil
 }
 
-// choose writes the best version of each block that is still damaged. The image stands still.
+// choose writes the best version of each block that is still damaged. No records may be applied to the image meanwhile.
 func (m *mending) choose(versions [][]byte, current []bool) error {
 	own, err := m.examine(m.x)
 	if err != nil {
@@ -323,7 +331,7 @@ func (m *mending) choose(versions [][]byte, current []bool) error {
 	if err := m.restore(versions...); err != nil {
 		return err
 	}
-	chosen := map[bool]repair.Set{} // by whether they are checked
+	chosen := map[bool]repair.Set{} // the key says whether the chosen content is verified, and so gets a checksum
 	for i, c := range own.Conditions {
 		b := blockOf(m.x, i)
 		if !m.left.Overlaps(b) {
@@ -361,8 +369,8 @@ func (m *mending) choose(versions [][]byte, current []bool) error {
 	return nil
 }
 
-// count records repaired blocks. Readers that meet the same damage at once each write the block, and that must not
-// look like a disk that damages it again.
+// count records blocks as repaired, except those that a concurrent attempt has already counted. Readers that meet the
+// same damage at once each write the block, and that must not look like a disk that damages it again.
 func (m *mending) count(done repair.Set) {
 	m.left = m.left.Without(done...)
 	m.mu.Lock()
@@ -376,7 +384,8 @@ func (m *mending) count(done repair.Set) {
 	m.repaired(done, m.before.Consistent, m.unreadable)
 }
 
-// repaired records a repair. wear is false if the damage says nothing about the disk.
+// repaired removes the blocks in done from the lost and waiting sets, and counts them against the disk's health. wear
+// is false if the damage says nothing about the disk, and is then not counted.
 func (s *Scrubber) repaired(done repair.Set, wear, unreadable bool) {
 	if len(done) == 0 {
 		return
@@ -391,8 +400,8 @@ func (s *Scrubber) repaired(done repair.Set, wear, unreadable bool) {
 	})
 }
 
-// redone returns the bytes of a fetch with our records through now.Applied redone on them. Unless r.High is above that
-// number, they are the content at it.
+// redone returns a peer's bytes with the local records through now.Applied replayed on them. The result is the content
+// at now.Applied, unless the peer was ahead of that number (r.High).
 func (s *Scrubber) redone(r *fetched, x record.Extent, now Position) ([]byte, error) {
 	if r.Epoch != now.Epoch {
 		return nil, errNotConsistent
@@ -425,7 +434,7 @@ func (s *Scrubber) eachRecord(first, last record.Seq, f func(*record.Record) err
 	return nil
 }
 
-// take overwrites x with the content of the copy that won a vote, whatever our sums say.
+// take overwrites x with the content of the copy that won a vote, even if the local blocks match their checksums.
 func (s *Scrubber) take(ctx context.Context, from record.ServerID, x record.Extent) (err error) {
 	for try := range stepTries {
 		if try > 0 && !clock.Sleep(ctx, stepPause) {

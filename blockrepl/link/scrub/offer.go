@@ -9,10 +9,10 @@ import (
 )
 
 // Comes from: a server that keeps an outdated image of the volume (package leftover). Does: writes those of its blocks
-// that are lost here and match our sums. Goes to: the image, and from there to the other copies.
+// that are lost here and match the local sums (checksums). Goes to: the image, and from there to the other copies.
 
-// TakeOffer repairs lost blocks from p, which holds bytes of any age for off. It returns the next lost blocks after
-// them, or an empty extent.
+// TakeOffer repairs lost blocks from p, which holds an outdated image's bytes at offset off. It uses only blocks that
+// match the local checksums. It returns the next lost extent after p, or an empty extent.
 func (s *Scrubber) TakeOffer(p []byte, off int64) (next record.Extent, err error) {
 	x := record.Extent{Lo: off, Hi: off + int64(len(p))}
 	switch {
@@ -36,13 +36,14 @@ func (s *Scrubber) TakeOffer(p []byte, off int64) (next record.Extent, err error
 			done.Append(b)
 		}
 	}
-	if len(done) > 0 { // the sender deletes its image once nothing is lost, so the repair must last
+	if len(done) > 0 { // fsync now, because the sender deletes its image once nothing is lost
 		if err := s.v.Sync(); err != nil {
 			return next, fmt.Errorf("make the repairs durable: %w", err)
 		}
 		s.repaired(done, true, false)
 	}
-	// A copy that got the damage by a resync has no sums for it. It must fetch the blocks from a copy that had.
+	// Retry the repair from the other copies at once. A copy that got the damage through a resync has no checksums for
+	// those blocks, so it must fetch them from a copy that had checksums and was repaired.
 	s.update(func(*State) { s.chores.retryAt = time.Time{} })
 	if rest := lost.Within(record.Extent{Lo: x.Hi, Hi: record.MaxSize}); len(rest) > 0 {
 		next = rest[0]

@@ -26,14 +26,14 @@ type pass struct {
 	choice   repair.Choice
 	progress func(off int64) error // is called before each window; an error ends the pass
 
-	copies  []*voter // this one first
+	copies  []*voter // the copies that take part, the local one first
 	dispute Dispute  // all the differences that this pass could not repair
 }
 
 // voter is one copy in a pass.
 type voter struct {
 	id  record.ServerID
-	out error // why it takes no further part, or nil
+	out error // why the copy has dropped out of the scrub, or nil
 
 	wrong, repaired, lost tally
 }
@@ -51,7 +51,8 @@ func (t *tally) add(s repair.Set) {
 	}
 }
 
-// newPass returns a pass over the present copies. The new member of a move has nothing to add until it is in sync.
+// newPass returns a scrub of the volume's current copies. It leaves out the target of a running move until that is in
+// sync, because it has nothing to compare yet.
 func (s *Scrubber) newPass() *pass {
 	p := &pass{Scrubber: s, copies: []*voter{{id: s.self}}, progress: func(int64) error { return nil }}
 	r := s.v.Position().Roster
@@ -80,7 +81,7 @@ func (p *pass) run(ctx context.Context, off int64) error {
 	}
 }
 
-// revisit scrubs some extents only.
+// revisit scrubs only the given extents, without advancing the position of the regular scrub.
 func (p *pass) revisit(ctx context.Context, where repair.Set) error {
 	p.partial = true
 	for _, x := range where.Within(record.Extent{Hi: p.img.Size()}) {
@@ -93,10 +94,11 @@ func (p *pass) revisit(ctx context.Context, where repair.Set) error {
 	return nil
 }
 
-// nextWindow returns the window after off, given the next data of each copy. It is empty at the end.
+// nextWindow returns the next range to scrub at or after off, skipping the holes that all copies share. next holds each
+// copy's next run of data. The range is empty at the end of the image.
 func nextWindow(off, size int64, next []record.Extent) record.Extent {
 	next = slices.DeleteFunc(next, func(x record.Extent) bool { return x.Len() <= 0 || x.Hi <= off || x.Lo >= size })
-	if len(next) == 0 || off%repair.Block != 0 { // the latter: the volume has grown past a short last block
+	if len(next) == 0 || off%repair.Block != 0 { // off is unaligned only if the volume has grown after its short last block was read
 		return record.Extent{Lo: size, Hi: size}
 	}
 	first := slices.MinFunc(next, func(a, b record.Extent) int { return cmp.Or(cmp.Compare(a.Lo, b.Lo), cmp.Compare(b.Hi, a.Hi)) })
@@ -104,7 +106,8 @@ func nextWindow(off, size int64, next []record.Extent) record.Extent {
 	return record.Extent{Lo: lo, Hi: min((min(first.Hi, size)+pieceBytes-1)/pieceBytes*pieceBytes, lo+windowBytes, size)}
 }
 
-// window scrubs x, and returns the next data of each copy.
+// window has all copies scrub x, and holds a vote if their digests differ or a block is in doubt. It returns each
+// copy's next run of data.
 func (p *pass) window(ctx context.Context, skipped int64, x record.Extent) (next []record.Extent, err error) {
 	agreed := !slices.ContainsFunc(p.copies, func(c *voter) bool { return c.out != nil })
 	replies, err := askAll(ctx, p, readRoute, reading{query: p.query(x), Skipped: skipped, Agreed: agreed, Partial: p.partial, Hurry: p.hurry})
@@ -131,7 +134,8 @@ func (p *pass) window(ctx context.Context, skipped int64, x record.Extent) (next
 
 func (p *pass) query(x record.Extent) query { return query{x, p.v.Position().Applied} }
 
-// each calls ask, in parallel, with the index of every copy that still takes part. One for which it fails drops out.
+// each calls ask, in parallel, with the index of every copy that still takes part. A copy for which ask fails drops out
+// of the scrub.
 func (p *pass) each(ctx context.Context, ask func(ctx context.Context, i int) error) {
 	var all sync.WaitGroup
 	for i, c := range p.copies {
@@ -142,8 +146,9 @@ func (p *pass) each(ctx context.Context, ask func(ctx context.Context, i int) er
 	all.Wait()
 }
 
-// askAll sends q to every copy that still takes part. It repeats a request that fails at once, as one does for a moment
-// after a failover or a resize. A copy that keeps failing has no reply. askAll returns an error if that is this one.
+// askAll sends q to every copy that still takes part. It repeats a request that fails quickly, as requests do for a
+// moment after a failover or a resize. A copy that keeps failing has a nil reply. askAll returns an error only if the
+// local copy fails or ctx ends.
 func askAll[Request request, Answer answer](ctx context.Context, p *pass, rt route[Request, Answer], q Request) ([]*Answer, error) {
 	replies := make([]*Answer, len(p.copies))
 	p.each(ctx, func(ctx context.Context, i int) (err error) {

@@ -81,6 +81,6 @@ func (s *Scrubber) reply(to Transport, id uint64, answer any, err error) {
 	if err != nil {
 		answer = refusal{err.Error()}
 	}
-	body, _ := json.Marshal(answer) // plain values only
+	body, _ := json.Marshal(answer) // the answers hold only plain values, so they always encode
 	to.Send(s.tag, &wire.Scrub{ID: id, Reply: true, Body: body})
 }

@@ -16,7 +16,8 @@ import (
 // the lowest and the highest number of the ballots touches the block, all copies should hold the same bytes there.
 // Otherwise the block is voted on again.
 
-// vote settles the window x. read holds the copies' replies to its read.
+// vote decides by majority what each block of the window x should hold, and has the copies act on the result. It
+// repeats the vote for blocks that clients are writing. read holds the copies' replies to the scrub's read of x.
 func (p *pass) vote(ctx context.Context, x record.Extent, read []*readout) error {
 	open := repair.Set{x}
 	for try := 0; try < stepTries && len(open) > 0; try++ {
@@ -36,17 +37,18 @@ func (p *pass) vote(ctx context.Context, x record.Extent, read []*readout) error
 	return nil
 }
 
-// poll is one vote on the open blocks of x.
+// poll is one round of voting on the blocks of x that are not decided yet.
 type poll struct {
 	*pass
 	x           record.Extent
 	open        repair.Set
-	read        []*readout // by copy; nil if it has none
-	ballots     []*ballot  // likewise
+	read        []*readout // each copy's reply to the scrub's read; nil if it has not answered
+	ballots     []*ballot  // each copy's ballot; nil if it has none that can be compared
 	settlements []settlement
 }
 
-// changing returns the bytes that may differ because of writes. It drops the ballots that cannot be compared.
+// changing returns the extents that were written while the copies cast their ballots, and so may differ without any
+// damage. It drops the ballots of copies that are in another epoch or too far behind.
 func (t *poll) changing(ctx context.Context) (written repair.Set) {
 	own := t.ballots[0]
 	low := own.Low
@@ -74,7 +76,8 @@ func (t *poll) changing(ctx context.Context) (written repair.Set) {
 	return repair.Set(nil).With(written...)
 }
 
-// count votes on each open block, and returns those that need another vote.
+// count decides each open block from the ballots, and fills in the settlements. It returns the blocks that need another
+// vote, because they differ and lie in written.
 func (t *poll) count(written repair.Set) (again repair.Set) {
 	t.settlements = make([]settlement, len(t.copies))
 	ballots := make([]repair.Ballot, len(t.copies))
@@ -104,9 +107,11 @@ func (t *poll) count(written repair.Set) (again repair.Set) {
 	return again
 }
 
-// decided orders each copy to adopt the block, or to take it from the winner.
+// decided adds a decided block to each copy's settlement. A copy with the winning content gives it a checksum if it has
+// none; the others fetch the block from the winner.
 func (t *poll) decided(b record.Extent, ballots []repair.Ballot, winner repair.Ballot) {
-	// One sum decides a block, but an absent copy may have another. Then a dispute stays until that copy votes.
+	// One matching checksum decides a block, but an absent copy may hold other content that matches its own checksum.
+	// So without a majority or the operator's choice, an existing dispute stays until that copy votes.
 	agree := 0
 	for _, o := range ballots {
 		if !o.Condition.Damaged() && o.Hash == winner.Hash {
@@ -122,7 +127,7 @@ func (t *poll) decided(b record.Extent, ballots []repair.Ballot, winner repair.B
 		}
 		switch {
 		case t.ballots[j] == nil, o.Condition == repair.Good && right:
-		case o.Condition.Damaged() && winner.Server != t.choice.Server: // it repairs the block by itself, against its own sum
+		case o.Condition.Damaged() && winner.Server != t.choice.Server: // that copy repairs the block by itself, against its own checksum
 		case !ends && t.now().Dispute.Undecided.Overlaps(b):
 		case o.Condition == repair.Unchecked && right:
 			settled.Adopt.Append(b)
@@ -137,7 +142,8 @@ func (t *poll) decided(b record.Extent, ballots []repair.Ballot, winner repair.B
 	}
 }
 
-// undecided has each copy that voted record the difference.
+// undecided adds a block without a majority to each copy's settlement as a dispute, with a copy that differs and those
+// that did not vote.
 func (t *poll) undecided(b record.Extent, ballots []repair.Ballot) {
 	for j, own := range ballots {
 		d := &t.settlements[j].Dispute
@@ -153,7 +159,7 @@ func (t *poll) undecided(b record.Extent, ballots []repair.Ballot) {
 	}
 }
 
-// carryOut sends the orders, and counts the results.
+// carryOut sends each copy its settlement, and adds the repairs to the scrub's report.
 func (t *poll) carryOut(ctx context.Context) error {
 	var altered repair.Set
 	for _, order := range t.settlements {

@@ -23,37 +23,38 @@ import (
 type State struct {
 	Since   time.Time `json:"since"`            // when the copy was first seen
 	Checked time.Time `json:"checked,omitzero"` // when its last scrub ended
-	// Unchecked means that some blocks lack sums, Tried that the last scrub has left them so, and Probed that all sums
-	// were looked up once.
+	// Unchecked means that some blocks lack sums (checksums). Tried means that the last scrub could not give them any.
+	// Probed means that the image was once searched completely for missing sums.
 	Unchecked bool `json:"unchecked,omitempty"`
 	Tried     bool `json:"tried,omitempty"`
 	Probed    bool `json:"probed,omitempty"`
-	// Doubted means that the image was found changed at a start or was a former copy, and no scrub has read it since, or that
-	// the last scrub must be repeated (repair.Wear.Scrubbed).
+	// Doubted means that the image needs a scrub because it is not trusted: it was found changed at a start, or was a
+	// former copy, or the last scrub must be repeated (repair.Wear.Scrubbed).
 	Doubted bool `json:"doubted,omitempty"`
-	// Owed means that a resync has skipped blocks because the record of changes did not name them, and that no scrub has
-	// compared the copies since.
+	// Owed means that a scrub is due because a resync has skipped the blocks that were not listed as changed, and no
+	// scrub has compared the copies since.
 	Owed bool `json:"owed,omitempty"`
 	// Next is the offset below which the current scrub has read everything, and Before is Wear.Blocks at its start.
 	Next   int64       `json:"next,omitempty"`
 	Before uint64      `json:"before,omitempty"`
 	Wear   repair.Wear `json:"wear,omitzero"`
-	// SnapshotsNext is the next record of the snapshots' old contents, which are read after each scrub, or 0.
+	// SnapshotsNext is the record at which the check of the snapshots' old contents continues, or 0 if none is pending.
+	// That check follows each scrub.
 	SnapshotsNext record.Seq `json:"past_next,omitempty"`
-	// Origin is the server from which unchecked blocks were last copied; see repair.Ballot.
+	// Origin is the server from which blocks without checksums were last copied; see repair.Ballot.
 	Origin record.ServerID `json:"origin,omitzero"`
 
-	Lost    repair.Set `json:"lost,omitempty"`    // damaged here, and no copy in sync has them
-	Waiting repair.Set `json:"waiting,omitempty"` // damaged here, and not all of those copies have answered
+	Lost    repair.Set `json:"lost,omitempty"`    // blocks that are damaged here, and that no copy in sync has intact
+	Waiting repair.Set `json:"waiting,omitempty"` // blocks that are damaged here, and for which not all copies in sync have answered yet
 	Dispute Dispute    `json:"dispute,omitzero"`
 }
 
 // Dispute holds the differences between copies that a scrub could not repair.
 type Dispute struct {
-	Undecided repair.Set        `json:"undecided,omitempty"` // there is no majority
+	Undecided repair.Set        `json:"undecided,omitempty"` // blocks on which the copies differ without a majority
 	Outvoted  repair.Set        `json:"outvoted,omitempty"`  // Rival is wrong, and could not be repaired; only 0.3.0 has stored this
 	Rival     record.ServerID   `json:"rival,omitzero"`      // a copy that differs from this one
-	Absent    []record.ServerID `json:"absent,omitempty"`    // did not vote
+	Absent    []record.ServerID `json:"absent,omitempty"`    // the copies that did not vote
 	Number    record.Seq        `json:"number,omitempty"`
 	Time      time.Time         `json:"time,omitzero"`
 }
@@ -101,8 +102,8 @@ type Options struct {
 	Jobs   *jobs.Runner // started and stopped by the Scrubber
 	Gate   *pacer.Gate  // may be nil
 	Saved  State
-	// Altering, if not nil, is called before blocks get a content that no record has given them, here or on another
-	// copy. An error prevents that here.
+	// Altering, if not nil, is called before a vote changes the content of blocks without a journal record, here or on
+	// another copy. If it fails, the local blocks are not overwritten.
 	Altering func(record.Extent) error
 	Logger   *slog.Logger
 }
@@ -122,7 +123,7 @@ type Scrubber struct {
 	altering func(record.Extent) error // may be nil
 
 	jobs                                                            *jobs.Runner
-	ctx                                                             context.Context // of jobs
+	ctx                                                             context.Context // ends when jobs stops
 	scrubbing, vetting, retrying, saver, probing, checkingSnapshots *jobs.Job
 
 	handlers              map[string]any // a handler for the name of each route
@@ -133,16 +134,16 @@ type Scrubber struct {
 	mu      sync.Mutex // guards the fields below; never held while blocking
 	state   State
 	dirty   bool  // state has changed since the last save began
-	unsaved bool  // that save has failed
-	resumed int64 // State.Next at the start, until that scrub ends
+	unsaved bool  // the last save has failed
+	resumed int64 // the offset at which the scrub resumed when the server started; 0 once that scrub ends
 	stands  replica.Compared
 	chores  chores
-	// heard is the last step of any scrub, or the start.
+	// heard is when this copy last took part in a step of a scrub, or else when the Scrubber was created.
 	heard, savedAt, vettedAt time.Time
-	rotting                  map[record.ServerID]time.Time // the peers that reported it, and when
+	rotting                  map[record.ServerID]time.Time // the peers whose disks keep damaging blocks, and when each last said so
 	forgone                  forgone
-	attempts                 []*mending // under way
-	accepting                int        // Accepts under way, whose repairs are no sign of rot
+	attempts                 []*mending // the repair attempts that are under way
+	accepting                int        // the number of running calls of Accept; their repairs do not count against the disk
 }
 
 // New returns the Scrubber of a copy.
@@ -174,9 +175,9 @@ func (s *Scrubber) Start(exists bool) {
 func (s *Scrubber) Stop() {
 	s.jobs.Stop()
 	s.mu.Lock()
-	s.dirty = s.dirty || s.state.Next > 0 // a graceful stop has synced the image
+	s.dirty = s.dirty || s.state.Next > 0 // save the scrub position too, which is safe because a graceful stop has synced the image
 	s.mu.Unlock()
-	_ = s.save() // it is logged
+	_ = s.save() // save logs its failure
 }
 
 // within returns a context that also ends when the Scrubber stops.
@@ -209,13 +210,15 @@ func (s *Scrubber) update(change func(*State)) {
 	s.standLocked(p)
 }
 
-// passedLocked reports whether the scrub under way has found the blocks intact since the server started; before that,
-// somebody may have changed the image. Its last window is left out, since the vote on it follows the change of position.
+// passedLocked reports whether the running scrub has already found the blocks intact since the server started, so that
+// the damage is new. Before the start, somebody may have changed the image. The scrub's last window does not count,
+// because the position advances before the vote on that window.
 func (s *Scrubber) passedLocked(blocks repair.Set) bool {
 	return s.resumed <= blocks[0].Lo && blocks[0].Hi <= s.state.Next-windowBytes
 }
 
-// standLocked tells the state machine if this copy's fitness to lead has changed.
+// standLocked tells the state machine when this copy becomes more or less fit to be the master: whether it differs from
+// other copies, and whether its disk has lately needed repairs.
 func (s *Scrubber) standLocked(p Position) {
 	next := replica.Compared{Differs: len(s.state.Dispute.Undecided) > 0}
 	next.Repaired = p.Consistent && s.state.Wear.Lately(s.v.Wall())
@@ -273,8 +276,8 @@ func (s *Scrubber) Status() *client.ScrubStatus {
 // Doubts returns the bytes of x on which the copies disagree.
 func (s *Scrubber) Doubts(x record.Extent) repair.Set { return s.now().Dispute.Undecided.Within(x) }
 
-// Copying records that a resync is taking unchecked blocks from source. It returns once that is durable, or
-// the first try has failed.
+// Copying records that this copy is taking blocks without checksums from source, so that a scrub must verify them. It
+// returns once that is durable, or the first try to save it has failed.
 func (s *Scrubber) Copying(source record.ServerID) {
 	if st := s.now(); st.Origin != source || st.Tried || !st.Unchecked {
 		s.update(func(st *State) {
@@ -282,15 +285,15 @@ func (s *Scrubber) Copying(source record.ServerID) {
 			st.Unchecked = true
 			st.Tried = false
 		})
-		_ = s.save() // it is logged
+		_ = s.save() // save logs its failure
 	}
 }
 
-// Carried records blocks that a resync has marked as bad, because its source lacks them too.
+// Carried records blocks as lost that a resync has marked as bad, because its source has lost them too.
 func (s *Scrubber) Carried(x record.Extent) { s.update(func(st *State) { st.Lost = st.Lost.With(x) }) }
 
-// Owe durably makes a scrub due, for a resync that will skip the blocks which have not changed. It refuses if anything
-// speaks against those blocks.
+// Owe durably schedules a scrub, to check the unchanged blocks that a resync is about to skip. It returns an error if
+// skipping is unsafe, because the image lacks checksums or may be damaged.
 func (s *Scrubber) Owe() error {
 	switch st := s.now(); {
 	case st.Unchecked:
@@ -308,20 +311,22 @@ func (s *Scrubber) Owe() error {
 // Copied records the end of a resync, after which the image equals the master's.
 func (s *Scrubber) Copied() {
 	was := s.now()
-	lacks := (was.Unchecked || !was.Owed) && s.lacksSums() // a resync of a few blocks must not read all sums
+	// Skip the scan after a resync of only the changed blocks, which must not read all checksums.
+	lacks := (was.Unchecked || !was.Owed) && s.lacksSums()
 	s.update(func(st *State) {
 		st.Dispute = Dispute{}
 		st.Next = 0
 		st.Unchecked = lacks
 		st.Tried = false
 		if st.Owed {
-			s.heard = time.Now() // the copy first gets time to catch up
+			s.heard = time.Now() // delay the scrub, so that the copy can catch up first
 		}
 	})
-	_ = s.save() // it is logged
+	_ = s.save() // save logs its failure
 }
 
-// Forgot records that the image was accepted as it is, and has no sums. It does not block.
+// Forgot records that the image's checksums were discarded and its content was accepted as it is. No block counts as
+// damaged any more, and a scrub must compute new checksums. It does not block.
 func (s *Scrubber) Forgot() {
 	s.update(func(st *State) {
 		st.Unchecked = true
@@ -340,12 +345,13 @@ func (s *Scrubber) Doubt() {
 	})
 }
 
-// Inherit takes over the finding of a verify of 0.2.0, which took no vote. The next scrub decides it.
+// Inherit imports the differences that a verify of release 0.2.0 has found as undecided blocks, because that release
+// held no vote. The next scrub decides them.
 func (st *State) Inherit(f *client.VerifyFinding) {
 	d := &st.Dispute
 	for _, x := range f.Different {
 		d.Undecided = d.Undecided.With(record.Extent{Lo: x.Offset, Hi: x.Offset + x.Length})
 	}
-	d.Rival, _ = record.ParseServerID(f.Source) // it is only displayed
+	d.Rival, _ = record.ParseServerID(f.Source) // a malformed id does no harm, because Rival is only displayed
 	d.Number, d.Time = record.Seq(f.Number), f.Time
 }

@@ -13,13 +13,14 @@ import (
 
 // Comes from: the operator's verify, and planned moves. Does: scrubs all copies now. Goes to: the report.
 
-// VerifyOptions is the operator's part in a Verify.
+// VerifyOptions holds the options of a scrub that the operator requests.
 type VerifyOptions struct {
 	Choice repair.Choice
 	Reach  func(off int64) // receives the progress
 }
 
-// Verify scrubs all copies now, at a higher rank than a scheduled scrub. The report lacks the volume's name and the advice.
+// Verify scrubs all copies now, at a higher I/O priority than a scheduled scrub. The caller adds the volume's name and
+// the advice to the report.
 func (s *Scrubber) Verify(ctx context.Context, o VerifyOptions) (client.VerifyReport, error) {
 	ctx, cancel := s.within(ctx)
 	defer cancel()
@@ -63,8 +64,9 @@ func (p *pass) report() client.VerifyReport {
 	return r
 }
 
-// Vetted reports whether this copy may be the source of a planned move. While it has unchecked blocks, a recent scrub
-// must have compared them with the other copies, the leaving one included. If none has, Vetted starts one.
+// Vetted reports whether this copy may be the source of a planned move. If it has blocks without checksums, a recent
+// scrub must have compared them with the other copies, including the one that is leaving. If none has, Vetted starts
+// such a scrub.
 func (s *Scrubber) Vetted() bool {
 	if s.img == nil || !s.lacksSums() {
 		return true
@@ -100,9 +102,9 @@ func (s *Scrubber) isAccepting() bool {
 	return s.accepting > 0
 }
 
-// Accept passes the blocks that differ from their sums to write, which must write them as a client and
-// return once they are applied. So the change
-// reaches all copies and the archive like any other, and snapshots keep the earlier content.
+// Accept makes changes that were made directly to the image file part of the volume. It passes each block that differs
+// from its checksum to write, which must write it like a client and return once it is applied. So the change reaches
+// all copies and the archive like any other, and snapshots keep the earlier content.
 func (s *Scrubber) Accept(ctx context.Context, write func(p []byte, off int64) error) (bytes int64, err error) {
 	ctx, cancel := s.within(ctx)
 	defer cancel()

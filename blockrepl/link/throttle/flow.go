@@ -6,8 +6,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/bucket"
 )
 
-// probeBytes is the length of the read with which a client asks, on a new connection, whether its server is alive
-// (client.Lookout). It would leave a server that made this read wait.
+// probeBytes is the length of the read with which a client checks, on a new connection, that its server is alive
+// (client.Lookout). Such a read is not delayed, because the client would leave a server that made it wait.
 const probeBytes = 512
 
 // Flow is the requests of one client connection. They pass the gate in the order of their arrival. It is safe for
@@ -18,11 +18,11 @@ type Flow struct {
 
 	// Guarded by gate.mu.
 	account bucket.Account
-	limited bool // a request has reached a limit
+	limited bool // a request of this connection has hit a limit before
 }
 
-// NewFlow returns the flow of a new connection. route is its door's, or 0. Flows with the same client get
-// one share of the limits together; "" is equal to no other.
+// NewFlow returns the flow of a new connection. route identifies the door (gateway) route through which it came, or is
+// 0. Flows with the same client name share one part of the limits; a flow with the name "" has a part of its own.
 func (g *Gate) NewFlow(route uint64, client string) *Flow {
 	return &Flow{gate: g, route: route, account: bucket.Account{Client: client}}
 }
@@ -31,7 +31,8 @@ func costOf(bytes int) bucket.Amount {
 	return bucket.Amount{bucket.Requests: 1, bucket.Bytes: float64(bytes)}
 }
 
-// ReadNow calls read if a read of that many bytes may start at once. The read counts only if it is done.
+// ReadNow calls read if the limits allow a read of that many bytes without waiting, and otherwise returns false. If
+// read returns false without an error, its tokens are refunded.
 func (f *Flow) ReadNow(bytes int, read func() (done bool, err error)) (bool, error) {
 	g := f.gate
 	if !g.limited.Load() {
@@ -57,7 +58,8 @@ func (f *Flow) Read(ctx context.Context, bytes int) error {
 	return f.wait(ctx, bytes, bytes <= probeBytes)
 }
 
-// Change is like Read, for a change with a payload of that many bytes. Trims and zeroes have none.
+// Change waits until a write with a payload of that many bytes may start. Trims and writes of zeroes have no payload.
+// It fails only if ctx ends.
 func (f *Flow) Change(ctx context.Context, bytes int) error {
 	return f.wait(ctx, bytes, false)
 }

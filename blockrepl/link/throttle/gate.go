@@ -15,20 +15,20 @@ import (
 )
 
 const (
-	// lenderSilence is how long the master may leave a borrower unanswered before that fills its own bucket. It is
-	// then asked only once in that time, so that messages do not pile up in the link.
+	// lenderSilence is how long a server waits for tokens from the master before it starts to fill its own bucket. It
+	// then asks the master only once per lenderSilence, so that messages do not pile up in the link.
 	lenderSilence = time.Second
 	// limitedFor is how long the status reports a limit after a request has waited for it.
 	limitedFor = 3 * time.Second
-	// hurryFor is how long Hurry lasts. It exceeds the time that a restarting server waits for its requests.
+	// hurryFor is how long Hurry lifts the limits. It exceeds the time that a restarting server waits for its requests.
 	hurryFor = 3 * time.Second
 )
 
 // Options connects a Gate to its volume.
 type Options struct {
 	Self record.ServerID
-	// IOTimeout is how long a connection may go without a reply. One that has used three quarters of it at the gate
-	// passes a request beyond the limits.
+	// IOTimeout is how long a connection may go without a reply. A connection that has waited at the gate for three
+	// quarters of that time may start one request despite the limits.
 	IOTimeout time.Duration
 	// Send sends a message about the volume without blocking. It returns false if no link can carry it.
 	Send func(to record.ServerID, m *wire.Allowance) bool
@@ -45,13 +45,13 @@ type Gate struct {
 	master    record.ServerID
 	borrowers map[record.ServerID]*bucket.Account
 	waiting   map[*Flow]int            // the number of each flow's requests that wait
-	hurried   map[uint64]time.Duration // until when, by route
+	hurried   map[uint64]time.Duration // by door route, until when Hurry has lifted the limits
 	timer     *time.Timer
 	armed     bool
 
-	asked      time.Duration // when the master was last asked
-	unanswered time.Duration // when it was first asked since its last answer; 0: not yet
-	unlinked   bool          // the last message could not be sent
+	asked      time.Duration // when the master was last asked for tokens
+	unanswered time.Duration // when the oldest unanswered request went to the master; 0 if there is none
+	unlinked   bool          // the last request to the master could not be sent
 
 	short  [2]time.Duration // when requests last lacked each kind of token; 0: never
 	waits  uint64
@@ -68,7 +68,8 @@ func New(o Options) *Gate {
 // now returns the gate's time. It starts above lenderSilence, so that 0 can mean never.
 func (g *Gate) now() time.Duration { return time.Since(g.began) + lenderSilence }
 
-// Adopt applies the limits and the master of a roster, also to the requests that wait.
+// Adopt takes the limits and the master from a roster (the volume's membership and settings). The new limits also apply
+// to waiting requests.
 func (g *Gate) Adopt(r *roster.Roster) {
 	iops, bandwidth := r.Settings.Limits()
 	rate := bucket.Amount{bucket.Requests: float64(iops), bucket.Bytes: float64(bandwidth)}
@@ -88,7 +89,7 @@ func (g *Gate) Adopt(r *roster.Roster) {
 		g.unlinked = false
 		clear(g.borrowers)
 	}
-	if !g.limited.Load() { // Status has shown no waits
+	if !g.limited.Load() { // restart the counters, because Status showed none while there was no limit
 		g.waits = 0
 		g.waited = 0
 	}
@@ -107,8 +108,8 @@ func (g *Gate) Close() {
 	g.armed = false
 }
 
-// Hurry frees the flows of a door's route from the limits for a moment. A door that restarts can keep its client
-// only if all its requests are answered first.
+// Hurry lifts the limits for the connections of a door (gateway) route for hurryFor. A door that restarts can keep its
+// client only if all its requests are answered first.
 func (g *Gate) Hurry(route uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

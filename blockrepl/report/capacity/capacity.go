@@ -45,7 +45,7 @@ func Of(st *client.ClusterStatus) *client.Capacity {
 				if counts && d.State != client.DiskJournal {
 					list = append(list, d)
 				}
-				tagged[tag] = list // a tag stays listed without a disk
+				tagged[tag] = list // store the list even if it is empty, so that a tag without a usable disk is still reported
 			}
 		}
 	}
@@ -114,8 +114,8 @@ func addUse(to, s *client.DiskSpace) {
 	to.PromisedBytes += s.PromisedBytes
 }
 
-// disksOf returns a server's disks. One that lists none, because it does not answer or is seen through a
-// limited door, gets a disk of which at most the free space is known.
+// disksOf returns a server's disks. A server may list none, because it does not answer or is seen through a limited
+// door (gateway). It then gets one placeholder disk, of which at most the free space is known.
 func disksOf(s *client.ServerStatus) []client.DiskStatus {
 	if len(s.Disks) > 0 {
 		return s.Disks

@@ -7,8 +7,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 )
 
-// CloneStays reports whether the servers would put such a clone on near, the servers that have the copies of its source.
-// They would not if those are fuller than others.
+// CloneStays reports whether placement would put a clone with these options and this size on near, the servers that
+// hold its source. It would not if those are fuller than others.
 func CloneStays(servers []client.ServerStatus, near []string, w Wish, sizeBytes int64) bool {
 	var list []placement.Server
 	for i := range servers {

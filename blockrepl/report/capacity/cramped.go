@@ -8,8 +8,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// cramped warns about each disk of a server that a single thin volume can fill. `volume create` refuses that, but a
-// heal, a rebuild or a resize may bring it about. An operator who has set an overcommit limit has accepted it.
+// cramped warns about each disk of a server that a single thin volume could fill by growing. `volume create` refuses
+// that, but a heal, a rebuild or a resize may bring it about. A disk with an overcommit limit gets no warning, because
+// the operator has accepted the risk.
 func cramped(s *client.ServerStatus, volumes []client.ClusterVolume) (list []client.DiskWarning) {
 	for _, d := range s.Disks {
 		if d.State == client.DiskFailed || d.SizeBytes <= 0 || d.Overcommit > 0 {

@@ -10,21 +10,23 @@ import (
 )
 
 const (
-	// FullPercent is the use from which a disk gets a warning, and GrowthDays the time within which the last day's
-	// growth must fill it. deploy/grafana/alerts.yaml repeats both.
+	// A disk gets a warning once it is FullPercent full, or if it would fill within GrowthDays at the last day's rate
+	// of growth. deploy/grafana/alerts.yaml repeats both numbers.
 	FullPercent = 85
 	GrowthDays  = 7
-	// PromisedWarn is the multiple of its size above which the promises of a disk without a limit get a warning.
+	// PromisedWarn applies to a disk without an overcommit limit: it gets a warning once its volumes are promised more
+	// than this multiple of its size.
 	PromisedWarn = 2
 
 	mib = 1 << 20
-	// slackMost bounds the free space that Largest leaves out, because journals and logs grow between the status
-	// and the command that relies on it.
+	// slackMost bounds the safety margin that Largest subtracts from the free space. The margin is needed because
+	// journals and logs grow between the status and the command that relies on it.
 	slackMost = 64 * mib
 )
 
-// Balanced returns s with OtherBytes set, so that the kinds of use add up to the used space. Clones, the journal and
-// their images may share blocks, and a file system may compress. The kinds are then cut down, images first.
+// Balanced returns s with OtherBytes set, so that the kinds of use add up to the used space. Their sum may exceed it,
+// because clones, the journal and images may share blocks, and a file system may compress. The figures are then
+// reduced, that of the images first.
 func Balanced(s client.DiskSpace) client.DiskSpace {
 	s.FreeBytes = min(s.FreeBytes, s.SizeBytes)
 	s.OtherBytes = s.UsedBytes()
@@ -45,7 +47,7 @@ func Largest(d *client.DiskStatus) int64 {
 	return max(0, min(free, headroom(d), units.VolumeMax)) / mib * mib
 }
 
-// headroom returns how much more d's overcommit limit allows.
+// headroom returns how many more bytes d's overcommit limit allows to be promised to volumes.
 func headroom(d *client.DiskStatus) int64 {
 	limit := d.Overcommit * float64(d.SizeBytes)
 	if d.Overcommit <= 0 || limit >= math.MaxInt64 {
@@ -93,8 +95,8 @@ func Warnings(s *client.ServerStatus) (list []client.DiskWarning) {
 	return list
 }
 
-// Overpromised returns a sentence if d is promised more than its limit, or than PromisedWarn without one, and
-// otherwise "".
+// Overpromised returns a warning if the volumes on d are promised more space than its overcommit limit allows, or,
+// without a limit, more than PromisedWarn times its size. Otherwise it returns "".
 func Overpromised(server string, d placement.Disk) string {
 	limit := float64(PromisedWarn)
 	above := ""

@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 )
 
-// lossOfLargest simulates the loss of the server that holds the most data, and the healing after it. It returns nil if there is none,
-// or if a server that answers does not list its disks.
+// lossOfLargest simulates the loss of the server that holds the most data, and reports whether its copies would fit on
+// the others. It returns nil if no server holds a copy, or if a server that answers does not list its disks.
 func lossOfLargest(st *client.ClusterStatus) *client.ServerLoss {
 	if slices.ContainsFunc(st.Servers, func(s client.ServerStatus) bool { return s.Runs() && !s.Door && len(s.Disks) == 0 }) {
 		return nil
@@ -114,7 +114,8 @@ func describe(v *client.ClusterVolume) placement.Volume {
 	return p
 }
 
-// heal finds the successor of a lost copy, and charges its disk.
+// heal simulates the replacement of v's copy on the lost server, and subtracts the new copy's space from the chosen
+// disk.
 func heal(servers []placement.Server, v *placement.Volume, lost string, rng *rand.Rand) error {
 	step, err := v.Replace(servers, placement.Leaver{ID: lost, Lost: true, Heal: true}, rng)
 	if err != nil {

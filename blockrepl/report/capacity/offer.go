@@ -18,18 +18,19 @@ type Wish struct {
 	Apart  string
 }
 
-// suits reports whether d may take a copy, whatever its size.
+// suits reports whether the disk d of server s may take a copy of a volume with these placement options, whatever its
+// size.
 func (w *Wish) suits(s *client.ServerStatus, d *client.DiskStatus) bool {
 	lacks := func(tag string) bool { return !slices.Contains(s.Tags, tag) && !slices.Contains(d.Tags, tag) }
 	return !s.Door && !s.Draining && !s.Closed() && s.Unfit == "" && d.State == client.DiskOK && (w.Apart == "" || s.Place[w.Apart] != "") && !slices.ContainsFunc(w.Tags, lacks)
 }
 
-// Suits reports whether a server may take a copy of such a volume, whatever its size.
+// Suits reports whether a server may take a copy of a volume with the placement options w, whatever its size.
 func Suits(s *client.ServerStatus, w Wish) bool {
 	return s.Answers && slices.ContainsFunc(disksOf(s), func(d client.DiskStatus) bool { return w.suits(s, &d) })
 }
 
-// LargestOn returns the size of the largest such volume of which a server would take a copy.
+// LargestOn returns the size of the largest volume with the placement options w of which a server would take a copy.
 func LargestOn(s *client.ServerStatus, w Wish) (bytes int64) {
 	for _, d := range disksOf(s) {
 		if s.Answers && w.suits(s, &d) {
@@ -55,8 +56,8 @@ func OfferOf(servers []client.ServerStatus, w Wish) client.Offer {
 	return o
 }
 
-// largest returns the greatest size for which the placement of `volume create` finds members. list has the
-// candidate for each server.
+// largest returns the greatest volume size for which `volume create` would find enough servers. list holds the same
+// servers in the form that package placement takes.
 func largest(servers []client.ServerStatus, list []placement.Server, w Wish, witnesses int) int64 {
 	most := make([]int64, len(servers))
 	for i := range servers {
@@ -67,7 +68,7 @@ func largest(servers []client.ServerStatus, list []placement.Server, w Wish, wit
 		for i := range list {
 			s := &servers[i]
 			list[i].NoCopy = most[i] < sizes[n]
-			if list[i].Away { // a minority may be absent, and is not asked for space
+			if list[i].Away { // a minority of a new volume's servers may be absent, and their space is not checked
 				list[i].NoCopy = !w.suits(s, &disksOf(s)[0])
 			}
 		}
@@ -97,13 +98,13 @@ func candidate(s *client.ServerStatus) placement.Server {
 	return p
 }
 
-// fixedDraw keeps the figures from changing between two looks at an unchanged cluster.
+// fixedDraw returns a random source with a fixed seed, so that an unchanged cluster always gives the same figures.
 func fixedDraw() *rand.Rand { return rand.New(rand.NewPCG(0, 0)) }
 
 // available returns the bytes that new volumes could hold together.
 func available(servers []client.ServerStatus, w Wish) (total int64) {
 	sharers := countSharers(servers, w.suits)
-	domains := map[string]int64{} // two copies never share one: a server, or a value of the label that keeps them apart
+	domains := map[string]int64{} // free bytes by failure domain: a server, or a value of the label in Apart
 	for i := range servers {
 		s := &servers[i]
 		for _, d := range disksOf(s) {
@@ -112,10 +113,11 @@ func available(servers []client.ServerStatus, w Wish) (total int64) {
 			}
 		}
 	}
-	// Each of the copies-1 largest domains may be too large to fill. The rest must then hold the other copies.
+	// Two copies never share a domain, so the copies-1 largest domains may be impossible to fill. For each number of
+	// largest domains set aside, the remaining ones must hold the remaining copies; the smallest result counts.
 	rising := slices.Sorted(maps.Values(domains))
 	rest := int64(0)
-	copies := min(w.Copies, len(rising)) // the others are absent
+	copies := min(w.Copies, len(rising)) // any further copies would be on absent servers
 	for i, free := range rising {
 		rest += free
 		if held := int64(i + 1 + copies - len(rising)); held == 1 || held > 1 && rest/held < total {

@@ -18,14 +18,14 @@ func Percent(s client.DiskSpace) int {
 	return int(100 * float64(s.UsedBytes()) / float64(max(s.SizeBytes, 1)))
 }
 
-// Times formats a ratio. It rounds up, so that one above a limit never reads as the limit itself.
+// Times formats the ratio part/whole. It rounds up, so that a ratio just above a limit never reads as the limit itself.
 func Times(part, whole int64) string {
 	return strconv.FormatFloat(math.Ceil(100*float64(part)/float64(max(whole, 1)))/100, 'f', -1, 64)
 }
 
 // AtMost formats the size of a volume that can be made. It rounds down, so that `volume create` accepts the text.
 func AtMost(bytes int64) string {
-	if bytes >= 1<<30 { // whole KiB, since a typed size is rounded up to sectors
+	if bytes >= 1<<30 { // round down to whole KiB, because `volume create` rounds a size up to sectors
 		return sizes.Format(bytes>>10<<10, sizes.GiB, sizes.TiB, math.Floor)
 	}
 	return fmt.Sprintf("%d MiB", bytes/mib)
@@ -54,7 +54,7 @@ func LossText(l *client.ServerLoss) string {
 	return fmt.Sprintf("if server %s, the largest, were lost, %d of its %d copies would not fit on the others: %s", l.Server, l.Unplaced, l.Copies, l.Reason)
 }
 
-// UncountedText names what the sums omit, or returns "".
+// UncountedText names the servers and disks that the capacity totals leave out, or returns "".
 func UncountedText(list []client.Uncounted) string {
 	if len(list) == 0 {
 		return ""

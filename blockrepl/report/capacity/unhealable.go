@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 )
 
-// Unhealable returns the volumes whose tags or apart would keep a lost copy from being replaced, by reason. They look
-// healthy until a server fails.
+// Unhealable returns the volumes whose placement options, tags or apart, leave no server to replace a lost copy,
+// grouped by reason. Such volumes look healthy until a server fails.
 func Unhealable(st *client.ClusterStatus) (list []client.Unhealable) {
 	servers, tags := labelled(st.Servers)
 	for i := range st.ClusterVolumes {
@@ -32,8 +32,8 @@ func Unhealable(st *client.ClusterStatus) (list []client.Unhealable) {
 	return list
 }
 
-// labelled returns the servers with only their places and tags, and all tags. A server that does not list its disks
-// may have any of those.
+// labelled returns the servers with only their places and tags, and the list of all tags in the cluster. A server that
+// does not list its disks is assumed to have any of those tags.
 func labelled(all []client.ServerStatus) (servers []placement.Server, tags []string) {
 	for i := range all {
 		if all[i].Door {
@@ -99,7 +99,7 @@ func inUse(tags []string) string {
 	return " (in use: " + strings.Join(tags, ", ") + ")"
 }
 
-// UnhealableText words an entry of Unhealable.
+// UnhealableText returns the warning for one entry of the result of Unhealable.
 func UnhealableText(u *client.Unhealable) string {
 	const shown = 3
 	return "a lost copy of " + units.Some(u.Volumes, shown) + " may not be replaceable: " + u.Reason

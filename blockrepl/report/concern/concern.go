@@ -18,12 +18,13 @@ const (
 	LateArchive
 	Superseded
 	LateStandby
-	MissingStandby // or one that does not have its source's name
+	MissingStandby // a followed volume has no standby, or none under its name
 	ExpiredCertificate
 	DueCertificate
 )
 
-// words has the part of a summary for each kind. Volumes that are not healthy have none, because a summary counts them.
+// words holds the phrase that Summary prints for each kind. Unhealthy and split-brain volumes have none, because the
+// summary line already counts them.
 var words = map[Kind]string{
 	LateArchive:        "the archive is late",
 	Superseded:         "another cluster has taken over",

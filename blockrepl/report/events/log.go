@@ -22,16 +22,18 @@ import (
 const (
 	// keptMax bounds the encoded size of the events in memory; the oldest are dropped. The files hold more.
 	keptMax = 1 << 20
-	// notesMax bounds the notes in memory; the oldest are dropped. Notes and events never evict each other.
+	// notesMax bounds the notes (log lines of volumes) in memory; the oldest are dropped. Notes and events never evict
+	// each other.
 	notesMax = 1024
 	// argMax bounds an event's text and each argument, in bytes; the rest is truncated.
 	argMax = 512
 	// topicsMax bounds the topics that are rate-limited separately. Each volume has a few.
 	topicsMax = 1 << 14
-	// gather is the delay that batches writes; again is the delay after a failed write.
+	// gather is how long new events are collected before they are written to the file. again is the pause after a
+	// failed write.
 	gather = 200 * time.Millisecond
 	again  = 10 * time.Second
-	// dueEvery is the interval of checks for suppressed events that are due.
+	// dueEvery is how often the log checks whether an event that the rate limit held back may be added now.
 	dueEvery = 10 * time.Second
 	// closeWait bounds how long a stop waits for the file.
 	closeWait = time.Second
@@ -53,7 +55,7 @@ type Options struct {
 // ends with Close.
 type Log struct {
 	o     Options
-	file  *datadir.EventFile // owned by the goroutine
+	file  *datadir.EventFile // used only by the goroutine that writes the file
 	limit loglimit.Lines
 	wake  chan struct{} // capacity 1
 	quit  chan struct{}
@@ -62,17 +64,17 @@ type Log struct {
 
 	mu      sync.Mutex // never held during I/O
 	kept    []*entry   // oldest first. Invariant: the IDs of the events ascend
-	bytes   int        // of the events' lines
+	bytes   int        // the total length of the kept events' encoded lines
 	notes   int        // how many entries are notes
 	last    int64      // the newest ID
-	opened  int64      // the newest ID at the start
+	opened  int64      // the ID of the newest event that Open found in the file
 	written int64      // the newest ID in the file
 }
 
 // entry is an event or a note.
 type entry struct {
 	client.StateChange
-	line []byte // nil: a note, or too long for the file
+	line []byte // the event as JSON; nil for a note, or for an event that is too long for the file
 }
 
 func (e *entry) isNote() bool  { return e.ID == 0 }
@@ -150,7 +152,8 @@ func topic(e *client.StateChange) string {
 	if topic, _, ok := strings.Cut(e.Fact, "="); ok {
 		return topic
 	}
-	return e.Volume + " " + string(e.Kind) + " " + e.Args["bookmark"] // the end of each snapshot is an event
+	// Include the snapshot's name, so that events about different snapshots are limited separately.
+	return e.Volume + " " + string(e.Kind) + " " + e.Args["bookmark"]
 }
 
 func (l *Log) add(e client.StateChange) {
@@ -202,7 +205,7 @@ func (l *Log) evict(match func(*entry) bool) *entry {
 	i := slices.IndexFunc(l.kept, match)
 	e := l.kept[i]
 	copy(l.kept[1:], l.kept[:i])
-	// the slot is freed when the slice grows
+	// Clear the first slot, because its memory is released only when append reallocates the slice.
 	l.kept[0] = nil
 	l.kept = l.kept[1:]
 	return e
@@ -229,7 +232,7 @@ func (l *Log) Read(q *client.EventQuery) (list []client.StateChange, last int64)
 	if after > 0 {
 		since = time.Time{}
 	}
-	if after > l.last { // the log was truncated or lost
+	if after > l.last { // the caller's position is ahead of the log, which was truncated or lost; resume at this start
 		after = l.opened
 	}
 	list = []client.StateChange{}
@@ -269,7 +272,7 @@ func (l *Log) run() {
 			}
 			failed = pending
 		case <-l.quit:
-			_ = l.write() // already logged, or too late to matter
+			_ = l.write() // an error was logged before, or comes too late to matter
 			_ = l.file.Close()
 			return
 		}

@@ -8,11 +8,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 )
 
-// noted describes how a note is logged.
+// noted describes the event that a note (a log line of the state machine) produces.
 type noted struct {
-	kind client.EventKind // "": a detail, for which there is no kind
-	// text is the message, with the note's arguments in braces. If it is empty, the note creates no event,
-	// although the roster change may.
+	kind client.EventKind // "" for a minor note that belongs to no kind of event
+	// text is the event's message, with the note's arguments in braces. If it is empty, the note creates no event,
+	// although a change of the roster (membership) that goes with it may.
 	text string
 }
 
@@ -66,7 +66,7 @@ var notes = map[string]noted{
 	replica.NoteActivated:    {client.EventActivated, "the volume is activated, with number {number} of {source}, written at {time}"},
 	replica.NoteSuperseded:   {client.EventSuperseded, "cluster {cluster} has activated a standby of the volume, which takes no new writers"},
 
-	// Details.
+	// These notes are only details, and create no event.
 	replica.NotePeerIs:        {},
 	replica.NoteThawed:        {},
 	replica.NotePeerLeaves:    {},

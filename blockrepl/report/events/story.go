@@ -18,11 +18,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume's loop, with the notes and rosters of its state machine. Does: derives events from
-// them. Goes to: Log.
+// Comes from: the volume's loop, with the notes and rosters (memberships) of its state machine. Does: derives events
+// from them. Goes to: Log.
 //
-// A master reports a roster, with the reason for the change, once it is in force. Other servers report it
-// when they store it. Each compares it with the last one that it reported, and may have skipped some.
+// A master reports a roster, with the reason for the change, once it is in force. Other servers report a roster when
+// they store it. Each server compares the roster with the last one that it reported, and may have skipped some in
+// between.
 
 // Story derives the events of one volume on one server. It does no I/O, and only the volume's loop uses it.
 type Story struct {
@@ -39,7 +40,8 @@ func NewStory(self record.ServerID, saved *wire.State) *Story {
 	return &Story{self: self, reported: *saved, lost: map[string]string{}}
 }
 
-// Noted returns the event for a note, if there is one. say words the note's reasons.
+// Noted returns the event that a note of the state machine causes, if any. It also remembers the note's reason for a
+// later event about the roster. say turns reasons into words.
 func (s *Story) Noted(n *replica.Note, say explain.Speaker) (e client.StateChange, ok bool) {
 	args := argsOf(&replica.Note{Args: say.Args(n.Args)})
 	switch n.Text {
@@ -51,7 +53,7 @@ func (s *Story) Noted(n *replica.Note, say explain.Speaker) (e client.StateChang
 	case replica.NoteTakenOver:
 		s.planned = args["reason"]
 	case replica.NoteTakesOver:
-		s.takeover = say.Reasons(firstReason(n)) // what became of the master; the count of votes follows it
+		s.takeover = say.Reasons(firstReason(n)) // the first reason says what happened to the master; the others count the votes
 	case replica.NoteWithout, replica.NoteOnContinue:
 		for id := range strings.FieldsSeq(args["server"]) {
 			s.lost[id] = args["reason"]
@@ -63,7 +65,7 @@ func (s *Story) Noted(n *replica.Note, say explain.Speaker) (e client.StateChang
 	}
 	e = client.StateChange{Kind: about.kind, Text: expand(about.text, args), Warn: n.Warn, Args: args}
 	switch about.kind {
-	case client.EventSplit: // reported by every server of a side
+	case client.EventSplit: // every server on a side reports this, so a shared Fact lets clients drop duplicates
 		e.Fact = s.fact("split", "yes")
 	case client.EventSplitOver:
 		e.Fact = s.fact("split", "no")
@@ -83,10 +85,11 @@ func firstReason(n *replica.Note) []health.Reason {
 	return nil
 }
 
-// Leads returns the events for a state that this master has put in force.
+// Leads returns the events for the changes in a roster that this server, as the master, has put in force.
 func (s *Story) Leads(st *wire.State) []client.StateChange { return s.changes(st, true, false) }
 
-// Heard returns the events for a state that this server has stored. It leaves a master's own state to Leads.
+// Heard returns the events for the changes in a roster that this server has stored. It returns nil if this server is
+// the master, because Leads then reports them.
 func (s *Story) Heard(h *saved.Hard) []client.StateChange {
 	if h.State.Master() == s.self {
 		return nil
@@ -94,7 +97,8 @@ func (s *Story) Heard(h *saved.Hard) []client.StateChange {
 	return s.changes(&h.State, len(h.Epochs) == 1 && h.Epochs[0].First.Seq == 1, true)
 }
 
-// changes compares st with the last reported state. young means that the volume may have just been created.
+// changes returns an event for each difference between st and the last reported state. young means that the volume may
+// have just been created. heard means that st was decided by another server.
 func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateChange) {
 	old := &s.reported
 	if st.IsZero() || st.Compare(&old.Roster) == 0 {
@@ -243,7 +247,7 @@ func joined(m *roster.Member) string {
 	}[m.Role]
 }
 
-// orderOf returns a string that sorts in roster order.
+// orderOf returns a string by which rosters sort from oldest to newest.
 func orderOf(r *roster.Roster) string {
 	return fmt.Sprintf("%012d %s %06d", r.Epoch.Counter, r.Epoch.Server, r.Number)
 }

@@ -42,7 +42,8 @@ func (n *Net) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	l := n.listeners[addr]
 	n.mu.Unlock()
 	if l == nil {
-		return nil, &net.OpError{Op: "dial", Net: "memory", Err: fmt.Errorf("nobody listens at %s", addr)} // as of TCP
+		// The same error type as a TCP dial returns.
+		return nil, &net.OpError{Op: "dial", Net: "memory", Err: fmt.Errorf("nobody listens at %s", addr)}
 	}
 	ours, theirs := net.Pipe()
 	select {
