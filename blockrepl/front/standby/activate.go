@@ -45,15 +45,15 @@ type activated struct {
 }
 
 const (
-	// restTries bounds the failed attempts to apply the rest of a reachable archive before an activation.
-	restTries = 3
+	// finalCatchUpTries bounds the failed attempts to apply the rest of a reachable archive before an activation.
+	finalCatchUpTries = 3
 	// announcedWait is how long an activation waits for records that only a heartbeat of the source has announced. It
 	// is short, because after a disaster they never reach the archive. storedWait is the wait for records that the
 	// manifest shows to be stored.
 	announcedWait = 5 * time.Second
 	storedWait    = time.Minute
-	// lookAgain is the pause between two attempts while an activation waits for records or for a master.
-	lookAgain = 500 * time.Millisecond
+	// activationRetry is the pause between two attempts while an activation waits for records or for a master.
+	activationRetry = 500 * time.Millisecond
 	// activationPoll is the pause between two checks whether an activation's rollback has ended.
 	activationPoll = 100 * time.Millisecond
 )
@@ -69,7 +69,7 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 	q := request.ActivateRequest
 	f := s.followerOf(v)
 	if !q.DryRun {
-		release, err := f.seize(ctx)
+		release, err := f.lockForCommand(ctx)
 		if err != nil {
 			return r, err
 		}
@@ -99,7 +99,7 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 	var answered *session
 	incomplete := ""
 	if state.Phase == writers.Following && (!q.All || !state.Source.Removed) {
-		answered, incomplete = s.takeRest(ctx, v, f, &q)
+		answered, incomplete = s.finalCatchUp(ctx, v, f, &q)
 		state = v.Standby()
 	}
 	if q.All && state.Phase == writers.Following && state.Source.Removed {
@@ -130,9 +130,9 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, request act
 	return r, nil
 }
 
-// takeRest applies the records that the archive still has for a standby. It returns the last session, already closed,
+// finalCatchUp applies the records that the archive still has for a standby. It returns the last session, already closed,
 // or nil if it could not read the archive. incomplete says why the standby may lack writes of its source, or is "".
-func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q *client.ActivateRequest) (answered *session, incomplete string) {
+func (s *Service) finalCatchUp(ctx context.Context, v *volume.Volume, f *follower, q *client.ActivateRequest) (answered *session, incomplete string) {
 	if q.IgnoreArchive {
 		return nil, "the archive was not read"
 	}
@@ -159,9 +159,9 @@ func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q
 		again := time.Since(began) < x.patience()
 		if err != nil && !errors.Is(err, errGap) && !errors.Is(err, errRollsBack) {
 			failures++
-			again = again || failures < restTries
+			again = again || failures < finalCatchUpTries
 		}
-		if !again || !clock.Sleep(ctx, lookAgain) {
+		if !again || !clock.Sleep(ctx, activationRetry) {
 			break
 		}
 	}

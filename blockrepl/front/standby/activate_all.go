@@ -127,9 +127,9 @@ func (a *activating) selects(word string, l *local) bool {
 	return matches([]string{word}, l.Name) || misnamed && matches([]string{word}, w.Name) || isIDOf(word, l)
 }
 
-// insists reports whether the operator has picked exactly this standby, by its UUID or by a name that no archived
+// selectsExactly reports whether the operator has picked exactly this standby, by its UUID or by a name that no archived
 // volume is waiting for. The standby is then activated even if its source has a different name.
-func (a *activating) insists(l *local) bool {
+func (a *activating) selectsExactly(l *local) bool {
 	return slices.ContainsFunc(a.q.Volumes, func(word string) bool { return isIDOf(word, l) || word == l.Name && !a.isClaimed(word) })
 }
 
@@ -180,7 +180,7 @@ func (a *activating) activateSelected(ctx context.Context) {
 			}
 			patient := time.Now().Before(ends[l.ID]) && ctx.Err() == nil
 			switch {
-			case tried && (!isOpen(x) || !patient), a.isHeldBack(&l):
+			case tried && (!isOutcomeUnknown(x) || !patient), a.isHeldBack(&l):
 			case patient && l.Master.IsZero():
 				waits = true
 			default:
@@ -190,34 +190,34 @@ func (a *activating) activateSelected(ctx context.Context) {
 		results := make([]activated, len(due))
 		each(len(due), commandsMax, func(i int) { results[i] = a.activate(ctx, &due[i]) })
 		for i, l := range due {
-			if _, tried := a.results[l.ID]; !tried && isOpen(results[i]) { // restart the deadline, because the attempt may have taken hours
+			if _, tried := a.results[l.ID]; !tried && isOutcomeUnknown(results[i]) { // restart the deadline, because the attempt may have taken hours
 				ends[l.ID] = time.Now().Add(masterWait)
 			}
 			a.results[l.ID] = results[i]
-			waits = waits || isOpen(results[i])
+			waits = waits || isOutcomeUnknown(results[i])
 		}
-		if !waits || !clock.Sleep(ctx, lookAgain) && len(due) > 0 {
+		if !waits || !clock.Sleep(ctx, activationRetry) && len(due) > 0 {
 			return
 		}
 	}
 }
 
-// isOpen reports whether the outcome of a failed activation is unknown: the volume may be active, or may become active
+// isOutcomeUnknown reports whether the outcome of a failed activation is unknown: the volume may be active, or may become active
 // by itself.
-func isOpen(x activated) bool { return x.Outcome == client.OutcomeUnknown }
+func isOutcomeUnknown(x activated) bool { return x.Outcome == client.OutcomeUnknown }
 
 // isHeldBack reports whether a standby must not be activated, because it has the wrong name and clients would mistake
 // it for another volume.
 func (a *activating) isHeldBack(l *local) bool {
 	_, misnamed := a.wishOf(l)
-	return l.Standby != nil && l.Standby.Phase == writers.Following && (misnamed || a.isClaimed(l.Name)) && !a.insists(l)
+	return l.Standby != nil && l.Standby.Phase == writers.Following && (misnamed || a.isClaimed(l.Name)) && !a.selectsExactly(l)
 }
 
 // activate asks the master of l once to activate it, and turns the answer into an entry of the report.
 func (a *activating) activate(ctx context.Context, l *local) activated {
 	about := client.Activation{Volume: l.Name, UUID: l.ID.String()}
 	following := l.Standby != nil && l.Standby.Phase == writers.Following
-	if following && slices.Contains(a.found.Spare, l.ID) && !a.insists(l) {
+	if following && slices.Contains(a.found.Spare, l.ID) && !a.selectsExactly(l) {
 		about.Skipped = whySpare
 		return activated{Activation: about}
 	}

@@ -53,7 +53,7 @@ type pass struct {
 	yields  bool                       // the pass creates no standby while an activation waits
 	renamed map[record.VolumeID]string // by standby, the new name of its source; see wishesAsFound
 
-	// The fields below hold the cluster's volumes and the plan for them. The method look fills them.
+	// The fields below hold the cluster's volumes and the plan for them. The method refresh fills them.
 	here     *site
 	pairings []pairing
 	naming   naming
@@ -66,13 +66,13 @@ type pass struct {
 // entry for each archived volume that it has dealt with. The caller holds discovery.lock.
 func (p *pass) run(ctx context.Context) (report []client.FollowedVolume, found directory.Findings) {
 	p.why = map[record.VolumeID]string{}
-	p.look(ctx)
+	p.refresh(ctx)
 	p.settleNames(ctx)
 	if p.catalog != nil && p.creates {
 		var changed bool
 		report, changed = p.provide(ctx)
 		if changed && !p.dryRun {
-			p.look(ctx)
+			p.refresh(ctx)
 			p.settleNames(ctx)
 			p.updateNames(report)
 		}
@@ -80,8 +80,8 @@ func (p *pass) run(ctx context.Context) (report []client.FollowedVolume, found d
 	return report, p.storeFindings(ctx)
 }
 
-// look polls the servers for their volumes, and recomputes which standby follows which source under which name.
-func (p *pass) look(ctx context.Context) {
+// refresh polls the servers for their volumes, and recomputes which standby follows which source under which name.
+func (p *pass) refresh(ctx context.Context) {
 	locals := p.pollVolumes(ctx) // poll first, so that the metadata also lists every volume that the poll has missed
 	p.here = newSite(p.server.Directory().Metadata(), locals)
 	p.layout = newLayout(p.here)
@@ -126,7 +126,7 @@ func (p *pass) settleNames(ctx context.Context) {
 			p.why[r.volume] = cmp.Or(p.why[r.volume], fmt.Sprintf("the rename of %s to %s has failed: %v", r.from, r.to, err))
 		}
 	}
-	p.look(ctx)
+	p.refresh(ctx)
 }
 
 // updateNames replaces the volume names in a report by the names that the standbys have now.

@@ -38,7 +38,7 @@ type unused struct {
 
 func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertRequest) (snapshot string, err error) {
 	if !q.DryRun {
-		release, err := s.followerOf(v).seize(ctx)
+		release, err := s.followerOf(v).lockForCommand(ctx)
 		if err != nil {
 			return "", err
 		}

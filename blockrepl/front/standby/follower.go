@@ -48,11 +48,11 @@ type follower struct {
 	mu        sync.Mutex         // guards the fields below
 	interrupt context.CancelFunc // ends the running round; nil if there is none
 	commands  int                // how many commands wait for lock or hold it
-	heard
+	sourceProgress
 }
 
-// heard is what a follower has learned from the archive about its source's progress.
-type heard struct {
+// sourceProgress is what a follower has learned from the archive about its source's progress.
+type sourceProgress struct {
 	source           record.VolumeID
 	archive, cluster string
 	began            time.Time  // when this server began to follow the source
@@ -77,14 +77,14 @@ func (s *Service) followerOf(v *volume.Volume) *follower {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if state := v.Standby(); state.IsStandby() && f.source != state.Source.Volume {
-		f.heard = heard{source: state.Source.Volume, began: s.server.Wall()}
+		f.sourceProgress = sourceProgress{source: state.Source.Volume, began: s.server.Wall()}
 	}
 	return f
 }
 
-// seize locks the standby for a command. It cancels the running round of catching up, and no new round starts until
+// lockForCommand locks the standby for a command. It cancels the running round of catching up, and no new round starts until
 // release is called.
-func (f *follower) seize(ctx context.Context) (release func(), err error) {
+func (f *follower) lockForCommand(ctx context.Context) (release func(), err error) {
 	count := func(n int) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -115,7 +115,7 @@ func (s *Service) dueFollowers() (list []jobs.Due) {
 			s.followers.Delete(id)
 		} else if f := f.(*follower); !v.State().Leads || !v.Standby().IsStandby() {
 			f.mu.Lock()
-			f.heard = heard{}
+			f.sourceProgress = sourceProgress{}
 			f.mu.Unlock()
 		}
 		return true
@@ -236,13 +236,13 @@ func (f *follower) hear(state *writers.Standby, number record.Seq, at time.Time)
 }
 
 // has reports whether the standby holds every record that the source has reported so far.
-func (h *heard) has(state *writers.Standby) bool {
+func (h *sourceProgress) has(state *writers.Standby) bool {
 	return state.Has.Volume == h.source && (state.Has.Seq >= h.number || state.Has.Sum == 0 && h.unwritten)
 }
 
 // measure fills in the lag, the source's silence and the last failure in st. It returns why the standby counts as late,
 // or "".
-func (h *heard) measure(st *client.StandbyStatus, state *writers.Standby, now time.Time) (late string) {
+func (h *sourceProgress) measure(st *client.StandbyStatus, state *writers.Standby, now time.Time) (late string) {
 	st.Measured = true
 	st.Archive = h.archive
 	st.SourceCluster = h.cluster
@@ -292,7 +292,7 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 	if by := state.Successor; by != nil {
 		st = &client.StandbyStatus{State: client.StandbySuperseded, SourceUUID: by.Volume.String(), SourceCluster: by.Cluster, Time: timeOf(by.Activated), Late: true}
 		return st, []string{fmt.Sprintf("cluster %s activated a standby of this volume at %s, so it takes no new writers", by.Cluster, client.FormatTime(st.Time))},
-			fmt.Sprintf("stop its clients, and follow the archive of cluster %s: %s; or, to give up what was written there: blockrepl backup activate %s --accept-loss", by.Cluster, s.wayBackCommand(), v.Name())
+			fmt.Sprintf("stop its clients, and follow the archive of cluster %s: %s; or, to give up what was written there: blockrepl backup activate %s --accept-loss", by.Cluster, s.followOwnArchiveCommand(), v.Name())
 	}
 	st = &client.StandbyStatus{State: client.StandbyFollowing, SourceUUID: state.Source.Volume.String(), Removed: state.Source.Removed}
 	if state.Has.Volume != v.UUID() {

@@ -37,8 +37,8 @@ const (
 	visitAgain = 24 * time.Hour
 )
 
-// outlast returns how long the standby keeps its copy of a snapshot that the source keeps for left. 0 stays 0.
-func outlast(left time.Duration) time.Duration {
+// retentionOfCopy returns how long the standby keeps its copy of a snapshot that the source keeps for left. 0 stays 0.
+func retentionOfCopy(left time.Duration) time.Duration {
 	if left == 0 {
 		return 0
 	}
@@ -196,7 +196,7 @@ func (x *session) visit(ctx context.Context, s archive.Snapshot) error {
 	if err == nil && plan.Base.From.Seq == s.Number { // the base is exactly at the snapshot, so no replayed record will take it
 		b := writers.Snapshot{Name: s.Name, Hold: s.Held, Source: s.Number, Taken: s.Time.UnixNano()}
 		if !s.Expires.IsZero() {
-			b.Keep = outlast(max(1, s.Expires.Sub(x.server.Wall())))
+			b.Keep = retentionOfCopy(max(1, s.Expires.Sub(x.server.Wall())))
 		}
 		err = x.take(ctx, b)
 	}

@@ -103,7 +103,7 @@ func (s *Service) setPolicy(ctx context.Context, q client.FollowRequest) (r clie
 		s.discovery.catalogs.keep(policy.ID, c)
 	}
 	first := &pass{Service: s, policy: &policy, catalog: c, command: &q, dryRun: q.DryRun, creates: true, yields: true}
-	first.look(ctx)
+	first.refresh(ctx)
 	if r.Warnings, err = s.leaveOldAddresses(ctx, first); err != nil {
 		return r, fmt.Errorf("%w: %s is followed, but so is its old address: %w; repeat the command", replica.ErrIncomplete, p.store, err)
 	}
@@ -174,9 +174,9 @@ func followCommand(policy *directory.Follow) string {
 	return strings.Join(words, " ")
 }
 
-// wayBackCommand returns the command line that makes this cluster follow its own archive, where it has found the
+// followOwnArchiveCommand returns the command line that makes this cluster follow its own archive, where it has found the
 // successors of its superseded volumes.
-func (s *Service) wayBackCommand() string {
+func (s *Service) followOwnArchiveCommand() string {
 	own, _, err := s.server.OpenArchive(client.ArchivePlace{})
 	if err != nil { // the archive was removed from the configuration since
 		return "blockrepl backup follow URL"

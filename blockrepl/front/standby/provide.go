@@ -23,7 +23,7 @@ import (
 // servers.
 const creationsMax = 2
 
-var errHurried = errors.New("the standby is created after the running activation has finished")
+var errActivationWaits = errors.New("the standby is created after the running activation has finished")
 
 // provide creates or converts a standby for each archived volume that needs one. changed is true if it may have changed
 // the cluster's volumes.
@@ -83,7 +83,7 @@ func (p *pass) carryOut(ctx context.Context, x *pairing, r *client.FollowedVolum
 		}
 	}
 	if p.yields && p.discovery.activations.Load() > 0 {
-		return errHurried
+		return errActivationWaits
 	}
 	// In a real run a standby would give up the name first, so plan with a free name.
 	if p.dryRun && len(p.here.metadata.Holders(r.Volume)) > 0 {

@@ -109,7 +109,7 @@ func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
 		}
 		b.after.SetFilling(fill)
 		if taken != nil && !taken.Remove && !taken.Done && isFollowed(taken.Name) && b.after.From == b.after.Upto && !fill.Spoils(r.Seq) {
-			b.snapshot = &writers.Snapshot{Name: taken.Name, Keep: outlast(taken.Keep), Hold: taken.Hold, Source: r.Seq, Taken: cmp.Or(taken.Taken, r.Time)}
+			b.snapshot = &writers.Snapshot{Name: taken.Name, Keep: retentionOfCopy(taken.Keep), Hold: taken.Hold, Source: r.Seq, Taken: cmp.Or(taken.Taken, r.Time)}
 			return b, nil
 		}
 	}

@@ -106,16 +106,16 @@ func (x *session) close() {
 	}
 }
 
-// grown adds Size and Resize to a populate.Content, so that an archive.Patcher can grow the standby.
-type grown struct {
+// resizableContent adds Size and Resize to a populate.Content, so that an archive.Patcher can grow the standby.
+type resizableContent struct {
 	*populate.Content
 	v    *volume.Volume
 	grow func(size int64) error
 }
 
-func (g grown) Size() int64 { return g.v.State().Size }
+func (g resizableContent) Size() int64 { return g.v.State().Size }
 
-func (g grown) Resize(size int64) error { return g.grow(size) }
+func (g resizableContent) Resize(size int64) error { return g.grow(size) }
 
 // attach connects this session as the standby's only writer, which stops earlier sessions from writing.
 func (x *session) attach(ctx context.Context) (err error) {
@@ -127,7 +127,7 @@ func (x *session) attach(ctx context.Context) (err error) {
 	}
 	x.content = populate.NewContent(ctx, x.conn)
 	x.patcher.ChangesSince = x.changesSince
-	x.patcher.To = grown{x.content, x.v, func(size int64) error {
+	x.patcher.To = resizableContent{x.content, x.v, func(size int64) error {
 		if _, err := x.resize(ctx, x.v, client.ResizeRequest{SizeBytes: size, NoMajority: true, IgnoreSpace: true}); err != nil {
 			return fmt.Errorf("grow to %d bytes: %w", size, err)
 		}

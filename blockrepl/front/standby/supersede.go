@@ -135,7 +135,7 @@ func (s *Service) supersede(ctx context.Context, v *volume.Volume, by *writers.S
 	// under it.
 	wait, cancel := context.WithTimeout(ctx, answerWait/5)
 	defer cancel()
-	release, err := s.followerOf(v).seize(wait)
+	release, err := s.followerOf(v).lockForCommand(wait)
 	if err != nil {
 		s.successors.job.WakeIn(answerWait / 5)
 		return ctx.Err()

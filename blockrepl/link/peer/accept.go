@@ -78,11 +78,11 @@ func (h *handshakes) leave(conn net.Conn) {
 }
 
 // refused logs why an incoming link was not accepted. Port scans are frequent, so unknown callers are logged at debug
-// level. The failure of a known peer is recorded for the status by server.troubled.
+// level. The failure of a known peer is recorded for the status by server.noteFailure.
 func (ls *Links) refused(addr string, err error) {
 	if r, ok := errors.AsType[*wire.RefusedError](err); ok {
 		if p := ls.others()[r.Peer]; p != nil {
-			p.troubled(ls, err)
+			p.noteFailure(ls, err)
 			return
 		}
 	}

@@ -62,9 +62,9 @@ func (ls *Links) announce(p *server) {
 	var r *wire.RefusedError
 	switch {
 	case errors.As(err, &r) && r.Cause == wire.CauseSameID:
-		p.troubled(ls, err) // report it here, because the peer dials only the other server that has this id
+		p.noteFailure(ls, err) // report it here, because the peer dials only the other server that has this id
 	case isAlert(err), isDistrusted(err):
-		p.troubled(ls, err) // report it here, because only this handshake shows which certificate is refused
+		p.noteFailure(ls, err) // report it here, because only this handshake shows which certificate is refused
 	case err != nil:
 		ls.cfg.Logger.Debug("another server was not reached; retrying", "peer", p.id.String(), "err", err)
 	}
@@ -83,7 +83,7 @@ func (ls *Links) keepLinked(p *server) {
 				return
 			}
 		} else if err := ls.dial(p); err != nil {
-			p.troubled(ls, err)
+			p.noteFailure(ls, err)
 			if errors.Is(err, syscall.ECONNREFUSED) { // the peer is stopped, so back off longer; it dials this server when it starts
 				most *= time.Duration(1 + len(ls.others())/backoffServers)
 			}

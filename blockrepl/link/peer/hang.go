@@ -20,9 +20,9 @@ func (ls *Links) AnnounceHang(d time.Duration) {
 	}
 }
 
-// hangNews returns a message that says how long this server's journal has hung, or nil if the peer already knows or
-// cannot understand it. Only the link's watchdog calls hangNews, and it must then send the message.
-func (l *Link) hangNews() *wire.Hung {
+// hangMessage returns a message that says how long this server's journal has hung, or nil if the peer already knows or
+// cannot understand it. Only the link's watchdog calls hangMessage, and it must then send the message.
+func (l *Link) hangMessage() *wire.Hung {
 	d := l.links.hangsFor.Load()
 	if d == l.toldHang || !l.Can(wire.CanHearOfHang) {
 		return nil

@@ -50,9 +50,9 @@ func (p *heartbeatMonitor) beat(period, timeout time.Duration) (dead string, gap
 	return "", gap
 }
 
-// patience lengthens the silence timeout of a peer whose links have recently had gaps in their traffic. The caller
+// silenceTimeout lengthens the silence timeout of a peer whose links have recently had gaps in their traffic. The caller
 // passes the time in.
-type patience struct {
+type silenceTimeout struct {
 	earned time.Duration
 	until  time.Duration // when the lengthened timeout expires
 	alarms int           // how often the peer was wrongly reported silent, each time within alarmsForgotten of the one before
@@ -60,7 +60,7 @@ type patience struct {
 }
 
 // limit returns after how long the peer counts as silent, given the period of its heartbeats.
-func (p *patience) limit(now, every, least time.Duration) time.Duration {
+func (p *silenceTimeout) limit(now, every, least time.Duration) time.Duration {
 	if now < p.until {
 		least = max(least, p.earned)
 	}
@@ -70,7 +70,7 @@ func (p *patience) limit(now, every, least time.Duration) time.Duration {
 // learn lengthens the peer's silence timeout for a while, after a gap in its traffic has ended. reported says that the
 // gap was reported as silence, which makes the change last longer. A gap of timeout or more was a real failure, and
 // changes nothing.
-func (p *patience) learn(now, gap, every, timeout time.Duration, reported bool) {
+func (p *silenceTimeout) learn(now, gap, every, timeout time.Duration, reported bool) {
 	earned := min(2*gap+every, timeout)
 	if gap >= timeout || earned <= silentBeats*every {
 		return

@@ -25,7 +25,7 @@ func TestPatienceFollowsTheGapsOfALink(t *testing.T) {
 		"never beyond the timeout":   {[]gap{{0, 12 * every, true}}, time.Second, timeout},
 		"a real failure":             {[]gap{{0, timeout, true}}, time.Second, least},
 	} {
-		var p patience
+		var p silenceTimeout
 		for _, g := range c.gaps {
 			p.learn(g.at, g.length, every, timeout, g.reported)
 		}

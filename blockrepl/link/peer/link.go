@@ -205,13 +205,13 @@ func (l *Link) dispatch(f wire.Frame) {
 		l.admit(v)
 		v.Receive(l, f.Message)
 	} else if sendsStatus {
-		l.lacks(f.Tag, g)
+		l.replyMissingVolume(f.Tag, g)
 	} // otherwise drop the frame: it is a keep-alive, or is for a volume that this server lacks
 }
 
-// lacks replies to a peer that expects a volume which this server does not have. Without a reply, the peer
+// replyMissingVolume replies to a peer that expects a volume which this server does not have. Without a reply, the peer
 // would consider this server silent.
-func (l *Link) lacks(tag uint64, g *wire.StatusMessage) {
+func (l *Link) replyMissingVolume(tag uint64, g *wire.StatusMessage) {
 	members := g.State.MemberIDs()
 	if g.UUID.IsZero() { // a peer that has never had the volume sends its configured servers instead of members
 		members = g.Servers

@@ -27,8 +27,8 @@ type server struct {
 	lasted  atomic.Int64 // how long its previous link was up, as a time.Duration; 0: there was none
 	stalled atomic.Bool  // the last handshake that this server started timed out
 
-	tunnels  atomic.Int32 // the number of open tunnels to and from the peer
-	patience patience     // owned by the watchdog of the current link
+	tunnels        atomic.Int32   // the number of open tunnels to and from the peer
+	silenceTimeout silenceTimeout // owned by the watchdog of the current link
 
 	installing sync.Mutex // serializes replacing the link
 

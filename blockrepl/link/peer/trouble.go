@@ -178,8 +178,8 @@ func (p *server) status(now replica.Time) (trouble string, total uint64) {
 	return trouble, p.flaps.total
 }
 
-// troubled records why there is no link, and logs it at a limited rate.
-func (p *server) troubled(ls *Links, err error) {
+// noteFailure records why there is no link, and logs it at a limited rate.
+func (p *server) noteFailure(ls *Links, err error) {
 	if ls.ctx.Err() != nil {
 		return
 	}

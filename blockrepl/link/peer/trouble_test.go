@@ -53,8 +53,8 @@ func TestAlternatingProblemsAreReportedOnceAMinute(t *testing.T) {
 	p := newServer(record.ServerID{}, nil)
 	for range 600 { // two minutes
 		now = now.Add(200 * time.Millisecond)
-		p.troubled(ls, errors.New("a handshake that ends"))
-		p.troubled(ls, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED})
+		p.noteFailure(ls, errors.New("a handshake that ends"))
+		p.noteFailure(ls, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED})
 	}
 	if n := strings.Count(log.String(), "\n"); n < 2 || n > 6 {
 		t.Errorf("%d lines, want two a minute:\n%s", n, log.String())
@@ -69,11 +69,11 @@ func TestPersistentProblemIsLoggedLast(t *testing.T) {
 	ls := &Links{ctx: t.Context(), cfg: Config{Logger: slog.New(slog.NewTextHandler(&log, nil)), Clock: func() replica.Time { return now }}}
 	p := newServer(mustID("b"), nil)
 	dial := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
-	p.troubled(ls, dial)
-	p.troubled(ls, errors.New("a handshake that ends"))
+	p.noteFailure(ls, dial)
+	p.noteFailure(ls, errors.New("a handshake that ends"))
 	for range 120 {
 		now = now.Add(time.Second)
-		p.troubled(ls, dial)
+		p.noteFailure(ls, dial)
 	}
 	lines := strings.Split(strings.TrimSpace(log.String()), "\n")
 	if len(lines) != 3 || !strings.Contains(lines[2], "not reached") {
@@ -84,7 +84,7 @@ func TestPersistentProblemIsLoggedLast(t *testing.T) {
 	l := &Link{links: ls, server: p, up: now, conn: nil}
 	l.checkStable(now.Add(flapLife))
 	log.Reset()
-	if p.troubled(ls, dial); !strings.Contains(log.String(), "not reached") {
+	if p.noteFailure(ls, dial); !strings.Contains(log.String(), "not reached") {
 		t.Error("a server that is gone, after a link that held, was not reported")
 	}
 }

@@ -76,7 +76,7 @@ func (l *Link) sendBeat(sending *sync.WaitGroup, period time.Duration, news bool
 		}
 		return
 	}
-	hung := l.hangNews()
+	hung := l.hangMessage()
 	sending.Go(func() {
 		defer func() { <-l.writing }()
 		var w wire.Writer
@@ -107,8 +107,8 @@ func (l *Link) judgeSilence(gap, every time.Duration, was bool) bool {
 	if every == 0 {
 		return false
 	}
-	p.patience.learn(now, gap, every, cfg.Timeout, was)
-	limit := p.patience.limit(now, every, cfg.Silence)
+	p.silenceTimeout.learn(now, gap, every, cfg.Timeout, was)
+	limit := p.silenceTimeout.limit(now, every, cfg.Silence)
 	is := l.heartbeatMonitor.quiet >= limit || was && l.heartbeatMonitor.quiet > 0
 	if is == was {
 		return is

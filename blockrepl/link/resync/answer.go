@@ -136,22 +136,22 @@ func (a *Answerer) answer(l Transport, m *query) error {
 		a.listHoles(&m.HashQuery, out)
 		// Report one disputed range, which is enough to keep the peer from asking other copies.
 		doubts := a.v.Doubts(record.Extent{Lo: out.Offset, Hi: out.Offset + out.Length})
-		a.remark(out, nil, append(extentsOf(out.Chunks), doubts[:min(1, len(doubts))]...)...)
+		a.reportDefects(out, nil, append(extentsOf(out.Chunks), doubts[:min(1, len(doubts))]...)...)
 		out.Applied = a.v.Applying()
 		a.send(l, out)
 		return nil
 	}
-	c := comparing{Answerer: a}
+	c := comparison{Answerer: a}
 	err := c.compareAll(m, out)
 	if errors.Is(err, image.ErrNoSpace) || a.ctx.Err() != nil {
 		return nil // the peer retries, and succeeds once this image has space for its unfinished writes
 	}
 	if err != nil {
-		a.stick(stuck{l.Peer(), m.Offset, a.narrow(err).Error()})
+		a.setStuck(stuck{l.Peer(), m.Offset, a.narrow(err).Error()})
 		return nil // the peer retries
 	}
-	a.unstick(l.Peer(), m.Offset)
-	a.remark(out, c.lost, m.extents()...)
+	a.clearStuck(l.Peer(), m.Offset)
+	a.reportDefects(out, c.lost, m.extents()...)
 	out.Applied = a.v.Applying()
 	a.send(l, out)
 	return nil
@@ -165,9 +165,9 @@ func (a *Answerer) send(l Transport, out *wire.ExtentData) {
 	}
 }
 
-// stick records that a peer's resync is blocked by an unreadable part of the image, so that Stuck reports it. It logs
+// setStuck records that a peer's resync is blocked by an unreadable part of the image, so that Stuck reports it. It logs
 // each new failure once.
-func (a *Answerer) stick(at stuck) {
+func (a *Answerer) setStuck(at stuck) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.stuck != at {
@@ -176,8 +176,8 @@ func (a *Answerer) stick(at stuck) {
 	a.stuck = at
 }
 
-// unstick clears the failure that Stuck reports, once the peer's query for the same offset has succeeded.
-func (a *Answerer) unstick(peer record.ServerID, off int64) {
+// clearStuck clears the failure that Stuck reports, once the peer's query for the same offset has succeeded.
+func (a *Answerer) clearStuck(peer record.ServerID, off int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.stuck.peer == peer && a.stuck.offset == off {
@@ -209,15 +209,15 @@ func (a *Answerer) narrow(err error) error {
 	return err // the extent has become readable
 }
 
-// comparing holds the state of the comparison that answers one query.
-type comparing struct {
+// comparison holds the state of the comparison that answers one query.
+type comparison struct {
 	*Answerer
 	lost repair.Set // the damaged blocks found so far that no copy in sync has
 }
 
 // compareAll adds the differing blocks of all parts of a query to out. The reads count as one step of the pacer, which
 // throttles background I/O.
-func (a *comparing) compareAll(m *query, out *wire.ExtentData) error {
+func (a *comparison) compareAll(m *query, out *wire.ExtentData) error {
 	return a.gate.Serve(a.ctx, m.bytes, func() error {
 		if len(m.parts) > 1 { // prefetch, because the disk would otherwise get one short read at a time
 			for _, x := range m.extents() {
@@ -235,7 +235,7 @@ func (a *comparing) compareAll(m *query, out *wire.ExtentData) error {
 
 // compare adds the differing blocks to out. If the volume has shrunk, the range past its end is sent as
 // zeroes; the peer will receive the resize record later.
-func (a *comparing) compare(m *wire.HashQuery, out *wire.ExtentData) error {
+func (a *comparison) compare(m *wire.HashQuery, out *wire.ExtentData) error {
 	end := m.Offset + min(m.Length, max(0, a.img.Size()-m.Offset))
 	for off := m.Offset; off < end; off += chunkBytes {
 		if err := a.piece(m, out, off, min(chunkBytes, end-off)); err != nil {
@@ -250,7 +250,7 @@ func (a *comparing) compare(m *wire.HashQuery, out *wire.ExtentData) error {
 
 // piece compares the n bytes at off with the peer's hashes, and adds the differing blocks to out. It reads them once,
 // so it sends exactly the data that it hashed.
-func (a *comparing) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64) error {
+func (a *comparison) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64) error {
 	data := record.Alloc(int(n))
 	taken := false
 	defer func() {

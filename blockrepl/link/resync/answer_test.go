@@ -31,7 +31,7 @@ func TestAnswerMakesTheImagesEqual(t *testing.T) {
 		}
 		a := newAnswerer(t, &source{}, ours)
 		out := &wire.ExtentData{Length: size}
-		if err := (&comparing{Answerer: a}).compare(queryOf(t, theirs, size), out); err != nil {
+		if err := (&comparison{Answerer: a}).compare(queryOf(t, theirs, size), out); err != nil {
 			t.Fatal(err)
 		}
 		for i := range out.Chunks {
@@ -49,7 +49,7 @@ func TestAnswerMakesTheImagesEqual(t *testing.T) {
 			t.Fatalf("%d bytes differ after the answer", size)
 		}
 		again := &wire.ExtentData{Length: size}
-		if err := (&comparing{Answerer: a}).compare(queryOf(t, theirs, size), again); err != nil {
+		if err := (&comparison{Answerer: a}).compare(queryOf(t, theirs, size), again); err != nil {
 			t.Fatal(err)
 		}
 		for _, k := range again.Chunks {
@@ -65,7 +65,7 @@ func TestResyncTransfersNoHoles(t *testing.T) {
 	im := openImage(t, windowBytes)
 	apply(t, im, image.Change{Kind: record.KindWrite, Off: chunkBytes, Len: 512, Data: make([]byte, 512)})
 	out := &wire.ExtentData{}
-	err := (&comparing{Answerer: newAnswerer(t, &source{}, im)}).compare(queryOf(t, im, windowBytes), out)
+	err := (&comparison{Answerer: newAnswerer(t, &source{}, im)}).compare(queryOf(t, im, windowBytes), out)
 	if err != nil || len(out.Chunks) != 0 {
 		t.Errorf("the answer has %d chunks, %v", len(out.Chunks), err)
 	}

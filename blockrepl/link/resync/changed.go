@@ -121,13 +121,13 @@ func (c *copying) askChanges(ctx context.Context, q ChangeQuery) (page ChangePag
 	return page, list, nil
 }
 
-// rely checks that the resync may safely skip the blocks which the master does not list as changed.
-func (c *copying) rely(ctx context.Context) error {
+// checkKnownState checks that the resync may safely skip the blocks which the master does not list as changed.
+func (c *copying) checkKnownState(ctx context.Context) error {
 	if _, _, err := c.askChanges(ctx, c.changeQuery(record.Extent{Hi: changes.BlockBytes})); err != nil {
 		return err
 	}
 	if c.task.Known.Reopened {
-		if err := c.recognize(ctx); err != nil {
+		if err := c.checkNotSwapped(ctx); err != nil {
 			return err
 		}
 	}
@@ -137,10 +137,10 @@ func (c *copying) rely(ctx context.Context) error {
 	return nil
 }
 
-// recognize checks that the image was not swapped while the server was down in the middle of a resync: every block that
+// checkNotSwapped checks that the image was not swapped while the server was down in the middle of a resync: every block that
 // looks different must be one that the master lists as changed. The server could not check this at its start, because
 // only the master knows which blocks the resync may have overwritten.
-func (c *copying) recognize(ctx context.Context) error {
+func (c *copying) checkNotSwapped(ctx context.Context) error {
 	suspects, err := c.suspects()
 	if err != nil {
 		return err

@@ -81,7 +81,7 @@ func (c *copying) run() error {
 	}
 	c.img.ForgetTorn() // a full disk may have left partial writes of the previous resync; their extents are compared again
 	if c.task.Known != nil {
-		if err := c.rely(c.ctx); err != nil {
+		if err := c.checkKnownState(c.ctx); err != nil {
 			return err
 		}
 	}
@@ -93,7 +93,7 @@ func (c *copying) run() error {
 	c.slots = make(chan struct{}, inFlight)
 	c.saves = make(chan synced)
 	c.sources.list = []*supplier{{Helper: Helper{c.task.Ask, c.task.AskBlocks}}}
-	defer c.enlistAll()()
+	defer c.startProbingHelpers()()
 	g, ctx := errgroup.WithContext(c.ctx)
 	g.Go(func() error { return c.copyAll(ctx) })
 	g.Go(func() error { return c.save(ctx) })
@@ -113,7 +113,7 @@ func (c *copying) copyAll(ctx context.Context) error {
 	if err := c.inherit(ctx); err != nil {
 		return err
 	}
-	return c.handOver(ctx, true)
+	return c.requestSync(ctx, true)
 }
 
 // copyData copies all of x but the holes, one plan after another.
@@ -133,7 +133,7 @@ func (c *copying) copyData(ctx context.Context, x record.Extent) error {
 
 // carryOut compares and copies all ranges of p that the plan does not skip.
 func (c *copying) carryOut(ctx context.Context, p plan) error {
-	c.effort.pause.Store(p.work(c.task.Size))
+	c.effort.remaining.Store(p.work(c.task.Size))
 	hashed := make(chan *window)
 	g, stages := errgroup.WithContext(ctx)
 	g.Go(func() error { return c.hash(stages, p, hashed) })
@@ -310,7 +310,7 @@ func (c *copying) walk(ctx context.Context, hashed <-chan *window) error {
 			if err := c.take(m); err != nil {
 				return err
 			}
-			if err := c.handOver(ctx, false); err != nil {
+			if err := c.requestSync(ctx, false); err != nil {
 				return err
 			}
 		case <-again.C:
@@ -417,9 +417,9 @@ func changeOf(k *wire.Chunk, off, n int64, plain []byte) (image.Change, []byte, 
 	return image.Change{Kind: record.KindWrite, Off: k.Offset, Len: k.Length, Data: data}, plain, nil
 }
 
-// handOver asks the save goroutine for an fsync once syncBytes are unsaved, or at the end, when all is set. Before the
+// requestSync asks the save goroutine for an fsync once syncBytes are unsaved, or at the end, when all is set. Before the
 // end, it waits for the previous fsync only once twice that amount is unsaved.
-func (c *copying) handOver(ctx context.Context, all bool) error {
+func (c *copying) requestSync(ctx context.Context, all bool) error {
 	p := synced{offset: c.copied.Load(), high: c.high, done: all}
 	switch {
 	case all, c.unsaved >= 2*syncBytes:

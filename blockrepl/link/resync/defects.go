@@ -15,9 +15,9 @@ import (
 // A copy computes sums from the bytes that it receives. Without the list of defects, damage would arrive with a valid
 // sum, and then outvote the copies that are right.
 
-// remark appends the defects within covered to an answer: the blocks that lack checksums or are disputed, and the
+// reportDefects appends the defects within covered to an answer: the blocks that lack checksums or are disputed, and the
 // blocks in lost.
-func (a *Answerer) remark(out *wire.ExtentData, lost repair.Set, covered ...record.Extent) {
+func (a *Answerer) reportDefects(out *wire.ExtentData, lost repair.Set, covered ...record.Extent) {
 	var unchecked []record.Extent
 	for _, x := range covered {
 		x.Hi = min(x.Hi, a.img.Size())

@@ -76,9 +76,9 @@ func (s *sources) dismiss(late *supplier) {
 	s.list = slices.DeleteFunc(s.list, func(o *supplier) bool { return o == late && o.helps })
 }
 
-// enlistAll probes the task's helpers in the background, and adds each to the sources once its image is new enough.
+// startProbingHelpers probes the task's helpers in the background, and adds each to the sources once its image is new enough.
 // stop ends the probing.
-func (c *copying) enlistAll() (stop func()) {
+func (c *copying) startProbingHelpers() (stop func()) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	var all sync.WaitGroup
 	for _, h := range c.task.Helpers {
@@ -117,9 +117,9 @@ func (c *copying) probe(ctx context.Context, h Helper) record.Seq {
 func (a *Answerer) help(l Transport, m *query) {
 	out := &wire.ExtentData{Epoch: m.Epoch, ID: m.ID, Offset: m.Offset}
 	if !m.holes {
-		c := comparing{Answerer: a}
+		c := comparison{Answerer: a}
 		err := c.compareAll(m, out)
-		a.remark(out, c.lost, m.extents()...)
+		a.reportDefects(out, c.lost, m.extents()...)
 		if _, defects := splitDefects(out.Chunks); err == nil && len(defects) == 0 {
 			out.Length = m.Length
 		} else {

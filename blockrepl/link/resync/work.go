@@ -17,16 +17,16 @@ type Progress struct {
 
 // effort counts the bytes that a resync has compared, and those that it still expects to compare, to estimate the time
 // left. Skipped holes take no time, so they are in neither count.
-type effort struct{ spent, pause atomic.Int64 }
+type effort struct{ spent, remaining atomic.Int64 }
 
 func (e *effort) spend(n int64) {
 	e.spent.Add(n)
-	e.pause.Add(-n)
+	e.remaining.Add(-n)
 }
 
 func (e *effort) left(took time.Duration) time.Duration {
 	if spent := e.spent.Load(); spent > 0 {
-		return time.Duration(float64(took) / float64(spent) * float64(e.pause.Load()))
+		return time.Duration(float64(took) / float64(spent) * float64(e.remaining.Load()))
 	}
 	return 0
 }

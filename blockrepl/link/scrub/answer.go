@@ -24,9 +24,9 @@ var errNotConsistent = errors.New("its copy is failed, or is not yet following a
 
 func (s *Scrubber) serveRoutes() {
 	s.handlers = map[string]any{}
-	fetchRoute.serve(s, s.lend)
+	fetchRoute.serve(s, s.serveFetch)
 	readRoute.serve(s, s.read)
-	ballotRoute.serve(s, s.cast)
+	ballotRoute.serve(s, s.serveBallot)
 	settleRoute.serve(s, s.settle)
 	rottingRoute.serve(s, s.noteRotting)
 }
@@ -145,9 +145,9 @@ func (s *Scrubber) stampSince(before Position) stamp {
 	return r
 }
 
-// lend returns the bytes of a range and each block's condition to a copy that is repairing itself. Even an image in the
+// serveFetch returns the bytes of a range and each block's condition to a copy that is repairing itself. Even an image in the
 // middle of a resync answers, because the asking copy can verify the bytes with its own checksums.
-func (s *Scrubber) lend(ctx context.Context, _ record.ServerID, q *fetch) (*fetched, error) {
+func (s *Scrubber) serveFetch(ctx context.Context, _ record.ServerID, q *fetch) (*fetched, error) {
 	x, data, before := q.Range, make([]byte, q.Range.Len()), s.v.Position()
 	conditions, err := s.inspect(data, x.Lo, false)
 	if err != nil {
@@ -178,8 +178,8 @@ func damagedIn(x record.Extent, conditions []repair.Condition) (found repair.Set
 	return found
 }
 
-// cast answers the request for this copy's ballot: the hash and the condition of each block of a range.
-func (s *Scrubber) cast(ctx context.Context, _ record.ServerID, q *query) (*ballot, error) {
+// serveBallot answers the request for this copy's ballot: the hash and the condition of each block of a range.
+func (s *Scrubber) serveBallot(ctx context.Context, _ record.ServerID, q *query) (*ballot, error) {
 	if err := s.prepare(ctx, q); err != nil {
 		return nil, err
 	}
@@ -433,7 +433,7 @@ func (s *Scrubber) dispute(decided repair.Set, next Dispute) {
 		if len(found) > 0 {
 			next.Undecided, next.Outvoted = next.Undecided.With(old.Undecided...), next.Outvoted.With(old.Outvoted...)
 			*old = next
-			s.chores.differs.add(found.Without(known...))
+			s.background.differs.add(found.Without(known...))
 		}
 	})
 	s.save()

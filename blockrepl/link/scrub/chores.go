@@ -18,33 +18,33 @@ import (
 // Comes from: the volume's sweep. Does: starts whatever background work is due. Goes to: pass.go, mend.go, the
 // event log and the master.
 
-// chores is the state of a Scrubber's background work: retries of repairs, and pending events.
-type chores struct {
+// background is the state of a Scrubber's background work: retries of repairs, and pending events.
+type background struct {
 	losses   int64 // Image.SumsLosses when the image was last probed for missing checksums
 	verified int64 // the offset that an operator's scrub has reached, if this copy leads one
 
-	retryAt, soonAt, revisitAt, toldAt time.Time
-	seen                               landscape // the conditions at the last retry of a repair
+	retryAt, soonAt, revisitAt, rotReportedAt time.Time
+	seen                                      repairConditions // the conditions at the last retry of a repair
 
-	repaired, lost, differs news
-	told                    record.Epoch // the epoch whose master was last told that this disk keeps damaging blocks
+	repaired, lost, differs pendingEvent
+	rotReportedTo           record.Epoch // the epoch whose master was last told that this disk keeps damaging blocks
 	rotting                 bool         // the event about a disk that keeps damaging blocks has been emitted
 }
 
-// landscape holds the conditions on which a repair depends: the last applied record, and the number of reachable
+// repairConditions holds the conditions on which a repair depends: the last applied record, and the number of reachable
 // copies. Once either has changed, a retry of lost blocks may succeed.
-type landscape struct {
+type repairConditions struct {
 	applied record.Seq
 	links   int
 }
 
-// news accumulates repaired, lost or differing blocks, so that one rate-limited event reports them together.
-type news struct {
+// pendingEvent accumulates repaired, lost or differing blocks, so that one rate-limited event reports them together.
+type pendingEvent struct {
 	bytes, first int64
 	at           time.Time // when the last event was emitted
 }
 
-func (n *news) add(s repair.Set) {
+func (n *pendingEvent) add(s repair.Set) {
 	if n.bytes == 0 && len(s) > 0 {
 		n.first = s[0].Lo
 	}
@@ -53,12 +53,12 @@ func (n *news) add(s repair.Set) {
 
 // due returns the log attributes of the blocks added since the last event, and resets the count. It returns nil if
 // there are none, or if the last event is less than noteEvery old.
-func (n *news) due() []any {
+func (n *pendingEvent) due() []any {
 	if n.bytes == 0 || !n.at.IsZero() && time.Since(n.at) < noteEvery {
 		return nil
 	}
 	args := []any{"blocks", (n.bytes + repair.Block - 1) / repair.Block, "bytes", n.bytes, "first", n.first}
-	*n = news{at: time.Now()}
+	*n = pendingEvent{at: time.Now()}
 	return args
 }
 
@@ -100,7 +100,7 @@ func (s *Scrubber) Tick() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := &s.state
-	c := &s.chores
+	c := &s.background
 	if st.Since.IsZero() || st.Since.After(now) || st.Checked.After(now.Add(time.Hour)) { // the clock was set back
 		st.Since = now.UTC()
 		st.Checked = time.Time{}
@@ -110,7 +110,7 @@ func (s *Scrubber) Tick() {
 		st.Dispute = Dispute{}
 		s.dirty = true
 	}
-	s.standLocked(p)
+	s.reportFitnessLocked(p)
 	s.reportLocked(p, now)
 	if s.dirty {
 		s.saver.Offer(0, nil)
@@ -150,7 +150,7 @@ func (s *Scrubber) saveAgain() {
 // reportLocked emits the events that are due. While the disk keeps damaging blocks, it also tells the master so
 // periodically.
 func (s *Scrubber) reportLocked(p Position, now time.Time) {
-	c := &s.chores
+	c := &s.background
 	note := func(text string, args []any, more ...any) {
 		if args != nil {
 			s.v.Note(&replica.Note{Text: text, Warn: true, Args: append(args, more...)})
@@ -166,9 +166,9 @@ func (s *Scrubber) reportLocked(p Position, now time.Time) {
 		note(replica.NoteRotting, []any{"blocks", s.state.Wear.Blocks})
 	}
 	c.rotting = rotting
-	if rotting && (time.Since(c.toldAt) >= tellEvery || c.told != p.Epoch) {
-		c.toldAt = time.Now()
-		c.told = p.Epoch
+	if rotting && (time.Since(c.rotReportedAt) >= tellEvery || c.rotReportedTo != p.Epoch) {
+		c.rotReportedAt = time.Now()
+		c.rotReportedTo = p.Epoch
 		// An error is ignored, because the call is repeated every tellEvery.
 		s.jobs.Go(func(ctx context.Context) { _, _ = rottingRoute.call(ctx, s, p.Epoch.Server, query{}) })
 	}
@@ -185,13 +185,13 @@ func (s *Scrubber) Rotting() []record.ServerID {
 
 func (s *Scrubber) retryDueLocked(p Position) bool {
 	st := &s.state
-	c := &s.chores
+	c := &s.background
 	damaged := len(st.Lost)+len(st.Waiting) > 0
 	if !damaged && len(st.Dispute.extents()) == 0 || s.retrying.State().Busy {
 		return false
 	}
 	now := time.Now()
-	seen := landscape{applied: p.Applied}
+	seen := repairConditions{applied: p.Applied}
 	for _, id := range roster.Without(p.Roster.Copies(), s.self) {
 		if s.v.Link(id) != nil {
 			seen.links++
@@ -210,9 +210,9 @@ func (s *Scrubber) retryDueLocked(p Position) bool {
 func (s *Scrubber) retry(ctx context.Context) error {
 	st := s.now()
 	began := time.Now()
-	s.mend(ctx, st.Lost.With(st.Waiting...), forChores)
+	s.mend(ctx, st.Lost.With(st.Waiting...), forBackground)
 	s.mu.Lock()
-	c := &s.chores
+	c := &s.background
 	c.soonAt = time.Now().Add(max(retrySoon, 10*time.Since(began)))
 	disputed := st.Dispute.extents()
 	revisits := disputed.Bytes() <= retryBytes && !began.Before(c.revisitAt)

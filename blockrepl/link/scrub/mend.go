@@ -18,16 +18,16 @@ import (
 // Comes from: any read of the image that meets damage. Does: fetches the blocks from all other copies, brings them to
 // this copy's record number, and writes those that repair.Choose accepts. Goes to: the reader, which tries again.
 
-// patience says how long the caller of a repair can wait.
-type patience struct {
+// repairWait says how long the caller of a repair can wait.
+type repairWait struct {
 	wait    time.Duration // how long to wait for copies in sync that do not answer
 	applier bool          // the caller is the applier, so the image stands still and cannot be paused
 }
 
 var (
-	forReader  = patience{wait: readerWait}
-	forApplier = patience{wait: applierWait, applier: true}
-	forChores  = patience{}
+	forReader     = repairWait{wait: readerWait}
+	forApplier    = repairWait{wait: applierWait, applier: true}
+	forBackground = repairWait{}
 )
 
 // Mend repairs damaged blocks for a reader, and reports whether all are readable again. It waits a bounded time.
@@ -35,9 +35,9 @@ func (s *Scrubber) Mend(damaged repair.Set) bool {
 	return len(s.mend(s.ctx, damaged, forReader)) == 0
 }
 
-// forgone holds the blocks whose repair the applier has given up at one record number. The applier reads them again one
+// abandonedRepairs holds the blocks whose repair the applier has given up at one record number. The applier reads them again one
 // by one, and must not wait for a repair each time.
-type forgone struct {
+type abandonedRepairs struct {
 	at     record.Seq
 	blocks repair.Set
 	silent bool // a copy did not answer, so further repairs at this record number do not wait
@@ -48,12 +48,12 @@ type forgone struct {
 func (s *Scrubber) MendForApplier(damaged repair.Set) bool {
 	at := s.v.Position().Applied
 	s.mu.Lock()
-	if s.forgone.at != at {
-		s.forgone = forgone{at: at}
+	if s.abandonedRepairs.at != at {
+		s.abandonedRepairs = abandonedRepairs{at: at}
 	}
-	known := s.forgone.blocks
+	known := s.abandonedRepairs.blocks
 	how := forApplier
-	if s.forgone.silent {
+	if s.abandonedRepairs.silent {
 		how.wait = 0
 	}
 	s.mu.Unlock()
@@ -62,8 +62,8 @@ func (s *Scrubber) MendForApplier(damaged repair.Set) bool {
 	left := s.mend(s.ctx, fresh, how)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.forgone.blocks = known.With(left...)
-	s.forgone.silent = s.forgone.silent || time.Since(began) >= applierWait
+	s.abandonedRepairs.blocks = known.With(left...)
+	s.abandonedRepairs.silent = s.abandonedRepairs.silent || time.Since(began) >= applierWait
 	return len(left) == 0 && fresh.Bytes() == damaged.Bytes()
 }
 
@@ -76,13 +76,13 @@ func (s *Scrubber) MendLater(damaged repair.Set) {
 	if st := s.now(); len(damaged.Without(st.Lost...).Without(st.Waiting...)) > 0 {
 		s.update(func(st *State) {
 			st.Waiting = st.Waiting.With(damaged.Without(st.Lost...)...)
-			s.chores.retryAt = time.Time{}
+			s.background.retryAt = time.Time{}
 		})
 	}
 }
 
 // mend repairs the damaged blocks from the other copies, a piece at a time, and returns those that are still damaged.
-func (s *Scrubber) mend(ctx context.Context, damaged repair.Set, how patience) (left repair.Set) {
+func (s *Scrubber) mend(ctx context.Context, damaged repair.Set, how repairWait) (left repair.Set) {
 	if len(damaged) == 0 {
 		return nil
 	}
@@ -112,7 +112,7 @@ func (s *Scrubber) mend(ctx context.Context, damaged repair.Set, how patience) (
 }
 
 // mendPiece repairs the damaged blocks of x, and records those that are left.
-func (s *Scrubber) mendPiece(ctx context.Context, x record.Extent, how patience, until time.Time) repair.Set {
+func (s *Scrubber) mendPiece(ctx context.Context, x record.Extent, how repairWait, until time.Time) repair.Set {
 	for relapses := 0; ; {
 		left, sure, err := s.attempt(ctx, x, how)
 		if errors.Is(err, errRelapse) && relapses < relapsesMax {
@@ -146,9 +146,9 @@ func (s *Scrubber) record(x record.Extent, left repair.Set, lost bool) {
 		return
 	}
 	s.update(func(st *State) {
-		s.chores.lost.add(nowLost.Without(st.Lost...))
+		s.background.lost.add(nowLost.Without(st.Lost...))
 		if len(waiting.Without(st.Waiting...)) > 0 {
-			s.chores.retryAt = time.Time{}
+			s.background.retryAt = time.Time{}
 		}
 		st.Lost, st.Waiting = st.Lost.Without(x).With(nowLost...), st.Waiting.Without(x).With(waiting...)
 	})
@@ -162,7 +162,7 @@ type source struct {
 
 // attempt makes one try to repair the damaged blocks of x, and asks each other copy once. left holds the blocks that
 // are still damaged. sure is true if every copy in sync has answered, so that those blocks are really lost.
-func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (left repair.Set, sure bool, err error) {
+func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how repairWait) (left repair.Set, sure bool, err error) {
 	before := s.v.Position()
 	x.Hi = min(x.Hi, s.img.Size())
 	if x.Len() <= 0 {
@@ -220,7 +220,7 @@ type mending struct {
 	*Scrubber
 	x       record.Extent
 	before  Position
-	how     patience
+	how     repairWait
 	sources []source
 	left    repair.Set
 	heard   []record.ServerID // the copies whose bytes could be brought to this copy's record number
@@ -231,7 +231,7 @@ type mending struct {
 
 // beginMending registers a repair attempt, so that concurrent attempts count each repaired block only once. It must
 // precede the attempt's first read of the image.
-func (s *Scrubber) beginMending(before Position, how patience) *mending {
+func (s *Scrubber) beginMending(before Position, how repairWait) *mending {
 	m := &mending{Scrubber: s, before: before, how: how}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -393,8 +393,8 @@ func (s *Scrubber) repaired(done repair.Set, wear, unreadable bool) {
 	s.v.Changed(done.Bytes(), false)
 	s.update(func(st *State) {
 		if wear && s.accepting == 0 {
-			st.Wear = st.Wear.After(s.v.Wall().UTC(), done, unreadable || s.passedLocked(done))
-			s.chores.repaired.add(done)
+			st.Wear = st.Wear.After(s.v.Wall().UTC(), done, unreadable || s.foundIntactLocked(done))
+			s.background.repaired.add(done)
 		}
 		st.Lost, st.Waiting = st.Lost.Without(done...), st.Waiting.Without(done...)
 	})

@@ -44,7 +44,7 @@ func (s *Scrubber) TakeOffer(p []byte, off int64) (next record.Extent, err error
 	}
 	// Retry the repair from the other copies at once. A copy that got the damage through a resync has no checksums for
 	// those blocks, so it must fetch them from a copy that had checksums and was repaired.
-	s.update(func(*State) { s.chores.retryAt = time.Time{} })
+	s.update(func(*State) { s.background.retryAt = time.Time{} })
 	if rest := lost.Within(record.Extent{Lo: x.Hi, Hi: record.MaxSize}); len(rest) > 0 {
 		next = rest[0]
 	}

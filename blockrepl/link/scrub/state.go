@@ -131,17 +131,17 @@ type Scrubber struct {
 	mends, fetches, steps chan struct{} // semaphores
 	saving                chan struct{} // held while the state is stored
 
-	mu      sync.Mutex // guards the fields below; never held while blocking
-	state   State
-	dirty   bool  // state has changed since the last save began
-	unsaved bool  // the last save has failed
-	resumed int64 // the offset at which the scrub resumed when the server started; 0 once that scrub ends
-	stands  replica.Compared
-	chores  chores
+	mu         sync.Mutex // guards the fields below; never held while blocking
+	state      State
+	dirty      bool  // state has changed since the last save began
+	unsaved    bool  // the last save has failed
+	resumed    int64 // the offset at which the scrub resumed when the server started; 0 once that scrub ends
+	stands     replica.Compared
+	background background
 	// heard is when this copy last took part in a step of a scrub, or else when the Scrubber was created.
 	heard, savedAt, vettedAt time.Time
 	rotting                  map[record.ServerID]time.Time // the peers whose disks keep damaging blocks, and when each last said so
-	forgone                  forgone
+	abandonedRepairs         abandonedRepairs
 	attempts                 []*mending // the repair attempts that are under way
 	accepting                int        // the number of running calls of Accept; their repairs do not count against the disk
 }
@@ -168,7 +168,7 @@ func (s *Scrubber) Start(exists bool) {
 	p := s.v.Position()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.standLocked(p)
+	s.reportFitnessLocked(p)
 }
 
 // Stop cancels all work, waits for it, and stores the state.
@@ -207,19 +207,19 @@ func (s *Scrubber) update(change func(*State)) {
 		st.Dispute = Dispute{}
 	}
 	s.dirty = true
-	s.standLocked(p)
+	s.reportFitnessLocked(p)
 }
 
-// passedLocked reports whether the running scrub has already found the blocks intact since the server started, so that
+// foundIntactLocked reports whether the running scrub has already found the blocks intact since the server started, so that
 // the damage is new. Before the start, somebody may have changed the image. The scrub's last window does not count,
 // because the position advances before the vote on that window.
-func (s *Scrubber) passedLocked(blocks repair.Set) bool {
+func (s *Scrubber) foundIntactLocked(blocks repair.Set) bool {
 	return s.resumed <= blocks[0].Lo && blocks[0].Hi <= s.state.Next-windowBytes
 }
 
-// standLocked tells the state machine when this copy becomes more or less fit to be the master: whether it differs from
+// reportFitnessLocked tells the state machine when this copy becomes more or less fit to be the master: whether it differs from
 // other copies, and whether its disk has lately needed repairs.
-func (s *Scrubber) standLocked(p Position) {
+func (s *Scrubber) reportFitnessLocked(p Position) {
 	next := replica.Compared{Differs: len(s.state.Dispute.Undecided) > 0}
 	next.Repaired = p.Consistent && s.state.Wear.Lately(s.v.Wall())
 	if next != s.stands {
@@ -265,7 +265,7 @@ func (s *Scrubber) Status() *client.ScrubStatus {
 	}
 	s.mu.Lock()
 	st := s.state
-	verifying := s.chores.verified
+	verifying := s.background.verified
 	s.mu.Unlock()
 	now := s.v.Wall()
 	return &client.ScrubStatus{Checked: st.Checked, DoneBytes: cmp.Or(verifying, st.Next), Unchecked: st.Unchecked,

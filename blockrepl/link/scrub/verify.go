@@ -27,7 +27,7 @@ func (s *Scrubber) Verify(ctx context.Context, o VerifyOptions) (client.VerifyRe
 	show := func(off int64) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.chores.verified = off
+		s.background.verified = off
 	}
 	defer show(0)
 	p := s.newPass()

@@ -77,7 +77,7 @@ var standby = area{"blockrepl", []mutation{
 		{"stored.WithFindings(found); changed {", "stored.WithFindings(found); changed && false {"},
 	}},
 	{"activate a standby under a wrong name", test("TestStandbyUnderAnotherNameIsActivatedOnlyOnDemand"), edits{
-		{"(misnamed || a.isClaimed(l.Name)) && !a.insists(l)", "misnamed && false"},
+		{"(misnamed || a.isClaimed(l.Name)) && !a.selectsExactly(l)", "misnamed && false"},
 	}},
 	{"take a lost answer to a conversion for a refusal", test("TestLostAnswerToAConversionMakesNoSecondStandby"), edits{
 		{"x.volume, conversion); !client.IsRefusal(err) {", "x.volume, conversion); err == nil {"},
