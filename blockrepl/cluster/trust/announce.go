@@ -9,16 +9,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a start, a reload or a renewal, and new links. Does: records which certificate a server uses, once for
-// each such event, so that two machines with one id cannot outbid each other forever. Goes to: the directory.
+// Comes from: a start, a reload or a renewal, and new links. Does: records which certificate this server uses. It does
+// so only once for each such event, so that two machines with one id cannot overwrite each other's entry forever. Goes
+// to: the cluster's directory.
 
 // own is this server's certificate.
 type own struct {
 	cert    *x509.Certificate
-	renewed bool // it is kept in the data directory
+	renewed bool // the certificate comes from a renewal, and is kept in the data directory
 }
 
-// Use announces the certificate that this server shows its peers. It does not block.
+// Use sets the certificate that this server shows its peers, and has it announced in the cluster's directory. It does
+// not block.
 func (g *Guard) Use(c *x509.Certificate, renewed bool) {
 	g.mu.Lock()
 	g.own = &own{c, renewed}
@@ -26,21 +28,22 @@ func (g *Guard) Use(c *x509.Certificate, renewed bool) {
 	g.LinkUp()
 }
 
-// LinkUp must be called when a link has come up. It does not block.
+// LinkUp must be called when a link to a peer has come up. It wakes the job that announces this server's certificate,
+// and does not block.
 func (g *Guard) LinkUp() {
 	g.pending.Store(true)
 	g.job.Wake()
 }
 
-// Publish is for a command that has called Use. It returns when a majority knows the certificate, so that a
-// following command finds it, or when ctx ends.
+// Publish announces the certificate that a command has just passed to Use. It returns when a majority of the servers
+// knows the certificate, so that the next command finds it, or when ctx ends.
 func (g *Guard) Publish(ctx context.Context) {
 	if !g.opt.Directory.Merged() {
 		return
 	}
 	g.announce()
 	if c, ok := g.opt.Directory.Metadata().Credential(g.opt.ID); ok {
-		_ = g.opt.Directory.Commit(ctx, true, c.Entry()) // it spreads anyway
+		_ = g.opt.Directory.Commit(ctx, true, c.Entry()) // after an error the entry still spreads
 	}
 }
 
@@ -64,7 +67,8 @@ func (g *Guard) announce() {
 	}
 }
 
-// credential takes its version from the clock, which outranks entries that this server's table has lost.
+// credential returns the directory entry that says which certificate a server uses. Its version is the current time, so
+// that it outranks earlier entries even if this server's directory has lost them.
 func (g *Guard) credential(id record.ServerID, inc record.Incarnation, cert *x509.Certificate) directory.Credential {
 	c := describe(cert)
 	return directory.Credential{Server: id, Version: uint64(g.opt.Wall().UnixMilli()), Incarnation: inc, Serial: c.Serial, Issued: c.Issued}
@@ -78,10 +82,11 @@ func (g *Guard) ShutsOut(id record.ServerID) bool {
 		return false
 	}
 	r := t.Revokes(c.Certificate())
-	return r != nil && !r.Replaced // after a replacement c is the old machine's
+	return r != nil && !r.Replaced // after a replacement, c is the old machine's certificate
 }
 
-// Explain adds what the directory knows of the certificate of a server that does not answer.
+// Explain adds to the status of a server that does not answer what the directory knows of its certificate: that it is
+// revoked, or when it is valid.
 func (g *Guard) Explain(st *client.ServerStatus, id record.ServerID) {
 	t := g.opt.Directory.Metadata()
 	c, ok := t.Credential(id)

@@ -21,13 +21,16 @@ import (
 // status; and revocations.
 
 const (
-	// clockWait bounds the question for the peers' clocks, and so the error of an answer.
+	// clockWait is how long to wait for the peers to report their clocks. It therefore also bounds the error of a
+	// reading.
 	clockWait = time.Second
-	// clockTolerance is the difference from which two clocks disagree.
+	// clockTolerance is the smallest difference at which two clocks count as disagreeing.
 	clockTolerance = 2 * time.Second
-	// clocksValid is how long a comparison is used. A jump of this host's clock or a new link ends it earlier.
+	// clocksValid is how long a comparison of the servers' clocks is used. A jump of this host's clock or a new link
+	// causes an earlier comparison.
 	clocksValid = time.Minute
-	// clocksRetry replaces clocksValid if a linked peer did not answer, and the others made no majority.
+	// clocksRetry replaces clocksValid if a linked peer did not report its clock, and no majority of the other clocks
+	// agreed.
 	clocksRetry = 5 * time.Second
 )
 
@@ -40,15 +43,16 @@ type ClockOptions struct {
 	Jobs  *jobs.Runner
 	Relay *relay.Relay
 	Peers func() directory.View // the other servers
-	Wall  func() time.Time      // this host's clock, by which TLS goes
+	Wall  func() time.Time      // this host's wall clock, which TLS uses too
 	Clock func() time.Duration  // monotonic
 	Emit  func(client.StateChange)
 }
 
-// Clocks provides the cluster's time, so that one wrong clock dates nothing. It is safe for concurrent use.
+// Clocks provides the time on which most servers agree, so that a single wrong clock causes no wrong timestamps. It is
+// safe for concurrent use.
 type Clocks struct {
 	opt  ClockOptions
-	last atomic.Pointer[comparison] // nil before the first
+	last atomic.Pointer[comparison] // nil before the first comparison
 	job  *jobs.Job
 
 	mu    sync.Mutex // guards wrong and the writers of last
@@ -57,17 +61,17 @@ type Clocks struct {
 
 // comparison is an immutable reading of all clocks, as of one instant.
 type comparison struct {
-	at, until time.Duration // on the monotonic clock
+	at, until time.Duration // when it was made and when it expires, on the monotonic clock
 	own       time.Time
 	others    map[record.ServerID]time.Time
 	silent    bool // a linked peer did not answer
 
 	now       time.Time // the cluster's time
-	majority  bool      // most clocks, and at least two, show now
-	confirmed bool      // now comes from a majority, of this comparison or an earlier one
+	majority  bool      // most clocks, and at least two, agree with the field now
+	confirmed bool      // the field now stems from a majority, in this comparison or an earlier one
 }
 
-// NewClocks returns a Clocks. It follows this host's clock until it has compared.
+// NewClocks returns a Clocks. It reports this host's time until it has first compared the servers' clocks.
 func NewClocks(o ClockOptions) *Clocks {
 	c := &Clocks{opt: o}
 	clockRoute.Serve(o.Relay, func(context.Context, relay.None) (time.Time, error) { return o.Wall(), nil })
@@ -78,8 +82,8 @@ func NewClocks(o ClockOptions) *Clocks {
 	return c
 }
 
-// Now returns the cluster's time without blocking. That is this host's time, unless the other servers contradict it.
-// A jump of this host's clock counts only after they were asked.
+// Now returns the cluster's time without blocking. That is this host's time, unless the other servers contradict it. A
+// jump of this host's clock takes effect only after the other servers have been asked for their clocks.
 func (c *Clocks) Now() time.Time {
 	own := c.opt.Wall()
 	last := c.last.Load()
@@ -96,13 +100,14 @@ func (c *Clocks) Now() time.Time {
 	return own
 }
 
-// Recheck requests a comparison. It does not block.
+// Recheck requests a new comparison of the servers' clocks. It does not block.
 func (c *Clocks) Recheck() { c.job.Wake() }
 
 // Offset says how far a server's clock is off.
 type Offset struct {
 	Ahead time.Duration // negative if it is behind
-	// Of is zero if a majority contradicts the clock. Otherwise Ahead is relative to this server, which may be the wrong one.
+	// Of is the server to whose clock Ahead is relative. It is zero if a majority of the clocks agrees on the time.
+	// Otherwise it is this server, whose own clock may be the wrong one.
 	Of record.ServerID
 }
 
@@ -144,7 +149,8 @@ func (o Offset) String() string {
 	return fmt.Sprintf("%s %s that of server %s", amount, side, o.Of)
 }
 
-// compare reads the clocks and adopts the result.
+// compare reads all servers' clocks, and stores the result unless a newer comparison is stored already. It emits an
+// event when this host's clock becomes wrong, or right again.
 func (c *Clocks) compare(ctx context.Context) *comparison {
 	r := c.read(ctx)
 	c.mu.Lock()
@@ -170,7 +176,7 @@ func clockEvent(wrong bool, ahead time.Duration) client.StateChange {
 		Text: fmt.Sprintf("the clock of this host is %v; the server uses their time", Offset{Ahead: ahead})}
 }
 
-// read asks the linked peers for their clocks. A silent one has no say.
+// read asks the linked peers for their clocks. A peer that does not answer in time is left out.
 func (c *Clocks) read(ctx context.Context) *comparison {
 	ctx, cancel := context.WithTimeout(ctx, clockWait)
 	defer cancel()
@@ -195,8 +201,9 @@ func (c *Clocks) read(ctx context.Context) *comparison {
 	return r
 }
 
-// decide finds the cluster's time. Without a majority it continues the time that the last one agreed on, unless this
-// host's clock has jumped and no peer shows that time either.
+// decide sets r.now to the cluster's time. If no majority of the clocks agrees, it carries forward the time that an
+// earlier majority agreed on. It falls back on this host's clock if there was no such majority, or if this host's clock
+// has jumped and no clock shows the carried time.
 func (r *comparison) decide(last *comparison) {
 	others := slices.Collect(maps.Values(r.others))
 	r.now, r.majority = agreedTime(r.own, others, clockTolerance)
@@ -221,7 +228,7 @@ func (r *comparison) decide(last *comparison) {
 	}
 }
 
-// jumped reports whether this host's clock was set since r.
+// jumped reports whether this host's wall clock was set since comparison r, judging by the monotonic clock.
 func (r *comparison) jumped(own time.Time, at time.Duration) bool {
 	return !agree(own, r.own.Add(at-r.at))
 }
@@ -229,7 +236,8 @@ func (r *comparison) jumped(own time.Time, at time.Duration) bool {
 func agree(a, b time.Time) bool { return a.Sub(b).Abs() < clockTolerance }
 
 // agreedTime returns own if that is near the median of all clocks, and otherwise the median. Of two middle clocks it
-// takes the later, which revokes more. agreed is set if most clocks are near the median.
+// takes the later, because a revocation with the later time covers more certificates. agreed is set if most clocks are
+// near the median.
 func agreedTime(own time.Time, others []time.Time, tolerance time.Duration) (now time.Time, agreed bool) {
 	all := slices.SortedFunc(slices.Values(append(slices.Clone(others), own)), time.Time.Compare)
 	now = all[len(all)/2]

@@ -11,8 +11,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A limited door is no server of the cluster, but its id comes from the same names. So it has a credential without a
-// server's entry, and revocations treat its certificates as a server's.
+// A limited door (a gateway that may serve only some volumes) is not a server of the cluster, but its id comes from the
+// same namespace. So the directory has a credential for it but no server entry, and revocations treat its certificates
+// like a server's.
 
 // doorRole is the role in the certificate of a limited door.
 const doorRole = "door"
@@ -25,8 +26,8 @@ func (g *Guard) CheckDoor(id record.ServerID) error {
 	return nil
 }
 
-// JoinDoor records the certificate of a limited door at a majority. It revokes the door's older ones, whose limit may
-// be wider.
+// JoinDoor stores the certificate of a limited door on a majority of the servers. It revokes the door's older
+// certificates, because they may allow more volumes.
 func (g *Guard) JoinDoor(ctx context.Context, id record.ServerID, c *x509.Certificate, addr string, force bool) error {
 	if err := g.CheckDoor(id); err != nil {
 		return err
@@ -40,19 +41,20 @@ func (g *Guard) JoinDoor(ctx context.Context, id record.ServerID, c *x509.Certif
 	return g.opt.Directory.Commit(ctx, force, append(replacements(g.opt.Directory.Metadata(), id, describe(c)), g.doorCredential(id, c, addr))...)
 }
 
-// RenewDoor records that a limited door has installed the certificate c. It needs no majority, since the entry spreads.
+// RenewDoor records that a limited door has installed the certificate c. It needs no majority, because the entry
+// reaches the other servers later anyway.
 func (g *Guard) RenewDoor(ctx context.Context, id record.ServerID, c *x509.Certificate) error {
 	return g.opt.Directory.Commit(ctx, true, g.doorCredential(id, c, g.DoorAddr(id)))
 }
 
-// MoveDoor records the address that a limited door has announced. It is kept in the directory, because a door whose
-// certificate has ended can announce nothing.
+// MoveDoor records the address that a limited door has announced. The directory keeps the address for a later renewal,
+// because a door whose certificate has expired can no longer announce it.
 func (g *Guard) MoveDoor(id record.ServerID, addr string) (moved bool) {
 	c, _ := g.opt.Directory.Metadata().Credential(id)
 	if !g.IsDoor(id) || c.Addr == addr {
 		return false
 	}
-	// a renewal at the same time outranks it, and the door repeats its address
+	// A concurrent renewal outranks this version. That does no harm, because the door announces its address again.
 	c.Version++
 	c.Addr = addr
 	if err := g.opt.Directory.Put(c.Entry()); err != nil {
@@ -79,7 +81,8 @@ func (g *Guard) DoorAddr(id record.ServerID) string {
 	return ""
 }
 
-// AddSilentDoors appends to the limited doors that run those that do not, if their certificates end soon or have ended.
+// AddSilentDoors appends to list, which holds the running limited doors, each limited door that does not answer and
+// whose certificate expires soon or has expired.
 func (g *Guard) AddSilentDoors(list []client.ServerStatus) []client.ServerStatus {
 	for _, name := range g.Doors() {
 		if slices.ContainsFunc(list, func(s client.ServerStatus) bool { return s.Server == name }) {
@@ -99,8 +102,8 @@ func DoorAdvice(id string) string {
 	return fmt.Sprintf("start it and let the servers reach its port, then type: blockrepl cert renew %s; if it is gone for good: blockrepl server retire %[1]s", id)
 }
 
-// RevokedForDoors returns the revocations that a limited door must keep. It has no entries of servers, so it gets one
-// for the last certificate of each retired server.
+// RevokedForDoors returns the revocations that a limited door must keep. A limited door has no server entries to show
+// who is retired, so the list also revokes the last certificate of each retired server.
 func (g *Guard) RevokedForDoors() []directory.Revocation {
 	t := g.opt.Directory.Metadata()
 	list := t.Revocations()

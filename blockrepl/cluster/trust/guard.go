@@ -33,8 +33,8 @@ import (
 )
 
 const (
-	// startWait is how long after its start a server asks a majority before it admits a certificate. After that it
-	// goes by its own table, so that clients can still reach a server that is alone.
+	// startWait is how long after its start a server asks a majority for revocations before it admits a certificate.
+	// After that it relies on its own copy of the directory, so that clients can still reach a server that is alone.
 	startWait = 5 * time.Second
 	startPoll = 20 * time.Millisecond
 )
@@ -52,7 +52,7 @@ type Directory interface {
 
 // Options configures a Guard.
 type Options struct {
-	ClockOptions // New copies those of Clocks
+	ClockOptions // New overwrites these with the options of Clocks
 	Clocks       *Clocks
 	Incarnation  record.Incarnation
 	Directory    Directory
@@ -66,15 +66,15 @@ type Guard struct {
 	began   time.Duration
 	job     *jobs.Job
 	swept   uint64      // Metadata.TrustChanges at the last sweep; owned by job
-	pending atomic.Bool // an announcement is due
+	pending atomic.Bool // this server's certificate may need to be announced
 
 	announcing sync.Mutex // keeps announcements in order
 
 	mu   sync.Mutex           // guards the fields below; no callbacks under it
 	open map[*connection]bool // bounded by the limits of links, tunnels, clients and commands
-	own  *own                 // nil once it is announced
+	own  *own                 // this server's certificate; nil once it is announced
 
-	verdicts map[record.ServerID]verdict // see Vouch
+	verdicts map[record.ServerID]verdict // what other peers said about each peer's certificate; see Vouch
 }
 
 type connection struct {
@@ -82,7 +82,7 @@ type connection struct {
 	abort func(error)
 }
 
-// New returns a Guard. It closes and announces nothing before its jobs start.
+// New returns a Guard. The Guard closes no connection and announces no certificate until the job runner starts.
 func New(o Options) *Guard {
 	o.ClockOptions = o.Clocks.opt
 	g := &Guard{opt: o, began: o.Clock(), open: map[*connection]bool{}, verdicts: map[record.ServerID]verdict{}}
@@ -99,7 +99,7 @@ func New(o Options) *Guard {
 type RefusedError struct {
 	Role, Name string
 	Why        string // such as "is revoked"
-	former     bool   // the holder was retired or replaced; a certificate made by hand would displace its successor
+	former     bool   // the holder was retired or replaced; a new certificate would displace its successor
 	limited    bool   // the holder is a limited door, which must not get a server's certificate
 }
 
@@ -107,7 +107,7 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("the certificate of %s %s %s", e.Role, e.Name, e.Why)
 }
 
-// Next says how the holder gets back in.
+// Next returns advice on how the holder of the refused certificate can get access again.
 func (e *RefusedError) Next() string {
 	if e.limited {
 		return "to let it back in, invite it again with --volumes"
@@ -121,7 +121,8 @@ func (e *RefusedError) Next() string {
 	return fmt.Sprintf("make a new one with `blockrepl cert create --for-%s %s`", e.Role, e.Name)
 }
 
-// describe returns the facts of a certificate. One that names no holder is a client's, under the name that NBD uses.
+// describe returns the role, name, serial number and time of issue of a certificate. A certificate that names no holder
+// counts as a client's, under the name that NBD uses: its common name, or else its first DNS name.
 func describe(c *x509.Certificate) directory.Certificate {
 	h := client.HolderOf(c)
 	if h.Role == doorRole {
@@ -136,7 +137,7 @@ func describe(c *x509.Certificate) directory.Certificate {
 	return directory.Certificate{Role: h.Role, Name: h.Name, Serial: c.SerialNumber.Text(16), Issued: serial.Issued(c).UTC()}
 }
 
-// refusal returns why t refuses c, or nil.
+// refusal returns a *RefusedError if the directory t refuses the certificate c, and otherwise nil.
 func refusal(t *directory.Metadata, c directory.Certificate) error {
 	why := "is revoked"
 	former := true
@@ -153,7 +154,7 @@ func refusal(t *directory.Metadata, c directory.Certificate) error {
 	return &RefusedError{Role: c.Role, Name: c.Name, Why: why, former: former}
 }
 
-// Check returns a *RefusedError if this server's table refuses c. A nil certificate passes.
+// Check returns a *RefusedError if this server's copy of the directory refuses c. A nil certificate passes.
 func (g *Guard) Check(c *x509.Certificate) error {
 	if c == nil {
 		return nil
@@ -176,7 +177,8 @@ func (g *Guard) Admit(ctx context.Context, c *x509.Certificate) error {
 	return g.Check(c)
 }
 
-// Track calls abort once when c is refused, which may be at once, unless done was called. abort must not block.
+// Track watches an open connection that uses the certificate c. It calls abort once when c becomes refused, which may
+// be at once. Calling done ends the watch. abort must not block.
 func (g *Guard) Track(c *x509.Certificate, abort func(error)) (done func()) {
 	if c == nil {
 		return func() {}
@@ -198,7 +200,7 @@ func (g *Guard) Track(c *x509.Certificate, abort func(error)) (done func()) {
 	}
 }
 
-// sweep closes the connections that the present table refuses.
+// sweep closes the open connections whose certificates the directory now refuses.
 func (g *Guard) sweep() {
 	refused := map[*connection]error{}
 	g.mu.Lock()
@@ -221,7 +223,7 @@ func (g *Guard) follow(context.Context) error {
 		g.swept = n
 		g.sweep()
 	}
-	if g.opt.Directory.Merged() && g.pending.Swap(false) { // an earlier table may lack the credentials that are replaced
+	if g.opt.Directory.Merged() && g.pending.Swap(false) { // before the merge, the directory may lack the credential to replace
 		g.announce()
 	}
 	return nil

@@ -19,7 +19,8 @@ func (g *Guard) now(ctx context.Context) (time.Time, bool) {
 	return agreedTime(r.own, slices.Collect(maps.Values(r.others)), skewMax)
 }
 
-// checkIssued refuses a new machine's certificate from the future, whose replacement would lock the id out until then.
+// checkIssued refuses a new machine's certificate that is dated skewMax or more in the future. Replacing the old
+// machine revokes all certificates up to that date, which would lock the id out until then.
 func (g *Guard) checkIssued(ctx context.Context, c directory.Certificate) error {
 	if now, _ := g.now(ctx); c.Issued.Sub(now) >= skewMax {
 		return fmt.Errorf("the new certificate is dated %s, but most servers say that it is %s: correct the clock of the CA's host",

@@ -20,7 +20,7 @@ import (
 // certificate that replaces the revoked one.
 const skewMax = time.Hour
 
-// Revoke stores a revocation at a majority.
+// Revoke stores a revocation on a majority of the servers, and closes this server's connections that it covers.
 func (g *Guard) Revoke(ctx context.Context, q *client.RevokeRequest) (report client.RevokeReport, err error) {
 	r, err := g.plan(ctx, q)
 	if err != nil {
@@ -34,7 +34,7 @@ func (g *Guard) Revoke(ctx context.Context, q *client.RevokeRequest) (report cli
 	if err := g.commit(ctx, r, q.Force || q.NoMajority, q.DryRun); err != nil || q.DryRun {
 		return report, err
 	}
-	g.sweep() // before the command returns
+	g.sweep() // close the revoked connections before the command returns
 	g.opt.Logger.Info("certificate revoked", "role", r.Role, "name", r.Name)
 	g.opt.Emit(client.StateChange{Kind: client.EventCertificateRevoked, Text: "revoked " + report.Revocation.Text(), Args: map[string]string{"role": r.Role, "name": r.Name}})
 	for _, p := range g.opt.Peers() {
@@ -59,7 +59,7 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.
 		c := describe(cert)
 		return directory.Revocation{Serial: c.Serial, Role: c.Role, Name: c.Name, Ends: cert.NotAfter}, nil
 	}
-	id, _ := record.ParseServerID(q.Name) // zero is no server's
+	id, _ := record.ParseServerID(q.Name) // an invalid name gives the zero id, which no server has
 	r = (directory.Revocation{Role: q.Role, Name: q.Name})
 	if r.Role == "" && g.Knows(id) {
 		r.Role = directory.ServerRole
@@ -82,7 +82,8 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.
 		return r, fmt.Errorf("the servers' clocks differ by an hour or more: correct them, or add --ignore-clocks, which also revokes every certificate that %s is issued until %s",
 			q.Name, r.Until.UTC().Format(time.RFC3339))
 	}
-	// The CA's clock may be ahead of the servers'. The caller's is often the CA's.
+	// Also cover certificates that the CA dated later, because its clock may be ahead of the servers' clocks. The
+	// caller's clock counts too, because the caller often runs on the CA's host.
 	times := []time.Time{used.Issued}
 	if q.Now.Sub(r.Until) < skewMax {
 		times = append(times, q.Now)
@@ -92,7 +93,7 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.
 	return r, nil
 }
 
-// connected returns when the certificates were issued with which the holder of r is connected to this server.
+// connected returns the time of issue of each certificate with which the holder named in r is connected to this server.
 func (g *Guard) connected(r directory.Revocation) (issued []time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -106,7 +107,7 @@ func (g *Guard) connected(r directory.Revocation) (issued []time.Time) {
 
 // hasSeen reports whether this server knows that the holder of r has a certificate.
 func (g *Guard) hasSeen(r directory.Revocation) bool {
-	id, _ := record.ParseServerID(r.Name) // zero is no server's
+	id, _ := record.ParseServerID(r.Name) // an invalid name gives the zero id, which no server has
 	_, announced := g.opt.Directory.Metadata().Credential(id)
 	return announced && r.Role == directory.ServerRole || len(g.connected(r)) > 0
 }
@@ -124,8 +125,8 @@ func (g *Guard) isPeer(id record.ServerID) bool {
 	return known
 }
 
-// commit stores r at a majority. A server that r locks out cannot answer, so a majority of the others is enough: it
-// has a member in every majority of all.
+// commit stores the revocation r on a majority of the servers. A server that r locks out cannot answer, so a majority
+// of the other servers is enough: it overlaps every majority of all servers.
 func (g *Guard) commit(ctx context.Context, r directory.Revocation, force, dryRun bool) error {
 	voters := slices.DeleteFunc(g.opt.Directory.Voters(), func(id record.ServerID) bool { return r.Role == directory.ServerRole && id.String() == r.Name })
 	linked := append(g.opt.Peers().Where(directory.Seen.Linked), g.opt.ID)
@@ -146,8 +147,8 @@ func (g *Guard) commit(ctx context.Context, r directory.Revocation, force, dryRu
 	return err
 }
 
-// Invite prepares for a new machine with the certificate c. If its id is that of a former server, the certificates
-// of that one stay void when the id is in use again.
+// Invite prepares the cluster for a new machine with the certificate c. If the machine takes the id of a former server,
+// Invite revokes that server's certificates, so that they stay void when the id is in use again.
 func (g *Guard) Invite(ctx context.Context, c *x509.Certificate) error {
 	next := describe(c)
 	if r := g.opt.Directory.Metadata().Revokes(next); r != nil {
@@ -159,13 +160,13 @@ func (g *Guard) Invite(ctx context.Context, c *x509.Certificate) error {
 	}
 	id, _ := record.ParseServerID(next.Name) // the caller has checked it
 	if s, _ := g.opt.Directory.Metadata().Server(id); s.State != directory.Retired && g.isPeer(id) || g.IsDoor(id) {
-		return nil // the invitation may never be used
+		return nil // revoke nothing yet, because the invitation may never be used
 	}
 	return g.Replace(ctx, c)
 }
 
-// Replace revokes the older certificates of the server to which c belongs. It stores that at all linked servers, and
-// needs no majority: the command that changes the server's entry does.
+// Replace revokes the older certificates of the server to which c belongs. It stores the revocations on all linked
+// servers. It needs no majority, because the command that changes the server's entry requires one.
 func (g *Guard) Replace(ctx context.Context, c *x509.Certificate) error {
 	next := describe(c)
 	id, _ := record.ParseServerID(next.Name) // the caller has checked it
@@ -175,8 +176,9 @@ func (g *Guard) Replace(ctx context.Context, c *x509.Certificate) error {
 	return g.opt.Directory.Commit(ctx, true, replacements(g.opt.Directory.Metadata(), id, next)...)
 }
 
-// replacements returns the revocations for the machine that had an id before the holder of next. That machine's
-// certificate is the newer one if it was renewed while the invitation was open.
+// replacements returns the revocations for the old machine whose id the holder of the certificate next takes over. They
+// cover all certificates issued before next. They also cover the old machine's current certificate, which is newer than
+// next if it was renewed while the invitation was open.
 func replacements(t *directory.Metadata, id record.ServerID, next directory.Certificate) []directory.Entry {
 	entries := []directory.Entry{directory.Replacement(next.Name, next.Issued).Entry()}
 	if was, ok := t.Credential(id); ok && was.Serial != next.Serial && !was.Issued.Before(next.Issued) {
@@ -191,7 +193,7 @@ func revocationOf(c directory.Credential) directory.Revocation {
 	return directory.Revocation{Serial: c.Serial, Role: directory.ServerRole, Name: c.Server.String(), Ends: c.Ends}
 }
 
-// List returns what this server refuses, by name.
+// List returns the revocations and the retired servers that this server knows of, sorted by name.
 func (g *Guard) List() []client.Revocation {
 	t := g.opt.Directory.Metadata()
 	list := []client.Revocation{}

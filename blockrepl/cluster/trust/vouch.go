@@ -18,25 +18,29 @@ import (
 // them may be the revoked one.
 
 const (
-	// vouchWait bounds the questions about one peer, and the wait for another link after the start, unless half of
-	// the peer timeout is shorter. The request that waits meanwhile has a whole one.
+	// vouchWait bounds the time spent asking other peers about one peer's certificate, and the wait for a link to such
+	// a peer just after the start. Half of the peer timeout applies if that is shorter, because the request that waits
+	// meanwhile has one whole peer timeout.
 	vouchWait = time.Second
-	// vouchersMax bounds the peers that are asked. Three outvote one that lies.
+	// vouchersMax is the most peers that are asked about a certificate. With three, two honest peers outvote one that
+	// lies.
 	vouchersMax = 3
 )
 
 // verdict is what the other peers have said about a peer's certificate.
 type verdict struct {
 	serial  string
-	refused bool // they are asked again
+	refused bool // the peers refused it, so Vouch asks them again next time
 }
 
 // refusesRoute asks a peer whether it refuses a certificate.
 var refusesRoute = relay.Route[directory.Certificate, bool]{Path: "/peer/refuses"}
 
 // Vouch returns an error if at least half of the other peers that answer refuse the certificate of peer id. If none
-// answers, the certificate passes, so that two servers can work alone. A nil certificate passes too. path is that of the
-// request which waits, since these questions must not wait for each other.
+// answers, the certificate passes, so that two servers can work alone. A nil certificate passes too.
+//
+// path is the route of the request that waits for the verdict. A request on refusesRoute always passes, because
+// questions about certificates must not wait for each other.
 func (g *Guard) Vouch(ctx context.Context, id record.ServerID, cert *x509.Certificate, path string) error {
 	if cert == nil || path == refusesRoute.Path {
 		return nil
@@ -67,7 +71,8 @@ func (g *Guard) Vouch(ctx context.Context, id record.ServerID, cert *x509.Certif
 	return fmt.Errorf("another server refuses the certificate of server %s", id)
 }
 
-// hear asks about a certificate. Just after the start it waits for a link to somebody who can answer.
+// hear asks other peers whether they refuse c, the certificate of peer id, and counts their answers. Just after this
+// server's start, it first waits for a link to a peer that can answer.
 func (g *Guard) hear(ctx context.Context, id record.ServerID, c directory.Certificate) (answers, refusals int) {
 	wait := min(vouchWait, g.opt.PeerTimeout/2)
 	ctx, cancel := context.WithTimeout(ctx, wait)
@@ -86,7 +91,8 @@ func (g *Guard) hear(ctx context.Context, id record.ServerID, c directory.Certif
 	return answers, refusals
 }
 
-// vouchers returns the peers to ask about id. They follow it in the list, which spreads the questions.
+// vouchers returns the linked peers to ask about the certificate of peer id. It takes those that follow id in the list,
+// so that the questions spread over the cluster.
 func vouchers(peers directory.View, id record.ServerID) []record.ServerID {
 	at := slices.IndexFunc(peers, func(p directory.Seen) bool { return p.ID == id })
 	ask := slices.Concat(peers[at+1:], peers[:max(at, 0)]).Where(directory.Seen.Linked)

@@ -43,13 +43,14 @@ type Short [kinds]bool
 type Bucket struct {
 	// Borrows is set if another bucket lends the tokens, through Deposit. This one then does not fill with time.
 	Borrows bool
-	// Patience, unless 0, bounds how long an account goes without starting a request. The request then starts unpaid.
+	// Patience, unless 0, is the longest that an account's first request waits for tokens. The request then starts
+	// without paying.
 	Patience time.Duration
 
 	rate, level Amount
-	at          time.Duration  // of the last Advance
-	accounts    []*Account     // the active ones
-	counts      map[string]int // of accounts by client; reused by weigh
+	at          time.Duration  // time of the last Advance
+	accounts    []*Account     // the accounts that were active lately
+	counts      map[string]int // number of accounts of each client; weigh reuses the map
 }
 
 // Account is one client connection, or another server's bucket. The zero value is ready.
@@ -58,25 +59,25 @@ type Account struct {
 	Client string
 
 	credit Amount
-	queue  []*Request    // oldest first
+	queue  []*Request    // the waiting requests, oldest first
 	since  time.Duration // when queue[0] became the first
-	seen   time.Duration // when it was last active
-	listed bool          // in Bucket.accounts
+	seen   time.Duration // when the account was last active
+	listed bool          // the account is in Bucket.accounts
 
-	asked   Amount // the tokens for which the other bucket last asked
-	clients int    // of the other bucket; 0 for a connection
+	asked   Amount // for a borrowing bucket's account: the tokens that it last asked for
+	clients int    // for a borrowing bucket's account: its number of clients; 0 for a connection
 
-	weight  float64 // in clients, as of the last weigh
-	portion float64 // of the rate if all accounts were busy, as of the last share
+	weight  float64 // how many clients the account counts as; set by weigh
+	portion float64 // the account's fraction of the rate if all accounts were busy; set by share
 }
 
-// Request is a request that waits.
+// Request is an I/O request that waits for tokens.
 type Request struct {
 	Cost  Amount
 	Start func() // called once, from a method of the Bucket, unless the request is withdrawn
 }
 
-// Rate returns the limits.
+// Rate returns the limits, in requests and bytes per second.
 func (b *Bucket) Rate() Amount { return b.rate }
 
 // SetRate changes the limits. The next Advance applies them to the waiting requests.
@@ -95,13 +96,14 @@ func (b *Bucket) SetRate(now time.Duration, rate Amount) {
 	b.rate = rate
 }
 
-// Take pays for a request if that needs no waiting. Otherwise the caller may Queue it.
+// Take pays cost for a request of account a, if the tokens are available without waiting. If it returns false, the
+// caller may Queue the request.
 func (b *Bucket) Take(now time.Duration, a *Account, cost Amount) bool {
 	b.touch(now, a)
 	if len(a.queue) > 0 {
 		return false
 	}
-	if now-b.at < Tick && b.pay(a, cost) { // old tokens would add to a full burst of new ones
+	if now-b.at < Tick && b.pay(a, cost) { // after a Tick, Advance first: old tokens would add to a full burst
 		return true
 	}
 	b.Advance(now)
@@ -116,7 +118,7 @@ func (b *Bucket) Refund(now time.Duration, a *Account, cost Amount) {
 	}
 }
 
-// Queue adds a request after the account's others.
+// Queue adds a request to the end of the account's queue, where it waits for tokens.
 func (b *Bucket) Queue(now time.Duration, a *Account, r *Request) {
 	b.touch(now, a)
 	if len(a.queue) == 0 {
@@ -133,7 +135,7 @@ func (a *Account) Withdraw(r *Request) {
 // Waits reports whether the account has a request that waits.
 func (a *Account) Waits() bool { return len(a.queue) > 0 }
 
-// Release starts all requests of an account, unpaid.
+// Release starts all waiting requests of an account without paying for them.
 func (a *Account) Release() {
 	for a.Waits() {
 		a.start(a.since)
@@ -176,8 +178,8 @@ func (b *Bucket) Lacks() (short Short) {
 // Waiting reports whether any request waits.
 func (b *Bucket) Waiting() bool { return slices.ContainsFunc(b.accounts, (*Account).Waits) }
 
-// Needs returns the tokens that fill the reserve, whether it is low enough to ask for them, and the number of
-// clients that share them.
+// Needs tells a borrowing bucket what to ask its lender for. It returns the tokens that would fill the reserve, whether
+// the reserve is less than half full, and the number of clients that share the tokens.
 func (b *Bucket) Needs() (want Amount, low bool, clients int) {
 	for k := range kinds {
 		full := b.rate[k] * Reserve.Seconds()
@@ -187,8 +189,9 @@ func (b *Bucket) Needs() (want Amount, low bool, clients int) {
 	return want, low, int(math.Round(b.weigh(everyAccount)))
 }
 
-// Lend answers the Needs of another bucket, whose account a is, with the tokens that it has earned so far. It
-// continues to earn the rest, like that many clients, and collects it with its next call.
+// Lend hands tokens to a borrowing bucket, whose account is a. want and clients come from the borrower's Needs. Lend
+// returns what the account has earned so far, up to want. The account goes on earning the remainder, with the weight of
+// that many clients, and the next call collects it.
 func (b *Bucket) Lend(now time.Duration, a *Account, want Amount, clients int) (lent Amount) {
 	b.touch(now, a)
 	a.asked = want
@@ -203,7 +206,7 @@ func (b *Bucket) Lend(now time.Duration, a *Account, want Amount, clients int) (
 	return lent
 }
 
-// RequestParts is the number of parts in which the token of one request travels between buckets.
+// RequestParts is the resolution of messages between buckets: they count request tokens in units of 1/RequestParts.
 const RequestParts = 1024
 
 // whole rounds tokens down to the units that a message between buckets can carry.
@@ -248,8 +251,9 @@ func (b *Bucket) earn(now time.Duration) {
 	b.at = now
 }
 
-// share moves tokens to the clients in equal parts, and divides what one does not want among the others.
-// Invariant: afterwards tokens are left only if no account wants more, so anyone may spend them.
+// share moves the bucket's tokens to the clients' accounts in equal parts. Tokens that one client does not want are
+// divided among the others.
+// Invariant: afterwards the bucket has tokens left only if no account wants more, so any account may spend them.
 func (b *Bucket) share() {
 	clients := b.weigh(everyAccount)
 	for _, a := range b.accounts {
@@ -275,8 +279,8 @@ func (b *Bucket) share() {
 
 func everyAccount(*Account) bool { return true }
 
-// weigh sets the weights of the selected accounts so that each client has 1 in all, and returns their sum. The other
-// accounts weigh nothing.
+// weigh sets the weights of the selected accounts so that the accounts of each client add up to 1, and returns the sum
+// of all weights. The other accounts get weight 0.
 func (b *Bucket) weigh(selected func(*Account) bool) (sum float64) {
 	if b.counts == nil {
 		b.counts = map[string]int{}
@@ -298,8 +302,9 @@ func (b *Bucket) weigh(selected func(*Account) bool) (sum float64) {
 	return sum
 }
 
-// wants returns how many more tokens an account accepts. A connection holds some ahead of its requests: a writer
-// queues only one at a time, so beside a reader that queues all of its own it would start only one in each Tick.
+// wants returns how many more tokens an account accepts. A connection's account holds some tokens ahead of its
+// requests. A writer queues only one request at a time, so without those tokens it would start only one in each Tick
+// beside a reader that queues all its requests.
 func (b *Bucket) wants(a *Account, kind int) float64 {
 	ahead := b.rate[kind] * (2 * Tick).Seconds()
 	switch {
@@ -317,7 +322,8 @@ func (b *Bucket) covers(a *Account, kind int, cost float64) bool {
 	return b.rate[kind] == 0 || cost <= a.credit[kind]+b.level[kind]+dust
 }
 
-// pay takes a cost from the account and the rest from the bucket, if together they cover it.
+// pay takes cost from the account's tokens, and any remainder from the bucket's. If together they do not cover it, pay
+// takes nothing and returns false.
 func (b *Bucket) pay(a *Account, cost Amount) bool {
 	if !b.covers(a, Requests, cost[Requests]) || !b.covers(a, Bytes, cost[Bytes]) {
 		return false

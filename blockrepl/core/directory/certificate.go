@@ -15,7 +15,7 @@ import (
 // ServerRole is the role in the certificates of servers and doors.
 const ServerRole = "server"
 
-// Certificate is what the rules need to know of one.
+// Certificate holds the fields of an X.509 certificate that decide whether it is revoked.
 type Certificate struct {
 	Role, Name string
 	Serial     string // in hexadecimal
@@ -27,10 +27,10 @@ type Certificate struct {
 type Revocation struct {
 	Serial string    `json:"serial,omitempty"` // in hexadecimal
 	Name   string    `json:"name,omitempty"`
-	Ends   time.Time `json:"ends,omitzero"` // with Serial
-	// Role is the holder's. With Until, "" means every role but ServerRole.
+	Ends   time.Time `json:"ends,omitzero"` // when the certificate expires; set only with Serial
+	// Role is the role of the certificate's holder. In a revocation with Until, "" means every role but ServerRole.
 	Role string `json:"role,omitempty"`
-	// Until is the last time of issue that is revoked, and the entry's version.
+	// Until revokes the holder's certificates that were issued at or before this time. It is also the entry's version.
 	Until    time.Time `json:"until,omitzero"`
 	Replaced bool      `json:"replaced,omitempty"` // another machine has taken the server's id
 }
@@ -47,7 +47,7 @@ func (r *Revocation) key() Key {
 	return holderKey(r.Role, r.Name)
 }
 
-// Entry wraps r.
+// Entry returns r as an entry of the directory.
 func (r Revocation) Entry() Entry { return Entry{Revoked: &r} }
 
 func (r *Revocation) check() error {
@@ -57,12 +57,13 @@ func (r *Revocation) check() error {
 	return nil
 }
 
-// Replacement returns the revocation of all that a server was issued before the given time.
+// Replacement returns the revocation of all certificates that a server was issued before the given time, because
+// another machine has taken its id.
 func Replacement(server string, issued time.Time) Revocation {
 	return Revocation{Role: ServerRole, Name: server, Until: issued.Add(-1).UTC(), Replaced: true}
 }
 
-// Keys returns those of the entries that decide about c.
+// Keys returns the keys of the directory entries that decide whether c is refused.
 func (c Certificate) Keys() []Key {
 	keys := []Key{RevocationKey(c.Serial), holderKey(c.Role, c.Name)}
 	if c.Role != ServerRole {
@@ -96,15 +97,15 @@ type Credential struct {
 	Incarnation record.Incarnation `json:"incarnation"`
 	Serial      string             `json:"serial"`
 	Issued      time.Time          `json:"issued"`
-	Begins      time.Time          `json:"begins,omitzero"` // Begins and Ends are zero if a peer announced it
+	Begins      time.Time          `json:"begins,omitzero"` // the validity period; zero if a peer, not the server, announced it
 	Ends        time.Time          `json:"ends,omitzero"`
-	Addr        string             `json:"addr,omitempty"` // of a limited door, which has no other entry
+	Addr        string             `json:"addr,omitempty"` // the address of a limited door, which has no other entry
 }
 
 // CredentialKey returns the key of a server's credential.
 func CredentialKey(id record.ServerID) Key { return Key("credential " + id.String()) }
 
-// Entry wraps c.
+// Entry returns c as an entry of the directory.
 func (c Credential) Entry() Entry { return Entry{Credential: &c} }
 
 // Certificate returns the certificate that c describes.
@@ -133,8 +134,9 @@ func (t *Metadata) Credential(id record.ServerID) (Credential, bool) {
 
 // Announce returns the entries that record c as its server's credential. The new version is at least c.Version.
 //
-// A newer certificate on another data directory means another machine, so the older ones are revoked. That does not
-// hold for a renewed one, which lives in the data directory: the right directory may only be unmounted.
+// A newer certificate together with another data directory means another machine, so the server's older certificates
+// are revoked. That does not hold for a renewed certificate, which is stored in the data directory: the right data
+// directory may only be unmounted.
 func (t *Metadata) Announce(c Credential, renewed bool) []Entry {
 	was, known := t.Credential(c.Server)
 	if known && was.Serial == c.Serial && was.Incarnation == c.Incarnation && was.Ends.Equal(c.Ends) {

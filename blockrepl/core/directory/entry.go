@@ -8,7 +8,7 @@ import (
 	"fmt"
 )
 
-// Entry is one row of the table. Its content must not be modified once a Table has it.
+// Entry is one row of the directory. Its content must not be modified once a Metadata holds it.
 // Invariant: exactly one field is set.
 type Entry struct {
 	Volume     *Volume     `json:"volume,omitempty"`
@@ -93,7 +93,7 @@ func (e Entry) Merge(o Entry) Entry {
 	return later(e.Revoked.Until.Compare(o.Revoked.Until), *e.Revoked, *o.Revoked).Entry()
 }
 
-// Overtakes reports whether e holds another command's change in place of the one in o, which has the same key.
+// Overtakes reports whether another command's change in e supersedes the change in o. Both entries have the same key.
 func (e Entry) Overtakes(o Entry) bool {
 	switch {
 	case e.Volume != nil:
@@ -107,7 +107,7 @@ func (e Entry) Overtakes(o Entry) bool {
 	case e.Restore != nil:
 		return e.Restore.compare(o.Restore) > 0
 	case e.Server != nil:
-		if o.Server.Change == 0 && o.Server.Cordon.Version > 0 { // a cordon alone
+		if o.Server.Change == 0 && o.Server.Cordon.Version > 0 { // o changes only the cordon
 			return e.Server.Cordon.compare(o.Server.Cordon) > 0
 		}
 		return o.Server.Change > 0 && e.Server.Standing.compare(o.Server.Standing) > 0
@@ -115,7 +115,7 @@ func (e Entry) Overtakes(o Entry) bool {
 	return false
 }
 
-// later returns a or b, by the order of their versions and then by their encodings.
+// later returns the newer of a and b. order is the comparison of their versions; if it is 0, their encodings decide.
 func later[Part any](order int, a, b Part) Part {
 	if order > 0 || order == 0 && compareEncoded(a, b) >= 0 {
 		return a
@@ -123,7 +123,8 @@ func later[Part any](order int, a, b Part) Part {
 	return b
 }
 
-// compareEncoded prefers the longer encoding, so that a server which drops a field of a later release loses.
+// compareEncoded orders two values by their JSON encodings. The longer encoding is greater, so that an entry from an
+// old server, which drops the fields of a later release, loses the merge.
 func compareEncoded(a, b any) int {
 	x := encode(a)
 	y := encode(b)

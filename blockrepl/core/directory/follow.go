@@ -9,29 +9,32 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Follow is the operator's order to keep standbys of the volumes in an archive. Servers of 0.3.0 cannot read it.
+// Follow is the operator's policy to keep standbys of the volumes in an archive. Servers of 0.3.0 cannot read this
+// entry.
 type Follow struct {
-	ID      string `json:"id"` // derived from the archive's place; a word without commas
+	ID      string `json:"id"` // derived from the archive's location; a word without commas
 	Version uint64 `json:"version"`
 	URL     string `json:"url"`
-	KeyFile string `json:"key_file,omitempty"` // on every server; "": that of the server's own archive
+	KeyFile string `json:"key_file,omitempty"` // the archive's key, on every server; "": the key of the server's own archive
 	// Patterns select the volumes that get a standby; nil selects all.
 	Patterns []string `json:"patterns,omitempty"`
-	Copies   int      `json:"copies,omitempty"` // 0: as many as the source has
-	// Stopped ends the order. Its standbys stay as they are, and an activation still reads the archive.
+	Copies   int      `json:"copies,omitempty"` // the copies of each standby; 0: as many as its source has
+	// Stopped ends the policy. Its standbys stay as they are, and activating a standby still reads the archive.
 	Stopped bool `json:"stopped,omitempty"`
-	// Findings is the acting server's part of the entry. Servers of 0.4.0 drop it.
+	// Findings is written by the server that carries out the policy, not by the operator. Servers of 0.4.0 drop the
+	// field.
 	Findings Findings `json:"findings,omitzero"`
 }
 
-// Findings says where the standbys differed from the archive when that was last read. The directory has it so that
-// every server knows it after the archive is lost.
+// Findings says how the standbys differed from the archived volumes when the archive was last read. It is kept in the
+// directory so that every server still knows it after the archive is lost.
 type Findings struct {
-	Number uint64 `json:"number,omitempty"` // its version, within one Follow.Version
+	Number uint64 `json:"number,omitempty"` // the version of the findings, within one Follow.Version
 	Unmet  []Wish `json:"unmet,omitempty"`
-	// Omitted counts the unmet wishes for which the entry has no room.
+	// Omitted counts the unmet wishes (missing standbys) that are left out of Unmet, because the entry has no room.
 	Omitted int `json:"omitted,omitempty"`
-	// Spare lists the standbys whose source was replaced, or has another standby.
+	// Spare lists the standbys that are no longer needed, because their source volume was replaced or has another
+	// standby.
 	Spare []record.VolumeID `json:"spare,omitempty"`
 }
 
@@ -39,19 +42,19 @@ type Findings struct {
 type Wish struct {
 	Name    string          `json:"name,omitempty"` // "" if the volume's description cannot be read
 	Source  record.VolumeID `json:"source"`
-	Standby record.VolumeID `json:"standby,omitzero"` // zero if it has none
-	Why     string          `json:"why,omitempty"`    // it is not met
+	Standby record.VolumeID `json:"standby,omitzero"` // zero if the volume has no standby
+	Why     string          `json:"why,omitempty"`    // why the wish is not met
 }
 
 // whyRunesMax bounds a stored Wish.Why.
 const whyRunesMax = 300
 
-// WithFindings returns the order with as much of found as its entry can hold, and whether that is a change. Wishes come
-// before spare standbys, because an activation that overlooks one of those does no harm.
+// WithFindings returns the policy with as much of found as fits into its entry, and whether the findings changed. Unmet
+// wishes get the room before spare standbys, because an activation that overlooks a spare standby does no harm.
 func (f Follow) WithFindings(found Findings) (next Follow, changed bool) {
 	next = f
 	next.Findings = Findings{Number: f.Findings.Number, Omitted: found.Omitted}
-	const reserve = 100 // for the names of the lists, and for longer numbers
+	const reserve = 100 // bytes for the JSON names of the lists, and for numbers that grow
 	room := EntryBytesMax - len(encode(next.Entry())) - reserve
 	fits := func(item any) bool {
 		room -= len(encode(item)) + 1
@@ -77,17 +80,17 @@ func (f Follow) WithFindings(found Findings) (next Follow, changed bool) {
 	return next, changed
 }
 
-// FollowKey returns the key of the order with that id.
+// FollowKey returns the key of the standby policy with that id.
 func FollowKey(id string) Key { return Key("follow " + id) }
 
-// Entry wraps f.
+// Entry returns f as an entry of the directory.
 func (f Follow) Entry() Entry { return Entry{Follow: &f} }
 
 func (f *Follow) compare(o *Follow) int {
 	return cmp.Or(f.comparePolicies(o), cmp.Compare(f.Findings.Number, o.Findings.Number))
 }
 
-// comparePolicies compares only what the operator has given.
+// comparePolicies orders two versions of a policy by what the operator has set, and ignores their Findings.
 func (f *Follow) comparePolicies(o *Follow) int {
 	a := *f
 	b := *o
@@ -103,7 +106,7 @@ func (f *Follow) check() error {
 	return nil
 }
 
-// Follow returns the order with that id.
+// Follow returns the standby policy with that id.
 func (t *Metadata) Follow(id string) (Follow, bool) {
 	if e, ok := t.Get(FollowKey(id)); ok {
 		return *e.Follow, true
@@ -111,7 +114,7 @@ func (t *Metadata) Follow(id string) (Follow, bool) {
 	return Follow{}, false
 }
 
-// Follows returns the orders by id, stopped ones included.
+// Follows returns the standby policies sorted by id, stopped ones included.
 func (t *Metadata) Follows() (list []Follow) {
 	for _, id := range t.follows {
 		f, _ := t.Follow(id)

@@ -10,23 +10,24 @@ import (
 )
 
 const (
-	// ClaimKept bounds a claim. It outlasts the longest creation of a volume.
+	// ClaimKept is how long a granted claim (a command's lock on a name) lasts. It outlasts the longest creation of a
+	// volume.
 	ClaimKept = 45 * time.Second
 	// claimsMax bounds the claims that a server holds. Beyond it, new ones are refused.
 	claimsMax = 4096
 )
 
-// Claim asks for a name for a volume. It also keeps a retirement apart from the commands that give the same server a
-// part in a volume; a server of 0.3.0 ignores that.
+// Claim is a command's request to lock a name for a volume. A claim also keeps the retirement of a server from running
+// concurrently with a command that makes the same server a member of a volume. Servers of 0.3.0 lock only the name.
 type Claim struct {
 	Name    string          `json:"name"`
 	Volume  record.VolumeID `json:"volume"`
 	Restore bool            `json:"restore,omitempty"` // the volume had the name before
-	// Members must stay in the cluster while the claim lasts.
+	// Members lists the servers that must not be retired while the claim lasts.
 	Members []record.ServerID `json:"members,omitempty"`
-	// Retire must get no part in a volume while the claim lasts.
+	// Retire is a server that is being retired. It must not become a member of a volume while the claim lasts.
 	Retire record.ServerID `json:"retire,omitzero"`
-	local  bool            // only the claimant knows it
+	local  bool            // only the server that makes the claim knows of it
 }
 
 // Retirement returns the claim of a command that retires a server. token tells it from another such command.
@@ -45,13 +46,14 @@ func Admission(volume record.VolumeID, id record.ServerID) Claim {
 	return Claim{Name: fmt.Sprintf("admit %s to %s", id, volume), Volume: volume, Members: []record.ServerID{id}, local: true}
 }
 
-// Claimant is a server that runs a command, on one link session. The claims of a session end with it.
+// Claimant identifies the server that makes a claim, and its link session. The claims end when that session ends.
 type Claimant struct {
 	Server  record.ServerID
 	Session uint64
 }
 
-// TakenError means that a volume or another command has a name, or that a claim on a server is refused.
+// TakenError is the refusal of a claim: a volume or another command has the name, or the claim conflicts with the
+// retirement of a server.
 type TakenError struct {
 	Name   string          `json:"name"`
 	Holder *Volume         `json:"holder,omitempty"` // nil if a command has claimed the name
@@ -60,7 +62,7 @@ type TakenError struct {
 	Unlisted bool `json:"unlisted,omitempty"`
 	// Leaving is a server that is retired or, if By is set, is being retired.
 	Leaving record.ServerID `json:"leaving,omitzero"`
-	// Joining is a server that By is giving a part in a volume. Local is set if no other server knows that.
+	// Joining is a server that server By is making a member of a volume. Local is set if only By knows of that change.
 	Joining record.ServerID `json:"joining,omitzero"`
 	Local   bool            `json:"local,omitempty"`
 }
@@ -82,8 +84,8 @@ func (e *TakenError) Error() string {
 	return fmt.Sprintf("the volume with uuid %s has the name %s", e.Holder.ID, e.Name)
 }
 
-// Grants holds the claims that one server has granted. It is volatile: claims only keep concurrent commands
-// apart, and Check decides when a volume's entry is stored. The zero value has none.
+// Grants holds the claims that one server has granted. They are kept only in memory, because claims only keep
+// concurrent commands apart, and Check decides again when a volume's entry is stored. The zero value has no claims.
 type Grants struct {
 	// Alive reports whether a claimant's session still lasts.
 	Alive  func(Claimant) bool
@@ -98,8 +100,8 @@ type grant struct {
 
 func (g *Grants) inForce(o grant, now time.Duration) bool { return now < o.until && g.Alive(o.by) }
 
-// Check returns why a volume may not have a name, or nil (rule N2). An entry of its own is no reason to agree: the
-// table may have merged it.
+// Check returns why the volume in claim c may not have the claimed name, or nil (rule N2). It refuses even if the
+// directory already lists this volume under the name too, because that entry may have been merged without a check.
 func (g *Grants) Check(t *Metadata, c Claim, now time.Duration) *TakenError {
 	for _, v := range t.Holders(c.Name) {
 		if v.ID != c.Volume {
@@ -112,7 +114,8 @@ func (g *Grants) Check(t *Metadata, c Claim, now time.Duration) *TakenError {
 	return g.checkServers(t, c, now)
 }
 
-// checkServers refuses a member that is leaving the cluster, and the retirement of a server that is becoming one.
+// checkServers refuses a claim that adds a member which is retired or being retired. It also refuses a claim that
+// retires a server which is becoming a member of a volume.
 func (g *Grants) checkServers(t *Metadata, c Claim, now time.Duration) (taken *TakenError) {
 	for _, id := range c.Members {
 		if s, _ := t.Server(id); s.State == Retired {

@@ -10,9 +10,10 @@ import (
 
 // NoMajorityError means that too few servers answered.
 type NoMajorityError struct {
-	Voters  int               // the servers that are not doors
-	Missing []record.ServerID // those that did not agree, ascending
-	// Unmerged lists those of Missing that answered, but do not count yet; see MayCount.
+	Voters  int               // the number of servers that vote; doors (gateways) do not
+	Missing []record.ServerID // the voters that did not agree, ascending
+	// Unmerged lists the servers in Missing that answered, but do not count yet because their directory is new or was
+	// emptied; see MayCount.
 	Unmerged []record.ServerID
 	// Stored is set if some servers have the change, which may then still take effect.
 	Stored bool
@@ -66,22 +67,23 @@ func Majority(voters []record.ServerID, agrees func(record.ServerID) bool) *NoMa
 	return e
 }
 
-// Source is a voter, as seen by a server whose directory is new or was emptied.
+// Source classifies a voting server from the view of a server that must fetch the directory, because its own copy is
+// new or was emptied.
 type Source uint8
 
 // The kinds of voters.
 const (
-	Unseen    Source = iota // it is silent, and has never announced itself
-	Silent                  // it is silent, and may have stored changes
-	Forgetful               // its table is fetched, but is new or was emptied too; the server itself is one
-	Intact                  // its table is fetched, and it counts
+	Unseen    Source = iota // the voter is silent, and has never announced itself
+	Silent                  // the voter is silent, and may have stored changes
+	Forgetful               // its directory is fetched, but is new or was emptied too; includes this server
+	Intact                  // its directory is fetched, and counts toward a majority
 )
 
-// MayCount reports whether a server with a new or emptied directory has fetched every change that a majority
-// stored, and so may count toward a majority itself (rule N2).
+// MayCount reports whether a server with a new or emptied directory has fetched every change that a majority stored,
+// and so may count toward a majority itself (rule N2).
 //
-// A change is missing if all servers that stored it are silent or forgetful, so these must be no majority. If none
-// is silent, waiting could gain nothing: that is how a new cluster begins.
+// A change is missing if all servers that stored it are Silent or Forgetful, so those servers must not form a majority.
+// If no server is Silent, waiting could gain nothing, so that condition is waived: that is how a new cluster begins.
 func MayCount(voters []Source) bool {
 	var n [Intact + 1]int
 	for _, s := range voters {

@@ -12,28 +12,30 @@ import (
 )
 
 const (
-	// Buckets is the number of parts that two servers compare. With 10,000 volumes a bucket has 40 entries.
+	// Buckets is the number of hash buckets of the directory. Two servers compare their directories bucket by bucket.
+	// With 10,000 volumes a bucket has 40 entries.
 	Buckets = 256
-	// EntriesMax bounds a table. Beyond it, Merge ignores new keys.
+	// EntriesMax bounds the entries of the directory. Beyond it, Merge ignores new keys.
 	EntriesMax = 1 << 22
-	// CreationsMax is the size of a table at which no further volume is created. The rest stays free for servers and
-	// revocations, and a bucket still fits into one answer to a peer.
+	// CreationsMax is the number of entries at which no further volume is created. The remaining entries stay free for
+	// servers and revocations, and a bucket still fits into one answer to a peer.
 	CreationsMax = EntriesMax / 2
 )
 
-// Metadata is an immutable directory. The zero value is empty. A change copies only the buckets that it touches.
+// Metadata is one immutable version of the cluster's directory. The zero value is empty. A change copies only the
+// buckets that it touches.
 type Metadata struct {
 	buckets [Buckets]map[Key]row
 	sums    Sums
-	holders index             // by the names that the volumes hold
-	named   index             // by Volume.Name and Volume.SectionName, in any state
+	holders index             // the volumes by the names that they hold
+	named   index             // the volumes by Volume.Name and Volume.SectionName, in any state
 	servers []record.ServerID // ascending
-	follows []string          // ascending
+	follows []string          // the ids of the standby policies, ascending
 	len     int
 	trust   uint64 // see TrustChanges
 }
 
-// index lists the volumes under each name, ascending.
+// index maps each name to the ids of its volumes, in ascending order.
 type index [Buckets]map[string][]record.VolumeID
 
 type row struct {
@@ -46,8 +48,8 @@ type Sums [Buckets]uint64
 
 func bucketOf[S ~string](s S) int { return int(xxh3.HashString(string(s)) % Buckets) }
 
-// Merge returns the table with the entries merged in, and the rows that this changed. It returns t itself if there
-// are none. The entries must have passed Check.
+// Merge returns a new Metadata with the entries merged in, and the entries that changed as a result. It returns t
+// itself if nothing changed. The entries must have passed Check.
 func (t *Metadata) Merge(entries ...Entry) (next *Metadata, changed []Entry) {
 	next = t
 	var own struct{ buckets, holders, named [Buckets]bool } // the maps that next no longer shares with t
@@ -87,7 +89,7 @@ func (t *Metadata) Merge(entries ...Entry) (next *Metadata, changed []Entry) {
 	return next, changed
 }
 
-// unshare replaces *m by a copy, unless it is one already.
+// unshare replaces the shared map *m by a private copy, unless *own says that it is one already. It returns the copy.
 func unshare[K comparable, V any](m *map[K]V, own *bool) map[K]V {
 	if !*own {
 		*m = maps.Clone(*m)
@@ -125,8 +127,8 @@ func (x *index) move(id record.VolumeID, was, now []string, own *[Buckets]bool) 
 	}
 }
 
-// ChangedSince yields the entries that an earlier state of the table lacked, or had with another content. It looks only
-// into the buckets that differ.
+// ChangedSince yields the entries that are new or different in t compared with an earlier version. It looks only into
+// the buckets whose digests differ.
 func (t *Metadata) ChangedSince(earlier *Metadata) iter.Seq[Entry] {
 	return func(yield func(Entry) bool) {
 		for b := range t.buckets {
@@ -172,12 +174,12 @@ func (t *Metadata) Volume(id record.VolumeID) (Volume, bool) {
 	return Volume{}, false
 }
 
-// Volumes returns the volumes in a state, by name and id.
+// Volumes returns the volumes in a state, sorted by name and id.
 func (t *Metadata) Volumes(state VolumeState) []Volume {
 	return t.VolumesWhere(func(v *Volume) bool { return v.State == state })
 }
 
-// VolumesWhere returns the volumes that pass a test, by name and id. The test must not modify them.
+// VolumesWhere returns the volumes that pass a test, sorted by name and id. The test must not modify them.
 func (t *Metadata) VolumesWhere(test func(*Volume) bool) (list []Volume) {
 	for e := range t.All() {
 		if e.Volume != nil && test(e.Volume) {
@@ -188,7 +190,8 @@ func (t *Metadata) VolumesWhere(test func(*Volume) bool) (list []Volume) {
 	return list
 }
 
-// Holders returns the volumes that hold a name, as their present or a former one, by id.
+// Holders returns the volumes that hold a name, as their present name or as a former name that clients still use. They
+// are sorted by id.
 func (t *Metadata) Holders(name string) (list []Volume) {
 	for _, id := range t.holders[bucketOf(name)][name] {
 		v, _ := t.Volume(id)
@@ -197,7 +200,8 @@ func (t *Metadata) Holders(name string) (list []Volume) {
 	return list
 }
 
-// Former returns a volume that had a name and has given it up, by a removal or a rename. A living one comes first.
+// Former returns a volume that had a name and has given it up, by a removal or a rename. If there are several, it
+// prefers a living volume.
 func (t *Metadata) Former(name string) (former Volume, found bool) {
 	for _, id := range t.named[bucketOf(name)][name] {
 		v, _ := t.Volume(id)
@@ -233,7 +237,7 @@ func (t *Metadata) Server(id record.ServerID) (Server, bool) {
 	return Server{}, false
 }
 
-// Servers returns the servers by id, retired ones included.
+// Servers returns the servers sorted by id, retired ones included.
 func (t *Metadata) Servers() (list []Server) {
 	for _, id := range t.servers {
 		s, _ := t.Server(id)
@@ -242,11 +246,11 @@ func (t *Metadata) Servers() (list []Server) {
 	return list
 }
 
-// TrustChanges counts the changes of servers and revocations. Only they can make Revokes or Retires cover another
-// certificate.
+// TrustChanges counts the changes of server entries and revocations. Only such a change can make Revokes or Retires
+// refuse a further certificate.
 func (t *Metadata) TrustChanges() uint64 { return t.trust }
 
-// Revocations returns the revocations by their keys.
+// Revocations returns the revocations sorted by key.
 func (t *Metadata) Revocations() (list []Revocation) {
 	for e := range t.All() {
 		if e.Revoked != nil {
@@ -257,7 +261,7 @@ func (t *Metadata) Revocations() (list []Revocation) {
 	return list
 }
 
-// Digest returns the digest of the whole table. Equal tables have equal digests.
+// Digest returns a checksum of the whole directory. Equal directories have equal digests.
 func (t *Metadata) Digest() (sum uint64) {
 	for _, s := range t.sums {
 		sum += s
@@ -268,8 +272,8 @@ func (t *Metadata) Digest() (sum uint64) {
 // Sums returns the digests of the buckets.
 func (t *Metadata) Sums() Sums { return t.sums }
 
-// Differing returns the entries of the buckets whose digests are not those in theirs, beginning with bucket from.
-// It stops before bucket next once it has limit entries; next is Buckets at the end.
+// Differing returns the entries of each bucket whose digest differs from a peer's digest in theirs, beginning with
+// bucket from. Once it has limit entries it stops, and returns the next bucket to look at. next is Buckets at the end.
 func (t *Metadata) Differing(theirs *Sums, from, limit int) (list []Entry, next int) {
 	for next = from; next < Buckets && len(list) < limit; next++ {
 		if t.sums[next] != theirs[next] {

@@ -7,31 +7,33 @@ import (
 	"fmt"
 )
 
-// RestoreSlots bounds the restore jobs that the table holds. Entries are never deleted, so a new job takes the slot of
-// one that has ended, and overwrites its rows. Each claim that Kubernetes restores by itself is a job.
+// RestoreSlots bounds the restore jobs that the directory holds. Entries are never deleted, so a new job takes the slot
+// of a job that has ended, and overwrites its rows. Each PersistentVolumeClaim that Kubernetes restores by itself is a
+// job.
 const RestoreSlots = 256
 
-// Restore is one row of a restore job. Row 0 is the order, and each further row is a volume. Servers of 0.4.0 cannot
-// read these entries, and package dirsync keeps them from those servers.
+// Restore is one row of a restore job. Row 0 is the job's spec, and each further row is a volume. Servers of 0.4.0
+// cannot read these entries, so package dirsync does not send them to those servers.
 type Restore struct {
 	Slot int `json:"slot"`
 	Row  int `json:"row"`
 	// Run counts the jobs that the slot has had, and Job is the id of the present one.
 	Run uint64 `json:"run"`
 	Job string `json:"job"`
-	// Ended is set in the order only. No later change of the same job can undo it.
+	// Ended says that the job has ended. It is set only in row 0, and no later change of the same job can undo it.
 	Ended bool `json:"ended,omitempty"`
-	// Takeovers counts the servers that have taken the job over, and Version the changes that the last one has made.
+	// Takeovers counts the servers that have taken the job over. Version counts the changes that the last of those
+	// servers has made.
 	Takeovers uint64 `json:"turn,omitempty"`
 	Version   uint64 `json:"version,omitempty"`
-	// Body belongs to package restorejob.
+	// Body is the row's content, which only package restorejob interprets.
 	Body json.RawMessage `json:"body"`
 }
 
 // RestoreKey returns the key of a row.
 func RestoreKey(slot, row int) Key { return Key(fmt.Sprintf("restore %d %d", slot, row)) }
 
-// Entry wraps r.
+// Entry returns r as an entry of the directory.
 func (r Restore) Entry() Entry { return Entry{Restore: &r} }
 
 func (r *Restore) compare(o *Restore) int {

@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Server is a server's entry. Its three parts merge separately, so that neither an announcement nor a cordon can
-// undo a retirement. A writer may leave the parts that are not its own zero.
+// Server is a server's entry in the directory. Standing, Profile and Cordon merge separately, so that neither an
+// announcement nor a cordon can undo a retirement. A writer may leave zero the parts that it does not change.
 type Server struct {
 	ID record.ServerID `json:"id"`
 	Standing
@@ -24,12 +24,12 @@ type Server struct {
 type Cordon struct {
 	Version uint64    `json:"version"`
 	Lasting bool      `json:"lasting,omitempty"` // the server is cordoned until a command ends that
-	Until   time.Time `json:"until,omitzero"`    // the end of its maintenance by the cluster's clock, which may have passed
+	Until   time.Time `json:"until,omitzero"`    // when its maintenance ends, by the cluster's clock; may be in the past
 }
 
 // Standing is the part of a server's entry that commands change.
 type Standing struct {
-	Change uint64      `json:"change,omitempty"` // its version; 0: no command has changed it
+	Change uint64      `json:"change,omitempty"` // the version of this part; 0: no command has changed it
 	State  ServerState `json:"state,omitempty"`
 }
 
@@ -43,20 +43,21 @@ const (
 	Retired ServerState = "retired"
 )
 
-// serverStates ascends: of concurrent changes, the later state wins.
+// serverStates lists the states by ascending priority: of two concurrent changes, the state that is later in this list
+// wins.
 var serverStates = []ServerState{Invited, Active, Retired}
 
 // Profile is the part of a server's entry that the server itself announces.
 type Profile struct {
-	// Term and Version are its version. A command that gives the id to another machine raises Term, and so
-	// outranks whatever the old machine announces. A move and a retirement raise it too.
+	// Term and Version together are the profile's version. A command that gives the server's id to another machine
+	// raises Term, and so outranks whatever the old machine announces. Moving or retiring the server raises Term too.
 	Term        uint64             `json:"term,omitempty"`
 	Version     uint64             `json:"version,omitempty"`
 	Incarnation record.Incarnation `json:"incarnation,omitzero"`
 	Addr        string             `json:"addr,omitempty"` // host:port, at which it listens for its peers
 	Place       map[string]string  `json:"place,omitempty"`
 	Tags        []string           `json:"tags,omitempty"`
-	Door        bool               `json:"door,omitempty"` // it holds no volumes
+	Door        bool               `json:"door,omitempty"` // the server is a door (gateway), and holds no volumes
 	Draining    bool               `json:"draining,omitempty"`
 	Older       bool               `json:"older,omitempty"` // a server of 0.3.0 wrote this for a peer of 0.2.0
 }
@@ -64,7 +65,7 @@ type Profile struct {
 // ServerKey returns the key of a server's entry.
 func ServerKey(id record.ServerID) Key { return Key("server " + id.String()) }
 
-// Entry wraps s.
+// Entry returns s as an entry of the directory.
 func (s Server) Entry() Entry { return Entry{Server: &s} }
 
 // Votes reports whether the server counts toward a majority (rule N2).

@@ -8,25 +8,26 @@ import (
 
 // Link describes this server's connection to another.
 type Link struct {
-	Session uint64 // 0: down
-	Plain   bool   // it lacks TLS, so it carries the directory but no commands
-	// Shaky is set while this link and the one before it have both been short, as in a crash loop.
+	Session uint64 // identifies the current connection; 0: the link is down
+	Plain   bool   // the link lacks TLS, so it carries the directory but no commands
+	// Shaky is set while this connection and the previous one have both been short-lived, as when the peer is in a
+	// crash loop.
 	Shaky bool
 }
 
-// Seen is a server as this one sees it now.
+// Seen describes a server of the cluster, and this server's current link to it.
 type Seen struct {
 	ID record.ServerID
 	Link
 	Self  bool
 	Votes bool // it counts toward a majority of the cluster
-	Door  bool // it holds no volumes
+	Door  bool // the server is a door (gateway), and holds no volumes
 }
 
 // Linked reports whether the server is this one, or has a link.
 func (s Seen) Linked() bool { return s.Self || s.Session != 0 }
 
-// Answers reports whether the server can be asked anything.
+// Answers reports whether the server can be sent commands: it is this server, or is linked over TLS.
 func (s Seen) Answers() bool { return s.Linked() && !s.Plain }
 
 // Works reports whether the server answers and may hold volumes.
@@ -58,10 +59,11 @@ func (v View) Of(id record.ServerID) (Seen, bool) {
 	return Seen{}, false
 }
 
-// Acting returns the server that does the work which the cluster needs only once, such as granting moves and
-// balancing masters: the first that works and is not in a crash loop. It is zero on a door that reaches none.
+// Acting returns the server that does the work which the cluster needs only once, such as granting moves and balancing
+// masters. That is the first server that answers, may hold volumes and is not in a crash loop. The result is zero on a
+// door that reaches no such server.
 //
-// Each side of a partition has its own, so no safety may rest on this choice.
+// Each side of a network partition chooses its own acting server, so safety must never depend on this choice.
 func (v View) Acting() Seen {
 	if i := slices.IndexFunc(v, func(s Seen) bool { return s.Works() && !s.Shaky }); i >= 0 {
 		return v[i]

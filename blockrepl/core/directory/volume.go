@@ -21,40 +21,43 @@ type Volume struct {
 	Naming
 	Size int64 `json:"size,omitempty"` // bytes; the larger wins, since no volume shrinks
 	Seats
-	// SectionName is its first name if a [[volume]] table has created it, or if it was renamed. No table creates another
-	// volume of that name (rule N8).
+	// SectionName is the volume's first name, if a [[volume]] section of the configuration created it or if it was
+	// renamed. No section creates another volume of that name (rule N8). The JSON tag calls a section "table".
 	SectionName string `json:"table,omitempty"`
-	// Removal orders the removals under one name: it exceeds that of each namesake which was removed earlier. The
-	// larger wins. It is 0 if the volume was never removed, or by a server of 0.3.0.
+	// Removal orders the removals of volumes that had the same name: it exceeds the Removal of each such volume that
+	// was removed earlier. The larger value wins a merge. It is 0 if the volume was never removed, or was removed by a
+	// server of 0.3.0.
 	Removal uint64 `json:"removal,omitempty"`
-	// Overruled is roster.Roster.Overruled. The larger wins. A master of 0.3.0 leaves it zero.
+	// Overruled is the epoch through which the operator has abandoned all of the volume's rosters; see
+	// roster.Roster.Overruled. The larger value wins a merge. A master of 0.3.0 leaves it zero.
 	Overruled record.Epoch `json:"overruled,omitzero"`
 	// Terms holds the latest changes of Naming with their times, and the origin of a clone or a recovered volume. The
 	// archive keeps the older ones. Merging takes the union, because a server of 0.4.0 drops the field.
 	Terms []terms.Event `json:"terms,omitempty"`
 }
 
-// termsMax bounds the changes of the name in Volume.Terms.
+// termsMax bounds the changes of Naming that Volume.Terms keeps.
 const termsMax = 16
 
-// Record adds the volume's present name, or its removal, to Terms (rule H1). Every command that changes either calls it.
+// Record adds the volume's present name, or its removal, to the history in Terms (rule H1). Every command that changes
+// the name or removes the volume calls it.
 func (v *Volume) Record(now time.Time) {
 	v.Terms = terms.Newest(terms.Record(v.Terms, v.Naming.ForTerms(), now), termsMax)
 }
 
-// ForTerms returns the part of n that terms record.
+// ForTerms returns the fields of n that the volume's history of names (package terms) records.
 func (n Naming) ForTerms() terms.Naming {
 	return terms.Naming{Change: n.Change, Name: n.Name, Removed: n.State == Removed || n.State == Gone}
 }
 
 // Naming is the part of a volume's entry that create, rename, remove and restore change.
 type Naming struct {
-	Change uint64      `json:"change,omitempty"` // its version
+	Change uint64      `json:"change,omitempty"` // the version of this part
 	Name   string      `json:"name"`
 	Also   []string    `json:"also,omitempty"` // former names that clients still use
 	State  VolumeState `json:"state"`
-	// Pending is set until a majority is known to have stored a new Name, or enough members have carried out a
-	// removal. Meanwhile the entry holds its names.
+	// Pending is set until a majority is known to have stored a new Name, or until enough members have carried out a
+	// removal. While it is set, no other volume can take this volume's names.
 	Pending bool `json:"pending,omitempty"`
 }
 
@@ -64,14 +67,15 @@ type VolumeState string
 // The states of a volume.
 const (
 	New     VolumeState = "new"     // a command is creating it; only the command's claim holds its name
-	Living  VolumeState = "living"  // it holds its names
+	Living  VolumeState = "living"  // the volume exists, and holds its names
 	Removed VolumeState = "removed" // its servers may still be able to restore it
 	Gone    VolumeState = "gone"    // it is deleted, or its creation failed
 )
 
 var volumeStates = []VolumeState{New, Living, Removed, Gone}
 
-// Seats is the part of a volume's entry that its master keeps current: the members of a roster that was in force.
+// Seats is the part of a volume's entry that its master keeps current: the members, as of a roster (membership list)
+// that was in force.
 type Seats struct {
 	Epoch   record.Epoch `json:"epoch,omitzero"` // with Number, the roster's version
 	Number  uint64       `json:"number,omitempty"`
@@ -84,12 +88,12 @@ type Seats struct {
 // Seat is the directory's entry for one member of a volume.
 type Seat struct {
 	ID          record.ServerID    `json:"id"`
-	Incarnation record.Incarnation `json:"incarnation,omitzero"` // of the data directory that has the volume
+	Incarnation record.Incarnation `json:"incarnation,omitzero"` // identifies the member's data directory that has the volume
 	Role        roster.Role        `json:"role"`
 	Voteless    bool               `json:"voteless,omitempty"`
 }
 
-// SeatsOf returns the seats in a roster.
+// SeatsOf returns the directory's summary of a roster: its version, members and forks.
 func SeatsOf(r *roster.Roster) Seats {
 	s := Seats{Epoch: r.Epoch, Number: r.Number, Evicted: r.Evicted}
 	for _, m := range r.Members {
@@ -117,7 +121,7 @@ func (s Seats) Has(id record.ServerID) bool {
 	return slices.ContainsFunc(s.Members, func(m Seat) bool { return m.ID == id })
 }
 
-// SameAs reports whether s and o differ at most in their versions.
+// SameAs reports whether s and o have the same master, members, evicted servers and forks. Their versions may differ.
 func (s Seats) SameAs(o Seats) bool {
 	return s.Master() == o.Master() && slices.Equal(s.Members, o.Members) && slices.Equal(s.Evicted, o.Evicted) && slices.Equal(s.Forks, o.Forks)
 }
@@ -135,8 +139,9 @@ func (s Seats) Blocks(chosen func(record.ServerID) bool) bool {
 	return lead >= 0
 }
 
-// ForkedFrom reports whether a server with the roster own may be on the other side of a split brain: it was forced
-// past the members, or they past it. That includes a witness or a lagging copy which that side has added since.
+// ForkedFrom reports whether server id, whose roster is own, may be on the other side of a split brain from the members
+// in s. That is so if id's side was forced to lead without those members, or their side without id. It includes a
+// witness or a lagging copy that id's side has added since.
 func (s Seats) ForkedFrom(own *roster.Roster, id record.ServerID) bool {
 	if n := len(own.Forks); n > 0 && !slices.Contains(s.Forks, own.Forks[n-1].ID) {
 		return true
@@ -147,12 +152,13 @@ func (s Seats) ForkedFrom(own *roster.Roster, id record.ServerID) bool {
 		!slices.ContainsFunc(own.Forks, func(f roster.Fork) bool { return f.ID == s.Forks[n-1] })
 }
 
-// ForkedFrom is Seats.ForkedFrom until the operator has given that side up.
+// ForkedFrom is like Seats.ForkedFrom, but returns false once the operator has abandoned that server's side of the
+// split brain.
 func (v Volume) ForkedFrom(own *roster.Roster, id record.ServerID) bool {
 	return v.Overruled.Less(own.Epoch) && v.Seats.ForkedFrom(own, id)
 }
 
-// CompareRoster orders s and the roster of that epoch and number.
+// CompareRoster compares the version of s with a roster's epoch and number. The result is positive if s is newer.
 func (s Seats) CompareRoster(epoch record.Epoch, number uint64) int {
 	return cmp.Or(s.Epoch.Compare(epoch), cmp.Compare(s.Number, number))
 }
@@ -180,8 +186,8 @@ func (n Naming) Opens(name string) bool {
 	return n.State == Living && (n.Name == name && !n.Pending || slices.Contains(n.Also, name))
 }
 
-// GiveUpStep is added to Change when the operator gives up a volume, so that this outranks the changes that its
-// servers may have made meanwhile (rule N5).
+// GiveUpStep is added to Naming.Change when the operator gives up a volume whose servers are all away. The large step
+// outranks the changes that those servers may have made meanwhile (rule N5).
 const GiveUpStep = 1 << 20
 
 // Settings returns the change to a roster that records a living volume's names.
@@ -203,7 +209,7 @@ func NamingIn(r *roster.Roster) (n Naming, ok bool) {
 // VolumeKey returns the key of a volume's entry.
 func VolumeKey(id record.VolumeID) Key { return Key("volume " + id.String()) }
 
-// Entry wraps v.
+// Entry returns v as an entry of the directory.
 func (v Volume) Entry() Entry { return Entry{Volume: &v} }
 
 func (v *Volume) merge(o *Volume) Volume {

@@ -2,12 +2,12 @@ package placement
 
 import "slices"
 
-// Barred reports whether the volume's tags and apart exclude every server that could otherwise take over one of its
-// copies. Load and fitness do not count, since they pass.
+// Barred reports whether the volume has a copy that no other server may take over, because of the volume's constraints
+// Tags and Apart. Load and fitness do not count, because they are temporary.
 func (v *Volume) Barred(servers []Server) bool {
 	for _, id := range v.Copies {
 		q := v.Replacing(id)
-		q.Members = slices.Concat(v.Copies, v.Async) // a witness may become the copy
+		q.Members = slices.Concat(v.Copies, v.Async) // leave out the witnesses, because one of them may take the copy
 		if q.bars(servers) {
 			return true
 		}
@@ -15,7 +15,8 @@ func (v *Volume) Barred(servers []Server) bool {
 	return false
 }
 
-// bars reports whether there are servers besides the members, and each breaks a constraint.
+// bars reports whether the cluster has servers besides the volume's members, and each of them breaks the request's Tags
+// or Apart.
 func (q *Request) bars(servers []Server) (some bool) {
 	staying := q.staying(servers)
 	for i := range servers {

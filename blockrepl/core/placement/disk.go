@@ -17,8 +17,8 @@ type Disk struct {
 	Name       string   `json:"name"`
 	Tags       []string `json:"tags,omitempty"` // in addition to those of its server
 	TotalBytes int64    `json:"total_bytes"`    // 0: unknown, which ranks as full
-	FreeBytes  int64    `json:"free_bytes"`     // less the reserve and the space promised to incoming copies
-	SizeBytes  int64    `json:"size_bytes"`     // promised: the full sizes of its copies
+	FreeBytes  int64    `json:"free_bytes"`     // free space, minus the reserve and what incoming copies will take
+	SizeBytes  int64    `json:"size_bytes"`     // promised space: the sum of the full sizes of its copies
 	// Overcommit limits SizeBytes, as a multiple of TotalBytes. Zero means no limit.
 	Overcommit float64 `json:"overcommit,omitempty"`
 	// Unfit is why the disk accepts nothing, such as "failed disk", or "".
@@ -26,7 +26,7 @@ type Disk struct {
 	Draining bool   `json:"draining,omitempty"`
 }
 
-// Excess returns the bytes by which a further promise of that size would pass the disk's overcommit limit, or 0.
+// Excess returns the bytes by which a further copy of that full size would exceed the disk's overcommit limit, or 0.
 func (d *Disk) Excess(sizeBytes int64) int64 {
 	limit := d.Overcommit * float64(d.TotalBytes)
 	if d.Overcommit <= 0 || sizeBytes <= 0 || limit >= math.MaxInt64 {
@@ -38,13 +38,13 @@ func (d *Disk) Excess(sizeBytes int64) int64 {
 // Cramped reports whether a thin volume of that size would fill the disk before it is written in full.
 func (d *Disk) Cramped(sizeBytes int64) bool { return d.TotalBytes > 0 && sizeBytes > d.FreeBytes }
 
-// tooSmall reports whether a volume of that size could not be written in full even on the empty disk. An operator who
-// sets an overcommit limit has accepted that.
+// tooSmall reports whether a volume of that size could not be written in full even on the empty disk. It returns false
+// if the disk has an overcommit limit, because the operator has then accepted that risk.
 func (d *Disk) tooSmall(sizeBytes int64) bool {
 	return d.Overcommit <= 0 && d.TotalBytes > 0 && sizeBytes > d.TotalBytes
 }
 
-// strain ranks the risk of a further copy of that size. It is below strains.
+// strain ranks the risk that a further copy of that size fills the disk, from 0 (it fits) to strains-1.
 func (d *Disk) strain(sizeBytes int64) int {
 	switch {
 	case d.Excess(sizeBytes) > 0 || d.tooSmall(sizeBytes):
@@ -57,7 +57,7 @@ func (d *Disk) strain(sizeBytes int64) int {
 
 const strains = 3
 
-// overcommitMax bounds the limit, so that a typed percentage or size is noticed.
+// overcommitMax bounds Disk.Overcommit, so that a percentage or a size that was typed in place of a factor is refused.
 const overcommitMax = 100
 
 // CheckOvercommit validates a value of Disk.Overcommit.
@@ -68,7 +68,7 @@ func CheckOvercommit(limit float64) error {
 	return nil
 }
 
-// fullness returns the used or promised share of the disk, whichever is larger, in steps.
+// fullness returns the used or the promised fraction of the disk, whichever is larger, in units of 1/fullnessSteps.
 func (d *Disk) fullness() int {
 	if d.TotalBytes <= 0 {
 		return fullnessSteps
@@ -76,25 +76,26 @@ func (d *Disk) fullness() int {
 	return int(fullnessSteps * float64(max(d.TotalBytes-d.FreeBytes, d.SizeBytes)) / float64(d.TotalBytes))
 }
 
-// share returns the promised share of the disk with extra bytes added. Unlike free space, it drops as soon as
-// a copy has left.
+// share returns the fraction of the disk that is promised to copies, with extra bytes added. Unlike the used space, it
+// drops as soon as a copy has moved away.
 func (d *Disk) share(extra int64) float64 {
 	return float64(d.SizeBytes+extra) / float64(max(d.TotalBytes, 1))
 }
 
-// share is Disk.share for the disk by which a server's load describes it as a whole.
+// share is like Disk.share, but treats the server's whole storage as one disk.
 func (l *Load) share(extra int64) float64 {
 	return (&Disk{TotalBytes: l.TotalBytes, SizeBytes: l.SizeBytes}).share(extra)
 }
 
-// with returns the disk after it has received a copy.
+// with returns the disk's figures after it has received a copy of that full size and that much data.
 func (d Disk) with(sizeBytes, dataBytes int64) *Disk {
 	d.SizeBytes += sizeBytes
 	d.FreeBytes -= dataBytes
 	return &d
 }
 
-// AllDisks returns the server's disks. A server that lists none has one, which the other fields of its load describe.
+// AllDisks returns the server's disks. For a server that lists none, it returns one default disk with the sizes in the
+// server's Load.
 func (s *Server) AllDisks() []Disk {
 	if len(s.Disks) > 0 {
 		return s.Disks
@@ -110,14 +111,14 @@ func FindDisk(disks []Disk, name string) *Disk {
 	return nil
 }
 
-// ChooseDisk returns the disk for a copy, among those of one server. Of the request it reads Tags, Bytes,
-// SizeBytes, Heal, NearDisk and ReservedDisk. The error is a *NoDiskError.
+// ChooseDisk returns the disk for a copy, among those of one server. Of the request it reads Tags, Bytes, SizeBytes,
+// Heal, NearDisk and ReservedDisk. The error is a *NoDiskError.
 //
-// The disk must be fit, have the tags that the server lacks, have space for the data, and keep its overcommit limit.
-// Without a limit it must be as large as the volume. A heal passes both if every disk would; Disk.Excess then says by
-// how much. NearDisk comes first, then a disk with free space for the whole volume, then the one that is least full
-// afterwards. The choice is deterministic, so the server that creates the image arrives at the disk by which the
-// cluster has ranked it.
+// The disk must be fit, have the tags that the server lacks, have space for the data, and stay within its overcommit
+// limit. A disk without a limit must be as large as the volume. A heal may break these last two rules if no disk keeps
+// them; Disk.Excess then says by how much. NearDisk comes first, then a disk with free space for the whole volume, then
+// the disk that is least full afterwards. The choice is deterministic, so the server that creates the image picks the
+// same disk that the cluster assumed when it chose that server.
 func ChooseDisk(disks []Disk, serverTags []string, q Request) (Disk, error) {
 	if d := FindDisk(disks, q.ReservedDisk); q.ReservedDisk != "" && d != nil && d.Unfit == "" && !d.Draining {
 		return *d, nil
@@ -158,7 +159,7 @@ type Lack struct {
 	Bytes int64 // how much is missing, with LacksSpace and LacksOvercommit
 }
 
-// LackKind classifies a Lack. A disk with a higher one is closer to fitting.
+// LackKind classifies why a disk cannot take a copy. A higher value means that the disk is closer to fitting.
 type LackKind uint8
 
 // The kinds of Lack.
@@ -202,7 +203,7 @@ type NoDiskError struct {
 	Lacks []Lack // one for each disk
 }
 
-// Closest returns the lack of the disk that is closest to fitting.
+// Closest returns the reason for rejecting the disk that came closest to fitting.
 func (e *NoDiskError) Closest() Lack {
 	if len(e.Lacks) == 0 {
 		return Lack{Kind: LacksFitness, Why: "no disk"}
@@ -221,10 +222,11 @@ func (e *NoDiskError) Error() string {
 	return "no disk fits: " + list.String()
 }
 
-// amount returns the name with the missing bytes, if there are any.
+// amount returns name followed by the missing bytes, as in "n2/data lacks 3 GiB". If no bytes are missing, it returns
+// name alone.
 func (l Lack) amount(name string) string {
 	if l.Bytes == 0 {
 		return name
 	}
-	return name + " lacks " + sizes.Format(l.Bytes, sizes.KiB, sizes.PiB, math.Ceil) // never understated
+	return name + " lacks " + sizes.Format(l.Bytes, sizes.KiB, sizes.PiB, math.Ceil) // round up, so as not to understate
 }

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// The labels of a place that placement considers unasked. Others count only as a Request's Apart.
+// The labels of a server's place (location) by which placement always spreads a volume's members. Any other label
+// counts only if Request.Apart names it.
 const (
 	Zone = "zone"
 	Rack = "rack"

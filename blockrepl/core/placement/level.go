@@ -5,22 +5,23 @@ import (
 	"slices"
 )
 
-// levelMargin is how much emptier than the source a target must remain for a move to be worth the copying.
+// levelMargin makes a move worth the copying: after the move, the target disk must be less full than this fraction of
+// the source disk's fullness.
 const levelMargin = 0.95
 
-// Level returns at most one move between servers per volume, and at most one move per copy. It first moves members
-// that break their volume's constraints or share a zone or rack needlessly, then copies from the fullest disks to the
-// emptiest that have free space for the whole volume. Every move is a strict improvement, so repeated plans end
-// with an empty one.
+// Level plans the moves that repair bad placement and even out the disks. It returns at most one move between servers
+// per volume, and at most one move per copy. It first moves members that break their volume's constraints or share a
+// zone or rack needlessly, then copies from the fullest disks to the emptiest that have free space for the whole
+// volume. Every move is a strict improvement, so repeated planning ends with an empty plan.
 //
-// Volume.Fixed does not prevent a move between the disks of one server, which changes no member.
+// Volume.Fixed does not prevent a move between the disks of one server, because that changes no member.
 func Level(servers []Server, volumes []Volume) []Move {
 	l := leveler{servers: idle(servers), replaced: map[*Volume]bool{}, moved: map[member]bool{}}
-	untried := map[[2]string][]member{} // by server and disk
+	untried := map[[2]string][]member{} // the copies not yet considered, by server and disk
 	var places [][2]string
 	for i := range volumes {
 		v := &volumes[i]
-		for _, id := range slices.Concat(v.Witnesses, v.Copies, v.Async) { // a witness is cheaper to move
+		for _, id := range slices.Concat(v.Witnesses, v.Copies, v.Async) { // witnesses first: they are cheaper to move
 			l.try(member{v, Find(l.servers, id)}, false)
 		}
 		for _, id := range slices.Concat(v.Copies, v.Async) {
@@ -62,7 +63,8 @@ type leveler struct {
 	moved    map[member]bool
 }
 
-// try adds a move of m to the plan if there is a better place. A lower load counts only with forLoad.
+// try adds a move of m to the plan if there is a better server or disk for it. A place that is merely less full counts
+// as better only if forLoad is set.
 func (l *leveler) try(m member, forLoad bool) {
 	if m.server == nil || m.server.Unfit != "" || l.moved[m] {
 		return
@@ -72,7 +74,7 @@ func (l *leveler) try(m member, forLoad bool) {
 	if q.Witness {
 		from = &Disk{}
 	}
-	if from == nil || from.Draining { // the drain moves it
+	if from == nil || from.Draining { // the drain of the disk will move the copy
 		return
 	}
 	staying := q.staying(l.servers)

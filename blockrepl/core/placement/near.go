@@ -8,10 +8,12 @@ import (
 // Comes from: Initial, for a clone. Does: keeps each member on a server of the source while that server is no fuller than
 // the others, because a copy there is made at once and shares its blocks. Goes to: the members of the clone.
 
-// volumesSlack is the share by which a server of the source may have more volumes than another server, as a divisor.
+// volumesSlack is the tolerance for keeping a clone on a server of its source: that server may have 1/volumesSlack more
+// volumes than another server.
 const volumesSlack = 8
 
-// chooseNear is Choose, but takes one of the request's near servers if it can, and if Request.Spread finds no better.
+// chooseNear is like Choose, but prefers the request's near servers, which hold the source of a clone. It takes another
+// server if no near server fits, or if Request.Spread is set and another server is clearly better.
 func chooseNear(servers []Server, q Request, rng *rand.Rand) (string, error) {
 	near := q.NearCopies
 	if q.Witness {
@@ -29,17 +31,18 @@ func chooseNear(servers []Server, q Request, rng *rand.Rand) (string, error) {
 	if !q.Spread || q.Witness {
 		return Choose(nearServers, q, rng)
 	}
-	all, _ := ranked(servers, &q, rng) // there is a server, since own has one
+	all, _ := ranked(servers, &q, rng) // cannot fail, because a near server fits
 	if i := slices.IndexFunc(all, func(s *Server) bool { return isFar(*s) }); i >= 0 && q.prefers(all[i], own[0], servers) {
 		return all[i].ID, nil
 	}
 	return own[0].ID, nil
 }
 
-// prefers reports whether a copy of a clone should go to other instead of near, which has the source. The source itself
-// does not count against near, so a single clone stays with it.
+// prefers reports whether a copy of a clone should go to server other instead of server near, which holds the clone's
+// source. The source does not count toward near's load, so that a single clone stays with its source.
 func (q *Request) prefers(other, near *Server, servers []Server) bool {
-	// The servers of the source are as far from each other as its owner wants, but not from those that replace some of them.
+	// Compare zones and racks only with the clone's members that are not on the source's servers. The source's servers
+	// are already as far from each other as the source's owner wants.
 	replacements := slices.DeleteFunc(q.staying(servers), func(s *Server) bool { return slices.Contains(q.NearCopies, s.ID) })
 	if closeness(near, replacements) > closeness(other, replacements) {
 		return true
@@ -49,6 +52,6 @@ func (q *Request) prefers(other, near *Server, servers []Server) bool {
 	if nearDisk.with(-q.SizeBytes, -q.SizeBytes).fullness() > otherDisk.fullness()+1 {
 		return true
 	}
-	// Clones that share their blocks fill no disk yet, so their number must count too.
+	// Also compare the numbers of volumes, because clones that still share their blocks take no disk space yet.
 	return near.Volumes-1 > other.Volumes+other.Volumes/volumesSlack && otherDisk.fullness() <= nearDisk.fullness()+1
 }

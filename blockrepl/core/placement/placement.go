@@ -36,7 +36,7 @@ const (
 	// fullnessSteps is the resolution at which disks are compared. Smaller differences are noise, and would
 	// hide the number of volumes.
 	fullnessSteps = 20
-	// shortlist is the number of servers in the random draw.
+	// shortlist is the number of best servers from which Choose draws one at random.
 	shortlist = 3
 	// namesMax bounds the servers that an error names for each reason.
 	namesMax = 3
@@ -50,7 +50,8 @@ const (
 	InMaintenance = "in maintenance"
 )
 
-// RemovedMember is the Server.Unfit of a server that the operator has removed from the volume, while its copy runs.
+// RemovedMember is the value of Server.Unfit for a server that the operator has removed from the volume, but that still
+// runs its copy.
 const RemovedMember = "removed, but still has its copy"
 
 // ErrBusy is returned if the best servers are all receiving as many copies as they may. A later try can succeed.
@@ -62,9 +63,10 @@ type Server struct {
 	Place map[string]string
 	Tags  []string
 	Load
-	// DiskTags are the tags that any of its disks has. They count only while Load.Disks is unknown.
+	// DiskTags are the tags that any of the server's disks has. They are used only while Load.Disks is unknown.
 	DiskTags []string
-	// Unfit is why the server accepts nothing, such as "draining", or "". Its place still counts.
+	// Unfit is why the server accepts no new member, such as "draining", or "". If the server is a member already, its
+	// zone and rack still count.
 	Unfit  string
 	Away   bool // it is unfit only because it does not answer, so Initial takes it last
 	NoCopy bool // it can only be a witness
@@ -74,17 +76,19 @@ type Server struct {
 // Load is how much a server holds. Servers exchange it as JSON.
 type Load struct {
 	TotalBytes int64 `json:"total_bytes"` // of the file system for images; 0: unknown, which ranks as full
-	FreeBytes  int64 `json:"free_bytes"`  // less the reserve and the space promised to incoming copies
+	FreeBytes  int64 `json:"free_bytes"`  // free space, minus the reserve and what incoming copies will take
 	SizeBytes  int64 `json:"size_bytes"`  // the full sizes of its copies, with shared blocks counted once
 	Volumes    int   `json:"volumes"`
 	Masters    int   `json:"masters"`
 	Busy       bool  `json:"busy,omitempty"` // it accepts no further incoming copy for now
 	Full       bool  `json:"full,omitempty"` // it is unfit for lack of free space
-	// Kept names its largest former copy or removed volume, as `volume remove` takes it, or is "".
+	// Kept names the server's largest former copy or removed volume, in the form that `volume remove` accepts, or is
+	// "". Deleting it would free space.
 	Kept string `json:"kept,omitempty"`
-	// HeadStart is set if it has found an image of the volume in question, so that only differences would travel.
+	// HeadStart is set if the server has found an old image of the volume being placed, so that only the differences
+	// would need copying.
 	HeadStart bool `json:"head_start,omitempty"`
-	// Disks replaces the three sizes above.
+	// Disks describes each of the server's disks. If it is set, it replaces TotalBytes, FreeBytes and SizeBytes.
 	Disks []Disk `json:"disks,omitempty"`
 }
 
@@ -96,18 +100,18 @@ type Request struct {
 	Witness bool   // a witness needs neither tags nor space
 	// SizeBytes is the volume's full size, which counts toward the overcommit limit of the disk.
 	SizeBytes int64
-	// Heal is set if the copy restores lost redundancy. It may then pass that limit.
+	// Heal is set if the copy restores lost redundancy. The copy may then exceed the disk's overcommit limit.
 	Heal bool
 	// NearDisk is the disk that ChooseDisk takes first, if it fits.
 	NearDisk string
 	// ReservedDisk is a disk that has been promised the copy already. ChooseDisk takes it unless it has become unfit.
 	ReservedDisk string
-	// Members are the volume's servers. Leaving is the one being replaced, whose place does not count.
+	// Members are the volume's servers. Leaving is the member being replaced, whose zone and rack are ignored.
 	Members []string
 	Leaving string
 	// NearCopies and NearWitnesses are the servers that Initial takes first, if they are eligible.
 	NearCopies, NearWitnesses []string
-	// Spread lets Initial pass over those of NearCopies that are fuller than other servers.
+	// Spread allows Initial to skip the servers in NearCopies that are fuller than other servers.
 	Spread bool
 }
 
@@ -145,14 +149,15 @@ func ranked(servers []Server, q *Request, rng *rand.Rand) ([]*Server, error) {
 		return cmp.Or(cmp.Compare(fullness(a), fullness(b)), cmp.Compare(a.Volumes, b.Volumes), cmp.Compare(a.Masters, b.Masters))
 	})
 	n := len(best)
-	for fullness(best[n-1]) > fullness(best[0])+1 { // in a small cluster the third best may be nearly full
+	for fullness(best[n-1]) > fullness(best[0])+1 { // drop much fuller servers: the third best may be nearly full
 		n--
 	}
 	return best[:n], nil
 }
 
-// Shape returns the numbers of copies and witnesses of a new volume. copies is the wish, or 0 for the default. Cordoned
-// servers do not count, so that two servers and a far one behave like two; but they never cause a single copy.
+// Shape returns the numbers of copies and witnesses of a new volume. copies is the requested number, or 0 for the
+// default. Cordoned servers do not count, so that two servers and a distant, cordoned third behave like two servers. A
+// cordon never lowers the default to a single copy, though.
 func Shape(servers []Server, copies int) (_, witnesses int) {
 	open := len(slices.DeleteFunc(slices.Clone(servers), func(s Server) bool { return s.Unfit == Cordoned }))
 	copies = cmp.Or(copies, max(1, min(2, len(servers)), min(defaultCopies, open)))
@@ -162,8 +167,9 @@ func Shape(servers []Server, copies int) (_, witnesses int) {
 	return copies, witnesses
 }
 
-// Initial returns the servers for a new volume: the copies, then the witnesses. The first is the running copy
-// with the fewest masters. If too few servers run, a minority of the members may be away.
+// Initial returns the servers for a new volume: the copies, then the witnesses. The first in the list is the running
+// server with a copy that is master of the fewest volumes. If too few servers run, a minority of the members may be
+// servers that are away.
 func Initial(servers []Server, q Request, copies, witnesses int, rng *rand.Rand) ([]string, error) {
 	servers = idle(servers)
 	q.Members = nil
@@ -193,7 +199,7 @@ func Initial(servers []Server, q Request, copies, witnesses int, rng *rand.Rand)
 	return q.Members, nil
 }
 
-// returned returns a copy of servers in which those that are away are fit.
+// returned returns a copy of servers in which the servers that are away count as fit, as if they had come back.
 func returned(servers []Server) []Server {
 	servers = slices.Clone(servers)
 	for i := range servers {
@@ -204,7 +210,8 @@ func returned(servers []Server) []Server {
 	return servers
 }
 
-// idle returns a copy of servers in which none is busy, for choices that start no copying now.
+// idle returns a copy of servers with Busy cleared. It is for choices that start no copying now, so that a busy server
+// is still eligible.
 func idle(servers []Server) []Server {
 	servers = slices.Clone(servers)
 	for i := range servers {
@@ -224,7 +231,8 @@ func Find(servers []Server, id string) *Server {
 	return nil
 }
 
-// candidates returns the eligible servers that are farthest from the remaining members.
+// candidates returns the eligible servers that share the fewest zones and racks with the remaining members. Among
+// those, it keeps the servers whose disks are least at risk of filling up.
 func candidates(servers []Server, q *Request) (best []*Server, err error) {
 	staying := q.staying(servers)
 	least := 0
@@ -264,7 +272,7 @@ func (q *Request) staying(servers []Server) (list []*Server) {
 	return list
 }
 
-// rejects returns why s cannot become the member, or "".
+// rejects returns why server s cannot become the volume's new member, or "".
 func (q *Request) rejects(s *Server, staying []*Server) string {
 	if why := cmp.Or(s.Unfit, q.violation(s, staying)); why != "" {
 		return why
@@ -304,12 +312,12 @@ func (q *Request) violation(s *Server, staying []*Server) string {
 	return ""
 }
 
-// closeness weighs the members that share a zone or a rack with s. A missing label is a value like any other,
-// and rack names are local to their zone.
+// closeness returns a score that grows with the number of members in the same zone or rack as s. A missing label is a
+// value like any other, and rack names are local to their zone.
 func closeness(s *Server, members []*Server) (n int) {
 	for _, m := range members {
 		if m.Place[Zone] == s.Place[Zone] {
-			n += len(members) + 1 // outweighs all racks
+			n += len(members) + 1 // a shared zone outweighs any number of shared racks
 			if m.Place[Rack] == s.Place[Rack] {
 				n++
 			}
@@ -320,9 +328,10 @@ func closeness(s *Server, members []*Server) (n int) {
 
 // NoServerError is returned if no server can become the member.
 type NoServerError struct {
-	// Kept is Load.Kept of a server that lacks only free space, or "".
+	// Kept names a former copy or removed volume (Load.Kept) on a server that lacks only free space, or is "". Deleting
+	// it may make that server fit.
 	Kept string
-	// Removed is a server that may fit once it has set its copy aside, or "".
+	// Removed is a server that was removed from the volume, and may fit once it has set its old copy aside, or "".
 	Removed string
 	reasons rejections
 }
@@ -335,7 +344,8 @@ type rejection struct {
 	ids []string
 }
 
-// reject records why s cannot become the member, and whether deleting something there could change that.
+// reject records why server s cannot become the member. It also notes a former copy or removed volume on s whose
+// deletion could make s fit.
 func (e *NoServerError) reject(q *Request, s *Server, why string, staying []*Server) {
 	lack := q.lackOf(s)
 	if lack.Kind == LacksOvercommit && lack.Why == why {

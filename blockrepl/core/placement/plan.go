@@ -15,7 +15,7 @@ type Volume struct {
 	Apart     string   `json:"apart,omitempty"`
 	Copies    []string `json:"copies"`
 	Witnesses []string `json:"witnesses,omitempty"`
-	Async     []string `json:"async,omitempty"` // never moved
+	Async     []string `json:"async,omitempty"` // the asynchronous copies, which are never moved
 	// Fixed holds the reason for each member that cannot move.
 	Fixed map[string]string `json:"fixed,omitempty"`
 	// Disks names the disk of each copy, by server. The planner fills it in from the servers' own reports.
@@ -25,7 +25,7 @@ type Volume struct {
 // Members returns all servers of the volume.
 func (v *Volume) Members() []string { return slices.Concat(v.Copies, v.Witnesses, v.Async) }
 
-// BytesOn returns the data that member id holds.
+// BytesOn returns how many bytes of data member id holds, which is 0 for a witness.
 func (v *Volume) BytesOn(id string) int64 {
 	if slices.Contains(v.Witnesses, id) {
 		return 0
@@ -44,11 +44,11 @@ type Move struct {
 	From, To string // the same server for a move between its disks
 	// FromDisk and ToDisk are "" for a witness, and on a server with one disk.
 	FromDisk, ToDisk string
-	Err              error // why To is ""
+	Err              error // why no target server was found; To is then ""
 }
 
-// Drain returns a move for each of the volumes, of which from must be a member. Each move accounts for the
-// space that the earlier ones use.
+// Drain plans the moves that empty server from: one move for each of the volumes, all of which must have from as a
+// member. Each move accounts for the space that the earlier moves use.
 func Drain(servers []Server, volumes []Volume, from string, rng *rand.Rand) (plan []Move) {
 	servers = idle(servers)
 	for i := range volumes {
@@ -60,7 +60,7 @@ func Drain(servers []Server, volumes []Volume, from string, rng *rand.Rand) (pla
 		} else {
 			m.To = step.To
 			if step.From != from {
-				m.To = step.From // the witness makes way
+				m.To = step.From // the witness moves away first, and its server gets the copy
 			}
 			m.findDisks(servers)
 			m.apply(servers)
@@ -85,7 +85,8 @@ func (m *Move) findDisks(servers []Server) {
 	}
 }
 
-// apply updates the loads. The source gains no free space, because it may keep the old copy for some days.
+// apply updates the servers' loads as if the move had happened. The source gains no free space, because it may keep the
+// old copy for some days.
 func (m *Move) apply(servers []Server) {
 	size := m.Volume.SizeBytes
 	data := m.Volume.DataBytes

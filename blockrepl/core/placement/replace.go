@@ -11,7 +11,8 @@ type Leaver struct {
 	ID string
 	// Lost is set for a copy that is out of sync and not expected back. It may swap roles with a witness.
 	Lost bool
-	// Votes is set if the volume can count on its vote meanwhile. Only then may a witness move out of the way.
+	// Votes is set if the leaving member can still vote during the move. Only then may a witness move to another server
+	// to make room for the copy.
 	Votes bool
 	// Heal is set if the move restores redundancy; see Request.Heal.
 	Heal bool
@@ -20,12 +21,12 @@ type Leaver struct {
 // Step is the next change of a volume's members. To takes the role of From.
 type Step struct{ From, To string }
 
-// Replace returns the next step toward a successor for a member. In order of preference:
+// Replace returns the next step toward replacing the member m. In order of preference:
 //
-//  1. Another server takes its place.
-//  2. If only a witness's server can hold the copy, the witness moves to another server, which frees its own.
+//  1. Another server takes the member's place.
+//  2. If only a witness's server can hold the copy, the witness moves to another server, which frees the first.
 //  3. Failing that, the witness and a lost copy swap roles. The step's To is then a member.
-//  4. The same, with the servers that are to be avoided.
+//  4. The same three steps, now including the servers that have Server.Avoid set.
 func (v *Volume) Replace(servers []Server, m Leaver, rng *rand.Rand) (Step, error) {
 	trusted := slices.Clone(servers)
 	for i := range trusted {
@@ -66,7 +67,7 @@ func (v *Volume) replace(servers []Server, m Leaver, rng *rand.Rand) (Step, erro
 			continue
 		}
 		aside := v.Replacing(id)
-		aside.Leaving = m.ID // the place of id still counts, since it returns as a copy
+		aside.Leaving = m.ID // the witness's zone and rack still count, because its server gets the copy
 		switch to, err := Choose(servers, aside, rng); {
 		case m.Votes && (err == nil || errors.Is(err, ErrBusy)):
 			return Step{id, to}, err

@@ -7,9 +7,10 @@ import (
 	"slices"
 )
 
-// Toward returns the next step that brings a copy to the server to. The members end up no closer together than they
-// are. Of the copies that could leave, the one whose move spreads them best goes, then one other than the master,
-// then the one on the fullest server. If to is a witness, the step moves that to another server first.
+// Toward returns the next step that brings a copy of the volume to the server to. The members end up sharing no more
+// zones or racks than before. Of the copies that could leave, it picks the copy whose move spreads the members best,
+// then a copy other than the master's, then the copy on the fullest server. If to is a witness, the step first moves
+// the witness to another server.
 func (v Volume) Toward(servers []Server, to, master string) (Step, error) {
 	servers = idle(servers)
 	target := Find(servers, to)

@@ -6,11 +6,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Redo applies a record to p, which holds the bytes at off.
+// Redo applies a journal record to p, which holds the volume's bytes at offset off.
 //
-// A peer reads a block while its applier runs, so the bytes include all records through some number and perhaps a few
-// later ones. Redoing every record after that number gives the content at any later number, as it does after a crash.
-// The peer therefore never has to pause or to wait for us.
+// A peer reads a block while it keeps applying records, so the bytes include all records through some record number,
+// and perhaps a few later ones. Redoing every record after that number gives the content at any later number, as it
+// does after a crash. The peer therefore never has to pause or to wait for us.
 func Redo(p []byte, off int64, rec *record.Record) error {
 	x := Touches(rec)
 	lo := max(x.Lo, off)
@@ -40,21 +40,22 @@ func Touches(rec *record.Record) record.Extent {
 	return record.Extent{}
 }
 
-// Offer is another copy's version of a block that is damaged here, brought to the number of our image.
+// Offer is another copy's version of a block that is damaged here. Redo has brought it to the same record number as our
+// image.
 type Offer struct {
 	Data      []byte
-	Condition Condition // on that copy
+	Condition Condition // the block's condition on the other copy
 }
 
-// Choose returns the index of the offer that may replace a damaged block although none matches our sum, or -1. ours
-// holds the local bytes if they could be read. If checked is false, nothing vouches for the offer, so the block must
-// not get a sum from it.
+// Choose returns the index of the offer that may replace a damaged block although no offer matches our checksum, or -1.
+// ours holds the local bytes if they could be read. If checked is false, nothing confirms the offer's bytes, so the
+// block must not get a checksum computed from them.
 func Choose(ours []byte, hasSum bool, offers []Offer) (index int, checked bool) {
 	good, n := unanimous(offers, Good)
 	switch {
 	case n > 0 && !hasSum:
 		return good, true
-	case n > 1, n == 1 && bytes.Equal(ours, offers[good].Data): // two copies agree on the bytes, so our sum is the damaged part
+	case n > 1, n == 1 && bytes.Equal(ours, offers[good].Data): // two copies agree, so our checksum is what is damaged
 		return good, true
 	case n == 0 && !hasSum:
 		i, _ := unanimous(offers, Unchecked)
@@ -63,7 +64,8 @@ func Choose(ours []byte, hasSum bool, offers []Offer) (index int, checked bool) 
 	return -1, false
 }
 
-// unanimous returns one of the offers in a condition, and their number. It returns -1 twice if they differ.
+// unanimous returns the index of one offer that has condition c, and the number of such offers. It returns -1, -1 if
+// their bytes differ.
 func unanimous(offers []Offer, c Condition) (index, n int) {
 	index = -1
 	for i, o := range offers {

@@ -1,7 +1,7 @@
 // Package repair holds the decisions of self-repair and scrubbing. It is pure; package scrub does the I/O.
 //
-//	choose.go  which bytes may replace a damaged block, and how a peer's bytes are brought to our number
-//	vote.go    which content is right where the copies differ, or have no sums
+//	choose.go  which bytes may replace a damaged block, and how a peer's bytes are brought up to our last applied record
+//	vote.go    which content is right where the copies differ, or have no sums (checksums)
 //	wear.go    when a disk counts as rotting
 //	due.go     when a scrub begins
 //	set.go     a bounded set of extents
@@ -10,14 +10,14 @@ package repair
 // Block is the unit of checks, votes and repairs, in bytes. A volume's last block may be shorter.
 const Block = 4096
 
-// Condition is a copy's knowledge of one of its blocks. Servers exchange the values.
+// Condition says whether a block of one copy is intact, as far as that copy knows. Servers exchange the values.
 type Condition uint8
 
 // The conditions. Zero is invalid.
 const (
-	Good      Condition = 1 // the bytes match their sum
-	Unchecked Condition = 2 // the block has no sum
-	Wrong     Condition = 3 // the bytes do not match their sum
+	Good      Condition = 1 // the bytes match their checksum
+	Unchecked Condition = 2 // the block has no checksum
+	Wrong     Condition = 3 // the bytes do not match their checksum
 	Missing   Condition = 4 // the block cannot be read, or is known to be bad
 )
 

@@ -3,30 +3,32 @@ package repair
 import "time"
 
 const (
-	// masterPause is how long a master waits after its start or after the last step of any scrub. slavePause is
-	// longer, so that the master normally scrubs all copies at once.
+	// masterPause is how long a master waits before it begins a scrub, after its start or after the last step of any
+	// scrub. slavePause is longer, so that the master normally begins first, and scrubs all copies at once.
 	masterPause = time.Minute
 	slavePause  = 10 * time.Minute
-	// uncheckedEvery replaces a longer interval while a scrub has left blocks without sums.
+	// uncheckedEvery is the longest interval between scrubs while some blocks have no checksums.
 	uncheckedEvery = 3 * 24 * time.Hour
-	// doubtedPause gives the operator time to accept an image that was changed on purpose.
+	// doubtedPause delays the scrub of an image that was changed while the server was down. It gives the operator time
+	// to accept a change that was made on purpose.
 	doubtedPause = 10 * time.Minute
-	// inquiryPause keeps an inquiry from starting a second scrub beside one that is under way.
+	// inquiryPause delays the urgent scrub after repeated repairs (Wear.Inquiring), so that it does not start beside a
+	// scrub that is under way.
 	inquiryPause = 5 * time.Second
 )
 
 // Schedule holds the facts that decide when a copy begins a scrub.
 type Schedule struct {
-	Every     time.Duration // 0: never
+	Every     time.Duration // the interval between scrubs; 0: never scrub
 	Age       time.Duration // since the last scrub ended or, without one, since the copy was first seen; negative after a wrong clock
 	Quiet     time.Duration // since the server started, or last took part in a scrub of the volume
 	Master    bool
 	Begun     bool // a scrub was interrupted
 	Doubted   bool // the image was changed while the server was down, or the last scrub must be repeated
-	Owed      bool // a resync has relied on the record of changes
-	Inquiring bool // see Wear.Inquiring; it needs its scrub even if Every is 0
-	Unchecked bool // some blocks have no sum
-	Tried     bool // the last scrub left such blocks too
+	Owed      bool // a resync skipped blocks that it took for unchanged, and no scrub has compared them
+	Inquiring bool // repeated repairs call for a scrub, even if Every is 0; see Wear.Inquiring
+	Unchecked bool // some blocks have no checksum
+	Tried     bool // the last scrub also left blocks without checksums
 }
 
 // Due reports whether the copy should begin or resume a scrub.

@@ -7,7 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Set is a set of bytes. Its methods never modify the receiver, so a Set can be shared.
+// Set is a set of byte ranges. Apart from Append, its methods never modify the receiver, so a Set can be shared.
 //
 // Invariant: the extents are ascending, and neither empty nor adjacent.
 type Set []record.Extent
@@ -76,7 +76,8 @@ func (s Set) Blocks() int64 { return (s.Bytes() + Block - 1) / Block }
 // Span returns the least extent that covers s, which must not be empty.
 func (s Set) Span() record.Extent { return record.Extent{Lo: s[0].Lo, Hi: s[len(s)-1].Hi} }
 
-// Coarse returns a superset of s with at most n extents. It closes the smallest gaps, so it forgets no byte.
+// Coarse returns a superset of s with at most n extents. It merges the extents that have the smallest gaps between
+// them, so no byte of s is dropped.
 func (s Set) Coarse(n int) Set {
 	if len(s) <= n {
 		return s

@@ -10,15 +10,16 @@ import (
 type Ballot struct {
 	Server    record.ServerID
 	Condition Condition // Missing for a copy that did not answer
-	Hash      uint64    // of the bytes
-	// Origin is the server from which this copy took its unchecked blocks, or zero.
+	Hash      uint64    // of the block's bytes
+	// Origin is the server from which this copy took its blocks that have no checksum, or zero.
 	Origin record.ServerID
 }
 
-// Choice is the operator's part in a vote. The zero value is none.
+// Choice is the operator's instruction on which copy wins when the copies of a block differ. The zero value names no
+// copy.
 type Choice struct {
-	Server record.ServerID // its content wins a vote that is undecided
-	Always bool            // it wins even against a majority
+	Server record.ServerID // this server's content wins a vote that is undecided
+	Always bool            // Server's content wins even against a majority
 }
 
 // Outcome is the result of a vote.
@@ -31,7 +32,7 @@ const (
 	Undecided                // the copies differ, and a person must choose
 )
 
-// Vote decides on one block, given a ballot for each copy. The winner is an index into ballots.
+// Vote decides which content of one block is right, given a ballot from each copy. The winner is an index into ballots.
 func Vote(ballots []Ballot, choice Choice) (outcome Outcome, winner int) {
 	chosen := slices.IndexFunc(ballots, func(b Ballot) bool { return b.Server == choice.Server && !b.Condition.Damaged() })
 	if chosen >= 0 && choice.Always {
@@ -65,14 +66,15 @@ func Vote(ballots []Ballot, choice Choice) (outcome Outcome, winner int) {
 		return Decided, most
 	case chosen >= 0:
 		return Decided, chosen
-	case differ: // this includes a majority that has no sums, and differs from a copy that has one
+	case differ: // also if a majority without checksums differs from a copy that has one
 		return Undecided, -1
 	}
 	return Open, -1
 }
 
-// hasMajority reports whether more than half of the copies have the content. A copy that merely repeats the
-// unchecked bytes of its origin is left out, unless all its opponents were made from that origin too.
+// hasMajority reports whether more than half of the copies have the content with that hash. A copy that merely repeats
+// bytes that it took from its Origin without a checksum is not counted, unless all the copies that disagree came from
+// that origin too.
 func hasMajority(ballots []Ballot, hash uint64) bool {
 	agrees := func(b Ballot) bool { return !b.Condition.Damaged() && b.Hash == hash }
 	pro := 0

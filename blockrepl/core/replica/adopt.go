@@ -15,7 +15,8 @@ import (
 // same, and then they were acknowledged. Adopting the longer tail is correct in both cases and needs no extra
 // state: uncommitted records may be kept, and committed ones must be.
 
-// awaitsTail reports whether the epoch must wait for records from a server in set, and requests them.
+// awaitsTail reports whether the candidate must wait before it begins its epoch, because a server in set has a longer
+// journal. It requests the missing records from that server.
 func (r *Replica) awaitsTail(set []roster.Server) bool {
 	c := r.candidate
 	if c.ownTail {
@@ -42,7 +43,7 @@ func (r *Replica) awaitsTail(set []roster.Server) bool {
 		return true
 	}
 	if from.session == 0 {
-		// Its promise is useless without its records, so it must reconnect and promise again.
+		// The server's promise is useless without its records, so the server must reconnect and promise again.
 		from.promise = nil
 		return true
 	}
@@ -64,7 +65,8 @@ func (r *Replica) awaitsTail(set []roster.Server) bool {
 	return true
 }
 
-// adopt appends the records that awaitsTail requested. It returns false if a is not such a reply.
+// adopt appends to a candidate's journal the records that awaitsTail requested from a peer. It returns false if a is
+// not the reply to such a request.
 func (r *Replica) adopt(p *peer, a *wire.Append) bool {
 	c := r.candidate
 	if r.role() != wire.RoleCandidate || c.tailFrom != p.id || a.Epoch != r.hard.Following {

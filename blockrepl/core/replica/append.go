@@ -9,7 +9,8 @@ import (
 // Comes from: the master's Append frames and heartbeats. Does: appends records in strict sequence, requests
 // missing ones, acknowledges the fsynced ones and grants leases. Goes to: store.go; commit.go on the master.
 
-// onAppend receives a frame of the master's stream.
+// onAppend handles a frame of records and a commit number from the master. On a candidate, the frame may carry the
+// records that awaitsTail requested.
 func (r *Replica) onAppend(p *peer, a *wire.Append) {
 	if r.adopt(p, a) {
 		return
@@ -17,7 +18,7 @@ func (r *Replica) onAppend(p *peer, a *wire.Append) {
 	if r.hard.Following != a.Epoch || !r.takes(a.Epoch) || r.role() != wire.RoleSlave || r.slave.master != p.id {
 		if r.now.Sub(p.lastRefusal) >= r.cfg.PeerTimeout/4 || p.lastRefusal == 0 {
 			p.lastRefusal = r.now
-			r.send(p, r.statusMessage()) // fences a master of an older epoch
+			r.send(p, r.statusMessage()) // tells a master of an older epoch that it is fenced
 		}
 		return
 	}
@@ -35,8 +36,8 @@ func (r *Replica) onAppend(p *peer, a *wire.Append) {
 	r.settleForwards()
 }
 
-// receiveRecord handles one record, which may be the next, a duplicate or early. It returns false if it closed the
-// link.
+// receiveRecord handles one record from the master: it appends the next record, ignores a duplicate, and buffers a
+// record that comes early. It returns false if it closed the link.
 func (r *Replica) receiveRecord(p *peer, rec *record.Record) bool {
 	switch {
 	case rec.Seq <= r.last.Seq:
@@ -94,7 +95,8 @@ func (r *Replica) recordMismatch(rec *record.Record) health.Reason {
 	return health.Reason{}
 }
 
-// askMissing requests the gap before the lowest early record.
+// askMissing asks the master for the records between the end of our journal and the lowest record that came early. It
+// repeats the request after requestAgain.
 func (r *Replica) askMissing(p *peer) {
 	first, ok := r.slave.window.First()
 	if !ok {
@@ -112,8 +114,8 @@ func (r *Replica) askMissing(p *peer) {
 	r.wake(r.slave.requestAgainAt)
 }
 
-// learnCommit adopts the master's commit number. Numbers below the epoch record are ignored, because a new
-// master does not yet know how far the log is committed.
+// learnCommit adopts the master's commit number. It ignores a commit number below the record that began the epoch,
+// because a new master does not yet know how far the log is committed.
 func (r *Replica) learnCommit(c record.Seq) {
 	if !r.slave.joined || c < r.slave.epochStart {
 		return
@@ -169,7 +171,7 @@ func (r *Replica) onHeartbeat(p *peer, h *wire.Heartbeat) {
 		switch {
 		case h.Epoch.IsZero():
 		case r.hard.Following != h.Epoch && r.hard.Promised != h.Epoch, h.Epoch.Less(r.hard.Promised), r.distrustReason != "":
-			r.send(p, r.statusMessage()) // fences a master that has no writes in flight
+			r.send(p, r.statusMessage()) // tells even a master without writes in flight that it is fenced
 		default: // not joined yet: without a reply the master would consider this server dead and never join it
 			r.send(p, &wire.HeartbeatAck{Ack: wire.Ack{Epoch: h.Epoch, Incarnation: r.me().Incarnation}, SentAt: h.SentAt})
 		}

@@ -9,9 +9,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: Open and Gone of local clients; attach records in the log. Does: assigns each connection to an
-// attachment, and each attachment its generation. Goes to: write.go, which routes only changes of a live
-// generation.
+// Comes from: Open and Gone of local clients; attach records in the log. Does: assigns each connection to an attachment
+// (one client's connections to this server), and each attachment its generation (the number of its attach record). Goes
+// to: write.go, which routes only changes of a live generation.
 
 // attachment groups one client's connections to this server.
 type attachment struct {
@@ -19,10 +19,10 @@ type attachment struct {
 	token    uint64
 	route    uint64
 	takeover bool
-	since    record.Seq // see writers.Tenure
-	// gen is the number of its attach record, or 0 until that is applied here.
+	since    record.Seq // the lowest generation that did not exist when the client began; see writers.Tenure
+	// gen is the attachment's generation: the number of its attach record, or 0 until that record is applied here.
 	// Invariant: once it is set, attaching is false and pending is empty.
-	// Invariant: once it is set, it is live in tables.Numbered, or ended is true.
+	// Invariant: once it is set, it is live in clientMaps.Numbered, or ended is true.
 	gen       uint64
 	attaching bool            // its attach record is in flight
 	ended     bool            // a newer generation replaced it, or its last connection closed
@@ -32,8 +32,8 @@ type attachment struct {
 	pending   []*Op           // changes that wait until gen is known
 }
 
-// open adds a connection to its attachment. A new token starts a new attachment. The client acquires the
-// volume only with its first write, or with an Op that has a Fence.
+// open adds a client's connection to its attachment (that client's group of connections). A new token starts a new
+// attachment. The client acquires the volume only with its first write, or with an Op that has a Fence.
 func (r *Replica) open(ev Open) {
 	id := writers.Identity(ev.Identity)
 	i := slices.IndexFunc(r.attachments, func(a *attachment) bool {
@@ -75,13 +75,14 @@ func (r *Replica) gone(conn uint64) {
 	a.pending, r.pending = slices.DeleteFunc(a.pending, drop), slices.DeleteFunc(r.pending, drop)
 	if len(a.conns) == 0 {
 		r.attachments = slices.DeleteFunc(r.attachments, func(b *attachment) bool { return a == b })
-		r.pending = slices.DeleteFunc(r.pending, func(op *Op) bool { return op.att == a }) // its attach could displace a later client
+		// Drop the queued attach record too, because it could displace a later client.
+		r.pending = slices.DeleteFunc(r.pending, func(op *Op) bool { return op.att == a })
 		r.detach(a)
 	}
 }
 
-// detach ends an attachment that has no connections left. If its attach record is still in flight, attached
-// finishes the job.
+// detach ends an attachment that has no connections left, by routing a detach record. If the attach record is still in
+// flight, the method attached detaches later.
 func (r *Replica) detach(a *attachment) {
 	if a.gen != 0 && !a.ended {
 		r.route(r.mark(writers.MarkPayload{Detach: true}, nil, a.gen))
@@ -89,21 +90,22 @@ func (r *Replica) detach(a *attachment) {
 	a.ended = true
 }
 
-// detachRollback ends the attachment of an earlier master's rollback. That server would resend its unanswered
-// writes, perhaps after this master has finished the rollback and let clients in.
+// detachRollback appends a detach record for a rollback that an earlier master was writing. Otherwise that server would
+// resend the rollback's unanswered writes, perhaps after this master has finished the rollback and let clients in.
 func (r *Replica) detachRollback() {
 	if gen := uint64(r.LastAttached(writers.RollbackIdentity)); r.clientMaps.Numbered.Rollback != nil && r.clientMaps.Numbered.Live(gen) {
 		r.number(r.mark(writers.MarkPayload{Detach: true}, nil, gen).Rec)
 	}
 }
 
-// mark builds an operation that changes the writer table, on behalf of a. It is an ordinary record, so it is
-// ordered with the writes and survives a change of master.
+// mark builds an operation whose record attaches or detaches a client in the client map, on behalf of attachment a. The
+// record is an ordinary one, so it is ordered with the writes and survives a change of master.
 func (r *Replica) mark(m writers.MarkPayload, a *attachment, gen uint64) *Op {
 	return r.own(&Op{Rec: m.Record(), att: a}, gen)
 }
 
-// attach asks for the attachment's generation.
+// attach routes an attach record for a, unless one is in flight or the client has lost the volume. The number of that
+// record becomes the attachment's generation.
 func (r *Replica) attach(a *attachment, fence record.Seq) {
 	m := writers.MarkPayload{Identity: a.identity, Token: a.token, Takeover: a.takeover, Fence: fence, Route: a.route}
 	if !a.attaching && (a.internal || r.guard(a, &m)) {
@@ -112,7 +114,7 @@ func (r *Replica) attach(a *attachment, fence record.Seq) {
 	}
 }
 
-// noteDisplaced reports a mark that is about to take the volume from another client.
+// noteDisplaced logs a warning if the attach record rec is about to take the volume from another client.
 func (r *Replica) noteDisplaced(rec *record.Record) {
 	m, err := writers.ReadMark(rec)
 	if h := r.clientMaps.Numbered.Holder(); err == nil && !r.hard.State.Shared && h != nil && m.Displaces(h, rec.Origin) {
@@ -120,11 +122,12 @@ func (r *Replica) noteDisplaced(rec *record.Record) {
 	}
 }
 
-// attached sets the attachment's generation and routes the changes that waited for it.
+// attached handles an applied attach record. It sets the attachment's generation to the record's number, and routes the
+// changes that waited for the generation.
 func (r *Replica) attached(a *attachment, gen record.Seq) {
 	a.gen = uint64(gen)
 	a.attaching = false
-	if a.ended { // while the attach record was in flight
+	if a.ended { // the last connection closed while the attach record was in flight
 		a.ended = false
 		r.detach(a)
 		return
@@ -140,7 +143,7 @@ func (r *Replica) attached(a *attachment, gen record.Seq) {
 	}
 }
 
-// Generation returns the generation of a connection, or 0 if it has none.
+// Generation returns the number of the attach record under which a connection writes, or 0 if it has none yet.
 func (r *Replica) Generation(conn uint64) record.Seq {
 	if a := r.attachmentOf(conn); a != nil {
 		return record.Seq(a.gen)
@@ -153,12 +156,14 @@ func (r *Replica) Rival(identity string) writers.Entry {
 	return r.clientMaps.Numbered.Rival(writers.Identity(identity), r.hard.State.Shared)
 }
 
-// LastAttached returns the generation of identity's newest attachment, or 0.
+// LastAttached returns the generation (the attach record's number) of the newest attachment of the client identity, or
+// 0.
 func (r *Replica) LastAttached(identity string) record.Seq {
 	return r.clientMaps.Numbered.Rival(identity, true).Gen
 }
 
-// changeClientMap applies a change to the writer table and closes the local connections whose generation it ends.
+// changeClientMap applies a change to the client map (the list of clients that may write), and closes the local
+// connections that the change displaces.
 func (r *Replica) changeClientMap(c writers.Change) {
 	r.clientMaps.Add(c, r.hard.State.Shared)
 	for _, a := range r.attachments {
@@ -169,8 +174,8 @@ func (r *Replica) changeClientMap(c writers.Change) {
 	r.sendClientMap()
 }
 
-// endAttachment closes an attachment's connections without a reply and drops their queued changes. Changes
-// already forwarded are harmless: the master's table rejects their generation.
+// endAttachment closes an attachment's connections without a reply and drops their queued changes. Changes already
+// forwarded are harmless, because the master's client map rejects their generation.
 func (r *Replica) endAttachment(a *attachment, why health.Reason) {
 	a.ended = true
 	a.pending = nil

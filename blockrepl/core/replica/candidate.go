@@ -17,25 +17,25 @@ import (
 // candidate is the state of a server that is collecting promises.
 type candidate struct {
 	why candidacy
-	// epoch is the one that it asks the peers to promise.
-	// Invariant: it is this server's, and equals hard.Promised.
+	// epoch is the new epoch that the candidate asks the peers to promise.
+	// Invariant: it names this server, and equals hard.Promised.
 	epoch record.Epoch
 	// vote counts the promises.
 	// Invariant: it is nil exactly if why is creating.
 	vote *roster.Candidacy
-	// ownPromised: our own promise is durable. Until then the epoch is not revealed.
+	// ownPromised is set once this server's own promise of the epoch is durable. Until then no peer is told the epoch.
 	// Invariant: it implies stable.Promised == epoch.
 	ownPromised bool
-	command     uint64            // the Promote to answer
-	report      *promotion.Report // of the Promote
+	command     uint64            // the ID of the Promote command to answer
+	report      *promotion.Report // the report to return to that Promote command
 	settings    roster.Settings   // Promote.Settings
 	reason      string            // Promote.Why
 
 	oldMasterDead    bool // the operator asserts that the old master is dead
 	handover         bool // the old master is stepping down; its promise is required, since it may have timed out and resumed
-	alone            bool // creating: by Init, without asking anyone
+	alone            bool // when creating: Init creates the volume without asking any peer
 	leaseUntil       Time // when our lease to the old master expires
-	awaitStatusUntil Time // restarting: how long to wait for the peers' greetings
+	awaitStatusUntil Time // when restarting: the end of the wait for the peers' status messages
 	promiseUntil     Time // servers that have not promised by then may be excluded
 	askedAt          Time // when promises were last asked for
 	deadline         Time // promoting: when the promotion times out
@@ -43,12 +43,12 @@ type candidate struct {
 
 	// tailFrom is the server whose longer journal is being fetched, and tailRequestAt the time of the next
 	// request (adopt.go).
-	// Invariant: it is never this server.
+	// Invariant: tailFrom is never this server.
 	tailFrom       record.ServerID
 	tailRequestAt  Time
 	tailProgressAt Time              // when the fetch last made progress
-	tailFailed     []record.ServerID // forgotten servers that failed to send their tail; their promises do not count
-	ownTail        bool              // stop fetching and begin with our own tail
+	tailFailed     []record.ServerID // servers that the operator gave up and that failed to send their records; their promises do not count
+	ownTail        bool              // stop fetching, and begin the epoch at the end of our own journal
 }
 
 type candidacy uint8
@@ -63,7 +63,7 @@ func (k candidacy) String() string {
 	return [...]string{"", "creating", "restarting", AsksToPromote}[k]
 }
 
-// newest returns our state with the newest roster among the promises.
+// newest returns this server's state, with its roster replaced by the newest roster that came with any promise.
 func (c *candidate) newest(r *Replica) wire.State {
 	st := r.hard.State
 	if c.vote != nil {
@@ -72,7 +72,8 @@ func (c *candidate) newest(r *Replica) wire.State {
 	return st
 }
 
-// mayRestart takes a new epoch when the roster names this server master.
+// mayRestart makes this server a candidate for a new epoch if the roster names it master but it does not lead, as after
+// a restart.
 func (r *Replica) mayRestart() {
 	st := &r.hard.State
 	m, ok := st.Synced(r.cfg.Self)
@@ -85,7 +86,7 @@ func (r *Replica) mayRestart() {
 		return // a peer may know of a newer master
 	}
 	if r.hard.Promised.Server != r.cfg.Self && r.now < r.promisedAt.Add(2*r.cfg.PeerTimeout) {
-		return // the candidate that holds our promise may still use it
+		return // we have promised another candidate's epoch, which it may still begin
 	}
 	r.beginCandidacy(&candidate{why: restarting, awaitStatusUntil: r.startedAt.Add(r.cfg.PeerTimeout / 2)})
 }
@@ -93,7 +94,8 @@ func (r *Replica) mayRestart() {
 // intact reports whether this server's data allows it to lead without the operator's consent.
 func (r *Replica) intact() bool { return r.hard.Resync == nil && r.intactButForImage() }
 
-// intactButForImage is like intact, but ignores an unfinished resync. A witness keeps one if it was a copy before.
+// intactButForImage is like intact, but ignores an unfinished resync, because a witness that was a copy before may keep
+// an unfinished resync.
 func (r *Replica) intactButForImage() bool {
 	return !r.blank() && r.distrustReason == "" && r.splitBy.IsZero() && !r.epochsFull()
 }
@@ -115,7 +117,7 @@ func (r *Replica) nextEpoch() record.Epoch {
 	return record.Epoch{Counter: max(r.hard.Promised.Counter, r.maxEpoch.Counter) + 1, Server: r.cfg.Self}
 }
 
-// restart moves a master whose epoch is fenced to a new one.
+// restart makes a master a candidate for a new epoch, because a peer has promised a higher epoch than its current one.
 func (r *Replica) restart() { r.beginCandidacy(&candidate{why: restarting}) }
 
 // beginCandidacy makes our own promise durable, then requests the peers' promises.
@@ -173,7 +175,7 @@ func (r *Replica) resetRole(why health.Reason) {
 	}
 }
 
-// promiseOf returns the greeting that came with a server's promise, or nil if it has not promised.
+// promiseOf returns the status message that came with a server's promise, or nil if the server has not promised.
 func (r *Replica) promiseOf(id record.ServerID) *wire.StatusMessage {
 	if p := r.peer(id); p != nil {
 		return p.promise
@@ -201,14 +203,14 @@ func (r *Replica) onStatusAsCandidate(p *peer, g *wire.StatusMessage) {
 	r.askPromise(p)
 }
 
-// supersedes reports whether another server's mastership began after the one that this server would
-// restart.
+// supersedes reports whether this candidate is a restarting master, and st shows that another server has become master
+// since.
 func (r *Replica) supersedes(st *wire.State) bool {
 	return r.candidate.why == restarting && r.hard.State.Epoch.Less(st.Epoch) && st.Master() != r.cfg.Self
 }
 
-// onPrepare grants or refuses a promise. Older epochs are rejected from this moment, but the reply waits
-// until the promise is durable (rule M2).
+// onPrepare grants or refuses a candidate's request to promise its epoch. After a grant this server rejects older
+// epochs at once, but the reply waits until the promise is durable (rule M2).
 func (r *Replica) onPrepare(p *peer, q *wire.Prepare) {
 	if why := r.refusal(p, q); why.Why != "" {
 		m := &wire.Promise{Epoch: q.Epoch, Reason: r.cfg.Say(why), Greeting: *r.statusMessage()}
@@ -238,8 +240,8 @@ func (r *Replica) onPrepare(p *peer, q *wire.Prepare) {
 	r.saveHard(reply)
 }
 
-// refusal returns the reason to refuse a promise, or the zero Reason. Only the first two cases matter for
-// safety. The others avoid fencing a master for a candidate that cannot win.
+// refusal returns the reason to refuse a candidate's request for a promise, or the zero Reason. Only the first two
+// cases matter for safety. The others avoid fencing a master for a candidate that cannot win.
 func (r *Replica) refusal(p *peer, q *wire.Prepare) health.Reason {
 	st := &r.hard.State
 	creates := q.State.Epoch.IsZero()
@@ -311,7 +313,8 @@ func (r *Replica) refused(p *peer, m *wire.Promise) {
 	}
 }
 
-// outbidParts staggers retries: the nth candidate by ID waits n*PeerTimeout/outbidParts.
+// outbidParts staggers the retries of competing candidates: the nth server by ID waits n*PeerTimeout/outbidParts before
+// it tries a higher epoch.
 const outbidParts = 16
 
 // outbid schedules a retry with a higher epoch. The delay differs by server, so that two candidates cannot

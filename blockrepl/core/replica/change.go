@@ -17,10 +17,11 @@ import (
 // the peers, and tracks which roster is in force. Goes to: commit.go, which waits for the in-sync set of
 // every roster that may be in force.
 
-// rosterCommand is a command that is answered when a roster is in force.
+// rosterCommand is an operator's command that has proposed a roster (membership list), and is answered when that roster
+// is in force.
 type rosterCommand struct {
 	command uint64
-	number  uint64          // of the roster
+	number  uint64          // the number of the proposed roster
 	details []health.Reason // included in the result
 	force   bool            // lead alone if too few voters remain to accept the roster
 }
@@ -34,7 +35,8 @@ func (r *Replica) me() roster.Server {
 // server returns the peer in the incarnation it last announced.
 func (p *peer) server() roster.Server { return roster.Server{ID: p.id, Incarnation: p.incarnation} }
 
-// state returns the state in force on a master, and the accepted state elsewhere.
+// state returns the volume's state with the roster that is in force, on a master. On any other server it returns the
+// newest accepted state.
 func (r *Replica) state() *wire.State {
 	if r.master != nil {
 		return &r.master.state
@@ -42,7 +44,7 @@ func (r *Replica) state() *wire.State {
 	return &r.hard.State
 }
 
-// newer reports whether a supersedes b.
+// newer reports whether the roster of state a is newer than that of state b.
 func newer(a, b *wire.State) bool { return a.Compare(&b.Roster) > 0 }
 
 func inSync(s *wire.State, id record.ServerID) bool { return s.HasInSync(id) }
@@ -102,7 +104,8 @@ func (r *Replica) hasCommitted(s roster.Server) bool {
 
 // sendRoster sends the newest roster to a peer that lacks it, provided it is durable here.
 func (r *Replica) sendRoster(p *peer) {
-	blank := !p.joined && (p.statusMessage == nil || p.statusMessage.UUID.IsZero()) // a blank copy receives the roster with its Join
+	// A copy that never had the volume gets the roster with its Join.
+	blank := !p.joined && (p.statusMessage == nil || p.statusMessage.UUID.IsZero())
 	if !blank || p.role == roster.Witness {
 		r.sendRosterEvenIfBlank(p)
 	}
@@ -125,7 +128,7 @@ func (r *Replica) resendRoster() {
 			continue
 		}
 		if !p.joined && r.now.Sub(p.lastHeard) > r.cfg.PeerTimeout {
-			// The peer may not know us as a member, in which case it only listens to greetings.
+			// Send our status message instead: a peer that does not know us as a member ignores all other messages.
 			p.rosterSentAt = r.now
 			r.send(p, r.statusMessage())
 			continue
@@ -151,7 +154,7 @@ func (r *Replica) onStateUpdate(p *peer, u *wire.StateUpdate) {
 		newcomer := r.blank() && !witness
 		if err := r.accept(&st, witness); err != nil {
 			if errors.Is(err, roster.ErrOld) && st.Epoch.Less(r.hard.Promised) {
-				r.send(p, r.statusMessage()) // fences the old master
+				r.send(p, r.statusMessage()) // tells the old master that it is fenced
 			}
 			return
 		}
@@ -164,7 +167,9 @@ func (r *Replica) onStateUpdate(p *peer, u *wire.StateUpdate) {
 		if witness {
 			r.hard.Following = st.Epoch
 		}
-		if newcomer { // the master needs our vote to serve, and must serve before it can resync us
+		// A blank copy accepts the roster before it has any data, and notes that it needs a resync. The master needs
+		// our vote to serve, and must serve before it can resync us.
+		if newcomer {
 			r.hard.Resync = &saved.Resync{}
 		}
 		if witness && self.Server == r.me() {
@@ -198,7 +203,7 @@ func (r *Replica) onStateAck(p *peer, a *wire.StateAck) {
 	if r.master != nil && a.Epoch == r.epoch() {
 		r.master.lead.Accepted(p.server(), a.Number)
 		if p.role == roster.Witness {
-			r.remember(p, record.Pos{Sum: a.Number}) // see wire.Memory.Accepted
+			r.remember(p, record.Pos{Sum: a.Number}) // for a witness, Sum holds the roster's number; see wire.Memory.Accepted
 		}
 		r.settle()
 	}
@@ -207,8 +212,8 @@ func (r *Replica) onStateAck(p *peer, a *wire.StateAck) {
 	}
 }
 
-// settle updates the roster in force and the set of servers that writes wait for, and answers finished
-// commands.
+// settle updates the master's roster in force and the set of servers that writes wait for. It answers the commands
+// whose roster has come into force.
 func (r *Replica) settle() {
 	m := r.master
 	m.waitsFor = roster.IDs(m.lead.WaitsFor())
@@ -220,7 +225,7 @@ func (r *Replica) settle() {
 	m.state.Roster = ro
 	m.inForce = true
 	r.noteState(&old, &m.state)
-	r.recheckSplit() // an admitted server may have come from the other side
+	r.recheckSplit() // an admitted server may have come from the other side of a split brain
 	for _, p := range r.peers {
 		in := inSync(&m.state, p.id)
 		if in && !inSync(&old, p.id) {
@@ -253,7 +258,7 @@ func (r *Replica) saveKeptOut() {
 	}
 }
 
-// numberState appends a members record for the state in force.
+// numberState appends a members record, which describes the roster in force, to the journal of a serving master.
 func (r *Replica) numberState() {
 	if r.master.serving {
 		rec := record.NewState(record.KindMembers, r.master.state.Summary(r.master.state.Size, r.hard.KeptOut))
@@ -277,7 +282,7 @@ func (r *Replica) noteState(old, st *wire.State) {
 	}
 }
 
-// waited reports whether writes wait for id.
+// waited reports whether writes must wait for the acknowledgement of server id.
 func (r *Replica) waited(id record.ServerID) bool {
 	if r.master == nil {
 		return inSync(&r.hard.State, id)

@@ -29,16 +29,18 @@ func (r *Replica) resize(ev Resize) {
 
 func shrinks(size int64) health.Reason { return health.Fact(health.WhyShrinks, size) }
 
-// snapshot numbers a snapshot record. The applier interprets it.
+// snapshot handles a Snapshot command by offering its record to the master. The record takes effect when the applier
+// reaches it.
 func (r *Replica) snapshot(ev Snapshot) {
-	if ev.RollbackTo != 0 && r.role() != wire.RoleMaster { // only the master has checked for clients
+	if ev.RollbackTo != 0 && r.role() != wire.RoleMaster { // refuse a rollback: only the master has checked that no client is attached
 		r.refuse(ev.ID, health.Fact(health.WhyOtherMaster))
 		return
 	}
 	r.offer(ev.ID, writers.MarkPayload{Detach: true, Snapshot: &ev.Snapshot, Precondition: ev.Precondition, Standby: ev.Standby}.Record())
 }
 
-// offer passes a command's record to the present master, or refuses the command if there is none.
+// offer passes a command's record to the current master, which may be this server. It refuses the command if there is
+// no master.
 func (r *Replica) offer(id uint64, rec *record.Record) {
 	op := r.own(&Op{Rec: rec, command: true, result: id}, 0)
 	_, witness := r.witness(&r.hard.State)
@@ -73,7 +75,8 @@ func (r *Replica) masterless() health.Reason {
 	return health.Fact(health.WhyNoMasterAnswers, r.cfg.Self)
 }
 
-// notNow wraps a reason that may be over in a moment. The shell repeats such a command while its caller waits.
+// notNow marks the reason for a refusal as temporary. The shell retries a command that is refused this way while its
+// caller waits.
 func notNow(cause health.Reason) health.Reason {
 	return health.Reason{Why: health.WhyNotNow, Cause: &cause}
 }
@@ -83,8 +86,8 @@ func isCommand(rec *record.Record) bool {
 	return rec.Kind == record.KindResize || writers.SnapshotOf(rec) != nil
 }
 
-// orderCommand numbers a command's record on the master, or refuses it. The record passes queued writes, none of
-// which is acknowledged.
+// orderCommand numbers a command's record on the master, or refuses it. The record goes ahead of the queued writes,
+// which is safe because none of those writes has been acknowledged.
 func (r *Replica) orderCommand(op *Op) {
 	if why := r.outdated(op.Rec); why.Why != "" {
 		r.refuseOp(op, wire.CodeRange, why)
@@ -103,7 +106,7 @@ func (r *Replica) orderCommand(op *Op) {
 // outdated returns why a command's record must never be numbered, or the zero Reason.
 func (r *Replica) outdated(rec *record.Record) health.Reason {
 	clientMap := &r.clientMaps.Numbered
-	if rec.Time != 0 { // an earlier master sealed it, and a server of 0.3.0 sends it again
+	if rec.Time != 0 { // an earlier master has sealed the record, and a server of 0.3.0 resends it
 		return health.Fact(health.WhyOtherMaster)
 	}
 	if rec.Kind == record.KindResize {
@@ -112,7 +115,7 @@ func (r *Replica) outdated(rec *record.Record) health.Reason {
 		}
 		return health.Reason{}
 	}
-	m, _ := writers.ReadMark(rec) // it was made here, or isCommand has read it
+	m, _ := writers.ReadMark(rec) // cannot fail: this server made the record, or isCommand has parsed it
 	if why := r.refusedByStandby(&m, rec.Origin); why.Why != "" {
 		return why
 	}
@@ -128,8 +131,8 @@ func (r *Replica) outdated(rec *record.Record) health.Reason {
 	return health.Reason{}
 }
 
-// obstacle returns why a record that is numbered now would not commit soon, or the zero Reason. It would lie in
-// the journal, and take effect whenever the obstacle goes.
+// obstacle returns why a command's record would not commit soon if it were numbered now, or the zero Reason. The caller
+// then refuses the command, because the record would stay in the journal and take effect at some unknown later time.
 func (r *Replica) obstacle(rec *record.Record) health.Reason {
 	switch m := r.master; {
 	case !m.serving:
@@ -169,7 +172,8 @@ func (r *Replica) settleCommands() {
 	})
 }
 
-// forgetCommands gives up the commands in flight when the journal is reset. The skipped records may hold theirs.
+// forgetCommands fails the commands in flight with ErrUnknown when the journal is reset, because their records may be
+// among those that the reset skips.
 func (r *Replica) forgetCommands() {
 	for _, op := range r.commands {
 		if r.underWay[keyOf(op.Rec)] == op {
@@ -180,14 +184,14 @@ func (r *Replica) forgetCommands() {
 	r.commands = nil
 }
 
-// withdraw stops the steps that a command has not taken yet. A numbered record, a proposed roster and a candidacy
-// cannot be taken back.
+// withdraw cancels the remaining steps of a command whose caller no longer waits. A numbered record, a proposed roster
+// and a candidacy cannot be taken back.
 func (r *Replica) withdraw(id uint64) {
 	r.confirms = slices.DeleteFunc(r.confirms, func(c confirm) bool { return c.ID == id })
 	if r.poll.open && (r.poll.ask.ID == id || r.poll.resolveID == id) {
 		r.poll = poll{}
 	}
-	if m := r.master; m != nil { // otherwise forceIfStuck could still lead alone for it
+	if m := r.master; m != nil { // otherwise forceIfStuck could still lead alone for the command
 		m.commands = slices.DeleteFunc(m.commands, func(c rosterCommand) bool { return c.command == id })
 		m.keptOut = slices.DeleteFunc(m.keptOut, func(k uint64) bool { return k == id })
 	}

@@ -18,7 +18,7 @@ import (
 //
 // A server is awaited if writes wait for it: it is in sync, or its entry or exit is under way (rule M6).
 
-// onAck counts an acknowledgement if its epoch, incarnation, number and sum all match (rule M5).
+// onAck counts a slave's acknowledgement if its epoch, incarnation, record number and checksum all match (rule M5).
 func (r *Replica) onAck(p *peer, a *wire.Ack) {
 	if r.role() != wire.RoleMaster || !p.joined || a.Epoch != r.epoch() || a.Incarnation != p.incarnation {
 		r.count("acks_ignored", 1)
@@ -67,7 +67,7 @@ func (r *Replica) commitMore() {
 	r.complete()
 }
 
-// durableAt returns the last number that s has made durable in this epoch.
+// durableAt returns the number of the last record that server s has fsynced, as acknowledged in this epoch.
 func (r *Replica) durableAt(s roster.Server) record.Seq {
 	if s.ID == r.cfg.Self {
 		return r.durable
@@ -78,9 +78,9 @@ func (r *Replica) durableAt(s roster.Server) record.Seq {
 	return 0
 }
 
-// complete answers finished operations. A slave finds its forwards in the log (rule M8) and answers once they
-// are applied. A serving master answers clients at commit, which is safe because reads wait for the image.
-// Attachments and commands always wait until they are applied.
+// complete answers the operations that are finished. A serving master answers its clients as soon as their records are
+// committed, which is safe because reads wait for the image. A slave finds its forwarded changes in the log (rule M8),
+// and answers once they are applied. Attach records and commands always wait until they are applied.
 func (r *Replica) complete() {
 	early := r.role() == wire.RoleMaster && r.master.serving
 	var later []*Op
@@ -109,7 +109,8 @@ func (r *Replica) complete() {
 	r.numbered = slices.Replace(r.numbered, 0, n, later...)
 }
 
-// lagging reports whether the image is too far behind to complete seq early.
+// lagging reports whether the image is so far behind that the write with number seq must be applied before its client
+// gets an answer.
 func (r *Replica) lagging(seq record.Seq) bool {
 	return seq > r.applied+applyLagRecords || r.plainBytes.Above(r.applied)-r.plainBytes.Above(seq) > applyLagBytes
 }
@@ -117,7 +118,7 @@ func (r *Replica) lagging(seq record.Seq) bool {
 // sendCommit sends the commit number in an empty Append if no record carries it soon enough.
 func (r *Replica) sendCommit() {
 	due := r.linger.stopping || r.master.commitDue != 0 && r.now >= r.master.commitDue
-	var next Time // when the first commit number that still waits is due
+	var next Time // the earliest time at which a delayed commit number must be sent
 	for _, p := range r.peers {
 		if !p.joined || p.commitSent >= r.commit || p.batchDue != 0 {
 			continue
@@ -146,7 +147,7 @@ func (r *Replica) advanceApply() {
 		return
 	}
 	if r.stable.Following != r.hard.Following {
-		return // after a crash we would not know which epoch changed the image
+		return // wait until the new epoch is durable, or after a crash we would not know which epoch changed the image
 	}
 	if to > r.applyTo && !r.lingers(to) {
 		r.applyTo = to
@@ -154,7 +155,8 @@ func (r *Replica) advanceApply() {
 	}
 }
 
-// onApplied advances the applied number and releases the work that waited for it.
+// onApplied notes that the image holds the records through ev.Seq, and releases the operations, reads and resync that
+// waited for them.
 func (r *Replica) onApplied(ev Applied) {
 	r.addMissed(ev.Missed)
 	seq := ev.Seq
@@ -170,9 +172,9 @@ func (r *Replica) onApplied(ev Applied) {
 	r.resyncApplied()
 }
 
-// addMissed adds records to the writer table that were unreadable at startup. Without a mark the table would
-// admit stale writes, and without a resize a resync would compare too little. The delay is safe: this server
-// neither serves nor resyncs a peer until they are applied.
+// addMissed adds to the client map the control records that were unreadable at startup. Without such a mark the client
+// map would admit stale writes, and without a resize a resync would compare too little. The delay is safe, because this
+// server neither serves nor resyncs a peer until the records are applied.
 func (r *Replica) addMissed(recs []*record.Record) {
 	for _, rec := range recs {
 		if c, ok := writers.ChangeOf(rec); ok && rec.Seq > r.applied {
@@ -181,10 +183,11 @@ func (r *Replica) addMissed(recs []*record.Record) {
 	}
 }
 
-// imageSynced moves the checkpoint: the table and the number are stored together.
+// imageSynced moves the checkpoint to record seq after the image was fsynced. It stores the checkpoint and the client
+// map in one batch.
 func (r *Replica) imageSynced(seq record.Seq, image []saved.Sample) {
 	if r.imageMismatch {
-		return // keep the samples of the correct image
+		return // this is the wrong image, so keep the saved samples of the right one
 	}
 	ends := r.resync.ending && seq >= r.hard.Resync.Target
 	same := seq == r.hard.Checkpoint && (r.hard.Resync != nil || slices.Equal(image, r.hard.Image))

@@ -19,30 +19,34 @@ type Config struct {
 	// Create is the initial state of a new volume: Members (ascending), Size, OnDegraded, Shared, Keep, Name,
 	// and a random UUID that is used if this server creates it.
 	Create wire.State
-	// First is the server that creates the volume when all members are there
-	// and none has seen it.
+	// First is the server that creates the volume, once all members are connected and none of them has ever had the
+	// volume.
 	First record.ServerID
-	// Absent lists the members that First creates the volume without, each in its last known incarnation or
-	// none. Only the run that is asked to create a volume of a fresh UUID may have any: in a later run they may
-	// hold all that is left of it.
+	// Absent lists the members without which First creates the volume, each with its last known incarnation, if any.
+	// Only the process that was asked to create a volume with a fresh UUID may list any. After a restart the list must
+	// be empty, because those members may by then hold all that is left of the volume.
 	Absent []roster.Server
-	// Staged: the image has the content that a wire.Prefilled volume has before its first record.
+	// Staged is set if the image already holds the content that a clone or restored volume (wire.Prefilled) has before
+	// its first record.
 	Staged bool
 	// Outside lists the cluster's servers that Create does not name. Membership changes, so they may hold the
 	// volume, and First checks with them before creating it.
 	Outside []record.ServerID
-	// Await is the first value of the event Await.
+	// Await lists the servers that may already have the volume, until the first Await event replaces the list. While it
+	// names any, this server does not create the volume.
 	Await []record.ServerID
 	// EpochsKept is how many entries of the epoch list survive pruning; 0 means 64.
 	EpochsKept int
-	// Linger is how long committed writes may gather before they are applied, and their commit number before
-	// it is sent, while nothing waits for either (linger.go). 0 applies them at once.
+	// Linger is how long committed writes may gather before they are applied to the image, and how long the master may
+	// delay their commit number. It applies only while nothing waits for them (linger.go). 0 applies them at once.
 	Linger time.Duration
-	// QuiesceAfter is how long a volume must be unused before it rests (quiesce.go). 0: it never does.
+	// QuiesceAfter is how long a volume must be unused before it stops its timers and heartbeats (quiesce.go). 0 means
+	// never.
 	QuiesceAfter time.Duration
 	// Imageless: this server opened no image of the volume, since it is a witness.
 	Imageless bool
-	// KeepsSnapshots: the shell sends Carried and Spare, and answers a Lookup with Borrow (snapshots.go).
+	// KeepsSnapshots is set if the shell protects snapshots: it sends the events Carried and Spare, and answers a
+	// Lookup that has Borrow set (snapshots.go).
 	KeepsSnapshots bool
 	// OpBase is a random base for operation IDs, so that they cannot collide with those of an earlier run.
 	OpBase uint64

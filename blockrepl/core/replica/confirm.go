@@ -15,15 +15,16 @@ import (
 // A server notices a partition only after peer_timeout. A record or a roster that it made meanwhile would have an
 // unknown outcome. One round trip beforehand turns nearly all of those into plain refusals.
 
-// confirmRead marks the id of a read that belongs to a Confirm.
+// confirmRead is the bit that is set in the ID of a read which a Confirm event has queued, to tell it from a client's
+// read.
 const confirmRead = 1 << 63
 
-// confirm is a Confirm that waits.
+// confirm is a Confirm event that has not been answered yet.
 type confirm struct {
 	Confirm
 	since   Time
-	reading bool // its read has not been released yet
-	heardAt Time // when only that read was left to wait for; 0: not yet
+	reading bool // the read that the Confirm has queued is not released yet
+	heardAt Time // when the peers had answered, and only the read was left; 0: not yet
 }
 
 func (r *Replica) confirm(ev Confirm) {
@@ -40,7 +41,8 @@ func (r *Replica) confirm(ev Confirm) {
 	}
 }
 
-// releaseRead passes a read that may proceed to its Confirm, or to the shell.
+// releaseRead reports that the read with this ID may proceed: to the shell for a client's read, or to the waiting
+// Confirm that queued it.
 func (r *Replica) releaseRead(id uint64) {
 	if id&confirmRead == 0 {
 		r.out.Reads = append(r.out.Reads, id)
@@ -49,7 +51,7 @@ func (r *Replica) releaseRead(id uint64) {
 	}
 }
 
-// advanceConfirms answers those that have succeeded or run out of time.
+// advanceConfirms answers the waiting Confirm events that have succeeded or run out of time.
 func (r *Replica) advanceConfirms() {
 	waiting := r.confirms[:0]
 	for _, c := range r.confirms {
@@ -76,7 +78,7 @@ func (r *Replica) answerConfirm(c *confirm) bool {
 		return false
 	case why.Why == "":
 		r.result(Result{ID: c.ID, Precondition: writers.Precondition{Epoch: r.epoch(), AsOf: r.commit}})
-	case r.follows(): // the master can say what is wrong
+	case r.follows(): // redirect to the master, which can say what is wrong
 		r.refuseElsewhere(c.ID)
 	default:
 		r.refuse(c.ID, health.Reason{Why: health.WhyUnconfirmed, Cause: &why})
@@ -84,7 +86,8 @@ func (r *Replica) answerConfirm(c *confirm) bool {
 	return true
 }
 
-// awaitedBy returns which answer c still lacks, or the zero Reason.
+// awaitedBy returns why the Confirm c cannot succeed yet, such as a voter that has not answered since c began, or the
+// zero Reason.
 func (r *Replica) awaitedBy(c *confirm) health.Reason {
 	if r.role() != wire.RoleMaster {
 		if c.Master && (!r.follows() || r.slave.confirmedAt < c.since) {

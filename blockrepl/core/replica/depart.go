@@ -14,14 +14,15 @@ import (
 
 // departure is the state of a stopping slave that has asked its master to exclude it.
 type departure struct {
-	command uint64 // the Stop to answer; 0: none
+	command uint64 // the ID of the Stop command to answer; 0: none
 	until   Time   // deadline, in case the master lacks a majority
 }
 
-// departParts: the master has PeerTimeout/departParts to exclude the slave.
+// departParts sets how long a stopping slave waits for its master to exclude it: PeerTimeout/departParts.
 const departParts = 2
 
-// depart answers a Stop when this server has left the in-sync set, if it can.
+// depart asks the master to exclude this stopping slave from the in-sync set, and answers the Stop command afterwards.
+// If no exclusion is possible or needed, it calls vow at once.
 func (r *Replica) depart(command uint64) {
 	p := r.peer(r.slave.master)
 	if r.role() != wire.RoleSlave || !r.slave.joined || p == nil || !inSync(&r.hard.State, r.cfg.Self) ||
@@ -34,7 +35,8 @@ func (r *Replica) depart(command uint64) {
 	r.send(p, &wire.TakeOver{Epoch: r.hard.Following})
 }
 
-// departed ends a departure once the roster excludes this server or the deadline has passed.
+// departed finishes the Stop command of a slave that has asked to be excluded, once the roster excludes it or the
+// deadline has passed.
 func (r *Replica) departed() {
 	d := r.departure
 	st := &r.hard.State
@@ -52,7 +54,7 @@ func (r *Replica) departed() {
 func (r *Replica) vow(command uint64) {
 	in := inSync(&r.hard.State, r.cfg.Self)
 	if r.role() != wire.RoleSlave || !r.slave.joined || r.vowCommand != 0 ||
-		in && r.hard.State.OnDegraded == roster.Majority { // the majority will exclude it
+		in && r.hard.State.OnDegraded == roster.Majority { // no vow is needed, because the majority will exclude this server
 		r.result(Result{ID: command})
 		return
 	}

@@ -21,7 +21,7 @@
 // server is a slave until it wins an epoch:
 //
 //	takeover.go   notices that no master leads
-//	promote.go    surveys the peers, for a takeover or the operator's command
+//	promote.go    polls the peers, for a takeover or the operator's command
 //	candidate.go  requests promises; a restarted master begins here
 //	elect.go      begins the epoch, after fetching any longer journal tail (adopt.go), and starts serving
 //	join.go       joins each slave at the last common record

@@ -18,15 +18,15 @@ type Effects struct {
 	Stores  []saved.Store
 	Sends   []Send
 	Streams []Stream
-	// Apply is the number through which records may go to the image, in order;
-	// zero: no change. They are durable here and committed.
+	// Apply is the number of the last record that the shell may write to the image, in order. Zero means no change. The
+	// records through Apply are durable here and committed.
 	Apply record.Seq
 	// SyncImage asks for an image fsync once everything through this number is
 	// applied (end of a resync or of a graceful stop); zero: no.
 	SyncImage record.Seq
-	// Trim is the number through which records may be deleted; zero: no change.
+	// Trim is the number of the last record that the shell may delete from the journal. Zero means no change.
 	Trim record.Seq
-	// Complete are operations that are answered now.
+	// Complete lists the clients' operations that the shell must answer now.
 	Complete []Completion
 	// Reads are the IDs of Read events that may look at the image now.
 	Reads []uint64
@@ -42,17 +42,18 @@ type Effects struct {
 	Fail    *Failed
 	Results []Result
 	Notes   []Note
-	// Wake is the latest time for the next Tick; zero: the regular interval.
+	// Wake is the latest time at which the shell must send the next Tick. Zero means the regular interval.
 	Wake Time
 }
 
-// Lookup requests a record's header sum and is answered by Looked. If the record is gone, the next record's
-// Prev supplies the sum.
+// Lookup asks the shell for the header checksum of a journal record, and is answered by the event Looked. If the record
+// is gone, the next record's Prev supplies the checksum.
 type Lookup struct {
 	Seq record.Seq
-	// Mend asks the shell to fetch the two records from peers if both are damaged.
+	// Mend asks the shell to fetch record Seq and the next record from peers, if both are damaged here.
 	Mend bool
-	// Borrow: the record precedes the journal. The shell asks the servers in sync, and later streams their records.
+	// Borrow is set if the record is older than the start of this journal. The shell then asks the servers in sync for
+	// the checksum, and later streams their records to the slave.
 	Borrow bool
 }
 
@@ -76,8 +77,8 @@ type Send struct {
 	Msg     wire.Message
 }
 
-// Stream orders a session's sender to send records From..End as fast as the link allows, in Append frames that
-// carry Epoch and the current commit number and floor. If From is zero, the sender continues from its cursor.
+// Stream tells a session's sender to send records From..End as fast as the link allows, in Append frames that carry
+// Epoch and the current commit number and floor. If From is zero, the sender continues from its cursor.
 type Stream struct {
 	To        record.ServerID
 	Session   uint64
@@ -89,7 +90,8 @@ type Stream struct {
 type Completion struct {
 	Op  *Op
 	Err error
-	// After is nonzero for a no-op that got no record. The operation is ordered after that number (idle.go).
+	// After is nonzero for a no-op that got no record. The operation is ordered after the record with that number
+	// (idle.go).
 	After record.Seq
 }
 
@@ -108,7 +110,7 @@ type CloseLink struct {
 
 // ResyncTask starts copying the image from server To at offset From, or stops the copy if Stop is set.
 type ResyncTask struct {
-	ID      uint64 // for ResyncProgress; never used again
+	ID      uint64 // ResyncProgress quotes it; no later task has the same ID
 	To      record.ServerID
 	Session uint64
 	Epoch   record.Epoch
@@ -116,7 +118,7 @@ type ResyncTask struct {
 	Size    int64 // size in bytes that the image must have before the copy starts
 	High    record.Seq
 	Base    record.Seq   // the records above it are replayed after the copy
-	Known   *saved.Known // nil if every block must be compared
+	Known   *saved.Known // the earlier state that the image holds; nil if every block must be compared
 	Stop    bool
 }
 
@@ -125,14 +127,14 @@ type Result struct {
 	ID           uint64
 	Err          error                // nil on success, else an error from errors.go
 	Why          []health.Reason      // reasons for a failure, or remarks on a success
-	Report       *promotion.Report    // of Promote and Resolve
-	Precondition writers.Precondition // of Confirm
-	Frozen       time.Duration        // of Thaw: how long no change was numbered
+	Report       *promotion.Report    // set for Promote and Resolve
+	Precondition writers.Precondition // set for Confirm
+	Frozen       time.Duration        // set for Thaw: how long the freeze held writes back
 }
 
 // Note is one log line for the operator, about a state change.
 type Note struct {
-	Text string // one of note.go
+	Text string // one of the constants in note.go
 	Args []any  // slog key-value pairs; []Reason and []Advice among the values are for package explain
 	Warn bool
 }

@@ -61,7 +61,7 @@ func (r *Replica) tryElect() {
 	}
 	st := r.hard.State
 	if c.vote.Newest().Compare(&st.Roster) == 0 {
-		first.Settings = st.Settings // keepSettings may have added them since the vote began
+		first.Settings = st.Settings // keepSettings may have restored the settings since the vote began
 	}
 	first.Settings = first.Settings.Apply(c.settings)
 	st.Roster = first
@@ -85,7 +85,9 @@ func (r *Replica) mustWait() bool {
 			return true
 		}
 		if c.why == promoting && !c.oldMasterDead && c.vote.Newest().OnDegraded == roster.Continue && id == c.vote.Newest().Master() && r.promiseOf(id) == nil {
-			return true // the old master answered the survey and may lead alone by now, unless the operator asserts its death
+			// The old master answered the poll and may lead alone by now, so wait for its promise, unless the operator
+			// asserts that it is dead.
+			return true
 		}
 		p := r.peer(id)
 		answers := p != nil && p.session != 0 && p.statusMessage != nil && p.state != health.Down && id != r.takeover.hungMaster && !p.hung
@@ -120,9 +122,9 @@ func (r *Replica) promiseCounts(id record.ServerID) bool {
 	return ok && m.Incarnation == g.Incarnation && !g.Resyncing && r.amnesia(p, g).Why == ""
 }
 
-// beginEpoch makes this server the master under the epoch's first roster. It keeps the whole journal, appends
-// an epoch record, and stores roster, epoch list and record in one batch. line records whether the epoch was
-// forced.
+// beginEpoch makes this server the master under the epoch's first roster. It keeps the whole journal, appends an epoch
+// record, and stores roster, epoch list and record in one batch. line becomes the new entry of the epoch list, and says
+// whether the epoch was forced.
 func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
 	e := st.Epoch
 	var s saved.Store
@@ -138,7 +140,7 @@ func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
 	r.promise(e)
 	r.hard.State = st
 	r.hard.Following = e
-	r.hard.Match = min(r.hard.Match, first.Seq) // any loss above this was accepted
+	r.hard.Match = min(r.hard.Match, first.Seq) // any loss of records above this number has been accepted
 	line.Epoch = e
 	line.First = first
 	r.hard.Epochs = append(epochs.Reached(r.hard.Epochs, r.last.Seq), line)
@@ -209,9 +211,9 @@ func (r *Replica) giveUp() {
 	r.stepDown(health.Fact(health.WhyNoPromises))
 }
 
-// leadAlone forces this server to lead without promises, creating a fork (rule R8). With loss, the operator
-// also abandons any records this server lacks and all known sides of a split brain. The commands are answered
-// when the epoch begins.
+// leadAlone forces this server to lead without promises, and notes that in the roster as a fork (rule R8). With loss,
+// the operator also abandons any records this server lacks and all known sides of a split brain. The commands are
+// answered when the epoch begins.
 func (r *Replica) leadAlone(loss bool, commands ...uint64) {
 	st, newest, e := r.hard.State, r.newest(), r.nextEpoch()
 	if newer(newest, &st) && roster.Follows(r.me(), &st.Roster, &newest.Roster, false) {

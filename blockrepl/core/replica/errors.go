@@ -25,13 +25,13 @@ var (
 	ErrHeld = errors.New("another client holds the volume")
 	// ErrRange: the extent lies outside the volume.
 	ErrRange = errors.New("outside the volume")
-	// ErrFrozen: another group's Freeze is in force, or its snapshot is not applied yet.
+	// ErrFrozen: the volume is frozen for another snapshot of several volumes, or that snapshot is not applied yet.
 	ErrFrozen = errors.New("another snapshot of several volumes is being taken")
-	// ErrNotReady: the master cannot commit now, so it does not freeze.
+	// ErrNotReady: the master refuses a Freeze, because it cannot commit writes now.
 	ErrNotReady = errors.New("its master cannot complete writes now")
-	// ErrThawed: the Freeze ran out, or its mastership ended.
+	// ErrThawed: the Freeze timed out, or the master that froze the volume has stepped down, so no snapshot was taken.
 	ErrThawed = errors.New("its writes resumed before the snapshot could be taken")
-	// ErrTimeout: the others did not answer in time.
+	// ErrTimeout: the other servers did not answer in time.
 	ErrTimeout error = unknownError("timed out")
 )
 

@@ -25,11 +25,11 @@ type Event interface{ take(r *Replica) }
 
 // Tick: time passed. Due at Effects.Wake, and at least every Config.PeerTimeout/8, unless the replica is Quiescent.
 type Tick struct {
-	Read bool // a client has read under the lease since the last one
+	Read bool // a client has read under the master's lease since the last Tick
 }
 
-// LinkUp: a link to Peer is open, both Hellos agreed. Session is never used
-// again and differs from every other session, of any peer.
+// LinkUp: a link to Peer is open, and the handshake has succeeded. Session identifies this connection: it differs from
+// every other session, of any peer, and is never used again.
 type LinkUp struct {
 	Peer        record.ServerID
 	Session     uint64
@@ -61,11 +61,11 @@ type Submit struct{ Ops []*Op }
 type Open struct {
 	Conn     uint64 // this server's name for the connection, never used again
 	Identity string
-	Token    uint64     // 0: none; else a newer one is greater
-	Since    record.Seq // see writers.Tenure
+	Token    uint64     // 0: none; a client's newer token is greater than its older ones
+	Since    record.Seq // the lowest generation that did not exist when the client began; see writers.Tenure
 	Takeover bool
 	Own      bool // the client is this server itself, with no file system that could move between servers
-	// Route separates the attachments that a door makes for one client; 0 without a door.
+	// Route tells apart the attachments that a door (gateway) makes for one client. It is 0 if the client uses no door.
 	Route uint64
 }
 
@@ -76,7 +76,8 @@ type Gone struct{ Conn uint64 }
 // Read: a read is waiting. Effects.Reads lists ID once it may access the image. ID is below 1<<63.
 type Read struct{ ID uint64 }
 
-// Awaited: something other than a read waits for the image, such as a verify.
+// Awaited: something other than a read, such as a scrub, waits for the image, so committed records must be applied
+// without delay.
 type Awaited struct{}
 
 // Stored: the Store with this ID and all before it are durable.
@@ -89,15 +90,15 @@ type Applied struct {
 	Missed []*record.Record
 }
 
-// ImageSynced: the image is fsynced with everything through Seq. Image are samples
-// of it, each as of Seq or as left by records above Seq that touch it.
+// ImageSynced: the image is fsynced, and holds every record through Seq. Image holds samples of the image's content,
+// each as of record Seq, or as left by the later records that touch it.
 type ImageSynced struct {
 	Seq   record.Seq
 	Image []saved.Sample
 }
 
-// Looked answers all Lookups of Seq. OK is false if the record is trimmed, or if both it and the next are
-// damaged.
+// Looked is the shell's answer to all Lookups of the checksum of record Seq. OK is false if the record is trimmed, or
+// if both it and the next record are damaged.
 type Looked struct {
 	Seq record.Seq
 	Pos record.Pos
@@ -136,15 +137,16 @@ type Space struct {
 // Compared reports whether this image differs from a peer's, and whether it needed a repair lately.
 type Compared struct{ Differs, Repaired bool }
 
-// ResyncProgress: every extent below Offset is copied and fsynced, and none reflects a record above Applied.
-// Image holds samples taken at the end of the copy.
+// ResyncProgress: the resync has copied and fsynced every extent below Offset, and no copied extent reflects a record
+// above Applied. Image holds samples taken at the end of the copy.
 type ResyncProgress struct {
-	Task    uint64 // ResyncTask.ID; progress of a replaced or stopped order is ignored
+	Task    uint64 // ResyncTask.ID; progress of a replaced or stopped task is ignored
 	Offset  int64
-	Applied record.Seq // highest so far; with Done it is S1
+	Applied record.Seq // the master's highest applied number so far; with Done, the resync's target (S1)
 	Done    bool
-	Image   []saved.Sample // with Done
-	// Doubted means that the copy has ended, because it cannot rely on ResyncTask.Known.
+	Image   []saved.Sample // set only with Done
+	// Doubted means that the shell has stopped copying, because it cannot rely on the image's earlier state in
+	// ResyncTask.Known. Every block must then be compared.
 	Doubted bool
 }
 
@@ -162,8 +164,8 @@ type Promote struct {
 	automatic bool // issued by this server itself (takeover.go)
 }
 
-// Forget: the operator excludes Server from the in-sync set. With Undo, it is instead readmitted as soon as
-// it keeps up, whatever kept it out.
+// Forget: the operator excludes Server from the in-sync set. With Undo, Server is instead readmitted as soon as it
+// keeps up, whatever kept it out.
 type Forget struct {
 	ID     uint64
 	Server record.ServerID
@@ -179,15 +181,16 @@ type Resolve struct {
 	DryRun     bool // answer, but change nothing
 }
 
-// Confirm: a command is about to make its checks, or its change. A master answers once each voter has been heard
-// since, or counts as down. The Result has the Precondition for the command's record.
+// Confirm checks that this server is not cut off, before a command makes its checks or its change. A master answers
+// once each voter has been heard from since the event, or counts as down. The Result has the Precondition for the
+// command's record.
 type Confirm struct {
 	ID   uint64
-	Wait time.Duration // after this it is refused
-	// Master also demands a master that holds its lease.
+	Wait time.Duration // how long to wait for the other servers before the Confirm is refused
+	// Master also requires that the volume has a master which holds its lease.
 	Master bool
-	// Apply is how long to wait, after that, until this server has applied every committed record. Giving up is no
-	// error: the image may be waiting for the space that the command frees.
+	// Apply is how long to wait, once the other servers have answered, until this server has applied every committed
+	// record. A timeout is not an error, because the image may be waiting for the space that the command frees.
 	Apply time.Duration
 }
 
@@ -205,24 +208,25 @@ type Snapshot struct {
 	ID uint64
 	writers.Snapshot
 	Precondition *writers.Precondition // nil if the command has checked nothing
-	Standby      *writers.Standby      // see writers.MarkPayload
+	Standby      *writers.Standby      // the standby's new state, or nil; see writers.MarkPayload
 }
 
-// KeepOut: a rollback is about to check for clients. Until Withdraw, the master confirms no read of a slave, and its
-// shell admits no client.
+// KeepOut: a rollback is about to check that no client uses the volume. Until a Withdraw with the same ID, the master
+// confirms no read of a slave, and its shell admits no client.
 type KeepOut struct {
 	ID uint64 // answered by a Result
 }
 
-// Freeze: the master numbers no change until Thaw, or for FreezeMax. With DryRun it only checks that it could.
+// Freeze: the master holds back all writes for a snapshot of several volumes, until Thaw or for at most FreezeMax. With
+// DryRun it only checks that it could.
 type Freeze struct {
 	ID     uint64 // answered by a Result
 	Group  int64  // not 0; names the freeze, and is the time of its snapshot in ns since 1970
 	DryRun bool
 }
 
-// Thaw ends the Freeze of Group. If Snapshot is not nil, it is numbered first, and the Result follows once it is
-// applied.
+// Thaw ends the Freeze of Group. If Snapshot is not nil, the master numbers the snapshot's record before the writes
+// that waited, and the Result follows once that record is applied.
 type Thaw struct {
 	ID       uint64
 	Group    int64
@@ -277,12 +281,12 @@ type Init struct{ ID uint64 }
 // InitEnd: the writing announced by InitStart has failed or was canceled. After Init it has no effect.
 type InitEnd struct{}
 
-// Blank: the image of a server that never had the volume turned out to be all zeroes. Until then
-// saved.Start.ImageMismatch marked it as unknown.
+// Blank: the image of a server that never had the volume turned out to be all zeroes. Until this event,
+// saved.Start.ImageMismatch marked the image's content as unknown.
 type Blank struct{}
 
-// Await: by the cluster's directory these servers may have the volume, or know of it. While there are any, this
-// server does not create it (rule N8).
+// Await: according to the cluster's directory, these servers may have the volume, or know of it. While the list is not
+// empty, this server does not create the volume (rule N8).
 type Await struct{ Servers []record.ServerID }
 
 // Stop: the server is about to stop. With Handover a master first asks a live in-sync slave to take over, and

@@ -21,7 +21,7 @@ import (
 //
 // Goes to: change.go.
 
-// canAccept counts the voters of a roster that are likely to accept it, and how many must.
+// canAccept returns how many voters of a roster are likely to accept it, and how many must accept it.
 func (r *Replica) canAccept(ro *roster.Roster) (have, need int) {
 	return r.master.lead.Enough(ro, r.responsive())
 }
@@ -112,7 +112,7 @@ func (r *Replica) policy() roster.OnDegraded {
 	case in == next:
 		return next
 	case next == roster.Majority, in == roster.Majority && next == roster.Continue:
-		return roster.Majority // safe, because it always requires a majority
+		return roster.Majority // safe during the change, because this policy always requires a majority
 	}
 	return roster.Suspend
 }
@@ -125,10 +125,10 @@ func (r *Replica) excludeHung() {
 	}
 	most := HungTimeouts * r.cfg.PeerTimeout
 	if d := r.diskHangsFor(); d > r.cfg.PeerTimeout {
-		full := r.short(nil, SpaceReserve) // a full disk is not merely slow
+		full := r.short(nil, SpaceReserve) // a full disk will not recover as a slow one may, so do not wait
 		if (d > most || full) && r.peersCanElect() {
 			r.stepDown(health.Fact(health.WhyDiskSlow, d.Round(time.Second)))
-			for _, p := range r.peers { // see detectStepDown
+			for _, p := range r.peers { // the status message makes the peers take over early; see detectStepDown
 				r.send(p, r.statusMessage())
 			}
 		}
@@ -146,9 +146,9 @@ func (r *Replica) excludeHung() {
 	}
 }
 
-// gap returns a damaged journal record that neither this image nor any joined peer holds, or 0. Excluding
-// peers would then leave only this server, which cannot apply past the record. The peers can lead without our
-// copy of the record: either it was never committed, or an absent peer holds it.
+// gap returns the number of a damaged journal record that neither this image nor any joined peer holds, or 0. Excluding
+// peers would then leave only this server, which cannot apply past the record. The peers can lead without our copy of
+// the record: either it was never committed, or an absent peer holds it.
 func (r *Replica) gap() record.Seq {
 	at := max(r.master.hole, r.master.mending)
 	for _, p := range r.peers {
@@ -209,7 +209,7 @@ func (r *Replica) updateVotes() {
 		if have, need := r.canAccept(&next); have < need {
 			continue
 		}
-		_ = r.propose(next, 0) // the next tick retries
+		_ = r.propose(next, 0) // if the proposal fails, the next tick retries
 		return
 	}
 }
@@ -244,7 +244,7 @@ func (r *Replica) forget(ev Forget) {
 	case ev.DryRun:
 		r.planExclusion(p, ev)
 		return
-	case r.dropped(ev.Server): // already proposed: reply once that is in force or forced (forceIfStuck)
+	case r.dropped(ev.Server): // already proposed: reply once that roster is in force or forced (forceIfStuck)
 		r.master.commands = append(r.master.commands, rosterCommand{ev.ID, r.hard.State.Number, r.forgetWarnings(p, &r.hard.State.Roster), ev.Force})
 		return
 	}
@@ -335,8 +335,8 @@ func barred(list ...record.ServerID) []health.Reason {
 	return []health.Reason{{Why: health.WhyBarred, Servers: list}}
 }
 
-// forgetWarnings returns the warnings for a Forget that results in roster next. A responsive peer is a good copy,
-// and may be the last one apart from ours.
+// forgetWarnings returns the warnings for a Forget command that excludes p and results in roster next. It adds a
+// warning if p still responds and only the master's copy would remain, because p is then the last other good copy.
 func (r *Replica) forgetWarnings(p *peer, next *roster.Roster) []health.Reason {
 	details := barred(p.id)
 	if p.state != health.Down && !p.needsCopy && leavesOneCopy(&r.state().Roster, next) {
@@ -361,7 +361,9 @@ func (r *Replica) mayChange(command uint64) bool {
 // refuseElsewhere refuses a command that only the master can carry out.
 func (r *Replica) refuseElsewhere(command uint64) {
 	m := r.hard.State.Master()
-	if known := r.newest().Master(); r.blank() && known != r.cfg.Self { // an emptied server may need this very command
+	// An emptied server has no roster of its own, so name the master that its peers know. The server may need this very
+	// command to rejoin.
+	if known := r.newest().Master(); r.blank() && known != r.cfg.Self {
 		m = known
 	}
 	switch {
@@ -374,7 +376,8 @@ func (r *Replica) refuseElsewhere(command uint64) {
 	}
 }
 
-// needsForce refuses a Forget until the operator asserts that no unreachable server leads.
+// needsForce refuses a Forget command that lacks --force, by which the operator asserts that no unreachable server
+// leads.
 func (r *Replica) needsForce(ev Forget, votes health.Reason) {
 	r.result(Result{ID: ev.ID, Err: ErrNeedsFlag, Why: []health.Reason{votes, health.Because(health.WhyNeedsForce, ev.Server)}})
 }

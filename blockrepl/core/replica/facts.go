@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// facts collects the input for package health.
+// facts collects the state of this replica and its peers, from which package health derives status and advice.
 func (r *Replica) facts() *health.Facts {
 	f := &health.Facts{
 		Self: r.me(), Role: r.role(), Config: &r.cfg.Create, First: r.cfg.First, State: &r.hard.State, InForce: r.state(), Newest: r.newest(),

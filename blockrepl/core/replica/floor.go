@@ -8,9 +8,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// The floor separates the records that some server still needs from those that can be trimmed.
+// The floor is a record number. Some server may still need the records above it; the others can be trimmed from the
+// journal.
 
-// trimPlain drops, in batches, the uncompressed byte counts that are no longer needed.
+// trimPlain drops old entries from plainBytes, which counts the uncompressed bytes of the records. It drops them in
+// batches, once the records are applied and every in-sync server has measured its image space after them.
 func (r *Replica) trimPlain() {
 	low := r.applied
 	for _, at := range r.imageSpaces() {
@@ -21,8 +23,9 @@ func (r *Replica) trimPlain() {
 	}
 }
 
-// Floor returns the number above which all records are kept. A master keeps the records above its checkpoint
-// and, within the Keep budget, those that a member has not acknowledged. A joined peer has twice the budget.
+// Floor returns the record number above which the journal keeps all records. A master keeps the records above its
+// checkpoint. It also keeps the records that a member has not acknowledged, up to Keep bytes, or twice as many for a
+// joined peer.
 func (r *Replica) Floor() record.Seq {
 	f := r.hard.Checkpoint
 	if r.role() != wire.RoleMaster {
@@ -46,7 +49,7 @@ func (r *Replica) Floor() record.Seq {
 	return f
 }
 
-// needs returns the last number that a peer is known to hold.
+// needs returns the number of the last record that a peer is known to hold. The peer needs all later records.
 func (r *Replica) needs(p *peer) record.Seq {
 	if p.ackEpoch != r.epoch() {
 		return r.acknowledged(p.id)
@@ -54,9 +57,9 @@ func (r *Replica) needs(p *peer) record.Seq {
 	return p.durable
 }
 
-// acknowledged returns the last number of our journal that a peer is remembered to hold, or zero. It is also
-// zero across a split brain: the peer's numbers name other records, and ours must stay until the operator
-// chooses a side.
+// acknowledged returns the number of the last record of our journal that a peer is remembered to hold, or zero. It is
+// also zero across a split brain, because the peer's numbers then name other records, and our records must stay until
+// the operator chooses a side.
 func (r *Replica) acknowledged(id record.ServerID) record.Seq {
 	if m := r.memory.Of(id); m.Durable.Seq <= r.last.Seq && r.hasFollowed(m.Epoch) {
 		return m.Durable.Seq
@@ -64,7 +67,8 @@ func (r *Replica) acknowledged(id record.ServerID) record.Seq {
 	return 0
 }
 
-// advanceTrim trims the journal up to the floor, in batches unless space is short.
+// advanceTrim deletes the journal records that no server needs any more (see Floor). It trims in batches unless space
+// is short.
 func (r *Replica) advanceTrim() {
 	f := r.Floor()
 	trimmed := r.first - 1

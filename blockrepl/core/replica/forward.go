@@ -74,14 +74,16 @@ func (r *Replica) onForward(p *peer, f *wire.Forward) {
 	}
 }
 
-// dropForwards discards the unnumbered forwards of p, or of all slaves if p is nil.
+// dropForwards discards, on the master, the queued changes that slave p has forwarded and that have no number yet. If p
+// is nil, it discards those of all slaves.
 func (r *Replica) dropForwards(p *peer) {
 	r.pending = slices.DeleteFunc(r.pending, func(op *Op) bool {
 		return op.Rec.Origin != r.cfg.Self && (p == nil || op.Rec.Origin == p.id)
 	})
 }
 
-// takeForward removes and returns the forward that a Refuse or Idle refers to, or nil if it is not in flight.
+// takeForward removes and returns the forwarded change that the master's Refuse or Idle message refers to, or nil if
+// that change is not in flight.
 func (r *Replica) takeForward(p *peer, e record.Epoch, key opKey) *Op {
 	op := r.underWay[key]
 	if r.role() != wire.RoleSlave || p.id != r.slave.master || e != r.hard.Following || op == nil || op.seq != 0 {
@@ -98,9 +100,9 @@ func (r *Replica) onRefuse(p *peer, m *wire.Refuse) {
 	}
 }
 
-// settleForwards decides the outcome of the forwards of earlier links once the journal reaches slave.forwardCutoff, the
-// master's last number at the Join (rule M8). A forward not found by then will never be numbered, so it is safe
-// to retry.
+// settleForwards retries the changes that this slave forwarded over earlier links and that the master never numbered
+// (rule M8). It waits until the journal reaches slave.forwardCutoff, the master's last record number at the Join. A
+// change that is not in the journal by then will never be numbered, so it is safe to retry.
 func (r *Replica) settleForwards() {
 	if r.slave.cutoffSettled || r.last.Seq < r.slave.forwardCutoff {
 		return
@@ -109,8 +111,8 @@ func (r *Replica) settleForwards() {
 	r.retryForwards()
 }
 
-// retryForwards routes the clients' unnumbered forwards of earlier links again, in their original order. It copies
-// the records because the old link may still be sending them.
+// retryForwards routes again, in their original order, the clients' changes that were forwarded over earlier links and
+// got no number. It copies the records because the old link may still be sending them.
 func (r *Replica) retryForwards() {
 	var ops []*Op
 	for _, op := range r.underWay {
@@ -149,7 +151,7 @@ func (r *Replica) forgetForwards() {
 	r.forgetCommands()
 	maps.DeleteFunc(r.underWay, func(_ opKey, op *Op) bool {
 		op.seq = 0
-		return op.att != nil // a detach is safe to repeat
+		return op.att != nil // keep only the detach records, which are safe to repeat
 	})
 	r.numbered = nil
 	for _, a := range r.attachments {

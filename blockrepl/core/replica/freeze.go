@@ -17,18 +17,19 @@ import (
 //   - The snapshot is numbered by the mastership that froze, before any change that waited.
 //   - Unlike other commands, it is never forwarded or retried, so it cannot get a later number.
 
-// freeze is a master's part in a snapshot across volumes.
+// freeze is the state of a master that holds back writes for a snapshot of several volumes.
 type freeze struct {
-	group int64 // Freeze.Group; 0: changes are numbered
+	group int64 // Freeze.Group of the current freeze; 0: not frozen
 	since Time
-	// snapshot is the number of a snapshot that is not applied yet, or 0. result is its answer.
+	// snapshot is the number of the snapshot's record while that is not applied yet, or 0. result answers the Thaw
+	// command once the record is applied.
 	// Invariant: snapshot or group is 0.
 	snapshot record.Seq
 	result   Result
 }
 
-// freeze stops numbering changes. It requires a lease, so that clients do not wait for a snapshot that could
-// not be committed.
+// freeze makes the master hold back changes for a snapshot of several volumes. It requires a lease, so that clients do
+// not wait for a snapshot that could not be committed.
 func (r *Replica) freeze(ev Freeze) {
 	switch {
 	case r.role() != wire.RoleMaster:
@@ -59,7 +60,7 @@ func (r *Replica) thaw(ev Thaw) {
 	switch {
 	case ev.Snapshot == nil:
 		r.result(f.result)
-	case !r.inService(): // the successor may already know the journal's end
+	case !r.inService(): // a handover has begun, and the successor may already know the journal's end
 		r.result(Result{ID: ev.ID, Err: ErrThawed})
 	default:
 		rec := r.own(&Op{Rec: writers.MarkPayload{Detach: true, Snapshot: ev.Snapshot}.Record()}, 0).Rec
@@ -84,7 +85,8 @@ func (r *Replica) advanceFreeze() {
 	}
 }
 
-// abandonFreeze answers a pending Thaw when the mastership ends. The next master may still commit its snapshot.
+// abandonFreeze fails a pending Thaw command with ErrFenced when the mastership ends. The outcome is unknown, because
+// the next master may still commit the snapshot.
 func (r *Replica) abandonFreeze() {
 	if r.master != nil && r.master.freeze.snapshot != 0 {
 		r.result(Result{ID: r.master.freeze.result.ID, Err: ErrFenced})

@@ -21,7 +21,8 @@ func (r *Replica) askHandover(base *wire.State) {
 	r.send(r.peer(base.Master()), &wire.Handover{Epoch: base.Epoch})
 }
 
-// onHandover stops numbering changes. The successor may proceed once all numbered records are committed.
+// onHandover handles a slave's request to become master: this master stops numbering changes. The successor may proceed
+// once all numbered records are committed.
 func (r *Replica) onHandover(p *peer, m *wire.Handover) {
 	no := func(why health.Why, about ...any) {
 		r.send(p, &wire.HandoverReady{Epoch: m.Epoch, Reason: r.cfg.Say(health.Fact(why, about...))})
@@ -42,7 +43,8 @@ func (r *Replica) onHandover(p *peer, m *wire.Handover) {
 	}
 }
 
-// handOver sends HandoverReady once everything is committed.
+// handOver tells the successor that it may take over (HandoverReady), once every record is committed and no roster
+// change is pending.
 func (r *Replica) handOver() {
 	h := r.master.handover
 	if h == nil || h.ready || r.commit < r.last.Seq || !r.master.lead.Settled() {
@@ -58,8 +60,9 @@ func (r *Replica) handOver() {
 	r.send(p, &wire.HandoverReady{Epoch: r.epoch(), OK: true, Last: r.last, State: r.hard.State})
 }
 
-// onHandoverReady continues the promotion. On the master it is a slave's refusal to take over; one
-// with a position comes from an intact copy, which takes over if no other does.
+// onHandoverReady handles the old master's reply to a handover request, and continues the promotion. On a master, the
+// message is instead a slave's refusal to take over. A refusal that carries a journal position comes from an intact
+// copy, which will take over if no other copy does.
 func (r *Replica) onHandoverReady(p *peer, m *wire.HandoverReady) {
 	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() && !m.OK {
 		p.declinedAt = r.now
@@ -80,11 +83,12 @@ func (r *Replica) onHandoverReady(p *peer, m *wire.HandoverReady) {
 	r.stand(false)
 }
 
-// notHandedOver handles an old master that responds but did not step down in time, because its disk or that
-// of an awaited slave hangs.
+// notHandedOver handles an old master that responds but did not step down in time, because its disk or that of an
+// awaited slave hangs.
 //
-// The operator's assertion that it is dead is evidently false, so it only causes the master to be treated as
-// unreachable: a majority must still promise, which fences it, and our lease to it must expire.
+// If the operator has asserted that the old master is dead, that is evidently false. So the assertion only causes the
+// master to be treated as unreachable: a majority must still promise, which fences the master, and our lease to it must
+// expire.
 func (r *Replica) notHandedOver() {
 	base := &r.promotion().Tally().Base
 	rep := r.poll.report
@@ -100,8 +104,9 @@ func (r *Replica) notHandedOver() {
 	r.endPoll(ErrTimeout, health.Reason{Why: health.WhyNoHandover, Servers: master}, health.Reason{Why: health.WhyIfItLeads, Servers: master})
 }
 
-// onTakeOver handles a stopping or full peer. From the master the message acts as a Promote command, which a
-// server with a suspect or repaired image declines unless it is repeated at once. From a slave it is a request to be excluded.
+// onTakeOver handles the TakeOver message of a peer that is stopping or whose disk is full. From the master, the
+// message acts as a Promote command. A server whose image is suspect or was repaired lately declines, unless the master
+// repeats the request at once. From a slave, the message is a request to be excluded.
 func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() && p.joined {
 		p.probation.Stops = true
@@ -132,7 +137,8 @@ func (r *Replica) onStop(ev Stop) {
 	r.stop(ev)
 }
 
-// forgetRefusals begins a search for a successor. A slave that declined earlier may have been repaired since.
+// forgetRefusals clears the slaves' earlier refusals to take over, before a new search for a successor, because a slave
+// that declined may have been repaired since.
 func (r *Replica) forgetRefusals() {
 	for _, p := range r.peers {
 		p.declinedAt = 0
@@ -140,7 +146,7 @@ func (r *Replica) forgetRefusals() {
 	}
 }
 
-// passOver chooses another successor if a stop was waiting for p.
+// passOver chooses another successor for a stopping master, if the master was waiting for p to take over.
 func (r *Replica) passOver(p *peer) {
 	if id := r.stopID; id != 0 && r.successor == p.id {
 		r.stopID = 0
@@ -148,9 +154,12 @@ func (r *Replica) passOver(p *peer) {
 	}
 }
 
-// nextSuccessor returns the fit slave that the master asks next, or nil. If all have declined, and the policy
-// has no automatic takeover, the volume would have no master. A master whose own image is in doubt too then asks
-// again, since nothing shows that its image is the better one.
+// nextSuccessor returns the slave that the master asks next to take over, or nil. It considers the live in-sync slaves
+// for which fit is true, and prefers those that have not declined.
+//
+// A slave that declined only because its image was repaired lately is asked a second time. Another slave that declined
+// is asked again only if the master's own image is in doubt too, and the policy has no automatic takeover. The volume
+// would otherwise have no master, and nothing shows that the master's image is the better one.
 func (r *Replica) nextSuccessor(fit func(*peer) bool) (last *peer) {
 	for _, p := range r.peers {
 		switch {

@@ -15,8 +15,9 @@ import (
 // The wait is long because the disk may only be slow.
 const HungTimeouts = 5
 
-// Hung: the journal that all volumes of Server share has completed nothing for HungTimeouts, so this volume need not
-// wait as long again. For is 0 when it answers again. Session is that of the link, unless Server is this server.
+// Hung: the journal that all volumes of Server share has completed nothing for HungTimeouts times PeerTimeout, so this
+// volume need not wait that long itself. For is 0 when the journal responds again. Session is that of the link to
+// Server, unless Server is this server.
 type Hung struct {
 	Server  record.ServerID
 	Session uint64
@@ -64,12 +65,13 @@ func (r *Replica) blocksWrites(p *peer) bool {
 	return r.waited(p.id) && !r.dropped(p.id) && p.state != health.Down && (!p.joined || p.durable < r.last.Seq)
 }
 
-// diskHangs is like hangs for this server's journal.
+// diskHangs returns how long this server's journal has completed no pending write, or 0 if that is within peer_timeout.
 func (r *Replica) diskHangs() time.Duration {
 	return r.overdue(r.now.Add(-r.diskHangsFor()))
 }
 
-// diskHangsFor returns how long the journal has had Stores pending without completing one, of this volume or of all.
+// diskHangsFor returns how long this server's journal has had writes pending without completing any. It takes the
+// longer of this volume's own wait and the wait that Hung has reported for all volumes.
 func (r *Replica) diskHangsFor() (d time.Duration) {
 	if len(r.storing) > 0 {
 		d = r.now.Sub(r.syncedAt)
@@ -88,7 +90,7 @@ func (r *Replica) overdue(at Time) time.Duration {
 	return 0
 }
 
-// lacksRosterFor returns how long lacksRoster has held for p, or 0 if that is within peer_timeout.
+// lacksRosterFor returns how long peer p has left the proposed roster unaccepted, or 0 if that is within peer_timeout.
 func (r *Replica) lacksRosterFor(p *peer) time.Duration {
 	if !r.lacksRoster(p) {
 		return 0
@@ -102,15 +104,15 @@ func (r *Replica) lacksRoster(p *peer) bool {
 		p.joined && p.state != health.Down && r.master.lead.Lacks(p.server())
 }
 
-// imageWait identifies the image that blocks changes because it may run out of space (tightImage). id is zero
-// if there is none.
+// imageWait identifies the server whose image makes changes wait, because it may run out of space (tightImage). id is
+// zero if there is none.
 type imageWait struct {
 	id    record.ServerID
 	at    record.Seq
-	since Time // when the image was first seen at that number
+	since Time // when the image's space was first seen measured at record number at
 }
 
-// trackImageWait updates imageWait on each tick.
+// trackImageWait notes on each tick which server's image is short of space, and since when.
 func (r *Replica) trackImageWait() {
 	if id, at := r.tightImage(); id != r.master.imageWait.id || at != r.master.imageWait.at {
 		r.master.imageWait = imageWait{id, at, r.now}

@@ -18,13 +18,14 @@ import (
 // checks. If any change is queued ahead of it, it gets a record. The only guarantee lost with the record is
 // the commit's proof that no other master exists, and the lease provides that instead.
 
-// changesNothing reports whether an admissible trim is a no-op, given that its extent read as zeroes at
-// number seen.
+// changesNothing reports whether a valid trim is a no-op: its extent read as zeroes at record number seen, and no later
+// record has changed it. The master must also hold its lease.
 func (r *Replica) changesNothing(rec *record.Record, seen record.Seq) bool {
 	return seen != 0 && r.master.recent.Spare(rec.Extent(), seen) && r.leased()
 }
 
-// completeNoOp completes a no-op that is ordered after the given number.
+// completeNoOp answers a trim that needs no record, directly or through the slave that forwarded it. The trim is
+// ordered after record number after.
 func (r *Replica) completeNoOp(op *Op, after record.Seq) {
 	if p := r.peer(op.Rec.Origin); p != nil { // forwarded by p
 		r.send(p, &wire.Idle{Epoch: r.epoch(), Attachment: op.Rec.Attachment, Operation: op.Rec.Operation, After: after})
@@ -33,8 +34,8 @@ func (r *Replica) completeNoOp(op *Op, after record.Seq) {
 	r.out.Complete = append(r.out.Complete, Completion{Op: op, After: after})
 }
 
-// sendZeroes announces which of the following forwards look like no-ops to this slave. A master that does not
-// know the message numbers them all.
+// sendZeroes tells the master which of the trims about to be forwarded cover extents that already read as zeroes on
+// this slave. An older master ignores the message, and gives them all records.
 func (r *Replica) sendZeroes(p *peer, ops []*Op) {
 	z := wire.Zeroes{Epoch: r.hard.Following}
 	for _, op := range ops {
@@ -51,15 +52,16 @@ func (r *Replica) sendZeroes(p *peer, ops []*Op) {
 	}
 }
 
-// onZeroes stores a slave's announcement. The slave follows this epoch, so its image equals ours at the same
-// number.
+// onZeroes stores a slave's list of the forwarded trims whose extents read as zeroes there. The master can rely on the
+// list, because the slave follows this epoch, so its image equals ours at the same record number.
 func (r *Replica) onZeroes(p *peer, m *wire.Zeroes) {
 	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() {
 		p.zeroes = *m
 	}
 }
 
-// sawZeroes returns the number at which the slave saw zeroes in rec's extent, or 0 if it announced none.
+// sawZeroes returns the record number at which slave p saw zeroes in the extent of the trim rec, or 0 if it reported
+// none.
 func (p *peer) sawZeroes(rec *record.Record) record.Seq {
 	if _, ok := slices.BinarySearch(p.zeroes.Operations, rec.Operation); ok && rec.Kind == record.KindTrim {
 		return p.zeroes.At

@@ -9,12 +9,12 @@ import (
 // InFlight holds the lengths of a replica's in-memory queues. Tests check them, because a leak breaks no
 // other guarantee until memory runs out.
 type InFlight struct {
-	Window      int // records that came early
-	Early       int // changes of slaves' clients that have no number
-	Sums        int // header sums of recent records
+	Window      int // records that a slave received ahead of a gap
+	Early       int // changes that slaves have forwarded, and that have no number yet
+	Sums        int // header checksums of recent records
 	Storing     int // Stores that are not durable yet
-	Lookups     int // pending lookups of old sums
-	Marks       int // table records above the applied number
+	Lookups     int // pending lookups of old checksums
+	Marks       int // changes of the client map that are not applied yet
 	Found       int // changes of this server's clients that have a number
 	Pending     int // local changes that wait for a generation or a master
 	Sent        int // local changes that are forwarded or numbered, but not completed
@@ -22,8 +22,8 @@ type InFlight struct {
 	Attachments int
 	Reads       int // queued reads
 	NonMembers  int // links to non-members
-	Memory      int // servers that are remembered
-	Epochs      int // entries
+	Memory      int // servers whose journal positions are remembered
+	Epochs      int // entries of the epoch list
 	Kept        int // samples of the journal's length
 	Counters    int
 }
@@ -52,7 +52,7 @@ func (r *Replica) InFlight() InFlight {
 	return h
 }
 
-// countersMax exceeds the number of counter names.
+// countersMax bounds the map of counters. It exceeds the number of counter names in use.
 const countersMax = 64
 
 // Overfull names the first queue that exceeds its bound, or returns "". Bounds come from limits.go or from
@@ -65,7 +65,7 @@ func (r *Replica) Overfull() string {
 		n, max int
 	}{
 		{"pending forwards", h.Early, pendingMax + wire.MaxRecords},
-		// The ring grows past SumsMax while that many records are not durable.
+		// The ring of checksums grows past SumsMax while that many records are not durable.
 		{"header sums", h.Sums, max(tail.SumsMax, 2*above(r.durable))},
 		{"table records", h.Marks, above(min(r.applied, r.clientMaps.Applied.AsOf))},
 		{"changes with a number", h.Found, above(r.applied)},

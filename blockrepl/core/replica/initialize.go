@@ -10,9 +10,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// mayCreate begins the first election once every founder reports that it never had the volume, and that its image is
-// empty or a clone's draft (rule M1). The founders are the members other than Config.Absent. They are fixed before the first promise, so
-// a creation that one of them has abandoned can never commit.
+// mayCreate begins the volume's first election once every initial member reports that it never had the volume, and that
+// its image is empty or a clone's staging image (rule M1). The initial members are the members other than
+// Config.Absent. They are fixed before the first promise, so a creation that one of them has abandoned can never
+// commit.
 func (r *Replica) mayCreate() {
 	if !r.blank() || r.role() != wire.RoleSlave || r.cfg.First != r.cfg.Self || r.distrustReason != "" ||
 		!r.hard.Promised.IsZero() && r.hard.Promised.Server != r.cfg.Self || r.lacksContent(r.cfg.Create.UUID) {
@@ -23,7 +24,7 @@ func (r *Replica) mayCreate() {
 			continue
 		}
 		if g := p.statusMessage; g == nil || !g.UUID.IsZero() || g.Distrusted || r.differs(p.id, g.Servers, g.Size).Why != "" {
-			return // status says why
+			return // the volume's status tells the operator why it is not created
 		}
 	}
 	if list, next := r.unconfirmed(); len(list) > 0 {
@@ -33,12 +34,14 @@ func (r *Replica) mayCreate() {
 	r.beginCandidacy(&candidate{why: creating})
 }
 
-// lacksContent reports whether a volume has content before its first record, and this server has neither.
+// lacksContent reports whether the volume is a clone or restore that has content before its first record, and this
+// server has neither that content nor any record.
 func (r *Replica) lacksContent(id record.VolumeID) bool {
 	return wire.Prefilled(id) && !r.cfg.Staged && r.last.Seq == 0 && len(r.hard.Epochs) == 0
 }
 
-// absent reports whether the volume is created without a member. That requires a majority of founders.
+// absent reports whether the volume is being created without the member id. That is allowed only if the remaining
+// members form a majority.
 func (r *Replica) absent(id record.ServerID) (roster.Server, bool) {
 	i := slices.IndexFunc(r.cfg.Absent, func(s roster.Server) bool { return s.ID == id })
 	if i < 0 || !roster.CanFound(r.cfg.Create.Members, roster.IDs(r.cfg.Absent)) {
@@ -47,9 +50,9 @@ func (r *Replica) absent(id record.ServerID) (roster.Server, bool) {
 	return r.cfg.Absent[i], true
 }
 
-// resendStatus repeats our greeting to a linked member that has sent none. If it missed the creation, it adds the
-// volume only when a greeting proves a commit (rule M1), and the one at link-up may have come too early. A master
-// repeats its greeting too (resendRoster), but may die first.
+// resendStatus repeats our status message to a linked member that has sent none. A member that missed the volume's
+// creation adds the volume only when a status message proves a commit (rule M1), and our message at link-up may have
+// come before that commit. A master repeats its status message too (resendRoster), but may die first.
 func (r *Replica) resendStatus(p *peer) {
 	if p.session != 0 && p.statusMessage == nil && !r.blank() {
 		p.statusResentAt = r.now
@@ -57,8 +60,9 @@ func (r *Replica) resendStatus(p *peer) {
 	}
 }
 
-// seekAbsent greets such members while no master does, so that their votes are ready for a promotion. One that has
-// refused the volume is down, and is left alone.
+// seekAbsent resends our status message to the linked members that have sent none, while no master does so. They may
+// have missed the volume's creation, and a promotion may need their votes. A member that has refused the volume counts
+// as down, and is left alone.
 func (r *Replica) seekAbsent() {
 	if r.role() == wire.RoleMaster || r.slave.joined {
 		return
@@ -120,9 +124,9 @@ func (r *Replica) mayInit(command uint64) bool {
 	return true
 }
 
-// refuseJoinDuringInit refuses a Join while init writes this image, because the resync would write the same
-// bytes. It sends no greeting, which would trigger the next Join at once. It remembers that the volume
-// exists, since the master may be unreachable when init ends.
+// refuseJoinDuringInit refuses a master's Join while init writes this image, because the resync would write the same
+// bytes. It sends no status message, which would trigger the next Join at once. It remembers that the volume exists,
+// since the master may be unreachable when init ends.
 func (r *Replica) refuseJoinDuringInit(p *peer, j *wire.Join) bool {
 	if !r.initializing {
 		return false
@@ -132,7 +136,8 @@ func (r *Replica) refuseJoinDuringInit(p *peer, j *wire.Join) bool {
 	return true
 }
 
-// initEnd allows Joins again, and greets the peers so that a master retries at once.
+// initEnd allows Joins again after an init, and sends our status message to the peers so that a master retries its Join
+// at once.
 func (r *Replica) initEnd() {
 	if !r.initializing {
 		return
@@ -143,7 +148,8 @@ func (r *Replica) initEnd() {
 	}
 }
 
-// foundBlank re-enables automatic creation, unless an init has begun or the volume exists.
+// foundBlank handles the news that this server's image is all zeroes. It allows the volume to be created automatically
+// again, unless an init has begun or the volume exists.
 func (r *Replica) foundBlank() {
 	if !r.blank() || !r.imageMismatch || r.role() != wire.RoleSlave {
 		return
@@ -156,10 +162,10 @@ func (r *Replica) foundBlank() {
 	r.mayCreate()
 }
 
-// late reports whether a creation took so long that its promises may have lapsed, and must be retried. A
-// server that has promised allows an init after twice its peer_timeout. If that timeout is less than half of
-// ours, only its greeting reveals the init (firstState). If the greeting is lost too, the volume starts with
-// a server that distrusts its own image, and waits for it.
+// late reports whether the creation of a volume took so long that the peers' promises may have lapsed, and must be
+// retried. A peer that has promised allows an init after twice its peer_timeout. If that timeout is less than half of
+// ours, only the peer's status message reveals the init (firstState). If that message is lost too, the volume starts
+// with a server that distrusts its own image, and waits for that server.
 func (c *candidate) late(now Time) bool {
 	return c.why == creating && !c.alone && now >= c.promiseUntil
 }
@@ -178,9 +184,9 @@ func (r *Replica) initialize(ev Init) {
 	r.beginCandidacy(&candidate{why: creating, alone: true, command: ev.ID})
 }
 
-// firstState returns the state of the volume's first epoch, in which every founding copy is in sync. It returns
-// false while any founder is missing, since even a witness may know that the volume exists. With Init this
-// server starts alone, and the others gain their votes when they follow.
+// firstState returns the state of the volume's first epoch, in which every initial member that holds a copy is in sync.
+// It returns false while any initial member is missing, since even a witness may know that the volume exists. With Init
+// this server starts alone, and the others gain their votes when they follow.
 func (r *Replica) firstState() (wire.State, bool) {
 	st := r.initialState()
 	st.Epoch = r.candidate.epoch
@@ -200,13 +206,15 @@ func (r *Replica) firstState() (wire.State, bool) {
 			continue
 		}
 		if s, absent := r.absent(m.ID); absent {
-			// With a vote it can stand in for a founder that dies before it returns. A vote for any incarnation
-			// would also count after the member has voted and lost its disk (rule R9).
+			// Give the absent member a vote, so that it can stand in for an initial member that dies before it returns.
+			// That requires a known incarnation: a vote for any incarnation would still count after the member has
+			// voted and lost its disk (rule R9).
 			m.Votes = m.Role != roster.Async && !s.Incarnation.IsZero()
 			m.Server = s
 			continue
 		}
-		if g == nil || !g.UUID.IsZero() || g.Distrusted || p.session == 0 || p.statusMessage == nil || p.statusMessage.Distrusted { // an init may have begun there since
+		// The member has not promised, has the volume already, or may have begun an init since its promise.
+		if g == nil || !g.UUID.IsZero() || g.Distrusted || p.session == 0 || p.statusMessage == nil || p.statusMessage.Distrusted {
 			return st, false
 		}
 		m.Votes = m.Role != roster.Async

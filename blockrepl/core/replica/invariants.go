@@ -42,7 +42,7 @@ func (c *checker) that(holds bool, invariant string) {
 	}
 }
 
-// include adds the result of another package's check.
+// include records the result of another package's invariant check: the broken invariant, or "" if all hold.
 func (c *checker) include(broken string) { c.that(broken == "", broken) }
 
 func (r *Replica) checkNumbers(c *checker) {

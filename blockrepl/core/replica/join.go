@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a peer's greeting on the master. Does: both ends of the exchange by which a slave starts to follow
+// Comes from: a peer's status message on the master. Does: both ends of the exchange by which a slave starts to follow
 // an epoch. Goes to: store.go and append.go, the two ends of the stream.
 //
 //	master  join      finds the last common record and sends Join
@@ -45,13 +45,15 @@ func (r *Replica) join(p *peer) {
 	}
 	if g.Resyncing && !r.master.serving {
 		if r.waited(p.id) {
-			// The peer lost its data after it promised. Its resync and our epoch would wait for each other.
+			// The peer lost its data after it promised. Exclude it, because its resync and our epoch would otherwise
+			// wait for each other.
 			p.needsCopy = true
 			r.setState(p, health.Down, health.Fact(health.WhyCopying))
 			r.autoExclude(p, health.Fact(health.WhyCopying))
 			return
 		}
-		// It would read extents that this server's redo has not reached yet.
+		// Delay the peer's resync until this master serves, because it would copy extents to which this server has not
+		// yet reapplied its journal.
 		r.setState(p, health.Probe, health.Fact(health.WhyResyncWaits))
 		return
 	}
@@ -71,7 +73,7 @@ func (r *Replica) join(p *peer) {
 	case fresh && wire.Prefilled(r.hard.State.UUID) && !r.waited(p.id): // the records lack the cloned content
 		r.joinResync(p, health.Fact(health.WhyIsBlank))
 		return
-	case fresh && g.Size != r.hard.State.Size: // it promised the creation with another configuration
+	case fresh && g.Size != r.hard.State.Size: // the peer promised the volume's creation with another size configured
 		r.joinResync(p, health.Fact(health.WhyOtherSize, r.hard.State.Size, g.Size))
 		return
 	case at+1 < r.first:
@@ -102,7 +104,8 @@ func (r *Replica) join(p *peer) {
 	})
 }
 
-// joinAt looks up the sum of record at and passes it to join, unless the link or this epoch ends first.
+// joinAt looks up the checksum of record number at, and passes the position to the function join. It drops the result
+// if the link or this mastership ends first.
 func (r *Replica) joinAt(p *peer, at record.Seq, join func(pos record.Pos, ok bool)) {
 	p.joining = true
 	m := r.master
@@ -119,7 +122,8 @@ func (r *Replica) sendJoin(p *peer, match record.Pos, resync bool) {
 	p.joining = true
 	p.vowed = false
 	p.rosterSentAt = r.now
-	// Queued forwards would be numbered above Join.Last, where the slave does not look for them. It resends them.
+	// Drop the slave's queued changes, because they would be numbered above Join.Last, where the slave does not look
+	// for them. The slave resends them.
 	r.dropForwards(p)
 	p.forwards = 0
 	p.joinRoster = r.stable.State.Number
@@ -128,7 +132,7 @@ func (r *Replica) sendJoin(p *peer, match record.Pos, resync bool) {
 		Match: match, Resync: resync, Last: r.last.Seq, Commit: r.commit,
 	}
 	if resync {
-		j.Table = r.clientMaps.Applied.Encode() // as applied, which is at match
+		j.Table = r.clientMaps.Applied.Encode() // the client map as of record match, the last one applied
 	}
 	r.send(p, j)
 }
@@ -178,12 +182,14 @@ func (r *Replica) notJoined(p *peer, j *wire.Join, resync bool, why health.Reaso
 	r.send(p, &wire.Joined{Epoch: j.Epoch, OK: resync, Resync: resync, Last: r.last, Reason: r.cfg.Say(why)})
 }
 
-// refuseJoin answers a Join that cannot be followed.
+// refuseJoin sends a refusal if this server cannot follow the Join, and reports whether it did so.
 func (r *Replica) refuseJoin(p *peer, j *wire.Join) bool {
 	why := r.joinRefusal(p, j)
 	if why.Why != "" {
 		r.notJoined(p, j, false, why)
-		if r.role() != wire.RoleCandidate || r.candidate.ownPromised { // otherwise the greeting holds no news and would only trigger another Join
+		// Skip the status message while our own candidacy is not durable. It would hold no news, and would only trigger
+		// another Join.
+		if r.role() != wire.RoleCandidate || r.candidate.ownPromised {
 			r.send(p, r.statusMessage())
 		}
 	}
@@ -208,14 +214,14 @@ func (r *Replica) joinRefusal(p *peer, j *wire.Join) health.Reason {
 	case r.cfg.Imageless:
 		r.askedAsCopy = true
 		return health.Fact(health.WhyWasWitness)
-	case r.initializing: // init began during the lookup
+	case r.initializing: // an init began while onJoin was looking up a checksum
 		return health.Fact(health.WhyInitRunning)
 	}
 	return health.Reason{}
 }
 
-// joinOutdated reports whether a Join became invalid during a lookup. It still replies, because the master is
-// waiting.
+// joinOutdated reports whether a Join became invalid while this server was looking up a record's checksum. If the link
+// is still up, it sends a refusal, because the master is waiting for a reply.
 func (r *Replica) joinOutdated(p *peer, j *wire.Join, session uint64, last record.Pos) bool {
 	if p.session != session || r.refuseJoin(p, j) {
 		return true
@@ -227,9 +233,9 @@ func (r *Replica) joinOutdated(p *peer, j *wire.Join, session uint64, last recor
 	return false
 }
 
-// extendMatch moves the Join's match to the end of this journal if we already follow its epoch. The whole tail
-// came from that master; our greeting merely omitted the part not yet fsynced. Cutting it would be pointless,
-// and after a crash the high-water file would report the cut as data loss.
+// extendMatch moves the Join's Match (the last common record) to the end of this journal if we already follow the
+// Join's epoch. All our later records came from that master; our status message merely omitted those not yet fsynced.
+// Truncating them would be pointless, and after a crash the high-water file would report the truncation as data loss.
 func (r *Replica) extendMatch(j *wire.Join) *wire.Join {
 	if j.Epoch != r.hard.Following || j.Match.Seq >= r.last.Seq || r.last.Seq > j.Last {
 		return j
@@ -239,12 +245,13 @@ func (r *Replica) extendMatch(j *wire.Join) *wire.Join {
 	return &k
 }
 
-// follow carries out a Join. If aside is not nil, the records after it are quarantined before the resync.
+// follow makes this server a slave of the master p, as its Join says. If aside is not nil, the records after that
+// position are quarantined before the resync.
 func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 	if r.role() != wire.RoleSlave {
 		r.stepDown(health.Fact(health.WhyLeadsEpoch, p.id, j.Epoch))
 	}
-	r.stopResync() // it used another master or link, and resumes once this Join is durable
+	r.stopResync() // the resync used another master or link; it resumes once this Join is durable
 	known := r.knownAfter(j)
 	newEpoch := r.hard.Following != j.Epoch
 	if m := r.hard.Resync; m != nil && !j.Resync && m.High > epochs.Common(epochs.Journal{Epochs: r.hard.Epochs, Last: max(r.last.Seq, m.High)}, epochs.Journal{Epochs: j.Epochs, Last: j.Last}) {
@@ -287,7 +294,8 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 	if m := r.hard.Resync; m != nil {
 		m.Known = known
 	}
-	// Earlier commits above the match were either abandoned or will be announced again.
+	// Lower the commit number to the last common record. Earlier commits above that record were either abandoned or
+	// will be announced again.
 	r.commit = max(r.applyTo, min(r.commit, j.Match.Seq))
 	r.hard.Match = j.Match.Seq
 	r.noteLease()
@@ -312,7 +320,7 @@ func (r *Replica) follow(p *peer, j *wire.Join, aside *record.Pos) {
 	r.settleForwards()
 }
 
-// onJoined starts the stream.
+// onJoined handles a slave's reply to the master's Join. If the slave follows, it starts streaming records to it.
 func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 	if r.role() != wire.RoleMaster || j.Epoch != r.epoch() || !p.joining {
 		return
@@ -320,7 +328,7 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 	p.joining = false
 	switch {
 	case !j.OK:
-		// send the roster separately: even a server being removed must accept it
+		// Send the roster separately from the Join, because even a server that is being removed must accept it.
 		p.refusedAt = r.now
 		p.rosterSentAt = 0
 		r.setState(p, health.Probe, health.Fact(health.WhyDoesNotJoin, j.Reason))
@@ -339,7 +347,7 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 		p.stalledSince = 0
 	}
 	p.joined, p.refusedAt, p.ackEpoch, p.durable, p.probation.At = true, 0, r.epoch(), j.Last.Seq, probation.Behind
-	// until its first answer
+	// Use the free space from the peer's status message until its first acknowledgement.
 	p.freeBytes = p.statusMessage.Free
 	p.imageSpace = wire.ImageSpace{}
 	p.fullSince = 0
@@ -349,8 +357,8 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 	p.batchDue = 0
 	p.commitSent = r.commit
 	p.progressAt = r.now
-	// This is a guess. The first acknowledgement corrects it before writes can wait for the peer
-	// (probation.Account).
+	// Guess whether the peer is resyncing. Its first acknowledgement corrects the guess before writes can wait for the
+	// peer (probation.Account).
 	p.resyncing = p.state == health.Resync || p.statusMessage.Resyncing
 	r.remember(p, j.Last)
 	switch {
@@ -362,6 +370,6 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 	r.out.Streams = append(r.out.Streams, Stream{To: p.id, Session: p.session, Epoch: r.epoch(), From: j.Last.Seq + 1, End: r.last.Seq})
 	r.master.lead.Accepted(p.server(), p.joinRoster)
 	r.settle()
-	r.sendRoster(p) // the roster may have changed since
+	r.sendRoster(p) // the roster may have changed since the Join was sent
 	r.progressed(p)
 }

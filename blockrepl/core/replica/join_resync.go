@@ -12,7 +12,8 @@ import (
 // Comes from: join.go. Does: detects that a joining slave needs a resync, on either end, and quarantines the
 // records that the master lacks. Goes to: join.go (sendJoin, follow), then resync.go.
 
-// lossOf returns why a known peer cannot simply catch up, or the zero Reason.
+// lossOf returns the evidence that a peer has lost records or its data directory, and therefore cannot simply catch up.
+// It returns the zero Reason if there is none.
 func (r *Replica) lossOf(p *peer, g *wire.StatusMessage) health.Reason {
 	if why := r.amnesia(p, g); why.Why != "" {
 		return why
@@ -38,7 +39,7 @@ func (r *Replica) joinResync(p *peer, why health.Reason) {
 	}
 	if !r.master.serving {
 		r.setState(p, health.Probe, health.Reason{Why: health.WhyResyncLater, Cause: &why})
-		r.sendRosterEvenIfBlank(p) // the roster may need its vote, and no Join delivers it yet
+		r.sendRosterEvenIfBlank(p) // the roster may need the peer's vote, and no Join delivers it yet
 		return
 	}
 	if p.refusedAt == 0 { // after a refusal keep showing its reason until the peer joins
@@ -53,9 +54,9 @@ func (r *Replica) joinResync(p *peer, why health.Reason) {
 	})
 }
 
-// matchUnreadable handles a failed lookup of the last common record: it and its successor are damaged here, and
-// no peer has them. If our image lacks one of them too, the fault is ours. Excluding the peer would leave
-// only this server, which can no longer apply records.
+// matchUnreadable handles a failed lookup of the last record that we have in common with a joining peer: that record
+// and the next are damaged here, and no peer has them. If our image lacks one of them too, the fault is ours, and the
+// peer is not excluded. That would leave only this server, which can no longer apply records.
 func (r *Replica) matchUnreadable(p *peer, at record.Seq) {
 	if at+1 < r.first {
 		r.resyncUnlessSpared(p, health.Fact(health.WhyNotKept, at))
@@ -65,7 +66,8 @@ func (r *Replica) matchUnreadable(p *peer, at record.Seq) {
 	r.joinWithoutMatch(p)
 }
 
-// joinWithoutMatch resyncs the peer after a failed lookup, or reports the hole if our image lacks the record.
+// joinWithoutMatch resyncs a peer whose last common record cannot be read here. If our image does not hold the damaged
+// record either, it only reports the damage, and the peer must wait.
 func (r *Replica) joinWithoutMatch(p *peer) {
 	if at := p.failedMatch.at; at >= r.applied {
 		p.failedMatch.hole = at + 1
@@ -89,9 +91,9 @@ func (r *Replica) needsResync(j *wire.Join) health.Reason {
 	return health.Quote(r.distrustReason)
 }
 
-// maybeApplied returns the highest number that the image may hold and the epochs h may lack. An elected master
-// has every committed record, but a forced one may not. In that case the image must be assumed to hold
-// everything that was in the journal at startup.
+// maybeApplied returns the number of the highest record that our image may hold, for comparison with a master whose
+// epoch list is h. An elected master has every committed record, but a forced one may not. In that case the image must
+// be assumed to hold everything that was in the journal at startup.
 func (r *Replica) maybeApplied(h []wire.EpochStart) record.Seq {
 	if m := r.hard.Resync; m != nil && m.Target == 0 {
 		return r.applyTo // the image is already marked inconsistent
@@ -123,8 +125,8 @@ func (r *Replica) followByResync(p *peer, j *wire.Join) {
 	r.quarantineTail(p, j, at, p.session, r.last)
 }
 
-// quarantineTail quarantines the records above at, then follows by a resync. If the sum of at is unknown, because
-// it and the next record are damaged, it tries lower numbers.
+// quarantineTail sets aside the records above number at, then follows the master by a resync. If the checksum of record
+// at is unknown, because it and the next record are damaged, it tries lower numbers.
 func (r *Replica) quarantineTail(p *peer, j *wire.Join, at record.Seq, session uint64, last record.Pos) {
 	r.sumAt(at, false, func(pos record.Pos, ok bool) {
 		switch {

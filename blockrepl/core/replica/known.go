@@ -11,15 +11,17 @@ import (
 // Comes from: join.go (follow). Does: decides whether the image is an earlier state of the master's, so that a resync
 // needs only the blocks that have changed since. Goes to: resync.go, as Hard.Resync.Known.
 
-// knownAfter returns the known state of the image for a resync that begins or continues with this Join, or nil if
-// every block must be compared. It must be called before the Join changes anything.
+// knownAfter returns the earlier state of the master's volume that this image is known to hold, so that the resync
+// which begins or continues with this Join copies only later changes. It returns nil if every block must be compared.
+// It must be called before the Join changes anything.
 func (r *Replica) knownAfter(j *wire.Join) *saved.Known {
 	if r.distrustReason != "" {
 		return nil
 	}
 	theirs := epochs.Journal{Epochs: j.Epochs, Last: j.Last}
 	if m := r.hard.Resync; m != nil {
-		// The copy may have written blocks that no progress has reported yet. Only their own history names them.
+		// The interrupted resync may have written blocks that no ResyncProgress has reported yet. Only the history that
+		// they came from lists them as changed, so the joining master must continue that history.
 		ours := epochs.Journal{Epochs: r.hard.Epochs, Last: max(m.High, r.commit)}
 		if !epochs.Extends(ours.Epochs, j.Epochs) || epochs.Common(ours, theirs) < ours.Last || j.Resync && j.Match.Seq < m.High {
 			return nil
@@ -39,15 +41,16 @@ func (r *Replica) knownAfter(j *wire.Join) *saved.Known {
 	return known
 }
 
-// compareWhole gives up the known state, because the shell doubts it. That must be durable before the comparison
-// begins, which may overwrite the evidence.
+// compareWhole restarts the resync as a comparison of every block, because the shell doubts that the image holds the
+// state in m.Known. The decision must be durable before the comparison begins, because the comparison may overwrite the
+// evidence.
 func (r *Replica) compareWhole(m *saved.Resync) {
 	m.Known = nil
 	m.Restart()
 	r.resync.running = false
 	link := r.slave.link
 	r.saveHard(func() {
-		if r.slave.link == link { // otherwise the next Join continues, once it is durable
+		if r.slave.link == link { // otherwise the next Join continues the resync, once it is durable
 			r.continueResync()
 		}
 	})

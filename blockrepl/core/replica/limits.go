@@ -4,11 +4,11 @@ import "time"
 
 // The state machine's limits, each with the behavior when it is reached.
 const (
-	// liveLag is how many records a slave may lack to count as Live and to be
-	// admitted. Writes then wait for it, so it must be close behind.
+	// liveLag is how many records a slave may lack and still count as Live and be admitted to the in-sync set. Writes
+	// then wait for the slave, so it must be close behind.
 	liveLag = 8192
-	// liveLagBytes is the same limit in bytes. It must exceed tailMax, or a busy client could keep a slave
-	// out forever.
+	// liveLagBytes is how many bytes of records a slave may lack and still count as Live. It must exceed tailMax, or a
+	// busy client could keep a slave out of sync forever.
 	liveLagBytes = tailMax + 32<<20
 	// tailMax is how many bytes of records may be numbered and not committed;
 	// further changes wait.
@@ -27,8 +27,8 @@ const (
 	spaceAgain = 4 * SpaceReserve
 	// smallMost bounds the uncommitted trims and attach records that may bypass changes waiting for space.
 	smallMost = 1024
-	// forwardBytesMax and forwardRecordsMax bound one Forward frame; the rest goes
-	// into further ones.
+	// forwardBytesMax and forwardRecordsMax bound the changes that a slave sends to the master in one Forward frame.
+	// The remaining changes go into further frames.
 	forwardBytesMax   = 1 << 20
 	forwardRecordsMax = 256
 	// pendingMax bounds the changes that wait for a number. A link that forwards more is closed, and its
@@ -38,7 +38,7 @@ const (
 	// mastership begins, and a peer that claims more entries is rejected. The list is pruned whenever all
 	// members are in sync, so only a very long absence reaches the limit.
 	EpochsMax = 4352
-	// epochsReserve entries are reserved for promotions by the operator.
+	// epochsReserve is how many entries at the end of the epoch list only the operator's promotions may use.
 	epochsReserve = 256
 	// epochsKeep is Config.EpochsKept when unset.
 	epochsKeep = 64
@@ -58,7 +58,7 @@ const refetchTimeouts = 4
 // FreezeMax bounds a Freeze. After it the master numbers changes again, and refuses the snapshot.
 const FreezeMax = time.Second
 
-// trimStep is the minimum number of records in a regular trim.
+// trimStep is the minimum number of records that a regular trim deletes from the journal.
 const trimStep = 64
 
 // leaseParts is the length of a lease in eighths of PeerTimeout. The successor of a killed master must wait
@@ -72,19 +72,21 @@ const (
 	// beatLeast is the minimum heartbeat interval when a slave grants shorter leases than we would. If its
 	// leases are shorter still, reads wait for the next heartbeat.
 	beatLeast = 25 * time.Millisecond
-	// commitDelayMin is how long an urgent commit number may wait for a frame that carries it.
+	// commitDelayMin is how long the master may delay an urgent commit number, in the hope that a frame of records will
+	// carry it to the slave.
 	commitDelayMin = time.Millisecond
-	// lingerRecords and lingerBytes (uncompressed) bound the writes that gather before they are applied, and so
-	// the wait of the first read. After a read, none gather for lingerPause.
+	// lingerRecords and lingerBytes (uncompressed) bound the committed writes that may gather before they are applied
+	// to the image, and so bound the wait of the first read. After a read, writes are applied at once for lingerPause.
 	lingerRecords = 256
 	lingerBytes   = 1 << 20
 	lingerPause   = 5 * time.Second
-	// gatherFor and gatherBytes bound the batching of records for an asynchronous copy. Every frame costs the
-	// clients some throughput.
+	// gatherFor and gatherBytes bound how long, and how many bytes of, records are held back to form one frame for an
+	// asynchronous copy. They are batched because every frame costs the clients some throughput.
 	gatherFor   = 10 * time.Millisecond
 	gatherBytes = 256 << 10
 	// requestAgain is how long a slave waits before it requests the same gap again.
 	requestAgain = 100 * time.Millisecond
-	// roundAgain is how long a slave waits for the master's answer to a read round.
+	// roundAgain is how long a slave waits for the commit number that it requested for its queued reads, before it asks
+	// the master again.
 	roundAgain = 500 * time.Millisecond
 )

@@ -12,7 +12,7 @@ import (
 // changed several times only once. The master's commit number waits as long, so a slave's image may lag by twice
 // that time. No promise depends on the delay.
 
-// linger tracks the reasons to apply at once.
+// linger holds the state that decides whether committed writes may gather, or must be applied to the image at once.
 type linger struct {
 	due         Time       // when the gathered writes must be applied; 0: there are none
 	promptUntil Time       // no writes gather before this time; hurry sets it
@@ -20,10 +20,12 @@ type linger struct {
 	stopping    bool       // the server is stopping, so no writes gather
 }
 
-// hurry stops writes from gathering for a while. One read or comparison is usually followed by more.
+// hurry makes committed writes go to the image at once for the next lingerPause, because one read or comparison is
+// usually followed by more.
 func (r *Replica) hurry() { r.linger.promptUntil = r.now.Add(lingerPause) }
 
-// lingers reports whether the records through to may wait, and asks for a Tick when they are due.
+// lingers reports whether the committed records through number to may wait before they are applied to the image. If so,
+// it asks for a Tick when they are due.
 func (r *Replica) lingers(to record.Seq) bool {
 	if r.linger.due == 0 {
 		r.linger.due = r.now.Add(r.cfg.Linger)
@@ -43,9 +45,9 @@ func (r *Replica) imageAwaited() bool {
 	return reads > 0 || r.now < r.linger.promptUntil || forwarded || r.linger.urgent > r.applyTo || r.redo.pending || r.hard.Resync != nil
 }
 
-// commitDelay returns how long the commit number may wait for a frame that carries it. A change of state must not
-// wait long: a slave that has not seen the end of a rollback, for example, refuses clients. A verify needs both
-// images current.
+// commitDelay returns how long the master may delay its commit number for slave p, in the hope that a frame of records
+// will carry it. The delay is minimal after a change of state, because a slave that has not seen the end of a rollback,
+// for example, refuses clients. It is also minimal after hurry, because a scrub needs both images current.
 func (r *Replica) commitDelay(p *peer) time.Duration {
 	if r.linger.urgent > p.commitSent || r.now < r.linger.promptUntil {
 		return commitDelayMin

@@ -17,8 +17,8 @@ import (
 // Invariant: hard.Following, hard.State.Epoch and hard.Promised are one epoch, of this server.
 // Invariant: hard.Resync is nil.
 type master struct {
-	// start is the number of the epoch record. The master serves only after that record is committed and
-	// applied (rule M3), and commits nothing short of it.
+	// start is the number of the record that began this epoch. The master serves only after that record is committed
+	// and applied (rule M3), and never sets the commit number to a lower record.
 	// Invariant: start <= last.Seq, and commit <= last.Seq.
 	// Invariant: once start <= commit, every server of waitsFor has acknowledged commit in this epoch.
 	start record.Seq
@@ -38,26 +38,27 @@ type master struct {
 	// waitsFor lists the servers that are in sync by a roster that may be in force. Every commit needs them.
 	// Invariant: it includes the in-sync sets of state and of the newest roster.
 	waitsFor []record.ServerID
-	// commands wait for a roster.
+	// commands lists the operator's commands that are answered when their roster comes into force.
 	// Invariant: each of those rosters is proposed, and not yet in force.
 	commands []rosterCommand
-	keptOut  []uint64 // the ID of each KeepOut that is not withdrawn
+	keptOut  []uint64 // the IDs of the KeepOut events not yet withdrawn; while there are any, no client is admitted
 
 	freeze   freeze
 	handover *handover // Invariant: it is nil unless serving.
 	// handoverTarget is the server that was asked to take over from this stopping master. It may do so at any time, so
 	// this master must no longer lead alone.
 	handoverTarget record.ServerID
-	beatAt         Time // of the last round of heartbeats
+	beatAt         Time // when the last round of heartbeats was sent
 	commitDue      Time // when the commit number must be sent on its own; 0: not pending
-	restartAt      Time // when to replace this fenced epoch; 0: not fenced
-	// leaseFrom: replies to earlier heartbeats grant no lease. It is set when a handover is canceled, because
-	// the successor may have begun to serve.
+	restartAt      Time // when to take a new epoch, because a peer has promised a higher one; 0: none has
+	// leaseFrom is the earliest send time of a heartbeat whose reply still grants a lease. It is set when a handover is
+	// canceled, because the successor may have begun to serve.
 	leaseFrom Time
 	// unreadable is the highest applied record that the journal cannot read. Joining peers treat everything
 	// through it as trimmed.
 	unreadable record.Seq
-	// hole is the latest unreadable record that is not applied either. A peer that lacks it cannot advance.
+	// hole is the latest record that the journal cannot read and that is not applied to the image either. A peer that
+	// lacks this record cannot advance.
 	hole record.Seq
 	// mending is a damaged record being fetched from peers; 0: none.
 	mending   record.Seq
@@ -69,7 +70,7 @@ type master struct {
 
 	fullSince      Time // when this server ran out of space; 0: it has space
 	offeredAt      Time // when the last search for a successor with space began
-	trimNow        bool // trim at once instead of in batches
+	trimNow        bool // trim the journal at once instead of in batches
 	pendingChecked int  // number of queued changes already checked while space was short
 }
 
@@ -108,7 +109,7 @@ func (r *Replica) tickMaster() {
 		if silent || p.probation.Stops {
 			r.excludeIfAbsent(p, silent)
 		}
-		// Retry a refused Join, but not on every tick. A new greeting triggers an earlier retry.
+		// Retry a refused Join, but not on every tick. A new status message triggers an earlier retry.
 		waits := p.refusedAt != 0 && r.now.Sub(p.refusedAt) < r.cfg.PeerTimeout/4
 		if p.session != 0 && p.statusMessage != nil && !p.joined && !p.joining && !silent && !waits {
 			r.join(p)
@@ -144,8 +145,8 @@ func (r *Replica) heartbeat() {
 	r.master.beatAt = r.now
 	for _, p := range r.peers {
 		h := &wire.Heartbeat{Epoch: r.epoch(), SentAt: int64(r.now), Last: r.last.Seq, Floor: r.Floor()}
-		// Any other peer may not know the in-sync set of this commit, and would accuse an excluded server of
-		// losing records.
+		// Send the commit number only to a joined slave, or to a witness that has the newest roster. Any other peer may
+		// not know the in-sync set of this commit, and would accuse an excluded server of losing records.
 		if p.joined || p.role == roster.Witness && r.master.serving && !r.master.lead.Lacks(p.server()) {
 			h.Commit = r.commit
 		}
@@ -162,19 +163,20 @@ func (r *Replica) cancelHandover() {
 	}
 }
 
-// silent reports whether the peer is mute, or has sent nothing for peer_timeout during this mastership. Earlier
-// silence does not count, because a candidate sends no heartbeats and may have waited long.
+// silent reports whether the peer's link has reported silence (see mute), or the peer has sent nothing for peer_timeout
+// during this mastership. Earlier silence does not count, because a candidate sends no heartbeats and may have waited
+// long.
 func (r *Replica) silent(p *peer) bool {
 	return r.mute(p) || r.now.Sub(max(p.lastHeard, r.master.since)) > r.cfg.PeerTimeout
 }
 
-// onStatusAsMaster handles a greeting on the master. It joins the peer, unless the greeting ends this
+// onStatusAsMaster handles a peer's status message on the master. It joins the peer, unless the message ends this
 // mastership.
 func (r *Replica) onStatusAsMaster(p *peer, g *wire.StatusMessage) {
 	if newer(&g.State, &r.hard.State) && r.hard.State.Epoch.Less(g.State.Epoch) {
 		if g.State.Master() == p.id && g.Last.Seq < r.last.Seq && !roster.Follows(r.me(), &r.hard.State.Roster, &g.State.Roster, false) {
-			// The peer was just forced to lead and has not stored that yet. Its next greeting shows whether
-			// we hold records that it lacks.
+			// The peer was just forced to lead and has not stored that yet. Ask again, because its next status message
+			// shows whether we hold records that it lacks.
 			if p.askedAt == 0 || r.now.Sub(p.askedAt) >= r.cfg.PeerTimeout/8 {
 				p.askedAt = r.now
 				r.send(p, &wire.Query{})
@@ -197,8 +199,8 @@ func (r *Replica) onStatusAsMaster(p *peer, g *wire.StatusMessage) {
 		p.joined = false
 		p.leaseUntil = 0
 	}
-	// join does nothing while a Join is outstanding: after a second one the slave would retry forwards that
-	// are still waiting here for a number.
+	// join does nothing while a Join is outstanding, because after a second Join the slave would retry forwarded
+	// changes that are still waiting here for a number.
 	r.join(p)
 }
 
@@ -222,8 +224,8 @@ func (r *Replica) fenced(p *peer, by record.Epoch) {
 	}
 }
 
-// stepDown ends a mastership or a candidacy. Unnumbered operations wait for the next master. Numbered ones
-// are found in its log or retried.
+// stepDown ends a mastership or a candidacy. Operations without a number wait for the next master. Numbered operations
+// are later found in the next master's log, or else retried.
 func (r *Replica) stepDown(why health.Reason) {
 	if r.role() == wire.RoleMaster || r.role() == wire.RoleCandidate {
 		r.note(NoteStepsDown, "epoch", r.hard.Promised.String(), "reason", []health.Reason{why})

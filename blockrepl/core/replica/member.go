@@ -10,7 +10,7 @@ import (
 // new roster. Goes to: change.go. A new copy is resynced like one that lost its disk (join_resync.go), and
 // writes wait for it only once it has caught up (readmit.go).
 
-// setMember handles a Member command.
+// setMember handles a SetMember command: it proposes a roster that adds a server, changes its role or removes it.
 func (r *Replica) setMember(ev SetMember) {
 	st := &r.hard.State
 	if !r.mayChange(ev.ID) {

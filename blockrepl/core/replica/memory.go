@@ -8,13 +8,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: greetings, acknowledgements and commit numbers. Does: remembers how far each server's journal
-// reached, and detects any server, including this one, that returns with less (rule M10). Goes to:
-// join_resync.go, which resyncs that server.
+// Comes from: status messages, acknowledgements and commit numbers. Does: remembers how far each server's journal
+// reached, and detects any server, including this one, that returns with less (rule M10). Goes to: join_resync.go,
+// which resyncs that server.
 
-// checkOwnHistory distrusts this server if the peer remembers it holding more (rule M10). A peer across a split
-// brain is ignored: the operator may have promoted a server restored from a copy, and must remain able to
-// choose that side.
+// checkOwnHistory marks this server as having lost data if the peer remembers it holding more records than it has now
+// (rule M10). A peer across a split brain is ignored: the operator may have promoted a server restored from a copy, and
+// must remain able to choose that side.
 func (r *Replica) checkOwnHistory(p *peer, g *wire.StatusMessage) {
 	if !r.blank() && !g.UUID.IsZero() && !r.hasFollowed(g.Following) && epochs.Parted(r.side(), epochs.SideOf(p.id, g)) {
 		return
@@ -39,21 +39,21 @@ func (r *Replica) distrust(why health.Reason) {
 	}
 	if r.role() != wire.RoleSlave {
 		r.stepDown(health.Fact(health.WhyDataLost))
-	} else if r.slave.joined { // the greeting was already in flight when we joined
+	} else if r.slave.joined { // the status message that reveals the loss was in flight when we joined
 		r.leaveMaster()
 	}
 	r.sendStatusToAll()
 }
 
-// sendStatusToAll sends a fresh greeting to every peer.
+// sendStatusToAll sends this server's current status message to every peer.
 func (r *Replica) sendStatusToAll() {
 	for _, p := range r.peers {
 		r.send(p, r.statusMessage())
 	}
 }
 
-// newIncarnation makes this a different server to every roster, because it no longer knows its own promises
-// and acknowledgements (rule R9).
+// newIncarnation gives this server a new identity in the volume, so that every roster treats it as a different server.
+// That is needed because it no longer knows its own promises and acknowledgements (rule R9).
 func (r *Replica) newIncarnation() {
 	if !r.blank() {
 		r.hard.Life = r.newID()
@@ -66,12 +66,13 @@ func (r *Replica) rememberStatusMessage(p *peer, g *wire.StatusMessage) {
 		return
 	}
 	if known := r.memory.Of(p.id); known.Incarnation == g.Incarnation && !known.Epoch.Less(g.Following) {
-		return // a later acknowledgement came before the greeting
+		return // a later acknowledgement came before this status message
 	}
 	r.memory.Note(wire.Memory{Server: p.id, Incarnation: g.Incarnation, Epoch: g.Following, Durable: g.Last})
 }
 
-// amnesia returns how greeting g contradicts our memory of the peer, or the zero Reason.
+// amnesia returns how the peer's status message g shows that it has lost data which we remember it holding, or the zero
+// Reason.
 func (r *Replica) amnesia(p *peer, g *wire.StatusMessage) health.Reason {
 	in, _ := r.hard.State.Synced(p.id)
 	return memory.Amnesia(&p.remembered, in, g)

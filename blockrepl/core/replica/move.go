@@ -59,7 +59,8 @@ func (r *Replica) admission(p *peer) (roster.Roster, bool) {
 	return r.hard.State.Admit(p.server()), true
 }
 
-// advanceMove takes the steps that do not depend on a copy catching up; readmit takes that one.
+// advanceMove proposes the next roster of a move (the replacement of a member). It leaves one step to readmit:
+// admitting the new copy once that has caught up.
 func (r *Replica) advanceMove() {
 	m := r.master
 	if r.hard.State.Move.Cause == 0 || !m.serving || !m.lead.Settled() || m.handover != nil || r.awaitsSnapshots() {
@@ -73,6 +74,6 @@ func (r *Replica) advanceMove() {
 		}
 	}
 	if next, ok := r.nextOfMove(to); ok {
-		_ = r.propose(next, 0) // the next step retries
+		_ = r.propose(next, 0) // if the proposal fails, the next Step retries
 	}
 }

@@ -4,7 +4,7 @@ import "strings"
 
 // Notes are the texts of log lines. Package events matches these constants to build the event log.
 
-// Mastership.
+// Notes about elections and changes of master.
 const (
 	NoteAsks          = "asking for promises"
 	NotePromised      = "promised"
@@ -36,7 +36,7 @@ const (
 	NoteShortens    = "every member is in sync; old lines of the epoch history are deleted"
 )
 
-// NoteClientTakesOver reports that a client displaces the holder.
+// NoteClientTakesOver reports that a client displaces the client that holds the volume.
 const NoteClientTakesOver = "a client takes the volume from another"
 
 // Blocked or slow writes.
@@ -78,7 +78,7 @@ const (
 	NoteResyncOver   = "resync ended; the image can be used again"
 )
 
-// Notes that the shell and its helpers post: about damage, free space and old contents.
+// Notes that the shell and its helpers post: about damage, free space, snapshots, backups and standbys.
 const (
 	NoteRepaired   = "damaged blocks were repaired"
 	NoteBlocksLost = "blocks are damaged, and no copy has them intact"

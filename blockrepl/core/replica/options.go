@@ -11,7 +11,8 @@ import (
 // A volume's options are part of its roster, so they take effect once all in-sync servers and a majority of
 // the voters accept them. See policy in exclude.go for the time in between.
 
-// setOptions proposes the change, provided that it can come into force.
+// setOptions proposes a roster with the volume's new options. It refuses the command if that roster could not come into
+// force.
 func (r *Replica) setOptions(ev SetOptions) {
 	switch {
 	case !r.mayChange(ev.ID):
@@ -36,7 +37,7 @@ func (r *Replica) setOptions(ev SetOptions) {
 	}
 	for _, p := range r.peers {
 		if inSync(&r.hard.State, p.id) && (!p.joined || p.state == health.Down) {
-			r.refuse(ev.ID, health.Because(health.WhySilent, p.id)) // it would miss the change
+			r.refuse(ev.ID, health.Because(health.WhySilent, p.id)) // the silent server would miss the change
 			return
 		}
 	}

@@ -14,11 +14,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// failedMatch records a failed lookup of the sum needed to match a peer's journal.
+// failedMatch records that the master could not read the checksum of the last record that it has in common with a
+// joining peer.
 type failedMatch struct {
 	failedAt Time       // when the lookup failed on this link; 0: it did not
-	at       record.Seq // the number looked up
-	end      record.Pos // of the peer's journal
+	at       record.Seq // the number of the record that was looked up
+	end      record.Pos // the end of the peer's journal
 	hole     record.Seq // the damaged record, if our own image lacks it too
 }
 
@@ -29,17 +30,18 @@ type peer struct {
 	role        roster.Role
 	incarnation record.Incarnation // as last announced
 	lastHeard   Time
-	mutedAt     Time // when its link reported Silent; 0: it was heard since
-	lastRefusal Time // rate-limits the greetings that fence an old epoch
-	// remembered is our memory of the peer when the link opened, or zero. Greetings are checked against it rather
-	// than the current memory, because a greeting may be older than an acknowledgement on the same link.
+	mutedAt     Time // when its link reported silence; 0: the peer was heard since
+	lastRefusal Time // rate-limits the status messages that fence an old master
+	// remembered is the peer's journal position as we remembered it when the link opened, or zero. Status messages are
+	// checked against it rather than the current memory, because a status message may be older than an acknowledgement
+	// on the same link.
 	remembered    wire.Memory
-	promise       *wire.StatusMessage // the greeting in its promise to this candidate; nil: no promise
+	promise       *wire.StatusMessage // the status message in its promise to this candidate; nil: no promise
 	promisedAt    Time                // when that promise last arrived
 	split         bool                // it is known to be on the other side of a split brain
-	clients       *writers.ClientMap  // that side's writer table; nil: not received. Invariant: it is nil unless split.
-	agreedThrough record.Seq          // through this number the two sides agree
-	sideMaster    record.ServerID     // that side's master
+	clients       *writers.ClientMap  // the other side's client map; nil: not received. Invariant: it is nil unless split.
+	agreedThrough record.Seq          // in a split brain: the last record that both sides share
+	sideMaster    record.ServerID     // in a split brain: the master of the peer's side
 	foreign       bool                // it holds a different or incompatible volume
 	vowed         bool                // it stopped gracefully and will not be promoted before it rejoins
 	admissions    int                 // how often this server has seen it enter the in-sync set
@@ -60,8 +62,8 @@ type peer struct {
 	stalledSince   Time
 	resyncing      bool
 	answeredBeat   Time              // send time of the newest heartbeat it has answered
-	probation      probation.Account // while out of sync
-	catchUp        pace.CatchUp      // while out of sync
+	probation      probation.Account // decides when the peer may return, while it is out of sync
+	catchUp        pace.CatchUp      // measures how fast the peer catches up, while it is out of sync
 	excludeReasons []health.Reason   // why it is being excluded, until that is logged
 	freeBytes      int64
 	imageSpace     wire.ImageSpace
@@ -72,37 +74,39 @@ type peer struct {
 
 // linkState is the per-session state of a peer. It is zero while there is no session.
 //
-// Invariant: without a session there is no greeting, join or lease.
+// Invariant: without a session there is no status message, join or lease.
 type linkState struct {
 	session       uint64
 	hung          bool                // it has announced that its journal hangs
-	quiesceOffer  Time                // the offer of a rest that it has agreed to
-	statusMessage *wire.StatusMessage // the newest; nil before the first
-	// borrows: it follows from before the start of our journal. borrowFailed: no other server had those records.
+	quiesceOffer  Time                // the master's offer to quiesce that the peer has agreed to
+	statusMessage *wire.StatusMessage // the peer's newest status message; nil before the first
+	// borrows is set if the peer follows from before the start of our journal, so that it gets the older records from
+	// other servers through us. borrowFailed is set if no other server had those records.
 	borrows, borrowFailed bool
 
-	statusAt Time // when it came
-	// emptied is set if that greeting was blank although the roster here had the peer in sync. A blank greeting
-	// alone may date from before the volume's creation.
+	statusAt Time // when statusMessage arrived
+	// emptied is set if the peer's status message says that it never had the volume, although our roster has it in
+	// sync. The roster is checked because such a message may also date from before the volume's creation.
 	emptied  bool
 	querying bool // a Query is unanswered
 	askedAt  Time
-	// statusResentAt is when we last repeated our greeting for lack of the peer's.
+	// statusResentAt is when we last repeated our status message, because the peer had sent none.
 	statusResentAt Time
-	// staleStatusMessage: the greeting predates our epoch. The peer may have advanced since, so it is queried (askedAt)
-	// before it is joined.
+	// staleStatusMessage is set if the peer's status message predates our epoch. The peer may have advanced since, so
+	// it is queried (askedAt) before it is joined.
 	staleStatusMessage bool
 	disk               wire.Disk // as last announced, for status
-	// yieldedAt is when it asked this server to take over while its disk was full; 0: it did not.
+	// yieldedAt is when the peer, as master, asked this server to take over because the peer's disk was full; 0: it did
+	// not.
 	yieldedAt Time
-	// declinedAt is when it last refused to take over from this master; 0: it did not.
+	// declinedAt is when the peer last refused to take over from this master; 0: it did not.
 	declinedAt Time
-	// urged: this master has asked it again after that refusal.
+	// urged is set if this master has asked the peer again to take over, after the peer refused.
 	urged     bool
-	reluctant bool // it has declined only because its image was repaired lately
-	// turnedDownAt is when this server last refused to take over from it; 0: it did not.
+	reluctant bool // the peer refused to take over only because its image was repaired lately
+	// turnedDownAt is when this server last refused to take over as master from the peer; 0: it did not.
 	turnedDownAt  Time
-	clientMapSent record.Seq // in a split brain: AsOf of the last writer table sent to it
+	clientMapSent record.Seq // in a split brain: AsOf of the last client map sent to the peer
 
 	// Invariant: at most one of joined and joining is true, and neither on a slave or candidate.
 	// Invariant: while joined, streamed <= last.Seq and commitSent <= commit.
@@ -112,13 +116,13 @@ type linkState struct {
 	failedMatch  failedMatch
 	joinRoster   uint64      // the number of the roster in the Join
 	rosterSentAt Time        // when it was last sent a roster
-	streamed     record.Seq  // the sender's cursor may go up to here
+	streamed     record.Seq  // the last record that may be streamed to the peer
 	batchDue     Time        // when the batch for an asynchronous copy is due; 0: no batch
 	commitSent   record.Seq  // the last commit number sent
 	hasClients   bool        // it serves clients, so it gets commit numbers without delay
 	forwards     uint64      // Forward frames received
 	zeroes       wire.Zeroes // its latest announcement of no-op trims
-	readRound    uint64      // its read round that waits for the lease; 0: none
+	readRound    uint64      // the ID of the peer's ReadIndex request that waits for our lease; 0: none
 	leaseUntil   Time        // it will not be promoted before this time
 	// leaseLength is how long its newest lease lasts, or 0 if there was none.
 	// Invariant: leaseLength <= PeerTimeout.
@@ -138,7 +142,8 @@ func (r *Replica) peer(id record.ServerID) *peer {
 	return nil
 }
 
-// setPeers makes the peer list match members. The other side of a split brain stays: removing it resolves nothing.
+// setPeers makes the peer list match members. Peers on the other side of a split brain stay in the list, because
+// removing them would not resolve the split brain.
 func (r *Replica) setPeers(members []roster.Member) {
 	var peers []*peer
 	for _, m := range members {
@@ -165,7 +170,7 @@ func (r *Replica) setPeers(members []roster.Member) {
 		if slices.Contains(peers, p) {
 			continue
 		}
-		if p.session != 0 { // it may be added again
+		if p.session != 0 { // keep the link, because the server may be added again
 			r.nonMembers = append(r.nonMembers, nonMember{LinkUp: LinkUp{p.id, p.session, p.incarnation}, since: r.now})
 		}
 	}
@@ -196,7 +201,7 @@ func (r *Replica) linkUp(ev LinkUp) {
 	p := r.peer(ev.Peer)
 	if p == nil {
 		r.nonMembers = append(r.nonMembers, nonMember{LinkUp: ev, since: r.now})
-		// It may consider us a member. The greeting allows it to report the mismatch.
+		// The non-member may consider us a member. Our status message allows it to report the mismatch.
 		r.out.Sends = append(r.out.Sends, Send{ev.Peer, ev.Session, r.statusMessage()})
 		return
 	}
@@ -229,17 +234,18 @@ func (r *Replica) linkDown(ev LinkDown) {
 	}
 }
 
-// adoptNonMembers adopts the links of strangers that have turned out to be members. Their earlier messages were
-// dropped, so it requests a new greeting.
+// adoptNonMembers takes over the links of non-members that have turned out to be members. Their earlier messages were
+// dropped, so it requests a new status message.
 func (r *Replica) adoptNonMembers() {
 	if !slices.ContainsFunc(r.peers, func(p *peer) bool { return p.session == 0 }) {
-		return // the usual case must not cost more in a large cluster
+		return // all peers are linked; skip the loop, which grows with the cluster
 	}
 	for _, s := range slices.Clone(r.nonMembers) {
 		if p := r.peer(s.Peer); p != nil {
 			r.linkUp(s.LinkUp)
 			r.send(p, &wire.Query{})
-			if g := s.statusMessage; g != nil && r.forkedOff(s.Peer, g) { // it ignores the Query if it has removed us too
+			// Reuse its last status message, because the server ignores the Query if it has removed us too.
+			if g := s.statusMessage; g != nil && r.forkedOff(s.Peer, g) {
 				r.onStatusMessage(p, g)
 			}
 		}
@@ -296,7 +302,7 @@ func (r *Replica) onStatusMessage(p *peer, g *wire.StatusMessage) {
 		return
 	}
 	if p.statusMessage == nil {
-		r.takeover.why = nil // the last attempt was judged without this peer
+		r.takeover.why = nil // the last takeover attempt was judged without this peer
 	}
 	p.statusMessage = g
 	p.statusAt = r.now
@@ -363,7 +369,7 @@ func (r *Replica) onLeaving(p *peer, m *wire.Leaving) {
 	p.leaseUntil = 0
 	p.statusMessage = nil
 	p.probation.Stops = m.Restart
-	if m.Restart { // a deliberate restart clears its penalty
+	if m.Restart { // a deliberate restart clears the peer's probation penalty
 		p.probation.Forgive()
 	}
 	r.setState(p, health.Down, reason)

@@ -11,7 +11,7 @@ import (
 // Comes from: a joined slave's replies, and damaged records in this journal. Does: tracks how far the slave is,
 // resends missing records, and ends streams that cannot continue. Goes to: Stream and CloseLink.
 
-// progressed updates a peer's state from its position.
+// progressed sets a joined peer's state to Resync, CatchUp or Live, according to how far it lags behind the master.
 func (r *Replica) progressed(p *peer) {
 	switch {
 	case !p.joined:
@@ -51,13 +51,13 @@ func (r *Replica) mending(seq record.Seq) {
 	}
 	r.master.mending = seq
 	if seq == 0 {
-		r.master.hole = 0 // if there is another one, the next stream finds it
+		r.master.hole = 0 // if another record is unreadable, the next stream finds it
 	}
 }
 
-// unreadable closes the streams that need an unreadable record. If the image holds it, joining peers treat it
-// as trimmed and get its data by a resync. Otherwise no other copy exists here: peers that need it wait, and
-// the read is retried on their next link.
+// unreadable closes the links whose streams need a record that the journal cannot read. If the image holds the record,
+// joining peers treat it as trimmed and get its data by a resync. Otherwise this server has no other copy of it: peers
+// that need it wait, and the read is retried on their next link.
 func (r *Replica) unreadable(ev Unreadable) {
 	seq := ev.Seq
 	if ev.Apply {
@@ -67,7 +67,7 @@ func (r *Replica) unreadable(ev Unreadable) {
 	why := health.Fact(health.WhyUnreadable, seq, r.cfg.Self)
 	if r.role() != wire.RoleMaster {
 		if p := r.peer(r.hard.Promised.Server); p != nil && r.hard.Promised != r.hard.Following {
-			r.closeLink(p, why) // the stream came from sendTail
+			r.closeLink(p, why) // the record was being sent to this candidate, by sendTail
 		}
 		return
 	}

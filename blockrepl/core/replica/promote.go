@@ -11,32 +11,33 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a Promote command, a handover or takeover.go. Does: surveys the reachable peers and has package
-// promotion judge their replies. Goes to: candidate.go, or leadAlone if the promotion is forced.
+// Comes from: a Promote command, a handover or takeover.go. Does: polls the reachable peers and has package promotion
+// judge their replies. Goes to: candidate.go, or leadAlone if the promotion is forced.
 
 // poll is the round of queries that precedes a promotion.
 //
 // Invariant: unless it is open, awaited is empty and handoverAsked is false.
 type poll struct {
 	ask        Promote
-	resolveID  uint64 // ID of the Resolve command, if the survey is for that instead
-	resolveDry bool   // that command is a dry run
+	resolveID  uint64 // ID of the Resolve command, if the poll is for that instead
+	resolveDry bool   // the Resolve command is a dry run
 	// Invariant: unless open is set, awaited is empty and handoverAsked is false.
 	open          bool
 	awaited       []record.ServerID // peers that have yet to reply
 	until         Time
-	wasMaster     bool // this server was the master when the survey began
+	wasMaster     bool // this server was the master when the poll began
 	handoverAsked bool // the old master was asked to step down
 	masterHeard   bool // a peer still receives the master's heartbeats
 	epoch         record.Epoch
 	report        *promotion.Report
 }
 
-// promote starts a survey. On the master it only results in a report.
+// promote handles a Promote command by polling the peers for their state. On the master the poll only results in a
+// report.
 func (r *Replica) promote(ev Promote) {
 	leads := r.role() == wire.RoleMaster
 	switch {
-	case r.poll.open && !r.poll.ask.automatic, r.promoting() && !ev.DryRun: // a command replaces an automatic survey
+	case r.poll.open && !r.poll.ask.automatic, r.promoting() && !ev.DryRun: // a command replaces an automatic poll
 		r.refuse(ev.ID, health.Because(health.WhyPromoting))
 		return
 	case leads:
@@ -56,7 +57,7 @@ func (r *Replica) promote(ev Promote) {
 	r.beginPoll(poll{ask: ev, wasMaster: leads})
 }
 
-// beginPoll begins a survey with every server that has a link.
+// beginPoll asks every linked peer for its status message, before a promotion or a Resolve is judged.
 func (r *Replica) beginPoll(s poll) {
 	s.open = true
 	s.until = r.now.Add(r.cfg.PeerTimeout / 4)
@@ -75,8 +76,8 @@ func (r *Replica) beginPoll(s poll) {
 	r.judgeWhenDone()
 }
 
-// onQuery replies to a survey with a greeting. A slave with a live master first vouches for it with a
-// StateAck.
+// onQuery replies to a peer's poll with this server's status message. A slave that still hears its master first sends a
+// StateAck, which tells the peer that the master is alive.
 func (r *Replica) onQuery(p *peer) {
 	st := &r.stable.State
 	if r.role() == wire.RoleSlave && !st.IsZero() && st.Epoch == r.hard.Promised && st.Master() != p.id && r.takeover.lastBeat != 0 && r.takeover.exitedAt == 0 &&
@@ -86,7 +87,7 @@ func (r *Replica) onQuery(p *peer) {
 	r.send(p, r.statusMessage())
 }
 
-// polled notes an answer.
+// polled notes that p has answered the poll, and judges the poll if no answer is outstanding.
 func (r *Replica) polled(p *peer) {
 	r.poll.awaited = slices.DeleteFunc(r.poll.awaited, func(id record.ServerID) bool { return id == p.id })
 	r.judgeWhenDone()
@@ -120,8 +121,8 @@ func (r *Replica) judgeWhenDone() {
 	}
 }
 
-// mayTakeOver reports whether this server may stand after an automatic survey. It yields to a live master and
-// to a candidate that got our promise during the survey, and never does anything that needs a flag.
+// mayTakeOver reports whether this server may become a candidate after an automatic poll. It gives way to a live master
+// and to a candidate that got our promise during the poll, and never does anything that needs the operator's flag.
 func (r *Replica) mayTakeOver(rep *promotion.Report) bool {
 	switch {
 	case r.takeover.askedAt == 0 || r.promisedAt >= r.takeover.askedAt:
@@ -144,8 +145,8 @@ func (r *Replica) mayTakeOver(rep *promotion.Report) bool {
 	return true
 }
 
-// stand begins the candidacy. The old master may still serve reads, so our lease to it must expire first,
-// unless it hands over or the operator asserts that it is dead.
+// stand makes this server a candidate for promotion. The old master may still serve reads, so our lease to it must
+// expire first, unless it hands over or the operator asserts that it is dead.
 func (r *Replica) stand(asserted bool) {
 	c := &candidate{why: promoting, command: r.poll.ask.ID, oldMasterDead: asserted, handover: r.poll.handoverAsked, report: r.poll.report}
 	c.settings = r.poll.ask.Settings
@@ -175,14 +176,14 @@ func (r *Replica) force(loss bool) {
 }
 
 func (r *Replica) endPoll(err error, why ...health.Reason) {
-	if r.poll.report.Already { // the reply to the original promotion may have been lost
+	if r.poll.report.Already { // already master: repeat the warning, since the first reply may have been lost
 		why = barred(r.hard.State.OutOfSync()...)
 	}
 	r.result(Result{ID: r.poll.ask.ID, Err: err, Why: why, Report: r.poll.report})
 	r.poll = poll{}
 }
 
-// promotion collects the input for package promotion.
+// promotion collects the facts from which package promotion judges whether this server may become master.
 func (r *Replica) promotion() *promotion.Case {
 	c := &promotion.Case{
 		Facts: r.facts(), OldMasterDead: r.poll.ask.OldMasterDead, AcceptLoss: r.poll.ask.AcceptLoss,
@@ -221,13 +222,13 @@ func (r *Replica) promoted(c *candidate) {
 	}
 	rep := c.report
 	if rep == nil {
-		rep = &promotion.Report{Allowed: true} // of Resolve
+		rep = &promotion.Report{Allowed: true} // a Resolve command has no report
 	}
 	rep.Epoch, rep.InSync = c.epoch, roster.IDs(st.InSync)
 	r.result(Result{ID: c.command, Report: rep, Why: barred(out...)})
 }
 
-// tickPoll handles the timeouts of a survey or handover.
+// tickPoll handles the timeouts of a poll or a handover.
 func (r *Replica) tickPoll() {
 	if !r.poll.open {
 		return

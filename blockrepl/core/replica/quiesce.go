@@ -8,25 +8,26 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
 
-// Comes from: Step, around every event. Does: lets a healthy volume that nobody uses rest, with no timer and no
+// Comes from: Step, around every event. Does: quiesces a healthy volume that nobody uses, so that it has no timer and no
 // heartbeats (rule M13). Goes to: the shell, which stops ticking; silence.go, when a link reports a silent peer.
 //
-//	master                       member
-//	  │ Rest{Offer}  ──────────►   │  has nothing to do either, and rests
-//	  │ ◄──────────  Rest{Offer}   │
-//	rests once all have agreed     │
-//	  │ ◄────────►  Rest{}         │  any event ends the rest, and wakes the others
+//	master                           member
+//	  │ Quiesce{Offer}  ──────────►    │  has nothing to do either, and quiesces
+//	  │ ◄──────────  Quiesce{Offer}    │
+//	quiesces once all have agreed      │
+//	  │ ◄────────►  Quiesce{}          │  any event wakes a server, which wakes the others
 //
 // The link's heartbeat then stands for the volume's, but only to detect a failure. It grants no lease, so the first
-// read after a rest waits for a round of heartbeats, and a resting volume's takeover waits for no lease.
+// read after waking waits for a round of heartbeats, and a quiescent volume's takeover waits for no lease.
 
-// quiescence is a volume's way into its rest.
+// quiescence tracks whether an unused volume has stopped its timers and heartbeats, or is about to.
 type quiescence struct {
 	busyAt Time // when the volume last had work
-	wokeAt Time // when its last rest ended; 0: it has had none
-	// offer identifies the master's latest offer by its time, or is 0 if there was work since.
+	wokeAt Time // when the volume last stopped being quiescent; 0: it never was
+	// offer is the time of the master's latest offer to quiesce, and identifies that offer. It is 0 if there was work
+	// since.
 	offer Time
-	// quiescent: no Tick is due.
+	// quiescent is set while the volume's timers are stopped, so that no Tick is due.
 	// Invariant: it implies that the volume is idle.
 	quiescent bool
 }
@@ -34,12 +35,13 @@ type quiescence struct {
 // Quiescent reports whether the replica needs no Tick before its next event.
 func (r *Replica) Quiescent() bool { return r.quiescence.quiescent }
 
-// WasQuiescent reports whether a rest, and not a failure, may be why a master has no lease.
+// WasQuiescent reports whether the volume is quiescent or has only just woken. That, and not a failure, may then be why
+// a master has no lease.
 func (r *Replica) WasQuiescent() bool {
 	return r.quiescence.quiescent || r.quiescence.wokeAt != 0 && r.now.Sub(r.quiescence.wokeAt) < r.cfg.PeerTimeout/4
 }
 
-// isRoutine reports whether ev happens to an unused volume too.
+// isRoutine reports whether ev is a tick or heartbeat that an unused volume gets too, and so does not count as work.
 func isRoutine(ev Event) bool {
 	switch ev := ev.(type) {
 	case Tick:
@@ -60,8 +62,9 @@ func isBeat(m wire.Message) bool {
 	return false
 }
 
-// hearThroughLinks counts the master and its members as heard, since their links would have reported silence. The
-// time lies just before now, so that a Confirm still waits for an answer.
+// hearThroughLinks treats a quiescent volume's peers as just heard from, because their links would have reported
+// silence. A master does so for all members, and a member for its master. The time lies just before now, so that a
+// Confirm still waits for a real answer.
 func (r *Replica) hearThroughLinks() {
 	for _, p := range r.peers {
 		if r.master != nil || p.id == r.hard.State.Master() {
@@ -74,7 +77,8 @@ func (r *Replica) hearThroughLinks() {
 	}
 }
 
-// unquiesce notes work. If any member may be resting, it wakes them all, so that their timeouts begin together.
+// unquiesce notes that the volume has work. If any member may be quiescent, it wakes all members, so that their
+// timeouts begin together.
 func (r *Replica) unquiesce() {
 	asleep := r.quiescence.quiescent || r.quiescence.offer != 0
 	if r.quiescence.quiescent {
@@ -92,7 +96,7 @@ func (r *Replica) unquiesce() {
 	r.wake(r.now)
 }
 
-// idle reports whether no timer of this server has anything to do.
+// idle reports whether the volume is healthy and has no work on this server, so that it needs no timer.
 func (r *Replica) idle() bool {
 	_, reads := r.reads.Next()
 	queued := reads + len(r.storing) + len(r.pending) + len(r.underWay) + len(r.confirms) + len(r.lookups)
@@ -126,7 +130,8 @@ func (r *Replica) idleMaster() bool {
 	})
 }
 
-// offerQuiesce asks the members to rest, at intervals of QuiesceAfter.
+// offerQuiesce asks the members of an idle volume to stop their timers and heartbeats. It repeats the offer at
+// intervals of QuiesceAfter.
 func (r *Replica) offerQuiesce() {
 	if r.cfg.QuiesceAfter == 0 || r.now.Sub(max(r.quiescence.busyAt, r.quiescence.offer)) < r.cfg.QuiesceAfter || !r.idle() {
 		return
@@ -138,7 +143,8 @@ func (r *Replica) offerQuiesce() {
 	}
 }
 
-// onQuiesce handles the master's offer, or a member's agreement. Step has already handled the end of a rest.
+// onQuiesce handles the master's offer to quiesce, or a member's agreement. A message without an offer is a call to
+// wake up, which Step has already handled.
 func (r *Replica) onQuiesce(p *peer, m *wire.Quiesce) {
 	if m.Offer == 0 || m.Epoch != r.hard.State.Epoch || !r.idle() {
 		return

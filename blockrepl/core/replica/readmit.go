@@ -17,13 +17,15 @@ import (
 // A server that stops keeping up starts over. Probation is short after a long time in sync, and quadruples
 // whenever the server leaves soon after a readmission, so a flapping link blocks writes less and less often.
 
-// makesProgress reports whether writes make any progress with p. A forgotten server that was merely slow
-// gets a long probation; one that had stalled may return as soon as it responds.
+// makesProgress reports whether writes make any progress with p, which the operator is excluding. A server that was
+// merely slow gets a long probation before it is readmitted; a server that had stalled may return as soon as it
+// responds.
 func (r *Replica) makesProgress(p *peer) bool {
 	return p.joined && p.state == health.Live && r.hangs(p) == 0 && !r.short(p, r.spaceToRejoin(p)) && r.master.imageWait.id != p.id
 }
 
-// unforget clears a server's probation penalty.
+// unforget undoes a Forget command: it clears the server's probation penalty, so that the server is readmitted as soon
+// as it keeps up.
 func (r *Replica) unforget(ev Forget) {
 	p := r.peer(ev.Server)
 	switch {
@@ -52,7 +54,8 @@ func (r *Replica) keptOut(st *wire.State) (list []record.ServerID) {
 	return list
 }
 
-// learnKeptOut reads the keptOut list from a members or epoch record.
+// learnKeptOut saves the list of servers that the operator keeps out of sync, if rec is a members or epoch record,
+// which carries that list.
 func (r *Replica) learnKeptOut(rec *record.Record) {
 	if rec.Kind != record.KindMembers && rec.Kind != record.KindEpoch {
 		return
@@ -87,7 +90,7 @@ func (r *Replica) readmit() {
 		}
 		next, ok := r.admission(p)
 		if !ok {
-			p.probation.At = probation.Behind // writes must not wait for it meanwhile
+			p.probation.At = probation.Behind // p cannot be admitted yet, so writes must not wait for it
 			continue
 		}
 		p.probation.At = probation.Awaited
@@ -98,7 +101,8 @@ func (r *Replica) readmit() {
 	}
 }
 
-// updateProbation updates the probation of an out-of-sync peer.
+// updateProbation tracks whether an out-of-sync peer keeps up with the writes, which it must do for a while before it
+// is readmitted.
 func (r *Replica) updateProbation(p *peer) {
 	fit := p.joined && p.state == health.Live && !p.hung && !p.resyncing && !p.probation.Stops && !r.short(p, r.spaceToRejoin(p))
 	if p.probation.Try(r.probationFacts(p), fit) {
@@ -109,13 +113,13 @@ func (r *Replica) updateProbation(p *peer) {
 	}
 }
 
-// awaitsBeat reports whether the probation of p has begun after the last heartbeat. The next one is then sent early, so
-// that a copy of an idle volume is in sync at once.
+// awaitsBeat reports whether the probation of p began after the last heartbeat, and still needs a heartbeat's answer.
+// The next heartbeat is then sent early, so that a copy of an idle volume is in sync at once.
 func (r *Replica) awaitsBeat(p *peer) bool {
 	return p.probation.AwaitsBeat(time.Duration(r.master.beatAt))
 }
 
-// probationFacts collects the input for package probation.
+// probationFacts collects the positions and times from which package probation judges whether p keeps up.
 func (r *Replica) probationFacts(p *peer) *probation.Seen {
 	return &probation.Seen{
 		Now: time.Duration(r.now), Timeout: r.cfg.PeerTimeout, Live: r.now.Sub(p.since), Answered: time.Duration(p.answeredBeat),
@@ -129,10 +133,11 @@ func (r *Replica) oldVote(p *peer) bool {
 	return ok && m.Votes && m.Server != p.server()
 }
 
-// proposeAdmission proposes the roster that admits p or, in a move, makes way for it.
+// proposeAdmission proposes the roster that admits p to the in-sync set. In a move, the roster may instead only prepare
+// for that admission.
 func (r *Replica) proposeAdmission(p *peer, next roster.Roster) {
 	if r.propose(next, 0) == nil && next.HasInSync(p.id) {
-		p.probation.Taken(time.Duration(r.now)) // it may leave before that is in force
+		p.probation.Taken(time.Duration(r.now)) // note it now, because p may leave before the roster is in force
 		r.note(NoteAdmits, "peer", p.id.String(), "seq", uint64(p.durable), "incarnation", p.incarnation.String())
 	}
 }

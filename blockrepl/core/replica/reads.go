@@ -15,22 +15,23 @@ import (
 
 // lease is a slave's commitment to its master not to be promoted.
 type lease struct {
-	until Time // expiry; the operator overrides it by asserting that the master is dead
+	until Time // when the lease expires; the operator overrides it by asserting that the master is dead
 	// granting is the length of new leases. It is 0 until a Hard.Lease at least as long is durable.
 	// Invariant: granting <= stable.Lease.
 	granting time.Duration
 }
 
-// noteLease updates Hard.Lease. If peer_timeout was lowered since the last run, the old value stays until the
-// leases of that run have expired.
+// noteLease updates Hard.Lease, which is how long a restart must assume that a granted lease still lasts. If
+// peer_timeout was lowered since the last run, the old value stays until the leases of that run have expired.
 func (r *Replica) noteLease() {
 	if r.hard.Lease < r.cfg.PeerTimeout || r.now >= r.startedAt.Add(r.hard.Lease) {
 		r.hard.Lease = r.cfg.PeerTimeout
 	}
 }
 
-// read queues a read that missed the shell's fast path. On the master the next ones will probably pass the
-// writes that gather, so only this read ends their wait.
+// read queues a read that missed the shell's fast path. A slave then applies writes without delay for a while, because
+// more reads are likely. A master does not, because its next reads will probably take the fast path past the unapplied
+// writes. It applies them only for this read.
 func (r *Replica) read(id uint64) {
 	if r.role() != wire.RoleMaster {
 		r.hurry()
@@ -39,13 +40,15 @@ func (r *Replica) read(id uint64) {
 	r.askRound()
 }
 
-// askRound starts a read round on a slave, or grants the queued reads on the master.
+// askRound makes progress on the queued reads. A slave asks the master for its commit number, once for all of them. A
+// master that holds its lease releases them as soon as its commit number is applied.
 func (r *Replica) askRound() {
 	if !r.reads.Wait() {
 		return
 	}
 	if r.role() == wire.RoleMaster {
-		// A write may have completed at a slave that applied it before this server.
+		// Wait for the commit number to be applied, because a write may have completed at a slave that applied it
+		// before this server.
 		if r.leased() {
 			r.reads.Grant(r.commit)
 			r.readsApplied()
@@ -60,7 +63,8 @@ func (r *Replica) askRound() {
 	r.send(p, &wire.ReadIndex{Epoch: r.hard.Following, ID: r.reads.Ask(time.Duration(r.now))})
 }
 
-// onReadIndex answers a slave's round, under the lease.
+// onReadIndex handles a slave's request for the commit number that its reads must wait for. The master answers once it
+// holds its lease.
 func (r *Replica) onReadIndex(p *peer, m *wire.ReadIndex) {
 	if r.role() != wire.RoleMaster || !p.joined || m.Epoch != r.epoch() {
 		return
@@ -72,7 +76,8 @@ func (r *Replica) onReadIndex(p *peer, m *wire.ReadIndex) {
 
 // serveReads answers the read rounds and local reads that wait for the master's lease.
 func (r *Replica) serveReads() {
-	// A slave must learn of a rollback before it serves the content that is about to go.
+	// Delay the answers while a rollback begins, because a slave must learn of the rollback before it serves content
+	// that is about to be undone.
 	rollbackBegins := r.KeepsOut() || r.clientMaps.Numbered.Rollback != nil && r.clientMaps.Applied.Rollback == nil
 	for _, p := range r.peers {
 		if p.readRound == 0 || rollbackBegins || !r.leased() {
@@ -86,8 +91,8 @@ func (r *Replica) serveReads() {
 	r.askRound()
 }
 
-// keepOut closes the gap between a rollback's check for clients and its record. A client that only reads leaves no
-// trace in the table of writers, so the record's basis cannot show it.
+// keepOut keeps new clients away between a rollback's check for clients and the rollback's record. The record's
+// precondition cannot do that, because a client that only reads leaves no trace in the client map.
 func (r *Replica) keepOut(ev KeepOut) {
 	if r.role() != wire.RoleMaster {
 		r.refuseElsewhere(ev.ID)
@@ -100,7 +105,8 @@ func (r *Replica) keepOut(ev KeepOut) {
 // KeepsOut reports whether this master must admit no client, because a rollback is about to begin.
 func (r *Replica) KeepsOut() bool { return r.role() == wire.RoleMaster && len(r.master.keptOut) > 0 }
 
-// onReadIndexOK releases a round's reads once its commit number is applied.
+// onReadIndexOK handles the master's reply with its commit number. The slave's waiting reads are released once that
+// number is applied.
 func (r *Replica) onReadIndexOK(p *peer, m *wire.ReadIndexOK) {
 	if r.role() != wire.RoleSlave || !r.slave.joined || p.id != r.slave.master || m.Epoch != r.hard.Following || m.ID == 0 || m.ID != r.reads.Asked() {
 		return
@@ -150,8 +156,8 @@ func (r *Replica) beatEvery() time.Duration {
 	return max(2*least/3, min(beatLeast, r.cfg.PeerTimeout/4))
 }
 
-// leased reports whether the master holds a lease. If not, a reply was late, and it sends a heartbeat at
-// once.
+// leased reports whether the master holds a lease from every slave that writes wait for. If not, a slave's reply was
+// late, so the master sends another heartbeat at once.
 func (r *Replica) leased() bool {
 	if r.now < r.Lease() {
 		return true
@@ -196,8 +202,8 @@ func (r *Replica) HasAsync() bool {
 	return slices.ContainsFunc(r.state().Members, func(m roster.Member) bool { return m.Role == roster.Async })
 }
 
-// StaleReadable reports whether the image is the state after some prefix, so
-// that an export with stale=ok may be read.
+// StaleReadable reports whether the image holds a consistent, though perhaps old, state of the volume, so that an
+// export with stale=ok may be read.
 func (r *Replica) StaleReadable() bool {
 	return !r.blank() && r.role() != wire.RoleFailed && r.hard.Resync == nil && !r.redo.pending
 }
@@ -210,7 +216,7 @@ type redo struct {
 	to         record.Seq // the first commit number received in this epoch
 }
 
-// redone ends the redo once the image has caught up.
+// redone ends the replay after a restart, once the image has reached the first commit number of this epoch.
 func (r *Replica) redone() {
 	if d := &r.redo; d.to != 0 && r.applied >= d.to {
 		d.pending = false

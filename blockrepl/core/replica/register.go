@@ -13,17 +13,19 @@ func (r *Replica) register() *roster.Register {
 	return &roster.Register{Promised: r.hard.Promised, Accepted: r.hard.State.Roster}
 }
 
-// mayPromise reports whether promise would succeed. It changes nothing.
+// mayPromise reports whether this server could promise epoch e to a candidate. It changes nothing.
 func (r *Replica) mayPromise(e record.Epoch) bool { return r.register().Promise(e) }
 
-// promise promises e, which comes from nextEpoch or has passed mayPromise.
+// promise records this server's promise of epoch e, after which it rejects older epochs. e comes from nextEpoch or has
+// passed mayPromise.
 func (r *Replica) promise(e record.Epoch) {
 	if g := r.register(); g.Promise(e) {
 		r.hard.Promised = g.Promised
 	}
 }
 
-// accept adopts st if the register allows it. whole is true if no record of this journal would be cut.
+// accept adopts the state st and its roster, if roster.Register allows it. whole is true if no record of this journal
+// would be truncated.
 func (r *Replica) accept(st *wire.State, whole bool) error {
 	g := r.register()
 	if err := g.Accept(r.me(), &st.Roster, whole); err != nil {

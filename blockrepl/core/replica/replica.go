@@ -28,22 +28,22 @@ type Replica struct {
 	// Invariant: neither its promise nor its roster is newer than that of hard.
 	stable *saved.Hard
 
-	// first is the lowest number kept.
+	// first is the number of the oldest record in the journal.
 	// Invariant: 1 <= first <= last.Seq+1.
 	// Invariant: first <= hard.Checkpoint+1 on a master and on a trusted, joined slave.
 	first record.Seq
 	last  record.Pos // the journal's end, including records not yet durable
-	// durable is the last number fsynced here. It is 0 while a reset of the journal is in flight.
-	// Invariant: durable <= last.Seq, and sums holds its sum.
+	// durable is the number of the last record fsynced here. It is 0 while a reset of the journal is in flight.
+	// Invariant: durable <= last.Seq, and sums holds that record's checksum.
 	durable record.Seq
 	// commit is the highest number known to be committed. On a slave it may exceed last.Seq. It falls only when
 	// an epoch begins or is joined.
 	// Invariant: applyTo <= commit.
 	commit record.Seq
-	// applyTo is the last Effects.Apply.
+	// applyTo is the number of the last record that the shell was told to write to the image (Effects.Apply).
 	// Invariant: applyTo <= max(durable, first-1) on a master and on a trusted, joined slave.
 	applyTo record.Seq
-	// applied is the last number in the image.
+	// applied is the number of the last record that the image holds.
 	// Invariant: hard.Checkpoint <= applied <= applyTo.
 	applied record.Seq
 
@@ -55,10 +55,11 @@ type Replica struct {
 	// failure is why this server has failed, or "".
 	// Invariant: if it is set, master and candidate are nil.
 	failure string
-	// distrustReason is why this server is distrusted, or "".
+	// distrustReason says why this server's data cannot be trusted, such as lost records, or is "".
 	// Invariant: it is "" on a master.
 	distrustReason string
-	// imageMismatch: the distrust concerns only the image (saved.Start.ImageMismatch), and is not persisted.
+	// imageMismatch is set if this server is distrusted only because its image is not the expected one
+	// (saved.Start.ImageMismatch). That distrust is not persisted.
 	// Invariant: it implies distrustReason != "".
 	imageMismatch bool
 	// imageDiffers: this image is known to differ from a peer's. Either may be correct, so this only makes the
@@ -66,7 +67,7 @@ type Replica struct {
 	imageDiffers bool
 	// imageRepaired: this image is right, but its disk has damaged it lately, so the server leads only if no other does.
 	imageRepaired bool
-	// The shell's latest reports about snapshots.
+	// carried and spared are the shell's latest reports about which servers have the snapshots (snapshots.go).
 	carried   Carried
 	spared    Spare
 	hole      record.Seq // a record that can never be applied here; 0: none
@@ -81,7 +82,7 @@ type Replica struct {
 	// Invariant: at most one of master != nil, candidate != nil and slave.joined holds.
 	master    *master    // nil in other roles
 	candidate *candidate // nil in other roles
-	slave     slave      // used while both are nil
+	slave     slave      // used while master and candidate are nil
 	poll      poll       // a promotion under consideration, in any role
 	lease     lease      // granted to the master, as a slave
 
@@ -92,15 +93,16 @@ type Replica struct {
 	// configuration lacks.
 	// Invariant: no server appears twice.
 	nonMembers []nonMember
-	awaited    []record.ServerID // see Await
+	awaited    []record.ServerID // the servers that may already have the volume; see Await
 
-	// The journal.
+	// storeID is the ID of the newest Store (journal batch).
 	storeID uint64
 	// storing lists the Stores in flight.
 	// Invariant: their IDs are consecutive and end at storeID, and no seq exceeds last.Seq.
 	storing  []storing
 	syncedAt Time // when a Store last completed, or storing became non-empty
-	// hungSince is when the server's journal last answered, if Hung has reported it; otherwise 0.
+	// hungSince is when the journal that all volumes share last responded, if a Hung event has reported that it hangs.
+	// Otherwise it is 0.
 	hungSince Time
 	// batch holds the records numbered or received in this Step that are not yet in a Store.
 	// Invariant: it is empty between Steps.
@@ -109,7 +111,8 @@ type Replica struct {
 	// clientMaps lists the clients that may write.
 	clientMaps writers.ClientMaps
 
-	// The changes of this server's clients, and of its slaves' as the master.
+	// attachments groups the connections of this server's clients. The fields after it hold the changes of those
+	// clients, and on the master also those of the slaves' clients.
 	//
 	// Invariant: of the attachments with one identity, token and route, at most one has not ended.
 	attachments []*attachment
@@ -122,7 +125,7 @@ type Replica struct {
 	// Invariant: the numbers ascend, and lie in (applied, last.Seq].
 	// Invariant: underWay holds each of them under its key.
 	numbered []*Op
-	lastID   uint64 // newID
+	lastID   uint64 // the last value that newID returned
 	commands []*Op  // the operations of underWay that belong to commands, oldest first
 	confirms []confirm
 
@@ -141,15 +144,15 @@ type Replica struct {
 	memory        memory.List
 	splitBy       record.ServerID
 	splitPolledAt Time // when the other side of a split brain was last queried
-	// rejectedClients lists the clients rejected because they wrote on the other side, for status.
+	// rejectedClients lists, for status, the clients rejected because they wrote on the other side of a split brain.
 	// Invariant: there are at most keptOffMax.
 	rejectedClients []string
 	stopID          uint64          // the Stop command to be answered; 0: none
 	departure       departure       // a Stop that waits for this server's exclusion
 	vowCommand      uint64          // a Stop that waits for the vow to be durable
 	steppedAt       Time            // time of the last Step
-	successor       record.ServerID // chosen for stopID. Invariant: it is another server while stopID is set.
-	keptBytes       tail.Bytes      // of records in the journal
+	successor       record.ServerID // asked to take over for the Stop in stopID. Invariant: it is another server while stopID is set.
+	keptBytes       tail.Bytes      // the sizes of the records in the journal
 	plainBytes      tail.Bytes      // uncompressed bytes that records write to the image
 }
 
@@ -199,7 +202,7 @@ func New(cfg Config, was saved.Start, now Time) *Replica {
 		r.distrustReason, r.imageMismatch = was.ImageMismatch, was.ImageMismatch != ""
 	}
 	r.takeover.hasLed(now)
-	r.lease.until = now.Add(max(cfg.PeerTimeout, r.hard.Lease)) // the last run may have granted it
+	r.lease.until = now.Add(max(cfg.PeerTimeout, r.hard.Lease)) // the previous run may have granted a lease this long
 	r.promisedAt = now
 	r.setPeers(r.members())
 	r.redo = redo{pending: !r.blank(), journalEnd: was.Last.Seq}

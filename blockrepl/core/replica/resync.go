@@ -19,13 +19,13 @@ import (
 //  4. With the last extent Target (S1) is known: S0+1..S1 are applied, which
 //     leaves the image as the state at S1; the next image fsync clears Hard.Resync.
 
-// resync is the volatile state of a resync.
+// resync is the in-memory state of a resync. Hard.Resync is the part that survives a restart.
 type resync struct {
-	task uint64 // ID of the newest order
+	task uint64 // ID of the newest ResyncTask
 	// running: the shell is copying.
 	// Invariant: it implies that Hard.Resync is set, its Target is 0, and this slave is joined.
 	running bool
-	// ending: the image fsync that will clear Hard.Resync is ordered.
+	// ending is set once the image fsync that will clear Hard.Resync has been requested.
 	// Invariant: it implies that Hard.Resync is set, and 0 < Target <= applied.
 	ending bool
 	// saving: Hard.Resync is cleared, but not yet durably.
@@ -33,14 +33,14 @@ type resync struct {
 	saving bool
 }
 
-// resyncing is the state announced to peers. It holds until Hard.Resync is durably cleared, since a crash before
-// that would leave this server unpromotable.
+// resyncing reports whether this server tells its peers that it is being resynced. That lasts until Hard.Resync is
+// durably cleared, since a crash before that would leave this server unpromotable.
 func (r *Replica) resyncing() bool {
 	return r.hard.Resync != nil || r.resync.saving
 }
 
-// Mixed returns the number up to which the image is inconsistent because the master's changed during the
-// copy. It is the maximum while copying, and 0 without a resync.
+// Mixed returns the number of the record that must be applied before a resynced image is consistent, because the
+// master's image changed during the copy. It is the maximum number while copying, and 0 without a resync.
 func (r *Replica) Mixed() record.Seq {
 	switch m := r.hard.Resync; {
 	case m == nil:
@@ -62,7 +62,7 @@ func (r *Replica) beginResync(base record.Pos, t writers.ClientMap) {
 	r.resync = resync{task: r.resync.task}
 }
 
-// beginAfter resets the journal to start after base, treating the image and writer table t as being at base.
+// beginAfter resets the journal to start after record base, and treats the image and the client map t as being at base.
 // The caller issues the Store with the Reset.
 func (r *Replica) beginAfter(base record.Pos, t writers.ClientMap) {
 	r.flush()
@@ -82,14 +82,15 @@ func (r *Replica) beginAfter(base record.Pos, t writers.ClientMap) {
 	r.hard.Checkpoint = base.Seq
 	r.hard.Image = nil
 	r.redo = redo{}
-	// Earlier effects of this round refer to the dropped journal, whose numbers now name other records.
+	// Cancel the effects that are not carried out yet, because they refer to the dropped journal, whose numbers now
+	// name other records.
 	r.out.Apply = 0
 	r.out.SyncImage = 0
 	r.out.Trim = 0
 	r.forgetForwards()
 }
 
-// continueResync orders the shell to start or resume the copy.
+// continueResync tells the shell to start or resume copying the master's image.
 func (r *Replica) continueResync() {
 	m := r.hard.Resync
 	if m == nil || !r.slave.joined || r.resync.running {
@@ -117,8 +118,8 @@ func (r *Replica) stopResync() {
 	}
 }
 
-// resyncProgress records the copy's progress. Late reports of an older order are ignored: they could end the
-// copy here while the shell still writes extents over applied records.
+// resyncProgress records how far the shell has copied the image. Late reports of an older task are ignored, because
+// they could end the copy here while the shell still writes extents over applied records.
 func (r *Replica) resyncProgress(ev ResyncProgress) {
 	m := r.hard.Resync
 	if m == nil || !r.resync.running || ev.Task != r.resync.task || m.Target != 0 {

@@ -27,7 +27,7 @@ func (ev Silent) take(r *Replica) {
 		p.mutedAt = 0
 		return
 	}
-	since := max(1, r.now.Add(-ev.For)) // a resting volume has counted it as heard meanwhile
+	since := max(1, r.now.Add(-ev.For)) // a quiescent volume has counted the peer as heard meanwhile, so go back
 	p.mutedAt = r.now
 	p.lastHeard = min(p.lastHeard, since)
 	if a := &r.takeover; r.role() != wire.RoleMaster && p.id == r.hard.State.Master() {
@@ -37,8 +37,8 @@ func (ev Silent) take(r *Replica) {
 	r.wake(r.now)
 }
 
-// mute reports whether p counts as gone before peer_timeout. That needs a majority's consent: under
-// on_degraded = continue, a false alarm would begin a split brain.
+// mute reports whether p counts as gone before peer_timeout has passed, because its link has reported silence. That
+// applies only under on_degraded = majority: under on_degraded = continue, a false alarm would begin a split brain.
 func (r *Replica) mute(p *peer) bool {
 	return p != nil && p.mutedAt != 0 && r.hard.State.OnDegraded == roster.Majority && r.state().OnDegraded == roster.Majority
 }
@@ -48,7 +48,7 @@ func (r *Replica) unheard(p *peer) bool {
 	return r.mute(p) || r.now.Sub(p.lastHeard) > r.cfg.PeerTimeout
 }
 
-// unheardFor returns the silence to name in a message about p.
+// unheardFor returns how long p has been silent, rounded and at most peer_timeout, for a message to the operator.
 func (r *Replica) unheardFor(p *peer) time.Duration {
 	return min(r.now.Sub(p.lastHeard).Round(100*time.Millisecond), r.cfg.PeerTimeout)
 }

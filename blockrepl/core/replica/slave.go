@@ -12,24 +12,24 @@ import (
 // slave is the state of the slave role.
 type slave struct {
 	master record.ServerID
-	// joined: our journal equals the master's up to last.
+	// joined is set once this slave has accepted the master's Join: our journal equals the master's up to our last record.
 	// Invariant: it implies a link to master, whose epoch is hard.Following, hard.State.Epoch and hard.Promised.
 	joined bool
-	// epochStart is the number of the epoch record: commit numbers count from there.
-	// Invariant: epochStart <= line.
+	// epochStart is the number of the record that began the master's epoch. Lower commit numbers are ignored.
+	// Invariant: epochStart <= forwardCutoff.
 	epochStart    record.Seq
-	forwardCutoff record.Seq // forwards of earlier links are numbered at or below this, or never
-	cutoffSettled bool       // settleForwards has settled those forwards
-	// window holds the records that came early.
+	forwardCutoff record.Seq // changes forwarded over earlier links get a number at or below this, or never get one
+	cutoffSettled bool       // settleForwards has retried the changes of earlier links that got no number
+	// window holds the records that arrived ahead of a gap in the stream.
 	// Invariant: while joined, they are all above last.Seq+1.
 	window tail.Window
-	// acked is the last number acknowledged.
+	// acked is the number of the last record that this slave has acknowledged.
 	// Invariant: while joined, acked <= max(durable, hard.Match).
 	acked          record.Seq
 	requested      record.Seq      // the last number requested after a gap
 	requestAgainAt Time            // when to repeat that request
-	beat           *wire.Heartbeat // the newest, for status
-	confirmedAt    Time            // when the master last answered a read round
+	beat           *wire.Heartbeat // the master's newest heartbeat, for status
+	confirmedAt    Time            // when the master last answered a ReadIndex request
 	forwards       uint64          // Forwards sent on this link
 	link           uint64          // incremented for each new master or link to it
 	// outbox holds the changes forwarded in this Step.

@@ -12,13 +12,15 @@ import (
 // that cost a server its snapshots: its removal by a planned move, and a resync. Goes to:
 // move.go and join_resync.go.
 
-// Carried reports that, under this roster, the new member of the move has the volume's snapshots.
+// Carried reports that the new member of a move has received the volume's snapshots. Epoch and Number identify the
+// roster that describes the move.
 type Carried struct {
 	Epoch  record.Epoch
 	Number uint64
 }
 
-// Spare names the servers that may have the last content of a snapshot: none, or all but some.
+// Spare names the servers that must not be resynced yet, because they may hold the last copy of a snapshot's content.
+// If All is set, these are all servers but those in Except; otherwise there are none.
 type Spare struct {
 	All    bool
 	Except []record.ServerID
@@ -27,8 +29,9 @@ type Spare struct {
 func (ev Carried) take(r *Replica) { r.carried = ev }
 func (ev Spare) take(r *Replica)   { r.spared = ev }
 
-// Reapply says that this server has taken a snapshot at number Through, which is therefore committed. After a restart
-// the image needs the records through it again. A server that follows no master would never apply them.
+// Reapply says that this server has taken a snapshot at record Through, so that record is committed. After a restart
+// the records through it must be applied to the image again. Without this event, a server that follows no master would
+// never apply them.
 type Reapply struct{ Through record.Seq }
 
 func (ev Reapply) take(r *Replica) {
@@ -39,14 +42,16 @@ func (ev Reapply) take(r *Replica) {
 	}
 }
 
-// awaitsSnapshots reports whether the old member of a planned move must stay, although the new one is in sync.
+// awaitsSnapshots reports whether the old member of a planned move must stay, because the new member is in sync but
+// does not have the volume's snapshots yet.
 func (r *Replica) awaitsSnapshots() bool {
 	st := &r.hard.State
 	return r.cfg.KeepsSnapshots && st.Move.Planned() && st.HasInSync(st.Move.To) && r.carried != Carried{st.Epoch, st.Number}
 }
 
-// joinBelowFirst joins a peer whose journal ends before ours begins. A master that became a member after the peer
-// left never had these records, but the others have kept them, so it passes theirs on.
+// joinBelowFirst joins a peer whose journal ends before ours begins. A master that became a member after the peer left
+// never had the missing records. The other members may have kept them, so the master passes their records on, and
+// resyncs the peer only if that fails.
 func (r *Replica) joinBelowFirst(p *peer, at record.Seq) {
 	g := p.statusMessage
 	if !r.mayBorrow(p, at) {
@@ -72,8 +77,8 @@ func (r *Replica) joinBelowFirst(p *peer, at record.Seq) {
 	}})
 }
 
-// mayBorrow reports whether another server may have kept the records after at for p. None has if the records here
-// already exceed the budget.
+// mayBorrow reports whether another server may have kept the records after number at, which p lacks. No server has kept
+// them if the records in our journal already exceed the volume's Keep limit.
 func (r *Replica) mayBorrow(p *peer, at record.Seq) bool {
 	g := p.statusMessage
 	lends := func(o *peer) bool {
@@ -83,11 +88,12 @@ func (r *Replica) mayBorrow(p *peer, at record.Seq) bool {
 		r.keptBytes.Below(r.hard.State.Keep) == 0 && slices.ContainsFunc(r.peers, lends)
 }
 
-// resyncUnlessSpared resyncs a peer that may have intact snapshots, once no snapshot depends on it.
+// resyncUnlessSpared resyncs a peer, but waits while the peer may hold the last copy of a snapshot, because a resync
+// costs the peer its snapshots.
 func (r *Replica) resyncUnlessSpared(p *peer, why health.Reason) {
 	if r.spared.All && !slices.Contains(r.spared.Except, p.id) && !r.waited(p.id) && r.master.serving && !p.statusMessage.Resyncing {
 		r.setState(p, health.Probe, health.Fact(health.WhySpared))
-		r.sendRoster(p) // the roster may need its vote, and a Join that it refuses does not deliver the roster
+		r.sendRoster(p) // the roster may need the peer's vote, and a refused Join does not deliver it
 		return
 	}
 	r.joinResync(p, why)

@@ -43,12 +43,13 @@ func (r *Replica) spare(p *peer) (bytes int64, known bool) {
 	return bytes, known
 }
 
-// journalSpare returns how many more bytes of records this server can store. It stores them while its image waits for
-// space, since one of them may remove the snapshot that takes that space.
+// journalSpare returns how many more bytes of records this server can store. It ignores the image's space: the server
+// keeps storing records while its image waits for space, because one of them may remove the snapshot that takes that
+// space.
 func (r *Replica) journalSpare() int64 { return r.freeBytes - r.unstored(r.durable) }
 
-// unstored estimates the bytes of the records above durable. It is exact when there are none, so that a master at rest
-// calls a server full only if that server does.
+// unstored estimates the bytes of the records above number durable, which a server has yet to store. It is exact when
+// there are none, so that an idle master considers a server full only if that server says so itself.
 func (r *Replica) unstored(durable record.Seq) int64 {
 	if durable >= r.last.Seq {
 		return 0
@@ -97,8 +98,9 @@ func takesSpace(rec *record.Record) bool {
 	return rec.Kind == record.KindWrite || rec.Kind == record.KindZero
 }
 
-// spaceFor returns the spare space required for a change of n bytes. That is the reserve, at which a server
-// calls its disk full, unless the change is so large that the journal could refuse it. The image has a reserve of its own.
+// spaceFor returns the spare space that a server needs for a change of n bytes. That is SpaceReserve, below which a
+// server reports its disk as full. A change so large that the journal could refuse it needs more. The image has a
+// reserve of its own.
 func spaceFor(n int64) int64 { return max(SpaceReserve, SpaceReserve/2+n) }
 
 // full reports whether p (nil: this server) lacks the space for a change of n bytes.
@@ -132,10 +134,10 @@ func (r *Replica) imageSpaces() iter.Seq2[record.ServerID, wire.ImageSpace] {
 	}
 }
 
-// tightImage returns the first in-sync server whose image may lack space for the numbered records, or zero,
-// and the number at which its space was measured. Later records count uncompressed and as new allocations
-// until the next measurement. If the measurement is current, one change of any size may proceed, and
-// SpaceReserve plus the server's own margin must absorb it.
+// tightImage returns the first in-sync server whose image may lack space for the numbered records, or zero, and the
+// record number at which that server measured its space. Later records count uncompressed and as new allocations until
+// the next measurement. If the measurement is current, one change of any size may proceed, and SpaceReserve plus the
+// server's own margin must absorb it.
 func (r *Replica) tightImage() (record.ServerID, record.Seq) {
 	for id, at := range r.imageSpaces() {
 		if n := r.bytesInFlight(at.At); n > 0 && at.Bytes >= SpaceReserve && at.Bytes-n < SpaceReserve {
@@ -214,9 +216,9 @@ func (r *Replica) makeSpace() {
 	}
 }
 
-// shed drops records kept for out-of-sync servers when an in-sync server runs low on space: first for absent
-// servers, then for those catching up. They will need a resync. Records for the other side of a split brain
-// stay, since the operator may choose ours.
+// shed frees journal space when an in-sync server runs low, by dropping the records kept for out-of-sync servers: first
+// for absent servers, then for those catching up. Those servers will need a resync. Records for the other side of a
+// split brain stay, since the operator may choose our side.
 func (r *Replica) shed() {
 	least := int64(spaceLow)
 	full := record.ServerID{}
@@ -242,7 +244,7 @@ func (r *Replica) shed() {
 			continue
 		}
 		n := r.keptBytes.Above(need) - r.keptBytes.Above(kept)
-		if n <= max(0, least/4) { // hardly worth a resync
+		if n <= max(0, least/4) { // too little would be freed to be worth a resync
 			continue
 		}
 		p.recordsShed = true
@@ -255,9 +257,9 @@ func (r *Replica) shed() {
 	}
 }
 
-// excludeFull handles an in-sync server that has stayed full for peer_timeout despite shed. If another server
-// has space, a full slave is excluded and a full master hands over. Otherwise changes keep waiting. A server that
-// has just handed over has waited already.
+// excludeFull handles an in-sync server that has stayed full for peer_timeout, although old records were dropped. If
+// another server has space, a full slave is excluded and a full master hands over. Otherwise changes keep waiting. A
+// former master that has just handed over for lack of space is excluded at once, because it has waited already.
 func (r *Replica) excludeFull() {
 	any, waiting := false, r.largestPending()
 	for p := range r.linkedInSync() {
@@ -287,7 +289,7 @@ func (r *Replica) excludeFull() {
 		}
 		m := r.master
 		m.offeredAt = r.now
-		r.saveHard(func() { // proves that we can still store a promise; if not, excludeHung steps down
+		r.saveHard(func() { // test that we can still store a promise; if not, excludeHung steps down
 			if r.master == m && r.yields() {
 				r.yield()
 			}
@@ -298,7 +300,8 @@ func (r *Replica) excludeFull() {
 // roomy reports whether p has the space to take over from a full master.
 func (r *Replica) roomy(p *peer) bool { return !r.short(p, spaceAgain) && !p.resyncing }
 
-// yields reports whether this master looks for a successor because its disk is full. A stop has its own search.
+// yields reports whether this master is looking for a successor because its disk is full. It returns false during a
+// Stop, which searches for a successor itself.
 func (r *Replica) yields() bool {
 	return r.stopID == 0 && r.master.fullSince != 0 && r.master.offeredAt > r.master.fullSince
 }
@@ -344,8 +347,8 @@ func (r *Replica) announceDisk(d wire.Disk) {
 	}
 }
 
-// diskNews reports whether a change is worth announcing: free space moved by more than a sixteenth, or the
-// verdict, requirement or path changed.
+// diskNews reports whether a change of the disk's usage is worth sending to the peers: the free space moved by more
+// than a sixteenth, the disk became or stopped being full, or its required space or path changed.
 func diskNews(old, now *wire.Disk) bool {
 	change := max(old.Free-now.Free, now.Free-old.Free)
 	return old.Short() != now.Short() || old.Need != now.Need || old.Path != now.Path || change > now.Free/16

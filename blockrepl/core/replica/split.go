@@ -50,7 +50,7 @@ func (r *Replica) split(p *peer, g *wire.StatusMessage) bool {
 	return true
 }
 
-// noteSplit updates splitBy after a peer changed sides.
+// noteSplit updates splitBy, the peer that stands for the other side of a split brain, after a peer has changed sides.
 func (r *Replica) noteSplit() {
 	r.splitBy = r.splitPeer()
 	if r.splitBy.IsZero() {
@@ -96,7 +96,8 @@ func (r *Replica) pollOtherSide() {
 		if !p.split {
 			continue
 		}
-		// Our last greeting may predate our side's first durable record, and a side that has removed us ignores a Query.
+		// Resend our status message if the peer does not see the split brain, or has removed us. Our last message may
+		// predate our side's first durable record, and a side that has removed us ignores a Query.
 		if g := p.statusMessage; g != nil && (!g.SplitBrain || !contains(g.State.MemberIDs(), r.cfg.Self)) {
 			r.send(p, r.statusMessage())
 		}
@@ -127,8 +128,8 @@ func (r *Replica) recheckSplit() {
 	}
 }
 
-// resolve keeps this server's side of a split brain if that is safe. It surveys the peers first, because they
-// may have excluded this server since their last greeting.
+// resolve keeps this server's side of a split brain if that is safe. It polls the peers first, because they may have
+// excluded this server since their last status message.
 func (r *Replica) resolve(ev Resolve) {
 	switch why := r.resolveRefusal(); {
 	case len(why) > 0:
@@ -156,13 +157,14 @@ func (r *Replica) resolveRefusal() []health.Reason {
 		// This server may lack writes that its own side acknowledged.
 		return []health.Reason{{Why: health.WhyPartOfSide, Servers: roster.IDs(st.InSync)}}
 	case r.role() == wire.RoleSlave && r.slave.joined:
-		// So a slave is refused too: its master can exclude it without its knowledge.
+		// Refuse on any slave, because its master can exclude it without its knowledge.
 		return []health.Reason{health.Because(health.WhyPartOfSide, r.slave.master)}
 	}
 	return nil
 }
 
-// judgeSide ends the survey of a Resolve.
+// judgeSide decides a Resolve command once the peers were polled. It keeps this side of the split brain if a majority
+// has answered, and no peer on this side has excluded this server.
 func (r *Replica) judgeSide() {
 	id := r.poll.resolveID
 	dryRun := r.poll.resolveDry
@@ -185,7 +187,7 @@ func (r *Replica) judgeSide() {
 		}
 		answered = append(answered, p.server())
 	}
-	// Peers on another side count too, since they cannot be advancing our side without us.
+	// Peers on another side count toward the majority too, because they cannot be advancing our side without us.
 	if have, need := st.Majority(answered); have < need {
 		r.refuse(id, health.VotesOf(&st.Roster, have, need), health.Because(health.WhySideContinued))
 		return
@@ -193,8 +195,9 @@ func (r *Replica) judgeSide() {
 	r.keepSide(id, dryRun)
 }
 
-// keepSide leads alone and overrules every known roster. A later epoch, such as a concurrent Resolve of
-// another side, is a new split brain. The losers' diverged records are quarantined when they join.
+// keepSide resolves a split brain in favor of this server: it leads alone and overrules every known roster. A later
+// epoch, such as a concurrent Resolve of another side, is a new split brain. The other side's diverged records are
+// quarantined when its servers join.
 func (r *Replica) keepSide(command uint64, dryRun bool) {
 	if dryRun {
 		r.result(Result{ID: command})

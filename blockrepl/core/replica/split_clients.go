@@ -10,14 +10,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a split brain, and both sides' writer tables. Does: rejects a client that wrote on the other
-// side, because its file system would miss those writes here. Goes to: the client's connections, which close
-// without a reply, so that it returns to its side or waits for the operator.
+// Comes from: a split brain, and both sides' client maps. Does: rejects a client that wrote on the other side, because
+// its file system would miss those writes here. Goes to: the client's connections, which close without a reply, so that
+// it returns to its side or waits for the operator.
 
-// keptOffMax bounds the clients that status names.
+// keptOffMax bounds how many clients the status names as rejected during a split brain.
 const keptOffMax = 8
 
-// sendClientMap sends our writer table to the other side whenever it has changed.
+// sendClientMap sends our client map (the list of clients that may write) to the other side of a split brain whenever
+// it has changed.
 func (r *Replica) sendClientMap() {
 	if r.splitBy.IsZero() {
 		return
@@ -61,7 +62,8 @@ func (r *Replica) WroteThere(identity string) record.ServerID {
 	return record.ServerID{}
 }
 
-// KeepOff is WroteThere for a client that connects. It notes the client for status.
+// KeepOff is like WroteThere, for a client that is connecting. If the client wrote on the other side of a split brain,
+// KeepOff also lists it as rejected in the status.
 func (r *Replica) KeepOff(identity string) record.ServerID {
 	id := r.WroteThere(identity)
 	if !id.IsZero() && !slices.Contains(r.rejectedClients, identity) && len(r.rejectedClients) < keptOffMax {
@@ -70,7 +72,7 @@ func (r *Replica) KeepOff(identity string) record.ServerID {
 	return id
 }
 
-// dropSplitClients closes the connections of clients that have written on the other side.
+// dropSplitClients closes the connections of clients that have written on the other side of a split brain.
 func (r *Replica) dropSplitClients() {
 	for _, a := range r.attachments {
 		if a.otherSide.IsZero() && r.markOtherSide(a) {
@@ -79,7 +81,8 @@ func (r *Replica) dropSplitClients() {
 	}
 }
 
-// markOtherSide records and reports whether an attachment's client wrote on the other side.
+// markOtherSide reports whether an attachment's client wrote on the other side of a split brain, and notes that in the
+// attachment.
 func (r *Replica) markOtherSide(a *attachment) bool {
 	if !a.internal {
 		a.otherSide = r.KeepOff(a.identity)

@@ -7,13 +7,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: write.go and command.go, on the master. Does: keeps all but the follower from changing a standby, and
-// the follower from changing it outside a stretch (rules Y1 and Y2). Goes to: their refusals.
+// Comes from: write.go and command.go, on the master. Does: allows only the follower, which replays the source's
+// archive, to change a standby, and only within a dirty interval (rules Y1 and Y2). Goes to: the refusals in those
+// files.
 
-// StoredStandby returns the state in the table at the journal's end, or nil.
+// StoredStandby returns the volume's standby state, as the client map has it at the journal's end, or nil.
 func (r *Replica) StoredStandby() *writers.Standby { return r.clientMaps.Numbered.Standby }
 
-// Fills returns those in the table at the journal's end, or nil.
+// Fills returns the volume's newest fills (runs of records that a rollback, restore or the like wrote), as the client
+// map has them at the journal's end, or nil.
 func (r *Replica) Fills() *writers.Fills { return r.clientMaps.Numbered.Fills }
 
 // standby is like StoredStandby, but falls back on the state that the volume was created with.
@@ -24,7 +26,8 @@ func (r *Replica) standby() *writers.Standby {
 	return writers.Born(r.hard.State.Settings.Get(roster.KeyStandby))
 }
 
-// mayAttach reports whether the volume's phase admits the sender of an attach record.
+// mayAttach reports whether the volume's standby phase allows the sender of an attach record to attach. A standby
+// admits only its follower on this server, and a rollback.
 func (r *Replica) mayAttach(m *writers.MarkPayload, origin record.ServerID) bool {
 	s := r.standby()
 	if m.Identity == writers.FollowerIdentity {
@@ -33,13 +36,14 @@ func (r *Replica) mayAttach(m *writers.MarkPayload, origin record.ServerID) bool
 	return !s.IsStandby() || m.Identity == writers.RollbackIdentity && m.Takeover
 }
 
-// isConsistentStandby reports whether the volume is a standby that holds a whole state, which no write may change.
+// isConsistentStandby reports whether the volume is a standby that holds a consistent state of its source. No write may
+// change it until a dirty interval begins.
 func (r *Replica) isConsistentStandby() bool {
 	s := r.clientMaps.Numbered.Standby
 	return s != nil && s.Phase == writers.Following && s.DirtyInterval == nil
 }
 
-// refusedByStandby returns why the volume's phase forbids a command's mark, or the zero Reason.
+// refusedByStandby returns why the volume's standby phase forbids a command's control record m, or the zero Reason.
 func (r *Replica) refusedByStandby(m *writers.MarkPayload, origin record.ServerID) health.Reason {
 	s := r.standby()
 	b := m.Snapshot
@@ -60,12 +64,13 @@ func (r *Replica) refusedByStandby(m *writers.MarkPayload, origin record.ServerI
 	return health.Reason{}
 }
 
-// takesMixed reports whether a command's record would take a snapshot of a state that the standby's source never had.
-// The follower knows better, and sends its snapshots with a Standby.
+// takesMixed reports whether a command's record would take a snapshot of a standby in a state that its source never
+// had. The follower's own snapshots, which carry a Standby, are exempt, because the follower knows when the state is
+// consistent.
 func (r *Replica) takesMixed(rec *record.Record) bool {
 	if !r.standby().Moves() || rec.Kind != record.KindMark {
 		return false
 	}
-	m, _ := writers.ReadMark(rec) // isCommand has read it
+	m, _ := writers.ReadMark(rec) // cannot fail: this server made the record, or isCommand has parsed it
 	return m.Standby == nil && !m.Snapshot.Remove && !m.Snapshot.Done
 }

@@ -20,20 +20,20 @@ type Status struct {
 	Self    record.ServerID
 	Role    wire.Role
 	State   health.Condition
-	Reasons []health.Reason // why; none when it is healthy
+	Reasons []health.Reason // the reasons for State; none when the volume is healthy
 	Next    []health.Advice // advice for the operator, if any
 	Blank   bool
-	Config  wire.State // in force on a master, otherwise as accepted
+	Config  wire.State // the state in force on a master; elsewhere the newest accepted state
 	Epoch   record.Epoch
 	Size    int64
 	Holder  string
-	Serving bool // a master that numbers and reads
+	Serving bool // this server is a master that accepts writes and reads
 	// Changing: a master has proposed a roster that is not in force yet.
 	Changing bool
 
 	First, Last, Durable, Committed, Applied, Checkpoint record.Seq
 
-	// Votes is how many voters answer, Needed how many must.
+	// Votes is how many of the volume's voters answer. Needed is how many a majority requires.
 	Votes, Needed int
 
 	Disk wire.Disk // of this server
@@ -42,7 +42,7 @@ type Status struct {
 	Slow  pace.Slow
 	Waits pace.Waits
 
-	Suspect bool // a verify has cast doubt on the local image
+	Suspect bool // a scrub has found that the local image differs from a peer's
 
 	Hangs bool // no fsync of the journal has ended for longer than peer_timeout
 
@@ -77,7 +77,8 @@ func (r *Replica) Commit() record.Seq { return r.commit }
 // Epoch returns the epoch that this server leads or follows.
 func (r *Replica) Epoch() record.Epoch { return r.hard.Following }
 
-// Standing returns Status.Config's roster and Status.Serving. The pointer is valid until the next Step.
+// Standing returns the volume's current roster, and whether this server is a serving master, more cheaply than Status.
+// The pointer is valid until the next Step.
 func (r *Replica) Standing() (now *roster.Roster, serving bool) {
 	return &r.state().Roster, r.role() == wire.RoleMaster && r.master.serving
 }
@@ -102,8 +103,8 @@ func (r *Replica) Holder() string {
 	return ""
 }
 
-// StayingHolder is like Holder, but returns "" if no client is attached at the end of the journal. This server may
-// hear of the commit of a detach only from the next master.
+// StayingHolder is like Holder, but returns "" if no client is attached at the end of the journal. It counts a detach
+// record that is not applied yet, because this server may hear of that record's commit only from the next master.
 func (r *Replica) StayingHolder() string {
 	if r.clientMaps.Numbered.Holder() == nil {
 		return ""
@@ -111,7 +112,7 @@ func (r *Replica) StayingHolder() string {
 	return r.Holder()
 }
 
-// Token returns an identity's highest applied token, or 0.
+// Token returns the highest token with which the client identity has attached, as applied here, or 0.
 func (r *Replica) Token(identity string) uint64 {
 	return r.clientMaps.Applied.Token(writers.Identity(identity))
 }
@@ -136,8 +137,8 @@ func (r *Replica) Attached() (list []writers.Entry) {
 	return list
 }
 
-// Attachments returns the clients that may write as of the journal's end, and the generation of the last
-// attachment, even if that has ended.
+// Attachments returns the clients that may write as of the journal's end, and the number of the newest attach record,
+// even if its client has detached since.
 func (r *Replica) Attachments() (list []writers.Entry, newest record.Seq) {
 	for _, e := range r.clientMaps.Numbered.Entries {
 		newest = max(newest, e.Gen)
@@ -189,7 +190,7 @@ func (r *Replica) Status(now Time) Status {
 			} else if p.probation.Unsteady(r.cfg.PeerTimeout) {
 				w.Probation = p.probation.Lasts(r.cfg.PeerTimeout)
 			}
-			if p.role != roster.Witness { // which gets no records
+			if p.role != roster.Witness { // a witness gets no records, so it cannot lag
 				w.LagRecords = uint64(r.last.Seq - w.Durable)
 			}
 			if w.LagRecords > 0 {

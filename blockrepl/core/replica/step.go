@@ -27,9 +27,9 @@ func (r *Replica) Step(now Time, ev Event, out *Effects) {
 	if r.role() != wire.RoleFailed {
 		if r.distrustReason != r.hard.DistrustReason && !r.imageMismatch {
 			r.hard.DistrustReason = r.distrustReason
-			r.saveHard(r.sendStatusToAll) // announces the new incarnation
+			r.saveHard(r.sendStatusToAll) // once the distrust is durable, announce the new incarnation
 		}
-		ev.take(r) // its handler: submit for Submit, stored for Stored, received for Received
+		ev.take(r) // calls the event's handler: submit for Submit, stored for Stored, and so on
 		r.advance()
 		r.sendForwards()
 	} else {
@@ -129,7 +129,8 @@ func (r *Replica) advance() {
 	r.advanceConfirms()
 }
 
-// advanceMaster runs after every event on a master.
+// advanceMaster runs after every event on a master: it commits, numbers and streams records, and serves the reads and
+// roster changes that can now proceed.
 func (r *Replica) advanceMaster() {
 	r.commitMore()
 	r.readmit()
@@ -212,7 +213,7 @@ func (r *Replica) stepFailed(ev Event) {
 		}
 	case Promote:
 		failed(ev.ID)
-	case Forget: // the status advises it for this very server, wherever the operator types it
+	case Forget: // redirect to the master: the status advises excluding this very server
 		if m := r.hard.State.Master(); !m.IsZero() && m != r.cfg.Self {
 			r.result(Result{ID: ev.ID, Err: &ElsewhereError{m}})
 		} else {

@@ -16,11 +16,11 @@ import (
 // Comes from: sealed records, and changes of saved.Hard. Does: streams records to the slaves, issues journal
 // batches, and runs their callbacks once they are durable. Goes to: Stream and Store, then Stored.
 
-// storing is a Store in flight, with the state that it will make durable.
+// storing is a Store (journal batch) in flight, with the state that it will make durable.
 type storing struct {
 	id   uint64
-	seq  record.Seq  // numbers through this are durable; 0: no records
-	hard *saved.Hard // nil if the Store has none
+	seq  record.Seq  // the last record that the Store makes durable; 0: no records
+	hard *saved.Hard // nil if the Store does not save the hard state
 	act  func()
 }
 
@@ -30,7 +30,7 @@ func (r *Replica) push(rec *record.Record) {
 		panic(fmt.Sprintf("blockrepl: bug: record %d after %v", rec.Seq, r.last))
 	}
 	r.last = rec.Pos()
-	r.sums.Push(rec.Sum, r.durable) // greetings need the durable record's sum, however slow the disk is
+	r.sums.Push(rec.Sum, r.durable) // keep the durable record's checksum for status messages, however slow the disk is
 	r.keptBytes.Add(rec.Seq, int64(len(rec.Raw)))
 	r.plainBytes.Add(rec.Seq, rec.PlainBytes())
 	r.batch = append(r.batch, rec)
@@ -43,7 +43,8 @@ func (r *Replica) push(rec *record.Record) {
 	r.find(rec)
 }
 
-// find records the number of rec if it is one of our own changes.
+// find checks whether the appended record rec is one of this server's own changes in flight. If so, it notes the
+// record's number in the operation.
 func (r *Replica) find(rec *record.Record) {
 	if op := r.underWay[keyOf(rec)]; op != nil && rec.Origin == r.cfg.Self && op.seq == 0 {
 		op.seq = rec.Seq
@@ -51,7 +52,8 @@ func (r *Replica) find(rec *record.Record) {
 	}
 }
 
-// unfind clears the numbers above last, whose records were cut.
+// unfind clears the record numbers of this server's operations above last, because their records were truncated from
+// the journal.
 func (r *Replica) unfind(last record.Seq) {
 	n := len(r.numbered)
 	for ; n > 0 && r.numbered[n-1].seq > last; n-- {
@@ -121,7 +123,7 @@ func (r *Replica) storeSeq(s saved.Store, seq record.Seq, act func()) {
 	r.storing = append(r.storing, storing{s.ID, seq, s.Hard, act})
 }
 
-// saveHard stores all of r.hard; act runs when it is durable.
+// saveHard writes r.hard, the state that must survive a restart, to the journal. act runs when it is durable.
 func (r *Replica) saveHard(act func()) {
 	r.store(saved.Store{Hard: r.hard.Clone()}, act)
 }
@@ -172,7 +174,7 @@ type lookup struct {
 	act func(record.Pos, bool)
 }
 
-// looked answers the lookups of a number.
+// looked passes the shell's answer to every callback that waits for the checksum of record ev.Seq.
 func (r *Replica) looked(ev Looked) {
 	var acts []func(record.Pos, bool)
 	r.lookups = slices.DeleteFunc(r.lookups, func(l lookup) bool {
@@ -181,19 +183,19 @@ func (r *Replica) looked(ev Looked) {
 		}
 		return l.seq == ev.Seq
 	})
-	for _, act := range acts { // may look up more
+	for _, act := range acts { // a callback may start further lookups
 		act(ev.Pos, ev.OK)
 	}
 }
 
-// sumAt passes a record's header sum to act, at once or after a journal lookup. With mend, damaged records
+// sumAt passes the header checksum of record seq to act, at once or after a journal lookup. With mend, damaged records
 // are fetched from peers if possible.
 func (r *Replica) sumAt(seq record.Seq, mend bool, act func(record.Pos, bool)) {
 	if sum, ok := r.sums.At(seq); ok {
 		act(record.Pos{Seq: seq, Sum: sum}, true)
 		return
 	}
-	if seq+1 < r.first || seq > r.last.Seq { // the first kept record carries its predecessor's sum
+	if seq+1 < r.first || seq > r.last.Seq { // first-1 is still known: the first kept record carries its checksum
 		act(record.Pos{}, false)
 		return
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// With on_degraded = majority, an in-sync server takes over automatically when no master leads. It surveys
-// its peers before it requests promises, so a healthy master is not fenced, and servers take turns, so they
-// do not all stand at once. A promotion that needs a flag is left to the operator.
+// With on_degraded = majority, an in-sync server takes over automatically when no master leads. It polls its peers
+// before it requests promises, so a healthy master is not fenced. Each server waits according to its takeover rank, so
+// they do not all become candidates at once. A promotion that needs a flag is left to the operator.
 //
 // Comes from: the clock, Silent and PeerExited. Does: decides when to promote this server. Goes to: promote.go.
 
@@ -22,14 +22,14 @@ type takeover struct {
 	// it, since no heartbeat could be received then.
 	ledAt    Time
 	lastBeat Time // when the last heartbeat arrived; 0: never
-	askedAt  Time // start of the last automatic survey; 0: none since led
+	askedAt  Time // start of the last automatic poll; 0: none since a master last led
 	retryAt  Time // earliest time of the next attempt
 	// exitedAt is when the master's process was seen to exit, or the master to step down; 0: neither.
 	exitedAt Time
 	// hungMaster is the master that stepped down because its disk hangs. A candidate does not wait for its promise.
 	hungMaster record.ServerID
 	tries      int
-	why        []health.Reason // why the last attempt was refused; nil: none was since led, or since a peer returned
+	why        []health.Reason // why the last attempt was refused; nil: no refusal since a master led or a peer returned
 }
 
 const (
@@ -37,17 +37,17 @@ const (
 	// lead again. Each further server waits another quarter. A server that has merely lost its own link to
 	// the master learns that from its peers (onQuery in promote.go).
 	takeOverParts = 4
-	// vouchParts: a slave vouches for its master for PeerTimeout/vouchParts after a heartbeat. That is two
-	// intervals, so one heartbeat may be lost.
+	// vouchParts: a slave tells polling peers that its master is alive for PeerTimeout/vouchParts after a heartbeat.
+	// That is two heartbeat intervals, so one heartbeat may be lost.
 	vouchParts = 2
 	// exitedParts: after the master's process exits, the first server takes over at once and each further one
 	// PeerTimeout/exitedParts later.
 	exitedParts = 8
-	// triesMost bounds the backoff between attempts: 2, 4, then 8 times PeerTimeout.
+	// triesMost bounds the backoff between takeover attempts: 2, 4, then 8 times PeerTimeout.
 	triesMost = 3
 )
 
-// hasLed records that a master leads, which resets all attempts.
+// hasLed records that a master leads, which resets the takeover timer and the count of attempts.
 func (a *takeover) hasLed(now Time) { *a = takeover{ledAt: now, lastBeat: a.lastBeat} }
 
 // onPeerExited starts a takeover without waiting for peer_timeout when the master's process has exited. A false
@@ -61,7 +61,7 @@ func (r *Replica) onPeerExited(id record.ServerID) {
 	r.takeOver()
 }
 
-// detectStepDown starts a takeover early when the master's greeting shows that it has stepped down without a
+// detectStepDown starts a takeover early when the master's status message shows that it has stepped down without a
 // successor.
 func (r *Replica) detectStepDown(p *peer, g *wire.StatusMessage) {
 	follows := r.slave.joined && r.slave.master == p.id && r.newest().OnDegraded == roster.Majority
@@ -72,7 +72,8 @@ func (r *Replica) detectStepDown(p *peer, g *wire.StatusMessage) {
 	}
 }
 
-// takeOver starts an automatic promotion once this server's turn has come.
+// takeOver starts an automatic promotion once no master has led for long enough. The wait grows with this server's
+// takeover rank.
 func (r *Replica) takeOver() {
 	a := &r.takeover
 	if r.now < a.retryAt {
@@ -91,7 +92,7 @@ func (r *Replica) takeOver() {
 	old := r.peer(r.hard.State.Master())
 	switch used := r.hard.Promised == r.hard.State.Epoch; {
 	case !used && r.hard.Promised.Server != r.cfg.Self && r.now < r.promisedAt.Add(2*r.cfg.PeerTimeout+delay):
-		return // the candidate that holds our promise may be about to lead
+		return // we have promised another candidate's epoch, and it may be about to lead
 	case used && a.exitedAt != 0:
 		due = min(due, a.exitedAt.Add(time.Duration(max(r.takeoverRank(), 1)-1)*r.cfg.PeerTimeout/exitedParts))
 	case used && r.mute(old):
@@ -113,8 +114,9 @@ func (r *Replica) takeOver() {
 	r.promote(Promote{automatic: true})
 }
 
-// askAgainIn returns the pause before the next survey, if a peer has vouched for the master. The peer's link may be
-// about to report the silence that ours has, so the first pauses are short.
+// askAgainIn returns the pause before the next takeover poll, after a peer has reported that the master is alive. If
+// our link to the master is silent, the first pauses are short, because the peer's link may be about to report the same
+// silence.
 func (r *Replica) askAgainIn() time.Duration {
 	most := r.cfg.PeerTimeout / 4
 	if old := r.peer(r.hard.State.Master()); r.mute(old) {
@@ -123,7 +125,8 @@ func (r *Replica) askAgainIn() time.Duration {
 	return most
 }
 
-// wakeToRetry keeps a pause of askAgainIn, which may be shorter than a tick.
+// wakeToRetry asks for a Tick at the time of the next takeover attempt if the master's link is silent, because the
+// pause from askAgainIn may then be shorter than the regular tick.
 func (r *Replica) wakeToRetry() {
 	if r.mute(r.peer(r.hard.State.Master())) {
 		r.wake(r.takeover.retryAt)
@@ -137,7 +140,7 @@ func (r *Replica) takeoverRank() int {
 	n := 0
 	st := &r.hard.State
 	if r.imageDiffers || r.imageRepaired {
-		return 2 * len(st.InSync) // one turn would let it overtake an intact server on a busy host
+		return 2 * len(st.InSync) // twice, because with one rank less it could overtake an intact server on a busy host
 	}
 	if !inSync(st, r.cfg.Self) || r.short(nil, SpaceReserve) {
 		return len(st.InSync)

@@ -11,17 +11,18 @@ import (
 )
 
 // Comes from: a client that connects, and the first write on a connection. Does: keeps a client that has lost the
-// volume from attaching again. Goes to: attachment.go.
+// volume from attaching again. A tenure is one writer's use of the volume, over all its connections. Goes to:
+// attachment.go.
 //
-// This server judges by its own table, which may lag. So the attach record carries a fence, and the master rejects it
-// if it knows a newer attachment. A master of 0.4.0 does that too.
+// This server judges by its own client map, which may lag. So the attach record carries a fence (a record number), and
+// the master rejects the attach if it knows a rival attachment at or above the fence. A master of 0.4.0 does that too.
 
 func (a *attachment) tenure() writers.Tenure {
 	return writers.Tenure{Identity: a.identity, Token: a.token, Since: a.since}
 }
 
-// TakenFrom returns the client to which c has lost the volume, or "". certain is false while the record of that
-// client is not applied here, since it may still be discarded.
+// TakenFrom returns the client that has taken the volume from the writer c, or "". certain is false while that client's
+// attach record is not applied here, since the record may still be discarded.
 func (r *Replica) TakenFrom(c writers.Tenure) (by string, certain bool) {
 	c.Identity = writers.Identity(c.Identity)
 	if e, lost := r.clientMaps.Applied.TakenFrom(c, r.hard.State.Shared); lost {
@@ -33,8 +34,8 @@ func (r *Replica) TakenFrom(c writers.Tenure) (by string, certain bool) {
 	return "", false
 }
 
-// Begin binds a connection to a tenure that begins now, and returns its writers.Tenure.Since. It returns 0 if the
-// connection is closed.
+// Begin binds a connection to a tenure (one writer's use of the volume) that begins now, and returns the tenure's
+// writers.Tenure.Since. It returns 0 if the connection is closed.
 func (r *Replica) Begin(conn uint64) record.Seq {
 	a := r.attachmentOf(conn)
 	if a == nil {
@@ -44,8 +45,8 @@ func (r *Replica) Begin(conn uint64) record.Seq {
 	return a.since
 }
 
-// guard completes the attach record of a client. It returns false if the client has lost the volume, and has then
-// ended the changes that waited.
+// guard sets the fence and token in a client's attach record m, so that the master rejects it if another client has
+// attached meanwhile. If the client has already lost the volume, guard fails its waiting changes and returns false.
 func (r *Replica) guard(a *attachment, m *writers.MarkPayload) bool {
 	clientMap := &r.clientMaps.Numbered
 	by, lost := clientMap.TakenFrom(a.tenure(), r.hard.State.Shared)
@@ -59,7 +60,7 @@ func (r *Replica) guard(a *attachment, m *writers.MarkPayload) bool {
 		r.endAttachment(a, health.Fact(health.WhyNewerClient))
 		return false
 	case a.token == 0 && a.takeover && newest != 0 && newest != math.MaxUint64:
-		m.Token = newest + 1 // with its token unchanged, the entry would pass for that of the displaced namesake
+		m.Token = newest + 1 // A new token tells this client from the displaced client of the same identity.
 	case !clientMap.Guarded(a.tenure()):
 		return true
 	}

@@ -29,8 +29,8 @@ func (r *Replica) numberThrottled() {
 	}
 }
 
-// catchesUp reports whether clients may be throttled for p. During a resync that applies only once its
-// backlog exceeds Keep.
+// catchesUp reports whether p is an out-of-sync server for whose sake clients may be throttled. During a resync, that
+// is so only once its backlog exceeds Keep.
 func (r *Replica) catchesUp(p *peer) bool {
 	return p.joined && p.role != roster.Async && !inSync(r.state(), p.id) && !p.probation.KeptOut && !p.probation.Stops && !r.short(p, r.spaceToRejoin(p)) &&
 		(!p.resyncing || r.keptBytes.Above(p.durable) > r.state().Keep)
@@ -62,7 +62,8 @@ func (r *Replica) adjustThrottle() {
 	t.Change(rate, slow, time.Duration(r.now))
 }
 
-// forgetThrottling handles a Forget of the out-of-sync server for which clients are throttled.
+// forgetThrottling handles a Forget command for the out-of-sync server that clients are throttled for. It keeps the
+// server out of sync, which ends the throttling for it.
 func (r *Replica) forgetThrottling(ev Forget) {
 	if ev.DryRun {
 		r.result(Result{ID: ev.ID})
@@ -72,7 +73,7 @@ func (r *Replica) forgetThrottling(ev Forget) {
 	p.probation.KeepOut(time.Duration(r.now), r.cfg.PeerTimeout)
 	r.adjustThrottle()
 	r.saveKeptOut()
-	r.numberState() // informs the next master
+	r.numberState() // the members record tells the next master that p is kept out
 	r.result(Result{ID: ev.ID, Why: []health.Reason{health.Because(health.WhyNotSlowed, p.id)}})
 }
 

@@ -36,8 +36,8 @@ func (r *Replica) tick() {
 	}
 }
 
-// tickCandidate repeats its requests, since a promise may have been lost. It also refreshes old promises: the
-// peer may follow another master by now, and this candidate would wait in vain or be forced into a split
+// tickCandidate repeats a candidate's requests for promises, since a promise may have been lost. It also refreshes old
+// promises: the peer may follow another master by now, and this candidate would wait in vain or be forced into a split
 // brain.
 func (r *Replica) tickCandidate() {
 	c := r.candidate
@@ -64,8 +64,8 @@ func (r *Replica) tickCandidate() {
 	}
 }
 
-// afterPause is called after the process itself was paused, by a suspend, a VM migration or SIGSTOP. The peers were
-// not silent: their messages are waiting to be read, and may end this mastership. A master that timed them
+// afterPause restarts the peers' timeouts after this process was paused, by a suspend, a VM migration or SIGSTOP. The
+// peers were not silent: their messages are waiting to be read, and may end this mastership. A master that timed them
 // out first would, with on_degraded = continue, lead alongside its successor.
 func (r *Replica) afterPause() {
 	for _, p := range r.peers {

@@ -18,8 +18,9 @@ func (r *Replica) witness(st *wire.State) (roster.Member, bool) {
 	return m, ok && m.Role == roster.Witness
 }
 
-// trustVote clears the distrust of a witness. An image from its time as a copy is still wrong, so it must not become a
-// copy again by catching up.
+// trustVote lets a witness that has lost data vote again. If the witness still has an image from its time as a copy,
+// that image remains wrong, so it is marked for a resync: the witness must not become a copy again merely by catching
+// up.
 func (r *Replica) trustVote() {
 	if r.distrustReason != "" && !r.cfg.Imageless {
 		r.stopResync()
@@ -29,8 +30,8 @@ func (r *Replica) trustVote() {
 	r.trust()
 }
 
-// witnessCommits remembers that every in-sync server holds the master's commit number. That is persisted with
-// the next write of the memory list.
+// witnessCommits notes, on a witness, that every in-sync server holds the records through the heartbeat's commit
+// number. The note is persisted with the next write of the memory list.
 func (r *Replica) witnessCommits(h *wire.Heartbeat) {
 	st := &r.hard.State
 	if _, ok := r.witness(st); !ok || h.Commit == 0 || !r.takes(h.Epoch) {

@@ -47,7 +47,8 @@ func (r *Replica) dispatch(op *Op) {
 	r.route(r.own(op, op.att.gen))
 }
 
-// own stamps a local change with the key that identifies it in the log.
+// own stamps a local change with this server's ID, the attachment's generation and a new operation ID. Together they
+// identify the change in the log.
 func (r *Replica) own(op *Op, gen uint64) *Op {
 	op.Rec.Origin = r.cfg.Self
 	op.Rec.Attachment = gen
@@ -55,7 +56,8 @@ func (r *Replica) own(op *Op, gen uint64) *Op {
 	return op
 }
 
-// newID counts up from a random number.
+// newID returns a new ID. The IDs count up from the random Config.OpBase, so that they differ from those of earlier
+// runs.
 func (r *Replica) newID() uint64 {
 	r.lastID++
 	return r.lastID
@@ -73,12 +75,12 @@ func (r *Replica) route(op *Op) {
 	}
 }
 
-// order numbers a change on the master, refuses it, or queues it for numberPending. Local changes come from
-// route, and those of slaves from onForward.
+// order gives a change its sequence number on the master, refuses it, or queues it for numberPending. Local changes
+// come from route, and those of slaves from onForward.
 func (r *Replica) order(op *Op) {
 	rec := op.Rec
 	if p := r.peer(rec.Origin); rec.Origin != r.cfg.Self && (p == nil || !p.joined && !p.joining) {
-		return // its server is gone, or will forward it again
+		return // the slave that sent the change is gone, or will forward it again
 	}
 	if isCommand(rec) {
 		r.orderCommand(op)
@@ -131,8 +133,9 @@ func (r *Replica) number(rec *record.Record) {
 	r.master.throttle.Spend(int64(len(rec.Raw)))
 }
 
-// overtakes reports whether rec overlaps a queued change of the same attachment. A client that loses one
-// connection resends over another, and the first copy must not be ordered after its later writes.
+// overtakes reports whether rec overlaps a queued change of the same client attachment, so that rec must wait too. A
+// client that loses one connection resends a write over another, and the queued original must not be ordered after the
+// client's later writes.
 func (r *Replica) overtakes(rec *record.Record) bool {
 	return rec.Kind.ChangesImage() && slices.ContainsFunc(r.pending, func(op *Op) bool {
 		return op.Rec.Attachment == rec.Attachment && op.Rec.Kind.ChangesImage() && op.Rec.Extent().Overlaps(rec.Extent())
@@ -185,7 +188,8 @@ func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) 
 	if !r.mayAttach(&m, rec.Origin) {
 		return wire.CodeOldGeneration, health.Fact(health.WhyStandby)
 	}
-	// A rollback would undo a client's writes, and a late attach of an ended rollback would displace a client.
+	// During a rollback, refuse every other client, because the rollback would undo its writes. Refuse the rollback's
+	// own attach if the rollback has ended or comes from another server, because it would displace a client.
 	own := m.Identity == writers.RollbackIdentity && m.Takeover
 	if r.clientMaps.Numbered.Rollback != nil && !own {
 		return wire.CodeOldGeneration, health.Fact(health.WhyGoesBack)
@@ -221,8 +225,8 @@ func (r *Replica) awaitMaster(op *Op) {
 	r.pending = append(r.pending, op)
 }
 
-// routePending routes the changes that waited for a master. A new master also retries its own earlier forwards:
-// any that are not in its journal will never be numbered (rule M8, with the epoch record as the limit).
+// routePending routes the changes that waited for a master. A new master also retries the changes that it forwarded as
+// a slave: any that are not in its journal will never be numbered (rule M8, with the epoch record as the limit).
 func (r *Replica) routePending() {
 	held := r.pending
 	r.pending = nil
@@ -234,9 +238,9 @@ func (r *Replica) routePending() {
 	}
 }
 
-// refuseOp rejects an unnumbered change. For an old generation, or an unknown code from a newer master, it
-// closes the connections instead of replying: the client can retry, whereas an I/O error would abort its file
-// system.
+// refuseOp rejects a change that has no number yet. If the client was displaced (an old generation), or the code is an
+// unknown one from a newer master, it closes the client's connections instead of replying. The client can then retry,
+// whereas an I/O error would abort its file system.
 func (r *Replica) refuseOp(op *Op, code wire.Code, why health.Reason) {
 	if p := r.peer(op.Rec.Origin); p != nil { // forwarded by p
 		r.send(p, &wire.Refuse{Epoch: r.epoch(), Attachment: op.Rec.Attachment, Operation: op.Rec.Operation, Code: code, Reason: r.cfg.Say(why)})
