@@ -86,7 +86,7 @@ type connection struct {
 func New(o Options) *Guard {
 	o.ClockOptions = o.Clocks.opt
 	g := &Guard{opt: o, began: o.Clock(), open: map[*connection]bool{}, verdicts: map[record.ServerID]verdict{}}
-	g.job = o.Jobs.Add(jobs.Kind{Name: "enforce revocations", Routine: true}, g.follow)
+	g.job = o.Jobs.Add(jobs.Kind{Name: "enforce revocations", Routine: true}, g.enforce)
 	refusesRoute.Serve(o.Relay, func(_ context.Context, c directory.Certificate) (bool, error) {
 		return refusal(o.Directory.Metadata(), c) != nil, nil
 	})
@@ -217,8 +217,8 @@ func (g *Guard) sweep() {
 	}
 }
 
-// follow closes the connections that the directory now refuses, and announces this server's certificate.
-func (g *Guard) follow(context.Context) error {
+// enforce closes the connections that the directory now refuses, and announces this server's certificate.
+func (g *Guard) enforce(context.Context) error {
 	if n := g.opt.Directory.Metadata().TrustChanges(); n != g.swept {
 		g.swept = n
 		g.sweep()

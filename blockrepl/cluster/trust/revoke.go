@@ -88,13 +88,13 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.
 	if q.Now.Sub(r.Until) < skewMax {
 		times = append(times, q.Now)
 	}
-	times = append(times, g.connected(r)...)
+	times = append(times, g.issueTimesInUse(r)...)
 	r.Until = slices.MaxFunc(append(times, r.Until), time.Time.Compare).UTC()
 	return r, nil
 }
 
-// connected returns the time of issue of each certificate with which the holder named in r is connected to this server.
-func (g *Guard) connected(r directory.Revocation) (issued []time.Time) {
+// issueTimesInUse returns the time of issue of each certificate with which the holder named in r is connected to this server.
+func (g *Guard) issueTimesInUse(r directory.Revocation) (issued []time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for conn := range g.open {
@@ -109,7 +109,7 @@ func (g *Guard) connected(r directory.Revocation) (issued []time.Time) {
 func (g *Guard) hasSeen(r directory.Revocation) bool {
 	id, _ := record.ParseServerID(r.Name) // an invalid name gives the zero id, which no server has
 	_, announced := g.opt.Directory.Metadata().Credential(id)
-	return announced && r.Role == directory.ServerRole || len(g.connected(r)) > 0
+	return announced && r.Role == directory.ServerRole || len(g.issueTimesInUse(r)) > 0
 }
 
 // Knows reports whether the cluster has or had a server with that id.

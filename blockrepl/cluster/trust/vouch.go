@@ -52,7 +52,7 @@ func (g *Guard) Vouch(ctx context.Context, id record.ServerID, cert *x509.Certif
 	if was == (verdict{serial: c.Serial}) {
 		return nil
 	}
-	answers, refusals := g.hear(ctx, id, c)
+	answers, refusals := g.askVouchers(ctx, id, c)
 	if ctx.Err() != nil {
 		return fmt.Errorf("ask about the certificate of server %s: %w", id, ctx.Err())
 	}
@@ -71,9 +71,9 @@ func (g *Guard) Vouch(ctx context.Context, id record.ServerID, cert *x509.Certif
 	return fmt.Errorf("another server refuses the certificate of server %s", id)
 }
 
-// hear asks other peers whether they refuse c, the certificate of peer id, and counts their answers. Just after this
+// askVouchers asks other peers whether they refuse c, the certificate of peer id, and counts their answers. Just after this
 // server's start, it first waits for a link to a peer that can answer.
-func (g *Guard) hear(ctx context.Context, id record.ServerID, c directory.Certificate) (answers, refusals int) {
+func (g *Guard) askVouchers(ctx context.Context, id record.ServerID, c directory.Certificate) (answers, refusals int) {
 	wait := min(vouchWait, g.opt.PeerTimeout/2)
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()

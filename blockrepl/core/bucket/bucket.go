@@ -144,7 +144,7 @@ func (a *Account) Release() {
 
 // Advance distributes the tokens, and starts the requests that they pay for.
 func (b *Bucket) Advance(now time.Duration) {
-	b.retire(now)
+	b.reclaimIdle(now)
 	b.earn(now)
 	for started := true; started; {
 		b.share()
@@ -199,7 +199,7 @@ func (b *Bucket) Lend(now time.Duration, a *Account, want Amount, clients int) (
 	b.Advance(now)
 	for k := range kinds {
 		if b.rate[k] > 0 {
-			lent[k] = whole(k, min(a.credit[k], want[k]))
+			lent[k] = roundDown(k, min(a.credit[k], want[k]))
 			a.credit[k] -= lent[k]
 		}
 	}
@@ -209,8 +209,8 @@ func (b *Bucket) Lend(now time.Duration, a *Account, want Amount, clients int) (
 // RequestParts is the resolution of messages between buckets: they count request tokens in units of 1/RequestParts.
 const RequestParts = 1024
 
-// whole rounds tokens down to the units that a message between buckets can carry.
-func whole(kind int, n float64) float64 {
+// roundDown rounds tokens down to the units that a message between buckets can carry.
+func roundDown(kind int, n float64) float64 {
 	if kind == Requests {
 		return float64(int64(n*RequestParts)) / RequestParts
 	}
@@ -232,8 +232,8 @@ func (b *Bucket) touch(now time.Duration, a *Account) {
 	}
 }
 
-// retire takes back the tokens of idle accounts.
-func (b *Bucket) retire(now time.Duration) {
+// reclaimIdle takes back the tokens of idle accounts.
+func (b *Bucket) reclaimIdle(now time.Duration) {
 	b.accounts = slices.DeleteFunc(b.accounts, func(a *Account) bool {
 		if a.Waits() || now-a.seen < idleAfter {
 			return false

@@ -8,16 +8,16 @@ func (v *Volume) Barred(servers []Server) bool {
 	for _, id := range v.Copies {
 		q := v.Replacing(id)
 		q.Members = slices.Concat(v.Copies, v.Async) // leave out the witnesses, because one of them may take the copy
-		if q.bars(servers) {
+		if q.barsAllOthers(servers) {
 			return true
 		}
 	}
 	return false
 }
 
-// bars reports whether the cluster has servers besides the volume's members, and each of them breaks the request's Tags
+// barsAllOthers reports whether the cluster has servers besides the volume's members, and each of them breaks the request's Tags
 // or Apart.
-func (q *Request) bars(servers []Server) (some bool) {
+func (q *Request) barsAllOthers(servers []Server) (some bool) {
 	staying := q.staying(servers)
 	for i := range servers {
 		if s := &servers[i]; !slices.Contains(q.Members, s.ID) {

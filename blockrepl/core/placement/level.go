@@ -16,7 +16,7 @@ const levelMargin = 0.95
 //
 // Volume.Fixed does not prevent a move between the disks of one server, because that changes no member.
 func Level(servers []Server, volumes []Volume) []Move {
-	l := leveler{servers: idle(servers), replaced: map[*Volume]bool{}, moved: map[member]bool{}}
+	l := leveler{servers: withNoneBusy(servers), replaced: map[*Volume]bool{}, moved: map[member]bool{}}
 	untried := map[[2]string][]member{} // the copies not yet considered, by server and disk
 	var places [][2]string
 	for i := range volumes {

@@ -171,14 +171,14 @@ func Shape(servers []Server, copies int) (_, witnesses int) {
 // server with a copy that is master of the fewest volumes. If too few servers run, a minority of the members may be
 // servers that are away.
 func Initial(servers []Server, q Request, copies, witnesses int, rng *rand.Rand) ([]string, error) {
-	servers = idle(servers)
+	servers = withNoneBusy(servers)
 	q.Members = nil
 	mayBeAway := (copies + witnesses - 1) / 2
 	for i := range copies + witnesses {
 		q.Witness = i >= copies
 		id, err := chooseNear(servers, q, rng)
 		if err != nil && i > 0 && mayBeAway > 0 {
-			if other, none := chooseNear(returned(servers), q, rng); none == nil {
+			if other, none := chooseNear(withAwayAsFit(servers), q, rng); none == nil {
 				id = other
 				err = nil
 				mayBeAway--
@@ -199,8 +199,8 @@ func Initial(servers []Server, q Request, copies, witnesses int, rng *rand.Rand)
 	return q.Members, nil
 }
 
-// returned returns a copy of servers in which the servers that are away count as fit, as if they had come back.
-func returned(servers []Server) []Server {
+// withAwayAsFit returns a copy of servers in which the servers that are away count as fit, as if they had come back.
+func withAwayAsFit(servers []Server) []Server {
 	servers = slices.Clone(servers)
 	for i := range servers {
 		if servers[i].Away {
@@ -210,9 +210,9 @@ func returned(servers []Server) []Server {
 	return servers
 }
 
-// idle returns a copy of servers with Busy cleared. It is for choices that start no copying now, so that a busy server
+// withNoneBusy returns a copy of servers with Busy cleared. It is for choices that start no copying now, so that a busy server
 // is still eligible.
-func idle(servers []Server) []Server {
+func withNoneBusy(servers []Server) []Server {
 	servers = slices.Clone(servers)
 	for i := range servers {
 		servers[i].Disks = slices.Clone(servers[i].Disks)

@@ -50,7 +50,7 @@ type Move struct {
 // Drain plans the moves that empty server from: one move for each of the volumes, all of which must have from as a
 // member. Each move accounts for the space that the earlier moves use.
 func Drain(servers []Server, volumes []Volume, from string, rng *rand.Rand) (plan []Move) {
-	servers = idle(servers)
+	servers = withNoneBusy(servers)
 	for i := range volumes {
 		m := Move{Volume: &volumes[i], From: from}
 		if why := m.Volume.Fixed[from]; why != "" {

@@ -43,7 +43,7 @@ func (v *Volume) Replace(servers []Server, m Leaver, rng *rand.Rand) (Step, erro
 // Replaceable returns the error that Replace would return for a reason other than load.
 func (v Volume) Replaceable(servers []Server, m Leaver) error {
 	v.DataBytes = 0
-	_, err := v.replace(idle(servers), m, rand.New(rand.NewPCG(0, 0))) // the draw does not affect the error
+	_, err := v.replace(withNoneBusy(servers), m, rand.New(rand.NewPCG(0, 0))) // the draw does not affect the error
 	return err
 }
 

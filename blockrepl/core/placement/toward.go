@@ -12,7 +12,7 @@ import (
 // then a copy other than the master's, then the copy on the fullest server. If to is a witness, the step first moves
 // the witness to another server.
 func (v Volume) Toward(servers []Server, to, master string) (Step, error) {
-	servers = idle(servers)
+	servers = withNoneBusy(servers)
 	target := Find(servers, to)
 	if target == nil {
 		return Step{}, errors.New("it is a door, which holds no copies")

@@ -117,7 +117,7 @@ func TestStaleAckDoesNotReadmitASlave(t *testing.T) {
 	for _, m := range kept {
 		a.step(Received{b.id, a.links[b.id], m})
 	}
-	if !a.r.master.lead.Settled() || a.r.waited(b.id) {
+	if !a.r.master.lead.Settled() || a.r.writesWaitFor(b.id) {
 		t.Error("b is taken back by what it said before a continued without it")
 	}
 	c.pass(5 * time.Second)

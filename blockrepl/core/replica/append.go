@@ -15,7 +15,7 @@ func (r *Replica) onAppend(p *peer, a *wire.Append) {
 	if r.adopt(p, a) {
 		return
 	}
-	if r.hard.Following != a.Epoch || !r.takes(a.Epoch) || r.role() != wire.RoleSlave || r.slave.master != p.id {
+	if r.hard.Following != a.Epoch || !r.acceptsEpoch(a.Epoch) || r.role() != wire.RoleSlave || r.slave.master != p.id {
 		if r.now.Sub(p.lastRefusal) >= r.cfg.PeerTimeout/4 || p.lastRefusal == 0 {
 			p.lastRefusal = r.now
 			r.send(p, r.statusMessage()) // tells a master of an older epoch that it is fenced
@@ -127,7 +127,7 @@ func (r *Replica) learnCommit(c record.Seq) {
 	if r.redo.to == 0 {
 		r.redo.to = r.commit
 	}
-	r.redone()
+	r.finishRedo()
 	if r.stopID != 0 {
 		// A master that handed over may stop now: its successor's epoch record is durable on the whole
 		// in-sync set, which still includes this server.
@@ -162,12 +162,12 @@ func (r *Replica) ack() *wire.Ack {
 // onHeartbeat replies to the master. The reply grants a lease, during which this server will not be promoted
 // (rule M9).
 func (r *Replica) onHeartbeat(p *peer, h *wire.Heartbeat) {
-	r.witnessCommits(h)
-	if r.takes(h.Epoch) {
+	r.rememberCommit(h)
+	if r.acceptsEpoch(h.Epoch) {
 		r.takeover.lastBeat = r.now
 	}
 	a := r.ack()
-	if r.role() != wire.RoleSlave || r.slave.master != p.id || h.Epoch != r.hard.Following || !r.takes(h.Epoch) || a == nil {
+	if r.role() != wire.RoleSlave || r.slave.master != p.id || h.Epoch != r.hard.Following || !r.acceptsEpoch(h.Epoch) || a == nil {
 		switch {
 		case h.Epoch.IsZero():
 		case r.hard.Following != h.Epoch && r.hard.Promised != h.Epoch, h.Epoch.Less(r.hard.Promised), r.distrustReason != "":

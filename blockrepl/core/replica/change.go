@@ -189,7 +189,7 @@ func (r *Replica) onStateUpdate(p *peer, u *wire.StateUpdate) {
 		if p.session == session {
 			r.send(p, &wire.StateAck{Epoch: st.Epoch, Number: st.Number})
 		}
-		r.departed()
+		r.finishDeparture()
 	})
 }
 
@@ -282,8 +282,8 @@ func (r *Replica) noteState(old, st *wire.State) {
 	}
 }
 
-// waited reports whether writes must wait for the acknowledgement of server id.
-func (r *Replica) waited(id record.ServerID) bool {
+// writesWaitFor reports whether writes must wait for the acknowledgement of server id.
+func (r *Replica) writesWaitFor(id record.ServerID) bool {
 	if r.master == nil {
 		return inSync(&r.hard.State, id)
 	}

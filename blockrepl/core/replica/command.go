@@ -141,13 +141,13 @@ func (r *Replica) obstacle(rec *record.Record) health.Reason {
 		return health.Because(health.WhyHandsOver, m.handover.to)
 	case r.frozen():
 		return health.Fact(health.WhyFrozen)
-	case rec != nil && r.takesMixed(rec):
+	case rec != nil && r.snapshotsInconsistentState(rec):
 		return health.Fact(health.WhyStandbyMoves)
 	case rec != nil && !r.hasSpace(rec):
 		return health.Because(health.WhyNoSpace, r.lackingSpace(0))
 	}
 	for _, p := range r.peers {
-		if r.waited(p.id) && (!p.joined || p.state == health.Down) {
+		if r.writesWaitFor(p.id) && (!p.joined || p.state == health.Down) {
 			return health.Because(health.WhySilent, p.id)
 		}
 	}

@@ -45,7 +45,7 @@ func (r *Replica) onAck(p *peer, a *wire.Ack) {
 		p.stalledSince = 0
 		r.remember(p, a.Durable)
 	}
-	r.progressed(p)
+	r.updatePeerState(p)
 }
 
 // commitMore advances the commit number to the last record that is durable on every server that writes wait for.
@@ -167,7 +167,7 @@ func (r *Replica) onApplied(ev Applied) {
 	r.trimPlain()
 	r.clientMaps.Apply(seq, r.hard.State.Shared)
 	r.complete()
-	r.redone()
+	r.finishRedo()
 	r.readsApplied()
 	r.resyncApplied()
 }

@@ -97,7 +97,7 @@ func (r *Replica) awaitedBy(c *confirm) health.Reason {
 	}
 	for _, p := range r.peers {
 		m, _ := r.hard.State.Member(p.id)
-		if (m.Votes || r.waited(p.id)) && p.session != 0 && p.state != health.Down && p.lastHeard < c.since {
+		if (m.Votes || r.writesWaitFor(p.id)) && p.session != 0 && p.state != health.Down && p.lastHeard < c.since {
 			return health.Because(health.WhySilent, p.id)
 		}
 	}

@@ -35,9 +35,9 @@ func (r *Replica) depart(command uint64) {
 	r.send(p, &wire.TakeOver{Epoch: r.hard.Following})
 }
 
-// departed finishes the Stop command of a slave that has asked to be excluded, once the roster excludes it or the
+// finishDeparture finishes the Stop command of a slave that has asked to be excluded, once the roster excludes it or the
 // deadline has passed.
-func (r *Replica) departed() {
+func (r *Replica) finishDeparture() {
 	d := r.departure
 	st := &r.hard.State
 	out := !inSync(st, r.cfg.Self)

@@ -61,7 +61,7 @@ func (r *Replica) tryElect() {
 	}
 	st := r.hard.State
 	if c.vote.Newest().Compare(&st.Roster) == 0 {
-		first.Settings = st.Settings // keepSettings may have restored the settings since the vote began
+		first.Settings = st.Settings // restoreSettings may have restored the settings since the vote began
 	}
 	first.Settings = first.Settings.Apply(c.settings)
 	st.Roster = first

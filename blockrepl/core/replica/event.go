@@ -309,7 +309,7 @@ func (Awaited) take(r *Replica)           { r.hurry() }
 func (ev Stored) take(r *Replica)         { r.stored(ev.ID) }
 func (ev Applied) take(r *Replica)        { r.onApplied(ev) }
 func (ev ImageSynced) take(r *Replica)    { r.imageSynced(ev.Seq, ev.Image) }
-func (ev Looked) take(r *Replica)         { r.looked(ev) }
+func (ev Looked) take(r *Replica)         { r.onLooked(ev) }
 func (ev Mending) take(r *Replica)        { r.mending(ev.Seq) }
 func (ev Unreadable) take(r *Replica)     { r.unreadable(ev) }
 func (ev Failed) take(r *Replica)         { r.fail(ev) }

@@ -197,7 +197,7 @@ func (r *Replica) updateVotes() {
 			continue
 		}
 		switch {
-		case m.Votes && m.Server != p.server() && !r.waited(p.id):
+		case m.Votes && m.Server != p.server() && !r.writesWaitFor(p.id):
 			m.Votes = false
 		case m.Role != roster.Async && !m.Votes && !r.master.lead.Lacks(p.server()):
 			m.Server = p.server()
@@ -232,10 +232,10 @@ func (r *Replica) forget(ev Forget) {
 	case ev.Server == r.cfg.Self:
 		r.refuse(ev.ID, health.Because(health.WhyIsMaster, r.cfg.Self))
 		return
-	case p != nil && r.master.throttle.Slow == ev.Server && !r.waited(ev.Server):
+	case p != nil && r.master.throttle.Slow == ev.Server && !r.writesWaitFor(ev.Server):
 		r.forgetThrottling(ev)
 		return
-	case p == nil || !r.waited(ev.Server):
+	case p == nil || !r.writesWaitFor(ev.Server):
 		r.refuse(ev.ID, health.Because(health.WhyIsOut, append([]record.ServerID{ev.Server}, roster.IDs(r.state().InSync)...)...))
 		return
 	case !inSync(r.state(), ev.Server) && !inSync(&r.hard.State, ev.Server) && p.probation.At == probation.Awaited:

@@ -63,7 +63,7 @@ func (r *Replica) factsOf(p *peer) health.Peer {
 		Server: p.server(), Role: p.role, State: p.state, Reason: p.reason, Linked: p.session != 0, Asked: p.querying, Heard: r.silence(p), Silent: r.unheard(p),
 		StatusMessage: p.statusMessage, StatusMessageOld: r.now.Sub(p.statusAt) > r.cfg.PeerTimeout, Foreign: p.foreign, Emptied: p.emptied && p.statusMessage != nil,
 		Promised: p.promise != nil, Failed: p.failed && p.state == health.Down,
-		Joined: p.joined, Waited: r.waited(p.id), NeedsCopy: p.needsCopy, Durable: p.durable, Applied: p.applied, Space: r.spaceOf(p),
+		Joined: p.joined, Waited: r.writesWaitFor(p.id), NeedsCopy: p.needsCopy, Durable: p.durable, Applied: p.applied, Space: r.spaceOf(p),
 	}
 	if g := p.statusMessage; g != nil && g.UUID.IsZero() && !g.Distrusted {
 		f.Newcomer = r.memory.Of(p.id).Server.IsZero()

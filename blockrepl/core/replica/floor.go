@@ -38,7 +38,7 @@ func (r *Replica) Floor() record.Seq {
 		need := r.needs(p)
 		if p.joined {
 			need = max(need, joined)
-		} else if !r.waited(p.id) {
+		} else if !r.writesWaitFor(p.id) {
 			if p.recordsShed {
 				continue
 			}

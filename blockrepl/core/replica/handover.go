@@ -67,10 +67,10 @@ func (r *Replica) onHandoverReady(p *peer, m *wire.HandoverReady) {
 	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() && !m.OK {
 		p.declinedAt = r.now
 		p.reluctant = m.Last.Seq != 0
-		if r.yields() {
+		if r.seeksSuccessor() {
 			r.yield()
 		}
-		r.passOver(p)
+		r.skipSuccessor(p)
 		return
 	}
 	if !r.poll.open || !r.poll.handoverAsked || m.Epoch != r.poll.epoch {
@@ -146,8 +146,8 @@ func (r *Replica) forgetRefusals() {
 	}
 }
 
-// passOver chooses another successor for a stopping master, if the master was waiting for p to take over.
-func (r *Replica) passOver(p *peer) {
+// skipSuccessor chooses another successor for a stopping master, if the master was waiting for p to take over.
+func (r *Replica) skipSuccessor(p *peer) {
 	if id := r.stopID; id != 0 && r.successor == p.id {
 		r.stopID = 0
 		r.stop(Stop{ID: id, Handover: true})

@@ -39,7 +39,7 @@ func (ev Hung) take(r *Replica) {
 
 // wouldBlockWrites reports whether the next write would wait for a peer whose journal hangs.
 func (r *Replica) wouldBlockWrites(p *peer) bool {
-	return p.hung && r.waited(p.id) && !r.dropped(p.id) && p.state != health.Down
+	return p.hung && r.writesWaitFor(p.id) && !r.dropped(p.id) && p.state != health.Down
 }
 
 // hangs returns how long a connected, awaited peer has been behind without making anything durable, or 0 if
@@ -62,7 +62,7 @@ func (p *peer) last() Time {
 
 // blocksWrites reports whether writes are waiting for a connected peer.
 func (r *Replica) blocksWrites(p *peer) bool {
-	return r.waited(p.id) && !r.dropped(p.id) && p.state != health.Down && (!p.joined || p.durable < r.last.Seq)
+	return r.writesWaitFor(p.id) && !r.dropped(p.id) && p.state != health.Down && (!p.joined || p.durable < r.last.Seq)
 }
 
 // diskHangs returns how long this server's journal has completed no pending write, or 0 if that is within peer_timeout.

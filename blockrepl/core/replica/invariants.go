@@ -103,7 +103,7 @@ func (r *Replica) checkChanges(c *checker) {
 		c.that(op.Rec.Origin == r.cfg.Self || r.master != nil || r.failure != "", "only a master holds the changes of other servers")
 	}
 	c.that(len(r.slave.outbox) == 0, "a Step sends the changes that it forwards")
-	c.that(len(r.rejectedClients) <= keptOffMax, "the rejected clients are bounded")
+	c.that(len(r.rejectedClients) <= rejectedClientsMax, "the rejected clients are bounded")
 	for i, a := range r.attachments {
 		twin := func(b *attachment) bool {
 			return !b.ended && b.identity == a.identity && b.token == a.token && b.route == a.route
@@ -149,7 +149,7 @@ func (r *Replica) checkMaster(c *checker) {
 	c.include(m.lead.BrokenInvariant())
 	newest := m.lead.Newest()
 	c.that(!r.slave.joined, "only a slave is joined")
-	c.that(e.Server == r.cfg.Self && r.takes(e), "a master leads its own epoch, and has promised no newer one")
+	c.that(e.Server == r.cfg.Self && r.acceptsEpoch(e), "a master leads its own epoch, and has promised no newer one")
 	c.that(newest.Compare(&r.hard.State.Roster) == 0, "a master has accepted its newest roster")
 	c.that(m.state.Epoch == e && m.state.Number <= newest.Number, "the roster in force is one of this epoch's")
 	c.that(r.hard.Resync == nil && r.distrustReason == "", "a master is trusted, and is not being resynced")
@@ -185,7 +185,7 @@ func (r *Replica) checkCandidate(c *checker) {
 func (r *Replica) checkSlave(c *checker) {
 	s := &r.slave
 	p := r.peer(r.slave.master)
-	c.that(s.master == r.epoch().Server && r.takes(r.epoch()), "a joined slave follows the epoch that it has promised")
+	c.that(s.master == r.epoch().Server && r.acceptsEpoch(r.epoch()), "a joined slave follows the epoch that it has promised")
 	c.that(p != nil && p.session != 0, "a joined slave has a link to its master")
 	c.that(s.acked <= max(r.durable, r.hard.Match), "a slave acknowledges only durable records")
 	c.that(s.epochStart <= s.forwardCutoff, "epochStart <= line")

@@ -44,7 +44,7 @@ func (r *Replica) join(p *peer) {
 		return
 	}
 	if g.Resyncing && !r.master.serving {
-		if r.waited(p.id) {
+		if r.writesWaitFor(p.id) {
 			// The peer lost its data after it promised. Exclude it, because its resync and our epoch would otherwise
 			// wait for each other.
 			p.needsCopy = true
@@ -70,7 +70,7 @@ func (r *Replica) join(p *peer) {
 	case fresh && (r.first > 1 || !m.Votes || m.Server != p.server()):
 		r.joinResync(p, health.Fact(health.WhyIsBlank))
 		return
-	case fresh && wire.Prefilled(r.hard.State.UUID) && !r.waited(p.id): // the records lack the cloned content
+	case fresh && wire.Prefilled(r.hard.State.UUID) && !r.writesWaitFor(p.id): // the records lack the cloned content
 		r.joinResync(p, health.Fact(health.WhyIsBlank))
 		return
 	case fresh && g.Size != r.hard.State.Size: // the peer promised the volume's creation with another size configured
@@ -371,5 +371,5 @@ func (r *Replica) onJoined(p *peer, j *wire.Joined) {
 	r.master.lead.Accepted(p.server(), p.joinRoster)
 	r.settle()
 	r.sendRoster(p) // the roster may have changed since the Join was sent
-	r.progressed(p)
+	r.updatePeerState(p)
 }

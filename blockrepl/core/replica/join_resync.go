@@ -31,7 +31,7 @@ func (r *Replica) lossOf(p *peer, g *wire.StatusMessage) health.Reason {
 // An in-sync slave must be excluded through the roster first, because commits and trims have relied on its
 // acknowledgements (rule M10).
 func (r *Replica) joinResync(p *peer, why health.Reason) {
-	if r.waited(p.id) {
+	if r.writesWaitFor(p.id) {
 		p.needsCopy = true
 		r.setState(p, health.Down, why)
 		r.autoExclude(p, why)

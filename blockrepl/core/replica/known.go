@@ -41,10 +41,10 @@ func (r *Replica) knownAfter(j *wire.Join) *saved.Known {
 	return known
 }
 
-// compareWhole restarts the resync as a comparison of every block, because the shell doubts that the image holds the
+// compareAllBlocks restarts the resync as a comparison of every block, because the shell doubts that the image holds the
 // state in m.Known. The decision must be durable before the comparison begins, because the comparison may overwrite the
 // evidence.
-func (r *Replica) compareWhole(m *saved.Resync) {
+func (r *Replica) compareAllBlocks(m *saved.Resync) {
 	m.Known = nil
 	m.Restart()
 	r.resync.running = false

@@ -25,8 +25,8 @@ const (
 	// excluded for being full. The margin prevents flapping.
 	spaceLow   = 8 * SpaceReserve
 	spaceAgain = 4 * SpaceReserve
-	// smallMost bounds the uncommitted trims and attach records that may bypass changes waiting for space.
-	smallMost = 1024
+	// smallRecordsMax bounds the uncommitted trims and attach records that may bypass changes waiting for space.
+	smallRecordsMax = 1024
 	// forwardBytesMax and forwardRecordsMax bound the changes that a slave sends to the master in one Forward frame.
 	// The remaining changes go into further frames.
 	forwardBytesMax   = 1 << 20
@@ -69,9 +69,9 @@ const leaseParts = 3
 const leaseMargin = 16
 
 const (
-	// beatLeast is the minimum heartbeat interval when a slave grants shorter leases than we would. If its
+	// beatIntervalMin is the minimum heartbeat interval when a slave grants shorter leases than we would. If its
 	// leases are shorter still, reads wait for the next heartbeat.
-	beatLeast = 25 * time.Millisecond
+	beatIntervalMin = 25 * time.Millisecond
 	// commitDelayMin is how long the master may delay an urgent commit number, in the hope that a frame of records will
 	// carry it to the slave.
 	commitDelayMin = time.Millisecond
@@ -86,7 +86,7 @@ const (
 	gatherBytes = 256 << 10
 	// requestAgain is how long a slave waits before it requests the same gap again.
 	requestAgain = 100 * time.Millisecond
-	// roundAgain is how long a slave waits for the commit number that it requested for its queued reads, before it asks
+	// readIndexRetry is how long a slave waits for the commit number that it requested for its queued reads, before it asks
 	// the master again.
-	roundAgain = 500 * time.Millisecond
+	readIndexRetry = 500 * time.Millisecond
 )

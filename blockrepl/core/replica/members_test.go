@@ -53,8 +53,8 @@ func TestWritesDoNotWaitForSlaveWithLargeBacklog(t *testing.T) {
 	}
 	c.start("c")
 	c.pass(time.Second)
-	if p := a.r.peer(s.id); !p.joined || p.state != health.CatchUp || a.r.waited(s.id) {
-		t.Fatalf("c is %v, waited for %v; want one that catches up", p.state, a.r.waited(s.id))
+	if p := a.r.peer(s.id); !p.joined || p.state != health.CatchUp || a.r.writesWaitFor(s.id) {
+		t.Fatalf("c is %v, waited for %v; want one that catches up", p.state, a.r.writesWaitFor(s.id))
 	}
 	a.mustComplete(big(0))
 	c.mangle = nil

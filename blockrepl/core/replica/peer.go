@@ -262,7 +262,7 @@ func (r *Replica) unlink(p *peer, reason health.Reason) {
 	if r.role() == wire.RoleSlave && r.slave.master == p.id {
 		r.leaveMaster()
 	}
-	r.passOver(p)
+	r.skipSuccessor(p)
 }
 
 // statusMessage describes this server's state. It hides a candidacy that is not durable yet, because a newer epoch
@@ -317,7 +317,7 @@ func (r *Replica) onStatusMessage(p *peer, g *wire.StatusMessage) {
 	r.rememberStatusMessage(p, g)
 	wasApart := p.split
 	apart := r.split(p, g)
-	r.polled(p)
+	r.onPollAnswer(p)
 	if apart || wasApart && r.dismiss(p, g) {
 		return
 	}

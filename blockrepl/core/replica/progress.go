@@ -11,8 +11,8 @@ import (
 // Comes from: a joined slave's replies, and damaged records in this journal. Does: tracks how far the slave is,
 // resends missing records, and ends streams that cannot continue. Goes to: Stream and CloseLink.
 
-// progressed sets a joined peer's state to Resync, CatchUp or Live, according to how far it lags behind the master.
-func (r *Replica) progressed(p *peer) {
+// updatePeerState sets a joined peer's state to Resync, CatchUp or Live, according to how far it lags behind the master.
+func (r *Replica) updatePeerState(p *peer) {
 	switch {
 	case !p.joined:
 	case p.resyncing:

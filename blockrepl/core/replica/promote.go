@@ -87,8 +87,8 @@ func (r *Replica) onQuery(p *peer) {
 	r.send(p, r.statusMessage())
 }
 
-// polled notes that p has answered the poll, and judges the poll if no answer is outstanding.
-func (r *Replica) polled(p *peer) {
+// onPollAnswer notes that p has answered the poll, and judges the poll if no answer is outstanding.
+func (r *Replica) onPollAnswer(p *peer) {
 	r.poll.awaited = slices.DeleteFunc(r.poll.awaited, func(id record.ServerID) bool { return id == p.id })
 	r.judgeWhenDone()
 }
@@ -138,7 +138,7 @@ func (r *Replica) mayTakeOver(rep *promotion.Report) bool {
 	case !rep.Allowed:
 		r.takeover.why = rep.Why
 		return false
-	case r.takeover.tries < triesMost && rep.Behind(r.hard.Following):
+	case r.takeover.tries < triesMax && rep.Behind(r.hard.Following):
 		return false
 	}
 	r.warn(NoteTakesOver, "old_master", r.hard.State.Master().String(), "reason", rep.Why)

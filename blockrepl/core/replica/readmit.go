@@ -109,7 +109,7 @@ func (r *Replica) updateProbation(p *peer) {
 		r.note(NoteFallsBehind, "peer", p.id.String(), "seq", uint64(p.durable))
 	}
 	if r.awaitsBeat(p) {
-		r.wake(r.now.Add(beatLeast))
+		r.wake(r.now.Add(beatIntervalMin))
 	}
 }
 

@@ -37,12 +37,12 @@ func (r *Replica) read(id uint64) {
 		r.hurry()
 	}
 	r.reads.Add(id)
-	r.askRound()
+	r.advanceReads()
 }
 
-// askRound makes progress on the queued reads. A slave asks the master for its commit number, once for all of them. A
+// advanceReads makes progress on the queued reads. A slave asks the master for its commit number, once for all of them. A
 // master that holds its lease releases them as soon as its commit number is applied.
-func (r *Replica) askRound() {
+func (r *Replica) advanceReads() {
 	if !r.reads.Wait() {
 		return
 	}
@@ -59,7 +59,7 @@ func (r *Replica) askRound() {
 	if r.role() != wire.RoleSlave || !r.slave.joined || p == nil || p.session == 0 || r.reads.Asked() != 0 {
 		return
 	}
-	r.wake(r.now.Add(roundAgain))
+	r.wake(r.now.Add(readIndexRetry))
 	r.send(p, &wire.ReadIndex{Epoch: r.hard.Following, ID: r.reads.Ask(time.Duration(r.now))})
 }
 
@@ -88,7 +88,7 @@ func (r *Replica) serveReads() {
 		}
 		p.readRound = 0
 	}
-	r.askRound()
+	r.advanceReads()
 }
 
 // keepOut keeps new clients away between a rollback's check for clients and the rollback's record. The record's
@@ -115,7 +115,7 @@ func (r *Replica) onReadIndexOK(p *peer, m *wire.ReadIndexOK) {
 	r.learnCommit(m.Commit)
 	r.reads.Answer(m.Commit)
 	r.readsApplied()
-	r.askRound()
+	r.advanceReads()
 }
 
 // readsApplied releases the reads whose commit number is now applied.
@@ -149,11 +149,11 @@ func (r *Replica) onHeartbeatAck(p *peer, m *wire.HeartbeatAck) {
 func (r *Replica) beatEvery() time.Duration {
 	least := r.cfg.PeerTimeout * leaseParts / 8
 	for _, p := range r.peers {
-		if p.leaseLength > 0 && r.waited(p.id) {
+		if p.leaseLength > 0 && r.writesWaitFor(p.id) {
 			least = min(least, p.leaseLength)
 		}
 	}
-	return max(2*least/3, min(beatLeast, r.cfg.PeerTimeout/4))
+	return max(2*least/3, min(beatIntervalMin, r.cfg.PeerTimeout/4))
 }
 
 // leased reports whether the master holds a lease from every slave that writes wait for. If not, a slave's reply was
@@ -162,7 +162,7 @@ func (r *Replica) leased() bool {
 	if r.now < r.Lease() {
 		return true
 	}
-	if r.now.Sub(r.master.beatAt) >= beatLeast {
+	if r.now.Sub(r.master.beatAt) >= beatIntervalMin {
 		r.heartbeat()
 	}
 	return false
@@ -176,7 +176,7 @@ func (r *Replica) Lease() Time {
 	}
 	until := r.now.Add(time.Hour)
 	for _, p := range r.peers {
-		if r.waited(p.id) && !p.vowed {
+		if r.writesWaitFor(p.id) && !p.vowed {
 			until = min(until, p.leaseUntil)
 		}
 	}
@@ -190,7 +190,7 @@ func (r *Replica) Alone() bool {
 		return false
 	}
 	for _, p := range r.peers {
-		if r.waited(p.id) {
+		if r.writesWaitFor(p.id) {
 			return false
 		}
 	}
@@ -216,8 +216,8 @@ type redo struct {
 	to         record.Seq // the first commit number received in this epoch
 }
 
-// redone ends the replay after a restart, once the image has reached the first commit number of this epoch.
-func (r *Replica) redone() {
+// finishRedo ends the replay after a restart, once the image has reached the first commit number of this epoch.
+func (r *Replica) finishRedo() {
 	if d := &r.redo; d.to != 0 && r.applied >= d.to {
 		d.pending = false
 	}

@@ -209,7 +209,7 @@ func TestReadWithoutALeaseAsksForOne(t *testing.T) {
 		c.pass(10 * time.Millisecond)
 	}
 	c.mangle = nil
-	c.now = c.now.Add(beatLeast)
+	c.now = c.now.Add(beatIntervalMin)
 	a.step(Read{ID: 7})
 	c.run()
 	if !a.reads[7] {

@@ -35,5 +35,5 @@ func (r *Replica) accept(st *wire.State, whole bool) error {
 	return nil
 }
 
-// takes reports whether this server accepts records and heartbeats of epoch e.
-func (r *Replica) takes(e record.Epoch) bool { return r.register().Takes(e) }
+// acceptsEpoch reports whether this server accepts records and heartbeats of epoch e.
+func (r *Replica) acceptsEpoch(e record.Epoch) bool { return r.register().Takes(e) }

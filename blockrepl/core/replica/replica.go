@@ -145,7 +145,7 @@ type Replica struct {
 	splitBy       record.ServerID
 	splitPolledAt Time // when the other side of a split brain was last queried
 	// rejectedClients lists, for status, the clients rejected because they wrote on the other side of a split brain.
-	// Invariant: there are at most keptOffMax.
+	// Invariant: there are at most rejectedClientsMax.
 	rejectedClients []string
 	stopID          uint64          // the Stop command to be answered; 0: none
 	departure       departure       // a Stop that waits for this server's exclusion

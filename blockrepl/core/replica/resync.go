@@ -126,7 +126,7 @@ func (r *Replica) resyncProgress(ev ResyncProgress) {
 		return
 	}
 	if ev.Doubted {
-		r.compareWhole(m)
+		r.compareAllBlocks(m)
 		return
 	}
 	m.Offset = max(m.Offset, ev.Offset)

@@ -67,6 +67,6 @@ func (r *Replica) tickSlave() {
 	} else if p.state == health.Down && !r.unheard(p) {
 		r.setState(p, health.Live, health.Reason{})
 	}
-	r.reads.Late(time.Duration(r.now), roundAgain)
-	r.askRound()
+	r.reads.Late(time.Duration(r.now), readIndexRetry)
+	r.advanceReads()
 }

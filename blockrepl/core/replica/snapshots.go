@@ -91,7 +91,7 @@ func (r *Replica) mayBorrow(p *peer, at record.Seq) bool {
 // resyncUnlessSpared resyncs a peer, but waits while the peer may hold the last copy of a snapshot, because a resync
 // costs the peer its snapshots.
 func (r *Replica) resyncUnlessSpared(p *peer, why health.Reason) {
-	if r.spared.All && !slices.Contains(r.spared.Except, p.id) && !r.waited(p.id) && r.master.serving && !p.statusMessage.Resyncing {
+	if r.spared.All && !slices.Contains(r.spared.Except, p.id) && !r.writesWaitFor(p.id) && r.master.serving && !p.statusMessage.Resyncing {
 		r.setState(p, health.Probe, health.Fact(health.WhySpared))
 		r.sendRoster(p) // the roster may need the peer's vote, and a refused Join does not deliver it
 		return

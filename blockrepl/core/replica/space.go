@@ -85,12 +85,12 @@ func (r *Replica) idOf(p *peer) record.ServerID {
 }
 
 // hasSpace reports whether there is space to number rec. Trims and attach records take almost none and may
-// bypass waiting writes, but only up to smallMost, since the disk may be completely full.
+// bypass waiting writes, but only up to smallRecordsMax, since the disk may be completely full.
 func (r *Replica) hasSpace(rec *record.Record) bool {
 	if takesSpace(rec) {
 		return r.lackingSpace(int64(len(rec.Raw))).IsZero()
 	}
-	return r.last.Seq < r.commit+smallMost || r.lackingSpace(0).IsZero()
+	return r.last.Seq < r.commit+smallRecordsMax || r.lackingSpace(0).IsZero()
 }
 
 // takesSpace reports whether a record may allocate space in the image.
@@ -202,7 +202,7 @@ func (r *Replica) ExcludedForDisk() bool {
 
 // paused reports whether the stream to p is paused because p is full and no write waits for it.
 func (r *Replica) paused(p *peer) bool {
-	return p.freeBytes > 0 && p.freeBytes < SpaceReserve && !r.waited(p.id)
+	return p.freeBytes > 0 && p.freeBytes < SpaceReserve && !r.writesWaitFor(p.id)
 }
 
 // makeSpace tries on each tick of the master to unblock changes that wait for space.
@@ -231,7 +231,7 @@ func (r *Replica) shed() {
 	if full.IsZero() {
 		return
 	}
-	stays := func(p *peer) bool { return r.waited(p.id) || p.id == r.splitBy }
+	stays := func(p *peer) bool { return r.writesWaitFor(p.id) || p.id == r.splitBy }
 	kept := r.hard.Checkpoint // records above this stay in any case
 	for _, p := range r.peers {
 		if stays(p) {
@@ -284,31 +284,31 @@ func (r *Replica) excludeFull() {
 	}
 	if staysFull(nil, &r.master.fullSince) && r.stopID == 0 && r.master.serving && r.master.handover == nil && r.master.lead.Settled() && r.now.Sub(r.master.offeredAt) > HungTimeouts*r.cfg.PeerTimeout {
 		r.forgetRefusals()
-		if r.nextSuccessor(r.roomy) == nil {
+		if r.nextSuccessor(r.hasSpaceToLead) == nil {
 			return
 		}
 		m := r.master
 		m.offeredAt = r.now
 		r.saveHard(func() { // test that we can still store a promise; if not, excludeHung steps down
-			if r.master == m && r.yields() {
+			if r.master == m && r.seeksSuccessor() {
 				r.yield()
 			}
 		})
 	}
 }
 
-// roomy reports whether p has the space to take over from a full master.
-func (r *Replica) roomy(p *peer) bool { return !r.short(p, spaceAgain) && !p.resyncing }
+// hasSpaceToLead reports whether p has the space to take over from a full master.
+func (r *Replica) hasSpaceToLead(p *peer) bool { return !r.short(p, spaceAgain) && !p.resyncing }
 
-// yields reports whether this master is looking for a successor because its disk is full. It returns false during a
-// Stop, which searches for a successor itself.
-func (r *Replica) yields() bool {
+// seeksSuccessor reports whether this master is looking for a successor because its disk is full. It returns false
+// during a Stop, which searches for a successor itself.
+func (r *Replica) seeksSuccessor() bool {
 	return r.stopID == 0 && r.master.fullSince != 0 && r.master.offeredAt > r.master.fullSince
 }
 
 // yield asks the next slave with space to take over from this full master.
 func (r *Replica) yield() {
-	if p := r.nextSuccessor(r.roomy); p != nil {
+	if p := r.nextSuccessor(r.hasSpaceToLead); p != nil {
 		p.urged = p.declinedAt != 0
 		r.warn(NoteNoSpace, "server", p.id.String(), "reason", []health.Reason{health.NoSpace(r.cfg.Self, r.disk, spaceFor(r.largestPending())-SpaceReserve)})
 		r.send(p, &wire.TakeOver{Epoch: r.epoch()})
@@ -338,7 +338,7 @@ func (r *Replica) largestPending() (n int64) {
 
 // announceDisk records this server's disk usage and sends significant changes to the peers.
 func (r *Replica) announceDisk(d wire.Disk) {
-	if d == r.disk || !diskNews(&r.disk, &d) {
+	if d == r.disk || !diskChangeMatters(&r.disk, &d) {
 		return
 	}
 	r.disk = d
@@ -347,9 +347,9 @@ func (r *Replica) announceDisk(d wire.Disk) {
 	}
 }
 
-// diskNews reports whether a change of the disk's usage is worth sending to the peers: the free space moved by more
-// than a sixteenth, the disk became or stopped being full, or its required space or path changed.
-func diskNews(old, now *wire.Disk) bool {
+// diskChangeMatters reports whether a change of the disk's usage is worth sending to the peers: the free space moved by
+// more than a sixteenth, the disk became or stopped being full, or its required space or path changed.
+func diskChangeMatters(old, now *wire.Disk) bool {
 	change := max(old.Free-now.Free, now.Free-old.Free)
 	return old.Short() != now.Short() || old.Need != now.Need || old.Path != now.Path || change > now.Free/16
 }

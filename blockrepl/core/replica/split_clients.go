@@ -14,8 +14,8 @@ import (
 // its file system would miss those writes here. Goes to: the client's connections, which close without a reply, so that
 // it returns to its side or waits for the operator.
 
-// keptOffMax bounds how many clients the status names as rejected during a split brain.
-const keptOffMax = 8
+// rejectedClientsMax bounds how many clients the status names as rejected during a split brain.
+const rejectedClientsMax = 8
 
 // sendClientMap sends our client map (the list of clients that may write) to the other side of a split brain whenever
 // it has changed.
@@ -66,7 +66,7 @@ func (r *Replica) WroteThere(identity string) record.ServerID {
 // KeepOff also lists it as rejected in the status.
 func (r *Replica) KeepOff(identity string) record.ServerID {
 	id := r.WroteThere(identity)
-	if !id.IsZero() && !slices.Contains(r.rejectedClients, identity) && len(r.rejectedClients) < keptOffMax {
+	if !id.IsZero() && !slices.Contains(r.rejectedClients, identity) && len(r.rejectedClients) < rejectedClientsMax {
 		r.rejectedClients = append(r.rejectedClients, identity)
 	}
 	return id

@@ -64,10 +64,10 @@ func (r *Replica) refusedByStandby(m *writers.MarkPayload, origin record.ServerI
 	return health.Reason{}
 }
 
-// takesMixed reports whether a command's record would take a snapshot of a standby in a state that its source never
-// had. The follower's own snapshots, which carry a Standby, are exempt, because the follower knows when the state is
-// consistent.
-func (r *Replica) takesMixed(rec *record.Record) bool {
+// snapshotsInconsistentState reports whether a command's record would take a snapshot of a standby in a state that its
+// source never had. The follower's own snapshots, which carry a Standby, are exempt, because the follower knows when
+// the state is consistent.
+func (r *Replica) snapshotsInconsistentState(rec *record.Record) bool {
 	if !r.standby().Moves() || rec.Kind != record.KindMark {
 		return false
 	}

@@ -58,7 +58,7 @@ func (r *Replica) received(ev Received) {
 	}
 	p.lastHeard = r.now
 	p.mutedAt = 0
-	r.keepSettings(ev.Msg)
+	r.restoreSettings(ev.Msg)
 	switch m := ev.Msg.(type) {
 	case *wire.Append:
 		r.onAppend(p, m)

@@ -52,9 +52,9 @@ func (r *Replica) find(rec *record.Record) {
 	}
 }
 
-// unfind clears the record numbers of this server's operations above last, because their records were truncated from
-// the journal.
-func (r *Replica) unfind(last record.Seq) {
+// clearNumbersAbove clears the record numbers of this server's operations above last, because their records were
+// truncated from the journal.
+func (r *Replica) clearNumbersAbove(last record.Seq) {
 	n := len(r.numbered)
 	for ; n > 0 && r.numbered[n-1].seq > last; n-- {
 		r.numbered[n-1].seq = 0
@@ -166,7 +166,7 @@ func (r *Replica) cutTo(to record.Pos) {
 	r.keptBytes.Cut(to.Seq)
 	r.plainBytes.Cut(to.Seq)
 	r.clientMaps.Cut(to.Seq, r.hard.State.Shared)
-	r.unfind(to.Seq)
+	r.clearNumbersAbove(to.Seq)
 }
 
 type lookup struct {
@@ -174,8 +174,8 @@ type lookup struct {
 	act func(record.Pos, bool)
 }
 
-// looked passes the shell's answer to every callback that waits for the checksum of record ev.Seq.
-func (r *Replica) looked(ev Looked) {
+// onLooked passes the shell's answer to every callback that waits for the checksum of record ev.Seq.
+func (r *Replica) onLooked(ev Looked) {
 	var acts []func(record.Pos, bool)
 	r.lookups = slices.DeleteFunc(r.lookups, func(l lookup) bool {
 		if l.seq == ev.Seq {

@@ -43,8 +43,8 @@ const (
 	// exitedParts: after the master's process exits, the first server takes over at once and each further one
 	// PeerTimeout/exitedParts later.
 	exitedParts = 8
-	// triesMost bounds the backoff between takeover attempts: 2, 4, then 8 times PeerTimeout.
-	triesMost = 3
+	// triesMax bounds the backoff between takeover attempts: 2, 4, then 8 times PeerTimeout.
+	triesMax = 3
 )
 
 // hasLed records that a master leads, which resets the takeover timer and the count of attempts.
@@ -109,8 +109,8 @@ func (r *Replica) takeOver() {
 		return
 	}
 	a.askedAt = r.now
-	a.tries = min(a.tries+1, triesMost)
-	a.retryAt = r.now.Add(backoff.Between(2*r.cfg.PeerTimeout, r.cfg.PeerTimeout<<triesMost).After(a.tries) + delay)
+	a.tries = min(a.tries+1, triesMax)
+	a.retryAt = r.now.Add(backoff.Between(2*r.cfg.PeerTimeout, r.cfg.PeerTimeout<<triesMax).After(a.tries) + delay)
 	r.promote(Promote{automatic: true})
 }
 

@@ -110,7 +110,7 @@ func TestSlowServerCatchesUpUnderThrottling(t *testing.T) {
 		if w.wrote < 1000 {
 			slowed++
 		}
-		if w.wrote < 250 && !w.a.r.waited(w.b.id) { // half of b's rate
+		if w.wrote < 250 && !w.a.r.writesWaitFor(w.b.id) { // half of b's rate
 			t.Errorf("clients wrote %d records in second %d", w.wrote, s)
 		}
 	}

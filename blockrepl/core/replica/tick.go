@@ -17,7 +17,7 @@ func (r *Replica) tick() {
 	r.adoptNonMembers()
 	r.seekAbsent()
 	r.pollOtherSide()
-	r.departed()
+	r.finishDeparture()
 	r.tickPoll()
 	switch r.role() {
 	case wire.RoleSlave:

@@ -30,11 +30,11 @@ func (r *Replica) trustVote() {
 	r.trust()
 }
 
-// witnessCommits notes, on a witness, that every in-sync server holds the records through the heartbeat's commit
+// rememberCommit notes, on a witness, that every in-sync server holds the records through the heartbeat's commit
 // number. The note is persisted with the next write of the memory list.
-func (r *Replica) witnessCommits(h *wire.Heartbeat) {
+func (r *Replica) rememberCommit(h *wire.Heartbeat) {
 	st := &r.hard.State
-	if _, ok := r.witness(st); !ok || h.Commit == 0 || !r.takes(h.Epoch) {
+	if _, ok := r.witness(st); !ok || h.Commit == 0 || !r.acceptsEpoch(h.Epoch) {
 		return
 	}
 	for _, s := range st.InSync {

@@ -27,7 +27,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 		{"op.link != r.slave.link && !op.command {", "op.link != r.slave.link {"},
 	}},
 	{"number a command's record while writes are blocked", test("TestSuspendedMasterRefusesCommands"), edits{
-		{"if r.waited(p.id) && (!p.joined || p.state == health.Down) {", "if false {"},
+		{"if r.writesWaitFor(p.id) && (!p.joined || p.state == health.Down) {", "if false {"},
 	}},
 	{"ignore what another command did to a snapshot", test("TestRecordIsCheckedAgainstItsPrecondition"), edits{
 		{"case r.master.snapshots.Outdates(b):", "case false:"},
@@ -142,7 +142,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	}},
 	{"accept records after a newer promise", test("TestOlderEpochIsRejectedAfterAPromise"), edits{
 		{"r.leaveMaster()\n\t\tr.promise(q.Epoch)", "r.promise(q.Epoch)"},
-		{"|| !r.takes(a.Epoch) ||", "||"},
+		{"|| !r.acceptsEpoch(a.Epoch) ||", "||"},
 	}},
 	{"promote under a lease", test("replica.TestScripts/rule09_lease"), edits{
 		{"if !asserted && !c.handover {", "if false {"},

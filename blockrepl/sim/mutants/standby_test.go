@@ -21,7 +21,7 @@ var standby = area{"blockrepl", []mutation{
 		{"added > 0 && v.Standby().IsStandby() {", "added > 0 && false {"},
 	}},
 	{"take a snapshot in the middle of a stretch", test("TestActivationInADirtyIntervalReturnsToTheLastConsistentState"), edits{
-		{"case rec != nil && r.takesMixed(rec):", "case false:"},
+		{"case rec != nil && r.snapshotsInconsistentState(rec):", "case false:"},
 	}},
 	{"remove the last whole state in a stretch", test("TestActivationInADirtyIntervalReturnsToTheLastConsistentState"), edits{
 		{"if needed && b.Name+b.Existing", "if needed && false && b.Name+b.Existing"},
