@@ -53,6 +53,7 @@ EXIT STATUS:
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "time", Value: 5 * time.Second, Usage: "run each of the five loads for `TIME`"}},
 			&cli.IntFlag{Name: "requests", Value: bench.RequestsMax, Usage: "end a load early after `N` requests"},
 			ignoreSpaceFlag(),
+			dryRunFlag(),
 		)...),
 		Action: adminAction(noArguments, benchCluster),
 	}
@@ -77,6 +78,7 @@ type benchReport struct {
 	Loads     []loadResult `json:"loads"`
 	// Missing says which figures could not be measured, and why.
 	Missing []string `json:"missing"`
+	DryRun  bool     `json:"dry_run,omitempty"`
 }
 
 // loadResult is one benchmark workload on the scratch volume, with its result.
@@ -97,7 +99,11 @@ func benchCluster(c *cli.Context, a *client.Client) error {
 	if err := run.run(ctx); err != nil {
 		return err
 	}
-	if err := output(c, &run.report, run.report.show); err != nil {
+	show := run.report.show
+	if run.report.DryRun {
+		show = run.report.showPlan
+	}
+	if err := output(c, &run.report, show); err != nil {
 		return err
 	}
 	if len(run.report.Missing) > 0 {
@@ -131,6 +137,8 @@ func newBenchRun(c *cli.Context, a *client.Client) (*benchRun, error) {
 	option.Fill(&run.create, values)
 	run.create.SizeBytes = int64(size)
 	run.create.IgnoreSpace = c.Bool("ignore-space")
+	run.create.DryRun = c.Bool("dry-run")
+	run.report.DryRun = run.create.DryRun
 	run.create.Label = client.ScratchLabel
 	run.create.Backup = new(false)
 	// Turn off follow and healing, because the master and the copies must not move. This also holds for a scratch
@@ -138,6 +146,13 @@ func newBenchRun(c *cli.Context, a *client.Client) (*benchRun, error) {
 	run.create.Follow = option.Off
 	run.create.HealAfterSeconds = new(int64(0))
 	return run, nil
+}
+
+func (r *benchReport) showPlan(w io.Writer) {
+	fmt.Fprintf(w, "would create a scratch volume of %s on %s, measure, and delete the volume\n", units.Bytes(r.SizeBytes), strings.Join(r.Servers, " "))
+	for _, text := range r.Missing {
+		fmt.Fprintln(w, "would be missing: "+text)
+	}
 }
 
 func (r *benchReport) show(w io.Writer) {

@@ -55,6 +55,10 @@ func (r *benchRun) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if r.report.DryRun {
+		r.measureServers(ctx, status.Servers) // only names the servers that do not answer
+		return nil
+	}
 	warn(r.stderr, "this puts the cluster under full load, so other volumes are slower meanwhile; Ctrl-C stops it")
 	r.measureServers(ctx, status.Servers)
 	r.runLoads(ctx, &scratch)
@@ -150,7 +154,7 @@ func (r *benchRun) measureServers(ctx context.Context, servers []client.ServerSt
 		case len(s.OnlyVolumes) > 0: // skip a door (gateway) limited to some volumes; it accepts no commands
 		case !s.Answers:
 			r.miss("the disks of server %s, which does not answer: %s", s.Server, s.Reason)
-		default:
+		case !r.report.DryRun:
 			r.measureServer(ctx, s, r.linksToMeasure(s, servers))
 		}
 	}

@@ -275,8 +275,9 @@ var unforeseeable = []string{"dry_run", "uuid", "time", "seq", "number", "note"}
 
 // otherMeaning lists the fields that mean something else in the plan of a command than in its report.
 var otherMeaning = map[string][]string{
-	"backup restore": {".size_bytes", ".direct"}, // a plan reads no records, so it has the least size
-	"server cordon":  {".leaving"},               // these three report the work that is left
+	"bench":          {".volume", ".servers", ".disks", ".links", ".loads", ".at_master"}, // each run has a scratch volume of its own
+	"backup restore": {".size_bytes", ".direct"},                                          // a plan reads no records, so it has the least size
+	"server cordon":  {".leaving"},                                                        // these three report the work that is left
 	"server drain":   {".moves"},
 	"server heal":    {".moves", ".silent"},
 }
