@@ -2,7 +2,7 @@ package main
 
 import "github.com/blockrepl/blockrepl/cmd/blockrepl/commands"
 
-// The linker stamps these: see the Makefile.
+// The linker sets these variables in a release build; see the Makefile.
 var (
 	version = "0.5.0-dev"
 	commit  = ""

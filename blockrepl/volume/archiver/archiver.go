@@ -24,10 +24,11 @@ type Options struct {
 	Store archive.Store
 	Key   archive.Key   // nil disables encryption
 	Every time.Duration // interval between uploads of records; 8 MiB of records trigger one early
-	Bases time.Duration // interval between bases
+	Bases time.Duration // interval between bases (full backups)
 	Keep  archive.Keep
 	Audit time.Duration // interval between checks that the newest state is restorable; by default see auditEvery
-	// OldStandbys says whether standbys of release 0.4.0 follow the archive. If it is nil, the server guesses; see volume_heartbeats.go.
+	// OldStandbys says whether standby volumes on servers of release 0.4.0 follow the archive. If it is nil, the server
+	// guesses; see volume_heartbeats.go.
 	OldStandbys *bool
 }
 
@@ -38,71 +39,72 @@ const (
 )
 
 const (
-	// tickEvery is how often the volume calls Tick, and the shortest interval between rounds.
+	// tickEvery is how often the volume calls Switch.Tick, and the shortest interval between two rounds of uploading.
 	tickEvery = time.Second
 	// roundRetry bounds the backoff after a failed round.
 	roundRetry = time.Minute
-	// standbyWait, plus two intervals, is how long a standby waits for each server ranked before it.
+	// standbyWait, plus twice Options.Every, is how long a server lets the archive lag before it takes over the
+	// sending. It waits that long for each server that is ranked before it.
 	standbyWait = 10 * time.Second
 	// sendersMax bounds the volumes that send or audit concurrently, and with them the memory used.
 	sendersMax = 2
-	// listingLag is how long a new object may be missing from listings.
+	// listingLag is how long a new object may be missing from the store's listings.
 	listingLag = time.Minute
 	// refreshEvery is how long a server that keeps sending relies on its own knowledge of where the archive ends.
 	refreshEvery = time.Minute
-	// baseRetry bounds the backoff after a failed base. It is also the wait while another server holds the
-	// lock.
+	// baseRetry bounds the backoff after a failed base (full backup). It is also the wait while another server holds
+	// the archive's lock for making a base.
 	baseRetry = 5 * time.Minute
 )
 
-// Archiver archives one volume. The job of its rounds owns all fields that are neither atomic nor guarded by mu,
-// except describing, pulsing and vouching.
+// Archiver backs up one volume to the archive. The job that runs its rounds owns all fields that are neither atomic nor
+// guarded by mu, except describing, pulsing and vouching.
 type Archiver struct {
 	v    Volume
 	host Host
 	o    Options
-	from *Options // the Service's, of which o is a copy
+	from *Options // the Service's settings; o is a copy of them with the defaults filled in
 	up   archive.Uploader
 
-	keeps  atomic.Bool   // this server retains records for the archive
-	keep   atomic.Int64  // limit on the retained bytes
-	wanted atomic.Uint64 // trim point that the loop deferred; 0 if none
+	keeps  atomic.Bool   // this server keeps records in its journal until the archive has them
+	keep   atomic.Int64  // limit on the journal's bytes that are kept for the archive
+	wanted atomic.Uint64 // the record up to which the volume wanted to trim its journal, but could not yet; 0 if none
 	used   atomic.Bool   // the volume has been written to
 
-	shared     atomic.Bool                         // the volume's option, once the description's job has read it
-	stored     atomic.Pointer[archive.Description] // as last read or written; nil if unknown or missing
-	pulsed     atomic.Uint64                       // the number of the pulse that was last read or written
-	doubted    atomic.Bool                         // the listing shows another description than the one last read
+	shared     atomic.Bool                         // the volume's option "shared", once describeStep has read it
+	stored     atomic.Pointer[archive.Description] // the archive's description of the volume, as last read or written; nil if unknown or missing
+	pulsed     atomic.Uint64                       // the record number in the volume heartbeat that was last read or written
+	doubted    atomic.Bool                         // the store lists another description than the one last read, so it must be read again
 	describing describing
 	pulsing    pulsing
 	vouching   vouching
 
-	rank         int        // as of this round
-	refreshed    time.Time  // when this server last read the store's end; zero unless it has sent all records since
-	sendersBase  record.Pos // Progress.Base, as last heard
+	rank         int        // this server's place in the order of senders, as of this round; 0 is first
+	refreshed    time.Time  // when this server last read where the archive ends; zero unless it has sent all records since
+	sendersBase  record.Pos // the base that the sending server last reported in Progress.Base
 	auditWanted  atomic.Bool
 	waitsForBase bool // guarded by Service.baseSlots
 
 	jobs      *jobs.Runner
 	job       *jobs.Job    // runs the rounds
 	describer *jobs.Job    // runs describeStep
-	recorded  atomic.Int64 // State.WrittenBytes at the last round; negative before the first
+	recorded  atomic.Int64 // State.WrittenBytes at the last round; negative before the first round
 	audited   auditState
 	base      baseWork
 	snapshots snapshotWork
 
 	mu       sync.Mutex // guards the fields below
 	status   client.ArchiveStatus
-	usable   *archive.BaseName // the last base that passed an audit; nil if objects were lost since
+	usable   *archive.BaseName // the last base (full backup) that passed an audit; nil if objects were lost since
 	late     lagTimer
 	baseless time.Time // since when the newest records have had no usable base; zero if they have one
-	copies   bool      // a base is in progress
+	copies   bool      // a base (full backup) is being made
 	waits    string    // the store error that the base is retrying, if any
 
-	covers         map[snapshotID]archive.Cover // as of the last check
+	covers         map[snapshotID]archive.Cover // how each named snapshot can be restored, as of the last check
 	copiesSnapshot bool                         // the base of a snapshot is making progress
-	outdated       time.Time                    // since when the description or a snapshot has been lacking; zero if none is
-	undescribed    string                       // why the description's job has failed, if it has
+	outdated       time.Time                    // since when the archive has lacked the current description or a snapshot; zero if it lacks neither
+	undescribed    string                       // the error of the last attempt to store the description, or ""
 }
 
 func newArchiver(v Volume, host Host, from *Options) *Archiver {
@@ -111,7 +113,7 @@ func newArchiver(v Volume, host Host, from *Options) *Archiver {
 	o.Bases = cmp.Or(o.Bases, DefaultBases)
 	a := &Archiver{v: v, host: host, o: o, from: from, jobs: host.Jobs.Part(v.Name, host.Logger), covers: map[snapshotID]archive.Cover{}}
 	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastLoss: a.lastLoss, Activation: a.activation}
-	a.keeps.Store(true) // until the first round decides
+	a.keeps.Store(true) // keep records for the archive until the first round decides
 	a.keep.Store(host.KeepBytes)
 	a.recorded.Store(-archive.SegmentBytes)
 	a.job = a.jobs.Add(jobs.Kind{Name: "backup", Routine: true, Every: max(o.Every, tickEvery), Describe: a.describe,
@@ -131,17 +133,18 @@ func (a *Archiver) about() archive.Manifest {
 		Fills: a.v.Fills().Spans()}
 }
 
-// settings returns those of the roster, or none before there is one.
+// settings returns the volume's settings from its roster (membership), or empty settings if there is no roster yet.
 func (a *Archiver) settings() roster.Settings {
 	return cmp.Or(a.v.Roster(), &roster.Roster{}).Settings
 }
 
-// origin returns the archived state from which the volume began, or nil. An activation outranks an earlier restore.
+// origin returns the archived state from which the volume began, or nil. If the volume was both restored and later
+// activated as a standby, it returns the state of the activation.
 func (a *Archiver) origin() *archive.Origin {
 	return cmp.Or(a.v.Succeeds(), archive.ParseOrigin(a.settings().Get(roster.KeyContinues)))
 }
 
-// noBackup is the result of leftOut for a volume with that option.
+// noBackup is what leftOut returns for a volume with the option backup=no.
 const noBackup = "it has backup=no"
 
 // leftOut returns why the volume must not be archived, or "".
@@ -159,14 +162,15 @@ func (a *Archiver) leftOut() string {
 	return ""
 }
 
-// isScratch reports whether the volume has the name that the drill of a volume of this server uses.
+// isScratch reports whether the volume is the scratch volume of a drill (a test restore), which is named after the uuid
+// of another volume on this server.
 func (a *Archiver) isScratch() bool {
 	uuid, ok := strings.CutPrefix(a.v.Name(), client.DrillName(""))
 	var id record.VolumeID
 	return ok && id.UnmarshalText([]byte(uuid)) == nil && a.host.Has(id)
 }
 
-// close ends the jobs, and abandons the base in progress.
+// close stops the archiver's jobs, and abandons the base (full backup) in progress.
 func (a *Archiver) close() {
 	a.jobs.Stop()
 	a.host.Service.archivers.CompareAndDelete(a.v.UUID(), a)
@@ -174,7 +178,8 @@ func (a *Archiver) close() {
 	a.dropBase(a.jobs.Context())
 }
 
-// tick starts the lag timers even if no status is requested, and a round if many records wait.
+// tick updates the timers that measure the archive's lag, so that they run even if nobody asks for the status. It also
+// starts a round early if a whole log segment's worth of bytes was written since the last round.
 func (a *Archiver) tick() {
 	if a.keeps.Load() {
 		a.lag(time.Now())
@@ -184,7 +189,8 @@ func (a *Archiver) tick() {
 	}
 }
 
-// step runs a round, once the volume has a record.
+// step runs one round of uploading and records its result for the status. It does nothing until the volume has a
+// committed record.
 func (a *Archiver) step(ctx context.Context) error {
 	state := a.v.State()
 	if !state.Created || state.Committed == 0 {
@@ -235,7 +241,8 @@ func senderRank(status *replica.Status, differs bool) (rank int, ok bool) {
 	return rank, ok
 }
 
-// round does the work of a server that sends or stands by.
+// round uploads the volume's new records and tends its bases and snapshots, if this server is the sender. On the other
+// in-sync servers it watches the archive, so that they can take over.
 func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	status, err := a.v.StatusSoon(ctx)
 	if err != nil {
@@ -243,8 +250,8 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	}
 	rank, ok := senderRank(&status, a.v.Suspect())
 	ok = ok && a.leftOut() == ""
-	used, _ := a.isUsed(ctx)                      // first, or the mark of a restore that begins now would count as a use
-	if end, _ := a.up.End(); ok && end.Seq == 0 { // the archive begins after a restore, with a base
+	used, _ := a.isUsed(ctx)                      // ask before calling Restoring, or the control record of a restore that begins in between would count as a use
+	if end, _ := a.up.End(); ok && end.Seq == 0 { // an empty archive waits until a restore has finished, and then begins with a base
 		ok = !a.v.Restoring(ctx)
 	}
 	a.keeps.Store(ok)
@@ -270,7 +277,8 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	return a.tendSnapshots(ctx, now, rank)
 }
 
-// sendAll audits the archive and, if it is this server's turn, sends records and advances the base.
+// sendAll audits the archive. If this server is the sender, it also uploads the records, and starts or finishes a base
+// (full backup).
 func (a *Archiver) sendAll(ctx context.Context, now time.Time, sender record.ServerID) error {
 	if wanted := a.auditWanted.Swap(false); wanted {
 		a.audited.time = time.Time{}
@@ -303,17 +311,20 @@ func (a *Archiver) sendAll(ctx context.Context, now time.Time, sender record.Ser
 	return a.advanceBase(ctx, now, refreshed)
 }
 
-// isSender reports whether this server sends, because those ranked before it have had their time.
+// isSender reports whether this server should upload the records now. It should if it ranks first, if the archive has
+// lagged longer than the servers ranked before it are allowed, or if it is making a base.
 func (a *Archiver) isSender(now time.Time) bool {
 	return a.lag(now) >= time.Duration(a.rank)*(standbyWait+2*a.o.Every) || a.base.copy != nil
 }
 
-// isBaseLate reports whether the servers ranked before this one fail to make a base, although they may send records.
+// isBaseLate reports whether this server should make the base (full backup), because the servers ranked before it have
+// not made one in time. Those servers may still be sending records.
 func (a *Archiver) isBaseLate(now time.Time) bool {
 	return a.baselessFor(now) >= time.Duration(a.rank)*baseRetry && a.baseDue(now)
 }
 
-// needsStore reports whether the round has records to send or an audit to make, or cannot learn otherwise whether it has.
+// needsStore reports whether this round must contact the archive's store, because there are records to send or an audit
+// is due. It also returns true if only the store can tell.
 func (a *Archiver) needsStore(ctx context.Context, now time.Time, sender record.ServerID) bool {
 	end, seen := a.up.End()
 	if !seen || !a.up.IsCurrent() || a.base.copy != nil {
@@ -328,13 +339,15 @@ func (a *Archiver) needsStore(ctx context.Context, now time.Time, sender record.
 	return behind || a.auditDue(now)
 }
 
-// knowsEnd reports whether the round may do without a Refresh, which costs more than the upload of the records. If
-// another server has sent meanwhile, some records are stored twice.
+// knowsEnd reports whether this server may trust its own memory of where the archive ends, and so skip
+// Uploader.Refresh, which costs more than uploading the records. If another server has sent meanwhile, some records are
+// stored twice.
 func (a *Archiver) knowsEnd(now time.Time) bool {
 	return a.rank == 0 && a.o.Store.MayKeepVersions() && now.Sub(a.refreshed) < refreshEvery && a.base.copy == nil && !a.auditDue(now)
 }
 
-// sendAndAudit reports whether this server has sent, and so may make a base.
+// sendAndAudit uploads the records if that is this server's task, and audits the archive if an audit is due. sent
+// reports whether this server acted as the sender, and so may make a base.
 func (a *Archiver) sendAndAudit(ctx context.Context, now time.Time) (sent bool, err error) {
 	sends := a.isSender(now)
 	a.setSending(sends)
@@ -344,7 +357,8 @@ func (a *Archiver) sendAndAudit(ctx context.Context, now time.Time) (sent bool, 
 	return true, cmp.Or(a.send(ctx, now), a.audit(ctx, now))
 }
 
-// advanceBase calls makeBase if a base is in progress, or is due and has its turn.
+// advanceBase calls makeBase if a base (full backup) is in progress, or if one is due and this volume gets the server's
+// base slot.
 func (a *Archiver) advanceBase(ctx context.Context, now time.Time, refreshed bool) error {
 	if a.base.copy != nil {
 		return a.makeBase(ctx, now)
@@ -364,14 +378,15 @@ func (a *Archiver) advanceBase(ctx context.Context, now time.Time, refreshed boo
 	return a.makeBase(ctx, now)
 }
 
-// isUsed reports whether the volume may hold any data. An empty one is only described: a cluster rebuilt after a
-// disaster creates one, whose records could be mistaken for the lost volume's.
+// isUsed reports whether the volume may hold any data. The archive gets only the description of an empty volume, and no
+// records. The reason is that a cluster which is rebuilt after a disaster creates an empty volume, whose records could
+// be mistaken for those of the lost volume.
 func (a *Archiver) isUsed(ctx context.Context) (bool, error) {
 	if a.used.Load() {
 		return true, nil
 	}
 	writers, err := a.v.Writers(ctx)
-	hole, _ := a.host.Image.IsHole(0, a.host.Image.Size()) // the I/O path reports a failing image
+	hole, _ := a.host.Image.IsHole(0, a.host.Image.Size()) // the error is ignored, because the I/O path reports a failing image
 	if err == nil && (len(writers) > 0 || !hole) {
 		a.used.Store(true)
 	}
@@ -414,7 +429,7 @@ func (a *Archiver) publish(err error) {
 	case err != nil:
 		a.status.Failure = err.Error()
 		a.status.Failures++
-	case a.base.failed != nil: // keep reporting it until the retry
+	case a.base.failed != nil: // report the failed base until it is retried
 		a.status.Failure = "there is no new base: " + a.base.failed.Error()
 	case a.snapshots.failed != nil:
 		a.status.Failure = a.snapshots.failed.Error()

@@ -10,21 +10,24 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the archiver's rounds, on the sender and the standbys alike. Does: checks that the store still lists
-// every object needed to restore the newest state. Goes to: the status, and the schedule of bases.
+// Comes from: the archiver's rounds, on the sender and on the other in-sync servers alike. Does: checks that the store
+// still lists every object needed to restore the newest state; this check is an audit. Goes to: the status, and the
+// schedule of bases (full backups).
 
 // auditState is the outcome of the last audit.
 type auditState struct {
-	time    time.Time  // zero forces an audit
-	end     record.Pos // of the archive at that time
+	time    time.Time  // when the audit ran; zero forces the next audit
+	end     record.Pos // the archive's last record at that audit
 	suspect *suspectBase
 }
 
 const (
-	// busyAudit and idleAudit are the default intervals between a server's audits of a volume.
+	// busyAudit and idleAudit are the default intervals between a server's audits of a volume's archive. auditEvery
+	// chooses between them.
 	busyAudit = time.Hour
 	idleAudit = 24 * time.Hour
-	// While a volume has no usable base, its audits are apart by a baselessShare of that time, up to baselessAuditMax.
+	// While a volume has no usable base (full backup), the interval between its audits is the time without a base
+	// divided by baselessShare, and at most baselessAuditMax.
 	baselessShare    = 10
 	baselessAuditMax = 10 * time.Minute
 )
@@ -40,8 +43,9 @@ type suspectBase struct {
 
 func (a *Archiver) auditDue(now time.Time) bool { return now.Sub(a.audited.time) >= a.auditEvery(now) }
 
-// auditEvery returns the present interval between audits. An audit lists all of a volume's objects, so only the sender
-// makes one every hour, and only while the volume is written to. The others audit when the sender's base changes.
+// auditEvery returns the current interval between audits. An audit lists all of a volume's objects, so only the sender
+// audits every hour, and only while the volume is written to. The other servers audit daily, and when the sender's base
+// changes.
 func (a *Archiver) auditEvery(now time.Time) time.Duration {
 	_, usable := a.usableBase()
 	end, _ := a.up.End()
@@ -57,7 +61,8 @@ func (a *Archiver) auditEvery(now time.Time) time.Duration {
 	return every
 }
 
-// audit lists the bases and checks the newest one, if that is due.
+// audit lists the archive's bases (full backups) and checks that the newest one can be restored. It does nothing unless
+// an audit is due.
 func (a *Archiver) audit(ctx context.Context, now time.Time) error {
 	if !a.auditDue(now) {
 		return nil
@@ -76,7 +81,7 @@ func (a *Archiver) audit(ctx context.Context, now time.Time) error {
 		return err
 	}
 	if usable != nil && (a.usable == nil || *usable != *a.usable) {
-		a.base.failed = nil // another server may have succeeded
+		a.base.failed = nil // forget this server's failure, because another server may have made the base
 	}
 	end, _ := a.up.End()
 	a.audited.time = now
@@ -132,13 +137,14 @@ func (a *Archiver) auditBase(ctx context.Context, name archive.BaseName, now tim
 // usableBase returns the audited base from which the archive's newest records can be restored.
 func (a *Archiver) usableBase() (archive.BaseName, bool) {
 	timeline, _ := a.up.Timeline()
-	if !a.coversLocked(timeline) { // this goroutine is the only writer
+	if !a.coversLocked(timeline) { // a.mu is not needed, because only this goroutine writes a.usable
 		return archive.BaseName{}, false
 	}
 	return *a.usable, true
 }
 
-// coversLocked reports whether the audited base lies on line. A gap starts a new line, which needs its own base.
+// coversLocked reports whether the last audited base lies on the timeline, which is a gapless run of archived records.
+// A gap starts a new timeline, which needs its own base.
 func (a *Archiver) coversLocked(timeline archive.Timeline) bool {
 	return a.usable != nil && timeline.Contains(*a.usable)
 }

@@ -10,16 +10,16 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 )
 
-// Comes from: each round of the sending server. Does: makes a base in the background when one is due. Goes
-// to: package archive.
+// Comes from: each round of the sending server. Does: makes a base (full backup) in the background when one is due.
+// Goes to: package archive.
 
-// baseWork is the schedule and state of a volume's bases.
+// baseWork is the schedule and state of a volume's bases (full backups).
 type baseWork struct {
-	notBefore time.Time        // end of the backoff
-	made      archive.BaseName // by this server
+	notBefore time.Time        // no base starts before this time, which ends the backoff
+	made      archive.BaseName // the last base that this server made
 	madeAt    time.Time
 	copy      *archive.Copy
-	copied    chan error         // capacity 1; nil after the result is received
+	copied    chan error         // delivers the copy's result; capacity 1; nil after the result is received
 	cancel    context.CancelFunc // stops the copy
 	failed    error              // error of the last attempt
 	tries     int                // consecutive failed attempts
@@ -27,23 +27,26 @@ type baseWork struct {
 
 var errRollsBack = errors.New("the volume is in the middle of a rollback")
 
-// baseDue reports whether the newest records have no usable base, or only an old one.
+// baseDue reports whether a new base (full backup) is needed, because the newest records have no usable base or only an
+// old one.
 func (a *Archiver) baseDue(now time.Time) bool {
-	if now.Before(a.base.notBefore) || a.v.Filling() != "" { // the base would hold a mixture
+	if now.Before(a.base.notBefore) || a.v.Filling() != "" { // during a rollback or restore, the base would mix old and new content
 		return false
 	}
 	base, ok := a.usableBase()
 	if s := a.audited.suspect; s != nil && !s.confirmed && s.name != base {
 		return false // a newer base may just not be fully listed yet
 	}
-	if o := a.origin(); o != nil && base.At.Seq < o.Since { // its followers skip the time when it was a standby
+	// The base predates the activation, and this volume's own standbys skip the time when it was a standby.
+	if o := a.origin(); o != nil && base.At.Seq < o.Since {
 		return true
 	}
 	end, _ := a.up.End()
-	return !ok || end.Pos != base.At && a.host.Wall().Sub(time.Unix(0, base.Time)).Abs() >= a.o.Bases // a wrong clock may have dated it in the future
+	// Abs, because a wrong clock may have dated the base in the future.
+	return !ok || end.Pos != base.At && a.host.Wall().Sub(time.Unix(0, base.Time)).Abs() >= a.o.Bases
 }
 
-// makeBase starts a base that is due, or publishes one whose copy has finished.
+// makeBase starts a base (full backup) if one is due, or publishes the base in progress once its copy has finished.
 func (a *Archiver) makeBase(ctx context.Context, now time.Time) error {
 	b := &a.base
 	if b.copy == nil {
@@ -52,7 +55,7 @@ func (a *Archiver) makeBase(ctx context.Context, now time.Time) error {
 		}
 		if !a.audited.time.Equal(now) {
 			a.audited.time = time.Time{}
-			if err := a.audit(ctx, now); err != nil || !a.baseDue(now) { // another server has made one
+			if err := a.audit(ctx, now); err != nil || !a.baseDue(now) { // a fresh audit may show that another server has made the base
 				return err
 			}
 		}
@@ -69,7 +72,7 @@ func (a *Archiver) makeBase(ctx context.Context, now time.Time) error {
 			return nil
 		}
 	}
-	if a.v.Fills() == nil && a.v.Filling() != "" { // a rollback that began before the upgrade, which Finish does not see
+	if a.v.Fills() == nil && a.v.Filling() != "" { // a rollback that began under an older release, which Copy.Finish cannot detect
 		return a.endBase(now, errors.Join(errRollsBack, b.copy.Cancel(ctx)))
 	}
 	base, deleted, err := b.copy.Finish(ctx, a.retention(ctx))
@@ -109,26 +112,26 @@ func (a *Archiver) beginBase(ctx context.Context, now time.Time) error {
 		return err
 	}
 	a.copying()
-	a.describer.Wake() // a restore from the first base needs the options too
+	a.describer.Wake() // store the description now, because a restore from the first base needs the volume's options too
 	src := &baseSource{a, a.v.State().ImageGen}
 	b.copy = c
 	b.copied, b.cancel = a.startCopy(ctx, func(ctx context.Context) error { return a.copyImage(ctx, c, src) })
 	return nil
 }
 
-// startCopy makes the base of the volume or of a snapshot in the background. The caller has taken Service.bases, which
-// is released when work returns.
+// startCopy runs work, which copies the base of the volume or of a snapshot, in the background. The caller must hold
+// the semaphore Service.bases; startCopy releases it when work returns.
 func (a *Archiver) startCopy(ctx context.Context, work func(context.Context) error) (done chan error, cancel context.CancelFunc) {
 	ctx, cancel = context.WithCancel(ctx)
 	done = make(chan error, 1)
-	run := func(context.Context) { // ends with ctx
+	run := func(context.Context) { // work ends when the outer ctx does
 		err := work(ctx)
 		<-a.host.Service.bases
 		done <- err
 		a.job.Wake() // nothing is restorable until a round has published the first base
 	}
 	if !a.jobs.Go(run) {
-		run(ctx) // the volume stops, so it fails at once
+		run(ctx) // the volume is stopping, so work fails at once
 	}
 	return done, cancel
 }
@@ -142,13 +145,14 @@ func (a *Archiver) copyImage(ctx context.Context, c *archive.Copy, src *baseSour
 	return c.Run(ctx, src, archive.CopyOptions{Progress: work.Reach, Version1: a.hasOldReader()}, src.upto)
 }
 
-// hasOldReader reports whether a server of 0.4.0 audits the archive too, and may take over the sending, or whether
-// the operator has said that standbys of 0.4.0 follow it.
+// hasOldReader reports whether release 0.4.0 may have to read new bases, which must then use the old format. That is so
+// if a member runs 0.4.0, because it audits the archive too and may take over the sending, or if the operator has said
+// that standbys of 0.4.0 follow the archive.
 func (a *Archiver) hasOldReader() bool {
 	return !a.v.MembersCan(wire.CanReadLayers) || a.o.OldStandbys != nil && *a.o.OldStandbys
 }
 
-// endBase cleans up after an attempt, and schedules a retry if it failed.
+// endBase cleans up after an attempt to make a base (full backup), and schedules a retry if the attempt failed.
 func (a *Archiver) endBase(now time.Time, err error) error {
 	a.base.cancel()
 	a.base.copy = nil
@@ -163,21 +167,22 @@ func (a *Archiver) endBase(now time.Time, err error) error {
 	return err
 }
 
-// retryBase schedules a retry with backoff. It starts short, because nothing is restorable without a base.
+// retryBase schedules the next attempt to make a base (full backup). The backoff starts short, because nothing is
+// restorable without a base.
 func (a *Archiver) retryBase(now time.Time) {
 	a.base.tries++
 	a.base.notBefore = now.Add(backoff.Between(2*a.o.Every, baseRetry).After(a.base.tries))
 }
 
-// copying marks a base as in progress.
+// copying notes for the status that a base (full backup) is being made.
 func (a *Archiver) copying() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.copies = true
 }
 
-// copied marks the base as ended. It publishes err in the same step, so that the status never looks healthy
-// in between.
+// copied notes for the status that the attempt to make a base has ended. It publishes err under the same lock, so that
+// the status never looks healthy in between.
 func (a *Archiver) copied(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -188,7 +193,7 @@ func (a *Archiver) copied(err error) {
 	}
 }
 
-// waitsFor records the store error that the base is retrying, or clears it.
+// waitsFor notes for the status the store's error after which the base is retrying. A nil err clears the note.
 func (a *Archiver) waitsFor(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -198,8 +203,8 @@ func (a *Archiver) waitsFor(err error) {
 	}
 }
 
-// dropBase abandons the base in progress. A stopping server must not wait for the store, so the lock is left
-// to expire unless it can be released at once.
+// dropBase abandons the base (full backup) in progress. It tries only briefly to release the archive's lock, because a
+// stopping server must not wait for the store. Otherwise the lock expires by itself.
 func (a *Archiver) dropBase(ctx context.Context) {
 	if b := &a.base; b.copy != nil {
 		b.cancel()
@@ -210,7 +215,7 @@ func (a *Archiver) dropBase(ctx context.Context) {
 		defer cancel()
 		_ = b.copy.Cancel(ctx)
 		_ = a.endBase(time.Time{}, archive.ErrLocked)
-		// another server takes over
+		// Abandoning the base is not a failure, because another server takes over.
 		b.failed = nil
 		b.tries = 0
 	}

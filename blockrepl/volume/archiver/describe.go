@@ -18,32 +18,35 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 )
 
-// Comes from: a job of its own, so that a backlog of records delays nothing. Does: keeps the volume's description in
-// the archive current, and confirms the volume to the heartbeat. Goes to: package archive.
+// Comes from: a job of its own, so that a backlog of records does not delay it. Does: keeps the volume's description
+// (name, size, options and snapshots) in the archive current, and tells the server's heartbeat that it may list the
+// volume. Goes to: package archive.
 //
-// Every in-sync server compares. The first to notice a change stores it, and the others then find nothing to do.
+// Every in-sync server compares the description with the volume. The first server to notice a change stores it, and the
+// others then find nothing to do.
 
 const (
 	// describeEvery is the longest interval at which the description is compared with the volume, and describeRetry
 	// bounds the backoff after a failure.
 	describeEvery = 10 * time.Second
 	describeRetry = 30 * time.Second
-	// laterFor is how long a serving server leaves a description alone that was made from a later state than its own.
-	// If that lasts, the cluster has abandoned the state.
+	// laterFor is how long a server waits before it overwrites a stored description that was made from a later state of
+	// the volume than its own. If the server is still behind after serving for that long, the cluster has abandoned the
+	// later state.
 	laterFor = 2 * time.Minute
 	// describeAgain is how often the description is read even if neither the volume nor the listing shows a change.
 	describeAgain = 24 * time.Hour
 )
 
-// describing is owned by the job.
+// describing is the state of the job that keeps the description current. Only that job uses it.
 type describing struct {
 	read  time.Time // when the stored description was last read
-	later time.Time // since when the stored description is both different and later; zero if it is not
+	later time.Time // since when the stored description has differed from this server's and come from a later state; otherwise zero
 }
 
 // own returns the description that this server would store, and false if the volume must not be described now.
 func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
-	number := a.host.Applier.Applied() // first, so that the rest is at least as new
+	number := a.host.Applier.Applied() // read first, so that the other fields of the description are at least as new as this record number
 	state := a.v.State()
 	r := a.v.Roster()
 	entry, listed := a.host.Service.metadata().Volume(a.v.UUID())
@@ -63,7 +66,8 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 	return d, true
 }
 
-// optionsOf returns a volume's options. It names the servers only if the cluster does not replace them by itself.
+// optionsOf returns a volume's options for its description. It names the servers of copies and witnesses only if
+// healing is off, because otherwise the cluster replaces them by itself.
 func optionsOf(r *roster.Roster, historySeconds int64, shared bool) option.Values {
 	report := option.Report(r)
 	report.HistorySeconds = &historySeconds
@@ -86,8 +90,9 @@ func optionsOf(r *roster.Roster, historySeconds int64, shared bool) option.Value
 	return all
 }
 
-// replacement returns the description that must replace stored, or nil if that agrees with own. A volume with
-// backup=no only changes the name and the options of an existing one.
+// replacement returns the description that must replace stored, or nil if stored already agrees with own, this server's
+// view. For a volume with backup=no it creates no description, and updates only the name and the options of an existing
+// one.
 func replacement(stored *archive.Description, own archive.Description) *archive.Description {
 	if own.LeftOut() {
 		if stored == nil {
@@ -101,8 +106,8 @@ func replacement(stored *archive.Description, own archive.Description) *archive.
 		return &own
 	}
 	own.Created = stored.Created
-	own.Unwritten = own.Unwritten && stored.Unwritten // a server with a preallocated image cannot tell
-	same := func(a, b archive.Snapshot) bool {        // the servers' estimates of the expiry differ
+	own.Unwritten = own.Unwritten && stored.Unwritten // a server with a preallocated image cannot tell that the volume was never written to
+	same := func(a, b archive.Snapshot) bool {        // ignores the exact time of expiry, because each server estimates it differently
 		return idOf(a) == idOf(b) && a.Name == b.Name && a.Held == b.Held && a.Expires.IsZero() == b.Expires.IsZero()
 	}
 	if own.Cluster == stored.Cluster && own.Name == stored.Name && own.Size == stored.Size && own.Unwritten == stored.Unwritten && stored.Removed.IsZero() &&
@@ -113,8 +118,9 @@ func replacement(stored *archive.Description, own archive.Description) *archive.
 	return &own
 }
 
-// awaitsDescription reports whether the first records of an activated standby must wait. Only the description names
-// its predecessor; a follower that found a head without it would take the volume for a new one.
+// awaitsDescription reports whether an activated standby must store its description before it uploads its first
+// records. Only the description names the volume's predecessor, so a follower of the archive that found a manifest
+// without the description would take the volume for a new one.
 func (a *Archiver) awaitsDescription() bool {
 	end, _ := a.up.End()
 	stored := a.stored.Load()
@@ -130,15 +136,16 @@ func isLater(stored, own *archive.Description) bool {
 	return s.Naming > o.Naming || order > 0 || s.Epoch == o.Epoch && stored.Number > own.Number
 }
 
-// describeStep keeps the description current. The heartbeat vouches for the volume only while that succeeds.
+// describeStep keeps the volume's description in the archive current. The server's heartbeat lists the volume as alive
+// only while this step succeeds.
 func (a *Archiver) describeStep(ctx context.Context) error {
 	confirmed, err := a.tendDescription(ctx)
 	a.confirm(confirmed)
 	return err
 }
 
-// tendDescription reads the stored description if it or the volume has changed. It returns nil unless this server
-// archives the volume.
+// tendDescription reads the stored description and updates it, if it or the volume has changed. It returns a
+// confirmation for the server's heartbeat, or nil if this server does not archive the volume.
 func (a *Archiver) tendDescription(ctx context.Context) (_ *confirmation, err error) {
 	if left := a.leftOut(); left != "" && left != noBackup {
 		return nil, nil
@@ -160,7 +167,7 @@ func (a *Archiver) tendDescription(ctx context.Context) (_ *confirmation, err er
 	d := &a.describing
 	doubted := a.doubted.Swap(false)
 	if doubted || now.Sub(d.read) >= describeAgain || replacement(a.stored.Load(), own) != nil {
-		d.read = time.Time{} // so that a failure is repeated
+		d.read = time.Time{} // so that the next step tries again if this attempt fails
 		if err := a.storeDescription(ctx, own, now, status.State == health.Suspended); err != nil {
 			return nil, err
 		}
@@ -179,7 +186,7 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 	d := &a.describing
 	var unannounced error
 	stored, err := a.archive().Describe(ctx, func(stored *archive.Description) *archive.Description {
-		if stored == nil && a.stored.Load() != nil { // the store may have lost more
+		if stored == nil && a.stored.Load() != nil { // the store has lost the description, and may have lost other objects too
 			a.auditWanted.Store(true)
 		}
 		if stored == nil && !own.LeftOut() {
@@ -213,7 +220,7 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 	return cmp.Or(err, unannounced)
 }
 
-// created returns the time of the volume's first record, or zero if that is gone.
+// created returns the time of the volume's first record, or zero if the journal no longer has that record.
 func (a *Archiver) created() time.Time {
 	first, err := a.v.Records(1, 1, 1, 0)
 	if err != nil {
@@ -222,7 +229,8 @@ func (a *Archiver) created() time.Time {
 	return time.Unix(0, first[0].Time).UTC()
 }
 
-// withOthers adds to own the stored snapshots that only other servers have, or may have. A new copy learns of them late.
+// withOthers returns own, this server's description, plus the snapshots in stored that only other servers have or may
+// have. That keeps them in the archive, because a new copy of the volume learns of older snapshots late.
 func (a *Archiver) withOthers(ctx context.Context, own archive.Description, stored *archive.Description) archive.Description {
 	if stored == nil || own.LeftOut() {
 		return own
@@ -246,7 +254,8 @@ func (a *Archiver) publishDescribed(ctx context.Context, err error) {
 	}
 }
 
-// described returns the state of the description and of the named snapshots, and updates its timer.
+// described returns, for the status, whether the archive has the current description and all named snapshots. It also
+// updates the timer of how long the archive has lacked them.
 func (a *Archiver) described(ctx context.Context, now time.Time) *client.DescriptionStatus {
 	st := new(client.DescriptionStatus)
 	own, ok := a.own(ctx)

@@ -11,24 +11,30 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volumes' jobs, which confirm that this server still archives them. Does: the periodic requests that
-// the volumes of a server share: it stores the heartbeat, and lists the descriptions. Goes to: package archive.
+// Comes from: the volumes' jobs, which confirm that this server still archives them. Does: makes the periodic requests
+// that all volumes of a server share: it stores the server's heartbeat, which lists the live volumes, and it lists the
+// descriptions. Goes to: package archive.
 
 const (
-	// confirmedFor is how long the heartbeat vouches for a volume whose job has not confirmed it again, because it hangs.
+	// confirmedFor is how long the server's heartbeat keeps listing a volume after the volume's job last confirmed it.
+	// So a volume whose job hangs drops out.
 	confirmedFor = 5 * describeEvery / 2
-	// gatherMax is the longest wait for the changes of other volumes, so that they share a heartbeat.
+	// gatherMax is the longest time that a volume's change waits for changes of other volumes, so that one heartbeat
+	// announces them all.
 	gatherMax = time.Second
-	// listEvery separates two listings of the descriptions, for each listPage of them.
+	// listEvery is the interval between two listings of the archive's descriptions. It is multiplied by the number of
+	// pages, each with listPage descriptions.
 	listEvery = 50 * time.Second
 	listPage  = 1000
 )
 
-// vouching is a volume's part in the heartbeat.
+// vouching is one volume's state for the server's heartbeat, which tells readers of the archive that the volume is
+// alive.
 type vouching struct {
-	confirmed atomic.Pointer[confirmation]           // nil unless the description is stored, and the copy is in sync
-	announced atomic.Pointer[archive.HeartbeatEntry] // in the last heartbeat; nil if that does not vouch for the volume
-	listed    archive.Stamp                          // of the description; owned by the job that lists them
+	confirmed atomic.Pointer[confirmation] // nil unless the description is stored and this server's copy is in sync
+	// The volume's entry in the last heartbeat; nil if that heartbeat did not list the volume.
+	announced atomic.Pointer[archive.HeartbeatEntry]
+	listed    archive.Stamp // the description's stamp in the last listing; owned by the job listDescriptions
 }
 
 type confirmation struct {
@@ -38,7 +44,7 @@ type confirmation struct {
 	time      time.Time
 }
 
-// confirm notes that the heartbeat may vouch for the volume, or with nil that it must not.
+// confirm notes that the server's heartbeat may list the volume as alive. If c is nil, the heartbeat must not list it.
 func (a *Archiver) confirm(c *confirmation) {
 	a.vouching.confirmed.Store(c)
 	if c != nil {
@@ -47,7 +53,8 @@ func (a *Archiver) confirm(c *confirmation) {
 	a.announceChange()
 }
 
-// heartbeatEntry returns what the heartbeat should say about the volume, or false if it must not vouch for it. It does not block.
+// heartbeatEntry returns what the server's heartbeat should say about the volume, or false if the heartbeat must not
+// list the volume. It does not block.
 func (a *Archiver) heartbeatEntry() (archive.HeartbeatEntry, bool) {
 	c := a.vouching.confirmed.Load()
 	stored := a.stored.Load()
@@ -62,19 +69,20 @@ func (a *Archiver) heartbeatEntry() (archive.HeartbeatEntry, bool) {
 	return n, true
 }
 
-// announceChange asks for a heartbeat if the last one is outdated.
+// announceChange asks for an early heartbeat if the last heartbeat's entry for this volume is outdated.
 func (a *Archiver) announceChange() {
 	n, vouches := a.heartbeatEntry()
 	last := a.vouching.announced.Load()
 	if last != nil {
-		n.Segments = last.Segments // they can wait for the next heartbeat
+		n.Segments = last.Segments // new log segments alone are no reason for an early heartbeat
 	}
 	if vouches != (last != nil) || vouches && n != *last {
 		a.host.Service.beater.WakeIn(min(gatherMax, a.o.Every/10))
 	}
 }
 
-// announcedNumber returns the number that standbys can know of without a listing, and that an activation therefore reaches.
+// announcedNumber returns the last record number that standbys can learn from heartbeats, without listing the store.
+// The activation of a standby therefore reaches at least this record.
 func (a *Archiver) announcedNumber() record.Seq {
 	last := a.vouching.announced.Load()
 	if a.host.Service.isHeartbeatRefused() {
@@ -89,10 +97,11 @@ func (a *Archiver) announcedNumber() record.Seq {
 	return last.Number
 }
 
-// addSharedJobs adds the two jobs of this file.
+// addSharedJobs adds the two jobs that serve all volumes: one stores the server's heartbeat, and one lists the
+// descriptions.
 func (s *Service) addSharedJobs(runner *jobs.Runner) {
 	var writer *archive.HeartbeatWriter
-	var options *Options // of writer
+	var options *Options // the settings with which writer was made
 	s.beater = runner.Add(jobs.Kind{Name: "store the heartbeat in the archive", Routine: true, Every: archive.HeartbeatEvery, Gap: archive.HeartbeatGap,
 		Retry: backoff.Between(archive.HeartbeatGap, describeRetry), Warn: "the heartbeat is not stored in the archive"}, func(ctx context.Context) error {
 		o := s.Options()
@@ -109,7 +118,8 @@ func (s *Service) addSharedJobs(runner *jobs.Runner) {
 		Retry: backoff.Between(describeEvery, describeRetry)}, s.listDescriptions)
 }
 
-// using returns the archivers that use the settings o, and have confirmed their volumes at some time.
+// using returns the archivers that were made from the settings o and have called confirm with a confirmation at least
+// once.
 func (s *Service) using(o *Options) (list []*Archiver) {
 	for _, a := range s.archivers.Range {
 		if a := a.(*Archiver); a.from == o {
@@ -146,11 +156,12 @@ func (s *Service) heartbeatFailure() string {
 	return ""
 }
 
-// isHeartbeatRefused reports whether the store forbids the heartbeat, as a policy written for release 0.4.0 may.
+// isHeartbeatRefused reports whether the store denies permission to write the server's heartbeat, as a bucket policy
+// written for release 0.4.0 may do.
 func (s *Service) isHeartbeatRefused() bool { return archive.IsRefusal(s.beater.State().Err) }
 
-// listDescriptions has each description read again that is missing or has changed. That repairs one which the store has
-// lost, or which a delayed write has replaced.
+// listDescriptions lists the descriptions in the archive, and tells each volume whose description is missing or has
+// changed to read it again. That repairs a description that the store has lost, or that a delayed write has replaced.
 func (s *Service) listDescriptions(ctx context.Context) error {
 	o := s.Options()
 	var confirmed []*Archiver

@@ -16,13 +16,14 @@ import (
 )
 
 // Comes from: the cluster's directory. Does: notes in the archive that a volume was removed, or undeleted. Every server
-// does so for all volumes, because a removed one has no sender, and its servers may be gone. Goes to: the descriptions.
+// does so for all volumes, because no server sends a removed volume, and its own servers may be gone. Goes to: the
+// volumes' descriptions in the archive.
 
 // Cluster is the part of a server that the Service needs.
 type Cluster struct {
 	Self        record.ServerID
 	Incarnation record.Incarnation
-	// AskProgress calls Service.Progress on another server. It gives up soon.
+	// AskProgress calls Service.Progress on another server. It has a short timeout.
 	AskProgress func(ctx context.Context, server record.ServerID, volume record.VolumeID) (Progress, error)
 	Metadata    func() *directory.Metadata
 	// RemovedAt returns when a volume was removed, or zero if this server does not know.
@@ -33,25 +34,27 @@ type Cluster struct {
 // removalsAgain is how often all removals are checked again, in case the store has lost a description.
 const removalsAgain = 24 * time.Hour
 
-// removals is owned by its job.
+// removals is the state of the job that notes removed volumes in the archive. Only that job uses it.
 type removals struct {
 	Cluster
 	service  *Service
-	options  *Options            // for which notes holds
-	metadata *directory.Metadata // of the last step that left nothing to do
-	began    time.Time           // of notes
+	options  *Options            // the archive's settings for which notes is valid
+	metadata *directory.Metadata // the directory's version at the last step that left nothing to do
+	began    time.Time           // when notes was last reset
 	notes    map[record.VolumeID]*removalNote
 }
 
-// removalNote is the progress with one change of a volume's entry. It is checked a second time, because a listing may
-// lag, and a description that was sent before the removal may arrive after it.
+// removalNote tracks how far one removal or undeletion of a volume has been noted in the archive. The description is
+// checked twice, because a listing may lag, and because a description that was sent before the removal may arrive after
+// it.
 type removalNote struct {
 	change uint64
 	seen   time.Time
-	due    time.Time // zero after the second check
+	due    time.Time // when to check the description next; zero after the second check
 }
 
-// Follow adds the jobs that the server's volumes share. It must precede NewSwitch.
+// Follow connects the Service to the cluster, and adds the jobs that the server's volumes share. Call it before
+// NewSwitch.
 func (s *Service) Follow(runner *jobs.Runner, c Cluster) {
 	s.metadata = c.Metadata
 	s.cluster = c
@@ -102,7 +105,8 @@ func (r *removals) step(ctx context.Context) error {
 	return err
 }
 
-// findDue returns the entries to check now, and whether any check is still to come.
+// findDue returns the removed or undeleted volumes whose descriptions must be checked now. waiting reports whether any
+// check is outstanding.
 func (r *removals) findDue(metadata *directory.Metadata, now time.Time) (due []directory.Volume, waiting bool) {
 	undeleted := slices.DeleteFunc(metadata.Volumes(directory.Living), func(v directory.Volume) bool { return v.Removal == 0 && r.notes[v.ID] == nil })
 	for _, v := range slices.Concat(metadata.Volumes(directory.Removed), metadata.Volumes(directory.Gone), undeleted) {
@@ -119,10 +123,11 @@ func (r *removals) findDue(metadata *directory.Metadata, now time.Time) (due []d
 	return due, waiting
 }
 
-// note brings one description in line with the volume's entry. A volume that only 0.3.0 has archived gets its first.
+// note updates a volume's description in the archive to say whether the volume is removed, according to its directory
+// entry v. If only release 0.3.0 has archived the volume, note stores its first description.
 func (r *removals) note(ctx context.Context, a *archive.Archive, v *directory.Volume) error {
 	e, err := a.Entry(ctx)
-	if errors.Is(err, archive.ErrMissing) { // its backups were removed
+	if errors.Is(err, archive.ErrMissing) { // the volume's backups were removed
 		return nil
 	}
 	if err != nil {
@@ -154,7 +159,8 @@ func (r *removals) removedAt(d *archive.Description, v *directory.Volume) time.T
 	switch known := r.RemovedAt(v.ID); {
 	case v.State == directory.Living:
 		return time.Time{}
-	case !known.IsZero() && (d.Removed.IsZero() || d.Removed.Sub(known) > time.Minute): // a server that did not know has guessed
+	// Correct a time that another server guessed because it did not know the real one.
+	case !known.IsZero() && (d.Removed.IsZero() || d.Removed.Sub(known) > time.Minute):
 		return known.UTC()
 	}
 	return cmp.Or(d.Removed, r.Wall().UTC())

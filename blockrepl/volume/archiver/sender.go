@@ -10,17 +10,19 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the rounds. Does: spares them the requests whose answers the cluster knows. A server that stands by asks
-// the sender how far the archive is, and volumes wait for their turn to begin a base. Goes to: archiver.go.
+// Comes from: the archiver's rounds. Does: saves requests to the store whose answers the cluster already knows. A
+// server that does not send asks the sender where the archive ends, and volumes wait for the base slot before they
+// begin a base (full backup). Goes to: archiver.go.
 
 // Progress is a sending server's view of a volume's archive.
 type Progress struct {
 	Archive  string           `json:"archive,omitempty"` // "" if the server does not send the volume
 	Timeline archive.Timeline `json:"line"`
-	Base     record.Pos       `json:"base"` // the At of the usable base; zero if there is none
+	Base     record.Pos       `json:"base"` // the position of the usable base (full backup); zero if there is none
 }
 
-// Progress answers Cluster.AskProgress.
+// Progress returns how far this server has sent the volume id to the archive. Other servers call it through
+// Cluster.AskProgress.
 func (s *Service) Progress(id record.VolumeID) (p Progress) {
 	found, ok := s.archivers.Load(id)
 	if !ok {
@@ -41,7 +43,8 @@ func (s *Service) Progress(id record.VolumeID) (p Progress) {
 	return p
 }
 
-// firstSender returns the in-sync server that ranks first unless its image is suspect.
+// firstSender returns the server that normally sends to the archive: the in-sync slave with the lowest ID, or else the
+// master. It ignores that a suspect image lowers a server's rank.
 func firstSender(status *replica.Status) (first record.ServerID) {
 	master := status.Config.Master()
 	first = master
@@ -53,8 +56,8 @@ func firstSender(status *replica.Status) (first record.ServerID) {
 	return first
 }
 
-// followSender takes the end of the archive from the sender, and reports whether it could. A server of 0.4.0 does not
-// answer. If the sender's base has changed, followSender makes an audit due.
+// followSender asks the sending server where the archive ends, and reports whether it could adopt the answer. A server
+// of 0.4.0 does not answer. If the sender's base has changed, followSender makes an audit due.
 func (a *Archiver) followSender(ctx context.Context, sender record.ServerID) bool {
 	if sender == a.host.Self {
 		return false
@@ -70,15 +73,16 @@ func (a *Archiver) followSender(ctx context.Context, sender record.ServerID) boo
 	return true
 }
 
-// baseSlots lets one volume at a time check whether its base is still due, and only while the server copies none. That
-// check takes an audit, which all waiting volumes would otherwise repeat in every round.
+// baseSlots lets one volume at a time check whether its base (full backup) is still due, and only while the server is
+// copying no base. That check needs an audit, which all waiting volumes would otherwise repeat in every round.
 type baseSlots struct {
 	mu      sync.Mutex // guards the fields below
 	taken   bool
 	waiting []*Archiver // oldest first
 }
 
-// takeBaseSlot reports whether a may begin a base now. If so, it must call releaseBaseSlot. If not, it is woken later.
+// takeBaseSlot reports whether the archiver a may begin a base (full backup) now. If so, the caller must call
+// releaseBaseSlot. If not, a is queued, and offerBaseSlot wakes it later.
 func (s *Service) takeBaseSlot(a *Archiver) bool {
 	t := &s.baseSlots
 	t.mu.Lock()
@@ -100,7 +104,8 @@ func (s *Service) releaseBaseSlot() {
 	s.baseSlots.taken = false
 }
 
-// offerBaseSlot wakes the volume that has waited longest, if the turn is free. Every round ends with it.
+// offerBaseSlot wakes the volume that has waited longest to begin a base (full backup), if the base slot is free. Every
+// round calls it at its end.
 func (s *Service) offerBaseSlot() {
 	t := &s.baseSlots
 	t.mu.Lock()

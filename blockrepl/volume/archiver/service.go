@@ -18,38 +18,39 @@ import (
 // Comes from: the configuration, at the start and at a reload. Does: holds the archive's settings, and gives each
 // volume an Archiver for them. Goes to: archiver.go.
 
-// Service is the part that a server's volumes share.
+// Service holds the archive's settings, and the limits and jobs that all volumes of a server share.
 type Service struct {
 	options  atomic.Pointer[Options]
 	metadata func() *directory.Metadata // set by Follow
 	needed   atomic.Pointer[NeededFunc] // see OnPrune
-	sends    chan struct{}              // held while sending or auditing
-	bases    chan struct{}              // held while copying a base
+	sends    chan struct{}              // semaphore; held while sending records or auditing
+	bases    chan struct{}              // semaphore; held while copying a base (full backup)
 
-	announces chan struct{} // held while announcing volumes
-	arriving  sync.Map      // the record.VolumeID of each volume that waits for that
+	announces chan struct{} // lock; held while writing the archive's list of new volumes
+	arriving  sync.Map      // the record.VolumeID of each volume that waits to be added to the list of new volumes
 
 	cluster        Cluster   // set by Follow
-	archivers      sync.Map  // record.VolumeID → *Archiver, once that has confirmed its volume
-	beater, lister *jobs.Job // see heartbeat.go
+	archivers      sync.Map  // record.VolumeID → *Archiver; added by Archiver.confirm
+	beater, lister *jobs.Job // store the server's heartbeat, and list the descriptions; see heartbeat.go
 	baseSlots      baseSlots
 
 	mu                    sync.Mutex   // held while volumeHeartbeatsUntil is changed
-	volumeHeartbeatsUntil atomic.Int64 // in Unix seconds; see volume_heartbeats.go
+	volumeHeartbeatsUntil atomic.Int64 // until when standbys of 0.4.0 are assumed to need volume heartbeats, in Unix seconds
 }
 
-// NewService returns the Service of one server. o is as for Use.
+// NewService returns the Service of one server, with the settings o. A nil o means no archive.
 func NewService(o *Options) *Service {
 	s := &Service{sends: make(chan struct{}, sendersMax), bases: make(chan struct{}, 1), announces: make(chan struct{}, 1)}
 	s.Use(o)
 	return s
 }
 
-// Use replaces the settings; nil ends the archiving. The volumes follow within a second or two.
+// Use replaces the archive's settings; nil stops the archiving. The volumes adopt the new settings within a second or
+// two.
 func (s *Service) Use(o *Options) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.volumeHeartbeatsUntil.Store(0) // the volumes look for pulses again
+	s.volumeHeartbeatsUntil.Store(0) // each volume's new Archiver reads its last volume heartbeat, and sets this again
 	s.options.Store(o)
 }
 
@@ -62,7 +63,7 @@ type NeededFunc func(context.Context, *archive.Archive) ([]record.Seq, error)
 // OnPrune sets the function that is asked before a volume's expired backups are deleted (rule H4).
 func (s *Service) OnPrune(needed NeededFunc) { s.needed.Store(&needed) }
 
-// acquire waits for a turn to send or audit.
+// acquire waits for one of the sendersMax slots in which a volume may send records or audit the archive.
 func (s *Service) acquire(ctx context.Context) (release func(), err error) {
 	if err := clock.Take(ctx, s.sends); err != nil {
 		return nil, err
@@ -70,8 +71,8 @@ func (s *Service) acquire(ctx context.Context) (release func(), err error) {
 	return func() { <-s.sends }, nil
 }
 
-// announce adds a volume to the archive's arrivals. The volumes that wait meanwhile share one write, or they would keep
-// replacing each other's.
+// announce adds a volume to the archive's list of new volumes. Volumes that call it concurrently share one write,
+// because separate writes would keep overwriting each other.
 func (s *Service) announce(ctx context.Context, store archive.Store, id record.VolumeID, now time.Time) error {
 	s.arriving.Store(id, nil)
 	defer s.arriving.Delete(id)
@@ -83,7 +84,7 @@ func (s *Service) announce(ctx context.Context, store archive.Store, id record.V
 	for waiting := range s.arriving.Range {
 		list = append(list, waiting.(record.VolumeID))
 	}
-	if !slices.Contains(list, id) { // an earlier call has announced it
+	if !slices.Contains(list, id) { // an earlier call has announced this volume too
 		return nil
 	}
 	if err := archive.Announce(ctx, store, now, list); err != nil {
@@ -95,13 +96,13 @@ func (s *Service) announce(ctx context.Context, store archive.Store, id record.V
 	return nil
 }
 
-// Switch holds a volume's Archiver for the current settings, if there are any.
+// Switch holds a volume's Archiver, and replaces it when the archive's settings change. Without settings it holds none.
 type Switch struct {
 	v       Volume
 	host    Host
 	now     atomic.Pointer[Archiver]
-	options atomic.Pointer[Options] // from which now was made
-	job     *jobs.Job               // replaces now
+	options atomic.Pointer[Options] // the settings from which the current Archiver was made
+	job     *jobs.Job               // replaces the Archiver when the settings have changed
 	started bool                    // owned by Tick
 }
 
@@ -122,7 +123,8 @@ func NewSwitch(v Volume, host Host) *Switch {
 	return s
 }
 
-// replace installs the Archiver for the current settings. It holds back the trimming at once, and runs after start.
+// replace installs a new Archiver for the current settings, and returns the previous one. The new Archiver holds back
+// the journal's trimming at once, but its jobs run only after start.
 func (s *Switch) replace() (old *Archiver) {
 	var next *Archiver
 	o := s.host.Service.Options()
@@ -141,7 +143,8 @@ func (s *Switch) start() {
 	}
 }
 
-// Tick is for the volume's sweep. It does not block.
+// Tick starts the archiver's jobs at its first call, and later wakes them if the settings have changed or many records
+// wait. The volume calls it periodically. It does not block.
 func (s *Switch) Tick() {
 	if !s.started {
 		s.started = true
@@ -154,16 +157,17 @@ func (s *Switch) Tick() {
 	}
 }
 
-// Close ends the work, and abandons the base in progress. Host.Jobs must have stopped.
+// Close stops the archiving, and abandons the base (full backup) in progress. Host.Jobs must have stopped.
 func (s *Switch) Close() {
 	if a := s.now.Load(); a != nil {
 		a.close()
 	}
 }
 
-// Status returns this server's view of the volume's archive, or nil if it neither sends nor stands by.
+// Status returns this server's view of the volume's archive. It returns nil if this server neither sends the volume nor
+// is ready to take over the sending.
 func (s *Switch) Status() *client.ArchiveStatus {
-	if o := s.host.Service.Options(); o != nil && o != s.options.Load() { // the next Tick applies it
+	if o := s.host.Service.Options(); o != nil && o != s.options.Load() { // the settings have changed, and the next Tick applies them
 		return &client.ArchiveStatus{Archive: o.Store.String(), Unseen: true}
 	}
 	if a := s.now.Load(); a != nil {

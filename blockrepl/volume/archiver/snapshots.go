@@ -16,11 +16,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the end of each round. Does: keeps every named snapshot restorable. One gets a base of its own if the
-// records before it are missing or due to go. Goes to: package archive, whose pruning waits for that base.
+// Comes from: the end of each round. Does: keeps every named snapshot restorable. A snapshot gets a base (full backup)
+// of its own if the records before it are missing or will soon be pruned. Goes to: package archive, whose pruning waits
+// for that base.
 
-// ownBaseAfter is the age at which a snapshot gets a base even if nothing is pruned. It bounds the parts that a check
-// has to list.
+// ownBaseAfter is the age at which a snapshot gets its own base (full backup) even if nothing is pruned. It bounds the
+// log segments that a check of the snapshot has to list.
 const ownBaseAfter = 30 * 24 * time.Hour
 
 // snapshotID identifies a snapshot.
@@ -31,22 +32,24 @@ type snapshotID struct {
 
 func idOf(s archive.Snapshot) snapshotID { return snapshotID{s.Number, s.Time.UnixNano()} }
 
-// snapshotWork is owned by the rounds.
+// snapshotWork is the state of checking the named snapshots and of making their bases. Only the archiver's rounds use
+// it.
 type snapshotWork struct {
-	checked time.Time        // when all were last checked; zero forces a check
-	against archive.BaseName // the usable base then
+	checked time.Time        // when all snapshots were last checked; zero forces a check
+	against archive.BaseName // the volume's usable base at that check
 	listed  time.Time        // when the bases of snapshots were last listed
-	wanted  time.Time        // since when a base is wanted; zero if none is
+	wanted  time.Time        // since when a snapshot has needed its own base; zero if none does
 
-	copying   *archive.Snapshot // nil unless a base is in progress
-	copied    chan error        // capacity 1
+	copying   *archive.Snapshot // the snapshot whose base is being made, or nil
+	copied    chan error        // delivers the result of that copy; capacity 1
 	cancel    context.CancelFunc
 	failed    error
 	tries     int // consecutive failed attempts
 	notBefore time.Time
 }
 
-// coverLocked returns how s can be restored. A snapshot after the usable base needs no check of its own.
+// coverLocked returns how the snapshot s can be restored from the archive. A snapshot that is newer than the volume's
+// usable base needs no check of its own, because that base and the records restore it.
 func (a *Archiver) coverLocked(s archive.Snapshot, timeline archive.Timeline) archive.Cover {
 	cover := a.covers[idOf(s)]
 	if cover == archive.Uncovered && a.coversLocked(timeline) && a.usable.At.Seq <= s.Number {
@@ -55,14 +58,14 @@ func (a *Archiver) coverLocked(s archive.Snapshot, timeline archive.Timeline) ar
 	return cover
 }
 
-// isDue reports whether the records before a snapshot will soon be pruned. The margin is for servers of 0.3.0, which
-// do not wait.
+// isDue reports whether a snapshot of this age needs its own base (full backup), because it is old or the records
+// before it will soon be pruned. The margin is for servers of 0.3.0, which prune without waiting for that base.
 func isDue(keep archive.Keep, age time.Duration) bool {
 	return age >= ownBaseAfter || keep.Age > 0 && age >= keep.Age-min(keep.Age/4, DefaultBases)
 }
 
-// tendSnapshots checks the snapshots when the usable base has changed, which includes every pruning, and starts the
-// next base that one needs.
+// tendSnapshots checks that the named snapshots are restorable whenever the volume's usable base has changed, which it
+// does at every pruning. It also starts a base for the next snapshot that needs its own.
 func (a *Archiver) tendSnapshots(ctx context.Context, now time.Time, rank int) error {
 	w := &a.snapshots
 	a.collectSnapshot(now)
@@ -91,7 +94,7 @@ func (a *Archiver) tendSnapshots(ctx context.Context, now time.Time, rank int) e
 		w.wanted = now
 	}
 	starts := w.copying == nil && a.base.copy == nil && !now.Before(w.notBefore) && now.Sub(w.wanted) >= time.Duration(rank)*baseRetry
-	if starts && !w.listed.Equal(now) || now.Sub(w.listed) >= 2*describeEvery { // another server may have stored some
+	if starts && !w.listed.Equal(now) || now.Sub(w.listed) >= 2*describeEvery { // another server may have stored bases for these snapshots
 		made, err := a.up.Archive.WithOwnBase(ctx, wanted)
 		if err == nil {
 			err = a.checkSnapshots(ctx, made, false)
@@ -106,7 +109,8 @@ func (a *Archiver) tendSnapshots(ctx context.Context, now time.Time, rank int) e
 		}
 	}
 	if starts && len(wanted) > 0 {
-		a.beginSnapshot(ctx, wanted[w.tries%len(wanted)], list) // one that cannot be read must not block the others
+		// Rotate after a failure, so that an unreadable snapshot does not block the others.
+		a.beginSnapshot(ctx, wanted[w.tries%len(wanted)], list)
 	}
 	return nil
 }
@@ -120,17 +124,18 @@ func selected(list []Snapshot, wanted func(Snapshot) bool) (found []archive.Snap
 	return found
 }
 
-// wantedSnapshots returns those that need a base of their own, oldest first.
+// wantedSnapshots returns the snapshots in list that need a base (full backup) of their own, oldest first.
 func (a *Archiver) wantedSnapshots(list []Snapshot) []archive.Snapshot {
 	timeline, _ := a.up.Timeline()
 	now := a.host.Wall()
 	return selected(list, func(s Snapshot) bool {
-		cover := a.coverLocked(s.Snapshot, timeline) // this goroutine is the only writer
+		cover := a.coverLocked(s.Snapshot, timeline) // a.mu is not needed, because only this goroutine writes these fields
 		return !s.Lost && (cover == archive.Uncovered || cover == archive.ByRecords && isDue(a.o.Keep, now.Sub(s.Time)))
 	})
 }
 
-// checkSnapshots asks the store how the snapshots can be restored. If all is set, it forgets the others.
+// checkSnapshots asks the store how the snapshots in list can be restored, and notes the answers in a.covers. If all is
+// set, it drops the answers for all other snapshots.
 func (a *Archiver) checkSnapshots(ctx context.Context, list []archive.Snapshot, all bool) error {
 	covers := map[snapshotID]archive.Cover{}
 	if !all {
@@ -210,7 +215,7 @@ func (a *Archiver) setCopiesSnapshot(copies bool) {
 	a.copiesSnapshot = copies
 }
 
-// collectSnapshot takes the result of the base in progress, if that has ended.
+// collectSnapshot records the outcome of the background copy of a snapshot's base, if that copy has ended.
 func (a *Archiver) collectSnapshot(now time.Time) {
 	w := &a.snapshots
 	var err error
@@ -230,7 +235,7 @@ func (a *Archiver) collectSnapshot(now time.Time) {
 	case err == nil:
 		a.covers[idOf(s)], w.tries = archive.ByOwnBase, 0
 	case errors.Is(err, archive.ErrLocked):
-		// another server is making progress
+		// Another server holds the lock and is making the base, so the archive does not count as outdated.
 		w.notBefore = now.Add(roundRetry)
 		a.outdated = time.Time{}
 	default:
@@ -240,7 +245,7 @@ func (a *Archiver) collectSnapshot(now time.Time) {
 	}
 }
 
-// dropSnapshot abandons the base in progress.
+// dropSnapshot abandons the snapshot's base that is being made, if any.
 func (a *Archiver) dropSnapshot() {
 	if w := &a.snapshots; w.copying != nil {
 		w.cancel()
@@ -250,11 +255,11 @@ func (a *Archiver) dropSnapshot() {
 	}
 }
 
-// retention returns the policy for a pruning, with the snapshots that it must spare.
+// retention returns the policy for pruning the archive, with the snapshots that must stay restorable.
 func (a *Archiver) retention(ctx context.Context) archive.Keep {
 	keep, stored := a.o.Keep, a.stored.Load()
 	own, ok := a.own(ctx)
-	if !ok || stored == nil { // this server may not know all snapshots
+	if !ok || stored == nil { // prune nothing, because this server may not know all snapshots
 		return archive.Keep{}
 	}
 	hopeless := selected(a.namedSnapshots(), func(s Snapshot) bool {
@@ -283,7 +288,8 @@ func (s *snapshotSource) ReadRanges(ctx context.Context, ranges []archive.Range)
 	return readRanges(ctx, ranges, s.ReadAt)
 }
 
-// namedSnapshots returns those that this server knows of, oldest first, unless they hold a mixture.
+// namedSnapshots returns the named snapshots that this server knows of, oldest first. It leaves out those that were
+// taken in the middle of a rollback or restore, because they mix old and new content.
 func (a *Archiver) namedSnapshots() (list []Snapshot) {
 	if a.host.SnapshotStore == nil {
 		return nil
@@ -316,7 +322,7 @@ func isSnapshot(s archive.Snapshot) func(client.Bookmark) bool {
 	return func(b client.Bookmark) bool { return b.Seq == uint64(s.Number) && b.Time.Equal(s.Time) }
 }
 
-// openSnapshot reads a snapshot, here or on another server.
+// openSnapshot opens a snapshot for reading, on this server or on another that has its content.
 func (a *Archiver) openSnapshot(ctx context.Context, s archive.Snapshot) (*pointintime.Reader, error) {
 	all := a.host.PointInTime.AllSnapshots(ctx).Bookmarks
 	i := slices.IndexFunc(all, isSnapshot(s))
@@ -326,7 +332,7 @@ func (a *Archiver) openSnapshot(ctx context.Context, s archive.Snapshot) (*point
 	return a.host.PointInTime.OpenSnapshot(ctx, all[i])
 }
 
-// changesPage is the number of extents that changes asks for at a time.
+// changesPage is the number of extents that the method changes requests at a time.
 const changesPage = 1 << 15
 
 // changes calls visit for each extent in which two snapshots may differ.

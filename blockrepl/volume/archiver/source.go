@@ -33,21 +33,22 @@ func (a records) TimedPos(seq record.Seq) (archive.TimedPos, error) {
 		return archive.TimedPos{}, err
 	}
 	at := a.host.Wall().UnixNano()
-	if recs, err := a.v.Records(seq, seq, 1, 0); err == nil { // otherwise it was just trimmed
+	// An error means that the record was just trimmed, so the current time stands in.
+	if recs, err := a.v.Records(seq, seq, 1, 0); err == nil {
 		at = recs[0].Time
 	}
 	return archive.TimedPos{Pos: pos, Time: at}, nil
 }
 
-// recordsMax bounds the records of one object.
+// recordsMax bounds the records in one log segment of the archive.
 const recordsMax = 1 << 16
 
 func (a records) Records(from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
 	return a.v.Records(from, to, recordsMax, bytesMax)
 }
 
-// Borrow fetches records from peers. An epoch never reuses a number, so epoch and number suffice to check
-// that a record is in the volume's history.
+// Borrow fetches from other members the records that this server's journal lacks. An epoch never reuses a record
+// number, so epoch and number suffice to check that a record is in the volume's history.
 func (a records) Borrow(ctx context.Context, from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
 	status, err := a.v.StatusSoon(ctx)
 	if err != nil {
@@ -93,7 +94,8 @@ func (a records) Common(theirs []archive.Epoch, last record.Seq) (common record.
 			other.Epochs = append(other.Epochs, wire.EpochStart{Epoch: e.Epoch, First: record.Pos{Seq: e.First, Sum: e.Sum}})
 		}
 	}
-	if n := len(other.Epochs); n == 0 || epochs.BeforeAll(ours.Epochs, other.Epochs[n-1].Epoch) { // all servers agreed on epochs this old
+	// The archive has no epoch, or only epochs so old that all servers agreed on them.
+	if n := len(other.Epochs); n == 0 || epochs.BeforeAll(ours.Epochs, other.Epochs[n-1].Epoch) {
 		return last, false
 	}
 	common = epochs.Records(ours, other)
@@ -166,14 +168,14 @@ func (c *baseSource) ReadRanges(ctx context.Context, ranges []archive.Range) err
 			if err := c.host.Image.ReadAt(p, off); !errors.Is(err, image.ErrNoSpace) {
 				return err
 			}
-			if !clock.Sleep(ctx, spacePoll) { // until the image has free space for a change
+			if !clock.Sleep(ctx, spacePoll) { // retry until the image has the space to apply a pending change
 				return ctx.Err()
 			}
 		}
 	})
 }
 
-// readRanges fills the ranges side by side, and each in pieces of up to pieceBytes.
+// readRanges reads the ranges concurrently, each in pieces of up to pieceBytes.
 func readRanges(ctx context.Context, ranges []archive.Range, read func(ctx context.Context, p []byte, off int64) error) error {
 	all, ctx := errgroup.WithContext(ctx)
 	all.SetLimit(readsInFlight)
@@ -194,8 +196,8 @@ func readRanges(ctx context.Context, ranges []archive.Range, read func(ctx conte
 	return all.Wait()
 }
 
-// upto returns the last number that may have affected the data read. It fails if a resync or repair changed
-// the image.
+// upto returns the number of the last record that may have affected the data read so far. It fails if a resync or
+// repair has changed the image since the copy began.
 func (c *baseSource) upto() (record.Seq, error) {
 	if now := c.v.State(); !now.Consistent || now.ImageGen != c.imageGen {
 		return 0, fmt.Errorf("the image of volume %s was changed by a resync or a repair meanwhile", c.v.Name())
@@ -203,8 +205,8 @@ func (c *baseSource) upto() (record.Seq, error) {
 	return c.host.Applier.Applying(), nil
 }
 
-// limitTrim implements Switch.LimitTrim. Writes never wait for the archive, so records stay only within the volume's
-// keep limit and while the disk has free space.
+// limitTrim implements Switch.LimitTrim. Writes never wait for the archive, so unarchived records stay in the journal
+// only within the volume's keep (retention) limit, and only while the disk has free space.
 func (a *Archiver) limitTrim(upto record.Seq) record.Seq {
 	if !a.keeps.Load() {
 		return upto
@@ -226,12 +228,13 @@ func (a *Archiver) limitTrim(upto record.Seq) record.Seq {
 	if log.Bytes() <= keep {
 		return end.Seq
 	}
-	point, err := log.TrimPoint(keep / 8 * 7) // trim extra, since TrimPoint reads the journal
+	point, err := log.TrimPoint(keep / 8 * 7) // trim an extra eighth, so that TrimPoint, which reads the journal, runs rarely
 	if err != nil {
 		return upto
 	}
 	return min(upto, max(point, end.Seq))
 }
 
-// reserves is the free space, in journal reserves, below which no records are kept for the archive.
+// reserves is the free space below which no records are kept for the archive, as a multiple of the space that the
+// journal holds in reserve on its disk.
 const reserves = 3

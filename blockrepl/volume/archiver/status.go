@@ -12,8 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: status requests and the sweep. Does: computes the archive's lag on demand, because the archiver
-// may be blocked on a hung store. Goes to: the status.
+// Comes from: status requests, and the volume's periodic call of Tick. Does: computes the archive's lag on demand,
+// because the archiver may be blocked on a hung store. Goes to: the status.
 
 // report implements Switch.Status.
 func (a *Archiver) report() *client.ArchiveStatus {
@@ -23,14 +23,16 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	ctx, cancel := context.WithTimeout(context.Background(), tickEvery)
 	defer cancel()
 	keeps := a.keeps.Load()
-	if !keeps || a.v.State().Committed == 0 { // without a record no round has decided, as on a witness that has an image
+	// No round runs before the first record, as on a witness that has an image, so keeps may be wrong.
+	if !keeps || a.v.State().Committed == 0 {
 		status, err := a.v.StatusSoon(ctx)
 		if _, ok := senderRank(&status, a.v.Suspect()); err != nil || !ok {
 			return nil
 		}
 	}
 	if !keeps {
-		return &client.ArchiveStatus{Archive: a.o.Store.String(), Unseen: true} // the next round begins, as after an activation
+		// The next round will begin the archiving, as after a standby's activation.
+		return &client.ArchiveStatus{Archive: a.o.Store.String(), Unseen: true}
 	}
 	used, _ := a.isUsed(ctx)
 	silent := a.host.Service.heartbeatFailure()
@@ -38,7 +40,7 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	late := a.lag(time.Now())
 	last := records{a}.Committed()
 	if log := a.v.Journal(); log != nil {
-		last = max(last, log.Last().Seq) // a slave learns of a commit later than the client
+		last = max(last, log.Last().Seq) // count uncommitted records too, because a slave learns of a commit later than the client does
 	}
 	timeline, seen := a.up.Timeline()
 	end := timeline.To
@@ -72,7 +74,8 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	return &st
 }
 
-// describe implements jobs.Kind.Describe. The rounds are no routine while this server has records to send.
+// describe implements jobs.Kind.Describe. The backup job is listed as more than routine work while this server has
+// records to send.
 func (a *Archiver) describe(j *client.Job) {
 	timeline, _ := a.up.Timeline()
 	committed := records{a}.Committed()
@@ -85,7 +88,8 @@ func (a *Archiver) describe(j *client.Job) {
 	}
 }
 
-// lag updates the timers and returns how long the archive has lacked records.
+// lag returns how long committed records have been waiting for the archive. It also updates that timer, and the timer
+// of how long there has been no usable base.
 func (a *Archiver) lag(now time.Time) time.Duration {
 	if !a.used.Load() {
 		return 0
@@ -112,7 +116,8 @@ func (a *Archiver) baselessFor(now time.Time) time.Duration {
 	return now.Sub(a.baseless)
 }
 
-// resetLag resets the timers of a server that is out of sync.
+// resetLag resets the timers that measure the archive's lag. A server calls it while it may not send, as when it is out
+// of sync.
 func (a *Archiver) resetLag() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -123,7 +128,7 @@ func (a *Archiver) resetLag() {
 
 // lagTimer measures how long committed records have been waiting for the archive.
 type lagTimer struct {
-	seq   record.Seq // committed at since and not yet archived; 0 if there is no lag
+	seq   record.Seq // the last committed record when the timer started, which the archive still lacks; 0 if there is no lag
 	since time.Time
 }
 
@@ -138,10 +143,10 @@ func (l *lagTimer) update(end, commit record.Seq, now time.Time) time.Duration {
 	return max(0, now.Sub(l.since))
 }
 
-// awaitMax, plus three intervals, bounds Await. It leaves time for a standby to step in.
+// awaitMax, plus three times Options.Every, bounds Await. It leaves time for another server to take over the sending.
 const awaitMax = 5 * time.Minute
 
-// ErrIdle means that this server neither sends the volume to the archive nor stands by.
+// ErrIdle means that this server neither sends the volume to the archive nor is ready to take over the sending.
 var ErrIdle = errors.New("the server does not archive the volume")
 
 // Await waits until the records up to number can be restored from the archive.

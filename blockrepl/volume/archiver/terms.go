@@ -9,12 +9,15 @@ import (
 )
 
 // Comes from: the directory, which has the volume's latest names; the volume, which has its latest restore or
-// activation; and the stored description, which has the earlier ones. Does: joins them (rule H1). Goes to: describe.go.
+// activation; and the stored description, which has the earlier events. Does: merges them into the history of the
+// volume's names (rule H1). Goes to: describe.go.
 
-// terms returns the events for the description own, which is to replace stored. That may be nil.
+// terms returns the history of the volume's names for the description own, which is to replace stored. stored may be
+// nil.
 func (a *Archiver) terms(own, stored *archive.Description) []terms.Event {
 	var log []terms.Event
-	if known := a.stored.Load(); known != nil { // a server of 0.4.0 may have dropped them from stored
+	// Start from the events last seen, because a server of 0.4.0 may have dropped them from stored.
+	if known := a.stored.Load(); known != nil {
 		log = known.Terms
 	}
 	facts := own.Facts()
@@ -27,7 +30,8 @@ func (a *Archiver) terms(own, stored *archive.Description) []terms.Event {
 	if s := a.v.Standby(); s != nil && s.Yielded != 0 && own.Continues != nil && own.Continues.Successor {
 		facts.Origin[0].Yielded = time.Unix(0, s.Yielded)
 	}
-	// The volume's own name follows the directory with a delay, so own.Name may not belong to the entry's version.
+	// The name is taken from the directory's entry. The volume learns of a rename with a delay, so own.Name may not
+	// match the entry's version.
 	entry, listed := a.host.Service.metadata().Volume(a.v.UUID())
 	facts.Change = 0
 	if listed && entry.State == directory.Living && !entry.Pending {

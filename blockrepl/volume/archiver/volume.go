@@ -1,25 +1,25 @@
-// Package archiver sends a running volume to the archive: its committed records, periodic bases and its
-// description. Package archive has the format and the stores.
+// Package archiver sends a running volume to the archive: its committed records, periodic bases (full backups)
+// and its description. Package archive has the format and the stores.
 //
 // One in-sync server sends, and the servers do not negotiate which. The in-sync slave with the lowest ID goes
-// first and the master last. The others watch the archive and step in if it falls behind. Two concurrent
+// first and the master last. The others watch the archive and take over if it falls behind. Two concurrent
 // senders merely store some records twice.
 //
-//	service.go   the settings, which a reload may change
-//	archiver.go  the rounds, and the order of senders
-//	sender.go    what the other servers learn from the sender, and the turns for bases
-//	heartbeat.go the server's sign of life, for all its volumes
-//	volume_heartbeats.go    a sign of life for each volume, for standbys of release 0.4.0
-//	base.go      copies what has changed in the image when a base is due
-//	audit.go     checks that the newest state is restorable
-//	describe.go  keeps the description current
-//	terms.go     adds the history of the volume's names to it
-//	snapshots.go keeps the named snapshots restorable
-//	removals.go  notes removed volumes
-//	source.go    reads the journal and the image, and holds back trimming
-//	status.go    measures the lag
+//	service.go            the settings, which a reload may change
+//	archiver.go           the rounds of uploading, and the order of senders
+//	sender.go             what the other servers learn from the sender, and the base slot
+//	heartbeat.go          the server's sign of life, for all its volumes
+//	volume_heartbeats.go  a sign of life for each volume, for standbys of release 0.4.0
+//	base.go               copies what has changed in the image when a base is due
+//	audit.go              checks that the newest state is restorable
+//	describe.go           keeps the description current
+//	terms.go              adds the history of the volume's names to the description
+//	snapshots.go          keeps the named snapshots restorable
+//	removals.go           notes removed volumes
+//	source.go             reads the journal and the image, and holds back trimming
+//	status.go             measures the lag
 //
-// The package sees the running volume through Volume. Writes never wait for it.
+// The package sees the running volume through Volume. Writes never wait for the archive.
 package archiver
 
 import (
@@ -48,41 +48,47 @@ import (
 type Volume interface {
 	Name() string
 	UUID() record.VolumeID
-	// Roster returns the roster without blocking, or nil before there is one.
+	// Roster returns the volume's roster (membership) without blocking, or nil before there is one.
 	Roster() *roster.Roster
 	// State returns the volume's position without blocking.
 	State() State
 	StatusSoon(context.Context) (replica.Status, error)
-	// Writers returns the identities that have attached to the volume, each with its newest generation.
+	// Writers returns the clients that have attached to the volume. It maps each identity to the number of the record
+	// that registered its newest attachment.
 	Writers(context.Context) (map[string]record.Seq, error)
 	// Restoring reports whether the volume holds only an unfinished restore.
 	Restoring(context.Context) bool
-	// Fills returns the newest fills, or nil. They cover every committed record.
+	// Fills returns the volume's newest fills, or nil. A fill is the run of records that a rollback, restore or similar
+	// command writes. The result is up to date with every committed record.
 	Fills() *writers.Fills
-	// Filling returns the kind of the rollback or load that is unfinished, or "".
+	// Filling returns the kind of the unfinished fill, such as a rollback or restore, that is rewriting the volume, or
+	// "".
 	Filling() writers.FillKind
-	// Spoiled returns the kind of the fill in the middle of which a snapshot was taken, or "".
+	// Spoiled returns the kind of fill, such as a rollback or restore, that was unfinished when the snapshot was taken,
+	// or "". Such a snapshot mixes old and new content.
 	Spoiled(name string, seq record.Seq) writers.FillKind
-	// Suspect reports whether verify found that the local image may be damaged.
+	// Suspect reports whether a scrub found that the local image may be damaged.
 	Suspect() bool
 	// AwaitsActivation reports whether the volume is a standby, or its activation has yet to commit.
 	AwaitsActivation() bool
 	// Succeeds returns the archived state at which the volume was activated as a standby, or nil.
 	Succeeds() *archive.Origin
-	// Standby returns the volume's place in its family, or nil.
+	// Standby returns the volume's state as a standby, or as a volume that has replaced another or was replaced. It is
+	// nil for other volumes.
 	Standby() *writers.Standby
 
 	// Journal returns the volume's log. It is not nil once State.Created is set.
 	Journal() *journal.Log
 	Epochs() []wire.EpochStart
-	// Records returns a non-empty prefix of from..to.
+	// Records returns the records from..to, or at least the first of them.
 	Records(from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error)
-	// Borrow fetches a prefix of from..to from a peer. It returns resync.ErrNotKept if the peer has trimmed it.
+	// Borrow fetches the records from..to, or the first of them, from a peer. It returns resync.ErrNotKept if the peer
+	// has trimmed them.
 	Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error)
 
 	// ChangesSince opens the list of the blocks that have changed after a record.
 	ChangesSince(epochs.Point) (*changes.View, error)
-	// MembersCan reports whether all linked members that have a copy have a capability.
+	// MembersCan reports whether every connected member with a copy runs a release that has the capability.
 	MembersCan(wire.Capability) bool
 
 	// Warn logs a rate-limited warning.
@@ -107,7 +113,7 @@ type State struct {
 	ImageGen     uint64 // grows whenever anything but a record changes the image
 	Committed    record.Seq
 	Size         int64 // in bytes
-	WrittenBytes int64 // by clients, since the volume was opened
+	WrittenBytes int64 // written by clients since the volume was opened
 }
 
 // Host holds the parts of the server that an Archiver uses.
@@ -121,8 +127,8 @@ type Host struct {
 	Applier       *apply.Applier
 	SnapshotStore *snapshot.Store // nil if it could not be opened
 	PointInTime   *pointintime.Service
-	Gate          *pacer.Gate // paces bases; may be nil
-	KeepBytes     int64       // limits the retained records until the first round reads the roster
+	Gate          *pacer.Gate // slows the copying of bases in favor of clients; may be nil
+	KeepBytes     int64       // limits the journal's bytes kept for the archive, until the first round reads the volume's own limit
 	Wall          func() time.Time
 	Logger        *slog.Logger
 

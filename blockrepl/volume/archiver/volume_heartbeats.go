@@ -9,31 +9,35 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the description's job. Does: stores a pulse for each volume while standbys of release 0.4.0 may follow the
-// archive, because they read no heartbeats, and while the store refuses the heartbeat. Goes to: package archive.
+// Comes from: the job that keeps the description current. Does: stores a volume heartbeat (under pulses/) for each
+// volume while standbys of release 0.4.0 may follow the archive, because they do not read the server's heartbeat. It
+// also does so while the store refuses the server's heartbeat. Goes to: package archive.
 //
 // A standby only reads, so the servers cannot know its release. Unless Options.OldStandbys says, they assume that such
-// standbys exist until oldStandbysFor after the last pulse of a server of 0.4.0. The pulse is the first sender's task,
-// and the others step in when it is stale.
+// standbys exist until oldStandbysFor after the last volume heartbeat of a server of 0.4.0. The first sender stores the
+// volume heartbeat, and the other servers take over when it is stale.
 //
-// At other times an idle volume gets a rare pulse, because `backup remove` of 0.4.0 deletes the backups of another
-// cluster's volume after ten minutes without a pulse or a record.
+// At other times an idle volume gets a rare volume heartbeat, because `backup remove` of 0.4.0 deletes the backups of
+// another cluster's volume after ten minutes without a volume heartbeat or a record.
 
 const (
 	oldStandbysFor = 30 * 24 * time.Hour
-	// volumeHeartbeatGap is the least time between two pulses, and volumeHeartbeatWait how long a server waits for each one ranked before it.
+	// volumeHeartbeatGap is the least time between two volume heartbeats. volumeHeartbeatWait is how long a server
+	// waits for each server ranked before it, before it stores the volume heartbeat itself.
 	volumeHeartbeatGap  = 5 * time.Second
 	volumeHeartbeatWait = 15 * time.Second
-	// rareVolumeHeartbeatEvery leaves two of those ten minutes for the other servers to step in, and for the clocks' error.
+	// rareVolumeHeartbeatEvery is the interval between the heartbeats of an idle volume. Release 0.4.0 lets its backups
+	// be removed after ten minutes without one; the two spare minutes are for another server to take over, and for
+	// wrong clocks.
 	rareVolumeHeartbeatEvery = 8 * time.Minute
 )
 
-// pulsing is owned by the description's job.
+// pulsing is the state of storing a volume's heartbeats. Only the job that keeps the description current uses it.
 type pulsing struct {
-	looked   bool      // for the pulse of an earlier server
-	checked  time.Time // when the stored pulse was last found fresh, or replaced
-	time     time.Time // the Time of this server's last pulse
-	others   time.Time // the Time of the last rare pulse that this server has read
+	looked   bool      // the volume heartbeat that an earlier server left has been read
+	checked  time.Time // when the stored volume heartbeat was last found fresh, or replaced
+	time     time.Time // the Time of this server's last volume heartbeat
+	others   time.Time // the Time of the last rare volume heartbeat that this server has read
 	unpulsed lagTimer
 }
 
@@ -45,7 +49,8 @@ func (s *Service) ServesOldStandbys() bool {
 	return s.cluster.Wall().Unix() < s.volumeHeartbeatsUntil.Load()
 }
 
-// lookForOldVolumeHeartbeat learns from the volume's last pulse for how long pulses are needed.
+// lookForOldVolumeHeartbeat reads the last stored volume heartbeat, to learn until when standbys of release 0.4.0 may
+// need volume heartbeats.
 func (a *Archiver) lookForOldVolumeHeartbeat(ctx context.Context) error {
 	p, err := a.archive().VolumeHeartbeat(ctx)
 	if archive.IsDamage(err) || errors.Is(err, archive.ErrCold) || errors.Is(err, archive.ErrVersion) {
@@ -62,11 +67,12 @@ func (a *Archiver) lookForOldVolumeHeartbeat(ctx context.Context) error {
 	a.host.Service.mu.Lock()
 	defer a.host.Service.mu.Unlock()
 	known := &a.host.Service.volumeHeartbeatsUntil
-	known.Store(max(known.Load(), min(until.Unix(), latest.Unix()))) // a wrong clock may have dated the pulse
+	// Capped at latest, because a wrong clock may have dated the heartbeat in the future.
+	known.Store(max(known.Load(), min(until.Unix(), latest.Unix())))
 	return nil
 }
 
-// tendVolumeHeartbeat stores a pulse if one is due.
+// tendVolumeHeartbeat stores a volume heartbeat in the archive if one is due.
 func (a *Archiver) tendVolumeHeartbeat(ctx context.Context, now time.Time, rank int, suspended bool) error {
 	w := &a.pulsing
 	if !w.looked && a.o.OldStandbys == nil {
@@ -76,7 +82,8 @@ func (a *Archiver) tendVolumeHeartbeat(ctx context.Context, now time.Time, rank 
 		w.looked = true
 	}
 	if !a.host.Service.ServesOldStandbys() && !a.host.Service.isHeartbeatRefused() {
-		if a.o.OldStandbys != nil || suspended { // a server that is cut off would hide the later numbers of the others
+		// A suspended server may be cut off, and its heartbeat would hide the higher record numbers of the others.
+		if a.o.OldStandbys != nil || suspended {
 			return nil
 		}
 		return a.tendRareVolumeHeartbeat(ctx, rank)
@@ -92,7 +99,8 @@ func (a *Archiver) tendVolumeHeartbeat(ctx context.Context, now time.Time, rank 
 	return err
 }
 
-// tendRareVolumeHeartbeat stores a pulse if the archive has records of the volume, but neither a recent one nor a recent pulse.
+// tendRareVolumeHeartbeat stores a volume heartbeat if the archive has records of the volume, but neither a recent
+// record nor a recent volume heartbeat.
 func (a *Archiver) tendRareVolumeHeartbeat(ctx context.Context, rank int) error {
 	w := &a.pulsing
 	p := a.newVolumeHeartbeat()
@@ -122,8 +130,9 @@ func (a *Archiver) newVolumeHeartbeat() archive.VolumeHeartbeat {
 	return p
 }
 
-// volumeHeartbeat stores one if that is this server's task, and otherwise learns the number of the last. A standby reads the number
-// without a listing, and so knows what an activation must reach.
+// volumeHeartbeat stores a volume heartbeat if that is this server's task, and otherwise reads the record number in the
+// last one. A standby reads that number without listing the store, and so knows which record an activation must reach.
+// beats is set if the periodic heartbeat is due.
 func (a *Archiver) volumeHeartbeat(ctx context.Context, now time.Time, rank int, beats bool) error {
 	w := &a.pulsing
 	p := a.newVolumeHeartbeat()

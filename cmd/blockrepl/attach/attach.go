@@ -15,8 +15,8 @@ import (
 // MaxServers is the number of servers that the attach command accepts.
 const MaxServers = 16
 
-// Defaults of Options.Timeout. With several connections the kernel closes one whose request is overdue, so the
-// time exceeds the stall that a hung server causes.
+// Defaults of Options.Timeout, for one connection and for several. With several connections the kernel closes a
+// connection whose request is overdue, so that default is longer than the stall that a hung server causes.
 const (
 	DefaultTimeout        = 200 * time.Millisecond
 	DefaultTimeoutSeveral = 3 * time.Second
@@ -33,10 +33,10 @@ type Options struct {
 	Takeover bool // take the volume from the client that holds it
 	ReadOnly bool
 
-	Connections int // to the server, one for each of the kernel's queues; 0 means 1
+	Connections int // number of connections to the server, one for each of the kernel's queues; 0 means 1
 
 	At         string // snapshot or time to attach read-only; "" attaches the live volume
-	Backup     bool   // attach a state from the archive: that of At, or else the newest
+	Backup     bool   // attach a state from the archive: the one that At names, or else the newest
 	Writable   bool   // with At or Backup: accept writes, and discard them on detach
 	ChangesDir string // with Writable: directory for the temporary file that holds the writes
 
@@ -100,7 +100,7 @@ func (a *attachment) check() (err error) {
 	}
 	if m, err := client.ParseMoment(a.At, time.Now()); err == nil {
 		a.At = m.String() // pin a relative time, so that reconnects see the same moment
-	} else if errors.Is(err, client.ErrUnclearTime) { // a server in another time zone would accept it
+	} else if errors.Is(err, client.ErrUnclearTime) { // refuse it here, because a server in another time zone would accept the ambiguous time
 		return term.Usagef("attach: --at: %w", err)
 	}
 	switch {
@@ -108,7 +108,7 @@ func (a *attachment) check() (err error) {
 		return term.Usagef("attach: --writable is for --at and --backup; without them a volume is writable")
 	case a.Backup && a.Takeover:
 		return term.Usagef("attach: --takeover is for writing to the volume, and --backup for reading its backup")
-	case a.Backup && a.several(): // the kernel would close a connection whose read waits for the store
+	case a.Backup && a.several(): // the kernel would close a connection whose read waits for the archive's store
 		return term.Usagef("attach: --backup works with one connection; leave out --connections")
 	case a.At != "" && a.Takeover:
 		return term.Usagef("attach: --takeover is for writing to the volume, and --at for looking back at it")
@@ -129,7 +129,8 @@ func (a *attachment) check() (err error) {
 	return nil
 }
 
-// exportName returns the export name to request on a new connection, without the options of the tenure.
+// exportName returns the export name to request on a new connection. It lacks the options, such as the token, that
+// client.Tenure adds.
 func (a *attachment) exportName(server client.Addr) client.ExportName {
 	if a.Backup {
 		return client.ExportName{Volume: a.Volume, Client: a.Client, Backup: true, At: a.moment()}

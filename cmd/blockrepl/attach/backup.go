@@ -14,14 +14,15 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
-// Comes from: attach --backup. Does: has a server resolve the moment once, and keeps the name that the server gives
-// it, the pin. Every connection then asks for the pin, so the device never shows another state. Goes to: servers.go and
-// layer.go, which connect.
+// Comes from: attach --backup. Does: has a server resolve the requested point in time once, and keeps the exact name
+// that the server gives that state, the pin. Every connection then asks for the pin, so the device never shows another
+// state. Goes to: servers.go and layer.go, which connect.
 
 const (
 	// backupOpenWait bounds the opening of a backup, for which a server may have to download a day's records.
 	backupOpenWait = time.Hour
-	// backupSilence is how long a layer waits for a read, which is longer than a server waits for its store.
+	// backupSilence is how long a writable overlay waits for a read of the backup. It is longer than a server waits for
+	// the archive's store.
 	backupSilence = 3 * time.Minute
 	// backupRetry bounds the pause between attempts to open a backup, each of which may read the archive's catalog.
 	backupRetry = 30 * time.Second
@@ -30,7 +31,8 @@ const (
 // looksBack reports whether the device shows a fixed state rather than the live volume.
 func (a *attachment) looksBack() bool { return a.At != "" || a.Backup }
 
-// moment returns the moment to ask a server for.
+// moment returns the point in time to request from a server: the pin (the state that a server has already resolved), or
+// else Options.At.
 func (a *attachment) moment() string {
 	if a.pin != "" {
 		return a.pin
@@ -38,8 +40,9 @@ func (a *attachment) moment() string {
 	return a.At
 }
 
-// openBackup has a server open the backup, which it then keeps open for the connections that follow. A server that
-// hangs is given up as soon as usual, because it does not greet.
+// openBackup has a server open the backup, which the server then keeps open for the connections that follow. Opening
+// may take an hour, so openBackup first checks that the server sends NBD's greeting within dialWait, to detect a hung
+// server early.
 func (a *attachment) openBackup(ctx context.Context, server client.Addr) (info nbdclient.Export, err error) {
 	greeting, cancel := context.WithTimeout(ctx, dialWait)
 	defer cancel()
@@ -63,8 +66,8 @@ func (a *attachment) openBackup(ctx context.Context, server client.Addr) (info n
 	return info, nil
 }
 
-// openBackupAnywhere is openBackup at the first server that can, which becomes the first of a.Servers. With Wait it tries
-// until ctx ends.
+// openBackupAnywhere calls openBackup on each server until one succeeds, and rotates that server to the front of
+// a.Servers. With Options.Wait it retries until ctx ends.
 func (a *attachment) openBackupAnywhere(ctx context.Context) error {
 	for {
 		var refusals []error

@@ -17,13 +17,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The connections of a device lead to one server and carry one token. When one ends, all are replaced.
+// The connections of a device lead to one server and carry one fencing token. When one connection ends, all are
+// replaced.
 //
-// With several, the kernel has no resend-only mode (silence.go). Its timer closes the connection of an overdue
-// request and resends the request on a sibling, where no newer token protects it. The export option queues= makes
-// the server refuse such a write (daemon/export_queues.go).
+// With several connections, the kernel has no resend-only mode (silence.go). Its timer closes the connection of an
+// overdue request and resends the request on a sibling connection, where no newer token protects it. The export option
+// queues= makes the server refuse such a write (daemon/export_queues.go).
 
-// sockets are the connections with one token.
+// sockets are a device's connections to one server, which share one fencing token.
 type sockets []*os.File
 
 func (s sockets) hungUp() bool { return slices.ContainsFunc(s, hungUp) }
@@ -33,7 +34,7 @@ func (s sockets) shutdown() {
 	for _, f := range s {
 		// Without lingering, the last close frees the large send buffer even if the server never reads it.
 		_ = unix.SetsockoptLinger(int(f.Fd()), unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
-		_ = unix.Shutdown(int(f.Fd()), unix.SHUT_RDWR) // it may already be closed
+		_ = unix.Shutdown(int(f.Fd()), unix.SHUT_RDWR) // the error is ignored, because the socket may already be closed
 	}
 }
 
@@ -49,8 +50,8 @@ func (a *attachment) several() bool { return a.Connections > 1 }
 // backendSeveral begins the backend identifier of a device with several connections; their number and a colon follow.
 const backendSeveral = "blockrepl*"
 
-// adoptConnections takes the number of connections from the backend identifier that an earlier process has left,
-// because the kernel cannot change it on an attached device.
+// adoptConnections sets a.Connections from the backend identifier that an earlier process has left on the device,
+// because the kernel cannot change the number of connections of an attached device.
 func (a *attachment) adoptConnections(backendID string) {
 	wanted := max(a.Connections, 1)
 	a.Connections = 1
@@ -69,8 +70,8 @@ func (a *attachment) adoptConnections(backendID string) {
 // errOneOnly means that several connections to an address would not be safe.
 var errOneOnly = errors.New("gets only one connection")
 
-// dialAll opens the device's connections to a server, or one if the server cannot take several. For first, see
-// dialNBD.
+// dialAll opens all of the device's connections to a server, or only one if several would not be safe. If first is not
+// empty, the server must accept a query for that export beforehand; see dialNBD.
 func (a *attachment) dialAll(ctx context.Context, server client.Addr, first string, name client.ExportName) (*nbdConn, error) {
 	if a.several() {
 		conn, err := a.dialSeveral(ctx, server, first, name)
@@ -122,8 +123,8 @@ func sameExport(a, b nbdclient.Export) bool {
 	return a == b
 }
 
-// onDeadLink handles the kernel's report of a dead connection. With several, the report may concern one that was
-// replaced already, or one whose place a spare can now take.
+// onDeadLink handles the kernel's report of a dead connection, usually by reconnecting. With several connections, the
+// report may concern a connection that was already replaced, or one that a spare socket can now replace.
 func (a *attachment) onDeadLink(ctx context.Context) (err error) {
 	if a.several() && a.sockets != nil && !a.sockets.hungUp() {
 		if a.spare, err = a.offer(a.spare); err == nil {
@@ -133,8 +134,8 @@ func (a *attachment) onDeadLink(ctx context.Context) (err error) {
 	return a.reconnect(ctx)
 }
 
-// stayIfSlow makes the current server the next to try if the kernel's timer may have ended the connection and the
-// server is alive. leaveSilent decides whether it is more than slow.
+// stayIfSlow makes the reconnect try the current server first, if the kernel's timeout may have closed the connection
+// and the server still answers. leaveSilent decides when to abandon a server that is hung rather than slow.
 func (a *attachment) stayIfSlow(ctx context.Context) {
 	if a.leaving || time.Since(a.connected) < a.usualConfig().timeout {
 		return

@@ -54,7 +54,7 @@ func (a *attachment) detachForeign() error {
 
 // Timing of a detach.
 const (
-	detachWait  = 2 * time.Second // outlasts brief opens, such as udev's after an unmount
+	detachWait  = 2 * time.Second // how long to wait for processes to close the device; outlasts brief opens, such as udev's after an unmount
 	detachAgain = 100 * time.Millisecond
 )
 
@@ -79,8 +79,8 @@ func (a *attachment) detach() error {
 		Next: "when that is over, type: blockrepl detach " + a.device.path}
 }
 
-// detachUnused disconnects the device, or returns an inUseError. In doubt it leaves the device attached:
-// detaching under a mounted file system destroys it, while a leftover device costs one more command.
+// detachUnused disconnects the device, or returns an inUseError. In doubt it leaves the device attached, because
+// detaching destroys a mounted file system, while a leftover device costs only one more command.
 func (a *attachment) detachUnused() error {
 	for began := time.Now(); ; {
 		names, lasting := a.device.users()

@@ -67,11 +67,12 @@ func (d nbdDevice) size() int64 {
 	return sectors * sectorBytes
 }
 
-// requestKiB is the request size that the device must allow. Servers store large writes with less work, and
-// clone them from 1 MiB on. Older kernels split at 128 KiB by default.
+// requestKiB is the request size that the device must allow. Servers store large writes with less work, and reflink
+// writes of 1 MiB or more. Older kernels split requests at 128 KiB by default.
 const requestKiB = 1024
 
-// widenRequests raises the device's limit to requestKiB. A failure costs only speed.
+// widenRequests raises the device's maximum request size to requestKiB. It ignores errors, because a failure costs only
+// speed.
 func (d nbdDevice) widenRequests() {
 	name := d.file("queue/max_sectors_kb")
 	if kib, err := strconv.Atoi(readTrimmed(name)); err == nil && kib < requestKiB {
@@ -98,7 +99,8 @@ func (d nbdDevice) readOne() error {
 	return err
 }
 
-// Timing of progressing.
+// progressWait is how long the method progressing waits for requests to complete, and progressPoll is how often it
+// checks.
 const (
 	progressWait = time.Second
 	progressPoll = 2 * time.Millisecond

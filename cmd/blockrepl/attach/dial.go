@@ -26,9 +26,9 @@ type nbdConn struct {
 // flushFlags are NBD_FLAG_SEND_FLUSH and NBD_FLAG_SEND_FUA.
 const flushFlags = 1<<2 | 1<<3
 
-// kernelFlags returns the export's flags for the driver. A volume's completed writes are durable, so its device has
-// no write cache, and each fsync saves the round trip of a flush. A device that is attached to any other NBD
-// server keeps its flushes.
+// kernelFlags returns the export's flags for the kernel's driver. For a blockrepl volume it clears the flush flags,
+// because completed writes are already durable; each fsync then saves a round trip. A device that is attached to any
+// other NBD server keeps its flushes.
 func kernelFlags(e nbdclient.Export) uint16 {
 	if strings.HasPrefix(e.Description, client.DescriptionPrefix) {
 		return e.Flags &^ flushFlags
@@ -65,7 +65,7 @@ func dialNBD(ctx context.Context, server client.Addr, first, export string, sile
 	return conn, nil
 }
 
-// greetNBD connects, calls use and closes the connection, all within ctx.
+// greetNBD connects to the server, reads its NBD greeting, calls use and closes the connection, all within ctx.
 func greetNBD(ctx context.Context, server client.Addr, use func(net.Conn, *nbdclient.Handshake) error) error {
 	c, err := (&net.Dialer{}).DialContext(ctx, server.Network(), server.Target())
 	if err != nil {
@@ -111,8 +111,8 @@ func hungUp(socket *os.File) bool {
 	return err == nil && n > 0
 }
 
-// kernelSocket returns a blocking duplicate of c's descriptor for the kernel. Go's poller must not watch it, or
-// every reply to the kernel would wake this process too. So it cannot come from c's File method.
+// kernelSocket returns a blocking duplicate of c's descriptor for the kernel. It avoids c's File method, because Go's
+// poller must not watch the descriptor: every reply to the kernel would wake this process too.
 func kernelSocket(c net.Conn, silence time.Duration) (*os.File, error) {
 	if err := c.SetDeadline(time.Time{}); err != nil {
 		return nil, err

@@ -29,8 +29,8 @@ func freeDevice(root string) string {
 	return ""
 }
 
-// reservedDevices returns the devices named in this host's configuration files. A unit that is waiting or
-// starts later would mount any volume attached there.
+// reservedDevices returns the NBD devices that this host's configuration files name. They are not free, because a
+// systemd unit that is waiting or starts later would mount any volume that is attached to them.
 func reservedDevices(root string) (paths []string) {
 	units, _ := filepath.Glob(filepath.Join(root, "etc/blockrepl/attach-nbd*")) // the pattern is valid
 	for _, u := range units {

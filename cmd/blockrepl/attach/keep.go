@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Run and Local share this file. connect or adopt gives the kernel a first connection, and watch replaces each one
-// that dies.
+// Run and Local both use this file. connect or adopt gives the kernel the device's first connection, and watch replaces
+// each connection that dies.
 
 // connect attaches a free device. After an error the caller still owns conn.
 func (a *attachment) connect(conn *nbdConn) error {
@@ -23,7 +23,7 @@ func (a *attachment) connect(conn *nbdConn) error {
 	}
 	a.device.widenRequests()
 	a.keep(conn, nil, true)
-	a.switchToResendOnly(time.Now()) // the kernel may have created the device just now
+	a.switchToResendOnly(time.Now()) // try again, because the device may not have existed in sysfs before the connect
 	return nil
 }
 
@@ -37,11 +37,11 @@ func (a *attachment) adopt(conn *nbdConn) error {
 	return err
 }
 
-// watch keeps the device connected until ctx ends or that fails. It returns errDetached if the device is gone.
-// larger may be nil.
+// watch keeps the device connected until ctx ends or reconnecting fails. It returns errDetached if the device is gone.
+// dead signals a dead connection, and larger, which may be nil, delivers the new size of a grown volume.
 func (a *attachment) watch(ctx context.Context, dead <-chan struct{}, larger <-chan int64) (err error) {
 	a.lookout = client.Lookout{As: client.Opener{Client: a.Client}, Volume: a.Volume}
-	if a.Backup { // the volume may be gone
+	if a.Backup { // probe the servers with the backup, because the live volume may be gone
 		a.lookout.As = client.Opener{Client: a.Client, Backup: true, At: a.pin}
 	}
 	defer a.lookout.Close()
@@ -99,9 +99,10 @@ func (a *attachment) reconnect(ctx context.Context) error {
 	}
 	rest := conn.sockets
 	if !a.blind() || a.sockets == nil || a.sockets.hungUp() {
-		rest, err = a.offer(rest) // offerAgain repeats this if it came too early
+		rest, err = a.offer(rest) // offerAgain repeats the offer if the kernel was not ready for it
 	}
-	taken := err == nil && (cut || len(rest) < len(conn.sockets)) // after a cut, the kernel will ask for the rest
+	// If we shut the old sockets down, the kernel will report each as dead, and then take the remaining new ones.
+	taken := err == nil && (cut || len(rest) < len(conn.sockets))
 	a.keep(conn, rest, taken)
 	switch {
 	case errors.Is(err, unix.EINVAL) && a.checkOwned() != nil:
@@ -146,7 +147,9 @@ func (a *attachment) checkOwned() error {
 	return nil
 }
 
-// keep records conn as current if the kernel adopted it. Otherwise conn is closed, or becomes the standby.
+// keep makes conn the device's current connection if the kernel has taken it; spare are the sockets of conn that the
+// kernel has not taken yet. Otherwise keep closes conn, or holds it to offer again if the device still has an earlier
+// process's connection.
 func (a *attachment) keep(conn *nbdConn, spare sockets, taken bool) {
 	if a.local == nil && !a.Backup {
 		a.known.Follow(new(client.Opener), a.Volume, conn.server)
@@ -172,7 +175,7 @@ func (a *attachment) keep(conn *nbdConn, spare sockets, taken bool) {
 	a.leaving = false
 	a.hungUpChecks = 0
 	if c := a.config(); c != before {
-		_ = a.kernel.setTimes(c) // the next check finds the cause of an error
+		_ = a.kernel.setTimes(c) // the error is ignored, because the next periodic check finds its cause
 	}
 	if warning := conn.sockets.smallBuffer(); warning != "" && !a.warned {
 		a.warned = true

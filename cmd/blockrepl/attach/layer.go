@@ -17,9 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: attach --writable. Does: serves a past state of the volume on a private socket, and stores
-// writes in an unlinked file that disappears with the process. Goes to: the kernel, like a connection to any
-// server.
+// Comes from: attach --writable. Does: serves an earlier state of the volume on a private socket, and stores writes in
+// an unlinked file that disappears with the process. Goes to: the kernel, like a connection to any server.
 
 const (
 	// layerBlock is the copy-on-write granularity in bytes.
@@ -35,9 +34,9 @@ type layer struct {
 	file  *os.File
 	size  int64
 
-	change  sync.Mutex // serializes writes, because a partly written block is copied up first
+	change  sync.Mutex // serializes writes, because a partly written block is first copied into the file
 	mu      sync.Mutex // guards written; no I/O under it
-	written []uint64   // bitmap of the blocks in file
+	written []uint64   // bitmap of the blocks that have been written to the file
 }
 
 func newLayer(below func(context.Context) io.ReaderAt, size int64, dir string) (*layer, error) {
@@ -104,7 +103,7 @@ func (l *layer) Free([]byte) {}
 
 // Submit implements nbd.Disk.
 func (l *layer) Submit(ctx context.Context, w *nbd.Write) {
-	go func() { w.Done(l.apply(ctx, w)) }() // exits after calling Done
+	go func() { w.Done(l.apply(ctx, w)) }() // the goroutine exits after calling Done
 }
 
 func (l *layer) apply(ctx context.Context, w *nbd.Write) error {
@@ -234,13 +233,13 @@ func (a *attachment) runLayered(ctx context.Context) error {
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	defer server.Close()
-	serving.Go(func() { _ = server.Serve(context.Background(), ln) }) // the device may stay in use after ctx is cancelled
+	serving.Go(func() { _ = server.Serve(context.Background(), ln) }) // not ctx, because the device may stay in use after ctx is cancelled
 	a.Servers = []client.Addr{client.Addr("unix:" + path)}
 	return a.run(ctx)
 }
 
-// leave detaches the device on exit. A layer disappears with the process, so with a layer it waits until the
-// device is unused.
+// leave detaches the device on exit. With a writable overlay it waits until the device is unused, because the overlay
+// disappears with this process.
 func (a *attachment) leave() error {
 	for {
 		err := a.detach()

@@ -17,22 +17,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: a program that manages many devices and may restart, such as the CSI driver. Does: connects a
-// device to the server on this host, and reconnects it after that server's restarts. Goes to: keep.go.
+// Comes from: a program that manages many devices and may restart, such as the CSI driver. Does: connects a device to
+// the server on this host, and reconnects it after that server's restarts. Goes to: keep.go.
 //
-// Unlike Run, it never raises its token, so the device cannot take a volume back after client.Fence. One token
-// is enough because all connections lead to one server, which drops the requests of a closed connection.
+// Unlike Run, a Local never raises its fencing token, so the device cannot take a volume back after client.Fence. One
+// token is enough because all connections lead to one server, which drops the requests of a closed connection.
 
 const (
 	nbdDisconnect = 2 // the driver's netlink command
 
-	localResend = time.Second    // as Options.Timeout
-	localGiveUp = 24 * time.Hour // as Options.GiveUp
+	localResend = time.Second    // a Local's value of Options.Timeout
+	localGiveUp = 24 * time.Hour // a Local's value of Options.GiveUp
 	localRetry  = time.Second    // the longest pause between attempts to reconnect
 )
 
-// Local is a device whose connection leads to the server on this host. A restarted program needs only
-// its backend identifier. It is not safe for concurrent use.
+// Local is an NBD device whose connection leads to the server on this host. After a restart, a program needs only the
+// device's backend identifier to take it over again. Local is not safe for concurrent use.
 type Local struct {
 	Device    string // "/dev/nbd0"
 	BackendID string // stored with the device; see BackendIDs
@@ -43,7 +43,7 @@ type Local struct {
 	Locate func(context.Context) (string, error)
 	Log    *slog.Logger
 
-	fresh *attachment // from Connect, for Keep
+	fresh *attachment // the attachment that Connect made, until Keep takes it over
 }
 
 // BackendIDs returns the backend identifiers of the attached devices by path.
@@ -60,9 +60,9 @@ func BackendIDs() map[string]string {
 	return backendIDs
 }
 
-// Connect attaches a device. It first waits for a server that offers the volume, until ctx ends, and then calls
-// choose for the path of a free device; it sets Device to that. choose is called again if another program is
-// faster. The error is a client.OldTokenError if the token has been fenced. Call Keep next.
+// Connect attaches a device. It first waits, until ctx ends, for the server to offer the volume. It then calls choose
+// for the path of a free device, and stores that path in l.Device. It calls choose again if another program takes the
+// device first. The error is a client.OldTokenError if the token has been fenced. Call Keep next.
 func (l *Local) Connect(ctx context.Context, choose func() (string, error)) error {
 	k, err := openNBDKernel()
 	if err != nil {
@@ -118,7 +118,7 @@ func (l *Local) keep(ctx context.Context, d nbdDevice, k *nbdKernel) error {
 	defer a.closeSockets()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	dead, err := k.deadLinks(ctx, d.index) // watch also finds a connection that died before this
+	dead, err := k.deadLinks(ctx, d.index) // a connection that died before this subscription is found by watch's periodic check
 	if err == nil {
 		err = a.checkOwned()
 	}
@@ -166,7 +166,7 @@ func (l logLines) Write(line []byte) (int, error) {
 // ErrLost means that a device can never be reconnected.
 var ErrLost = errors.New("the device has lost its volume")
 
-// Grow gives the device the volume's current size, and returns that.
+// Grow resizes the device to the volume's current size, and returns that size in bytes.
 func (l Local) Grow(ctx context.Context) (int64, error) {
 	d, k, err := l.open()
 	if err != nil {
@@ -175,7 +175,7 @@ func (l Local) Grow(ctx context.Context) (int64, error) {
 	defer k.close()
 	l.Export.ReadOnly = true
 	l.Export.Token = 0
-	conn, err := l.dial(ctx) // a mere query may report the size from before a resize
+	conn, err := l.dial(ctx) // open the export, because a mere query may report the size from before a resize
 	if err != nil {
 		return 0, err
 	}
@@ -183,13 +183,13 @@ func (l Local) Grow(ctx context.Context) (int64, error) {
 	if size := d.size(); size >= conn.info.Size {
 		return size, nil
 	}
-	if d.readOne() != nil || !d.progressing() { // see nbdKernel.resize
+	if d.readOne() != nil || !d.progressing() { // nbdKernel.resize is safe only while requests complete
 		return 0, fmt.Errorf("grow %s: its requests do not complete", l.Device)
 	}
 	if err := k.resize(d.index, l.BackendID, conn.info.Size); err != nil {
 		return 0, fmt.Errorf("grow %s: %w", l.Device, err)
 	}
-	return conn.info.Size, d.readOne() // runs the partition scan now; see followSize
+	return conn.info.Size, d.readOne() // the read makes the kernel scan the partitions now; see followSize
 }
 
 func (l *Local) open() (nbdDevice, *nbdKernel, error) {
@@ -201,7 +201,8 @@ func (l *Local) open() (nbdDevice, *nbdKernel, error) {
 	return d, k, err
 }
 
-// cut disconnects the device if it still has our backend identifier. The kernel does not check that for this command.
+// cut disconnects the device, even if it is in use, provided that it still has our backend identifier. The kernel does
+// not check the identifier for this command.
 func (l *Local) cut(d nbdDevice, k *nbdKernel) error {
 	if !k.has(d.index, l.BackendID) {
 		return nil
@@ -245,7 +246,7 @@ func (l *Local) dialOnce(ctx context.Context) (*nbdConn, error) {
 	return conn, err
 }
 
-// final reports whether retrying cannot help.
+// final reports whether err rules out a retry, because the token was fenced or the volume is gone.
 func final(err error) bool {
 	_, fenced := errors.AsType[*client.OldTokenError](err)
 	return fenced || errors.Is(err, client.ErrNoVolume)

@@ -18,7 +18,7 @@ import (
 // The kernel's generic netlink family "nbd" (include/uapi/linux/nbd-netlink.h).
 const (
 	nbdFamily = "nbd"
-	nbdGroup  = "nbd_mc_group" // where link deaths are announced
+	nbdGroup  = "nbd_mc_group" // the multicast group in which the kernel announces dead connections
 
 	nbdConnect     = 1
 	nbdReconfigure = 3
@@ -37,7 +37,7 @@ const (
 	// nbdDisconnectOnClose is the client flag that disconnects the device on its last close.
 	nbdDisconnectOnClose = 1 << 1
 
-	// deadLinkQueue bounds pending link-death events; a second one would add no information.
+	// deadLinkQueue bounds the pending reports of dead connections. A second report would add no information.
 	deadLinkQueue = 1
 )
 
@@ -91,7 +91,7 @@ func openNBDKernel() (*nbdKernel, error) {
 // hostNetwork opens the host's network namespace, or returns nil if this process is in it. In other
 // namespaces, kernels up to 6.1 hide the driver, and newer ones never announce a dead link.
 func hostNetwork(proc string) (*os.File, error) {
-	// Every namespace has the first file; only the host's has the second.
+	// Every network namespace has somaxconn, but only the host's has netdev_budget.
 	_, any := os.Stat(filepath.Join(proc, "sys/net/core/somaxconn"))
 	_, hosts := os.Stat(filepath.Join(proc, "sys/net/core/netdev_budget"))
 	if any != nil || hosts == nil {
@@ -134,10 +134,11 @@ func newNBDKernel(conn *genetlink.Conn, listen func(uint32) (*genetlink.Conn, er
 func (k *nbdKernel) close() { _ = errors.Join(k.conn.Close(), closeFile(k.host)) }
 
 func (k *nbdKernel) connect(c deviceConfig, conn *nbdConn) error {
-	// Do not request an ack: connect has its own reply, so the next call would read the ack.
+	// Do not request an ack. The connect command has its own reply, so the ack would stay unread and confuse the next
+	// call.
 	return k.call(nbdConnect, 0, c.index, func(e *netlink.AttributeEncoder) {
 		e.Uint64(nbdAttrSize, uint64(conn.info.Size))
-		// 512 always: a file system made on 512-byte sectors must stay mountable.
+		// The block size is always 512, because a file system made on 512-byte sectors must stay mountable.
 		e.Uint64(nbdAttrBlockSize, sectorBytes)
 		e.Uint64(nbdAttrServerFlags, uint64(kernelFlags(conn.info)))
 		e.String(nbdAttrBackend, c.backend)
@@ -146,9 +147,9 @@ func (k *nbdKernel) connect(c deviceConfig, conn *nbdConn) error {
 	})
 }
 
-// reconfigure replaces a dead socket. It returns false if none was dead and the kernel dropped the new one.
-// That is undetectable without a timeout, so the caller must then know that the old socket is dead. The size
-// is omitted on purpose; see resize.
+// reconfigure offers the kernel a socket to replace a dead one. It returns false if no socket was dead, so that the
+// kernel dropped the new one. If c.timeout is 0, that case cannot be detected, and the caller must know that the old
+// socket is dead. The device's size is omitted on purpose; see resize.
 func (k *nbdKernel) reconfigure(c deviceConfig, socket *os.File) (taken bool, err error) {
 	err = k.change(c.index, c.backend, func(e *netlink.AttributeEncoder) {
 		encodeTimes(e, c)
@@ -239,7 +240,7 @@ func encodeTimes(e *netlink.AttributeEncoder, c deviceConfig) {
 	e.Uint64(nbdAttrDeadTimeout, uint64(c.deadTimeout/time.Second))
 }
 
-// encodeSockets adds a list of items of one field each, the descriptor.
+// encodeSockets adds the sockets to a netlink message, as a list of items that each hold one file descriptor.
 func encodeSockets(e *netlink.AttributeEncoder, all ...*os.File) {
 	e.Nested(nbdAttrSockets, func(list *netlink.AttributeEncoder) error {
 		for _, socket := range all {

@@ -2,18 +2,21 @@ package attach
 
 import "time"
 
-// The driver announces a dead connection a moment before it marks it as dead. If its thread is held up in between,
-// it drops the replacement without an error, and never announces anything again. So one offer is not enough.
+// The driver announces a dead connection a moment before it marks the connection as dead. If its thread is delayed in
+// between, it drops the replacement socket without an error, and never announces anything again. So a new socket must
+// be offered to the kernel repeatedly.
 
-// standbyFor is how long a standby connection is offered. It bounds the delay that a restarted process survives.
-// It is shorter for a Local: a host may have hundreds, and each standby counts towards its server's limit.
+// standbyFor is how long a restarted process keeps offering a connection that the kernel has not taken. So it bounds
+// the delay of the driver's thread that such a process can cope with. A Local uses the shorter localStandbyFor, because
+// a host may have hundreds of devices, and each extra connection counts towards the server's limit.
 const (
 	standbyFor      = 30 * time.Second
 	localStandbyFor = 5 * time.Second
 )
 
-// standby is a connection that the kernel was not seen to take while it had one from an earlier process. This process
-// cannot see whether that one is dead. The zero value is none.
+// standby is a new connection that the kernel has not visibly taken, because the device still has a connection from an
+// earlier process. This process cannot see whether the earlier connection is dead, so it keeps offering the new one.
+// The zero value means no connection.
 type standby struct {
 	conn  *nbdConn
 	until time.Time
@@ -26,10 +29,12 @@ func (s *standby) close() {
 	*s = standby{}
 }
 
-// blind reports whether the kernel hides which sockets it takes; see reconfigure.
+// blind reports whether this process cannot tell which sockets the kernel takes. That is so while the device has no
+// timeout; see reconfigure.
 func (a *attachment) blind() bool { return a.config().timeout == 0 }
 
-// offer passes sockets to the kernel until it has no dead one left to replace, and returns the rest.
+// offer passes sockets to the kernel until the kernel has no dead socket left to replace. It returns the sockets that
+// were not taken.
 func (a *attachment) offer(list sockets) (rest sockets, err error) {
 	for ; len(list) > 0; list = list[1:] {
 		if taken, err := a.kernel.reconfigure(a.config(), list[0]); !taken {
@@ -39,9 +44,9 @@ func (a *attachment) offer(list sockets) (rest sockets, err error) {
 	return nil, nil
 }
 
-// offerAgain offers the sockets that the kernel may lack. That is harmless if it has them: it shuts a socket down
-// before it replaces it, so an open one never gets a second place. The caller has checked that the device is ours,
-// and its next check finds the cause of an error.
+// offerAgain offers the kernel the sockets that it may have dropped. That is harmless if the kernel has them, because
+// it shuts a socket down before it replaces it, so an open socket is never added twice. The caller has checked that the
+// device is ours. Errors are ignored, because the caller's next check finds their cause.
 func (a *attachment) offerAgain() {
 	switch {
 	case a.standby.conn != nil:
@@ -54,7 +59,8 @@ func (a *attachment) offerAgain() {
 	}
 }
 
-// offerStandby offers the standby, even an ended one, because the kernel then announces a dead link again.
+// offerStandby offers the held connection to the kernel again, and closes it once its time is up. It offers even a
+// connection that has ended, because the kernel then announces a dead link again.
 func (a *attachment) offerStandby() {
 	conn := a.standby.conn
 	if rest, _ := a.offer(conn.sockets); len(rest) < len(conn.sockets) && !a.blind() {

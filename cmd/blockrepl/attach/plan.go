@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: attach and detach with --dry-run. Does: looks at the device and asks the servers, without opening
-// either. Goes to: one line of output.
+// Comes from: attach and detach with --dry-run. Does: looks at the device and asks the servers, without opening the
+// device or the volume. Goes to: one line of output.
 
 // Plan makes the checks of Run that need no connection to the volume, and prints what Run would do.
 func Plan(ctx context.Context, o Options) error {

@@ -20,13 +20,13 @@ import (
 
 // Limits and intervals.
 const (
-	dialWait     = 5 * time.Second       // connect and negotiate with one server
+	dialWait     = 5 * time.Second       // time to connect to one server and negotiate with it
 	retryMin     = 50 * time.Millisecond // pause after a round over all servers, doubled each round
-	retryMax     = 2 * time.Second       // upper bound of that pause
+	retryMax     = 2 * time.Second       // upper bound of the pause between rounds over all servers
 	checkEvery   = time.Second           // interval between checks that this process still owns the device
-	busyWait     = 2 * time.Second       // outlasts brief opens of an unattached device, such as udev's
+	busyWait     = 2 * time.Second       // how long to retry a busy device; outlasts brief opens of an unattached device, such as udev's
 	busyPoll     = 500 * time.Millisecond
-	waitLogEvery = time.Minute // rate limit for logging changed wait reasons
+	waitLogEvery = time.Minute // least time between two log lines about why the device waits
 )
 
 // attachment is one device kept attached, by Run or by a Local.
@@ -35,22 +35,22 @@ type attachment struct {
 
 	device      nbdDevice
 	export      string  // the export name that the server resolved At to
-	pin         string  // with Backup: the moment as a server has resolved it; see backup.go
+	pin         string  // with Backup: the archived state, as a server has resolved it; see backup.go
 	foreignID   *string // the device's backend identifier if Run did not choose it, else nil
-	local       *Local  // if set, it makes the connections, all with one token
+	local       *Local  // set for a Local, which then makes the connections, all with one token
 	kernel      *nbdKernel
-	tenure      *client.Tenure // nil until begin, and for a Local
-	savedTenure string         // the end of the backend identifier; see tenure.go
+	tenure      *client.Tenure // this client's use of the volume over all its connections; nil until begin, and for a Local
+	savedTenure string         // the tenure as stored at the end of the backend identifier; see tenure.go
 	admitted    bool           // a server has accepted this process at least once
 	ours        bool           // the device was attached by this process or its predecessor
-	next        int            // index in servers to try first, modulo their number
+	next        int            // index of the server to try first, modulo the number of servers
 	known       client.ServerList
 	// The kernel's current connections. These fields are zero if an earlier process made them.
 	sockets   sockets
-	spare     sockets // those that the kernel has not taken yet
+	spare     sockets // the sockets that the kernel has not taken yet
 	server    client.Addr
 	connected time.Time
-	leaving   bool // leaveSilent has shut them down
+	leaving   bool // leaveSilent has shut the sockets down
 
 	standby standby
 	lookout client.Lookout
@@ -61,7 +61,7 @@ type attachment struct {
 	resendOnlyRetry time.Time // when to retry switchToResendOnly
 	hungUpChecks    int       // consecutive checks that found the socket closed without a kernel event
 	size            int64     // minimum size of the volume, in bytes
-	warned          bool      // of a small send buffer
+	warned          bool      // the warning about a small send buffer was logged
 	waitReason      string
 	waitLogged      time.Time // when waitReason was logged
 }
@@ -91,7 +91,7 @@ func (a *attachment) run(ctx context.Context) error {
 	}
 	if a.Ready != nil {
 		a.Ready()
-	} else { // mounts ordered after the unit wait for this; an error only means that systemd is not listening
+	} else { // mounts that are ordered after the unit wait for this notification; an error only means that systemd is not listening
 		_, _ = systemd.SdNotify(false, systemd.SdNotifyReady)
 	}
 	switch err := a.watch(ctx, dead, a.followSize(ctx)); {
@@ -106,8 +106,8 @@ func (a *attachment) run(ctx context.Context) error {
 	}
 }
 
-// start attaches the device, or adopts it from an earlier process. If an unattached device is held open, it
-// retries until the holder closes it: briefly, or indefinitely with Wait.
+// start attaches the device, or adopts it from an earlier process. If another process holds the unattached device open,
+// start retries until that process closes it: for busyWait, or indefinitely with Options.Wait.
 func (a *attachment) start(ctx context.Context) error {
 	for began := time.Now(); ; {
 		conn, err := a.begin(ctx)
@@ -170,8 +170,8 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 	return conn, nil
 }
 
-// checkFree returns the error with which the kernel would refuse the device. It runs before any server is contacted,
-// because a writer may displace another one, even without Takeover, and that cannot be undone.
+// checkFree returns the error with which the kernel would refuse to attach the device. It runs before any server is
+// contacted, because opening the volume may displace another writer, even without Takeover, and that cannot be undone.
 func (a *attachment) checkFree() error {
 	if a.device.attached() {
 		return unix.EBUSY
@@ -223,8 +223,8 @@ func (a *attachment) logf(format string, args ...any) {
 	_, _ = systemd.SdNotify(false, "STATUS="+strings.ReplaceAll(line, "\n", "; "))
 }
 
-// backend returns the backend identifier that the kernel stores with the device. The kernel rejects changes that carry
-// another one.
+// backend returns the backend identifier, a string that the kernel stores with the device. The kernel rejects changes
+// to the device that carry another identifier.
 func (a *attachment) backend() string {
 	if a.foreignID != nil {
 		return *a.foreignID
@@ -234,7 +234,7 @@ func (a *attachment) backend() string {
 		backendID = backendSeveral + strconv.Itoa(a.Connections)
 	}
 	backendID += ":" + a.source() + ":" + a.Client
-	if a.Writable { // a later process must not adopt a layer
+	if a.Writable { // include the process id, because the overlay ends with this process and a later one must not adopt the device
 		backendID += ":" + strconv.Itoa(os.Getpid())
 	}
 	if a.savedTenure != "" {

@@ -17,10 +17,10 @@ import (
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
-// servers returns the addresses from the command line, followed by those learned since.
+// servers returns the server addresses from the command line, followed by those learned from the cluster since.
 func (a *attachment) servers() []client.Addr { return a.known.With(a.Servers) }
 
-// greetWait is the time in which a server must greet to be tried first.
+// greetWait is the time within which a server must send its NBD greeting to count as responsive.
 const greetWait = 300 * time.Millisecond
 
 func greets(ctx context.Context, server client.Addr) bool {
@@ -29,16 +29,16 @@ func greets(ctx context.Context, server client.Addr) bool {
 	return greetNBD(ctx, server, func(net.Conn, *nbdclient.Handshake) error { return nil }) == nil
 }
 
-// preferResponsive makes the first server that greets the next to try. The server of an earlier process's connection
-// is unknown, and may be hung.
+// preferResponsive makes the reconnect start with the first server that sends its NBD greeting. It is for an adopted
+// device: the server of the earlier process's connection is unknown, and may be hung.
 func (a *attachment) preferResponsive(ctx context.Context) {
 	if i := slices.IndexFunc(a.servers(), func(server client.Addr) bool { return greets(ctx, server) }); i >= 0 {
 		a.next = i
 	}
 }
 
-// dialAny tries the servers in turn, starting after the last one that worked, until one serves the volume.
-// With once it fails after the first round, so that an interactive user sees the reasons.
+// dialAny tries the servers in turn, starting after the last one that worked, until one serves the volume. If once is
+// set, it fails after one round over the servers, so that an interactive user sees the reasons.
 func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 	warned := false
 	pauses := backoff.Between(retryMin, retryMax)
@@ -102,7 +102,8 @@ func refusedOnce(err error, refused bool) error {
 
 var errHeld = errors.New("offers the volume read-only, because another client holds it: take it over with --takeover, or attach with --readonly; if `blockrepl status` calls it a standby or superseded, it takes no writer until it is activated")
 
-// open opens the export at one server. The live volume is opened under the tenure.
+// open opens the export at one server. It opens the live volume through a.tenure, which chooses the fencing token and
+// refuses a device that has lost the volume.
 func (a *attachment) open(ctx context.Context, server client.Addr) (conn *nbdConn, err error) {
 	if a.looksBack() {
 		return a.dialAll(ctx, server, "", a.exportName(server))
@@ -118,7 +119,7 @@ func (a *attachment) open(ctx context.Context, server client.Addr) (conn *nbdCon
 
 // dial connects to one server and checks that it offers the features that the device needs.
 func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, error) {
-	if a.Backup && !a.Writable { // a layer has opened the backup itself
+	if a.Backup && !a.Writable { // with Writable, runLayered has already opened the backup
 		if _, err := a.openBackup(ctx, server); err != nil {
 			return nil, err
 		}
@@ -142,7 +143,7 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 		return nil, err
 	}
 	a.export = conn.info.Name
-	if !a.admitted && !a.Backup { // best effort; Follow asks again
+	if !a.admitted && !a.Backup { // learn the other servers' addresses; an error is ignored, because ServerList.Follow asks again
 		_ = greetNBD(ctx, server, func(_ net.Conn, h *nbdclient.Handshake) error { a.known.Ask(h, a.Volume); return nil })
 	}
 	a.size = cmp.Or(a.size, conn.info.Size)

@@ -17,24 +17,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: the server's unit or its pod, when the host shuts down. Does: stops the containers that still use volumes, and
-// unmounts these while the server runs. Goes to: the server's own stop.
+// Comes from: the server's systemd unit or its pod, when the host shuts down. Does: stops the containers that still use
+// volumes, and unmounts the volumes while the server still runs. Goes to: the server's own stop.
 //
-// The order of units cannot do this: containers outlive kubelet and their runtime, and systemd kills them only
-// after the last unit. Their file systems would then wait for a server that has stopped.
+// Ordering the systemd units cannot achieve this, because containers outlive kubelet and their runtime, and systemd
+// kills them only after the last unit. Their file systems would then wait for a server that has stopped.
 
 // BackendCSI starts the backend identifiers of the CSI driver's devices.
 const BackendCSI = "blockrepl-csi:"
 
 const (
-	// shutdownGrace is how long containers have between SIGTERM and SIGKILL, and shutdownWait bounds the whole.
-	// TimeoutStopSec of the unit is longer.
+	// shutdownGrace is how long containers have between SIGTERM and SIGKILL, and shutdownWait bounds all of Shutdown's
+	// waiting. TimeoutStopSec in the server's systemd unit is longer.
 	shutdownGrace = 20 * time.Second
 	shutdownWait  = 35 * time.Second
 	shutdownPoll  = 200 * time.Millisecond
 )
 
-// OfContainers returns the devices of the CSI driver, and those with a volume whose name has the prefix.
+// OfContainers returns the paths of the NBD devices that containers may use: those of the CSI driver, and those whose
+// volume's name starts with prefix.
 func OfContainers(prefix string) (paths []string) {
 	for path, backendID := range BackendIDs() {
 		program, volume, _ := strings.Cut(backendID, ":")
@@ -46,8 +47,9 @@ func OfContainers(prefix string) (paths []string) {
 	return paths
 }
 
-// Shutdown unmounts the devices, stops the containers that use them, and disconnects them. It disconnects even those that
-// stay in use, so that their requests fail instead of delaying the shutdown. It never signals the process server.
+// Shutdown unmounts the devices, stops the containers that use them, and disconnects the devices. It disconnects even
+// those that stay in use, so that their requests fail instead of delaying the shutdown. server is the process id of the
+// blockrepl server, which Shutdown never signals.
 func Shutdown(ctx context.Context, paths []string, server int, out io.Writer) error {
 	k, err := openNBDKernel()
 	if err != nil {
@@ -65,7 +67,7 @@ func Shutdown(ctx context.Context, paths []string, server int, out io.Writer) er
 	ctx, cancel := context.WithTimeout(ctx, shutdownWait)
 	defer cancel()
 	done := make(chan error, 1)
-	go func() { done <- s.vacate(ctx) }() // without a master it hangs until the devices are disconnected
+	go func() { done <- s.vacate(ctx) }() // in the background, because vacate hangs until the disconnect if a volume has no master
 	select {
 	case err = <-done:
 	case <-ctx.Done():
@@ -85,11 +87,11 @@ func Shutdown(ctx context.Context, paths []string, server int, out io.Writer) er
 	return err
 }
 
-// stack is some devices and the mappings on top of them.
+// stack is a set of NBD devices, together with the devices that are stacked on them, such as device-mapper targets.
 type stack struct {
-	nbdDevice                 // any of them, for the paths of sysfs and procfs
-	numbers   map[string]bool // of all
-	tops      []string        // the paths of those without a mapping on top
+	nbdDevice                 // any one of the NBD devices; it supplies the paths of sysfs and procfs
+	numbers   map[string]bool // the major:minor numbers of all devices in the stack
+	tops      []string        // the paths of the devices that have no other device on top
 	server    int
 }
 
@@ -106,21 +108,25 @@ func (s *stack) add(name string) {
 	}
 }
 
-// vacate returns once no file system and no container uses the devices.
+// vacate unmounts the devices and stops the containers that use them. It returns once no file system and no container
+// uses the devices.
 func (s *stack) vacate(ctx context.Context) error {
-	// A unit's command has a mount namespace of its own even with the prefix +. From there an unmount does not reach the
-	// host, and all the host's processes look like containers.
-	runtime.LockOSThread() // for good: no other goroutine may get this thread
+	// A systemd unit's command has a mount namespace of its own, even with the prefix +. From that namespace an unmount
+	// does not reach the host, and all the host's processes look like containers. So this thread enters the host's
+	// namespace.
+	runtime.LockOSThread() // never unlocked, because no other goroutine may get a thread in the host's namespace
 	s.unmount()
 	if err := s.enterHost(); err != nil {
 		return fmt.Errorf("enter the host's mounts: %w", err)
 	}
-	s.unmount() // before the signals, because it propagates to the host's services, which have copies of all mounts
+	// Unmount before signalling: it propagates to the host's services, whose copies of the mounts would make them look
+	// like containers.
+	s.unmount()
 	warned := map[int]bool{}
 	for began := time.Now(); ; {
 		users := s.containers()
 		late := time.Since(began) > shutdownGrace
-		for _, pid := range users { // an error means that it has exited
+		for _, pid := range users { // an error from Kill means that the process has exited
 			if late {
 				_ = unix.Kill(pid, unix.SIGKILL)
 			} else if !warned[pid] {
@@ -138,7 +144,7 @@ func (s *stack) vacate(ctx context.Context) error {
 	}
 }
 
-// enterHost moves the calling thread into the mount namespace of the first process.
+// enterHost moves the calling thread into the host's mount namespace, that of process 1.
 func (s *stack) enterHost() error {
 	host, err := os.Open(filepath.Join(s.proc, "1/ns/mnt"))
 	if err != nil {
@@ -154,14 +160,14 @@ func (s *stack) enterHost() error {
 // unmount removes the devices' mounts from the namespace of the calling thread.
 func (s *stack) unmount() {
 	for _, dir := range slices.Backward(s.mountPoints(filepath.Join(s.proc, "thread-self"))) {
-		_ = unix.Unmount(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) // flush notices a mount that remains
+		_ = unix.Unmount(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) // the error is ignored, because flush notices a mount that remains
 	}
 }
 
 // containers returns the processes in other mount namespaces that have one of the devices mounted or open.
 func (s *stack) containers() (pids []int) {
 	own, _ := os.Readlink(filepath.Join(s.proc, "thread-self/ns/mnt"))
-	mounted := map[string]bool{} // by namespace
+	mounted := map[string]bool{} // for each mount namespace, whether it has one of the devices mounted
 	for _, process := range s.processes() {
 		pid, _ := strconv.Atoi(filepath.Base(process))
 		space, err := os.Readlink(filepath.Join(process, "ns/mnt"))
@@ -182,7 +188,7 @@ var mountEscapes = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", 
 
 // mountPoints returns the directories at which a process sees the devices mounted.
 func (s *stack) mountPoints(process string) (dirs []string) {
-	text, _ := os.ReadFile(filepath.Join(process, "mountinfo")) // it may have exited
+	text, _ := os.ReadFile(filepath.Join(process, "mountinfo")) // the error is ignored, because the process may have exited
 	for line := range strings.Lines(string(text)) {
 		if fields := strings.Fields(line); len(fields) > 4 && s.numbers[fields[2]] {
 			dirs = append(dirs, mountEscapes.Replace(fields[4]))
@@ -191,8 +197,8 @@ func (s *stack) mountPoints(process string) (dirs []string) {
 	return dirs
 }
 
-// flush writes the cached blocks of all devices. It returns EBUSY while one has a file system, whose unmount may still be
-// under way after its last user has exited.
+// flush writes out the cached blocks of all devices. It returns EBUSY while a device still has a file system mounted;
+// an unmount may still be under way after the last user has exited.
 func (s *stack) flush() (err error) {
 	for _, path := range s.tops {
 		f, failed := os.OpenFile(path, os.O_RDONLY|unix.O_EXCL, 0)

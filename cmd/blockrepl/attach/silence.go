@@ -16,22 +16,23 @@ import (
 //	NBD_ATTR_TIMEOUT set   ends the connection, also that of a server that is slow, and sends again
 //	NBD_ATTR_TIMEOUT 0     sends again if the connection was replaced since, else logs a line and waits
 //
-// The kernel adds a little over a second to each repetition. After a hang the first expiry comes before the new
-// connection, so the pause is twice the timeout plus that second.
+// The kernel adds a little over a second to each repetition. After a server hangs, the timer first expires before
+// the new connection exists, so requests pause for twice the timeout plus that second.
 //
 // The second, resend-only mode allows a short timeout, but this process must then abandon hung servers
 // itself. It cannot abandon the connection of an earlier process, so an adopted device is in the first mode until
-// that connection ends. A device with several connections always is (connections.go), and a Local never.
+// that connection ends. A device with several connections is always in the first mode (connections.go), and a
+// Local is always in the second.
 
 const (
 	silencePoll = 125 * time.Millisecond
-	// cutAfter is the minimum timeout of this process's own connection in the first mode, and so the time that a
-	// slow server has for a request.
+	// cutAfter is the minimum timeout in the mode in which the kernel closes the connection of an overdue request, if
+	// this process made that connection. So it is the time that a slow server has for a request.
 	cutAfter        = 10 * time.Second
 	resendOnlyEvery = 10 * time.Second // interval between attempts to switch to resend-only mode
 )
 
-// config returns the device's settings, which select the mode.
+// config returns the device's settings for the kernel. A timeout of 0 selects resend-only mode.
 func (a *attachment) config() deviceConfig {
 	c := a.usualConfig()
 	if c.timeout > 0 {
@@ -40,14 +41,17 @@ func (a *attachment) config() deviceConfig {
 	return c
 }
 
-// usualConfig is config for a short queue; see backlog.go.
+// usualConfig returns the device's settings without the longer timeout that a long queue of requests needs; see
+// backlog.go.
 func (a *attachment) usualConfig() deviceConfig {
 	c := deviceConfig{index: a.device.index, backend: a.backend(), deadTimeout: a.GiveUp}
 	switch {
 	case a.several():
 		c.timeout = a.timeout()
 	case a.resendOnly, a.local != nil:
-	case a.sockets == nil: // a failover takes this long, and a slow server costs just one reconnect
+	// An earlier process's connection: keep the timeout short, because a failover takes that long, while a slow server
+	// costs just one reconnect.
+	case a.sockets == nil:
 		c.timeout = wholeSeconds(a.timeout())
 	default:
 		c.timeout = max(wholeSeconds(a.timeout()), cutAfter)
@@ -58,8 +62,9 @@ func (a *attachment) usualConfig() deviceConfig {
 // wholeSeconds rounds up to the unit of the driver's timeouts.
 func wholeSeconds(d time.Duration) time.Duration { return (d + time.Second - 1).Truncate(time.Second) }
 
-// setResend sets the period of the request timer. Some kernels block here until in-flight requests complete.
-// before may reset the period, so it runs ahead of the write, and only once sysfs has proved writable.
+// setResend sets the period of the kernel's request timer through sysfs. Some kernels block here until in-flight
+// requests complete. The function before may reset that period, so setResend calls it ahead of the write, and only once
+// the sysfs file has proved writable.
 func (d nbdDevice) setResend(after time.Duration, before func() error) error {
 	f, err := os.OpenFile(d.file("queue/io_timeout"), os.O_WRONLY, 0)
 	if err != nil {
@@ -80,28 +85,29 @@ func (a *attachment) switchToResendOnly(now time.Time) {
 	a.resendOnly = a.stopCutting()
 }
 
-// stopCutting selects resend-only mode and reports success. It does so only while requests are completing.
+// stopCutting switches the device to resend-only mode, in which the kernel's timer never closes a connection, and
+// reports success. It switches only while requests are completing.
 func (a *attachment) stopCutting() bool {
 	if !a.device.progressing() {
 		return false
 	}
-	a.device.widenRequests() // the earlier process may not have
+	a.device.widenRequests() // the earlier process may not have raised the request size
 	return a.device.setResend(a.timeout(), func() error { return a.kernel.clearTimeout(a.device.index, a.backend()) }) == nil
 }
 
-// leaveAttached prepares a device for the time without this process, in which nothing replaces a connection that the
-// kernel's timer has closed.
+// leaveAttached prepares a device that stays attached after this process exits. Nothing will then replace a connection
+// that the kernel's timer closes, so it selects resend-only mode, or else a long timeout.
 func (a *attachment) leaveAttached() {
 	if a.resendOnly || a.several() || a.checkOwned() != nil || a.stopCutting() {
 		return
 	}
 	c := a.config()
 	c.timeout = max(c.timeout, cutAfter)
-	_ = a.kernel.setTimes(c) // the caller already reports that the device is left alone
+	_ = a.kernel.setTimes(c) // the error is ignored, because the caller already reports that nobody reconnects the device
 }
 
-// leaveSilent shuts the connection down if its server is unresponsive and another one serves the volume. The
-// kernel reports a dead link, which triggers reconnect.
+// leaveSilent shuts the connection down if its server is unresponsive and another server serves the volume, or if the
+// connection itself is dead. The kernel then reports a dead link, which triggers reconnect.
 func (a *attachment) leaveSilent(now time.Time) {
 	if a.sockets == nil || a.local != nil {
 		return // the kernel's timeout closes an earlier process's connection, and a Local has no other server

@@ -16,20 +16,20 @@ import (
 
 // Timing of the size poll.
 const (
-	sizeAskEvery   = 5 * time.Second // one server per poll
-	sizeAskWait    = 2 * time.Second // for one server's answer
-	sizeTaken      = time.Second     // after an offer
+	sizeAskEvery   = 5 * time.Second // interval between polls, each of which asks one server
+	sizeAskWait    = 2 * time.Second // time to wait for one server's answer
+	sizeTaken      = time.Second     // pause after a larger size was found, before the next poll
 	sizeOfferLasts = 500 * time.Millisecond
 )
 
-// followSize offers the new size, in bytes, whenever the volume is larger than the device. Its goroutine exits once ctx is
-// cancelled and any pending device read has returned.
+// followSize polls the servers, and sends the volume's size in bytes on the returned channel whenever the volume is
+// larger than the device. Its goroutine exits once ctx is cancelled and any pending read of the device has returned.
 func (a *attachment) followSize(ctx context.Context) <-chan int64 {
 	larger := make(chan int64)
 	go func() {
 		opened := int64(0)
 		for turn, wait := 0, time.Duration(0); clock.Sleep(ctx, wait); turn++ {
-			// The first open after a size change triggers a partition scan. Do it here, because in detach it
+			// The first open after a size change triggers a partition scan. Trigger the scan here, because in detach it
 			// would hang forever if no server responded.
 			if size := a.device.size(); size != opened && a.device.readOne() == nil {
 				opened = size
@@ -43,7 +43,8 @@ func (a *attachment) followSize(ctx context.Context) <-chan int64 {
 			if a.device.readOne() != nil {
 				continue // growing needs a working connection
 			}
-			// The main loop does not receive during a reconnect, after which the offer would be stale.
+			// Give up after a short time, because the main loop does not receive during a reconnect, and the size would
+			// be stale afterwards.
 			select {
 			case larger <- size:
 			case <-time.After(sizeOfferLasts):
@@ -56,7 +57,7 @@ func (a *attachment) followSize(ctx context.Context) <-chan int64 {
 
 // askSize queries one server, chosen round-robin, for the volume's size.
 func (a *attachment) askSize(ctx context.Context, turn int) (size int64, larger bool) {
-	if a.Backup { // it never grows, and the question would open it on every server
+	if a.Backup { // a backup never grows, and the query would open it on every server
 		return 0, false
 	}
 	servers := a.servers()
@@ -80,8 +81,8 @@ func (a *attachment) ask(ctx context.Context, server client.Addr) (info nbdclien
 	return info, err
 }
 
-// grow resizes the device, but only while its requests are completing (see nbdKernel.resize). Otherwise it
-// leaves the job to a later offer.
+// grow resizes the device, but only while its requests are completing (see nbdKernel.resize). Otherwise it does
+// nothing, and followSize reports the size again later.
 func (a *attachment) grow(size int64) {
 	had := a.device.size()
 	if size <= had || a.sockets.hungUp() || !a.device.progressing() {

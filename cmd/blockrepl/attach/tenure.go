@@ -8,14 +8,16 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// A device's waiting writes outlive this process, so its tenure must too. Otherwise a restart of the command, perhaps
-// with --takeover, would resend them to a volume that the device has lost. The tenure is stored at the end of the
-// backend identifier, which the kernel keeps for exactly as long as those writes.
+// A tenure is one writer's use of a volume over all its connections. A device's waiting writes outlive this process, so
+// its tenure must too. Otherwise a restart of the command, perhaps with --takeover, would resend those writes to a
+// volume that the device has lost. The tenure is stored at the end of the backend identifier, which the kernel keeps
+// for exactly as long as those writes.
 
 // tenureSeparator precedes the tenure in a backend identifier. No client's name contains it.
 const tenureSeparator = "\t"
 
-// adoptBackend returns the device's backend identifier, and takes from it what an earlier process has fixed.
+// adoptBackend returns the device's backend identifier. It also takes over the tenure and the number of connections
+// that an earlier process has stored in the identifier.
 func (a *attachment) adoptBackend() string {
 	backendID, _ := a.device.backend()
 	_, a.savedTenure, _ = strings.Cut(backendID, tenureSeparator)
@@ -28,7 +30,8 @@ func (a *attachment) setTenure(t *client.Tenure) {
 	a.tenure = t
 }
 
-// inherit continues with what saveTenure has left in the backend identifier of an adopted device.
+// inherit restores the tenure of an adopted device, or the pinned state of its backup, from the text that saveTenure
+// put into the backend identifier.
 func (a *attachment) inherit() {
 	if a.Backup {
 		a.pin = a.savedTenure
@@ -39,7 +42,8 @@ func (a *attachment) inherit() {
 }
 
 // saveTenure puts the tenure into the backend identifier of a device that is about to be attached. A backup has no
-// tenure, and its pin takes that place, so that a restarted command does not show the device a newer state.
+// tenure, so the name of its pinned state is saved instead. A restarted command then does not show the device a newer
+// state.
 func (a *attachment) saveTenure() {
 	a.savedTenure = a.pin
 	if !a.looksBack() && !a.ReadOnly {
@@ -57,7 +61,8 @@ func (a *attachment) exitLost(why error) error {
 	return f
 }
 
-// supersededHint returns the advice for a token that cannot be raised.
+// supersededHint returns the advice for the operator when the servers refuse this client's token as too old, and it
+// cannot be raised.
 func (a *attachment) supersededHint() string {
 	return "end the use of " + a.Volume + " by that client, then attach with another --client and --takeover"
 }

@@ -55,7 +55,7 @@ func (d nbdDevice) isPart(path string) bool {
 	return ok && (rest == "" || rest[0] == 'p')
 }
 
-// mounts finds mount points, each once, in the mount namespaces of all processes.
+// mounts returns the device's mount points, each once, from the mount namespaces of all processes.
 func (d nbdDevice) mounts(numbers map[string]bool) (names []string) {
 	seen := map[string]bool{}
 	for _, process := range d.processes() {
@@ -64,14 +64,14 @@ func (d nbdDevice) mounts(numbers map[string]bool) (names []string) {
 			continue
 		}
 		seen[space] = true
-		// 36 35 98:0 /root /mount/point options [more] - type source options
+		// A line of mountinfo looks like this: 36 35 98:0 /root /mount/point options [more] - type source options
 		for line := range strings.Lines(readTrimmed(filepath.Join(process, "mountinfo"))) {
 			fields := strings.Fields(line)
 			dash := slices.Index(fields, "-")
 			if len(fields) < 5 || dash < 0 || dash+2 >= len(fields) {
 				continue
 			}
-			if !numbers[fields[2]] && !d.isPart(fields[dash+2]) { // btrfs reports an anonymous device number
+			if !numbers[fields[2]] && !d.isPart(fields[dash+2]) { // compare the source's path too, because btrfs reports an anonymous device number
 				continue
 			}
 			if name := "mounted on " + fields[4]; !slices.Contains(names, name) {
@@ -118,9 +118,9 @@ func (d nbdDevice) programs(numbers map[string]bool) (names []string) {
 	return names
 }
 
-// hasOpen reports whether a process has a block device with one of the numbers open.
+// hasOpen reports whether a process has a block device open whose major:minor number is in numbers.
 func hasOpen(process string, numbers map[string]bool) bool {
-	files, _ := os.ReadDir(filepath.Join(process, "fd")) // it may have exited
+	files, _ := os.ReadDir(filepath.Join(process, "fd")) // the error is ignored, because the process may have exited
 	return slices.ContainsFunc(files, func(f os.DirEntry) bool {
 		var st unix.Statx_t
 		// AT_STATX_DONT_SYNC avoids blocking on a hung file server.

@@ -22,7 +22,8 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// backdate allows for clocks that are behind the host that makes certificates.
+// backdate is how long before its creation a certificate becomes valid, to allow for clocks that are behind the issuing
+// host's.
 const backdate = time.Hour
 
 // caPrefix precedes the cluster's name in the subject of its CA.
@@ -35,7 +36,8 @@ type Authority struct {
 	Created bool // newly created rather than loaded
 }
 
-// Cluster returns the name of the cluster that the authority was made for. It is unknown if another tool made it.
+// Cluster returns the name of the cluster that the authority was made for. known is false if another tool made the
+// authority.
 func (ca *Authority) Cluster() (name string, known bool) {
 	return strings.CutPrefix(ca.Cert.Subject.CommonName, caPrefix)
 }
@@ -202,17 +204,19 @@ func readPEM(path, kind string) ([]byte, error) {
 
 // Request describes a leaf certificate to issue.
 type Request struct {
-	Dir   string // below --dir
+	Dir   string // the certificate's directory, relative to --dir
 	Role  string // such as client.HolderAdmin
 	Name  string // server id or client name: the certificate's common name
 	Hosts []string
-	Limit Limit  // if not nil, a server's request is for a limited door
-	Addr  string // of a limited door
-	// Listed marks a request from --config, which may already exist. One from a flag must not.
+	Limit Limit  // if not nil, a server's request is for a limited door, a gateway that may open only these volumes
+	Addr  string // a limited door's address, at which it accepts renewals
+	// Listed marks a request that comes from --config; its certificate may already exist. The certificate of a request
+	// from a flag must not exist yet.
 	Listed bool
 }
 
-// filePrefix returns the prefix of the file names. Every holder but a server is a TLS client.
+// filePrefix returns the prefix of the names of the certificate and key files: "server" for a server, and "client" for
+// every other holder.
 func (r *Request) filePrefix() string {
 	if r.Role == client.HolderServer {
 		return client.HolderServer
@@ -220,7 +224,8 @@ func (r *Request) filePrefix() string {
 	return client.HolderClient
 }
 
-// ServerRequest returns the request for a server that is reached at hosts. Peers verify the id.
+// ServerRequest returns the certificate request for a server that clients reach at hosts. Other servers verify its id
+// instead of a host name.
 func ServerRequest(id string, hosts ...string) Request {
 	return Request{Role: client.HolderServer, Name: id, Hosts: append([]string{id, "localhost", "127.0.0.1", "::1"}, hosts...)}
 }

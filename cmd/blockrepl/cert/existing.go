@@ -14,7 +14,7 @@ import (
 
 // Existing is a server certificate that is kept instead of reissued.
 type Existing struct {
-	Path  string // its directory
+	Path  string // the certificate's directory
 	Cert  *x509.Certificate
 	hosts []string // the names that clients connect to
 }

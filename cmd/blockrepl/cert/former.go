@@ -8,7 +8,7 @@ import (
 // signer identifies the CA that signed a certificate. The CAs of one cluster have the same name, but not the same key.
 type signer struct{ name, keyID string }
 
-// signerOf returns the zero value for nil.
+// signerOf identifies the CA that signed c. It returns the zero value if c is nil.
 func signerOf(c *x509.Certificate) signer {
 	if c == nil {
 		return signer{}
@@ -22,8 +22,9 @@ func (k *Keys) trusts(s signer) bool {
 	})
 }
 
-// LeftBehind reports whether a change of the CA has passed a client by. It connected while the server had the keys
-// then, and showed the certificate c, or nil. A connection outlasts such a change, but the next one may fail.
+// LeftBehind reports whether a connected client may be unable to connect again, because the server's CA has changed.
+// The parameter then holds the server's keys at the time when the client connected, and c is the certificate that the
+// client showed, or nil. An open connection outlasts such a change.
 func (k *Keys) LeftBehind(then *Keys, c *x509.Certificate) bool {
 	own := signerOf(k.Chain[0])
 	theirs := signerOf(c)
@@ -33,6 +34,7 @@ func (k *Keys) LeftBehind(then *Keys, c *x509.Certificate) bool {
 	case theirs == own:
 		return false
 	}
-	// It has never accepted the server's present CA, or its certificate is from the CA that a renewal has replaced.
+	// The client is left behind if it has never accepted the server's current CA, or if its own certificate is from the
+	// CA that a renewal has replaced.
 	return signerOf(then.Chain[0]) != own || theirs == k.firstCA
 }

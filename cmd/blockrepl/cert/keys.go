@@ -17,13 +17,13 @@ import (
 // Keys holds what a server needs for one kind of TLS connection. It is immutable. A nil *Keys means no TLS.
 type Keys struct {
 	Chain            []*x509.Certificate // the server's own certificate first
-	CertFile, CAFile string              // where they came from
-	Renewed          bool                // the certificate is a Renewal
+	CertFile, CAFile string              // the files from which the certificate and the CAs were read
+	Renewed          bool                // the certificate comes from a Renewal, not from the configuration
 
 	pair       tls.Certificate
 	cas        []*x509.Certificate
 	configured [sha256.Size]byte // hash of the certificate that the configuration names
-	firstCA    signer            // of that certificate
+	firstCA    signer            // the CA that signed the certificate that the configuration names
 }
 
 // LoadKeys reads a certificate, its key and, unless caFile is "", the trusted CAs.
@@ -74,9 +74,10 @@ func (k *Keys) Roots() *x509.CertPool { return poolOf(k.cas...) }
 // HasCA reports whether ca is among the trusted certificates.
 func (k *Keys) HasCA(ca *x509.Certificate) bool { return slices.ContainsFunc(k.cas, ca.Equal) }
 
-// Ends lists the certificates that a server depends on, with their states at now.
+// Ends lists the certificates that a server depends on, with their expiry times and their states at now. peers and
+// clients are the server's keys for other servers and for NBD clients; either may be nil.
 func Ends(peers, clients *Keys, now time.Time) (list []client.CertificateStatus) {
-	var seen []*x509.Certificate // parallel to list
+	var seen []*x509.Certificate // seen[i] is the certificate of list[i]
 	add := func(use, file string, c *x509.Certificate, ca, spare bool) {
 		if i := slices.IndexFunc(seen, c.Equal); i >= 0 {
 			list[i].Uses = slices.Compact(append(list[i].Uses, use))
@@ -93,12 +94,12 @@ func Ends(peers, clients *Keys, now time.Time) (list []client.CertificateStatus)
 		use := [...]string{"peers", "nbd"}[i]
 		needed := k.neededCA()
 		for j, c := range k.Chain {
-			if j == 0 || !bytes.Equal(c.RawIssuer, c.RawSubject) { // peers ignore a root in the chain
+			if j == 0 || !bytes.Equal(c.RawIssuer, c.RawSubject) { // skip a self-signed root in the chain, because peers ignore it
 				add(use, k.CertFile, c, j > 0, false)
 			}
 		}
 		for _, c := range k.cas {
-			if c == needed || now.Before(c.NotAfter) { // a bundle may have CAs that ended long ago
+			if c == needed || now.Before(c.NotAfter) { // skip unneeded CAs that have expired, because a bundle may hold very old ones
 				add(use, k.CAFile, c, true, c != needed)
 			}
 		}
@@ -109,7 +110,8 @@ func Ends(peers, clients *Keys, now time.Time) (list []client.CertificateStatus)
 	return list
 }
 
-// neededCA returns the longest-lived CA among those that signed k's certificate or, if none did, among all.
+// neededCA returns the trusted CA that expires last among those that signed k's certificate. If none signed it, it
+// chooses among all trusted CAs.
 func (k *Keys) neededCA() *x509.Certificate {
 	if len(k.cas) == 0 {
 		return nil

@@ -14,11 +14,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// The certificate of a limited door has the URI blockrepl://CLUSTER/door/ID?addr=HOST:PORT&volumes=PATTERNS. A server that
-// does not know this role refuses it everywhere: it names no server, so it opens no link and no tunnel; it names no admin, so
-// it sends no command; and it lacks the usage "client authentication", which the NBD ports demand.
+// A limited door is a gateway that may open only some volumes. Its certificate has the URI
+// blockrepl://CLUSTER/door/ID?addr=HOST:PORT&volumes=PATTERNS. A server that does not know this role refuses the
+// certificate everywhere. The certificate names no server, so it opens no link and no tunnel; it names no admin, so it
+// sends no command; and it lacks the usage "client authentication", which the NBD ports demand.
 
-// HolderDoor is the role of a limited door.
+// HolderDoor is the role in the certificate of a limited door, a gateway that may open only some volumes.
 const HolderDoor = "door"
 
 // DoorProtocol is the ALPN protocol by which a limited door reaches a server.
@@ -27,7 +28,7 @@ const DoorProtocol = "blockrepl-door"
 // patternsMax bounds the patterns of a Limit.
 const patternsMax = 32
 
-// Limit holds the patterns of the volumes that a door may open. An empty one allows none.
+// Limit holds the name patterns of the volumes that a door (gateway) may open. An empty Limit allows no volume.
 type Limit []string
 
 // ParseLimit parses names of volumes, separated by commas, in which * stands for any characters and ? for one.
@@ -54,14 +55,15 @@ func (l Limit) Allows(volume string) bool {
 	})
 }
 
-// LimitOf returns the limit in a certificate, and whether it is that of a limited door.
+// LimitOf returns the patterns of the volumes that the certificate c may open. limited is false unless c belongs to a
+// limited door.
 func LimitOf(c *x509.Certificate) (l Limit, limited bool) {
 	holder := client.HolderOf(c)
 	if holder.Role != HolderDoor {
 		return nil, false
 	}
 	if len(c.URIs) == 1 {
-		l, _ = ParseLimit(c.URIs[0].Query().Get("volumes")) // an unknown form allows nothing
+		l, _ = ParseLimit(c.URIs[0].Query().Get("volumes")) // a list that does not parse allows no volume
 	}
 	return l, true
 }
@@ -87,10 +89,11 @@ func (r *Request) restrict(template *x509.Certificate, cluster string) {
 	u := IdentityURI(cluster, HolderDoor, r.Name)
 	u.RawQuery = url.Values{"volumes": {r.Limit.String()}, "addr": {r.Addr}}.Encode()
 	template.URIs = []*url.URL{u}
-	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} // towards its own clients
+	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} // the door acts as a TLS server towards its own NBD clients
 }
 
-// VerifyDaemon is like VerifyPeer, but also accepts a limited door. It identifies a holder, and grants no right.
+// VerifyDaemon is like VerifyPeer, but also accepts the certificate of a limited door. It only identifies the holder;
+// the caller must decide what the holder may do.
 func VerifyDaemon(chain []*x509.Certificate, roots *x509.CertPool, cluster string, now time.Time) (id string, err error) {
 	if len(chain) > 0 {
 		if holder := client.HolderOf(chain[0]); holder.Role == HolderDoor && holder.Cluster == cluster {
@@ -107,7 +110,8 @@ func (r *Rotating) DoorTLS() *tls.Config {
 	return cfg
 }
 
-// LimitIn is LimitOf for the keys of an invitation, as PEM blocks.
+// LimitIn returns the result of LimitOf for the first limited door's certificate in keys, the PEM blocks that an
+// invitation delivers.
 func LimitIn(keys []byte) (l Limit, limited bool) {
 	for block, rest := pem.Decode(keys); block != nil && !limited; block, rest = pem.Decode(rest) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil {

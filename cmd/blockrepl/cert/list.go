@@ -17,7 +17,8 @@ import (
 // RoleCA is the Listed.Role of an authority.
 const RoleCA = "ca"
 
-// Listed describes a certificate, or revoked ones of which none is at hand. Unknown fields are zero.
+// Listed is one row of `cert list`. It describes a certificate, or a revocation whose certificates are not on this
+// host. Unknown fields are zero.
 type Listed struct {
 	Name   string    `json:"name"`
 	Role   string    `json:"role"`
@@ -26,8 +27,8 @@ type Listed struct {
 	Ends   time.Time `json:"ends,omitzero"`
 	// State is a client.CertificateState, or the cause of a client.Revocation.
 	State  string   `json:"state"`
-	File   string   `json:"file,omitempty"`    // on this host
-	UsedBy []string `json:"used_by,omitempty"` // servers
+	File   string   `json:"file,omitempty"`    // the certificate's file on this host
+	UsedBy []string `json:"used_by,omitempty"` // the servers that use the certificate
 }
 
 // FindIssued returns the certificates in dir and its subdirectories, and the errors of unreadable ones.
@@ -56,7 +57,8 @@ func listed(c *x509.Certificate, path string, now time.Time) Listed {
 		Issued: serial.Issued(c).UTC(), Ends: c.NotAfter, State: string(life.StateAt(now)), File: path}
 }
 
-// Complete adds what the cluster knows to the result of FindIssued, and sorts it by role and name.
+// Complete adds the cluster's revocations and the certificates that its servers use to list, the result of FindIssued.
+// It sorts the list by role and name.
 func Complete(list []Listed, servers []client.ServerStatus, revoked []client.Revocation) []Listed {
 	for _, r := range revoked {
 		known := false
@@ -83,14 +85,15 @@ func Complete(list []Listed, servers []client.ServerStatus, revoked []client.Rev
 			list[i].UsedBy = slices.Compact(append(list[i].UsedBy, s.Server))
 		}
 	}
-	roles := []string{"", client.HolderView, client.HolderAdmin, client.HolderClient, HolderDoor, client.HolderServer, RoleCA} // the last is shown first
+	// In reverse order of display.
+	roles := []string{"", client.HolderView, client.HolderAdmin, client.HolderClient, HolderDoor, client.HolderServer, RoleCA}
 	slices.SortStableFunc(list, func(a, b Listed) int {
 		return cmp.Or(slices.Index(roles, b.Role)-slices.Index(roles, a.Role), client.ByNumber(a.Name, b.Name), a.Ends.Compare(b.Ends))
 	})
 	return list
 }
 
-// revokedBy reports whether r covers a certificate from a file.
+// revokedBy reports whether the revocation r applies to l. It is false unless l was read from a file.
 func (l *Listed) revokedBy(r *client.Revocation) bool {
 	role := l.Role
 	if role == HolderDoor {

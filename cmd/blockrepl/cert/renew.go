@@ -25,10 +25,12 @@ import (
 //  3. Authority.Renew copies the present certificate for the new key, so the server gains no name and no right.
 //  4. Keys.Accept: the server verifies the result against the CAs that it already trusts.
 
-// proofContext keeps the signature from meaning anything in another protocol.
+// proofContext is prefixed to a signing request before the server signs it, so that the signature means nothing in
+// another protocol.
 const proofContext = "blockrepl renewal 1\x00"
 
-// Request returns a signing request for key.
+// Request returns a signing request for the new key. The request is signed with k's current key, to prove which server
+// sent it.
 func (k *Keys) Request(key *ecdsa.PrivateKey) (q client.SigningRequest, err error) {
 	q.Chain = k.pair.Certificate
 	for _, ca := range k.cas {
@@ -69,7 +71,8 @@ type Applicant struct {
 // ErrOtherCA means that none of the given CAs signed a certificate.
 var ErrOtherCA = errors.New("another CA signed its certificate")
 
-// CheckRequest verifies that q comes from the server id, whose certificate one of cas signed and may have ended.
+// CheckRequest verifies that the signing request q comes from the server id. One of cas must have signed that server's
+// current certificate, which may have expired.
 func CheckRequest(q *client.SigningRequest, cas []*x509.Certificate, cluster, id string) (*Applicant, error) {
 	chain, err := ParseChain(q.Chain)
 	if err != nil {
@@ -96,7 +99,8 @@ func CheckRequest(q *client.SigningRequest, cas []*x509.Certificate, cluster, id
 	return &Applicant{chain[0], request.PublicKey, q.Trusted}, nil
 }
 
-// verifyExpired is VerifyDaemon at the first moment at which the chain was valid.
+// verifyExpired is like VerifyDaemon, but accepts an expired chain: it verifies the chain as of the first moment at
+// which it was valid.
 func verifyExpired(chain, cas []*x509.Certificate, cluster string) (id string, err error) {
 	if len(chain) == 0 {
 		return "", errNoCertificate
@@ -118,7 +122,8 @@ func (a *Applicant) Trusts(ca *Authority) bool {
 // Renew issues the applicant's present certificate again, for its new key.
 func (ca *Authority) Renew(a *Applicant, valid time.Duration) (client.SignedCertificate, error) {
 	old, template := a.Present, newTemplate("", valid)
-	if issued := serial.Issued(old); !issued.Before(time.Now()) { // another host's clock was ahead
+	// The old certificate came from a host whose clock was ahead, and the new serial number must sort after it.
+	if issued := serial.Issued(old); !issued.Before(time.Now()) {
 		template.SerialNumber = serial.New(issued.Add(1))
 	}
 	template.RawSubject = old.RawSubject
@@ -134,8 +139,8 @@ func (ca *Authority) Renew(a *Applicant, valid time.Duration) (client.SignedCert
 	return client.SignedCertificate{Certificate: der, CA: ca.Cert.Raw}, nil
 }
 
-// Extend signs the CA's own certificate again with a later end, and replaces the file at path. Its name and key stay,
-// so all that it has signed stays valid.
+// Extend signs the CA's own certificate again with the later expiry time end, and replaces the file at path. The CA's
+// name and key stay the same, so every certificate that it has signed stays valid.
 func (ca *Authority) Extend(path string, end time.Time) error {
 	if ca.Cert.CheckSignatureFrom(ca.Cert) != nil {
 		return fmt.Errorf("extend the CA %s: another CA signed it, and must sign it again", path)
@@ -159,8 +164,8 @@ func (ca *Authority) Extend(path string, end time.Time) error {
 	return nil
 }
 
-// Accept verifies that signed answers the request for key, and that peers with k's CAs accept it at now as the
-// certificate of the server id.
+// Accept verifies the renewed certificate in signed, and returns it as a Renewal. The certificate must be for key, and
+// peers that trust k's CAs must accept it at now as the certificate of the server id.
 func (k *Keys) Accept(signed *client.SignedCertificate, key *ecdsa.PrivateKey, cluster, id string, now time.Time) (*Renewal, error) {
 	certs, err := ParseChain([][]byte{signed.Certificate, signed.CA})
 	if err != nil {
@@ -173,7 +178,8 @@ func (k *Keys) Accept(signed *client.SignedCertificate, key *ecdsa.PrivateKey, c
 	if err := r.Cert.CheckSignatureFrom(r.ca); err != nil {
 		return nil, fmt.Errorf("the new certificate: %w", err)
 	}
-	for _, ca := range k.cas { // a CA from a backup must not undo an extension
+	// Keep a trusted version of the CA that expires later, because the signer may have used an old backup of the CA.
+	for _, ca := range k.cas {
 		if extends(ca, r.ca) {
 			r.ca = ca
 		}

@@ -20,14 +20,15 @@ import (
 // Comes from: `cert renew`. Does: keeps the new certificate in the data directory, because the systemd unit lets a
 // server write nowhere else. Goes to: Keys, in place of the configured certificate.
 //
-// One file holds everything, so that a crash cannot part a certificate from its key. It has these PEM blocks:
+// One file holds everything, so that a crash cannot separate a certificate from its key. It has these PEM blocks:
 //
 //	CERTIFICATE           the server's
 //	PRIVATE KEY           PKCS #8
 //	CERTIFICATE           the CA's
 //	BLOCKREPL REPLACES 1  the SHA-256 of the configured certificate; 1 is the version of the format
 //
-// A renewal replaces only that certificate. So one that the operator installs later wins, without a further step.
+// A renewal replaces only the certificate with that hash. So a certificate that the operator installs later takes
+// effect without a further step.
 
 var renewalBlocks = []string{"CERTIFICATE", "PRIVATE KEY", "CERTIFICATE", "BLOCKREPL REPLACES 1"}
 
@@ -100,7 +101,8 @@ func (r *Renewal) Save(data string) error {
 	return atomicfile.Write(atomicfile.Host{}, r.path, text)
 }
 
-// With returns the keys after a renewal. Both k and r may be nil.
+// With returns a copy of k with the renewal r applied: its certificate, if r replaces k's configured one, and its CA,
+// if that extends a trusted CA. It returns k itself if k or r is nil.
 func (k *Keys) With(r *Renewal) *Keys {
 	if k == nil || r == nil {
 		return k
@@ -121,7 +123,7 @@ func (k *Keys) With(r *Renewal) *Keys {
 	return &out
 }
 
-// extends reports whether next is the CA old with a later end, signed by old's key.
+// extends reports whether next is the same CA as old with a later expiry time, and is signed by old's key.
 func extends(next, old *x509.Certificate) bool {
 	return next.NotAfter.After(old.NotAfter) && bytes.Equal(next.RawSubject, old.RawSubject) &&
 		bytes.Equal(next.RawSubjectPublicKeyInfo, old.RawSubjectPublicKeyInfo) && next.CheckSignatureFrom(old) == nil

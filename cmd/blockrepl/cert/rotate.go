@@ -14,7 +14,7 @@ import (
 type Rotating struct {
 	cluster string
 	keys    atomic.Pointer[Keys]
-	cur     atomic.Pointer[tls.Config] // from keys
+	cur     atomic.Pointer[tls.Config] // the peer configuration built from keys
 }
 
 // NewRotating starts with the keys of a server of the cluster.
@@ -24,7 +24,7 @@ func NewRotating(k *Keys, cluster string) *Rotating {
 	return r
 }
 
-// Set makes future handshakes use k. Handshakes may run meanwhile, but no other call of Set.
+// Set makes future handshakes use k. It may run concurrently with handshakes, but not with another call of Set.
 func (r *Rotating) Set(k *Keys) {
 	r.keys.Store(k)
 	r.cur.Store(k.PeerTLS(r.cluster))
@@ -34,7 +34,7 @@ func (r *Rotating) Set(k *Keys) {
 func (r *Rotating) Roots() *x509.CertPool { return r.cur.Load().RootCAs }
 
 // RenewTLS returns the configuration for both ends of client.RenewProtocol. It accepts the servers of the cluster, even
-// if their certificates have ended.
+// if their certificates have expired.
 func (r *Rotating) RenewTLS() *tls.Config {
 	k := r.keys.Load()
 	cfg := k.PeerTLS(r.cluster)
@@ -47,7 +47,8 @@ func (r *Rotating) RenewTLS() *tls.Config {
 	return cfg
 }
 
-// Config returns the configuration for both ends of a link. Its clones follow Set too.
+// Config returns the TLS configuration for both ends of a link between servers. The configuration and its clones always
+// use the keys of the latest Set.
 func (r *Rotating) Config() *tls.Config {
 	cfg := r.cur.Load().Clone()
 	cfg.Certificates = nil

@@ -17,8 +17,8 @@ func ServerFiles(dir string) (cert, key, ca string) {
 	return filepath.Join(dir, "server-cert.pem"), filepath.Join(dir, "server-key.pem"), filepath.Join(dir, "ca-cert.pem")
 }
 
-// NBDTLS returns the server configuration for NBD clients, or nil if k is. If k has CAs, clients need a certificate
-// from one of them.
+// NBDTLS returns the server's TLS configuration for NBD clients, or nil if k is nil. If k has CAs, clients need a
+// certificate from one of them.
 func (k *Keys) NBDTLS() *tls.Config {
 	if k == nil {
 		return nil
@@ -49,7 +49,7 @@ func (k *Keys) PeerTLS(cluster string) *tls.Config {
 		Certificates: []tls.Certificate{k.pair},
 		MinVersion:   tls.VersionTLS13,
 		ClientAuth:   tls.RequireAnyClientCert,
-		// Verification is not skipped, it is done below, the same way on both ends.
+		// Verification is not skipped: VerifyConnection below does it, in the same way on both ends.
 		InsecureSkipVerify: true,
 		RootCAs:            roots,
 		Time:               time.Now,
