@@ -43,9 +43,9 @@ const (
 	tickEvery = time.Second
 	// roundRetry bounds the backoff after a failed round.
 	roundRetry = time.Minute
-	// standbyWait, plus twice Options.Every, is how long a server lets the archive lag before it takes over the
+	// senderWait, plus twice Options.Every, is how long a server lets the archive lag before it takes over the
 	// sending. It waits that long for each server that is ranked before it.
-	standbyWait = 10 * time.Second
+	senderWait = 10 * time.Second
 	// sendersMax bounds the volumes that send or audit concurrently, and with them the memory used.
 	sendersMax = 2
 	// listingLag is how long a new object may be missing from the store's listings.
@@ -58,7 +58,7 @@ const (
 )
 
 // Archiver backs up one volume to the archive. The job that runs its rounds owns all fields that are neither atomic nor
-// guarded by mu, except describing, pulsing and vouching.
+// guarded by mu, except describing, volumeHeartbeatState and heartbeatState.
 type Archiver struct {
 	v    Volume
 	host Host
@@ -66,18 +66,18 @@ type Archiver struct {
 	from *Options // the Service's settings; o is a copy of them with the defaults filled in
 	up   archive.Uploader
 
-	keeps  atomic.Bool   // this server keeps records in its journal until the archive has them
-	keep   atomic.Int64  // limit on the journal's bytes that are kept for the archive
-	wanted atomic.Uint64 // the record up to which the volume wanted to trim its journal, but could not yet; 0 if none
-	used   atomic.Bool   // the volume has been written to
+	keepsRecords atomic.Bool   // this server keeps records in its journal until the archive has them
+	keep         atomic.Int64  // limit on the journal's bytes that are kept for the archive
+	wanted       atomic.Uint64 // the record up to which the volume wanted to trim its journal, but could not yet; 0 if none
+	used         atomic.Bool   // the volume has been written to
 
-	shared     atomic.Bool                         // the volume's option "shared", once describeStep has read it
-	stored     atomic.Pointer[archive.Description] // the archive's description of the volume, as last read or written; nil if unknown or missing
-	pulsed     atomic.Uint64                       // the record number in the volume heartbeat that was last read or written
-	doubted    atomic.Bool                         // the store lists another description than the one last read, so it must be read again
-	describing describing
-	pulsing    pulsing
-	vouching   vouching
+	shared               atomic.Bool                         // the volume's option "shared", once describeStep has read it
+	stored               atomic.Pointer[archive.Description] // the archive's description of the volume, as last read or written; nil if unknown or missing
+	volumeHeartbeatSeq   atomic.Uint64                       // the record number in the volume heartbeat that was last read or written
+	rereadDescription    atomic.Bool                         // the store lists another description than the one last read, so it must be read again
+	describing           describing
+	volumeHeartbeatState volumeHeartbeatState
+	heartbeatState       heartbeatState
 
 	rank         int        // this server's place in the order of senders, as of this round; 0 is first
 	refreshed    time.Time  // when this server last read where the archive ends; zero unless it has sent all records since
@@ -85,26 +85,26 @@ type Archiver struct {
 	auditWanted  atomic.Bool
 	waitsForBase bool // guarded by Service.baseSlots
 
-	jobs      *jobs.Runner
-	job       *jobs.Job    // runs the rounds
-	describer *jobs.Job    // runs describeStep
-	recorded  atomic.Int64 // State.WrittenBytes at the last round; negative before the first round
-	audited   auditState
-	base      baseWork
-	snapshots snapshotWork
+	jobs               *jobs.Runner
+	job                *jobs.Job    // runs the rounds
+	describer          *jobs.Job    // runs describeStep
+	writtenAtLastRound atomic.Int64 // State.WrittenBytes at the last round; negative before the first round
+	audited            auditState
+	base               baseWork
+	snapshots          snapshotWork
 
-	mu       sync.Mutex // guards the fields below
-	status   client.ArchiveStatus
-	usable   *archive.BaseName // the last base (full backup) that passed an audit; nil if objects were lost since
-	late     lagTimer
-	baseless time.Time // since when the newest records have had no usable base; zero if they have one
-	copies   bool      // a base (full backup) is being made
-	waits    string    // the store error that the base is retrying, if any
+	mu            sync.Mutex // guards the fields below
+	status        client.ArchiveStatus
+	usable        *archive.BaseName // the last base (full backup) that passed an audit; nil if objects were lost since
+	late          lagTimer
+	baselessSince time.Time // since when the newest records have had no usable base; zero if they have one
+	makingBase    bool      // a base (full backup) is being made
+	baseObstacle  string    // the store error that the base is retrying, if any
 
-	covers         map[snapshotID]archive.Cover // how each named snapshot can be restored, as of the last check
-	copiesSnapshot bool                         // the base of a snapshot is making progress
-	outdated       time.Time                    // since when the archive has lacked the current description or a snapshot; zero if it lacks neither
-	undescribed    string                       // the error of the last attempt to store the description, or ""
+	covers          map[snapshotID]archive.Cover // how each named snapshot can be restored, as of the last check
+	copiesSnapshot  bool                         // the base of a snapshot is making progress
+	outdatedSince   time.Time                    // since when the archive has lacked the current description or a snapshot; zero if it lacks neither
+	describeFailure string                       // the error of the last attempt to store the description, or ""
 }
 
 func newArchiver(v Volume, host Host, from *Options) *Archiver {
@@ -113,9 +113,9 @@ func newArchiver(v Volume, host Host, from *Options) *Archiver {
 	o.Bases = cmp.Or(o.Bases, DefaultBases)
 	a := &Archiver{v: v, host: host, o: o, from: from, jobs: host.Jobs.Part(v.Name, host.Logger), covers: map[snapshotID]archive.Cover{}}
 	a.up = archive.Uploader{Journal: records{a}, About: a.about, ChangesSince: a.changesSince, LastLoss: a.lastLoss, Activation: a.activation}
-	a.keeps.Store(true) // keep records for the archive until the first round decides
+	a.keepsRecords.Store(true) // keep records for the archive until the first round decides
 	a.keep.Store(host.KeepBytes)
-	a.recorded.Store(-archive.SegmentBytes)
+	a.writtenAtLastRound.Store(-archive.SegmentBytes)
 	a.job = a.jobs.Add(jobs.Kind{Name: "backup", Routine: true, Every: max(o.Every, tickEvery), Describe: a.describe,
 		Retry: backoff.Between(max(2*o.Every, tickEvery), roundRetry)}, a.step)
 	every := min(max(o.Every, tickEvery), describeEvery)
@@ -181,10 +181,10 @@ func (a *Archiver) close() {
 // tick updates the timers that measure the archive's lag, so that they run even if nobody asks for the status. It also
 // starts a round early if a whole log segment's worth of bytes was written since the last round.
 func (a *Archiver) tick() {
-	if a.keeps.Load() {
+	if a.keepsRecords.Load() {
 		a.lag(time.Now())
 	}
-	if state := a.v.State(); state.Committed > 0 && state.WrittenBytes-a.recorded.Load() >= archive.SegmentBytes && a.job.State().Failures == 0 {
+	if state := a.v.State(); state.Committed > 0 && state.WrittenBytes-a.writtenAtLastRound.Load() >= archive.SegmentBytes && a.job.State().Failures == 0 {
 		a.job.Wake()
 	}
 }
@@ -196,7 +196,7 @@ func (a *Archiver) step(ctx context.Context) error {
 	if !state.Created || state.Committed == 0 {
 		return nil
 	}
-	a.recorded.Store(state.WrittenBytes)
+	a.writtenAtLastRound.Store(state.WrittenBytes)
 	err := a.round(ctx, time.Now())
 	a.host.Service.offerBaseSlot()
 	a.announceChange()
@@ -254,7 +254,7 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	if end, _ := a.up.End(); ok && end.Seq == 0 { // an empty archive waits until a restore has finished, and then begins with a base
 		ok = !a.v.Restoring(ctx)
 	}
-	a.keeps.Store(ok)
+	a.keepsRecords.Store(ok)
 	a.keep.Store(status.Config.Keep)
 	if !ok || !a.v.State().Consistent {
 		a.refreshed = time.Time{}
@@ -314,7 +314,7 @@ func (a *Archiver) sendAll(ctx context.Context, now time.Time, sender record.Ser
 // isSender reports whether this server should upload the records now. It should if it ranks first, if the archive has
 // lagged longer than the servers ranked before it are allowed, or if it is making a base.
 func (a *Archiver) isSender(now time.Time) bool {
-	return a.lag(now) >= time.Duration(a.rank)*(standbyWait+2*a.o.Every) || a.base.copy != nil
+	return a.lag(now) >= time.Duration(a.rank)*(senderWait+2*a.o.Every) || a.base.copy != nil
 }
 
 // isBaseLate reports whether this server should make the base (full backup), because the servers ranked before it have

@@ -98,7 +98,7 @@ func (a *Archiver) beginBase(ctx context.Context, now time.Time) error {
 		return nil // another volume's base is in progress
 	}
 	b := &a.base
-	c, err := a.up.BeginCopy(ctx, a.waitsFor)
+	c, err := a.up.BeginCopy(ctx, a.setBaseObstacle)
 	a.mu.Lock()
 	a.status.BaseElsewhere = errors.Is(err, archive.ErrLocked)
 	a.mu.Unlock()
@@ -178,7 +178,7 @@ func (a *Archiver) retryBase(now time.Time) {
 func (a *Archiver) copying() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.copies = true
+	a.makingBase = true
 }
 
 // copied notes for the status that the attempt to make a base has ended. It publishes err under the same lock, so that
@@ -186,20 +186,20 @@ func (a *Archiver) copying() {
 func (a *Archiver) copied(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.copies = false
-	a.waits = ""
+	a.makingBase = false
+	a.baseObstacle = ""
 	if err != nil {
 		a.status.Failure = "there is no new base: " + err.Error()
 	}
 }
 
-// waitsFor notes for the status the store's error after which the base is retrying. A nil err clears the note.
-func (a *Archiver) waitsFor(err error) {
+// setBaseObstacle notes for the status the store's error after which the base is retrying. A nil err clears the note.
+func (a *Archiver) setBaseObstacle(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.waits = ""
+	a.baseObstacle = ""
 	if err != nil {
-		a.waits = err.Error()
+		a.baseObstacle = err.Error()
 	}
 }
 

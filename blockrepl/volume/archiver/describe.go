@@ -30,10 +30,10 @@ const (
 	// bounds the backoff after a failure.
 	describeEvery = 10 * time.Second
 	describeRetry = 30 * time.Second
-	// laterFor is how long a server waits before it overwrites a stored description that was made from a later state of
+	// laterDescriptionWait is how long a server waits before it overwrites a stored description that was made from a later state of
 	// the volume than its own. If the server is still behind after serving for that long, the cluster has abandoned the
 	// later state.
-	laterFor = 2 * time.Minute
+	laterDescriptionWait = 2 * time.Minute
 	// describeAgain is how often the description is read even if neither the volume nor the listing shows a change.
 	describeAgain = 24 * time.Hour
 )
@@ -165,8 +165,8 @@ func (a *Archiver) tendDescription(ctx context.Context) (_ *confirmation, err er
 	defer func() { a.publishDescribed(ctx, err) }()
 	now := time.Now()
 	d := &a.describing
-	doubted := a.doubted.Swap(false)
-	if doubted || now.Sub(d.read) >= describeAgain || replacement(a.stored.Load(), own) != nil {
+	rereadDescription := a.rereadDescription.Swap(false)
+	if rereadDescription || now.Sub(d.read) >= describeAgain || replacement(a.stored.Load(), own) != nil {
 		d.read = time.Time{} // so that the next step tries again if this attempt fails
 		if err := a.storeDescription(ctx, own, now, status.State == health.Suspended); err != nil {
 			return nil, err
@@ -205,7 +205,7 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 		if d.later.IsZero() || suspended {
 			d.later = now
 		}
-		if now.Sub(d.later) < laterFor {
+		if now.Sub(d.later) < laterDescriptionWait {
 			return nil
 		}
 		return next
@@ -248,9 +248,9 @@ func (a *Archiver) withOthers(ctx context.Context, own archive.Description, stor
 func (a *Archiver) publishDescribed(ctx context.Context, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.undescribed = ""
+	a.describeFailure = ""
 	if err != nil && ctx.Err() == nil {
-		a.undescribed = err.Error()
+		a.describeFailure = err.Error()
 	}
 }
 
@@ -272,13 +272,13 @@ func (a *Archiver) described(ctx context.Context, now time.Time) *client.Descrip
 			st.Snapshots = append(st.Snapshots, s.Name)
 		}
 	}
-	if !ok || current && (st.Snapshots == nil || a.copies || a.copiesSnapshot) {
-		a.outdated = time.Time{}
+	if !ok || current && (st.Snapshots == nil || a.makingBase || a.copiesSnapshot) {
+		a.outdatedSince = time.Time{}
 		return st
 	}
-	if a.outdated.IsZero() {
-		a.outdated = now
+	if a.outdatedSince.IsZero() {
+		a.outdatedSince = now
 	}
-	st.LagSeconds = now.Sub(a.outdated).Seconds()
+	st.LagSeconds = now.Sub(a.outdatedSince).Seconds()
 	return st
 }

@@ -28,9 +28,9 @@ const (
 	listPage  = 1000
 )
 
-// vouching is one volume's state for the server's heartbeat, which tells readers of the archive that the volume is
+// heartbeatState is one volume's state for the server's heartbeat, which tells readers of the archive that the volume is
 // alive.
-type vouching struct {
+type heartbeatState struct {
 	confirmed atomic.Pointer[confirmation] // nil unless the description is stored and this server's copy is in sync
 	// The volume's entry in the last heartbeat; nil if that heartbeat did not list the volume.
 	announced atomic.Pointer[archive.HeartbeatEntry]
@@ -46,7 +46,7 @@ type confirmation struct {
 
 // confirm notes that the server's heartbeat may list the volume as alive. If c is nil, the heartbeat must not list it.
 func (a *Archiver) confirm(c *confirmation) {
-	a.vouching.confirmed.Store(c)
+	a.heartbeatState.confirmed.Store(c)
 	if c != nil {
 		a.host.Service.archivers.Store(c.volume, a)
 	}
@@ -56,7 +56,7 @@ func (a *Archiver) confirm(c *confirmation) {
 // heartbeatEntry returns what the server's heartbeat should say about the volume, or false if the heartbeat must not
 // list the volume. It does not block.
 func (a *Archiver) heartbeatEntry() (archive.HeartbeatEntry, bool) {
-	c := a.vouching.confirmed.Load()
+	c := a.heartbeatState.confirmed.Load()
 	stored := a.stored.Load()
 	if c == nil || stored == nil || time.Since(c.time) > confirmedFor {
 		return archive.HeartbeatEntry{}, false
@@ -72,27 +72,27 @@ func (a *Archiver) heartbeatEntry() (archive.HeartbeatEntry, bool) {
 // announceChange asks for an early heartbeat if the last heartbeat's entry for this volume is outdated.
 func (a *Archiver) announceChange() {
 	n, vouches := a.heartbeatEntry()
-	last := a.vouching.announced.Load()
+	last := a.heartbeatState.announced.Load()
 	if last != nil {
 		n.Segments = last.Segments // new log segments alone are no reason for an early heartbeat
 	}
 	if vouches != (last != nil) || vouches && n != *last {
-		a.host.Service.beater.WakeIn(min(gatherMax, a.o.Every/10))
+		a.host.Service.heartbeatJob.WakeIn(min(gatherMax, a.o.Every/10))
 	}
 }
 
 // announcedNumber returns the last record number that standbys can learn from heartbeats, without listing the store.
 // The activation of a standby therefore reaches at least this record.
 func (a *Archiver) announcedNumber() record.Seq {
-	last := a.vouching.announced.Load()
+	last := a.heartbeatState.announced.Load()
 	if a.host.Service.isHeartbeatRefused() {
-		return record.Seq(a.pulsed.Load())
+		return record.Seq(a.volumeHeartbeatSeq.Load())
 	}
 	if last == nil {
 		return 0
 	}
 	if a.host.Service.ServesOldStandbys() {
-		return min(last.Number, record.Seq(a.pulsed.Load()))
+		return min(last.Number, record.Seq(a.volumeHeartbeatSeq.Load()))
 	}
 	return last.Number
 }
@@ -102,7 +102,7 @@ func (a *Archiver) announcedNumber() record.Seq {
 func (s *Service) addSharedJobs(runner *jobs.Runner) {
 	var writer *archive.HeartbeatWriter
 	var options *Options // the settings with which writer was made
-	s.beater = runner.Add(jobs.Kind{Name: "store the heartbeat in the archive", Routine: true, Every: archive.HeartbeatEvery, Gap: archive.HeartbeatGap,
+	s.heartbeatJob = runner.Add(jobs.Kind{Name: "store the heartbeat in the archive", Routine: true, Every: archive.HeartbeatEvery, Gap: archive.HeartbeatGap,
 		Retry: backoff.Between(archive.HeartbeatGap, describeRetry), Warn: "the heartbeat is not stored in the archive"}, func(ctx context.Context) error {
 		o := s.Options()
 		if o == nil {
@@ -114,13 +114,13 @@ func (s *Service) addSharedJobs(runner *jobs.Runner) {
 		}
 		return s.beat(ctx, writer, o)
 	})
-	s.lister = runner.Add(jobs.Kind{Name: "check the descriptions in the archive", Routine: true, Every: listEvery,
+	s.listingJob = runner.Add(jobs.Kind{Name: "check the descriptions in the archive", Routine: true, Every: listEvery,
 		Retry: backoff.Between(describeEvery, describeRetry)}, s.listDescriptions)
 }
 
-// using returns the archivers that were made from the settings o and have called confirm with a confirmation at least
+// archiversUsing returns the archivers that were made from the settings o and have called confirm with a confirmation at least
 // once.
-func (s *Service) using(o *Options) (list []*Archiver) {
+func (s *Service) archiversUsing(o *Options) (list []*Archiver) {
 	for _, a := range s.archivers.Range {
 		if a := a.(*Archiver); a.from == o {
 			list = append(list, a)
@@ -132,7 +132,7 @@ func (s *Service) using(o *Options) (list []*Archiver) {
 func (s *Service) beat(ctx context.Context, w *archive.HeartbeatWriter, o *Options) error {
 	var live []archive.HeartbeatEntry
 	said := map[*Archiver]*archive.HeartbeatEntry{}
-	for _, a := range s.using(o) {
+	for _, a := range s.archiversUsing(o) {
 		said[a] = nil
 		if n, vouches := a.heartbeatEntry(); vouches {
 			live = append(live, n)
@@ -143,14 +143,14 @@ func (s *Service) beat(ctx context.Context, w *archive.HeartbeatWriter, o *Optio
 		return err
 	}
 	for a, n := range said {
-		a.vouching.announced.Store(n)
+		a.heartbeatState.announced.Store(n)
 	}
 	return nil
 }
 
 // heartbeatFailure returns why the last heartbeat was not stored, or "".
 func (s *Service) heartbeatFailure() string {
-	if err := s.beater.State().Err; err != nil {
+	if err := s.heartbeatJob.State().Err; err != nil {
 		return "the heartbeat is not stored: " + err.Error()
 	}
 	return ""
@@ -158,15 +158,15 @@ func (s *Service) heartbeatFailure() string {
 
 // isHeartbeatRefused reports whether the store denies permission to write the server's heartbeat, as a bucket policy
 // written for release 0.4.0 may do.
-func (s *Service) isHeartbeatRefused() bool { return archive.IsRefusal(s.beater.State().Err) }
+func (s *Service) isHeartbeatRefused() bool { return archive.IsRefusal(s.heartbeatJob.State().Err) }
 
 // listDescriptions lists the descriptions in the archive, and tells each volume whose description is missing or has
 // changed to read it again. That repairs a description that the store has lost, or that a delayed write has replaced.
 func (s *Service) listDescriptions(ctx context.Context) error {
 	o := s.Options()
 	var confirmed []*Archiver
-	for _, a := range s.using(o) {
-		if a.vouching.confirmed.Load() != nil {
+	for _, a := range s.archiversUsing(o) {
+		if a.heartbeatState.confirmed.Load() != nil {
 			confirmed = append(confirmed, a)
 		}
 	}
@@ -178,14 +178,14 @@ func (s *Service) listDescriptions(ctx context.Context) error {
 		return err
 	}
 	for _, a := range confirmed {
-		if stamp, listed := stamps[a.v.UUID().String()]; !listed || stamp != a.vouching.listed {
-			a.vouching.listed = stamp
-			a.doubted.Store(true)
+		if stamp, listed := stamps[a.v.UUID().String()]; !listed || stamp != a.heartbeatState.listed {
+			a.heartbeatState.listed = stamp
+			a.rereadDescription.Store(true)
 			a.describer.Wake()
 		}
 	}
 	if pages := 1 + len(stamps)/listPage; pages > 1 {
-		s.lister.Pause(time.Duration(pages) * listEvery)
+		s.listingJob.Pause(time.Duration(pages) * listEvery)
 	}
 	return nil
 }

@@ -26,13 +26,13 @@ type Service struct {
 	sends    chan struct{}              // semaphore; held while sending records or auditing
 	bases    chan struct{}              // semaphore; held while copying a base (full backup)
 
-	announces chan struct{} // lock; held while writing the archive's list of new volumes
-	arriving  sync.Map      // the record.VolumeID of each volume that waits to be added to the list of new volumes
+	announces        chan struct{} // lock; held while writing the archive's list of new volumes
+	awaitingAnnounce sync.Map      // the record.VolumeID of each volume that waits to be added to the list of new volumes
 
-	cluster        Cluster   // set by Follow
-	archivers      sync.Map  // record.VolumeID → *Archiver; added by Archiver.confirm
-	beater, lister *jobs.Job // store the server's heartbeat, and list the descriptions; see heartbeat.go
-	baseSlots      baseSlots
+	cluster                  Cluster   // set by Follow
+	archivers                sync.Map  // record.VolumeID → *Archiver; added by Archiver.confirm
+	heartbeatJob, listingJob *jobs.Job // store the server's heartbeat, and list the descriptions; see heartbeat.go
+	baseSlots                baseSlots
 
 	mu                    sync.Mutex   // held while volumeHeartbeatsUntil is changed
 	volumeHeartbeatsUntil atomic.Int64 // until when standbys of 0.4.0 are assumed to need volume heartbeats, in Unix seconds
@@ -74,14 +74,14 @@ func (s *Service) acquire(ctx context.Context) (release func(), err error) {
 // announce adds a volume to the archive's list of new volumes. Volumes that call it concurrently share one write,
 // because separate writes would keep overwriting each other.
 func (s *Service) announce(ctx context.Context, store archive.Store, id record.VolumeID, now time.Time) error {
-	s.arriving.Store(id, nil)
-	defer s.arriving.Delete(id)
+	s.awaitingAnnounce.Store(id, nil)
+	defer s.awaitingAnnounce.Delete(id)
 	if err := clock.Take(ctx, s.announces); err != nil {
 		return err
 	}
 	defer func() { <-s.announces }()
 	var list []record.VolumeID
-	for waiting := range s.arriving.Range {
+	for waiting := range s.awaitingAnnounce.Range {
 		list = append(list, waiting.(record.VolumeID))
 	}
 	if !slices.Contains(list, id) { // an earlier call has announced this volume too
@@ -91,7 +91,7 @@ func (s *Service) announce(ctx context.Context, store archive.Store, id record.V
 		return err
 	}
 	for _, done := range list {
-		s.arriving.Delete(done)
+		s.awaitingAnnounce.Delete(done)
 	}
 	return nil
 }

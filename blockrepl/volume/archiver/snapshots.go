@@ -58,9 +58,9 @@ func (a *Archiver) coverLocked(s archive.Snapshot, timeline archive.Timeline) ar
 	return cover
 }
 
-// isDue reports whether a snapshot of this age needs its own base (full backup), because it is old or the records
+// isOwnBaseDue reports whether a snapshot of this age needs its own base (full backup), because it is old or the records
 // before it will soon be pruned. The margin is for servers of 0.3.0, which prune without waiting for that base.
-func isDue(keep archive.Keep, age time.Duration) bool {
+func isOwnBaseDue(keep archive.Keep, age time.Duration) bool {
 	return age >= ownBaseAfter || keep.Age > 0 && age >= keep.Age-min(keep.Age/4, DefaultBases)
 }
 
@@ -130,7 +130,7 @@ func (a *Archiver) wantedSnapshots(list []Snapshot) []archive.Snapshot {
 	now := a.host.Wall()
 	return selected(list, func(s Snapshot) bool {
 		cover := a.coverLocked(s.Snapshot, timeline) // a.mu is not needed, because only this goroutine writes these fields
-		return !s.Lost && (cover == archive.Uncovered || cover == archive.ByRecords && isDue(a.o.Keep, now.Sub(s.Time)))
+		return !s.Lost && (cover == archive.Uncovered || cover == archive.ByRecords && isOwnBaseDue(a.o.Keep, now.Sub(s.Time)))
 	})
 }
 
@@ -209,10 +209,10 @@ func (a *Archiver) copySnapshot(ctx context.Context, c archive.SnapshotCopy) err
 	return a.archive().CopySnapshot(ctx, c)
 }
 
-func (a *Archiver) setCopiesSnapshot(copies bool) {
+func (a *Archiver) setCopiesSnapshot(makingBase bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.copiesSnapshot = copies
+	a.copiesSnapshot = makingBase
 }
 
 // collectSnapshot records the outcome of the background copy of a snapshot's base, if that copy has ended.
@@ -237,7 +237,7 @@ func (a *Archiver) collectSnapshot(now time.Time) {
 	case errors.Is(err, archive.ErrLocked):
 		// Another server holds the lock and is making the base, so the archive does not count as outdated.
 		w.notBefore = now.Add(roundRetry)
-		a.outdated = time.Time{}
+		a.outdatedSince = time.Time{}
 	default:
 		w.tries++
 		w.failed = fmt.Errorf("snapshot %s has no base: %w", s.Name, err)

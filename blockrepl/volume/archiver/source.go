@@ -208,7 +208,7 @@ func (c *baseSource) upto() (record.Seq, error) {
 // limitTrim implements Switch.LimitTrim. Writes never wait for the archive, so unarchived records stay in the journal
 // only within the volume's keep (retention) limit, and only while the disk has free space.
 func (a *Archiver) limitTrim(upto record.Seq) record.Seq {
-	if !a.keeps.Load() {
+	if !a.keepsRecords.Load() {
 		return upto
 	}
 	end, _ := a.up.End()
@@ -220,7 +220,7 @@ func (a *Archiver) limitTrim(upto record.Seq) record.Seq {
 	if end.Seq >= upto {
 		return upto
 	}
-	if free, reserve := a.host.Disk.Space(); free < reserves*reserve {
+	if free, reserve := a.host.Disk.Space(); free < minFreeReserves*reserve {
 		return upto
 	}
 	log := a.v.Journal()
@@ -235,6 +235,6 @@ func (a *Archiver) limitTrim(upto record.Seq) record.Seq {
 	return min(upto, max(point, end.Seq))
 }
 
-// reserves is the free space below which no records are kept for the archive, as a multiple of the space that the
+// minFreeReserves is the free space below which no records are kept for the archive, as a multiple of the space that the
 // journal holds in reserve on its disk.
-const reserves = 3
+const minFreeReserves = 3

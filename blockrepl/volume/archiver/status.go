@@ -22,15 +22,15 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), tickEvery)
 	defer cancel()
-	keeps := a.keeps.Load()
-	// No round runs before the first record, as on a witness that has an image, so keeps may be wrong.
-	if !keeps || a.v.State().Committed == 0 {
+	keepsRecords := a.keepsRecords.Load()
+	// No round runs before the first record, as on a witness that has an image, so keepsRecords may be wrong.
+	if !keepsRecords || a.v.State().Committed == 0 {
 		status, err := a.v.StatusSoon(ctx)
 		if _, ok := senderRank(&status, a.v.Suspect()); err != nil || !ok {
 			return nil
 		}
 	}
-	if !keeps {
+	if !keepsRecords {
 		// The next round will begin the archiving, as after a standby's activation.
 		return &client.ArchiveStatus{Archive: a.o.Store.String(), Unseen: true}
 	}
@@ -48,15 +48,15 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	defer a.mu.Unlock()
 	st := a.status
 	st.BehindGap = st.Bases > 0 && !a.coversLocked(timeline)
-	st.BaseElsewhere = st.BaseElsewhere && !a.baseless.IsZero()
-	if st.Failure == "" && a.waits != "" {
-		st.Failure = "there is no new base: " + a.waits
+	st.BaseElsewhere = st.BaseElsewhere && !a.baselessSince.IsZero()
+	if st.Failure == "" && a.baseObstacle != "" {
+		st.Failure = "there is no new base: " + a.baseObstacle
 	}
-	if kind := a.v.Filling(); st.Failure == "" && kind != "" && !a.baseless.IsZero() && time.Since(a.baseless) >= baseRetry {
+	if kind := a.v.Filling(); st.Failure == "" && kind != "" && !a.baselessSince.IsZero() && time.Since(a.baselessSince) >= baseRetry {
 		st.Failure = "there is no new base while the volume is " + kind.Activity() + "; if that was interrupted, repeat the command"
 	}
 	st.Description = described
-	st.Failure = cmp.Or(st.Failure, a.undescribed, silent)
+	st.Failure = cmp.Or(st.Failure, a.describeFailure, silent)
 	st.Archive = a.o.Store.String()
 	st.Number = uint64(end.Seq)
 	st.Unused = !used
@@ -68,8 +68,8 @@ func (a *Archiver) report() *client.ArchiveStatus {
 		st.LagRecords = uint64(last - end.Seq)
 		st.LagSeconds = late.Seconds()
 	}
-	if !a.baseless.IsZero() && (!a.copies || a.waits != "") {
-		st.BaselessSeconds = time.Since(a.baseless).Seconds()
+	if !a.baselessSince.IsZero() && (!a.makingBase || a.baseObstacle != "") {
+		st.BaselessSeconds = time.Since(a.baselessSince).Seconds()
 	}
 	return &st
 }
@@ -81,7 +81,7 @@ func (a *Archiver) describe(j *client.Job) {
 	committed := records{a}.Committed()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	j.Obstacle = cmp.Or(j.Obstacle, a.status.Failure, a.waits)
+	j.Obstacle = cmp.Or(j.Obstacle, a.status.Failure, a.baseObstacle)
 	if a.status.Sends && committed > timeline.To.Seq {
 		j.Detail = fmt.Sprintf("(records %d to %d)", timeline.To.Seq+1, committed)
 		j.Routine = false
@@ -99,9 +99,9 @@ func (a *Archiver) lag(now time.Time) time.Duration {
 	defer a.mu.Unlock()
 	switch {
 	case a.coversLocked(timeline):
-		a.baseless = time.Time{}
-	case a.baseless.IsZero():
-		a.baseless = now
+		a.baselessSince = time.Time{}
+	case a.baselessSince.IsZero():
+		a.baselessSince = now
 	}
 	return a.late.update(timeline.To.Seq, records{a}.Committed(), now)
 }
@@ -110,10 +110,10 @@ func (a *Archiver) lag(now time.Time) time.Duration {
 func (a *Archiver) baselessFor(now time.Time) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.baseless.IsZero() {
+	if a.baselessSince.IsZero() {
 		return 0
 	}
-	return now.Sub(a.baseless)
+	return now.Sub(a.baselessSince)
 }
 
 // resetLag resets the timers that measure the archive's lag. A server calls it while it may not send, as when it is out
@@ -122,8 +122,8 @@ func (a *Archiver) resetLag() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.late = lagTimer{}
-	a.baseless = time.Time{}
-	a.outdated = time.Time{}
+	a.baselessSince = time.Time{}
+	a.outdatedSince = time.Time{}
 }
 
 // lagTimer measures how long committed records have been waiting for the archive.

@@ -32,13 +32,13 @@ const (
 	rareVolumeHeartbeatEvery = 8 * time.Minute
 )
 
-// pulsing is the state of storing a volume's heartbeats. Only the job that keeps the description current uses it.
-type pulsing struct {
-	looked   bool      // the volume heartbeat that an earlier server left has been read
-	checked  time.Time // when the stored volume heartbeat was last found fresh, or replaced
-	time     time.Time // the Time of this server's last volume heartbeat
-	others   time.Time // the Time of the last rare volume heartbeat that this server has read
-	unpulsed lagTimer
+// volumeHeartbeatState is the state of storing a volume's heartbeats. Only the job that keeps the description current uses it.
+type volumeHeartbeatState struct {
+	looked             bool      // the volume heartbeat that an earlier server left has been read
+	checked            time.Time // when the stored volume heartbeat was last found fresh, or replaced
+	time               time.Time // the Time of this server's last volume heartbeat
+	others             time.Time // the Time of the last rare volume heartbeat that this server has read
+	volumeHeartbeatLag lagTimer
 }
 
 // ServesOldStandbys reports whether standbys of release 0.4.0 may follow the server's archive.
@@ -74,7 +74,7 @@ func (a *Archiver) lookForOldVolumeHeartbeat(ctx context.Context) error {
 
 // tendVolumeHeartbeat stores a volume heartbeat in the archive if one is due.
 func (a *Archiver) tendVolumeHeartbeat(ctx context.Context, now time.Time, rank int, suspended bool) error {
-	w := &a.pulsing
+	w := &a.volumeHeartbeatState
 	if !w.looked && a.o.OldStandbys == nil {
 		if err := a.lookForOldVolumeHeartbeat(ctx); err != nil {
 			return err
@@ -89,7 +89,7 @@ func (a *Archiver) tendVolumeHeartbeat(ctx context.Context, now time.Time, rank 
 		return a.tendRareVolumeHeartbeat(ctx, rank)
 	}
 	beats := now.Sub(w.checked) > archive.VolumeHeartbeatEvery-describeEvery/2
-	if !beats && record.Seq(a.pulsed.Load()) >= a.v.State().Committed {
+	if !beats && record.Seq(a.volumeHeartbeatSeq.Load()) >= a.v.State().Committed {
 		return nil
 	}
 	err := a.volumeHeartbeat(ctx, now, rank, beats)
@@ -102,7 +102,7 @@ func (a *Archiver) tendVolumeHeartbeat(ctx context.Context, now time.Time, rank 
 // tendRareVolumeHeartbeat stores a volume heartbeat if the archive has records of the volume, but neither a recent
 // record nor a recent volume heartbeat.
 func (a *Archiver) tendRareVolumeHeartbeat(ctx context.Context, rank int) error {
-	w := &a.pulsing
+	w := &a.volumeHeartbeatState
 	p := a.newVolumeHeartbeat()
 	isRecent := func(t time.Time) bool {
 		return p.Time.Sub(t).Abs() < rareVolumeHeartbeatEvery+time.Duration(rank)*volumeHeartbeatWait
@@ -134,7 +134,7 @@ func (a *Archiver) newVolumeHeartbeat() archive.VolumeHeartbeat {
 // last one. A standby reads that number without listing the store, and so knows which record an activation must reach.
 // beats is set if the periodic heartbeat is due.
 func (a *Archiver) volumeHeartbeat(ctx context.Context, now time.Time, rank int, beats bool) error {
-	w := &a.pulsing
+	w := &a.volumeHeartbeatState
 	p := a.newVolumeHeartbeat()
 	if !beats && p.Time.Sub(w.time).Abs() < volumeHeartbeatGap {
 		return nil
@@ -144,9 +144,9 @@ func (a *Archiver) volumeHeartbeat(ctx context.Context, now time.Time, rank int,
 		if err != nil && !archive.IsDamage(err) {
 			return err
 		}
-		a.pulsed.Store(uint64(last.Number))
+		a.volumeHeartbeatSeq.Store(uint64(last.Number))
 		wait := time.Duration(rank) * volumeHeartbeatWait
-		stale := beats && p.Time.Sub(last.Time).Abs() >= archive.VolumeHeartbeatEvery+wait || w.unpulsed.update(last.Number, p.Number, now) >= wait
+		stale := beats && p.Time.Sub(last.Time).Abs() >= archive.VolumeHeartbeatEvery+wait || w.volumeHeartbeatLag.update(last.Number, p.Number, now) >= wait
 		if !stale && last.Server != p.Server {
 			return nil
 		}
@@ -155,10 +155,10 @@ func (a *Archiver) volumeHeartbeat(ctx context.Context, now time.Time, rank int,
 }
 
 func (a *Archiver) putVolumeHeartbeat(ctx context.Context, p archive.VolumeHeartbeat) error {
-	if err := a.archive().PutVolumeHeartbeat(ctx, p, a.pulsing.time); err != nil {
+	if err := a.archive().PutVolumeHeartbeat(ctx, p, a.volumeHeartbeatState.time); err != nil {
 		return err
 	}
-	a.pulsing.time = p.Time
-	a.pulsed.Store(uint64(p.Number))
+	a.volumeHeartbeatState.time = p.Time
+	a.volumeHeartbeatSeq.Store(uint64(p.Number))
 	return nil
 }

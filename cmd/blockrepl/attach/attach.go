@@ -104,7 +104,7 @@ func (a *attachment) check() (err error) {
 		return term.Usagef("attach: --at: %w", err)
 	}
 	switch {
-	case a.Writable && !a.looksBack():
+	case a.Writable && !a.showsFixedState():
 		return term.Usagef("attach: --writable is for --at and --backup; without them a volume is writable")
 	case a.Backup && a.Takeover:
 		return term.Usagef("attach: --takeover is for writing to the volume, and --backup for reading its backup")

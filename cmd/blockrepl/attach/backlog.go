@@ -27,10 +27,10 @@ type backlog struct {
 	last  time.Duration // how long a request waited in the queue, as estimated in the previous span
 }
 
-// look updates the timeout from the numbers of completed (done) and in-flight (open) requests, and reports whether it
+// observe updates the timeout from the numbers of completed (done) and in-flight (open) requests, and reports whether it
 // has changed. It raises the timeout only after two slow spans in a row, because a single one may be a pause of the
 // server.
-func (b *backlog) look(now time.Time, done, open int64, usual time.Duration) (changed bool) {
+func (b *backlog) observe(now time.Time, done, open int64, usual time.Duration) (changed bool) {
 	was := b.timeout
 	switch span := now.Sub(b.since); {
 	case open == 0:
@@ -62,7 +62,7 @@ func (b *backlog) look(now time.Time, done, open int64, usual time.Duration) (ch
 // where the timeout closes no connection.
 func (a *attachment) followBacklog(now time.Time, done, open int64) {
 	usual := a.usualConfig().timeout
-	if usual == 0 || !a.backlog.look(now, done, open, usual) || a.checkOwned() != nil {
+	if usual == 0 || !a.backlog.observe(now, done, open, usual) || a.checkOwned() != nil {
 		return
 	}
 	c := a.config()

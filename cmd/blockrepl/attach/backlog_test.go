@@ -12,7 +12,7 @@ func TestTimeoutFollowsAQueueThatAdvancesSlowly(t *testing.T) {
 		t.Helper()
 		for range seconds {
 			now, done = now.Add(time.Second), done+rate
-			b.look(now, done, open, 3*time.Second)
+			b.observe(now, done, open, 3*time.Second)
 		}
 		if b.timeout != want {
 			t.Errorf("after %s the timeout is %v, want %v", what, b.timeout, want)

@@ -28,8 +28,8 @@ const (
 	backupRetry = 30 * time.Second
 )
 
-// looksBack reports whether the device shows a fixed state rather than the live volume.
-func (a *attachment) looksBack() bool { return a.At != "" || a.Backup }
+// showsFixedState reports whether the device shows a fixed state rather than the live volume.
+func (a *attachment) showsFixedState() bool { return a.At != "" || a.Backup }
 
 // moment returns the point in time to request from a server: the pin (the state that a server has already resolved), or
 // else Options.At.

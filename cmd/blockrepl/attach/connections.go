@@ -135,12 +135,12 @@ func (a *attachment) onDeadLink(ctx context.Context) (err error) {
 }
 
 // stayIfSlow makes the reconnect try the current server first, if the kernel's timeout may have closed the connection
-// and the server still answers. leaveSilent decides when to abandon a server that is hung rather than slow.
+// and the server still answers. abandonSilentServer decides when to abandon a server that is hung rather than slow.
 func (a *attachment) stayIfSlow(ctx context.Context) {
 	if a.leaving || time.Since(a.connected) < a.usualConfig().timeout {
 		return
 	}
-	if i := slices.Index(a.servers(), a.server); i >= 0 && greets(ctx, a.server) {
+	if i := slices.Index(a.servers(), a.server); i >= 0 && isResponsive(ctx, a.server) {
 		a.next = i
 	}
 }

@@ -19,7 +19,7 @@ func freeDevice(root string) string {
 	promised := reservedDevices(root)
 	for i := range freeDevicesMax {
 		d := nbdDevice{path: fmt.Sprintf("/dev/nbd%d", i), index: i, sys: filepath.Join(root, "sys/block"), proc: filepath.Join(root, "proc")}
-		if d.attached() || slices.ContainsFunc(promised, d.isPart) {
+		if d.attached() || slices.ContainsFunc(promised, d.isDeviceOrPartition) {
 			continue
 		}
 		if users, _ := d.users(); len(users) == 0 { // a detached device may still have users

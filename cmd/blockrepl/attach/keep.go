@@ -32,7 +32,7 @@ func (a *attachment) connect(conn *nbdConn) error {
 func (a *attachment) adopt(conn *nbdConn) error {
 	rest, err := a.offer(conn.sockets)
 	if err == nil {
-		a.keep(conn, rest, len(rest) < len(conn.sockets) && !a.blind())
+		a.keep(conn, rest, len(rest) < len(conn.sockets) && !a.hidesTakenSockets())
 	}
 	return err
 }
@@ -64,9 +64,9 @@ func (a *attachment) watch(ctx context.Context, dead <-chan struct{}, larger <-c
 		case size := <-larger:
 			a.grow(size)
 		case <-a.lookout.Answered():
-			a.leaveSilent(time.Now())
+			a.abandonSilentServer(time.Now())
 		case now := <-silent.C:
-			a.leaveSilent(now)
+			a.abandonSilentServer(now)
 			if now.Sub(a.connected) < checkEvery && a.checkOwned() == nil {
 				a.offerAgain()
 			}
@@ -98,7 +98,7 @@ func (a *attachment) reconnect(ctx context.Context) error {
 		return err
 	}
 	rest := conn.sockets
-	if !a.blind() || a.sockets == nil || a.sockets.hungUp() {
+	if !a.hidesTakenSockets() || a.sockets == nil || a.sockets.hungUp() {
 		rest, err = a.offer(rest) // offerAgain repeats the offer if the kernel was not ready for it
 	}
 	// If we shut the old sockets down, the kernel will report each as dead, and then take the remaining new ones.
@@ -154,12 +154,12 @@ func (a *attachment) keep(conn *nbdConn, spare sockets, taken bool) {
 	if a.local == nil && !a.Backup {
 		a.known.Follow(new(client.Opener), a.Volume, conn.server)
 	}
-	a.standby.close()
+	a.pendingConn.close()
 	switch {
 	case !taken && a.sockets == nil:
-		a.standby = standby{conn, time.Now().Add(standbyFor)}
+		a.pendingConn = pendingConn{conn, time.Now().Add(pendingFor)}
 		if a.local != nil {
-			a.standby.until = time.Now().Add(localStandbyFor)
+			a.pendingConn.until = time.Now().Add(localPendingFor)
 		}
 		return
 	case !taken:
@@ -185,7 +185,7 @@ func (a *attachment) keep(conn *nbdConn, spare sockets, taken bool) {
 
 // closeSockets releases this process's descriptors. The device keeps its connections.
 func (a *attachment) closeSockets() {
-	a.standby.close()
+	a.pendingConn.close()
 	a.sockets.close()
 	a.sockets = nil
 	a.spare = nil

@@ -247,7 +247,7 @@ func (a *attachment) leave() error {
 			return nil
 		}
 		if !a.Writable {
-			a.leaveAttached()
+			a.prepareUnattended()
 			return err
 		}
 		names, _ := a.device.users()

@@ -129,7 +129,7 @@ func (l *Local) keep(ctx context.Context, d nbdDevice, k *nbdKernel) error {
 		err = a.watch(ctx, dead, nil)
 	}
 	switch {
-	case final(err):
+	case isFinalError(err):
 		return errors.Join(fmt.Errorf("%w: %w", ErrLost, err), l.cut(d, k))
 	case errors.Is(err, errDetached):
 		return nil
@@ -218,11 +218,11 @@ func (l *Local) dial(ctx context.Context) (*nbdConn, error) {
 	var logged time.Time
 	for wait := retryMin; ; wait = backoff.Between(retryMin, localRetry).Next(wait) {
 		conn, err := l.dialOnce(ctx)
-		if err == nil || final(err) {
+		if err == nil || isFinalError(err) {
 			return conn, err
 		}
 		name, gone := l.Locate(ctx)
-		if final(gone) {
+		if isFinalError(gone) {
 			return nil, gone
 		}
 		l.Export.Volume = cmp.Or(name, l.Export.Volume)
@@ -246,8 +246,8 @@ func (l *Local) dialOnce(ctx context.Context) (*nbdConn, error) {
 	return conn, err
 }
 
-// final reports whether err rules out a retry, because the token was fenced or the volume is gone.
-func final(err error) bool {
+// isFinalError reports whether err rules out a retry, because the token was fenced or the volume is gone.
+func isFinalError(err error) bool {
 	_, fenced := errors.AsType[*client.OldTokenError](err)
 	return fenced || errors.Is(err, client.ErrNoVolume)
 }

@@ -50,11 +50,11 @@ type attachment struct {
 	spare     sockets // the sockets that the kernel has not taken yet
 	server    client.Addr
 	connected time.Time
-	leaving   bool // leaveSilent has shut the sockets down
+	leaving   bool // abandonSilentServer has shut the sockets down
 
-	standby standby
-	lookout client.Lookout
-	backlog backlog
+	pendingConn pendingConn
+	lookout     client.Lookout
+	backlog     backlog
 	// resendOnly means that this process has set the kernel's timer to resend soon, and never to close the
 	// connection (silence.go). Invariant: it implies sockets != nil.
 	resendOnly      bool
@@ -176,7 +176,7 @@ func (a *attachment) checkFree() error {
 	if a.device.attached() {
 		return unix.EBUSY
 	}
-	if a.ReadOnly || a.looksBack() {
+	if a.ReadOnly || a.showsFixedState() {
 		return nil
 	}
 	if _, lasting := a.device.users(); lasting {

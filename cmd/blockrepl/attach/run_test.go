@@ -231,7 +231,7 @@ func TestFirstFailoverAfterARestartIsQuick(t *testing.T) {
 	defer b.server.Process.Signal(syscall.SIGCONT)
 	k.die()
 	p.awaitLine("continues at " + string(a.addr))
-	wantTimeout("after the failover", cutAfter, 0) // or no request to a slow server would ever complete
+	wantTimeout("after the failover", slowServerTimeout, 0) // or no request to a slow server would ever complete
 }
 
 func TestAttachNoticesThatAnotherProgramDetachedTheDevice(t *testing.T) {

@@ -23,7 +23,7 @@ func (a *attachment) servers() []client.Addr { return a.known.With(a.Servers) }
 // greetWait is the time within which a server must send its NBD greeting to count as responsive.
 const greetWait = 300 * time.Millisecond
 
-func greets(ctx context.Context, server client.Addr) bool {
+func isResponsive(ctx context.Context, server client.Addr) bool {
 	ctx, cancel := context.WithTimeout(ctx, greetWait)
 	defer cancel()
 	return greetNBD(ctx, server, func(net.Conn, *nbdclient.Handshake) error { return nil }) == nil
@@ -32,7 +32,7 @@ func greets(ctx context.Context, server client.Addr) bool {
 // preferResponsive makes the reconnect start with the first server that sends its NBD greeting. It is for an adopted
 // device: the server of the earlier process's connection is unknown, and may be hung.
 func (a *attachment) preferResponsive(ctx context.Context) {
-	if i := slices.IndexFunc(a.servers(), func(server client.Addr) bool { return greets(ctx, server) }); i >= 0 {
+	if i := slices.IndexFunc(a.servers(), func(server client.Addr) bool { return isResponsive(ctx, server) }); i >= 0 {
 		a.next = i
 	}
 }
@@ -105,7 +105,7 @@ var errHeld = errors.New("offers the volume read-only, because another client ho
 // open opens the export at one server. It opens the live volume through a.tenure, which chooses the fencing token and
 // refuses a device that has lost the volume.
 func (a *attachment) open(ctx context.Context, server client.Addr) (conn *nbdConn, err error) {
-	if a.looksBack() {
+	if a.showsFixedState() {
 		return a.dialAll(ctx, server, "", a.exportName(server))
 	}
 	err = a.tenure.Connect(a.exportName(server), time.Now(), func(probe string, name client.ExportName) (info nbdclient.Export, err error) {
@@ -131,11 +131,11 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 		return nil, err
 	}
 	switch {
-	case conn.info.ReadOnly() && !a.ReadOnly && !a.looksBack():
+	case conn.info.ReadOnly() && !a.ReadOnly && !a.showsFixedState():
 		err = errHeld
 	case conn.info.Size < a.size:
 		err = fmt.Errorf("the volume has %d bytes there, but the device %d: is it another volume?", conn.info.Size, a.size)
-	case a.looksBack() && a.export != "" && conn.info.Name != a.export:
+	case a.showsFixedState() && a.export != "" && conn.info.Name != a.export:
 		err = fmt.Errorf("it shows %s, and not %s any more", conn.info.Name, a.export)
 	}
 	if err != nil {

@@ -26,10 +26,10 @@ import (
 
 const (
 	silencePoll = 125 * time.Millisecond
-	// cutAfter is the minimum timeout in the mode in which the kernel closes the connection of an overdue request, if
+	// slowServerTimeout is the minimum timeout in the mode in which the kernel closes the connection of an overdue request, if
 	// this process made that connection. So it is the time that a slow server has for a request.
-	cutAfter        = 10 * time.Second
-	resendOnlyEvery = 10 * time.Second // interval between attempts to switch to resend-only mode
+	slowServerTimeout = 10 * time.Second
+	resendOnlyEvery   = 10 * time.Second // interval between attempts to switch to resend-only mode
 )
 
 // config returns the device's settings for the kernel. A timeout of 0 selects resend-only mode.
@@ -54,7 +54,7 @@ func (a *attachment) usualConfig() deviceConfig {
 	case a.sockets == nil:
 		c.timeout = wholeSeconds(a.timeout())
 	default:
-		c.timeout = max(wholeSeconds(a.timeout()), cutAfter)
+		c.timeout = max(wholeSeconds(a.timeout()), slowServerTimeout)
 	}
 	return c
 }
@@ -82,12 +82,12 @@ func (a *attachment) switchToResendOnly(now time.Time) {
 		return
 	}
 	a.resendOnlyRetry = now.Add(resendOnlyEvery)
-	a.resendOnly = a.stopCutting()
+	a.resendOnly = a.enterResendOnly()
 }
 
-// stopCutting switches the device to resend-only mode, in which the kernel's timer never closes a connection, and
+// enterResendOnly switches the device to resend-only mode, in which the kernel's timer never closes a connection, and
 // reports success. It switches only while requests are completing.
-func (a *attachment) stopCutting() bool {
+func (a *attachment) enterResendOnly() bool {
 	if !a.device.progressing() {
 		return false
 	}
@@ -95,27 +95,27 @@ func (a *attachment) stopCutting() bool {
 	return a.device.setResend(a.timeout(), func() error { return a.kernel.clearTimeout(a.device.index, a.backend()) }) == nil
 }
 
-// leaveAttached prepares a device that stays attached after this process exits. Nothing will then replace a connection
+// prepareUnattended prepares a device that stays attached after this process exits. Nothing will then replace a connection
 // that the kernel's timer closes, so it selects resend-only mode, or else a long timeout.
-func (a *attachment) leaveAttached() {
-	if a.resendOnly || a.several() || a.checkOwned() != nil || a.stopCutting() {
+func (a *attachment) prepareUnattended() {
+	if a.resendOnly || a.several() || a.checkOwned() != nil || a.enterResendOnly() {
 		return
 	}
 	c := a.config()
-	c.timeout = max(c.timeout, cutAfter)
+	c.timeout = max(c.timeout, slowServerTimeout)
 	_ = a.kernel.setTimes(c) // the error is ignored, because the caller already reports that nobody reconnects the device
 }
 
-// leaveSilent shuts the connection down if its server is unresponsive and another server serves the volume, or if the
+// abandonSilentServer shuts the connection down if its server is unresponsive and another server serves the volume, or if the
 // connection itself is dead. The kernel then reports a dead link, which triggers reconnect.
-func (a *attachment) leaveSilent(now time.Time) {
+func (a *attachment) abandonSilentServer(now time.Time) {
 	if a.sockets == nil || a.local != nil {
 		return // the kernel's timeout closes an earlier process's connection, and a Local has no other server
 	}
 	done, open := a.device.requests()
 	a.followBacklog(now, done, open)
 	a.lookout.Token = a.tenure.Token()
-	if a.looksBack() || a.ReadOnly {
+	if a.showsFixedState() || a.ReadOnly {
 		a.lookout.Token = 0
 	}
 	a.lookout.Servers = a.servers()

@@ -16,10 +16,10 @@ import (
 
 // Timing of the size poll.
 const (
-	sizeAskEvery   = 5 * time.Second // interval between polls, each of which asks one server
-	sizeAskWait    = 2 * time.Second // time to wait for one server's answer
-	sizeTaken      = time.Second     // pause after a larger size was found, before the next poll
-	sizeOfferLasts = 500 * time.Millisecond
+	sizeAskEvery       = 5 * time.Second // interval between polls, each of which asks one server
+	sizeAskWait        = 2 * time.Second // time to wait for one server's answer
+	sizeAskAfterGrowth = time.Second     // pause after a larger size was found, before the next poll
+	sizeOfferLasts     = 500 * time.Millisecond
 )
 
 // followSize polls the servers, and sends the volume's size in bytes on the returned channel whenever the volume is
@@ -39,7 +39,7 @@ func (a *attachment) followSize(ctx context.Context) <-chan int64 {
 			if !ok {
 				continue
 			}
-			wait = sizeTaken
+			wait = sizeAskAfterGrowth
 			if a.device.readOne() != nil {
 				continue // growing needs a working connection
 			}

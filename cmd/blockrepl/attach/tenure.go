@@ -46,7 +46,7 @@ func (a *attachment) inherit() {
 // state.
 func (a *attachment) saveTenure() {
 	a.savedTenure = a.pin
-	if !a.looksBack() && !a.ReadOnly {
+	if !a.showsFixedState() && !a.ReadOnly {
 		a.savedTenure = a.tenure.Save()
 	}
 }

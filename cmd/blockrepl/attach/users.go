@@ -49,8 +49,8 @@ func (d nbdDevice) numbers() map[string]bool {
 	return found
 }
 
-// isPart reports whether a path names the device or one of its partitions.
-func (d nbdDevice) isPart(path string) bool {
+// isDeviceOrPartition reports whether a path names the device or one of its partitions.
+func (d nbdDevice) isDeviceOrPartition(path string) bool {
 	rest, ok := strings.CutPrefix(path, d.path)
 	return ok && (rest == "" || rest[0] == 'p')
 }
@@ -71,7 +71,7 @@ func (d nbdDevice) mounts(numbers map[string]bool) (names []string) {
 			if len(fields) < 5 || dash < 0 || dash+2 >= len(fields) {
 				continue
 			}
-			if !numbers[fields[2]] && !d.isPart(fields[dash+2]) { // compare the source's path too, because btrfs reports an anonymous device number
+			if !numbers[fields[2]] && !d.isDeviceOrPartition(fields[dash+2]) { // compare the source's path too, because btrfs reports an anonymous device number
 				continue
 			}
 			if name := "mounted on " + fields[4]; !slices.Contains(names, name) {
@@ -84,7 +84,7 @@ func (d nbdDevice) mounts(numbers map[string]bool) (names []string) {
 
 func (d nbdDevice) swaps() (names []string) {
 	for line := range strings.Lines(readTrimmed(filepath.Join(d.proc, "swaps"))) {
-		if path, _, _ := strings.Cut(line, " "); d.isPart(path) {
+		if path, _, _ := strings.Cut(line, " "); d.isDeviceOrPartition(path) {
 			names = append(names, "swap on "+path)
 		}
 	}
@@ -101,7 +101,7 @@ func (d nbdDevice) holders() (names []string) {
 	}
 	loops, _ := filepath.Glob(filepath.Join(d.sys, "loop*/loop/backing_file"))
 	for _, l := range loops {
-		if d.isPart(readTrimmed(l)) {
+		if d.isDeviceOrPartition(readTrimmed(l)) {
 			names = append(names, "below "+filepath.Base(filepath.Dir(filepath.Dir(l))))
 		}
 	}
