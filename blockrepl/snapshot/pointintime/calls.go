@@ -13,7 +13,7 @@ import (
 // Comes from: the Service of the same volume on another server. Does: checks the request. Goes to: this server's
 // snapshots and old contents.
 
-// The calls. The method that serves each has its name.
+// The routes on which a volume's servers call each other. ServeList serves ListRoute, and so on.
 var (
 	ListRoute    = relay.Route[ListQuery, client.BookmarkList]{Path: "GET /v1/volumes/{name}/bookmarks?own"}
 	ReadRoute    = relay.Route[Range, relay.Bytes]{Path: "GET /v1/volumes/{name}/past"}
@@ -23,13 +23,13 @@ var (
 
 // ListQuery asks for one server's snapshots.
 type ListQuery struct {
-	// After delays the answer until that number is applied, by at most half of snapshotsWait. Otherwise a lagging
-	// peer could list a removed snapshot and block the reuse of its name.
+	// After delays the answer until the peer has applied that record number, by at most half of snapshotsWait.
+	// Otherwise a lagging peer could list a removed snapshot and block the reuse of its name.
 	After uint64 `json:"behind,string"`
-	At    string `json:"at,omitempty"` // a moment to look up
+	At    string `json:"at,omitempty"` // a moment (time or record number) whose state the peer should find
 }
 
-// Range is a part of the volume as it was at a number.
+// Range is a byte range of the volume as it was after record Seq.
 type Range struct {
 	Seq uint64 `json:"seq,string"`
 	Off int64  `json:"off,string"`
@@ -70,7 +70,7 @@ func (t *Service) ParseMoment(text string) (at client.Moment, err error) {
 	return at, nil
 }
 
-// ServeRead returns old content.
+// ServeRead returns to a peer the bytes that a range held after record r.Seq.
 func (t *Service) ServeRead(ctx context.Context, r Range) (relay.Bytes, error) {
 	if err := r.check(remoteReadMax); err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ func (t *Service) ServeRead(ctx context.Context, r Range) (relay.Bytes, error) {
 	return p, t.OldContentAt(ctx, record.Seq(r.Seq), p, r.Off)
 }
 
-// ServeZeroes returns the length of a known run of zeroes in old content.
+// ServeZeroes tells a peer how many bytes at the start of a range are known to have been zero after record r.Seq.
 func (t *Service) ServeZeroes(ctx context.Context, r Range) (int64, error) {
 	if err := r.check(math.MaxInt64); err != nil {
 		return 0, err

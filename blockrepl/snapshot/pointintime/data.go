@@ -10,7 +10,7 @@ import (
 // Comes from: whatever copies a snapshot. Does: walks over its data, past the holes. Goes to: package snapshot, here or on
 // the server that has the snapshot.
 
-// dataStep bounds an extent of Data, in bytes.
+// dataStep bounds the length of each extent that Reader.Data yields, in bytes.
 const dataStep = 1 << 20
 
 // Data yields the extents of the old content within a range that may hold data, in ascending order. Another server is
@@ -34,7 +34,8 @@ func (l *Reader) Data(ctx context.Context, within record.Extent) iter.Seq2[recor
 	}
 }
 
-// segment is snapshot.View.Segment on whichever server reads the old content.
+// segment returns the end of the run of data or zeroes that begins at off, like snapshot.View.Segment. It asks the
+// server from which l reads.
 func (l *Reader) segment(ctx context.Context, off, end int64) (to int64, zero bool, err error) {
 	if err := ctx.Err(); err != nil {
 		return 0, false, err

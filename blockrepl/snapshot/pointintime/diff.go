@@ -18,7 +18,7 @@ import (
 // Changes lists the extents that differ between two moments of a volume. It is safe for concurrent use.
 type Changes struct {
 	From client.Bookmark
-	To   client.Bookmark // unnamed for the present
+	To   client.Bookmark // has no name if From is compared with the current content
 	t    *Service
 	at   record.ServerID // the server to query
 	view *snapshot.View  // the local view of From; opened on demand if nil
@@ -60,7 +60,8 @@ func (t *Service) Changes(ctx context.Context, from, to string) (*Changes, error
 	return c, err
 }
 
-// snapshotsAround is around for the name of a snapshot or a client.Moment.
+// snapshotsAround returns the nearest snapshots before and after at, which is a client.Moment or a snapshot's name. For
+// a name, both results are that snapshot.
 func (t *Service) snapshotsAround(ctx context.Context, at string) (below, above client.Bookmark, err error) {
 	if client.ValidBookmark(at) {
 		list := t.AllSnapshots(ctx)
@@ -82,7 +83,7 @@ func (c *Changes) Extents(ctx context.Context, off int64, limit int) (list []rec
 	return c.until(ctx, uint64(c.t.o.Applier.Applied()), off, limit)
 }
 
-// until is like Extents, but the present includes at least number reach.
+// until is like Extents, but a comparison with the current content covers at least the records through number reach.
 func (c *Changes) until(ctx context.Context, reach uint64, off int64, limit int) (list []record.Extent, next int64, err error) {
 	q := ChangesQuery{Since: c.From.Seq, Until: c.To.Seq, Off: off, Limit: min(limit, changesMax)}
 	if c.To.Name == "" {
@@ -101,20 +102,20 @@ func (c *Changes) until(ctx context.Context, reach uint64, off int64, limit int)
 
 // ChangesQuery requests changed extents from a peer.
 type ChangesQuery struct {
-	Since uint64 `json:"since"` // the number of a snapshot
-	Until uint64 `json:"until"` // of a later one; 0: the present
-	Reach uint64 `json:"reach"` // answer when everything through it is applied
+	Since uint64 `json:"since"` // the record number of the earlier snapshot
+	Until uint64 `json:"until"` // that of the later snapshot; 0 for the current content
+	Reach uint64 `json:"reach"` // if Until is 0, the peer first applies the records through this number
 	Off   int64  `json:"off"`
 	Limit int    `json:"limit"`
 }
 
-// ChangesAnswer is its answer.
+// ChangesAnswer is one page of changed extents. Next is the Off for the following ChangesQuery, or 0 at the end.
 type ChangesAnswer struct {
 	Extents []record.Extent `json:"extents"`
 	Next    int64           `json:"next"`
 }
 
-// ServeChanges answers another server.
+// ServeChanges answers another server's query for the extents that changed between two states.
 func (t *Service) ServeChanges(ctx context.Context, q ChangesQuery) (a ChangesAnswer, err error) {
 	if q.Off < 0 || q.Limit < 1 || q.Limit > changesMax {
 		return a, fmt.Errorf("%w: %d changes from byte %d on", relay.ErrBadRequest, q.Limit, q.Off)

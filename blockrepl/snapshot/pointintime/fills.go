@@ -11,8 +11,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: moments.go. Does: applies rule H2. A number in the middle of a rollback or another fill is refused, and a
-// time there means the state before the fill. Goes to: the list of snapshots, and FindMoment.
+// Comes from: moments.go. Does: applies rule H2. A fill is a bulk write such as a rollback or a restore, and the states
+// in its middle are not consistent. So a record number in a fill is refused, and a time in a fill means the state
+// before the fill. Goes to: the list of snapshots, and FindMoment.
 
 // addState sets list.Moment to the state after record seq. If that lies in a fill, it sets list.Unfinished and takes
 // the state before the fill instead.
@@ -29,23 +30,26 @@ func (t *Service) addState(list *client.BookmarkList, log *journal.Log, marks []
 		return
 	case fill.Hides(seq):
 		list.Unfinished = &client.Unfinished{After: uint64(fill.Began), Through: uint64(seq), Activity: fill.Kind.Activity()}
-		if fill.Unseen || fill.Kind == writers.FillStandby { // a standby's snapshots are closer, and are whole too
+		// Offer no state: the fill's start is unknown, or a standby's snapshots are closer and consistent too.
+		if fill.Unseen || fill.Kind == writers.FillStandby {
 			return
 		}
 		seq = fill.Began
-	case fill.Unseen, !sure && s != nil && (s.IsStandby() || seq < s.Ended): // the first mark has been trimmed
+	// The record that began the fill has been trimmed, so offer no state.
+	case fill.Unseen, !sure && s != nil && (s.IsStandby() || seq < s.Ended):
 		return
 	}
 	list.Moment = t.stateAfter(log, marks, seq)
 }
 
-// isUnfinished reports whether some server has found that a number lies in a fill.
+// isUnfinished reports whether some server has found that record seq lies in the middle of a fill, such as a rollback.
 func isUnfinished(list *client.BookmarkList, seq uint64) bool {
 	u := list.Unfinished
 	return u != nil && u.After < seq && seq <= u.Through
 }
 
-// joinUnfinished adopts the finding of a peer, unless that lags. A server of 0.4.0 offers moments in a fill.
+// joinUnfinished merges into all the unfinished fill that a peer has reported in list, unless all already knows a later
+// number of a fill. It then drops all.Moment if that lies in the fill, because a server of 0.4.0 offers such states.
 func joinUnfinished(all, list *client.BookmarkList) {
 	if u := list.Unfinished; u != nil && (all.Unfinished == nil || u.Through > all.Unfinished.Through) {
 		all.Unfinished = u
@@ -55,8 +59,9 @@ func joinUnfinished(all, list *client.BookmarkList) {
 	}
 }
 
-// keepConsistent refuses a request for a mixture, and removes from list the snapshots that hold one. at is the requested
-// name or moment, and m is the latter.
+// keepConsistent returns an error if the requested snapshot or record number lies in the middle of a fill, and so mixes
+// two states. It also removes all such snapshots from list. at is the requested name or moment, and m is the parsed
+// moment.
 func (t *Service) keepConsistent(list *client.BookmarkList, at string, m client.Moment) error {
 	spoiled := func(b client.Bookmark) writers.FillKind { return t.v.Spoiled(b.Name, record.Seq(b.Seq)) }
 	if i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == at }); i >= 0 && spoiled(list.Bookmarks[i]) != "" {

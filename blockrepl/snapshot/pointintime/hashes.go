@@ -20,7 +20,7 @@ import (
 // HashesRoute returns the hashes of the blocks of a range, one after the other.
 var HashesRoute = relay.Route[Range, relay.Bytes]{Path: "GET /v1/volumes/{name}/past-hashes"}
 
-// ServeHashes returns the hashes of old content.
+// ServeHashes returns to a peer the SHA-256 of each block of a range, as it was after record r.Seq.
 func (t *Service) ServeHashes(ctx context.Context, r Range) (relay.Bytes, error) {
 	p, err := t.ServeRead(ctx, r)
 	if err != nil {

@@ -28,10 +28,10 @@ const (
 	// historyRecords is the number of records that triggers an early snapshot. Opening a moment reads the
 	// headers of all records since the previous one.
 	historyRecords = 1 << 20
-	// historyStandIn is how long a slave waits before taking a snapshot that the master has missed. A
-	// resynced master may not know that history is on.
+	// historyStandIn is how long a slave (replica) waits before it takes an automatic snapshot that the master has
+	// missed. A resynced master may not know that history is on.
 	historyStandIn = time.Minute
-	// historyRetry is the retry interval.
+	// historyRetry is the least time between two attempts at an automatic snapshot, and the timeout of each.
 	historyRetry = 10 * time.Second
 )
 
@@ -55,7 +55,7 @@ func (t *Service) autoSnapshot() {
 	})
 }
 
-// historyDue reports whether a snapshot is due, and how long to keep it.
+// historyDue reports whether an automatic snapshot is due, and how long to keep it.
 func (t *Service) historyDue(h snapshot.History, now replica.Time) (wanted time.Duration, due bool) {
 	leads := t.v.State().Leads
 	if t.taking.at != 0 && now.Sub(t.taking.at) < historyRetry {
@@ -88,8 +88,8 @@ func (t *Service) historyDue(h snapshot.History, now replica.Time) (wanted time.
 	return h.Wanted, time.Since(h.Taken) >= every
 }
 
-// NoteInSync detects servers that are new in the in-sync set. They learn from the next automatic snapshot
-// that history is on.
+// NoteInSync makes an automatic snapshot due on the master when a server has newly come into sync, because that server
+// learns only from such a snapshot that history is on.
 func (t *Service) NoteInSync(inSync []roster.Server) {
 	first := len(t.seenInSync) == 0
 	for _, s := range inSync {
@@ -101,8 +101,9 @@ func (t *Service) NoteInSync(inSync []roster.Server) {
 	}
 }
 
-// canRestartHistory reports whether this server dropped its history for lack of space and can now restart it. The master
-// may be unaware and has taken no snapshot since.
+// canRestartHistory reports whether this server dropped its history for lack of space, and now has the space to restart
+// it with an automatic snapshot. A slave does so itself, because the master may be unaware of the drop and take no
+// snapshot.
 func (t *Service) canRestartHistory(h snapshot.History, now replica.Time) bool {
 	d := t.o.Space.Disk()
 	if h.Exact.Name != "" || t.v.State().Mixed != 0 || d.Free < d.Ample()+d.Reserve {
@@ -148,8 +149,9 @@ func (t *Service) History() *client.HistoryStatus {
 	return st
 }
 
-// exactSince returns the time from which every moment can be read, or zero. first is the snapshot after which all records
-// are kept. The time as a standby does not count, because addState offers only its snapshots.
+// exactSince returns the time from which every moment can be read, or zero. first is the snapshot after which all
+// records are kept. The time that the volume spent as a standby does not count, because addState offers only snapshots
+// from that time.
 func exactSince(first snapshot.Snapshot, s *writers.Standby) time.Time {
 	switch {
 	case s.IsStandby():
@@ -160,8 +162,9 @@ func exactSince(first snapshot.Snapshot, s *writers.Standby) time.Time {
 	return time.Unix(0, first.Time).UTC()
 }
 
-// HideHistory hides all but the newest records from the state machine at startup. It would count a long history
-// as kept for absent servers, and leave no budget for client writes.
+// HideHistory changes start so that the state machine sees only the journal's newest records at startup. The state
+// machine would otherwise count a long history as records kept for absent servers, and leave no budget for client
+// writes.
 func HideHistory(log *journal.Log, start *saved.Start) error {
 	most := 2 * start.Hard.State.Keep // a server that is catching up gets twice the budget
 	if most == 0 || start.Bytes <= most {

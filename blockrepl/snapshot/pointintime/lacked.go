@@ -11,7 +11,7 @@ import (
 // Comes from: snapshots.go. Does: lists the named snapshots whose content is missing or damaged on a server. Goes to:
 // the operator's list, and the choice of a server to read from.
 
-// addLacked adds the snapshots that this server lacks to its part of the list.
+// addLacked adds to list the snapshots whose content is missing or damaged on this server.
 func (t *Service) addLacked(list *client.BookmarkList) {
 	own := t.o.Store.Inventory()
 	for _, b := range own.Missing {
@@ -25,8 +25,8 @@ func (t *Service) addLacked(list *client.BookmarkList) {
 	}
 }
 
-// settleLacked reduces all.Missing to the snapshots that no server has, and omits the servers of a damaged one
-// unless no others remain.
+// settleLacked reduces all.Missing to the snapshots that no server has. It also removes from each snapshot's Servers
+// those on which the snapshot is damaged, unless no others remain.
 func settleLacked(all *client.BookmarkList) {
 	there := map[string]bool{}
 	lost := map[string]bool{}

@@ -18,15 +18,16 @@ import (
 // Comes from: a request for the state at a time or number. Does: finds the latest readable state up to then:
 // a snapshot, or a snapshot plus retained records. Goes to: read.go.
 
-// addOwnMoment sets list.Moment to the latest state between snapshots, at or before m, that this server can read, or
-// list.Disorder if m is a time without a certain place. It sets neither if a snapshot is as close or m is zero.
+// addOwnMoment sets list.Moment to the latest state between snapshots, at or before m, that this server can read. If m
+// is a time and the records around it are dated out of order, it sets list.Disorder instead. It sets neither if a
+// snapshot is as close or m is zero.
 func (t *Service) addOwnMoment(list *client.BookmarkList, m client.Moment) {
 	log := t.v.Journal()
 	if m == (client.Moment{}) || log == nil || t.o.Store == nil || t.v.State().Witness {
 		return
 	}
 	marks := t.Snapshots()
-	seq := max(t.o.Applier.Applied(), min(t.v.State().Committed, log.Last().Seq)) // LookAt waits until it is applied
+	seq := max(t.o.Applier.Applied(), min(t.v.State().Committed, log.Last().Seq)) // seq may not be applied yet; LookAt waits for that
 	if m.Seq != 0 {
 		t.addState(list, log, marks, min(seq, record.Seq(m.Seq)))
 		return
@@ -56,7 +57,7 @@ func (t *Service) stateAfter(log *journal.Log, list []snapshot.Snapshot, seq rec
 	if i+1 < len(list) {
 		size = list[i+1].Size
 	}
-	if size != list[i].Size { // it has grown between the two
+	if size != list[i].Size { // the volume was resized after the preceding snapshot, so find its size at seq
 		size = list[i].Size
 		if err := log.Headers(list[i].Seq+1, h.Seq, func(h *record.Header) error {
 			if h.Kind == record.KindResize {
@@ -71,8 +72,8 @@ func (t *Service) stateAfter(log *journal.Log, list []snapshot.Snapshot, seq rec
 		SizeBytes: size, Servers: []string{t.o.Self.String()}}
 }
 
-// FindMoment resolves at to a snapshot by name, or else to the latest state up to that moment that any server
-// can read. below is the last snapshot up to then.
+// FindMoment resolves at, which is a snapshot's name, a time or a record number. found is the named snapshot, or the
+// latest state up to that moment that any server can read. below is the last snapshot at or before found.
 func (t *Service) FindMoment(ctx context.Context, at string) (found, below client.Bookmark, err error) {
 	var m client.Moment
 	if !client.ValidBookmark(at) {

@@ -18,8 +18,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: an NBD client that opens a past state, a clone, or a rollback. Does: reads that state
-// locally, or from a peer if this server lacks it. Goes to: package snapshot, here or on the peer.
+// Comes from: an NBD client that opens an earlier state, a clone, or a rollback. Does: reads that state locally, or
+// from a peer if this server lacks it. Goes to: package snapshot, here or on the peer.
 
 // Reader reads a volume as it was at a snapshot, or between two. It is safe for concurrent use.
 type Reader struct {
@@ -28,9 +28,9 @@ type Reader struct {
 	peers  *relay.Relay
 	id     record.VolumeID
 	t      *Service        // nil if this server does not have the volume
-	volume string          // its name in that case
-	from   record.ServerID // the server that reads
-	view   *snapshot.View  // nil if that is a peer, or if the view is borrowed from t.held
+	volume string          // the volume's name, if t is nil
+	from   record.ServerID // the server whose snapshot store is read
+	view   *snapshot.View  // nil if from is a peer, or if the view is borrowed from t.views
 	// zero is set if the last remote read returned only zeroes. Only then is it worth a round
 	// trip to ask how far they extend.
 	zero atomic.Bool
@@ -40,7 +40,8 @@ type Reader struct {
 // attempt falls back to the preceding snapshot.
 const openTriesMax = 3
 
-// LookBack opens the past state that FindMoment resolves at to.
+// LookBack opens an earlier state of the volume for reading. at is a snapshot's name, a time or a record number, as for
+// FindMoment.
 func (t *Service) LookBack(ctx context.Context, at string) (*Reader, error) {
 	for try := 1; ; try++ {
 		found, below, err := t.FindMoment(ctx, at)
@@ -82,7 +83,7 @@ func OpenRemote(ctx context.Context, self record.ServerID, peers *relay.Relay, v
 	return l, l.open(ctx, nil)
 }
 
-// open sets l.from.
+// open sets l.from to the first server that can open the state. It tries this server first, with openLocal.
 func (l *Reader) open(ctx context.Context, openLocal func() error) error {
 	self := l.self
 	err := fmt.Errorf("%w: no server has number %d of %s", relay.ErrBadRequest, l.Seq, l.volumeName())
@@ -97,7 +98,7 @@ func (l *Reader) open(ctx context.Context, openLocal func() error) error {
 		if id, bad := record.ParseServerID(name); bad == nil && id != self {
 			l.from = id
 			_, err = askRange(ctx, l, id, ReadRoute, 0, 1) // makes the peer open its view
-			if errors.Is(err, ErrDamaged) {                // it concerns only the first block
+			if errors.Is(err, ErrDamaged) {                // damage in the first block does not make the rest unreadable
 				err = nil
 			}
 		}
@@ -105,7 +106,7 @@ func (l *Reader) open(ctx context.Context, openLocal func() error) error {
 	return err
 }
 
-// volumeName follows a rename where it can.
+// volumeName returns the volume's name. The result follows a rename only if this server has the volume.
 func (l *Reader) volumeName() string {
 	if l.t != nil {
 		return l.t.v.Name()
@@ -120,7 +121,7 @@ func (l *Reader) localView(ctx context.Context) (*snapshot.View, error) {
 	return l.t.cachedView(ctx, record.Seq(l.Seq))
 }
 
-// Server returns the server that reads the old content.
+// Server returns the server from which l reads the old content.
 func (l *Reader) Server() record.ServerID { return l.from }
 
 // Close releases the local view.
@@ -184,8 +185,8 @@ func (l *Reader) Zeroes(ctx context.Context, off, end int64) (n int64, err error
 	return min(n, end-off), err
 }
 
-// Changed yields, in ascending order, the extents written between l and the current commit number.
-// They may hold the same data again. Space added by a resize is left out. This server must have the volume.
+// Changed yields, in ascending order, the extents that were written between l's state and the last committed record.
+// Some may hold the same data as before. Space added by a resize is left out. This server must have the volume.
 func (l *Reader) Changed(ctx context.Context) iter.Seq2[record.Extent, error] {
 	c := Changes{t: l.t, at: l.from, From: l.Bookmark, view: l.view}
 	reach := uint64(l.t.v.State().Committed)
@@ -259,7 +260,7 @@ type cachedView struct {
 	used replica.Time
 }
 
-// heldFor is the idle time after which a cached view is closed; heldMax bounds their number.
+// heldFor is the idle time after which a cached view is closed. heldMax bounds the number of cached views.
 const (
 	heldFor = time.Minute
 	heldMax = 16
@@ -313,7 +314,7 @@ func (t *Service) cachedView(ctx context.Context, seq record.Seq) (*snapshot.Vie
 	return view, nil
 }
 
-// release closes idle views.
+// release closes the cached views that were unused for longer than heldFor.
 func (h *viewCache) release(now replica.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -21,7 +21,7 @@ type damageError struct{ error }
 
 func (e damageError) Unwrap() []error { return []error{e.error, ErrDamaged} }
 
-// markDamage wraps ErrDamaged around a view's error if that is damage.
+// markDamage makes err match ErrDamaged if it reports corrupt or lost data. It returns any other error unchanged.
 func markDamage(err error) error {
 	_, rotten := errors.AsType[*image.DamageError](err)
 	_, corrupt := errors.AsType[*journal.CorruptError](err)
@@ -53,8 +53,8 @@ func (l *Reader) Salvage(ctx context.Context, p []byte, off int64) (lost []recor
 	return append(lost, more...), err
 }
 
-// worse combines the errors of two servers. The result is damage only if both are, since a server that is away may
-// have the content.
+// worse chooses between the read errors of two servers. The result matches ErrDamaged only if both do, because a server
+// that is merely unreachable may have the content.
 func worse(a, b error) error {
 	if errors.Is(a, ErrDamaged) {
 		return b

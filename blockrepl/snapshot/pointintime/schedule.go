@@ -18,22 +18,23 @@ import (
 // names, on the master. Goes to: the replicated log.
 
 const (
-	// scheduleEvery is the interval between two looks at the schedule.
+	// scheduleEvery is the interval between two checks for scheduled snapshots that are due.
 	scheduleEvery = 10 * time.Second
-	// scheduleWait bounds one round of taking and removing.
+	// scheduleWait bounds one round of taking and removing scheduled snapshots.
 	scheduleWait = time.Minute
 )
 
-// scheduler runs a volume's schedule.
+// scheduler takes and removes a volume's scheduled snapshots.
 type scheduler struct {
 	job
 	plan    atomic.Pointer[schedule.Plan]
-	changed atomic.Bool // the plan is new, so the next look is due at once
+	changed atomic.Bool // the plan is new, so the next check is due at once
 
 	state schedule.Schedule // owned by the job
 }
 
-// NoteSettings adopts the roster's schedule and first history. It ignores values that only a later version can read.
+// NoteSettings adopts the snapshot schedule and the initial length of the history from the volume's settings. It
+// ignores values that only a later version can read.
 func (t *Service) NoteSettings(s roster.Settings) {
 	first, _ := time.ParseDuration(s.Get(roster.KeyHistory))
 	t.firstHistory.Store(int64(first))
@@ -43,7 +44,7 @@ func (t *Service) NoteSettings(s roster.Settings) {
 	}
 }
 
-// noteSchedule marks the snapshots that the schedule removes.
+// noteSchedule sets the Schedule field of each snapshot in list that the schedule will remove some day.
 func (t *Service) noteSchedule(list *client.BookmarkList) {
 	plan := t.scheduler.plan.Load()
 	if plan == nil {
@@ -56,7 +57,8 @@ func (t *Service) noteSchedule(list *client.BookmarkList) {
 	}
 }
 
-// sweepSchedule starts a round if one is due. It does not block the sweep.
+// sweepSchedule starts a background round that takes and removes scheduled snapshots, if a round is due. It does not
+// block the sweep.
 func (t *Service) sweepSchedule() {
 	s, now := &t.scheduler, t.o.Clock()
 	plan := s.plan.Load()
@@ -89,7 +91,7 @@ func (t *Service) followSchedule(ctx context.Context, plan schedule.Plan) error 
 	all := t.AllSnapshots(ctx)
 	list := scheduled(all)
 	take, _ := state.Due(plan, list, t.scheduleNow())
-	if CheckRoom(all) != nil { // no server would keep a further one, so the old ones go first
+	if CheckRoom(all) != nil { // the volume has the most snapshots allowed, so remove the old ones first
 		for _, name := range take {
 			list = append(list, schedule.Snapshot{Name: name, Time: t.o.Wall()})
 		}
@@ -103,7 +105,7 @@ func (t *Service) followSchedule(ctx context.Context, plan schedule.Plan) error 
 		}
 		state.Took(name, t.scheduleNow())
 	}
-	// Listed again, so that an old snapshot goes only if some server could keep the new one.
+	// List the snapshots again, so that an old one is removed only if some server could keep the new one.
 	all = t.AllSnapshots(ctx)
 	return t.removeSurplus(ctx, plan, scheduled(all))
 }
@@ -112,7 +114,7 @@ func (t *Service) removeSurplus(ctx context.Context, plan schedule.Plan, list []
 	_, remove := t.scheduler.state.Due(plan, list, t.scheduleNow())
 	for _, name := range remove {
 		if err := t.v.CheckNoRollback(); err != nil {
-			return err // it may need any snapshot
+			return err // a pending rollback may need any snapshot
 		}
 		if err := t.CommitSnapshot(ctx, writers.Snapshot{Name: name, Remove: true, UnlessHeld: true}); err != nil {
 			return fmt.Errorf("remove snapshot %s: %w", name, err)
@@ -121,10 +123,11 @@ func (t *Service) removeSurplus(ctx context.Context, plan schedule.Plan, list []
 	return nil
 }
 
-// scheduled converts the snapshots of all copies, since this one may lack some, and the lost ones.
+// scheduled converts a list for package schedule. It takes the snapshots of all copies, because this server may lack
+// some, and includes the lost ones.
 func scheduled(all client.BookmarkList) (list []schedule.Snapshot) {
 	for _, b := range WithMissing(all).Bookmarks {
-		if b.Lost || len(b.Servers) > 0 { // any other counts again when its server returns
+		if b.Lost || len(b.Servers) > 0 { // a snapshot that only a silent server may have counts again when that server returns
 			list = append(list, schedule.Snapshot{Name: b.Name, Seq: b.Seq, Time: b.Time, Held: b.Held, Lost: b.Lost})
 		}
 	}

@@ -1,12 +1,12 @@
 // Package pointintime gives access to a volume's earlier states, on whichever of its servers has them. Package
-// past stores those states on one server.
+// snapshot stores those states on one server.
 //
 //	snapshots.go  collects the snapshots of all servers
 //	lacked.go     adds those that are missing or damaged
-//	moments.go    resolves a time or a number to a state that a server can read
-//	fills.go      keeps both away from the middle of a rollback or a load
-//	times.go      finds the number that a time means
-//	read.go       LookBack: reads such a state, here or from a peer
+//	moments.go    resolves a moment (a time or a record number) to a state that a server can read
+//	fills.go      refuses the states in the middle of a rollback or a load
+//	times.go      finds the record number that a time means
+//	read.go       Reader: reads such a state, here or from a peer
 //	diff.go       Changes: lists the extents that differ between two states
 //	history.go    takes the automatic snapshots
 //	schedule.go   takes and removes the scheduled ones
@@ -44,9 +44,10 @@ type Volume interface {
 	Journal() *journal.Log
 	StatusSoon(context.Context) (replica.Status, error)
 	Command(context.Context, func(id uint64) replica.Event) (replica.Result, error)
-	// Describe adds this server's clients, uptime and verify finding to a list.
+	// Describe adds this server's clients, uptime and scrub finding to a list of snapshots.
 	Describe(*client.BookmarkList)
-	// Present waits, as a read does, until this server has every write that completed before.
+	// Present returns the volume's current state. Like a read, it first waits until this server has every write that
+	// completed before the call.
 	Present(context.Context) (client.Bookmark, error)
 	// Pause waits briefly before a read is repeated. Its error ends the read.
 	Pause(context.Context) error
@@ -58,7 +59,8 @@ type Volume interface {
 	CheckNoRollback() error
 	// Filling returns the kind of the rollback or load that is unfinished, or "".
 	Filling() writers.FillKind
-	// Spoiled returns the kind of the fill in the middle of which a snapshot was taken, or "".
+	// Spoiled returns the kind of the fill (a bulk write such as a rollback) that was in progress when a snapshot was
+	// taken, or "" if the snapshot is consistent.
 	Spoiled(name string, seq record.Seq) writers.FillKind
 	// DriveRollback makes one attempt at the pending rollback, if there is one.
 	DriveRollback()
@@ -67,10 +69,10 @@ type Volume interface {
 // State is a volume's position on this server.
 type State struct {
 	Committed record.Seq
-	Mixed     record.Seq // Replica.Mixed
+	Mixed     record.Seq // the record number up to which a resync has left the image inconsistent, or 0
 	Size      int64      // in bytes
 	Leads     bool       // this server is the master and holds the lease
-	Witness   bool       // it gets no records; as a former copy, it may still have a Store
+	Witness   bool       // this server is a witness and gets no records; if it was a copy before, it may still have a Store
 }
 
 // Options configures a Service.
@@ -81,7 +83,7 @@ type Options struct {
 	Image   *image.Image    // not nil if Store is set
 	Applier *apply.Applier
 	Space   *reclaim.Reclaimer // of the disk that holds the old contents
-	Jobs    *jobs.Runner       // of the volume
+	Jobs    *jobs.Runner       // runs the volume's background jobs
 	// InitialHistory is the length of the history until SetHistory changes it.
 	InitialHistory time.Duration
 	Clock          func() replica.Time
@@ -89,8 +91,8 @@ type Options struct {
 	Logger         *slog.Logger
 }
 
-// Service is the past of one volume, as seen from this server. It is safe for concurrent use, except for
-// Sweep and NoteInSync, which have one caller each.
+// Service lists, finds and reads the earlier states of one volume, on this server or its peers. It is safe for
+// concurrent use, except for Sweep and NoteInSync, which have one caller each.
 type Service struct {
 	v     Volume
 	o     Options
@@ -100,20 +102,21 @@ type Service struct {
 	tidying      job
 	compacting   *jobs.Job
 	taking       job             // takes an automatic snapshot
-	spaceSince   replica.Time    // since when a dropped history could restart, or 0; owned by Sweep
-	seenInSync   []roster.Server // owned by NoteInSync
-	hasNewInSync atomic.Bool     // one of them is new and unaware of the history
+	spaceSince   replica.Time    // since when the disk has had space to restart a dropped history, or 0; owned by Sweep
+	seenInSync   []roster.Server // the servers that have been seen in sync; owned by NoteInSync
+	hasNewInSync atomic.Bool     // a server has newly come into sync, and may not know that history is on
 
 	firstHistory atomic.Int64 // a time.Duration; see roster.KeyHistory
 }
 
-// job is one whose steps Sweep offers.
+// job is a background job that runs only when Sweep starts a step of it.
 type job struct {
 	*jobs.Job
 	at replica.Time // when the last step began; owned by Sweep
 }
 
-// start begins a step, unless one is running; it reports which.
+// start runs step in the background, unless the job is still running an earlier step. It reports whether step was
+// started.
 func (j *job) start(now replica.Time, step jobs.Step) bool {
 	started := j.Offer(0, step)
 	if started {
@@ -122,7 +125,7 @@ func (j *job) start(now replica.Time, step jobs.Step) bool {
 	return started
 }
 
-// New returns the timeline of v, and adds its jobs.
+// New returns the point-in-time service of v, and adds its jobs to o.Jobs.
 func New(v Volume, o Options) *Service {
 	add := func(name, warn string) *jobs.Job {
 		return o.Jobs.Add(jobs.Kind{Name: name, Routine: true, Offered: true, Warn: warn}, nil)
@@ -155,7 +158,8 @@ func (t *Service) Sweep() {
 	})
 }
 
-// compact frees the space of snapshots that have gone. The pause after it is long enough to keep its cost small.
+// compact frees the disk space of removed snapshots. It then pauses the compaction job, for longer if nothing was
+// freed, to keep the job's cost small.
 func (t *Service) compact(ctx context.Context) error {
 	began := t.o.Clock()
 	freed, err := t.o.Store.Compact(ctx)
@@ -174,6 +178,6 @@ func (t *Service) compact(ctx context.Context) error {
 const (
 	// compactEvery is the least time between two compactions.
 	compactEvery = 2 * time.Second
-	// compactShare is how many times longer the pause is than an attempt that freed nothing.
+	// After a compaction that freed nothing, the next one starts no sooner than compactShare times its duration.
 	compactShare = 20
 )

@@ -15,8 +15,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/snapshot"
 )
 
-// Comes from: snapshot commands, and clients that open a past state. Does: collects the snapshots from all
-// servers of a volume. Goes to: package admin and read.go.
+// Comes from: snapshot commands, and clients that open an earlier state. Does: collects the snapshots from all servers
+// of a volume. Goes to: package admin and read.go.
 
 // snapshotsWait bounds how long the list of snapshots waits for other servers.
 const snapshotsWait = 1500 * time.Millisecond
@@ -32,7 +32,7 @@ func (t *Service) Snapshots() []snapshot.Snapshot {
 // OwnSnapshots returns this server's part of the snapshot list.
 func (t *Service) OwnSnapshots() client.BookmarkList {
 	list := client.BookmarkList{Volume: t.v.Name(), Bookmarks: []client.Bookmark{}}
-	if t.v.State().Witness { // a former copy misses every later removal
+	if t.v.State().Witness { // list no snapshots: a witness that was a copy still has some, but misses their removals
 		t.v.Describe(&list)
 		return list
 	}
@@ -52,7 +52,7 @@ func (t *Service) OwnSnapshots() client.BookmarkList {
 	return list
 }
 
-// leftSeconds never rounds down to 0, which would mean no limit.
+// leftSeconds returns the seconds until a snapshot expires. It never rounds down to 0, which would mean no limit.
 func leftSeconds(b snapshot.Snapshot) int64 {
 	return max(int64(b.Left.Seconds()), min(int64(b.Left), 1))
 }
@@ -67,7 +67,8 @@ func CheckRoom(list client.BookmarkList) error {
 		list.Volume, len(named))
 }
 
-// AllSnapshots queries all copies of the volume in parallel. Those that none can read are in all.Missing.
+// AllSnapshots lists the snapshots of all copies of the volume, which it asks in parallel. The snapshots that no copy
+// can read are in the result's Missing.
 func (t *Service) AllSnapshots(ctx context.Context) client.BookmarkList {
 	return t.SnapshotsAt(ctx, client.Moment{})
 }
@@ -96,7 +97,7 @@ func (t *Service) SnapshotsAt(ctx context.Context, at client.Moment) (all client
 	}
 	slices.SortFunc(all.Bookmarks, func(a, b client.Bookmark) int { return cmp.Compare(a.Seq, b.Seq) })
 	if copies := status.Config.Count(roster.Copy, roster.Async); 2*len(all.Differing) >= copies {
-		all.Differing = nil // without a majority, either side may be wrong
+		all.Differing = nil // half or more of the copies differ in a scrub, so either side may be the wrong one
 	}
 	settleLacked(&all)
 	for i := range all.Bookmarks {
@@ -108,7 +109,8 @@ func (t *Service) SnapshotsAt(ctx context.Context, at client.Moment) (all client
 	return all
 }
 
-// preferIntact omits the servers whose images failed verification, unless no others remain.
+// preferIntact returns servers without those in differing, whose data is damaged or failed a scrub. If none would
+// remain, it returns them all.
 func preferIntact(servers, differing []string) []string {
 	slices.Sort(servers)
 	if others := slices.DeleteFunc(slices.Clone(servers), func(id string) bool { return slices.Contains(differing, id) }); len(others) > 0 {
@@ -117,7 +119,7 @@ func preferIntact(servers, differing []string) []string {
 	return servers
 }
 
-// join merges a peer's list into all.
+// join merges a peer's list of snapshots into all.
 func join(all, list *client.BookmarkList) {
 	joinUnfinished(all, list)
 	switch m := list.Moment; {

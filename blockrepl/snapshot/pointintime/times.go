@@ -16,7 +16,7 @@ import (
 )
 
 // Comes from: moments.go and diff.go, with a time. Does: collects the times of snapshots and records, from which
-// package stamps finds the number that it means. Goes to: the same files.
+// package stamps finds the record number that the time means. Goes to: the same files.
 
 // A history may have millions of records, so only a sample of their times is checked for order.
 const (
@@ -24,7 +24,8 @@ const (
 	sampleSpread = 128  // records at even distances over the rest
 )
 
-// numberAt returns the last number up to last that is dated at or before at, or 0.
+// numberAt returns the number of the last record, up to last, that is dated at or before at, or 0. marks are this
+// server's snapshots.
 func numberAt(log *journal.Log, marks []snapshot.Snapshot, last record.Seq, at, now time.Time) (record.Seq, error) {
 	if len(marks) == 0 {
 		return 0, nil
@@ -58,7 +59,8 @@ type sample struct {
 	list        []stamps.Stamp
 }
 
-// add ignores a record that leaves the content as it is. A master makes such records before it has compared its clock.
+// add adds a record's time to the sample. It ignores a record that changes neither content nor size, because a master
+// makes such records before it has compared its clock with the others.
 func (s *sample) add(h *record.Header) error {
 	if h.Kind.ChangesImage() || h.Kind == record.KindResize {
 		s.list = append(s.list, stamps.Stamp{Seq: uint64(h.Seq), Time: time.Unix(0, h.Time)})
@@ -79,7 +81,8 @@ func (s *sample) addSpread() error {
 	return nil
 }
 
-// search places at in the sample, and then bisects the records between its two neighbours.
+// search returns the number of the last record dated at or before at. It finds the two sampled times around at, and
+// then bisects the records between them.
 func (s *sample) search(at, now time.Time) (record.Seq, error) {
 	slices.SortFunc(s.list, func(a, b stamps.Stamp) int { return cmp.Compare(a.Seq, b.Seq) })
 	span, err := stamps.Place(s.list, at, now, client.FormatTime)
@@ -110,7 +113,7 @@ func around(list *client.BookmarkList, m client.Moment, now time.Time) (below, a
 			return below, above, fmt.Errorf("volume %s has no certain moment of %s: %w", list.Volume, client.FormatTime(m.Time), err)
 		}
 	}
-	at := m.String() // no snapshot is early enough, and Find says so
+	at := m.String() // if lo is 0, no snapshot is early enough, and Find returns that error
 	if lo != 0 {
 		at = strconv.FormatUint(lo, 10)
 	}
@@ -121,7 +124,8 @@ func around(list *client.BookmarkList, m client.Moment, now time.Time) (below, a
 	return below, above, err
 }
 
-// placeAmong returns numbers between which a time lies, with no snapshot between them. They are equal if it names one.
+// placeAmong returns two record numbers between which the time at lies, with no snapshot between them. lo equals hi if
+// at identifies one state exactly.
 func placeAmong(list *client.BookmarkList, at, now time.Time) (lo, hi uint64, err error) {
 	if list.Disorder != "" {
 		return 0, 0, peerError(list.Disorder)
@@ -131,7 +135,7 @@ func placeAmong(list *client.BookmarkList, at, now time.Time) (lo, hi uint64, er
 		marks = append(marks, stamps.Stamp{Seq: b.Seq, Time: b.Time})
 	}
 	span, err := stamps.Place(marks, at, now, client.FormatTime)
-	if m := list.Moment; err != nil && m != nil { // the records have settled what the snapshots leave open
+	if m := list.Moment; err != nil && m != nil { // the snapshots' times are out of order, but a server has found the state from its records
 		return m.Seq, m.Seq, nil
 	}
 	for _, b := range marks {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Period is one kind of scheduled snapshot.
+// Period is the interval of a scheduled snapshot: hourly, daily, weekly or monthly.
 type Period int
 
 // The periods, shortest first.
@@ -37,13 +37,14 @@ func (p Period) start(t time.Time) time.Time {
 	if p == Monthly {
 		return time.Date(t.Year(), t.Month(), 1, 0, 0, 0, 0, time.UTC)
 	}
-	return t.Truncate(p.shortest()) // the zero time is the midnight before a Monday
+	return t.Truncate(p.shortest()) // also right for weeks, because Go's zero time is the start of a Monday
 }
 
 // Plan says how many snapshots of each period are kept. The zero value takes none.
 type Plan [periods]int
 
-// KeptMax bounds the sum of a Plan, so that scheduled snapshots leave space in a volume's list for others.
+// KeptMax bounds the total number of snapshots that a Plan keeps, so that a volume's list has space for unscheduled
+// ones.
 const KeptMax = 500
 
 // Parse reads a plan such as "hourly:24,daily:7". "" and "off" are the zero plan.

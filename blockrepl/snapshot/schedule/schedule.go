@@ -6,9 +6,10 @@ import (
 	"time"
 )
 
-// A wrong clock can neither flood nor wipe the snapshots. They expire by count, never by age. The wall clock only
-// says when a period begins, and two snapshots of one period are at least half a period apart in uptime. A server that
-// has just started knows no such age, so a snapshot whose time is implausible displaces no other; see counted.
+// A wrong clock can neither create a flood of snapshots nor remove them all. Snapshots expire by count, never by age.
+// The wall clock only says when a period begins, and two snapshots of one kind are at least half a period apart in the
+// server's uptime. A server that has just started cannot measure that, so a snapshot whose time is implausible
+// displaces no other; see counted.
 
 // Snapshot is a snapshot of the volume, scheduled or not.
 type Snapshot struct {
@@ -19,7 +20,7 @@ type Snapshot struct {
 	Lost bool // no copy has its content
 }
 
-// Now is one reading of both clocks.
+// Now is one reading of the wall clock and the monotonic clock.
 type Now struct {
 	Wall   time.Time
 	Uptime time.Duration // monotonic
@@ -29,11 +30,11 @@ type Now struct {
 // ready for use.
 type Schedule struct {
 	newest [periods]sighting
-	taken  [periods]sighting // by this server, even if no server could keep them
+	taken  [periods]sighting // the last snapshots that this server took, even if no server could keep them
 	looked bool              // Due has been called
 }
 
-// sighting dates a snapshot in uptime. An empty name means none.
+// sighting says when a snapshot was taken, measured in this server's uptime. An empty name means no snapshot.
 type sighting struct {
 	name string
 	seq  uint64
@@ -54,7 +55,8 @@ func periodOf(name string) (Period, bool) {
 	return 0, false
 }
 
-// Removing returns the part of the plan that removes a snapshot of this name unless it is held, or "".
+// Removing returns the entry of the plan, such as "daily:7", under which a snapshot of this name will be removed unless
+// it is held. It returns "" if the plan never removes that snapshot.
 func (plan Plan) Removing(name string) string {
 	var part Plan
 	if p, ok := periodOf(name); ok {
@@ -63,9 +65,9 @@ func (plan Plan) Removing(name string) string {
 	return part.String()
 }
 
-// Due returns the names to take and to remove. list holds the volume's snapshots in the order of their numbers.
-// Every copy calls it regularly, so that a new master knows the ages. Held snapshots stay and are not counted,
-// and so do those of a period that the plan lacks.
+// Due returns the names of the snapshots to take and to remove. list holds the volume's snapshots in the order of their
+// record numbers. Every copy calls Due regularly, so that a new master knows the snapshots' ages. Held snapshots stay
+// and are not counted, and so do those of a period that the plan lacks.
 func (s *Schedule) Due(plan Plan, list []Snapshot, now Now) (take, remove []string) {
 	var of [periods][]Snapshot
 	names := map[string]bool{}
@@ -96,11 +98,12 @@ func (s *Schedule) isDue(p Period, list []Snapshot, now Now) bool {
 	}
 	newest := list[len(list)-1]
 	if newest.Seq > s.newest[p].seq {
-		// A time in the future counts as old, or it would stop the schedule of a server that often restarts.
+		// A snapshot dated in the future counts as old. Otherwise it would stop the schedule of a server that often
+		// restarts.
 		age := min(now.Wall.Sub(newest.Time).Abs(), p.shortest())
 		if own := s.taken[p]; own.name == newest.Name {
 			age = now.Uptime - own.at
-		} else if s.looked { // it was not there before, whatever its time says
+		} else if s.looked { // the snapshot has appeared since the last call, so it is new whatever its time says
 			age = 0
 		}
 		s.newest[p] = sighting{newest.Name, newest.Seq, now.Uptime - age}
@@ -115,9 +118,10 @@ func (s *Schedule) Took(name string, now Now) {
 	}
 }
 
-// counted reports for each snapshot of a period whether it may displace an older one. It may not if it is lost, dated
-// in the future, or in no later period than its predecessors. After a gap, which a clock that is ahead causes just as an
-// outage does, it counts once it has a successor.
+// counted reports for each snapshot of kind p whether it counts toward the number to keep, and so may displace an older
+// one. A snapshot does not count if it is lost, dated in the future, or in no later period than its predecessors. A
+// snapshot after a gap of three periods counts only once it has a successor, because a clock that is ahead causes such
+// a gap just as an outage does.
 func counted(p Period, list []Snapshot, now time.Time) []bool {
 	counts := make([]bool, len(list))
 	var latest time.Time
@@ -132,8 +136,9 @@ func counted(p Period, list []Snapshot, now time.Time) []bool {
 	return counts
 }
 
-// surplus names the snapshots beyond the newest keep that count, oldest first. Held ones stay. One that does not
-// count expires in its turn, and so do all if the clock stays wrong for long.
+// surplus returns the names of the snapshots to remove, oldest first: those that have at least keep newer ones for
+// which counts is true. Held snapshots stay. A lost snapshot goes once it has keep newer ones of any kind. At most
+// 2*keep+2 readable ones stay, so that snapshots expire even if the clock stays wrong and none counts.
 func surplus(list []Snapshot, counts []bool, keep int) (names []string) {
 	newer := 0
 	readable := 0

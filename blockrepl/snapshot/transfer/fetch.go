@@ -19,17 +19,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a survey that found a source for a snapshot that this server lacks. Does: fetches it page by page.
-// Goes to: snapshot.Put, which keeps the position across restarts.
+// Comes from: a poll that found a source for a snapshot that this server lacks. Does: fetches the snapshot page by
+// page. Goes to: snapshot.Store.Put, which keeps the position across restarts.
 
-// attempts remembers earlier attempts at the snapshots that this server knows, so that none repeats in a loop.
+// attempts remembers the earlier attempts to fetch each snapshot, by its record number, so that no fetch repeats in a
+// tight loop.
 type attempts map[record.Seq]*tries
 
-// tries is the record of one snapshot.
+// tries describes the attempts to fetch one snapshot.
 type tries struct {
-	failures int   // in a row
+	failures int   // consecutive failed attempts
 	needs    int64 // the free space without which a further attempt is pointless
-	fetched  int   // how often it has arrived
+	fetched  int   // how often the snapshot has been fetched, only to be needed again
 	at       time.Time
 }
 
@@ -42,7 +43,8 @@ func (e *spaceError) Error() string {
 
 var errDroppedAgain = errors.New("the snapshot was fetched and then dropped again, so the next attempt waits")
 
-// startFetch starts to fetch the wanted snapshots that have a source, unless that is under way or has just failed.
+// startFetch starts to fetch the wanted snapshots that have a source, unless a fetch is under way or has just failed. A
+// partly fetched snapshot goes first, or is abandoned if it is lost.
 func (k *Manager) startFetch(wants []want) {
 	a, arriving := k.o.Store.Incoming()
 	k.mu.Lock()
@@ -65,7 +67,8 @@ func (k *Manager) startFetch(wants []want) {
 	k.fetching.Offer(0, func(ctx context.Context) error { return k.endFetch(k.fetchAll(ctx, wants)) })
 }
 
-// endFetch notes the outcome of an attempt, and returns err. An error without failures is a lack of space.
+// endFetch records the outcome of a fetch, sets the pause before the next one, and returns err. failures counts the
+// consecutive failures. An error with failures == 0 means a lack of space.
 func (k *Manager) endFetch(failures int, err error) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -84,14 +87,14 @@ func (k *Manager) endFetch(failures int, err error) error {
 	return err
 }
 
-// fetchAll fetches snapshots in order, so that each can rest on the one before. It stops at a failure, unless that
-// keeps happening.
+// fetchAll fetches the wanted snapshots in order, so that each can be stored as a difference from the one before. It
+// stops at a failure, but skips a snapshot that has failed skipAfter times.
 func (k *Manager) fetchAll(ctx context.Context, wants []want) (failures int, first error) {
 	own := &Report{Inventory: k.o.Store.Inventory()}
 	k.attempts.forgetUnknown(own.Inventory)
 	for _, w := range wants {
 		if own.has(w.Snapshot, true) {
-			continue // it arrived during the survey
+			continue // the snapshot was fetched while the poll ran
 		}
 		t := k.attempts.of(w.Seq)
 		err := k.fetch(ctx, &w, t)
@@ -130,7 +133,7 @@ func (a attempts) of(seq record.Seq) *tries {
 	return a[seq]
 }
 
-// forgetUnknown drops the records of removed snapshots.
+// forgetUnknown forgets the attempts at snapshots that own no longer lists.
 func (a attempts) forgetUnknown(own snapshot.Inventory) {
 	known := map[record.Seq]bool{}
 	for _, b := range slices.Concat(own.Have, own.Missing) {
@@ -139,7 +142,8 @@ func (a attempts) forgetUnknown(own snapshot.Inventory) {
 	maps.DeleteFunc(a, func(seq record.Seq, _ *tries) bool { return !known[seq] })
 }
 
-// isBackingOff reports whether the snapshot has come and gone too recently. Once may be chance.
+// isBackingOff reports whether the next fetch must wait, because the snapshot was repeatedly fetched and dropped again.
+// A single drop may be chance, and causes no wait.
 func (t *tries) isBackingOff(now time.Time) bool {
 	return t.fetched > 1 && now.Sub(t.at) < backoff.Between(againMin, againMax).After(t.fetched-1)
 }
@@ -171,7 +175,7 @@ func (k *Manager) fetch(ctx context.Context, w *want, t *tries) (err error) {
 		}
 	}
 	if len(unlisted) < len(w.sources) || t.failures < compareAfter && !x.a.Compared {
-		return err // a server that lags may catch up, and then knows the changes exactly
+		return err // retry before comparing all blocks: a lagging source may catch up, and can then list the changes
 	}
 	for _, id := range unlisted {
 		if err = x.compare(ctx, id); settles(err) {
@@ -181,21 +185,22 @@ func (k *Manager) fetch(ctx context.Context, w *want, t *tries) (err error) {
 	return err
 }
 
-// settles reports whether another source could not change the outcome.
+// settles reports whether err ends the fetch, because asking another source could not change the outcome.
 func settles(err error) bool {
 	_, full := errors.AsType[*spaceError](err)
 	return err == nil || full || errors.Is(err, snapshot.ErrGone)
 }
 
-// fetchAttempt is one attempt at a snapshot.
+// fetchAttempt is one attempt to fetch a snapshot.
 type fetchAttempt struct {
 	*Manager
 	want   *want
 	a      snapshot.Incoming
-	stored atomic.Int64 // bytes in this attempt
+	stored atomic.Int64 // the bytes received in this attempt
 }
 
-// list fetches the blocks that were written between the snapshot and the state that it will rest on.
+// list fetches the blocks that were written between the snapshot and its base, the newer local state on top of which it
+// is stored.
 func (x *fetchAttempt) list(ctx context.Context, from record.ServerID) error {
 	status, err := x.v.StatusSoon(ctx)
 	for done := false; err == nil && !done; {
@@ -204,8 +209,9 @@ func (x *fetchAttempt) list(ctx context.Context, from record.ServerID) error {
 	return err
 }
 
-// compare fetches the blocks that differ from that state. The source has not seen the writes since it fell behind or
-// was replaced, so both servers read all their data.
+// compare fetches the blocks in which the snapshot differs from its base, the newer local state on top of which it is
+// stored. The source cannot list those blocks, because it has not seen the writes since it fell behind or was replaced.
+// So both servers read all their data and compare hashes.
 func (x *fetchAttempt) compare(ctx context.Context, from record.ServerID) error {
 	if err := x.awaitCheckpoint(ctx); err != nil {
 		return err
@@ -240,7 +246,8 @@ func describe(v *snapshot.View, off int64, buf []byte) (q Query, err error) {
 	return q, nil
 }
 
-// awaitCheckpoint waits until no restart can redo the records through the arrival's base.
+// awaitCheckpoint waits until the image is fsynced through the base of the incoming snapshot, so that no restart can
+// redo those records.
 func (x *fetchAttempt) awaitCheckpoint(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, pageWait)
 	defer cancel()
@@ -256,7 +263,7 @@ func (x *fetchAttempt) awaitCheckpoint(ctx context.Context) error {
 	return err
 }
 
-// step fetches and stores the next page.
+// step fetches the next page of the snapshot from a server, and stores it. done is set after the last page.
 func (x *fetchAttempt) step(ctx context.Context, from record.ServerID, q Query) (done bool, err error) {
 	w := x.want
 	q.Name = w.Name
@@ -296,15 +303,16 @@ func (x *fetchAttempt) step(ctx context.Context, from record.ServerID, q Query) 
 	return p.next == w.Size, nil
 }
 
-// key names the transfer in the book.
+// key names this fetch in the reservation ledger.
 func (x *fetchAttempt) key() string { return reservation.Key("bookmark", fmt.Sprintf("%p", x)) }
 
-// takeSpace books the bytes of the snapshot, and reports whether they fit beside those that others have booked.
+// takeSpace reserves disk space for the snapshot, and reports whether it fits beside the other reservations.
 func (x *fetchAttempt) takeSpace(bytes int64) bool {
 	grant, err := x.o.Reservations.Take(x.key(), reservation.SpaceRequest{On: reservation.Journal, Request: placement.Request{Bytes: x.stored.Load() + bytes}, Arrived: x.stored.Load})
 	return err == nil && x.o.Store.Fits(x.withMargin(bytes)+grant.ComingBytes)
 }
 
-// withMargin returns the free space that a snapshot of that size requires. Dropping it frees less than that, so it
-// does not come back until other space is freed.
+// withMargin returns the free space that is required to fetch a snapshot of that size. The margin is there because
+// dropping the snapshot then frees less than a new fetch requires. So a dropped snapshot is not fetched again until
+// other space is freed.
 func (k *Manager) withMargin(bytes int64) int64 { return bytes + min(bytes, k.o.Reserve()) }

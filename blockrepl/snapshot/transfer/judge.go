@@ -13,15 +13,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: poll.go and leave.go. Does: decides. This file is pure.
+// Comes from: poll.go and leave.go. Does: decides from the servers' reports which snapshots to fetch, which are lost,
+// and which resyncs and moves must wait. This file is pure.
 
 // pollResult holds the reports of the servers that answered, this one included.
 type pollResult struct {
 	self    record.ServerID
 	roster  *roster.Roster
-	floor   record.Seq // this server had applied no higher number when it asked
+	floor   record.Seq // this server had applied no higher record number when the poll began
 	reports map[record.ServerID]*Report
-	plain   []record.ServerID // connected, but cannot be asked
+	plain   []record.ServerID // the servers whose links lack TLS, and so cannot be asked
 }
 
 func (s *pollResult) own() *Report { return s.reports[s.self] }
@@ -31,7 +32,7 @@ func (s *pollResult) formerCopies() []record.ServerID {
 	return slices.Concat(s.roster.Evicted, roster.Without(s.roster.MemberIDs(), s.roster.Copies()...))
 }
 
-// current reports whether r reflects every removal that this server has seen.
+// current reports whether r is up to date, and so reflects every removal of a snapshot that this server has seen.
 func (s *pollResult) current(r *Report) bool {
 	return r.Epoch == s.own().Epoch && r.Applied >= s.floor && !r.Resyncing
 }
@@ -44,7 +45,8 @@ func find(list []snapshot.Snapshot, b snapshot.Snapshot) (snapshot.Snapshot, boo
 	return list[i], true
 }
 
-// has reports whether the server has b, and unless intact is false, without damage.
+// has reports whether the reporting server has the content of snapshot b. If intact is set, a damaged content does not
+// count.
 func (r *Report) has(b snapshot.Snapshot, intact bool) bool {
 	if r == nil {
 		return false
@@ -53,7 +55,7 @@ func (r *Report) has(b snapshot.Snapshot, intact bool) bool {
 	return ok && !(intact && found.Damaged)
 }
 
-// lists reports whether the server knows of b.
+// lists reports whether the reporting server knows of snapshot b, with or without its content.
 func (r *Report) lists(b snapshot.Snapshot) bool {
 	_, missing := find(r.Missing, b)
 	return missing || r.has(b, false)
@@ -81,15 +83,15 @@ type want struct {
 	snapshot.Snapshot
 	fate
 	sources []record.ServerID
-	damaged bool // it is damaged on all of them
+	damaged bool // the snapshot is damaged on all sources
 }
 
 // fate says why a wanted snapshot has no source. The zero value means that it has one.
 type fate struct {
-	lost   bool              // every copy answered, and none has it
-	unsure []record.ServerID // may have it
-	plain  bool              // one of those cannot be asked without TLS
-	beyond bool              // it is damaged here, and no other server has it intact
+	lost   bool              // every copy answered, and none has the snapshot
+	unsure []record.ServerID // the copies that may have the snapshot; see pollResult.unsure
+	plain  bool              // a server in unsure cannot be asked, because its link lacks TLS
+	beyond bool              // the snapshot is damaged here, and no server that answered has it intact
 }
 
 // wants returns the snapshots that this server should fetch, newest first.
@@ -132,9 +134,10 @@ func (s *pollResult) unsure(b snapshot.Snapshot) []record.ServerID {
 	})
 }
 
-// spare returns the servers whose resync must wait, because they may have a snapshot that no other copy in sync has, or
-// has intact. That includes a server that is still in sync, since its resync may follow its exclusion at once. holds is
-// set if one that is out of sync is known to have such a snapshot. With onlyHeld, snapshots without a hold do not count.
+// spare returns the servers whose resync must wait, because a resync discards snapshots and they may have one that no
+// other copy in sync has, or has intact. That includes a server that is still in sync, because its resync may follow
+// its exclusion at once. holds is set if a server that is out of sync is known to have such a snapshot. With onlyHeld,
+// snapshots without a hold do not count.
 func (s *pollResult) spare(onlyHeld bool) (ev replica.Spare, holds bool) {
 	lacked := slices.DeleteFunc(slices.Concat(s.own().Have, s.own().Missing), func(b snapshot.Snapshot) bool {
 		return s.own().has(b, true) || onlyHeld && !b.Held()
@@ -172,8 +175,9 @@ func (s *pollResult) moveEnds() bool {
 // moveWait says why a move does not end yet. next is set if the operator must act.
 type moveWait struct{ why, next string }
 
-// moveWait returns the zero value once the new member has every snapshot that another copy has. Those that cannot
-// arrive count only if the old member alone has them.
+// moveWait says which snapshots keep a planned move from ending. It returns the zero value once the new member has
+// every snapshot that another copy has. If the new member's fetch is stuck while another member is out of sync, only
+// the snapshots that the old member alone has count.
 func (s *pollResult) moveWait() moveWait {
 	from := s.roster.Move.From
 	to := s.roster.Move.To
@@ -184,7 +188,8 @@ func (s *pollResult) moveWait() moveWait {
 	}
 	r := s.reports[to]
 	lacked := s.lackedBy(r)
-	// A move in progress keeps other members from being healed, so it must not wait in vain then.
+	// A move in progress keeps other members from being healed. So if one needs healing, the move must not wait for a
+	// stuck fetch, unless a snapshot would be lost.
 	urgent := r.Stuck != "" && slices.ContainsFunc(s.roster.OutOfSync(), func(id record.ServerID) bool { return id != from })
 	lacked = slices.DeleteFunc(lacked, func(b snapshot.Snapshot) bool { return urgent && !s.onlyOn(from, b) })
 	if len(lacked) == 0 {
@@ -197,8 +202,9 @@ func (s *pollResult) moveWait() moveWait {
 	return moveWait{why: fmt.Sprintf("%s is still fetching %s", to, what)}
 }
 
-// lackedBy returns the snapshots of which another copy has a better content than r, oldest first. It omits those
-// that r's server will take by itself.
+// lackedBy returns the snapshots that another copy has and r's server lacks, or has intact while they are damaged on
+// r's server, oldest first. It omits those whose records r's server has yet to apply, because it will take them by
+// itself.
 func (s *pollResult) lackedBy(r *Report) []snapshot.Snapshot {
 	lacked := map[record.Seq]snapshot.Snapshot{}
 	for _, id := range s.own().Copies {
@@ -213,14 +219,15 @@ func (s *pollResult) lackedBy(r *Report) []snapshot.Snapshot {
 	return slices.SortedFunc(maps.Values(lacked), func(a, b snapshot.Snapshot) int { return cmp.Compare(a.Seq, b.Seq) })
 }
 
-// onlyOn reports whether server id has a better content of b than every other server that answered.
+// onlyOn reports whether server id is the only one that answered and has snapshot b, or the only one that has it
+// intact.
 func (s *pollResult) onlyOn(id record.ServerID, b snapshot.Snapshot) bool {
 	intact := s.reports[id].has(b, true)
 	return s.reports[id].has(b, false) && !slices.ContainsFunc(s.holders(b), func(o record.ServerID) bool { return o != id && s.reports[o].has(b, intact) })
 }
 
-// lostWithout returns the snapshots that no remaining copy is known to have if server id leaves. If id is silent,
-// they are those that it may have.
+// lostWithout returns the snapshots that no remaining copy is known to have if server id leaves. If id did not answer,
+// it returns the missing snapshots that id may have.
 func (s *pollResult) lostWithout(id record.ServerID) []snapshot.Snapshot {
 	r := s.reports[id]
 	if r == nil {
@@ -229,7 +236,7 @@ func (s *pollResult) lostWithout(id record.ServerID) []snapshot.Snapshot {
 	return slices.DeleteFunc(slices.Clone(r.Have), func(b snapshot.Snapshot) bool { return !s.onlyOn(id, b) || !s.current(r) && !s.own().lists(b) })
 }
 
-// neededHere returns the snapshots of this former copy that a member lists, and none has.
+// neededHere returns the snapshots that this former copy has, and that a member lists but no member has.
 func (s *pollResult) neededHere() []snapshot.Snapshot {
 	return slices.DeleteFunc(slices.Clone(s.own().Have), func(b snapshot.Snapshot) bool {
 		listed := slices.ContainsFunc(s.members(), func(id record.ServerID) bool { return s.reports[id].lists(b) })
@@ -238,7 +245,7 @@ func (s *pollResult) neededHere() []snapshot.Snapshot {
 	})
 }
 
-// lackedByMembers returns the snapshots that a member lists, and none has.
+// lackedByMembers returns the snapshots that a member lists, but whose content no server that answered has.
 func (s *pollResult) lackedByMembers() (lacked []snapshot.Snapshot) {
 	for _, id := range s.members() {
 		for _, b := range s.reports[id].Missing {
@@ -250,7 +257,8 @@ func (s *pollResult) lackedByMembers() (lacked []snapshot.Snapshot) {
 	return lacked
 }
 
-// members returns the other servers that answered and are copies in a roster without this one.
+// members returns the other servers that answered, and whose roster (membership) has them as a copy but no longer this
+// server.
 func (s *pollResult) members() []record.ServerID {
 	return slices.DeleteFunc(slices.Collect(maps.Keys(s.reports)), func(id record.ServerID) bool {
 		r := s.reports[id]

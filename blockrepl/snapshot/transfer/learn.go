@@ -14,9 +14,10 @@ import (
 // block is copied; later snapshots arrive as records. Goes to: poll.go, which fetches their contents.
 //
 // So every copy in sync knows which snapshots it lacks. Rebuilds, resyncs and the deletion of former copies rely on
-// that: a copy that lists none as missing lets the others give theirs up.
+// that, because they may discard a server's snapshots if no copy lists one as missing.
 
-// LearnList returns once the master's list is durable here, or cannot be had.
+// LearnList fetches the master's list of snapshots before a resync. It returns once the list is durable here, or after
+// learnWait.
 func (k *Manager) LearnList(resync context.Context) {
 	ctx, cancel := context.WithTimeout(resync, learnWait)
 	defer cancel()
@@ -28,12 +29,13 @@ func (k *Manager) LearnList(resync context.Context) {
 		k.o.Logger.Warn("the resync begins without the master's list of snapshots; the server asks again later", "err", err)
 	}
 	if k.o.Store != nil && k.o.Store.Lacks() {
-		k.v.Post(replica.Spare{All: true}) // until the survey, as after a start
+		k.v.Post(replica.Spare{All: true}) // delay all resyncs until a poll has shown who has the missing snapshots
 		k.poke()
 	}
 }
 
-// askMaster adopts the master's list. It does nothing if the link cannot carry snapshots.
+// askMaster fetches and stores the master's list of snapshots. It does nothing if the link lacks TLS, and so cannot
+// carry snapshots.
 func (k *Manager) askMaster(ctx context.Context) error {
 	own, status, err := k.ownReport(ctx)
 	if err != nil {

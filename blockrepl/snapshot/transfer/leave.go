@@ -13,8 +13,8 @@ import (
 // Comes from: member remove on the master, and a replaced copy that is about to be set aside. Does: finds the
 // snapshots that would go with that copy. Goes to: a refusal or a warning.
 
-// LostWithout names the snapshots that no other copy is known to have, and the held ones among them; either may be "".
-// sure is false if server id does not answer, and so may lack them too.
+// LostWithout names the snapshots that would be lost if server id left, because no other copy is known to have them,
+// and the held ones among them. Either text may be "". sure is false if id does not answer, and so may lack them too.
 func (k *Manager) LostWithout(ctx context.Context, id record.ServerID) (snapshots, held string, sure bool) {
 	own, status, err := k.ownReport(ctx)
 	if err != nil {
@@ -34,21 +34,22 @@ func (k *Manager) LostWithout(ctx context.Context, id record.ServerID) (snapshot
 	return snapshots, held, s.reports[id] != nil
 }
 
-// MayLeave returns an error while the members of the volume need a snapshot of this former copy. They ask the
-// former copies for whatever they all lack.
+// MayLeave returns an error while the members of the volume still need a snapshot from this former copy. The members
+// ask the former copies for any snapshot that they all lack.
 func (k *Manager) MayLeave(ctx context.Context) error {
 	if k.o.Store == nil || len(k.o.Store.Inventory().Have) == 0 {
 		return nil
 	}
 	own, status, err := k.ownReport(ctx)
 	if err != nil {
-		return nil // a copy whose disk hangs can send nothing
+		return nil // a copy whose disk hangs can send no snapshot, so it may leave
 	}
 	return k.mayLeave(ctx, k.newPoll(own, &status), (*pollResult).neededHere)
 }
 
-// MayLeaveUnread is MayLeave for a former copy whose disk is away. It may have any snapshot that the members lack, and
-// can send that only if it still runs when the disk returns.
+// MayLeaveUnread is MayLeave for a former copy whose disk is absent. Such a copy must stay while the members lack any
+// snapshot, because its disk may have that snapshot, and only a copy that is still running when the disk returns can
+// send it.
 func (k *Manager) MayLeaveUnread(ctx context.Context) error {
 	status, err := k.v.StatusSoon(ctx)
 	if err != nil {
@@ -59,10 +60,11 @@ func (k *Manager) MayLeaveUnread(ctx context.Context) error {
 	return k.mayLeave(ctx, s, (*pollResult).lackedByMembers)
 }
 
-// mayLeave adds the members' reports to s, and returns an error if neededIn finds a snapshot.
+// mayLeave adds the members' reports to s, and returns an error if neededIn finds a snapshot that they need. It also
+// returns an error, for up to silenceMax, while no member answers and some server has no link.
 func (k *Manager) mayLeave(ctx context.Context, s *pollResult, neededIn func(*pollResult) []snapshot.Snapshot) error {
 	asked := s.own().Copies
-	s.floor = 0 // this copy may be ahead of a forced master
+	s.floor = 0 // ask no member to reach our record number, which may be ahead of a forced master's
 	k.ask(ctx, s, asked)
 	if len(s.members()) == 0 {
 		asked = k.v.Others()

@@ -8,16 +8,17 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Limiter rations a server's questions and answers among its volumes. The zero value is ready for use.
+// Limiter bounds the snapshot requests that all volumes of a server send and answer at a time. The zero value is ready
+// for use.
 type Limiter struct {
 	answers semaphore
 
 	mu   sync.Mutex
-	asks map[record.ServerID]chan struct{} // a token for each open question to that server
+	asks map[record.ServerID]chan struct{} // a token for each request in flight to that server
 }
 
-// ask waits until this server has fewer than asksMax open questions to another. A thousand volumes that start at once
-// would otherwise crowd out the commands that the other accepts.
+// ask waits until fewer than asksMax requests to server id are in flight, and takes a slot. A thousand volumes that
+// start at once would otherwise use up the requests that the other server accepts, and crowd out commands.
 func (t *Limiter) ask(ctx context.Context, id record.ServerID) (release func(), err error) {
 	t.mu.Lock()
 	if t.asks == nil {
@@ -38,7 +39,8 @@ type semaphore struct {
 	freed chan struct{} // closed at the next release
 }
 
-// take waits for one of limit turns. The caller must call release unless it gets an error.
+// take waits until fewer than limit() slots are taken, and takes one. The caller must call release unless it gets an
+// error.
 func (t *semaphore) take(ctx context.Context, limit func() int) error {
 	for {
 		most := limit()

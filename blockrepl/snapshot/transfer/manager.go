@@ -5,17 +5,17 @@
 // that were written before the next newer snapshot. Package snapshot stores them.
 //
 //	poll.go     asks the other servers what they have, and adopts their lists
-//	learn.go      gives a resync the master's list before it begins
-//	judge.go      decides what to fetch from where, what is lost, and when a move may end; pure
-//	fetch.go      fetches snapshots
-//	serve.go      answers a server that fetches
-//	page.go       the messages of those two
-//	leave.go      tells a copy that leaves whether the others still need it
+//	learn.go    gives a resync the master's list before it begins
+//	judge.go    decides what to fetch from where, what is lost, and when a move may end; pure
+//	fetch.go    fetches snapshots
+//	serve.go    answers a server that fetches
+//	page.go     the messages of those two
+//	leave.go    tells a copy that leaves whether the others still need it
 //	limiter.go  the limits that a server's volumes share
-//	status.go     progress and obstacles
-//	records.go    borrows records that the master lacks, which spares a returning server its resync
+//	status.go   progress and obstacles
+//	records.go  borrows records that the master lacks, which spares a returning server its resync
 //
-// The package sees the running volume through Volume. At rest it sends nothing.
+// The package sees the running volume through Volume. While it is idle, it sends nothing.
 package transfer
 
 import (
@@ -39,27 +39,31 @@ import (
 
 // The package's limits.
 const (
-	// Surveys repeat while something is open, at intervals that double from pauseMin to pauseMax.
+	// Polls of the other servers repeat while work remains, at intervals that double from pauseMin to pauseMax.
 	pauseMin = 100 * time.Millisecond
 	pauseMax = 3 * time.Second
-	// askWait bounds a survey's wait for one server, and reachWait that server's wait for the asker's number.
+	// askWait bounds a poll's wait for one server. reachWait bounds how long that server delays its answer to apply the
+	// records that the asker has applied.
 	askWait   = 4 * time.Second
 	reachWait = time.Second
-	// asksMax bounds a server's open questions to one other. A further one waits for up to queueWait.
+	// asksMax bounds the requests that a server has in flight to one other server. A further request waits for up to
+	// queueWait.
 	asksMax   = 4
 	queueWait = 20 * time.Second
-	// lostAfter is how long no copy must have a snapshot before it counts as lost. A command that no server could
-	// carry out removes its snapshot meanwhile.
+	// lostAfter is how long a snapshot must be missing on every copy before it counts as lost. In that time, a snapshot
+	// command that no server could carry out removes its snapshot again.
 	lostAfter = time.Second
-	// spareMax is how long a resync waits for a fetch that makes no progress, as for lack of space. The volume then comes
-	// first, unless the snapshot is held.
+	// spareMax is how long a resync waits for a snapshot fetch that makes no progress, for example for lack of space.
+	// Then the resync starts and the snapshot is given up, unless the snapshot is held.
 	spareMax = 5 * time.Minute
-	// learnWait is how long a resync waits for the master's list of snapshots. A later survey then fetches it.
+	// learnWait is how long a resync waits for the master's list of snapshots. If that fails, a later poll fetches the
+	// list.
 	learnWait = 30 * time.Second
 	// silenceMax is how long a former copy waits for any member of its volume to answer.
 	silenceMax = time.Hour
 
-	// pageBytes is the content in one answer. Records to the same server queue behind it.
+	// pageBytes is the amount of snapshot data in one answer. It is small because records to the same server queue
+	// behind the answer.
 	pageBytes = 1 << 20
 	// compareBytes is the range whose hashes one query carries.
 	compareBytes = 4 << 20
@@ -72,7 +76,7 @@ const (
 	retryMax     = 30 * time.Second
 	compareAfter = 2
 	skipAfter    = 5
-	// spaceRetry is the interval between two looks for free space.
+	// spaceRetry is the pause before a fetch that lacked disk space is tried again.
 	spaceRetry = 5 * time.Second
 	// A snapshot that was fetched and then dropped waits for an interval that doubles from againMin to againMax.
 	againMin = 10 * time.Second
@@ -89,13 +93,14 @@ type Volume interface {
 	StatusSoon(context.Context) (replica.Status, error)
 	// Post passes an event to the state machine without blocking.
 	Post(replica.Event)
-	// Consistent reports whether the image is the state after some record.
+	// Consistent reports whether the image holds a state that the volume really had, which it does not during a resync.
 	Consistent() bool
 	// Checkpoint fsyncs the image. The status shows the new checkpoint soon afterwards.
 	Checkpoint() error
 	// Others returns all other servers of the cluster.
 	Others() []record.ServerID
-	// Link reports whether a server has a link, and whether that lacks TLS and so carries no snapshots.
+	// Link reports whether this server has a link to another, and whether that link lacks TLS and so carries no
+	// snapshots.
 	Link(record.ServerID) (linked, plain bool)
 	// Lost reports that no copy has a snapshot. It does not block.
 	Lost(snapshot.Snapshot)
@@ -124,10 +129,10 @@ type Manager struct {
 	v                 Volume
 	o                 Options
 	polling, fetching *jobs.Job
-	pause             atomic.Int64 // before the last survey; 0 after news
-	idle              atomic.Bool  // no survey is planned
-	begun             atomic.Bool  // Start was called on a copy
-	witness           atomic.Bool  // it has become the witness, which needs no snapshot
+	pause             atomic.Int64 // the last pause between two polls, as a time.Duration; 0 after a change
+	idle              atomic.Bool  // no further poll is planned
+	begun             atomic.Bool  // Start was called, and this server has a snapshot store
+	witness           atomic.Bool  // this server has become a witness, and so needs no snapshot
 	resets            atomic.Uint64
 	roster            roster.Roster // owned by NoteRoster
 	open              openSources
@@ -137,19 +142,19 @@ type Manager struct {
 	// received counts the bytes of the pages that were stored.
 	received atomic.Uint64
 
-	// Owned by surveying.
+	// Owned by the polling job.
 	heard      map[record.ServerID]bool // the copies whose lists were adopted since the start or the last resync
-	heardAt    uint64                   // resets at that time
-	unheld     map[record.Seq]time.Time // since when no copy has had a snapshot
+	heardAt    uint64                   // the value of resets when heard was last cleared
+	unheld     map[record.Seq]time.Time // for each snapshot, since when no copy has had it
 	spareSince time.Time                // since when a server with a wanted snapshot has awaited its resync
 
-	attempts attempts // owned by fetching
+	attempts attempts // owned by the fetching job
 
 	mu          sync.Mutex          // guards the fields below; no I/O under it
-	fates       map[record.Seq]fate // of the last survey
+	fates       map[record.Seq]fate // why each wanted snapshot has no source, as of the last poll
 	progress    progress
 	move        moveWait
-	silentSince time.Time // when a former copy first found no member
+	silentSince time.Time // when this former copy first asked the members whether it may leave
 }
 
 // New returns the Manager of v, and adds its jobs.
@@ -161,7 +166,8 @@ func New(v Volume, o Options) *Manager {
 	return k
 }
 
-// Start tells the state machine what must hold until the first survey. It precedes the volume's first message.
+// Start begins to poll. If snapshots are missing here, it first tells the state machine to delay all resyncs until a
+// poll has shown who has them. Call it before the volume sends its first message.
 func (k *Manager) Start() {
 	if k.o.Store != nil && len(k.o.Store.Inventory().Missing) > 0 {
 		k.v.Post(replica.Spare{All: true})
@@ -173,7 +179,8 @@ func (k *Manager) Start() {
 // Close closes the snapshots that are open for other servers. The jobs must have stopped.
 func (k *Manager) Close() { k.open.closeIdle(0) }
 
-// poll runs a round, and plans the next while something is open.
+// poll runs one round of asking the other servers about their snapshots, and schedules another round while work
+// remains.
 func (k *Manager) poll(ctx context.Context) error {
 	open := k.round(ctx)
 	k.idle.Store(!open)
@@ -185,7 +192,8 @@ func (k *Manager) poll(ctx context.Context) error {
 	return nil
 }
 
-// Sweep notices a snapshot that was dropped, and closes idle ones. The volume's sweep calls it.
+// Sweep starts a poll if a snapshot was dropped here, and closes the snapshots that other servers have stopped reading.
+// The volume's sweep calls it.
 func (k *Manager) Sweep() {
 	k.open.closeIdle(openFor)
 	if k.o.Store != nil && k.idle.Load() && k.o.Store.Lacks() {
@@ -193,7 +201,7 @@ func (k *Manager) Sweep() {
 	}
 }
 
-// NoteRoster starts a survey if r is new. The volume's loop calls it.
+// NoteRoster starts a poll if the roster (membership) r is new. The volume's loop calls it.
 func (k *Manager) NoteRoster(r *roster.Roster) {
 	self, _ := r.Member(k.o.Self)
 	k.witness.Store(self.Role == roster.Witness)
@@ -203,7 +211,8 @@ func (k *Manager) NoteRoster(r *roster.Roster) {
 	}
 }
 
-// NoteReset makes the Manager ask for the list again, which a resync has discarded.
+// NoteReset makes the Manager ask the other servers for their lists of snapshots again, because a resync has discarded
+// the local list.
 func (k *Manager) NoteReset() {
 	k.resets.Add(1)
 	k.poke()

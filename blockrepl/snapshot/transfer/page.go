@@ -10,7 +10,7 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// PageRoute leads to Manager.ServePage.
+// PageRoute fetches a page of a snapshot's blocks from a peer. Manager.ServePage serves it.
 var PageRoute = relay.Route[Query, relay.Bytes]{Path: "/v1/volumes/{name}/bookmark-page"}
 
 // Query asks for the next blocks of a snapshot.
@@ -20,14 +20,14 @@ type Query struct {
 	Time int64      `json:"time"`
 	Off  int64      `json:"off"`
 
-	// The asker has the state after record Through of Epoch's history, and wants the blocks that were written up
-	// to there. BaseTime is the time of its snapshot of that number, or 0.
+	// The asker has the state after record Through of Epoch's history, and wants the snapshot's blocks that were
+	// overwritten up to that record. BaseTime is the time of the asker's snapshot at Through, or 0.
 	Epoch    record.Epoch `json:"epoch"`
 	Through  record.Seq   `json:"through"`
 	BaseTime int64        `json:"base_time,omitempty"`
 
-	// If End is set, it wants the blocks of [Off, End) that differ from Hashes instead: u64 a block, little-endian.
-	// Without Hashes it has only zeroes there.
+	// If End is set, the asker instead wants the blocks of [Off, End) that differ from its own. Hashes has a
+	// little-endian u64 for each of its blocks. Empty Hashes mean that the asker has only zeroes in the range.
 	End    int64  `json:"end,omitempty"`
 	Hashes []byte `json:"hashes,omitempty"`
 }
@@ -36,7 +36,7 @@ func (q *Query) snapshot() snapshot.Snapshot {
 	return snapshot.Snapshot{Name: q.Name, Seq: q.Seq, Time: q.Time}
 }
 
-// blockBytes is the range of one hash.
+// blockBytes is the size of the blocks that are compared by hash.
 const blockBytes = 4 << 10
 
 func appendHash(hashes, block []byte) []byte {

@@ -16,10 +16,10 @@ import (
 // Comes from: a start, a new roster, a resync, or a snapshot that is missing here. Does: collects the other
 // servers' reports and adopts their lists. Goes to: judge.go, and with its verdicts to the state machine and fetch.go.
 
-// ReportRoute leads to Manager.ServeReport.
+// ReportRoute asks a peer which named snapshots it has. Manager.ServeReport serves it.
 var ReportRoute = relay.Route[ReportQuery, *Report]{Path: "GET /v1/volumes/{name}/inventory"}
 
-// ReportQuery delays the answer until the number Reach is applied, but only briefly.
+// ReportQuery asks for a Report. The peer first waits briefly until it has applied record number Reach.
 type ReportQuery struct {
 	Reach uint64 `json:"reach,string"`
 }
@@ -27,8 +27,8 @@ type ReportQuery struct {
 // Report is what one server knows about a volume's named snapshots.
 type Report struct {
 	snapshot.Inventory
-	Epoch   record.Epoch      `json:"epoch,omitzero"` // that the server leads or follows
-	Applied record.Seq        `json:"applied"`        // the lists reflect every record through it
+	Epoch   record.Epoch      `json:"epoch,omitzero"` // the epoch that the server leads or follows
+	Applied record.Seq        `json:"applied"`        // the inventory reflects every record through this number
 	Copies  []record.ServerID `json:"copies"`         // the members that hold data, in its roster
 	// Resyncing is set while the server's image is being copied. It then has no snapshot, and its list is unreliable.
 	Resyncing bool `json:"resyncing,omitempty"`
@@ -36,23 +36,25 @@ type Report struct {
 	Stuck string `json:"stuck,omitempty"`
 }
 
-// ServeReport answers another server. Every snapshot in it is durable here.
+// ServeReport tells another server which snapshots this server has and lacks. Every snapshot in the report is durable
+// here.
 func (k *Manager) ServeReport(ctx context.Context, q ReportQuery) (*Report, error) {
 	wait, cancel := context.WithTimeout(ctx, reachWait)
 	defer cancel()
 	if k.o.Store != nil && k.v.Consistent() {
-		_ = k.o.Applier.Reach(wait, record.Seq(q.Reach)) // the report shows how far it got
+		_ = k.o.Applier.Reach(wait, record.Seq(q.Reach)) // on a timeout, Report.Applied shows how far this server got
 	}
 	r, _, err := k.ownReport(ctx)
 	if err != nil || r.Resyncing {
 		return &Report{Epoch: r.Epoch, Copies: r.Copies, Resyncing: true}, err
 	}
-	ctx, cancel = context.WithTimeout(ctx, askWait) // a disk that hangs must not collect requests
+	ctx, cancel = context.WithTimeout(ctx, askWait) // so that requests do not pile up on a disk that hangs
 	defer cancel()
 	return r, k.o.Store.SyncWithin(ctx)
 }
 
-// ownReport reads the number first and the lists last, so that the lists are at least as new as the number.
+// ownReport returns this server's report. It reads the applied record number before the inventory of snapshots, so that
+// the inventory reflects at least the records through that number.
 func (k *Manager) ownReport(ctx context.Context) (*Report, replica.Status, error) {
 	if k.o.Store == nil {
 		return &Report{}, replica.Status{}, fmt.Errorf("server %s has no image of %s", k.o.Self, k.v.Name())
@@ -64,7 +66,8 @@ func (k *Manager) ownReport(ctx context.Context) (*Report, replica.Status, error
 	return r, status, err
 }
 
-// round surveys the other copies if anything is open, acts on the result, and reports whether to repeat that.
+// round asks the other copies about their snapshots as far as needed, acts on their reports, and reports whether
+// another round must follow.
 func (k *Manager) round(ctx context.Context) (open bool) {
 	if resets := k.resets.Load(); resets != k.heardAt {
 		k.heard = map[record.ServerID]bool{}
@@ -86,7 +89,7 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 	}))
 	k.adopt(s)
 	if !all && k.o.Store.Lacks() {
-		k.poke() // the next round asks everybody
+		k.poke() // a snapshot has turned out to be missing, so the next round asks all copies
 		return true
 	}
 	own.Inventory = k.o.Store.Inventory()
@@ -97,7 +100,7 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 	wait := moveWait{}
 	if moves {
 		wait = s.moveWait()
-		if wait.why == "" && k.o.Store.SyncWithin(ctx) == nil { // the master may be the new member
+		if wait.why == "" && k.o.Store.SyncWithin(ctx) == nil { // fsync the snapshots first, because this master may itself be the new member
 			k.v.Post(replica.Carried{Epoch: s.roster.Epoch, Number: s.roster.Number})
 		}
 	}
@@ -107,14 +110,14 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 		k.startFetch(wants)
 	}
 	unheard := slices.ContainsFunc(own.Copies, func(id record.ServerID) bool { return id != k.o.Self && !k.heard[id] })
-	return len(wants) > 0 || moves || unheard || status.Changing // a master sees only the roster in force
+	return len(wants) > 0 || moves || unheard || status.Changing // poll on during a change, because a master sees only the roster in force
 }
 
 func (k *Manager) newPoll(own *Report, status *replica.Status) *pollResult {
 	return &pollResult{self: k.o.Self, roster: &status.Config.Roster, floor: k.o.Applier.Applying(), reports: map[record.ServerID]*Report{k.o.Self: own}}
 }
 
-// ask adds the reports of those servers that the survey lacks, in parallel.
+// ask requests reports in parallel from those of servers that have none in s yet, and adds the answers to s.
 func (k *Manager) ask(ctx context.Context, s *pollResult, servers []record.ServerID) {
 	ctx, cancel := context.WithTimeout(ctx, queueWait)
 	defer cancel()
@@ -138,8 +141,8 @@ func (k *Manager) reportOf(ctx context.Context, id record.ServerID, reach record
 	return ReportRoute.On(k.v.Name(), k.v.UUID()).Within(askWait).Call(ctx, k.o.Relay, id, ReportQuery{uint64(reach)})
 }
 
-// adopt merges the lists of the servers that have applied all that this one has. Any other may still list a
-// removed snapshot.
+// adopt merges into the local list of snapshots the lists of the servers that have applied every record that this
+// server has. It skips the others, because they may still list a removed snapshot.
 func (k *Manager) adopt(s *pollResult) {
 	for id, r := range s.reports {
 		if id == s.self || !s.current(r) {
@@ -150,7 +153,8 @@ func (k *Manager) adopt(s *pollResult) {
 	}
 }
 
-// adoptList merges the snapshots of r that this server would have taken by now. whole is false if r has later ones.
+// adoptList merges into the local list those snapshots of r whose records this server has applied. whole is false if r
+// also has later snapshots.
 func (k *Manager) adoptList(own, r *Report) (stored, whole bool) {
 	named := slices.Concat(r.Have, r.Missing)
 	applied := slices.DeleteFunc(slices.Clone(named), func(b snapshot.Snapshot) bool { return b.Seq > own.Applied })
@@ -161,7 +165,8 @@ func (k *Manager) adoptList(own, r *Report) (stored, whole bool) {
 	return stored && err == nil, len(applied) == len(named)
 }
 
-// spare keeps the master from resyncing a server that has the last content of a snapshot.
+// spare tells the state machine which servers must not be resynced yet, because they may have the only content of a
+// snapshot. After spareMax without progress, only held snapshots delay a resync.
 func (k *Manager) spare(s *pollResult) {
 	ev, holds := s.spare(false)
 	switch {
@@ -175,7 +180,8 @@ func (k *Manager) spare(s *pollResult) {
 	k.v.Post(ev)
 }
 
-// confirmLosses returns the fate of each wanted snapshot. The master reports a loss, once.
+// confirmLosses returns the fate of each wanted snapshot. A snapshot counts as lost only after no copy has had it for
+// lostAfter. The master records each loss, and reports it once.
 func (k *Manager) confirmLosses(wants []want, master bool) map[record.Seq]fate {
 	fates := map[record.Seq]fate{}
 	unheld := map[record.Seq]time.Time{}
@@ -191,7 +197,7 @@ func (k *Manager) confirmLosses(wants []want, master bool) map[record.Seq]fate {
 			}
 		}
 		if w.Lost && len(w.sources) == 0 {
-			w.lost = true // a copy that has fallen silent since had none either
+			w.lost = true // it stays lost if a copy falls silent, because that copy did not have it either
 		}
 		fates[w.Seq] = w.fate
 		if (master || w.Lost) && w.Lost != w.lost && k.o.Store.NoteLost(w.Snapshot, w.lost) && w.lost {

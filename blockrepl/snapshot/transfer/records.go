@@ -11,13 +11,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a master whose journal begins after the end of a returning server's. Does: borrows the records in
-// between from the servers in sync, which spares that one a resync and the loss of its past. Goes to: its link.
+// Comes from: a master whose journal begins after the end of a returning server's. Does: borrows the records in between
+// from the servers in sync, which spares the returning server a resync and the loss of its snapshots. Goes to: the link
+// to the returning server.
 
 // borrowBytes is the size of the records that are borrowed at a time, for one returning server.
 const borrowBytes = 4 << 20
 
-// Lenders is a Borrower's view of its volume.
+// Lenders is the interface through which a Borrower reaches its volume and the volume's other servers.
 type Lenders interface {
 	StatusSoon(context.Context) (replica.Status, error)
 	// Borrow returns at least one of a peer's records from..to, and up to about bytesMax.
@@ -33,12 +34,12 @@ type Borrower struct {
 	v Lenders
 
 	mu    sync.Mutex // guards the fields below; no I/O under it
-	below record.Seq // only lower numbers are borrowed
-	busy  bool       // one loan runs at a time
+	below record.Seq // only records with lower numbers are borrowed
+	busy  bool       // a request to a peer is under way; only one runs at a time
 	loans []loan     // at most one for each member
 }
 
-// loan is the outcome of asking for the records from a number on.
+// loan holds the records that a peer has supplied from number from on, or the error of asking for them.
 type loan struct {
 	from record.Seq
 	recs []*record.Record
@@ -48,8 +49,9 @@ type loan struct {
 // NewBorrower returns a Borrower that supplies nothing until Position has succeeded.
 func NewBorrower(v Lenders) *Borrower { return &Borrower{v: v} }
 
-// Position finds the position of record at from its successor, and passes it to done in another goroutine. first is the
-// lowest number that the state machine keeps.
+// Position finds the position (number and checksum) of record at by borrowing the record after it, and passes the
+// result to done in another goroutine. first is the lowest record number that the state machine keeps; only records
+// below it are borrowed afterwards.
 func (b *Borrower) Position(at, first record.Seq, done func(record.Pos, error)) {
 	b.v.Go(func(ctx context.Context) {
 		recs, err := b.borrow(ctx, at+1, at+1)
@@ -65,8 +67,8 @@ func (b *Borrower) Position(at, first record.Seq, done func(record.Pos, error)) 
 	})
 }
 
-// Records returns the next frame of the records from..to. It returns neither records nor an error while they are on
-// their way, and calls Restream when they have arrived.
+// Records returns a prefix of the borrowed records from..to, within the two limits. While they are still being fetched,
+// it returns neither records nor an error, and it calls Restream when they have arrived.
 func (b *Borrower) Records(from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -108,7 +110,8 @@ func (b *Borrower) startLocked(from, to record.Seq) {
 	})
 }
 
-// borrow asks the servers in sync in turn. Their records up to our first are committed, and so are ours too.
+// borrow asks the servers in sync for the records from..to, one server after the other. Their records from before the
+// start of the local journal are committed, and so belong to this server's history too.
 func (b *Borrower) borrow(ctx context.Context, from, to record.Seq) ([]*record.Record, error) {
 	status, err := b.v.StatusSoon(ctx)
 	for _, p := range status.Peers {

@@ -18,7 +18,8 @@ import (
 // Comes from: fetch.go on another server. Does: reads the blocks of a snapshot that were written before the asker's
 // state, or that differ from its hashes. Goes to: that server, as a page.
 
-// ServePage answers a query. It waits for one of the server's turns, and yields to clients as a resync does.
+// ServePage returns the next page of a snapshot's blocks to another server. It waits for one of this server's slots for
+// answers, and yields to client I/O as a resync does.
 func (k *Manager) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
 	if k.o.Store == nil {
 		return nil, fmt.Errorf("%w: %s", snapshot.ErrGone, q.Name)
@@ -60,7 +61,8 @@ func (k *Manager) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
 	return p.encode(k.v.UUID()), nil
 }
 
-// reapplied reports whether the image holds the records through one of its snapshots, which a restart leaves open.
+// reapplied reports whether the image holds the records through seq, the number of a local snapshot. After a restart it
+// may not, so reapplied asks for those records to be applied again, and waits briefly.
 func (k *Manager) reapplied(ctx context.Context, seq record.Seq) bool {
 	if k.o.Applier.Applied() >= seq {
 		return true
@@ -85,8 +87,8 @@ func (k *Manager) knowsChanges(ctx context.Context, q *Query, own []snapshot.Sna
 	return k.o.Applier.Reach(ctx, q.Through) == nil
 }
 
-// listed reads the blocks that were written. It reads again if a snapshot is taken meanwhile, since the writes after
-// that one must not count as changes before it.
+// listed returns a page of the blocks that were overwritten between snapshot b and the asker's state. It reads again if
+// a new snapshot is taken meanwhile, because the writes after the new snapshot must not count as changes before it.
 func (k *Manager) listed(b snapshot.Snapshot, q *Query) (p page, err error) {
 	end := func() record.Seq { return k.o.Store.DeltaEnd(max(q.Through, b.Seq+1)) }
 	for range 2 {
@@ -106,7 +108,7 @@ func (k *Manager) listed(b snapshot.Snapshot, q *Query) (p page, err error) {
 	return p, err
 }
 
-// compared reads the blocks that differ from the asker's.
+// compared returns a page of the blocks of snapshot b whose hashes differ from the asker's.
 func (k *Manager) compared(b snapshot.Snapshot, q *Query) (p page, err error) {
 	key := sourceKey{b.Seq, 0, true}
 	v, ok := k.open.take(key).(*snapshot.View)
@@ -144,7 +146,7 @@ func zeroesUntil(v *snapshot.View, off, end int64) (int64, error) {
 	return max(off, to/blockBytes*blockBytes), nil
 }
 
-// appendDiffering appends the runs of rec's blocks that the asker lacks.
+// appendDiffering appends to list a write for each run of blocks in rec that differ from the asker's hashes in q.
 func appendDiffering(list []*record.Record, rec *record.Record, q *Query) ([]*record.Record, error) {
 	if rec.Kind == record.KindTrim {
 		return append(list, rec), nil
@@ -194,7 +196,7 @@ type openSource struct {
 	used time.Time
 }
 
-// take removes a source from the cache and returns it, or nil.
+// take removes an open snapshot from the cache and returns it, or returns nil if it is not cached.
 func (o *openSources) take(key sourceKey) source {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the last survey and the fetch in progress. Does: describes them. Goes to: the status and package heal.
+// Comes from: the last poll and the fetch in progress. Does: describes them. Goes to: the status and package heal.
 
 // progress describes the fetch in progress, or why there is none.
 type progress struct {
@@ -53,7 +53,8 @@ func (k *Manager) note(fates map[record.Seq]fate, move moveWait) {
 	k.move = move
 }
 
-// MoveWaits returns why the move that this master leads has not ended, or "". next is set if the operator must act.
+// MoveWaits returns why the move of a copy that this master leads is still waiting for snapshots, or "". next is
+// advice, and is set only if the operator must act.
 func (k *Manager) MoveWaits() (why, next string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -75,12 +76,14 @@ func (k *Manager) describe(j *client.Job) {
 	}
 }
 
-// Finding is a line of the status. Next is set unless the snapshots are on their way.
+// Finding is a line of the status about snapshots that this server lacks. Why states the problem. Next is advice for
+// the operator, and is empty if the snapshots are being fetched.
 type Finding struct {
 	Why, Next string
-	// WhyAt and NextAt are the placeholders of package explain that name this server before the texts, or "".
+	// WhyAt and NextAt are prefixes for Why and Next, such as "{at}", or "". Package explain replaces them by words
+	// that name this server.
 	WhyAt, NextAt string
-	GivesUp       string // the snapshot that Next removes, or ""
+	GivesUp       string // the snapshot that the command in Next would remove, or ""
 }
 
 // Status describes the named snapshots that this server lacks. It returns nil if there are none.
@@ -140,7 +143,7 @@ func status(volume string, lacked []snapshot.Snapshot, fates map[record.Seq]fate
 	return st, found
 }
 
-// describe returns the line for snapshots that have a source, and advice if they do not arrive.
+// describe returns the status line for missing snapshots that have a source, and advice if fetching them fails.
 func (p progress) describe(what string, _ fate) (why, next string) {
 	_, full := errors.AsType[*spaceError](p.obstacle)
 	switch {

@@ -38,55 +38,56 @@ type Applier struct {
 	ring          *Ring
 	log           func() *journal.Log
 	snapshotStore *snapshot.Store // may be nil
-	noted         *changes.Record // may be nil
+	noted         *changes.Record // records which blocks change; may be nil
 	check         *Checkpointer
 
 	mu     sync.Mutex
-	wake   sync.Cond // target, closed or busy changed
+	wake   sync.Cond // signaled when target, closed or busy changes
 	target record.Seq
-	busy   bool // between taking records and Applied
+	busy   bool // set from taking a batch of records until it is reported as applied
 	pauses int  // calls of Pause that Resume has not ended
 	resets int  // incremented at the start and at the end of each Reset
-	stuck  bool // at a damaged record, until reset
+	stuck  bool // stopped at a record that could not be repaired, until the next Reset
 	closed bool
 
-	// applied is the last number in the image. applying is raised before the image changes, so it is an upper
-	// bound on anything that a reader has seen.
+	// applied is the number of the last record in the image. applying is raised before the image changes, so no
+	// reader can have seen data of a later record.
 	//
 	// Invariant: applied <= applying; equal while nothing is under way.
 	applied  atomic.Uint64
 	applying atomic.Uint64
 
-	// redoTo is the last number that the image may have held at startup, or 0 once that is applied again.
+	// redoTo is the last record that the image may have held at startup, or 0 once the redo has applied that record
+	// again.
 	redoTo atomic.Uint64
 
 	calls // times the writes to the image
 
 	missed []record.Seq     // records that were unreadable at startup
-	found  []*record.Record // the missed records in the current batch
+	found  []*record.Record // those records of the current batch whose numbers are in missed
 
-	ahead record.Seq // removeAhead has read the records through it
+	ahead record.Seq // removeAhead has searched the records through this number
 
 	erasure  erasure
 	prefetch prefetcher
 
-	// Scratch of the goroutine.
+	// Scratch buffers, which only Run's goroutine uses.
 	recs    []*record.Record
 	changes []image.Change
 	plain   []byte
 	taken   [][]byte        // cached uncompressed payloads, taken from the records
-	loans   []*journal.Loan // payloads that changes reflink from
+	loans   []*journal.Loan // the journal payloads from which the current batch reflinks
 }
 
 // Options configures a volume's applier and checkpointer.
 type Options struct {
 	Image         *image.Image        // nil if this server has none
-	Samples       *Sampler            // of the image
+	Samples       *Sampler            // samples the blocks of Image
 	Ring          *Ring               // the newest records; older ones are read from Log
 	Log           func() *journal.Log // returns nil until the log exists
 	SnapshotStore *snapshot.Store     // saves old contents for snapshots; may be nil
 	Changes       *changes.Record     // notes which blocks change; may be nil
-	Applied       record.Seq          // the last number in the image
+	Applied       record.Seq          // the number of the last record in the image
 	Last          record.Seq          // the journal's end: the image may hold parts of the records up to it
 	Missed        []record.Seq        // records unreadable at startup; later passed to Volume.Applied
 	Clock         func() replica.Time
@@ -113,10 +114,10 @@ func New(v Volume, o Options) (*Applier, *Checkpointer) {
 	return a, a.check
 }
 
-// Applied returns the last number in the image.
+// Applied returns the number of the last record that was written to the image.
 func (a *Applier) Applied() record.Seq { return record.Seq(a.applied.Load()) }
 
-// Applying returns an upper bound on the number of any data in the image.
+// Applying returns the highest record number whose data the image may hold. It includes the batch in progress.
 func (a *Applier) Applying() record.Seq { return record.Seq(a.applying.Load()) }
 
 // To allows all records through seq to be applied.
@@ -129,13 +130,13 @@ func (a *Applier) To(seq record.Seq) {
 	a.mu.Unlock()
 }
 
-// Reset restarts the applier after seq, once the journal was dropped. It waits for the current batch and for
-// all pauses to end.
+// Reset restarts the applier after record seq, once the journal was dropped. It waits for the current batch and for all
+// pauses to end.
 func (a *Applier) Reset(seq record.Seq) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.target = a.Applied() // start no further batch
-	a.resets++             // holders that see this do not hold again
+	a.resets++             // a caller of Pause that sees the count change does not pause again
 	for a.busy || a.pauses > 0 {
 		a.wake.Wait()
 	}
@@ -156,7 +157,8 @@ func (a *Applier) Reset(seq record.Seq) {
 	a.wake.Broadcast()
 }
 
-// Cut says that the journal has lost its records above last. They were not committed, so the image has none.
+// Cut tells the applier that the journal was truncated after record last. The removed records were not committed, so
+// the image has none of them.
 func (a *Applier) Cut(last record.Seq) {
 	a.prefetch.again(last)
 	if to := a.redoTo.Load(); to > uint64(last) {
@@ -164,7 +166,7 @@ func (a *Applier) Cut(last record.Seq) {
 	}
 }
 
-// Close ends Run after the call under way.
+// Close makes Run return after the batch in progress.
 func (a *Applier) Close() {
 	a.mu.Lock()
 	a.closed = true
@@ -172,7 +174,7 @@ func (a *Applier) Close() {
 	a.mu.Unlock()
 }
 
-// next waits for work: the first and last number to apply.
+// next waits until there are records to apply, and returns their first and last number. ok is false after Close.
 func (a *Applier) next() (from, to record.Seq, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -189,7 +191,8 @@ func (a *Applier) next() (from, to record.Seq, ok bool) {
 	a.busy = true
 	from = a.Applied() + 1
 	to = a.target
-	if end := record.Seq(a.redoTo.Load()); end >= from { // a redo repairs nothing, so later records stay out of it
+	// End the batch where the redo ends, because no damaged block is repaired during a redo.
+	if end := record.Seq(a.redoTo.Load()); end >= from {
 		to = min(to, end)
 	}
 	return from, to, true
@@ -220,7 +223,7 @@ func (a *Applier) Run() {
 				a.stick(imageResets, damage.Seq, failed.err)
 			default:
 				a.v.Fail(failed.what, failed.err)
-				a.Close() // next then clears busy
+				a.Close() // the following call of next clears busy, and ends Run
 			}
 			continue
 		}
@@ -235,7 +238,7 @@ func (a *Applier) Run() {
 	}
 }
 
-// stick reports a damaged record to the state machine, and pauses until that resets the journal.
+// stick reports a damaged record to the state machine, and stops applying until the state machine resets the journal.
 func (a *Applier) stick(resets int, seq record.Seq, damage error) {
 	a.mu.Lock()
 	if a.resets == resets { // otherwise the reset has already happened
@@ -245,7 +248,7 @@ func (a *Applier) stick(resets int, seq record.Seq, damage error) {
 	a.mu.Unlock()
 }
 
-// failure names the part that failed.
+// failure is an error together with what failed: "journal" or "image".
 type failure struct {
 	what string
 	err  error
@@ -270,8 +273,8 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	defer a.giveBack()
 	all := recs
 	recs = recs[:fits(recs, BytesMax)]
-	// A resize is applied alone, because a batch that runs out of space is retried from its start. So is a
-	// snapshot, which needs the image exactly at its number.
+	// A resize is applied in a batch of its own, because a batch that runs out of space is retried from its start. So
+	// is a snapshot record, because the image must be exactly at its number.
 	if i := slices.IndexFunc(recs, func(rec *record.Record) bool { return rec.Kind == record.KindResize || writers.SnapshotOf(rec) != nil }); i >= 0 {
 		recs = recs[:max(1, i)]
 	}
@@ -334,7 +337,7 @@ func (a *Applier) read(from, to record.Seq) (recs []*record.Record, own bool, er
 	return recs, true, err
 }
 
-// free frees the records, except those passed to the loop.
+// free frees the records, except those in a.found, which go to the volume's loop.
 func (a *Applier) free(recs []*record.Record) {
 	for _, rec := range recs {
 		if !slices.Contains(a.found, rec) {
@@ -343,8 +346,8 @@ func (a *Applier) free(recs []*record.Record) {
 	}
 }
 
-// fits returns how many records, at least one, decompress to at most plainMax bytes. Their encoded size is no
-// bound on that.
+// fits returns how many leading records, at least one, decompress to at most plainMax bytes together. A limit on their
+// encoded size does not bound that.
 func fits(recs []*record.Record, plainMax int64) int {
 	n := int64(0)
 	for i, rec := range recs {
@@ -358,8 +361,8 @@ func fits(recs []*record.Record, plainMax int64) int {
 	return len(recs)
 }
 
-// payload decompresses into scratch that stays valid until the changes are flushed. A
-// growing scratch leaves earlier payloads where they are.
+// payload returns the uncompressed data of a write. The result may lie in scratch memory, and stays valid until the
+// changes are flushed, even if later calls need a larger scratch buffer.
 func (a *Applier) payload(rec *record.Record) ([]byte, error) {
 	if rec.Codec == record.CodecNone {
 		return rec.Payload(nil)
@@ -420,7 +423,8 @@ func (a *Applier) Wait(ctx context.Context) bool {
 	return !a.closed && ctx.Err() == nil
 }
 
-// ImageVersion identifies a state of the image: its last number, and the journal that the number belongs to.
+// ImageVersion identifies a state of the image: the number of its last record, and the journal to which that number
+// belongs.
 type ImageVersion struct {
 	Seq    record.Seq
 	Resets int // changes whenever the journal is dropped
@@ -458,7 +462,7 @@ func (a *Applier) Resume() {
 // ErrStopped means that the server is stopping or has stopped.
 var ErrStopped = errors.New("server has stopped")
 
-// Reach waits until the image holds everything through seq.
+// Reach waits until all records through seq are applied to the image.
 func (a *Applier) Reach(ctx context.Context, seq record.Seq) error {
 	if a.Applied() < seq {
 		a.v.Awaited()

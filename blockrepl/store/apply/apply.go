@@ -34,7 +34,7 @@ type Volume interface {
 	// Awaited reports that somebody waits for records to be applied.
 	Awaited()
 
-	// Mend fetches a damaged record from a peer. It returns false if none has it.
+	// Mend replaces a damaged record with a peer's copy. It returns false if no peer has the record.
 	Mend(damage error) bool
 	// Unreadable reports that a record which must be applied could not be repaired.
 	Unreadable(seq record.Seq, damage error)

@@ -2,10 +2,11 @@ package apply
 
 import "github.com/blockrepl/blockrepl/journal/record"
 
-// Comes from: the applier and the checkpointer. Does: keeps the record of changes ahead of the image, and of the
-// checkpoint. Goes to: package changes.
+// Comes from: the applier and the checkpointer. Does: notes which blocks change before the image is written, and makes
+// those notes durable before a checkpoint. Goes to: package changes.
 
-// note passes a batch on, before the image gets it.
+// note enters the blocks that a batch changes in the record of changes. It must run before the batch is written to the
+// image.
 func (a *Applier) note(recs []*record.Record) {
 	if a.noted == nil {
 		return
@@ -17,9 +18,10 @@ func (a *Applier) note(recs []*record.Record) {
 	a.noted.Note(recs, size)
 }
 
-// syncNotes must precede the report of a checkpoint, after which the records may be trimmed.
+// syncNotes makes the record of changed blocks durable. It must precede the report of a checkpoint, because the
+// journal's records may be trimmed after that.
 func (a *Applier) syncNotes() {
 	if a.noted != nil {
-		_ = a.noted.Sync() // it is logged, and a full disk needs its checkpoints
+		_ = a.noted.Sync() // Sync logs its error; go on, because a full disk needs checkpoints to free space
 	}
 }

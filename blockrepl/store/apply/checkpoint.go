@@ -37,12 +37,12 @@ type Checkpointer struct {
 	wake  chan struct{} // capacity 1
 	quit  chan struct{} // closed by Close
 	dirty atomic.Int64  // bytes applied since the last fsync began
-	want  atomic.Uint64 // the number for which an fsync is requested, or 0
+	want  atomic.Uint64 // an fsync is requested once this record number is applied; 0 if none is
 
 	calls // times Run's fsyncs
 }
 
-// Dirtied counts bytes that went to the image.
+// Dirtied counts n bytes that were written to the image, and wakes Run if an fsync may be due.
 func (c *Checkpointer) Dirtied(n int64) {
 	now := c.dirty.Add(n)
 	if now == n || now >= checkpointBytes || c.want.Load() != 0 {
@@ -89,7 +89,7 @@ func (c *Checkpointer) Run() {
 	}
 }
 
-// Sync fsyncs the image and reports the number that is now durable in it.
+// Sync fsyncs the image, and reports to the volume the record number through which the image is now durable.
 func (c *Checkpointer) Sync() error {
 	resets := c.v.JournalResets()
 	c.dirty.Store(0)

@@ -7,26 +7,27 @@ import (
 )
 
 // Comes from: the applier, with trims and writes of zeroes. Does: applies them a part at a time while the disk has no
-// space for all their old contents (snapshot.Tight). Goes to: package snapshot and the image, in turns.
+// space to save all their old contents for snapshots (snapshot.Store.Tight). Goes to: package snapshot and the image,
+// alternately.
 
-// holeLeast is the shortest write of zeroes, in bytes, that is worth a hole.
+// holeLeast is the shortest write of zeroes, in bytes, for which a hole is punched when space is tight.
 const holeLeast = 64 << 10
 
-// erasure is the state of erasing. It outlasts a step that ran out of space, because a torn image accepts only the
-// same change again.
+// erasure is the progress of a batch that trims or zeroes blocks. It is kept when the batch runs out of space and is
+// retried, because a half-changed (torn) image accepts only the same change again.
 type erasure struct {
-	tight bool  // this batch frees its blocks, in parts
-	again bool  // the image has begun with this batch, so tight must stay as it is
-	done  int64 // bytes of a large record that are erased
-	torn  int64 // length of the part after them, if the image has begun with it
+	tight bool  // space is tight, so this batch frees its blocks a part at a time
+	again bool  // the batch may be partly in the image, so a retry must not change tight
+	done  int64 // the bytes of a large record that are already erased
+	torn  int64 // the length of the part after done if erasing it has begun, or 0
 }
 
 func erases(rec *record.Record) bool {
 	return rec.Kind == record.KindTrim || rec.Kind == record.KindZero
 }
 
-// limitErasing returns the records of the next batch. If space is tight, they erase at most one part, or are a single
-// record.
+// limitErasing returns the prefix of recs that forms the next batch. If disk space is tight, the batch trims or zeroes
+// at most snapshot.PartBytes, or is a single record.
 func (a *Applier) limitErasing(recs []*record.Record) []*record.Record {
 	if !a.erasure.again {
 		var erasing []image.Change
@@ -52,7 +53,8 @@ func (a *Applier) limitErasing(recs []*record.Record) []*record.Record {
 	return recs
 }
 
-// kindOf returns how a record changes the image. While space is tight, zeroes give up their blocks too.
+// kindOf returns how a record changes the image. While space is tight, a long write of zeroes becomes a trim, so that
+// it frees its blocks.
 func (a *Applier) kindOf(rec *record.Record) record.Kind {
 	if a.erasure.tight && rec.Kind == record.KindZero && rec.Length >= holeLeast {
 		return record.KindTrim
@@ -82,8 +84,8 @@ func (a *Applier) keepAndFlush(from record.Seq) *failure {
 	return a.flush()
 }
 
-// eraseInParts applies the trim of record seq, or the rest of it. Readers of the erased parts wait until all are done,
-// so that none sees half a record.
+// eraseInParts applies the trim of record seq a part at a time, and resumes where an earlier call stopped. Readers of
+// the erased parts wait until all are done, so that none sees half a record.
 func (a *Applier) eraseInParts(seq record.Seq, x record.Extent) *failure {
 	for e := &a.erasure; e.done < x.Len(); e.done, e.torn = e.done+e.torn, 0 {
 		part := record.Extent{Lo: x.Lo + e.done, Hi: x.Lo + e.done + e.torn}

@@ -18,17 +18,18 @@ import (
 // ring, are requested by the applier, one whole batch before it reads the first block.
 
 const (
-	// aheadRecords and aheadBytes bound how far the requests run ahead of the image, so that the blocks are still in
+	// aheadRecords and aheadBytes bound how far prefetching runs ahead of the applier, so that the blocks are still in
 	// memory when the applier needs them.
 	aheadRecords = 1024
 	aheadBytes   = 32 << 20
 	// recordBytesMax bounds the request for one record. The kernel's own readahead serves the rest of a longer one.
 	recordBytesMax = 4 << 20
-	// sumLoadsMax bounds the reads of sums that all volumes of a server have in flight, because each takes a thread.
+	// sumLoadsMax bounds the reads of checksums that all volumes of a server have in flight, because each takes a
+	// thread.
 	sumLoadsMax = 64
 )
 
-// prefetcher requests the blocks that records will read.
+// prefetcher asks the disk in advance for the image blocks that applying the next records will read.
 type prefetcher struct {
 	a       *Applier
 	quit    chan struct{} // closed by stop
@@ -37,8 +38,8 @@ type prefetcher struct {
 	mu      sync.Mutex // never held while waiting
 	next    record.Seq // the first record whose blocks were not requested
 	arrived record.Seq // the last record that has arrived
-	wanted  record.Seq // the last one that may need a block
-	running bool       // the goroutine
+	wanted  record.Seq // the last record that may need a block read
+	running bool       // the goroutine of run is active
 	stopped bool
 }
 
@@ -58,7 +59,7 @@ func (a *Applier) Arrived(recs []*record.Record) {
 			p.wanted = rec.Seq
 		}
 	}
-	p.wanted = min(p.wanted, p.arrived) // the numbers go back after a cut
+	p.wanted = min(p.wanted, p.arrived) // record numbers go back after the journal is truncated
 	p.startLocked()
 }
 
@@ -69,15 +70,16 @@ func (p *prefetcher) startLocked() {
 	}
 }
 
-// run requests the blocks of the records in the ring. It ends when there are none within the bounds.
+// run prefetches the blocks for the records in the ring. It ends when no record within aheadRecords and aheadBytes
+// needs one.
 func (p *prefetcher) run() {
 	for needed := p.takeArrived(); len(needed) > 0; needed = p.takeArrived() {
 		p.request(needed)
 	}
 }
 
-// takeArrived returns the next blocks to request. If there are none, the goroutine counts as ended. It finds them
-// under the lock, because the applier marks the blocks of a batch as saved before it reads them.
+// takeArrived returns the next blocks to prefetch. If there are none, it clears p.running, and the goroutine must end.
+// It finds the blocks under the lock, because the applier marks the blocks of a batch as saved before it reads them.
 func (p *prefetcher) takeArrived() (needed []record.Extent) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -93,14 +95,14 @@ func (p *prefetcher) takeArrived() (needed []record.Extent) {
 	return needed
 }
 
-// batch requests the blocks of the applier's next batch, unless that is done already.
+// batch prefetches the blocks for those records of the applier's next batch that run has not handled yet.
 func (p *prefetcher) batch(recs []*record.Record) {
 	p.mu.Lock()
 	first := recs[0].Seq
 	last := recs[len(recs)-1].Seq
 	requested := min(max(p.next, first), last+1) - first
 	p.next = max(p.next, last+1)
-	p.startLocked() // the bounds have moved with the applier
+	p.startLocked() // the applier has advanced, so prefetching may run further ahead
 	p.mu.Unlock()
 	var needed []record.Extent
 	for _, rec := range recs[requested:] {
@@ -109,7 +111,8 @@ func (p *prefetcher) batch(recs []*record.Record) {
 	p.request(needed)
 }
 
-// again forgets the requests for the records above seq. A snapshot has changed what they need, or they are gone.
+// again makes the prefetcher examine the records above seq anew, because a snapshot has changed which blocks they need,
+// or the records were removed.
 func (p *prefetcher) again(seq record.Seq) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -141,7 +144,8 @@ func blocksReadBy(dst []record.Extent, rec *record.Record, snapshots *snapshot.S
 	return image.PartlyChanged(dst, x)
 }
 
-// loadSums starts a read of sums, once the server has fewer than sumLoadsMax in flight.
+// loadSums reads the checksums of x in the background. It first waits until the server has fewer than sumLoadsMax such
+// reads in flight.
 func (p *prefetcher) loadSums(x record.Extent) {
 	slots := p.a.ring.Budget.sumLoads
 	select {

@@ -8,7 +8,8 @@ import (
 // Comes from: the applier, for each write. Does: borrows its payload from the journal for the length of one
 // batch. Goes to: the image, which reflinks it instead of writing it a second time.
 
-// borrow returns where the journal has the payload of rec, or nil if the image must copy it.
+// borrow returns the journal file and offset from which the image can reflink the payload of rec, or nil if the image
+// must copy the payload.
 func (a *Applier) borrow(rec *record.Record) *image.Origin {
 	if !a.img.Reflinks() {
 		return nil
@@ -21,7 +22,7 @@ func (a *Applier) borrow(rec *record.Record) *image.Origin {
 	return &image.Origin{File: loan.File, Off: loan.Off}
 }
 
-// giveBack ends the loans of a batch.
+// giveBack releases the journal payloads that borrow has taken for the current batch.
 func (a *Applier) giveBack() {
 	for _, loan := range a.loans {
 		loan.Close()

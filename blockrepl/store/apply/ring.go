@@ -12,9 +12,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume's loop, with every record written to the journal. Does: caches the newest records
-// within a byte budget, or twice that for records not yet applied. Goes to: the applier and the senders,
-// which then rarely read the journal, and reads, which ask whether they may pass the unapplied records.
+// Comes from: the volume's loop, with every record written to the journal. Does: caches the newest records within a
+// byte budget, or twice that for records not yet applied. Goes to: the applier and the senders, which then rarely read
+// the journal, and client reads, which ask whether any unapplied record overlaps them.
 //
 // Rejected: reusing the buffers of applied records. It gains 2 to 5 % for large writes, too little for the risk of
 // sending or applying a buffer that is in use again.
@@ -25,7 +25,7 @@ type Budget struct {
 	share atomic.Int64 // guaranteed bytes per volume
 	used  atomic.Int64
 
-	sumLoads chan struct{} // has an entry for each read of sums in flight; see prefetch.go
+	sumLoads chan struct{} // a semaphore with an entry for each read of checksums in flight; see prefetch.go
 }
 
 // ringShareMin is the minimum share of a volume, in bytes.
@@ -55,7 +55,7 @@ type Ring struct {
 
 	mu    sync.RWMutex
 	slots []*record.Record
-	reach []record.Extent // reachOf each slot, so that a search touches little memory
+	reach []record.Extent // the extent that each slot's record affects, so that a search touches little memory
 	head  int
 	count int
 	first record.Seq
@@ -136,14 +136,14 @@ func (r *Ring) clearLocked() {
 	r.head = 0
 }
 
-// Clear forgets everything: a reset journal, or a closing volume.
+// Clear drops all cached records, for when the journal is reset or the volume closes.
 func (r *Ring) Clear() {
 	r.mu.Lock()
 	r.clearLocked()
 	r.mu.Unlock()
 }
 
-// Cut forgets the records above last.
+// Cut drops the cached records with numbers above last.
 func (r *Ring) Cut(last record.Seq) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -177,8 +177,8 @@ func (r *Ring) Get(dst []*record.Record, from, to record.Seq, recordsMax int, by
 	return dst
 }
 
-// within returns the last of the records from..to that the ring holds, and that together change at most bytesMax.
-// No record counts for more than eachMax. It returns from-1 if there is none.
+// within returns the highest number n, up to to, such that the ring holds the records from..n and they together change
+// at most bytesMax. No record counts for more than eachMax. It returns from-1 if not even the first qualifies.
 func (r *Ring) within(from, to record.Seq, bytesMax, eachMax int64) record.Seq {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

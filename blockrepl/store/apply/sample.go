@@ -31,8 +31,8 @@ const (
 	// samplesRecent is the number of recently written blocks in a checkpoint's samples, in addition to the
 	// first and last block.
 	samplesRecent = datadir.SamplesMax - 2
-	// sampleBytes is how large a block is: each costs a read from the page cache every
-	// checkpointEvery, and about 60 bytes of the saved state.
+	// sampleBytes is the size of a sampled block. Each sample costs a read from the page cache every checkpointEvery,
+	// and about 60 bytes of the saved state.
 	sampleBytes = 4096
 )
 
@@ -44,14 +44,14 @@ type Sampler struct {
 	damaged bool // set by Unlike, before any other use
 
 	mu     sync.Mutex
-	recent [samplesRecent]int64 // offsets; a ring
+	recent [samplesRecent]int64 // a ring buffer of the offsets last written
 	n      int                  // offsets recorded in total
 }
 
 // NewSampler returns a Sampler for img.
 func NewSampler(img *image.Image, log *slog.Logger) *Sampler { return &Sampler{img: img, log: log} }
 
-// Note remembers where a group of changes ended.
+// Note remembers the offset of a batch's last change, so that the next checkpoint samples that block.
 func (s *Sampler) Note(off int64) {
 	s.mu.Lock()
 	s.recent[s.n%samplesRecent] = off
@@ -59,7 +59,8 @@ func (s *Sampler) Note(off int64) {
 	s.mu.Unlock()
 }
 
-// Take samples the image. The caller has just fsynced it.
+// Take hashes the image's first block, its last block and the recently written ones. The caller has just fsynced the
+// image.
 func (s *Sampler) Take() []saved.Sample {
 	size := s.img.Size()
 	s.mu.Lock()
@@ -77,7 +78,8 @@ func (s *Sampler) Take() []saved.Sample {
 			continue // the volume has shrunk
 		}
 		p := buf[:min(sampleBytes, size-off)]
-		if found, err := s.img.Inspect(p, off, false); err != nil || found.Damage != nil { // a read would wait for its repair
+		// Inspect, because a normal read would wait for a damaged block's repair.
+		if found, err := s.img.Inspect(p, off, false); err != nil || found.Damage != nil {
 			s.log.Debug("block not sampled", "offset", off, "err", err)
 			continue
 		}
@@ -107,8 +109,8 @@ func (s *Sampler) Begin(samples []saved.Sample) {
 	}
 }
 
-// Unlike describes how the image differs from the samples, or returns "". An unreadable block does not count
-// as a difference, and neither does rot.
+// Unlike describes how the image differs from the samples of the last checkpoint, or returns "" if it is the same
+// image. An unreadable block does not count as a difference, and neither does bit rot.
 func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 	var differing []int64
 	equal := 0
@@ -131,8 +133,9 @@ func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 	if len(differing) == 0 {
 		return ""
 	}
-	// Another disk differs in most samples, and an old copy usually has zeroes in some. If one passes for rot, that
-	// is safe too, since each of its outdated blocks fails its sum.
+	// Treat a few differing blocks as bit rot, because another disk differs in most samples, and an old copy of the
+	// image usually has zeroes in some. Mistaking an old copy for rot is safe too, because each of its outdated blocks
+	// fails its checksum.
 	if rot && len(differing) <= equal && s.allSummed() {
 		s.log.Warn("the image was damaged while the server was down", "offset", differing[0])
 		s.damaged = true
@@ -141,16 +144,17 @@ func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 	return fmt.Sprintf("the image %s is not what it was at number %d: its block at %d has other content; it was replaced, put back from a copy, or written by something else", s.img.Path(), at, differing[0])
 }
 
-// Damaged reports whether Unlike took a difference for rot. The image may be an old copy, with many more outdated blocks.
+// Damaged reports whether Unlike found differing blocks and treated them as bit rot. The image may then really be an
+// old copy, with many more outdated blocks.
 func (s *Sampler) Damaged() bool { return s.damaged }
 
-// allSummed reports whether every block has a sum.
+// allSummed reports whether every block of the image has a checksum.
 func (s *Sampler) allSummed() bool {
 	d, err := s.img.Digest(0, s.img.Size())
 	return err == nil && d.None == 0
 }
 
-// passes reports whether p may be the block at off, as far as its sum shows.
+// passes reports whether p may be the block at off, as far as the stored checksum shows.
 func (s *Sampler) passes(p []byte, off int64) bool {
 	stored, err := s.img.Sums(nil, off, 1)
 	return err != nil || stored[0].Passes(off/image.BlockBytes, p)

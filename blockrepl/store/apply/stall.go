@@ -10,8 +10,8 @@ import (
 //
 // All volumes share the journal. Without this, each would find out by itself, and only after its first write.
 
-// stallTicks is how many times the watch looks at the journal before it calls that hung. It counts these ticks instead
-// of reading a clock, so that a pause of the whole process does not count.
+// stallTicks is the number of timer ticks without a completed batch after which the journal counts as hung. The watch
+// counts ticks instead of reading a clock, so that a pause of the whole process does not count.
 const stallTicks = 40
 
 // StallWatch reports when a server's journal hangs, and when it answers again. It has a timer only while batches are
@@ -21,7 +21,7 @@ type StallWatch struct {
 	changed func(hangsFor time.Duration)
 
 	mu       sync.Mutex // also orders the calls of changed
-	underWay int        // batches
+	underWay int        // the number of batches that the journal has not completed
 	quiet    int        // ticks since a batch last ended
 	ticking  bool
 	hung     bool
@@ -46,7 +46,8 @@ func (w *StallWatch) begin() {
 	}
 }
 
-// end notes that the journal has answered. A batch that fails has its own consequences, and so counts too.
+// end notes that the journal has completed a batch. A failed batch counts too, because the failure is handled
+// elsewhere.
 func (w *StallWatch) end() {
 	if w == nil {
 		return

@@ -39,7 +39,7 @@ type Writer struct {
 	reflinks   func() bool
 	pending    backlog
 	checkpoint record.Seq // the last checkpoint written to the journal
-	dead       bool       // failed: another batch would leave a hole in the journal
+	dead       bool       // a write has failed, and another batch would leave a hole in the journal
 }
 
 // backlog holds the batches that wait for space.
@@ -57,7 +57,7 @@ type WriterOptions struct {
 	Took  func(time.Duration) // receives each batch's commit latency
 	// Reflinks, if not nil, reports whether the image reflinks payloads from the journal.
 	Reflinks func() bool
-	Stalls   *StallWatch // of the server; may be nil
+	Stalls   *StallWatch // the server's watch for a hanging journal; may be nil
 }
 
 // NewWriter returns a Writer. The caller must start Run.
@@ -100,8 +100,8 @@ func (w *Writer) Write(s *saved.Store) (full, failed error) {
 
 func (w *Writer) write(s *saved.Store) error {
 	log := w.log()
-	// Urgent, because numbered records must be stored. Holding back writes that do not fit is the job of the
-	// state machine, which knows every server's free space.
+	// The batch is urgent, because records that have a number must be stored. Holding back writes that do not fit is
+	// the job of the state machine, which knows every server's free space.
 	b := journal.Batch{Records: s.Records, Meta: datadir.MetaOps(s), Reset: s.Reset, Urgent: true}
 	b.Lend = w.reflinks != nil && w.reflinks()
 	if s.Cut != nil {
@@ -121,7 +121,7 @@ func (w *Writer) write(s *saved.Store) error {
 	return nil
 }
 
-// postpone keeps a batch until there is space.
+// postpone queues a batch in memory until the disk has space. It fails the writer if the queue exceeds backlogMax.
 func (w *Writer) postpone(s *saved.Store) (failed error) {
 	w.pending.list = append(w.pending.list, *s)
 	w.pending.bytes += size(s)
@@ -217,8 +217,8 @@ type storing struct {
 	id      uint64
 	pending *journal.Pending
 	last    record.Pos   // the journal's end after the batch
-	hard    *saved.Hard  // when the batch carries it
-	at      replica.Time // when the journal got it
+	hard    *saved.Hard  // nil unless the batch carries the hard state
+	at      replica.Time // when the batch was passed to the journal
 }
 
 // Run ends when queue is closed and everything in it is durable or failed.

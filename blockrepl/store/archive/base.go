@@ -27,15 +27,16 @@ const (
 	entryBytes     = 8 + len(Sum{})
 )
 
-// Base is the full content of a volume. It needs no other base, but shares objects with them.
+// Base is a full backup: the whole content of a volume. It needs no other base, but shares objects with other bases.
 type Base struct {
 	BaseName `json:"-"`
 	Version  int    `json:"version"`
 	Name     string `json:"name"`       // the volume's name at the time
 	Size     int64  `json:"size_bytes"` // the volume's size at the start of the copy
-	// Epoch is that of record At. Servers before 0.2.0 did not write it.
+	// Epoch is the epoch of record At. Servers before 0.2.0 did not write it.
 	Epoch record.Epoch `json:"epoch,omitzero"`
-	// Consistent is set if the state at At is known to lie in no fill. Servers before 0.5.0 did not check that.
+	// Consistent is set if the state at At is known not to lie in the middle of a fill, such as a rollback. Servers
+	// before 0.5.0 did not check that.
 	Consistent bool `json:"whole,omitempty"`
 	// Layers lists the content of a base of version 2, oldest first.
 	Layers []layer `json:"layers,omitempty"`
@@ -64,13 +65,13 @@ func (b *Base) Bytes() int64 {
 
 func (a *Archive) chunkName(s Sum) string { return join(a.dir(chunksDir), s.String()) }
 
-// putChunk stores a chunk. If again is set, it replaces a damaged object of the same name. It calls sealed before
-// the upload, which is not paced: it has a connection of its own, and mostly waits.
+// putChunk stores a chunk. If again is set, it replaces a damaged object of the same name. It calls sealed once p is
+// encoded, before the upload. The upload is not paced, because it has a connection of its own and mostly waits.
 func (a *Archive) putChunk(ctx context.Context, sum Sum, p []byte, again bool, sealed func()) error {
 	name := a.chunkName(sum)
 	codec := record.CodecNone
 	stored := p
-	if len(p) <= ChunkBytes { // only a list of sums is longer
+	if len(p) <= ChunkBytes { // only a layer's list of objects can be longer, and it is not compressed
 		codec, stored = record.Pack(p)
 	}
 	object := a.Key.seal(kindChunk, name, codec, stored, len(p))
@@ -88,7 +89,7 @@ func (a *Archive) putChunk(ctx context.Context, sum Sum, p []byte, again bool, s
 	return err
 }
 
-// chunk reads an object among the chunks, of at most lengthMax bytes.
+// chunk reads and verifies an object of at most lengthMax bytes from the chunks directory.
 func (a *Archive) chunk(ctx context.Context, sum Sum, lengthMax int) ([]byte, error) {
 	name := a.chunkName(sum)
 	b, err := a.read(ctx, kindChunk, name, lengthMax)
@@ -101,8 +102,8 @@ func (a *Archive) chunk(ctx context.Context, sum Sum, lengthMax int) ([]byte, er
 	return b, nil
 }
 
-// chunkOnce is like chunk, but hashes an intact chunk only once: the sum in its name vouches for the content, whatever
-// the object's own checksum says.
+// chunkOnce is like chunk, but hashes an intact chunk once instead of twice. It skips the object's own checksum,
+// because the checksum in the object's name already verifies the content.
 func (a *Archive) chunkOnce(ctx context.Context, sum Sum) ([]byte, error) {
 	name := a.chunkName(sum)
 	b, err := a.Store.Get(ctx, name, ChunkBytes+1024)
@@ -116,7 +117,7 @@ func (a *Archive) chunkOnce(ctx context.Context, sum Sum) ([]byte, error) {
 		return err
 	})
 	if err != nil {
-		return a.chunk(ctx, sum, ChunkBytes) // it finds the cause
+		return a.chunk(ctx, sum, ChunkBytes) // read it again with all checks, to find the cause
 	}
 	return b, nil
 }
@@ -132,11 +133,11 @@ func (a *Archive) PutBase(ctx context.Context, b *Base) error {
 	if b.Version == layeredVersion {
 		version = layeredFrame
 	}
-	// A base of the same name is equivalent, but may be the damaged one that b replaces.
+	// Overwrite a base of the same name. It is equivalent to b, but may be the damaged one that b replaces.
 	return a.putList(ctx, version, kindBase, join(a.dir(basesDir), b.name()), b, list)
 }
 
-// putList stores a base or a stretch: a u32 length, a JSON header of that length, and a list.
+// putList stores a base or a finished range: a u32 length, a JSON header of that length, and a list.
 func (a *Archive) putList(ctx context.Context, version byte, is kind, name string, header any, list []byte) error {
 	text, err := json.Marshal(header)
 	if err != nil {
@@ -149,7 +150,7 @@ func (a *Archive) putList(ctx context.Context, version byte, is kind, name strin
 	return a.Store.Put(ctx, name, a.Key.sealAs(version, is, name, record.CodecNone, content, len(content)), false)
 }
 
-// Bases lists the stored bases in ascending order, without those of snapshots.
+// Bases lists the stored bases (full backups) in ascending order, without those of snapshots.
 func (a *Archive) Bases(ctx context.Context) ([]BaseName, error) {
 	return listParsed(ctx, a, basesDir, func(name string) (BaseName, bool) {
 		b, ok := parseBase(name)
@@ -157,7 +158,7 @@ func (a *Archive) Bases(ctx context.Context) ([]BaseName, error) {
 	})
 }
 
-// Base reads a base.
+// Base reads and checks the base (full backup) with name n.
 func (a *Archive) Base(ctx context.Context, n BaseName) (*Base, error) {
 	b := &Base{BaseName: n}
 	name := join(a.dir(basesDir), n.name())
@@ -171,7 +172,7 @@ func (a *Archive) Base(ctx context.Context, n BaseName) (*Base, error) {
 	return b, nil
 }
 
-// readList reverses putList.
+// readList reads an object that putList has stored. It decodes the JSON header into header, and returns the list.
 func (a *Archive) readList(ctx context.Context, is kind, name string, header any) (list []byte, err error) {
 	b, err := a.read(ctx, is, name, baseBytes)
 	if err != nil {

@@ -18,17 +18,17 @@ import (
 // pageMemory estimates the bytes of a decoded page.
 const pageMemory = 256 << 10
 
-// baseReader reads a base at random. It is safe for concurrent use.
+// baseReader reads any range of a base (full backup). It is safe for concurrent use.
 type baseReader struct {
 	a      *Archive
 	size   int64
 	layers []layer
-	listed []pageRef // the directory of a base of version 1, which is its only layer
-	view   *View     // whose cache holds what was read; nil for a reader that passes through the base once
+	listed []pageRef // for a base of version 1, the directory of its only layer
+	view   *View     // the view whose cache keeps the downloads; nil for a reader that passes through the base once
 }
 
-// loadOnce returns what load returns, through the cache of r's view if it has one. key identifies the result, which takes
-// about so many bytes.
+// loadOnce returns what load returns, through the cache of r's view if it has one. key identifies the result, and bytes
+// estimates its size.
 func loadOnce[T any](ctx context.Context, r *baseReader, key any, bytes int64, load func(context.Context) (T, error)) (T, error) {
 	if r.view == nil {
 		return load(ctx)
@@ -36,7 +36,7 @@ func loadOnce[T any](ctx context.Context, r *baseReader, key any, bytes int64, l
 	return fetch(ctx, r.view, key, bytes, load)
 }
 
-// The keys of indexes in a view's cache. The key of a pack is its sum.
+// The keys under which a view caches a layer's directory and its pages. The key of a pack is its plain Sum.
 type (
 	directoryKey Sum
 	layerPageKey Sum
@@ -54,10 +54,10 @@ func (a *Archive) openBase(b *Base) *baseReader {
 	return r
 }
 
-// piece is an extent of the volume whose content one layer decides.
+// piece is an extent of the volume whose content comes from a single layer of a base.
 type piece struct {
 	record.Extent
-	layer int   // an index; 0 for a hole in all layers
+	layer int   // the layer's index in the base; 0 for a hole in all layers
 	pack  *pack // nil for zeroes
 	at    int64 // offset in the pack's object
 }
@@ -102,7 +102,7 @@ func (r *baseReader) directory(ctx context.Context, l layer) ([]pageRef, error) 
 	})
 }
 
-// page returns the runs of a page's packs.
+// page returns the runs (extents) of all packs that one page of a layer's index lists.
 func (r *baseReader) page(ctx context.Context, ref pageRef) (runs []packRun, err error) {
 	if ref.chunks != nil {
 		for _, c := range ref.chunks {
@@ -123,11 +123,11 @@ func (r *baseReader) page(ctx context.Context, ref pageRef) (runs []packRun, err
 	return runs, err
 }
 
-// cursor moves forward through one layer.
+// cursor moves forward through the runs of one layer, and loads the layer's index page by page.
 type cursor struct {
-	runs  []packRun       // the rest of the present page
-	pages []pageRef       // those after it
-	ahead chan loadedPage // capacity 1; receives the first of pages, once that has been requested
+	runs  []packRun       // the remaining runs of the current page
+	pages []pageRef       // the pages after the current one
+	ahead chan loadedPage // capacity 1; delivers pages[0] if that is being prefetched, and is nil otherwise
 }
 
 type loadedPage struct {
@@ -135,7 +135,8 @@ type loadedPage struct {
 	err  error
 }
 
-// load moves to the first page that overlaps x, unless the present one reaches into x. runs is empty if there is none.
+// load moves the cursor to the first page that overlaps x, unless the current page reaches into x. c.runs is empty if
+// no page overlaps x.
 func (c *cursor) load(ctx context.Context, r *baseReader, x record.Extent) error {
 	if len(c.runs) > 0 && c.runs[len(c.runs)-1].Hi > x.Lo {
 		return nil
@@ -167,7 +168,8 @@ type layerWalk struct {
 	yield   func(piece, error) bool
 }
 
-// resolve yields the pieces of x, which no layer after the given one covers.
+// resolve yields the pieces of x from the layer at index level, and from lower layers where that one has no run. No
+// higher layer may cover x.
 func (w *layerWalk) resolve(ctx context.Context, level int, x record.Extent) error {
 	if level < 0 {
 		return w.emit(piece{Extent: x})
@@ -241,14 +243,14 @@ func (r *baseReader) content(ctx context.Context, k *pack) ([]byte, error) {
 	return b, err
 }
 
-// pieceBatch is a series of pieces. Only the first may need a pack that no earlier piece has needed.
+// pieceBatch is a series of pieces that need at most one new download: the pack of the first piece.
 type pieceBatch struct {
-	fetch  *pack // that pack, or nil
+	fetch  *pack // the pack to download, or nil
 	pieces []piece
 }
 
-// stream passes ascending pieces to take with their content, which is nil for zeroes. It gets each pack once, ahead of
-// its use, and holds at most one for each layer.
+// stream passes ascending pieces to take with their content, which is nil for zeroes. It downloads each pack once,
+// ahead of its use, and keeps at most one current pack for each layer.
 func (r *baseReader) stream(ctx context.Context, pieces iter.Seq2[piece, error], take func(piece, []byte) error) error {
 	batches := func(yield func(pieceBatch, error) bool) {
 		var b pieceBatch
@@ -311,7 +313,7 @@ func (r *baseReader) stream(ctx context.Context, pieces iter.Seq2[piece, error],
 type joiner struct {
 	write func(p []byte, off int64) error
 	buf   []byte
-	off   int64 // of buf
+	off   int64 // the volume offset at which buf begins
 }
 
 func (j *joiner) add(p []byte, off int64) error {

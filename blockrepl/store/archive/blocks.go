@@ -13,7 +13,8 @@ import (
 // extents. Goes to: chunker.go, which stores these blocks.
 
 const (
-	// blockBytes is the unit in which a base tells changed from unchanged, and data from zeroes.
+	// blockBytes is the size of the blocks that a base (full backup) classifies as changed or unchanged, and as data or
+	// zeroes.
 	blockBytes = 4096
 	// bitmapBlocks is the number of blocks in one bitmap of a blockSet: 16 MiB of the volume in 512 bytes.
 	bitmapBlocks = 1 << 12

@@ -7,11 +7,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a head with a gap that another server declared, because it read a stale head or runs an earlier
-// version that ignores part names. Does: joins the lines if the missing records exist after all. Goes to: the
-// head.
+// Comes from: a manifest with a gap that another server declared, because it read a stale manifest or runs an earlier
+// version that ignores log segment names. Does: joins the timelines if the missing records exist after all. Goes to:
+// the manifest.
 
-// bridge tries once to close each gap in h.
+// bridge tries to close each gap between two timelines of h, in case the missing records exist after all. It tries each
+// gap only once.
 func (u *Uploader) bridge(ctx context.Context, h *Manifest) error {
 	for i := 1; i < len(h.Timelines); i++ {
 		before := h.Timelines[i-1].To
@@ -44,7 +45,7 @@ func (u *Uploader) bridge(ctx context.Context, h *Manifest) error {
 	return nil
 }
 
-// backfill uploads the records between lines i-1 and i if any server still has them.
+// backfill uploads the records between timelines i-1 and i if any server still has them.
 func (u *Uploader) backfill(ctx context.Context, h *Manifest, i int) error {
 	end := h.Timelines[i-1].To
 	at := h.Timelines[i].From.Pos
@@ -54,7 +55,7 @@ func (u *Uploader) backfill(ctx context.Context, h *Manifest, i int) error {
 			recs, err = u.Journal.Borrow(ctx, end.Seq+1, at.Seq, SegmentBytes)
 		}
 		if err != nil || recs[0].Seq != end.Seq+1 || recs[0].Prev != end.Sum {
-			return nil // the gap is real
+			return nil // no server can supply the records, so the gap stays
 		}
 		segment, err := u.Archive.PutRecords(ctx, end.Pos, recs)
 		if err != nil {
@@ -69,8 +70,8 @@ func (u *Uploader) backfill(ctx context.Context, h *Manifest, i int) error {
 	return nil
 }
 
-// endAt stores a part that ends at the position at, cut from a stored part that spans it. It does nothing if
-// no chain connects from with at.
+// endAt stores a log segment that ends exactly at the position at, by copying the start of a stored segment that spans
+// at. It does nothing if no chain of segments connects from with at.
 func (a *Archive) endAt(ctx context.Context, segments []LogSegment, from, at record.Pos) error {
 	chains := index(segments)
 	for _, p := range segments {

@@ -12,25 +12,26 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: commands that name an archived volume, or want all. Does: reads a volume's head and description.
-// Goes to: catalog_read.go, which reads them all, and history.go, which says what a name means.
+// Comes from: commands that name an archived volume, or want all. Does: reads a volume's manifest and description. Goes
+// to: catalog_read.go, which reads them all, and history.go, which says what a name means.
 
 // Entry is one volume of an archive.
 type Entry struct {
-	// Description is made from the head unless Described is set. It then has only the cluster, name and size.
+	// Description is the stored one if Described is set. Otherwise it is derived from the manifest, and has only the
+	// cluster, name and size.
 	Description
 	Described bool
 	Manifest  *Manifest // nil if no record was ever archived
 	Seen      time.Time // the last sign of life; ReadCatalog sets it only for a volume that another may have replaced
-	Unlisted  bool      // the store's listings lag, and show none of its objects; only ReadCatalog sets it
-	// Damage is the reason why a stored description or head could not be read. The other may still serve.
+	Unlisted  bool      // the store's listings lag, and show none of the volume's objects; only ReadCatalog sets it
+	// Damage is the reason why a stored description or manifest could not be read. The other may still serve.
 	Damage error
 
-	digest uint64 // as in a HeartbeatEntry
+	digest uint64 // identifies the versions of the manifest and the description, like HeartbeatEntry.Digest
 }
 
-// Entry reads the volume's head and description. It returns ErrMissing if it has neither, and ErrVersion if a later
-// release has written one of them, or ErrCold.
+// Entry reads the volume's manifest and description. It returns ErrMissing if the volume has neither, ErrVersion if a
+// later release has written one of them, and ErrCold if one is in cold storage.
 func (a *Archive) Entry(ctx context.Context) (*Entry, error) {
 	e, err := a.readableEntry(ctx)
 	if err == nil && isWithheld(e.Damage) {
@@ -42,7 +43,7 @@ func (a *Archive) Entry(ctx context.Context) (*Entry, error) {
 // isUnreadable reports whether err concerns one object, so that the other volumes can still be read.
 func isUnreadable(err error) bool { return IsDamage(err) || isWithheld(err) }
 
-// isWithheld reports whether err concerns an object that is intact, but that this program cannot read now.
+// isWithheld reports whether err concerns an object that is intact, but has a newer format or is in cold storage.
 func isWithheld(err error) bool { return errors.Is(err, ErrVersion) || errors.Is(err, ErrCold) }
 
 // readableEntry is like Entry, but puts ErrVersion or ErrCold into Damage if one of the two objects can be read.
@@ -72,7 +73,7 @@ func (a *Archive) readableEntry(ctx context.Context) (*Entry, error) {
 	default:
 		return nil, cmp.Or(e.Damage, ErrMissing)
 	}
-	if h != nil { // the head changes first, and alone under release 0.3.0
+	if h != nil { // prefer a newer manifest: it is written before the description, and release 0.3.0 writes no description
 		e.Size = max(e.Size, h.Size)
 		e.Unwritten = false
 		if h.Written.After(e.Written) && len(h.Timelines) > 0 && e.Removed.IsZero() {
@@ -89,25 +90,25 @@ type Catalog struct {
 	History *terms.History
 	// Damage joins the errors of the volumes that could not be read, or only in part.
 	Damage error
-	// Newer lists the volumes whose descriptions or heads a later release has written. Entries may lack them.
+	// Newer lists the volumes whose descriptions or manifests a later release has written. Entries may lack them.
 	Newer []record.VolumeID
 	// Unreadable holds the errors of the volumes that Entries lacks, except those that the key does not open.
 	Unreadable map[record.VolumeID]error
 
-	beats    *Heartbeats // nil until Seen needs them
+	beats    *Heartbeats // the servers' heartbeats; nil until Seen needs them
 	byID     map[record.VolumeID]*Entry
 	store    string
 	locked   error // the first ErrKey
-	nameless error // the first error of another kind that hides a volume's name
+	nameless error // the first error, other than ErrKey, that hides a volume's name
 }
 
-// add enters the result of reading one volume. It returns an error that concerns the whole store.
+// add enters the result of reading one volume into the catalog. It returns err only if err concerns the whole store.
 func (c *Catalog) add(id record.VolumeID, e *Entry, err error) error {
 	switch {
 	case err == nil:
 		c.Entries = append(c.Entries, e)
 		err = e.Damage
-	case errors.Is(err, ErrMissing): // deleted, or without a base
+	case errors.Is(err, ErrMissing): // the volume was deleted, or has neither a manifest nor a base
 		return nil
 	case !isUnreadable(err):
 		return err
@@ -124,8 +125,9 @@ func (c *Catalog) add(id record.VolumeID, e *Entry, err error) error {
 	return nil
 }
 
-// Seen returns the last sign of life of a volume in the catalog's store, or zero if none can be read. The volumes share
-// one reading of the heartbeats. If the store refuses that, only the pulse counts. It is not safe for concurrent use.
+// Seen returns the last sign of life of a volume in the catalog's store, or zero if none can be read. All volumes share
+// one reading of the servers' heartbeats. If the store refuses that reading, only the volume's own heartbeat counts.
+// Seen is not safe for concurrent use.
 func (c *Catalog) Seen(ctx context.Context, a *Archive) (time.Time, error) {
 	if c.beats == nil {
 		c.beats = NewHeartbeats()

@@ -15,7 +15,8 @@ import (
 // Comes from: commands, and the jobs that need the catalog again and again. Does: reads the entries of all volumes,
 // or of those that have changed since the last time. Goes to: catalog.go.
 
-// Stamp identifies a version of an object, as far as a listing can. The zero value means that it is not listed.
+// Stamp identifies a version of an object by the time and size that a listing shows. The zero value means that the
+// object is not listed.
 type Stamp struct{ time, bytes int64 }
 
 // listStamps returns the stamps of the objects in a directory, by name.
@@ -23,7 +24,7 @@ func listStamps(ctx context.Context, s Store, dir string) (map[string]Stamp, err
 	stamps := map[string]Stamp{}
 	err := s.List(ctx, dir, "", func(o Object) error {
 		stamps[o.Name] = Stamp{o.Time.UnixNano(), o.Bytes}
-		if o.Cold { // a change of the class leaves the time as it is
+		if o.Cold { // a move to cold storage keeps the object's time, so mark the stamp
 			stamps[o.Name] = Stamp{o.Time.UnixNano(), -1}
 		}
 		return nil
@@ -62,24 +63,26 @@ func listVolumes(ctx context.Context, s Store) (l listing, err error) {
 	return l, err
 }
 
-// Stored returns the UUIDs of the volumes that have objects in a store, among any stray names.
+// Stored returns the UUIDs of the volumes that have objects in a store. The result may also hold stray names that are
+// no UUIDs.
 func Stored(ctx context.Context, s Store) (map[string]bool, error) {
 	l, err := listVolumes(ctx, s)
 	return l.names, err
 }
 
-// ReadCatalog takes four listings, three reads, two more for each volume, and one for each successor. If another volume
-// may have replaced one, it also reads the signs of life.
+// ReadCatalog reads the catalog of all volumes in a store. It takes four listings, three reads, two more for each
+// volume, and one for each successor (activated standby). If one volume may have replaced another, it also reads the
+// heartbeats.
 func ReadCatalog(ctx context.Context, s Store, k Key) (*Catalog, error) {
 	return NewCatalogReader(NewHeartbeats(), 0).Read(ctx, s, k)
 }
 
 const (
-	// EntryKept is the longest time for which an entry is used without being read again.
+	// EntryKept is the longest time for which a CatalogReader uses a cached entry without reading it again.
 	EntryKept = 6 * time.Hour
 	// stampSlack is the time within which two versions of an object may get the same stamp, given the clocks' error.
 	stampSlack = time.Minute
-	// volumeHeartbeatKept is how long a pulse that was older than this is not read again.
+	// A volume heartbeat that was already older than volumeHeartbeatKept when it was read is cached for that long.
 	volumeHeartbeatKept = time.Hour
 )
 
@@ -93,11 +96,12 @@ type CatalogReader struct {
 	entries          map[string]keptEntry
 	volumeHeartbeats map[record.VolumeID]keptVolumeHeartbeat
 	successors       []*Description
-	noted            uint64    // the SuccessorsDigest of successors
-	notesRead        time.Time // when they were read
+	noted            uint64    // the result of SuccessorsDigest when successors was read
+	notesRead        time.Time // when successors was read
 }
 
-// keptEntry is the result of reading a volume, and what the listings and the heartbeats said just before.
+// keptEntry is a cached result of reading a volume, with what the listings and the heartbeats said just before the
+// read.
 type keptEntry struct {
 	id     record.VolumeID
 	entry  *Entry
@@ -105,18 +109,19 @@ type keptEntry struct {
 	read   time.Time
 	stamps [2]Stamp
 	news   News
-	final  bool // a later version would have another stamp
+	final  bool // any later version of the two objects would have other stamps
 }
 
 type keptVolumeHeartbeat struct{ time, read time.Time }
 
 // NewCatalogReader returns a reader that has read nothing yet. If the caller polls beats, the reader notices changes
-// even while the listings lag. unvouched is how long it keeps the entry of a volume for which no heartbeat vouches.
+// even while the listings lag. unvouched is how long the reader caches the entry of a volume that no heartbeat
+// mentions.
 func NewCatalogReader(beats *Heartbeats, unvouched time.Duration) *CatalogReader {
 	return &CatalogReader{beats: beats, unvouched: unvouched, entries: map[string]keptEntry{}, volumeHeartbeats: map[record.VolumeID]keptVolumeHeartbeat{}}
 }
 
-// Forget makes the next Read read everything.
+// Forget empties the cache, so that the next Read reads everything again.
 func (r *CatalogReader) Forget() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -162,11 +167,11 @@ func (r *CatalogReader) Read(ctx context.Context, s Store, k Key) (*Catalog, err
 			old.Seen, err = r.seen(ctx, &Archive{Store: s, Key: k, Volume: old.Volume})
 		}
 	}
-	c.index(successors) // a volume that still gives signs of life has not been replaced
+	c.index(successors) // index again with Seen set, because a volume that still gives signs of life has not been replaced
 	return c, err
 }
 
-// entry returns the entry of the volume with that name. It sets a.Volume.
+// entry returns the entry of the volume whose UUID is name, from the cache if that is still valid. It sets a.Volume.
 func (r *CatalogReader) entry(ctx context.Context, a *Archive, name string, stamps [2]Stamp) keptEntry {
 	if a.Volume.UnmarshalText([]byte(name)) != nil {
 		return keptEntry{err: fmt.Errorf("%s: %w: the name is no volume's", join(manifestsDir, name), ErrCorrupt)}
@@ -181,7 +186,7 @@ func (r *CatalogReader) entry(ctx context.Context, a *Archive, name string, stam
 	next.entry, next.err = a.readableEntry(ctx)
 	next.final = kept.stamps == stamps && next.read.Sub(kept.read) > time.Second ||
 		next.read.Sub(time.Unix(0, max(stamps[0].time, stamps[1].time))) > stampSlack
-	sound := next.err == nil && next.entry.Damage == nil || errors.Is(next.err, ErrKey) // damage may be mended in place
+	sound := next.err == nil && next.entry.Damage == nil || errors.Is(next.err, ErrKey) // do not cache damage, which may be repaired in place
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.entries, name)
@@ -191,7 +196,7 @@ func (r *CatalogReader) entry(ctx context.Context, a *Archive, name string, stam
 	return next
 }
 
-// stillHolds reports whether e may be used in place of now, which is about to be read.
+// stillHolds reports whether the cached entry e is still valid. now has the current time, stamps and heartbeat news.
 func (e *keptEntry) stillHolds(now *keptEntry, unvouched time.Duration) bool {
 	keptFor := EntryKept
 	if e.err == nil && e.entry != nil && e.entry.Removed.IsZero() && now.news.Seen.IsZero() {
@@ -200,7 +205,7 @@ func (e *keptEntry) stillHolds(now *keptEntry, unvouched time.Duration) bool {
 	return e.final && e.stamps == now.stamps && e.stamps != [2]Stamp{} && !now.news.Outdates(e.news) && now.read.Sub(e.read) < keptFor
 }
 
-// keepOnly forgets the volumes that the store no longer has.
+// keepOnly drops the cached entries of all volumes that are not in names.
 func (r *CatalogReader) keepOnly(names map[string]bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -208,7 +213,8 @@ func (r *CatalogReader) keepOnly(names map[string]bool) {
 	maps.DeleteFunc(r.volumeHeartbeats, func(id record.VolumeID, _ keptVolumeHeartbeat) bool { return !names[id.String()] })
 }
 
-// readSuccessors ignores the notes that cannot be read. The descriptions say the same, and Damage has their errors.
+// readSuccessors returns the notes of activated standbys, from the cache if they have not changed. It ignores notes
+// that cannot be read, because the descriptions say the same, and Catalog.Damage has their errors.
 func (r *CatalogReader) readSuccessors(ctx context.Context, s Store, k Key) ([]*Description, error) {
 	r.mu.Lock()
 	list := r.successors
@@ -216,7 +222,7 @@ func (r *CatalogReader) readSuccessors(ctx context.Context, s Store, k Key) ([]*
 	read := r.notesRead
 	r.mu.Unlock()
 	digest := uint64(0)
-	if len(list) > 0 { // otherwise the digest would cost as much as the notes
+	if len(list) > 0 { // without cached notes, computing the digest would cost as much as reading the notes
 		var err error
 		digest, err = SuccessorsDigest(ctx, s)
 		if err != nil || digest == noted && time.Since(read) < EntryKept {

@@ -35,16 +35,16 @@ type CopyOptions struct {
 	// with layers, that takes a read of the whole volume.
 	Version1 bool
 
-	number record.Seq // of the new layer
+	number record.Seq // the record number that the new layer gets
 	// findParent returns the base from which the new one may inherit, or nil.
 	findParent func(ctx context.Context, size int64) (*parent, error)
 	present    *stored  // objects that need no upload
 	partial    *partial // an interrupted base to resume
-	// save records that the objects of a stretch are stored.
+	// save stores the progress of the base, once all objects of the finished range s are uploaded.
 	save func(ctx context.Context, s *finishedRange) error
 }
 
-// chunker stores one base.
+// chunker reads a volume and uploads the objects of one base (full backup).
 type chunker struct {
 	a     *Archive
 	src   Source
@@ -53,11 +53,11 @@ type chunker struct {
 	up    *uploads
 	plan  copyPlan
 	index layerWriter
-	list  []chunk // takes the place of index in a base of version 1
+	list  []chunk // the uploaded chunks; replaces index for a base of version 1
 	data  int64   // bytes of the blocks in the new layer that are not zero
 
-	done       int64     // all before this offset is in a pack or in batch
-	batch      []packRun // the next pack, still unread
+	done       int64     // everything before this offset is in a pack or in batch
+	batch      []packRun // the extents of the next pack, which are not read yet
 	batchBytes int64
 
 	unsaved finishedRange // the packs since the last save
@@ -111,7 +111,8 @@ func (k *chunker) run(ctx context.Context) (_ *Base, err error) {
 	return &Base{Version: layeredVersion, Size: k.size, Layers: layers, DataLeast: k.plan.inherited + k.data}, ctx.Err()
 }
 
-// dataBlocks is Source.Data for a range of whole blocks. It yields whole blocks too, in pieces that lie in one chunk.
+// dataBlocks yields the extents of src within a range that may hold data, rounded out to whole blocks and split at
+// chunk boundaries. within must consist of whole blocks.
 func dataBlocks(ctx context.Context, src Source, within record.Extent) iter.Seq2[record.Extent, error] {
 	return func(yield func(record.Extent, error) bool) {
 		lo := within.Lo
@@ -132,10 +133,10 @@ func dataBlocks(ctx context.Context, src Source, within record.Extent) iter.Seq2
 	}
 }
 
-// copyExtent adds all of x to the layer.
+// copyExtent adds the data and the zeroes of extent x to the new layer.
 func (k *chunker) copyExtent(ctx context.Context, x record.Extent) error {
 	k.done = x.Lo
-	var data []record.Extent // within one chunk
+	var data []record.Extent // the data extents found so far in the current chunk
 	for found, err := range dataBlocks(ctx, k.src, x) {
 		if err == nil && len(data) > 0 && found.Lo/ChunkBytes != data[0].Lo/ChunkBytes {
 			err = k.copyInChunk(ctx, x, data)
@@ -154,8 +155,8 @@ func (k *chunker) copyExtent(ctx context.Context, x record.Extent) error {
 	return k.zeroUpTo(ctx, x.Hi)
 }
 
-// copyInChunk adds the data that x has in one chunk. It stores a chunk whole if all of it is wanted and most of it is
-// data, because equal chunks are then stored only once, in whichever base they appear.
+// copyInChunk adds to the layer the data extents that x has in one chunk. It stores the chunk whole if x covers all of
+// it and at least half of it is data, because equal chunks are then stored only once, in whichever base they appear.
 func (k *chunker) copyInChunk(ctx context.Context, x record.Extent, data []record.Extent) error {
 	whole := chunkExtent(data[0].Lo/ChunkBytes, k.size)
 	bytes := int64(0)
@@ -225,7 +226,8 @@ func (k *chunker) copyBlocks(ctx context.Context, data []record.Extent) error {
 	return nil
 }
 
-// zeroUpTo notes that the bytes from done to end are zeroes. That needs a run only if it covers another layer.
+// zeroUpTo notes that the bytes from k.done to end are zeroes. It lists them in the layer only if there are lower
+// layers, whose data they must hide.
 func (k *chunker) zeroUpTo(ctx context.Context, end int64) error {
 	if len(k.plan.below) == 0 || k.done == end {
 		k.done = end
@@ -234,7 +236,7 @@ func (k *chunker) zeroUpTo(ctx context.Context, end int64) error {
 	return k.enqueue(ctx, end, true)
 }
 
-// enqueue adds the bytes from done to end to the batch, and stores the batch if it is full.
+// enqueue adds the bytes from k.done to end to the batch for the next pack, and stores the batch if it is full.
 func (k *chunker) enqueue(ctx context.Context, end int64, zero bool) error {
 	k.batch = appendRun(k.batch, record.Extent{Lo: k.done, Hi: end}, zero)
 	if !zero {
@@ -303,8 +305,8 @@ func (k *chunker) flush(ctx context.Context) error {
 	return k.add(ctx, p, p.bytes)
 }
 
-// read waits until an upload may start, and fills ranges, which lie in buf. It begins a step of the pacer. sealed ends
-// that step and frees buf.
+// read waits until another upload may start, begins a step of the pacer, and reads ranges from the volume. The ranges
+// lie in buf. The returned sealed ends the pacer's step and frees buf.
 func (k *chunker) read(ctx context.Context, buf []byte, ranges []Range) (sealed func(), err error) {
 	if err := k.up.reserve(); err != nil {
 		return nil, err
@@ -323,7 +325,7 @@ func (k *chunker) read(ctx context.Context, buf []byte, ranges []Range) (sealed 
 	}, ctx.Err()
 }
 
-// add lists a pack that has so many bytes of data.
+// add appends pack p to the index of the new base. data is the number of bytes in p's blocks that are not zero.
 func (k *chunker) add(ctx context.Context, p *pack, data int64) error {
 	k.data += data
 	if k.o.save != nil {
@@ -361,8 +363,8 @@ func (k *chunker) save(ctx context.Context) error {
 	return nil
 }
 
-// resume takes over the leading stretches of an interrupted attempt that had the same plan, as far as the store still
-// has their objects.
+// resume takes over the leading finished ranges of an interrupted attempt that had the same plan, as far as the store
+// still has their objects.
 func (k *chunker) resume(ctx context.Context) error {
 	if k.o.partial == nil {
 		return nil
@@ -371,7 +373,8 @@ func (k *chunker) resume(ctx context.Context) error {
 		if s.first != k.unsaved.first || s.Version1 != k.plan.version1 || !slices.EqualFunc(s.Below, k.plan.below, sameContent) {
 			continue
 		}
-		if s.Version1 && s.Size != k.size && s.end*blockBytes >= s.Size { // its last chunk has grown
+		// The volume has grown since, so the range's last chunk may be too short.
+		if s.Version1 && s.Size != k.size && s.end*blockBytes >= s.Size {
 			continue
 		}
 		packs, err := decodePacks(s.packs)

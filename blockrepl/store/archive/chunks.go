@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the listing of the chunks, among which packs and indexes lie too. Does: says whether the store has all
-// objects of a base, and marks damaged ones. Goes to: plans, audits and new bases.
+// Comes from: the listing of the chunks directory, which also holds packs and the indexes of layers. Does: says whether
+// the store has all objects of a base, and marks damaged ones. Goes to: plans, audits and new bases.
 
 // stored is the set of chunks in a store.
 type stored struct {
@@ -52,8 +52,8 @@ func (a *Archive) stored(ctx context.Context) (*stored, error) {
 	return s, err
 }
 
-// restorable is like stored, but includes the cold chunks, because the operator may have thawed them for a restore.
-// It returns nil if the plan is not to check the chunks.
+// restorable is like stored, but includes the cold chunks, because the operator may have thawed them for a restore. It
+// returns nil for an Archive from Near, whose plans do not check the chunks.
 func (a *Archive) restorable(ctx context.Context) (*stored, error) {
 	if a.near != nil {
 		return nil, nil
@@ -69,7 +69,7 @@ func (a *Archive) restorable(ctx context.Context) (*stored, error) {
 
 func (s *stored) has(sum Sum) bool { return s != nil && contains(s.sums, sum) }
 
-// isBad reports whether an upload of the chunk must replace an object.
+// isBad reports whether the store has a damaged or cold object for this chunk, which an upload must overwrite.
 func (s *stored) isBad(sum Sum) bool {
 	return s != nil && (contains(s.bad, sum) || contains(s.cold, sum))
 }
@@ -81,7 +81,7 @@ func contains(ascending []Sum, sum Sum) bool {
 
 func compareSums(a, b Sum) int { return bytes.Compare(a[:], b[:]) }
 
-// spoil notes that a listed chunk is damaged.
+// spoil moves a chunk from the usable ones in s to the damaged ones.
 func (s *stored) spoil(sum Sum) {
 	if s == nil {
 		return
@@ -94,8 +94,8 @@ func (s *stored) spoil(sum Sum) {
 	}
 }
 
-// missing returns an error for the first object of b that is not in s. Unless IsDamage is true of it, it is an error
-// of reading a layer's list of objects. A nil s checks nothing.
+// missing returns an error for the first object of base b that is not in s. It may also return the store's error from
+// reading a layer's list of objects; IsDamage is false for that. A nil s checks nothing.
 func (s *stored) missing(ctx context.Context, a *Archive, b *Base) error {
 	if s == nil {
 		return nil
@@ -113,7 +113,7 @@ func (s *stored) missing(ctx context.Context, a *Archive, b *Base) error {
 	return nil
 }
 
-// missingOf is missing for one layer.
+// missingOf returns an error for the first object of layer l that is not in s. It caches the result.
 func (s *stored) missingOf(ctx context.Context, a *Archive, l layer) error {
 	err, known := s.layers[l.Objects]
 	if known {
@@ -143,8 +143,8 @@ func (s *stored) lacks(sum Sum) error {
 	return fmt.Errorf("%w: chunk %s", ErrMissing, sum)
 }
 
-// coldAsLost turns ErrCold into damage, for the servers that make backups: they cannot wait for somebody to thaw an
-// object, and store its content again.
+// coldAsLost turns ErrCold into ErrMissing. Servers that make backups use it because they cannot wait for somebody to
+// thaw an object, and upload its content again instead.
 func coldAsLost(err error) error {
 	if errors.Is(err, ErrCold) {
 		return absent(err.Error())
@@ -193,7 +193,8 @@ func (a *Archive) noteDamage(ctx context.Context, sum Sum) error {
 	return err
 }
 
-// foundCorrupt marks a chunk whose reading has ended with the ErrCorrupt err, and returns the error to pass on.
+// foundCorrupt marks a chunk as damaged in the store, after reading it has failed with err, an ErrCorrupt. It returns
+// err wrapped in a corruptChunk.
 func (a *Archive) foundCorrupt(ctx context.Context, sum Sum, err error) error {
 	return corruptChunk{err, sum, a.noteDamage(ctx, sum) == nil}
 }

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// conditionRetry is how long a condition is left out after the store has rejected it. The rejection expires,
-// because the store may be upgraded, or a proxy may have answered in its place.
+// conditionRetry is how long a header for conditional writes is omitted after the store has rejected it. The rejection
+// expires, because the store may be upgraded, or a proxy may have answered in its place.
 const conditionRetry = time.Hour
 
 // condition remembers whether a store implements one header of conditional writes. A store rejects the header
@@ -16,8 +16,8 @@ type condition struct {
 	retryAt time.Time // zero unless the store has rejected it
 }
 
-// try reports whether the next write should carry the header. After a rejection, one write per conditionRetry
-// does.
+// try reports whether the next write should carry the conditional header. After the store has rejected the header, only
+// one write per conditionRetry carries it.
 func (c *condition) try(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -31,7 +31,8 @@ func (c *condition) try(now time.Time) bool {
 	return true
 }
 
-// learn records the store's answer to the header.
+// learn records whether the store implements the conditional header. If it does not, try omits the header for
+// conditionRetry.
 func (c *condition) learn(implemented bool, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 // and publishes the base once the archive has all records that may have affected the copy. Goes to: the
 // store.
 
-// Copy is a base in progress.
+// Copy is a base (full backup) in progress.
 type Copy struct {
 	u       *Uploader
 	a       *Archive // retries for workPatience
@@ -43,7 +43,7 @@ func (u *Uploader) BeginCopy(ctx context.Context, notify func(error)) (*Copy, er
 	return c, nil
 }
 
-// prepare lists what the store already has.
+// prepare lists the bases and chunks that the store already has, and looks for an unfinished base to resume.
 func (c *Copy) prepare(ctx context.Context) error {
 	u := c.u
 	bases, err := u.Archive.Bases(ctx)
@@ -64,7 +64,7 @@ func (c *Copy) prepare(ctx context.Context) error {
 	return nil
 }
 
-// isOnTimeline reports whether a position lies on the newest line and in the journal's history.
+// isOnTimeline reports whether a position lies on the newest timeline and in the journal's history.
 func (u *Uploader) isOnTimeline(at record.Pos) (bool, error) {
 	if at.Seq < u.manifest.Timelines[len(u.manifest.Timelines)-1].From.Seq {
 		return false, nil
@@ -84,14 +84,14 @@ func (u *Uploader) isOnTimeline(at record.Pos) (bool, error) {
 	return u.Archive.connects(ctx, index(segments), at, u.manifest.End().Pos)
 }
 
-// From returns the number that the image must have applied before Run reads it.
+// From returns the record number that the image must have applied before Run reads it.
 func (c *Copy) From() record.Seq { return c.from.Seq }
 
 // Resumes reports whether c continues an earlier attempt.
 func (c *Copy) Resumes() bool { return c.partial != nil }
 
-// Run copies the volume, on any goroutine. upto returns the last number that may have affected the data read
-// so far.
+// Run uploads the volume's content, on any goroutine. upto returns the number of the last record that may have affected
+// the data read so far.
 func (c *Copy) Run(ctx context.Context, src Source, o CopyOptions, upto func() (record.Seq, error)) error {
 	o.number = c.from.Seq
 	o.findParent = c.findParent
@@ -147,8 +147,8 @@ func (a *Archive) copyLocked(ctx context.Context, lock *Lock, src Source, o Copy
 	return base, err
 }
 
-// ErrEarly means that the archive still lacks records that the base needs, or ends in the middle of a fill. Call
-// Finish again after the next Send.
+// ErrEarly means that the archive still lacks records that the base needs, or that its records end in the middle of a
+// fill, such as a rollback. Call Finish again after the next Send.
 var ErrEarly = errors.New("the archive lacks records that the base (full backup) needs")
 
 // errBroken means that the base is useless, because records after its start are missing.
@@ -165,7 +165,8 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 	if err := c.lock.Renew(ctx); err != nil {
 		return nil, 0, errors.Join(err, c.Cancel(ctx))
 	}
-	// The server knows the fills up to the number that it has committed, and another sender may be ahead of that.
+	// Publish the base only if the archive's last record is late enough, and lies in no fill. That record must also be
+	// committed here, because this server knows the fills only that far, and another sender may be ahead.
 	if timeline.To.Seq < c.upto || timeline.To.Seq > u.Journal.Committed() || hides(u.About().Fills, timeline.To.Seq) {
 		return nil, 0, ErrEarly
 	}
@@ -177,7 +178,7 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 		return nil, 0, errors.Join(err, c.Cancel(ctx))
 	}
 	err = u.Archive.dropFinishedRanges(ctx)
-	if err == nil { // a stale head could end before the pruned parts, which would look like lost records
+	if err == nil { // rewrite the manifest first: a stale one could end before the pruned segments, which would look like lost records
 		u.stored = nil
 		err = u.write(ctx, u.manifest)
 	}
@@ -189,7 +190,8 @@ func (c *Copy) Finish(ctx context.Context, keep Keep) (b *Base, deleted int, err
 		bases, listed := u.Archive.Bases(ctx)
 		if err = listed; err == nil {
 			u.manifest.Forget(bases)
-			if err = u.write(ctx, u.manifest); errors.Is(err, ErrExists) { // another server replaced it; the next pruning drops the lines
+			// Another server replaced the manifest; the next pruning drops the old timelines.
+			if err = u.write(ctx, u.manifest); errors.Is(err, ErrExists) {
 				err = nil
 			}
 		}

@@ -14,17 +14,17 @@ import (
 // a few of them are read as a sample. A sample that cannot be read is left out, because the restore reports that error.
 
 const (
-	// sampledChunks and sampledSegments are the sizes of a sample, in objects.
+	// sampledChunks and sampledSegments are the numbers of chunks and log segments that are read to estimate the data.
 	sampledChunks   = 16
 	sampledSegments = 4
-	// sampledPayload bounds the bytes that are decompressed for one part.
+	// sampledPayload bounds the bytes that are decompressed for one log segment.
 	sampledPayload = 64 << 20
 	// unsampledMax is the size of the largest volume that is not worth the requests of a sample, in bytes.
 	unsampledMax = 64 << 20
 )
 
-// DataBytes estimates the data of the restored volume: that of the base, and that of the records after it. It is too
-// high if records overwrite each other, and never 0.
+// DataBytes estimates how many bytes of data the restored volume will hold: those of the base, plus those of the
+// records after it. The result is too high if records overwrite each other, and is never 0.
 func (p *Plan) DataBytes(ctx context.Context) (int64, error) {
 	bytes, err := p.BaseBytes(ctx)
 	bytes = max(1, bytes)
@@ -77,8 +77,8 @@ func expansion(recs []*record.Record) float64 {
 	return float64(data) / float64(max(1, stored))
 }
 
-// BaseBytes estimates the data of the base. A chunk of a base of version 1 may hold a single block, or be full. Such chunks
-// count with their stored size, or by a sample if that shows more.
+// BaseBytes estimates how many bytes of data the plan's base holds. A chunk of a base of version 1 may hold a single
+// block or be full, so such chunks count with their stored size, or with an estimate from a sample if that is larger.
 func (p *Plan) BaseBytes(ctx context.Context) (int64, error) {
 	bytes, err := p.chunksBytes(ctx)
 	if err != nil {
@@ -119,7 +119,8 @@ func (p *Plan) chunksBytes(ctx context.Context) (int64, error) {
 	return max(stored, p.dataOfChunks(ctx, sums, int64(len(sums))*ChunkBytes)), nil
 }
 
-// chunksOfLayer lists the objects of a layer without its index, or none if that cannot be read.
+// chunksOfLayer lists the data objects of a layer, without the objects of its index. It returns nil if the index cannot
+// be read.
 func (p *Plan) chunksOfLayer(ctx context.Context, l layer) []Sum {
 	sums, err := p.a.objectsOf(ctx, l)
 	if err != nil {
@@ -136,7 +137,8 @@ func (p *Plan) chunksOfLayer(ctx context.Context, l layer) []Sum {
 	return slices.DeleteFunc(sums, func(sum Sum) bool { return isIndex[sum] })
 }
 
-// dataOfChunks estimates the data in chunks that cover so many bytes of the volume. It returns 0 without a sample.
+// dataOfChunks estimates from a sample how many bytes of data some chunks hold. covered is the number of the volume's
+// bytes that they span. It returns 0 without a sample.
 func (p *Plan) dataOfChunks(ctx context.Context, sums []Sum, covered int64) int64 {
 	var read, data int64
 	for _, sum := range sampleOf(p, sums, sampledChunks) {
@@ -148,7 +150,7 @@ func (p *Plan) dataOfChunks(ctx context.Context, sums []Sum, covered int64) int6
 	return int64(float64(covered) * float64(data) / float64(max(1, read)))
 }
 
-// isSampled reports whether the volume is large enough for samples.
+// isSampled reports whether the volume is large enough that reading sample objects is worth the requests.
 func (p *Plan) isSampled() bool {
 	return p.Base.Size > unsampledMax || p.Manifest != nil && p.Manifest.Size > unsampledMax
 }
@@ -165,7 +167,7 @@ func sampleOf[T any](p *Plan, list []T, n int) (sample []T) {
 	return sample
 }
 
-// nonZeroBytes returns the bytes of p, which lies at off, in blocks that are not zero.
+// nonZeroBytes counts the bytes of p that lie in blocks which are not all zero. off is p's offset in the volume.
 func nonZeroBytes(p []byte, off int64) (bytes int64) {
 	for x, zero := range blockRuns(p, off) {
 		if !zero {

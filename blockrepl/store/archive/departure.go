@@ -8,17 +8,21 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the first base of an activated standby, and the way back of its former source. Does: names the blocks in
-// which the two may differ, from the records of changes of both. Goes to: patch.go, which then reads no others.
+// Comes from: the first base of an activated standby, and a failback, in which the former source follows that standby.
+// Does: names the blocks in which the two volumes may differ, from the records of changes of both. Goes to: patch.go,
+// which then reads no other blocks.
 
 const (
-	// departureMax bounds the extents of a Departure, which every later base repeats. Beyond it, gaps count as changed.
+	// departureMax bounds the extents of a Departure, because every later base repeats them. Beyond it, neighbouring
+	// extents are merged, and the gaps between them count as changed.
 	departureMax = 1024
-	// compareBytes is the length from which a piece that may differ is compared before it is fetched.
+	// compareBytes is the least length at which a piece that may differ is compared with the volume before it is
+	// downloaded.
 	compareBytes = 1 << 20
 )
 
-// Departure says that a layer and those below it hold a state of another volume, except in some extents.
+// Departure says that a layer and those below it equal the state of another volume after record Number, except in the
+// extents Changed. The other volume is the former source of an activated standby.
 type Departure struct {
 	Volume record.VolumeID `json:"volume"`
 	Epoch  record.Epoch    `json:"epoch"`
@@ -29,12 +33,13 @@ type Departure struct {
 
 // Activation describes the moment at which a standby stopped following.
 type Activation struct {
-	Departure            // the source's state, without Changed
-	Since     record.Seq // the standby's own number then
-	Changes   Changes    // of the standby since, in ascending order
+	Departure            // the source volume's state at the activation, without Changed
+	Since     record.Seq // the standby's own record number at the activation
+	Changes   Changes    // the extents that the standby has changed since, ascending
 }
 
-// departure returns what the base must say of the volume's activation, or nil. Only the first base since says it.
+// departure returns the Departure to store in the new base, or nil. Only the first base after a standby's activation
+// gets one.
 func (c *Copy) departure(ctx context.Context) *Departure {
 	if c.u.Activation == nil {
 		return nil
@@ -51,10 +56,10 @@ func (c *Copy) departure(ctx context.Context) *Departure {
 	return &a.Departure
 }
 
-// coarseList covers ascending extents by at most departureMax.
+// coarseList covers ascending extents with at most departureMax extents, by merging close neighbours.
 type coarseList struct {
 	extents [][2]int64
-	gap     int64 // shorter gaps are closed
+	gap     int64 // extents at most this far apart are merged
 }
 
 func (l *coarseList) add(x record.Extent) {
@@ -73,14 +78,16 @@ func (l *coarseList) add(x record.Extent) {
 	}
 }
 
-// kinship is what a Patcher knows of a base from a Departure: its first layers differ from the volume only in changed.
+// kinship is what a Patcher learns from a Departure: the lowest layers of a base differ from the patched volume only in
+// the blocks of changed. layers is the number of those layers.
 type kinship struct {
 	layers  int
 	changed *blockSet
 }
 
-// kinshipWith returns the zero value unless the base departs from a state that the volume has had, and the volume can
-// say what it has changed since.
+// kinshipWith finds the blocks in which the lowest layers of a base may differ from the patched volume. It returns the
+// zero value unless the base has a Departure from a state that the volume has had, and the volume can say what it has
+// changed since.
 func (p *Patcher) kinshipWith(ctx context.Context, base *Base) kinship {
 	for i, l := range slices.Backward(base.Layers) {
 		d := l.Departure
@@ -99,7 +106,8 @@ func (p *Patcher) kinshipWith(ctx context.Context, base *Base) kinship {
 	return kinship{}
 }
 
-// narrow cuts the pieces of the kindred layers to the changed blocks.
+// narrow trims the pieces of the lowest k.layers layers to the blocks in k.changed. Pieces of higher layers pass
+// unchanged.
 func (k kinship) narrow(pieces iter.Seq2[piece, error]) iter.Seq2[piece, error] {
 	if k.changed == nil {
 		return pieces
@@ -122,7 +130,7 @@ func (k kinship) narrow(pieces iter.Seq2[piece, error]) iter.Seq2[piece, error] 
 				if part.Len() > 0 && !yield(part, nil) {
 					return
 				}
-				if changed.Hi > x.Hi { // the next piece has the rest
+				if changed.Hi > x.Hi { // the changed extent continues into the next piece
 					break
 				}
 			}
@@ -130,5 +138,6 @@ func (k kinship) narrow(pieces iter.Seq2[piece, error]) iter.Seq2[piece, error] 
 	}
 }
 
-// differs reports whether a narrowed piece is so short that it most likely differs. Comparing would read its whole pack.
+// differs reports whether a piece that narrow has trimmed is so short that it most likely differs from the volume. Such
+// a piece is downloaded without a comparison, which would read the range of its whole pack.
 func (k kinship) differs(x piece) bool { return x.layer < k.layers && x.Len() < compareBytes }

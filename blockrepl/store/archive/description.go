@@ -14,10 +14,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a volume's servers, whenever anything but its content changes. Does: stores what the volume is. Goes
-// to: the list, restores and standbys.
+// Comes from: a volume's servers, whenever anything but its content changes. Does: stores what the volume is. Goes to:
+// the list, restores and standbys.
 //
-// The description is not part of the head, because release 0.3.0 drops unknown fields when it rewrites that.
+// The description is not part of the manifest, because release 0.3.0 drops unknown fields when it rewrites that.
 
 // Description is all that the archive knows of a volume besides its content.
 type Description struct {
@@ -31,24 +31,25 @@ type Description struct {
 	Options   map[string]string `json:"options,omitempty"`
 	Claim     string            `json:"claim,omitempty"`     // see roster.KeyClaim
 	Snapshots []Snapshot        `json:"snapshots,omitempty"` // the named ones, oldest first
-	// Unwritten is set if the volume holds only zeroes. It then needs neither a head nor a base.
+	// Unwritten is set if the volume holds only zeroes. It then needs neither a manifest nor a base.
 	Unwritten bool      `json:"unwritten,omitempty"`
-	Created   time.Time `json:"created,omitzero"` // zero if the first record was trimmed before the volume was described
+	Created   time.Time `json:"created,omitzero"` // zero if the journal's first record was trimmed before the volume was described
 	Removed   time.Time `json:"removed,omitzero"` // zero while the volume exists
 	Continues *Origin   `json:"continues,omitempty"`
 	// Terms is the history of the volume's names and origins. Release 0.4.0 ignores it, and drops it when it replaces
 	// the description, so read it with Log.
 	Terms []terms.Event `json:"terms,omitempty"`
 
-	Server       string       `json:"server"`  // the writer
-	Written      time.Time    `json:"written"` // by its clock; see Archive.Seen for the last sign of life
-	Number       record.Seq   `json:"number"`  // the last record as of which it is right
+	Server       string       `json:"server"`  // the server that wrote this description
+	Written      time.Time    `json:"written"` // by that server's clock; see Archive.Seen for the last sign of life
+	Number       record.Seq   `json:"number"`  // the description is valid as of this record
 	StateVersion StateVersion `json:"order,omitzero"`
 }
 
-// StateVersion holds the versions of the state from which a description was made, so that a lagging server does not undo a change.
+// StateVersion holds the versions of the state from which a description was made, so that a lagging server does not
+// undo a change. Its JSON name is "order".
 type StateVersion struct {
-	Naming uint64       `json:"naming,omitempty"` // of the volume's entry in the directory
+	Naming uint64       `json:"naming,omitempty"` // the version of the volume's entry in the cluster's directory
 	Epoch  record.Epoch `json:"epoch,omitzero"`
 	Roster uint64       `json:"roster,omitempty"`
 }
@@ -56,7 +57,7 @@ type StateVersion struct {
 // Snapshot is a named snapshot. Number and Time identify it, because a name can be used again.
 type Snapshot struct {
 	Name   string     `json:"name"`
-	Number record.Seq `json:"number"` // it holds the records up to this one
+	Number record.Seq `json:"number"` // the snapshot includes the records through this number
 	Time   time.Time  `json:"time"`
 	Size   int64      `json:"size_bytes"`
 	Held   bool       `json:"held,omitempty"`
@@ -67,16 +68,17 @@ type Snapshot struct {
 // Origin names the archived state from which a volume began.
 type Origin struct {
 	Volume record.VolumeID `json:"volume"`
-	Number record.Seq      `json:"number"`        // in that volume's numbering
+	Number record.Seq      `json:"number"`        // the record number of that state, in the origin volume's numbering
 	Time   time.Time       `json:"time,omitzero"` // of the restore or the activation
-	// Successor is set for an activated standby, which takes that volume's place. A plain restore does not.
+	// Successor is set for an activated standby, which takes the origin volume's place. A plain restore does not.
 	Successor bool `json:"successor,omitempty"`
-	// Generation counts the activations in the line of descent. After the way back two volumes continue each other,
-	// and the higher generation is in force.
+	// Generation counts the activations of standbys that led to this volume. After a failback, two volumes each name
+	// the other as their origin, and the one with the higher generation is in force.
 	Generation int `json:"generation,omitempty"`
-	// SameName is set if a plain restore took that volume's name, which either may have changed since.
+	// SameName is set if a plain restore took the origin volume's name. Either volume may have been renamed since.
 	SameName bool `json:"same_name,omitempty"`
-	// Family is the first volume of a successor's line, and Since the successor's own number at its activation.
+	// Family is the original volume from which a chain of successors descends. Since is the successor's own record
+	// number at its activation.
 	Family record.VolumeID `json:"family,omitzero"`
 	Since  record.Seq      `json:"since,omitempty"`
 }
@@ -98,7 +100,7 @@ func (o *Origin) Equal(p *Origin) bool {
 	return a == b
 }
 
-// ParseOrigin reverses String. It returns nil for any other text.
+// ParseOrigin parses the result of Origin.String. It returns nil for any other text.
 func ParseOrigin(text string) *Origin {
 	var o Origin
 	var seconds int64
@@ -187,7 +189,8 @@ func (a *Archive) Description(ctx context.Context) (*Description, error) {
 	return d, err
 }
 
-// loadDescription returns the tag even if the object is damaged, so that it can be replaced.
+// loadDescription reads a description and the store's version tag for it. It returns the tag even if the object is
+// damaged, so that the object can be replaced.
 func (a *Archive) loadDescription(ctx context.Context, name string) (d *Description, tag string, err error) {
 	b, tag, err := a.Store.Load(ctx, name, descriptionBytes+1024)
 	if err != nil {
@@ -227,9 +230,9 @@ func (a *Archive) sealDescription(name string, d Description) ([]byte, error) {
 	return a.Key.seal(kindDescription, name, record.CodecNone, content, len(content)), nil
 }
 
-// Describe replaces the description by what change returns, unless that is nil, and returns the one now stored.
-// change receives the stored one, or nil if that is missing or damaged. It is called again if another server writes
-// meanwhile. The description of a successor is preceded by its PutSuccessor.
+// Describe replaces the stored description by what change returns, unless that is nil, and returns the description now
+// stored. change receives the stored description, or nil if that is missing or damaged, and is called again if another
+// server writes meanwhile. For a newly activated standby, Describe calls PutSuccessor first.
 func (a *Archive) Describe(ctx context.Context, change func(stored *Description) *Description) (*Description, error) {
 	name := a.descriptionName()
 	for range manifestTries {
@@ -242,7 +245,7 @@ func (a *Archive) Describe(ctx context.Context, change func(stored *Description)
 		if d == nil {
 			return stored, nil
 		}
-		if stored == nil { // a server with the wrong key must not lock the others out
+		if stored == nil { // check the key against the manifest, so that a server with the wrong key cannot lock the others out
 			if _, err := a.Manifest(ctx); err != nil && !errors.Is(err, ErrMissing) && !errors.Is(err, ErrCorrupt) {
 				return nil, err
 			}
@@ -287,14 +290,15 @@ func (a *Archive) PutSuccessor(ctx context.Context, d Description) error {
 	return nil
 }
 
-// Successors returns the successors, each as it was described at its last activation. It takes one listing, and one
-// read for each result. A successor is in force if its Generation is above that of the volume that it continues. Those
-// that the key does not open belong to other clusters, and are left out.
+// Successors returns the successors (activated standbys) in a store, each as it was described at its last activation.
+// It takes one listing, and one read for each result. A successor is in force if its Generation is above that of the
+// volume that it continues. Those that the key does not open belong to other clusters, and are left out.
 func Successors(ctx context.Context, s Store, k Key) ([]*Description, error) {
 	return readSuccessors(ctx, s, k, nil, func(err error) bool { return errors.Is(err, ErrMissing) || errors.Is(err, ErrKey) })
 }
 
-// readSuccessors reads the wanted notes, or all if wanted is nil. It skips those whose errors are to be ignored.
+// readSuccessors reads the notes of the successors that wanted accepts, or of all if wanted is nil. It skips a note
+// that cannot be read if ignore accepts the error.
 func readSuccessors(ctx context.Context, s Store, k Key, wanted func(succession) bool, ignore func(error) bool) (list []*Description, err error) {
 	all, err := successions(ctx, s)
 	for _, x := range all {

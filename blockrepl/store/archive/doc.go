@@ -9,40 +9,40 @@
 //
 // # Objects
 //
-//	arrivals/DAY                        the volumes first described on that day new_volumes.go
+//	arrivals/DAY                        the list of that day's new volumes      new_volumes.go
 //	descriptions/UUID                   name, options, snapshots and terms      description.go, history.go
 //	successors/UUID.UUID                a family, and an activated standby of it description.go
-//	heartbeats/…                        each server's sign of life, and notices heartbeat.go
-//	heads/UUID                          the lines and epochs                    manifest.go, inventory.go
-//	volumes/UUID/records/TO-FROM-TIME   a part: consecutive journal records     names.go, segment.go
-//	volumes/UUID/index/TO-FROM-SUM      which ranges many parts change          index.go, summary.go
+//	heartbeats/…                        each server's sign of life, and entries heartbeat.go
+//	heads/UUID                          the manifest: timelines and epochs      manifest.go, inventory.go
+//	volumes/UUID/records/TO-FROM-TIME   a log segment: consecutive records      names.go, segment.go
+//	volumes/UUID/index/TO-FROM-SUM      which ranges many segments change       index.go, summary.go
 //	volumes/UUID/bases/AT-FROM-TIME     a base: the volume's layers or chunks   base.go
 //	volumes/UUID/bases/ffff…            the base of a named snapshot            snapshot.go
-//	volumes/UUID/pulses/TIME            a sign of life, as of release 0.4.0     volume_heartbeat.go
+//	volumes/UUID/pulses/TIME            a volume heartbeat, for release 0.4.0   volume_heartbeat.go
 //	volumes/UUID/chunks/SUM             a chunk, a pack or a layer's index      layer.go
 //	volumes/UUID/locks/SERVER.RANDOM    held while making a base or pruning     lock.go
-//	volumes/UUID/stretches/FROM-CHUNKS  saved progress of an unfinished base    finished_range.go
+//	volumes/UUID/stretches/FROM-CHUNKS  a finished range of an unfinished base  finished_range.go
 //	volumes/UUID/damaged/SUM            marks a chunk to be uploaded again      chunks.go
 //
-// A position in a name is a record's number and header sum, 16 hexadecimal digits each. The sum covers all earlier
-// history, so parts link into chains, and the records of a deposed master form a dead end.
+// A position in a name is a record's number and header checksum, 16 hexadecimal digits each. The checksum covers all
+// earlier history, so log segments link into chains, and the records of a deposed master form a dead end.
 //
-// A base is copied while the volume changes. The image had applied FROM before the copy began, and no record after
-// AT can have affected the copy. Replaying the records after FROM on the base therefore yields the volume at any
-// number from AT on.
+// A base (full backup) is copied while the volume changes. The image had applied FROM before the copy began, and no
+// record after AT can have affected the copy. Replaying the records after FROM on the base therefore yields the volume
+// at any record number from AT on.
 //
-// The numbers between the two marks of a rollback or another fill are no moments, and a plan stops before them
-// (fills.go). A base is published only when AT lies in no fill.
+// A fill is a bulk write such as a rollback, between two marks (control records). The states in its middle are not
+// consistent, so a plan stops before them (fills.go). A base is published only when AT lies in no fill.
 //
-// The head lists lines, which are gapless runs of records. A new line starts where records never reached the
-// archive, or where the cluster abandoned records. The part names show where the newest line ends, so the head is
-// rarely rewritten in a bucket, which may keep every version. Servers replace the head by compare-and-swap; in a
-// directory they lock a file below locks/ for that.
+// The manifest lists timelines, which are gapless runs of records. A new timeline starts where records never reached
+// the archive, or where the cluster abandoned records. The segments' names show where the newest timeline ends, so the
+// manifest is rarely rewritten in a bucket, which may keep every version. Servers replace the manifest by
+// compare-and-swap; in a directory they lock a file below locks/ for that.
 //
 // # Views
 //
 // A plan is either restored or opened as a [View], which reads any range and downloads little else. The indexes tell
-// it which page of which part has a block. They are only a shortcut: a view reads the parts that no index describes.
+// it which page of which segment has a block. They are only a shortcut: a view reads the segments that no index describes.
 //
 // # Layers
 //
@@ -69,8 +69,8 @@
 // Little-endian.
 //
 //	 0  u32   magic "BRA" and the format version: 2 for a base with layers, otherwise 1
-//	 4  u8    1 head, 2 records, 3 base, 4 chunk, 5 lock or a note of damage, 6 stretch, 7 description, 8 pulse
-//	          or heartbeat, 9 arrivals or a period's servers, 12 index
+//	 4  u8    1 manifest, 2 records, 3 base, 4 chunk, 5 lock or a note of damage, 6 finished range, 7 description,
+//	          8 heartbeat of a volume or a server, 9 list of new volumes or a period's servers, 12 index
 //	 5  u8    codec of the content, as of a record: 0 none, 1 s2
 //	 6  u8    cipher: 0 none, 1 AES-256-GCM
 //	 7  u8    zero
@@ -79,14 +79,15 @@
 //	48  …     the content, compressed, then encrypted
 //	 …  [32]  SHA-256 of all before
 //
-// Arrivals, descriptions, pulses, heads and locks are JSON. A base or stretch is a u32 length, a JSON header of that
-// length, and a list. A base of version 1 lists the u64 index and [32] sum of each chunk, one of version 2 has its layers
-// in the header, and a stretch lists packs as a page does. A sum is the content's SHA-256, or its HMAC-SHA256 with a key.
+// Lists of new volumes, descriptions, heartbeats, manifests and locks are JSON. A base or a finished range is a u32
+// length, a JSON header of that length, and a list. A base of version 1 lists the u64 index and [32] sum of each chunk,
+// one of version 2 has its layers in the header, and a finished range lists packs as a page does. A sum (checksum) is
+// the content's SHA-256, or its HMAC-SHA256 with a key.
 //
 // # Encryption
 //
 // Each object is encrypted with its own key, derived by HKDF-SHA256 from the user's key and a random 32-byte salt.
 // No key is used twice, so the nonce can be zero. The object's name and 48-byte header are authenticated, so objects
-// cannot be swapped. The store sees only the volume's UUID, numbers, times and sizes. Arrivals hold only UUIDs, and
-// are not encrypted.
+// cannot be swapped. The store sees only the volume's UUID, numbers, times and sizes. The lists of new volumes hold
+// only UUIDs, and are not encrypted.
 package archive

@@ -71,14 +71,15 @@ func (f *files) failed(what, name string, err error) error {
 	return fmt.Errorf("%s %s: %w", what, name, err)
 }
 
-// put cannot use atomicfile.Write, which allows one writer per path and always replaces. Servers on several hosts may
-// store the same object at once, so each needs a temporary name of its own, and with once only the first may succeed.
+// put writes a file atomically, through a temporary file. It cannot use atomicfile.Write, which allows one writer per
+// path and always replaces. Servers on several hosts may store the same object at once, so each needs a temporary name
+// of its own, and with once only the first may succeed.
 func (f *files) put(dir, path string, b []byte, once bool, moved keepalive) error {
 	tmp, err := os.CreateTemp(dir, unfinished)
 	if err != nil {
 		return err
 	}
-	defer os.Remove(tmp.Name()) // a second link by now, or the remains of a failure
+	defer os.Remove(tmp.Name()) // by then the temporary name is a second link to the object, or left over from a failure
 	for len(b) > 0 && err == nil {
 		var n int
 		n, err = tmp.Write(b[:min(len(b), writeBytes)])
@@ -125,7 +126,8 @@ func (f *files) makeDir(dir string) error {
 	}
 	if mode := f.access(); mode != privateMode {
 		for _, d := range made { // override the umask
-			if err := os.Chmod(d, mode); err != nil && !errors.Is(err, fs.ErrPermission) { // another server has just created it
+			// ErrPermission means that another server has just created the directory.
+			if err := os.Chmod(d, mode); err != nil && !errors.Is(err, fs.ErrPermission) {
 				return err
 			}
 		}

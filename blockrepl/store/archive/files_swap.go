@@ -15,8 +15,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
-// Comes from: the uploader, with a new head. Does: compares and replaces a file under flock, which also works
-// on NFS. Goes to: the directory.
+// Comes from: the uploader, with a new manifest. Does: compares and replaces a file under flock, which also works on
+// NFS. Goes to: the directory.
 
 const (
 	// swapsDir holds the lock files, apart from the objects.
@@ -51,7 +51,7 @@ func (f *files) Swap(ctx context.Context, name string, b []byte, tag string) (st
 	}
 }
 
-// errHeld means that another server holds the lock, which it needs for only one rename.
+// errHeld means that another server holds the lock file. It holds the lock only to replace one file, so Swap retries.
 var errHeld = errors.New("another server has locked it")
 
 func (f *files) swap(name string, b []byte, tag string, moved keepalive) error {
@@ -73,9 +73,8 @@ func (f *files) swap(name string, b []byte, tag string, moved keepalive) error {
 // swapBytes bounds an object that can be swapped.
 const swapBytes = manifestBytes + 1024
 
-// lock locks a name among the servers that share the directory. It locks nothing if the file system lacks
-// flock or another user owns the file. That is safe, because a lost head update is recovered from the part
-// names.
+// lock locks a name among the servers that share the directory. It locks nothing if the file system lacks flock or
+// another user owns the file. That is safe, because a lost manifest update is recovered from the log segment names.
 func (f *files) lock(name string) (unlock func(), err error) {
 	path := filepath.Join(f.root, swapsDir, filepath.FromSlash(name))
 	if err := f.makeDir(filepath.Dir(path)); err != nil {

@@ -10,13 +10,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a plan, or a survey. Does: keeps both away from the numbers at which the volume was being filled (rule
-// H2). Goes to: restore.go, standbys and the list.
+// Comes from: the plan of a restore, or an overview. Does: keeps both away from the record numbers in the middle of a
+// fill (rule H2). A fill is a bulk write such as a rollback or a restore, whose intermediate states are not consistent.
+// Goes to: restore.go, standbys and the list of backups.
 //
-// A plan is judged by the marks in the records, which archives of 0.4.0 have too. The list cannot afford to read
-// records, and relies on Manifest.Fills.
+// A plan finds fills by the marks (control records) in the log segments, which archives of 0.4.0 have too. The list
+// cannot afford to read records, and relies on Manifest.Fills.
 
-// ErrFilling is the ErrNoPoint of a state that no client could have seen.
+// ErrFilling is the ErrNoPoint for a state in the middle of a fill, such as a rollback, which no client could have
+// seen.
 var ErrFilling = fmt.Errorf("%w", ErrNoPoint)
 
 // filling is ErrFilling with a text of its own.
@@ -26,22 +28,24 @@ func (e filling) Error() string { return string(e) }
 func (e filling) Unwrap() error { return ErrFilling }
 
 const (
-	// manifestFillsMax bounds Manifest.Fills. Beyond it the list shows the oldest fill as restorable, and a restore refuses it.
+	// manifestFillsMax bounds Manifest.Fills. Beyond it the oldest fill is dropped, so the list of backups shows its
+	// states as restorable, although a restore still refuses them.
 	manifestFillsMax = 1024
-	// lookBackSegments bounds the parts before a base of 0.4.0 that are searched for a mark. Only a volume that nobody has
-	// written to for so long needs more, and its base then counts as whole.
+	// lookBackSegments bounds the log segments before a base of 0.4.0 that are searched for the start or end of a fill.
+	// Only a volume that no client has written to for so long needs more, and its base then counts as consistent.
 	lookBackSegments = 256
-	// readSegmentsMax bounds the parts that a plan keeps, so that Restore need not read them again.
+	// readSegmentsMax bounds the segments that a plan keeps, so that Restore need not read them again.
 	readSegmentsMax = 4
 )
 
-// loadedSegment is a part that a plan has read.
+// loadedSegment is a segment that a plan has read.
 type loadedSegment struct {
 	LogSegment
 	recs []*record.Record
 }
 
-// planMoment is plan for the newest whole state that until includes.
+// planMoment plans the restore of the newest consistent state that until includes. If until ends in the middle of a
+// fill, the plan ends before that fill.
 func (a *Archive) planMoment(ctx context.Context, inv *Inventory, until Until) (*Plan, error) {
 	p, err := a.plan(ctx, inv, until)
 	if err != nil {
@@ -68,7 +72,7 @@ func (a *Archive) planMoment(ctx context.Context, inv *Inventory, until Until) (
 	return before, nil
 }
 
-// CheckNumber returns ErrFilling if the plan stops before seq because that number is no moment.
+// CheckNumber returns ErrFilling if the plan stops before record seq because seq lies in the middle of a fill.
 func (p *Plan) CheckNumber(seq record.Seq) error {
 	if s := p.Unfinished; s != nil && s.Hides(seq) {
 		return filling(fmt.Sprintf("number %d is no moment (no consistent state) of volume %s, which was %s after number %d; add --at %[4]d for what it held before, at %s",
@@ -117,10 +121,10 @@ func (p *Plan) fillAt(seq record.Seq, get func(record.Seq) (*record.Record, erro
 	return fill, err
 }
 
-// recordsOnChain returns a function that reads one record of the plan's line, or returns nil if the archive lacks it.
-// Restore reports the damage of a part that it needs.
+// recordsOnChain returns a function that reads one record of the plan's timeline, or returns nil if the archive lacks
+// it. Restore reports the damage of a log segment that it needs.
 func (p *Plan) recordsOnChain(ctx context.Context) func(record.Seq) (*record.Record, error) {
-	var recs []*record.Record // of the part that was read last
+	var recs []*record.Record // the records of the segment that was read last
 	beforeBase := 0
 	return func(seq record.Seq) (_ *record.Record, err error) {
 		if len(recs) > 0 && recs[0].Seq <= seq && seq <= recs[len(recs)-1].Seq {
@@ -145,7 +149,7 @@ func (p *Plan) recordsOnChain(ctx context.Context) func(record.Seq) (*record.Rec
 	}
 }
 
-// checkSnapshot refuses the plan of a snapshot that was taken in the middle of a fill.
+// checkSnapshot returns ErrFilling if snapshot s was taken in the middle of a fill, and so mixes two states.
 func (p *Plan) checkSnapshot(ctx context.Context, s Snapshot) error {
 	fill, err := p.fillAt(s.Number, p.recordsOnChain(ctx))
 	if err == nil && fill.Spoils(s.Number) {
@@ -155,7 +159,8 @@ func (p *Plan) checkSnapshot(ctx context.Context, s Snapshot) error {
 	return err
 }
 
-// noteFills replaces the newest fills in h by those that a server knows of.
+// noteFills replaces the newest fills in the manifest by known, the fills that this server knows of. It keeps the older
+// ones as far as the archive reaches back.
 func (h *Manifest) noteFills(known []writers.Span) {
 	older := slices.DeleteFunc(slices.Clone(h.Fills), func(s writers.Span) bool {
 		return s.Ended == 0 || len(known) > 0 && s.Ended > known[0].Began
@@ -168,7 +173,8 @@ func hides(fills []writers.Span, seq record.Seq) bool {
 	return slices.ContainsFunc(fills, func(s writers.Span) bool { return s.Hides(seq) })
 }
 
-// Moments returns the spans without the numbers at which the volume was being filled. The ends at a fill have no header sum.
+// Moments returns the restorable spans, split so that they omit the record numbers in the middle of fills. Where a span
+// begins or ends at a fill, that position has no header checksum.
 func (s *Overview) Moments() (list []Span) {
 	for _, x := range s.Spans {
 		add := func(first, last TimedPos) {

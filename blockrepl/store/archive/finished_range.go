@@ -12,20 +12,20 @@ import (
 // Comes from: a base in progress. Does: periodically saves its progress. Goes to: the next attempt on any
 // server, which resumes from there; the first base of a large volume takes a day.
 
-// finishedRange is the finished section of a base that covers the blocks [first, end).
+// finishedRange is the saved progress of an unfinished base (full backup): the blocks [first, end) are uploaded.
 type finishedRange struct {
 	Version int   `json:"version"`
 	Size    int64 `json:"size_bytes"` // of the volume
 	// Upto is the last record that may have affected these blocks.
 	Upto TimedPos `json:"upto"`
-	// Below and Version1 are the plan of the base. Only an attempt with the same plan can use the stretch.
+	// Below and Version1 are the plan of the base. Only an attempt with the same plan can reuse this range.
 	Below    []layer `json:"below,omitempty"`
 	Version1 bool    `json:"version1,omitempty"`
-	Data     int64   `json:"data_bytes"` // in packs
+	Data     int64   `json:"data_bytes"` // the bytes of data in the range's packs
 	from     record.Pos
 	first    int64
 	end      int64
-	packs    []byte // as in a page
+	packs    []byte // the range's packs, encoded by appendPack
 }
 
 const finishedRangesDir = "stretches"
@@ -50,7 +50,7 @@ func (a *Archive) putFinishedRange(ctx context.Context, s *finishedRange) error 
 	return a.putList(ctx, frameVersion, kindFinishedRange, join(a.dir(finishedRangesDir), s.name()), s, s.packs)
 }
 
-// finishedRanges lists the stored stretches, ordered by the start of their base and then by block.
+// finishedRanges lists the stored finished ranges, ordered by the start of their base and then by block.
 func (a *Archive) finishedRanges(ctx context.Context) ([]*finishedRange, error) {
 	return listParsed(ctx, a, finishedRangesDir, parseFinishedRange)
 }
@@ -58,12 +58,13 @@ func (a *Archive) finishedRanges(ctx context.Context) ([]*finishedRange, error) 
 // partial is an unfinished base.
 type partial struct {
 	from           record.Pos
-	upto           TimedPos         // the highest Upto of its stretches
+	upto           TimedPos         // the highest Upto of its finished ranges
 	finishedRanges []*finishedRange // ascending; those of several attempts may overlap
 }
 
-// unfinished returns the newest resumable base that started after the given number, or nil. holds reports
-// whether a position lies on the newest line. It ignores the stretches of 0.4.0, whose chunks need no upload anyway.
+// unfinished returns the newest resumable base that started after record number after, or nil. holds reports whether a
+// position lies on the newest timeline. unfinished ignores the finished ranges of release 0.4.0, whose chunks need no
+// second upload anyway.
 func (a *Archive) unfinished(ctx context.Context, after record.Seq, size int64, holds func(record.Pos) (bool, error)) (*partial, error) {
 	list, err := a.finishedRanges(ctx)
 	if err != nil {
@@ -115,7 +116,7 @@ func (a *Archive) unfinished(ctx context.Context, after record.Seq, size int64, 
 	return nil, nil
 }
 
-// dropFinishedRanges deletes all saved progress.
+// dropFinishedRanges deletes the saved progress of all unfinished bases.
 func (a *Archive) dropFinishedRanges(ctx context.Context) error {
 	list, err := a.finishedRanges(ctx)
 	for _, s := range list {

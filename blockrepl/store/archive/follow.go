@@ -13,7 +13,8 @@ import (
 // Comes from: a standby, which holds an earlier state of the volume. Does: reads the records after that state.
 // Goes to: the standby's content.
 
-// Abandoned reports whether the volume has gone back behind the record with this epoch and number.
+// Abandoned reports whether the record with this epoch and number has dropped out of the volume's history, because a
+// later epoch began at or before that number.
 func (h *Manifest) Abandoned(epoch record.Epoch, seq record.Seq) bool {
 	return !epoch.IsZero() && slices.ContainsFunc(h.Epochs, func(e Epoch) bool { return epoch.Less(e.Epoch) && e.First <= seq })
 }
@@ -28,18 +29,18 @@ func (h *Manifest) EpochAt(seq record.Seq) (epoch record.Epoch) {
 	return epoch
 }
 
-// Tail is the run of stored records that continues a position.
+// Tail is the run of archived records that follows a given position, which a standby has yet to read.
 type Tail struct {
 	End TimedPos
 	// Blocked is set if the archive goes on after End, but lacks the next record or does not list it yet.
 	Blocked bool
 
 	a        *Archive
-	at       record.Pos   // of the last record that Next has returned
+	at       record.Pos   // the position of the last record that Next has returned
 	segments []LogSegment // still to read
 }
 
-// Tail takes one listing, of the parts after from.
+// Tail finds the archived records that follow the position from. It takes one listing of log segments.
 func (a *Archive) Tail(ctx context.Context, h *Manifest, from TimedPos) (*Tail, error) {
 	segments, err := a.segments(ctx, from.Seq)
 	if err != nil {
@@ -48,7 +49,8 @@ func (a *Archive) Tail(ctx context.Context, h *Manifest, from TimedPos) (*Tail, 
 	return a.tailOf(ctx, h, from, segments)
 }
 
-// TailUpTo is like Tail, but may end at news.Stored. It needs no listing if the news name the parts up to there.
+// TailUpTo is like Tail, but may end at news.Stored. It needs no listing if the heartbeats in news name all log
+// segments up to there.
 func (a *Archive) TailUpTo(ctx context.Context, h *Manifest, from TimedPos, news News) (*Tail, error) {
 	if segments := news.segmentsAfter(from.Pos); segments != nil {
 		return a.tailOf(ctx, h, from, segments)
@@ -70,7 +72,8 @@ func (a *Archive) tailOf(ctx context.Context, h *Manifest, from TimedPos, segmen
 // Segments returns the number of objects that are still to be read.
 func (t *Tail) Segments() int { return len(t.segments) }
 
-// Next reads the next few parts. It returns the records before a failure too.
+// Next reads the next few log segments, and returns their records. After a failure it returns the error together with
+// the records read so far.
 func (t *Tail) Next(ctx context.Context) (list []*record.Record, err error) {
 	err = prefetch(ctx, t.segments[:min(len(t.segments), chunksInFlight)], t.a.records, func(_ LogSegment, recs []*record.Record) error {
 		for _, r := range recs {
@@ -89,21 +92,23 @@ func (t *Tail) Next(ctx context.Context) (list []*record.Record, err error) {
 	return list, err
 }
 
-// detourSegments is the number of parts that a base must save to be worth a comparison of the whole volume.
+// detourSegments is the number of log segments that a standby must be able to skip before it catches up from a base,
+// which costs a comparison of the whole volume.
 const detourSegments = 512
 
-// HasShortcut reports whether a base at or below upto lies far along the tail.
+// HasShortcut reports whether catching up from a base at or below record upto would skip more than detourSegments
+// segments of the tail.
 func (t *Tail) HasShortcut(ctx context.Context, upto record.Seq) bool {
 	if len(t.segments) <= detourSegments {
 		return false
 	}
-	bases, _ := t.a.Bases(ctx) // without them, the records will do
+	bases, _ := t.a.Bases(ctx) // after an error there is no shortcut, and the records still serve
 	return slices.ContainsFunc(bases, func(b BaseName) bool {
 		return b.From.Seq >= t.segments[detourSegments].To.Seq && b.At.Seq <= min(upto, t.End.Seq)
 	})
 }
 
-// PlanNewest is like Plan for the newest state, but does not ride out an outage of the store.
+// PlanNewest is like Plan for the newest state, but does not wait for the end of a long outage of the store.
 func (a *Archive) PlanNewest(ctx context.Context) (*Plan, error) {
 	inv, err := a.Inventory(ctx)
 	if err != nil {

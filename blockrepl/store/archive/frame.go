@@ -46,8 +46,9 @@ const (
 const (
 	frameMagic   = uint32('B') | uint32('R')<<8 | uint32('A')<<16 | frameVersion<<24
 	frameVersion = 1
-	// layeredFrame is the version of a base with layers. Release 0.4.0 would take such a base for a damaged one if only
-	// its header told. This way it asks for a newer program, and neither restores from the base nor prunes its objects.
+	// layeredFrame is the format version of a base with layers. If only the base's JSON header had a new version,
+	// release 0.4.0 would take the base for a damaged one. With this version it asks for a newer program, and neither
+	// restores from the base nor prunes its objects.
 	layeredFrame = 2
 	frameHeader  = 48 // bytes before the content
 	saltBytes    = 32
@@ -61,7 +62,8 @@ type Key []byte
 // KeyBytes is the length of a Key.
 const KeyBytes = 32
 
-// sum names a chunk. The sum is keyed so that the store cannot recognize known content.
+// sum returns the checksum by which a chunk is named. With a key it is an HMAC, so that the store cannot recognize
+// known content.
 func (k Key) sum(chunk []byte) Sum {
 	if k == nil {
 		return sha256.Sum256(chunk)
@@ -83,7 +85,7 @@ func (k Key) derive(salt []byte, use string) []byte {
 func (k Key) block(salt []byte) cipher.Block {
 	block, err := aes.NewCipher(k.derive(salt, "blockrepl archive object"))
 	if err != nil {
-		panic(fmt.Sprintf("archive: bug: %v", err)) // as above
+		panic(fmt.Sprintf("archive: bug: %v", err)) // only the key's length can be wrong
 	}
 	return block
 }
@@ -149,7 +151,8 @@ func (k Key) open(is kind, name string, b []byte, lengthMax int) ([]byte, error)
 	return k.unseal(is, name, b, lengthMax, true)
 }
 
-// unseal is open. Unless check is set, the caller must verify the content.
+// unseal is like open, but verifies the object's checksum only if check is set. Otherwise the caller must verify the
+// content.
 func (k Key) unseal(is kind, name string, b []byte, lengthMax int, check bool) ([]byte, error) {
 	if len(b) < frameHeader+sha256.Size {
 		return nil, fmt.Errorf("%s: %w: it has %d bytes", name, ErrCorrupt, len(b))
@@ -173,7 +176,7 @@ func (k Key) unseal(is kind, name string, b []byte, lengthMax int, check bool) (
 	content := b[frameHeader:end]
 	switch {
 	case header[6] == cipherNone && k == nil:
-	case header[6] == cipherNone: // otherwise anyone with write access could forge objects
+	case header[6] == cipherNone: // refuse a plain object when a key is set, or anyone with write access could forge objects
 		return nil, fmt.Errorf("%s: %w: it is not encrypted", name, ErrKey)
 	case header[6] != cipherGCM:
 		return nil, fmt.Errorf("%s: %w: cipher %d", name, ErrCorrupt, header[6])

@@ -16,10 +16,10 @@ import (
 )
 
 // Comes from: each server that archives volumes, even while nobody writes. Does: stores one sign of life for all of
-// them, which also says how far each has got. Goes to: heartbeat_read.go.
+// them, with an entry that says how far each has got. Goes to: heartbeat_read.go.
 //
-//	heartbeats/SERVER.PERIOD         the heartbeat: the notices that differ from those in its list
-//	heartbeats/SERVER.list-RANDOM    a list of notices, which never changes; readers fetch it once
+//	heartbeats/SERVER.PERIOD         the heartbeat: the entries that differ from those in its list
+//	heartbeats/SERVER.list-RANDOM    a list of entries, which never changes; readers fetch it once
 //	heartbeats/servers.PERIOD        the names of the period's heartbeats, for stores whose listings lag
 //	heartbeats/activated.PERIOD      changes whenever a successor is noted
 //
@@ -29,21 +29,23 @@ import (
 // HeartbeatEntry is what a server says about one volume of which it has a copy in sync.
 type HeartbeatEntry struct {
 	Volume record.VolumeID `json:"volume"`
-	Epoch  record.Epoch    `json:"epoch,omitzero"`   // of the server's roster
+	Epoch  record.Epoch    `json:"epoch,omitzero"`   // the epoch of the server's roster (membership)
 	Number record.Seq      `json:"number"`           // the last committed record
 	Stored record.Seq      `json:"stored,omitempty"` // the last record that the server has seen in the archive
-	// Digest changes when the server has seen another head or description.
+	// Digest changes when the server has seen another manifest or description.
 	Digest uint64 `json:"digest,string"`
-	// Segments holds the names of the parts that the server has just stored, with spaces between them.
+	// Segments holds the names of the segments that the server has just stored, with spaces between them.
 	Segments string `json:"parts,omitempty"`
-	// Suspended is set if the volume takes no writes at this server. Servers that it cannot reach may be further on.
+	// Suspended is set if the volume takes no writes at this server. Servers that it cannot reach may have later
+	// records.
 	Suspended bool `json:"suspended,omitempty"`
-	// Ended is zero while the server vouches for the volume. Afterwards it is the time of the last heartbeat that did,
-	// in Unix nanoseconds.
+	// Ended is zero while the server still reports the volume as live. Afterwards it is the time of the last heartbeat
+	// that did so, in Unix nanoseconds.
 	Ended int64 `json:"ended,omitempty"`
 }
 
-// heartbeat says that its notices were true at Time. A list has the same form, with only Version and Entries.
+// heartbeat is a server's stored sign of life, whose entries were true at Time. A stored list of entries has the same
+// form, with only Version and Entries.
 type heartbeat struct {
 	Version int       `json:"version"`
 	Time    time.Time `json:"time,omitzero"` // by the server's clock
@@ -55,8 +57,8 @@ type heartbeat struct {
 }
 
 const (
-	// HeartbeatEvery is the longest interval between a server's heartbeats. HeartbeatGap is the shortest, with which a
-	// name gets fewer than the 10,000 versions that some stores allow.
+	// HeartbeatEvery is the longest interval between a server's heartbeats, and HeartbeatGap the shortest. The gap
+	// keeps each object below the 10,000 versions that some stores allow.
 	HeartbeatEvery = time.Minute
 	HeartbeatGap   = 5 * time.Second
 
@@ -66,12 +68,13 @@ const (
 	activatedStem    = "activated"
 	listMark         = ".list-"
 
-	// inlineMax is the number of notices that a heartbeat carries before a new list is worth its download. A list is
-	// used for at least listFor. It is replaced after listAgain, in case the store has lost it.
+	// inlineMax is the number of changed entries that a heartbeat carries itself before the server stores a new list of
+	// all entries. A list is used for at least listFor. It is replaced after listAgain, in case the store has lost it.
 	inlineMax = 16
 	listFor   = 10 * time.Minute
 	listAgain = time.Hour
-	// endedFor is how long a server that vouches for other volumes repeats an ended notice. endedMax bounds them.
+	// endedFor is how long a server's heartbeats keep the entry of a volume that is no longer live there. endedMax
+	// bounds the number of such entries.
 	endedFor = 7 * 24 * time.Hour
 	endedMax = 4096
 	// serversMax bounds the heartbeats that one period names, and those that a reader follows.
@@ -124,30 +127,30 @@ type HeartbeatWriter struct {
 	count  uint64
 
 	entries map[record.VolumeID]HeartbeatEntry // as last stored; nil until the server's earlier heartbeat has been read
-	time    time.Time                          // of the last heartbeat
-	name    string                             // of the last heartbeat
+	time    time.Time                          // the time of the last heartbeat
+	name    string                             // the object name of the last heartbeat
 	list    entryList
-	earlier []string  // the heartbeat's name and list before they last changed, which a reader may still ask for
-	checked time.Time // when the period's servers last included name
+	earlier []string  // the previous names of the heartbeat and its list; not deleted, because a reader may still ask for them
+	checked time.Time // when name was last found in the period's servers object
 }
 
-// entryList is a stored list. The zero value stands for none.
+// entryList is a stored list of heartbeat entries, to which later heartbeats refer. The zero value stands for no list.
 type entryList struct {
 	name    string
 	entries map[record.VolumeID]HeartbeatEntry
 	made    time.Time
 }
 
-// NewHeartbeatWriter returns the writer of the server with that data directory. Names would not do, because the
-// clusters in one store may use the same.
+// NewHeartbeatWriter returns the heartbeat writer of a server. It identifies the server by its data directory's
+// incarnation, because clusters that share a store may use the same server names.
 func NewHeartbeatWriter(s Store, k Key, server record.Incarnation) *HeartbeatWriter {
 	h := fnv.New64a()
 	h.Write(server[:])
 	return &HeartbeatWriter{store: s, key: k, server: hex16(h.Sum64()), run: rand.Uint64()}
 }
 
-// Put vouches for the volumes of live, and for no others. now is the server's time. A server that vouches for nothing
-// falls silent once it has said so.
+// Put stores a heartbeat that reports the volumes of live as live, and all earlier ones as ended. now is the server's
+// time. A server without live volumes stores one such heartbeat, and then no more.
 func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []HeartbeatEntry) error {
 	if len(live) == 0 && !anyLive(w.entries) {
 		return nil
@@ -171,7 +174,7 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Heartbe
 	w.count++
 	err := w.put(ctx, name, heartbeat{Time: now, Run: w.run, Count: w.count, List: list.name, Entries: differing(all, list.entries)})
 	renamed := name != w.name || list.name != w.list.name
-	if renamed { // even after an error, because the heartbeat may have arrived
+	if renamed { // even after an error, because the store may have received the heartbeat
 		w.earlier = []string{w.name, w.list.name}
 		w.checked = time.Time{}
 	}
@@ -221,7 +224,7 @@ func (w *HeartbeatWriter) resume(ctx context.Context, now time.Time) error {
 			w.name = name
 		}
 	}
-	// the list counts as outdated
+	// The list's time stays zero, so the next Put replaces the list.
 	w.entries = last.entries
 	w.time = last.Time
 	w.list = entryList{name: last.List}
@@ -237,7 +240,8 @@ func anyLive(heartbeatEntries map[record.VolumeID]HeartbeatEntry) bool {
 	return false
 }
 
-// nextEntries returns live, and an ended notice for each other volume of the heartbeat that was stored at a time.
+// nextEntries returns the entries for the next heartbeat: those of live, and every other entry of stored marked as
+// ended. at is the time of the stored heartbeat.
 func nextEntries(stored map[record.VolumeID]HeartbeatEntry, at time.Time, live []HeartbeatEntry) map[record.VolumeID]HeartbeatEntry {
 	all := make(map[record.VolumeID]HeartbeatEntry, len(stored))
 	for id, n := range stored {
@@ -251,7 +255,7 @@ func nextEntries(stored map[record.VolumeID]HeartbeatEntry, at time.Time, live [
 	return all
 }
 
-// withoutOld returns the notices without those that have ended long ago.
+// withoutOld returns all without the heartbeat entries that ended more than endedFor ago, or exceed endedMax.
 func withoutOld(all map[record.VolumeID]HeartbeatEntry, now time.Time) map[record.VolumeID]HeartbeatEntry {
 	kept := maps.Clone(all)
 	ended := 0
@@ -268,7 +272,7 @@ func withoutOld(all map[record.VolumeID]HeartbeatEntry, now time.Time) map[recor
 	return kept
 }
 
-// differing returns the notices of all that listed lacks, ordered by volume.
+// differing returns the entries of all that are missing or different in listed, ordered by volume.
 func differing(all, listed map[record.VolumeID]HeartbeatEntry) (list []HeartbeatEntry) {
 	for id, n := range all {
 		if listed[id] != n {
@@ -299,13 +303,15 @@ func (w *HeartbeatWriter) deleteOld(ctx context.Context, now time.Time) {
 	}
 }
 
-// servers names the heartbeats of one period. It is never encrypted, because clusters with different keys share it.
+// servers is the object that lists the names of all heartbeats of one period. It is never encrypted, because clusters
+// with different keys share it.
 type servers struct {
 	Version    int      `json:"version"`
 	Heartbeats []string `json:"heartbeats"`
 }
 
-// loadServers returns no names if the object is missing or damaged.
+// loadServers returns the names of the heartbeats of the period that contains at. It returns no names if their list is
+// missing or damaged.
 func loadServers(ctx context.Context, s Store, at time.Time) (names []string, tag string, err error) {
 	var found servers
 	name := join(heartbeatsDir, periodic(serversStem, at))
@@ -319,8 +325,8 @@ func loadServers(ctx context.Context, s Store, at time.Time) (names []string, ta
 	return slices.DeleteFunc(found.Heartbeats, func(name string) bool { return !isHeartbeat(name) }), tag, err
 }
 
-// enrol adds the heartbeat to the period's servers. It looks again every minute, because a store without conditional
-// writes may drop a name.
+// enrol adds this server's heartbeat to the period's servers object. It checks again every minute, because a store
+// without conditional writes may drop a name.
 func (w *HeartbeatWriter) enrol(ctx context.Context, now time.Time) error {
 	if time.Since(w.checked) < HeartbeatEvery-HeartbeatGap {
 		return nil
@@ -335,7 +341,7 @@ func (w *HeartbeatWriter) enrol(ctx context.Context, now time.Time) error {
 			w.checked = time.Now()
 			return nil
 		}
-		if !w.checked.IsZero() { // the store may have lost the list too
+		if !w.checked.IsZero() { // the name has vanished, so the store may have lost our list of entries too
 			w.list.made = time.Time{}
 		}
 		names = append(names, w.name)
@@ -350,13 +356,14 @@ func (w *HeartbeatWriter) enrol(ctx context.Context, now time.Time) error {
 	return nil // many servers have begun the period at once; the next heartbeat tries again
 }
 
-// noteActivation changes the result of LastActivation. It ignores a failure, because the readers also list the successors.
+// noteActivation signals that a standby was activated, by changing the result of LastActivation. It ignores a failure,
+// because the readers also list the successors.
 func noteActivation(ctx context.Context, s Store) {
 	_ = s.Put(ctx, join(heartbeatsDir, periodic(activatedStem, time.Now())), []byte(hex16(rand.Uint64())), false)
 }
 
-// LastActivation returns a text that changes when a successor is noted, except by release 0.4.0. It takes one read, which
-// costs a twelfth of a listing at Amazon.
+// LastActivation returns a text that changes whenever a standby is activated, unless release 0.4.0 does that. It takes
+// one read, which costs a twelfth of a listing at Amazon.
 func LastActivation(ctx context.Context, s Store) (string, error) {
 	b, err := s.Get(ctx, join(heartbeatsDir, periodic(activatedStem, time.Now())), volumeHeartbeatBytes)
 	if errors.Is(err, ErrMissing) {

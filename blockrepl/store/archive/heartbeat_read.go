@@ -14,32 +14,34 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the heartbeats of all servers in a store. Does: keeps the newest of each, and joins their notices about a
-// volume. Goes to: standbys, which read a volume only if it has moved, and the catalog.
+// Comes from: the heartbeats of all servers in a store. Does: keeps the newest of each server, and combines their
+// entries about a volume. Goes to: standbys, which read a volume only if it has changed, and the catalog.
 
 const (
-	// LiveFor is how long a heartbeat vouches for its volumes after it was first read. It is measured by the reader's
-	// clock alone.
+	// LiveFor is how long a heartbeat's volumes count as live after the heartbeat was first read. It is measured by the
+	// reader's clock alone.
 	LiveFor = 2 * HeartbeatEvery
-	// relistEvery separates two listings. They find the heartbeats of dead servers, and of those with wrong clocks.
+	// relistEvery is the interval between two listings of the heartbeats. A listing finds the heartbeats of dead
+	// servers, and of servers with wrong clocks.
 	relistEvery = 2 * time.Minute
-	// A poll reads quietPerPoll of the heartbeats whose volumes have not moved lately, so that its cost hardly grows with
-	// the number of idle servers. It reads each of them after quietMax at the latest.
+	// A poll reads only quietPerPoll of the heartbeats whose entries have not changed lately, so that its cost hardly
+	// grows with the number of idle servers. Each of them is read after quietMax at the latest.
 	quietPerPoll = 4
 	quietMax     = 25 * time.Second
 )
 
-// beat is a heartbeat together with its list. It is immutable.
+// beat is a server's heartbeat together with the list of entries to which it refers. It is immutable.
 type beat struct {
 	heartbeat
 	listed  map[record.VolumeID]HeartbeatEntry
-	entries map[record.VolumeID]HeartbeatEntry // listed, and overridden by the heartbeat's own
-	digest  uint64                             // of the volumes and their digests
+	entries map[record.VolumeID]HeartbeatEntry // the entries of listed, overridden by the heartbeat's own
+	digest  uint64                             // a hash of all entries' volumes and digests
 	arrived time.Time                          // when it was first read
-	moved   time.Time                          // when a heartbeat of this name last had other notices
+	moved   time.Time                          // when the entries of this heartbeat last changed
 }
 
-// readBeat returns known, which may be nil, unless the store has a later heartbeat.
+// readBeat reads a heartbeat and its list. known is the result of the last read, or nil, and is returned if the store
+// has no later heartbeat.
 func readBeat(ctx context.Context, s Store, k Key, name string, known *beat) (*beat, error) {
 	h, err := readHeartbeat(ctx, s, k, name)
 	if err != nil {
@@ -76,23 +78,24 @@ func readBeat(ctx context.Context, s Store, k Key, name string, known *beat) (*b
 	return b, nil
 }
 
-// watched is a reader's state for one name.
+// watched is what a reader knows about one heartbeat object.
 type watched struct {
 	beat     *beat     // nil if none could be read
-	read     time.Time // the last attempt; zero forces the next
-	stamp    time.Time // as last listed
-	enrolled time.Time // when a period's servers last included it
+	read     time.Time // the time of the last attempt to read it; zero makes the next poll read it
+	stamp    time.Time // the object's time in the last listing
+	enrolled time.Time // when the current period's servers object last named it
 }
 
-// Heartbeats follows the heartbeats in one store, as far as one key opens them. It is safe for concurrent use.
+// Heartbeats follows the servers' heartbeats in one store, as far as one key decrypts them. It is safe for concurrent
+// use.
 type Heartbeats struct {
 	pollLock chan struct{} // held by a poll
 
-	// Owned by the holder of turn.
+	// Owned by the holder of pollLock.
 	names        map[string]*watched
 	listed       time.Time
-	began, ended time.Time // the last poll
-	thorough     bool      // it has read all heartbeats that may have changed
+	began, ended time.Time // the start and end of the last poll
+	thorough     bool      // the last poll read all heartbeats that may have changed
 	err          error
 
 	mu    sync.Mutex // guards beats, whose elements never change
@@ -104,8 +107,8 @@ func NewHeartbeats() *Heartbeats {
 	return &Heartbeats{pollLock: make(chan struct{}, 1), names: map[string]*watched{}}
 }
 
-// Poll looks for new heartbeats, unless a poll has ended less than maxAge ago, in which case it returns the error of
-// that one. With a maxAge of 0 it finds all that were stored before the call.
+// Poll looks for new heartbeats. If another poll has ended less than maxAge ago, it only returns that poll's error.
+// With a maxAge of 0 it finds all heartbeats that were stored before the call.
 func (h *Heartbeats) Poll(ctx context.Context, s Store, k Key, maxAge time.Duration) error {
 	called := time.Now()
 	if err := clock.Take(ctx, h.pollLock); err != nil {
@@ -127,7 +130,7 @@ func (h *Heartbeats) Poll(ctx context.Context, s Store, k Key, maxAge time.Durat
 	h.mu.Lock()
 	h.beats = beats
 	h.mu.Unlock()
-	if ctx.Err() == nil { // otherwise the error is only this caller's
+	if ctx.Err() == nil { // a canceled poll is not remembered, because its error concerns only this caller
 		h.began = began
 		h.ended = time.Now()
 		h.thorough = maxAge == 0
@@ -136,7 +139,7 @@ func (h *Heartbeats) Poll(ctx context.Context, s Store, k Key, maxAge time.Durat
 	return err
 }
 
-// find updates the names.
+// find updates h.names, the set of heartbeats to watch, from the period's servers object and an occasional listing.
 func (h *Heartbeats) find(ctx context.Context, s Store) error {
 	now := time.Now()
 	periods := []time.Duration{0}
@@ -179,7 +182,8 @@ func (h *Heartbeats) find(ctx context.Context, s Store) error {
 	return nil
 }
 
-// watch returns the state for a name. A name beyond serversMax gets one that is not kept.
+// watch returns the reader's state for the heartbeat with this name, and creates it if needed. Beyond serversMax names,
+// a new state is not kept.
 func (h *Heartbeats) watch(name string) *watched {
 	w := cmp.Or(h.names[name], &watched{})
 	if len(h.names) < serversMax {
@@ -192,7 +196,7 @@ func (w *watched) isLive(now time.Time) bool {
 	return w.beat != nil && now.Sub(w.beat.arrived) < LiveFor
 }
 
-// due returns the names that a poll reads.
+// due returns the names of the heartbeats that this poll must read, the longest unread first.
 func (h *Heartbeats) due(now time.Time, thorough bool) (list []string) {
 	longestUnread := func(a, b string) int { return cmp.Or(h.names[a].read.Compare(h.names[b].read), cmp.Compare(a, b)) }
 	quiet := 0
@@ -200,10 +204,10 @@ func (h *Heartbeats) due(now time.Time, thorough bool) (list []string) {
 		w := h.names[name]
 		switch {
 		case w.read.IsZero():
-		case !w.isLive(now) && w.enrolled.Before(now): // its server has died, or has begun another period
+		case !w.isLive(now) && w.enrolled.Before(now): // the heartbeat's server has died, or uses the next period's name
 			continue
 		case thorough, now.Sub(w.read) >= quietMax, w.beat != nil && now.Sub(w.beat.moved) < HeartbeatEvery:
-		case w.beat != nil && quiet < quietPerPoll: // without a beat it belongs to a cluster with another key
+		case w.beat != nil && quiet < quietPerPoll: // a heartbeat that was never readable belongs to a cluster with another key
 			quiet++
 		default:
 			continue
@@ -213,8 +217,8 @@ func (h *Heartbeats) due(now time.Time, thorough bool) (list []string) {
 	return list
 }
 
-// read reads heartbeats, and returns the first failure of the store. A few are read one after the other, so that they
-// share a connection.
+// read reads the named heartbeats, and returns the first failure of the store. If there are only a few, it reads them
+// one after the other, so that they share a connection.
 func (h *Heartbeats) read(ctx context.Context, s Store, k Key, names []string) (failure error) {
 	type result struct {
 		beat *beat
@@ -229,12 +233,12 @@ func (h *Heartbeats) read(ctx context.Context, s Store, k Key, names []string) (
 		w := h.names[name]
 		switch {
 		case r.err == nil:
-			if w.beat == nil && !w.stamp.IsZero() && began.Sub(w.stamp) > listAgain { // its server has long been dead
+			if w.beat == nil && !w.stamp.IsZero() && began.Sub(w.stamp) > listAgain { // an old heartbeat of a long dead server must not count as new
 				r.beat.arrived = w.stamp
 			}
 			w.beat = r.beat
 			w.read = began
-		case isUnreadable(r.err): // what is known of it ages
+		case isUnreadable(r.err): // keep the last readable heartbeat, which expires by itself
 			w.read = began
 		default:
 			failure = cmp.Or(failure, r.err)
@@ -259,7 +263,7 @@ func (h *Heartbeats) current() []*beat {
 	return h.beats
 }
 
-// Digest returns a number that changes when a volume appears, or gets another head or description.
+// Digest returns a number that changes when a volume appears, or gets another manifest or description.
 func (h *Heartbeats) Digest() (sum uint64) {
 	for _, b := range h.current() {
 		sum += b.digest
@@ -267,7 +271,7 @@ func (h *Heartbeats) Digest() (sum uint64) {
 	return sum
 }
 
-// Sign says that a volume existed at Time, and that Number was its last committed record.
+// Sign is a sign of life: it says that a volume existed at Time, and that Number was its last committed record.
 type Sign struct {
 	Time   time.Time
 	Epoch  record.Epoch
@@ -276,11 +280,13 @@ type Sign struct {
 
 // News is what the heartbeats say about one volume.
 type News struct {
-	Seen time.Time // the last time at which any server vouched for it; zero if no heartbeat names it
-	// Sign is that of the server which is furthest on, so that one which was cut off cannot hide later writes.
+	Seen time.Time // the last time at which any server reported the volume as live; zero if no heartbeat names it
+	// Sign comes from the server with the latest epoch and record, so that a server that was cut off cannot hide later
+	// writes.
 	Sign Sign
-	// Live is set while a server vouches for the volume, and knows of all its writes. Suspended is set while one
-	// vouches that may be cut off from the others. Stored is the last record that either has seen in the archive.
+	// Live is set while some server reports the volume as live and knows of all its writes. Suspended is set while a
+	// reporting server may be cut off from the others. Stored is the last record that any of these servers has seen in
+	// the archive.
 	Live, Suspended bool
 	Stored          record.Seq
 
@@ -288,7 +294,7 @@ type News struct {
 	segments []LogSegment
 }
 
-// Of returns the news of a volume as of the last poll.
+// Of returns what the heartbeats said about a volume at the last poll.
 func (h *Heartbeats) Of(id record.VolumeID) (news News) {
 	var signs []Sign
 	for _, b := range h.current() {
@@ -317,7 +323,7 @@ func (h *Heartbeats) Of(id record.VolumeID) (news News) {
 	return news
 }
 
-// add enters the notice of a server that vouches for the volume.
+// add merges into n the heartbeat entry of a server that reports the volume as live.
 func (n *News) add(heartbeatEntry HeartbeatEntry) {
 	if heartbeatEntry.Suspended {
 		n.Suspended = true
@@ -332,18 +338,20 @@ func (n *News) add(heartbeatEntry HeartbeatEntry) {
 	}
 }
 
-// Outdates reports whether a server has seen a head or a description that none had at the earlier news.
+// Outdates reports whether n shows a version of the volume's manifest or description that no server had seen in
+// earlier.
 func (n News) Outdates(earlier News) bool {
 	return slices.ContainsFunc(n.digests, func(digest uint64) bool { return !slices.Contains(earlier.digests, digest) })
 }
 
-// Doubts reports whether e, which was read because of these news, is not what a server has seen since the earlier ones.
-// The store may then have returned an old version.
+// Doubts reports whether the entry e, which was read because of n, may be a stale version from the store. That is so if
+// a server has seen a manifest or description that matches neither e nor earlier.
 func (n News) Doubts(e *Entry, earlier News) bool {
 	return n.Outdates(News{digests: append([]uint64{e.digest}, earlier.digests...)})
 }
 
-// segmentsAfter returns the parts that lead from a position to Stored, or nil unless the news name them all.
+// segmentsAfter returns the log segments that lead from a position to record n.Stored, or nil unless the heartbeats
+// name them all.
 func (n News) segmentsAfter(at record.Pos) (chain []LogSegment) {
 	for at.Seq < n.Stored {
 		i := slices.IndexFunc(n.segments, func(p LogSegment) bool { return p.From == at })

@@ -14,10 +14,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the entries of a catalog. Does: gives package terms their logs, and adds to its answers what only the
-// catalog knows: volumes that cannot be read. Goes to: restores, lists and standbys.
+// Comes from: the entries of a catalog. Does: passes each volume's events to package terms, which says which volume had
+// a name at what time, and adds what only the catalog knows: volumes that cannot be read. Goes to: restores, lists and
+// standbys.
 
-// TermsMax bounds the changes of the name that a description remembers, and likewise its other events.
+// TermsMax bounds the renames that a volume's description remembers, and separately its other events.
 const TermsMax = 512
 
 // Event returns the event of the restore or activation that o describes.
@@ -31,7 +32,7 @@ func (o *Origin) Event() terms.Event {
 	return e
 }
 
-// Facts returns what the description says about the volume's terms, apart from Terms.
+// Facts returns what the description's other fields say about the volume's names and origin. It does not use d.Terms.
 func (d *Description) Facts() terms.Facts {
 	f := terms.Facts{Naming: terms.Naming{Change: d.StateVersion.Naming, Name: d.Name, Removed: !d.Removed.IsZero()},
 		Created: d.Created, RemovedAt: d.Removed, Written: d.Written}
@@ -41,7 +42,8 @@ func (d *Description) Facts() terms.Facts {
 	return f
 }
 
-// Log returns the volume's events. If a server of 0.4.0 or older wrote the description, Log derives them.
+// Log returns the events in the history of the volume's names and origins. If a server of 0.4.0 or older wrote the
+// description, Log derives them from its other fields.
 func (d *Description) Log() []terms.Event {
 	if len(d.Terms) > 0 {
 		return terms.Merge(d.Terms, d.Facts().Origin)
@@ -67,14 +69,14 @@ func (e *Entry) asVolume() terms.Volume {
 	return v
 }
 
-// NewCatalog returns the catalog of entries that are at hand.
+// NewCatalog returns a catalog of the given entries, without reading a store.
 func NewCatalog(entries ...*Entry) *Catalog {
 	c := &Catalog{Entries: entries, store: "the archive"}
 	c.index(nil)
 	return c
 }
 
-// index sorts the entries and makes their history. successors are the notes of activations.
+// index sorts the entries and builds c.byID and c.History. successors are the stored notes of activated standbys.
 func (c *Catalog) index(successors []*Description) {
 	c.byID = map[record.VolumeID]*Entry{}
 	slices.SortFunc(c.Entries, func(a, b *Entry) int { return cmp.Or(cmp.Compare(a.Name, b.Name), b.Written.Compare(a.Written)) })
@@ -82,7 +84,7 @@ func (c *Catalog) index(successors []*Description) {
 	for _, e := range c.Entries {
 		c.byID[e.Volume], volumes = e, append(volumes, e.asVolume())
 	}
-	for _, d := range successors { // a note precedes the description, and outlasts one that is damaged
+	for _, d := range successors { // a successor's note is written before its description, and survives damage to the description
 		if i := slices.IndexFunc(volumes, func(v terms.Volume) bool { return v.ID == d.Volume }); i >= 0 {
 			volumes[i].Family, volumes[i].Events = d.Family(), terms.Merge(volumes[i].Events, d.Facts().Origin)
 		} else {
@@ -92,7 +94,7 @@ func (c *Catalog) index(successors []*Description) {
 	c.History = terms.New(volumes, terms.Words{FormatTime: client.FormatTime, IsScratch: isScratch})
 }
 
-// isScratch reports whether a name marks an unfinished volume, or the scratch volume of a drill.
+// isScratch reports whether a name belongs to an unfinished volume, or to the temporary volume of a restore drill.
 func isScratch(name string) bool {
 	id, drill := strings.CutPrefix(name, client.DrillName(""))
 	return strings.HasSuffix(name, client.PartialSuffix) || drill && new(record.VolumeID).UnmarshalText([]byte(id)) == nil
@@ -107,7 +109,7 @@ func ReadLineage(ctx context.Context, s Store, k Key, id record.VolumeID) (*Cata
 	var entries []*Entry
 	for lineage, i := []record.VolumeID{id}, 0; i < min(len(lineage), ancestorsMax); i++ {
 		e, err := (&Archive{Store: s, Key: k, Volume: lineage[i]}).readableEntry(ctx)
-		if i > 0 && isUnreadable(err) { // it lies in another archive, or was deleted
+		if i > 0 && isUnreadable(err) { // the ancestor lies in another archive, or was deleted
 			continue
 		}
 		if err != nil {
@@ -140,8 +142,8 @@ func (c *Catalog) Without(id record.VolumeID) *Catalog {
 	return &rest
 }
 
-// Resolve is History.Resolve. It also refuses a name that more probably means a volume which cannot be read. An error
-// that matches terms.ErrNone matches ErrMissing too.
+// Resolve finds the volume that a query means, like terms.History.Resolve. It also refuses a name that more probably
+// means a volume which cannot be read. An error that matches terms.ErrNone matches ErrMissing too.
 func (c *Catalog) Resolve(q terms.Query) (terms.Answer, error) {
 	a, err := c.History.Resolve(q)
 	if err != nil {
@@ -149,7 +151,7 @@ func (c *Catalog) Resolve(q terms.Query) (terms.Answer, error) {
 	}
 	e := c.byID[a.Volume]
 	switch {
-	case q.Name != a.Name: // an id means that volume
+	case q.Name != a.Name: // the query gave an id, which is unambiguous
 	case e.Manifest == nil && c.Damage != nil:
 		return a, c.errMayBeOther(e)
 	case c.nameless != nil && !a.Lasts() && (q.Time.IsZero() || !q.Time.Before(a.Until)):
@@ -174,7 +176,8 @@ func (c *Catalog) errMayBeOther(empty *Entry) error {
 	return fmt.Errorf("volume %s has no data in the archive, and a volume that cannot be read may have the same name; if you mean the empty one, use its ID, %.8s: %w", empty.Name, empty.Volume, c.Damage)
 }
 
-// explain completes a refusal of the history.
+// explain adds what the catalog knows to an error from looking up a name in c.History. If no volume has the name, it
+// reports unreadable volumes, or lists the names that exist.
 func (c *Catalog) explain(name string, err error) error {
 	refusal, _ := errors.AsType[*terms.Refusal](err)
 	switch {

@@ -9,25 +9,25 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the uploader, after each part. Does: gathers the summaries of many parts into one object, an index; and
-// reads, verifies and prunes indexes. Goes to: view_open.go.
+// Comes from: the uploader, after each log segment. Does: gathers the summaries of many segments into one object, an
+// index; and reads, verifies and prunes indexes. Goes to: view_open.go.
 //
-// Nothing depends on an index, because a summary can be computed from its part again. A sender that crashes loses the
-// summaries that it had gathered, and a server of 0.4.0 stores none. A reader then downloads those parts.
+// Nothing depends on an index, because a summary can be computed from its segment again. A sender that crashes loses the
+// summaries that it had gathered, and a server of 0.4.0 stores none. A reader then downloads those segments.
 //
 // The content of an index, little-endian:
 //
 //	u8       version, 1
-//	for each part:
-//	  5 u64    the numbers in the part's name, in that order
+//	for each segment:
+//	  5 u64    the numbers in the segment's name, in that order
 //	  uvarint  length of the summary
 //	  …        the summary (summary.go)
 
 const (
 	indexDir     = "index"
 	indexVersion = 1
-	// indexAfterBytes and indexAfterSegments bound what a sender leaves without an index at the end of a round, and so
-	// what a reader of the newest moment must download.
+	// indexAfterBytes and indexAfterSegments bound the log segments that a sender leaves without an index at the end of
+	// an upload round, and so what a reader of the newest state must download.
 	indexAfterBytes    = 16 << 20
 	indexAfterSegments = 128
 	// indexWithinBytes replaces indexAfterBytes in the middle of a round, to save requests while a backlog is sent.
@@ -36,10 +36,10 @@ const (
 	indexBytes = 16 << 20
 )
 
-// indexName identifies an index of parts that hold records in (from, to].
+// indexName identifies an index of log segments that hold records in (from, to].
 type indexName struct {
 	to, from record.Seq
-	sum      uint64 // of the content, because two senders may divide the same records into different parts
+	sum      uint64 // a checksum of the content, because two senders may divide the same records into different segments
 }
 
 func (n indexName) name() string {
@@ -54,12 +54,12 @@ func parseIndex(name string) (indexName, bool) {
 	return indexName{record.Seq(n[0]), record.Seq(n[1]), n[2]}, true
 }
 
-// indexer gathers the summaries of the parts that a sender has stored since its last index.
+// indexer gathers the summaries of the log segments that a sender has stored since its last index.
 type indexer struct {
 	content  []byte
 	from, to record.Seq
 	segments int
-	bytes    int64 // of the parts
+	bytes    int64 // the total size of the summarized segments
 }
 
 func (x *indexer) add(p LogSegment, recs []*record.Record) {
@@ -79,14 +79,14 @@ func (x *indexer) addSummary(p LogSegment, s summary, segmentBytes int64) {
 	}
 	x.content = binary.AppendUvarint(x.content, uint64(len(s)))
 	x.content = append(x.content, s...)
-	x.from = min(x.from, p.From.Seq) // the volume may have gone back
+	x.from = min(x.from, p.From.Seq) // record numbers go back if the volume has abandoned records
 	x.to = max(x.to, p.To.Seq)
 	x.segments++
 	x.bytes += segmentBytes
 }
 
-// storeAfter stores an index if the gathered parts are many, or have at least that many bytes. It reports no error,
-// because the backup is complete without the index. After an error the next call tries again.
+// storeAfter stores an index once indexAfterSegments log segments are gathered, or their size has reached bytes. It
+// reports no error, because the backup is complete without the index. After an error the next call tries again.
 func (x *indexer) storeAfter(ctx context.Context, a *Archive, bytes int64) {
 	if x.segments == 0 || x.bytes < bytes && x.segments < indexAfterSegments {
 		return
@@ -175,7 +175,7 @@ func (a *Archive) pruneIndexes(ctx context.Context, low record.Seq, remove func(
 	return nil
 }
 
-// verifyIndexes reads the indexes of ascending parts, and adds the damaged ones to c.
+// verifyIndexes reads the indexes of ascending log segments, and adds the damaged ones to c.
 func (a *Archive) verifyIndexes(ctx context.Context, c *Checked, segments []LogSegment) error {
 	if len(segments) == 0 {
 		return nil

@@ -13,19 +13,20 @@ import (
 const (
 	// chunksInFlight is the number of concurrent uploads or downloads with which a transfer begins.
 	chunksInFlight = 8
-	// inFlightMax bounds that number, and with it the memory of a transfer: 128 MiB for chunks.
+	// inFlightMax bounds the number of concurrent requests, and with it the memory of a transfer: 128 MiB for chunks.
 	inFlightMax = 32
 	// quickRequest is the duration below which more requests in flight gain nothing.
 	quickRequest = 5 * time.Millisecond
 )
 
-// window decides how many requests may be in flight. It doubles while they take no longer for it, which means that
-// the store's delay limits the transfer. It halves when they take longer, because then they only queue for the network.
+// window decides how many requests may be in flight. The number doubles while that makes the requests no slower, which
+// means that the store's latency limits the transfer. It halves when the requests get slower, because then they only
+// queue for the network.
 type window struct {
 	doubled int           // times that chunksInFlight has been doubled
-	alone   time.Duration // the mean duration of a request in the last round with chunksInFlight
+	alone   time.Duration // the mean duration of a request in the last round at the initial size, chunksInFlight
 
-	// The round in progress, which lasts for size requests.
+	// The totals of the current round of measuring, which ends after size() requests.
 	done   int
 	took   time.Duration
 	waited bool
@@ -33,7 +34,8 @@ type window struct {
 
 func (w *window) size() int { return chunksInFlight << w.doubled }
 
-// note counts a finished request. waited says whether the transfer had to wait for it.
+// note counts a finished request, and adjusts the window at the end of a round. waited says whether the transfer had to
+// wait for the request.
 func (w *window) note(took time.Duration, waited bool) {
 	w.done++
 	w.took += took
@@ -117,7 +119,7 @@ type requests struct {
 	window   window
 	active   int
 	finished chan finishedRequest // capacity inFlightMax
-	err      error                // the first
+	err      error                // the first error of any request
 }
 
 type finishedRequest struct {

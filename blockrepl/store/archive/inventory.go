@@ -10,28 +10,28 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the head and the store's listings. Does: determines which records and bases exist. Goes to: the
-// uploader, restore, survey and verify.
+// Comes from: the manifest and the store's listings. Does: determines which records and bases exist. Goes to: the
+// uploader, restore, overview and verify.
 //
-// The head is only a hint of where the records end: it is rarely written to a versioned store, and a slow
-// server may have overwritten it with an older one. The parts are authoritative, because a position in their
-// names hashes all earlier history. Only the head, however, records where the volume abandoned records.
+// The manifest is only a hint of where the records end: it is rarely written to a versioned store, and a slow server
+// may have overwritten it with an older one. The log segments are authoritative, because a position in their names
+// hashes all earlier history. Only the manifest, however, records where the volume abandoned records.
 
 // Inventory lists a volume's objects in the store.
 type Inventory struct {
-	// Manifest has its lines reconciled with Segments.
+	// Manifest has its timelines reconciled with Segments.
 	Manifest *Manifest
 	Segments []LogSegment // ascending
 	Bases    []BaseName   // ascending
-	// Lost is the reason why the head had to be rebuilt, or nil.
+	// Lost is the reason why the manifest had to be rebuilt, or nil.
 	Lost error
 
 	cold    map[LogSegment]bool
-	present *stored // set by Plan
-	lost    error   // why Plan skipped a base
+	present *stored // the chunks in the store; set while planning a restore
+	lost    error   // why planning skipped a base: the first damage that it found
 }
 
-// Inventory reads the head and lists the parts and bases.
+// Inventory reads the manifest and lists the log segments and bases.
 func (a *Archive) Inventory(ctx context.Context) (*Inventory, error) {
 	manifest, unread, err := a.manifestOrRebuilt(ctx)
 	if err != nil {
@@ -50,7 +50,7 @@ func (a *Archive) Inventory(ctx context.Context) (*Inventory, error) {
 	return h, a.addLoneBases(ctx, manifest, h.Bases)
 }
 
-// listInventory fills the parts and bases of inv.
+// listInventory fills the log segments and bases of inv.
 func (a *Archive) listInventory(ctx context.Context, inv *Inventory) (err error) {
 	if a.near != nil {
 		if listed, err := a.listNear(ctx, inv); listed || err != nil {
@@ -64,7 +64,7 @@ func (a *Archive) listInventory(ctx context.Context, inv *Inventory) (err error)
 	return err
 }
 
-// extendIntoGaps extends the older lines of h by parts that a slow sender stored after another server had
+// extendIntoGaps extends the older timelines of h by log segments that a slow sender stored after another server had
 // declared the gap.
 func (a *Archive) extendIntoGaps(ctx context.Context, h *Manifest, segments []LogSegment) error {
 	chains := index(segments)
@@ -92,8 +92,8 @@ func (a *Archive) extendIntoGaps(ctx context.Context, h *Manifest, segments []Lo
 	return nil
 }
 
-// addLoneBases adds a line for each base beyond the end of h that needs no records. No part leads to such a base
-// after a gap or pruning, so a stale or rebuilt head would hide it.
+// addLoneBases adds a timeline to h for each base that lies beyond h's end and needs no records. No log segment leads
+// to such a base after a gap or pruning, so a stale or rebuilt manifest would hide it.
 func (a *Archive) addLoneBases(ctx context.Context, h *Manifest, bases []BaseName) error {
 	for _, name := range bases {
 		if name.From != name.At || len(h.Timelines) > 0 && name.At.Seq <= h.End().Seq {
@@ -116,11 +116,11 @@ func (a *Archive) addLoneBases(ctx context.Context, h *Manifest, bases []BaseNam
 	return nil
 }
 
-// abandoned caches the ends of parts that are not in the volume's history, so that they are read only once.
+// abandoned caches the ends of log segments that are not in the volume's history, so that they are read only once.
 type abandoned map[record.Pos]bool
 
-// reconcile updates the lines of h from the parts: it merges connected lines and adds the records after the
-// newest one. parts must ascend, and may omit those that end at or before the newest line's end.
+// reconcile updates the timelines of h from the log segments: it merges connected timelines and adds the records after
+// the newest one. segments must ascend, and may omit those that end at or before the newest timeline's end.
 func (a *Archive) reconcile(ctx context.Context, h *Manifest, segments []LogSegment, skip abandoned) error {
 	chains := index(segments)
 	timelines := h.Timelines[:0:0]
@@ -141,13 +141,14 @@ func (a *Archive) reconcile(ctx context.Context, h *Manifest, segments []LogSegm
 	return a.extendTimelines(ctx, h, segments, chains, skip)
 }
 
-// extendTimelines adds to h the parts stored after its newest line.
+// extendTimelines adds to h the log segments stored after its newest timeline.
 func (a *Archive) extendTimelines(ctx context.Context, h *Manifest, segments []LogSegment, chains chains, skip abandoned) error {
 	var end TimedPos
 	if len(h.Timelines) > 0 {
 		end = h.End()
 	}
-	// If a mastership began after end, the next parts may come from it or from the history that it replaced.
+	// sure is false if an epoch began after end, because the next segments may then come from the new master or from
+	// the history that it replaced.
 	sure := len(h.Timelines) > 0 && len(h.Epochs) > 0 && h.Epochs[len(h.Epochs)-1].First <= end.Seq
 	var more []Timeline // the newest first
 	for below := record.Seq(math.MaxUint64); ; {
@@ -166,9 +167,9 @@ func (a *Archive) extendTimelines(ctx context.Context, h *Manifest, segments []L
 			}
 			chain = chains.to(tips[0].To, end.Seq)
 		}
-		tip := tips[0] // the other tips are prefixes of this one, or abandoned
+		tip := tips[0] // the other tips end earlier on the same history, or are abandoned
 		to := TimedPos{tip.To, tip.Time}
-		if len(h.Timelines) == 0 || chain[0].From.Seq > end.Seq { // records before these are missing
+		if len(h.Timelines) == 0 || chain[0].From.Seq > end.Seq { // a gap precedes this chain, so it starts a new timeline
 			more = append(more, Timeline{TimedPos{chain[0].From, chain[0].Time}, to, len(h.Timelines) > 0})
 			below = chain[0].From.Seq
 			continue
@@ -188,10 +189,11 @@ func (a *Archive) extendTimelines(ctx context.Context, h *Manifest, segments []L
 	return nil
 }
 
-// tipsMax bounds the tips examined. Concurrent senders leave more than one.
+// tipsMax bounds the tips (log segments that no other continues) that are examined. Concurrent senders leave more than
+// one.
 const tipsMax = 16
 
-// tips returns the parts that end in (above, upto] and have no successor in that range, highest first.
+// tips returns the log segments that end in (above, upto] and have no successor in that range, highest first.
 func tips(segments []LogSegment, above, upto record.Seq, skip abandoned) (list []LogSegment) {
 	followed := map[record.Pos]bool{}
 	for _, p := range slices.Backward(segments) {
@@ -209,7 +211,7 @@ func tips(segments []LogSegment, above, upto record.Seq, skip abandoned) (list [
 	return list
 }
 
-// inHistory returns the parts whose last record is in the volume's history, newest mastership first.
+// inHistory returns the log segments whose last record is in the volume's history, newest mastership first.
 func (a *Archive) inHistory(ctx context.Context, h *Manifest, list []LogSegment, skip abandoned) (past []LogSegment, err error) {
 	epochs := map[record.Pos]record.Epoch{}
 	for _, p := range list {
@@ -234,7 +236,7 @@ func (a *Archive) inHistory(ctx context.Context, h *Manifest, list []LogSegment,
 	return past, nil
 }
 
-// newer reports whether r belongs to a mastership later than any in h.
+// newer reports whether r belongs to an epoch later than any in h.
 func (h *Manifest) newer(r *record.Record) bool {
 	if len(h.Epochs) == 0 {
 		return true

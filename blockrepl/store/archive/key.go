@@ -15,7 +15,7 @@ func ReadKey(path string) (Key, error) {
 		return nil, nil
 	}
 	text, err := readSmallFile(path)
-	if errors.Is(err, fs.ErrNotExist) && !strings.ContainsAny(path, "/.") { // path may be the key itself
+	if errors.Is(err, fs.ErrNotExist) && !strings.ContainsAny(path, "/.") { // omit path from the message, because it may be the key itself
 		return nil, fmt.Errorf("key of the archive: %w; want the path of a file that holds the key", fs.ErrNotExist)
 	}
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 const (
 	// packBytes bounds the data of a pack that is no whole chunk. A reader that wants one block fetches that much.
 	packBytes = 1 << 20
-	// A page is closed when it has pageRuns runs or pagePacks packs, which is about 20 KiB. A pack has at most about
-	// pageRuns runs too.
+	// A page of a layer's index is closed when it has pageRuns runs or pagePacks packs, which is about 20 KiB. A pack
+	// has at most about pageRuns runs too.
 	pageRuns  = 4096
 	pagePacks = 256
 	// pageRefBytes is the size of an entry in a layer's directory.
@@ -26,13 +26,14 @@ const (
 // layer is a set of extents with their content. In a base it covers the layers before it. Layers are immutable, and
 // bases share them.
 type layer struct {
-	// Number is the From of the base that stored the layer, or the number of its snapshot. What is visible of the layer
-	// in a later base has not changed between the two.
+	// Number is the record number at which the layer was stored: the From of that base, or the number of its snapshot.
+	// The layer's blocks that a later base still shows have not changed between Number and that base.
 	Number record.Seq `json:"number"`
-	// Directory names the list of its pages, and Objects the list of all its other objects, the directory included.
+	// Directory names the list of the layer's index pages. Objects names the list of all its other objects, the
+	// directory included.
 	Directory Sum `json:"directory"`
 	Objects   Sum `json:"objects"`
-	// Data bounds the bytes of its blocks that are not zero.
+	// Data is an upper bound of the bytes in the layer's blocks that are not zero.
 	Data int64 `json:"data_bytes"`
 	// Cost is what a restore reads for the layer, in bytes. It equals Data, unless the layer was made from a base of
 	// version 1, which does not say how much of a chunk is data.
@@ -44,19 +45,19 @@ type layer struct {
 // sameContent reports whether two layers hold the same blocks. == would compare the addresses of their Departures.
 func sameContent(a, b layer) bool { return a.Directory == b.Directory }
 
-// pack is a piece of a layer: some runs, and the object that holds the content of those that are not zero, one after
-// the other. The packs of a layer ascend and do not interleave.
+// pack is a piece of a layer: some runs (extents of the volume), and the object that holds the content of those that
+// are not zero, one after the other. The packs of a layer ascend and do not interleave.
 type pack struct {
-	sum   Sum       // zero if all runs are
-	bytes int64     // of the object's content
+	sum   Sum       // names the object; zero if all runs are zeroes
+	bytes int64     // the length of the object's content
 	runs  []packRun // ascending; at least one
 }
 
-// packRun is an extent of a pack.
+// packRun is an extent of the volume that a pack lists, either data or zeroes.
 type packRun struct {
 	record.Extent
 	zero bool
-	// Decoding sets these two.
+	// at and pack are not stored. decodePacks sets them.
 	at   int32 // offset in the pack's object
 	pack *pack
 }
@@ -73,7 +74,7 @@ func (p *pack) extent() record.Extent {
 	return record.Extent{Lo: p.runs[0].Lo, Hi: p.runs[len(p.runs)-1].Hi}
 }
 
-// appendPack encodes a pack for a page or a stretch.
+// appendPack appends the encoding of p to b, for an index page or a finished range.
 func appendPack(b []byte, p *pack) []byte {
 	b = append(b, p.sum[:]...)
 	b = binary.AppendUvarint(b, uint64(len(p.runs)))
@@ -92,7 +93,7 @@ func appendPack(b []byte, p *pack) []byte {
 
 var errBadPack = errors.New("it lists an impossible extent")
 
-// decodePacks reverses a series of appendPack, and checks that the packs ascend.
+// decodePacks decodes the packs that appendPack has encoded, and checks that they ascend.
 func decodePacks(b []byte) (packs []*pack, err error) {
 	number := func(limit int64) int64 {
 		n, used := binary.Uvarint(b)
@@ -137,7 +138,7 @@ func decodePacks(b []byte) (packs []*pack, err error) {
 type pageRef struct {
 	record.Extent // from the start of the page's first run to the end of its last
 	sum           Sum
-	// chunks stands in for the page in a base of version 1, which has none.
+	// chunks replaces the stored page for a base of version 1, which has no pages.
 	chunks []chunk
 }
 
@@ -185,11 +186,11 @@ func decodeSums(b []byte) ([]Sum, error) {
 	return sums, nil
 }
 
-// corruptChunk is the ErrCorrupt of an object among the chunks.
+// corruptChunk is the ErrCorrupt of an object in the chunks directory.
 type corruptChunk struct {
 	error
 	sum    Sum
-	marked bool // the store has a note of the damage
+	marked bool // the damage was marked in the store, so later bases and restores avoid the object
 }
 
 func (e corruptChunk) Unwrap() error { return e.error }

@@ -34,15 +34,15 @@ func (u *uploads) put(ctx context.Context, p []byte, sealed func()) Sum {
 // layerWriter builds the index of one layer.
 type layerWriter struct {
 	up        *uploads
-	page      []byte // the packs that are in no page yet, encoded
+	page      []byte // the encoded packs of the index page that is not stored yet
 	extent    record.Extent
-	packs     int // in page
-	runs      int // in page
+	packs     int // the number of packs in page
+	runs      int // the number of runs in page
 	directory []pageRef
 	objects   []Sum
 }
 
-// add appends a pack whose object is stored, or on its way.
+// add appends a pack to the layer's index. The pack's object must be stored, or its upload started.
 func (w *layerWriter) add(ctx context.Context, p *pack) error {
 	if w.packs == 0 {
 		w.extent.Lo = p.extent().Lo
@@ -79,8 +79,8 @@ func (w *layerWriter) putIndex(ctx context.Context, b []byte) (Sum, error) {
 	return w.up.put(ctx, b, func() {}), nil
 }
 
-// finish waits until all objects are stored, and appends l to below with the sums of its index. It leaves an empty
-// layer out.
+// finish stores the rest of the layer's index, waits for all uploads, and returns below with l appended. It sets l's
+// Directory and Objects. It does not append an empty layer.
 func (w *layerWriter) finish(ctx context.Context, below []layer, l layer) (_ []layer, err error) {
 	if err := w.closePage(ctx); err != nil || len(w.directory) == 0 {
 		return below, err

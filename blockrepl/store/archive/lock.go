@@ -39,7 +39,7 @@ type Lock struct {
 	name    string // SERVER.RANDOM; servers before 0.2.0 use SERVER
 	puts    int
 	renewed time.Time
-	// at and taken are the time of acquisition by the store's clock and by the local one.
+	// at and taken are the time when the lock was acquired: at by the store's clock, taken by the local one.
 	at, taken time.Time
 }
 
@@ -77,7 +77,7 @@ func (l *Lock) take(ctx context.Context) error {
 		if server, _, _ := strings.Cut(name, "."); err == nil && server != l.server && holds {
 			return fmt.Errorf("%w: %s", ErrLocked, server)
 		}
-		if err == nil && name != l.name { // expired, or left by this server
+		if err == nil && name != l.name { // delete a lock that has expired, or that this server left behind
 			err = l.a.Store.Delete(ctx, join(l.a.dir(locksDir), name))
 		}
 		if err != nil {

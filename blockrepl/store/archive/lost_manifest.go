@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// Comes from: an archive whose head is lost or damaged. Does: rebuilds the head from the bases and parts.
-// Goes to: the head's readers. The next sender stores a new one.
+// Comes from: an archive whose manifest is lost or damaged. Does: rebuilds the manifest from the bases and log
+// segments. Goes to: the manifest's readers. The next sender stores a new one.
 
-// manifestOrRebuilt reads the volume's head. If it has to rebuild the head, lost is the reason.
+// manifestOrRebuilt reads the volume's manifest. If it has to rebuild the manifest, lost is the reason.
 func (a *Archive) manifestOrRebuilt(ctx context.Context) (h *Manifest, lost, err error) {
 	h, err = a.Manifest(ctx)
 	if !errors.Is(err, ErrMissing) && !errors.Is(err, ErrCorrupt) {

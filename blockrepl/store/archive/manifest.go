@@ -20,19 +20,20 @@ type Manifest struct {
 	Volume  record.VolumeID `json:"volume"`
 	Cluster string          `json:"cluster"`
 	Name    string          `json:"name"`
-	Size    int64           `json:"size_bytes"` // at the end of the newest line
-	Server  string          `json:"server"`     // the writer
-	Written time.Time       `json:"written"`    // by its clock
+	Size    int64           `json:"size_bytes"` // the volume's size at the end of the newest timeline
+	Server  string          `json:"server"`     // the server that wrote this manifest
+	Written time.Time       `json:"written"`    // by that server's clock
 	// Timelines are the gapless runs of records, ascending. Invariant: 1 <= len(Timelines) <= timelinesMax.
 	Timelines []Timeline `json:"lines"`
 	// Epochs lists the masterships that the cluster remembers. It determines which stored records still
 	// belong to the volume's history.
 	Epochs []Epoch `json:"epochs"`
-	// Fills lists the numbers that are no moments, ascending. It serves only the list, because a server of 0.4.0 drops it.
+	// Fills lists the ranges of records that rollbacks and other bulk writes made, whose states are not consistent,
+	// ascending. Only the list of backups uses it, because a server of 0.4.0 drops the field.
 	Fills []writers.Span `json:"fills,omitempty"`
 }
 
-// Epoch marks the start of a mastership.
+// Epoch marks the record at which one master's leadership began.
 type Epoch struct {
 	Epoch record.Epoch `json:"epoch"`
 	First record.Seq   `json:"first"` // its first record
@@ -50,12 +51,12 @@ func (h *Manifest) InHistory(r *record.Record) bool {
 type Timeline struct {
 	From TimedPos `json:"from"`
 	To   TimedPos `json:"to"`
-	// hole is set if the stored head does not record the gap before this line, which means that the store
-	// lost records.
+	// hole is set if the stored manifest does not record the gap before this timeline, which means that the store lost
+	// records.
 	hole bool
 }
 
-// Contains reports whether b lies on l, as far as its name shows.
+// Contains reports whether base b lies on the timeline, as far as the positions in its name show.
 func (l Timeline) Contains(b BaseName) bool {
 	return b.From.Seq >= l.From.Seq && b.At.Seq <= l.To.Seq && (b.At.Seq < l.To.Seq || b.At == l.To.Pos)
 }
@@ -93,17 +94,17 @@ func (p *TimedPos) UnmarshalJSON(b []byte) error {
 
 const (
 	manifestVersion = 1
-	// timelinesMax bounds the lines of a head. Beyond it the oldest line is dropped and can no longer be
+	// timelinesMax bounds the timelines of a manifest. Beyond it the oldest timeline is dropped and can no longer be
 	// restored.
 	timelinesMax = 1024
-	// manifestBytes bounds the size of a head.
+	// manifestBytes bounds the size of a manifest.
 	manifestBytes = 4 << 20
 )
 
-// End returns the end of the newest line.
+// End returns the end of the newest timeline.
 func (h *Manifest) End() TimedPos { return h.Timelines[len(h.Timelines)-1].To }
 
-// Begin starts a new line at a place, unless the newest line ends there.
+// Begin starts a new timeline at a position, unless the newest timeline ends there.
 func (h *Manifest) Begin(at TimedPos) {
 	if n := len(h.Timelines); n > 0 && h.End() == at {
 		return
@@ -129,7 +130,7 @@ type Archive struct {
 	Volume record.VolumeID
 	Gate   *pacer.Gate // paces the copying of bases; may be nil
 
-	decoding *pacer.Gate // paces the opening of objects; may be nil
+	decoding *pacer.Gate // paces the verifying and decoding of objects; may be nil
 	near     *nearMoment // set by Near
 }
 
@@ -140,7 +141,7 @@ const (
 
 func (a *Archive) manifestName() string { return join(manifestsDir, a.Volume.String()) }
 
-// Manifest reads the volume's head. It returns ErrMissing if there is none.
+// Manifest reads the volume's manifest. It returns ErrMissing if there is none.
 func (a *Archive) Manifest(ctx context.Context) (*Manifest, error) {
 	b, err := a.Store.Get(ctx, a.manifestName(), manifestBytes+1024)
 	if err != nil {

@@ -19,18 +19,18 @@ const (
 	// layersMax bounds the layers of a base, and with them the requests for one block and the memory of a restore. It
 	// allows a month of daily differences.
 	layersMax = 33
-	// costPercentMax bounds what a restore reads for a base, in percent of the volume's data. The rest to 200 is for the
-	// indexes.
+	// costPercentMax bounds what a restore reads for a base, in percent of the volume's data. It is below 200 to leave
+	// room for the layers' indexes.
 	costPercentMax = 195
-	// costPercentMerged is what merging all differences must achieve. Otherwise the next merge would soon be due, so the
-	// first layer is replaced too.
+	// costPercentMerged is the cost, in percent of the volume's data, that a base must reach by merging all layers
+	// above the first. Otherwise the next merge would soon be due, so the first layer is replaced too.
 	costPercentMerged = 150
 )
 
-// copyPlan says how a base is made.
+// copyPlan says which blocks a new base reads from the volume, and what it inherits from an earlier base.
 type copyPlan struct {
 	changed   *blockSet // the blocks to read; nil for all
-	below     []layer   // inherited
+	below     []layer   // the layers inherited from the parent base
 	inherited int64     // a lower bound of the data in below that stays visible, in bytes
 
 	version1 bool
@@ -49,10 +49,10 @@ func (p *copyPlan) extents(size int64) iter.Seq[record.Extent] {
 // attempt may inherit other chunks.
 func (p *copyPlan) isResumable() bool { return !p.version1 || p.changed == nil }
 
-// layersToKeep returns how many of the layers stay below a new one with so many bytes. If there is no room, it merges
-// the newest ones, and weighs the bytes that this stores again against the square of the places that it frees. With
-// equal differences, a block is then merged once in the first 500 bases, and small differences never drag a large one
-// along for long.
+// layersToKeep returns how many of the parent's layers stay below a new layer of size bytes. At layersMax, the newest
+// layers must be merged into the new one. It merges as many as give the fewest bytes to store per square of the number
+// of layers removed. If all layers have equal size, a block is then merged once in the first 500 bases, and a large
+// layer is not stored again and again along with small ones.
 func layersToKeep(layers []layer, bytes int64) int {
 	if len(layers) < layersMax {
 		return len(layers)
@@ -70,7 +70,8 @@ func layersToKeep(layers []layer, bytes int64) int {
 	return keep
 }
 
-// isCheap reports whether the layers and a new one with so many bytes cost at most percent of the volume's data.
+// isCheap reports whether restoring the layers and a new one of size bytes reads at most percent of data, the bytes of
+// data in the volume.
 func isCheap(layers []layer, bytes, data, percent int64) bool {
 	for _, l := range layers {
 		bytes += l.Cost
@@ -104,8 +105,8 @@ func (k *chunker) makePlan(ctx context.Context) (plan copyPlan, err error) {
 	return plan, err
 }
 
-// survives reports whether err is the damage of an object that the new base can do without. If the base has an equal
-// object, it will upload that again.
+// survives reports whether err is only a damaged or missing object, which the new base can do without. It marks a
+// corrupt chunk, so that the new base uploads it again if it has the same content.
 func (k *chunker) survives(err error) bool {
 	if e, ok := errors.AsType[corruptChunk](err); ok {
 		k.o.present.spoil(e.sum)
@@ -143,7 +144,7 @@ func (k *chunker) planLayers(ctx context.Context, p *parent, layers []layer) (co
 				return copyPlan{}, err
 			}
 		}
-		if !exact && !isCheap(layers, written, data, percent) { // the volume may have more data than its parent knew of
+		if !exact && !isCheap(layers, written, data, percent) { // data is only a lower bound so far, so measure the whole volume once
 			exact = true
 			if data, _, err = k.measure(ctx, new(copyPlan).extents(k.size)); err != nil {
 				return copyPlan{}, err
@@ -177,7 +178,8 @@ func (k *chunker) measure(ctx context.Context, extents iter.Seq[record.Extent]) 
 	return data, span, nil
 }
 
-// addExtents adds the extents of some of the parent's layers to its changed blocks.
+// addExtents adds the extents of some of the parent's layers to p.changed, so that the new base reads them from the
+// volume again.
 func (k *chunker) addExtents(ctx context.Context, p *parent, layers []layer) error {
 	r := k.a.openBase(p.Base)
 	for _, l := range layers {
@@ -198,8 +200,8 @@ func (k *chunker) addExtents(ctx context.Context, p *parent, layers []layer) err
 	return nil
 }
 
-// convert makes a layer of a parent of version 1, without touching its chunks. A chunk that the store has lost counts
-// as changed.
+// convert builds a layer from the chunks of a parent base of version 1, without reading them. A chunk that the store
+// has lost counts as changed.
 func (k *chunker) convert(ctx context.Context, p *parent) ([]layer, error) {
 	w := layerWriter{up: k.up}
 	l := layer{Number: p.number}

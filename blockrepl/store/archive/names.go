@@ -30,7 +30,7 @@ func (s *Sum) UnmarshalText(text []byte) error {
 // LogSegment identifies an object that holds the records (From, To].
 type LogSegment struct {
 	From, To record.Pos
-	Time     int64 // of the last record, in Unix nanoseconds
+	Time     int64 // the time of the last record, in Unix nanoseconds
 }
 
 func (p LogSegment) name() string {
@@ -46,11 +46,11 @@ func parseSegment(name string) (p LogSegment, ok bool) {
 	return p, p.From.Seq < p.To.Seq
 }
 
-// BaseName identifies a base. Replaying the records after From on it yields the volume at any number from At
-// on.
+// BaseName identifies a base (full backup). Replaying the records after From on the base yields the volume at any
+// record number from At on.
 type BaseName struct {
 	At, From record.Pos
-	Time     int64 // of At, in Unix nanoseconds
+	Time     int64 // the time of record At, in Unix nanoseconds
 }
 
 func (b BaseName) name() string {

@@ -10,34 +10,36 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a reader that wants a few blocks of one moment. Does: lists only the parts between the two bases around
-// that moment, because the listings of a large archive are larger than those blocks. Goes to: the usual plan.
+// Comes from: a reader that wants a few blocks of one moment. Does: lists only the log segments between the two bases
+// around that moment, because the listings of a large archive are larger than those blocks. Goes to: the usual plan.
 
-// rememberedMax bounds the parts that planning keeps, which examines the same two or three several times.
+// rememberedMax bounds the log segments that are cached during planning, which examines the same two or three several
+// times.
 const rememberedMax = 3
 
-// nearMoment is the moment that an Archive is about to plan.
+// nearMoment is the point in time whose restore an Archive from Near is about to plan.
 type nearMoment struct {
-	number record.Seq // or zero
-	time   time.Time  // or zero; if both are zero, the moment is the newest
+	number record.Seq // the record number to restore, or zero
+	time   time.Time  // the time to restore, or zero; if both are zero, the newest state is meant
 
 	mu         sync.Mutex      // guards remembered
 	remembered []loadedSegment // the newest last
 }
 
-// Near returns an Archive that plans a single moment with few and short listings. The moment is a number, or else a
-// time, or else the newest.
+// Near returns an Archive that plans the restore of a single moment with few and short listings. The moment is the
+// record number, or else the time at, or else the newest state.
 //
-// Such a plan has not checked that the objects of its base exist, and it knows no older base. So if it is refused, or
-// is not sure (Plan.IsSure), plan the moment with a.
+// Such a plan has not checked that the objects of its base exist, and it knows no older base. So if planning fails, or
+// Plan.IsSure is false, plan the moment again with the original Archive a.
 func (a *Archive) Near(number record.Seq, at time.Time) *Archive {
 	near := *a
 	near.near = &nearMoment{number: number, time: at}
 	return &near
 }
 
-// IsSure reports whether a plan of Near ends where the usual plan would. It may not if the base is one of 0.4.0, because
-// only the records before such a base show whether it lies in a fill.
+// IsSure reports whether a plan made through Near ends where the usual plan would. It may not if release 0.4.0 stored
+// the base, because only the records before such a base show whether it lies in the middle of a fill, such as a
+// rollback.
 func (p *Plan) IsSure() bool { return p.Base.Consistent || len(p.Manifest.Timelines) == 0 }
 
 // precedes reports whether a base lies at or before the moment.
@@ -66,7 +68,8 @@ func (m *nearMoment) around(bases []BaseName, now time.Time) (int, bool) {
 	return found, found >= 0
 }
 
-// listNear fills the parts and bases of inv for a.near, and reports whether it could.
+// listNear fills inv with only the base before the moment a.near, and the log segments up to the next base. It returns
+// false if the caller must list everything instead.
 func (a *Archive) listNear(ctx context.Context, inv *Inventory) (bool, error) {
 	bases, err := a.Bases(ctx)
 	if err != nil {
@@ -86,7 +89,7 @@ func (a *Archive) listNear(ctx context.Context, inv *Inventory) (bool, error) {
 	if inv.Segments, inv.cold, err = a.listSegmentsIn(ctx, base.From.Seq, next.At.Seq); err != nil {
 		return false, err
 	}
-	// The parts are on a line if the last one is in the volume's history, because its sum covers the others.
+	// The segments belong to the volume's history if the last one does, because its checksum covers the others.
 	last := slices.IndexFunc(inv.Segments, func(p LogSegment) bool { return p.To == next.At })
 	if last < 0 {
 		return false, nil
@@ -99,7 +102,7 @@ func (a *Archive) listNear(ctx context.Context, inv *Inventory) (bool, error) {
 	return true, nil
 }
 
-// records returns the records of a part, and calls read unless it has done so lately.
+// records returns the records of log segment p from a small cache, or else calls read and caches the result.
 func (m *nearMoment) records(ctx context.Context, p LogSegment, read func(context.Context, LogSegment) ([]*record.Record, error)) ([]*record.Record, error) {
 	if recs := m.recall(p); recs != nil {
 		return recs, nil

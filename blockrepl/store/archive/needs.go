@@ -11,17 +11,19 @@ import (
 // Comes from: the removal of a volume's backups, and pruning. Does: finds the states of other volumes that can be
 // restored only from those backups (rule H4). Goes to: the caller, which then deletes less or nothing.
 
-// Need is a reason to keep one state of an archived volume.
+// Need is a reason to keep one state of an archived volume: another volume can be restored only from that state.
 type Need struct {
 	// Volume and Name identify the other volume, which needs that state.
 	Volume record.VolumeID `json:"volume,omitzero"`
 	Name   string          `json:"name"`
-	// Snapshot is set if one of its snapshots needs the state, and Restoring if a restore is filling it.
+	// Snapshot is set if a snapshot of the other volume needs the state. Restoring is set if a restore is still writing
+	// the state to the other volume.
 	Snapshot  string `json:"snapshot,omitempty"`
 	Restoring bool   `json:"restoring,omitempty"`
-	// Since is the volume's own number from which on a base ends the need.
+	// Since is a record number of the other volume. The need ends once that volume has a backup of its own at or after
+	// Since.
 	Since  record.Seq `json:"since,omitempty"`
-	Number record.Seq `json:"number"` // of the needed state; 0 for a recovered volume, which began from no archived state
+	Number record.Seq `json:"number"` // the record number of the needed state; 0 for a recovered volume, which began from no archived state
 }
 
 // Needs returns the states of a's volume that living volumes of the catalog fall back on, because they lack backups of
@@ -52,7 +54,8 @@ func (c *Catalog) Unmet(ctx context.Context, a *Archive, list []Need) (unmet []N
 	return unmet, nil
 }
 
-// overviewOf surveys another volume in a's store. The survey is empty if nothing of that volume can be read.
+// overviewOf returns the overview of another volume in a's store. The overview is empty if nothing of that volume can
+// be read.
 func (a *Archive) overviewOf(ctx context.Context, id record.VolumeID) (*Overview, error) {
 	s, err := (&Archive{Store: a.Store, Key: a.Key, Volume: id}).Overview(ctx)
 	if isUnreadable(err) {
@@ -61,8 +64,8 @@ func (a *Archive) overviewOf(ctx context.Context, id record.VolumeID) (*Overview
 	return s, err
 }
 
-// meets reports whether the surveyed volume has its own backup for a need. Its entry e may be nil, unless the need is
-// that of a snapshot.
+// meets reports whether the volume that s describes has a backup of its own that ends need n. The volume's entry e may
+// be nil, unless a snapshot has the need.
 func (s *Overview) meets(n *Need, e *Entry) bool {
 	if n.Snapshot != "" {
 		return !slices.ContainsFunc(s.Lacking(e.Snapshots), func(x Snapshot) bool { return x.Name == n.Snapshot })
@@ -70,8 +73,9 @@ func (s *Overview) meets(n *Need, e *Entry) bool {
 	return e != nil && e.Unwritten && e.Number >= n.Since || slices.ContainsFunc(s.Spans, func(x Span) bool { return x.Last.Seq >= n.Since })
 }
 
-// CheckVersions returns ErrVersion if a later release has described a's volume, or a volume without a base, which may
-// need the backups of any other.
+// CheckVersions returns ErrVersion if this program cannot tell whether a's backups are still needed. That is so if a
+// later release has described a's volume, or has described a volume without a base, which may depend on the backups of
+// any other.
 func (c *Catalog) CheckVersions(ctx context.Context, a *Archive) error {
 	for _, id := range c.Newer {
 		s, err := a.overviewOf(ctx, id)

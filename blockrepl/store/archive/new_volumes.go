@@ -15,7 +15,7 @@ import (
 //
 // The object is never encrypted: clusters with different keys share it, and the store sees the UUIDs anyway.
 
-// newVolumes holds the volumes that were first described on one day.
+// newVolumes lists the volumes that were first described on one day. It is stored below arrivals/.
 type newVolumes struct {
 	Version int               `json:"version"`
 	Volumes []record.VolumeID `json:"volumes"` // oldest first
@@ -24,7 +24,8 @@ type newVolumes struct {
 const (
 	newVolumesDir     = "arrivals"
 	newVolumesVersion = 1
-	// newVolumesPeriod is how long new volumes share one object. A listing that lags by more goes unnoticed.
+	// newVolumesPeriod is the period that one list of new volumes covers. If the store's listings lag by more than
+	// that, readers may miss a volume.
 	newVolumesPeriod = 24 * time.Hour
 	// newVolumesMax bounds the volumes of one object. Beyond it the oldest are dropped.
 	newVolumesMax   = 1 << 14
@@ -35,7 +36,8 @@ func newVolumesName(at time.Time) string {
 	return join(newVolumesDir, hex16(uint64(at.Truncate(newVolumesPeriod).Unix())))
 }
 
-// loadNewVolumes returns the tag even if the object is damaged, so that it can be replaced.
+// loadNewVolumes reads a list of new volumes and the store's version tag for it. It returns the tag even if the object
+// is damaged, so that the object can be replaced.
 func loadNewVolumes(ctx context.Context, s Store, name string) (list []record.VolumeID, tag string, err error) {
 	var day newVolumes
 	b, tag, err := s.Load(ctx, name, newVolumesBytes)
@@ -45,12 +47,12 @@ func loadNewVolumes(ctx context.Context, s Store, name string) (list []record.Vo
 	return day.Volumes, tag, err
 }
 
-// Announce adds volumes to the arrivals of a day. It must precede their first description.
+// Announce adds volumes to the day's list of new volumes. It must precede their first description.
 func Announce(ctx context.Context, s Store, now time.Time, volumes []record.VolumeID) error {
 	name := newVolumesName(now)
 	for range manifestTries {
 		list, tag, err := loadNewVolumes(ctx, s, name)
-		if errors.Is(err, ErrCorrupt) && tag == "" { // it is too large to be swapped
+		if errors.Is(err, ErrCorrupt) && tag == "" { // the object is too large to be read, so Swap cannot replace it
 			err = s.Delete(ctx, name)
 		}
 		if err != nil && !IsDamage(err) {
@@ -72,12 +74,12 @@ func Announce(ctx context.Context, s Store, now time.Time, volumes []record.Volu
 	return fmt.Errorf("store %s: other servers keep replacing it", name)
 }
 
-// unlisted returns the UUIDs of the recent arrivals that have a description, but are not in listed. It takes three
-// reads, and one for each arrival that listed lacks.
+// unlisted returns the UUIDs of the recently announced volumes that have a description, but are not in listed. It takes
+// three reads, and one for each announced volume that listed lacks.
 func unlisted(ctx context.Context, s Store, now time.Time, listed map[string]bool) (hidden []string, _ error) {
 	for _, days := range []time.Duration{-1, 0, 1} { // the writer's clock may be ahead
 		list, _, err := loadNewVolumes(ctx, s, newVolumesName(now.Add(days*newVolumesPeriod)))
-		if err != nil && !IsDamage(err) { // the listings show its volumes sooner or later
+		if err != nil && !IsDamage(err) { // ignore a damaged list, because the listings show its volumes sooner or later
 			return nil, err
 		}
 		for _, id := range list {
@@ -85,7 +87,7 @@ func unlisted(ctx context.Context, s Store, now time.Time, listed map[string]boo
 				continue
 			}
 			switch _, err := s.Get(ctx, join(descriptionsDir, id.String()), descriptionBytes+1024); {
-			case errors.Is(err, ErrMissing): // it is still to come, or was deleted
+			case errors.Is(err, ErrMissing): // the description is not stored yet, or was deleted
 			case err == nil, IsDamage(err):
 				hidden = append(hidden, id.String())
 			default:

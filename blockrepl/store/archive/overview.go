@@ -26,12 +26,13 @@ type Overview struct {
 	// Missing describes objects that should exist but do not.
 	Missing []string
 
-	segments []LogSegment // the chains of all spans
+	segments []LogSegment // the log segments that the spans need
 	cold     map[LogSegment]bool
-	own      []BaseName // of snapshots
+	own      []BaseName // the bases of snapshots
 }
 
-// Overview works from the head and the listings, and rarely reads other objects.
+// Overview reports to which records the volume can be restored. It works from the manifest and the listings, and rarely
+// reads other objects.
 func (a *Archive) Overview(ctx context.Context) (*Overview, error) {
 	inv, err := a.Inventory(ctx)
 	if err != nil {
@@ -77,7 +78,8 @@ func (a *Archive) Overview(ctx context.Context) (*Overview, error) {
 	return s, nil
 }
 
-// Lacking returns the snapshots of list that have no base of their own, and that no span includes.
+// Lacking returns the snapshots of list that cannot be restored: they have no base of their own, and no span includes
+// their record number.
 func (s *Overview) Lacking(list []Snapshot) []Snapshot {
 	return slices.DeleteFunc(slices.Clone(list), func(x Snapshot) bool {
 		return slices.Contains(s.own, x.baseName()) || s.includes(x.Number)
@@ -88,7 +90,7 @@ func (s *Overview) includes(number record.Seq) bool {
 	return slices.ContainsFunc(s.Spans, func(x Span) bool { return x.First.Seq <= number && number <= x.Last.Seq })
 }
 
-// chainStart returns the number after which a line's chain starts.
+// chainStart returns the record number after which a timeline's chain of log segments starts.
 func chainStart(chain []LogSegment, timeline Timeline) record.Seq {
 	if len(chain) == 0 {
 		return timeline.To.Seq
@@ -96,13 +98,13 @@ func chainStart(chain []LogSegment, timeline Timeline) record.Seq {
 	return chain[0].From.Seq
 }
 
-// hasBaseBelow reports whether the line has a base before the start of its chain. That distinguishes lost
-// parts from pruned ones, which precede all bases.
+// hasBaseBelow reports whether the timeline has a base before record reached, where its chain of log segments starts.
+// If so, earlier segments were lost rather than pruned, because pruned segments precede all bases.
 func hasBaseBelow(bases []BaseName, timeline Timeline, reached record.Seq) bool {
 	return slices.ContainsFunc(bases, func(b BaseName) bool { return b.From.Seq >= timeline.From.Seq && b.From.Seq < reached })
 }
 
-// Audit checks that the store lists everything needed to restore the place end from a base. An error for which
+// Audit checks that the store lists everything needed to restore the position end from a base. An error for which
 // IsDamage is true describes the first missing or cold object, and any other is a failure of the store.
 func (a *Archive) Audit(ctx context.Context, name BaseName, end TimedPos) error {
 	segments, cold, err := a.listSegments(ctx, name.From.Seq)
@@ -132,7 +134,7 @@ func (a *Archive) Audit(ctx context.Context, name BaseName, end TimedPos) error 
 // Checked is the result of Verify.
 type Checked struct {
 	Segments, Bases, Chunks int
-	Snapshots               int      // those that can be restored
+	Snapshots               int      // the number of snapshots that can be restored
 	Bytes                   int64    // bytes read
 	Damage                  []string // at most damageMax entries; empty if the archive is intact
 }
@@ -188,7 +190,8 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 		switch own := slices.Contains(s.own, x.baseName()); {
 		case own && check(x.baseName(), "snapshot "+x.Name) || s.includes(x.Number):
 			c.Snapshots++
-		case !own && len(s.Spans) > 0 && x.Number < s.Spans[len(s.Spans)-1].Last.Seq: // the records of a later one are on their way
+		// A snapshot after the archive's end is no damage, because its records are still to be uploaded.
+		case !own && len(s.Spans) > 0 && x.Number < s.Spans[len(s.Spans)-1].Last.Seq:
 			c.damaged(fmt.Errorf("snapshot %s has no base, and the records up to its number, %d, are missing; the servers store a base (full backup) while they have the snapshot", x.Name, x.Number))
 		}
 	}
@@ -210,11 +213,12 @@ type baseCheck struct {
 	a       *Archive
 	c       *Checked
 	present map[Sum]Object
-	needed  map[Sum]int  // with the bound of each one's length
-	layers  map[Sum]bool // whether each is whole, by layer.Objects
+	needed  map[Sum]int  // the maximum length of each object that a base needs
+	layers  map[Sum]bool // whether each layer is complete, by layer.Objects
 }
 
-// isComplete checks a base, which what names for the operator.
+// isComplete reports whether the store lists all objects of a base, and records the missing ones as damage. what names
+// the base for the operator.
 func (k *baseCheck) isComplete(ctx context.Context, name BaseName, what string) bool {
 	b, err := k.a.Base(ctx, name)
 	if err != nil {
@@ -256,7 +260,7 @@ func (k *baseCheck) checkLayer(ctx context.Context, l layer, what string, need f
 	}
 	sums, err := k.a.objectsOf(ctx, l)
 	if errors.Is(err, ErrCold) && k.present[l.Objects].Cold {
-		return true // one finding counts the list with the other cold objects
+		return true // the layer's list of objects is cold, and is reported with the other cold objects
 	}
 	if err != nil {
 		k.c.damaged(fmt.Errorf("%s: %w", what, err))
@@ -269,7 +273,8 @@ func (k *baseCheck) checkLayer(ctx context.Context, l layer, what string, need f
 	return intact
 }
 
-// judgeListed reports the needed objects that exist, but are known to be of no use without reading them.
+// judgeListed adds to c the needed objects that exist but are unusable, as far as the listings show: truncated, marked
+// as damaged, or cold.
 func (a *Archive) judgeListed(ctx context.Context, c *Checked, s *Overview, needed map[Sum]int, present map[Sum]Object) error {
 	noted, err := listParsed(ctx, a, damagedDir, parseSum)
 	slices.SortFunc(noted, compareSums)
@@ -292,7 +297,7 @@ func (a *Archive) judgeListed(ctx context.Context, c *Checked, s *Overview, need
 	return err
 }
 
-// cold makes one finding of all cold objects, because a lifecycle rule moves thousands.
+// cold adds a single finding for all objects in cold storage, because a lifecycle rule moves thousands at once.
 func (c *Checked) cold(objects int) {
 	if objects > 0 {
 		c.damaged(fmt.Errorf("%d of the chunks and objects of records cannot be read; for each, %w", objects, ErrCold))
@@ -305,7 +310,7 @@ func (c *Checked) damaged(err error) {
 	}
 }
 
-// readAll reads and checks the needed parts and chunks.
+// readAll reads and checks the needed log segments and chunks.
 func (a *Archive) readAll(ctx context.Context, c *Checked, segments []LogSegment, needed map[Sum]int, present map[Sum]Object, progress func(done, total int)) error {
 	var sums []Sum
 	for sum := range needed {

@@ -10,16 +10,17 @@ import (
 // Comes from: a base that is about to be made. Does: finds an earlier base in the same history, and all blocks in which
 // the two may differ. Goes to: merge.go.
 //
-// A block that is missing here stays wrong in every later base. So a parent is used only if its history is proved by
-// its epoch and number, which no other record has, and if only records have changed the volume since.
+// A changed block that is overlooked here stays wrong in every later base. So a parent is used only if its epoch and
+// record number, which no other record shares, prove that it is in the volume's history, and if only records have
+// changed the volume since.
 
 // parentsMax bounds the bases that are tried as the parent of a new one.
 const parentsMax = 4
 
-// parent is a base from which a new one inherits.
+// parent is an earlier base from which a new base inherits the unchanged blocks.
 type parent struct {
 	*Base
-	number  record.Seq // its From, or the number of its snapshot
+	number  record.Seq // the record number of the base: its From, or the number of its snapshot
 	changed *blockSet
 }
 
@@ -45,7 +46,7 @@ func (a *Archive) candidate(ctx context.Context, name BaseName, size int64) (*Ba
 	return b, err
 }
 
-// findParent returns the newest base whose differences to the start of c are known, or nil.
+// findParent returns the newest base for which the blocks changed up to the start of copy c are known, or nil.
 func (c *Copy) findParent(ctx context.Context, size int64) (*parent, error) {
 	names := slices.DeleteFunc(slices.Clone(c.bases), func(b BaseName) bool { return b.At.Seq > c.from.Seq })
 	history := c.u.journalHistory()
@@ -73,8 +74,9 @@ func (c *Copy) findParent(ctx context.Context, size int64) (*parent, error) {
 	return nil, ctx.Err()
 }
 
-// parentByRecords reads the changes between b and number upto from the archive's records that lead to end. It returns
-// nil unless b lies on that chain and the store has all of them. epoch is that of record upto.
+// parentByRecords returns base b as a parent, with the blocks that the archived records change between b and record
+// upto. It reads the chain of log segments that leads to end, and returns nil unless b lies on that chain and the store
+// has all those records. epoch is the epoch of record upto.
 func (a *Archive) parentByRecords(ctx context.Context, b *Base, size int64, end record.Pos, upto record.Seq) (p *parent, epoch record.Epoch, err error) {
 	segments, err := a.segments(ctx, b.From.Seq)
 	if err != nil {
@@ -166,9 +168,9 @@ func (c *SnapshotCopy) parentBefore(ctx context.Context, a *Archive, name BaseNa
 // History is what a server knew of a volume's records at one time.
 type History struct {
 	committed record.Seq
-	epochs    []Epoch // of its journal
+	epochs    []Epoch // the epochs in the server's journal
 	lastLoss  record.Seq
-	lineages  []Timeline // of the archive
+	lineages  []Timeline // the timelines in the archive
 }
 
 // History returns the volume's history as of the last Refresh.
@@ -178,7 +180,7 @@ func (u *Uploader) History() History {
 	return h
 }
 
-// journalHistory is History without the lines, for any goroutine.
+// journalHistory is like History, but omits the archive's timelines, and so may be called from any goroutine.
 func (u *Uploader) journalHistory() History {
 	h := History{committed: u.Journal.Committed(), epochs: u.Journal.Epochs()}
 	if u.LastLoss != nil {
@@ -187,7 +189,7 @@ func (u *Uploader) journalHistory() History {
 	return h
 }
 
-// continues reports whether the volume has come from the state of a base by records alone.
+// continues reports whether base b is in the volume's history, and only records have changed the volume since b.
 func (h *History) continues(b *Base) bool {
 	return h.holds(b.Epoch, b.At.Seq) && !h.epochAt(b.From.Seq).IsZero() && b.From.Seq >= h.lastLoss
 }

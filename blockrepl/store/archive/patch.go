@@ -10,7 +10,7 @@ import (
 // Comes from: a standby, which holds an earlier state of the volume. Does: fetches the packs in which a base differs
 // from that state. Goes to: the standby's content.
 
-// Content is a volume that already has content.
+// Content is the existing volume that a Patcher reads and changes.
 type Content interface {
 	Sink
 	Size() int64
@@ -20,8 +20,8 @@ type Content interface {
 	Data(ctx context.Context, within record.Extent) iter.Seq2[record.Extent, error]
 }
 
-// Patcher changes a volume into states of the archive. Nobody else may write to the volume meanwhile. It is not safe
-// for concurrent use, nor after an error of the volume.
+// Patcher changes an existing volume into a state from the archive, and writes only what differs. Nobody else may write
+// to the volume meanwhile. A Patcher is not safe for concurrent use, and must not be used after an error of the volume.
 type Patcher struct {
 	To Content
 	// ChangesSince, if set, returns the changes of the content after a record of the given volume, or nil if the content
@@ -29,7 +29,7 @@ type Patcher struct {
 	ChangesSince func(record.VolumeID, record.Epoch, record.Seq) Changes
 }
 
-// Replay applies a record.
+// Replay applies an archived record to the volume.
 func (p *Patcher) Replay(r *record.Record) error { return apply(p.To, r, new(p.To.Size())) }
 
 // Precedes reports whether the record with this epoch and number lies in the history of a base, at or before its start.
@@ -37,7 +37,8 @@ func (h *Manifest) Precedes(epoch record.Epoch, seq record.Seq, b *Base) bool {
 	return h != nil && seq <= b.From.Seq && h.holds(epoch, seq) && h.holds(b.Epoch, b.At.Seq)
 }
 
-// holds is InHistory for a record that is not at hand.
+// holds reports whether the record with this epoch and number is in the volume's history. Unlike InHistory, it does not
+// need the record itself.
 func (h *Manifest) holds(epoch record.Epoch, seq record.Seq) bool {
 	return !epoch.IsZero() && h.EpochAt(seq) == epoch
 }
@@ -45,8 +46,8 @@ func (h *Manifest) holds(epoch record.Epoch, seq record.Seq) bool {
 // Patch makes the volume equal to the base of a plan, and reads only the packs that differ. A volume that is larger
 // than the base ends in zeroes. progress receives the bytes of the base that are done.
 //
-// has is zero, or a number that Precedes the base and whose state the volume holds exactly. The layers up to that
-// number then need no comparison.
+// has is zero, or the number of a record whose state the volume holds exactly, and for which Manifest.Precedes is true.
+// The layers up to that number then need no comparison.
 func (p *Patcher) Patch(ctx context.Context, plan *Plan, has record.Seq, progress func(done int64)) error {
 	base := plan.Base
 	if base.Size > p.To.Size() {
@@ -119,7 +120,8 @@ func (p *Patcher) differing(ctx context.Context, r *baseReader, has record.Seq, 
 			}
 			if err == nil && x.pack != nil && last[x.layer].pack != x.pack {
 				v := verdict{pack: x.pack}
-				// A newer pack of scattered blocks holds what has changed, and comparing it would cost a read for each.
+				// If the volume's state is known, a newer pack of scattered blocks is downloaded without a comparison.
+				// It holds only blocks that have changed, and comparing would cost a read for each.
 				if (has == 0 || len(x.pack.runs) == 1) && !kin.differs(x) {
 					v.same, err = c.isPresent(ctx, x)
 				}
@@ -135,7 +137,8 @@ func (p *Patcher) differing(ctx context.Context, r *baseReader, has record.Seq, 
 	}
 }
 
-// packComparer compares packs with a volume, by their sums.
+// packComparer checks whether a volume already holds a pack's content, by hashing the volume's bytes and comparing the
+// pack's checksum.
 type packComparer struct {
 	data dataFinder
 	key  Key
@@ -169,7 +172,7 @@ func (c *packComparer) isPresent(ctx context.Context, x piece) (bool, error) {
 // dataFinder finds a volume's data in ascending ranges. It asks the volume once for a whole hole.
 type dataFinder struct {
 	to   Content
-	next record.Extent // the first data that the last question found; empty at the end of the volume
+	next record.Extent // the data extent that the last call of Data found; empty at the end of the volume
 }
 
 // firstIn returns the offset of the first data in x, or x.Hi.

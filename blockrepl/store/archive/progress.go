@@ -10,30 +10,31 @@ import (
 )
 
 // Comes from: the uploader. Does: tells others how far the archive has got, and learns that from the sending server.
-// Goes to: the heartbeat, and the servers that stand by. Neither then needs a listing.
+// Goes to: the heartbeat, and the volume's servers that are not sending. Neither then needs a listing.
 
 const (
-	// A notice names the last segmentsNamed parts, for segmentsNamedFor after the last one was stored.
+	// A heartbeat entry names the last segmentsNamed log segments, until segmentsNamedFor after the last one was
+	// stored.
 	segmentsNamed    = 3
 	segmentsNamedFor = time.Minute
 )
 
-// progress is what an uploader has itself seen in the store.
+// progress is how far an uploader has itself seen the archive get, for its heartbeat entry.
 type progress struct {
 	end    record.Seq
-	head   uint64 // digest of the stored head
+	head   uint64 // digest of the stored manifest
 	sent   []string
 	sentAt time.Time
 }
 
-// digestOf identifies the version of a head or a description that a server wrote at a time.
+// digestOf identifies the version of a manifest or a description that a server wrote at a time.
 func digestOf(server string, written time.Time) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(server + " " + strconv.FormatInt(written.UnixNano(), 10)))
 	return h.Sum64()
 }
 
-// digest returns 0 for a missing head.
+// digest identifies this version of the manifest. It returns 0 for a nil manifest.
 func (h *Manifest) digest() uint64 {
 	if h == nil {
 		return 0
@@ -48,7 +49,7 @@ func (u *Uploader) noteSent(p LogSegment) {
 	u.own.sentAt = time.Now()
 }
 
-// HeartbeatEntry returns the volume's notice without its Number. d is the description as last read or written.
+// HeartbeatEntry returns the volume's heartbeat entry without its Number. d is the description as last read or written.
 func (u *Uploader) HeartbeatEntry(d *Description) HeartbeatEntry {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -59,8 +60,9 @@ func (u *Uploader) HeartbeatEntry(d *Description) HeartbeatEntry {
 	return n
 }
 
-// Advance takes the newest line as the sending server knows it, in place of a Refresh. It reports false, and changes
-// nothing, unless that is the line which this server knows, and ends with a record of its journal.
+// Advance moves the end of the newest timeline to where the sending server says it is, which saves a Refresh. It
+// returns false, and changes nothing, unless theirs is the timeline that this server knows and ends with a record of
+// this server's journal.
 func (u *Uploader) Advance(theirs Timeline) bool {
 	own, seen := u.Timeline()
 	if !seen || len(u.manifest.Timelines) == 0 || own.From.Pos != theirs.From.Pos {

@@ -22,8 +22,8 @@ type Keep struct {
 	Age time.Duration
 	// Count is the minimum number of bases. At least one always stays.
 	Count int
-	// Snapshots lists all named snapshots up to number AsOf, and perhaps more. They stay restorable, and the bases of
-	// the others go.
+	// Snapshots lists all named snapshots up to record number AsOf, and perhaps more. These stay restorable. The bases
+	// of other snapshots up to AsOf are deleted.
 	Snapshots []Snapshot
 	AsOf      record.Seq
 	// Needed, if set, returns further numbers that must stay restorable. It is called only if something has expired.
@@ -74,7 +74,7 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 		}
 		deleted++
 		path := join(a.dir(dir), name)
-		if dir != chunksDir { // the oldest base and part go first, so that an interruption leaves no hole
+		if dir != chunksDir { // delete bases and segments one by one, oldest first, so that an interruption leaves no hole
 			return a.Store.Delete(ctx, path)
 		}
 		deletions.start(func() error { return a.Store.Delete(ctx, path) })
@@ -92,8 +92,8 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 	return deleted, err
 }
 
-// spare keeps the expired bases from which a snapshot without a base of its own is restored. It moves the bases of
-// removed snapshots from own to old.
+// spare adjusts the bases to delete (old) for the named snapshots. It moves an expired base to kept if a snapshot
+// without a base of its own is restored from it. It moves the bases of removed snapshots from own to old.
 func (k Keep) spare(old, kept, own []BaseName) (_, _, _ []BaseName) {
 	wanted := map[BaseName]bool{}
 	for _, s := range k.Snapshots {
@@ -114,7 +114,8 @@ func (k Keep) spare(old, kept, own []BaseName) (_, _, _ []BaseName) {
 	return old, kept, stay
 }
 
-// keepBack moves the newest bases from old to kept, until a number can be restored from kept.
+// keepBack moves the newest expired bases from old to kept, until the state at a record number can be restored from
+// kept.
 func keepBack(number record.Seq, old, kept []BaseName) (_, _ []BaseName) {
 	for len(old) > 0 && old[0].At.Seq <= number && number < kept[0].At.Seq {
 		kept = slices.Concat(old[len(old)-1:], kept)
@@ -123,9 +124,9 @@ func keepBack(number record.Seq, old, kept []BaseName) (_, _ []BaseName) {
 	return old, kept
 }
 
-// spareNumbers moves the bases from which some numbers are restored out of old.
+// spareNumbers takes out of old, the bases to delete, those that are needed to restore the given record numbers.
 func spareNumbers(numbers []record.Seq, old, kept, own []BaseName) (_, _, _ []BaseName) {
-	var expired, removed []BaseName // the latter are bases of removed snapshots
+	var expired, removed []BaseName // expired bases of the volume, and bases of removed snapshots
 	for _, b := range old {
 		switch {
 		case !b.ofSnapshot():
@@ -172,7 +173,8 @@ func (k Keep) split(bases []BaseName, now time.Time) (old, kept []BaseName) {
 	return bases[:n], bases[n:]
 }
 
-// lowestStart returns the number through which none of the bases needs a record. There must be a base.
+// lowestStart returns the lowest From of the bases. None of them needs a record up to that number. bases must not be
+// empty.
 func lowestStart(bases []BaseName) record.Seq {
 	return slices.MinFunc(bases, func(a, b BaseName) int { return cmp.Compare(a.From.Seq, b.From.Seq) }).From.Seq
 }
@@ -195,7 +197,7 @@ func (a *Archive) pruneSegments(ctx context.Context, kept []BaseName, remove fun
 
 func (a *Archive) pruneChunks(ctx context.Context, kept []BaseName, remove func(dir, name string) error) error {
 	var needed []uint64    // sum prefixes; a collision merely keeps an extra chunk
-	seen := map[Sum]bool{} // by layer.Objects
+	seen := map[Sum]bool{} // the layers already counted, by layer.Objects
 	for _, name := range kept {
 		b, err := a.Base(ctx, name)
 		if err == nil {
@@ -261,7 +263,7 @@ func (a *Archive) objectsToKeep(ctx context.Context, l layer) ([]Sum, error) {
 	return sums, err
 }
 
-// Forget drops the lines that end before all bases.
+// Forget drops the timelines that end before all bases.
 func (h *Manifest) Forget(bases []BaseName) {
 	if len(bases) == 0 {
 		return

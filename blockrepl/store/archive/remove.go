@@ -10,7 +10,7 @@ import (
 // removalOrder has the bases first, so that an interrupted removal leaves no base that lacks its chunks.
 var removalOrder = []string{basesDir, finishedRangesDir, indexDir, segmentsDir, chunksDir, damagedDir, volumeHeartbeatsDir}
 
-// Usage counts the objects of a volume, without its head, description and locks.
+// Usage counts the objects of a volume, without its manifest, description and locks.
 type Usage struct {
 	Objects int
 	Bytes   int64
@@ -21,8 +21,8 @@ func (a *Archive) Usage(ctx context.Context) (Usage, error) {
 	return a.eachObject(ctx, func(string) error { return nil })
 }
 
-// Remove deletes the volume's backups for good, under the lock of server. No server may be sending the volume.
-// The head and the description go last, so that a repeated call still finds the volume by its name.
+// Remove deletes the volume's backups for good, under the lock of server. No server may be sending the volume. The
+// manifest and the description go last, so that a repeated call still finds the volume by its name.
 func (a *Archive) Remove(ctx context.Context, server string) (u Usage, err error) {
 	l, err := a.Lock(ctx, server)
 	if err != nil {
@@ -41,7 +41,7 @@ func (a *Archive) Remove(ctx context.Context, server string) (u Usage, err error
 	all, err := successions(ctx, a.Store)
 	var last []string
 	for _, x := range all {
-		if x.successor == a.Volume { // the notes of its own successors stay, in case its cluster returns
+		if x.successor == a.Volume { // delete only its note as a successor; the notes of its own successors stay, in case its cluster returns
 			last = append(last, x.name)
 		}
 	}
@@ -56,7 +56,7 @@ func (a *Archive) Remove(ctx context.Context, server string) (u Usage, err error
 // eachObject calls visit for each object in removalOrder, and counts those for which it succeeds.
 func (a *Archive) eachObject(ctx context.Context, visit func(name string) error) (u Usage, err error) {
 	for _, dir := range removalOrder {
-		var list []Object // a store need not list correctly while objects go
+		var list []Object // list first, because a store need not list correctly while objects are deleted
 		err := a.Store.List(ctx, a.dir(dir), "", func(o Object) error {
 			list = append(list, o)
 			return nil

@@ -26,19 +26,20 @@ type Until func(seq record.Seq, time int64) bool
 type Plan struct {
 	Manifest *Manifest
 	Base     *Base
-	// End is the last included record as far as object names show. The last part may add more.
+	// End is the last included record as far as object names show. The last log segment may add more.
 	End      TimedPos
-	Timeline int // in Manifest.Timelines
+	Timeline int // the index in Manifest.Timelines
 	// Waits, if set, receives each store error that Restore retries, and nil when the store recovers.
 	Waits func(error)
 	// Gate, if set, paces the checking and decoding of objects.
 	Gate *pacer.Gate
-	// Unfinished is set if the requested moment lies in this fill. The plan then ends at the state before it.
+	// Unfinished is set if the requested moment lies in the middle of a fill, such as a rollback. The plan then ends at
+	// the state before that fill.
 	Unfinished *writers.Span
 
-	chain    []LogSegment    // all of the line
-	segments []LogSegment    // those to replay
-	read     []loadedSegment // while searching for marks
+	chain    []LogSegment    // all log segments of the timeline
+	segments []LogSegment    // the segments to replay
+	read     []loadedSegment // segments already downloaded in the search for fills
 	bases    []BaseName      // all bases in the store
 	until    Until
 	check    func(*record.Record) error // nil, or may refuse a record that until includes
@@ -56,7 +57,7 @@ var ErrNoBase = fmt.Errorf("%w", ErrNoPoint)
 // ErrGap means that records were trimmed before they were archived.
 var ErrGap = errors.New("the archive has a gap")
 
-// Plan plans the restore of the newest whole state that until includes. Plan and Restore both ride out store
+// Plan plans the restore of the newest consistent state that until includes. Plan and Restore both retry through store
 // outages of up to workPatience.
 func (a *Archive) Plan(ctx context.Context, until Until) (*Plan, error) {
 	a = a.patient()
@@ -68,7 +69,7 @@ func (a *Archive) Plan(ctx context.Context, until Until) (*Plan, error) {
 }
 
 func (a *Archive) patient() *Archive {
-	if a.near != nil { // a client is waiting
+	if a.near != nil { // no long retries, because a client is waiting
 		return a
 	}
 	return &Archive{Store: WithRetries(a.Store, workPatience, nil), Key: a.Key, Volume: a.Volume, Gate: a.Gate}
@@ -145,10 +146,10 @@ func (a *Archive) planAlong(ctx context.Context, inv *Inventory, chain []LogSegm
 	return nil, nil
 }
 
-// belowHole plans for a line whose chain is broken at number hole and has no eligible base after the break.
-// Moments before the lost records are restorable; later ones are refused rather than replaced by an older
-// state. Only the epochs tie the earlier parts to the line, since a deposed master may have sent parts of its
-// own.
+// belowHole plans a restore on timeline i when the log segments just before record number hole are lost, and no
+// eligible base follows them. Moments before the lost records are restorable; later ones are refused rather than
+// replaced by an older state. Only the epochs tie the earlier segments to the timeline, because a deposed master may
+// have sent segments of its own.
 func (a *Archive) belowHole(ctx context.Context, inv *Inventory, i int, chains chains, until Until, hole record.Seq) (*Plan, error) {
 	manifest := inv.Manifest
 	timeline := manifest.Timelines[i]
@@ -187,7 +188,7 @@ func lostRecords(h *Manifest, after, through record.Seq) error {
 	return fmt.Errorf("records %d to %d of volume %s: %w; add --at %d for what it held before them", after+1, through, h.Name, ErrMissing, after)
 }
 
-// inGap returns an ErrGap that names the restorable moments around the gap after line i.
+// inGap returns an ErrGap that names the restorable moments around the gap after timeline i.
 func (a *Archive) inGap(ctx context.Context, inv *Inventory, chains chains, i int) error {
 	manifest := inv.Manifest
 	before := manifest.Timelines[i].To
@@ -216,12 +217,12 @@ func gapError(h *Manifest, before TimedPos, after string) error {
 
 func moment(ns int64) string { return client.FormatTime(time.Unix(0, ns)) }
 
-// onChain reports whether a base belongs to a line, that is, only records of the chain produced its content.
+// onChain reports whether a base belongs to a timeline, that is, only records of the chain produced its content.
 func (a *Archive) onChain(ctx context.Context, chain []LogSegment, timeline Timeline, b BaseName) (bool, error) {
 	if b.At.Seq > timeline.To.Seq {
 		return false, nil
 	}
-	if b.From == timeline.To.Pos { // it needs no records, and all of them may have been pruned
+	if b.From == timeline.To.Pos { // the base needs no records, and all records may have been pruned
 		return b.From == b.At, nil
 	}
 	for _, at := range []record.Pos{b.From, b.At} {
@@ -232,7 +233,7 @@ func (a *Archive) onChain(ctx context.Context, chain []LogSegment, timeline Time
 	return true, nil
 }
 
-// take selects the parts after the base that contain included records.
+// take selects the log segments after the base that contain included records.
 func (p *Plan) take(chain []LogSegment, base BaseName) {
 	p.End = TimedPos{base.At, base.Time}
 	for _, segment := range chain {
@@ -240,7 +241,7 @@ func (p *Plan) take(chain []LogSegment, base BaseName) {
 			continue
 		}
 		if segment.From.Seq >= base.At.Seq && !p.until(segment.From.Seq+1, math.MinInt64) {
-			return // not needed, and it might be damaged
+			return // the segment is not needed, and reading it might fail on damage
 		}
 		p.segments = append(p.segments, segment)
 		if segment.To.Seq <= base.At.Seq {
@@ -271,7 +272,8 @@ type Sink interface {
 	Resize(size int64) error
 }
 
-// Steps returns the number of steps of Restore: one for each ChunkBytes of the base's data, and one for each part.
+// Steps returns the number of steps of Restore: one for each ChunkBytes of the base's data, and one for each log
+// segment.
 func (p *Plan) Steps() int { return p.baseSteps() + len(p.segments) }
 
 func (p *Plan) baseSteps() int { return int((p.Base.Bytes() + ChunkBytes - 1) / ChunkBytes) }
@@ -371,7 +373,7 @@ func (p *Plan) restoreBase(ctx context.Context, to Sink, step func()) error {
 	err := r.stream(ctx, wanted, func(x piece, content []byte) error {
 		err := out.add(content, x.Lo)
 		done += x.Len()
-		// The last step waits for the last piece, because the number of steps is an estimate.
+		// Report the last step only after the last piece, because the number of steps is an estimate.
 		for err == nil && int(done/ChunkBytes) > p.reached.steps && p.reached.steps < p.baseSteps()-1 {
 			if err = out.flush(); err == nil {
 				step()
@@ -391,7 +393,7 @@ func (p *Plan) restoreBase(ctx context.Context, to Sink, step func()) error {
 // errEnough stops prefetch or a walk early.
 var errEnough = errors.New("enough")
 
-// records reads a part. If it is damaged, the error names the last moment before it.
+// records reads a log segment. If it is damaged, the error names the last moment before it.
 func (p *Plan) records(ctx context.Context, segment LogSegment) ([]*record.Record, error) {
 	if i := slices.IndexFunc(p.read, func(r loadedSegment) bool { return r.LogSegment == segment }); i >= 0 {
 		return p.read[i].recs, nil

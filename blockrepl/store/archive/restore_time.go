@@ -14,8 +14,8 @@ import (
 // Comes from: a restore to a time. Does: finds the numbers between which the time lies, although wrong clocks may
 // have dated some records. Goes to: restore.go.
 
-// PlanAt plans the restore of the state at a time. If that has no certain place, PlanAt or Plan.Restore returns
-// stamps.ErrOutOfOrder.
+// PlanAt plans the restore of the state at a time. If wrong clocks leave it uncertain which record that time means,
+// PlanAt or Plan.Restore returns stamps.ErrOutOfOrder.
 func (a *Archive) PlanAt(ctx context.Context, at, now time.Time) (*Plan, error) {
 	a = a.patient()
 	inv, err := a.Inventory(ctx)
@@ -32,7 +32,7 @@ func (a *Archive) PlanAt(ctx context.Context, at, now time.Time) (*Plan, error) 
 	if err != nil {
 		return nil, err
 	}
-	p.check = func(r *record.Record) error { // place has read only the parts around at
+	p.check = func(r *record.Record) error { // check each replayed record's time, because place has read only the segments around at
 		if s := stampOf(r.Seq, r.Time); r.Kind.ChangesImage() && s.Seq <= span.Before && s.Time.Sub(at) > stamps.Slack && !s.Future(now) {
 			return stamps.Disorder(s, stampOf(p.End.Seq, p.End.Time), s.Seq-1, client.FormatTime)
 		}
@@ -41,7 +41,8 @@ func (a *Archive) PlanAt(ctx context.Context, at, now time.Time) (*Plan, error) 
 	return p, nil
 }
 
-// place finds at among the times in the names of the parts, and then among the records of the parts next to it.
+// place returns the record numbers between which the time at lies. It searches the times in the names of the log
+// segments, and then the records of the segments next to at.
 func (a *Archive) place(ctx context.Context, inv *Inventory, at, now time.Time) (stamps.Span, error) {
 	var segments []LogSegment
 	var list []stamps.Stamp
@@ -66,7 +67,7 @@ func (a *Archive) place(ctx context.Context, inv *Inventory, at, now time.Time) 
 			continue
 		}
 		recs, err := a.records(ctx, p)
-		if err != nil && !IsDamage(err) { // the restore reports damage if it needs the part
+		if err != nil && !IsDamage(err) { // the restore reports damage if it needs the segment
 			return span, err
 		}
 		for _, r := range recs {

@@ -6,8 +6,8 @@ import (
 	"fmt"
 )
 
-// Comes from: an interrupted restore. Does: describes how far it came, and recognizes a later plan that can continue
-// there. Goes to: restore.go.
+// Comes from: an interrupted restore. Does: describes in a short text, the mark, how far it came, and recognizes a
+// later plan that can continue there. Goes to: restore.go.
 //
 // The sink may hold changes from beyond the mark. The later plan makes those again, so it must begin with all the
 // objects of the earlier one.
@@ -18,10 +18,11 @@ type reached struct {
 	size  int64 // of the volume
 }
 
-// markFormat has the steps done, the volume's size, the number of planned parts, and their fingerprint.
+// markFormat is the format of Plan.Mark: the steps done, the volume's size, the number of planned log segments, and the
+// plan's fingerprint.
 const markFormat = "%d,%d,%d,%x"
 
-// Mark describes the steps that Restore has passed to its sink, in a short word.
+// Mark returns a short text that says how far Restore has got. Resume accepts it to continue an interrupted restore.
 func (p *Plan) Mark() string {
 	return fmt.Sprintf(markFormat, p.reached.steps, p.reached.size, len(p.segments), p.fingerprint(len(p.segments)))
 }
@@ -42,7 +43,7 @@ func (p *Plan) Rewind() { p.reached = reached{} }
 // StepsOf returns the number of steps that Resume would skip.
 func (p *Plan) StepsOf(mark string) int { return p.parseMark(mark).steps }
 
-// parseMark returns zero unless the plan can continue at the mark.
+// parseMark returns the progress that a result of Mark describes, or zero if this plan cannot continue from it.
 func (p *Plan) parseMark(mark string) (at reached) {
 	var parts int
 	var sum uint64
@@ -55,11 +56,11 @@ func (p *Plan) parseMark(mark string) (at reached) {
 	return at
 }
 
-// fingerprint identifies the base and the first n parts.
+// fingerprint identifies the base and the first n log segments.
 func (p *Plan) fingerprint(n int) (sum uint64) {
 	h := sha256.New()
 	fmt.Fprintln(h, p.a.Volume, p.Base.name())
-	for _, c := range p.Base.chunks { // two senders may have stored a base under one name
+	for _, c := range p.Base.chunks { // hash the content too, because two senders may have stored different bases under one name
 		h.Write(c.sum[:])
 	}
 	for _, l := range p.Base.Layers {

@@ -35,7 +35,7 @@ const (
 	askedMax = 5 * time.Minute
 )
 
-// refusal is a permanent error.
+// refusal is a permanent error from the store, such as a denied request, which is not retried.
 type refusal struct{ error }
 
 func (r refusal) Unwrap() error { return r.error }
@@ -71,7 +71,7 @@ func IsRefusal(err error) bool {
 	return refused || errors.Is(err, fs.ErrPermission)
 }
 
-// final reports whether a retry would return the same error.
+// final reports whether err is permanent, so that a retry would fail in the same way.
 func final(err error) bool {
 	return IsRefusal(err) || errors.Is(err, ErrMissing) || errors.Is(err, ErrExists) || errors.Is(err, ErrCorrupt) ||
 		errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EROFS)

@@ -199,7 +199,7 @@ func (s *bucket) Delete(ctx context.Context, name string) error {
 	ctx, _, done := guard(ctx)
 	defer done()
 	err := s.failed(ctx, "delete", name, s.client.RemoveObject(ctx, s.name, s.prefix+name, minio.RemoveObjectOptions{}))
-	if errors.Is(err, ErrMissing) { // Google's store says so, and Amazon's does not
+	if errors.Is(err, ErrMissing) { // Google's store reports a missing object as an error, and Amazon's does not
 		return nil
 	}
 	return err
@@ -256,8 +256,8 @@ func refused(status int) bool {
 	return status >= 400 && status < 500
 }
 
-// headers handles the headers to which minio gives no access. It adds a bare If-Match to a request, and passes a
-// response's Retry-After to the retry loop.
+// headers is an HTTP transport for the headers to which minio gives no access. It adds an If-Match without quotes to a
+// request, and passes a response's Retry-After to the retry loop.
 type headers struct{ http.RoundTripper }
 
 func (h headers) RoundTrip(r *http.Request) (*http.Response, error) {

@@ -18,7 +18,8 @@ import (
 // another version. The bare tag is never sent on a mere guess, because a store may ignore a header that it cannot parse.
 // That read may be stale, so a refusal also stands if the store has accepted If-Match within conditionRetry.
 
-// errCondition means that the store does not implement a condition, or refuses it although it holds.
+// errCondition means that the store does not implement a conditional write, or refuses one although its condition
+// holds.
 var errCondition = errors.New("the store does not understand the condition")
 
 func (s *bucket) Swap(ctx context.Context, name string, b []byte, tag string) (stored string, err error) {
@@ -37,13 +38,14 @@ func (s *bucket) Swap(ctx context.Context, name string, b []byte, tag string) (s
 	if !implemented {
 		stored, err = s.put(ctx, name, b, minio.PutObjectOptions{})
 	}
-	if err == nil || errors.Is(err, ErrExists) { // otherwise the header may not be what the store rejected
+	if err == nil || errors.Is(err, ErrExists) { // after any other error, it is unknown whether the store rejected the header
 		c.learn(implemented, time.Now())
 	}
 	return stored, err
 }
 
-// putIf stores an object if the store has the version tag of it, or none if tag is "".
+// putIf stores an object only if the stored version has this tag, or, if tag is "", only if the object does not exist.
+// If the store does not understand the tag, putIf tries its other form, with or without quotes.
 func (s *bucket) putIf(ctx context.Context, name string, b []byte, tag string) (stored string, err error) {
 	bare := s.bareTags.Load()
 	stored, err = s.putIfAs(ctx, name, b, tag, bare)
@@ -64,7 +66,7 @@ func (s *bucket) putIf(ctx context.Context, name string, b []byte, tag string) (
 // bareTagKey is the context key of an If-Match header without quotes, which minio cannot send.
 type bareTagKey struct{}
 
-// putIfAs is putIf with one form of the tag.
+// putIfAs makes one conditional write. If bare is set, it sends the tag without quotes.
 func (s *bucket) putIfAs(ctx context.Context, name string, b []byte, tag string, bare bool) (string, error) {
 	o := minio.PutObjectOptions{}
 	request := ctx

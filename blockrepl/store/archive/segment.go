@@ -11,13 +11,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the journal's committed records. Does: stores a run of them as one object, a part, and finds
-// the chain of parts between two positions. Goes to: the restore.
+// Comes from: the journal's committed records. Does: stores a run of them as one object, a log segment, and finds the
+// chain of segments between two positions. Goes to: the restore.
 
-// segmentBytes bounds a part's content, allowing for one oversized record.
+// segmentBytes bounds a segment's content, allowing for one oversized record.
 const segmentBytes = record.HeaderSize + record.MaxPayload + SegmentBytes
 
-// SegmentBytes is the target size of a part. A single record may exceed it.
+// SegmentBytes is the target size of a segment. A single record may exceed it.
 const SegmentBytes = 8 << 20
 
 // PutRecords stores one or more consecutive records that follow from.
@@ -38,7 +38,7 @@ func (a *Archive) PutRecords(ctx context.Context, from record.Pos, recs []*recor
 	}
 	name := a.segmentName(p)
 	err := a.Store.Put(ctx, name, a.Key.seal(kindRecords, name, record.CodecNone, b, len(b)), true)
-	if errors.Is(err, ErrExists) { // another server stored the same part
+	if errors.Is(err, ErrExists) { // another server stored the same segment
 		err = nil
 	}
 	return p, err
@@ -46,7 +46,7 @@ func (a *Archive) PutRecords(ctx context.Context, from record.Pos, recs []*recor
 
 func (a *Archive) segmentName(p LogSegment) string { return join(a.dir(segmentsDir), p.name()) }
 
-// records returns the records of a part, which the caller must not change.
+// records returns the records of a log segment, which the caller must not change.
 func (a *Archive) records(ctx context.Context, p LogSegment) ([]*record.Record, error) {
 	if a.near != nil {
 		return a.near.records(ctx, p, a.readSegment)
@@ -54,7 +54,7 @@ func (a *Archive) records(ctx context.Context, p LogSegment) ([]*record.Record, 
 	return a.readSegment(ctx, p)
 }
 
-// readSegment reads a part, and verifies each record and its link to the previous one.
+// readSegment reads a segment, and verifies each record and its link to the previous one.
 func (a *Archive) readSegment(ctx context.Context, p LogSegment) (recs []*record.Record, err error) {
 	name := a.segmentName(p)
 	b, err := a.read(ctx, kindRecords, name, segmentBytes)
@@ -79,18 +79,18 @@ func (a *Archive) readSegment(ctx context.Context, p LogSegment) (recs []*record
 	return recs, nil
 }
 
-// segments lists the parts that end above a number, in ascending order.
+// segments lists the log segments that end above a record number, in ascending order.
 func (a *Archive) segments(ctx context.Context, above record.Seq) ([]LogSegment, error) {
 	list, _, err := a.listSegments(ctx, above)
 	return list, err
 }
 
-// listSegments is like parts, and also returns which of them are cold.
+// listSegments is like segments, and also returns which log segments are in cold storage.
 func (a *Archive) listSegments(ctx context.Context, above record.Seq) (list []LogSegment, cold map[LogSegment]bool, err error) {
 	return a.listSegmentsIn(ctx, above, math.MaxUint64)
 }
 
-// listSegmentsIn is like listSegments for the parts that end in (above, upto].
+// listSegmentsIn is like listSegments for the segments that end in (above, upto].
 func (a *Archive) listSegmentsIn(ctx context.Context, above, upto record.Seq) (list []LogSegment, cold map[LogSegment]bool, err error) {
 	cold = map[LogSegment]bool{}
 	after := ""
@@ -117,21 +117,21 @@ func (a *Archive) listSegmentsIn(ctx context.Context, above, upto record.Seq) (l
 	return list, cold, err
 }
 
-// chains maps a position to the part that ends there.
+// chains maps a position to the log segment that ends there.
 type chains map[record.Pos]chainEnd
 
 type chainEnd struct {
 	segment LogSegment
-	since   record.Seq // where the chain through part starts
+	since   record.Seq // the record number after which the chain that ends with segment starts
 }
 
-// index links ascending parts into chains. If concurrent senders left several chains to a position, the
-// longest wins.
+// index links ascending log segments into chains. If concurrent senders left several chains to a position, the longest
+// wins.
 func index(segments []LogSegment) chains {
 	w := chains{}
 	for _, p := range segments {
 		since := p.From.Seq
-		if before, ok := w[p.From]; ok { // final, because parts ascend
+		if before, ok := w[p.From]; ok { // before.since is final, because the segments are sorted by their ends
 			since = before.since
 		}
 		if there, ok := w[p.To]; !ok || since < there.since {
@@ -141,8 +141,8 @@ func index(segments []LogSegment) chains {
 	return w
 }
 
-// to returns the ascending chain that ends at a position. It starts at or before from, unless a part is
-// missing.
+// to returns the ascending chain of log segments that ends at position to. The chain starts at or before record from,
+// unless a segment is missing.
 func (w chains) to(to record.Pos, from record.Seq) (chain []LogSegment) {
 	for to.Seq > from {
 		e, ok := w[to]
@@ -156,7 +156,8 @@ func (w chains) to(to record.Pos, from record.Seq) (chain []LogSegment) {
 	return chain
 }
 
-// passes reports whether a chain contains a position. It reads a part if the position lies inside it.
+// passes reports whether a chain of log segments contains a position. It downloads a segment if the position lies
+// inside that segment.
 func (a *Archive) passes(ctx context.Context, chain []LogSegment, at record.Pos) (bool, error) {
 	i := slices.IndexFunc(chain, func(p LogSegment) bool { return at.Seq <= p.To.Seq })
 	if i < 0 || at.Seq < chain[i].From.Seq {

@@ -12,8 +12,9 @@ import (
 // Comes from: a named snapshot in a description. Does: plans its restore, from a base of its own or from the records
 // before it. Goes to: restore.go.
 
-// baseName returns the name of the snapshot's own base. It lies among the other bases, beyond every record and in the
-// future, so that release 0.3.0 never restores from it, and prunes neither it nor its chunks.
+// baseName returns the name of the snapshot's own base, which is stored among the volume's other bases. The name has
+// the highest possible record number and time, so that release 0.3.0 never restores from the base, and prunes neither
+// it nor its chunks.
 func (s Snapshot) baseName() BaseName {
 	return BaseName{At: record.Pos{Seq: math.MaxUint64, Sum: uint64(s.Number)}, From: record.Pos{Seq: math.MaxUint64 - 1, Sum: uint64(s.Time.UnixNano())}, Time: math.MaxInt64}
 }
@@ -38,7 +39,8 @@ func (a *Archive) PlanSnapshot(ctx context.Context, s Snapshot) (*Plan, error) {
 	if !IsDamage(unusable) {
 		return nil, unusable
 	}
-	// A standby takes whole snapshots while it has no moments, so checkSnapshot judges the plan instead.
+	// Use plan rather than planMoment, because a standby takes consistent snapshots in the middle of its fill, where
+	// planMoment allows no state. checkSnapshot judges the plan instead.
 	var p *Plan
 	inv, err := patient.Inventory(ctx)
 	if err == nil {
@@ -47,7 +49,7 @@ func (a *Archive) PlanSnapshot(ctx context.Context, s Snapshot) (*Plan, error) {
 		p, err = patient.planUnwritten(ctx, err)
 	}
 	switch {
-	case err == nil && len(p.Manifest.Timelines) == 0: // never written
+	case err == nil && len(p.Manifest.Timelines) == 0: // the volume was never written
 		p.Base.Size = s.Size
 		return patient.planBaseOnly(p.Base, TimedPos{record.Pos{Seq: s.Number}, s.Time.UnixNano()}), nil
 	case err == nil && p.Reaches(s.Number):
@@ -66,8 +68,8 @@ func (a *Archive) planBaseOnly(b *Base, at TimedPos) *Plan {
 	return &Plan{Manifest: &Manifest{Version: manifestVersion, Volume: a.Volume, Name: b.Name, Size: b.Size}, Base: b, End: at, a: a}
 }
 
-// planUnwritten plans the restore of a volume without a head, which is possible if it was never written. why is the
-// error of reading the head.
+// planUnwritten plans the restore of a volume without a manifest, which is possible if it was never written. why is the
+// error of reading the manifest.
 func (a *Archive) planUnwritten(ctx context.Context, why error) (*Plan, error) {
 	if !errors.Is(why, ErrMissing) {
 		return nil, why

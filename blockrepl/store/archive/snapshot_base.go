@@ -17,7 +17,7 @@ type Cover int
 // The values of Cover.
 const (
 	Uncovered Cover = iota
-	ByRecords       // from an earlier base of the volume, which pruning will want to delete
+	ByRecords       // from an earlier base of the volume and the records after it, which pruning must then keep
 	ByOwnBase
 )
 
@@ -29,14 +29,15 @@ func (a *Archive) ownBases(ctx context.Context) ([]BaseName, error) {
 	})
 }
 
-// WithOwnBase returns those snapshots of list whose base is listed. It may be damaged.
+// WithOwnBase returns those snapshots of list for which the store lists a base of their own. It does not check that the
+// base is intact.
 func (a *Archive) WithOwnBase(ctx context.Context, list []Snapshot) ([]Snapshot, error) {
 	own, err := a.ownBases(ctx)
 	return slices.DeleteFunc(slices.Clone(list), func(s Snapshot) bool { return !slices.Contains(own, s.baseName()) }), err
 }
 
-// Covers checks that the store lists the objects from which each snapshot is restored, as of the last Refresh. list
-// must ascend.
+// Covers returns how each snapshot of list can be restored, as of the last Refresh. It checks that the store lists the
+// objects needed for that. list must ascend.
 func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error) {
 	a := u.Archive
 	covers := make([]Cover, len(list))
@@ -67,7 +68,7 @@ func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error)
 	if inv.Bases, err = a.Bases(ctx); err != nil || len(inv.Bases) == 0 {
 		return covers, err
 	}
-	for len(inv.Bases) > 1 && inv.Bases[1].At.Seq <= list[oldest].Number { // the older parts need not be listed
+	for len(inv.Bases) > 1 && inv.Bases[1].At.Seq <= list[oldest].Number { // the older segments need not be listed
 		inv.Bases = inv.Bases[1:]
 	}
 	segments, cold, err := a.listSegments(ctx, inv.Bases[0].From.Seq)
@@ -84,7 +85,8 @@ func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error)
 	return covers, nil
 }
 
-// coverAlong marks the snapshots that the records of one line cover. One plan serves all those after its base.
+// coverAlong sets covers to ByRecords for the snapshots that can be restored from a base and the records of one
+// timeline. One plan serves all snapshots after its base.
 func (a *Archive) coverAlong(ctx context.Context, inv *Inventory, chain []LogSegment, timeline Timeline, list []Snapshot, covers []Cover) error {
 	var p *Plan
 	for i, s := range slices.Backward(list) {
@@ -109,7 +111,7 @@ func upTo(number record.Seq) Until {
 	return func(seq record.Seq, _ int64) bool { return seq <= number }
 }
 
-// SnapshotCopy is the order to store the base of a snapshot.
+// SnapshotCopy specifies the base (full backup) of a snapshot that CopySnapshot is to store.
 type SnapshotCopy struct {
 	Snapshot
 	Server, VolumeName string

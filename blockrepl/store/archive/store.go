@@ -43,7 +43,8 @@ type Object struct {
 	Name  string // without the directory
 	Bytes int64
 	Time  time.Time // when it was written, by the store's clock
-	// Cold is set if its storage class, such as Glacier, lets it be read only after somebody has thawed it.
+	// Cold is set if the object's storage class, such as Glacier, requires that somebody thaws it before it can be
+	// read.
 	Cold bool
 }
 

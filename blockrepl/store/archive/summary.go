@@ -11,29 +11,29 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the records of a part. Does: says, in about six bytes for each record, which range the record changes and
-// where in the part it lies. Goes to: index.go, which stores summaries, and view_open.go, which reads them.
+// Comes from: the records of a log segment. Does: says, in about six bytes for each record, which range the record changes
+// and where in the segment it lies. Goes to: index.go, which stores summaries, and view_open.go, which reads them.
 //
-// A summary divides the part into pages of consecutive records. A reader downloads a single page, and verifies it by
-// its sum.
+// A summary divides the segment into pages of consecutive records. A reader downloads a single page, and verifies it by
+// its checksum.
 //
 //	i64      the latest time of any record, little-endian
 //	u8       shift: offsets and lengths are stored divided by 2^shift
 //	for each page:
 //	  uvarint  number of records
-//	  uvarint  bytes of these records in the part
+//	  uvarint  bytes of these records in the segment
 //	  [16]     the beginning of the SHA-256 of these bytes
 //	  for each record:
 //	    uvarint  length * 4 + effect
 //	    varint   only for writes and zeroes: the offset, counted from the end of the range before
 
 const (
-	// pageBytes is the stored size from which on a page is complete. Smaller pages make the index larger, and larger
-	// pages make a reader download more than it needs.
+	// pageBytes is the stored size at which a page of records is closed. Smaller pages make the index larger, and
+	// larger pages make a reader download more than it needs.
 	pageBytes = 32 << 10
-	// pagePlainBytes is the same for the uncompressed size, which bounds a reader's memory.
+	// pagePlainBytes is the uncompressed size at which a page of records is closed. It bounds a reader's memory.
 	pagePlainBytes = 1 << 20
-	// pageBytesMax bounds both sizes of a page, because its last record may be as large as any.
+	// pageBytesMax bounds the stored and the uncompressed size of a page, whose last record may have the maximum size.
 	pageBytesMax = pagePlainBytes + record.HeaderSize + record.MaxPayload
 	shiftMax     = 12
 )
@@ -70,18 +70,18 @@ type update struct {
 // pageSum verifies a page. It needs no key, because the index that holds it is encrypted if the archive is.
 type pageSum [16]byte
 
-// page is a run of records within a part. It has no pointers, because a View has very many.
+// page is a run of records within a log segment. It has no pointers, because a View has very many.
 type page struct {
 	first      record.Seq
 	sum        pageSum
-	off, bytes int32 // within the content of the part
-	plainBytes int32 // of its writes
+	off, bytes int32 // the page's offset and length in the content of its segment
+	plainBytes int32 // the uncompressed size of the page's writes
 }
 
-// summary describes the records of one part.
+// summary describes the records of one log segment.
 type summary []byte
 
-// summarize returns the summary of the records of a part.
+// summarize returns the summary of the records of a log segment.
 func summarize(recs []*record.Record) summary {
 	latest := int64(math.MinInt64)
 	shift := shiftMax
@@ -133,8 +133,8 @@ func firstPage(recs []*record.Record) (count, stored int, sum pageSum) {
 // latest returns the latest time of any record. The summary must have passed walk.
 func (s summary) latest() int64 { return int64(binary.LittleEndian.Uint64(s)) }
 
-// walk checks the summary of part p. It passes each update to onUpdate, and after the updates of a page it passes the
-// page to onPage.
+// walk checks the summary of log segment p. It passes each update to onUpdate, and after the updates of a page it
+// passes the page to onPage.
 func (s summary) walk(p LogSegment, onUpdate func(update), onPage func(page)) error {
 	d := &summaryDecoder{rest: s}
 	d.take(8)
@@ -176,7 +176,7 @@ type summaryDecoder struct {
 	rest  []byte
 	err   error
 	shift byte
-	end   int64 // of the last range
+	end   int64 // the end of the previous record's range
 }
 
 var errBadField = errors.New("a field is incomplete or out of range")

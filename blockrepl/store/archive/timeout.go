@@ -52,8 +52,8 @@ type callCounts struct {
 // pathCalls holds the calls on one archive's directory, or on one file.
 type pathCalls struct {
 	slots     chan struct{} // a semaphore, held by each call that runs
-	calls     int           // that run, or wait for a slot
-	abandoned int           // that run, although their callers have given up
+	calls     int           // the calls that run, or wait for a slot
+	abandoned int           // the calls that still run, although their callers have given up
 }
 
 // enter counts a new call, or refuses it because too many are abandoned.
@@ -74,7 +74,7 @@ func (c *callCounts) enter(path string) (*pathCalls, error) {
 	return p, nil
 }
 
-// leave undoes enter.
+// leave stops counting a call that enter has counted.
 func (c *callCounts) leave(path string, p *pathCalls) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -116,7 +116,7 @@ func run[T any](ctx context.Context, path string, do func(keepalive) (T, error))
 		err error
 	}
 	ended := make(chan result, 1)
-	var settled sync.Once // by the end of do or by its caller's giving up, whichever comes first
+	var settled sync.Once // fired when do returns or when the caller gives up, whichever comes first
 	abandoned := false
 	go func() { // ends only when do returns
 		v, err := do(moved)

@@ -24,8 +24,8 @@ func FindSecrets(address string) error {
 	return err
 }
 
-// largestObject is the size of a part that holds the largest record. Only the base of a volume with terabytes of data
-// is larger.
+// largestObject is the size of a log segment that holds the largest record. Only the base of a volume with terabytes of
+// data is larger.
 const largestObject = record.HeaderSize + record.MaxPayload + 1024
 
 // topDirs are the directories beside volumesDir. A bucket's policy or a directory's owner may treat each differently.
@@ -46,7 +46,7 @@ func try(ctx context.Context, s Store, k Key, largeBytes int) (warnings []string
 	if err != nil {
 		return nil, err
 	}
-	volume := append(volumes, trialVolume)[0] // an existing directory may belong to another user
+	volume := append(volumes, trialVolume)[0] // prefer an existing volume's directory, because it may belong to another user
 	t := &trial{store: s}
 	if err := t.in(ctx, join(volumesDir, volume), t.storeOnce, t.replace, t.storeLarge(largeBytes), t.list); err != nil {
 		return nil, err

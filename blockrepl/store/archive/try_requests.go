@@ -17,7 +17,7 @@ import (
 //
 // The objects lie in subdirectories of their own, which no reader of the archive lists.
 
-// trial is one run of Try.
+// trial is one run of Try, which tests a store with every kind of request.
 type trial struct {
 	store    Store
 	dir      string   // where the current steps store their objects
@@ -47,12 +47,13 @@ func (t *trial) in(ctx context.Context, parent string, steps ...func(context.Con
 	defer cancel()
 	undeleted := t.deleteAll(ctx)
 	for _, dir := range made {
-		_ = t.store.Delete(ctx, dir) // it stays if a server has begun to use it
+		_ = t.store.Delete(ctx, dir) // this fails, as it should, if a server has begun to use the directory
 	}
 	switch {
 	case err != nil || undeleted == nil:
 		return err
-	case strings.HasPrefix(parent, volumesDir+"/"): // locks, pulses and expired backups are deleted there
+	// An error here, because the servers must delete locks, volume heartbeats and expired backups.
+	case strings.HasPrefix(parent, volumesDir+"/"):
 		return undeleted
 	}
 	t.warn(fmt.Sprintf("`blockrepl backup remove` may fail, because objects below %s/ cannot be deleted: %v", parent, undeleted))
@@ -62,7 +63,7 @@ func (t *trial) in(ctx context.Context, parent string, steps ...func(context.Con
 // missingDirs returns the directories that the steps would create in a file system, deepest first. They must not
 // stay, because the servers may run as another user.
 func (t *trial) missingDirs(ctx context.Context) (missing []string, _ error) {
-	if t.store.MayKeepVersions() { // a bucket
+	if t.store.MayKeepVersions() { // a bucket, which has no directories
 		return nil, nil
 	}
 	for _, dir := range []string{t.dir, join(swapsDir, t.dir)} {
@@ -100,7 +101,7 @@ func (t *trial) expect(ctx context.Context, name string, want []byte) (tag strin
 	return tag, err
 }
 
-// replace treats an object as the servers treat a head: it looks for it, creates it, and replaces it twice. Last it
+// replace treats an object as the servers treat a manifest: it looks for it, creates it, and replaces it twice. Last it
 // checks that the store refuses to replace a version that is gone.
 func (t *trial) replace(ctx context.Context) error {
 	name := t.name("replaced")
@@ -128,7 +129,8 @@ func (t *trial) replace(ctx context.Context) error {
 	return t.wantRefusal("If-Match", err)
 }
 
-// wantRefusal judges the result of a write whose condition did not hold.
+// wantRefusal checks the result of a conditional write that the store should have refused. If the write succeeded, it
+// adds a warning.
 func (t *trial) wantRefusal(condition string, err error) error {
 	if err == nil {
 		t.warn("the store does not enforce the condition " + condition + "; backups work, but one server may overwrite what another has just stored, " +

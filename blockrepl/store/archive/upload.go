@@ -13,14 +13,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the committed part of the volume's journal. Does: finds where the archive ends and uploads the
-// rest. Goes to: the store.
+// Comes from: the committed part of the volume's journal. Does: finds where the archive ends and uploads the rest. Goes
+// to: the store.
 //
-// The uploader has no durable state and does not coordinate with other servers: every round starts from the
-// store's contents. Two concurrent senders store the same records, possibly split into different parts.
+// The uploader has no durable state and does not coordinate with other servers: every round starts from the store's
+// contents. Two concurrent senders store the same records, possibly split into different segments.
 
-// Journal provides a volume's records on one server. An error from Place or Records means that the server
-// lacks the record.
+// Journal provides a volume's records on one server. An error from TimedPos or Records means that the server lacks the
+// record.
 type Journal interface {
 	// Committed returns the last committed number.
 	Committed() record.Seq
@@ -30,7 +30,7 @@ type Journal interface {
 	Records(from, to record.Seq, bytesMax int64) ([]*record.Record, error)
 	// Borrow is like Records, but fetches from peers. It returns ErrTrimmed if all of them lack the records.
 	Borrow(ctx context.Context, from, to record.Seq, bytesMax int64) ([]*record.Record, error)
-	// Epochs returns the masterships, oldest first.
+	// Epochs returns the epochs (periods of one master) in the journal, oldest first.
 	Epochs() []Epoch
 	// Common returns the last number on which the journal agrees with a history that ends at last. diverged
 	// is set if both continue differently from there, rather than one being a prefix of the other.
@@ -44,7 +44,7 @@ var ErrTrimmed = errors.New("no server has these records any more")
 type Uploader struct {
 	Archive *Archive
 	Journal Journal
-	// About returns the cluster, name, size, server and time for a new head, and the newest fills.
+	// About returns the cluster, name, size, server and time for a new manifest, and the newest fills.
 	About func() Manifest
 	// ChangesSince, if set, returns the volume's own account of the changes after a record, up to what the image has
 	// applied. Without it, a base reads the changes from the archive's records.
@@ -52,40 +52,42 @@ type Uploader struct {
 	// LastLoss, if set, returns the first number of the newest epoch for which the operator has accepted a loss, or zero.
 	// The volume may have taken any content then, so no base before that number can be a parent.
 	LastLoss func() record.Seq
-	// Activation, if set, returns nil unless the volume is an activated standby.
+	// Activation, if set, returns when the volume was activated as a standby, or nil if it is no activated standby.
 	Activation func() *Activation
 
-	manifest  *Manifest // reconciled with the stored parts; nil before the first Refresh
+	manifest  *Manifest // reconciled with the stored segments; nil before the first Refresh
 	stored    *Manifest // as stored; nil if the store has none
 	object    []byte    // encoding of stored
 	tag       string    // the store's tag for object
 	abandoned abandoned
-	bridged   map[record.Pos]bool // line starts that bridge has examined
-	breaks    int                 // number of lines that have ended
+	bridged   map[record.Pos]bool // the starts of the timelines whose preceding gaps bridge has examined
+	breaks    int                 // counts the timelines that were begun or truncated; a base in progress fails if it changes
 	newer     newer
 	indexer   indexer
 	emptied   bool      // the volume has vanished from the store
 	lacking   time.Time // start of the wait for an unreachable peer that may have missing records
 
 	mu       sync.Mutex // guards the fields below
-	timeline Timeline   // the newest
+	timeline Timeline   // the archive's newest timeline
 	seen     bool
 	own      progress
 }
 
-// newer tracks a head from a newer mastership whose history diverges from the journal's.
+// newer tracks a manifest from a newer master whose history diverges from the journal's, to notice when that master
+// stops uploading.
 type newer struct {
-	end   TimedPos  // of its records
+	end   TimedPos  // the end of that manifest's records
 	since time.Time // when end was first observed
 }
 
 const (
-	// newerFor is how long such a head must stay unchanged before its servers are presumed gone.
+	// newerFor is how long the records of a newer, diverging master must stop growing before its servers are presumed
+	// gone.
 	newerFor = 10 * time.Minute
-	// manifestEvery is how often a head is rewritten merely to advance its end, if the store may keep versions.
+	// manifestEvery is how often a manifest is rewritten merely to advance its end, if the store may keep versions.
 	// Some stores allow only 10,000 versions of an object.
 	manifestEvery = 6 * time.Hour
-	// manifestTries bounds the attempts to swap a head that other servers keep replacing.
+	// manifestTries bounds the attempts to swap a manifest that other servers keep replacing.
 	manifestTries = 4
 	// lackingFor bounds the wait for an unreachable peer that may have missing records.
 	lackingFor = 5 * time.Minute
@@ -105,10 +107,10 @@ func (u *Uploader) Refresh(ctx context.Context) error {
 		err = nil
 		u.stored = nil
 	case err == nil && u.manifest != nil && bytes.Equal(object, u.object):
-		h = u.manifest.clone() // includes the records sent since the head was written
+		h = u.manifest.clone() // includes the records sent since the manifest was written
 	case err == nil:
 		h, err = u.Archive.openManifest(object)
-		if errors.Is(err, ErrCorrupt) { // the parts suffice to rebuild it
+		if errors.Is(err, ErrCorrupt) { // the segments suffice to rebuild the manifest
 			h = new(Manifest)
 			err = nil
 		}
@@ -132,7 +134,7 @@ func (u *Uploader) Refresh(ctx context.Context) error {
 	return nil
 }
 
-// extend adds to h the parts stored after the given line, or all parts if line is -1.
+// extend adds to h the log segments stored after the timeline with the given index, or all segments if the index is -1.
 func (u *Uploader) extend(ctx context.Context, h *Manifest, timeline int) error {
 	above := record.Seq(0)
 	if timeline >= 0 {
@@ -161,7 +163,7 @@ func (u *Uploader) take(h *Manifest) {
 	u.own.head = u.stored.digest()
 }
 
-// IsCurrent reports whether the head last read or written has the volume's present name.
+// IsCurrent reports whether the manifest last read or written has the volume's present name.
 func (u *Uploader) IsCurrent() bool { return u.manifest != nil && u.manifest.Name == u.About().Name }
 
 // End returns the last record known to be archived, which is zero for an empty archive. It returns false
@@ -171,14 +173,14 @@ func (u *Uploader) End() (TimedPos, bool) {
 	return timeline.To, seen
 }
 
-// Timeline is like End, but returns the whole newest line.
+// Timeline is like End, but returns the whole newest timeline.
 func (u *Uploader) Timeline() (Timeline, bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.timeline, u.seen
 }
 
-// Newest returns the newest base on the newest line as of the last Refresh, or false if there is none.
+// Newest returns the newest base on the newest timeline as of the last Refresh, or false if there is none.
 func (u *Uploader) Newest(bases []BaseName) (newest BaseName, ok bool) {
 	if len(u.manifest.Timelines) == 0 {
 		return newest, false
@@ -200,7 +202,7 @@ func (u *Uploader) Send(ctx context.Context) (gap string, err error) {
 		if gap, err = u.send(ctx); !errors.Is(err, ErrExists) {
 			return gap, err
 		}
-		if err := u.Refresh(ctx); err != nil { // another server replaced the head
+		if err := u.Refresh(ctx); err != nil { // another server replaced the manifest
 			return "", err
 		}
 	}
@@ -228,7 +230,7 @@ func (u *Uploader) send(ctx context.Context) (gap string, err error) {
 	}
 }
 
-// write stores h if the stored head is outdated.
+// write stores h if the stored manifest is outdated.
 func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 	about := u.About()
 	epochs := u.Journal.Epochs()
@@ -237,7 +239,8 @@ func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 	h.Size = about.Size
 	h.Server = about.Server
 	h.Written = about.Written
-	if n := len(h.Epochs); n == 0 || len(epochs) > 0 && !epochs[len(epochs)-1].Epoch.Less(h.Epochs[n-1].Epoch) { // otherwise this journal lags behind the head
+	// Otherwise this journal lags behind the manifest.
+	if n := len(h.Epochs); n == 0 || len(epochs) > 0 && !epochs[len(epochs)-1].Epoch.Less(h.Epochs[n-1].Epoch) {
 		h.Epochs = epochs
 	}
 	h.noteFills(about.Fills)
@@ -259,8 +262,8 @@ func (u *Uploader) write(ctx context.Context, h *Manifest) error {
 	return nil
 }
 
-// outdated reports whether h must replace the stored head. A new end alone is not urgent, because the names
-// of the parts record it too.
+// outdated reports whether h must replace the stored manifest. A new end alone is not urgent, because the names of the
+// log segments record it too.
 func (u *Uploader) outdated(h *Manifest) bool {
 	s := u.stored
 	last := len(h.Timelines) - 1
@@ -291,8 +294,8 @@ func (u *Uploader) sendSegment(ctx context.Context, h *Manifest, to record.Seq) 
 	return nil
 }
 
-// join adjusts h so that the journal continues its newest line. If the next records are gone, join starts a
-// new line and returns the reason.
+// join adjusts h so that the journal continues its newest timeline. If the next records are gone, join starts a new
+// timeline and returns the reason.
 func (u *Uploader) join(ctx context.Context, h *Manifest) (gap string, err error) {
 	now := u.Journal.Committed()
 	if len(h.Timelines) == 0 {
@@ -305,7 +308,7 @@ func (u *Uploader) join(ctx context.Context, h *Manifest) (gap string, err error
 		u.lacking = time.Time{}
 		return "", nil
 	}
-	if err := u.extend(ctx, h, 0); err != nil { // the head may lag behind the parts
+	if err := u.extend(ctx, h, 0); err != nil { // the manifest may lag behind the segments
 		return "", err
 	}
 	if common, diverged := u.diverged(h); diverged {
@@ -321,7 +324,7 @@ func (u *Uploader) join(ctx context.Context, h *Manifest) (gap string, err error
 		if len(h.Timelines) == 0 {
 			return gap, u.begin(h, now)
 		}
-		if err := u.extend(ctx, h, len(h.Timelines)-1); err != nil { // a delayed write may have restored an old head
+		if err := u.extend(ctx, h, len(h.Timelines)-1); err != nil { // a delayed write may have restored an old manifest
 			return "", err
 		}
 	}
@@ -352,21 +355,21 @@ func (u *Uploader) diverged(h *Manifest) (common record.Seq, diverged bool) {
 	return u.Journal.Common(h.Epochs, end.Seq)
 }
 
-// continues reports whether the newest line is up to date, or get can supply its next record.
+// continues reports whether the newest timeline is up to date, or get can supply its next record.
 func (u *Uploader) continues(h *Manifest, now record.Seq, get func(from, to record.Seq, bytesMax int64) ([]*record.Record, error)) bool {
 	if _, diverged := u.diverged(h); diverged {
 		return false
 	}
 	end := h.End()
-	if end.Seq >= now { // another server was faster
+	if end.Seq >= now { // another server has already uploaded these records
 		return true
 	}
 	recs, err := get(end.Seq+1, end.Seq+1, 0)
 	return err == nil && recs[0].Seq == end.Seq+1 && recs[0].Prev == end.Sum
 }
 
-// maySkip returns nil if missing records may be given up: either no peer has them, or the peers that might
-// have been unreachable for lackingFor.
+// maySkip returns nil if the archive may skip records that this server lacks. That is so if no peer has them, or if the
+// peers that may have them were unreachable for lackingFor. asked is the error of asking the peers.
 func (u *Uploader) maySkip(asked error) error {
 	if asked == nil || errors.Is(asked, ErrTrimmed) {
 		return nil
@@ -380,8 +383,8 @@ func (u *Uploader) maySkip(asked error) error {
 	return fmt.Errorf("this server lacks records that the archive needs: %w", asked)
 }
 
-// mayCut reports whether the archive's diverging records may be abandoned: either their mastership is older,
-// or they have stopped growing.
+// mayCut reports whether the archived records that diverge from the journal may be abandoned: either their epoch is
+// older than the journal's, or they have not grown for newerFor.
 func (u *Uploader) mayCut(h *Manifest) bool {
 	ours := u.Journal.Epochs()
 	if len(ours) > 0 && (len(h.Epochs) == 0 || h.Epochs[len(h.Epochs)-1].Epoch.Less(ours[len(ours)-1].Epoch)) {
@@ -431,7 +434,7 @@ func (a *Archive) cut(ctx context.Context, h *Manifest, last record.Seq) error {
 			break
 		}
 		recs, err := a.records(ctx, p)
-		if IsDamage(err) { // end the line before this part
+		if IsDamage(err) { // end the timeline before this segment
 			break
 		}
 		if err != nil {

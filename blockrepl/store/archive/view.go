@@ -20,33 +20,33 @@ import (
 // piecesInFlight bounds the pieces of one read that are fetched side by side.
 const piecesInFlight = 16
 
-// View is one moment of an archived volume. Its methods but Close are safe for concurrent use. A read that needs a
-// damaged or deleted object returns an error for which IsDamage is true.
+// View reads an archived volume as it was at one moment, without restoring it. Its methods but Close are safe for
+// concurrent use. A read that needs a damaged or deleted object returns an error for which IsDamage is true.
 type View struct {
-	id     uint64 // in the cache
+	id     uint64 // identifies the view's items in the cache
 	a      *Archive
 	base   *Base
-	reader *baseReader // of base
+	reader *baseReader // reads base
 	cache  *ViewCache
-	held   int64 // of cache.maps
+	held   int64 // the bytes that the view has acquired from cache.maps
 
 	size     int64
 	at       TimedPos
 	updates  updateMap
 	segments []*viewSegment // ascending
-	pages    []page         // of all parts, ascending
+	pages    []page         // the pages of all segments, ascending
 }
 
-// viewSegment is a part whose pages a View may read.
+// viewSegment is a segment whose pages a View may read.
 type viewSegment struct {
 	LogSegment
-	salt atomic.Pointer[[saltBytes]byte] // from the header of an encrypted part, once that has been read
+	salt atomic.Pointer[[saltBytes]byte] // from the header of an encrypted segment, once that has been read
 }
 
 // Size returns the size that the volume had, in bytes.
 func (v *View) Size() int64 { return v.size }
 
-// At returns the moment, as Restore does.
+// At returns the position and time of the last record that the view includes.
 func (v *View) At() TimedPos { return v.at }
 
 // Close returns the view's memory to the cache. Reads that are under way still succeed.
@@ -107,8 +107,8 @@ func (v *View) Data(ctx context.Context, x record.Extent, limit int) (data []rec
 	return data, end, nil
 }
 
-// regionData passes the ascending extents of x that may hold data to add. x must lie in one region. The base is walked
-// once for all of x, because each walk begins anew in every layer.
+// regionData passes to add the ascending extents of x that may hold data. x must lie in one region (see regionBytes).
+// The base is walked once for all of x, because each walk begins anew in every layer.
 func (v *View) regionData(ctx context.Context, x record.Extent, add func(record.Extent)) error {
 	var inBase []record.Extent
 	if err := v.baseData(ctx, x, func(y record.Extent) { inBase = append(inBase, y) }); err != nil {
@@ -136,7 +136,7 @@ type written struct {
 	data []byte
 }
 
-// readWritten fills p with the bytes that a record wrote to a piece.
+// readWritten fills p with the bytes that record piece.seq wrote to the extent of piece.
 func (v *View) readWritten(ctx context.Context, p []byte, piece update) error {
 	x := v.pages[sort.Search(len(v.pages), func(i int) bool { return v.pages[i].first > piece.seq })-1]
 	segment := v.segments[sort.Search(len(v.segments), func(i int) bool { return v.segments[i].To.Seq >= piece.seq })]
@@ -176,8 +176,8 @@ func (v *View) loadPage(ctx context.Context, segment *viewSegment, x page) ([]wr
 	return nil, fmt.Errorf("%s: %w: the checksum of the records from number %d on is wrong", name, ErrCorrupt, x.first)
 }
 
-// decrypt decrypts in place the bytes at off in a part's content. It does not authenticate them: the sum of their page
-// does that.
+// decrypt decrypts in place the bytes at off in a log segment's content. It does not authenticate them: the checksum of
+// their page does that.
 func (v *View) decrypt(ctx context.Context, segment *viewSegment, b []byte, off int) error {
 	salt := segment.salt.Load()
 	if salt == nil {

@@ -21,7 +21,7 @@ func (v *View) readBase(ctx context.Context, p []byte, off int64) error {
 	})
 }
 
-// baseData passes the ascending extents of x in which the base may have data to add.
+// baseData calls add for each extent of x in which the base may have data, in ascending order.
 func (v *View) baseData(ctx context.Context, x record.Extent, add func(record.Extent)) error {
 	for found, err := range v.reader.pieces(ctx, x) {
 		if err != nil {

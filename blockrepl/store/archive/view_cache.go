@@ -16,24 +16,25 @@ import (
 const (
 	// downloadBytes bounds the downloads in flight, by their decoded size. Further reads wait.
 	downloadBytes = 64 << 20
-	// downloadsMax bounds their number.
+	// downloadsMax bounds the number of downloads in flight.
 	downloadsMax = 32
 )
 
-// ErrTooLarge means that the open views have no memory left for the map of another.
+// ErrTooLarge means that the open views leave too little memory for another view's map of which record wrote which
+// bytes.
 var ErrTooLarge = errors.New("the open backups would take too much memory")
 
-// ViewCache is the memory that views share. It is safe for concurrent use.
+// ViewCache is the memory that the open backups (views) of a server share. It is safe for concurrent use.
 type ViewCache struct {
 	downloads *semaphore.Weighted
-	maps      *semaphore.Weighted // the memory of the views' maps; nobody waits for it
+	maps      *semaphore.Weighted // bounds the memory of the views' maps of records; only TryAcquire is used
 	dataMax   int64
 	views     atomic.Uint64 // the number of views so far
 
 	mu    sync.Mutex // guards the fields below; no I/O under it
 	items map[cacheKey]*cached
 	order list.List // of the *cached that are loaded; the most recently used first
-	bytes int64     // of those in order. Invariant: at most dataMax
+	bytes int64     // the total size of the items in order. Invariant: at most dataMax
 }
 
 // NewViewCache returns a cache for up to dataBytes of downloaded data. The maps of its views may take mapBytes in all.
@@ -54,12 +55,12 @@ type cached struct {
 	done      chan struct{}
 	value     any
 	err       error
-	abandoned bool          // the loader's context ended, so err does not concern the others
-	place     *list.Element // nil until it is loaded
+	abandoned bool          // the loader's context ended, so other readers ignore err and load again
+	place     *list.Element // the item's element in ViewCache.order; nil until it is loaded
 }
 
-// fetch returns what load has returned for this key, and calls load unless that is cached or under way. bytes is the
-// size of the result, which the caller must not change. Errors are not cached.
+// fetch returns the cached result for the key what in view v. It calls load unless the result is cached or another
+// reader is loading it. bytes is the size of the result, which the caller must not change. Errors are not cached.
 func fetch[V any](ctx context.Context, v *View, what any, bytes int64, load func(context.Context) (V, error)) (V, error) {
 	var none V
 	c := v.cache

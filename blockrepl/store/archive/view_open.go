@@ -9,16 +9,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a plan. Does: learns which of the plan's records changed which bytes, from the indexes, or from the parts
-// that have none. Goes to: view.go, which reads the volume.
+// Comes from: a plan. Does: learns which of the plan's records changed which bytes, from the indexes, or from the log
+// segments that have none. Goes to: view.go, which reads the volume.
 
-// pageOverhead and segmentOverhead estimate the memory of a page and of a part in a View.
+// pageOverhead and segmentOverhead estimate the memory of a page and of a log segment in a View.
 const (
 	pageOverhead    = 48
 	segmentOverhead = 192
 )
 
-// opening is a View that is being made.
+// opening is a View that Plan.Open is still building.
 type opening struct {
 	*View
 	plan      *Plan
@@ -27,7 +27,7 @@ type opening struct {
 }
 
 // Open returns the state that Restore would write, for reading at any offset. Open downloads the indexes of the plan's
-// parts, and those parts that have no index. The caller must close the view.
+// log segments, and those segments that have no index. The caller must close the view.
 func (p *Plan) Open(ctx context.Context, cache *ViewCache) (*View, error) {
 	a := &Archive{Store: WithRetries(p.a.Store, CommandPatience, nil), Key: p.a.Key, Volume: p.a.Volume}
 	o := &opening{plan: p, summaries: map[LogSegment]summary{},
@@ -55,7 +55,7 @@ func (p *Plan) Open(ctx context.Context, cache *ViewCache) (*View, error) {
 	return o.View, nil
 }
 
-// Last returns the moment that Restore would return, and Open would show. It reads at most the plan's last part.
+// Last returns the moment that Restore would return, and Open would show. It reads at most the plan's last log segment.
 func (p *Plan) Last(ctx context.Context) (TimedPos, error) {
 	if len(p.segments) == 0 {
 		return TimedPos{p.Base.From, p.Base.Time}, nil
@@ -75,7 +75,7 @@ func (p *Plan) Last(ctx context.Context) (TimedPos, error) {
 	return at, err
 }
 
-// lastIncluded returns the last of a part's records that Restore would apply, or zero if there is none.
+// lastIncluded returns the last of a log segment's records that Restore would apply, or zero if there is none.
 func (p *Plan) lastIncluded(recs []*record.Record) (last TimedPos, _ error) {
 	for _, r := range recs {
 		if r.Seq <= p.Base.From.Seq {
@@ -94,8 +94,8 @@ func (p *Plan) lastIncluded(recs []*record.Record) (last TimedPos, _ error) {
 	return last, nil
 }
 
-// readIndexes reads the summaries of the plan's parts. It skips an index that cannot be read, because the parts serve
-// as well.
+// readIndexes reads the summaries of the plan's log segments. It skips an index that cannot be read, because the
+// segments serve as well.
 func (o *opening) readIndexes(ctx context.Context) error {
 	segments := o.plan.segments
 	if len(segments) == 0 {
@@ -120,14 +120,14 @@ func (o *opening) readIndexes(ctx context.Context) error {
 	})
 }
 
-// examined is a part's summary, and the last record of the part that the plan includes.
+// examined is a log segment's summary, and the last record of the segment that the plan includes.
 type examined struct {
 	summary summary
 	last    TimedPos
 }
 
-// examine decides how much of a part the plan includes, by the same rules as Restore. It downloads the part unless
-// the index settles that.
+// examine decides how much of a log segment the plan includes, by the same rules as Restore. It downloads the segment
+// unless the index settles that.
 func (o *opening) examine(ctx context.Context, segment LogSegment) (examined, error) {
 	p := o.plan
 	s, indexed := o.summaries[segment]
@@ -142,7 +142,7 @@ func (o *opening) examine(ctx context.Context, segment LogSegment) (examined, er
 	return examined{summarize(recs), last}, err
 }
 
-// enter adds the included records of the next part to the view.
+// enter adds the included records of the next log segment to the view.
 func (o *opening) enter(segment LogSegment, e examined) error {
 	if e.last.Seq <= o.at.Seq {
 		return errEnough
@@ -173,7 +173,8 @@ func (o *opening) enter(segment LogSegment, e examined) error {
 	return nil
 }
 
-// account makes the view hold as much of the shared memory as it uses now.
+// account acquires or releases shared memory, so that the view holds as much as it uses now. It returns ErrTooLarge if
+// too little is left.
 func (o *opening) account() error {
 	used := o.indexed + o.updates.bytes + int64(len(o.pages))*pageOverhead + int64(len(o.segments))*segmentOverhead + baseMemory(o.base)
 	if used < o.held {

@@ -8,8 +8,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the summaries of the parts after a base. Does: finds the last record that changed each byte of a range.
-// It is pure. Goes to: view.go.
+// Comes from: the summaries of the log segments after a base. Does: finds the last record that changed each byte of a
+// range. It is pure. Goes to: view.go.
 //
 // A day has millions of records, and a reader asks for a few regions. So the updates are only distributed to their
 // regions, in about nine bytes each, and a region is evaluated when it is read.
@@ -24,18 +24,19 @@ const (
 // updateMap holds the writes and zeroes after a base. The zero value is empty.
 type updateMap struct {
 	regions map[int64]*region // by offset divided by regionBytes
-	wide    []update          // those longer than a region, which would otherwise enter very many; ascending by number
+	wide    []update          // updates longer than a region, kept apart because each would enter very many regions; ascending by record number
 	bytes   int64             // estimate of the memory used
 }
 
-// region holds the updates that overlap one region, cut to it, ascending by number. Each is three uvarints: the distance
-// from the number before, the offset within the region, and the length times two, plus one for zeroes.
+// region holds the updates that overlap one range of regionBytes, clipped to that range and ascending by record number.
+// Each is three uvarints: the distance from the previous record number, the offset within the region, and the length
+// times two, plus one for zeroes.
 type region struct {
 	encoded []byte
 	last    record.Seq
 }
 
-// add enters a write or zeroes. The numbers must ascend.
+// add enters a record that writes data or zeroes. Calls must come in ascending order of record numbers.
 func (m *updateMap) add(u update) {
 	if u.Len() > regionBytes {
 		m.wide = append(m.wide, u)
@@ -98,7 +99,8 @@ func (m *updateMap) latest(x record.Extent) []update {
 	return pieces
 }
 
-// overlay puts u over gapless, ascending pieces, as far as they reach.
+// overlay replaces the part of pieces that update u covers by u. pieces must ascend without gaps, and u is clipped to
+// their range.
 func overlay(pieces []update, u update) []update {
 	u.Lo = max(u.Lo, pieces[0].Lo)
 	u.Hi = min(u.Hi, pieces[len(pieces)-1].Hi)

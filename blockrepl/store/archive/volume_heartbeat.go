@@ -10,24 +10,26 @@ import (
 )
 
 // Comes from: the servers of release 0.4.0, and later ones while standbys of 0.4.0 may follow them. Does: stores a sign
-// of life for a single volume. Goes to: standbys. Heartbeats have taken its place.
+// of life for a single volume, below pulses/. Goes to: standbys. The servers' heartbeats (heartbeat.go) have taken its
+// place.
 
 // VolumeHeartbeat says that the volume existed at Time, and that Number was its last committed record.
 type VolumeHeartbeat struct {
 	Time   time.Time  `json:"time"` // by the server's clock
 	Number record.Seq `json:"number"`
 	Server string     `json:"server"`
-	// Until is when the server will stop storing pulses. Release 0.4.0 leaves it out.
+	// Until is when the server will stop storing volume heartbeats. Release 0.4.0 leaves it out.
 	Until time.Time `json:"until,omitzero"`
 }
 
 const (
-	// VolumeHeartbeatEvery is the interval between the pulses of an idle volume. A new record brings one within seconds.
+	// VolumeHeartbeatEvery is the interval between the heartbeats of an idle volume. After a new record, a heartbeat
+	// follows within seconds.
 	VolumeHeartbeatEvery = time.Minute
 
 	volumeHeartbeatsDir = "pulses"
-	// volumeHeartbeatPeriod is how long pulses replace each other under one name. Some stores allow only 10,000 versions of an
-	// object.
+	// volumeHeartbeatPeriod is how long volume heartbeats replace each other under one name. Some stores allow only
+	// 10,000 versions of an object.
 	volumeHeartbeatPeriod = 12 * time.Hour
 	volumeHeartbeatBytes  = 1024
 )
@@ -36,8 +38,8 @@ func volumeHeartbeatName(at time.Time) string {
 	return hex16(uint64(at.Truncate(volumeHeartbeatPeriod).Unix()))
 }
 
-// PutVolumeHeartbeat stores p. previous is the time of this server's last pulse, or zero. When the name changes, it deletes the
-// old pulses but for the preceding one, which a lagging listing may still name.
+// PutVolumeHeartbeat stores p. previous is the time of this server's last heartbeat for the volume, or zero. When the
+// object's name changes, it deletes the older objects except the preceding one, which a lagging listing may still name.
 func (a *Archive) PutVolumeHeartbeat(ctx context.Context, p VolumeHeartbeat, previous time.Time) error {
 	keep := []string{volumeHeartbeatName(p.Time), volumeHeartbeatName(p.Time.Add(-volumeHeartbeatPeriod))}
 	name := join(a.dir(volumeHeartbeatsDir), keep[0])
@@ -55,11 +57,12 @@ func (a *Archive) PutVolumeHeartbeat(ctx context.Context, p VolumeHeartbeat, pre
 	return err
 }
 
-// VolumeHeartbeat reads the last pulse, with one listing and one read. It returns ErrMissing if there is none.
+// VolumeHeartbeat reads the volume's own last heartbeat, with one listing and one read. It returns ErrMissing if there
+// is none.
 func (a *Archive) VolumeHeartbeat(ctx context.Context) (p VolumeHeartbeat, err error) {
 	var last Object
 	err = a.Store.List(ctx, a.dir(volumeHeartbeatsDir), "", func(o Object) error {
-		if !o.Time.Before(last.Time) { // a wrong clock may have chosen the name
+		if !o.Time.Before(last.Time) { // choose by the store's time, because a wrong clock may have chosen the name
 			last = o
 		}
 		return nil
@@ -75,7 +78,8 @@ func (a *Archive) VolumeHeartbeat(ctx context.Context) (p VolumeHeartbeat, err e
 	return a.readVolumeHeartbeat(ctx, last.Name)
 }
 
-// VolumeHeartbeatAt is like VolumeHeartbeat, but needs no listing. It finds only a pulse from the same half of the day as now.
+// VolumeHeartbeatAt is like VolumeHeartbeat, but needs no listing. It finds only a volume heartbeat from the same half
+// of the day as now.
 func (a *Archive) VolumeHeartbeatAt(ctx context.Context, now time.Time) (VolumeHeartbeat, error) {
 	return a.readVolumeHeartbeat(ctx, volumeHeartbeatName(now))
 }
@@ -90,10 +94,10 @@ func (a *Archive) readVolumeHeartbeat(ctx context.Context, name string) (p Volum
 	return p, err
 }
 
-// pulsed returns the time of the last pulse, or zero if none can be read.
+// pulsed returns the time of the volume's last heartbeat, or zero if none can be read.
 func (a *Archive) pulsed(ctx context.Context) (time.Time, error) {
 	p, err := a.VolumeHeartbeat(ctx)
-	if IsDamage(coldAsLost(err)) { // only an old pulse is cold
+	if IsDamage(coldAsLost(err)) { // a heartbeat in cold storage is old, and so counts as none
 		return time.Time{}, nil
 	}
 	return p.Time, err
