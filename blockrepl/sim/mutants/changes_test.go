@@ -21,7 +21,7 @@ var changedBlocks = area{"blockrepl", []mutation{
 		{"le.Uint32(page) == x.pageSum(x.id, first+i, page) && ", ""},
 	}},
 	{"store a checkpoint ahead of the record of changes", test("TestRecordsOfChangesOutlivePowerCutsAndAbsences"), edits{
-		{"\tc.app.syncNotes()\n", ""},
+		{"\tc.app.syncChangeRecord()\n", ""},
 	}},
 	{"believe the record of changes after an older version has run", test(absenceBeyondKeep), edits{
 		{"if err != nil || tracked {", "if err != nil || tracked || true {"},

@@ -66,7 +66,7 @@ func (t *Service) snapshotsAround(ctx context.Context, at string) (below, above 
 	if client.ValidBookmark(at) {
 		list := t.AllSnapshots(ctx)
 		below, err = list.Find(at, t.Now())
-		return below, below, t.doubt(ctx, &list, at, err)
+		return below, below, t.explainIfStale(ctx, &list, at, err)
 	}
 	m, err := client.ParseMoment(at, t.Now())
 	if err != nil {
@@ -74,7 +74,7 @@ func (t *Service) snapshotsAround(ctx context.Context, at string) (below, above 
 	}
 	list := t.SnapshotsAt(ctx, m)
 	below, above, err = around(&list, m, t.Now())
-	return below, above, t.doubt(ctx, &list, at, err)
+	return below, above, t.explainIfStale(ctx, &list, at, err)
 }
 
 // Extents returns up to limit possibly changed extents from off on, in ascending order. next is the offset

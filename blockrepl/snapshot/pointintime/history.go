@@ -28,9 +28,9 @@ const (
 	// historyRecords is the number of records that triggers an early snapshot. Opening a moment reads the
 	// headers of all records since the previous one.
 	historyRecords = 1 << 20
-	// historyStandIn is how long a slave (replica) waits before it takes an automatic snapshot that the master has
+	// historySlaveDelay is how long a slave (replica) waits before it takes an automatic snapshot that the master has
 	// missed. A resynced master may not know that history is on.
-	historyStandIn = time.Minute
+	historySlaveDelay = time.Minute
 	// historyRetry is the least time between two attempts at an automatic snapshot, and the timeout of each.
 	historyRetry = 10 * time.Second
 )
@@ -83,7 +83,7 @@ func (t *Service) historyDue(h snapshot.History, now replica.Time) (wanted time.
 		every = 0
 	}
 	if !leads {
-		every += historyStandIn
+		every += historySlaveDelay
 	}
 	return h.Wanted, time.Since(h.Taken) >= every
 }

@@ -11,8 +11,8 @@ import (
 // Comes from: snapshots.go. Does: lists the named snapshots whose content is missing or damaged on a server. Goes to:
 // the operator's list, and the choice of a server to read from.
 
-// addLacked adds to list the snapshots whose content is missing or damaged on this server.
-func (t *Service) addLacked(list *client.BookmarkList) {
+// addMissingAndDamaged adds to list the snapshots whose content is missing or damaged on this server.
+func (t *Service) addMissingAndDamaged(list *client.BookmarkList) {
 	own := t.o.Store.Inventory()
 	for _, b := range own.Missing {
 		list.Missing = append(list.Missing, client.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time).UTC(),
@@ -25,9 +25,9 @@ func (t *Service) addLacked(list *client.BookmarkList) {
 	}
 }
 
-// settleLacked reduces all.Missing to the snapshots that no server has. It also removes from each snapshot's Servers
-// those on which the snapshot is damaged, unless no others remain.
-func settleLacked(all *client.BookmarkList) {
+// mergeMissingAndDamaged reduces all.Missing to the snapshots that no server has. It also removes from each snapshot's
+// Servers those on which the snapshot is damaged, unless no others remain.
+func mergeMissingAndDamaged(all *client.BookmarkList) {
 	there := map[string]bool{}
 	lost := map[string]bool{}
 	damaged := map[uint64][]string{}

@@ -96,7 +96,7 @@ func (t *Service) FindMoment(ctx context.Context, at string) (found, below clien
 	if err == nil && list.Moment != nil && list.Moment.Seq > below.Seq {
 		return *list.Moment, below, nil
 	}
-	return below, below, t.doubt(ctx, &list, at, err)
+	return below, below, t.explainIfStale(ctx, &list, at, err)
 }
 
 // Now returns the cluster's time in this server's zone, which is how the server reads a client.Moment.

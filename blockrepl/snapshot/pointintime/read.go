@@ -141,7 +141,7 @@ func (l *Reader) ReadAt(ctx context.Context, p []byte, off int64) error {
 			if other == nil {
 				return nil
 			}
-			err = worse(err, other)
+			err = combineReadErrors(err, other)
 		}
 	}
 	return err
@@ -260,10 +260,10 @@ type cachedView struct {
 	used replica.Time
 }
 
-// heldFor is the idle time after which a cached view is closed. heldMax bounds the number of cached views.
+// cachedViewIdleMax is the idle time after which a cached view is closed. cachedViewsMax bounds the number of cached views.
 const (
-	heldFor = time.Minute
-	heldMax = 16
+	cachedViewIdleMax = time.Minute
+	cachedViewsMax    = 16
 )
 
 // OldContentAt serves a peer's read of the state after record seq.
@@ -294,8 +294,8 @@ func (t *Service) cachedView(ctx context.Context, seq record.Seq) (*snapshot.Vie
 		there.used = t.o.Clock()
 		return there.View, nil
 	}
-	if len(h.list) >= heldMax {
-		return nil, fmt.Errorf("%d snapshots are being read for other servers, try again later", heldMax)
+	if len(h.list) >= cachedViewsMax {
+		return nil, fmt.Errorf("%d snapshots are being read for other servers, try again later", cachedViewsMax)
 	}
 	h.mu.Unlock()
 	view, err := t.LookAt(ctx, seq)
@@ -314,12 +314,12 @@ func (t *Service) cachedView(ctx context.Context, seq record.Seq) (*snapshot.Vie
 	return view, nil
 }
 
-// release closes the cached views that were unused for longer than heldFor.
+// release closes the cached views that were unused for longer than cachedViewIdleMax.
 func (h *viewCache) release(now replica.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for seq, view := range h.list {
-		if now.Sub(view.used) > heldFor {
+		if now.Sub(view.used) > cachedViewIdleMax {
 			view.Close()
 			delete(h.list, seq)
 		}

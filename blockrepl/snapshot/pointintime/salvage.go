@@ -53,9 +53,9 @@ func (l *Reader) Salvage(ctx context.Context, p []byte, off int64) (lost []recor
 	return append(lost, more...), err
 }
 
-// worse chooses between the read errors of two servers. The result matches ErrDamaged only if both do, because a server
-// that is merely unreachable may have the content.
-func worse(a, b error) error {
+// combineReadErrors chooses between the read errors of two servers. The result matches ErrDamaged only if both do,
+// because a server that is merely unreachable may have the content.
+func combineReadErrors(a, b error) error {
 	if errors.Is(a, ErrDamaged) {
 		return b
 	}

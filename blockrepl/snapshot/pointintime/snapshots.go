@@ -42,7 +42,7 @@ func (t *Service) OwnSnapshots() client.BookmarkList {
 			UsedBytes: t.o.Store.BytesOf(b), Servers: []string{t.o.Self.String()}})
 	}
 	if t.o.Store != nil {
-		t.addLacked(&list)
+		t.addMissingAndDamaged(&list)
 		list.RoomBytes = map[string]int64{t.o.Self.String(): max(0, t.o.Store.FreeSpace())}
 	}
 	if h := t.History(); h != nil {
@@ -81,7 +81,7 @@ func (t *Service) SnapshotsAt(ctx context.Context, at client.Moment) (all client
 	status, err := t.v.StatusSoon(ctx)
 	if err != nil {
 		all.Silent = map[string]string{t.o.Self.String(): err.Error()}
-		settleLacked(&all)
+		mergeMissingAndDamaged(&all)
 		return all
 	}
 	copies := roster.Without(status.Config.Copies(), t.o.Self)
@@ -99,7 +99,7 @@ func (t *Service) SnapshotsAt(ctx context.Context, at client.Moment) (all client
 	if copies := status.Config.Count(roster.Copy, roster.Async); 2*len(all.Differing) >= copies {
 		all.Differing = nil // half or more of the copies differ in a scrub, so either side may be the wrong one
 	}
-	settleLacked(&all)
+	mergeMissingAndDamaged(&all)
 	for i := range all.Bookmarks {
 		all.Bookmarks[i].Servers = preferIntact(all.Bookmarks[i].Servers, all.Differing)
 	}

@@ -32,9 +32,9 @@ func (t *Service) IsStale(ctx context.Context, list *client.BookmarkList) bool {
 	return err != nil
 }
 
-// doubt turns a "no such snapshot" error for at into ErrStale if this server is cut off, because the snapshot may then
-// exist on another server. It returns any other error unchanged.
-func (t *Service) doubt(ctx context.Context, list *client.BookmarkList, at string, err error) error {
+// explainIfStale turns a "no such snapshot" error for at into ErrStale if this server is cut off, because the snapshot
+// may then exist on another server. It returns any other error unchanged.
+func (t *Service) explainIfStale(ctx context.Context, list *client.BookmarkList, at string, err error) error {
 	if !errors.Is(err, client.ErrNoBookmark) || !t.IsStale(ctx, list) {
 		return err
 	}

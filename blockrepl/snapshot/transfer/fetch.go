@@ -170,7 +170,7 @@ func (k *Manager) fetch(ctx context.Context, w *want, t *tries) (err error) {
 	for _, id := range w.sources {
 		if err = x.list(ctx, id); errors.Is(err, snapshot.ErrUnlisted) {
 			unlisted = append(unlisted, id)
-		} else if settles(err) {
+		} else if endsFetch(err) {
 			return err
 		}
 	}
@@ -178,15 +178,15 @@ func (k *Manager) fetch(ctx context.Context, w *want, t *tries) (err error) {
 		return err // retry before comparing all blocks: a lagging source may catch up, and can then list the changes
 	}
 	for _, id := range unlisted {
-		if err = x.compare(ctx, id); settles(err) {
+		if err = x.compare(ctx, id); endsFetch(err) {
 			break
 		}
 	}
 	return err
 }
 
-// settles reports whether err ends the fetch, because asking another source could not change the outcome.
-func settles(err error) bool {
+// endsFetch reports whether err ends the fetch, because asking another source could not change the outcome.
+func endsFetch(err error) bool {
 	_, full := errors.AsType[*spaceError](err)
 	return err == nil || full || errors.Is(err, snapshot.ErrGone)
 }

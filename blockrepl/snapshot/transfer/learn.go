@@ -30,7 +30,7 @@ func (k *Manager) LearnList(resync context.Context) {
 	}
 	if k.o.Store != nil && k.o.Store.Lacks() {
 		k.v.Post(replica.Spare{All: true}) // delay all resyncs until a poll has shown who has the missing snapshots
-		k.poke()
+		k.pollNow()
 	}
 }
 

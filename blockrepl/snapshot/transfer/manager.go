@@ -53,9 +53,9 @@ const (
 	// lostAfter is how long a snapshot must be missing on every copy before it counts as lost. In that time, a snapshot
 	// command that no server could carry out removes its snapshot again.
 	lostAfter = time.Second
-	// spareMax is how long a resync waits for a snapshot fetch that makes no progress, for example for lack of space.
+	// resyncDelayMax is how long a resync waits for a snapshot fetch that makes no progress, for example for lack of space.
 	// Then the resync starts and the snapshot is given up, unless the snapshot is held.
-	spareMax = 5 * time.Minute
+	resyncDelayMax = 5 * time.Minute
 	// learnWait is how long a resync waits for the master's list of snapshots. If that fails, a later poll fetches the
 	// list.
 	learnWait = 30 * time.Second
@@ -143,10 +143,10 @@ type Manager struct {
 	received atomic.Uint64
 
 	// Owned by the polling job.
-	heard      map[record.ServerID]bool // the copies whose lists were adopted since the start or the last resync
-	heardAt    uint64                   // the value of resets when heard was last cleared
-	unheld     map[record.Seq]time.Time // for each snapshot, since when no copy has had it
-	spareSince time.Time                // since when a server with a wanted snapshot has awaited its resync
+	heard              map[record.ServerID]bool // the copies whose lists were adopted since the start or the last resync
+	heardAt            uint64                   // the value of resets when heard was last cleared
+	missingSince       map[record.Seq]time.Time // for each snapshot, since when no copy has had it
+	resyncDelayedSince time.Time                // since when a server with a wanted snapshot has awaited its resync
 
 	attempts attempts // owned by the fetching job
 
@@ -173,7 +173,7 @@ func (k *Manager) Start() {
 		k.v.Post(replica.Spare{All: true})
 	}
 	k.begun.Store(k.o.Store != nil)
-	k.poke()
+	k.pollNow()
 }
 
 // Close closes the snapshots that are open for other servers. The jobs must have stopped.
@@ -197,7 +197,7 @@ func (k *Manager) poll(ctx context.Context) error {
 func (k *Manager) Sweep() {
 	k.open.closeIdle(openFor)
 	if k.o.Store != nil && k.idle.Load() && k.o.Store.Lacks() {
-		k.poke()
+		k.pollNow()
 	}
 }
 
@@ -207,7 +207,7 @@ func (k *Manager) NoteRoster(r *roster.Roster) {
 	k.witness.Store(self.Role == roster.Witness)
 	if r.Epoch != k.roster.Epoch || r.Number != k.roster.Number {
 		k.roster.Epoch, k.roster.Number = r.Epoch, r.Number
-		k.poke()
+		k.pollNow()
 	}
 }
 
@@ -215,10 +215,10 @@ func (k *Manager) NoteRoster(r *roster.Roster) {
 // the local list.
 func (k *Manager) NoteReset() {
 	k.resets.Add(1)
-	k.poke()
+	k.pollNow()
 }
 
-func (k *Manager) poke() {
+func (k *Manager) pollNow() {
 	if k.begun.Load() {
 		k.pause.Store(0)
 		k.polling.Wake()

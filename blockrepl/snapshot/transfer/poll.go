@@ -89,7 +89,7 @@ func (k *Manager) round(ctx context.Context) (open bool) {
 	}))
 	k.adopt(s)
 	if !all && k.o.Store.Lacks() {
-		k.poke() // a snapshot has turned out to be missing, so the next round asks all copies
+		k.pollNow() // a snapshot has turned out to be missing, so the next round asks all copies
 		return true
 	}
 	own.Inventory = k.o.Store.Inventory()
@@ -166,15 +166,15 @@ func (k *Manager) adoptList(own, r *Report) (stored, whole bool) {
 }
 
 // spare tells the state machine which servers must not be resynced yet, because they may have the only content of a
-// snapshot. After spareMax without progress, only held snapshots delay a resync.
+// snapshot. After resyncDelayMax without progress, only held snapshots delay a resync.
 func (k *Manager) spare(s *pollResult) {
 	ev, holds := s.spare(false)
 	switch {
 	case !holds:
-		k.spareSince = time.Time{}
-	case k.spareSince.IsZero():
-		k.spareSince = time.Now()
-	case time.Since(k.spareSince) > spareMax && time.Since(k.progressed()) > spareMax:
+		k.resyncDelayedSince = time.Time{}
+	case k.resyncDelayedSince.IsZero():
+		k.resyncDelayedSince = time.Now()
+	case time.Since(k.resyncDelayedSince) > resyncDelayMax && time.Since(k.progressed()) > resyncDelayMax:
 		ev, _ = s.spare(true)
 	}
 	k.v.Post(ev)
@@ -184,14 +184,14 @@ func (k *Manager) spare(s *pollResult) {
 // lostAfter. The master records each loss, and reports it once.
 func (k *Manager) confirmLosses(wants []want, master bool) map[record.Seq]fate {
 	fates := map[record.Seq]fate{}
-	unheld := map[record.Seq]time.Time{}
+	missingSince := map[record.Seq]time.Time{}
 	for _, w := range wants {
 		if w.lost {
-			since, ok := k.unheld[w.Seq]
+			since, ok := k.missingSince[w.Seq]
 			if !ok {
 				since = time.Now()
 			}
-			unheld[w.Seq] = since
+			missingSince[w.Seq] = since
 			if !w.Lost && time.Since(since) < lostAfter {
 				continue
 			}
@@ -204,6 +204,6 @@ func (k *Manager) confirmLosses(wants []want, master bool) map[record.Seq]fate {
 			k.v.Lost(w.Snapshot)
 		}
 	}
-	k.unheld = unheld
+	k.missingSince = missingSince
 	return fates
 }

@@ -34,11 +34,11 @@ const (
 type Applier struct {
 	v             Volume
 	img           *image.Image // nil if this server has no image, and so nothing to apply
-	seen          *Sampler
+	sampler       *Sampler
 	ring          *Ring
 	log           func() *journal.Log
 	snapshotStore *snapshot.Store // may be nil
-	noted         *changes.Record // records which blocks change; may be nil
+	changeRecord  *changes.Record // records which blocks change; may be nil
 	check         *Checkpointer
 
 	mu     sync.Mutex
@@ -66,7 +66,7 @@ type Applier struct {
 	missed []record.Seq     // records that were unreadable at startup
 	found  []*record.Record // those records of the current batch whose numbers are in missed
 
-	ahead record.Seq // removeAhead has searched the records through this number
+	ahead record.Seq // removeSnapshotsEarly has searched the records through this number
 
 	erasure  erasure
 	prefetch prefetcher
@@ -97,7 +97,7 @@ type Options struct {
 
 // New returns a volume's applier and checkpointer. The caller must start both Run methods.
 func New(v Volume, o Options) (*Applier, *Checkpointer) {
-	a := &Applier{v: v, img: o.Image, seen: o.Samples, ring: o.Ring, log: o.Log, snapshotStore: o.SnapshotStore, noted: o.Changes, target: o.Applied, missed: o.Missed}
+	a := &Applier{v: v, img: o.Image, sampler: o.Samples, ring: o.Ring, log: o.Log, snapshotStore: o.SnapshotStore, changeRecord: o.Changes, target: o.Applied, missed: o.Missed}
 	a.calls.now = o.Clock
 	a.calls.took = o.TookApply
 	a.wake.L = &a.mu
@@ -108,7 +108,7 @@ func New(v Volume, o Options) (*Applier, *Checkpointer) {
 		a.redoTo.Store(uint64(o.Last))
 		o.Image.BeginRedo()
 	}
-	a.check = &Checkpointer{v: v, img: o.Image, seen: o.Samples, app: a, wake: make(chan struct{}, 1), quit: make(chan struct{})}
+	a.check = &Checkpointer{v: v, img: o.Image, sampler: o.Samples, app: a, wake: make(chan struct{}, 1), quit: make(chan struct{})}
 	a.check.calls.now = o.Clock
 	a.check.calls.took = o.TookSync
 	return a, a.check
@@ -215,12 +215,12 @@ func (a *Applier) Run() {
 			case damaged && a.repair(resets, failed.err):
 			case errors.Is(failed.err, image.ErrNoSpace):
 				if errors.Is(failed.err, snapshot.ErrWaits) {
-					a.removeAhead(from, to)
+					a.removeSnapshotsEarly(from, to)
 				}
 				a.v.Full(failed.err)
 				a.backOff()
 			case damaged:
-				a.stick(imageResets, damage.Seq, failed.err)
+				a.stopAtDamage(imageResets, damage.Seq, failed.err)
 			default:
 				a.v.Fail(failed.what, failed.err)
 				a.Close() // the following call of next clears busy, and ends Run
@@ -238,8 +238,8 @@ func (a *Applier) Run() {
 	}
 }
 
-// stick reports a damaged record to the state machine, and stops applying until the state machine resets the journal.
-func (a *Applier) stick(resets int, seq record.Seq, damage error) {
+// stopAtDamage reports a damaged record to the state machine, and stops applying until the state machine resets the journal.
+func (a *Applier) stopAtDamage(resets int, seq record.Seq, damage error) {
 	a.mu.Lock()
 	if a.resets == resets { // otherwise the reset has already happened
 		a.stuck = true
@@ -270,7 +270,7 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	if err != nil {
 		return 0, 0, &failure{"journal", fmt.Errorf("read record %d to apply it: %w", from, err)}
 	}
-	defer a.giveBack()
+	defer a.releaseLoans()
 	all := recs
 	recs = recs[:fits(recs, BytesMax)]
 	// A resize is applied in a batch of its own, because a batch that runs out of space is retried from its start. So
@@ -391,7 +391,7 @@ func (a *Applier) flush() *failure {
 	a.begin()
 	err := a.img.Apply(a.changes)
 	a.end()
-	a.seen.Note(a.changes[len(a.changes)-1].Off)
+	a.sampler.Note(a.changes[len(a.changes)-1].Off)
 	clear(a.changes)
 	a.changes = a.changes[:0]
 	for i, p := range a.taken {

@@ -30,14 +30,14 @@ const (
 
 // Checkpointer makes the image durable.
 type Checkpointer struct {
-	v     Volume
-	img   *image.Image
-	seen  *Sampler
-	app   *Applier
-	wake  chan struct{} // capacity 1
-	quit  chan struct{} // closed by Close
-	dirty atomic.Int64  // bytes applied since the last fsync began
-	want  atomic.Uint64 // an fsync is requested once this record number is applied; 0 if none is
+	v       Volume
+	img     *image.Image
+	sampler *Sampler
+	app     *Applier
+	wake    chan struct{} // capacity 1
+	quit    chan struct{} // closed by Close
+	dirty   atomic.Int64  // bytes applied since the last fsync began
+	want    atomic.Uint64 // an fsync is requested once this record number is applied; 0 if none is
 
 	calls // times Run's fsyncs
 }
@@ -97,8 +97,8 @@ func (c *Checkpointer) Sync() error {
 	if err := c.img.Sync(); err != nil {
 		return err
 	}
-	c.app.syncNotes()
-	c.v.Synced(resets, seq, c.seen.Take())
+	c.app.syncChangeRecord()
+	c.v.Synced(resets, seq, c.sampler.Take())
 	return nil
 }
 

@@ -22,8 +22,8 @@ func (a *Applier) borrow(rec *record.Record) *image.Origin {
 	return &image.Origin{File: loan.File, Off: loan.Off}
 }
 
-// giveBack releases the journal payloads that borrow has taken for the current batch.
-func (a *Applier) giveBack() {
+// releaseLoans releases the journal payloads that borrow has taken for the current batch.
+func (a *Applier) releaseLoans() {
 	for _, loan := range a.loans {
 		loan.Close()
 	}

@@ -43,10 +43,10 @@ func (a *Applier) snapshot(rec *record.Record) *failure {
 	return snapshotStoreFailed(a.snapshotStore.Take(snapshot.Snapshot{Name: b.Name, Seq: rec.Seq, Time: cmp.Or(b.Taken, rec.Time), Left: b.Keep, Back: b.RollbackTo, Hold: b.Hold, Source: b.Source}))
 }
 
-// removeAhead carries out early the removals and releases of snapshots among the committed records from..to. A write
-// that waits for the space of a held snapshot would otherwise block the very command that frees that space. Applying
-// these records again later changes nothing.
-func (a *Applier) removeAhead(from, to record.Seq) {
+// removeSnapshotsEarly carries out early the removals and releases of snapshots among the committed records from..to. A
+// write that waits for the space of a held snapshot would otherwise block the very command that frees that space.
+// Applying these records again later changes nothing.
+func (a *Applier) removeSnapshotsEarly(from, to record.Seq) {
 	var marks []record.Seq
 	err := a.log().Headers(max(from, a.ahead+1), to, func(h *record.Header) error {
 		if h.Kind == record.KindMark {

@@ -102,9 +102,9 @@ func (a *Archive) chunk(ctx context.Context, sum Sum, lengthMax int) ([]byte, er
 	return b, nil
 }
 
-// chunkOnce is like chunk, but hashes an intact chunk once instead of twice. It skips the object's own checksum,
+// chunkHashedOnce is like chunk, but hashes an intact chunk once instead of twice. It skips the object's own checksum,
 // because the checksum in the object's name already verifies the content.
-func (a *Archive) chunkOnce(ctx context.Context, sum Sum) ([]byte, error) {
+func (a *Archive) chunkHashedOnce(ctx context.Context, sum Sum) ([]byte, error) {
 	name := a.chunkName(sum)
 	b, err := a.Store.Get(ctx, name, ChunkBytes+1024)
 	if err != nil {

@@ -233,7 +233,7 @@ func (w *layerWalk) firstRun(ctx context.Context, c *cursor, x record.Extent) (*
 
 // content reads the object of a pack.
 func (r *baseReader) content(ctx context.Context, k *pack) ([]byte, error) {
-	b, err := loadOnce(ctx, r, k.sum, k.bytes, func(ctx context.Context) ([]byte, error) { return r.a.chunkOnce(ctx, k.sum) })
+	b, err := loadOnce(ctx, r, k.sum, k.bytes, func(ctx context.Context) ([]byte, error) { return r.a.chunkHashedOnce(ctx, k.sum) })
 	if errors.Is(err, ErrCorrupt) {
 		return nil, r.a.foundCorrupt(ctx, k.sum, err)
 	}

@@ -135,8 +135,8 @@ func (c *Catalog) Seen(ctx context.Context, a *Archive) (time.Time, error) {
 	if err := c.beats.Poll(ctx, a.Store, a.Key, HeartbeatEvery); err != nil && !IsRefusal(err) {
 		return time.Time{}, err
 	}
-	pulsed, err := a.pulsed(ctx)
-	return later(pulsed, c.beats.Of(a.Volume).Seen), err
+	lastVolumeHeartbeat, err := a.lastVolumeHeartbeat(ctx)
+	return later(lastVolumeHeartbeat, c.beats.Of(a.Volume).Seen), err
 }
 
 func later(a, b time.Time) time.Time {

@@ -180,7 +180,7 @@ func (r *CatalogReader) entry(ctx context.Context, a *Archive, name string, stam
 	r.mu.Lock()
 	kept := r.entries[name]
 	r.mu.Unlock()
-	if kept.stillHolds(&next, r.unvouched) {
+	if kept.isStillValid(&next, r.unvouched) {
 		return kept
 	}
 	next.entry, next.err = a.readableEntry(ctx)
@@ -196,8 +196,8 @@ func (r *CatalogReader) entry(ctx context.Context, a *Archive, name string, stam
 	return next
 }
 
-// stillHolds reports whether the cached entry e is still valid. now has the current time, stamps and heartbeat news.
-func (e *keptEntry) stillHolds(now *keptEntry, unvouched time.Duration) bool {
+// isStillValid reports whether the cached entry e is still valid. now has the current time, stamps and heartbeat news.
+func (e *keptEntry) isStillValid(now *keptEntry, unvouched time.Duration) bool {
 	keptFor := EntryKept
 	if e.err == nil && e.entry != nil && e.entry.Removed.IsZero() && now.news.Seen.IsZero() {
 		keptFor = unvouched
@@ -251,7 +251,7 @@ func (r *CatalogReader) seen(ctx context.Context, a *Archive) (_ time.Time, err 
 	r.mu.Unlock()
 	if time.Since(p.read) >= volumeHeartbeatKept || p.read.Sub(p.time) < volumeHeartbeatKept {
 		p.read = time.Now()
-		if p.time, err = a.pulsed(ctx); err != nil {
+		if p.time, err = a.lastVolumeHeartbeat(ctx); err != nil {
 			return time.Time{}, err
 		}
 		r.mu.Lock()

@@ -188,7 +188,7 @@ func (w *HeartbeatWriter) Put(ctx context.Context, now time.Time, live []Heartbe
 	if renamed {
 		w.deleteOld(ctx, now)
 	}
-	return w.enrol(ctx, now)
+	return w.addToServers(ctx, now)
 }
 
 func (w *HeartbeatWriter) put(ctx context.Context, name string, h heartbeat) error {
@@ -325,9 +325,9 @@ func loadServers(ctx context.Context, s Store, at time.Time) (names []string, ta
 	return slices.DeleteFunc(found.Heartbeats, func(name string) bool { return !isHeartbeat(name) }), tag, err
 }
 
-// enrol adds this server's heartbeat to the period's servers object. It checks again every minute, because a store
+// addToServers adds this server's heartbeat to the period's servers object. It checks again every minute, because a store
 // without conditional writes may drop a name.
-func (w *HeartbeatWriter) enrol(ctx context.Context, now time.Time) error {
+func (w *HeartbeatWriter) addToServers(ctx context.Context, now time.Time) error {
 	if time.Since(w.checked) < HeartbeatEvery-HeartbeatGap {
 		return nil
 	}

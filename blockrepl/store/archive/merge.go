@@ -99,15 +99,15 @@ func (k *chunker) makePlan(ctx context.Context) (plan copyPlan, err error) {
 			plan, err = k.planLayers(ctx, p, layers)
 		}
 	}
-	if k.survives(err) {
+	if k.toleratesDamage(err) {
 		return copyPlan{}, nil
 	}
 	return plan, err
 }
 
-// survives reports whether err is only a damaged or missing object, which the new base can do without. It marks a
+// toleratesDamage reports whether err is only a damaged or missing object, which the new base can do without. It marks a
 // corrupt chunk, so that the new base uploads it again if it has the same content.
-func (k *chunker) survives(err error) bool {
+func (k *chunker) toleratesDamage(err error) bool {
 	if e, ok := errors.AsType[corruptChunk](err); ok {
 		k.o.present.spoil(e.sum)
 	}
@@ -125,7 +125,7 @@ func (k *chunker) planLayers(ctx context.Context, p *parent, layers []layer) (co
 		if p.Version != layeredVersion { // convert has just checked the layer
 			break
 		}
-		if err := k.o.present.missingOf(ctx, k.a, l); k.survives(err) {
+		if err := k.o.present.missingOf(ctx, k.a, l); k.toleratesDamage(err) {
 			keep = i
 			break
 		} else if err != nil {

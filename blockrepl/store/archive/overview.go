@@ -200,7 +200,7 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 	}
 	c.Chunks = len(needed)
 	if !data {
-		return c, a.judgeListed(ctx, c, s, needed, present)
+		return c, a.reportUnusable(ctx, c, s, needed, present)
 	}
 	if err := a.verifyIndexes(ctx, c, s.segments); err != nil {
 		return c, err
@@ -273,9 +273,9 @@ func (k *baseCheck) checkLayer(ctx context.Context, l layer, what string, need f
 	return intact
 }
 
-// judgeListed adds to c the needed objects that exist but are unusable, as far as the listings show: truncated, marked
+// reportUnusable adds to c the needed objects that exist but are unusable, as far as the listings show: truncated, marked
 // as damaged, or cold.
-func (a *Archive) judgeListed(ctx context.Context, c *Checked, s *Overview, needed map[Sum]int, present map[Sum]Object) error {
+func (a *Archive) reportUnusable(ctx context.Context, c *Checked, s *Overview, needed map[Sum]int, present map[Sum]Object) error {
 	noted, err := listParsed(ctx, a, damagedDir, parseSum)
 	slices.SortFunc(noted, compareSums)
 	cold := 0

@@ -149,7 +149,7 @@ func (c *SnapshotCopy) findParent(ctx context.Context, a *Archive, size int64) (
 
 // parentBefore returns a base of the volume as the snapshot's parent, if the archive has the records between the two.
 func (c *SnapshotCopy) parentBefore(ctx context.Context, a *Archive, name BaseName, size int64) (*parent, error) {
-	timelines := c.History.lineages
+	timelines := c.History.archivedTimelines
 	i := slices.IndexFunc(timelines, func(l Timeline) bool { return l.Contains(name) && c.Number <= l.To.Seq })
 	if i < 0 {
 		return nil, nil
@@ -167,16 +167,16 @@ func (c *SnapshotCopy) parentBefore(ctx context.Context, a *Archive, name BaseNa
 
 // History is what a server knew of a volume's records at one time.
 type History struct {
-	committed record.Seq
-	epochs    []Epoch // the epochs in the server's journal
-	lastLoss  record.Seq
-	lineages  []Timeline // the timelines in the archive
+	committed         record.Seq
+	epochs            []Epoch // the epochs in the server's journal
+	lastLoss          record.Seq
+	archivedTimelines []Timeline // the timelines in the archive
 }
 
 // History returns the volume's history as of the last Refresh.
 func (u *Uploader) History() History {
 	h := u.journalHistory()
-	h.lineages = slices.Clone(u.manifest.Timelines)
+	h.archivedTimelines = slices.Clone(u.manifest.Timelines)
 	return h
 }
 

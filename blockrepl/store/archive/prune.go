@@ -61,7 +61,7 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 		if err != nil {
 			return 0, fmt.Errorf("find the backups that other volumes need: %w", err)
 		}
-		old, kept, own = spareNumbers(numbers, old, kept, own)
+		old, kept, own = keepNeededBases(numbers, old, kept, own)
 	}
 	if len(old) == 0 || len(kept) == 0 {
 		return 0, nil
@@ -101,7 +101,7 @@ func (k Keep) spare(old, kept, own []BaseName) (_, _, _ []BaseName) {
 		if slices.Contains(own, s.baseName()) {
 			continue
 		}
-		old, kept = keepBack(s.Number, old, kept)
+		old, kept = keepBasesFor(s.Number, old, kept)
 	}
 	var stay []BaseName
 	for _, b := range own {
@@ -114,9 +114,9 @@ func (k Keep) spare(old, kept, own []BaseName) (_, _, _ []BaseName) {
 	return old, kept, stay
 }
 
-// keepBack moves the newest expired bases from old to kept, until the state at a record number can be restored from
+// keepBasesFor moves the newest expired bases from old to kept, until the state at a record number can be restored from
 // kept.
-func keepBack(number record.Seq, old, kept []BaseName) (_, _ []BaseName) {
+func keepBasesFor(number record.Seq, old, kept []BaseName) (_, _ []BaseName) {
 	for len(old) > 0 && old[0].At.Seq <= number && number < kept[0].At.Seq {
 		kept = slices.Concat(old[len(old)-1:], kept)
 		old = old[:len(old)-1]
@@ -124,8 +124,8 @@ func keepBack(number record.Seq, old, kept []BaseName) (_, _ []BaseName) {
 	return old, kept
 }
 
-// spareNumbers takes out of old, the bases to delete, those that are needed to restore the given record numbers.
-func spareNumbers(numbers []record.Seq, old, kept, own []BaseName) (_, _, _ []BaseName) {
+// keepNeededBases takes out of old, the bases to delete, those that are needed to restore the given record numbers.
+func keepNeededBases(numbers []record.Seq, old, kept, own []BaseName) (_, _, _ []BaseName) {
 	var expired, removed []BaseName // expired bases of the volume, and bases of removed snapshots
 	for _, b := range old {
 		switch {
@@ -138,7 +138,7 @@ func spareNumbers(numbers []record.Seq, old, kept, own []BaseName) (_, _, _ []Ba
 		}
 	}
 	for _, number := range numbers {
-		expired, kept = keepBack(number, expired, kept)
+		expired, kept = keepBasesFor(number, expired, kept)
 	}
 	return slices.Concat(expired, removed), kept, own
 }

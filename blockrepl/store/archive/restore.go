@@ -60,7 +60,7 @@ var ErrGap = errors.New("the archive has a gap")
 // Plan plans the restore of the newest consistent state that until includes. Plan and Restore both retry through store
 // outages of up to workPatience.
 func (a *Archive) Plan(ctx context.Context, until Until) (*Plan, error) {
-	a = a.patient()
+	a = a.withLongRetries()
 	inv, err := a.Inventory(ctx)
 	if err != nil {
 		return a.planUnwritten(ctx, err)
@@ -68,7 +68,7 @@ func (a *Archive) Plan(ctx context.Context, until Until) (*Plan, error) {
 	return a.planMoment(ctx, inv, until)
 }
 
-func (a *Archive) patient() *Archive {
+func (a *Archive) withLongRetries() *Archive {
 	if a.near != nil { // no long retries, because a client is waiting
 		return a
 	}
@@ -85,7 +85,7 @@ func (a *Archive) plan(ctx context.Context, inv *Inventory, until Until) (_ *Pla
 		chain := chains.to(timeline.To.Pos, timeline.From.Seq)
 		p, err := a.planAlong(ctx, inv, chain, timeline, inv.Bases, until)
 		if p == nil && err == nil {
-			p, err = a.belowHole(ctx, inv, i, chains, until, chainStart(chain, timeline))
+			p, err = a.planBeforeHole(ctx, inv, i, chains, until, chainStart(chain, timeline))
 		}
 		if err != nil {
 			return nil, err
@@ -146,11 +146,11 @@ func (a *Archive) planAlong(ctx context.Context, inv *Inventory, chain []LogSegm
 	return nil, nil
 }
 
-// belowHole plans a restore on timeline i when the log segments just before record number hole are lost, and no
+// planBeforeHole plans a restore on timeline i when the log segments just before record number hole are lost, and no
 // eligible base follows them. Moments before the lost records are restorable; later ones are refused rather than
 // replaced by an older state. Only the epochs tie the earlier segments to the timeline, because a deposed master may
 // have sent segments of its own.
-func (a *Archive) belowHole(ctx context.Context, inv *Inventory, i int, chains chains, until Until, hole record.Seq) (*Plan, error) {
+func (a *Archive) planBeforeHole(ctx context.Context, inv *Inventory, i int, chains chains, until Until, hole record.Seq) (*Plan, error) {
 	manifest := inv.Manifest
 	timeline := manifest.Timelines[i]
 	wanted := slices.DeleteFunc(slices.Clone(inv.Bases), func(b BaseName) bool { return !until(b.At.Seq, b.Time) })

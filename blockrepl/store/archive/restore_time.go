@@ -17,7 +17,7 @@ import (
 // PlanAt plans the restore of the state at a time. If wrong clocks leave it uncertain which record that time means,
 // PlanAt or Plan.Restore returns stamps.ErrOutOfOrder.
 func (a *Archive) PlanAt(ctx context.Context, at, now time.Time) (*Plan, error) {
-	a = a.patient()
+	a = a.withLongRetries()
 	inv, err := a.Inventory(ctx)
 	if err != nil {
 		return a.planUnwritten(ctx, err)

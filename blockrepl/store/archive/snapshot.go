@@ -24,7 +24,7 @@ func (b BaseName) ofSnapshot() bool { return b.At.Seq == math.MaxUint64 }
 // PlanSnapshot plans the restore of a snapshot from the volume's description. The header sum in the plan's End, and in
 // the result of Restore, is zero if the snapshot has a base of its own.
 func (a *Archive) PlanSnapshot(ctx context.Context, s Snapshot) (*Plan, error) {
-	patient := a.patient()
+	patient := a.withLongRetries()
 	base, unusable := patient.Base(ctx, s.baseName())
 	if unusable == nil {
 		present, err := patient.restorable(ctx)

@@ -136,9 +136,11 @@ func (a *Archive) CopySnapshot(ctx context.Context, c SnapshotCopy) (err error) 
 		return err
 	}
 	defer func() { err = errors.Join(err, lock.Release(ctx)) }()
-	patient := a.patient()
+	patient := a.withLongRetries()
 	o := CopyOptions{Progress: c.Progress, Version1: c.Version1, number: c.Number}
-	o.findParent = func(ctx context.Context, size int64) (*parent, error) { return c.findParent(ctx, patient, size) }
+	o.findParent = func(ctx context.Context, size int64) (*parent, error) {
+		return c.findParent(ctx, patient, size)
+	}
 	if o.present, err = a.stored(ctx); err != nil {
 		return err
 	}

@@ -94,8 +94,8 @@ func (a *Archive) readVolumeHeartbeat(ctx context.Context, name string) (p Volum
 	return p, err
 }
 
-// pulsed returns the time of the volume's last heartbeat, or zero if none can be read.
-func (a *Archive) pulsed(ctx context.Context) (time.Time, error) {
+// lastVolumeHeartbeat returns the time of the volume's last heartbeat, or zero if none can be read.
+func (a *Archive) lastVolumeHeartbeat(ctx context.Context) (time.Time, error) {
 	p, err := a.VolumeHeartbeat(ctx)
 	if IsDamage(coldAsLost(err)) { // a heartbeat in cold storage is old, and so counts as none
 		return time.Time{}, nil
